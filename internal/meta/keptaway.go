@@ -67,3 +67,21 @@ func (s *Store) GiveVolume(ctx context.Context, id fsapi.VolumeID, setting strin
 		return nil
 	})
 }
+
+// TakeVolume lets a volume of this store take the name of one that another store kept, and changes settings in the same step: a nil
+// value removes one. It may be repeated, and returns when that is durable.
+func (s *Store) TakeVolume(ctx context.Context, id fsapi.VolumeID, name string, settings map[string][]byte) error {
+	return s.changeVolume(ctx, id, func(w kv.Tx, rec *volumeRecord) error {
+		w.Delete(namedKey(tabVolName, rec.Name))
+		w.Put(namedKey(tabVolName, name), putUint(nil, uint64(id)))
+		rec.Name = name
+		for setting, value := range settings {
+			if value == nil {
+				w.Delete(namedKey(tabSetting, setting))
+			} else {
+				w.Put(namedKey(tabSetting, setting), value)
+			}
+		}
+		return nil
+	})
+}

@@ -2,6 +2,8 @@ package meta
 
 import (
 	"context"
+	"encoding/binary"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/fsapi"
@@ -174,3 +176,39 @@ func (s *Store) Durable(seq kv.Seq) bool { return s.e.DurableSeq() >= seq }
 
 // LastSeq is the newest batch.
 func (s *Store) LastSeq() kv.Seq { return s.e.LastSeq() }
+
+// SessionNote is something that the store remembers of a session besides its record: a call, or the writes to a file. Key
+// follows the session's own.
+type SessionNote struct{ Key, Value []byte }
+
+// SessionNotes are up to most notes of a session, in the order of their keys, from the one after a key; nil: from the first.
+func (s *Store) SessionNotes(ctx context.Context, id fsapi.SessionID, last []byte, most int) (list []SessionNote, err error) {
+	prefix := namedKey(tabSetting, sessionName(id)+"/")
+	err = s.e.View(ctx, func(r kv.Reader) error {
+		list = nil
+		return r.Scan(slices.Concat(prefix, last, []byte{0}), after(nil, prefix), func(k, v []byte) (bool, error) {
+			list = append(list, SessionNote{slices.Clone(k[len(prefix):]), slices.Clone(v)})
+			return len(list) < most, nil
+		})
+	})
+	return list, err
+}
+
+// PutSessionNotes stores notes that another store had of a session, whose volume has a number here. It returns when they are
+// durable. fsapi.Invalid for a key that is none of a note.
+func (s *Store) PutSessionNotes(ctx context.Context, id fsapi.SessionID, vol fsapi.VolumeID, list []SessionNote) error {
+	const kind = len("call")
+	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
+		for _, n := range list {
+			switch {
+			case len(n.Key) == kind+4 && string(n.Key[:kind]) == "call":
+				w.Put(callKey(nil, &fsapi.Call{Session: id, Slot: binary.BigEndian.Uint32(n.Key[kind:])}), n.Value)
+			case len(n.Key) == kind+12 && string(n.Key[:kind]) == "file":
+				w.Put(landedKey(vol, id, fsapi.Ino(keyU64(n.Key, kind+4))), n.Value)
+			default:
+				return fsapi.Errorf(fsapi.Invalid, "%q is no note of a session", n.Key)
+			}
+		}
+		return nil
+	})
+}

@@ -44,7 +44,8 @@ func (fs *admin) Freeze(ctx context.Context) error {
 	return err
 }
 
-// FrozenWith sets the error with which the volume refuses changes while it is frozen; nil: that it is read-only.
+// FrozenWith sets the error with which a volume that moves to another store refuses changes while it is frozen; nil: it does
+// not move, and says that it is read-only. Thaw forgets it.
 func (fs *admin) FrozenWith(why error) {
 	if why == nil {
 		fs.frozenWhy.Store(nil)
@@ -52,6 +53,9 @@ func (fs *admin) FrozenWith(why error) {
 	}
 	fs.frozenWhy.Store(&why)
 }
+
+// Moving reports whether the volume is frozen as it moves to another store.
+func (fs *volume) Moving() bool { return fs.frozen.Load() && fs.frozenWhy.Load() != nil }
 
 // Frozen reports whether the volume is frozen.
 func (fs *admin) Frozen() bool { return fs.frozen.Load() }
@@ -155,6 +159,7 @@ func (fs *admin) Thaw(ctx context.Context) error {
 		}
 	}
 	fs.frozen.Store(false)
+	fs.frozenWhy.Store(nil)
 	err := fs.local.dropOrphans()
 	fs.local.wakeReclaim()
 	return err

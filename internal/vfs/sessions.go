@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/meta"
 	"github.com/strakefs/strake/internal/policy"
@@ -144,6 +146,28 @@ func (fs *sessions) handOver(ctx context.Context, n *node, s fsapi.SessionID) er
 		}
 	}
 }
+
+// HandOverAll makes durable what sessions wrote, and stores that it is: none of it is written twice when they repeat it.
+func (fs *sessions) HandOverAll(ctx context.Context) error {
+	var all errgroup.Group
+	all.SetLimit(handOvers)
+	fs.local.nodes.each(func(n *node) {
+		n.mu.RLock()
+		foreign := n.foreignLocked(0)
+		n.mu.RUnlock()
+		if foreign {
+			n.hold()
+			all.Go(func() error {
+				defer n.release()
+				return fs.handOver(ctx, n, 0)
+			})
+		}
+	})
+	return all.Wait()
+}
+
+// handOvers is how many files are handed over at a time: they share flushes of the log.
+const handOvers = 32
 
 // endsSoon is how often it is looked whether a session has ended.
 const endsSoon = 20 * time.Millisecond

@@ -106,6 +106,10 @@ type Hello struct {
 	Leases bool   // it believes what it knows for as long as Welcome.Lease says
 	// Supplies says that the client sends again what it wrote, if it is Wanted.
 	Supplies bool
+	// Number is Welcome.Number of an earlier connection, and counts before Volume: another volume may have the name by now.
+	Number fsapi.VolumeID
+	// Follows says that the client finds its volume again when another store keeps that.
+	Follows bool
 }
 
 // Loss says that others may have the locks that a session had of a file.
@@ -127,6 +131,8 @@ func (m *Hello) Fields(c *Coder) {
 	num(c, &m.Heard)
 	flag(c, &m.Leases)
 	flag(c, &m.Supplies)
+	num(c, &m.Number)
+	flag(c, &m.Follows)
 }
 
 // State is what a server knows of the session that a client names.
@@ -150,6 +156,10 @@ type Welcome struct {
 	// Lease is for how long the client may believe what it asked for with a lease, in milliseconds: from when it made the last
 	// call over the control connection that was answered, and until it hears of a change. 0: it may not.
 	Lease uint32
+	// Number is that of the volume; 0: the server does not say.
+	Number fsapi.VolumeID
+	// Passed says that the server has passed the connection on to another store, whose drives and nodes are not its own.
+	Passed bool
 }
 
 // Fields implements Message.
@@ -164,6 +174,8 @@ func (m *Welcome) Fields(c *Coder) {
 		num(c, &l.Ino)
 	})
 	num(c, &m.Lease)
+	num(c, &m.Number)
+	flag(c, &m.Passed)
 }
 
 // Empty is an answer that says nothing but that all went well.

@@ -58,6 +58,10 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 		if r.home = c; err == nil && message.Unmarshal(hello, &q) == nil && !q.Bulk {
 			c.Alert(o.Silence)
 		}
+		if w := (message.Welcome{}); message.Unmarshal(welcome, &w) == nil && w.Passed {
+			r.older.Store(true)
+			r.sends.Store(true)
+		}
 		return r, welcome, err
 	})
 	close(begun)
@@ -79,7 +83,7 @@ type relay struct {
 	o     Options
 	mount *rpc.Server
 	home  *rpc.Client
-	older atomic.Bool // the home does not say where bytes are
+	older atomic.Bool // the home does not say where on these drives bytes are
 	sends atomic.Bool // the home wants all that is written
 	holder
 }

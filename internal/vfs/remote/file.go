@@ -183,6 +183,9 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+		if gone := f.gone.Load(); gone != nil { // the lock was lost while the call waited
+			return 0, *gone
+		}
 		if done += n; n < len(part) || done == len(p) {
 			f.fs.cache.read(f.i.ino)
 			return done, nil

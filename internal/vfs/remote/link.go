@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -225,8 +226,9 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 	l := &link{}
 	l.noted.L = &l.mu
 	w, first, err := fs.join(ctx, l)
-	if err == nil && w.State != message.StateThere {
+	if err == nil && (w.State != message.StateThere || fs.owes) {
 		err = fs.bringBack(l, w.State == message.StateNew && !first)
+		fs.owes = err != nil
 	}
 	if err != nil {
 		l.close()
@@ -239,7 +241,10 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 // join connects l to the session that there is, or to a new one. first says that there was none before.
 func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool, err error) {
 	fs.mu.Lock()
-	hello := message.Hello{Session: fs.session, Volume: fs.o.Volume, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Yields: true, Heard: fs.heard, Leases: true, Supplies: true}
+	hello := message.Hello{
+		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
+		Yields: true, Leases: true, Supplies: true, Follows: true,
+	}
 	fs.mu.Unlock()
 	first = hello.Session == 0
 	if l.control, err = fs.dial(ctx, &hello, &w); err != nil {
@@ -259,7 +264,8 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 		fs.lostLock(loss.Ino)
 		hello.Heard = loss.Number
 	}
-	hello.Session, hello.Bulk = w.Session, true
+	fs.number = cmp.Or(w.Number, fs.number)
+	hello.Session, hello.Number, hello.Bulk = w.Session, fs.number, true
 	if l.bulk, err = fs.dial(ctx, &hello, &message.Welcome{}); err != nil {
 		return w, first, err
 	}
@@ -279,6 +285,9 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	conn, err := fs.o.Dial(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if p, ok := conn.(Placed); ok {
+		conn, hello.Volume, hello.Number = p.Conn, p.Volume, p.Number
 	}
 	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, message.Marshal(hello), fs.noticed)
 	if err != nil {

@@ -166,7 +166,9 @@ func (b *back) inode(i *inode) {
 
 // lostWrites gives up what could not be written again.
 func (i *inode) lostWrites(err error) {
-	i.fs.o.Log.Error("what was written could not be saved after a restart of the server", "inode", i.ino, "err", err)
+	if kind := fsapi.KindOf(err); kind != fsapi.Stale && kind != fsapi.NotExist { // else the file was deleted since
+		i.fs.o.Log.Error("what was written could not be saved after a restart of the server", "inode", i.ino, "err", err)
+	}
 	i.mu.Lock()
 	kept := i.kept
 	i.kept = nil

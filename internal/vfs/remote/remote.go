@@ -20,7 +20,7 @@ const DefaultKeep = 128 << 20
 // Options of Open. Dial and Awake must be set.
 type Options struct {
 	// Dial opens a connection to the server. An error of kind Unauthorized, Access or NotSupported means
-	// that another attempt will not do better.
+	// that another attempt will not do better. The connection may be a Placed.
 	Dial func(ctx context.Context) (net.Conn, error)
 	// Silence is after how long the server counts as lost that says nothing; nil or 0: rpc.Silence. Shorter where
 	// Dial may find another one that goes on.
@@ -55,6 +55,14 @@ type Options struct {
 	Log   *slog.Logger // discards
 }
 
+// Placed is a connection whose maker says which volume of the server is meant. A volume has another name and number in each
+// store that it moves to.
+type Placed struct {
+	net.Conn
+	Volume string
+	Number fsapi.VolumeID // 0: the name says it
+}
+
 // FS is a volume of a server. Safe for concurrent use.
 type FS struct {
 	o       Options
@@ -65,6 +73,8 @@ type FS struct {
 	watch   vfs.Watchers
 	slots   slots
 	vain    vain
+	number  fsapi.VolumeID // of the volume; 0: not known; only who connects uses it
+	owes    bool           // the server does not have all that is to be brought back; only who connects uses it
 
 	mu      sync.Mutex
 	up      *link           // nil: there is no connection; guarded by mu

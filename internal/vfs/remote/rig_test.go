@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,6 +32,8 @@ type rig struct {
 	meta   *meta.Store
 	blob   *blob.Store
 	vol    meta.Volume
+
+	records records
 	// confirm is session.Options.Confirm of the next server.
 	confirm func() func(context.Context) error
 	renamed bool            // the volume has another name since the last start
@@ -40,6 +43,21 @@ type rig struct {
 	local  *vfs.Local      // nil: the server is away; guarded by mu
 	server *session.Server // guarded by mu
 	conns  map[net.Conn]bool
+}
+
+// records are those of sessions, on a disk that may be slow or fail.
+type records struct {
+	*meta.Store
+	saving atomic.Pointer[func() error] // called before one is saved; nil: nothing is
+}
+
+func (r *records) SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error {
+	if fn := r.saving.Load(); fn != nil {
+		if err := (*fn)(); err != nil {
+			return err
+		}
+	}
+	return r.Store.SaveSession(ctx, id, value)
 }
 
 func newRig(t testing.TB) *rig { return newRigWith(t, nil) }
@@ -53,6 +71,7 @@ func newRigWith(t testing.TB, n *relaytest.Node) *rig {
 	r.ok(err)
 	r.meta, err = meta.Open(t.Context(), r.engine, meta.Options{})
 	r.ok(err)
+	r.records.Store = r.meta
 	r.blob, err = blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(r.drive)})
 	r.ok(err)
 	p := policy.Default()
@@ -102,7 +121,7 @@ func (r *rig) start() {
 		Numbered: func(id fsapi.VolumeID) (session.Volume, error) {
 			return session.Volume{ID: id, Name: "renamed", FS: local, Local: local}, nil
 		},
-		Records: r.meta, Key: []byte("key"), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
+		Records: &r.records, Key: []byte("key"), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
 		Has: func(_ context.Context, _ fsapi.SegmentID, drives []fsapi.DriveID) bool {
 			return slices.Contains(drives, r.drive.Info().ID)
 		},

@@ -35,7 +35,7 @@ var calls = map[uint16]call{
 	message.OpLocate:    {run: locate},
 	message.OpWrite:     change(write).when(again(func(q *message.Write) *vfs.DataCall { return &q.Data })),
 	message.OpHold:      {changes: true, run: hold},
-	message.OpSupply:    {run: supply, early: always},
+	message.OpSupply:    {run: supply, early: always, aside: true},
 	message.OpTruncate:  change(truncate).when(again(func(q *message.Range) *vfs.DataCall { return &q.Data })),
 	message.OpFlush:     once(flush),
 	message.OpSync:      once(syncFile),
@@ -43,7 +43,7 @@ var calls = map[uint16]call{
 	message.OpSeek:      ask(seek),
 	message.OpCopyRange: change(copyRange),
 	message.OpGetLock:   ask(getLock),
-	message.OpSetLock:   once(setLock).when(reclaims),
+	message.OpSetLock:   {run: once(setLock).run, early: reclaims, aside: true},
 	message.OpClose:     once(closeHandle).when(always),
 
 	message.OpReadDir:   ask(readDir),

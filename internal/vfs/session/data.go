@@ -59,12 +59,9 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 }
 
 func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message, error) {
-	t, err := s.srv.open(q.Ticket)
+	t, err := s.open(q.Ticket)
 	if err != nil {
 		return nil, err
-	}
-	if t.Volume != s.vol.ID {
-		return nil, fsapi.Errorf(fsapi.Stale, "the file was of another volume")
 	}
 	if t.Flags&vfs.OpenWrite != 0 && s.rec.ReadOnly {
 		return nil, fsapi.Errorf(fsapi.ReadOnly, "this client may only read: its token says so")
@@ -286,13 +283,13 @@ func setLock(ctx context.Context, s *session, q *message.Lock, _ []byte) (messag
 		return nil, err
 	}
 	q.Lock.Owner = s.owner(q.Lock.Owner)
-	if !q.Lock.Flock && q.Lock.Type != vfs.LockNone {
-		s.mu.Lock()
-		s.owned[owned{f.Ino(), q.Lock.Owner}] = true
-		s.mu.Unlock()
-	}
 	for {
 		before := s.locks.revocations()
+		if !q.Lock.Flock && q.Lock.Type != vfs.LockNone {
+			s.mu.Lock()
+			s.owned[owned{f.Ino(), q.Lock.Owner}] = true
+			s.mu.Unlock()
+		}
 		if err := f.SetLock(ctx, q.Lock, q.Wait); err != nil || q.Lock.Type == vfs.LockNone {
 			return &message.Empty{}, err
 		}

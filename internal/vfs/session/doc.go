@@ -25,6 +25,10 @@
 // loses the locks that others want. It hears of that before it can make another call, and fails what rested on them. Old
 // clients cannot do that: their session ends.
 //
+// # Volumes that move
+//
+// Sessions go along to another store: see move.go.
+//
 // # Bytes that stay with a client
 //
 // Of what a client writes, the bytes may be with its machine until they are stored: see held.go.
@@ -43,12 +47,13 @@
 //	      events.mu
 //	        leases.mu
 //	          recalls.mu
-//	Server.mu            on its own
+//	Server.mu, place.mu  on their own
 //
 // Who waits for clients to hear of a change holds gate and changing, shared.
 //
 // # Goroutines
 //
-// Begin starts one, which ends sessions that are due. Each session has one that tells the client of changes.
+// Begin starts one, which ends sessions that are due. So does the grace of a volume that has moved here. Each
+// session has one that tells the client of changes.
 // Serve runs on the caller's, with one more for each call. Close waits for all.
 package session

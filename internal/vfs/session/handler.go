@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"runtime/debug"
 
@@ -27,6 +28,8 @@ var (
 type call struct {
 	// changes says that a client which may only read must not make it.
 	changes bool
+	// aside says that it goes on while the volume is halted: it may wait without end, or others wait for it.
+	aside bool
 	// early says that it brings back something after a restart.
 	early func(head []byte) bool
 	run   func(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error)
@@ -97,6 +100,12 @@ func (h *handler) Call(ctx context.Context, c *rpc.Call) (a rpc.Answer, err erro
 	if err := s.ready(ctx, &row, c); err != nil {
 		return a, err
 	}
+	if !row.aside {
+		if err := s.place.enter(ctx); err != nil {
+			return a, err
+		}
+		defer s.place.leave()
+	}
 	s.gate.RLock()
 	defer s.gate.RUnlock()
 	if s.ctx.Err() != nil {
@@ -105,6 +114,10 @@ func (h *handler) Call(ctx context.Context, c *rpc.Call) (a rpc.Answer, err erro
 	if row.changes {
 		s.changing.RLock()
 		defer s.changing.RUnlock()
+	}
+	if !s.locks.known(h.heard) || s.vol.Local.Moving() { // the call was under way for longer than its connection lasted
+		h.c.Close()
+		return a, s.over()
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.client.Address})
 	confirm := func(context.Context) error { return nil }
@@ -132,24 +145,13 @@ func (h *handler) Call(ctx context.Context, c *rpc.Call) (a rpc.Answer, err erro
 	return a, err
 }
 
-// ready waits until clients have brought back what they had before a restart, unless the call does that.
+// ready waits until clients have brought back what they had, unless the call does that.
 func (s *session) ready(ctx context.Context, row *call, c *rpc.Call) error {
-	select {
-	case <-s.srv.ready:
-		return nil
-	default:
-	}
-	if row.early != nil && row.early(c.Head) {
+	restart, arrival := s.srv.restart, s.place.grace.Load()
+	if restart.ended() && arrival.ended() || row.early != nil && row.early(c.Head) {
 		return nil
 	}
-	select {
-	case <-s.srv.ready:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-s.ctx.Done():
-		return s.over()
-	}
+	return cmp.Or(s.srv.outlast(ctx, restart), s.srv.outlast(ctx, arrival))
 }
 
 func (s *session) over() error {

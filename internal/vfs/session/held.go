@@ -79,14 +79,7 @@ func Shelf(h vfs.Held) (node uint32, id uint64, ok bool) {
 	return b.node, b.id, true
 }
 
-func (b *heldBytes) here() bool {
-	select {
-	case <-b.came:
-		return true
-	default:
-		return false
-	}
-}
+func (b *heldBytes) here() bool { return closed(b.came) }
 
 // ReadAt implements vfs.Held.
 func (b *heldBytes) ReadAt(ctx context.Context, p []byte, off int64) error {

@@ -99,14 +99,7 @@ func (srv *Server) Settle(ctx context.Context) {
 	}
 }
 
-func (c *recall) over() bool {
-	select {
-	case <-c.heard:
-		return true
-	default:
-		return false
-	}
-}
+func (c *recall) over() bool { return closed(c.heard) }
 
 // left is how long the client may yet believe what it knows.
 func (r *recalls) left(c *recall, now time.Time) time.Duration {

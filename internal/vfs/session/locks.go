@@ -1,7 +1,6 @@
 package session
 
 import (
-	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
@@ -42,19 +41,28 @@ func (l *locks) want(ino fsapi.Ino, now time.Time) {
 }
 
 // greet takes what a client says of losses. It gives those that the client has not heard of, and the number of the
-// newest.
-func (l *locks) greet(hello *message.Hello) ([]message.Loss, uint64) {
+// newest. A client hears of them over its control connection only: fsapi.Busy for the other one until then.
+func (l *locks) greet(hello *message.Hello) ([]message.Loss, uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.yields = hello.Yields
+	l.last = max(l.last, hello.Heard) // an earlier server may have told of a loss that it never stored
 	l.losses = slices.DeleteFunc(l.losses, func(x message.Loss) bool { return x.Number <= hello.Heard })
-	return slices.Clone(l.losses), l.last
+	if hello.Bulk && len(l.losses) > 0 {
+		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client lost a lock while it connected")
+	}
+	if hello.Bulk && len(l.due) > 0 {
+		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client has lost a lock, and that is not stored yet")
+	}
+	return slices.Clone(l.losses), l.last, nil
 }
 
-func (l *locks) newest() uint64 {
+// known reports whether a client may make calls that has heard of the losses up to a number. Lost locks must be free
+// before: else it is told that it has one that is taken from it next.
+func (l *locks) known(heard uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.last
+	return l.last == heard && len(l.due) == 0
 }
 
 func (l *locks) revocations() uint64 {
@@ -113,17 +121,12 @@ func (s *session) yield(silent time.Duration) {
 	}
 	l := &s.locks
 	l.mu.Lock()
-	due, r := slices.Clone(l.due), s.rec
-	r.Losses = slices.Clone(l.losses)
+	due := slices.Clone(l.due)
 	l.mu.Unlock()
 	if len(due) == 0 {
 		return
 	}
-	b, err := json.Marshal(&r)
-	if err == nil {
-		err = s.srv.o.Records.SaveSession(s.srv.ctx, s.id, b)
-	}
-	if err != nil {
+	if err := s.save(); err != nil {
 		s.srv.o.Log.Warn("that a silent client lost locks cannot be stored: others wait for them until it is", "host", s.rec.Host, "err", err)
 		return
 	}

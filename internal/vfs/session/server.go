@@ -2,11 +2,8 @@ package session
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"encoding/json"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/rpc"
 	"github.com/strakefs/strake/internal/vfs"
-	"github.com/strakefs/strake/internal/vfs/message"
 )
 
 // How long things may take.
@@ -55,6 +51,8 @@ type Keeper interface {
 	RevokeLocks(ino fsapi.Ino, doors string)
 	LockAwaited(ino fsapi.Ino) bool
 	WasRead(ino fsapi.Ino)
+	HandOverAll(ctx context.Context) error
+	Moving() bool
 	Locate(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino, off, n int64) (l vfs.Located, ok bool, err error)
 	Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error)
 }
@@ -110,18 +108,6 @@ func (c *Client) may(v *Volume) error {
 	return c.May(v)
 }
 
-// record is a session as stored.
-type record struct {
-	Volume   string         `json:"volume"`
-	Number   fsapi.VolumeID `json:"number,omitempty"` // of the volume; 0: an earlier version wrote this
-	Host     string         `json:"host"`
-	Dir      string         `json:"dir"`
-	Since    time.Time      `json:"since"`
-	ReadOnly bool           `json:"read_only,omitempty"`
-	// Losses are the files whose locks others may have. The client may not take these again after a restart.
-	Losses []message.Loss `json:"losses,omitempty"`
-}
-
 // Server has the sessions of a store. Safe for concurrent use.
 type Server struct {
 	o       Options
@@ -129,13 +115,13 @@ type Server struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup // connections, and goroutines of sessions
-	ready   chan struct{}  // closed when nobody has anything to bring back
+	restart *grace         // for the sessions of the server before
 	recalls recalls
 
 	mu       sync.Mutex
 	sessions map[fsapi.SessionID]*session
-	missing  map[fsapi.SessionID]record // those of before the restart that have not come back
-	waiting  time.Time                  // since when for the next of them
+	missing  map[fsapi.SessionID]absent // those that are stored, and have not come back
+	places   map[fsapi.VolumeID]*place  // of the volumes that have sessions, or had
 	closed   bool
 }
 
@@ -151,8 +137,8 @@ func New(ctx context.Context, o Options) (*Server, error) {
 		o.Patience = Patience
 	}
 	srv := &Server{
-		o: o, pool: rpc.NewPool(poolBytes), ready: make(chan struct{}),
-		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]record{},
+		o: o, pool: rpc.NewPool(poolBytes), restart: newGrace(),
+		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]absent{}, places: map[fsapi.VolumeID]*place{},
 	}
 	list, err := o.Records.Sessions(ctx)
 	if err != nil {
@@ -163,7 +149,7 @@ func New(ctx context.Context, o Options) (*Server, error) {
 		if err := json.Unmarshal(v, &r); err != nil {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "the record of session %v is damaged: %w", id, err)
 		}
-		srv.missing[id] = r
+		srv.expectLocked(id, r)
 	}
 	srv.ctx, srv.cancel = context.WithCancel(context.Background())
 	return srv, nil
@@ -174,27 +160,23 @@ func New(ctx context.Context, o Options) (*Server, error) {
 func (srv *Server) Begin() {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	srv.waiting = srv.o.Clock.Now()
+	srv.restart.since = srv.o.Clock.Now()
 	srv.running.Go(srv.mind)
 }
 
 // Ready is closed when clients have brought back what they had before a restart: until then
 // nobody else may see the volumes.
-func (srv *Server) Ready() <-chan struct{} { return srv.ready }
+func (srv *Server) Ready() <-chan struct{} { return srv.restart.over }
 
 // mind ends what is due, until Close.
 func (srv *Server) mind() {
-	for !srv.returned() {
-		select {
-		case <-srv.ctx.Done():
-			return
-		case <-srv.o.Clock.After(Patience / 30):
-		}
+	if !srv.await(srv.restart) {
+		return
 	}
 	if err := srv.o.Reclaimed(); err != nil {
 		srv.o.Log.Warn("files that were removed while clients had them open stay until the next start", "err", err)
 	}
-	close(srv.ready)
+	close(srv.restart.over)
 	for {
 		select {
 		case <-srv.ctx.Done():
@@ -204,6 +186,8 @@ func (srv *Server) mind() {
 		for _, s := range srv.all() {
 			silent := s.silent()
 			switch {
+			case s.vol.Local.Moving():
+				s.excuse()
 			case silent >= abandoned, silent >= Lease && !s.locks.canYield() && len(s.wanted()) > 0:
 				srv.end(s, silent)
 			default:
@@ -211,37 +195,6 @@ func (srv *Server) mind() {
 			}
 		}
 	}
-}
-
-// returned ends sessions that clients do not come back for, and reports whether none is missing.
-func (srv *Server) returned() bool {
-	srv.mu.Lock()
-	var late []fsapi.SessionID
-	if srv.o.Clock.Now().Sub(srv.waiting) >= srv.o.Patience {
-		for id := range srv.missing {
-			late = append(late, id)
-		}
-	}
-	srv.mu.Unlock()
-	for _, id := range late {
-		if err := srv.o.Records.EndSession(srv.ctx, id); err != nil {
-			srv.o.Log.Warn("the end of a client's session cannot be stored; nobody is served until it is", "err", err)
-			return false
-		}
-		srv.mu.Lock()
-		r := srv.missing[id]
-		delete(srv.missing, id)
-		srv.mu.Unlock()
-		srv.o.Log.Info("a client did not come back after the restart: what it had not saved is lost, if there was anything", "host", r.Host, "dir", r.Dir)
-	}
-	srv.mu.Lock()
-	defer srv.mu.Unlock()
-	for _, s := range srv.sessions {
-		if !s.isBack() && s.silent() < srv.o.Patience {
-			return false
-		}
-	}
-	return len(srv.missing) == 0
 }
 
 func (srv *Server) all() []*session {
@@ -267,121 +220,6 @@ func (srv *Server) Wanted(holder vfs.LockOwner, ino fsapi.Ino) {
 	}
 }
 
-// Serve talks to a client over a connection, which it owns, until that ends.
-func (srv *Server) Serve(conn net.Conn, client Client) error {
-	srv.mu.Lock()
-	if srv.closed {
-		srv.mu.Unlock()
-		_ = conn.Close()
-		return nil
-	}
-	srv.running.Add(1)
-	srv.mu.Unlock()
-	defer srv.running.Done()
-	var s *session
-	var h handler
-	c, _, err := rpc.Accept(conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, srv.pool, func(c *rpc.Server, b []byte) (rpc.Handler, []byte, error) {
-		var hello message.Hello
-		err := message.Unmarshal(b, &hello)
-		if err != nil {
-			return nil, nil, err
-		}
-		var welcome message.Welcome
-		if s, welcome, err = srv.greet(&hello, client); err != nil {
-			return nil, nil, err
-		}
-		h.s, h.c, h.bulk = s, c, hello.Bulk
-		s.supplies.Store(hello.Supplies)
-		welcome.Losses, h.heard = s.locks.greet(&hello)
-		welcome.Lease = s.leases.greet(hello.Leases, srv.o.Clock.Now())
-		return &h, message.Marshal(&welcome), nil
-	})
-	if err != nil {
-		return err
-	}
-	if !s.attach(&h) {
-		c.Close()
-	}
-	return c.Serve(&h)
-}
-
-// greet finds or makes the session that a client wants.
-func (srv *Server) greet(hello *message.Hello, client Client) (*session, message.Welcome, error) {
-	w := message.Welcome{Session: hello.Session, State: message.StateThere, ReadOnly: client.ReadOnly, Version: srv.o.Version}
-	srv.mu.Lock()
-	s, r, missed := srv.sessions[hello.Session], srv.missing[hello.Session], false
-	if _, missed = srv.missing[hello.Session]; missed {
-		srv.waiting = srv.o.Clock.Now()
-	}
-	full := len(srv.sessions) >= maxSessions
-	srv.mu.Unlock()
-	switch {
-	case s != nil && s.rec.ReadOnly && !client.ReadOnly, s != nil && client.ReadOnly && !s.rec.ReadOnly:
-		return nil, w, fsapi.Errorf(fsapi.Access, "the session was begun with other rights: unmount, and mount again")
-	case s != nil:
-		if err := client.may(&s.vol); err != nil {
-			return nil, w, err
-		}
-		if w.Volume = s.vol.Name; !s.isBack() { // the connection was lost meanwhile
-			w.State = message.StateRestored
-		}
-		return s, w, nil
-	case hello.Bulk:
-		return nil, w, fsapi.Errorf(fsapi.Fenced, "there is no session %v", hello.Session)
-	case full:
-		return nil, w, fsapi.Errorf(fsapi.Busy, "%d clients are connected, which is as many as may be", maxSessions)
-	}
-	var vol Volume
-	var err error
-	if missed && r.Number != 0 && srv.o.Numbered != nil {
-		vol, err = srv.o.Numbered(r.Number)
-	} else {
-		vol, err = srv.o.Volume(hello.Volume)
-	}
-	if err == nil {
-		err = client.may(&vol)
-	}
-	if err != nil {
-		return nil, w, err
-	}
-	w.State = message.StateRestored
-	if !missed {
-		w.Session, w.State = newID(), message.StateNew
-		r = record{Volume: vol.Name, Number: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
-		b, err := json.Marshal(&r)
-		if err == nil {
-			err = srv.o.Records.SaveSession(srv.ctx, w.Session, b)
-		}
-		if err != nil {
-			return nil, w, err
-		}
-	}
-	w.Volume = vol.Name
-	s = srv.begin(w.Session, vol, r, client, hello.Quiet, !missed)
-	return s, w, nil
-}
-
-// begin puts a session into the table.
-func (srv *Server) begin(id fsapi.SessionID, vol Volume, r record, client Client, quiet string, back bool) *session {
-	s := newSession(srv, id, vol, r, client, quiet, back)
-	srv.mu.Lock()
-	defer srv.mu.Unlock()
-	if there := srv.sessions[id]; there != nil { // two connections of the client brought it back
-		s.drop()
-		return there
-	}
-	srv.sessions[id] = s
-	delete(srv.missing, id)
-	srv.running.Go(s.events.run)
-	return s
-}
-
-func newID() fsapi.SessionID {
-	var b [8]byte
-	rand.Read(b[:])
-	return fsapi.SessionID(binary.BigEndian.Uint64(b[:]) | 1)
-}
-
 // end ends a session (D13), unless somebody has ended it meanwhile.
 func (srv *Server) end(s *session, silent time.Duration) {
 	s.ending.Lock()
@@ -401,6 +239,7 @@ func (srv *Server) end(s *session, silent time.Duration) {
 	srv.mu.Lock()
 	delete(srv.sessions, s.id)
 	srv.mu.Unlock()
+	s.place.sessions.Add(-1)
 	s.release()
 	if silent > 0 {
 		srv.o.Log.Warn("a client was silent, and lost its locks and what it had not saved", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.client.Address, "silent", silent.Round(time.Second))
@@ -437,6 +276,7 @@ type Info struct {
 	Silent    time.Duration // 0: it is connected
 	Files     int           // and directories that are open
 	Recovered bool          // it brought back what it had before a restart
+	Follows   bool          // it finds its volume again in another store
 }
 
 // List are all sessions, by host and directory.

@@ -20,6 +20,7 @@ type session struct {
 	id     fsapi.SessionID
 	rec    record
 	vol    Volume
+	place  *place
 	client Client
 	door   string // begins the names of the client's doors here
 	ctx    context.Context
@@ -31,6 +32,8 @@ type session struct {
 	brings bool // it was there before a restart
 
 	supplies atomic.Bool // the client sends again what it wrote, if it is asked to
+	follows  atomic.Bool // message.Hello.Follows
+	signers  []signer    // whose tickets count
 
 	ending   sync.Mutex    // held by who ends it
 	gone     chan struct{} // closed when it is stored that it has ended
@@ -62,6 +65,7 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, client Cl
 		gone: make(chan struct{}), slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]vfs.Dir{}, owned: map[owned]bool{},
 	}
 	s.ctx, s.cancel = context.WithCancel(srv.ctx)
+	s.place, s.signers = srv.place(vol.ID), srv.signers(&r)
 	s.events.init(s, quiet)
 	s.locks.init(r.Losses)
 	return s
@@ -90,11 +94,11 @@ func (s *session) setBack() {
 }
 
 // attach makes a connection the session's, in place of the one it had. false: the session has ended.
-// Or the client does not know of a lock that it lost meanwhile.
+// Or its volume moves, or the client does not know of a lock that it lost meanwhile.
 func (s *session) attach(h *handler) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended || s.locks.newest() != h.heard {
+	if s.ended || s.vol.Local.Moving() || !s.locks.known(h.heard) {
 		return false
 	}
 	i := index(h.bulk)
@@ -140,11 +144,25 @@ func (s *session) silent() time.Duration {
 	return max(s.srv.o.Clock.Now().Sub(s.heard), 1)
 }
 
-// cut closes the connections.
-func (s *session) cut() {
+// excuse counts no silence until now: the client could not connect.
+func (s *session) excuse() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.heard = s.srv.o.Clock.Now()
+}
+
+// cut closes the connections, and takes no others.
+func (s *session) cut() {
+	s.mu.Lock()
 	s.ended = true
+	s.mu.Unlock()
+	s.hangUp()
+}
+
+// hangUp closes the connections.
+func (s *session) hangUp() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, c := range s.conns {
 		if c != nil {
 			c.Close()
@@ -170,7 +188,11 @@ func (s *session) drop() {
 func (s *session) release() {
 	s.drop()
 	ctx := context.Background()
-	for o := range s.owned {
+	s.mu.Lock()
+	locks, files, dirs := s.owned, s.files, s.dirs
+	s.owned, s.files, s.dirs = nil, nil, nil
+	s.mu.Unlock()
+	for o := range locks {
 		f, err := s.vol.Local.Reopen(ctx, fsapi.Root, o.ino, vfs.OpenRead)
 		if err != nil { // it has gone, with its locks
 			continue
@@ -178,15 +200,12 @@ func (s *session) release() {
 		_ = f.Flush(ctx, o.owner) // it releases the locks, whatever it says of the data
 		_ = f.Close()
 	}
-	for _, f := range s.files {
+	for _, f := range files {
 		f.close()
 	}
-	for _, d := range s.dirs {
+	for _, d := range dirs {
 		_ = d.Close()
 	}
-	clear(s.owned)
-	clear(s.files)
-	clear(s.dirs)
 }
 
 // by is who asks, in the words of this machine.
@@ -208,7 +227,7 @@ func (s *session) info() Info {
 	defer s.mu.Unlock()
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.client.Address, Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
-		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.brings,
+		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.brings, Follows: s.follows.Load(),
 	}
 }
 

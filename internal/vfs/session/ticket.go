@@ -1,8 +1,11 @@
 package session
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/json"
 
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -14,20 +17,65 @@ const macLen = sha256.Size
 func (srv *Server) seal(t *message.Ticket) []byte {
 	t.Cred.Call = fsapi.Call{}
 	b := message.Marshal(t)
-	return append(srv.mac(b), b...)
+	return append(mac(srv.o.Key, b), b...)
 }
 
-func (srv *Server) mac(b []byte) []byte {
-	h := hmac.New(sha256.New, srv.o.Key)
+func mac(key, b []byte) []byte {
+	h := hmac.New(sha256.New, key)
 	h.Write(b)
 	return h.Sum(make([]byte, 0, macLen+len(b)))
 }
 
-// open reads a ticket: fsapi.Unauthorized where this store's server did not make it.
-func (srv *Server) open(b []byte) (*message.Ticket, error) {
-	if len(b) < macLen || !hmac.Equal(b[:macLen], srv.mac(b[macLen:])) {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "a file is to be opened again that this store's server did not open")
-	}
+// open reads a ticket: fsapi.Unauthorized where no store made it for the session's volume.
+func (s *session) open(b []byte) (*message.Ticket, error) {
 	t := &message.Ticket{}
-	return t, message.Unmarshal(b[macLen:], t)
+	if len(b) >= macLen && message.Unmarshal(b[macLen:], t) == nil {
+		for _, by := range s.signers {
+			if t.Volume == by.Volume && hmac.Equal(b[:macLen], mac(by.Key, b[macLen:])) {
+				return t, nil
+			}
+		}
+	}
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "a file is to be opened again that no server of this volume opened")
+}
+
+// signer is a store that made tickets for a volume.
+type signer struct {
+	Volume fsapi.VolumeID `json:"volume"` // its number there
+	Key    []byte         `json:"key"`
+}
+
+// signers are the stores whose tickets the client of a session may have, the newest first.
+func (srv *Server) signers(r *record) []signer {
+	list := []signer{{r.Number, srv.o.Key}}
+	if len(r.Signers) == 0 {
+		return list
+	}
+	var former []signer
+	b, err := srv.aead().Open(nil, nil, r.Signers, nil)
+	if err == nil {
+		err = json.Unmarshal(b, &former)
+	}
+	if err != nil {
+		srv.o.Log.Warn("the record of a session is damaged: files that were opened before its volume moved cannot be used any more", "host", r.Host, "err", err)
+	}
+	return append(list, former...)
+}
+
+// sealSigners makes record.Signers. The metadata is not encrypted.
+func (srv *Server) sealSigners(list []signer) ([]byte, error) {
+	b, err := json.Marshal(list)
+	return srv.aead().Seal(nil, nil, b, nil), fsapi.Wrap(fsapi.Other, err, "encode a session")
+}
+
+func (srv *Server) aead() cipher.AEAD {
+	block, err := aes.NewCipher(mac([]byte("signers of sessions"), srv.o.Key))
+	if err != nil {
+		panic(err) // the key has 32 bytes
+	}
+	aead, err := cipher.NewGCMWithRandomNonce(block)
+	if err != nil {
+		panic(err) // the cipher is AES
+	}
+	return aead
 }
