@@ -45,28 +45,22 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	if u, err := url.Parse(name); err == nil && u.Host != "" {
 		name = u.Hostname()
 	}
-	data, volume, shown := g.Data, c.Volume, ""
-	if server == "" {
-		near, there, apart, err := daemon.Nearest(g.ctx, g.Data, c.Volume)
-		if err != nil {
-			return err
-		}
-		if data, volume = near, there; apart {
-			shown = c.Volume
-		}
-	}
 	a := daemon.Attachment{
-		Server: name, Several: func() bool { return server == "" || len(at.now()) > 1 }, Volume: volume, Shown: shown, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
+		Server: name, Several: func() bool { return server == "" || len(at.now()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			if server == "" {
-				return daemon.DialHome(ctx, data, readOnly)
-			}
 			conn, err := at.Upgrade(ctx, daemon.SessionPath(readOnly), api.SessionProtocol)
 			if fsapi.KindOf(orOther(err)) == fsapi.Access && !readOnly {
 				err = fsapi.Errorf(fsapi.Access, "this token may only read: mount with -o ro, or use a token with the role write")
 			}
 			return conn, err
 		},
+	}
+	if server == "" {
+		route, err := daemon.FindRoute(g.ctx, g.Data, c.Volume)
+		if err != nil {
+			return err
+		}
+		a.Dial = route.Dial
 	}
 	return daemon.Attach(g.ctx, g.end.serving(), a, func(hides bool) {
 		if g.behind {

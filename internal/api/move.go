@@ -78,3 +78,40 @@ type ReplicationSame struct {
 type ReplicationEqual struct {
 	Same bool `json:"same"`
 }
+
+// VolumeNumber names a volume by its number, or by one that it had before it moved into the first group.
+type VolumeNumber struct {
+	ID uint32 `json:"id"`
+}
+
+// VolumePlace is the group that keeps a volume, and the volume's name there.
+type VolumePlace struct {
+	Group uint32 `json:"group"`
+	There string `json:"there"`
+}
+
+// ReplicationUsers asks about those who use a volume that is to move to a group.
+type ReplicationUsers struct {
+	Volume string `json:"volume"`
+	To     uint32 `json:"to"`
+}
+
+// ReplicationSessions are the sessions of a volume that moves.
+type ReplicationSessions struct {
+	Sessions []ReplicationSession `json:"sessions"`
+}
+
+// ReplicationSession is one of them, or a part of one. Only servers understand its bytes.
+type ReplicationSession struct {
+	Volume string            `json:"volume,omitempty"`
+	ID     uint64            `json:"id,string"`
+	State  []byte            `json:"state,omitempty"`
+	After  []byte            `json:"after,omitempty"` // the key of the note before those that are asked for
+	Notes  []ReplicationNote `json:"notes,omitempty"`
+}
+
+// ReplicationNote says of calls of a session that they were carried out.
+type ReplicationNote struct {
+	Key   []byte `json:"key"`
+	Value []byte `json:"value"`
+}

@@ -20,8 +20,9 @@ const (
 	LevelDuty   Level = 1 // Member.Duty: a home that does not know it stores data on nodes that are to have none
 	LevelLife   Level = 2 // Member.Life: a node that does not know it cannot talk to one in a later life
 	LevelGroups Level = 3 // further groups: a node that does not know them has no part in any
+	LevelMoves  Level = 4 // sessions move with their volume, and volumes into the first group: a home that does not know it loses both
 
-	Newest = LevelGroups // that this release knows
+	Newest = LevelMoves // that this release knows
 )
 
 // levelSetting is the name of the record with a levelRecord. It is apart from the table: an older home

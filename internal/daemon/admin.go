@@ -111,7 +111,8 @@ func (n *volumeAdmin) listVolumes(ctx context.Context, req api.VolumesReq) (api.
 		return out, err
 	}
 	for _, rec := range recs {
-		if rest.Within(ctx, rec.Name) != nil || rec.Deleting && n.links.numbered(rec.ID) != nil { // it has moved
+		moved := rec.Deleting && n.volumes.called(rec.ID) != ""
+		if moved || n.moving.comes(rec.Name) || rest.Within(ctx, rec.Name) != nil {
 			continue
 		}
 		v := api.Volume{ID: uint32(rec.ID), Name: rec.Name, Created: rec.Created, Encrypted: rec.Encrypted, Deleting: rec.Deleting}
@@ -263,7 +264,7 @@ func (s *server) deleteVolume(ctx context.Context, req api.VolumeDelete) (api.Em
 	if err := s.mounts.refuseMounted(req.Name); err != nil {
 		return api.Empty{}, err
 	}
-	if err := s.refuseConnected(req.Name); err != nil {
+	if err := s.refuseConnected(ctx, req.Name); err != nil {
 		return api.Empty{}, err
 	}
 	if err := (&deviceAdmin{s.n}).refuseAttached(ctx, req.Name); err != nil {

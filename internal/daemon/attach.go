@@ -32,7 +32,6 @@ type Attachment struct {
 	Server     string      // for people
 	Several    func() bool // Dial finds the one of several that is the home
 	Volume     string      // "": the default one
-	Shown      string      // what people call the volume; "": as the server does
 	Dir        string      // made if missing
 	Options    string      // as of mount(8)
 	AllowOther bool
@@ -96,7 +95,7 @@ func Attach(ctx context.Context, again <-chan struct{}, a Attachment, ready func
 	}
 	o.FS, o.Log, o.Shared = fs, log, true
 	if o.Name == "" { // else fsname is among the options
-		o.Name = a.Server + "/" + cmp.Or(a.Shown, fs.Volume())
+		o.Name = a.Server + "/" + cmp.Or(a.Volume, fs.Volume())
 	}
 	o.EntryTimeout, o.AttrTimeout, o.NegativeTimeout = sharedTimeout, sharedTimeout, sharedTimeout
 	o.Watched = func() bool { return true }

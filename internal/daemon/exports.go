@@ -34,7 +34,7 @@ func (s *server) warnOfExports(ctx context.Context) {
 		return // the doors have refused them, or are off
 	}
 	for _, x := range rules {
-		if _, _, err := x.Find(ctx, s.n.volumes, x.Path); err != nil {
+		if _, _, err := x.Find(ctx, s.n.volumes, x.Path); err != nil && ctx.Err() == nil {
 			s.log.Warn("clients cannot mount an export: make the directory, or correct its path", "path", x.Path, "err", err)
 		}
 	}

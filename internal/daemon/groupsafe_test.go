@@ -128,6 +128,9 @@ func TestMountComesBack(t *testing.T) {
 	if got := ls.mounted(t.Context(), &message.Hello{Volume: "a", Session: session}); got != old {
 		t.Errorf("the mount comes to %v", got)
 	}
+	if got := ls.mounted(t.Context(), &message.Hello{Volume: "a", Number: 1, Session: session + 2}); got != old {
+		t.Errorf("a mount whose session no group tells of comes to %v", got)
+	}
 	if got := ls.mounted(t.Context(), &message.Hello{Volume: "a"}); got != now {
 		t.Errorf("a new mount comes to %v", got)
 	}

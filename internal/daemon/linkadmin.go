@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -52,10 +53,8 @@ func (ls *links) choose(ctx context.Context, wanted *uint32) uint32 {
 	if wanted != nil {
 		return *wanted
 	}
-	count := map[uint32]int{0: len(ls.n.volumes.all())}
-	for _, rec := range ls.all() {
-		count[rec.Group]++
-	}
+	count := ls.counts()
+	count[0] = ls.n.volumes.count()
 	here, _ := ls.groupsHere(ctx)
 	groups := append([]uint32{0}, here...)
 	slices.SortStableFunc(groups, func(a, b uint32) int { return cmp.Compare(count[a], count[b]) })
@@ -185,7 +184,7 @@ func (ls *links) list(ctx context.Context, req api.VolumesReq, may func(volume s
 	failed := map[uint32]error{}
 	var mu sync.Mutex
 	var asked sync.WaitGroup
-	for number := range groups {
+	for _, number := range slices.Collect(maps.Keys(groups)) {
 		asked.Go(func() {
 			there, err := ls.group(number).volumes(ctx, req)
 			mu.Lock()

@@ -15,13 +15,9 @@ import (
 func askAll[Resp any](ctx context.Context, ls *links, method, path string, req any, take func(g *otherGroup, r Resp)) {
 	ctx, cancel := context.WithTimeout(ctx, groupTells)
 	defer cancel()
-	groups := map[uint32]bool{}
-	for _, rec := range ls.all() {
-		groups[rec.Group] = true
-	}
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	for number := range groups {
+	for number := range ls.counts() {
 		all.Go(func() {
 			g := ls.group(number)
 			r, err := client.Call[Resp](ctx, g.client, method, path, req)

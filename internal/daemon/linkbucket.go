@@ -28,7 +28,7 @@ func (n *volumeAdmin) bucketOf(ctx context.Context, id fsapi.VolumeID) (settings
 
 // away is of s3.Options. Of a group that does not answer the buckets are listed as they were made.
 func (n *bucketHome) away(ctx context.Context) (list []s3.Away) {
-	if len(n.links.all()) == 0 {
+	if n.links.none() {
 		return nil
 	}
 	for _, v := range n.links.list(ctx, api.VolumesReq{Brief: true, Buckets: true}, func(string) error { return nil }) {

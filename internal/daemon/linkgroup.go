@@ -97,6 +97,9 @@ func (g *otherGroup) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 
 // elsewhere is of rest.Options.
 func (ls *links) elsewhere(volume string) *rest.Other {
+	if l := ls.named(volume); l != nil {
+		ls.n.moving.await(l.id)
+	}
 	l := ls.named(volume)
 	if l == nil {
 		return nil
@@ -119,22 +122,28 @@ func newDoorsHost(n *Home) string {
 
 // open is ondemand.Options.Open.
 func (l *link) open(ctx context.Context) (ondemand.Volume, error) {
-	if v, err := l.held(); v != nil || err != nil {
-		return v, err
-	}
-	rec, n := l.record(), l.table.n // after held: a move changes it before it lets doors go on
+	rec, n := l.record(), l.table.n
 	if rec.State == linkGoing {
 		return nil, fsapi.Errorf(fsapi.NotExist, "volume %s is being deleted", rec.Name)
 	}
-	g := l.table.group(rec.Group)
-	if err := g.takeOver(ctx, l.table.host); err != nil {
+	if err := l.table.group(rec.Group).takeOver(ctx, l.table.host); err != nil {
 		return nil, err
 	}
 	return remote.Open(ctx, remote.Options{
-		Dial:    func(ctx context.Context) (net.Conn, error) { return g.session(ctx, false) },
+		Dial:    l.dial,
 		Silence: func() time.Duration { return movedSilence }, Volume: rec.There, Host: l.table.host, Dir: rec.Name, Version: Version(),
-		Memory: l.table.memory, Patience: homeWait, Awake: awake, Clock: n.Clock, Log: n.Log.With("volume", rec.Name, "group", rec.Group),
+		Memory: l.table.memory, Patience: homeWait, Awake: awake, Clock: n.Clock, Log: n.Log.With("volume", rec.Name),
 	})
+}
+
+// dial connects to the group that keeps the volume now.
+func (l *link) dial(ctx context.Context) (net.Conn, error) {
+	rec := l.record()
+	c, err := l.table.group(rec.Group).session(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	return remote.Placed{Conn: c, Volume: rec.There}, nil
 }
 
 // session connects to the home of the group, for the protocol of mounts.

@@ -147,7 +147,7 @@ func (ls *links) link(id fsapi.VolumeID) *link {
 // is older than the volume. It gets the name that it had, if nobody has that now.
 func (ls *links) adopt(ctx context.Context, g *otherGroup, v api.Volume) error {
 	first := v.Name
-	if i := strings.LastIndexByte(v.Name, '.'); i > 0 && strings.Trim(v.Name[i+1:], "0123456789") == "" {
+	if i := strings.LastIndexByte(v.Name, '.'); i > 0 && strings.Trim(v.Name[i+1:], "0123456789-") == "" {
 		first = v.Name[:i]
 	}
 	for _, name := range []string{first, v.Name, fmt.Sprintf("%s-%d", v.Name, g.number)} {
@@ -173,10 +173,7 @@ func (ls *links) problems() (out []problem) {
 	if ls == nil {
 		return nil
 	}
-	count := map[uint32]int{}
-	for _, rec := range ls.all() {
-		count[rec.Group]++
-	}
+	count := ls.counts()
 	ls.mu.RLock()
 	groups := slices.Collect(maps.Values(ls.groups))
 	ls.mu.RUnlock()

@@ -58,10 +58,16 @@ func (rec *linkRecord) encode() (setting string, value []byte, err error) {
 }
 
 // thereName is what a new volume is called in its group.
-func thereName(name string, id fsapi.VolumeID) string {
-	number := fmt.Sprint(".", id)
-	name = strings.ToValidUTF8(name[:min(len(name), fsapi.MaxName-len(number))], "")
-	return name + number
+func thereName(name string, id fsapi.VolumeID) string { return withEnding(name, fmt.Sprint(".", id)) }
+
+// movedName is the same after a move that began at a time. A mount that knows an earlier place in that group does not
+// find this one before it is ready.
+func movedName(name string, id fsapi.VolumeID, begun time.Time) string {
+	return withEnding(name, fmt.Sprintf(".%d-%d", id, begun.UnixMilli()))
+}
+
+func withEnding(name, ending string) string {
+	return strings.ToValidUTF8(name[:min(len(name), fsapi.MaxName-len(ending))], "") + ending
 }
 
 // link is a volume that another group keeps. Only rec changes.
@@ -71,9 +77,7 @@ type link struct {
 	fs     *ondemand.FS
 	served *trace.FS // for doors
 
-	rec    linkRecord // guarded by table.mu
-	wait   error      // why the volume cannot be opened for the moment; nil: it can; guarded by table.mu
-	stayed *volume    // this group keeps the volume after all; guarded by table.mu
+	rec linkRecord // guarded by table.mu
 }
 
 // record is how the link is now.
@@ -92,9 +96,8 @@ type links struct {
 	mu     sync.RWMutex
 	byID   map[fsapi.VolumeID]*link // guarded by mu
 	byName map[string]*link         // those that are ready or going; guarded by mu
+	count  map[uint32]int           // of byID, by group; guarded by mu
 	groups map[uint32]*otherGroup   // those that were asked for something; guarded by mu
-	// leaving are volumes of this group that are about to be kept by another; guarded by mu
-	leaving map[fsapi.VolumeID]*link
 }
 
 // linkMemory bounds what doors have written to volumes of other groups, and these have not stored.
@@ -104,14 +107,14 @@ const linkMemory = 64 << 20
 func openLinks(n *Home) func(context.Context, node.Mode) error {
 	return func(ctx context.Context, _ node.Mode) error {
 		n.links = newLinks(n)
-		return cmp.Or(n.links.load(ctx), n.moving.load(ctx))
+		return cmp.Or(n.links.load(ctx), n.moving.load(ctx), n.volumes.numbers.load(ctx, n.meta))
 	}
 }
 
 func newLinks(n *Home) *links {
 	return &links{
 		n: n, memory: remote.NewMemory(linkMemory), host: newDoorsHost(n),
-		byID: map[fsapi.VolumeID]*link{}, byName: map[string]*link{}, groups: map[uint32]*otherGroup{}, leaving: map[fsapi.VolumeID]*link{},
+		byID: map[fsapi.VolumeID]*link{}, byName: map[string]*link{}, count: map[uint32]int{}, groups: map[uint32]*otherGroup{},
 	}
 }
 
@@ -135,11 +138,12 @@ func (ls *links) put(rec linkRecord) *link {
 	defer ls.mu.Unlock()
 	l := ls.byID[rec.ID]
 	if l == nil {
-		if l = ls.leaving[rec.ID]; l == nil {
-			l = ls.make(rec.ID)
-		}
+		l = ls.make(rec.ID)
 		ls.byID[rec.ID] = l
+	} else {
+		ls.countLocked(l.rec.Group, -1)
 	}
+	ls.countLocked(rec.Group, 1)
 	if ls.byName[l.rec.Name] == l {
 		delete(ls.byName, l.rec.Name)
 	}
@@ -160,7 +164,10 @@ func (ls *links) make(id fsapi.VolumeID) *link {
 func (ls *links) drop(l *link) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	delete(ls.byID, l.id)
+	if ls.byID[l.id] == l {
+		ls.countLocked(l.rec.Group, -1)
+		delete(ls.byID, l.id)
+	}
 	if ls.byName[l.rec.Name] == l {
 		delete(ls.byName, l.rec.Name)
 	}
@@ -187,6 +194,26 @@ func (ls *links) numbered(id fsapi.VolumeID) *link {
 		return l
 	}
 	return nil
+}
+
+// none reports whether no other group keeps a volume.
+func (ls *links) none() bool { return len(ls.counts()) == 0 }
+
+// counts are the numbers of links to the groups that have any. The caller owns the map.
+func (ls *links) counts() map[uint32]int {
+	if ls == nil {
+		return map[uint32]int{}
+	}
+	ls.mu.RLock()
+	defer ls.mu.RUnlock()
+	return maps.Clone(ls.count)
+}
+
+// countLocked notes that a group has n more links. REQUIRES ls.mu.
+func (ls *links) countLocked(group uint32, n int) {
+	if ls.count[group] += n; ls.count[group] == 0 {
+		delete(ls.count, group)
+	}
 }
 
 // all are the records of all links, by number.
@@ -257,15 +284,4 @@ func (ls *links) serving(fs vfs.FS) string {
 // errKept refuses what only the group can do that keeps a volume.
 func errKept(rec *linkRecord) error {
 	return fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s, and this is not possible from here", rec.Group, rec.Name)
-}
-
-// called is the name of a volume, whoever keeps it; "": it was deleted.
-func (vs *volumes) called(id fsapi.VolumeID) string {
-	if v := vs.byID(id); v != nil {
-		return v.name()
-	}
-	if l := vs.n.links.numbered(id); l != nil {
-		return l.record().Name
-	}
-	return ""
 }

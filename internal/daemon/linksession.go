@@ -18,9 +18,12 @@ import (
 // that, the connection goes on to its home, and nothing looks into it after the greeting.
 
 // mounted is the link that a mount wants; nil: this group keeps the volume. A mount that was there before knows the volume by
-// the name that it had then.
+// its number. One of an older version knows the name that it had then.
 func (ls *links) mounted(ctx context.Context, hello *message.Hello) *link {
-	if ls == nil || hello.Session == 0 {
+	if hello.Number != 0 {
+		return ls.numbered(ls.n.volumes.numbers.now(hello.Number))
+	}
+	if hello.Session == 0 {
 		return ls.named(hello.Volume)
 	}
 	if l, here := ls.began(ctx, hello); l != nil || here { // another volume may have the name by now
@@ -52,7 +55,7 @@ func (ls *links) everNamed(name string) (list []*link) {
 
 // passMount brings a mount to the group that keeps its volume. Where this one does, it gives back the connection.
 func (ls *links) passMount(ctx context.Context, conn net.Conn, readOnly bool) (own net.Conn) {
-	if len(ls.all()) == 0 {
+	if ls.none() {
 		return conn
 	}
 	g, err := rpc.ReadGreeting(conn)
@@ -91,7 +94,7 @@ func (ls *links) introduce(of context.Context, conn net.Conn, g *rpc.Greeting, h
 	}
 	end := context.AfterFunc(ls.n.ctx, func() { _, _ = conn.Close(), home.Close() })
 	defer end()
-	hello.Volume = rec.There
+	hello.Volume, hello.Number = rec.There, 0
 	g.Message = message.Marshal(&hello)
 	var refused error
 	err = g.Introduce(home, func(welcome []byte) []byte {
@@ -99,6 +102,7 @@ func (ls *links) introduce(of context.Context, conn net.Conn, g *rpc.Greeting, h
 		if message.Unmarshal(welcome, &w) != nil {
 			return welcome
 		}
+		w.Number, w.Passed = rec.ID, true
 		w.Volume, refused = ls.welcomed(of, rec, w.Volume)
 		return message.Marshal(&w)
 	})

@@ -8,17 +8,19 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/api"
+	"github.com/strakefs/strake/internal/cluster"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/fsapi"
 )
 
 func (s *server) moveEndpoints() []rest.Endpoint {
-	return []rest.Endpoint{
+	return append(moveUsers{s}.endpoints(),
+		rest.JSON("GET", volumePlacePath, rest.RoleRead, "Which group keeps the volume with a number.", s.n.volumes.place),
 		rest.JSON("GET", "/v1/admin/volumes/moves", rest.RoleRead, "List volumes that are moving to another group.", s.n.moving.list),
 		rest.JSON("POST", "/v1/admin/volumes/move", rest.RoleAdmin, "Move a volume to another group while it is used.", s.n.moving.begin),
 		rest.JSON("POST", "/v1/admin/volumes/move/cancel", rest.RoleAdmin, "Leave a volume in its group that is moving to another.", s.n.moving.cancel),
-	}
+	)
 }
 
 func (ms *moves) list(context.Context, api.Empty) (api.Movings, error) {
@@ -39,7 +41,7 @@ func (ms *moves) find(req *api.VolumeMove) (rec moveRecord, err error) {
 		}
 		rec.ID, rec.Source = v.id, v.name()
 	}
-	rec.Target = thereName(req.Name, rec.ID)
+	rec.Target = movedName(req.Name, rec.ID, rec.Begun)
 	return rec, nil
 }
 
@@ -116,8 +118,7 @@ func (ms *moves) cancel(ctx context.Context, req api.Named) (api.Empty, error) {
 	m.step.Lock()
 	defer m.step.Unlock()
 	rec := m.record()
-	l := ms.n.links.link(id)
-	if rec.State == api.MoveLeaving || ms.get(id) != m || l != nil && l.record().Group == rec.To {
+	if rec.State == api.MoveLeaving || ms.get(id) != m || m.decided || ms.arrived(&rec) {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "volume %s is in group %d already: nothing is left to cancel", req.Name, rec.To)
 	}
 	if err := m.change(ctx, func(r *moveRecord) { r.State = api.MoveCancelling }); err != nil {
@@ -134,15 +135,15 @@ func (ms *moves) possible(ctx context.Context, req *api.VolumeMove, rec *moveRec
 	switch {
 	case rec.ID != 0 && rec.From == rec.To:
 		return fsapi.Errorf(fsapi.Exist, "group %d keeps volume %s already", rec.To, req.Name)
-	case rec.To == 0:
-		return fsapi.Errorf(fsapi.NotSupported, "a volume cannot move back into the first group: make a new one there with 'strake volume create NAME --group 0', and copy the files")
 	case rec.From == 0 && rec.Source == n.Config.Volume.Name:
 		return fsapi.Errorf(fsapi.NotSupported, "%s is the default volume, which stays in the first group: make another volume in group %d, and copy the files", rec.Source, rec.To)
-	case !slices.Contains(here, rec.To):
+	case rec.To != 0 && !slices.Contains(here, rec.To):
 		return fsapi.Errorf(fsapi.NotExist, "there is no group %d that can take a volume now: 'strake cluster group list' shows them", rec.To)
 	}
-	if err := n.links.group(rec.To).answers(ctx); err != nil {
-		return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
+	if rec.To != 0 {
+		if err := n.links.group(rec.To).answers(ctx); err != nil {
+			return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
+		}
 	}
 	list, err := askPlace[api.VolumeReplicas](ctx, ms.place(rec.From, rec.Source), http.MethodGet, "/v1/admin/replicas", nil)
 	if err != nil {
@@ -154,7 +155,13 @@ func (ms *moves) possible(ctx context.Context, req *api.VolumeMove, rec *moveRec
 	if i := slices.IndexFunc(list.Standbys, func(s api.Standby) bool { return s.Volume == rec.Source }); i >= 0 {
 		return fsapi.Errorf(fsapi.NotSupported, "replica %s follows volume %s, and would lose it: delete that replica first, and make it again after the move", list.Standbys[i].As, req.Name)
 	}
-	return ms.mayLeave(ctx, rec)
+	if err := ms.mayLeave(ctx, rec); err != nil && !errors.Is(err, fsapi.WouldBlock) { // the switch waits for that
+		return err
+	}
+	if n.host == nil {
+		return nil
+	}
+	return n.nodes.use(ctx, cluster.LevelMoves)
 }
 
 // mayLeave is what of a volume, or of its use, cannot go along. It is asked again before the switch.
@@ -181,7 +188,12 @@ func (ms *moves) mayLeave(ctx context.Context, rec *moveRecord) error {
 			return err
 		}
 	}
-	return ms.unused(ctx, name)
+	if rec.From == 0 || rec.To == 0 { // else the doors keep their session
+		if err := (&deviceAdmin{ms.n}).refuseAttached(ctx, name); err != nil {
+			return err
+		}
+	}
+	return from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To})
 }
 
 // history refuses to lose snapshots and trash.
@@ -205,26 +217,4 @@ func (p movePlace) history(ctx context.Context, name string, rec *moveRecord) er
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which cannot go along. To give them up: strake volume move %[1]s --group %[3]d --without-history", name, strings.Join(what, " and "), rec.To)
-}
-
-// unused refuses a volume whose clients could not go on: their files and locks are of the old place.
-func (ms *moves) unused(ctx context.Context, name string) error {
-	self := ms.place(0, name)
-	clients, err := askPlace[api.Clients](ctx, self, http.MethodGet, "/v1/devices", nil)
-	if err != nil {
-		return err
-	}
-	for _, c := range clients.Clients {
-		if c.Volume == name {
-			return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s %s: unmount it until it has moved", name, c.Host, c.Dir)
-		}
-	}
-	locks, err := askPlace[api.Locks](ctx, self, http.MethodGet, "/v1/admin/locks", api.Named{Name: name})
-	if err != nil {
-		return err
-	}
-	if len(locks.Locks) > 0 {
-		return fsapi.Errorf(fsapi.Busy, "client %s has locked %s in volume %s: 'strake lock list' shows all", locks.Locks[0].Client, locks.Locks[0].Path, name)
-	}
-	return (&deviceAdmin{ms.n}).refuseAttached(ctx, name)
 }

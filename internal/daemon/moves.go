@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/api"
@@ -15,8 +16,8 @@ import (
 )
 
 // A move brings a volume to another group while it is used. The new group makes a replica of it. When that is nearly
-// level, doors wait, the volume is frozen, the replica gets the rest and is promoted, and the record of where the volume is
-// changes, in one step. The old place is removed after that.
+// level, doors wait, the volume is frozen, the replica gets the rest and the sessions, and is promoted. Then the record of where the
+// volume is changes, in one step. The old place is removed after that.
 //
 // The home of the first group drives all moves, and keeps a record of each. A step may be done again: a crash at any
 // point leaves one place that can be changed, or none until the next step.
@@ -46,17 +47,22 @@ type move struct {
 	news chan struct{} // holds a token when something is to be done at once
 
 	step sync.Mutex // held while a step is done; before moves.mu
+	// decided says that the record of where the volume is may have changed: there is no way back. Guarded by step.
+	decided bool
 
-	rec         moveRecord // guarded by moves.mu
-	done, total int64      // bytes of what is coming; guarded by moves.mu
-	waits       error      // what holds it up; guarded by moves.mu
+	rec         moveRecord    // guarded by moves.mu
+	done, total int64         // bytes of what is coming; guarded by moves.mu
+	waits       error         // what holds it up; guarded by moves.mu
+	switching   chan struct{} // closed when doors may go on; nil: they need not wait; guarded by moves.mu
 }
 
 // moves are all that are under way. Safe for concurrent use.
 type moves struct {
 	n *Home
 
-	beginning sync.Mutex // held while one begins
+	beginning sync.Mutex     // held while one begins
+	held      atomic.Int32   // moves that doors wait for
+	self      *client.Client // asks this server as the others are asked
 
 	mu    sync.Mutex
 	byID  map[fsapi.VolumeID]*move // guarded by mu
@@ -64,7 +70,9 @@ type moves struct {
 	loops sync.WaitGroup
 }
 
-func newMoves(n *Home) *moves { return &moves{n: n, byID: map[fsapi.VolumeID]*move{}} }
+func newMoves(n *Home) *moves {
+	return &moves{n: n, self: client.Dial("", "", n.Dir.Path), byID: map[fsapi.VolumeID]*move{}}
+}
 
 // load reads the records: whoever looks through the groups must know them first.
 func (ms *moves) load(ctx context.Context) error {
@@ -119,7 +127,59 @@ func (ms *moves) start(m *move) {
 func (ms *moves) get(id fsapi.VolumeID) *move {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	return ms.byID[id]
+	if m := ms.byID[id]; m != nil {
+		return m
+	}
+	for was, m := range ms.byID {
+		if m.rec.To == 0 && ms.n.volumes.numbers.now(was) == id {
+			return m
+		}
+	}
+	return nil
+}
+
+// hold has doors wait for the volume until release is called.
+func (m *move) hold() (release func()) {
+	m.ms.mu.Lock()
+	defer m.ms.mu.Unlock()
+	m.ms.held.Add(1)
+	m.switching = make(chan struct{})
+	return func() {
+		m.ms.mu.Lock()
+		defer m.ms.mu.Unlock()
+		m.ms.held.Add(-1)
+		close(m.switching)
+		m.switching = nil
+	}
+}
+
+// await returns when doors may ask where a volume is.
+func (ms *moves) await(id fsapi.VolumeID) {
+	if ms == nil || ms.held.Load() == 0 {
+		return
+	}
+	m := ms.get(id)
+	if m == nil {
+		return
+	}
+	ms.mu.Lock()
+	switching := m.switching
+	ms.mu.Unlock()
+	if switching != nil {
+		<-switching
+	}
+}
+
+// comes reports whether a volume of this group is going to take the place of another group's. People do not see it.
+func (ms *moves) comes(name string) bool {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	for _, m := range ms.byID {
+		if m.rec.To == 0 && m.rec.Target == name {
+			return true
+		}
+	}
+	return false
 }
 
 // of is the same for people.
@@ -216,7 +276,7 @@ func (m *move) soon() {
 // place is a volume in a group by its name there.
 func (ms *moves) place(group uint32, name string) movePlace {
 	if group == 0 {
-		return movePlace{client.Dial("", "", ms.n.Dir.Path), name}
+		return movePlace{ms.self, name}
 	}
 	return movePlace{ms.n.links.group(group).client, name}
 }

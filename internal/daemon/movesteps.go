@@ -108,78 +108,56 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 
 // switchOver makes the new place the one that is used. Doors wait meanwhile.
 func (m *move) switchOver(ctx context.Context, rec *moveRecord) error {
-	ls := m.ms.n.links
-	if l := ls.link(rec.ID); l != nil && l.record().Group == rec.To { // a crash came after it
+	if m.ms.arrived(rec) { // a crash came after it
 		return m.change(ctx, func(r *moveRecord) { r.State = api.MoveLeaving })
 	}
-	from, to := m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
-	brief, cancel := context.WithTimeout(ctx, moveSwitch)
-	defer cancel()
-	defer ls.release(rec.ID)
-	err := ls.hold(brief, rec.ID)
-	if err == nil {
-		err = to.promote(brief, from, rec.as())
-	}
-	if err == nil {
-		err = to.resemble(brief, from, false)
-	}
-	if err != nil {
-		if ctx.Err() != nil {
-			return err // the next home goes on
+	defer m.hold()()
+	if !m.decided {
+		if err := m.handOver(ctx, rec); err != nil {
+			return errors.Join(err, m.stay(ctx, rec))
 		}
-		// The record comes first: whoever finds the volume frozen then lets it go on.
-		if cerr := m.change(ctx, func(r *moveRecord) { r.State = api.MoveCopying }); cerr != nil {
-			return errors.Join(err, cerr)
-		}
-		return errors.Join(err, m.thaw(ctx, rec))
+		m.decided = true
 	}
 	// Where this fails, it is not known whether it is durable: the old place stays frozen until that is clear.
 	if err := m.ms.relocate(context.WithoutCancel(ctx), rec); err != nil {
 		return err
 	}
-	m.ms.n.Log.Info("a volume has moved to another group", "volume", rec.Source, "from", rec.From, "to", rec.To)
+	m.ms.n.Log.Info("a volume has moved to another group", "volume", m.ms.n.volumes.called(rec.ID), "from", rec.From, "to", rec.To)
 	return m.change(ctx, func(r *moveRecord) { r.State = api.MoveLeaving })
 }
 
-// relocate changes the record of where a volume is, in one step.
-func (ms *moves) relocate(ctx context.Context, rec *moveRecord) error {
-	n := ms.n
-	if rec.From != 0 {
-		g := n.links.group(rec.From)
-		g.changing.Lock()
-		defer g.changing.Unlock()
-		l := n.links.link(rec.ID)
-		if l == nil {
-			return fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", rec.Source)
-		}
-		now := l.record()
-		now.Group, now.There, now.Found = rec.To, rec.Target, false
-		return n.links.store(ctx, now.Name, now)
-	}
-	v, err := n.meta.Volume(ctx, rec.ID)
-	if err != nil {
+// handOver freezes the old place, and gives the new one all that it has.
+func (m *move) handOver(ctx context.Context, rec *moveRecord) error {
+	from, to := m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
+	ctx, cancel := context.WithTimeout(ctx, moveSwitch)
+	defer cancel()
+	if err := to.promote(ctx, from, rec.as()); err != nil {
 		return err
 	}
-	now := linkRecord{ID: rec.ID, Name: v.Name, Group: rec.To, There: rec.Target, Created: v.Created, Encrypted: v.Encrypted}
-	setting, b, err := now.encode()
-	if err != nil {
+	if err := to.resemble(ctx, from, false); err != nil {
 		return err
 	}
-	if v.Deleting { // an earlier attempt did it, and did not hear so
-		err = n.meta.Sync(ctx)
-	} else {
-		err = n.meta.GiveVolume(ctx, rec.ID, setting, b)
+	return to.takeSessions(ctx, from, rec.To)
+}
+
+// stay lets the volume go on where it was after a switch has failed.
+func (m *move) stay(ctx context.Context, rec *moveRecord) error {
+	if err := ctx.Err(); err != nil {
+		return err // the next home goes on
 	}
-	if err != nil {
+	// The record comes first: whoever finds the volume frozen then lets it go on.
+	if err := m.change(ctx, func(r *moveRecord) { r.State = api.MoveCopying }); err != nil {
 		return err
 	}
-	n.links.put(now)
-	return nil
+	return m.thaw(ctx, rec)
 }
 
 // leave removes the old place.
 func (m *move) leave(ctx context.Context, rec *moveRecord) error {
 	n, from, to := m.ms.n, m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
+	if rec.To == 0 {
+		to.volume = n.volumes.called(rec.ID)
+	}
 	if rec.From != 0 {
 		g := n.links.group(rec.From)
 		g.changing.Lock()
@@ -188,16 +166,23 @@ func (m *move) leave(ctx context.Context, rec *moveRecord) error {
 		if err := unlessGone(to.proven(ctx, from, rec.as())); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "the old place in group %d, %s, is kept: %w", rec.From, rec.Source, err)
 		}
-		if err := errors.Join(from.delete(ctx), to.settled(ctx)); err != nil {
+		if err := from.delete(ctx); err != nil { // the proof is needed until then
 			return err
 		}
-		return m.end(ctx)
+	} else if err := m.ms.vacate(ctx, rec); err != nil {
+		return err
 	}
 	if err := to.settled(ctx); err != nil {
 		return err
 	}
+	return m.end(ctx)
+}
+
+// vacate closes the old place of a volume that has left this group.
+func (ms *moves) vacate(ctx context.Context, rec *moveRecord) error {
+	n := ms.n
 	if v := n.volumes.byID(rec.ID); v != nil {
-		if err := n.sites.forget(ctx, v); err != nil {
+		if err := errors.Join(n.sites.forget(ctx, v), n.volumes.dismiss(ctx, v)); err != nil {
 			return err
 		}
 		n.volumes.take(v.name())
@@ -205,11 +190,7 @@ func (m *move) leave(ctx context.Context, rec *moveRecord) error {
 			n.Log.Warn("the old place of a volume was not closed in peace; everything is at the new one", "volume", rec.Source, "err", err)
 		}
 	}
-	err := errors.Join(replica.ForgetAll(ctx, n.meta, rec.ID), n.meta.DeleteSetting(ctx, scheduleSetting(rec.ID)))
-	if err != nil {
-		return err
-	}
-	return m.end(ctx)
+	return errors.Join(replica.ForgetAll(ctx, n.meta, rec.ID), n.meta.DeleteSetting(ctx, scheduleSetting(rec.ID)))
 }
 
 // undo removes what there is of the new place.
@@ -218,9 +199,11 @@ func (m *move) undo(ctx context.Context, rec *moveRecord) error {
 	if err := m.thaw(ctx, rec); err != nil {
 		return err
 	}
-	g := m.ms.n.links.group(rec.To)
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	if rec.To != 0 {
+		g := m.ms.n.links.group(rec.To)
+		g.changing.Lock()
+		defer g.changing.Unlock()
+	}
 	if err := m.ms.place(rec.To, rec.Target).delete(ctx); err != nil {
 		return err
 	}

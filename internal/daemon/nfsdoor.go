@@ -10,9 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/discovery"
 	"github.com/strakefs/strake/internal/door/nfs"
-	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/oncrpc"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // nfsDoor is the NFS door with its address.
@@ -65,30 +63,4 @@ func (d *nfsDoor) Shutdown(ctx context.Context) error {
 
 func (d *nfsDoor) announce(p *printer) {
 	p.line("nfs     %s (mount it with: strake mount --via nfs DIR)", d.listen)
-}
-
-// Numbered is of export.Volumes.
-func (vs *volumes) Numbered(id fsapi.VolumeID) (vfs.FS, error) {
-	if l := vs.n.links.leavingNumbered(id); l != nil {
-		return l.served, nil
-	}
-	if v := vs.byID(id); v != nil {
-		return v.served, nil
-	}
-	if l := vs.n.links.numbered(id); l != nil {
-		return l.served, nil
-	}
-	return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %d", id)
-}
-
-// Number is of export.Volumes.
-func (vs *volumes) Number(name string) (fsapi.VolumeID, error) {
-	if l := vs.n.links.named(name); l != nil {
-		return l.id, nil
-	}
-	v, err := vs.get(name)
-	if err != nil {
-		return 0, err
-	}
-	return v.id, nil
 }

@@ -49,7 +49,7 @@ func (s *server) openNFSLocks(d *nfs.Door) (*nfsLocks, error) {
 
 // reserveLocks is of nlm.Options.
 func (vs *volumes) reserveLocks(id fsapi.VolumeID, inodes map[fsapi.Ino]bool) (release func()) {
-	if v := vs.byID(id); v != nil {
+	if _, v := vs.keeper(id); v != nil {
 		return v.local.ReserveLocks(inodes)
 	}
 	return nil

@@ -2,11 +2,7 @@ package daemon
 
 import (
 	"context"
-	"net"
 	"time"
-
-	"github.com/strakefs/strake/internal/api"
-	"github.com/strakefs/strake/internal/client"
 )
 
 // mountAgain is how long it takes until a mount that could not be made is tried again.
@@ -23,20 +19,13 @@ func (l *lending) mountFiles(ctx context.Context, again <-chan struct{}) {
 		l.Log.Warn("fuse.mount is not heeded on a node without the keys: 'strake mount DIR --server URL' mounts the files there", "mount", c.Mount)
 		return
 	}
-	own := client.Dial("", "", l.Dir.Path)
 	a := Attachment{
 		Server: l.member.Name(), Several: func() bool { return true }, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Within: true,
 	}
 	for said := ""; ; {
-		near, there, apart, err := Nearest(ctx, l.Dir.Path, c.Volume)
-		a.Volume, a.Shown = there, c.Volume
-		a.Dial = func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			if apart {
-				return DialHome(ctx, near, readOnly)
-			}
-			return own.Upgrade(ctx, SessionPath(readOnly), api.SessionProtocol)
-		}
+		route, err := FindRoute(ctx, l.Dir.Path, c.Volume)
 		if err == nil {
+			a.Dial = route.Dial
 			err = Attach(ctx, again, a, func(bool) { l.Log.Info("the files are mounted", "dir", c.Mount) })
 		} else if ctx.Err() != nil {
 			return

@@ -99,10 +99,24 @@ func (r *replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.E
 	if err != nil {
 		return api.Empty{}, err
 	}
-	if v, err := r.n.volumes.get(req.Volume); err == nil && !req.Undo {
-		v.local.FrozenWith(frozenWith(req.As))
+	to, moves := movingTo(req.As)
+	if !moves || req.Undo {
+		return api.Empty{}, o.Freeze(ctx, req.As, req.Undo)
 	}
-	return api.Empty{}, o.Freeze(ctx, req.As, req.Undo)
+	v, err := r.n.volumes.get(req.Volume)
+	if err != nil {
+		return api.Empty{}, err
+	}
+	return api.Empty{}, r.n.halt(ctx, v, to, func() error {
+		if !v.local.Frozen() {
+			v.local.FrozenWith(errMovesNow)
+		}
+		err := o.Freeze(ctx, req.As, false)
+		if !v.local.Frozen() {
+			v.local.FrozenWith(nil)
+		}
+		return err
+	})
 }
 
 func (r *replicas) forgetStandby(ctx context.Context, req api.ReplicaForget) (api.Empty, error) {

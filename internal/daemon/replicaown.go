@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/api"
@@ -25,12 +26,19 @@ const (
 // movingAs begins what a source calls the replica that is going to take its place in another group.
 const movingAs = "moving-to-group-"
 
+// movingTo is the group of such a replica; ok is false for any other.
+func movingTo(as string) (group uint32, ok bool) {
+	rest, ok := strings.CutPrefix(as, movingAs)
+	n, err := strconv.ParseUint(rest, 10, 32)
+	return uint32(n), ok && err == nil
+}
+
 // errMovesNow refuses changes during the last step of a move. Doors tell their clients to try again.
 var errMovesNow = fsapi.Errorf(fsapi.Closed, "this volume is moving to another group: try again in some seconds")
 
 // frozenWith is the error with which a volume refuses changes that is frozen for a replica; nil: the usual one.
 func frozenWith(as string) error {
-	if strings.HasPrefix(as, movingAs) {
+	if _, moves := movingTo(as); moves {
 		return errMovesNow
 	}
 	return nil

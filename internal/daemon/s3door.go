@@ -82,7 +82,7 @@ func (n *bucketHome) hooks() (map[string]s3.Hook, error) {
 // otherVolumes are the names of all volumes but the default one.
 func (n *bucketHome) otherVolumes() (names []string) {
 	for _, v := range n.volumes.all() {
-		if name := v.name(); name != "" && name != n.Config.Volume.Name {
+		if name := v.name(); name != "" && name != n.Config.Volume.Name && !n.moving.comes(name) {
 			names = append(names, name)
 		}
 	}

@@ -185,7 +185,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	if err := s.openDoors(ctx); err != nil {
 		return err
 	}
-	s.warnOfExports(ctx)
+	s.n.run(s.n.ctx, "look at exports", func(ctx context.Context) error { s.warnOfExports(ctx); return nil }) // it waits for mounts to come back
 	s.ready.Store(true)
 	if err := s.startNotices(ctx); err != nil {
 		return err

@@ -55,7 +55,10 @@ func (vs *volumes) forSession(name string) (session.Volume, error) {
 
 // forSessionOf is the same by number.
 func (vs *volumes) forSessionOf(id fsapi.VolumeID) (session.Volume, error) {
-	v := vs.byID(id)
+	l, v := vs.keeper(id)
+	if l != nil { // the next attempt goes there
+		return session.Volume{}, errMovesNow
+	}
 	if v == nil {
 		return session.Volume{}, fsapi.Errorf(fsapi.NotExist, "the volume that was mounted was deleted")
 	}
@@ -102,6 +105,14 @@ func (vs *volumes) settle(ctx context.Context) {
 	if srv := vs.n.sessions.Load(); srv != nil {
 		srv.Settle(ctx)
 	}
+}
+
+// dismiss ends the sessions of a volume that is removed.
+func (vs *volumes) dismiss(ctx context.Context, v *volume) error {
+	if srv := vs.n.sessions.Load(); srv != nil {
+		return srv.Forget(ctx, v.id)
+	}
+	return nil
 }
 
 // sessionDoor is the door of clients that have a volume mounted by `strake mount --server`. They come through the REST
@@ -223,15 +234,15 @@ func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, err
 }
 
 // refuseConnected protects a volume that clients have mounted (fsapi.Busy).
-func (s *server) refuseConnected(volume string) error {
+func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	srv := s.n.sessions.Load()
-	if srv == nil {
-		return nil
+	v, err := s.n.volumes.get(volume)
+	if srv == nil || err != nil || v.local.Moving() {
+		return nil //nolint:nilerr // its clients are in another group, if there is such a volume
 	}
-	for _, c := range srv.List() {
-		if c.Volume == volume {
-			return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, 'strake lock free %s' ends its session", volume, c.Dir, c.Host, c.Host)
-		}
+	if list := srv.Users(ctx, v.id); len(list) > 0 {
+		c := &list[0]
+		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, 'strake lock free %s' ends its session", volume, c.Dir, c.Host, c.Host)
 	}
 	return nil
 }

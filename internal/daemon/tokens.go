@@ -83,7 +83,9 @@ func (t *tokens) Grant(ctx context.Context, token string) (g rest.Grant, err err
 
 // within refuses a volume that a token is not for.
 func (t *tokens) within(rec *tokenRecord, volume string) error {
-	if id, err := t.n.volumes.Number(volume); err == nil && slices.Contains(rec.Volumes, id) {
+	id, err := t.n.volumes.Number(volume)
+	numbers := &t.n.volumes.numbers
+	if err == nil && slices.ContainsFunc(rec.Volumes, func(own fsapi.VolumeID) bool { return numbers.now(own) == numbers.now(id) }) {
 		return nil
 	}
 	names := t.names(rec)

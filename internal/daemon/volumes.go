@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -48,6 +47,7 @@ type volumes struct {
 	ids  map[fsapi.VolumeID]*volume // the same by number; guarded by mu
 	// returning says that clients on other machines may have had files open when the last server ended.
 	returning bool
+	numbers   renumbered
 }
 
 // reclaimed says that clients have brought back what they had before a restart.
@@ -57,25 +57,6 @@ func (vs *volumes) reclaimed() error {
 		errs = append(errs, v.local.EndReclaim())
 	}
 	return errors.Join(errs...)
-}
-
-// Volume is of rest.Volumes. After a restart it waits until clients on other machines have brought back what they
-// had: nobody may see a file without what was written to it.
-func (vs *volumes) Volume(name string) (vfs.FS, string, error) {
-	if srv := vs.n.sessions.Load(); srv != nil {
-		<-srv.Ready()
-	}
-	if l := cmp.Or(vs.n.links.named(name), vs.n.links.leavingAs(name)); l != nil {
-		return l.served, name, nil
-	}
-	v, err := vs.get(name)
-	if err != nil {
-		return nil, "", err
-	}
-	if name == "" {
-		name = vs.n.Config.Volume.Name
-	}
-	return v.served, name, nil
 }
 
 func (vs *volumes) get(name string) (*volume, error) {
@@ -129,6 +110,12 @@ func (vs *volumes) take(name string) {
 		delete(vs.ids, v.id)
 		v.called.Store(nil)
 	}
+}
+
+func (vs *volumes) count() int {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	return len(vs.open)
 }
 
 func (vs *volumes) all() []*volume {
@@ -314,7 +301,7 @@ func (vs *volumes) delete(ctx context.Context, name string) error {
 	if err := vs.n.meta.MayDeleteVolume(ctx, v.id); err != nil {
 		return err
 	}
-	if err := vs.n.sites.forget(ctx, v); err != nil {
+	if err := errors.Join(vs.n.sites.forget(ctx, v), vs.dismiss(ctx, v)); err != nil {
 		return err
 	}
 	vs.take(name)

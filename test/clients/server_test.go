@@ -42,13 +42,20 @@ type rig struct {
 func serve(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{Net: vm.New(t), t: t, strake: program.Path(t)}
-	dir := t.TempDir()
-	cfg := filepath.Join(dir, "strake.toml")
+	r.data = filepath.Join(t.TempDir(), "data")
+	r.start(r.data, configuration)
+	return r
+}
+
+// start starts a server on a data directory.
+func (r *rig) start(data, configuration string) {
+	t := r.t
+	t.Helper()
+	cfg := filepath.Join(t.TempDir(), "strake.toml")
 	if err := os.WriteFile(cfg, []byte(configuration), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.data = filepath.Join(dir, "data")
-	server := r.Command(r.strake, "serve", "--data", r.data, "--config", cfg)
+	server := r.Command(r.strake, "serve", "--data", data, "--config", cfg)
 	server.Stderr = os.Stderr
 	out, err := server.StdoutPipe()
 	if err == nil {
@@ -65,9 +72,8 @@ func serve(t *testing.T) *rig {
 	})
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if strings.HasPrefix(lines.Text(), "ready") {
-			return r
+			return
 		}
 	}
 	t.Fatal("the server does not start")
-	return nil
 }

@@ -72,13 +72,20 @@ func TestVolumesOfGroups(t *testing.T) {
 	byNode.check(home.run("cat", "/near", "--volume", "far"))
 	byServer.check(home.run("cat", "/far", "--volume", "far"))
 
-	t.Log("a volume of the first group moves to the other")
+	t.Log("a volume of the first group moves to the other and back, while it is mounted")
 	home.run("volume", "create", "moved", "--group", "0")
 	home.run("put", file, "/file", "--volume", "moved")
-	home.run("volume", "move", "moved", "--group", "1", "--wait")
-	for _, m := range all {
-		m.same("moved", "/file", file)
+	byNode = newAppender(t, filepath.Join(near.mountOn("moved"), "near"))
+	for _, group := range []string{"1", "0"} {
+		home.run("volume", "move", "moved", "--group", group, "--wait")
+		byNode.reach(byNode.done() + 20)
+		for _, m := range all {
+			m.same("moved", "/file", file)
+		}
 	}
+	t.Logf("its longest pause was %v", time.Duration(byNode.longest.Load()))
+	byNode.end()
+	byNode.check(home.run("cat", "/near", "--volume", "moved"))
 	if out := home.run("volume", "list"); !strings.Contains(out, "far") {
 		t.Errorf("the volumes are\n%s", out)
 	}

@@ -136,7 +136,7 @@ func (r *rig) writeAt(volume, token string, at int, text string) error {
 	return nil
 }
 
-// TestMove moves a volume to another group, and on to a third, while all doors write to it.
+// TestMove moves a volume to another group, on to a third, and back to the first, while all doors write to it.
 func TestMove(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -149,14 +149,17 @@ func TestMove(t *testing.T) {
 	ino := r.run("info", "/kept", "--volume", "v")
 	w := r.write("v")
 	w.more(50)
-	for _, group := range []int{1, 2} {
+	for _, group := range []int{1, 2, 0} {
 		r.run("volume", "move", "v", "--group", fmt.Sprint(group), "--without-history", "--wait")
 		w.more(50)
-		if after := r.volume("v"); after.Group != group || after.ID != before.ID || after.Moving != nil {
+		if after := r.volume("v"); after.Group != group || group != 0 && after.ID != before.ID || after.Moving != nil {
 			t.Errorf("the volume was %+v, and is %+v", before, after)
 		}
 	}
 	w.end()
+	if out := r.run("--json", "volume", "list"); strings.Count(out, `"name"`) != 2 {
+		t.Errorf("the volumes are\n%s", out)
+	}
 	if out := r.run("snapshot", "list", "--volume", "v"); strings.Contains(out, "replica-") || strings.Contains(out, "before-") {
 		t.Errorf("the move left snapshots:\n%s", out)
 	}
@@ -178,8 +181,16 @@ func TestMoveKilled(t *testing.T) {
 	r := newRig(t)
 	r.run("volume", "create", "v", "--group", "0")
 	w := r.write("v")
-	w.more(50)
-	r.run("volume", "move", "v", "--group", "1", "--without-history")
+	for _, group := range []int{1, 0} {
+		w.more(50)
+		r.moveKilled("v", group)
+	}
+	w.end()
+}
+
+// moveKilled moves a volume from or to group 1, while both servers are killed in turn.
+func (r *rig) moveKilled(name string, group int) {
+	r.run("volume", "move", name, "--group", fmt.Sprint(group), "--without-history")
 	for kills := range 4 {
 		time.Sleep(time.Duration(kills) * 200 * time.Millisecond)
 		if kills%2 == 0 {
@@ -190,12 +201,27 @@ func TestMoveKilled(t *testing.T) {
 			r.startGroup()
 		}
 	}
-	for r.volume("v").Moving != nil {
-		time.Sleep(50 * time.Millisecond)
+	if v := r.moved(name); v.Group != group {
+		r.Errorf("the volume is %+v", v)
 	}
-	w.end()
-	if v := r.volume("v"); v.Group != 1 {
-		t.Errorf("the volume is %+v", v)
+}
+
+// moved waits until a volume does not move any more.
+func (r *rig) moved(name string) volume {
+	r.Helper()
+	return r.until(name, func(v volume) bool { return v.Moving == nil })
+}
+
+func (r *rig) until(name string, is func(volume) bool) volume {
+	r.Helper()
+	for end := time.Now().Add(3 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		v := r.volume(name)
+		if is(v) {
+			return v
+		}
+		if time.Now().After(end) {
+			r.Fatalf("the volume stays in group %d: %+v", v.Group, v.Moving)
+		}
 	}
 }
 
@@ -208,7 +234,7 @@ func TestMoveRefused(t *testing.T) {
 	for _, x := range []struct{ command, says string }{
 		{"volume move main --group 1", "default volume"},
 		{"volume move v --group 0", "already"},
-		{"volume move far --group 0", "copy the files"},
+		{"volume move far --group 1", "already"},
 		{"volume move v --group 7", "no group 7"},
 		{"volume move v", "--group N"},
 		{"volume move v --cancel", "not moving"},
@@ -239,9 +265,7 @@ func TestMoveRefused(t *testing.T) {
 	}
 	r.run("volume", "move", name, "--cancel")
 	r.startGroup()
-	for r.volume(name).Moving != nil {
-		time.Sleep(50 * time.Millisecond)
-	}
+	r.moved(name)
 	if got, err := r.ways(name)["rest"].get("during"); err != nil || got != "it" || r.volume(name).Group != 0 {
 		t.Errorf("the volume stayed, and has %q, %v", got, err)
 	}

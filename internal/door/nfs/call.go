@@ -143,7 +143,7 @@ func (c *call) find(filehandle []byte) (*target, error) {
 	}
 	fs, err := c.d.o.Volumes.Numbered(h.volume)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Stale, "volume %d is gone", h.volume)
+		return nil, stale(err)
 	}
 	a, err := fs.Getattr(c, h.ino)
 	if err == nil && a.Nlink == 0 {

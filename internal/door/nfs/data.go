@@ -14,7 +14,7 @@ func (c *call) open(t *target, a *fsapi.Attr, write bool) (*openFile, error) {
 	if a.Type != fsapi.TypeRegular {
 		return nil, fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file", a.Ino)
 	}
-	return c.d.files.take(inode{t.volume, a.Ino}, write, t.who, func() (vfs.File, error) {
+	return c.d.files.take(t.fs, inode{t.volume, a.Ino}, write, t.who, func() (vfs.File, error) {
 		flags := vfs.OpenRead
 		if write {
 			flags = vfs.OpenWrite

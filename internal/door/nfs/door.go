@@ -47,7 +47,7 @@ type Door struct {
 	verf    atomic.Uint64 // of writes: changes when some were lost
 
 	mu    sync.Mutex
-	roots map[fsapi.VolumeID]vfs.Dir // for making names durable; guarded by mu
+	roots map[fsapi.VolumeID]root // for making names durable; guarded by mu
 }
 
 // New makes a door: fsapi.Invalid for exports that cannot be, fsapi.IO where Past cannot be read. Close ends it.
@@ -60,7 +60,7 @@ func New(o Options) (*Door, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Door{o: o, exports: exports, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]vfs.Dir{}}
+	d := &Door{o: o, exports: exports, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]root{}}
 	var b [nfs3.VerfSize]byte
 	_, _ = rand.Read(b[:]) // it cannot fail
 	d.verf.Store(binary.BigEndian.Uint64(b[:]))
@@ -126,18 +126,30 @@ func (d *Door) resolve(ctx context.Context, r *oncrpc.Request, filehandle []byte
 // errBadHandle is for what the server did not make.
 var errBadHandle = fsapi.Errorf(fsapi.BadHandle, "not a handle of this server")
 
+// root is the open root directory of a volume.
+type root struct {
+	vfs.Dir
+	in vfs.FS // a volume has another one after it has moved
+}
+
 // settle makes durable what was done to names and attributes of a volume (N1).
 func (d *Door) settle(ctx context.Context, volume fsapi.VolumeID, fs vfs.FS) error {
 	d.mu.Lock()
-	root := d.roots[volume]
-	if root == nil {
-		var err error
-		if root, err = fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno); err != nil {
-			d.mu.Unlock()
-			return err
-		}
-		d.roots[volume] = root
+	r := d.roots[volume]
+	d.mu.Unlock()
+	if r.in == fs {
+		return r.Sync(ctx)
+	}
+	dir, err := fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno) // it may wait for another group: other volumes must not
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	if d.roots[volume].in == fs { // another call was faster
+		defer func() { _ = dir.Close() }()
+	} else {
+		d.roots[volume] = root{dir, fs} // the one before ends with its FS
 	}
 	d.mu.Unlock()
-	return root.Sync(ctx)
+	return dir.Sync(ctx)
 }

@@ -27,6 +27,7 @@ type inode struct {
 // openFile is a file between OPENs that NFS does not have.
 type openFile struct {
 	vfs.File
+	in    vfs.FS // a volume has another one after it has moved
 	inode inode
 	write bool
 	who   fsapi.Cred  // it was opened for
@@ -55,9 +56,9 @@ func newFiles(lost func(error)) *files {
 
 // findLocked is a file that was opened by the same user for the same; nil: there is none.
 // REQUIRES fs.mu.
-func (fs *files) findLocked(n inode, write bool, who *fsapi.Cred) *openFile {
+func (fs *files) findLocked(in vfs.FS, n inode, write bool, who *fsapi.Cred) *openFile {
 	for _, f := range fs.open[n] {
-		if f.write == write && f.who.Uid == who.Uid && f.who.Gid == who.Gid && slices.Equal(f.who.Groups, who.Groups) {
+		if f.in == in && f.write == write && f.who.Uid == who.Uid && f.who.Gid == who.Gid && slices.Equal(f.who.Groups, who.Groups) {
 			f.users++
 			return f
 		}
@@ -66,9 +67,9 @@ func (fs *files) findLocked(n inode, write bool, who *fsapi.Cred) *openFile {
 }
 
 // take is an open file; put gives it back.
-func (fs *files) take(n inode, write bool, who *fsapi.Cred, open func() (vfs.File, error)) (*openFile, error) {
+func (fs *files) take(in vfs.FS, n inode, write bool, who *fsapi.Cred, open func() (vfs.File, error)) (*openFile, error) {
 	fs.mu.Lock()
-	f := fs.findLocked(n, write, who)
+	f := fs.findLocked(in, n, write, who)
 	fs.mu.Unlock()
 	if f != nil {
 		return f, nil
@@ -79,11 +80,11 @@ func (fs *files) take(n inode, write bool, who *fsapi.Cred, open func() (vfs.Fil
 	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f = fs.findLocked(n, write, who); f != nil { // another call was faster
+	if f = fs.findLocked(in, n, write, who); f != nil { // another call was faster
 		_ = file.Close()
 		return f, nil
 	}
-	f = &openFile{File: file, inode: n, write: write, who: *who, users: 1}
+	f = &openFile{File: file, in: in, inode: n, write: write, who: *who, users: 1}
 	fs.open[n] = append(fs.open[n], f)
 	fs.count++
 	return f, nil
@@ -139,7 +140,7 @@ func (fs *files) sync(ctx context.Context, f *openFile) error {
 		// It may be of the past: what could not be stored was kept, and may be durable now.
 		err = f.Sync(ctx, false)
 	}
-	if errors.Is(err, fsapi.Lost) {
+	if errors.Is(err, fsapi.Lost) || errors.Is(err, fsapi.Closed) { // or the volume has moved: nobody can say any more
 		fs.lost(err)
 		return nil
 	}

@@ -122,7 +122,7 @@ func (b *back) file(f *file) {
 	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Ticket: f.ticket}, nil)
 	if err != nil && b.broken() == nil {
 		err = fsapi.Wrap(fsapi.Stale, err, "open a file again after a restart of the server")
-		f.gone.Store(&err)
+		f.gone.CompareAndSwap(nil, &err)
 	}
 }
 

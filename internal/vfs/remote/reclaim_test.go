@@ -49,3 +49,13 @@ func TestVolumeRenamedMeanwhile(t *testing.T) {
 		t.Errorf("%d bytes, %v", got.Size, err)
 	}
 }
+
+// TestVolumeRenamedSessionLost: so does one that has lost its session.
+func TestVolumeRenamedSessionLost(t *testing.T) {
+	r := newRig(t)
+	fs := r.client(nil)
+	r.renamed = true
+	r.server.Disconnect("here")
+	_, err := fs.Statfs(t.Context(), fsapi.RootIno)
+	r.ok(err)
+}

@@ -34,6 +34,7 @@ type rig struct {
 	vol    meta.Volume
 
 	records records
+	key     string // of the next server
 	// confirm is session.Options.Confirm of the next server.
 	confirm func() func(context.Context) error
 	renamed bool            // the volume has another name since the last start
@@ -121,7 +122,7 @@ func (r *rig) start() {
 		Numbered: func(id fsapi.VolumeID) (session.Volume, error) {
 			return session.Volume{ID: id, Name: "renamed", FS: local, Local: local}, nil
 		},
-		Records: &r.records, Key: []byte("key"), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
+		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
 		Has: func(_ context.Context, _ fsapi.SegmentID, drives []fsapi.DriveID) bool {
 			return slices.Contains(drives, r.drive.Info().ID)
 		},

@@ -68,7 +68,7 @@ type Records interface {
 
 // Options of New. All but Clock and Log must be set.
 type Options struct {
-	// Volume finds a volume; "" is the default one. It does not wait for Ready.
+	// Volume finds a volume; "" is the default one. It does not wait for Admit.
 	Volume func(name string) (Volume, error)
 	// Numbered is the same by Volume.ID, for clients that come back: another volume may have the name by now. nil: none has.
 	Numbered func(id fsapi.VolumeID) (Volume, error)
@@ -163,10 +163,6 @@ func (srv *Server) Begin() {
 	srv.restart.since = srv.o.Clock.Now()
 	srv.running.Go(srv.mind)
 }
-
-// Ready is closed when clients have brought back what they had before a restart: until then
-// nobody else may see the volumes.
-func (srv *Server) Ready() <-chan struct{} { return srv.restart.over }
 
 // mind ends what is due, until Close.
 func (srv *Server) mind() {
