@@ -100,7 +100,7 @@ func ordinary(clients int) clusterOptions {
 // loadFigures: what more clients mean for the home.
 func loadFigures(t *testing.T) {
 	fmt.Print("| clients | operations a second | on average | at worst | log rounds each | bytes each | processor each |\n|---|---|---|---|---|---|---|\n")
-	for _, n := range []int{30, 300, 1000} {
+	for _, n := range []int{30, 300, 1000, 3000} {
 		o := ordinary(n)
 		o.lasts, o.think = 10*time.Second, 10*time.Second
 		out, _, err := live(t, o, events[:1])

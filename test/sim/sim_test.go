@@ -47,7 +47,7 @@ func TestDays(t *testing.T) {
 				}
 			}
 			if err != nil {
-				t.Errorf("%v\n\nagain: go test ./test/sim -run '^TestDays$' -seed %d\nand if it is not always the same: tools/scale days %d %d", err, seed, seed, seed)
+				t.Errorf("%v\n\nagain: go test ./test/sim -run '^TestDays$' -seed %d\nand if it is not always the same: tools/scale seeds %d %d", err, seed, seed, seed)
 			}
 		})
 	}

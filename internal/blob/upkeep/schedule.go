@@ -19,6 +19,7 @@ import (
 const (
 	watchTick  = 10 * time.Second // between looks at what is due
 	watchAgain = 10 * time.Minute // before a job that failed for a drive is started again
+	watchEmpty = 24 * time.Hour   // at most between looks whether a drive holds something after all
 )
 
 // timetable is when jobs were last started by themselves and since when drives
@@ -78,12 +79,15 @@ type watch struct {
 	table timetable
 	wants map[fsapi.DriveID]drive.State // drives that need a job
 	tried map[fsapi.DriveID]time.Time   // when one was last started
+	// empty is how long to wait for drives that held nothing. Only a write that was under way can change that, and each look
+	// reads the records of all segments.
+	empty map[fsapi.DriveID]time.Duration
 }
 
 func newWatch() *watch {
 	return &watch{
 		kick: make(chan struct{}, 1), news: make(map[fsapi.DriveID]drive.State),
-		wants: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time),
+		wants: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), empty: make(map[fsapi.DriveID]time.Duration),
 	}
 }
 
@@ -230,6 +234,7 @@ func (u *scheduler) heed(ctx context.Context) error {
 func (u *scheduler) heedDrive(ctx context.Context, id fsapi.DriveID, st drive.State) error {
 	w := u.watch
 	delete(w.tried, id)
+	delete(w.empty, id)
 	_, away := w.table.Away[id.String()]
 	if st == drive.Offline != away {
 		delete(w.table.Away, id.String())
@@ -294,7 +299,7 @@ func (u *scheduler) mind(ctx context.Context) error {
 			age := now.Sub(time.UnixMilli(w.table.Away[id.String()]))
 			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.Successor(id) != 0 // a person said that it does not come back
 		}
-		if last, ok := w.tried[id]; !ready || ok && now.Sub(last) >= 0 && now.Sub(last) < watchAgain {
+		if last, ok := w.tried[id]; !ready || ok && now.Sub(last) >= 0 && now.Sub(last) < max(watchAgain, w.empty[id]) {
 			continue
 		}
 		w.tried[id] = now
@@ -355,10 +360,13 @@ func (u *scheduler) startFor(ctx context.Context, kinds map[fsapi.DriveID]string
 	}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(args)) {
-		if held[id] || kinds[id] == JobReplace {
-			_, err := u.Runner.Start(ctx, kinds[id], args[id], false)
-			errs = append(errs, err)
+		if !held[id] && kinds[id] != JobReplace {
+			u.watch.empty[id] = min(max(4*u.watch.empty[id], watchAgain), watchEmpty)
+			continue
 		}
+		delete(u.watch.empty, id)
+		_, err := u.Runner.Start(ctx, kinds[id], args[id], false)
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }

@@ -170,10 +170,13 @@ func (e *events) dirs() (d dirs) {
 	return d
 }
 
-// gathering is for how long changes wait for others that the client knows nothing of. Each change is told to all
-// clients: with thousands of them a message for each would be most of what the server does. What the client asks for
-// meanwhile is answered after them.
-const gathering = 50 * time.Millisecond
+// gathering is for how long changes wait for others that the client knows nothing of. Each change is told to all clients of its
+// volume: with thousands of them a message for each would be most of what the server does. So they get about a thousand messages a
+// second together, and none waits for longer than its kernel believes what it knows. What the client asks for meanwhile is answered
+// after them.
+func (e *events) gathering() time.Duration {
+	return min(max(time.Duration(e.s.place.sessions.Load())*time.Millisecond, 50*time.Millisecond), time.Second)
+}
 
 // run sends changes until the session ends.
 func (e *events) run() {
@@ -187,7 +190,7 @@ func (e *events) run() {
 			case <-e.s.ctx.Done():
 				return
 			case <-e.more:
-			case <-e.s.srv.o.Clock.After(gathering):
+			case <-e.s.srv.o.Clock.After(e.gathering()):
 			}
 		}
 		e.flush(false, dirs{})
