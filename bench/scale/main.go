@@ -28,6 +28,7 @@ type options struct {
 	strake    string // binary; built if empty
 	sizes     sizes  // files, or volumes
 	volumes   bool   // grow the number of volumes, not that of files
+	groups    int    // of a cluster of three nodes; 0: one server
 	directory int    // most files in one directory
 	bytes     int    // of content in each file
 	samples   int    // operations of a step that is no walk over everything
@@ -63,6 +64,7 @@ func main() {
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
 	flag.Var(&o.sizes, "files", "numbers of files at which to measure")
 	volumes := flag.String("volumes", "", "grow volumes instead of files: their numbers at which to measure, as 1e3,1e4")
+	flag.IntVar(&o.groups, "groups", 0, "with -volumes: measure a cluster of three nodes with so many groups, the first included")
 	directory := flag.Float64("directory", 1e7, "most files in one directory; more go to directories of 1,000")
 	flag.IntVar(&o.bytes, "bytes", 0, "content of each file, which cannot be compressed")
 	flag.IntVar(&o.samples, "samples", 10_000, "files that steps look at, make, rename or remove")
@@ -83,6 +85,9 @@ func main() {
 			if err := o.sizes.Set(*volumes); err != nil {
 				return err
 			}
+		}
+		if o.groups < 0 || o.groups > 0 && (!o.volumes || o.keep) {
+			return errors.New("-groups takes a number from 1, needs -volumes, and keeps nothing")
 		}
 		return run(ctx, &o)
 	}()
@@ -112,13 +117,15 @@ func run(ctx context.Context, o *options) (err error) {
 		return err
 	}
 	s := newServer(o)
-	if err := s.start(ctx); err != nil {
-		return err
+	steps, begin := fileSteps, s.start
+	if o.groups > 0 {
+		steps, begin = clusterSteps, s.found
+	} else if o.volumes {
+		steps = volumeSteps
 	}
 	defer func() { err = errors.Join(err, s.stop()) }()
-	steps := fileSteps
-	if o.volumes {
-		steps = volumeSteps
+	if err := begin(ctx); err != nil {
+		return err
 	}
 	r := &report{steps: steps}
 	defer func() { r.print(os.Stdout) }() // also what there is when it is broken off

@@ -59,7 +59,7 @@ func (m *measure) take(st step) error {
 	}
 	c := cost{
 		units: units, wall: wall / time.Duration(units),
-		cpu: (m.s.cpu() - before - m.pausedCPU) / time.Duration(units), memory: m.s.memory("VmHWM"),
+		cpu: (m.s.cpu() - before - m.pausedCPU) / time.Duration(units), memory: m.s.memory(),
 	}
 	m.size.costs[st.name] = c
 	fmt.Fprintf(os.Stderr, "%12d %-16s %9d × %10v, cpu %10v, %5.0f MiB\n", m.n, st.name, units, rounded(c.wall), rounded(c.cpu), c.memory/(1<<20))

@@ -8,8 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -19,11 +17,12 @@ import (
 // startTime bounds a start.
 const startTime = 30 * time.Minute
 
-// server is the strake that is measured: its default volume is mounted.
+// server is the strake that is measured: one whose default volume is mounted, or the nodes of a cluster.
 type server struct {
 	o      *options
 	client *client.Client
 	cmd    *exec.Cmd
+	nodes  []*node // nil: it is no cluster
 	said   bytes.Buffer
 	exited chan error
 	ended  time.Duration // computed by servers that have ended
@@ -75,9 +74,9 @@ func (s *server) start(ctx context.Context) error {
 // stop ends the server in order.
 func (s *server) stop() error {
 	if s.cmd == nil {
-		return nil
+		return s.stopNodes()
 	}
-	s.peak = s.memory("VmHWM")
+	s.peak = s.memory()
 	err := s.cmd.Process.Signal(syscall.SIGTERM)
 	return errors.Join(err, s.wait())
 }
@@ -101,62 +100,51 @@ func (s *server) wait() error {
 	return nil
 }
 
-func (s *server) proc(file string) string {
-	if s.cmd == nil {
-		return ""
+// pids are the processes that are measured.
+func (s *server) pids() (list []int) {
+	if s.cmd != nil {
+		return []int{s.cmd.Process.Pid}
 	}
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", s.cmd.Process.Pid, file)) // it may have ended
-	return string(b)
+	for _, n := range s.nodes {
+		list = append(list, n.pids()...)
+	}
+	return list
 }
 
-// cpu is the time that the servers have computed (proc(5), stat).
-func (s *server) cpu() time.Duration {
-	_, stat, _ := strings.Cut(s.proc("stat"), ") ")
-	f := strings.Fields(stat)
-	const utime, stime = 11, 12 // fields from the one after the name
-	const tick = 10 * time.Millisecond
-	if len(f) <= stime {
-		return s.ended
-	}
-	u, _ := strconv.Atoi(f[utime])
-	k, _ := strconv.Atoi(f[stime])
-	return s.ended + time.Duration(u+k)*tick
-}
+// cpu is the time that the servers have computed.
+func (s *server) cpu() time.Duration { return s.ended + computed(s.pids()) }
 
-// memory is a line of /proc/PID/status, in bytes: VmRSS, or VmHWM, the most since forget.
-func (s *server) memory(field string) float64 {
-	if s.cmd == nil {
-		return s.peak
+// memory is the most that the server had since forget, in bytes: of a cluster, what the processes of one node had.
+func (s *server) memory() (most float64) {
+	if s.cmd != nil {
+		return peak(s.pids())
 	}
-	for line := range strings.Lines(s.proc("status")) {
-		if v, ok := strings.CutPrefix(line, field+":"); ok {
-			kb, _ := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(v), " kB"), 64)
-			return kb * 1024
-		}
+	for _, n := range s.nodes {
+		most = max(most, peak(n.pids()))
 	}
-	return 0
+	return max(most, s.peak)
 }
 
 // forget lets VmHWM begin anew (proc(5), clear_refs).
-func (s *server) forget() error {
-	if s.cmd == nil {
-		return nil
+func (s *server) forget() (err error) {
+	for _, pid := range s.pids() {
+		err = errors.Join(err, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0))
 	}
-	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", s.cmd.Process.Pid), []byte("5"), 0)
+	return err
 }
 
 // rest waits until the server has nothing to do: what follows from a piece of
 // work, as compaction of tables and copies of the metadata, belongs to its cost.
 func (s *server) rest(ctx context.Context, most time.Duration) error {
 	const look = 250 * time.Millisecond
-	for begun, quiet := time.Now(), 0; s.cmd != nil && quiet < 4 && time.Since(begun) < most; {
+	for begun, quiet := time.Now(), 0; len(s.pids()) > 0 && quiet < 4 && time.Since(begun) < most; {
 		before := s.cpu()
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(look):
 		}
-		if quiet++; s.cpu()-before > look/10 {
+		if quiet++; s.cpu()-before > look/10*time.Duration(max(len(s.nodes), 1)) {
 			quiet = 0
 		}
 	}
