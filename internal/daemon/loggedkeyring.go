@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/kv"
@@ -49,7 +50,7 @@ func openLoggedKeyring(ctx context.Context, n *node.Node, e kv.Engine) (*loggedK
 		return nil, err
 	}
 	k := &loggedKeyring{FS: n.FS, ctx: context.WithoutCancel(ctx), path: n.Dir.Keyring(), records: m}
-	logged, _, err := k.load(ctx)
+	logged, err := k.load(ctx)
 	there, rerr := readFile(n.FS, k.path)
 	switch {
 	case errors.Is(err, fsapi.NotExist) && rerr == nil: // the first time
@@ -75,30 +76,38 @@ func partSetting(hash string, i int) string {
 	return fmt.Sprintf("%s.%s.%d", keyringSetting, hash[:16], i)
 }
 
-func (k *loggedKeyring) load(ctx context.Context) (data []byte, h loggedHead, err error) {
+func (k *loggedKeyring) head(ctx context.Context) (h loggedHead, err error) {
 	b, err := k.records.Setting(ctx, keyringSetting)
 	if err != nil {
-		return nil, h, err
+		return h, err
 	}
 	if err := json.Unmarshal(b, &h); err != nil || h.Form != 1 || len(h.Hash) != 2*sha256.Size {
-		return nil, h, fsapi.Errorf(fsapi.Corrupt, "the record of the keyring is damaged, or of a newer release")
+		return h, fsapi.Errorf(fsapi.Corrupt, "the record of the keyring is damaged, or of a newer release")
+	}
+	return h, nil
+}
+
+func (k *loggedKeyring) load(ctx context.Context) (data []byte, err error) {
+	h, err := k.head(ctx)
+	if err != nil {
+		return nil, err
 	}
 	for i := range h.Parts {
 		part, err := k.records.Setting(ctx, partSetting(h.Hash, i))
 		if err != nil {
-			return nil, h, fsapi.Wrap(fsapi.Corrupt, err, "read the keyring")
+			return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the keyring")
 		}
 		data = append(data, part...)
 	}
 	if sum := sha256.Sum256(data); hex.EncodeToString(sum[:]) != h.Hash {
-		return nil, h, fsapi.Errorf(fsapi.Corrupt, "the keyring in the metadata is damaged")
+		return nil, fsapi.Errorf(fsapi.Corrupt, "the keyring in the metadata is damaged")
 	}
-	return data, h, nil
+	return data, nil
 }
 
-// save makes data the keyring: the head comes last, and the old parts go after it.
+// save makes data the keyring, in one step.
 func (k *loggedKeyring) save(data []byte) error {
-	_, old, err := k.load(k.ctx)
+	old, err := k.head(k.ctx)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
@@ -107,21 +116,18 @@ func (k *loggedKeyring) save(data []byte) error {
 	if h.Hash == old.Hash {
 		return nil
 	}
-	for ; len(data) > 0; h.Parts++ {
-		part := data[:min(len(data), keyringPart)]
-		if err := k.records.PutSetting(k.ctx, partSetting(h.Hash, h.Parts), part); err != nil {
-			return err
-		}
-		data = data[len(part):]
+	settings := map[string][]byte{}
+	for i := range old.Parts {
+		settings[partSetting(old.Hash, i)] = nil
 	}
-	b, err := json.Marshal(&h)
-	if err == nil {
-		err = k.records.PutSetting(k.ctx, keyringSetting, b)
+	for part := range slices.Chunk(data, keyringPart) {
+		settings[partSetting(h.Hash, h.Parts)] = part
+		h.Parts++
 	}
-	for i := 0; i < old.Parts && err == nil; i++ {
-		err = k.records.DeleteSetting(k.ctx, partSetting(old.Hash, i))
+	if settings[keyringSetting], err = json.Marshal(&h); err != nil {
+		return err
 	}
-	return err
+	return k.records.ChangeSettings(k.ctx, settings)
 }
 
 // Rename implements osfs.FS.

@@ -123,6 +123,9 @@ func (r *replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 // make makes an empty volume whose chunks have the ids that they have at the source.
 func (r *replicas) make(ctx context.Context, name string, d *replica.Description) (*volume, error) {
 	n := r.n
+	if err := n.volumes.roomForKeys(ctx); err != nil {
+		return nil, err
+	}
 	p := policy.Policy{}.Or(n.drives.defaults())
 	rec, err := n.meta.CreateVolumeFor(ctx, meta.Volume{Name: name, Encrypted: d.Cipher != fsapi.CipherNone, Policy: p}, uint32(os.Geteuid()), uint32(os.Getegid()))
 	if err != nil {

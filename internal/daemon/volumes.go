@@ -48,6 +48,7 @@ type volumes struct {
 	// returning says that clients on other machines may have had files open when the last server ended.
 	returning bool
 	numbers   renumbered
+	pruning   sync.Mutex // held while keys of deleted volumes are dropped
 }
 
 // reclaimed says that clients have brought back what they had before a restart.
@@ -153,7 +154,13 @@ func (n *Home) openVolumes(ctx context.Context, mode node.Mode) error {
 			continue
 		}
 		if n.follow == nil {
-			if err := n.volumes.finishCreate(ctx, rec, n.Config.Volume.Cipher); err != nil {
+			err := n.volumes.finishCreate(ctx, rec, n.Config.Volume.Cipher)
+			if errors.As(err, &keyless{}) && n.Keys.Full() { // who asked for it got this error
+				if err = n.meta.DeleteVolume(ctx, rec.ID); err == nil {
+					continue
+				}
+			}
+			if err != nil {
 				return errors.Join(err, starts.Wait())
 			}
 		}
@@ -187,6 +194,9 @@ func (vs *volumes) create(ctx context.Context, name, cipher, policyText string, 
 	if err := vs.n.drives.possible(p, whole); err != nil {
 		return err
 	}
+	if err := vs.roomForKeys(ctx); err != nil {
+		return err
+	}
 	// The root directory belongs to who makes the store, who could write nothing into
 	// it otherwise.
 	rec, err := vs.n.meta.CreateVolumeFor(ctx,
@@ -195,43 +205,17 @@ func (vs *volumes) create(ctx context.Context, name, cipher, policyText string, 
 	if err != nil {
 		return err
 	}
+	ctx = context.WithoutCancel(ctx) // who gives up leaves no name that leads nowhere
 	if err := vs.finishCreate(ctx, rec, cipher); err != nil {
-		return err
+		if name == vs.n.Config.Volume.Name { // the next start tries again
+			return err
+		}
+		return errors.Join(err, vs.n.meta.DeleteVolume(ctx, rec.ID))
 	}
 	if err := vs.n.meta.Sync(ctx); err != nil {
 		return err
 	}
 	return vs.start(rec)
-}
-
-// finishCreate gives a volume that has none its keys. Only a volume with
-// nothing in it can have lost its keys to a crash while it was made.
-func (vs *volumes) finishCreate(ctx context.Context, rec meta.Volume, cipher string) error {
-	_, _, err := vs.n.Keys.Current(rec.ID)
-	if !errors.Is(err, fsapi.NotExist) {
-		return err
-	}
-	var u fsapi.Usage
-	err = vs.n.meta.View(ctx, rec.ID, func(tx *meta.Tx) (err error) {
-		u, err = tx.Usage(fsapi.RootIno)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if u.Inodes > 1 {
-		return fsapi.Errorf(fsapi.Corrupt, "the keyring has no keys of volume %s, which holds %d inodes: put the right keyring file back (each drive has a copy at meta/keyring)", rec.Name, u.Inodes)
-	}
-	c := fsapi.CipherNone
-	if rec.Encrypted {
-		if c, err = fsapi.ParseCipher(cipher); err != nil {
-			return err
-		}
-		if c == fsapi.CipherNone {
-			c = fsapi.CipherAES256GCM
-		}
-	}
-	return vs.n.Keys.AddVolume(rec.ID, c)
 }
 
 // start opens a volume's vfs and puts it into the table.
@@ -346,6 +330,9 @@ func (vs *volumes) reclaim(ctx context.Context) error {
 }
 
 func (vs *volumes) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {
+	if err := vs.noteDeleted(ctx, id); err != nil {
+		return err
+	}
 	for ctx.Err() == nil {
 		more, err := vs.n.meta.ReclaimVolume(ctx, id, 1000)
 		if err != nil || !more {

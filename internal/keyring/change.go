@@ -48,15 +48,27 @@ func (k *Keyring) AddVolumeLike(id fsapi.VolumeID, cipher fsapi.Cipher, idKey []
 	})
 }
 
-// RemoveVolume forgets a volume's keys: what is left of its data anywhere can
+// reserve is the room in the file that new volumes leave to further wrappings and versions of keys, in bytes.
+const reserve = 32 << 10
+
+// Full reports whether no volume should be added: the file is nearly as large as it can be.
+func (k *Keyring) Full() bool {
+	k.change.Lock()
+	defer k.change.Unlock()
+	return len(k.file) > maxFile-reserve
+}
+
+// RemoveVolume forgets the keys of volumes, all or none: what is left of their data anywhere can
 // never be read again, except with an older copy of the keyring. The keys in
 // memory are wiped by Close, not here: a reader may still hold them.
-func (k *Keyring) RemoveVolume(id fsapi.VolumeID) error {
+func (k *Keyring) RemoveVolume(ids ...fsapi.VolumeID) error {
 	return k.update(func(volumes map[fsapi.VolumeID]*volume) error {
-		if volumes[id] == nil {
-			return fsapi.Errorf(fsapi.NotExist, "keyring: volume %d has no keys", id)
+		for _, id := range ids {
+			if volumes[id] == nil {
+				return fsapi.Errorf(fsapi.NotExist, "keyring: volume %d has no keys", id)
+			}
+			delete(volumes, id)
 		}
-		delete(volumes, id)
 		return nil
 	})
 }
@@ -65,14 +77,22 @@ func (k *Keyring) RemoveVolume(id fsapi.VolumeID) error {
 // older ones stay, to read what they sealed. fsapi.Invalid where the volume is
 // not encrypted.
 func (k *Keyring) NewVersion(id fsapi.VolumeID) (fsapi.KeyVersion, error) {
+	return k.NewVersions(id, 1)
+}
+
+// NewVersions is NewVersion n times over, in one change of the file. fsapi.NoSpace where they do not fit.
+func (k *Keyring) NewVersions(id fsapi.VolumeID, n uint32) (fsapi.KeyVersion, error) {
 	var next fsapi.KeyVersion
 	err := k.updateVolume(id, func(v *volume) error {
-		last := v.data[len(v.data)-1].version
-		if last == math.MaxUint32 {
+		next = v.data[len(v.data)-1].version
+		if uint32(next) > math.MaxUint32-n {
 			return fsapi.Errorf(fsapi.Range, "keyring: volume %d has used up its key versions", id)
 		}
-		next = last + 1
-		v.data = append(slices.Clip(v.data), k.draw(next))
+		v.data = slices.Clip(v.data)
+		for range n {
+			next++
+			v.data = append(v.data, k.draw(next))
+		}
 		return nil
 	})
 	return next, err

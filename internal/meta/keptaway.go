@@ -75,13 +75,6 @@ func (s *Store) TakeVolume(ctx context.Context, id fsapi.VolumeID, name string, 
 		w.Delete(namedKey(tabVolName, rec.Name))
 		w.Put(namedKey(tabVolName, name), putUint(nil, uint64(id)))
 		rec.Name = name
-		for setting, value := range settings {
-			if value == nil {
-				w.Delete(namedKey(tabSetting, setting))
-			} else {
-				w.Put(namedKey(tabSetting, setting), value)
-			}
-		}
-		return nil
+		return changeSettings(w, settings)
 	})
 }

@@ -13,13 +13,39 @@ import (
 
 // PutSetting sets a record of at most 64 KiB and returns when it is durable.
 func (s *Store) PutSetting(ctx context.Context, name string, value []byte) error {
-	if name == "" || len(name) > fsapi.MaxName || len(value) > 64<<10 {
-		return fsapi.Errorf(fsapi.Invalid, "setting %q of %d bytes: want a name of 1 to %d bytes and at most 65536 bytes", name, len(value), fsapi.MaxName)
+	if err := checkSetting(name, value); err != nil {
+		return err
 	}
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		w.Put(namedKey(tabSetting, name), value)
 		return nil
 	})
+}
+
+func checkSetting(name string, value []byte) error {
+	if name == "" || len(name) > fsapi.MaxName || len(value) > 64<<10 {
+		return fsapi.Errorf(fsapi.Invalid, "setting %q of %d bytes: want a name of 1 to %d bytes and at most 65536 bytes", name, len(value), fsapi.MaxName)
+	}
+	return nil
+}
+
+// ChangeSettings is PutSetting of several records in one step. A nil value removes one.
+func (s *Store) ChangeSettings(ctx context.Context, settings map[string][]byte) error {
+	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error { return changeSettings(w, settings) })
+}
+
+func changeSettings(w kv.Tx, settings map[string][]byte) error {
+	for name, value := range settings {
+		if err := checkSetting(name, value); err != nil {
+			return err
+		}
+		if value == nil {
+			w.Delete(namedKey(tabSetting, name))
+		} else {
+			w.Put(namedKey(tabSetting, name), value)
+		}
+	}
+	return nil
 }
 
 // Setting is the value of a record: fsapi.NotExist. The caller owns it.
