@@ -97,6 +97,7 @@ type ReplicationVolume struct {
 	IDKey   []byte   `json:"id_key,omitempty"`
 	Bytes   int64    `json:"bytes"`
 	Inodes  int64    `json:"inodes"`
+	Next    uint64   `json:"next,string"` // above all numbers of inodes
 	Moments []string `json:"moments"`
 }
 

@@ -86,7 +86,7 @@ func (r *replicas) begins(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if s.Access, err = json.Marshal(a); err != nil {
 		return out, made, fsapi.Wrap(fsapi.Other, err, "encode a replica")
 	}
-	f, err := replica.Begin(ctx, r.options(v), s, src)
+	f, err := replica.Begin(ctx, r.options(v, &s), s, src)
 	if f != nil {
 		r.add(v.id, f)
 	}

@@ -33,7 +33,7 @@ func (r *replicas) describe(ctx context.Context, req api.VolumeReq) (api.Replica
 		return api.ReplicationVolume{}, err
 	}
 	d, err := o.Describe(ctx)
-	return api.ReplicationVolume{Name: d.Name, Store: d.Store, Of: d.Of, Cipher: d.Cipher.String(), IDKey: d.IDKey, Bytes: d.Bytes, Inodes: d.Inodes, Moments: d.Moments}, err
+	return api.ReplicationVolume{Name: d.Name, Store: d.Store, Of: d.Of, Cipher: d.Cipher.String(), IDKey: d.IDKey, Bytes: d.Bytes, Inodes: d.Inodes, Next: uint64(d.Next), Moments: d.Moments}, err
 }
 
 func (r *replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.ReplicationMoment, error) {

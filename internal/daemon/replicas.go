@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/strakefs/strake/internal/client"
@@ -66,7 +67,7 @@ func (r *replicas) run(ctx context.Context) error {
 			r.n.Log.Error("a replica cannot reach its source", "volume", v.name(), "err", err)
 			src = &replicaSource{c: client.Refused(err)}
 		}
-		r.add(s.Volume, replica.New(r.options(v), s, src))
+		r.add(s.Volume, replica.New(r.options(v, &s), s, src))
 	}
 	r.mu.Lock()
 	r.running = true
@@ -115,8 +116,11 @@ func (r *replicas) finish(ctx context.Context, s *replica.State) error {
 	return err
 }
 
-func (r *replicas) options(v *volume) replica.Options {
-	return replica.Options{Meta: r.n.meta, Blob: r.n.blob, FS: v.local, Store: r.n.Owner().Store.String(), Clock: r.n.Clock, Log: r.n.Log.With("volume", v.name())}
+func (r *replicas) options(v *volume, s *replica.State) replica.Options {
+	return replica.Options{
+		Meta: r.n.meta, Blob: r.n.blob, FS: v.local, Store: r.n.Owner().Store.String(), Clock: r.n.Clock, Log: r.n.Log.With("volume", v.name()),
+		Moves: strings.HasPrefix(s.As, movingAs),
+	}
 }
 
 func (r *replicas) add(id fsapi.VolumeID, f *replica.Follower) {

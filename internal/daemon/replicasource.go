@@ -65,7 +65,7 @@ func (s *replicaSource) Describe(ctx context.Context) (d replica.Description, er
 	if err != nil {
 		return d, err
 	}
-	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.Of, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Moments: v.Moments}
+	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.Of, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Next: fsapi.Ino(v.Next), Moments: v.Moments}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
 	return d, err
 }

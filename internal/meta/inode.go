@@ -246,7 +246,7 @@ func (tx *Tx) embed(in *Inode, dir fsapi.Ino, name string, cookie uint64) {
 // changed stamps a change of attributes.
 func (tx *Tx) changed(in *Inode) {
 	in.Ctime = tx.Now()
-	in.Change++
+	in.Change = max(in.Change, LeastChange(fsapi.Ino(tx.numbers.first.Load()), in.Ino)) + 1
 }
 
 // SetInode writes back Mode, Uid, Gid, Rdev, Size, the times, and Flags of an

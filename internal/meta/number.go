@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/kv"
@@ -22,7 +23,8 @@ var errStarved = errors.New("out of reserved numbers")
 
 // numbers are the reserved ones of a volume.
 type numbers struct {
-	refill sync.Mutex // held while a block is reserved; before mu
+	refill sync.Mutex    // held while a block is reserved; before mu
+	first  atomic.Uint64 // of the last CountAnew; 0: there was none
 
 	mu          sync.Mutex
 	next, limit uint64 // guarded by mu
@@ -122,6 +124,30 @@ func (s *Store) NewIno(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, erro
 			return 0, err
 		}
 	}
+}
+
+// CountAnew takes a number above all that a volume gave out or skipped, and returns when that is
+// durable. From then on, changes of names and attributes count on from LeastChange of it.
+func (s *Store) CountAnew(ctx context.Context, vol fsapi.VolumeID) (first fsapi.Ino, err error) {
+	v, err := s.state(ctx, vol)
+	if err != nil {
+		return 0, err
+	}
+	if first, err = s.NewIno(ctx, vol); err != nil {
+		return 0, err
+	}
+	v.numbers.first.Store(uint64(first))
+	return first, s.Sync(ctx) // else the start after a power cut would begin at the same number
+}
+
+// LeastChange is what the change counter of an inode is above after its next change, where first is
+// from CountAnew. An inode that was made since has no past.
+func LeastChange(first, ino fsapi.Ino) uint64 {
+	if ino >= first {
+		return 0
+	}
+	const room = 24 // bits; each start takes at least 1<<16 inode numbers, which never come again
+	return min(uint64(first), 1<<(63-room)) << room
 }
 
 // number takes one for this transaction.

@@ -110,6 +110,15 @@ func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.
 	return nil
 }
 
+// GivenOut is above all numbers of inodes that a volume has given out, once CountAnew was called. It writes nothing.
+func (s *Store) GivenOut(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
+	v, err := s.state(ctx, vol)
+	if err != nil {
+		return 0, err
+	}
+	return fsapi.Ino(v.numbers.peek()), nil
+}
+
 // NextIno is above all numbers of inodes that a snapshot has: fsapi.NotExist.
 func (s *Store) NextIno(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (next fsapi.Ino, err error) {
 	err = s.e.View(ctx, func(r kv.Reader) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -12,9 +13,12 @@ import (
 	"github.com/strakefs/strake/internal/meta"
 )
 
-// numbersApart is how many numbers of inodes a promoted volume leaves out: more than the source
-// can have given out since the last moment.
+// numbersApart is how many numbers of inodes a promoted volume leaves out at least: more than the
+// source can have given out since the last moment.
 const numbersApart = 1 << 30
+
+// numbersMoved is the same for a volume that moves: as many as a restart leaves out.
+const numbersMoved = 1 << 16
 
 // maxQuotas is how many quotas surely fit into the setting that keeps the state, with all else in it.
 const maxQuotas = 500
@@ -238,11 +242,7 @@ func (f *Follower) Promote(ctx context.Context) (Whole, error) {
 	if err := f.giveUp(ctx); err != nil {
 		return last, err
 	}
-	next, err := f.o.Meta.NextIno(ctx, f.state.Volume, last.Snapshot)
-	if err != nil {
-		return last, err
-	}
-	if err := f.o.Meta.SkipNumbers(ctx, f.state.Volume, next+numbersApart); err != nil {
+	if err := f.skipNumbers(ctx); err != nil {
 		return last, err
 	}
 	// The moment stays: with it the old source can follow without all having to travel.
@@ -284,6 +284,21 @@ func (f *Follower) Promote(ctx context.Context) (Whole, error) {
 		}
 	}
 	return last, nil
+}
+
+// skipNumbers leaves out the numbers of inodes that other sites may have given out. Change counters
+// follow from these numbers, so that they differ from those of other sites, too.
+func (f *Follower) skipNumbers(ctx context.Context) error {
+	next, err := f.o.Meta.NewIno(ctx, f.state.Volume) // above all that the source has told of
+	if err != nil {
+		return err
+	}
+	apart := fsapi.Ino(numbersMoved)
+	if !f.o.Moves {
+		// Another replica may be promoted from the same moment, and cannot be asked.
+		apart = numbersApart + rand.N[fsapi.Ino](numbersApart)
+	}
+	return f.o.Meta.SkipNumbers(ctx, f.state.Volume, next+apart)
 }
 
 // FormerSource is what the source of a volume is called that was promoted.

@@ -23,7 +23,8 @@
 // replica is promoted; and it is how a volume that was the source begins to follow.
 //
 // Inode numbers are the same at both ends. A replica that is promoted skips so many numbers
-// that none is given out twice, whatever the lost source gave out since.
+// that none is given out twice, whatever the lost source gave out since. Its change counters go
+// on from above those of the source, so that no ETag stands for two contents.
 //
 // # Goroutines
 //

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of a Follower. All must be set.
+// Options of a Follower. All but Moves must be set.
 type Options struct {
 	Meta  *meta.Store
 	Blob  *blob.Store
@@ -22,6 +22,8 @@ type Options struct {
 	Store string     // names this store, as OriginOptions.Store does
 	Clock clock.Clock
 	Log   *slog.Logger
+	// Moves says that the volume is only ever used in the place of its source, with all that this has.
+	Moves bool
 }
 
 // Follower keeps one volume equal to its source. Safe for concurrent use.
@@ -78,6 +80,9 @@ func Begin(ctx context.Context, o Options, state State, source Source) (*Followe
 	ctx = context.WithoutCancel(ctx) // who hangs up must not leave half of it
 	f := New(o, state, source)
 	if err = f.leave(ctx, d.Moments); err == nil {
+		err = o.Meta.SkipNumbers(ctx, vol, d.Next) // it may be promoted before a round has come
+	}
+	if err == nil {
 		err = f.state.put(ctx, o.Meta)
 	}
 	if err != nil {

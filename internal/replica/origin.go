@@ -147,6 +147,9 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 	if _, d.Cipher, err = s.o.Keys.Current(s.o.Volume); err != nil {
 		return d, err
 	}
+	if d.Next, err = s.o.Meta.GivenOut(ctx, s.o.Volume); err != nil {
+		return d, err
+	}
 	if d.IDKey, err = s.o.Keys.IDKey(s.o.Volume); err != nil {
 		return d, err
 	}

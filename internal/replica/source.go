@@ -43,6 +43,7 @@ type Description struct {
 	IDKey  []byte
 	Bytes  int64
 	Inodes int64
+	Next   fsapi.Ino // above all numbers of inodes so far; 0: the source does not say
 	// Moments are the snapshots that replicas have, or had, in common with the volume.
 	Moments []string
 }

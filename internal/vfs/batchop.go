@@ -529,6 +529,7 @@ func (x *opRun) setattr(in *meta.Inode) error {
 	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}
 	x.tx.Note(e)
 	x.tell(e)
+	in.Change = max(in.Change, x.b.fs.leastChange(in.Ino))
 	return x.tx.SetInode(in)
 }
 

@@ -1,6 +1,11 @@
 package vfs
 
-import "github.com/strakefs/strake/internal/fsapi"
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/fsapi"
+	"github.com/strakefs/strake/internal/meta"
+)
 
 // The change counter (fsapi.Attr.Change) names what is in a file: ETags rest on it, and
 // so does a restore that skips what has not changed. It moves when somebody changes the
@@ -12,7 +17,8 @@ import "github.com/strakefs/strake/internal/fsapi"
 // N2: a flight that leaves newer data behind stores a mixture that nobody has seen. Its
 // number is no multiple, so nobody has seen that either.
 // N3: each start of a volume counts on from above everything that was seen before it: of
-// what a crash took back, no number is left to count on from.
+// what a crash took back, no number is left to count on from. The promotion of a replica is
+// a start, too: the lost site has shown numbers that never arrived.
 const counterStep = 16
 
 // later is the counter of a change in memory that follows c.
@@ -28,7 +34,7 @@ func partly(c uint64) uint64 {
 
 // moveLocked counts a change that is in memory only. REQUIRES n.mu.
 func (n *node) moveLocked() {
-	n.in.Change = later(max(n.in.Change, n.least))
+	n.in.Change = later(max(n.in.Change, n.least()))
 	n.pend |= fChange
 }
 
@@ -50,12 +56,19 @@ func WroteOnce(before, after uint64) bool {
 	return before%counterStep == 0 && after == before+counterStep
 }
 
-// leastChange is what the counter of an inode is above after its next change (N3). An
-// inode that was made since the start has no past.
-func (fs *volume) leastChange(ino fsapi.Ino) uint64 {
-	if ino >= fs.firstIno {
-		return 0
+// countAnew begins a start (N3).
+func (fs *volume) countAnew(ctx context.Context) error {
+	first, err := fs.o.Meta.CountAnew(ctx, fs.vol)
+	if first != 0 {
+		fs.firstIno.Store(uint64(first))
 	}
-	const room = 24 // bits; each start takes at least 1<<16 inode numbers, which never come again
-	return min(uint64(fs.firstIno), 1<<(63-room)) << room
+	return err
 }
+
+// leastChange is what the counter of an inode is above after its next change (N3).
+func (fs *volume) leastChange(ino fsapi.Ino) uint64 {
+	return meta.LeastChange(fsapi.Ino(fs.firstIno.Load()), ino)
+}
+
+// least is leastChange of the node.
+func (n *node) least() uint64 { return meta.LeastChange(fsapi.Ino(n.first.Load()), n.ino) }

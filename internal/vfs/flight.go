@@ -432,7 +432,7 @@ func (fs *writeback) cutSteps(l *leg) error {
 				return errEnough // the last step goes with the rest, in commitLeg
 			}
 			in.Size = min(in.Size, at)
-			in.Change = partly(max(in.Change, l.n.least)) - 1 // SetInode adds 1
+			in.Change = partly(max(in.Change, l.n.least())) - 1 // SetInode adds 1
 			return tx.SetInode(in)
 		})
 		switch {
@@ -474,7 +474,7 @@ func (fs *writeback) commitLeg(tx *meta.Tx, l *leg, exts []fsapi.Extent) error {
 	case l.set&fChange != 0:
 		change = max(change+1, l.attr.Change)
 	case l.changes():
-		change = partly(max(change, l.n.least))
+		change = partly(max(change, l.n.least()))
 	}
 	in.Change = change - 1 // SetInode adds 1
 	if err := tx.SetInode(in); err != nil {

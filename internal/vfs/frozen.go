@@ -146,6 +146,11 @@ func (fs *admin) renamings(ctx context.Context, from, to fsapi.SnapshotID, touch
 func (fs *admin) Thaw(ctx context.Context) error {
 	fs.freezing.Lock()
 	defer fs.freezing.Unlock()
+	if fs.shown.Load() != 0 {
+		if err := fs.countAnew(ctx); err != nil {
+			return err
+		}
+	}
 	fs.gate.Lock()
 	was := fs.shown.Swap(0)
 	fs.gate.Unlock()

@@ -55,11 +55,7 @@ func New(o Options) (*Local, error) {
 			return nil, err
 		}
 	}
-	var err error
-	if fs.firstIno, err = o.Meta.NewIno(fs.ctx, fs.vol); err == nil {
-		err = o.Meta.Sync(fs.ctx) // else the start after a power cut would begin at the same number
-	}
-	if err != nil {
+	if err := fs.countAnew(fs.ctx); err != nil {
 		o.Log.Warn("change counters go on from what is stored: after a crash an ETag may come again", "volume", fs.vol, "err", err)
 	}
 	o.Budget.enlist(fs, fs.queue.kick)

@@ -17,9 +17,9 @@ import (
 type node struct {
 	ino   fsapi.Ino
 	typ   fsapi.FileType
-	least uint64       // see leastChange
-	refs  atomic.Int32 // operations, handles, the dirty queue; at 0 the table may drop it
-	used  atomic.Bool  // since the table last looked
+	first *atomic.Uint64 // firstIno of the volume
+	refs  atomic.Int32   // operations, handles, the dirty queue; at 0 the table may drop it
+	used  atomic.Bool    // since the table last looked
 
 	// ns is held exclusively while names below a directory change, and while
 	// the last name of a file goes; shared while either must not.
@@ -107,7 +107,7 @@ func (n *node) inTx(tx *meta.Tx) (*meta.Inode, error) {
 	}
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	in.Change = max(in.Change, n.in.Change, n.least)
+	in.Change = max(in.Change, n.in.Change, n.least())
 	return in, nil
 }
 
@@ -324,7 +324,7 @@ func (t *table) join(ctx context.Context, ino fsapi.Ino, l *load) (*node, error)
 }
 
 func (t *table) addLocked(b *tableBin, in *meta.Inode) *node {
-	n := &node{ino: in.Ino, typ: in.Type, least: t.fs.leastChange(in.Ino), in: *in, ssize: in.Size}
+	n := &node{ino: in.Ino, typ: in.Type, first: &t.fs.firstIno, in: *in, ssize: in.Size}
 	n.hold()
 	b.nodes[in.Ino] = n
 	if len(b.nodes) > t.perBin {

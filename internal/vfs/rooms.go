@@ -24,7 +24,7 @@ type volume struct {
 	gate sync.RWMutex
 	// firstIno is above all inode numbers that were given out before the start; 0: not
 	// known.
-	firstIno fsapi.Ino
+	firstIno atomic.Uint64
 	// reclaiming is set while sessions may yet open what they had open when the server ended.
 	reclaiming atomic.Bool
 	frozen     atomic.Bool           // see Freeze
