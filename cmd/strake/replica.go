@@ -15,7 +15,7 @@ import (
 
 type replicaCmd struct {
 	Create  replicaCreateCmd  `cmd:"" help:"Make a volume here that follows one of another server, and can take its place."`
-	Follow  replicaFollowCmd  `cmd:"" help:"Let a volume that is here follow the one that took its place."`
+	Follow  replicaFollowCmd  `cmd:"" help:"Let a volume that is here follow the one that took its place, or give a replica a new address or token of its source."`
 	List    replicaListCmd    `cmd:"" help:"List replicas, how far each is behind, and who follows volumes of this server."`
 	Promote replicaPromoteCmd `cmd:"" help:"Make a replica a volume that can be changed."`
 	Forget  replicaForgetCmd  `cmd:"" help:"Give up what is kept here for a replica elsewhere that is gone."`

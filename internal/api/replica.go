@@ -3,7 +3,8 @@ package api
 import "time"
 
 // ReplicaCreate asks for a replica of a volume of another server. Where Follow is set, an existing volume
-// begins to follow: what it has that the source has not stays in a snapshot.
+// begins to follow: what it has that the source has not stays in a snapshot. A replica of that source takes the
+// new address and token.
 type ReplicaCreate struct {
 	Volume string `json:"volume"`           // here
 	Follow bool   `json:"follow,omitempty"` // it exists
@@ -33,6 +34,8 @@ type VolumeReplica struct {
 	As     string `json:"as"`
 	State  string `json:"state"`
 	Error  string `json:"error,omitempty"`
+	// Full says that it waits for room on the drives here.
+	Full bool `json:"full,omitempty"`
 	// Moment is when the source was as the replica is, by the clock of the source; none: it has no whole
 	// moment yet.
 	Moment *time.Time `json:"moment,omitempty"`
@@ -117,6 +120,7 @@ type ReplicationMoment struct {
 	Base  string    `json:"base,omitempty"` // of those that the replica has; empty: all there is comes
 	Next  uint64    `json:"next,string"`    // above all numbers of inodes
 	Seen  string    `json:"seen"`
+	Bytes int64     `json:"bytes"` // that the volume held about then
 }
 
 // ReplicationSpan names two moments: all that differs between them. From may be empty.

@@ -24,7 +24,7 @@ func (r *replicas) adminEndpoints() []rest.Endpoint {
 	const read, admin = rest.RoleRead, rest.RoleAdmin
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/admin/replicas", read, "List volumes that follow those of other servers, and replicas elsewhere of volumes here.", r.list),
-		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create),
+		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create).Here(),
 		rest.JSON("POST", "/v1/admin/replicas/promote", admin, "Make a replica a volume that can be changed.", r.promote),
 		rest.JSON("POST", "/v1/admin/replicas/forget", admin, "Give up what is kept here for a replica elsewhere.", r.forgetStandby),
 	}
@@ -37,6 +37,9 @@ const defaultMaxLag = 15 * time.Minute
 const probing = 10 * time.Second
 
 func (r *replicas) create(ctx context.Context, req api.ReplicaCreate) (api.VolumeReplica, error) {
+	if l := r.n.links.named(req.Volume); l != nil {
+		return r.createInGroup(ctx, l, req)
+	}
 	out, made, err := r.begins(ctx, &req)
 	if err != nil && made {
 		err = errors.Join(err, r.n.volumes.delete(context.WithoutCancel(ctx), req.Volume))
@@ -83,10 +86,18 @@ func (r *replicas) begins(ctx context.Context, req *api.ReplicaCreate) (out api.
 		from = fmt.Sprint("group ", *a.Group)
 	}
 	s := replica.State{Volume: v.id, As: cmp.Or(req.As, node.Hostname()), From: a.Volume + " at " + from}
+	f := r.of(v.id)
+	if f != nil && req.MaxLag == 0 {
+		a.MaxLag = r.show(v, f).MaxLag
+	}
 	if s.Access, err = json.Marshal(a); err != nil {
 		return out, made, fsapi.Wrap(fsapi.Other, err, "encode a replica")
 	}
-	f, err := replica.Begin(ctx, r.options(v, &s), s, src)
+	if f != nil {
+		err = f.Redirect(ctx, src, s.From, s.Access)
+		return r.show(v, f), false, err
+	}
+	f, err = replica.Begin(ctx, r.options(v, &s), s, src)
 	if f != nil {
 		r.add(v.id, f)
 	}
@@ -107,8 +118,11 @@ func (r *replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 		return v, err == nil, err
 	case !req.Follow:
 		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, 'strake replica follow %s' keeps what it has in a snapshot", req.Volume, req.Volume)
-	case r.of(v.id) != nil:
-		return nil, false, fsapi.Errorf(fsapi.Exist, "volume %s is a replica already: promote it first", req.Volume)
+	}
+	if f := r.of(v.id); f != nil {
+		if s, _ := f.State(); s.Of != d.Of || s.Promoting || req.Group != nil {
+			return nil, false, fsapi.Errorf(fsapi.Exist, "volume %s is a replica already: promote it first", req.Volume)
+		}
 	}
 	id, err := r.n.Keys.IDKey(v.id)
 	if err != nil {
@@ -123,7 +137,7 @@ func (r *replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 // make makes an empty volume whose chunks have the ids that they have at the source.
 func (r *replicas) make(ctx context.Context, name string, d *replica.Description) (*volume, error) {
 	n := r.n
-	p := policy.Policy{}.Or(n.drives.defaults())
+	p := r.copies(ctx).Or(n.drives.defaults())
 	rec, err := n.meta.CreateVolumeFor(ctx, meta.Volume{Name: name, Encrypted: d.Cipher != fsapi.CipherNone, Policy: p}, uint32(os.Geteuid()), uint32(os.Getegid()))
 	if err != nil {
 		return nil, err
@@ -138,6 +152,21 @@ func (r *replicas) make(ctx context.Context, name string, d *replica.Description
 		return nil, err
 	}
 	return n.volumes.get(name)
+}
+
+// copies are those of the default volume, as the policy of a new replica: that fills before anybody can give it one. It is
+// zero where they are not known, or not possible.
+func (r *replicas) copies(ctx context.Context) policy.Policy {
+	v, err := r.n.volumes.get("")
+	if err != nil {
+		return policy.Policy{}
+	}
+	_, holds, err := v.local.EffectivePolicy(ctx, fsapi.RootIno)
+	p := policy.Policy{Copies: holds.Copies}
+	if err != nil || r.n.drives.possible(p, p.Or(policy.Default())) != nil {
+		return policy.Policy{}
+	}
+	return p
 }
 
 func (r *replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api.ReplicaPromoted, err error) {
@@ -166,7 +195,7 @@ func (r *replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api
 		return out, err
 	}
 	out.Moment, out.Snapshot = moment.Taken, moment.Name
-	r.drop(v.id)
+	r.promoted(ctx, v.id)
 	r.n.Log.Info("a replica was promoted", "volume", out.Volume, "moment", moment.Taken)
 	return out, nil
 }
@@ -197,9 +226,7 @@ func (r *replicas) ready(ctx context.Context, f *replica.Follower, s *replica.St
 	if req.Anyway {
 		return nil
 	}
-	asking, cancel := context.WithTimeout(ctx, probing)
-	defer cancel()
-	_, err = src.Describe(asking)
+	err = r.probe(ctx, src)
 	switch {
 	case err != nil && req.Switch:
 		return fsapi.Errorf(fsapi.KindOf(err), "the source cannot be made read-only, so nothing was changed. If it is lost, promote without --switch: %w", err)
@@ -220,6 +247,30 @@ func (r *replicas) ready(ctx context.Context, f *replica.Follower, s *replica.St
 		return errors.Join(err, src.Freeze(context.WithoutCancel(ctx), s.As, true))
 	}
 	return nil
+}
+
+// How often, and how long apart, a source is asked that breaks connections off.
+const (
+	probeTries = 3
+	probePause = time.Second
+)
+
+// probe is an error where a source does not serve the volume. A cluster whose home moves breaks connections off, and
+// is not lost: its nodes let the next one wait for the new home.
+func (r *replicas) probe(ctx context.Context, src *replicaSource) error {
+	ctx, cancel := context.WithTimeout(ctx, probing)
+	defer cancel()
+	for try := 1; ; try++ {
+		_, err := src.Describe(ctx)
+		if err == nil || answered(err) || try == probeTries {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-r.n.Clock.After(probePause):
+		}
+	}
 }
 
 // answered reports whether an error of a source is one that it gives itself: of a token that ended, say, or of a
@@ -245,6 +296,8 @@ func (r *replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, e
 		}
 		out.Standbys = append(out.Standbys, list...)
 	}
+	far := r.inGroups(ctx)
+	out.Replicas, out.Standbys = append(out.Replicas, far.Replicas...), append(out.Standbys, far.Standbys...)
 	return out, nil
 }
 
@@ -267,7 +320,7 @@ func (r *replicas) show(v *volume, f *replica.Follower) api.VolumeReplica {
 	case s.Promoting:
 		out.State = api.ReplicaPromoting
 	case err != nil:
-		out.State, out.Error = api.ReplicaWaiting, err.Error()
+		out.State, out.Error, out.Full = api.ReplicaWaiting, oneLine(err), errors.Is(err, replica.ErrFull)
 	case out.Lag == nil:
 		out.State = api.ReplicaCopying
 	}

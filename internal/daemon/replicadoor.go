@@ -42,7 +42,7 @@ func (r *replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 		return api.ReplicationMoment{}, err
 	}
 	m, err := o.Begin(ctx, replica.Request{As: req.As, Who: req.Who, Of: req.Of, Have: req.Have})
-	return api.ReplicationMoment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: uint64(m.Next), Seen: m.Seen}, err
+	return api.ReplicationMoment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes}, err
 }
 
 func (r *replicas) size(ctx context.Context, req api.ReplicationSpan) (api.ReplicationSize, error) {

@@ -111,9 +111,26 @@ func (r *replicas) finish(ctx context.Context, s *replica.State) error {
 	}
 	_, err := f.Promote(ctx)
 	if err == nil {
-		r.drop(s.Volume)
+		r.promoted(ctx, s.Volume)
 	}
 	return err
+}
+
+// promoted ends what a volume needed as a replica. All that came was stored by the policy of the root: directories and
+// files that ask for other copies get them now.
+func (r *replicas) promoted(ctx context.Context, id fsapi.VolumeID) {
+	r.drop(id)
+	ctx = context.WithoutCancel(ctx)
+	all, err := r.n.meta.Policies(ctx, id)
+	for ino, p := range all {
+		if ino != fsapi.RootIno && len(p.Copies) > 0 {
+			_, err = r.n.upkeep.Relayout(ctx, id, fsapi.RootIno)
+			break
+		}
+	}
+	if err != nil {
+		r.n.Log.Warn("files that came from the other site may lack copies that their directories ask for", "volume", r.n.volumes.called(id), "err", err)
+	}
 }
 
 func (r *replicas) options(v *volume, s *replica.State) replica.Options {

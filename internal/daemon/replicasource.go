@@ -73,7 +73,7 @@ func (s *replicaSource) Describe(ctx context.Context) (d replica.Description, er
 // Begin implements replica.Source.
 func (s *replicaSource) Begin(ctx context.Context, r replica.Request) (replica.Moment, error) {
 	m, err := replicaCall[api.ReplicationMoment](ctx, s, replicationBegin, api.ReplicationBegin{Volume: s.volume, As: r.As, Who: r.Who, Of: r.Of, Have: r.Have})
-	return replica.Moment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen}, err
+	return replica.Moment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen, Bytes: m.Bytes}, err
 }
 
 // Size implements replica.Source.

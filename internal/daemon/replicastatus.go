@@ -25,11 +25,19 @@ func (r *replicas) shown() (list []api.VolumeReplica) {
 	return list
 }
 
-// problems are replicas that are too far behind, and those elsewhere that do not ask any more.
+// everywhere are the replicas of all groups.
+func (r *replicas) everywhere(ctx context.Context) []api.VolumeReplica {
+	return append(r.shown(), r.inGroups(ctx).Replicas...)
+}
+
+// problems are replicas that have no room or are too far behind, and those elsewhere that do not ask any more.
 func (r *replicas) problems(ctx context.Context) (out []problem, err error) {
 	for _, x := range r.shown() {
 		why := x.Error
 		switch {
+		case x.Full:
+			out = append(out, problemOf("replica_behind", notice.Warning, x.Volume, "replica %s has no room for what changed in %s", x.Volume, x.From).
+				todo("Add a drive here, or delete files at the source and empty its trash. Strake goes on by itself then."))
 		case x.Lag == nil && why != "":
 			out = append(out, problemOf("replica_behind", notice.Warning, x.Volume, "replica %s has nothing whole yet from %s: %s", x.Volume, x.From, why).
 				todo("Strake tries again by itself. 'strake replica list' shows how far it is."))
@@ -70,9 +78,9 @@ func (r *replicas) problems(ctx context.Context) (out []problem, err error) {
 	return out, nil
 }
 
-// samples are figures of replicas here.
-func (r *replicas) samples() (list []telemetry.Sample) {
-	for _, x := range r.shown() {
+// samples are figures of the replicas of all groups.
+func (r *replicas) samples(ctx context.Context) (list []telemetry.Sample) {
+	for _, x := range r.everywhere(ctx) {
 		if x.Lag != nil {
 			list = append(list, gauge("replica_lag_seconds", "For how long it is not known that a replica has all that its source has.", *x.Lag, "volume", x.Volume))
 		}

@@ -48,7 +48,7 @@ func (s *server) status(ctx context.Context, _ api.Empty) (api.Status, error) {
 	b := n.blob.Stats()
 	out.Cache = api.Cache{Bytes: b.CacheBytes, Hits: int64(b.CacheHits), Misses: int64(b.CacheMisses)}
 	out.Doors = s.doorStates()
-	out.Nodes, out.Replicas = n.nodes.count(), n.sites.shown()
+	out.Nodes, out.Replicas = n.nodes.count(), n.sites.everywhere(ctx)
 	out.Health = health(&out)
 	return out, nil
 }

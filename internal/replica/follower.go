@@ -43,6 +43,7 @@ type Follower struct {
 
 	ready   bool          // the volume has no quotas any more; guarded by work
 	missed  bool          // not all readers have been told of the last moment; guarded by work
+	counted int64         // bytes in Round.Done of the page behind Round.Mark; guarded by work
 	touched *meta.Touched // by this round; nil: not known. Guarded by work
 }
 
@@ -173,24 +174,29 @@ func (f *Follower) End() {
 	f.Stop()
 }
 
+// Redirect goes on with the same source, which is reached in another way. from and access are those of State.
+func (f *Follower) Redirect(ctx context.Context, source Source, from string, access []byte) error {
+	f.Stop()
+	defer f.Start()
+	f.work.Lock()
+	defer f.work.Unlock()
+	if err := f.change(ctx, func(s *State) { s.From, s.Access = from, access }); err != nil {
+		return err
+	}
+	f.source = source
+	return nil
+}
+
 func (f *Follower) run(ctx context.Context) {
 	for fails := 0; ctx.Err() == nil; {
 		err := f.follow(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		f.mu.Lock()
-		was := f.err
-		f.err = err
-		f.mu.Unlock()
-		switch {
-		case err != nil && (was == nil || was.Error() != err.Error()):
-			f.o.Log.Warn("what changes at the source does not arrive; it is tried again", "from", f.state.From, "err", err)
-		case err == nil && was != nil:
-			f.o.Log.Info("what changes at the source arrives again", "from", f.state.From)
+		if f.report(err) == nil { // it has worked since it failed last
+			fails = 0
 		}
 		if err == nil {
-			fails = 0
 			continue
 		}
 		fails++
@@ -202,7 +208,28 @@ func (f *Follower) run(ctx context.Context) {
 		case <-ctx.Done():
 		case <-f.o.Clock.After(pause):
 		}
+		if errors.Is(err, ErrFull) && ctx.Err() == nil {
+			if err := f.makeRoom(ctx); err != nil && ctx.Err() == nil {
+				f.o.Log.Warn("the replica could not give up what it does not need", "from", f.state.From, "err", err)
+			}
+		}
 	}
+}
+
+// report notes why nothing comes, and returns the reason before it; nil: all is well.
+func (f *Follower) report(err error) (was error) {
+	f.mu.Lock()
+	was, f.err = f.err, err
+	from := f.state.From
+	f.mu.Unlock()
+	switch {
+	case errors.Is(err, ErrFull) && errors.Is(was, ErrFull): // each names another segment
+	case err != nil && (was == nil || was.Error() != err.Error()):
+		f.o.Log.Warn("what changes at the source does not arrive; it is tried again", "from", from, "err", err)
+	case err == nil && was != nil:
+		f.o.Log.Info("what changes at the source arrives again", "from", from)
+	}
+	return was
 }
 
 func needsHelp(err error) bool {
@@ -218,8 +245,8 @@ func (f *Follower) follow(ctx context.Context) error {
 	if err := f.Round(ctx); err != nil {
 		return err
 	}
+	f.report(nil)
 	f.mu.Lock()
-	f.err = nil
 	seen := f.seen
 	f.mu.Unlock()
 	for {

@@ -160,12 +160,18 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 	for _, sb := range all {
 		d.Moments = append(d.Moments, sb.Moments...)
 	}
+	d.Bytes, d.Inodes, err = s.used(ctx)
+	return d, err
+}
+
+// used is how much the volume holds now.
+func (s *Origin) used(ctx context.Context) (bytes, inodes int64, err error) {
 	err = s.o.Meta.View(ctx, s.o.Volume, func(tx *meta.Tx) error {
 		u, err := tx.Usage(fsapi.RootIno)
-		d.Bytes, d.Inodes = u.Bytes, u.Inodes
+		bytes, inodes = u.Bytes, u.Inodes
 		return err
 	})
-	return d, err
+	return bytes, inodes, err
 }
 
 // ofVolume is Description.Of. It is the same in a store that was restored.
@@ -226,6 +232,9 @@ func (s *Origin) Begin(ctx context.Context, r Request) (m Moment, err error) {
 	}
 	m.Name, m.Taken = snap.Name, snap.Created
 	sb.Moments = append(sb.Moments, m.Name)
+	if m.Bytes, _, err = s.used(ctx); err != nil {
+		return m, err
+	}
 	if m.Next, err = s.o.Meta.NextIno(ctx, s.o.Volume, snap.ID); err != nil {
 		return m, err
 	}

@@ -82,7 +82,7 @@ func (f *Follower) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	f.touched = meta.NewTouched(f.state.Volume)
+	f.touched, f.counted = meta.NewTouched(f.state.Volume), 0
 	return f.change(ctx, func(s *State) { s.Round, s.Back = &r, back })
 }
 
@@ -105,8 +105,9 @@ func (f *Follower) bring(ctx context.Context) error {
 				return err
 			}
 		}
+		f.count(-f.counted) // of an attempt at this page that failed
 		if err := f.store(ctx, list); err != nil {
-			return err
+			return ownFull(err)
 		}
 		if f.touched != nil && len(f.touched.Inodes)+len(f.touched.Names) > touchedMax {
 			f.touched = nil
@@ -120,6 +121,7 @@ func (f *Follower) bring(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		f.counted = 0
 	}
 	return nil
 }
@@ -242,19 +244,37 @@ func (f *Follower) storePiece(ctx context.Context, p *piece) error {
 	if err := f.receive(ctx, stored, entries); err != nil {
 		return err
 	}
+	f.count(p.bytes)
+	if len(p.chunks) > 0 { // the rest of the round may take hours
+		f.report(nil)
+	}
+	return nil
+}
+
+// count adds to the bytes that have come of the page that is being stored.
+func (f *Follower) count(bytes int64) {
+	f.counted += bytes
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state.Round != nil {
 		r := *f.state.Round
-		r.Done.Bytes += p.bytes
+		r.Done.Bytes += bytes
 		f.state.Round = &r
 	}
-	return nil
 }
 
 // fetch brings the chunks of a piece, and makes them durable here.
 func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
 	pol, err := f.o.Meta.VolumePolicy(ctx, f.state.Volume)
+	if err != nil {
+		return nil, err
+	}
+	// A volume that was a source may have a policy at its root, where 'strake policy set /' puts it.
+	err = f.o.Meta.View(ctx, f.state.Volume, func(tx *meta.Tx) error {
+		own, err := tx.Policy(fsapi.RootIno)
+		pol = own.Or(pol)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -66,6 +66,7 @@ type Moment struct {
 	Base  string    // of Request.Have; "": none, and all there is comes
 	Next  fsapi.Ino // above all numbers of inodes in it
 	Seen  string    // for Changed
+	Bytes int64     // Description.Bytes of about then; 0: the source does not say
 }
 
 // Span is what a round brings: what differs between two moments.

@@ -34,12 +34,19 @@ type server struct {
 // startPatience is how long a server may take to answer on a machine that does much else.
 const startPatience = time.Minute
 
-func (s *server) start(ctx context.Context) error {
-	s.out = &bytes.Buffer{}
-	s.cmd = exec.Command(s.bin, append([]string{"--data", s.dir, "serve", "--listen", "127.0.0.1:0"}, s.args...)...)
+// launch starts the process, and waits for nothing.
+func (s *server) launch(listen string) error {
+	if s.out == nil {
+		s.out = &bytes.Buffer{}
+	}
+	s.cmd = exec.Command(s.bin, append([]string{"--data", s.dir, "serve", "--listen", listen}, s.args...)...)
 	s.cmd.Env = append(os.Environ(), "STRAKE_DISCOVER=off")
 	s.cmd.Stdout, s.cmd.Stderr = s.out, s.out
-	if err := s.cmd.Start(); err != nil {
+	return s.cmd.Start()
+}
+
+func (s *server) start(ctx context.Context) error {
+	if err := s.launch("127.0.0.1:0"); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
@@ -89,6 +96,15 @@ func call[Resp any](ctx context.Context, s *server, method, path string, req any
 	return client.Call[Resp](ctx, client.Dial("", "", s.dir), method, path, req)
 }
 
+// try gives a command to the server, and returns what it printed.
+func (s *server) try(ctx context.Context, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, s.bin, append([]string{"--data", s.dir}, args...)...).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("strake %s: %w\n%s", strings.Join(args, " "), err, out)
+	}
+	return string(out), err
+}
+
 func (s *server) token() (string, error) {
 	b, err := os.ReadFile(filepath.Join(s.dir, "token"))
 	return strings.TrimSpace(string(b)), err
@@ -107,11 +123,8 @@ func (s *server) mount(ctx context.Context, volume string) (*remote.FS, error) {
 
 // fsck checks the data directory of a server that has ended.
 func (s *server) fsck(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, s.bin, "--data", s.dir, "fsck").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("fsck: %w\n%s", err, out)
-	}
-	return nil
+	_, err := s.try(ctx, "fsck")
+	return err
 }
 
 // way carries connections to a server, wherever that listens now, and can be cut.
@@ -121,6 +134,7 @@ type way struct {
 	mu    sync.Mutex
 	to    string            // guarded by mu
 	open  map[net.Conn]bool // guarded by mu
+	drops int               // how many of the next connections are broken off; guarded by mu
 	tasks sync.WaitGroup
 }
 
@@ -153,8 +167,12 @@ func (w *way) lead(to string) {
 func (w *way) carry(c net.Conn) {
 	defer c.Close()
 	w.mu.Lock()
-	to := w.to
+	to, drop := w.to, w.drops > 0
+	w.drops--
 	w.mu.Unlock()
+	if drop {
+		return
+	}
 	s, err := net.Dial("tcp", to)
 	if err != nil {
 		return
@@ -172,6 +190,13 @@ func (w *way) carry(c net.Conn) {
 	both.Go(func() { _, _ = io.Copy(s, c); _ = s.Close() })
 	both.Go(func() { _, _ = io.Copy(c, s); _ = c.Close() })
 	both.Wait()
+}
+
+// dropNext breaks the next connection off.
+func (w *way) dropNext() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.drops = 1
 }
 
 // cut ends all connections.

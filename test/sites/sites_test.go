@@ -1,9 +1,12 @@
 package sites
 
 import (
+	crand "crypto/rand"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/api"
+	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/program"
 )
@@ -22,6 +26,13 @@ var (
 )
 
 const volume = "photos"
+
+// fewDoors is a configuration that leaves the usual ports to other servers of the machine.
+const fewDoors = `
+s3.listen = "off"
+nfs.listen = "off"
+webdav.listen = "off"
+`
 
 // pair is a source and its replica.
 type pair struct {
@@ -49,7 +60,9 @@ func (p *pair) ok(err error) {
 
 func (p *pair) server(name string, args ...string) *server {
 	p.Helper()
-	s := &server{bin: p.bin, dir: filepath.Join(p.TempDir(), name), args: args}
+	dir := filepath.Join(p.TempDir(), name)
+	p.ok(os.WriteFile(dir+".toml", []byte(fewDoors), 0o600))
+	s := &server{bin: p.bin, dir: dir, args: append(args, "--config", dir+".toml")}
 	p.ok(s.start(p.Context()))
 	p.Cleanup(func() {
 		if p.Failed() {
@@ -82,16 +95,40 @@ func (p *pair) list(s *server) api.VolumeReplicas {
 // caughtUp waits until a replica has all that its source had at the call.
 func (p *pair) caughtUp(s *server) {
 	p.Helper()
-	defer p.took("catching up")()
 	since := time.Now()
-	for end := since.Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		for _, r := range p.list(s).Replicas {
-			if r.Lag != nil && time.Duration(*r.Lag+1)*time.Second < time.Since(since) {
-				return
+	p.until("catching up", func() error {
+		passed := time.Since(since)
+		l, err := call[api.VolumeReplicas](p.Context(), s, "GET", "/v1/admin/replicas", nil)
+		for _, r := range l.Replicas {
+			if r.Lag != nil && time.Duration(*r.Lag+1)*time.Second < passed {
+				return nil
 			}
 		}
+		return errors.Join(err, fmt.Errorf("%w: %+v", errBehind, l))
+	})
+}
+
+// until waits for something that comes by itself.
+func (p *pair) until(what string, fn func() error) {
+	p.Helper()
+	defer p.took(what)()
+	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		err := fn()
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			p.Fatalf("%s: %v", what, err)
+		}
 	}
-	p.Fatalf("%v: %+v", errBehind, p.list(s))
+}
+
+// run gives a command that must succeed.
+func (p *pair) run(s *server, args ...string) string {
+	p.Helper()
+	out, err := s.try(p.Context(), args...)
+	p.ok(err)
+	return out
 }
 
 // look is all that can be seen of the volume at a server, or of one of its snapshots.
@@ -143,6 +180,26 @@ func (p *pair) work(s *server, r *rand.Rand, steps int, harm func(step int)) {
 	}
 	p.ok(fs.Syncfs(p.Context()))
 	p.ok(fs.Close(p.Context()))
+}
+
+// put writes a file that cannot be compressed.
+func (p *pair) put(s *server, name string, mib int) {
+	p.Helper()
+	fs, err := s.mount(p.Context(), volume)
+	p.ok(err)
+	data := make([]byte, mib<<20)
+	crand.Read(data)
+	_, f, err := fs.Create(p.Context(), fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+	p.ok(err)
+	_, err = f.WriteAt(p.Context(), data, 0)
+	p.ok(errors.Join(err, f.Sync(p.Context(), false), f.Close(), fs.Close(p.Context())))
+}
+
+// level waits for a replica, and compares it with its source.
+func (p *pair) level(source, replica *server) {
+	p.Helper()
+	p.caughtUp(replica)
+	p.same(p.look(source, ""), p.look(replica, ""))
 }
 
 // TestLostSite changes a volume while connections are cut and both servers are killed, loses the source in the
@@ -281,4 +338,57 @@ func TestSourceRefuses(t *testing.T) {
 		t.Errorf("promoted beside a source that lives: %v", err)
 	}
 	p.ok(promote(true))
+}
+
+// TestSourceBreaksOff promotes a replica whose source ends a connection, as a cluster does whose home moves: that is no
+// lost site.
+func TestSourceBreaksOff(t *testing.T) {
+	p := newPair(t)
+	p.caughtUp(p.b)
+	p.a.way.dropNext()
+	if out, err := p.b.try(t.Context(), "replica", "promote", volume); err == nil || !strings.Contains(out, "--switch") {
+		t.Errorf("promoted beside a source that lives: %s", out)
+	}
+}
+
+// TestSourceHasNewAddress tells a replica where its source is now.
+func TestSourceHasNewAddress(t *testing.T) {
+	p := newPair(t)
+	p.ok(errors.Join(p.a.stop(), p.a.way.close()))
+	p.a.way = nil
+	p.ok(p.a.start(t.Context()))
+	p.work(p.a, rand.New(rand.NewPCG(*flagSeed, 6)), 50, nil)
+	_, err := p.b.try(t.Context(), "replica", "follow", volume, "--source", "main", "--from", p.a.way.address(), "--from-token", filepath.Join(p.a.dir, "token"))
+	if err == nil {
+		t.Fatal("the replica follows another volume")
+	}
+	p.follow(p.b, p.a, true)
+	p.level(p.a, p.b)
+}
+
+// TestCopiesOnTheWayBack brings a file back to a site whose policy asks for two copies of it.
+func TestCopiesOnTheWayBack(t *testing.T) {
+	for name, at := range map[string]string{"root": "/", "directory": "/dir"} {
+		t.Run(name, func(t *testing.T) {
+			p, disks := &pair{T: t, bin: program.Path(t)}, t.TempDir()
+			p.a, p.b = p.server("a", "--drive", filepath.Join(disks, "one"), "--drive", filepath.Join(disks, "two")), p.server("b")
+			p.run(p.a, "volume", "create", volume)
+			p.run(p.a, "mkdir", "--volume", volume, "/dir")
+			p.run(p.a, "policy", "set", "--volume", volume, at, "copies=hot:2")
+			p.follow(p.b, p.a, false)
+			p.run(p.b, "replica", "promote", volume, "--switch")
+			p.put(p.b, "file", 8)
+			p.run(p.b, "mv", "--volume", volume, "/file", "/dir/file")
+			p.follow(p.a, p.b, true)
+			p.run(p.a, "replica", "promote", volume, "--switch")
+			p.until("two copies", func() error {
+				for _, disk := range []string{"one", "two"} {
+					if segments, _ := filepath.Glob(filepath.Join(disks, disk, "seg", "*", "*")); len(segments) == 0 {
+						return fmt.Errorf("drive %s has nothing", disk)
+					}
+				}
+				return nil
+			})
+		})
+	}
 }
