@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/strakefs/strake/internal/client"
@@ -66,7 +67,7 @@ func (r *replicas) run(ctx context.Context) error {
 			r.n.Log.Error("a replica cannot reach its source", "volume", v.name(), "err", err)
 			src = &replicaSource{c: client.Refused(err)}
 		}
-		r.add(s.Volume, replica.New(r.options(v), s, src))
+		r.add(s.Volume, replica.New(r.options(v, &s), s, src))
 	}
 	r.mu.Lock()
 	r.running = true
@@ -110,13 +111,33 @@ func (r *replicas) finish(ctx context.Context, s *replica.State) error {
 	}
 	_, err := f.Promote(ctx)
 	if err == nil {
-		r.drop(s.Volume)
+		r.promoted(ctx, s.Volume)
 	}
 	return err
 }
 
-func (r *replicas) options(v *volume) replica.Options {
-	return replica.Options{Meta: r.n.meta, Blob: r.n.blob, FS: v.local, Store: r.n.Owner().Store.String(), Clock: r.n.Clock, Log: r.n.Log.With("volume", v.name())}
+// promoted ends what a volume needed as a replica. All that came was stored by the policy of the root: directories and
+// files that ask for other copies get them now.
+func (r *replicas) promoted(ctx context.Context, id fsapi.VolumeID) {
+	r.drop(id)
+	ctx = context.WithoutCancel(ctx)
+	all, err := r.n.meta.Policies(ctx, id)
+	for ino, p := range all {
+		if ino != fsapi.RootIno && len(p.Copies) > 0 {
+			_, err = r.n.upkeep.Relayout(ctx, id, fsapi.RootIno)
+			break
+		}
+	}
+	if err != nil {
+		r.n.Log.Warn("files that came from the other site may lack copies that their directories ask for", "volume", r.n.volumes.called(id), "err", err)
+	}
+}
+
+func (r *replicas) options(v *volume, s *replica.State) replica.Options {
+	return replica.Options{
+		Meta: r.n.meta, Blob: r.n.blob, FS: v.local, Store: r.n.Owner().Store.String(), Clock: r.n.Clock, Log: r.n.Log.With("volume", v.name()),
+		Moves: strings.HasPrefix(s.As, movingAs),
+	}
 }
 
 func (r *replicas) add(id fsapi.VolumeID, f *replica.Follower) {

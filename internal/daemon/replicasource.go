@@ -65,7 +65,7 @@ func (s *replicaSource) Describe(ctx context.Context) (d replica.Description, er
 	if err != nil {
 		return d, err
 	}
-	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.Of, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Moments: v.Moments}
+	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.Of, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Next: fsapi.Ino(v.Next), Moments: v.Moments}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
 	return d, err
 }
@@ -73,7 +73,7 @@ func (s *replicaSource) Describe(ctx context.Context) (d replica.Description, er
 // Begin implements replica.Source.
 func (s *replicaSource) Begin(ctx context.Context, r replica.Request) (replica.Moment, error) {
 	m, err := replicaCall[api.ReplicationMoment](ctx, s, replicationBegin, api.ReplicationBegin{Volume: s.volume, As: r.As, Who: r.Who, Of: r.Of, Have: r.Have})
-	return replica.Moment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen}, err
+	return replica.Moment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen, Bytes: m.Bytes}, err
 }
 
 // Size implements replica.Source.

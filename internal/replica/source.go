@@ -43,6 +43,7 @@ type Description struct {
 	IDKey  []byte
 	Bytes  int64
 	Inodes int64
+	Next   fsapi.Ino // above all numbers of inodes so far; 0: the source does not say
 	// Moments are the snapshots that replicas have, or had, in common with the volume.
 	Moments []string
 }
@@ -65,6 +66,7 @@ type Moment struct {
 	Base  string    // of Request.Have; "": none, and all there is comes
 	Next  fsapi.Ino // above all numbers of inodes in it
 	Seen  string    // for Changed
+	Bytes int64     // Description.Bytes of about then; 0: the source does not say
 }
 
 // Span is what a round brings: what differs between two moments.
