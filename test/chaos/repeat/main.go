@@ -253,7 +253,8 @@ func begins() bool {
 `, `!sysretake {
 `},
 	// Instead it is preempted where chance has it: after so many bytes were allocated
-	// by the bubble's goroutines, wherever that is.
+	// by the bubble's goroutines, wherever that is. Timers allocate on the system
+	// stack, which cannot be preempted.
 	{"malloc.go", `	if size == 0 {
 		return unsafe.Pointer(&zerobase)
 	}
@@ -263,7 +264,7 @@ func begins() bool {
 		return unsafe.Pointer(&zerobase)
 	}
 
-	if gp := getg(); gp.bubble != nil {
+	if gp := getg(); gp.bubble != nil && gp != gp.m.g0 {
 		if gp.bubble.untilYield -= int64(size); gp.bubble.untilYield < 0 {
 			gp.bubble.untilYield = int64(gp.bubble.random() % (2 * yieldEvery))
 			gp.preempt = true
