@@ -58,8 +58,9 @@ func checkDrive(args []string) ([]string, error) {
 // jobPage is how many segments a job looks at before it says where it is.
 const jobPage = 64
 
-// jobLook is how many it looks at before it does, where few are its business.
-const jobLook = 64 * jobPage
+// jobLook is how many it looks at before it does, where few are its business. That is enough for a whole page of one drive,
+// however many drives there are: a repair copies no more at a time than a page has.
+func (u *means) jobLook() int { return max(64, len(u.o.Drives.All())) * jobPage }
 
 // page reads the next segment records after one.
 func (u *means) page(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
@@ -72,14 +73,14 @@ func anySegment(*meta.SegmentUse) bool { return true }
 // pageOf reads the next segment records that are wanted, and says which was the last that it looked at;
 // zero: there are no more.
 func (u *means) pageOf(ctx context.Context, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
-	looked := 0
+	looked, most := 0, u.jobLook()
 	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		last = s.ID
 		if wanted(&s) {
 			page = append(page, s)
 		}
 		looked++
-		return len(page) < jobPage && looked < jobLook && ctx.Err() == nil
+		return len(page) < jobPage && looked < most && ctx.Err() == nil
 	})
 	return page, last, err
 }
