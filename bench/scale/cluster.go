@@ -17,8 +17,8 @@ var clusterSteps = []step{
 	{name: "list", unit: "volume", run: (*measure).listVolumes},
 	{name: "idle", unit: "second in which nobody asks for anything", run: (*measure).idle},
 	{name: "write", unit: "file, each in another volume", always: true, run: (*measure).writeVolumes},
-	{name: "status", unit: "strake status", run: (*measure).status},
-	{name: "metrics", unit: "request for the metrics", run: (*measure).metrics},
+	{name: "status", unit: "strake status", run: atHome((*measure).status)},
+	{name: "metrics", unit: "request for the metrics", run: atHome((*measure).metrics)},
 	{name: "move", unit: "move of a volume to another group", run: (*measure).moveVolume},
 	{name: "failover", unit: "kill -9 of the home's node, until all groups serve", run: (*measure).failover},
 	{name: "start", unit: "kill -9 of all nodes, until all groups serve", run: (*measure).startNodes},
@@ -60,16 +60,34 @@ func (m *measure) served() error {
 	return until(m.ctx, func() error { return m.read(3 * m.o.groups) })
 }
 
-func (m *measure) failover() (int, error) {
+// home is the index of the node that is the home of the first group.
+func (m *measure) home() (int, error) {
 	c, err := client.Call[api.Cluster](m.ctx, m.s.client, "GET", "/v1/cluster", nil)
-	if err != nil {
-		return 0, err
-	}
 	i := slices.IndexFunc(m.s.nodes, func(n *node) bool {
 		return slices.ContainsFunc(c.Nodes, func(o api.ClusterNode) bool { return o.Home && o.Name == n.name })
 	})
-	if i < 0 {
-		return 0, errors.New("the cluster names no home")
+	if err == nil && i < 0 {
+		err = errors.New("the cluster names no home")
+	}
+	return i, err
+}
+
+// atHome does a step there: other nodes say only how they are themselves.
+func atHome(run func(*measure) (int, error)) func(*measure) (int, error) {
+	return func(m *measure) (int, error) {
+		i, err := m.home()
+		if err != nil {
+			return 0, err
+		}
+		m.s.client = m.s.nodes[i].client()
+		return run(m)
+	}
+}
+
+func (m *measure) failover() (int, error) {
+	i, err := m.home()
+	if err != nil {
+		return 0, err
 	}
 	m.s.client = m.s.nodes[(i+1)%len(m.s.nodes)].client()
 	if err := errors.Join(m.s.crash(m.s.nodes[i]), m.served()); err != nil {

@@ -94,6 +94,7 @@ type VolumePlace struct {
 type ReplicationUsers struct {
 	Volume string `json:"volume"`
 	To     uint32 `json:"to"`
+	Fence  uint64 `json:"fence,omitempty"` // fence token of a move between groups
 }
 
 // ReplicationSessions are the sessions of a volume that moves.
@@ -108,6 +109,7 @@ type ReplicationSession struct {
 	State  []byte            `json:"state,omitempty"`
 	After  []byte            `json:"after,omitempty"` // the key of the note before those that are asked for
 	Notes  []ReplicationNote `json:"notes,omitempty"`
+	Fence  uint64            `json:"fence,omitempty"` // fence token of a move between groups
 }
 
 // ReplicationNote says of calls of a session that they were carried out.

@@ -10,6 +10,7 @@ type ReplicaCreate struct {
 	Follow bool   `json:"follow,omitempty"` // it exists
 	Server string `json:"server"`           // address of the source, or those of the nodes of its cluster with commas between
 	Token  string `json:"token"`
+	Fence  uint64 `json:"fence,omitempty"` // fence token of a move between groups
 	// Group of the same cluster that has the source, 0 for the first one. Server and Token are not needed then.
 	Group  *uint32 `json:"group,omitempty"`
 	CA     string  `json:"ca,omitempty"`     // PEM, to trust besides the system's
@@ -170,4 +171,5 @@ type ReplicationFreeze struct {
 	Volume string `json:"volume"`
 	As     string `json:"as"`
 	Undo   bool   `json:"undo,omitempty"`
+	Fence  uint64 `json:"fence,omitempty"` // fence token of a move between groups
 }

@@ -206,7 +206,7 @@ var dependencies = []dependency{
 	{"golang.org/x/crypto/acme", "daemon", "certificates from authorities such as Let's Encrypt"},
 	{"golang.org/x/crypto", "keyring blob/frame", "Argon2id, XChaCha20-Poly1305"},
 	{"golang.org/x/oauth2", "object/gcs", "credentials for Google Cloud Storage"},
-	{"golang.org/x/sync", "blob vfs daemon", "errgroup, singleflight"},
+	{"golang.org/x/sync", "blob vfs vfs/session daemon", "errgroup, singleflight"},
 	{"golang.org/x/sys", "osfs fuseconn door/fuse fusemount daemon transfer", "system calls that package syscall lacks"},
 	{"golang.org/x/term", "keyring cmd/*", "passwords without echo, width of the terminal"},
 	{"pgregory.net/rapid", "", "property tests"},

@@ -40,6 +40,7 @@ type lending struct {
 
 	term   atomic.Uint64 // of the home that called last
 	voting sync.Mutex    // held by vote
+	opened openedKeys    // guarded by voting
 
 	mu      sync.Mutex
 	called  time.Time // when the home called last; zero: not yet; guarded by mu

@@ -70,8 +70,8 @@ func (ls *links) choose(ctx context.Context, wanted *uint32) uint32 {
 func (g *otherGroup) answers(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, groupTells)
 	defer cancel()
-	_, err := client.Call[api.Clients](ctx, g.client, http.MethodGet, "/v1/devices", nil)
-	return err
+	_, err := client.Call[api.Volume](ctx, g.client, http.MethodGet, "/v1/admin/volumes/show", nil) // the default one
+	return unlessGone(err)
 }
 
 // create makes a volume in a group. The record comes first: whatever happens after it is found by mend.

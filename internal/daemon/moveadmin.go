@@ -145,7 +145,8 @@ func (ms *moves) possible(ctx context.Context, req *api.VolumeMove, rec *moveRec
 			return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
 		}
 	}
-	list, err := askPlace[api.VolumeReplicas](ctx, ms.place(rec.From, rec.Source), http.MethodGet, "/v1/admin/replicas", nil)
+	from, _ := ms.places(rec)
+	list, err := askPlace[api.VolumeReplicas](ctx, from, http.MethodGet, "/v1/admin/replicas", nil)
 	if err != nil {
 		return err
 	}
@@ -166,7 +167,8 @@ func (ms *moves) possible(ctx context.Context, req *api.VolumeMove, rec *moveRec
 
 // mayLeave is what of a volume, or of its use, cannot go along. It is asked again before the switch.
 func (ms *moves) mayLeave(ctx context.Context, rec *moveRecord) error {
-	name, from := ms.n.volumes.called(rec.ID), ms.place(rec.From, rec.Source)
+	name := ms.n.volumes.called(rec.ID)
+	from, _ := ms.places(rec)
 	own, err := from.own(ctx, true)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/api"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/fsapi"
+	"github.com/strakefs/strake/internal/policy"
 	"github.com/strakefs/strake/internal/replica"
 )
 
@@ -16,9 +17,10 @@ import (
 type movePlace struct {
 	c      *client.Client
 	volume string
+	fence  uint64 // token for requests that must not come late
 }
 
-// ask asks the server. What it refuses need not be asked again soon.
+// askPlace asks the server. What it refuses need not be asked again soon.
 func askPlace[Resp any](ctx context.Context, p movePlace, method, path string, req any) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, groupChanges)
 	defer cancel()
@@ -46,18 +48,6 @@ func (p movePlace) replica(ctx context.Context) (*api.VolumeReplica, error) {
 	return nil, nil //nolint:nilnil // it is none
 }
 
-// thaw lets the volume be changed again where it was frozen for a replica. sure is asked before.
-func (p movePlace) thaw(ctx context.Context, as string, sure func() error) error {
-	own, err := p.own(ctx, true)
-	if err != nil || own.FrozenFor != as {
-		return err
-	}
-	if err := sure(); err != nil {
-		return err
-	}
-	return p.do(ctx, replicationFreeze, api.ReplicationFreeze{Volume: p.volume, As: as, Undo: true})
-}
-
 // delete deletes the volume with everything in it.
 func (p movePlace) delete(ctx context.Context) error {
 	return unlessGone(p.do(ctx, "/v1/admin/volumes/delete", api.VolumeDelete{Name: p.volume, Confirm: p.volume}))
@@ -77,7 +67,7 @@ func unlessGone(err error) error {
 
 // follow makes the volume a replica of another one, or lets it follow that again.
 func (p movePlace) follow(ctx context.Context, from movePlace, group uint32, as string) error {
-	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, As: as}
+	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, As: as, Fence: p.fence}
 	_, err := askPlace[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
 	if errors.Is(err, fsapi.Exist) {
 		req.Follow = true
@@ -115,11 +105,13 @@ func (p movePlace) resemble(ctx context.Context, from movePlace, check bool) err
 	set := api.VolumeSet{Name: p.volume, Policy: &v.Policy}
 	if !check {
 		set.QuotaBytes, set.QuotaInodes = &v.QuotaBytes, &v.QuotaInodes
-	}
-	if _, err := askPlace[api.Volume](ctx, p, http.MethodPost, "/v1/admin/volumes/set", set); err != nil {
+	} else if v.Policy, err = policyAtRoot(v.Policy, own.Rules); err != nil {
 		return err
 	}
-	if err := p.setRules(ctx, own.Rules, check); err != nil || check {
+	if err := p.setRules(ctx, own.Rules, check); err != nil { // first: the root must not fall back to fewer copies meanwhile
+		return err
+	}
+	if _, err := askPlace[api.Volume](ctx, p, http.MethodPost, "/v1/admin/volumes/set", set); err != nil || check {
 		return err
 	}
 	list, err := askPlace[api.Schedules](ctx, from, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
@@ -136,6 +128,17 @@ func (p movePlace) resemble(ctx context.Context, from movePlace, check bool) err
 		}
 	}
 	return nil
+}
+
+// policyAtRoot is that of a volume with what its root has of its own. A replica takes no rules, and its data must have all
+// copies before the old place goes.
+func policyAtRoot(volume string, rules []api.ReplicationRule) (string, error) {
+	if len(rules) == 0 || fsapi.Ino(rules[0].Ino) != fsapi.RootIno {
+		return volume, nil
+	}
+	whole, err := policy.Parse(volume)
+	own, oerr := policy.Parse(rules[0].Policy)
+	return own.Or(whole).String(), errors.Join(err, oerr)
 }
 
 // promote makes the volume take its source's place, which cannot be changed from then on, and proves that it has all

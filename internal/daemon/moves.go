@@ -33,7 +33,8 @@ type moveRecord struct {
 	To     uint32         `json:"to"`
 	Target string         `json:"target"` // its name in that one
 	Begun  time.Time      `json:"begun"`
-	State  string         `json:"state"` // of api.Moving
+	State  string         `json:"state"`           // of api.Moving
+	Fence  uint64         `json:"fence,omitempty"` // token of the newest attempt
 	// WithoutHistory says that snapshots and trash are given up.
 	WithoutHistory bool `json:"without_history,omitempty"`
 }
@@ -61,6 +62,7 @@ type moves struct {
 	n *Home
 
 	beginning sync.Mutex     // held while one begins
+	renewing  sync.Mutex     // held while a fence token is given out
 	held      atomic.Int32   // moves that doors wait for
 	self      *client.Client // asks this server as the others are asked
 
@@ -273,12 +275,16 @@ func (m *move) soon() {
 	}
 }
 
-// place is a volume in a group by its name there.
-func (ms *moves) place(group uint32, name string) movePlace {
+// places are where a volume is, and where it is to be.
+func (ms *moves) places(rec *moveRecord) (from, to movePlace) {
+	return movePlace{ms.client(rec.From), rec.Source, rec.Fence}, movePlace{ms.client(rec.To), rec.Target, rec.Fence}
+}
+
+func (ms *moves) client(group uint32) *client.Client {
 	if group == 0 {
-		return movePlace{ms.self, name}
+		return ms.self
 	}
-	return movePlace{ms.n.links.group(group).client, name}
+	return ms.n.links.group(group).client
 }
 
 func (ms *moves) all() []api.Moving {

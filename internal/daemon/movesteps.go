@@ -7,7 +7,6 @@ import (
 
 	"github.com/strakefs/strake/internal/api"
 	"github.com/strakefs/strake/internal/fsapi"
-	"github.com/strakefs/strake/internal/replica"
 )
 
 const (
@@ -67,15 +66,23 @@ func (m *move) next(ctx context.Context) (pause time.Duration, err error) {
 	return 0, m.change(ctx, func(r *moveRecord) { r.State = api.MoveSwitching })
 }
 
-// thaw lets the volume go on where it was. Only the present home may: the record says so, which no other can write.
+// thaw lets the volume go on where it was, if it is frozen for this move.
 func (m *move) thaw(ctx context.Context, rec *moveRecord) error {
-	return m.ms.place(rec.From, rec.Source).thaw(ctx, rec.as(), func() error { return m.change(ctx, func(*moveRecord) {}) })
+	from, _ := m.ms.places(rec)
+	own, err := from.own(ctx, true)
+	if err != nil || own.FrozenFor != rec.as() {
+		return err
+	}
+	if err := m.renew(ctx, rec); err != nil {
+		return err
+	}
+	return from.do(ctx, replicationFreeze, api.ReplicationFreeze{Volume: from.volume, As: rec.as(), Undo: true, Fence: rec.Fence})
 }
 
 // copy sees to it that the replica follows. level reports that the switch can begin.
 func (m *move) copy(ctx context.Context) (level bool, err error) {
 	rec := m.record()
-	from, to := m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
+	from, to := m.ms.places(&rec)
 	if err := m.thaw(ctx, &rec); err != nil { // a switch may have been broken off
 		return false, err
 	}
@@ -128,9 +135,19 @@ func (m *move) switchOver(ctx context.Context, rec *moveRecord) error {
 
 // handOver freezes the old place, and gives the new one all that it has.
 func (m *move) handOver(ctx context.Context, rec *moveRecord) error {
-	from, to := m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
+	if err := m.renew(ctx, rec); err != nil {
+		return err
+	}
+	from, to := m.ms.places(rec)
 	ctx, cancel := context.WithTimeout(ctx, moveSwitch)
 	defer cancel()
+	// Both places get the new token first.
+	if err := from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To, Fence: rec.Fence}); err != nil {
+		return err
+	}
+	if err := to.do(ctx, replicationDismiss, api.ReplicationUsers{Volume: to.volume, Fence: rec.Fence}); err != nil {
+		return err
+	}
 	if err := to.promote(ctx, from, rec.as()); err != nil {
 		return err
 	}
@@ -154,7 +171,8 @@ func (m *move) stay(ctx context.Context, rec *moveRecord) error {
 
 // leave removes the old place.
 func (m *move) leave(ctx context.Context, rec *moveRecord) error {
-	n, from, to := m.ms.n, m.ms.place(rec.From, rec.Source), m.ms.place(rec.To, rec.Target)
+	n := m.ms.n
+	from, to := m.ms.places(rec)
 	if rec.To == 0 {
 		to.volume = n.volumes.called(rec.ID)
 	}
@@ -169,8 +187,10 @@ func (m *move) leave(ctx context.Context, rec *moveRecord) error {
 		if err := from.delete(ctx); err != nil { // the proof is needed until then
 			return err
 		}
-	} else if err := m.ms.vacate(ctx, rec); err != nil {
-		return err
+	} else if v := n.volumes.byID(rec.ID); v != nil {
+		if err := n.volumes.vacate(ctx, v); err != nil {
+			return err
+		}
 	}
 	if err := to.settled(ctx); err != nil {
 		return err
@@ -178,24 +198,9 @@ func (m *move) leave(ctx context.Context, rec *moveRecord) error {
 	return m.end(ctx)
 }
 
-// vacate closes the old place of a volume that has left this group.
-func (ms *moves) vacate(ctx context.Context, rec *moveRecord) error {
-	n := ms.n
-	if v := n.volumes.byID(rec.ID); v != nil {
-		if err := errors.Join(n.sites.forget(ctx, v), n.volumes.dismiss(ctx, v)); err != nil {
-			return err
-		}
-		n.volumes.take(v.name())
-		if err := v.local.Close(ctx); err != nil {
-			n.Log.Warn("the old place of a volume was not closed in peace; everything is at the new one", "volume", rec.Source, "err", err)
-		}
-	}
-	return errors.Join(replica.ForgetAll(ctx, n.meta, rec.ID), n.meta.DeleteSetting(ctx, scheduleSetting(rec.ID)))
-}
-
 // undo removes what there is of the new place.
 func (m *move) undo(ctx context.Context, rec *moveRecord) error {
-	from := m.ms.place(rec.From, rec.Source)
+	from, to := m.ms.places(rec)
 	if err := m.thaw(ctx, rec); err != nil {
 		return err
 	}
@@ -204,7 +209,10 @@ func (m *move) undo(ctx context.Context, rec *moveRecord) error {
 		g.changing.Lock()
 		defer g.changing.Unlock()
 	}
-	if err := m.ms.place(rec.To, rec.Target).delete(ctx); err != nil {
+	if err := to.delete(ctx); err != nil {
+		return err
+	}
+	if err := m.thaw(ctx, rec); err != nil { // a promotion may have been under way there
 		return err
 	}
 	if err := from.forget(ctx, rec.as()); err != nil {

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -61,14 +62,14 @@ func (u moveUsers) check(ctx context.Context, req api.ReplicationUsers) (out api
 	if err != nil {
 		return out, err
 	}
-	if err := u.s.mounts.refuseMounted(req.Volume); err != nil {
+	if err := errors.Join(u.s.mounts.refuseMounted(req.Volume), v.raiseFence(ctx, u.s.n.meta, req.Fence)); err != nil {
 		return out, err
 	}
 	return out, v.refuseUsers(ctx, srv, req.To)
 }
 
-// refuseUsers is fsapi.Busy for a session or a lock that cannot go along to a group. It is fsapi.WouldBlock for a deleted file
-// that is open, which most are for a moment only.
+// refuseUsers is fsapi.Busy for a session or a lock that cannot go along to a group. It is fsapi.WouldBlock for what
+// usually passes by itself.
 func (v *volume) refuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
 	for _, c := range srv.Users(ctx, v.id) {
 		switch {
@@ -78,6 +79,9 @@ func (v *volume) refuseUsers(ctx context.Context, srv *session.Server, to uint32
 		case c.Nameless:
 			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
 		}
+	}
+	if v.local.LocksReserved() {
+		return fsapi.Errorf(fsapi.WouldBlock, "the server was restarted, and NFS clients may yet take their locks again")
 	}
 	for ino, locks := range v.local.HeldLocks() {
 		for i := range locks {
@@ -141,20 +145,22 @@ func (u moveUsers) expect(ctx context.Context, req api.ReplicationSession) (out 
 	if err != nil {
 		return out, err
 	}
-	id := fsapi.SessionID(req.ID)
-	if req.State != nil {
-		if err := srv.Import(ctx, v.forSession(req.Volume), session.Traveller{ID: id, State: req.State}); err != nil {
-			return out, err
+	return out, v.fenced(ctx, u.s.n.meta, req.Fence, func() error {
+		id := fsapi.SessionID(req.ID)
+		if req.State != nil {
+			if err := srv.Import(ctx, v.forSession(req.Volume), session.Traveller{ID: id, State: req.State}); err != nil {
+				return err
+			}
 		}
-	}
-	if !srv.Knows(id) {
-		return out, fsapi.Errorf(fsapi.NotExist, "there is no session %v", id)
-	}
-	list := make([]meta.SessionNote, len(req.Notes))
-	for i, n := range req.Notes {
-		list[i] = meta.SessionNote(n)
-	}
-	return out, u.s.n.meta.PutSessionNotes(ctx, id, v.id, list)
+		if !srv.Knows(id) {
+			return fsapi.Errorf(fsapi.NotExist, "there is no session %v", id)
+		}
+		list := make([]meta.SessionNote, len(req.Notes))
+		for i, n := range req.Notes {
+			list[i] = meta.SessionNote(n)
+		}
+		return u.s.n.meta.PutSessionNotes(ctx, id, v.id, list)
+	})
 }
 
 func (u moveUsers) dismiss(ctx context.Context, req api.ReplicationUsers) (out api.Empty, err error) {
@@ -162,16 +168,13 @@ func (u moveUsers) dismiss(ctx context.Context, req api.ReplicationUsers) (out a
 	if err != nil {
 		return out, err
 	}
-	return out, srv.Forget(ctx, v.id)
+	return out, v.fenced(ctx, u.s.n.meta, req.Fence, func() error { return srv.Forget(ctx, v.id) })
 }
 
 // takeSessions gives the volume, which is in a group, the sessions of a frozen one.
 func (p movePlace) takeSessions(ctx context.Context, from movePlace, group uint32) error {
 	list, err := askPlace[api.ReplicationSessions](ctx, from, http.MethodPost, replicationSessions, api.ReplicationUsers{Volume: from.volume, To: group})
 	if err != nil {
-		return err
-	}
-	if err := p.do(ctx, replicationDismiss, api.ReplicationUsers{Volume: p.volume}); err != nil {
 		return err
 	}
 	var all errgroup.Group
@@ -188,7 +191,7 @@ func (p movePlace) takeSession(ctx context.Context, from movePlace, id uint64, s
 		if err != nil || len(part.Notes) == 0 && state == nil {
 			return err
 		}
-		part.Volume, part.State = p.volume, state
+		part.Volume, part.State, part.Fence = p.volume, state, p.fence
 		if err := p.do(ctx, replicationExpect, part); err != nil || len(part.Notes) == 0 {
 			return err
 		}

@@ -36,9 +36,16 @@ const defaultMaxLag = 15 * time.Minute
 // probing is how long a source may take to answer a person.
 const probing = 10 * time.Second
 
-func (r *replicas) create(ctx context.Context, req api.ReplicaCreate) (api.VolumeReplica, error) {
+func (r *replicas) create(ctx context.Context, req api.ReplicaCreate) (out api.VolumeReplica, err error) {
 	if l := r.n.links.named(req.Volume); l != nil {
 		return r.createInGroup(ctx, l, req)
+	}
+	if v, verr := r.n.volumes.get(req.Volume); verr == nil && req.Follow && strings.HasPrefix(req.As, movingAs) {
+		err = v.fenced(ctx, r.n.meta, req.Fence, func() (err error) {
+			out, _, err = r.begins(ctx, &req)
+			return err
+		})
+		return out, err
 	}
 	out, made, err := r.begins(ctx, &req)
 	if err != nil && made {

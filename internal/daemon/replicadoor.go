@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"github.com/strakefs/strake/internal/api"
@@ -100,11 +101,18 @@ func (r *replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.E
 		return api.Empty{}, err
 	}
 	to, moves := movingTo(req.As)
-	if !moves || req.Undo {
+	if !moves {
 		return api.Empty{}, o.Freeze(ctx, req.As, req.Undo)
 	}
 	v, err := r.n.volumes.get(req.Volume)
 	if err != nil {
+		return api.Empty{}, err
+	}
+	if req.Undo {
+		err := v.fenced(ctx, r.n.meta, req.Fence, func() error { return o.Freeze(ctx, req.As, true) })
+		if req.Fence == 0 && errors.Is(err, errOutdated) { // the new place has given up: who drives the move thaws this one
+			err = nil
+		}
 		return api.Empty{}, err
 	}
 	return api.Empty{}, r.n.halt(ctx, v, to, func() error {

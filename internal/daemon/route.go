@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -52,14 +53,16 @@ func (r *Route) Dial(ctx context.Context, readOnly bool) (net.Conn, error) {
 	if r.number == 0 {
 		return DialHome(ctx, r.dir.Path, readOnly)
 	}
+	deleted := false
 	select {
-	case <-r.asking.DoChan("", r.ask):
+	case answer := <-r.asking.DoChan("", r.ask):
+		deleted = errors.Is(answer.Err, fsapi.NotExist)
 	case <-time.After(routeWait):
 	}
 	dir, to := r.dir, remote.Placed{Volume: r.name, Number: fsapi.VolumeID(r.number)}
 	if at := r.place.Load(); at.Group != 0 {
 		if made, _ := r.dir.Group(at.Group).Exists(osfs.OS{}); made {
-			dir, to = r.dir.Group(at.Group), remote.Placed{Volume: at.There}
+			dir, to = r.dir.Group(at.Group), remote.Placed{Volume: at.There, Unsure: !deleted}
 		}
 	}
 	var err error

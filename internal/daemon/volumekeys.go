@@ -15,7 +15,7 @@ import (
 )
 
 // The keyring has room for the keys of some thousand volumes. Those of a deleted volume stay, as a backup of the metadata may
-// bring it back. They go only when their room is needed, and the store keeps no such backup any more (D4).
+// bring it back. They go only when their room is needed, and backup.keep has passed (D4).
 
 // deletedSetting begins the names of the settings that say when a volume was deleted whose keys are kept. Its number follows.
 const deletedSetting = "volume.deleted."

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/meta"
 	"github.com/strakefs/strake/internal/policy"
+	"github.com/strakefs/strake/internal/replica"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
@@ -29,6 +30,7 @@ type volume struct {
 	traced *trace.FS // for sessions, which confirm answers themselves
 	served *trace.FS // for all other doors
 	called atomic.Pointer[string]
+	fence  sync.RWMutex // held shared while a request of a move is carried out
 }
 
 // name is what the volume is called now; "" where it is not open any more.
@@ -285,6 +287,12 @@ func (vs *volumes) delete(ctx context.Context, name string) error {
 	if err := vs.n.meta.MayDeleteVolume(ctx, v.id); err != nil {
 		return err
 	}
+	if v.local.Moving() { // first: after a crash it would be there, and frozen no more
+		if err := unlessGone(vs.n.meta.DeleteVolume(ctx, v.id)); err != nil {
+			return err
+		}
+		return vs.vacate(ctx, v)
+	}
 	if err := errors.Join(vs.n.sites.forget(ctx, v), vs.dismiss(ctx, v)); err != nil {
 		return err
 	}
@@ -292,10 +300,20 @@ func (vs *volumes) delete(ctx context.Context, name string) error {
 	if err := v.local.Close(ctx); err != nil {
 		return err
 	}
-	if err := vs.n.meta.DeleteVolume(ctx, v.id); err != nil {
+	return vs.n.meta.DeleteVolume(ctx, v.id)
+}
+
+// vacate closes the old place of a volume that has moved, whose record says that it goes.
+func (vs *volumes) vacate(ctx context.Context, v *volume) error {
+	if err := errors.Join(vs.n.sites.forget(ctx, v), vs.dismiss(ctx, v)); err != nil {
 		return err
 	}
-	return vs.n.meta.DeleteSetting(ctx, scheduleSetting(v.id))
+	name := v.name()
+	vs.take(name)
+	if err := v.local.Close(ctx); err != nil {
+		vs.n.Log.Warn("the old place of a volume was not closed in peace; everything is at the new one", "volume", name, "err", err)
+	}
+	return nil
 }
 
 // reclaimEvery is how often deleted volumes are looked for.
@@ -314,7 +332,7 @@ func (vs *volumes) reclaim(ctx context.Context) error {
 			return err
 		}
 		for _, rec := range recs {
-			if !rec.Deleting {
+			if !rec.Deleting || vs.byID(rec.ID) != nil { // the old place of one that has moved is closed first
 				continue
 			}
 			if err := vs.reclaimOne(ctx, rec.ID); err != nil && ctx.Err() == nil {
@@ -330,7 +348,8 @@ func (vs *volumes) reclaim(ctx context.Context) error {
 }
 
 func (vs *volumes) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {
-	if err := vs.noteDeleted(ctx, id); err != nil {
+	own := map[string][]byte{scheduleSetting(id): nil, fenceOf(id): nil}
+	if err := errors.Join(vs.noteDeleted(ctx, id), vs.n.meta.ChangeSettings(ctx, own), replica.ForgetAll(ctx, vs.n.meta, id)); err != nil {
 		return err
 	}
 	for ctx.Err() == nil {

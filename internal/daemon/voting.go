@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -197,15 +198,7 @@ func (l *lending) vote(ctx context.Context, q *nodeVote) error {
 	if err := l.keep(tried, q.Keyring); err != nil {
 		return err
 	}
-	keks, err := l.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
-	if err != nil {
-		return err
-	}
-	keys, err := keyring.OpenWith(ctx, l.FS, tried, keks...)
-	if err != nil {
-		return fsapi.Errorf(fsapi.Unauthorized, "node %s cannot open the keys of the store: give its server what the home opens them with, such as --password-file, and start it again (%w)", l.member.Name(), err)
-	}
-	if err := keys.Close(); err != nil {
+	if err := l.opens(ctx, tried, q.Keyring); err != nil {
 		return err
 	}
 	if l.votes == nil {
@@ -214,11 +207,41 @@ func (l *lending) vote(ctx context.Context, q *nodeVote) error {
 		}
 		defer l.change()
 	}
-	err = l.FS.Rename(tried, l.Dir.Keyring())
+	err := l.FS.Rename(tried, l.Dir.Keyring())
 	if err == nil {
 		err = l.FS.SyncDir(l.Dir.Path)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
+}
+
+// openedKeys is the keyring that a node has opened last.
+type openedKeys struct {
+	at        time.Time
+	wrappings []keyring.Wrapping
+}
+
+// opens is an error unless this node can open a keyring, which is in a file. Each new volume changes that, and a password is
+// made to be slow: wrappings that have just opened are not tried again. REQUIRES l.voting.
+func (l *lending) opens(ctx context.Context, path string, data []byte) error {
+	wrappings, err := keyring.Wrappings(data)
+	if err != nil {
+		return err
+	}
+	same := slices.EqualFunc(wrappings, l.opened.wrappings, func(a, b keyring.Wrapping) bool { return a.ID == b.ID })
+	if generation, _ := keyring.Generation(data); same && l.votes != nil && generation > l.votes.generation() && time.Since(l.opened.at) < keysAgain {
+		return nil
+	}
+	l.opened = openedKeys{}
+	keks, err := l.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
+	if err != nil {
+		return err
+	}
+	keys, err := keyring.OpenWith(ctx, l.FS, path, keks...)
+	if err != nil {
+		return fsapi.Errorf(fsapi.Unauthorized, "node %s cannot open the keys of the store: give its server what the home opens them with, such as --password-file, and start it again (%w)", l.member.Name(), err)
+	}
+	l.opened = openedKeys{time.Now(), wrappings}
+	return keys.Close()
 }
 
 func (l *lending) keep(path string, data []byte) error {

@@ -39,3 +39,11 @@ func (fs *Local) ReserveLocks(inodes map[fsapi.Ino]bool) (release func()) {
 		}
 	}
 }
+
+// LocksReserved reports whether the volume has a reservation.
+func (fs *sessions) LocksReserved() bool {
+	t := &fs.local.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.reserve != nil
+}

@@ -127,6 +127,15 @@ func TestMoveMounted(t *testing.T) {
 	_, err := holder.WriteString("mine")
 	r.ok(errors.Join(err, flock(holder, unix.LOCK_UN)))
 	r.ok(<-got)
+	host, err := os.Hostname()
+	r.ok(err)
+	r.run("volume", "move", "w", "--group", "1", "--without-history", "--wait")
+	r.run("volume", "move", "w", "--group", "0", "--without-history", "--wait")
+	r.run("lock", "free", host) // they find it also without their sessions
+	for _, mount := range []string{near, far} {
+		r.ok(unix.Statfs(mount, &unix.Statfs_t{}))
+		r.open(mount, "last")
+	}
 	if out := r.run("ls", "/", "--volume", "v"); strings.TrimSpace(out) != "" {
 		t.Errorf("the volume that got the old name has\n%s", out)
 	}

@@ -3,19 +3,26 @@ package groups
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/internal/api"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/fsapi"
 )
 
 // volume is what 'strake volume show' says of one.
 type volume struct {
-	ID     int `json:"id"`
-	Group  int `json:"group"`
+	ID     int    `json:"id"`
+	Group  int    `json:"group"`
+	There  string `json:"there"`
 	Moving *struct {
 		State, Waits string
 	} `json:"moving"`
@@ -285,5 +292,26 @@ func (r *rig) stuck() string {
 			return name
 		}
 		r.startGroup() // it was faster
+	}
+}
+
+// TestMoveLateRequests: what an earlier attempt asks for after the move changes nothing.
+func TestMoveLateRequests(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.run("volume", "create", "v", "--group", "0")
+	r.run("volume", "move", "v", "--group", "1", "--wait")
+	there, group := r.volume("v").There, client.Dial("", "", filepath.Join(r.data, "groups", "1"))
+	r.kill(r.group)
+	r.startGroup()
+	for path, req := range map[string]any{
+		"/v1/replication/sessions/dismiss": api.ReplicationUsers{Volume: there, Fence: 1},
+		"/v1/replication/sessions/expect":  api.ReplicationSession{Volume: there, ID: 1, State: []byte("{}"), Fence: 1},
+		"/v1/replication/freeze":           api.ReplicationFreeze{Volume: there, As: "moving-to-group-0", Undo: true, Fence: 1},
+		"/v1/admin/replicas":               api.ReplicaCreate{Volume: there, Follow: true, Group: new(uint32(0)), Source: "v", As: "moving-to-group-1"},
+	} {
+		if _, err := client.Call[api.Empty](t.Context(), group, http.MethodPost, path, req); !errors.Is(err, fsapi.Stale) {
+			t.Errorf("%s: %v", path, err)
+		}
 	}
 }

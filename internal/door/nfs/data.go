@@ -96,7 +96,7 @@ func (c *call) write() {
 		f.dirty.Store(true) // a COMMIT from before the write did not cover it
 	}
 	if err == nil && args.Stable != nfs3.Unstable {
-		err = c.d.files.sync(c, f)
+		err = c.d.files.stable(c, f)
 	}
 	c.status(err)
 	if c.wcc(t, 1); err != nil {

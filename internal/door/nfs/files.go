@@ -134,6 +134,18 @@ func (fs *files) commit(ctx context.Context, n inode, open func() (vfs.File, err
 // sync makes durable what was written of a file. Where a part was lost before it was durable,
 // clients are told, and it is no error.
 func (fs *files) sync(ctx context.Context, f *openFile) error {
+	if err := fs.stable(ctx, f); !errors.Is(err, errResend) {
+		return err
+	}
+	return nil
+}
+
+// errResend has a client repeat a call.
+var errResend = fsapi.Errorf(fsapi.Closed, "what was written may be lost")
+
+// stable is sync for a WRITE that asks for it. Its client keeps no copy, and compares no verifier (RFC 1813, 3.3.7):
+// errResend where a part may be lost.
+func (fs *files) stable(ctx context.Context, f *openFile) error {
 	f.dirty.Store(false)
 	err := f.Sync(ctx, false)
 	if err != nil && !errors.Is(err, fsapi.Lost) {
@@ -142,7 +154,7 @@ func (fs *files) sync(ctx context.Context, f *openFile) error {
 	}
 	if errors.Is(err, fsapi.Lost) || errors.Is(err, fsapi.Closed) { // or the volume has moved: nobody can say any more
 		fs.lost(err)
-		return nil
+		return errResend
 	}
 	if err != nil {
 		f.dirty.Store(true)

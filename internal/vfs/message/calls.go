@@ -110,6 +110,7 @@ type Hello struct {
 	Number fsapi.VolumeID
 	// Follows says that the client finds its volume again when another store keeps that.
 	Follows bool
+	Born    time.Time // Welcome.Born of an earlier connection
 }
 
 // Loss says that others may have the locks that a session had of a file.
@@ -133,6 +134,7 @@ func (m *Hello) Fields(c *Coder) {
 	flag(c, &m.Supplies)
 	num(c, &m.Number)
 	flag(c, &m.Follows)
+	moment(c, &m.Born)
 }
 
 // State is what a server knows of the session that a client names.
@@ -160,6 +162,8 @@ type Welcome struct {
 	Number fsapi.VolumeID
 	// Passed says that the server has passed the connection on to another store, whose drives and nodes are not its own.
 	Passed bool
+	// Born is when the root of the volume was made. That is the same in all stores that have the volume, unlike its number.
+	Born time.Time
 }
 
 // Fields implements Message.
@@ -176,6 +180,7 @@ func (m *Welcome) Fields(c *Coder) {
 	num(c, &m.Lease)
 	num(c, &m.Number)
 	flag(c, &m.Passed)
+	moment(c, &m.Born)
 }
 
 // Empty is an answer that says nothing but that all went well.

@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -228,7 +227,7 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 	w, first, err := fs.join(ctx, l)
 	if err == nil && (w.State != message.StateThere || fs.owes) {
 		err = fs.bringBack(l, w.State == message.StateNew && !first)
-		fs.owes = err != nil
+		fs.owes = err != nil && w.State != message.StateRestored // else the server knows whether it has all
 	}
 	if err != nil {
 		l.close()
@@ -242,7 +241,7 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool, err error) {
 	fs.mu.Lock()
 	hello := message.Hello{
-		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
+		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
 		Yields: true, Leases: true, Supplies: true, Follows: true,
 	}
 	fs.mu.Unlock()
@@ -264,7 +263,9 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 		fs.lostLock(loss.Ino)
 		hello.Heard = loss.Number
 	}
-	fs.number = cmp.Or(w.Number, fs.number)
+	if w.Number != 0 {
+		fs.number, fs.born = w.Number, w.Born
+	}
 	hello.Session, hello.Number, hello.Bulk = w.Session, fs.number, true
 	if l.bulk, err = fs.dial(ctx, &hello, &message.Welcome{}); err != nil {
 		return w, first, err
@@ -286,10 +287,14 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	if err != nil {
 		return nil, err
 	}
-	if p, ok := conn.(Placed); ok {
+	p, placed := conn.(Placed)
+	if placed {
 		conn, hello.Volume, hello.Number = p.Conn, p.Volume, p.Number
 	}
 	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, message.Marshal(hello), fs.noticed)
+	if p.Unsure && errors.Is(err, fsapi.NotExist) {
+		return nil, fsapi.Errorf(fsapi.Busy, "the volume has moved, and it is not known yet where: %s", err.Error())
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -28,21 +28,16 @@ func (d *deaf) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// deaf connects a client that hears nothing while i is frozen.
-func (r *rig) deaf(i *ice) *remote.FS {
-	return r.client(func(o *remote.Options) {
+// lockers are two clients that have a file open. The first hears nothing while i is frozen.
+func lockers(t *testing.T) (r *rig, i *ice, f, g vfs.File) {
+	r, i = newRig(t), &ice{}
+	first := r.client(func(o *remote.Options) {
 		dial := o.Dial
 		o.Dial = func(ctx context.Context) (net.Conn, error) {
 			c, err := dial(ctx)
 			return &deaf{c, i}, err
 		}
 	})
-}
-
-// lockers are two clients that have a file open. The first hears nothing while i is frozen.
-func lockers(t *testing.T) (r *rig, i *ice, f, g vfs.File) {
-	r, i = newRig(t), &ice{}
-	first := r.deaf(i)
 	a, f, err := first.Create(t.Context(), fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
 	r.ok(err)
 	g, err = r.client(nil).Open(t.Context(), fsapi.Root, a.Ino, rw)

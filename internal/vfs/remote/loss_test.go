@@ -217,3 +217,44 @@ func TestLossBetweenConnections(t *testing.T) {
 		r.fenced()
 	})
 }
+
+// TestCutWhileReclaiming: a client loses its connection before one of the answers, while it brings back its flock. It keeps that.
+func TestCutWhileReclaiming(t *testing.T) {
+	for call := range int32(3) {
+		synctest.Test(t, func(t *testing.T) {
+			r, ctx := newRivals(t), t.Context()
+			l := whole(1, vfs.LockWrite)
+			l.Flock = true
+			r.ok(r.f.SetLock(ctx, l, false))
+			second := make(chan error, 1)
+			go func() { second <- r.g.SetLock(ctx, l, true) }()
+			var left atomic.Int32 // calls until the cable is pulled
+			var slow atomic.Bool
+			slow.Store(true)
+			defer slow.Store(false) // no time passes while the end of a session waits for its calls
+			r.confirm = func() func(context.Context) error {
+				return func(context.Context) error {
+					if left.Add(-1) == 0 {
+						r.pull()
+						time.AfterFunc(300*time.Millisecond, r.plug)
+					}
+					if slow.Load() {
+						time.Sleep(time.Millisecond) // the second could take a lock that is free now
+					}
+					return nil
+				}
+			}
+			r.pull()
+			r.stop()
+			r.start()
+			time.Sleep(500 * time.Millisecond)
+			left.Store(call + 1)
+			r.plug()
+			_, err := r.f.WriteAt(ctx, []byte("mine"), 0)
+			if r.ok(err); len(second) > 0 {
+				t.Fatalf("both have the lock: %v", <-second)
+			}
+			r.ok(errors.Join(r.f.Close(), <-second))
+		})
+	}
+}

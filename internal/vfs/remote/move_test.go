@@ -1,7 +1,10 @@
 package remote_test
 
 import (
+	"context"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/meta"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/internal/vfs/session"
 )
 
@@ -46,23 +50,42 @@ func (r *rig) move() {
 	}
 }
 
+// unanswered is a connection that drops what comes while lost is set.
+type unanswered struct {
+	net.Conn
+	lost *atomic.Bool
+}
+
+func (u unanswered) Read(p []byte) (int, error) {
+	for {
+		if n, err := u.Conn.Read(p); err != nil || !u.lost.Load() {
+			return n, err
+		}
+	}
+}
+
 // TestMoveWithoutAnswers: a volume moves after calls were carried out, and before their client has heard so. Nothing is done twice.
 func TestMoveWithoutAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, i, ctx := newRig(t), &ice{}, t.Context()
-		fs := r.deaf(i)
+		r, ctx := newRig(t), t.Context()
+		var lost atomic.Bool
+		fs := r.client(func(o *remote.Options) {
+			o.Dial = func(ctx context.Context) (net.Conn, error) {
+				c, err := r.dial(ctx)
+				return unanswered{c, &lost}, err
+			}
+		})
 		_, f, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "log", vfs.NewNode{Mode: 0o644}, rw|vfs.OpenAppend)
 		r.ok(err)
-		i.freeze()
+		lost.Store(true)
 		done := make(chan error, 2)
 		go func() { _, err := f.WriteAt(ctx, []byte("once"), 0); done <- err }()
 		go func() { done <- fs.Rename(ctx, fsapi.Root, fsapi.RootIno, "log", fsapi.RootIno, "old", 0) }()
 		synctest.Wait()
 		r.ok(r.server.Halt(ctx, r.volume(), r.freeze))
-		i.loses.Store(true)
-		i.melt()
+		synctest.Wait()
 		r.move()
-		i.loses.Store(false)
+		lost.Store(false)
 		r.ok(errors.Join(<-done, <-done))
 		p := make([]byte, 10)
 		if n, err := f.ReadAt(ctx, p, 0); err != nil || string(p[:n]) != "once" {

@@ -2,11 +2,15 @@ package remote_test
 
 import (
 	"context"
+	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
 // TestTimesOutliveRestart sets the time of a file, and then its size. A restart of the server, after which the client does both again,
@@ -58,4 +62,19 @@ func TestVolumeRenamedSessionLost(t *testing.T) {
 	r.server.Disconnect("here")
 	_, err := fs.Statfs(t.Context(), fsapi.RootIno)
 	r.ok(err)
+}
+
+// TestAnotherVolume: a client does not come back to another store's volume that has the name and number of its own.
+func TestAnotherVolume(t *testing.T) {
+	first, second := newRig(t), newRig(t)
+	var at atomic.Pointer[rig]
+	at.Store(first)
+	fs := first.client(func(o *remote.Options) {
+		o.Dial = func(ctx context.Context) (net.Conn, error) { return at.Load().dial(ctx) }
+	})
+	at.Store(second)
+	first.cut()
+	if _, err := fs.Statfs(t.Context(), fsapi.RootIno); !errors.Is(err, fsapi.NotExist) {
+		t.Errorf("a call for the other volume: %v", err)
+	}
 }

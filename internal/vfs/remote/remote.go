@@ -61,6 +61,7 @@ type Placed struct {
 	net.Conn
 	Volume string
 	Number fsapi.VolumeID // 0: the name says it
+	Unsure bool           // the volume may have moved on: calls wait where it is not there
 }
 
 // FS is a volume of a server. Safe for concurrent use.
@@ -74,6 +75,7 @@ type FS struct {
 	slots   slots
 	vain    vain
 	number  fsapi.VolumeID // of the volume; 0: not known; only who connects uses it
+	born    time.Time      // of the volume; zero: not known; only who connects uses it
 	owes    bool           // the server does not have all that is to be brought back; only who connects uses it
 
 	mu      sync.Mutex

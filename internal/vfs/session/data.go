@@ -71,6 +71,9 @@ func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message
 		c, t.Flags = s.repeating(&t.Cred), vfs.OpenWrite
 	}
 	if !t.Dir {
+		if f, err := s.file(q.Handle); err == nil && f.Ino() == t.Ino { // the client asks again: to close it would end its flock
+			return &message.Empty{}, nil
+		}
 		f, err := s.vol.Local.Reopen(ctx, c, t.Ino, t.Flags)
 		if err != nil {
 			return nil, err

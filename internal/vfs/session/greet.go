@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"net"
+	"time"
 
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/rpc"
@@ -57,7 +58,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 
 // welcome answers a client that has got this session.
 func (s *session) welcome(hello *message.Hello) message.Welcome {
-	w := message.Welcome{Session: s.id, State: message.StateThere, Volume: s.vol.Name, Number: s.vol.ID, ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
+	w := message.Welcome{Session: s.id, State: message.StateThere, Volume: s.vol.Name, Number: s.vol.ID, Born: s.srv.born(&s.vol), ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
 	switch {
 	case s.id != hello.Session:
 		w.State = message.StateNew
@@ -87,6 +88,9 @@ func (srv *Server) greet(hello *message.Hello, client Client) (*session, error) 
 		return nil, fsapi.Errorf(fsapi.Busy, "%d clients are connected, which is as many as may be", maxSessions)
 	}
 	vol, err := srv.find(hello.Volume, cmp.Or(was.Number, hello.Number))
+	if !missed && hello.Number != 0 && !hello.Born.IsZero() && (err != nil || !srv.born(&vol).Equal(hello.Born)) {
+		vol, err = srv.findAgain(hello, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -119,6 +123,22 @@ func (srv *Server) find(name string, number fsapi.VolumeID) (Volume, error) {
 		return srv.o.Numbered(number)
 	}
 	return srv.o.Volume(name)
+}
+
+// findAgain is the volume of a client whose number leads to another one, or fails with an error. Numbers differ at another site,
+// and may after a restore.
+func (srv *Server) findAgain(hello *message.Hello, failed error) (Volume, error) {
+	vol, err := srv.o.Volume(hello.Volume)
+	if err != nil || !srv.born(&vol).Equal(hello.Born) {
+		return vol, cmp.Or(failed, fsapi.Errorf(fsapi.NotExist, "this server does not have the volume that was mounted: unmount, and mount again"))
+	}
+	return vol, nil
+}
+
+// born is message.Welcome.Born; zero: it cannot be read.
+func (srv *Server) born(vol *Volume) time.Time {
+	a, _ := vol.FS.Getattr(srv.ctx, fsapi.RootIno)
+	return a.Btime
 }
 
 // begin puts a session into the table. fsapi.Busy for one that is missing no more: it was given up meanwhile, or another

@@ -151,7 +151,7 @@ func (s *session) ready(ctx context.Context, row *call, c *rpc.Call) error {
 	if restart.ended() && arrival.ended() || row.early != nil && row.early(c.Head) {
 		return nil
 	}
-	return cmp.Or(s.srv.outlast(ctx, restart), s.srv.outlast(ctx, arrival))
+	return cmp.Or(s.srv.outlast(ctx, restart), s.srv.outlast(ctx, s.srv.arrivals(s.place)))
 }
 
 func (s *session) over() error {

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 
@@ -21,6 +22,8 @@ import (
 
 // errMoving refuses a connection. The client tries again.
 var errMoving = fsapi.Errorf(fsapi.Busy, "the volume is moving to another group: try again in some seconds")
+
+var errUsed = fsapi.Errorf(fsapi.Busy, "the volume was used before all its sessions had come")
 
 // recordsAtOnce is how many sessions are stored or ended at a time: they share flushes of the log.
 const recordsAtOnce = 32
@@ -127,6 +130,9 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
 	if srv.Knows(t.ID) {
 		return fsapi.Errorf(fsapi.Exist, "there is a session %v already", t.ID)
 	}
+	if srv.place(vol.ID).sessions.Load() > 0 {
+		return errUsed
+	}
 	r := state.Record
 	r.Volume, r.Number, r.Arrived = vol.Name, vol.ID, true
 	if r.Signers, err = srv.sealSigners(state.Signers); err != nil {
@@ -136,10 +142,11 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
 		return err
 	}
 	srv.mu.Lock()
-	defer srv.mu.Unlock()
 	if g := srv.placeLocked(vol.ID).grace.Load(); g != nil && !g.since.IsZero() {
-		return fsapi.Errorf(fsapi.Busy, "volume %s was used before all its sessions had come", vol.Name)
+		srv.mu.Unlock()
+		return errors.Join(errUsed, srv.o.Records.EndSession(ctx, t.ID))
 	}
+	defer srv.mu.Unlock()
 	srv.expectLocked(t.ID, r)
 	return nil
 }

@@ -293,7 +293,7 @@ func (s *session) opened(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsap
 	old := s.files[handle]
 	s.files[handle] = &file{File: f, flags: flags, cred: &own}
 	s.mu.Unlock()
-	if old != nil { // by a connection that was lost while it opened files again
+	if old != nil { // two connections opened it at once
 		old.close()
 	}
 }
