@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/strakefs/strake/internal/api"
@@ -38,7 +39,7 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 	if !c.Wait {
 		return g.out.done(m, "volume %s is moving to group %d; 'strake volume list' shows how far it is", c.Name, *c.Group)
 	}
-	for {
+	for waits := ""; ; {
 		v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Name})
 		switch {
 		case err != nil:
@@ -47,10 +48,13 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 			return g.out.done(v, "volume %s is in group %d", c.Name, *c.Group)
 		case v.Moving == nil:
 			return fsapi.Errorf(fsapi.Interrupted, "the move of volume %s was cancelled: it is in group %d", c.Name, v.Group)
+		case v.Moving.Waits != waits && v.Moving.Waits != "":
+			waits = v.Moving.Waits
+			fmt.Fprintln(os.Stderr, moveLine(v.Moving))
 		}
 		select {
 		case <-g.ctx.Done():
-			return g.ctx.Err()
+			return fsapi.Errorf(fsapi.Interrupted, "volume %s goes on moving: 'strake volume move %[1]s --cancel' ends that", c.Name)
 		case <-time.After(moveLook):
 		}
 	}

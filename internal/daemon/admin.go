@@ -181,6 +181,13 @@ func (n *volumeAdmin) createVolume(ctx context.Context, req api.VolumeCreate) (a
 	if req.QuotaBytes < 0 || req.QuotaInodes < 0 {
 		return api.Volume{}, fsapi.Errorf(fsapi.Invalid, "a quota is not negative; 0 is none")
 	}
+	if n.host != nil { // who has set up failover expects that a new volume outlives a node, too
+		change, err := policy.ParseChange(req.Policy)
+		if err != nil {
+			return api.Volume{}, err
+		}
+		req.Policy = change.Apply(policy.Policy{}).Or(n.volumes.usualCopies(ctx)).String()
+	}
 	group := n.links.choose(ctx, req.Group)
 	if group != 0 {
 		if err := n.links.create(ctx, group, req); err != nil {

@@ -189,7 +189,7 @@ func (a *clusterAdmin) lossFindings(units []unit, sum *redundancy.Summary, comin
 		out = append(out, problemOf(kindVoters, notice.Info, "", "if %s fails, all files are away until it is back: most of the nodes that keep the metadata are there", which).
 			todo("Let nodes in three places keep it, with 'strake cluster voters'."))
 	}
-	todo := "Ask for another copy, as with 'strake policy set / copies=hot:2'. Where there are two, 'strake job start spread' moves them apart."
+	todo := "Ask for another copy, as with 'strake policy set / copies=hot:2' (and --volume NAME). Where there are two, 'strake job start spread' moves them apart."
 	if sum.Classes[redundancy.Last].Segments > 0 {
 		todo = "Bring back what is away, or wait until Strake has made its copies again: 'strake status' shows how far it is."
 	}

@@ -55,7 +55,7 @@ func (a *clusterAdmin) mayGroup() error {
 	case a.Config.Group != 0:
 		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", a.Config.Group, filepath.Dir(filepath.Dir(a.Dir.Path)))
 	case a.host == nil || len(a.groups.hosts()) < 3:
-		return fsapi.Errorf(fsapi.Invalid, "further groups need three nodes or more that keep the metadata: see 'strake cluster voters'")
+		return fsapi.Errorf(fsapi.Invalid, "further groups need three nodes or more that keep the metadata: see 'strake cluster voters'. If you have just named them, try again in some seconds")
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (gs *groups) refuseVolumes(ctx context.Context, r *groupRecord) error {
 		return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("see whether group %d has volumes", r.Number))
 	}
 	if n > 0 {
-		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): delete or empty them first. 'strake volume list --data %s' shows them", r.Number, n, gs.n.Dir.Group(r.Number).Path)
+		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): move them away with 'strake volume move', or delete them. 'strake volume list --data %s' shows them; the default volume there must be empty", r.Number, n, gs.n.Dir.Group(r.Number).Path)
 	}
 	return nil
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/meta"
 	"github.com/strakefs/strake/internal/node"
-	"github.com/strakefs/strake/internal/policy"
 	"github.com/strakefs/strake/internal/replica"
 )
 
@@ -147,7 +146,7 @@ func (r *replicas) make(ctx context.Context, name string, d *replica.Description
 	if err := n.volumes.roomForKeys(ctx); err != nil {
 		return nil, err
 	}
-	p := r.copies(ctx).Or(n.drives.defaults())
+	p := n.volumes.usualCopies(ctx).Or(n.drives.defaults())
 	rec, err := n.meta.CreateVolumeFor(ctx, meta.Volume{Name: name, Encrypted: d.Cipher != fsapi.CipherNone, Policy: p}, uint32(os.Geteuid()), uint32(os.Getegid()))
 	if err != nil {
 		return nil, err
@@ -162,21 +161,6 @@ func (r *replicas) make(ctx context.Context, name string, d *replica.Description
 		return nil, err
 	}
 	return n.volumes.get(name)
-}
-
-// copies are those of the default volume, as the policy of a new replica: that fills before anybody can give it one. It is
-// zero where they are not known, or not possible.
-func (r *replicas) copies(ctx context.Context) policy.Policy {
-	v, err := r.n.volumes.get("")
-	if err != nil {
-		return policy.Policy{}
-	}
-	_, holds, err := v.local.EffectivePolicy(ctx, fsapi.RootIno)
-	p := policy.Policy{Copies: holds.Copies}
-	if err != nil || r.n.drives.possible(p, p.Or(policy.Default())) != nil {
-		return policy.Policy{}
-	}
-	return p
 }
 
 func (r *replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api.ReplicaPromoted, err error) {

@@ -220,6 +220,20 @@ func (vs *volumes) create(ctx context.Context, name, cipher, policyText string, 
 	return vs.start(rec)
 }
 
+// usualCopies are those of the default volume, as a policy for new ones. It is zero where they are not known, or not possible.
+func (vs *volumes) usualCopies(ctx context.Context) policy.Policy {
+	v, err := vs.get("")
+	if err != nil {
+		return policy.Policy{}
+	}
+	_, holds, err := v.local.EffectivePolicy(ctx, fsapi.RootIno)
+	p := policy.Policy{Copies: holds.Copies}
+	if err != nil || vs.n.drives.possible(p, p.Or(policy.Default())) != nil {
+		return policy.Policy{}
+	}
+	return p
+}
+
 // start opens a volume's vfs and puts it into the table.
 func (vs *volumes) start(rec meta.Volume) error {
 	v, err := vs.make(rec)

@@ -30,7 +30,10 @@ func TestVolumesOfGroups(t *testing.T) {
 	home.run("cluster", "group", "add")
 	g := n.groups(1, all...)[0]
 
-	home.run("volume", "create", "far", "--group", "1", "--policy", "copies=hot:2")
+	home.run("volume", "create", "far", "--group", "1")
+	if out := home.run("volume", "show", "far"); !strings.Contains(out, "copies=hot:2") {
+		t.Errorf("a new volume does not have the copies of the default one:\n%s", out)
+	}
 	file := n.file(3 << 20)
 	home.run("put", file, "/file", "--volume", "far")
 	for _, m := range all {
