@@ -193,7 +193,7 @@ func (f *Follower) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if f.report(err) == nil { // it has worked since it failed last
+		if f.report(err) { // it has worked since it failed last
 			fails = 0
 		}
 		if err == nil {
@@ -216,10 +216,11 @@ func (f *Follower) run(ctx context.Context) {
 	}
 }
 
-// report notes why nothing comes, and returns the reason before it; nil: all is well.
-func (f *Follower) report(err error) (was error) {
+// report notes why nothing comes, and reports whether all was well before; nil: all is well.
+func (f *Follower) report(err error) (wasWell bool) {
 	f.mu.Lock()
-	was, f.err = f.err, err
+	was := f.err
+	f.err = err
 	from := f.state.From
 	f.mu.Unlock()
 	switch {
@@ -229,7 +230,7 @@ func (f *Follower) report(err error) (was error) {
 	case err == nil && was != nil:
 		f.o.Log.Info("what changes at the source arrives again", "from", from)
 	}
-	return was
+	return was == nil
 }
 
 func needsHelp(err error) bool {
