@@ -230,6 +230,21 @@ func (a took) String() string {
 	return fmt.Sprintf("lock %d to %d%s", a.from, a.to, failed(a.refused, "EAGAIN"))
 }
 
+// unheard is a lock that the server may have given to a call of a silent mount, and taken back before the answer arrived. Others
+// are refused meanwhile. Its holder is no client, so nobody may write under it.
+type unheard took
+
+func (a unheard) on(state string) (string, bool) {
+	if next, free := took(a).on(state); free {
+		return next, true
+	}
+	return state, true
+}
+
+func (a unheard) String() string {
+	return fmt.Sprintf("may get the lock %d to %d, and not hear so", a.from, a.to)
+}
+
 // gave is a lock of all parts that was released, or lost.
 type gave struct {
 	who  int

@@ -395,7 +395,36 @@ func (c *chronicle) settle(s *scene, h *history) {
 func (c *chronicle) lost(h *history) {
 	for _, s := range c.seats {
 		for _, quiet := range s.silences(0) {
-			h.add(event{who: s.number, from: quiet.from, to: quiet.to, act: gave{s.number, true}, unsure: true})
+			h.silent(s.number, quiet)
+		}
+	}
+}
+
+// silent notes what may have become of the locks of a mount in a silence, and of those that it had asked for.
+func (h *history) silent(who int, quiet silence) {
+	nobody := who + 'a' - 'A'
+	for _, e := range h.list {
+		if a, ok := e.act.(took); ok && e.who == who && e.from <= quiet.to && quiet.from <= e.to {
+			h.add(event{who: who, from: e.from, to: e.to, act: unheard{who: nobody, from: a.from, to: a.to}})
+			h.add(event{who: who, from: e.from, to: e.to, act: gave{nobody, true}})
+		}
+	}
+	h.add(event{who: who, from: quiet.from, to: quiet.to, act: gave{who, true}, unsure: true})
+}
+
+// TestSilentWaiter: a call may get its lock twice, if its mount was silent between. It must not return while another has that.
+func TestSilentWaiter(t *testing.T) {
+	for returns, want := range map[time.Duration]porcupine.CheckResult{17: porcupine.Ok, 14: porcupine.Illegal} {
+		h := &history{first: unlocked(""), list: []event{
+			{who: 0, from: 0, to: returns, act: took{0, 0, lockParts, false}},
+			{who: 1, from: 2, to: 3, act: took{1, 0, lockParts, true}},
+			{who: 1, from: 4, to: 12, act: took{1, 0, lockParts, false}},
+			{who: 1, from: 15, to: 16, act: gave{1, false}},
+			{who: 0, from: 18, to: 19, act: changed{0, "text"}},
+		}}
+		h.silent(0, silence{1, 13})
+		if story, got := h.explain(); got != want {
+			t.Errorf("a call that returns at %d is %v:\n%s", returns, got, story)
 		}
 	}
 }
