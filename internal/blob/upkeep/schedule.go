@@ -82,11 +82,12 @@ type watch struct {
 	// empty is how long to wait for drives that held nothing. Only a write that was under way can change that, and each look
 	// reads the records of all segments.
 	empty map[fsapi.DriveID]time.Duration
+	back  map[fsapi.DriveID]bool // drives that returned, for which a verification that failed is started again at once
 }
 
 func newWatch() *watch {
 	return &watch{
-		kick: make(chan struct{}, 1), news: make(map[fsapi.DriveID]drive.State),
+		kick: make(chan struct{}, 1), back: make(map[fsapi.DriveID]bool), news: make(map[fsapi.DriveID]drive.State),
 		wants: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), empty: make(map[fsapi.DriveID]time.Duration),
 	}
 }
@@ -247,6 +248,7 @@ func (u *scheduler) heedDrive(ctx context.Context, id fsapi.DriveID, st drive.St
 	}
 	if !st.Leaving() && st != drive.Offline {
 		delete(w.wants, id)
+		w.back[id] = true
 		clear(w.tried) // there may be room now for what failed
 		u.copying.Kick()
 		return u.cancelFor(ctx, id, JobRepair, JobEvacuate, JobReplace)

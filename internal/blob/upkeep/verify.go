@@ -42,7 +42,7 @@ func (u *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	return u.scanAll(ctx, t, scan{on: on, since: since.Add(-verifySlack)}, nil)
 }
 
-// verifyAgain starts jobs again that failed to verify a drive, a while ago, where
+// verifyAgain starts jobs again that failed to verify a drive, a while ago or before it returned, where
 // it can be read now: the drive was told that they would look after it.
 func (u *scheduler) verifyAgain(ctx context.Context, now time.Time) error {
 	jobs, err := u.Runner.Jobs(ctx)
@@ -57,9 +57,10 @@ func (u *scheduler) verifyAgain(ctx context.Context, now time.Time) error {
 		}
 		age := now.Sub(j.Ended)
 		id, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || age >= 0 && age < watchAgain || !u.o.Drives.State(id).Readable() {
+		if err != nil || age >= 0 && age < watchAgain && !u.watch.back[id] || !u.o.Drives.State(id).Readable() {
 			continue
 		}
+		delete(u.watch.back, id)
 		_, err = u.Runner.Start(ctx, JobVerify, j.Args, false)
 		errs = append(errs, err)
 	}

@@ -63,7 +63,6 @@ func TestVerifyIsMadeWhenTheDriveIsBack(t *testing.T) {
 	}
 	defer r.run()()
 	r.state(two, drive.Online)
-	r.clock.move(11 * time.Minute)
 	if j := r.find(upkeep.JobVerify, job.Done); !strings.HasPrefix(j.Note, "1 parts") {
 		t.Errorf("%+v", j)
 	}
