@@ -264,7 +264,10 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 		hello.Heard = loss.Number
 	}
 	if w.Number != 0 {
-		fs.number, fs.born = w.Number, w.Born
+		fs.number = w.Number
+	}
+	if !w.Born.IsZero() { // else the server could not read it: the next one must still be able to tell
+		fs.born = w.Born
 	}
 	hello.Session, hello.Number, hello.Bulk = w.Session, fs.number, true
 	if l.bulk, err = fs.dial(ctx, &hello, &message.Welcome{}); err != nil {
