@@ -60,6 +60,9 @@ func (n *metaAdmin) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
 	if req.Now && n.host != nil {
 		return out, errNotNow
 	}
+	if err := n.volumes.reclaimDeleted(ctx); err != nil {
+		out.Kept = append(out.Kept, fmt.Sprintf("deleted volumes could not be released yet: %v", err))
+	}
 	packed, stuck := n.pack(ctx)
 	if ctx.Err() != nil {
 		return out, stuck

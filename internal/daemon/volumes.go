@@ -51,6 +51,8 @@ type volumes struct {
 	returning bool
 	numbers   renumbered
 	pruning   sync.Mutex // held while keys of deleted volumes are dropped
+	// reclaiming has room for one, and is full while records of deleted volumes are removed.
+	reclaiming chan struct{}
 }
 
 // reclaimed says that clients have brought back what they had before a restart.
@@ -134,7 +136,7 @@ func (vs *volumes) all() []*volume {
 
 // openVolumes opens every volume, and makes the default one in a new store.
 func (n *Home) openVolumes(ctx context.Context, mode node.Mode) error {
-	n.volumes = &volumes{n: n, open: map[string]*volume{}, ids: map[fsapi.VolumeID]*volume{}}
+	n.volumes = &volumes{n: n, open: map[string]*volume{}, ids: map[fsapi.VolumeID]*volume{}, reclaiming: make(chan struct{}, 1)}
 	n.access = access.New(n.volumes, n.Config.Volume.Name)
 	recs, err := n.meta.Volumes(ctx)
 	if err != nil {
@@ -341,17 +343,8 @@ func (vs *volumes) reclaim(ctx context.Context) error {
 		}
 	}
 	for {
-		recs, err := vs.n.meta.Volumes(ctx)
-		if err != nil && ctx.Err() == nil {
+		if err := vs.reclaimDeleted(ctx); err != nil && ctx.Err() == nil {
 			return err
-		}
-		for _, rec := range recs {
-			if !rec.Deleting || vs.byID(rec.ID) != nil { // the old place of one that has moved is closed first
-				continue
-			}
-			if err := vs.reclaimOne(ctx, rec.ID); err != nil && ctx.Err() == nil {
-				return err
-			}
 		}
 		select {
 		case <-ctx.Done():
@@ -359,6 +352,29 @@ func (vs *volumes) reclaim(ctx context.Context) error {
 		case <-vs.n.Clock.After(reclaimEvery):
 		}
 	}
+}
+
+// reclaimDeleted returns when the records of the volumes that were deleted before the call are gone.
+func (vs *volumes) reclaimDeleted(ctx context.Context) error {
+	select {
+	case vs.reclaiming <- struct{}{}:
+		defer func() { <-vs.reclaiming }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	recs, err := vs.n.meta.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, rec := range recs {
+		if !rec.Deleting || vs.byID(rec.ID) != nil { // the old place of one that has moved is closed first
+			continue
+		}
+		if err := vs.reclaimOne(ctx, rec.ID); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (vs *volumes) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {

@@ -104,6 +104,7 @@ type reclaimer struct {
 	writeback *writeback
 	reclaim   chan struct{} // of one: something waits to be reclaimed
 	orphans   orphans
+	unkeeping sync.Mutex // held while a part of a deleted snapshot is released: two at once would conflict
 }
 
 // admin does what administrators ask for, and what the volume does by itself now and then.

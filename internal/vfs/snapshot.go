@@ -127,7 +127,9 @@ func (fs *reclaimer) drainSnapshots() {
 			return
 		default:
 		}
+		fs.unkeeping.Lock()
 		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapStep)
+		fs.unkeeping.Unlock()
 		if err != nil {
 			fs.o.Log.Warn("space of deleted snapshots could not be released; it is tried again", "err", err)
 		}

@@ -76,14 +76,15 @@ func (fs *reclaimer) gatherRemoved() bool {
 	return true
 }
 
-// Release returns when the storage of files that were removed before the call is given up. The janitor would do it a
-// moment later. Safe for concurrent use.
+// Release returns when the storage of files and snapshots that were deleted before the call is given up. The janitor
+// would do it a moment later. A frozen volume gives up snapshots only. Safe for concurrent use.
 func (fs *Local) Release() {
-	if fs.readOnly() {
+	if fs.o.ReadOnly {
 		return
 	}
 	fs.orphans.drop(&fs.reclaimer)
 	fs.drainReclaim()
+	fs.drainSnapshots()
 }
 
 // drainReclaim releases storage until nothing waits.

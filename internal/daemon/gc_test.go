@@ -1,0 +1,77 @@
+package daemon
+
+import (
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/api"
+	"github.com/strakefs/strake/internal/clock"
+	"github.com/strakefs/strake/internal/config"
+	"github.com/strakefs/strake/internal/fsapi"
+	"github.com/strakefs/strake/internal/meta"
+	"github.com/strakefs/strake/internal/node"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// noTimers is a clock whose timers never fire, so that nothing is released in the background.
+type noTimers struct{ clock.Clock }
+
+func (noTimers) After(time.Duration) <-chan time.Time { return nil }
+
+// TestGCFreesWhatWasJustDeleted: 'strake gc --now' frees all that was deleted before it was called.
+func TestGCFreesWhatWasJustDeleted(t *testing.T) {
+	const size = 4 << 20
+	ctx := t.Context()
+	unlink := func(v *volume) error { return v.local.Unlink(ctx, fsapi.Root, fsapi.RootIno, "f") }
+	keep := func(v *volume) error {
+		_, err := v.local.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "s"})
+		err = errors.Join(err, unlink(v))
+		v.local.Release() // only the snapshot has the file now
+		return err
+	}
+	for name, remove := range map[string]func(*Home, *volume) error{
+		"a file": func(_ *Home, v *volume) error { return unlink(v) },
+		"a snapshot": func(_ *Home, v *volume) error {
+			return errors.Join(keep(v), v.local.DeleteSnapshot(ctx, fsapi.Root, "s"))
+		},
+		"a snapshot of a frozen volume": func(_ *Home, v *volume) error {
+			return errors.Join(keep(v), v.local.Freeze(ctx), v.local.DeleteSnapshot(ctx, fsapi.Root, "s"))
+		},
+		"a volume": func(n *Home, _ *volume) error { return n.volumes.delete(ctx, "v") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			ok := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			cfg := config.Default()
+			cfg.Data.Dir = t.TempDir()
+			n := newHome(nil, cfg, slog.New(slog.DiscardHandler), nil)
+			n.Clock = noTimers{n.Clock}
+			n, err := openLayers(ctx, n, node.OpenOrCreate)
+			ok(err)
+			defer func() { ok(n.Close(ctx)) }()
+			ok(n.volumes.create(ctx, "v", "", "trash=off", meta.Quota{}))
+			v, err := n.volumes.get("v")
+			ok(err)
+			_, f, err := v.local.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+			ok(err)
+			data := make([]byte, size)
+			rand.Read(data)
+			_, err = f.WriteAt(ctx, data, 0)
+			ok(errors.Join(err, f.Sync(ctx, false), f.Close()))
+
+			ok(remove(n, v))
+			r, err := (&metaAdmin{n}).gc(ctx, api.GC{Now: true})
+			ok(err)
+			if r.Freed < size {
+				t.Errorf("%d bytes were freed of %d: %+v", r.Freed, size, r)
+			}
+		})
+	}
+}
