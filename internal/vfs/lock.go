@@ -212,7 +212,7 @@ func (t *lockTable) set(ctx context.Context, via *file, l Lock, wait bool) error
 		if t.closed {
 			return fsapi.Errorf(fsapi.Closed, "the volume is closed")
 		}
-		if l.Type != LockNone && via.fs != nil && via.fs.Moving() && via.cred.Call.Session == 0 { // only sessions take their locks along
+		if l.Type != LockNone && via.fs.Moving() && via.cred.Call.Session == 0 { // only sessions take their locks along
 			return fsapi.Errorf(fsapi.Closed, "the volume is moving: try again in some seconds")
 		}
 		h, reserved := il.conflict(&l), t.reserve.keeps(n.ino, &l)

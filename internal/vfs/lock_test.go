@@ -69,15 +69,16 @@ func checkLocks(t *testing.T, il *inodeLocks, want [][40]LockType) {
 }
 
 func TestDeadlockAcrossFilesAndReaders(t *testing.T) {
-	var tab lockTable
+	var fs Local
+	tab := &fs.locks
 	tab.init(nil)
 	a, b := &node{ino: 1}, &node{ino: 2}
 	lock := func(n *node, owner uint64, typ LockType, wait chan error) error {
 		l := Lock{Owner: LockOwner{"t", owner}, Type: typ, End: lockEnd}
 		if wait == nil {
-			return tab.set(t.Context(), &file{n: n}, l, false)
+			return tab.set(t.Context(), &file{fs: &fs, n: n}, l, false)
 		}
-		go func() { wait <- tab.set(t.Context(), &file{n: n}, l, true) }()
+		go func() { wait <- tab.set(t.Context(), &file{fs: &fs, n: n}, l, true) }()
 		return nil
 	}
 	must := func(err error) {
@@ -94,7 +95,7 @@ func TestDeadlockAcrossFilesAndReaders(t *testing.T) {
 	for tab.waits() == 0 {
 	}
 	// 3 waiting for 1 and 2 would close the ring through the second reader.
-	err := tab.set(t.Context(), &file{n: a}, Lock{Owner: LockOwner{"t", 3}, Type: LockWrite, End: lockEnd}, true)
+	err := tab.set(t.Context(), &file{fs: &fs, n: a}, Lock{Owner: LockOwner{"t", 3}, Type: LockWrite, End: lockEnd}, true)
 	if kindOf(err) != fsapi.Deadlock {
 		t.Fatalf("got %v, want a deadlock", err)
 	}

@@ -13,7 +13,7 @@ func TestReservedLocks(t *testing.T) {
 	reserved, other := &node{ino: 1}, &node{ino: 2}
 	lock := func(n *node, owner uint64, l Lock, wait bool) error {
 		l.Owner, l.End = LockOwner{"t", owner}, lockEnd
-		return fs.locks.set(t.Context(), &file{n: n}, l, wait)
+		return fs.locks.set(t.Context(), &file{fs: fs, n: n}, l, wait)
 	}
 	for name, c := range map[string]struct {
 		n    *node
