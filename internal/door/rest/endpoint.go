@@ -196,11 +196,35 @@ func decodeRequest(r *http.Request, req any) error {
 		d.DisallowUnknownFields()
 		err = d.Decode(req)
 	}
-	if errors.Is(err, io.EOF) { // no body: all defaults
-		return nil
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) { // no body: all defaults
 		return fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err)
+	}
+	return heedQuery(r, reflect.ValueOf(req).Elem())
+}
+
+// heedQuery lets the query name the volume of a request that has a body, as it does for all others. It refuses a query that
+// says anything else than the body, req: to ignore that would change what the sender did not mean.
+func heedQuery(r *http.Request, req reflect.Value) error {
+	q, err := parseQuery(r)
+	if err != nil || len(q) == 0 {
+		return err
+	}
+	for i := range req.NumField() {
+		name, f := jsonName(req.Type().Field(i)), req.Field(i)
+		if !q.Has(name) {
+			continue
+		}
+		asked := reflect.New(req.Type()).Elem()
+		asked.Field(i).Set(f)
+		if err := decodeQuery(url.Values{name: q[name]}, asked); err != nil {
+			return err
+		}
+		if name == "volume" && f.IsZero() {
+			f.Set(asked.Field(i))
+		}
+		if !reflect.DeepEqual(f.Interface(), asked.Field(i).Interface()) {
+			return fsapi.Errorf(fsapi.Invalid, "the query and the body do not say the same of %q: %s %s takes it in the body", name, r.Method, r.URL.Path)
+		}
 	}
 	return nil
 }
@@ -210,14 +234,22 @@ func takesQuery(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodDelete
 }
 
-// readQuery fills req, a pointer to a struct, from the query. One that is not understood
-// is refused: what would be left out of it may name another volume.
+// readQuery fills req, a pointer to a struct, from the query.
 func readQuery(r *http.Request, req any) error {
-	q, err := url.ParseQuery(r.URL.RawQuery)
+	q, err := parseQuery(r)
 	if err != nil {
-		return fsapi.Errorf(fsapi.Invalid, "the query %q is not understood: %v. Write & between parameters, and in their values %%25 for %% and %%3B for a semicolon", r.URL.RawQuery, err)
+		return err
 	}
 	return decodeQuery(q, reflect.ValueOf(req).Elem())
+}
+
+// parseQuery refuses a query that is not understood: what would be left out of it may name another volume.
+func parseQuery(r *http.Request) (url.Values, error) {
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, fsapi.Errorf(fsapi.Invalid, "the query %q is not understood: %v. Write & between parameters, and in their values %%25 for %% and %%3B for a semicolon", r.URL.RawQuery, err)
+	}
+	return q, nil
 }
 
 // decodeQuery sets the fields of v, named by their json tags. An empty value is none,

@@ -115,6 +115,7 @@ func (g *goesOn) request(r *http.Request, e *Endpoint) (*http.Request, error) {
 		return nil, fsapi.Wrap(fsapi.Other, err, "encode the request")
 	}
 	out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(b)), int64(len(b))
+	out.URL.RawQuery = "" // it may name the volume as it is called here
 	out.Header.Set("Content-Type", jsonType)
 	out.Header.Del("Content-Length")
 	return out, nil
