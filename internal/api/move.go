@@ -60,11 +60,15 @@ type ReplicationRule struct {
 	QuotaInodes int64  `json:"quota_inodes,omitempty"`
 }
 
-// ReplicationRules sets rules of a volume. Check only finds out whether that is possible.
+// ReplicationRules sets rules of a volume; what a rule leaves out, its inode does not have afterwards. Check only finds out
+// whether the rules are possible. Set and Schedule follow the rules, with Check too, and hold for Volume whatever they name.
 type ReplicationRules struct {
-	Volume string            `json:"volume"`
-	Rules  []ReplicationRule `json:"rules"`
-	Check  bool              `json:"check,omitempty"`
+	Volume   string            `json:"volume"`
+	Rules    []ReplicationRule `json:"rules"`
+	Check    bool              `json:"check,omitempty"`
+	Set      *VolumeSet        `json:"set,omitempty"`
+	Schedule *ScheduleSet      `json:"schedule,omitempty"`
+	Fence    uint64            `json:"fence,omitempty"` // fence token of a move between groups
 }
 
 // ReplicationSame asks whether a volume that is frozen for a replica is as it was at a moment.

@@ -82,15 +82,6 @@ func (p movePlace) follow(ctx context.Context, from movePlace, group uint32, as 
 // rulesAtOnce is how many policies and quotas one request sets.
 const rulesAtOnce = 1000
 
-func (p movePlace) setRules(ctx context.Context, rules []api.ReplicationRule, check bool) error {
-	for part := range slices.Chunk(rules, rulesAtOnce) {
-		if err := p.do(ctx, replicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, Check: check}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // resemble gives the volume the policies, quotas and schedule of another one. check finds out whether that is possible, and
 // sets only what holds for new data.
 func (p movePlace) resemble(ctx context.Context, from movePlace, check bool) error {
@@ -102,32 +93,53 @@ func (p movePlace) resemble(ctx context.Context, from movePlace, check bool) err
 	if err != nil {
 		return err
 	}
-	set := api.VolumeSet{Name: p.volume, Policy: &v.Policy}
-	if !check {
-		set.QuotaBytes, set.QuotaInodes = &v.QuotaBytes, &v.QuotaInodes
-	} else if v.Policy, err = policyAtRoot(v.Policy, own.Rules); err != nil {
-		return err
+	whole := api.ReplicationRules{Volume: p.volume, Set: &api.VolumeSet{Policy: &v.Policy}, Fence: p.fence}
+	if check {
+		v.Policy, err = policyAtRoot(v.Policy, own.Rules)
+	} else {
+		whole.Set.QuotaBytes, whole.Set.QuotaInodes = &v.QuotaBytes, &v.QuotaInodes
+		if whole.Schedule, err = from.schedule(ctx); err == nil {
+			own.Rules, err = p.replacing(ctx, own.Rules)
+		}
 	}
-	if err := p.setRules(ctx, own.Rules, check); err != nil { // first: the root must not fall back to fewer copies meanwhile
-		return err
-	}
-	if _, err := askPlace[api.Volume](ctx, p, http.MethodPost, "/v1/admin/volumes/set", set); err != nil || check {
-		return err
-	}
-	list, err := askPlace[api.Schedules](ctx, from, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
 	if err != nil {
 		return err
 	}
-	for _, s := range list.Schedules {
-		if s.Volume != from.volume {
-			continue
-		}
-		req := api.ScheduleSet{Volume: p.volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly}
-		if _, err := askPlace[api.Schedule](ctx, p, http.MethodPost, "/v1/admin/snapshots/schedules", req); err != nil {
+	for part := range slices.Chunk(own.Rules, rulesAtOnce) { // first: the root must not fall back to fewer copies meanwhile
+		if err := p.do(ctx, replicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, Check: check, Fence: p.fence}); err != nil {
 			return err
 		}
 	}
-	return nil
+	return p.do(ctx, replicationRules, whole)
+}
+
+// replacing adds an empty rule for each inode that has one here and none in rules. An attempt that failed may have set it,
+// before somebody removed it at the source.
+func (p movePlace) replacing(ctx context.Context, rules []api.ReplicationRule) ([]api.ReplicationRule, error) {
+	has, err := p.own(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	stays := make(map[uint64]bool, len(rules))
+	for _, r := range rules {
+		stays[r.Ino] = true
+	}
+	for _, r := range has.Rules {
+		if !stays[r.Ino] {
+			rules = append(rules, api.ReplicationRule{Ino: r.Ino})
+		}
+	}
+	return rules, nil
+}
+
+// schedule is the request that gives a volume the snapshot schedule of this one, or none.
+func (p movePlace) schedule(ctx context.Context) (*api.ScheduleSet, error) {
+	list, err := askPlace[api.Schedules](ctx, p, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
+	var s api.Schedule
+	if i := slices.IndexFunc(list.Schedules, func(s api.Schedule) bool { return s.Volume == p.volume }); i >= 0 {
+		s = list.Schedules[i]
+	}
+	return &api.ScheduleSet{Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly}, err
 }
 
 // policyAtRoot is that of a volume with what its root has of its own. A replica takes no rules, and its data must have all

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/api"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/fsapi"
+	"github.com/strakefs/strake/internal/meta"
 	"github.com/strakefs/strake/internal/policy"
 	"github.com/strakefs/strake/internal/replica"
 	"github.com/strakefs/strake/internal/vfs"
@@ -48,7 +49,7 @@ func (r *replicas) moveEndpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
 		rest.JSON("POST", replicationOwn, admin, "For moves between groups: what a volume has that replicas do not get.", r.own),
-		rest.JSON("POST", replicationRules, admin, "For moves between groups: set policies and quotas by inode.", r.setRules),
+		rest.JSON("POST", replicationRules, admin, "For moves between groups: set policies and quotas by inode, and what holds for the whole volume.", r.setRules),
 		rest.JSON("POST", replicationSame, admin, "For moves between groups: whether a volume is as its replica has it.", r.same),
 	}
 }
@@ -112,12 +113,26 @@ func (r *replicas) setRules(ctx context.Context, req api.ReplicationRules) (api.
 	if err != nil {
 		return api.Empty{}, err
 	}
-	for _, rule := range req.Rules {
-		if err := r.setRule(ctx, v, &rule, req.Check); err != nil {
-			return api.Empty{}, err
+	return api.Empty{}, v.fenced(ctx, r.n.meta, req.Fence, func() error {
+		for _, rule := range req.Rules {
+			if err := r.setRule(ctx, v, &rule, req.Check); err != nil {
+				return err
+			}
 		}
-	}
-	return api.Empty{}, r.n.meta.Sync(ctx)
+		if req.Set != nil {
+			req.Set.Name = req.Volume
+			if _, err := (&volumeAdmin{r.n}).setVolume(ctx, *req.Set); err != nil {
+				return err
+			}
+		}
+		if req.Schedule != nil {
+			req.Schedule.Volume = req.Volume
+			if _, err := (&snapshotAdmin{r.n}).setSchedule(ctx, *req.Schedule); err != nil {
+				return err
+			}
+		}
+		return r.n.meta.Sync(ctx)
+	})
 }
 
 func (r *replicas) setRule(ctx context.Context, v *volume, rule *api.ReplicationRule, check bool) error {
@@ -132,12 +147,20 @@ func (r *replicas) setRule(ctx context.Context, v *volume, rule *api.Replication
 		}
 		return r.n.drives.possible(p, p.Or(rec.Policy))
 	}
-	ino := fsapi.Ino(rule.Ino)
-	if !p.IsZero() {
+	ino, q := fsapi.Ino(rule.Ino), vfs.Quota{Bytes: rule.QuotaBytes, Inodes: rule.QuotaInodes}
+	var has meta.Flags
+	err = r.n.meta.View(ctx, v.id, func(tx *meta.Tx) error {
+		in, err := tx.Inode(ino)
+		if err == nil {
+			has = in.Flags
+		}
+		return err
+	})
+	if err == nil && (!p.IsZero() || has&meta.HasPolicy != 0) {
 		err = v.local.SetPolicy(ctx, admin, ino, p)
 	}
-	if err == nil && (rule.QuotaBytes != 0 || rule.QuotaInodes != 0) {
-		err = v.local.SetQuota(ctx, admin, ino, vfs.Quota{Bytes: rule.QuotaBytes, Inodes: rule.QuotaInodes})
+	if err == nil && (q != vfs.Quota{} || has&meta.HasQuota != 0 && ino != fsapi.RootIno) { // that of the root is the volume's
+		err = v.local.SetQuota(ctx, admin, ino, q)
 	}
 	if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {
 		return nil // it was in the trash

@@ -1,0 +1,118 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/api"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/config"
+	"github.com/strakefs/strake/internal/fsapi"
+)
+
+// servePlaces serves two volumes until the test ends. Both have the directory /d, with the same inode number.
+func servePlaces(t *testing.T) (from, to movePlace) {
+	t.Helper()
+	cfg := config.Default()
+	cfg.Data.Dir = t.TempDir()
+	cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen, cfg.NFS.Listen = "off", "off", "off", "off"
+	ctx, stop := context.WithCancel(context.Background())
+	out, ended := &ready{at: make(chan struct{})}, make(chan error, 1)
+	go func() { ended <- serveOn(ctx, nil, cfg, slog.New(slog.DiscardHandler), out) }()
+	select {
+	case <-out.at:
+	case err := <-ended:
+		stop()
+		t.Fatalf("the server has ended by itself: %v", err)
+	}
+	t.Cleanup(func() {
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	c := client.Dial("", "", cfg.Data.Dir)
+	from, to = movePlace{c: c, volume: "from"}, movePlace{c: c, volume: "to"}
+	for _, p := range []movePlace{from, to} {
+		if err := p.do(ctx, "/v1/admin/volumes", api.VolumeCreate{Name: p.volume}); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := c.Do(ctx, http.MethodPost, "/v1/batch", map[string][]string{"volume": {p.volume}},
+			http.Header{"Content-Type": {"application/json"}}, strings.NewReader(`{"ops":[{"op":"mkdir","path":"/d"}]}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+	}
+	return from, to
+}
+
+// TestResemble: the new place of a volume gets what the old one has now, and nothing of an earlier attempt.
+func TestResemble(t *testing.T) {
+	ctx := t.Context()
+	from, to := servePlaces(t)
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	set := func(policy string, n int) {
+		t.Helper()
+		bytes := int64(n) << 20
+		ok(errors.Join(
+			from.do(ctx, "/v1/admin/policy", api.PolicySet{Volume: from.volume, Path: "/d", Policy: policy}),
+			from.do(ctx, "/v1/admin/quota", api.QuotaSet{Volume: from.volume, Path: "/d", Bytes: bytes}),
+			from.do(ctx, "/v1/admin/volumes/set", api.VolumeSet{Name: from.volume, QuotaBytes: &bytes}),
+			from.do(ctx, "/v1/admin/snapshots/schedules", api.ScheduleSet{Volume: from.volume, Daily: &n}),
+		))
+	}
+	type settings struct {
+		rules []api.ReplicationRule
+		quota int64
+		daily int
+	}
+	of := func(p movePlace) settings {
+		t.Helper()
+		own, err := p.own(ctx, false)
+		ok(err)
+		v, err := askPlace[api.Volume](ctx, p, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: p.volume})
+		ok(err)
+		s, err := p.schedule(ctx)
+		ok(err)
+		return settings{own.Rules, v.QuotaBytes, *s.Daily}
+	}
+	has := func(when string, want settings) {
+		t.Helper()
+		if got := of(to); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s, the new place has %+v, want %+v", when, got, want)
+		}
+	}
+
+	set("compression=zstd-9", 7)
+	first := of(from)
+	if len(first.rules) != 1 || first.quota != 7<<20 || first.daily != 7 {
+		t.Fatalf("the old place has %+v", first)
+	}
+	to.fence = 2
+	ok(to.resemble(ctx, from, false))
+	has("after the first attempt", first)
+
+	set("compression=inherit", 0)
+	to.fence = 1
+	for _, check := range []bool{true, false} {
+		if err := to.resemble(ctx, from, check); !errors.Is(err, fsapi.Stale) {
+			t.Errorf("an older attempt, with check %v: %v", check, err)
+		}
+	}
+	has("after an older attempt", first)
+
+	to.fence = 3
+	ok(to.resemble(ctx, from, false))
+	has("after all was removed at the old place", settings{})
+}
