@@ -1,6 +1,8 @@
 package blob
 
 import (
+	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/strakefs/strake/internal/blob/frame"
@@ -72,4 +74,12 @@ func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, Cipher, error) {
 	}
 	k, err := frame.NewKey(c, secret, id, frame.DirectoryInfo)
 	return k, c, err
+}
+
+// ErrNoKey is in the error of a read whose frame is sealed with a key that Keys does not have. Its kind is fsapi.IO.
+var ErrNoKey = errors.New("it is missing")
+
+// noKey is not fsapi.NotExist, as err is: the frame is there.
+func noKey(err error) error {
+	return fsapi.Wrap(fsapi.IO, fmt.Errorf("%w: %w", ErrNoKey, err), "find the key of the frame")
 }

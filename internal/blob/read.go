@@ -114,8 +114,8 @@ func (s *Store) decode(sealed []byte, w want, out []byte) error {
 		return err
 	}
 	k, err := s.keys.get(keyName{h.Segment, h.Volume, h.Key, h.Cipher})
-	if err != nil { // not NotExist: the frame is there
-		return fsapi.Wrap(fsapi.IO, err, "find the key of the frame")
+	if err != nil {
+		return noKey(err)
 	}
 	if err := openFrame(s.codecs, k, sealed, &h, out); err != nil {
 		return err

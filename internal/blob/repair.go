@@ -49,6 +49,9 @@ func (s *Store) report(bad []BadReplica, repairable bool) {
 		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || Silent(b.Err) {
 			continue
 		}
+		if !repairable && errors.Is(b.Err, ErrNoKey) { // the keyring is behind: nothing is known of the replica
+			continue
+		}
 		s.stats.badReplicas.Add(1)
 		s.distrust(b)
 		n := BadName{b.Segment, b.Drive}

@@ -245,8 +245,8 @@ func (r *SegmentReader) readFrame(ctx context.Context, e DirEntry, mem *frameMem
 		return nil, err
 	}
 	k, err := deriveKey(r.keys, keyName{h.Segment, h.Volume, h.Key, h.Cipher})
-	if err != nil { // not NotExist: the frame is there
-		return nil, fsapi.Wrap(fsapi.IO, err, "find the key of the frame")
+	if err != nil {
+		return nil, noKey(err)
 	}
 	mem.plain = sized(mem.plain, h.Len)
 	return mem.plain, openFrame(r.codecs, k, mem.sealed, &h, mem.plain)

@@ -93,7 +93,7 @@ func (x *straight) store(ctx context.Context, q *heldOrder) (*fsapi.Stored, erro
 	ctx = context.WithValue(ctx, errandKey{}, &errandDrives{tier: q.Tier, list: drives})
 	b, err := r.NewErrandBatch(ctx, q.Volume, &blob.Errand{Class: q.Class, Segments: q.Segments, Version: q.Version})
 	if err != nil {
-		x.reopen(r) // with the keys that there are now
+		x.renewKeys(r)
 		return nil, err
 	}
 	defer b.Abort()

@@ -81,7 +81,9 @@ func (r *nearReader) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fs
 	switch {
 	case err == nil:
 		r.x.read.Add(int64(len(p)))
-	case fsapi.KindOf(err) == fsapi.IO: // a key that is newer than the keyring, say
+	case errors.Is(err, blob.ErrNoKey):
+		r.x.renewKeys(r)
+	case fsapi.KindOf(err) == fsapi.IO:
 		r.x.reopen(r)
 	}
 	return err
@@ -126,6 +128,13 @@ func (x *straight) opened(ctx context.Context) (*nearReader, error) {
 	}
 	x.open = &nearReader{s, x, keys}
 	return x.open, nil
+}
+
+// renewKeys is reopen once the home has sent another keyring. To open one takes as long as its password is meant to.
+func (x *straight) renewKeys(old *nearReader) {
+	if x.l.votes.generation() != old.keys.Generation() {
+		x.reopen(old)
+	}
 }
 
 // reopen has the next reader open everything anew.
