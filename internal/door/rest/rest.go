@@ -280,7 +280,7 @@ type Server = httpdoor.Server
 // on, is not nil. It owns one goroutine and the connections' ones.
 func (d *Door) Serve(l net.Listener, trusted bool, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
-		Protocol: "HTTP", Door: door, Handler: d.Handler(trusted), TLS: secure, Log: slog.NewLogLogger(d.o.Log.Handler(), slog.LevelWarn),
+		Protocol: "HTTP", Door: door, Handler: d.Handler(trusted), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
 	})
 }
 

@@ -67,7 +67,7 @@ type Server = httpdoor.Server
 // not nil. It owns one goroutine and the connections' ones.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
-		Protocol: "S3", Door: door, Handler: d.o.Audit.Handler(door, d), TLS: secure, Log: slog.NewLogLogger(d.o.Log.Handler(), slog.LevelDebug),
+		Protocol: "S3", Door: door, Handler: d.o.Audit.Handler(door, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelDebug),
 		MaxHeader: 64 << 10,
 	})
 }

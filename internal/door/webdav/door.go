@@ -72,7 +72,7 @@ type Server struct {
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Server{door: d, stop: cancel, http: httpdoor.Serve(l, httpdoor.Options{
-		Protocol: "WebDAV", Door: doorName, Handler: d.o.Audit.Handler(doorName, d), TLS: secure, Log: slog.NewLogLogger(d.o.Log.Handler(), slog.LevelWarn),
+		Protocol: "WebDAV", Door: doorName, Handler: d.o.Audit.Handler(doorName, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
 		AllOptions: true, // clients look for DAV in the answer of OPTIONS *
 	})}
 	s.wait.Go(func() { d.locks.expire(ctx) })
