@@ -75,12 +75,8 @@ func (t *Table) levelNow() levelRecord {
 // Allow says fsapi.Invalid where a node that knows a level is too old to take part.
 func (t *Table) Allow(knows Level) error { return t.levelNow().refuse(knows) }
 
-// Use raises the cluster's level, unless it is as high already: fsapi.NotSupported while a member does not
-// know that much, as the members say themselves. One that is not in known has not said it. release is the
-// version that runs here.
-func (t *Table) Use(ctx context.Context, l Level, known map[Number]Level, release string) error {
-	t.changing.Lock() // nobody joins meanwhile
-	defer t.changing.Unlock()
+// Known is the error that Use would have now. It raises nothing.
+func (t *Table) Known(l Level, known map[Number]Level) error {
 	now := t.now.Load()
 	if now == nil {
 		return errNone
@@ -96,6 +92,18 @@ func (t *Table) Use(ctx context.Context, l Level, known map[Number]Level, releas
 	}
 	if len(old) > 0 {
 		return fsapi.Errorf(fsapi.NotSupported, "not all nodes know this yet: install the newest strake on %s. One that is away must be started, or removed", strings.Join(old, ", "))
+	}
+	return nil
+}
+
+// Use raises the cluster's level, unless it is as high already: fsapi.NotSupported while a member does not
+// know that much, as the members say themselves. One that is not in known has not said it. release is the
+// version that runs here.
+func (t *Table) Use(ctx context.Context, l Level, known map[Number]Level, release string) error {
+	t.changing.Lock() // nobody joins meanwhile
+	defer t.changing.Unlock()
+	if err := t.Known(l, known); err != nil || t.Level() >= l {
+		return err
 	}
 	r := &levelRecord{Level: l, Release: release}
 	b, err := json.Marshal(r)

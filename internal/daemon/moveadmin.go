@@ -145,6 +145,11 @@ func (ms *moves) possible(ctx context.Context, req *api.VolumeMove, rec *moveRec
 			return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
 		}
 	}
+	if n.host != nil { // first: a node that is too old does not understand what is asked below
+		if err := n.nodes.table.Known(cluster.LevelMoves, n.nodes.levels()); err != nil {
+			return err
+		}
+	}
 	from, _ := ms.places(rec)
 	list, err := askPlace[api.VolumeReplicas](ctx, from, http.MethodGet, "/v1/admin/replicas", nil)
 	if err != nil {

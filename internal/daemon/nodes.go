@@ -233,6 +233,11 @@ func (ns *nodes) mind(ctx context.Context) error {
 // use is to be called before something is used that came with a level: fsapi.NotSupported while a node does
 // not know it.
 func (ns *nodes) use(ctx context.Context, l cluster.Level) error {
+	return ns.table.Use(ctx, l, ns.levels(), Version())
+}
+
+// levels are those that the nodes say they know. A node that is away has none.
+func (ns *nodes) levels() map[cluster.Number]cluster.Level {
 	home, _ := ns.table.Home()
 	known := map[cluster.Number]cluster.Level{home.Number: cluster.Newest}
 	for _, p := range ns.all() {
@@ -240,7 +245,7 @@ func (ns *nodes) use(ctx context.Context, l cluster.Level) error {
 			known[p.number] = about.Level
 		}
 	}
-	return ns.table.Use(ctx, l, known, Version())
+	return known
 }
 
 // look asks a node how it is.
