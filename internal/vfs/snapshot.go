@@ -130,7 +130,7 @@ func (fs *reclaimer) drainSnapshots() {
 		fs.unkeeping.Lock()
 		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapStep)
 		fs.unkeeping.Unlock()
-		if err != nil {
+		if err != nil && kindOf(err) != fsapi.NotExist { // the volume itself was deleted
 			fs.o.Log.Warn("space of deleted snapshots could not be released; it is tried again", "err", err)
 		}
 		if err != nil || !more {
