@@ -41,6 +41,9 @@ func (n *deviceAdmin) listDevices(ctx context.Context, req api.Named) (api.Devic
 
 // refuseAttached protects a volume whose disks are in use (fsapi.Busy).
 func (n *deviceAdmin) refuseAttached(ctx context.Context, volume string) error {
+	if v, err := n.volumes.get(volume); err == nil && v.local.Moving() { // its clients go along, and leave their locks behind here
+		return nil
+	}
 	list, err := n.listDevices(ctx, api.Named{Name: volume})
 	if err != nil {
 		return err
