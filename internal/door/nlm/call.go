@@ -117,7 +117,9 @@ func statOf(err error) nlm.Stat {
 		return nlm.StaleHandle
 	case fsapi.ReadOnly:
 		return nlm.ReadOnly
-	case fsapi.Closed, fsapi.Interrupted, fsapi.TimedOut:
+	case fsapi.Closed: // the volume moves, or the server ends: only this answer has a client ask again
+		return nlm.GracePeriod
+	case fsapi.Interrupted, fsapi.TimedOut:
 		return nlm.NoLocks
 	}
 	return nlm.Failed

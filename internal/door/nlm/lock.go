@@ -82,11 +82,19 @@ func (c *call) take(h *host, t target, a *nlm.LockArgs) nlm.Stat {
 		}
 		return nlm.Granted
 	case fsapi.KindOf(err) != fsapi.WouldBlock || !a.Block:
-		return statOf(err)
+		return f.statOf(err)
 	case w != nil:
 		return nlm.Blocked
 	}
 	return f.wait(c, t.span, a)
+}
+
+// statOf is the answer for an error of the file. One with locks is not opened anew, so it is no use to ask again. REQUIRES h.mu.
+func (f *file) statOf(err error) nlm.Stat {
+	if len(f.held) > 0 && fsapi.KindOf(err) == fsapi.Closed {
+		return nlm.NoLocks
+	}
+	return statOf(err)
 }
 
 // ended is a context in which a wait ends before it begins.
@@ -203,7 +211,7 @@ func (c *call) look(t target, a *nlm.TestArgs) (nlm.Stat, nlm.Holder) {
 	l, err := f.GetLock(c, t.lock(h.owner(a.Svid)))
 	switch {
 	case err != nil:
-		return statOf(err), nlm.Holder{}
+		return f.statOf(err), nlm.Holder{}
 	case l.Type == vfs.LockNone && c.d.grace.covers(t.key):
 		return nlm.GracePeriod, nlm.Holder{}
 	case l.Type == vfs.LockNone:

@@ -234,6 +234,17 @@ func TestTwice(t *testing.T) {
 	}
 }
 
+// Programs get no error from a volume that moves to another store: their client asks again.
+func TestVolumeMoves(t *testing.T) {
+	r := newRig(t)
+	f := r.file("f")
+	r.fs.FrozenWith(fsapi.Errorf(fsapi.Closed, "it moves"))
+	must(t, r.fs.Freeze(t.Context()))
+	r.want("a lock meanwhile", r.lock(nlm.LockArgs{Lock: of(f, 1)}), nlm.GracePeriod)
+	must(t, r.fs.Thaw(t.Context()))
+	r.want("the same again", r.lock(nlm.LockArgs{Lock: of(f, 1)}), nlm.Granted)
+}
+
 func TestShares(t *testing.T) {
 	r := newRig(t)
 	f := r.file("f")
