@@ -78,7 +78,7 @@ func (ms *moves) take(ctx context.Context, rec *moveRecord, l *link) error {
 		return err
 	}
 	n.volumes.rename(rec.Target, name)
-	n.volumes.numbers.next.Store(rec.ID, v.id)
+	n.volumes.numbers.note(rec.ID, v.id)
 	n.links.drop(l)
 	now, cancel := context.WithCancel(ctx)
 	cancel()
@@ -94,6 +94,12 @@ const renumberedSetting = "volume.renumbered."
 // mounts and NFS clients go on with the old one. Safe for concurrent use.
 type renumbered struct {
 	next sync.Map // of fsapi.VolumeID: the number that came after one, which is higher
+	prev sync.Map // the other way round
+}
+
+func (r *renumbered) note(was, is fsapi.VolumeID) {
+	r.prev.Store(is, was)
+	r.next.Store(was, is)
 }
 
 func (r *renumbered) load(ctx context.Context, m *meta.Store) error {
@@ -105,16 +111,21 @@ func (r *renumbered) load(ctx context.Context, m *meta.Store) error {
 			bad = fsapi.Errorf(fsapi.Corrupt, "the setting %s is damaged", name)
 			return false
 		}
-		r.next.Store(fsapi.VolumeID(was), fsapi.VolumeID(is))
+		r.note(fsapi.VolumeID(was), fsapi.VolumeID(is))
 		return true
 	})
 	return cmp.Or(err, bad)
 }
 
 // now is the present number of a volume.
-func (r *renumbered) now(id fsapi.VolumeID) fsapi.VolumeID {
+func (r *renumbered) now(id fsapi.VolumeID) fsapi.VolumeID { return lastNumber(&r.next, id) }
+
+// first is the number that a volume was made with. No move changes it.
+func (r *renumbered) first(id fsapi.VolumeID) fsapi.VolumeID { return lastNumber(&r.prev, id) }
+
+func lastNumber(steps *sync.Map, id fsapi.VolumeID) fsapi.VolumeID {
 	for {
-		next, ok := r.next.Load(id)
+		next, ok := steps.Load(id)
 		if !ok {
 			return id
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rpcbind"
 	"github.com/strakefs/strake/internal/fsapi"
 	"github.com/strakefs/strake/internal/oncrpc"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/wire/nfs3"
 	wire "github.com/strakefs/strake/internal/wire/nlm"
 )
@@ -39,12 +40,18 @@ func (s *server) openNFSLocks(d *nfs.Door) (*nfsLocks, error) {
 	if err != nil {
 		name = "strake"
 	}
-	o := nlm.Options{Find: d.Find, Reserve: s.n.volumes.reserveLocks, Grace: c.Grace, Name: name, Elsewhere: s.n.nodes.elsewhere, Clock: s.n.Clock, Log: s.log}
+	o := nlm.Options{Find: x.find, Reserve: s.n.volumes.reserveLocks, Grace: c.Grace, Name: name, Elsewhere: s.n.nodes.elsewhere, Clock: s.n.Clock, Log: s.log}
 	if s.n.follow == nil {
 		o.Records = s.n.meta
 	}
 	x.door, err = nlm.New(o)
 	return x, err
+}
+
+// find is of nlm.Options. A client has the number that its volume had when it was mounted, and locks must know a volume by one.
+func (x *nfsLocks) find(ctx context.Context, r *oncrpc.Request, filehandle []byte) (vfs.FS, fsapi.VolumeID, fsapi.Ino, error) {
+	fs, id, ino, err := x.nfs.Find(ctx, r, filehandle)
+	return fs, x.s.n.volumes.numbers.first(id), ino, err
 }
 
 // reserveLocks is of nlm.Options.
