@@ -11,6 +11,14 @@ type Lock struct {
 	Door   string `json:"door"`          // through which it was taken
 	Client string `json:"client"`        // empty: a program on the server's machine
 	Pid    uint32 `json:"pid,omitempty"` // of the program, where the door knows it
+	// Behind is only in the list of a further group, where a door of the first group took the lock.
+	Behind *LockOwner `json:"behind,omitempty"`
+}
+
+// LockOwner is who has a lock, in the words of a door.
+type LockOwner struct {
+	Door  string `json:"door"`
+	Owner uint64 `json:"owner"`
 }
 
 // Locks is a list of them.

@@ -55,7 +55,13 @@ func (s *server) listLocks(ctx context.Context, req api.Named) (api.Locks, error
 			}
 		}
 	}
-	out.Locks = append(out.Locks, s.n.links.locks(ctx, req.Name)...)
+	for _, l := range s.n.links.locks(ctx, req.Name) {
+		if l.Behind != nil && strings.HasPrefix(l.Client, s.n.links.host+":") { // an earlier home had other numbers
+			l.Door, l.Client = shownOwner(vfs.LockOwner{Door: l.Behind.Door, Owner: l.Behind.Owner}, lockers)
+		}
+		l.Behind = nil
+		out.Locks = append(out.Locks, l)
+	}
 	slices.SortFunc(out.Locks, func(a, b api.Lock) int {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Start, b.Start), cmp.Compare(a.Client, b.Client))
 	})
@@ -63,7 +69,7 @@ func (s *server) listLocks(ctx context.Context, req api.Named) (api.Locks, error
 }
 
 func shownLock(volume, path string, l *vfs.Lock, lockers []locker) api.Lock {
-	door, client, _ := strings.Cut(l.Owner.Door, ":")
+	door, client := shownOwner(l.Owner, lockers)
 	x := api.Lock{Volume: volume, Path: path, Type: "read", Whole: l.Flock, Start: l.Start, End: l.End, Door: door, Client: client, Pid: l.Pid}
 	if l.Type == vfs.LockWrite {
 		x.Type = "write"
@@ -71,12 +77,18 @@ func shownLock(volume, path string, l *vfs.Lock, lockers []locker) api.Lock {
 	if l.Flock || l.End == math.MaxInt64 {
 		x.End = -1
 	}
-	for _, k := range lockers {
-		if c := k.holder(l.Owner); c != "" {
-			x.Client = c
-		}
+	if words := strings.SplitN(l.Owner.Door, ":", 3); len(words) == 3 && strings.HasPrefix(client, doorsHost) { // remote:SESSION:DOOR
+		x.Behind = &api.LockOwner{Door: words[2], Owner: l.Owner.Owner}
 	}
 	return x
+}
+
+func shownOwner(o vfs.LockOwner, lockers []locker) (door, client string) {
+	door, client, _ = strings.Cut(o.Door, ":")
+	for _, k := range lockers {
+		client = cmp.Or(k.holder(o), client)
+	}
+	return door, client
 }
 
 func (s *server) freeLocks(ctx context.Context, req api.Named) (out api.LocksFreed, err error) {
