@@ -145,7 +145,16 @@ func (c *Client) call(ctx context.Context, op uint16, head, data []byte, p *pend
 		}
 		<-p.done // the answer is being read
 	}
+	if k := fsapi.KindOf(p.err); p.err != nil && (k == fsapi.Interrupted || k == fsapi.TimedOut) && overdue(ctx) {
+		<-ctx.Done() // the server's timer was faster: callers ask ctx why their wait ended
+		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the server")
+	}
 	return p.err
+}
+
+func overdue(ctx context.Context) bool {
+	end, ok := ctx.Deadline()
+	return ok && !time.Now().Before(end)
 }
 
 // Notify sends a notice.

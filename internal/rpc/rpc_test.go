@@ -158,6 +158,27 @@ func TestDeadlineAndCancel(t *testing.T) {
 	})
 }
 
+// tardy is a context that ends a second after its deadline, as on a busy machine.
+type tardy struct{ context.Context }
+
+func (c tardy) Deadline() (time.Time, bool) {
+	end, ok := c.Context.Deadline()
+	return end.Add(-time.Second), ok
+}
+
+// A call that its deadline has ended returns with a context that says so, also if the server noticed first.
+func TestServerNoticesDeadlineFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := connect(t, nil)
+		defer p.close()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if _, _, err := p.client.Call(tardy{ctx}, opWait, nil, nil, nil); fsapi.KindOf(err) != fsapi.TimedOut || ctx.Err() == nil {
+			t.Errorf("the call ends with %v, and its context says %v", err, ctx.Err())
+		}
+	})
+}
+
 func TestLostConnection(t *testing.T) {
 	p := connect(t, nil)
 	errs := make(chan error)
