@@ -37,17 +37,20 @@ type rig struct {
 	said              map[string]string // what the first server printed, by first word
 	first             *exec.Cmd
 	group             *exec.Cmd
+	command           func(name string, args ...string) *exec.Cmd // of a server
 }
 
-func newRig(t *testing.T) *rig {
-	r := &rig{T: t, strake: program.Path(t)}
+func newRig(t *testing.T) *rig { return newRigWith(t, exec.Command, firstConfig) }
+
+func newRigWith(t *testing.T, command func(string, ...string) *exec.Cmd, config string) *rig {
+	r := &rig{T: t, strake: program.Path(t), command: command}
 	var err error
 	if r.dir, err = os.MkdirTemp("", "groups"); err != nil { // the path of a socket must be short
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(r.dir) })
 	r.data = filepath.Join(r.dir, "d")
-	r.first, r.said = r.serve(r.data, firstConfig)
+	r.first, r.said = r.serve(r.data, config)
 	t.Cleanup(func() { r.stop(r.first) })
 	r.startGroup()
 	t.Cleanup(func() { r.stop(r.group) })
@@ -89,7 +92,7 @@ func (r *rig) serve(data, config string) (*exec.Cmd, map[string]string) {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(data), 0o700), os.WriteFile(file, []byte(config), 0o600)); err != nil {
 		r.Fatal(err)
 	}
-	c := exec.Command(r.strake, "serve", "--data", data, "--config", file)
+	c := r.command(r.strake, "serve", "--data", data, "--config", file)
 	var messages bytes.Buffer
 	c.Stderr = &messages
 	out, err := c.StdoutPipe()
@@ -113,6 +116,9 @@ func (r *rig) serve(data, config string) (*exec.Cmd, map[string]string) {
 }
 
 func (r *rig) stop(c *exec.Cmd) {
+	if c.ProcessState != nil && c.ProcessState.Success() {
+		return
+	}
 	_ = c.Process.Signal(syscall.SIGTERM)
 	if err := c.Wait(); err != nil {
 		r.Errorf("a server ended with %v\n%s", err, c.Stderr)
