@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -73,10 +74,13 @@ func (u moveUsers) check(ctx context.Context, req api.ReplicationUsers) (out api
 func (v *volume) refuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
 	for _, c := range srv.Users(ctx, v.id) {
 		switch {
-		case strings.HasPrefix(c.Host, doorsHost): // NFS keeps deleted files open for a while, for nobody
+		case strings.HasPrefix(c.Host, doorsHost):
+			if slices.Contains(c.Nameless, "9p") { // NFS keeps deleted files open for a while, for nobody
+				return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
+			}
 		case !c.Follows:
 			return fsapi.Errorf(fsapi.Busy, "the volume is mounted at %s of %s by an older version, which cannot follow it: unmount it until it has moved", c.Dir, c.Host)
-		case c.Nameless:
+		case len(c.Nameless) > 0:
 			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
 		}
 	}

@@ -119,6 +119,23 @@ func TestMoveKernelClientsFirstGroup(t *testing.T) {
 	})
 }
 
+// TestMoveWaitsForDeletedFileOf9P is TestMoveWaitsForDeletedFile for a client that has no session of its own.
+func TestMoveWaitsForDeletedFileOf9P(t *testing.T) {
+	inMachine(t, 1, func(m *machine) {
+		f := m.open(m.mount("9p"), "scratch")
+		_, err := f.WriteString("before")
+		m.ok(errors.Join(err, f.Sync(), os.Remove(f.Name())))
+		m.ok(m.begin(2))
+		m.await("the move waits", func() bool {
+			all := m.moves()
+			return len(all) == 0 || strings.Contains(all[0].Waits, "deleted file")
+		})
+		_, err = f.WriteString("meanwhile")
+		m.ok(errors.Join(err, f.Sync(), f.Close()))
+		m.await("the move ends", func() bool { return len(m.moves()) == 0 })
+	})
+}
+
 func (m *machine) has(mount, name string, want []byte) {
 	m.Helper()
 	if got, err := os.ReadFile(filepath.Join(mount, name)); err != nil || !bytes.Equal(got, want) {

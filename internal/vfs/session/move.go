@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -56,7 +57,7 @@ func (srv *Server) of(id fsapi.VolumeID) []*session {
 // User is a session of a volume that is to move.
 type User struct {
 	Info
-	Nameless bool // it has a file open that was deleted
+	Nameless []string // the doors of the client by which it has files open that were deleted
 }
 
 // Users are the sessions of a volume.
@@ -65,10 +66,13 @@ func (srv *Server) Users(ctx context.Context, id fsapi.VolumeID) (list []User) {
 		s.mu.Lock()
 		files := slices.Collect(maps.Values(s.files))
 		s.mu.Unlock()
-		list = append(list, User{s.info(), slices.ContainsFunc(files, func(f *file) bool {
-			a, err := f.Attr(ctx) // an error: it was closed meanwhile
-			return err == nil && a.Nlink == 0
-		})})
+		u := User{Info: s.info()}
+		for _, f := range files {
+			if a, err := f.Attr(ctx); err == nil && a.Nlink == 0 { // an error: it was closed meanwhile
+				u.Nameless = append(u.Nameless, strings.TrimPrefix(f.cred.Door, s.door))
+			}
+		}
+		list = append(list, u)
 	}
 	return list
 }
