@@ -36,7 +36,7 @@ func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent
 			return first
 		case e != nil:
 			return fsapi.Wrap(fsapi.KindOf(e), e, "find chunk "+ext.Chunk.String())
-		case c.Loc == loc && errors.Is(first, fsapi.NotExist):
+		case c.Loc == loc && errors.Is(first, fsapi.NotExist) && !errors.Is(first, ErrNoKey):
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", ext.Chunk, loc.Segment, first)
 		case c.Loc == loc:
 			return first

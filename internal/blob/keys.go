@@ -79,7 +79,7 @@ func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, Cipher, error) {
 // ErrNoKey is in the error of a read whose frame is sealed with a key that Keys does not have. Its kind is fsapi.IO.
 var ErrNoKey = errors.New("it is missing")
 
-// noKey is not fsapi.NotExist, as err is: the frame is there.
+// noKey has another kind than err, which is fsapi.NotExist: the frame is there.
 func noKey(err error) error {
 	return fsapi.Wrap(fsapi.IO, fmt.Errorf("%w: %w", ErrNoKey, err), "find the key of the frame")
 }

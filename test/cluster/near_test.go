@@ -103,3 +103,40 @@ func TestWrittenNear(t *testing.T) {
 	home.away = false
 	n.voters(3, all...).whole()
 }
+
+// TestNewVolumeIsReadNear: a node that has read from its own drives gets the keys of a volume that is made later, and takes
+// no replica for bad until it has them.
+func TestNewVolumeIsReadNear(t *testing.T) {
+	n := newNetwork(t)
+	all := n.trio("hot:3", 0)
+	home, _ := n.home(all...)
+	near := all[1]
+	if near == home {
+		near = all[2]
+	}
+	for _, volume := range []string{"first", "second"} {
+		home.run("volume", "create", volume)
+		dir := filepath.Join(t.TempDir(), volume)
+		near.run("mount", dir, "--volume", volume)
+		t.Cleanup(func() {
+			_, _ = near.try("umount", "--force", dir)
+			_ = exec.Command("umount", "-l", dir).Run()
+		})
+		before, files := near.counts("strake_near_read_bytes_total"), 0
+		n.until("a file of "+volume+" is read from the node's drives", 3*time.Minute, func() string {
+			files++
+			source, name := n.file(2<<20), fmt.Sprint("/f", files)
+			home.run("put", source, name, "--volume", volume)
+			if out, err := exec.Command("cmp", source, dir+name).CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+			if near.counts("strake_near_read_bytes_total") == before {
+				return "all came by way of the home"
+			}
+			return ""
+		})
+	}
+	if log, err := os.ReadFile(near.log.Name()); err != nil || strings.Contains(string(log), "bad replica") {
+		t.Errorf("the node's log, %v:\n%s", err, log)
+	}
+}
