@@ -74,17 +74,19 @@ func TestBrokenConnections(t *testing.T) {
 	}, vfstest.Caps{})
 }
 
-// disturb breaks connections until the test ends.
+// disturb breaks connections until the test ends. After a hundred times the pauses grow: on a busy machine, a large call may
+// never get through in a short one.
 func (r *rig) disturb(t *testing.T) {
 	stop := make(chan struct{})
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		for {
+		for cuts := 0; ; cuts++ {
+			longest := time.Duration(20+2*max(0, cuts-100)) * time.Millisecond
 			select {
 			case <-stop:
 				return
-			case <-time.After(time.Duration(rand.IntN(20_000)) * time.Microsecond):
+			case <-time.After(rand.N(longest)):
 				r.cut()
 			}
 		}
