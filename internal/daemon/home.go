@@ -222,6 +222,9 @@ func (n *Home) startBackground(ctx context.Context) error {
 		n.run(ctx, "follow", n.follow.Run)
 		return nil
 	}
+	if err := n.sites.load(ctx); err != nil {
+		return err
+	}
 	if n.host != nil {
 		n.run(ctx, "voters", n.nodes.keepVoters)
 		n.run(ctx, "groups", n.groups.keep)

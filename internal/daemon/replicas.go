@@ -50,13 +50,12 @@ func (r *replicas) dress(ctx context.Context, o *vfs.Options) error {
 	return err
 }
 
-// run lets all replicas follow until ctx ends.
-func (r *replicas) run(ctx context.Context) error {
+// load finds the replicas of the store. It comes before the first request, which would take a replica for a volume that is none.
+func (r *replicas) load(ctx context.Context) error {
 	all, err := replica.States(ctx, r.n.meta)
 	if err != nil {
 		return err
 	}
-	r.changing.Lock()
 	for _, s := range all {
 		v := r.n.volumes.byID(s.Volume)
 		if v == nil {
@@ -69,19 +68,25 @@ func (r *replicas) run(ctx context.Context) error {
 		}
 		r.add(s.Volume, replica.New(r.options(v, &s), s, src))
 	}
+	return nil
+}
+
+// run lets all replicas follow until ctx ends.
+func (r *replicas) run(ctx context.Context) error {
+	var promoting []replica.State
+	r.changing.Lock()
 	r.mu.Lock()
 	r.running = true
 	for _, f := range r.followers {
-		if s, _ := f.State(); !s.Promoting {
+		if s, _ := f.State(); s.Promoting {
+			promoting = append(promoting, s)
+		} else {
 			f.Start()
 		}
 	}
 	r.mu.Unlock()
 	r.changing.Unlock()
-	for _, s := range all {
-		if !s.Promoting {
-			continue
-		}
+	for _, s := range promoting {
 		if err := r.finish(ctx, &s); err != nil && ctx.Err() == nil {
 			r.n.Log.Error("the promotion of a replica was broken off and cannot go on: 'strake replica promote' tries again", "from", s.From, "err", err)
 		}

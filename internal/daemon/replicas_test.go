@@ -1,0 +1,41 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"testing"
+
+	"github.com/strakefs/strake/internal/config"
+	"github.com/strakefs/strake/internal/meta"
+	"github.com/strakefs/strake/internal/node"
+)
+
+// TestReplicasKnownAtStart: the doors open after the loops have started. Their first request must find a replica to be one.
+func TestReplicasKnownAtStart(t *testing.T) {
+	ctx, cfg := t.Context(), config.Default()
+	cfg.Data.Dir = t.TempDir()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	n, err := openHome(ctx, cfg, slog.New(slog.DiscardHandler), node.OpenOrCreate)
+	ok(err)
+	ok(n.volumes.create(ctx, "photos", "", "", meta.Quota{}))
+	id, err := n.volumes.Number("photos")
+	ok(err)
+	state := `{"as": "b", "access": {"group": 1, "volume": "photos"}}` // of a source that is away
+	ok(errors.Join(n.meta.PutSetting(ctx, fmt.Sprintf("replica/%d", id), []byte(state)), n.Close(ctx)))
+	n, err = openHome(ctx, cfg, slog.New(slog.DiscardHandler), node.OpenOrCreate)
+	ok(err)
+	defer func() { ok(n.Close(ctx)) }()
+
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the loops wait for their turn
+	ok(n.startBackground(ctx))
+	if n.sites.of(id) == nil {
+		t.Error("the volume is not known as a replica")
+	}
+}
