@@ -98,6 +98,9 @@ func (i *inode) tidyLocked() {
 	if i.refs > 0 || len(i.out)+len(i.kept)+len(i.locks.held) > 0 {
 		return
 	}
+	if i.fs.inodes[i.ino] != i { // it was forgotten while a commit was under way, and the file may be open again
+		return
+	}
 	delete(i.fs.inodes, i.ino)
 	i.fs.highest = max(i.fs.highest, i.next)
 }

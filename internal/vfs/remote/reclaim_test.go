@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/fsapi"
@@ -77,4 +78,55 @@ func TestAnotherVolume(t *testing.T) {
 	if _, err := fs.Statfs(t.Context(), fsapi.RootIno); !errors.Is(err, fsapi.NotExist) {
 		t.Errorf("a call for the other volume: %v", err)
 	}
+}
+
+// TestLateCommitOfClosedFile: a file is synced, closed and opened again while a commit in the background waits for its answer. What
+// is written then is still kept, and written again when the server has lost it (D6).
+func TestLateCommitOfClosedFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		var slow atomic.Bool
+		answer := make(chan struct{})
+		r.confirm = func() func(context.Context) error {
+			return func(context.Context) error {
+				if slow.CompareAndSwap(true, false) {
+					<-answer
+				}
+				return nil
+			}
+		}
+		r.stop()
+		r.start()
+		fs := r.client(nil)
+		a, f, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
+		r.ok(err)
+		_, err = f.WriteAt(ctx, []byte("old"), 0)
+		r.ok(err)
+		time.Sleep(900 * time.Millisecond)
+		slow.Store(true)
+		time.Sleep(200 * time.Millisecond) // the write is a second old
+		r.ok(errors.Join(f.Sync(ctx, false), f.Close()))
+		f, err = fs.Open(ctx, fsapi.Root, a.Ino, rw)
+		r.ok(err)
+		close(answer)
+		synctest.Wait()
+		_, err = f.WriteAt(ctx, []byte("new"), 0)
+		r.ok(err)
+		r.crash()
+		r.start()
+		r.ok(errors.Join(f.Sync(ctx, false), f.Close()))
+		if got := r.content(a.Ino); got != "new" {
+			t.Errorf("after fsync the file holds %q", got)
+		}
+	})
+}
+
+// content is the beginning of a file, as a door of the server reads it.
+func (r *rig) content(ino fsapi.Ino) string {
+	f, err := r.local.Open(r.Context(), fsapi.Root, ino, vfs.OpenRead)
+	r.ok(err)
+	p := make([]byte, 1<<13)
+	n, err := f.ReadAt(r.Context(), p, 0)
+	r.ok(errors.Join(err, f.Close()))
+	return string(p[:n])
 }

@@ -152,6 +152,16 @@ func (r *rig) stop() {
 	}
 }
 
+// crash ends the server without storing what it has in memory.
+func (r *rig) crash() {
+	r.mu.Lock()
+	local, srv := r.local, r.server
+	r.local, r.server = nil, nil
+	r.mu.Unlock()
+	srv.Close()
+	r.Cleanup(func() { _ = local.Close(context.Background()) })
+}
+
 // dial connects to the server, if it is there.
 func (r *rig) dial(context.Context) (net.Conn, error) {
 	r.mu.Lock()
