@@ -114,12 +114,60 @@ func (tx *Tx) Landed(id fsapi.SessionID, ino fsapi.Ino) (l Landed, err error) {
 	if err != nil || !there {
 		return l, err
 	}
+	return decodeLanded(key, v)
+}
+
+func decodeLanded(key, v []byte) (Landed, error) {
 	d := dec{b: v}
-	l = Landed{d.uint(), d.uint(), d.uint(), d.size()}
+	l := Landed{d.uint(), d.uint(), d.uint(), d.size()}
 	if !d.done() {
 		return l, corrupt(key, "bad writes of a session")
 	}
 	return l, nil
+}
+
+// TidySession removes the notes of a session's files that only tell of writes with numbers below one. The client must never repeat
+// such a write. It does not wait until the removal is durable.
+func (s *Store) TidySession(ctx context.Context, id fsapi.SessionID, below uint64) error {
+	prefix := namedKey(tabSetting, sessionName(id)+"/file")
+	for from := prefix; from != nil; {
+		var next []byte
+		err := s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) (err error) {
+			next, err = tidyStep(w, from, after(nil, prefix), below)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		from = next
+	}
+	return nil
+}
+
+// tidyStep is one transaction of TidySession. next is where to go on; nil: it has ended.
+func tidyStep(w kv.Tx, from, to []byte, below uint64) (next []byte, err error) {
+	var keys [][]byte
+	err = w.PeekScan(from, to, func(k, v []byte) (bool, error) {
+		if len(keys) == endStep {
+			next = slices.Clone(k)
+			return false, nil
+		}
+		l, err := decodeLanded(k, v)
+		if err == nil && l.Within(below) && l.Append < below {
+			keys = append(keys, slices.Clone(k))
+		}
+		return true, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, k := range keys {
+		if _, _, err := w.Get(k); err != nil { // so that a newer write to this file conflicts, and one to another does not
+			return nil, err
+		}
+		w.Delete(k)
+	}
+	return next, nil
 }
 
 // SaveSession stores a session's record, whose bytes are its owner's, and returns when it is

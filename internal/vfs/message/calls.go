@@ -64,6 +64,7 @@ const (
 	OpRenew     uint16 = 64 // the client goes on believing what it knows
 	OpCommits   uint16 = 66 // Commit of many
 	OpGlance    uint16 = 65 // attributes and bytes of a small file, which stays closed
+	OpTidy      uint16 = 67 // the client will not repeat changes of any file with numbers below a Number
 
 	NoticeChanges uint16 = 70 // of the server: what happened
 	NoticeSettled uint16 = 71 // of the client: it will not repeat these writes

@@ -23,6 +23,9 @@
 // asks for soon. Changes of one file that overlap are made one after the other, so that
 // repeating them in the order of their numbers leaves the same file.
 //
+// The server stores a note for a file that was appended to, or that others used before its writes were durable. The FS says from time
+// to time which notes it needs no more (tidy).
+//
 // What a relay on the way has kept for the server, and lost, the server asks for (supply).
 //
 // # What is known

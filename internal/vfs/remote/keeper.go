@@ -22,6 +22,8 @@ type keeper struct {
 	bytes int64                 // kept; guarded by mu
 	err   error                 // why something could not be made durable last; guarded by mu
 	done  []message.SettledFile // to tell the server; guarded by mu
+
+	untidy int // files that were settled since the last tidy; only run uses it
 }
 
 // Memory is what several FS may keep together. Safe for concurrent use.
@@ -149,6 +151,7 @@ func (k *keeper) run() {
 			case <-k.fs.o.Clock.After(keepLook):
 			}
 		}
+		k.tell() // of files that their programs have synced
 	}
 }
 
@@ -257,6 +260,42 @@ func (k *keeper) tell() {
 	if len(done) > 0 {
 		k.fs.notify(message.NoticeSettled, &message.Settled{Files: done}) // else it remembers a little longer than it must
 	}
+	if k.untidy += len(done); k.untidy >= tidyEvery {
+		k.untidy = 0
+		k.fs.tidy()
+	}
+}
+
+// tidyEvery is after how many settled files the server is asked to remove its notes of them.
+const tidyEvery = 1024
+
+// tidy has the server remove its stored notes of changes that will not be repeated.
+func (fs *FS) tidy() {
+	// After an error the next call removes them. An older server keeps them until the session ends.
+	_ = fs.ask(fs.ctx, message.OpTidy, &message.Number{N: int64(fs.floor())}, &message.Empty{})
+}
+
+// floor is a number below which no change of any file will ever be sent again. All files go on from above the highest number so
+// far, so that one which stays open does not hold the next floor down.
+func (fs *FS) floor() uint64 {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, i := range fs.inodes {
+		i.mu.Lock()
+		fs.highest = max(fs.highest, i.next)
+		i.mu.Unlock()
+	}
+	floor := fs.highest + 1
+	for _, i := range fs.inodes {
+		i.mu.Lock()
+		i.next = max(i.next, fs.highest+1)
+		floor = min(floor, i.answeredLocked())
+		if len(i.kept) > 0 {
+			floor = min(floor, i.kept[0].Number)
+		}
+		i.mu.Unlock()
+	}
+	return floor
 }
 
 // all are the inodes there are something to remember of.

@@ -56,6 +56,7 @@ var calls = map[uint16]call{
 	message.OpBye:       ask(bye).when(always),
 	message.OpRenew:     ask(renew),
 	message.OpCommits:   ask(commits),
+	message.OpTidy:      ask(tidy),
 }
 
 // when adds what makes a call bring back something after a restart.

@@ -338,6 +338,14 @@ func commits(ctx context.Context, s *session, q *message.Nodes) (message.Message
 	return &message.Attrs{List: slices.DeleteFunc(attrs, func(a fsapi.Attr) bool { return a.Ino == 0 })}, nil
 }
 
+// tidy keeps what is stored of the session small. All of it must travel while a volume is frozen for a move.
+func tidy(ctx context.Context, s *session, q *message.Number) (message.Message, error) {
+	if s.rec.ReadOnly || q.N <= 0 {
+		return &message.Empty{}, nil
+	}
+	return &message.Empty{}, s.srv.o.Records.TidySession(ctx, s.id, uint64(q.N))
+}
+
 // renew lets the client go on believing what it knows, by its answer.
 func renew(context.Context, *session, *message.Empty) (message.Message, error) {
 	return &message.Empty{}, nil

@@ -62,6 +62,8 @@ type Records interface {
 	SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error
 	Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error)
 	EndSession(ctx context.Context, id fsapi.SessionID) error
+	// TidySession forgets a session's writes with numbers below one. That need not be durable.
+	TidySession(ctx context.Context, id fsapi.SessionID, below uint64) error
 	// Carried reports whether a call was carried out, and the inode that it made.
 	Carried(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
 }
