@@ -97,6 +97,9 @@ func (c *call) write() {
 	}
 	if err == nil && args.Stable != nfs3.Unstable {
 		err = c.d.files.stable(c, f)
+		if err == nil && c.d.verf.Load() != verf { // a file reports a loss once, and another call may have got it
+			err = errResend
+		}
 	}
 	c.status(err)
 	if c.wcc(t, 1); err != nil {
