@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -32,7 +33,7 @@ func TestQueryBesideBody(t *testing.T) {
 		{"daily=1", `{"daily":7}`, nil},
 	} {
 		var got request
-		err := decodeRequest(httptest.NewRequest("POST", "/v1/x?"+c.query, strings.NewReader(c.body)), &got)
+		err := decodeRequest(httptest.NewRequest(http.MethodPost, "/v1/x?"+c.query, strings.NewReader(c.body)), &got)
 		if c.want == nil && fsapi.KindOf(err) != fsapi.Invalid || c.want != nil && (err != nil || !cmp.Equal(&got, c.want)) {
 			t.Errorf("?%s with %s is %+v, %v; want %+v", c.query, c.body, got, err, c.want)
 		}
