@@ -7,4 +7,4 @@ func (fs *FS) OnAnswer(fn func(op uint16)) { fs.answered = fn }
 const TidyEvery = tidyEvery
 
 // Tidy asks for that now.
-func (fs *FS) Tidy() { fs.tidy() }
+func (fs *FS) Tidy() { fs.keep.tidy() }

@@ -262,7 +262,7 @@ func (k *keeper) tell() {
 	}
 	if k.untidy += len(done); k.untidy >= tidyEvery {
 		k.untidy = 0
-		k.fs.tidy()
+		k.tidy()
 	}
 }
 
@@ -270,14 +270,15 @@ func (k *keeper) tell() {
 const tidyEvery = 1024
 
 // tidy has the server remove its stored notes of changes that will not be repeated.
-func (fs *FS) tidy() {
+func (k *keeper) tidy() {
 	// After an error the next call removes them. An older server keeps them until the session ends.
-	_ = fs.ask(fs.ctx, message.OpTidy, &message.Number{N: int64(fs.floor())}, &message.Empty{})
+	_ = k.fs.ask(k.fs.ctx, message.OpTidy, &message.Number{N: int64(k.floor())}, &message.Empty{})
 }
 
 // floor is a number below which no change of any file will ever be sent again. All files go on from above the highest number so
 // far, so that one which stays open does not hold the next floor down.
-func (fs *FS) floor() uint64 {
+func (k *keeper) floor() uint64 {
+	fs := k.fs
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, i := range fs.inodes {
