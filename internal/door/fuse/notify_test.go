@@ -173,6 +173,8 @@ func TestTooManyInvalidations(t *testing.T) {
 		l.busy = make(chan struct{})
 		old := time.Now()
 		time.Sleep(time.Hour)
+		v.changed(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: 1000})
+		synctest.Wait() // the goroutine waits in the kernel, and takes up none of what follows
 		for i := range 100 {
 			v.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: fsapi.Ino(i), Len: 1})
 		}
