@@ -52,8 +52,12 @@ func (fs *FS) opened(i *inode, handle uint64, flags vfs.OpenFlags, o *message.Op
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if g, err := fs.peek(ctx, c, ino, flags); g != nil || err != nil {
-		return g, err
+	g, err := fs.peek(ctx, c, ino, flags)
+	if err != nil {
+		return nil, err
+	}
+	if g != nil {
+		return g, nil
 	}
 	return fs.open(ctx, c, ino, flags)
 }
