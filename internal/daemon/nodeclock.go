@@ -40,6 +40,16 @@ func spanOf(clocks []time.Time) span {
 	return span{sorted[(n-1)/2], sorted[n/2]}
 }
 
+// agreed is the median of all clocks, if one is right by it whose node is able to be the home. Else it is the median of the able
+// ones: they would all give way to a node that cannot take over.
+func agreed(all, able []time.Time) span {
+	is := spanOf(all)
+	if len(able) == 0 || slices.ContainsFunc(able, func(at time.Time) bool { return is.off(at).Abs() <= clockBound }) {
+		return is
+	}
+	return spanOf(able)
+}
+
 // off is how far ahead a clock is that says at.
 func (s span) off(at time.Time) time.Duration {
 	switch {

@@ -33,6 +33,18 @@ func TestClockOff(t *testing.T) {
 	}
 }
 
+// The clock of a node that cannot be the home counts, unless it would keep all others from being it.
+func TestClockOfUnableNode(t *testing.T) {
+	right := time.UnixMilli(1_000_000_000_000)
+	behind, ahead := right.Add(-time.Hour), right.Add(time.Hour)
+	if is := agreed([]time.Time{right, right, ahead}, []time.Time{right, ahead}); is.off(ahead) != time.Hour {
+		t.Errorf("beside a right clock, a wrong one is off by %v", is.off(ahead))
+	}
+	if is := agreed([]time.Time{behind, right, ahead}, []time.Time{behind, ahead}); is.off(behind) != 0 || is.off(ahead) != 0 {
+		t.Errorf("the only nodes that can be the home are off by %v and %v", is.off(behind), is.off(ahead))
+	}
+}
+
 // machineClock is one that people set.
 type machineClock struct {
 	clock.Clock

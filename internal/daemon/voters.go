@@ -263,13 +263,16 @@ func (ns *nodes) voters() []cluster.Member {
 
 // clocks is what time it is, by those that keep the metadata, at a moment.
 func (ns *nodes) clocks(at time.Time) span {
-	var all []time.Time
+	var all, able []time.Time
 	for _, p := range ns.all() {
 		if _, about, _, err := p.state(); err == nil && ns.n.host.votes(p.number) {
 			all = append(all, about.clock(at))
+			if about.Trouble == "" {
+				able = append(able, about.clock(at))
+			}
 		}
 	}
-	return spanOf(all)
+	return agreed(all, able)
 }
 
 // timeNow is nodeGreeting.Clock.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,4 +54,35 @@ func TestClockIsWrong(t *testing.T) {
 			return ""
 		})
 	}
+}
+
+// TestOnlyRightClockCannotLead: the node whose clock is in the middle has a full disk. One of the others is the home then.
+func TestOnlyRightClockCannotLead(t *testing.T) {
+	s := newStorm(t, 3, "wrongclock")
+	for _, m := range s.nodes {
+		mounted(t, m.data, "mode=0700,size=400m")
+	}
+	home := s.begin(3, "hot:2", "n1", "n2", "n3")
+	others := slices.DeleteFunc(slices.Clone(s.nodes), func(m *machine) bool { return m == home })
+	for i, m := range others {
+		m.clock(time.Duration(2*i-1) * 10 * time.Minute)
+	}
+	for _, m := range others {
+		m.says("the clock of this machine is 10m0s")
+	}
+	defer home.fill()()
+	s.until("one of the others is the home", 3*time.Minute, func() string {
+		if _, failure := others[0].try("put", s.file(1<<10), "/file"); failure != "" {
+			return failure
+		}
+		all := ""
+		for _, m := range others {
+			out, _ := m.try("status")
+			all += out
+		}
+		if !strings.Contains(all, "node "+home.host+" does not keep the metadata now") { // only a home says that
+			return all
+		}
+		return ""
+	})
 }

@@ -260,7 +260,7 @@ func (c *chronicle) harm() {
 		s.hush(false)
 	case 5:
 		c.say("the disk of %s is full", name)
-		empty := c.fill(m)
+		empty := m.fill()
 		c.progress()
 		empty()
 	case 6:
@@ -302,23 +302,23 @@ func (c *chronicle) deaf(m *machine, heard, yes bool) {
 }
 
 // fill leaves a node no room on its disk, until empty is called.
-func (c *chronicle) fill(m *machine) (empty func()) {
-	c.t.Helper()
+func (m *machine) fill() (empty func()) {
+	m.t.Helper()
 	name := filepath.Join(m.data, "full")
 	f, err := os.Create(name)
 	if err != nil {
-		c.t.Fatal(err)
+		m.t.Fatal(err)
 	}
 	defer f.Close()
 	for err == nil {
 		_, err = f.Write(make([]byte, 1<<20)) // a part of the last one, too
 	}
 	if !errors.Is(err, syscall.ENOSPC) {
-		c.t.Fatal(err)
+		m.t.Fatal(err)
 	}
 	return func() {
 		if err := os.Remove(name); err != nil {
-			c.t.Error(err)
+			m.t.Error(err)
 		}
 	}
 }
