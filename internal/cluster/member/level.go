@@ -23,8 +23,9 @@ const (
 	LevelMoves       Level = 4 // sessions move with their volume, and volumes into the first group: a leader that does not know it loses both
 
 	LevelOwnerQuotas Level = 5 // quotas of users and groups: a leader that does not know them does not enforce them
+	LevelRoles       Level = 6 // Member.Role and shared settings: a leader that does not know them forgets both
 
-	Newest = LevelOwnerQuotas // that this release knows
+	Newest = LevelRoles // that this release knows
 )
 
 // levelSetting is the name of the record with a levelRecord. It is apart from the table: an older leader

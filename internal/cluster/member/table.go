@@ -68,6 +68,7 @@ type Member struct {
 	Site       string     `json:"site,omitempty"`
 	Rack       string     `json:"rack,omitempty"`
 	Key        string     `json:"key,omitempty"` // fingerprint; of a leader that is the only one it is not kept
+	Role       Role       `json:"role,omitempty"`
 	AdminState AdminState `json:"duty,omitempty"`
 	// Incarnation is how often the node had to begin anew to keep the metadata, as it had lost what it had, or
 	// had been told to keep it no more. It only grows.
