@@ -1,0 +1,244 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/strakefs/strake/test/netfs"
+)
+
+const (
+	s3Port  = "7421"
+	nfsPort = "2049"
+	nbdPort = "10809"
+	region  = "us-east-1"
+
+	clientsPerNode = 4
+	objectBytes    = 1 << 20
+	fileBytes      = 4 << 20 // by NFS
+)
+
+// content is that of the i-th object. It cannot be compressed, and no part of it comes twice.
+func content(i int64, size int) []byte {
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], uint64(i))
+	b := make([]byte, size)
+	_, _ = rand.NewChaCha8(seed).Read(b) // it never fails
+	return b
+}
+
+// objectStore keeps numbered objects, through any node. Safe for concurrent use.
+type objectStore interface {
+	put(via *node, i int64, data []byte) error
+	get(via *node, i int64) ([]byte, error)
+}
+
+// spread runs clients at every node, each until op has no more to do, and returns how long they took.
+func (n *network) spread(op func(via *node) (more bool, err error)) (time.Duration, error) {
+	all, ctx := errgroup.WithContext(n.ctx)
+	begin := time.Now()
+	for c := range clientsPerNode * len(n.nodes) {
+		all.Go(func() (err error) {
+			for more := true; more && err == nil && ctx.Err() == nil; {
+				more, err = op(n.nodes[c%len(n.nodes)])
+			}
+			return err
+		})
+	}
+	err := all.Wait()
+	return time.Since(begin), err
+}
+
+// writeAndRead limits the links, and measures both in MiB/s. Objects are read in random order and none twice,
+// so that no cache of a reader helps, and each is compared with what was written.
+func writeAndRead(n *network, name string, s objectStore, size int) (figures, error) {
+	if err := n.limit(); err != nil {
+		return nil, err
+	}
+	var written, read atomic.Int64
+	end := time.Now().Add(n.o.span)
+	writing, err := n.spread(func(via *node) (bool, error) {
+		i := written.Add(1) - 1
+		err := s.put(via, i, content(i, size))
+		return time.Now().Before(end), err
+	})
+	if err != nil {
+		return nil, err
+	}
+	order := rand.Perm(int(written.Load()))
+	reading, err := n.spread(func(via *node) (bool, error) {
+		next := read.Add(1) - 1
+		if next >= int64(len(order)) {
+			return false, nil
+		}
+		i := int64(order[next])
+		data, err := s.get(via, i)
+		if err == nil && !bytes.Equal(data, content(i, size)) {
+			err = fmt.Errorf("object %d has other bytes at %s", i, via.name)
+		}
+		return true, err
+	})
+	mib := float64(len(order)) * float64(size) / (1 << 20)
+	return figures{name + " write": mib / writing.Seconds(), name + " read": mib / reading.Seconds()}, err
+}
+
+type accessKey struct{ id, secret string }
+
+// bucket is an objectStore by S3.
+type bucket struct {
+	ctx context.Context
+	key accessKey
+	web *http.Client
+}
+
+// openBucket starts a system, and makes a bucket that every node knows.
+func openBucket(n *network, start func(*network) (accessKey, error)) (*bucket, error) {
+	key, err := start(n)
+	if err != nil {
+		return nil, err
+	}
+	b := &bucket{n.ctx, key, &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: clientsPerNode, DisableCompression: true}}}
+	err = n.until(func() error { _, err := b.do(n.nodes[0], http.MethodPut, "", nil); return err })
+	for _, m := range n.nodes {
+		if err == nil {
+			err = n.until(func() error { return b.put(m, -1, nil) })
+		}
+	}
+	return b, err
+}
+
+func (b *bucket) do(via *node, method, path string, body []byte) ([]byte, error) {
+	const payload = "UNSIGNED-PAYLOAD"
+	r, err := http.NewRequestWithContext(b.ctx, method, "http://"+via.address+":"+s3Port+"/load"+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	r.Header.Set("X-Amz-Content-Sha256", payload)
+	if err := v4.NewSigner().SignHTTP(b.ctx, aws.Credentials{AccessKeyID: b.key.id, SecretAccessKey: b.key.secret}, r, payload, "s3", region, time.Now()); err != nil {
+		return nil, err
+	}
+	resp, err := b.web.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	answer, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s %s: %s: %.300s", method, r.URL, resp.Status, answer)
+	}
+	return answer, err
+}
+
+func objectKey(i int64) string { return fmt.Sprintf("/%d/%d", i%16, i) }
+
+func (b *bucket) put(via *node, i int64, data []byte) error {
+	_, err := b.do(via, http.MethodPut, objectKey(i), data)
+	return err
+}
+
+func (b *bucket) get(via *node, i int64) ([]byte, error) {
+	return b.do(via, http.MethodGet, objectKey(i), nil)
+}
+
+func measureS3(n *network, start func(*network) (accessKey, error)) (figures, error) {
+	b, err := openBucket(n, start)
+	if err != nil {
+		return nil, err
+	}
+	return writeAndRead(n, "S3", b, objectBytes)
+}
+
+// export is an objectStore by NFS: unstable writes and a COMMIT.
+type export struct{}
+
+func (export) at(via *node) netfs.NFS {
+	return netfs.NFS{Export: netfs.Export{Root: "/", Dial: func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", via.address+":"+nfsPort)
+	}}}
+}
+
+func (e export) put(via *node, i int64, data []byte) error {
+	return e.at(via).Create("/"+strconv.FormatInt(i, 10), data, true)
+}
+
+func (e export) get(via *node, i int64) ([]byte, error) {
+	return e.at(via).Read("/" + strconv.FormatInt(i, 10))
+}
+
+func measureNFS(n *network) (figures, error) {
+	if err := startStrake(n); err != nil {
+		return nil, err
+	}
+	return writeAndRead(n, "NFS", export{}, fileBytes)
+}
+
+// measureNBD gives each node a disk, which fio writes through that node and reads through the next.
+func measureNBD(n *network) (figures, error) {
+	if err := startStrake(n); err != nil {
+		return nil, err
+	}
+	size := strconv.Itoa(int(n.o.linkRate()/2*n.o.span.Seconds())+1) + "MiB"
+	for _, m := range n.nodes {
+		if _, err := n.strake(n.nodes[0], "device", "create", m.name, size); err != nil {
+			return nil, err
+		}
+	}
+	if err := n.limit(); err != nil {
+		return nil, err
+	}
+	got := figures{}
+	for step, rw := range []string{"write", "read"} {
+		args := []string{"--output-format=json", "--output=" + n.dir + "/fio.json", "--ioengine=nbd", "--rw=" + rw, "--bs=1M", "--iodepth=" + strconv.Itoa(clientsPerNode), "--refill_buffers", "--randrepeat=0", "--end_fsync=1"}
+		for i, m := range n.nodes {
+			args = append(args, "--name="+m.name, "--uri=nbd://"+n.nodes[(i+step)%len(n.nodes)].address+":"+nbdPort+"/"+m.name)
+		}
+		rate, err := fio(n, args)
+		if err != nil {
+			return nil, err
+		}
+		got["NBD "+rw] = rate
+	}
+	return got, nil
+}
+
+// fio is the MiB/s of all jobs together, until the last has ended.
+func fio(n *network, args []string) (float64, error) {
+	if _, err := output(exec.CommandContext(n.ctx, "fio", args...)); err != nil {
+		return 0, err
+	}
+	text, err := os.ReadFile(n.dir + "/fio.json")
+	if err != nil {
+		return 0, err
+	}
+	type direction struct {
+		Bytes  float64 `json:"io_bytes"`
+		Millis float64 `json:"runtime"`
+	}
+	var report struct {
+		Jobs []struct{ Read, Write direction }
+	}
+	if err := json.Unmarshal(text[max(bytes.IndexByte(text, '{'), 0):], &report); err != nil { // notes may precede it
+		return 0, err
+	}
+	var all direction
+	for _, j := range report.Jobs {
+		all = direction{all.Bytes + j.Read.Bytes + j.Write.Bytes, max(all.Millis, j.Read.Millis, j.Write.Millis)}
+	}
+	return all.Bytes / (1 << 20) / (all.Millis / 1000), nil
+}
