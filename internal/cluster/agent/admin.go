@@ -36,12 +36,9 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleAdmin, "What the next failure would cost, as the leader says.", l.storeCheck),
 		rest.Raw[api.Empty]("POST", "/v1/cluster/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 	}
-	if l.replica == nil {
-		return own
-	}
 	return append(own,
-		rest.Upgrade(mount.SessionPath(false), rest.RoleWrite, "The connections of a mount on this machine, to the leader.", api.SessionProtocol, l.direct.serve(l.proxy, false)),
-		rest.Upgrade(mount.SessionPath(true), rest.RoleRead, "The same for a mount that only reads.", api.SessionProtocol, l.direct.serve(l.proxy, true)))
+		rest.Upgrade(mount.SessionPath(false), rest.RoleWrite, "The connections of a mount on this machine, to the leader.", api.SessionProtocol, l.serveMount(false)),
+		rest.Upgrade(mount.SessionPath(true), rest.RoleRead, "The same for a mount that only reads.", api.SessionProtocol, l.serveMount(true)))
 }
 
 // errNotLeader refuses a request, and names the leader.
@@ -205,9 +202,9 @@ func (l *Agent) metrics() http.Handler {
 		if at := l.heartbeatTime(); !at.IsZero() {
 			out = append(out, telemetry.Gauge("home_called_timestamp_seconds", "When the last heartbeat of the leader arrived.", telemetry.UnixSeconds(at)))
 		}
-		if l.replica != nil {
-			out = append(out, telemetry.Counter("near_read_bytes_total", "Bytes that mounts on this node read from its own drives, and not by way of the leader.", l.direct.read.Load()),
-				telemetry.Counter("near_written_bytes_total", "Bytes that mounts on this node wrote, and that it stored without sending them by way of the leader.", l.direct.written.Load()))
+		if l.Trusted() {
+			out = append(out, telemetry.Counter("near_read_bytes_total", "Bytes that clients of this node read straight from the drives, and not by way of the leader.", l.direct.read.Load()),
+				telemetry.Counter("near_written_bytes_total", "Bytes that clients of this node wrote, and that it stored without sending them by way of the leader.", l.direct.written.Load()))
 		}
 		return out
 	}))

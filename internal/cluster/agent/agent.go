@@ -40,8 +40,9 @@ type Agent struct {
 	member  *member.Membership
 	lender  *remote.Server
 	dirs    *driveDirs
-	replica *replica  // nil: the node is not a voter
-	direct  *directIO // nil unless it is a voter
+	replica *replica // nil: the node is not a voter
+	roster  roster
+	direct  *directIO
 	proxy   *forward.Proxy
 	parts   *groupParts    // in further groups of the cluster
 	server  *member.Server // set by run
@@ -93,8 +94,8 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock})
 	if book != nil {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
-		l.direct = newDirectIO(&l.Node, m, l.lender, l.replica)
 	}
+	l.direct = newDirectIO(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: &l.Config, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
@@ -141,9 +142,9 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	o.Receive, o.ReceiveFrom = forward.ReceiveCallback, member.LeaderOnly
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
-		l.OnClose(l.direct.close)
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
+	l.OnClose(l.direct.close)
 	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
 		return errors.Join(err, at.Close())
@@ -308,9 +309,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	l.lastHeartbeat, l.refused = l.Clock.Now(), nil
 	l.mu.Unlock()
 	l.term.Store(g.Term)
-	if l.replica != nil {
-		l.direct.staged.Lead(g.Term)
-	}
+	l.direct.onHeartbeat(g)
 	if err := l.member.Met(g.Leader); err != nil {
 		l.Log.Warn("cannot record the leader's address", "err", err)
 	}
@@ -367,6 +366,9 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 	link := l.leaderLink()
 	defer link.Close()
 	_, err := peer.Call[struct{}](ctx, link, peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
+	if errors.Is(err, fsapi.Unauthorized) {
+		l.direct.expel()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.refused = nil; errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Exist) {
@@ -387,7 +389,7 @@ func (l *Agent) door() *rest.Door {
 // none if there is no leader, or if it is this node.
 func (l *Agent) leaderAddress() (at []string, id string) {
 	if l.replica == nil {
-		at = l.member.LeaderAddresses()
+		at = l.roster.leaderFirst(l.member.LeaderAddresses())
 		return at, fmt.Sprint(l.term.Load(), at)
 	}
 	leader := l.replica.leader()

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"net"
 	"slices"
 	"sync"
@@ -11,41 +10,32 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
-	"github.com/strakefs/strake/internal/backend/keyring"
-	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
-	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
-	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
 
-// directIO is the direct I/O path of a voter's own mounts: it reads from the node's drives, and writes
-// large files to drives. The leader says where the bytes are and go, but they do not pass through it. Safe for concurrent use.
+// directIO is the direct I/O path of the sessions on this node: it reads from drives and writes to them. The
+// leader says where the bytes are and go, but they do not pass through it. Safe for concurrent use.
 type directIO struct {
 	node    *datadir.Node
 	member  *member.Membership
+	roster  *roster
 	lender  *remote.Server
-	replica *replica
+	replica *replica // nil: the node is not a voter
 	pool    *rpc.Pool
-	staged  *relay.StagingBuffer // what mounts wrote that is not stored yet
+	staged  *relay.StagingBuffer // what sessions wrote that is not stored yet
 	targets writeTargets
 	read    atomic.Int64 // bytes
 	written atomic.Int64 // bytes
 
-	mu   sync.Mutex
-	open *localReader // nil: nobody has read yet; guarded by mu
-}
-
-// localReader is the store on this node's drives.
-type localReader struct {
-	*blob.Store
-	x    *directIO
-	keys *keyring.Keyring
+	mu      sync.Mutex
+	current *termStore // nil: there is no leader yet, or the node is not trusted; guarded by mu
+	closed  bool       // guarded by mu
 }
 
 // Memory of directIO, in bytes.
@@ -55,125 +45,90 @@ const (
 	directStaged  = 128 << 20 // that was written, and is not stored yet
 )
 
-func newDirectIO(n *datadir.Node, m *member.Membership, lender *remote.Server, r *replica) *directIO {
+func newDirectIO(l *Agent) *directIO {
 	return &directIO{
-		node: n, member: m, lender: lender, replica: r,
-		pool: rpc.NewPool(directAnswers), staged: relay.NewStagingBuffer(directStaged), targets: writeTargets{member: m, lender: lender},
+		node: &l.Node, member: l.member, roster: &l.roster, lender: l.lender, replica: l.replica,
+		pool: rpc.NewPool(directAnswers), staged: relay.NewStagingBuffer(directStaged), targets: writeTargets{member: l.member, lender: l.lender},
 	}
 }
 
-// serve carries a connection of a mount to the leader.
-func (x *directIO) serve(proxy *forward.Proxy, readOnly bool) func(ctx context.Context, mount net.Conn) error {
-	o := relay.Options{
-		Pool: x.pool, Drives: x.lender.Readable, Open: x.reader, Silence: mount.FailoverTimeout,
-		Staging: x.staged, Node: uint32(x.member.Number), HoldFrom: relay.HoldFrom, HoldLeast: relay.HoldLeast,
-		Dial: func(ctx context.Context) (net.Conn, error) {
-			conn, err := proxy.DialSocket(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return client.UpgradeOn(ctx, conn, mount.SessionPath(readOnly), api.SessionProtocol)
-		},
+// relayOptions are those of one connection of a session.
+func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
+	o := relay.Options{Pool: x.pool, Dial: dial, Drives: func() []fsapi.DriveID { return nil }, Open: x.reader, Silence: mount.FailoverTimeout}
+	if x.replica != nil {
+		o.Drives, o.Staging, o.Node, o.HoldFrom, o.HoldLeast = x.lender.Readable, x.staged, uint32(x.member.Number), relay.HoldFrom, relay.HoldLeast
 	}
-	return func(_ context.Context, mount net.Conn) error {
-		go func() { // it ends with either connection
-			if err := relay.Serve(proxy.Context(), mount, o); err != nil && !errors.Is(err, net.ErrClosed) {
-				x.node.Log.Debug("the connection of a mount has ended", "err", err)
-			}
-		}()
-		return nil
+	return o
+}
+
+// onHeartbeat follows the leader. Nothing outlasts a term: after a restore or a lost quorum, the number of a
+// volume may stand for other keys.
+func (x *directIO) onHeartbeat(g *peer.Heartbeat) {
+	if !x.roster.note(g) {
+		return
+	}
+	x.staged.Lead(g.Term)
+	self := x.roster.member(x.member.Number)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.current != nil && (x.current.term != g.Term || !self.Trusted()) {
+		x.dropLocked()
+	}
+	if x.current == nil && self.Trusted() && !x.closed {
+		x.current = newTermStore(x, g.Term)
 	}
 }
 
-// ReadExtent implements relay.Reader.
-func (r *localReader) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error {
-	err := r.Store.ReadExtent(ctx, vol, ext, off, p)
-	switch {
-	case err == nil:
-		r.x.read.Add(int64(len(p)))
-	case errors.Is(err, blob.ErrNoKey):
-		r.x.renewKeys(r)
-	case fsapi.KindOf(err) == fsapi.IO:
-		r.x.reopen(r)
+// expel drops the keys and all data of a node that was removed from its cluster.
+func (x *directIO) expel() {
+	x.roster.clear()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.dropLocked()
+}
+
+// dropLocked forgets the current term. REQUIRES x.mu.
+func (x *directIO) dropLocked() {
+	if old := x.current; old != nil {
+		x.current = nil
+		go old.close() // readers may be busy in it
 	}
-	return err
+}
+
+// store returns the store of the current term, with keys of a generation or newer ones. fsapi.NoDevice while
+// there is no leader.
+func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, error) {
+	x.mu.Lock()
+	s := x.current
+	x.mu.Unlock()
+	if s != nil {
+		return s, s.open(ctx, generation)
+	}
+	if self := x.roster.member(x.member.Number); self.Number != 0 && !self.Trusted() {
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "node %s is not trusted with the keys of the store", self.Name)
+	}
+	return nil, fsapi.Errorf(fsapi.NoDevice, "this node has had no heartbeat from a leader with voters")
 }
 
 // reader is relay.Options.Open.
 func (x *directIO) reader(ctx context.Context) (relay.Reader, error) {
-	r, err := x.opened(ctx)
+	s, err := x.store(ctx, x.replica.generation())
 	if err != nil {
 		return nil, err
 	}
-	return r, nil
+	return s, nil
 }
-
-// opened is the store on this node's drives.
-func (x *directIO) opened(ctx context.Context) (*localReader, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.open != nil {
-		return x.open, nil
-	}
-	l := x.node
-	r := x.replica.running()
-	if r == nil {
-		return nil, fsapi.Errorf(fsapi.Busy, "this node does not have the metadata now")
-	}
-	keks, err := l.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
-	if err != nil {
-		return nil, err
-	}
-	index, err := meta.OpenReadOnly(ctx, r.Follower(), meta.Options{Clock: l.Clock})
-	if err != nil {
-		return nil, err
-	}
-	keys, err := keyring.OpenWith(ctx, l.FS, l.Dir.Keyring(), keks...)
-	if err != nil {
-		return nil, err
-	}
-	s, err := blob.New(blob.Options{Index: index, Keys: keys, Drives: ownDrives{x.lender}, CacheBytes: directCache, Clock: l.Clock, Log: l.Log})
-	if err != nil {
-		return nil, errors.Join(err, keys.Close())
-	}
-	x.open = &localReader{s, x, keys}
-	return x.open, nil
-}
-
-// renewKeys is reopen once the leader has sent another keyring. To open one takes as long as its password is meant to.
-func (x *directIO) renewKeys(old *localReader) {
-	if x.replica.generation() != old.keys.Generation() {
-		x.reopen(old)
-	}
-}
-
-// reopen has the next reader open everything again.
-func (x *directIO) reopen(old *localReader) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.open == old {
-		x.open = nil
-		go func() { // readers may be busy in it
-			if err := old.Close(); err != nil {
-				x.node.Log.Warn("cannot close the reader of this node's drives", "err", err)
-			}
-		}()
-	}
-}
-
-// Close ends what goes on.
-func (r *localReader) Close() error { return errors.Join(r.Store.Close(), r.keys.Close()) }
 
 func (x *directIO) close() error {
-	x.targets.close()
 	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.open == nil {
-		return nil
+	old := x.current
+	x.current, x.closed = nil, true
+	x.mu.Unlock()
+	x.targets.close()
+	if old != nil {
+		old.close()
 	}
-	old := x.open
-	x.open = nil
-	return old.Close()
+	return nil
 }
 
 // ownDrives are the drives that a node serves, to be read only: the leader alone changes them, or says who may (flushDrives).

@@ -40,12 +40,12 @@ func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Answer, error) 
 	if err != nil {
 		return rpc.Answer{}, err
 	}
-	return peer.EncodeReply(x.store(ctx, &q))
+	return peer.EncodeReply(x.flush(ctx, &q))
 }
 
-// store makes segments of what is here.
-func (x *directIO) store(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stored, error) {
-	r, err := x.opened(ctx)
+// flush makes segments of what is here.
+func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stored, error) {
+	r, err := x.store(ctx, x.replica.generation())
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,6 @@ func (x *directIO) store(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 	ctx = context.WithValue(ctx, flushKey{}, &flushDrives{tier: q.Tier, list: drives})
 	b, err := r.NewOffloadBatch(ctx, q.Volume, &blob.Offload{Class: q.Class, Segments: q.Segments, Version: q.Version})
 	if err != nil {
-		x.renewKeys(r)
 		return nil, err
 	}
 	defer b.Abort()

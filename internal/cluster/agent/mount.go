@@ -12,6 +12,20 @@ import (
 // mountRetry is how long it takes until a mount that could not be made is tried again.
 const mountRetry = 5 * time.Second
 
+// awaitTrust returns when this node may mount the files, or with false when ctx has ended.
+func (l *Agent) awaitTrust(ctx context.Context) bool {
+	for warned := false; !l.Trusted(); {
+		if !warned && !l.heartbeatTime().IsZero() {
+			l.Log.Warn("fuse.mount is ignored while this node does not have the keys: 'strake mount DIR --server URL' mounts the files there", "mount", l.Config.Fuse.Mount)
+			warned = true
+		}
+		if clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // mountFiles serves the mount that the configuration wants, as 'strake mount' does for others: it follows
 // the leader. It returns when somebody unmounted it, or when ctx has ended and everything is saved.
 func (l *Agent) mountFiles(ctx context.Context, again <-chan struct{}) {
@@ -19,17 +33,16 @@ func (l *Agent) mountFiles(ctx context.Context, again <-chan struct{}) {
 	if c.Mount == "" {
 		return
 	}
-	if l.replica == nil {
-		l.Log.Warn("fuse.mount is ignored on a node that is not a voter: 'strake mount DIR --server URL' mounts the files there", "mount", c.Mount)
+	if !l.awaitTrust(ctx) {
 		return
 	}
 	a := mount.Options{
 		Server: l.member.Name(), HasFailover: func() bool { return true }, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Embedded: true,
 	}
 	for said := ""; ; {
-		route, err := forward.NewVolumeDialer(ctx, l.Dir.Path, c.Volume)
+		dial, err := l.DialVolume(ctx, c.Volume)
 		if err == nil {
-			a.Dial = route.Dial
+			a.Dial = dial
 			err = mount.Run(ctx, again, a, func(bool) { l.Log.Info("the files are mounted", "dir", c.Mount) })
 		} else if ctx.Err() != nil {
 			return

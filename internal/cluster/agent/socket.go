@@ -9,8 +9,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -38,9 +40,6 @@ func (l *Agent) openSocket() error {
 // handler is what the socket answers.
 func (l *Agent) handler() http.Handler {
 	own := l.door().Handler(true)
-	if l.replica == nil {
-		return own
-	}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return l.proxy.DialSocket(ctx) }
 	mux := http.NewServeMux()
 	for _, path := range ownPaths {
@@ -52,13 +51,24 @@ func (l *Agent) handler() http.Handler {
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(l.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			if text := l.replica.problem(); text != "" {
-				err = errors.New(text)
+			if l.replica != nil {
+				if text := l.replica.problem(); text != "" {
+					err = errors.New(text)
+				}
 			}
 			rest.Refuse(w, fsapi.Errorf(fsapi.NoDevice, "%w", err))
 		},
 	}))
-	return mux
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case l.replica != nil || l.Trusted():
+			mux.ServeHTTP(w, r)
+		case strings.HasPrefix(r.URL.Path, mount.SessionPath(false)):
+			rest.Refuse(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
+		default:
+			own.ServeHTTP(w, r)
+		}
+	})
 }
 
 // withSmallBodyRead reads a small request body before a proxy gets it. An HTTP/1 server closes the

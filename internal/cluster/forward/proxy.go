@@ -57,7 +57,7 @@ type localLeader struct {
 }
 
 // SocketPort names the gate behind the socket in the data directory, where every request is an
-// administrator's. Only voters may forward clients to it.
+// administrator's. Only nodes with the keys may forward clients to it.
 const SocketPort = "socket"
 
 // proxiedConn is the connection to the leader for one forwarded client.

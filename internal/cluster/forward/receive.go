@@ -21,8 +21,8 @@ type Receiver struct {
 
 // Receive admits a client that the node from forwards, and returns the function that takes its connection.
 // fsapi.NoDevice tells the proxy to try again.
-func (r *Receiver) Receive(from member.Caller, voter bool, v *member.Visit) (enter func(net.Conn), err error) {
-	if err := restrict(from, voter, v); err != nil {
+func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Visit) (enter func(net.Conn), err error) {
+	if err := restrict(from, trusted, v); err != nil {
 		return nil, err
 	}
 	if !r.Ready() {
@@ -46,12 +46,12 @@ func (r *Receiver) Receive(from member.Caller, voter bool, v *member.Visit) (ent
 	}, nil
 }
 
-// restrict limits what a node may claim about a client that it forwards. A node that is not a voter has no
-// keys, and must not reach the files by naming a trusted address.
-func restrict(from member.Caller, voter bool, v *member.Visit) error {
+// restrict limits what a node may claim about a client that it forwards. A node that is not
+// member.Member.Trusted has no keys, and must not reach the files by naming a trusted address.
+func restrict(from member.Caller, trusted bool, v *member.Visit) error {
 	if v.Door == SocketPort {
-		if !voter {
-			return fsapi.Errorf(fsapi.Unauthorized, "only voters may administer the store")
+		if !trusted {
+			return fsapi.Errorf(fsapi.Unauthorized, "only nodes with the keys may administer the store")
 		}
 		return nil
 	}
@@ -59,7 +59,7 @@ func restrict(from member.Caller, voter bool, v *member.Visit) error {
 	if err != nil { // a client without an address would count as local
 		return fsapi.Errorf(fsapi.Invalid, "%q is not a client address", v.Client)
 	}
-	if !voter {
+	if !trusted {
 		v.Client = net.JoinHostPort(from.Address, strconv.Itoa(int(at.Port())))
 		v.Proxies = nil // or a header could name any address
 	}

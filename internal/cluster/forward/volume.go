@@ -22,6 +22,9 @@ import (
 // VolumeDialer connects a mount on a node to its volume. If the node belongs to the volume's metadata group,
 // it dials that group's leader, so that data does not pass through the first group's. Safe for concurrent use.
 type VolumeDialer struct {
+	// DialFirst, where set, connects to the first group in place of the function Dial. Set it before any use.
+	DialFirst func(ctx context.Context, readOnly bool) (net.Conn, error)
+
 	dir     datadir.Layout
 	first   *client.Client
 	name    string
@@ -56,7 +59,7 @@ func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer
 // Dial implements mount.Options.Dial.
 func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error) {
 	if r.number == 0 {
-		return Dial(ctx, r.dir.Path, readOnly)
+		return r.dialGroup(ctx, r.dir, readOnly)
 	}
 	deleted := false
 	select {
@@ -71,10 +74,18 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 		}
 	}
 	var err error
-	if to.Conn, err = Dial(ctx, dir.Path, readOnly); err != nil {
+	if to.Conn, err = r.dialGroup(ctx, dir, readOnly); err != nil {
 		return nil, err
 	}
 	return to, nil
+}
+
+// dialGroup connects to the group of which this node has its part in dir.
+func (r *VolumeDialer) dialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn, error) {
+	if dir == r.dir && r.DialFirst != nil {
+		return r.DialFirst(ctx, readOnly)
+	}
+	return Dial(ctx, dir.Path, readOnly)
 }
 
 // lookUp asks the first group where the volume is now.

@@ -67,7 +67,8 @@ func (d *Server) options() member.ServerOptions {
 
 // receive takes a client that another node forwards.
 func (d *Server) receive(from member.Caller, v *member.Visit) (enter func(net.Conn), err error) {
-	return d.receiver.Receive(from, d.ns.Member(from.Number).Voter, v)
+	m := d.ns.Member(from.Number)
+	return d.receiver.Receive(from, m.Trusted(), v)
 }
 
 // serve answers other nodes on l.
@@ -167,6 +168,8 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error)
 			return rpc.Answer{}, err
 		}
 		return peer.EncodeReply(api.Empty{}, m.a.ns.register(ctx, m.from, q))
+	case peer.OpKeys:
+		return m.a.ns.answerTrusted(m.from)
 	case peer.OpHealth:
 		return peer.EncodeReply(m.health(ctx, c))
 	case peer.OpLeave:

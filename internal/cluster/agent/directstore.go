@@ -1,0 +1,135 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// termStore is the blob store of a trusted node under one leader. Its keys come from that leader, and are in
+// memory only. They are never wiped: a batch under way would go on sealing with zeros. Safe for concurrent use.
+type termStore struct {
+	*blob.Store // valid once open has succeeded, as is keys
+	keys        *keyring.Keyring
+
+	x          *directIO
+	term       uint64
+	leader     *member.Link
+	turn       chan struct{} // holds one: the turn to ask for keys, for which callers wait no longer than their ctx
+	generation atomic.Uint64 // of keys; 0: there are none yet
+}
+
+// anyGeneration asks for whichever keys there are. No keyring has a lower generation.
+const anyGeneration = 1
+
+func newTermStore(x *directIO, term uint64) *termStore {
+	return &termStore{x: x, term: term, turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
+		Identity: x.member.Identity, Service: peer.MemberService,
+		To: func() ([]string, member.Number) { return []string{x.roster.leader().Address}, 0 },
+	})}
+}
+
+// open gets the keys, unless those of a generation or newer ones are here.
+func (s *termStore) open(ctx context.Context, generation uint64) error {
+	generation = max(generation, anyGeneration)
+	if s.generation.Load() >= generation {
+		return nil
+	}
+	select {
+	case s.turn <- struct{}{}:
+	case <-ctx.Done():
+		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the keys")
+	}
+	defer func() { <-s.turn }()
+	if s.generation.Load() >= generation {
+		return nil
+	}
+	keys, err := s.fetchKeys(ctx)
+	if err != nil {
+		return err
+	}
+	if s.keys != nil {
+		s.keys.Adopt(keys)
+	} else if err := s.openBlob(ctx, keys); err != nil {
+		return err
+	}
+	s.generation.Store(keys.Generation())
+	return nil
+}
+
+func (s *termStore) fetchKeys(ctx context.Context) (*keyring.Keyring, error) {
+	if _, err := s.leader.Control(ctx); err != nil && !errors.Is(err, fsapi.Unauthorized) { // it is starting, or its term has ended
+		return nil, fsapi.Errorf(fsapi.NoDevice, "cannot ask the leader for the keys: %s", err.Error())
+	}
+	a, err := peer.Call[peer.Keys](ctx, s.leader, peer.OpKeys, api.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	defer clear(a.Plain)
+	return keyring.Import(a.Plain, a.Generation)
+}
+
+func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err error) {
+	n := s.x.node
+	var index blob.Index = noIndex{}
+	if s.x.replica != nil && s.x.replica.running() != nil {
+		if m, err := meta.OpenReadOnly(ctx, s.x.replica.running().Follower(), meta.Options{Clock: n.Clock}); err == nil {
+			index = m
+		}
+	}
+	s.Store, err = blob.New(blob.Options{Index: index, Keys: keys, Drives: ownDrives{s.x.lender}, CacheBytes: directCache, Clock: n.Clock, Log: n.Log})
+	if err == nil {
+		s.keys = keys
+	}
+	return err
+}
+
+// ReadExtent implements relay.Reader.
+func (s *termStore) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error {
+	err := s.Store.ReadExtent(ctx, vol, ext, off, p)
+	if err == nil {
+		s.x.read.Add(int64(len(p)))
+	}
+	return err
+}
+
+// close ends what goes on. Later calls fail.
+func (s *termStore) close() {
+	s.leader.Close()
+	s.turn <- struct{}{}
+	defer func() { <-s.turn }()
+	if s.keys == nil {
+		return
+	}
+	if err := s.Close(); err != nil {
+		s.x.node.Log.Warn("cannot close the direct path to the drives", "err", err)
+	}
+}
+
+// noIndex stands in for the metadata: what the leader did not say with its answer, it must read itself.
+type noIndex struct{}
+
+var errNoIndex = fsapi.Errorf(fsapi.Busy, "only the leader knows where the data is now")
+
+// Chunk implements blob.Index.
+func (noIndex) Chunk(context.Context, fsapi.VolumeID, fsapi.ChunkID) (fsapi.Chunk, error) {
+	return fsapi.Chunk{}, errNoIndex
+}
+
+// Segment implements blob.Index.
+func (noIndex) Segment(context.Context, fsapi.SegmentID) (fsapi.Segment, error) {
+	return fsapi.Segment{}, errNoIndex
+}
+
+// JournalFrame implements blob.Index.
+func (noIndex) JournalFrame(context.Context, fsapi.VolumeID, fsapi.Location) ([]byte, error) {
+	return nil, errNoIndex
+}

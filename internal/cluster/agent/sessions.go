@@ -1,0 +1,91 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/relay"
+)
+
+// Trusted reports whether this node may have the keys, and so serve clients itself. A node that is not a voter
+// learns it from heartbeats: it is false before the first one, and in a cluster without voters.
+func (l *Agent) Trusted() bool {
+	m := l.roster.member(l.member.Number)
+	if m.Number == 0 && l.replica != nil {
+		m = l.replica.book.Member(l.member.Number)
+	}
+	return m.Trusted()
+}
+
+// DialSession opens a connection of a session (package vfs/remote) with the leader, which may be this node. The
+// session has the administrator's rights, and its bytes go straight to and from the drives. During an election
+// it waits, until ctx ends or for forward.LeaderWait. fsapi.Unauthorized unless the node is Trusted.
+func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error) {
+	leader, err := l.dialLeader(ctx, readOnly)
+	if err != nil {
+		return nil, err
+	}
+	near, far := net.Pipe()
+	go l.relay(far, func(context.Context) (net.Conn, error) { return leader, nil })
+	return near, nil
+}
+
+// DialVolume returns DialSession for a volume; "" is the default one. If the volume is in a further metadata
+// group of which this node is a part, connections go to that group's leader. fsapi.NotExist.
+func (l *Agent) DialVolume(ctx context.Context, name string) (func(ctx context.Context, readOnly bool) (net.Conn, error), error) {
+	d, err := forward.NewVolumeDialer(ctx, l.Dir.Path, name)
+	if err != nil {
+		return nil, err
+	}
+	d.DialFirst = l.DialSession
+	return d.Dial, nil
+}
+
+// StoreKey returns the key of what belongs to no volume, which must not be stored. It waits for a leader as
+// DialSession does. fsapi.Unauthorized unless the node is Trusted; fsapi.NotSupported if the leader runs an
+// earlier release.
+func (l *Agent) StoreKey(ctx context.Context) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
+	defer cancel()
+	for {
+		s, err := l.direct.store(ctx, anyGeneration)
+		if err == nil {
+			return bytes.Clone(s.keys.StoreKey()), nil
+		}
+		if fsapi.KindOf(err) != fsapi.NoDevice || clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
+			return nil, err
+		}
+	}
+}
+
+// dialLeader opens a session's connection with the leader, without a relay.
+func (l *Agent) dialLeader(ctx context.Context, readOnly bool) (net.Conn, error) {
+	conn, err := l.proxy.DialSocket(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return client.UpgradeOn(ctx, conn, mount.SessionPath(readOnly), api.SessionProtocol)
+}
+
+// serveMount returns the handler for connections of mounts on this machine.
+func (l *Agent) serveMount(readOnly bool) func(context.Context, net.Conn) error {
+	return func(_ context.Context, conn net.Conn) error {
+		go l.relay(conn, func(ctx context.Context) (net.Conn, error) { return l.dialLeader(ctx, readOnly) })
+		return nil
+	}
+}
+
+// relay carries a session's connection until either end is gone.
+func (l *Agent) relay(conn net.Conn, dial func(context.Context) (net.Conn, error)) {
+	if err := relay.Serve(l.proxy.Context(), conn, l.direct.relayOptions(dial)); err != nil && !errors.Is(err, net.ErrClosed) {
+		l.Log.Debug("the connection of a session has ended", "err", err)
+	}
+}
