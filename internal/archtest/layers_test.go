@@ -129,9 +129,10 @@ var layers = []layer{
 	// Doors translate a protocol and hold no truth; none knows another.
 	{pkg: "door/httpdoor", imports: "vfs"},
 	{pkg: "door/export", imports: "vfs auth/access"},
+	{pkg: "door/roam", imports: "vfs"},
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},
 	{pkg: "door/fuse", imports: "vfs core/osfs transport/fuseconn door/fuse/plain"},
-	{pkg: "door/*", imports: "door/httpdoor door/export transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit"},
+	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit"},
 	{pkg: "door/fuse/plain", imports: "vfs"},
 	{pkg: "door/fuse/mounts", imports: "vfs door/fuse core/config"},
 

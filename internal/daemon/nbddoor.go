@@ -30,7 +30,7 @@ func openNBD(_ context.Context, s *server) (door, error) {
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
-	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Log: s.log})}
+	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Guests: &s.stack.guests, Log: s.log})}
 	if c.Socket {
 		d.socket = nbdSocket(&s.store.Node)
 		l, err := stream.ListenSocket(d.socket)

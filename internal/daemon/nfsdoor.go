@@ -36,7 +36,10 @@ func openNFS(ctx context.Context, s *server) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: s.exports(), Key: key.Sum(nil), Past: past, Log: s.log}
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: s.exports(), Key: key.Sum(nil), Past: past, Guests: &s.stack.guests, Log: s.log}
+	if sessions := s.store.Sessions.Load(); sessions != nil {
+		o.Once = sessions.Once
+	}
 	beyond := discovery.Beyond(l.Addr().String())
 	d, err := nfs.New(o)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/ops/health"
 	"github.com/strakefs/strake/internal/store"
@@ -37,6 +38,7 @@ type stack struct {
 	sites   *site.Replicas
 	routes  *route.Table
 	moves   *move.Mover
+	guests  roam.Table // of the doors
 
 	admin    *admin.API
 	drills   *admin.Drills

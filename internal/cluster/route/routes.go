@@ -110,6 +110,8 @@ type Options struct {
 	Sessions func() *session.Server
 	// Groups returns the records of all further groups, including removed ones.
 	Groups func(context.Context) ([]group.Record, error)
+	// Yield is remote.Options.Yield for the sessions of this server's doors.
+	Yield func(context.Context, vfs.Arrival) (shared bool, err error)
 	// Await blocks while a move switches the volume to another group.
 	Await func(fsapi.VolumeID)
 	// Reserved returns the volume names in a group that belong to moves, which repair must not adopt.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -17,11 +18,15 @@ const claimTime = 2 * time.Second
 
 // attached is an open device.
 type attached struct {
+	fs      vfs.FS
 	file    vfs.File
+	attr    fsapi.Attr // when it was opened
 	export  nbd.Export
 	about   string
 	status  bool // the client may ask for the state of blocks
 	durable bool // all changes are, before they are answered
+	// shared is durable for a device that is attached at another node, too. A flush there could not tell what this node lost.
+	shared atomic.Bool
 }
 
 // look opens a device without claiming it.
@@ -43,7 +48,13 @@ func (c *conn) attach(export string) (*attached, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := c.claim(dev, t); err != nil {
+	if c.d.o.Guests != nil && dev.export.Flags&nbd.ReadOnly == 0 {
+		err = c.arrive(dev, t) // first: it frees the claim of a connection that its client has left
+	}
+	if err == nil {
+		err = c.claim(dev, t)
+	}
+	if err != nil {
 		return nil, errors.Join(err, dev.file.Close())
 	}
 	c.uses(strings.TrimPrefix(t.volume+"/"+t.name, "/"))
@@ -90,7 +101,7 @@ func (c *conn) open(ctx context.Context, t target) (*attached, error) {
 	if err != nil {
 		return nil, err
 	}
-	dev := &attached{durable: t.durable, about: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume), export: nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)}}
+	dev := &attached{fs: fs, attr: a, durable: t.durable, about: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume), export: nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)}}
 	if !t.readOnly && a.Mode&0o222 != 0 {
 		dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoTime)
 		if !errors.Is(err, fsapi.ReadOnly) && !errors.Is(err, fsapi.Immutable) {

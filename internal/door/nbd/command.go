@@ -60,7 +60,7 @@ func plain(do func(r *request) error) func(*request, *window.Piece) {
 
 // durable does what FlagFUA asks for.
 func (r *request) durable() error {
-	if r.Flags&nbd.FlagFUA == 0 {
+	if r.Flags&nbd.FlagFUA == 0 && (r.Command == nbd.CmdFlush || !r.s.dev.shared.Load()) {
 		return nil
 	}
 	return r.flush()

@@ -12,6 +12,9 @@
 // was written to the file before, whoever wrote it: so it holds for all connections
 // to a device, and clients may spread their requests over several (CanMultiConn).
 //
+// In a cluster they may be at several nodes. A node that dies takes along what it was
+// written, and the others cannot know: so such connections make each write durable.
+//
 // The protocol has no way to tell a client that what it wrote before it connected again is
 // lost. So clients that connect again by themselves ask for NAME:durable.
 //

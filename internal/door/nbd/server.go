@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/transport/stream"
 	"github.com/strakefs/strake/internal/transport/window"
 	"github.com/strakefs/strake/internal/vfs"
@@ -33,7 +34,9 @@ type Options struct {
 	// Exclusive gives a device to one connection at a time, unless the name of the
 	// export asks for something else.
 	Exclusive bool
-	Log       *slog.Logger
+	// Guests is where connections that may write are registered; nil: no other node serves the volumes.
+	Guests *roam.Table
+	Log    *slog.Logger
 }
 
 // Door serves the devices of all volumes. Safe for concurrent use.

@@ -132,6 +132,9 @@ func (r *request) answer(err error) {
 	if err != nil && errno(err) == nbd.EIO {
 		r.s.c.d.o.Log.Warn("nbd: a request failed", "device", r.s.c.used(), "offset", r.Offset, "length", r.Length, "err", err)
 	}
+	if r.s.lostClaim(err) { // a client that connects again can go on
+		r.s.cut()
+	}
 }
 
 // off is the request's offset as vfs has it, after check.

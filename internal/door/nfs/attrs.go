@@ -66,7 +66,9 @@ func (c *call) resize(t *target, a *fsapi.Attr, size int64) error {
 		return err
 	}
 	defer c.d.files.put(f)
-	return f.Truncate(c, size)
+	err = f.Truncate(c, size)
+	f.note(err)
+	return err
 }
 
 func (c *call) access() {

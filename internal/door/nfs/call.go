@@ -25,12 +25,20 @@ type call struct {
 	// again: an earlier server carried it out, and the client heard no reply. That what it is
 	// to make exists, or what it is to take away does not, is no error then.
 	again bool
+	// unsettled: the reply only asks the client to call again, and must not be kept.
+	unsettled bool
+
+	guest   *guest          // nil: the call was not admitted to change anything
+	session fsapi.SessionID // vfs.Request.Session
 }
 
 // Value implements context.Context.
 func (c *call) Value(key any) any {
 	if key == (vfs.CallerKey{}) {
 		return vfs.Caller{Door: door, Address: vfs.AddressOf(c.r.Client), Uid: c.who.Uid, Known: true}
+	}
+	if key == (vfs.RequestKey{}) {
+		return vfs.Request{ID: c.requestID(), Session: c.session}
 	}
 	return c.Context.Value(key)
 }
@@ -95,7 +103,9 @@ func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 		return r.Refuse(rpcmsg.AuthBadCred)
 	}
 	run := func() rpcmsg.AcceptStat {
-		p.run(c)
+		if p.run(c); c.guest != nil {
+			c.guest.End()
+		}
 		if r.Args.End() != nil {
 			return rpcmsg.GarbageArgs
 		}
@@ -104,7 +114,7 @@ func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	if p.once {
 		c.key = keyOf(r)
 		c.again = d.past.has(c.key)
-		return d.replies.once(c.key, r, run)
+		return d.replies.once(c.key, r, run, func() bool { return !c.unsettled })
 	}
 	return run()
 }
@@ -193,6 +203,15 @@ func stale(err error) error {
 
 // change is find for a file that is to be changed.
 func (c *call) change(filehandle []byte) (*target, error) {
+	t, err := c.writable(filehandle)
+	if err == nil {
+		err = c.admit(t.volume)
+	}
+	return t, err
+}
+
+// writable is find in an export that is not read-only.
+func (c *call) writable(filehandle []byte) (*target, error) {
 	t, err := c.find(filehandle)
 	if err == nil && t.x.ReadOnly {
 		return t, fsapi.Errorf(fsapi.ReadOnly, "export %s is read-only", t.x.Path)
@@ -223,9 +242,16 @@ func (c *call) seal(t *target, ino fsapi.Ino) []byte {
 // with the handle.
 func (c *call) status(err error) {
 	s := statusOf(err)
-	if errors.Is(err, errBadHandle) {
+	switch {
+	case errors.Is(err, errBadHandle):
 		s = nfs3.BadHandle
+	case errors.Is(err, vfs.ErrSessionEnded): // the client calls again, if it is still here, on a connection that arrives anew
+		c.guest.Cut()
+		s = nfs3.Jukebox
+	case c.d.o.Remote && errors.Is(err, fsapi.Lost): // the call was under way when the session ended
+		s = nfs3.Jukebox
 	}
+	c.unsettled = s == nfs3.Jukebox
 	if s == nfs3.IO || s == nfs3.Jukebox && fsapi.KindOf(err) != fsapi.Interrupted {
 		c.d.o.Log.Warn("nfs: a call failed", "client", c.r.Client, "procedure", c.r.Procedure, "err", err)
 	}

@@ -64,7 +64,7 @@ func (c *call) read() {
 	if err == nil {
 		a, err = f.Attr(c)
 	}
-	if err != nil {
+	if f.note(err); err != nil {
 		c.status(stale(err))
 		c.post(t, nil)
 		return
@@ -97,6 +97,7 @@ func (c *call) write() {
 	} else {
 		n, err = f.WriteAt(c, args.Data, int64(args.Offset))
 		f.dirty.Store(true) // a COMMIT from before the write did not cover it
+		f.note(err)
 	}
 	if err == nil && args.Stable != nfs3.Unstable {
 		err = c.d.files.stable(c, f)
@@ -114,7 +115,7 @@ func (c *call) write() {
 
 func (c *call) commit() {
 	args := nfs3.ReadRead(&c.r.Args) // they are the same
-	t, err := c.change(args.Handle)
+	t, err := c.writable(args.Handle)
 	if err == nil {
 		err = c.keep(t, &t.was)
 	}

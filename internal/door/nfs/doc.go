@@ -16,7 +16,10 @@
 //     replaced can be read, but not changed, while it lingers (local.Options.Linger) and then until
 //     its readers pause for a few seconds.
 //   - N4: a call that makes, renames or deletes something happens once, though the client
-//     calls again when it hears no reply. This holds after a server was killed too.
+//     calls again when it hears no reply. This holds after a server was killed too, and at
+//     another node of a cluster, unless the leader has changed as well.
+//   - N5: a call that a client has repeated at another node is not carried out after the
+//     client's later ones (package roam).
 //
 // # Who may do what
 //

@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/export"
+	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/internal/vfs"
@@ -32,6 +34,12 @@ type Options struct {
 	// Past, where set, is what the door before this one had as Past: clients that call again
 	// after a restart then hear of what was done already. The caller closes it after the door.
 	Past File
+	// Guests is where connections that change volumes are registered; nil: no other node serves them.
+	Guests *roam.Table
+	// Remote says that the volumes are sessions with the leader of a cluster.
+	Remote bool
+	// Once is session.Server.Once; nil if Remote, as the sessions do that then.
+	Once func(ctx context.Context, id string, change func() (fsapi.Attr, error)) (fsapi.Attr, error)
 	Log  *slog.Logger
 }
 
@@ -44,10 +52,11 @@ type Door struct {
 	replies *replies
 	past    *past
 	mounts  mounts
+	guests  guests
 	verf    atomic.Uint64 // of writes: changes when some were lost
 
 	mu    sync.Mutex
-	roots map[fsapi.VolumeID]root // for making names durable; guarded by mu
+	roots map[fsapi.VolumeID]*root // for making names durable; guarded by mu
 }
 
 // New makes a door: fsapi.Invalid for exports that cannot be, fsapi.IO where Past cannot be read. Close ends it.
@@ -60,7 +69,7 @@ func New(o Options) (*Door, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Door{o: o, exports: exports, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]root{}}
+	d := &Door{o: o, exports: exports, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]*root{}}
 	var b [nfs3.VerfSize]byte
 	_, _ = rand.Read(b[:]) // it cannot fail
 	d.verf.Store(binary.BigEndian.Uint64(b[:]))
@@ -88,7 +97,7 @@ func (d *Door) lost(err error) {
 // Programs are NFS and MOUNT.
 func (d *Door) Programs() []oncrpc.Program {
 	return []oncrpc.Program{
-		{Number: nfs3.Program, Lowest: nfs3.Version, Highest: nfs3.Version, Serve: d.serve, Weigh: weigh},
+		{Number: nfs3.Program, Lowest: nfs3.Version, Highest: nfs3.Version, Serve: d.serve, Weigh: weigh, Ended: d.guests.ended},
 		{Number: nfs3.MountProgram, Lowest: 1, Highest: nfs3.MountVersion, Serve: d.serveMount},
 	}
 }
@@ -134,26 +143,43 @@ type root struct {
 
 // settle makes durable what was done to names and attributes of a volume (N1).
 func (d *Door) settle(ctx context.Context, volume fsapi.VolumeID) error {
-	fs, err := d.o.Volumes.Numbered(volume)
+	r, err := d.rootOf(ctx, volume)
 	if err != nil {
 		return err
+	}
+	if err = r.Sync(ctx); errors.Is(err, fsapi.Closed) { // its session was closed: the next call opens it again
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.roots[volume] == r {
+			delete(d.roots, volume)
+		}
+	}
+	return err
+}
+
+// rootOf returns the root of a volume, which stays open.
+func (d *Door) rootOf(ctx context.Context, volume fsapi.VolumeID) (*root, error) {
+	fs, err := d.o.Volumes.Numbered(volume)
+	if err != nil {
+		return nil, err
 	}
 	d.mu.Lock()
 	r := d.roots[volume]
 	d.mu.Unlock()
-	if r.in == fs {
-		return r.Sync(ctx)
+	if r != nil && r.in == fs {
+		return r, nil
 	}
 	dir, err := fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno) // it may wait for another group: other volumes must not
 	if err != nil {
-		return err
+		return nil, err
 	}
 	d.mu.Lock()
-	if d.roots[volume].in == fs { // another call was faster
-		defer func() { _ = dir.Close() }()
-	} else {
-		d.roots[volume] = root{dir, fs} // the one before ends with its FS
+	defer d.mu.Unlock()
+	if r = d.roots[volume]; r != nil && r.in == fs { // another call was faster
+		_ = dir.Close()
+		return r, nil
 	}
-	d.mu.Unlock()
-	return dir.Sync(ctx)
+	r = &root{dir, fs}
+	d.roots[volume] = r // the one before ends with its FS
+	return r, nil
 }

@@ -34,9 +34,32 @@ type openFile struct {
 	dirty atomic.Bool // something was written and no COMMIT has covered it
 	// replaced: it was read after a rename had replaced it, and stays readable until it is closed.
 	replaced atomic.Bool
+	spent    atomic.Bool // it may have ended with a session: further calls open the file again
+	// reporting is held shared by each Sync, until the loss that it was told of has changed the verifier.
+	reporting sync.RWMutex
+	syncs     atomic.Int32 // under way
 
 	users int       // guarded by files.mu
 	used  time.Time // when users became 0; guarded by files.mu
+}
+
+// note takes the result of a call of the file.
+func (f *openFile) note(err error) {
+	if ends(err) {
+		f.spent.Store(true)
+	}
+}
+
+// ends reports whether an error of an open file says that its unsynced writes are lost, or that nobody can tell any more: the
+// volume has moved, or a new session could not open the file again.
+func ends(err error) bool {
+	return err != nil && (errors.Is(err, fsapi.Lost) || errors.Is(err, fsapi.Closed) || errors.Is(err, fsapi.Stale))
+}
+
+// awaitReports returns when the Syncs under way have acted on their results.
+func (f *openFile) awaitReports() {
+	f.reporting.Lock()
+	defer f.reporting.Unlock()
 }
 
 // files are those held open. Safe for concurrent use.
@@ -60,7 +83,7 @@ func newFiles(lost func(error)) *files {
 // REQUIRES fs.mu.
 func (fs *files) findLocked(in vfs.FS, n inode, write bool, who *fsapi.Cred) *openFile {
 	for _, f := range fs.open[n] {
-		if f.in == in && f.write == write && f.who.Uid == who.Uid && f.who.Gid == who.Gid && slices.Equal(f.who.Groups, who.Groups) {
+		if f.in == in && !f.spent.Load() && f.write == write && f.who.Uid == who.Uid && f.who.Gid == who.Gid && slices.Equal(f.who.Groups, who.Groups) {
 			f.users++
 			return f
 		}
@@ -112,7 +135,7 @@ func (fs *files) written(n inode) (list []*openFile) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, f := range fs.open[n] {
-		if f.dirty.Load() {
+		if f.dirty.Load() || f.syncs.Load() > 0 { // in this order: see stable
 			f.users++
 			list = append(list, f)
 		}
@@ -135,6 +158,7 @@ func (fs *files) commit(ctx context.Context, n inode, open func() (vfs.File, err
 	var errs []error
 	for _, f := range list {
 		errs = append(errs, fs.sync(ctx, f))
+		f.awaitReports() // a file reports a loss once, and another call may have got it
 		fs.put(f)
 	}
 	return errors.Join(errs...)
@@ -155,13 +179,18 @@ var errResend = fsapi.Errorf(fsapi.Closed, "written data may be lost")
 // stable is sync for a WRITE that asks for it. Its client keeps no copy, and compares no verifier (RFC 1813, 3.3.7):
 // errResend where a part may be lost.
 func (fs *files) stable(ctx context.Context, f *openFile) error {
+	f.reporting.RLock()
+	defer f.reporting.RUnlock()
+	f.syncs.Add(1)
+	defer f.syncs.Add(-1)
 	f.dirty.Store(false)
 	err := f.Sync(ctx, false)
 	if err != nil && !errors.Is(err, fsapi.Lost) {
 		// It may be of the past: what could not be stored was kept, and may be durable now.
 		err = f.Sync(ctx, false)
 	}
-	if errors.Is(err, fsapi.Lost) || errors.Is(err, fsapi.Closed) { // or the volume has moved: nobody can say any more
+	if ends(err) {
+		f.spent.Store(true)
 		fs.lost(err)
 		return errResend
 	}

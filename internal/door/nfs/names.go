@@ -39,7 +39,7 @@ func (c *call) made(t *target, a *fsapi.Attr, changes uint64, err error) {
 func (c *call) mk(t *target, name string, n vfs.NewNode, s *nfs3.SetAttr) (fsapi.Attr, error) {
 	set := setOf(s)
 	n.Atime, n.Mtime = set.Atime, set.Mtime
-	a, err := t.fs.Mknod(c, t.who, t.ino, name, n)
+	a, err := c.once(func() (fsapi.Attr, error) { return t.fs.Mknod(c, t.who, t.ino, name, n) })
 	if c.isAgain(err, fsapi.Exist) {
 		return t.fs.Lookup(c, t.who, t.ino, name)
 	}
@@ -151,7 +151,7 @@ func (c *call) take(run func(t *target, name string) error) {
 	args := nfs3.ReadName(&c.r.Args)
 	t, err := c.change(args.Dir)
 	if err == nil {
-		if err = run(t, args.Name); c.isAgain(err, fsapi.NotExist) {
+		if err = c.onceOnly(func() error { return run(t, args.Name) }); c.isAgain(err, fsapi.NotExist) {
 			err = nil
 		}
 		err = c.settle(t, err)
@@ -183,7 +183,8 @@ func (c *call) rename() {
 		if !c.same(from, args.From.Name, to, args.To.Name) {
 			n = 1
 		}
-		if err = from.fs.Rename(c, from.who, from.ino, args.From.Name, to.ino, args.To.Name, 0); c.isAgain(err, fsapi.NotExist) {
+		err = c.onceOnly(func() error { return from.fs.Rename(c, from.who, from.ino, args.From.Name, to.ino, args.To.Name, 0) })
+		if c.isAgain(err, fsapi.NotExist) {
 			err = nil
 		}
 		err = c.settle(from, err)
@@ -216,7 +217,8 @@ func (c *call) link() {
 	case file.volume != dir.volume:
 		err = fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", file.volume, dir.volume)
 	default:
-		if _, err = dir.fs.Link(c, dir.who, file.ino, dir.ino, args.To.Name); c.isAgain(err, fsapi.Exist) {
+		_, err = c.once(func() (fsapi.Attr, error) { return dir.fs.Link(c, dir.who, file.ino, dir.ino, args.To.Name) })
+		if c.isAgain(err, fsapi.Exist) {
 			err = nil
 		}
 		err = c.settle(dir, err)

@@ -37,6 +37,7 @@ type reply struct {
 	at   time.Time
 	stat rpcmsg.AcceptStat
 	b    []byte // the results
+	void bool   // they only ask the client to call again
 }
 
 // replies are those of calls that must not happen twice. Safe for concurrent use.
@@ -48,25 +49,33 @@ type replies struct {
 
 func newReplies() *replies { return &replies{of: map[callKey]*reply{}} }
 
-// once carries out a call, or gives the results that it had.
-func (rs *replies) once(key callKey, r *oncrpc.Request, run func() rpcmsg.AcceptStat) rpcmsg.AcceptStat {
+// once carries out a call, or gives the results that it had. They are kept if final says so after run.
+func (rs *replies) once(key callKey, r *oncrpc.Request, run func() rpcmsg.AcceptStat, final func() bool) rpcmsg.AcceptStat {
 	header := len(r.Results)
 
 	rs.mu.Lock()
-	if was := rs.of[key]; was != nil {
+	was := rs.of[key]
+	for ; was != nil; was = rs.of[key] {
 		rs.mu.Unlock()
 		<-was.done
-		r.Results = append(r.Results, was.b...)
-		return was.stat
+		if !was.void {
+			r.Results = append(r.Results, was.b...)
+			return was.stat
+		}
+		if rs.mu.Lock(); rs.of[key] == was {
+			break
+		}
 	}
 	now := &reply{done: make(chan struct{}), at: time.Now(), stat: rpcmsg.SystemErr}
-	rs.of[key] = now
-	rs.order = append(rs.order, key)
+	if rs.of[key] = now; was == nil {
+		rs.order = append(rs.order, key)
+	}
 	rs.forget()
 	rs.mu.Unlock()
 
 	defer close(now.done)
 	now.stat = run()
+	now.void = !final()
 	now.b = append([]byte(nil), r.Results[header:]...)
 	return now.stat
 }

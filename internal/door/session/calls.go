@@ -49,6 +49,8 @@ var calls = map[uint16]call{
 	message.OpReadDir:   ask(readDir),
 	message.OpReadNames: ask(readNames),
 	message.OpSyncDir:   once(syncDir),
+	message.OpArrive:    {run: ask(arrive).run, aside: true},
+	message.OpHardLinks: ask(hardLinks),
 
 	message.OpReopen:    ask(reopen).when(always),
 	message.OpCommit:    ask(commit).when(always),

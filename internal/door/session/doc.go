@@ -38,6 +38,10 @@
 //
 // Of what a client writes, the bytes may be with its machine until they are stored: see held.go.
 //
+// # Clients of other nodes' doors
+//
+// They may go on at any node. See arrivals.go for how their changes stay in order, and requests.go for how they happen once.
+//
 // # Leases
 //
 // A client answers much from memory. See leases.go for why nobody notices.

@@ -38,6 +38,9 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		h.s, h.c, h.bulk = s, c, hello.Bulk
 		s.supplies.Store(hello.Supplies)
 		s.follows.Store(hello.Follows)
+		if hello.Hosts && ofNode(s) {
+			s.hosting.on.Store(true)
+		}
 		if welcome.State == message.StateNew {
 			hello.Heard = 0 // of the session before
 		}

@@ -176,6 +176,11 @@ func (h *handler) Notice(op uint16, head []byte) {
 		if message.Unmarshal(head, &m) == nil && (!h.s.rec.Confined || h.s.fs().Access(h.s.ctx, fsapi.Root, m.Ino, 4) == nil) {
 			h.s.vol.Local.WasRead(m.Ino)
 		}
+	case message.NoticeYielded:
+		var m message.Yielded
+		if message.Unmarshal(head, &m) == nil {
+			h.s.hosting.answer(m)
+		}
 	case message.NoticeHeard:
 		var m message.Heard
 		if message.Unmarshal(head, &m) == nil {

@@ -153,7 +153,9 @@ func mknod(ctx context.Context, s *session, q *message.Make, _ []byte) (message.
 	}
 	var a fsapi.Attr
 	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		a, err = s.fs().Mknod(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name, q.Node)
+		a, err = requested(ctx, s, q.Request, func() (fsapi.Attr, error) {
+			return s.fs().Mknod(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name, q.Node)
+		})
 		on(a.Ino)
 		return err
 	})
@@ -240,7 +242,9 @@ func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.M
 	if _, done, err := s.carried(ctx, &q.Head); err != nil || done {
 		return s.answered(ctx, q.Ino, err)
 	}
-	a, err := s.fs().Link(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Dir, q.Name)
+	a, err := requested(ctx, s, q.Request, func() (fsapi.Attr, error) {
+		return s.fs().Link(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Dir, q.Name)
+	})
 	if err == nil {
 		err = s.confirm(ctx, q.Dir, q.Ino)
 	}
@@ -248,10 +252,10 @@ func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.M
 }
 
 // named carries out a change of names that answers nothing, unless that was done before.
-func (s *session) named(ctx context.Context, h *message.Head, do func() error, dirs ...fsapi.Ino) (message.Message, error) {
+func (s *session) named(ctx context.Context, h *message.Head, request string, do func() error, dirs ...fsapi.Ino) (message.Message, error) {
 	_, done, err := s.carried(ctx, h)
 	if err == nil && !done {
-		err = do()
+		_, err = requested(ctx, s, request, func() (fsapi.Attr, error) { return fsapi.Attr{}, do() })
 	}
 	if err == nil {
 		err = s.confirm(ctx, dirs...)
@@ -260,31 +264,31 @@ func (s *session) named(ctx context.Context, h *message.Head, do func() error, d
 }
 
 func unlink(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, func() error {
+	return s.named(ctx, &q.Head, q.Request, func() error {
 		return s.fs().Unlink(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rmdir(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, func() error {
+	return s.named(ctx, &q.Head, q.Request, func() error {
 		return s.fs().Rmdir(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rename(ctx context.Context, s *session, q *message.Rename, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, func() error {
+	return s.named(ctx, &q.Head, q.Request, func() error {
 		return s.fs().Rename(ctx, s.by(q.Cred, callOf(&q.Head)), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
 	}, q.FromDir, q.ToDir)
 }
 
 func setxattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, func() error {
+	return s.named(ctx, &q.Head, "", func() error {
 		return s.fs().Setxattr(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Name, q.Value, q.Flags)
 	}, q.Ino)
 }
 
 func removexattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, func() error {
+	return s.named(ctx, &q.Head, "", func() error {
 		return s.fs().Removexattr(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Name)
 	}, q.Ino)
 }

@@ -98,6 +98,8 @@ type Options struct {
 	ReclaimTimeout time.Duration
 	Key            []byte // signs tickets; the same after a restart
 	Version        string // of the program, for people
+	// Yield is roam.Table.Yield of this server's own doors; nil: it has none.
+	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
 	// Reclaimed is called once, when no client has anything to bring back any more.
 	Reclaimed func() error
 
@@ -115,13 +117,14 @@ type Client struct {
 
 // Server has the sessions of a store. Safe for concurrent use.
 type Server struct {
-	o       Options
-	pool    *rpc.Pool
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup // connections, and goroutines of sessions
-	restart *grace         // for the sessions of the server before
-	recalls recalls
+	o        Options
+	pool     *rpc.Pool
+	ctx      context.Context
+	cancel   context.CancelFunc
+	running  sync.WaitGroup // connections, and goroutines of sessions
+	restart  *grace         // for the sessions of the server before
+	recalls  recalls
+	requests requests
 
 	mu       sync.Mutex
 	sessions map[fsapi.SessionID]*session
@@ -184,7 +187,7 @@ func (srv *Server) mind() {
 			switch {
 			case s.vol.Local.Moving():
 				s.excuse()
-			case silent >= abandoned, silent >= Lease && !s.locks.canYield() && len(s.wanted()) > 0:
+			case silent >= abandoned, silent >= Lease && s.hosting.awaited(), silent >= Lease && !s.locks.canYield() && len(s.wanted()) > 0:
 				srv.end(s, silent)
 			default:
 				s.yield(silent)

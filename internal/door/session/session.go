@@ -17,21 +17,22 @@ import (
 
 // session is one client's.
 type session struct {
-	srv    *Server
-	id     fsapi.SessionID
-	rec    record
-	vol    Volume
-	place  *place
-	rights atomic.Pointer[rights] // replaced under mu
-	door   string                 // begins the names of the client's doors here
-	ctx    context.Context
-	cancel context.CancelFunc
-	events events
-	locks  locks
-	leases leases
-	held   held
-	began  time.Time // on this server
-	brings bool      // it was there before a restart
+	srv     *Server
+	id      fsapi.SessionID
+	rec     record
+	vol     Volume
+	place   *place
+	rights  atomic.Pointer[rights] // replaced under mu
+	door    string                 // begins the names of the client's doors here
+	ctx     context.Context
+	cancel  context.CancelFunc
+	events  events
+	locks   locks
+	leases  leases
+	held    held
+	hosting hosting
+	began   time.Time // on this server
+	brings  bool      // it was there before a restart
 
 	supplies atomic.Bool // the client sends again what it wrote, if it is asked to
 	follows  atomic.Bool // message.Hello.Follows
@@ -220,6 +221,7 @@ func (s *session) by(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
 		c.Unprivileged = true
 	} else if !r.confined {
 		c.Relayed = strings.TrimPrefix(c.Door, s.door)
+		c.FSetID = c.Relayed == "nfs" || c.Relayed == "9p" // as export.Rule.As has set it on the client's side
 	}
 	c.Door = s.door + c.Door
 	call.Session = s.id

@@ -77,6 +77,20 @@ func (vs *Table) awaitInvalidation(ctx context.Context) {
 	}
 }
 
+// arrivals lets the clients of this server's doors wait for the other nodes that serve a volume.
+type arrivals struct {
+	table *Table
+	id    fsapi.VolumeID
+}
+
+// Arrive implements vfs.Arriver.
+func (at arrivals) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
+	if srv := at.table.o.Sessions(); srv != nil {
+		return srv.Arrive(ctx, at.id, a)
+	}
+	return vfs.Admission{}, nil
+}
+
 // endSessions ends the remote mounts of a volume that is being removed.
 func (vs *Table) endSessions(ctx context.Context, v *Volume) error {
 	if srv := vs.o.Sessions(); srv != nil {

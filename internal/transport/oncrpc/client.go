@@ -35,6 +35,11 @@ func (from Caller) Call(ctx context.Context, network, address string, c rpcmsg.C
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	return exchange(ctx, conn, address, c, args)
+}
+
+// exchange makes a call over a connection that has no other under way. address is for errors.
+func exchange(ctx context.Context, conn net.Conn, address string, c rpcmsg.Call, args []byte) (_ xdr.Decoder, err error) {
 	c.XID = rand.Uint32()
 	b := append(c.Append(make([]byte, rpcmsg.MarkSize)), args...)
 	if _, ok := conn.(*net.UDPConn); ok {

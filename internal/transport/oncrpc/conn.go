@@ -32,10 +32,20 @@ type conn struct {
 // Serve answers calls until the client leaves, and those under way before it returns.
 func (c *conn) Serve() error {
 	c.in = bufio.NewReaderSize(c.Conn, 64<<10)
-	defer c.calls.Wait()
+	defer c.end()
 	for {
 		if err := c.next(); err != nil {
 			return err
+		}
+	}
+}
+
+// end waits for the calls under way, and tells the programs.
+func (c *conn) end() {
+	c.calls.Wait()
+	for _, p := range c.s.o.Programs {
+		if p.Ended != nil {
+			p.Ended(c.ID)
 		}
 	}
 }
@@ -47,7 +57,7 @@ func (c *conn) next() error {
 		return err
 	}
 	c.used.Store(time.Now().UnixNano())
-	r := &Request{Client: c.Client, Local: c.Local, Conn: c.ID}
+	r := &Request{Client: c.Client, Local: c.Local, Conn: c.ID, Link: c.Conn.Conn}
 	if r.Call, r.Args, err = rpcmsg.ParseCall((*b)[:n]); errors.Is(err, rpcmsg.ErrVersion) {
 		c.s.pool.Recycle(b)
 		return c.send(rpcmsg.AppendVersion(make([]byte, rpcmsg.MarkSize, headerSize), r.XID))

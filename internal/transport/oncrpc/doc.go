@@ -11,6 +11,7 @@ package oncrpc
 
 import (
 	"context"
+	"net"
 	"net/netip"
 
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
@@ -29,6 +30,8 @@ type Program struct {
 	// Weigh says how many bytes the results may take at most, where it can be more than a
 	// few; nil: never.
 	Weigh func(r *Request) int
+	// Ended, where set, is called with Request.Conn after the last call of each connection.
+	Ended func(conn uint64)
 }
 
 // Request is a call. All of it is the program's until Serve returns.
@@ -43,6 +46,8 @@ type Request struct {
 	Local netip.AddrPort
 	// Conn tells connections apart, 0 for datagrams.
 	Conn uint64
+	// Link is that connection, to look at and to close; nil for datagrams and relayed calls.
+	Link net.Conn
 
 	refused rpcmsg.AuthStat
 }

@@ -56,6 +56,8 @@ const (
 	OpReadDir   uint16 = 50
 	OpReadNames uint16 = 51
 	OpSyncDir   uint16 = 52
+	OpArrive    uint16 = 53 // a client of a node's door is about to change the volume
+	OpHardLinks uint16 = 54 // all names of a Node
 
 	OpReopen    uint16 = 60 // a handle that a server lost at its end
 	OpCommit    uint16 = 61 // make durable what was written to a file
@@ -72,6 +74,8 @@ const (
 	NoticeRead    uint16 = 73 // of the client: somebody read a file that it knows
 	NoticeWanted  uint16 = 74 // of the server: it needs bytes of a write
 	NoticeServers uint16 = 75 // of the server, without a message: the servers that can take its place have changed
+	NoticeArrived uint16 = 78 // of the server: a client of a door has arrived at another node
+	NoticeYielded uint16 = 79 // of the client: it has made way for that
 )
 
 // Head begins every call that must not be carried out twice. A client has one call of a slot
@@ -118,6 +122,8 @@ type Hello struct {
 	// Delegation is set by a server that passes the connection on: the client's rights, by access.Delegate. It
 	// counts only on the local socket, where it can only take rights away.
 	Delegation []byte
+	// Hosts says that the client has made an OpArrive, and so must get NoticeArrived.
+	Hosts bool
 }
 
 // Loss says that others may have the locks that a session had of a file.
@@ -144,6 +150,7 @@ func (m *Hello) Fields(c *Coder) {
 	moment(c, &m.Born)
 	flag(c, &m.Direct)
 	octets(c, &m.Delegation)
+	flag(c, &m.Hosts)
 }
 
 // State is what a server knows of the session that a client names.
@@ -212,6 +219,8 @@ type Named struct {
 	Name string
 	// Lease, here and below, asks for a lease on the inodes that the answer tells of, and on a directory whose names it tells of.
 	Lease bool
+	// Request, here and below, is vfs.Request.ID.
+	Request string
 }
 
 // Fields implements Message.
@@ -221,6 +230,7 @@ func (m *Named) Fields(c *Coder) {
 	num(c, &m.Dir)
 	text(c, &m.Name)
 	flag(c, &m.Lease)
+	text(c, &m.Request)
 }
 
 // Node is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
@@ -317,13 +327,14 @@ func (m *Text) Fields(c *Coder) { text(c, &m.Text) }
 // that was there, as it numbers its changes of data by inode.
 type Make struct {
 	Head
-	Cred   fsapi.Cred
-	Dir    fsapi.Ino
-	Name   string
-	Node   vfs.NewNode
-	Flags  vfs.OpenFlags
-	Handle uint64
-	Lease  bool
+	Cred    fsapi.Cred
+	Dir     fsapi.Ino
+	Name    string
+	Node    vfs.NewNode
+	Flags   vfs.OpenFlags
+	Handle  uint64
+	Lease   bool
+	Request string
 }
 
 // Fields implements Message.
@@ -336,6 +347,7 @@ func (m *Make) Fields(c *Coder) {
 	num(c, &m.Flags)
 	num(c, &m.Handle)
 	flag(c, &m.Lease)
+	text(c, &m.Request)
 }
 
 // Opened answers Create, Open and OpenDir.
@@ -366,6 +378,7 @@ type Link struct {
 	Cred     fsapi.Cred
 	Ino, Dir fsapi.Ino
 	Name     string
+	Request  string
 }
 
 // Fields implements Message.
@@ -375,6 +388,7 @@ func (m *Link) Fields(c *Coder) {
 	num(c, &m.Ino)
 	num(c, &m.Dir)
 	text(c, &m.Name)
+	text(c, &m.Request)
 }
 
 // Rename is a call.
@@ -386,6 +400,7 @@ type Rename struct {
 	ToDir   fsapi.Ino
 	To      string
 	Flags   vfs.RenameFlags
+	Request string
 }
 
 // Fields implements Message.
@@ -397,6 +412,7 @@ func (m *Rename) Fields(c *Coder) {
 	num(c, &m.ToDir)
 	text(c, &m.To)
 	num(c, &m.Flags)
+	text(c, &m.Request)
 }
 
 // Open is a call, also for directories. The client chooses the number of the handle. Data numbers

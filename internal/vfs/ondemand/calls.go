@@ -133,6 +133,21 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	return do(ctx, fs, func(v Volume) error { return v.Syncfs(ctx) })
 }
 
+// Arrive implements vfs.Arriver.
+func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
+	return ask(ctx, fs, func(v Volume) (vfs.Admission, error) { return vfs.Arrive(ctx, v, a) })
+}
+
+// HardLinks implements vfs.LinkLister: fsapi.NotSupported if the volume is none.
+func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
+	return ask(ctx, fs, func(v Volume) ([]vfs.HardLink, error) {
+		if l, ok := v.(vfs.LinkLister); ok {
+			return l.HardLinks(ctx, ino)
+		}
+		return nil, fsapi.Errorf(fsapi.NotSupported, "the volume does not list the names of a file")
+	})
+}
+
 // Parent is of vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	err = do(ctx, fs, func(v Volume) (err error) {

@@ -116,6 +116,7 @@ func (fs *FS) try(ctx context.Context, o *outcome) (known <-chan struct{}, err e
 	*o.q.Of() = message.Head{Slot: s.id, Number: s.number}
 	o.fs, o.pid = fs, vfs.CallerOf(ctx).Pid
 	o.via, _ = ctx.Value(throughKey{}).(*file)
+	o.session = vfs.RequestOf(ctx).Session
 	err = o.find(ctx)
 	if !o.open {
 		fs.slots.give(s)
@@ -224,14 +225,15 @@ type outcome struct {
 	brief bool
 
 	fs        *FS
-	pid       uint32 // who asks, as the kernel has it; 0: not known
-	via       *file  // the call is not to be made once this can be used no more; nil: whatever happens
-	last      *link  // that was lost; nil: none
-	epoch     int    // of the session that it was sent in; 0: it was not sent
-	heard     int    // how many locks the FS had lost when it was sent first
-	open      bool   // it may have been carried out, and there is no answer
-	abandoned bool   // the caller has given up
-	told      *link  // the server has heard that over it; nil: it has not
+	pid       uint32          // who asks, as the kernel has it; 0: not known
+	via       *file           // the call is not to be made once this can be used no more; nil: whatever happens
+	session   fsapi.SessionID // the only one that the call may be made in; 0: any
+	last      *link           // that was lost; nil: none
+	epoch     int             // of the session that it was sent in; 0: it was not sent
+	heard     int             // how many locks the FS had lost when it was sent first
+	open      bool            // it may have been carried out, and there is no answer
+	abandoned bool            // the caller has given up
+	told      *link           // the server has heard that over it; nil: it has not
 }
 
 // errUnknown says that a call was under way when the server ended the session.
@@ -251,6 +253,9 @@ func (o *outcome) find(ctx context.Context) error {
 			return err
 		}
 		switch {
+		case o.session != 0 && o.session != l.session:
+			o.open = false
+			return vfs.ErrSessionEnded
 		case o.epoch == 0:
 			o.heard = o.fs.locksLost()
 		case l.epoch != o.epoch:

@@ -143,7 +143,7 @@ func (k *keeper) run() {
 			return
 		case <-k.poke:
 		}
-		for k.fs.keeps() {
+		for k.keeps() {
 			k.failed(k.commit(k.fs.ctx, func(at time.Time) bool { return k.much() || k.fs.o.Clock.Now().Sub(at) >= keepAge }))
 			k.notify()
 			select {
@@ -165,8 +165,8 @@ func (k *keeper) much() bool {
 }
 
 // keeps reports whether changes of any file are kept.
-func (fs *FS) keeps() bool {
-	for _, i := range fs.all() {
+func (k *keeper) keeps() bool {
+	for _, i := range k.fs.all() {
 		if !i.oldest().IsZero() {
 			return true
 		}
@@ -310,7 +310,7 @@ func (fs *FS) all() []*inode {
 
 // supply sends what was written by one call again: the machine that had it for the server has lost it.
 func (fs *FS) supply(m message.Wanted) {
-	data, ok := fs.written(m)
+	data, ok := fs.keep.written(m)
 	head := message.Marshal(&message.Supply{Wanted: m, None: !ok})
 	for l := (*link)(nil); ; {
 		var err error
@@ -324,19 +324,19 @@ func (fs *FS) supply(m message.Wanted) {
 }
 
 // written is what a call wrote that is not durable yet.
-func (fs *FS) written(m message.Wanted) (data []byte, ok bool) {
-	fs.mu.Lock()
-	i := fs.inodes[m.Ino]
-	fs.mu.Unlock()
+func (k *keeper) written(m message.Wanted) (data []byte, ok bool) {
+	k.fs.mu.Lock()
+	i := k.fs.inodes[m.Ino]
+	k.fs.mu.Unlock()
 	if i == nil {
 		return nil, false
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, list := range [][]*kept{i.kept, i.out} {
-		for _, k := range list {
-			if k.Number == m.Number && k.data != nil {
-				return k.data, true
+		for _, c := range list {
+			if c.Number == m.Number && c.data != nil {
+				return c.data, true
 			}
 		}
 	}

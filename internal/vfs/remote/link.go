@@ -16,6 +16,7 @@ import (
 // link is the two connections to the server. Where one is lost both are given up.
 type link struct {
 	control, bulk *rpc.Client
+	session       fsapi.SessionID
 	epoch         int // of the session
 
 	mu    sync.Mutex
@@ -268,7 +269,7 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 	fs.mu.Lock()
 	hello := message.Hello{
 		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
-		Yields: true, Leases: true, Supplies: true, Follows: true, Direct: true,
+		Yields: true, Leases: true, Supplies: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(),
 	}
 	fs.mu.Unlock()
 	first = hello.Session == 0
@@ -307,7 +308,7 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 	if w.Session != fs.session {
 		fs.epoch++
 	}
-	fs.session, l.epoch, fs.heard = w.Session, fs.epoch, hello.Heard
+	fs.session, l.session, l.epoch, fs.heard = w.Session, w.Session, fs.epoch, hello.Heard
 	if first {
 		fs.volume = w.Volume
 	}
@@ -349,6 +350,10 @@ const notifySteps = 25
 func (fs *FS) noticed(op uint16, head []byte) {
 	if op == message.NoticeServers {
 		fs.o.ServersChanged()
+		return
+	}
+	if op == message.NoticeArrived {
+		yield(fs, head)
 		return
 	}
 	var w message.Wanted

@@ -96,7 +96,9 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
 	var a message.Attr
 	mark, wanted := fs.cache.mark(dir)
-	err := fs.change(ctx, message.OpMknod, &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted}, &a)
+	request := vfs.RequestOf(ctx).ID
+	wanted = wanted && request == "" // the answer may be the one that another node got
+	err := fs.change(ctx, message.OpMknod, &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted, Request: request}, &a)
 	if wanted && err == nil {
 		fs.cache.made(mark, &a.Attr)
 	}
@@ -106,7 +108,7 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	var a message.Attr
-	err := fs.change(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name}, &a)
+	err := fs.change(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &a)
 	return a.Attr, err
 }
 
@@ -116,12 +118,12 @@ func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return err
 	}
 	fs.openNamed(ctx, dir, name)
-	return fs.change(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name}, &message.Empty{})
+	return fs.change(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &message.Empty{})
 }
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	return fs.change(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name}, &message.Empty{})
+	return fs.change(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &message.Empty{})
 }
 
 // Rename implements vfs.FS.
@@ -130,7 +132,7 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 		return err
 	}
 	fs.openNamed(ctx, toDir, to)
-	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags}
+	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: vfs.RequestOf(ctx).ID}
 	return fs.change(ctx, message.OpRename, q, &message.Empty{})
 }
 

@@ -54,6 +54,9 @@ type Options struct {
 	// connected and may have missed that. It must not block.
 	ServersChanged func()
 
+	// Yield is roam.Table.Yield of the doors that use the FS; nil: their clients never go on at another node.
+	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
+
 	// Awake is the time since some moment, by a clock that nobody sets, and that goes on while the machine sleeps. It
 	// bounds for how long the FS believes what it knows.
 	Awake func() time.Duration
@@ -104,6 +107,7 @@ type FS struct {
 	keep        keeper
 	cache       cache
 	leaving     atomic.Bool // Close ends the session: a connection that is lost then is not made again
+	hosts       atomic.Bool // message.Hello.Hosts
 	cachedOpens cachedOpens
 	owners      atomic.Pointer[owners] // nil: ids are not translated
 	revoked     atomic.Pointer[error]  // the server has said that the credential has ended; nil: it has not

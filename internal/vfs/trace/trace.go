@@ -199,6 +199,7 @@ type FS struct {
 	confirm func(ctx context.Context) error // nil: answers need none
 	settle  func(ctx context.Context)       // nil: nobody must hear of changes
 	caches  *vfs.Caches
+	arriver vfs.Arriver // nil: that is left to the traced FS
 }
 
 // Wrap traces fs into log.
@@ -213,12 +214,25 @@ func (t *FS) Caches() *vfs.Caches { return t.caches }
 // is that of the call, which may have been carried out. Writes are left out: they say nothing, and
 // what they wrote is not durable before a Sync.
 func (t *FS) Confirming(confirm func(ctx context.Context) error) *FS {
-	return &FS{t.FS, t.log, confirm, t.settle, t.caches}
+	return &FS{t.FS, t.log, confirm, t.settle, t.caches, t.arriver}
 }
 
 // Settling is the same FS where calls that change something answer after settle has returned.
 func (t *FS) Settling(settle func(ctx context.Context)) *FS {
-	return &FS{t.FS, t.log, t.confirm, settle, t.caches}
+	return &FS{t.FS, t.log, t.confirm, settle, t.caches, t.arriver}
+}
+
+// ArrivingAt is the same FS where a answers Arrive.
+func (t *FS) ArrivingAt(a vfs.Arriver) *FS {
+	return &FS{t.FS, t.log, t.confirm, t.settle, t.caches, a}
+}
+
+// Arrive implements vfs.Arriver.
+func (t *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
+	if t.arriver != nil {
+		return t.arriver.Arrive(ctx, a)
+	}
+	return vfs.Arrive(ctx, t.FS, a)
 }
 
 // Publish returns when all mounts show what a door has changed below this FS, as a call of this FS would.

@@ -1,0 +1,38 @@
+package roam
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"syscall"
+)
+
+// abandoned reports whether a client is known to have left a connection, although requests may be unread: it has closed
+// its end, or the address that it connected to has moved to another machine.
+func abandoned(c net.Conn) bool {
+	t, ok := c.(*net.TCPConn)
+	return ok && (hungUp(t) || moved(t))
+}
+
+// moved also asks for a route, because ip_nonlocal_bind lets a socket bind to any address.
+func moved(c *net.TCPConn) bool {
+	local, ok1 := c.LocalAddr().(*net.TCPAddr)
+	client, ok2 := c.RemoteAddr().(*net.TCPAddr)
+	if !ok1 || !ok2 {
+		return false
+	}
+	probe, err := net.DialUDP("udp", &net.UDPAddr{IP: local.IP, Zone: local.Zone}, &net.UDPAddr{IP: client.IP, Port: client.Port, Zone: client.Zone}) // sends nothing
+	if err == nil {
+		_ = probe.Close()
+	}
+	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.ENETUNREACH) && !onInterface(local.IP)
+}
+
+// onInterface reports whether this machine has an address; true if that cannot be told.
+func onInterface(ip net.IP) bool {
+	all, err := net.InterfaceAddrs()
+	return err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && n.IP.Equal(ip)
+	})
+}

@@ -1,0 +1,53 @@
+package remote
+
+import (
+	"context"
+	"errors"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/message"
+)
+
+var (
+	_ vfs.Arriver    = (*FS)(nil)
+	_ vfs.LinkLister = (*FS)(nil)
+)
+
+// Arrive implements vfs.Arriver. From then on the server calls Options.Yield when a client arrives at another node.
+func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
+	if fs.o.Yield == nil {
+		return vfs.Admission{}, nil
+	}
+	fs.hosts.Store(true)
+	var m message.Admitted
+	err := fs.ask(ctx, message.OpArrive, &message.Arrive{Arrival: a}, &m)
+	if errors.Is(err, fsapi.NotSupported) { // a metadata group that is not upgraded yet
+		return vfs.Admission{}, nil
+	}
+	return m.Admission, err
+}
+
+// yield answers message.NoticeArrived.
+func yield(fs *FS, head []byte) {
+	var m message.Arrive
+	if fs.o.Yield == nil || message.Unmarshal(head, &m) != nil {
+		return
+	}
+	fs.running.Go(func() {
+		shared, err := fs.o.Yield(fs.ctx, m.Arrival)
+		if err != nil {
+			return // the FS is closed
+		}
+		if l, err := fs.connected(fs.ctx, nil, nil); err == nil { // the notice may come before the link is published
+			_ = l.control.Notify(message.NoticeYielded, message.Marshal(&message.Yielded{Number: m.Number, Shared: shared})) // else the server asks again
+		}
+	})
+}
+
+// HardLinks implements vfs.LinkLister.
+func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
+	var m message.HardLinks
+	err := fs.ask(ctx, message.OpHardLinks, &message.Node{Ino: ino}, &m)
+	return m.List, err
+}
