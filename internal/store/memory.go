@@ -24,8 +24,7 @@ func LimitMemory(limit int64) {
 }
 
 // segmentBuffers is how many segments may be in memory while they are copied between drives: a sixth of the
-// memory limit, and at least two. All repair traffic passes through them, so a leader of many drives needs
-// more.
+// memory limit, and at least two. In a cluster they are for what the nodes cannot copy among themselves.
 func segmentBuffers(c *config.Config) int {
 	return max(2, int(c.Memory.Limit/6/max(c.Segment.Size, 1)))
 }

@@ -245,6 +245,9 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	if l := n.o.Leader; l != nil {
 		o.Apart, backups.Term = l.Apart, l.Term
 	}
+	if cluster, ok := nodes.(interface{ Crew() blob.Crew }); ok {
+		o.Crew = cluster.Crew()
+	}
 	if n.Blob, err = blob.New(o); err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ type hardware struct {
 }
 
 // disk is a drive of another node: its bytes are kept, and pass the disk, the card of its node and that
-// of the home in the bubble's time. Each stands for many: see weight.
+// of who uses it in the bubble's time. Each stands for many: see weight.
 type disk struct {
 	*mem.Drive
 	fleet  *disks
@@ -69,6 +69,7 @@ type disks struct {
 	weight, calls float64
 	instant       atomic.Bool // nothing takes time
 	home          *card
+	written       atomic.Int64 // stored bytes
 	list          []*disk
 }
 
@@ -96,8 +97,8 @@ func (d *disk) away() error {
 	return nil
 }
 
-// move takes the time that n stored bytes need.
-func (d *disk) move(ctx context.Context, n int, from, to *lane) error {
+// move takes the time that n stored bytes need from one card to another. Within a node they pass none.
+func (d *disk) move(ctx context.Context, n int, from, to *card) error {
 	if err := d.away(); err != nil {
 		return err
 	}
@@ -106,7 +107,10 @@ func (d *disk) move(ctx context.Context, n int, from, to *lane) error {
 	}
 	size := float64(n) * d.fleet.weight
 	at := d.moves.pass(size + d.fleet.seek.Seconds()*d.fleet.calls*d.fleet.disk)
-	for _, l := range []*lane{from, to} {
+	for _, l := range []*lane{&from.out, &to.in} {
+		if from == to {
+			break
+		}
 		if end := l.pass(size); end.After(at) {
 			at = end
 		}
@@ -121,7 +125,11 @@ func (d *disk) move(ctx context.Context, n int, from, to *lane) error {
 
 // ReadAt implements drive.Drive.
 func (d *disk) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	if err := d.move(ctx, len(p), &d.card.out, &d.fleet.home.in); err != nil {
+	return d.read(ctx, d.fleet.home, name, off, p)
+}
+
+func (d *disk) read(ctx context.Context, user *card, name string, off int64, p []byte) (int, error) {
+	if err := d.move(ctx, len(p), d.card, user); err != nil {
 		return 0, err
 	}
 	return d.Drive.ReadAt(ctx, name, off, p)
@@ -153,18 +161,23 @@ func (d *disk) Capacity(ctx context.Context) (drive.Capacity, error) {
 }
 
 // Create implements drive.Drive.
-func (d *disk) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+func (d *disk) Create(ctx context.Context, name string, _ int64) (drive.Writer, error) {
+	return d.create(ctx, d.fleet.home, name)
+}
+
+func (d *disk) create(ctx context.Context, user *card, name string) (drive.Writer, error) {
 	if err := d.away(); err != nil {
 		return nil, err
 	}
 	w, err := d.Drive.Create(ctx, name, 0)
-	return &diskWriter{Writer: w, d: d}, err
+	return &diskWriter{Writer: w, d: d, user: user}, err
 }
 
 // diskWriter gathers a blob, and takes its time when that is complete.
 type diskWriter struct {
 	drive.Writer
 	d    *disk
+	user *card
 	data []byte
 }
 
@@ -176,7 +189,7 @@ func (w *diskWriter) Write(p []byte) (int, error) {
 
 // Commit implements drive.Writer.
 func (w *diskWriter) Commit(ctx context.Context) error {
-	err := w.d.move(ctx, len(w.data), &w.d.fleet.home.out, &w.d.card.in)
+	err := w.d.move(ctx, len(w.data), w.user, w.d.card)
 	if err == nil {
 		err = w.put()
 	}
@@ -188,6 +201,7 @@ func (w *diskWriter) Commit(ctx context.Context) error {
 }
 
 func (w *diskWriter) put() error {
+	w.d.fleet.written.Add(int64(len(w.data)))
 	_, err := w.Writer.Write(w.data)
 	return err
 }

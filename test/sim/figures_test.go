@@ -19,9 +19,9 @@ func TestFigures(t *testing.T) {
 	case "":
 		t.Skip("tools/scale prints the figures of docs/reference/performance.md")
 	case "repair":
-		repairFigures(t, fleet{sites: 1, racks: 8, nodes: 6, drives: 8}, 6_000)
+		repairFigures(t, fleet{sites: 1, racks: 6, nodes: 1, drives: 8}, fleet{sites: 1, racks: 6, nodes: 2, drives: 8}, fleet{sites: 1, racks: 8, nodes: 3, drives: 8}, fleet{sites: 1, racks: 8, nodes: 6, drives: 8})
 	case "repair-large":
-		repairFigures(t, fleet{sites: 1, racks: 14, nodes: 12, drives: 12}, 20_000)
+		repairFigures(t, fleet{sites: 1, racks: 14, nodes: 18, drives: 8})
 	case "loss":
 		lossFigures(t)
 	case "load":
@@ -33,24 +33,17 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// repairFigures: how long a repair takes, by how much the home copies at a time.
-func repairFigures(t *testing.T, f fleet, segments int) {
-	h := usual
-	h.network = 3.1e9
-	fmt.Printf("%v, 2 TB on each, copies=hot:3\n\n| lost | memory.limit | all is whole after | rate |\n|---|---|---|---|\n", f)
-	all := losses(f)
-	for _, c := range []struct {
-		limit  string
-		images int
-		lost   []loss
-	}{{"768 MiB", 2, all[:1]}, {"12 GiB", 32, all}} {
-		o := storeOptions{seed: 1, fleet: f, hardware: h, copies: policy.Copy{Tier: "hot", Replicas: 3}, segments: segments, bytes: 2e12, images: c.images}
-		rs, err := repairs(t, o, c.lost)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, r := range rs {
-			fmt.Printf("| %s (%d drives) | %s | %s | %.2f GB/s |\n", r.what, r.drives, c.limit, span(r.whole), r.written/(r.whole-time.Hour).Seconds()/1e9)
+// repairFigures: how long the repair after a lost node takes, by the number of nodes and the memory of each.
+func repairFigures(t *testing.T, fleets ...fleet) {
+	fmt.Print("2 TB on each drive, copies=hot:3\n\n| fleet | memory.limit | rebuilt in | rate |\n|---|---|---|---|\n")
+	for _, f := range fleets {
+		for _, c := range []struct {
+			limit  string
+			images int
+		}{{"768 MiB", 2}, {"12 GiB", 32}} {
+			r := nodeRepair(t, f, c.images, max(1000, 4*f.count()))
+			took := r.whole - time.Hour // for which a drive may be away
+			fmt.Printf("| %v | %s | %s | %.2f GB/s |\n", f, c.limit, span(took), r.written/took.Seconds()/1e9)
 		}
 	}
 }

@@ -30,8 +30,8 @@ type repaired struct {
 	segments int           // that lacked something
 	safe     time.Duration // until none of them would have been lost with one drive more
 	whole    time.Duration // until all was as before
-	read     float64       // bytes that the home took
-	written  float64       // bytes that it gave
+	written  float64       // bytes, to all disks
+	home     float64       // bytes that the home took and gave
 }
 
 func (r repaired) String() string {
@@ -41,7 +41,8 @@ func (r repaired) String() string {
 
 // repair breaks drives and waits until every segment is whole.
 func (s *store) repair(ctx context.Context, l loss) (r repaired, err error) {
-	begun, read, written := time.Now(), s.disks.home.in.passed(), s.disks.home.out.passed()
+	home := func() float64 { return s.disks.home.in.passed() + s.disks.home.out.passed() }
+	begun, passed, written := time.Now(), home(), s.disks.written.Load()
 	r.what, r.drives = l.what, s.lose(l.has)
 	st, err := s.look(ctx, 1<<62)
 	if r.segments = st.lacking; err != nil {
@@ -72,6 +73,6 @@ func (s *store) repair(ctx context.Context, l loss) (r repaired, err error) {
 	if what, err := s.crowded(ctx); err != nil || what != "" {
 		return r, errors.Join(err, fmt.Errorf("after the loss of %s: %s", l.what, what))
 	}
-	r.read, r.written = s.disks.home.in.passed()-read, s.disks.home.out.passed()-written
+	r.home, r.written = home()-passed, float64(s.disks.written.Load()-written)*s.disks.weight
 	return r, nil
 }

@@ -72,7 +72,7 @@ func live(t *testing.T, o clusterOptions, today []event) (out []outcome, story [
 	return out, story, err
 }
 
-// TestRepair: all drives and the home's network make anew what a drive, a node or a rack held, and the
+// TestRepair: all drives and nodes make anew what a drive, a node or a rack held, and the
 // parts of a segment stay as far apart as they can be.
 func TestRepair(t *testing.T) {
 	harness.Slow(t)
@@ -84,12 +84,38 @@ func TestRepair(t *testing.T) {
 	}
 	for _, r := range rs {
 		t.Log(r)
-		// An hour passes until a drive is given up. Then the home's network is the bound: one segment after the other
+		if r.home > r.written/100 {
+			t.Errorf("%s: %.0f bytes passed the home, to write %.0f", r.what, r.home, r.written)
+		}
+		// An hour passes until a drive is given up. Then it is faster than by way of one network card: one segment after the other
 		// would take another hour for a drive.
 		if most := time.Hour + 15*time.Minute + time.Duration(2*float64(r.drives)*o.bytes/usual.network*float64(time.Second)); r.whole > most {
 			t.Errorf("%s took longer than %v", r.what, most)
 		}
 	}
+}
+
+// TestRepairGrowsWithNodes: twice the nodes, with the same data on each, make up for a lost one in far less time.
+func TestRepairGrowsWithNodes(t *testing.T) {
+	harness.Slow(t)
+	few, many := nodeRepair(t, fleet{sites: 1, racks: 6, nodes: 1, drives: 4}, 2, 600), nodeRepair(t, fleet{sites: 1, racks: 6, nodes: 2, drives: 4}, 2, 600)
+	t.Log(few, many)
+	if a, b := few.whole-time.Hour, many.whole-time.Hour; b > a*2/3 {
+		t.Errorf("6 nodes take %v, and 12 take %v", a, b)
+	}
+}
+
+// nodeRepair loses a node with 2 TB on each drive.
+func nodeRepair(t *testing.T, f fleet, images, segments int) repaired {
+	t.Helper()
+	h := usual
+	h.network = 3.1e9
+	o := storeOptions{seed: 1, fleet: f, hardware: h, copies: policy.Copy{Tier: "hot", Replicas: 3}, segments: segments, bytes: 2e12, images: images, focus: true}
+	rs, err := repairs(t, o, []loss{{"a node", func(i int) bool { return i < f.drives }}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rs[0]
 }
 
 // repairs loses one thing after the other of a store in a bubble of its own.

@@ -31,6 +31,7 @@ const realSegment = 64 << 20
 type store struct {
 	fleet  fleet
 	disks  *disks
+	crew   *crew
 	engine kv.Engine
 	meta   *meta.Store
 	set    *blob.DriveSet
@@ -49,7 +50,10 @@ type storeOptions struct {
 	copies   policy.Copy
 	segments int
 	bytes    float64 // that a drive holds, on average
-	images   int     // segments that the home copies at a time; 0: as by default
+	images   int     // segments that each node copies at a time
+	// focus has only those segments simulated that have a replica on the first node, which must be what is lost.
+	// Then each stands for fewer real ones, and a fleet of any size has enough of them to keep all its nodes busy.
+	focus bool
 }
 
 // chance draws numbers that depend on the seed alone, and on how often was asked.
@@ -80,6 +84,9 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 	k := max(o.copies.K, 1)
 	// What a segment stands for: all of them are what the drives hold.
 	segment := o.bytes * float64(o.fleet.count()) / float64(o.segments) / float64(width) * float64(k)
+	if o.focus {
+		segment = o.bytes * float64(o.fleet.drives) / float64(o.segments) * float64(k)
+	}
 	weight := segment / chunkBytes
 	s = &store{fleet: o.fleet, disks: newDisks(o.fleet, o.hardware, weight, segment/realSegment, int64(4*o.bytes/weight))}
 	if s.engine, err = mem.Open(mem.Options{}); err != nil {
@@ -101,9 +108,16 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 			return nil, err
 		}
 	}
+	if s.crew, err = newCrew(s.disks, o.images); err != nil {
+		return nil, err
+	}
+	drives := blob.Drives(s.set)
+	if o.focus {
+		drives = nearNode{s.set, o.fleet.info(0).Node}
+	}
 	log := slog.New(slog.DiscardHandler)
 	if s.blob, err = blob.New(blob.Options{
-		Index: s.meta, Keys: blobtest.Keys{}, Drives: s.set, SegmentBytes: 1, CacheBytes: 1 << 20, Images: o.images, Log: log,
+		Index: s.meta, Keys: blobtest.Keys{}, Drives: drives, Crew: s.crew, SegmentBytes: 1, CacheBytes: 1 << 20, Images: o.images, Log: log,
 	}); err != nil {
 		return nil, err
 	}
@@ -129,7 +143,19 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 func (s *store) close() error {
 	s.stop()
 	s.work.Wait()
-	return errors.Join(s.blob.Close(), s.engine.Close())
+	return errors.Join(s.blob.Close(), s.crew.close(), s.engine.Close())
+}
+
+// nearNode puts a replica of each segment on one node, while that has drives.
+type nearNode struct {
+	*blob.DriveSet
+	node string
+}
+
+// Place implements blob.Drives.
+func (d nearNode) Place(ctx context.Context, w blob.Wish) ([]drive.Drive, error) {
+	w.Near = d.node
+	return d.DriveSet.Place(ctx, w)
 }
 
 // fileChunks is how many segments are written at a time, as one file.

@@ -12,7 +12,7 @@
 // prefetch and each repair that a read started; Close waits for them.
 //
 // Locks are leaves: none is held while another is taken or while I/O is done,
-// except DriveSet's per drive while its capacity is measured. A batch's output
+// except DriveSet's per drive while its capacity is measured, which its rota may wait for. A batch's output
 // (staged items, current segment) has no lock: it belongs to the item that has
 // the turn (see item.turn), which alone may wait for a free block. Blocks become
 // free because replicas write them without waiting for anybody's turn.
@@ -89,6 +89,8 @@ type Wish struct {
 	Apart []fsapi.DriveID
 	// Near is the node (drive.Info.Node) that has the data: one of its drives is picked first, if one can take it.
 	Near string
+	// InTurn has drives take turns instead of being picked at random: for upkeep, which ends with its busiest target.
+	InTurn bool
 }
 
 // Class is how a batch of data is to be stored: the part of a policy that blob

@@ -30,6 +30,7 @@ func (s *parts) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Cop
 	}
 	drives, err := s.o.Drives.Place(ctx, Wish{
 		Tier: spec.Tier, N: len(slots), Min: 1, Size: driveBytes(spec, seg.Size), Beside: held(c), Apart: heldElsewhere(seg, c.Tier), Avoid: avoid,
+		InTurn: len(s.dispatch.hands(ctx)) > 0,
 	})
 	if err != nil {
 		return none, err
@@ -168,7 +169,10 @@ func (s *parts) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlac
 		spec.Replicas = 0
 	}
 	others := slices.DeleteFunc(held(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
-	ds, err := s.o.Drives.Place(ctx, Wish{Tier: c.Tier, N: 1, Min: 1, Size: driveBytes(spec, seg.Size), Beside: others, Apart: heldElsewhere(seg, c.Tier), Avoid: avoid})
+	ds, err := s.o.Drives.Place(ctx, Wish{
+		Tier: c.Tier, N: 1, Min: 1, Size: driveBytes(spec, seg.Size), Beside: others, Apart: heldElsewhere(seg, c.Tier), Avoid: avoid,
+		InTurn: len(s.dispatch.hands(ctx)) > 0,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -205,8 +209,12 @@ func PartSize(size int64, c *fsapi.CopyPlace, n int) int64 {
 // writeParts writes slots of a copy to drives. Shards are rebuilt from the others
 // of the copy where they suffice; anything else is made from the whole segment in
 // memory, of which every frame has been verified (D8). The result is by slot; an
-// error says that there was nothing to write from.
+// error says that there was nothing to write from. A node does the work where one
+// can, unless a bad part is replaced: no ticket allows a deletion.
 func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*replica, error) {
+	if !replace && s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.write(c, slots, drives) }) {
+		return writtenTo(c, slots, drives), nil
+	}
 	if c.Sharded() && c.Readable() {
 		reps, err := s.rebuild(ctx, seg, c, slots, drives, replace)
 		if err == nil {
@@ -217,6 +225,30 @@ func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 		}
 		s.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
 	}
+	reps, err := s.copyImage(ctx, seg, c, slots, drives, replace)
+	s.takeOver(ctx, seg, c, reps)
+	return reps, err
+}
+
+// writtenTo is the result of writeParts where all went well.
+func writtenTo(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) []*replica {
+	reps := make([]*replica, max(len(drives), c.K+c.M))
+	for i, d := range drives {
+		if c.Sharded() {
+			i = slots[i]
+		}
+		reps[i] = &replica{d: d}
+	}
+	return reps
+}
+
+// copyImage is writeParts from the whole segment.
+func (s *parts) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*replica, error) {
+	leave, err := s.dispatch.admit(ctx, s.dispatch.copying)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	img, err := s.loadImage(ctx, seg)
 	if err != nil {
 		return nil, err
@@ -224,9 +256,7 @@ func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 	defer img.free()
 	if c.Sharded() {
 		spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M}
-		reps := s.writeShards(ctx, seg.ID, img, spec, drives, slots, replace)
-		s.takeOver(ctx, seg, c, reps)
-		return reps, nil
+		return s.writeShards(ctx, seg.ID, img, spec, drives, slots, replace), nil
 	}
 	reps := make([]*replica, len(drives))
 	var wg sync.WaitGroup
@@ -241,7 +271,6 @@ func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 		})
 	}
 	wg.Wait()
-	s.takeOver(ctx, seg, c, reps)
 	return reps, nil
 }
 
@@ -279,13 +308,18 @@ func (s *parts) rebuild(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPl
 	if src.open != nil {
 		return nil, src.open
 	}
+	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	reps := make([]*replica, c.K+c.M)
 	out := make([]io.Writer, c.K+c.M)
 	for i, n := range slots {
 		reps[n] = s.newReplica(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
 		out[n] = reps[n]
 	}
-	_, err := src.r.Rebuild(ctx, out)
+	_, err = src.r.Rebuild(ctx, out)
 	finishAll(ctx, reps, err == nil)
 	return reps, err
 }
@@ -367,6 +401,14 @@ func (m *imageSource) String() string                      { return fmt.Sprintf(
 // replica every frame, of a shard every block. nil: it is whole. Errors:
 // fsapi.Corrupt and NotExist: it is bad; others: the drive could not tell.
 func (s *parts) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) error {
+	if s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.check(c, n) }) {
+		return nil
+	}
+	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	ctx = drive.Uncached(ctx)
 	d, err := s.o.Drives.Drive(c.Drives[n])
 	if err != nil {
@@ -422,9 +464,19 @@ func (s *parts) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 			return err
 		}
 	}
-	if !c.Sharded() {
+	if !c.Sharded() || s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.checkFrames(c) }) {
 		return nil
 	}
+	return s.verifyFrames(ctx, seg, c)
+}
+
+// verifyFrames opens every frame that a copy's shards hold.
+func (s *parts) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
+	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	r, err := s.OpenShards(ctx, seg.ID, seg.Size, c)
 	if err == nil {
 		err = r.agrees(seg)

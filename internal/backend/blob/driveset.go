@@ -29,6 +29,7 @@ type DriveSet struct {
 	luck   func(w *Wish, id fsapi.DriveID) float64
 	away   func(tier string) []string
 	counts func(id fsapi.DriveID) bool
+	rota   rota
 	mu     sync.RWMutex
 	m      map[fsapi.DriveID]*member // guarded by mu
 	list   []*member                 // those of m by id: replaced, never changed; guarded by mu
@@ -42,6 +43,7 @@ type member struct {
 	state atomic.Uint32           // drive.State
 	turn  chan struct{}           // holds one: the turn to measure, for which callers wait no longer than their ctx
 	last  atomic.Pointer[measure] // nil: it must be measured; written by who has the turn
+	due   float64                 // when it is next in the rota; 0: it has no place there yet; guarded by rota.mu
 }
 
 // measure is what a drive said about its capacity, and when.
@@ -212,6 +214,11 @@ func (s *DriveSet) Place(ctx context.Context, w Wish) ([]drive.Drive, error) {
 		return nil, fsapi.Errorf(lack.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.Size, len(cands), why, advice)
 	}
 	apart := newSpread(s.infos(slices.Concat(w.Beside, w.Apart)))
+	if w.InTurn {
+		s.rota.mu.Lock()
+		defer s.rota.mu.Unlock()
+		s.rota.order(cands, w.Tier, func(m *member) float64 { return s.luck(&w, m.id) })
+	}
 	var picked []drive.Drive
 	for len(picked) < w.N && len(cands) > 0 {
 		i := -1
@@ -220,6 +227,9 @@ func (s *DriveSet) Place(ctx context.Context, w Wish) ([]drive.Drive, error) {
 		}
 		if i < 0 {
 			i = apart.farthest(cands)
+		}
+		if w.InTurn {
+			s.rota.take(&cands[i], w.Tier)
 		}
 		cands[i].m.took(w.Size)
 		picked = append(picked, cands[i].m.Drive)
@@ -312,6 +322,8 @@ type candidate struct {
 	m   *member
 	at  *place
 	key float64
+
+	stride float64 // between its turns in the rota
 }
 
 // candidates are the drives that may be picked, with keys that are random and
@@ -345,7 +357,7 @@ func (s *DriveSet) candidates(ctx context.Context, w Wish) (cands []candidate, l
 			lack.texts = append(lack.texts, fmt.Sprintf("%s has %d bytes left", c.at.Name, avail))
 		default:
 			u := 1 - s.luck(&w, c.at.ID) // not 0
-			c.key = -math.Log(u) / float64(avail)
+			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
 			fit = append(fit, c)
 		}
 	}

@@ -39,7 +39,7 @@ type Options struct {
 	Workers     int   // goroutines that hash, compress or seal at a time; GOMAXPROCS
 	GatherBytes int64 // bytes of segments gathered to be written as shards, beyond one block for each batch; 256 MiB
 	Prefetch    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
-	Images      int   // segments that are in memory to be copied at a time: what bounds how fast lost replicas are made anew; 2
+	Images      int   // segments that are in memory to be copied at a time: without a Crew, what bounds how fast lost replicas are made anew; 2
 
 	Clock clock.Clock  // clock.Real
 	Rand  io.Reader    // crypto/rand.Reader
@@ -52,6 +52,9 @@ type Options struct {
 	// Apart, where set, is on how many nodes a new segment of a tier must be before it counts as
 	// written (D14), as far as its copies allow.
 	Apart func(tier string) int
+
+	// Crew, where set, are the nodes that copy, rebuild and check parts for upkeep (drive.Background).
+	Crew Crew
 
 	// Heat, where set, counts the reads of segments: each chunk that comes from
 	// one, and one in cacheSample of those that are found in the cache.
@@ -114,6 +117,8 @@ type parts struct {
 	pool   *slab.Pool
 	coder  *erasure.Coder
 	images chan struct{} // one token for each segment that is in memory to be copied
+
+	dispatch *dispatcher
 }
 
 type cutterName struct {
@@ -143,7 +148,7 @@ func New(o Options) (*Store, error) {
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.ids.clock, s.ids.rand, s.ids.made = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
-	s.journal.ids = &s.ids
+	s.journal.ids, s.dispatch = &s.ids, newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
 	s.loads.m = make(map[cache.Key]*load)
 	s.places.m = make(map[fsapi.SegmentID]*where)

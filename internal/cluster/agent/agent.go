@@ -43,6 +43,7 @@ type Agent struct {
 	replica *replica // nil: the node is not a voter
 	roster  roster
 	direct  *directIO
+	errands *errands // set by run
 	proxy   *forward.Proxy
 	parts   *groupParts    // in further groups of the cluster
 	server  *member.Server // set by run
@@ -126,6 +127,10 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		}
 	}()
 
+	if l.errands, err = newErrands(l); err != nil {
+		return err
+	}
+	l.OnClose(l.errands.close)
 	at, err := forward.ListenTCP("cluster.listen", l.Config.Cluster.Listen, "give another")
 	if err != nil {
 		return err
@@ -145,6 +150,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
+	o.Services = append(o.Services, l.errands.service())
 	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
 		return errors.Join(err, at.Close())
@@ -265,7 +271,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.Newest, Started: c.l.started.UnixMilli()}
-		about.Groups = c.l.parts.states()
+		about.Groups, about.Errands = c.l.parts.states(), true
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(&c.l.Config), c.l.replica.book.Incarnation()
 			about.Full = c.l.replica.disk.Full() != nil
@@ -293,6 +299,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		if c.l.replica != nil {
 			return c.l.direct.answer(ctx, q)
 		}
+	case peer.OpErrand:
+		return c.l.errands.answer(ctx, q)
 	case peer.OpCertificate:
 		leaf, err := peer.DecodeRequest[[]byte](q)
 		if err == nil {

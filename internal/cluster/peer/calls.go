@@ -70,6 +70,8 @@ type NodeStatus struct {
 	Lost        bool         `json:"lost,omitempty"`        // this incarnation has lost its metadata
 	// Full says that the disk of a voter's metadata is too full for it to take writes as the leader.
 	Full bool `json:"full,omitempty"`
+	// Errands says that it knows OpErrand, and that its drives issue tickets.
+	Errands bool `json:"errands,omitempty"`
 
 	Groups map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
 

@@ -28,6 +28,7 @@ var (
 	_ drive.BatchDeleter = backupGuard{}
 	_ drive.Streamer     = backupGuard{}
 	_ drive.Claimed      = backupGuard{}
+	_ drive.Ticketer     = backupGuard{}
 )
 
 // Unwrap returns the wrapped drive.
@@ -41,6 +42,11 @@ func (d backupGuard) Create(ctx context.Context, name string, size int64) (drive
 		}
 	}
 	return d.Drive.Create(ctx, name, size)
+}
+
+// Ticket implements drive.Ticketer. Tickets are for segments, never for backups.
+func (d backupGuard) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+	return drive.IssueTicket(ctx, d.Drive, a)
 }
 
 // Claimed implements drive.Claimed.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
 // Upkeep is made of components. Each owns its state and points only at those declared above it
@@ -100,6 +101,9 @@ type moves struct {
 	copies    *copies
 	copying   *copying
 	collector *collector
+	// moving has jobs take turns with a segment. A rescue and a repair want the same parts at the same time, and
+	// would each copy them.
+	moving keymutex.Mutex
 }
 
 // rechecker lays out files that came under another policy.

@@ -59,28 +59,28 @@ func checkDrive(args []string) ([]string, error) {
 const jobPage = 64
 
 // jobLook is how many it looks at before it does, where few are its business. That is enough for a whole page of one drive,
-// however many drives there are: a repair copies no more at a time than a page has.
-func (u *means) jobLook() int { return max(64, len(u.o.Drives.All())) * jobPage }
+// however many drives there are: a repair copies no more at a time than a page has. Of a large page it is enough for a part.
+func (u *means) jobLook(size int) int { return max(64, len(u.o.Drives.All())) * max(jobPage, size/16) }
 
 // page reads the next segment records after one.
 func (u *means) page(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
-	page, _, err = u.pageOf(ctx, after, anySegment)
+	page, _, err = u.pageOf(ctx, after, jobPage, anySegment)
 	return page, err
 }
 
 func anySegment(*meta.SegmentUse) bool { return true }
 
-// pageOf reads the next segment records that are wanted, and says which was the last that it looked at;
+// pageOf reads up to size next segment records that are wanted, and says which was the last that it looked at;
 // zero: there are no more.
-func (u *means) pageOf(ctx context.Context, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
-	looked, most := 0, u.jobLook()
+func (u *means) pageOf(ctx context.Context, after fsapi.SegmentID, size int, wanted func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
+	looked, most := 0, u.jobLook(size)
 	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		last = s.ID
 		if wanted(&s) {
 			page = append(page, s)
 		}
 		looked++
-		return len(page) < jobPage && looked < most && ctx.Err() == nil
+		return len(page) < size && looked < most && ctx.Err() == nil
 	})
 	return page, last, err
 }
@@ -90,8 +90,17 @@ func (u *means) pageOf(ctx context.Context, after fsapi.SegmentID, wanted func(*
 // segment's id in the cursor. Pages are full of what is wanted, since what fn does for one of them it does
 // at the same time: one drive of thousands has a part of few segments.
 func (u *means) walk(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return u.walkPages(ctx, t, prefix, after, func() int { return jobPage }, wanted, fn)
+}
+
+// walkWide is walk for jobs that restore redundancy: their pages keep all nodes busy.
+func (u *means) walkWide(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return u.walkPages(ctx, t, prefix, after, func() int { return max(jobPage, pagesOfWidth*u.extraWidth(false)) }, wanted, fn)
+}
+
+func (u *means) walkPages(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, size func() int, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
 	for {
-		page, last, err := u.pageOf(ctx, after, wanted)
+		page, last, err := u.pageOf(ctx, after, size(), wanted)
 		if err != nil || last.IsZero() {
 			return err
 		}
@@ -116,11 +125,11 @@ func cursorSegment(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
 	return slices.Clone(cursor[:n]), id
 }
 
-// together does fn for segments, up to Copiers at a time, and returns their
+// together does fn for segments, up to width at a time, and returns their
 // errors by index.
-func (u *means) together(segs []meta.SegmentUse, fn func(s *meta.SegmentUse) error) []error {
+func together(segs []meta.SegmentUse, width int, fn func(s *meta.SegmentUse) error) []error {
 	errs := make([]error, len(segs))
-	tokens := make(chan struct{}, u.o.Copiers)
+	tokens := make(chan struct{}, width)
 	var wg sync.WaitGroup
 	for i := range segs {
 		tokens <- struct{}{}

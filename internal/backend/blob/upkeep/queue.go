@@ -152,10 +152,9 @@ func (u *copying) drain(ctx context.Context) error {
 func (u *copying) runQueue(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	workers := make(chan struct{}, u.o.Copiers)
 	for ctx.Err() == nil {
 		begun := u.o.Clock.Now()
-		if err := u.scan(ctx, workers, &wg); err != nil && ctx.Err() == nil {
+		if err := u.scan(ctx, u.queueWidth(), &wg); err != nil && ctx.Err() == nil {
 			u.o.Log.Error("the pending copies cannot be read; trying again", "err", err)
 		}
 		took := u.o.Clock.Now().Sub(begun)
@@ -168,8 +167,8 @@ func (u *copying) runQueue(ctx context.Context) {
 }
 
 // scan looks through the pending entries and starts those that are due, as
-// far as there are workers.
-func (u *copying) scan(ctx context.Context, workers chan struct{}, wg *sync.WaitGroup) error {
+// long as fewer than width are under way.
+func (u *copying) scan(ctx context.Context, width int, wg *sync.WaitGroup) error {
 	var seen Backlog
 	var there map[fsapi.SegmentID]bool // where something is gathered
 	if u.copies.gather.waiting() {
@@ -191,7 +190,7 @@ func (u *copying) scan(ctx context.Context, workers chan struct{}, wg *sync.Wait
 			there[p.Segment] = true
 		}
 		if u.queue.due(p, now) && !u.copies.gather.holds(p.Segment) {
-			u.begin(ctx, p, workers, wg)
+			u.begin(ctx, p, width, wg)
 		}
 		return ctx.Err() == nil
 	})
@@ -234,17 +233,12 @@ func (q *queue) publish(b Backlog) (over bool) {
 	return over
 }
 
-// begin starts work on an entry, unless it is under way or all workers are busy.
-func (u *copying) begin(ctx context.Context, p meta.Pending, workers chan struct{}, wg *sync.WaitGroup) {
+// begin starts work on an entry, unless it is under way or width others are.
+func (u *copying) begin(ctx context.Context, p meta.Pending, width int, wg *sync.WaitGroup) {
 	q := u.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.busy[p.Segment] {
-		return
-	}
-	select {
-	case workers <- struct{}{}:
-	default:
+	if q.busy[p.Segment] || len(q.busy) >= width {
 		return
 	}
 	q.busy[p.Segment] = true
@@ -256,7 +250,6 @@ func (u *copying) begin(ctx context.Context, p meta.Pending, workers chan struct
 		q.mu.Lock()
 		delete(q.busy, p.Segment)
 		q.mu.Unlock()
-		<-workers
 		if err == nil {
 			u.Kick() // there is a worker free
 		}

@@ -76,7 +76,7 @@ func (u *moves) runRescue(ctx context.Context, t *job.Task) error {
 			return err
 		}
 	}
-	err := u.walk(ctx, t, nil, after, u.endangered, func(page []meta.SegmentUse) (int64, int64, error) {
+	err := u.walkWide(ctx, t, nil, after, u.endangered, func(page []meta.SegmentUse) (int64, int64, error) {
 		return m.move(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 			if !u.endangered(s) {
 				return false, nil
@@ -125,7 +125,7 @@ func (u *moves) runRepair(ctx context.Context, t *job.Task) error {
 	lost := new(atomic.Int64)
 	for pass := int(prefix[0]); pass < passes; pass++ {
 		m = mover{moves: u, t: t} // what fails is tried in each pass; the last one counts
-		err := u.walk(ctx, t, []byte{byte(pass)}, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
+		err := u.walkWide(ctx, t, []byte{byte(pass)}, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			if u.o.Drives.State(id).Readable() {
 				return 0, 0, errBack
 			}
@@ -218,8 +218,13 @@ type mover struct {
 // for that of ctx.
 func (m *mover) move(ctx context.Context, page []meta.SegmentUse, fn func(s *meta.SegmentUse) (bool, error)) (items, bytes int64, err error) {
 	var done, size atomic.Int64
-	errs := m.moves.together(page, func(s *meta.SegmentUse) error {
+	errs := together(page, m.moves.o.Copiers+m.moves.extraWidth(m.paced), func(s *meta.SegmentUse) error {
+		unlock, err := m.moves.moving.LockContext(ctx, string(s.ID[:]))
+		if err != nil {
+			return err
+		}
 		did, err := fn(s)
+		unlock()
 		if !did {
 			return err
 		}

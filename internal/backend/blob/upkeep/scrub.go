@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -62,14 +63,33 @@ type scan struct {
 	since time.Time     // not zero: those written from then on are looked at deeply, and no drive may be away or left to sleep
 }
 
-// scrubPage looks at segments.
+// scrubPage looks at segments: one after the other, unless nodes read them.
 func (u *scrubber) scrubPage(ctx context.Context, page []meta.SegmentUse, sc scan, r *ScrubReport) error {
+	if extra := u.extraWidth(true); extra > 0 {
+		return u.scrubTogether(ctx, page, 1+extra, sc, r)
+	}
 	for _, s := range page {
 		if err := u.scrub(ctx, s.Segment, sc, r); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (u *scrubber) scrubTogether(ctx context.Context, page []meta.SegmentUse, width int, sc scan, r *ScrubReport) error {
+	var mu sync.Mutex
+	return cmp.Or(together(page, width, func(s *meta.SegmentUse) error {
+		var one ScrubReport
+		err := u.scrub(ctx, s.Segment, sc, &one)
+		mu.Lock()
+		defer mu.Unlock()
+		r.Segments += one.Segments
+		r.Replicas += one.Replicas
+		r.Bytes += one.Bytes
+		r.Archived += one.Archived
+		r.Bad = append(r.Bad, one.Bad...)
+		return err
+	})...)
 }
 
 func checkScrub(args []string) ([]string, error) {

@@ -25,7 +25,7 @@
 // order is
 //
 //	the turn of encrypting anew, or of the rechecker
-//	 a turn
+//	 a turn, or moves.moving of a segment
 //	  a claim on a segment    see claims; two are never held together
 //	  or the turn of changing what segments want
 //	    pacers, queue, watch, wanted room, gathered writes, job.Runner    leaves
@@ -144,7 +144,7 @@ type Options struct {
 	JournalMax  int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
 	JournalAge  time.Duration // after which a smaller journal is packed too; 5 minutes
 	LiveRatio   float64       // live bytes below which a segment is compacted; 0.5; negative: only on nearly full drives
-	Copiers     int           // segments of which copies are written at a time; 4
+	Copiers     int           // segments of which copies are written at a time, and more where nodes do it (width.go); 4
 	MaxPending  int           // segments with copies pending from which writers wait; 200,000
 
 	// Copies to tiers all of whose drives spin down are gathered until they have

@@ -25,7 +25,7 @@ func (u *copying) Waits(p meta.Pending) string {
 	if !u.queue.due(p, now) {
 		return "its next attempt"
 	}
-	return fmt.Sprintf("its turn: %d segments are written at a time", u.o.Copiers)
+	return fmt.Sprintf("its turn: %d segments are written at a time", u.queueWidth())
 }
 
 // holdup is what keeps a segment that is gathered.

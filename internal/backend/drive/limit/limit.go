@@ -40,6 +40,7 @@ type Drive struct {
 	drive.Drive
 	read, write *rate  // nil: no limit
 	calls       *slots // nil: no limit
+	tight       bool   // it must see every call to keep its limits
 }
 
 var (
@@ -51,7 +52,7 @@ var (
 func New(d drive.Drive, o Options) *Drive {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.BackgroundShare = cmp.Or(o.BackgroundShare, DefaultBackgroundShare)
-	l := &Drive{Drive: d}
+	l := &Drive{Drive: d, tight: o.Read > 0 || o.Write > 0 || o.Calls > 0 && o.Calls < ticketCalls}
 	if o.Read > 0 {
 		l.read = newRate(o.Clock, o.Read, o.BackgroundShare)
 	}
@@ -154,6 +155,20 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	}
 	defer leave()
 	return d.Drive.Replace(ctx, name, data)
+}
+
+// ticketCalls is how many calls at once a drive must bear to issue tickets: their bearers make about half as many.
+const ticketCalls = 64
+
+var _ drive.Ticketer = (*Drive)(nil)
+
+// Ticket implements drive.Ticketer. What is done with a ticket is not seen here, so a drive with a rate, or with few
+// calls, issues none.
+func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+	if d.tight {
+		return drive.Ticket{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no tickets", d.Info().Label())
+	}
+	return drive.IssueTicket(ctx, d.Drive, a)
 }
 
 // writer is limited too.

@@ -15,6 +15,9 @@
 //
 // A leader may permit another machine to write new blobs to a drive (Permit). That ends with its term, too.
 //
+// For upkeep, which nodes without keys take part in, it issues tickets (drive.Ticket): each lets its bearer read one
+// blob, or create one. A ticket ends when the leader says so, with the leader's connection, and with its term.
+//
 // # Calls
 //
 // A head is JSON, to which fields can be added; data goes as it is. The answers have the kinds of

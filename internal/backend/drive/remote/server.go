@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -32,7 +33,8 @@ type Server struct {
 	offers []Offer                   // guarded by mu; not changed in place
 	drives map[fsapi.DriveID]*served // that were asked for; guarded by mu
 
-	permits map[uint64]permit // guarded by mu
+	permits map[uint64]permit        // guarded by mu
+	tickets map[drive.Ticket]*ticket // guarded by mu
 }
 
 // served is a drive that a leader has used.
@@ -48,7 +50,7 @@ type served struct {
 
 // NewServer makes a server that has no drives yet.
 func NewServer(o ServerOptions) *Server {
-	return &Server{o: o, drives: map[fsapi.DriveID]*served{}, permits: map[uint64]permit{}}
+	return &Server{o: o, drives: map[fsapi.DriveID]*served{}, permits: map[uint64]permit{}, tickets: map[drive.Ticket]*ticket{}}
 }
 
 // SetOffers says what there is to serve, from now on.

@@ -42,6 +42,10 @@ var operations = map[uint16]operation{
 	opReplace:  {true, (*session).replace},
 	opClaimed:  {true, (*session).claimed},
 	opSettled:  {true, (*session).settled},
+
+	opReadTicket:  {true, (*session).issueTicket},
+	opWriteTicket: {true, (*session).issueTicket},
+	opEndTicket:   {false, (*session).endTicket},
 }
 
 // Call implements rpc.Handler.

@@ -34,6 +34,13 @@ const (
 	pieceOfBytes = 1 << 20 // read or written by one call
 )
 
+// The calls about tickets.
+const (
+	opReadTicket  = 30 // for Name: answered with Ticket
+	opWriteTicket = 31
+	opEndTicket   = 32
+)
+
 // request is the head of every call.
 type request struct {
 	Drive  fsapi.DriveID `json:"drive,omitempty,string"`
@@ -47,6 +54,7 @@ type request struct {
 	Size   int64         `json:"size,omitempty"`
 	Writer uint64        `json:"writer,omitempty"`
 	Attach *attachment   `json:"attach,omitempty"`
+	Ticket uint64        `json:"ticket,omitempty"`
 	Look   bool          `json:"look,omitempty"` // read a drive without opening it; older servers answer fsapi.BadHandle
 }
 
@@ -57,6 +65,7 @@ type answer struct {
 	Open     uint64          `json:"open,omitempty"`
 	AtRisk   *time.Time      `json:"at_risk,omitempty"` // since when; absent: nothing is
 	Writer   uint64          `json:"writer,omitempty"`
+	Ticket   uint64          `json:"ticket,omitempty"`
 	Blobs    []drive.Blob    `json:"blobs,omitempty"`
 	More     bool            `json:"more,omitempty"`
 	Capacity *drive.Capacity `json:"capacity,omitempty"`

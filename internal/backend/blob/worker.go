@@ -1,0 +1,179 @@
+package blob
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/strakefs/strake/internal/backend/blob/frame"
+	"github.com/strakefs/strake/internal/backend/blob/slab"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/erasure"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Worker runs errands on a node. It needs no metadata. Safe for concurrent use.
+type Worker struct {
+	tools  parts // without keys and drives, which each errand brings
+	budget int64
+	memory *semaphore.Weighted
+}
+
+// NewWorker makes a worker whose errands hold about memory bytes together; more wait. Close it.
+func NewWorker(memory int64) (*Worker, error) {
+	codecs, err := frame.NewCodecs(runtime.GOMAXPROCS(0))
+	if err != nil {
+		return nil, err
+	}
+	return &Worker{
+		tools:  parts{codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{})},
+		budget: memory, memory: semaphore.NewWeighted(memory),
+	}, nil
+}
+
+// Close frees what the worker holds, once no errand is under way.
+func (w *Worker) Close() error {
+	w.tools.codecs.Close()
+	return nil
+}
+
+// Run runs an errand. open gives the drive of a part, without I/O. keys may be nil unless the errand NeedsKeys.
+// An error says that this node could not try: fsapi.Invalid, fsapi.NotSupported, ErrNoKey, or that of ctx.
+func (w *Worker) Run(ctx context.Context, e *Errand, keys Keys, open func(p *Part) drive.Drive) (Report, error) {
+	if err := e.check(); err != nil {
+		return Report{}, err
+	}
+	if keys == nil && e.NeedsKeys() {
+		return Report{}, noKey(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
+	}
+	need := min(e.Segment.Size, w.budget)
+	if e.Task != TaskCopy { // which alone holds the whole segment
+		need = min(need, erasure.DefaultMemory)
+	}
+	if err := w.memory.Acquire(ctx, need); err != nil {
+		return Report{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
+	}
+	defer w.memory.Release(need)
+	drives := newErrandDrives(e, open)
+	s := w.tools
+	s.o, s.images = Options{Keys: keys, Drives: drives}, make(chan struct{}, 1)
+	s.dispatch = newDispatcher(&s.o) // without a crew: nothing is handed on
+	switch err := s.runErrand(drive.Background(ctx), e, drives.targets); {
+	case err == nil:
+		return Report{Done: true}, nil
+	case errors.Is(err, ErrNoKey):
+		return Report{}, err
+	default:
+		return Report{Failure: err.Error(), Unreached: drives.unreachedNode()}, nil
+	}
+}
+
+func (s *parts) runErrand(ctx context.Context, e *Errand, targets []drive.Drive) error {
+	seg, from := e.Segment, e.From.place()
+	seg.Copies = []fsapi.CopyPlace{*from}
+	slots := make([]int, len(e.To.Parts))
+	for i, p := range e.To.Parts {
+		slots[i] = p.Shard
+	}
+	var reps []*replica
+	var err error
+	switch e.Task {
+	case TaskCheck:
+		return s.VerifyPart(ctx, &seg, from, e.From.Parts[0].Shard)
+	case TaskCheckFrames:
+		return s.verifyFrames(drive.Uncached(ctx), &seg, from)
+	case TaskRebuild:
+		reps, err = s.rebuild(ctx, &seg, from, slots, targets, false)
+	case TaskCopy:
+		reps, err = s.copyImage(ctx, &seg, e.To.place(), slots, targets, false)
+	}
+	if err != nil {
+		return err
+	}
+	return failures(reps)
+}
+
+// errandDrives are the drives of one errand. As Drives they are its sources.
+type errandDrives struct {
+	sources   map[fsapi.DriveID]drive.Drive
+	targets   []drive.Drive
+	unreached atomic.Pointer[string] // the first node that did not answer
+}
+
+var _ Drives = (*errandDrives)(nil)
+
+func newErrandDrives(e *Errand, open func(p *Part) drive.Drive) *errandDrives {
+	all := &errandDrives{sources: map[fsapi.DriveID]drive.Drive{}}
+	for i := range e.From.Parts {
+		p := &e.From.Parts[i]
+		all.sources[p.Ticket.Drive] = errandDrive{open(p), all, p.Node}
+	}
+	for i := range e.To.Parts {
+		p := &e.To.Parts[i]
+		all.targets = append(all.targets, errandDrive{open(p), all, p.Node})
+	}
+	return all
+}
+
+func (e *errandDrives) unreachedNode() string {
+	if node := e.unreached.Load(); node != nil {
+		return *node
+	}
+	return ""
+}
+
+// Drive implements Drives.
+func (e *errandDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
+	if d := e.sources[id]; d != nil {
+		return d, nil
+	}
+	return nil, noDrive(id)
+}
+
+// Place implements Drives.
+func (e *errandDrives) Place(context.Context, Wish) ([]drive.Drive, error) {
+	return nil, fsapi.Errorf(fsapi.ReadOnly, "only the leader chooses drives")
+}
+
+// State implements Drives.
+func (e *errandDrives) State(id fsapi.DriveID) drive.State {
+	if e.sources[id] == nil {
+		return drive.Offline
+	}
+	return drive.ReadOnly
+}
+
+// errandDrive notes if its node does not answer.
+type errandDrive struct {
+	drive.Drive
+	of   *errandDrives
+	node string
+}
+
+func (d errandDrive) note(err error) error {
+	if Silent(err) {
+		d.of.unreached.CompareAndSwap(nil, &d.node)
+	}
+	return err
+}
+
+// ReadAt implements drive.Drive.
+func (d errandDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	n, err := d.Drive.ReadAt(ctx, name, off, p)
+	return n, d.note(err)
+}
+
+// Stat implements drive.Drive.
+func (d errandDrive) Stat(ctx context.Context, name string) (drive.Blob, error) {
+	b, err := d.Drive.Stat(ctx, name)
+	return b, d.note(err)
+}
+
+// Create implements drive.Drive.
+func (d errandDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+	w, err := d.Drive.Create(ctx, name, size)
+	return w, d.note(err)
+}

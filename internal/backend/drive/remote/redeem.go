@@ -1,0 +1,87 @@
+package remote
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+var _ drive.Ticketer = (*Drive)(nil)
+
+// ticketEndTime is how long the leader waits to hear that a ticket has ended. A node that does not answer loses its
+// connection, and its tickets with it.
+const ticketEndTime = 5 * time.Second
+
+// Ticket implements drive.Ticketer.
+func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
+	c := call{op: opReadTicket, verb: "issue a ticket for", q: request{Name: a.Name}, again: true}
+	if a.Write {
+		c.op = opWriteTicket
+	}
+	got, _, err := d.doBlob(ctx, c)
+	if err != nil {
+		return drive.Ticket{}, nil, err
+	}
+	return drive.Ticket{Drive: d.o.Info.ID, Number: got.Ticket}, func(bool) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ticketEndTime)
+		defer cancel()
+		_, _, _ = d.do(ctx, call{op: opEndTicket, verb: "end a ticket", q: request{Ticket: got.Ticket}})
+	}, nil
+}
+
+// Redeem is a drive of another machine for the bearer of a ticket, by way of its Server.Redeeming.
+func Redeem(n Node, info drive.Info, t drive.Ticket) drive.Drive {
+	return &redeemed{Drive: Push(n, info, Permit{Drive: t.Drive, Number: t.Number}), node: n, t: t}
+}
+
+type redeemed struct {
+	drive.Drive // creates
+	node        Node
+	t           drive.Ticket
+}
+
+func (d *redeemed) call(ctx context.Context, op uint16, q request, into []byte) (a answer, n int, err error) {
+	q.Drive, q.Open = d.t.Drive, d.t.Number
+	head, err := encode(&q)
+	if err != nil {
+		return a, 0, err
+	}
+	c, err := d.node.Bulk(ctx)
+	if err != nil {
+		return a, 0, err
+	}
+	if head, n, err = c.Call(ctx, op, head, nil, into); err != nil {
+		return a, 0, away(err)
+	}
+	return a, n, decode(head, &a)
+}
+
+// ReadAt implements drive.Drive.
+func (d *redeemed) ReadAt(ctx context.Context, name string, off int64, p []byte) (done int, err error) {
+	for done < len(p) {
+		piece := p[done:min(done+pieceOfBytes, len(p))]
+		_, n, err := d.call(ctx, opRead, request{Name: name, Off: off + int64(done), Size: int64(len(piece))}, piece)
+		if done += n; err != nil {
+			return done, err
+		}
+		if n < len(piece) {
+			return done, io.EOF
+		}
+	}
+	return done, nil
+}
+
+// Stat implements drive.Drive.
+func (d *redeemed) Stat(ctx context.Context, name string) (drive.Blob, error) {
+	a, _, err := d.call(ctx, opStat, request{Name: name}, nil)
+	if err != nil {
+		return drive.Blob{}, err
+	}
+	if len(a.Blobs) != 1 {
+		return drive.Blob{}, fsapi.Errorf(fsapi.Invalid, "stat %s: the node answered with %d blobs", name, len(a.Blobs))
+	}
+	return a.Blobs[0], nil
+}

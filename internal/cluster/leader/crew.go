@@ -1,0 +1,58 @@
+package leader
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// crew is the nodes as those that do upkeep.
+type crew struct{ ns *Nodes }
+
+// Crew returns the nodes for blob.Options.Crew.
+func (ns *Nodes) Crew() blob.Crew { return crew{ns} }
+
+// Hands implements blob.Crew: the reachable nodes that serve drives, and know errands. Who has the keys is what the
+// member table says, not what a node claims; without voters, no node gets them.
+func (c crew) Hands() (list []blob.Hand) {
+	for _, m := range c.ns.Table.Members() {
+		p := c.ns.Peer(m.Number)
+		if p == nil {
+			continue
+		}
+		if offers, status, _, err := p.Status(); err == nil && status.Errands && len(offers) > 0 {
+			list = append(list, blob.Hand{Node: m.Name, Keys: m.Trusted() && c.ns.o.Term != nil})
+		}
+	}
+	return list
+}
+
+// NodeOf implements blob.Crew.
+func (c crew) NodeOf(d drive.Info) string {
+	if d.Kind != drives.KindNode {
+		return ""
+	}
+	name, _, _ := drives.SplitNodePath(d.Where)
+	return name
+}
+
+// Send implements blob.Crew.
+func (c crew) Send(ctx context.Context, node string, e *blob.Errand) (blob.Report, error) {
+	p, _, err := c.ns.peerByName(node)
+	if err != nil {
+		return blob.Report{}, err
+	}
+	q := peer.ErrandRequest{Errand: *e, Nodes: map[string]peer.ErrandNode{}, Keys: c.ns.n.Keys.Generation()}
+	for _, part := range slices.Concat(e.From.Parts, e.To.Parts) {
+		m, err := c.ns.Table.ByName(part.Node)
+		if err != nil {
+			return blob.Report{Failure: err.Error()}, nil //nolint:nilerr // the node that was to run it is not to blame
+		}
+		q.Nodes[part.Node] = peer.ErrandNode{Number: m.Number, Address: m.Address, Key: m.Key}
+	}
+	return peer.Call[blob.Report](ctx, p.Link, peer.OpErrand, q)
+}

@@ -1,0 +1,102 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/blobtest"
+	"github.com/strakefs/strake/internal/backend/drive"
+)
+
+// crew is the nodes of a store, each with the real worker and all with the keys.
+type crew struct {
+	disks *disks
+	hands []blob.Hand
+	nodes map[string]*hand
+}
+
+// hand is one node.
+type hand struct {
+	worker *blob.Worker
+	card   *card
+	disks  []*disk
+}
+
+var _ blob.Crew = (*crew)(nil)
+
+// newCrew gives each node memory for so many segments.
+func newCrew(ds *disks, images int) (*crew, error) {
+	c := &crew{disks: ds, nodes: map[string]*hand{}}
+	for _, d := range ds.list {
+		node := d.Info().Node
+		if c.nodes[node] == nil {
+			w, err := blob.NewWorker(int64(images) * (chunkBytes + 384)) // with header, directory and footer
+			if err != nil {
+				return nil, err
+			}
+			c.nodes[node], c.hands = &hand{worker: w, card: d.card}, append(c.hands, blob.Hand{Node: node, Keys: true})
+		}
+		c.nodes[node].disks = append(c.nodes[node].disks, d)
+	}
+	return c, nil
+}
+
+func (c *crew) close() (err error) {
+	for _, h := range c.nodes {
+		err = errors.Join(err, h.worker.Close())
+	}
+	return err
+}
+
+// Hands implements blob.Crew: the nodes that have a disk left.
+func (c *crew) Hands() []blob.Hand {
+	list := make([]blob.Hand, 0, len(c.hands))
+	for _, h := range c.hands {
+		for _, d := range c.nodes[h.Node].disks {
+			if !d.broken.Load() {
+				list = append(list, h)
+				break
+			}
+		}
+	}
+	return list
+}
+
+// NodeOf implements blob.Crew.
+func (c *crew) NodeOf(d drive.Info) string { return d.Node }
+
+// errandTrips is how many round trips an errand costs the leader: for tickets, the errand, the look at what was
+// written, and the end of the tickets.
+const errandTrips = 4
+
+// Send implements blob.Crew.
+func (c *crew) Send(ctx context.Context, node string, e *blob.Errand) (blob.Report, error) {
+	time.Sleep(time.Duration(errandTrips * float64(c.disks.trip) * c.disks.calls))
+	h := c.nodes[node]
+	return h.worker.Run(ctx, e, blobtest.Keys{}, func(p *blob.Part) drive.Drive {
+		return seenFrom{c.disks.list[p.Ticket.Drive-1], h.card}
+	})
+}
+
+// Ticket implements drive.Ticketer.
+func (d *disk) Ticket(context.Context, drive.Access) (drive.Ticket, func(bool), error) {
+	return drive.Ticket{Drive: d.Info().ID}, func(bool) {}, d.away()
+}
+
+// seenFrom is a disk for another node than the home.
+type seenFrom struct {
+	*disk
+	user *card
+}
+
+// ReadAt implements drive.Drive.
+func (d seenFrom) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	return d.read(ctx, d.user, name, off, p)
+}
+
+// Create implements drive.Drive.
+func (d seenFrom) Create(ctx context.Context, name string, _ int64) (drive.Writer, error) {
+	return d.create(ctx, d.user, name)
+}
