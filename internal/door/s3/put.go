@@ -283,6 +283,9 @@ func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error) (a 
 	if t, err = q.aim(t.key); err != nil {
 		return a, err
 	}
+	if err := checkWrite(q.r.Header, t.now); err != nil { // another writer may have come while the body did
+		return a, err
+	}
 	return q.commit(t, rec, content{from: q.b.dir(&t.place) + "/" + tmp})
 }
 
