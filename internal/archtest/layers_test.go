@@ -164,6 +164,7 @@ var layers = []layer{
 	{pkg: "cluster/peer", imports: "cluster/member", below: true},
 	{pkg: "cluster/forward", imports: "cluster/member cluster/voter", below: true},
 	{pkg: "cluster/leader", imports: "cluster/member cluster/voter cluster/peer cluster/forward", below: true},
+	{pkg: "cluster/gateway", imports: "cluster/member cluster/forward", below: true},
 	{pkg: "cluster/site", imports: "cluster/replica", below: true},
 	{pkg: "cluster/group", imports: "cluster/member cluster/peer cluster/leader", below: true},
 	{pkg: "cluster/route", imports: "cluster/forward cluster/group", below: true},

@@ -22,7 +22,7 @@ type opener func(ctx context.Context, s *server) (door, error)
 
 // openers are the doors there are, in the order of opening.
 func openers() []opener {
-	return []opener{openTLS, openRest, openSessionDoor, openS3, openWebDAV, openNBD, openNFS, openNineP, openContainerd, openClusterDoor, openMounts}
+	return []opener{openTLS, openRest, openSessionDoor, openS3, openWebDAV, openNBD, openNFS, openNineP, openContainerd, openCatalog, openClusterDoor, openMounts}
 }
 
 func (s *server) openDoors(ctx context.Context) error {

@@ -93,7 +93,10 @@ func doorsWith[T any](s *server) (out []T) {
 }
 
 func (s *server) doorHealth() *health.Doors {
-	return &health.Doors{Volumes: s.store.Volumes, Open: func() []health.DoorReporter { return doorsWith[health.DoorReporter](s) }}
+	return &health.Doors{
+		Volumes: s.store.Volumes, Open: func() []health.DoorReporter { return doorsWith[health.DoorReporter](s) },
+		OnNodes: func() []api.Door { return s.leases.States() },
+	}
 }
 
 func (s *server) checker() *health.Checker {

@@ -50,6 +50,7 @@ func (d *restDoor) open() error {
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
+		Publish: s.leases.Publish,
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
 	own, err := s.listenOwn()
@@ -78,6 +79,16 @@ func (d *restDoor) open() error {
 	}
 	d.servers = append(d.servers, door.Serve(tcp, false, secure))
 	return nil
+}
+
+// openNodeRest serves files on a node. All other requests go to the leader.
+func openNodeRest(_ context.Context, h *doorHost) (door, error) {
+	l, secure, _, err := h.listenWeb("rest", h.cfg.Rest.TLSCert, h.cfg.Rest.TLSKey)
+	if l == nil {
+		return nil, err
+	}
+	d := rest.New(rest.Options{Volumes: h.volumes, Tokens: h.tokens, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit})
+	return webDoor{d.Serve(l, false, secure)}, nil
 }
 
 // listenOwn is where this machine's administrator comes.

@@ -27,20 +27,12 @@ type s3Door struct {
 }
 
 func openS3(_ context.Context, s *server) (door, error) {
-	c := &s.cfg.S3
-	l, err := s.listenFor("s3")
-	if l == nil || err != nil {
+	h := s.host()
+	l, secure, url, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
+	if l == nil {
 		return nil, err
 	}
-	secure, err := s.certs.ForDoor("s3", c.TLSCert, c.TLSKey)
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	addr, scheme := l.Addr().String(), "http"
-	switch {
-	case secure != nil:
-		scheme = "https"
-	case discovery.Beyond(addr):
+	if addr := l.Addr().String(); secure == nil && discovery.Beyond(addr) {
 		s.log.Warn("the S3 door listens beyond this machine without TLS: whoever is on the way can read data (s3.tls_cert)", "listen", addr)
 	}
 	vols := &bucketVolumes{cfg: s.cfg, keys: s.store.Keys, volumes: s.store.Volumes, routes: s.stack.routes, moves: s.stack.moves}
@@ -48,18 +40,33 @@ func openS3(_ context.Context, s *server) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	d := s3.New(s3.Options{
-		Volumes: s.store.Volumes, Names: vols.otherVolumes, Away: vols.away, Access: s.store.Access, Users: s.store.Users, Retain: vols.retain, Tiers: s.stack.admin.Tiers, Encrypted: vols.encrypted,
-		Region: c.Region, Domains: c.Domains, Clock: s.store.Clock, Log: s.log, Audit: s.audit, WebIdentity: s.stack.admin.SignIn.Session,
-		Hooks: hooks, Feed: s.store.Volumes.Feed(), Silent: vols.silent, Marks: s.store.Meta,
-	})
+	o := h.s3Options()
+	o.Names, o.Away, o.Retain, o.Encrypted, o.Silent = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
+	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
+	o.Hooks, o.Feed, o.Marks = hooks, s.store.Volumes.Feed(), s.store.Meta
+	d := s3.New(o)
 	if !s.store.Drives.Guard.ReadOnly() {
 		s.background("lifecycles of buckets", func(ctx context.Context) error { d.Tend(ctx); return nil })
 		for name := range hooks {
 			s.background("webhook "+name, func(ctx context.Context) error { d.Notify(ctx, name); return nil })
 		}
 	}
-	return &s3Door{d.Serve(l, secure), scheme + "://" + addr}, nil
+	return &s3Door{d.Serve(l, secure), url}, nil
+}
+
+func openNodeS3(_ context.Context, h *doorHost) (door, error) {
+	l, secure, url, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
+	if l == nil {
+		return nil, err
+	}
+	o := h.s3Options()
+	o.Retain, o.Encrypted, o.Remote = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
+	return &s3Door{s3.New(o).Serve(l, secure), url}, nil
+}
+
+func (h *doorHost) s3Options() s3.Options {
+	c := &h.cfg.S3
+	return s3.Options{Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, Clock: h.clock, Log: h.log, Audit: h.audit}
 }
 
 func (d *s3Door) Announce(p *banner.Printer) {

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/gateway"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
@@ -56,6 +57,7 @@ type server struct {
 	audit   *audit.Log       // nil: off
 	certs   *certs.Set       // of all doors
 	cluster *leader.Server
+	leases  *gateway.Leases // of the nodes that serve clients; nil without a term
 	dav     *webdav.Door
 	listen  string        // address of the REST door on the network, "" where it is off
 	scheme  string        // http or https, of listen
@@ -101,6 +103,9 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 	if l, err := agent.New(cfg, log); l != nil || err != nil {
 		if err != nil {
 			return err
+		}
+		if cfg.Group == 0 {
+			l.Doors = func(ctx context.Context) { serveNode(ctx, l) }
 		}
 		return l.Run(ctx, again, out, func(ctx context.Context, t *agent.Term) (closed bool, err error) {
 			s := newServer(log, t)
@@ -210,7 +215,8 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
-	s.dav = newDAV(s)
+	s.dav = webdav.New(s.host().davOptions()) // the console is a client of it, too: both keep the same locks
+	s.newLeases()
 	if err := s.openDoors(ctx); err != nil {
 		return err
 	}

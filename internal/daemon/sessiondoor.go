@@ -7,10 +7,12 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,6 +38,7 @@ func (s *server) openSessions(ctx context.Context) error {
 	}
 	if s.term != nil {
 		o.Confirm, o.ReclaimTimeout, o.Has, o.Staging = s.term.Engine.Call, failoverGrace, n.Drives.HasReplica, s.stack.staging
+		o.Away = func(node string) bool { return leader.Away(s.stack.nodes, node) }
 	}
 	srv, err := session.New(ctx, o)
 	if err != nil {
@@ -73,7 +76,7 @@ func (d *sessionDoor) Announce(*banner.Printer) {}
 // State implements health.DoorReporter.
 func (d *sessionDoor) State() api.Door {
 	out := api.Door{Name: "remote", Listen: d.s.listen, Socket: d.s.store.Dir.Socket()}
-	for _, c := range d.srv.List() {
+	for _, c := range d.srv.Mounts() {
 		if c.Silent == 0 {
 			out.Connections++
 		}
@@ -139,7 +142,7 @@ func (s *server) serveMount(ctx context.Context, conn net.Conn, who *access.Prin
 func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, error) {
 	out := api.Clients{Clients: []api.Client{}}
 	if srv := s.store.Sessions.Load(); srv != nil {
-		for _, c := range srv.List() {
+		for _, c := range srv.Mounts() {
 			since := c.Since
 			out.Clients = append(out.Clients, api.Client{
 				Door: "remote", Host: c.Host, Address: c.Address, Volume: c.Volume, Dir: c.Dir, ID: c.ID.String(), Since: &since,
@@ -170,7 +173,7 @@ func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	if srv == nil || err != nil || v.Local.Moving() {
 		return nil //nolint:nilerr // its clients are in another group, if there is such a volume
 	}
-	if list := srv.Users(ctx, v.ID); len(list) > 0 {
+	if list := slices.DeleteFunc(srv.Users(ctx, v.ID), func(u session.User) bool { return u.Node }); len(list) > 0 {
 		c := &list[0]
 		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, 'strake lock free %s' ends its session", volume, c.Dir, c.Host, c.Host)
 	}

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/door/webdav"
@@ -14,28 +13,24 @@ type webdavDoor struct {
 	url string
 }
 
-// newDAV makes the door, of which the console is a client, too: both keep the same locks.
-func newDAV(s *server) *webdav.Door {
-	return webdav.New(webdav.Options{
-		Users: s.store.Users, Tokens: s.store.Tokens, Access: s.store.Access, Clock: s.store.Clock, Log: s.log, Audit: s.audit,
-	})
+func (h *doorHost) davOptions() webdav.Options {
+	return webdav.Options{Users: h.users, Tokens: h.tokens, Access: h.access, Clock: h.clock, Log: h.log, Audit: h.audit}
 }
 
-func openWebDAV(_ context.Context, s *server) (door, error) {
-	c := &s.cfg.WebDAV
-	l, err := s.listenFor("webdav")
-	if l == nil || err != nil {
+func openWebDAV(_ context.Context, s *server) (door, error) { return s.host().serveDAV(s.dav) }
+
+func openNodeWebDAV(_ context.Context, h *doorHost) (door, error) {
+	o := h.davOptions()
+	o.Locked = h.node.Locked
+	return h.serveDAV(webdav.New(o))
+}
+
+func (h *doorHost) serveDAV(d *webdav.Door) (door, error) {
+	l, secure, url, err := h.listenWeb("webdav", h.cfg.WebDAV.TLSCert, h.cfg.WebDAV.TLSKey)
+	if l == nil {
 		return nil, err
 	}
-	secure, err := s.certs.ForDoor("webdav", c.TLSCert, c.TLSKey)
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	scheme := "http"
-	if secure != nil {
-		scheme = "https"
-	}
-	return &webdavDoor{s.dav.Serve(l, secure), scheme + "://" + l.Addr().String() + "/"}, nil
+	return &webdavDoor{d.Serve(l, secure), url + "/"}, nil
 }
 
 func (d *webdavDoor) Announce(p *banner.Printer) {

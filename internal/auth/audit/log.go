@@ -61,7 +61,8 @@ type Options struct {
 // Log writes events to a file. Safe for concurrent use. A nil Log takes events and keeps
 // none.
 type Log struct {
-	o Options
+	o       Options
+	forward func(Event) // takes the events in place of a file; nil: there is a file
 
 	mu   sync.Mutex
 	file osfs.File // nil: could not be opened; guarded by mu
@@ -77,6 +78,10 @@ func Open(o Options) (*Log, error) {
 	l := &Log{o: o}
 	return l, l.open()
 }
+
+// Forwarding returns a log without a file, which hands the events that are kept to the Append of another one by
+// way of forward. That must not block. Of o it uses All and Clock.
+func Forwarding(o Options, forward func(Event)) *Log { return &Log{o: o, forward: forward} }
 
 // fileLimit is the default of Options.FileBytes.
 func fileLimit(fs osfs.FS, path string) int64 {
@@ -142,6 +147,14 @@ func (l *Log) Audit(_ context.Context, e Event) {
 	if l == nil || !l.o.All && !e.refused() && (!e.Changes || e.Status >= 400 && e.Status < 500) {
 		return
 	}
+	l.Append(e)
+}
+
+// Append is Audit for an event that is known to be kept.
+func (l *Log) Append(e Event) {
+	if l == nil {
+		return
+	}
 	if e.Time.IsZero() {
 		e.Time = l.o.Clock.Now()
 	}
@@ -150,6 +163,10 @@ func (l *Log) Audit(_ context.Context, e Event) {
 		if len(*text) > textBytes {
 			*text = strings.ToValidUTF8((*text)[:textBytes], "") + "…"
 		}
+	}
+	if l.forward != nil {
+		l.forward(e)
+		return
 	}
 	line, err := json.Marshal(e)
 	if err == nil {

@@ -123,6 +123,15 @@ func (g *guard) tidy(now time.Time) {
 	}
 }
 
+// Braked reports whether an address has used up the wrong attempts that cost nothing.
+func (t *Table) Braked(from string) bool {
+	g := &t.guard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.sources[network64(from)]
+	return s != nil && s.failures >= freeFailures && g.clock.Now().Sub(s.last) <= forgetAfter
+}
+
 // Admit, Failed and Passed are for protocols that sign requests: Admit before a signature
 // is checked, with fsapi.Busy where too many were wrong; then what came of it. from is the
 // client's address without its port.

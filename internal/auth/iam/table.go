@@ -21,16 +21,16 @@ type Records interface {
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 }
 
-// Names of records.
+// Names of records. All begin with RecordPrefix.
 const (
-	prefix       = "iam/"
-	userPrefix   = prefix + "user/"
-	groupPrefix  = prefix + "group/"
-	policyPrefix = prefix + "policy/"
-	keyPrefix    = prefix + "key/"
+	RecordPrefix = "iam/"
+	userPrefix   = RecordPrefix + "user/"
+	groupPrefix  = RecordPrefix + "group/"
+	policyPrefix = RecordPrefix + "policy/"
+	keyPrefix    = RecordPrefix + "key/"
 
-	deletedUserPrefix = prefix + "deleted-user/"
-	deletedKeyPrefix  = prefix + "deleted-key/"
+	deletedUserPrefix = RecordPrefix + "deleted-user/"
+	deletedKeyPrefix  = RecordPrefix + "deleted-key/"
 )
 
 // User is somebody who signs in.
@@ -75,6 +75,8 @@ type state struct {
 	keys     map[string]keyRecord
 
 	deletedUsers, deletedKeys map[string]tombstone
+
+	generation uint64 // see Table.Generation
 }
 
 // Open reads the records. storeKey is what secrets are sealed with; it is not copied.
@@ -91,7 +93,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	s := &state{users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
 	var bad error
-	err := t.records.Settings(ctx, prefix, func(name string, value []byte) bool {
+	err := t.records.Settings(ctx, RecordPrefix, func(name string, value []byte) bool {
 		if err := s.read(name, value); err != nil {
 			bad = fsapi.Wrap(fsapi.Corrupt, err, "read "+name)
 		}
@@ -144,9 +146,12 @@ func (t *Table) state() *state {
 func (s *state) clone() *state {
 	return &state{
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
-		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys),
+		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }
+
+// Generation grows with every change that is made through the table, once that is stored.
+func (t *Table) Generation() uint64 { return t.state().generation }
 
 // put stores a record and then has the table know it. REQUIRES changing.
 func (t *Table) put(ctx context.Context, name string, v any) error {

@@ -36,6 +36,9 @@ import (
 // only a voter also has the metadata and the keys, and may lead. Safe for concurrent use.
 type Agent struct {
 	datadir.Node
+	// Doors, if set before Run, serves clients on this node until ctx ends. The node leads on until it has returned.
+	Doors func(ctx context.Context)
+
 	started time.Time
 	member  *member.Membership
 	lender  *remote.Server
@@ -144,7 +147,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}, {
 		Name: peer.DirectWriteService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return l.lender.Taking(), nil },
 	}}}
-	o.Receive, o.ReceiveFrom = forward.ReceiveCallback, member.LeaderOnly
+	o.Receive, o.ReceiveFrom = l.proxy.Receive, member.Anybody
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
@@ -189,6 +192,9 @@ func (l *Agent) wait(ctx context.Context, again <-chan struct{}, lead Lead) (err
 	defer unmount()
 	var mounted sync.WaitGroup
 	mounted.Go(func() { l.mountFiles(files, again) })
+	if l.Doors != nil {
+		mounted.Go(func() { l.Doors(files) })
+	}
 	ended := make(chan error, 1)
 	if l.replica != nil {
 		go func() { ended <- l.replica.lead(terms, func(t *Term) error { return l.serveTerm(terms, t, lead) }) }()
@@ -318,6 +324,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	l.mu.Unlock()
 	l.term.Store(g.Term)
 	l.direct.onHeartbeat(g)
+	l.proxy.Spread(g.Hosts)
 	if err := l.member.Met(g.Leader); err != nil {
 		l.Log.Warn("cannot record the leader's address", "err", err)
 	}

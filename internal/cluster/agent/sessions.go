@@ -9,11 +9,21 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
+
+// Number is this node's number in the cluster.
+func (l *Agent) Number() member.Number { return l.member.Number }
+
+// Name is this node's name in the cluster.
+func (l *Agent) Name() string { return l.member.Name() }
+
+// Proxy owns this node's ports for clients.
+func (l *Agent) Proxy() *forward.Proxy { return l.proxy }
 
 // Trusted reports whether this node may have the keys, and so serve clients itself. A node that is not a voter
 // learns it from heartbeats: it is false before the first one, and in a cluster without voters.

@@ -1,10 +1,8 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -45,7 +43,7 @@ func (l *Agent) handler() http.Handler {
 	for _, path := range ownPaths {
 		mux.Handle(path, own)
 	}
-	mux.Handle("/", withSmallBodyRead(&httputil.ReverseProxy{
+	mux.Handle("/", httpdoor.WithSmallBodyRead(&httputil.ReverseProxy{
 		Director:      func(r *http.Request) { r.URL.Scheme, r.URL.Host = "http", "home" },
 		Transport:     &http.Transport{DialContext: dial, DisableCompression: true, IdleConnTimeout: time.Minute},
 		FlushInterval: -1,
@@ -68,24 +66,5 @@ func (l *Agent) handler() http.Handler {
 		default:
 			own.ServeHTTP(w, r)
 		}
-	})
-}
-
-// withSmallBodyRead reads a small request body before a proxy gets it. An HTTP/1 server closes the
-// body when the answer begins. If the proxy has not seen its end by then, it takes that for an error,
-// and cuts off an answer that streams.
-func withSmallBodyRead(proxy http.Handler) http.Handler {
-	const small = 64 << 10 // bytes
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ContentLength > 0 && r.ContentLength <= small {
-			body, err := io.ReadAll(r.Body)
-			if err != nil {
-				rest.Refuse(w, fsapi.Wrap(fsapi.Invalid, err, "read the request"))
-				return
-			}
-			r = r.Clone(r.Context())
-			r.Body = io.NopCloser(bytes.NewReader(body))
-		}
-		proxy.ServeHTTP(w, r)
 	})
 }

@@ -1,8 +1,8 @@
-// Package forward brings clients to the leader, whichever node they connect to.
+// Package forward brings clients to a door that can serve them, whichever node they connect to.
 //
 // Every node runs a Proxy, which keeps the ports of all doors open across elections. It passes a connection
-// to the local server if the node leads, and otherwise forwards it over the cluster port, where the leader's
-// Receiver takes it. A door sees both kinds through its Gate. At a failover the proxy closes the forwarded
+// to the node's own doors (Host), or to the local server if the node leads. Otherwise it forwards it over the
+// cluster port, where the Receiver of the leader or of another Host takes it. A door sees both kinds through its Gate. At a failover the proxy closes the forwarded
 // connections, so that clients reconnect at once.
 //
 // Dial and VolumeDialer find the leader for a process outside the server, such as a mount.

@@ -151,7 +151,8 @@ func (g *Gate) Close() (err error) {
 // Gates holds the gates of one server, by configuration section. The zero value is for a server without a
 // Proxy. Safe for concurrent use.
 type Gates struct {
-	proxy *Proxy // owns the ports; nil: the gates open their own
+	proxy  *Proxy // owns the ports; nil: the gates open their own
+	hosted bool   // they are those of a Host, and not of a term
 
 	mu sync.Mutex
 	m  map[string]*Gate // guarded by mu
@@ -178,6 +179,20 @@ func (gs *Gates) get(section string) *Gate {
 	return gs.m[section]
 }
 
+// Has reports whether the door of a section listens.
+func (gs *Gates) Has(section string) bool {
+	g := gs.get(section)
+	if g == nil {
+		return false
+	}
+	select {
+	case <-g.ended:
+		return false
+	default:
+		return true
+	}
+}
+
 // Listen opens the port of a door as its section of c says; nil if the door is off. hosts returns the
 // names of the cluster's nodes, which HTTP doors accept in the Host header.
 func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string) (net.Listener, error) {
@@ -189,7 +204,11 @@ func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string)
 		return g, nil
 	}
 	gs.once.Do(func() { gs.network = newNetwork(c, hosts) })
-	return httpdoor.Listener{Listener: g, Network: gs.network}, nil
+	l := httpdoor.Listener{Listener: g, Network: gs.network}
+	if gs.proxy != nil && !gs.hosted {
+		l.Passed = gs.Add(NodeGate+section, NewForwardedGate(g.Addr()))
+	}
+	return l, nil
 }
 
 // open returns a gate for the port of a door; nil if the door is off.

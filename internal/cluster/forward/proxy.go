@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,8 +24,11 @@ import (
 // this node. The ports stay open during a failover. Safe for concurrent use.
 type Proxy struct {
 	o       ProxyOptions
-	local   atomic.Pointer[localLeader] // nil: this node does not lead
-	ctx     context.Context             // ends when the proxy closes
+	local   atomic.Pointer[localLeader]   // nil: this node does not lead
+	host    atomic.Pointer[hosted]        // nil: this node runs no doors of its own
+	hosts   atomic.Pointer[[]member.Host] // see Spread
+	turn    atomic.Uint32                 // counts the clients that were spread
+	ctx     context.Context               // ends when the proxy closes
 	end     context.CancelFunc
 	running sync.WaitGroup // accept loops and clients
 
@@ -64,7 +68,8 @@ const SocketPort = "socket"
 type proxiedConn struct {
 	net.Conn
 	proxy  *Proxy
-	leader string // ID from ProxyOptions.Leader
+	leader string        // ID from ProxyOptions.Leader
+	host   member.Number // the node that it leads to instead; 0: the leader
 }
 
 // Close implements net.Conn.
@@ -211,7 +216,7 @@ func (x *Proxy) accept(section string, l net.Listener) {
 	}
 }
 
-// handle passes or forwards a client to the leader. During an election the client waits for up to LeaderWait.
+// handle passes a client to a door on this node, or forwards it. During an election the client waits for up to LeaderWait.
 func (x *Proxy) handle(section string, c net.Conn) {
 	if section == SocketPort { // the agent answers requests about the node itself, and forwards the rest
 		if !x.passLocal(section, c) && !x.o.Fallback(c) {
@@ -222,11 +227,11 @@ func (x *Proxy) handle(section string, c net.Conn) {
 	ctx, cancel := context.WithTimeout(x.ctx, LeaderWait)
 	defer cancel()
 	for {
-		if x.passLocal(section, c) {
+		if x.passHost(section, c) || x.passLocal(section, c) {
 			return
 		}
 		v := visitOf(x.o.Config, section, c)
-		g, err := x.dialLeader(ctx, v)
+		g, err := x.dialDoor(ctx, v)
 		if err == nil {
 			x.forward(c, g, v.Security > 0 && isHTTP(section))
 			return
@@ -263,13 +268,8 @@ func (x *Proxy) forward(c, leader net.Conn, onlyTLS bool) {
 // passLocal hands a client to a door on this node, if the node leads and has the door.
 func (x *Proxy) passLocal(section string, c net.Conn) bool {
 	s := x.local.Load()
-	if s == nil {
+	if s == nil || !x.Leads() {
 		return false
-	}
-	select {
-	case <-s.over: // with a hung disk, a deposed leader takes long to stop
-		return false
-	default:
 	}
 	g := s.gates.get(section)
 	return g != nil && g.Pass(c)
@@ -285,14 +285,17 @@ func (x *Proxy) ServeSocket(l net.Listener) {
 
 // DialSocket connects to the administration socket of the leader, which may be this node. During an
 // election it waits for up to LeaderWait.
-func (x *Proxy) DialSocket(ctx context.Context) (net.Conn, error) {
+func (x *Proxy) DialSocket(ctx context.Context) (net.Conn, error) { return x.Dial(ctx, SocketPort) }
+
+// Dial is DialSocket for any gate that only trusted nodes may use.
+func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, LeaderWait)
 	defer cancel()
 	for {
-		if near, far := net.Pipe(); x.passLocal(SocketPort, far) {
+		if near, far := net.Pipe(); x.passLocal(gate, far) {
 			return near, nil
 		}
-		g, err := x.dialLeader(ctx, member.Visit{Door: SocketPort})
+		g, err := x.dialLeader(ctx, member.Visit{Door: gate})
 		if err == nil {
 			return g, nil
 		}
@@ -325,17 +328,21 @@ func (x *Proxy) dialLeader(ctx context.Context, v member.Visit) (net.Conn, error
 	if err != nil {
 		return nil, err
 	}
-	g := &proxiedConn{door, x, leader}
+	return x.track(&proxiedConn{Conn: door, proxy: x, leader: leader}), nil
+}
+
+// track has a connection closed when it is stale, or the proxy closes.
+func (x *Proxy) track(g *proxiedConn) net.Conn {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.conns[g] = true; x.ctx.Err() != nil { // close has not seen it
-		_ = door.Close()
+		_ = g.Conn.Close()
 	}
-	return g, nil
+	return g
 }
 
-// dropStale closes the connections to a former leader after a failover: a dead one would leave its clients
-// waiting for long.
+// dropStale closes the connections to a former leader, and to a node that no longer serves: a dead one would
+// leave its clients waiting for long.
 func (x *Proxy) dropStale() {
 	_, at := x.o.Leader()
 	if at == "" && x.local.Load() == nil {
@@ -344,7 +351,8 @@ func (x *Proxy) dropStale() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for g := range x.conns {
-		if g.leader != at {
+		serves := slices.ContainsFunc(x.spreadOver(), func(h member.Host) bool { return h.Number == g.host })
+		if g.host == 0 && g.leader != at || g.host != 0 && !serves {
 			_ = g.Conn.Close()
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"strings"
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/config"
@@ -49,7 +50,7 @@ func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Visit) (e
 // restrict limits what a node may claim about a client that it forwards. A node that is not
 // member.Member.Trusted has no keys, and must not reach the files by naming a trusted address.
 func restrict(from member.Caller, trusted bool, v *member.Visit) error {
-	if v.Door == SocketPort {
+	if v.Door == SocketPort || strings.HasPrefix(v.Door, NodeGate) {
 		if !trusted {
 			return fsapi.Errorf(fsapi.Unauthorized, "only nodes with the keys may administer the store")
 		}

@@ -83,7 +83,9 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var offers []remote.Offer
-	status, err := peer.SendHeartbeat(limited, p.Link, newHeartbeat(ns))
+	beat := newHeartbeat(ns)
+	beat.Hosts = ns.Serving.hostsFor(ns.Member(p.Number))
+	status, err := peer.SendHeartbeat(limited, p.Link, beat)
 	if err == nil {
 		err = ns.Table.Allow(status.Level)
 	}

@@ -80,6 +80,7 @@ type Nodes struct {
 	voterErr atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 
 	adopter adopter
+	Serving Serving
 
 	mu    sync.Mutex
 	peers map[member.Number]*Peer // guarded by mu

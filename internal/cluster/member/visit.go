@@ -33,6 +33,13 @@ type Visit struct {
 	Proxies []netip.Prefix `json:"proxies,omitempty"`
 }
 
+// Host is a node that serves clients itself, and takes those that nodes without keys bring.
+type Host struct {
+	Number  Number   `json:"number"`
+	Address string   `json:"address"`
+	Doors   []string `json:"doors"` // as Visit.Door
+}
+
 // visitTime is how long a machine may take to answer.
 const visitTime = 2 * time.Second
 

@@ -52,6 +52,7 @@ type Heartbeat struct {
 	Term    uint64          `json:"term,omitempty"`    // of the leader
 	Clock   []int64         `json:"clock,omitempty"`   // the cluster's time, earliest and latest, in Unix milliseconds
 	Level   member.Level    `json:"level,omitempty"`   // the cluster version
+	Hosts   []member.Host   `json:"hosts,omitempty"`   // to which a node without keys forwards its clients
 }
 
 // NodeStatus is a node's reply to a Heartbeat.

@@ -296,7 +296,7 @@ func (rt *Route) resolve() (volumes.Route, bool) {
 		return volumes.Route{}, false
 	}
 	rec := rt.Record()
-	return volumes.Route{ID: rt.id, Name: rec.Name, Group: rec.Group, RemoteName: rec.There, FS: rt.served}, true
+	return volumes.Route{ID: rt.id, Name: rec.Name, Group: rec.Group, RemoteName: rec.There, Encrypted: rec.Encrypted, FS: rt.served}, true
 }
 
 // RoutedNames implements volumes.Router.

@@ -9,6 +9,7 @@ type Cluster struct {
 	Name    string `toml:"name" doc:"Name of this node, used when it makes or joins a cluster. Empty: the host's name."`
 	Site    string `toml:"site" doc:"Location of the machine, such as a building. Strake keeps copies in different sites if it can."`
 	Rack    string `toml:"rack" doc:"Failure domain within a site, such as a rack or a power line."`
+	Forward bool   `toml:"forward" doc:"Forward all clients of this node to the leader, instead of serving them here."`
 }
 
 func defaultCluster() Cluster { return Cluster{Listen: ":7425"} }

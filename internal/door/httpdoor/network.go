@@ -26,6 +26,18 @@ type Network struct {
 type Listener struct {
 	net.Listener
 	Network *Network
+	// Passed, if set, brings the connections of PassOn from trusted servers. Serve owns it.
+	Passed net.Listener
+	// Front, if set, makes the handler of a server that answers only the requests for which anywhere holds.
+	Front func(own http.Handler, anywhere func(*http.Request) bool) http.Handler
+}
+
+// Close implements net.Listener.
+func (l Listener) Close() error {
+	if l.Passed != nil {
+		_ = l.Passed.Close() // a gate, whose Close cannot fail
+	}
+	return l.Listener.Close()
 }
 
 // Forwarded is a connection that another node of the cluster accepted. That node's trusted proxies

@@ -25,6 +25,8 @@ type Options struct {
 	MaxHeader int
 	// AllOptions has the handler answer OPTIONS *, too.
 	AllOptions bool
+	// Anywhere reports whether a node that does not lead can answer a request; needed with Listener.Front.
+	Anywhere func(*http.Request) bool
 }
 
 // Server answers requests on a listener and ends with Shutdown.
@@ -32,15 +34,28 @@ type Server struct {
 	protocol string
 	http     *http.Server
 	done     chan error
+	passed   *Server // of Listener.Passed; nil: there is none
 }
 
 // Serve answers on l until Shutdown, at whose beginning the contexts of all requests end. It
 // owns l, which may be a Listener, one goroutine and the connections' ones.
 func Serve(l net.Listener, o Options) *Server {
-	network := &Network{}
-	if own, ok := l.(Listener); ok {
-		network = own.Network
+	own, ok := l.(Listener)
+	if !ok {
+		return serveOne(l, &Network{}, o)
 	}
+	if own.Front != nil {
+		o.Handler = own.Front(o.Handler, o.Anywhere)
+	}
+	s := serveOne(own.Listener, own.Network, o)
+	if own.Passed != nil {
+		o.Handler, o.TLS, o.MaxHeader = unwrapRequests(o.Door, o.Handler), nil, 2*http.DefaultMaxHeaderBytes
+		s.passed = serveOne(own.Passed, &Network{IsOwn: own.Network.IsOwn, Bodies: own.Network.Bodies}, o)
+	}
+	return s
+}
+
+func serveOne(l net.Listener, network *Network, o Options) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Server{protocol: o.Protocol, done: make(chan error, 1), http: &http.Server{
 		Handler:                      network.handler(o.Door, o.Handler),
@@ -73,6 +88,15 @@ func Serve(l net.Listener, o Options) *Server {
 // Shutdown stops listening, lets running requests end within ctx and returns when nothing is
 // left. It is called once. fsapi.IO: the listener had failed before.
 func (s *Server) Shutdown(ctx context.Context) error {
+	if s.passed == nil {
+		return s.shutdown(ctx)
+	}
+	passed := make(chan error, 1)
+	go func() { passed <- s.passed.shutdown(ctx) }()
+	return errors.Join(s.shutdown(ctx), <-passed)
+}
+
+func (s *Server) shutdown(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
 		_ = s.http.Close() // cuts what would not end; Serve's result follows
 	}

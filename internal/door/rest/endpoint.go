@@ -99,7 +99,7 @@ func JSON[Req, Resp any](method, path string, role Role, summary string, fn func
 		}
 		noteSubject(r.Context(), req)
 		resp, err := fn(r.Context(), req)
-		if err != nil {
+		if err = published(r.Context(), err); err != nil {
 			return ofVolume(req, err)
 		}
 		return writeJSON(w, http.StatusOK, resp)
@@ -131,7 +131,7 @@ func Stream[Req, Event any](method, path string, role Role, summary string, fail
 			}
 			return flush.Flush()
 		}
-		err := fn(r.Context(), req, emit)
+		err := published(r.Context(), fn(r.Context(), req, emit))
 		if err != nil && started {
 			return emit(fail(err))
 		}

@@ -10,6 +10,7 @@ import (
 	"net/http/pprof"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -60,6 +61,8 @@ type Options struct {
 	Log     *slog.Logger
 	Version string
 	Pages   Pages // on the network; nil: none
+	// Publish, if set, returns when what an administrator has changed holds on all nodes. The answer waits for it.
+	Publish func(context.Context) error
 }
 
 // Pages are what browsers show: the web console.
@@ -190,7 +193,9 @@ func (d *Door) guard(e Endpoint, trusted bool) http.Handler {
 			}
 			r = r.WithContext(ctx)
 		}
-		r = d.mayGoOn(r, &e)
+		if r = d.mayGoOn(r, &e); d.o.Publish != nil && e.Role == RoleAdmin && e.Method != http.MethodGet {
+			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
+		}
 		if err := e.serve(w, r); err != nil {
 			if err, done := d.answered(w, r, &e, err); !done {
 				d.fail(w, r, err)
@@ -253,7 +258,27 @@ type Server = httpdoor.Server
 func (d *Door) Serve(l net.Listener, trusted bool, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "HTTP", Door: door, Handler: d.Handler(trusted), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
+		Anywhere: anywhere,
 	})
+}
+
+// anywhere reports whether any node of a cluster can answer a request: it is about files, and has a token. Only
+// the leader knows the sessions of the console.
+func anywhere(r *http.Request) bool {
+	clean := path.Clean(r.URL.Path) + "/"
+	return r.Header.Get("Authorization") != "" &&
+		slices.ContainsFunc([]string{"/v1/files/", "/v1/ls/", "/v1/archive/", "/v1/ranges/"}, func(p string) bool { return strings.HasPrefix(clean, p) })
+}
+
+// publishKey is where the context of a request has Options.Publish, if its answer must wait for that.
+type publishKey struct{}
+
+// published is the error of an endpoint, or else returns when its change holds on all nodes.
+func published(ctx context.Context, err error) error {
+	if publish, ok := ctx.Value(publishKey{}).(func(context.Context) error); ok && err == nil {
+		return publish(ctx)
+	}
+	return err
 }
 
 var cred = &fsapi.Cred{Door: door}

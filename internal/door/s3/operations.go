@@ -14,7 +14,9 @@ type operation struct {
 	header string // header that picks it among those
 	action string // which policies must allow; "": the operation asks itself
 	makes  bool   // the bucket need not be there
-	run    func(*request) error
+	// anywhere says of a change that any node may make it: see Door.anywhere.
+	anywhere bool
+	run      func(*request) error
 }
 
 // operations are all there are. Of those that fit, the first is taken.
@@ -62,29 +64,29 @@ func operations() []operation {
 		{method: head, action: "s3:ListBucket", run: (*request).headBucket},
 		{method: put, makes: true, action: "s3:CreateBucket", run: (*request).createBucket},
 		{method: del, action: "s3:DeleteBucket", run: (*request).deleteBucket},
-		{method: post, sub: "delete", run: (*request).deleteObjects},
+		{method: post, sub: "delete", anywhere: true, run: (*request).deleteObjects},
 
 		{method: get, object: true, sub: "acl", run: (*request).getObjectACL},
-		{method: put, object: true, sub: "acl", run: (*request).putObjectACL},
+		{method: put, object: true, sub: "acl", anywhere: true, run: (*request).putObjectACL},
 		{method: get, object: true, sub: "tagging", run: (*request).getTags},
-		{method: put, object: true, sub: "tagging", run: (*request).putTags},
-		{method: del, object: true, sub: "tagging", run: (*request).deleteTags},
+		{method: put, object: true, sub: "tagging", anywhere: true, run: (*request).putTags},
+		{method: del, object: true, sub: "tagging", anywhere: true, run: (*request).deleteTags},
 		{method: get, object: true, sub: "retention", action: "s3:GetObjectRetention", run: (*request).getRetention},
 		{method: put, object: true, sub: "retention", action: "s3:PutObjectRetention", run: (*request).putRetention},
 		{method: get, object: true, sub: "legal-hold", action: "s3:GetObjectLegalHold", run: (*request).getHold},
 		{method: put, object: true, sub: "legal-hold", action: "s3:PutObjectLegalHold", run: (*request).putHold},
 		{method: get, object: true, sub: "attributes", run: (*request).getAttributes},
 		{method: get, object: true, sub: "uploadId", action: "s3:ListMultipartUploadParts", run: (*request).listParts},
-		{method: put, object: true, sub: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", run: (*request).copyPart},
-		{method: put, object: true, sub: "uploadId", action: "s3:PutObject", run: (*request).putPart},
-		{method: post, object: true, sub: "uploads", action: "s3:PutObject", run: (*request).createUpload},
+		{method: put, object: true, sub: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anywhere: true, run: (*request).copyPart},
+		{method: put, object: true, sub: "uploadId", action: "s3:PutObject", anywhere: true, run: (*request).putPart},
+		{method: post, object: true, sub: "uploads", action: "s3:PutObject", anywhere: true, run: (*request).createUpload},
 		{method: post, object: true, sub: "uploadId", action: "s3:PutObject", run: (*request).completeUpload},
 		{method: del, object: true, sub: "uploadId", action: "s3:AbortMultipartUpload", run: (*request).abortUpload},
 		{method: get, object: true, run: (*request).getObject},
 		{method: head, object: true, run: (*request).getObject},
-		{method: put, object: true, header: "X-Amz-Copy-Source", run: (*request).copyObject},
-		{method: put, object: true, run: (*request).putObject},
-		{method: del, object: true, run: (*request).deleteObject},
+		{method: put, object: true, header: "X-Amz-Copy-Source", anywhere: true, run: (*request).copyObject},
+		{method: put, object: true, anywhere: true, run: (*request).putObject},
+		{method: del, object: true, anywhere: true, run: (*request).deleteObject},
 	}
 }
 

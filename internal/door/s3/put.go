@@ -16,6 +16,9 @@ import (
 // smallPut is the size up to which an object is written in one transaction, in bytes.
 const smallPut = 1 << 20
 
+// smallRemotePut is the same with Options.Remote.
+const smallRemotePut = 256 << 10
+
 // putObject stores an object. It is replaced at once, when all of the body has arrived, is
 // what the client meant, and is durable.
 func (q *request) putObject() error {
@@ -34,7 +37,7 @@ func (q *request) putObject() error {
 		return err
 	}
 	var a fsapi.Attr
-	if in.size >= 0 && in.size <= smallPut {
+	if in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) {
 		a, err = q.putSmall(t, in, &rec)
 	} else {
 		a, err = q.putLarge(t, in, &rec, 0)

@@ -141,6 +141,9 @@ func (q *request) signIn() error {
 		return err
 	}
 	secret, who, err := q.o.Users.Key(sig.AccessKey)
+	if errors.Is(err, fsapi.TimedOut) { // this server cannot tell now
+		return err
+	}
 	if sig.Token != "" {
 		if secret, who, err = q.o.Users.Session(sig.Token, sig.AccessKey); err != nil {
 			q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))

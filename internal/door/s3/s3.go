@@ -20,7 +20,8 @@ import (
 // door is this door's name in changes.
 const door = "s3"
 
-// Options of New. All must be set but Domains.
+// Options of New. All must be set but Domains. A node that does not lead needs none of Names, Hooks, Feed, Marks,
+// WebIdentity and Tiers.
 type Options struct {
 	Volumes access.Volumes
 	Names   func() []string // of the volumes that are buckets, all but the default one
@@ -46,6 +47,8 @@ type Options struct {
 	Clock     clock.Clock
 	Log       *slog.Logger
 	Audit     *audit.Log // nil: none
+	// Remote says that the volumes are sessions. The bytes of a batch then pass the leader, so fewer go in one.
+	Remote bool
 }
 
 // Door answers requests. It holds nothing between them.
@@ -54,7 +57,7 @@ type Door struct {
 	ops  []operation
 	root *fsapi.Cred // for what the door keeps for itself
 	// locks serializes changes that take several steps: of bucket settings, the ends of uploads
-	// and object locks. One server writes a volume at a time, so memory is enough.
+	// and object locks. In a cluster the leader makes all of these, so memory is enough.
 	locks keymutex.Mutex
 }
 
@@ -71,6 +74,6 @@ type Server = httpdoor.Server
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "S3", Door: door, Handler: d.o.Audit.Handler(door, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelDebug),
-		MaxHeader: 64 << 10,
+		MaxHeader: 64 << 10, Anywhere: d.anywhere,
 	})
 }

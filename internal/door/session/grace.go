@@ -47,7 +47,8 @@ func (srv *Server) outlast(ctx context.Context, g *grace) error {
 // absent is a stored session whose client is expected.
 type absent struct {
 	record
-	in *grace
+	in   *grace
+	dead bool // its client is known to have ended
 }
 
 // expectLocked waits for the client of a stored session. REQUIRES srv.mu.
@@ -58,7 +59,7 @@ func (srv *Server) expectLocked(id fsapi.SessionID, r record) {
 		p.grace.CompareAndSwap(nil, newGrace())
 		in, r.Number = p.grace.Load(), vol.ID
 	}
-	srv.missing[id] = absent{r, in}
+	srv.missing[id] = absent{record: r, in: in}
 }
 
 // await returns when all clients of a grace are back, or have lost their sessions. false: the server is closed.
@@ -104,7 +105,7 @@ func (srv *Server) sift(g *grace) (came []*session, all bool) {
 	for id, a := range srv.missing {
 		switch {
 		case a.in != g:
-		case due:
+		case due || srv.hopelessLocked(&a):
 			g.late[id] = a.record
 			delete(srv.missing, id)
 		default:

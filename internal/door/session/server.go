@@ -92,6 +92,8 @@ type Options struct {
 	// Has reports whether each byte of a segment is on one of a machine's drives, which then reads it by itself; nil: no
 	// machine may.
 	Has func(ctx context.Context, id fsapi.SegmentID, drives []fsapi.DriveID) bool
+	// Away reports whether a node is unreachable; nil: none is known to be. It must not block.
+	Away func(node string) bool
 	// Staging is where clients may leave what they write; nil: they send it.
 	Staging StagingBuffers
 	// ReclaimTimeout is how long the server waits for the next client to bring back what it had; 0: ReclaimTimeout.
@@ -187,7 +189,7 @@ func (srv *Server) mind() {
 			switch {
 			case s.vol.Local.Moving():
 				s.excuse()
-			case silent >= abandoned, silent >= Lease && s.hosting.awaited(), silent >= Lease && !s.locks.canYield() && len(s.wanted()) > 0:
+			case silent >= s.rec.abandonedAfter(), silent >= Lease && s.hosting.awaited(), silent >= Lease && !s.locks.canYield() && len(s.wanted()) > 0:
 				srv.end(s, silent)
 			default:
 				s.yield(silent)
@@ -272,6 +274,7 @@ type Info struct {
 	Files     int           // and directories that are open
 	Recovered bool          // it brought back what it had before a restart
 	Follows   bool          // it finds its volume again in another store
+	Node      bool          // it is that of a node's doors: see NodeHost
 }
 
 // List are all sessions, by host and directory.

@@ -20,7 +20,8 @@
 //
 // Locks are in memory, by path. While one lives on a file, the door holds the file's
 // flock(2), so that programs at other doors that ask for one see it. lockTable.mu is taken
-// on its own.
+// on its own. In a cluster the leader has all locks. Another node answers only requests that name
+// none, and asks the leader before it writes.
 //
 // # Goroutines
 //

@@ -26,6 +26,8 @@ type Options struct {
 	Clock  clock.Clock
 	Log    *slog.Logger
 	Audit  *audit.Log // nil: none
+	// Locked is Door.Locked of the leader, on a node that does not lead; nil: this door has the locks.
+	Locked func(ctx context.Context, volume string, paths []string) (href string, err error)
 }
 
 // Door is the WebDAV door.
@@ -51,9 +53,25 @@ func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	s := &Server{door: d, stop: cancel, http: httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "WebDAV", Door: doorName, Handler: d.o.Audit.Handler(doorName, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
 		AllOptions: true, // clients look for DAV in the answer of OPTIONS *
+		Anywhere:   anywhere,
 	})}
 	s.wait.Go(func() { d.locks.expire(ctx) })
 	return s
+}
+
+// anywhere reports whether any node of a cluster can answer a request: it carries a file, and names no lock.
+func anywhere(r *http.Request) bool {
+	return (r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodPut) && len(r.Header["If"]) == 0
+}
+
+// Locked returns the address of a lock that holds for one of some paths in a volume; "" if there is none.
+func (d *Door) Locked(volume string, paths []string) (href string) {
+	for _, path := range paths {
+		if locks := d.locks.covering(key{volume, path}); len(locks) > 0 {
+			return locks[0].href
+		}
+	}
+	return ""
 }
 
 // Shutdown stops listening, lets running requests end within ctx, gives up all locks and

@@ -33,14 +33,34 @@ func (q *request) unlocked(p *place, s scope) error {
 	if s == allOfIt {
 		places = append(places, q.d.locks.below(p.key())...)
 	}
+	if q.d.o.Locked != nil {
+		return q.unlockedAtLeader(places)
+	}
 	for _, k := range places {
 		locks := q.d.locks.covering(k)
 		mine := func(l lock) bool { return l.who == q.who.name() && q.cond.submitted(l.token) }
 		if len(locks) > 0 && !slices.ContainsFunc(locks, mine) { // one of several shared ones is enough
-			return &refusal{status: http.StatusLocked, cond: "lock-token-submitted", href: locks[0].href, err: fsapi.WouldBlock}
+			return tokenMissing(locks[0].href)
 		}
 	}
 	return nil
+}
+
+func tokenMissing(href string) error {
+	return &refusal{status: http.StatusLocked, cond: "lock-token-submitted", href: href, err: fsapi.WouldBlock}
+}
+
+// unlockedAtLeader is unlocked for a request that names no lock.
+func (q *request) unlockedAtLeader(places []key) error {
+	paths := make([]string, len(places))
+	for i, k := range places {
+		paths[i] = k.path
+	}
+	href, err := q.d.o.Locked(q.ctx, places[0].volume, paths)
+	if err == nil && href != "" {
+		err = tokenMissing(href)
+	}
+	return err
 }
 
 // lock answers LOCK: with a body it takes a lock, without one it refreshes one.

@@ -13,8 +13,8 @@ import (
 )
 
 // ShareRevocations makes revocations hold on the read-only servers of a bucket, which the writer does
-// not know: they trust credentials for a lease, and the writer waits that out. A cluster needs nothing
-// here, because its leader checks all credentials and answers nothing without a majority (D9).
+// not know: they trust credentials for a lease, and the writer waits that out. The nodes of a cluster
+// are known to their leader: see package gateway.
 //
 // follower is nil on the writer; bucket is the writer's engine, or nil if that is not in a bucket.
 func ShareRevocations(ctx context.Context, checker *access.Checker, users *iam.Table, table *tokens.Table, follower *store.Follower, bucket kv.Engine) {
@@ -22,7 +22,7 @@ func ShareRevocations(ctx context.Context, checker *access.Checker, users *iam.T
 	case follower != nil:
 		lease := access.NewLease(ctx, follower.CatchUp, checker.Recheck)
 		users.Require(lease.Check)
-		table.Lease = lease
+		table.Require(lease.Check)
 	case bucket != nil:
 		checker.AfterRevoke(func(ctx context.Context) error {
 			err := bucket.Sync(ctx)

@@ -24,6 +24,8 @@ type DoorReporter interface {
 type Doors struct {
 	Volumes *volumes.Table
 	Open    func() []DoorReporter // returns none while the server starts or stops
+	// OnNodes returns the states of the doors that the nodes of a cluster run; it may be nil.
+	OnNodes func() []api.Door
 }
 
 // States describes each open door.
@@ -39,8 +41,17 @@ func (n *Doors) States() []api.Door {
 			locks[name] += n
 		}
 	}
+	var onNodes []api.Door
+	if n.OnNodes != nil {
+		onNodes = n.OnNodes()
+	}
 	for _, d := range open {
 		st := d.State()
+		for i := range onNodes {
+			if there := &onNodes[i]; there.Name == st.Name {
+				st.Connections, st.Mounts = st.Connections+there.Connections, append(st.Mounts, there.Mounts...)
+			}
+		}
 		if st.Mounts == nil {
 			st.Mounts = []api.DoorMount{}
 		}

@@ -5,18 +5,24 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/strakefs/strake/internal/backend/meta"
 )
+
+// Settings keeps the lists: the settings of the metadata, or a copy of them.
+type Settings interface {
+	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
+	PutSettingJSON(ctx context.Context, name string, v any) error
+	Sync(ctx context.Context) error
+}
 
 // settingList is a short list stored as JSON in one setting. Safe for concurrent use.
 type settingList[T any] struct {
-	meta    *meta.Store
+	meta    Settings
 	setting string // its key
 	what    string // its name in errors
 
 	changing sync.Mutex          // held by change; readers do not wait for its write
 	list     atomic.Pointer[[]T] // replaced, never changed in place
+	changes  atomic.Uint64       // counts them
 }
 
 // Load reads the list from the metadata. A follower calls it again after changes.
@@ -46,5 +52,6 @@ func (l *settingList[T]) change(ctx context.Context, fn func([]T) ([]T, error)) 
 		return err
 	}
 	l.list.Store(&next)
+	l.changes.Add(1)
 	return nil
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -25,8 +24,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// tokensSetting is the settings record that holds the tokens, as JSON.
-const tokensSetting = "rest.tokens"
+// Setting is the settings record that holds the tokens, as JSON.
+const Setting = "rest.tokens"
 
 // Record is a stored token. It has the hash, never the token. Tokens carry 128 random bits, so a fast hash is
 // enough.
@@ -74,7 +73,7 @@ type Volumes interface {
 
 // Options are what tokens and share links use. All are required.
 type Options struct {
-	Meta    *meta.Store
+	Meta    Settings
 	Users   *iam.Table
 	Access  *access.Checker
 	Volumes Volumes
@@ -89,17 +88,24 @@ type Options struct {
 // Table holds the bearer tokens. Safe for concurrent use.
 type Table struct {
 	settingList[Record]
-	// Lease bounds how long a read-only server trusts its list; nil: the list is up to date. Set it before serving.
-	Lease *access.Lease
+	fresh func() error // see Require
 
 	o Options
 }
 
 // Open reads the tokens from the metadata.
 func Open(ctx context.Context, o Options) (*Table, error) {
-	t := &Table{settingList: settingList[Record]{meta: o.Meta, setting: tokensSetting, what: "the tokens"}, o: o}
+	t := &Table{settingList: settingList[Record]{meta: o.Meta, setting: Setting, what: "the tokens"}, o: o}
+	t.fresh = func() error { return nil }
 	return t, t.Load(ctx)
 }
+
+// Require makes every authentication fail while fresh does, as on a server whose list may be out of date. Call it
+// before the table is shared.
+func (t *Table) Require(fresh func() error) { t.fresh = fresh }
+
+// Generation grows with every change of the tokens, once that is stored.
+func (t *Table) Generation() uint64 { return t.changes.Load() }
 
 // Find looks a token up. It compares hashes, so its timing reveals nothing about a secret.
 func (t *Table) Find(token string) (Record, bool) {
@@ -113,7 +119,7 @@ func (t *Table) Find(token string) (Record, bool) {
 // Authenticate returns the credential of a bearer token, or fsapi.Unauthorized. It notes the token's name for
 // the audit log.
 func (t *Table) Authenticate(ctx context.Context, token string) (access.Credential, error) {
-	if err := t.Lease.Check(); err != nil {
+	if err := t.fresh(); err != nil {
 		return nil, err
 	}
 	rec, ok := t.Find(token)
@@ -132,7 +138,7 @@ func (t *Table) credential(rec *Record) access.Credential {
 	}
 	var seen atomic.Pointer[[]Record] // the last list that contained the token
 	return func() (*access.Grant, error) {
-		if err := t.Lease.Check(); err != nil {
+		if err := t.fresh(); err != nil {
 			return nil, err
 		}
 		if list := t.list.Load(); list != seen.Load() {
@@ -148,12 +154,12 @@ func (t *Table) credential(rec *Record) access.Credential {
 // ByOrigin returns the credential of the token or user that an access.Grant.Origin names, or
 // fsapi.Unauthorized once that is revoked. The empty origin is the local socket.
 func (t *Table) ByOrigin(origin string) (access.Credential, error) {
-	if err := t.Lease.Check(); err != nil {
+	if err := t.fresh(); err != nil {
 		return nil, err
 	}
 	if origin == "" {
 		g := &access.Grant{Role: access.RoleAdmin}
-		return func() (*access.Grant, error) { return g, t.Lease.Check() }, nil
+		return func() (*access.Grant, error) { return g, t.fresh() }, nil
 	}
 	if !strings.HasPrefix(origin, tokenOrigin) {
 		who, err := t.o.Users.ByOrigin(origin)

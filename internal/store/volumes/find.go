@@ -15,6 +15,7 @@ type Route struct {
 	Name       string
 	Group      uint32
 	RemoteName string // its name in that group
+	Encrypted  bool
 	FS         vfs.FS // forwards to that group
 }
 

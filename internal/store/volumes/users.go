@@ -16,7 +16,7 @@ import (
 func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
 	for _, c := range srv.Users(ctx, v.ID) {
 		switch {
-		case strings.HasPrefix(c.Host, DoorsHost):
+		case c.Node || strings.HasPrefix(c.Host, DoorsHost):
 			if slices.Contains(c.Nameless, "9p") { // NFS keeps deleted files open for a while without a user
 				return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
 			}

@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -185,7 +186,11 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 // Batch implements vfs.FS. It may change the data of files, and is durable when it returns: what was written before must not
 // be repeated after it.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if err := fs.keep.commit(ctx, func(time.Time) bool { return true }); err != nil {
+	// Other files, which may be uploads of other clients of a door, are left alone where no data can change.
+	data := slices.ContainsFunc(ops, func(op vfs.Op) bool {
+		return op.Kind == vfs.OpPut && !op.IfAbsent || op.Kind == vfs.OpSetattr && op.Set != vfs.SetAttr{}
+	})
+	if err := fs.keep.commit(ctx, func(time.Time) bool { return data }); err != nil {
 		return nil, err
 	}
 	unknown := fsapi.Change{Kind: fsapi.ChangeUnknown}

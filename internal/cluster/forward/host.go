@@ -1,0 +1,113 @@
+package forward
+
+import (
+	"context"
+	"crypto/tls"
+	"hash/crc32"
+	"net"
+	"slices"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// NodeGate begins the names of the leader's gates that only trusted nodes may use. With the section of an HTTP
+// door after it, it names the gate for the requests that their doors pass on.
+const NodeGate = "node/"
+
+// Host is the doors that a node runs itself, whether or not it leads.
+type Host interface {
+	// Serves reports whether the door of a section takes new clients now.
+	Serves(section string) bool
+	// Admit refuses a caller that is no member, and reports whether it is trusted with the keys.
+	Admit(member.Caller) (trusted bool, err error)
+}
+
+// hosted is a Host with the gates of its doors.
+type hosted struct {
+	Host
+	gates *Gates
+}
+
+// Host starts to hand clients to doors on this node, until end is called. Those doors must listen through the
+// returned Gates.
+func (x *Proxy) Host(h Host) (gates *Gates, end func()) {
+	gates = &Gates{proxy: x, hosted: true}
+	x.host.Store(&hosted{h, gates})
+	return gates, func() { x.host.Store(nil) }
+}
+
+// Leads reports whether this node is the leader.
+func (x *Proxy) Leads() bool {
+	s := x.local.Load()
+	if s == nil {
+		return false
+	}
+	select {
+	case <-s.over: // with a hung disk, a deposed leader takes long to stop
+		return false
+	default:
+		return true
+	}
+}
+
+// passHost hands a client to the node's own door. A leader's HTTP clients go to the doors of its term, which
+// need no session; other clients keep their connections, and so stay through a change of leader.
+func (x *Proxy) passHost(section string, c net.Conn) bool {
+	h := x.host.Load()
+	if h == nil || isHTTP(section) && x.Leads() || !h.Serves(section) {
+		return false
+	}
+	g := h.gates.get(section)
+	return g != nil && g.Pass(c)
+}
+
+// Receive is the member.ServerOptions.Receive of a node that does not lead. It checks its callers itself.
+func (x *Proxy) Receive(from member.Caller, v *member.Visit) (enter func(net.Conn), err error) {
+	if from.Leader {
+		return ReceiveCallback(from, v)
+	}
+	h := x.host.Load()
+	if h == nil {
+		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
+	}
+	trusted, err := h.Admit(from)
+	if err != nil {
+		return nil, err
+	}
+	r := Receiver{
+		Gates: h.gates, Config: x.o.Config, Ready: func() bool { return h.Serves(v.Door) },
+		OwnTLS: func() (*tls.Config, error) { return nil, fsapi.Errorf(fsapi.NoDevice, "only the leader adds TLS") },
+	}
+	return r.Receive(from, trusted, v)
+}
+
+// Spread names the nodes to which this one, which has no keys, forwards its clients; none: to the leader.
+func (x *Proxy) Spread(hosts []member.Host) { x.hosts.Store(&hosts) }
+
+func (x *Proxy) spreadOver() []member.Host {
+	if hosts := x.hosts.Load(); hosts != nil {
+		return *hosts
+	}
+	return nil
+}
+
+// dialDoor connects a client to a node that serves its door, or else to the leader. HTTP connections take turns.
+// All other connections of one client go to the same node, which has its mounts and locks.
+func (x *Proxy) dialDoor(ctx context.Context, v member.Visit) (net.Conn, error) {
+	hosts := slices.DeleteFunc(slices.Clone(x.spreadOver()), func(h member.Host) bool { return !slices.Contains(h.Doors, v.Door) })
+	if len(hosts) == 0 {
+		return x.dialLeader(ctx, v)
+	}
+	turn := x.turn.Add(1)
+	if !isHTTP(v.Door) {
+		client, _, _ := net.SplitHostPort(v.Client)
+		turn = crc32.ChecksumIEEE([]byte(client))
+	}
+	to := hosts[turn%uint32(len(hosts))]
+	door, err := x.o.Member.Visit(ctx, []string{to.Address}, to.Number, v)
+	if err != nil {
+		return x.dialLeader(ctx, v)
+	}
+	return x.track(&proxiedConn{Conn: door, proxy: x, host: to.Number}), nil
+}

@@ -1,0 +1,81 @@
+package gateway
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+)
+
+// Bounds of the audit events that wait for the leader.
+const (
+	maxQueued    = 10_000
+	eventsAtOnce = 100
+)
+
+// auditQueue brings a node's audit events into the leader's log. Safe for concurrent use.
+type auditQueue struct {
+	queued  chan audit.Event
+	dropped atomic.Int64  // since that was last logged
+	unsent  []audit.Event // taken from queued; only run uses it, and then finish
+}
+
+func newAuditQueue() *auditQueue { return &auditQueue{queued: make(chan audit.Event, maxQueued)} }
+
+func (q *auditQueue) add(e audit.Event) {
+	select {
+	case q.queued <- e:
+	default:
+		q.dropped.Add(1)
+	}
+}
+
+// run sends events until ctx ends. One whose answer was lost is logged twice.
+func (q *auditQueue) run(ctx context.Context, leader leaderClient, log *slog.Logger) {
+	for {
+		if len(q.unsent) == 0 {
+			select {
+			case e := <-q.queued:
+				q.unsent = append(q.unsent, e)
+			case <-ctx.Done():
+				return
+			}
+		}
+		if q.send(ctx, leader) != nil && clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
+			return
+		}
+		q.logDropped(log)
+	}
+}
+
+func (q *auditQueue) send(ctx context.Context, leader leaderClient) error {
+	for len(q.unsent) < eventsAtOnce && len(q.queued) > 0 {
+		q.unsent = append(q.unsent, <-q.queued)
+	}
+	_, err := call[api.Empty](ctx, leader, auditPath, q.unsent)
+	if err == nil {
+		q.unsent = nil
+	}
+	return err
+}
+
+// finish sends what is left after run, for as long as that succeeds.
+func (q *auditQueue) finish(ctx context.Context, leader leaderClient, log *slog.Logger) {
+	for len(q.unsent)+len(q.queued) > 0 {
+		if q.send(ctx, leader) != nil {
+			q.dropped.Add(int64(len(q.unsent) + len(q.queued)))
+			break
+		}
+	}
+	q.logDropped(log)
+}
+
+func (q *auditQueue) logDropped(log *slog.Logger) {
+	if n := q.dropped.Swap(0); n > 0 {
+		log.Error("cannot send audit events to the leader: they are missing from its log", "events", n)
+	}
+}

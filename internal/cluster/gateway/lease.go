@@ -1,0 +1,72 @@
+package gateway
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// lease is for how long a node may trust its catalog. Safe for concurrent use.
+type lease struct {
+	until atomic.Int64 // by mount.Uptime, which goes on while the machine sleeps
+
+	mu      sync.Mutex
+	changed chan struct{} // closed when until or over change; guarded by mu
+	over    error         // why it will not be renewed; guarded by mu
+}
+
+func newLease() *lease { return &lease{changed: make(chan struct{})} }
+
+func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - mount.Uptime() }
+
+func (l *lease) valid() bool { return l.left() > 0 }
+
+// set has the lease last until a time; 0 ends it for now.
+func (l *lease) set(until time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.over == nil {
+		l.until.Store(int64(until))
+		wake(&l.changed)
+	}
+}
+
+// end ends the lease for good.
+func (l *lease) end(why error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.until.Store(0)
+	l.over = why
+	wake(&l.changed)
+}
+
+// await returns nil when the lease is valid. It waits as long as a forwarded client waits for a leader:
+// fsapi.TimedOut.
+func (l *lease) await(ctx context.Context) error {
+	if l.valid() {
+		return nil
+	}
+	for timeout := time.After(forward.LeaderWait); ; {
+		l.mu.Lock()
+		changed, over := l.changed, l.over
+		l.mu.Unlock()
+		if over != nil || l.valid() {
+			return over
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the leader")
+		case <-timeout:
+			return fsapi.Errorf(fsapi.TimedOut, "this node cannot reach the leader, and so cannot check credentials: try again, or use another node")
+		}
+	}
+}
+
+// fresh is await for iam.Table.Require.
+func (l *lease) fresh() error { return l.await(context.Background()) }

@@ -1,0 +1,203 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/store/tokens"
+)
+
+// Node is what the doors of a node use in place of the store. Safe for concurrent use.
+type Node struct {
+	Volumes  *Volumes
+	Users    *iam.Table
+	Tokens   *tokens.Table
+	Access   *access.Checker
+	Audit    *audit.Log // nil: off
+	StoreKey []byte
+
+	o       Options
+	process string
+	leader  leaderClient
+	lease   *lease
+	records records
+	layout  atomic.Pointer[layout]
+	events  *auditQueue
+	gates   *forward.Gates
+	open    atomic.Pointer[Doors] // nil before they are open, and when they close
+
+	have     round             // of the catalog; only renew uses it
+	done     atomic.Uint64     // the last round whose requests were checked
+	rounds   chan pendingRound // of one
+	requests map[string]*atomic.Int64
+}
+
+var _ forward.Host = (*Node)(nil)
+
+func newNode(o Options, process string) *Node {
+	return &Node{
+		o: o, process: process, leader: newLeaderClient(o.Proxy.Dial), lease: newLease(), events: newAuditQueue(),
+		rounds:   make(chan pendingRound, 1),
+		requests: map[string]*atomic.Int64{"rest": {}, "s3": {}, "webdav": {}},
+	}
+}
+
+// errSettings has the doors opened again.
+var errSettings = errors.New("the new leader has other settings")
+
+// apply takes in the parts of the catalog that a grant brings.
+func (n *Node) apply(ctx context.Context, g *grant) error {
+	if g.Records != nil {
+		n.records.now.Store(&g.Records)
+	}
+	if n.have == 0 {
+		return n.build(ctx, g)
+	}
+	if g.Layout != nil {
+		if g.Layout.Store != n.layout.Load().Store {
+			return errSettings
+		}
+		n.layout.Store(g.Layout)
+		n.Volumes.update(g.Layout.Volumes)
+	}
+	if g.Records == nil {
+		return nil
+	}
+	return errors.Join(n.Users.Reload(ctx), n.Tokens.Load(ctx))
+}
+
+// build makes the tables of the first catalog.
+func (n *Node) build(ctx context.Context, g *grant) (err error) {
+	if g.Layout == nil || g.Records == nil {
+		return fsapi.Errorf(fsapi.Invalid, "the leader sent no catalog")
+	}
+	store := g.Layout.Store
+	umask, err := config.UmaskBits(store.Umask)
+	if err != nil {
+		return err
+	}
+	if n.StoreKey, err = n.o.StoreKey(ctx); err != nil {
+		return err
+	}
+	if n.Users, err = iam.Open(ctx, &n.records, n.StoreKey, n.o.Clock); err != nil {
+		return err
+	}
+	n.layout.Store(g.Layout)
+	n.Volumes = newVolumes(n, store.Volume)
+	n.Volumes.update(g.Layout.Volumes)
+	n.Access = access.New(n.Volumes, store.Volume, access.WithUsers(n.Users), access.WithUmask(umask))
+	n.Tokens, err = tokens.Open(ctx, tokens.Options{
+		Meta: &n.records, Users: n.Users, Access: n.Access, Volumes: n.Volumes, Renumbered: n.Volumes.Original,
+		DefaultVolume: store.Volume, Follower: true, Clock: n.o.Clock, Log: n.o.Log,
+	})
+	if err != nil {
+		return err
+	}
+	n.Users.Require(n.lease.fresh)
+	n.Tokens.Require(n.lease.fresh)
+	if store.Audit != "off" {
+		n.Audit = audit.Forwarding(audit.Options{All: store.Audit == "all", Clock: n.o.Clock}, n.events.add)
+	}
+	return nil
+}
+
+// doors are the sections of the doors that are open on the leader's terms.
+func (n *Node) doors() (list []string) {
+	if n.open.Load() == nil {
+		return nil
+	}
+	leader := n.layout.Load().Terms
+	for section, terms := range termsOf(n.o.Config()) {
+		if leader[section] == terms && n.gates.Has(section) {
+			list = append(list, section)
+		}
+	}
+	slices.Sort(list)
+	return list
+}
+
+// Serves implements forward.Host.
+func (n *Node) Serves(section string) bool {
+	return n.lease.valid() && slices.Contains(n.doors(), section)
+}
+
+// Admit implements forward.Host.
+func (n *Node) Admit(c member.Caller) (trusted bool, err error) {
+	for _, p := range n.layout.Load().Nodes {
+		if p.Number == c.Number && p.Key == c.Key && c.Number != 0 {
+			return p.Trusted, nil
+		}
+	}
+	return false, fsapi.Errorf(fsapi.Unauthorized, "node %d is not a member, as far as this node knows", c.Number)
+}
+
+// Dial connects to a gate of the leader whose name begins with forward.NodeGate. It waits for an election, and
+// the connection is cut at a failover.
+func (n *Node) Dial(ctx context.Context, gate string) (net.Conn, error) {
+	return n.o.Proxy.Dial(ctx, gate)
+}
+
+// Listen returns the listener of a door; nil if c has the door off. An HTTP door that serves on it answers only
+// what any node can, and passes its other requests to the leader.
+func (n *Node) Listen(section string, c *config.Config) (net.Listener, error) {
+	l, err := n.gates.Listen(section, c, func() []string { return nil }) // names matter to the leader's routes only
+	if web, ok := l.(httpdoor.Listener); ok {
+		web.Front = func(own http.Handler, anywhere func(*http.Request) bool) http.Handler {
+			return n.front(section, own, anywhere)
+		}
+		return web, err
+	}
+	return l, err
+}
+
+// front decides who answers a request at an HTTP door.
+func (n *Node) front(section string, own http.Handler, anywhere func(*http.Request) bool) http.Handler {
+	leader := httpdoor.PassOn(func(ctx context.Context) (net.Conn, error) { return n.Dial(ctx, forward.NodeGate+section) }, n.o.Log)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n.o.Proxy.Leads() && r.Header.Get("Upgrade") == "" {
+			w.Header().Set("Connection", "close") // the client's next connection reaches the leader's own door
+		}
+		// An address that guesses secrets meets the leader's brake, whichever nodes it tries.
+		if !anywhere(r) || n.Users.Braked(audit.ClientAddress(r)) {
+			leader.ServeHTTP(w, r)
+			return
+		}
+		if n.lease.await(r.Context()) != nil {
+			panic(http.ErrAbortHandler) // as when the proxy finds no leader: clients try again
+		}
+		n.requests[section].Add(1)
+		own.ServeHTTP(w, r)
+	})
+}
+
+// Locked implements webdav.Options.Locked.
+func (n *Node) Locked(ctx context.Context, volume string, paths []string) (href string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
+	defer cancel()
+	q := lockQuery{Volume: []byte(volume)}
+	for _, p := range paths {
+		q.Paths = append(q.Paths, []byte(p))
+	}
+	for {
+		a, err := call[lockAnswer](ctx, n.leader, lockedPath, q)
+		if err == nil {
+			return a.Href, nil
+		}
+		if clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
+			return "", fsapi.Errorf(fsapi.TimedOut, "ask the leader for locks: %w", err)
+		}
+	}
+}

@@ -1,0 +1,273 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/transport/stream"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/ondemand"
+	"github.com/strakefs/strake/internal/vfs/remote"
+	"github.com/strakefs/strake/internal/vfs/trace"
+)
+
+// Volumes are the volumes of all metadata groups, each a session that is open while doors use it. Safe for
+// concurrent use.
+type Volumes struct {
+	n       *Node
+	home    string         // name of the default volume
+	memory  *remote.Memory // for unsynced writes to all of them
+	trace   *trace.Log
+	closing sync.WaitGroup // sessions of deleted volumes; run waits for them
+
+	mu       sync.RWMutex
+	byName   map[string]*nodeVolume         // guarded by mu
+	byNumber map[fsapi.VolumeID]*nodeVolume // by all numbers that each has had; guarded by mu
+}
+
+// nodeVolume is one of them. It stays the same through renames and moves.
+type nodeVolume struct {
+	vs     *Volumes
+	now    atomic.Pointer[volume]
+	fs     *ondemand.FS
+	served vfs.FS
+}
+
+// dirtyLimit bounds the bytes that doors have written and the leader has not yet had stored.
+const dirtyLimit = 128 << 20
+
+func newVolumes(n *Node, home string) *Volumes {
+	return &Volumes{n: n, home: home, memory: remote.NewMemory(dirtyLimit), trace: trace.NewLog()}
+}
+
+// update replaces the list of volumes, and closes those that were deleted.
+func (vs *Volumes) update(list []volume) {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	was := vs.byNumber
+	vs.byName, vs.byNumber = make(map[string]*nodeVolume, len(list)), make(map[fsapi.VolumeID]*nodeVolume, len(list))
+	for i := range list {
+		now := &list[i]
+		if len(now.Numbers) == 0 {
+			continue
+		}
+		v := was[now.original()]
+		if v == nil {
+			v = &nodeVolume{vs: vs}
+			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait})
+			// A download must not go on from caches while the node misses revocations.
+			v.served = trace.Wrap(v.fs, vs.trace).Confirming(vs.n.lease.await)
+		}
+		v.now.Store(now)
+		vs.byName[string(now.Name)] = v
+		for _, id := range now.Numbers {
+			vs.byNumber[id] = v
+		}
+	}
+	for id, v := range was {
+		if vs.byNumber[id] != v && id == v.now.Load().original() {
+			vs.closing.Go(func() { v.close(fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", v.name())) })
+		}
+	}
+}
+
+func (vs *Volumes) named(name string) (*nodeVolume, error) {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	if v := vs.byName[cmp.Or(name, vs.home)]; v != nil {
+		return v, nil
+	}
+	return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %q (strake volume list shows them)", name)
+}
+
+// numbered is nil for a deleted volume.
+func (vs *Volumes) numbered(id fsapi.VolumeID) *nodeVolume {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	return vs.byNumber[id]
+}
+
+func (vs *Volumes) all() []*nodeVolume {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	return slices.Collect(maps.Values(vs.byName))
+}
+
+// Volume implements access.Volumes.
+func (vs *Volumes) Volume(name string) (vfs.FS, string, error) {
+	v, err := vs.named(name)
+	if err != nil {
+		return nil, "", err
+	}
+	return v.served, cmp.Or(name, vs.home), nil
+}
+
+// Number returns the present number of a volume: fsapi.NotExist.
+func (vs *Volumes) Number(name string) (fsapi.VolumeID, error) {
+	v, err := vs.named(name)
+	if err != nil {
+		return 0, err
+	}
+	return v.now.Load().Numbers[0], nil
+}
+
+// Numbered finds a volume by any number that it has had: fsapi.NotExist.
+func (vs *Volumes) Numbered(id fsapi.VolumeID) (vfs.FS, error) {
+	if v := vs.numbered(id); v != nil {
+		return v.served, nil
+	}
+	return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %d", id)
+}
+
+// NameOf returns the name of a volume; "" if it was deleted.
+func (vs *Volumes) NameOf(id fsapi.VolumeID) string {
+	if v := vs.numbered(id); v != nil {
+		return v.name()
+	}
+	return ""
+}
+
+// Original returns the number that a volume was created with.
+func (vs *Volumes) Original(id fsapi.VolumeID) fsapi.VolumeID {
+	if v := vs.numbered(id); v != nil {
+		return v.now.Load().original()
+	}
+	return id
+}
+
+// Names returns the default volume, then the others of the first metadata group by name.
+func (vs *Volumes) Names() (names []string) {
+	for _, v := range vs.all() {
+		if name := v.name(); name != vs.home && v.now.Load().Group == 0 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Insert(names, 0, vs.home)
+}
+
+// Encrypted implements s3.Options.Encrypted.
+func (vs *Volumes) Encrypted(name string) bool {
+	v, err := vs.named(name)
+	return err == nil && v.now.Load().Encrypted
+}
+
+// Retain implements s3.Options.Retain. Only the leader overrides a retention: fsapi.NotPermitted.
+func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r policy.Retained, override bool) error {
+	if override {
+		return fsapi.Errorf(fsapi.NotPermitted, "only the leader ends a retention early")
+	}
+	v, err := vs.named(name)
+	if err != nil {
+		return err
+	}
+	return v.served.Setxattr(ctx, fsapi.Root, ino, vfs.RetentionXattr, []byte(r.String()), 0)
+}
+
+// How long a session stays open that nobody uses. The next leader waits for the sessions of one that died, so
+// a leader keeps them only briefly.
+const (
+	restAfter        = 30 * time.Second
+	restAfterLeading = time.Second
+)
+
+// rest closes unused sessions until ctx ends.
+func (vs *Volumes) rest(ctx context.Context) {
+	for clock.Sleep(ctx, clock.Real, restAfterLeading) == nil {
+		unused := restAfter
+		if vs.n.o.Proxy.Leads() {
+			unused = restAfterLeading
+		}
+		for _, v := range vs.all() {
+			if vs.n.lease.valid() { // else the leader would not hear of it
+				_, _ = v.fs.Rest(ctx, unused) // it has nothing to save
+			}
+		}
+	}
+}
+
+// close saves what was written, and ends all sessions.
+func (vs *Volumes) close() {
+	var all sync.WaitGroup
+	for _, v := range vs.all() {
+		all.Go(func() { v.close(errStopping) })
+	}
+	all.Wait()
+}
+
+func (v *nodeVolume) name() string { return string(v.now.Load().Name) }
+
+func (v *nodeVolume) close(why error) {
+	ctx, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)
+	defer cancel()
+	if err := v.fs.Close(ctx, why); err != nil && !errors.Is(why, fsapi.NotExist) {
+		v.vs.n.o.Log.Error("cannot save what clients wrote and did not sync", "volume", v.name(), "err", err)
+	}
+}
+
+// open implements ondemand.Options.Open.
+func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
+	n := v.vs.n
+	fs, err := remote.Open(ctx, remote.Options{
+		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
+		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(),
+		Memory: v.vs.memory, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return nodeSession{fs}, nil
+}
+
+// dial connects to the leader of the group that has the volume now. Where this node has no part in that group,
+// the first group's leader forwards the session.
+func (v *nodeVolume) dial(ctx context.Context) (net.Conn, error) {
+	now, o := v.now.Load(), &v.vs.n.o
+	if now.Group != 0 {
+		dir := o.Dir.Group(now.Group)
+		if made, _ := dir.Exists(osfs.OS{}); made {
+			c, err := forward.Dial(ctx, dir.Path, false)
+			if err != nil {
+				return nil, err
+			}
+			return remote.Placed{Conn: c, Volume: now.There, Unsure: true}, nil
+		}
+	}
+	c, err := o.DialSession(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	return remote.Placed{Conn: c, Volume: string(now.Name), Number: now.Numbers[0]}, nil
+}
+
+// nodeSession is a session that tries to reach the leader before it ends. One that is left behind delays the next
+// failover.
+type nodeSession struct{ *remote.FS }
+
+// byeTimeout is how long a session without unsaved data waits for a leader before it ends.
+const byeTimeout = 2 * time.Second
+
+// Close implements ondemand.Volume.
+func (s nodeSession) Close(ctx context.Context) error {
+	brief, cancel := context.WithTimeout(ctx, byeTimeout)
+	defer cancel()
+	if _, err := s.Statfs(brief, fsapi.RootIno); err != nil && s.Idle() {
+		ctx = brief
+	}
+	return s.FS.Close(ctx)
+}

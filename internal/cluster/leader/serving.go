@@ -1,0 +1,36 @@
+package leader
+
+import (
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// Serving knows which nodes serve clients themselves. Nodes without keys forward to these. Safe for concurrent use.
+type Serving struct {
+	list atomic.Pointer[func() []member.Host]
+}
+
+// Set sets what lists those nodes.
+func (s *Serving) Set(list func() []member.Host) { s.list.Store(&list) }
+
+// hostsFor returns peer.Heartbeat.Hosts for a node. One with keys forwards to the leader, if at all.
+func (s *Serving) hostsFor(m member.Member) []member.Host {
+	if list := s.list.Load(); list != nil && !m.Trusted() {
+		return (*list)()
+	}
+	return nil
+}
+
+// Away reports whether the last heartbeat to the node of a name failed.
+func Away(ns *Nodes, name string) bool {
+	for _, p := range ns.Peers() {
+		if ns.Member(p.Number).Name == name {
+			p.mu.Lock()
+			away := p.err != nil
+			p.mu.Unlock()
+			return away
+		}
+	}
+	return false
+}

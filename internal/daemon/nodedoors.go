@@ -1,0 +1,155 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/gateway"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/telemetry"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/ops/health"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/tokens"
+	"github.com/strakefs/strake/internal/transport/stream"
+)
+
+// doorHost is what a door needs of the server that runs it: the leader of a term, or any node.
+type doorHost struct {
+	cfg      *config.Config
+	log      *slog.Logger
+	clock    clock.Clock
+	dir      datadir.Layout
+	storeKey []byte
+	volumes  doorVolumes
+	users    *iam.Table
+	tokens   *tokens.Table
+	access   *access.Checker
+	audit    *audit.Log    // nil: off
+	node     *gateway.Node // nil: the volumes are local
+
+	// listen opens the port of a door; nil if its section of the configuration wants none.
+	listen func(section string) (net.Listener, error)
+	// tls is certs.Set.ForDoor.
+	tls func(section, certFile, keyFile string) (*tls.Config, error)
+}
+
+// doorVolumes is volumes.Table or gateway.Volumes.
+type doorVolumes interface {
+	tokens.Volumes
+	Names() []string
+}
+
+func (s *server) host() *doorHost {
+	st := s.store
+	return &doorHost{
+		cfg: s.cfg, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
+		users: st.Users, tokens: st.Tokens, access: st.Access, audit: s.audit, listen: s.listenFor,
+		tls: func(section, certFile, keyFile string) (*tls.Config, error) {
+			return s.certs.ForDoor(section, certFile, keyFile)
+		},
+	}
+}
+
+// listenWeb opens the port of an HTTP door; l is nil if the door is off. url has no path.
+func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, url string, err error) {
+	if l, err = h.listen(section); l == nil || err != nil {
+		return nil, nil, "", err
+	}
+	if secure, err = h.tls(section, certFile, keyFile); err != nil {
+		return nil, nil, "", errors.Join(err, l.Close())
+	}
+	if secure != nil {
+		return l, secure, "https://" + l.Addr().String(), nil
+	}
+	return l, nil, "http://" + l.Addr().String(), nil
+}
+
+// nodeOpeners are the doors that every trusted node runs. The proxy forwards the clients of one that fails.
+func nodeOpeners() []func(context.Context, *doorHost) (door, error) {
+	return []func(context.Context, *doorHost) (door, error){openNodeRest, openNodeS3, openNodeWebDAV}
+}
+
+// serveNode runs the doors of a node until ctx ends.
+func serveNode(ctx context.Context, l *agent.Agent) {
+	gateway.Run(ctx, gateway.Options{
+		Number: l.Number(), Name: l.Name(), Config: func() *config.Config { return &l.Config }, Dir: l.Dir, Proxy: l.Proxy(),
+		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Clock: l.Clock, Log: l.Log,
+		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
+	})
+}
+
+func openNodeDoors(ctx context.Context, l *agent.Agent, n *gateway.Node) gateway.Doors {
+	h := &doorHost{
+		cfg: &l.Config, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
+		users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n,
+		listen: func(section string) (net.Listener, error) { return n.Listen(section, &l.Config) },
+		tls: func(section, _, _ string) (*tls.Config, error) {
+			if level, _ := l.Config.SecurityOf(section); level != config.Plain {
+				return nil, fsapi.Errorf(fsapi.NotSupported, "only the leader has the certificate of %s", section)
+			}
+			return nil, nil //nolint:nilnil // nil is no TLS
+		},
+	}
+	open := &server{}
+	for _, opener := range nodeOpeners() {
+		d, err := opener(ctx, h)
+		if d != nil {
+			open.doors = append(open.doors, d)
+		}
+		if err != nil {
+			l.Log.Warn("this node forwards the clients of a door to the leader", "err", err)
+		}
+	}
+	open.ready.Store(true)
+	return gateway.Doors{
+		Shut: func() error { return errors.Join(open.shutDoors(stream.ShutdownGrace, doorGrace)...) },
+		States: func() (list []api.Door) {
+			for _, d := range doorsWith[health.DoorReporter](open) {
+				list = append(list, d.State())
+			}
+			return list
+		},
+	}
+}
+
+// webDoor is an HTTP server that has nothing to announce.
+type webDoor struct{ *httpdoor.Server }
+
+func (webDoor) Announce(*banner.Printer) {}
+
+// newLeases begins to keep track of the nodes that serve clients. The stack's loops must be running.
+func (s *server) newLeases() {
+	if s.term == nil {
+		return
+	}
+	st := s.store
+	s.leases = gateway.NewLeases(gateway.LeaderOptions{
+		Config: func() *config.Config { return s.cfg }, Settings: st.Meta, Users: st.Users, Tokens: st.Tokens, Volumes: st.Volumes.Entries,
+		Members: s.stack.nodes.Table.Members, Confirm: s.term.Engine.Confirm, Started: st.Sessions.Load().NodeStarted,
+		Locked: s.dav.Locked, Audit: s.audit, Clock: st.Clock,
+	})
+	st.Access.AfterRevoke(s.leases.Revoked)
+	st.Metrics.Register(telemetry.Samples(s.leases.Samples))
+	s.stack.nodes.Serving.Set(s.leases.Serving)
+}
+
+// openCatalog lets nodes ask for their leases.
+func openCatalog(_ context.Context, s *server) (door, error) {
+	if s.leases == nil {
+		return nil, nil //nolint:nilnil // as opener has it
+	}
+	return webDoor{s.leases.Serve(s.gates.Add(gateway.Gate, forward.NewForwardedGate(&net.TCPAddr{})), s.log)}, nil
+}
