@@ -46,7 +46,7 @@
 // A node has five goroutines; Close waits for them.
 //
 //	loop     drives Raft and writes the log. Others ask it by way of inbox.
-//	guard    ends the Leader's term when the loop hangs in a call of the disk
+//	guard    ends the Leader's term when the loop hangs, and measures stalls
 //	replica  applies what is committed, begins and ends Leaders, replaces tables
 //	keeper   makes checkpoints and keeps the log short
 //	copier   copies a checkpoint from another node
@@ -56,4 +56,5 @@
 //	leaderStore.mu     a Leader uses the tables
 //	  replica.swap     which tables there are
 //	    raftLog.mu, keeper.mu, inbox.mu, replica.mu, progress.mu, signal.mu: innermost
+//	      timeouts.mu: also under replica.mu
 package raft

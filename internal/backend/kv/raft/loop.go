@@ -47,13 +47,20 @@ type loop struct {
 	ticks   int                   // since this node last looked after its followers
 	leaving int                   // heartbeats since it wants to lead no more
 	barred  bool                  // Options.MayLead says no
+	onDisk  atomic.Bool           // the loop is in a call of the disk
+
+	timeouts *timeouts
+	advice   advice // for the other nodes
+	beats    int    // heartbeats since Raft's last tick
+	strained bool   // the election timeout is stretched
+	handing  bool   // this node has asked another to take over its term
 
 	pause     time.Duration // before the next attempt to go on after a failure
 	recovered time.Time     // when the last one succeeded
 }
 
 func newLoop(n *Node) (*loop, error) {
-	l := &loop{n: n, log: n.log}
+	l := &loop{n: n, log: n.log, timeouts: newTimeouts(&n.o)}
 	if err := l.restart(); err != nil {
 		return nil, err
 	}
@@ -95,6 +102,18 @@ var _ etcd.Storage = storage{}
 // Snapshot implements raft.Storage.
 func (s storage) Snapshot() (*pb.Snapshot, error) { return s.l.n.keeper.snapshot(s.l.state.confAt) }
 
+// Entries implements raft.Storage.
+func (s storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
+	defer s.l.disk()()
+	return s.raftLog.Entries(lo, hi, maxSize)
+}
+
+// save is raftLog.save, under the eyes of the guard.
+func (l *loop) save(s state, entries []*pb.Entry) error {
+	defer l.disk()()
+	return l.log.save(s, entries)
+}
+
 // run is the goroutine.
 func (l *loop) run(ctx context.Context) {
 	tick := l.n.o.Clock.After(l.n.o.Heartbeat)
@@ -117,6 +136,7 @@ func (l *loop) run(ctx context.Context) {
 // rejoin begins anew after the log could not be written, or Raft found out that it is
 // wrong. The node is silent meanwhile: others go on without it. False: ctx has ended.
 func (l *loop) rejoin(ctx context.Context, cause error) bool {
+	defer l.disk()()
 	l.end(cause)
 	l.publish(cause)
 	l.n.o.Log.Error("metadata: this node is out of the Raft group until its log is repaired", "dir", l.n.o.Dir, "err", cause)
@@ -157,7 +177,7 @@ func (l *loop) turn(tick bool) (err error) {
 		l.receive(m)
 	}
 	if tick {
-		l.raw.Tick()
+		l.tick()
 		l.lookAfter()
 	}
 	for _, f := range w.calls {
@@ -172,13 +192,38 @@ func (l *loop) turn(tick bool) (err error) {
 			if err := l.ready(); err != nil {
 				return err
 			}
+			l.turns.Add(1)
 		}
 	}
 	l.publish(nil)
 	return nil
 }
 
+// tick is called with each heartbeat. The library's election timeout is a fixed number of its ticks, so it gets fewer
+// of them while the timeout is stretched.
+func (l *loop) tick() {
+	s := l.raw.BasicStatus()
+	var strain Strain
+	strain, l.advice = l.timeouts.strain(NodeID(s.Lead))
+	switch was := l.strained; {
+	case strain.Timeout > 0 && !was:
+		l.n.o.Log.Warn("metadata: this voter is under strain", "why", strain.String())
+	case strain.Timeout == 0 && was:
+		l.n.o.Log.Info("metadata: the election timeout is as usual again")
+	}
+	l.strained = strain.Timeout > 0
+	if l.beats++; l.beats >= strain.stretch {
+		l.beats = 0
+		l.raw.Tick()
+	} else if s.RaftState == etcd.StateLeader {
+		// Heartbeats keep their rate. The library takes this order only from a sender within the node.
+		_ = l.raw.Step(&pb.Message{Type: pb.MsgBeat.Enum(), From: new(uint64(etcd.LocalAppendThread))})
+	}
+}
+
 func (l *loop) receive(m *pb.Message) {
+	l.timeouts.heard(NodeID(m.GetFrom()), advice(m.GetVote()))
+	m.Vote = nil
 	if m.GetType() == pb.MsgSnap {
 		l.n.copier.offer(m)
 		return
@@ -188,8 +233,18 @@ func (l *loop) receive(m *pb.Message) {
 
 // watch ends the term when this node leads no more, before anything of a later term counts.
 func (l *loop) watch() {
-	if s := l.raw.BasicStatus(); l.term != nil && (s.RaftState != etcd.StateLeader || s.GetTerm() != l.term.number) {
+	s := l.raw.BasicStatus()
+	switch {
+	case l.term == nil || s.RaftState == etcd.StateLeader && s.GetTerm() == l.term.number:
+	case l.handing || l.term.failure() != nil:
 		l.end(fsapi.Errorf(fsapi.Fenced, "kv: term %d has begun, node %d led in term %d", s.GetTerm(), l.n.o.ID, l.term.number))
+	default:
+		why := "it lost contact with a majority of the voters"
+		if stall := l.timeouts.deposed(); stall > 0 {
+			why = fmt.Sprintf("the server did not run for %v: the processor is overloaded, or the machine was paused", stall.Round(10*time.Millisecond))
+		}
+		l.n.o.Log.Warn("metadata: this node has lost the leadership", "term", l.term.number, "why", why)
+		l.end(fsapi.Errorf(fsapi.Fenced, "kv: node %d lost term %d: %s", l.n.o.ID, l.term.number, why))
 	}
 }
 
@@ -261,7 +316,7 @@ func (l *loop) ready() error {
 	}
 	// 2. What is said after this must hold after a crash.
 	if rd.MustSync || !etcd.IsEmptySnap(rd.Snapshot) {
-		if err := l.log.save(l.state, rd.Entries); err != nil {
+		if err := l.save(l.state, rd.Entries); err != nil {
 			return err
 		}
 	}
@@ -294,6 +349,9 @@ func (l *loop) send(messages []*pb.Message, now func(m *pb.Message) bool) (later
 		if l.barred && (m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote) {
 			continue
 		}
+		if l.advice != 0 {
+			m.Vote = new(uint64(l.advice))
+		}
 		if out, err := encodeMessage(m); err == nil { // always: it was made here
 			l.n.o.Transport.Send(out)
 		}
@@ -304,6 +362,7 @@ func (l *loop) send(messages []*pb.Message, now func(m *pb.Message) bool) (later
 // accept makes the tables of a snapshot, which were copied before, those that count. They
 // do when the state is written.
 func (l *loop) accept(s *pb.Snapshot) error {
+	defer l.disk()()
 	o, err := decodeOffer(s.GetData())
 	if err == nil {
 		err = l.n.copier.accept(o.id)
@@ -363,7 +422,7 @@ func (l *loop) configure(e *pb.Entry) error {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: entry %d changes the members in an unknown way: %v", e.GetIndex(), err)
 	}
 	l.state.conf, l.state.confAt = l.raw.ApplyConfChange(c), e.GetIndex()
-	return l.log.save(l.state, nil) // for those who Examine a node that does not run
+	return l.save(l.state, nil) // for those who Examine a node that does not run
 }
 
 // begin takes note of the entry with which a leader begins its term.
@@ -373,7 +432,7 @@ func (l *loop) begin(e *pb.Entry) {
 		return
 	}
 	t := newTerm(s.GetTerm(), e.GetIndex())
-	l.term = t
+	l.term, l.handing = t, false
 	l.n.replica.want(func(r *replica) { r.term = t })
 }
 
@@ -410,6 +469,7 @@ func (l *loop) compact(index uint64) error {
 	if index <= l.state.first.index {
 		return nil
 	}
+	defer l.disk()()
 	term, err := l.log.Term(index)
 	if err != nil {
 		return err
@@ -494,30 +554,3 @@ func (logger) Fatal(v ...any)                { panic(invariant(fmt.Sprint(v...))
 func (logger) Fatalf(f string, v ...any)     { panic(invariant(fmt.Sprintf(f, v...))) }
 func (logger) Panic(v ...any)                { panic(invariant(fmt.Sprint(v...))) }
 func (logger) Panicf(f string, v ...any)     { panic(invariant(fmt.Sprintf(f, v...))) }
-
-// guard is a goroutine that touches no disk. While the loop hangs in a call of one, the node
-// says nothing, and others choose another leader, of whom the loop cannot hear. So guard ends
-// the term of the leader here. It counts how often it wakes, and not the time, which also goes
-// by while the whole process is frozen.
-func (l *loop) guard(ctx context.Context) {
-	turns, still := uint64(0), 0
-	for clock.Sleep(ctx, l.n.o.Clock, l.n.o.Heartbeat) == nil {
-		if now := l.turns.Load(); now != turns {
-			turns, still = now, 0
-			l.hangs.Store(nil)
-			continue
-		}
-		if still++; still < l.n.o.Election {
-			continue
-		}
-		err := fsapi.Errorf(fsapi.TimedOut, "kv: the disk of %s does not answer", l.n.o.Dir)
-		if l.hangs.Load() == nil {
-			l.hangs.Store(&err)
-		}
-		l.n.replica.want(func(r *replica) {
-			if r.term != nil {
-				r.term.end(err)
-			}
-		})
-	}
-}

@@ -44,6 +44,8 @@ type Status struct {
 	// Failure is why the node takes no part, or why its tables do not follow the log;
 	// nil: all is well.
 	Failure error
+	// Strain is why timeouts are longer than usual.
+	Strain Strain
 
 	confAt uint64
 }
@@ -55,6 +57,7 @@ func (n *Node) Status() Status {
 	s.Commit = n.replica.commit
 	n.replica.mu.Unlock()
 	s.Applied, s.LogBytes = n.replica.applied.Load(), n.log.size()
+	s.Strain, _ = n.loop.timeouts.strain(s.Leader)
 	for _, p := range []*error{n.loop.hangs.Load(), n.replica.failure.Load()} {
 		if p != nil && s.Failure == nil {
 			s.Failure = *p
@@ -153,6 +156,14 @@ func (l *loop) follows(id NodeID) (ok bool) {
 	return ok
 }
 
+// AwaitInSync returns when a follower of this leader has the log, but for what is on its way:
+// fsapi.Interrupted when ctx ends before.
+func (n *Node) AwaitInSync(ctx context.Context, id NodeID) error {
+	return n.await(ctx, "for a follower to catch up", func() (bool, error) {
+		return ask(ctx, n, func() (bool, error) { return n.loop.follows(id), nil })
+	})
+}
+
 // Transfer gives the lead to a voter and returns when that has it. 0 is the one that has
 // most of the log. What the leader shows and a majority does not have may be taken back: Sync
 // before, and write nothing meanwhile.
@@ -177,6 +188,7 @@ func (l *loop) transfer(to *NodeID) (done bool, err error) {
 	case *to != 0 && !slices.Contains(l.state.conf.GetVoters(), uint64(*to)):
 		return false, fsapi.Errorf(fsapi.Invalid, "kv: node %d is not a voter", *to)
 	case *to != 0 && leads && s.LeadTransferee != uint64(*to):
+		l.handing = true
 		l.raw.TransferLeader(uint64(*to))
 	}
 	return false, nil

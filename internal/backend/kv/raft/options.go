@@ -40,7 +40,7 @@ type Options struct {
 	Heartbeat time.Duration
 	// Election is how many heartbeats a follower misses, at least, before it stands for
 	// election, and a leader before it gives up. A disk that takes longer for one write
-	// costs the lead.
+	// costs the lead. Under Strain, it is up to eight times as many.
 	Election int
 	// MayLead is asked with each heartbeat. While it says no, the node does not stand for
 	// election, and gives up a term that it leads: its clock differs from those of the
