@@ -24,8 +24,9 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		GatherBytes: int64(n.Config.Tiering.Gather), GatherTime: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
 		ScrubEvery: orNever(n.Config.Scrub.Shallow), DeepEvery: orNever(n.Config.Scrub.Deep), OrphanEvery: orNever(n.Config.Jobs.Orphans),
 		RepairAfter: orNever(n.Config.Repair.After), Jobs: n.Config.Jobs.Running, Rate: orNever(int64(n.Config.Jobs.Rate)),
-		Copiers: 2 * segmentBuffers(&n.Config),
-		Clock:   n.Clock, Log: n.Log,
+		RebalanceAfter: n.Config.Jobs.Rebalance,
+		Copiers:        2 * segmentBuffers(&n.Config),
+		Clock:          n.Clock, Log: n.Log,
 	})
 }
 

@@ -81,7 +81,7 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 		out.Note, _ = a.adminStateNote(ctx, now)
 	}
 	if d == member.InService && m.AdminState == member.Draining {
-		out.Note = "'strake job start rebalance' moves old data there, too"
+		out.Note = a.upkeep.RebalanceNote(drives.KindNode)
 	}
 	return out, nil
 }

@@ -368,6 +368,8 @@ type Jobs struct {
 	Running int           `toml:"running" doc:"Jobs that run at a time. Copying endangered data does not count."`
 	Rate    Size          `toml:"rate" doc:"Bytes per second that all jobs read together. Repairs of lost drives are not bounded. 0: no limit. 'strake job rate' changes it until the next start."`
 	Orphans time.Duration `toml:"orphans" doc:"Time between searches for orphan files on drives. 0: never."`
+
+	Rebalance time.Duration `toml:"rebalance" doc:"How long after a drive or node was added Strake begins to move its share of the old data there. 0: only with 'strake job start rebalance'."`
 }
 
 // Backup is [backup].
@@ -423,7 +425,7 @@ func Default() Config {
 		GC:        GC{Delay: 10 * time.Minute, Ratio: 0.5, Interval: time.Minute},
 		Scrub:     Scrub{Shallow: 24 * time.Hour, Deep: 30 * 24 * time.Hour},
 		Repair:    Repair{After: time.Hour},
-		Jobs:      Jobs{Running: 2, Rate: 64 << 20, Orphans: 24 * time.Hour},
+		Jobs:      Jobs{Running: 2, Rate: 64 << 20, Orphans: 24 * time.Hour, Rebalance: time.Minute},
 		Backup:    Backup{Group: 4 << 20, Age: 10 * time.Second, Checkpoint: 256 << 20, Keep: 7 * 24 * time.Hour, KeepBytes: 4 << 30},
 		Log:       Log{Level: "info", Format: "text"},
 	}

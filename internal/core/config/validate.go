@@ -482,6 +482,7 @@ func (c *Config) times() error {
 		{"scrub.deep", c.Scrub.Deep, 0, 10 * 365 * 24 * time.Hour},
 		{"repair.after", c.Repair.After, 0, 365 * 24 * time.Hour},
 		{"jobs.orphans", c.Jobs.Orphans, 0, 10 * 365 * 24 * time.Hour},
+		{"jobs.rebalance", c.Jobs.Rebalance, 0, 365 * 24 * time.Hour},
 		{"gc.delay", c.GC.Delay, 0, 90 * 24 * time.Hour},
 		{"gc.interval", c.GC.Interval, time.Second, 24 * time.Hour},
 		{"tiering.min_age", c.Tiering.MinAge, time.Second, 90 * 24 * time.Hour},

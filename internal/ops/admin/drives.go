@@ -46,7 +46,7 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 	if err == nil && d.Error == "" && d.Avail == 0 {
 		d.Note = problem.Lines(d.Note, "nothing can be stored there: "+fullReason(&d))
 	} else if err == nil && d.Segments == 0 && h.tierInUse(ctx, d.Tier) {
-		d.Note = problem.Lines(d.Note, "new data goes there, too; 'strake job start rebalance' also spreads the old data")
+		d.Note = problem.Lines(d.Note, "new data goes there, too; "+h.upkeep.RebalanceNote(d.Kind))
 	}
 	return d, err
 }

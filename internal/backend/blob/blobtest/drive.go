@@ -63,6 +63,12 @@ func (d *Drive) OnNode(name string) *Drive {
 	return d
 }
 
+// OfKind changes the kind that Info says. Not once the drive is in use.
+func (d *Drive) OfKind(kind string) *Drive {
+	d.info.Kind = kind
+	return d
+}
+
 // SetAvail sets the room left, in bytes.
 func (d *Drive) SetAvail(n int64) {
 	d.mu.Lock()

@@ -15,3 +15,11 @@ func (u *Upkeep) Scan(ctx context.Context) error {
 
 // Rekey is the step that starts jobs and drops keys.
 func (u *Upkeep) Rekey(ctx context.Context) error { return u.rekey(ctx) }
+
+// Attend is one look of the scheduler, from the stored timetable.
+func (u *Upkeep) Attend(ctx context.Context) error {
+	if err := u.loadTimetable(ctx); err != nil {
+		return err
+	}
+	return u.attend(ctx)
+}

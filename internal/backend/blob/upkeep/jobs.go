@@ -16,7 +16,7 @@ const (
 	JobRepair    = "repair"    // DRIVE: make anew all that a lost drive held
 	JobEvacuate  = "evacuate"  // DRIVE: move all that a drive holds elsewhere
 	JobReplace   = "replace"   // DRIVE BY: move all that a drive holds to the one that takes its place
-	JobRebalance = "rebalance" // [TIER]: move parts from full drives to empty ones
+	JobRebalance = "rebalance" // [TIER [auto]]: move parts from full drives to empty ones
 	JobSpread    = "spread"    // move parts apart that would be lost together
 	JobRelayout  = "relayout"  // VOLUME INODE: give data the copies its policy asks for now
 	JobScrub     = "scrub"     // shallow|deep [DRIVE]
@@ -35,7 +35,7 @@ func (u *Upkeep) kinds() []job.Kind {
 		{Name: JobRepair, Usage: "DRIVE", Check: checkDrive, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
 		{Name: JobEvacuate, Usage: "DRIVE", Check: checkDrive, Run: u.runEvacuate, Help: "Move the data of a draining drive to other drives."},
 		{Name: JobReplace, Usage: "DRIVE BY", Check: checkReplace, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
-		{Name: JobRebalance, After: repairs, Usage: "[TIER]", Check: checkTier, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest."},
+		{Name: JobRebalance, After: repairs, Usage: "[TIER [auto]]", Check: checkTier, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
 		{Name: JobSpread, After: repairs, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
 		{Name: JobRelayout, Usage: "VOLUME INODE", Check: checkTop, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
 		{Name: JobScrub, Usage: "shallow|deep [DRIVE]", Check: checkScrub, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not."},

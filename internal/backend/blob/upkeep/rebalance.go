@@ -18,7 +18,7 @@ import (
 const fillSpread = 0.02
 
 func checkTier(args []string) ([]string, error) {
-	if len(args) > 1 || len(args) == 1 && !policy.ValidTier(args[0]) {
+	if len(args) > 1 && !isAutomatic(args) || len(args) > 0 && !policy.ValidTier(args[0]) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give hot, warm or cold, or nothing for all tiers")
 	}
 	return args, nil
@@ -52,6 +52,10 @@ func (u *moves) runRebalance(ctx context.Context, t *job.Task) error {
 	}
 	_, after := cursorSegment(t.Cursor(), 0)
 	m := mover{moves: u, paced: true}
+	balance := u.balance
+	if isAutomatic(t.Args()) {
+		balance = u.gently(balance)
+	}
 	for p.left() > 0 {
 		page, err := u.page(ctx, after)
 		if err != nil || len(page) == 0 {
@@ -60,7 +64,7 @@ func (u *moves) runRebalance(ctx context.Context, t *job.Task) error {
 		var moved int64
 		var mu sync.Mutex
 		items, _, err := m.move(ctx, page, func(s *meta.SegmentUse) (bool, error) {
-			n, err := u.balance(ctx, p, &s.Segment)
+			n, err := balance(ctx, p, &s.Segment)
 			mu.Lock()
 			moved += n
 			mu.Unlock()
@@ -77,13 +81,13 @@ func (u *moves) runRebalance(ctx context.Context, t *job.Task) error {
 	return m.verdict(nil, "segments could not be moved")
 }
 
-// plan says what each drive has too much or too little, tier by tier.
-func (u *moves) plan(ctx context.Context, tiers []string) (*plan, error) {
+// plan says what each drive has too much or too little, tier by tier, for a job with these arguments.
+func (u *means) plan(ctx context.Context, args []string) (*plan, error) {
 	p := &plan{drives: make(map[fsapi.DriveID]*fill)}
 	byTier := make(map[string][]measured)
 	for _, d := range u.o.Drives.All() {
 		i := d.Info()
-		if u.o.Drives.State(i.ID) != drive.Online || len(tiers) > 0 && !slices.Contains(tiers, i.Tier) {
+		if u.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
 			continue
 		}
 		c, err := d.Capacity(ctx)

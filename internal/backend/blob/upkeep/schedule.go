@@ -30,6 +30,8 @@ type timetable struct {
 	Form int              `json:"form"` // 1
 	Last map[string]int64 `json:"last"` // by name of the entry
 	Away map[string]int64 `json:"away"` // by id of the drive
+	// Tiers is what the automatic rebalance knows, by tier. Earlier releases drop it.
+	Tiers map[string]tierDrives `json:"tiers,omitzero"`
 }
 
 const (
@@ -185,7 +187,7 @@ func (u *scheduler) saveTimetable(ctx context.Context) error {
 
 // attend looks once at the news and at what is due.
 func (u *scheduler) attend(ctx context.Context) error {
-	return errors.Join(u.heed(ctx), u.mind(ctx), u.startDue(ctx))
+	return errors.Join(u.heed(ctx), u.mind(ctx), u.startDue(ctx), u.rebalanceDue(ctx))
 }
 
 // startDue starts the entries of the schedule that are due. One that never was
@@ -241,6 +243,11 @@ func (u *scheduler) heedDrive(ctx context.Context, id fsapi.DriveID, st drive.St
 	delete(w.tried, id)
 	delete(w.empty, id)
 	_, away := w.table.Away[id.String()]
+	if st == drive.Online {
+		if err := u.driveReturned(ctx, id, away); err != nil {
+			return err
+		}
+	}
 	if st == drive.Offline != away {
 		delete(w.table.Away, id.String())
 		if st == drive.Offline {

@@ -166,6 +166,9 @@ type Options struct {
 	Rate        int64         // bytes per second that jobs read; 64 MiB; negative: no limit
 	Jobs        int           // that run at a time, urgent ones aside; 2
 
+	// RebalanceAfter is how long after a drive was added it begins to get its share of old data; 0: never.
+	RebalanceAfter time.Duration
+
 	Tiering Tiering
 
 	// Rand jitters retries: a number below n. Nil is the runtime's source. It may

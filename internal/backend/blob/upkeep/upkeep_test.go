@@ -240,7 +240,7 @@ func (r *rig) open() {
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, Settle: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, Settle: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}
