@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -24,9 +25,11 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	nodes "github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/daemon"
+	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // attachedLine begins what a mount in the background says when it is there.
@@ -95,6 +98,9 @@ type leaderDialer struct {
 	stale        chan struct{} // of one: follow is to ask at once
 	// refused says that the credential was refused since the mount last connected. Asking on would count as guessing.
 	refused atomic.Bool
+	store   client.StorePin
+	// authority is api.Cluster.Authority; nil: the server is in no cluster, or has not said.
+	authority atomic.Pointer[string]
 
 	mu  sync.Mutex
 	all []*client.Client // guarded by mu; not changed in place
@@ -110,6 +116,7 @@ func (h *leaderDialer) add(list ...string) {
 			continue
 		}
 		c := client.Dial(one, h.g.Token, "")
+		c.Pin(&h.store)
 		if h.g.CA != "" {
 			c.Trust(h.g.CA)
 		}
@@ -144,6 +151,9 @@ func (h *leaderDialer) learn(ctx context.Context, timeout time.Duration) (answer
 		go func() {
 			v, err := client.Call[api.Cluster](ctx, c, "GET", path, nil)
 			a := answer{err: err}
+			if v.Authority != "" {
+				h.authority.Store(&v.Authority)
+			}
 			for i := range v.Nodes {
 				// A token that was given for HTTPS must not go to a node without it.
 				if at := v.Nodes[i].HTTP; strings.HasPrefix(at, "https://") || at != "" && !strings.HasPrefix(h.g.Server, "https://") {
@@ -199,6 +209,34 @@ func (h *leaderDialer) follow(ctx context.Context) {
 			next, timeout = time.After(learnAgain), leaderTimeout
 		} else {
 			timeout = min(2*timeout, learnAgain)
+			h.search(ctx)
+		}
+	}
+}
+
+// search looks in the local network for nodes at new addresses, and adds them with the schemes and ports of the known
+// ones.
+func (h *leaderDialer) search(ctx context.Context) {
+	h.mu.Lock()
+	known := slices.Collect(maps.Keys(h.of))
+	h.mu.Unlock()
+	var doors []*url.URL
+	for _, at := range known {
+		base, _ := client.Base(at) // "" is no door
+		if u, err := url.Parse(base); err == nil && discovery.Beyond(u.Host) {
+			doors = append(doors, u)
+		}
+	}
+	authority := h.authority.Load()
+	if authority == nil || len(doors) == 0 || h.refused.Load() {
+		return
+	}
+	hosts, _ := nodes.Hosts(ctx, *authority) // without multicast, the known addresses remain
+	for _, host := range hosts {
+		for _, u := range doors {
+			if u.Scheme == "https" || !strings.HasPrefix(h.g.Server, "https://") {
+				h.add(u.Scheme + "://" + net.JoinHostPort(host, u.Port()))
+			}
 		}
 	}
 }
@@ -264,7 +302,12 @@ func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.
 			return nil, err
 		}
 	}
-	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "find the leader of the cluster")
+	// One server that is not Strake's, or too old, must not end the wait for the others.
+	kind := fsapi.KindOf(errs[0])
+	if slices.ContainsFunc(errs, func(err error) bool { return fsapi.KindOf(err) != kind }) {
+		kind = fsapi.NoDevice
+	}
+	return nil, fsapi.Errorf(kind, "find the leader of the cluster: %v", errors.Join(errs...))
 }
 
 // background starts this program again, to serve the mount, and waits until it is there.

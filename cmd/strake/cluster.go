@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +27,7 @@ type clusterCmd struct {
 	Cordon   clusterCordonCmd   `cmd:"" help:"On the leader: stop placing new data on a node."`
 	Drain    clusterDrainCmd    `cmd:"" help:"On the leader: move all data off a node before maintenance or removal, and report when it can be switched off."`
 	Uncordon clusterUncordonCmd `cmd:"" help:"On the leader: use a node again after cordon or drain."`
+	Find     clusterFindCmd     `cmd:"" help:"On any node, after addresses have changed: tell the nodes where they run now, if they do not find each other. Exits with 1 if no node answers at an address."`
 	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost for good: show its state, or continue with it alone."`
 	Group    clusterGroupCmd    `cmd:"" help:"On the leader: manage metadata groups, which are sets of volumes with a leader of their own."`
 	Leave    clusterLeaveCmd    `cmd:"" help:"On a node: move the data on its drives to other nodes, then leave the cluster."`
@@ -75,7 +78,34 @@ func (c *clusterJoinCmd) invite(in io.Reader) (string, error) {
 type clusterStatusCmd struct{}
 
 func (c *clusterStatusCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/cluster", nil, func(w io.Writer, v api.Cluster) { printCluster(w, &v) })
+	v, err := client.Call[api.Cluster](g.ctx, g.client(), "GET", "/v1/cluster", nil)
+	if err == nil {
+		err = g.out.value(v, func(w io.Writer) { printCluster(w, &v) })
+	}
+	if err == nil && v.Outage != nil {
+		return fsapi.Errorf(fsapi.NoDevice, "%s\n%s", v.Outage.Text, v.Outage.Todo)
+	}
+	return err
+}
+
+type clusterFindCmd struct {
+	Addresses []string `arg:"" name:"address" help:"HOST or HOST:PORT of each node. By naming a voter's new address, you confirm that it no longer runs at its old one."`
+}
+
+func (c *clusterFindCmd) Run(g *globals) error {
+	v, err := client.Call[api.ClusterFound](g.ctx, g.client(), "POST", "/v1/cluster/find", api.ClusterFind{Addresses: c.Addresses})
+	if err != nil {
+		return err
+	}
+	err = g.out.value(v, func(w io.Writer) {
+		for _, n := range v.Nodes {
+			inert.Fprintf(w, "%s: %s\n", n.Address, cmp.Or(n.Error, "node "+n.Name))
+		}
+	})
+	if err == nil && slices.ContainsFunc(v.Nodes, func(n api.FoundNode) bool { return n.Error != "" }) {
+		return fsapi.Errorf(fsapi.NoDevice, "not every address has a node: 'strake cluster status' shows whether the others are enough")
+	}
+	return err
 }
 
 func printCluster(w io.Writer, v *api.Cluster) {
@@ -97,16 +127,23 @@ func printCluster(w io.Writer, v *api.Cluster) {
 		if n.Since != nil {
 			since = when(*n.Since)
 		}
-		t = append(t, []any{n.Name, role, state, since, n.Drives, n.Address, strings.Trim(n.Site+"/"+n.Rack, "/"), n.Version})
+		var drives any = n.Drives
+		if v.Outage != nil { // only the leader knows
+			drives = ""
+		}
+		t = append(t, []any{n.Name, role, state, since, drives, n.Address, strings.Trim(n.Site+"/"+n.Rack, "/"), n.Version})
 	}
 	rows(w, []any{"NODE", "ROLE", "STATE", "SINCE", "DRIVES", "ADDRESS", "PLACE", "VERSION"}, t)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Error != "" && !n.Idle {
+		if n.Error != "" && !n.Idle && (v.Outage == nil || !strings.Contains(v.Outage.Text, n.Error)) {
 			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Error)
 		}
 		if n.ClockAhead.Abs() >= time.Minute {
 			fmt.Fprintf(w, "%s: its clock is off by %v\n", n.Name, n.ClockAhead.Abs())
+		}
+		if n.Strain != "" {
+			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Strain)
 		}
 		if n.Note != "" {
 			fmt.Fprintf(w, "%s: %s\n", n.Name, n.Note)

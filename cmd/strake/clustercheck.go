@@ -39,6 +39,9 @@ func printClusterCheck(w io.Writer, v *api.ClusterCheck) {
 		}
 		inert.Fprintf(w, "\n%s: %s\n  %s\n", mark, f.Text, f.Todo)
 	}
+	if len(v.Losses) == 0 { // only the leader knows them
+		return
+	}
 	var t [][]any
 	for i := range v.Losses {
 		l := &v.Losses[i]

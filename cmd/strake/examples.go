@@ -55,6 +55,7 @@ var examples = map[string][]string{
 	"cluster voters":          {"nas1 nas2 nas3"},
 	"cluster recover":         {"", "--alone"},
 	"cluster move":            {"nas2"},
+	"cluster find":            {"192.168.1.11 192.168.1.12 192.168.1.13"},
 	"cluster leave":           {""},
 	"cluster remove":          {"nas2"},
 	"cluster check":           {"", "--json"},

@@ -50,6 +50,7 @@ func (g *globals) dial() *client.Client {
 		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER"))
 	}
 	c := client.Dial(at, g.Token, g.Data)
+	c.Patient()
 	if g.CA != "" && at != "" {
 		c.Trust(g.CA)
 	}

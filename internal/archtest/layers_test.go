@@ -163,13 +163,14 @@ var layers = []layer{
 	{pkg: "cluster/replica", imports: "vfs vfs/local backend/meta backend/blob backend/kv"},
 	{pkg: "cluster/peer", imports: "cluster/member", below: true},
 	{pkg: "cluster/forward", imports: "cluster/member cluster/voter", below: true},
-	{pkg: "cluster/leader", imports: "cluster/member cluster/voter cluster/peer cluster/forward", below: true},
+	{pkg: "cluster/locate", imports: "cluster/member cluster/peer cluster/forward transport/discovery transport/rpc core/config core/osfs"},
+	{pkg: "cluster/leader", imports: "cluster/locate cluster/member cluster/voter cluster/peer cluster/forward", below: true},
 	{pkg: "cluster/gateway", imports: "cluster/member cluster/forward", below: true},
 	{pkg: "cluster/site", imports: "cluster/replica", below: true},
 	{pkg: "cluster/group", imports: "cluster/member cluster/peer cluster/leader", below: true},
 	{pkg: "cluster/route", imports: "cluster/forward cluster/group", below: true},
 	{pkg: "cluster/move", imports: "cluster/member cluster/replica cluster/leader cluster/site cluster/route", below: true},
-	{pkg: "cluster/agent", imports: "cluster/member cluster/voter cluster/peer cluster/forward cluster/leader cluster/group", below: true},
+	{pkg: "cluster/agent", imports: "cluster/locate cluster/member cluster/voter cluster/peer cluster/forward cluster/leader cluster/group", below: true},
 	{pkg: "cluster/member", imports: "auth/authority transport/rpc transport/stream core/config core/osfs"},
 	{pkg: "cluster/member/membertest", support: true},
 	{pkg: "cluster/voter", imports: "cluster/member backend/kv/raft transport/rpc core/osfs"},
@@ -182,7 +183,7 @@ var layers = []layer{
 	{pkg: "ops/history", imports: "core/osfs"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon store/datadir store/recovery cluster/agent cluster/forward client client/* client/plugin/* core/config transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

@@ -42,6 +42,9 @@ type Client struct {
 	where string        // for messages
 	err   error         // why nothing can be asked; nil: it can
 	nodes several       // that one of answers; nil: there is one server
+
+	patient bool      // see Patient
+	pin     *StorePin // nil: any store will do
 }
 
 // socketHost is the host of requests that go to a socket in a data directory.
@@ -164,6 +167,9 @@ func (c *Client) unreachable(err error) error {
 		return c.refused()
 	}
 	var unknown x509.UnknownAuthorityError
+	if errors.As(err, &unknown) && c.pin.isSet() {
+		return fsapi.Errorf(fsapi.NoDevice, "the server at %s has a certificate of another authority than when the volume was mounted: it may have been installed again", c.where)
+	}
 	if errors.As(err, &unknown) {
 		return fsapi.Errorf(fsapi.Unauthorized, "the certificate of the server at %s is not signed by a trusted authority: give the authority's certificate with --ca (%w)", c.where, err)
 	}
@@ -178,12 +184,17 @@ func (c *Client) unreachable(err error) error {
 	case strings.Contains(err.Error(), "malformed HTTP"): // which net/http makes a text
 		return c.noHTTP(err)
 	case c.base != "http://"+socketHost && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)):
-		return fsapi.Errorf(fsapi.IO, "%s closed the connection without an answer: either it stopped just now, or it is not Strake's REST interface, which has port %s by default", c.where, defaultPort)
+		return fsapi.Errorf(fsapi.IO, "%s %w: either it stopped just now, or it is not Strake's REST interface, which has port %s by default", c.where, ErrNoAnswer, defaultPort)
+	case isCut(err):
+		return fsapi.Errorf(fsapi.IO, "the server at %s %w, as when it stops or the leader changes: %s", c.where, ErrNoAnswer, UnknownOutcome)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "ask the server at "+c.where)
 }
 
 func (c *Client) responseError(resp *http.Response) error {
+	if err := c.stranger(resp.Header); err != nil {
+		return err
+	}
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	var e api.Error
 	// Else it is of credentials that the server itself lacks, such as a bucket's.
@@ -209,6 +220,15 @@ func (c *Client) responseError(resp *http.Response) error {
 // Call sends req as the endpoint wants it (query for GET and DELETE, else JSON)
 // and decodes the answer.
 func Call[Resp any](ctx context.Context, c *Client, method, path string, req any) (Resp, error) {
+	for attempts := 1; ; attempts++ {
+		out, err := callOnce[Resp](ctx, c, method, path, req)
+		if err == nil || !c.repeats(ctx, method, path, err, attempts) {
+			return out, err
+		}
+	}
+}
+
+func callOnce[Resp any](ctx context.Context, c *Client, method, path string, req any) (Resp, error) {
 	var out Resp
 	resp, err := c.send(ctx, method, path, req)
 	if err != nil {
@@ -216,6 +236,9 @@ func Call[Resp any](ctx context.Context, c *Client, method, path string, req any
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(resp.Body).Decode(&out); err != nil {
+		if isREST(resp.Header) && isCut(err) {
+			return out, c.unreachable(err)
+		}
 		if !isREST(resp.Header) {
 			return out, c.otherServer(resp.Header, resp.Status)
 		}

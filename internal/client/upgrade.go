@@ -56,6 +56,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, path, protocol stri
 		return nil, c.unreachable(err)
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
+		c.pin.accepted(resp.Header)
 		return &upgraded{conn, in, resp.Header.Get("Via") != ""}, nil
 	}
 	defer func() { _ = conn.Close() }()

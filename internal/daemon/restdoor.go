@@ -50,7 +50,7 @@ func (d *restDoor) open() error {
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
-		Publish: s.leases.Publish,
+		Publish: s.leases.Publish, Store: s.store.Owner().Store.String(),
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
 	own, err := s.listenOwn()

@@ -44,6 +44,7 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 	}
 	servers := func(context.Context, api.Empty) (out api.Cluster, err error) {
 		all, err := cluster()
+		out.Authority = all.Authority
 		for i := range all.Nodes {
 			out.Nodes = append(out.Nodes, api.ClusterNode{HTTP: all.Nodes[i].HTTP})
 		}

@@ -70,7 +70,7 @@ func TestOnlyVoterDied(t *testing.T) {
 	nas2.run(rebuild[1])
 	nas2.serve(rebuild[2])
 	nas2.run(p.sh(died)+"strake cat /big | sha256sum", sum)
-	for _, heading := range []string{"A node is gone for good", "A node is gone for good", "A disk of a node died", "Most voters are gone for good", "Most voters are gone for good"} {
+	for _, heading := range []string{"Addresses have changed", "A node is gone for good", "A node is gone for good", "A disk of a node died", "Most voters are gone for good", "Most voters are gone for good"} {
 		p.skip(heading, "each needs a cluster of its own; test/cluster has them")
 	}
 }

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
@@ -30,6 +32,7 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/status", rest.RoleRead, "How the node is, with the health of the whole store as the leader says.", l.storeStatus),
 		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster, as the leader sees them.", l.storeNodes),
 		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "How the node is, with the health of the whole store as the leader says.", l.storeStatus),
+		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, l.search.finder.Find),
 		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Leave the cluster, when the drives are empty.", l.leave),
 		rest.Raw[api.Empty]("GET", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 		rest.Raw[api.Empty]("POST", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
@@ -88,7 +91,7 @@ func (l *Agent) heartbeatTime() time.Time {
 func (l *Agent) problems() []string {
 	out := []string{}
 	if l.replica != nil {
-		if text := l.replica.problem(); text != "" {
+		if text := l.replica.ownProblem(); text != "" {
 			out = append(out, text)
 		}
 	}
@@ -126,8 +129,8 @@ func (v *replica) leader() member.Number {
 // leaderName is the leader's name; "": there is none.
 func (v *replica) leaderName() string { return v.book.Member(v.leader()).Name }
 
-// problem is what keeps the cluster from having a leader; "": nothing.
-func (v *replica) problem() string {
+// failureText says why this voter cannot vote; "": it can.
+func (v *replica) failureText() string {
 	why, lost := v.failureState()
 	if lost {
 		return fmt.Sprintf("this node's metadata is damaged, and is copied again from the other voters as soon as they have a leader: %s", problem.OneLine(why))
@@ -135,15 +138,42 @@ func (v *replica) problem() string {
 	if why != nil {
 		return fmt.Sprintf("this voter cannot store the metadata now, and keeps trying: %s", problem.OneLine(why))
 	}
+	return ""
+}
+
+// strain says why this voter's timeouts are longer than usual.
+func (v *replica) strain() (s raft.Strain) {
+	if r := v.running(); r != nil {
+		return r.Status().Strain
+	}
+	return s
+}
+
+// ownProblem is what keeps this voter from voting or leading; "": nothing.
+func (v *replica) ownProblem() string {
+	if text := v.failureText(); text != "" {
+		return text
+	}
 	if off := v.clock.Skew(); off != 0 {
 		return leader.ClockProblem(off)
+	}
+	if s := v.strain(); s.Starved {
+		return "this voter is slow: " + s.String()
+	}
+	return ""
+}
+
+// problem is what keeps the cluster from having a leader; "": nothing.
+func (v *replica) problem() string {
+	if text := v.ownProblem(); text != "" {
+		return text
 	}
 	r := v.running()
 	if r == nil {
 		return ""
 	}
 	if s := r.Status(); s.Leader == 0 && len(s.Members.Voters) > 1 {
-		return fmt.Sprintf("the cluster has no leader: of its %d voters, %d must run and reach each other. Until then everything waits. If most are lost for good, see 'strake cluster recover'", len(s.Members.Voters), len(s.Members.Voters)/2+1)
+		return fmt.Sprintf("the cluster has no leader: of its %d voters, %d must run and reach each other. Until then everything waits. 'strake cluster status' says which are missing", len(s.Members.Voters), len(s.Members.Voters)/2+1)
 	}
 	return ""
 }

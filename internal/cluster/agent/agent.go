@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +21,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -48,6 +48,7 @@ type Agent struct {
 	direct  *directIO
 	errands *errands // set by run
 	proxy   *forward.Proxy
+	search  *addressSearch
 	parts   *groupParts    // in further groups of the cluster
 	server  *member.Server // set by run
 	socket  *rest.Server   // answers on the administration socket while this node does not lead; set by run
@@ -100,6 +101,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}
 	l.direct = newDirectIO(l)
+	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: &l.Config, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
@@ -147,6 +149,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}, {
 		Name: peer.DirectWriteService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return l.lender.Taking(), nil },
 	}}}
+	o.Services = append(o.Services, l.search.finder.Service())
 	o.Receive, o.ReceiveFrom = l.proxy.Receive, member.Anybody
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
@@ -164,6 +167,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	l.dirs.probeAll()
 	loops.Go(func() { l.dirs.run(background) })
 	loops.Go(func() { l.register(background) })
+	loops.Go(func() { l.search.finder.Run(background) })
 	loops.Go(func() { l.proxy.Run(background) })
 	l.parts.start()
 	l.server.Serve(at)
@@ -281,6 +285,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(&c.l.Config), c.l.replica.book.Incarnation()
 			about.Full = c.l.replica.disk.Full() != nil
+			strain := c.l.replica.strain()
+			about.Strain, about.Starved = strain.String(), strain.Starved
 			why, lost := c.l.replica.failureState()
 			if about.Lost = lost; why != nil {
 				about.Trouble = problem.OneLine(why)
@@ -325,6 +331,9 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	l.term.Store(g.Term)
 	l.direct.onHeartbeat(g)
 	l.proxy.Spread(g.Hosts)
+	if err := l.search.heartbeat(l.member.Number, g); err != nil {
+		l.Log.Warn("cannot record which network interface this node has", "err", err)
+	}
 	if err := l.member.Met(g.Leader); err != nil {
 		l.Log.Warn("cannot record the leader's address", "err", err)
 	}
@@ -333,43 +342,17 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	}
 }
 
-// A node that gets no heartbeats registers again, since its address may have changed.
-const (
-	heartbeatTimeout = 15 * time.Second
-	registerRetry    = time.Minute
-)
-
-// register sends this node's address to the leader, at the start and while no heartbeats arrive.
-func (l *Agent) register(ctx context.Context) {
-	for {
-		l.mu.Lock()
-		silent := l.Clock.Now().Sub(l.lastHeartbeat) > heartbeatTimeout
-		l.mu.Unlock()
-		pause := heartbeatTimeout
-		if silent {
-			err := l.sendRegistration(ctx)
-			if errors.Is(err, fsapi.Exist) { // asking again would win the address at the next restart of the real node
-				l.Log.Error("this machine is a clone of a running node, and takes no part in the cluster", "err", err)
-				return
-			}
-			if err != nil && ctx.Err() == nil && (l.replica == nil || l.Clock.Now().Sub(l.started) > heartbeatTimeout) { // else there is no leader yet
-				l.Log.Warn("no heartbeat from the leader, and this node cannot register with it; trying again", "err", err)
-				pause = registerRetry
-			}
-		}
-		if clock.Sleep(ctx, l.Clock, pause) != nil {
-			return
-		}
-	}
-}
-
 // leaderLink returns a link to the leader, which the caller closes.
 func (l *Agent) leaderLink() *member.Link {
 	return member.NewLink(member.LinkOptions{Identity: l.member.Identity, Service: peer.MemberService, To: func() ([]string, member.Number) {
-		if at, _ := l.leaderAddress(); len(at) > 0 {
-			return at, 0
+		at, _ := l.leaderAddress()
+		if len(at) == 0 {
+			at = l.member.LeaderAddresses()
 		}
-		return l.member.LeaderAddresses(), 0
+		if found := l.search.finder.Leader(); found != "" && !slices.Contains(at, found) {
+			at = append([]string{found}, at...)
+		}
+		return at, 0
 	}})
 }
 
@@ -386,7 +369,7 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.refused = nil; errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Exist) {
+	if l.refused = nil; errors.Is(err, fsapi.Unauthorized) {
 		l.refused = err
 	}
 	return err
@@ -412,7 +395,8 @@ func (l *Agent) leaderAddress() (at []string, id string) {
 		return nil, ""
 	}
 	if m := l.replica.book.Member(leader); m.Address != "" {
-		return []string{m.Address}, m.Address
+		address := l.search.finder.Address(&m)
+		return []string{address}, address
 	}
 	return nil, ""
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -26,26 +27,39 @@ func (l *Agent) askHealth(ctx context.Context, q peer.HealthRequest, timeout tim
 	return peer.Call[peer.Health](ctx, link, peer.OpHealth, q)
 }
 
-// storeNodes are all nodes as the leader sees them. Without a leader, this node knows only itself.
+// electionPatience is how long the commands about the cluster wait for a leader that is being elected, or is starting.
+const electionPatience = 20 * time.Second
+
+// storeNodes are all nodes as the leader sees them, or else as this node finds them.
 func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error) {
-	v, askErr := l.askHealth(ctx, peer.HealthRequest{Nodes: true}, healthTimeout)
-	if askErr == nil && v.Nodes != nil {
+	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Nodes: true}, healthTimeout, electionPatience)
+	if o == nil && err == nil && v.Nodes != nil {
 		v.Nodes.Self = l.member.Name()
 		return *v.Nodes, nil
 	}
-	own, err := l.show(ctx, api.Empty{})
-	for i := range own.Nodes {
-		if n := &own.Nodes[i]; n.Home && askErr != nil && !errors.Is(askErr, fsapi.NotSupported) {
-			n.State, n.Error = api.NodeAway, "it cannot be reached from this node, so the state of the other nodes is not known: "+problem.OneLine(askErr)
-		}
+	if o == nil && err != nil && !errors.Is(err, fsapi.NotSupported) {
+		o = &outage{err: err}
 	}
-	return own, err
+	own, err := l.show(ctx, api.Empty{})
+	if o == nil || err != nil {
+		return own, err
+	}
+	own.Outage = new(o.finding(l.member.Name()))
+	if all := o.nodes(); len(all) > 0 {
+		own.Nodes = all
+	} else {
+		lead := &own.Nodes[0]
+		lead.State, lead.Error = api.NodeAway, "it cannot be reached from this node, so the state of the other nodes is not known: "+problem.OneLine(o.err)
+	}
+	return own, nil
 }
 
 // storeCheck is the cluster check, as the leader makes it.
 func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, error) {
-	v, err := l.askHealth(ctx, peer.HealthRequest{Check: true}, 2*group.CheckTimeout)
+	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Check: true}, 2*group.CheckTimeout, electionPatience)
 	switch {
+	case o != nil:
+		return api.ClusterCheck{Health: api.HealthLost, Losses: []api.ClusterLoss{}, Findings: []api.ClusterFinding{o.finding(l.member.Name())}}, nil
 	case err != nil:
 		return api.ClusterCheck{}, fsapi.Wrap(fsapi.KindOf(err), err, "ask the leader to check the cluster")
 	case v.Check == nil:
@@ -55,33 +69,33 @@ func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, 
 }
 
 // storeStatus is the state of this node, with the health, problems and redundancy of the whole store. While the
-// conn cannot be asked, the health is that of a store which cannot be read.
+// leader cannot be asked, the health is that of a store which cannot be read.
 func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error) {
+	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{}, healthTimeout, healthTimeout)
 	out := l.status()
-	v, err := l.askHealth(ctx, peer.HealthRequest{}, healthTimeout)
 	switch {
-	case err == nil:
+	case o == nil && err == nil:
 		out.Health, out.Problems, out.Redundancy, out.Survival, out.Nodes = v.Health, v.Problems, v.Redundancy, v.Survival, v.Count
-		l.reportClone(&out)
 	case errors.Is(err, fsapi.NotSupported): // by an older leader, while the nodes are updated one after the other
 		out.Health = api.HealthAttention
 		out.Problems = append(out.Problems, "the leader does not say how the whole store is: "+err.Error())
 	default:
+		f := cmp.Or(o, &outage{err: err}).finding(l.member.Name())
 		out.Health = api.HealthLost
-		out.Problems = append([]string{"the leader of the cluster cannot be reached from node " + l.member.Name() + ", so that nobody here knows how the whole store is: " + problem.OneLine(err)}, out.Problems...)
+		out.Problems = append([]string{f.Text + ". " + f.Todo}, out.Problems...)
 	}
+	l.reportClone(&out)
 	return out, nil
 }
 
 // reportClone adds to the status of the whole store that this machine is a refused clone, if it is.
 // The leader's answer is about the real node.
 func (l *Agent) reportClone(st *api.Status) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !errors.Is(l.refused, fsapi.Exist) {
+	why := l.search.finder.Clone()
+	if why == nil {
 		return
 	}
-	st.Problems = append([]string{"this machine is a clone: " + l.refused.Error()}, st.Problems...)
+	st.Problems = append([]string{"this machine is a clone: " + why.Error()}, st.Problems...)
 	if st.Health == api.HealthOK {
 		st.Health = api.HealthAttention
 	}

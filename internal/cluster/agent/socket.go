@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -21,7 +23,7 @@ import (
 
 // ownPaths are those that a node answers by itself. All else the leader answers, as far as the node has the
 // keys: the administrator of such a node can read all files anyway.
-var ownPaths = []string{"/v1/status", peer.StoreStatusPath, "/v1/cluster/leave", "/metrics", "/healthz", "/readyz", "/debug/", "/v1/remote", "/v1/remote/"}
+var ownPaths = []string{"/v1/status", peer.StoreStatusPath, "GET /v1/cluster", "/v1/cluster/check", locate.FindPath, "/v1/cluster/leave", "/metrics", "/healthz", "/readyz", "/debug/", "/v1/remote", "/v1/remote/"}
 
 // openSocket serves the administration socket. While this node leads, the store's own door answers there.
 func (l *Agent) openSocket() error {
@@ -38,7 +40,13 @@ func (l *Agent) openSocket() error {
 // handler is what the socket answers.
 func (l *Agent) handler() http.Handler {
 	own := l.door().Handler(true)
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return l.proxy.DialSocket(ctx) }
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		c, err := l.proxy.DialSocket(ctx)
+		if err != nil {
+			return nil, unsentError{err}
+		}
+		return c, nil
+	}
 	mux := http.NewServeMux()
 	for _, path := range ownPaths {
 		mux.Handle(path, own)
@@ -49,6 +57,10 @@ func (l *Agent) handler() http.Handler {
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(l.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			if !errors.As(err, new(unsentError)) {
+				rest.Refuse(w, fsapi.Errorf(fsapi.Closed, "the leader changed before it answered: %s", client.UnknownOutcome))
+				return
+			}
 			if l.replica != nil {
 				if text := l.replica.problem(); text != "" {
 					err = errors.New(text)
@@ -68,3 +80,6 @@ func (l *Agent) handler() http.Handler {
 		}
 	})
 }
+
+// unsentError is the error of a request that no leader has got.
+type unsentError struct{ error }

@@ -91,6 +91,9 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record) {
 // poll asks a group for its state. It counts the volumes less often, because that can take long.
 func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 	c, err := call[api.Cluster](ctx, gs, r, "GET", "/v1/cluster", nil)
+	if err == nil && c.Outage != nil { // nothing is to be decided by the view of one node
+		c.Nodes, err = nil, fsapi.Errorf(fsapi.NoDevice, "%s", c.Outage.Text)
+	}
 	if st.nodes = c.Nodes; err != nil {
 		st.Err = err
 		return

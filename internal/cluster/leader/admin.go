@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -99,6 +100,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/cluster/invite", rest.RoleAdmin, "Make an invite, with which one machine can join; it is shown once.", a.invite),
 		rest.JSON("POST", "/v1/cluster/voters", rest.RoleAdmin, "Set the voters, which replicate the metadata: the store is available while a majority of them is reachable.", a.setVoters),
 		rest.JSON("POST", "/v1/cluster/move", rest.RoleAdmin, "Make another voter the leader.", a.transferLeadership),
+		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, a.find),
 		rest.JSON("POST", "/v1/cluster/cordon", rest.RoleAdmin, "Store nothing new on the drives of a node.", a.cordon),
 		rest.JSON("POST", "/v1/cluster/drain", rest.RoleAdmin, "Move the leadership and all data away from a node, as before it is serviced.", a.drain),
 		rest.JSON("POST", "/v1/cluster/uncordon", rest.RoleAdmin, "Use a node again after cordon or drain.", a.uncordon),

@@ -6,7 +6,6 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -28,8 +27,7 @@ func refuseClone(ctx context.Context, ns *Nodes, from member.Caller, started int
 	p.clone, p.cloneAt = from.Address, ns.n.Clock.Now()
 	p.mu.Unlock()
 	ns.n.Log.Warn("a clone of a node was refused", "node", m.Name, "address", m.Address, "clone", from.Address)
-	return fsapi.Errorf(fsapi.Exist, "node %s is running at %s, and this machine has a copy of its data directory. Stop this server. "+
-		"To add this machine as a new node, empty its data directory and run 'strake cluster join'. To replace %[1]s, stop that one and restart this one", m.Name, m.Address)
+	return member.ErrClone(m.Name, m.Address)
 }
 
 // cloneReportTime is how long status reports a clone, which calls only once after each of its starts.

@@ -2,9 +2,12 @@ package leader
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -33,7 +36,7 @@ func (ns *Nodes) VotesWithout(gone func(member.Member) bool) (left, need int) {
 }
 
 // transferLeadership stops this server, and hands the leadership to the voter that req names.
-func (a *Admin) transferLeadership(_ context.Context, req api.Named) (out api.ClusterChanged, err error) {
+func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.ClusterChanged, err error) {
 	m, err := a.ns.Table.ByName(req.Name)
 	if err != nil {
 		return out, err
@@ -44,7 +47,8 @@ func (a *Admin) transferLeadership(_ context.Context, req api.Named) (out api.Cl
 	case m.Leader:
 		return out, fsapi.Errorf(fsapi.Exist, "%s is the leader already", m.Name)
 	}
-	if p, _, err := a.ns.peerByName(m.Name); err != nil || p.Unreachable() != nil {
+	p, _, err := a.ns.peerByName(m.Name)
+	if err != nil || p.Unreachable() != nil {
 		return out, fsapi.Errorf(fsapi.Busy, "%s is unreachable", m.Name)
 	}
 	if m.AdminState == member.Draining {
@@ -53,10 +57,39 @@ func (a *Admin) transferLeadership(_ context.Context, req api.Named) (out api.Cl
 	if !a.ns.isVoter(m.Number) {
 		return out, fsapi.Errorf(fsapi.Busy, "%s does not have the metadata yet: 'strake status' says why", m.Name)
 	}
+	if err := checkSuccessor(ctx, a.ns, p); err != nil {
+		return out, fsapi.Errorf(fsapi.Busy, "%s cannot take over: %v. Choose another voter, or see 'strake status'", m.Name, err)
+	}
 	a.term.SetSuccessor(func() member.Number { return m.Number })
 	a.ns.stepDown()
 	out.Note = "everything that was written is stored first, then " + m.Name + " is the leader"
 	return out, nil
+}
+
+// checkSuccessor returns why a voter could not lead now. It asks the node, since its last heartbeat may be seconds old.
+func checkSuccessor(ctx context.Context, ns *Nodes, p *Peer) error {
+	r := ns.o.Term.RaftNode()
+	ctx, cancel := context.WithTimeout(ctx, r.Status().Strain.Stretch(2*heartbeatTimeout))
+	defer cancel()
+	status, err := peer.SendHeartbeat(ctx, p.Link, newHeartbeat(ns))
+	p.mu.Lock()
+	keysErr := p.keysErr
+	p.mu.Unlock()
+	switch now := time.Now(); {
+	case err != nil:
+		return fmt.Errorf("it is unreachable: %w", err)
+	case status.Trouble != "":
+		return fmt.Errorf("it is out of sync: %s", status.Trouble)
+	case status.Full:
+		return errors.New("the disk of its metadata is nearly full")
+	case keysErr != nil:
+		return keysErr
+	case ns.clusterTime(now).skew(status.Clock(now)).Abs() > MaxClockSkew:
+		return errors.New("its clock is wrong")
+	case r.AwaitInSync(ctx, ns.o.Term.RaftID(p.Number)) != nil:
+		return errors.New("it is out of sync: it is still catching up with the metadata")
+	}
+	return nil
 }
 
 // inSync reports whether a node is a voter with working metadata, by its last heartbeat.

@@ -43,6 +43,7 @@ func (ns *Nodes) sendFirstHeartbeats(ctx context.Context) {
 func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 	var reconciling sync.WaitGroup
 	defer reconciling.Wait()
+	reconciling.Go(func() { ns.beacon.Run(ctx, ns.Table.Identity) })
 	for {
 		var next <-chan time.Time // never, while this is the only node
 		if list := ns.Peers(); len(list) > 0 {
@@ -80,6 +81,9 @@ func newHeartbeat(ns *Nodes) peer.Heartbeat {
 // sendHeartbeat sends one heartbeat, records the reply and the node's drives, and renews its certificate if
 // that is due.
 func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Duration) {
+	if ns.o.Term != nil { // a starved node is slow, not gone
+		timeout = ns.o.Term.RaftNode().Status().Strain.Stretch(timeout)
+	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var offers []remote.Offer
@@ -109,7 +113,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	}
 	was := p.lost
 	p.lost = err != nil && ns.n.Clock.Now().Sub(p.since) >= lostTimeout
-	lost := p.lost && !was
+	lost, missed := p.lost && !was, err != nil && ns.n.Clock.Now().Sub(p.since) >= announceAfter
 	newServer := status.HTTP != "" && status.HTTP != p.status.HTTP
 	if status.Version != "" { // it answered, though it may be too old
 		if status.Started != p.status.Started { // it restarted, perhaps with another configuration
@@ -127,6 +131,9 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 		ns.n.Log.Warn("node is unreachable", "node", m.Name, "address", m.Address, "err", err)
 	case changed:
 		ns.n.Log.Info("node is reachable", "node", m.Name, "address", m.Address, "version", status.Version)
+	}
+	if missed {
+		ns.beacon.Announce(m.Address)
 	}
 	if lost {
 		ns.disconnect(p.Number)
@@ -229,9 +236,14 @@ func (ns *Nodes) register(ctx context.Context, from member.Caller, here peer.Reg
 	if err := refuseClone(ctx, ns, from, here.Started); err != nil {
 		return err
 	}
-	err = ns.Table.Update(ctx, from.Number, func(m *member.Member) { m.Address = address })
-	if err == nil {
-		ns.membersChanged(from.Number)
+	was := ns.Member(from.Number).Address
+	if err := ns.Table.Update(ctx, from.Number, func(m *member.Member) { m.Address = address }); err != nil {
+		return err
 	}
-	return err
+	ns.membersChanged(from.Number)
+	if was != address {
+		ns.n.Log.Info("a node has a new address", "node", ns.Member(from.Number).Name, "was", was, "address", address)
+		ns.o.ServersChanged()
+	}
+	return nil
 }

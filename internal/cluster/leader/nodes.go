@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -80,6 +81,7 @@ type Nodes struct {
 	voterErr atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 
 	adopter adopter
+	beacon  *locate.Beacon
 	Serving Serving
 
 	mu    sync.Mutex
@@ -115,6 +117,7 @@ type Peer struct {
 func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n := o.Node
 	ns := &Nodes{n: n, o: o, wake: make(chan struct{}, 1), peers: map[member.Number]*Peer{}}
+	ns.beacon = newBeacon(n)
 	ns.adopter = adopter{ns: ns, refused: map[fsapi.DriveID]refusedOffer{}}
 	if ns.Table, err = member.OpenTable(ctx, o.Meta, n.Keys.StoreKey(), n.Clock); err != nil {
 		return nil, err
@@ -131,6 +134,9 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	}
 	if self, ok := ns.Table.Leader(); ok { // the machine or its configuration may have changed
 		c := &n.Config.Cluster
+		if !slices.Contains(ns.addresses(), self.Address) && len(ns.Table.Members()) > 1 {
+			ns.beacon.Announce(self.Address) // for mounts
+		}
 		err := ns.Table.Update(ctx, self.Number, func(m *member.Member) { m.Address, m.Site, m.Rack = ns.addresses()[0], c.Site, c.Rack })
 		if err != nil {
 			return nil, err

@@ -10,7 +10,9 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -163,9 +165,8 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 			there++
 		}
 		_, status, _, err := p.Status()
-		if name := ns.Member(p.Number).Name; err == nil && status.Trouble != "" {
-			out = append(out, problem.New("voter_failed", problem.Warning, name, "voter %s is out of sync: %s", name, status.Trouble).
-				WithAdvice("Check that the disk of its data directory works and has free space. Its drives stay in use, and it catches up by itself."))
+		if err == nil {
+			out = append(out, ownProblems(ns.Member(p.Number).Name, &status)...)
 		}
 	}
 	if votes < 3 || there > votes/2+1 {
@@ -173,4 +174,20 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 	}
 	return append(out, problem.New(KindVoters, problem.Warning, "", "%d of the %d voters are in sync: if one more fails, the store is unavailable until it is back", there, votes).
 		WithAdvice("Bring back the unreachable voters, or name others with 'strake cluster voters'."))
+}
+
+// ownProblems reports what a voter says about itself.
+func ownProblems(name string, status *peer.NodeStatus) (out []problem.Problem) {
+	const processor = "See with 'top' what uses its processors, and whether it swaps. In a container or virtual machine, raise its CPU limit."
+	advice := "Check that the disk of its data directory works and has free space. Its drives stay in use, and it catches up by itself."
+	if status.Starved {
+		out = append(out, problem.New("node_starved", problem.Warning, name, "voter %s is slow: %s", name, status.Strain).WithAdvice(processor))
+	}
+	if strings.Contains(status.Trouble, raft.Overloaded) {
+		advice = processor
+	}
+	if status.Trouble != "" {
+		out = append(out, problem.New("voter_failed", problem.Warning, name, "voter %s is out of sync: %s", name, status.Trouble).WithAdvice("%s", advice))
+	}
+	return out
 }

@@ -60,6 +60,7 @@ func (d *Server) options() member.ServerOptions {
 		Identity: t.Identity(), Admit: t.Admit, Receive: d.receive, ReceiveFrom: member.Members, Log: d.ns.n.Log,
 		Services: []member.Service{
 			t.JoinService(d.ns.membersChanged),
+			locateService(d.ns),
 			{Name: peer.MemberService, For: member.Members, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
 		},
 	}

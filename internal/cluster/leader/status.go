@@ -19,7 +19,7 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 	if !ok {
 		return api.Cluster{Nodes: []api.ClusterNode{}}, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
 	}
-	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}}
+	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}, Authority: ns.Table.Identity().Authority()}
 	for _, m := range ns.Table.Members() {
 		v := api.ClusterNode{Number: uint32(m.Number), Name: m.Name, Home: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
 		v.Voter = ns.isVoter(m.Number)
@@ -66,7 +66,7 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 		v.State, v.Error = api.NodeAway, err.Error()
 		return
 	}
-	v.Voter = v.Voter && status.Trouble == ""
+	v.Voter, v.Strain = v.Voter && status.Trouble == "", status.Strain
 	v.ClockAhead = status.Clock(time.Now()).Sub(ns.machineTime().Round(0)).Round(time.Second)
 	for i := range offers {
 		if o := &offers[i]; o.Error != "" {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,7 +20,8 @@ import (
 // dialTime is how long it may take until a machine has answered.
 const dialTime = 5 * time.Second
 
-// connect opens a connection for a service. now is what the other end's clock says.
+// connect opens a connection for a service. now is what the other end's clock says. leaf is set once the other end
+// has proven that it has its key, also with an error.
 func connect(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, now time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
@@ -32,6 +34,7 @@ func connect(ctx context.Context, address string, conf *tls.Config, service stri
 		_ = raw.Close()
 		return nil, nil, now, unreachable(address, err)
 	}
+	leaf = t.ConnectionState().PeerCertificates[0]
 	text, err := json.Marshal(hello{Service: service, Now: c.Now().UnixMilli()})
 	if err != nil {
 		return nil, nil, now, err
@@ -41,14 +44,14 @@ func connect(ctx context.Context, address string, conf *tls.Config, service stri
 		if errors.Is(err, rpc.ErrBroken) {
 			err = unreachable(address, err)
 		}
-		return nil, nil, now, err
+		return nil, leaf, now, err
 	}
 	var h hello
 	if err := json.Unmarshal(answer, &h); err != nil {
 		cl.Close()
 		return nil, nil, now, fsapi.Errorf(fsapi.Invalid, "cannot decode the answer of %s: %w", address, err)
 	}
-	return cl, t.ConnectionState().PeerCertificates[0], time.UnixMilli(h.Now), nil
+	return cl, leaf, time.UnixMilli(h.Now), nil
 }
 
 // unreachable says why there is no connection to an address, and what may help.
@@ -186,24 +189,57 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 		}
 		return nil
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	attempts := make(chan attempt) // unbuffered: a connection that nobody takes is closed
 	var errs []error
-	for _, at := range addresses {
-		cl, leaf, _, err := connect(ctx, at, conf, l.o.Service, i.clock)
-		if err == nil {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			l.leaf = leaf
-			return cl, nil
+	for begun := 0; len(errs) < len(addresses); {
+		var next <-chan time.Time
+		if begun < len(addresses) {
+			go l.attempt(ctx, addresses[begun], conf, attempts)
+			begun, next = begun+1, time.After(dialStagger)
 		}
-		errs = append(errs, err)
-		if ctx.Err() != nil {
-			break
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return nil, unreachable(strings.Join(addresses[:begun], ", "), ctx.Err())
+		case a := <-attempts:
+			if a.err != nil {
+				errs = append(errs, a.err)
+				continue
+			}
+			l.mu.Lock()
+			l.leaf = a.leaf
+			l.mu.Unlock()
+			return a.client, nil
 		}
 	}
 	if len(errs) == 1 {
 		return nil, errs[0]
 	}
 	return nil, fsapi.Errorf(fsapi.NoDevice, "the node cannot be reached: %w", errors.Join(errs...))
+}
+
+// dialStagger is how long an address has to itself before the next is tried, too: a dead machine must not hold up the
+// search for the leader.
+const dialStagger = 250 * time.Millisecond
+
+// attempt is what came of dialing one address.
+type attempt struct {
+	client *rpc.Client
+	leaf   *x509.Certificate
+	err    error
+}
+
+func (l *Link) attempt(ctx context.Context, address string, conf *tls.Config, to chan<- attempt) {
+	cl, leaf, _, err := connect(ctx, address, conf, l.o.Service, l.o.Identity.clock)
+	select {
+	case to <- attempt{cl, leaf, err}:
+	case <-ctx.Done():
+		if err == nil {
+			cl.Close()
+		}
+	}
 }
 
 // Seen is the certificate that the node showed last; nil: none.

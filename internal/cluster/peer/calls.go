@@ -69,6 +69,10 @@ type NodeStatus struct {
 	Incarnation uint32       `json:"life,omitempty"`        // of its Raft member (member.Member.Incarnation)
 	Trouble     string       `json:"trouble,omitempty"`     // why this voter is out of sync
 	Lost        bool         `json:"lost,omitempty"`        // this incarnation has lost its metadata
+	// Strain says why a voter's election timeout is raised. Starved says that its own processor is the cause, and that it
+	// stalls for long enough to delay clients.
+	Strain  string `json:"strain,omitempty"`
+	Starved bool   `json:"starved,omitempty"`
 	// Full says that the disk of a voter's metadata is too full for it to take writes as the leader.
 	Full bool `json:"full,omitempty"`
 	// Errands says that it knows OpErrand, and that its drives issue tickets.

@@ -1,6 +1,7 @@
 package voter
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,7 +41,8 @@ type Transport struct {
 	work     sync.WaitGroup
 
 	mu    sync.Mutex
-	peers map[raft.NodeID]*peer // guarded by mu
+	peers map[raft.NodeID]*peer    // guarded by mu
+	moved map[member.Number]string // see Redirect; guarded by mu
 }
 
 // peer is another node.
@@ -54,7 +56,7 @@ var _ raft.Transport = (*Transport)(nil)
 
 // NewTransport makes a transport, to which Run gives the node that it is of.
 func NewTransport(i *member.Identity, b *State) *Transport {
-	t := &Transport{identity: i, state: b, peers: map[raft.NodeID]*peer{}}
+	t := &Transport{identity: i, state: b, peers: map[raft.NodeID]*peer{}, moved: map[member.Number]string{}}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t
 }
@@ -73,6 +75,29 @@ func (t *Transport) Close() {
 	t.work.Wait()
 }
 
+// Redirect has a node reached at another address than the recorded one; "" ends that.
+func (t *Transport) Redirect(n member.Number, address string) {
+	var stale []*member.Link
+	t.mu.Lock()
+	t.moved[n] = address
+	for id, p := range t.peers {
+		if Number(id) == n && address != "" {
+			stale = append(stale, p.link)
+		}
+	}
+	t.mu.Unlock()
+	for _, l := range stale {
+		l.Drop()
+	}
+}
+
+func (t *Transport) address(n member.Number) string {
+	recorded := t.state.Member(n).Address
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return cmp.Or(t.moved[n], recorded)
+}
+
 func (t *Transport) peer(id raft.NodeID) *peer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,7 +111,7 @@ func (t *Transport) peer(id raft.NodeID) *peer {
 	}
 	p := &peer{id: id, control: make(chan []byte, queued), bulk: make(chan []byte, queued), link: member.NewLink(member.LinkOptions{
 		Identity: t.identity, Service: service, Key: key,
-		To: func() ([]string, member.Number) { return []string{t.state.Member(number).Address}, number },
+		To: func() ([]string, member.Number) { return []string{t.address(number)}, number },
 	})}
 	t.peers[id] = p
 	t.work.Go(func() { t.carry(p, p.control, p.link.Control) })
@@ -112,14 +137,14 @@ func (t *Transport) Send(m raft.Message) {
 
 // carry sends what comes from a queue, until Close.
 func (t *Transport) carry(p *peer, q chan []byte, connect func(context.Context) (*rpc.Client, error)) {
-	for {
+	for wait := patience; ; {
 		var data []byte
 		select {
 		case <-t.ctx.Done():
 			return
 		case data = <-q:
 		}
-		ctx, cancel := context.WithTimeout(t.ctx, patience)
+		ctx, cancel := context.WithTimeout(t.ctx, wait)
 		c, err := connect(ctx)
 		cancel()
 		if err == nil {
@@ -133,6 +158,7 @@ func (t *Transport) carry(p *peer, q chan []byte, connect func(context.Context) 
 		}
 		if n := t.node.Load(); n != nil {
 			n.Unreachable(p.id)
+			wait = n.Status().Strain.Stretch(patience) // starved nodes need longer for a handshake
 		}
 	}
 }

@@ -2,11 +2,37 @@ package api
 
 import "time"
 
+// StoreHeader is the header with which the REST door names its store. By it a mount tells a revoked credential from
+// a server that has another store.
+const StoreHeader = "Strake-Store"
+
 // Cluster is a cluster as one of its nodes knows it.
 type Cluster struct {
 	ID    string        `json:"id"`
 	Self  string        `json:"self"` // the node that answers
 	Nodes []ClusterNode `json:"nodes"`
+	// Authority is the SHA-256 of the certificate of the cluster's authority, in hexadecimal. Mounts recognize the nodes
+	// by it at new addresses.
+	Authority string `json:"authority,omitempty"`
+	// Outage is set while no leader answers. Nodes then has only what the answering node could find out itself.
+	Outage *ClusterFinding `json:"outage,omitempty"`
+}
+
+// ClusterFind names addresses at which nodes run now: HOST or HOST:PORT.
+type ClusterFind struct {
+	Addresses []string `json:"addresses"`
+}
+
+// ClusterFound says what answered at each address of a ClusterFind.
+type ClusterFound struct {
+	Nodes []FoundNode `json:"nodes"`
+}
+
+// FoundNode is the node at an address, or why there is none.
+type FoundNode struct {
+	Address string `json:"address"`
+	Name    string `json:"name,omitempty"`
+	Error   string `json:"error,omitempty"`
 }
 
 // States of a ClusterNode.
@@ -43,6 +69,8 @@ type ClusterNode struct {
 	Held int64 `json:"held_bytes"`
 	// Idle is set where it is drained, and may be switched off.
 	Idle bool `json:"idle,omitempty"`
+	// Strain says why a voter's election timeout is longer than usual.
+	Strain string `json:"strain,omitempty"`
 	// Note says what comes of its duty.
 	Note string `json:"note,omitempty"`
 }

@@ -10,9 +10,11 @@ type Cluster struct {
 	Site    string `toml:"site" doc:"Location of the machine, such as a building. Strake keeps copies in different sites if it can."`
 	Rack    string `toml:"rack" doc:"Failure domain within a site, such as a rack or a power line."`
 	Forward bool   `toml:"forward" doc:"Forward all clients of this node to the leader, instead of serving them here."`
+
+	Multicast bool `toml:"multicast" doc:"While nodes cannot reach each other, look for them in the local network by multicast DNS, in case their addresses have changed. Without it, use 'strake cluster find'."`
 }
 
-func defaultCluster() Cluster { return Cluster{Listen: ":7425"} }
+func defaultCluster() Cluster { return Cluster{Listen: ":7425", Multicast: true} }
 
 func (c *Cluster) validate() error {
 	if err := checkListen("cluster", c.Listen); err != nil {

@@ -60,7 +60,8 @@ type Options struct {
 	Audit   *audit.Log   // nil: none
 	Log     *slog.Logger
 	Version string
-	Pages   Pages // on the network; nil: none
+	Store   string // the store's id, for api.StoreHeader; "": it is not named
+	Pages   Pages  // on the network; nil: none
 	// Publish, if set, returns when what an administrator has changed holds on all nodes. The answer waits for it.
 	Publish func(context.Context) error
 }
@@ -175,6 +176,9 @@ func (d *Door) guard(e Endpoint, trusted bool) http.Handler {
 			}
 		})
 		w.Header().Set("Cache-Control", "no-cache") // else a cache may guess how long a file stays as it is (RFC 9111, 4.2.2)
+		if d.o.Store != "" {
+			w.Header().Set(api.StoreHeader, d.o.Store)
+		}
 		if e.Role > RoleNone {
 			c, err := d.authorize(r, &e, trusted)
 			if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -27,11 +28,14 @@ func Upgrade(path string, role Role, summary, protocol string, fn func(ctx conte
 				return fsapi.Wrap(fsapi.NotSupported, err, "take over the connection")
 			}
 			_ = conn.SetDeadline(time.Time{}) // the server's
-			via := ""
+			more := ""
 			if brought(conn) {
-				via = "Via: 1.1 strake\r\n"
+				more = "Via: 1.1 strake\r\n"
 			}
-			if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n", protocol, via); err != nil {
+			if id := w.Header().Get(api.StoreHeader); id != "" {
+				more += api.StoreHeader + ": " + id + "\r\n"
+			}
+			if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n", protocol, more); err != nil {
 				_ = conn.Close()
 				return nil //nolint:nilerr // nobody is there to hear of it
 			}

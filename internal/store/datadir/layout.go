@@ -68,6 +68,9 @@ func (l Layout) Cluster() string { return filepath.Join(l.Path, "cluster") }
 // Voter is the file that says that this node keeps the metadata of its cluster with others.
 func (l Layout) Voter() string { return filepath.Join(l.Cluster(), "voter") }
 
+// Machine is the file that says which network interface had a voter's address.
+func (l Layout) Machine() string { return filepath.Join(l.Cluster(), "machine") }
+
 // DrivePaths is the file that maps names to paths for the drives that a node had before it became a voter.
 func (l Layout) DrivePaths() string { return filepath.Join(l.Cluster(), "places") }
 

@@ -1,6 +1,7 @@
 // Package discovery announces a server in the local network and finds servers
 // there: DNS-based service discovery (RFC 6763) over multicast DNS (RFC 6762),
-// service type _strake._tcp.
+// service type _strake._tcp. Nodes of a cluster that look for each other use
+// _strake-node._tcp.
 //
 // It owns: what is announced and how it is understood. It must not know what a
 // server serves. What is found is said by whoever answers: it proves nothing.
@@ -16,7 +17,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/brutella/dnssd"
@@ -64,22 +64,24 @@ func Beyond(address string) bool {
 // listens at one address on the interface that has it. A server that listens
 // on loopback only is not announced: fsapi.Invalid.
 func Announce(ctx context.Context, s Service) error {
-	host, portText, err := net.SplitHostPort(s.Address)
-	if err != nil || !Beyond(s.Address) {
-		return fsapi.Errorf(fsapi.Invalid, "a server that listens at %q is not reached from other machines: it is not announced", s.Address)
+	return announce(ctx, s.Address, dnssd.Config{
+		Name: s.Name, Type: service, Text: map[string]string{"v": "1", "version": s.Version, "tls": strconv.FormatBool(s.TLS)},
+	})
+}
+
+// announce announces c, with the port and the interfaces of an address.
+func announce(ctx context.Context, address string, c dnssd.Config) error {
+	host, portText, err := net.SplitHostPort(address)
+	if err != nil || !Beyond(address) {
+		return fsapi.Errorf(fsapi.Invalid, "a server that listens at %q is not reached from other machines: it is not announced", address)
 	}
-	port, err := strconv.Atoi(portText)
-	if err != nil {
-		return fsapi.Errorf(fsapi.Invalid, "announce %s: no port", s.Address)
+	if c.Port, err = strconv.Atoi(portText); err != nil {
+		return fsapi.Errorf(fsapi.Invalid, "announce %s: no port", address)
 	}
-	ifaces, err := interfacesOf(host)
-	if err != nil {
+	if c.Ifaces, err = interfacesOf(host); err != nil {
 		return err
 	}
-	srv, err := dnssd.NewService(dnssd.Config{
-		Name: s.Name, Type: service, Port: port, Ifaces: ifaces,
-		Text: map[string]string{"v": "1", "version": s.Version, "tls": strconv.FormatBool(s.TLS)},
-	})
+	srv, err := dnssd.NewService(c)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "announce the server")
 	}
@@ -123,29 +125,34 @@ func interfacesOf(host string) ([]string, error) {
 // Find asks the local network for servers and returns those that answered
 // within a time, by name. No answer is no error.
 func Find(ctx context.Context, wait time.Duration) ([]Server, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	var mu sync.Mutex
 	found := map[string]Server{}
-	add := func(e dnssd.BrowseEntry) {
+	err := browse(ctx, service, wait, func(e dnssd.BrowseEntry) {
 		if s, ok := serverOf(&e); ok {
-			mu.Lock()
-			defer mu.Unlock()
 			found[e.Name] = s
 		}
+	})
+	if err != nil {
+		return nil, err
 	}
-	err := dnssd.LookupType(ctx, service+".local.", add, func(dnssd.BrowseEntry) {})
-	if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
-		return nil, fsapi.Wrap(fsapi.IO, err, "ask the local network for servers")
-	}
-	mu.Lock()
-	defer mu.Unlock()
 	list := make([]Server, 0, len(found))
 	for _, s := range found {
 		list = append(list, s)
 	}
 	slices.SortFunc(list, func(a, b Server) int { return cmp.Compare(a.Name, b.Name) })
 	return list, nil
+}
+
+// browse calls add, in this goroutine, for each answer about a service type within a time.
+func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) error {
+	// The library's readers end only with a context that was cancelled: after a deadline they spin for ever.
+	lookup, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	defer time.AfterFunc(wait, cancel).Stop()
+	if err := dnssd.LookupType(lookup, service+".local.", add, func(dnssd.BrowseEntry) {}); !errors.Is(err, context.Canceled) {
+		return fsapi.Wrap(fsapi.IO, err, "ask the local network for servers")
+	}
+	return nil
 }
 
 // serverOf is what an answer says, with the address that is most likely to be

@@ -1,0 +1,123 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// outage is what a node knows when the leader does not answer it.
+type outage struct {
+	survey locate.Survey
+	err    error // of the request to the leader
+}
+
+// kindNoLeader is the kind of an outage's finding.
+const kindNoLeader = "no_leader"
+
+const (
+	surveyAfter = 500 * time.Millisecond // without an answer of the leader
+	askPause    = 250 * time.Millisecond // between two requests during an election
+)
+
+// errUnanswered is why a request to the leader was given up.
+var errUnanswered = fsapi.Errorf(fsapi.NoDevice, "it does not answer")
+
+// askOrSurvey sends a request to the leader, which may take timeout to answer. It waits up to patience for an election,
+// but only while enough voters answer for one. An error is the leader's own; an outage means that it was not reached.
+func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, patience time.Duration) (peer.Health, *outage, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type reply struct {
+		health peer.Health
+		err    error
+	}
+	replies, surveys := make(chan reply, 1), make(chan locate.Survey, 1)
+	ask := func(pause time.Duration) {
+		_ = clock.Sleep(ctx, l.Clock, pause) // the request fails then, too
+		v, err := l.askHealth(ctx, q, timeout)
+		replies <- reply{v, err}
+	}
+	survey := func() {
+		if clock.Sleep(ctx, l.Clock, surveyAfter) == nil {
+			surveys <- l.search.finder.Survey(ctx)
+		}
+	}
+	go ask(0)
+	go survey()
+	o, begun, surveyed, asking := &outage{err: errUnanswered}, l.Clock.Now(), false, true
+	for asking || !surveyed {
+		select {
+		case <-ctx.Done():
+			return peer.Health{}, nil, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "ask the leader")
+		case r := <-replies:
+			if !leaderAway(r.err) {
+				return r.health, nil, r.err
+			}
+			if o.err, asking = r.err, l.Clock.Now().Sub(begun) < patience; asking {
+				go ask(askPause)
+			}
+		case o.survey = <-surveys:
+			// A leader that still sends heartbeats may only be slow.
+			if surveyed = true; !o.survey.Hopeful() && (!errors.Is(o.err, errUnanswered) || l.Clock.Now().Sub(l.heartbeatTime()) > surveyAfter+time.Second) {
+				return peer.Health{}, o, nil
+			}
+			go survey()
+		}
+	}
+	return peer.Health{}, o, nil
+}
+
+// leaderAway reports whether a request has failed because no leader serves now.
+func leaderAway(err error) bool {
+	switch fsapi.KindOf(err) {
+	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Interrupted, fsapi.Fenced, fsapi.Closed:
+		return true
+	}
+	return false
+}
+
+// finding says what is wrong, as seen from the node self, and what to do.
+func (o *outage) finding(self string) api.ClusterFinding {
+	f := api.ClusterFinding{Kind: kindNoLeader, Level: string(problem.Critical)}
+	f.Text = "the leader of the cluster cannot be reached from node " + self + ", so that nobody here knows how the whole store is: " + problem.OneLine(o.err)
+	switch _, voters := o.survey.Votes(); {
+	case o.survey.Leader != "":
+		f.Todo = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
+	case o.survey.Hopeful():
+		f.Text = "the cluster has no leader, though enough voters answer node " + self
+		f.Todo = "An election may be under way: try again soon. Otherwise check that the voters reach each other, and read their logs."
+	case voters > 0:
+		f.Text, f.Todo = o.survey.Outage()
+	default:
+		f.Todo = "Start the leader. If its address has changed, run 'strake cluster find ADDRESS' with the new one."
+	}
+	return f
+}
+
+// nodes returns the members as this node has found them; none if it knows no member table.
+func (o *outage) nodes() (list []api.ClusterNode) {
+	for i := range o.survey.Nodes {
+		n := &o.survey.Nodes[i]
+		v := api.ClusterNode{
+			Number: uint32(n.Number), Name: n.Name, Voter: n.Voter, Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
+			State: api.NodeOnline, Version: n.Greeting.Version, Duty: string(n.AdminState),
+		}
+		if n.At == "" || n.Unconfirmed {
+			v.State, v.Address = api.NodeAway, n.Address
+		}
+		if n.Err != nil {
+			v.Error = problem.OneLine(n.Err)
+		}
+		list = append(list, v)
+	}
+	return list
+}

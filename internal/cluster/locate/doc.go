@@ -1,0 +1,37 @@
+// Package locate lets the nodes of a cluster find each other, and see who is missing, while they have no leader.
+//
+// It owns: the greeting between any two nodes, the rule for using a voter's new address before a leader has recorded
+// it, and the search by multicast DNS. It must not know Raft, drives or HTTP.
+//
+// # Addresses
+//
+// The member table has each node's address, and only the leader changes it. A node that gets no heartbeats greets all
+// addresses that it knows, in rounds. It gets more of them from the nodes that greet it, from their answers, from the
+// local network, and from 'strake cluster find'. These are only candidates: who answers there is proven by mutual TLS.
+//
+// Once it has found the leader, the node registers there. If there is none, voters use each other's new addresses for
+// Raft, so that they can elect one. Such a redirection is not stored, and ends a minute after the last round.
+//
+// # Clones
+//
+// A copy of a voter's data directory on another machine looks like a voter that has moved, and could complete a second
+// majority (D17). So a voter is not redirected while it answers at its old address, or while two processes answer for
+// it. Beyond that, one of these must hold:
+//
+//   - so many voters answer that the others and an original could not form a majority;
+//   - it runs on the machine that had the old address, by the hardware address of its network interface;
+//   - an administrator has named the new address.
+//
+// A node that finds another process with its own identity at its recorded address is a clone, and takes no more part.
+//
+// # Calls
+//
+// The service is "locate". Requests and answers are JSON.
+//
+//	call 1  Greeting, answered with Greeting; for nodes
+//	call 2  answered with the hosts at which the node is reached; for anybody
+//
+// # Goroutines and locks
+//
+// Finder.Run and Beacon.Run block; a round has one goroutine for each address. All mutexes are innermost.
+package locate

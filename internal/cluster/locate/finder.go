@@ -1,0 +1,359 @@
+package locate
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+const (
+	lostAfter     = 5 * time.Second // without a heartbeat; the leader leaves up to four between two
+	roundPause    = time.Second     // at first; it grows with the outage
+	maxRoundPause = 10 * time.Second
+	multicastFrom = 3 * time.Second // of an outage: an ordinary start or election is over by then
+
+	redirectLife  = time.Minute
+	candidateLife = 2 * time.Minute
+	confirmedLife = 15 * time.Minute
+	freshRound    = 2 * maxRoundPause // for which a round's answers are passed on
+)
+
+// Options configure a Finder. All must be set. The functions may be called concurrently.
+type Options struct {
+	Identity *member.Identity
+	Config   *config.Cluster
+	Clock    clock.Clock
+	Log      *slog.Logger
+
+	// Self describes this node: Name, Version, Started, Leads, Trouble, Was, and for a voter Members.
+	Self func() Greeting
+	// Seeds returns further addresses to try, and whether they count as confirmed.
+	Seeds func() (addresses []string, confirmed bool)
+	// Redirect says that Raft is to reach a voter at an address; "": at the recorded one again.
+	Redirect func(n member.Number, address string)
+	// LeaderFound is called when another node leads, but sends this one no heartbeats. It must not block.
+	LeaderFound func()
+}
+
+// Finder looks for the other nodes while this one gets no heartbeats. Safe for concurrent use.
+type Finder struct {
+	o      Options
+	beacon *Beacon
+	wake   chan struct{} // holds a token when there is a new candidate
+
+	mu         sync.Mutex
+	heartbeat  time.Time                  // the last one; guarded by mu
+	members    []member.Member            // as heard last, for a node that stores none; guarded by mu
+	candidates map[string]candidate       // by address; guarded by mu
+	redirects  map[member.Number]redirect // guarded by mu
+	clone      error                      // this node is one; guarded by mu
+
+	surveyed time.Time               // when the last round ended; guarded by mu
+	leader   string                  // its Survey.Leader; guarded by mu
+	known    []string                // its Greeting.Known; not changed in place; guarded by mu
+	sees     map[member.Number]int64 // its Greeting.Sees; not changed in place; guarded by mu
+}
+
+type candidate struct {
+	until     time.Time
+	confirmed bool
+}
+
+type redirect struct {
+	address string
+	until   time.Time
+}
+
+// NewFinder returns a Finder that does nothing before Run.
+func NewFinder(o Options) *Finder {
+	return &Finder{
+		o: o, beacon: NewBeacon(o.Config, o.Clock, o.Log), wake: make(chan struct{}, 1),
+		candidates: map[string]candidate{}, redirects: map[member.Number]redirect{},
+	}
+}
+
+// Service is what the node offers to the others.
+func (f *Finder) Service() member.Service { return Service(f.o.Config, f.greeted) }
+
+// Heartbeat notes a heartbeat of the leader, with its members.
+func (f *Finder) Heartbeat(members []member.Member) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.heartbeat, f.members = f.o.Clock.Now(), members
+}
+
+// Refuse ends this node's part for good: why says that it is a clone.
+func (f *Finder) Refuse(why error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.clone = why
+}
+
+// Clone returns why this node is a clone of a running one, as fsapi.Exist; nil if it is not known to be.
+func (f *Finder) Clone() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.clone
+}
+
+// Address returns where a member is reached now.
+func (f *Finder) Address(m *member.Member) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r, ok := f.redirects[m.Number]; ok {
+		return r.address
+	}
+	return m.Address
+}
+
+// Leader returns where a leader has just answered; "": nowhere.
+func (f *Finder) Leader() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.o.Clock.Now().Sub(f.surveyed) > freshRound {
+		return ""
+	}
+	return f.leader
+}
+
+func (f *Finder) lost() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.o.Clock.Now().Sub(f.heartbeat) > lostAfter
+}
+
+// Run looks for the others whenever heartbeats stay away, until ctx ends or this node turns out to be a clone.
+func (f *Finder) Run(ctx context.Context) {
+	ctx, stop := context.WithCancel(ctx)
+	var announcing sync.WaitGroup
+	announcing.Go(func() { f.beacon.Run(ctx, func() *member.Identity { return f.o.Identity }) })
+	defer announcing.Wait()
+	defer stop()
+	well := f.o.Clock.Now() // when there was last a leader
+	for pause := roundPause; f.Clone() == nil; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-f.wake:
+		case <-f.o.Clock.After(pause):
+		}
+		f.expire()
+		if !f.lost() {
+			well, pause = f.o.Clock.Now(), roundPause
+			continue
+		}
+		s := f.Survey(ctx)
+		outage := f.o.Clock.Now().Sub(well)
+		pause = min(max(outage/10, roundPause), maxRoundPause)
+		switch {
+		case s.Leader != "" && f.lost():
+			f.o.LeaderFound()
+		case s.Leader == "" && outage >= multicastFrom:
+			f.multicast(ctx, &s)
+		}
+	}
+}
+
+// multicast announces this node and looks for others, if some are missing that were beyond this machine.
+func (f *Finder) multicast(ctx context.Context, s *Survey) {
+	missing, _ := f.o.Seeds()
+	if len(s.Nodes) > 0 {
+		missing = nil
+	}
+	for i := range s.Nodes {
+		if n := &s.Nodes[i]; n.At != n.Address {
+			missing = append(missing, n.Address)
+		}
+	}
+	if !f.beacon.Announce(missing...) || s.Hopeful() {
+		return
+	}
+	found, err := search(ctx, f.o.Identity.Authority())
+	if err != nil {
+		f.o.Log.Debug("cannot look for nodes in the local network", "err", err)
+	}
+	f.consider(found, false)
+}
+
+// consider adds candidates, and has Run try the new ones at once.
+func (f *Finder) consider(addresses []string, confirmed bool) {
+	now := f.o.Clock.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, at := range addresses[:min(len(addresses), maxAddresses)] {
+		was, known := f.candidates[at]
+		switch {
+		case confirmed:
+			f.candidates[at] = candidate{now.Add(confirmedLife), true}
+		case was.confirmed || !known && len(f.candidates) >= maxAddresses:
+			continue
+		default:
+			f.candidates[at] = candidate{until: now.Add(candidateLife)}
+		}
+		if !known || confirmed && !was.confirmed {
+			select {
+			case f.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// expire forgets old candidates and redirections.
+func (f *Finder) expire() {
+	now := f.o.Clock.Now()
+	var ended []member.Number
+	f.mu.Lock()
+	maps.DeleteFunc(f.candidates, func(_ string, c candidate) bool { return now.After(c.until) })
+	for n, r := range f.redirects {
+		if now.After(r.until) {
+			delete(f.redirects, n)
+			ended = append(ended, n)
+		}
+	}
+	f.mu.Unlock()
+	for _, n := range ended {
+		f.o.Redirect(n, "")
+	}
+}
+
+// greeting describes this node to others.
+func (f *Finder) greeting() Greeting {
+	g := f.o.Self()
+	g.Address = OwnAddress(f.o.Config)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.o.Clock.Now().Sub(f.surveyed) <= freshRound {
+		g.Known, g.Sees = f.known, f.sees
+	}
+	return g
+}
+
+// greeted answers another node. Only a voter knows the members, and only the word of one confirms an address.
+func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
+	if err := f.Clone(); err != nil {
+		return Greeting{}, fsapi.Errorf(fsapi.Exist, "the machine there is a refused clone of a node")
+	}
+	own := f.greeting()
+	i := slices.IndexFunc(own.Members, func(m member.Member) bool { return m.Number == from.Number && m.Key == from.Key })
+	if i < 0 {
+		own.Members = nil
+	}
+	f.consider(append([]string{g.Address}, g.Known...), g.Confirmed && (from.Leader || i >= 0 && own.Members[i].Voter))
+	return own, nil
+}
+
+// Find implements 'strake cluster find'.
+func (f *Finder) Find(ctx context.Context, req api.ClusterFind) (api.ClusterFound, error) {
+	if err := f.Clone(); err != nil {
+		return api.ClusterFound{}, err
+	}
+	hello := f.greeting()
+	hello.Members = nil
+	out, err := Introduce(ctx, f.o.Identity, hello, req)
+	for _, n := range out.Nodes {
+		f.consider([]string{n.Address}, true)
+	}
+	return out, err
+}
+
+// Survey greets all nodes, which takes up to four seconds. While this node has no leader, it acts on the answers.
+func (f *Finder) Survey(ctx context.Context) Survey {
+	f.consider(f.o.Seeds())
+	r := round{self: f.o.Identity.Number, own: f.greeting(), redirects: map[member.Number]string{}}
+	r.members, r.own.Members = r.own.Members, nil
+	votes := len(r.members) > 0
+
+	f.mu.Lock()
+	candidates := maps.Clone(f.candidates)
+	for n, to := range f.redirects {
+		r.redirects[n] = to.address
+	}
+	if !votes {
+		r.members = f.members
+	}
+	f.mu.Unlock()
+	r.confirmed = func(address string) bool { return candidates[address].confirmed }
+
+	tried := slices.Concat(slices.Collect(maps.Keys(candidates)), slices.Collect(maps.Values(r.redirects)), addressesOf(r.members))
+	r.answers = greet(ctx, f.o.Identity, tried, &r.own)
+	if i := slices.IndexFunc(r.answers, func(a answer) bool { return len(a.Members) > 0 }); i >= 0 && len(r.members) == 0 {
+		r.members = r.answers[i].Members
+		more := slices.DeleteFunc(addressesOf(r.members), func(at string) bool { return slices.Contains(tried, at) })
+		r.answers = append(r.answers, greet(ctx, f.o.Identity, more, &r.own)...)
+	}
+	s := r.judge()
+	if ctx.Err() == nil && f.lost() && f.Clone() == nil {
+		f.learn(&r, &s, votes)
+	}
+	return s
+}
+
+func addressesOf(members []member.Member) []string {
+	list := make([]string, len(members))
+	for i := range members {
+		list[i] = members[i].Address
+	}
+	return list
+}
+
+// learn acts on a round.
+func (f *Finder) learn(r *round, s *Survey, votes bool) {
+	if at := r.original(); at != "" {
+		f.Refuse(member.ErrClone(r.own.Name, at))
+		f.o.Log.Error("this machine is a clone of a running node, and takes no part in the cluster", "original", at)
+		return
+	}
+	var known []string
+	for i := range r.answers {
+		if a := &r.answers[i]; a.from.Number != 0 && a.err == nil {
+			known = append(known, a.address)
+			f.consider(a.Known, false)
+		}
+	}
+	sees := map[member.Number]int64{}
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		if n.At == "" || n.Number == r.self {
+			continue
+		}
+		sees[n.Number] = n.Greeting.Started
+		// With a leader, it is for that to accept a new address.
+		if votes && n.Voter && !n.Unconfirmed && (s.Leader == "" && !r.own.Leads || n.At == r.redirects[n.Number] || n.At == n.Address) {
+			f.redirect(n)
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.surveyed, f.known, f.sees = f.o.Clock.Now(), known, sees
+	if f.leader = s.Leader; len(f.members) == 0 {
+		f.members = r.members
+	}
+}
+
+// redirect has Raft reach a voter where it has answered.
+func (f *Finder) redirect(n *Node) {
+	to := n.At
+	f.mu.Lock()
+	was := f.redirects[n.Number].address
+	if to == n.Address {
+		to = ""
+		delete(f.redirects, n.Number)
+	} else {
+		f.redirects[n.Number] = redirect{to, f.o.Clock.Now().Add(redirectLife)}
+	}
+	f.mu.Unlock()
+	if to != was {
+		f.o.Log.Info("a voter answers at another address", "node", n.Name, "recorded", n.Address, "address", n.At)
+		f.o.Redirect(n.Number, to)
+	}
+}

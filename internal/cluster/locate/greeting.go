@@ -1,0 +1,205 @@
+package locate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/transport/rpc"
+)
+
+const (
+	service   = "locate"
+	callGreet = 1
+	callHosts = 2
+
+	greetTimeout = 2 * time.Second
+	maxAddresses = 256 // that are taken from anywhere
+)
+
+// Greeting is what a node says about itself, in a call and in the answer.
+type Greeting struct {
+	Name    string `json:"name"`
+	Version string `json:"version"`
+	Address string `json:"address"` // HOST:PORT, or :PORT for the host that the call comes from
+	Started int64  `json:"started"` // as in peer.NodeStatus: it tells two processes of one node apart
+	Leads   bool   `json:"leads,omitempty"`
+	Trouble string `json:"trouble,omitempty"` // why this voter cannot vote
+	// Was is the address at which a leader last reached this very machine; "": that is not known.
+	Was string `json:"was,omitempty"`
+	// Known are the addresses at which nodes have just answered. Confirmed says that an administrator named them.
+	Known     []string `json:"known,omitempty"`
+	Confirmed bool     `json:"confirmed,omitempty"`
+	// Sees are the processes that have just answered, by Started.
+	Sees map[member.Number]int64 `json:"sees,omitempty"`
+	// Members is the member table as a voter knows it; in answers only.
+	Members []member.Member `json:"members,omitempty"`
+}
+
+// OwnAddress returns Greeting.Address for a node's configuration.
+func OwnAddress(c *config.Cluster) string {
+	host, port, _ := net.SplitHostPort(c.Listen) // it was validated
+	switch {
+	case c.Address != "":
+		return c.Address
+	case host == "" || net.ParseIP(host).IsUnspecified():
+		return ":" + port
+	}
+	return c.Listen
+}
+
+// Service returns what a node with a configuration offers. greeted answers the greeting of a caller that has a
+// certificate of the cluster; the greeting's Address has a host.
+func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting, error)) member.Service {
+	return member.Service{Name: service, For: member.Anybody, Open: func(from member.Caller) (rpc.Handler, error) {
+		return &calls{c, from, greeted}, nil
+	}}
+}
+
+// calls answers one connection.
+type calls struct {
+	config  *config.Cluster
+	from    member.Caller
+	greeted func(member.Caller, *Greeting) (Greeting, error)
+}
+
+// Notice implements rpc.Handler.
+func (*calls) Notice(uint16, []byte) {}
+
+// Call implements rpc.Handler.
+func (c *calls) Call(_ context.Context, q *rpc.Call) (rpc.Answer, error) {
+	switch {
+	case q.Op == callHosts:
+		return peer.EncodeReply(hostsOf(forward.NodeAddresses(c.config)), nil)
+	case q.Op != callGreet:
+		return rpc.Answer{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
+	case c.from.Number == 0:
+		return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
+	}
+	g, err := peer.DecodeRequest[Greeting](q)
+	if err != nil {
+		return rpc.Answer{}, err
+	}
+	if port, ok := strings.CutPrefix(g.Address, ":"); ok {
+		g.Address = net.JoinHostPort(c.from.Address, port)
+	}
+	return peer.EncodeReply(c.greeted(c.from, &g))
+}
+
+func hostsOf(addresses []string) (hosts []string) {
+	for _, at := range addresses {
+		if host, _, err := net.SplitHostPort(at); err == nil {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// answer is what came of greeting an address.
+type answer struct {
+	address  string
+	from     member.Caller // zero: no node of the cluster is there
+	Greeting               // zero but for Leads if the node runs an earlier release, or refuses
+	err      error
+}
+
+// greet greets all addresses at once. The answers are in the order of the sorted addresses.
+func greet(ctx context.Context, id *member.Identity, addresses []string, hello *Greeting) []answer {
+	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+	defer cancel()
+	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
+	answers := make([]answer, len(addresses))
+	var all sync.WaitGroup
+	for i, at := range addresses {
+		all.Go(func() { answers[i] = greetOne(ctx, id, at, hello) })
+	}
+	all.Wait()
+	return answers
+}
+
+func greetOne(ctx context.Context, id *member.Identity, address string, hello *Greeting) answer {
+	a := answer{address: address}
+	var c *rpc.Client
+	if c, a.from, a.err = id.Meet(ctx, address, service); a.err == nil {
+		a.err = call(ctx, c, callGreet, hello, &a.Greeting)
+	}
+	switch {
+	case errors.Is(a.err, fsapi.NotSupported): // by an earlier release, which has proven who it is all the same
+		a.err = nil
+	case a.err != nil && ctx.Err() != nil:
+		a.err = member.Silent(address)
+	}
+	a.Leads = a.Leads || a.from.Leader
+	return a
+}
+
+// call makes one call, and closes the connection.
+func call[Request, Reply any](ctx context.Context, c *rpc.Client, op uint16, q Request, reply *Reply) error {
+	defer c.Close()
+	head, err := json.Marshal(q)
+	if err == nil {
+		head, _, err = c.Call(ctx, op, head, nil, nil)
+	}
+	if err != nil {
+		return err
+	}
+	return fsapi.Wrap(fsapi.Invalid, json.Unmarshal(head, reply), "decode the answer of a node")
+}
+
+// FindPath is the REST route of 'strake cluster find', and FindSummary its description.
+const (
+	FindPath    = "/v1/cluster/find"
+	FindSummary = "Tell the nodes at which addresses they run now, after these have changed. It needs no leader."
+)
+
+// Introduce tells the nodes at addresses that an administrator has named of each other and of this one, which hello
+// describes: fsapi.Invalid.
+func Introduce(ctx context.Context, id *member.Identity, hello Greeting, req api.ClusterFind) (out api.ClusterFound, err error) {
+	if hello.Known, err = withPorts(req.Addresses); err != nil {
+		return out, err
+	}
+	hello.Confirmed = true
+	for _, a := range greet(ctx, id, hello.Known, &hello) {
+		found := api.FoundNode{Address: a.address, Name: a.Name}
+		if a.err != nil {
+			found.Error = problem.OneLine(a.err)
+		} else if a.Name == "" {
+			found.Error = "the node there runs an earlier release, which cannot be told: upgrade it"
+		}
+		out.Nodes = append(out.Nodes, found)
+	}
+	return out, nil
+}
+
+// withPorts makes HOST:PORT of addresses as people write them.
+func withPorts(addresses []string) ([]string, error) {
+	if len(addresses) == 0 || len(addresses) > maxAddresses {
+		return nil, fsapi.Errorf(fsapi.Invalid, "name the addresses at which the nodes run now, at most %d", maxAddresses)
+	}
+	list := make([]string, len(addresses))
+	for i, at := range addresses {
+		host, port, err := net.SplitHostPort(at)
+		if err != nil {
+			host, port = strings.Trim(at, "[]"), strconv.Itoa(member.Port)
+		}
+		n, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || n == 0 || host == "" || strings.ContainsAny(host, "/, \t\n") || strings.Contains(host, ":") && net.ParseIP(host) == nil {
+			return nil, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST or HOST:PORT, as in 192.168.1.12:%d", at, member.Port)
+		}
+		list[i] = net.JoinHostPort(host, port)
+	}
+	return list, nil
+}

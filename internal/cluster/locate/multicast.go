@@ -1,0 +1,122 @@
+package locate
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/transport/discovery"
+)
+
+const (
+	searchTime = time.Second
+	// linger is how long an announcement outlasts its cause, for mounts and nodes that come back later.
+	linger     = 15 * time.Minute
+	beaconLook = 5 * time.Second // between two looks whether an announcement is to end or begin again
+)
+
+// tag stands for a cluster in announcements.
+func tag(authority string) string { return authority[:min(len(authority), 16)] }
+
+// search returns the addresses that are announced for the cluster of an authority. They prove nothing.
+func search(ctx context.Context, authority string) ([]string, error) {
+	found, err := discovery.FindNodes(ctx, tag(authority), searchTime)
+	return found[:min(len(found), maxAddresses)], err
+}
+
+// Hosts looks in the local network for the nodes of the cluster that has an authority, as in api.Cluster. It returns
+// the hosts at which a node has proven who it is, and has named that host as its own: a stranger cannot pass for one by
+// relaying the connection.
+func Hosts(ctx context.Context, authority string) ([]string, error) {
+	found, err := search(ctx, authority)
+	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+	defer cancel()
+	proven := make([]string, len(found))
+	var all sync.WaitGroup
+	for i, at := range found {
+		all.Go(func() {
+			var own []string
+			c, err := member.MeetPinned(ctx, at, service, authority)
+			if err == nil && call(ctx, c, callHosts, struct{}{}, &own) == nil && slices.Contains(own, hostsOf(found[i : i+1])[0]) {
+				proven[i] = at
+			}
+		})
+	}
+	all.Wait()
+	return hostsOf(proven), err
+}
+
+// Beacon announces a node by multicast DNS while nodes look for each other. Safe for concurrent use.
+type Beacon struct {
+	config *config.Cluster
+	clock  clock.Clock
+	log    *slog.Logger
+	wake   chan struct{}
+	until  atomic.Pointer[time.Time]
+}
+
+// NewBeacon returns a Beacon that is silent.
+func NewBeacon(c *config.Cluster, clk clock.Clock, log *slog.Logger) *Beacon {
+	return &Beacon{config: c, clock: clk, log: log, wake: make(chan struct{}, 1)}
+}
+
+// Announce has Run announce the node for a while, since nobody answers at some addresses. It reports whether multicast
+// is of use for these, and allowed.
+func (b *Beacon) Announce(missing ...string) bool {
+	if !b.config.Multicast || !discovery.Beyond(b.config.Listen) || !slices.ContainsFunc(missing, discovery.Beyond) {
+		return false
+	}
+	b.until.Store(new(b.clock.Now().Add(linger)))
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+func (b *Beacon) wanted() bool { return b.clock.Now().Before(*b.until.Load()) }
+
+// Run makes the announcements until ctx ends. id is not called before Announce.
+func (b *Beacon) Run(ctx context.Context, id func() *member.Identity) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.wake:
+		}
+		for ctx.Err() == nil && b.wanted() {
+			b.announce(ctx, id())
+		}
+	}
+}
+
+// announce returns when the announcement is no longer wanted, or the machine has other addresses, and so perhaps other
+// interfaces.
+func (b *Beacon) announce(ctx context.Context, id *member.Identity) {
+	ctx, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	interfaces := &config.Cluster{Listen: b.config.Listen}
+	addresses := forward.NodeAddresses(interfaces)
+	running.Go(func() {
+		name := fmt.Sprintf("strake-%d-%s", id.Number, rand.Text()[:8]) // unique, also among clones
+		if err := discovery.AnnounceNode(ctx, discovery.Node{Name: name, Address: b.config.Listen, Cluster: tag(id.Authority())}); err != nil {
+			b.log.Warn("cannot announce this node in the local network: if addresses have changed, use 'strake cluster find'", "err", err)
+		}
+	})
+	for clock.Sleep(ctx, b.clock, beaconLook) == nil {
+		if !b.wanted() || !slices.Equal(addresses, forward.NodeAddresses(interfaces)) {
+			return
+		}
+	}
+}

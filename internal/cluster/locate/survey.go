@@ -1,0 +1,155 @@
+package locate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// Survey is the cluster as one node finds it without the leader's help.
+type Survey struct {
+	Nodes  []Node // as in the member table; none if this node knows no table
+	Leader string // address at which a node says that it leads; "": none does
+}
+
+// Node is a member, and how it answered.
+type Node struct {
+	member.Member
+	Greeting Greeting
+	At       string // where it answered; "": nowhere
+	Err      error  // why it takes no part; nil: it does
+	// Unconfirmed says that it answers at a new address, which is not used since it may be a clone.
+	Unconfirmed bool
+}
+
+// Votes returns how many voters could take part in an election, and how many there are.
+func (s *Survey) Votes() (able, all int) {
+	for i := range s.Nodes {
+		if n := &s.Nodes[i]; n.Voter {
+			if all++; n.Err == nil {
+				able++
+			}
+		}
+	}
+	return able, all
+}
+
+// Hopeful reports whether there is a leader, or enough voters to elect one.
+func (s *Survey) Hopeful() bool {
+	able, all := s.Votes()
+	return s.Leader != "" || able > all/2
+}
+
+// Outage says which voters a cluster without a quorum lacks, and what to do.
+func (s *Survey) Outage() (text, todo string) {
+	var missing, unconfirmed []string
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		if n.Voter && n.Err != nil {
+			missing = append(missing, fmt.Sprintf("%s (%s)", n.Name, problem.OneLine(n.Err)))
+		}
+		if n.Unconfirmed {
+			unconfirmed = append(unconfirmed, n.At)
+		}
+	}
+	able, all := s.Votes()
+	text = fmt.Sprintf("the cluster has no leader, and everything waits: it needs %d of its %d voters, and has %d. Missing: %s", all/2+1, all, able, strings.Join(missing, "; "))
+	if len(unconfirmed) > 0 {
+		return text, fmt.Sprintf("If the machine has moved, and nothing runs at its old address, run 'strake cluster find %s' on this node.", strings.Join(unconfirmed, " "))
+	}
+	return text, "Start the missing voters. If their addresses have changed, run 'strake cluster find ADDRESS...' with the new ones. If they are gone for good, see 'strake cluster recover'."
+}
+
+// round is the answers that a node has got, and what it needs to judge them.
+type round struct {
+	self      member.Number
+	own       Greeting
+	members   []member.Member
+	answers   []answer
+	redirects map[member.Number]string // that are in use
+	confirmed func(address string) bool
+}
+
+// of returns the answers of a member. The leader of a cluster without voters has no key on record.
+func (r *round) of(m *member.Member) (list []*answer) {
+	for i := range r.answers {
+		if a := &r.answers[i]; a.from.Number == m.Number && (a.from.Key == m.Key || a.from.Leader) && a.err == nil {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// original returns the address at which another process runs as this node, if that is the recorded one.
+func (r *round) original() string {
+	for i := range r.members {
+		m := &r.members[i]
+		if m.Number == r.self && slices.ContainsFunc(r.of(m), func(a *answer) bool { return a.address == m.Address && a.Started != r.own.Started }) {
+			return m.Address
+		}
+	}
+	return ""
+}
+
+// judge applies the rules in the package's comment.
+func (r *round) judge() (s Survey) {
+	for i := range r.answers {
+		if a := &r.answers[i]; a.Leads && a.err == nil {
+			s.Leader = a.address
+		}
+	}
+	voters, silent := 0, 0
+	for i := range r.members {
+		if m := &r.members[i]; m.Voter {
+			if voters++; m.Number != r.self && len(r.of(m)) == 0 {
+				silent++
+			}
+		}
+	}
+	for i := range r.members {
+		n := r.find(&r.members[i])
+		moved := n.At != "" && n.At != n.Address && n.At != r.redirects[n.Number] && n.Number != r.self
+		switch {
+		case n.Err != nil || !n.Voter:
+		case moved && silent+1 > voters/2 && n.Greeting.Was != n.Address && !r.confirmed(n.At):
+			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice, "it answers at the new address %s, but that may be a clone of the machine at %s", n.At, n.Address)
+		case n.Greeting.Trouble != "":
+			n.Err = fsapi.Errorf(fsapi.IO, "%s", n.Greeting.Trouble)
+		}
+		s.Nodes = append(s.Nodes, n)
+	}
+	return s
+}
+
+// find returns where a member answers: at its recorded address, else at the one in use, else at another.
+func (r *round) find(m *member.Member) Node {
+	if m.Number == r.self {
+		return Node{Member: *m, Greeting: r.own, At: m.Address}
+	}
+	list := r.of(m)
+	for _, at := range []string{m.Address, r.redirects[m.Number]} {
+		if i := slices.IndexFunc(list, func(a *answer) bool { return a.address == at }); i >= 0 {
+			return Node{Member: *m, Greeting: list[i].Greeting, At: at}
+		}
+	}
+	if len(list) == 0 {
+		n := Node{Member: *m, Err: fsapi.Errorf(fsapi.NoDevice, "another node of the cluster answers at %s", m.Address)}
+		if i := slices.IndexFunc(r.answers, func(a answer) bool { return a.address == m.Address && a.err != nil }); i >= 0 {
+			n.Err = r.answers[i].err
+		}
+		return n
+	}
+	best := list[max(slices.IndexFunc(list, func(a *answer) bool { return r.confirmed(a.address) }), 0)]
+	twice := slices.ContainsFunc(r.answers, func(a answer) bool {
+		seen, ok := a.Sees[m.Number]
+		return ok && seen != best.Started || a.from.Number == m.Number && a.err == nil && a.Started != best.Started
+	})
+	if twice {
+		return Node{Member: *m, Err: fsapi.Errorf(fsapi.Exist, "two machines answer as this node, one of them at %s: stop the clone", best.address)}
+	}
+	return Node{Member: *m, Greeting: best.Greeting, At: best.address}
+}
