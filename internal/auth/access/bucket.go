@@ -194,7 +194,8 @@ const mostCached = 10_000
 
 // bucketIn finds a bucket in one volume: its root, but in the default one.
 func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error) {
-	fs, volume, root, err := c.find(ctx, in, name)
+	var rules vfs.Xattrs
+	fs, volume, root, err := c.find(ctx, in, name, &rules)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +213,7 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	if current {
 		return &b, nil
 	}
-	if err := b.load(ctx); err != nil {
+	if err := b.load(ctx, &rules); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
@@ -225,12 +226,12 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 }
 
 // load reads the rules. Every new name changes the directory, so they are parsed only if they differ.
-func (b *Bucket) load(ctx context.Context) error {
-	settings, err := xattrOf(ctx, b.FS, b.Root.Ino, BucketXattr)
+func (b *Bucket) load(ctx context.Context, rules *vfs.Xattrs) error {
+	settings, err := noneIfMissing(rules.Get(ctx, b.FS, fsapi.Root, b.Root.Ino, BucketXattr))
 	if err != nil {
 		return err
 	}
-	policy, err := xattrOf(ctx, b.FS, b.Root.Ino, PolicyXattr)
+	policy, err := noneIfMissing(rules.Get(ctx, b.FS, fsapi.Root, b.Root.Ino, PolicyXattr))
 	if err != nil || bytes.Equal(settings, b.Settings) && bytes.Equal(policy, b.policyText) {
 		return err
 	}
@@ -256,15 +257,18 @@ func (b *Bucket) load(ctx context.Context) error {
 
 // xattrOf is an extended attribute of an inode; nil: it has none.
 func xattrOf(ctx context.Context, fs vfs.FS, ino fsapi.Ino, name string) ([]byte, error) {
-	value, err := fs.Getxattr(ctx, fsapi.Root, ino, name)
+	return noneIfMissing(fs.Getxattr(ctx, fsapi.Root, ino, name))
+}
+
+func noneIfMissing(value []byte, err error) ([]byte, error) {
 	if errors.Is(err, fsapi.NoAttr) {
 		return nil, nil
 	}
 	return value, err
 }
 
-// find is the directory that a bucket is in one volume.
-func (c *Checker) find(ctx context.Context, in, bucket string) (fs vfs.FS, volume string, root fsapi.Attr, err error) {
+// find is the directory that a bucket is in one volume. It sets rules where it looks that up.
+func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs) (fs vfs.FS, volume string, root fsapi.Attr, err error) {
 	none := func() error { return fsapi.Errorf(fsapi.NotExist, "there is no bucket %s", bucket) }
 	if bucket == "" {
 		return nil, "", root, none()
@@ -273,7 +277,7 @@ func (c *Checker) find(ctx context.Context, in, bucket string) (fs vfs.FS, volum
 		if fs, volume, err = c.volumes.Volume(""); err != nil {
 			return nil, "", root, err
 		}
-		root, err = fs.Lookup(ctx, fsapi.Root, fsapi.RootIno, bucket)
+		root, *rules, err = vfs.LookupXattrs(ctx, fs, fsapi.Root, fsapi.RootIno, bucket, BucketXattr, PolicyXattr)
 		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Invalid) || errors.Is(err, fsapi.NameTooLong) ||
 			err == nil && (root.Type != fsapi.TypeDirectory || root.Ino >= fsapi.VirtualIno || root.Ino == fsapi.RootIno) {
 			err = none()

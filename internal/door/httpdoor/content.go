@@ -75,7 +75,10 @@ func (c *Content) Err() error { return c.err }
 // is Err. If sent is false, nothing went out and the caller answers with the error. Otherwise
 // the caller must cut the connection; the client then has every byte before the failed read.
 func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mtime time.Time) (sent bool, err error) {
-	held := &heldHeader{ResponseWriter: w}
+	held := &heldHeader{ResponseWriter: w, piece: piece}
+	if x := exchangeOf(r.Context()); x != nil && x.remote {
+		held.piece = remotePiece
+	}
 	http.ServeContent(held, r, name, mtime, c)
 	switch {
 	case c.err == nil:
@@ -93,6 +96,7 @@ func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mti
 // heldHeader delays WriteHeader until the first Write.
 type heldHeader struct {
 	http.ResponseWriter
+	piece  int64 // bytes that are read at a time
 	status int
 	sent   bool
 }
@@ -111,9 +115,12 @@ func (h *heldHeader) Write(p []byte) (int, error) {
 // bucket is away, wants it from there.
 const piece = 32 << 10
 
+// remotePiece is the same on a node that asks the leader for each piece.
+const remotePiece = 1 << 20
+
 // ReadFrom implements io.ReaderFrom.
 func (h *heldHeader) ReadFrom(r io.Reader) (int64, error) {
-	size := int64(piece)
+	size := h.piece
 	if l, ok := r.(*io.LimitedReader); ok {
 		size = max(min(size, l.N), 1)
 	}
@@ -144,7 +151,7 @@ func (c *Content) Read(p []byte) (int, error) {
 
 // next reads the next piece, for who asks for so many bytes.
 func (c *Content) next(asked int) error {
-	size := min(max(asked, 2*len(c.buf)), largestPiece)
+	size := max(asked, min(2*len(c.buf), largestPiece))
 	if len(c.buf) < size {
 		c.buf = make([]byte, size)
 	}

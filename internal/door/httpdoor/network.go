@@ -67,6 +67,7 @@ type exchange struct {
 	w         http.ResponseWriter
 	units     int  // taken from Bodies
 	overdrawn bool // has the overdraft of Bodies
+	remote    bool // the server has a Listener.Front
 }
 
 type exchangeKey struct{}

@@ -77,6 +77,14 @@ func unwrapRequests(door string, next http.Handler) http.Handler {
 	})
 }
 
+// markRemote notes that next reaches its files over the network.
+func markRemote(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		exchangeOf(r.Context()).remote = true
+		next.ServeHTTP(w, r)
+	})
+}
+
 // WithSmallBodyRead reads a small request body before a proxy gets it. An HTTP/1 server closes the body when
 // the answer begins. If the proxy has not seen its end by then, it takes that for an error, and cuts off an
 // answer that streams.

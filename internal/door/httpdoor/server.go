@@ -45,7 +45,7 @@ func Serve(l net.Listener, o Options) *Server {
 		return serveOne(l, &Network{}, o)
 	}
 	if own.Front != nil {
-		o.Handler = own.Front(o.Handler, o.Anywhere)
+		o.Handler = own.Front(markRemote(o.Handler), o.Anywhere)
 	}
 	s := serveOne(own.Listener, own.Network, o)
 	if own.Passed != nil {

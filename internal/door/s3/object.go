@@ -15,10 +15,11 @@ type object struct {
 	place
 	attr fsapi.Attr
 	rec  record
-	dir  fsapi.Ino // of its name
-	file string    // its name there
-	path string    // from the volume's root
-	old  string    // as which version it is kept; "": it is the present one
+	seen vfs.Xattrs // by the lookup of its name, until load has used it
+	dir  fsapi.Ino  // of its name
+	file string     // its name there
+	path string     // from the volume's root
+	old  string     // as which version it is kept; "": it is the present one
 
 	id       string // its version, where that is not what its name or record says
 	keepAs   string // of the present one, in a bucket with versions: its name when another replaces it
@@ -33,10 +34,7 @@ func noKey(key string) error {
 // of POSIX. It looks again where another file or directory takes the place of one on the way.
 func (q *request) find(key string) (o *object, err error) {
 	for range maxTries {
-		if o, err = q.findOnce(key); err == nil && q.b.settings.Versioning != "" {
-			err = q.identify(o)
-		}
-		if !isGone(err) {
+		if o, err = q.findOnce(key); !isGone(err) {
 			break
 		}
 	}
@@ -52,8 +50,24 @@ func (q *request) findOnce(key string) (*object, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &object{place: p, dir: dir.Ino, file: p.name, path: q.b.file(&p)}
-	o.attr, err = q.b.fs.Lookup(q.ctx, q.cred, dir.Ino, p.name)
+	o, _, err := q.findIn(dir, p)
+	return o, err
+}
+
+// findIn is findOnce in the directory of a place. free reports that nothing has the name there.
+func (q *request) findIn(dir fsapi.Attr, p place) (o *object, free bool, err error) {
+	o = &object{place: p, dir: dir.Ino, file: p.name, path: q.b.file(&p)}
+	o.attr, o.seen, err = vfs.LookupXattrs(q.ctx, q.b.fs, q.cred, dir.Ino, p.name, objectXattr)
+	free = errors.Is(err, fsapi.NotExist)
+	if o, err = q.looked(o, dir, err); err == nil && q.b.settings.Versioning != "" {
+		err = q.identify(o)
+	}
+	return o, free, err
+}
+
+// looked makes an object of what the lookup of its name has found, or failed with.
+func (q *request) looked(o *object, dir fsapi.Attr, err error) (*object, error) {
+	p, key := &o.place, o.key
 	switch {
 	case errors.Is(err, fsapi.NotExist) && p.isFolder():
 		return q.folder(o, dir)
@@ -97,7 +111,8 @@ func (q *request) folder(o *object, dir fsapi.Attr) (*object, error) {
 // the object may have been replaced in its place after they were read.
 func (q *request) load(o *object) error {
 	for range maxTries {
-		v, err := q.b.fs.Getxattr(q.ctx, q.root, o.attr.Ino, objectXattr)
+		v, err := o.seen.Get(q.ctx, q.b.fs, q.root, o.attr.Ino, objectXattr)
+		o.seen = vfs.Xattrs{}
 		if err != nil && !errors.Is(err, fsapi.NoAttr) {
 			return err
 		}

@@ -118,13 +118,14 @@ type content struct {
 // commit gives an object its name, its content and its record in one transaction, and makes
 // it durable.
 func (q *request) commit(t *target, rec *record, c content) (fsapi.Attr, error) {
+	durable := &vfs.DirSync{Dir: q.b.root.Ino}
 	for try := 0; ; try++ {
-		attrs, err := q.commitOnce(t, rec, c)
+		attrs, err := q.commitOnce(t, rec, c, durable)
 		if err == nil && t.now != nil && t.now.rec.Folder { // it has content now, in a file
-			err = q.b.fs.Removexattr(q.ctx, q.cred, t.now.attr.Ino, objectXattr)
+			durable.Done, err = false, q.b.fs.Removexattr(q.ctx, q.cred, t.now.attr.Ino, objectXattr)
 		}
 		if err == nil {
-			return attrs[len(attrs)-1], q.durable()
+			return attrs[len(attrs)-1], durable.Wait(q.ctx, q.b.fs)
 		}
 		if !overtaken(err) || try == maxTries {
 			return fsapi.Attr{}, err
@@ -139,7 +140,7 @@ func (q *request) commit(t *target, rec *record, c content) (fsapi.Attr, error) 
 }
 
 // commitOnce is the transaction of commit. It fails if the target is not what was looked at.
-func (q *request) commitOnce(t *target, rec *record, c content) ([]fsapi.Attr, error) {
+func (q *request) commitOnce(t *target, rec *record, c content, durable *vfs.DirSync) ([]fsapi.Attr, error) {
 	if q.b.settings.keeps() {
 		rec.Version = vfs.NewVersionName(q.o.Clock.Now(), t.newest, false)
 	}
@@ -154,7 +155,7 @@ func (q *request) commitOnce(t *target, rec *record, c content) ([]fsapi.Attr, e
 	if err != nil {
 		return nil, err
 	}
-	return q.b.fs.Batch(q.ctx, q.cred, append(ops, t.labelled(t.path, text)...))
+	return durable.Batch(q.ctx, q.b.fs, q.cred, append(ops, t.labelled(t.path, text)...))
 }
 
 // steps bring the content to the target's path. Where it matters what is there, they fail if

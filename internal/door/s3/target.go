@@ -68,11 +68,15 @@ func (q *request) aimOnce(key string) (*target, error) {
 		}
 		at = next
 	}
-	if t.now, err = q.find(key); err != nil && !isMissing(err) {
+	var free bool
+	if t.now, free, err = q.findIn(at, p); err != nil && !isMissing(err) {
 		return nil, err
 	}
 	if t.now != nil && !t.now.rec.Folder {
 		t.path = t.now.path
+		return t, nil
+	}
+	if free {
 		return t, nil
 	}
 	return t, q.inTheWay(t, at.Ino)

@@ -49,10 +49,14 @@ func lookup(ctx context.Context, s *session, q *message.Named) (message.Message,
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 		return nil, err
 	}
+	found := &message.Found{Attr: a}
+	if err == nil {
+		found.Values = xattrsOf(ctx, s, a.Ino, q.Xattrs)
+	}
 	if cerr := s.confirm(ctx, q.Dir, a.Ino); cerr != nil {
 		return nil, cerr
 	}
-	return &message.Attr{Attr: a}, err
+	return found, err
 }
 
 func getattr(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
@@ -341,7 +345,7 @@ func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message
 			return nil, err
 		}
 	}
-	return &message.Attrs{List: attrs}, nil
+	return &message.Batched{List: attrs, Synced: synced(ctx, s, q.Sync)}, nil
 }
 
 func syncfs(ctx context.Context, s *session, _ *message.Empty) (message.Message, error) {

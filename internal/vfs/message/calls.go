@@ -221,6 +221,8 @@ type Named struct {
 	Lease bool
 	// Request, here and below, is vfs.Request.ID.
 	Request string
+	// Xattrs are the extended attributes that Lookup is to bring: see vfs.Xattrs.
+	Xattrs []string
 }
 
 // Fields implements Message.
@@ -231,6 +233,7 @@ func (m *Named) Fields(c *Coder) {
 	text(c, &m.Name)
 	flag(c, &m.Lease)
 	text(c, &m.Request)
+	list(c, &m.Xattrs, text)
 }
 
 // Node is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
@@ -479,6 +482,7 @@ type Batch struct {
 	Head
 	Cred fsapi.Cred
 	Ops  []vfs.Op
+	Sync fsapi.Ino // a directory to sync after it; 0: none
 }
 
 // Fields implements Message.
@@ -486,6 +490,7 @@ func (m *Batch) Fields(c *Coder) {
 	m.head(c)
 	cred(c, &m.Cred)
 	list(c, &m.Ops, op)
+	num(c, &m.Sync)
 }
 
 // Attrs is an answer.

@@ -18,9 +18,11 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 			return a, err
 		}
 	}
-	var a message.Attr
+	var a message.Found
 	mark, wanted := fs.cache.mark(dir)
-	err := fs.ask(ctx, message.OpLookup, &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted}, &a)
+	x := vfs.XattrsWanted(ctx, dir, name)
+	err := fs.ask(ctx, message.OpLookup, &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: x.Names}, &a)
+	x.Ino, x.Values = a.Attr.Ino, a.Values
 	if wanted {
 		fs.cache.looked(mark, dir, name, &a.Attr, err)
 	}
@@ -197,9 +199,13 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	openAll(ctx, fs.cachedOpens.outdate(0))
 	fs.cache.changed(&unknown, false)
 	defer fs.cache.changed(&unknown, false)
-	var a message.Attrs
-	err := fs.change(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops}, &a)
-	return a.List, err
+	var a message.Batched
+	sync := vfs.DirSyncWanted(ctx)
+	if err := fs.change(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, Sync: sync.Dir}, &a); err != nil {
+		return nil, err
+	}
+	sync.Done = a.Synced
+	return a.List, nil
 }
 
 // Syncfs implements vfs.FS: of what others wrote, too.
