@@ -293,3 +293,14 @@ func TestExpiredWhileReplaced(t *testing.T) {
 		t.Error("what was written last has gone")
 	}
 }
+
+// A large object is received beside its key. Its condition must still hold when it gets the key.
+func TestConditionOfALargeWrite(t *testing.T) {
+	r := newRig(t)
+	overtaken := r.once(func(op vfs.Op) bool { return strings.HasPrefix(op.Path, vfs.S3TempPrefix) }, func() { r.put("key", "first") })
+	_, err := r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: aws.String("key"), IfNoneMatch: aws.String("*"), Body: strings.NewReader(strings.Repeat("x", 2<<20))})
+	refused(t, err, "PreconditionFailed")
+	if !overtaken() || r.get("key") != "first" {
+		t.Error("the second writer has replaced the object")
+	}
+}

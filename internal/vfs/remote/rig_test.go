@@ -42,6 +42,8 @@ type rig struct {
 	confirm func() func(context.Context) error
 	renamed bool            // the volume has another name since the last start
 	node    *relaytest.Node // has what clients write; nil: they send it
+	// unreachable is what the next server knows of all nodes.
+	unreachable bool
 
 	mu     sync.Mutex
 	local  *local.FS       // nil: the server is unreachable; guarded by mu
@@ -115,6 +117,7 @@ func (r *rig) start() {
 		shelves = r.node
 	}
 	srv, err = session.New(context.Background(), session.Options{
+		Away:    func(string) bool { return r.unreachable },
 		Staging: shelves, Access: r.access, Called: func(fsapi.VolumeID) string { return "v" },
 		Volume: func(string) (session.Volume, error) {
 			if r.renamed {

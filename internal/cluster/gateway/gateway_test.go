@@ -1,0 +1,183 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+func TestChangesHoldWhenTheyReturn(t *testing.T) {
+	r := newRig(t)
+	n := r.serving()
+	k := r.key()
+	secret, who, err := n.Users.Key(k.ID)
+	if err != nil || secret != k.Secret {
+		t.Fatalf("a new key: %v", err)
+	}
+	token, err := r.tokens.Create(t.Context(), api.TokenCreate{Name: "t", Role: "read"})
+	r.ok(err)
+	r.ok(r.leases.Publish(t.Context()))
+	_, err = n.Tokens.Authenticate(t.Context(), token.Secret)
+	r.ok(err)
+
+	// A request that ends slowly keeps the revocation waiting.
+	held, done := n.Access.Hold(t.Context(), &access.Principal{Credential: access.UserCredential(n.Users, who)})
+	var ended atomic.Bool
+	context.AfterFunc(held, func() {
+		time.Sleep(2 * recheckWait)
+		ended.Store(true)
+		done()
+	})
+	r.ok(r.users.DeleteKey(t.Context(), k.ID))
+	r.ok(r.leases.Revoked(t.Context()))
+	if !ended.Load() {
+		t.Error("the revocation returned before the request had ended")
+	}
+	if _, _, err := n.Users.Key(k.ID); !errors.Is(err, fsapi.Unauthorized) {
+		t.Errorf("a deleted key: %v", err)
+	}
+}
+
+// TestCutOff: a revocation that cannot reach a node returns when that node has stopped serving, also under a new
+// leader, which has never heard of it.
+func TestCutOff(t *testing.T) {
+	for _, failover := range []bool{false, true} {
+		t.Run(fmt.Sprint("failover=", failover), func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			n := r.serving()
+			k := r.key()
+			r.frozen.Lock()
+			if failover {
+				r.lead()
+			}
+			err := errors.Join(r.users.DeleteKey(t.Context(), k.ID), r.leases.Revoked(t.Context()))
+			if err != nil || n.Serves("s3") || len(r.leases.Serving()) > 0 {
+				t.Errorf("the node still serves, or: %v", err)
+			}
+			answer := make(chan error)
+			go func() {
+				_, _, err := n.Users.Key(k.ID)
+				answer <- err
+			}()
+			r.reconnect(nil)
+			r.frozen.Unlock()
+			if err := <-answer; !errors.Is(err, fsapi.Unauthorized) {
+				t.Errorf("a request that waited for the leader, with a deleted key: %v", err)
+			}
+		})
+	}
+}
+
+func TestOlderLeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	n := r.serving()
+	k := r.key()
+	r.reconnect(fsapi.Errorf(fsapi.Invalid, `"" is not a client address`)) // as earlier releases answer
+	r.until("the doors are closed", func() bool { return !n.gates.Has("s3") })
+	if _, _, err := n.Users.Key(k.ID); err == nil {
+		t.Error("a key works without a lease")
+	}
+	r.reconnect(nil)
+	n = <-r.opened
+	r.until("the node serves again", func() bool { return n.Serves("s3") })
+}
+
+func TestOtherSettingsThanTheLeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	n := r.serving()
+	for what, change := range map[string]func(*config.Config){
+		"TLS":    func(c *config.Config) { c.TLS.Mode = "own" },
+		"region": func(c *config.Config) { c.S3.Region = "moon" },
+	} {
+		own := r.cfg
+		change(&own)
+		if r.nodeCfg.Store(&own); n.Serves("s3") {
+			t.Errorf("the node serves with another %s than the leader's", what)
+		}
+	}
+	own := r.cfg
+	own.Cluster.Forward = true
+	r.nodeCfg.Store(&own)
+	r.until("cluster.forward has closed the doors", func() bool { return !n.gates.Has("s3") && len(r.leases.Serving()) == 0 })
+}
+
+// TestCallsOfTheLeader: each call is a round trip, which takes long on a busy network.
+func TestCallsOfTheLeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.serving()
+	_, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{
+		{Kind: vfs.OpMkdir, Path: "/box"},
+		{Kind: vfs.OpXattr, Path: "/box", To: access.PolicyXattr, Data: []byte(`{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::box/*"}}`)},
+	})
+	r.ok(err)
+	for _, c := range []struct {
+		method string
+		size   int
+		most   int64
+	}{{"PUT", 1 << 10, 3}, {"PUT", 1 << 20, 10}, {"GET", 1 << 20, 4}} {
+		// Calls in the background may be counted, too: the best of some tries is what the request needs.
+		fewest := int64(math.MaxInt64)
+		for try := range 5 {
+			before := r.calls.Load()
+			r.transfer(c.method, fmt.Sprint("/box/", c.size, "-", try), bytes.Repeat([]byte{'x'}, c.size))
+			fewest = min(fewest, r.calls.Load()-before)
+		}
+		if t.Log(c, fewest); fewest > c.most {
+			t.Errorf("a %s of %d bytes made %d calls, want %d", c.method, c.size, fewest, c.most)
+		}
+	}
+}
+
+// transfer puts an object, or gets and compares it.
+func (r *rig) transfer(method, path string, data []byte) {
+	r.Helper()
+	var body io.Reader
+	if method == http.MethodPut {
+		body = bytes.NewReader(data)
+	}
+	q, err := http.NewRequestWithContext(r.Context(), method, r.url+path, body)
+	r.ok(err)
+	resp, err := http.DefaultClient.Do(q)
+	r.ok(err)
+	got, err := io.ReadAll(resp.Body)
+	r.ok(errors.Join(err, resp.Body.Close()))
+	if resp.StatusCode != http.StatusOK || body == nil && !bytes.Equal(got, data) {
+		r.Fatalf("%s %s: %s, %d bytes", method, path, resp.Status, len(got))
+	}
+}
+
+func FuzzGrant(f *testing.F) {
+	f.Add([]byte(`{"round":1,"layout":{"store":{"volume":"v","umask":"022"},"volumes":[{"numbers":[2,1],"name":"dg=="}]},"records":{"rest.tokens":"W10="}}`))
+	f.Add([]byte(`{"layout":{"store":{"umask":"022"},"volumes":[{"numbers":[]}]},"records":{"iam/user/a":"e30=","iam/policy/p":""}}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var g grant
+		if json.Unmarshal(text, &g) != nil {
+			return
+		}
+		n := newNode(Options{Proxy: &rig{}, Clock: clock.Real, StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil }}, "")
+		if n.apply(t.Context(), &g) == nil {
+			for _, name := range n.Volumes.Names() {
+				_, _ = n.Volumes.Number(name)
+			}
+		}
+	})
+}

@@ -1,0 +1,219 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/blobtest"
+	"github.com/strakefs/strake/internal/backend/kv/mem"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/s3"
+	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/store/tokens"
+	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// rig is a leader with one volume, and one node with an S3 door. It is that node's Proxy.
+type rig struct {
+	*testing.T
+	cfg      config.Config
+	meta     *meta.Store
+	fs       *local.FS
+	volume   fsapi.VolumeID
+	users    *iam.Table
+	tokens   *tokens.Table
+	sessions *session.Server
+	leases   *Leases
+	calls    atomic.Int64 // of sessions
+
+	nodeCfg atomic.Pointer[config.Config]
+	opened  chan *Node // each time that the doors open
+	url     string     // of the S3 door; valid once opened has given a node
+
+	mu      sync.Mutex
+	gate    *forward.Gate // of the leader; guarded by mu
+	refusal error         // of the next connections to it; guarded by mu
+	conns   []net.Conn    // guarded by mu
+	frozen  sync.RWMutex  // held while nothing gets from the node to the leader
+}
+
+var storeKey = bytes.Repeat([]byte{7}, 32)
+
+func newRig(t *testing.T) *rig {
+	r := &rig{T: t, cfg: config.Default(), opened: make(chan *Node, 8)}
+	r.cfg.Volume.Name, r.cfg.S3.Listen = "main", "127.0.0.1:0"
+	r.nodeCfg.Store(&r.cfg)
+	engine, err := mem.Open(mem.Options{})
+	r.ok(err)
+	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})
+	r.ok(err)
+	blobs, err := blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
+	r.ok(err)
+	v, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: policy.Default()})
+	r.ok(err)
+	r.volume = v.ID
+	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(blobs), Volume: v.ID})
+	r.ok(err)
+	r.users, err = iam.Open(t.Context(), r.meta, storeKey, clock.Real)
+	r.ok(err)
+	r.tokens, err = tokens.Open(t.Context(), tokens.Options{Meta: r.meta, Users: r.users, Clock: clock.Real})
+	r.ok(err)
+	r.sessions, err = session.New(t.Context(), session.Options{
+		Volume: func(string) (session.Volume, error) {
+			return session.Volume{ID: v.ID, Name: "main", FS: r.fs, Local: r.fs}, nil
+		},
+		Records: r.meta, Key: storeKey, Reclaimed: r.fs.EndReclaim,
+		Confirm: func() func(context.Context) error {
+			r.calls.Add(1)
+			return func(context.Context) error { return nil }
+		},
+	})
+	r.ok(err)
+	r.sessions.Begin()
+	t.Cleanup(func() {
+		r.sessions.Close()
+		r.ok(errors.Join(r.fs.Close(context.Background()), blobs.Close(), engine.Close()))
+	})
+	r.lead()
+	return r
+}
+
+func (r *rig) ok(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+// lead begins a leader's term. The node's connections stay with the last leader.
+func (r *rig) lead() {
+	r.leases = NewLeases(LeaderOptions{
+		Config: func() *config.Config { return &r.cfg }, Settings: r.meta, Users: r.users, Tokens: r.tokens,
+		Volumes: func() []volumes.Entry { return []volumes.Entry{{Name: "main", Numbers: []fsapi.VolumeID{r.volume}}} },
+		Members: func() []member.Member { return []member.Member{{Number: 2, Name: "two", Role: member.RoleGateway}} },
+		Confirm: func(context.Context) error { return nil }, Started: r.sessions.NodeStarted, Clock: clock.Real,
+	})
+	gate := forward.NewForwardedGate(&net.TCPAddr{})
+	server := r.leases.Serve(gate, slog.New(slog.DiscardHandler))
+	r.Cleanup(func() { r.ok(server.Shutdown(context.Background())) })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.gate = gate
+}
+
+// start runs the node.
+func (r *rig) start() {
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	r.Cleanup(running.Wait)
+	r.Cleanup(stop)
+	running.Go(func() {
+		Run(ctx, Options{
+			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
+			StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil },
+			DialSession: func(context.Context, bool) (net.Conn, error) {
+				near, far := net.Pipe()
+				go func() { _ = r.sessions.Serve(far, session.Client{}) }()
+				return near, nil
+			},
+			Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
+		})
+	})
+}
+
+func (r *rig) open(_ context.Context, n *Node) Doors {
+	l, err := n.Listen("s3", &r.cfg)
+	if err != nil {
+		panic(err)
+	}
+	server := s3.New(s3.Options{Volumes: n.Volumes, Access: n.Access, Users: n.Users, Clock: clock.Real, Log: n.o.Log, Remote: true}).Serve(l, nil)
+	r.url = "http://" + l.Addr().String()
+	r.opened <- n
+	return Doors{Shut: func() error { return server.Shutdown(context.Background()) }, States: func() []api.Door { return nil }}
+}
+
+// serving starts the node, and returns when it takes clients.
+func (r *rig) serving() *Node {
+	r.start()
+	n := <-r.opened
+	r.until("the node serves", func() bool { return n.Serves("s3") && len(r.leases.Serving()) == 1 })
+	return n
+}
+
+func (r *rig) until(what string, holds func() bool) {
+	r.Helper()
+	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			r.Fatal("timed out until ", what)
+		}
+	}
+}
+
+// reconnect closes the node's connections to the leader, and has the next ones fail with refusal, if it is set.
+func (r *rig) reconnect(refusal error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refusal = refusal
+	for _, c := range r.conns {
+		_ = c.Close()
+	}
+}
+
+// Dial implements Proxy.
+func (r *rig) Dial(context.Context, string) (net.Conn, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refusal != nil {
+		return nil, r.refusal
+	}
+	near, far := net.Pipe()
+	if !r.gate.Pass(far) {
+		return nil, fsapi.NoDevice
+	}
+	r.conns = append(r.conns, near)
+	return freezable{near, &r.frozen}, nil
+}
+
+// Host implements Proxy.
+func (r *rig) Host(forward.Host) (*forward.Gates, func()) { return new(forward.Gates), func() {} }
+
+// Leads implements Proxy.
+func (r *rig) Leads() bool { return false }
+
+// freezable is a connection that sends nothing while a lock is held.
+type freezable struct {
+	net.Conn
+	frozen *sync.RWMutex
+}
+
+func (f freezable) Write(p []byte) (int, error) {
+	f.frozen.RLock()
+	defer f.frozen.RUnlock()
+	return f.Conn.Write(p)
+}
+
+// key makes a user with an access key, which holds on the node at the return.
+func (r *rig) key() iam.AccessKey {
+	r.ok(r.users.CreateUser(r.Context(), iam.User{Name: "ann"}))
+	k, err := r.users.CreateKey(r.Context(), iam.AccessKey{User: "ann"})
+	r.ok(err)
+	r.ok(r.leases.Publish(r.Context()))
+	return k
+}
