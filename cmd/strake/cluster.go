@@ -22,7 +22,9 @@ type clusterCmd struct {
 	Join     clusterJoinCmd     `cmd:"" help:"Join this machine to a cluster. Its server then serves its drives to the cluster."`
 	Status   clusterStatusCmd   `cmd:"" help:"List the nodes and their state."`
 	Check    clusterCheckCmd    `cmd:"" help:"Show what would not survive the next failure, and what to do. Exits with 0 if any one node may fail, 1 if something should be fixed first, 2 if data cannot be read or the server does not answer."`
-	Voters   clusterVotersCmd   `cmd:"" help:"On the leader: set the voters, the nodes that replicate the metadata. With three, files stay available when one fails."`
+	Auto     clusterAutoCmd     `cmd:"" help:"On the leader: have Strake keep three voters and two copies, as in a new cluster. The nodes get the keys."`
+	Voters   clusterVotersCmd   `cmd:"" help:"On the leader: name the voters, the nodes that replicate the metadata, instead of having Strake choose them. With three, files stay available when one fails."`
+	OneCopy  clusterOneCopyCmd  `cmd:"" help:"On the leader of a cluster with a witness: choose whether writes are acknowledged while only one node with drives is reachable."`
 	Move     clusterMoveCmd     `cmd:"" help:"On the leader: transfer leadership to another node, for example before maintenance."`
 	Cordon   clusterCordonCmd   `cmd:"" help:"On the leader: stop placing new data on a node."`
 	Drain    clusterDrainCmd    `cmd:"" help:"On the leader: move all data off a node before maintenance or removal, and report when it can be switched off."`
@@ -34,27 +36,41 @@ type clusterCmd struct {
 	Remove   clusterRemoveCmd   `cmd:"" help:"On the leader: remove a node that is dead or no longer trusted."`
 }
 
-type clusterInitCmd struct{}
+type clusterInitCmd struct {
+	Manual bool `help:"Do not make three voters and two copies when the third node joins, and invite storage nodes by default."`
+}
 
 func (c *clusterInitCmd) Run(g *globals) error {
-	v, err := client.Call[api.Cluster](g.ctx, g.client(), "POST", "/v1/cluster/init", api.Empty{})
+	v, err := client.Call[api.Cluster](g.ctx, g.client(), "POST", "/v1/cluster/init", api.ClusterInit{Manual: c.Manual})
 	if err != nil {
 		return err
 	}
-	return g.out.done(v, "this server is the leader of a new cluster, as %s. 'strake cluster invite' lets other machines join", v.Self)
+	text := "this server is the leader of a new cluster, as %s. 'strake cluster invite' lets other machines join"
+	if v.Automatic {
+		text += "\nWith the third node, Strake makes three voters, and two copies of every volume without an explicit policy"
+	}
+	return g.out.done(v, text, v.Self)
 }
 
 type clusterInviteCmd struct {
 	For     time.Duration `help:"How long the invite is valid, such as 30m." default:"1h" placeholder:"TIME"`
 	Address []string      `help:"HOST:PORT where the new node reaches this server (default: this server's own addresses)." placeholder:"ADDRESS"`
+	Role    string        `help:"What the new node is: full (drives and keys; may vote), storage (drives; never gets the keys), gateway (keys; serves clients only) or witness (a vote; no drives, no keys). Default: full, unless the cluster is manual." placeholder:"ROLE"`
+	Replace string        `help:"Let the machine take the name, role and vote of this dead or reinstalled node, and those of its drives that survived." placeholder:"NAME"`
+	OneCopy string        `help:"With --role witness: accept or refuse writes while only one node with drives is reachable." placeholder:"CHOICE"`
 }
 
 func (c *clusterInviteCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterInvited](g.ctx, g.client(), "POST", "/v1/cluster/invite", api.ClusterInvite{For: c.For, Addresses: c.Address})
+	v, err := client.Call[api.ClusterInvited](g.ctx, g.client(), "POST", "/v1/cluster/invite", api.ClusterInvite{
+		For: c.For, Addresses: c.Address, Role: c.Role, Replace: c.Replace, OneCopy: c.OneCopy,
+	})
 	if err != nil {
 		return err
 	}
 	if !g.JSON {
+		if v.Note != "" {
+			fmt.Fprintln(os.Stderr, inert.Lines(v.Note))
+		}
 		fmt.Fprintf(os.Stderr, "Run this on the machine that is to join. It works once, until %s. Anyone who has the text can join:\n", when(v.Ends))
 	}
 	return g.out.done(v, "strake cluster join %s", v.Invite)
@@ -112,10 +128,11 @@ func printCluster(w io.Writer, v *api.Cluster) {
 	var t [][]any
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		role := "drives"
+		role := cmp.Or(n.Role, "storage")
 		switch {
 		case n.Home:
 			role = "leader"
+		case n.Role == "witness":
 		case n.Voter:
 			role = "voter"
 		}
@@ -152,6 +169,37 @@ func printCluster(w io.Writer, v *api.Cluster) {
 			fmt.Fprintf(w, "%s: %s\n", n.Name, p)
 		}
 	}
+	for _, note := range v.Notes {
+		fmt.Fprintln(w, inert.Lines(note))
+	}
+}
+
+type clusterAutoCmd struct {
+	Names  []string `arg:"" optional:"" name:"name" help:"Storage nodes that get the keys (default: all that were not invited with --role storage)."`
+	DryRun bool     `help:"Only say which nodes would get the keys."`
+}
+
+func (c *clusterAutoCmd) Run(g *globals) error {
+	v, err := client.Call[api.ClusterAutomatic](g.ctx, g.client(), "POST", "/v1/cluster/auto", api.ClusterAuto{Names: c.Names, DryRun: c.DryRun})
+	if err != nil {
+		return err
+	}
+	if c.DryRun {
+		return g.out.done(v, "nothing was changed. Without --dry-run: %s", v.Note)
+	}
+	return g.out.done(v, "the cluster is automatic now: %s\n'strake cluster check' exits with 0 when any one node may fail", v.Note)
+}
+
+type clusterOneCopyCmd struct {
+	Choice string `arg:"" enum:"accept,refuse" help:"accept: acknowledge them with one copy; refuse: fail them."`
+}
+
+func (c *clusterOneCopyCmd) Run(g *globals) error {
+	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/one-copy", api.ClusterOneCopy{Choice: c.Choice})
+	if err != nil {
+		return err
+	}
+	return g.out.done(v, "%s", v.Note)
 }
 
 type clusterVotersCmd struct {

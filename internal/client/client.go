@@ -45,6 +45,7 @@ type Client struct {
 
 	patient bool      // see Patient
 	pin     *StorePin // nil: any store will do
+	dataDir string    // of the server, if it is reached by its socket
 }
 
 // socketHost is the host of requests that go to a socket in a data directory.
@@ -69,7 +70,7 @@ func Dial(address, token, dataDir string) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", sock)
 	}
-	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial}}, base: "http://" + socketHost, where: sock}
+	return &Client{http: &http.Client{Transport: &http.Transport{DialContext: dial}}, base: "http://" + socketHost, where: sock, dataDir: dataDir}
 }
 
 // cleanToken is a token as it was copied from somewhere, without what came along.
@@ -130,6 +131,9 @@ func (c *Client) Do(ctx context.Context, method, path string, q url.Values, head
 func (c *Client) do(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
 	if c.err != nil {
 		return nil, c.err
+	}
+	if c.dataDir != "" && strings.HasPrefix(path, "/v1/") { // health checks do not wait
+		awaitRestart(ctx, c.dataDir)
 	}
 	u := c.base + path
 	if len(q) > 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// HasFailover reports whether the server belongs to a cluster in which another node can take its place.
+// HasFailover reports whether the server belongs to a cluster in which another node can take its place, or
+// will as soon as there are three.
 func (c *Client) HasFailover(ctx context.Context) (bool, error) {
 	v, err := Call[api.Cluster](ctx, c, http.MethodGet, "/v1/cluster", nil)
 	if errors.Is(err, fsapi.NotExist) { // it belongs to none
@@ -23,7 +24,7 @@ func (c *Client) HasFailover(ctx context.Context) (bool, error) {
 			voters++
 		}
 	}
-	return voters > 1, err
+	return voters > 1 || v.Automatic, err
 }
 
 // several are the nodes of a cluster that can be its home: the one that is answers, and the others do not.

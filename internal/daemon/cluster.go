@@ -53,7 +53,7 @@ func (s *stack) newStaging() {
 func (s *server) clusterAdmin() *leader.Admin {
 	return leader.NewAdmin(s.stack.nodes, leader.AdminOptions{
 		Volumes: s.store.Volumes, Groups: s.stack.groups, Drives: s.stack.admin.Drives, Survival: s.stack.survival,
-		Status: s.status, Ready: s.isReady,
+		Status: s.status, Ready: s.isReady, RaiseCopies: s.stack.admin.Volumes.RaiseCopies, HandOverMounts: s.handOverMounts,
 		CopiesInUse: func(ctx context.Context) ([][]fsapi.CopySpec, error) { return admin.CopiesInUse(ctx, s.store.Meta) },
 		Problems: func(ctx context.Context) ([]problem.Problem, error) {
 			found, _, err := s.checker().Problems(ctx)

@@ -12,7 +12,7 @@ import (
 func (s *server) newMounts() *mounts.Table {
 	o := mounts.Options{
 		Config: s.cfg, DataDir: s.store.Dir.Path, Log: s.log, Volume: s.localVolume, Watched: s.store.Trace.Hub().Wanted,
-		Restarting: s.store.Drives.Guard.Restarting, Failover: s.term != nil,
+		Restarting: s.store.Drives.Guard.Restarting, Failover: s.term != nil, SkipConfigured: s.awaitsVoters(),
 	}
 	if s.store.Follower != nil {
 		o.FollowTimeout = store.FollowTimeout
@@ -28,6 +28,23 @@ func (s *server) localVolume(name string) (vfs.FS, string, error) {
 	return s.store.Volumes.Volume(name)
 }
 
-func openMounts(_ context.Context, s *server) (door, error) {
+// awaitsVoters reports whether this server will restart as a voter by itself, which its own mounts would not survive.
+func (s *server) awaitsVoters() bool {
+	return s.term == nil && s.lasting != nil && s.writes() && s.stack.nodes.Table.Rules().Automatic
+}
+
+func (s *server) handOverMounts() []string {
+	if !s.awaitsVoters() {
+		return nil
+	}
+	return s.lasting.TakeOver(s.mounts)
+}
+
+func openMounts(ctx context.Context, s *server) (door, error) {
+	if s.awaitsVoters() {
+		if err := s.lasting.MountConfigured(ctx); err != nil {
+			return s.mounts, err
+		}
+	}
 	return s.mounts, s.mounts.Open(s.remount)
 }

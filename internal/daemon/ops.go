@@ -33,7 +33,7 @@ func (s *stack) openOps(context.Context, datadir.Mode) error {
 	})
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
-		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, VotesWithout: s.nodes.VotesWithout,
+		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, VotesWithout: s.nodes.VotesWithout, VotersAdvice: s.nodes.Auto.Advice,
 	}
 	s.drills = admin.NewDrills(admin.DrillOptions{
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Backups: st.Backups, Budget: st.Budget,

@@ -51,6 +51,7 @@ type server struct {
 
 	mounts  *mounts.Table
 	remount []mounts.Request // of the server that this one restarts
+	lasting *agent.Mounts    // of the process, which survive this server
 	opens   []opener         // of the doors
 	doors   []door           // those that are open, in the order of opening
 	gates   *forward.Gates   // of the doors
@@ -85,21 +86,25 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 
 // serveOn is Serve for as long as the process has a part in the cluster, whichever that is.
 func serveOn(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer) error {
+	defer client.EndRestart(cfg.Data.Dir)
 	var remount []mounts.Request
-	for {
-		err := serveOnce(ctx, again, cfg, log, out, &remount)
-		if !errors.Is(err, datadir.ErrRestart) {
-			return err
+	lasting := agent.NewMounts(&cfg, log, again)
+	return lasting.During(ctx, func(ctx context.Context) error {
+		for {
+			err := serveOnce(ctx, again, cfg, log, out, lasting, &remount)
+			if !errors.Is(err, datadir.ErrRestart) {
+				return err
+			}
+			if ctx.Err() != nil {
+				return nil
+			}
 		}
-		if ctx.Err() != nil {
-			return nil
-		}
-	}
+	})
 }
 
 // serveOnce serves as what the data directory says that this process is. remount are the mounts to
 // bring back, and then those for the next call.
-func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer, remount *[]mounts.Request) error {
+func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer, lasting *agent.Mounts, remount *[]mounts.Request) error {
 	if l, err := agent.New(cfg, log); l != nil || err != nil {
 		if err != nil {
 			return err
@@ -107,6 +112,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		if cfg.Group == 0 {
 			l.Doors = func(ctx context.Context) { serveNode(ctx, l) }
 		}
+		l.Mounts = lasting
 		return l.Run(ctx, again, out, func(ctx context.Context, t *agent.Term) (closed bool, err error) {
 			s := newServer(log, t)
 			err = s.serve(ctx, again, cfg, out)
@@ -114,7 +120,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		})
 	}
 	s := newServer(log, nil)
-	s.remount = *remount
+	s.remount, s.lasting = *remount, lasting
 	err := s.serve(ctx, again, cfg, out)
 	if errors.Is(err, datadir.ErrRestart) {
 		*remount = s.mounts.Interrupted()
@@ -141,7 +147,12 @@ func (s *server) background(name string, loop func(context.Context) error) {
 // restart ends the server, after the caller has got its answer, and has the process start again in
 // the role that the data directory now calls for.
 func (s *server) restart() {
-	s.restartOnce.Do(func() { time.AfterFunc(agent.ReplyGrace, func() { close(s.restarting) }) })
+	s.restartOnce.Do(func() {
+		if s.term == nil { // a voter keeps its socket
+			client.BeginRestart(s.store.Dir.Path)
+		}
+		time.AfterFunc(agent.ReplyGrace, func() { close(s.restarting) })
+	})
 }
 
 // serve runs the server, and lets people end it before all is saved.
@@ -223,6 +234,10 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx); return nil }) // it waits for mounts to come back
 	s.ready.Store(true)
 	s.served.Store(true)
+	client.EndRestart(s.store.Dir.Path)
+	if s.writes() {
+		s.store.Run(ctx, "autopilot", s.clusterAdmin().RunAutopilot)
+	}
 	if err := s.startNotices(ctx); err != nil {
 		return err
 	}
@@ -235,6 +250,12 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	}
 	sdnotify.Notify("READY=1")
 	return nil
+}
+
+// writes reports whether the server may change its store.
+func (s *server) writes() bool {
+	g := s.store.Drives.Guard
+	return s.store.Follower == nil && !g.ReadOnly() && g.Hold() == nil
 }
 
 // openAudit opens the log of what people do; nil where there is to be none.

@@ -87,7 +87,7 @@ func (s *stack) storeLeader() *store.Leader {
 	return &store.Leader{
 		Voter:  drives.Voter{Name: t.Name(), Alone: t.Alone},
 		Engine: t.Engine, Confirm: t.Engine.Confirm, Clock: t.NodeClock(), OpenNode: t.OpenNode, Leave: t.Leave, After: t.After, StepDown: t.StepAside,
-		Apart:  t.Apart(func(tier string) int { return s.nodes.CountWritable(tier, "") }),
+		Apart:  t.Apart(func(tier string) int { return leader.Storing(s.nodes, tier) }),
 		Voters: func() int { return len(t.RaftNode().Status().Members.Voters) },
 		Term:   func() uint64 { return s.nodes.Fence() },
 	}

@@ -41,7 +41,7 @@ func TestEveryDoor(t *testing.T) {
 	all[2].config(doors + "[fuse]\nmount = \"" + always + "\"\n")
 	t.Cleanup(func() { _ = exec.Command("umount", "-l", always).Run() })
 	one.start()
-	one.run("cluster", "init")
+	one.run("cluster", "init", "--manual")
 	for _, m := range all[1:] {
 		m.join(one)
 	}

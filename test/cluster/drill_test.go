@@ -33,7 +33,7 @@ func TestDrill(t *testing.T) {
 	all := []*machine{n.machine(), n.machine(), n.machine()}
 	one := all[0]
 	one.start()
-	one.run("cluster", "init")
+	one.run("cluster", "init", "--manual")
 	file, single := n.file(2<<20), n.file(2<<20)
 	one.run("put", single, "/single") // while n1 has the only drive
 	all[1].join(one)

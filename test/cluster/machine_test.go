@@ -220,10 +220,10 @@ func (m *machine) invite(args ...string) string {
 	return told[api.ClusterInvited](m, append([]string{"cluster", "invite"}, args...)...).Invite
 }
 
-// join makes a machine a node of a home's cluster, and starts it.
-func (m *machine) join(home *machine) {
+// join makes a machine a node of a home's cluster, and starts it. flags are those of the invite.
+func (m *machine) join(home *machine, flags ...string) {
 	m.t.Helper()
-	m.run("cluster", "join", "--name", m.host, home.invite())
+	m.run("cluster", "join", "--name", m.host, home.invite(flags...))
 	m.start()
 }
 

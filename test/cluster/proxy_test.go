@@ -31,7 +31,7 @@ func TestInFrontOfNodes(t *testing.T) {
 	own.config(doors + "[tls]\nmode = \"own\"\n")
 	files.config(doors + "[tls]\nmode = \"files\"\ncert = \"/nonexistent/cert.pem\"\nkey = \"/nonexistent/key.pem\"\n")
 	one.start()
-	one.run("cluster", "init")
+	one.run("cluster", "init", "--manual")
 	for _, m := range []*machine{two, three, own, files} {
 		m.join(one)
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // trio is three nodes that keep the metadata together. Each has some drives besides its own.
-func (n *network) trio(copies string, more int) (all []*machine) {
+func (n *network) trio(copies string, more int, initFlags ...string) (all []*machine) {
 	n.t.Helper()
 	for range 3 {
 		m := n.machine()
@@ -28,7 +28,7 @@ func (n *network) trio(copies string, more int) (all []*machine) {
 	}
 	one := all[0]
 	one.start()
-	one.run("cluster", "init")
+	one.run(append([]string{"cluster", "init"}, initFlags...)...)
 	all[1].join(one)
 	all[2].join(one)
 	one.drives(3 * max(more, 1))
@@ -222,8 +222,8 @@ func older(t *testing.T) string {
 func TestLevels(t *testing.T) {
 	n := newNetwork(t)
 	newest, old := n.bin, older(t)
-	n.bin = old // of machines that are made from now on
-	all := n.trio("hot:2", 0)
+	n.bin = old                           // of machines that are made from now on
+	all := n.trio("hot:2", 0, "--manual") // which needs no level
 	home, _ := n.home(all...)
 	file := n.file(5 << 20)
 	home.run("put", file, "/file")

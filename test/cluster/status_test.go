@@ -21,7 +21,7 @@ func TestStatusAnywhere(t *testing.T) {
 		m.config(door)
 	}
 	one.start()
-	one.run("cluster", "init")
+	one.run("cluster", "init", "--manual")
 	two.join(one)
 	three.join(one)
 	one.drives(3)

@@ -25,8 +25,10 @@ func TestCluster(t *testing.T) {
 	}
 	p.skip("With systemd", "the machines have no systemd")
 	p.skip("With Docker Compose", "the machines have no Docker")
-	nas1.run(p.sh("Turn on failover"))
 	nas1.run(p.sh("Turn on failover"), "voter")
+	nas1.run(p.sh("Existing clusters"), "automatic")
+	nas1.run(p.sh("Choose voters and copies yourself"))
+	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
 
 	nas2.run(p.sh("Mount the files"))
 	laptop.write("token", secret(t, nas1.run("strake token create laptop")))
@@ -70,7 +72,7 @@ func TestOnlyVoterDied(t *testing.T) {
 	nas2.run(rebuild[1])
 	nas2.serve(rebuild[2])
 	nas2.run(p.sh(died)+"strake cat /big | sha256sum", sum)
-	for _, heading := range []string{"Addresses have changed", "A node is gone for good", "A node is gone for good", "A disk of a node died", "Most voters are gone for good", "Most voters are gone for good"} {
+	for _, heading := range []string{"Addresses have changed", "Replace a node", "A node is gone for good", "A node is gone for good", "A disk of a node died", "Most voters are gone for good", "Most voters are gone for good"} {
 		p.skip(heading, "each needs a cluster of its own; test/cluster has them")
 	}
 }

@@ -41,6 +41,8 @@ type Options struct {
 	// LocalUser stands for the user whose credentials Dial shows; nil: it shows a token.
 	LocalUser *LocalUser
 	Embedded  bool // the process does more than this, and notifies systemd itself
+	// BeforeMount, where set, is called when the session is open. It may wait; an error ends Run.
+	BeforeMount func(context.Context) error
 	// ServersChanged, where set, is called when Dial should ask for the addresses of the servers again. It must not block.
 	ServersChanged func()
 }
@@ -109,6 +111,11 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	}
 	o.EntryTimeout, o.AttrTimeout, o.NegativeTimeout = kernelCacheTimeout, kernelCacheTimeout, kernelCacheTimeout
 	o.Watched = func() bool { return true }
+	if a.BeforeMount != nil {
+		if err := a.BeforeMount(ctx); err != nil {
+			return errors.Join(err, fs.Close(ctx))
+		}
+	}
 	m, err := fuse.Mount(o)
 	if err != nil {
 		return errors.Join(err, fs.Close(ctx))

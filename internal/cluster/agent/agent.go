@@ -37,7 +37,8 @@ import (
 type Agent struct {
 	datadir.Node
 	// Doors, if set before Run, serves clients on this node until ctx ends. The node leads on until it has returned.
-	Doors func(ctx context.Context)
+	Doors  func(ctx context.Context)
+	Mounts *Mounts // of the process; the caller sets it before Run
 
 	started time.Time
 	member  *member.Membership
@@ -69,6 +70,8 @@ type Agent struct {
 	removed    chan struct{} // closed when the node has left its cluster
 	restarting chan struct{} // closed when its role has changed
 	once       sync.Once
+
+	mounting, notMounting sync.Once // see mountFiles
 }
 
 // New returns the agent of a data directory, or nil if that holds, or will hold, a store that
@@ -105,7 +108,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: &l.Config, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
-	if l.dirs, err = newDriveDirs(&l.Node, l.lender, book != nil); err != nil {
+	if l.dirs, err = driveDirsFor(&l.Node, m, l.lender, book != nil); err != nil {
 		return nil, err
 	}
 	l.parts = newGroupParts(&l.Node, m, l.dirs)
@@ -162,6 +165,10 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		return errors.Join(err, at.Close())
 	}
 
+	if l.replica == nil || !l.replica.onlyCopy() { // which is about to lead again
+		client.EndRestart(l.Dir.Path)
+	}
+
 	background, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var loops sync.WaitGroup
 	l.dirs.probeAll()
@@ -176,7 +183,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	sdnotify.FeedWatchdog(ctx, l.Log, client.Dial("", "", l.Dir.Path).Ping)
 	sdnotify.Notify("READY=1")
-	err = l.wait(ctx, again, lead)
+	err = l.wait(ctx, lead)
 	err = errors.Join(err, l.parts.stop(again, l.abandoned.Load())) // after the leader, which may use them
 	if stop(); l.abandoned.Load() {
 		return err
@@ -189,15 +196,17 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 }
 
 // wait returns when the node is to stop. Until then it leads whenever it is elected.
-func (l *Agent) wait(ctx context.Context, again <-chan struct{}, lead Lead) (err error) {
+func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 	terms, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
-	files, unmount := context.WithCancel(terms)
-	defer unmount()
-	var mounted sync.WaitGroup
-	mounted.Go(func() { l.mountFiles(files, again) })
+	open, closeDoors := context.WithCancel(terms)
+	defer closeDoors()
+	var doors sync.WaitGroup
 	if l.Doors != nil {
-		mounted.Go(func() { l.Doors(files) })
+		doors.Go(func() { l.Doors(open) })
+	}
+	if l.Trusted() { // otherwise a heartbeat will say
+		l.mountFiles()
 	}
 	ended := make(chan error, 1)
 	if l.replica != nil {
@@ -215,8 +224,8 @@ func (l *Agent) wait(ctx context.Context, again <-chan struct{}, lead Lead) (err
 	if err == nil {
 		sdnotify.Notify("STOPPING=1")
 	}
-	unmount()
-	mounted.Wait() // its unsaved data needs a leader
+	closeDoors()
+	doors.Wait() // their unsaved data needs a leader
 	end()
 	if l.replica != nil {
 		err = errors.Join(err, <-ended)
@@ -240,7 +249,10 @@ func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 
 // restart has the process start again in its new role, after the caller has got its answer.
 func (l *Agent) restart() {
-	l.once.Do(func() { time.AfterFunc(ReplyGrace, func() { close(l.restarting) }) })
+	l.once.Do(func() {
+		client.BeginRestart(l.Dir.Path)
+		time.AfterFunc(ReplyGrace, func() { close(l.restarting) })
+	})
 }
 
 func (l *Agent) announce(out io.Writer, listen string) error {
@@ -284,6 +296,9 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		about.Groups, about.Errands = c.l.parts.states(), true
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(&c.l.Config), c.l.replica.book.Incarnation()
+			if about.Witness = c.l.replica.witness; about.Witness {
+				about.HTTP = "" // clients must not take it for a server that can lead
+			}
 			about.Full = c.l.replica.disk.Full() != nil
 			strain := c.l.replica.strain()
 			about.Strain, about.Starved = strain.String(), strain.Starved
@@ -334,6 +349,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 	if err := l.search.heartbeat(l.member.Number, g); err != nil {
 		l.Log.Warn("cannot record which network interface this node has", "err", err)
 	}
+	l.mountFiles()
 	if err := l.member.Met(g.Leader); err != nil {
 		l.Log.Warn("cannot record the leader's address", "err", err)
 	}

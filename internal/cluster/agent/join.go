@@ -5,14 +5,17 @@ import (
 	"errors"
 	"net"
 	"os"
+	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
 // Joined says as what a machine has joined.
@@ -21,6 +24,7 @@ type Joined struct {
 	Number uint32 `json:"number"`
 	ID     string `json:"id"` // of the cluster
 	Data   string `json:"data"`
+	Role   string `json:"role"`
 }
 
 // Join makes this machine a node of the cluster that an invite is for. Its server serves its
@@ -42,7 +46,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	case cfg.Engine.Shared():
 		return out, fsapi.Errorf(fsapi.Invalid, "the configuration keeps a store in a bucket or in TiKV, and a node has none: take [engine] out of it")
 	case made && isFile(n.FS, n.Dir.Voter()):
-		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, give another directory with --data; its drives can stay where they are", n.Dir.Path)
+		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, or is to replace itself ('strake cluster invite --replace NAME'), give another directory with --data; its drives can stay where they are", n.Dir.Path)
 	case made:
 		return out, fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have: give another directory with --data, and drives that are not that store's", n.Dir.Path)
 	}
@@ -68,13 +72,31 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		}
 		address = net.JoinHostPort(host, port)
 	}
-	m, err := member.Join(ctx, member.Joining{
+	m, err := joinPatiently(ctx, member.Joining{
 		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: address, Site: c.Site, Rack: c.Rack, Clock: n.Clock,
+		Drives: len(cfg.Drives) > 0,
 	})
 	if err != nil {
 		return out, err
 	}
-	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path}, nil
+	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name()}, nil
+}
+
+// A leader is not reached for a moment while it restarts as a voter, or during a failover.
+const (
+	joinPatience = 5 * time.Second
+	joinRetry    = 250 * time.Millisecond
+)
+
+// joinPatiently is member.Join, repeated for joinPatience while no leader answers.
+func joinPatiently(ctx context.Context, o member.Joining) (*member.Membership, error) {
+	for start := time.Now(); ; {
+		m, err := member.Join(ctx, o)
+		away := errors.Is(err, fsapi.NoDevice) || errors.Is(err, rpc.ErrBroken)
+		if !away || time.Since(start) > joinPatience || clock.Sleep(ctx, clock.Real, joinRetry) != nil {
+			return m, err
+		}
+	}
 }
 
 func isFile(fsys osfs.FS, path string) bool {

@@ -2,60 +2,175 @@ package agent
 
 import (
 	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/mounts"
+	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// mountRetry is how long it takes until a mount that could not be made is tried again.
-const mountRetry = 5 * time.Second
+const (
+	mountRetry = 5 * time.Second // until a mount that could not be made is tried again
+	mountIdle  = time.Second     // for which nobody must have used a server's own mount before it is replaced
+)
 
-// awaitTrust returns when this node may mount the files, or with false when ctx has ended.
-func (l *Agent) awaitTrust(ctx context.Context) bool {
-	for warned := false; !l.Trusted(); {
-		if !warned && !l.heartbeatTime().IsZero() {
-			l.Log.Warn("fuse.mount is ignored while this node does not have the keys: 'strake mount DIR --server URL' mounts the files there", "mount", l.Config.Fuse.Mount)
-			warned = true
-		}
-		if clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
-			return false
-		}
-	}
-	return true
+// Mounts are the mounts of a node's process. Each is a session, as those of 'strake mount' are: it follows the
+// leader, and its open files survive when the process starts again in another role. Safe for concurrent use.
+type Mounts struct {
+	cfg   *config.Config
+	log   *slog.Logger
+	again <-chan struct{}
+
+	running sync.WaitGroup
+	mu      sync.Mutex
+	stops   map[string]context.CancelFunc // by directory; guarded by mu
+	closed  bool                          // guarded by mu
 }
 
-// mountFiles serves the mount that the configuration wants, as 'strake mount' does for others: it follows
-// the leader. It returns when somebody unmounted it, or when ctx has ended and everything is saved.
-func (l *Agent) mountFiles(ctx context.Context, again <-chan struct{}) {
-	c := &l.Config.Fuse
-	if c.Mount == "" {
+// NewMounts returns no mounts. A value on again gives up what an ending mount cannot save.
+func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
+	return &Mounts{cfg: cfg, log: log, again: again, stops: map[string]context.CancelFunc{}}
+}
+
+// During calls serve, and ends the mounts when ctx ends or serve returns. The context of serve ends only when they
+// have saved everything, for which they need a server.
+func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) error {
+	serving, saved := context.WithCancel(context.WithoutCancel(ctx))
+	ctx, end := context.WithCancel(ctx)
+	context.AfterFunc(ctx, func() {
+		m.unmountAll(true)
+		m.running.Wait()
+		saved()
+	})
+	err := serve(serving)
+	end()
+	select {
+	case <-serving.Done():
+	case <-time.After(stream.ShutdownGrace + time.Second): // they are unmounted, and have no server to save to
+	}
+	return err
+}
+
+// unmountAll begins to end all mounts. With forGood, no further one is made.
+func (m *Mounts) unmountAll(forGood bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = m.closed || forGood
+	for _, stop := range m.stops {
+		stop()
+	}
+}
+
+// mountFiles makes the mount that the configuration wants, once, or ends all mounts if this node may have none.
+func (l *Agent) mountFiles() {
+	if l.Trusted() {
+		l.mounting.Do(func() { l.Mounts.startConfigured(l.member.Name()) })
 		return
 	}
-	if !l.awaitTrust(ctx) {
-		return
+	l.Mounts.unmountAll(false)
+	if dir := l.Config.Fuse.Mount; dir != "" {
+		l.notMounting.Do(func() {
+			l.Log.Warn("fuse.mount is ignored while this node has no keys: 'strake mount DIR --server URL' mounts the files there", "mount", dir)
+		})
 	}
-	a := mount.Options{
-		Server: l.member.Name(), HasFailover: func() bool { return true }, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Embedded: true,
+}
+
+// MountConfigured makes the mount that the configuration wants, unless it is there, and returns the result of the
+// first attempt.
+func (m *Mounts) MountConfigured(ctx context.Context) error {
+	select {
+	case err := <-m.startConfigured(forward.NodeName(&m.cfg.Cluster)):
+		return err
+	case <-ctx.Done():
+		return nil
 	}
+}
+
+func (m *Mounts) startConfigured(node string) <-chan error {
+	c := &m.cfg.Fuse
+	return m.start(mount.Options{Server: node, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther})
+}
+
+// TakeOver replaces each of a server's own mounts as soon as it is idle: open files cannot move to a session. It
+// returns the directories that the server still serves, and does not wait.
+func (m *Mounts) TakeOver(own *mounts.Table) []string {
+	for _, o := range own.List() {
+		as, free := o.Request(), false
+		m.start(mount.Options{
+			Server: forward.NodeName(&m.cfg.Cluster), Volume: as.Volume, Dir: as.Dir, Options: as.Options, AllowOther: as.AllowOther,
+			BeforeMount: func(ctx context.Context) (err error) { // the session is open, so the directory is bare only for an instant
+				for !free {
+					if free, err = own.Expire(as.Dir); err != nil || !free && clock.Sleep(ctx, clock.Real, mountIdle) != nil {
+						return errUnwanted
+					}
+				}
+				return nil
+			},
+		})
+	}
+	return own.Serving()
+}
+
+// errUnwanted ends the attempts to make a mount that was unmounted meanwhile.
+var errUnwanted = errors.New("the mount is no longer wanted")
+
+// start serves a mount in the background, unless there is one at its directory or that is "". The channel gets the
+// result of the first attempt.
+func (m *Mounts) start(o mount.Options) <-chan error {
+	first := make(chan error, 1)
+	dir, err := filepath.Abs(o.Dir)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if o.Dir == "" || err != nil || m.closed || m.stops[dir] != nil {
+		first <- fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+o.Dir)
+		return first
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	m.stops[dir] = stop
+	var once sync.Once
+	m.running.Go(func() {
+		defer stop()
+		m.serve(ctx, o, func(err error) { once.Do(func() { first <- err }) })
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.stops, dir)
+	})
+	return first
+}
+
+// serve mounts, however long that takes, and tells of each attempt. It returns when somebody unmounted it, or when
+// ctx has ended and everything is saved.
+func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
+	defer tried(nil)
+	o.HasFailover, o.Embedded = func() bool { return true }, true
 	for said := ""; ; {
-		dial, err := l.DialVolume(ctx, c.Volume)
+		mounted := false
+		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)
 		if err == nil {
-			a.Dial = dial
-			err = mount.Run(ctx, again, a, func(bool) { l.Log.Info("the files are mounted", "dir", c.Mount) })
-		} else if ctx.Err() != nil {
-			return
+			o.Dial = route.Dial
+			err = mount.Run(ctx, m.again, o, func(hides bool) {
+				mounted = true
+				m.log.Info("the files are mounted", "dir", o.Dir, "hides_files", hides)
+				tried(nil)
+			})
 		}
-		if err == nil || ctx.Err() != nil {
-			if err != nil {
-				l.Log.Error("the mount ended, and not everything was saved", "dir", c.Mount, "err", err)
+		if err == nil || ctx.Err() != nil || errors.Is(err, errUnwanted) {
+			if err != nil && mounted {
+				m.log.Error("the mount ended, and not everything was saved", "dir", o.Dir, "err", err)
 			}
 			return
 		}
-		if text := err.Error(); text != said {
-			l.Log.Warn("the files cannot be mounted now; trying again", "dir", c.Mount, "err", err)
-			said = text
+		if tried(err); err.Error() != said {
+			m.log.Warn("the files cannot be mounted now; trying again", "dir", o.Dir, "err", err)
+			said = err.Error()
 		}
 		if clock.Sleep(ctx, clock.Real, mountRetry) != nil {
 			return

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,6 +38,18 @@ type driveDirs struct {
 }
 
 func (l *Agent) termsDir() string { return filepath.Join(l.Dir.Cluster(), "terms") }
+
+// driveDirsFor is newDriveDirs for a node in its role. A gateway or a witness serves no directory, and refuses
+// to start with one.
+func driveDirsFor(n *datadir.Node, m *member.Membership, lender *remote.Server, votes bool) (*driveDirs, error) {
+	switch {
+	case m.Role().Stores():
+		return newDriveDirs(n, lender, votes)
+	case len(n.Config.Drives) > 0:
+		return nil, member.ErrNoDrives(m.Name(), m.Role())
+	}
+	return &driveDirs{n: n, lender: lender}, nil
+}
 
 // newDriveDirs prepares the configured drives. votes: the node is a voter, and opens its buckets
 // itself when it leads.

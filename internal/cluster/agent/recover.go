@@ -36,6 +36,9 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if l == nil || l.replica == nil {
 		return out, fsapi.Errorf(fsapi.Invalid, "%s is not the data directory of a voter: there is nothing to recover", cfg.Data.Dir)
 	}
+	if l.replica.witness {
+		return out, fsapi.Errorf(fsapi.Invalid, "node %s is a witness: it has no keys, and cannot continue alone. Start it together with one other voter, or run this command on a voter that has drives", l.member.Name())
+	}
 	lock, err := l.Dir.Take(l.FS)
 	if err != nil {
 		return out, err

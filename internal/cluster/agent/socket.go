@@ -71,7 +71,7 @@ func (l *Agent) handler() http.Handler {
 	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case l.replica != nil || l.Trusted():
+		case l.replica != nil && !l.replica.witness || l.Trusted():
 			mux.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, mount.SessionPath(false)):
 			rest.Refuse(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))

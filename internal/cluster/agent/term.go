@@ -128,8 +128,7 @@ func (t *Term) After() time.Time {
 }
 
 // Apart returns blob.Options.Apart: with n voters, an acknowledged write survives the loss of
-// (n-1)/2 nodes. storing counts the nodes with writable drives in a tier; one with fewer does what
-// it can.
+// (n-1)/2 nodes. storing is leader.Storing: a tier on fewer nodes does what it can.
 func (t *Term) Apart(storing func(tier string) int) func(tier string) int {
 	return func(tier string) int {
 		voters := len(t.raft.Status().Members.Voters)

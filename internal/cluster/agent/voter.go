@@ -32,6 +32,8 @@ type replica struct {
 	links   *voter.Transport
 	clock   *leader.Clock
 	disk    *datadir.Gauge
+	witness bool                      // it has no keys, and hands on every term that it wins
+	led     atomic.Pointer[time.Time] // when a witness last knew a leader; nil: it has not looked yet
 	// backedOff is when the node last failed to lead, or stepped aside; nil: never. It is compared by its
 	// monotonic reading: a wall clock that is set back must not keep the node from leading.
 	backedOff atomic.Pointer[time.Time]
@@ -45,7 +47,7 @@ type replica struct {
 }
 
 func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, restart func()) *replica {
-	return &replica{node: n, member: m, restart: restart, book: b, links: voter.NewTransport(m.Identity, b), clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
+	return &replica{node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness, book: b, links: voter.NewTransport(m.Identity, b), clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
 }
 
 func (v *replica) options() raft.Options {
@@ -57,6 +59,9 @@ func (v *replica) options() raft.Options {
 }
 
 func (v *replica) mayLead() bool {
+	if v.witness {
+		return v.witnessMayStand()
+	}
 	at := v.backedOff.Load()
 	return (at == nil || time.Since(*at) >= leadBackoff) && v.clock.Skew() == 0
 }
@@ -83,6 +88,11 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 		}
 		if err != nil {
 			return err
+		}
+		if v.witness {
+			v.node.Log.Info("this witness has given its log to the other voters, and hands the leadership on", "term", e.Term())
+			_ = e.Close() // which ends its term
+			continue
 		}
 		v.node.Log.Info("this node is the leader now", "term", e.Term())
 		if err := serve(&Term{v: v, raft: r, begun: time.Now(), Engine: e}); ctx.Err() != nil {
@@ -180,6 +190,9 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	l.voterMu.Lock() // the files that it writes have fixed names
 	defer l.voterMu.Unlock()
+	if l.member.Role() == member.RoleWitness {
+		return l.becomeWitness(q.Members)
+	}
 	for name, data := range q.TLS {
 		if name != filepath.Base(name) {
 			return fsapi.Errorf(fsapi.Invalid, "%q is no name of a file", name)

@@ -31,11 +31,14 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 		return conn, err
 	}
 	dir, fs := datadir.Layout{Path: dataDir}, osfs.OS{}
-	m, merr := member.OpenMembership(fs, dir.Cluster(), clock.Real)
+	b, merr := voter.OpenState(fs, dir.Voter())
+	if errors.Is(merr, fsapi.NotExist) { // it knows no other voters
+		return nil, err
+	}
 	if merr != nil {
 		return nil, errors.Join(err, merr)
 	}
-	b, merr := voter.OpenState(fs, dir.Voter())
+	m, merr := member.OpenMembership(fs, dir.Cluster(), clock.Real)
 	if merr != nil {
 		return nil, errors.Join(err, merr)
 	}

@@ -56,7 +56,7 @@ func (gs *Groups) checkSupported() error {
 	case gs.o.Config.Group != 0:
 		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", gs.o.Config.Group, filepath.Dir(filepath.Dir(gs.o.Dir.Path)))
 	case gs.o.Client == nil || len(gs.voters()) < 3:
-		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: see 'strake cluster voters'. If you have just named them, try again in some seconds")
+		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: add nodes, or see 'strake cluster voters'. If there are three, try again in some seconds")
 	}
 	return nil
 }

@@ -52,6 +52,7 @@ type State struct {
 
 	Settled   bool              // it is created and has voters
 	nodes     []api.ClusterNode // as its leader sees them
+	oneCopy   member.OneCopy    // its choice
 	problems  []api.Notice      // its open notices
 	counted   time.Time         // when Volumes was counted
 	votersSet time.Time         // when its voters were last set

@@ -45,6 +45,12 @@ func (gs *Groups) unresponsive(ctx context.Context) string {
 	return ""
 }
 
+// Any reports whether there are further groups, or their list cannot be read.
+func (gs *Groups) Any(ctx context.Context) bool {
+	recs, err := gs.records(ctx)
+	return err != nil || len(recs) > 0
+}
+
 // DrainBlocker says why a drained node must stay on; "" if no group needs it.
 func (gs *Groups) DrainBlocker(ctx context.Context, name string) string {
 	if why := gs.unresponsive(ctx); why != "" {

@@ -46,7 +46,7 @@ func leastLoaded(may []string, n map[string]int) (name string) {
 // candidates returns the names of the reachable nodes that can lead a group.
 func (gs *Groups) candidates() (names []string) {
 	for _, m := range gs.voters() {
-		if p, err := gs.peer(uint32(m.Number)); err == nil && p.Unreachable() == nil && m.AdminState == member.InService {
+		if p, err := gs.peer(uint32(m.Number)); err == nil && p.Unreachable() == nil && m.AdminState == member.InService && m.Role != member.RoleWitness {
 			names = append(names, m.Name)
 		}
 	}

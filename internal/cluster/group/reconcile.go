@@ -26,6 +26,7 @@ const (
 	countInterval     = 30 * time.Second // between counts of a group's volumes
 	inviteLifetime    = 10 * time.Minute
 	joinTimeout       = 30 * time.Second
+	replacedAfter     = 10 * time.Second // by when a node that has joined a group reports its part
 	votersRetry       = 20 * time.Second // before a group's voters are set again
 )
 
@@ -94,7 +95,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 	if err == nil && c.Outage != nil { // nothing is to be decided by the view of one node
 		c.Nodes, err = nil, fsapi.Errorf(fsapi.NoDevice, "%s", c.Outage.Text)
 	}
-	if st.nodes = c.Nodes; err != nil {
+	if st.nodes, st.oneCopy = c.Nodes, member.OneCopy(c.OneCopy); err != nil {
 		st.Err = err
 		return
 	}
@@ -146,7 +147,7 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State) error {
 	if len(st.nodes) == 0 {
 		return st.Err
 	}
-	err := errors.Join(gs.syncMembers(ctx, r, st), gs.syncAdminStates(ctx, r, st))
+	err := errors.Join(gs.syncMembers(ctx, r, st), gs.syncAdminStates(ctx, r, st), gs.syncOneCopy(ctx, r, st))
 	if err == nil && !r.Settled {
 		err = gs.copyPolicy(ctx, r)
 	}
@@ -226,13 +227,15 @@ func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State) error {
 		i := slices.IndexFunc(st.nodes, func(v api.ClusterNode) bool { return v.Name == m.Name })
 		switch {
 		case i < 0:
-			errs = append(errs, gs.invite(ctx, r, m))
+			errs = append(errs, gs.invite(ctx, r, m, false))
+		case st.nodes[i].State != api.NodeOnline && gs.replaced(r, m, st.nodes[i].Since):
+			errs = append(errs, gs.invite(ctx, r, m, true))
 		case st.nodes[i].State != api.NodeOnline && !st.nodes[i].Voter && gs.lostPart(r, m, st.nodes[i].Since):
 			_, err := call[api.ClusterLeft](ctx, gs, r, "POST", "/v1/cluster/remove", api.ClusterRemove{Name: m.Name})
 			errs = append(errs, err, fsapi.Errorf(fsapi.Busy, "node %s has no data of this group and must rejoin", m.Name))
 		case st.nodes[i].State != api.NodeOnline:
 			errs = append(errs, fsapi.Errorf(fsapi.NoDevice, "its node %s is unreachable: %s", m.Name, st.nodes[i].Error))
-		case st.nodes[i].Drives == 0:
+		case st.nodes[i].Drives == 0 && m.Role.Stores():
 			errs = append(errs, fsapi.Errorf(fsapi.Busy, "the drives of node %s do not serve it yet%s", m.Name, strings.Join(append([]string{""}, st.nodes[i].Problems...), ": ")))
 		}
 	}
@@ -260,8 +263,20 @@ func (gs *Groups) lostPart(r *Record, m member.Member, since *time.Time) bool {
 	return err == nil && (!has || part.Missing)
 }
 
-// invite makes a node join a group.
-func (gs *Groups) invite(ctx context.Context, r *Record, m member.Member) error {
+// replaced reports whether a node has replaced the one that a group knows by its name: it never had a part in the
+// group.
+func (gs *Groups) replaced(r *Record, m member.Member, since *time.Time) bool {
+	p, err := gs.peer(uint32(m.Number))
+	if err != nil || since == nil {
+		return false
+	}
+	_, about, _, err := p.Status()
+	_, has := about.Groups[r.Number]
+	return err == nil && !has && gs.o.Clock.Now().Sub(*since) > replacedAfter
+}
+
+// invite makes a node join a group, with replace in the place of the group's dead node of that name.
+func (gs *Groups) invite(ctx context.Context, r *Record, m member.Member, replace bool) error {
 	p, err := gs.peer(uint32(m.Number))
 	if err == nil {
 		err = p.Unreachable()
@@ -269,7 +284,14 @@ func (gs *Groups) invite(ctx context.Context, r *Record, m member.Member) error 
 	if err != nil {
 		return fsapi.Errorf(fsapi.NoDevice, "node %s must join, but is unreachable: %w", m.Name, err)
 	}
-	i, err := call[api.ClusterInvited](ctx, gs, r, "POST", "/v1/cluster/invite", api.ClusterInvite{For: inviteLifetime})
+	req := api.ClusterInvite{For: inviteLifetime}
+	switch {
+	case replace:
+		req.Replace = m.Name
+	case m.Role == member.RoleWitness:
+		req.Role, req.OneCopy = m.Role.Name(), string(gs.o.Nodes.Table.Rules().OneCopy)
+	}
+	i, err := call[api.ClusterInvited](ctx, gs, r, "POST", "/v1/cluster/invite", req)
 	if err != nil {
 		return err
 	}
@@ -299,6 +321,16 @@ func (gs *Groups) syncAdminStates(ctx context.Context, r *Record, st *State) err
 		v.Duty = string(want)
 	}
 	return errors.Join(errs...)
+}
+
+// syncOneCopy gives a group the first group's choice for writes with one copy.
+func (gs *Groups) syncOneCopy(ctx context.Context, r *Record, st *State) error {
+	want := gs.o.Nodes.Table.Rules().OneCopy
+	if want == "" || want == st.oneCopy {
+		return nil
+	}
+	_, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/one-copy", api.ClusterOneCopy{Choice: string(want)})
+	return fsapi.Wrap(fsapi.KindOf(err), err, "set its choice for writes with one copy")
 }
 
 // copyPolicy gives a new group's default volume the storage policy of the first group's.
@@ -333,17 +365,29 @@ func (gs *Groups) syncVoters(ctx context.Context, r *Record, st *State) error {
 		return fsapi.Errorf(fsapi.Busy, "its voters are changing to %s", strings.Join(want, ", "))
 	}
 	if len(have) > 0 && !slices.Contains(want, st.Leader) {
-		_, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/move", api.Named{Name: want[0]})
+		to := gs.successor(have)
+		_, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/move", api.Named{Name: to})
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "transfer its leadership")
 		}
-		return fsapi.Errorf(fsapi.Busy, "its leadership is moving to %s", want[0])
+		return fsapi.Errorf(fsapi.Busy, "its leadership is moving to %s", to)
 	}
 	if _, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/voters", api.ClusterVoters{Names: want}); err != nil {
 		return err
 	}
 	st.votersSet = now
 	return fsapi.Errorf(fsapi.Busy, "its voters are changing to %s", strings.Join(want, ", "))
+}
+
+// successor names a voter of the first group that can lead a group with the voters have.
+func (gs *Groups) successor(have []string) string {
+	for _, name := range gs.candidates() {
+		if slices.Contains(have, name) {
+			return name
+		}
+	}
+	self, _ := gs.o.Nodes.Table.Leader()
+	return self.Name
 }
 
 // addBuckets gives a group its own prefix in each bucket drive of the first, once.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
@@ -30,6 +29,8 @@ import (
 type Groups interface {
 	// Wake makes the groups follow a change of the nodes soon.
 	Wake()
+	// Any reports whether there are further groups, or may be.
+	Any(context.Context) bool
 	// DrainBlocker says why a drained node may not be switched off yet; "": it may.
 	DrainBlocker(ctx context.Context, node string) string
 	// RemovalBlocker says why a node may not leave yet; "": it may.
@@ -67,6 +68,12 @@ type AdminOptions struct {
 	Ready       func() error                                     // why the server does not serve
 	Mounted     func() []string                                  // directories that the server has mounted
 	Create      func(context.Context) error                      // Server.Create
+
+	// RaiseCopies gives a second copy to the volumes for which Autopilot.TwoCopies holds.
+	RaiseCopies func(context.Context) error
+	// HandOverMounts has the server's own mounts replaced by ones that survive its restart, each when it is idle. It
+	// returns those that are still in use, and does not wait.
+	HandOverMounts func() []string
 }
 
 // Admin implements the 'strake cluster' commands on the leader. It has no state of its own.
@@ -98,6 +105,8 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleRead, "What the next failure would cost: of each node, and of each rack and site.", a.check),
 		rest.JSON("POST", "/v1/cluster/init", rest.RoleAdmin, "Make a cluster, with this server as its first node.", a.create),
 		rest.JSON("POST", "/v1/cluster/invite", rest.RoleAdmin, "Make an invite, with which one machine can join; it is shown once.", a.invite),
+		rest.JSON("POST", "/v1/cluster/auto", rest.RoleAdmin, "Have Strake choose the voters, and give volumes without an explicit policy two copies. Storage nodes get the keys.", a.automate),
+		rest.JSON("POST", "/v1/cluster/one-copy", rest.RoleAdmin, "Choose whether writes are acknowledged while only one node with drives is reachable.", a.setOneCopy),
 		rest.JSON("POST", "/v1/cluster/voters", rest.RoleAdmin, "Set the voters, which replicate the metadata: the store is available while a majority of them is reachable.", a.setVoters),
 		rest.JSON("POST", "/v1/cluster/move", rest.RoleAdmin, "Make another voter the leader.", a.transferLeadership),
 		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, a.find),
@@ -121,42 +130,25 @@ func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 		v.Duty = string(m.AdminState)
 		v.Note, v.Idle = a.adminStateNote(ctx, m)
 	}
+	if advice := a.ns.Auto.Advice(); advice != "" {
+		c.Notes = append(c.Notes, "The cluster has no failover. "+advice)
+	}
+	if p, ok := oneCopyFinding(a.ns); ok {
+		c.Notes = append(c.Notes, p.Text+": "+p.Todo)
+	}
 	return c, nil
 }
 
-func (a *Admin) create(ctx context.Context, _ api.Empty) (api.Cluster, error) {
+func (a *Admin) create(ctx context.Context, req api.ClusterInit) (api.Cluster, error) {
 	if err := a.o.Create(ctx); err != nil {
 		return api.Cluster{}, err
 	}
-	return a.ns.Describe()
-}
-
-// How long an invite is valid.
-const (
-	defaultInviteTTL = time.Hour
-	maxInviteTTL     = 30 * 24 * time.Hour
-)
-
-func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.ClusterInvited, err error) {
-	switch {
-	case req.For == 0:
-		req.For = defaultInviteTTL
-	case req.For < time.Second || req.For > maxInviteTTL:
-		return out, fsapi.Errorf(fsapi.Invalid, "an invite is valid for 1s to 720h, not %v", req.For)
-	}
-	if len(req.Addresses) == 0 {
-		req.Addresses = a.ns.leaderAddresses()
-	}
-	for _, at := range req.Addresses {
-		if host, _, ok := strings.Cut(at, ":"); !ok || host == "" || strings.ContainsAny(at, " \n") {
-			return out, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT, as in nas.lan:%d", at, member.Port)
+	if !req.Manual && a.n.Config.Group == 0 { // a further group gets its voters from the first
+		if err := a.ns.Auto.enable(ctx, nil); err != nil {
+			return api.Cluster{}, fsapi.Wrap(fsapi.KindOf(err), err, "the cluster exists, but is not automatic until you run 'strake cluster auto'")
 		}
 	}
-	i, ends, err := a.ns.Table.Invite(ctx, req.For, req.Addresses)
-	if err != nil {
-		return out, err
-	}
-	return api.ClusterInvited{Invite: i.String(), Ends: ends, Addresses: req.Addresses}, nil
+	return a.ns.Describe()
 }
 
 // leave refuses: only other nodes can leave, and their agents answer this route themselves.
@@ -171,7 +163,10 @@ func (a *Admin) leave(context.Context, api.Empty) (out api.ClusterLeft, err erro
 // decommission removes a node once its drives are empty. Until then it has them evacuated, and reports the
 // progress.
 func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.ClusterLeft, err error) {
-	if m.Voter {
+	if _, err := a.releaseVote(ctx, m, true); err != nil {
+		return out, err
+	}
+	if a.ns.Member(m.Number).Voter {
 		return out, fsapi.Errorf(fsapi.Invalid, "%s is a voter: first name other voters on the leader, with 'strake cluster voters'", m.Name)
 	}
 	out.Name = m.Name
@@ -209,6 +204,12 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	if len(left) > 0 {
 		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
 		return out, nil
+	}
+	if p := a.ns.Peer(m.Number); p != nil {
+		if _, status, _, _ := p.Status(); status.Votes { // it must hear that it is to remove its metadata and keys
+			out.Note = "its vote is moving to another node: run this command again in some seconds"
+			return out, nil
+		}
 	}
 	for _, rec := range a.drives.OnNode(m.Name) {
 		if _, err := a.manager.Forget(ctx, rec.ID); err != nil {
@@ -252,7 +253,15 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 			return out, err
 		}
 	}
-	if !m.Leader && !m.Voter {
+	grouped := a.o.Groups.Any(ctx) // they need an odd number of voters
+	vote, err := a.releaseVote(ctx, m, grouped)
+	if err != nil {
+		return out, err
+	}
+	if vote != "" && grouped {
+		return out, fsapi.Errorf(fsapi.Busy, "%s is not removed yet: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, vote)
+	}
+	if !m.Leader && !a.ns.Member(m.Number).Voter {
 		if err := a.o.Groups.RemoveNode(ctx, req); err != nil {
 			return out, err
 		}
@@ -283,7 +292,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	if bytes > 0 {
 		out.Note = fmt.Sprintf("Strake rebuilds the %s that it held on other drives: 'strake status' shows the progress", units.FormatSize(bytes))
 	}
-	out.Note = problem.Lines(out.Note, drives.GivenUpText(&only, retained))
+	out.Note = problem.Lines(out.Note, vote, drives.GivenUpText(&only, retained))
 	a.ns.membersChanged(m.Number) // to forget its drives when they are empty
 	return out, nil
 }

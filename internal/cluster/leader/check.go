@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,6 +72,9 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 			WithAdvice("Wait until 'strake cluster check' exits with 0. With much metadata that takes minutes."))
 	}
 	found = slices.Concat(found, weak, a.lossFindings(units, &sum, len(coming) > 0), a.apartFindings(wanted), a.versionFindings(), a.keyFindings(ctx), groups)
+	if p, ok := oneCopyFinding(a.ns); ok && p.Level == problem.Info { // a warning is among the problems
+		found = append(found, p)
+	}
 	if sum.Behind {
 		found = append(found, problem.New("counting", problem.Warning, "", "a drive came or went, and the copies are being counted again").WithAdvice("Run the check again in a moment."))
 	}
@@ -260,12 +264,9 @@ func (a *Admin) stopFinding(which string, coming bool) problem.Problem {
 	}
 	if a.term != nil {
 		return problem.New(KindVoters, problem.Warning, "", "if %s fails, all files are unavailable until it is back: too few voters would be left", which).
-			WithAdvice("Bring back the unreachable voters, or name others with 'strake cluster voters'.")
+			WithAdvice("%s", cmp.Or(a.ns.Auto.Advice(), voterAwayAdvice))
 	}
-	todo := "'strake cluster voters' replicates the metadata to two more nodes, so that one can take over."
-	if len(a.ns.Table.Members()) < 3 {
-		todo = "With three nodes, any of them can take over. 'strake cluster invite' adds one."
-	}
+	todo := cmp.Or(a.ns.Auto.Advice(), "'strake cluster voters' replicates the metadata to two more nodes, so that one can take over.")
 	return problem.New(KindVoters, problem.Warning, "", "if %s fails, all files are unavailable: it alone has the metadata", which).WithAdvice("%s", todo)
 }
 
@@ -337,7 +338,7 @@ func (a *Admin) keyFindings(ctx context.Context) (out []problem.Problem) {
 	for _, p := range a.ns.Peers() {
 		m := a.ns.Member(p.Number)
 		_, status, _, err := p.Status()
-		if err != nil || m.Leader || !a.ns.isVoter(m.Number) {
+		if err != nil || m.Leader || m.Role == member.RoleWitness || !a.ns.isVoter(m.Number) {
 			continue
 		}
 		asked.Go(func() {

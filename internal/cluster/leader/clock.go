@@ -135,7 +135,7 @@ func (ns *Nodes) clusterTime(at time.Time) Span {
 	for _, p := range ns.Peers() {
 		if _, status, _, err := p.Status(); err == nil && ns.isVoter(p.Number) {
 			all = append(all, status.Clock(at))
-			if status.Trouble == "" && !status.Full {
+			if status.Trouble == "" && !status.Full && !status.Witness {
 				able = append(able, status.Clock(at))
 			}
 		}

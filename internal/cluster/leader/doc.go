@@ -2,6 +2,9 @@
 //
 //   - heartbeat.go: a heartbeat to every node each second, which detects unreachable nodes
 //   - voters.go: which nodes replicate the metadata with Raft, and their keys
+//   - autopilot.go, choose.go: the voters and the second copy that come with the third node
+//   - invite.go, replace.go: roles of new nodes, and the replacement of dead ones
+//   - onecopy.go: writes while only one node with drives is left
 //   - failover.go: choosing a successor, and handing the leadership over
 //   - clock.go: clock skew, which can keep a voter from winning an election
 //   - drives.go, staging.go: the drives and staging buffers of other nodes

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -94,6 +95,11 @@ func (ns *Nodes) drivesOf(m member.Member) []meta.DriveRecord {
 	return ns.o.Drives().Table.OnNode(m.Name)
 }
 
+// takesData reports whether a node has a drive that is meant to take new data, reachable or not.
+func (ns *Nodes) takesData(m member.Member) bool {
+	return slices.ContainsFunc(ns.drivesOf(m), func(rec meta.DriveRecord) bool { return ns.o.Drives().Table.Wanted(rec).Writable() })
+}
+
 // CountWritable counts the nodes that have a reachable, writable drive of a tier. It leaves out the node named
 // without, if any.
 func (ns *Nodes) CountWritable(tier, without string) int {
@@ -115,7 +121,7 @@ func (ns *Nodes) CountWritable(tier, without string) int {
 // files unavailable.
 func (a *Admin) checkCordon(ctx context.Context, m member.Member, d member.AdminState) error {
 	if d == member.Draining && m.Leader && a.term == nil {
-		return fsapi.Errorf(fsapi.Invalid, "%s alone has the metadata, so all files are unavailable while it is off: first add voters with 'strake cluster voters'. To empty single drives, use 'strake drive evacuate'", m.Name)
+		return fsapi.Errorf(fsapi.Invalid, "%s alone has the metadata, so all files are unavailable while it is off: first give the cluster three voters, as 'strake cluster check' says. To empty single drives, use 'strake drive evacuate'", m.Name)
 	}
 	used, err := a.tiersUsed(ctx)
 	if err != nil {

@@ -25,6 +25,9 @@ func (ns *Nodes) Conn(name string) (conn remote.Node, position string, err error
 	if err != nil {
 		return nil, "", err
 	}
+	if !m.Role.Stores() {
+		return nil, "", member.ErrNoDrives(m.Name, m.Role)
+	}
 	self, _ := ns.Table.Leader()
 	return peerConn{p}, relativePosition(self, m), nil
 }

@@ -42,6 +42,8 @@ func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.
 		return out, err
 	}
 	switch {
+	case m.Role == member.RoleWitness:
+		return out, fsapi.Errorf(fsapi.Invalid, "%s is a witness: it has no keys, and cannot be the leader. Name another voter", m.Name)
 	case a.term == nil || !m.Voter:
 		return out, fsapi.Errorf(fsapi.Invalid, "%s is not a voter, and cannot be the leader: see 'strake cluster voters'", m.Name)
 	case m.Leader:
@@ -105,7 +107,7 @@ func (ns *Nodes) successor() (next member.Number) {
 	is := ns.clusterTime(now)
 	for _, p := range ns.Peers() {
 		_, status, _, _ := p.Status()
-		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || is.skew(status.Clock(now)).Abs() > MaxClockSkew {
+		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness || is.skew(status.Clock(now)).Abs() > MaxClockSkew {
 			continue
 		}
 		if ns.Member(p.Number).AdminState != member.Draining {

@@ -169,7 +169,14 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 	if m.Site != status.Site || m.Rack != status.Rack {
 		ns.updateLocation(ctx, m, status)
 	}
-	ns.adopter.adopt(ctx, p)
+	if offers, _, _, _ := p.Status(); m.Replaces != 0 {
+		if err := ns.replacer.settle(ctx, m, offers, changed); err != nil && ctx.Err() == nil {
+			ns.n.Log.Warn("cannot settle the drives of a replaced node; retrying", "node", m.Name, "err", err)
+		}
+	}
+	if m.Role.Stores() {
+		ns.adopter.adopt(ctx, p)
+	}
 }
 
 // updateLocation records a node's new site or rack, and reopens its drives: the location of an open drive is
@@ -193,7 +200,7 @@ func (ns *Nodes) leaderAddresses() []string {
 	}
 	var list []string
 	for _, m := range ns.Table.Members() {
-		if m.Voter || m.Leader {
+		if m.Voter && m.Role != member.RoleWitness || m.Leader {
 			list = append(list, m.Address)
 		}
 	}

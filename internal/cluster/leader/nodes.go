@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -72,6 +73,7 @@ type Nodes struct {
 	n     *datadir.Node
 	o     Options
 	Table *member.Table
+	Auto  *Autopilot
 	term  atomic.Uint64 // fences changes to the drives of other nodes; 0: there is no cluster
 	wake  chan struct{} // holds a token when the members may have changed
 
@@ -80,9 +82,10 @@ type Nodes struct {
 
 	voterErr atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 
-	adopter adopter
-	beacon  *locate.Beacon
-	Serving Serving
+	adopter  adopter
+	beacon   *locate.Beacon
+	Serving  Serving
+	replacer replacer
 
 	mu    sync.Mutex
 	peers map[member.Number]*Peer // guarded by mu
@@ -93,6 +96,8 @@ type Nodes struct {
 type Peer struct {
 	Number member.Number
 	Link   *member.Link
+
+	restarted atomic.Pointer[time.Time] // when it was told to restart as a voter; nil: never
 
 	mu      sync.Mutex
 	since   time.Time       // when it became reachable or unreachable; zero: no heartbeat yet; guarded by mu
@@ -119,6 +124,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	ns := &Nodes{n: n, o: o, wake: make(chan struct{}, 1), peers: map[member.Number]*Peer{}}
 	ns.beacon = newBeacon(n)
 	ns.adopter = adopter{ns: ns, refused: map[fsapi.DriveID]refusedOffer{}}
+	ns.Auto, ns.replacer = newAutopilot(ns), replacer{ns}
 	if ns.Table, err = member.OpenTable(ctx, o.Meta, n.Keys.StoreKey(), n.Clock); err != nil {
 		return nil, err
 	}
@@ -296,27 +302,46 @@ type peerConn struct{ p *Peer }
 
 var _ remote.Node = peerConn{}
 
-func (r peerConn) check() error {
-	if err := r.p.Unreachable(); err != nil {
-		return fsapi.Wrap(fsapi.NoDevice, err, "the node is unreachable")
+// Calls wait for a node that restarts to become a voter: nobody chose the moment, and it may have the only copy of
+// some data.
+const (
+	restartTimeout = 10 * time.Second
+	restartPoll    = 100 * time.Millisecond
+)
+
+// restarting reports whether the node was told to restart a moment ago, and has not answered as a voter yet.
+func (p *Peer) restarting() bool {
+	at := p.restarted.Load()
+	if at == nil || time.Since(*at) > restartTimeout {
+		return false
 	}
-	return nil
+	if _, status, _, err := p.Status(); err == nil && status.Votes {
+		p.restarted.CompareAndSwap(at, nil)
+		return false
+	}
+	return true
+}
+
+func (r peerConn) connect(ctx context.Context, lane func(context.Context) (*rpc.Client, error)) (*rpc.Client, error) {
+	for r.p.restarting() {
+		if c, err := lane(ctx); !errors.Is(err, fsapi.NoDevice) || clock.Sleep(ctx, clock.Real, restartPoll) != nil {
+			return c, err
+		}
+	}
+	if err := r.p.Unreachable(); err != nil {
+		return nil, fsapi.Wrap(fsapi.NoDevice, err, "the node is unreachable")
+	}
+	return lane(ctx)
 }
 
 // Control implements remote.Node.
 func (r peerConn) Control(ctx context.Context) (*rpc.Client, error) {
-	if err := r.check(); err != nil {
-		return nil, err
-	}
-	return r.p.Link.Control(ctx)
+	return r.connect(ctx, r.p.Link.Control)
 }
 
 // Bulk implements remote.Node.
 func (r peerConn) Bulk(ctx context.Context) (*rpc.Client, error) {
-	if err := r.check(); err != nil {
-		return nil, err
-	}
-	return r.p.Link.Bulk(ctx)
+	return r.connect(ctx, r.p.Link.Bulk)
 }
 
 // Status returns the node's last reply, and since when it has been reachable or not. err is set if it is

@@ -27,11 +27,15 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 		return nil
 	}
 	out = slices.Concat(ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx))
+	if p, ok := oneCopyFinding(ns); ok && p.Level != problem.Info {
+		out = append(out, p)
+	}
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
 		if v.State == api.NodeAway && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
 			out = append(out, problem.New("node_away", problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
-				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. If it is gone for good, %s", v.Address, removalAdvice(ctx, ns, v.Name)))
+				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. If it was reinstalled, or another machine is to take its place, join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",
+					v.Address, v.Name, removalAdvice(ctx, ns, v.Name)))
 		}
 		if end := v.CertificateEnds; end != nil && end.Sub(ns.n.Clock.Now()) < certs.EndsSoon {
 			out = append(out, problem.New("node_certificate", problem.Warning, v.Name, "the certificate of node %s ends on %s", v.Name, end.Format(time.DateOnly)).
@@ -45,13 +49,14 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	return out
 }
 
-// removalAdvice is how a dead node is removed, as the end of a sentence. A voter must be replaced first.
+// removalAdvice is how a dead node is removed, as the end of a sentence. A voter that the administrator has
+// named must be replaced first.
 func removalAdvice(ctx context.Context, ns *Nodes, name string) string {
 	steps := fmt.Sprintf("'strake cluster remove %s'.", name)
 	if s, err := ns.o.Tally().Summary(ctx); err == nil && s.Classes[redundancy.Lost].Segments+s.Classes[redundancy.Unverified].Segments > 0 {
 		steps += " If it had the only copy of some files, that command lists them, and needs --lose to give them up."
 	}
-	if m, err := ns.Table.ByName(name); err != nil || !m.Voter {
+	if m, err := ns.Table.ByName(name); err != nil || !m.Voter || ns.o.Term == nil || ns.Table.Rules().ChoosesVoters() {
 		return "run " + steps
 	}
 	leader, _ := ns.Table.Leader()
@@ -173,7 +178,7 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 		return out
 	}
 	return append(out, problem.New(KindVoters, problem.Warning, "", "%d of the %d voters are in sync: if one more fails, the store is unavailable until it is back", there, votes).
-		WithAdvice("Bring back the unreachable voters, or name others with 'strake cluster voters'."))
+		WithAdvice("%s", voterAwayAdvice))
 }
 
 // ownProblems reports what a voter says about itself.
@@ -191,3 +196,5 @@ func ownProblems(name string, status *peer.NodeStatus) (out []problem.Problem) {
 	}
 	return out
 }
+
+const voterAwayAdvice = "Bring back the unreachable voters, replace them with 'strake cluster invite --replace NAME', or name others with 'strake cluster voters'."

@@ -59,8 +59,8 @@ func (d *Server) options() member.ServerOptions {
 	return member.ServerOptions{
 		Identity: t.Identity(), Admit: t.Admit, Receive: d.receive, ReceiveFrom: member.Members, Log: d.ns.n.Log,
 		Services: []member.Service{
-			t.JoinService(d.ns.membersChanged),
 			locateService(d.ns),
+			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),
 			{Name: peer.MemberService, For: member.Members, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
 		},
 	}

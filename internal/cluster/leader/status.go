@@ -20,9 +20,11 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 		return api.Cluster{Nodes: []api.ClusterNode{}}, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
 	}
 	out := api.Cluster{ID: ns.Table.Identity().Cluster.String(), Self: self.Name, Nodes: []api.ClusterNode{}, Authority: ns.Table.Identity().Authority()}
+	rules := ns.Table.Rules()
+	out.Automatic, out.OneCopy = rules.Automatic, string(rules.OneCopy)
 	for _, m := range ns.Table.Members() {
 		v := api.ClusterNode{Number: uint32(m.Number), Name: m.Name, Home: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
-		v.Voter = ns.isVoter(m.Number)
+		v.Voter, v.Role = ns.isVoter(m.Number), m.Role.Name()
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
 		} else {

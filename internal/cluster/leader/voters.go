@@ -20,66 +20,99 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // The member table says which nodes should be voters. RunVoters makes Raft follow it.
 
-// setVoters records the voters in the member table. If this machine had the metadata alone, its server
-// restarts under Raft.
+// setVoters implements 'strake cluster voters'. It ends the automatic choice.
 func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.ClusterChanged, err error) {
-	self, ok := a.ns.Table.Leader()
-	if !ok {
-		return out, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
-	}
-	var want []member.Number
-	for _, name := range req.Names {
-		m, err := a.ns.Table.ByName(name)
-		if err != nil {
-			return out, err
-		}
-		if slices.Contains(want, m.Number) {
-			return out, fsapi.Errorf(fsapi.Invalid, "%s is named twice", name)
-		}
-		if err := a.ns.checkVoter(self, m); err != nil {
-			return out, err
-		}
-		want = append(want, m.Number)
-	}
-	mounted := a.o.Mounted()
-	switch {
-	case len(want)%2 == 0 || len(want) == 1 && a.term == nil:
-		return out, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. An even number survives no more than the odd number below it")
-	case a.term == nil && len(mounted) > 0:
-		return out, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run 'strake umount %s', then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], mounted[0])
-	case !slices.Contains(want, self.Number):
-		return out, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
-	}
-	alone, err := a.singleCopyVolumes(ctx)
+	p := a.ns.Auto
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	want, err := a.namedVoters(req.Names)
 	if err != nil {
 		return out, err
 	}
+	rules := a.ns.Table.Rules()
+	var alone []string
+	if !rules.Automatic { // which gives volumes their second copy by itself
+		if alone, err = a.singleCopyVolumes(ctx); err != nil {
+			return out, err
+		}
+	}
 	out.Note = "'strake cluster status' shows when all voters are in sync"
 	if a.term == nil {
-		if err := a.convertToRaft(ctx, self.Number, want); err != nil {
-			return out, err
-		}
-		a.ns.stepDown()
 		out.Note = "the server restarts now, which takes some seconds. " + out.Note
-	} else {
-		before := a.ns.Table.Members()
-		if err := a.replaceVoters(ctx, want); err != nil {
+	}
+	if rules.ChoosesVoters() {
+		if err := a.ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.NamedVoters = true }); err != nil {
 			return out, err
 		}
-		for _, m := range before {
-			if m.Voter && !slices.Contains(want, m.Number) { // it may no longer forward administrators
-				a.ns.disconnect(m.Number)
-			}
-		}
+		out.Note = problem.Lines(out.Note, "Strake no longer chooses the voters: 'strake cluster auto' has it do so again")
 	}
 	if len(want) > 1 && len(alone) > 0 {
 		out.Note = problem.Lines(out.Note, fmt.Sprintf("volume %s has one copy of new files: when its node dies, they cannot be read. 'strake policy set / copies=hot:2' makes two", strings.Join(alone, ", ")))
 	}
-	return out, nil
+	return out, a.changeVotersLocked(ctx, numbersOf(want))
+}
+
+// namedVoters returns the nodes that the administrator has named, if they can be the voters.
+func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
+	self, ok := a.ns.Table.Leader()
+	if !ok {
+		return nil, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake cluster init' makes one")
+	}
+	for _, name := range names {
+		m, err := a.ns.Table.ByName(name)
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(numbersOf(want), m.Number) {
+			return nil, fsapi.Errorf(fsapi.Invalid, "%s is named twice", name)
+		}
+		if err := a.ns.checkVoter(self, m); err != nil {
+			return nil, err
+		}
+		want = append(want, m)
+	}
+	mounted := a.o.Mounted()
+	switch {
+	case len(want)%2 == 0 || len(want) == 1 && a.term == nil:
+		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. An even number survives no more than the odd number below it")
+	case a.term == nil && len(mounted) > 0:
+		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run 'strake umount %s', then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], mounted[0])
+	case !slices.Contains(numbersOf(want), self.Number):
+		return nil, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
+	case witnesses(want)*2 > len(want):
+		return nil, fsapi.Errorf(fsapi.Invalid, "a witness cannot lead, so most voters must be other nodes: name at most one witness among three, or two among five")
+	}
+	return want, nil
+}
+
+// changeVotersLocked records the voters in the member table. If this machine had the metadata alone, its server
+// restarts under Raft. REQUIRES Autopilot.mu.
+func (a *Admin) changeVotersLocked(ctx context.Context, want []member.Number) error {
+	if p := a.ns.Auto; a.term == nil && !p.converting {
+		self, _ := a.ns.Table.Leader()
+		if err := a.convertToRaft(ctx, self.Number, want); err != nil {
+			return err
+		}
+		p.converting = true
+		a.ns.stepDown()
+		return nil
+	}
+	before := a.ns.Table.Members()
+	if err := a.replaceVoters(ctx, want); err != nil {
+		return err
+	}
+	for _, m := range before {
+		if m.Voter && !slices.Contains(want, m.Number) { // it may no longer forward administrators
+			a.ns.disconnect(m.Number)
+		}
+	}
+	a.o.Groups.Wake()
+	return nil
 }
 
 // singleCopyVolumes lists the volumes whose root policy asks for one copy.
@@ -100,9 +133,14 @@ func (a *Admin) singleCopyVolumes(ctx context.Context) (names []string, err erro
 	return names, nil
 }
 
-// checkVoter refuses a node that could not become the leader.
+// checkVoter refuses a node that could not become the leader, unless it is a witness.
 func (ns *Nodes) checkVoter(self, m member.Member) error {
-	if len(ns.drivesOf(m)) == 0 {
+	switch {
+	case m.Role == member.RoleGateway:
+		return fsapi.Errorf(fsapi.Invalid, "node %s is a gateway, and cannot vote: name a node with drives, or a witness", m.Name)
+	case m.Keyless:
+		return fsapi.Errorf(fsapi.Invalid, "node %s was invited as a storage node, which never gets the keys: name another, or first trust it with 'strake cluster auto %[1]s'", m.Name)
+	case m.Role.Stores() && len(ns.drivesOf(m)) == 0:
 		return fsapi.Errorf(fsapi.Invalid, "node %s has no drive of the store: a voter must store data, too", m.Name)
 	}
 	if m.Number == self.Number || m.Voter && ns.o.Term != nil { // without Raft, m.Voter is left over from before a rebuild
@@ -302,7 +340,7 @@ func (v *voterSync) ensureKeys(ctx context.Context, m member.Member) error {
 	switch asked := !proved.IsZero(); {
 	case asked && failed != nil && v.ns.n.Clock.Now().Sub(proved) < KeysRetry:
 		return failed
-	case asked && failed == nil && status.Votes && status.Keys >= v.ns.n.Keys.Generation():
+	case status.Votes && (m.Role == member.RoleWitness || asked && failed == nil && status.Keys >= v.ns.n.Keys.Generation()):
 		return nil
 	}
 	return v.ns.sendKeys(ctx, m, p, &status)
@@ -312,22 +350,34 @@ func (v *voterSync) ensureKeys(ctx context.Context, m member.Member) error {
 // attempt costs the node much memory.
 const KeysRetry = 30 * time.Second
 
-// sendKeys sends a node the keyring, the generated password and the certificate authority. The node keeps them
-// if it can open the keyring.
-func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status *peer.NodeStatus) (err error) {
-	q := peer.VoterKeys{Members: ns.heartbeatMembers(), TLS: map[string][]byte{}}
-	if q.Keyring, err = osfs.ReadFile(ns.n.FS, ns.n.Dir.Keyring()); err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "read the keyring")
+// readKeys reads the keyring, the generated password and the certificate authority.
+func readKeys(n *datadir.Node) (q peer.VoterKeys, err error) {
+	q.TLS = map[string][]byte{}
+	if q.Keyring, err = osfs.ReadFile(n.FS, n.Dir.Keyring()); err != nil {
+		return q, fsapi.Wrap(fsapi.IO, err, "read the keyring")
 	}
-	if q.Password, err = osfs.ReadFile(ns.n.FS, ns.n.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fsapi.Wrap(fsapi.IO, err, "read the password")
+	if q.Password, err = osfs.ReadFile(n.FS, n.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return q, fsapi.Wrap(fsapi.IO, err, "read the password")
 	}
 	for _, name := range []string{"ca-key.pem", "ca.pem"} {
-		b, err := osfs.ReadFile(ns.n.FS, filepath.Join(ns.n.Dir.TLS(), name))
+		b, err := osfs.ReadFile(n.FS, filepath.Join(n.Dir.TLS(), name))
 		if err == nil {
 			q.TLS[name] = b
 		}
 	}
+	return q, nil
+}
+
+// sendKeys makes a node a voter, and sends it the keys unless it is a witness. The node keeps them if it can open
+// the keyring.
+func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status *peer.NodeStatus) (err error) {
+	var q peer.VoterKeys
+	if m.Role != member.RoleWitness {
+		if q, err = readKeys(ns.n); err != nil {
+			return err
+		}
+	}
+	q.Members = ns.heartbeatMembers()
 	_, err = peer.Call[api.Empty](ctx, p.Link, peer.OpMakeVoter, q)
 	if fsapi.KindOf(err) == fsapi.NoDevice || ctx.Err() != nil {
 		return err // says nothing about the keys
@@ -336,6 +386,7 @@ func (ns *Nodes) sendKeys(ctx context.Context, m member.Member, p *Peer, status 
 	p.keysSent, p.keysErr = ns.n.Clock.Now(), err
 	p.mu.Unlock()
 	if err == nil && !status.Votes {
+		p.restarted.Store(new(time.Now()))
 		err = fsapi.Errorf(fsapi.Busy, "node %s is restarting", m.Name)
 	}
 	return err

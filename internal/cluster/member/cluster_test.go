@@ -80,7 +80,7 @@ func newHome(t testing.TB) *home {
 	must(t, err)
 	h.table = table
 	must(t, h.table.Create(t.Context(), Member{Name: "n1", Address: "127.0.0.1:1"}))
-	h.server, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(Number) {}), echoes("members", Members), echoes("home", LeaderOnly))
+	h.server, h.address = listen(t, h.table.Identity(), h.table.Admit, h.table.JoinService(func(Number) {}, nil), echoes("members", Members), echoes("home", LeaderOnly))
 	return h
 }
 
@@ -96,7 +96,7 @@ func listen(t testing.TB, i *Identity, admit func(Caller) error, services ...Ser
 
 func (h *home) invite() *Invite {
 	h.t.Helper()
-	i, _, err := h.table.Invite(h.t.Context(), time.Hour, []string{h.address})
+	i, _, err := h.table.Invite(h.t.Context(), time.Hour, []string{h.address}, Grant{})
 	must(h.t, err)
 	again, err := ParseInvite(i.String())
 	if err != nil || cmp.Diff(i, again) != "" {
@@ -168,7 +168,7 @@ func TestRefused(t *testing.T) {
 	forged.Secret[3]++
 	other := newHome(t).invite()
 	other.Addresses = []string{h.address}
-	ended, _, err := h.table.Invite(ctx, -time.Second, []string{h.address})
+	ended, _, err := h.table.Invite(ctx, -time.Second, []string{h.address}, Grant{})
 	must(t, err)
 	nowhere := *h.invite()
 	nowhere.Addresses = []string{"127.0.0.1:1"}
@@ -345,7 +345,7 @@ func TestTable(t *testing.T) {
 	none, err := OpenTable(ctx, &membertest.Records{}, nil, h.clock)
 	must(t, err)
 	term, err := none.Raise(ctx, 0)
-	if _, _, ierr := none.Invite(ctx, time.Hour, nil); err != nil || term != 0 || none.Members() != nil || !errors.Is(ierr, fsapi.NotExist) {
+	if _, _, ierr := none.Invite(ctx, time.Hour, nil, Grant{}); err != nil || term != 0 || none.Members() != nil || !errors.Is(ierr, fsapi.NotExist) {
 		t.Errorf("without a cluster: term %d, %v; invite: %v", term, err, ierr)
 	}
 }

@@ -185,7 +185,7 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 			return nil
 		}
 		if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.Key {
-			return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: remove it, and join it again")
+			return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
 		}
 		return nil
 	}

@@ -35,6 +35,10 @@
 // before it sends the secret. An invite lets one machine in. Until it ends, that machine may use
 // it again, with the same key, as the first answer may have been lost.
 //
+// What an invite grants (a Role, or the place of a dead node) is in the leader's table, not in its text: the
+// machine that joins has no say in it. A replacement takes the name, the role and the vote under a new number, so
+// that the old node is refused if it returns, and Raft counts on nothing that it promised.
+//
 // # Versions
 //
 // Nodes of different releases work together, so that machines can be upgraded one after the other.

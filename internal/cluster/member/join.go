@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -40,13 +41,16 @@ type joinRequest struct {
 	Rack    string   `json:"rack,omitempty"`
 	Now     int64    `json:"now"` // milliseconds since the Unix epoch
 	Level   Level    `json:"level,omitempty"`
+	Drives  bool     `json:"drives,omitempty"` // its configuration names some
 }
 
 // joined is the answer, as JSON.
 type joined struct {
 	Cluster     ID     `json:"cluster"`
 	Number      Number `json:"number"`
-	Certificate []byte `json:"certificate"` // DER
+	Certificate []byte `json:"certificate"`    // DER
+	Name        string `json:"name,omitempty"` // not the one asked for, if the node replaces another
+	Role        Role   `json:"role,omitempty"`
 }
 
 // Joining is how a machine joins.
@@ -59,6 +63,7 @@ type Joining struct {
 	// calls now.
 	Address    string
 	Site, Rack string
+	Drives     bool // its configuration names some
 	Clock      clock.Clock
 }
 
@@ -85,7 +90,7 @@ func Join(ctx context.Context, o Joining) (*Membership, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "ask for a certificate")
 	}
-	q := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, Request: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: Newest}
+	q := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, Request: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: Newest, Drives: o.Drives}
 	var errs []error
 	for _, at := range o.Invite.Addresses {
 		a, root, err := ask(ctx, at, q, o)
@@ -96,7 +101,8 @@ func Join(ctx context.Context, o Joining) (*Membership, error) {
 		if err != nil {
 			return nil, err
 		}
-		rec.Cluster, rec.Number, rec.Name, rec.Authority, rec.Certificate, rec.Leader = a.Cluster, a.Number, o.Name, root.Raw, a.Certificate, o.Invite.Addresses
+		rec.Cluster, rec.Number, rec.Name, rec.Authority, rec.Certificate, rec.Leader = a.Cluster, a.Number, cmp.Or(a.Name, o.Name), root.Raw, a.Certificate, o.Invite.Addresses
+		rec.Role = a.Role
 		m, err := membershipOf(o.FS, o.Dir, rec, key, o.Clock)
 		if err != nil {
 			return nil, err
@@ -169,16 +175,18 @@ func pinned(shown []*x509.Certificate, pin [32]byte, now time.Time) (*x509.Certi
 	return nil, errors.New("it shows another authority")
 }
 
-// JoinService lets those in who have an invite. told hears of each.
-func (t *Table) JoinService(told func(Number)) Service {
-	return Service{Name: joinService, For: Anybody, Open: func(c Caller) (rpc.Handler, error) { return &joins{t: t, from: c, told: told}, nil }}
+// JoinService lets those in who have an invite. told hears of each. running reports whether a member
+// answers now, and so must not be replaced; nil: none does.
+func (t *Table) JoinService(told func(Number), running func(context.Context, Number) bool) Service {
+	return Service{Name: joinService, For: Anybody, Open: func(c Caller) (rpc.Handler, error) { return &joins{t: t, from: c, told: told, running: running}, nil }}
 }
 
 // joins answers one machine.
 type joins struct {
-	t    *Table
-	from Caller
-	told func(Number)
+	t       *Table
+	from    Caller
+	told    func(Number)
+	running func(context.Context, Number) bool
 }
 
 // Call implements rpc.Handler.
@@ -210,6 +218,9 @@ func (j *joins) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	key, err := fingerprint(csr.PublicKey)
 	if err != nil {
 		return rpc.Answer{}, err
+	}
+	if old := j.t.toReplace(&q, key); old.Number != 0 && j.running != nil && j.running(ctx, old.Number) {
+		return rpc.Answer{}, ErrRunning(&old)
 	}
 	a, err := j.t.accept(ctx, &q, key, csr.PublicKey)
 	if err != nil {

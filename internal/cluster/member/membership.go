@@ -30,6 +30,7 @@ type memberRecord struct {
 	Cluster     ID       `json:"cluster"`
 	Number      Number   `json:"number,omitempty"`
 	Name        string   `json:"name,omitempty"`
+	Role        Role     `json:"role,omitempty"`        // with which it joined
 	Authority   []byte   `json:"authority,omitempty"`   // its certificate, DER
 	Certificate []byte   `json:"certificate,omitempty"` // DER
 	Leader      []string `json:"home,omitempty"`        // where the leader was reached last
@@ -117,6 +118,13 @@ func (m *Membership) Name() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rec.Name
+}
+
+// Role is that with which the node joined. A storage node may have become a full one since; no other role changes.
+func (m *Membership) Role() Role {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rec.Role
 }
 
 // LeaderAddresses are where the leader was reached last.

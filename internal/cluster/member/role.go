@@ -1,5 +1,11 @@
 package member
 
+import (
+	"cmp"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
 // Role is what the administrator allows a node to be. Whether it votes now is Member.Voter.
 type Role string
 
@@ -15,6 +21,27 @@ const (
 	// RoleWitness votes. It has neither drives nor keys, and never serves as the leader.
 	RoleWitness Role = "witness"
 )
+
+// ParseRole reads what Role.Name returns: fsapi.Invalid.
+func ParseRole(name string) (Role, error) {
+	for _, r := range []Role{RoleFull, RoleStorage, RoleGateway, RoleWitness} {
+		if r.Name() == name {
+			return r, nil
+		}
+	}
+	return "", fsapi.Errorf(fsapi.Invalid, "%q is not a role: want full, storage, gateway or witness", name)
+}
+
+// Name is the role as people write it.
+func (r Role) Name() string { return cmp.Or(string(r), "storage") }
+
+// Stores reports whether a node with this role has drives.
+func (r Role) Stores() bool { return r == RoleStorage || r == RoleFull }
+
+// ErrNoDrives refuses a drive on a node whose role has none.
+func ErrNoDrives(name string, r Role) error {
+	return fsapi.Errorf(fsapi.Invalid, "node %s is a %s, and holds no data: give it no [[drive]] and no --drive. For a node with drives, join with an invite of 'strake cluster invite --role full' or '--role storage'", name, r.Name())
+}
 
 // Trusted reports whether the node may have the store's keys, and so serve clients itself.
 func (m *Member) Trusted() bool {

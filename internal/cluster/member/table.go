@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
@@ -54,6 +53,7 @@ type record struct {
 	Members   []Member `json:"members"`
 	Gone      []Member `json:"gone,omitempty"` // removed ones, the newest last, to be told so
 	Invites   []invite `json:"invites,omitempty"`
+	Rules     Rules    `json:"rules,omitzero"`
 }
 
 const recordForm = 1
@@ -69,7 +69,10 @@ type Member struct {
 	Rack       string     `json:"rack,omitempty"`
 	Key        string     `json:"key,omitempty"` // fingerprint; of a leader that is the only one it is not kept
 	Role       Role       `json:"role,omitempty"`
+	Keyless    bool       `json:"keyless,omitempty"` // it was invited as a storage node, and cannot be named as a voter
 	AdminState AdminState `json:"duty,omitempty"`
+	// Replaces is the node whose name this one took, until the drives that did not survive that node are forgotten.
+	Replaces Number `json:"replaces,omitempty"`
 	// Incarnation is how often the node had to begin anew to keep the metadata, as it had lost what it had, or
 	// had been told to keep it no more. It only grows.
 	Incarnation uint32    `json:"life,omitempty"`
@@ -83,6 +86,7 @@ type invite struct {
 	Ends   time.Time `json:"ends"`
 	By     Number    `json:"by,omitempty"`  // who joined with it
 	Key    string    `json:"key,omitempty"` // and the fingerprint of his key
+	Grant
 }
 
 // Table is the leader's knowledge of the cluster, which may not exist yet. Safe for concurrent use.
@@ -336,17 +340,22 @@ func (t *Table) Remove(ctx context.Context, n Number) error {
 		case r.Members[i].Leader:
 			return fsapi.Errorf(fsapi.Invalid, "%s has the metadata of the cluster, and cannot be removed from it", r.Members[i].Name)
 		case r.Members[i].Voter:
-			return fsapi.Errorf(fsapi.Invalid, "%s is a voter: first choose other voters with 'strake cluster voters'", r.Members[i].Name)
+			return fsapi.Errorf(fsapi.Invalid, "%s is a voter: first choose other voters with 'strake cluster voters'. To put a reinstalled or new machine in its place instead, run 'strake cluster invite --replace %[1]s'", r.Members[i].Name)
 		}
-		r.Gone = append(r.Gone, r.Members[i])
-		r.Gone = r.Gone[max(len(r.Gone)-maxGone, 0):]
-		r.Members = slices.Delete(r.Members, i, i+1)
+		r.remove(i)
 		return nil
 	})
 }
 
+// remove ends the membership of r.Members[i].
+func (r *record) remove(i int) {
+	r.Gone = append(r.Gone, r.Members[i])
+	r.Gone = r.Gone[max(len(r.Gone)-maxGone, 0):]
+	r.Members = slices.Delete(r.Members, i, i+1)
+}
+
 // Invite makes an invite that holds for a time, with the addresses at which the leader is reached.
-func (t *Table) Invite(ctx context.Context, lasts time.Duration, addresses []string) (*Invite, time.Time, error) {
+func (t *Table) Invite(ctx context.Context, lasts time.Duration, addresses []string, g Grant) (*Invite, time.Time, error) {
 	now := t.clock.Now()
 	ends := now.Add(lasts).UTC().Truncate(time.Second)
 	i := &Invite{Addresses: addresses}
@@ -359,7 +368,7 @@ func (t *Table) Invite(ctx context.Context, lasts time.Duration, addresses []str
 		if len(r.Invites) >= maxInvites {
 			r.Invites = r.Invites[1:]
 		}
-		r.Invites = append(r.Invites, invite{ID: hex.EncodeToString(i.ID[:]), Secret: hashed(i.Secret), Ends: ends})
+		r.Invites = append(r.Invites, invite{ID: hex.EncodeToString(i.ID[:]), Secret: hashed(i.Secret), Ends: ends, Grant: g})
 		return nil
 	})
 	return i, ends, err
@@ -368,59 +377,6 @@ func (t *Table) Invite(ctx context.Context, lasts time.Duration, addresses []str
 func hashed(secret [16]byte) string {
 	sum := sha256.Sum256(secret[:])
 	return hex.EncodeToString(sum[:])
-}
-
-// accept lets somebody join who has an invite and a key, and makes his certificate.
-func (t *Table) accept(ctx context.Context, q *joinRequest, key string, public any) (*joined, error) {
-	if err := config.CheckNodeName(q.Name); err != nil {
-		return nil, err
-	}
-	now := t.clock.Now()
-	var m Member
-	err := t.change(ctx, func(r *record) error {
-		if err := t.Allow(q.Level); err != nil {
-			return fsapi.Wrap(fsapi.Invalid, err, "this machine cannot join")
-		}
-		i := slices.IndexFunc(r.Invites, func(i invite) bool { return i.ID == hex.EncodeToString(q.Invite[:]) })
-		if i < 0 || subtle.ConstantTimeCompare([]byte(r.Invites[i].Secret), []byte(hashed(q.Secret))) != 1 {
-			return fsapi.Errorf(fsapi.Unauthorized, "the cluster does not know this invite: make a new one with 'strake cluster invite'")
-		}
-		in := &r.Invites[i]
-		switch {
-		case now.After(in.Ends):
-			return fsapi.Errorf(fsapi.Unauthorized, "the invite expired at %s: create a new one with 'strake cluster invite'", in.Ends.Format(time.RFC3339))
-		case in.By != 0 && in.Key != key:
-			return fsapi.Errorf(fsapi.Unauthorized, "the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", in.By)
-		}
-		m = Member{Name: q.Name, Address: q.Address, Site: q.Site, Rack: q.Rack, Key: key, Joined: now.UTC().Truncate(time.Second)}
-		old := slices.IndexFunc(r.Members, func(o Member) bool { return o.Key == key })
-		if same := slices.IndexFunc(r.Members, func(o Member) bool { return o.Name == q.Name }); same >= 0 && same != old {
-			if r.Members[same].Voter {
-				return fsapi.Errorf(fsapi.Exist, "there is a node named %s already, and it is a voter: give this one another name with cluster.name. If the other is gone for good, 'strake cluster check' says how to replace it", q.Name)
-			}
-			return fsapi.Errorf(fsapi.Exist, "there is a node named %s already: give this one another name with cluster.name, or first remove the other with 'strake cluster remove %[1]s'", q.Name)
-		}
-		if old >= 0 { // it joins again, as its certificate has ended or the answer was lost
-			was := &r.Members[old]
-			m.Number, m.Joined, m.Voter, m.AdminState, m.Incarnation = was.Number, was.Joined, was.Voter, was.AdminState, was.Incarnation
-			*was = m
-		} else {
-			if len(r.Members) >= maxMembers {
-				return fsapi.Errorf(fsapi.NoSpace, "the cluster has %d nodes, which is the maximum", len(r.Members))
-			}
-			r.Last++
-			m.Number = r.Last
-			r.Members = append(r.Members, m)
-		}
-		in.By, in.Key = m.Number, key
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	out := &joined{Cluster: t.Identity().Cluster, Number: m.Number}
-	out.Certificate, err = t.signs.Load().sign(out.Cluster, m.Number, public, false, now)
-	return out, err
 }
 
 // Renew gives a node another certificate where its own ends soon, by the means of give. The node

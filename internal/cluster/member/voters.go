@@ -66,7 +66,7 @@ func (t *Table) Enroll(ctx context.Context, fsys osfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	rec := memberRecord{Form: recordForm, Cluster: t.Identity().Cluster, Number: leader.Number, Name: leader.Name, Authority: t.signs.Load().cert.Raw, Leader: []string{leader.Address}}
+	rec := memberRecord{Form: recordForm, Cluster: t.Identity().Cluster, Number: leader.Number, Name: leader.Name, Role: leader.Role, Authority: t.signs.Load().cert.Raw, Leader: []string{leader.Address}}
 	if rec.Key, err = x509.MarshalPKCS8PrivateKey(key); err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the key of this node")
 	}

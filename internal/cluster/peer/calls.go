@@ -75,6 +75,8 @@ type NodeStatus struct {
 	Starved bool   `json:"starved,omitempty"`
 	// Full says that the disk of a voter's metadata is too full for it to take writes as the leader.
 	Full bool `json:"full,omitempty"`
+	// Witness says that it votes, and cannot lead.
+	Witness bool `json:"witness,omitempty"`
 	// Errands says that it knows OpErrand, and that its drives issue tickets.
 	Errands bool `json:"errands,omitempty"`
 

@@ -45,7 +45,7 @@ func members(t *testing.T) []*node {
 	must(t, table.Create(t.Context(), member.Member{Name: "n1", Address: "127.0.0.1:1"}))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	home := member.NewServer(member.ServerOptions{Identity: table.Identity(), Services: []member.Service{table.JoinService(func(member.Number) {})}})
+	home := member.NewServer(member.ServerOptions{Identity: table.Identity(), Services: []member.Service{table.JoinService(func(member.Number) {}, nil)}})
 	home.Serve(l)
 	at0 := l.Addr().String()
 	defer func() { must(t, home.Shutdown(context.Background())) }()
@@ -62,7 +62,7 @@ func members(t *testing.T) []*node {
 			must(t, table.Enroll(t.Context(), osfs.OS{}, at))
 			must(t, table.Update(t.Context(), 1, func(m *member.Member) { m.Address = l.Addr().String() }))
 		} else {
-			invite, _, err := table.Invite(t.Context(), time.Minute, []string{at0})
+			invite, _, err := table.Invite(t.Context(), time.Minute, []string{at0}, member.Grant{})
 			must(t, err)
 			_, err = member.Join(t.Context(), member.Joining{
 				FS: osfs.OS{}, Dir: at, Invite: invite, Name: fmt.Sprintf("n%d", i+1), Address: l.Addr().String(), Clock: clock.Real,

@@ -14,6 +14,11 @@ type Cluster struct {
 	// Authority is the SHA-256 of the certificate of the cluster's authority, in hexadecimal. Mounts recognize the nodes
 	// by it at new addresses.
 	Authority string `json:"authority,omitempty"`
+	// Automatic says that the third node brings voters and a second copy by itself.
+	Automatic bool `json:"automatic,omitempty"`
+	// OneCopy is the last ClusterOneCopy.Choice; empty: none was made.
+	OneCopy string   `json:"one_copy,omitempty"`
+	Notes   []string `json:"notes,omitempty"` // about the cluster as a whole
 	// Outage is set while no leader answers. Nodes then has only what the answering node could find out itself.
 	Outage *ClusterFinding `json:"outage,omitempty"`
 }
@@ -35,6 +40,29 @@ type FoundNode struct {
 	Error   string `json:"error,omitempty"`
 }
 
+// ClusterInit makes a cluster. Manual: the administrator names its voters, and sets its copies.
+type ClusterInit struct {
+	Manual bool `json:"manual,omitempty"`
+}
+
+// ClusterAuto has Strake choose voters and copies. Names are the storage nodes that may get the keys; none: all
+// that were not invited with the role storage.
+type ClusterAuto struct {
+	Names  []string `json:"names,omitempty"`
+	DryRun bool     `json:"dry_run,omitempty"`
+}
+
+// ClusterAutomatic says what comes of a ClusterAuto.
+type ClusterAutomatic struct {
+	Trusted []string `json:"trusted"` // nodes that had no keys, and get them
+	Note    string   `json:"note"`
+}
+
+// ClusterOneCopy says whether a write is acknowledged while only one node can store it.
+type ClusterOneCopy struct {
+	Choice string `json:"choice"` // accept or refuse
+}
+
 // States of a ClusterNode.
 const (
 	NodeOnline = "online"
@@ -47,6 +75,7 @@ type ClusterNode struct {
 	Name    string `json:"name"`
 	Home    bool   `json:"home,omitempty"`  // it serves the files
 	Voter   bool   `json:"voter,omitempty"` // it keeps the metadata with others, and can be the home
+	Role    string `json:"role,omitempty"`  // full, storage, gateway or witness
 	Address string `json:"address"`
 	HTTP    string `json:"http,omitempty"` // URL of its server while it is the home; empty: other machines do not reach it, or it cannot be the home
 	Site    string `json:"site,omitempty"`
@@ -79,6 +108,12 @@ type ClusterNode struct {
 type ClusterInvite struct {
 	For       time.Duration `json:"for_ns,omitempty"`
 	Addresses []string      `json:"addresses,omitempty"` // HOST:PORT of the home
+	// Role is that of the new node: full, storage, gateway or witness. The default is full in an automatic cluster.
+	Role string `json:"role,omitempty"`
+	// Replace names a dead node, whose name, role and vote the new one takes.
+	Replace string `json:"replace,omitempty"`
+	// OneCopy is a ClusterOneCopy.Choice. The first witness needs one.
+	OneCopy string `json:"one_copy,omitempty"`
 }
 
 // ClusterInvited is an invite, which is shown once.
@@ -86,6 +121,8 @@ type ClusterInvited struct {
 	Invite    string    `json:"invite"`
 	Ends      time.Time `json:"ends"`
 	Addresses []string  `json:"addresses"`
+	Role      string    `json:"role,omitempty"`
+	Note      string    `json:"note,omitempty"` // what the new node is trusted with
 }
 
 // ClusterRemove removes a node. Lose: even if data is lost with it.

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -31,7 +33,10 @@ type Volumes struct {
 	routes   *route.Table
 	moves    *move.Mover
 	devices  *Devices
+	nodes    *leader.Nodes
 	failover bool
+
+	choosing sync.RWMutex // held shared while a volume is created or changed, and alone while it gets a second copy
 }
 
 // List describes the volumes of all groups that the caller in ctx may see.
@@ -105,29 +110,36 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if req.QuotaBytes < 0 || req.QuotaInodes < 0 {
 		return api.Volume{}, fsapi.Errorf(fsapi.Invalid, "a quota is not negative; 0 is none")
 	}
-	if h.failover { // with failover, a new volume should survive a node too
-		change, err := policy.ParseChange(req.Policy)
-		if err != nil {
-			return api.Volume{}, err
-		}
-		req.Policy = change.Apply(policy.Policy{}).Or(h.volumes.DefaultCopies(ctx)).String()
-	}
-	group := h.routes.Choose(ctx, req.Group)
-	if group != 0 {
-		if err := h.routes.Create(ctx, group, req); err != nil {
-			return api.Volume{}, err
-		}
-		return h.showVolume(ctx, api.Named{Name: req.Name})
-	}
-	if err := h.volumes.Create(ctx, req.Name, req.Cipher, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes}); err != nil {
+	h.choosing.RLock()
+	defer h.choosing.RUnlock()
+	asked := req.Policy
+	var err error
+	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
 		return api.Volume{}, err
 	}
-	return h.showVolume(ctx, api.Named{Name: req.Name})
+	if group := h.routes.Choose(ctx, req.Group); group != 0 {
+		err = h.routes.Create(ctx, group, req)
+	} else {
+		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
+	}
+	if err != nil {
+		return api.Volume{}, err
+	}
+	v, err := h.showVolume(ctx, api.Named{Name: req.Name})
+	if err != nil {
+		return v, err
+	}
+	return v, h.noteExplicit(ctx, v.ID, asked)
 }
 
 // Set changes a volume's name, storage policy or quota. New copies start a relayout.
 func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (api.Volume, error) {
+	h.choosing.RLock()
+	defer h.choosing.RUnlock()
 	v, err := h.changeVolume(ctx, req)
+	if err == nil && req.Policy != nil {
+		err = h.noteExplicit(ctx, v.ID, *req.Policy)
+	}
 	v.Hidden = err == nil && h.volumes.Hidden(ctx, v.Name)
 	return v, err
 }

@@ -122,7 +122,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		}
 	}
 	out = append(append(out, n.Nodes.Problems(ctx)...), n.Drives.Problems()...)
-	out = append(out, survivalProblems(st.Survival, len(n.Survival.Members.Members()), out)...)
+	out = append(out, survivalProblems(st.Survival, leader.CountNodes(n.Survival.Members.Members()), out)...)
 	out = append(out, n.Groups.Problems(ctx)...)
 	failure := n.Engine.Stats().Failure
 	if failure != nil && !errors.Is(failure, fsapi.Fenced) { // Ready has reported that

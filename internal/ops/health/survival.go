@@ -37,6 +37,8 @@ type Survival struct {
 	Members *member.Table
 	Voters  bool // the metadata is replicated among voters
 
+	// VotersAdvice is survival.Store.VotersAdvice; it may be nil.
+	VotersAdvice func() string
 	// VotesWithout counts the voters that remain if some members are gone, and how many make a quorum.
 	VotesWithout func(gone func(member.Member) bool) (left, need int)
 	DataDir      string
@@ -59,8 +61,12 @@ func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
 	}
 	in := survivalInput{Survival: n, store: survival.Store{
 		Counted: sum.Ready && !sum.Behind, Lost: api.Amount(sum.Classes[redundancy.Lost]), Writing: api.Amount(sum.Classes[redundancy.Writing]),
-		Unverified: api.Amount(sum.Classes[redundancy.Unverified]), Nodes: len(n.Members.Members()), Voters: n.Voters,
+		Unverified: api.Amount(sum.Classes[redundancy.Unverified]), Nodes: leader.CountNodes(n.Members.Members()), Voters: n.Voters,
 	}}
+	in.store.Manual = in.store.Nodes >= faultTolerantNodes && n.Config.Group == 0 && !n.Members.Rules().Automatic
+	if in.store.Nodes > 0 && n.VotersAdvice != nil {
+		in.store.VotersAdvice = n.VotersAdvice()
+	}
 	if in.store.Policies, err = n.Policies(ctx); err != nil {
 		return nil, err
 	}

@@ -36,6 +36,9 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		lasting := slices.DeleteFunc(slices.Clone(p.Copies), func(c fsapi.CopySpec) bool { return c.Evictable })
 		if len(lasting) == 1 && lasting[0].Tolerates() == 0 {
 			w.Kind, w.Todo = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)
+			if s.Manual && kind == api.LossNode {
+				w.Todo += " 'strake cluster auto' does that for every volume without an explicit policy."
+			}
 			w.Text = fmt.Sprintf("copies=%s (%s) keeps one copy: its data is lost if %s fails", name, where, which)
 			out = append(out, w)
 			continue

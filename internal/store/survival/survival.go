@@ -66,6 +66,10 @@ type Store struct {
 	Failures   []Failure
 	DataDir    Place
 	Nodes      int // 0: there is no cluster
+	// VotersAdvice says how a cluster with fewer than three voters gets them; "": by naming them.
+	VotersAdvice string
+	// Manual says that 'strake cluster auto' would give volumes a second copy.
+	Manual bool
 	// Voters says that Raft keeps the metadata. Failure.NoQuorum then decides, and Metadata is
 	// not looked at.
 	Voters   bool
@@ -231,13 +235,14 @@ func (s *Store) metadataWeakness(kind string) []api.Weakness {
 		return nil
 	case s.Voters:
 		w.Text = fmt.Sprintf("if %s fails, too few voters are left and no file can be reached", which)
-		w.Todo = "Bring back the unreachable voters, or name three with 'strake cluster voters'."
+		w.Todo = cmp.Or(s.VotersAdvice, "Bring back the unreachable voters, or name three with 'strake cluster voters'.")
 	case kind == api.LossNode:
 		w.Text = fmt.Sprintf("if %s fails, no file can be reached: no other node can take over", which)
 		w.Todo = "Name three nodes with 'strake cluster voters'."
 		if s.Nodes < 3 {
 			w.Todo = "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster voters'."
 		}
+		w.Todo = cmp.Or(s.VotersAdvice, w.Todo)
 	default:
 		w.Text = fmt.Sprintf("if %s fails, every copy of the metadata is lost, and all files with it", which)
 		w.Todo = "Add a drive on another disk with 'strake drive add', or set backup.to in the configuration."

@@ -26,7 +26,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of New. All but FollowTimeout and Failover are required.
+// Options of New. All but FollowTimeout, Failover and SkipConfigured are required.
 type Options struct {
 	Config  *config.Config
 	DataDir string
@@ -42,6 +42,8 @@ type Options struct {
 	FollowTimeout time.Duration
 	// Failover refuses all mounts, which would end when another node becomes the leader.
 	Failover bool
+	// SkipConfigured leaves the mount of the configuration to the caller.
+	SkipConfigured bool
 }
 
 // Request says how to mount.
@@ -82,7 +84,7 @@ func (m *Table) Open(interrupted []Request) error {
 	}
 	c := &m.o.Config.Fuse
 	configured := Request{c.Volume, c.Mount, c.AllowOther, c.Options}
-	if c.Mount != "" {
+	if c.Mount != "" && !m.o.SkipConfigured {
 		if _, err := m.Mount(configured); err != nil {
 			return err
 		}
@@ -208,6 +210,46 @@ func (m *Table) umount(ctx context.Context, dir string, force bool) error {
 	}
 	delete(m.open, dir)
 	return nil
+}
+
+// Request is how the mount was asked for, with an absolute directory.
+func (o *Mount) Request() Request {
+	as := o.as
+	as.Dir = o.Dir
+	return as
+}
+
+// Expire takes the mount at dir down if it is idle, as fuse.Server.Expire does, and reports whether it did.
+// fsapi.NotExist: it is not mounted any more.
+func (m *Table) Expire(dir string) (bool, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o, ok := m.open[dir]
+	attached := ok && o.server.Attached()
+	if attached && !o.server.Expire() {
+		return false, nil
+	}
+	if ok {
+		delete(m.open, dir)
+		m.left = append(m.left, o) // containers may still have it
+	}
+	if !attached {
+		return false, fsapi.Errorf(fsapi.NotExist, "this server has no mount at %s", dir)
+	}
+	return true, nil
+}
+
+// Serving returns the directories of all mounts that Shutdown would end, those that are detached but in use
+// included.
+func (m *Table) Serving() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sweepLocked()
+	dirs := slices.Sorted(maps.Keys(m.open))
+	for _, o := range m.left {
+		dirs = append(dirs, o.Dir)
+	}
+	return dirs
 }
 
 // Shutdown unmounts everything.

@@ -1,0 +1,289 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// Autopilot makes an automatic cluster safe: from its third node on it has three voters, and volumes without an
+// explicit storage policy have two copies. It also orders all changes of the voters. Safe for concurrent use.
+type Autopilot struct {
+	ns      *Nodes
+	wake    chan struct{}             // holds a token when the rules have changed
+	invited atomic.Pointer[time.Time] // when the last invite was made; nil: a machine has joined since
+	blocker atomic.Pointer[string]    // why the voters that it chose cannot start yet; nil: nothing does
+
+	mu         sync.Mutex             // held while the voters are changed; taken before the member table's lock
+	converting bool                   // this server is about to restart under Raft; guarded by mu
+	leaving    map[member.Number]bool // nodes that gave their vote up, to leave; guarded by mu
+}
+
+func newAutopilot(ns *Nodes) *Autopilot {
+	return &Autopilot{ns: ns, wake: make(chan struct{}, 1), leaving: map[member.Number]bool{}}
+}
+
+const (
+	autoInterval = time.Second
+	copiesRetry  = 10 * time.Second // after volumes could not be given their second copy
+	// joinWait is how long after an invite the first node does not restart under Raft: the machine that is about to
+	// join would not reach it.
+	joinWait = 10 * time.Second
+)
+
+// RunAutopilot makes the cluster safe while it is automatic, until ctx ends.
+func (a *Admin) RunAutopilot(ctx context.Context) error {
+	p := a.ns.Auto
+	var raised []string // the tiers on which all volumes have their second copy
+	var retry time.Time
+	for {
+		var next <-chan time.Time // never, until the rules change
+		if a.ns.Table.Rules().Automatic {
+			tiers := slices.DeleteFunc(slices.Clone(fsapi.Tiers()), func(tier string) bool { return !p.TwoCopies(tier) })
+			if len(tiers) > 0 && !slices.Equal(tiers, raised) && !a.n.Clock.Now().Before(retry) {
+				if err := a.o.RaiseCopies(ctx); err == nil {
+					raised = tiers
+				} else if retry = a.n.Clock.Now().Add(copiesRetry); ctx.Err() == nil {
+					a.n.Log.Warn("cannot give all volumes a second copy; retrying", "err", problem.OneLine(err))
+				}
+			}
+			p.report(ctx, a.chooseVoters(ctx))
+			next = a.n.Clock.After(autoInterval)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-p.wake:
+		case <-next:
+		}
+	}
+}
+
+// report records why the voters cannot be changed, and logs each reason once.
+func (p *Autopilot) report(ctx context.Context, err error) {
+	if err == nil || ctx.Err() != nil {
+		p.blocker.Store(nil)
+		return
+	}
+	text := problem.OneLine(err)
+	if was := p.blocker.Swap(&text); was == nil || *was != text {
+		p.ns.n.Log.Warn("the cluster cannot get its voters yet", "why", text)
+	}
+}
+
+// chooseVoters adds the voters that are missing, or spreads them over more sites and racks.
+func (a *Admin) chooseVoters(ctx context.Context) error {
+	p := a.ns.Auto
+	mounted := a.o.HandOverMounts()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !a.ns.Table.Rules().ChoosesVoters() || p.converting {
+		return nil
+	}
+	voters, spare := p.voters(), p.spareLocked()
+	want := completeVoters(voters, spare)
+	if want == nil && len(spare) > 0 && p.settled(voters) {
+		want = spreadVoters(voters, spare)
+	}
+	if want == nil {
+		return nil
+	}
+	if a.term == nil {
+		if err := a.ns.checkVoter(voters[0], voters[0]); err != nil {
+			return err
+		}
+		if len(mounted) > 0 {
+			return fsapi.Errorf(fsapi.Busy, "programs use the mount at %s, which is older than the cluster and would not survive a failover: end them ('fuser -vm %[1]s' names them), or restart the server", mounted[0])
+		}
+		if at := p.invited.Load(); at != nil && a.n.Clock.Now().Sub(*at).Abs() < joinWait {
+			return nil
+		}
+	}
+	a.n.Log.Info("choosing voters", "voters", strings.Join(namesOf(want), ", "))
+	return a.changeVotersLocked(ctx, numbersOf(want))
+}
+
+// voters returns the voters of the member table. Without Raft the leader is the only one, whatever the table has
+// from before a rebuild.
+func (p *Autopilot) voters() []member.Member {
+	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool { return !m.Leader && (!m.Voter || p.ns.o.Term == nil) })
+}
+
+// settled reports whether Raft has exactly these voters, three or more, and all are in sync.
+func (p *Autopilot) settled(voters []member.Member) bool {
+	if len(voters) < minVoters || len(voters)%2 == 0 || p.ns.voterErr.Load() != nil {
+		return false
+	}
+	return !slices.ContainsFunc(voters, func(m member.Member) bool {
+		peer := p.ns.Peer(m.Number)
+		return peer == nil || !p.ns.inSync(peer)
+	})
+}
+
+// mayVote reports whether a node's role lets Strake choose it as a voter.
+func mayVote(m member.Member) bool { return m.Role == member.RoleFull || m.Role == member.RoleWitness }
+
+// spareLocked returns the nodes that could become voters now. REQUIRES p.mu.
+func (p *Autopilot) spareLocked() []member.Member {
+	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool {
+		peer := p.ns.Peer(m.Number)
+		if peer == nil || m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.Number] {
+			return true
+		}
+		if _, status, _, err := peer.Status(); err != nil || status.Votes { // a former voter has not removed its metadata yet
+			return true
+		}
+		return m.Role.Stores() && !p.ns.takesData(m)
+	})
+}
+
+// TwoCopies reports whether a volume without an explicit storage policy is to have two copies on a tier.
+func (p *Autopilot) TwoCopies(tier string) bool {
+	return p.ns.Table.Rules().Automatic && CountNodes(p.ns.Table.Members()) >= minVoters && p.ns.CountWritable(tier, "") > 1
+}
+
+// CountNodes counts the members that can help a cluster to survive a failure: all but gateways.
+func CountNodes(members []member.Member) (n int) {
+	for i := range members {
+		if members[i].Role != member.RoleGateway {
+			n++
+		}
+	}
+	return n
+}
+
+// Advice says how a cluster with fewer than three voters gets them; "" if it has them, or is a further group.
+func (p *Autopilot) Advice() string {
+	members, rules := p.ns.Table.Members(), p.ns.Table.Rules()
+	if p.ns.n.Config.Group != 0 || len(p.voters()) >= minVoters {
+		return ""
+	}
+	able := slices.DeleteFunc(slices.Clone(members), func(m member.Member) bool { return !mayVote(m) })
+	switch why := p.blocker.Load(); {
+	case !rules.ChoosesVoters() && CountNodes(members) < minVoters:
+		return "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster auto' or 'strake cluster voters'."
+	case !rules.ChoosesVoters():
+		return fmt.Sprintf("Run 'strake cluster auto': it makes three voters and two copies%s. Or name three nodes with 'strake cluster voters'.", keysClause(namesOf(toTrust(members, rules))))
+	case why != nil:
+		return "Strake cannot make three voters yet: " + *why + "."
+	case len(able) < minVoters || witnesses(able) > len(able)-2:
+		return "That takes three full nodes, or two and a witness: add one with 'strake cluster invite'. Strake then makes them voters by itself."
+	}
+	return "Strake makes three voters by itself as soon as three nodes run and serve their drives: 'strake cluster status' shows them."
+}
+
+func keysClause(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return ", and gives the keys to " + strings.Join(names, ", ")
+}
+
+// toTrust returns the nodes that 'strake cluster auto' gives the keys if it names none. In a cluster that is
+// automatic already, a storage node is one by choice.
+func toTrust(members []member.Member, rules member.Rules) []member.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m member.Member) bool {
+		return rules.Automatic || m.Role != member.RoleStorage || m.Keyless || m.Trusted()
+	})
+}
+
+// automate implements 'strake cluster auto'.
+func (a *Admin) automate(ctx context.Context, req api.ClusterAuto) (out api.ClusterAutomatic, err error) {
+	if a.n.Config.Group != 0 {
+		return out, fsapi.Errorf(fsapi.Invalid, "group %d has the voters of the first group: run this command there", a.n.Config.Group)
+	}
+	if err := a.ns.Table.Known(member.LevelRoles, a.ns.Versions()); err != nil {
+		return out, err
+	}
+	trust, err := a.namedForTrust(req.Names)
+	if err != nil {
+		return out, err
+	}
+	out.Trusted = append([]string{}, namesOf(trust)...)
+	keys := "No further node gets the keys"
+	if len(trust) > 0 {
+		keys = "These nodes get the keys, and can then read all files: " + strings.Join(out.Trusted, ", ")
+	}
+	out.Note = "with three nodes, Strake keeps three voters, and two copies of every volume without an explicit policy. " + keys
+	if req.DryRun {
+		return out, nil
+	}
+	return out, a.ns.Auto.enable(ctx, numbersOf(trust))
+}
+
+// namedForTrust returns the nodes without keys among names, or toTrust if there are no names.
+func (a *Admin) namedForTrust(names []string) (trust []member.Member, err error) {
+	if len(names) == 0 {
+		return toTrust(a.ns.Table.Members(), a.ns.Table.Rules()), nil
+	}
+	for _, name := range names {
+		m, err := a.ns.Table.ByName(name)
+		switch {
+		case err != nil:
+			return nil, err
+		case m.Role == member.RoleWitness:
+			return nil, fsapi.Errorf(fsapi.Invalid, "%s is a witness, and never gets the keys: leave it out. Strake chooses it as a voter all the same", name)
+		case !m.Trusted() && !slices.Contains(trust, m):
+			trust = append(trust, m)
+		}
+	}
+	return trust, nil
+}
+
+// enable makes the cluster automatic, and full nodes of those in trust.
+func (p *Autopilot) enable(ctx context.Context, trust []member.Number) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.ns.RequireVersion(ctx, member.LevelRoles); err != nil {
+		return err
+	}
+	if err := p.ns.Table.MakeAutomatic(ctx, trust); err != nil {
+		return err
+	}
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// releaseVote takes the vote from a node that is to leave the cluster, and gives it to a spare node. Without one
+// the other voters remain, unless needSpare refuses that. Where the administrator names the voters it does nothing.
+func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool) (note string, err error) {
+	p := a.ns.Auto
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case !m.Voter || m.Leader || p.converting:
+		return "", nil
+	case a.term == nil: // its vote is from before a rebuild
+		return "", a.ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Voter = false })
+	case !a.ns.Table.Rules().ChoosesVoters():
+		return "", nil
+	}
+	is := func(o member.Member) bool { return o.Number == m.Number }
+	if left, need := a.ns.VotesWithout(is); left < need {
+		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and without it %d of the voters are in sync where %d must be: first bring the others back, add a node, or name voters with 'strake cluster voters'", m.Name, left, need)
+	}
+	rest := slices.DeleteFunc(p.voters(), is)
+	want := completeVoters(rest, p.spareLocked())
+	switch {
+	case want != nil:
+		note = strings.Join(namesOf(want[len(rest):]), ", ") + " takes its vote"
+	case needSpare:
+		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and no other node can take its vote: first add one with 'strake cluster invite'. If it is dead or was reinstalled, use 'strake cluster invite --replace %[1]s'", m.Name)
+	default:
+		want, note = rest, fmt.Sprintf("%d voters are left: add a node with 'strake cluster invite', and Strake makes it a voter", len(rest))
+	}
+	p.leaving[m.Number] = true
+	return note, a.changeVotersLocked(ctx, numbersOf(want))
+}

@@ -1,0 +1,92 @@
+package leader
+
+import (
+	"slices"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// minVoters is the smallest number of voters that survives a failure.
+const minVoters = 3
+
+// completeVoters adds spare nodes to voters until there are three, or the next odd number. It returns nil if
+// none is missing, or there are too few spare ones.
+func completeVoters(voters, spare []member.Member) []member.Member {
+	target := max(minVoters, len(voters)|1)
+	if len(voters) == target {
+		return nil
+	}
+	for len(voters) < target {
+		var best []member.Member
+		for _, m := range spare {
+			with := append(slices.Clone(voters), m)
+			if !slices.Contains(voters, m) && witnesses(with)*2 < target && (best == nil || slices.Compare(crowding(with), crowding(best)) < 0) {
+				best = with
+			}
+		}
+		if voters = best; best == nil {
+			return nil
+		}
+	}
+	return voters
+}
+
+// spreadVoters exchanges one voter other than the leader for a spare node, if fewer of them share a site or a rack
+// then; nil: no exchange does that. Nodes join one by one, so the first three were no choice.
+func spreadVoters(voters, spare []member.Member) (best []member.Member) {
+	const places = 2 // the parts of crowding that are worth two restarts
+	now := crowding(voters)[:places]
+	for i := len(voters) - 1; i >= 0; i-- {
+		for _, m := range spare {
+			with := slices.Clone(voters)
+			with[i] = m
+			if voters[i].Leader || witnesses(with)*2 >= len(with) || slices.Compare(crowding(with)[:places], now) >= 0 {
+				continue
+			}
+			if best == nil || slices.Compare(crowding(with), crowding(best)) < 0 {
+				best = with
+			}
+		}
+	}
+	return best
+}
+
+// crowding ranks a set of voters, lower being better: the pairs in one site, the pairs in one rack, the witnesses.
+func crowding(voters []member.Member) []int {
+	sites, racks := 0, 0
+	for i := range voters {
+		for j := range i {
+			if voters[i].Site != voters[j].Site {
+				continue
+			}
+			if sites++; voters[i].Rack == voters[j].Rack {
+				racks++
+			}
+		}
+	}
+	return []int{sites, racks, witnesses(voters)}
+}
+
+// witnesses counts those among voters. They must be a minority: every quorum needs a node that can lead.
+func witnesses(voters []member.Member) (n int) {
+	for i := range voters {
+		if voters[i].Role == member.RoleWitness {
+			n++
+		}
+	}
+	return n
+}
+
+func numbersOf(list []member.Member) (numbers []member.Number) {
+	for i := range list {
+		numbers = append(numbers, list[i].Number)
+	}
+	return numbers
+}
+
+func namesOf(list []member.Member) (names []string) {
+	for i := range list {
+		names = append(names, list[i].Name)
+	}
+	return names
+}

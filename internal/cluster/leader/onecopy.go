@@ -1,0 +1,84 @@
+package leader
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// With a witness, a cluster can have a quorum while only one node with drives is left. Whether a write is then
+// acknowledged with one copy is the administrator's choice (D14), and status says which holds (D16).
+
+// kindOneCopy is the kind of the problems and findings about that.
+const kindOneCopy = "one_copy_writes"
+
+// setOneCopy implements 'strake cluster one-copy'.
+func (a *Admin) setOneCopy(ctx context.Context, req api.ClusterOneCopy) (out api.ClusterChanged, err error) {
+	if err := chooseOneCopy(ctx, a.ns, req.Choice); err != nil {
+		return out, err
+	}
+	a.o.Groups.Wake()
+	out.Note = "while only one node with drives is reachable, " + oneCopyEffect(a.ns.Table.Rules())
+	return out, nil
+}
+
+func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
+	choice, err := member.ParseOneCopy(text)
+	if err != nil {
+		return err
+	}
+	if err := ns.RequireVersion(ctx, member.LevelRoles); err != nil {
+		return err
+	}
+	return ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.OneCopy = choice })
+}
+
+// Storing counts the nodes on which a new segment of a tier is expected: those with a writable drive there.
+// Unreachable ones count only if writes with one copy are refused.
+func Storing(ns *Nodes, tier string) int {
+	if ns.Table.Rules().OneCopy != member.OneCopyRefuse {
+		return ns.CountWritable(tier, "")
+	}
+	ds, on := ns.o.Drives().Table, map[string]bool{}
+	for _, d := range ds.List() {
+		if d.Tier == tier && ds.Wanted(d.DriveRecord).Writable() {
+			on[ns.Within(&d.DriveRecord)[redundancy.Machine]] = true
+		}
+	}
+	return len(on)
+}
+
+func oneCopyEffect(r member.Rules) string {
+	if r.OneCopy == member.OneCopyRefuse {
+		return "writes that need a drive fail, rather than have one copy only"
+	}
+	return "writes are acknowledged with one copy, and get the second later"
+}
+
+// oneCopyFinding says what the loss of a node means for writes, if the cluster has failover and only two nodes
+// with drives. It is a warning while one of them is unreachable.
+func oneCopyFinding(ns *Nodes) (p problem.Problem, ok bool) {
+	members, rules := ns.Table.Members(), ns.Table.Rules()
+	if ns.o.Term == nil || !slices.ContainsFunc(members, func(m member.Member) bool { return m.Voter && m.Role == member.RoleWitness }) {
+		return p, false
+	}
+	storing := slices.DeleteFunc(members, func(m member.Member) bool { return !ns.takesData(m) })
+	if len(storing) != 2 {
+		return p, false
+	}
+	p = problem.New(kindOneCopy, problem.Info, "", "while %s or %s is unreachable, %s", storing[0].Name, storing[1].Name, oneCopyEffect(rules))
+	for _, m := range storing {
+		if peer := ns.Peer(m.Number); peer != nil && peer.Unreachable() != nil {
+			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
+		}
+	}
+	other := member.OneCopyRefuse
+	if rules.OneCopy == member.OneCopyRefuse {
+		other = member.OneCopyAccept
+	}
+	return p.WithAdvice("'strake cluster one-copy %s' changes that.", other), true
+}

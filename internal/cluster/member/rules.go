@@ -1,0 +1,68 @@
+package member
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Rules are what the administrator has decided for the whole cluster. All but the zero Rules need LevelRoles.
+type Rules struct {
+	// Automatic: invites are for full nodes, and the third node brings voters and a second copy.
+	Automatic bool `json:"automatic,omitempty"`
+	// NamedVoters: the administrator has named the voters of an automatic cluster, and Strake leaves them alone.
+	NamedVoters bool    `json:"named_voters,omitempty"`
+	OneCopy     OneCopy `json:"one_copy,omitempty"`
+}
+
+// ChoosesVoters reports whether Strake chooses the voters.
+func (r Rules) ChoosesVoters() bool { return r.Automatic && !r.NamedVoters }
+
+// OneCopy says whether a write is acknowledged while too few of the nodes that could store it are reachable (D14).
+// The zero value, no choice, acts as OneCopyAccept.
+type OneCopy string
+
+// The choices.
+const (
+	OneCopyAccept OneCopy = "accept"
+	OneCopyRefuse OneCopy = "refuse"
+)
+
+// ParseOneCopy reads a choice: fsapi.Invalid.
+func ParseOneCopy(text string) (OneCopy, error) {
+	if c := OneCopy(text); c == OneCopyAccept || c == OneCopyRefuse {
+		return c, nil
+	}
+	return "", fsapi.Errorf(fsapi.Invalid, "%q is not a choice for writes with one copy: want accept or refuse", text)
+}
+
+// Rules are the cluster's; zero where there is none.
+func (t *Table) Rules() (rules Rules) {
+	if r := t.now.Load(); r != nil {
+		return r.Rules
+	}
+	return rules
+}
+
+// ChangeRules changes the rules. REQUIRES that LevelRoles is in use.
+func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
+	return t.change(ctx, func(r *record) error {
+		fn(&r.Rules)
+		return nil
+	})
+}
+
+// MakeAutomatic has Strake choose voters and copies, and makes full nodes of the storage nodes that have the keys
+// already or are in trust. REQUIRES that LevelRoles is in use.
+func (t *Table) MakeAutomatic(ctx context.Context, trust []Number) error {
+	return t.change(ctx, func(r *record) error {
+		r.Rules.Automatic, r.Rules.NamedVoters = true, false
+		for i := range r.Members {
+			if m := &r.Members[i]; m.Role == RoleStorage && (m.Trusted() || slices.Contains(trust, m.Number)) {
+				m.Role, m.Keyless = RoleFull, false
+			}
+		}
+		return nil
+	})
+}
