@@ -45,6 +45,7 @@ func (c *clusterInitCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	g.noteAll(v.Settings)
 	text := "this server is the leader of a new cluster, as %s. 'strake cluster invite' lets other machines join"
 	if v.Automatic {
 		text += "\nWith the third node, Strake makes three voters, and two copies of every volume without an explicit policy"

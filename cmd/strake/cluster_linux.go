@@ -26,6 +26,7 @@ func (c *clusterJoinCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	g.noteAll(v.Notes)
 	return g.out.done(v, "this machine is node %s now. Start its server with the same options: strake serve --data %s", v.Node, v.Data)
 }
 

@@ -6,15 +6,84 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type configCmd struct {
 	Check configCheckCmd `cmd:"" help:"Check a configuration file, and report each error with its line."`
-	Show  configShowCmd  `cmd:"" help:"Show the effective configuration of the running server."`
+	Show  configShowCmd  `cmd:"" help:"Show the effective configuration of the running server, and where each value comes from."`
+	Set   configSetCmd   `cmd:"" help:"Change shared settings on all nodes, without a restart: doors, TLS, exports, sign-in and notifications."`
+	Unset configUnsetCmd `cmd:"" help:"Remove shared settings, so that the defaults hold again."`
+}
+
+type configSetCmd struct {
+	Settings []string `arg:"" optional:"" sep:"none" help:"KEY=VALUE, as in s3.listen=0.0.0.0:7421. Separate the values of a list by commas."`
+	File     string   `help:"TOML file with settings, as for lists such as [[export]]. A list replaces the shared one." type:"path" placeholder:"FILE"`
+}
+
+func (c *configSetCmd) Run(g *globals) error {
+	set, err := c.read()
+	if err != nil {
+		return err
+	}
+	for _, text := range c.Settings {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok {
+			return fsapi.Errorf(fsapi.Invalid, "%q is not KEY=VALUE: write it as in s3.listen=0.0.0.0:7421", text)
+		}
+		set[key] = value
+	}
+	if len(set) == 0 {
+		return fsapi.Errorf(fsapi.Invalid, "there is nothing to set: give KEY=VALUE, or a file with settings with --file")
+	}
+	return changeSettings(g, api.SettingsChange{Set: set})
+}
+
+// read returns the settings in the file, if one is given.
+func (c *configSetCmd) read() (config.Shared, error) {
+	if c.File == "" {
+		return config.Shared{}, nil
+	}
+	return config.LoadShared(c.File, os.Getenv)
+}
+
+type configUnsetCmd struct {
+	Keys []string `arg:"" help:"Keys such as s3.listen, or whole tables such as tls."`
+}
+
+func (c *configUnsetCmd) Run(g *globals) error {
+	return changeSettings(g, api.SettingsChange{Unset: c.Keys})
+}
+
+func changeSettings(g *globals, req api.SettingsChange) error {
+	return report(g, "POST", "/v1/admin/config", req, func(w io.Writer, v api.SettingsChanged) {
+		switch changed := strings.Join(v.Changed, ", "); {
+		case changed == "":
+			fmt.Fprintln(w, "nothing changed: the shared settings were so already")
+		case len(v.Nodes) == 0:
+			fmt.Fprintf(w, "changed %s\n", changed)
+		default:
+			fmt.Fprintf(w, "changed %s on %s\n", changed, strings.Join(v.Nodes, ", "))
+		}
+		for _, note := range v.Notes {
+			fmt.Fprintln(w, "note:", note)
+		}
+	})
+}
+
+// noteAll prints notes for a person beside the result of a command.
+func (g *globals) noteAll(notes []string) {
+	for _, note := range notes {
+		if !g.JSON {
+			inert.Fprintf(os.Stderr, "note: %s\n", note)
+		}
+	}
 }
 
 type configShowCmd struct {
@@ -27,14 +96,23 @@ func (c *configShowCmd) Run(g *globals) error {
 		return err
 	}
 	if !c.All {
-		l.Settings = slices.DeleteFunc(l.Settings, func(s api.Setting) bool { return s.Default })
+		l.Settings = slices.DeleteFunc(l.Settings, func(s api.Setting) bool {
+			return s.Default && !s.Overrides && s.Origin != string(config.FromShared)
+		})
 	}
 	return g.out.value(l, func(w io.Writer) {
 		if l.File != "" {
-			fmt.Fprintf(w, "# from %s, and flags\n", l.File)
+			fmt.Fprintf(w, "# the file is %s\n", l.File)
 		}
 		for _, s := range l.Settings {
-			fmt.Fprintf(w, "%s = %s\n", s.Key, s.Value)
+			origin := ""
+			if s.Origin != "" { // an older server does not say
+				origin = "  # " + s.Origin
+			}
+			if s.Overrides {
+				origin += ", in place of the shared value"
+			}
+			fmt.Fprintf(w, "%s = %s%s\n", s.Key, s.Value, origin)
 		}
 	})
 }

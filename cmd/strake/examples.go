@@ -74,6 +74,8 @@ var examples = map[string][]string{
 	"share delete":            {"k3jxw2ab"},
 	"audit":                   {"", "--user ann", "--text /photos --before 2027-01-31"},
 	"config show":             {"", "--all"},
+	"config set":              {"s3.listen=0.0.0.0:7421 tls.mode=own", "tls.names=files.example.org,192.168.1.10", "--file exports.toml"},
+	"config unset":            {"s3.listen", "tls"},
 	"policy set":              {"/photos copies=hot:2", "/scratch trash=off compression=none"},
 	"policy show":             {"/photos"},
 	"policy unset":            {"/photos"},

@@ -59,7 +59,7 @@ type cli struct {
 	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server."`
 
 	Flush    flushCmd    `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
-	Config   configCmd   `cmd:"" group:"server" help:"Check and show the configuration."`
+	Config   configCmd   `cmd:"" group:"server" help:"Check, show and change the configuration."`
 	Devices  devicesCmd  `cmd:"" group:"server" help:"List the connected mounts, on this machine and others."`
 	Discover discoverCmd `cmd:"" group:"server" help:"Find servers that announce themselves in the local network."`
 

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 // fastScripts are the scripts of the fast tier: everyday commands, and one loss of each kind.
 var fastScripts = []string{
 	"console", "drillbucket", "evacuate", "files", "jobs", "latedrive", "locks", "losedrive", "nextstep", "oddnames",
-	"quotas", "recover", "share", "tls", "unclean", "usage", "volumenames", "wrongserver",
+	"quotas", "recover", "settings", "share", "tls", "unclean", "usage", "volumenames", "wrongserver",
 }
 
 // TestScripts drives the command line as a user does. The data directory has a

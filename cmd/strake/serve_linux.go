@@ -27,7 +27,10 @@ func (c *serveCmd) Run(g *globals) error {
 	if err := c.drives(&cfg); err != nil {
 		return err
 	}
-	cfg.Rest.Listen = cmp.Or(c.Listen, cfg.Rest.Listen)
+	if c.Listen != "" {
+		cfg.Rest.Listen = c.Listen
+		cfg.SetFlag("rest.listen")
+	}
 	switch {
 	case c.AllowOther != nil:
 		cfg.Fuse.AllowOther = *c.AllowOther

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"slices"
 
 	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -12,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -26,7 +28,7 @@ import (
 func (s *stack) openNodes(ctx context.Context, _ datadir.Mode) (err error) {
 	st := s.store
 	o := leader.Options{
-		Node: &st.Node, Meta: st.Meta, Incarnation: st.Incarnation,
+		Node: &st.Node, Meta: st.Meta, Incarnation: st.Incarnation, Settings: s.settings,
 		Drives: func() *drives.Manager { return st.DriveManager },
 		Upkeep: func() *upkeep.Upkeep { return st.Upkeep },
 		Tally:  func() *redundancy.Tally { return st.Tally },
@@ -66,36 +68,53 @@ func (s *server) clusterAdmin() *leader.Admin {
 			return dirs
 		},
 		Create: func(ctx context.Context) error { return s.cluster.Create(ctx) }, // its door opens after the REST door
+		MayServe: func(ctx context.Context) error {
+			if err := s.storeServes(); err != nil || s.term == nil {
+				return err
+			}
+			return s.term.Engine.Confirm(ctx)
+		},
+		Authority: s.certs.AuthorityPair,
 	})
 }
 
 func (s *server) clusterEndpoints() []rest.Endpoint { return s.clusterAdmin().Endpoints() }
 
-func openClusterDoor(_ context.Context, s *server) (door, error) {
+func openClusterDoor(_ context.Context, s *server, _ *config.Config) (door, error) {
 	s.cluster = leader.NewServer(s.clusterAdmin(), &forward.Receiver{
-		Gates: s.gates, Config: s.cfg, Ready: s.ready.Load,
+		Gates: s.gates, Config: s.live, Ready: s.ready.Load,
 		OwnTLS: func() (*tls.Config, error) { return s.certs.OwnTLS(s.store.Context()) },
 	})
 	return s.cluster, s.cluster.Start()
 }
 
 // listenFor opens the port of a door; nil if its section of the configuration wants none.
-func (s *server) listenFor(section string) (net.Listener, error) {
-	return s.gates.Listen(section, s.cfg, s.stack.nodes.Hosts)
+func (s *server) listenFor(section string, c *config.Config) (net.Listener, error) {
+	return s.gates.Listen(section, c, func() []string {
+		now := &s.live.Now().TLS // which changes while the door is open
+		return slices.Concat(s.stack.nodes.Hosts(), now.Names, now.Domains)
+	})
 }
 
-// openTLS loads the certificates for the doors after it. They are a door themselves, because an ACME
-// authority may send its challenge over HTTP.
-func openTLS(ctx context.Context, s *server) (_ door, err error) {
+func (s *server) newCertificates() *certs.Set {
 	st := s.store
-	s.certs, err = certs.Open(ctx, certs.Options{
-		Config: &s.cfg.TLS, FS: st.FS, AuthorityDir: st.Dir.TLS(), ACMEDir: st.Dir.ACME(), Meta: st.Meta, Keys: st.Keys,
-		ReadOnly: st.Follower != nil, Hosts: s.stack.nodes.Hosts, Clock: st.Clock, Log: s.log,
+	return certs.New(certs.Options{
+		Config: func() *config.TLS { return &s.live.Now().TLS }, FS: st.FS, AuthorityDir: st.Dir.TLS(), ACMEDir: st.Dir.ACME(), Meta: st.Meta, Keys: st.Keys,
+		ReadOnly: st.Follower != nil, Voters: s.term != nil, Hosts: s.stack.nodes.Hosts, Clock: st.Clock, Log: s.log,
 	})
-	if err != nil {
-		return nil, err
-	}
-	return s.certs, nil
+}
+
+// tlsDoor is the certificates. They are a door themselves, because an ACME authority may send its challenge
+// over HTTP.
+type tlsDoor struct{ *certs.Set }
+
+// openTLS loads the certificates for the doors after it.
+func openTLS(ctx context.Context, s *server, _ *config.Config) (door, error) {
+	return tlsDoor{s.certs}, s.certs.Load(ctx)
+}
+
+func (d tlsDoor) adjust(ctx context.Context, _, _ *config.Config) (bool, error) {
+	return true, d.Load(ctx)
 }
 
 // certificates returns what the doors serve, by name; nothing while doors may still add theirs.

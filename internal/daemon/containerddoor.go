@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/containerd"
 	"github.com/strakefs/strake/internal/transport/stream"
@@ -17,7 +18,7 @@ type containerdDoor struct {
 }
 
 // openContainerd opens the content store for containerd.
-func openContainerd(_ context.Context, s *server) (door, error) {
+func openContainerd(_ context.Context, s *server, _ *config.Config) (door, error) {
 	c := &s.cfg.Containerd
 	if !c.Socket {
 		return nil, nil //nolint:nilnil // nobody wants it

@@ -6,21 +6,35 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// discoverable announces the REST door where that is wanted and of use.
-func (s *server) discoverable(ctx context.Context) {
-	c := &s.cfg.Discovery
-	if !c.Announce {
-		return
+// announcement tells the local network of the REST door, until it is called.
+type announcement context.CancelFunc
+
+// openDiscovery announces the REST door where that is wanted and of use.
+func openDiscovery(ctx context.Context, s *server, cfg *config.Config) (door, error) {
+	c := &cfg.Discovery
+	scheme, listen := s.restAddress()
+	if c.Announce && !discovery.Beyond(listen) {
+		s.log.Warn("discovery.announce is set, but the REST door is not reached from other machines: nothing is announced", "listen", listen)
 	}
-	if !discovery.Beyond(s.listen) {
-		s.log.Warn("discovery.announce is set, but the REST door is not reached from other machines: nothing is announced", "listen", s.listen)
-		return
+	if !c.Announce || !discovery.Beyond(listen) {
+		return nil, nil //nolint:nilnil // as opener has it
 	}
 	host, _ := os.Hostname() // "" on an error
-	svc := discovery.Service{Name: cmp.Or(c.Name, host, "strake"), Address: s.listen, Version: api.Version(), TLS: s.scheme == "https"}
-	ctx, s.withdraw = context.WithCancel(context.WithoutCancel(ctx))
+	svc := discovery.Service{Name: cmp.Or(c.Name, host, "strake"), Address: listen, Version: api.Version(), TLS: scheme == "https"}
+	ctx, withdraw := context.WithCancel(context.WithoutCancel(ctx))
 	s.store.Run(ctx, "discovery", func(ctx context.Context) error { return discovery.Announce(ctx, svc) })
+	return announcement(withdraw), nil
 }
+
+// Shutdown implements door.
+func (withdraw announcement) Shutdown(context.Context) error {
+	withdraw()
+	return nil
+}
+
+func (announcement) Announce(*banner.Printer) {}

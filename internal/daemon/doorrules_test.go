@@ -19,7 +19,7 @@ import (
 // A token for a directory is refused by every endpoint that is not limited to it, whatever its role.
 func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 	r := newTokenRig(t)
-	rest, whole := "http://"+r.s.listen, r.token("whole", "write")
+	rest, whole := r.s.restURL(), r.token("whole", "write")
 	r.want(201, "", whole, "PUT", rest+"/v1/files/scans/a", "mine")
 	r.want(201, "", whole, "PUT", rest+"/v1/files/x/a", "theirs")
 	made, err := r.s.store.Tokens.Create(t.Context(), api.TokenCreate{Name: "scanner", Role: "write", Path: "/scans"})
@@ -63,7 +63,7 @@ func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 // Removing the settings of a bucket would end its versioning.
 func TestWriteTokenKeepsOffBucketSettings(t *testing.T) {
 	r := newTokenRig(t)
-	rest, write, boss := "http://"+r.s.listen, r.token("write", "write"), r.token("boss", "admin")
+	rest, write, boss := r.s.restURL(), r.token("write", "write"), r.token("boss", "admin")
 	settings := rest + "/v1/xattr/kept?name=user.s3.bucket"
 	r.want(201, "", write, "PUT", rest+"/v1/files/kept/a", "x")
 	r.want(204, "", boss, "PUT", settings, `{"versioning": "Enabled"}`)
@@ -90,7 +90,7 @@ func TestUmaskOfDoors(t *testing.T) {
 		data := make([]byte, size)
 		_, err := c.PutObject(t.Context(), &s3.PutObjectInput{Bucket: aws.String("box"), Key: aws.String("s3" + name + "/f"), Body: bytes.NewReader(data)})
 		r.must(err)
-		r.want(201, "", token, "PUT", "http://"+s.listen+"/v1/files/box/rest"+name+"/f", string(data))
+		r.want(201, "", token, "PUT", s.restURL()+"/v1/files/box/rest"+name+"/f", string(data))
 		r.want(201, "", token, "PUT", dav+"/box/dav/"+name, string(data))
 		want["/box/s3"+name], want["/box/rest"+name] = 0o700, 0o700
 		want["/box/s3"+name+"/f"], want["/box/rest"+name+"/f"], want["/box/dav/"+name] = 0o600, 0o600, 0o600

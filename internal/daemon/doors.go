@@ -2,10 +2,9 @@ package daemon
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 )
 
 // door serves the volumes by some protocol, from when it is opened until Shutdown.
@@ -16,37 +15,29 @@ type door interface {
 	Announce(p *banner.Printer)
 }
 
-// opener opens a door as the configuration wants it; nil where that wants none. What it
+// opener opens a door as the configuration c wants it; nil where that wants none. What it
 // returns is shut down also where there is an error.
-type opener func(ctx context.Context, s *server) (door, error)
+type opener func(ctx context.Context, s *server, c *config.Config) (door, error)
 
-// openers are the doors there are, in the order of opening.
-func openers() []opener {
-	return []opener{openTLS, openRest, openSessionDoor, openS3, openWebDAV, openNBD, openNFS, openNineP, openContainerd, openCatalog, openClusterDoor, openMounts}
+// addDoor adds a door after all others. section is as for doorSet.add.
+func (s *server) addDoor(section string, open opener) {
+	s.doors.add(section, func(ctx context.Context, c *config.Config) (door, error) { return open(ctx, s, c) })
 }
 
-func (s *server) openDoors(ctx context.Context) error {
-	for _, open := range s.opens {
-		d, err := open(ctx, s)
-		if d != nil {
-			s.doors = append(s.doors, d)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// shutDoors shuts down the doors, the last first. All of them have the time grace for requests
-// under way, and each has at least least: one with files that stay open must not use up the time
-// of the others, whose clients would be cut off.
-func (s *server) shutDoors(grace, least time.Duration) (errs []error) {
-	end := time.Now().Add(grace)
-	for _, d := range slices.Backward(s.doors) {
-		ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(end), least))
-		errs = append(errs, d.Shutdown(ctx))
-		cancel()
-	}
-	return errs
+// addDoors adds the doors there are, in the order of opening.
+func (s *server) addDoors() {
+	s.addDoor("tls", openTLS)
+	s.addDoor("", openRestSocket)
+	s.addDoor("rest", openRest)
+	s.addDoor("", openSessionDoor)
+	s.addDoor("s3", openS3)
+	s.addDoor("webdav", openWebDAV)
+	s.addDoor("nbd", openNBD)
+	s.addDoor("nfs", openNFS)
+	s.addDoor("ninep", openNineP)
+	s.addDoor("", openContainerd)
+	s.addDoor("", openCatalog)
+	s.addDoor("", openClusterDoor)
+	s.addDoor("", openMounts)
+	s.addDoor("rest", openDiscovery)
 }

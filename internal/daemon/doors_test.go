@@ -19,10 +19,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
+// restURL is where the REST door is on the network.
+func (s *server) restURL() string {
+	scheme, listen := s.restAddress()
+	return scheme + "://" + listen
+}
+
 // hello is a whole door: it lists the root of the volume to whoever connects.
 type hello struct{ net.Listener }
 
-func openHello(ctx context.Context, s *server) (door, error) {
+func openHello(ctx context.Context, s *server, _ *config.Config) (door, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -50,7 +56,7 @@ func TestNewDoor(t *testing.T) {
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen = t.TempDir(), "off"
 	s := newServer(slog.New(slog.DiscardHandler), nil)
-	s.opens = append(s.opens, openHello)
+	s.addDoor("", openHello)
 	said, out := io.Pipe()
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -115,8 +121,8 @@ func (last) Shutdown(ctx context.Context) error { return ctx.Err() }
 
 // A door that takes all the time there is leaves some to the others.
 func TestShutDoors(t *testing.T) {
-	s := &server{doors: []door{last{}, busy{}}} // the last is shut down first
-	if err := errors.Join(s.shutDoors(time.Millisecond, time.Minute)...); err != nil {
+	doors := &doorSet{slots: []*doorSlot{{door: last{}}, {door: busy{}}}} // the last is shut down first
+	if err := errors.Join(doors.shut(time.Millisecond, time.Minute)...); err != nil {
 		t.Error(err)
 	}
 }

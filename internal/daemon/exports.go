@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// exports are those of the configuration.
-func (s *server) exports() (list []export.Export) {
-	for _, e := range s.cfg.Exports {
+// exportsOf are those of a configuration.
+func exportsOf(c *config.Config) (list []export.Export) {
+	for _, e := range c.Exports {
 		list = append(list, export.Export{
 			Path: e.Path, Clients: e.Clients, ReadOnly: e.ReadOnly, Squash: export.Squash(e.Squash), Uid: e.UID, Gid: e.GID, AnyPort: e.AnyPort,
 		})
@@ -21,8 +21,7 @@ func (s *server) exports() (list []export.Export) {
 
 // warnOfExports logs which exports clients cannot mount. That does not keep the server from
 // starting: what is not there yet can be made while it runs.
-func (s *server) warnOfExports(ctx context.Context) {
-	c := s.cfg
+func (s *server) warnOfExports(ctx context.Context, c *config.Config) {
 	beyond := discovery.Beyond(c.NFS.Listen) || discovery.Beyond(c.NineP.Listen)
 	if beyond && len(c.Exports) == 0 {
 		s.log.Warn("other machines can mount nothing: there is no [[export]] that names them")
@@ -30,7 +29,7 @@ func (s *server) warnOfExports(ctx context.Context) {
 	if !beyond && slices.ContainsFunc(c.Exports, func(e config.Export) bool { return len(e.Clients) > 0 }) {
 		s.log.Warn("other machines cannot mount what [[export]] gives them: set nfs.listen or ninep.listen to an address that they reach, such as 0.0.0.0:2049")
 	}
-	rules, err := export.Check(s.exports())
+	rules, err := export.Check(exportsOf(c))
 	if err != nil {
 		return // the doors have refused them, or are off
 	}

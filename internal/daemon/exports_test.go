@@ -66,8 +66,8 @@ func TestWarnOfExports(t *testing.T) {
 		var log bytes.Buffer
 		own := cfg                                        // the running server reads its configuration meanwhile
 		own.NFS.Listen, own.Exports = c.listen, c.exports // as if the door were open there
-		s := &server{store: running.store, cfg: &own, log: slog.New(slog.NewTextHandler(&log, nil))}
-		s.warnOfExports(t.Context())
+		s := &server{store: running.store, log: slog.New(slog.NewTextHandler(&log, nil))}
+		s.warnOfExports(t.Context(), &own)
 		if got := log.String(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: the log says %q; want %q", name, got, c.want)
 		}

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
 	"github.com/strakefs/strake/internal/store"
@@ -40,7 +41,7 @@ func (s *server) handOverMounts() []string {
 	return s.lasting.TakeOver(s.mounts)
 }
 
-func openMounts(ctx context.Context, s *server) (door, error) {
+func openMounts(ctx context.Context, s *server, _ *config.Config) (door, error) {
 	if s.awaitsVoters() {
 		if err := s.lasting.MountConfigured(ctx); err != nil {
 			return s.mounts, err

@@ -6,9 +6,11 @@ import (
 	"crypto/x509"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/door/nbd"
@@ -20,17 +22,24 @@ import (
 // nbdDoor is the NBD door on its socket in the data directory, and on the network.
 type nbdDoor struct {
 	*nbd.Door
+	s      *server
 	socket string // "": none
-	listen string // "": not on the network
+	port   atomic.Pointer[nbdPort]
+}
+
+// nbdPort is where the NBD door is on the network.
+type nbdPort struct {
+	listen string // "": nowhere
 	secure bool
 }
 
-func openNBD(_ context.Context, s *server) (door, error) {
-	c := &s.cfg.NBD
+func openNBD(_ context.Context, s *server, cfg *config.Config) (door, error) {
+	c := &cfg.NBD
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
-	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Guests: &s.stack.guests, Log: s.log})}
+	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Guests: &s.stack.guests, Log: s.log}), s: s}
+	d.port.Store(&nbdPort{})
 	if c.Socket {
 		d.socket = nbdSocket(&s.store.Node)
 		l, err := stream.ListenSocket(d.socket)
@@ -39,10 +48,15 @@ func openNBD(_ context.Context, s *server) (door, error) {
 		}
 		d.Serve(l, nil)
 	}
-	if c.Listen == "off" {
-		return d, nil
+	return d, d.open(cfg)
+}
+
+// adjust spares the devices on the socket while the door is not on the network, and when it is opened to it.
+func (d *nbdDoor) adjust(_ context.Context, was, now *config.Config) (bool, error) {
+	if d.port.Load().listen != "" || was.NBD.Exclusive != now.NBD.Exclusive {
+		return false, nil
 	}
-	return d, d.open(s)
+	return true, d.open(now)
 }
 
 // nbdSocket is where the NBD door serves this machine; "": nowhere.
@@ -53,32 +67,36 @@ func nbdSocket(n *datadir.Node) string {
 	return filepath.Join(filepath.Dir(n.Dir.Socket()), "nbd.sock")
 }
 
-// open listens on the network.
-func (d *nbdDoor) open(s *server) error {
-	c := &s.cfg.NBD
-	secure, err := s.nbdTLS()
+// open listens on the network, if the configuration wants that.
+func (d *nbdDoor) open(cfg *config.Config) error {
+	s, c := d.s, &cfg.NBD
+	if c.Listen == "off" {
+		s.certs.Forget("nbd")
+		return nil
+	}
+	secure, err := s.nbdTLS(c)
 	if err != nil {
 		return err
 	}
-	l, err := s.listenFor("nbd")
-	if err != nil {
+	l, err := s.listenFor("nbd", cfg)
+	if l == nil || err != nil {
 		return err
 	}
-	d.listen, d.secure = l.Addr().String(), secure != nil
+	listen := l.Addr().String()
+	d.port.Store(&nbdPort{listen, secure != nil})
 	switch {
-	case !discovery.Beyond(d.listen):
+	case !discovery.Beyond(listen):
 	case secure == nil:
-		s.log.Warn("the NBD door listens beyond this machine without TLS: whoever reaches it can read and change every device (nbd.tls_cert, nbd.client_ca)", "listen", d.listen)
+		s.log.Warn("the NBD door listens beyond this machine without TLS: whoever reaches it can read and change every device (nbd.tls_cert, nbd.client_ca)", "listen", listen)
 	case c.ClientCA == "":
-		s.log.Warn("the NBD door asks for no certificates of clients: whoever reaches it can read and change every device (nbd.client_ca)", "listen", d.listen)
+		s.log.Warn("the NBD door asks for no certificates of clients: whoever reaches it can read and change every device (nbd.client_ca)", "listen", listen)
 	}
 	d.Serve(l, secure)
 	return nil
 }
 
 // nbdTLS is what the NBD door wants of clients on the network; nil: no TLS.
-func (s *server) nbdTLS() (*tls.Config, error) {
-	c := &s.cfg.NBD
+func (s *server) nbdTLS(c *config.NBD) (*tls.Config, error) {
 	t, err := s.certs.ForDoor("nbd", c.TLSCert, c.TLSKey)
 	if err != nil || t == nil || c.ClientCA == "" {
 		return t, err
@@ -95,12 +113,12 @@ func (s *server) nbdTLS() (*tls.Config, error) {
 }
 
 func (d *nbdDoor) Announce(p *banner.Printer) {
-	if d.listen != "" {
+	if at := d.port.Load(); at.listen != "" {
 		with := ""
-		if d.secure {
+		if at.secure {
 			with = ", over TLS"
 		}
-		p.Line("nbd     %s%s", d.listen, with)
+		p.Line("nbd     %s%s", at.listen, with)
 	}
 	if d.socket != "" {
 		p.Line("nbd     %s (disks: strake device create NAME SIZE)", d.socket)
@@ -109,7 +127,7 @@ func (d *nbdDoor) Announce(p *banner.Printer) {
 
 // State implements health.DoorReporter.
 func (d *nbdDoor) State() api.Door {
-	out := api.Door{Name: "nbd", Listen: d.listen, Socket: d.socket}
+	out := api.Door{Name: "nbd", Listen: d.port.Load().listen, Socket: d.socket}
 	for _, c := range d.Clients() {
 		out.Connections++
 		if c.Device != "" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/nfs"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
@@ -25,8 +26,8 @@ type nfsDoor struct {
 	locks  *nfsLocks
 }
 
-func openNFS(ctx context.Context, s *server) (door, error) {
-	l, err := s.listenFor("nfs")
+func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
+	l, err := s.listenFor("nfs", cfg)
 	if l == nil || err != nil {
 		return nil, err
 	}
@@ -36,7 +37,7 @@ func openNFS(ctx context.Context, s *server) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: s.exports(), Key: key.Sum(nil), Past: past, Guests: &s.stack.guests, Log: s.log}
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Key: key.Sum(nil), Past: past, Guests: &s.stack.guests, Log: s.log}
 	if sessions := s.store.Sessions.Load(); sessions != nil {
 		o.Once = sessions.Once
 	}
@@ -48,12 +49,12 @@ func openNFS(ctx context.Context, s *server) (door, error) {
 	if beyond {
 		s.log.Warn("the NFS door listens beyond this machine: NFS has no passwords, and sends data as it is; the machines that an [[export]] names are believed", "listen", l.Addr())
 	}
-	locks, err := s.openNFSLocks(d)
+	locks, err := s.openNFSLocks(d, &cfg.NFS)
 	if err != nil {
 		return nil, errors.Join(err, l.Close(), d.Close(), past.Close())
 	}
 	srv := oncrpc.NewServer(oncrpc.Options{
-		Name: "NFS", Programs: slices.Concat(d.Programs(), locks.programs()), MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: s.cfg.NFS.Connections, Memory: int(s.cfg.NFS.Memory), Log: s.log,
+		Name: "NFS", Programs: slices.Concat(d.Programs(), locks.programs()), MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: cfg.NFS.Connections, Memory: int(cfg.NFS.Memory), Log: s.log,
 	})
 	srv.Serve(l)
 	locks.start(ctx, l.Addr())
@@ -65,6 +66,10 @@ func openNFS(ctx context.Context, s *server) (door, error) {
 func (d *nfsDoor) Shutdown(ctx context.Context) error {
 	d.locks.ports.Withdraw()
 	return errors.Join(d.Server.Shutdown(ctx), d.locks.close(ctx), d.door.Close(), d.past.Close())
+}
+
+func (d *nfsDoor) adjust(_ context.Context, _, now *config.Config) (bool, error) {
+	return false, d.door.SetExports(exportsOf(now))
 }
 
 func (d *nfsDoor) Announce(p *banner.Printer) {

@@ -7,9 +7,11 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/door/ninep"
@@ -20,12 +22,13 @@ import (
 // ninepDoor is the 9P door on its socket in the data directory, and on the network.
 type ninepDoor struct {
 	*ninep.Door
-	socket string // "": none
-	listen string // "": not on the network
+	s      *server
+	socket string       // "": none
+	listen atomic.Value // a string; unset: not on the network
 }
 
-func openNineP(_ context.Context, s *server) (door, error) {
-	c := &s.cfg.NineP
+func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
+	c := &cfg.NineP
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
@@ -33,11 +36,11 @@ func openNineP(_ context.Context, s *server) (door, error) {
 	if err != nil {
 		return nil, err
 	}
-	served, err := ninep.New(ninep.Options{Volumes: s.store.Volumes, Exports: s.exports(), Token: token, User: userNamed, Connections: c.Connections, Memory: int(c.Memory), Log: s.log})
+	served, err := ninep.New(ninep.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: int(c.Memory), Log: s.log})
 	if err != nil {
 		return nil, err
 	}
-	d := &ninepDoor{Door: served}
+	d := &ninepDoor{Door: served, s: s}
 	if c.Socket {
 		d.socket = filepath.Join(filepath.Dir(s.store.Dir.Socket()), "9p.sock")
 		l, err := stream.ListenSocket(d.socket)
@@ -46,18 +49,36 @@ func openNineP(_ context.Context, s *server) (door, error) {
 		}
 		d.Serve(l)
 	}
-	if c.Listen == "off" {
-		return d, nil
+	return d, d.open(cfg)
+}
+
+// open listens on the network, if the configuration wants that.
+func (d *ninepDoor) open(cfg *config.Config) error {
+	l, err := d.s.listenFor("ninep", cfg)
+	if l == nil || err != nil {
+		return err
 	}
-	l, err := s.listenFor("ninep")
-	if err != nil {
-		return d, err
-	}
-	if d.listen = l.Addr().String(); discovery.Beyond(d.listen) {
-		s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords, and sends data as it is; the machines that an [[export]] names are believed", "listen", d.listen)
+	if d.listen.Store(l.Addr().String()); discovery.Beyond(d.address()) {
+		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords, and sends data as it is; the machines that an [[export]] names are believed", "listen", d.address())
 	}
 	d.Serve(l)
-	return d, nil
+	return nil
+}
+
+// address is where the door listens on the network; "": nowhere.
+func (d *ninepDoor) address() string {
+	at, _ := d.listen.Load().(string)
+	return at
+}
+
+// adjust spares the mounts on the socket when exports change, or the door is opened to the network.
+func (d *ninepDoor) adjust(_ context.Context, was, now *config.Config) (bool, error) {
+	same := was.NineP
+	same.Listen = now.NineP.Listen
+	if err := d.SetExports(exportsOf(now)); err != nil || d.address() != "" || same != now.NineP {
+		return false, err
+	}
+	return true, d.open(now)
 }
 
 // ninepToken is what clients on the network must name; "": nothing.
@@ -77,8 +98,8 @@ func ninepToken(file string) (string, error) {
 }
 
 func (d *ninepDoor) Announce(p *banner.Printer) {
-	if d.listen != "" {
-		p.Line("9p      %s", d.listen)
+	if d.address() != "" {
+		p.Line("9p      %s", d.address())
 	}
 	if d.socket != "" {
 		p.Line("9p      %s (mount it with: strake mount --via 9p DIR)", d.socket)
@@ -87,7 +108,7 @@ func (d *ninepDoor) Announce(p *banner.Printer) {
 
 // State implements health.DoorReporter.
 func (d *ninepDoor) State() api.Door {
-	out := api.Door{Name: "9p", Listen: d.listen, Socket: d.socket}
+	out := api.Door{Name: "9p", Listen: d.address(), Socket: d.socket}
 	for _, c := range d.Clients() {
 		out.Connections++
 		for _, path := range c.Mounts {

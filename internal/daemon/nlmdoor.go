@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs"
 	"github.com/strakefs/strake/internal/door/nlm"
@@ -21,6 +22,7 @@ import (
 // nfsLocks is what clients of the NFS door need besides it: locks, and a way to find the ports.
 type nfsLocks struct {
 	s         *server
+	c         *config.NFS
 	nfs       *nfs.Door
 	door      *nlm.Door      // nil: clients cannot lock files
 	datagrams *oncrpc.Server // of the small programs, on the port of NFS; nil: none
@@ -29,8 +31,8 @@ type nfsLocks struct {
 
 // openNFSLocks reserves the locks that clients had when the server ended. Doors that lock files
 // are to be opened after it.
-func (s *server) openNFSLocks(d *nfs.Door) (*nfsLocks, error) {
-	x, c := &nfsLocks{s: s, nfs: d}, &s.cfg.NFS
+func (s *server) openNFSLocks(d *nfs.Door, c *config.NFS) (*nfsLocks, error) {
+	x := &nfsLocks{s: s, c: c, nfs: d}
 	if !c.Locks {
 		return x, nil
 	}
@@ -63,7 +65,7 @@ func (x *nfsLocks) programs() []oncrpc.Program {
 // still mount, if they know the port: what fails is only logged.
 func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 	at := netip.MustParseAddrPort(nfsAddr.String())
-	c := &x.s.cfg.NFS
+	c := x.c
 	if services := forward.NFSServices(c, at); forward.PublishesNFS(c, at) {
 		if udp, ok := x.openDatagrams(at); ok {
 			services = append(services, rpcbind.Service{Program: nfs3.MountProgram, Version: nfs3.MountVersion, Network: "udp", Addr: udp})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -28,7 +29,7 @@ import (
 
 // doorHost is what a door needs of the server that runs it: the leader of a term, or any node.
 type doorHost struct {
-	cfg      *config.Config
+	cfg      *config.Config // that the door opens with
 	log      *slog.Logger
 	clock    clock.Clock
 	dir      datadir.Layout
@@ -40,11 +41,13 @@ type doorHost struct {
 	audit    *audit.Log    // nil: off
 	node     *gateway.Node // nil: the volumes are local
 
-	// listen opens the port of a door; nil if its section of the configuration wants none.
-	listen func(section string) (net.Listener, error)
-	// tls is certs.Set.ForDoor.
-	tls func(section, certFile, keyFile string) (*tls.Config, error)
+	certs *certs.Set
+	// ports opens the port of a door; nil if its section of the configuration wants none.
+	ports func(section string, c *config.Config) (net.Listener, error)
 }
+
+// listen opens the port of a door; nil if it is off.
+func (h *doorHost) listen(section string) (net.Listener, error) { return h.ports(section, h.cfg) }
 
 // doorVolumes is volumes.Table or gateway.Volumes.
 type doorVolumes interface {
@@ -52,23 +55,21 @@ type doorVolumes interface {
 	Names() []string
 }
 
-func (s *server) host() *doorHost {
+func (s *server) host(c *config.Config) *doorHost {
 	st := s.store
 	return &doorHost{
-		cfg: s.cfg, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
-		users: st.Users, tokens: st.Tokens, access: st.Access, audit: s.audit, listen: s.listenFor,
-		tls: func(section, certFile, keyFile string) (*tls.Config, error) {
-			return s.certs.ForDoor(section, certFile, keyFile)
-		},
+		cfg: c, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
+		users: st.Users, tokens: st.Tokens, access: st.Access, audit: s.audit, ports: s.listenFor, certs: s.certs,
 	}
 }
 
 // listenWeb opens the port of an HTTP door; l is nil if the door is off. url has no path.
 func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, url string, err error) {
 	if l, err = h.listen(section); l == nil || err != nil {
+		h.certs.Forget(section)
 		return nil, nil, "", err
 	}
-	if secure, err = h.tls(section, certFile, keyFile); err != nil {
+	if secure, err = h.certs.ForDoor(section, certFile, keyFile); err != nil {
 		return nil, nil, "", errors.Join(err, l.Close())
 	}
 	if secure != nil {
@@ -77,48 +78,49 @@ func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener,
 	return l, nil, "http://" + l.Addr().String(), nil
 }
 
+// nodeOpener opens the door of a section on a node.
+type nodeOpener struct {
+	section string
+	open    func(context.Context, *doorHost) (door, error)
+}
+
 // nodeOpeners are the doors that every trusted node runs. The proxy forwards the clients of one that fails.
-func nodeOpeners() []func(context.Context, *doorHost) (door, error) {
-	return []func(context.Context, *doorHost) (door, error){openNodeRest, openNodeS3, openNodeWebDAV}
+func nodeOpeners() []nodeOpener {
+	return []nodeOpener{{"rest", openNodeRest}, {"s3", openNodeS3}, {"webdav", openNodeWebDAV}}
 }
 
 // serveNode runs the doors of a node until ctx ends.
 func serveNode(ctx context.Context, l *agent.Agent) {
 	gateway.Run(ctx, gateway.Options{
-		Number: l.Number(), Name: l.Name(), Config: func() *config.Config { return &l.Config }, Dir: l.Dir, Proxy: l.Proxy(),
+		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(),
 		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Clock: l.Clock, Log: l.Log,
 		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
 	})
 }
 
 func openNodeDoors(ctx context.Context, l *agent.Agent, n *gateway.Node) gateway.Doors {
-	h := &doorHost{
-		cfg: &l.Config, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
-		users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n,
-		listen: func(section string) (net.Listener, error) { return n.Listen(section, &l.Config) },
-		tls: func(section, _, _ string) (*tls.Config, error) {
-			if level, _ := l.Config.SecurityOf(section); level != config.Plain {
-				return nil, fsapi.Errorf(fsapi.NotSupported, "only the leader has the certificate of %s", section)
+	doors := &doorSet{log: l.Log}
+	for _, o := range nodeOpeners() {
+		doors.add(o.section, func(ctx context.Context, c *config.Config) (door, error) {
+			d, err := o.open(ctx, &doorHost{
+				cfg: c, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
+				users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n, ports: n.Listen, certs: l.Settings.Certificates,
+			})
+			if err == nil || c.Shares(o.section) && !errors.Is(err, fsapi.NotSupported) { // which is a problem, and is tried again
+				return d, err
 			}
-			return nil, nil //nolint:nilnil // nil is no TLS
-		},
+			l.Log.Warn("this node forwards the clients of a door to the leader", "door", o.section, "err", err)
+			return d, nil
+		})
 	}
-	open := &server{}
-	for _, opener := range nodeOpeners() {
-		d, err := opener(ctx, h)
-		if d != nil {
-			open.doors = append(open.doors, d)
-		}
-		if err != nil {
-			l.Log.Warn("this node forwards the clients of a door to the leader", "err", err)
-		}
-	}
-	open.ready.Store(true)
+	_ = doors.open(ctx, l.Settings.Live) // only errors of shared settings are left, and it tolerates those
 	return gateway.Doors{
-		Shut: func() error { return errors.Join(open.shutDoors(stream.ShutdownGrace, doorGrace)...) },
+		Shut: func() error { return errors.Join(doors.shut(stream.ShutdownGrace, doorGrace)...) },
 		States: func() (list []api.Door) {
-			for _, d := range doorsWith[health.DoorReporter](open) {
-				list = append(list, d.State())
+			for _, d := range doors.list() {
+				if d, ok := d.(health.DoorReporter); ok {
+					list = append(list, d.State())
+				}
 			}
 			return list
 		},
@@ -137,7 +139,7 @@ func (s *server) newLeases() {
 	}
 	st := s.store
 	s.leases = gateway.NewLeases(gateway.LeaderOptions{
-		Config: func() *config.Config { return s.cfg }, Settings: st.Meta, Users: st.Users, Tokens: st.Tokens, Volumes: st.Volumes.Entries,
+		Config: s.live.Now, Settings: st.Meta, Users: st.Users, Tokens: st.Tokens, Volumes: st.Volumes.Entries,
 		Members: s.stack.nodes.Table.Members, Confirm: s.term.Engine.Confirm, Started: st.Sessions.Load().NodeStarted,
 		Locked: s.dav.Locked, Audit: s.audit, Clock: st.Clock,
 	})
@@ -147,7 +149,7 @@ func (s *server) newLeases() {
 }
 
 // openCatalog lets nodes ask for their leases.
-func openCatalog(_ context.Context, s *server) (door, error) {
+func openCatalog(_ context.Context, s *server, _ *config.Config) (door, error) {
 	if s.leases == nil {
 		return nil, nil //nolint:nilnil // as opener has it
 	}

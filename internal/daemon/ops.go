@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -26,7 +27,7 @@ func (s *stack) newMonitors() { s.metrics, s.notices = new(health.Metrics), new(
 func (s *stack) openOps(context.Context, datadir.Mode) error {
 	st, failover := s.store, s.term != nil
 	s.admin = admin.New(admin.Options{
-		Node: &st.Node, Started: st.Started, Failover: failover, NBDSocket: nbdSocket(&st.Node),
+		Node: &st.Node, Settings: s.settings.Live, Started: st.Started, Failover: failover, NBDSocket: nbdSocket(&st.Node),
 		Engine: st.Engine, Meta: st.Meta, Drives: st.DriveManager, Blob: st.Blob, Upkeep: st.Upkeep, Tally: st.Tally, Budget: st.Budget,
 		Volumes: st.Volumes, Backups: st.Backups, Tokens: st.Tokens, Shares: st.Shares, Users: st.Users, Access: st.Access,
 		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Moves: s.moves,
@@ -74,17 +75,17 @@ func (s *server) startOps() {
 func (s *server) startNotices(ctx context.Context) error {
 	st := s.store
 	return s.stack.notices.Start(ctx, health.NoticeOptions{
-		Node: &st.Node, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
+		Node: &st.Node, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
 		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run,
 	})
 }
 
 // doorsWith returns the open doors that implement T; none while the server starts or stops.
 func doorsWith[T any](s *server) (out []T) {
-	if !s.ready.Load() { // s.doors may grow
+	if !s.ready.Load() {
 		return nil
 	}
-	for _, d := range s.doors {
+	for _, d := range s.doors.list() {
 		if t, ok := d.(T); ok {
 			out = append(out, t)
 		}
@@ -129,7 +130,8 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 			for _, m := range s.mounts.List() {
 				out.Mount = strings.TrimPrefix(out.Mount+", "+m.Dir, ", ")
 			}
-			out.Rest, out.Drill, out.Doors = s.listen, k.drills.Summary(), s.doorHealth().States()
+			_, out.Rest = s.restAddress()
+			out.Drill, out.Doors = k.drills.Summary(), s.doorHealth().States()
 			out.Nodes, out.Replicas = k.nodes.Count(), k.sites.All(ctx)
 		},
 	}
@@ -142,7 +144,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	doors := admin.Doors{
 		Audit:   s.audit,
 		Lockers: func() []admin.Locker { return doorsWith[admin.Locker](s) },
-		Address: func() (scheme, listen string) { return s.scheme, s.listen },
+		Address: s.restAddress,
 		RefuseMounted: func(ctx context.Context, volume string) error {
 			if err := s.mounts.RefuseMounted(volume); err != nil {
 				return err
@@ -165,11 +167,11 @@ func (s *server) endpoints() []rest.Endpoint {
 		}))
 }
 
-func (s *server) newConsole() *admin.Console {
+func (s *server) newConsole(c *config.Console) *admin.Console {
 	st := s.store
 	id := st.Owner().Store
 	return admin.NewConsole(admin.ConsoleOptions{
-		Config: &s.cfg.Console, Cookie: "strake-" + hex.EncodeToString(id[:4]),
+		Config: c, Cookie: "strake-" + hex.EncodeToString(id[:4]),
 		Users: st.Users, Tokens: st.Tokens, Links: st.Shares.Door(s.log), DAV: s.dav, Clock: st.Clock,
 	})
 }

@@ -2,51 +2,30 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"net"
+	"net/http"
+	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// restDoor is the REST door on the socket in the data directory, and on the network.
-type restDoor struct {
-	s       *server
-	servers []*rest.Server
+// restSocket is the REST door on the socket in the data directory. No setting closes it.
+type restSocket struct {
+	*rest.Server
+	path string
 }
 
-func openRest(_ context.Context, s *server) (door, error) {
-	d := &restDoor{s: s}
-	return d, d.open()
-}
-
-// Shutdown implements door.
-func (d *restDoor) Shutdown(ctx context.Context) error {
-	var errs []error
-	for _, r := range d.servers {
-		errs = append(errs, r.Shutdown(ctx))
-	}
-	return errors.Join(errs...)
-}
-
-func (d *restDoor) Announce(p *banner.Printer) {
-	if d.s.listen != "" {
-		if d.s.cfg.Console.Enabled {
-			p.Line("console %s://%s/ (sign in with the token, or a user)", d.s.scheme, d.s.listen)
-		}
-		p.Line("rest    %s://%s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.s.scheme, d.s.listen)
-	}
-	p.Line("socket  %s (for strake on this machine)", d.s.store.Dir.Socket())
-}
-
-func (d *restDoor) open() error {
-	s := d.s
-	door := rest.New(rest.Options{
-		Pages:   s.newConsole(),
+func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error) {
+	s.rest = rest.New(rest.Options{
+		Pages:   &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
@@ -55,30 +34,13 @@ func (d *restDoor) open() error {
 	s.background("binding of links", s.store.Shares.BindAll)
 	own, err := s.listenOwn()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d.servers = append(d.servers, door.Serve(s.gates.Add(forward.SocketPort, own), true, nil))
-	addr := s.cfg.Rest.Listen
-	if addr == "off" || addr == "" {
-		return nil
-	}
-	secure, err := s.certs.ForDoor("rest", s.cfg.Rest.TLSCert, s.cfg.Rest.TLSKey)
-	if err != nil {
-		return err
-	}
-	tcp, err := s.listenFor("rest")
-	if err != nil {
-		return err
-	}
-	s.listen, s.scheme = tcp.Addr().String(), "http"
-	switch {
-	case secure != nil:
-		s.scheme = "https"
-	case discovery.Beyond(s.listen):
-		s.log.Warn("the REST door listens beyond this machine without TLS: whoever is on the way can read tokens and data (tls.mode)", "listen", s.listen)
-	}
-	d.servers = append(d.servers, door.Serve(tcp, false, secure))
-	return nil
+	return &restSocket{s.rest.Serve(s.gates.Add(forward.SocketPort, own), true, nil), s.store.Dir.Socket()}, nil
+}
+
+func (d *restSocket) Announce(p *banner.Printer) {
+	p.Line("socket  %s (for strake on this machine)", d.path)
 }
 
 // openNodeRest serves files on a node. All other requests go to the leader.
@@ -101,4 +63,65 @@ func (s *server) listenOwn() (*forward.Gate, error) {
 		return nil, err
 	}
 	return forward.NewGate(l), nil
+}
+
+// restDoor is the REST door on the network.
+type restDoor struct {
+	*rest.Server
+	scheme, listen string
+	console        bool
+}
+
+func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
+	tcp, secure, _, err := s.host(c).listenWeb("rest", c.Rest.TLSCert, c.Rest.TLSKey)
+	if tcp == nil {
+		return nil, err
+	}
+	d := &restDoor{scheme: "http", listen: tcp.Addr().String(), console: c.Console.Enabled}
+	switch {
+	case secure != nil:
+		d.scheme = "https"
+	case discovery.Beyond(d.listen):
+		s.log.Warn("the REST door listens beyond this machine without TLS: whoever is on the way can read tokens and data (tls.mode)", "listen", d.listen)
+	}
+	if s.pages.console.Load() == nil || s.pages.with != c.Console { // a new one knows nobody who has signed in
+		s.pages.with = c.Console
+		s.pages.console.Store(s.newConsole(&c.Console))
+	}
+	d.Server = s.rest.Serve(tcp, false, secure)
+	return d, nil
+}
+
+func (d *restDoor) Announce(p *banner.Printer) {
+	if d.console {
+		p.Line("console %s://%s/ (sign in with the token, or a user)", d.scheme, d.listen)
+	}
+	p.Line("rest    %s://%s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.scheme, d.listen)
+}
+
+// restAddress is that of the REST door on the network; listen is "" while there is none.
+func (s *server) restAddress() (scheme, listen string) {
+	for _, d := range s.doors.list() {
+		if d, ok := d.(*restDoor); ok {
+			return d.scheme, d.listen
+		}
+	}
+	return "", ""
+}
+
+// pages are the web console of the REST door, which its settings replace.
+type pages struct {
+	console atomic.Pointer[admin.Console] // nil: the door was never on the network
+	with    config.Console                // belongs to openRest
+}
+
+// Routes implements rest.Pages.
+func (p *pages) Routes() map[string]http.Handler { return p.console.Load().Routes() }
+
+// Principal implements rest.Pages.
+func (p *pages) Principal(r *http.Request) (*access.Principal, bool, error) {
+	if c := p.console.Load(); c != nil {
+		return c.Principal(r)
+	}
+	return nil, false, nil
 }

@@ -43,7 +43,7 @@ func newRevokeRig(t *testing.T) *revokeRig {
 	cfg := config.Default()
 	cfg.Data.Dir, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	run := serving(t, cfg)
-	r := &revokeRig{tokenRig: &tokenRig{t, run.server}, rest: "http://" + run.listen}
+	r := &revokeRig{tokenRig: &tokenRig{t, run.server}, rest: run.restURL()}
 	r.dav, _, _ = strings.Cut(run.said["webdav"], "/ ")
 	r.s3, _, _ = strings.Cut(run.said["s3"], " ")
 	r.s3, r.admin = strings.TrimSuffix(r.s3, "/"), r.token("operator", "admin")
@@ -350,7 +350,7 @@ func TestRevocationReachesReadOnlyServer(t *testing.T) {
 		cfg.Data.Dir, cfg.Data.PasswordFile, cfg.Rest.Listen, cfg.S3.Listen, cfg.WebDAV.Listen = t.TempDir(), password, "127.0.0.1:0", "off", "off"
 		cfg.Engine.Kind, cfg.Engine.URL, cfg.Engine.ReadOnly = "bucket", "file://"+bucket, readOnly
 		run := serving(t, cfg)
-		return &revokeRig{tokenRig: &tokenRig{t, run.server}, rest: "http://" + run.listen}
+		return &revokeRig{tokenRig: &tokenRig{t, run.server}, rest: run.restURL()}
 	}
 	writer := start(false)
 	admin, laptop := writer.token("operator", "admin"), "Authorization: Bearer "+writer.token("laptop", "read")

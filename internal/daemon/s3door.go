@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/cluster/move"
@@ -22,12 +23,13 @@ import (
 
 // s3Door is the S3 door with its address.
 type s3Door struct {
-	*s3.Server
-	url string
+	server   *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
+	url      string
+	endLoops func() // and waits for them
 }
 
-func openS3(_ context.Context, s *server) (door, error) {
-	h := s.host()
+func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
+	h := s.host(c)
 	l, secure, url, err := h.listenWeb("s3", h.cfg.S3.TLSCert, h.cfg.S3.TLSKey)
 	if l == nil {
 		return nil, err
@@ -35,7 +37,7 @@ func openS3(_ context.Context, s *server) (door, error) {
 	if addr := l.Addr().String(); secure == nil && discovery.Beyond(addr) {
 		s.log.Warn("the S3 door listens beyond this machine without TLS: whoever is on the way can read data (s3.tls_cert)", "listen", addr)
 	}
-	vols := &bucketVolumes{cfg: s.cfg, keys: s.store.Keys, volumes: s.store.Volumes, routes: s.stack.routes, moves: s.stack.moves}
+	vols := &bucketVolumes{cfg: c, keys: s.store.Keys, volumes: s.store.Volumes, routes: s.stack.routes, moves: s.stack.moves}
 	hooks, err := vols.hooks()
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -45,13 +47,21 @@ func openS3(_ context.Context, s *server) (door, error) {
 	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
 	o.Hooks, o.Feed, o.Marks = hooks, s.store.Volumes.Feed(), s.store.Meta
 	d := s3.New(o)
+	ctx, cancel := context.WithCancel(s.store.Context())
+	var loops sync.WaitGroup
 	if !s.store.Drives.Guard.ReadOnly() {
-		s.background("lifecycles of buckets", func(ctx context.Context) error { d.Tend(ctx); return nil })
+		loops.Go(func() { d.Tend(ctx) })
 		for name := range hooks {
-			s.background("webhook "+name, func(ctx context.Context) error { d.Notify(ctx, name); return nil })
+			loops.Go(func() { d.Notify(ctx, name) })
 		}
 	}
-	return &s3Door{d.Serve(l, secure), url}, nil
+	return &s3Door{d.Serve(l, secure), url, func() { cancel(); loops.Wait() }}, nil
+}
+
+// Shutdown implements door.
+func (d *s3Door) Shutdown(ctx context.Context) error {
+	defer d.endLoops()
+	return d.server.Shutdown(ctx)
 }
 
 func openNodeS3(_ context.Context, h *doorHost) (door, error) {
@@ -61,7 +71,7 @@ func openNodeS3(_ context.Context, h *doorHost) (door, error) {
 	}
 	o := h.s3Options()
 	o.Retain, o.Encrypted, o.Remote = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
-	return &s3Door{s3.New(o).Serve(l, secure), url}, nil
+	return &s3Door{s3.New(o).Serve(l, secure), url, func() {}}, nil
 }
 
 func (h *doorHost) s3Options() s3.Options {

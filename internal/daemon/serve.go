@@ -28,6 +28,7 @@ import (
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -41,7 +42,8 @@ const doorGrace = 2 * time.Second
 type server struct {
 	stack *stack
 	store *store.Store                // of stack
-	cfg   *config.Config              // of store
+	cfg   *config.Config              // of store: the server's own, without the shared settings
+	live  *config.Live                // with them
 	open  atomic.Pointer[store.Store] // store, for goroutines that may run before it is open
 	log   *slog.Logger
 	term  *agent.Term // nil: no other node can lead
@@ -52,22 +54,19 @@ type server struct {
 	mounts  *mounts.Table
 	remount []mounts.Request // of the server that this one restarts
 	lasting *agent.Mounts    // of the process, which survive this server
-	opens   []opener         // of the doors
-	doors   []door           // those that are open, in the order of opening
-	gates   *forward.Gates   // of the doors
-	audit   *audit.Log       // nil: off
-	certs   *certs.Set       // of all doors
+	doors   doorSet
+	gates   *forward.Gates // of the doors
+	audit   *audit.Log     // nil: off
+	certs   *certs.Set     // of all doors
 	cluster *leader.Server
 	leases  *gateway.Leases // of the nodes that serve clients; nil without a term
 	dav     *webdav.Door
-	listen  string        // address of the REST door on the network, "" where it is off
-	scheme  string        // http or https, of listen
+	rest    *rest.Door
+	pages   pages
 	first   iam.AccessKey // that was made at this start; its Secret is empty otherwise
 	ready   atomic.Bool
 	served  atomic.Bool // it was ready once
 	ended   atomic.Bool // everything is closed
-
-	withdraw context.CancelFunc // ends the announcement; nil where there is none
 }
 
 // Serve runs the server until ctx ends, which is a clean stop: it waits until all is
@@ -132,7 +131,8 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 }
 
 func newServer(log *slog.Logger, t *agent.Term) *server {
-	s := &server{log: log, opens: openers(), term: t, gates: new(forward.Gates), restarting: make(chan struct{})}
+	s := &server{log: log, doors: doorSet{log: log}, term: t, gates: new(forward.Gates), restarting: make(chan struct{})}
+	s.addDoors()
 	if t != nil {
 		s.gates = t.Gates
 	}
@@ -175,7 +175,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	if s.stack, err = openStack(ctx, s.term, cfg, s.log, mode, nil); err != nil {
 		return err
 	}
-	s.store, s.cfg = s.stack.store, &s.stack.store.Config
+	s.store, s.cfg, s.live = s.stack.store, &s.stack.store.Config, s.stack.settings.Live
 	s.open.Store(s.store)
 	s.stack.nodes.OnStepDown(s.restart)
 	s.store.Drives.Guard.OnRestart(s.restart)
@@ -226,12 +226,13 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
-	s.dav = webdav.New(s.host().davOptions()) // the console is a client of it, too: both keep the same locks
+	s.dav = webdav.New(s.host(s.live.Now()).davOptions()) // the console is a client of it, too: both keep the same locks
 	s.newLeases()
-	if err := s.openDoors(ctx); err != nil {
+	s.certs = s.newCertificates()
+	if err := s.doors.open(ctx, s.live); err != nil {
 		return err
 	}
-	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx); return nil }) // it waits for mounts to come back
+	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx, s.live.Now()); return nil }) // it waits for mounts to come back
 	s.ready.Store(true)
 	s.served.Store(true)
 	client.EndRestart(s.store.Dir.Path)
@@ -244,7 +245,6 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	if s.term == nil {
 		s.feedWatchdog(ctx)
 	}
-	s.discoverable(ctx)
 	if err := s.announce(out, secret); err != nil {
 		s.log.Warn("nobody reads what the server prints", "err", err)
 	}
@@ -285,6 +285,14 @@ func (s *server) firstToken(ctx context.Context) (string, error) {
 
 // mayServe is isReady for those who send clients elsewhere: also while changes are refused.
 func (s *server) mayServe() error {
+	if err := s.storeServes(); err != nil {
+		return err
+	}
+	return s.live.Trouble()
+}
+
+// storeServes is mayServe without the doors of this node.
+func (s *server) storeServes() error {
 	if err := s.isReady(); err != nil {
 		return err
 	}
@@ -327,7 +335,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 	if s.first.Secret != "" {
 		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", s.first.User, s.first.ID, s.first.Secret, s.store.Dir.Credentials())
 	}
-	for _, d := range slices.Backward(s.doors) {
+	for _, d := range slices.Backward(s.doors.list()) {
 		d.Announce(p)
 	}
 	p.Line("stop    Ctrl-C here, or kill -TERM %d", os.Getpid())

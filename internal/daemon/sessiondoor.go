@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
@@ -56,7 +57,7 @@ type sessionDoor struct {
 }
 
 // openSessionDoor lets clients come back, before any other door shows the volumes.
-func openSessionDoor(_ context.Context, s *server) (door, error) {
+func openSessionDoor(_ context.Context, s *server, _ *config.Config) (door, error) {
 	srv := s.store.Sessions.Load()
 	if srv == nil {
 		return nil, nil //nolint:nilnil // as opener has it
@@ -75,7 +76,8 @@ func (d *sessionDoor) Announce(*banner.Printer) {}
 
 // State implements health.DoorReporter.
 func (d *sessionDoor) State() api.Door {
-	out := api.Door{Name: "remote", Listen: d.s.listen, Socket: d.s.store.Dir.Socket()}
+	_, listen := d.s.restAddress()
+	out := api.Door{Name: "remote", Listen: listen, Socket: d.s.store.Dir.Socket()}
 	for _, c := range d.srv.Mounts() {
 		if c.Silent == 0 {
 			out.Connections++

@@ -16,7 +16,7 @@ import (
 // share makes a link with a token, and returns its URL.
 func (r *tokenRig) share(token, path string) string {
 	r.t.Helper()
-	rest := "http://" + r.s.listen
+	rest := r.s.restURL()
 	status, text := r.ask(token, "POST", rest+"/v1/admin/shares", fmt.Sprintf(`{"path": %q, "expires": %q}`, path, time.Now().Add(time.Hour).Format(time.RFC3339)))
 	if status != http.StatusOK {
 		r.t.Fatalf("share %s: %d %s", path, status, text)
@@ -29,7 +29,7 @@ func (r *tokenRig) share(token, path string) string {
 
 func TestLinks(t *testing.T) {
 	r := newTokenRig(t)
-	rest, boss := "http://"+r.s.listen, r.token("boss", "admin")
+	rest, boss := r.s.restURL(), r.token("boss", "admin")
 	put := func(path, text string) {
 		t.Helper()
 		if status, answer := r.ask(boss, "PUT", rest+"/v1/files"+path, text); status >= 300 {

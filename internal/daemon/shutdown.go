@@ -147,10 +147,7 @@ func (s *server) save() error {
 // shutdown stops the doors, then the node, in the order that loses nothing.
 func (s *server) shutdown() error {
 	s.ready.Store(false)
-	if s.withdraw != nil {
-		s.withdraw()
-	}
-	errs := append(s.shutDoors(stream.ShutdownGrace, doorGrace), s.audit.Close())
+	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
 	// Writing back may take longer than the grace for requests: what was
 	// written is not given up for it.
 	errs = append(errs, s.save(), s.stack.close(context.Background()))

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -31,6 +32,8 @@ import (
 type stack struct {
 	store *store.Store
 	term  *agent.Term // nil: no other node can lead
+
+	settings *settings.Node // of the process
 
 	nodes   *leader.Nodes
 	staging *leader.Staging
@@ -76,6 +79,9 @@ func newStack(term *agent.Term, cfg config.Config, log *slog.Logger, asked keyri
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },
 		OnReclaim: func(ctx context.Context, id fsapi.VolumeID) error { return replica.ForgetAll(ctx, s.store.Meta, id) },
 	})
+	if s.settings = settings.NewNode(&s.store.Node); term != nil {
+		s.settings = term.Settings
+	}
 	return s
 }
 

@@ -98,7 +98,7 @@ func (r *tokenRig) mount(token, volume string) error {
 	r.t.Helper()
 	fs, err := away.Open(r.t.Context(), away.Options{
 		Dial: func(ctx context.Context) (net.Conn, error) {
-			return client.Dial("http://"+r.s.listen, token, "").Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
+			return client.Dial(r.s.restURL(), token, "").Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
 		},
 		Volume: volume, Host: "test", Dir: "/test", Version: api.Version(), Door: "fuse", Awake: mount.Uptime, Log: slog.New(slog.DiscardHandler),
 	})
@@ -111,7 +111,7 @@ func (r *tokenRig) mount(token, volume string) error {
 // A token for one volume reaches nothing else, by any route of any door.
 func TestTokenOfOneVolume(t *testing.T) {
 	r := newTokenRig(t)
-	rest := "http://" + r.s.listen
+	rest := r.s.restURL()
 	token := r.token("one", "admin", "photos")
 	const refused = "this token is not for volume other: it is for photos alone"
 
@@ -178,7 +178,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 
 	// WebDAV, the console, and mounts.
 	dav := ""
-	for _, d := range r.s.doors {
+	for _, d := range r.s.doors.list() {
 		if d, ok := d.(*webdavDoor); ok {
 			dav = d.url
 		}
@@ -235,6 +235,6 @@ func TestStoredTokens(t *testing.T) {
 	old := fmt.Sprintf(`[{"name": "old", "role": 2, "hash": %s, "created": "2025-01-02T03:04:05Z"}]`, hash)
 	r.must(r.s.store.Meta.PutSetting(t.Context(), "rest.tokens", []byte(old)))
 	r.must(r.s.store.Tokens.Load(t.Context()))
-	r.want(201, "", "strake-OLD", "PUT", "http://"+r.s.listen+"/v1/files/a?volume=other", "x")
-	r.want(201, "", "strake-OLD", "PUT", "http://"+r.s.listen+"/v1/files/a", "x")
+	r.want(201, "", "strake-OLD", "PUT", r.s.restURL()+"/v1/files/a?volume=other", "x")
+	r.want(201, "", "strake-OLD", "PUT", r.s.restURL()+"/v1/files/a", "x")
 }

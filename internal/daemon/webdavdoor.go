@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/webdav"
 )
 
@@ -17,7 +18,9 @@ func (h *doorHost) davOptions() webdav.Options {
 	return webdav.Options{Users: h.users, Tokens: h.tokens, Access: h.access, Clock: h.clock, Log: h.log, Audit: h.audit}
 }
 
-func openWebDAV(_ context.Context, s *server) (door, error) { return s.host().serveDAV(s.dav) }
+func openWebDAV(_ context.Context, s *server, c *config.Config) (door, error) {
+	return s.host(c).serveDAV(s.dav)
+}
 
 func openNodeWebDAV(_ context.Context, h *doorHost) (door, error) {
 	o := h.davOptions()

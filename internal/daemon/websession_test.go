@@ -50,7 +50,7 @@ func TestWebSession(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := http.Post("http://"+s.listen+"/v1/session", "application/json", bytes.NewReader(body))
+		resp, err := http.Post(s.restURL()+"/v1/session", "application/json", bytes.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}

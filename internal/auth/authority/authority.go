@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,7 +25,7 @@ import (
 
 const (
 	early     = time.Hour   // for clients whose clocks are behind
-	lookEvery = time.Minute // at the host's addresses, at most
+	lookEvery = time.Second // at the host's names and addresses, at most
 )
 
 // Options of Open.
@@ -37,6 +38,12 @@ type Options struct {
 	// Backup is what Authority.Backup returned, and Key the key it was given. The authority is
 	// restored from it where Dir has neither its certificate nor its key. Nil: there is none.
 	Backup, Key []byte
+	// Shared says that other machines sign with the authority in Backup, too. It then replaces
+	// whatever Dir has, unless only the certificate was removed there, which asks for a new one.
+	Shared bool
+	// Pair is the result of Authority.Pair on another machine. If it is set, that authority is
+	// used, and Dir is neither read nor written.
+	Pair []byte
 }
 
 // Authority signs the server's certificate. Safe for concurrent use.
@@ -48,26 +55,44 @@ type Authority struct {
 
 	mu     sync.Mutex
 	now    *tls.Certificate // guarded by mu
-	looked time.Time        // at the host's addresses; guarded by mu
+	names  []string         // that now is for; guarded by mu
+	looked time.Time        // at the host's names and addresses; guarded by mu
 }
 
 // Open reads the authority, restores it, or makes it at the first start.
 func Open(o Options) (*Authority, error) {
 	a := &Authority{o: o}
-	err := a.load()
-	if errors.Is(err, os.ErrNotExist) {
-		err = a.restore()
-	}
-	if errors.Is(err, os.ErrNotExist) {
-		a.origin, err = Created, a.create()
-	}
-	if err != nil {
+	if err := a.find(); err != nil {
 		return nil, err
 	}
 	if end := a.cert.NotAfter; !o.Clock.Now().Before(end) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the certificate authority in %s expired at %s: remove %s, start again, and have clients trust the new one", o.Dir, end.Format(time.DateOnly), a.Path())
 	}
 	return a, a.renew()
+}
+
+// find sets the authority's certificate and key.
+func (a *Authority) find() error {
+	if a.o.Pair != nil {
+		return a.parse(a.o.Pair, a.o.Pair)
+	}
+	err := a.load()
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		err = a.restore()
+	case a.o.Shared:
+		err = a.conform(err)
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		a.origin, err = Created, a.create()
+	}
+	return err
+}
+
+// Pair is the authority's certificate and its secret key, as PEM.
+func (a *Authority) Pair() ([]byte, error) {
+	key, err := a.keyPEM()
+	return append(a.PEM(), key...), fsapi.Wrap(fsapi.Other, err, "encode the key of the certificate authority")
 }
 
 // Path is the file with the authority's certificate, for clients to trust.
@@ -167,7 +192,8 @@ func (a *Authority) renew() error {
 	}
 	now := a.o.Clock.Now()
 	t := Leaf(a.cert, now, early, x509.ExtKeyUsageServerAuth)
-	for _, name := range a.o.Host() {
+	names := a.o.Host()
+	for _, name := range names {
 		if ip := net.ParseIP(name); ip != nil {
 			t.IPAddresses = append(t.IPAddresses, ip)
 		} else {
@@ -185,7 +211,7 @@ func (a *Authority) renew() error {
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "read the server's new certificate")
 	}
-	a.now, a.looked = &tls.Certificate{Certificate: [][]byte{raw, a.cert.Raw}, PrivateKey: key, Leaf: leaf}, now
+	a.now, a.names = &tls.Certificate{Certificate: [][]byte{raw, a.cert.Raw}, PrivateKey: key, Leaf: leaf}, names
 	return nil
 }
 
@@ -195,7 +221,7 @@ func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, e
 	defer a.mu.Unlock()
 	now := a.o.Clock.Now()
 	old := Renewable(a.now.Leaf, now) && a.now.Leaf.NotAfter.Before(a.cert.NotAfter)
-	if old || now.Sub(a.looked) >= lookEvery && a.moved(hello) {
+	if old || a.moved(hello, now) {
 		if err := a.renew(); err != nil {
 			return nil, err
 		}
@@ -203,12 +229,16 @@ func (a *Authority) Certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, e
 	return a.now, nil
 }
 
-// moved reports whether a client has reached the host at an address that the certificate
-// does not have. REQUIRES mu.
-func (a *Authority) moved(hello *tls.ClientHelloInfo) bool {
-	if hello == nil || hello.Conn == nil {
+// moved reports whether a client has reached the host by an address or name that the certificate
+// does not have, and the host has others now, as after it took over a shared address. REQUIRES mu.
+func (a *Authority) moved(hello *tls.ClientHelloInfo, now time.Time) bool {
+	if hello == nil || hello.Conn == nil || now.Sub(a.looked).Abs() < lookEvery {
 		return false
 	}
-	at, ok := hello.Conn.LocalAddr().(*net.TCPAddr)
-	return ok && a.now.Leaf.VerifyHostname(at.IP.String()) != nil
+	lacks := func(name string) bool { return name != "" && a.now.Leaf.VerifyHostname(name) != nil }
+	if at, ok := hello.Conn.LocalAddr().(*net.TCPAddr); !lacks(hello.ServerName) && (!ok || !lacks(at.IP.String())) {
+		return false
+	}
+	a.looked = now
+	return !slices.Equal(a.names, a.o.Host())
 }

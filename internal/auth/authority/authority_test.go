@@ -185,3 +185,33 @@ func TestFiles(t *testing.T) {
 		t.Error("the old authority came back")
 	}
 }
+
+// Machines that share an authority end up with the one in the backup, whatever they had, and one without a
+// directory signs with it, too.
+func TestSharedAuthority(t *testing.T) {
+	first, other := newRig(t), newRig(t)
+	o := authority.Options{FS: osfs.OS{}, Dir: first.dir, Clock: first.clock, Host: func() []string { return first.host }, Key: make([]byte, 32), Shared: true}
+	a, err := authority.Open(o)
+	if err == nil {
+		o.Backup, err = a.Backup()
+	}
+	pair, perr := first.a.Pair()
+	if err := errors.Join(err, perr); err != nil {
+		t.Fatal(err)
+	}
+	o.Dir = other.dir
+	for _, o := range []authority.Options{o, {Pair: pair, Clock: o.Clock, Host: o.Host}} {
+		if other.a, err = authority.Open(o); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := other.connect(first.a.PEM(), "nas"); err != nil {
+			t.Error(err)
+		}
+	}
+	if err := os.Remove(filepath.Join(other.dir, "ca.pem")); err != nil {
+		t.Fatal(err)
+	}
+	if a, err = authority.Open(o); err != nil || a.Origin() != authority.Created {
+		t.Errorf("no new authority after its certificate was removed: %v", err)
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
@@ -33,11 +32,10 @@ func (a *Authority) Origin() Origin { return a.origin }
 // Backup is the authority with its key, sealed with Options.Key. It is Options.Backup where
 // that holds this authority already.
 func (a *Authority) Backup() ([]byte, error) {
-	key, err := a.keyPEM()
+	plain, err := a.Pair()
 	if err != nil {
-		return nil, fsapi.Wrap(fsapi.Other, err, "encode the key of the certificate authority")
+		return nil, err
 	}
-	plain := append(a.PEM(), key...)
 	if saved, err := a.unseal(); err == nil && bytes.Equal(saved, plain) {
 		return a.o.Backup, nil
 	}
@@ -52,6 +50,17 @@ func (a *Authority) unseal() ([]byte, error) {
 		return nil, os.ErrNotExist
 	}
 	return sealed.Cipher(a.o.Key, b[:saltLen], backupInfo).Open(nil, sealed.Nonce(0, true), b[saltLen:], nil)
+}
+
+// conform replaces the authority in the directory by that of a usable backup, if they differ. loaded
+// is the result of load.
+func (a *Authority) conform(loaded error) error {
+	saved := &Authority{o: a.o}
+	if plain, err := a.unseal(); err != nil || saved.parse(plain, plain) != nil || loaded == nil && saved.cert.Equal(a.cert) {
+		return loaded
+	}
+	a.cert, a.key, a.origin = saved.cert, saved.key, Restored
+	return a.write()
 }
 
 // restore takes the authority from the backup. os.ErrNotExist: a new one is to be made, since

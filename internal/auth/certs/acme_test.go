@@ -179,8 +179,8 @@ func TestACME(t *testing.T) {
 				cfg.TLS.HTTP = "127.0.0.1:0"
 			}
 			log := slog.New(slog.DiscardHandler)
-			s, err := Open(t.Context(), Options{Config: &cfg.TLS, ACMEDir: t.TempDir(), Log: log})
-			if err != nil {
+			s := New(Options{Config: func() *config.TLS { return &cfg.TLS }, ACMEDir: t.TempDir(), Log: log})
+			if err := s.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			defer func() {
@@ -198,7 +198,7 @@ func TestACME(t *testing.T) {
 			defer web.Close()
 			a.at = web.Listener.Addr().String()
 			if ask == "http-01" {
-				a.at = s.challenges.Addr
+				a.at = s.source.challenges.server.Addr
 			}
 			roots := x509.NewCertPool()
 			roots.AddCert(a.root)

@@ -4,8 +4,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -48,7 +50,13 @@ func leafIn(path string) (*x509.Certificate, error) {
 // out.
 func (t *Set) Served() map[string]*x509.Certificate {
 	out := map[string]*x509.Certificate{}
-	for _, c := range t.served {
+	t.mu.Lock()
+	list := slices.Collect(maps.Values(t.doors))
+	if t.source != nil {
+		list = append(list, t.source.served...)
+	}
+	t.mu.Unlock()
+	for _, c := range list {
 		if leaf, err := c.leaf(); err == nil {
 			out[c.name] = leaf
 		}

@@ -34,6 +34,7 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "How the node is, with the health of the whole store as the leader says.", l.storeStatus),
 		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, l.search.finder.Find),
 		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Leave the cluster, when the drives are empty.", l.leave),
+		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration of this node.", l.Settings.Show),
 		rest.Raw[api.Empty]("GET", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 		rest.Raw[api.Empty]("POST", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleAdmin, "What the next failure would cost, as the leader says.", l.storeCheck),

@@ -56,6 +56,9 @@ type Agent struct {
 	waiting *forward.Gate  // of socket; set by run
 	port    string         // on which the leader reaches this machine
 
+	// Settings are the shared settings, and the certificates that follow them.
+	Settings *Settings
+
 	term    atomic.Uint64 // of the last heartbeat
 	voterMu sync.Mutex    // held by becomeVoter
 	opened  openedKeys    // guarded by voterMu
@@ -99,6 +102,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		return nil, err
 	}
 	l.member = m
+	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
 	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock})
 	if book != nil {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
@@ -106,7 +110,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.direct = newDirectIO(l)
 	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
-		Config: &l.Config, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
+		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
 	if l.dirs, err = driveDirsFor(&l.Node, m, l.lender, book != nil); err != nil {
 		return nil, err
@@ -239,6 +243,7 @@ type Lead func(ctx context.Context, t *Term) (closed bool, err error)
 
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 	t.Gates, t.server, t.parts, t.leaveOpen = l.proxy.Lead(t.Engine.Over()), l.server, l.parts, &l.leaveOpen
+	t.Settings = l.Settings.Node
 	closed, err := lead(ctx, t)
 	l.proxy.StepDown()
 	if !closed {
@@ -294,8 +299,9 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		conf := &c.l.Config.Cluster
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.Newest, Started: c.l.started.UnixMilli()}
 		about.Groups, about.Errands = c.l.parts.states(), true
+		about.Settings = new(c.l.Settings.State())
 		if c.l.replica != nil {
-			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(&c.l.Config), c.l.replica.book.Incarnation()
+			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
 			if about.Witness = c.l.replica.witness; about.Witness {
 				about.HTTP = "" // clients must not take it for a server that can lead
 			}
@@ -320,6 +326,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 			err = c.l.parts.order(ctx, &q)
 		}
 		return peer.EncodeReply(struct{}{}, err)
+	case peer.OpSettings, peer.OpCheckSettings:
+		return peer.EncodeReply(c.l.Settings.answer(ctx, q))
 	case peer.OpGroupRequest:
 		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
@@ -393,9 +401,10 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 
 // door answers on the administration socket. What only the leader can do is refused, with its name.
 func (l *Agent) door() *rest.Door {
+	ready := &readiness{live: l.Settings.Live, replica: l.replica, link: l.leaderLink}
 	return rest.New(rest.Options{
 		Volumes: noStore{l}, Tokens: noStore{l}, Feed: noStore{l}, Endpoints: l.endpoints(),
-		Metrics: l.metrics(), Ready: func() error { return nil }, Log: l.Log, Version: api.Version(),
+		Metrics: l.metrics(), Ready: ready.check, Log: l.Log, Version: api.Version(),
 	})
 }
 

@@ -25,6 +25,8 @@ type Joined struct {
 	ID     string `json:"id"` // of the cluster
 	Data   string `json:"data"`
 	Role   string `json:"role"`
+	// Notes name the shared settings that this machine cannot honour.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // Join makes this machine a node of the cluster that an invite is for. Its server serves its
@@ -79,7 +81,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	if err != nil {
 		return out, err
 	}
-	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name()}, nil
+	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
 }
 
 // A leader is not reached for a moment while it restarts as a voter, or during a failover.

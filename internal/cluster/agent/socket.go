@@ -23,7 +23,7 @@ import (
 
 // ownPaths are those that a node answers by itself. All else the leader answers, as far as the node has the
 // keys: the administrator of such a node can read all files anyway.
-var ownPaths = []string{"/v1/status", peer.StoreStatusPath, "GET /v1/cluster", "/v1/cluster/check", locate.FindPath, "/v1/cluster/leave", "/metrics", "/healthz", "/readyz", "/debug/", "/v1/remote", "/v1/remote/"}
+var ownPaths = []string{"/v1/status", peer.StoreStatusPath, "GET /v1/cluster", "/v1/cluster/check", locate.FindPath, "/v1/cluster/leave", "GET /v1/admin/config", "/metrics", "/healthz", "/readyz", "/debug/", "/v1/remote", "/v1/remote/"}
 
 // openSocket serves the administration socket. While this node leads, the store's own door answers there.
 func (l *Agent) openSocket() error {

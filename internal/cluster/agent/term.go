@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -25,6 +26,8 @@ type Term struct {
 	Engine *raft.Leader
 	// Gates receive the clients that the node accepts or that other nodes forward.
 	Gates *forward.Gates
+	// Settings are the node's, which outlive the term.
+	Settings *settings.Node
 
 	v         *replica
 	raft      *raft.Node

@@ -1,76 +1,14 @@
 package forward
 
 import (
-	"errors"
 	"net"
 	"os"
 	"slices"
-	"strconv"
 	"sync"
-	"syscall"
 
 	"github.com/strakefs/strake/internal/core/config"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
-
-// port is where a door listens on the network.
-type port struct {
-	section  string // of the configuration
-	address  string // HOST:PORT, off, or auto
-	autoPort int    // the port for auto; 0: auto is not allowed
-	advice   string // for the error if the port is taken
-}
-
-// ports returns the ports of all doors.
-func ports(c *config.Config) []port {
-	const other = "give another address, or off"
-	return []port{
-		{"rest", c.Rest.Listen, 0, "give another with --listen, such as 127.0.0.1:0 for any free port"},
-		{"s3", c.S3.Listen, 7421, other},
-		{"webdav", c.WebDAV.Listen, 7422, other},
-		{"nfs", c.NFS.Listen, 2049, other},
-		{"nbd", c.NBD.Listen, 0, other},
-		{"ninep", c.NineP.Listen, 0, other},
-	}
-}
-
-// listen opens the port; nil if the door is off. auto means the usual port on loopback, or a free one if that
-// is taken; it is off if the REST door is.
-func (p *port) listen(c *config.Config) (net.Listener, error) {
-	where := p.address
-	switch where {
-	case "off", "":
-		return nil, nil //nolint:nilnil // nil is no port
-	case "auto":
-		if at := c.Rest.Listen; at == "off" || at == "" {
-			return nil, nil //nolint:nilnil // as above
-		}
-		if l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(p.autoPort))); err == nil {
-			return l, nil
-		}
-		where = "127.0.0.1:0"
-	}
-	return ListenTCP(p.section+".listen", where, p.advice)
-}
-
-// ListenTCP listens on where, the value of the configuration key key. Its error says what to do: other, if the
-// address is taken.
-func ListenTCP(key, where, other string) (net.Listener, error) {
-	l, err := net.Listen("tcp", where)
-	kind, advice := fsapi.Invalid, other
-	switch {
-	case err == nil:
-		return l, nil
-	case errors.Is(err, syscall.EADDRINUSE):
-		kind, advice = fsapi.Busy, "another program has it: "+other
-	case errors.Is(err, syscall.EACCES):
-		kind, advice = fsapi.Access, "ports below 1024 need root or CAP_NET_BIND_SERVICE: "+other
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		advice = "this machine has no such address: give one of its own, or 0.0.0.0 for all"
-	}
-	return nil, fsapi.Errorf(kind, "%s=%s: %w (%s)", key, where, err, advice)
-}
 
 // Gate is a door's net.Listener. It yields the clients of its own listener and those handed to Pass. Safe for
 // concurrent use.
@@ -157,11 +95,11 @@ type Gates struct {
 	mu sync.Mutex
 	m  map[string]*Gate // guarded by mu
 
-	once    sync.Once
-	network *httpdoor.Network // set by once
+	once   sync.Once
+	bodies *httpdoor.Budget // of all HTTP doors; set by once
 }
 
-// Add registers a gate, and returns it.
+// Add registers a gate in place of an earlier one, and returns it. nil removes that.
 func (gs *Gates) Add(section string, g *Gate) *Gate {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -197,14 +135,14 @@ func (gs *Gates) Has(section string) bool {
 // names of the cluster's nodes, which HTTP doors accept in the Host header.
 func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string) (net.Listener, error) {
 	g, err := gs.open(section, c)
-	if g == nil || err != nil {
+	if gs.Add(section, g); g == nil || err != nil {
 		return nil, err
 	}
-	if gs.Add(section, g); !isHTTP(section) {
+	if !isHTTP(section) {
 		return g, nil
 	}
-	gs.once.Do(func() { gs.network = newNetwork(c, hosts) })
-	l := httpdoor.Listener{Listener: g, Network: gs.network}
+	gs.once.Do(func() { gs.bodies = httpdoor.NewBudget(bodyBudget) })
+	l := httpdoor.Listener{Listener: g, Network: newNetwork(c, hosts, gs.bodies)}
 	if gs.proxy != nil && !gs.hosted {
 		l.Passed = gs.Add(NodeGate+section, NewForwardedGate(g.Addr()))
 	}
@@ -213,35 +151,29 @@ func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string)
 
 // open returns a gate for the port of a door; nil if the door is off.
 func (gs *Gates) open(section string, c *config.Config) (*Gate, error) {
-	for _, p := range ports(c) {
-		if p.section != section {
-			continue
-		}
-		if gs.proxy != nil {
-			at, err := gs.proxy.open(&p)
-			if at == nil || err != nil {
-				return nil, err
-			}
-			return NewForwardedGate(at), nil
-		}
-		l, err := p.listen(c)
-		if l == nil || err != nil {
+	if gs.proxy != nil {
+		at, err := gs.proxy.open(section)
+		if at == nil || err != nil {
 			return nil, err
 		}
-		return NewGate(l), nil
+		return NewForwardedGate(at), nil
 	}
-	return nil, fsapi.Errorf(fsapi.NotExist, "no door has the section %s", section)
+	l, err := listen(section, c)
+	if l == nil || err != nil {
+		return nil, err
+	}
+	return NewGate(l), nil
 }
 
 // bodyBudget is the memory for the XML and JSON bodies of all doors together, in bytes.
 const bodyBudget = 32 << 20
 
-// newNetwork returns what the HTTP doors of a server share.
-func newNetwork(c *config.Config, nodes func() []string) *httpdoor.Network {
+// newNetwork returns how an HTTP door sees the network.
+func newNetwork(c *config.Config, nodes func() []string, bodies *httpdoor.Budget) *httpdoor.Network {
 	hostname, _ := os.Hostname() // without one there are the other names
 	names := httpdoor.NewNames(os.DirFS("/etc"), hostname, slices.Concat(c.HTTP.Hosts, c.TLS.Names, c.TLS.Domains))
 	return &httpdoor.Network{
-		Proxies: config.Networks(c.HTTP.TrustedProxies), Bodies: httpdoor.NewBudget(bodyBudget),
+		Proxies: config.Networks(c.HTTP.TrustedProxies), Bodies: bodies,
 		IsOwn: func(name string) bool { return names.Has(name, nodes()) },
 	}
 }

@@ -32,10 +32,12 @@ type Proxy struct {
 	end     context.CancelFunc
 	running sync.WaitGroup // accept loops and clients
 
+	published atomic.Pointer[config.Config] // that follow has seen last
+
 	mu     sync.Mutex
-	ports  map[string]net.Listener // by section of the configuration; guarded by mu
-	conns  map[*proxiedConn]bool   // guarded by mu
-	logged map[string]bool         // refusals that were logged; guarded by mu
+	ports  map[string]proxyPort  // by section of the configuration; guarded by mu
+	conns  map[*proxiedConn]bool // guarded by mu
+	logged map[string]bool       // refusals that were logged; guarded by mu
 
 	nfsMu sync.Mutex
 	nfs   *PortMapper // nil: the local leader publishes NFS itself, or nobody does; guarded by nfsMu
@@ -43,7 +45,7 @@ type Proxy struct {
 
 // ProxyOptions configure a Proxy.
 type ProxyOptions struct {
-	Config *config.Config
+	Config *config.Live
 	Log    *slog.Logger
 	Member *member.Membership
 	// Leader returns the addresses of the leader, and an ID that changes at a failover. It returns neither
@@ -92,7 +94,7 @@ const (
 
 // NewProxy returns a Proxy with no port open.
 func NewProxy(o ProxyOptions) *Proxy {
-	x := &Proxy{o: o, ports: map[string]net.Listener{}, conns: map[*proxiedConn]bool{}, logged: map[string]bool{}}
+	x := &Proxy{o: o, ports: map[string]proxyPort{}, conns: map[*proxiedConn]bool{}, logged: map[string]bool{}}
 	x.ctx, x.end = context.WithCancel(context.Background())
 	return x
 }
@@ -100,18 +102,14 @@ func NewProxy(o ProxyOptions) *Proxy {
 // Context ends when the proxy closes.
 func (x *Proxy) Context() context.Context { return x.ctx }
 
-// Run opens the configured ports, and serves them until ctx ends.
+// Run opens the ports that the configuration wants at any time, and serves them until ctx ends.
 func (x *Proxy) Run(ctx context.Context) {
-	for _, p := range ports(x.o.Config) {
-		if _, err := x.open(&p); err != nil {
-			x.o.Log.Warn("cannot open a port for clients on this node", "err", err)
-		}
-	}
-	x.publish()
+	unfollow := x.o.Config.Follow(x.follow)
 	for t := time.NewTicker(LeaderPoll); ; {
 		select {
 		case <-ctx.Done():
 			t.Stop()
+			unfollow()
 			x.withdraw()
 			x.close()
 			return
@@ -141,7 +139,7 @@ func (x *Proxy) publish() {
 	x.nfsMu.Lock()
 	defer x.nfsMu.Unlock()
 	x.mu.Lock()
-	l, c := x.ports["nfs"], &x.o.Config.NFS
+	l, c := x.ports["nfs"].Listener, &x.o.Config.Now().NFS
 	x.mu.Unlock()
 	if l == nil || x.nfs != nil || x.local.Load() != nil || x.ctx.Err() != nil {
 		return
@@ -166,26 +164,6 @@ func (x *Proxy) withdraw() {
 	x.nfs = nil
 }
 
-// open opens a port unless it is open. The address is nil if the door is off.
-func (x *Proxy) open(p *port) (net.Addr, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if l := x.ports[p.section]; l != nil {
-		return l.Addr(), nil
-	}
-	if x.ctx.Err() != nil {
-		return nil, fsapi.Errorf(fsapi.Closed, "this node is stopping")
-	}
-	l, err := p.listen(x.o.Config)
-	if l == nil || err != nil {
-		return nil, err
-	}
-	x.ports[p.section] = l
-	section := p.section
-	x.running.Go(func() { x.accept(section, l) })
-	return l.Addr(), nil
-}
-
 func (x *Proxy) close() {
 	x.end()
 	x.mu.Lock()
@@ -206,7 +184,7 @@ func (x *Proxy) accept(section string, l net.Listener) {
 		case err == nil:
 			x.running.Go(func() { x.handle(section, c) })
 			continue
-		case x.ctx.Err() != nil:
+		case x.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		}
 		x.o.Log.Warn("cannot accept a connection", "door", section, "err", err) // temporary, as with too many open files
@@ -230,14 +208,14 @@ func (x *Proxy) handle(section string, c net.Conn) {
 		if x.passHost(section, c) || x.passLocal(section, c) {
 			return
 		}
-		v := visitOf(x.o.Config, section, c)
+		v := visitOf(x.o.Config.Now(), section, c)
 		g, err := x.dialDoor(ctx, v)
 		if err == nil {
 			x.forward(c, g, v.Security > 0 && isHTTP(section))
 			return
 		}
 		if fsapi.KindOf(err) != fsapi.NoDevice {
-			x.logRefusal(section, err)
+			x.logOnce("cannot forward a client to the leader", section, err)
 			_ = c.Close()
 			return
 		}
@@ -279,7 +257,7 @@ func (x *Proxy) passLocal(section string, c net.Conn) bool {
 func (x *Proxy) ServeSocket(l net.Listener) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ports[SocketPort] = l
+	x.ports[SocketPort] = proxyPort{Listener: l}
 	x.running.Go(func() { x.accept(SocketPort, l) })
 }
 
@@ -308,13 +286,13 @@ func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
 	}
 }
 
-// logRefusal logs each reason for refusing clients once.
-func (x *Proxy) logRefusal(section string, err error) {
+// logOnce logs each error of a door once.
+func (x *Proxy) logOnce(message, section string, err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if text := section + err.Error(); !x.logged[text] {
 		x.logged[text] = true
-		x.o.Log.Warn("cannot forward a client to the leader", "door", section, "err", err)
+		x.o.Log.Warn(message, "door", section, "err", err)
 	}
 }
 

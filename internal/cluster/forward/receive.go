@@ -15,7 +15,7 @@ import (
 // Receiver is the leader's end of forwarding: it takes the clients that the proxies of other nodes bring.
 type Receiver struct {
 	Gates  *Gates
-	Config *config.Config
+	Config *config.Live
 	Ready  func() bool                 // false while the server starts or stops
 	OwnTLS func() (*tls.Config, error) // with a certificate of the store's own authority
 }
@@ -31,7 +31,7 @@ func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Visit) (e
 	}
 	g := r.Gates.get(v.Door)
 	if g == nil {
-		return nil, fsapi.Errorf(fsapi.NotExist, "the leader does not listen for this: set %s.listen in its configuration, too", v.Door)
+		return nil, fsapi.Errorf(fsapi.NotExist, "the leader does not listen for this: set %s.listen in its configuration, too, or for all nodes with 'strake config set'", v.Door)
 	}
 	secure, err := r.addedTLS(v)
 	if err != nil {
@@ -71,7 +71,7 @@ func restrict(from member.Caller, trusted bool, v *member.Visit) error {
 // than the leader's door does; nil: none is needed. It refuses what it cannot provide.
 func (r *Receiver) addedTLS(v *member.Visit) (*tls.Config, error) {
 	want := config.Security(v.Security)
-	if have, _ := r.Config.SecurityOf(v.Door); have >= want {
+	if have, _ := r.Config.Now().SecurityOf(v.Door); have >= want {
 		return nil, nil //nolint:nilnil // the door's own is enough
 	}
 	if v.OwnTLS && isHTTP(v.Door) {
@@ -81,5 +81,5 @@ func (r *Receiver) addedTLS(v *member.Visit) (*tls.Config, error) {
 	if want == config.ClientCerts {
 		key = "nbd.tls_cert and nbd.client_ca"
 	}
-	return nil, fsapi.Errorf(fsapi.NotPermitted, "this node demands more TLS for %s than the leader offers: set %s on every voter too, and restart them", v.Door, key)
+	return nil, fsapi.Errorf(fsapi.NotPermitted, "this node demands more TLS for %s than the leader offers: set %s for all nodes, with 'strake config set'", v.Door, key)
 }

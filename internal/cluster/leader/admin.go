@@ -69,6 +69,9 @@ type AdminOptions struct {
 	Mounted     func() []string                                  // directories that the server has mounted
 	Create      func(context.Context) error                      // Server.Create
 
+	MayServe  func(context.Context) error           // why clients would not be served now; it confirms the majority
+	Authority func(context.Context) ([]byte, error) // certs.Set.AuthorityPair
+
 	// RaiseCopies gives a second copy to the volumes for which Autopilot.TwoCopies holds.
 	RaiseCopies func(context.Context) error
 	// HandOverMounts has the server's own mounts replaced by ones that survive its restart, each when it is idle. It
@@ -97,9 +100,11 @@ func NewAdmin(ns *Nodes, o AdminOptions) *Admin {
 	return &Admin{o: o, ns: ns, n: ns.n, term: ns.o.Term, meta: ns.o.Meta, drives: m.Table, manager: m, upkeep: ns.o.Upkeep(), tally: ns.o.Tally()}
 }
 
-// Endpoints returns the REST routes below /v1/cluster, except those of groups.
+// Endpoints returns the REST routes of the configuration, and those below /v1/cluster except for groups.
 func (a *Admin) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
+		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration.", a.ns.settings.node.Show),
+		rest.JSON("POST", "/v1/admin/config", rest.RoleAdmin, "Change shared settings on all nodes; refused if a node cannot honour them.", a.ns.settings.change),
 		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).AsGranted().ThroughView(),
 		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "The status of the server. Any node of a cluster can be asked: the health is that of the whole store.", a.o.Status),
 		rest.JSON("GET", "/v1/cluster/check", rest.RoleRead, "What the next failure would cost: of each node, and of each rack and site.", a.check),
@@ -148,7 +153,10 @@ func (a *Admin) create(ctx context.Context, req api.ClusterInit) (api.Cluster, e
 			return api.Cluster{}, fsapi.Wrap(fsapi.KindOf(err), err, "the cluster exists, but is not automatic until you run 'strake cluster auto'")
 		}
 	}
-	return a.ns.Describe()
+	adopted := a.ns.settings.adopt(ctx)
+	c, err := a.ns.Describe()
+	c.Settings = adopted
+	return c, err
 }
 
 // leave refuses: only other nodes can leave, and their agents answer this route themselves.

@@ -9,6 +9,7 @@
 //   - clock.go: clock skew, which can keep a voter from winning an election
 //   - drives.go, staging.go: the drives and staging buffers of other nodes
 //   - admin.go, drain.go, check.go: the 'strake cluster' commands
+//   - settings.go: changing the shared settings, and sending them to the nodes
 //   - server.go: the calls and forwarded clients that come from other nodes
 //
 // The election itself is Raft's (package kv/raft). Package agent runs on every node, and opens a store, and

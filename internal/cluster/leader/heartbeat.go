@@ -160,6 +160,9 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 	changed, status, err := p.changed, p.status, p.err
 	p.changed = false
 	p.mu.Unlock()
+	if err == nil {
+		ns.settings.update(ctx, p, &m, status.Settings)
+	}
 	if changed {
 		ns.o.Drives().ProbeNode(ctx, m.Name)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -55,6 +56,7 @@ type Options struct {
 	Meta        *meta.Store
 	Term        Term // nil: the cluster has no voters, and only this node can lead
 	Incarnation identity.Incarnation
+	Settings    *settings.Node // of this process
 
 	// These layers open after the nodes.
 	Drives func() *drives.Manager
@@ -86,6 +88,7 @@ type Nodes struct {
 	beacon   *locate.Beacon
 	Serving  Serving
 	replacer replacer
+	settings *sharedSettings
 
 	mu    sync.Mutex
 	peers map[member.Number]*Peer // guarded by mu
@@ -149,6 +152,9 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 		}
 	}
 	if err := ns.BeginTerm(ctx, 0); err != nil {
+		return nil, err
+	}
+	if ns.settings, err = openSettings(ctx, ns); err != nil {
 		return nil, err
 	}
 	if o.Term != nil {

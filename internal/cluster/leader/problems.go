@@ -20,13 +20,13 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// Problems reports what is wrong with the nodes.
+// Problems reports what is wrong with the nodes, and with the shared settings.
 func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	c, err := ns.Describe()
 	if err != nil {
-		return nil
+		return ns.settings.problems()
 	}
-	out = slices.Concat(ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx))
+	out = slices.Concat(ns.settings.problems(), ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx))
 	if p, ok := oneCopyFinding(ns); ok && p.Level != problem.Info {
 		out = append(out, p)
 	}

@@ -173,6 +173,15 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error)
 		return m.a.ns.answerTrusted(m.from)
 	case peer.OpHealth:
 		return peer.EncodeReply(m.health(ctx, c))
+	case peer.OpFetchSettings:
+		return peer.EncodeReply(m.a.ns.settings.fetch(m.from.Number))
+	case peer.OpAuthority:
+		if node := m.a.ns.Member(m.from.Number); !node.Trusted() {
+			return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "only a node that is trusted with the keys may sign certificates")
+		}
+		return peer.EncodeReply(m.a.o.Authority(ctx))
+	case peer.OpReady:
+		return peer.EncodeReply(api.Empty{}, m.a.o.MayServe(ctx))
 	case peer.OpLeave:
 		return peer.EncodeReply(m.a.decommission(ctx, m.a.ns.Member(m.from.Number)))
 	}

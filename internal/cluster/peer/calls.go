@@ -80,7 +80,8 @@ type NodeStatus struct {
 	// Errands says that it knows OpErrand, and that its drives issue tickets.
 	Errands bool `json:"errands,omitempty"`
 
-	Groups map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
+	Groups   map[uint32]GroupPartState `json:"groups,omitempty"`   // by metadata group
+	Settings *SettingsState            `json:"settings,omitempty"` // absent from older releases
 
 	read time.Time // the local monotonic time at which the node's clock read Now
 }

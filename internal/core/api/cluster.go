@@ -19,6 +19,8 @@ type Cluster struct {
 	// OneCopy is the last ClusterOneCopy.Choice; empty: none was made.
 	OneCopy string   `json:"one_copy,omitempty"`
 	Notes   []string `json:"notes,omitempty"` // about the cluster as a whole
+	// Settings says, in the answer to init, which settings further nodes get, and which they do not.
+	Settings []string `json:"settings,omitempty"`
 	// Outage is set while no leader answers. Nodes then has only what the answering node could find out itself.
 	Outage *ClusterFinding `json:"outage,omitempty"`
 }

@@ -66,6 +66,22 @@ type Setting struct {
 	Value   string `json:"value"`
 	Default bool   `json:"default"` // it is what holds without a file
 	Doc     string `json:"doc"`
+	Origin  string `json:"origin,omitempty"` // default, shared, file or flag
+	// Overrides says that there is a shared setting for the key, which does not hold on this node.
+	Overrides bool `json:"overrides,omitempty"`
+}
+
+// SettingsChange changes the shared settings, in one step.
+type SettingsChange struct {
+	Set   map[string]string `json:"set,omitempty"`   // by key: text without quotes, a list as a TOML array
+	Unset []string          `json:"unset,omitempty"` // keys, or whole tables such as tls
+}
+
+// SettingsChanged is the result of a SettingsChange.
+type SettingsChanged struct {
+	Changed []string `json:"changed"`         // the keys whose shared value is another now
+	Nodes   []string `json:"nodes,omitempty"` // that have taken the change; empty without a cluster
+	Notes   []string `json:"notes,omitempty"` // where it does not hold, and what clients must do
 }
 
 // Settings are all keys, in the order of the reference.

@@ -2,7 +2,8 @@
 // subsystem, ${ENV} in its values, unknown keys refused.
 //
 // It owns: the keys, their defaults, their documentation (docs/reference/config.md is
-// made from it), what values are possible. It must not know what any value
+// made from it), what values are possible, and how a node's own values combine with
+// the shared settings of its store (Shared, Live). It must not know what any value
 // does: daemon hands plain values to each layer's own options.
 package config
 
@@ -24,6 +25,9 @@ type Config struct {
 	File  string   // it was read from; "": none. It is no key
 	Typed []string // paths of those of Drives that flags name. It is no key
 	Group uint32   // of a cluster, whose part on this node is served; 0: the first. It is no key
+	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
+	// share the map, so it is replaced, never changed. It is no key.
+	Origins map[string]Origin
 
 	Data       Data       `toml:"data" doc:"The data directory and its password."`
 	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster that any machine can take over. See docs/guides/bucket-store.md and docs/guides/tikv.md."`

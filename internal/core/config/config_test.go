@@ -82,6 +82,11 @@ reserve = "10G"
 		{Name: "a", Path: "/mnt/a", Tier: "hot", Reserve: 1 << 30},
 		{Name: "b", Path: "/mnt/b", Tier: "cold", Domain: "nas", Reserve: 10 << 30},
 	}
+	want.Origins = map[string]Origin{}
+	for key := range strings.FieldsSeq(`cache.chunks cache.metadata data.dir data.password_file drive fuse.allow_other fuse.entry_timeout
+		gc.ratio volume.name volume.policy write.flush_age write.flushers`) {
+		want.Origins[key] = FromFile
+	}
 	if diff := cmp.Diff(want, c); diff != "" {
 		t.Error(diff)
 	}

@@ -29,22 +29,32 @@ func Load(path string, getenv func(string) string) (Config, error) {
 	if path == "" {
 		return Default(), nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := readFile(path)
 	if err != nil {
-		kind := fsapi.IO
-		if errors.Is(err, fs.ErrNotExist) {
-			kind = fsapi.NotExist
-		}
-		return Default(), fsapi.Wrap(kind, err, "read the configuration")
+		return Default(), err
 	}
 	c, err := Parse(text, getenv)
+	c.File = path
+	return c, inFile(path, err)
+}
+
+func readFile(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	kind := fsapi.IO
+	if errors.Is(err, fs.ErrNotExist) {
+		kind = fsapi.NotExist
+	}
+	return text, fsapi.Wrap(kind, err, "read the configuration")
+}
+
+// inFile names the file in the Problems of err.
+func inFile(path string, err error) error {
 	if ps, ok := errors.AsType[Problems](err); ok {
 		for i := range ps {
 			ps[i].File = path
 		}
 	}
-	c.File = path
-	return c, err
+	return err
 }
 
 // Parse reads a file's text over the defaults and validates the result. In
@@ -53,6 +63,11 @@ func Load(path string, getenv func(string) string) (Config, error) {
 // sign; a leading ~/ is the home directory. The text may be saved in any way that
 // textfile reads. An error is of type Problems and names lines and keys.
 func Parse(text []byte, getenv func(string) string) (Config, error) {
+	return parse(text, getenv, (*Config).problems)
+}
+
+// parse is Parse with the validation that check does.
+func parse(text []byte, getenv func(string) string, check func(*Config) []error) (Config, error) {
 	c := Default()
 	text = textfile.Decode(text)
 	if !bytes.Contains(text, []byte("\n")) { // lines of old Macs
@@ -65,8 +80,8 @@ func Parse(text []byte, getenv func(string) string) (Config, error) {
 	s := setter{getenv: getenv}
 	s.table("", "", reflect.ValueOf(&c).Elem(), doc)
 	c.Log.Level, c.Log.Format = strings.ToLower(c.Log.Level), strings.ToLower(c.Log.Format)
-	if len(s.errs) == 0 {
-		s.errs = c.problems()
+	if c.Origins = s.given; len(s.errs) == 0 {
+		s.errs = check(&c)
 	}
 	if len(s.errs) == 0 {
 		return c, nil
@@ -103,8 +118,9 @@ func decode(text []byte) (doc map[string]any, err error) {
 
 // setter puts a decoded document into a struct.
 type setter struct {
-	getenv func(string) string
-	errs   []error // what was refused
+	getenv func(string) string // nil: nothing is expanded
+	errs   []error             // what was refused
+	given  map[string]Origin   // the keys that were set; a list of tables is one
 }
 
 // table sets the fields of v from a table whose name, with a dot, is prefix. at is
@@ -116,6 +132,12 @@ func (s *setter) table(prefix, at string, v reflect.Value, doc map[string]any) {
 		err := unknown(prefix, k, v.Type())
 		if ok {
 			err = s.value(prefix+k, at+k, f, doc[k])
+		}
+		if ok && at == prefix && f.Kind() != reflect.Struct {
+			if s.given == nil {
+				s.given = map[string]Origin{}
+			}
+			s.given[prefix+k] = FromFile
 		}
 		if err != nil {
 			s.errs = append(s.errs, &keyError{at + k, err})
@@ -214,6 +236,9 @@ func setDefaults(key string, v reflect.Value) error {
 
 // expand replaces ${NAME}, ${NAME:-TEXT} and $$, and then a leading ~.
 func (s *setter) expand(key, text string) (string, error) {
+	if s.getenv == nil {
+		return text, nil
+	}
 	text, err := s.variables(key, text)
 	if err != nil || text != "~" && !strings.HasPrefix(text, "~/") {
 		return text, err

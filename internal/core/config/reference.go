@@ -59,6 +59,9 @@ those that you change. Check the file before you restart:
 It names every mistake with its line, unknown keys included. Flags of the command line win over
 the file. The file may be in UTF-8 or UTF-16, with any line ends.
 
+The keys of ` + strings.ReplaceAll(sharedSections, " ", ", ") + ` can also be
+[shared settings](../guides/settings.md): ` + "`strake config set`" + ` changes them on all nodes, without a restart. A node's file wins over them.
+
 ## How to write sizes and times
 
 This holds for the file, and for flags, policies and REST, too. You can type back whatever Strake prints.

@@ -15,12 +15,21 @@ type Setting struct {
 	Value   string // as it would be written, without quotes; of a secret whether there is one
 	Default bool   // it is what holds without a file
 	Doc     string
+	Origin  Origin
 }
 
 // Settings are all keys of a configuration, in the order of the reference. Fields with the tag
 // secret are not told.
 func Settings(c Config) []Setting {
-	return table("", reflect.ValueOf(c), reflect.ValueOf(Default()))
+	list := table("", reflect.ValueOf(c), reflect.ValueOf(Default()))
+	for i := range list {
+		key := list[i].Key
+		for !c.field(key).IsValid() { // it is in a list
+			key = key[:strings.LastIndexByte(key, '.')]
+		}
+		list[i].Origin = c.OriginOf(key)
+	}
+	return list
 }
 
 // table are the keys of a struct, whose own key is before them. usual is invalid for one of a

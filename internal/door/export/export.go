@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -110,6 +111,22 @@ func Check(list []Export) (out Rules, err error) {
 	}
 	slices.SortFunc(out, func(a, b *Rule) int { return len(b.Path) - len(a.Path) })
 	return out, nil
+}
+
+// Change is Check for exports that replace rs. An export that stays as it is keeps its Rule; kept says
+// that all do.
+func (rs Rules) Change(list []Export) (out Rules, kept bool, err error) {
+	if out, err = Check(list); err != nil {
+		return nil, false, err
+	}
+	same := 0
+	for i, x := range out {
+		if at := slices.IndexFunc(rs, func(was *Rule) bool { return reflect.DeepEqual(&was.Export, &x.Export) }); at >= 0 {
+			out[i] = rs[at]
+			same++
+		}
+	}
+	return out, same == len(rs), nil
 }
 
 // For is the export by which a client may use a clean path, if it may: fsapi.Access.

@@ -33,6 +33,7 @@ type Options struct {
 type Server struct {
 	protocol string
 	http     *http.Server
+	cancel   context.CancelFunc // ends the contexts of requests
 	done     chan error
 	passed   *Server // of Listener.Passed; nil: there is none
 }
@@ -57,7 +58,7 @@ func Serve(l net.Listener, o Options) *Server {
 
 func serveOne(l net.Listener, network *Network, o Options) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{protocol: o.Protocol, done: make(chan error, 1), http: &http.Server{
+	s := &Server{protocol: o.Protocol, cancel: cancel, done: make(chan error, 1), http: &http.Server{
 		Handler:                      network.handler(o.Door, o.Handler),
 		TLSConfig:                    o.TLS,
 		ErrorLog:                     o.Log,
@@ -74,7 +75,6 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 			return vfs.WithCaller(network.withProxies(ctx, c), vfs.Caller{Door: o.Door, Address: vfs.AddressOf(from)})
 		},
 	}}
-	s.http.RegisterOnShutdown(cancel)
 	go func() {
 		if o.TLS != nil {
 			s.done <- s.http.ServeTLS(l, "", "")
@@ -83,6 +83,18 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 		}
 	}()
 	return s
+}
+
+// Retire stops listening and takes no more requests, but leaves those under way alone. Shutdown
+// must follow.
+func (s *Server) Retire() {
+	if s.passed != nil {
+		s.passed.Retire()
+	}
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = s.http.Shutdown(now) // it reports the requests that go on
+	s.done <- <-s.done       // the port is free when Serve has returned
 }
 
 // Shutdown stops listening, lets running requests end within ctx and returns when nothing is
@@ -97,6 +109,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 func (s *Server) shutdown(ctx context.Context) error {
+	s.http.RegisterOnShutdown(s.cancel)
 	if err := s.http.Shutdown(ctx); err != nil {
 		_ = s.http.Close() // cuts what would not end; Serve's result follows
 	}

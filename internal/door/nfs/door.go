@@ -46,7 +46,7 @@ type Options struct {
 // Door answers calls. Safe for concurrent use.
 type Door struct {
 	o       Options
-	exports export.Rules
+	exports atomic.Pointer[export.Rules]
 	handles *sealer
 	files   *files
 	replies *replies
@@ -69,12 +69,22 @@ func New(o Options) (*Door, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Door{o: o, exports: exports, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]*root{}}
+	d := &Door{o: o, handles: newSealer(o.Key), replies: newReplies(), past: past, roots: map[fsapi.VolumeID]*root{}}
+	d.exports.Store(&exports)
 	var b [nfs3.VerfSize]byte
 	_, _ = rand.Read(b[:]) // it cannot fail
 	d.verf.Store(binary.BigEndian.Uint64(b[:]))
 	d.files = newFiles(d.lost)
 	return d, nil
+}
+
+// SetExports replaces the exports, from the next call on: fsapi.Invalid.
+func (d *Door) SetExports(list []export.Export) error {
+	rules, _, err := d.exports.Load().Change(list)
+	if err == nil {
+		d.exports.Store(&rules)
+	}
+	return err
 }
 
 // Close makes what clients wrote durable, and closes all files. No call may be under way.
@@ -120,7 +130,7 @@ func (d *Door) resolve(ctx context.Context, r *oncrpc.Request, filehandle []byte
 	if !ok {
 		return h, nil, errBadHandle
 	}
-	for _, x := range d.exports {
+	for _, x := range *d.exports.Load() {
 		if x.ID != h.export {
 			continue
 		}

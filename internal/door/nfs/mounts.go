@@ -74,8 +74,9 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 	case nfs3.ProcUmntall:
 		d.mounts.remove(host, "")
 	case nfs3.ProcExport:
-		list := make([]nfs3.Export, len(d.exports))
-		for i, x := range d.exports {
+		rules := *d.exports.Load()
+		list := make([]nfs3.Export, len(rules))
+		for i, x := range rules {
 			list[len(list)-1-i] = shown(x)
 		}
 		r.Results = nfs3.AppendExports(r.Results, list)
@@ -91,7 +92,7 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 // mount is the handle of what a client may mount.
 func (d *Door) mount(ctx context.Context, r *oncrpc.Request, path string) ([]byte, error) {
 	path = export.Clean(path)
-	x, err := d.exports.For(ctx, path, r.Client)
+	x, err := d.exports.Load().For(ctx, path, r.Client)
 	if err != nil {
 		return nil, err
 	}

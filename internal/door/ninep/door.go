@@ -40,8 +40,8 @@ type Options struct {
 // Door serves clients. Safe for concurrent use.
 type Door struct {
 	o       Options
-	exports export.Rules // for clients on the network
-	local   export.Rules // for those of this machine
+	exports atomic.Pointer[export.Rules] // for clients on the network
+	local   export.Rules                 // for those of this machine
 	pool    *window.Pool
 	fids    atomic.Int64 // of all connections
 	crew    *stream.Crew
@@ -52,14 +52,31 @@ type Door struct {
 // ends it.
 func New(o Options) (*Door, error) {
 	d := &Door{o: o, pool: window.NewPool(o.Memory), crew: stream.NewCrew(), net: stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log})}
-	var err error
-	if d.exports, err = export.Check(o.Exports); err != nil {
+	exports, err := export.Check(o.Exports)
+	if err != nil {
 		return nil, err
 	}
+	d.exports.Store(&exports)
 	if d.local, err = export.Check(nil); err != nil {
 		return nil, err
 	}
 	return d, nil
+}
+
+// SetExports replaces the exports: fsapi.Invalid. A client is checked only when it attaches, so those on the
+// network are disconnected unless exports were merely added.
+func (d *Door) SetExports(list []export.Export) error {
+	rules, kept, err := d.exports.Load().Change(list)
+	if err != nil {
+		return err
+	}
+	d.exports.Store(&rules)
+	for _, c := range d.net.All() {
+		if !kept && c.Client.IsValid() {
+			_ = c.Conn.Close() // its reader ends the rest
+		}
+	}
+	return nil
 }
 
 // Serve answers on l until Shutdown. The door owns l from then on.
@@ -78,7 +95,7 @@ func (d *Door) Shutdown(ctx context.Context) error {
 func (d *Door) find(ctx context.Context, client netip.AddrPort, aname string) (x *export.Rule, path string, err error) {
 	rules := d.local
 	if client.IsValid() {
-		if rules = d.exports; d.o.Token != "" {
+		if rules = *d.exports.Load(); d.o.Token != "" {
 			token, rest, _ := strings.Cut(aname, "@")
 			have, want := sha256.Sum256([]byte(token)), sha256.Sum256([]byte(d.o.Token))
 			if subtle.ConstantTimeCompare(have[:], want[:]) == 0 {

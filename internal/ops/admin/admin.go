@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -31,6 +32,7 @@ import (
 // keeps only the parts that it calls.
 type Options struct {
 	Node      *datadir.Node
+	Settings  *config.Live
 	Started   time.Time
 	Failover  bool   // the metadata is replicated among voters, so the leader can change
 	NBDSocket string // "": there is none
@@ -92,7 +94,7 @@ func New(o Options) *API {
 		Drives: &Drives{meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes, nodes: o.Nodes, jobs: jobs, log: log},
 		Copies: &Copies{config: cfg, meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, tally: o.Tally, nodes: o.Nodes, jobs: jobs, clock: clk, started: o.Started},
 		Tiers:  &Tiers{volumes: o.Volumes, upkeep: o.Upkeep, log: log},
-		SignIn: newWebSignIn(&cfg.OIDC, o.Users, clk),
+		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs},
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
@@ -103,7 +105,7 @@ func New(o Options) *API {
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
 		Metadata:  &Metadata{engine: o.Engine, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
-		server:    serverAdmin{config: cfg, shares: o.Shares},
+		server:    serverAdmin{shares: o.Shares},
 	}
 }
 
@@ -131,7 +133,6 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory; it is shown once.", server.createShare).InVolume().Here(),
 		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link.", server.shares.Delete),
 		rest.JSON("GET", "/v1/admin/audit", admin, "List the audit log, newest first.", server.listAudit),
-		rest.JSON("GET", "/v1/admin/config", admin, "The effective configuration.", server.settings),
 		rest.JSON("GET", "/v1/admin/volumes", read, "List volumes.", a.Volumes.List).AsGranted(),
 		rest.JSON("GET", "/v1/admin/volumes/show", read, "Show one volume.", a.Volumes.showVolume).AsGranted(),
 		rest.JSON("POST", "/v1/admin/volumes", admin, "Make a volume.", a.Volumes.createVolume),

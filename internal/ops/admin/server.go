@@ -7,15 +7,13 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
-// serverAdmin answers for share links, the audit log and the configuration.
+// serverAdmin answers for share links and the audit log.
 type serverAdmin struct {
-	config  *config.Config
 	shares  *tokens.Shares
 	audit   *audit.Log // nil: off
 	address func() (scheme, listen string)
@@ -56,12 +54,4 @@ func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditL
 		})
 	}
 	return out, err
-}
-
-func (h *serverAdmin) settings(context.Context, api.Empty) (api.Settings, error) {
-	out := api.Settings{File: h.config.File}
-	for _, k := range config.Settings(*h.config) {
-		out.Settings = append(out.Settings, api.Setting(k))
-	}
-	return out, nil
 }

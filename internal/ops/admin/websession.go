@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"os"
+	"reflect"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
@@ -16,31 +18,44 @@ import (
 
 // WebSignIn signs in the bearers of tokens from the OIDC issuer. It is safe for concurrent use.
 type WebSignIn struct {
+	settings *config.Live
 	users    *iam.Table
-	policies []string       // of a token that names none
-	check    *oidc.Verifier // nil: there is no issuer
+	clock    clock.Clock
+
+	mu       sync.Mutex
+	verifier *oidc.Verifier // nil: none was needed yet; guarded by mu
+	of       config.OIDC    // that verifier was made for; guarded by mu
 }
 
-func newWebSignIn(c *config.OIDC, users *iam.Table, clk clock.Clock) *WebSignIn {
-	w := &WebSignIn{users: users, policies: c.Policies}
-	if c.Issuer != "" {
-		w.check = oidc.New(oidc.Options{Issuer: c.Issuer, ClientID: c.ClientID, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim, Clock: clk})
+// NewWebSignIn returns a WebSignIn that follows [oidc]. It does no I/O.
+func NewWebSignIn(settings *config.Live, users *iam.Table, clk clock.Clock) *WebSignIn {
+	return &WebSignIn{settings: settings, users: users, clock: clk}
+}
+
+// verifierFor returns the verifier of an issuer, which caches its keys.
+func (w *WebSignIn) verifierFor(c *config.OIDC) *oidc.Verifier {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.verifier == nil || !reflect.DeepEqual(&w.of, c) {
+		w.of = *c
+		w.verifier = oidc.New(oidc.Options{Issuer: c.Issuer, ClientID: c.ClientID, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim, Clock: w.clock})
 	}
-	return w
+	return w.verifier
 }
 
 // Session issues temporary credentials for the subject of an OIDC token, like
 // AssumeRoleWithWebIdentity of AWS. policy restricts them, unless it is nil. from is the client's
 // address without its port. On files they act as the server's uid and gid, as users do by default.
 func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []byte, life time.Duration) (k iam.Temporary, name string, err error) {
-	if w.check == nil {
+	c := &w.settings.Now().OIDC
+	if c.Issuer == "" {
 		return k, "", fsapi.Errorf(fsapi.NotSupported, "sign-in with OIDC tokens is not configured: set oidc.issuer in the server's configuration")
 	}
 	users := w.users
 	if err := users.Admit(from); err != nil {
 		return k, "", err
 	}
-	p, err := w.check.Verify(ctx, token)
+	p, err := w.verifierFor(c).Verify(ctx, token)
 	if fsapi.KindOf(err) == fsapi.Unauthorized {
 		users.Failed(ctx, from) // each attempt may fetch the issuer's keys
 	}
@@ -49,7 +64,7 @@ func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []by
 	}
 	users.Passed(from)
 	if len(p.Policies) == 0 {
-		p.Policies = w.policies
+		p.Policies = c.Policies
 	}
 	k, err = users.Issue(iam.SessionFor{
 		Name: p.Name, Policy: policy, Life: life,

@@ -8,7 +8,9 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -81,7 +83,11 @@ func (n *Notices) test(ctx context.Context, _ api.Empty) (api.NoticeTest, error)
 	if current == nil {
 		return out, fsapi.Errorf(fsapi.Busy, "the server has just started: try again")
 	}
-	list, err := current.teller.Test(ctx)
+	teller, err := current.follow()
+	if err != nil {
+		return out, err
+	}
+	list, err := teller.Test(ctx)
 	for _, o := range list {
 		r := api.NoticeReceiver{Name: o.Receiver}
 		if o.Err != nil {
@@ -99,42 +105,87 @@ type Notices struct{ started atomic.Pointer[noticeLog] }
 // noticeLog is the log of notices and its sender.
 type noticeLog struct {
 	book    *notice.Book
-	teller  *notice.Teller
 	dataDir string
+	o       NoticeOptions
+	ctx     context.Context // of the tellers
+
+	mu     sync.Mutex
+	teller *notice.Teller // nil: [notify] was never usable; guarded by mu
+	of     config.Notify  // that teller was made for; guarded by mu
+	stop   func()         // ends teller, and waits for it; guarded by mu
+	failed error          // why teller is not that of [notify]; guarded by mu
+}
+
+// follow returns the teller for [notify] as it is now. After an error the one before goes on.
+func (l *noticeLog) follow() (*notice.Teller, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c, node := &l.o.Settings.Now().Notify, l.o.Node
+	if l.failed = nil; l.teller != nil && (reflect.DeepEqual(&l.of, c) || l.ctx.Err() != nil) {
+		return l.teller, nil
+	}
+	receivers, err := noticeReceivers(c)
+	if err != nil {
+		l.failed = err
+		return nil, err
+	}
+	if l.stop != nil {
+		l.stop()
+	}
+	name, _ := os.Hostname()
+	teller := notice.NewTeller(notice.TellerOptions{
+		Book: l.book, Receivers: receivers, Server: cmp.Or(c.Name, name, "strake"), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
+	})
+	ctx, cancel := context.WithCancel(l.ctx)
+	ended := make(chan struct{})
+	l.teller, l.of, l.stop = teller, *c, func() { cancel(); <-ended }
+	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return teller.Run(ctx) })
+	return teller, nil
+}
+
+// failing returns why messages do not arrive, by receiver.
+func (l *noticeLog) failing() map[string]error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	out := map[string]error{}
+	if l.teller != nil {
+		maps.Copy(out, l.teller.Failing())
+	}
+	if l.failed != nil {
+		out["the receivers of [notify]"] = l.failed
+	}
+	return out
 }
 
 // NoticeOptions are what Notices watch.
 type NoticeOptions struct {
-	Node    *datadir.Node // the log is closed with it
-	Drives  *drives.Table
-	Upkeep  *upkeep.Upkeep
-	Backups *backup.Manager
-	Jobs    *admin.Jobs
+	Node     *datadir.Node // the log is closed with it
+	Settings *config.Live
+	Drives   *drives.Table
+	Upkeep   *upkeep.Upkeep
+	Backups  *backup.Manager
+	Jobs     *admin.Jobs
 
 	Problems     func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
 	Certificates func() map[string]*x509.Certificate
 	Run          func(ctx context.Context, name string, loop func(context.Context) error) // starts a background loop
 }
 
-// Start opens the log and watches until ctx ends. It fails with fsapi.Invalid for a bad receiver.
+// Start opens the log and watches until ctx ends. It fails with fsapi.Invalid for a bad receiver in the
+// server's own configuration. A bad shared one is a problem.
 func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	node := o.Node
-	receivers, err := noticeReceivers(&node.Config.Notify)
-	if err != nil {
+	if _, err := noticeReceivers(&node.Config.Notify); err != nil {
 		return err
 	}
 	book := notice.Open(notice.Options{FS: node.FS, Path: filepath.Join(node.Dir.Path, "notices"), Clock: node.Clock, Log: node.Log})
 	node.OnClose(func() error { _ = book.Close(); return nil }) // which logs it: a stop does not fail for it
-	c := &node.Config.Notify
-	name, _ := os.Hostname()
-	current := &noticeLog{book: book, dataDir: node.Dir.Path, teller: notice.NewTeller(notice.TellerOptions{
-		Book: book, Receivers: receivers, Server: cmp.Or(c.Name, name, "strake"), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
-	})}
+	current := &noticeLog{book: book, dataDir: node.Dir.Path, o: o, ctx: ctx}
+	_, _ = current.follow() // Problems reports the error
 	noteStart(book, book.Killed())
 	n.started.Store(current)
-	w := &watcher{o: o, book: book}
+	w := &watcher{o: o, book: book, log: current}
 	o.Run(ctx, "notices", w.run)
-	o.Run(ctx, "notice delivery", current.teller.Run)
 	return nil
 }
 
@@ -181,7 +232,7 @@ func (n *Notices) Problems() (out []problem.Problem) {
 	if current == nil {
 		return nil
 	}
-	failing := current.teller.Failing()
+	failing := current.failing()
 	for _, name := range slices.Sorted(maps.Keys(failing)) {
 		out = append(out, problem.New("notices_undelivered", problem.Warning, name, "notices do not reach %s: %v", name, failing[name]).
 			WithAdvice("Correct [notify] in the configuration, or see that the service answers. 'strake notice test' tries it."))
@@ -214,6 +265,7 @@ func (n *Notices) Repaired(drive string) {
 type watcher struct {
 	o    NoticeOptions
 	book *notice.Book
+	log  *noticeLog
 	jobs jobWatch
 
 	failing bool // the last poll failed
@@ -223,6 +275,7 @@ type watcher struct {
 
 func (w *watcher) run(ctx context.Context) error {
 	for {
+		_, _ = w.log.follow() // poll finds the error among the problems
 		w.poll(ctx)
 		_ = w.book.Save() // which logs it, and tries again
 		if clock.Sleep(ctx, w.o.Node.Clock, pollInterval) != nil {

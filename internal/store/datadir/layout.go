@@ -71,6 +71,9 @@ func (l Layout) Voter() string { return filepath.Join(l.Cluster(), "voter") }
 // Machine is the file that says which network interface had a voter's address.
 func (l Layout) Machine() string { return filepath.Join(l.Cluster(), "machine") }
 
+// Settings is the file in which a node of a cluster caches the shared settings.
+func (l Layout) Settings() string { return filepath.Join(l.Cluster(), "settings") }
+
 // DrivePaths is the file that maps names to paths for the drives that a node had before it became a voter.
 func (l Layout) DrivePaths() string { return filepath.Join(l.Cluster(), "places") }
 

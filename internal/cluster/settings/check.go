@@ -1,0 +1,54 @@
+package settings
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/auth/certs"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// Check says why this node could not honour settings, and what to do. It changes nothing. It looks only at
+// what would change, so that one bad setting does not stand in the way of all others.
+func (x *Node) Check(s peer.Settings) error {
+	was := x.Live.Now()
+	now, err := x.Live.Own().With(s.Values)
+	if _, before := x.Live.Own().With(x.Values()); err != nil && (before == nil || before.Error() != err.Error()) {
+		return fsapi.Errorf(fsapi.Invalid, "together with its own configuration, %w", err)
+	}
+	if err := forward.CheckPorts(was, &now); err != nil || !s.Serves {
+		return err
+	}
+	return x.checkFiles(was.Files(), &now)
+}
+
+// checkFiles reads the files that a configuration names anew.
+func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
+	var errs []error
+	files := now.Files()
+	for _, key := range slices.Sorted(maps.Keys(files)) {
+		if files[key] == was[key] {
+			continue
+		}
+		if _, err := osfs.ReadFile(x.fs, files[key]); err != nil {
+			errs = append(errs, fsapi.Errorf(fsapi.Invalid, "%s: %w (put the file there, readable by the server's user)", key, err))
+		}
+	}
+	if len(errs) > 0 {
+		return errors.Join(errs...)
+	}
+	for cert, path := range files {
+		stem, ok := strings.CutSuffix(cert, "cert")
+		if key := stem + "key"; ok && (path != was[cert] || files[key] != was[key]) {
+			section, _, _ := strings.Cut(cert, ".")
+			errs = append(errs, certs.CheckPair(section, path, files[key]))
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,177 @@
+package settings
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+// Node is the shared settings in effect in one process. Safe for concurrent use.
+type Node struct {
+	// Live is the node's own configuration with the shared settings.
+	Live *config.Live
+
+	fs   osfs.FS
+	path string // of the cache
+	log  *slog.Logger
+
+	applying sync.Mutex // held during Apply
+	held     atomic.Pointer[held]
+}
+
+// held is the settings that a node has, and its SettingsState without Trouble.
+type held struct {
+	settings peer.Settings
+	state    peer.SettingsState
+}
+
+// NewNode returns a Node without shared settings.
+func NewNode(n *datadir.Node) *Node {
+	x := &Node{Live: config.NewLive(n.Config), fs: n.FS, path: n.Dir.Settings(), log: n.Log}
+	x.hold(peer.Settings{})
+	return x
+}
+
+// OpenNode returns a Node with the settings that it has cached, so that its doors open rightly before a
+// leader is there.
+func OpenNode(n *datadir.Node) *Node {
+	x := NewNode(n)
+	var s peer.Settings
+	b, err := osfs.ReadFile(x.fs, x.path)
+	if err == nil {
+		err = json.Unmarshal(b, &s)
+	}
+	switch {
+	case err == nil:
+		x.Live.Set(context.Background(), s.Values)
+		x.hold(s)
+	case !errors.Is(err, fs.ErrNotExist):
+		x.log.Warn("cannot read the cached shared settings: this node goes without until the leader sends them", "file", x.path, "err", err)
+	}
+	return x
+}
+
+// Apply puts settings into effect, and returns when the doors have followed. A node of a cluster, which has
+// Hosts or no keys, caches them.
+func (x *Node) Apply(ctx context.Context, s peer.Settings) peer.SettingsState {
+	x.applying.Lock()
+	defer x.applying.Unlock()
+	was := x.held.Load()
+	if len(s.Hosts) > 0 || !s.Serves {
+		if err := x.cache(s); err != nil {
+			x.log.Warn("cannot cache the shared settings: after a restart this node has older ones until the leader sends them", "file", x.path, "err", err)
+		}
+	}
+	x.held.Store(&held{s, was.state}) // doors that open now use its Hosts
+	if !maps.Equal(was.settings.Values, s.Values) {
+		x.Live.Set(ctx, s.Values)
+		x.log.Info("the shared settings are in effect", "changed", strings.Join(Changed(was.settings.Values, s.Values), " "))
+	}
+	x.hold(s)
+	return x.State()
+}
+
+// cache writes the file, unless it is current. There is none without settings.
+func (x *Node) cache(s peer.Settings) error {
+	s.Term, s.Values = 0, maps.Clone(s.Values)
+	if !s.Stores {
+		maps.DeleteFunc(s.Values, func(key, _ string) bool { return config.IsSecret(key) })
+	}
+	there, err := osfs.ReadFile(x.fs, x.path)
+	if len(s.Values) == 0 {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return errors.Join(x.fs.Remove(x.path), x.fs.SyncDir(filepath.Dir(x.path)))
+	}
+	b, err := json.Marshal(s)
+	if err != nil || slices.Equal(b, there) {
+		return err
+	}
+	if err := osfs.MkdirSynced(x.fs, filepath.Dir(x.path), 0o700); err != nil {
+		return err
+	}
+	return osfs.ReplaceFile(x.fs, x.path, b, 0o600)
+}
+
+func (x *Node) hold(s peer.Settings) {
+	own, now, usual := x.Live.Own(), x.Live.Now(), config.Default()
+	state := peer.SettingsState{Digest: s.Digest(), Values: map[string]string{}, File: own.File}
+	for _, key := range config.SharedKeys() {
+		if text := now.Text(key); text != usual.Text(key) {
+			state.Values[key] = summary(key, text)
+		}
+		if own.Overrides(s.Values, key) == key {
+			state.Own = append(state.Own, key)
+		}
+	}
+	x.held.Store(&held{s, state})
+}
+
+// summary stands for a value in a SettingsState and in messages: lists of tables are long, and may hold secrets.
+func summary(key, text string) string {
+	if text == "[]" || len(text) <= 120 && !strings.HasPrefix(text, "[{") && !config.IsSecret(key) {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	return fmt.Sprintf("(checksum %x)", sum[:3])
+}
+
+// Changed returns the keys that differ, in order.
+func Changed(was, now config.Shared) []string {
+	keys := []string{}
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(now))))) {
+		before, had := was[key]
+		if after, has := now[key]; had != has || before != after {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// State is how the node is configured now.
+func (x *Node) State() peer.SettingsState {
+	state := x.held.Load().state
+	if err := x.Live.Trouble(); err != nil {
+		state.Trouble = slices.Compact(slices.Sorted(strings.SplitSeq(err.Error(), "\n"))) // a port fails for the proxy, and for its door
+	}
+	return state
+}
+
+// Values are the shared settings that the node has.
+func (x *Node) Values() config.Shared { return x.held.Load().settings.Values }
+
+// Hosts are the names and addresses of all nodes, as the leader said last.
+func (x *Node) Hosts() []string { return x.held.Load().settings.Hosts }
+
+// Show answers GET /v1/admin/config.
+func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {
+	now, shared := x.Live.Now(), x.Values()
+	out := api.Settings{File: now.File}
+	for _, s := range config.Settings(*now) {
+		overrides := false
+		for key, text := range shared {
+			if s.Key == key || strings.HasPrefix(s.Key, key+".") {
+				overrides = s.Origin != config.FromShared && now.Text(key) != text
+			}
+		}
+		out.Settings = append(out.Settings, api.Setting{Key: s.Key, Value: s.Value, Default: s.Default, Doc: s.Doc, Origin: string(s.Origin), Overrides: overrides})
+	}
+	return out, nil
+}
