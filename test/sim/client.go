@@ -77,7 +77,7 @@ func (cl *client) mount(ctx context.Context) (err error) {
 		cl.fs, err = remote.Open(ctx, remote.Options{
 			Dial:    func(ctx context.Context) (net.Conn, error) { return cl.c.dial(ctx, cl.site) },
 			Silence: func() time.Duration { return 2500 * time.Millisecond }, // as `strake mount` where there are several servers
-			Host:    fmt.Sprint("client", cl.id), Dir: "/mnt", Awake: func() time.Duration { return time.Hour + time.Since(start) },
+			Host:    fmt.Sprint("client", cl.id), Dir: "/mnt", Selective: true, Awake: func() time.Duration { return time.Hour + time.Since(start) },
 		})
 		if err == nil || ctx.Err() != nil {
 			break

@@ -12,6 +12,8 @@ import (
 
 var flagFigures = flag.String("figures", "", "print one of the tables of docs/reference/performance.md: repair, repair-large, loss, load, days")
 
+var flagClients = flag.Int("clients", 0, "the only row of the table load, by its number of clients; 0: all")
+
 // TestFigures prints the tables of docs/reference/performance.md. tools/scale runs it.
 func TestFigures(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
@@ -93,7 +95,11 @@ func ordinary(clients int) clusterOptions {
 // loadFigures: what more clients mean for the home.
 func loadFigures(t *testing.T) {
 	fmt.Print("| clients | operations a second | on average | at worst | log rounds each | bytes each | processor each |\n|---|---|---|---|---|---|---|\n")
-	for _, n := range []int{30, 300, 1000, 3000} {
+	rows := []int{30, 300, 1000, 3000}
+	if *flagClients > 0 {
+		rows = []int{*flagClients}
+	}
+	for _, n := range rows {
 		o := ordinary(n)
 		o.lasts, o.think = 10*time.Second, 10*time.Second
 		out, _, err := live(t, o, events[:1])

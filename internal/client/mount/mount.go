@@ -59,6 +59,7 @@ func SessionPath(readOnly bool) string {
 }
 
 // kernelCacheTimeout is how long the kernel caches names and attributes. Most changes invalidate them sooner.
+// remote.Options.Selective relies on its being short.
 const kernelCacheTimeout = time.Second
 
 // FailoverTimeout is how long a server may be silent before the mount dials again, if there are several.
@@ -100,7 +101,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			return 0
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: host, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, Door: "fuse", Dying: fuse.Dying, Rests: fuse.Descends, Awake: Uptime, Log: log, ServersChanged: a.ServersChanged,
+		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: Uptime, Log: log, ServersChanged: a.ServersChanged,
 	})
 	if err != nil {
 		return err

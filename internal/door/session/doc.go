@@ -44,7 +44,7 @@
 //
 // # Leases
 //
-// A client answers much from memory. See leases.go for why nobody notices.
+// A client answers much from memory. See leases.go for why nobody notices, and audience.go for who hears of a change.
 //
 // # Locks
 //
@@ -58,6 +58,8 @@
 //	          recalls.mu
 //	Server.mu            above session.mu
 //	place.mu             on its own
+//	place.joining        below Server.mu
+//	  audience.mu        above events.mu
 //
 // Who waits for clients to hear of a change holds gate and changing, shared.
 //

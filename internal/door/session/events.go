@@ -16,8 +16,7 @@ const maxEvents = 4096
 // events tells a client what changes. What a call changes, its client hears before the answer on the same connection.
 type events struct {
 	s     *session
-	quiet string // the door here whose changes the client need not hear; "": it wants all
-	stop  func()
+	quiet string        // the door here whose changes the client need not hear; "": it wants all
 	more  chan struct{} // of one: something waits
 	idle  chan struct{} // of one: something waits that the client does not miss
 
@@ -38,12 +37,9 @@ func (e *events) init(s *session, quiet string) {
 	if quiet != "" {
 		e.quiet = s.door + quiet
 	}
-	e.stop = s.vol.FS.Watch(e.changed)
 }
 
-func (e *events) unwatch() { e.stop() }
-
-// changed is called for every change of the volume.
+// changed is called for every change that the client is to hear: see audience.go.
 func (e *events) changed(c fsapi.Change) {
 	own := strings.HasPrefix(c.Door, e.s.door)
 	quiet := c.Door == e.quiet && e.quiet != ""
@@ -190,7 +186,7 @@ func (e *events) dirs() (d dirs) {
 	return d
 }
 
-// gathering is for how long changes wait for others that the client knows nothing of. Each change is told to all clients of its
+// gathering is for how long changes wait for others that the client knows nothing of. A change may be told to all clients of its
 // volume: with thousands of them a message for each would be most of what the server does. So they get about a thousand messages a
 // second together, and none waits for longer than its kernel believes what it knows. What the client asks for meanwhile is answered
 // after them.

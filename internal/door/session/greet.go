@@ -124,14 +124,14 @@ func (srv *Server) greet(hello *message.Hello, client Client) (*session, error) 
 	srv.arrivals(p)
 	if missed {
 		was.Number = vol.ID
-		return srv.begin(newSession(srv, hello.Session, vol, was.record, granted, hello.Quiet, false))
+		return srv.begin(newSession(srv, hello.Session, vol, was.record, granted, hello, false))
 	}
 	id, r := newID(), record{Volume: vol.Name, Number: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
 	r.Owner, r.Confined = who.owner, who.confined
 	if err := srv.save(srv.ctx, id, &r); err != nil {
 		return nil, err
 	}
-	return srv.begin(newSession(srv, id, vol, r, granted, hello.Quiet, true))
+	return srv.begin(newSession(srv, id, vol, r, granted, hello, true))
 }
 
 // resume gives a session of this server to a new connection.
@@ -198,6 +198,7 @@ func (srv *Server) begin(s *session) (*session, error) {
 		was.in.came, was.in.since = append(was.in.came, s), srv.o.Clock.Now()
 	}
 	srv.sessions[s.id] = s
+	s.listener.begin()
 	s.place.sessions.Add(1)
 	srv.running.Go(s.events.run)
 	first := *s.rights.Load()

@@ -54,10 +54,12 @@ func ask[M any, P body[M]](fn func(ctx context.Context, s *session, q P) (messag
 		if err := message.Unmarshal(c.Head, q); err != nil {
 			return rpc.Answer{}, err
 		}
+		s.listener.holdAll(q)
 		m, err := fn(ctx, s, q)
 		if err != nil {
 			return rpc.Answer{}, err
 		}
+		s.listener.holdAll(m)
 		return rpc.Answer{Head: message.Marshal(m)}, nil
 	}}
 }
@@ -69,7 +71,14 @@ func once[M any, P numbered[M]](fn func(ctx context.Context, s *session, q P, da
 		if err := message.Unmarshal(c.Head, q); err != nil {
 			return rpc.Answer{}, err
 		}
-		b, err := s.once(ctx, q.Of(), func(ctx context.Context) (message.Message, error) { return fn(ctx, s, q, c.Data) })
+		b, err := s.once(ctx, q.Of(), func(ctx context.Context) (message.Message, error) {
+			s.listener.holdAll(q)
+			m, err := fn(ctx, s, q, c.Data)
+			if err == nil {
+				s.listener.holdAll(m)
+			}
+			return m, err
+		})
 		return rpc.Answer{Head: b}, err
 	}}
 }
@@ -127,7 +136,7 @@ func (h *handler) Call(ctx context.Context, c *rpc.Call) (a rpc.Answer, err erro
 	if s.srv.o.Confirm != nil {
 		confirm = s.srv.o.Confirm()
 	}
-	a, err = row.run(ctx, s, c)
+	s.listener.around(reveals(c.Op, &row), func() { a, err = row.run(ctx, s, c) })
 	changed := s.events.dirs()
 	// A write that was made says nothing, and its client keeps it until it is durable.
 	if err != nil || c.Op != message.OpWrite && c.Op != message.OpHold {

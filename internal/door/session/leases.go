@@ -13,7 +13,7 @@ import (
 // Clients answer from memory what they asked for with a lease. A change by somebody else is answered only when they have
 // heard of it, or can believe nothing any more: their leases end by time.
 //
-//   - Each change is told to all clients. One that has a lease on what changed answers that it has heard of it.
+//   - Each change is told to all clients that may know of what changed (audience.go). One that has a lease on what changed answers that it has heard of it.
 //   - A client believes what it knows for Term, from when it made the last call that was answered over the connection
 //     that brings changes. So all changes that were told before such an answer are known then.
 //   - Term is shorter than ReclaimTimeout: when a new server answers its first change, no lease of an earlier one is left.
@@ -149,7 +149,10 @@ func (s *session) lease(wanted bool, run func(on func(...fsapi.Ino)) error) erro
 	}
 	l.mu.Unlock()
 	var inos []fsapi.Ino
-	err := run(func(i ...fsapi.Ino) { inos = append(inos, i...) })
+	err := run(func(i ...fsapi.Ino) {
+		s.listener.hold(i...)
+		inos = append(inos, i...)
+	})
 	if !on {
 		return err
 	}

@@ -13,6 +13,9 @@ type place struct {
 	sessions atomic.Int32
 	grace    atomic.Pointer[grace] // for sessions that moved with the volume; nil: there were none
 
+	joining  sync.Mutex // held while a session joins or leaves an audience
+	audience *audience  // nil: there are no sessions; guarded by joining
+
 	mu      sync.Mutex
 	calls   int           // under way; guarded by mu
 	halted  chan struct{} // closed when calls may begin again; nil: they may; guarded by mu

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -126,6 +127,7 @@ type Server struct {
 	running  sync.WaitGroup // connections, and goroutines of sessions
 	restart  *grace         // for the sessions of the server before
 	recalls  recalls
+	runs     atomic.Int64 // that all sessions hold: see audience.go
 	requests requests
 
 	mu       sync.Mutex

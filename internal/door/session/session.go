@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/message"
 )
 
 // session is one client's.
@@ -43,6 +44,8 @@ type session struct {
 	gate     sync.RWMutex  // see doc.go
 	changing sync.RWMutex  // held shared by calls that change something
 
+	listener listener
+
 	mu    sync.Mutex
 	ended bool
 	back  bool           // it has brought back what it had
@@ -62,7 +65,7 @@ type owned struct {
 
 const doorPrefix = "remote:"
 
-func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *rights, quiet string, back bool) *session {
+func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *rights, hello *message.Hello, back bool) *session {
 	s := &session{
 		srv: srv, id: id, rec: r, vol: vol, door: doorPrefix + id.String() + ":", back: back, brings: !back, heard: srv.o.Clock.Now(),
 		began: srv.o.Clock.Now(), gone: make(chan struct{}), slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, owned: map[owned]bool{},
@@ -70,7 +73,8 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *r
 	s.ctx, s.cancel = context.WithCancel(srv.ctx)
 	s.place, s.signers = srv.place(vol.ID), srv.signers(&r)
 	s.rights.Store(rights)
-	s.events.init(s, quiet)
+	s.events.init(s, hello.Quiet)
+	s.listener.join(s, hello.Selective, hello.Session != 0)
 	s.locks.init(r.Losses)
 	return s
 }
@@ -188,7 +192,7 @@ func (s *session) stop() {
 // drop ends the watching of changes.
 func (s *session) drop() {
 	s.cancel()
-	s.events.unwatch()
+	s.listener.leave()
 }
 
 // release gives back everything the session had open or locked, after stop.
@@ -322,13 +326,15 @@ func (s *session) opened(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsap
 	old := s.files[handle]
 	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &twin{}} // the rights may be newer than f
 	s.mu.Unlock()
-	if old != nil { // two connections opened it at once
+	s.listener.hold(f.Ino()) // after it is among the open ones, which a session that starts again holds
+	if old != nil {          // two connections opened it at once
 		old.close()
 	}
 }
 
 // openedDir gives an open directory its number.
 func (s *session) openedDir(handle uint64, d vfs.Dir, ino fsapi.Ino) {
+	defer s.listener.hold(ino)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old, ok := s.dirs[handle]; ok {

@@ -124,6 +124,10 @@ type Hello struct {
 	Delegation []byte
 	// Hosts says that the client has made an OpArrive, and so must get NoticeArrived.
 	Hosts bool
+	// Selective says that the client need only hear of inodes that were in its calls and their answers. Once it has
+	// heard a ChangeUnknown or has connected again, it believes nothing of earlier ones for more than a second or two,
+	// unless it has them open.
+	Selective bool
 }
 
 // Loss says that others may have the locks that a session had of a file.
@@ -151,6 +155,7 @@ func (m *Hello) Fields(c *Coder) {
 	flag(c, &m.Direct)
 	octets(c, &m.Delegation)
 	flag(c, &m.Hosts)
+	flag(c, &m.Selective)
 }
 
 // State is what a server knows of the session that a client names.

@@ -17,6 +17,7 @@ type Coder struct {
 	reading bool
 	bad     bool              // b is no message
 	show    func(*fsapi.Attr) // nil: attributes stay as they were sent
+	inos    *[]fsapi.Ino      // collects those that are written; nil: nothing does
 }
 
 // Marshal is a message as bytes.
@@ -24,6 +25,12 @@ func Marshal(m Message) []byte {
 	c := Coder{b: make([]byte, 0, 96)}
 	m.Fields(&c)
 	return c.b
+}
+
+// Inos are the inodes that a message names, in any of its fields.
+func Inos(m Message) (inos []fsapi.Ino) {
+	m.Fields(&Coder{b: make([]byte, 0, 96), inos: &inos})
+	return inos
 }
 
 // Unmarshal reads what Marshal wrote into an empty message: fsapi.Invalid for anything else.
@@ -76,6 +83,11 @@ func (c *Coder) varint() int64 {
 // num is a field that holds no negative number.
 func num[T ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Coder, p *T) {
 	if !c.reading {
+		if c.inos != nil {
+			if ino, is := any(*p).(fsapi.Ino); is {
+				*c.inos = append(*c.inos, ino)
+			}
+		}
 		c.b = binary.AppendUvarint(c.b, uint64(*p))
 		return
 	}

@@ -269,7 +269,7 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 	fs.mu.Lock()
 	hello := message.Hello{
 		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
-		Yields: true, Leases: true, Supplies: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(),
+		Yields: true, Leases: true, Supplies: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(), Selective: fs.o.Selective,
 	}
 	fs.mu.Unlock()
 	first = hello.Session == 0

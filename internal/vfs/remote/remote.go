@@ -32,6 +32,10 @@ type Options struct {
 	Version string // of this program, for people
 	// Door is one that needs not hear of its own changes; "": there is none.
 	Door string
+	// Selective has Watch hear of others' changes only where they are about an inode that was in a call of this FS or in
+	// its answer, which spares a server with many clients most of its work. After a ChangeUnknown that holds only for later
+	// calls and for what is open: a watcher may then believe what it knew for a second or two at most.
+	Selective bool
 	// LocalUser is shown as the owner of the user's files, where the session is a user's; nil: ids are those of the server.
 	LocalUser *LocalUser
 	// Keep bounds the bytes that were written and are not durable yet: DefaultKeep. Beyond it writers wait.

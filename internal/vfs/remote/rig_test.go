@@ -211,7 +211,7 @@ func (r *rig) cut() {
 func (r *rig) client(change func(*remote.Options)) *remote.FS {
 	r.Helper()
 	start := time.Now()
-	o := remote.Options{Dial: r.dial, Host: "here", Dir: "/mnt", Awake: func() time.Duration { return time.Hour + time.Since(start) }}
+	o := remote.Options{Dial: r.dial, Host: "here", Dir: "/mnt", Selective: true, Awake: func() time.Duration { return time.Hour + time.Since(start) }}
 	if change != nil {
 		change(&o)
 	}
