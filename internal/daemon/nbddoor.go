@@ -98,18 +98,26 @@ func (d *nbdDoor) open(cfg *config.Config) error {
 // nbdTLS is what the NBD door wants of clients on the network; nil: no TLS.
 func (s *server) nbdTLS(c *config.NBD) (*tls.Config, error) {
 	t, err := s.certs.ForDoor("nbd", c.TLSCert, c.TLSKey)
-	if err != nil || t == nil || c.ClientCA == "" {
-		return t, err
+	if err != nil {
+		return nil, err
+	}
+	return t, requireClientCerts(t, c)
+}
+
+// requireClientCerts has t ask for certificates, if the configuration does. t may be nil.
+func requireClientCerts(t *tls.Config, c *config.NBD) error {
+	if t == nil || c.ClientCA == "" {
+		return nil
 	}
 	pem, err := os.ReadFile(c.ClientCA)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "nbd.client_ca: %w", err)
+		return fsapi.Errorf(fsapi.Invalid, "nbd.client_ca: %w", err)
 	}
 	t.ClientAuth, t.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
 	if !t.ClientCAs.AppendCertsFromPEM(textfile.Decode(pem)) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "nbd.client_ca: %s holds no certificate", c.ClientCA)
+		return fsapi.Errorf(fsapi.Invalid, "nbd.client_ca: %s holds no certificate", c.ClientCA)
 	}
-	return t, nil
+	return nil
 }
 
 func (d *nbdDoor) Announce(p *banner.Printer) {
@@ -127,7 +135,13 @@ func (d *nbdDoor) Announce(p *banner.Printer) {
 
 // State implements health.DoorReporter.
 func (d *nbdDoor) State() api.Door {
-	out := api.Door{Name: "nbd", Listen: d.port.Load().listen, Socket: d.socket}
+	out := nbdState(d.Door)
+	out.Listen, out.Socket = d.port.Load().listen, d.socket
+	return out
+}
+
+func nbdState(d *nbd.Door) api.Door {
+	out := api.Door{Name: "nbd"}
 	for _, c := range d.Clients() {
 		out.Connections++
 		if c.Device != "" {

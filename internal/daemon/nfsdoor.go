@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
+	"log/slog"
 	"os"
 	"slices"
 
@@ -31,13 +32,11 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	key := hmac.New(sha256.New, s.store.Keys.StoreKey())
-	key.Write([]byte("NFS filehandles"))
 	past, err := os.OpenFile(s.store.Dir.Calls(), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Key: key.Sum(nil), Past: past, Guests: &s.stack.guests, Log: s.log}
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Key: filehandleKey(s.store.Keys.StoreKey()), Past: past, Guests: &s.stack.guests, Log: s.log}
 	if sessions := s.store.Sessions.Load(); sessions != nil {
 		o.Once = sessions.Once
 	}
@@ -53,12 +52,23 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close(), d.Close(), past.Close())
 	}
-	srv := oncrpc.NewServer(oncrpc.Options{
-		Name: "NFS", Programs: slices.Concat(d.Programs(), locks.programs()), MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: cfg.NFS.Connections, Memory: int(cfg.NFS.Memory), Log: s.log,
-	})
+	srv := newNFSServer(&cfg.NFS, slices.Concat(d.Programs(), locks.programs()), s.log)
 	srv.Serve(l)
 	locks.start(ctx, l.Addr())
 	return &nfsDoor{srv, d, past, l.Addr().String(), locks}, nil
+}
+
+// filehandleKey is the same on all nodes, and so are the filehandles.
+func filehandleKey(storeKey []byte) []byte {
+	key := hmac.New(sha256.New, storeKey)
+	key.Write([]byte("NFS filehandles"))
+	return key.Sum(nil)
+}
+
+func newNFSServer(c *config.NFS, programs []oncrpc.Program, log *slog.Logger) *oncrpc.Server {
+	return oncrpc.NewServer(oncrpc.Options{
+		Name: "NFS", Programs: programs, MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: c.Connections, Memory: int(c.Memory), Log: log,
+	})
 }
 
 // Shutdown ends the calls under way, and makes durable what clients wrote and which locks they
@@ -94,8 +104,14 @@ func (d *nfsDoor) FreeLocks(client string) (int, bool) {
 
 // State implements health.DoorReporter.
 func (d *nfsDoor) State() api.Door {
-	out := api.Door{Name: "nfs", Listen: d.listen, Connections: d.Connections()}
-	for _, m := range d.door.Mounts() {
+	out := nfsState(d.Server, d.door)
+	out.Listen = d.listen
+	return out
+}
+
+func nfsState(srv *oncrpc.Server, d *nfs.Door) api.Door {
+	out := api.Door{Name: "nfs", Connections: srv.Connections()}
+	for _, m := range d.Mounts() {
 		out.Mounts = append(out.Mounts, api.DoorMount{Client: m.Host, Path: m.Dir})
 	}
 	return out

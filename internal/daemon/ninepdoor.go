@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
+	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/door/ninep"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
@@ -32,11 +34,7 @@ func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
-	token, err := ninepToken(c.TokenFile)
-	if err != nil {
-		return nil, err
-	}
-	served, err := ninep.New(ninep.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: int(c.Memory), Log: s.log})
+	served, err := newNineP(s.store.Volumes, cfg, s.log)
 	if err != nil {
 		return nil, err
 	}
@@ -81,6 +79,15 @@ func (d *ninepDoor) adjust(_ context.Context, was, now *config.Config) (bool, er
 	return true, d.open(now)
 }
 
+func newNineP(volumes export.Volumes, cfg *config.Config, log *slog.Logger) (*ninep.Door, error) {
+	c := &cfg.NineP
+	token, err := ninepToken(c.TokenFile)
+	if err != nil {
+		return nil, err
+	}
+	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: int(c.Memory), Log: log})
+}
+
 // ninepToken is what clients on the network must name; "": nothing.
 func ninepToken(file string) (string, error) {
 	if file == "" {
@@ -108,7 +115,13 @@ func (d *ninepDoor) Announce(p *banner.Printer) {
 
 // State implements health.DoorReporter.
 func (d *ninepDoor) State() api.Door {
-	out := api.Door{Name: "9p", Listen: d.address(), Socket: d.socket}
+	out := ninepState(d.Door)
+	out.Listen, out.Socket = d.address(), d.socket
+	return out
+}
+
+func ninepState(d *ninep.Door) api.Door {
+	out := api.Door{Name: "9p"}
 	for _, c := range d.Clients() {
 		out.Connections++
 		for _, path := range c.Mounts {

@@ -26,6 +26,7 @@ type nfsLocks struct {
 	nfs       *nfs.Door
 	door      *nlm.Door      // nil: clients cannot lock files
 	datagrams *oncrpc.Server // of the small programs, on the port of NFS; nil: none
+	relayed   *oncrpc.Server // of the calls that other nodes pass on; nil: none
 	ports     *forward.PortMapper
 }
 
@@ -84,6 +85,10 @@ func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 		x.ports.Publish(ctx, at, services, taken)
 	}
 	if x.door != nil {
+		x.relayed = oncrpc.NewServer(oncrpc.Options{
+			Name: "NLM of nodes", Programs: []oncrpc.Program{oncrpc.Relayed(x.programs())}, MaxRecord: 2 * oncrpc.MaxRelayed, MaxConnections: c.Connections, Log: x.s.log,
+		})
+		x.relayed.Serve(x.s.gates.Add(nlmGate, forward.NewForwardedGate(nfsAddr)))
 		x.door.Start()
 	}
 }
@@ -133,8 +138,10 @@ func (x *nfsLocks) displaced(by netip.AddrPort) {
 // close ends the programs, and notes which locks clients have.
 func (x *nfsLocks) close(ctx context.Context) error {
 	errs := []error{x.ports.Close(ctx)}
-	if x.datagrams != nil {
-		errs = append(errs, x.datagrams.Shutdown(ctx))
+	for _, srv := range []*oncrpc.Server{x.datagrams, x.relayed} {
+		if srv != nil {
+			errs = append(errs, srv.Shutdown(ctx))
+		}
 	}
 	if x.door != nil {
 		errs = append(errs, x.door.Close())

@@ -86,7 +86,10 @@ type nodeOpener struct {
 
 // nodeOpeners are the doors that every trusted node runs. The proxy forwards the clients of one that fails.
 func nodeOpeners() []nodeOpener {
-	return []nodeOpener{{"rest", openNodeRest}, {"s3", openNodeS3}, {"webdav", openNodeWebDAV}}
+	return []nodeOpener{
+		{"rest", openNodeRest}, {"s3", openNodeS3}, {"webdav", openNodeWebDAV},
+		{"nbd", openNodeNBD}, {"nfs", openNodeNFS}, {"ninep", openNodeNineP},
+	}
 }
 
 // serveNode runs the doors of a node until ctx ends.

@@ -332,6 +332,7 @@ func (c *client) look() error {
 	}
 	return errors.Join(
 		c.read(c.at.cell, func(text string) act { return got(text) }), c.read(c.at.log, func(text string) act { return got(text) }),
+		c.read(c.at.object, func(text string) act { return got(text) }),
 		c.read(c.at.flock, func(text string) act { return found(text) }), c.read(c.at.fcntl, func(text string) act { return found(text) }),
 	)
 }

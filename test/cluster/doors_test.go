@@ -22,10 +22,15 @@ listen = "0.0.0.0:7422"
 [nfs]
 listen = "0.0.0.0:2049"
 portmap = "off"
+[nbd]
+listen = "0.0.0.0:10809"
+[ninep]
+listen = "0.0.0.0:564"
 [[export]]
 path = "/"
 clients = ["10.0.0.0/8"]
 squash = "none"
+any_port = true
 `
 
 // TestEveryDoor: clients come to any node, whichever is the home, and stay when the home dies.
@@ -112,6 +117,18 @@ func TestEveryDoor(t *testing.T) {
 	w := newAppender(t, filepath.Join(dir, "log"))
 	w.reach(20)
 
+	// Disks and mounts of 9P at both other voters go on, whichever of them leads next.
+	var stay []*attached
+	for _, m := range all[:3] {
+		if m != home {
+			stay = append(stay, client.attach(m))
+		}
+	}
+	stay[0].seenAt(stay[1].node)
+	stay[1].seenAt(home)
+	home.run("device", "create", "moves", "1GiB")
+	client.followAddress(stay[0].node, stay[1].node, "moves")
+
 	home.kill()
 	home.away = true
 	if got := client.run(at(two, "cat", "/file")...); got != string(want) { // who comes meanwhile waits
@@ -119,6 +136,10 @@ func TestEveryDoor(t *testing.T) {
 	}
 	two.run("put", file, "/again")
 	two.holds("/again", file)
+	stay[0].seenAt(stay[1].node)
+	stay[0].detach(stay[1].node)
+	stay[1].write()
+	stay[1].detach(stay[0].node)
 	w.reach(20)
 	home.start()
 	home.away = false

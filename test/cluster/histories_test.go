@@ -33,32 +33,37 @@ const longHistories = 30 * time.Minute
 // chronicle is what clients on all nodes, and beside them, were told while nodes failed.
 type chronicle struct {
 	*storm
-	seats  []*seat
-	scene  atomic.Pointer[scene]
-	scenes []*scene
-	clocks bool // those of the nodes can jump
-	ending atomic.Bool
-	work   sync.WaitGroup
-	mu     sync.Mutex
-	errs   []error // guarded by mu
+	seats    []*seat
+	visitors []*visitor
+	scene    atomic.Pointer[scene]
+	scenes   []*scene
+	clocks   bool // those of the nodes can jump
+	ending   atomic.Bool
+	work     sync.WaitGroup
+	mu       sync.Mutex
+	errs     []error // guarded by mu
 }
 
 // scene is a directory that all clients work in for a while: short histories are soon explained.
 type scene struct {
 	name                           string
 	names, cell, log, flock, fcntl *history
+	object                         *history // only visitors use it
 	made                           atomic.Int64
 }
 
 // file is the mode of a new file, by which it is known.
 func (s *scene) file() uint16 { return uint16(s.made.Add(1)) }
 
-func (s *scene) all() []*history { return []*history{s.names, s.cell, s.log, s.flock, s.fcntl} }
+func (s *scene) all() []*history {
+	return []*history{s.names, s.cell, s.log, s.flock, s.fcntl, s.object}
+}
 
 // TestHistories: clients on all nodes, and beside them, use the same few names, files and locks, while nodes are killed, freeze
 // and wake late, are cut off one way or both, have full disks and wrong clocks. There must be one order of all calls that
 // explains what each client was told: so nothing that was acknowledged is lost or happens twice, and nobody writes
 // under a lock that he has lost. A client gets no error, unless the others had not heard of its mount meanwhile.
+// Visitors at all other doors of all nodes take part in the same histories.
 func TestHistories(t *testing.T) {
 	var tags []string
 	if os.Getenv("STRAKE_LONG") != "" {
@@ -69,6 +74,7 @@ func TestHistories(t *testing.T) {
 	defer unix.Umask(unix.Umask(0))
 	c := &chronicle{storm: newStorm(t, 3, tags...), clocks: len(tags) > 0}
 	for _, m := range c.nodes {
+		m.config(localDoors)
 		mounted(t, m.data, "mode=0700,size=400m")
 	}
 	home := c.begin(3, "hot:2", "n1", "n2", "n3")
@@ -81,11 +87,14 @@ func TestHistories(t *testing.T) {
 			c.work.Go(func() { s.work(kind) })
 		}
 	}
+	c.visit()
+	c.served()
 	c.lateWriter()
 	for end := time.Now().Add(*flagHistories); time.Now().Before(end); {
 		c.next()
 		c.harm()
 	}
+	c.served()
 	c.finish()
 	c.explain()
 	home, _ = c.home(c.nodes...)
@@ -128,12 +137,13 @@ func (c *chronicle) next() {
 	s := &scene{
 		name: name, names: &history{what: "names", first: noNames()}, cell: &history{what: "cell", first: first}, log: &history{what: "log"},
 		flock: &history{what: "flock", first: unlocked(first)}, fcntl: &history{what: "fcntl", first: unlocked(first)},
+		object: &history{what: "object", first: first},
 	}
 	dir := filepath.Join(c.seats[len(c.seats)-1].dir, name)
 	if err := os.MkdirAll(filepath.Join(dir, "names"), 0o700); err != nil {
 		c.t.Fatal(err)
 	}
-	for _, file := range []string{"cell", "log", "flock", "fcntl"} {
+	for _, file := range []string{"cell", "log", "flock", "fcntl", "object"} {
 		text := first
 		if file == "log" {
 			text = ""
@@ -141,6 +151,10 @@ func (c *chronicle) next() {
 		if err := create(filepath.Join(dir, file), []byte(text)); err != nil {
 			c.t.Fatal(err)
 		}
+	}
+	disks := filepath.Join(filepath.Dir(dir), ".nbd")
+	if err := errors.Join(os.MkdirAll(disks, 0o700), os.Link(filepath.Join(dir, "cell"), filepath.Join(disks, name))); err != nil {
+		c.t.Fatal(err)
 	}
 	c.scenes = append(c.scenes, s)
 	c.scene.Store(s)

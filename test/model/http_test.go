@@ -153,11 +153,7 @@ func (d davDoor) do(method, p string, header http.Header, body []byte) ([]byte, 
 	if req.Header.Set("Authorization", "Bearer "+d.w.secrets.token); d.w.secrets.token == "" {
 		req.SetBasicAuth(d.w.secrets.keyID, d.w.secrets.secretKey)
 	}
-	leader, err := d.w.leader() // what another node forwards would need TLS
-	if err != nil {
-		return nil, err
-	}
-	body, _, err = exchange(leader, req)
+	body, _, err = exchange(d.w.nextNode(), req)
 	return body, err
 }
 

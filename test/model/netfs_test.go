@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/test/netfs"
 )
 
-// export is the whole volume, for root, at a port of the node that clients use.
+// export is the whole volume, for root, at a port of any node.
 func (w *world) export(port string) netfs.Export {
-	return netfs.Export{Root: "/", Dial: func(ctx context.Context) (net.Conn, error) { return w.front.dial(ctx, port) }}
+	return netfs.Export{Root: "/", Dial: func(ctx context.Context) (net.Conn, error) { return w.nextNode().dial(ctx, port) }}
 }
 
 // netDoor is the NFS door, and most of the 9P door.

@@ -42,7 +42,7 @@ func (d s3Door) do(method, target string, header http.Header, body []byte) ([]by
 	if err := v4.NewSigner().SignHTTP(context.Background(), key, req, unsigned, "s3", "us-east-1", time.Now()); err != nil {
 		return nil, nil, err
 	}
-	return exchange(d.w.front, req)
+	return exchange(d.w.nextNode(), req)
 }
 
 // read also checks what clients rely on: the checksum fits, and an ETag stands for one content.

@@ -37,8 +37,9 @@ type world struct {
 	root      string
 	kind      string
 	nodes     []*machine
-	front     *machine // the node that clients use
-	machines  int      // made so far
+	front     *machine     // the node that mounts and commands use
+	turn      atomic.Int64 // of nextNode
+	machines  int          // made so far
 	doors     map[string]door
 	userMount *mount
 	processes processes
@@ -60,6 +61,16 @@ func (w *waiting) String() string {
 		return *text
 	}
 	return ""
+}
+
+// nextNode is where the next connection to S3, WebDAV, NFS, 9P or NBD goes: the nodes that run take turns.
+func (w *world) nextNode() *machine {
+	for range w.nodes {
+		if m := w.nodes[int(w.turn.Add(1))%len(w.nodes)]; w.kind == cluster && m.server != nil {
+			return m
+		}
+	}
+	return w.front
 }
 
 // await waits until ready returns nil. The timeout of the step bounds that.

@@ -1,4 +1,4 @@
-// Package netfs has clients of NFSv3 and 9P2000.L for tests. They need no kernel, and cache nothing.
+// Package netfs has clients of NFSv3, 9P2000.L and NBD for tests. They need no kernel, and cache nothing.
 //
 // Paths are absolute in the volume. One outside the export is sent with "..", for the server to
 // refuse. Symbolic links are not followed. Errors wrap the errno that the server answered.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
+	"github.com/strakefs/strake/internal/transport/wire/nlm"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
@@ -19,11 +20,15 @@ type NFS struct{ Export }
 
 const nfsTransfer = 512 << 10
 
+func (d NFS) rpc(program, version, procedure uint32, args []byte) (xdr.Decoder, error) {
+	from := oncrpc.Caller{Dial: func(ctx context.Context, _ string) (net.Conn, error) { return d.Dial(ctx) }}
+	c := rpcmsg.Call{Program: program, Version: version, Procedure: procedure, Flavor: rpcmsg.AuthSys, Cred: (&rpcmsg.Sys{Uid: d.UID, Gid: d.UID}).Append(nil)}
+	return from.Call(context.Background(), "tcp", "server", c, args)
+}
+
 // call returns the results that follow the status.
 func (d NFS) call(program, procedure uint32, args []byte) (*xdr.Decoder, error) {
-	from := oncrpc.Caller{Dial: func(ctx context.Context, _ string) (net.Conn, error) { return d.Dial(ctx) }}
-	c := rpcmsg.Call{Program: program, Version: 3, Procedure: procedure, Flavor: rpcmsg.AuthSys, Cred: (&rpcmsg.Sys{Uid: d.UID, Gid: d.UID}).Append(nil)}
-	results, err := from.Call(context.Background(), "tcp", "server", c, args)
+	results, err := d.rpc(program, 3, procedure, args)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +167,24 @@ func (d NFS) Link(from, to string) error {
 		return err
 	}
 	return d.do(nfs3.ProcLink, (&nfs3.LinkArgs{Handle: fh, To: target}).Append(nil))
+}
+
+// Locked asks the lock manager, at the port of NFS, whether anybody has locked a part of a file.
+func (d NFS) Locked(p string) (bool, error) {
+	fh, err := d.lookup(p)
+	if err != nil {
+		return false, err
+	}
+	args := nlm.TestArgs{Exclusive: true, Lock: nlm.Lock{Caller: "netfs", Handle: fh}}
+	results, err := d.rpc(nlm.Program, nlm.Version4, nlm.ProcTest, args.Append(nil, nlm.Version4))
+	if err != nil {
+		return false, err
+	}
+	stat := nlm.ReadTestRes(&results, nlm.Version4).Stat
+	if stat != nlm.Granted && stat != nlm.Denied {
+		return false, fmt.Errorf("NLM test: status %d", stat)
+	}
+	return stat == nlm.Denied, results.End()
 }
 
 // Mkdir makes a directory.

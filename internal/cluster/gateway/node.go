@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
@@ -28,6 +29,7 @@ type Node struct {
 	Access   *access.Checker
 	Audit    *audit.Log // nil: off
 	StoreKey []byte
+	Guests   roam.Table // of the NFS and NBD doors
 
 	o       Options
 	process string

@@ -373,7 +373,7 @@ func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context
 			return ns.Table.Identity().Visit(ctx, []string{m.Address}, m.Number, member.Visit{Door: forward.CallbackPort, Client: address, At: m.Address})
 		}, m.Name
 	}
-	return nil, ""
+	return virtualDialer(ns, local)
 }
 
 // addresses returns where other nodes reach this machine.

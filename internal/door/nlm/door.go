@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 	"github.com/strakefs/strake/internal/transport/wire/nlm"
+	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -156,10 +157,15 @@ func (d *Door) Close() error {
 }
 
 // Programs are the lock manager and the status monitor.
-func (d *Door) Programs() []oncrpc.Program {
+func (d *Door) Programs() []oncrpc.Program { return programs(d.serve, d.serveMonitor) }
+
+// Relaying are the same programs on a node that passes their calls to the one Door of its cluster.
+func Relaying(to *oncrpc.Relay) []oncrpc.Program { return programs(to.Serve, to.Serve) }
+
+func programs(locks, monitor func(context.Context, *oncrpc.Request) rpcmsg.AcceptStat) []oncrpc.Program {
 	return []oncrpc.Program{
-		{Number: nlm.Program, Lowest: nlm.Version1, Highest: nlm.Version4, Serve: d.serve},
-		{Number: nlm.MonitorProgram, Lowest: nlm.MonitorVersion, Highest: nlm.MonitorVersion, Serve: d.serveMonitor},
+		{Number: nlm.Program, Lowest: nlm.Version1, Highest: nlm.Version4, Serve: locks},
+		{Number: nlm.MonitorProgram, Lowest: nlm.MonitorVersion, Highest: nlm.MonitorVersion, Serve: monitor},
 	}
 }
 

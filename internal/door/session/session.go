@@ -89,6 +89,16 @@ func sessionOf(door string) (fsapi.SessionID, bool) {
 	return id, err == nil
 }
 
+// Behind returns a vfs.LockOwner.Door as the 9P or NBD door of another node gave it, and any other unchanged.
+func Behind(owner string) string {
+	if id, ok := sessionOf(owner); ok {
+		if inner := strings.TrimPrefix(owner, doorPrefix+id.String()+":"); inner == "nbd" || strings.HasPrefix(inner, "9p:") {
+			return inner
+		}
+	}
+	return owner
+}
+
 // address is Client.Address of the newest connection.
 func (s *session) address() string { return s.rights.Load().client.Address }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -84,6 +85,9 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 	door, client, _ = strings.Cut(o.Door, ":")
 	for _, k := range lockers {
 		client = cmp.Or(k.Holder(o), client)
+	}
+	if strings.HasPrefix(client, session.NodeHost) {
+		door, client, _ = strings.Cut(session.Behind(o.Door), ":")
 	}
 	return door, client
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
@@ -37,7 +38,7 @@ func (n *Doors) States() []api.Door {
 	locks := map[string]int{}
 	for _, v := range n.Volumes.All() {
 		for owner, n := range v.Local.LocksBy() {
-			name, _, _ := strings.Cut(owner, ":")
+			name, _, _ := strings.Cut(session.Behind(owner), ":")
 			locks[name] += n
 		}
 	}

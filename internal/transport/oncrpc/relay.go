@@ -19,6 +19,9 @@ const (
 	maxAddress     = 128 // bytes of HOST:PORT
 )
 
+// MaxRelayed is the most bytes of arguments that a Relay passes on. Options.MaxRecord of the other server must be twice that.
+const MaxRelayed = 64 << 10
+
 // Bounds of a Relay.
 const (
 	relayIdle  = 16                     // connections that are kept for further calls
@@ -41,6 +44,9 @@ func NewRelay(dial func(context.Context) (net.Conn, error)) *Relay {
 // Serve is Program.Serve. If the other server stays unreachable, it closes the client's connection: clients then call
 // again, whereas programs would see an error that it answered.
 func (x *Relay) Serve(ctx context.Context, r *Request) rpcmsg.AcceptStat {
+	if len(r.Args.Rest()) > MaxRelayed {
+		return rpcmsg.GarbageArgs
+	}
 	ctx, cancel := context.WithTimeout(ctx, relayTime)
 	defer cancel()
 	args := xdr.AppendOpaque(xdr.AppendOpaque(nil, r.Client.String()), r.Local.String())

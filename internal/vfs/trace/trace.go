@@ -269,7 +269,7 @@ func (t *FS) confirmed(ctx context.Context, o op, door string, err error) error 
 	if t.confirm == nil || o == opWrite {
 		return err
 	}
-	if cerr := t.confirm(ctx); cerr != nil {
+	if cerr := t.confirm(ctx); cerr != nil && !errors.Is(err, fsapi.Lost) { // a loss is reported only once (D6)
 		return cerr
 	}
 	return err

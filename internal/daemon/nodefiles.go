@@ -1,0 +1,124 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/door/nbd"
+	"github.com/strakefs/strake/internal/door/nfs"
+	"github.com/strakefs/strake/internal/door/ninep"
+	"github.com/strakefs/strake/internal/door/nlm"
+	"github.com/strakefs/strake/internal/transport/oncrpc"
+)
+
+// The NFS, NBD and 9P doors of a node serve its TCP ports. The leader's own doors keep the sockets in the data directory, the
+// lock manager, and what NFS serves by UDP.
+
+// nlmGate is where nodes pass the calls of NLM and NSM to the leader.
+const nlmGate = forward.NodeGate + "nlm"
+
+// nodeNFS is the NFS door of a node.
+type nodeNFS struct {
+	*oncrpc.Server
+	door  *nfs.Door
+	past  *os.File
+	locks *oncrpc.Relay
+}
+
+func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
+	l, err := h.listen("nfs")
+	if l == nil || err != nil {
+		return nil, err
+	}
+	past, err := os.OpenFile(h.dir.Calls(), os.O_RDWR|os.O_CREATE, 0o600) // the leader's door on this node may write to it, too
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	d, err := nfs.New(nfs.Options{
+		Volumes: h.volumes, Exports: exportsOf(h.cfg), Key: filehandleKey(h.storeKey), Past: past, Guests: &h.node.Guests, Remote: true, Log: h.log,
+	})
+	if err != nil {
+		return nil, errors.Join(err, l.Close(), past.Close())
+	}
+	locks := oncrpc.NewRelay(func(ctx context.Context) (net.Conn, error) { return h.node.Dial(ctx, nlmGate) })
+	programs := d.Programs()
+	if h.cfg.NFS.Locks {
+		programs = append(programs, nlm.Relaying(locks)...)
+	}
+	srv := newNFSServer(&h.cfg.NFS, programs, h.log)
+	srv.Serve(l)
+	return &nodeNFS{srv, d, past, locks}, nil
+}
+
+// Shutdown ends the calls under way, and makes durable what clients wrote.
+func (d *nodeNFS) Shutdown(ctx context.Context) error {
+	defer d.locks.Close()
+	return errors.Join(d.Server.Shutdown(ctx), d.door.Close(), d.past.Close())
+}
+
+func (d *nodeNFS) adjust(_ context.Context, _, now *config.Config) (bool, error) {
+	return false, d.door.SetExports(exportsOf(now))
+}
+
+func (*nodeNFS) Announce(*banner.Printer) {}
+
+// State implements health.DoorReporter.
+func (d *nodeNFS) State() api.Door { return nfsState(d.Server, d.door) }
+
+// nodeNBD is the NBD door of a node.
+type nodeNBD struct{ *nbd.Door }
+
+func openNodeNBD(_ context.Context, h *doorHost) (door, error) {
+	c := &h.cfg.NBD
+	l, err := h.listen("nbd")
+	if l == nil || err != nil {
+		h.certs.Forget("nbd")
+		return nil, err
+	}
+	secure, err := h.certs.ForDoor("nbd", c.TLSCert, c.TLSKey)
+	if err == nil {
+		err = requireClientCerts(secure, c)
+	}
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	d := nbd.New(nbd.Options{Volumes: h.volumes, Exclusive: c.Exclusive, Guests: &h.node.Guests, Log: h.log})
+	d.Serve(l, secure)
+	return nodeNBD{d}, nil
+}
+
+func (nodeNBD) Announce(*banner.Printer) {}
+
+// State implements health.DoorReporter.
+func (d nodeNBD) State() api.Door { return nbdState(d.Door) }
+
+// nodeNineP is the 9P door of a node.
+type nodeNineP struct{ *ninep.Door }
+
+func openNodeNineP(_ context.Context, h *doorHost) (door, error) {
+	l, err := h.listen("ninep")
+	if l == nil || err != nil {
+		return nil, err
+	}
+	d, err := newNineP(h.volumes, h.cfg, h.log)
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	d.Serve(l)
+	return nodeNineP{d}, nil
+}
+
+func (d nodeNineP) adjust(_ context.Context, _, now *config.Config) (bool, error) {
+	return false, d.SetExports(exportsOf(now))
+}
+
+func (nodeNineP) Announce(*banner.Printer) {}
+
+// State implements health.DoorReporter.
+func (d nodeNineP) State() api.Door { return ninepState(d.Door) }
