@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 var changeNames = map[fsapi.ChangeKind]string{
@@ -125,7 +126,7 @@ func (d *Door) eventsFrom(r *http.Request, q eventsQuery) (uint64, error) {
 func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	return api.Event{
 		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.Raw(c.Name),
-		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.Raw(c.From), Door: c.Door, Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
+		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.Raw(c.From), Door: vfs.ShownDoor(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
@@ -51,7 +52,7 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 func trashEntry(e *local.TrashEntry) api.TrashEntry {
 	t := api.TrashEntry{
 		Ino: uint64(e.Ino), Path: "/" + strings.TrimPrefix(e.Path, "/"), Type: api.TypeName(e.Attr.Type), Size: e.Attr.Size,
-		Deleted: e.Deleted, Expires: e.Expires, Door: e.Door, Link: e.Unlinked,
+		Deleted: e.Deleted, Expires: e.Expires, Door: vfs.ShownDoor(e.Door), Link: e.Unlinked,
 	}
 	if e.HasUser {
 		t.User = &e.User

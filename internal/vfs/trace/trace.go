@@ -334,8 +334,8 @@ func (t *FS) tell(ctx context.Context, o op, start time.Time, took time.Duration
 		c.Written = int64(n)
 	}
 	who := vfs.CallerOf(ctx)
-	if who.Door == "" {
-		who.Door = c.Caller.Door
+	if shown := vfs.ShownDoor(c.Caller.Door); who.Door == "" || shown != c.Caller.Door {
+		who.Door = shown
 	}
 	if !who.Known {
 		who.Uid, who.Known = c.Caller.Uid, c.Caller.Known
