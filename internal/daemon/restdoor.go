@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/admin"
+	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
@@ -49,7 +50,10 @@ func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 	if l == nil {
 		return nil, err
 	}
-	d := rest.New(rest.Options{Volumes: h.volumes, Tokens: h.tokens, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit})
+	d := rest.New(rest.Options{
+		Volumes: h.volumes, Tokens: h.tokens, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
+		Store: datadir.StoreID(h.storeKey).String(),
+	})
 	return webDoor{d.Serve(l, false, secure)}, nil
 }
 

@@ -156,11 +156,16 @@ var ErrRestart = errors.New("this machine has another role in the cluster now")
 // v1"), and so is the same after a rebuild and in a copy of the data directory, which
 // incarnations tell apart on drives: see claims.
 func (n *Node) Owner() *identity.Owner {
-	id, err := hkdf.Key(sha256.New, n.Keys.StoreKey(), nil, "strake store id v1", len(identity.StoreID{}))
+	return &identity.Owner{Store: StoreID(n.Keys.StoreKey()), Host: Hostname(), Since: n.Clock.Now()}
+}
+
+// StoreID is the id of the store that has a key.
+func StoreID(storeKey []byte) identity.StoreID {
+	id, err := hkdf.Key(sha256.New, storeKey, nil, "strake store id v1", len(identity.StoreID{}))
 	if err != nil {
 		panic(err) // 16 bytes are within HKDF's limit
 	}
-	return &identity.Owner{Store: identity.StoreID(id), Host: Hostname(), Since: n.Clock.Now()}
+	return identity.StoreID(id)
 }
 
 // Hostname is this machine's name, for people.
