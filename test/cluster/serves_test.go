@@ -61,22 +61,21 @@ func (m *machine) serving(nodes ...*machine) {
 func TestEveryNodeServes(t *testing.T) {
 	n := newNetwork(t)
 	harness.Tool(t, "curl")
-	all := []*machine{n.machine(), n.machine(), n.machine(), n.machine()}
-	first, keyless := all[0], all[3]
+	all := []*machine{n.machine(), n.machine(), n.machine(), n.machine(), n.machine()}
+	first, gateway, keyless := all[0], all[3], all[4]
 	for _, m := range all {
 		m.config(doors)
 	}
 	first.start()
 	first.run("cluster", "init")
-	for _, m := range all[1:] {
-		m.join(first)
-	}
-	first.drives(4)
-	first.run("policy", "set", "/", "copies=hot:2")
-	first.run("cluster", "voters", "n1", "n2", "n3")
+	all[1].join(first)
+	all[2].join(first)
+	gateway.join(first, "--role", "gateway")
+	keyless.join(first, "--role", "storage")
+	first.safe()
 	leader := n.voters(3, all...)
 	followers := slices.DeleteFunc(slices.Clone(all[:3]), func(m *machine) bool { return m == leader })
-	leader.serving(all[:3]...)
+	leader.serving(all[:4]...)
 
 	// No wait follows a command here: its change holds on all nodes when it returns.
 	leader.run("user", "create", "ann", "--policy", "readwrite")
@@ -119,7 +118,7 @@ func TestEveryNodeServes(t *testing.T) {
 		c.same(c.want("200", followers[0], name), <-won)
 	}
 
-	c.uploadInParts(followers[0], followers[1], keyless)
+	c.uploadInParts(followers[0], gateway, keyless)
 	c.locksAcrossNodes(followers[0], followers[1])
 
 	t.Log("a volume is there, and gone, when the command returns")
@@ -159,7 +158,7 @@ func TestEveryNodeServes(t *testing.T) {
 	leader.kill()
 	leader.away = true
 	large := n.file(24 << 20)
-	for _, m := range followers {
+	for _, m := range append(followers, gateway) {
 		c.want("200", m, "/shop/large", "-T", large) // it waits
 	}
 	leader = n.voters(2, all...)
