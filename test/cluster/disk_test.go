@@ -137,6 +137,7 @@ func TestMetadataDisk(t *testing.T) {
 		t.Logf("the pause was %v; the home is %s", time.Duration(w.longest.Load()), home.host)
 		if way.what != "hangs" {
 			home.says("voter " + old.host + " is out of sync")
+			home.refused(old.host+" cannot take over", "cluster", "move", old.host)
 			if way.what == "is full" { // else it cannot make the socket at which it is asked
 				old.says("voter " + old.host + " is out of sync")
 			}

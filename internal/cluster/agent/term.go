@@ -50,6 +50,9 @@ func (t *Term) RaftNode() *raft.Node { return t.raft }
 // Alone reports whether 'strake cluster recover' has made this node the only voter.
 func (t *Term) Alone() bool { return t.v.book.IsAlone() }
 
+// Moved returns the new address at which a voter was found before the election; "": it has not moved.
+func (t *Term) Moved(n member.Number) string { return t.v.links.Redirected(n) }
+
 // NodeClock is this node's clock, with its known skew.
 func (t *Term) NodeClock() *leader.Clock { return t.v.clock }
 

@@ -24,6 +24,22 @@ func locateService(ns *Nodes) member.Service {
 	return locate.Service(&ns.n.Config.Cluster, func(member.Caller, *locate.Greeting) (locate.Greeting, error) { return greetingOf(ns), nil })
 }
 
+// recordMoves records the new addresses of the voters that have elected this leader. If it waited for them to register,
+// it would begin without their drives, and so with fewer copies of new data.
+func recordMoves(ctx context.Context, ns *Nodes) error {
+	for _, m := range ns.Table.Members() {
+		to := ns.o.Term.Moved(m.Number)
+		if to == "" || to == m.Address {
+			continue
+		}
+		if err := ns.Table.Update(ctx, m.Number, func(m *member.Member) { m.Address = to }); err != nil {
+			return err
+		}
+		ns.n.Log.Info("a node has a new address", "node", m.Name, "was", m.Address, "address", to)
+	}
+	return nil
+}
+
 // announceAfter is how long a node is unreachable before the leader announces itself in the local network.
 const announceAfter = 3 * time.Second
 

@@ -41,6 +41,8 @@ type Term interface {
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
 	Alone() bool
+	// Moved is the new address at which a voter was found before the election; "": it has not moved.
+	Moved(member.Number) string
 	// NodeClock is this node's guarded clock.
 	NodeClock() *Clock
 	// SetSuccessor sets the function that chooses the next leader when this one steps down; it returns 0 to
@@ -134,6 +136,9 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n.OnClose(ns.close)
 	if o.Term != nil {
 		err := ns.Table.Move(ctx, o.Term.Number())
+		if err == nil {
+			err = recordMoves(ctx, ns)
+		}
 		if err == nil && o.Term.Alone() {
 			err = ns.Table.SetVoters(ctx, []member.Number{o.Term.Number()})
 		}

@@ -10,7 +10,7 @@
 // local network, and from 'strake cluster find'. These are only candidates: who answers there is proven by mutual TLS.
 //
 // Once it has found the leader, the node registers there. If there is none, voters use each other's new addresses for
-// Raft, so that they can elect one. Such a redirection is not stored, and ends a minute after the last round.
+// Raft, so that they can elect one, which records them. Such a redirection ends a minute after the last round.
 //
 // # Clones
 //

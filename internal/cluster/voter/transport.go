@@ -91,11 +91,15 @@ func (t *Transport) Redirect(n member.Number, address string) {
 	}
 }
 
-func (t *Transport) address(n member.Number) string {
-	recorded := t.state.Member(n).Address
+// Redirected returns the address of Redirect; "": there is none.
+func (t *Transport) Redirected(n member.Number) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return cmp.Or(t.moved[n], recorded)
+	return t.moved[n]
+}
+
+func (t *Transport) address(n member.Number) string {
+	return cmp.Or(t.Redirected(n), t.state.Member(n).Address)
 }
 
 func (t *Transport) peer(id raft.NodeID) *peer {
