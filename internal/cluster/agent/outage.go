@@ -108,7 +108,7 @@ func (o *outage) nodes() (list []api.ClusterNode) {
 	for i := range o.survey.Nodes {
 		n := &o.survey.Nodes[i]
 		v := api.ClusterNode{
-			Number: uint32(n.Number), Name: n.Name, Voter: n.Voter, Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
+			Number: uint32(n.Number), Name: n.Name, Voter: n.Voter, Role: n.Role.Name(), Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
 			State: api.NodeOnline, Version: n.Greeting.Version, Duty: string(n.AdminState),
 		}
 		if n.At == "" || n.Unconfirmed {

@@ -139,7 +139,7 @@ func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 		c.Notes = append(c.Notes, "The cluster has no failover. "+advice)
 	}
 	if p, ok := oneCopyFinding(a.ns); ok {
-		c.Notes = append(c.Notes, p.Text+": "+p.Todo)
+		c.Notes = append(c.Notes, p.Text+" "+p.Todo)
 	}
 	return c, nil
 }

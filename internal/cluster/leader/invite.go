@@ -70,7 +70,11 @@ func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member
 	case req.Role != "":
 		err = ns.RequireVersion(ctx, member.LevelRoles)
 	}
-	return g, "The new node " + trustNote(&member.Member{Role: g.Role, Keyless: g.Keyless}), err
+	note = "The new node " + trustNote(&member.Member{Role: g.Role, Keyless: g.Keyless})
+	if g.Role == member.RoleFull {
+		note += " A node that is invited with --role storage never gets them."
+	}
+	return g, note, err
 }
 
 // grantPlace is the grant for a machine that replaces a dead node.
@@ -96,7 +100,7 @@ func trustNote(m *member.Member) string {
 	case m.Role == member.RoleGateway:
 		return "will be a gateway: it serves clients and has no drives. It will get the keys, and can read all files."
 	case m.Trusted():
-		return "will get the keys, and can read all files. A node that is invited with --role storage never gets them."
+		return "will get the keys, and can read all files."
 	case m.Keyless:
 		return "will be a storage node: it stores encrypted data, and never gets the keys."
 	}

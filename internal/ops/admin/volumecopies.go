@@ -67,6 +67,8 @@ func (h *Volumes) withDefaultCopies(ctx context.Context, asked string) (string, 
 // RaiseCopies gives a second replica to each volume, of any group, that has a single one by default, if
 // leader.Autopilot.TwoCopies says so. A relayout then copies its old data.
 func (h *Volumes) RaiseCopies(ctx context.Context) error {
+	h.choosing.Lock()
+	h.choosing.Unlock() //nolint:staticcheck // a volume that is being created with one copy must be in the list
 	list, err := h.List(ctx, api.VolumesReq{})
 	errs := []error{err}
 	for i := range list.Volumes {
