@@ -107,7 +107,7 @@ func (a *Admin) changeVotersLocked(ctx context.Context, want []member.Number) er
 		return err
 	}
 	for _, m := range before {
-		if m.Voter && !slices.Contains(want, m.Number) { // it may no longer forward administrators
+		if now := a.ns.Member(m.Number); m.Trusted() && !now.Trusted() { // it may no longer forward administrators
 			a.ns.disconnect(m.Number)
 		}
 	}
