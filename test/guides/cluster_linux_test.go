@@ -9,8 +9,7 @@ func TestCluster(t *testing.T) {
 	all := machines(t, "nas1", "nas2", "nas3", "laptop")
 	nas1, nas2, laptop := all[0], all[1], all[3]
 	p := read(t, "guides/cluster-setup.md")
-	nas1.write("/etc/strake/strake.toml", p.next("Mount the files", "toml"))
-	nas1.serve("strake serve --config /etc/strake/strake.toml")
+	nas1.serve("strake serve")
 	nas1.run("head -c 1M /dev/urandom >big; strake put big /big")
 	sum := nas1.run("sha256sum <big")
 	nas1.run(p.sh("Create the cluster"))
@@ -18,9 +17,8 @@ func TestCluster(t *testing.T) {
 	join, serve, _ := strings.Cut(strings.TrimSpace(add), "\n")
 	for _, m := range all[1:3] {
 		m.disks("/mnt/disk1", "/mnt/disk2")
-		m.run("cat >/etc/strake/strake.toml <<END\n" + nas1.run("cat /etc/strake/strake.toml") + "END")
 		m.run(strings.ReplaceAll(join, "strake-join-1-…", secret(t, nas1.run(invite))))
-		m.serve(serve + " --config /etc/strake/strake.toml")
+		m.serve(serve)
 		nas1.await("strake drive list", m.name+"/disk2")
 	}
 	p.skip("With systemd", "the machines have no systemd")
@@ -31,6 +29,7 @@ func TestCluster(t *testing.T) {
 	nas1.run(p.sh("Two machines and a witness"), "strake-join-")
 
 	nas2.run(p.sh("Mount the files"))
+	nas1.run(p.sh("Mount the files"), "changed")
 	laptop.write("token", secret(t, nas1.run("strake token create laptop")))
 	laptop.write("ca.pem", nas1.run("cat /var/lib/strake/tls/ca.pem"))
 	laptop.run(p.sh("Mount the files"))
