@@ -27,7 +27,6 @@ var largeTypes = map[string]string{
 	"internal/vfs/vfstest.locker":         "it embeds env",
 	"internal/vfs/vfstest.snapEnv":        "it embeds env",
 	"internal/vfs/vfstest.watcher":        "it embeds env",
-	"internal/store/drives.Table":         "its lock is private, so every question about the drives is one of its methods",
 	"internal/door/fuse.raw":              "the kernel's interface decides",
 	"internal/vfs/model.FS":               "it is all of vfs.FS, as simple as can be",
 	"internal/vfs/vfstest.env":            "the vocabulary of its tests",

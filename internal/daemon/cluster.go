@@ -30,6 +30,7 @@ func (s *stack) openNodes(ctx context.Context, _ datadir.Mode) (err error) {
 	o := leader.Options{
 		Node: &st.Node, Meta: st.Meta, Incarnation: st.Incarnation, Settings: s.settings,
 		Drives: func() *drives.Manager { return st.DriveManager },
+		Blob:   func() *blob.Store { return st.Blob },
 		Upkeep: func() *upkeep.Upkeep { return st.Upkeep },
 		Tally:  func() *redundancy.Tally { return st.Tally },
 		ContinueEpoch: func(ctx context.Context, was, term uint64) error {

@@ -38,7 +38,7 @@ func (s *server) openSessions(ctx context.Context) error {
 		Called: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
-		o.Confirm, o.ReclaimTimeout, o.Has, o.Staging = s.term.Engine.Call, failoverGrace, n.Drives.HasReplica, s.stack.staging
+		o.Confirm, o.ReclaimTimeout, o.Staging = s.term.Engine.Call, failoverGrace, s.stack.staging
 		o.Away = func(node string) bool { return leader.Away(s.stack.nodes, node) }
 	}
 	srv, err := session.New(ctx, o)

@@ -102,7 +102,7 @@ func (s *stack) storeLeader() *store.Leader {
 func (s *stack) configureVolume(ctx context.Context, o *local.Options) error {
 	o.Virtual = s.metrics.Files()
 	if s.term != nil {
-		o.StoreHeld = s.staging.Flush
+		o.StoreHeld, o.Locate = s.staging.Flush, s.staging.Locate
 	}
 	return site.ConfigureVolume(ctx, s.store.Meta, o)
 }

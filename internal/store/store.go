@@ -243,7 +243,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		Sync: func(ctx context.Context) error { return n.Volumes.Sync(ctx) },
 	}
 	if l := n.o.Leader; l != nil {
-		o.Apart, backups.Term = l.Apart, l.Term
+		o.Apart, o.Node, backups.Term = l.Apart, "//"+l.Name, l.Term // in its own site and rack
 	}
 	if cluster, ok := nodes.(interface{ Crew() blob.Crew }); ok {
 		o.Crew = cluster.Crew()

@@ -87,10 +87,14 @@ type Wish struct {
 	Avoid, Beside []fsapi.DriveID
 	// Apart are drives of other tiers that hold the same segment: to be kept apart from, too.
 	Apart []fsapi.DriveID
-	// Near is the node (drive.Info.Node) that has the data: one of its drives is picked first, if one can take it.
+	// Near is the node (drive.Info.Node) that has the data: one of its drives is picked first, if one can take it and is not
+	// much fuller than the others.
 	Near string
 	// InTurn has drives take turns instead of being picked at random: for upkeep, which ends with its busiest target.
 	InTurn bool
+	// Busy is how many segments are on their way to each node. Of drives that are equally far apart, those of busy nodes are
+	// picked less often.
+	Busy map[string]int
 }
 
 // Class is how a batch of data is to be stored: the part of a policy that blob

@@ -25,8 +25,8 @@ type Batch struct {
 
 	vol     fsapi.VolumeID
 	class   Class
-	cold    bool              // rewritten in the background
-	ids     []fsapi.SegmentID // for its segments; nil: it makes them
+	cold    bool     // rewritten in the background
+	plan    *Offload // what is left of another store's plan; nil: it chooses ids and drives itself
 	hash    *hasher
 	cut     *chunker.Cutter
 	comp    *frame.Compressor
@@ -52,13 +52,14 @@ type Batch struct {
 
 // item is one chunk of a batch.
 type item struct {
-	ino   fsapi.Ino
-	off   int64
-	data  []byte
-	id    fsapi.ChunkID
-	known bool // id was given
-	fresh bool // the index is not asked, or was
-	bare  bool // makes no extent
+	ino    fsapi.Ino
+	off    int64
+	data   []byte
+	id     fsapi.ChunkID
+	known  bool // id was given
+	hashed bool // id was computed before it was added
+	fresh  bool // the index is not asked, or was
+	bare   bool // makes no extent
 
 	loc    fsapi.Location
 	from   fsapi.Location   // of a chunk that is known: where it lies less safely

@@ -240,11 +240,20 @@ func (s *DriveSet) Place(ctx context.Context, w Wish) ([]drive.Drive, error) {
 	return picked, nil
 }
 
+// nearSlack is by which part of its size a drive may be fuller than the mean, and still be picked for being near.
+const nearSlack = 0.1
+
 // nearest is the first of the candidates on a node; -1: there is none.
 func nearest(cands []candidate, node string) int {
-	best := -1
+	best, mean := -1, 0.0
+	if node == "" {
+		return best
+	}
 	for i := range cands {
-		if c := &cands[i]; node != "" && c.at.Node == node && (best < 0 || c.key < cands[best].key) {
+		mean += cands[i].free / float64(len(cands))
+	}
+	for i := range cands {
+		if c := &cands[i]; c.at.Node == node && c.free >= mean-nearSlack && (best < 0 || c.key < cands[best].key) {
 			best = i
 		}
 	}
@@ -324,6 +333,7 @@ type candidate struct {
 	key float64
 
 	stride float64 // between its turns in the rota
+	free   float64 // the part of its size that it has room for
 }
 
 // candidates are the drives that may be picked, with keys that are random and
@@ -358,6 +368,9 @@ func (s *DriveSet) candidates(ctx context.Context, w Wish) (cands []candidate, l
 		default:
 			u := 1 - s.luck(&w, c.at.ID) // not 0
 			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
+			busy := float64(1 + w.Busy[c.at.Node])
+			c.key *= busy * busy * busy
+			c.free = float64(avail) / float64(max(rooms[n].Total, avail))
 			fit = append(fit, c)
 		}
 	}

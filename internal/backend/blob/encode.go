@@ -71,12 +71,14 @@ func (b *Batch) release(it *item) {
 // encode finds an item's id and whether it is stored already, and compresses it
 // if not.
 func (b *Batch) encode(it *item) error {
-	id := b.hash.sum(it.data)
-	if it.known && id != it.id {
-		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
+	if !it.hashed {
+		id := b.hash.sum(it.data)
+		if it.known && id != it.id {
+			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
+		}
+		it.id = id
 	}
-	it.id = id
-	if b.claim(it) {
+	if b.claim(it) || it.stored {
 		return nil
 	}
 	if b.size.Load() > int64(b.st.o.JournalMax) {

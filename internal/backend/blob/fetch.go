@@ -170,6 +170,7 @@ type where struct {
 	size   int64
 	want   []fsapi.CopySpec
 	copies []fsapi.CopyPlace // the nearest first
+	told   bool              // by Learn: the index does not have it
 }
 
 // places remembers where segments are. Safe for concurrent use.
@@ -178,11 +179,13 @@ type places struct {
 	m  map[fsapi.SegmentID]*where // guarded by mu
 }
 
-// drop forgets a segment.
+// drop forgets a segment, unless only the next Learn can say more.
 func (p *places) drop(id fsapi.SegmentID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.m, id)
+	if at := p.m[id]; at != nil && !at.told {
+		delete(p.m, id)
+	}
 }
 
 // Forget makes the next read ask the index where a segment's copies are: call
@@ -203,16 +206,21 @@ func (s *Store) whereIs(ctx context.Context, id fsapi.SegmentID) (*where, error)
 		return nil, err
 	}
 	at = whereOf(&seg)
+	p.put(id, at)
+	return at, nil
+}
+
+// put remembers a segment.
+func (p *places) put(id fsapi.SegmentID, at *where) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.m) >= maxPlaces {
+	if len(p.m) >= maxPlaces && p.m[id] == nil {
 		for old := range p.m {
 			delete(p.m, old)
 			break
 		}
 	}
 	p.m[id] = at
-	return at, nil
 }
 
 func whereOf(seg *fsapi.Segment) *where {

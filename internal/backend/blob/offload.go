@@ -2,7 +2,11 @@ package blob
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -14,95 +18,250 @@ import (
 
 // Offload is the plan of an offloaded flush: what the leader chose for data that a node has staged.
 type Offload struct {
-	Class    Class
-	Tier     string            // of the copy that is to be written
-	Drives   []drive.Drive     // for it
-	Segments []fsapi.SegmentID // for as many segments as the data can fill
-	Version  fsapi.KeyVersion  // that it must be sealed with
-
-	spec policy.Copy
+	Class        Class
+	Copy         policy.Copy       // that is to be written
+	Drives       []drive.Drive     // for its replicas or shards
+	Segments     []fsapi.SegmentID // for as many segments as the data can fill
+	SegmentBytes int64             // at which a segment is full
+	Version      fsapi.KeyVersion  // that it must be sealed with
 }
 
-// NewOffload chooses for size bytes of data that a node has (drive.Info.Node). fsapi.NotSupported where they must come here: they are to be
-// shards, say. The caller ends it when what was made is recorded, or is not to be: until then keys that it may need stay.
+// grantTime is for how long the ids of an Offload can be accepted. It is far below the age from which a segment
+// without a record is an orphan (D4).
+const grantTime = 5 * time.Minute
+
+// NewOffload chooses for size bytes of data that a node has (drive.Info.Node). The caller ends it when the node has
+// answered or was given up: until then keys that it may need stay.
 func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, size int64, node string) (e Offload, end func(), err error) {
 	if s.o.Admit != nil {
 		if err := s.o.Admit(ctx); err != nil {
 			return e, nil, err
 		}
 	}
-	to, err := s.placeNear(ctx, c.Copies, min(size, s.o.SegmentBytes), nil, node)
+	b := s.NewBatch(ctx, vol, c) // nothing is added to it: it stands for the node's
+	defer func() {
+		if err != nil {
+			b.Abort()
+		}
+	}()
+	if err := b.failed(); err != nil {
+		return e, nil, err
+	}
+	to, err := s.place(ctx, c.Copies, min(size, s.o.SegmentBytes), nil, node)
 	if err != nil {
 		return e, nil, err
 	}
-	if to.spec.K > 0 {
-		return e, nil, fsapi.Errorf(fsapi.NotSupported, "shards are encoded by the leader")
-	}
-	if limit := s.segmentLimit(c.Copies); limit < min(size, s.o.SegmentBytes) {
-		return e, nil, fsapi.Errorf(fsapi.NotSupported, "the leader writes segments for drives with a small reserve")
-	}
-	e = Offload{Class: c, Tier: to.spec.Tier, Drives: to.drives, spec: to.spec}
-	for range size/(s.o.SegmentBytes/2) + 2 {
+	e = Offload{Class: c, Copy: to.spec, Drives: to.drives, SegmentBytes: s.segmentLimit(c.Copies), Version: b.version}
+	for range size/(e.SegmentBytes/2) + 2 {
 		id, err := s.ids.next(false)
 		if err != nil {
 			return e, nil, err
 		}
 		e.Segments = append(e.Segments, id)
 	}
-	b := s.NewBatch(ctx, vol, c) // nothing is added to it: it stands for the node's
-	if err := b.failed(); err != nil {
+	s.inbound.add(to.drives, node, 1)
+	return e, func() {
+		s.inbound.add(to.drives, node, -1)
 		b.Abort()
-		return e, nil, err
-	}
-	e.Version = b.version
-	return e, b.Abort, nil
+	}, nil
 }
 
-// Accept refuses what an offloaded flush led to if it is not what was asked for: too few drives have it, say.
-func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
-	for i := range st.Segments {
-		g := &st.Segments[i]
-		if !slices.Contains(e.Segments, g.ID) || len(g.Copies) != 1 || len(st.Journal) > 0 {
-			return fsapi.Errorf(fsapi.Invalid, "a node wrote segment %v, which was not requested", g.ID)
-		}
-		var on []drive.Drive
-		for _, d := range e.Drives {
-			if slices.Contains(g.Copies[0].Drives, d.Info().ID) {
-				on = append(on, d)
+// inbound counts the offloads whose bytes cross the network to each node. Safe for concurrent use.
+type inbound struct {
+	mu sync.Mutex
+	m  map[string]int // by drive.Info.Node; guarded by mu
+}
+
+func (in *inbound) add(to []drive.Drive, from string, n int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.m == nil {
+		in.m = map[string]int{}
+	}
+	for _, d := range to {
+		if node := d.Info().Node; node != from {
+			if in.m[node] += n; in.m[node] == 0 {
+				delete(in.m, node)
 			}
 		}
-		if len(on) != len(g.Copies[0].Drives) || len(on) < e.spec.Need() || countNodes(on) < s.apart(e.spec) {
+	}
+}
+
+// now is Wish.Busy.
+func (in *inbound) now() map[string]int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if len(in.m) == 0 {
+		return nil
+	}
+	return maps.Clone(in.m)
+}
+
+// Accept refuses what an offloaded flush led to if it is not what was asked for: too few drives have it, say, or it comes
+// too late (fsapi.TimedOut).
+func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
+	if len(st.Journal)+len(st.Moves) > 0 {
+		return fsapi.Errorf(fsapi.Invalid, "a node stored data elsewhere than in new segments")
+	}
+	for i := range st.Segments {
+		g := &st.Segments[i]
+		if !slices.Contains(e.Segments, g.ID) || len(g.Copies) != 1 || !g.Copies[0].Is(e.Copy) {
+			return fsapi.Errorf(fsapi.Invalid, "a node wrote segment %v, which was not requested", g.ID)
+		}
+		if made, ok := s.Made(g.ID); !ok || s.o.Clock.Now().Sub(made) > grantTime {
+			return fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", g.ID, grantTime)
+		}
+		on := slices.DeleteFunc(slices.Clone(e.Drives), func(d drive.Drive) bool { return !slices.Contains(g.Copies[0].Drives, d.Info().ID) })
+		if len(on) != g.Copies[0].Count() || len(on) < e.Copy.Need() || countNodes(on) < s.apart(e.Copy) {
 			return fsapi.Errorf(fsapi.NoDevice, "segment %v is on %d drives, which are too few", g.ID, len(on))
 		}
 	}
 	return nil
 }
 
-// NewOffloadBatch is NewBatch for an offloaded flush, whose drives Options.Drives gives. fsapi.Busy where this machine has another version of the
-// volume's key.
-func (s *Store) NewOffloadBatch(ctx context.Context, vol fsapi.VolumeID, e *Offload) (*Batch, error) {
-	b := s.NewBatch(ctx, vol, e.Class)
-	b.ids = append([]fsapi.SegmentID{}, e.Segments...) // not nil
-	err := b.failed()
-	if err == nil && b.version != e.Version {
-		err = fsapi.Errorf(fsapi.Busy, "this node has version %d of the volume's key, and the leader %d", b.version, e.Version)
+// FindDuplicates returns those of some chunks that are stored already. fsapi.NotSupported if one is less safe than want
+// asks: only the leader can move it without making it less safe for the files that have it now.
+func FindDuplicates(ctx context.Context, index Index, vol fsapi.VolumeID, want []fsapi.CopySpec, ids []fsapi.ChunkID) (found []fsapi.Chunk, err error) {
+	var safe fsapi.SegmentID // the last one that was looked at
+	for _, id := range ids {
+		c, err := index.Chunk(ctx, vol, id)
+		if errors.Is(err, fsapi.NotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if at := c.Loc.Segment; !at.IsJournal() && at != safe {
+			seg, err := index.Segment(ctx, at)
+			if err != nil {
+				return nil, err
+			}
+			if !fsapi.Covers(seg.Want, want) {
+				return nil, fsapi.Errorf(fsapi.NotSupported, "chunk %v is stored with other copies", id)
+			}
+			safe = at
+		}
+		found = append(found, c)
 	}
-	if err != nil {
-		b.Abort()
-		return nil, err
-	}
-	return b, nil
+	return found, nil
 }
 
-// nextID is the id of the batch's next segment.
-func (b *Batch) nextID() (fsapi.SegmentID, error) {
-	if b.ids == nil {
-		return b.st.ids.next(false)
+// Piece is bytes of a file, which nobody changes.
+type Piece struct {
+	Ino  fsapi.Ino
+	Off  int64
+	Data []byte
+}
+
+// Finder is FindDuplicates for the volume and class of an offload.
+type Finder func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error)
+
+// offloadStep is about how many bytes are hashed, and looked for with one question, before they are written.
+const offloadStep = 8 << 20
+
+// StoreOffload makes segments of pieces as another store has planned it. Pieces that adjoin are cut into chunks as one.
+// fsapi.Busy where this machine has another version of the volume's key.
+func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, e Offload, pieces []Piece, find Finder) (*fsapi.Stored, error) {
+	b := s.NewBatch(ctx, vol, e.Class)
+	defer b.Abort()
+	if err := b.failed(); err != nil {
+		return nil, err
 	}
-	if len(b.ids) == 0 {
-		return fsapi.SegmentID{}, fsapi.Errorf(fsapi.NotSupported, "the data fills more segments than the leader expected")
+	if b.version != e.Version {
+		return nil, fsapi.Errorf(fsapi.Busy, "this node has version %d of the volume's key, and the leader %d", b.version, e.Version)
 	}
-	id := b.ids[0]
-	b.ids = b.ids[1:]
-	return id, nil
+	b.plan = &e
+	for pieces = slices.Clone(pieces); len(pieces) > 0; {
+		var items []*item
+		for bytes := 0; len(pieces) > 0 && bytes < offloadStep; {
+			var n int
+			items, pieces, n = b.cutRun(items, pieces)
+			bytes += n
+		}
+		if err := b.pushFound(ctx, items, find); err != nil {
+			return nil, err
+		}
+	}
+	return b.Finish(ctx, Segment)
+}
+
+// cutRun cuts the first pieces, as far as they adjoin, into further items. It returns the pieces that are left, and how many
+// bytes it took. It changes pieces.
+func (b *Batch) cutRun(items []*item, pieces []Piece) (more []*item, left []Piece, took int) {
+	run, n, size := pieces[0], 1, len(pieces[0].Data)
+	adjoins := func() bool {
+		return n < len(pieces) && pieces[n].Ino == run.Ino && pieces[n].Off == run.Off+int64(size)
+	}
+	for ; adjoins() && size < offloadStep+b.cut.Max(); n++ {
+		size += len(pieces[n].Data)
+	}
+	if n > 1 {
+		run.Data = make([]byte, 0, size)
+		for _, p := range pieces[:n] {
+			run.Data = append(run.Data, p.Data...)
+		}
+	}
+	for took < size {
+		rest := run.Data[took:]
+		cut := b.cut.Cut(rest)
+		if cut == len(rest) && cut < b.cut.Max() && adjoins() { // the chunk goes on in the next piece
+			n--
+			pieces[n] = Piece{run.Ino, run.Off + int64(took), rest}
+			break
+		}
+		if !isZero(rest[:cut]) {
+			items = append(items, &item{ino: run.Ino, off: run.Off + int64(took), data: rest[:cut:cut], fresh: true, hashed: true})
+		}
+		took += cut
+	}
+	return items, pieces[n:], took
+}
+
+// pushFound hashes items, asks once which of them are stored already, and adds them.
+func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error {
+	if len(items) == 0 {
+		return nil
+	}
+	ids := make([]fsapi.ChunkID, len(items))
+	var hashing sync.WaitGroup
+	workers := min(b.st.o.Workers, len(items))
+	for first := range workers {
+		hashing.Go(func() {
+			for i := first; i < len(items); i += workers {
+				b.compute(func() { ids[i] = b.hash.sum(items[i].data) })
+			}
+		})
+	}
+	hashing.Wait()
+	found, err := find(ctx, ids)
+	if err != nil {
+		return err
+	}
+	stored := make(map[fsapi.ChunkID]fsapi.Chunk, len(found))
+	for _, c := range found {
+		stored[c.ID] = c
+	}
+	for i, it := range items {
+		it.id = ids[i]
+		if c, ok := stored[it.id]; ok {
+			if int(c.Len) != len(it.data) {
+				return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, c.Len, len(it.data))
+			}
+			it.loc, it.stored = c.Loc, true
+		}
+		if err := b.push(ctx, it); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// next is the id and the drives of an offload's next segment. Where drives have failed, the leader chooses others.
+func (e *Offload) next(bad []fsapi.DriveID) (fsapi.SegmentID, chosen, error) {
+	if len(bad) > 0 || len(e.Segments) == 0 {
+		return fsapi.SegmentID{}, chosen{}, fsapi.Errorf(fsapi.NotSupported, "the data needs other drives or more segments than the leader has granted")
+	}
+	id := e.Segments[0]
+	e.Segments = e.Segments[1:]
+	return id, chosen{e.Copy, e.Drives}, nil
 }

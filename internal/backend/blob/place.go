@@ -17,16 +17,11 @@ type chosen struct {
 }
 
 // place picks the drives of the first wanted copy that can be placed: the
-// others follow later. Where none can, the error says what each lacks.
-func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID) (chosen, error) {
-	return s.placeNear(ctx, want, size, bad, "")
-}
-
-// placeNear is place where a node has the data (Wish.Near).
-func (s *Store) placeNear(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (chosen, error) {
+// others follow later. Where none can, the error says what each lacks. near is Wish.Near.
+func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (chosen, error) {
 	var errs []error
 	for _, c := range want {
-		ds, err := s.o.Drives.Place(ctx, Wish{Tier: c.Tier, N: c.Width(), Min: c.Need(), Size: driveBytes(c, size), Avoid: bad, Near: near})
+		ds, err := s.o.Drives.Place(ctx, Wish{Tier: c.Tier, N: c.Width(), Min: c.Need(), Size: driveBytes(c, size), Avoid: bad, Near: near, Busy: s.inbound.now()})
 		if err == nil {
 			if apart := s.apart(c); countNodes(ds) < apart {
 				err = fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s have room on %d: bring back unreachable nodes, or add drives", apart, c.Tier, countNodes(ds))

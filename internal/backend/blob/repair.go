@@ -52,9 +52,13 @@ func (s *Store) report(bad []BadReplica, repairable bool) {
 		if !repairable && errors.Is(b.Err, ErrNoKey) { // the keyring is behind: nothing is known of the replica
 			continue
 		}
+		n := BadName{b.Segment, b.Drive}
+		if s.o.Suspect != nil {
+			s.o.Suspect(n)
+			continue
+		}
 		s.stats.badReplicas.Add(1)
 		s.distrust(b)
-		n := BadName{b.Segment, b.Drive}
 		if !repairable || !s.repairs.begin(n, maxRepairs) {
 			s.tell(b)
 			continue

@@ -20,7 +20,7 @@ const leastOfSegment = 8
 func (s *Store) segmentLimit(want []policy.Copy) int64 {
 	limit := s.o.SegmentBytes
 	set, ok := s.o.Drives.(*DriveSet)
-	if !ok { // an offloaded flush: NewOffload has checked its size
+	if !ok {
 		return limit
 	}
 	for _, m := range set.members() {

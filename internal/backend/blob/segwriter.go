@@ -53,24 +53,14 @@ type replica struct {
 
 // beginSegment chooses drives, leaving out bad ones, and starts a segment.
 func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error) {
-	if b.st.o.Admit != nil && !b.cold {
-		if err := b.st.o.Admit(b.ctx); err != nil {
-			return nil, err
-		}
-	}
-	id, err := b.nextID()
+	w := &segWriter{b: b, want: b.class.Copies}
+	err := w.choose(size, bad)
 	if err != nil {
 		return nil, err
 	}
-	key, err := b.st.keys.get(keyName{id, b.vol, b.version, b.cipher})
-	if err != nil {
+	if w.key, err = b.st.keys.get(keyName{w.id, b.vol, b.version, b.cipher}); err != nil {
 		return nil, err
 	}
-	w := &segWriter{b: b, id: id, key: key, want: b.class.Copies}
-	if w.to, err = b.st.place(b.ctx, b.class.Copies, size, bad); err != nil {
-		return nil, err
-	}
-	w.limit = b.st.segmentLimit(b.class.Copies)
 	if w.to.spec.K > 0 {
 		w.img = b.newGather()
 	} else {
@@ -78,6 +68,31 @@ func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error
 	}
 	w.putHeader()
 	return w, nil
+}
+
+// choose sets the segment's id, drives and limit.
+func (w *segWriter) choose(size int64, bad []fsapi.DriveID) (err error) {
+	b, s := w.b, w.b.st
+	if b.plan != nil {
+		w.limit = b.plan.SegmentBytes
+		w.id, w.to, err = b.plan.next(bad)
+		return err
+	}
+	if s.o.Admit != nil && !b.cold {
+		if err := s.o.Admit(b.ctx); err != nil {
+			return err
+		}
+	}
+	if w.id, err = s.ids.next(false); err != nil {
+		return err
+	}
+	near := s.o.Node
+	if b.cold || drive.IsBackground(b.ctx) { // else all data would end up on the leader
+		near = ""
+	}
+	w.to, err = s.place(b.ctx, b.class.Copies, size, bad, near)
+	w.limit = s.segmentLimit(b.class.Copies)
+	return err
 }
 
 // start opens the replicas. One that cannot be opened fails the segment only

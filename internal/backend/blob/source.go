@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"sync"
 
@@ -201,7 +202,7 @@ func (h *shardSource) String() string {
 // sources are the ways to a segment's bytes, the nearest first: hotter tiers,
 // replicas before shards, drives that are awake before those that spin down, and
 // those before drives that are not well. Among
-// equals `spin` chooses, so that readers spread over replicas.
+// equals this machine's come first, then the least busy; then `spin` chooses, so that readers spread over replicas.
 func (s *parts) sources(id fsapi.SegmentID, at *where, spin int) []source {
 	var well, asleep, unwell []source
 	for i := range at.copies {
@@ -212,6 +213,7 @@ func (s *parts) sources(id fsapi.SegmentID, at *where, spin int) []source {
 			}
 			continue
 		}
+		first := len(well)
 		for n := range c.Drives {
 			on := c.Drives[(n+spin)%len(c.Drives)]
 			r := &replicaSource{id: id, on: on}
@@ -227,6 +229,27 @@ func (s *parts) sources(id fsapi.SegmentID, at *where, spin int) []source {
 				well = append(well, r)
 			}
 		}
+		s.nearestFirst(well[first:])
 	}
 	return append(append(well, asleep...), unwell...)
+}
+
+// nearestFirst moves to the front the replica that should answer soonest.
+func (s *parts) nearestFirst(replicas []source) {
+	if s.o.Node == "" || len(replicas) < 2 {
+		return
+	}
+	best, least := 0, int64(math.MaxInt64)
+	for i, src := range replicas {
+		r, cost := src.(*replicaSource), int64(0)
+		if r.d.Info().Node == s.o.Node {
+			cost = -1
+		} else if s.o.Pending != nil {
+			cost = s.o.Pending(r.on)
+		}
+		if cost < least {
+			best, least = i, cost
+		}
+	}
+	replicas[0], replicas[best] = replicas[best], replicas[0]
 }

@@ -56,6 +56,16 @@ type Options struct {
 	// Crew, where set, are the nodes that copy, rebuild and check parts for upkeep (drive.Background).
 	Crew Crew
 
+	// Node, where set, is this machine as drive.Info.Node names it: its drives are read first, and are the first to get
+	// what clients write.
+	Node string
+	// Pending, where set, is how many bytes this machine waits for from a drive. Of the replicas on other machines, the one
+	// with the fewest is read.
+	Pending func(fsapi.DriveID) int64
+	// Suspect, where set, is told of what a read found bad, in place of Bad and of the repair: the drives are another
+	// store's. It must not block.
+	Suspect func(BadName)
+
 	// Heat, where set, counts the reads of segments: each chunk that comes from
 	// one, and one in cacheSample of those that are found in the cache.
 	Heat *heat.Table
@@ -92,6 +102,8 @@ type Store struct {
 	repairs repairs
 	stats   counters
 
+	rechecks repairs
+	inbound  inbound
 	versions versions
 
 	cpu        chan struct{} // one token for each goroutine that computes
@@ -153,7 +165,7 @@ func New(o Options) (*Store, error) {
 	s.loads.m = make(map[cache.Key]*load)
 	s.places.m = make(map[fsapi.SegmentID]*where)
 	s.versions.open, s.versions.last = make(map[versionName]int), make(map[versionName]time.Time)
-	s.repairs.busy = make(map[BadName]bool)
+	s.repairs.busy, s.rechecks.busy = make(map[BadName]bool), make(map[BadName]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }

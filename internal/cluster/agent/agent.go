@@ -153,10 +153,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, Services: []member.Service{{
 		Name: peer.DriveService, For: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
-	}, {
-		Name: peer.DirectWriteService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return l.lender.Taking(), nil },
-	}}}
-	o.Services = append(o.Services, l.search.finder.Service())
+	}, l.direct.service(), l.search.finder.Service()}}
 	o.Receive, o.ReceiveFrom = l.proxy.Receive, member.Anybody
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
@@ -331,9 +328,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 	case peer.OpGroupRequest:
 		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
-		if c.l.replica != nil {
-			return c.l.direct.answer(ctx, q)
-		}
+		return c.l.direct.answer(ctx, q)
 	case peer.OpErrand:
 		return c.l.errands.answer(ctx, q)
 	case peer.OpCertificate:

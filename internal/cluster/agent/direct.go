@@ -3,12 +3,9 @@ package agent
 import (
 	"context"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -29,36 +26,33 @@ type directIO struct {
 	replica *replica // nil: the node is not a voter
 	pool    *rpc.Pool
 	staged  *relay.StagingBuffer // what sessions wrote that is not stored yet
-	targets writeTargets
-	read    atomic.Int64 // bytes
-	written atomic.Int64 // bytes
+	read    atomic.Int64         // bytes
+	written atomic.Int64         // bytes
 
 	mu      sync.Mutex
 	current *termStore // nil: there is no leader yet, or the node is not trusted; guarded by mu
 	closed  bool       // guarded by mu
 }
 
-// Memory of directIO, in bytes.
-const (
-	directCache   = 32 << 20  // of decoded chunks
-	directAnswers = 64 << 20  // on their way
-	directStaged  = 128 << 20 // that was written, and is not stored yet
-)
+// directAnswers is the memory for data on its way between sessions and the relay, in bytes.
+const directAnswers = 64 << 20
+
+// maxDirectAhead bounds the read-ahead of one file, in bytes.
+const maxDirectAhead = 16 << 20
 
 func newDirectIO(l *Agent) *directIO {
 	return &directIO{
 		node: &l.Node, member: l.member, roster: &l.roster, lender: l.lender, replica: l.replica,
-		pool: rpc.NewPool(directAnswers), staged: relay.NewStagingBuffer(directStaged), targets: writeTargets{member: l.member, lender: l.lender},
+		pool: rpc.NewPool(directAnswers), staged: relay.NewStagingBuffer(int64(l.Config.Write.Dirty)),
 	}
 }
 
 // relayOptions are those of one connection of a session.
 func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
-	o := relay.Options{Pool: x.pool, Dial: dial, Drives: func() []fsapi.DriveID { return nil }, Open: x.reader, Silence: mount.FailoverTimeout}
-	if x.replica != nil {
-		o.Drives, o.Staging, o.Node, o.HoldFrom, o.HoldLeast = x.lender.Readable, x.staged, uint32(x.member.Number), relay.HoldFrom, relay.HoldLeast
+	return relay.Options{
+		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(int64(x.node.Config.Read.Ahead), maxDirectAhead),
+		Staging: x.staged, Node: uint32(x.member.Number), HoldLeast: relay.HoldLeast,
 	}
-	return o
 }
 
 // onHeartbeat follows the leader. Nothing outlasts a term: after a restore or a lost quorum, the number of a
@@ -110,13 +104,19 @@ func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, er
 	return nil, fsapi.Errorf(fsapi.NoDevice, "this node has had no heartbeat from a leader with voters")
 }
 
-// reader is relay.Options.Open.
-func (x *directIO) reader(ctx context.Context) (relay.Reader, error) {
-	s, err := x.store(ctx, x.replica.generation())
-	if err != nil {
-		return nil, err
+// admit refuses a node that may not read and write this one's drives: fsapi.Access. Without heartbeats, nobody may.
+func (x *directIO) admit(c member.Caller) error {
+	if m := x.roster.member(c.Number); m.Number == 0 || m.Key != c.Key || !m.Trusted() || !x.roster.fresh() {
+		return fsapi.Errorf(fsapi.Access, "node %d may not use the drives of this node, as far as the last heartbeat says", c.Number)
 	}
-	return s, nil
+	return nil
+}
+
+// service is where other nodes read and write this one's drives.
+func (x *directIO) service() member.Service {
+	return member.Service{Name: peer.DirectService, For: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
+		return x.lender.Taking(func() error { return x.admit(c) }), x.admit(c)
+	}}
 }
 
 func (x *directIO) close() error {
@@ -124,31 +124,8 @@ func (x *directIO) close() error {
 	old := x.current
 	x.current, x.closed = nil, true
 	x.mu.Unlock()
-	x.targets.close()
 	if old != nil {
 		old.close()
 	}
 	return nil
-}
-
-// ownDrives are the drives that a node serves, to be read only: the leader alone changes them, or says who may (flushDrives).
-type ownDrives struct{ l *remote.Server }
-
-var _ blob.Drives = ownDrives{}
-
-// Drive implements blob.Drives.
-func (o ownDrives) Drive(id fsapi.DriveID) (drive.Drive, error) { return o.l.Reading(id) }
-
-// Place implements blob.Drives.
-func (o ownDrives) Place(ctx context.Context, w blob.Wish) ([]drive.Drive, error) {
-	e, _ := ctx.Value(flushKey{}).(*flushDrives)
-	return e.place(w)
-}
-
-// State implements blob.Drives.
-func (o ownDrives) State(id fsapi.DriveID) drive.State {
-	if slices.Contains(o.l.Readable(), id) {
-		return drive.ReadOnly
-	}
-	return drive.Offline
 }

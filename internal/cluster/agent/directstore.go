@@ -17,12 +17,15 @@ import (
 // termStore is the blob store of a trusted node under one leader. Its keys come from that leader, and are in
 // memory only. They are never wiped: a batch under way would go on sealing with zeros. Safe for concurrent use.
 type termStore struct {
-	*blob.Store // valid once open has succeeded, as is keys
+	*blob.Store // valid once open has succeeded, as are keys and follower
 	keys        *keyring.Keyring
+	follower    *meta.Store // this node's copy of the metadata; nil: it has none that can be read
 
 	x          *directIO
 	term       uint64
 	leader     *member.Link
+	drives     *nodeDrives
+	suspects   chan struct{} // one token for each report to the leader that is under way
 	turn       chan struct{} // holds one: the turn to ask for keys, for which callers wait no longer than their ctx
 	generation atomic.Uint64 // of keys; 0: there are none yet
 }
@@ -31,7 +34,7 @@ type termStore struct {
 const anyGeneration = 1
 
 func newTermStore(x *directIO, term uint64) *termStore {
-	return &termStore{x: x, term: term, turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
+	return &termStore{x: x, term: term, drives: newNodeDrives(x), suspects: make(chan struct{}, maxSuspects), turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
 		Identity: x.member.Identity, Service: peer.MemberService,
 		To: func() ([]string, member.Number) { return []string{x.roster.leader().Address}, 0 },
 	})}
@@ -79,31 +82,27 @@ func (s *termStore) fetchKeys(ctx context.Context) (*keyring.Keyring, error) {
 
 func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err error) {
 	n := s.x.node
-	var index blob.Index = noIndex{}
-	if s.x.replica != nil && s.x.replica.running() != nil {
-		if m, err := meta.OpenReadOnly(ctx, s.x.replica.running().Follower(), meta.Options{Clock: n.Clock}); err == nil {
-			index = m
-		}
+	s.Store, err = blob.New(blob.Options{
+		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, Suspect: s.suspect,
+		CacheBytes: int64(n.Config.Cache.Chunks / 2), Prefetch: int64(n.Config.Read.Prefetch / 2), Workers: n.Config.Write.Workers, Clock: n.Clock, Log: n.Log,
+	})
+	if err != nil {
+		return err
 	}
-	s.Store, err = blob.New(blob.Options{Index: index, Keys: keys, Drives: ownDrives{s.x.lender}, CacheBytes: directCache, Clock: n.Clock, Log: n.Log})
-	if err == nil {
-		s.keys = keys
+	s.keys = keys
+	if s.x.replica == nil {
+		return nil
 	}
-	return err
-}
-
-// ReadExtent implements relay.Reader.
-func (s *termStore) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error {
-	err := s.Store.ReadExtent(ctx, vol, ext, off, p)
-	if err == nil {
-		s.x.read.Add(int64(len(p)))
+	if r := s.x.replica.running(); r != nil {
+		s.follower, _ = meta.OpenReadOnly(ctx, r.Follower(), meta.Options{Clock: n.Clock}) // it fails on the leader, which is asked then
 	}
-	return err
+	return nil
 }
 
 // close ends what goes on. Later calls fail.
 func (s *termStore) close() {
 	s.leader.Close()
+	s.drives.close()
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	if s.keys == nil {

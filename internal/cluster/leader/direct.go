@@ -1,17 +1,35 @@
 package leader
 
 import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
 // answerTrusted answers the calls that only nodes with the keys may make. A node may lose that right while
 // its connection lasts, so each call is checked.
-func (ns *Nodes) answerTrusted(from member.Caller) (rpc.Answer, error) {
+func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Answer, error) {
 	if m := ns.Member(from.Number); !m.Trusted() {
 		return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys of the store", from.Number)
+	}
+	switch c.Op {
+	case peer.OpDuplicates:
+		q, err := peer.DecodeRequest[peer.DuplicatesRequest](c)
+		if err != nil {
+			return rpc.Answer{}, err
+		}
+		return peer.EncodeReply(blob.FindDuplicates(ctx, ns.o.Meta, q.Volume, q.Want, q.IDs))
+	case peer.OpSuspect:
+		bad, err := peer.DecodeRequest[blob.BadName](c)
+		if err == nil {
+			ns.o.Blob().Recheck(bad)
+		}
+		return peer.EncodeReply(api.Empty{}, err)
 	}
 	var keys peer.Keys
 	keys.Plain, keys.Generation = ns.n.Keys.Export()

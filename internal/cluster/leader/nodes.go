@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
@@ -62,6 +63,7 @@ type Options struct {
 
 	// These layers open after the nodes.
 	Drives func() *drives.Manager
+	Blob   func() *blob.Store
 	Upkeep func() *upkeep.Upkeep
 	Tally  func() *redundancy.Tally
 

@@ -169,8 +169,8 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error)
 			return rpc.Answer{}, err
 		}
 		return peer.EncodeReply(api.Empty{}, m.a.ns.register(ctx, m.from, q))
-	case peer.OpKeys:
-		return m.a.ns.answerTrusted(m.from)
+	case peer.OpKeys, peer.OpDuplicates, peer.OpSuspect:
+		return m.a.ns.answerTrusted(ctx, m.from, c)
 	case peer.OpHealth:
 		return peer.EncodeReply(m.health(ctx, c))
 	case peer.OpFetchSettings:

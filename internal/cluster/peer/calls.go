@@ -16,8 +16,8 @@ import (
 const (
 	// DriveService is for the leader: the node's drives, and the calls above 100.
 	DriveService = "drives"
-	// DirectWriteService is for all nodes: it accepts new blobs that the leader has permitted.
-	DirectWriteService = "taking"
+	// DirectService is for nodes with the keys: it lets them read, and accepts new blobs that the leader has permitted.
+	DirectService = "taking"
 )
 
 // Calls of DriveService, from the leader to a node.
@@ -27,7 +27,7 @@ const (
 	OpMakeVoter     = 103 // VoterKeys
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
-	OpStagedFlush   = 106 // FlushRequest, answered with fsapi.Stored
+	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.Stored; 106 was that for one file
 	OpGroup         = 107 // GroupOrder (member.LevelGroups)
 	OpGroupRequest  = 108 // GroupRequest, answered with the server's response (member.LevelGroups)
 )
@@ -104,14 +104,15 @@ type Registration struct {
 }
 
 // Call sends a request as JSON and decodes the reply: fsapi.NoDevice if the connection breaks.
-func Call[Reply any](ctx context.Context, l *member.Link, op uint16, q any) (a Reply, err error) {
+func Call[Reply any](ctx context.Context, l *member.Link, op uint16, q any) (Reply, error) {
+	return CallOver[Reply](ctx, l.Control, op, q)
+}
+
+// CallOver is Call over either connection of a link.
+func CallOver[Reply any](ctx context.Context, connect func(context.Context) (*rpc.Client, error), op uint16, q any) (a Reply, err error) {
 	head, err := json.Marshal(q)
 	if err != nil {
 		return a, err
-	}
-	connect := l.Control
-	if op == OpStagedFlush { // slow, with a large reply: it must not delay heartbeats
-		connect = l.Bulk
 	}
 	c, err := connect(ctx)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Appends to large files by a mount on a node stay in that node's staging buffer (package relay). To flush
+// Large writes by a session on a node stay in that node's staging buffer (package relay). To flush
 // them, the leader chooses drives and segment IDs, and the node writes the segments (blob.Offload).
 
 // StagedRead asks for N bytes at offset Off of a staged write.
@@ -18,30 +18,31 @@ type StagedRead struct {
 	N   int64  `json:"n"`
 }
 
-// FlushRequest asks a node to write staged data as segments.
+// FlushRequest asks a node to write staged data as segments. Most fields are those of blob.Offload.
 type FlushRequest struct {
-	Volume   fsapi.VolumeID    `json:"volume"`
-	Ino      fsapi.Ino         `json:"ino"`
-	Class    blob.Class        `json:"class"`
-	Tier     string            `json:"tier"`
-	Segments []fsapi.SegmentID `json:"segments"`
-	Version  fsapi.KeyVersion  `json:"version"`
-	Parts    []StagedPart      `json:"parts"`
-	Drives   []FlushDrive      `json:"drives"`
+	Volume       fsapi.VolumeID    `json:"volume"`
+	Class        blob.Class        `json:"class"`
+	Copy         fsapi.CopySpec    `json:"copy"`
+	Segments     []fsapi.SegmentID `json:"segments"`
+	SegmentBytes int64             `json:"segment_bytes"`
+	Version      fsapi.KeyVersion  `json:"version"`
+	Keys         uint64            `json:"keys,string"` // generation of a keyring that has that version
+	Pieces       []StagedPiece     `json:"pieces"`
+	Drives       []FlushDrive      `json:"drives"`
 }
 
-// StagedPart is a staged write of N bytes at offset Off of its file.
-type StagedPart struct {
-	ID  uint64 `json:"id"`
-	Off int64  `json:"off"`
-	N   int64  `json:"n"`
+// StagedPiece is N bytes at offset Skip of a staged write, which belong at offset Off of a file.
+type StagedPiece struct {
+	ID   uint64    `json:"id"`
+	Skip int64     `json:"skip,omitempty"`
+	Ino  fsapi.Ino `json:"ino"`
+	Off  int64     `json:"off"`
+	N    int64     `json:"n"`
 }
 
 // FlushDrive is a drive that a node may write to during a flush.
 type FlushDrive struct {
-	Permit  remote.Permit `json:"permit"`
-	Info    drive.Info    `json:"info"`
-	Node    member.Number `json:"node"`
-	Address string        `json:"address"`
-	Key     string        `json:"key"`
+	Permit remote.Permit `json:"permit"`
+	Info   drive.Info    `json:"info"`
+	Node   member.Number `json:"node"`
 }

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Who writes much on a machine with drives keeps the bytes there until they are stored (package vfs/relay). Where that machine loses them,
+// Who writes much on a node keeps the bytes there until they are stored (package vfs/relay). Where that machine loses them,
 // the client has them yet, as it has everything that is not durable.
 
 // StagingBuffers reaches the buffers in which nodes keep data that their mounts wrote. Safe for concurrent use.
@@ -153,6 +154,9 @@ func (b *heldBytes) Done() {
 // errSend says that a client must send what it wrote. The call counts as not made.
 var errSend = fsapi.Errorf(fsapi.Busy, "the bytes must be sent")
 
+// errSendAlways is errSend for all writes through a handle.
+var errSendAlways = fmt.Errorf("%w, as all of this file", errSend)
+
 // hold is write for bytes that stay where they are.
 func hold(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 	var q message.Hold
@@ -167,7 +171,7 @@ func hold(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 		return m, err
 	})
 	if errors.Is(err, errSend) {
-		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true})}, nil
+		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true, Always: errors.Is(err, errSendAlways)})}, nil
 	}
 	return rpc.Answer{Head: b}, err
 }
@@ -178,17 +182,16 @@ func (s *session) hold(ctx context.Context, q *message.Hold, on func(...fsapi.In
 		return nil, err
 	}
 	shelves := s.srv.o.Staging
-	if r := s.rights.Load(); r.confined || r.client.Principal != nil { // no relay is on its way, and what nodes have is of others
-		return nil, errSend
+	if !s.direct() || !s.supplies.Load() || shelves == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
+		return nil, errSendAlways
 	}
-	if !s.supplies.Load() || shelves == nil || !shelves.May(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() ||
-		f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
+	if !shelves.May(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() {
 		return nil, errSend
 	}
 	on(f.Ino())
 	b := &heldBytes{s: s, name: message.Wanted{Ino: f.Ino(), Number: q.Data.Number}, node: q.Node, id: q.ID, n: q.N, over: make(chan struct{}), came: make(chan struct{})}
 	s.held.add(b)
-	ok, err := s.vol.Local.Hold(numberedBy(ctx, &q.Data), f.cred, f.Ino(), q.Append, vfs.HeldPart{Off: q.Off, N: q.N, Bytes: b})
+	ok, err := s.vol.Local.Hold(numberedBy(ctx, &q.Data), f.cred, f.Ino(), q.Append, vfs.HeldPart{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
 	if err != nil || !ok {
 		s.held.remove(b)
 		if err == nil {

@@ -5,10 +5,15 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// locate answers with where bytes are, for a machine that has them on its drives, or with the bytes.
+// direct reports whether the session's bytes may bypass this server. Those of a token or a user do not: only a view checks its
+// rights, and no node's relay is on its way.
+func (s *session) direct() bool { return s.rights.Load().who == nil }
+
+// locate answers with where bytes are, for a node that reads them from the drives, or with the bytes.
 func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 	var q message.Locate
 	if err := message.Unmarshal(c.Head, &q); err != nil {
@@ -18,20 +23,12 @@ func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 	if err != nil {
 		return rpc.Answer{}, err
 	}
-	if s.srv.o.Has == nil || s.rec.Confined {
+	if !s.direct() || f.flags&(vfs.OpenRead|vfs.OpenExec) == 0 || q.N > rpc.MaxData {
 		return s.read(ctx, c, f, q.Off, q.N)
 	}
-	if _, err := f.ReadAt(ctx, nil, q.Off); err != nil { // it must be open for reading
-		return rpc.Answer{}, err
-	}
-	l, ok, err := s.vol.Local.Locate(ctx, s.id, f.Ino(), q.Off, q.N)
+	l, ok, err := s.vol.Local.Locate(ctx, f.cred, f.Ino(), f.flags, q.Locating)
 	if err != nil || !ok {
 		return s.read(ctx, c, f, q.Off, q.N)
-	}
-	for _, id := range l.Segments() {
-		if !s.srv.o.Has(ctx, id, q.Drives) {
-			return s.read(ctx, c, f, q.Off, q.N)
-		}
 	}
 	return rpc.Answer{Head: message.Marshal(&message.Located{Located: l})}, nil
 }

@@ -60,7 +60,7 @@ type Keeper interface {
 	WasRead(ino fsapi.Ino)
 	HandOverAll(ctx context.Context) error
 	Moving() bool
-	Locate(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino, off, n int64) (l vfs.Located, ok bool, err error)
+	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.Locating) (l vfs.Located, ok bool, err error)
 	Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error)
 }
 
@@ -90,9 +90,6 @@ type Options struct {
 	// returns when no other server can have changed anything that the answer rests on, and what it shows
 	// cannot be taken back (D9). Without it Volume's Keeper is asked.
 	Confirm func() func(ctx context.Context) error
-	// Has reports whether each byte of a segment is on one of a machine's drives, which then reads it by itself; nil: no
-	// machine may.
-	Has func(ctx context.Context, id fsapi.SegmentID, drives []fsapi.DriveID) bool
 	// Away reports whether a node is unreachable; nil: none is known to be. It must not block.
 	Away func(node string) bool
 	// Staging is where clients may leave what they write; nil: they send it.

@@ -214,21 +214,6 @@ func (t *Table) Buckets() (list []meta.DriveRecord) {
 	return list
 }
 
-// HasReplica reports whether one of some drives has a replica of a segment. It implements
-// session.Options.Has.
-func (t *Table) HasReplica(ctx context.Context, id fsapi.SegmentID, drives []fsapi.DriveID) bool {
-	s, err := t.o.Meta.Segment(ctx, id)
-	if err != nil {
-		return false
-	}
-	for i := range s.Copies {
-		if c := &s.Copies[i]; !c.Sharded() && slices.ContainsFunc(c.Drives, func(d fsapi.DriveID) bool { return slices.Contains(drives, d) }) {
-			return true
-		}
-	}
-	return false
-}
-
 // records returns the records of all drives, in no order.
 func (t *Table) records() []meta.DriveRecord {
 	t.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// sessionKeeper traces the I/O of remote mounts on reopened files and staged writes.
+// sessionKeeper traces the I/O of remote mounts on reopened files, staged writes and located reads.
 type sessionKeeper struct {
 	session.Keeper
 	traced *trace.FS
@@ -32,6 +32,15 @@ func (k *sessionKeeper) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, 
 		err = k.traced.Wrote(ctx, start, c, ino, p.Off, p.N, err)
 	}
 	return ok, err
+}
+
+// Locate implements session.Keeper.
+func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.Locating) (l vfs.Located, ok bool, err error) {
+	start := time.Now()
+	if l, ok, err = k.Keeper.Locate(ctx, c, ino, flags, q); ok {
+		k.traced.Located(ctx, start, c, ino, q.Off, l.N)
+	}
+	return l, ok, err
 }
 
 // ForSession returns a local volume for a remote mount. An empty name means the default volume.

@@ -67,6 +67,7 @@ type writeback struct {
 	pages     pages
 	queue     *queue
 	rounds    rounds
+	offloads  offloads
 	fenced    atomic.Bool // that nothing can be stored any more was said
 }
 

@@ -34,6 +34,7 @@
 //
 //	node.io            several: by number
 //	  node.fl          several: by number, or TryLock
+//	    offloads.mu      above node.mu
 //	    volume.gate
 //	      names.moves
 //	        node.ns of directories    the upper one first, then by number

@@ -179,7 +179,7 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 		n, err := f.writePart(ctx, p[done:min(len(p), done+writeStep)], off+int64(done))
 		if err == errForeign || err == errHeld { //nolint:errorlint // they are never wrapped
 			if err == errHeld { //nolint:errorlint // as above
-				err = f.fs.writeback.fetchTo(f.n, f.endOf(off+int64(len(p))))
+				err = f.fs.writeback.clearHeld(f.n)
 			} else {
 				err = f.fs.handOver(ctx, f.n, f.cred.Call.Session)
 			}
@@ -232,7 +232,7 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	if f.flags&vfs.OpenAppend != 0 {
 		off, at = n.in.Size, n.in.Size
 	}
-	if n.heldFrom() < off+int64(len(p)) {
+	if n.heldBefore(off, off+int64(len(p))) {
 		n.mu.Unlock()
 		return 0, errHeld
 	}
@@ -252,14 +252,6 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: int64(len(p)), Door: f.cred.Door})
 	return len(p), nil
-}
-
-// endOf is where a write ends at the latest that is asked for up to end.
-func (f *file) endOf(end int64) int64 {
-	if f.flags&vfs.OpenAppend != 0 {
-		return fsapi.MaxFileSize
-	}
-	return end
 }
 
 func errTooBig(ino fsapi.Ino) error {
@@ -416,8 +408,10 @@ func (fs *writeback) syncNode(ctx context.Context, n *node) error {
 
 // syncHere makes everything of n durable on this machine.
 func (fs *writeback) syncHere(ctx context.Context, n *node) error {
-	if done, err := fs.syncTogether(ctx, n); done {
-		return err
+	if !fs.crossesNetwork(n) {
+		if done, err := fs.syncTogether(ctx, n); done {
+			return err
+		}
 	}
 	if err := fs.flushNode(n); err != nil {
 		return err

@@ -237,12 +237,6 @@ func (fs *writeback) flushNodeLocked(n *node) error {
 	if err := fs.flushDirty(n); err != nil {
 		return err
 	}
-	n.mu.RLock()
-	held := n.unstoredHeld()
-	n.mu.RUnlock()
-	if !held {
-		return nil
-	}
 	return fs.storeHeld(n)
 }
 
@@ -340,25 +334,28 @@ func (fs *writeback) needsFlush(n *node) bool {
 }
 
 // flushGroup writes back nodes taken from the queue: small ones together, then
-// big ones each alone. It does not wait for a node's fl while it holds those of
+// those with held bytes, then big ones each alone. It does not wait for a node's fl while it holds those of
 // the gathered ones.
 func (fs *writeback) flushGroup(group []*node) {
 	g := gatherer{fs: fs, max: groupSum, failed: fs.retryEach}
-	var big []*node
+	var big, away []*node
 	for _, n := range group {
 		n.mu.Lock()
 		n.queued = false
 		gone := n.gone
-		small := n.smallLocked()
+		small, held := n.smallLocked(), len(n.held) > 0
 		n.mu.Unlock()
 		switch {
 		case !gone && small:
 			g.take(n)
+		case held:
+			away = append(away, n)
 		default:
 			big = append(big, n)
 		}
 	}
 	g.flush()
+	fs.flushHeld(away)
 	for _, n := range big {
 		if fs.flushAged(n) {
 			fs.rest(n)

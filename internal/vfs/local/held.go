@@ -3,45 +3,85 @@ package local
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
+	"sort"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Who writes much on a machine with drives keeps the bytes there (package vfs/relay). The volume knows of them, and has them
-// stored from where they are.
+// Who writes much on a node keeps the bytes there (package vfs/relay). The volume knows of them, and has them
+// stored from where they are (offload.go).
 //
-//   - W3: what is held elsewhere of a file adjoins, and ends where the file does. All that is dirty here comes before it.
+//   - W3: the parts that are held of a file are in the order in which they were written, and are stored in that order.
+//     They are newer than all dirty bytes that they overlap.
 
 // heldPart is a part as a node has it.
 type heldPart struct {
 	vfs.HeldPart
-	leg *leg // on its way; nil: it is to be stored
+	number uint64 // grows with the parts of a volume
+	leg    *leg   // on its way; nil: it is to be stored
 }
 
-// errHeld says that bytes are held which must be here first.
+// maxHeld is how many parts of a file may be held: reads and writes look through all of them.
+const maxHeld = 1024
+
+// errHeld says that bytes are held which must be stored, or be here, first.
 var errHeld = errors.New("bytes of the file are on another machine")
 
-// heldFrom is where what is held begins. REQUIRES n.mu.
-func (n *node) heldFrom() int64 {
-	if len(n.held) == 0 {
-		return math.MaxInt64
-	}
-	return n.held[0].Off
-}
+// heldIn returns the newest held bytes of a range, ascending. REQUIRES n.mu.
+func (n *node) heldIn(off, end int64) []vfs.HeldPiece { return newestOf(n.ino, n.held, off, end) }
 
-// heldIn are the parts that are held of a range. REQUIRES n.mu.
-func (n *node) heldIn(off, end int64) (list []vfs.HeldPart) {
-	for _, h := range n.held {
-		if h.Off < end && h.End() > off {
-			list = append(list, h.HeldPart)
+// newestOf returns what shows of parts within a range, ascending, when each lies over those before it.
+func newestOf(ino fsapi.Ino, parts []heldPart, off, end int64) (list []vfs.HeldPiece) {
+	for k := len(parts) - 1; k >= 0; k-- {
+		p := &parts[k]
+		at, last := max(p.Off, off), min(p.End(), end)
+		if at >= last {
+			continue
+		}
+		for i := sort.Search(len(list), func(i int) bool { return list[i].End() > at }); at < last; i++ {
+			to := last
+			if i < len(list) {
+				to = min(to, list[i].Off)
+			}
+			if at < to {
+				list = slices.Insert(list, i, vfs.HeldPiece{Ino: ino, Off: at, N: to - at, Skip: at - p.Off, Bytes: p.Bytes})
+			}
+			at = list[i].End()
 		}
 	}
 	return list
+}
+
+// outside returns what pieces leave of gaps. Both are ascending.
+func outside(gaps []gap, pieces []vfs.HeldPiece) []gap {
+	if len(pieces) == 0 {
+		return gaps
+	}
+	var left []gap
+	for _, g := range gaps {
+		for i := range pieces {
+			if p := &pieces[i]; p.Off < g.end && p.End() > g.off {
+				left = joinGap(left, gap{g.off, p.Off})
+				g.off = p.End()
+			}
+		}
+		left = joinGap(left, g)
+	}
+	return left
+}
+
+// heldBefore reports whether held bytes must be stored before a range becomes dirty: those that it overlaps, and
+// those before it that make the file grow. Stored first, it would leave zeros in their place after a crash.
+// REQUIRES n.mu.
+func (n *node) heldBefore(off, end int64) bool {
+	if len(n.held) == 0 {
+		return false
+	}
+	from := min(off, n.ssize, n.mask())
+	return slices.ContainsFunc(n.held, func(h heldPart) bool { return h.Off < end && h.End() > from })
 }
 
 // holds reports whether bytes are held still. REQUIRES n.mu.
@@ -54,7 +94,7 @@ func (n *node) unstoredHeld() bool {
 	return len(n.held) > 0 && n.held[len(n.held)-1].leg == nil
 }
 
-// Hold writes to the end of a file without its bytes: at off, or, of an append, wherever the end is. ok is false where they must be
+// Hold writes to a file without its bytes: at p.Off, or, of an append, wherever the end is. ok is false where they must be
 // sent, and then nothing was done.
 func (fs *FS) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error) {
 	n, err := fs.names.node(ctx, ino)
@@ -62,50 +102,66 @@ func (fs *FS) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bo
 		return false, err
 	}
 	defer n.release()
-	if err := keepBeforeWrite(ctx, fs, c, n); err != nil {
+	if ok, err := keepBeforeHold(ctx, fs, c, n); !ok || err != nil {
 		return false, err
 	}
 	for {
-		ok, err := fs.holdOnce(ctx, c, n, appends, p)
-		if err != errForeign { //nolint:errorlint // it is never wrapped
+		switch ok, err = fs.holdOnce(ctx, c, n, appends, p); err { //nolint:errorlint // they are never wrapped
+		case errForeign:
+			err = fs.handOver(ctx, n, c.Call.Session)
+		case errHeld:
+			err = fs.writeback.clearHeld(n)
+		default:
 			return ok, err
 		}
-		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
+		if err != nil {
 			return false, err
 		}
 	}
 }
 
+// keepBeforeHold is keepBeforeWrite without a handle. ok is false where that is needed: all writes of a request are
+// one version, and its handle knows whether the version before them was kept.
+func keepBeforeHold(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) (ok bool, err error) {
+	if r := vfs.RoleOf(ctx, c); r == vfs.RoleRequest || r == vfs.RoleServer {
+		z, err := fs.inherited.zoneAt(ctx, n)
+		if err != nil || z.bucket == nil {
+			return err == nil, err
+		}
+		if is, err := fs.inherited.isVersion(ctx, z, n, r); err != nil || is {
+			return false, err
+		}
+	}
+	return true, keepBeforeWrite(ctx, fs, c, n)
+}
+
 func (fs *FS) holdOnce(ctx context.Context, c *fsapi.Cred, n *node, appends bool, p vfs.HeldPart) (ok bool, err error) {
-	l := fs
-	if err := l.limits.admit(ctx, n, writeOffset(p.Off, appends), p.N); err != nil {
+	if p.Off < 0 || p.Off > fsapi.MaxFileSize-p.N {
+		return false, nil // the write says what is wrong
+	}
+	if err := fs.limits.admit(ctx, n, writeOffset(p.Off, appends), p.N); err != nil {
 		return false, err
 	}
-	if err := l.writeback.dropPriv(c, n); err != nil {
+	if err := fs.writeback.dropPriv(c, n); err != nil {
 		return false, err
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := l.mutable(ctx, n); err != nil {
+	if err := fs.mutable(ctx, n); err != nil {
 		return false, err
 	}
 	n.mu.Lock()
-	if n.foreignLocked(c.Call.Session) {
-		n.mu.Unlock()
-		return false, errForeign
-	}
 	at := int64(-1)
 	if appends {
 		p.Off, at = n.in.Size, n.in.Size
 	}
-	last := len(n.held) - 1
-	if n.gone || n.typ != fsapi.TypeRegular || p.Off != n.in.Size || p.Off > fsapi.MaxFileSize-p.N || last >= 0 && n.held[last].End() != p.Off {
+	if ok, err := n.takesLocked(c.Call.Session, &p); !ok {
 		n.mu.Unlock()
-		return false, nil
+		return false, err
 	}
-	n.held = append(n.held, heldPart{HeldPart: p})
+	n.held = append(n.held, heldPart{HeldPart: p, number: fs.writeback.offloads.parts.Add(1)})
 	d := vfs.DataCallOf(ctx, c)
-	l.writeback.wroteLocked(n, p.End(), c.Door, d.Now(fs.now()))
+	fs.writeback.wroteLocked(n, p.End(), c.Door, d.Now(fs.now()))
 	if d != nil {
 		d.Offset = p.Off
 	}
@@ -114,6 +170,20 @@ func (fs *FS) holdOnce(ctx context.Context, c *fsapi.Cred, n *node, appends bool
 	fs.stats.written.Add(p.N)
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: p.Off, Len: p.N, Door: c.Door})
 	return true, nil
+}
+
+// takesLocked reports whether a part of a session can be held now: errForeign, errHeld. One over dirty bytes is not:
+// it could be stored before them. REQUIRES n.mu.
+func (n *node) takesLocked(s fsapi.SessionID, p *vfs.HeldPart) (bool, error) {
+	switch {
+	case n.foreignLocked(s):
+		return false, errForeign
+	case n.gone || n.typ != fsapi.TypeRegular || p.Off > fsapi.MaxFileSize-p.N:
+		return false, nil
+	case len(n.held) >= maxHeld:
+		return false, errHeld
+	}
+	return n.data == nil || len(n.data.ranges(p.Off, p.End())) == 0, nil
 }
 
 // wroteLocked notes a write that ended at end. REQUIRES n.mu.
@@ -147,70 +217,6 @@ func (n *node) cutHeldLocked(size int64) {
 	n.held = kept
 }
 
-// storeHeld stores what is held of n: from where it is, or by way of this machine. REQUIRES n.fl, and that all that is dirty
-// before it was stored.
-func (fs *writeback) storeHeld(n *node) error {
-	if fs.storeThere(n) {
-		return nil
-	}
-	n.mu.RLock()
-	end := n.in.Size // what is written from now on need not be stored
-	n.mu.RUnlock()
-	for {
-		more, err := fs.fetchHeld(n, end)
-		if err != nil || !more {
-			return err
-		}
-		if err := fs.flushDirty(n); err != nil {
-			return err
-		}
-	}
-}
-
-// offloadTimeout is how long another machine may take to store bytes: a drive of it may hang, and this one has others.
-const offloadTimeout = 2 * time.Minute
-
-// storeThere has the bytes stored from where they are, and reports whether they were.
-func (fs *writeback) storeThere(n *node) bool {
-	if fs.o.StoreHeld == nil {
-		return false
-	}
-	class, err := fs.inherited.effective(fs.ctx, n)
-	if err != nil {
-		return false
-	}
-	f := &flight{fs: fs, class: class, begun: fs.now(), done: make(chan struct{}), quiet: true}
-	n.mu.Lock()
-	if n.dirtyHere() { // the file was cut since: that must be stored before what was written after it
-		n.mu.Unlock()
-		return false
-	}
-	l := f.boardLocked(n)
-	for i := range n.held {
-		h := &n.held[i]
-		h.leg = l
-		l.held = append(l.held, h.HeldPart)
-		l.pieces = append(l.pieces, piece{off: h.Off, held: h.N})
-		f.bytes += h.N
-	}
-	n.mu.Unlock()
-	fs.seal(f)
-	ctx, cancel := context.WithTimeout(fs.ctx, offloadTimeout)
-	defer cancel()
-	stored, err := fs.o.StoreHeld(ctx, fs.vol, class.class, n.ino, l.held)
-	var seq kv.Seq
-	if err == nil {
-		seq, err = fs.commit(f.legs, stored)
-	}
-	if f.err = err; err != nil {
-		fs.o.Log.Debug("fetching staged data from another node, because it cannot be stored from there", "ino", n.ino, "bytes", f.bytes, "err", err)
-	}
-	fs.stats.ended(f)
-	fs.settle(l, seq, err)
-	close(f.done)
-	return err == nil
-}
-
 // settleHeldLocked ends what a leg carried of n that is held: it is stored, or is to be. REQUIRES n.mu.
 func (n *node) settleHeldLocked(l *leg, stored bool) {
 	for _, p := range l.held {
@@ -229,66 +235,22 @@ func (n *node) settleHeldLocked(l *leg, stored bool) {
 	l.held = nil
 }
 
-// fetchTo brings what is held of n before end here.
-func (fs *writeback) fetchTo(n *node, end int64) error {
-	n.fl.Lock()
-	defer n.fl.Unlock()
-	for {
-		if more, err := fs.fetchHeld(n, end); err != nil || !more {
-			return err
-		}
-	}
-}
-
-// fetchStep is how many bytes are fetched before they are stored.
-const fetchStep = 32 << 20
-
-// fetchHeld brings the first bytes that are held here, where they are dirty as others. more is false where none are held before end.
-// REQUIRES n.fl.
-func (fs *writeback) fetchHeld(n *node, end int64) (more bool, err error) {
-	for sum := int64(0); sum < fetchStep; {
-		n.mu.RLock()
-		if n.heldFrom() >= end {
-			n.mu.RUnlock()
-			return sum > 0, nil
-		}
-		h := n.held[0].HeldPart
-		n.mu.RUnlock()
-		pg := fs.pages.get(int(h.N))
-		p := pg.mem[:h.N]
-		err := h.Bytes.ReadAt(fs.ctx, p, 0)
-		n.mu.Lock()
-		switch {
-		case !n.holds(h.Bytes): // it was cut off meanwhile
-			err = nil
-		case errors.Is(err, fsapi.Lost):
-			fs.loseHeldLocked(n, err)
-		case err == nil:
-			if n.data == nil {
-				n.data = newDirty()
-			}
-			n.data.write(&fs.pages, p[:n.held[0].N], h.Off)
-			n.held[0].Bytes.Done()
-			n.held = slices.Delete(n.held, 0, 1)
-			err = nil
-		}
-		fs.pages.put(pg)
-		n.mu.Unlock()
-		if err != nil {
-			return false, err
-		}
-		sum += h.N
-	}
-	return true, nil
-}
-
-// loseHeldLocked gives up what is held, which was written and never synced: the machine that had it is gone, with who wrote it. The file ends
-// before it, and its handles hear of that (D6). REQUIRES n.mu.
+// loseHeldLocked gives up what is held, which was written and never synced: the machine that had it is gone, with who wrote it. The file
+// has what it had before in its place, or ends there, and its handles hear of that (D6). REQUIRES n.mu.
 func (fs *writeback) loseHeldLocked(n *node, err error) {
-	fs.o.Log.Warn("lost the end of a file: it was written on a machine that is gone, and was not synced", "ino", n.ino, "from", n.heldFrom(), "size", n.in.Size)
-	n.in.Size = n.heldFrom()
-	n.cutHeldLocked(n.in.Size)
-	n.pend |= fSize
+	lost := n.heldIn(0, fsapi.MaxFileSize)
+	fs.o.Log.Warn("lost writes to a file: they were made on a machine that is gone, and were not synced", "ino", n.ino, "from", lost[0].Off, "size", n.in.Size)
+	if lost[len(lost)-1].End() == n.in.Size {
+		size := max(lost[0].Off, min(n.ssize, n.mask()))
+		if n.data != nil {
+			for _, r := range n.data.ranges(0, n.in.Size) {
+				size = max(size, r.end)
+			}
+		}
+		n.in.Size = min(n.in.Size, size)
+		n.pend |= fSize
+	}
+	n.cutHeldLocked(0)
 	n.moveLocked()
 	fs.failLocked(n, err)
 }

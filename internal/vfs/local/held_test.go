@@ -3,6 +3,10 @@ package local_test
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -49,11 +53,11 @@ func (r *rig) holdAs(f vfs.File, a *away, off int64) {
 }
 
 // storeAway is local.Options.StoreHeld for what hold wrote.
-func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, parts []vfs.HeldPart) (*fsapi.Stored, error) {
+func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
 	b := r.blob.NewBatch(ctx, vol, c)
 	defer b.Abort()
 	for _, p := range parts {
-		if _, err := b.Add(ctx, ino, p.Off, p.Bytes.(*away).data[:p.N], false); err != nil {
+		if _, err := b.Add(ctx, p.Ino, p.Off, p.Bytes.(*away).data[p.Skip:][:p.N], false); err != nil {
 			return nil, err
 		}
 	}
@@ -64,8 +68,8 @@ func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, i
 func TestHeldAfterCut(t *testing.T) {
 	var r *rig
 	r = newRig(t, rigOptions{options: func(o *local.Options) {
-		o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, parts []vfs.HeldPart) (*fsapi.Stored, error) {
-			return r.storeAway(ctx, vol, c, ino, parts)
+		o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+			return r.storeAway(ctx, vol, c, parts)
 		}
 	}})
 	const mib = 1 << 20
@@ -117,7 +121,7 @@ func TestHeldLost(t *testing.T) {
 func TestHeldWhereDrivesHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigOptions{options: func(o *local.Options) {
-			o.StoreHeld = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ fsapi.Ino, _ []vfs.HeldPart) (*fsapi.Stored, error) {
+			o.StoreHeld = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ []vfs.HeldPiece) (*fsapi.Stored, error) {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
@@ -156,4 +160,111 @@ func TestHeldWithoutEnd(t *testing.T) {
 			r.ok(f.Close())
 		})
 	}
+}
+
+// TestHeldAnywhere mixes writes whose bytes stay away, at any offset and over each other, with writes that are sent, cuts and
+// syncs. The file always reads as written, whether its parts are stored from where they are or fetched, and none is kept.
+func TestHeldAnywhere(t *testing.T) {
+	for seed := range uint64(8) {
+		rnd, calls := rand.New(rand.NewPCG(seed, 1)), 0
+		var r *rig
+		r = newRig(t, rigOptions{options: func(o *local.Options) {
+			idle(o)
+			o.Segment = 128 << 10
+			o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+				if calls++; calls%3 == 0 {
+					return nil, fsapi.Errorf(fsapi.NoDevice, "the node is away")
+				}
+				return r.storeAway(ctx, vol, c, parts)
+			}
+		}})
+		f := r.create("f")
+		var want []byte
+		var held []*away
+		resize := func(n int) { want = append(want, make([]byte, max(n-len(want), 0))...)[:n] }
+		for step := range uint64(200) {
+			off, data := rnd.IntN(400<<10), noise(step, 1+rnd.IntN(40<<10))
+			switch what := rnd.IntN(20); what {
+			case 0:
+				r.ok(f.Sync(r.ctx, false))
+			case 1:
+				r.ok(f.Truncate(r.ctx, int64(off)))
+				resize(off)
+			default:
+				a, ok := &away{data: data}, false
+				if what > 4 {
+					var err error
+					ok, err = r.fs.Hold(r.ctx, fsapi.Root, f.Ino(), false, vfs.HeldPart{Off: int64(off), N: int64(len(data)), Bytes: a})
+					r.ok(err)
+				}
+				if ok {
+					held = append(held, a)
+				} else {
+					r.write(f, data, int64(off))
+				}
+				resize(max(len(want), off+len(data)))
+				copy(want[off:], data)
+				if at, err := f.Seek(r.ctx, int64(off), true); err != nil || at < int64(off+len(data)) {
+					t.Fatalf("seed %d: a hole at %d, in what was written from %d: %v", seed, at, off, err)
+				}
+			}
+			r.wants(f, want)
+		}
+		r.ok(f.Sync(r.ctx, false))
+		if len(held) < 50 || slices.ContainsFunc(held, func(a *away) bool { return !a.ended.Load() }) {
+			t.Errorf("seed %d: of %d parts that were held, some are needed still", seed, len(held))
+		}
+		r.wants(f, want)
+		r.ok(f.Close())
+	}
+}
+
+// TestHeldOverwriteLost: a machine is gone with what was written into the middle of a file. The file is as it was, and fsync says so.
+func TestHeldOverwriteLost(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	f := r.create("f")
+	r.write(f, []byte("what was synced"), 0)
+	r.ok(f.Sync(r.ctx, false))
+	r.holdAs(f, &away{data: []byte("WAS"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}, 5)
+	r.fails(fsapi.Lost, f.Sync(r.ctx, false))
+	r.wants(f, []byte("what was synced"))
+	r.ok(f.Close())
+}
+
+// TestHeldTogether: files of one machine that are synced at the same time share a segment, and do not wait for another machine.
+func TestHeldTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r *rig
+		slow, back := &away{data: noise(99, 1<<20)}, make(chan struct{})
+		r = newRig(t, rigOptions{options: func(o *local.Options) {
+			idle(o)
+			o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+				if parts[0].Bytes == slow {
+					<-back
+				}
+				return r.storeAway(ctx, vol, c, parts)
+			}
+		}})
+		write := func(all *sync.WaitGroup, name string, node uint32, a *away) {
+			f := r.create(name)
+			_, err := r.fs.Hold(r.ctx, fsapi.Root, f.Ino(), false, vfs.HeldPart{N: int64(len(a.data)), Node: node, Bytes: a})
+			r.ok(err)
+			all.Go(func() {
+				r.ok(f.Sync(r.ctx, false))
+				r.wants(f, a.data)
+				r.ok(f.Close())
+			})
+		}
+		var other, together sync.WaitGroup
+		write(&other, "slow", 1, slow)
+		for i := range uint64(8) {
+			write(&together, fmt.Sprint(i), 2, &away{data: noise(i, 100<<10)})
+		}
+		together.Wait()
+		if names := r.drive.Names(); len(names) != 1 {
+			t.Errorf("segments: %v", names)
+		}
+		close(back)
+		other.Wait()
+	})
 }

@@ -44,7 +44,7 @@ type node struct {
 	wrote   time.Time  // when it was last written
 	fail    *failure   // write-back errors; nil: none yet
 	data    *dirty     // nil where nothing is dirty; regular files only
-	held    []heldPart // of the end of the file, on other machines (W3)
+	held    []heldPart // on other machines (W3)
 	flights []*leg     // begun and not settled, oldest first
 	open    *flight    // the newest, where it still takes data; changed with fl held too
 	last    *flight    // launched before open; guarded by fl alone

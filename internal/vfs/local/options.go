@@ -71,9 +71,12 @@ type Options struct {
 	// copies; it fails where none of them is sure to be in one. nil: there is no
 	// bucket, and an fsync that asks for it fails with fsapi.NotSupported.
 	Remote func(ctx context.Context, copies []policy.Copy) error
-	// StoreHeld stores adjoining parts of a file, which are held, from where they are. After an error they are fetched. nil: they
-	// always are.
-	StoreHeld func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, parts []vfs.HeldPart) (*fsapi.Stored, error)
+	// StoreHeld stores pieces of files, which are held, from where they are. Those of a file come together, ascending, and do
+	// not overlap. After an error they are fetched. nil: they always are.
+	StoreHeld func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error)
+	// Locate completes the extents of a read with their segments and drives, and reports whether a session's machine can read
+	// all of them there. nil: none can.
+	Locate func(ctx context.Context, l *vfs.Located) bool
 	// CopiesChanged, where set, is told that the policy of an inode asks for
 	// other copies than before, after it was changed: of this inode and what
 	// inherits from it. It may be called concurrently.

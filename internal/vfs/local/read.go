@@ -84,9 +84,10 @@ func (fs *FS) readOnce(ctx context.Context, n *node, p []byte, off int64, seq bo
 	if n.data != nil {
 		gaps = n.data.read(p, off, gapBuf[:0])
 	}
-	mask := min(n.mask(), n.heldFrom())
+	mask := n.mask()
 	held := n.heldIn(off, off+int64(len(p)))
 	n.mu.RUnlock()
+	gaps = outside(gaps, held)
 	for _, g := range gaps {
 		stored := min(g.end, max(mask, g.off))
 		if err := fs.readStored(ctx, n, p[g.off-off:stored-off], g.off, seq); err != nil {
@@ -101,10 +102,9 @@ func (fs *FS) readOnce(ctx context.Context, n *node, p []byte, off int64, seq bo
 }
 
 // readHeld fills the parts of p, which starts at off, that are held: errHeld where one is stored by now.
-func (fs *FS) readHeld(ctx context.Context, n *node, held []vfs.HeldPart, p []byte, off int64) error {
+func (fs *FS) readHeld(ctx context.Context, n *node, held []vfs.HeldPiece, p []byte, off int64) error {
 	for _, h := range held {
-		lo, hi := max(h.Off, off), min(h.End(), off+int64(len(p)))
-		err := h.Bytes.ReadAt(ctx, p[lo-off:hi-off], lo-h.Off)
+		err := h.Bytes.ReadAt(ctx, p[h.Off-off:h.End()-off], h.Skip)
 		if err == nil {
 			continue
 		}

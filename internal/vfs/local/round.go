@@ -140,6 +140,12 @@ func (r *round) result(n *node) (done bool, err error) {
 // so that their frames are journalled as those of each alone would be.
 const roundFlight = 256 << 10
 
+// crossesNetwork reports whether storing n takes the time of a transfer between machines. It joins no round then: the flights of
+// a round run one after the other.
+func (fs *writeback) crossesNetwork(n *node) bool {
+	return fs.o.StoreHeld != nil && (n.lastHeld() != 0 || n.dirtyBytes() > 2*roundFlight)
+}
+
 // serve stores the nodes of a round and flushes the log, which may take as long as a
 // bucket is away: for as long as ctx allows.
 func (fs *writeback) serve(ctx context.Context, r *round) {

@@ -1,7 +1,9 @@
 package local
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,10 +23,11 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	if n.data != nil && off >= 0 && off < size {
 		dirty = n.data.ranges(off, size)
 	}
-	for _, h := range n.heldIn(off, size) { // behind all that is dirty here
-		dirty = joinGap(dirty, gap{max(h.Off, off), min(h.End(), size)})
+	for _, h := range n.heldIn(off, size) {
+		dirty = append(dirty, gap{h.Off, h.End()})
 	}
 	n.mu.RUnlock()
+	slices.SortFunc(dirty, func(a, b gap) int { return cmp.Compare(a.off, b.off) })
 	if off < 0 || off >= size {
 		return 0, fsapi.Errorf(fsapi.NoDevice, "offset %d is not within the %d bytes of inode %d", off, size, n.ino)
 	}

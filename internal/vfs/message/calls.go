@@ -49,9 +49,10 @@ const (
 	OpGetLock   uint16 = 39
 	OpSetLock   uint16 = 40
 	OpClose     uint16 = 41
-	OpLocate    uint16 = 42 // the bytes of a part of a file, or where they are
-	OpHold      uint16 = 43 // a write whose bytes stay where they are
-	OpSupply    uint16 = 44 // bytes of such a write after all
+	// 42 and 43 were OpLocate and OpHold for voters alone. Relays that get fsapi.NotSupported for them pass the bytes on.
+	OpSupply uint16 = 44 // bytes of an OpHold after all
+	OpLocate uint16 = 45 // the bytes of a part of a file, or where they are
+	OpHold   uint16 = 46 // a write whose bytes stay where they are
 
 	OpReadDir   uint16 = 50
 	OpReadNames uint16 = 51
@@ -560,11 +561,12 @@ func (m *Write) Fields(c *Coder) {
 
 // Written answers Write, Truncate and Setattr of what has data.
 type Written struct {
-	N     int64     // bytes
-	Off   int64     // where they are
-	Mtime time.Time // of the file after it
-	Attr  fsapi.Attr
-	Send  bool // see Hold
+	N      int64     // bytes
+	Off    int64     // where they are
+	Mtime  time.Time // of the file after it
+	Attr   fsapi.Attr
+	Send   bool // see Hold
+	Always bool // with Send: so it is for all writes through this handle
 }
 
 // Fields implements Message.
@@ -574,6 +576,7 @@ func (m *Written) Fields(c *Coder) {
 	moment(c, &m.Mtime)
 	attr(c, &m.Attr)
 	flag(c, &m.Send)
+	flag(c, &m.Always)
 }
 
 // Flush is a call.
@@ -817,41 +820,4 @@ type Supply struct {
 func (m *Supply) Fields(c *Coder) {
 	m.Wanted.Fields(c)
 	flag(c, &m.None)
-}
-
-// Locate is a read by a machine that has drives of the store. The answer is Located with extents if all bytes are on these,
-// and otherwise has the bytes as its data, as that of OpRead.
-type Locate struct {
-	Handle uint64
-	Off, N int64
-	Drives []fsapi.DriveID
-}
-
-// Fields implements Message.
-func (m *Locate) Fields(c *Coder) {
-	num(c, &m.Handle)
-	signed(c, &m.Off)
-	signed(c, &m.N)
-	list(c, &m.Drives, func(c *Coder, d *fsapi.DriveID) { num(c, d) })
-}
-
-// Located is an answer.
-type Located struct{ vfs.Located }
-
-// Fields implements Message.
-func (m *Located) Fields(c *Coder) {
-	num(c, &m.Volume)
-	signed(c, &m.N)
-	list(c, &m.Extents, func(c *Coder, e *fsapi.Extent) {
-		signed(c, &e.Off)
-		signed(c, &e.Len)
-		num(c, &e.Kind)
-		num(c, &e.ChunkOff)
-		num(c, &e.ChunkLen)
-		fixed(c, e.Chunk[:])
-		fixed(c, e.Loc.Segment[:])
-		num(c, &e.Loc.Offset)
-		num(c, &e.Loc.Length)
-		octets(c, &e.Inline)
-	})
 }

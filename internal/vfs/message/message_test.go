@@ -62,7 +62,7 @@ func fill(v reflect.Value, r *rand.Rand) {
 		v.SetString(string([]byte{byte('a' + r.IntN(26)), 0xff, 0}))
 	case reflect.Bool:
 		v.SetBool(true)
-	case reflect.Int64:
+	case reflect.Int, reflect.Int64:
 		v.SetInt(-1 - r.Int64N(1<<60))
 	default:
 		v.SetUint(1 + r.Uint64N(200))

@@ -13,20 +13,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Options of Serve. All but Staging and what it needs must be set.
+// Options of Serve. Pool, Dial and Silence must be set.
 type Options struct {
 	Pool *rpc.Pool
 	// Dial connects to the leader.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// Drives are those on this machine that can be read now.
-	Drives func() []fsapi.DriveID
-	// Open gives what reads from them. After an error, also of reading, the leader is asked.
-	Open func(ctx context.Context) (Reader, error)
-	// Staging keeps what mounts write to the end of large files, until the leader has it stored; nil: all goes to the leader. Node is this
-	// machine's number. From HoldFrom on a file counts as large; HoldLeast bytes by one call begin that.
+	// Open gives what reads the extents of an answer from the drives; nil: the leader sends all bytes. So it does after an error,
+	// also of reading.
+	Open func(ctx context.Context, at *vfs.Located) (Reader, error)
+	// Ahead bounds the bytes that are loaded ahead of a sequential reader.
+	Ahead int64
+	// Staging keeps large writes until the leader has them stored; nil: all goes to the leader. Node is this
+	// machine's number. From HoldLeast bytes on a write counts as large.
 	Staging   *StagingBuffer
 	Node      uint32
-	HoldFrom  int64
 	HoldLeast int
 	// Silence is after how long without a word the leader counts as gone: another may have taken its place.
 	Silence time.Duration
@@ -80,13 +80,17 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 
 // relay answers the mount.
 type relay struct {
-	o      Options
-	mount  *rpc.Server
-	leader *rpc.Client
-	older  atomic.Bool // the leader does not say where on these drives bytes are
-	sends  atomic.Bool // the leader wants all that is written
-	holder
+	o       Options
+	mount   *rpc.Server
+	leader  *rpc.Client
+	older   atomic.Bool // the leader does not say where bytes are
+	sends   atomic.Bool // the leader wants all that is written
+	readers readers
+	writers writers
 }
+
+// maxHandles bounds the handles that are remembered: their files may be closed.
+const maxHandles = 4096
 
 var _ rpc.Handler = (*relay)(nil)
 
@@ -104,65 +108,14 @@ func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 }
 
 func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
-	if c.Op == message.OpRead && !r.older.Load() {
-		if drives := r.o.Drives(); len(drives) > 0 {
-			return r.read(ctx, c, drives)
-		}
+	if c.Op == message.OpRead && r.o.Open != nil && !r.older.Load() {
+		return r.read(ctx, c)
 	}
-	if c.Op == message.OpWrite {
+	if c.Op == message.OpWrite && r.o.Staging != nil && !r.sends.Load() {
 		return r.write(ctx, c)
 	}
 	if c.Op == message.OpHold { // it would name bytes that another mount wrote
 		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true})}, nil
 	}
 	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
-}
-
-func (r *relay) read(ctx context.Context, c *rpc.Call, drives []fsapi.DriveID) (rpc.Answer, error) {
-	var q message.Range
-	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
-	}
-	a, err := r.leader.Pass(ctx, message.OpLocate, message.Marshal(&message.Locate{Handle: q.Handle, Off: q.Off, N: q.N, Drives: drives}), nil, c.Room)
-	if err != nil && fsapi.KindOf(err) == fsapi.NotSupported {
-		r.older.Store(true)
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
-	}
-	if err != nil || len(a.Head) == 0 {
-		return a, err
-	}
-	var at message.Located
-	if err := message.Unmarshal(a.Head, &at); err != nil {
-		return rpc.Answer{}, err
-	}
-	if at.N < 0 || at.N > q.N {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "the leader says that %d of %d bytes are there", at.N, q.N)
-	}
-	p := c.Room(int(at.N))
-	if err := r.fill(ctx, &at.Located, q.Off, p); err != nil {
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
-	}
-	return rpc.Answer{Data: p}, nil
-}
-
-// fill fills p, which is a part of a file from off.
-func (r *relay) fill(ctx context.Context, at *vfs.Located, off int64, p []byte) error {
-	drives, err := r.o.Open(ctx)
-	if err != nil {
-		return err
-	}
-	drives.Prefetch(at.Volume, at.Extents)
-	clear(p)
-	end := off + int64(len(p))
-	for i := range at.Extents {
-		e := &at.Extents[i]
-		lo, hi := max(e.Off, off), min(e.End(), end)
-		if lo >= hi {
-			continue
-		}
-		if err := drives.ReadExtent(ctx, at.Volume, e, lo-e.Off, p[lo-off:hi-off]); err != nil {
-			return err
-		}
-	}
-	return nil
 }

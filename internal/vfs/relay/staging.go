@@ -1,17 +1,16 @@
 package relay
 
 import (
-	"context"
+	"bytes"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/transport/rpc"
-	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// StagingBuffer has what mounts on this machine wrote, until the leader has had it stored. What is lost with it the mounts have still. Safe for
-// concurrent use.
+// StagingBuffer has what sessions on this machine wrote, until the leader has had it stored. What is lost with it their clients have still.
+// Safe for concurrent use.
 type StagingBuffer struct {
 	most int64
 
@@ -24,8 +23,13 @@ type StagingBuffer struct {
 // item is what one call wrote.
 type item struct {
 	data []byte // nobody changes it
+	by   *writer
 	term uint64 // of the leader that knew of it
+	at   time.Time
 }
+
+// stagedTime is after how long an item is dropped: the leader's word that it is needed no more may have been lost.
+const stagedTime = 10 * time.Minute
 
 // NewStagingBuffer makes a staging buffer for some bytes.
 func NewStagingBuffer(most int64) *StagingBuffer {
@@ -33,31 +37,48 @@ func NewStagingBuffer(most int64) *StagingBuffer {
 }
 
 // put takes a copy of data; ok is false where there is no room.
-func (s *StagingBuffer) put(data []byte) (id uint64, ok bool) {
+func (s *StagingBuffer) put(by *writer, data []byte) (id uint64, ok bool) {
 	s.mu.Lock()
 	full := s.bytes+int64(len(data)) > s.most
 	s.mu.Unlock()
 	if full {
 		return 0, false
 	}
-	data = append(make([]byte, 0, len(data)), data...)
+	data = bytes.Clone(data)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id = rand.Uint64() | 1; s.all[id].data != nil; id = rand.Uint64() | 1 {
 	}
-	s.all[id] = item{data, s.term}
+	s.all[id] = item{data, by, s.term, time.Now()}
 	s.bytes += int64(len(data))
+	by.staged.Add(1)
 	return id, true
 }
 
-// Get is what there is by an id, which must not be changed: fsapi.NotExist.
-func (s *StagingBuffer) Get(id uint64) ([]byte, error) {
+// Get is n bytes from off of what there is by an id. They must not be changed. fsapi.NotExist; fsapi.Invalid for a range that
+// it does not have.
+func (s *StagingBuffer) Get(id uint64, off, n int64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if i, ok := s.all[id]; ok {
-		return i.data, nil
+	i, ok := s.all[id]
+	if !ok {
+		return nil, fsapi.Errorf(fsapi.NotExist, "this node does not have the data that a client staged: it or the leader was restarted")
 	}
-	return nil, fsapi.Errorf(fsapi.NotExist, "this node does not have the data that a mount staged: it or the leader was restarted")
+	if off < 0 || n < 0 || n > int64(len(i.data))-off {
+		return nil, fsapi.Errorf(fsapi.Invalid, "%d bytes from %d, of %d", n, off, len(i.data))
+	}
+	return i.data[off : off+n], nil
+}
+
+// Fetch is Get for bytes that go to the leader after all. Their writer's small writes go there at once from now on.
+func (s *StagingBuffer) Fetch(id uint64, off, n int64) ([]byte, error) {
+	s.mu.Lock()
+	by := s.all[id].by
+	s.mu.Unlock()
+	if by != nil {
+		by.fetched.Store(true)
+	}
+	return s.Get(id, off, n)
 }
 
 // Done drops what the leader needs no more.
@@ -65,101 +86,27 @@ func (s *StagingBuffer) Done(ids ...uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range ids {
-		s.bytes -= int64(len(s.all[id].data))
+		s.dropLocked(id)
+	}
+}
+
+func (s *StagingBuffer) dropLocked(id uint64) {
+	if i, ok := s.all[id]; ok {
+		s.bytes -= int64(len(i.data))
+		i.by.staged.Add(-1)
 		delete(s.all, id)
 	}
 }
 
-// Lead says which leader there is. What an older one knew of, mounts write again.
+// Lead says which leader there is, and is to be called now and then. What an older one knew of, clients write again.
 func (s *StagingBuffer) Lead(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if term <= s.term {
-		return
-	}
+	s.term = max(s.term, term)
+	old := time.Now().Add(-stagedTime)
 	for id, i := range s.all {
-		if i.term != 0 && i.term < term {
-			s.bytes -= int64(len(i.data))
-			delete(s.all, id)
+		if i.term != 0 && i.term < s.term || i.at.Before(old) {
+			s.dropLocked(id)
 		}
 	}
-	s.term = term
-}
-
-// holder decides what stays here of what a mount writes. Safe for concurrent use.
-type holder struct {
-	mu   sync.Mutex
-	ends map[uint64]int64 // where what was held ended, by handle; -1: the leader wants this file's bytes; guarded by mu
-}
-
-// maxEnds bounds the handles that are remembered: their files may be closed.
-const maxEnds = 4096
-
-// From where on a file counts as large, and how many bytes a call must write to it for them to stay here. What goes on from there
-// does, too.
-const (
-	HoldFrom  = 4 << 20
-	HoldLeast = 64 << 10
-)
-
-func (h *holder) wants(o *Options, q *message.Write, n int) bool {
-	if o.Staging == nil || n == 0 || q.Append || q.Repeat || q.Data.Number == 0 || !q.Data.At.IsZero() {
-		return false
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	end, known := h.ends[q.Handle]
-	return end == q.Off && known || end >= 0 && q.Off >= o.HoldFrom && n >= o.HoldLeast
-}
-
-func (h *holder) note(handle uint64, end int64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.ends == nil || len(h.ends) >= maxEnds {
-		h.ends = map[uint64]int64{}
-	}
-	h.ends[handle] = end
-}
-
-// write keeps the bytes here, or passes them on.
-func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
-	var q message.Write
-	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
-	}
-	if !r.sends.Load() && r.wants(&r.o, &q, len(c.Data)) {
-		if id, ok := r.o.Staging.put(c.Data); ok {
-			a, held, err := r.hold(ctx, c, &q, id)
-			if held {
-				return a, nil
-			}
-			r.o.Staging.Done(id)
-			if err != nil {
-				return a, err
-			}
-		}
-	}
-	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
-}
-
-// hold tells the leader of a write. After an error it may know of it: then the mount has the bytes.
-func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, id uint64) (a rpc.Answer, held bool, err error) {
-	a, err = r.leader.Pass(ctx, message.OpHold, message.Marshal(&message.Hold{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.Room)
-	if fsapi.KindOf(err) == fsapi.NotSupported {
-		r.sends.Store(true)
-		return a, false, nil
-	}
-	if err != nil {
-		return a, false, err
-	}
-	var w message.Written
-	if err := message.Unmarshal(a.Head, &w); err != nil {
-		return a, false, err
-	}
-	if w.Send {
-		r.note(q.Handle, -1)
-		return a, false, nil
-	}
-	r.note(q.Handle, w.Off+w.N)
-	return a, true, nil
 }

@@ -21,7 +21,7 @@ import (
 func newNear(t *testing.T) (*rig, vfs.FS) {
 	r := newRigWith(t, relaytest.NewNode())
 	return r, r.client(by(relay.Options{
-		Staging: r.node.StagingBuffer, HoldLeast: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, Silence: rpc.Silence, Drives: func() []fsapi.DriveID { return nil },
+		Staging: r.node.StagingBuffer, HoldLeast: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, Silence: rpc.Silence,
 	}))
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -109,7 +108,7 @@ func (r *rig) start() {
 	local, err := local.New(local.Options{
 		Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID, Reclaim: len(there) > 0,
 		Wanted:    func(o vfs.LockOwner, ino fsapi.Ino) { srv.Wanted(o, ino) },
-		StoreHeld: r.node.Store(r.blob),
+		StoreHeld: r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})
 	r.ok(err)
 	var shelves session.StagingBuffers
@@ -129,9 +128,6 @@ func (r *rig) start() {
 			return session.Volume{ID: id, Name: "renamed", FS: local, Local: local}, nil
 		},
 		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
-		Has: func(_ context.Context, _ fsapi.SegmentID, drives []fsapi.DriveID) bool {
-			return slices.Contains(drives, r.drive.Info().ID)
-		},
 	})
 	r.ok(err)
 	srv.Begin()

@@ -544,11 +544,20 @@ type file struct {
 
 // Wrote traces a write to a file of the FS below that was made in another way. It returns the call's error.
 func (t *FS) Wrote(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) error {
-	took := t.log.done(opWrite, start, c, ino, "", int(n), err)
-	if t.log.hub.Wanted() {
-		t.tell(ctx, opWrite, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
-	}
+	t.moved(ctx, opWrite, start, c, ino, off, n, err)
 	return err
+}
+
+// Located traces a read of a file of the FS below that another machine makes from the drives.
+func (t *FS) Located(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64) {
+	t.moved(ctx, opRead, start, c, ino, off, n, nil)
+}
+
+func (t *FS) moved(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) {
+	took := t.log.done(o, start, c, ino, "", int(n), err)
+	if t.log.hub.Wanted() {
+		t.tell(ctx, o, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
+	}
 }
 
 // Opened traces a file of the FS below that was opened in another way.

@@ -14,6 +14,7 @@
 // reads whose it is and decides; the server marks it only if that is still so.
 //
 // A leader may permit another machine to write new blobs to a drive (Permit). That ends with its term, too.
+// Nodes that serve clients also read without the leader: see Server.Taking.
 //
 // For upkeep, which nodes without keys take part in, it issues tickets (drive.Ticket): each lets its bearer read one
 // blob, or create one. A ticket ends when the leader says so, with the leader's connection, and with its term.

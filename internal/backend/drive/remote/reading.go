@@ -7,18 +7,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Readable are the drives that a leader has open here.
-func (l *Server) Readable() (ids []fsapi.DriveID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for id, d := range l.drives {
-		if d.now() != nil {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
 // Reading is a drive that a leader has open here, for somebody on this machine who reads it beside. What changes it is refused.
 // fsapi.NoDevice.
 func (l *Server) Reading(id fsapi.DriveID) (drive.Drive, error) {

@@ -34,7 +34,7 @@ func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(
 
 // Redeem is a drive of another machine for the bearer of a ticket, by way of its Server.Redeeming.
 func Redeem(n Node, info drive.Info, t drive.Ticket) drive.Drive {
-	return &redeemed{Drive: Push(n, info, Permit{Drive: t.Drive, Number: t.Number}), node: n, t: t}
+	return &redeemed{Drive: &pushed{node: n, info: info, p: Permit{Drive: t.Drive, Number: t.Number}}, node: n, t: t}
 }
 
 type redeemed struct {

@@ -1,13 +1,16 @@
 package remote_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -251,7 +254,7 @@ func TestPermits(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	term := remote.Term{Number: 3, Leader: "a"}
 	d := home{term: term}.mustOpen(m)
-	c, err := m.talk(ctx, m.lender.Taking())
+	c, err := m.talk(ctx, m.lender.Taking(func() error { return nil }))
 	must(t, err)
 	defer c.Close()
 	p, err := remote.NewPermit(ctx, m, testID, term)
@@ -405,4 +408,41 @@ func TestOffers(t *testing.T) {
 	if _, err := dir.ReadOwner(osfs.OS{}, m.disk()); !errors.Is(err, fsapi.NotExist) {
 		t.Errorf("released, and owned still: %v", err)
 	}
+}
+
+// TestPushAndPull: a node writes small and large blobs and reads them back, for as long as it is admitted.
+func TestPushAndPull(t *testing.T) {
+	ctx, m := t.Context(), newMachine(t)
+	term := remote.Term{Number: 3, Leader: "a"}
+	d := home{term: term}.mustOpen(m)
+	var removed atomic.Bool
+	c, err := m.talk(ctx, m.lender.Taking(func() error {
+		if removed.Load() {
+			return fsapi.Access
+		}
+		return nil
+	}))
+	must(t, err)
+	defer c.Close()
+	p, err := remote.NewPermit(ctx, m, testID, term)
+	must(t, err)
+	to, from := remote.Push(third{m, c}, d.Info(), p), remote.Pull(third{m, c}, d.Info())
+	for name, size := range map[string]int{"small": 1<<20 + 1, "large": 5<<20 + 1} {
+		want, got := bytes.Repeat([]byte("seven b"), size/7), make([]byte, size+1)
+		must(t, drivetest.Put(ctx, to, name, want, 0, 700_000))
+		if n, err := from.ReadAt(ctx, name, 0, got); !errors.Is(err, io.EOF) || !bytes.Equal(got[:n], want) {
+			t.Errorf("%s: read %d bytes of %d: %v", name, n, len(want), err)
+		}
+	}
+	if err := drivetest.Put(ctx, from, "x", nil, 0, 1); err == nil {
+		t.Error("written without a permit")
+	}
+	removed.Store(true)
+	if _, err := from.ReadAt(ctx, "small", 0, make([]byte, 1)); !errors.Is(err, fsapi.Access) {
+		t.Errorf("a read after its removal: %v", err)
+	}
+	if err := drivetest.Put(ctx, to, "x", nil, 0, 1); !errors.Is(err, fsapi.Access) {
+		t.Errorf("a write after its removal: %v", err)
+	}
+	must(t, d.Close())
 }

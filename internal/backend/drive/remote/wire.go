@@ -30,6 +30,8 @@ const (
 	opSettled    = 17
 	opHighest    = 18 // the highest term that a drive has seen
 	opPermit     = 19 // Open is the number of a permit
+	opPull       = 20 // opRead for a node that serves clients
+	opPut        = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
 	pageOfBlobs  = 1000
 	pieceOfBytes = 1 << 20 // read or written by one call
 )

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"sync"
@@ -92,10 +93,35 @@ type taking struct {
 	l *Server
 }
 
+// trusted answers nodes that serve clients.
+type trusted struct {
+	*taking
+	admit func() error
+}
+
 var _ rpc.Handler = (*taking)(nil)
 
-// Taking answers another machine than the leader on one connection: it writes what it has permits for.
-func (l *Server) Taking() rpc.Handler { return &taking{l: l} }
+// Taking answers another machine than the leader on one connection: it reads the drives that a leader has open, and writes what it
+// has permits for. admit is asked before each call, and refuses a machine that may do neither.
+func (l *Server) Taking(admit func() error) rpc.Handler { return trusted{&taking{l: l}, admit} }
+
+// Call implements rpc.Handler.
+func (t trusted) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+	if err := t.admit(); err != nil && c.Op != opAbort {
+		return rpc.Answer{}, err
+	}
+	if c.Op != opPull && c.Op != opPut {
+		return t.taking.Call(ctx, c)
+	}
+	var q request
+	if err := decode(c.Head, &q); err != nil {
+		return rpc.Answer{}, err
+	}
+	if ctx = withClass(ctx, q.Class); c.Op == opPull {
+		return t.pull(ctx, &q, c)
+	}
+	return rpc.Answer{}, t.put(ctx, &q, c.Data)
+}
 
 // Notice implements rpc.Handler.
 func (t *taking) Notice(uint16, []byte) {}
@@ -110,12 +136,8 @@ func (t *taking) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	a := &answer{}
 	switch ctx = withClass(ctx, q.Class); c.Op {
 	case opCreate:
-		var d drive.Drive
 		var w drive.Writer
-		if d, err = t.l.Permitted(Permit{q.Drive, q.Open}); err == nil {
-			w, err = d.Create(context.WithoutCancel(ctx), q.Name, q.Size) // the writer outlives the call
-		}
-		if err == nil {
+		if w, err = t.create(context.WithoutCancel(ctx), &q); err == nil { // the writer outlives the call
 			a, err = t.add(w)
 		}
 	case opWrite:
@@ -132,4 +154,42 @@ func (t *taking) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	}
 	head, err := encode(a)
 	return rpc.Answer{Head: head}, err
+}
+
+func (t *taking) create(ctx context.Context, q *request) (drive.Writer, error) {
+	d, err := t.l.Permitted(Permit{q.Drive, q.Open})
+	if err != nil {
+		return nil, err
+	}
+	return d.Create(ctx, q.Name, q.Size)
+}
+
+// put writes a whole blob.
+func (t trusted) put(ctx context.Context, q *request, data []byte) error {
+	q.Size = int64(len(data))
+	w, err := t.create(ctx, q)
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	if _, err := w.Write(data); err != nil {
+		return err
+	}
+	return w.Commit(ctx)
+}
+
+func (t trusted) pull(ctx context.Context, q *request, c *rpc.Call) (rpc.Answer, error) {
+	if q.Size < 0 || q.Size > rpc.MaxData {
+		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
+	}
+	d, err := t.l.Reading(q.Drive)
+	if err != nil {
+		return rpc.Answer{}, err
+	}
+	p := c.Room(int(q.Size))
+	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
+	if errors.Is(err, io.EOF) {
+		err = nil // fewer bytes say it
+	}
+	return rpc.Answer{Data: p[:n]}, err
 }

@@ -38,10 +38,8 @@ func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64)
 	if rand.IntN(5) == 0 {
 		n.StagingBuffer.Done(id)
 	}
-	data, err := n.Get(id)
-	if err == nil {
-		copy(p, data[off:])
-	}
+	data, err := n.Fetch(id, off, int64(len(p)))
+	copy(p, data)
 	return err
 }
 
@@ -49,27 +47,47 @@ func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64)
 func (n *Node) Done(_ uint32, id uint64) { n.StagingBuffer.Done(id) }
 
 // Store is local.Options.StoreHeld, with the drives of s.
-func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, parts []vfs.HeldPart) (*fsapi.Stored, error) {
-	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, parts []vfs.HeldPart) (*fsapi.Stored, error) {
-		b := s.NewBatch(ctx, vol, c)
-		defer b.Abort()
-		for _, p := range parts {
+func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error) {
+	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.HeldPiece) (*fsapi.Stored, error) {
+		pieces, size := make([]blob.Piece, len(held)), int64(0)
+		for i, p := range held {
 			_, id, ok := session.StagedAt(p.Bytes)
 			if !ok {
 				return nil, fsapi.Errorf(fsapi.NotSupported, "the client has sent it")
 			}
-			data, err := n.Get(id)
-			if err == nil {
-				_, err = b.Add(ctx, ino, p.Off, data[:p.N], false)
-			}
+			data, err := n.Get(id, p.Skip, p.N)
 			if err != nil {
 				return nil, err
 			}
+			pieces[i] = blob.Piece{Ino: p.Ino, Off: p.Off, Data: data}
+			size += p.N
 		}
-		stored, err := b.Finish(ctx, blob.Segment)
+		plan, end, err := s.NewOffload(ctx, vol, c, size, "")
+		if err != nil {
+			return nil, err
+		}
+		defer end()
+		stored, err := s.StoreOffload(ctx, vol, plan, pieces, func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error) {
+			return blob.FindDuplicates(ctx, s.Options().Index, vol, c.Copies, ids)
+		})
+		if err != nil {
+			return nil, err
+		}
 		if n.Stored.Add(1)%5 == 0 {
 			return nil, fsapi.Errorf(fsapi.NoDevice, "the node went away")
 		}
-		return stored, err
+		return stored, s.Accept(&plan, stored)
+	}
+}
+
+// Locate is local.Options.Locate for a machine that reads by s, too.
+func Locate(s *blob.Store) func(ctx context.Context, l *vfs.Located) bool {
+	return func(ctx context.Context, l *vfs.Located) bool {
+		for i := range l.Extents {
+			if _, err := s.Locate(ctx, l.Volume, &l.Extents[i]); err != nil {
+				return false
+			}
+		}
+		return true
 	}
 }

@@ -1,0 +1,56 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/relay"
+)
+
+// reader is relay.Options.Open.
+func (x *directIO) reader(ctx context.Context, at *vfs.Located) (relay.Reader, error) {
+	s, err := x.store(ctx, at.Keys)
+	if err != nil {
+		return nil, err
+	}
+	s.drives.learn(at.Drives)
+	for _, g := range at.Segments {
+		s.Learn(&fsapi.Segment{ID: g.ID, Size: g.Size, Copies: g.Copies})
+	}
+	return s, nil
+}
+
+// ReadExtent implements relay.Reader.
+func (s *termStore) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error {
+	err := s.Store.ReadExtent(ctx, vol, ext, off, p)
+	if err == nil {
+		s.x.read.Add(int64(len(p)))
+	} else {
+		s.x.node.Log.Debug("asking the leader for data that cannot be read from the drives", "segment", ext.Loc.Segment, "err", err)
+	}
+	return err
+}
+
+// maxSuspects bounds the reports of bad copies that are under way. The next read of what is left out reports it.
+const maxSuspects = 4
+
+// suspect is blob.Options.Suspect: the leader verifies the copy, and repairs it.
+func (s *termStore) suspect(bad blob.BadName) {
+	select {
+	case s.suspects <- struct{}{}:
+	default:
+		return
+	}
+	go func() {
+		defer func() { <-s.suspects }()
+		ctx, cancel := context.WithTimeout(context.Background(), heartbeatTimeout)
+		defer cancel()
+		if _, err := peer.Call[api.Empty](ctx, s.leader, peer.OpSuspect, bad); err != nil {
+			s.x.node.Log.Warn("cannot tell the leader of a copy that may be bad", "segment", bad.Segment, "drive", bad.Drive, "err", err)
+		}
+	}()
+}

@@ -1,0 +1,84 @@
+package leader
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Locate implements local.Options.Locate. The reads count for tiering as the leader's own do.
+func (s *Staging) Locate(ctx context.Context, l *vfs.Located) bool {
+	heat := s.blob().Options().Heat
+	for i := range l.Extents {
+		if !s.locate(ctx, l, &l.Extents[i]) {
+			return false
+		}
+	}
+	for i := range l.Segments {
+		heat.Touch(l.Segments[i].ID)
+	}
+	for i := range l.Ahead {
+		if !s.locate(ctx, l, &l.Ahead[i]) {
+			l.Ahead = l.Ahead[:i]
+			break
+		}
+	}
+	l.Keys = s.nodes().n.Keys.Generation()
+	return true
+}
+
+// locate adds the segment of an extent to l, and reports whether nodes can read it.
+func (s *Staging) locate(ctx context.Context, l *vfs.Located, e *fsapi.Extent) bool {
+	seg, err := s.blob().Locate(ctx, l.Volume, e)
+	if err != nil {
+		return false
+	}
+	for _, known := range slices.Backward(l.Segments) {
+		if known.ID == seg.ID {
+			return true
+		}
+	}
+	copies := fsapi.Left(seg.Copies, func(id fsapi.DriveID) bool { return !s.addDrive(l, id) })
+	if copies = slices.DeleteFunc(copies, func(c fsapi.CopyPlace) bool { return !c.Readable() }); len(copies) == 0 {
+		return false
+	}
+	if fsapi.TierRank(copies[0].Tier) > fsapi.TierRank(seg.Copies[0].Tier) { // the leader may reach a faster copy
+		return false
+	}
+	l.Segments = append(l.Segments, vfs.SegmentPlace{ID: seg.ID, Size: seg.Size, Copies: copies})
+	return true
+}
+
+// addDrive adds a drive to l, and reports whether nodes can read it.
+func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
+	if slices.ContainsFunc(l.Drives, func(d vfs.DrivePlace) bool { return d.ID == id }) {
+		return true
+	}
+	ns := s.nodes()
+	on, spindown := ns.servedBy(id)
+	if state := ns.o.Drives().Table.Set.State(id); on == nil || !state.Readable() || state == drive.Suspect {
+		return false
+	}
+	if _, status, _, err := on.Status(); err != nil || status.Level < member.LevelRoles { // an earlier release lets only the leader read
+		return false
+	}
+	l.Drives = append(l.Drives, vfs.DrivePlace{ID: id, Node: uint32(on.Number), Spindown: spindown})
+	return true
+}
+
+// servedBy returns the node at which others may use a drive, and whether that spins down. nil: it is on no node, or has limits
+// or a cache, which are the leader's.
+func (ns *Nodes) servedBy(id fsapi.DriveID) (on *Peer, spindown bool) {
+	rec, _ := ns.o.Drives().Table.Record(id)
+	if rec.Kind != drives.KindNode || rec.Rate != 0 || rec.Calls != 0 || rec.Cache != 0 {
+		return nil, false
+	}
+	name, _, _ := drives.SplitNodePath(rec.Where)
+	on, _, _ = ns.peerByName(name)
+	return on, rec.Spindown
+}

@@ -1,0 +1,126 @@
+package leader
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive/remote"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/session"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Flush implements local.Options.StoreHeld: the node that staged the pieces writes them to the drives.
+// fsapi.NotSupported means that the leader must do it.
+func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error) {
+	q := peer.FlushRequest{Volume: vol, Class: c}
+	size, node := int64(0), uint32(0)
+	for _, p := range pieces {
+		on, id, ok := session.StagedAt(p.Bytes)
+		if !ok || node != 0 && on != node {
+			return nil, fsapi.Errorf(fsapi.NotSupported, "the bytes are on several machines")
+		}
+		node = on
+		size += p.N
+		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.Skip, Ino: p.Ino, Off: p.Off, N: p.N})
+	}
+	ns, p := s.nodes(), s.peer(node)
+	if p == nil || size <= int64(s.blob().Options().JournalMax) {
+		return nil, fsapi.Errorf(fsapi.NotSupported, "%d bytes on node %d", size, node)
+	}
+	e, end, err := s.blob().NewOffload(ctx, vol, c, size, relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number)))
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	q.Copy, q.Segments, q.SegmentBytes, q.Version, q.Keys = e.Copy, e.Segments, e.SegmentBytes, e.Version, ns.n.Keys.Generation()
+	var targets []*Peer
+	for _, d := range e.Drives {
+		on, _ := ns.servedBy(d.Info().ID)
+		if on == nil {
+			return nil, fsapi.Errorf(fsapi.NotSupported, "only the leader writes to drive %s", d.Info().Name)
+		}
+		permit, err := s.permit(ctx, on, d.Info().ID)
+		if err != nil {
+			return nil, err
+		}
+		q.Drives, targets = append(q.Drives, peer.FlushDrive{Permit: permit, Info: d.Info(), Node: on.Number}), append(targets, on)
+	}
+	st, err := callFlush(ctx, p, &q, size, targets)
+	if err == nil {
+		err = s.blob().Accept(&e, &st)
+	}
+	if err != nil || slices.ContainsFunc(st.Segments, func(g fsapi.Segment) bool { return g.Copies[0].Count() < len(e.Drives) }) {
+		s.forgetPermits(q.Drives)
+	}
+	return &st, err
+}
+
+// shortFlush is the size in bytes up to which the reply to a flush is too small to delay heartbeats.
+const shortFlush = 16 << 20
+
+// callFlush has a node flush. It gives up when the node of one of the drives becomes unreachable: the leader knows that
+// sooner, and has other drives.
+func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, targets []*Peer) (fsapi.Stored, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for !slices.ContainsFunc(targets, func(t *Peer) bool { return t.Unreachable() != nil }) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(heartbeatInterval / 4):
+			}
+		}
+	}()
+	connect := p.Link.Control // the order must not wait behind data
+	if size > shortFlush {
+		connect = p.Link.Bulk
+	}
+	return peer.CallOver[fsapi.Stored](ctx, connect, peer.OpStagedFlush, q)
+}
+
+// heldPermit is a permit that serves many flushes.
+type heldPermit struct {
+	remote.Permit
+	from    *Peer
+	started int64 // peer.NodeStatus.Started of the process that gave it
+	term    remote.Term
+	at      time.Time
+}
+
+// permitUse is for how long a permit is passed on. The rest of its time is for the flushes.
+const permitUse = 5 * time.Minute
+
+// permit returns a permit for a drive of a node.
+func (s *Staging) permit(ctx context.Context, on *Peer, id fsapi.DriveID) (permit remote.Permit, err error) {
+	_, status, _, _ := on.Status()
+	term := s.nodes().Term()
+	s.mu.Lock()
+	p := s.permits[id]
+	s.mu.Unlock()
+	if p.from == on && p.started == status.Started && p.term == term && time.Since(p.at) < permitUse {
+		return p.Permit, nil
+	}
+	p = heldPermit{from: on, started: status.Started, term: term, at: time.Now()}
+	if p.Permit, err = remote.NewPermit(ctx, peerConn{on}, id, term); err != nil {
+		return permit, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.permits[id] = p
+	return p.Permit, nil
+}
+
+// forgetPermits drops permits that may be why a flush failed.
+func (s *Staging) forgetPermits(drives []peer.FlushDrive) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range drives {
+		delete(s.permits, drives[i].Info.ID)
+	}
+}

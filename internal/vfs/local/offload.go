@@ -1,0 +1,269 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// offloads are the flights whose bytes other machines store. Files of one machine and class that are flushed at
+// the same time share one, and so its segments. No machine waits for another. Safe for concurrent use.
+type offloads struct {
+	parts atomic.Uint64 // number of the newest heldPart
+
+	mu    sync.Mutex
+	open  map[offloadKey]*offload  // those that take more files; guarded by mu
+	turns map[uint32]chan struct{} // by machine: one token for each that is under way; guarded by mu
+}
+
+type offloadKey struct {
+	node  uint32
+	class string
+}
+
+// offload is a flight of held bytes. Until it is closed, offloads.mu guards it.
+type offload struct {
+	flight
+	key    offloadKey
+	pieces []vfs.HeldPiece // of all legs
+	turns  chan struct{}   // of its machine
+}
+
+const (
+	offloadsAtOnce = 4                // of one machine: further files gather meanwhile
+	offloadLinger  = time.Millisecond // for which an offload waits for other files in any case
+	offloadPieces  = 4096             // beyond which it takes no more files
+	// offloadTimeout is how long another machine may take to store bytes: a drive of it may hang, and this one has others.
+	// It is far below the age at which a segment without a record counts as an orphan (D4).
+	offloadTimeout = 2 * time.Minute
+)
+
+// lastHeld is the number of the newest part that is held; 0: there is none.
+func (n *node) lastHeld() uint64 {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	if len(n.held) == 0 {
+		return 0
+	}
+	return n.held[len(n.held)-1].number
+}
+
+// holdsUpTo reports whether a part is held that is not newer than the one with a number.
+func (n *node) holdsUpTo(number uint64) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return len(n.held) > 0 && n.held[0].number <= number
+}
+
+// storeHeld stores what is held of n now: from where it is, or by way of this machine. REQUIRES n.fl, and that all that was dirty
+// before it was stored.
+func (fs *writeback) storeHeld(n *node) error {
+	there := fs.o.StoreHeld != nil
+	for last := n.lastHeld(); n.holdsUpTo(last); {
+		if there = there && fs.storeThere(n); there {
+			continue
+		}
+		if err := fs.fetchHeld(n, last); err != nil {
+			return err
+		}
+		if err := fs.flushDirty(n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clearHeld makes way for a write: what is held of n is stored, or else brought here. A write must not fail because
+// drives are away.
+func (fs *writeback) clearHeld(n *node) error {
+	n.fl.Lock()
+	defer n.fl.Unlock()
+	last := n.lastHeld()
+	_ = fs.flushNodeLocked(n) // the next fsync hears of it
+	for n.holdsUpTo(last) {
+		if err := fs.fetchHeld(n, last); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flushHeld stores nodes with held bytes, many at a time so that they share offloads.
+func (fs *writeback) flushHeld(nodes []*node) {
+	const atOnce = 64
+	var all errgroup.Group
+	all.SetLimit(atOnce)
+	for _, n := range nodes {
+		all.Go(func() error { return fs.flushNode(n) })
+	}
+	_ = all.Wait() // each node has its error on record
+}
+
+// storeThere has the oldest parts stored from where they are, and reports whether they were. REQUIRES n.fl.
+func (fs *writeback) storeThere(n *node) bool {
+	class, err := fs.inherited.effective(fs.ctx, n)
+	if err != nil {
+		return false
+	}
+	o, first := fs.joinOffload(n, class)
+	if o == nil {
+		return false
+	}
+	if first {
+		fs.runOffload(o)
+	}
+	<-o.done
+	return o.err == nil
+}
+
+// joinOffload puts the oldest parts of n into an offload, which the caller must run if it is the first in it. nil: there are
+// none, or the file was cut since its last flight, which must be stored before what was written after it.
+func (fs *writeback) joinOffload(n *node, class *effective) (o *offload, first bool) {
+	all := &fs.offloads
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(n.held) == 0 || n.mask() != noCut {
+		return nil, false
+	}
+	room := fs.o.Segment * 15 / 16 // the frames' headers must fit into the segment, too
+	parts, bytes := oldestParts(n.held, room)
+	key := offloadKey{parts[0].Node, class.key}
+	if o = all.open[key]; o == nil || o.bytes+bytes > room || len(o.pieces) >= offloadPieces {
+		o, first = all.beginLocked(key), true
+		o.flight = flight{fs: fs, class: class, begun: fs.now(), done: make(chan struct{}), quiet: true}
+	}
+	l := o.boardLocked(n)
+	for i := range parts {
+		parts[i].leg = l
+		l.held = append(l.held, parts[i].HeldPart)
+	}
+	for _, p := range newestOf(n.ino, parts, 0, fsapi.MaxFileSize) {
+		l.pieces = append(l.pieces, piece{off: p.Off, held: p.N})
+		o.pieces = append(o.pieces, p)
+		o.bytes += p.N
+	}
+	l.sealLocked()
+	return o, first
+}
+
+// oldestParts returns the first of some parts that fit into room bytes, at least one, and their bytes.
+func oldestParts(held []heldPart, room int64) (parts []heldPart, bytes int64) {
+	n := 0
+	for ; n < len(held) && (n == 0 || bytes+held[n].N <= room); n++ {
+		bytes += held[n].N
+	}
+	return held[:n], bytes
+}
+
+// beginLocked opens another offload. REQUIRES all.mu.
+func (all *offloads) beginLocked(key offloadKey) *offload {
+	if all.open == nil {
+		all.open, all.turns = map[offloadKey]*offload{}, map[uint32]chan struct{}{}
+	}
+	if all.turns[key.node] == nil {
+		all.turns[key.node] = make(chan struct{}, offloadsAtOnce)
+	}
+	o := &offload{key: key, turns: all.turns[key.node]}
+	all.open[key] = o
+	return o
+}
+
+// close lets no more files join o.
+func (all *offloads) close(o *offload) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.open[o.key] == o {
+		delete(all.open, o.key)
+	}
+}
+
+// runOffload has the bytes stored, records them and settles all legs.
+func (fs *writeback) runOffload(o *offload) {
+	time.Sleep(offloadLinger)
+	o.turns <- struct{}{}
+	fs.offloads.close(o)
+	ctx, cancel := context.WithTimeout(fs.ctx, offloadTimeout)
+	defer cancel()
+	stored, err := fs.o.StoreHeld(ctx, fs.vol, o.class.class, o.pieces)
+	<-o.turns
+	var seq kv.Seq
+	if err == nil {
+		seq, err = fs.commit(o.legs, stored)
+	}
+	if o.err = err; err == nil {
+		fs.stats.ended(&o.flight)
+	} else {
+		fs.o.Log.Debug("fetching staged data from another node, because it is not stored from there", "files", len(o.legs), "bytes", o.bytes, "err", err)
+	}
+	for _, l := range o.legs {
+		fs.settle(l, seq, err)
+	}
+	close(o.done)
+}
+
+// Bounds of fetchHeld.
+const (
+	fetchStep   = 32 << 20 // bytes that are fetched before they are stored
+	fetchAtOnce = 8        // parts
+)
+
+// fetchHeld brings the oldest parts that are held here, where they are dirty as other bytes: none after the one with the
+// number last. REQUIRES n.fl.
+func (fs *writeback) fetchHeld(n *node, last uint64) error {
+	n.mu.RLock()
+	parts, _ := oldestParts(n.held, fetchStep)
+	parts = slices.DeleteFunc(slices.Clone(parts), func(h heldPart) bool { return h.number > last })
+	n.mu.RUnlock()
+	data, errs := make([][]byte, len(parts)), make([]error, len(parts))
+	var failed atomic.Bool
+	var all errgroup.Group
+	all.SetLimit(fetchAtOnce)
+	for i := 0; i < len(parts) && !failed.Load(); i++ {
+		data[i] = make([]byte, parts[i].N)
+		all.Go(func() error {
+			if errs[i] = parts[i].Bytes.ReadAt(fs.ctx, data[i], 0); errs[i] != nil {
+				failed.Store(true)
+			}
+			return nil
+		})
+	}
+	_ = all.Wait() // see errs
+	for i := 0; i < len(parts) && data[i] != nil; i++ {
+		if err := fs.fetched(n, parts[i].number, data[i], errs[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetched makes the oldest part dirty, whose bytes came or failed to.
+func (fs *writeback) fetched(n *node, number uint64, data []byte, err error) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch {
+	case len(n.held) == 0 || n.held[0].number != number: // it was cut off meanwhile
+		return nil
+	case errors.Is(err, fsapi.Lost):
+		fs.loseHeldLocked(n, err)
+	case err == nil:
+		if n.data == nil {
+			n.data = newDirty()
+		}
+		h := &n.held[0]
+		n.data.write(&fs.pages, data[:h.N], h.Off)
+		h.Bytes.Done()
+		n.held = slices.Delete(n.held, 0, 1)
+	}
+	return err
+}

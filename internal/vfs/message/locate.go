@@ -1,0 +1,68 @@
+package message
+
+import (
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Locate is a read by a node that reaches the drives. The answer is Located if all bytes are on drives of nodes,
+// and otherwise has the bytes as its data, as that of OpRead.
+type Locate struct {
+	Handle uint64
+	vfs.Locating
+}
+
+// Fields implements Message.
+func (m *Locate) Fields(c *Coder) {
+	num(c, &m.Handle)
+	for _, n := range []*int64{&m.Off, &m.N, &m.AheadFrom, &m.AheadTo} {
+		signed(c, n)
+	}
+}
+
+// Located is an answer.
+type Located struct{ vfs.Located }
+
+// Fields implements Message.
+func (m *Located) Fields(c *Coder) {
+	num(c, &m.Volume)
+	signed(c, &m.N)
+	list(c, &m.Extents, extent)
+	list(c, &m.Ahead, extent)
+	list(c, &m.Segments, func(c *Coder, s *vfs.SegmentPlace) {
+		fixed(c, s.ID[:])
+		signed(c, &s.Size)
+		list(c, &s.Copies, copyPlace)
+	})
+	list(c, &m.Drives, func(c *Coder, d *vfs.DrivePlace) {
+		num(c, &d.ID)
+		num(c, &d.Node)
+		flag(c, &d.Spindown)
+	})
+	num(c, &m.Keys)
+}
+
+func extent(c *Coder, e *fsapi.Extent) {
+	signed(c, &e.Off)
+	signed(c, &e.Len)
+	num(c, &e.Kind)
+	num(c, &e.ChunkOff)
+	num(c, &e.ChunkLen)
+	fixed(c, e.Chunk[:])
+	fixed(c, e.Loc.Segment[:])
+	num(c, &e.Loc.Offset)
+	num(c, &e.Loc.Length)
+	octets(c, &e.Inline)
+}
+
+func copyPlace(c *Coder, p *fsapi.CopyPlace) {
+	text(c, &p.Tier)
+	k, m := int64(p.K), int64(p.M)
+	signed(c, &k)
+	signed(c, &m)
+	if c.reading {
+		p.K, p.M = int(k), int(m)
+	}
+	list(c, &p.Drives, num[fsapi.DriveID])
+	moment(c, &p.Verified)
+}
