@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
@@ -40,6 +41,7 @@ func (s *server) openSessions(ctx context.Context) error {
 	if s.term != nil {
 		o.Confirm, o.ReclaimTimeout, o.Staging = s.term.Engine.Call, failoverGrace, s.stack.staging
 		o.Away = func(node string) bool { return leader.Away(s.stack.nodes, node) }
+		o.MayLease = func() bool { return s.stack.nodes.Table.Level() >= member.LevelRoles }
 	}
 	srv, err := session.New(ctx, o)
 	if err != nil {
@@ -67,8 +69,8 @@ func openSessionDoor(_ context.Context, s *server, _ *config.Config) (door, erro
 }
 
 // Shutdown implements door. Clients wait for the next server.
-func (d *sessionDoor) Shutdown(context.Context) error {
-	d.srv.Close()
+func (d *sessionDoor) Shutdown(ctx context.Context) error {
+	d.srv.Leave(ctx)
 	return nil
 }
 

@@ -32,6 +32,27 @@ func TestNames(t *testing.T) {
 		atOnce(t, r.local[1], func(t *testing.T, name string) { r.rest(t, "PUT", name, "text") },
 			func(t *testing.T, name string) { r.rest(t, "DELETE", name, "") })
 	})
+	t.Run("leased", func(t *testing.T) { // the remote mount answers for a new directory itself, until another looks
+		for n, other := range []string{r.local[0], r.remote[1]} {
+			name := fmt.Sprint("leased", n)
+			mine, theirs := filepath.Join(r.remote[0], name, "below"), filepath.Join(other, name, "below")
+			_, _ = os.Stat(theirs) // its kernel caches that nothing is there
+			must(t, os.MkdirAll(mine, 0o755))
+			for n := range 300 {
+				write(mine)(t, fmt.Sprint(n))
+			}
+			remove(mine)(t, "0")
+			if _, err := os.Stat(filepath.Join(mine, "0")); !errors.Is(err, os.ErrNotExist) {
+				t.Fatalf("a removed file: %v", err)
+			}
+			if list, err := os.ReadDir(theirs); err != nil || len(list) != 299 {
+				t.Fatalf("the other finds %d files, %v", len(list), err)
+			}
+			must(t, use(filepath.Join(theirs, "299")))
+			write(theirs)(t, "0")
+			must(t, use(filepath.Join(mine, "0")))
+		}
+	})
 	t.Run("refused write", func(t *testing.T) {
 		must(t, os.Mkdir(filepath.Join(r.local[0], "full"), 0o755))
 		r.run("quota", "set", "/full", "--bytes", "500KiB")

@@ -100,8 +100,8 @@ func (tx *Tx) inheritanceChanged() {
 	tx.foundPolicies, tx.foundDepths = nil, nil
 }
 
-// depth is how many levels below the root a directory is.
-func (tx *Tx) depth(dir fsapi.Ino) (int, error) {
+// Depth is how many levels below the root a directory is.
+func (tx *Tx) Depth(dir fsapi.Ino) (int, error) {
 	return lineage[int]{
 		known: func(d fsapi.Ino) (int, bool) {
 			if d <= fsapi.RootIno {
@@ -124,7 +124,7 @@ func (tx *Tx) checkDepth(dir fsapi.Ino) error {
 	if tx.anyDepth {
 		return nil
 	}
-	depth, err := tx.depth(dir)
+	depth, err := tx.Depth(dir)
 	if err != nil {
 		return err
 	}
@@ -137,11 +137,11 @@ func (tx *Tx) checkMoveDepth(from, in, to *Inode) error {
 	if in.Type != fsapi.TypeDirectory || from.Ino == to.Ino {
 		return nil
 	}
-	depth, err := tx.depth(to.Ino)
+	depth, err := tx.Depth(to.Ino)
 	if err != nil || depth < fsapi.MaxDepth {
 		return err
 	}
-	was, err := tx.depth(from.Ino)
+	was, err := tx.Depth(from.Ino)
 	if err != nil || depth <= was {
 		return err
 	}

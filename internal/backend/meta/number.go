@@ -30,15 +30,15 @@ type numbers struct {
 	next, limit uint64 // guarded by mu
 }
 
-// take is a number, or ok false where all reserved ones are used.
-func (n *numbers) take() (uint64, bool) {
+// take is the first of count adjoining numbers, or ok false where too few reserved ones are left.
+func (n *numbers) take(count uint64) (uint64, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.next >= n.limit {
+	if n.next+count > n.limit {
 		return 0, false
 	}
-	n.next++
-	return n.next - 1, true
+	n.next += count
+	return n.next - count, true
 }
 
 // peek is the number that will be given out next, which is above all that were.
@@ -111,15 +111,20 @@ func (s *Store) reserve(ctx context.Context, v *volumeState, need int) error {
 
 // NewIno reserves an inode number, never given out again.
 func (s *Store) NewIno(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
+	return s.NewInos(ctx, vol, 1)
+}
+
+// NewInos is NewIno for count adjoining numbers, at least one. It returns the first.
+func (s *Store) NewInos(ctx context.Context, vol fsapi.VolumeID, count int) (fsapi.Ino, error) {
 	v, err := s.state(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
 	for {
-		if n, ok := v.numbers.take(); ok {
+		if n, ok := v.numbers.take(uint64(count)); ok {
 			return fsapi.Ino(n), nil
 		}
-		if err := s.reserve(ctx, v, numbersLow); err != nil {
+		if err := s.reserve(ctx, v, numbersLow+count-1); err != nil {
 			return 0, err
 		}
 	}
@@ -151,7 +156,7 @@ func LeastChange(first, ino fsapi.Ino) uint64 {
 
 // number takes one for this transaction.
 func (tx *Tx) number() (uint64, error) {
-	n, ok := tx.numbers.take()
+	n, ok := tx.numbers.take(1)
 	if !ok {
 		tx.starved = true
 		return 0, errStarved

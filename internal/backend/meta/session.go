@@ -37,21 +37,31 @@ func (tx *Tx) putCall() {
 // Carried reports whether a call changed something, and gives the number of the inode that it
 // made, or 0.
 func (s *Store) Carried(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error) {
-	key := callKey(nil, &c)
+	number, made, err := s.lastCall(ctx, &c)
+	return made, number == c.Number && number != 0, err
+}
+
+// LastCall is the number of the last call of a session's slot that changed something; 0: there was none.
+func (s *Store) LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (uint64, error) {
+	number, _, err := s.lastCall(ctx, &fsapi.Call{Session: id, Slot: slot})
+	return number, err
+}
+
+func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, made fsapi.Ino, err error) {
+	key := callKey(nil, c)
 	err = s.e.View(ctx, func(r kv.Reader) error {
 		v, there, err := r.Get(key)
 		if err != nil || !there {
 			return err
 		}
 		d := dec{b: v}
-		number, result := d.uint(), d.uint()
+		number, made = d.uint(), fsapi.Ino(d.uint())
 		if !d.done() {
 			return corrupt(key, "bad call of a session")
 		}
-		made, ok = fsapi.Ino(result), number == c.Number
 		return nil
 	})
-	return made, ok, err
+	return number, made, err
 }
 
 func landedKey(vol fsapi.VolumeID, id fsapi.SessionID, ino fsapi.Ino) []byte {

@@ -106,8 +106,15 @@ func (tx *Tx) publish(seq kv.Seq) {
 	tx.publishHomes(seq)
 }
 
+// Stamp sets the transaction's timestamp, for a change that a client has made and answered earlier. The zero time sets nothing.
+func (tx *Tx) Stamp(at time.Time) {
+	if !at.IsZero() {
+		tx.now = timeOf(at.UnixNano())
+	}
+}
+
 // Now is the transaction's timestamp: one for all it changes, and never before
-// that of an earlier transaction.
+// that of an earlier transaction, unless it was set by Stamp.
 func (tx *Tx) Now() time.Time {
 	if tx.now.IsZero() {
 		tx.now = tx.s.now()

@@ -102,6 +102,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: host, Dir: dir, Version: api.Version(),
 		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: Uptime, Log: log, ServersChanged: a.ServersChanged,
+		DirLeases: !o.NoDirLeases,
 	})
 	if err != nil {
 		return err

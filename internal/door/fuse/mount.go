@@ -58,6 +58,8 @@ type Options struct {
 	// Shared says that others may change files without FS.Watch telling of it at once. The mount promises
 	// close-to-open then. Watch must still tell of every earlier change before a lock is granted.
 	Shared bool
+	// NoDirLeases is the mount option nodirleases, for whoever opens a remote FS: it is to send every change before it answers.
+	NoDirLeases bool
 	// Watched reports whether anybody wants to know who makes each call (vfs.Caller); nil:
 	// nobody does.
 	Watched func() bool

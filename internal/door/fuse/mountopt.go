@@ -19,6 +19,7 @@ func switches() map[string]func(o *Options, on bool) {
 		"exec":        func(o *Options, on bool) { o.NoExec = !on },
 		"atime":       func(o *Options, on bool) { o.NoAtime = !on },
 		"diratime":    func(o *Options, on bool) { o.NoDirAtime = !on },
+		"dirleases":   func(o *Options, on bool) { o.NoDirLeases = !on },
 		"allow_other": func(o *Options, on bool) { o.AllowOther = on },
 	}
 }
@@ -61,7 +62,7 @@ func (o *Options) Set(list string) error {
 		name, off := strings.CutPrefix(word, "no")
 		set, ok := switches()[name]
 		if !ok {
-			return fsapi.Errorf(fsapi.Invalid, "mount option %q is not one of ro rw suid dev exec atime diratime allow_other fsname=NAME plain_cache=SIZE, or of suid to allow_other with no before it", word)
+			return fsapi.Errorf(fsapi.Invalid, "mount option %q is not one of ro rw suid dev exec atime diratime dirleases allow_other fsname=NAME plain_cache=SIZE, or of suid to allow_other with no before it", word)
 		}
 		set(o, !off)
 	}

@@ -199,7 +199,7 @@ func reveals(op uint16, row *call) bool {
 	switch op {
 	case message.OpRead, message.OpLocate, message.OpWrite, message.OpHold, message.OpTruncate, message.OpAllocate, message.OpCopyRange,
 		message.OpFlush, message.OpSync, message.OpSyncDir, message.OpSyncfs, message.OpCommit, message.OpCommits, message.OpClose,
-		message.OpGetattr, message.OpRenew:
+		message.OpGetattr, message.OpRenew, message.OpNumbers, message.OpDeferred:
 		return false
 	}
 	return !row.aside

@@ -59,6 +59,9 @@ var calls = map[uint16]call{
 	message.OpRenew:     ask(renew),
 	message.OpCommits:   ask(commits),
 	message.OpTidy:      ask(tidy),
+
+	message.OpNumbers:  ask(numbers),
+	message.OpDeferred: once(deferred).when(always),
 }
 
 // when adds what makes a call bring back something after a restart.

@@ -45,6 +45,7 @@
 // # Leases
 //
 // A client answers much from memory. See leases.go for why nobody notices, and audience.go for who hears of a change.
+// In directories that it has made, it may answer changes, too: see dirlease.go.
 //
 // # Locks
 //
@@ -56,6 +57,8 @@
 //	      events.mu
 //	        leases.mu
 //	          recalls.mu
+//	dirLease.applying    below session.gate, above all but session.ending
+//	dirLease.mu          above Server.mu
 //	Server.mu            above session.mu
 //	place.mu             on its own
 //	place.joining        below Server.mu
@@ -66,6 +69,6 @@
 // # Goroutines
 //
 // Begin starts one, which ends sessions that are due. So does the grace of a volume that has moved here. Each
-// session has one that tells the client of changes.
+// session has one that tells the client of changes, and one while its directory lease is recalled.
 // Serve runs on the caller's, with one more for each call. Close waits for all.
 package session

@@ -132,6 +132,7 @@ func (h *handler) Call(ctx context.Context, c *rpc.Call) (a rpc.Answer, err erro
 		return a, s.over()
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address()})
+	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
 	confirm := func(context.Context) error { return nil }
 	if s.srv.o.Confirm != nil {
 		confirm = s.srv.o.Confirm()

@@ -35,6 +35,11 @@ func (srv *Server) Halt(ctx context.Context, vol Volume, freeze func() error) er
 	if err := srv.Admit(ctx, vol.ID); err != nil {
 		return err
 	}
+	resume, err := vol.Local.SuspendLeases(ctx) // first: their holders need calls to give them back
+	if err != nil {
+		return err
+	}
+	defer resume()
 	return srv.place(vol.ID).alone(ctx, func() error {
 		if err := vol.Local.HandOverAll(ctx); err != nil {
 			return err

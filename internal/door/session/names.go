@@ -155,18 +155,16 @@ func mknod(ctx context.Context, s *session, q *message.Make, _ []byte) (message.
 	if made, done, err := s.carried(ctx, &q.Head); err != nil || done {
 		return s.answered(ctx, made, err)
 	}
-	var a fsapi.Attr
+	var m message.Made
 	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		a, err = requested(ctx, s, q.Request, func() (fsapi.Attr, error) {
-			return s.fs().Mknod(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name, q.Node)
-		})
-		on(a.Ino)
+		m, err = s.dirLease.mknod(ctx, q)
+		on(m.Attr.Ino)
 		return err
 	})
 	if err == nil {
-		err = s.confirm(ctx, q.Dir, a.Ino)
+		err = s.confirm(ctx, q.Dir, m.Attr.Ino)
 	}
-	return &message.Attr{Attr: a}, err
+	return &m, err
 }
 
 func create(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {

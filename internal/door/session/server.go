@@ -62,6 +62,12 @@ type Keeper interface {
 	Moving() bool
 	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.Locating) (l vfs.Located, ok bool, err error)
 	Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error)
+
+	GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino, n int) (first fsapi.Ino)
+	EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino)
+	HoldsLease(h *vfs.LeaseHolder) bool
+	MayLease(ctx context.Context, dir fsapi.Ino) bool
+	SuspendLeases(ctx context.Context) (resume func(), err error)
 }
 
 // Records is where sessions are stored. What returns without an error is durable.
@@ -73,6 +79,8 @@ type Records interface {
 	TidySession(ctx context.Context, id fsapi.SessionID, below uint64) error
 	// Carried reports whether a call was carried out, and the inode that it made.
 	Carried(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
+	// LastCall is the number of the last call of a slot that was carried out; 0: there was none.
+	LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (uint64, error)
 }
 
 // Options of New. All but Clock and Log must be set.
@@ -92,6 +100,9 @@ type Options struct {
 	Confirm func() func(ctx context.Context) error
 	// Away reports whether a node is unreachable; nil: none is known to be. It must not block.
 	Away func(node string) bool
+	// MayLease reports whether every server that can take this one's place takes the changes that clients defer under directory
+	// leases; nil: it does.
+	MayLease func() bool
 	// Staging is where clients may leave what they write; nil: they send it.
 	Staging StagingBuffers
 	// ReclaimTimeout is how long the server waits for the next client to bring back what it had; 0: ReclaimTimeout.

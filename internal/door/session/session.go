@@ -18,22 +18,23 @@ import (
 
 // session is one client's.
 type session struct {
-	srv     *Server
-	id      fsapi.SessionID
-	rec     record
-	vol     Volume
-	place   *place
-	rights  atomic.Pointer[rights] // replaced under mu
-	door    string                 // begins the names of the client's doors here
-	ctx     context.Context
-	cancel  context.CancelFunc
-	events  events
-	locks   locks
-	leases  leases
-	held    held
-	hosting hosting
-	began   time.Time // on this server
-	brings  bool      // it was there before a restart
+	srv      *Server
+	id       fsapi.SessionID
+	rec      record
+	vol      Volume
+	place    *place
+	rights   atomic.Pointer[rights] // replaced under mu
+	door     string                 // begins the names of the client's doors here
+	ctx      context.Context
+	cancel   context.CancelFunc
+	events   events
+	locks    locks
+	leases   leases
+	held     held
+	dirLease dirLease
+	hosting  hosting
+	began    time.Time // on this server
+	brings   bool      // it was there before a restart
 
 	supplies atomic.Bool // the client sends again what it wrote, if it is asked to
 	follows  atomic.Bool // message.Hello.Follows
@@ -70,7 +71,8 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *r
 		srv: srv, id: id, rec: r, vol: vol, door: doorPrefix + id.String() + ":", back: back, brings: !back, heard: srv.o.Clock.Now(),
 		began: srv.o.Clock.Now(), gone: make(chan struct{}), slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, owned: map[owned]bool{},
 	}
-	s.ctx, s.cancel = context.WithCancel(srv.ctx)
+	s.dirLease.init(s)
+	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
 	s.place, s.signers = srv.place(vol.ID), srv.signers(&r)
 	s.rights.Store(rights)
 	s.events.init(s, hello.Quiet)
@@ -208,6 +210,7 @@ func (s *session) drop() {
 // release gives back everything the session had open or locked, after stop.
 func (s *session) release() {
 	s.drop()
+	s.dirLease.end()
 	ctx := context.Background()
 	s.mu.Lock()
 	locks, files, dirs := s.owned, s.files, s.dirs

@@ -181,6 +181,13 @@ func (h *Volumes) changeVolume(ctx context.Context, req api.VolumeSet) (api.Volu
 		}
 		rec.Name = *req.Rename
 	}
+	if v := h.volumes.ByID(rec.ID); v != nil {
+		resume, err := v.Local.SuspendLeases(ctx)
+		if err != nil {
+			return api.Volume{}, err
+		}
+		defer resume()
+	}
 	if err := h.meta.SetVolume(ctx, rec); err != nil {
 		return api.Volume{}, err
 	}

@@ -18,7 +18,7 @@ type Explanation struct {
 
 // Explain says where a file's bytes lie.
 func (fs *FS) Explain(ctx context.Context, ino fsapi.Ino) (x Explanation, err error) {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return x, err
 	}

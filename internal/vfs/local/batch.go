@@ -39,7 +39,16 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 }
 
 // complete runs a batch, again while it comes upon files that it has not quieted.
-func (b batch) complete(ctx context.Context) ([]fsapi.Attr, error) {
+func (b batch) complete(ctx context.Context) (attrs []fsapi.Attr, err error) {
+	err = b.fs.leases.around(ctx, func() (err error) {
+		attrs, err = b.quietly(ctx)
+		return err
+	})
+	return attrs, err
+}
+
+// quietly is complete where no directory lease is in the way.
+func (b batch) quietly(ctx context.Context) ([]fsapi.Attr, error) {
 	for {
 		try := b
 		try.trail, try.quiet = trail{ctx: ctx}, map[fsapi.Ino]*node{}
@@ -340,6 +349,13 @@ func (b *batch) unquiet() {
 
 // transact is the transaction. REQUIRES gate, exclusively.
 func (b *batch) transact(tx *meta.Tx) error {
+	ends := b.fs.leases.ends.Load()
+	err := b.operate(tx)
+	return cmp.Or(b.checkLeases(ends), err) // an error may rest on a leased inode, too
+}
+
+// operate carries out the operations in a transaction.
+func (b *batch) operate(tx *meta.Tx) error {
 	tx.By(b.c)
 	tx.SetUser(b.c.Uid)
 	b.trail.reset()

@@ -48,7 +48,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	if fs.readOnly() {
 		return fsapi.Attr{}, fs.errReadOnly()
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}

@@ -14,10 +14,11 @@ import (
 
 // volume is the state that all components share.
 type volume struct {
-	o     Options
-	vol   fsapi.VolumeID
-	watch vfs.Watchers
-	stats counters
+	o      Options
+	vol    fsapi.VolumeID
+	watch  vfs.Watchers
+	stats  counters
+	leases leases
 
 	// gate is held shared by every change of the volume's metadata, and
 	// exclusively by what must have it stand still: quotas being counted,

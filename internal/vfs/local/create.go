@@ -168,8 +168,14 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name strin
 	lacks := d.lacks()
 	var dir, in *meta.Inode
 	spec, acl, def := newInode(c, d.attr(), &nn, acls.def)
+	preset := vfs.PresetOf(ctx, c)
+	spec.Ino = preset.Ino
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		tx.By(c)
+		tx.Stamp(preset.At)
+		if err := fs.checkPreset(ctx, tx, preset.Ino); err != nil {
+			return err
+		}
 		if lacks {
 			tx.Lacks(d.ino, name)
 		}
@@ -266,7 +272,7 @@ func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) 
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}

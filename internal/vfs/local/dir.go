@@ -103,7 +103,9 @@ func (h *dirHandle) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 				continue
 			}
 			if attrs {
-				h.fs.names.freshen(&e)
+				if err := h.fs.unlease(ctx, &e); err != nil {
+					return err
+				}
 			}
 			if !fn(e) {
 				return nil
@@ -149,7 +151,9 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 			} else if omit {
 				continue
 			}
-			h.fs.names.freshen(&es[i])
+			if err := h.fs.unlease(ctx, &es[i]); err != nil {
+				return err
+			}
 			var value []byte
 			if values != nil {
 				value = values[i]

@@ -28,6 +28,11 @@
 // of the callers stores what all of them wrote in one flight and flushes the
 // log, while the next round gathers. Who waits for a round holds no lock.
 //
+// # Directory leases
+//
+// A mount on another machine may answer changes of the inodes that it has made, and send
+// them later. Whoever else comes upon such an inode waits for them: see lease.go.
+//
 // # Locks
 //
 // A lock is taken only while holding those above it in its branch:
@@ -48,7 +53,7 @@
 //	lockTable.mu       on its own
 //	rounds.mu          on its own
 //	file.mu, readAhead.mu, dirHandle.mu, space.mu, Watchers.mu, policies.mu, quotas.mu,
-//	ownerQuotas.mu, unlinked.mu
+//	ownerQuotas.mu, unlinked.mu, leases.mu
 //	                   on their own
 //
 // No lock but io, fl and dirHandle.mu is held while bytes are read from or

@@ -59,7 +59,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.open(ctx, c, ino, flags)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return nil, err
 	}

@@ -776,6 +776,10 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if fs.o.ReadOnly {
 		return nil
 	}
+	// The caller's own client has sent its changes. At the end of the server, the others send theirs to the next.
+	if err := fs.leases.recallAll(ctx, vfs.LeaseHolderOf(ctx)); err != nil && !errors.Is(err, vfs.ErrServerEnds) {
+		return err
+	}
 	if err := fs.writeback.barrier(); err != nil {
 		return err
 	}

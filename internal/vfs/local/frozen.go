@@ -20,6 +20,11 @@ func (fs *FS) Freeze(ctx context.Context) error {
 	if fs.closed.Load() {
 		return fs.errClosed()
 	}
+	resume, err := fs.leases.suspend(ctx)
+	if err != nil {
+		return err
+	}
+	defer resume()
 	// Who asks again, since the answer was long in coming, must not hear that all is stored while it is not.
 	fs.freezing.Lock()
 	defer fs.freezing.Unlock()
@@ -34,7 +39,7 @@ func (fs *FS) Freeze(ctx context.Context) error {
 		n.io.Lock()
 		n.io.Unlock() //nolint:staticcheck // it waits for writers
 	})
-	err := fs.writeback.barrier()
+	err = fs.writeback.barrier()
 	if err == nil {
 		err = fs.o.Meta.Sync(ctx)
 	}

@@ -165,9 +165,9 @@ func (fs *names) node(ctx context.Context, ino fsapi.Ino) (*node, error) {
 	return fs.nodes.get(ctx, ino)
 }
 
-// dir finds a directory, held for the caller.
+// dir finds a directory as reach does, held for the caller.
 func (fs *names) dir(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	n, err := fs.node(ctx, ino)
+	n, err := fs.reach(ctx, ino)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,20 @@ const maxNames = 1 << 18
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	for {
+		ends := fs.leases.ends.Load()
+		a, err := fs.lookup(ctx, c, dir, name)
+		if err != nil || !fs.leases.foreign(ctx, a.Ino) && !fs.leases.endedSince(ends, a.Ino) {
+			return a, err
+		}
+		if err := fs.leases.recall(ctx, a.Ino); err != nil {
+			return fsapi.Attr{}, err
+		}
+	}
+}
+
+// lookup is Lookup whose result may be under a lease.
+func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if dir >= fsapi.SnapshotIno {
 		return fs.pasts().lookup(ctx, c, dir, name)
 	}
@@ -145,6 +159,9 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.getattr(ctx, ino)
 	}
+	if err := fs.leases.recall(ctx, ino); err != nil {
+		return fsapi.Attr{}, err
+	}
 	if a, ok := fs.names.nodes.getattr(ino); ok {
 		return a, nil
 	}
@@ -167,7 +184,7 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.access(ctx, c, ino, want)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -180,7 +197,7 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	if ino >= fsapi.SnapshotIno {
 		return fs.pasts().readlink(ctx, ino)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return "", err
 	}

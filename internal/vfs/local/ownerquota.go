@@ -179,7 +179,12 @@ func (fs *FS) SetOwnerQuota(c *fsapi.Cred, o fsapi.Owner, q Quota) error {
 	if fs.closed.Load() {
 		return fs.errClosed()
 	}
-	_, err := fs.updateShared(func(tx *meta.Tx) error { return tx.SetOwnerQuota(o, meta.Quota(q)) })
+	resume, err := fs.leases.suspend(fs.ctx)
+	if err != nil {
+		return err
+	}
+	defer resume()
+	_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.SetOwnerQuota(o, meta.Quota(q)) })
 	if err == nil {
 		fs.limits.quotas.owners.Store(new(ownerQuotas))
 		fs.limits.wakeCounter()

@@ -133,7 +133,7 @@ func (fs *inherited) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effect
 // SetPolicy sets an inode's own policy; the zero Policy removes it. Data
 // stored before stays as it is until upkeep rewrites it.
 func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p policy.Policy) error {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -144,14 +144,14 @@ func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p pol
 	if err := p.Validate(); err != nil {
 		return err
 	}
-	return fs.setPolicy(c, n, policy.Replace(p))
+	return fs.setPolicy(ctx, c, n, policy.Replace(p))
 }
 
 // ChangePolicy changes an inode's own policy, and leaves the keys that the change does
 // not name. For the inode's owner. The error is fsapi.Invalid where the drives there
 // are do not allow what is asked. Safe for concurrent use.
 func ChangePolicy(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, change policy.Change) error {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func ChangePolicy(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, cha
 	if err := fs.mustOwn(c, n); err != nil {
 		return err
 	}
-	return fs.setPolicy(c, n, change)
+	return fs.setPolicy(ctx, c, n, change)
 }
 
 // possible says what of a change of n's own policy cannot be done here.
@@ -189,9 +189,16 @@ func (fs *FS) possible(n *node, change policy.Change) error {
 	return fs.o.Possible(change.Asks(own, holds), holds)
 }
 
-func (fs *FS) setPolicy(c *fsapi.Cred, n *node, change policy.Change) error {
+func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change policy.Change) error {
 	if err := fs.possible(n, change); err != nil {
 		return err
+	}
+	if n.isDir() {
+		resume, err := fs.leases.suspend(ctx)
+		if err != nil {
+			return err
+		}
+		defer resume()
 	}
 	var copies bool // others are asked for
 	err := fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {

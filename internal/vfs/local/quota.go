@@ -351,6 +351,11 @@ func (fs *FS) SetQuota(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, q Quot
 		return err
 	}
 	defer n.release()
+	resume, err := fs.leases.suspend(ctx)
+	if err != nil {
+		return err
+	}
+	defer resume()
 	fs.gate.Lock()
 	defer fs.gate.Unlock()
 	var stored *meta.Inode

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Unlink implements vfs.FS.
@@ -26,7 +27,8 @@ func (fs *FS) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return err
 	}
 	defer d.release()
-	if err = removePlain(ctx, fs, c, d, name, rmdir); errors.Is(err, errVersioned) {
+	err = fs.leases.around(ctx, func() error { return removePlain(ctx, fs, c, d, name, rmdir) })
+	if errors.Is(err, errVersioned) {
 		return removeVersioned(ctx, fs, c, dir, name, rmdir)
 	}
 	return err
@@ -44,7 +46,7 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 		return err
 	}
 	defer n.release()
-	if err := checkVersioned(ctx, fs, c, d, name, n); err != nil {
+	if err := cmp.Or(fs.leases.check(ctx, n.ino), checkVersioned(ctx, fs, c, d, name, n)); err != nil {
 		return err
 	}
 	if err := cmp.Or(fs.mayDelete(ctx, c, d, n), checkRemoved(name, n.typ, rmdir)); err != nil {
@@ -60,6 +62,7 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		tx.By(c)
 		tx.SetUser(c.Uid)
+		tx.Stamp(vfs.PresetOf(ctx, c).At)
 		if dirIn, err = tx.Inode(dir); err != nil {
 			return err
 		}

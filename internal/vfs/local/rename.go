@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,8 +20,9 @@ type move struct {
 	from, to *node
 	fromName string
 	toName   string
-	n        *node // what moves
-	victim   *node // what is replaced or exchanged; nil: none
+	at       time.Time // vfs.Preset.At
+	n        *node     // what moves
+	victim   *node     // what is replaced or exchanged; nil: none
 }
 
 // Rename implements vfs.FS.
@@ -47,14 +49,19 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 			return err
 		}
 	}
-	m := &move{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to}
+	m := &move{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to, at: vfs.PresetOf(ctx, c).At}
+	return fs.leases.around(ctx, func() error { return m.run(ctx) })
+}
+
+// run renames, and stores the data of the source first where it must.
+func (m *move) run(ctx context.Context) error {
 	for {
 		flush, err := m.try(ctx)
 		if errors.Is(err, errVersioned) {
 			return m.versioned(ctx)
 		}
 		if flush != nil && err == nil {
-			err = fs.writeback.flushNode(flush)
+			err = m.fs.writeback.flushNode(flush)
 			flush.release()
 			if err == nil {
 				continue
@@ -183,7 +190,7 @@ func (m *move) prepare(ctx context.Context) (flush bool, err error) {
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 		return false, err
 	}
-	if err := m.checkVersioned(ctx); err != nil {
+	if err := cmp.Or(m.checkLeases(ctx), m.checkVersioned(ctx)); err != nil {
 		return false, err
 	}
 	switch {
@@ -305,6 +312,7 @@ func (m *move) commit() error {
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		tx.By(m.c)
 		tx.SetUser(m.c.Uid)
+		tx.Stamp(m.at)
 		if from, err = tx.Inode(m.from.ino); err != nil {
 			return err
 		}

@@ -46,6 +46,11 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnaps
 	if err != nil {
 		return done, err
 	}
+	resume, err := fs.leases.suspend(ctx)
+	if err != nil {
+		return done, err
+	}
+	defer resume()
 	fs.copying.Lock()
 	defer fs.copying.Unlock()
 	if r.To != "" {
@@ -205,6 +210,11 @@ func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progres
 	if err != nil {
 		return done, err
 	}
+	resume, err := fs.leases.suspend(ctx)
+	if err != nil {
+		return done, err
+	}
+	defer resume()
 	fs.copying.Lock()
 	defer fs.copying.Unlock()
 	if a.Ino >= fsapi.SnapshotIno {

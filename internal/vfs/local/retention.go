@@ -33,7 +33,7 @@ func (fs *volume) mutable(ctx context.Context, n *node) error {
 
 // Retention is what holds a file; zero: nothing.
 func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, err error) {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return r, err
 	}
@@ -53,7 +53,7 @@ func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, 
 // hold, and only an administrator releases one. What is in force only grows
 // (fsapi.Immutable), but for governance retention where an administrator overrides it.
 func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override bool) error {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -41,6 +42,9 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	}
 	if fs.shown.Load() != 0 { // the present is not what anybody sees
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.ReadOnly, "this volume is a replica: take snapshots at its source, or promote it first")
+	}
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return vfs.Snapshot{}, err
 	}
 	if err := fs.Syncfs(ctx); err != nil {
 		return vfs.Snapshot{}, err
@@ -94,7 +98,7 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 		if b.ID <= a.ID {
 			return fsapi.Errorf(fsapi.Invalid, "snapshot %q is not newer than %q: give the older one first", to, from)
 		}
-	} else if err := fs.writeback.barrier(); err != nil { // the present is what was written, not what was stored
+	} else if err := cmp.Or(fs.leases.recallAll(ctx, nil), fs.writeback.barrier()); err != nil { // the present is what was written, not what was stored
 		return err
 	}
 	return fs.o.Meta.Diff(ctx, fs.vol, a.ID, b.ID, fn)

@@ -26,6 +26,9 @@ type ThrownQuery struct {
 // Thrown lists what was thrown away, the newest first. more says that there is
 // more than the limit. fsapi.NotExist where there is no such directory.
 func (fs *FS) Thrown(ctx context.Context, q ThrownQuery) (list []Thrown, more bool, err error) {
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return nil, false, err
+	}
 	l := &thrownList{limit: q.Limit, tops: map[fsapi.Ino]int{}}
 	if l.limit <= 0 {
 		l.limit = 1000
@@ -151,6 +154,9 @@ func (l *thrownList) complete(e *TrashEntry) bool {
 // it, and says how many entries that were. Files that are open stay until later.
 // fsapi.NotExist.
 func (fs *FS) EmptyThrown(ctx context.Context, path string) (int, error) {
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return 0, err
+	}
 	u := &fs.undeletes
 	u.mu.Lock()
 	defer u.mu.Unlock()

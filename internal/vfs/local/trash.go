@@ -335,6 +335,9 @@ func (n *node) droppable() bool {
 
 // Trash lists up to limit entries (0: all), the oldest first.
 func (fs *FS) Trash(ctx context.Context, limit int) (entries []TrashEntry, more bool, err error) {
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return nil, false, err
+	}
 	err = fs.reclaimer.eachTrash(ctx, func(page []meta.TrashEntry) (bool, error) {
 		for _, e := range page {
 			if limit > 0 && len(entries) == limit {
@@ -361,6 +364,9 @@ func (fs *FS) freshenTrash(e *TrashEntry) {
 // or (zero) all. Files that are open stay until later. The result counts
 // what was dropped.
 func (fs *FS) EmptyTrash(ctx context.Context, ino fsapi.Ino, before time.Time) (int, error) {
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return 0, err
+	}
 	return fs.reclaimer.dropTrash(ctx, func(e *meta.TrashEntry) bool {
 		if ino != 0 {
 			return e.Ino == ino

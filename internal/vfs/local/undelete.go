@@ -186,6 +186,11 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 	if q.Ino == 0 && len(splitPath(q.Path)) == 0 && q.To != "" {
 		return Undeleted{}, fsapi.Errorf(fsapi.Invalid, "the root can only be restored in place")
 	}
+	resume, err := fs.leases.suspend(ctx)
+	if err != nil {
+		return Undeleted{}, err
+	}
+	defer resume()
 	u := &fs.undeletes
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -119,7 +119,14 @@ func keepBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, name s
 		return func() {}, keepBeforeWrite(ctx, fs, c, n)
 	case name == vfs.BucketXattr && n.isDir():
 		z, err := fs.inherited.zoneAt(ctx, n)
-		return func() { fs.inherited.policies.gen.Add(1) }, cmp.Or(err, z.maySetBucket(c, vfs.RoleOf(ctx, c), n.ino, value))
+		if err := cmp.Or(err, z.maySetBucket(c, vfs.RoleOf(ctx, c), n.ino, value)); err != nil {
+			return nil, err
+		}
+		resume, err := fs.leases.suspend(ctx)
+		return func() {
+			fs.inherited.policies.gen.Add(1)
+			resume()
+		}, err
 	}
 	return func() {}, mayChange(ctx, fs, c, n)
 }

@@ -125,7 +125,7 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	if ino >= fsapi.VirtualIno {
 		return nil, errNoAttr(ino, name)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	if len(value) > fsapi.MaxXattr {
 		return fsapi.Errorf(fsapi.TooBig, "extended attribute %s of %d bytes: the maximum is %d", name, len(value), fsapi.MaxXattr)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		if err := fs.mustOwn(c, n); err != nil {
 			return err
 		}
-		return fs.setPolicy(c, n, change)
+		return fs.setPolicy(ctx, c, n, change)
 	case vfs.RetentionXattr:
 		r, err := policy.ParseRetained(string(value))
 		if err != nil {
@@ -319,7 +319,7 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 	if ino >= fsapi.VirtualIno {
 		return nil, nil
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -351,7 +351,7 @@ func listed(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 
 // Removexattr implements vfs.FS.
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.reach(ctx, ino)
 	if err != nil {
 		return err
 	}
@@ -378,7 +378,7 @@ func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, nam
 		if err := fs.mustOwn(c, n); err != nil {
 			return err
 		}
-		return fs.setPolicy(c, n, policy.Replace(policy.Policy{}))
+		return fs.setPolicy(ctx, c, n, policy.Replace(policy.Policy{}))
 	case vfs.RetentionXattr:
 		if n.flags()&meta.HasRetention == 0 {
 			return errNoAttr(ino, name)

@@ -336,14 +336,16 @@ func (m *Text) Fields(c *Coder) { text(c, &m.Text) }
 // that was there, as it numbers its changes of data by inode.
 type Make struct {
 	Head
-	Cred    fsapi.Cred
-	Dir     fsapi.Ino
-	Name    string
-	Node    vfs.NewNode
-	Flags   vfs.OpenFlags
-	Handle  uint64
-	Lease   bool
-	Request string
+	Cred   fsapi.Cred
+	Dir    fsapi.Ino
+	Name   string
+	Node   vfs.NewNode
+	Flags  vfs.OpenFlags
+	Handle uint64
+	Lease  bool
+	// DirLease asks that a new directory comes under the session's directory lease.
+	DirLease bool
+	Request  string
 }
 
 // Fields implements Message.
@@ -357,6 +359,7 @@ func (m *Make) Fields(c *Coder) {
 	num(c, &m.Handle)
 	flag(c, &m.Lease)
 	text(c, &m.Request)
+	flag(c, &m.DirLease)
 }
 
 // Opened answers Create, Open and OpenDir.

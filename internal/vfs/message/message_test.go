@@ -18,6 +18,7 @@ func all() []Message {
 		&Rename{}, &Open{}, &Xattr{}, &Octets{}, &Texts{}, &StatFS{}, &Batch{}, &Attrs{}, &Place{}, &Range{}, &Write{}, &Written{},
 		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &Ticket{}, &Changes{}, &Settled{}, &Locate{}, &Located{}, &Hold{}, &Wanted{}, &Supply{},
 		&Found{}, &Batched{}, &Arrive{}, &Admitted{}, &Yielded{}, &HardLinks{},
+		&Made{}, &WantNumbers{}, &Numbers{}, &Deferred{}, &Applied{},
 	}
 }
 

@@ -85,6 +85,7 @@ func openAll(ctx context.Context, list []*cachedOpen) {
 // openNamed has the server open the file that is about to lose a name: it keeps what is open. Where nobody knows which file
 // that is, it may be any.
 func (fs *FS) openNamed(ctx context.Context, dir fsapi.Ino, name string) {
+	_ = fs.lease.await(ctx, dir) // after an error the change itself fails
 	if ino, known := fs.cache.named(dir, name); ino != 0 || !known {
 		openAll(ctx, fs.cachedOpens.outdate(ino))
 	}
@@ -216,6 +217,9 @@ func (g *cachedOpen) isGone() bool {
 
 // Attr implements vfs.File.
 func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
+	if err := g.fs.lease.await(ctx, g.first.Ino); err != nil {
+		return fsapi.Attr{}, err
+	}
 	if a, ok := g.fs.cache.attr(ctx, g.first.Ino); ok && !g.closed.Load() {
 		return a, nil
 	}

@@ -21,6 +21,11 @@ func (fs *FS) ask(ctx context.Context, op uint16, q, a message.Message) error {
 
 // read is ask for an answer with data.
 func (fs *FS) read(ctx context.Context, op uint16, q, a message.Message, into []byte) (int, error) {
+	if !independent(op) {
+		if err := fs.lease.drain(ctx); err != nil {
+			return 0, err
+		}
+	}
 	head, wait := message.Marshal(q), deadlineOf(ctx, fs)
 	for l := (*link)(nil); ; {
 		var err error
@@ -106,6 +111,13 @@ func (fs *FS) change(ctx context.Context, op uint16, q request, a message.Messag
 // try makes a call that must not be carried out twice. Where ctx ends first, it is found out in the background what became
 // of it; known is closed after that, and after o.later. nil: it is known now.
 func (fs *FS) try(ctx context.Context, o *outcome) (known <-chan struct{}, err error) {
+	o.direct = fs.lease.begin(o.q)
+	defer fs.lease.end(o.direct)
+	if !independent(o.op) {
+		if err := fs.lease.drain(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if o.names() {
 		if err := fs.abandoned.wait(ctx, fs); err != nil {
 			return nil, err
@@ -225,6 +237,7 @@ type outcome struct {
 	brief bool
 
 	fs        *FS
+	direct    *directChange   // nil: the lease need not know of the call
 	pid       uint32          // who asks, as the kernel has it; 0: not known
 	via       *file           // the call is not to be made once this can be used no more; nil: whatever happens
 	session   fsapi.SessionID // the only one that the call may be made in; 0: any

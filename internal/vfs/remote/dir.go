@@ -1,7 +1,9 @@
 package remote
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -104,6 +106,9 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 				d.fs.cache.listed(mark, d.ino, a.List, a.End)
 			}
 			d.fs.cache.read(d.ino)
+			if cookie == 0 {
+				d.fs.lease.listed(ctx, d.ino)
+			}
 			d.page = page{a.List, attrs, a.End, d.fs.o.Clock.Now()}
 			list = a.List
 		}
@@ -152,7 +157,12 @@ func (d *dir) Sync(ctx context.Context) error {
 	if err := d.usable(); err != nil {
 		return err
 	}
-	return d.fs.change(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	d.fs.lease.share(d.ino)
+	err := d.fs.change(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	if errors.Is(err, fsapi.Interrupted) { // the caller asks again, or has gone
+		return err
+	}
+	return cmp.Or(d.fs.lease.report(d.ino), err)
 }
 
 // Close implements vfs.Dir.

@@ -35,13 +35,17 @@
 // The FS answers much from memory (cache), as the server tells it of changes before it answers who made them. A small file that is read
 // is not open at the server, as long as nobody changes it (cachedOpen).
 //
+// # Directory leases
+//
+// With Options.DirLeases, changes in directories that the FS has made are answered at once and sent in batches: see dirLease.
+//
 // # Locks
 //
-// FS.mu is above inode.mu. cache.mu, link.mu, cachedOpens.mu, keeper.mu and abandonedCalls.mu are on their own. None is held while the server is asked, but
+// dirLease.mu is above all others. FS.mu is above inode.mu. cache.mu, link.mu, cachedOpens.mu, keeper.mu and abandonedCalls.mu are on their own. None is held while the server is asked, but
 // cachedOpen.mu is.
 //
 // # Goroutines
 //
-// Open starts two: one keeps the FS connected, one has written data made durable. Some calls go on after their callers have given up,
+// Open starts two: one keeps the FS connected, one has written data made durable. A third sends deferred changes. Some calls go on after their callers have given up,
 // and the news of a change is acted on apart from its connection. Close ends all.
 package remote

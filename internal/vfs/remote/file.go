@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -25,6 +26,9 @@ type file struct {
 	keep   bool       // what is written must be kept
 	closed atomic.Bool
 	gone   atomic.Pointer[error] // why it can be used no more: a lock was lost, say; nil: it can
+
+	maker  *fsapi.Cred // who made the file under the directory lease; nil: the server opened it
+	making *deferred   // the change that opens it at the server; nil: it is answered; guarded by dirLease.mu
 }
 
 var _ vfs.File = (*file)(nil)
@@ -52,6 +56,9 @@ func (fs *FS) opened(i *inode, handle uint64, flags vfs.OpenFlags, o *message.Op
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	if err := fs.lease.await(ctx, ino); err != nil {
+		return nil, err
+	}
 	g, err := fs.peek(ctx, c, ino, flags)
 	if err != nil {
 		return nil, err
@@ -120,6 +127,9 @@ func (fs *FS) closeLater(handle uint64) func(made bool) {
 
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	if a, f, ok := fs.lease.create(ctx, c, dir, name, n, flags); ok {
+		return a, f, nil
+	}
 	q := &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Flags: flags &^ vfs.OpenTrunc, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
@@ -170,6 +180,12 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.usable(); err != nil {
 		return fsapi.Attr{}, err
 	}
+	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
+		return a, nil
+	}
+	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
+		return fsapi.Attr{}, err
+	}
 	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok {
 		return a, nil
 	}
@@ -180,6 +196,9 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 
 // ReadAt implements vfs.File.
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
+		return 0, err
+	}
 	done := 0
 	for {
 		if err := f.usable(); err != nil {
@@ -222,6 +241,9 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := f.usable(); err != nil {
 		return 0, err
+	}
+	if f.fs.lease.write(ctx, f, p, off) {
+		return len(p), nil
 	}
 	ctx = f.through(ctx)
 	k := &kept{off: off, end: off + int64(len(p))}
@@ -312,15 +334,20 @@ func (f *file) report() error {
 	if err := f.usable(); err != nil {
 		return err
 	}
+	deferred := f.fs.lease.report(f.i.ino)
 	f.i.mu.Lock()
 	defer f.i.mu.Unlock()
 	err := f.i.lost[f]
 	delete(f.i.lost, f)
-	return err
+	return cmp.Or(err, deferred)
 }
 
 // Sync implements vfs.File.
 func (f *file) Sync(ctx context.Context, dataOnly bool) error {
+	f.fs.lease.share(f.i.ino)
+	if err := f.fs.lease.drain(ctx); err != nil {
+		return err
+	}
 	if err := f.report(); err != nil {
 		return err
 	}
@@ -414,6 +441,9 @@ func (f *file) Close() error {
 	delete(f.i.lost, f)
 	f.i.mu.Unlock()
 	f.i.drop()
+	if f.fs.lease.close(f) {
+		return nil
+	}
 	return f.fs.release(f.handle, locked)
 }
 

@@ -111,6 +111,9 @@ const maxOut = 64
 // begin numbers a change, when no other is under way that it overlaps with: changes are repeated in the order of their
 // numbers. An error: the caller waits no more.
 func (i *inode) begin(ctx context.Context, k *kept) error {
+	if err := i.fs.lease.await(ctx, i.ino); err != nil {
+		return err
+	}
 	k.mark, k.lease = i.changing()
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -126,11 +129,16 @@ func (i *inode) begin(ctx context.Context, k *kept) error {
 			return err
 		}
 	}
+	i.numberLocked(k)
+	return nil
+}
+
+// numberLocked has a change be under way. REQUIRES i.mu.
+func (i *inode) numberLocked(k *kept) {
 	k.Number = i.next
 	i.next++
 	i.out = append(i.out, k)
 	k.Answered = i.answeredLocked()
-	return nil
 }
 
 // try makes a change that has begun. o.noted ends it. One whose caller gives up is under way until it is known what became of it: it

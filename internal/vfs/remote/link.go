@@ -100,6 +100,7 @@ func (fs *FS) stay(l *link) {
 			return
 		}
 		l.end()
+		fs.lease.stop(false) // the next server may have none
 		fs.publish(nil, nil)
 		if fs.ctx.Err() != nil {
 			return
@@ -356,6 +357,10 @@ func (fs *FS) noticed(op uint16, head []byte) {
 		yield(fs, head)
 		return
 	}
+	if op == message.NoticeRecall {
+		fs.lease.stop(true)
+		return
+	}
 	var w message.Wanted
 	if op == message.NoticeWanted && message.Unmarshal(head, &w) == nil {
 		fs.running.Go(func() { fs.supply(w) })
@@ -368,6 +373,7 @@ func (fs *FS) noticed(op uint16, head []byte) {
 	if m.Revoked != "" {
 		why := fsapi.Errorf(fsapi.Unauthorized, "%s", m.Revoked)
 		fs.revoked.Store(&why)
+		fs.lease.stop(false)
 	}
 	var opened []*cachedOpen
 	if m.Forget {

@@ -156,6 +156,10 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	if err := vfs.CheckLock(&l, f.flags); err != nil {
 		return err
 	}
+	f.fs.lease.share(f.i.ino)
+	if err := f.fs.lease.drain(ctx); err != nil {
+		return err
+	}
 	if l.Type != vfs.LockNone {
 		if err := f.i.certain(ctx, l); err != nil {
 			return err

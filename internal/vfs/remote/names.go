@@ -13,6 +13,29 @@ import (
 
 // Lookup implements vfs.FS, as do the methods below.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	if ino, ok := fs.lease.lookup(ctx, dir, name); ok && mayLook(c) {
+		if ino == 0 {
+			return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", dir, name)
+		}
+		if a, err := fs.Getattr(ctx, ino); err == nil && a.Nlink > 0 {
+			return a, nil
+		}
+	}
+	deferred, lowest := fs.lease.pending()
+	if err := fs.lease.await(ctx, dir); err != nil {
+		return fsapi.Attr{}, err
+	}
+	a, err := lookupStored(ctx, fs, c, dir, name)
+	if err == nil && deferred > 0 && a.Ino >= lowest { // the inode may have changes that its directory knows nothing of
+		if now, err := fs.Getattr(ctx, a.Ino); err == nil {
+			a = now
+		}
+	}
+	return a, err
+}
+
+// lookupStored is Lookup in what the server has.
+func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if mayLook(c) {
 		if a, err, ok := fs.cache.lookup(ctx, dir, name); ok && vfs.Cacheable(c, name, &a, err) {
 			return a, err
@@ -31,6 +54,12 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
+	if a, ok := fs.lease.attr(ctx, ino); ok {
+		return a, nil
+	}
+	if err := fs.lease.await(ctx, ino); err != nil {
+		return fsapi.Attr{}, err
+	}
 	if a, ok := fs.cache.attr(ctx, ino); ok {
 		return a, nil
 	}
@@ -50,6 +79,9 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		if o.chown(&s, &now); err != nil || s == (vfs.SetAttr{}) {
 			return now, err
 		}
+	}
+	if a, ok := fs.lease.setattr(ctx, c, ino, &s); ok {
+		return a, nil
 	}
 	q := &message.Setattr{Cred: *c, Ino: ino, Set: s}
 	var a message.Attr
@@ -97,15 +129,31 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	var a message.Attr
+	if a, _, ok := fs.lease.make(ctx, c, dir, name, n, 0); ok {
+		return a, nil
+	}
+	var a message.Made
 	mark, wanted := fs.cache.mark(dir)
 	request := vfs.RequestOf(ctx).ID
 	wanted = wanted && request == "" // the answer may be the one that another node got
-	err := fs.change(ctx, message.OpMknod, &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted, Request: request}, &a)
-	if wanted && err == nil {
+	o := &outcome{op: message.OpMknod, q: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted, Request: request}, a: &a}
+	o.noted = func() {
+		if a.Leased {
+			fs.lease.granted(o.direct, &a.Attr)
+		}
+	}
+	o.notedLate = func() {
+		if a.Leased {
+			fs.lease.stop(true)
+		}
+	}
+	if _, err := fs.try(ctx, o); err != nil {
+		return fsapi.Attr{}, err
+	}
+	if wanted {
 		fs.cache.made(mark, &a.Attr)
 	}
-	return a.Attr, err
+	return a.Attr, nil
 }
 
 // Link implements vfs.FS.
@@ -120,22 +168,31 @@ func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := fs.settle(ctx); err != nil {
 		return err
 	}
+	if fs.lease.remove(ctx, c, dir, name, message.DeferUnlink) {
+		return nil
+	}
 	fs.openNamed(ctx, dir, name)
 	return fs.change(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &message.Empty{})
 }
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
+	if fs.lease.remove(ctx, c, dir, name, message.DeferRmdir) {
+		return nil
+	}
 	return fs.change(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &message.Empty{})
 }
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
+	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: vfs.RequestOf(ctx).ID}
+	if fs.lease.rename(ctx, q) {
+		return nil
+	}
 	if err := fs.settle(ctx); err != nil {
 		return err
 	}
 	fs.openNamed(ctx, toDir, to)
-	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: vfs.RequestOf(ctx).ID}
 	return fs.change(ctx, message.OpRename, q, &message.Empty{})
 }
 
@@ -143,6 +200,14 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
 	if name == capability && fs.isPlain(ino) {
 		return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
+	}
+	if name == capability || name == accessACL || name == defaultACL {
+		if _, ok := fs.lease.attr(ctx, ino); ok { // a draft has no extended attributes
+			return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
+		}
+	}
+	if err := fs.lease.await(ctx, ino); err != nil {
+		return nil, err
 	}
 	a := message.Octets{}
 	if err := fs.ask(ctx, message.OpGetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name}, &a); err != nil {
@@ -188,6 +253,10 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 // Batch implements vfs.FS. It may change the data of files, and is durable when it returns: what was written before must not
 // be repeated after it.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
+	fs.lease.stop(false)
+	if err := fs.lease.drain(ctx); err != nil {
+		return nil, err
+	}
 	// Other files, which may be uploads of other clients of a door, are left alone where no data can change.
 	data := slices.ContainsFunc(ops, func(op vfs.Op) bool {
 		return op.Kind == vfs.OpPut && !op.IfAbsent || op.Kind == vfs.OpSetattr && op.Set != vfs.SetAttr{}
@@ -210,6 +279,9 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 
 // Syncfs implements vfs.FS: of what others wrote, too.
 func (fs *FS) Syncfs(ctx context.Context) error {
+	if err := fs.lease.sync(ctx); err != nil {
+		return err
+	}
 	below := map[*inode]uint64{}
 	for _, i := range fs.all() {
 		below[i] = i.answered()
@@ -226,6 +298,9 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 
 // Parent implements vfs.FS. It is cached, since a view of a directory asks for every level at every operation.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
+	if err := fs.lease.await(ctx, ino); err != nil {
+		return 0, "", err
+	}
 	if p, ok := fs.cache.place(ctx, ino); ok {
 		return p.Dir, p.Name, nil
 	}

@@ -71,9 +71,15 @@ func sent(id *uint32, now, local, own uint32) *uint32 {
 	return id
 }
 
+// The extended attributes that hold ACLs.
+const (
+	accessACL  = "system.posix_acl_access"
+	defaultACL = "system.posix_acl_default"
+)
+
 // acl translates the ids in the value of an extended attribute, if it is an ACL. o may be nil.
 func (o *owners) acl(name string, value []byte, toServer bool) []byte {
-	if o == nil || name != "system.posix_acl_access" && name != "system.posix_acl_default" {
+	if o == nil || name != accessACL && name != defaultACL {
 		return value
 	}
 	acl, err := vfs.ParseACL(value)

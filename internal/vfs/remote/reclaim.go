@@ -15,6 +15,9 @@ import (
 // reclaim gives a server that has restarted what the one before had. ended says that this
 // session has none of it: then the server may have let others have the locks, and change the files.
 func (fs *FS) reclaim(l *link, ended bool) error {
+	if ended {
+		fs.lease.lose()
+	}
 	fs.mu.Lock()
 	files, dirs := make([]*file, 0, len(fs.files)), make([]*dir, 0, len(fs.dirs))
 	for _, f := range fs.files {
@@ -36,9 +39,13 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 		b.ask(message.OpReopen, &message.Reopen{Handle: d.handle, Ticket: d.ticket}) // else it was removed
 	})
 	each(inodes, func(i *inode) { b.inode(i) })
-	if b.broken() == nil {
-		b.ask(message.OpReclaimed, &message.Empty{})
+	if err := b.broken(); err != nil {
+		return err
 	}
+	if err := fs.lease.replay(l); err != nil {
+		return err
+	}
+	b.ask(message.OpReclaimed, &message.Empty{})
 	return b.broken()
 }
 
@@ -120,6 +127,9 @@ func (b *reclaimer) ask(op uint16, q message.Message) { _ = b.call(op, q, nil) }
 // file opens a file again. One that cannot be opened any more is of no use: it was removed, say, while the
 // server could not know that it was open.
 func (b *reclaimer) file(f *file) {
+	if f.maker != nil && f.ticket == nil { // the backlog opens it
+		return
+	}
 	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Ticket: f.ticket}, nil)
 	if err != nil && b.broken() == nil {
 		err = fsapi.Wrap(fsapi.Stale, err, "open a file again after a restart of the server")

@@ -3,6 +3,7 @@ package remote
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"sync"
@@ -38,6 +39,9 @@ type Options struct {
 	Selective bool
 	// LocalUser is shown as the owner of the user's files, where the session is a user's; nil: ids are those of the server.
 	LocalUser *LocalUser
+	// DirLeases lets the FS answer changes in directories that it has made before the server has them. They are durable only
+	// after a sync, and Watch tells of them late. It is for mounts: the answers of other doors promise that names are durable.
+	DirLeases bool
 	// Keep bounds the bytes that were written and are not durable yet: DefaultKeep. Beyond it writers wait.
 	Keep int64
 	// Memory bounds the same of several FS together; nil: nothing does.
@@ -110,6 +114,7 @@ type FS struct {
 
 	keep        keeper
 	cache       cache
+	lease       dirLease
 	leaving     atomic.Bool // Close ends the session: a connection that is lost then is not made again
 	hosts       atomic.Bool // message.Hello.Hosts
 	cachedOpens cachedOpens
@@ -133,6 +138,7 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.keep.init(fs)
 	fs.cache.init(fs)
+	fs.lease.init(fs)
 	l, err := fs.connect(ctx)
 	if err != nil {
 		fs.cancel()
@@ -140,6 +146,9 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	}
 	fs.running.Go(func() { fs.stay(l) })
 	fs.running.Go(fs.keep.run)
+	if o.DirLeases {
+		fs.running.Go(fs.lease.run)
+	}
 	return fs, nil
 }
 
@@ -149,6 +158,7 @@ func (fs *FS) Volume() string { return fs.volume }
 // Close has the server make everything durable, and ends the session. Where that is not done before ctx
 // ends, the error says what is lost. Nothing may be called after it.
 func (fs *FS) Close(ctx context.Context) error {
+	lost := fs.lease.leave(ctx)
 	err := fs.keep.all(ctx)
 	if fs.leaving.Store(true); err == nil && (fs.linked.Load() || fs.o.Timeout == 0) {
 		bye, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -158,13 +168,14 @@ func (fs *FS) Close(ctx context.Context) error {
 	fs.cancel()
 	fs.running.Wait()
 	fs.keep.leave()
-	return err
+	return errors.Join(lost, err)
 }
 
 // Idle reports whether nothing would be missed that the FS has now: open files, locks, changes that may have to be
 // made again. It may be closed then without a loss or a wait.
 func (fs *FS) Idle() bool {
-	unknown := fs.abandoned.count()
+	unknown, _ := fs.lease.pending()
+	unknown += fs.abandoned.count()
 	fs.cachedOpens.mu.Lock()
 	small := len(fs.cachedOpens.all)
 	fs.cachedOpens.mu.Unlock()
@@ -174,5 +185,5 @@ func (fs *FS) Idle() bool {
 }
 
 // Watch implements vfs.FS. fn hears of a change that this FS made before the call that made it returns, unless it changed
-// the data of a file.
+// the data of a file, or was deferred (Options.DirLeases).
 func (fs *FS) Watch(fn func(fsapi.Change)) (stop func()) { return fs.watch.Add(fn) }

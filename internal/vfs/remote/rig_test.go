@@ -39,6 +39,8 @@ type rig struct {
 	key     string // of the next server
 	// confirm is session.Options.Confirm of the next server.
 	confirm func() func(context.Context) error
+	// through, if set, stands between the sessions of the next server and the volume.
+	through func(vfs.FS) vfs.FS
 	renamed bool            // the volume has another name since the last start
 	node    *relaytest.Node // has what clients write; nil: they send it
 	// unreachable is what the next server knows of all nodes.
@@ -111,6 +113,10 @@ func (r *rig) start() {
 		StoreHeld: r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})
 	r.ok(err)
+	var served vfs.FS = local
+	if r.through != nil {
+		served = r.through(local)
+	}
 	var shelves session.StagingBuffers
 	if r.node != nil {
 		shelves = r.node
@@ -122,10 +128,10 @@ func (r *rig) start() {
 			if r.renamed {
 				return session.Volume{}, fsapi.Errorf(fsapi.NotExist, "no volume has this name")
 			}
-			return session.Volume{ID: r.vol.ID, Name: "v", FS: local, Local: local}, nil
+			return session.Volume{ID: r.vol.ID, Name: "v", FS: served, Local: local}, nil
 		},
 		Numbered: func(id fsapi.VolumeID) (session.Volume, error) {
-			return session.Volume{ID: id, Name: "renamed", FS: local, Local: local}, nil
+			return session.Volume{ID: id, Name: "renamed", FS: served, Local: local}, nil
 		},
 		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
 	})

@@ -1,0 +1,148 @@
+package message
+
+import (
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// The calls of directory leases. A client makes them only after a Made with Leased, which older servers never send.
+const (
+	OpNumbers    uint16 = 90 // inode numbers for the holder of a lease
+	OpDeferred   uint16 = 91 // changes that the client has answered already
+	NoticeRecall uint16 = 92 // of the server, without a message: it wants the lease back
+)
+
+// DeferredSlot is Head.Slot of Deferred. No other call uses it.
+const DeferredSlot uint32 = 0
+
+// Made answers Mknod. It begins as Attr does.
+type Made struct {
+	Attr fsapi.Attr
+	// Leased says that the new directory is under the session's lease.
+	Leased bool
+}
+
+// Fields implements Message.
+func (m *Made) Fields(c *Coder) {
+	attr(c, &m.Attr)
+	flag(c, &m.Leased)
+}
+
+// WantNumbers is the call OpNumbers: for Count inodes, of which the first is to be made at or below Dir.
+type WantNumbers struct {
+	Dir   fsapi.Ino
+	Count uint32
+}
+
+// Fields implements Message.
+func (m *WantNumbers) Fields(c *Coder) {
+	num(c, &m.Dir)
+	num(c, &m.Count)
+}
+
+// InoRange is the inode numbers [First, End) that a server gave to a session. Seal proves that to the next server.
+type InoRange struct {
+	First, End fsapi.Ino
+	Seal       []byte
+}
+
+func inoRange(c *Coder, p *InoRange) {
+	num(c, &p.First)
+	num(c, &p.End)
+	octets(c, &p.Seal)
+}
+
+// Numbers answers WantNumbers. An empty range is a refusal.
+type Numbers struct {
+	Range InoRange
+	Now   time.Time // by the server's clock
+}
+
+// Fields implements Message.
+func (m *Numbers) Fields(c *Coder) {
+	inoRange(c, &m.Range)
+	moment(c, &m.Now)
+}
+
+// DeferredKind is what a DeferredChange does. The numbers cross the wire.
+type DeferredKind uint8
+
+// The kinds, with the fields that each uses besides Cred, At and Ino.
+const (
+	DeferMake    DeferredKind = 1 // Dir, Name, Node; of a regular file Flags, and Handle if it stays open
+	DeferWrite   DeferredKind = 2 // Off, Bytes, Data
+	DeferSetattr DeferredKind = 3 // Set, without a size; Data if it sets the times of a regular file
+	DeferUnlink  DeferredKind = 4 // Dir, Name
+	DeferRmdir   DeferredKind = 5 // Dir, Name
+	DeferRename  DeferredKind = 6 // Dir, Name, ToDir, To; it replaces nothing
+)
+
+// DeferredChange is one change that a client has answered under its lease.
+type DeferredChange struct {
+	Kind       DeferredKind
+	Number     uint64 // grows with the session's deferred changes
+	Cred       fsapi.Cred
+	At         time.Time
+	Ino        fsapi.Ino
+	Dir, ToDir fsapi.Ino
+	Name, To   string
+	Node       vfs.NewNode
+	Flags      vfs.OpenFlags
+	Handle     uint64
+	Set        vfs.SetAttr
+	Off        int64
+	Bytes      []byte
+	Data       vfs.DataCall
+}
+
+func deferredChange(c *Coder, p *DeferredChange) {
+	num(c, &p.Kind)
+	num(c, &p.Number)
+	cred(c, &p.Cred)
+	moment(c, &p.At)
+	num(c, &p.Ino)
+	num(c, &p.Dir)
+	num(c, &p.ToDir)
+	text(c, &p.Name)
+	text(c, &p.To)
+	newNode(c, &p.Node)
+	num(c, &p.Flags)
+	num(c, &p.Handle)
+	setAttr(c, &p.Set)
+	signed(c, &p.Off)
+	octets(c, &p.Bytes)
+	dataCall(c, &p.Data)
+}
+
+// Deferred is a call: changes to be made in their order. A client has one under way at a time, and repeats it unchanged.
+type Deferred struct {
+	Head
+	Changes []DeferredChange
+	Ranges  []InoRange // that have the numbers of the new inodes
+	// Release gives the lease back. Such a batch has no changes.
+	Release bool
+}
+
+// Fields implements Message.
+func (m *Deferred) Fields(c *Coder) {
+	m.head(c)
+	list(c, &m.Changes, deferredChange)
+	list(c, &m.Ranges, inoRange)
+	flag(c, &m.Release)
+}
+
+// Applied answers Deferred.
+type Applied struct {
+	// Tickets has an entry for each change that was made: Opened.Ticket of a new regular file, and else nothing.
+	Tickets [][]byte
+	// Failure says why the next change failed. Those after it were not tried.
+	Failure string
+}
+
+// Fields implements Message.
+func (m *Applied) Fields(c *Coder) {
+	list(c, &m.Tickets, octets)
+	text(c, &m.Failure)
+}
