@@ -50,3 +50,14 @@ func PresetOf(ctx context.Context, c *fsapi.Cred) (p Preset) {
 	}
 	return p
 }
+
+// NewEntry is an inode that the holder of a directory lease has made, to be stored together with others.
+type NewEntry struct {
+	Preset
+	Cred *fsapi.Cred
+	Dir  fsapi.Ino
+	Name string
+	Node NewNode
+	// Mode, Uid and Gid, where set, are what the holder has changed these to since.
+	Mode, Uid, Gid *uint32
+}

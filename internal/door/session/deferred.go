@@ -6,13 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
 // A batch of deferred changes is carried out as the calls that it stands for, with the session's rights, and waits once for the
-// log. Each change of names or attributes stores its number as the last call of message.DeferredSlot, so the next server knows
+// log. New inodes that follow each other share a transaction. Each change of names or attributes stores its number as the last call of message.DeferredSlot, so the next server knows
 // which of them it must skip. Data and times are in memory at first: the next server makes all of them again, in their order.
 // That undoes nothing of others, since the client gives the lease back only after it has the answer.
 
@@ -26,9 +27,11 @@ const (
 type deferredRun struct {
 	s       *session
 	ranges  []message.InoRange
-	carried uint64      // the number of the last change that an earlier server stored
-	rests   []fsapi.Ino // the inodes that were changed
-	dir     fsapi.Ino   // the last directory that got a name; 0: none
+	carried uint64                      // the number of the last change that is stored, by an earlier server or by storeAhead
+	tried   uint64                      // the number of the last change that storeAhead has looked at
+	ahead   map[fsapi.Ino]*vfs.NewEntry // the regular files that it has made last
+	rests   []fsapi.Ino                 // the inodes that were changed
+	dir     fsapi.Ino                   // the last directory that got a name; 0: none
 }
 
 // deferred carries out changes that the client has answered already. Nobody else knows their inodes, so nobody is waited for.
@@ -44,6 +47,7 @@ func deferred(ctx context.Context, s *session, q *message.Deferred, _ []byte) (m
 	}
 	var m message.Applied
 	for i := range q.Changes {
+		r.storeAhead(ctx, q.Changes[i:])
 		ticket, err := r.apply(ctx, &q.Changes[i])
 		if kind := fsapi.KindOf(err); err != nil && (kind == fsapi.Fenced || kind == fsapi.Closed || ctx.Err() != nil) {
 			s.cut() // the client is to send the batch to the next server
@@ -83,18 +87,64 @@ func beginDeferred(ctx context.Context, s *session, q *message.Deferred) (r *def
 	return r, cmp.Or(err, s.dirLease.checkRanges(q.Ranges))
 }
 
-// apply makes one change, unless an earlier server has stored it. The result is for message.Applied.Tickets.
+// storeAhead stores the new inodes at the beginning of a list in one transaction, with the modes and owners that they get there. The
+// changes up to the last of these then count as carried. So the run ends at any other change that would be stored.
+func (r *deferredRun) storeAhead(ctx context.Context, list []message.DeferredChange) {
+	s := r.s
+	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Number <= max(r.carried, r.tried) || g != nil && g.Role < access.RoleWrite {
+		return
+	}
+	entries, files, highest := make([]vfs.NewEntry, 0, len(list)), map[fsapi.Ino]*vfs.NewEntry{}, s.dirLease.highest
+	for i := range list {
+		c := &list[i]
+		if c.Kind == message.DeferMake && r.mayUse(c.Ino, highest) {
+			entries, highest = append(entries, vfs.NewEntry{Preset: r.preset(c), Cred: s.by(c.Cred, fsapi.Call{}), Dir: c.Dir, Name: c.Name, Node: c.Node}), c.Ino
+			if c.Node.Type == fsapi.TypeRegular {
+				files[c.Ino] = &entries[len(entries)-1]
+			}
+		} else if c.Kind != message.DeferWrite && !fold(files[c.Ino], c) {
+			break
+		}
+		r.tried = c.Number
+	}
+	if len(entries) > 1 && s.vol.Local.MakeAll(ctx, fsapi.Call{Session: s.id, Slot: message.DeferredSlot, Number: r.tried}, entries) {
+		r.carried, r.ahead = r.tried, files
+	}
+}
+
+// fold takes a change of attributes into a new regular file, if it is one. e may be nil.
+func fold(e *vfs.NewEntry, c *message.DeferredChange) bool {
+	if e == nil || c.Kind != message.DeferSetattr || !c.Cred.Checked && c.Cred.Uid != 0 || *cmp.Or(c.Set.Mode, e.Mode, &e.Node.Mode)&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 {
+		return false
+	}
+	e.Mode, e.Uid, e.Gid = cmp.Or(c.Set.Mode, e.Mode), cmp.Or(c.Set.Uid, e.Uid), cmp.Or(c.Set.Gid, e.Gid)
+	return true
+}
+
+// mayUse reports whether a number is of the lease, and above the last one. So none is used twice.
+func (r *deferredRun) mayUse(ino, last fsapi.Ino) bool {
+	return ino > last && slices.ContainsFunc(r.ranges, func(in message.InoRange) bool { return in.First <= ino && ino < in.End })
+}
+
+func (r *deferredRun) preset(c *message.DeferredChange) (p vfs.Preset) {
+	if c.Kind == message.DeferMake {
+		p.Ino = c.Ino
+	}
+	if age := r.s.srv.o.Clock.Now().Sub(c.At); -newestStamp <= age && age <= oldestStamp {
+		p.At = c.At
+	}
+	return p
+}
+
+// apply makes one change, as far as it is not stored. The result is for message.Applied.Tickets.
 func (r *deferredRun) apply(ctx context.Context, c *message.DeferredChange) (ticket []byte, err error) {
 	s, carried := r.s, c.Number <= r.carried
 	who := s.by(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Number: c.Number})
-	p := vfs.Preset{At: c.At}
-	if age := s.srv.o.Clock.Now().Sub(c.At); age > oldestStamp || age < -newestStamp {
-		p.At = time.Time{}
-	}
+	p := r.preset(c)
 	r.rests = append(r.rests, c.Ino, cmp.Or(c.Dir, c.Ino))
 	switch {
 	case c.Kind == message.DeferMake:
-		p.Ino, r.dir = c.Ino, c.Dir
+		r.dir = c.Dir
 		ticket, err = r.make(vfs.WithPreset(ctx, p), who, c, carried)
 	case c.Kind == message.DeferWrite:
 		err = r.write(ctx, who, c)
@@ -111,16 +161,16 @@ func (r *deferredRun) apply(ctx context.Context, c *message.DeferredChange) (tic
 	default:
 		err = fsapi.Errorf(fsapi.NotSupported, "the server does not know deferred change %d: it may be older than the client", c.Kind)
 	}
-	if kind := fsapi.KindOf(err); carried && err != nil && (kind == fsapi.Stale || kind == fsapi.ReadOnly) {
+	if kind := fsapi.KindOf(err); carried && r.ahead == nil && err != nil && (kind == fsapi.Stale || kind == fsapi.ReadOnly) {
 		return ticket, nil // a later change has removed the file, or put it into the trash
 	}
 	return ticket, err
 }
 
-// make makes an inode with a number of the lease. Numbers must ascend, so that none is used twice.
+// make makes an inode with a number of the lease.
 func (r *deferredRun) make(ctx context.Context, who *fsapi.Cred, c *message.DeferredChange, carried bool) (ticket []byte, err error) {
 	s, l := r.s, &r.s.dirLease
-	if c.Ino <= l.highest || !slices.ContainsFunc(r.ranges, func(in message.InoRange) bool { return in.First <= c.Ino && c.Ino < in.End }) {
+	if !r.mayUse(c.Ino, l.highest) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "inode number %d is used, or not of this client's lease", c.Ino)
 	}
 	l.highest = c.Ino
@@ -132,9 +182,12 @@ func (r *deferredRun) make(ctx context.Context, who *fsapi.Cred, c *message.Defe
 	}
 	ticket = s.seal(&message.Ticket{Ino: c.Ino, Flags: c.Flags, Cred: c.Cred})
 	var f vfs.File
-	if carried {
+	switch {
+	case carried && c.Handle == 0:
+		return ticket, nil
+	case carried:
 		f, err = s.reopen(ctx, who, c.Ino, c.Flags, "")
-	} else {
+	default:
 		_, f, err = s.fs().Create(ctx, who, c.Dir, c.Name, c.Node, c.Flags|vfs.OpenExcl)
 	}
 	switch {
@@ -164,7 +217,7 @@ func (r *deferredRun) write(ctx context.Context, who *fsapi.Cred, c *message.Def
 
 // setattr repeats of a carried change only the times of a regular file, which are stored with its data.
 func (r *deferredRun) setattr(ctx context.Context, who *fsapi.Cred, c *message.DeferredChange, carried bool) error {
-	if carried && c.Data.Number == 0 {
+	if carried && c.Data.Number == 0 && r.ahead[c.Ino] == nil {
 		return nil
 	}
 	set := c.Set

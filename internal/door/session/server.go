@@ -65,6 +65,7 @@ type Keeper interface {
 
 	GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino, n int) (first fsapi.Ino)
 	EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino)
+	MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool
 	HoldsLease(h *vfs.LeaseHolder) bool
 	MayLease(ctx context.Context, dir fsapi.Ino) bool
 	SuspendLeases(ctx context.Context) (resume func(), err error)

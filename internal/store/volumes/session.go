@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// sessionKeeper traces the I/O of remote mounts on reopened files, staged writes and located reads.
+// sessionKeeper traces the I/O of remote mounts on reopened files, staged writes, located reads and batches of new files.
 type sessionKeeper struct {
 	session.Keeper
 	traced *trace.FS
@@ -41,6 +41,16 @@ func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 		k.traced.Located(ctx, start, c, ino, q.Off, l.N)
 	}
 	return l, ok, err
+}
+
+// MakeAll implements session.Keeper.
+func (k *sessionKeeper) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
+	start := time.Now()
+	ok := k.Keeper.MakeAll(ctx, call, list)
+	if ok {
+		k.traced.Made(ctx, start, list)
+	}
+	return ok
 }
 
 // ForSession returns a local volume for a remote mount. An empty name means the default volume.

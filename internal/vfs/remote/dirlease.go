@@ -49,8 +49,8 @@ type draft struct {
 	// Those below are of directories.
 	names map[string]leasedName // all
 	place message.Place
-	top fsapi.Ino // the nearest directory at or above it that the server made
-	depth int // below top
+	top   fsapi.Ino // the nearest directory at or above it that the server made
+	depth int       // below top
 }
 
 // leasedName is what a name in a leased directory stands for.

@@ -39,8 +39,8 @@ type rig struct {
 	key     string // of the next server
 	// confirm is session.Options.Confirm of the next server.
 	confirm func() func(context.Context) error
-	// through, if set, stands between the sessions of the next server and the volume.
-	through func(vfs.FS) vfs.FS
+	// through, if set, changes the volume as the sessions of the next server get it.
+	through func(*session.Volume)
 	renamed bool            // the volume has another name since the last start
 	node    *relaytest.Node // has what clients write; nil: they send it
 	// unreachable is what the next server knows of all nodes.
@@ -113,9 +113,9 @@ func (r *rig) start() {
 		StoreHeld: r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})
 	r.ok(err)
-	var served vfs.FS = local
+	served := session.Volume{FS: local, Local: local}
 	if r.through != nil {
-		served = r.through(local)
+		r.through(&served)
 	}
 	var shelves session.StagingBuffers
 	if r.node != nil {
@@ -128,10 +128,10 @@ func (r *rig) start() {
 			if r.renamed {
 				return session.Volume{}, fsapi.Errorf(fsapi.NotExist, "no volume has this name")
 			}
-			return session.Volume{ID: r.vol.ID, Name: "v", FS: served, Local: local}, nil
+			return session.Volume{ID: r.vol.ID, Name: "v", FS: served.FS, Local: served.Local}, nil
 		},
 		Numbered: func(id fsapi.VolumeID) (session.Volume, error) {
-			return session.Volume{ID: id, Name: "renamed", FS: served, Local: local}, nil
+			return session.Volume{ID: id, Name: "renamed", FS: served.FS, Local: served.Local}, nil
 		},
 		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
 	})

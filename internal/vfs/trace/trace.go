@@ -295,6 +295,19 @@ func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino
 	return err
 }
 
+// Made counts inodes that were made below this FS, all at once. Nobody else can know them yet.
+func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
+	for i := range list {
+		e, o := &list[i], opMknod
+		if e.Node.Type == fsapi.TypeRegular {
+			o = opCreate
+		}
+		if took := t.log.done(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
+			t.tell(ctx, o, start, took, e.Dir, 0, nil, &live.Call{Caller: callerOf(e.Cred), Name: e.Name})
+		}
+	}
+}
+
 func (t *FS) renamed(ctx context.Context, start time.Time, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, err error) error {
 	err = t.confirmed(ctx, opRename, callerOf(c).Door, err)
 	took := t.log.done(opRename, start, c, fromDir, from, 0, err)
