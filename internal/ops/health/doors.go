@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -50,7 +51,12 @@ func (n *Doors) States() []api.Door {
 		st := d.State()
 		for i := range onNodes {
 			if there := &onNodes[i]; there.Name == st.Name {
-				st.Connections, st.Mounts = st.Connections+there.Connections, append(st.Mounts, there.Mounts...)
+				st.Connections += there.Connections
+				for _, m := range there.Mounts {
+					if !slices.Contains(st.Mounts, m) { // an NFS client may have mounted at several nodes
+						st.Mounts = append(st.Mounts, m)
+					}
+				}
 			}
 		}
 		if st.Mounts == nil {
