@@ -158,7 +158,10 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 			o.Dial = route.Dial
 			err = mount.Run(ctx, m.again, o, func(hides bool) {
 				mounted = true
-				m.log.Info("the files are mounted", "dir", o.Dir, "hides_files", hides)
+				m.log.Info("the files are mounted", "dir", o.Dir)
+				if hides {
+					m.log.Warn("the mount hides files that were written to its directory while nothing was mounted: they are not in the store, and appear when it is unmounted", "dir", o.Dir)
+				}
 				tried(nil)
 			})
 		}

@@ -284,15 +284,16 @@ func (s *Server) Free() error {
 	return nil
 }
 
-// Expire unmounts if nobody uses the mount, and reports whether it did. For root, nobody must have used it since
-// the last call either (MNT_EXPIRE in umount(2)), so a program is not caught between two files.
+// Expire unmounts if nobody uses the mount, and reports whether it did. Nobody must have used it since the last
+// call either, so that a program is not caught between two files. Only root may ask the kernel for that
+// (MNT_EXPIRE in umount(2)); for others the requests count, which every change causes.
 func (s *Server) Expire() bool {
 	if os.Geteuid() == 0 {
 		if err := unix.Unmount(s.r.o.Dir, unix.MNT_EXPIRE|unix.UMOUNT_NOFOLLOW); !errors.Is(err, unix.EINVAL) {
 			return err == nil
 		}
 	}
-	return unmountOnce(s.r.o.Dir) == nil
+	return !s.kernel.Used() && unmountOnce(s.r.o.Dir) == nil
 }
 
 // cutOff is how long the kernel may take to end a connection that was aborted.

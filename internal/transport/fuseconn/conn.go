@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -40,6 +41,7 @@ type Conn struct {
 	crew       crew
 	over       chan struct{} // closed when the kernel has ended the connection
 	goroutines sync.WaitGroup
+	used       atomic.Bool // a request has come since the last call of Used
 }
 
 // Open takes over the descriptor of a /dev/fuse that is mounted, and agrees with the kernel on how to talk. The descriptor
@@ -56,6 +58,9 @@ func Open(fd int, fs fuse.RawFileSystem, o Options) (*Conn, error) {
 
 // Capabilities are those that the kernel has and Options wants.
 func (c *Conn) Capabilities() uint64 { return c.agreed }
+
+// Used reports whether a request has come since the last call.
+func (c *Conn) Used() bool { return c.used.Swap(false) }
 
 // Serve answers requests until the mount has ended, and returns when none is being served any more.
 func (c *Conn) Serve() {
@@ -114,6 +119,9 @@ func (c *Conn) sizeOfIn(code uint32, op *operation) int {
 func (c *Conn) serve(s *station, op *operation) int {
 	r := &s.request
 	h := r.header()
+	if !c.used.Load() { // a store for each request would have the processors contend
+		c.used.Store(true)
+	}
 	r.cancel = c.inflight.begin(s)
 	clear(r.out[:])
 	var begin time.Time

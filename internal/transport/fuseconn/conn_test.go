@@ -49,6 +49,15 @@ func TestHandshake(t *testing.T) {
 	}
 }
 
+// TestUsed tells of a request once.
+func TestUsed(t *testing.T) {
+	k, c := serve(t, answering{newFiles()}, testOptions())
+	k.ask(opReadlink, 1)
+	if first, second := c.Used(), c.Used(); !first || second {
+		t.Errorf("after a request it says %v, then %v", first, second)
+	}
+}
+
 // answering answers what TestAnswers asks.
 type answering struct{ files }
 
