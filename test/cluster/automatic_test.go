@@ -184,6 +184,8 @@ func TestWitness(t *testing.T) {
 	one.prints("writes that need a drive fail", "cluster", "status")
 	both, single, small := n.file(2<<20), n.file(2<<20), n.file(1000)
 	one.run("put", both, "/both")
+	one.refused("its copies have nowhere to go", "cluster", "drain", "n2")
+	one.refused("'strake cluster one-copy accept'", "cluster", "cordon", "n2")
 
 	leader, _ := n.home(all...)
 	other := map[*machine]*machine{one: two, two: one}[leader]
@@ -205,6 +207,10 @@ func TestWitness(t *testing.T) {
 	leader.start()
 	other.safe()
 	other.holds("/single", single)
+	other.run("cluster", "cordon", leader.host)
+	other.prints("until node "+leader.host+" is uncordoned, writes are acknowledged with one copy", "status")
+	other.run("cluster", "one-copy", "refuse")
+	other.refused("must be on 2 nodes", "put", n.file(2<<20), "/cordoned")
 	witness.hasNoKeys()
 	witness.stop()
 	witness.refused("cannot continue alone", "cluster", "recover", "--alone")

@@ -118,7 +118,7 @@ func (ns *Nodes) CountWritable(tier, without string) int {
 }
 
 // checkCordon refuses to cordon or drain a node without which new data would be less safe than now, or the
-// files unavailable.
+// files unavailable, unless the administrator has accepted writes with one copy.
 func (a *Admin) checkCordon(ctx context.Context, m member.Member, d member.AdminState) error {
 	if d == member.Draining && m.Leader && a.term == nil {
 		return fsapi.Errorf(fsapi.Invalid, "%s alone has the metadata, so all files are unavailable while it is off: first give the cluster three voters, as 'strake cluster check' says. To empty single drives, use 'strake drive evacuate'", m.Name)
@@ -137,6 +137,10 @@ func (a *Admin) checkCordon(ctx context.Context, m member.Member, d member.Admin
 		case !used[tier] || now == without || without >= need:
 		case without == 0:
 			return fsapi.Errorf(fsapi.Busy, "nothing could be stored on tier %s without %s: no other node has drives that take data. Add some, or use a node again with 'strake cluster uncordon'", tier, m.Name)
+		case witnessedPair(a.ns) != nil:
+			if err := checkCordonOfPair(a.ns, m.Name, d); err != nil {
+				return err
+			}
 		default:
 			return fsapi.Errorf(fsapi.Busy, "new data of tier %s must be on %d nodes to survive what the metadata survives, and without %s only %d could take it: add drives to another, or use a node again with 'strake cluster uncordon'", tier, need, m.Name, without)
 		}

@@ -5,9 +5,12 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // With a witness, a cluster can have a quorum while only one node with drives is left. Whether a write is then
@@ -38,18 +41,48 @@ func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
 }
 
 // Storing counts the nodes on which a new segment of a tier is expected: those with a writable drive there.
-// Unreachable ones count only if writes with one copy are refused.
+// Unreachable and cordoned ones count only if writes with one copy are refused.
 func Storing(ns *Nodes, tier string) int {
 	if ns.Table.Rules().OneCopy != member.OneCopyRefuse {
 		return ns.CountWritable(tier, "")
 	}
-	ds, on := ns.o.Drives().Table, map[string]bool{}
-	for _, d := range ds.List() {
-		if d.Tier == tier && ds.Wanted(d.DriveRecord).Writable() {
+	on := map[string]bool{}
+	for _, d := range ns.o.Drives().Table.List() {
+		if d.Tier == tier && meantForData(d.DriveRecord) {
 			on[ns.Within(&d.DriveRecord)[redundancy.Machine]] = true
 		}
 	}
 	return len(on)
+}
+
+// meantForData reports whether a drive takes new data while its node is reachable and in service.
+func meantForData(rec meta.DriveRecord) bool { return drives.WantedState(rec).Writable() }
+
+// witnessVotes reports whether the cluster can have a quorum with one node that stores data.
+func witnessVotes(ns *Nodes) bool {
+	return ns.o.Term != nil && slices.ContainsFunc(ns.Table.Members(), func(m member.Member) bool { return m.Voter && m.Role == member.RoleWitness })
+}
+
+// witnessedPair returns the nodes with drives for new data, cordoned or not, if they are two and a witness votes.
+func witnessedPair(ns *Nodes) []member.Member {
+	pair := slices.DeleteFunc(ns.Table.Members(), func(m member.Member) bool { return !slices.ContainsFunc(ns.drivesOf(m), meantForData) })
+	if len(pair) != 2 || !witnessVotes(ns) {
+		return nil
+	}
+	return pair
+}
+
+// checkCordonOfPair is checkCordon for one of a witnessedPair. A cordon means for writes what the node's absence
+// does. A drain would gather both copies of all old data on the other node.
+func checkCordonOfPair(ns *Nodes, name string, d member.AdminState) error {
+	const instead = "To service it, wait until 'strake cluster check' exits with 0, and stop its server"
+	switch {
+	case d == member.Draining:
+		return fsapi.Errorf(fsapi.Busy, "%s is one of two nodes with drives, so its copies have nowhere to go. %s", name, instead)
+	case ns.Table.Rules().OneCopy != member.OneCopyAccept:
+		return fsapi.Errorf(fsapi.Busy, "without %s new data would have one copy only: first allow that with 'strake cluster one-copy accept'", name)
+	}
+	return nil
 }
 
 func oneCopyEffect(r member.Rules) string {
@@ -60,19 +93,20 @@ func oneCopyEffect(r member.Rules) string {
 }
 
 // oneCopyFinding says what the loss of a node means for writes, if the cluster has failover and only two nodes
-// with drives. It is a warning while one of them is unreachable.
+// with drives. It is a warning while one of them is unreachable or cordoned.
 func oneCopyFinding(ns *Nodes) (p problem.Problem, ok bool) {
-	members, rules := ns.Table.Members(), ns.Table.Rules()
-	if ns.o.Term == nil || !slices.ContainsFunc(members, func(m member.Member) bool { return m.Voter && m.Role == member.RoleWitness }) {
-		return p, false
+	rules, storing := ns.Table.Rules(), witnessedPair(ns)
+	if storing == nil && witnessVotes(ns) { // further nodes may be cordoned
+		storing = slices.DeleteFunc(ns.Table.Members(), func(m member.Member) bool { return !ns.takesData(m) })
 	}
-	storing := slices.DeleteFunc(members, func(m member.Member) bool { return !ns.takesData(m) })
 	if len(storing) != 2 {
 		return p, false
 	}
 	p = problem.New(kindOneCopy, problem.Info, "", "while %s or %s is unreachable, %s", storing[0].Name, storing[1].Name, oneCopyEffect(rules))
 	for _, m := range storing {
-		if peer := ns.Peer(m.Number); peer != nil && peer.Unreachable() != nil {
+		if m.AdminState != member.InService {
+			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is uncordoned, %s", m.Name, oneCopyEffect(rules))
+		} else if peer := ns.Peer(m.Number); peer != nil && peer.Unreachable() != nil {
 			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
 		}
 	}
