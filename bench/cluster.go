@@ -157,7 +157,7 @@ func (m *machine) cluster(nodes int) error {
 		}
 		voters = append(voters, fmt.Sprintf("n%d", n))
 	}
-	if _, err := m.strake("policy", "set", "/", "copies=hot:2"); err != nil {
+	if err := m.wait(func() error { _, err := m.strake("policy", "set", "/", "copies=hot:2"); return err }); err != nil { // the servers may restart as voters
 		return err
 	}
 	if err := m.wait(func() error { _, err := m.strake(voters...); return err }); err != nil { // drives are opened

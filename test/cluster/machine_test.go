@@ -227,10 +227,10 @@ func (m *machine) join(home *machine, flags ...string) {
 	m.start()
 }
 
-// drives waits until the home has so many drives online.
+// drives waits until the home has so many drives online. The third node's may have all servers restart as voters.
 func (m *machine) drives(n int) {
 	m.t.Helper()
-	m.until(fmt.Sprintf("%d drives are online", n), 20*time.Second, func() string {
+	m.until(fmt.Sprintf("%d drives are online", n), bearable, func() string {
 		out, text := m.try("drive", "list", "--json")
 		if text != "" { // another may become the home right now
 			return text

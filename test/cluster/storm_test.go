@@ -87,7 +87,10 @@ func (s *storm) begin(drives int, copies string, voters ...string) *machine {
 	}
 	one.drives(drives)
 	one.run("policy", "set", "/", "copies="+copies)
-	one.run(append([]string{"cluster", "voters"}, voters...)...)
+	s.until("the voters are named", bearable, func() string { // a leader that has just restarted may not have heard of all nodes
+		_, failure := one.try(append([]string{"cluster", "voters"}, voters...)...)
+		return failure
+	})
 	home := s.voters(len(voters), s.nodes...)
 	home.drives(drives)
 	token, err := os.ReadFile(filepath.Join(one.data, "token"))

@@ -26,6 +26,7 @@ func formCluster(w *world) error {
 		}
 		w.nodes = append(w.nodes, m)
 	}
+	awaitVoters(w) // the third node brings them, and a restart that would cut a request off
 	if err := post(w.front, "/v1/admin/policy", api.PolicySet{Path: "/", Policy: "copies=" + w.policies["/"]}); err != nil {
 		return err
 	}

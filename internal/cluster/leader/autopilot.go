@@ -68,6 +68,18 @@ func (a *Admin) RunAutopilot(ctx context.Context) error {
 	}
 }
 
+// expectJoin puts the restart under Raft off for joinWait. fsapi.Closed: it is too late for that, and the command
+// line repeats its request afterwards.
+func (p *Autopilot) expectJoin() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.converting {
+		return fsapi.Errorf(fsapi.Closed, "the server is restarting as a voter: try again in some seconds")
+	}
+	p.invited.Store(new(p.ns.n.Clock.Now()))
+	return nil
+}
+
 // report records why the voters cannot be changed, and logs each reason once.
 func (p *Autopilot) report(ctx context.Context, err error) {
 	if err == nil || ctx.Err() != nil {

@@ -40,7 +40,9 @@ func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.Clus
 	if err != nil {
 		return out, err
 	}
-	a.ns.Auto.invited.Store(new(a.n.Clock.Now()))
+	if err := a.ns.Auto.expectJoin(); err != nil {
+		return out, err
+	}
 	i, ends, err := a.ns.Table.Invite(ctx, req.For, req.Addresses, g)
 	if err != nil {
 		return out, err
