@@ -129,11 +129,16 @@ func (c *Clock) Skew() time.Duration {
 	return c.skew
 }
 
-// clusterTime returns the time that the voters agree on at the local time at.
-func (ns *Nodes) clusterTime(at time.Time) Span {
+// nodeClocks reads and compares the clocks of the nodes.
+type nodeClocks struct{ ns *Nodes }
+
+func (ns *Nodes) clocks() nodeClocks { return nodeClocks{ns} }
+
+// cluster returns the time that the voters agree on at the local time at.
+func (c nodeClocks) cluster(at time.Time) Span {
 	var all, able []time.Time
-	for _, p := range ns.Peers() {
-		if _, status, _, err := p.Status(); err == nil && ns.isVoter(p.Number) {
+	for _, p := range c.ns.Peers() {
+		if _, status, _, err := p.Status(); err == nil && c.ns.isVoter(p.Number) {
 			all = append(all, status.Clock(at))
 			if status.Trouble == "" && !status.Full && !status.Witness {
 				able = append(able, status.Clock(at))
@@ -143,18 +148,18 @@ func (ns *Nodes) clusterTime(at time.Time) Span {
 	return agreedTime(all, able)
 }
 
-// machineTime reads this machine's clock, unguarded.
-func (ns *Nodes) machineTime() time.Time {
-	if ns.o.Term == nil {
-		return ns.n.Clock.Now()
+// machine reads this machine's clock, unguarded.
+func (c nodeClocks) machine() time.Time {
+	if c.ns.o.Term == nil {
+		return c.ns.n.Clock.Now()
 	}
-	return ns.o.Term.NodeClock().Clock.Now()
+	return c.ns.o.Term.NodeClock().Clock.Now()
 }
 
-// compareClock fails if this node's clock is too skewed for a leader.
-func (ns *Nodes) compareClock() error {
-	own := ns.o.Term.NodeClock()
-	own.Compare(ns.clusterTime(time.Now()))
+// compare fails if this node's clock is too skewed for a leader.
+func (c nodeClocks) compare() error {
+	own := c.ns.o.Term.NodeClock()
+	own.Compare(c.cluster(time.Now()))
 	if off := own.Skew(); off != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "%s", ClockProblem(off))
 	}

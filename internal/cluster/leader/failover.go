@@ -86,7 +86,7 @@ func checkSuccessor(ctx context.Context, ns *Nodes, p *Peer) error {
 		return errors.New("the disk of its metadata is nearly full")
 	case keysErr != nil:
 		return keysErr
-	case ns.clusterTime(now).skew(status.Clock(now)).Abs() > MaxClockSkew:
+	case ns.clocks().cluster(now).skew(status.Clock(now)).Abs() > MaxClockSkew:
 		return errors.New("its clock is wrong")
 	case r.AwaitInSync(ctx, ns.o.Term.RaftID(p.Number)) != nil:
 		return errors.New("it is out of sync: it is still catching up with the metadata")
@@ -104,7 +104,7 @@ func (ns *Nodes) inSync(p *Peer) bool {
 // is not draining if possible; 0: there is none.
 func (ns *Nodes) successor() (next member.Number) {
 	now := time.Now()
-	is := ns.clusterTime(now)
+	is := ns.clocks().cluster(now)
 	for _, p := range ns.Peers() {
 		_, status, _, _ := p.Status()
 		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness || is.skew(status.Clock(now)).Abs() > MaxClockSkew {

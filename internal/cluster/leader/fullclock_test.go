@@ -24,7 +24,7 @@ func TestFullVoterDoesNotKeepOthersFromLeading(t *testing.T) {
 			ns.peers[n] = &Peer{Number: n, since: time.Now(), status: status}
 		}
 		var read time.Time // when these statuses were read
-		if skew := ns.clusterTime(read).skew(ns.peers[1].status.Clock(read)); (skew == 0) != full {
+		if skew := ns.clocks().cluster(read).skew(ns.peers[1].status.Clock(read)); (skew == 0) != full {
 			t.Errorf("with a full disk: %v, the first clock is off by %v", full, skew)
 		}
 	}

@@ -227,7 +227,7 @@ func (ns *Nodes) heartbeatMembers() []member.Member {
 
 // heartbeatClock returns peer.Heartbeat.Clock.
 func (ns *Nodes) heartbeatClock() []int64 {
-	if is := ns.clusterTime(time.Now()); !is.From.IsZero() {
+	if is := ns.clocks().cluster(time.Now()); !is.From.IsZero() {
 		return []int64{is.From.UnixMilli(), is.To.UnixMilli()}
 	}
 	return nil

@@ -167,7 +167,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	if o.Term != nil {
 		o.Term.SetSuccessor(ns.successor)
 		ns.sendFirstHeartbeats(ctx)
-		if err := ns.compareClock(); err != nil {
+		if err := ns.clocks().compare(); err != nil {
 			return nil, err
 		}
 	}

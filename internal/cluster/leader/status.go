@@ -69,7 +69,7 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 		return
 	}
 	v.Voter, v.Strain = v.Voter && status.Trouble == "", status.Strain
-	v.ClockAhead = status.Clock(time.Now()).Sub(ns.machineTime().Round(0)).Round(time.Second)
+	v.ClockAhead = status.Clock(time.Now()).Sub(ns.clocks().machine().Round(0)).Round(time.Second)
 	for i := range offers {
 		if o := &offers[i]; o.Error != "" {
 			v.Problems = append(v.Problems, "drive "+o.Name+": "+strings.TrimPrefix(o.Error, "drive "+o.Name+": "))

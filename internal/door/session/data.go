@@ -59,7 +59,7 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 }
 
 func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message, error) {
-	t, err := s.open(q.Ticket)
+	t, err := s.tickets.open(q.Ticket)
 	if err != nil {
 		return nil, err
 	}

@@ -180,7 +180,7 @@ func (r *deferredRun) make(ctx context.Context, who *fsapi.Cred, c *message.Defe
 		}
 		return nil, err
 	}
-	ticket = s.seal(&message.Ticket{Ino: c.Ino, Flags: c.Flags, Cred: c.Cred})
+	ticket = s.tickets.seal(&message.Ticket{Ino: c.Ino, Flags: c.Flags, Cred: c.Cred})
 	var f vfs.File
 	switch {
 	case carried && c.Handle == 0:

@@ -236,7 +236,7 @@ func (s *session) openedAs(ctx context.Context, handle uint64, f vfs.File, a fsa
 	list, err := s.fs().Listxattr(ctx, fsapi.Root, a.Ino)
 	return &message.Opened{
 		Attr: a, Keep: s.vol.Local.Keeps(ctx, a.Ino), Plain: err == nil && len(list) == 0,
-		Ticket: s.seal(&message.Ticket{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
+		Ticket: s.tickets.seal(&message.Ticket{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
 	}, nil
 }
 
@@ -370,7 +370,7 @@ func openDir(ctx context.Context, s *session, q *message.Open, _ []byte) (messag
 		return nil, err
 	}
 	s.openedDir(q.Handle, d, q.Ino)
-	return &message.Opened{Ticket: s.seal(&message.Ticket{Ino: q.Ino, Dir: true, Cred: q.Cred})}, nil
+	return &message.Opened{Ticket: s.tickets.seal(&message.Ticket{Ino: q.Ino, Dir: true, Cred: q.Cred})}, nil
 }
 
 // A page of a directory has at most so many entries, and about so many bytes.

@@ -33,12 +33,12 @@ type session struct {
 	held     held
 	dirLease dirLease
 	hosting  hosting
+	tickets  tickets
 	began    time.Time // on this server
 	brings   bool      // it was there before a restart
 
 	supplies atomic.Bool // the client sends again what it wrote, if it is asked to
 	follows  atomic.Bool // message.Hello.Follows
-	signers  []signer    // whose tickets count
 
 	ending   sync.Mutex    // held by who ends it
 	gone     chan struct{} // closed when it is stored that it has ended
@@ -73,7 +73,7 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *r
 	}
 	s.dirLease.init(s)
 	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
-	s.place, s.signers = srv.place(vol.ID), srv.signers(&r)
+	s.place, s.tickets = srv.place(vol.ID), newTickets(srv, vol.ID, &r)
 	s.rights.Store(rights)
 	s.events.init(s, hello.Quiet)
 	s.listener.join(s, hello.Selective, hello.Session != 0)

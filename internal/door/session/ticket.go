@@ -13,19 +13,27 @@ import (
 
 const macLen = sha256.Size
 
-// seal makes a ticket that only a server of this store can have made.
-func (s *session) seal(t *message.Ticket) []byte {
-	t.Volume, t.Owner, t.Cred.Call = s.vol.ID, s.ticketOwner(), fsapi.Call{}
-	b := message.Marshal(t)
-	return append(mac(s.srv.o.Key, b), b...)
+// tickets makes and reads the tickets of a session. It does not change.
+type tickets struct {
+	owner   string // message.Ticket.Owner
+	volume  fsapi.VolumeID
+	key     []byte   // of this store
+	signers []signer // whose tickets count
 }
 
-// ticketOwner is message.Ticket.Owner.
-func (s *session) ticketOwner() string {
-	if s.rec.Confined {
-		return s.rec.Owner
+func newTickets(srv *Server, volume fsapi.VolumeID, r *record) tickets {
+	ts := tickets{volume: volume, key: srv.o.Key, signers: srv.signers(r)}
+	if r.Confined {
+		ts.owner = r.Owner
 	}
-	return ""
+	return ts
+}
+
+// seal makes a ticket that only a server of this store can have made.
+func (ts *tickets) seal(t *message.Ticket) []byte {
+	t.Volume, t.Owner, t.Cred.Call = ts.volume, ts.owner, fsapi.Call{}
+	b := message.Marshal(t)
+	return append(mac(ts.key, b), b...)
 }
 
 func mac(key, b []byte) []byte {
@@ -35,10 +43,10 @@ func mac(key, b []byte) []byte {
 }
 
 // open reads a ticket: fsapi.Unauthorized where no store made it for the session's volume.
-func (s *session) open(b []byte) (*message.Ticket, error) {
+func (ts *tickets) open(b []byte) (*message.Ticket, error) {
 	t := &message.Ticket{}
-	if len(b) >= macLen && message.Unmarshal(b[macLen:], t) == nil && t.Owner == s.ticketOwner() {
-		for _, by := range s.signers {
+	if len(b) >= macLen && message.Unmarshal(b[macLen:], t) == nil && t.Owner == ts.owner {
+		for _, by := range ts.signers {
 			if t.Volume == by.Volume && hmac.Equal(b[:macLen], mac(by.Key, b[macLen:])) {
 				return t, nil
 			}
