@@ -101,3 +101,21 @@ func TestRebalanceWaitsForDrivesAndPeople(t *testing.T) {
 	g.state(fresh, drive.Online)
 	g.wantJobs(2, "after a drain")
 }
+
+// A drain that has ended says that the drive can be switched off.
+func TestRebalanceLeavesOutDrivesThatClosedMeanwhile(t *testing.T) {
+	for _, st := range []drive.State{drive.Draining, drive.ReadOnly} {
+		g := newGrowing(t)
+		fresh := g.add("dir")
+		fresh.Fail = func(op, _ string) error {
+			if op == "Create" {
+				g.set.SetState(fresh.Info().ID, st)
+			}
+			return nil
+		}
+		g.mustJob(upkeep.JobRebalance, "hot", "auto")
+		if n := g.on(fresh); n != 1 {
+			t.Errorf("a drive that became %v while it got its first part has %d", st, n)
+		}
+	}
+}

@@ -155,7 +155,7 @@ func (u *moves) balance(ctx context.Context, p *plan, seg *fsapi.Segment) (moved
 		c := &seg.Copies[i]
 		for n, from := range c.Drives {
 			size := blob.PartSize(seg.Size, c, n)
-			to := p.reserve(u.infos(c, n), from, size)
+			to := p.reserve(u.infos(c, n), from, size, u.mayFill)
 			if to == 0 {
 				continue
 			}
@@ -168,6 +168,13 @@ func (u *moves) balance(ctx context.Context, p *plan, seg *fsapi.Segment) (moved
 		}
 	}
 	return moved, nil
+}
+
+// mayFill reports whether a drive is still meant to get data. A plan may be days old, and a drive that was drained since
+// must stay empty. Moves to one that is merely away fail, so that the job is tried again.
+func (u *moves) mayFill(id fsapi.DriveID) bool {
+	st := u.o.Drives.State(id)
+	return !st.Leaving() && st != drive.ReadOnly
 }
 
 // infos are the drives of a copy but the n-th.
@@ -188,7 +195,7 @@ func (u *moves) infos(c *fsapi.CopyPlace, n int) []drive.Info {
 
 // reserve picks the drive that takes a part from another, the one that lacks
 // most; 0 where the plan has none, or only such as would worsen its spread.
-func (p *plan) reserve(others []drive.Info, from fsapi.DriveID, size int64) fsapi.DriveID {
+func (p *plan) reserve(others []drive.Info, from fsapi.DriveID, size int64, mayFill func(fsapi.DriveID) bool) fsapi.DriveID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.drives[from]
@@ -197,7 +204,7 @@ func (p *plan) reserve(others []drive.Info, from fsapi.DriveID, size int64) fsap
 	}
 	var best *fill
 	for _, to := range p.drives {
-		if to.info.Tier != f.info.Tier || to.excess > -size || best != nil && to.excess >= best.excess ||
+		if to.info.Tier != f.info.Tier || to.excess > -size || best != nil && to.excess >= best.excess || !mayFill(to.info.ID) ||
 			slices.ContainsFunc(others, func(o drive.Info) bool { return o.ID == to.info.ID }) || blob.Crowds(others, f.info, to.info) {
 			continue
 		}
