@@ -11,6 +11,8 @@
 //
 // Once it has found the leader, the node registers there. If there is none, voters use each other's new addresses for
 // Raft, so that they can elect one, which records them. Such a redirection ends a minute after the last round.
+// A voter that is configured with its recorded address is redirected only by an administrator: it may merely have a
+// second network, which the cluster is not meant to use.
 //
 // # Clones
 //

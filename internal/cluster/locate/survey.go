@@ -22,7 +22,7 @@ type Node struct {
 	Greeting Greeting
 	At       string // where it answered; "": nowhere
 	Err      error  // why it takes no part; nil: it does
-	// Unconfirmed says that it answers at a new address, which is not used since it may be a clone.
+	// Unconfirmed says that it answers at a new address, which is not used: it may be a clone, or is configured with the old one.
 	Unconfirmed bool
 }
 
@@ -115,6 +115,8 @@ func (r *round) judge() (s Survey) {
 		moved := n.At != "" && n.At != n.Address && n.At != r.redirects[n.Number] && n.Number != r.self
 		switch {
 		case n.Err != nil || !n.Voter:
+		case moved && n.Greeting.Address == n.Address && !r.confirmed(n.At):
+			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice, "it answers at %s, but its cluster.address is %s, where it does not", n.At, n.Address)
 		case moved && silent+1 > voters/2 && n.Greeting.Was != n.Address && !r.confirmed(n.At):
 			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice, "it answers at the new address %s, but that may be a clone of the machine at %s", n.At, n.Address)
 		case n.Greeting.Trouble != "":

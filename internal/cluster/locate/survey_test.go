@@ -43,6 +43,8 @@ func TestWhereAVoterIsReached(t *testing.T) {
 		"but it is the same machine":  {roundOf(3, "", from(2, "new2", Greeting{Was: "old2"})), "new2"},
 		"a machine that was replaced": {roundOf(3, "", from(2, "new2", Greeting{Was: "older2"})), "may be a clone"},
 		"but it is confirmed":         {roundOf(3, "new2", moved), "new2"},
+		"it is configured to stay":    {roundOf(3, "", from(2, "new2", Greeting{Address: "old2", Was: "old2"}), third), "its cluster.address is old2"},
+		"but a person says otherwise": {roundOf(3, "new2", from(2, "new2", Greeting{Address: "old2"}), third), "new2"},
 		"one of five is silent":       {roundOf(5, "", moved, third, from(4, "old4", Greeting{})), "new2"},
 		"two of five are silent":      {roundOf(5, "", moved, third), "may be a clone"},
 		"another key":                 {roundOf(3, "new2", otherKey, third, answer{address: "old2", err: errors.New("silent")}), "silent"},
