@@ -132,6 +132,9 @@ func watchDoor(e *env) {
 	w2.mu.Unlock()
 	w2.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: g, Dir: root, Name: "g"})
 	for _, ch := range got {
+		if ch.Kind == fsapi.ChangeUnknown { // a connection was lost, which no door did
+			continue
+		}
 		if ch.Door != "mine" {
 			e.Fatalf("change %+v names another door", ch)
 		}
