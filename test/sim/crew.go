@@ -67,13 +67,13 @@ func (c *crew) Hands() []blob.Hand {
 // NodeOf implements blob.Crew.
 func (c *crew) NodeOf(d drive.Info) string { return d.Node }
 
-// errandTrips is how many round trips an errand costs the leader: for tickets, the errand, the look at what was
+// taskTrips is how many round trips a task costs the leader: for tickets, the task, the look at what was
 // written, and the end of the tickets.
-const errandTrips = 4
+const taskTrips = 4
 
 // Send implements blob.Crew.
-func (c *crew) Send(ctx context.Context, node string, e *blob.Errand) (blob.Report, error) {
-	time.Sleep(time.Duration(errandTrips * float64(c.disks.trip) * c.disks.calls))
+func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
+	time.Sleep(time.Duration(taskTrips * float64(c.disks.trip) * c.disks.calls))
 	h := c.nodes[node]
 	return h.worker.Run(ctx, e, blobtest.Keys{}, func(p *blob.Part) drive.Drive {
 		return seenFrom{c.disks.list[p.Ticket.Drive-1], h.card}

@@ -7,7 +7,7 @@
 //
 // There are three simulations.
 //
-//	store      one home over many drives, which break. Real placement, metadata, upkeep and errands: how long until
+//	store      one home over many drives, which break. Real placement, metadata, upkeep and tasks: how long until
 //	           every segment is whole again?
 //	years      drives and racks that fail for as long as it takes to lose a segment. Real placement: does
 //	           internal/store/durability say the same?

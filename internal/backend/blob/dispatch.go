@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// driveErrands is how many errands read a drive at a time, and how many write it: all nodes together must not
+	// driveTasks is how many tasks read a drive at a time, and how many write it: all nodes together must not
 	// swamp one disk.
-	driveErrands = 4
-	// errandTime bounds an errand, with its wait for memory. The calls of its drives have much shorter limits.
-	errandTime = 30 * time.Minute
-	// routeRest is how long a node gets no errands that need another node which it could not reach.
+	driveTasks = 4
+	// taskTime bounds a task, with its wait for memory. The calls of its drives have much shorter limits.
+	taskTime = 30 * time.Minute
+	// routeRest is how long a node gets no tasks that need another node which it could not reach.
 	routeRest = time.Minute
 )
 
@@ -32,16 +32,16 @@ type dispatcher struct {
 	// leader: copies that wait for an image, and what needs other memory.
 	copying, checking chan struct{}
 
-	sent       atomic.Int64 // errands that are assigned, and have not ended
+	sent       atomic.Int64 // tasks that are assigned, and have not ended
 	done, redo atomic.Uint64
 
 	mu      sync.Mutex
 	load    workload                   // guarded by mu
 	resting map[route]time.Time        // until when; guarded by mu
-	lanes   map[laneName]chan struct{} // one token for each errand under way; guarded by mu
+	lanes   map[laneName]chan struct{} // one token for each task under way; guarded by mu
 }
 
-// route leads from the node that runs an errand to one with a drive. That from a node to itself stands for the node.
+// route leads from the node that runs a task to one with a drive. That from a node to itself stands for the node.
 type route struct{ from, to string }
 
 // laneName is one direction of a drive.
@@ -58,8 +58,8 @@ func newDispatcher(o *Options) *dispatcher {
 	}
 }
 
-// Errands is how many nodes run errands, and how many errands are waiting or under way.
-func (s *Store) Errands() (nodes, errands int) {
+// Tasks is how many nodes run tasks, and how many tasks are waiting or under way.
+func (s *Store) Tasks() (nodes, tasks int) {
 	if s.o.Crew == nil {
 		return 0, 0
 	}
@@ -95,7 +95,7 @@ func (x *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan func
 		x.done.Add(1)
 	case ctx.Err() == nil && !errors.Is(err, fsapi.NotSupported): // a drive that issues no tickets is no failure
 		x.redo.Add(1)
-		x.o.Log.Debug("an errand failed; the leader does the work", "segment", seg.ID, "task", d.Task, "node", a.node, "err", err)
+		x.o.Log.Debug("a task failed; the leader does the work", "segment", seg.ID, "kind", d.Kind, "node", a.node, "err", err)
 	}
 	return err == nil
 }
@@ -148,7 +148,7 @@ func (x *dispatcher) rest(r route, why string) {
 	}
 }
 
-// run runs an errand that is booked.
+// run runs a task that is booked.
 func (x *dispatcher) run(ctx context.Context, d *draft, a *assignment) (err error) {
 	spots := slices.Concat(d.targets, a.sources)
 	leave, err := x.enterLanes(ctx, spots)
@@ -161,7 +161,7 @@ func (x *dispatcher) run(ctx context.Context, d *draft, a *assignment) (err erro
 	if err != nil {
 		return err
 	}
-	e := d.Errand
+	e := d.Task
 	e.To.Parts, e.From.Parts = parts[:len(d.targets)], parts[len(d.targets):]
 	if err := x.send(ctx, a.node, &e); err != nil {
 		return err
@@ -169,8 +169,8 @@ func (x *dispatcher) run(ctx context.Context, d *draft, a *assignment) (err erro
 	return confirm(ctx, d.targets)
 }
 
-func (x *dispatcher) send(ctx context.Context, node string, e *Errand) error {
-	limited, cancel := context.WithTimeout(ctx, errandTime)
+func (x *dispatcher) send(ctx context.Context, node string, e *Task) error {
+	limited, cancel := context.WithTimeout(ctx, taskTime)
 	defer cancel()
 	r, err := x.o.Crew.Send(limited, node, e)
 	switch {
@@ -178,7 +178,7 @@ func (x *dispatcher) send(ctx context.Context, node string, e *Errand) error {
 		return ctx.Err()
 	case err != nil:
 		x.rest(route{node, node}, err.Error())
-		return fsapi.Wrap(fsapi.IO, err, "send an errand")
+		return fsapi.Wrap(fsapi.IO, err, "send a task")
 	case r.Done:
 		return nil
 	}
@@ -188,7 +188,7 @@ func (x *dispatcher) send(ctx context.Context, node string, e *Errand) error {
 	return fsapi.Errorf(fsapi.IO, "%s", r.Failure)
 }
 
-// enterLanes waits until the drives of an errand can take it. All errands take lanes in the same order.
+// enterLanes waits until the drives of a task can take it. All tasks take lanes in the same order.
 func (x *dispatcher) enterLanes(ctx context.Context, spots []spot) (leave func(), err error) {
 	var names []laneName
 	for _, s := range spots {
@@ -227,7 +227,7 @@ func (x *dispatcher) lane(name laneName) chan struct{} {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.lanes[name] == nil {
-		x.lanes[name] = make(chan struct{}, driveErrands)
+		x.lanes[name] = make(chan struct{}, driveTasks)
 	}
 	return x.lanes[name]
 }

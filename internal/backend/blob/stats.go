@@ -19,8 +19,8 @@ type Stats struct {
 	Prefetched   uint64 // chunks
 	BadReplicas  uint64
 	Repaired     uint64
-	Errands      uint64 // that nodes have run
-	ErrandsLost  uint64 // that failed, so that the store did the work itself
+	Tasks        uint64 // that nodes have run
+	TasksFailed  uint64 // that failed, so that the store did the work itself
 	CacheBytes   int64  // now in the cache
 }
 
@@ -45,6 +45,6 @@ func (s *Store) Stats() Stats {
 		FramesRead: c.framesRead.Load(), BytesRead: c.bytesRead.Load(), BytesServed: c.bytesServed.Load(),
 		CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), Prefetched: c.prefetched.Load(),
 		BadReplicas: c.badReplicas.Load(), Repaired: c.repaired.Load(),
-		Errands: s.dispatch.done.Load(), ErrandsLost: s.dispatch.redo.Load(), CacheBytes: bytes,
+		Tasks: s.dispatch.done.Load(), TasksFailed: s.dispatch.redo.Load(), CacheBytes: bytes,
 	}
 }

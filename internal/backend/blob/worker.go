@@ -15,14 +15,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Worker runs errands on a node. It needs no metadata. Safe for concurrent use.
+// Worker runs tasks on a node. It needs no metadata. Safe for concurrent use.
 type Worker struct {
-	tools  parts // without keys and drives, which each errand brings
+	tools  parts // without keys and drives, which each task brings
 	budget int64
 	memory *semaphore.Weighted
 }
 
-// NewWorker makes a worker whose errands hold about memory bytes together; more wait. Close it.
+// NewWorker makes a worker whose tasks hold about memory bytes together; more wait. Close it.
 func NewWorker(memory int64) (*Worker, error) {
 	codecs, err := frame.NewCodecs(runtime.GOMAXPROCS(0))
 	if err != nil {
@@ -34,15 +34,15 @@ func NewWorker(memory int64) (*Worker, error) {
 	}, nil
 }
 
-// Close frees what the worker holds, once no errand is under way.
+// Close frees what the worker holds, once no task is under way.
 func (w *Worker) Close() error {
 	w.tools.codecs.Close()
 	return nil
 }
 
-// Run runs an errand. open gives the drive of a part, without I/O. keys may be nil unless the errand NeedsKeys.
+// Run runs a task. open gives the drive of a part, without I/O. keys may be nil unless the task NeedsKeys.
 // An error says that this node could not try: fsapi.Invalid, fsapi.NotSupported, ErrNoKey, or that of ctx.
-func (w *Worker) Run(ctx context.Context, e *Errand, keys Keys, open func(p *Part) drive.Drive) (Report, error) {
+func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part) drive.Drive) (Report, error) {
 	if err := e.check(); err != nil {
 		return Report{}, err
 	}
@@ -50,18 +50,18 @@ func (w *Worker) Run(ctx context.Context, e *Errand, keys Keys, open func(p *Par
 		return Report{}, noKey(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
 	}
 	need := min(e.Segment.Size, w.budget)
-	if e.Task != TaskCopy { // which alone holds the whole segment
+	if e.Kind != TaskCopy { // which alone holds the whole segment
 		need = min(need, erasure.DefaultMemory)
 	}
 	if err := w.memory.Acquire(ctx, need); err != nil {
 		return Report{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}
 	defer w.memory.Release(need)
-	drives := newErrandDrives(e, open)
+	drives := newTaskDrives(e, open)
 	s := w.tools
 	s.o, s.images = Options{Keys: keys, Drives: drives}, make(chan struct{}, 1)
 	s.dispatch = newDispatcher(&s.o) // without a crew: nothing is handed on
-	switch err := s.runErrand(drive.Background(ctx), e, drives.targets); {
+	switch err := s.runTask(drive.Background(ctx), e, drives.targets); {
 	case err == nil:
 		return Report{Done: true}, nil
 	case errors.Is(err, ErrNoKey):
@@ -71,7 +71,7 @@ func (w *Worker) Run(ctx context.Context, e *Errand, keys Keys, open func(p *Par
 	}
 }
 
-func (s *parts) runErrand(ctx context.Context, e *Errand, targets []drive.Drive) error {
+func (s *parts) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
 	seg, from := e.Segment, e.From.place()
 	seg.Copies = []fsapi.CopyPlace{*from}
 	slots := make([]int, len(e.To.Parts))
@@ -80,7 +80,7 @@ func (s *parts) runErrand(ctx context.Context, e *Errand, targets []drive.Drive)
 	}
 	var reps []*replica
 	var err error
-	switch e.Task {
+	switch e.Kind {
 	case TaskCheck:
 		return s.VerifyPart(ctx, &seg, from, e.From.Parts[0].Shard)
 	case TaskCheckFrames:
@@ -96,29 +96,29 @@ func (s *parts) runErrand(ctx context.Context, e *Errand, targets []drive.Drive)
 	return failures(reps)
 }
 
-// errandDrives are the drives of one errand. As Drives they are its sources.
-type errandDrives struct {
+// taskDrives are the drives of one task. As Drives they are its sources.
+type taskDrives struct {
 	sources   map[fsapi.DriveID]drive.Drive
 	targets   []drive.Drive
 	unreached atomic.Pointer[string] // the first node that did not answer
 }
 
-var _ Drives = (*errandDrives)(nil)
+var _ Drives = (*taskDrives)(nil)
 
-func newErrandDrives(e *Errand, open func(p *Part) drive.Drive) *errandDrives {
-	all := &errandDrives{sources: map[fsapi.DriveID]drive.Drive{}}
+func newTaskDrives(e *Task, open func(p *Part) drive.Drive) *taskDrives {
+	all := &taskDrives{sources: map[fsapi.DriveID]drive.Drive{}}
 	for i := range e.From.Parts {
 		p := &e.From.Parts[i]
-		all.sources[p.Ticket.Drive] = errandDrive{open(p), all, p.Node}
+		all.sources[p.Ticket.Drive] = taskDrive{open(p), all, p.Node}
 	}
 	for i := range e.To.Parts {
 		p := &e.To.Parts[i]
-		all.targets = append(all.targets, errandDrive{open(p), all, p.Node})
+		all.targets = append(all.targets, taskDrive{open(p), all, p.Node})
 	}
 	return all
 }
 
-func (e *errandDrives) unreachedNode() string {
+func (e *taskDrives) unreachedNode() string {
 	if node := e.unreached.Load(); node != nil {
 		return *node
 	}
@@ -126,7 +126,7 @@ func (e *errandDrives) unreachedNode() string {
 }
 
 // Drive implements Drives.
-func (e *errandDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
+func (e *taskDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
 	if d := e.sources[id]; d != nil {
 		return d, nil
 	}
@@ -134,26 +134,26 @@ func (e *errandDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
 }
 
 // Place implements Drives.
-func (e *errandDrives) Place(context.Context, Wish) ([]drive.Drive, error) {
+func (e *taskDrives) Place(context.Context, Wish) ([]drive.Drive, error) {
 	return nil, fsapi.Errorf(fsapi.ReadOnly, "only the leader chooses drives")
 }
 
 // State implements Drives.
-func (e *errandDrives) State(id fsapi.DriveID) drive.State {
+func (e *taskDrives) State(id fsapi.DriveID) drive.State {
 	if e.sources[id] == nil {
 		return drive.Offline
 	}
 	return drive.ReadOnly
 }
 
-// errandDrive notes if its node does not answer.
-type errandDrive struct {
+// taskDrive notes if its node does not answer.
+type taskDrive struct {
 	drive.Drive
-	of   *errandDrives
+	of   *taskDrives
 	node string
 }
 
-func (d errandDrive) note(err error) error {
+func (d taskDrive) note(err error) error {
 	if Silent(err) {
 		d.of.unreached.CompareAndSwap(nil, &d.node)
 	}
@@ -161,19 +161,19 @@ func (d errandDrive) note(err error) error {
 }
 
 // ReadAt implements drive.Drive.
-func (d errandDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+func (d taskDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	n, err := d.Drive.ReadAt(ctx, name, off, p)
 	return n, d.note(err)
 }
 
 // Stat implements drive.Drive.
-func (d errandDrive) Stat(ctx context.Context, name string) (drive.Blob, error) {
+func (d taskDrive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	b, err := d.Drive.Stat(ctx, name)
 	return b, d.note(err)
 }
 
 // Create implements drive.Drive.
-func (d errandDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+func (d taskDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	w, err := d.Drive.Create(ctx, name, size)
 	return w, d.note(err)
 }

@@ -47,7 +47,7 @@ type Agent struct {
 	replica *replica // nil: the node is not a voter
 	roster  roster
 	direct  *directIO
-	errands *errands // set by run
+	tasks   *tasks // set by run
 	proxy   *forward.Proxy
 	search  *addressSearch
 	parts   *groupParts    // in further groups of the cluster
@@ -139,10 +139,10 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		}
 	}()
 
-	if l.errands, err = newErrands(l); err != nil {
+	if l.tasks, err = newTasks(l); err != nil {
 		return err
 	}
-	l.OnClose(l.errands.close)
+	l.OnClose(l.tasks.close)
 	at, err := forward.ListenTCP("cluster.listen", l.Config.Cluster.Listen, "give another")
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
-	o.Services = append(o.Services, l.errands.service())
+	o.Services = append(o.Services, l.tasks.service())
 	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
 		return errors.Join(err, at.Close())
@@ -295,7 +295,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.Newest, Started: c.l.started.UnixMilli()}
-		about.Groups, about.Errands = c.l.parts.states(), true
+		about.Groups, about.Tasks = c.l.parts.states(), true
 		about.Settings = new(c.l.Settings.State())
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
@@ -329,8 +329,8 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error)
 		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
 		return c.l.direct.answer(ctx, q)
-	case peer.OpErrand:
-		return c.l.errands.answer(ctx, q)
+	case peer.OpTask:
+		return c.l.tasks.answer(ctx, q)
 	case peer.OpCertificate:
 		leaf, err := peer.DecodeRequest[[]byte](q)
 		if err == nil {

@@ -16,7 +16,7 @@ type crew struct{ ns *Nodes }
 // Crew returns the nodes for blob.Options.Crew.
 func (ns *Nodes) Crew() blob.Crew { return crew{ns} }
 
-// Hands implements blob.Crew: the reachable nodes that serve drives, and know errands. Who has the keys is what the
+// Hands implements blob.Crew: the reachable nodes that serve drives, and know tasks. Who has the keys is what the
 // member table says, not what a node claims; without voters, no node gets them.
 func (c crew) Hands() (list []blob.Hand) {
 	for _, m := range c.ns.Table.Members() {
@@ -24,7 +24,7 @@ func (c crew) Hands() (list []blob.Hand) {
 		if p == nil {
 			continue
 		}
-		if offers, status, _, err := p.Status(); err == nil && status.Errands && len(offers) > 0 {
+		if offers, status, _, err := p.Status(); err == nil && status.Tasks && len(offers) > 0 {
 			list = append(list, blob.Hand{Node: m.Name, Keys: m.Trusted() && c.ns.o.Term != nil})
 		}
 	}
@@ -41,18 +41,18 @@ func (c crew) NodeOf(d drive.Info) string {
 }
 
 // Send implements blob.Crew.
-func (c crew) Send(ctx context.Context, node string, e *blob.Errand) (blob.Report, error) {
+func (c crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
 	p, _, err := c.ns.peerByName(node)
 	if err != nil {
 		return blob.Report{}, err
 	}
-	q := peer.ErrandRequest{Errand: *e, Nodes: map[string]peer.ErrandNode{}, Keys: c.ns.n.Keys.Generation()}
+	q := peer.TaskRequest{Task: *e, Nodes: map[string]peer.TaskNode{}, Keys: c.ns.n.Keys.Generation()}
 	for _, part := range slices.Concat(e.From.Parts, e.To.Parts) {
 		m, err := c.ns.Table.ByName(part.Node)
 		if err != nil {
 			return blob.Report{Failure: err.Error()}, nil //nolint:nilerr // the node that was to run it is not to blame
 		}
-		q.Nodes[part.Node] = peer.ErrandNode{Number: m.Number, Address: m.Address, Key: m.Key}
+		q.Nodes[part.Node] = peer.TaskNode{Number: m.Number, Address: m.Address, Key: m.Key}
 	}
-	return peer.Call[blob.Report](ctx, p.Link, peer.OpErrand, q)
+	return peer.Call[blob.Report](ctx, p.Link, peer.OpTask, q)
 }

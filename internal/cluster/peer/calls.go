@@ -77,8 +77,8 @@ type NodeStatus struct {
 	Full bool `json:"full,omitempty"`
 	// Witness says that it votes, and cannot lead.
 	Witness bool `json:"witness,omitempty"`
-	// Errands says that it knows OpErrand, and that its drives issue tickets.
-	Errands bool `json:"errands,omitempty"`
+	// Tasks says that it knows OpTask, and that its drives issue tickets.
+	Tasks bool `json:"tasks,omitempty"`
 
 	Groups   map[uint32]GroupPartState `json:"groups,omitempty"`   // by metadata group
 	Settings *SettingsState            `json:"settings,omitempty"` // absent from older releases

@@ -217,10 +217,10 @@ func (n *Metrics) copySamples() []telemetry.Sample {
 func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 	b, u := n.Blob.Stats(), n.Upkeep.Progress()
 	const found, mended = "Replicas and shards found missing or damaged, by what found them: read or scrub.", "Of these, the ones rewritten from good ones."
-	const errands = "Copies, rebuilds and checks that the leader gave to nodes, by result: done, or failed and then made by the leader."
+	const tasks = "Copies, rebuilds and checks that the leader gave to nodes, by result: done, or failed and then made by the leader."
 	list := []telemetry.Sample{
-		telemetry.Counter("errands_total", errands, b.Errands, "result", "done"),
-		telemetry.Counter("errands_total", errands, b.ErrandsLost, "result", "failed"),
+		telemetry.Counter("upkeep_tasks_total", tasks, b.Tasks, "result", "done"),
+		telemetry.Counter("upkeep_tasks_total", tasks, b.TasksFailed, "result", "failed"),
 		telemetry.Counter("damaged_parts_total", found, b.BadReplicas, "found_by", "read"),
 		telemetry.Counter("damaged_parts_total", found, u.Bad, "found_by", "scrub"),
 		telemetry.Counter("repaired_parts_total", mended, b.Repaired, "found_by", "read"),

@@ -15,7 +15,7 @@ const (
 
 // extraWidth is on how many more segments at a time the nodes let upkeep work; 0 without a cluster.
 func (u *means) extraWidth(paced bool) int {
-	nodes, _ := u.o.Store.Errands()
+	nodes, _ := u.o.Store.Tasks()
 	if nodes == 0 {
 		return 0
 	}
@@ -29,9 +29,9 @@ func (u *means) extraWidth(paced bool) int {
 // queueWidth is how many pending entries may be under way. It grows only as far as nodes take the work: uploads
 // to a bucket, which are the leader's, must not line up in front of everything else that it copies.
 func (u *means) queueWidth() int {
-	_, errands := u.o.Store.Errands()
-	if errands == 0 {
+	_, tasks := u.o.Store.Tasks()
+	if tasks == 0 {
 		return u.o.Copiers
 	}
-	return u.o.Copiers + min(errands, u.extraWidth(false))
+	return u.o.Copiers + min(tasks, u.extraWidth(false))
 }

@@ -16,15 +16,15 @@ type spot struct {
 	shard int
 }
 
-// draft is an errand whose sources and node are not chosen yet.
+// draft is a task whose sources and node are not chosen yet.
 type draft struct {
-	Errand         // without parts
+	Task           // without parts
 	sources []spot // that could be read
 	need    int    // how many of them must be
 	targets []spot
 }
 
-// planner drafts errands for one segment, with the nodes that there are now.
+// planner drafts tasks for one segment, with the nodes that there are now.
 type planner struct {
 	crew   Crew
 	drives Drives
@@ -62,12 +62,12 @@ func offNode(s spot) bool { return s.node == "" }
 
 func asleep(s spot) bool { return s.d.Info().Spindown }
 
-// draft is an errand that reads need of some parts of a copy; nil where too few of them issue tickets.
-func (p *planner) draft(task Task, from *fsapi.CopyPlace, sources []spot, need int) *draft {
+// draft is a task that reads need of some parts of a copy; nil where too few of them issue tickets.
+func (p *planner) draft(kind TaskKind, from *fsapi.CopyPlace, sources []spot, need int) *draft {
 	if sources = slices.DeleteFunc(sources, offNode); len(sources) < need {
 		return nil
 	}
-	d := &draft{Errand: Errand{Task: task, Segment: *p.seg, From: Side{K: from.K, M: from.M}}, sources: sources, need: need}
+	d := &draft{Task: Task{Kind: kind, Segment: *p.seg, From: Side{K: from.K, M: from.M}}, sources: sources, need: need}
 	d.Segment.Want, d.Segment.Copies = nil, nil
 	return d
 }
@@ -138,13 +138,13 @@ func (p *planner) checkFrames(c *fsapi.CopyPlace) *draft {
 	return p.draft(TaskCheckFrames, c, p.well(c, func(n int) bool { return n < c.K }), c.K)
 }
 
-// assignment is who runs an errand, and from which sources.
+// assignment is who runs a task, and from which sources.
 type assignment struct {
 	node    string
 	sources []spot
 	crosses int64 // bytes that go over the network
 	behind  int64 // bytes that the nodes of the sources have yet to give
-	queued  int64 // bytes of the errands that the node has already
+	queued  int64 // bytes of the tasks that the node has already
 }
 
 func (a *assignment) better(b *assignment) bool {
@@ -194,7 +194,7 @@ func (d *draft) assign(hands []Hand, w *workload, reaches func(from, to string) 
 	return best
 }
 
-// allows reports whether a node may run the errand. One without keys is believed only about its own drives.
+// allows reports whether a node may run the task. One without keys is believed only about its own drives.
 func (d *draft) allows(h Hand, sources []spot) bool {
 	if h.Keys {
 		return true

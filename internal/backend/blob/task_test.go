@@ -33,12 +33,12 @@ type crew struct {
 	mu      sync.Mutex
 	tickets map[drive.Ticket]drive.Access
 	issued  uint64
-	sent    []sentErrand
+	sent    []sentTask
 }
 
-type sentErrand struct {
+type sentTask struct {
 	node string
-	blob.Errand
+	blob.Task
 }
 
 func nodeOf(id fsapi.DriveID) string { return fmt.Sprint("n", uint64(id)) }
@@ -64,7 +64,7 @@ func newCrew(t *testing.T, nodes int) *crew {
 	t.Cleanup(func() {
 		c.worker.Close()
 		if len(c.tickets) > 0 {
-			t.Errorf("tickets have outlived their errands: %v", c.tickets)
+			t.Errorf("tickets have outlived their tasks: %v", c.tickets)
 		}
 	})
 	return c
@@ -142,14 +142,14 @@ func (c *crew) Hands() (list []blob.Hand) {
 
 func (c *crew) NodeOf(d drive.Info) string { return nodeOf(d.ID) }
 
-func (c *crew) Send(ctx context.Context, node string, sent *blob.Errand) (blob.Report, error) {
-	var e blob.Errand
+func (c *crew) Send(ctx context.Context, node string, sent *blob.Task) (blob.Report, error) {
+	var e blob.Task
 	text, err := json.Marshal(sent)
 	if err = errors.Join(err, json.Unmarshal(text, &e)); err != nil {
 		c.t.Error(err)
 	}
 	c.mu.Lock()
-	c.sent = append(c.sent, sentErrand{node, e})
+	c.sent = append(c.sent, sentTask{node, e})
 	c.mu.Unlock()
 	if r := c.forge(node); r != nil {
 		return *r, nil
@@ -244,8 +244,8 @@ func TestNodesDoUpkeep(t *testing.T) {
 			}
 		}
 	}
-	if s := c.Stats(); s.Errands != uint64(len(c.sent)) || s.ErrandsLost != 0 {
-		t.Errorf("of %d errands, %d are done and %d lost", len(c.sent), s.Errands, s.ErrandsLost)
+	if s := c.Stats(); s.Tasks != uint64(len(c.sent)) || s.TasksFailed != 0 {
+		t.Errorf("of %d tasks, %d are done and %d failed", len(c.sent), s.Tasks, s.TasksFailed)
 	}
 }
 
@@ -297,7 +297,7 @@ func TestDamageIsNeverCopied(t *testing.T) {
 		seg := c.segment(uint64(i), twoReplicas)
 		place, to, name := &seg.Copies[0], c.spare(seg), blob.SegmentName(seg.ID)
 		c.drives[place.Drives[1]-1].Damage(name, func(b []byte) []byte { b[at(len(b))] ^= 1; return b })
-		c.set.SetState(place.Drives[0], drive.Suspect) // so that the errand reads the damaged one
+		c.set.SetState(place.Drives[0], drive.Suspect) // so that the task reads the damaged one
 		if err := c.CopyPart(c.upkeep(), seg, place, 1, to); err != nil || !bytes.Equal(c.part(seg, 0, to.Info().ID), c.part(seg, 0, place.Drives[0])) {
 			t.Errorf("the copy is not made from the good replica: %v", err)
 		}
@@ -319,8 +319,8 @@ func TestReportsAreNotBelieved(t *testing.T) {
 	if err := c.VerifyPart(c.upkeep(), seg, &seg.Copies[0], 0); err != nil {
 		t.Error(err)
 	}
-	if s := c.Stats(); s.Errands != 0 || s.ErrandsLost != 2 {
-		t.Errorf("%d errands are done, and %d lost", s.Errands, s.ErrandsLost)
+	if s := c.Stats(); s.Tasks != 0 || s.TasksFailed != 2 {
+		t.Errorf("%d tasks are done, and %d failed", s.Tasks, s.TasksFailed)
 	}
 }
 
@@ -330,7 +330,7 @@ func TestLeaderStandsIn(t *testing.T) {
 		seg := c.segment(1, twoReplicas)
 		c.old = func(node string) bool { return node == nodeOf(seg.Copies[0].Drives[1]) }
 		if c.lose(seg); len(c.sent) > 0 {
-			t.Errorf("errands: %+v", c.sent)
+			t.Errorf("tasks: %+v", c.sent)
 		}
 	})
 	t.Run("for nodes that cannot reach each other", func(t *testing.T) {
@@ -340,7 +340,7 @@ func TestLeaderStandsIn(t *testing.T) {
 			c.lose(c.segment(uint64(i), twoReplicas))
 		}
 		if len(c.sent) > 6 { // once for each route
-			t.Errorf("%d errands were tried", len(c.sent))
+			t.Errorf("%d tasks were tried", len(c.sent))
 		}
 	})
 }
@@ -363,23 +363,23 @@ func TestTargetsTakeTurns(t *testing.T) {
 	}
 }
 
-// FuzzErrand: no errand makes a worker panic, or succeed with drives that hold nothing.
-func FuzzErrand(f *testing.F) {
+// FuzzTask: no task makes a worker panic, or succeed with drives that hold nothing.
+func FuzzTask(f *testing.F) {
 	part := func(shard int) blob.Part {
 		return blob.Part{Shard: shard, Node: "n", Ticket: drive.Ticket{Drive: fsapi.DriveID(shard + 1), Number: 1}}
 	}
 	shards := blob.Side{K: 2, M: 1, Parts: []blob.Part{part(0), part(1)}}
 	one := blob.Side{Parts: []blob.Part{part(0)}}
-	for _, e := range []blob.Errand{
-		{Task: blob.TaskCopy, From: one, To: shards},
-		{Task: blob.TaskCopy, From: shards, To: one},
-		{Task: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(2)}}},
-		{Task: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(3)}}},
-		{Task: blob.TaskRebuild, From: one, To: one},
-		{Task: blob.TaskCheck, From: one},
-		{Task: blob.TaskCheck, From: blob.Side{K: -1, M: 1}},
-		{Task: blob.TaskCheckFrames, From: shards},
-		{Task: "other", From: one},
+	for _, e := range []blob.Task{
+		{Kind: blob.TaskCopy, From: one, To: shards},
+		{Kind: blob.TaskCopy, From: shards, To: one},
+		{Kind: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(2)}}},
+		{Kind: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(3)}}},
+		{Kind: blob.TaskRebuild, From: one, To: one},
+		{Kind: blob.TaskCheck, From: one},
+		{Kind: blob.TaskCheck, From: blob.Side{K: -1, M: 1}},
+		{Kind: blob.TaskCheckFrames, From: shards},
+		{Kind: "other", From: one},
 	} {
 		e.Segment.Size = 10_000
 		text, _ := json.Marshal(e)
@@ -391,7 +391,7 @@ func FuzzErrand(f *testing.F) {
 	}
 	defer w.Close()
 	f.Fuzz(func(t *testing.T, text []byte) {
-		var e blob.Errand
+		var e blob.Task
 		if json.Unmarshal(text, &e) != nil || e.Segment.Size > 1<<20 {
 			return
 		}

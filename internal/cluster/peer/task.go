@@ -1,0 +1,28 @@
+package peer
+
+import (
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// TicketService is for all nodes: it reads and writes the blobs for which the leader has issued tickets. It has
+// connections of its own, so that clients do not wait behind upkeep.
+const TicketService = "tickets"
+
+// OpTask is a call of DriveService: a TaskRequest, answered with blob.Report. Only a node that says
+// NodeStatus.Tasks knows it.
+const OpTask = 140
+
+// TaskRequest asks a node to copy, rebuild or check parts of a segment.
+type TaskRequest struct {
+	Task  blob.Task           `json:"task"`
+	Nodes map[string]TaskNode `json:"nodes"`       // that have its drives, by name
+	Keys  uint64              `json:"keys,string"` // generation of the leader's keyring
+}
+
+// TaskNode is how a node is reached and recognised.
+type TaskNode struct {
+	Number  member.Number `json:"number"`
+	Address string        `json:"address"`
+	Key     string        `json:"key"`
+}
