@@ -99,8 +99,8 @@ type proxyPort struct {
 	wanted string // config.Config.ListenOf when it was opened
 }
 
-// follow makes the ports match the configuration. A port that the node's own configuration wants is tried
-// again when the node leads.
+// follow makes the ports match the configuration. It does not fail for a port that nobody has asked for, as
+// when several nodes run on one machine.
 func (x *Proxy) follow(_ context.Context, now *config.Config) error {
 	if was := x.published.Swap(now); was != nil && config.Reopens("nfs", was, now) {
 		x.withdraw()
@@ -109,7 +109,8 @@ func (x *Proxy) follow(_ context.Context, now *config.Config) error {
 	for _, door := range config.Doors() {
 		switch _, err := x.open(door); {
 		case err == nil || x.ctx.Err() != nil:
-		case now.OriginOf(door+".listen") == config.FromShared:
+		case now.OriginOf(door+".listen") != config.FromDefault:
+			x.logOnce("cannot open a port for clients on this node; trying again", door, err)
 			errs = append(errs, err)
 		default:
 			x.logOnce("cannot open a port for clients on this node", door, err)

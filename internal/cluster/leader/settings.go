@@ -306,7 +306,7 @@ func (s *sharedSettings) problems() (out []problem.Problem) {
 	for i := range nodes {
 		a := &nodes[i]
 		for _, text := range a.State.Trouble {
-			out = append(out, problem.New(settings.KindFailed, problem.Warning, a.Name, "%s cannot use a shared setting: %s", a.title(), text).
+			out = append(out, problem.New(settings.KindFailed, problem.Warning, a.Name, "%s cannot use a setting: %s", a.title(), text).
 				WithAdvice("Remove the cause, or change the setting with 'strake config set'. Strake tries again every few seconds."))
 		}
 		reports = append(reports, a.Report)

@@ -44,5 +44,5 @@ type SettingsState struct {
 	Values  map[string]string `json:"values,omitempty"`  // in effect, of the keys that can be shared, unless they are the default
 	Own     []string          `json:"own,omitempty"`     // those of these keys that its file or flags give
 	File    string            `json:"file,omitempty"`    // its configuration file
-	Trouble []string          `json:"trouble,omitempty"` // the shared settings that it cannot honour
+	Trouble []string          `json:"trouble,omitempty"` // the settings that it cannot honour
 }

@@ -17,7 +17,7 @@ import (
 // Kinds of problems.
 const (
 	KindDiffer = "settings_differ" // nodes are configured differently
-	KindFailed = "settings_failed" // a node does not honour a shared setting
+	KindFailed = "settings_failed" // a node does not honour a setting
 )
 
 // Report is how one node is configured.
