@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -139,4 +142,113 @@ func TestNewVolumeIsReadNear(t *testing.T) {
 	if log, err := os.ReadFile(near.log.Name()); err != nil || strings.Contains(string(log), "bad replica") {
 		t.Errorf("the node's log, %v:\n%s", err, log)
 	}
+}
+
+// overwrite writes a local file over a part of another, in pieces of 1 MiB from last to first, and syncs it.
+func overwrite(t *testing.T, path, local string, off int64) {
+	t.Helper()
+	data, err := os.ReadFile(local)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	for end := len(data); end > 0 && err == nil; end -= 1 << 20 {
+		at := max(end-1<<20, 0)
+		_, err = f.WriteAt(data[at:end], off+int64(at))
+	}
+	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestBytesBypassLeader: files of 1 MiB, writes out of order and overwrites cross the network once for each further copy, and
+// are read from the node that has them. None of it passes the leader, nor does it from a gateway. A bad copy that a node meets is repaired.
+func TestBytesBypassLeader(t *testing.T) {
+	const mib, small = 1 << 20, 8
+	n := newNetwork(t)
+	all := n.trio("hot:2", 0)
+	home, _ := n.home(all...)
+	others := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == home })
+	writer, reader := others[0], others[1]
+	home.run("cluster", "cordon", home.host) // so that it is no target
+	home.run("volume", "create", "v")
+	home.run("mkdir", "/single", "--volume", "v")
+	home.run("policy", "set", "/", "copies=hot:2", "--volume", "v")
+	home.run("policy", "set", "/single", "copies=hot:1", "--volume", "v")
+	gateway := n.machine()
+	gateway.config(door)
+	gateway.join(home, "--role", "gateway")
+	gateway.prints("single", "ls", "/", "--volume", "v")
+	to, from, via := writer.mountOn("v"), reader.mountOn("v"), gateway.mountOn("v")
+	crosses := func(what string, bytes int, do func()) {
+		t.Helper()
+		leader, node := home.traffic(), writer.traffic()
+		do()
+		leader, node = home.traffic()-leader, writer.traffic()-node
+		if t.Logf("%s: %d bytes; the leader's traffic is %d, the writer's %d", what, bytes, leader, node); leader > 2*mib || node > bytes+bytes/4+mib {
+			t.Errorf("%s: too much traffic", what)
+		}
+	}
+	same := func(name, local string) {
+		t.Helper()
+		if out, err := exec.Command("sh", "-c", `dd bs=1M status=none if="$0" | cmp - "$1"`, name, local).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", name, err, out)
+		}
+	}
+
+	large, patch, single, other := n.file(16*mib), n.file(8*mib), n.file(16*mib), n.file(8*mib)
+	var files []string
+	for range small {
+		files = append(files, n.file(mib))
+	}
+	copyAll := func(prefix string) func() {
+		return func() {
+			for i, local := range files {
+				overwrite(t, fmt.Sprint(prefix, i), local, 0)
+			}
+		}
+	}
+	crosses("small files", small*mib, copyAll(to+"/a"))
+	crosses("duplicates", 0, copyAll(to+"/b"))
+	crosses("out of order", 16*mib, func() { overwrite(t, filepath.Join(to, "large"), large, 0) })
+	crosses("a read of the node's own copy", 4*mib, func() { same(from+"/large", large) }) // a busy disk may leave some to the other
+	crosses("an overwrite", 8*mib, func() { overwrite(t, filepath.Join(to, "large"), patch, 3*mib+17) })
+	crosses("one copy", 0, func() { overwrite(t, filepath.Join(to, "single", "f"), single, 0) })
+	crosses("a read of another node's", 16*mib, func() { same(from+"/single/f", single) })
+	crosses("a gateway's write", 8*mib, func() { overwrite(t, filepath.Join(via, "other"), other, 0) })
+	crosses("a gateway's duplicates", 0, copyAll(via+"/c"))
+	crosses("a gateway's read", 16*mib, func() { same(via+"/single/f", single) })
+
+	segments := func() []string {
+		list, err := filepath.Glob(filepath.Join(reader.data, "drives", "main", "seg", "*", "*"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return list
+	}
+	before, fresh := segments(), n.file(mib)
+	overwrite(t, filepath.Join(to, "fresh"), fresh, 0)
+	bad := slices.DeleteFunc(segments(), func(s string) bool { return slices.Contains(before, s) })[0]
+	whole, err := os.ReadFile(bad)
+	if err != nil {
+		t.Fatal(err)
+	}
+	overwrite(t, bad, n.file(100), int64(len(whole)/2))
+	same(from+"/fresh", fresh)
+	n.until("the bad copy is repaired", time.Minute, func() string {
+		if now, err := os.ReadFile(bad); !bytes.Equal(now, whole) {
+			return fmt.Sprint(len(now), " bytes, ", err)
+		}
+		return ""
+	})
+	overwrite(t, large, patch, 3*mib+17)
+	same(from+"/large", large)
+
+	home.run("key", "rotate", "v")
+	stored, rotated := gateway.counts("strake_near_written_bytes_total"), n.file(mib)
+	overwrite(t, filepath.Join(via, "rotated"), rotated, 0)
+	if gateway.counts("strake_near_written_bytes_total") == stored {
+		t.Error("the gateway stored nothing under the new key")
+	}
+	same(from+"/rotated", rotated)
 }

@@ -60,7 +60,7 @@ func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
 		return true
 	}
 	ns := s.nodes()
-	on, spindown := ns.servedBy(id)
+	on, spindown := servedBy(ns, id)
 	if state := ns.o.Drives().Table.Set.State(id); on == nil || !state.Readable() || state == drive.Suspect {
 		return false
 	}
@@ -73,7 +73,7 @@ func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
 
 // servedBy returns the node at which others may use a drive, and whether that spins down. nil: it is on no node, or has limits
 // or a cache, which are the leader's.
-func (ns *Nodes) servedBy(id fsapi.DriveID) (on *Peer, spindown bool) {
+func servedBy(ns *Nodes, id fsapi.DriveID) (on *Peer, spindown bool) {
 	rec, _ := ns.o.Drives().Table.Record(id)
 	if rec.Kind != drives.KindNode || rec.Rate != 0 || rec.Calls != 0 || rec.Cache != 0 {
 		return nil, false

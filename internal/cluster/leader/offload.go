@@ -39,7 +39,7 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 	q.Copy, q.Segments, q.SegmentBytes, q.Version, q.Keys = e.Copy, e.Segments, e.SegmentBytes, e.Version, ns.n.Keys.Generation()
 	var targets []*Peer
 	for _, d := range e.Drives {
-		on, _ := ns.servedBy(d.Info().ID)
+		on, _ := servedBy(ns, d.Info().ID)
 		if on == nil {
 			return nil, fsapi.Errorf(fsapi.NotSupported, "only the leader writes to drive %s", d.Info().Name)
 		}

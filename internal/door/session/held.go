@@ -182,7 +182,7 @@ func (s *session) hold(ctx context.Context, q *message.Hold, on func(...fsapi.In
 		return nil, err
 	}
 	shelves := s.srv.o.Staging
-	if !s.direct() || !s.supplies.Load() || shelves == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
+	if !s.rights.Load().direct() || !s.supplies.Load() || shelves == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
 		return nil, errSendAlways
 	}
 	if !shelves.May(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() {

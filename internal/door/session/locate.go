@@ -11,7 +11,7 @@ import (
 
 // direct reports whether the session's bytes may bypass this server. Those of a token or a user do not: only a view checks its
 // rights, and no node's relay is on its way.
-func (s *session) direct() bool { return s.rights.Load().who == nil }
+func (r *rights) direct() bool { return r.who == nil }
 
 // locate answers with where bytes are, for a node that reads them from the drives, or with the bytes.
 func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
@@ -23,7 +23,7 @@ func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 	if err != nil {
 		return rpc.Answer{}, err
 	}
-	if !s.direct() || f.flags&(vfs.OpenRead|vfs.OpenExec) == 0 || q.N > rpc.MaxData {
+	if !s.rights.Load().direct() || f.flags&(vfs.OpenRead|vfs.OpenExec) == 0 || q.N > rpc.MaxData {
 		return s.read(ctx, c, f, q.Off, q.N)
 	}
 	l, ok, err := s.vol.Local.Locate(ctx, f.cred, f.Ino(), f.flags, q.Locating)
