@@ -98,6 +98,19 @@ func TestEveryNodeServes(t *testing.T) {
 		}
 	}
 
+	t.Log("bodies pass the leader by")
+	leader.run("cluster", "cordon", leader.host) // so that it gets no copy
+	for _, pair := range [][2]*machine{{followers[0], gateway}, {gateway, followers[1]}} {
+		file, before := n.file(16<<20), leader.traffic()
+		c.want("200", pair[0], "/shop/by", "-T", file)
+		c.same(c.want("200", pair[1], "/shop/by"), file)
+		passed := leader.traffic() - before
+		if t.Logf("16 MiB to %s and from %s: the leader's traffic is %d", pair[0].host, pair[1].host, passed); passed > 2<<20 {
+			t.Error("that is too much")
+		}
+	}
+	leader.run("cluster", "uncordon", leader.host)
+
 	t.Log("of the writers that want a new key, one wins")
 	for round, size := range []int{10, 10, 1 << 20} {
 		name, won := fmt.Sprint("/shop/once", round), make(chan string, 2*len(all))
