@@ -225,7 +225,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	n := v.vs.n
 	fs, err := remote.Open(ctx, remote.Options{
 		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
-		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(),
+		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
 		Yield: n.Guests.Yield, Memory: v.vs.memory, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {

@@ -146,7 +146,9 @@ func (fs *FS) reconnect() *link {
 				fs.cache.start(0, false)
 				fs.cachedOpens.outdate(0)
 				fs.watch.Tell(fsapi.Change{Kind: fsapi.ChangeUnknown})
-				fs.o.Log.Error("the server refuses this client; retrying", "err", err)
+				if !fs.o.ClosedWithVolume || !errors.Is(err, fsapi.NotExist) {
+					fs.o.Log.Error("the server refuses this client; retrying", "err", err)
+				}
 			}
 		}
 		switch now := fs.o.Clock.Now(); {

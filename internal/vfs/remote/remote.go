@@ -65,6 +65,9 @@ type Options struct {
 	// Yield is roam.Table.Yield of the doors that use the FS; nil: their clients never go on at another node.
 	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
 
+	// ClosedWithVolume says that the caller closes the FS when the volume is deleted, which is thus no error to log.
+	ClosedWithVolume bool
+
 	// Awake is the time since some moment, by a clock that nobody sets, and that goes on while the machine sleeps. It
 	// bounds for how long the FS believes what it knows.
 	Awake func() time.Duration
