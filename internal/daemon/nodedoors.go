@@ -96,7 +96,7 @@ func nodeOpeners() []nodeOpener {
 func serveNode(ctx context.Context, l *agent.Agent) {
 	gateway.Run(ctx, gateway.Options{
 		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(),
-		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Clock: l.Clock, Log: l.Log,
+		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Patient: patient, Clock: l.Clock, Log: l.Log,
 		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
 	})
 }

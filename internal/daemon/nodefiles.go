@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/door/ninep"
 	"github.com/strakefs/strake/internal/door/nlm"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // The NFS, NBD and 9P doors of a node serve its TCP ports. The leader's own doors keep the sockets in the data directory, the
@@ -22,6 +23,13 @@ import (
 
 // nlmGate is where nodes pass the calls of NLM and NSM to the leader.
 const nlmGate = forward.NodeGate + "nlm"
+
+// patient is gateway.Options.Patient. NBD and 9P have no answer that has a client try again, and a file system on a
+// disk that returns an error goes read-only.
+func patient(ctx context.Context) bool {
+	door := vfs.CallerOf(ctx).Door
+	return door == "nbd" || door == "9p"
+}
 
 // nodeNFS is the NFS door of a node.
 type nodeNFS struct {

@@ -51,7 +51,12 @@ func (l *lease) await(ctx context.Context) error {
 	if l.valid() {
 		return nil
 	}
-	for timeout := time.After(forward.LeaderWait); ; {
+	return l.awaitUntil(ctx, time.After(forward.LeaderWait))
+}
+
+// awaitUntil is await with another timeout; nil: none.
+func (l *lease) awaitUntil(ctx context.Context, timeout <-chan time.Time) error {
+	for {
 		l.mu.Lock()
 		changed, over := l.changed, l.over
 		l.mu.Unlock()

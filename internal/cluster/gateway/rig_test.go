@@ -127,6 +127,7 @@ func (r *rig) start() {
 	running.Go(func() {
 		Run(ctx, Options{
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
+			Patient:  func(context.Context) bool { return false },
 			StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil },
 			DialSession: func(context.Context, bool) (net.Conn, error) {
 				near, far := net.Pipe()

@@ -33,6 +33,9 @@ type Options struct {
 	StoreKey func(context.Context) ([]byte, error)
 	// DialSession connects a session to the leader, with an administrator's rights.
 	DialSession func(ctx context.Context, readOnly bool) (net.Conn, error)
+	// Patient reports whether the client of a call takes an error as final. Such a call waits for a leader until its
+	// context ends; others wait for forward.LeaderWait.
+	Patient func(context.Context) bool
 	// Open opens the doors.
 	Open  func(context.Context, *Node) Doors
 	Clock clock.Clock

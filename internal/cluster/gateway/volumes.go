@@ -69,9 +69,9 @@ func (vs *Volumes) update(list []volume) {
 		v := was[now.original()]
 		if v == nil {
 			v = &nodeVolume{vs: vs}
-			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait})
+			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait, Patient: vs.n.o.Patient})
 			// A download must not go on from caches while the node misses revocations.
-			v.served = trace.Wrap(v.fs, vs.trace).Confirming(vs.n.lease.await)
+			v.served = trace.Wrap(v.fs, vs.trace).Confirming(vs.confirm)
 		}
 		v.now.Store(now)
 		vs.byName[string(now.Name)] = v
@@ -84,6 +84,18 @@ func (vs *Volumes) update(list []volume) {
 			vs.closing.Go(func() { v.close(fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", v.name())) })
 		}
 	}
+}
+
+// confirm returns nil when the node may answer a call.
+func (vs *Volumes) confirm(ctx context.Context) error {
+	if l := vs.n.lease; l.valid() || !vs.n.o.Patient(ctx) {
+		return l.await(ctx)
+	}
+	err := vs.n.lease.awaitUntil(ctx, nil)
+	if errors.Is(err, errStopping) { // not an I/O error: a client that can connects again
+		return fsapi.Errorf(fsapi.Closed, "%s", err.Error())
+	}
+	return err
 }
 
 func (vs *Volumes) named(name string) (*nodeVolume, error) {
@@ -226,7 +238,8 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	fs, err := remote.Open(ctx, remote.Options{
 		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
 		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
-		Yield: n.Guests.Yield, Memory: v.vs.memory, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
+		Yield: n.Guests.Yield, Memory: v.vs.memory, Timeout: forward.LeaderWait, Patient: n.o.Patient,
+		Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {
 		return nil, err

@@ -27,6 +27,8 @@ type Options struct {
 	Open func(ctx context.Context) (Volume, error)
 	// Timeout is for how long a call waits until the volume can be opened.
 	Timeout time.Duration
+	// Patient, where set, reports whether a call is exempt from Timeout.
+	Patient func(context.Context) bool
 	Clock   clock.Clock // clock.Real
 }
 
@@ -85,7 +87,7 @@ func (fs *FS) use(ctx context.Context) (v Volume, done func(), err error) {
 			continue
 		case final(t.err):
 			return nil, nil, t.err
-		case fs.o.Clock.Now().Sub(since) >= fs.o.Timeout:
+		case fs.o.Clock.Now().Sub(since) >= fs.o.Timeout && (fs.o.Patient == nil || !fs.o.Patient(ctx)):
 			return nil, nil, fsapi.Errorf(fsapi.TimedOut, "%w", t.err)
 		}
 		_ = clock.Sleep(ctx, fs.o.Clock, pause)

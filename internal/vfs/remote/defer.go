@@ -169,7 +169,7 @@ func changeInMemory(a *fsapi.Attr) {
 func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool {
 	ino, n := f.i.ino, int64(len(p))
 	covered := func() bool { return d.files[ino] != nil }
-	if f.maker == nil || f.flags&vfs.OpenAppend != 0 || off > smallFile-n || !d.find(ctx, covered) || d.fs.keep.take(n) != nil {
+	if f.maker == nil || f.flags&vfs.OpenAppend != 0 || off > smallFile-n || !d.find(ctx, covered) || d.fs.keep.take(ctx, n) != nil {
 		return false
 	}
 	k := &kept{off: off, end: off + n, data: append(make([]byte, 0, n), p...)}

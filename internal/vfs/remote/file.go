@@ -262,7 +262,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 		}
 		return int(a.N), nil
 	}
-	if err := f.fs.keep.take(int64(len(p))); err != nil {
+	if err := f.fs.keep.take(ctx, int64(len(p))); err != nil {
 		return 0, err
 	}
 	k.data = append(make([]byte, 0, len(p)), p...)

@@ -67,8 +67,8 @@ func (k *keeper) init(fs *FS) {
 
 // take waits until n more bytes may be kept. What cannot be made durable is an error for who wants to write more, and so is a
 // server that is unreachable for long.
-func (k *keeper) take(n int64) error {
-	p := deadlineOf(context.Background(), k.fs)
+func (k *keeper) take(ctx context.Context, n int64) error {
+	p := deadlineOf(ctx, k.fs)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for k.bytes > 0 && (k.bytes+n > k.fs.o.Keep || k.fs.o.Memory.full(k.bytes, n)) {

@@ -181,6 +181,7 @@ func (fs *FS) publish(l *link, refused error) {
 // deadline bounds how long a call waits that was not sent yet.
 type deadline struct {
 	fs    *FS
+	ctx   context.Context // of the call
 	since time.Time
 }
 
@@ -189,13 +190,16 @@ func deadlineOf(ctx context.Context, fs *FS) *deadline {
 	if fs.o.Timeout == 0 || ctx == fs.ctx {
 		return nil
 	}
-	return &deadline{fs, fs.o.Clock.Now()}
+	return &deadline{fs, ctx, fs.o.Clock.Now()}
 }
 
-// check returns fsapi.TimedOut once the deadline has passed.
+// check returns fsapi.TimedOut once the deadline has passed. A patient call ends only with its context then.
 func (p *deadline) check() error {
 	if p == nil || p.fs.o.Clock.Now().Sub(p.since) < p.fs.o.Timeout {
 		return nil
+	}
+	if patient := p.fs.o.Patient; patient != nil && patient(p.ctx) {
+		return ended(p.ctx)
 	}
 	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", p.fs.volume)
 }

@@ -19,8 +19,8 @@ import (
 // onDemand is a client that connects when it is used.
 func (r *rig) onDemand(patience time.Duration) *ondemand.FS {
 	start := time.Now()
-	fs := ondemand.New(ondemand.Options{Timeout: patience, Open: func(ctx context.Context) (ondemand.Volume, error) {
-		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, Awake: func() time.Duration { return time.Hour + time.Since(start) }})
+	fs := ondemand.New(ondemand.Options{Timeout: patience, Patient: isPatient, Open: func(ctx context.Context) (ondemand.Volume, error) {
+		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, Patient: isPatient, Awake: func() time.Duration { return time.Hour + time.Since(start) }})
 	}})
 	r.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -30,6 +30,53 @@ func (r *rig) onDemand(patience time.Duration) *ondemand.FS {
 		}
 	})
 	return fs
+}
+
+func isPatient(ctx context.Context) bool { return vfs.CallerOf(ctx).Door == "disk" }
+
+// TestPatientCallsWait: calls that are exempt from the timeout succeed when the server is back, or end with their context.
+func TestPatientCallsWait(t *testing.T) { synctest.Test(t, patientCallsWait) }
+
+func patientCallsWait(t *testing.T) {
+	r := newRig(t)
+	ctx := vfs.WithCaller(t.Context(), vfs.Caller{Door: "disk"})
+	fs, fresh := r.onDemand(time.Second), r.onDemand(time.Second)
+	_, f, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "disk", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	r.stop()
+	synctest.Wait()
+	calls := map[string]func(context.Context) error{
+		"write": func(ctx context.Context) error {
+			_, err := f.WriteAt(ctx, []byte("x"), 0)
+			return err
+		},
+		"sync": func(ctx context.Context) error { return f.Sync(ctx, true) },
+		"the first call": func(ctx context.Context) error {
+			_, err := fresh.Lookup(ctx, fsapi.Root, fsapi.RootIno, "disk")
+			return err
+		},
+	}
+	for name, call := range calls {
+		ending, cancel := context.WithCancel(ctx)
+		time.AfterFunc(time.Minute, cancel)
+		if err := call(ending); fsapi.KindOf(err) != fsapi.Interrupted {
+			t.Errorf("%s, cancelled: %v", name, err)
+		}
+	}
+	var waiting sync.WaitGroup
+	for name, call := range calls {
+		waiting.Go(func() {
+			if err := call(ctx); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+	time.Sleep(10 * time.Minute)
+	r.start()
+	waiting.Wait()
 }
 
 // TestOnDemand runs the suite while the volume is closed whenever nobody uses it.

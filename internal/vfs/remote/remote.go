@@ -49,6 +49,8 @@ type Options struct {
 	// Timeout is for how long a call waits for a server that is unreachable before it was sent: fsapi.TimedOut. What was
 	// sent waits until it is known what became of it. 0: as long as its caller.
 	Timeout time.Duration
+	// Patient, where set, reports whether a call is exempt from Timeout.
+	Patient func(context.Context) bool
 
 	// Dying, where set, reports whether a program ends that waits for the server (vfs.Caller.Pid): then it waits no more.
 	Dying func(pid uint32) bool
