@@ -11,7 +11,7 @@ import (
 // its disk, node and failure domains with the others of its copy than it does on drive `from`.
 func Crowds(others []drive.Info, from, to drive.Info) bool {
 	s := newSpread(others)
-	return slices.Compare(s.load(sharesOf(to)), s.load(sharesOf(from))) > 0
+	return s.compare(sharesOf(to), s.load(sharesOf(from))) > 0
 }
 
 // Relieves reports whether a replica or shard on drive `to` would share less of its disk, node, rack,
@@ -117,18 +117,23 @@ func (s *spread) load(shares []string) []int {
 	return l
 }
 
-// compare is slices.Compare of the load of some shares with another. It looks no further than it must.
+// compare orders the load of some shares against another. It looks no further than it must. The depth of a domain
+// does not count: else the drive "main" of a cluster's first node would beat every "node/main", and get a copy of everything.
 func (s *spread) compare(shares []string, load []int) int {
 	if len(s.held) == 0 {
 		return 0
 	}
-	for i, p := range shares {
-		if i == len(load) {
-			return 1
+	for i := range max(len(shares), len(load)) {
+		c := 0
+		if i < len(shares) {
+			c = s.held[shares[i]]
 		}
-		if c := s.held[p] - load[i]; c != 0 {
+		if i < len(load) {
+			c -= load[i]
+		}
+		if c != 0 {
 			return c
 		}
 	}
-	return len(shares) - len(load)
+	return 0
 }

@@ -73,3 +73,33 @@ func TestSpreadAsBefore(t *testing.T) {
 		t.Error("drives are not spread over domains")
 	}
 }
+
+// TestDepthOfDomainDoesNotDecide: the drives of a cluster's first node have domains without a node's name. They
+// must get no more than their share, and be able to give data away.
+func TestDepthOfDomainDoesNotDecide(t *testing.T) {
+	infos := []drive.Info{
+		{ID: 1, Tier: "hot", Domain: "main", Node: "//n1"},
+		{ID: 2, Tier: "hot", Domain: "n2/main", Node: "//n2"},
+		{ID: 3, Tier: "hot", Domain: "n3/main", Node: "//n3"},
+	}
+	s := NewDriveSet()
+	for _, i := range infos {
+		if err := s.Add(mem.New(mem.Options{Info: i})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	second := map[fsapi.DriveID]int{}
+	for range 100 {
+		list, err := s.Place(t.Context(), Wish{Tier: "hot", N: 2, Min: 2, Size: 1, Near: "//n2"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		second[list[1].Info().ID]++
+	}
+	if second[1] == 0 || second[3] == 0 {
+		t.Errorf("second copies by drive: %v", second)
+	}
+	if Crowds(infos[1:2], infos[0], infos[2]) {
+		t.Error("a copy may not move from the first node to the third")
+	}
+}
