@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -145,6 +147,36 @@ func TestCallsOfTheLeader(t *testing.T) {
 			t.Errorf("a %s of %d bytes made %d calls, want %d", c.method, c.size, fewest, c.most)
 		}
 	}
+}
+
+// TestRetainOldVersion: an object gets its retention although another write has replaced it since it was stored.
+func TestRetainOldVersion(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	n := r.serving()
+	shelf := "/box/" + vfs.VersionsName + "/key"
+	attrs, err := r.fs.Batch(t.Context(), &fsapi.Cred{Door: "s3"}, []vfs.Op{
+		{Kind: vfs.OpMkdir, Path: "/box"},
+		{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"versioning":"Enabled"}`)},
+		{Kind: vfs.OpMkdir, Path: shelf, Parents: true},
+		{Kind: vfs.OpPut, Path: shelf + "/" + vfs.NewVersionName(time.Now(), "", false), Data: []byte("old")},
+	})
+	r.ok(err)
+	old := attrs[len(attrs)-1].Ino
+	r.ok(n.Volumes.Retain(t.Context(), "main", old, policy.Retained{Mode: policy.Governance, Until: time.Now().Add(time.Hour)}, false))
+	_, err = r.fs.Getxattr(t.Context(), fsapi.Root, old, vfs.RetentionXattr)
+	r.ok(err)
+}
+
+// TestPatientCallsAtClosing: a call that waits for the lease learns that the doors close, and not that the disk has failed.
+func TestPatientCallsAtClosing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(Options{Proxy: &rig{}, Patient: func(context.Context) bool { return true }}, "")
+		time.AfterFunc(time.Hour, func() { n.lease.end(errStopping) })
+		if err := newVolumes(n, "main").confirm(t.Context()); fsapi.KindOf(err) != fsapi.Closed {
+			t.Errorf("after an hour without a leader: %v", err)
+		}
+	})
 }
 
 // transfer puts an object, or gets and compares it.

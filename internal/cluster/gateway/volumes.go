@@ -188,7 +188,8 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 	if err != nil {
 		return err
 	}
-	return v.served.Setxattr(ctx, fsapi.Root, ino, vfs.RetentionXattr, []byte(r.String()), 0)
+	// Another write may have made the file an old version meanwhile, which only vfs.RoleKeeper may change.
+	return v.served.Setxattr(ctx, &fsapi.Cred{Door: "s3"}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 }
 
 // How long a session stays open that nobody uses. The next leader waits for the sessions of one that died, so

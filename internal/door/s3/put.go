@@ -118,6 +118,11 @@ type content struct {
 // commit gives an object its name, its content and its record in one transaction, and makes
 // it durable.
 func (q *request) commit(t *target, rec *record, c content) (fsapi.Attr, error) {
+	if q.b.settings.Lock != nil { // in a cluster a cancelled batch may be carried out, and its object would get no retention
+		on := *q
+		on.ctx = q.kept()
+		q = &on
+	}
 	durable := &vfs.DirSync{Dir: q.b.root.Ino}
 	for try := 0; ; try++ {
 		attrs, err := q.commitOnce(t, rec, c, durable)
