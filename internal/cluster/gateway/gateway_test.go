@@ -121,6 +121,23 @@ func TestOtherSettingsThanTheLeader(t *testing.T) {
 	r.until("cluster.forward has closed the doors", func() bool { return !n.gates.Has("s3") && len(r.leases.Serving()) == 0 })
 }
 
+// TestWrongClock: the node stops serving HTTP, and keeps the files of its other doors open.
+func TestWrongClock(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	n := r.serving()
+	fs, _, err := n.Volumes.Volume("")
+	r.ok(err)
+	_, disk, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "disk", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
+	r.ok(err)
+	r.clock.ahead.Store(int64(time.Hour))
+	r.until("the node forwards S3", func() bool { return len(n.doors()) == 0 && len(r.leases.Serving()) == 0 })
+	_, err = disk.WriteAt(t.Context(), []byte("x"), 0)
+	r.ok(errors.Join(err, disk.Sync(t.Context(), true), disk.Close()))
+	r.clock.ahead.Store(0)
+	r.until("the node serves again", func() bool { return n.Serves("s3") })
+}
+
 // TestCallsOfTheLeader: each call is a round trip, which takes long on a busy network.
 func TestCallsOfTheLeader(t *testing.T) {
 	t.Parallel()

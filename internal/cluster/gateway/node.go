@@ -39,12 +39,13 @@ type Node struct {
 	layout  atomic.Pointer[layout]
 	events  *auditQueue
 	gates   *forward.Gates
+	skewed  atomic.Bool           // the clock is off by more than maxSkew
 	open    atomic.Pointer[Doors] // nil before they are open, and when they close
 
-	have     round             // of the catalog; only renew uses it
-	done     atomic.Uint64     // the last round whose requests were checked
-	rounds   chan pendingRound // of one
-	requests map[string]*atomic.Int64
+	have     round                    // of the catalog; only renew uses it
+	done     atomic.Uint64            // the last round whose requests were checked
+	rounds   chan pendingRound        // of one
+	requests map[string]*atomic.Int64 // by the sections of the HTTP doors
 }
 
 var _ forward.Host = (*Node)(nil)
@@ -123,7 +124,8 @@ func (n *Node) doors() (list []string) {
 	}
 	leader := n.layout.Load().Terms
 	for section, terms := range termsOf(n.o.Config()) {
-		if leader[section] == terms && n.gates.Has(section) {
+		_, web := n.requests[section]
+		if leader[section] == terms && n.gates.Has(section) && (!web || !n.skewed.Load()) {
 			list = append(list, section)
 		}
 	}
@@ -179,6 +181,10 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		}
 		if n.lease.await(r.Context()) != nil {
 			panic(http.ErrAbortHandler) // as when the proxy finds no leader: clients try again
+		}
+		if n.skewed.Load() { // as of the lease
+			leader.ServeHTTP(w, r)
+			return
 		}
 		n.requests[section].Add(1)
 		own.ServeHTTP(w, r)

@@ -43,6 +43,7 @@ type rig struct {
 	leases   *Leases
 	calls    atomic.Int64 // of sessions
 
+	clock   steppedClock // of the node
 	nodeCfg atomic.Pointer[config.Config]
 	opened  chan *Node // each time that the doors open
 	url     string     // of the S3 door; valid once opened has given a node
@@ -54,12 +55,21 @@ type rig struct {
 	frozen  sync.RWMutex  // held while nothing gets from the node to the leader
 }
 
+// steppedClock is a clock that can be set.
+type steppedClock struct {
+	clock.Clock
+	ahead atomic.Int64 // nanoseconds
+}
+
+func (c *steppedClock) Now() time.Time { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
+
 var storeKey = bytes.Repeat([]byte{7}, 32)
 
 func newRig(t *testing.T) *rig {
 	r := &rig{T: t, cfg: config.Default(), opened: make(chan *Node, 8)}
 	r.cfg.Volume.Name, r.cfg.S3.Listen = "main", "127.0.0.1:0"
 	r.nodeCfg.Store(&r.cfg)
+	r.clock.Clock = clock.Real
 	engine, err := mem.Open(mem.Options{})
 	r.ok(err)
 	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})
@@ -134,7 +144,7 @@ func (r *rig) start() {
 				go func() { _ = r.sessions.Serve(far, session.Client{}) }()
 				return near, nil
 			},
-			Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
+			Clock: &r.clock, Log: slog.New(slog.DiscardHandler),
 		})
 	})
 }

@@ -160,8 +160,8 @@ func (n *Node) keepLease(ctx context.Context) error {
 // renewTimeout bounds a renewal, which may bring the records of many users over a busy network.
 const renewTimeout = 20 * time.Second
 
-// maxSkew is how far the node's clock may be from the leader's. Doors judge by it whether a key has expired,
-// and how long an object is retained.
+// maxSkew is how far the node's clock may be from the leader's. HTTP doors judge by it whether a key has expired,
+// and how long an object is retained. The other doors stay open, since closing them would take disks from their clients.
 const maxSkew = 5 * time.Second
 
 // renew asks for a lease once, and takes in what has changed.
@@ -174,8 +174,9 @@ func (n *Node) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if g.Now.Before(before.Add(-maxSkew)) || g.Now.After(n.o.Clock.Now().Add(maxSkew)) {
-		return fmt.Errorf("%w: this node's clock is more than %v off", errRefused, maxSkew)
+	off := g.Now.Before(before.Add(-maxSkew)) || g.Now.After(n.o.Clock.Now().Add(maxSkew))
+	if was := n.skewed.Swap(off); off && !was {
+		n.o.Log.Info("this node forwards its HTTP clients to the leader", "why", fmt.Sprintf("its clock is more than %v off", maxSkew))
 	}
 	if err := n.apply(ctx, &g); err != nil {
 		return err
