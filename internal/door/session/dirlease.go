@@ -78,7 +78,12 @@ func (l *dirLease) mknod(ctx context.Context, q *message.Make) (m message.Made, 
 		ino = l.grant(ctx, q.Dir, 1)
 	}
 	m.Attr, err = requested(ctx, s, q.Request, func() (fsapi.Attr, error) {
-		return s.fs().Mknod(vfs.WithPreset(ctx, vfs.Preset{Ino: ino}), s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name, q.Node)
+		who := s.by(q.Cred, callOf(&q.Head))
+		a, err := s.fs().Mknod(vfs.WithPreset(ctx, vfs.Preset{Ino: ino}), who, q.Dir, q.Name, q.Node)
+		if ino != 0 && fsapi.KindOf(err) == fsapi.Invalid { // the client may have given the lease back meanwhile, and the number with it
+			return s.fs().Mknod(ctx, who, q.Dir, q.Name, q.Node)
+		}
+		return a, err
 	})
 	if ino != 0 {
 		if m.Leased = err == nil && m.Attr.Ino == ino && s.vol.Local.MayLease(ctx, ino); !m.Leased {
