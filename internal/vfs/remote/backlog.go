@@ -30,6 +30,7 @@ type backlog struct {
 	stops   uint64            // dirLease.stops when batch was made
 
 	lost       map[fsapi.Ino]error // files and directories whose next fsync must fail (D6)
+	damaged    map[fsapi.Ino]error // those files of lost that lack writes, until a rename or link has failed for that
 	unreported error               // a loss that Syncfs or Close must report
 }
 
@@ -59,6 +60,7 @@ const (
 
 func (b *backlog) init() {
 	b.poke, b.newest, b.lost = make(chan struct{}, 1), map[fsapi.Ino]uint64{}, map[fsapi.Ino]error{}
+	b.damaged = map[fsapi.Ino]error{}
 }
 
 func (b *backlog) wake() {
@@ -323,10 +325,14 @@ func (d *dirLease) loseLocked(cause error) {
 	d.fs.o.Log.Error("changes could not be saved", "err", err)
 	if b.unreported = err; len(b.lost) > maxLost {
 		clear(b.lost)
+		clear(b.damaged)
 	}
 	for _, ch := range b.list {
 		if ch.file != nil {
 			ch.file.gone.Store(&err)
+		}
+		if ch.Kind == message.DeferWrite {
+			b.damaged[ch.Ino] = err
 		}
 		for _, ino := range ch.inos() {
 			if ino != 0 {
@@ -368,6 +374,29 @@ func (d *dirLease) report(ino fsapi.Ino) error {
 	defer d.mu.Unlock()
 	err := d.backlog.lost[ino]
 	delete(d.backlog.lost, ino)
+	delete(d.backlog.damaged, ino)
+	return err
+}
+
+// intact is drain before a rename or link. It fails, once, if the source has lost writes that no program was told of: the file must
+// not take the place of a good one (D2). source is called only after such a loss, and returns 0 if there is no source.
+func (d *dirLease) intact(ctx context.Context, source func() fsapi.Ino) error {
+	if d.off() {
+		return nil
+	}
+	d.mu.Lock()
+	b := &d.backlog
+	err := d.drainLocked(ctx, b.last)
+	none := len(b.damaged) == 0
+	d.mu.Unlock()
+	if err != nil || none {
+		return err
+	}
+	ino := source()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	err = b.damaged[ino]
+	delete(b.damaged, ino)
 	return err
 }
 

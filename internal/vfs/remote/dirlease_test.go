@@ -303,6 +303,86 @@ func TestSilentLeaseHolder(t *testing.T) {
 	})
 }
 
+// hooked is a volume that calls a function before each Mknod and Create.
+type hooked struct {
+	vfs.FS
+	before func()
+}
+
+func (h hooked) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
+	h.before()
+	return h.FS.Mknod(ctx, c, dir, name, n)
+}
+
+func (h hooked) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	h.before()
+	return h.FS.Create(ctx, c, dir, name, n, flags)
+}
+
+// TestRecallDuringMkdir: a mkdir succeeds whose lease is given back before the directory exists.
+func TestRecallDuringMkdir(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.stop()
+		r.through = func(v *session.Volume) {
+			volume := v.FS
+			v.FS = hooked{volume, func() { _ = volume.Syncfs(t.Context()) }}
+		}
+		r.start()
+		fs := r.client(leasing)
+		if a := r.unpack(fs, r.mkdir(fs, fsapi.RootIno, "d"), "f"); !r.stored(a.Ino) {
+			t.Error("the file was deferred without a lease")
+		}
+	})
+}
+
+// TestLostWritesReplaceNothing: a file whose writes were lost after its close does not take the place of a good one.
+func TestLostWritesReplaceNothing(t *testing.T) {
+	for name, publish := range map[string]func(ctx context.Context, fs vfs.FS, dir, ino fsapi.Ino) error{
+		"rename": func(ctx context.Context, fs vfs.FS, dir, _ fsapi.Ino) error {
+			return fs.Rename(ctx, mounted, dir, "new", fsapi.RootIno, "good", 0)
+		},
+		"link": func(ctx context.Context, fs vfs.FS, _, ino fsapi.Ino) error {
+			return failure(fs.Link(ctx, mounted, ino, fsapi.RootIno, "final"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, ctx, cold, goOn := newRig(t), t.Context(), &ice{}, make(chan struct{})
+				var slow atomic.Bool
+				r.stop()
+				r.through = func(v *session.Volume) {
+					v.FS = hooked{v.FS, func() {
+						if slow.Load() {
+							<-goOn
+						}
+					}}
+				}
+				r.start()
+				good := r.unpack(r.local, fsapi.RootIno, "good")
+				fs := r.client(func(o *remote.Options) { leasing(o); icy(cold)(o) })
+				dir := r.mkdir(fs, fsapi.RootIno, "d")
+				slow.Store(true)
+				a, f, err := fs.Create(ctx, mounted, dir, "new", vfs.NewNode{Mode: 0o644}, rw)
+				r.ok(err)
+				time.Sleep(100 * time.Millisecond) // the batch with the create is under way
+				r.ok(errors.Join(failure(f.WriteAt(ctx, []byte("newer"), 0)), f.Flush(ctx, vfs.LockOwner{}), f.Close()))
+				cold.freeze()
+				close(goOn)
+				synctest.Wait()
+				r.server.Disconnect("here")
+				cold.melt()
+				r.fails(name, publish(ctx, fs, dir, a.Ino), fsapi.Lost)
+				if now, err := r.local.Lookup(ctx, fsapi.Root, fsapi.RootIno, "good"); err != nil || now.Ino != good.Ino {
+					t.Errorf("the good file is now %+v, %v", now, err)
+				}
+				r.ok(publish(ctx, fs, dir, a.Ino))
+				r.fails("syncfs", fs.Syncfs(ctx), fsapi.Lost)
+			})
+		})
+	}
+}
+
 // TestLeaseIsGivenBack: nobody waits for a client that fails after it has synced, locked, or done nothing for a while.
 func TestLeaseIsGivenBack(t *testing.T) {
 	for name, do := range map[string]func(context.Context, vfs.File) error{

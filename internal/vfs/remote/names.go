@@ -158,6 +158,9 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	if err := fs.lease.intact(ctx, func() fsapi.Ino { return ino }); err != nil {
+		return fsapi.Attr{}, err
+	}
 	var a message.Attr
 	err := fs.change(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: vfs.RequestOf(ctx).ID}, &a)
 	return a.Attr, err
@@ -188,6 +191,12 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: vfs.RequestOf(ctx).ID}
 	if fs.lease.rename(ctx, q) {
 		return nil
+	}
+	if err := fs.lease.intact(ctx, func() fsapi.Ino {
+		a, _ := fs.Lookup(ctx, c, fromDir, from) // after an error the rename itself fails
+		return a.Ino
+	}); err != nil {
+		return err
 	}
 	if err := fs.settle(ctx); err != nil {
 		return err
