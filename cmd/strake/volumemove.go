@@ -15,7 +15,7 @@ import (
 type volumeMoveCmd struct {
 	Name           string  `arg:"" help:"Name of the volume."`
 	Group          *uint32 `help:"Metadata group to move it to: 'strake cluster group list' shows them." placeholder:"N"`
-	WithoutHistory bool    `help:"Discard the volume's snapshots and trash, which cannot be moved."`
+	WithoutHistory bool    `help:"Discard the volume's snapshots and trash, instead of moving them too."`
 	Wait           bool    `help:"Return when the volume has moved."`
 	Cancel         bool    `help:"Cancel the move."`
 }

@@ -202,7 +202,7 @@ func TestMoveKilled(t *testing.T) {
 
 // moveKilled moves a volume from or to group 1, while both servers are killed in turn.
 func (r *rig) moveKilled(name string, group int) {
-	r.run("volume", "move", name, "--group", fmt.Sprint(group), "--without-history")
+	r.run("volume", "move", name, "--group", fmt.Sprint(group))
 	for kills := range 4 {
 		time.Sleep(time.Duration(kills) * 200 * time.Millisecond)
 		if kills%2 == 0 {
@@ -259,11 +259,6 @@ func TestMoveRefused(t *testing.T) {
 			t.Errorf("strake %s: %v\n%s", x.command, err, out)
 		}
 	}
-	r.run("snapshot", "create", "before", "--volume", "v")
-	if out, err := r.try("volume", "move", "v", "--group", "1"); err == nil || !strings.Contains(out, "--without-history") {
-		t.Errorf("a volume with a snapshot moves: %v\n%s", err, out)
-	}
-	r.run("snapshot", "delete", "before", "--volume", "v")
 
 	// While the other group is away, the volume is used where it was, and the move can be ended.
 	name := r.stuck()

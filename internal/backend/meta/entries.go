@@ -14,6 +14,8 @@ type Between struct {
 	From fsapi.SnapshotID
 	// To is the snapshot that the reader is to have. It may be the older one.
 	To fsapi.SnapshotID
+	// Trash includes the trash, which is otherwise each store's own. The reader needs Tx.ReceiveWithTrash.
+	Trash bool
 }
 
 // entryPasses are the tables in the order in which entries of them come: names first, then
@@ -48,6 +50,11 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 		return nil, nil, err
 	}
 	w.young = w.new.tx.r.Scan
+	if w.old.trash, w.new.trash = between.Trash, between.Trash; between.Trash {
+		if w.removals, err = newRemovalWalk(snap, vol, between.From); err != nil {
+			return nil, nil, err
+		}
+	}
 	if between.From == 0 {
 		return w.run(at)
 	}
@@ -74,6 +81,7 @@ type treeState struct {
 	tx    *Tx
 	ino   fsapi.Ino // that was asked for last
 	alive bool      // whether it has a name
+	trash bool      // inodes in the trash count as having one
 }
 
 // has reports whether an inode has a name, or is the root.
@@ -85,7 +93,7 @@ func (t *treeState) has(ino fsapi.Ino) (bool, error) {
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return false, err
 	}
-	t.ino, t.alive = ino, err == nil && (p.in == nil || p.in.Nlink > 0)
+	t.ino, t.alive = ino, err == nil && (p.in == nil || travels(p.in, t.trash))
 	return t.alive, nil
 }
 
@@ -98,15 +106,15 @@ func (t *treeState) value(k []byte) ([]byte, error) {
 	if err != nil || !ok {
 		return nil, err
 	}
-	return told(k, v)
+	return told(k, v, t.trash)
 }
 
 // ownFlags are the flags of what each store has of its own.
 const ownFlags = HasPolicy | HasQuota
 
 // told is the value of a key as it is told to other stores: without what is their own,
-// and nil where it is of an inode without a name. It may alias v.
-func told(k, v []byte) ([]byte, error) {
+// and nil where it is of an inode that does not travel. It may alias v.
+func told(k, v []byte, trash bool) ([]byte, error) {
 	switch k[0] {
 	case tabDentry:
 		e, err := decodeDentry(k, v)
@@ -120,7 +128,7 @@ func told(k, v []byte) ([]byte, error) {
 		switch {
 		case err != nil || p.in == nil:
 			return v, err
-		case p.in.Nlink == 0:
+		case !travels(p.in, trash):
 			return nil, nil
 		}
 		p.in.Flags &^= ownFlags
@@ -142,6 +150,7 @@ type entryWalk struct {
 	scan     scanFunc           // of the store as it is
 	young    scanFunc           // of the state that has them
 	most     int
+	removals *removalWalk // nil: the trash does not travel
 
 	list []Entry
 	size int
@@ -159,6 +168,9 @@ func (w *entryWalk) run(at place) ([]Entry, Mark, error) {
 		if err != nil {
 			return nil, nil, err
 		}
+	}
+	if w.removals != nil {
+		return w.removedNames(at)
 	}
 	return w.list, nil, nil
 }
@@ -251,6 +263,9 @@ func (w *entryWalk) visit(k []byte, _ *place) error {
 		return err
 	}
 	w.add(k, is)
+	if w.removals != nil && k[0] == tabInode && is != nil {
+		return w.addRemoval(k, is)
+	}
 	return nil
 }
 

@@ -18,7 +18,7 @@ type Entry struct {
 
 // Entries are of the tables that snapshots see, but for policies and quotas, which
 // each store has of its own; and of tabUsage, without a value, for a directory that
-// is no more.
+// is no more. With Between.Trash there are the records of removals, too.
 func (e *Entry) valid() bool {
 	if len(e.Key) < entryInoLen {
 		return false
@@ -33,6 +33,10 @@ func (e *Entry) valid() bool {
 		return rest > 8 && rest <= 8+fsapi.MaxName
 	case tabSubdir, tabExtent:
 		return rest == 8
+	case tabTrash:
+		return rest == 8 && e.Value != nil
+	case tabUnlinked:
+		return rest > 16 && rest <= 16+fsapi.MaxName && e.Value != nil
 	case tabUsage:
 		return rest == 0 && e.Value == nil
 	}

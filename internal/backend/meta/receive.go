@@ -136,7 +136,12 @@ func (s *Store) NextIno(ctx context.Context, vol fsapi.VolumeID, id fsapi.Snapsh
 
 // Receive makes keys of the tree hold what entries say. Chunks of extents are recorded
 // before, or in this transaction: fsapi.Conflict where one is not.
-func (tx *Tx) Receive(list []Entry) error {
+func (tx *Tx) Receive(list []Entry) error { return tx.receiveAll(list, false) }
+
+// ReceiveWithTrash is Receive for entries of Between.Trash: the volume has no trash of its own.
+func (tx *Tx) ReceiveWithTrash(list []Entry) error { return tx.receiveAll(list, true) }
+
+func (tx *Tx) receiveAll(list []Entry, trash bool) error {
 	if err := tx.writable(); err != nil {
 		return err
 	}
@@ -146,15 +151,15 @@ func (tx *Tx) Receive(list []Entry) error {
 	tx.moves = true
 	tx.s.retainedDirs.get(tx.vol).outdate()
 	for i := range list {
-		if err := tx.receive(&list[i]); err != nil {
+		if err := tx.receive(&list[i], trash); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (tx *Tx) receive(e *Entry) error {
-	if !e.valid() {
+func (tx *Tx) receive(e *Entry, trash bool) error {
+	if !e.valid() || e.IsRemoval() && !trash {
 		return errEntry(e.Key)
 	}
 	k := e.key(nil, tx.vol)
@@ -178,7 +183,15 @@ func (tx *Tx) receive(e *Entry) error {
 	case tabDentry:
 		return tx.receiveDentry(k, old, e.Value)
 	case tabInode:
-		return tx.receiveInode(k, old, e.Value)
+		return tx.receiveInode(k, old, e.Value, trash)
+	case tabTrash:
+		if !there { // it comes and goes with its inode
+			return nil
+		}
+	case tabUnlinked:
+		if _, err := decodeUnlinked(k, e.Value); err != nil {
+			return err
+		}
 	case tabExtent:
 		return tx.receiveExtent(k, old, e.Value)
 	case tabXattr:
@@ -260,7 +273,7 @@ func (tx *Tx) withOwn(ino fsapi.Ino, f Flags) (Flags, error) {
 	return f, nil
 }
 
-func (tx *Tx) receiveInode(k, old, v []byte) error {
+func (tx *Tx) receiveInode(k, old, v []byte, trash bool) error {
 	ino := keyIno(k)
 	var was inodeValue
 	var err error
@@ -270,11 +283,11 @@ func (tx *Tx) receiveInode(k, old, v []byte) error {
 		}
 	}
 	if v == nil {
-		if old == nil || was.in != nil && was.in.Nlink == 0 {
+		if old == nil || was.in != nil && !travels(was.in, trash) {
 			return nil // it is in the trash here, which is this store's own
 		}
 		if was.in != nil {
-			tx.holds(was.in.Parent, was.in.Used, -1)
+			tx.leaveQueues(was.in)
 		}
 		return tx.receiveLoss(k, ino)
 	}
@@ -286,13 +299,18 @@ func (tx *Tx) receiveInode(k, old, v []byte) error {
 		tx.leaveQueues(was.in)
 	}
 	if is.in != nil {
-		if is.in.Nlink == 0 {
+		if !travels(is.in, trash) {
 			return corrupt(k, "an inode without a name came from another site")
 		}
 		if is.in.Flags, err = tx.withOwn(ino, is.in.Flags); err != nil {
 			return err
 		}
-		tx.holds(is.in.Parent, is.in.Used, 1)
+		dir := is.in.Parent
+		if is.in.Nlink == 0 {
+			dir, is.in.Flags = 0, is.in.Flags|Trashed
+			tx.w.Put(trashKey(nil, tx.vol, is.in.deleted, ino), nil) // the next entry says how it was removed
+		}
+		tx.holds(dir, is.in.Used, 1)
 		v = appendInode(nil, is.in)
 	}
 	tx.w.Put(k, v)
@@ -414,8 +432,8 @@ func (tx *Tx) receiveExtent(k, old, v []byte) error {
 }
 
 // Surplus is up to limit entries that take away what the volume has between two marks and a
-// page of all there is does not: for who has no state in common with the sender.
-func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, page []Entry, limit int) (list []Entry, err error) {
+// page of all there is does not: for who has no state in common with the sender. trash is Between.Trash.
+func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, page []Entry, limit int, trash bool) (list []Entry, err error) {
 	at, err := from.place()
 	if err != nil {
 		return nil, err
@@ -432,7 +450,7 @@ func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, 
 		keep[string(page[i].Key)] = true
 	}
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		state := treeState{tx: tx}
+		state := treeState{tx: tx, trash: trash}
 		for ; at.pass <= end.pass && at.pass < len(entryPasses) && len(list) < limit; at = (place{pass: at.pass + 1}) {
 			tab := entryPasses[at.pass]
 			if tab == tabUsage {
@@ -464,7 +482,7 @@ func (t *treeState) surplus(lo, hi, last []byte, keep map[string]bool, limit int
 				return true, err
 			}
 		}
-		if v, err := told(k, v); err != nil || v == nil {
+		if v, err := told(k, v, t.trash); err != nil || v == nil {
 			return true, err
 		}
 		*list = append(*list, e)

@@ -97,7 +97,7 @@ func (s *sites) round() {
 		}
 		if !s.common {
 			for {
-				more := must[[]Entry](s.t)(s.other.s.Surplus(ctx, s.other.vol, s.at, next, list, 2))
+				more := must[[]Entry](s.t)(s.other.s.Surplus(ctx, s.other.vol, s.at, next, list, 2, false))
 				if len(more) == 0 {
 					break
 				}

@@ -134,6 +134,13 @@ func checkSnapshotName(name string) error {
 // the volume runs meanwhile. fsapi.Exist where the name is taken; TooBig, NoSpace
 // where a bound is reached. It returns when the snapshot is durable.
 func (s *Store) CreateSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Snapshot) (Snapshot, error) {
+	snap.Created = s.now()
+	return s.ImportSnapshot(ctx, vol, snap, 0)
+}
+
+// ImportSnapshot is CreateSnapshot for the copy of a snapshot of another store: Created counts too, and its number is
+// higher than above.
+func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Snapshot, above fsapi.SnapshotID) (Snapshot, error) {
 	if err := checkSnapshotName(snap.Name); err != nil {
 		return Snapshot{}, err
 	}
@@ -144,9 +151,10 @@ func (s *Store) CreateSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 	if err := s.reserve(ctx, v, numbersLow); err != nil {
 		return Snapshot{}, err
 	}
-	snap.Created, snap.Deleting, snap.Held = s.now(), false, 0
+	snap.Deleting, snap.Held = false, 0
 	err = s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
 		limit := fsapi.Ino(v.numbers.peek())
+		rec.lastSnap = max(rec.lastSnap, above)
 		switch {
 		case len(rec.snaps) >= MaxSnapshots:
 			return fsapi.Errorf(fsapi.TooBig, "volume %s has %d snapshots, which is the most: delete some", rec.Name, len(rec.snaps))

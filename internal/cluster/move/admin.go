@@ -36,6 +36,7 @@ func (mv *Mover) list(context.Context, api.Empty) (api.Movings, error) {
 func (mv *Mover) newRecord(req *api.VolumeMove) (rec record, err error) {
 	o := &mv.o
 	rec = record{To: req.Group, Begun: o.Clock.Now(), State: api.MoveCopying, WithoutHistory: req.WithoutHistory}
+	rec.History = !req.WithoutHistory && mv.movesHistory() == nil
 	if l := o.Routes.Named(req.Name); l != nil {
 		now := l.Record()
 		rec.ID, rec.From, rec.Source = now.ID, now.Group, now.There
@@ -196,7 +197,7 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 			return fsapi.Errorf(fsapi.NotSupported, "bucket %s has %s, which only volumes of the first group can have: remove that first", name, tied)
 		}
 	}
-	if !rec.WithoutHistory {
+	if !rec.WithoutHistory && (!rec.History || mv.movesHistory() != nil) {
 		if err := from.refuseHistory(ctx, name, rec); err != nil {
 			return err
 		}
@@ -207,6 +208,15 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 		}
 	}
 	return from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To})
+}
+
+// movesHistory returns an error unless every node can copy snapshots and trash. The cluster version stays as it is:
+// the result of a move is an ordinary volume.
+func (mv *Mover) movesHistory() error {
+	if !mv.o.Replicated {
+		return nil
+	}
+	return mv.o.Nodes.Table.Known(member.LevelRoles, mv.o.Nodes.Versions())
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.
@@ -229,5 +239,5 @@ func (p place) refuseHistory(ctx context.Context, name string, rec *record) erro
 	if len(what) == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which cannot be moved. To give them up: strake volume move %[1]s --group %[3]d --without-history", name, strings.Join(what, " and "), rec.To)
+	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which move only if all nodes run this release from the start of the move: upgrade them, and move it again. To give them up: strake volume move %[1]s --group %[3]d --without-history", name, strings.Join(what, " and "), rec.To)
 }

@@ -1,6 +1,6 @@
 // Package move moves a volume to another metadata group while it is in use.
 //
-// The target group creates a replica of the volume. When that has nearly caught up, doors wait, the source is frozen,
+// The target group creates a replica of the volume, with its snapshots and trash. When that has nearly caught up, doors wait, the source is frozen,
 // and the replica receives the last changes and the sessions and is promoted. Then the volume's route changes in one
 // transaction, and the source is deleted.
 //

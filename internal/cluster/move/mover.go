@@ -39,6 +39,8 @@ type record struct {
 	Begun  time.Time      `json:"begun"`
 	State  string         `json:"state"`           // as in api.Moving
 	Fence  uint64         `json:"fence,omitempty"` // token of the newest attempt
+	// History says that snapshots and trash are copied. It is false where a node was too old for that.
+	History bool `json:"history,omitempty"`
 	// WithoutHistory allows the loss of snapshots and trash.
 	WithoutHistory bool `json:"without_history,omitempty"`
 }

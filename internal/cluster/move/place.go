@@ -62,8 +62,8 @@ func (p place) forget(ctx context.Context, as string) error {
 }
 
 // follow creates the volume as a replica of from, or makes it follow from again.
-func (p place) follow(ctx context.Context, from place, group uint32, as string) error {
-	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, As: as, Fence: p.fence}
+func (p place) follow(ctx context.Context, from place, group uint32, as string, history bool) error {
+	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, As: as, Fence: p.fence, History: history}
 	_, err := call[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
 	if errors.Is(err, fsapi.Exist) {
 		req.Follow = true
@@ -185,6 +185,29 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, As: as, Moment: own.Moment})
 	if err == nil && !is.Same {
 		err = fsapi.Errorf(fsapi.Busy, "the volume has changed since it was copied: copying the difference")
+	}
+	return err
+}
+
+// requireSnapshots returns an error unless the volume has every snapshot of from, and from may be deleted.
+func (p place) requireSnapshots(ctx context.Context, from place) error {
+	want, err := call[api.Snapshots](ctx, from, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: from.volume})
+	if err != nil {
+		return err
+	}
+	have, err := call[api.Snapshots](ctx, p, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: p.volume})
+	if err != nil {
+		return err
+	}
+	for _, s := range want.Snapshots {
+		copied := slices.ContainsFunc(have.Snapshots, func(c api.Snapshot) bool { return c.Name == s.Name && c.Created.Equal(s.Created) && !c.Deleting })
+		if !copied && !s.Deleting && !replica.Temporary(s.Name, s.Auto, site.MovingAs) {
+			return fsapi.Errorf(fsapi.Busy, "snapshot %s is new: copying it", s.Name)
+		}
+	}
+	own, err := from.own(ctx, true)
+	if err == nil && own.Kept != "" { // the copy of a snapshot does not get its protection
+		err = fsapi.Errorf(fsapi.Immutable, "the volume cannot move while files in it must be kept: %s", own.Kept)
 	}
 	return err
 }

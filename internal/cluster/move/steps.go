@@ -94,7 +94,7 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 		return false, err
 	}
 	if r == nil {
-		if err := to.follow(ctx, from, rec.From, rec.as()); err != nil {
+		if err := to.follow(ctx, from, rec.From, rec.as(), rec.History); err != nil {
 			return false, err
 		}
 		return false, to.copySettings(ctx, from, true)
@@ -105,6 +105,8 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 	switch {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
 		return false, to.do(ctx, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: rec.Target, Anyway: true})
+	case rec.History && !r.History && m.mover.movesHistory() == nil: // a leader of an earlier release left the trash out
+		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.as()))
 	case r.Error != "":
 		return false, fsapi.Errorf(fsapi.NoDevice, "%s", r.Error)
 	case r.Lag == nil || *r.Lag > maxSwitchLag:
@@ -153,6 +155,11 @@ func (m *move) handOver(ctx context.Context, rec *record) error {
 	}
 	if err := to.promote(ctx, from, rec.as()); err != nil {
 		return err
+	}
+	if rec.History && !rec.WithoutHistory {
+		if err := to.requireSnapshots(ctx, from); err != nil {
+			return err
+		}
 	}
 	if err := to.copySettings(ctx, from, false); err != nil {
 		return err

@@ -169,7 +169,7 @@ func (f *Follower) back(ctx context.Context) error {
 	}
 	for {
 		b := *f.state.Back
-		list, next, err := f.o.Meta.Entries(ctx, f.state.Volume, meta.Between{From: b.From, To: b.To}, b.Mark, pageBytes)
+		list, next, err := f.o.Meta.Entries(ctx, f.state.Volume, meta.Between{From: b.From, To: b.To, Trash: f.state.History}, b.Mark, pageBytes)
 		if err != nil {
 			return err
 		}

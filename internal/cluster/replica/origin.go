@@ -194,7 +194,9 @@ func (s *Origin) Begin(ctx context.Context, r Request) (m Moment, err error) {
 		return m, err
 	}
 	there := func(name string) bool {
-		return slices.ContainsFunc(have, func(sn vfs.Snapshot) bool { return sn.Name == name && !sn.Deleting })
+		return slices.ContainsFunc(have, func(sn vfs.Snapshot) bool {
+			return (sn.Name == name || r.History && copyMoment(r.As, sn.ID) == name) && !sn.Deleting
+		})
 	}
 	if i := slices.IndexFunc(r.Have, there); i >= 0 {
 		m.Base = r.Have[i]
@@ -221,7 +223,7 @@ func (s *Origin) Begin(ctx context.Context, r Request) (m Moment, err error) {
 		sb.Moments = []string{m.Base}
 	}
 	m.Seen, _ = s.seen()
-	snap, err := s.take(ctx, r.As)
+	snap, err := s.nextMoment(ctx, &r, have, &m)
 	if err != nil {
 		return m, err
 	}
@@ -317,14 +319,14 @@ func (s *Origin) Forget(ctx context.Context, as string) error {
 // between is a span by the numbers of its snapshots.
 func (s *Origin) between(ctx context.Context, round Span) (b meta.Between, err error) {
 	if round.From != "" {
-		from, err := s.o.Meta.SnapshotByName(ctx, s.o.Volume, round.From)
+		from, err := s.moment(ctx, round.From, round.History)
 		if err != nil {
 			return b, err
 		}
 		b.From = from.ID
 	}
-	to, err := s.o.Meta.SnapshotByName(ctx, s.o.Volume, round.To)
-	b.To = to.ID
+	to, err := s.moment(ctx, round.To, round.History)
+	b.To, b.Trash = to.ID, round.History
 	return b, err
 }
 

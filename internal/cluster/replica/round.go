@@ -22,7 +22,8 @@ const (
 	touchedMax   = 50_000   // inodes and names above which all that is in memory is read again
 )
 
-// Round brings the next moment, or goes on with the one that is on its way.
+// Round brings the next moment, or goes on with the one that is on its way. With State.History, all snapshots
+// that the replica lacks come first.
 func (f *Follower) Round(ctx context.Context) error {
 	f.work.Lock()
 	defer f.work.Unlock()
@@ -32,6 +33,19 @@ func (f *Follower) Round(ctx context.Context) error {
 		}
 		f.ready = true
 	}
+	for {
+		if err := f.arrive(ctx); err != nil {
+			return err
+		}
+		present := f.state.Round.Copy == nil
+		if err := f.whole(ctx); err != nil || present {
+			return err
+		}
+	}
+}
+
+// arrive brings all of one moment.
+func (f *Follower) arrive(ctx context.Context) error {
 	if err := f.back(ctx); err != nil {
 		return err
 	}
@@ -43,12 +57,10 @@ func (f *Follower) Round(ctx context.Context) error {
 			return err
 		}
 	}
-	if !f.state.Round.Come {
-		if err := f.bring(ctx); err != nil {
-			return err
-		}
+	if f.state.Round.Come {
+		return nil
 	}
-	return f.whole(ctx)
+	return f.bring(ctx)
 }
 
 // begin asks for a moment.
@@ -65,13 +77,21 @@ func (f *Follower) begin(ctx context.Context) error {
 		}
 		have = append(have, m.Name)
 	}
-	var err error
-	// Two replicas in one store would take each other's moments away under one name.
-	who := fmt.Sprintf("%s/%d", f.o.Store, f.state.Volume)
-	if r.Moment, err = f.source.Begin(ctx, Request{As: f.state.As, Who: who, Of: f.state.Of, Have: have}); err != nil {
+	copies, err := f.copies(ctx)
+	if err != nil {
 		return err
 	}
-	if r.All, err = f.source.Size(ctx, Span{From: r.Base, To: r.Name}); err != nil {
+	// Two replicas in one store would take each other's moments away under one name.
+	who := fmt.Sprintf("%s/%d", f.o.Store, f.state.Volume)
+	if r.Moment, err = f.source.Begin(ctx, Request{As: f.state.As, Who: who, Of: f.state.Of, Have: have, History: f.state.History, Copies: copies}); err != nil {
+		return err
+	}
+	for _, name := range r.Deleted {
+		if err := f.dropSnapshot(ctx, name); err != nil {
+			return err
+		}
+	}
+	if r.All, err = f.source.Size(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}); err != nil {
 		return err
 	}
 	var back *Back
@@ -93,7 +113,7 @@ func (f *Follower) bring(ctx context.Context) error {
 	}
 	for !f.state.Round.Come {
 		r := *f.state.Round
-		list, next, err := f.source.Entries(ctx, Span{From: r.Base, To: r.Name}, r.Mark, pageBytes)
+		list, next, err := f.source.Entries(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}, r.Mark, pageBytes)
 		if errors.Is(err, fsapi.NotExist) {
 			return f.lost(ctx, err)
 		}
@@ -139,7 +159,7 @@ func (f *Follower) lost(ctx context.Context, err error) error {
 // clear takes away what the volume has in the range of a page, and the source has not.
 func (f *Follower) clear(ctx context.Context, from, to meta.Mark, page []meta.Entry) error {
 	for {
-		list, err := f.o.Meta.Surplus(ctx, f.state.Volume, from, to, page, surplusStep)
+		list, err := f.o.Meta.Surplus(ctx, f.state.Volume, from, to, page, surplusStep, f.state.History)
 		if err != nil || len(list) == 0 {
 			return err
 		}
@@ -330,12 +350,18 @@ func (f *Follower) receive(ctx context.Context, stored *fsapi.Stored, list []met
 				return err
 			}
 		}
+		if f.state.History {
+			return tx.ReceiveWithTrash(list)
+		}
 		return tx.Receive(list)
 	})
 	if err != nil || f.touched == nil {
 		return err
 	}
 	for i := range list {
+		if list[i].IsRemoval() {
+			continue
+		}
 		if err := f.touched.Received(&list[i]); err != nil {
 			return err
 		}
@@ -347,6 +373,9 @@ func (f *Follower) receive(ctx context.Context, stored *fsapi.Stored, list []met
 func (f *Follower) whole(ctx context.Context) error {
 	r := f.state.Round
 	if err := f.o.Meta.EndReceive(ctx, f.state.Volume); err != nil {
+		return err
+	}
+	if err := f.keepCopy(ctx, r.Copy); err != nil {
 		return err
 	}
 	snap, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, meta.Snapshot{Name: r.Name, Auto: true})
@@ -365,7 +394,9 @@ func (f *Follower) whole(ctx context.Context) error {
 		keep := s.Moments[max(0, len(s.Moments)-1):]
 		old = append(old, s.Moments[:len(s.Moments)-len(keep)]...)
 		s.Moments = append(slices.Clone(keep), Whole{Name: r.Name, Snapshot: snap.ID, Taken: r.Taken})
-		s.AsOf, s.Round, s.Start, s.StartName = r.Asked, nil, 0, ""
+		if s.Round, s.Start, s.StartName = nil, 0, ""; r.Copy == nil {
+			s.AsOf = r.Asked
+		}
 	})
 	if err != nil {
 		return err
@@ -388,7 +419,7 @@ func (f *Follower) whole(ctx context.Context) error {
 		return err
 	}
 	for _, s := range all { // the end of a process may have left some behind
-		mine := s.Auto && !s.Deleting && (isMoment(s.Name, f.state.As) || strings.HasPrefix(s.Name, unfinished))
+		mine := s.Auto && !s.Deleting && (isMoment(s.Name, f.state.As) || isCopyMoment(s.Name, f.state.As) || strings.HasPrefix(s.Name, unfinished))
 		if mine && !slices.ContainsFunc(f.state.Moments, func(m Whole) bool { return m.Name == s.Name }) {
 			old = append(old, Whole{Name: s.Name})
 		}

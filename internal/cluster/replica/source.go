@@ -57,6 +57,9 @@ type Request struct {
 	// Have are the moments that the replica has whole, the newest first. What comes is the
 	// difference to the first of them that the source has, too.
 	Have []string
+	// History asks for the volume's own snapshots before its present. Copies are those that the replica has.
+	History bool
+	Copies  []Snapshot
 }
 
 // Moment is the volume as it was once.
@@ -67,12 +70,18 @@ type Moment struct {
 	Next  fsapi.Ino // above all numbers of inodes in it
 	Seen  string    // for Changed
 	Bytes int64     // Description.Bytes of about then; 0: the source does not say
+
+	// With Request.History:
+	Copy    *Snapshot `json:",omitempty"` // the snapshot that the moment is; nil: it is the present
+	Deleted []string  `json:"-"`          // names of those of Request.Copies that the source does not have
 }
 
 // Span is what a round brings: what differs between two moments.
 type Span struct {
 	From string // "": everything
 	To   string
+	// History includes the trash, and lets From and To be moments that have a Moment.Copy.
+	History bool
 }
 
 // Amount is how much a round has to bring, at most: chunks that the replica has already count, too.

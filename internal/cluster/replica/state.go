@@ -36,6 +36,8 @@ type State struct {
 	// Quotas are those of directories that the volume had when it began to follow. They come back when
 	// it is promoted.
 	Quotas map[fsapi.Ino]meta.Quota `json:"quotas,omitempty"`
+	// History says that the replica gets the snapshots and the trash of its source, too.
+	History bool `json:"history,omitempty"`
 	// Promoting says that the volume is to become one of its own.
 	Promoting bool `json:"promoting,omitempty"`
 }

@@ -68,6 +68,9 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if req.Server == "" && req.Group == nil || req.Volume == "" {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: strake replica create photos --from https://nas.example.org:7420 --token-file FILE")
 	}
+	if req.History && (req.Group == nil || !strings.HasPrefix(req.As, MovingAs)) {
+		return out, false, fsapi.Errorf(fsapi.Invalid, "snapshots and trash are copied only by 'strake volume move'")
+	}
 	if req.MaxLag < 0 {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "a replica cannot be %d seconds behind", req.MaxLag)
 	}
@@ -99,7 +102,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if a.Group != nil {
 		from = fmt.Sprint("group ", *a.Group)
 	}
-	s := replica.State{Volume: v.ID, As: cmp.Or(req.As, datadir.Hostname()), From: a.Volume + " at " + from}
+	s := replica.State{Volume: v.ID, As: cmp.Or(req.As, datadir.Hostname()), From: a.Volume + " at " + from, History: req.History}
 	f := r.follower(v.ID)
 	if f != nil && req.MaxLag == 0 {
 		a.MaxLag = r.show(v, f).MaxLag
@@ -296,7 +299,7 @@ func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, e
 func (r *Replicas) show(v *volumes.Volume, f *replica.Follower) api.VolumeReplica {
 	s, err := f.State()
 	a, _ := accessOf(&s)
-	out := api.VolumeReplica{Volume: v.Name(), From: s.From, As: s.As, State: api.ReplicaFollowing, MaxLag: a.MaxLag, Left: s.Left}
+	out := api.VolumeReplica{Volume: v.Name(), From: s.From, As: s.As, State: api.ReplicaFollowing, MaxLag: a.MaxLag, Left: s.Left, History: s.History}
 	if len(s.Moments) > 0 {
 		last := s.Moments[len(s.Moments)-1]
 		out.Moment = &last.Taken

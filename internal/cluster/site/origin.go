@@ -43,8 +43,14 @@ func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 	if err != nil {
 		return api.ReplicationMoment{}, err
 	}
-	m, err := o.Begin(ctx, replica.Request{As: req.As, Who: req.Who, Of: req.Of, Have: req.Have})
-	return api.ReplicationMoment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes}, err
+	q := replica.Request{As: req.As, Who: req.Who, Of: req.Of, Have: req.Have, History: req.History}
+	for _, s := range req.Copies {
+		q.Copies = append(q.Copies, replica.Snapshot(s))
+	}
+	m, err := o.Begin(ctx, q)
+	return api.ReplicationMoment{
+		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*api.ReplicationSnapshot)(m.Copy), Deleted: m.Deleted,
+	}, err
 }
 
 func (r *Replicas) size(ctx context.Context, req api.ReplicationSpan) (api.ReplicationSize, error) {
@@ -52,7 +58,7 @@ func (r *Replicas) size(ctx context.Context, req api.ReplicationSpan) (api.Repli
 	if err != nil {
 		return api.ReplicationSize{}, err
 	}
-	a, err := o.Size(ctx, replica.Span{From: req.From, To: req.To})
+	a, err := o.Size(ctx, replica.Span{From: req.From, To: req.To, History: req.History})
 	return api.ReplicationSize(a), err
 }
 
@@ -61,7 +67,7 @@ func (r *Replicas) entries(ctx context.Context, req api.ReplicationEntries, w io
 	if err != nil {
 		return err
 	}
-	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To}, req.Mark, min(max(req.Most, 1), 8<<20))
+	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To, History: req.History}, req.Mark, min(max(req.Most, 1), 8<<20))
 	if err != nil {
 		return err
 	}

@@ -71,19 +71,25 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 
 // Begin implements replica.Source.
 func (s *source) Begin(ctx context.Context, r replica.Request) (replica.Moment, error) {
-	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, api.ReplicationBegin{Volume: s.volume, As: r.As, Who: r.Who, Of: r.Of, Have: r.Have})
-	return replica.Moment{Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen, Bytes: m.Bytes}, err
+	q := api.ReplicationBegin{Volume: s.volume, As: r.As, Who: r.Who, Of: r.Of, Have: r.Have, History: r.History}
+	for _, c := range r.Copies {
+		q.Copies = append(q.Copies, api.ReplicationSnapshot(c))
+	}
+	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, q)
+	return replica.Moment{
+		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.Copy), Deleted: m.Deleted,
+	}, err
 }
 
 // Size implements replica.Source.
 func (s *source) Size(ctx context.Context, round replica.Span) (replica.Amount, error) {
-	a, err := call[api.ReplicationSize](ctx, s, replicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To})
+	a, err := call[api.ReplicationSize](ctx, s, replicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, History: round.History})
 	return replica.Amount(a), err
 }
 
 // Entries implements replica.Source.
 func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Mark, most int) (list []meta.Entry, next meta.Mark, err error) {
-	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Mark: from, Most: most}, func(r *bufio.Reader) error {
+	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Mark: from, Most: most, History: round.History}, func(r *bufio.Reader) error {
 		if next, err = readPart(r); err != nil {
 			return err
 		}

@@ -24,6 +24,8 @@ type MetaBackedUp struct {
 	Place string    `json:"place"`
 	AsOf  time.Time `json:"as_of"` // of the newest change in it
 	Seq   uint64    `json:"seq"`   // its batch
+	// Groups are the further metadata groups, each of which has a backup below Place, written by its leader.
+	Groups []uint32 `json:"groups,omitempty"`
 }
 
 // MetaBackupEvent is a line of a backup: how many bytes a phase has moved until
@@ -141,6 +143,8 @@ type Drive struct {
 	// calls of a drive are not to; LastError is the newest.
 	Errors    int64  `json:"errors"`
 	LastError string `json:"last_error,omitempty"`
+	// Group is set for a drive that only this further metadata group has. Otherwise the figures are of all groups.
+	Group uint32 `json:"group,omitempty"`
 }
 
 // DriveLimits bound how a drive is used; 0 is no bound, or the default.
@@ -847,6 +851,10 @@ type Job struct {
 	Ended      *time.Time `json:"ended,omitempty"`
 	Error      string     `json:"error,omitempty"`
 	Note       string     `json:"note,omitempty"`
+	// Group is the metadata group that runs it. Others are the IDs of the jobs that the same request started in
+	// further groups.
+	Group  uint32   `json:"group,omitempty"`
+	Others []uint64 `json:"others,omitempty"`
 }
 
 // Jobs is a list of jobs, the newest first, and what kinds there are.
@@ -854,6 +862,8 @@ type Jobs struct {
 	Jobs  []Job     `json:"jobs"`
 	Kinds []JobKind `json:"kinds"`
 	Rate  int64     `json:"rate"` // bytes per second that all may read; negative: no bound
+	// Missing says which metadata groups did not list their jobs, and why.
+	Missing string `json:"missing,omitempty"`
 }
 
 // JobKind is a kind of job.

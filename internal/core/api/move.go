@@ -7,7 +7,7 @@ import "time"
 type VolumeMove struct {
 	Name  string `json:"name"`
 	Group uint32 `json:"group"`
-	// WithoutHistory gives up snapshots and trash, which stay behind.
+	// WithoutHistory gives up snapshots and trash, which otherwise move too.
 	WithoutHistory bool `json:"without_history,omitempty"`
 }
 
@@ -122,4 +122,13 @@ type ReplicationSession struct {
 type ReplicationNote struct {
 	Key   []byte `json:"key"`
 	Value []byte `json:"value"`
+}
+
+// ReplicationSnapshot is a snapshot that moves with its volume.
+type ReplicationSnapshot struct {
+	Name    string    `json:"name"`
+	Created time.Time `json:"created"`
+	Until   time.Time `json:"until,omitzero"`
+	Auto    bool      `json:"auto,omitempty"`
+	Newest  uint32    `json:"newest,omitempty"` // the highest number of a snapshot at the source
 }

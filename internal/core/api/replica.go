@@ -20,6 +20,8 @@ type ReplicaCreate struct {
 	MaxLag int64 `json:"max_lag_seconds,omitempty"`
 	// MoveRetained lets Follow move retained files that the source lacks from the volume into a snapshot.
 	MoveRetained bool `json:"move_retained,omitempty"`
+	// History includes snapshots and trash, for a move between groups.
+	History bool `json:"history,omitempty"`
 }
 
 // The states of a replica.
@@ -53,6 +55,8 @@ type VolumeReplica struct {
 	More bool `json:"more,omitempty"`
 	// Left is the snapshot that has what the volume had and its source has not.
 	Left string `json:"left,omitempty"`
+	// History includes snapshots and trash, for a move between groups.
+	History bool `json:"history,omitempty"`
 }
 
 // Standby is a replica elsewhere of a volume here.
@@ -114,6 +118,9 @@ type ReplicationBegin struct {
 	Who    string   `json:"who"`  // the store that the replica is in, and which volume it is there
 	Of     string   `json:"of"`   // the volume that it was made of
 	Have   []string `json:"have"` // moments that the replica has, the newest first
+	// History includes snapshots and trash, for a move between groups.
+	History bool                  `json:"history,omitempty"`
+	Copies  []ReplicationSnapshot `json:"copies,omitempty"` // snapshots that the replica has
 }
 
 // ReplicationMoment is a volume as it was once.
@@ -124,6 +131,9 @@ type ReplicationMoment struct {
 	Next  uint64    `json:"next,string"`    // above all numbers of inodes
 	Seen  string    `json:"seen"`
 	Bytes int64     `json:"bytes"` // that the volume held about then
+	// Copy is the snapshot that the moment is, and Deleted names the copies whose snapshots are gone. Both need History.
+	Copy    *ReplicationSnapshot `json:"copy,omitempty"`
+	Deleted []string             `json:"deleted,omitempty"`
 }
 
 // ReplicationSpan names two moments: all that differs between them. From may be empty.
@@ -131,6 +141,8 @@ type ReplicationSpan struct {
 	Volume string `json:"volume"`
 	From   string `json:"from,omitempty"`
 	To     string `json:"to"`
+	// History includes snapshots and trash, for a move between groups.
+	History bool `json:"history,omitempty"`
 }
 
 // ReplicationSize is about how much a span has.
@@ -147,6 +159,8 @@ type ReplicationEntries struct {
 	To     string `json:"to"`
 	Mark   []byte `json:"mark,omitempty"`
 	Most   int    `json:"most"` // bytes, about
+	// History includes snapshots and trash, for a move between groups.
+	History bool `json:"history,omitempty"`
 }
 
 // ReplicationChunks asks for chunks: ids of 32 bytes, one after another.

@@ -43,6 +43,9 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if fs.shown.Load() != 0 { // the present is not what anybody sees
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.ReadOnly, "this volume is a replica: take snapshots at its source, or promote it first")
 	}
+	if why := fs.frozenWhy.Load(); why != nil && !s.Auto { // it would stay behind
+		return vfs.Snapshot{}, *why
+	}
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return vfs.Snapshot{}, err
 	}
