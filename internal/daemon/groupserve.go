@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/agent"
@@ -22,7 +24,8 @@ import (
 const orphanGrace = 10 * time.Second
 
 // ServeGroup serves this node's part in a further group of its cluster, for the node's own server. in has the
-// configuration, as a line of JSON. Another line asks for the end, and in ends when that server does: so does this one then.
+// configuration, as a line of JSON, and then the number of the node's further groups, again after each change.
+// An empty line asks for the end, and in ends when that server does: so does this one then.
 // Signals do not end it: service managers send them to all processes, and the other may still need this one.
 func ServeGroup(ctx context.Context, again <-chan struct{}, in io.Reader, out io.Writer) error {
 	var cfg config.Config
@@ -38,17 +41,26 @@ func ServeGroup(ctx context.Context, again <-chan struct{}, in io.Reader, out io
 	if err != nil {
 		return err
 	}
-	store.LimitMemory(int64(cfg.Memory.Limit))
+	store.ShareMemory(&cfg)
+	resize := func() bool {
+		line, err := orders.ReadString('\n')
+		groups, perr := strconv.Atoi(strings.TrimSpace(line))
+		if err != nil || perr != nil {
+			return false
+		}
+		cfg.Share.SetGroups(groups)
+		return true
+	}
+	resize() // before any cache is made
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	orphaned := make(chan struct{})
 	go func() { // until the process ends: nothing else can end the read
-		if _, err := orders.ReadByte(); err == nil {
-			stop()
-			_, _ = io.Copy(io.Discard, orders)
+		for resize() {
 		}
-		close(orphaned)
 		stop()
+		_, _ = io.Copy(io.Discard, orders)
+		close(orphaned)
 	}()
 	ended := make(chan error, 1)
 	go func() { ended <- serveOn(ctx, again, cfg, log.With("group", cfg.Group), out) }()

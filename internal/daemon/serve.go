@@ -79,7 +79,7 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 	if err != nil {
 		return err
 	}
-	store.LimitMemory(int64(cfg.Memory.Limit))
+	store.ShareMemory(&cfg)
 	return serveOn(ctx, again, cfg, log, out)
 }
 

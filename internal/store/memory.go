@@ -23,10 +23,40 @@ func LimitMemory(limit int64) {
 	debug.SetMemoryLimit(max(limit-programSize(maps), limit/2))
 }
 
+// ShareMemory gives c a share of its node's memory, and keeps the process within it from then on. The processes of
+// further groups map the same program, so only the first counts that.
+func ShareMemory(c *config.Config) {
+	share, first := config.NewShare(c), c.Group == 0
+	c.Share = share
+	share.Follow(func() {
+		if limit := int64(share.Limit()); first {
+			LimitMemory(limit)
+		} else if limit > 0 && os.Getenv("GOMEMLIMIT") == "" {
+			debug.SetMemoryLimit(limit)
+		}
+	})
+}
+
+// followShare resizes the largest buffers with the process's share, until the store is closed.
+func (n *Store) followShare() {
+	c := &n.Config
+	if c.Share == nil {
+		return
+	}
+	stop := c.Share.Follow(func() {
+		n.Budget.Resize(c.Share.Of(c.Write.Dirty))
+		n.Blob.ResizeCache(c.Share.Of(c.Cache.Chunks))
+	})
+	n.OnClose(func() error {
+		stop()
+		return nil
+	})
+}
+
 // segmentBuffers is how many segments may be in memory while they are copied between drives: a sixth of the
 // memory limit, and at least two. In a cluster they are for what the nodes cannot copy among themselves.
 func segmentBuffers(c *config.Config) int {
-	return max(2, int(c.Memory.Limit/6/max(c.Segment.Size, 1)))
+	return max(2, int(c.MemoryLimit()/6/max(c.Segment.Size, 1)))
 }
 
 // programSize returns the mapped bytes of the executable, or 0 if unknown. maps is the content of

@@ -124,7 +124,7 @@ type Store struct {
 func New(o Options) *Store {
 	n := &Store{
 		o: o, Node: datadir.New(o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
-		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(int64(o.Config.Write.Dirty)),
+		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.Share.Of(o.Config.Write.Dirty)),
 	}
 	n.Asked = o.Asked
 	if o.Leader != nil {
@@ -233,8 +233,8 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	n.BadCopies = &BadCopies{meta: n.Meta, drives: n.Drives, log: n.Log, repaired: n.o.Repaired, bad: map[string]badPart{}}
 	o := blob.Options{
 		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set,
-		CacheBytes: int64(n.Config.Cache.Chunks), SegmentBytes: int64(n.Config.Segment.Size), JournalMax: int(n.Config.Journal.Max),
-		InlineMax: int(n.Config.Write.Inline), Workers: n.Config.Write.Workers, Prefetch: int64(n.Config.Read.Prefetch), Images: segmentBuffers(&n.Config),
+		CacheBytes: n.Config.Share.Of(n.Config.Cache.Chunks), SegmentBytes: int64(n.Config.Segment.Size), JournalMax: int(n.Config.Journal.Max),
+		InlineMax: int(n.Config.Write.Inline), Workers: n.Config.Write.Workers, Prefetch: n.Config.Share.Of(n.Config.Read.Prefetch), Images: segmentBuffers(&n.Config),
 		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.BadCopies.note, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
 		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
 	}
@@ -252,6 +252,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		return err
 	}
 	n.OnClose(n.Blob.Close)
+	n.followShare()
 	n.Tally = n.newTally()
 	backups.Tally = n.Tally
 	n.Backups = backup.New(backups)

@@ -263,3 +263,6 @@ func (s *Store) cutter(vol fsapi.VolumeID, c policy.Chunking) (*chunker.Cutter, 
 	s.cutters[n] = k
 	return k, nil
 }
+
+// ResizeCache changes Options.CacheBytes.
+func (s *Store) ResizeCache(bytes int64) { s.cache.Resize(bytes) }

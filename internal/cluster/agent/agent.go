@@ -102,6 +102,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		return nil, err
 	}
 	l.member = m
+	shareMemory(&l.Node)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
 	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock})
 	if book != nil {
@@ -161,6 +162,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	l.OnClose(l.direct.close)
 	o.Services = append(o.Services, l.tasks.service())
+	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.Share.Of(l.Config.Write.Dirty)) })()
 	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
 		return errors.Join(err, at.Close())

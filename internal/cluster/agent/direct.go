@@ -43,7 +43,7 @@ const maxDirectAhead = 16 << 20
 func newDirectIO(l *Agent) *directIO {
 	return &directIO{
 		node: &l.Node, member: l.member, roster: &l.roster, lender: l.lender, replica: l.replica,
-		pool: rpc.NewPool(directAnswers), staged: relay.NewStagingBuffer(int64(l.Config.Write.Dirty)),
+		pool: rpc.NewPool(int(l.Config.Share.Of(directAnswers))), staged: relay.NewStagingBuffer(int64(l.Config.Write.Dirty)),
 	}
 }
 

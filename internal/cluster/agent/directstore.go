@@ -19,6 +19,7 @@ import (
 type termStore struct {
 	*blob.Store // valid once open has succeeded, as are keys and follower
 	keys        *keyring.Keyring
+	unfollow    func()      // ends the resizing of the cache; set with keys
 	follower    *meta.Store // this node's copy of the metadata; nil: it has none that can be read
 
 	x          *directIO
@@ -82,14 +83,15 @@ func (s *termStore) fetchKeys(ctx context.Context) (*keyring.Keyring, error) {
 
 func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err error) {
 	n := s.x.node
+	cacheBytes := func() int64 { return n.Config.Share.Of(n.Config.Cache.Chunks / 2) }
 	s.Store, err = blob.New(blob.Options{
 		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, Suspect: s.suspect,
-		CacheBytes: int64(n.Config.Cache.Chunks / 2), Prefetch: int64(n.Config.Read.Prefetch / 2), Workers: n.Config.Write.Workers, Clock: n.Clock, Log: n.Log,
+		CacheBytes: cacheBytes(), Prefetch: n.Config.Share.Of(n.Config.Read.Prefetch / 2), Workers: n.Config.Write.Workers, Clock: n.Clock, Log: n.Log,
 	})
 	if err != nil {
 		return err
 	}
-	s.keys = keys
+	s.keys, s.unfollow = keys, n.Config.Share.Follow(func() { s.ResizeCache(cacheBytes()) })
 	if s.x.replica == nil {
 		return nil
 	}
@@ -108,6 +110,7 @@ func (s *termStore) close() {
 	if s.keys == nil {
 		return
 	}
+	s.unfollow()
 	if err := s.Close(); err != nil {
 		s.x.node.Log.Warn("cannot close the direct path to the drives", "err", err)
 	}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -45,10 +46,6 @@ func groupPort(address string, number uint32) (string, error) {
 	return net.JoinHostPort(host, strconv.FormatUint(next, 10)), nil
 }
 
-// groupMemory is what the server of a group needs beside its caches and buffers, of which it has half as much as
-// the first.
-const groupMemory config.Size = 64 << 20
-
 // GroupConfig is the configuration for the part in a group of a node that is called name, and serves drives.
 func GroupConfig(c config.Config, number uint32, name string, drives []config.Drive) (config.Config, error) {
 	var err error
@@ -82,12 +79,45 @@ func GroupConfig(c config.Config, number uint32, name string, drives []config.Dr
 	c.Fuse.Mount, c.Rest.Listen, c.S3.Listen, c.WebDAV.Listen, c.NFS.Listen = "", "off", "off", "off", "off"
 	c.NBD.Listen, c.NBD.Socket, c.NineP.Listen, c.NineP.Socket, c.Containerd.Socket = "off", false, "off", false, false
 	c.TLS, c.Notify, c.Discovery.Announce = none.TLS, none.Notify, false
-
-	for _, size := range []*config.Size{&c.Cache.Chunks, &c.Cache.Metadata, &c.Write.Dirty, &c.Read.Prefetch, &c.Read.Ahead} {
-		*size /= 2
-	}
-	if c.Cache.Inodes /= 2; c.Memory.Limit != 0 {
-		c.Memory.Limit = c.Memory.Limit/2 + groupMemory
-	}
+	c.Share = nil // its process has its own
 	return c, nil
+}
+
+// OfflineConfig is GroupConfig for a command that opens a group's directory or drives itself, from the node's
+// configuration.
+func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
+	node := datadir.Layout{Path: c.Data.Dir}
+	dirs := slices.DeleteFunc(slices.Clone(c.Drives), func(d config.Drive) bool { return drives.IsURL(d.Path) })
+	if len(dirs) == 0 {
+		dirs = []config.Drive{config.NewDrive(drives.MainDrive, node.MainDrive())}
+	}
+	g, err := GroupConfig(c, number, c.Cluster.Name, dirs)
+	for _, d := range c.Drives {
+		if err == nil && drives.IsURL(d.Path) {
+			d.Path, err = GroupPlace(d.Path, number)
+			g.Drives = append(g.Drives, d)
+		}
+	}
+	return g, err
+}
+
+// GroupsIn returns the numbers of the further groups that have something in a data directory, or in one of places,
+// which are drives or backups. Buckets are not searched.
+func GroupsIn(dataDir string, places []string) (numbers []uint32) {
+	dirs := []string{datadir.Layout{Path: dataDir}.Group(1).Path}
+	for _, where := range places {
+		if !drives.IsURL(where) {
+			dirs = append(dirs, groupDir(where, 1))
+		}
+	}
+	for _, one := range dirs {
+		entries, _ := os.ReadDir(filepath.Dir(one)) // most have no such directory
+		for _, e := range entries {
+			if n, err := strconv.ParseUint(e.Name(), 10, 32); err == nil && n > 0 {
+				numbers = append(numbers, uint32(n))
+			}
+		}
+	}
+	slices.Sort(numbers)
+	return slices.Compact(numbers)
 }

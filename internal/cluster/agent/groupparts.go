@@ -91,7 +91,21 @@ func (ps *groupParts) record(number uint32, p *groupPart) error {
 	if err != nil {
 		return err
 	}
+	defer shareMemory(ps.node)
 	return writeSecret(ps.node.FS, ps.file(), b)
+}
+
+// shareMemory divides the node's memory between the parts that it has now.
+func shareMemory(n *datadir.Node) {
+	c := &n.Config
+	list, err := (&groupParts{node: n}).read()
+	if err != nil || c.Group != 0 { // start reports the error, and the process of a part is told by that of the node
+		return
+	}
+	if need := config.MemoryFor(len(list)); len(list) > c.Share.Groups() && c.Memory.Limit != 0 && c.Memory.Limit < need {
+		n.Log.Warn("memory.limit is too low for the metadata groups of this node, which may exceed it: raise it", "limit", c.Memory.Limit, "needed", need)
+	}
+	c.Share.SetGroups(len(list))
 }
 
 // start begins to serve all parts. One that cannot be served holds up nothing else.

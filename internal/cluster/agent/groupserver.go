@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -134,6 +135,8 @@ func (g *groupServer) once(ctx context.Context) error {
 		g.kill()
 	}
 	_, err = life.Write(append(given, '\n'))
+	share := g.ps.node.Config.Share
+	defer share.Follow(func() { _, _ = fmt.Fprintln(life, share.Groups()) })() // a process that has ended needs no share
 	asked := context.AfterFunc(ctx, func() { _, _ = life.Write([]byte{'\n'}) })
 	defer asked()
 	why := g.follow(out)

@@ -20,6 +20,9 @@ type Remains struct {
 	Index uint64    `json:"index"`
 	Last  time.Time `json:"last,omitzero"` // of the newest change, if the log still has one
 	Alone bool      `json:"alone"`         // it goes on alone from its next start on
+	// Group is the metadata group that this is about, and Groups are the further ones where it is the first.
+	Group  uint32    `json:"group,omitempty"`
+	Groups []Remains `json:"groups,omitempty"`
 }
 
 // Recover says what this node has of the metadata, and with alone makes it the only one that keeps it:
@@ -48,7 +51,7 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if err != nil {
 		return out, err
 	}
-	out = Remains{Node: l.member.Name(), Term: r.Term, Index: r.Index}
+	out = Remains{Node: l.member.Name(), Group: cfg.Group, Term: r.Term, Index: r.Index}
 	if r.Last.Seq != 0 {
 		out.Last = r.Last.Stamp.Time()
 	}

@@ -54,7 +54,7 @@ func (v *replica) options() raft.Options {
 	return raft.Options{
 		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), Begun: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
-		CacheBytes: int64(v.node.Config.Cache.Metadata), MayLead: v.mayLead,
+		CacheBytes: v.node.Config.Share.Of(v.node.Config.Cache.Metadata), MayLead: v.mayLead,
 	}
 }
 

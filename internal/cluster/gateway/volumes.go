@@ -52,7 +52,7 @@ type nodeVolume struct {
 const dirtyLimit = 128 << 20
 
 func newVolumes(n *Node, home string) *Volumes {
-	return &Volumes{n: n, home: home, memory: remote.NewMemory(dirtyLimit), trace: trace.NewLog()}
+	return &Volumes{n: n, home: home, memory: remote.NewMemory(n.o.Config().Share.Of(dirtyLimit)), trace: trace.NewLog()}
 }
 
 // update replaces the list of volumes, and closes those that were deleted.

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -83,6 +84,9 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	if err := gs.o.CheckConfig(number); err != nil {
 		return out, err
 	}
+	if err := gs.checkMemory(all); err != nil {
+		return out, err
+	}
 	may := gs.candidates()
 	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(may, leaderCounts(may, gs.leaders(slices.DeleteFunc(all, func(r Record) bool { return r.Ended })))))
 	if err != nil {
@@ -95,6 +99,20 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	gs.o.Log.Info("creating a group", "group", number, "first_on", founder.Name)
 	gs.Wake()
 	return api.ClusterGroup{Number: number, State: api.GroupMaking, Data: fmt.Sprintf("groups/%d", number)}, nil
+}
+
+// checkMemory refuses another group that memory.limit has no room for.
+func (gs *Groups) checkMemory(all []Record) error {
+	groups := 1
+	for i := range all {
+		if !all[i].Ended {
+			groups++
+		}
+	}
+	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(groups); limit != 0 && limit < need {
+		return fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each voter, and restart them one at a time", limit, need)
+	}
+	return nil
 }
 
 // highestNumber returns the highest number that a group has or had. After the first group was restored from a backup, nodes
@@ -154,7 +172,7 @@ func (gs *Groups) refuseVolumes(ctx context.Context, r *Record) error {
 		return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("see whether group %d has volumes", r.Number))
 	}
 	if n > 0 {
-		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): move them away with 'strake volume move', or delete them. 'strake volume list --data %s' shows them; the default volume there must be empty", r.Number, n, gs.o.Dir.Group(r.Number).Path)
+		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): move them away with 'strake volume move', or delete them. 'strake volume list --group %[1]d' shows them; the default volume there must be empty", r.Number, n)
 	}
 	return nil
 }

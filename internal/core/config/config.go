@@ -28,6 +28,9 @@ type Config struct {
 	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
 	// share the map, so it is replaced, never changed. It is no key.
 	Origins map[string]Origin
+	// Share is the part of the node's memory that this process has; sizes of caches and buffers below are those of the
+	// node. It is no key.
+	Share *Share `json:"-"`
 
 	Data       Data       `toml:"data" doc:"The data directory and its password."`
 	Engine     Engine     `toml:"engine" doc:"Where the metadata is: on this machine, or in a bucket or TiKV cluster that any machine can take over. See docs/guides/bucket-store.md and docs/guides/tikv.md."`
@@ -53,7 +56,7 @@ type Config struct {
 	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/users.md."`
 	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/guides/cluster-setup.md."`
 	Discovery  Discovery  `toml:"discovery" doc:"Announcing the server in the local network, for 'strake discover'."`
-	Memory     Memory     `toml:"memory" doc:"The memory of the whole process. The caches and buffers below must fit into it."`
+	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. The caches and buffers below must fit into it."`
 	Cache      Cache      `toml:"cache" doc:"Caches in memory."`
 	Read       Read       `toml:"read" doc:"Reading ahead."`
 	Write      Write      `toml:"write" doc:"Write-back: how written data gets from memory to the drives."`
@@ -283,7 +286,7 @@ type Discovery struct {
 
 // Memory is [memory].
 type Memory struct {
-	Limit Size `toml:"limit" doc:"Soft limit of the whole process, with the mapped program file. The environment variable GOMEMLIMIT wins. Uploads to buckets may use a sixth of it, and segments that are copied to other drives another: with many drives, a higher limit rebuilds lost copies sooner. 0: no limit."`
+	Limit Size `toml:"limit" doc:"Soft limit of the server, with the mapped program file. The processes of metadata groups share it. The environment variable GOMEMLIMIT wins, and holds for each process. Uploads to buckets may use a sixth of it, and segments that are copied to other drives another: with many drives, a higher limit rebuilds lost copies sooner. 0: no limit."`
 }
 
 // Cache is [cache].

@@ -77,7 +77,7 @@ type Manager struct {
 func New(ctx context.Context, o Options) (*Manager, error) {
 	t := newTable(&o)
 	m := &Manager{
-		Table: t, n: o.Node, o: &o, claims: &claims{meta: o.Meta}, uploads: uploadMemory(o.Node.Config.Memory.Limit),
+		Table: t, n: o.Node, o: &o, claims: &claims{meta: o.Meta}, uploads: uploadMemory(o.Node.Config.MemoryLimit()),
 		wakeup: make(chan struct{}, 1),
 	}
 	guard, err := newGuard(ctx, m)

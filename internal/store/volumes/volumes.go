@@ -315,7 +315,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 		Reclaim: vs.expectClients && vs.o.Sessions() == nil, Wanted: vs.lockWanted, Linger: local.DefaultLinger,
 		CopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:          vs.o.Meta, Blob: local.FromStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
-		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(int64(vs.o.Config.Read.Ahead)), Nodes: vs.o.Config.Cache.Inodes, InlineMax: int(vs.o.Config.Write.Inline),
+		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(vs.o.Config.Share.Of(vs.o.Config.Read.Ahead)), Nodes: int(vs.o.Config.Share.Scale(int64(vs.o.Config.Cache.Inodes))), InlineMax: int(vs.o.Config.Write.Inline),
 		Segment: int64(vs.o.Config.Segment.Size), Available: vs.o.Drives.Available, Remote: vs.remote.wait, Possible: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {

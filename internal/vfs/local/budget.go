@@ -13,7 +13,8 @@ import (
 // Budget bounds the memory of dirty data, for one volume or several. Safe for
 // concurrent use.
 type Budget struct {
-	max int64 // bytes
+	max     atomic.Int64 // bytes
+	initial int64        // max at first, which sets the size of slabs for good
 
 	level    atomic.Int64 // used, for reading without mu
 	dead     atomic.Bool  // fenced is set, for reading without mu
@@ -31,18 +32,28 @@ type Budget struct {
 
 // NewBudget makes a budget of max bytes.
 func NewBudget(max int64) *Budget {
-	return &Budget{max: max, wake: make(chan struct{}), kicks: map[*FS]func(){}}
+	b := &Budget{initial: max, wake: make(chan struct{}), kicks: map[*FS]func(){}}
+	b.max.Store(max)
+	return b
+}
+
+// Resize changes the bound to max bytes. Writers wait until what is above it has been written back.
+func (b *Budget) Resize(max int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.max.Store(max)
+	b.wakeLocked()
 }
 
 // Used is the bytes of dirty data in memory now.
 func (b *Budget) Used() int64 { return b.level.Load() }
 
 // pressed reports whether write-back should not wait for age.
-func (b *Budget) pressed() bool { return b.level.Load() > b.max/2 }
+func (b *Budget) pressed() bool { return b.level.Load() > b.max.Load()/2 }
 
 // slab is the most bytes of a slab: a power of two, and so few that bytes which
 // are not written yet do not take the room of others.
-func (b *Budget) slab() int { return min(1<<bits.Len64(uint64(b.max/32)), maxSlab) }
+func (b *Budget) slab() int { return min(1<<bits.Len64(uint64(b.initial/32)), maxSlab) }
 
 // short reports whether a writer waits for room.
 func (b *Budget) short() bool { return b.waiting.Load() > 0 }
@@ -53,7 +64,7 @@ func (b *Budget) short() bool { return b.waiting.Load() > 0 }
 // while there is no room, with the error of write-back; at once, where nothing can
 // be stored any more (fsapi.Fenced).
 func (b *Budget) admit(ctx context.Context, n int64) error {
-	if b.level.Load()+n <= b.max && !b.dead.Load() {
+	if b.level.Load()+n <= b.max.Load() && !b.dead.Load() {
 		return nil
 	}
 	b.mu.Lock()
@@ -64,7 +75,7 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	fails := b.fails
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
-	for b.used > 0 && b.used+n > b.max {
+	for b.used > 0 && b.used+n > b.max.Load() {
 		if b.fails > fails {
 			return b.failure
 		}
@@ -113,7 +124,7 @@ func (b *Budget) charge(delta int64) {
 	if delta < 0 && b.short() {
 		b.wakeLocked()
 	}
-	if before <= b.max/2 && b.used > b.max/2 {
+	if before <= b.max.Load()/2 && b.used > b.max.Load()/2 {
 		for _, k := range b.kicks {
 			k()
 		}

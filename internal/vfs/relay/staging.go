@@ -12,9 +12,8 @@ import (
 // StagingBuffer has what sessions on this machine wrote, until the leader has had it stored. What is lost with it their clients have still.
 // Safe for concurrent use.
 type StagingBuffer struct {
-	most int64
-
 	mu    sync.Mutex
+	most  int64           // guarded by mu
 	term  uint64          // of the leader that may ask for it; guarded by mu
 	bytes int64           // guarded by mu
 	all   map[uint64]item // guarded by mu
@@ -109,4 +108,11 @@ func (s *StagingBuffer) Lead(term uint64) {
 			s.dropLocked(id)
 		}
 	}
+}
+
+// Resize changes how many bytes it takes. What it has stays.
+func (s *StagingBuffer) Resize(most int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.most = most
 }

@@ -133,12 +133,9 @@ func (c *Cache) PutAhead(k Key, buf *slab.Buf) {
 func (c *Cache) put(e *Chunk) {
 	k := e.key
 	s := c.of(&k)
-	if size(e) > s.max/2 {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.table[k] != nil {
+	if size(e) > s.max/2 || s.table[k] != nil {
 		return
 	}
 	e.refs.Add(1)
@@ -162,6 +159,18 @@ func (s *shard) arrive(e *Chunk) {
 	if e.ahead {
 		e.ahead = false
 		s.ahead -= size(e)
+	}
+}
+
+// Resize changes the bound to maxBytes, and evicts what is above it.
+func (c *Cache) Resize(maxBytes int64) {
+	for i := range c.shard {
+		s := &c.shard[i]
+		s.mu.Lock()
+		for s.max = maxBytes / int64(len(c.shard)); s.small.bytes+s.main.bytes > s.max; {
+			s.evict()
+		}
+		s.mu.Unlock()
 	}
 }
 
