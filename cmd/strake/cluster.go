@@ -92,7 +92,7 @@ func (c *clusterJoinCmd) invite(in io.Reader) (string, error) {
 	return strings.TrimPrefix(textfile.Value(b), "strake cluster join "), fsapi.Wrap(fsapi.IO, err, "read the invite")
 }
 
-type clusterStatusCmd struct{}
+type clusterStatusCmd struct{ inGroup }
 
 func (c *clusterStatusCmd) Run(g *globals) error {
 	v, err := client.Call[api.Cluster](g.ctx, g.client(), "GET", "/v1/cluster", nil)
@@ -216,11 +216,13 @@ func (c *clusterVotersCmd) Run(g *globals) error {
 }
 
 type clusterRecoverCmd struct {
+	inGroup
 	configFlags
 	Alone bool `help:"Continue with this node alone. Changes that only the lost nodes had are lost, and those nodes must never run again."`
 }
 
 type clusterMoveCmd struct {
+	inGroup
 	Name string `arg:"" help:"Name of the node."`
 }
 

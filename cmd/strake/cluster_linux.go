@@ -3,10 +3,13 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/daemon"
 )
 
@@ -31,7 +34,7 @@ func (c *clusterJoinCmd) Run(g *globals) error {
 }
 
 func (c *clusterRecoverCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
@@ -39,14 +42,37 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	var groups string
+	var failed error
+	for _, number := range g.otherGroups(&cfg) {
+		var part agent.Remains
+		in, err := groupConfig(cfg, number)
+		if err == nil {
+			part, err = agent.Recover(g.ctx, in, c.Alone)
+		}
+		switch {
+		case err != nil:
+			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
+			continue
+		case c.Alone:
+			groups = problem.Lines(groups, fmt.Sprintf("group %d continues alone, too", number))
+		default:
+			groups = problem.Lines(groups, fmt.Sprintf("group %d has term %d, index %d here", number, part.Term, part.Index))
+		}
+		v.Groups = append(v.Groups, part)
+	}
 	if v.Alone {
-		return g.out.done(v, "node %s continues alone: start its server. Never start the lost nodes again with their old data directories", v.Node)
+		return errors.Join(failed, g.out.done(v, "node %s continues alone: start its server. Never start the lost nodes again with their old data directories%s", v.Node, noteText(groups)))
+	}
+	if groups != "" {
+		groups += "\nIf another node has more of a group, recover each group where it has the most, with --alone --group N"
 	}
 	last := "older than its log"
 	if !v.Last.IsZero() {
 		last = "of " + v.Last.UTC().Format(time.RFC3339)
 	}
-	return g.out.done(v, "node %s has term %d, index %d; its newest change is %s.\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone", v.Node, v.Term, v.Index, last)
+	return errors.Join(failed, g.out.done(v, "node %s has term %d, index %d; its newest change is %s.\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone%s",
+		v.Node, v.Term, v.Index, last, noteText(groups)))
 }
 
 func (c *clusterGroupServeCmd) Run(g *globals) error {

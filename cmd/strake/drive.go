@@ -19,6 +19,7 @@ import (
 )
 
 type driveCmd struct {
+	inGroup
 	Add driveAddCmd `cmd:"" help:"Add a directory on a disk or NAS, or a bucket, as a drive."`
 	Set driveSetCmd `cmd:"" help:"Change a drive."`
 

@@ -42,27 +42,36 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		fmt.Fprintf(g.out.w, "job %d copies %s: 'strake job show %d' shows its progress\n", r.Job.ID, size(r.Old.Bytes), r.Job.ID)
 		return nil
 	}
-	return c.follow(g, r.Job)
+	j, err := c.follow(g, r.Job)
+	for _, id := range r.Job.Others {
+		if err == nil {
+			_, err = c.follow(g, api.Job{ID: id})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return g.out.done(j, "everything is copied: the old disk can be removed")
 }
 
 // follow shows a job until it has ended.
-func (c *driveReplaceCmd) follow(g *globals, j api.Job) error {
+func (c *driveReplaceCmd) follow(g *globals, j api.Job) (api.Job, error) {
 	bar := newProgress(g)
 	defer bar.clear()
 	for j.Ended == nil {
 		bar.show("copy", j.DoneBytes, j.TotalBytes, size)
 		if clock.Sleep(g.ctx, clock.Real, jobPoll) != nil {
 			bar.clear()
-			return fmt.Errorf("copying continues: 'strake job show %d' shows its progress", j.ID)
+			return j, fmt.Errorf("copying continues: 'strake job show %d' shows its progress", j.ID)
 		}
 		var err error
-		if j, err = client.Call[api.Job](g.ctx, g.client(), "GET", "/v1/admin/jobs/show", api.JobID{ID: j.ID}); err != nil {
-			return err
+		if j, err = showJob(g, j.ID); err != nil {
+			return j, err
 		}
 	}
 	bar.clear()
 	if j.State != "done" {
-		return fmt.Errorf("job %d is %s, and is retried automatically if that can help: %s", j.ID, j.State, j.Error)
+		return j, fmt.Errorf("job %d is %s, and is retried automatically if that can help: %s", j.ID, j.State, j.Error)
 	}
-	return g.out.done(j, "everything is copied: the old disk can be removed")
+	return j, nil
 }

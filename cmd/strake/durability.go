@@ -8,6 +8,7 @@ import (
 )
 
 type durabilityCmd struct {
+	inGroup
 	Copies      string   `arg:"" optional:"" help:"Ask about these copies, as in hot:1,warm:4+2, instead of those in use."`
 	AFR         *chance  `name:"afr" help:"Probability that a drive fails within a year." placeholder:"P"`
 	Latent      *float64 `help:"Bad blocks that appear in 10^12 bytes a year." placeholder:"N"`

@@ -70,3 +70,9 @@ type (
 	csiCmds    struct{}
 	dockerCmds struct{}
 )
+
+func groupConfig(cfg config.Config, _ uint32) (config.Config, error) {
+	return cfg, onLinux("… --group")
+}
+func groupPlace(string, uint32) (string, error)              { return "", onLinux("… --group") }
+func (g *globals) noteOtherGroups(*config.Config, ...string) {}

@@ -12,6 +12,7 @@ import (
 )
 
 type fsckCmd struct {
+	inGroup
 	configFlags
 	Shallow bool     `help:"Check records and presence only; do not read every stored byte."`
 	Repair  bool     `help:"Repair what can be repaired without losing data."`
@@ -27,7 +28,7 @@ func (c *fsckCmd) Run(g *globals) error {
 	if c.Online || g.Server != "" {
 		return v.end(client.Follow(g.ctx, g.client(), "POST", "/v1/admin/fsck", c.request(), v.event))
 	}
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}

@@ -13,10 +13,15 @@ import (
 
 // here checks a data directory that no server has open.
 func (c *fsckCmd) here(g *globals, cfg config.Config, v *verdict) error {
-	if c.Rebuild {
-		return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, recovery.RebuildRequest{From: absolute(c.Drive), Deep: c.Deep, Ask: password()}, v.event))
+	from, err := g.places(c.Drive)
+	if err != nil {
+		return err
 	}
-	err := recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
+	defer g.noteOtherGroups(&cfg, from...)
+	if c.Rebuild {
+		return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, recovery.RebuildRequest{From: from, Deep: c.Deep, Ask: password()}, v.event))
+	}
+	err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
 	}

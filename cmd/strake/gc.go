@@ -9,6 +9,7 @@ import (
 )
 
 type gcCmd struct {
+	inGroup
 	Now        bool `help:"Do not wait for gc.delay before deleting."`
 	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them."`
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,9 +14,11 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 type jobCmd struct {
+	inGroup
 	List   jobListCmd   `cmd:"" help:"List jobs, newest first."`
 	Show   jobShowCmd   `cmd:"" help:"Show one job."`
 	Kinds  jobKindsCmd  `cmd:"" help:"List the kinds of jobs and their arguments."`
@@ -39,6 +42,9 @@ func (c *jobListCmd) Run(g *globals) error {
 		l.Jobs = slices.DeleteFunc(l.Jobs, func(j api.Job) bool { return j.Ended != nil })
 	}
 	return g.out.value(l, func(w io.Writer) {
+		if l.Missing != "" {
+			inert.Fprintf(w, "not listed: %s\n", l.Missing)
+		}
 		if len(l.Jobs) == 0 {
 			fmt.Fprintln(w, "no jobs (--all shows those that have ended)")
 			return
@@ -135,25 +141,53 @@ func (c *jobStartCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	for c.Wait && j.Ended == nil {
-		if err := clock.Sleep(g.ctx, clock.Real, jobPoll); err != nil {
+	others := j.Others
+	if j, err = c.await(g, j); err != nil {
+		return err
+	}
+	j.Others = others
+	var failed error
+	var notes string
+	for _, id := range others {
+		o, err := showJob(g, id)
+		if err == nil {
+			o, err = c.await(g, o)
+		}
+		if err != nil {
 			return err
 		}
-		if j, err = client.Call[api.Job](g.ctx, g.client(), "GET", "/v1/admin/jobs/show", api.JobID{ID: j.ID}); err != nil {
-			return err
-		}
+		notes = problem.Lines(notes, strings.TrimSuffix(fmt.Sprintf("job %d of group %d is %s: %s", o.ID, o.Group, o.State, o.Note), ": "))
+		failed = errors.Join(failed, jobFailure(&o))
 	}
 	text := fmt.Sprintf("job %d (%s) is %s", j.ID, strings.TrimSpace(j.Kind+" "+strings.Join(j.Args, " ")), j.State)
 	if j.Note != "" {
 		text += ": " + j.Note
 	}
-	if err := g.out.done(j, "%s", text); err != nil {
+	if err := g.out.done(j, "%s%s", text, noteText(notes)); err != nil {
 		return err
 	}
-	if j.State == "failed" {
-		return fsapi.Errorf(fsapi.Other, "job %d failed: %s", j.ID, j.Error)
+	return errors.Join(jobFailure(&j), failed)
+}
+
+// await returns a job when it has ended, or without --wait at once.
+func (c *jobStartCmd) await(g *globals, j api.Job) (_ api.Job, err error) {
+	for err == nil && c.Wait && j.Ended == nil {
+		if err = clock.Sleep(g.ctx, clock.Real, jobPoll); err == nil {
+			j, err = showJob(g, j.ID)
+		}
 	}
-	return nil
+	return j, err
+}
+
+func showJob(g *globals, id uint64) (api.Job, error) {
+	return client.Call[api.Job](g.ctx, g.client(), "GET", "/v1/admin/jobs/show", api.JobID{ID: id})
+}
+
+func jobFailure(j *api.Job) error {
+	if j.State != "failed" {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.Other, "job %d failed: %s", j.ID, j.Error)
 }
 
 type jobPauseCmd struct {

@@ -17,6 +17,7 @@ import (
 )
 
 type keyCmd struct {
+	inGroup
 	Passwd keyPasswdCmd `cmd:"" help:"Change the password that wraps the keys."`
 	List   keyListCmd   `cmd:"" help:"List the versions of data keys, and what opens the keyring."`
 	Wrap   keyWrapCmd   `cmd:"" help:"Add a way to open the keyring (a password, a key file or a KMS), or wrap it again."`

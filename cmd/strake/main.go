@@ -43,6 +43,7 @@ type globals struct {
 	ctx   context.Context // ends when the command is to end
 	end   *ending
 	out   *printer
+	group *groupNumber   // see inGroup; nil: all groups
 	found *client.Client // once it was looked for
 
 	behind bool // another strake started this one in the background
@@ -149,6 +150,7 @@ func run(args []string) int {
 		return usage(onTerminal(os.Stderr), parser, err)
 	}
 	c.ctx, c.end, c.out = ctx, end, newPrinter(c.JSON)
+	c.group = selectedGroup(k)
 	c.behind = os.Getenv(behindEnv) != ""
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)

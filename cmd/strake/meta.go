@@ -12,9 +12,11 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 type metaCmd struct {
+	inGroup
 	Backup  metaBackupCmd  `cmd:"" help:"Write an encrypted backup of all metadata, and verify it."`
 	Dump    metaDumpCmd    `cmd:"" help:"Write all metadata as of one moment into a file, as lines of JSON."`
 	Load    metaLoadCmd    `cmd:"" help:"Fill a store that has no metadata from a dump; the server must be down."`
@@ -42,7 +44,7 @@ type metaBackupCmd struct {
 }
 
 func (c *metaBackupCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
@@ -56,11 +58,16 @@ func (c *metaBackupCmd) Run(g *globals) error {
 		}
 		return nil
 	}
-	req := api.MetaBackup{To: absolute([]string{c.To})[0]}
+	to, err := g.places([]string{c.To})
+	if err != nil {
+		return err
+	}
+	req := api.MetaBackup{To: to[0]}
 	if server := c.running(g, cfg.Data.Dir); server != nil {
 		err = client.Follow(g.ctx, server, "POST", "/v1/admin/meta/backup", req, event)
 	} else {
 		err = metaBackupHere(g.ctx, cfg, req, event)
+		defer g.noteOtherGroups(&cfg)
 	}
 	bar.clear()
 	switch {
@@ -71,7 +78,11 @@ func (c *metaBackupCmd) Run(g *globals) error {
 	case last.Backup == nil:
 		return errors.New("the server stopped before the backup finished: run it again to resume")
 	}
-	return g.out.done(last.Backup, "%s holds the metadata as of %s", last.Backup.Place, last.Backup.AsOf.Format(time.RFC3339Nano))
+	note := ""
+	for _, number := range last.Backup.Groups {
+		note = problem.Lines(note, fmt.Sprintf("the leader of group %d wrote that group's backup to .strake/groups/%[1]d below it", number))
+	}
+	return g.out.done(last.Backup, "%s holds the metadata as of %s%s", last.Backup.Place, last.Backup.AsOf.Format(time.RFC3339Nano), noteText(note))
 }
 
 type metaDumpCmd struct {
@@ -81,10 +92,11 @@ type metaDumpCmd struct {
 }
 
 func (c *metaDumpCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
+	defer g.noteOtherGroups(&cfg)
 	write := func(w io.Writer) error { return metaDumpHere(g.ctx, cfg, api.MetaDump{Encrypt: c.Encrypt}, w) }
 	if server := c.running(g, cfg.Data.Dir); server != nil {
 		write = func(w io.Writer) error {

@@ -5,9 +5,11 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -32,7 +34,7 @@ func metaDumpHere(ctx context.Context, cfg config.Config, req api.MetaDump, w io
 func password() func() ([]byte, error) { return datadir.AskPassword(os.Stdin, os.Stderr) }
 
 func (c *metaLoadCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
@@ -75,11 +77,17 @@ func untilInterrupted(ctx context.Context, r io.Reader) io.Reader {
 }
 
 func (c *metaHistoryCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
-	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: absolute(c.From), Drives: absolute(c.Drive), Ask: password()})
+	from, ferr := g.places(c.From)
+	drives, derr := g.places(c.Drive)
+	if err := errors.Join(ferr, derr); err != nil {
+		return err
+	}
+	defer g.noteOtherGroups(&cfg, slices.Concat(from, drives)...)
+	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: password()})
 	if err != nil {
 		return err
 	}
@@ -93,17 +101,23 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 }
 
 func (c *metaRestoreCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
 	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive")
 	}
+	from, ferr := g.places(c.From)
+	drives, derr := g.places(c.Drive)
+	if err := errors.Join(ferr, derr); err != nil {
+		return err
+	}
+	defer g.noteOtherGroups(&cfg, slices.Concat(from, drives)...)
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
-		At: c.At.Time, From: absolute(c.From), Drives: absolute(c.Drive), DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(),
+		At: c.At.Time, From: from, Drives: drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(),
 	}, v.event)
 	if err != nil {
 		return err

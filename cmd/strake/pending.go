@@ -12,6 +12,7 @@ import (
 )
 
 type pendingCmd struct {
+	inGroup
 	Limit int `help:"Entries to list; 0: all." default:"100"`
 }
 

@@ -38,8 +38,12 @@ func (g *globals) dial() *client.Client {
 	if err := g.readToken(); err != nil {
 		return client.Refused(err)
 	}
+	data, err := g.groupData()
+	if err != nil {
+		return client.Refused(err)
+	}
 	at := g.Server
-	if at == "" && g.Token != "" {
+	if at == "" && g.Token != "" && g.group == nil {
 		if _, err := os.Stat(client.Socket(g.Data)); err != nil {
 			if at, err = g.confirmed(); err != nil {
 				return client.Refused(err)
@@ -49,7 +53,7 @@ func (g *globals) dial() *client.Client {
 	if at == "" && !servesHere {
 		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER"))
 	}
-	c := client.Dial(at, g.Token, g.Data)
+	c := client.Dial(at, g.Token, data)
 	c.Patient()
 	if g.CA != "" && at != "" {
 		c.Trust(g.CA)

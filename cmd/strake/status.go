@@ -12,6 +12,7 @@ import (
 )
 
 type statusCmd struct {
+	inGroup
 	Check bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers."`
 }
 

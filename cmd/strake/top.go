@@ -16,6 +16,7 @@ import (
 )
 
 type topCmd struct {
+	inGroup
 	Once   bool          `help:"Print once and exit. This is the default without a terminal."`
 	Every  time.Duration `help:"Refresh interval, from 1s to 30s. Rates are averages over it." default:"2s"`
 	Sort   string        `help:"Sort by calls, bytes, latency or errors." enum:"calls,bytes,latency,errors" default:"calls"`

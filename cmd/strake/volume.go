@@ -46,7 +46,7 @@ func warnHidden(w io.Writer, v *api.Volume) {
 	}
 }
 
-type volumeListCmd struct{}
+type volumeListCmd struct{ inGroup }
 
 func (c *volumeListCmd) Run(g *globals) error {
 	l, err := client.Call[api.Volumes](g.ctx, g.client(), "GET", "/v1/admin/volumes", nil)

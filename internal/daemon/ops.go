@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/certs"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -30,7 +31,7 @@ func (s *stack) openOps(context.Context, datadir.Mode) error {
 		Node: &st.Node, Settings: s.settings.Live, Started: st.Started, Failover: failover, NBDSocket: nbdSocket(&st.Node),
 		Engine: st.Engine, Meta: st.Meta, Drives: st.DriveManager, Blob: st.Blob, Upkeep: st.Upkeep, Tally: st.Tally, Budget: st.Budget,
 		Volumes: st.Volumes, Backups: st.Backups, Tokens: st.Tokens, Shares: st.Shares, Users: st.Users, Access: st.Access,
-		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Moves: s.moves,
+		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Moves: s.moves, GroupPlace: agent.GroupPlace,
 	})
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
@@ -125,7 +126,7 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 	st, k := s.store, s.stack
 	status := health.Status{
 		Checker: s.checker(), Node: &st.Node, Started: st.Started, Meta: st.Meta, Blob: st.Blob, Upkeep: st.Upkeep, Budget: st.Budget,
-		Volumes: st.Volumes, VolumeAdmin: k.admin.Volumes, DriveAdmin: k.admin.Drives, GroupSurvival: k.groups.AddSurvival,
+		Volumes: st.Volumes, VolumeAdmin: k.admin.Volumes, DriveAdmin: k.admin.Drives, AllGroups: k.admin.All, GroupSurvival: k.groups.AddSurvival,
 		Complete: func(ctx context.Context, out *api.Status) {
 			for _, m := range s.mounts.List() {
 				out.Mount = strings.TrimPrefix(out.Mount+", "+m.Dir, ", ")
@@ -161,7 +162,7 @@ func (s *server) endpoints() []rest.Endpoint {
 			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),
 			rest.JSON("GET", "/v1/doors", rest.RoleRead, "The doors that clients mount, and who has.", s.doorHealth().List).AsGranted(),
 			rest.Raw("GET", "/v1/ca.pem", rest.RoleNone, "The server's own certificate authority, for clients to trust; 404 where it has none.", authority),
-			rest.Stream("POST", "/v1/admin/fsck", rest.RoleAdmin, "Check every promise while the server runs.", recovery.FsckFailed, fsck.Fsck),
+			rest.Stream("POST", "/v1/admin/fsck", rest.RoleAdmin, "Check every promise while the server runs.", recovery.FsckFailed, k.admin.All.Fsck(fsck.Fsck)),
 			rest.JSON("POST", "/v1/admin/mount", rest.RoleAdmin, "Mount a volume on this machine.", s.mounts.HandleMount).Here(),
 			rest.JSON("POST", "/v1/admin/umount", rest.RoleAdmin, "Take a mount down.", s.mounts.HandleUnmount).Here(),
 		}))

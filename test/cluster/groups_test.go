@@ -80,6 +80,16 @@ func TestGroup(t *testing.T) {
 	home.in(1).run("put", file, "/file", "--volume", "photos")
 	home.refused("has volumes", "cluster", "group", "remove", "1")
 
+	t.Log("commands cover the group's parts of the drives")
+	drives := told[api.Drives](home, "drive", "list").Drives
+	if len(drives) != 3 || !slices.ContainsFunc(drives, func(d api.Drive) bool { return d.Segments > 0 }) {
+		t.Errorf("the drives are %+v", drives)
+	}
+	if j := told[api.Job](home, "job", "start", "scrub", "deep", drives[0].Name, "--wait"); len(j.Others) != 1 {
+		t.Errorf("the scrub is %+v", j)
+	}
+	home.prints("photos", "volume", "list", "--group", "1")
+
 	t.Logf("the server of %s is killed, where the home of the group is", g.Home)
 	dead := all[slices.IndexFunc(all, func(m *machine) bool { return m.host == g.Home })]
 	left := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == dead })
@@ -94,6 +104,7 @@ func TestGroup(t *testing.T) {
 	for _, m := range all {
 		m.die()
 	}
+	all[0].prints("group 1 has term", "cluster", "recover")
 	for _, m := range all {
 		m.start()
 	}

@@ -49,7 +49,7 @@ func (gs *Groups) ownProblems(st *State) (out []problem.Problem) {
 	case st.Removed || !st.Settled:
 	case st.Err != nil:
 		out = append(out, problem.New(leader.KindGroup+"away", problem.Critical, name, "group %s: its volumes are unavailable: %s", name, problem.OneLine(st.Err)).
-			WithAdvice("'strake cluster status --data %s' shows its nodes.", st.Dir.Path))
+			WithAdvice("'strake cluster status --group %d' shows its nodes.", st.Number))
 	case st.Pending != "":
 		out = append(out, problem.New(leader.KindGroup+"waits", problem.Warning, name, "group %s: %s", name, st.Pending).
 			WithAdvice("Strake tries again by itself. 'strake cluster group list' shows how far it is."))
@@ -64,7 +64,7 @@ func (gs *Groups) relay(st *State, kind, level, subject, text, todo string) []pr
 	}
 	subject = strings.TrimSpace(fmt.Sprint(st.Number, " ", subject))
 	return []problem.Problem{problem.New(leader.KindGroup+kind, problem.Level(level), subject, "group %d: %s", st.Number, strings.TrimSuffix(text, ".")).
-		WithAdvice("%s Commands for this group need --data %s.", todo, st.Dir.Path)}
+		WithAdvice("%s Commands for this group need --group %d.", todo, st.Number)}
 }
 
 // CheckTimeout limits the check of a group, which waits until all its copies are counted.

@@ -118,7 +118,7 @@ func (gs *Groups) ChangeKeys(ctx context.Context, what string, req any) error {
 			continue
 		}
 		if _, err := call[api.Empty](ctx, gs, r, "POST", "/v1/admin/keys/"+what, req); err != nil {
-			errs = append(errs, fsapi.Errorf(fsapi.KindOf(err), "the change applies to the first group, but not yet to group %d: run the same command with --data %s (%w)", r.Number, gs.o.Dir.Group(r.Number).Path, err))
+			errs = append(errs, fsapi.Errorf(fsapi.KindOf(err), "the change applies to the first group, but not yet to group %d: run the same command with --group %d (%w)", r.Number, r.Number, err))
 		}
 	}
 	return errors.Join(errs...)

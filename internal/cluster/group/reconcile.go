@@ -392,8 +392,12 @@ func (gs *Groups) successor(have []string) string {
 
 // addBuckets gives a group its own prefix in each bucket drive of the first, once.
 func (gs *Groups) addBuckets(ctx context.Context, r *Record) error {
+	removed := func(name string) bool { return gs.o.Drives.ByName(name) == 0 }
+	if slices.ContainsFunc(r.Buckets, removed) { // another bucket may get its name
+		return gs.change(ctx, r.Number, func(r *Record) { r.Buckets = slices.DeleteFunc(r.Buckets, removed) })
+	}
 	for _, rec := range gs.o.Drives.Buckets() {
-		if slices.Contains(r.Buckets, rec.Name) {
+		if slices.Contains(r.Buckets, rec.Name) || gs.o.Drives.Wanted(rec).Leaving() {
 			continue
 		}
 		at, err := gs.o.Place(rec.Where, r.Number)

@@ -15,9 +15,9 @@ import (
 // survivalTimeout is how long status waits for a further group. It is shorter than a node waits for the leader's status.
 const survivalTimeout = 3 * time.Second
 
-// AddSurvival merges what the further groups would survive into v. It returns their problems as
-// they are now, and whether one of them has data that cannot be read.
-func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) (problems []string, lost bool) {
+// AddSurvival merges what the further groups would survive into v. It returns their statuses by number, with nil
+// for a group that does not answer.
+func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*api.Status {
 	list, err := gs.List(ctx)
 	if err != nil {
 		survival.Merge(v, nil, 0, "")
@@ -33,12 +33,13 @@ func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) (problems []
 		})
 	}
 	asked.Wait()
+	statuses := map[uint32]*api.Status{}
 	for i := range list {
-		survival.Merge(v, answers[i].Survival, list[i].Number, "--data "+list[i].Dir.Path)
-		lost = lost || answers[i].Redundancy.Lost.Segments > 0
-		for _, text := range answers[i].Problems {
-			problems = append(problems, fmt.Sprintf("group %d: %s", list[i].Number, text))
+		number := list[i].Number
+		survival.Merge(v, answers[i].Survival, number, fmt.Sprint("--group ", number))
+		if statuses[number] = nil; answers[i].Survival != nil {
+			statuses[number] = &answers[i]
 		}
 	}
-	return problems, lost
+	return statuses
 }

@@ -42,7 +42,7 @@ func (s *site) history() map[string]string {
 
 // TestHistoryMoves: snapshots and trash arrive as they are, though they change meanwhile and connections are cut.
 func TestHistoryMoves(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { moveHistory(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }

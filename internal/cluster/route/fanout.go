@@ -2,9 +2,10 @@ package route
 
 import (
 	"context"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
-	"sync"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
@@ -16,21 +17,12 @@ import (
 func askAll[Resp any](ctx context.Context, t *Table, method, path string, req any, take func(g *groupClient, r Resp)) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	for number := range t.counts() {
-		all.Go(func() {
-			g := t.group(number)
-			r, err := client.Call[Resp](ctx, g.api, method, path, req)
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			take(g, r)
-		})
+	ask := func(_ uint32, c *client.Client) (Resp, error) { return client.Call[Resp](ctx, c, method, path, req) }
+	for _, a := range each(t, slices.Sorted(maps.Keys(t.counts())), ask) {
+		if a.Err == nil {
+			take(t.group(a.Group), a.Value)
+		}
 	}
-	all.Wait()
 }
 
 // RemoteName identifies a volume by its group and its name there.

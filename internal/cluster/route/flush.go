@@ -29,16 +29,21 @@ func (t *Table) AddBacklog(ctx context.Context, b api.Backlog) api.Backlog {
 	silent := t.counts()
 	askAll(ctx, t, http.MethodGet, "/v1/admin/wal", nil, func(g *groupClient, w api.Wal) {
 		delete(silent, g.number)
-		o := w.Backlog
-		b.Segments, b.Bytes, b.Failing, b.Paths = b.Segments+o.Segments, b.Bytes+o.Bytes, b.Failing+o.Failing, b.Paths+o.Paths
-		b.Error, b.PathError = cmp.Or(b.Error, o.Error), cmp.Or(b.PathError, o.PathError)
-		if o.Oldest != nil && (b.Oldest == nil || o.Oldest.Before(*b.Oldest)) {
-			b.Oldest = o.Oldest
-		}
+		b = SumBacklogs(b, w.Backlog)
 	})
 	for number := range silent {
 		b.Paths++
 		b.PathError = fmt.Sprintf("group %d does not answer", number)
+	}
+	return b
+}
+
+// SumBacklogs returns the backlog of two groups together.
+func SumBacklogs(b, o api.Backlog) api.Backlog {
+	b.Segments, b.Bytes, b.Failing, b.Paths = b.Segments+o.Segments, b.Bytes+o.Bytes, b.Failing+o.Failing, b.Paths+o.Paths
+	b.Error, b.PathError = cmp.Or(b.Error, o.Error), cmp.Or(b.PathError, o.PathError)
+	if o.Oldest != nil && (b.Oldest == nil || o.Oldest.Before(*b.Oldest)) {
+		b.Oldest = o.Oldest
 	}
 	return b
 }

@@ -55,6 +55,8 @@ type Options struct {
 	Groups *group.Groups
 	Routes *route.Table
 	Moves  *move.Mover
+	// GroupPlace returns the directory or URL that a further group uses within a drive or backup of the first.
+	GroupPlace func(where string, number uint32) (string, error)
 }
 
 // API is the administrative API of one store. The exported handlers also serve the
@@ -67,6 +69,7 @@ type API struct {
 	Copies  *Copies
 	Tiers   *Tiers
 	SignIn  *WebSignIn
+	All     *AllGroups
 
 	paths     *pathAdmin
 	snapshots *snapshotAdmin
@@ -85,7 +88,7 @@ func New(o Options) *API {
 	cfg, clk, log, table := &o.Node.Config, o.Node.Clock, o.Node.Log, o.Drives.Table
 	jobs := &Jobs{drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally, clock: clk}
 	devices := &Devices{config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
-	return &API{
+	a := &API{
 		Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{
 			config: cfg, keys: o.Node.Keys, meta: o.Meta, drives: table, upkeep: o.Upkeep, volumes: o.Volumes,
@@ -107,6 +110,8 @@ func New(o Options) *API {
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{shares: o.Shares},
 	}
+	a.All = &AllGroups{routes: o.Routes, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	return a
 }
 
 // Doors is what the handlers need of a running server.
@@ -139,13 +144,13 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/volumes/set", admin, "Change a volume.", a.Volumes.Set),
 		rest.JSON("POST", "/v1/admin/volumes/delete", admin, "Delete a volume with everything in it.", deleteVolume),
 
-		rest.JSON("GET", "/v1/admin/drives", read, "List drives.", a.Drives.listDrives),
-		rest.JSON("GET", "/v1/admin/drives/show", read, "Show one drive.", a.Drives.showDrive),
-		rest.JSON("POST", "/v1/admin/drives", admin, "Add a directory or a bucket as a drive.", a.Drives.addDrive),
-		rest.JSON("POST", "/v1/admin/drives/set", admin, "Change a drive.", a.Drives.setDrive),
-		rest.JSON("POST", "/v1/admin/drives/replace", admin, "Replace a drive with a new disk or bucket, and move or rebuild its data there.", a.Drives.replaceDrive),
-		rest.JSON("POST", "/v1/admin/drives/evacuate", admin, "Move everything on a drive elsewhere.", a.Drives.evacuateDrive),
-		rest.JSON("POST", "/v1/admin/drives/remove", admin, "Forget a drive; refused while it holds the only copy of anything.", a.Drives.removeDrive),
+		rest.JSON("GET", "/v1/admin/drives", read, "List drives.", a.All.listDrives),
+		rest.JSON("GET", "/v1/admin/drives/show", read, "Show one drive.", a.All.showDrive),
+		rest.JSON("POST", "/v1/admin/drives", admin, "Add a directory or a bucket as a drive.", a.All.addDrive),
+		rest.JSON("POST", "/v1/admin/drives/set", admin, "Change a drive.", a.All.setDrive),
+		rest.JSON("POST", "/v1/admin/drives/replace", admin, "Replace a drive with a new disk or bucket, and move or rebuild its data there.", a.All.replaceDrive),
+		rest.JSON("POST", "/v1/admin/drives/evacuate", admin, "Move everything on a drive elsewhere.", a.All.evacuateDrive),
+		rest.JSON("POST", "/v1/admin/drives/remove", admin, "Forget a drive; refused while it holds the only copy of anything.", a.All.removeDrive),
 		rest.JSON("GET", "/v1/admin/drives/replicas", read, "List the replicas and shards on a drive.", a.Drives.driveReplicas),
 
 		rest.JSON("GET", "/v1/admin/policy", read, "A path's own and effective storage policy.", a.paths.showPolicy).InVolume(),
@@ -181,7 +186,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/info", read, "Describe a path.", a.paths.info).InVolume(),
 		rest.JSON("GET", "/v1/admin/explain", read, "Where every byte of a file lies.", a.paths.explain).InVolume(),
 
-		rest.JSON("GET", "/v1/admin/keys", admin, "List the versions of data keys, what still needs old ones, and what opens the keyring.", a.keys.listKeys),
+		rest.JSON("GET", "/v1/admin/keys", admin, "List the versions of data keys, what still needs old ones, and what opens the keyring.", a.All.listKeys),
 		rest.JSON("POST", "/v1/admin/keys/passwd", admin, "Change the password.", a.keys.passwd),
 		rest.JSON("POST", "/v1/admin/keys/wrap", admin, "Let another key open the keyring, or rewrap it with one that does.", a.keys.wrapKeys),
 		rest.JSON("POST", "/v1/admin/keys/unwrap", admin, "Take a key's right to open the keyring away.", a.keys.unwrapKeys),
@@ -190,20 +195,20 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/tokens", admin, "Make a token; its secret is shown once.", a.tokens.createToken),
 		rest.JSON("POST", "/v1/admin/tokens/delete", admin, "Revoke a token.", a.tokens.deleteToken),
 
-		rest.Stream("POST", "/v1/admin/meta/backup", admin, "Write an encrypted backup of all metadata, and verify it.", backupFailed, a.Metadata.backups.Take),
+		rest.Stream("POST", "/v1/admin/meta/backup", admin, "Write an encrypted backup of all metadata, and verify it.", backupFailed, a.All.backup),
 		rest.Raw("GET", "/v1/admin/meta/dump", admin, "All metadata as of one moment, as lines of JSON, or with encrypt as a sealed file of them.", a.Metadata.backups.Dump),
 		rest.JSON("POST", "/v1/admin/flush", admin, "Make everything written durable, on drives, with the metadata's copies.", a.Metadata.flush),
-		rest.JSON("POST", "/v1/admin/gc", admin, "One pass of packing, compaction and release.", a.Metadata.GC),
+		rest.JSON("POST", "/v1/admin/gc", admin, "One pass of packing, compaction and release.", a.All.gc),
 		rest.JSON("GET", "/v1/admin/wal", read, "The state of the journal and of what follows it.", a.Metadata.wal),
-		rest.JSON("GET", "/v1/admin/jobs", read, "List jobs, the newest first.", a.Jobs.listJobs),
-		rest.JSON("GET", "/v1/admin/jobs/show", read, "Show one job.", a.Jobs.showJob),
-		rest.JSON("POST", "/v1/admin/jobs", admin, "Start a job, or find the one like it that is unfinished.", a.Jobs.startJob),
-		rest.JSON("POST", "/v1/admin/jobs/pause", admin, "Stop a job until it is resumed.", a.Jobs.pauseJob),
-		rest.JSON("POST", "/v1/admin/jobs/resume", admin, "Let a paused job go on.", a.Jobs.resumeJob),
-		rest.JSON("POST", "/v1/admin/jobs/cancel", admin, "Cancel a job.", a.Jobs.cancelJob),
-		rest.JSON("POST", "/v1/admin/jobs/rate", admin, "Change how many bytes per second all jobs may read, until the next start.", a.Jobs.jobRate),
-		rest.JSON("GET", "/v1/admin/drives/only", read, "What on a drive has no other readable copy.", a.Drives.onlyOnDrive),
-		rest.JSON("GET", "/v1/admin/lost", read, "The files that cannot be read with the drives that are there now.", a.Drives.lostFiles),
+		rest.JSON("GET", "/v1/admin/jobs", read, "List jobs, the newest first.", a.All.listJobs),
+		rest.JSON("GET", "/v1/admin/jobs/show", read, "Show one job.", a.All.oneJob("GET", "show", a.Jobs.showJob)),
+		rest.JSON("POST", "/v1/admin/jobs", admin, "Start a job, or find the one like it that is unfinished.", a.All.startJob),
+		rest.JSON("POST", "/v1/admin/jobs/pause", admin, "Stop a job until it is resumed.", a.All.oneJob("POST", "pause", a.Jobs.pauseJob)),
+		rest.JSON("POST", "/v1/admin/jobs/resume", admin, "Let a paused job go on.", a.All.oneJob("POST", "resume", a.Jobs.resumeJob)),
+		rest.JSON("POST", "/v1/admin/jobs/cancel", admin, "Cancel a job.", a.All.oneJob("POST", "cancel", a.Jobs.cancelJob)),
+		rest.JSON("POST", "/v1/admin/jobs/rate", admin, "Change how many bytes per second all jobs may read, until the next start.", a.All.jobRate),
+		rest.JSON("GET", "/v1/admin/drives/only", read, "What on a drive has no other readable copy.", a.All.onlyOnDrive),
+		rest.JSON("GET", "/v1/admin/lost", read, "The files that cannot be read with the drives that are there now.", a.All.lostFiles),
 		rest.JSON("GET", "/v1/admin/durability", read, "How likely data is to be lost within a year.", a.Copies.durability),
 		rest.JSON("GET", "/v1/admin/pending", read, "List the segments with pending copies.", a.Copies.pending),
 		rest.JSON("POST", "/v1/admin/evict", admin, "Take evictable copies from a tier, of a path or all; without either, drop cached bytes from memory.", a.paths.evict),

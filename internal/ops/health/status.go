@@ -29,6 +29,7 @@ type Status struct {
 	Volumes     *volumes.Table
 	VolumeAdmin *admin.Volumes
 	DriveAdmin  *admin.Drives
+	AllGroups   *admin.AllGroups
 
 	// Complete adds what the doors, the drills and the cluster report.
 	Complete      func(context.Context, *api.Status)
@@ -36,8 +37,8 @@ type Status struct {
 }
 
 // GroupSurvival adds to v what the further metadata groups would survive. It returns their
-// problems, and whether one of them has lost data.
-type GroupSurvival func(ctx context.Context, v *api.Survival) (problems []string, lost bool)
+// statuses by number, with nil for a group that does not answer.
+type GroupSurvival func(ctx context.Context, v *api.Survival) map[uint32]*api.Status
 
 // Get answers GET /v1/status.
 func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
@@ -78,13 +79,7 @@ func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 	b := n.Blob.Stats()
 	out.Cache = api.Cache{Bytes: b.CacheBytes, Hits: int64(b.CacheHits), Misses: int64(b.CacheMisses)}
 	n.Complete(ctx, &out)
-	inGroups, lost := n.GroupSurvival(ctx, out.Survival)
-	if len(out.Problems) == 0 { // found includes the groups' problems too, but some seconds late
-		out.Problems = append(out.Problems, inGroups...)
-	}
-	if out.Health = health(&out); lost {
-		out.Health = api.HealthLost
-	}
+	n.addGroups(ctx, &out)
 	return out, nil
 }
 

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// groupNumber is the value of --group where it selects the store that a command acts on.
+type groupNumber uint32
+
+// inGroup gives a command and its subcommands that flag.
+type inGroup struct {
+	OnlyGroup *groupNumber `name:"group" help:"Act on this metadata group alone. Run it on a voter." placeholder:"N"`
+}
+
+// selectedGroup is the value of inGroup's flag; nil if it was not given.
+func selectedGroup(k *kong.Context) *groupNumber {
+	for _, f := range k.Flags() {
+		if n, ok := f.Target.Interface().(*groupNumber); ok {
+			return n
+		}
+	}
+	return nil
+}
+
+// groupData is the data directory whose socket reaches the group of --group.
+func (g *globals) groupData() (string, error) {
+	switch {
+	case g.group == nil:
+		return g.Data, nil
+	case g.Server != "":
+		return "", fsapi.Errorf(fsapi.Invalid, "--group does not work with --server: run the command on a voter, or leave out --group")
+	case *g.group == 0:
+		return "", fsapi.Errorf(fsapi.Invalid, "a running server answers for group 0 and the others together: leave out --group 0")
+	}
+	dir := filepath.Join(g.Data, "groups", fmt.Sprint(*g.group))
+	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
+		return "", fsapi.Errorf(fsapi.NotExist, "this node has no part in group %d: run the command on a voter. 'strake cluster group list' shows the groups", *g.group)
+	}
+	return dir, nil
+}
+
+// loadGroup is load for the store that --group selects.
+func (f configFlags) loadGroup(g *globals) (config.Config, error) {
+	cfg, err := f.load(g)
+	if err != nil || g.group == nil || *g.group == 0 {
+		return cfg, err
+	}
+	if g.Server != "" {
+		_, err = g.groupData()
+		return cfg, err
+	}
+	return groupConfig(cfg, uint32(*g.group))
+}
+
+// places makes drives and backups absolute, and with --group leads to that group's place in each.
+func (g *globals) places(list []string) (_ []string, err error) {
+	list = absolute(list)
+	for i := 0; i < len(list) && err == nil && g.group != nil && *g.group != 0; i++ {
+		list[i], err = groupPlace(list[i], uint32(*g.group))
+	}
+	return list, err
+}

@@ -1,0 +1,32 @@
+//go:build !clientonly
+
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/core/config"
+)
+
+func groupConfig(cfg config.Config, number uint32) (config.Config, error) {
+	return agent.OfflineConfig(cfg, number)
+}
+
+func groupPlace(where string, number uint32) (string, error) { return agent.GroupPlace(where, number) }
+
+// otherGroups are the further groups in a data directory and in places, unless --group has selected one.
+func (g *globals) otherGroups(cfg *config.Config, places ...string) []uint32 {
+	if g.group != nil {
+		return nil
+	}
+	return agent.GroupsIn(cfg.Data.Dir, places)
+}
+
+// noteOtherGroups says which groups a command has left out that works on one store at a time.
+func (g *globals) noteOtherGroups(cfg *config.Config, places ...string) {
+	for _, number := range g.otherGroups(cfg, places...) {
+		fmt.Fprintf(os.Stderr, "strake: metadata group %d is a store of its own: if it needs this too, repeat the command with --group %[1]d\n", number)
+	}
+}

@@ -1,0 +1,66 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Answer is what one further group answered.
+type Answer[T any] struct {
+	Group uint32
+	Value T
+	Err   error // names the group
+}
+
+// Numbers returns the further groups that may hold data, in order.
+func (t *Table) Numbers(ctx context.Context) []uint32 {
+	list, _ := t.Groups(ctx)
+	list = slices.AppendSeq(list, maps.Keys(t.counts()))
+	slices.Sort(list)
+	return slices.DeleteFunc(slices.Compact(list), func(number uint32) bool { return t.groupRemoved(ctx, number) })
+}
+
+// Each calls ask for all of Numbers in parallel, and returns the answers in that order. Only ctx limits the wait.
+func Each[T any](ctx context.Context, t *Table, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
+	return each(t, t.Numbers(ctx), ask)
+}
+
+func each[T any](t *Table, groups []uint32, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
+	answers := make([]Answer[T], len(groups))
+	var all sync.WaitGroup
+	for i, number := range groups {
+		all.Go(func() {
+			v, err := ask(number, t.Client(number))
+			answers[i] = Answer[T]{number, v, InGroup(number, err)}
+		})
+	}
+	all.Wait()
+	return answers
+}
+
+// CallEach is Each for one request. It waits up to ChangeTimeout.
+func CallEach[Resp any](ctx context.Context, t *Table, method, path string, req any) []Answer[Resp] {
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+	defer cancel()
+	return Each(ctx, t, func(_ uint32, c *client.Client) (Resp, error) { return client.Call[Resp](ctx, c, method, path, req) })
+}
+
+// InGroup adds the group to the text of an error; nil stays nil.
+func InGroup(number uint32, err error) error {
+	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprint("group ", number))
+}
+
+// Failures joins the errors of answers.
+func Failures[T any](answers []Answer[T]) (err error) {
+	for i := range answers {
+		err = errors.Join(err, answers[i].Err)
+	}
+	return err
+}

@@ -1,0 +1,166 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// AllGroups extends commands to the further metadata groups, and merges the answers into those of the first. Without
+// further groups, as in such a group itself, each handler is that of this store.
+type AllGroups struct {
+	routes   *route.Table
+	place    func(where string, number uint32) (string, error)
+	drives   *Drives
+	jobs     *Jobs
+	keys     *keyAdmin
+	metadata *Metadata
+}
+
+// partly is the error of a command that the first group has carried out; nil if all others have, too.
+func partly(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command there, on a voter, with --group N", err)
+}
+
+// volumeNames returns a function that gives a volume of a further group the name by which users know it.
+func (h *AllGroups) volumeNames() func(group uint32, name string) string {
+	names := h.routes.Names()
+	return func(group uint32, name string) string {
+		return cmp.Or(names[route.RemoteName{Group: group, Name: name}], name)
+	}
+}
+
+func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
+	out, err := h.metadata.GC(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	answers := route.Each(ctx, h.routes, func(number uint32, c *client.Client) (api.GCReport, error) {
+		return client.Call[api.GCReport](ctx, c, http.MethodPost, "/v1/admin/gc", req)
+	})
+	for _, a := range answers {
+		r := &a.Value
+		out.Packed, out.Swept, out.Compacted = out.Packed+r.Packed, out.Swept+r.Swept, out.Compacted+r.Compacted
+		out.Condemned, out.Deleted, out.Freed = out.Condemned+r.Condemned, out.Deleted+r.Deleted, out.Freed+r.Freed
+		out.Orphans, out.Unreadable = out.Orphans+r.Orphans, out.Unreadable+r.Unreadable
+		for _, why := range r.Kept {
+			out.Kept = append(out.Kept, fmt.Sprintf("group %d: %s", a.Group, why))
+		}
+	}
+	return out, partly(route.Failures(answers))
+}
+
+func (h *AllGroups) listKeys(ctx context.Context, req api.Empty) (api.Keys, error) {
+	out, err := h.keys.listKeys(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	names := h.routes.Names()
+	answers := route.CallEach[api.Keys](ctx, h.routes, http.MethodGet, "/v1/admin/keys", nil)
+	for _, a := range answers {
+		for _, k := range a.Value.Keys {
+			if k.Volume = names[route.RemoteName{Group: a.Group, Name: k.Volume}]; k.Volume != "" {
+				out.Keys = append(out.Keys, k)
+			}
+		}
+		for _, r := range a.Value.Reencrypt {
+			if r.Volume = names[route.RemoteName{Group: a.Group, Name: r.Volume}]; r.Volume != "" {
+				out.Reencrypt = append(out.Reencrypt, r)
+			}
+		}
+	}
+	return out, route.Failures(answers)
+}
+
+// FsckFunc checks a store, and ends with an event that has End set.
+type FsckFunc = func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error
+
+// Fsck returns a check of one group after the other, with one verdict. A group that cannot be checked is a problem.
+func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
+	return func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
+		groups := h.routes.Numbers(ctx)
+		if len(groups) == 0 {
+			return first(ctx, req, emit)
+		}
+		verdict := api.FsckEvent{End: true, Clean: true}
+		for _, number := range slices.Insert(groups, 0, 0) {
+			end := api.FsckEvent{Error: "the check did not finish"}
+			relay := func(e api.FsckEvent) error {
+				if e.End {
+					end = e
+					return nil
+				}
+				if e.Problem != "" && number != 0 {
+					e.Problem = fmt.Sprintf("group %d: %s", number, e.Problem)
+				}
+				return emit(e)
+			}
+			var err error
+			if number == 0 {
+				err = first(ctx, req, relay)
+			} else {
+				err = client.Follow(ctx, h.routes.Client(number), http.MethodPost, "/v1/admin/fsck", req, relay)
+			}
+			if err != nil && (number == 0 || ctx.Err() != nil) {
+				return err
+			}
+			if err != nil {
+				end.Error = err.Error()
+			}
+			if end.Error != "" {
+				end.Clean, end.Problems = false, end.Problems+1
+				if err := emit(api.FsckEvent{Problem: fmt.Sprintf("group %d was not checked: %s", number, end.Error)}); err != nil {
+					return err
+				}
+			}
+			verdict.Clean, verdict.Problems = verdict.Clean && end.Clean, verdict.Problems+end.Problems
+		}
+		return emit(verdict)
+	}
+}
+
+// backup backs up each further group below the backup of the first, where backup.to has it too.
+func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
+	var end api.MetaBackupEvent
+	relay := func(e api.MetaBackupEvent) error {
+		if e.End {
+			end = e
+			return nil
+		}
+		return emit(e)
+	}
+	if err := h.metadata.backups.Take(ctx, req, relay); err != nil {
+		return err
+	}
+	all := end
+	if all.Backup == nil {
+		return emit(all)
+	}
+	var failed error
+	for _, number := range h.routes.Numbers(ctx) {
+		end = api.MetaBackupEvent{}
+		to, err := h.place(req.To, number)
+		if err == nil {
+			err = client.Follow(ctx, h.routes.Client(number), http.MethodPost, "/v1/admin/meta/backup", api.MetaBackup{To: to}, relay)
+		}
+		if err == nil && end.Backup == nil {
+			err = errors.New(cmp.Or(end.Error, "its leader stopped before the backup finished"))
+		}
+		failed, all.Backup.Groups = errors.Join(failed, route.InGroup(number, err)), append(all.Backup.Groups, number)
+	}
+	if failed != nil {
+		return partly(failed)
+	}
+	return emit(all)
+}

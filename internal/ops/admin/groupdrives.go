@@ -1,0 +1,345 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// A further group has a drive of its own within a drive of the first: its part of that drive. Parts are matched by
+// place, because each group names the drives of nodes by itself.
+
+// listTimeout is how long a listing waits for a further group.
+const listTimeout = 10 * time.Second
+
+// partOf finds the part of a drive among those of a group; -1: there is none. While a drive is replaced, two may have
+// one place: then the name decides.
+func (h *AllGroups) partOf(name, where string, group uint32, list []api.Drive) int {
+	at, err := h.place(where, group)
+	if err != nil {
+		return -1
+	}
+	if i := slices.IndexFunc(list, func(p api.Drive) bool { return p.Where == at && p.Name == name }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(list, func(p api.Drive) bool {
+		other, known := h.drives.drives.Record(h.drives.drives.ByName(p.Name))
+		return p.Where == at && (!known || other.Where != where)
+	})
+}
+
+// partIn asks a group for its part of a drive; nil if it has none.
+func (h *AllGroups) partIn(ctx context.Context, group uint32, c *client.Client, name string) (*api.Drive, error) {
+	rec, known := h.drives.drives.Record(h.drives.drives.ByName(name))
+	list, err := client.Call[api.Drives](ctx, c, http.MethodGet, "/v1/admin/drives", nil)
+	if i := h.partOf(name, rec.Where, group, list.Drives); known && i >= 0 {
+		return &list.Drives[i], nil
+	}
+	return nil, err
+}
+
+// parts are the parts of one drive. The value is nil for a group that has none.
+type parts = []route.Answer[*api.Drive]
+
+func (h *AllGroups) parts(ctx context.Context, name string) parts {
+	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+	defer cancel()
+	return route.Each(ctx, h.routes, func(group uint32, c *client.Client) (*api.Drive, error) { return h.partIn(ctx, group, c, name) })
+}
+
+// onParts makes the request that req returns for each part. The answers include the errors of ps.
+func onParts[Resp any](ctx context.Context, h *AllGroups, ps parts, method, verb string, req func(group uint32, name string) (any, error)) []route.Answer[Resp] {
+	var answers []route.Answer[Resp]
+	for _, p := range ps {
+		a := route.Answer[Resp]{Group: p.Group, Err: p.Err}
+		if p.Value != nil {
+			q, err := req(p.Group, p.Value.Name)
+			if err == nil {
+				a.Value, err = client.Call[Resp](ctx, h.routes.Client(p.Group), method, "/v1/admin/drives"+verb, q)
+			}
+			a.Err = route.InGroup(p.Group, err)
+		}
+		if p.Value != nil || p.Err != nil {
+			answers = append(answers, a)
+		}
+	}
+	return answers
+}
+
+// lists asks all further groups for their drives.
+func (h *AllGroups) lists(ctx context.Context) []route.Answer[api.Drives] {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	return route.CallEach[api.Drives](ctx, h.routes, http.MethodGet, "/v1/admin/drives", nil)
+}
+
+// AddParts adds to the drives of the first group what the further groups have on them, and appends the drives that only
+// such a group has.
+func (h *AllGroups) AddParts(ctx context.Context, own []api.Drive, lists []route.Answer[api.Drives]) []api.Drive {
+	matched := map[*api.Drive]bool{}
+	for i := range own {
+		var ps parts
+		for _, l := range lists {
+			p := route.Answer[*api.Drive]{Group: l.Group, Err: l.Err}
+			if j := h.partOf(own[i].Name, own[i].Where, l.Group, l.Value.Drives); j >= 0 {
+				p.Value = &l.Value.Drives[j]
+			}
+			ps, matched[p.Value] = append(ps, p), true
+		}
+		h.merge(ctx, &own[i], ps)
+	}
+	for _, l := range lists {
+		for j, d := range l.Value.Drives {
+			if d.Group = l.Group; !matched[&l.Value.Drives[j]] {
+				d.Note = problem.Lines(d.Note, fmt.Sprintf("only group %d has it: commands for it need --group %[1]d", l.Group))
+				own = append(own, d)
+			}
+		}
+	}
+	return own
+}
+
+// merge adds the parts to the description of a drive.
+func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
+	if len(ps) == 0 {
+		return
+	}
+	var notes string
+	for _, a := range ps {
+		p := a.Value
+		if p == nil {
+			continue
+		}
+		d.Segments, d.Bytes, d.Cached, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.Cached+p.Cached, d.Errors+p.Errors
+		d.LastError = cmp.Or(d.LastError, p.LastError)
+		if p.State != d.State {
+			notes = problem.Lines(notes, fmt.Sprintf("in group %d it is %s", a.Group, p.State))
+		}
+	}
+	table := h.drives.drives
+	if rec, known := table.Record(table.ByName(d.Name)); known && table.Wanted(rec).Leaving() {
+		if note := h.pullNote(ctx, d, ps); note != "" {
+			d.Note = note
+		}
+	} else if err := route.Failures(ps); err != nil {
+		notes = problem.Lines(notes, "the figures do not include "+problem.OneLine(err))
+	}
+	d.Note = problem.Lines(d.Note, notes)
+}
+
+// pullNote says whether the disk of a leaving drive may be pulled; "" if no further group has anything on it.
+func (h *AllGroups) pullNote(ctx context.Context, d *api.Drive, ps parts) string {
+	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil || p.Value != nil && p.Value.Segments > 0 }) {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	only, err := h.only(ctx, api.DriveOnlyReq{Name: d.Name, Limit: 1}, ps)
+	if err != nil {
+		return "do not pull its disk yet, as it may hold the only copy of data: " + problem.OneLine(err)
+	}
+	table := h.drives.drives
+	return pullText(d.Segments, only.Segments, only.Bytes, table.Set.State(table.ByName(d.Name)).Readable())
+}
+
+func (h *AllGroups) listDrives(ctx context.Context, req api.Empty) (api.Drives, error) {
+	out, err := h.drives.listDrives(ctx, req)
+	if err == nil {
+		out.Drives = h.AddParts(ctx, out.Drives, h.lists(ctx))
+	}
+	return out, err
+}
+
+// whole completes the description of a drive with its parts as they are now.
+func (h *AllGroups) whole(ctx context.Context, d api.Drive) api.Drive {
+	return h.AddParts(ctx, []api.Drive{d}, h.lists(ctx))[0]
+}
+
+func (h *AllGroups) showDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	d, err := h.drives.showDrive(ctx, req)
+	if err != nil {
+		return d, err
+	}
+	return h.whole(ctx, d), nil
+}
+
+// addDrive adds the parts of a node's drive too, as they may have been removed with it. Package group adds those of
+// buckets.
+func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
+	d, err := h.drives.addDrive(ctx, req)
+	if err != nil || d.Kind != drives.KindNode {
+		return d, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+	defer cancel()
+	for _, a := range route.Each(ctx, h.routes, func(group uint32, c *client.Client) (_ api.Drive, err error) {
+		there := req
+		if there.Path, err = h.place(req.Path, group); err != nil {
+			return api.Drive{}, err
+		}
+		return client.Call[api.Drive](ctx, c, http.MethodPost, "/v1/admin/drives", there)
+	}) {
+		if a.Err != nil && !errors.Is(a.Err, fsapi.Exist) {
+			d.Note = problem.Lines(d.Note, "it was not added to "+problem.OneLine(a.Err))
+		}
+	}
+	return d, nil
+}
+
+func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
+	ps := h.parts(ctx, req.Name) // before the name or the place changes
+	d, err := h.drives.setDrive(ctx, req)
+	if err != nil || d.Restarting {
+		return d, err
+	}
+	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/set", func(group uint32, name string) (any, error) {
+		there := req
+		if there.Name = name; req.Path == nil {
+			return there, nil
+		}
+		at, err := h.place(*req.Path, group)
+		there.Path = &at
+		return there, err
+	})
+	return h.whole(ctx, d), partly(route.Failures(answers))
+}
+
+func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	d, err := h.drives.evacuateDrive(ctx, req)
+	if err != nil {
+		return d, err
+	}
+	answers := onParts[api.Drive](ctx, h, h.parts(ctx, req.Name), http.MethodPost, "/evacuate", func(_ uint32, name string) (any, error) {
+		return api.Named{Name: name}, nil
+	})
+	return h.whole(ctx, d), partly(route.Failures(answers))
+}
+
+func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api.DriveReplaced, error) {
+	ps := h.parts(ctx, req.Name)
+	if err := route.Failures(ps); err != nil {
+		return api.DriveReplaced{}, fsapi.Errorf(fsapi.NoDevice, "nothing was changed: try again when all groups answer: %w", err)
+	}
+	out, err := h.drives.replaceDrive(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	answers := onParts[api.DriveReplaced](ctx, h, ps, http.MethodPost, "/replace", func(group uint32, name string) (_ any, err error) {
+		there := req
+		there.Name = name
+		there.Path, err = h.place(req.Path, group)
+		return there, err
+	})
+	for _, a := range answers {
+		out.Job.Others = appendJob(out.Job.Others, a.Group, a.Value.Job.ID)
+	}
+	if out.Old.Name != "" {
+		out.Old = h.whole(ctx, out.Old)
+	}
+	return out, partly(route.Failures(answers))
+}
+
+// removeDrive changes nothing unless no group would lose data. The first group forgets the drive last: until then its
+// name stands for all parts.
+func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.Drive, error) {
+	ps := h.parts(ctx, req.Name)
+	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Value != nil || p.Err != nil }) {
+		return h.drives.removeDrive(ctx, req)
+	}
+	if !req.Lose {
+		only, err := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: drives.MaxFilesInMessage}, ps)
+		if err != nil {
+			return api.Drive{}, fsapi.Errorf(fsapi.KindOf(err), "drive %s stays, as it may hold the only copy of data: %w", req.Name, err)
+		}
+		if only.Segments > 0 {
+			return api.Drive{}, refusedLoss(req.Name, &only)
+		}
+	}
+	var notes, waiting string
+	if err := route.Failures(ps); err != nil { // with Lose: a group that is gone for good must not keep a dead drive
+		notes = "it was not removed from " + problem.OneLine(err)
+	}
+	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
+	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/remove", func(_ uint32, name string) (any, error) {
+		return api.DriveRemove{Name: name, Lose: req.Lose}, nil
+	})
+	if err := route.Failures(answers); err != nil {
+		return api.Drive{}, err
+	}
+	for _, a := range answers {
+		if a.Value.Error != "" {
+			waiting = problem.Lines(waiting, fmt.Sprintf("group %d: %s", a.Group, a.Value.Error))
+		}
+		if req.Lose && a.Value.Note != "" {
+			notes = problem.Lines(notes, fmt.Sprintf("group %d: %s", a.Group, a.Value.Note))
+		}
+	}
+	var d api.Drive
+	var err error
+	if waiting == "" {
+		d, err = h.drives.removeDrive(ctx, req)
+	} else if d, err = h.drives.Leave(ctx, req.Name, drive.Retired); err == nil {
+		d = h.whole(ctx, d)
+		d.Error = waiting
+	}
+	d.Note = problem.Lines(d.Note, notes)
+	return d, err
+}
+
+func (h *AllGroups) onlyOnDrive(ctx context.Context, req api.DriveOnlyReq) (api.LostFiles, error) {
+	return h.only(ctx, req, h.parts(ctx, req.Name))
+}
+
+// only lists what cannot be read without a drive and its parts.
+func (h *AllGroups) only(ctx context.Context, req api.DriveOnlyReq, ps parts) (api.LostFiles, error) {
+	out, err := h.drives.onlyOnDrive(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	return h.addLost(out, req.Limit, onParts[api.LostFiles](ctx, h, ps, http.MethodGet, "/only", func(_ uint32, name string) (any, error) {
+		return api.DriveOnlyReq{Name: name, Limit: req.Limit}, nil
+	}))
+}
+
+func (h *AllGroups) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles, error) {
+	out, err := h.drives.lostFiles(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	return h.addLost(out, req.Limit, route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.LostFiles, error) {
+		return client.Call[api.LostFiles](ctx, c, http.MethodGet, "/v1/admin/lost", req)
+	}))
+}
+
+// addLost merges lists of files. It fails if one is missing: a part must not pass for the whole.
+func (h *AllGroups) addLost(out api.LostFiles, limit int, answers []route.Answer[api.LostFiles]) (api.LostFiles, error) {
+	name := h.volumeNames()
+	for _, a := range answers {
+		out.Segments, out.Bytes, out.More = out.Segments+a.Value.Segments, out.Bytes+a.Value.Bytes, out.More || a.Value.More
+		for _, f := range a.Value.Files {
+			f.Volume = name(a.Group, f.Volume)
+			out.Files = append(out.Files, f)
+		}
+		for _, s := range a.Value.Listed {
+			s.Volume = name(a.Group, s.Volume)
+			out.Listed = append(out.Listed, s)
+		}
+	}
+	if limit = cmp.Or(limit, api.LostFilesLimit); len(out.Files) > limit {
+		out.Files, out.More = out.Files[:limit], true
+	}
+	out.Listed = out.Listed[:min(len(out.Listed), onlySegments)]
+	return out, route.Failures(answers)
+}

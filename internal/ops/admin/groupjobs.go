@@ -1,0 +1,126 @@
+package admin
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// jobsPerGroup makes job IDs unique in a cluster: job 7 of group 1 is 1000000007.
+const jobsPerGroup = 1_000_000_000
+
+// adopt gives a job of a further group its ID in the cluster, and its volume's name.
+func adopt(j api.Job, group uint32, volumeName func(uint32, string) string) api.Job {
+	j.ID, j.Group = j.ID+uint64(group)*jobsPerGroup, group
+	if namesVolume(j.Kind, j.Args) {
+		j.Args[0] = volumeName(group, j.Args[0])
+	}
+	return j
+}
+
+func namesVolume(kind string, args []string) bool {
+	return len(args) > 0 && (kind == upkeep.JobRelayout || kind == upkeep.JobReencrypt)
+}
+
+func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, error) {
+	out, err := h.jobs.listJobs(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	answers := route.CallEach[api.Jobs](ctx, h.routes, http.MethodGet, "/v1/admin/jobs", nil)
+	if len(answers) == 0 {
+		return out, nil
+	}
+	name := h.volumeNames()
+	for _, a := range answers {
+		for _, j := range a.Value.Jobs {
+			out.Jobs = append(out.Jobs, adopt(j, a.Group, name))
+		}
+	}
+	slices.SortStableFunc(out.Jobs, func(a, b api.Job) int { return b.Created.Compare(a.Created) })
+	if err := route.Failures(answers); err != nil {
+		out.Missing = problem.OneLine(err)
+	}
+	return out, nil
+}
+
+// oneJob returns a handler that passes a request on to the group of its job. own serves the jobs of this store.
+func (h *AllGroups) oneJob(method, verb string, own func(context.Context, api.JobID) (api.Job, error)) func(context.Context, api.JobID) (api.Job, error) {
+	return func(ctx context.Context, req api.JobID) (api.Job, error) {
+		group := uint32(min(req.ID/jobsPerGroup, math.MaxUint32))
+		if group == 0 || !slices.Contains(h.routes.Numbers(ctx), group) {
+			return own(ctx, req)
+		}
+		return h.askJob(ctx, group, method, "/v1/admin/jobs/"+verb, api.JobID{ID: req.ID % jobsPerGroup})
+	}
+}
+
+func (h *AllGroups) askJob(ctx context.Context, group uint32, method, path string, req any) (api.Job, error) {
+	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+	defer cancel()
+	j, err := client.Call[api.Job](ctx, h.routes.Client(group), method, path, req)
+	return adopt(j, group, h.volumeNames()), route.InGroup(group, err)
+}
+
+// startJob starts a job of a volume in that volume's group, and any other in all groups.
+func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, error) {
+	const path = "/v1/admin/jobs"
+	if namesVolume(req.Kind, req.Args) {
+		rt := h.routes.Named(req.Args[0])
+		if rt == nil {
+			return h.jobs.startJob(ctx, req)
+		}
+		rec := rt.Record()
+		req.Args[0] = rec.There
+		return h.askJob(ctx, rec.Group, http.MethodPost, path, req)
+	}
+	out, err := h.jobs.startJob(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	answers := route.Each(ctx, h.routes, func(group uint32, c *client.Client) (api.Job, error) {
+		ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+		defer cancel()
+		there := api.JobStart{Kind: req.Kind, Args: slices.Clone(req.Args)}
+		for _, i := range driveArgs(req.Kind) {
+			if i >= len(req.Args) {
+				break
+			}
+			part, err := h.partIn(ctx, group, c, req.Args[i])
+			if err != nil || part == nil {
+				return api.Job{}, err
+			}
+			there.Args[i] = part.Name
+		}
+		return client.Call[api.Job](ctx, c, http.MethodPost, path, there)
+	})
+	for _, a := range answers {
+		out.Others = appendJob(out.Others, a.Group, a.Value.ID)
+	}
+	return out, partly(route.Failures(answers))
+}
+
+// appendJob appends the cluster-wide ID of a further group's job, unless id is 0: none was started.
+func appendJob(ids []uint64, group uint32, id uint64) []uint64 {
+	if id == 0 {
+		return ids
+	}
+	return append(ids, id+uint64(group)*jobsPerGroup)
+}
+
+func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, error) {
+	out, err := h.jobs.jobRate(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	return out, partly(route.Failures(route.CallEach[api.JobRate](ctx, h.routes, http.MethodPost, "/v1/admin/jobs/rate", req)))
+}
