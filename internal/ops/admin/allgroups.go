@@ -30,7 +30,7 @@ func partly(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command there, on a voter, with --group N", err)
+	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command, or give it to that group alone with --group N. A group has its own names for drives: 'strake drive list --group N' shows them", err)
 }
 
 // volumeNames returns a function that gives a volume of a further group the name by which users know it.
