@@ -35,6 +35,7 @@ type leg struct {
 	f    *flight
 	n    *node
 	cut  int64      // stored extents from here on are removed first; noCut: none
+	size int64      // that the file had when all of its data was in this flight or earlier ones; 0: not known; guarded by n.mu
 	set  fields     // which fields of attr are stored; guarded by n.mu
 	attr fsapi.Attr // as of when the flight was full
 	door string     // for the change event
@@ -85,8 +86,10 @@ const (
 func (l *leg) stageLocked(ps *pages, slab int64) (staged []piece, res stageResult) {
 	d := l.n.data
 	if d == nil {
+		l.size = l.n.sizeBeforeHeld()
 		return nil, stagedAll
 	}
+	l.size = 0
 	if d.cut != noCut {
 		if len(l.pieces) > 0 {
 			return nil, stagedFull
@@ -115,6 +118,9 @@ func (l *leg) stageLocked(ps *pages, slab int64) (staged []piece, res stageResul
 	}
 	l.blocks = append(l.blocks, blocks[:i]...)
 	l.pieces = append(l.pieces, s.out...)
+	if res == stagedAll {
+		l.size = l.n.sizeBeforeHeld()
+	}
 	return s.out, res
 }
 
@@ -234,6 +240,7 @@ func (l *leg) giveBack(ps *pages, n int) {
 	nd := l.n
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
+	l.size = 0
 	last := &l.pieces[len(l.pieces)-1]
 	from := last.off + int64(n)
 	kept := len(l.blocks)
@@ -288,7 +295,7 @@ func (l *leg) sealLocked() {
 	if l.set&fSize == 0 {
 		return
 	}
-	size := l.sizeBefore()
+	size := max(l.sizeBefore(), l.size) // a truncate may have made the file larger than its data (D2)
 	for _, p := range l.pieces {
 		size = max(size, p.end())
 	}

@@ -234,10 +234,18 @@ func (fs *writeback) flushNode(n *node) error {
 
 // flushNodeLocked is flushNode. REQUIRES n.fl.
 func (fs *writeback) flushNodeLocked(n *node) error {
+	last := n.lastHeld() // before flushDirty, which then stores all that was written before that part
+	if last == 0 {
+		return fs.flushDirty(n)
+	}
+	size := n.attr().Size
 	if err := fs.flushDirty(n); err != nil {
 		return err
 	}
-	return fs.storeHeld(n)
+	if err := fs.storeHeld(n, last); err != nil || n.storedSize() >= size {
+		return err
+	}
+	return fs.flushDirty(n) // bytes that became dirty meanwhile have kept the size back
 }
 
 // flushDirty stores what is dirty here. REQUIRES n.fl.

@@ -21,6 +21,7 @@ import (
 type heldPart struct {
 	vfs.HeldPart
 	number uint64 // grows with the parts of a volume
+	before int64  // size of the file before it, less what was cut off since
 	leg    *leg   // on its way; nil: it is to be stored
 }
 
@@ -94,6 +95,14 @@ func (n *node) unstoredHeld() bool {
 	return len(n.held) > 0 && n.held[len(n.held)-1].leg == nil
 }
 
+// sizeBeforeHeld is the size of the file without the parts that are not on their way. REQUIRES n.mu.
+func (n *node) sizeBeforeHeld() int64 {
+	if i := slices.IndexFunc(n.held, func(h heldPart) bool { return h.leg == nil }); i >= 0 {
+		return n.held[i].before
+	}
+	return n.in.Size
+}
+
 // Hold writes to a file without its bytes: at p.Off, or, of an append, wherever the end is. ok is false where they must be
 // sent, and then nothing was done.
 func (fs *FS) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error) {
@@ -159,7 +168,7 @@ func (fs *FS) holdOnce(ctx context.Context, c *fsapi.Cred, n *node, appends bool
 		n.mu.Unlock()
 		return false, err
 	}
-	n.held = append(n.held, heldPart{HeldPart: p, number: fs.writeback.offloads.parts.Add(1)})
+	n.held = append(n.held, heldPart{HeldPart: p, number: fs.writeback.offloads.parts.Add(1), before: n.in.Size})
 	d := vfs.DataCallOf(ctx, c)
 	fs.writeback.wroteLocked(n, p.End(), c.Door, d.Now(fs.now()))
 	if d != nil {
@@ -210,7 +219,7 @@ func (n *node) cutHeldLocked(size int64) {
 			}
 			continue
 		}
-		h.N = min(h.N, size-h.Off)
+		h.N, h.before = min(h.N, size-h.Off), min(h.before, size)
 		kept = append(kept, h)
 	}
 	clear(n.held[len(kept):])

@@ -64,12 +64,12 @@ func (n *node) holdsUpTo(number uint64) bool {
 	return len(n.held) > 0 && n.held[0].number <= number
 }
 
-// storeHeld stores what is held of n now: from where it is, or by way of this machine. REQUIRES n.fl, and that all that was dirty
-// before it was stored.
-func (fs *writeback) storeHeld(n *node) error {
+// storeHeld stores what is held of n up to the part with the number last: from where it is, or by way of this machine.
+// REQUIRES n.fl, and that all that was dirty before that part was stored.
+func (fs *writeback) storeHeld(n *node, last uint64) error {
 	there := fs.o.StoreHeld != nil
-	for last := n.lastHeld(); n.holdsUpTo(last); {
-		if there = there && fs.storeThere(n); there {
+	for n.holdsUpTo(last) {
+		if there = there && fs.storeThere(n, last); there {
 			continue
 		}
 		if err := fs.fetchHeld(n, last); err != nil {
@@ -109,12 +109,12 @@ func (fs *writeback) flushHeld(nodes []*node) {
 }
 
 // storeThere has the oldest parts stored from where they are, and reports whether they were. REQUIRES n.fl.
-func (fs *writeback) storeThere(n *node) bool {
+func (fs *writeback) storeThere(n *node, last uint64) bool {
 	class, err := fs.inherited.effective(fs.ctx, n)
 	if err != nil {
 		return false
 	}
-	o, first := fs.joinOffload(n, class)
+	o, first := fs.joinOffload(n, class, last)
 	if o == nil {
 		return false
 	}
@@ -127,17 +127,22 @@ func (fs *writeback) storeThere(n *node) bool {
 
 // joinOffload puts the oldest parts of n into an offload, which the caller must run if it is the first in it. nil: there are
 // none, or the file was cut since its last flight, which must be stored before what was written after it.
-func (fs *writeback) joinOffload(n *node, class *effective) (o *offload, first bool) {
+// Parts after the one with the number last go along only while nothing is dirty: the stored size would cover it.
+func (fs *writeback) joinOffload(n *node, class *effective, last uint64) (o *offload, first bool) {
 	all := &fs.offloads
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.held) == 0 || n.mask() != noCut {
+	held, dirty := n.held, n.dirtyHere()
+	if i := slices.IndexFunc(held, func(h heldPart) bool { return h.number > last }); dirty && i >= 0 {
+		held = held[:i]
+	}
+	if len(held) == 0 || n.mask() != noCut {
 		return nil, false
 	}
 	room := fs.o.Segment * 15 / 16 // the frames' headers must fit into the segment, too
-	parts, bytes := oldestParts(n.held, room)
+	parts, bytes := oldestParts(held, room)
 	key := offloadKey{parts[0].Node, class.key}
 	if o = all.open[key]; o == nil || o.bytes+bytes > room || len(o.pieces) >= offloadPieces {
 		o, first = all.beginLocked(key), true
@@ -152,6 +157,9 @@ func (fs *writeback) joinOffload(n *node, class *effective) (o *offload, first b
 		l.pieces = append(l.pieces, piece{off: p.Off, held: p.N})
 		o.pieces = append(o.pieces, p)
 		o.bytes += p.N
+	}
+	if !dirty {
+		l.size = n.sizeBeforeHeld()
 	}
 	l.sealLocked()
 	return o, first
