@@ -19,21 +19,21 @@ import (
 type clusterCmd struct {
 	Init     clusterInitCmd     `cmd:"" help:"Create a cluster, with the running server and its data as the first node."`
 	Invite   clusterInviteCmd   `cmd:"" help:"Create an invite that lets one machine join."`
-	Join     clusterJoinCmd     `cmd:"" help:"Join this machine to a cluster. Its server then serves its drives to the cluster."`
+	Join     clusterJoinCmd     `cmd:"" help:"Join this machine to a cluster. Start its server afterwards."`
 	Status   clusterStatusCmd   `cmd:"" help:"List the nodes and their state."`
 	Check    clusterCheckCmd    `cmd:"" help:"Show what would not survive the next failure, and what to do. Exits with 0 if any one node may fail, 1 if something should be fixed first, 2 if data cannot be read or the server does not answer."`
-	Auto     clusterAutoCmd     `cmd:"" help:"On the leader: have Strake keep three voters and two copies, as in a new cluster. The nodes get the keys."`
-	Voters   clusterVotersCmd   `cmd:"" help:"On the leader: name the voters, the nodes that replicate the metadata, instead of having Strake choose them. With three, files stay available when one fails."`
-	OneCopy  clusterOneCopyCmd  `cmd:"" help:"On the leader of a cluster with a witness: choose whether writes are acknowledged while only one node with drives is reachable."`
-	Move     clusterMoveCmd     `cmd:"" help:"On the leader: transfer leadership to another node, for example before maintenance."`
-	Cordon   clusterCordonCmd   `cmd:"" help:"On the leader: stop placing new data on a node."`
-	Drain    clusterDrainCmd    `cmd:"" help:"On the leader: move all data off a node before maintenance or removal, and report when it can be switched off."`
-	Uncordon clusterUncordonCmd `cmd:"" help:"On the leader: use a node again after cordon or drain."`
+	Auto     clusterAutoCmd     `cmd:"" help:"Have Strake keep three voters and two copies, as in a new cluster. The nodes get the keys."`
+	Voters   clusterVotersCmd   `cmd:"" help:"Name the voters, the nodes that replicate the metadata, instead of having Strake choose them. With three, files stay available when one fails."`
+	OneCopy  clusterOneCopyCmd  `cmd:"" help:"With a witness: choose whether writes are acknowledged while only one node with drives is reachable."`
+	Move     clusterMoveCmd     `cmd:"" help:"Transfer leadership to another node, for example before maintenance."`
+	Cordon   clusterCordonCmd   `cmd:"" help:"Stop placing new data on a node."`
+	Drain    clusterDrainCmd    `cmd:"" help:"Move all data off a node before maintenance or removal, and report when it can be switched off."`
+	Uncordon clusterUncordonCmd `cmd:"" help:"Use a node again after cordon or drain."`
 	Find     clusterFindCmd     `cmd:"" help:"On any node, after addresses have changed: tell the nodes where they run now, if they do not find each other. Exits with 1 if no node answers at an address."`
 	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost for good: show its state, or continue with it alone."`
-	Group    clusterGroupCmd    `cmd:"" help:"On the leader: manage metadata groups, which are sets of volumes with a leader of their own."`
+	Group    clusterGroupCmd    `cmd:"" help:"Manage metadata groups, which are sets of volumes with a leader of their own."`
 	Leave    clusterLeaveCmd    `cmd:"" help:"On a node: move the data on its drives to other nodes, then leave the cluster."`
-	Remove   clusterRemoveCmd   `cmd:"" help:"On the leader: remove a node that is dead or no longer trusted."`
+	Remove   clusterRemoveCmd   `cmd:"" help:"Remove a node that is dead or no longer trusted."`
 }
 
 type clusterInitCmd struct {
@@ -79,7 +79,7 @@ func (c *clusterInviteCmd) Run(g *globals) error {
 
 type clusterJoinCmd struct {
 	configFlags
-	Invite string `arg:"" help:"The invite that 'strake cluster invite' printed on the leader; - reads it from standard input."`
+	Invite string `arg:"" help:"The invite that 'strake cluster invite' printed; - reads it from standard input."`
 	Name   string `help:"Name of this node (default: cluster.name of the configuration, or the host's name)." placeholder:"NAME"`
 }
 

@@ -81,7 +81,7 @@ type cli struct {
 
 	Volume     volumeCmd     `cmd:"" group:"storage" help:"Volumes."`
 	Drive      driveCmd      `cmd:"" group:"storage" help:"Drives."`
-	Cluster    clusterCmd    `cmd:"" group:"storage" help:"Manage a cluster: several machines whose disks serve one store."`
+	Cluster    clusterCmd    `cmd:"" group:"storage" help:"Manage a cluster: several machines whose disks serve one store. Most of these commands run on the leader or any voter."`
 	Durability durabilityCmd `cmd:"" group:"storage" help:"Compute how likely data is to be lost within a year."`
 	Pending    pendingCmd    `cmd:"" group:"storage" help:"List copies that are still to be written."`
 	Policy     policyCmd     `cmd:"" group:"storage" help:"Storage policies of volumes, directories and files."`

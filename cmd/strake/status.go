@@ -206,7 +206,8 @@ func printLending(w io.Writer, s *api.Status) {
 	if s.Lends.Called != nil {
 		called = "last heartbeat at " + when(*s.Lends.Called)
 	}
-	fmt.Fprintf(w, "node   %s serves its drives to a cluster\nleader %s, %s\n", s.Lends.Node, strings.Join(s.Lends.Home, ", "), called)
+	// With failover, these are the addresses of all voters.
+	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.Lends.Node, strings.Join(s.Lends.Home, " or "), called)
 	printNodeCount(w, s.Nodes)
 	if s.Redundancy.State != "" {
 		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))

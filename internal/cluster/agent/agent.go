@@ -262,7 +262,7 @@ func (l *Agent) restart() {
 func (l *Agent) announce(out io.Writer, listen string) error {
 	p := &banner.Printer{Out: out}
 	p.Line("data    %s", l.Dir.Path)
-	p.Line("cluster this is node %s, and listens at %s for the leader", l.member.Name(), listen)
+	p.Line("cluster this is node %s, and listens at %s for the other nodes", l.member.Name(), listen)
 	for _, o := range l.lender.Offers() {
 		if o.Error != "" {
 			p.Line("drive   %s: %s", o.Name, o.Error)

@@ -36,7 +36,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	if err != nil {
 		return out, err
 	}
-	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
+	log, err := telemetry.NewLogger(os.Stderr, "warn", cfg.Log.Format) // the command says what it did
 	if err != nil {
 		return out, err
 	}

@@ -28,7 +28,7 @@ function alone(look) {
 function cluster({ nodes }, look) {
   return section('', h('div.row.head', h('h2', 'Nodes'), mayAdmin() && button('Add a machine…', invite, look)),
     table(['Node', 'State', 'Drives', 'Where', ''], nodes.map(n => [
-      [h('b', n.name), n.home ? h('small', ' leader: serves the files') : n.role === 'witness' ? h('small', ' witness: only votes') : n.role === 'gateway' ? h('small', ' gateway: serves clients') : n.voter && h('small', ' voter: can take over')],
+      [h('b', n.name), n.home ? h('small', ' leader: changes the metadata') : n.role === 'witness' ? h('small', ' witness: only votes') : n.role === 'gateway' ? h('small', ' gateway: serves clients') : n.voter && h('small', ' voter: can take over')],
       [h(n.state === 'online' || n.idle ? 'span' : 'b.bad', n.state), n.duty && ', ' + n.duty, n.since && [' since ', time(n.since)], n.note && h('p', n.note), [!n.idle && n.error, ...n.problems || []].filter(Boolean).map(p => h('p.warn', p))],
       h('a', { href: '#drives' }, count(n.drives, 'drive')),
       [h('code', n.address), [n.site, n.rack].filter(Boolean).map(p => h('div', p))],
