@@ -4,7 +4,8 @@
 //
 // A stack (stack.go) is an open store with the cluster and administration parts above it. A server
 // (serve.go) is a stack with its doors. On a node of a cluster, package agent runs first, and has a
-// server made for each term in which the node leads. Offline tools open a stack without doors
+// server made for each term in which the node leads. A node with the keys also runs doors on sessions
+// with the leader, which outlast the terms (nodedoors.go). Offline tools open a stack without doors
 // (offline.go). The process of each further metadata group is a server of its own (groupserve.go).
 //
 // # Order

@@ -33,7 +33,7 @@ func TestCluster(t *testing.T) {
 	laptop.write("token", secret(t, nas1.run("strake token create laptop")))
 	laptop.write("ca.pem", nas1.run("cat /var/lib/strake/tls/ca.pem"))
 	laptop.run(p.sh("Mount the files"))
-	p.skip("NFS, S3 and the other doors", "it needs their clients; test/cluster has them")
+	nas1.run(p.sh("NFS, S3 and the other doors"), "changed")
 
 	p = read(t, "guides/cluster-maintenance.md")
 	nas1.await(p.sh("Maintain a cluster"), "nas3")

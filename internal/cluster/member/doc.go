@@ -15,7 +15,8 @@
 //
 // A number is never given to another node, and a member is known by its key as well: after the
 // metadata was set back, no certificate stands for somebody else. The leader compares both with
-// its table at every connection. Other nodes answer the leader alone, so they need no table.
+// its table at every connection. Other nodes know the members from the leader's heartbeats, and each
+// of their services says whom it admits. Member.Trusted decides who may have the keys of the store.
 //
 // Keys are ECDSA on P-256. Certificates last 90 days; the leader renews that of a node over the
 // connection it has to it, when 30 days are left, and its own at each start.

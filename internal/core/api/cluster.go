@@ -75,7 +75,7 @@ const (
 type ClusterNode struct {
 	Number  uint32 `json:"number"`
 	Name    string `json:"name"`
-	Home    bool   `json:"home,omitempty"`  // it serves the files
+	Home    bool   `json:"home,omitempty"`  // it is the leader
 	Voter   bool   `json:"voter,omitempty"` // it keeps the metadata with others, and can be the home
 	Role    string `json:"role,omitempty"`  // full, storage, gateway or witness
 	Address string `json:"address"`

@@ -1,5 +1,5 @@
 // Package remote is a volume of a server on another machine as a vfs.FS: the other half of
-// package vfs/session.
+// package door/session.
 //
 // It owns: the connections to the server, and what must not be lost with it: open files, locks,
 // and what was written and is not durable yet. It must not know who uses it, how connections are opened
