@@ -1,23 +1,33 @@
 package cluster
 
 import (
+	"crypto/rand"
+	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
 )
 
-// TestOtherVersion: the nodes of a cluster that runs an older version are upgraded one after the other, while programs on two
-// machines work, one with either version. Before the last node is upgraded, the others can be set back.
+// TestOtherVersion: the nodes of a cluster that runs an older version are upgraded one after the other and set back, under
+// a leader of either version. Meanwhile programs work on two mounts, one of either version, and S3 clients at every node.
 // $STRAKE_OTHER_BIN is the older version; tools/upgrade builds it.
 func TestOtherVersion(t *testing.T) {
 	other := os.Getenv("STRAKE_OTHER_BIN")
 	if other == "" {
 		t.Skip("tools/upgrade COMMIT runs this with an older version")
 	}
+	harness.Tool(t, "curl")
 	s := newStorm(t, 3)
 	this := s.bin
 	for _, m := range s.nodes {
 		m.other = other
+		m.config(doors)
 	}
 	home := s.begin(3, "hot:2", "n1", "n2", "n3")
 	client, old := s.machine(), s.machine()
@@ -26,21 +36,107 @@ func TestOtherVersion(t *testing.T) {
 	before := s.file(20 << 20)
 	home.run("put", before, "/before")
 	s.load()
+	s.loadS3(client, home)
 	s.progress()
 	home, _ = s.home(s.nodes...)
 	last := slices.Index(s.nodes, home) // as the docs have it
 	first, second := s.nodes[(last+1)%3], s.nodes[(last+2)%3]
-	for _, step := range []struct {
-		m  *machine
-		to string
-	}{{first, this}, {second, this}, {second, other}, {first, other}, {first, this}, {second, this}, {home, this}} {
-		step.m.stop()
-		step.m.other = step.to
-		s.say("%s runs %s", step.m.host, step.to)
-		step.m.start()
-		s.progress()
-		s.voters(3, s.nodes...).drives(3)
-	}
+
+	s.install(this, first, second)
+	s.lead(first) // as after a failover in the middle of an upgrade
+	s.install(other, second, first)
+	s.lead(home)
+	s.install(this, first, second, home)
+	s.lead(home)
+	home.serving(s.nodes...)
+	s.progress()
+	s.install(other, first, second, home)
 	s.end()
 	s.check(client).holds("/before", before)
+}
+
+// install restarts one node after the other with a version of the program.
+func (s *storm) install(program string, nodes ...*machine) {
+	s.t.Helper()
+	for _, m := range nodes {
+		m.stop()
+		m.other = program
+		m.start()
+		s.progress()
+		leader := s.voters(3, s.nodes...)
+		leader.drives(3)
+		s.say("%s runs %s; the leader %s runs %s", m.host, program, leader.host, leader.other)
+	}
+}
+
+// lead makes a node the leader.
+func (s *storm) lead(m *machine) {
+	s.t.Helper()
+	s.until(m.host+" leads", bearable, func() string {
+		leader, _ := s.home(s.nodes...)
+		if leader == m {
+			return ""
+		}
+		_, failure := leader.try("cluster", "move", m.host)
+		return leader.host + " does; " + failure
+	})
+	s.progress()
+	s.voters(3, s.nodes...).drives(3)
+	s.say("the leader %s runs %s", m.host, m.other)
+}
+
+// loadS3 starts a program for each node, which replaces objects there and reads them at the next node.
+func (s *storm) loadS3(client, home *machine) {
+	s.t.Helper()
+	home.run("user", "create", "ann", "--policy", "readwrite")
+	key := told[api.AccessKey](home, "access-key", "create", "ann")
+	c := web{client, key.ID + ":" + key.Secret}
+	c.want("200", home, "/shop", "-X", "PUT")
+	sizes := []int{100, 100_000, 2 << 20}
+	for i, m := range s.nodes {
+		file, next := filepath.Join(s.t.TempDir(), "object"), s.nodes[(i+1)%len(s.nodes)]
+		stored := map[string]string{}
+		step := func(step int) error {
+			name, data := fmt.Sprintf("/shop/%s-%d", m.host, step%8), make([]byte, sizes[step%len(sizes)])
+			rand.Read(data)
+			if err := os.WriteFile(file, data, 0o600); err != nil {
+				return err
+			}
+			if _, err := c.insist(m, name, "-T", file); err != nil {
+				return err
+			}
+			stored[name] = string(data)
+			return c.finds(next, name, stored[name])
+		}
+		s.start("S3 at "+m.host, step, func(_ string, home *machine) {
+			for name, want := range stored {
+				if err := c.finds(home, name, want); err != nil {
+					s.t.Error(err)
+				}
+			}
+		})
+	}
+}
+
+// insist repeats a request, as S3 clients do, while its connection fails or the node is unavailable.
+func (c web) insist(at *machine, path string, args ...string) (body string, err error) {
+	for end := time.Now().Add(bearable); ; time.Sleep(200 * time.Millisecond) {
+		// The last -w counts. It adds curl's exit code, which tells of a body that was cut short.
+		exit, body := c.s3(at, path, slices.Concat(args, []string{"-w", "%{http_code}  %{exitcode}"})...)
+		if body, ok := strings.CutSuffix(body, "200"); ok && exit == "  0" {
+			return body, nil
+		}
+		if exit == "  0" && !strings.HasSuffix(body, "503") || time.Now().After(end) {
+			return "", fmt.Errorf("%s %v at %s: %q, exit code %s", path, args, at.host, body[max(0, len(body)-400):], exit)
+		}
+	}
+}
+
+// finds checks the content of an object.
+func (c web) finds(at *machine, path, want string) error {
+	got, err := c.insist(at, path)
+	if err == nil && got != want {
+		err = fmt.Errorf("%s has %d bytes at %s, other than the %d written", path, len(got), at.host, len(want))
+	}
+	return err
 }
