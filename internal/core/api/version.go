@@ -12,7 +12,7 @@ import (
 var release string
 
 // Version is the version of this program and, where the build recorded it, its commit:
-// "v0.7.0 6d73e42a1b2c". It is for people and for tests of equality; member.Level decides
+// "v0.8.0 6d73e42a1b2c". It is for people and for tests of equality; member.Level decides
 // which nodes can work together.
 func Version() string {
 	info, _ := debug.ReadBuildInfo()

@@ -73,7 +73,7 @@ func (d *Door) SetExports(list []export.Export) error {
 	d.exports.Store(&rules)
 	for _, c := range d.net.All() {
 		if !kept && c.Client.IsValid() {
-			_ = c.Conn.Close() // its reader ends the rest
+			_ = c.Close() // its reader ends the rest
 		}
 	}
 	return nil

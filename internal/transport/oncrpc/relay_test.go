@@ -56,7 +56,7 @@ func FuzzRelayed(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, args, err := rpcmsg.ParseCall(append(call.Append(nil), b...))
 		must(t, err)
-		if r, ok := readRelayed(&args); ok && !(r.Client.IsValid() && r.Local.IsValid()) {
+		if r, ok := readRelayed(&args); ok && (!r.Client.IsValid() || !r.Local.IsValid()) {
 			t.Errorf("a client without an address counts as local: %v", r)
 		}
 	})

@@ -115,10 +115,10 @@ func (fs *FS) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bo
 		return false, err
 	}
 	for {
-		switch ok, err = fs.holdOnce(ctx, c, n, appends, p); err { //nolint:errorlint // they are never wrapped
-		case errForeign:
+		switch ok, err = fs.holdOnce(ctx, c, n, appends, p); {
+		case errors.Is(err, errForeign):
 			err = fs.handOver(ctx, n, c.Call.Session)
-		case errHeld:
+		case errors.Is(err, errHeld):
 			err = fs.writeback.clearHeld(n)
 		default:
 			return ok, err

@@ -217,7 +217,7 @@ func (l *loop) tick() {
 		l.raw.Tick()
 	} else if s.RaftState == etcd.StateLeader {
 		// Heartbeats keep their rate. The library takes this order only from a sender within the node.
-		_ = l.raw.Step(&pb.Message{Type: pb.MsgBeat.Enum(), From: new(uint64(etcd.LocalAppendThread))})
+		_ = l.raw.Step(&pb.Message{Type: pb.MsgBeat.Enum(), From: new(etcd.LocalAppendThread)})
 	}
 }
 
