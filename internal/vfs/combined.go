@@ -80,3 +80,26 @@ func DirSyncWanted(ctx context.Context) *DirSync {
 	}
 	return &DirSync{}
 }
+
+// FirstRead is an FS.Open for reading that is followed by File.ReadAt of P at Off, and then by File.Attr. Where the
+// three are called with its context, all may be answered as of the Open. It is for one goroutine.
+type FirstRead struct {
+	P   []byte
+	Off int64
+	// File is set by an FS whose Open has read N bytes into P, and the attributes after them.
+	File File
+	N    int
+}
+
+type firstReadKey struct{}
+
+// WithFirstRead returns the context for the three calls of r.
+func WithFirstRead(ctx context.Context, r *FirstRead) context.Context {
+	return context.WithValue(ctx, firstReadKey{}, r)
+}
+
+// FirstReadOf is the FirstRead of a context, or nil.
+func FirstReadOf(ctx context.Context) *FirstRead {
+	r, _ := ctx.Value(firstReadKey{}).(*FirstRead)
+	return r
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"math/rand/v2"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -143,21 +144,17 @@ func TestCallsOfTheLeader(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.serving()
-	_, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{
-		{Kind: vfs.OpMkdir, Path: "/box"},
-		{Kind: vfs.OpXattr, Path: "/box", To: access.PolicyXattr, Data: []byte(`{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::box/*"}}`)},
-	})
-	r.ok(err)
+	r.publicBucket()
 	for _, c := range []struct {
 		method string
 		size   int
 		most   int64
-	}{{"PUT", 1 << 10, 3}, {"PUT", 1 << 20, 10}, {"GET", 1 << 20, 4}} {
+	}{{"PUT", 1 << 10, 3}, {"PUT", 1 << 20, 7}, {"GET", 1 << 20, 2}} {
 		// Calls in the background may be counted, too: the best of some tries is what the request needs.
 		fewest := int64(math.MaxInt64)
 		for try := range 5 {
 			before := r.calls.Load()
-			r.transfer(c.method, fmt.Sprint("/box/", c.size, "-", try), bytes.Repeat([]byte{'x'}, c.size))
+			r.transfer(c.method, fmt.Sprint("/box/a/b/", c.size, "-", try), noise(byte(try), c.size))
 			fewest = min(fewest, r.calls.Load()-before)
 		}
 		if t.Log(c, fewest); fewest > c.most {
@@ -194,6 +191,40 @@ func TestPatientCallsAtClosing(t *testing.T) {
 			t.Errorf("after an hour without a leader: %v", err)
 		}
 	})
+}
+
+// publicBucket makes the bucket box, in which anybody may do anything.
+func (r *rig) publicBucket() {
+	_, err := r.fs.Batch(r.Context(), fsapi.Root, []vfs.Op{
+		{Kind: vfs.OpMkdir, Path: "/box"},
+		{Kind: vfs.OpXattr, Path: "/box", To: access.PolicyXattr, Data: []byte(`{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::box/*"}}`)},
+	})
+	r.ok(err)
+}
+
+// noise is bytes that cannot be compressed, so that they are stored on a drive.
+func noise(seed byte, size int) []byte {
+	b := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // it never fails
+	return b
+}
+
+// TestObjectChangesAfterLookup: an object that is replaced in its place between its lookup and its open, which brings
+// its bytes, is sent with the headers of those bytes.
+func TestObjectChangesAfterLookup(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.serving()
+	r.publicBucket()
+	r.transfer("PUT", "/box/a/b/c", noise(1, 1<<20))
+	shorter := noise(2, 1<<20-1)
+	replace := func() {
+		if _, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/box/a/b/c", Data: shorter}}); err != nil {
+			t.Error(err)
+		}
+	}
+	r.opening.Store(&replace)
+	r.transfer("GET", "/box/a/b/c", shorter)
 }
 
 // transfer puts an object, or gets and compares it.

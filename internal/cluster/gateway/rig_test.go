@@ -27,7 +27,11 @@ import (
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/tokens"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/internal/vfs/relay"
+	"github.com/strakefs/strake/internal/vfs/relay/relaytest"
 )
 
 // rig is a leader with one volume, and one node with an S3 door. It is that node's Proxy.
@@ -36,12 +40,14 @@ type rig struct {
 	cfg      config.Config
 	meta     *meta.Store
 	fs       *local.FS
+	drives   relay.Reader
 	volume   fsapi.VolumeID
 	users    *iam.Table
 	tokens   *tokens.Table
 	sessions *session.Server
 	leases   *Leases
-	calls    atomic.Int64 // of sessions
+	calls    atomic.Int64           // of sessions
+	opening  atomic.Pointer[func()] // called once, before a session next opens a file
 
 	clock   steppedClock // of the node
 	nodeCfg atomic.Pointer[config.Config]
@@ -53,6 +59,19 @@ type rig struct {
 	refusal error         // of the next connections to it; guarded by mu
 	conns   []net.Conn    // guarded by mu
 	frozen  sync.RWMutex  // held while nothing gets from the node to the leader
+}
+
+// hookedFS calls rig.opening.
+type hookedFS struct {
+	vfs.FS
+	r *rig
+}
+
+func (fs hookedFS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	if hook := fs.r.opening.Swap(nil); hook != nil {
+		(*hook)()
+	}
+	return fs.FS.Open(ctx, c, ino, flags)
 }
 
 // steppedClock is a clock that can be set.
@@ -79,7 +98,8 @@ func newRig(t *testing.T) *rig {
 	v, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: policy.Default()})
 	r.ok(err)
 	r.volume = v.ID
-	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(blobs), Volume: v.ID})
+	r.fs, err = local.New(local.Options{Meta: r.meta, Blob: local.FromStore(blobs), Volume: v.ID, Locate: relaytest.Locate(blobs)})
+	r.drives = blobs
 	r.ok(err)
 	r.users, err = iam.Open(t.Context(), r.meta, storeKey, clock.Real)
 	r.ok(err)
@@ -87,7 +107,7 @@ func newRig(t *testing.T) *rig {
 	r.ok(err)
 	r.sessions, err = session.New(t.Context(), session.Options{
 		Volume: func(string) (session.Volume, error) {
-			return session.Volume{ID: v.ID, Name: "main", FS: r.fs, Local: r.fs}, nil
+			return session.Volume{ID: v.ID, Name: "main", FS: hookedFS{r.fs, r}, Local: r.fs}, nil
 		},
 		Records: r.meta, Key: storeKey, Reclaimed: r.fs.EndReclaim,
 		Confirm: func() func(context.Context) error {
@@ -137,16 +157,28 @@ func (r *rig) start() {
 	running.Go(func() {
 		Run(ctx, Options{
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
-			Patient:  func(context.Context) bool { return false },
-			StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil },
-			DialSession: func(context.Context, bool) (net.Conn, error) {
-				near, far := net.Pipe()
-				go func() { _ = r.sessions.Serve(far, session.Client{}) }()
-				return near, nil
-			},
-			Clock: &r.clock, Log: slog.New(slog.DiscardHandler),
+			Patient:     func(context.Context) bool { return false },
+			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
+			DialSession: r.dialSession,
+			Clock:       &r.clock, Log: slog.New(slog.DiscardHandler),
 		})
 	})
+}
+
+// dialSession connects to the leader by way of a relay that reads from the drives.
+func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
+	o := relay.Options{
+		Pool: rpc.NewPool(16 << 20), Silence: time.Minute,
+		Open: func(context.Context, *vfs.Located) (relay.Reader, error) { return r.drives, nil },
+		Dial: func(context.Context) (net.Conn, error) {
+			near, far := net.Pipe()
+			go func() { _ = r.sessions.Serve(far, session.Client{}) }()
+			return near, nil
+		},
+	}
+	near, far := net.Pipe()
+	go func() { _ = relay.Serve(context.Background(), far, o) }()
+	return near, nil
 }
 
 func (r *rig) open(_ context.Context, n *Node) Doors {

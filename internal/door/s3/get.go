@@ -72,21 +72,22 @@ func (q *request) send(o *object) (again bool, err error) {
 // stream sends the bytes. Those of a small object are read first: it may be replaced in its
 // place, and then the headers would speak of other bytes.
 func (q *request) stream(o *object, part span, status int) (again bool, err error) {
-	f, err := q.b.fs.Open(q.ctx, q.cred, o.attr.Ino, vfs.OpenRead)
+	buf := make([]byte, min(readPiece, part.n))
+	ctx := vfs.WithFirstRead(q.ctx, &vfs.FirstRead{P: buf, Off: part.off})
+	f, err := q.b.fs.Open(ctx, q.cred, o.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return isGone(err), err
 	}
 	defer func() { _ = f.Close() }() // it is only read
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
-	buf := make([]byte, min(readPiece, part.n))
-	for off, left := part.off, part.n; left > 0; {
-		n, err := f.ReadAt(q.ctx, buf[:min(int64(len(buf)), left)], off)
+	for off, left := part.off, part.n; left > 0; ctx = q.ctx {
+		n, err := f.ReadAt(ctx, buf[:min(int64(len(buf)), left)], off)
 		if err == nil && n == 0 {
 			err = fsapi.Errorf(fsapi.Stale, "the object was cut while it was read")
 		}
 		if !q.sent {
-			now, aerr := f.Attr(q.ctx)
+			now, aerr := f.Attr(ctx)
 			if aerr == nil && !sameContent(&now, &o.attr) {
 				return true, nil
 			}

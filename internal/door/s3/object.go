@@ -42,6 +42,7 @@ func (q *request) find(key string) (o *object, err error) {
 }
 
 func (q *request) findOnce(key string) (*object, error) {
+	defer q.ahead.End()
 	p, err := placeOf(key)
 	if err != nil {
 		return nil, err

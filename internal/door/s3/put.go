@@ -286,6 +286,7 @@ func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error) (a 
 	if err := f.Sync(q.ctx, false); err != nil {
 		return a, err
 	}
+	q.lookAhead(t.key)
 	if err := q.lookAgain(); err != nil {
 		return a, err
 	}
@@ -307,7 +308,10 @@ func (q *request) beside(t *target) (f vfs.File, dir fsapi.Ino, tmp string, err 
 				return nil, 0, "", err
 			}
 		}
-		at, err := q.walkTo(&t.place)
+		at, err := fsapi.Attr{Ino: t.dir}, error(nil)
+		if at.Ino == 0 {
+			at, err = q.walkTo(&t.place)
+		}
 		if err == nil {
 			_, f, err = q.b.fs.Create(q.ctx, q.cred, at.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: q.o.Access.FileMode()}, vfs.OpenWrite|vfs.OpenExcl)
 		}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // request is one request from its arrival to its answer.
@@ -42,7 +44,8 @@ type request struct {
 	cred *fsapi.Cred // with which files are reached
 	b    *bucket     // nil: the request is about none that is there
 
-	held *hold // nil: nobody has signed in yet
+	held  *hold          // nil: nobody has signed in yet
+	ahead *vfs.Lookahead // of ctx; nil: lookups are no round trips, or the request is not for an object as such
 }
 
 // ServeHTTP implements http.Handler.
@@ -82,6 +85,11 @@ func (q *request) serve() error {
 	if err != nil {
 		return err
 	}
+	if q.o.Remote && op.object && op.sub == "" && op.header == "" && op.method != http.MethodDelete {
+		q.ahead = new(vfs.Lookahead)
+		q.ctx = vfs.WithLookahead(q.ctx, q.ahead)
+		q.lookAhead(q.key)
+	}
 	if q.bucketName != "" && !op.makes {
 		if q.b, err = q.openBucket(q.bucketName); err != nil {
 			return err
@@ -103,6 +111,16 @@ func (q *request) serve() error {
 		}
 	}
 	return op.run(q)
+}
+
+// lookAhead announces that the bucket and then a key will be looked up. That holds until aim or find has done so.
+func (q *request) lookAhead(key string) {
+	if q.ahead == nil {
+		return
+	}
+	if p, err := placeOf(key); err == nil {
+		q.ahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.dirs, []string{p.name}), Xattrs: []string{objectXattr}})
+	}
 }
 
 // locate finds the bucket and the key in the host's name and the path.

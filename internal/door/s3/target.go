@@ -12,9 +12,10 @@ import (
 // target is where an object is about to be written.
 type target struct {
 	place
-	path string   // from the volume's root
-	make []vfs.Op // that make room for it: directories, and objects that become some
-	now  *object  // what is there; nil: nothing
+	path string    // from the volume's root
+	make []vfs.Op  // that make room for it: directories, and objects that become some
+	now  *object   // what is there; nil: nothing
+	dir  fsapi.Ino // of the place; 0: it is to be made
 
 	newest string  // in a bucket with versions: the name of the key's newest one; "": it has none
 	marker *object // the implicit delete marker of a key that was removed through another door
@@ -44,6 +45,7 @@ func (q *request) aim(key string) (t *target, err error) {
 }
 
 func (q *request) aimOnce(key string) (*target, error) {
+	defer q.ahead.End()
 	p, err := placeOf(key)
 	if err != nil {
 		return nil, err
@@ -68,6 +70,7 @@ func (q *request) aimOnce(key string) (*target, error) {
 		}
 		at = next
 	}
+	t.dir = at.Ino
 	var free bool
 	if t.now, free, err = q.findIn(at, p); err != nil && !isMissing(err) {
 		return nil, err

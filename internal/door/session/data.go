@@ -50,12 +50,17 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 	if flags&vfs.OpenTrunc != 0 {
 		s.srv.Settle(ctx)
 	}
+	first := locateFirst(ctx, s, q)
 	a, err := f.Attr(ctx)
 	if err != nil {
 		_ = f.Close()
 		return nil, err
 	}
-	return s.openedAs(ctx, q.Handle, f, a, q.Flags, q.Cred)
+	o, err := s.openedAs(ctx, q.Handle, f, a, q.Flags, q.Cred)
+	if err == nil {
+		o.First = first
+	}
+	return o, err
 }
 
 func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message, error) {

@@ -53,6 +53,9 @@ func lookup(ctx context.Context, s *session, q *message.Named) (message.Message,
 	if err == nil {
 		found.Values = xattrsOf(ctx, s, a.Ino, q.Xattrs)
 	}
+	if err == nil && q.Ahead != nil {
+		found.Below = lookBelow(ctx, s, a, q.Ahead)
+	}
 	if cerr := s.confirm(ctx, q.Dir, a.Ino); cerr != nil {
 		return nil, cerr
 	}

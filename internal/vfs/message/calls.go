@@ -229,6 +229,8 @@ type Named struct {
 	Request string
 	// Xattrs are the extended attributes that Lookup is to bring: see vfs.Xattrs.
 	Xattrs []string
+	// Ahead is what Lookup is to resolve below the name, too: see vfs.Lookahead.
+	Ahead *PathAhead
 }
 
 // Fields implements Message.
@@ -240,6 +242,7 @@ func (m *Named) Fields(c *Coder) {
 	flag(c, &m.Lease)
 	text(c, &m.Request)
 	list(c, &m.Xattrs, text)
+	optional(c, &m.Ahead, pathAhead)
 }
 
 // Node is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
@@ -373,6 +376,8 @@ type Opened struct {
 	There bool
 	// Plain says that it has no extended attributes.
 	Plain bool
+	// First says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
+	First *Located
 }
 
 // Fields implements Message.
@@ -382,6 +387,7 @@ func (m *Opened) Fields(c *Coder) {
 	flag(c, &m.Keep)
 	flag(c, &m.There)
 	flag(c, &m.Plain)
+	optional(c, &m.First, func(c *Coder, l *Located) { l.Fields(c) })
 }
 
 // Link is a call.
@@ -436,6 +442,8 @@ type Open struct {
 	Flags  vfs.OpenFlags
 	Handle uint64
 	Data   vfs.DataCall
+	// ReadOff and ReadN are the bytes that will be read first: see vfs.FirstRead.
+	ReadOff, ReadN int64
 }
 
 // Fields implements Message.
@@ -446,6 +454,8 @@ func (m *Open) Fields(c *Coder) {
 	num(c, &m.Flags)
 	num(c, &m.Handle)
 	dataCall(c, &m.Data)
+	signed(c, &m.ReadOff)
+	signed(c, &m.ReadN)
 }
 
 // Xattr is a call about an extended attribute, or about all of an inode.

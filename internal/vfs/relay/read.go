@@ -39,6 +39,28 @@ func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	return rpc.Answer{Data: p}, nil
 }
 
+// open passes an open on, and adds the bytes of the first read where the leader says where they are. Without them the
+// client reads as usual.
+func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+	var q message.Open
+	if err := message.Unmarshal(c.Head, &q); err != nil {
+		return rpc.Answer{}, err
+	}
+	a, err := r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+	var opened message.Opened
+	if err != nil || q.ReadN <= 0 || message.Unmarshal(a.Head, &opened) != nil {
+		return a, err
+	}
+	if at := opened.First; at != nil && at.N > 0 && at.N <= min(q.ReadN, rpc.MaxData) {
+		p := c.Room(int(at.N))
+		if r.fill(ctx, &at.Located, &message.Range{Handle: q.Handle, Off: q.ReadOff}, p) == nil {
+			r.readers.note(q.Handle, q.ReadOff, q.ReadN, r.o.Ahead)
+			a.Data = p
+		}
+	}
+	return a, nil
+}
+
 // fill fills p with the bytes of a read, and begins to load those that follow.
 func (r *relay) fill(ctx context.Context, at *vfs.Located, q *message.Range, p []byte) error {
 	drives, err := r.o.Open(ctx, at)

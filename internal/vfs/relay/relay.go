@@ -111,6 +111,9 @@ func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	if c.Op == message.OpRead && r.o.Open != nil && !r.older.Load() {
 		return r.read(ctx, c)
 	}
+	if c.Op == message.OpOpen && r.o.Open != nil && !r.older.Load() {
+		return r.open(ctx, c)
+	}
 	if c.Op == message.OpWrite && r.o.Staging != nil && !r.sends.Load() {
 		return r.write(ctx, c)
 	}

@@ -153,7 +153,7 @@ func (g *cachedOpen) open(ctx context.Context) (vfs.File, error) {
 	if f, err := g.opened(); f != nil || err != nil {
 		return f, err
 	}
-	f, err := g.fs.open(ctx, g.cred, g.first.Ino, g.flags)
+	f, err := g.fs.open(ctx, g.cred, g.first.Ino, g.flags, nil)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch kind := fsapi.KindOf(err); {

@@ -137,6 +137,7 @@ func (fs *FS) try(ctx context.Context, o *outcome) (known <-chan struct{}, err e
 	if len(o.data) > 0 { // it belongs to the caller
 		o.data = append([]byte(nil), o.data...)
 	}
+	o.into = make([]byte, len(o.into))       // so does this
 	o.noted, o.abandoned = o.notedLate, true // its caller has given up
 	done := make(chan struct{})
 	if o.names() {
@@ -226,6 +227,8 @@ type outcome struct {
 	q    request
 	a    message.Message
 	data []byte
+	into []byte // takes the data of the answer
+	got  int    // bytes of it
 	// noted, where set, takes what the answer says into what the FS would bring back to another server. It must return
 	// soon, and make no call.
 	noted func()
@@ -320,8 +323,8 @@ func (o *outcome) send(ctx context.Context, l *link) error {
 	}
 	defer l.done()
 	asked := o.fs.o.Awake()
-	answer, _, err := l.of(o.op).Call(ctx, o.op, message.Marshal(o.q), o.data, nil)
-	o.q.Of().Repeat = true
+	answer, got, err := l.of(o.op).Call(ctx, o.op, message.Marshal(o.q), o.data, o.into)
+	o.q.Of().Repeat, o.got = true, got
 	if err == nil {
 		err = o.fs.owners.Load().decode(answer, o.a)
 	}

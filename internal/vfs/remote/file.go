@@ -66,11 +66,11 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if g != nil {
 		return g, nil
 	}
-	return fs.open(ctx, c, ino, flags)
+	return fs.open(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
 }
 
-// open has the server open a file.
-func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+// open has the server open a file. first may be nil.
+func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first *vfs.FirstRead) (vfs.File, error) {
 	if err := ended(ctx); err != nil {
 		return nil, err
 	}
@@ -79,6 +79,9 @@ func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	var a message.Opened
 	var f *file
 	o := &outcome{op: message.OpOpen, q: q, a: &a, later: fs.closeLater(q.Handle), noted: func() { f = fs.opened(i, q.Handle, flags, &a) }}
+	if first != nil {
+		q.ReadOff, q.ReadN, o.into = first.Off, int64(len(first.P)), first.P
+	}
 	var err error
 	if flags&vfs.OpenTrunc != 0 {
 		err = i.truncated(ctx, o, q, &a)
@@ -88,6 +91,9 @@ func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if err != nil {
 		i.drop()
 		return nil, err
+	}
+	if first != nil && o.got > 0 {
+		first.File, first.N = f, o.got
 	}
 	return f, nil
 }
@@ -180,6 +186,9 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.usable(); err != nil {
 		return fsapi.Attr{}, err
 	}
+	if firstRead(ctx, f) != nil {
+		return f.first, nil
+	}
 	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
 		return a, nil
 	}
@@ -198,6 +207,13 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
 		return 0, err
+	}
+	if r := firstRead(ctx, f); r != nil {
+		if off == r.Off && len(p) == len(r.P) && f.usable() == nil {
+			f.fs.cache.read(f.i.ino)
+			return copy(p, r.P[:r.N]), nil
+		}
+		r.File = nil // the attributes must be read after this read
 	}
 	done := 0
 	for {

@@ -36,6 +36,10 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // lookupStored is Lookup in what the server has.
 func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	ahead := lookaheadOf(ctx, fs)
+	if s, ok := ahead.Take(fs, c, dir, name); ok {
+		return answerFrom(ctx, &s)
+	}
 	if mayLook(c) {
 		if a, err, ok := fs.cache.lookup(ctx, dir, name); ok && vfs.Cacheable(c, name, &a, err) {
 			return a, err
@@ -44,7 +48,15 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 	var a message.Found
 	mark, wanted := fs.cache.mark(dir)
 	x := vfs.XattrsWanted(ctx, dir, name)
-	err := fs.ask(ctx, message.OpLookup, &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: x.Names}, &a)
+	q := &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: x.Names}
+	below := ahead.Below(c, name)
+	if len(below.Names) > 0 {
+		q.Ahead = &message.PathAhead{Cred: *below.Cred, Names: below.Names, Xattrs: below.Xattrs}
+	}
+	err := fs.ask(ctx, message.OpLookup, q, &a)
+	if err == nil && q.Ahead != nil {
+		ahead.Keep(stepsOf(fs, &below, &a))
+	}
 	x.Ino, x.Values = a.Attr.Ino, a.Values
 	if wanted {
 		fs.cache.looked(mark, dir, name, &a.Attr, err)

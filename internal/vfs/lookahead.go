@@ -1,0 +1,109 @@
+package vfs
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// MaxLookahead is how many further names one lookup resolves.
+const MaxLookahead = 16
+
+// Lookahead tells a remote FS which path is about to be looked up name by name, so that one call resolves all of it.
+// Between Begin and End a lookup may be answered as of an earlier lookup of the path, but never as of a time before
+// Begin; the caller changes nothing meanwhile. Like Xattrs it travels in the context. A nil Lookahead does nothing.
+// Safe for concurrent use.
+type Lookahead struct {
+	mu    sync.Mutex
+	path  PathAhead    // what is left of it; guarded by mu
+	steps []LookupStep // answers that were not asked for yet; guarded by mu
+}
+
+// PathAhead is names that are looked up one below the other.
+type PathAhead struct {
+	Cred   *fsapi.Cred // of the lookups; those of fsapi.Root may come first
+	Names  []string
+	Xattrs []string // wanted of the last name: see Xattrs
+}
+
+// LookupStep is the answer to a lookup that is expected.
+type LookupStep struct {
+	FS   FS
+	Cred *fsapi.Cred
+	Attr fsapi.Attr // Ino is 0 where the name does not exist
+	Xattrs
+}
+
+type lookaheadKey struct{}
+
+// WithLookahead returns a context whose lookups use l.
+func WithLookahead(ctx context.Context, l *Lookahead) context.Context {
+	return context.WithValue(ctx, lookaheadKey{}, l)
+}
+
+// LookaheadOf is the Lookahead of a context, or nil.
+func LookaheadOf(ctx context.Context) *Lookahead {
+	l, _ := ctx.Value(lookaheadKey{}).(*Lookahead)
+	return l
+}
+
+// Begin announces a path, and forgets earlier answers.
+func (l *Lookahead) Begin(p PathAhead) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.path, l.steps = p, nil
+}
+
+// End makes further lookups ordinary ones.
+func (l *Lookahead) End() { l.Begin(PathAhead{}) }
+
+// Below is for an FS that is about to ask its server for a name: it returns what will be looked up below that.
+func (l *Lookahead) Below(c *fsapi.Cred, name string) (p PathAhead) {
+	if l == nil {
+		return p
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.path.Names, name)
+	if i < 0 {
+		return p
+	}
+	l.path.Names = l.path.Names[i+1:]
+	if p = l.path; c != fsapi.Root {
+		p.Cred = c
+	}
+	if len(p.Names) > MaxLookahead {
+		p.Names, p.Xattrs = p.Names[:MaxLookahead], nil
+	}
+	return p
+}
+
+// Keep takes the answers for what Below returned.
+func (l *Lookahead) Keep(steps []LookupStep) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.steps = steps
+}
+
+// Take returns the answer to a lookup, once, if it is the one that was expected next.
+func (l *Lookahead) Take(fs FS, c *fsapi.Cred, dir fsapi.Ino, name string) (s LookupStep, ok bool) {
+	if l == nil {
+		return s, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.steps) == 0 {
+		return s, false
+	}
+	if s = l.steps[0]; s.FS != fs || s.Cred != c || s.Dir != dir || s.Name != name {
+		l.steps = nil
+		return LookupStep{}, false
+	}
+	l.steps, l.path.Names = l.steps[1:], l.path.Names[min(1, len(l.path.Names)):]
+	return s, true
+}
