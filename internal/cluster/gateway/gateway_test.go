@@ -185,7 +185,7 @@ func TestRetainOldVersion(t *testing.T) {
 // TestPatientCallsAtClosing: a call that waits for the lease learns that the doors close, and not that the disk has failed.
 func TestPatientCallsAtClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(Options{Proxy: &rig{}, Patient: func(context.Context) bool { return true }}, "")
+		n := newNode(Options{Proxy: &rig{}, Config: defaultConfig, Patient: func(context.Context) bool { return true }}, "")
 		time.AfterFunc(time.Hour, func() { n.lease.end(errStopping) })
 		if err := newVolumes(n, "main").confirm(t.Context()); fsapi.KindOf(err) != fsapi.Closed {
 			t.Errorf("after an hour without a leader: %v", err)
@@ -253,7 +253,7 @@ func FuzzGrant(f *testing.F) {
 		if json.Unmarshal(text, &g) != nil {
 			return
 		}
-		n := newNode(Options{Proxy: &rig{}, Clock: clock.Real, StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil }}, "")
+		n := newNode(Options{Proxy: &rig{}, Config: defaultConfig, Clock: clock.Real, StoreKey: func(context.Context) ([]byte, error) { return storeKey, nil }}, "")
 		if n.apply(t.Context(), &g) == nil {
 			for _, name := range n.Volumes.Names() {
 				_, _ = n.Volumes.Number(name)

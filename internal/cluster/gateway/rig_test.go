@@ -260,3 +260,9 @@ func (r *rig) key() iam.AccessKey {
 	r.ok(r.leases.Publish(r.Context()))
 	return k
 }
+
+// defaultConfig is Options.Config for a node without a rig.
+func defaultConfig() *config.Config {
+	c := config.Default()
+	return &c
+}
