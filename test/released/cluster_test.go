@@ -167,6 +167,17 @@ func (c *cluster) check() {
 			c.Errorf("node %d is %s", i+1, n.State)
 		}
 	}
+	c.join()
+}
+
+// join uses the invite that the cluster has stored, if it has one. The machine gets the role that it was made for.
+func (c *cluster) join() {
+	c.Helper()
+	invite := c.record + "/invite"
+	if _, err := os.Stat(invite); err != nil {
+		return
+	}
+	c.says(`"gateway"`, "--json", "cluster", "join", "--name", "late", "--data", clusterRoot+"/late", strings.TrimSpace(read(c.T, invite)))
 }
 
 func (c *cluster) mount(name string, args ...string) {

@@ -9,5 +9,6 @@
 // was stopped, one of a server that was killed), what was in them as lines of the
 // command tree and answers of commands, and the interface: commands, configuration
 // and routes. From v4 on it also holds a cluster with a second metadata group, a
-// site replica, users and S3 objects, with the responses of S3 and the metrics.
+// site replica, users and S3 objects, with the responses of S3 and the metrics. From v7
+// on the cluster is automatic, and has an unused invite; it and the stores have shared settings.
 package released
