@@ -116,6 +116,35 @@ func TestMarkerGoesWhileWritten(t *testing.T) {
 	}
 }
 
+// A version is deleted, at whichever moment it becomes the present one because the newer one goes.
+func TestVersionGoesWhilePromoted(t *testing.T) {
+	r := newRig(t)
+	r.versions(true)
+	remove := func(version *string) {
+		if _, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f"), VersionId: version}); err != nil {
+			t.Error(err)
+		}
+	}
+	for lookup := int64(1); ; lookup++ {
+		older, newer := r.put("f", "older"), r.put("f", "newer")
+		var count atomic.Int64
+		r.fs.looking = func() {
+			if count.Add(1) == lookup {
+				remove(newer.VersionId)
+			}
+		}
+		remove(older.VersionId)
+		if r.fs.looking = nil; count.Load() < lookup {
+			return
+		}
+		out, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
+		must(t, err)
+		if len(out.Versions)+len(out.DeleteMarkers) != 0 {
+			t.Fatalf("the newer one went before lookup %d: %d versions and %d markers are left", lookup, len(out.Versions), len(out.DeleteMarkers))
+		}
+	}
+}
+
 // Who reads a large object gets all of it, though a small one takes its place meanwhile.
 func TestReadWhileReplaced(t *testing.T) {
 	r := newRig(t)

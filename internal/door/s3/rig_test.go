@@ -74,6 +74,8 @@ type hooked struct {
 	vfs.FS
 	hook func(op vfs.Op)
 	busy atomic.Bool
+	// looking is called before each lookup, also before its own.
+	looking func()
 }
 
 func (h *hooked) before(ops ...vfs.Op) {
@@ -94,6 +96,9 @@ type failures struct{}
 func (h *hooked) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if left, ok := ctx.Value(failures{}).(*atomic.Int64); ok && left.Add(-1) >= 0 {
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.IO, "injected")
+	}
+	if h.looking != nil {
+		h.looking()
 	}
 	return h.FS.Lookup(ctx, c, dir, name)
 }

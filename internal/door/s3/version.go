@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -48,34 +49,51 @@ func (q *request) findVersion(key, id string) (*object, error) {
 	return found, nil
 }
 
-// anyVersion is findVersion that finds delete markers too.
+// anyVersion is findVersion that finds delete markers too. A version that becomes the present one between the look at
+// that and the look at the others is in neither. So it is missing only if two searches have seen the same present one.
 func (q *request) anyVersion(key, id string) (*object, error) {
+	var before fsapi.Ino
+	for try := range maxTries {
+		found, present, err := q.searchVersion(key, id)
+		if found != nil || err != nil {
+			return found, err
+		}
+		if try > 0 && present == before {
+			return nil, refuse("NoSuchVersion", "The specified version does not exist: %s of %s", id, key)
+		}
+		before = present
+	}
+	return nil, refuse("SlowDown", "Please reduce your request rate: %s is replaced too often", key)
+}
+
+// searchVersion looks at the present version of a key, and then at the others. found is nil if none has the id; present
+// is 0 if the key has no file.
+func (q *request) searchVersion(key, id string) (found *object, present fsapi.Ino, err error) {
 	o, err := q.find(key)
 	if err == nil && q.b.settings.Versioning == "" { // it may have come with versions, from another bucket
 		err = q.identify(o)
 	}
 	if err == nil && o.version() == id {
-		return o, nil
+		return o, o.attr.Ino, nil
 	}
 	if err != nil && !isMissing(err) {
-		return nil, err
+		return nil, 0, err
 	}
 	deleted := err != nil
+	if !deleted {
+		present = o.attr.Ino
+	}
 	p, err := placeOf(key)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	var found *object
 	err = q.noncurrent(&p, deleted, func(o *object) bool {
 		if o.version() == id {
 			found = o
 		}
 		return found == nil
 	})
-	if err == nil && found == nil {
-		err = refuse("NoSuchVersion", "The specified version does not exist: %s of %s", id, key)
-	}
-	return found, err
+	return found, present, err
 }
 
 // afterMarker is an error about a key that is not there, with what says that it was deleted
