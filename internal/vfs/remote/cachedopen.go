@@ -220,7 +220,7 @@ func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := g.fs.lease.await(ctx, g.first.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := g.fs.cache.attr(ctx, g.first.Ino); ok && !g.closed.Load() {
+	if a, ok := g.fs.cache.attr(ctx, g.first.Ino); ok && !g.closed.Load() && (vfs.FirstReadOf(ctx) == nil || g.held(ctx)) {
 		return a, nil
 	}
 	f, err := g.open(ctx)

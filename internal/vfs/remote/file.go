@@ -195,7 +195,8 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok {
+	// Bytes can overtake the notice of their change, and the attributes of a first read must not be older than its bytes.
+	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok && vfs.FirstReadOf(ctx) == nil {
 		return a, nil
 	}
 	var a message.Attr
