@@ -41,7 +41,8 @@ func TestCopiesGoOn(t *testing.T) {
 	n.until("all drives have a copy of the metadata", 60*time.Second, func() string {
 		base = newest(home, "c")
 		for _, m := range all {
-			if c := newest(m, "c"); c != base || newest(m, "b") < base {
+			run := strings.Split(newest(m, "b"), "-") // epoch, first and last batch; it may begin before the copy
+			if c := newest(m, "c"); c != base || run[0]+"-"+run[len(run)-1] <= base {
 				return fmt.Sprint(m.host, m.copies("c"), m.copies("b"))
 			}
 		}
