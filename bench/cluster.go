@@ -18,6 +18,9 @@ import (
 func clusterGroups() []group {
 	return []group{
 		{name: "voters", run: namesAndSyncs("voters"), pair: votersPair, measures: namesMeasures("voters", "three voters against one server")},
+		{name: "creates", run: creates, pair: createsPair, measures: []measure{
+			{name: "creates-new", what: "empty files made by one program in a new directory, three voters against a local mount", unit: "files/s", min: 0.5},
+		}},
 		{name: "clients", run: namesAndSyncs("clients"), pair: clientsPair, measures: namesMeasures("clients", "four mounts of one server against one mount")},
 		{name: "remote", run: transfers("remote"), pair: remotePair, measures: transferMeasures("remote", "the local mount")},
 		{name: "nfs", run: transfers("nfs"), pair: nfsPair, measures: transferMeasures("nfs", "the kernel's NFS client")},
@@ -51,6 +54,16 @@ func votersPair(*options) [2]*subject {
 		}},
 		{name: referenceName, setup: oneMount},
 	}
+}
+
+func createsPair(o *options) [2]*subject {
+	return [2]*subject{votersPair(o)[0], {name: referenceName, command: o.serve}}
+}
+
+func creates(m *machine) error {
+	rate, err := m.names(1)
+	m.value("creates-new", rate)
+	return err
 }
 
 func clientsPair(*options) [2]*subject {
@@ -271,7 +284,11 @@ func (m *machine) names(programs int) (float64, error) {
 			}
 			n.Add(1)
 		}
-		return nil
+		dir, err := os.Open(path) // what a mount with a directory lease has yet to send counts, too
+		if err != nil {
+			return err
+		}
+		return errors.Join(dir.Sync(), dir.Close())
 	})
 	return float64(n.Load()) / time.Since(begin).Seconds(), err
 }
