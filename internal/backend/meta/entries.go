@@ -78,10 +78,11 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 
 // treeState is one of the two states, or (Tx nil) none.
 type treeState struct {
-	tx    *Tx
-	ino   fsapi.Ino // that was asked for last
-	alive bool      // whether it has a name
-	trash bool      // inodes in the trash count as having one
+	tx      *Tx
+	ino     fsapi.Ino // that was asked for last
+	alive   bool      // whether it has a name
+	trashed bool      // whether it is in the trash
+	trash   bool      // inodes in the trash count as having one
 }
 
 // has reports whether an inode has a name, or is the root.
@@ -94,6 +95,7 @@ func (t *treeState) has(ino fsapi.Ino) (bool, error) {
 		return false, err
 	}
 	t.ino, t.alive = ino, err == nil && (p.in == nil || travels(p.in, t.trash))
+	t.trashed = t.alive && p.in != nil && p.in.Nlink == 0
 	return t.alive, nil
 }
 
@@ -282,6 +284,9 @@ func (w *entryWalk) turned(k []byte, at *place) error {
 	}
 	is, err := w.new.has(ino)
 	switch {
+	case err == nil && is && w.old.trashed:
+		// Snapshots do not hold what is in the trash, so a reader that has gone back to one may have the inode alone.
+		return w.belongings(ino, at)
 	case err != nil || was == is:
 		return err
 	case is && ino < w.limit:

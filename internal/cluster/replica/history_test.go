@@ -97,3 +97,38 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	b.ok(err)
 	promote()
 }
+
+// TestRestoredAfterFailedSwitch: a file keeps its content though the target dropped it from its trash while it was promoted.
+func TestRestoredAfterFailedSwitch(t *testing.T) {
+	a, b := newSite(t, "a"), newSite(t, "b")
+	v, err := a.meta.Volume(t.Context(), a.vol)
+	a.ok(err)
+	v.Policy.Trash = time.Hour
+	a.ok(a.meta.SetVolume(t.Context(), v))
+	a.work(&sites.Worker{FS: a.fs, Rand: rand.New(rand.NewPCG(1, 0))}, 300)
+	move := func() {
+		f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, As: b.name, History: true}, a.origin)
+		b.ok(err)
+		b.arrive(f)
+		_, err = f.Promote(t.Context())
+		b.ok(err)
+	}
+	move()
+
+	_, err = b.fs.EmptyTrash(t.Context(), 0, time.Time{})
+	b.ok(err)
+	list, _, err := a.fs.Trash(t.Context(), 0)
+	a.ok(err)
+	var restored int64
+	for _, e := range list {
+		_, err := a.fs.RestoreTrash(t.Context(), fsapi.Root, e.Ino, fmt.Sprint("restored-", e.Ino))
+		a.ok(err)
+		restored += e.Attr.Used
+	}
+	if restored == 0 {
+		t.Fatal("the trash had no content")
+	}
+	move()
+	b.same(a.look(""), b.look(""))
+	b.sound()
+}
