@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -144,6 +145,9 @@ func (s Shared) Change(set map[string]string, unset []string) (Shared, error) {
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		if !slices.Contains(keys, key) {
 			return nil, refuseUnshared(key)
+		}
+		if !utf8.ValidString(set[key]) { // TOML cannot hold it
+			return nil, fsapi.Errorf(fsapi.Invalid, "the value of %s is not UTF-8: check the encoding of your terminal or file", key)
 		}
 		if err := c.set(key, set[key]); err != nil {
 			return nil, err

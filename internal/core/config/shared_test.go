@@ -84,7 +84,7 @@ func TestChangeRefuses(t *testing.T) {
 func FuzzShared(f *testing.F) {
 	keys := SharedKeys()
 	for key, value := range map[string]string{
-		"s3.domains": "a, b", "s3.region": "${HOME}", "nfs.memory": "4200001", "nfs.grace": "1500ms", "oidc.policies": `["~/\u007f<\"", "${X}"]`,
+		"s3.domains": "a, b", "http.hosts": "\xf4", "s3.region": "${HOME}", "nfs.memory": "4200001", "nfs.grace": "1500ms", "oidc.policies": `["~/\u007f<\"", "${X}"]`,
 		"export": `[{path = "/a b", clients = ["*"], uid = 7}]`, "webhook": `[{name = "a", url = "https://a/$${b}"}]`,
 	} {
 		f.Add(uint8(slices.Index(keys, key)), value)
