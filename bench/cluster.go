@@ -20,6 +20,7 @@ func clusterGroups() []group {
 		{name: "voters", run: namesAndSyncs("voters"), pair: votersPair, measures: namesMeasures("voters", "three voters against one server")},
 		{name: "creates", run: creates, pair: createsPair, measures: []measure{
 			{name: "creates-new", what: "empty files made by one program in a new directory, three voters against a local mount", unit: "files/s", min: 0.5},
+			{name: "creates-old", what: "the same in an older directory, of which the mount has no lease", unit: "files/s"},
 		}},
 		{name: "clients", run: namesAndSyncs("clients"), pair: clientsPair, measures: namesMeasures("clients", "four mounts of one server against one mount")},
 		{name: "remote", run: transfers("remote"), pair: remotePair, measures: transferMeasures("remote", "the local mount")},
@@ -61,8 +62,20 @@ func createsPair(o *options) [2]*subject {
 }
 
 func creates(m *machine) error {
+	const idle = 4 * time.Second // after which a mount has given the lease of a directory back
+	old := filepath.Join(m.mnt(), "old")
+	if err := os.Mkdir(old, 0o700); err != nil {
+		return err
+	}
 	rate, err := m.names(1)
+	if err != nil {
+		return err
+	}
 	m.value("creates-new", rate)
+	time.Sleep(idle)
+	begin := time.Now()
+	n, err := makeFiles(old, begin.Add(span))
+	m.rate("creates-old", float64(n), time.Since(begin).Seconds())
 	return err
 }
 
@@ -278,19 +291,26 @@ func (m *machine) names(programs int) (float64, error) {
 		if err := os.Mkdir(path, 0o700); err != nil {
 			return err
 		}
-		for i := 0; time.Since(begin) < span; i++ {
-			if err := os.WriteFile(fmt.Sprintf("%s/%d", path, i), nil, 0o600); err != nil {
-				return err
-			}
-			n.Add(1)
-		}
-		dir, err := os.Open(path) // what a mount with a directory lease has yet to send counts, too
-		if err != nil {
-			return err
-		}
-		return errors.Join(dir.Sync(), dir.Close())
+		made, err := makeFiles(path, begin.Add(span))
+		n.Add(made)
+		return err
 	})
 	return float64(n.Load()) / time.Since(begin).Seconds(), err
+}
+
+// makeFiles makes empty files in a directory until a time. It then syncs the directory, since a mount with a
+// lease may have yet to send them.
+func makeFiles(path string, until time.Time) (n int64, err error) {
+	for ; time.Now().Before(until); n++ {
+		if err := os.WriteFile(fmt.Sprintf("%s/%d", path, n), nil, 0o600); err != nil {
+			return n, err
+		}
+	}
+	dir, err := os.Open(path)
+	if err != nil {
+		return n, err
+	}
+	return n, errors.Join(dir.Sync(), dir.Close())
 }
 
 // syncs is how long each write with its fsync took, the shortest first.
