@@ -129,14 +129,6 @@ func (t *Set) AuthorityPair(ctx context.Context) ([]byte, error) {
 	return a.Pair()
 }
 
-// Fingerprint is that of the store's own authority; "" if it is not in use.
-func (t *Set) Fingerprint() string {
-	if a := t.opened(); a != nil {
-		return a.Fingerprint()
-	}
-	return ""
-}
-
 // Announce prints the store's own certificate authority, if the doors use it.
 func (t *Set) Announce(p *banner.Printer) {
 	a := t.opened()

@@ -48,17 +48,6 @@ func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error
 	return near, nil
 }
 
-// DialVolume returns DialSession for a volume; "" is the default one. If the volume is in a further metadata
-// group of which this node is a part, connections go to that group's leader. fsapi.NotExist.
-func (l *Agent) DialVolume(ctx context.Context, name string) (func(ctx context.Context, readOnly bool) (net.Conn, error), error) {
-	d, err := forward.NewVolumeDialer(ctx, l.Dir.Path, name)
-	if err != nil {
-		return nil, err
-	}
-	d.DialFirst = l.DialSession
-	return d.Dial, nil
-}
-
 // StoreKey returns the key of what belongs to no volume, which must not be stored. It waits for a leader as
 // DialSession does. fsapi.Unauthorized unless the node is Trusted; fsapi.NotSupported if the leader runs an
 // earlier release.

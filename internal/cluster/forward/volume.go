@@ -22,9 +22,6 @@ import (
 // VolumeDialer connects a mount on a node to its volume. If the node belongs to the volume's metadata group,
 // it dials that group's leader, so that data does not pass through the first group's. Safe for concurrent use.
 type VolumeDialer struct {
-	// DialFirst, where set, connects to the first group in place of the function Dial. Set it before any use.
-	DialFirst func(ctx context.Context, readOnly bool) (net.Conn, error)
-
 	dir     datadir.Layout
 	first   *client.Client
 	name    string
@@ -82,9 +79,6 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 
 // dialGroup connects to the group of which this node has its part in dir.
 func (r *VolumeDialer) dialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn, error) {
-	if dir == r.dir && r.DialFirst != nil {
-		return r.DialFirst(ctx, readOnly)
-	}
 	return Dial(ctx, dir.Path, readOnly)
 }
 
