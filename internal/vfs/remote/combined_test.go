@@ -1,10 +1,17 @@
 package remote_test
 
 import (
+	"bytes"
+	"context"
+	"net"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
 // TestLookahead: names that are resolved ahead are checked for their user, and are used once.
@@ -44,5 +51,74 @@ func TestLookahead(t *testing.T) {
 	r.ok(err)
 	if _, err := fs.Lookup(ctx, user, dir, "new"); err != nil {
 		t.Errorf("the name after it was made: %v", err)
+	}
+}
+
+// delayed is a connection on which nothing arrives while until is set and open.
+type delayed struct {
+	net.Conn
+	until *atomic.Pointer[chan struct{}]
+}
+
+func (c delayed) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if until := c.until.Load(); until != nil {
+		<-*until
+	}
+	return n, err
+}
+
+// TestFirstReadOvertakesNotice: a file is replaced in place, and its new bytes arrive before the notice of that. The attributes
+// after a first read are those of the new bytes: S3 takes the ETag for valid if they have not changed.
+func TestFirstReadOvertakesNotice(t *testing.T) {
+	for name, size := range map[string]int{"opened at the server": 256 << 10, "opened from the cache": 100} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				replace := func(with byte) fsapi.Attr {
+					attrs, err := r.local.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/f", Data: bytes.Repeat([]byte{with}, size)}})
+					r.ok(err)
+					return attrs[0]
+				}
+				replace('a')
+				time.Sleep(2 * time.Second)
+				_, err := read(t, r.local, "f") // further reads leave its atime, and so the cached attributes, as they are
+				r.ok(err)
+				time.Sleep(time.Minute)
+				var until atomic.Pointer[chan struct{}]
+				var dialed atomic.Int64
+				fs := r.client(func(o *remote.Options) {
+					o.Dial = func(ctx context.Context) (net.Conn, error) {
+						c, err := r.dial(ctx)
+						if dialed.Add(1) == 1 { // for all but bulk data
+							c = delayed{c, &until}
+						}
+						return c, err
+					}
+				})
+				old, err := fs.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, "f")
+				r.ok(err)
+				p := make([]byte, 256<<10)
+				ctx := vfs.WithFirstRead(t.Context(), &vfs.FirstRead{P: p})
+				f, err := fs.Open(ctx, fsapi.Root, old.Ino, vfs.OpenRead)
+				r.ok(err)
+				_, err = f.Seek(t.Context(), 0, true) // from now on the server is asked for the bytes of a small file, too
+				r.ok(err)
+
+				arrive := make(chan struct{})
+				until.Store(&arrive)
+				want := replace('b')
+				if n, err := f.ReadAt(ctx, p, 0); err != nil || n != size || p[0] != 'b' {
+					t.Errorf("read %d bytes of %q: %v", n, p[0], err)
+				}
+				time.AfterFunc(time.Millisecond, func() { close(arrive) })
+				got, err := f.Attr(ctx)
+				r.ok(err)
+				if got.ContentStamp() != want.ContentStamp() || want.ContentStamp() == old.ContentStamp() {
+					t.Errorf("new bytes with the stamp %d: it was %d, and is %d", got.ContentStamp(), old.ContentStamp(), want.ContentStamp())
+				}
+				r.ok(f.Close())
+			})
+		})
 	}
 }
