@@ -248,7 +248,9 @@ const (
 	OpSetattr OpKind = 6
 	OpSymlink OpKind = 7 // Path points to Target
 	OpMknod   OpKind = 8 // Path is of Type, with Rdev: a device, FIFO or socket
-	OpXattr   OpKind = 9 // Path gets the extended attribute To, which begins with "user.", with the value Data
+	// OpXattr gives Path the extended attribute To, which begins with "user.", with the value Data. Only RoleKeeper sets
+	// RetentionXattr so, on a file that has none; a server of an earlier release says fsapi.Invalid to that, too.
+	OpXattr OpKind = 9
 )
 
 // Op is one operation of a Batch. Paths are slash-separated from the root.

@@ -92,19 +92,15 @@ func (q *request) completeUpload() error {
 	if err != nil {
 		return err
 	}
-	a, err := q.aside(t, &rec, func(f vfs.File) error {
+	if q.locked, err = u.retained(); err != nil {
+		return err
+	}
+	_, err = q.aside(t, &rec, func(f vfs.File) error {
 		if err := q.reserveRecord(f, &rec); err != nil {
 			return err
 		}
 		return q.joinBytes(f, chosen)
 	})
-	if err != nil {
-		return err
-	}
-	locked, err := u.retained()
-	if err == nil {
-		err = q.lock(&a, locked)
-	}
 	if err == nil {
 		on := *q
 		on.ctx = q.kept() // half of the parts would be of no use to a client that tries again

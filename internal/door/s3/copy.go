@@ -90,8 +90,7 @@ func (q *request) copyOnce() error {
 	if err := q.allowGranted("s3:PutObject", q.key, requestTags(rec.Tags), false); err != nil {
 		return err
 	}
-	locked, err := q.lockAsked()
-	if err != nil {
+	if q.locked, err = q.lockAsked(); err != nil {
 		return err
 	}
 	t, err := q.aim(q.key)
@@ -102,9 +101,6 @@ func (q *request) copyOnce() error {
 		return err
 	}
 	a, err := q.putCopy(t, s, &rec)
-	if err == nil {
-		err = q.lock(&a, locked)
-	}
 	if err != nil {
 		return err
 	}

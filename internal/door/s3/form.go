@@ -284,15 +284,11 @@ func (q *request) storeForm(f *form, least, most int64) error {
 			return err
 		}
 	}
-	in, t, locked, err := q.accept(&rec)
+	in, t, err := q.accept(&rec)
 	if err != nil {
 		return err
 	}
-	a, err := q.putLarge(t, in, &rec, least)
-	if err == nil {
-		err = q.lock(&a, locked)
-	}
-	if err != nil {
+	if err := q.putLarge(t, in, &rec, least); err != nil {
 		return err
 	}
 	return q.answerForm(f, &rec)

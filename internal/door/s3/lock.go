@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -130,16 +131,22 @@ func (q *request) retained(mode, until string) (r policy.Retained, err error) {
 	return r, nil
 }
 
-// lock puts an object that was just written under retention, also if the client has gone: it
-// must not get round the rule of the bucket so. That rule leaves out folders, which have no content.
-func (q *request) lock(a *fsapi.Attr, r policy.Retained) error {
-	if r == (policy.Retained{}) || a.Type != fsapi.TypeRegular && !lockWanted(q.r.Header) {
-		return nil
+// batchLocked runs the batch that writes the object at path, and puts that under q.locked in the same
+// transaction: no crash leaves it without. A leader of an earlier release refuses that, and is asked in two
+// steps, of which the second must be made also if the client has gone.
+func (q *request) batchLocked(durable *vfs.DirSync, ops []vfs.Op, path string) ([]fsapi.Attr, error) {
+	if q.locked == (policy.Retained{}) {
+		return durable.Batch(q.ctx, q.b.fs, q.cred, ops)
 	}
-	if err := q.o.Retain(q.kept(), q.b.volume, a.Ino, r, false); err != nil {
-		return err
+	lock := vfs.Op{Kind: vfs.OpXattr, Path: path, To: vfs.RetentionXattr, Data: []byte(q.locked.String())}
+	attrs, err := durable.Batch(q.ctx, q.b.fs, q.cred, append(slices.Clip(ops), lock))
+	if !errors.Is(err, fsapi.Invalid) {
+		return attrs, err
 	}
-	return q.durable()
+	if attrs, err = q.b.fs.Batch(q.ctx, q.cred, ops); err != nil {
+		return nil, err
+	}
+	return attrs, q.o.Retain(q.kept(), q.b.volume, attrs[len(attrs)-1].Ino, q.locked, false)
 }
 
 // retentionOf is the retention of an object.

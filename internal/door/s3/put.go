@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -29,21 +28,17 @@ func (q *request) putObject() error {
 	if err != nil {
 		return err
 	}
-	in, t, locked, err := q.accept(&rec)
+	in, t, err := q.accept(&rec)
 	if err != nil {
 		return err
 	}
 	if err := checkWrite(q.r.Header, t.now); err != nil {
 		return err
 	}
-	var a fsapi.Attr
 	if in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) {
-		a, err = q.putSmall(t, in, &rec)
+		err = q.putSmall(t, in, &rec)
 	} else {
-		a, err = q.putLarge(t, in, &rec, 0)
-	}
-	if err == nil {
-		err = q.lock(&a, locked)
+		err = q.putLarge(t, in, &rec, 0)
 	}
 	if err != nil {
 		return err
@@ -55,21 +50,21 @@ func (q *request) putObject() error {
 	return q.empty(http.StatusOK)
 }
 
-// accept says whether the client may store an object with this record, and what comes, where
-// it goes, and under which lock.
-func (q *request) accept(rec *record) (in *body, t *target, locked policy.Retained, err error) {
+// accept says whether the client may store an object with this record, what comes and where
+// it goes. It sets q.locked.
+func (q *request) accept(rec *record) (in *body, t *target, err error) {
 	if err = q.allowGranted("s3:PutObject", q.key, requestTags(rec.Tags), false); err != nil {
-		return in, t, locked, err
+		return in, t, err
 	}
-	if locked, err = q.lockAsked(); err != nil {
-		return in, t, locked, err
+	if q.locked, err = q.lockAsked(); err != nil {
+		return in, t, err
 	}
 	if in, err = q.newBody(); err != nil {
-		return in, t, locked, err
+		return in, t, err
 	}
 	in.need(defaultSum)
 	t, err = q.aim(q.key)
-	return in, t, locked, err
+	return in, t, err
 }
 
 // showStored sets the headers that say how an object that came in one piece is kept.
@@ -92,13 +87,14 @@ func (rec *record) sealed(in *body) {
 	}
 }
 
-func (q *request) putSmall(t *target, in *body, rec *record) (fsapi.Attr, error) {
+func (q *request) putSmall(t *target, in *body, rec *record) error {
 	data, err := in.whole(make([]byte, in.size+1))
 	if err != nil {
-		return fsapi.Attr{}, err
+		return err
 	}
 	rec.sealed(in)
-	return q.store(t, rec, data)
+	_, err = q.store(t, rec, data)
+	return err
 }
 
 // store writes an object of a few bytes. One without any whose key ends in a slash is a folder.
@@ -115,10 +111,10 @@ type content struct {
 	from string // path from the volume's root; "": data counts
 }
 
-// commit gives an object its name, its content and its record in one transaction, and makes
-// it durable.
+// commit gives an object its name, its content, its record and its retention in one transaction,
+// and makes it durable.
 func (q *request) commit(t *target, rec *record, c content) (fsapi.Attr, error) {
-	if q.b.settings.Lock != nil { // in a cluster a cancelled batch may be carried out, and its object would get no retention
+	if q.b.settings.Lock != nil { // a cancelled batch may be carried out, and see batchLocked
 		on := *q
 		on.ctx = q.kept()
 		q = &on
@@ -160,7 +156,7 @@ func (q *request) commitOnce(t *target, rec *record, c content, durable *vfs.Dir
 	if err != nil {
 		return nil, err
 	}
-	return durable.Batch(q.ctx, q.b.fs, q.cred, append(ops, t.labelled(t.path, text)...))
+	return q.batchLocked(durable, append(ops, t.labelled(t.path, text)...), t.path)
 }
 
 // steps bring the content to the target's path. Where it matters what is there, they fail if
@@ -248,8 +244,8 @@ func (q *request) putFolder(t *target, rec *record) (fsapi.Attr, error) {
 
 // putLarge writes an object beside its name, as it comes. least is the fewest bytes that it
 // may have.
-func (q *request) putLarge(t *target, in *body, rec *record, least int64) (fsapi.Attr, error) {
-	return q.aside(t, rec, func(f vfs.File) error {
+func (q *request) putLarge(t *target, in *body, rec *record, least int64) error {
+	_, err := q.aside(t, rec, func(f vfs.File) error {
 		if err := pour(q.ctx, in, f); err != nil {
 			return err
 		}
@@ -259,6 +255,7 @@ func (q *request) putLarge(t *target, in *body, rec *record, least int64) (fsapi
 		rec.sealed(in)
 		return nil
 	})
+	return err
 }
 
 // aside makes an object of what fill writes to a file without a key, and then gives it its

@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 	"github.com/strakefs/strake/internal/vfs"
@@ -43,6 +44,8 @@ type request struct {
 	who  *iam.Identity
 	cred *fsapi.Cred // with which files are reached
 	b    *bucket     // nil: the request is about none that is there
+
+	locked policy.Retained // of the object that it writes; zero: none
 
 	held  *hold          // nil: nobody has signed in yet
 	ahead *vfs.Lookahead // of ctx; nil: lookups are no round trips, or the request is not for an object as such

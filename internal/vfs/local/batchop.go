@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -84,6 +85,9 @@ func (x *opRun) do() (*meta.Inode, error) {
 	case vfs.OpSetattr:
 		return in, x.setattr(dir, name, in)
 	case vfs.OpXattr:
+		if x.op.To == vfs.RetentionXattr && x.v.role == vfs.RoleKeeper {
+			return in, x.retain(in)
+		}
 		return in, x.setXattr(dir, name, in)
 	}
 	return nil, fsapi.Errorf(fsapi.Invalid, "%d is not an operation", x.op.Kind)
@@ -680,6 +684,28 @@ func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 	x.tx.Note(e)
 	x.notify(e)
 	return x.tx.SetInode(in)
+}
+
+// retain puts a file under its first retention. The door has checked that its caller may.
+func (x *opRun) retain(in *meta.Inode) error {
+	r, err := policy.ParseRetained(string(x.op.Data))
+	if err != nil {
+		return err
+	}
+	if in.Flags&meta.HasRetention != 0 {
+		return fsapi.Errorf(fsapi.Invalid, "%s has a retention already, which a batch does not change", x.op.Path)
+	}
+	if err := x.permit(in, mayWrite); err != nil {
+		return err
+	}
+	if err := x.mustBeQuiet(in); err != nil { // what is held is what is stored
+		return err
+	}
+	in.Ctime = x.tx.Now()
+	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}
+	x.tx.Note(e)
+	x.notify(e)
+	return x.tx.SetRetention(in, r, false)
 }
 
 func (x *opRun) setSize(in *meta.Inode, size int64) error {
