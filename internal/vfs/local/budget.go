@@ -21,12 +21,15 @@ type Budget struct {
 	waiting  atomic.Int64 // writers in admit; changed under mu
 	promised atomic.Int64 // bytes of all writes that were given room on the drives, ever
 
+	fetches fetchTurns
+
 	mu      sync.Mutex
 	used    int64         // bytes of pages in use
 	wake    chan struct{} // closed and replaced when used falls or a flush fails
 	fails   uint64        // failed write-backs since the start
 	failure error         // of the last of them
 	fenced  error         // that of one after which none can succeed; nil: no such
+	jam     error         // that of one which failed since used went above max; nil: no such
 	kicks   map[*FS]func()
 }
 
@@ -94,6 +97,16 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	return nil
 }
 
+// jammed is the error of write-back if it has failed while the bound is exceeded, and else nil.
+func (b *Budget) jammed() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.used <= b.max.Load() {
+		return nil
+	}
+	return b.jam
+}
+
 func (b *Budget) kickers() []func() {
 	ks := make([]func(), 0, len(b.kicks))
 	for _, k := range b.kicks {
@@ -121,6 +134,9 @@ func (b *Budget) charge(delta int64) {
 	before := b.used
 	b.used += delta
 	b.level.Store(b.used)
+	if b.jam != nil && b.used <= b.max.Load() {
+		b.jam = nil
+	}
 	if delta < 0 && b.short() {
 		b.wakeLocked()
 	}
@@ -142,6 +158,9 @@ func (b *Budget) failed(err error) {
 	defer b.mu.Unlock()
 	b.fails++
 	b.failure = err
+	if b.used > b.max.Load() && !errors.Is(err, fsapi.Lost) { // lost bytes take no room
+		b.jam = err
+	}
 	if errors.Is(err, fsapi.Fenced) {
 		b.fenced = err
 		b.dead.Store(true)

@@ -40,6 +40,7 @@
 //	node.io            several: by number
 //	  node.fl          several: by number, or TryLock
 //	    offloads.mu      above node.mu
+//	    a turn of fetchTurns   above gate; its holder takes no other node.fl
 //	    volume.gate
 //	      names.moves
 //	        node.ns of directories    the upper one first, then by number

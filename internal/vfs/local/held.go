@@ -12,7 +12,7 @@ import (
 )
 
 // Who writes much on a node keeps the bytes there (package vfs/relay). The volume knows of them, and has them
-// stored from where they are (offload.go).
+// stored from where they are (offload.go), or fetches them (fetch.go).
 //
 //   - W3: the parts that are held of a file are in the order in which they were written, and are stored in that order.
 //     They are newer than all dirty bytes that they overlap.

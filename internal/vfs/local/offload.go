@@ -2,7 +2,6 @@ package local
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -72,10 +71,7 @@ func (fs *writeback) storeHeld(n *node, last uint64) error {
 		if there = there && fs.storeThere(n, last); there {
 			continue
 		}
-		if err := fs.fetchHeld(n, last); err != nil {
-			return err
-		}
-		if err := fs.flushDirty(n); err != nil {
+		if err := fs.fetchHeld(n, last, fs.flushDirty); err != nil {
 			return err
 		}
 	}
@@ -83,18 +79,26 @@ func (fs *writeback) storeHeld(n *node, last uint64) error {
 }
 
 // clearHeld makes way for a write: what is held of n is stored, or else brought here. A write must not fail because
-// drives are away.
+// drives are away, as long as there is room for dirty bytes.
 func (fs *writeback) clearHeld(n *node) error {
 	n.fl.Lock()
 	defer n.fl.Unlock()
 	last := n.lastHeld()
 	_ = fs.flushNodeLocked(n) // the next fsync hears of it
 	for n.holdsUpTo(last) {
-		if err := fs.fetchHeld(n, last); err != nil {
+		if err := fs.fetchHeld(n, last, fs.storeIfFull); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// storeIfFull stores what is dirty of n if the budget is exceeded. REQUIRES n.fl.
+func (fs *writeback) storeIfFull(n *node) error {
+	if fs.budget.Used() <= fs.budget.max.Load() {
+		return nil
+	}
+	return fs.flushDirty(n)
 }
 
 // flushHeld stores nodes with held bytes, many at a time so that they share offloads.
@@ -218,60 +222,4 @@ func (fs *writeback) runOffload(o *offload) {
 		fs.settle(l, seq, err)
 	}
 	close(o.done)
-}
-
-// Bounds of fetchHeld.
-const (
-	fetchStep   = 32 << 20 // bytes that are fetched before they are stored
-	fetchAtOnce = 8        // parts
-)
-
-// fetchHeld brings the oldest parts that are held here, where they are dirty as other bytes: none after the one with the
-// number last. REQUIRES n.fl.
-func (fs *writeback) fetchHeld(n *node, last uint64) error {
-	n.mu.RLock()
-	parts, _ := oldestParts(n.held, fetchStep)
-	parts = slices.DeleteFunc(slices.Clone(parts), func(h heldPart) bool { return h.number > last })
-	n.mu.RUnlock()
-	data, errs := make([][]byte, len(parts)), make([]error, len(parts))
-	var failed atomic.Bool
-	var all errgroup.Group
-	all.SetLimit(fetchAtOnce)
-	for i := 0; i < len(parts) && !failed.Load(); i++ {
-		data[i] = make([]byte, parts[i].N)
-		all.Go(func() error {
-			if errs[i] = parts[i].Bytes.ReadAt(fs.ctx, data[i], 0); errs[i] != nil {
-				failed.Store(true)
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // see errs
-	for i := 0; i < len(parts) && data[i] != nil; i++ {
-		if err := fs.fetched(n, parts[i].number, data[i], errs[i]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// fetched makes the oldest part dirty, whose bytes came or failed to.
-func (fs *writeback) fetched(n *node, number uint64, data []byte, err error) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	switch {
-	case len(n.held) == 0 || n.held[0].number != number: // it was cut off meanwhile
-		return nil
-	case errors.Is(err, fsapi.Lost):
-		fs.loseHeldLocked(n, err)
-	case err == nil:
-		if n.data == nil {
-			n.data = newDirty()
-		}
-		h := &n.held[0]
-		n.data.write(&fs.pages, data[:h.N], h.Off)
-		h.Bytes.Done()
-		n.held = slices.Delete(n.held, 0, 1)
-	}
-	return err
 }
