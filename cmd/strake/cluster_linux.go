@@ -55,9 +55,9 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
 			continue
 		case c.Alone:
-			groups = problem.Lines(groups, fmt.Sprintf("group %d continues alone, too", number))
+			groups = problem.Lines(groups, fmt.Sprintf("group %d continues alone, too, from %s", number, logPosition(&part)))
 		default:
-			groups = problem.Lines(groups, fmt.Sprintf("group %d has term %d, index %d here", number, part.Term, part.Index))
+			groups = problem.Lines(groups, fmt.Sprintf("group %d has %s", number, logPosition(&part)))
 		}
 		v.Groups = append(v.Groups, part)
 	}
@@ -65,14 +65,19 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 		return errors.Join(failed, g.out.done(v, "node %s continues alone: start its server. Never start the lost nodes again with their old data directories%s", v.Node, noteText(groups)))
 	}
 	if groups != "" {
-		groups += "\nIf another node has more of a group, recover each group where it has the most, with --alone --group N"
+		groups += "\nIf another node has more of a group, recover each group where it has the most, with --alone --group N: --alone by itself takes all groups from this node, and asks no other"
 	}
+	return errors.Join(failed, g.out.done(v, "node %s has %s.\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone%s",
+		v.Node, logPosition(&v), noteText(groups)))
+}
+
+// logPosition says how much of a group's log a voter has.
+func logPosition(r *agent.Remains) string {
 	last := "older than its log"
-	if !v.Last.IsZero() {
-		last = "of " + v.Last.UTC().Format(time.RFC3339)
+	if !r.Last.IsZero() {
+		last = "of " + r.Last.UTC().Format(time.RFC3339)
 	}
-	return errors.Join(failed, g.out.done(v, "node %s has term %d, index %d; its newest change is %s.\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone%s",
-		v.Node, v.Term, v.Index, last, noteText(groups)))
+	return fmt.Sprintf("term %d, index %d; its newest change is %s", r.Term, r.Index, last)
 }
 
 func (c *clusterGroupServeCmd) Run(g *globals) error {

@@ -40,7 +40,7 @@ type debugCmd struct {
 
 func (c *debugCmd) Run(*globals) error { return onLinux("debug") }
 
-func (c *fsckCmd) here(*globals, config.Config, *verdict) error {
+func (c *fsckCmd) here(*globals, *verdict) error {
 	if c.Rebuild {
 		return onLinux("fsck --rebuild")
 	}

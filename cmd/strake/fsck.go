@@ -28,11 +28,7 @@ func (c *fsckCmd) Run(g *globals) error {
 	if c.Online || g.Server != "" {
 		return v.end(client.Follow(g.ctx, g.client(), "POST", "/v1/admin/fsck", c.request(), v.event))
 	}
-	cfg, err := c.loadGroup(g)
-	if err != nil {
-		return err
-	}
-	return c.here(g, cfg, v)
+	return c.here(g, v)
 }
 
 func (c *fsckCmd) request() api.Fsck { return api.Fsck{Deep: !c.Shallow, Repair: c.Repair} }

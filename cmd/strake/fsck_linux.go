@@ -12,15 +12,17 @@ import (
 )
 
 // here checks a data directory that no server has open.
-func (c *fsckCmd) here(g *globals, cfg config.Config, v *verdict) error {
-	from, err := g.places(c.Drive)
+func (c *fsckCmd) here(g *globals, v *verdict) error {
+	if c.Rebuild {
+		return g.restoreGroups(c.configFlags, origins{drives: c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
+			return v.end(recovery.Rebuild(g.ctx, open, cfg, recovery.RebuildRequest{From: from.drives, Deep: c.Deep, Ask: password()}, v.event))
+		})
+	}
+	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
-	defer g.noteOtherGroups(&cfg, from...)
-	if c.Rebuild {
-		return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, recovery.RebuildRequest{From: from, Deep: c.Deep, Ask: password()}, v.event))
-	}
+	defer g.noteOtherGroups(&cfg)
 	err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)

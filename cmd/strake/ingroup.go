@@ -8,6 +8,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -58,6 +60,28 @@ func (f configFlags) loadGroup(g *globals) (config.Config, error) {
 		return cfg, err
 	}
 	return groupConfig(cfg, uint32(*g.group))
+}
+
+func noteGroupLeftOut(number uint32) {
+	fmt.Fprintf(os.Stderr, "strake: metadata group %d is a store of its own: if it needs this too, repeat the command with --group %[1]d\n", number)
+}
+
+// noteGroupsOf is noteOtherGroups for a running server, whose data directory may be on another machine.
+func (g *globals) noteGroupsOf(server *client.Client) {
+	if g.group != nil {
+		return
+	}
+	list, err := client.Call[api.Volumes](g.ctx, server, "GET", "/v1/admin/volumes", api.VolumesReq{Brief: true})
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "strake: further metadata groups are not included, and the server does not say whether it has any: %v\n", err)
+	}
+	noted := map[uint32]bool{0: true}
+	for i := range list.Volumes {
+		if number := list.Volumes[i].Group; !noted[number] {
+			noted[number] = true
+			noteGroupLeftOut(number)
+		}
+	}
 }
 
 // places makes drives and backups absolute, and with --group leads to that group's place in each.

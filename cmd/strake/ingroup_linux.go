@@ -3,9 +3,6 @@
 package main
 
 import (
-	"fmt"
-	"os"
-
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/config"
 )
@@ -27,6 +24,6 @@ func (g *globals) otherGroups(cfg *config.Config, places ...string) []uint32 {
 // noteOtherGroups says which groups a command has left out that works on one store at a time.
 func (g *globals) noteOtherGroups(cfg *config.Config, places ...string) {
 	for _, number := range g.otherGroups(cfg, places...) {
-		fmt.Fprintf(os.Stderr, "strake: metadata group %d is a store of its own: if it needs this too, repeat the command with --group %[1]d\n", number)
+		noteGroupLeftOut(number)
 	}
 }

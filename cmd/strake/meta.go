@@ -96,9 +96,10 @@ func (c *metaDumpCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	defer g.noteOtherGroups(&cfg)
 	write := func(w io.Writer) error { return metaDumpHere(g.ctx, cfg, api.MetaDump{Encrypt: c.Encrypt}, w) }
+	noteGroups := func() { g.noteOtherGroups(&cfg) }
 	if server := c.running(g, cfg.Data.Dir); server != nil {
+		noteGroups = func() { g.noteGroupsOf(server) }
 		write = func(w io.Writer) error {
 			return server.Download(g.ctx, "/v1/admin/meta/dump", api.MetaDump{Encrypt: c.Encrypt}, w)
 		}
@@ -116,6 +117,9 @@ func (c *metaDumpCmd) Run(g *globals) error {
 		err = writeNew(c.File, shown)
 	}
 	bar.clear()
+	if err == nil {
+		noteGroups()
+	}
 	if err == nil && !c.Encrypt {
 		fmt.Fprintln(os.Stderr, "strake: this dump is not encrypted: names, sizes and small files can be read in it (--encrypt)")
 	}

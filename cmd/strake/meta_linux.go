@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -59,6 +60,15 @@ func (c *metaLoadCmd) Run(g *globals) error {
 		return err
 	}
 	in.bar.clear()
+	if cfg.Group != 0 {
+		node, err := c.load(g)
+		if err == nil {
+			err = agent.RecordRestored(node, cfg.Group)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded: strake serve starts with this metadata")
 }
 
@@ -101,23 +111,20 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 }
 
 func (c *metaRestoreCmd) Run(g *globals) error {
-	cfg, err := c.loadGroup(g)
-	if err != nil {
-		return err
-	}
 	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive")
 	}
-	from, ferr := g.places(c.From)
-	drives, derr := g.places(c.Drive)
-	if err := errors.Join(ferr, derr); err != nil {
-		return err
-	}
-	defer g.noteOtherGroups(&cfg, slices.Concat(from, drives)...)
+	return g.restoreGroups(c.configFlags, origins{c.From, c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
+		return c.restore(g, open, cfg, from)
+	})
+}
+
+// restore restores one group, and prints the result.
+func (c *metaRestoreCmd) restore(g *globals, open recovery.Opener, cfg config.Config, from origins) error {
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
-	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
-		At: c.At.Time, From: from, Drives: drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(),
+	r, err := recovery.MetaRestore(g.ctx, open, cfg, recovery.RestoreRequest{
+		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(),
 	}, v.event)
 	if err != nil {
 		return err

@@ -48,6 +48,8 @@ type server struct {
 	log   *slog.Logger
 	term  *agent.Term // nil: no other node can lead
 
+	restored *agent.RestoredGroups // nil with a term, whose agent serves all groups
+
 	restarting  chan struct{} // closed when the server is to end, and the process to start again in its new role
 	restartOnce sync.Once
 
@@ -119,8 +121,11 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		})
 	}
 	s := newServer(log, nil)
-	s.remount, s.lasting = *remount, lasting
+	s.remount, s.lasting, s.restored = *remount, lasting, agent.NewRestoredGroups(cfg, log)
 	err := s.serve(ctx, again, cfg, out)
+	if lost := s.restored.Stop(again, !s.ended.Load()); lost != nil { // after the doors, which save to them
+		return lost
+	}
 	if errors.Is(err, datadir.ErrRestart) {
 		*remount = s.mounts.Interrupted()
 	}
@@ -177,6 +182,9 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	}
 	s.store, s.cfg, s.live = s.stack.store, &s.stack.store.Config, s.stack.settings.Live
 	s.open.Store(s.store)
+	if s.restored != nil {
+		s.restored.Start()
+	}
 	s.stack.nodes.OnStepDown(s.restart)
 	s.store.Drives.Guard.OnRestart(s.restart)
 	s.mounts = s.newMounts()

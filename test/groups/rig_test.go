@@ -50,9 +50,14 @@ func newRigWith(t *testing.T, command func(string, ...string) *exec.Cmd, config 
 	return r
 }
 
-// another starts the server of a further group.
+// another starts the server of a further group. It gets the password of the first, as in a cluster.
 func (r *rig) another(number int) *harness.Process {
-	return harness.ServeUntilEnd(r, r.serve(filepath.Join(r.data, "groups", fmt.Sprint(number)), groupConfig))
+	data := filepath.Join(r.data, "groups", fmt.Sprint(number))
+	password, err := os.ReadFile(filepath.Join(r.data, "password"))
+	if err := errors.Join(err, os.MkdirAll(data, 0o700), os.WriteFile(filepath.Join(data, "password"), password, 0o600)); err != nil {
+		r.Fatal(err)
+	}
+	return harness.ServeUntilEnd(r, r.serve(data, groupConfig))
 }
 
 // startGroup starts the server of group 1 again.

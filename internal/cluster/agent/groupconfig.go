@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -97,6 +98,10 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 			d.Path, err = GroupPlace(d.Path, number)
 			g.Drives = append(g.Drives, d)
 		}
+	}
+	given := c.Data.PasswordFile != "" || os.Getenv(c.Data.PasswordEnv) != ""
+	if !given && !isFile(osfs.OS{}, node.Group(number).Password()) && isFile(osfs.OS{}, node.Password()) {
+		g.Data.PasswordFile = node.Password() // one password opens all groups
 	}
 	return g, err
 }

@@ -30,8 +30,8 @@ import (
 // its own, which ends with this one. Safe for concurrent use.
 type groupParts struct {
 	node   *datadir.Node
-	member *member.Membership
-	dirs   *driveDirs
+	member *member.Membership // nil without an Agent: only restored parts are served then
+	dirs   *driveDirs         // likewise
 
 	changing sync.Mutex // held by order
 
@@ -46,6 +46,8 @@ type groupPart struct {
 	First bool `json:"first,omitempty"` // it makes the store; others join that
 	Made  bool `json:"made,omitempty"`  // what it has was there once: it is not to be made again
 	Gone  bool `json:"gone,omitempty"`  // it is being removed
+	// Restored says that a command has made its metadata from drives, a backup or a dump. No other node may have that.
+	Restored bool `json:"restored,omitempty"`
 	// Found are directories for drives of the group that had one before this node had a part in it. They may be another
 	// store's, as that which was rebuilt from the drives of an older group of this number, and are not removed.
 	Found []string `json:"found,omitempty"`
@@ -232,6 +234,8 @@ func (ps *groupParts) order(ctx context.Context, q *peer.GroupOrder) error {
 	case has && q.Invite == "":
 		ps.serve(q.Number)
 		return nil
+	case has && p.Restored:
+		return fsapi.Errorf(fsapi.Exist, "this node has the restored metadata of group %d, which joining would discard: move the group's volumes to another, and remove it", q.Number)
 	case has: // the group does not know this node any more, which was removed from it and has come back
 		ps.halt(q.Number, (*groupServer).stop)
 	}
@@ -344,6 +348,19 @@ func (ps *groupParts) checkPresent(number uint32) error {
 		return fmt.Errorf("%w %d: it is not in %s. Mount its disk, or bring the directory back", errPartMissing, number, dir.Path)
 	}
 	return nil
+}
+
+// prepare returns the configuration with which the process of a part is about to start.
+func (ps *groupParts) prepare(number uint32) (config.Config, error) {
+	list, err := ps.read()
+	if err != nil {
+		return config.Config{}, err
+	}
+	if list[number].Restored || ps.member == nil {
+		return ps.restoredConfig(number)
+	}
+	ps.dirs.probeAll() // it makes room on the drives that are there
+	return ps.config(number)
 }
 
 func (ps *groupParts) config(number uint32) (c config.Config, err error) {

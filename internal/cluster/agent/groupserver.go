@@ -103,8 +103,7 @@ func (g *groupServer) once(ctx context.Context) error {
 	if err := g.awaitUnlock(ctx, g.ps.node.Dir.Group(g.number)); err != nil || ctx.Err() != nil {
 		return err
 	}
-	g.ps.dirs.probeAll() // it makes room on the drives that are there
-	cfg, err := g.ps.config(g.number)
+	cfg, err := g.ps.prepare(g.number)
 	if err != nil {
 		return err
 	}

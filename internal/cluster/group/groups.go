@@ -127,11 +127,16 @@ func (gs *Groups) records(ctx context.Context) ([]Record, error) {
 
 // AllRecords includes the records of groups that are gone. A leader without other voters, as after a rebuild, has no
 // groups: they return when it has voters again.
-func (gs *Groups) AllRecords(ctx context.Context) (list []Record, err error) {
+func (gs *Groups) AllRecords(ctx context.Context) ([]Record, error) {
 	if gs.o.Client == nil {
 		return nil, nil
 	}
-	err = gs.o.Meta.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
+	return ReadRecords(ctx, gs.o.Meta)
+}
+
+// ReadRecords returns all records in the metadata of a first group, by number.
+func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) {
+	err = m.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
 		var r Record
 		if err := json.Unmarshal(value, &r); err != nil {
 			return fsapi.Wrap(fsapi.Corrupt, err, "read the record of group "+strings.TrimPrefix(name, recordSetting))
@@ -141,6 +146,22 @@ func (gs *Groups) AllRecords(ctx context.Context) (list []Record, err error) {
 	})
 	slices.SortFunc(list, func(a, b Record) int { return cmp.Compare(a.Number, b.Number) })
 	return list, err
+}
+
+// Live returns, in order, the groups that may have volumes: those of the records, and those of found that no record
+// says are gone. The records of a restored store may be older than a group.
+func Live(found []uint32, records []Record) []uint32 {
+	list := slices.Clone(found)
+	for _, r := range records {
+		switch {
+		case r.Ended:
+			list = slices.DeleteFunc(list, func(number uint32) bool { return number == r.Number })
+		case r.Settled && !r.Removed:
+			list = append(list, r.Number)
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
 }
 
 func (gs *Groups) put(ctx context.Context, r *Record) error {

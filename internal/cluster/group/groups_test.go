@@ -3,6 +3,7 @@ package group
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"testing"
 
 	kvmem "github.com/strakefs/strake/internal/backend/kv/mem"
@@ -77,5 +78,13 @@ func TestSilentGroupKeepsNodes(t *testing.T) {
 	}
 	if err := gs.RemoveNode(t.Context(), api.ClusterRemove{Name: "n1"}); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestLive: a restore covers a group that only a record names, and one that is newer than the records, but none that was removed.
+func TestLive(t *testing.T) {
+	records := []Record{{Number: 1, Settled: true}, {Number: 2, Settled: true, Removed: true, Ended: true}, {Number: 3}, {Number: 4, Settled: true}}
+	if got := Live([]uint32{2, 4, 5}, records); !slices.Equal(got, []uint32{1, 4, 5}) {
+		t.Errorf("the groups are %v", got)
 	}
 }

@@ -117,9 +117,16 @@ func (gs *Groups) ChangeKeys(ctx context.Context, what string, req any) error {
 		if r.Removed {
 			continue
 		}
-		if _, err := call[api.Empty](ctx, gs, r, "POST", "/v1/admin/keys/"+what, req); err != nil {
-			errs = append(errs, fsapi.Errorf(fsapi.KindOf(err), "the change applies to the first group, but not yet to group %d: run the same command with --group %d (%w)", r.Number, r.Number, err))
-		}
+		_, err := call[api.Empty](ctx, gs, r, "POST", "/v1/admin/keys/"+what, req)
+		errs = append(errs, KeysUnchanged(r.Number, err))
 	}
 	return errors.Join(errs...)
+}
+
+// KeysUnchanged is the error of a key command that has failed with err in a further group; nil stays nil.
+func KeysUnchanged(number uint32, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.KindOf(err), "the change applies to the first group, but not yet to group %d: run the same command with --group %[1]d (%w)", number, err)
 }

@@ -102,7 +102,7 @@ func New(o Options) *API {
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs},
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes},
-		keys:      &keyAdmin{node: o.Node, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, failover: o.Failover},
+		keys:      &keyAdmin{node: o.Node, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens},
 		users:     &userAdmin{users: o.Users, access: o.Access},
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
@@ -110,7 +110,7 @@ func New(o Options) *API {
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{shares: o.Shares},
 	}
-	a.All = &AllGroups{routes: o.Routes, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
 

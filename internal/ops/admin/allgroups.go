@@ -12,12 +12,14 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // AllGroups extends commands to the further metadata groups, and merges the answers into those of the first. Without
 // further groups, as in such a group itself, each handler is that of this store.
 type AllGroups struct {
 	routes   *route.Table
+	fs       osfs.FS
 	place    func(where string, number uint32) (string, error)
 	drives   *Drives
 	jobs     *Jobs

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -240,6 +242,9 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 		there := req
 		there.Name = name
 		there.Path, err = h.place(req.Path, group)
+		if err == nil && out.Drive.Kind == drives.KindDir { // a group takes a missing parent for a disk that is not mounted
+			err = osfs.MkdirSynced(h.fs, filepath.Dir(there.Path), 0o700)
+		}
 		return there, err
 	})
 	for _, a := range answers {

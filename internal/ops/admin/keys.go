@@ -3,13 +3,16 @@ package admin
 import (
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -26,7 +29,25 @@ type keyAdmin struct {
 	volumes  *volumes.Table
 	backups  *backup.Manager
 	groups   *group.Groups
+	routes   *route.Table
 	failover bool
+}
+
+// inGroups repeats a key command in all further groups: those of the cluster, and those that a server without voters
+// serves since they were restored.
+func (h *keyAdmin) inGroups(ctx context.Context, what string, req any) error {
+	err := h.groups.ChangeKeys(ctx, what, req)
+	here, managed := h.routes.Groups(ctx)
+	for _, number := range here {
+		if managed[number] {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+		_, failed := client.Call[api.Empty](limited, h.routes.Client(number), http.MethodPost, "/v1/admin/keys/"+what, req)
+		cancel()
+		err = errors.Join(err, group.KeysUnchanged(number, failed))
+	}
+	return err
 }
 
 // passwd re-wraps the keyring. With a generated password its file follows, so
@@ -48,7 +69,7 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	if err != nil {
 		return api.Empty{}, err
 	}
-	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.groups.ChangeKeys(ctx, "passwd", req)) // the copies on the drives
+	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "passwd", req)) // the copies on the drives
 }
 
 // wrapKeys lets another key open the keyring. A password that is not the
@@ -71,7 +92,7 @@ func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, er
 	if err := h.node.Keys.Wrap(ctx, kek); err != nil {
 		return api.Empty{}, err
 	}
-	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.groups.ChangeKeys(ctx, "wrap", req))
+	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "wrap", req))
 }
 
 // keepPassword puts a new password where the next start looks for it, unless
@@ -93,7 +114,7 @@ func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, er
 	if err := h.node.Keys.Unwrap(ctx, req.Name, keks...); err != nil {
 		return api.Empty{}, err
 	}
-	if err := errors.Join(h.backups.Flush(ctx), h.groups.ChangeKeys(ctx, "unwrap", req)); err != nil {
+	if err := errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "unwrap", req)); err != nil {
 		return api.Empty{}, err
 	}
 	if req.Name != keyring.KindPassword.String() {

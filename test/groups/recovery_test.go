@@ -1,0 +1,61 @@
+package groups
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/test/harness"
+)
+
+// TestDriveReplacedAndMachineLost: one command moves the data of all groups to a new disk. When only that disk and a backup are
+// left, one command brings all groups back from either, and one server serves them.
+func TestDriveReplacedAndMachineLost(t *testing.T) {
+	r := newRig(t)
+	at := func(name string) string { return filepath.Join(r.dir, name) }
+	text := strings.Repeat("more than the metadata holds itself\n", 10_000)
+	r.run("volume", "create", "far", "--group", "1")
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(os.WriteFile(at("file"), []byte(text), 0o600))
+	part := filepath.Join(r.data, "drives", "main", ".strake", "groups", "1") // where a cluster has the group's drive
+	must(os.MkdirAll(part, 0o700))
+	r.run("drive", "replace", "main", part, "--same-disk", "--wait", "--group", "1")
+	whole := func() {
+		t.Helper()
+		for _, volume := range []string{"main", "far"} {
+			if got := r.run("cat", "/file", "--volume", volume); got != text {
+				t.Fatalf("the file in %s has %d of %d bytes", volume, len(got), len(text))
+			}
+		}
+	}
+	for _, volume := range []string{"main", "far"} {
+		r.run("put", at("file"), "/file", "--volume", volume)
+	}
+	r.run("drive", "replace", "main", at("disk"), "--same-disk", "--wait")
+	r.run("meta", "backup", "--to", at("backup"))
+	if out := r.run("meta", "dump", at("dump")); !strings.Contains(out, "--group 1") {
+		t.Errorf("a dump does not say that it lacks group 1:\n%s", out)
+	}
+	must(os.WriteFile(at("password"), []byte("one for all groups\n"), 0o600))
+	r.run("key", "passwd", "--new-file", at("password"))
+	must(r.first.Stop())
+	must(r.group.Stop())
+
+	for _, command := range [][]string{{"fsck", "--rebuild"}, {"meta", "restore", "--from", at("backup")}} {
+		must(os.RemoveAll(r.data))
+		r.run(append(command, "--drive", at("disk"), "--password-file", at("password"))...)
+		must(exec.Command("cp", at("password"), r.data).Run())
+		server := harness.Serve(t, r.serve(r.data, firstConfig))
+		whole()
+		r.run("put", at("file"), "/after-"+command[0], "--volume", "far")
+		must(server.Stop())
+		r.run("fsck", "--group", "1") // its process has ended with the server
+	}
+}
