@@ -188,14 +188,33 @@ func measureNFS(n *network) (figures, error) {
 	return writeAndRead(n, "NFS", export{}, fileBytes)
 }
 
-// measureNBD gives each node a disk, which fio writes through that node and reads through the next.
+// disk is that of one NBD client.
+type disk struct {
+	name           string
+	writer, reader *node
+}
+
+// disks has one for each client. Those that a node writes are read through the other nodes in turn. A small disk is in
+// about two segments: if one node read all that another wrote, chance would decide whether it has every byte or none.
+func (n *network) disks() (list []disk) {
+	count := len(n.nodes)
+	for i, m := range n.nodes {
+		for c := range clientsPerNode {
+			list = append(list, disk{m.name + "-" + strconv.Itoa(c), m, n.nodes[(i+1+c%(count-1))%count]})
+		}
+	}
+	return list
+}
+
+// measureNBD has fio write each disk through one node, and read it through another.
 func measureNBD(n *network) (figures, error) {
 	if err := startStrake(n); err != nil {
 		return nil, err
 	}
-	size := strconv.Itoa(int(n.o.linkRate()/2*n.o.span.Seconds())+1) + "MiB"
-	for _, m := range n.nodes {
-		if _, err := n.strake(n.nodes[0], "device", "create", m.name, size); err != nil {
+	mib := int(n.o.linkRate()/2*n.o.span.Seconds()/clientsPerNode) + 1
+	disks := n.disks()
+	for _, d := range disks {
+		if _, err := n.strake(n.nodes[0], "device", "create", d.name, strconv.Itoa(mib)+"MiB"); err != nil {
 			return nil, err
 		}
 	}
@@ -203,16 +222,23 @@ func measureNBD(n *network) (figures, error) {
 		return nil, err
 	}
 	got := figures{}
-	for step, rw := range []string{"write", "read"} {
-		args := []string{"--output-format=json", "--output=" + n.dir + "/fio.json", "--ioengine=nbd", "--rw=" + rw, "--bs=1M", "--iodepth=" + strconv.Itoa(clientsPerNode), "--refill_buffers", "--randrepeat=0", "--end_fsync=1"}
-		for i, m := range n.nodes {
-			args = append(args, "--name="+m.name, "--uri=nbd://"+n.nodes[(i+step)%len(n.nodes)].address+":"+nbdPort+"/"+m.name)
+	for _, rw := range []string{"write", "read"} {
+		args := []string{"--output-format=json", "--output=" + n.dir + "/fio.json", "--ioengine=nbd", "--rw=" + rw, "--bs=1M", "--refill_buffers", "--randrepeat=0", "--end_fsync=1"}
+		for _, d := range disks {
+			via := d.writer
+			if rw == "read" {
+				via = d.reader
+			}
+			args = append(args, "--name="+d.name, "--uri=nbd://"+via.address+":"+nbdPort+"/"+d.name)
 		}
-		rate, err := fio(n, args)
+		seconds, err := n.busiest(func() (err error) {
+			got["NBD "+rw], err = fio(n, args)
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}
-		got["NBD "+rw] = rate
+		got["NBD "+rw+byLinks] = float64(mib*len(disks)) / seconds
 	}
 	return got, nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -73,6 +74,41 @@ func (n *network) limit() error {
 		}
 	}
 	return nil
+}
+
+// carried returns the bytes that each link has carried so far: two counts for each, one each way.
+func (n *network) carried() (counts []float64, err error) {
+	for _, m := range n.nodes {
+		out, err := output(exec.CommandContext(n.ctx, "ip", "-json", "-stats", "link", "show", "dev", m.name))
+		if err != nil {
+			return nil, err
+		}
+		var links [1]struct {
+			Stats64 struct{ Rx, Tx struct{ Bytes float64 } }
+		}
+		if err := json.Unmarshal([]byte(out), &links); err != nil {
+			return nil, err
+		}
+		counts = append(counts, links[0].Stats64.Rx.Bytes, links[0].Stats64.Tx.Bytes)
+	}
+	return counts, nil
+}
+
+// busiest returns the seconds that the busiest link needs for the bytes that it carries during work. Unlike the time
+// that work takes, that depends little on what else this machine does.
+func (n *network) busiest(work func() error) (seconds float64, err error) {
+	before, err := n.carried()
+	if err != nil {
+		return 0, err
+	}
+	if err := work(); err != nil {
+		return 0, err
+	}
+	after, err := n.carried()
+	for i := range after {
+		seconds = max(seconds, (after[i]-before[i])*8/1e6/float64(n.o.mbit))
+	}
+	return seconds, err
 }
 
 func (n *network) close() error {

@@ -16,6 +16,9 @@ type key struct {
 // results are MiB/s, or seconds for a repair.
 type results map[key]float64
 
+// byLinks ends the name of a measure that is computed from the bytes on the busiest link, and not timed.
+const byLinks = " by the busiest link"
+
 // The bars.
 const (
 	linkShare     = 0.85 // of what the links allow, for S3
@@ -60,7 +63,7 @@ func (r results) print(w io.Writer, link float64) (missed bool) {
 		}
 	}
 	fewer := fmt.Sprintf("%d nodes", few)
-	for _, measure := range []string{"NFS write", "NFS read", "NBD write", "NBD read"} {
+	for _, measure := range []string{"NFS write", "NFS read", "NBD write", "NBD write" + byLinks, "NBD read", "NBD read" + byLinks} {
 		row(measure, many, fewer, r[key{strakeName, measure, few}], gain)
 	}
 	row(repairMeasure, many, fewer, r[key{strakeName, repairMeasure, few}], repairSpeedup)
