@@ -31,17 +31,24 @@ func computed(pids []int) (sum time.Duration) {
 	return sum
 }
 
-// peak is the sum of the most memory that each had, in bytes.
+// peak is the sum of the most memory that each had, in bytes. They map the same program, which counts once.
 func peak(pids []int) (sum float64) {
+	program := 0.0
 	for _, pid := range pids {
-		for line := range strings.Lines(proc(pid, "status")) {
-			if v, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-				kb, _ := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(v), " kB"), 64)
-				sum += kb * 1024
-			}
-		}
+		status := proc(pid, "status")
+		mapped := statusBytes(status, "RssFile:")
+		sum += statusBytes(status, "VmHWM:") - mapped
+		program = max(program, mapped)
 	}
-	return sum
+	return sum + program
+}
+
+// statusBytes is a size in the status of a process.
+func statusBytes(status, field string) float64 {
+	_, rest, _ := strings.Cut(status, field)
+	number, _, _ := strings.Cut(rest, " kB")
+	kb, _ := strconv.ParseFloat(strings.TrimSpace(number), 64)
+	return kb * 1024
 }
 
 // children are the processes that one has started.

@@ -41,11 +41,28 @@ func (m *measure) makeVolumes() (int, error) {
 		return 0, err
 	}
 	for i := have; i < m.n; i++ {
-		if _, err := client.Call[api.Volume](m.ctx, m.s.client, "POST", "/v1/admin/volumes", api.VolumeCreate{Name: volumeName(i)}); err != nil {
+		if err := m.makeVolume(volumeName(i)); err != nil {
 			return 0, err
 		}
 	}
 	return max(m.n-have, 0), nil
+}
+
+// makeVolume tries again in a cluster, where a leader may change on a busy machine.
+func (m *measure) makeVolume(name string) error {
+	create := func() error {
+		_, err := client.Call[api.Volume](m.ctx, m.s.client, "POST", "/v1/admin/volumes", api.VolumeCreate{Name: name})
+		return err
+	}
+	if err := create(); err == nil || m.o.groups == 0 {
+		return err
+	}
+	return until(m.ctx, func() error {
+		if _, err := client.Call[api.Volume](m.ctx, m.s.client, "GET", "/v1/admin/volumes/show", api.Named{Name: name}); err == nil {
+			return nil
+		}
+		return create()
+	})
 }
 
 func (m *measure) listVolumes() (int, error) {
