@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -50,11 +52,17 @@ func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, restart f
 	return &replica{node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness, book: b, links: voter.NewTransport(m.Identity, b), clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
 }
 
+// leastTail is the fewest bytes of recent changes that a group keeps in memory. Who follows them and falls further behind
+// must start anew.
+const leastTail = 16 << 20
+
 func (v *replica) options() raft.Options {
+	share := v.node.Config.Share
 	return raft.Options{
 		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), Begun: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
-		CacheBytes: v.node.Config.Share.Of(v.node.Config.Cache.Metadata), MayLead: v.mayLead,
+		CacheBytes: share.Of(v.node.Config.Cache.Metadata), MaxMemTableBytes: share.Of(pebble.DefaultMemTableBytes),
+		TailBytes: max(share.Of(kv.DefaultTailBytes), leastTail), MayLead: v.mayLead,
 	}
 }
 

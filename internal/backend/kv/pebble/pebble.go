@@ -70,6 +70,8 @@ type Options struct {
 	// size on the disk. 0: DefaultMemTableBytes, or less on a disk that is small or
 	// nearly full.
 	MemTableBytes int64
+	// MaxMemTableBytes takes the place of DefaultMemTableBytes, where memory is short.
+	MaxMemTableBytes int64
 	// TailBytes is as in kv.Config.
 	TailBytes int64
 	// Log takes what people should know; nil is slog.Default.
@@ -90,7 +92,7 @@ func (o *Options) fit(fs vfs.FS) {
 	if o.MemTableBytes != 0 {
 		return
 	}
-	o.MemTableBytes, o.fitted = DefaultMemTableBytes, true
+	o.MemTableBytes, o.fitted = cmp.Or(o.MaxMemTableBytes, DefaultMemTableBytes), true
 	if u, err := fs.GetDiskUsage(o.Dir); err == nil && u.TotalBytes > 0 {
 		unit := osfs.Capacity{Total: int64(u.TotalBytes)}.Unit()
 		o.MemTableBytes = max(min(o.MemTableBytes, unit, int64(u.AvailBytes/16)), osfs.MinUnit)

@@ -52,8 +52,8 @@ type Options struct {
 	LogBytes int64
 	// PendingBytes that no majority has yet make an Update wait.
 	PendingBytes int64
-	// CacheBytes and MemTableBytes are as in pebble.Options, TailBytes as in kv.Config.
-	CacheBytes, MemTableBytes, TailBytes int64
+	// CacheBytes, MemTableBytes and MaxMemTableBytes are as in pebble.Options, TailBytes as in kv.Config.
+	CacheBytes, MemTableBytes, MaxMemTableBytes, TailBytes int64
 	// Log takes what people should know; nil is slog.Default.
 	Log *slog.Logger
 

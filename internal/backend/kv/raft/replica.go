@@ -74,7 +74,7 @@ func openReplica(n *Node, s state) (*replica, error) {
 func (r *replica) open(number uint64) (*pebble.Tables, kv.Position, error) {
 	o := &r.n.o
 	tables, p, err := pebble.OpenTables(pebble.Options{
-		Dir: tablesDir(o.Dir, number), Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, Log: o.Log,
+		Dir: tablesDir(o.Dir, number), Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, MaxMemTableBytes: o.MaxMemTableBytes, Log: o.Log,
 	}, pebble.TablesOptions{
 		Files: pebble.Adapt(o.FS), Committed: r.committed.reached, Damaged: func(err error) { r.found(&damage{number, err}) },
 	})
