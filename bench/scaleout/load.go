@@ -16,18 +16,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/strakefs/strake/bench/rig"
 	"github.com/strakefs/strake/test/netfs"
 )
 
 const (
-	s3Port  = "7421"
 	nfsPort = "2049"
 	nbdPort = "10809"
-	region  = "us-east-1"
 
 	clientsPerNode = 4
 	objectBytes    = 1 << 20
@@ -45,12 +42,12 @@ func content(i int64, size int) []byte {
 
 // objectStore keeps numbered objects, through any node. Safe for concurrent use.
 type objectStore interface {
-	put(via *node, i int64, data []byte) error
-	get(via *node, i int64) ([]byte, error)
+	put(via *rig.Machine, i int64, data []byte) error
+	get(via *rig.Machine, i int64) ([]byte, error)
 }
 
 // spread runs clients at every node, each until op has no more to do, and returns how long they took.
-func (n *network) spread(op func(via *node) (more bool, err error)) (time.Duration, error) {
+func (n *network) spread(op func(via *rig.Machine) (more bool, err error)) (time.Duration, error) {
 	all, ctx := errgroup.WithContext(n.ctx)
 	begin := time.Now()
 	for c := range clientsPerNode * len(n.nodes) {
@@ -73,7 +70,7 @@ func writeAndRead(n *network, name string, s objectStore, size int) (figures, er
 	}
 	var written, read atomic.Int64
 	end := time.Now().Add(n.o.span)
-	writing, err := n.spread(func(via *node) (bool, error) {
+	writing, err := n.spread(func(via *rig.Machine) (bool, error) {
 		i := written.Add(1) - 1
 		err := s.put(via, i, content(i, size))
 		return time.Now().Before(end), err
@@ -82,7 +79,7 @@ func writeAndRead(n *network, name string, s objectStore, size int) (figures, er
 		return nil, err
 	}
 	order := rand.Perm(int(written.Load()))
-	reading, err := n.spread(func(via *node) (bool, error) {
+	reading, err := n.spread(func(via *rig.Machine) (bool, error) {
 		next := read.Add(1) - 1
 		if next >= int64(len(order)) {
 			return false, nil
@@ -90,7 +87,7 @@ func writeAndRead(n *network, name string, s objectStore, size int) (figures, er
 		i := int64(order[next])
 		data, err := s.get(via, i)
 		if err == nil && !bytes.Equal(data, content(i, size)) {
-			err = fmt.Errorf("object %d has other bytes at %s", i, via.name)
+			err = fmt.Errorf("object %d has other bytes at %s", i, via.Name)
 		}
 		return true, err
 	})
@@ -98,65 +95,36 @@ func writeAndRead(n *network, name string, s objectStore, size int) (figures, er
 	return figures{name + " write": mib / writing.Seconds(), name + " read": mib / reading.Seconds()}, err
 }
 
-type accessKey struct{ id, secret string }
-
 // bucket is an objectStore by S3.
 type bucket struct {
 	ctx context.Context
-	key accessKey
-	web *http.Client
+	s3  *rig.Bucket
 }
 
 // openBucket starts a system, and makes a bucket that every node knows.
-func openBucket(n *network, start func(*network) (accessKey, error)) (*bucket, error) {
+func openBucket(n *network, start func(*network) (rig.Key, error)) (*bucket, error) {
 	key, err := start(n)
 	if err != nil {
 		return nil, err
 	}
-	b := &bucket{n.ctx, key, &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: clientsPerNode, DisableCompression: true}}}
-	err = n.until(func() error { _, err := b.do(n.nodes[0], http.MethodPut, "", nil); return err })
-	for _, m := range n.nodes {
-		if err == nil {
-			err = n.until(func() error { return b.put(m, -1, nil) })
-		}
-	}
-	return b, err
-}
-
-func (b *bucket) do(via *node, method, path string, body []byte) ([]byte, error) {
-	const payload = "UNSIGNED-PAYLOAD"
-	r, err := http.NewRequestWithContext(b.ctx, method, "http://"+via.address+":"+s3Port+"/load"+path, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	r.Header.Set("X-Amz-Content-Sha256", payload)
-	if err := v4.NewSigner().SignHTTP(b.ctx, aws.Credentials{AccessKeyID: b.key.id, SecretAccessKey: b.key.secret}, r, payload, "s3", region, time.Now()); err != nil {
-		return nil, err
-	}
-	resp, err := b.web.Do(r)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s %s: %s: %.300s", method, r.URL, resp.Status, answer)
-	}
-	return answer, err
+	b, err := rig.OpenBucket(n.ctx, key, n.nodes...)
+	return &bucket{n.ctx, b}, err
 }
 
 func objectKey(i int64) string { return fmt.Sprintf("/%d/%d", i%16, i) }
 
-func (b *bucket) put(via *node, i int64, data []byte) error {
-	_, err := b.do(via, http.MethodPut, objectKey(i), data)
+func (b *bucket) put(via *rig.Machine, i int64, data []byte) error {
+	_, err := b.s3.Do(b.ctx, via, rig.Request{Method: http.MethodPut, Path: objectKey(i), Body: data}, io.Discard)
 	return err
 }
 
-func (b *bucket) get(via *node, i int64) ([]byte, error) {
-	return b.do(via, http.MethodGet, objectKey(i), nil)
+func (b *bucket) get(via *rig.Machine, i int64) ([]byte, error) {
+	var data bytes.Buffer
+	_, err := b.s3.Do(b.ctx, via, rig.Request{Method: http.MethodGet, Path: objectKey(i)}, &data)
+	return data.Bytes(), err
 }
 
-func measureS3(n *network, start func(*network) (accessKey, error)) (figures, error) {
+func measureS3(n *network, start func(*network) (rig.Key, error)) (figures, error) {
 	b, err := openBucket(n, start)
 	if err != nil {
 		return nil, err
@@ -167,17 +135,17 @@ func measureS3(n *network, start func(*network) (accessKey, error)) (figures, er
 // export is an objectStore by NFS: unstable writes and a COMMIT.
 type export struct{}
 
-func (export) at(via *node) netfs.NFS {
+func (export) at(via *rig.Machine) netfs.NFS {
 	return netfs.NFS{Export: netfs.Export{Root: "/", Dial: func(ctx context.Context) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", via.address+":"+nfsPort)
+		return new(net.Dialer).DialContext(ctx, "tcp", via.Address+":"+nfsPort)
 	}}}
 }
 
-func (e export) put(via *node, i int64, data []byte) error {
+func (e export) put(via *rig.Machine, i int64, data []byte) error {
 	return e.at(via).Create("/"+strconv.FormatInt(i, 10), data, true)
 }
 
-func (e export) get(via *node, i int64) ([]byte, error) {
+func (e export) get(via *rig.Machine, i int64) ([]byte, error) {
 	return e.at(via).Read("/" + strconv.FormatInt(i, 10))
 }
 
@@ -191,7 +159,7 @@ func measureNFS(n *network) (figures, error) {
 // disk is that of one NBD client.
 type disk struct {
 	name           string
-	writer, reader *node
+	writer, reader *rig.Machine
 }
 
 // disks has one for each client. Those that a node writes are read through the other nodes in turn. A small disk is in
@@ -200,7 +168,7 @@ func (n *network) disks() (list []disk) {
 	count := len(n.nodes)
 	for i, m := range n.nodes {
 		for c := range clientsPerNode {
-			list = append(list, disk{m.name + "-" + strconv.Itoa(c), m, n.nodes[(i+1+c%(count-1))%count]})
+			list = append(list, disk{m.Name + "-" + strconv.Itoa(c), m, n.nodes[(i+1+c%(count-1))%count]})
 		}
 	}
 	return list
@@ -229,7 +197,7 @@ func measureNBD(n *network) (figures, error) {
 			if rw == "read" {
 				via = d.reader
 			}
-			args = append(args, "--name="+d.name, "--uri=nbd://"+via.address+":"+nbdPort+"/"+d.name)
+			args = append(args, "--name="+d.name, "--uri=nbd://"+via.Address+":"+nbdPort+"/"+d.name)
 		}
 		seconds, err := n.busiest(func() (err error) {
 			got["NBD "+rw], err = fio(n, args)
@@ -245,7 +213,7 @@ func measureNBD(n *network) (figures, error) {
 
 // fio is the MiB/s of all jobs together, until the last has ended.
 func fio(n *network, args []string) (float64, error) {
-	if _, err := output(exec.CommandContext(n.ctx, "fio", args...)); err != nil {
+	if _, err := rig.Output(exec.CommandContext(n.ctx, "fio", args...)); err != nil {
 		return 0, err
 	}
 	text, err := os.ReadFile(n.dir + "/fio.json")

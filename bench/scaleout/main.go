@@ -11,12 +11,11 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"regexp"
-	"syscall"
 	"time"
+
+	"github.com/strakefs/strake/bench/rig"
 )
 
 // options of a run, from the command line.
@@ -36,70 +35,26 @@ const (
 	many = 6
 )
 
-// isolated is set in the environment of the process that has a network namespace of its own.
-const isolated = "STRAKE_SCALEOUT_ISOLATED"
-
 func main() {
-	var o options
+	o := options{only: regexp.MustCompile("")}
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
 	flag.StringVar(&o.garage, "garage", "", "garage binary (default: Garage is not measured)")
 	flag.StringVar(&o.minio, "minio", "", "minio binary (default: MinIO is not measured)")
-	only := flag.String("only", "", "measure only what matches: s3 nfs nbd repair")
+	flag.Func("only", "measure only what matches: s3 nfs nbd repair", func(text string) (err error) {
+		o.only, err = regexp.Compile(text)
+		return err
+	})
 	flag.IntVar(&o.mbit, "mbit", 100, "Mbit/s of each node's link, each way")
 	flag.DurationVar(&o.span, "time", 10*time.Second, "of each measure of throughput")
 	repair := flag.Int64("repair", 384, "MiB that the cluster holds when it loses a node")
 	flag.StringVar(&o.dir, "dir", "", "keep the nodes' data and logs in this directory (default: a temporary one)")
 	flag.Parse()
 	o.repairBytes, o.keep = *repair<<20, o.dir != ""
-
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	missed, err := false, error(nil)
-	if o.only, err = regexp.Compile(*only); err == nil && os.Getenv(isolated) == "" {
-		err = isolate(ctx, &o)
-	} else if err == nil {
-		missed, err = run(ctx, &o)
-	}
-	stop()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && os.Getenv(isolated) == "" {
-		os.Exit(exit.ExitCode())
-	}
-	switch {
-	case err != nil:
-		fmt.Fprintln(os.Stderr, "scaleout:", err)
-		os.Exit(2)
-	case missed:
-		os.Exit(1)
-	}
-}
-
-// isolate builds what is missing, and runs this program again in a network namespace of its own: neither the
-// clients nor the servers can reach anything else.
-func isolate(ctx context.Context, o *options) (err error) {
-	if os.Geteuid() != 0 {
-		return errors.New("network namespaces need root")
-	}
-	args := os.Args[1:]
-	if o.strake == "" {
-		dir, err := os.MkdirTemp("", "strake-scaleout")
-		if err != nil {
-			return err
-		}
-		defer func() { _ = os.RemoveAll(dir) }()
-		o.strake = filepath.Join(dir, "strake")
-		if _, err := output(exec.CommandContext(ctx, "go", "build", "-o", o.strake, "github.com/strakefs/strake/cmd/strake")); err != nil {
-			return err
-		}
-		args = append([]string{"-strake", o.strake}, args...)
-	}
-	cmd := exec.Command("/proc/self/exe", args...) // a signal from the terminal reaches it, too
-	cmd.Env = append(os.Environ(), isolated+"=1", "AWS_EC2_METADATA_DISABLED=true")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-	return cmd.Run()
+	os.Exit(rig.Main("scaleout", o.strake, o.run))
 }
 
 // run measures and prints; missed is whether a bar was.
-func run(ctx context.Context, o *options) (missed bool, err error) {
+func (o *options) run(ctx context.Context) (missed bool, err error) {
 	if !o.keep {
 		if o.dir, err = os.MkdirTemp("", "strake-scaleout"); err != nil {
 			return false, err
@@ -138,12 +93,12 @@ func (o *options) turns() (list []turn) {
 		turn
 		binary string
 	}{
-		{turn{"s3", strakeName, func(n *network) (figures, error) { return measureS3(n, startStrakeS3) }}, o.strake},
-		{turn{"s3", garageName, func(n *network) (figures, error) { return measureS3(n, startGarage) }}, o.garage},
-		{turn{"s3", minioName, func(n *network) (figures, error) { return measureS3(n, startMinIO) }}, o.minio},
-		{turn{"nfs", strakeName, measureNFS}, o.strake},
-		{turn{"nbd", strakeName, measureNBD}, o.strake},
-		{turn{"repair", strakeName, measureRepair}, o.strake},
+		{turn{"s3", rig.Strake, func(n *network) (figures, error) { return measureS3(n, startStrakeS3) }}, o.strake},
+		{turn{"s3", rig.Garage, func(n *network) (figures, error) { return measureS3(n, startGarage) }}, o.garage},
+		{turn{"s3", rig.MinIO, func(n *network) (figures, error) { return measureS3(n, startMinIO) }}, o.minio},
+		{turn{"nfs", rig.Strake, measureNFS}, o.strake},
+		{turn{"nbd", rig.Strake, measureNBD}, o.strake},
+		{turn{"repair", rig.Strake, measureRepair}, o.strake},
 	} {
 		if t.binary != "" && o.only.MatchString(t.name) {
 			list = append(list, t.turn)

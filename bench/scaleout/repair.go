@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/strakefs/strake/bench/rig"
 )
 
 const repairMeasure = "repair"
@@ -17,7 +19,7 @@ func measureRepair(n *network) (figures, error) {
 		return nil, err
 	}
 	var next atomic.Int64
-	_, err = n.spread(func(via *node) (bool, error) {
+	_, err = n.spread(func(via *rig.Machine) (bool, error) {
 		i := next.Add(1) - 1
 		if i*objectBytes >= n.o.repairBytes {
 			return false, nil
@@ -36,16 +38,16 @@ func measureRepair(n *network) (figures, error) {
 	}
 	lost := n.nodes[len(n.nodes)-1] // not the first, which takes the commands
 	for _, m := range c.Nodes {
-		if m.Leader && m.Name == lost.name {
+		if m.Leader && m.Name == lost.Name {
 			lost = n.nodes[1]
 		}
 	}
-	lost.kill()
+	lost.Kill()
 	if err := n.awaitRedundancy(false); err != nil {
 		return nil, err
 	}
 	begin := time.Now()
-	if _, err := n.strake(n.nodes[0], "drive", "remove", lost.name+"/main"); err != nil {
+	if _, err := n.strake(n.nodes[0], "drive", "remove", lost.Name+"/main"); err != nil {
 		return nil, err
 	}
 	err = n.awaitRedundancy(true)
@@ -60,7 +62,7 @@ func (n *network) awaitRedundancy(complete bool) error {
 			Behind bool
 		}
 	}
-	return n.until(func() error {
+	return rig.Until(n.ctx, func() error {
 		st, err := ask[status](n, "status")
 		if r := st.Redundancy; err == nil && (r.Behind || r.State == "complete" != complete) {
 			err = fmt.Errorf("redundancy is still %q", r.State)

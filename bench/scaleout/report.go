@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"text/tabwriter"
+
+	"github.com/strakefs/strake/bench/rig"
 )
 
 // key names a figure.
@@ -41,7 +43,7 @@ func (r results) print(w io.Writer, link float64) (missed bool) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "measure\tagainst\tStrake\treference\tunit\tratio\tbar\t")
 	row := func(measure string, nodes int, against string, reference, bar float64) {
-		own := r[key{strakeName, measure, nodes}]
+		own := r[key{rig.Strake, measure, nodes}]
 		if own == 0 || reference == 0 {
 			return
 		}
@@ -57,16 +59,16 @@ func (r results) print(w io.Writer, link float64) (missed bool) {
 	for _, measure := range []string{"S3 write", "S3 read"} {
 		for _, nodes := range []int{few, many} {
 			row(measure, nodes, "the links", allowed(measure, nodes, link), linkShare)
-			for _, peer := range []string{garageName, minioName} {
+			for _, peer := range []string{rig.Garage, rig.MinIO} {
 				row(measure, nodes, peer, r[key{peer, measure, nodes}], 1)
 			}
 		}
 	}
 	fewer := fmt.Sprintf("%d nodes", few)
 	for _, measure := range []string{"NFS write", "NFS read", "NBD write", "NBD write" + byLinks, "NBD read", "NBD read" + byLinks} {
-		row(measure, many, fewer, r[key{strakeName, measure, few}], gain)
+		row(measure, many, fewer, r[key{rig.Strake, measure, few}], gain)
 	}
-	row(repairMeasure, many, fewer, r[key{strakeName, repairMeasure, few}], repairSpeedup)
+	row(repairMeasure, many, fewer, r[key{rig.Strake, repairMeasure, few}], repairSpeedup)
 	_ = t.Flush()
 	return missed
 }

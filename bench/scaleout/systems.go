@@ -1,30 +1,19 @@
 package main
 
 import (
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
-	"time"
-)
 
-// The systems that are measured.
-const (
-	strakeName = "Strake"
-	garageName = "Garage"
-	minioName  = "MinIO"
+	"github.com/strakefs/strake/bench/rig"
 )
 
 const strakeConfig = `[cluster]
 name = %q
 [s3]
-listen = "0.0.0.0:` + s3Port + `"
+listen = "0.0.0.0:` + rig.S3Port + `"
 [nfs]
 listen = "0.0.0.0:` + nfsPort + `"
 [nbd]
@@ -37,8 +26,8 @@ any_port = true
 `
 
 // strake runs a command on a machine.
-func (n *network) strake(m *node, args ...string) (string, error) {
-	return output(m.command(n.ctx, append(append([]string{n.o.strake}, args...), "--data", m.dir+"/data")...))
+func (n *network) strake(m *rig.Machine, args ...string) (string, error) {
+	return rig.Output(m.Command(n.ctx, append(append([]string{n.o.strake}, args...), "--data", m.Dir+"/data")...))
 }
 
 // ask decodes the answer to a command on the first machine.
@@ -56,19 +45,19 @@ func ask[Answer any](n *network, args ...string) (a Answer, err error) {
 func startStrake(n *network) error {
 	first := n.nodes[0]
 	retry := func(args ...string) error {
-		return n.until(func() error { _, err := n.strake(first, args...); return err })
+		return rig.Until(n.ctx, func() error { _, err := n.strake(first, args...); return err })
 	}
 	for _, m := range n.nodes {
-		config := filepath.Join(m.dir, "strake.toml")
-		if err := os.WriteFile(config, fmt.Appendf(nil, strakeConfig, m.name), 0o600); err != nil {
+		config := filepath.Join(m.Dir, "strake.toml")
+		if err := os.WriteFile(config, fmt.Appendf(nil, strakeConfig, m.Name), 0o600); err != nil {
 			return err
 		}
 		if m != first {
-			if err := n.until(func() error { return join(n, m, config) }); err != nil {
+			if err := rig.Until(n.ctx, func() error { return join(n, m, config) }); err != nil {
 				return err
 			}
 		}
-		if err := m.serve(n.ctx, nil, n.o.strake, "serve", "--data", m.dir+"/data", "--config", config); err != nil {
+		if err := m.Serve(n.ctx, nil, n.o.strake, "serve", "--data", m.Dir+"/data", "--config", config); err != nil {
 			return err
 		}
 		if m == first {
@@ -82,7 +71,7 @@ func startStrake(n *network) error {
 			return err
 		}
 	}
-	return n.until(func() error {
+	return rig.Until(n.ctx, func() error {
 		c, err := ask[clusterStatus](n, "cluster", "status")
 		for _, m := range c.Nodes {
 			if err == nil && (m.State != "online" || m.Drives == 0) {
@@ -102,7 +91,7 @@ type clusterStatus struct {
 	}
 }
 
-func join(n *network, m *node, config string) error {
+func join(n *network, m *rig.Machine, config string) error {
 	invited, err := ask[struct{ Invite string }](n, "cluster", "invite")
 	if err == nil {
 		_, err = n.strake(m, "cluster", "join", "--config", config, invited.Invite)
@@ -110,104 +99,13 @@ func join(n *network, m *node, config string) error {
 	return err
 }
 
-func startStrakeS3(n *network) (accessKey, error) {
+func startStrakeS3(n *network) (rig.Key, error) {
 	if err := startStrake(n); err != nil {
-		return accessKey{}, err
+		return rig.Key{}, err
 	}
-	text, err := os.ReadFile(n.nodes[0].dir + "/data/credentials")
-	if err != nil {
-		return accessKey{}, err
-	}
-	found := regexp.MustCompile(`aws_access_key_id = (\S+)\s+aws_secret_access_key = (\S+)`).FindStringSubmatch(string(text))
-	if found == nil {
-		return accessKey{}, errors.New("the first node has no access key")
-	}
-	return accessKey{found[1], found[2]}, nil
+	return rig.StrakeKey(n.nodes[0])
 }
 
-// garageConfig has Garage wait for the disk, as Strake does.
-const garageConfig = `metadata_dir = "%[1]s/meta"
-data_dir = "%[1]s/data"
-replication_factor = 2
-data_fsync = true
-metadata_fsync = true
-rpc_bind_addr = "0.0.0.0:3901"
-rpc_public_addr = "%[2]s:3901"
-rpc_secret = %[3]q
-[s3_api]
-s3_region = "` + region + `"
-api_bind_addr = "0.0.0.0:` + s3Port + `"
-`
+func startGarage(n *network) (rig.Key, error) { return rig.StartGarage(n.ctx, n.o.garage, n.nodes...) }
 
-// garageSettles is how long Garage's nodes get to agree on a new layout.
-const garageSettles = 12 * time.Second
-
-func startGarage(n *network) (accessKey, error) {
-	garage := func(m *node, args string) (out string, err error) {
-		err = n.until(func() error {
-			out, err = output(m.command(n.ctx, append([]string{n.o.garage, "-c", m.dir + "/garage.toml"}, strings.Fields(args)...)...))
-			return err
-		})
-		return out, err
-	}
-	k, secret := accessKey{"GK" + randomHex(12), randomHex(32)}, randomHex(32)
-	var steps []string
-	for _, m := range n.nodes {
-		config := m.dir + "/garage.toml"
-		if err := os.WriteFile(config, fmt.Appendf(nil, garageConfig, m.dir, m.address, secret), 0o600); err != nil {
-			return k, err
-		}
-		if err := m.serve(n.ctx, []string{"RUST_LOG=warn"}, n.o.garage, "-c", config, "server"); err != nil {
-			return k, err
-		}
-		id, err := garage(m, "node id -q")
-		if err != nil {
-			return k, err
-		}
-		if m != n.nodes[0] {
-			steps = append(steps, "node connect "+id)
-		}
-		steps = append(steps, fmt.Sprintf("layout assign -z %s -c 10G %.16s", m.name, id))
-	}
-	steps = append(steps, "layout apply --version 1", "key import --yes "+k.id+" "+k.secret, "key allow --create-bucket "+k.id)
-	for _, args := range steps {
-		if _, err := garage(n.nodes[0], args); err != nil {
-			return k, err
-		}
-	}
-	time.Sleep(garageSettles)
-	return k, nil
-}
-
-func startMinIO(n *network) (accessKey, error) {
-	k := accessKey{"benchuser", randomHex(12)}
-	args := []string{n.o.minio, "server", "--address", ":" + s3Port}
-	for _, m := range n.nodes {
-		args = append(args, "http://"+m.address+":"+s3Port+m.dir+"/data")
-	}
-	env := []string{"MINIO_CI_CD=1", "MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_ROOT_USER=" + k.id, "MINIO_ROOT_PASSWORD=" + k.secret}
-	for _, m := range n.nodes {
-		if err := m.serve(n.ctx, env, args...); err != nil {
-			return k, err
-		}
-	}
-	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second}
-	return k, n.until(func() error {
-		for _, m := range n.nodes {
-			resp, err := web.Get("http://" + m.address + ":" + s3Port + "/minio/health/cluster")
-			if err != nil {
-				return err
-			}
-			if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
-				return fmt.Errorf("%s: %s", m.name, resp.Status)
-			}
-		}
-		return nil
-	})
-}
-
-func randomHex(bytes int) string {
-	b := make([]byte, bytes)
-	rand.Read(b)
-	return hex.EncodeToString(b)
-}
+func startMinIO(n *network) (rig.Key, error) { return rig.StartMinIO(n.ctx, n.o.minio, n.nodes...) }

@@ -1,0 +1,64 @@
+package rig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// Machine is where one server runs. Not for concurrent use.
+type Machine struct {
+	Name      string
+	Address   string
+	Dir       string // of its data and log; it must exist
+	Namespace string // as 'ip netns' calls it; "": that of this process
+
+	server *exec.Cmd // nil: none runs
+}
+
+// Command is one that runs on the machine.
+func (m *Machine) Command(ctx context.Context, args ...string) *exec.Cmd {
+	if m.Namespace != "" {
+		args = append([]string{"nsenter", "--net=/run/netns/" + m.Namespace}, args...)
+	}
+	return exec.CommandContext(ctx, args[0], args[1:]...)
+}
+
+// Serve starts the machine's server, which writes to the file log in its directory.
+func (m *Machine) Serve(ctx context.Context, env []string, args ...string) error {
+	log, err := os.Create(filepath.Join(m.Dir, "log"))
+	if err != nil {
+		return err
+	}
+	cmd := m.Command(ctx, args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), log, log
+	if err = cmd.Start(); err == nil {
+		m.server = cmd
+	}
+	return errors.Join(err, log.Close())
+}
+
+// Kill ends the server, if one runs.
+func (m *Machine) Kill() {
+	if m.server != nil {
+		_ = m.server.Process.Kill() // it may have ended
+		_ = m.server.Wait()
+		m.server = nil
+	}
+}
+
+// PeakMemory is the largest resident set that the running server has had, in MiB.
+func (m *Machine) PeakMemory() (float64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.server.Process.Pid))
+	if err != nil {
+		return 0, err
+	}
+	var kib float64
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, err = fmt.Sscan(rest, &kib)
+	return kib / 1024, err
+}
