@@ -36,9 +36,9 @@ check: lint test ## lint and the fast tests
 lint: ## golangci-lint, which includes go vet; tools/go.mod pins its version
 	@tools/test lint
 
-acceptance: build ## the real jobs on a real mount, with kill -9 in the middle of each
+acceptance: build ## the real jobs on a real mount, with kill -9 in the middle of each; MEMORY=192MiB sets and checks a limit
 	@tools/needs acceptance
-	$(GO) run ./test/acceptance -strake $(BIN)
+	$(GO) run ./test/acceptance -strake $(BIN) $(if $(MEMORY),-memory $(MEMORY))
 
 bench: build ## compare with a loopback mount of the same disk
 	@tools/needs acceptance

@@ -28,12 +28,27 @@ import (
 	nodes "github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // attachedLine begins what a mount in the background says when it is there.
 const attachedLine = "mounted"
+
+// limitMemory keeps the process within --memory, or what suits a small machine, and returns the scale of its buffers.
+// On a large machine it has no limit: the kernel decides how many inodes a mount must remember.
+func (c *mountCmd) limitMemory() memory.Scale {
+	limit := units.Size(c.Memory)
+	if limit == 0 {
+		if limit, _ = memory.ReadMachine().Default(); limit == memory.Usual {
+			return 1
+		}
+	}
+	memory.LimitRuntime(int64(limit))
+	return memory.ScaleOf(limit)
+}
 
 // attach mounts a volume of a server elsewhere: in a process of its own, which ends with the mount. "" is the node of a cluster
 // on the data directory.
@@ -57,7 +72,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	}
 	a := mount.Options{
 		Server: name, HasFailover: func() bool { return server == "" || len(at.now()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
-		ServersChanged: at.outdate,
+		ServersChanged: at.outdate, Scale: c.limitMemory(),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(ctx, mount.SessionPath(readOnly), api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
@@ -325,7 +340,7 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command(self, "mount", "--foreground", "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, "--", c.Dir)
+	cmd := exec.Command(self, "mount", "--foreground", "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
 	cmd.Env = append(os.Environ(), behindEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -17,6 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 type mountCmd struct {
@@ -32,12 +34,17 @@ type mountCmd struct {
 
 	Foreground bool `help:"With --server: stay in the foreground until unmounted, as service managers expect."`
 
+	Memory sizeFlag `help:"With --server: soft limit of the mount's process, which sizes its caches and buffers (0: it follows the machine or control group)." placeholder:"SIZE"`
+
 	Options string `help:"Mount options as of mount(8): ro, suid, dev, noexec, noatime, noallow_other; with --user also uid=N and gid=N, the local owner; with --via nfs or 9p those of the kernel." short:"o" placeholder:"LIST"`
 }
 
 func (c *mountCmd) Run(g *globals) error {
 	if !servesHere && (c.Via == "fuse" || runtime.GOOS == "windows") {
 		return fsapi.Errorf(fsapi.NotSupported, "only Linux mounts by FUSE here. %s", otherMounts(runtime.GOOS, g.Server))
+	}
+	if c.Memory != 0 && units.Size(c.Memory) < memory.Least {
+		return fsapi.Errorf(fsapi.Invalid, "--memory is %v: want at least %v", units.Size(c.Memory), memory.Least)
 	}
 	if c.User != "" || c.SecretFile != "" {
 		if c.User == "" || g.Server == "" || c.Via != "fuse" || c.Path != "" || c.Print {
@@ -65,6 +72,9 @@ func (c *mountCmd) Run(g *globals) error {
 		if err == nil && v.Group != 0 { // the server here does not have it
 			return c.attach(g, "")
 		}
+	}
+	if c.Memory != 0 {
+		return fsapi.Errorf(fsapi.Invalid, "--memory is for a mount from another machine: this one is part of the server, under its memory.limit")
 	}
 	if c.Foreground {
 		return fsapi.Errorf(fsapi.Invalid, "--foreground is for a mount from another machine: give --server")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/memory"
 )
 
 // configFlags choose the configuration of commands that open a data directory.
@@ -27,6 +28,7 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
+	cfg.FitMachine(memory.ReadMachine())
 	if cfg.Data.Dir == "" || g.Data != defaultData() {
 		cfg.Data.Dir = g.Data
 	}
@@ -43,7 +45,13 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 	if cfg.Data.Dir, err = filepath.Abs(cfg.Data.Dir); err != nil {
 		return cfg, err
 	}
-	return cfg, cfg.Validate()
+	if err := cfg.Validate(); err != nil {
+		return cfg, err
+	}
+	if cfg.Memory.Limit < memory.Usual { // also for commands that work offline. A server sets its own
+		memory.LimitRuntime(int64(cfg.Memory.Limit))
+	}
+	return cfg, nil
 }
 
 type serveCmd struct {

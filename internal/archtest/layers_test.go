@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/clock core/keymutex core/mountinfo core/policy core/problem core/sdnotify core/sealed core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/clock core/keymutex core/memory core/mountinfo core/policy core/problem core/sdnotify core/sealed core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -25,7 +25,7 @@ type layer struct {
 // layers are the arrows of ARCHITECTURE.md. A package in no row fails the test: add it where it belongs.
 var layers = []layer{
 	// Nouns, configuration and small tools.
-	{pkg: "core/config", imports: "core/policy core/units core/textfile"},
+	{pkg: "core/config", imports: "core/memory core/policy core/units core/textfile"},
 	{pkg: "core/api"},
 	{pkg: "core/sealed"},
 	{pkg: "core/backoff", imports: "core/clock"},
@@ -41,6 +41,7 @@ var layers = []layer{
 	{pkg: "core/banner"},
 	{pkg: "core/keymutex", std: true},
 	{pkg: "core/mountinfo", std: true},
+	{pkg: "core/memory", imports: "core/mountinfo core/units"},
 	{pkg: "core/sdnotify", imports: "core/clock"},
 
 	// Connections and pure codecs.
@@ -128,7 +129,7 @@ var layers = []layer{
 	{pkg: "auth/certs", imports: "auth/authority backend/keyring backend/meta core/config core/osfs"},
 
 	// Doors translate a protocol and hold no truth; none knows another.
-	{pkg: "door/httpdoor", imports: "vfs"},
+	{pkg: "door/httpdoor", imports: "transport/window vfs"},
 	{pkg: "door/export", imports: "vfs auth/access"},
 	{pkg: "door/roam", imports: "vfs"},
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},

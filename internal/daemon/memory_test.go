@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/test/harness"
@@ -41,7 +42,9 @@ func TestServerBoundsItsMemory(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(before)
 	t.Setenv("GOMEMLIMIT", "")
-	store.LimitMemory(700 << 20)
+	limited := config.Default()
+	limited.Memory.Limit = 700 << 20
+	memory.LimitRuntime(700<<20 - store.OffHeap(&limited))
 	bounded := debug.SetMemoryLimit(-1)
 	const none = math.MaxInt64
 	dir := filepath.Join(t.TempDir(), "data")

@@ -52,7 +52,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close(), d.Close(), past.Close())
 	}
-	srv := newNFSServer(&cfg.NFS, slices.Concat(d.Programs(), locks.programs()), s.log)
+	srv := newNFSServer(cfg, slices.Concat(d.Programs(), locks.programs()), s.log)
 	srv.Serve(l)
 	locks.start(ctx, l.Addr())
 	return &nfsDoor{srv, d, past, l.Addr().String(), locks}, nil
@@ -65,9 +65,9 @@ func filehandleKey(storeKey []byte) []byte {
 	return key.Sum(nil)
 }
 
-func newNFSServer(c *config.NFS, programs []oncrpc.Program, log *slog.Logger) *oncrpc.Server {
+func newNFSServer(c *config.Config, programs []oncrpc.Program, log *slog.Logger) *oncrpc.Server {
 	return oncrpc.NewServer(oncrpc.Options{
-		Name: "NFS", Programs: programs, MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: c.Connections, Memory: int(c.Memory), Log: log,
+		Name: "NFS", Programs: programs, MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: c.NFS.Connections, Memory: c.MemorySizes().NFS, Log: log,
 	})
 }
 

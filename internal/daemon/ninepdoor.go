@@ -85,7 +85,7 @@ func newNineP(volumes export.Volumes, cfg *config.Config, log *slog.Logger) (*ni
 	if err != nil {
 		return nil, err
 	}
-	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: int(c.Memory), Log: log})
+	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Token: token, User: userNamed, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
 }
 
 // ninepToken is what clients on the network must name; "": nothing.

@@ -59,7 +59,7 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 	if h.cfg.NFS.Locks {
 		programs = append(programs, nlm.Relaying(locks)...)
 	}
-	srv := newNFSServer(&h.cfg.NFS, programs, h.log)
+	srv := newNFSServer(h.cfg, programs, h.log)
 	srv.Serve(l)
 	return &nodeNFS{srv, d, past, locks}, nil
 }
@@ -96,7 +96,7 @@ func openNodeNBD(_ context.Context, h *doorHost) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	d := nbd.New(nbd.Options{Volumes: h.volumes, Exclusive: c.Exclusive, Guests: &h.node.Guests, Log: h.log})
+	d := nbd.New(nbd.Options{Volumes: h.volumes, Exclusive: c.Exclusive, Scale: h.cfg.Scale(), Guests: &h.node.Guests, Log: h.log})
 	d.Serve(l, secure)
 	return nodeNBD{d}, nil
 }

@@ -112,7 +112,7 @@ func (s *server) checker() *health.Checker {
 			BadCopies: st.BadCopies, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,
 		},
 		Others: func(ctx context.Context) ([]problem.Problem, error) {
-			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, int64(s.cfg.Segment.Size)), st.Volumes.HiddenProblems(ctx), k.drills.Problems())
+			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, s.cfg.MemorySizes().Segment), st.Volumes.HiddenProblems(ctx), k.drills.Problems())
 			sites, err := k.sites.Problems(ctx)
 			if err != nil {
 				return own, err

@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -82,6 +83,7 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 		return err
 	}
 	store.ShareMemory(&cfg)
+	store.WarnOfMemory(&cfg, memory.ReadMachine(), log)
 	return serveOn(ctx, again, cfg, log, out)
 }
 

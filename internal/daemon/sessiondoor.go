@@ -36,7 +36,7 @@ func (s *server) openSessions(ctx context.Context) error {
 	key.Write([]byte("tickets of sessions"))
 	o := session.Options{
 		Volume: n.Volumes.ForSession, Numbered: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), Reclaimed: n.Volumes.EndGrace,
-		Called: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Clock: n.Clock, Log: n.Log,
+		Called: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Scale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
 		o.Confirm, o.ReclaimTimeout, o.Staging = s.term.Engine.Call, failoverGrace, s.stack.staging

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -124,7 +125,7 @@ type Store struct {
 func New(o Options) *Store {
 	n := &Store{
 		o: o, Node: datadir.New(o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
-		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.Share.Of(o.Config.Write.Dirty)),
+		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.MemorySizes().Dirty),
 	}
 	n.Asked = o.Asked
 	if o.Leader != nil {
@@ -231,10 +232,12 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	}
 	n.heat = n.newHeat()
 	n.BadCopies = &BadCopies{meta: n.Meta, drives: n.Drives, log: n.Log, repaired: n.o.Repaired, bad: map[string]badPart{}}
+	sizes := n.Config.MemorySizes()
 	o := blob.Options{
 		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set,
-		CacheBytes: n.Config.Share.Of(n.Config.Cache.Chunks), SegmentBytes: int64(n.Config.Segment.Size), JournalMax: int(n.Config.Journal.Max),
-		InlineMax: int(n.Config.Write.Inline), Workers: n.Config.Write.Workers, Prefetch: n.Config.Share.Of(n.Config.Read.Prefetch), Images: segmentBuffers(&n.Config),
+		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMax: int(n.Config.Journal.Max),
+		InlineMax: int(n.Config.Write.Inline), Workers: sizes.Workers, Prefetch: sizes.Prefetch, Images: segmentBuffers(&n.Config),
+		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.BadCopies.note, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
 		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
 	}

@@ -25,6 +25,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		ScrubEvery: orNever(n.Config.Scrub.Shallow), DeepEvery: orNever(n.Config.Scrub.Deep), OrphanEvery: orNever(n.Config.Jobs.Orphans),
 		RepairAfter: orNever(n.Config.Repair.After), Jobs: n.Config.Jobs.Running, Rate: orNever(int64(n.Config.Jobs.Rate)),
 		RebalanceAfter: n.Config.Jobs.Rebalance,
+		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Clock:          n.Clock, Log: n.Log,
 	})
@@ -84,7 +85,7 @@ func (n *Store) newTally() *redundancy.Tally {
 // newHeat returns the access statistics for tiering.
 func (n *Store) newHeat() *heat.Table {
 	t := &n.Config.Tiering
-	return heat.New(heat.Options{Reads: t.PromoteReads, Window: t.PromoteWindow, Apart: t.PromoteApart, Clock: n.Clock})
+	return heat.New(heat.Options{Segments: int(n.Config.Buffer(64<<20, 4<<20) / 64), Reads: t.PromoteReads, Window: t.PromoteWindow, Apart: t.PromoteApart, Clock: n.Clock})
 }
 
 // tiering converts the configuration for upkeep.

@@ -5,12 +5,13 @@
 // It owns: the list of jobs and what each may rely on. It must not know
 // anything of Strake but its command line and POSIX.
 //
-//	go run ./test/acceptance -strake bin/strake [-work DIR] [-only NAME,...] [-killed]
+//	go run ./test/acceptance -strake bin/strake [-work DIR] [-only NAME,...] [-killed] [-memory SIZE]
 package main
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -20,6 +21,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // A job is one piece of real work.
@@ -47,7 +50,8 @@ var jobs = []job{
 type result struct {
 	Job     string  `json:"job"`
 	Seconds float64 `json:"seconds"`
-	Outcome string  `json:"outcome"` // "ok", "skipped: why" or the error
+	Outcome string  `json:"outcome"`  // "ok", "skipped: why" or the error
+	PeakMiB int64   `json:"peak_mib"` // resident memory of the server
 }
 
 func main() {
@@ -56,10 +60,15 @@ func main() {
 	only := flag.String("only", "", "comma-separated names of jobs")
 	killed := flag.Bool("killed", false, "only the runs in which the server is killed")
 	asJSON := flag.Bool("json", false, "print the report as JSON")
+	var limit units.Size
+	flag.Func("memory", "memory.limit of the server, such as 192MiB: a job fails if the server's resident memory exceeds it", func(text string) (err error) {
+		limit, err = units.ParseSize(text)
+		return err
+	})
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	results, err := run(ctx, *bin, *work, *only, *killed)
+	results, err := run(ctx, *bin, *work, *only, *killed, limit)
 	if *asJSON {
 		json.NewEncoder(os.Stdout).Encode(results)
 	}
@@ -79,7 +88,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, bin, work, only string, killed bool) ([]result, error) {
+func run(ctx context.Context, bin, work, only string, killed bool, limit units.Size) ([]result, error) {
 	if os.Getuid() != 0 {
 		return nil, fmt.Errorf("run as root: PostgreSQL gets a user of its own and the mount is opened to it")
 	}
@@ -102,6 +111,9 @@ func run(ctx context.Context, bin, work, only string, killed bool) ([]result, er
 	if err := os.MkdirAll(r.out, 0o755); err != nil {
 		return nil, err
 	}
+	if err := r.limitMemory(limit); err != nil {
+		return nil, err
+	}
 	defer r.stop()
 	if err := r.start(); err != nil {
 		return nil, err
@@ -112,14 +124,14 @@ func run(ctx context.Context, bin, work, only string, killed bool) ([]result, er
 			continue
 		}
 		if !killed {
-			results = append(results, timed(j.name, func() error { return j.whole(r) }))
+			results = append(results, r.timed(j.name, func() error { return j.whole(r) }))
 		}
-		results = append(results, timed(j.name+", killed", func() error { return r.killedDuring(j) }))
+		results = append(results, r.timed(j.name+", killed", func() error { return r.killedDuring(j) }))
 		if ctx.Err() != nil {
 			return results, ctx.Err()
 		}
 	}
-	results = append(results, timed("fsck at the end", r.fsck))
+	results = append(results, r.timed("fsck at the end", r.fsck))
 	return results, nil
 }
 
@@ -128,14 +140,18 @@ type skip string
 
 func (s skip) Error() string { return "skipped: " + string(s) }
 
-func timed(name string, fn func() error) result {
+func (r *rig) timed(name string, fn func() error) result {
 	start := time.Now()
 	err := fn()
-	res := result{name, time.Since(start).Seconds(), "ok"}
+	peak, over := r.takePeak()
+	if over != nil && (err == nil || errors.As(err, new(skip))) {
+		err = over
+	}
+	res := result{name, time.Since(start).Seconds(), "ok", int64(peak >> 20)}
 	if err != nil {
 		res.Outcome = err.Error()
 	}
-	fmt.Printf("%-18s %7.1f s  %s\n", res.Job, res.Seconds, res.Outcome)
+	fmt.Printf("%-18s %7.1f s %5d MiB  %s\n", res.Job, res.Seconds, res.PeakMiB, res.Outcome)
 	return res
 }
 
@@ -146,7 +162,10 @@ type rig struct {
 	data, mnt, out string
 	log            *os.File
 	mu             sync.Mutex
-	server         *exec.Cmd // guarded by mu while a job runs
+	server         *exec.Cmd  // guarded by mu while a job runs
+	config         []string   // flags that name the configuration file, if there is one
+	limit          units.Size // memory.limit in it; 0: none
+	peak           units.Size // of the processes that have ended since takePeak; guarded by mu while a job runs
 }
 
 // start starts the server and waits for its ready line.
@@ -156,7 +175,7 @@ func (r *rig) start() error {
 		return err
 	}
 	r.log = log
-	r.server = exec.Command(r.bin, "serve", "--data", r.data, "--mount", r.mnt, "--listen", "off")
+	r.server = exec.Command(r.bin, append([]string{"serve", "--data", r.data, "--mount", r.mnt, "--listen", "off"}, r.config...)...)
 	r.server.Stderr = log
 	out, err := r.server.StdoutPipe()
 	if err != nil {
@@ -174,10 +193,12 @@ func (r *rig) stop() error {
 		return nil
 	}
 	defer r.log.Close()
+	r.notePeak(r.server)
 	if err := r.server.Process.Signal(os.Interrupt); err != nil {
 		return err
 	}
 	err := r.server.Wait()
+	r.notePeak(r.server)
 	r.server = nil
 	return err
 }
@@ -189,6 +210,7 @@ func (r *rig) kill() {
 	if r.server == nil {
 		return
 	}
+	r.notePeak(r.server)
 	r.server.Process.Kill()
 	r.server.Wait()
 	r.log.Close()
@@ -241,7 +263,9 @@ func (r *rig) fsck() error {
 	if err := r.stop(); err != nil {
 		return fmt.Errorf("stop: %w", err)
 	}
-	out, err := exec.Command(r.bin, "fsck", "--data", r.data).CombinedOutput()
+	fsck := exec.Command(r.bin, append([]string{"fsck", "--data", r.data}, r.config...)...)
+	out, err := fsck.CombinedOutput()
+	r.notePeak(fsck)
 	if err != nil {
 		return fmt.Errorf("fsck: %w: %s", err, out)
 	}

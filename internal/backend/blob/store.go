@@ -23,6 +23,9 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
+// DefaultGatherBytes is the default of Options.GatherBytes.
+const DefaultGatherBytes = 256 << 20
+
 // Options of New. Index, Keys and Drives must be set; zero fields of the rest
 // take the defaults named.
 type Options struct {
@@ -40,6 +43,8 @@ type Options struct {
 	GatherBytes int64 // bytes of segments gathered to be written as shards, beyond one block for each batch; 256 MiB
 	Prefetch    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
 	Images      int   // segments that are in memory to be copied at a time: without a Crew, what bounds how fast lost replicas are made anew; 2
+
+	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
 	Clock clock.Clock  // clock.Real
 	Rand  io.Reader    // crypto/rand.Reader
@@ -155,7 +160,7 @@ func New(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers}), images: make(chan struct{}, o.Images)},
+		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: make(chan struct{}, o.Images)},
 		keys:  newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), prefetches: make(chan struct{}, maxPrefetches),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
@@ -177,7 +182,7 @@ func (o *Options) defaults() {
 	o.InlineMax = cmp.Or(o.InlineMax, 2048)
 	o.Workers = cmp.Or(o.Workers, runtime.GOMAXPROCS(0))
 	o.Images = cmp.Or(o.Images, 2)
-	o.GatherBytes = cmp.Or(o.GatherBytes, 256<<20)
+	o.GatherBytes = cmp.Or(o.GatherBytes, DefaultGatherBytes)
 	o.Prefetch = cmp.Or(o.Prefetch, 32<<20)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	if o.Rand == nil {

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -38,6 +39,10 @@ func (p Params) check() error {
 }
 
 func derive(password, salt []byte, p Params) []byte {
+	// Argon2's memory is half of a small server's. Without this it would add to that of the call before, and stay.
+	if p.MemoryKiB >= DefaultParams().MemoryKiB {
+		defer debug.FreeOSMemory()
+	}
 	return argon2.IDKey(password, salt, p.Passes, p.MemoryKiB, p.Lanes, keyLen)
 }
 

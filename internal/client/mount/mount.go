@@ -21,6 +21,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/fuse"
@@ -38,6 +39,7 @@ type Options struct {
 	Dir         string      // made if missing
 	Options     string      // as of mount(8)
 	AllowOther  bool
+	Scale       memory.Scale // of caches and buffers; 0: 1
 	// LocalUser stands for the user whose credentials Dial shows; nil: it shows a token.
 	LocalUser *LocalUser
 	Embedded  bool // the process does more than this, and notifies systemd itself
@@ -74,7 +76,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		return err
 	}
-	o := fuse.Options{Dir: a.Dir, AllowOther: a.AllowOther}
+	o := fuse.Options{Dir: a.Dir, AllowOther: a.AllowOther, Scale: a.Scale}
 	if err := o.Set(a.Options); err != nil {
 		return err
 	}
@@ -102,7 +104,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: host, Dir: dir, Version: api.Version(),
 		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: Uptime, Log: log, ServersChanged: a.ServersChanged,
-		DirLeases: !o.NoDirLeases,
+		DirLeases: !o.NoDirLeases, Scale: a.Scale,
 	})
 	if err != nil {
 		return err

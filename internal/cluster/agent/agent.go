@@ -152,7 +152,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	if err != nil {
 		return errors.Join(err, at.Close())
 	}
-	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, Services: []member.Service{{
+	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, Memory: int(l.Config.NodeBuffer(member.DefaultMemory, 16<<20)), Services: []member.Service{{
 		Name: peer.DriveService, For: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
 	}, l.direct.service(), l.search.finder.Service()}}
 	o.Receive, o.ReceiveFrom = l.proxy.Receive, member.Anybody
@@ -162,7 +162,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	l.OnClose(l.direct.close)
 	o.Services = append(o.Services, l.tasks.service())
-	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.Share.Of(l.Config.Write.Dirty)) })()
+	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
 	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
 		return errors.Join(err, at.Close())

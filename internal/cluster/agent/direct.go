@@ -43,14 +43,14 @@ const maxDirectAhead = 16 << 20
 func newDirectIO(l *Agent) *directIO {
 	return &directIO{
 		node: &l.Node, member: l.member, roster: &l.roster, lender: l.lender, replica: l.replica,
-		pool: rpc.NewPool(int(l.Config.Share.Of(directAnswers))), staged: relay.NewStagingBuffer(int64(l.Config.Write.Dirty)),
+		pool: rpc.NewPool(int(l.Config.Buffer(directAnswers, 8<<20))), staged: relay.NewStagingBuffer(l.Config.MemorySizes().Dirty),
 	}
 }
 
 // relayOptions are those of one connection of a session.
 func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
 	return relay.Options{
-		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(int64(x.node.Config.Read.Ahead), maxDirectAhead),
+		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(x.node.Config.MemorySizes().Ahead, maxDirectAhead),
 		Staging: x.staged, Node: uint32(x.member.Number), HoldLeast: relay.HoldLeast,
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -83,10 +84,12 @@ func (s *termStore) fetchKeys(ctx context.Context) (*keyring.Keyring, error) {
 
 func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err error) {
 	n := s.x.node
-	cacheBytes := func() int64 { return n.Config.Share.Of(n.Config.Cache.Chunks / 2) }
+	cacheBytes := func() int64 { return n.Config.MemorySizes().Chunks / 2 }
+	sizes := n.Config.MemorySizes()
 	s.Store, err = blob.New(blob.Options{
 		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, Suspect: s.suspect,
-		CacheBytes: cacheBytes(), Prefetch: n.Config.Share.Of(n.Config.Read.Prefetch / 2), Workers: n.Config.Write.Workers, Clock: n.Clock, Log: n.Log,
+		CacheBytes: cacheBytes(), Prefetch: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
+		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 	})
 	if err != nil {
 		return err

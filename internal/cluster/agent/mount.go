@@ -96,7 +96,7 @@ func (m *Mounts) MountConfigured(ctx context.Context) error {
 
 func (m *Mounts) startConfigured(node string) <-chan error {
 	c := &m.cfg.Fuse
-	return m.start(mount.Options{Server: node, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther})
+	return m.start(mount.Options{Server: node, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Scale: m.cfg.Scale()})
 }
 
 // TakeOver replaces each of a server's own mounts as soon as it is idle: open files cannot move to a session. It
@@ -105,7 +105,7 @@ func (m *Mounts) TakeOver(own *mounts.Table) []string {
 	for _, o := range own.List() {
 		as, free := o.Request(), false
 		m.start(mount.Options{
-			Server: forward.NodeName(&m.cfg.Cluster), Volume: as.Volume, Dir: as.Dir, Options: as.Options, AllowOther: as.AllowOther,
+			Server: forward.NodeName(&m.cfg.Cluster), Volume: as.Volume, Dir: as.Dir, Options: as.Options, AllowOther: as.AllowOther, Scale: m.cfg.Scale(),
 			BeforeMount: func(ctx context.Context) (err error) { // the session is open, so the directory is bare only for an instant
 				for !free {
 					if free, err = own.Expire(as.Dir); err != nil || !free && clock.Sleep(ctx, clock.Real, mountIdle) != nil {

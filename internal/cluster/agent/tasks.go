@@ -35,7 +35,7 @@ type ticketLink struct {
 
 // newTasks gives tasks a sixth of the memory limit, and room for two segments at least.
 func newTasks(l *Agent) (*tasks, error) {
-	w, err := blob.NewWorker(int64(max(l.Config.MemoryLimit()/6, 2*l.Config.Segment.Size)))
+	w, err := blob.NewWorker(max(int64(l.Config.MemoryLimit())/6, 2*l.Config.MemorySizes().Segment))
 	if err != nil {
 		return nil, err
 	}

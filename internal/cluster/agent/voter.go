@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
-	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -57,12 +55,13 @@ func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, restart f
 const leastTail = 16 << 20
 
 func (v *replica) options() raft.Options {
-	share := v.node.Config.Share
+	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
 		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), Begun: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
-		CacheBytes: share.Of(v.node.Config.Cache.Metadata), MaxMemTableBytes: share.Of(pebble.DefaultMemTableBytes),
-		TailBytes: max(share.Of(kv.DefaultTailBytes), leastTail), MayLead: v.mayLead,
+		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
+		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),
+		MayLead: v.mayLead,
 	}
 }
 

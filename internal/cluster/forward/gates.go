@@ -141,7 +141,9 @@ func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string)
 	if !isHTTP(section) {
 		return g, nil
 	}
-	gs.once.Do(func() { gs.bodies = httpdoor.NewBudget(bodyBudget) })
+	gs.once.Do(func() {
+		gs.bodies = httpdoor.NewBudget(int(c.NodeBuffer(bodyBudget, 8<<20)), int(c.NodeBuffer(transferBudget, 4<<20)))
+	})
 	l := httpdoor.Listener{Listener: g, Network: newNetwork(c, hosts, gs.bodies)}
 	if gs.proxy != nil && !gs.hosted {
 		l.Passed = gs.Add(NodeGate+section, NewForwardedGate(g.Addr()))
@@ -167,6 +169,9 @@ func (gs *Gates) open(section string, c *config.Config) (*Gate, error) {
 
 // bodyBudget is the memory for the XML and JSON bodies of all doors together, in bytes.
 const bodyBudget = 32 << 20
+
+// transferBudget is the same for the content of uploads and downloads.
+const transferBudget = 128 << 20
 
 // newNetwork returns how an HTTP door sees the network.
 func newNetwork(c *config.Config, nodes func() []string, bodies *httpdoor.Budget) *httpdoor.Network {

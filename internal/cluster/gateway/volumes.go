@@ -52,7 +52,7 @@ type nodeVolume struct {
 const dirtyLimit = 128 << 20
 
 func newVolumes(n *Node, home string) *Volumes {
-	return &Volumes{n: n, home: home, memory: remote.NewMemory(n.o.Config().Share.Of(dirtyLimit)), trace: trace.NewLog()}
+	return &Volumes{n: n, home: home, memory: remote.NewMemory(n.o.Config().Buffer(dirtyLimit, 8<<20)), trace: trace.NewLog()}
 }
 
 // update replaces the list of volumes, and closes those that were deleted.
@@ -239,7 +239,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	fs, err := remote.Open(ctx, remote.Options{
 		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
 		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
-		Yield: n.Guests.Yield, Memory: v.vs.memory, Timeout: forward.LeaderWait, Patient: n.o.Patient,
+		Yield: n.Guests.Yield, Memory: v.vs.memory, Scale: n.o.Config().Scale(), Timeout: forward.LeaderWait, Patient: n.o.Patient,
 		Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {

@@ -58,6 +58,7 @@ func (d *Server) options() member.ServerOptions {
 	t := d.ns.Table
 	return member.ServerOptions{
 		Identity: t.Identity(), Admit: t.Admit, Receive: d.receive, ReceiveFrom: member.Members, Log: d.ns.n.Log,
+		Memory: int(d.ns.n.Config.NodeBuffer(member.DefaultMemory, 16<<20)),
 		Services: []member.Service{
 			locateService(d.ns),
 			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -26,7 +27,6 @@ var versions = rpc.Versions{Min: 1, Max: 1}
 const (
 	handshake      = 10 * time.Second // how long TLS may take
 	maxConnections = 8192             // most may be clients of doors that other nodes bring
-	bulkMemory     = 64 << 20         // bytes of data on their way, of all connections that were accepted
 )
 
 // hello is what a client says first, as JSON.
@@ -64,8 +64,12 @@ type ServerOptions struct {
 	// of it; nil: there are no doors. ReceiveFrom are the nodes that may.
 	Receive     func(from Caller, v *Visit) (enter func(net.Conn), err error)
 	ReceiveFrom Callers
+	Memory      int // bytes of data in flight, of all accepted connections; 0: DefaultMemory
 	Log         *slog.Logger
 }
+
+// DefaultMemory is the default of ServerOptions.Memory.
+const DefaultMemory = 64 << 20
 
 // Server answers members. Safe for concurrent use.
 type Server struct {
@@ -109,7 +113,7 @@ func (g *guarded) Read(p []byte) (int, error) {
 
 // NewServer makes a server that listens nowhere yet.
 func NewServer(o ServerOptions) *Server {
-	s := &Server{o: o, tls: o.Identity.server(), pool: rpc.NewPool(bulkMemory)}
+	s := &Server{o: o, tls: o.Identity.server(), pool: rpc.NewPool(cmp.Or(o.Memory, DefaultMemory))}
 	s.tls.NextProtos = []string{visitProtocol} // members that call offer none
 	s.tls.GetCertificate = func(q *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if h := s.leader.Load(); h != nil && q.ServerName == leaderName(h.Identity.Cluster) {

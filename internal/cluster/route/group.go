@@ -137,7 +137,7 @@ func (rt *Route) open(ctx context.Context) (ondemand.Volume, error) {
 	return remote.Open(ctx, remote.Options{
 		Dial:    rt.dial,
 		Silence: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name, Version: api.Version(),
-		Yield: o.Yield, Memory: rt.table.memory, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
+		Yield: o.Yield, Memory: rt.table.memory, Scale: o.Scale, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
 	})
 }
 

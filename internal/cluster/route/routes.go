@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -100,7 +101,8 @@ type Options struct {
 	Trace         *trace.Log
 	Dir           datadir.Layout
 	DefaultVolume string
-	Started       time.Time // of this server: groups tell its sessions from those of earlier leaders by it
+	Scale         memory.Scale // of buffers; 0: 1
+	Started       time.Time    // of this server: groups tell its sessions from those of earlier leaders by it
 	Clock         clock.Clock
 	Log           *slog.Logger
 
@@ -137,7 +139,7 @@ const dirtyLimit = 64 << 20
 // New returns an empty table.
 func New(o Options) *Table {
 	return &Table{
-		o: o, memory: remote.NewMemory(dirtyLimit), host: newDoorsHost(o.Started),
+		o: o, memory: remote.NewMemory(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
 		byID: map[fsapi.VolumeID]*Route{}, byName: map[string]*Route{}, count: map[uint32]int{}, groups: map[uint32]*groupClient{},
 	}
 }

@@ -66,7 +66,7 @@ type Setting struct {
 	Value   string `json:"value"`
 	Default bool   `json:"default"` // it is what holds without a file
 	Doc     string `json:"doc"`
-	Origin  string `json:"origin,omitempty"` // default, shared, file or flag
+	Origin  string `json:"origin,omitempty"` // default, shared, file or flag; of memory also machine, cgroup or derived
 	// Overrides says that there is a shared setting for the key, which does not hold on this node.
 	Overrides bool `json:"overrides,omitempty"`
 }

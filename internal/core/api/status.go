@@ -34,6 +34,8 @@ type Status struct {
 	Trash     Kept  `json:"trash"`
 	Snapshots Kept  `json:"snapshots"`
 	Cache     Cache `json:"cache"`
+	// Memory is nil from a server of an earlier release.
+	Memory *Memory `json:"memory,omitempty"`
 	// Overhead is the space that Strake takes for itself.
 	Overhead []Overhead `json:"overhead,omitempty"`
 	// Doors are those that clients mount.
@@ -116,6 +118,16 @@ type Cache struct {
 	Bytes  int64 `json:"bytes"`
 	Hits   int64 `json:"hits"`
 	Misses int64 `json:"misses"`
+}
+
+// Memory is the memory limit of the server, in a cluster that of the leader, and the largest sizes that follow from
+// it, in bytes.
+type Memory struct {
+	Limit    int64  `json:"limit"`  // 0: none
+	Origin   string `json:"origin"` // of the limit: default, file, machine or cgroup
+	Chunks   int64  `json:"chunks"`
+	Metadata int64  `json:"metadata"`
+	Dirty    int64  `json:"dirty"`
 }
 
 // Health of a Status.

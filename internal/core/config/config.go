@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
@@ -28,8 +29,8 @@ type Config struct {
 	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
 	// share the map, so it is replaced, never changed. It is no key.
 	Origins map[string]Origin
-	// Share is the part of the node's memory that this process has; sizes of caches and buffers below are those of the
-	// node. It is no key.
+	// Share is the part of the node's memory that this process has; MemorySizes and Buffer give the sizes of its caches
+	// and buffers. It is no key.
 	Share *Share `json:"-"`
 
 	Data       Data       `toml:"data" doc:"The data directory and its password."`
@@ -56,7 +57,7 @@ type Config struct {
 	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/users.md."`
 	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/guides/cluster-setup.md."`
 	Discovery  Discovery  `toml:"discovery" doc:"Announcing the server in the local network, for 'strake discover'."`
-	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. The caches and buffers below must fit into it."`
+	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. It sizes all caches and buffers that are not set. See docs/guides/memory.md."`
 	Cache      Cache      `toml:"cache" doc:"Caches in memory."`
 	Read       Read       `toml:"read" doc:"Reading ahead."`
 	Write      Write      `toml:"write" doc:"Write-back: how written data gets from memory to the drives."`
@@ -245,7 +246,7 @@ type NFS struct {
 	PortMap string        `toml:"portmap" doc:"How clients find the ports of the server. auto: with the rpcbind of this machine, or if it has none, on port 111; only if NFS listens beyond this machine. on: always. off: clients must know them, and cannot lock files."`
 
 	Connections int  `toml:"connections" doc:"Maximum number of client connections. Beyond it, a new one closes the connection that was idle longest."`
-	Memory      Size `toml:"memory" doc:"Maximum memory for requests in flight. Each connection may have one more request."`
+	Memory      Size `toml:"memory" doc:"Maximum memory for requests in flight. Each connection may have one more request. Unless set, it follows memory.limit."`
 }
 
 // NineP is [ninep].
@@ -255,7 +256,7 @@ type NineP struct {
 	TokenFile string `toml:"token_file" doc:"File with a token that clients on the network must name in what they mount. Empty: none."`
 
 	Connections int  `toml:"connections" doc:"Maximum connections of clients on the network, and as many by the socket. Others are refused."`
-	Memory      Size `toml:"memory" doc:"Maximum memory for data in flight. Each connection may have 128 KiB more."`
+	Memory      Size `toml:"memory" doc:"Maximum memory for data in flight. Each connection may have 128 KiB more. Unless set, it follows memory.limit."`
 }
 
 // Export is one [[export]].
@@ -286,28 +287,28 @@ type Discovery struct {
 
 // Memory is [memory].
 type Memory struct {
-	Limit Size `toml:"limit" doc:"Soft limit of the server, with the mapped program file. The processes of metadata groups share it. The environment variable GOMEMLIMIT wins, and holds for each process. Uploads to buckets may use a sixth of it, and segments that are copied to other drives another: with many drives, a higher limit rebuilds lost copies sooner. 0: no limit."`
+	Limit Size `toml:"limit" doc:"Soft limit of the server, with the mapped program file; at least 144MiB. The default is lower on a small machine: half of its memory, or three quarters of the limit of the control group. The processes of metadata groups share it. The environment variable GOMEMLIMIT wins, and holds for each process. Uploads to buckets may use a sixth of it, and segments that are copied to other drives another: with many drives, a higher limit rebuilds lost copies sooner. 0: no limit."`
 }
 
 // Cache is [cache].
 type Cache struct {
-	Chunks   Size `toml:"chunks" doc:"File content."`
-	Metadata Size `toml:"metadata" doc:"Metadata."`
-	Inodes   int  `toml:"inodes" doc:"How many unused inodes to keep."`
+	Chunks   Size `toml:"chunks" doc:"File content. Unless set, it follows memory.limit."`
+	Metadata Size `toml:"metadata" doc:"Metadata. Unless set, it follows memory.limit."`
+	Inodes   int  `toml:"inodes" doc:"How many unused inodes to keep. Unless set, it follows memory.limit."`
 }
 
 // Read is [read].
 type Read struct {
-	Ahead    Size `toml:"ahead" doc:"How much to read ahead for one sequential reader. 0: nothing."`
-	Prefetch Size `toml:"prefetch" doc:"How much to read ahead for all readers at a time."`
+	Ahead    Size `toml:"ahead" doc:"How much to read ahead for one sequential reader. 0: nothing. Unless set, it follows memory.limit."`
+	Prefetch Size `toml:"prefetch" doc:"How much to read ahead for all readers at a time. Unless set, it follows memory.limit."`
 }
 
 // Write is [write].
 type Write struct {
-	Dirty    Size          `toml:"dirty" doc:"Written data in memory, for all volumes. Beyond it writers wait."`
+	Dirty    Size          `toml:"dirty" doc:"Written data in memory, for all volumes. Beyond it writers wait. Unless set, it follows memory.limit."`
 	FlushAge time.Duration `toml:"flush_age" doc:"Age at which written data is stored without an fsync."`
 	Flushers int           `toml:"flushers" doc:"Files that are stored at a time, for each volume."`
-	Workers  int           `toml:"workers" doc:"Threads that hash, compress and encrypt. 0: one for each processor."`
+	Workers  int           `toml:"workers" doc:"Threads that hash, compress and encrypt. 0: one for each processor, or fewer under a low memory.limit."`
 	Inline   Size          `toml:"inline" doc:"A whole file up to this size, compressed and encrypted, is kept with the metadata. 0: none."`
 }
 
@@ -320,7 +321,7 @@ type Journal struct {
 
 // Segment is [segment].
 type Segment struct {
-	Size Size `toml:"size" doc:"Size at which a segment is closed and the next begun."`
+	Size Size `toml:"size" doc:"Size at which a segment is closed and the next begun. Unless set, it follows memory.limit."`
 }
 
 // Tiering is [tiering].
@@ -417,7 +418,7 @@ func Default() Config {
 		NBD:        NBD{Socket: true, Listen: "off"},
 		NineP:      NineP{Socket: true, Listen: "off", Connections: 512, Memory: 64 << 20},
 		NFS:        NFS{Listen: "auto", Locks: true, Grace: 90 * time.Second, PortMap: "auto", Connections: 512, Memory: 64 << 20},
-		Memory:     Memory{Limit: 768 << 20},
+		Memory:     Memory{Limit: memory.Usual},
 		Cache:      Cache{Chunks: 128 << 20, Metadata: 64 << 20, Inodes: 50_000},
 		Read:       Read{Ahead: 32 << 20, Prefetch: 64 << 20},
 		Write:      Write{Dirty: 256 << 20, FlushAge: time.Second, Flushers: 2, Inline: 2 << 10},

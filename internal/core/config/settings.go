@@ -19,15 +19,19 @@ type Setting struct {
 }
 
 // Settings are all keys of a configuration, in the order of the reference. Fields with the tag
-// secret are not told.
+// secret are not told. Sizes are those of the node, as derived from memory.limit.
 func Settings(c Config) []Setting {
-	list := table("", reflect.ValueOf(c), reflect.ValueOf(Default()))
+	derived := c.derived()
+	list := table("", reflect.ValueOf(derived), reflect.ValueOf(Default()))
 	for i := range list {
 		key := list[i].Key
 		for !c.field(key).IsValid() { // it is in a list
 			key = key[:strings.LastIndexByte(key, '.')]
 		}
 		list[i].Origin = c.OriginOf(key)
+		if v := c.field(key); v.CanInt() && v.Int() != derived.field(key).Int() {
+			list[i].Origin = FromLimit
+		}
 	}
 	return list
 }

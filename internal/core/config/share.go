@@ -85,7 +85,7 @@ func (s *Share) Limit() Size {
 	return one
 }
 
-// Of scales the size of a cache or buffer that is configured for the node to this process.
+// Of scales the node's size of a cache or buffer to this process.
 func (s *Share) Of(size Size) int64 { return max(s.Scale(int64(size)), int64(min(size, leastBuffer))) }
 
 // Scale is Of without a lower bound, for counts.

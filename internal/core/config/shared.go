@@ -30,6 +30,13 @@ const (
 	FromFlag    Origin = "flag" // or its environment variable
 )
 
+// The origins of defaults that depend on memory.
+const (
+	FromMachine Origin = "machine" // memory.limit follows the memory of a small machine
+	FromCgroup  Origin = "cgroup"  // memory.limit follows the limit of the control group
+	FromLimit   Origin = "derived" // a size follows memory.limit. Only Settings reports it
+)
+
 // sharedSections are the tables whose keys can be shared.
 const sharedSections = "rest s3 webdav nfs nbd ninep tls http export oidc console notify webhook"
 
@@ -203,10 +210,12 @@ func LoadShared(path string, getenv func(string) string) (Shared, error) {
 }
 
 // SetFlag notes that a flag has given the value of a key, which may be its default.
-func (c *Config) SetFlag(key string) {
+func (c *Config) SetFlag(key string) { c.setOrigin(key, FromFlag) }
+
+func (c *Config) setOrigin(key string, o Origin) {
 	origins := map[string]Origin{}
 	maps.Copy(origins, c.Origins)
-	origins[key], c.Origins = FromFlag, origins
+	origins[key], c.Origins = o, origins
 }
 
 // OriginOf says where the value of a key comes from. The key of a list stands for all of it.

@@ -16,10 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// working is what the process needs besides the caches and buffers that can be
-// configured.
-const working Size = 128 << 20
-
 // Validate checks values and how they go together. The error is fsapi.Invalid
 // and names the keys.
 func (c *Config) Validate() error { return (&lines{}).problems(c.problems()) }
@@ -538,9 +534,5 @@ func (c *Config) relations() error {
 	if c.Backup.Checkpoint < c.Backup.Group {
 		return refuse("backup.checkpoint", "is %v: it must be at least backup.group, %v", c.Backup.Checkpoint, c.Backup.Group)
 	}
-	need := c.Cache.Chunks + c.Cache.Metadata + c.Write.Dirty + c.Read.Prefetch + working
-	if c.Memory.Limit != 0 && c.Memory.Limit < need {
-		return refuse("memory.limit", "is %v, but cache.chunks, cache.metadata, write.dirty and read.prefetch with %v to work in need %v: raise it or lower one of them", c.Memory.Limit, working, need)
-	}
-	return nil
+	return c.checkMemory()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/bits"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/transport/fuseconn"
 	"github.com/strakefs/strake/internal/vfs"
@@ -68,7 +70,9 @@ type Options struct {
 	// when nothing invalidates them: 5 minutes. Negative is not at all.
 	EntryTimeout, AttrTimeout, NegativeTimeout time.Duration
 
-	MaxWrite      int // bytes in a request: 1 MiB, the kernel's limit
+	Scale memory.Scale // of the memory for requests in flight: 1
+
+	MaxWrite      int // bytes in a request: 1 MiB, the kernel's limit, or less where memory is short
 	MaxBackground int // asynchronous requests under way: 64
 	// ReadAhead is how many bytes the kernel reads ahead of a sequential
 	// reader: 8 MiB. Only root may set it above 128 KiB; otherwise it stays.
@@ -97,7 +101,8 @@ func (o *Options) setDefaults() error {
 			*t = 0
 		}
 	}
-	o.MaxWrite = cmp.Or(o.MaxWrite, 1<<20)
+	// Each request takes a buffer of this size, also one that waits for a lock: so they shrink before they get few.
+	o.MaxWrite = cmp.Or(o.MaxWrite, min(1<<20, 1<<(bits.Len64(uint64(o.inflight()/64))-1)))
 	o.MaxBackground = cmp.Or(o.MaxBackground, 64)
 	o.ReadAhead = cmp.Or(o.ReadAhead, 8<<20)
 	if o.Log == nil {
@@ -106,14 +111,14 @@ func (o *Options) setDefaults() error {
 	return nil
 }
 
-// maxInflight bounds the bytes of requests being read or served.
-const maxInflight = 256 << 20
+// inflight bounds the bytes of requests being read or served.
+func (o *Options) inflight() int64 { return int64(cmp.Or(o.Scale, 1).Buffer(256<<20, 16<<20)) }
 
 // connOptions says how to talk with the kernel.
 func (o *Options) connOptions() fuseconn.Options {
 	return fuseconn.Options{
 		Capabilities: o.capabilities(),
-		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: o.MaxBackground, MaxMemory: maxInflight,
+		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: o.MaxBackground, MaxMemory: o.inflight(),
 		Panicked: func(v any) fuse.Status {
 			o.Log.Error("a request panicked: this is a defect", "panic", v, "stack", stack())
 			return fuse.EIO

@@ -36,7 +36,8 @@ func Unfinished(err error) error {
 // Receive writes a body into a file from an offset on, and says how many bytes came. It fails
 // unless all of the body did.
 func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader) (n int64, err error) {
-	buf := make([]byte, 1<<20)
+	buf, release := Borrow(ctx, 1<<20)
+	defer release()
 	for {
 		m, err := Fill(body, buf)
 		if m > 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/window"
 )
 
 // A document is a request body that is read into memory and parsed, unlike the content of a file.
@@ -33,11 +34,12 @@ type Budget struct {
 	// overdraft lets one request go beyond the budget, or half-received ones would wait for each other.
 	overdraft chan struct{}
 	parsing   chan struct{}
+	transfers *window.Pool // see Borrow
 }
 
-// NewBudget makes a budget of size bytes.
-func NewBudget(size int) *Budget {
-	return &Budget{make(chan struct{}, size/unit), make(chan struct{}, 1), make(chan struct{}, parsers)}
+// NewBudget makes a budget of size bytes for documents, and of transfers bytes for Borrow.
+func NewBudget(size, transfers int) *Budget {
+	return &Budget{make(chan struct{}, size/unit), make(chan struct{}, 1), make(chan struct{}, parsers), window.NewPool(transfers)}
 }
 
 // take waits for n units, which the request holds until it is answered.

@@ -55,7 +55,7 @@ func (n *Network) read(ctx context.Context, body io.Reader, most int, then func(
 
 func TestReadDocument(t *testing.T) {
 	const most = 5 * unit
-	n := &Network{Bodies: NewBudget(most)}
+	n := &Network{Bodies: NewBudget(most, 0)}
 	for _, size := range []int{0, 1, unit - 1, unit, unit + 1, most, most + 1} {
 		text := bytes.Repeat([]byte("x"), size)
 		for _, body := range []io.Reader{bytes.NewReader(text), io.MultiReader(bytes.NewReader(text))} { // with and without a length
@@ -70,7 +70,7 @@ func TestReadDocument(t *testing.T) {
 
 func TestBudget(t *testing.T) {
 	const size = 8 * unit
-	n := &Network{Bodies: NewBudget(size)}
+	n := &Network{Bodies: NewBudget(size, 0)}
 	large := func() io.Reader { return bytes.NewReader(make([]byte, 4*size)) }
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()

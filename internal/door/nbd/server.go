@@ -2,12 +2,14 @@ package nbd
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/transport/stream"
 	"github.com/strakefs/strake/internal/transport/window"
@@ -36,8 +38,12 @@ type Options struct {
 	Exclusive bool
 	// Guests is where connections that may write are registered; nil: no other node serves the volumes.
 	Guests *roam.Table
+	Scale  memory.Scale // of the memory for data in flight; 0: 1
 	Log    *slog.Logger
 }
+
+// poolBytes is the usual memory for data in flight, of all clients together.
+const poolBytes = 64 << 20
 
 // Door serves the devices of all volumes. Safe for concurrent use.
 type Door struct {
@@ -49,7 +55,7 @@ type Door struct {
 
 // New makes a door that listens nowhere yet. Shutdown ends it.
 func New(o Options) *Door {
-	d := &Door{o: o, pool: window.NewPool(0), net: stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log})}
+	d := &Door{o: o, pool: window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))), net: stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log})}
 	d.ctx = d.net.Context()
 	return d
 }

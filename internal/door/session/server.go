@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -29,7 +31,7 @@ const (
 	abandoned = 24 * time.Hour
 )
 
-// poolBytes is the memory for data on its way, of all clients together.
+// poolBytes is the usual memory for data on its way, of all clients together.
 const poolBytes = 256 << 20
 
 // maxSessions is how many there may be.
@@ -106,6 +108,8 @@ type Options struct {
 	MayLease func() bool
 	// Staging is where clients may leave what they write; nil: they send it.
 	Staging StagingBuffers
+	// Scale applies to the memory for data in flight; 0: 1.
+	Scale memory.Scale
 	// ReclaimTimeout is how long the server waits for the next client to bring back what it had; 0: ReclaimTimeout.
 	ReclaimTimeout time.Duration
 	Key            []byte // signs tickets; the same after a restart
@@ -158,7 +162,7 @@ func New(ctx context.Context, o Options) (*Server, error) {
 		o.ReclaimTimeout = ReclaimTimeout
 	}
 	srv := &Server{
-		o: o, pool: rpc.NewPool(poolBytes), restart: newGrace(),
+		o: o, pool: rpc.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 16<<20))), restart: newGrace(),
 		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]absent{}, places: map[fsapi.VolumeID]*place{},
 	}
 	list, err := o.Records.Sessions(ctx)

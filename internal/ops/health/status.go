@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -40,6 +41,11 @@ type Status struct {
 // statuses by number, with nil for a group that does not answer.
 type GroupSurvival func(ctx context.Context, v *api.Survival) map[uint32]*api.Status
 
+func memoryOf(c *config.Config) *api.Memory {
+	s := c.MemorySizes()
+	return &api.Memory{Limit: int64(c.Memory.Limit), Origin: string(c.OriginOf("memory.limit")), Chunks: s.Chunks, Metadata: s.Metadata, Dirty: s.Dirty}
+}
+
 // Get answers GET /v1/status.
 func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 	c := n.Checker
@@ -48,7 +54,7 @@ func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 		Version: api.Version(), Started: n.Started, DataDir: c.DataDir, Problems: []string{},
 		Metadata: api.Metadata{Engine: n.Node.Config.Engine.Kind, LastSeq: uint64(c.Engine.LastSeq()), DurableSeq: uint64(c.Engine.DurableSeq()), DiskBytes: stats.DiskBytes, BackupSeq: c.Backups.Seq()},
 	}
-	out.Following = c.Following()
+	out.Following, out.Memory = c.Following(), memoryOf(&n.Node.Config)
 	out.Ready = c.Ready() == nil
 	vols, err := n.VolumeAdmin.List(ctx, api.VolumesReq{})
 	if err != nil {

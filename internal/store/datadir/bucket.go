@@ -192,9 +192,11 @@ func (n *Node) BucketOptions(ctx context.Context) (bucket.Options, error) {
 		return bucket.Options{}, err
 	}
 	n.OnClose(store.Close)
+	m := EngineMemoryOf(&n.Config)
 	o := bucket.Options{
 		Objects: store, Key: n.Keys.StoreKey(), FS: n.FS, Dir: n.Dir.bucket(), Holder: Hostname(),
-		DiskBytes: int64(n.Config.Engine.Cache), CacheBytes: int64(n.Config.Cache.Metadata), Clock: n.Clock, Log: n.Log,
+		DiskBytes: int64(n.Config.Engine.Cache), Clock: n.Clock, Log: n.Log,
+		CacheBytes: m.Cache, MemTableBytes: m.MemTable, TailBytes: m.Tail, PendingBytes: n.Config.Buffer(bucket.DefaultPendingBytes, 16<<20),
 	}
 	if c, err := n.FS.StatFS(n.Dir.Path); err == nil && c.Total > 0 {
 		o.DiskBytes = min(o.DiskBytes, c.Total/4)

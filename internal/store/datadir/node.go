@@ -144,7 +144,7 @@ func (n *Node) RefuseLost() error {
 
 // Pebble opens the embedded engine.
 func (n *Node) Pebble(context.Context) (kv.Engine, error) {
-	return pebble.Open(pebble.Options{FS: n.FS, Dir: n.Dir.Meta(), CacheBytes: n.Config.Share.Of(n.Config.Cache.Metadata), Log: n.Log})
+	return pebble.Open(n.PebbleOptions(n.Dir.Meta()))
 }
 
 // ErrRestart ends a server whose data directory now calls for another role: the process reads it

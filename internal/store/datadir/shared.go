@@ -65,8 +65,9 @@ func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 		if err != nil {
 			return nil, err
 		}
+		m := EngineMemoryOf(&n.Config)
 		return asShared(tikv.Open(ctx, tikv.Options{
-			Client: c, Holder: Hostname(), GC: n.Config.Engine.GC, CacheBytes: int64(n.Config.Cache.Metadata), Clock: n.Clock, Log: n.Log,
+			Client: c, Holder: Hostname(), GC: n.Config.Engine.GC, CacheBytes: m.Cache, TailBytes: m.Tail, Clock: n.Clock, Log: n.Log,
 		}))
 	}
 	o, err := n.BucketOptions(ctx)

@@ -233,7 +233,7 @@ func (t *Table) DisksFor(copies []policy.Copy) (total int64, disks []space.Drive
 			continue
 		}
 		total += min(r.cap.Total, UnknownCapacity-total)
-		if rec.Kind != KindBucket && rec.Quota == 0 && r.cap.Avail < drive.LowSpace(int64(t.n.Config.Segment.Size), r.cap.Total) {
+		if rec.Kind != KindBucket && rec.Quota == 0 && r.cap.Avail < drive.LowSpace(t.n.Config.MemorySizes().Segment, r.cap.Total) {
 			disks = append(disks, space.Drive{
 				Name: rec.Name, Total: r.cap.Total, Used: r.cap.Used, Reserve: cmp.Or(rec.Reserve, dir.DefaultReserve), Default: rec.Reserve == 0,
 			})

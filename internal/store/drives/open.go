@@ -183,7 +183,8 @@ func (m *Manager) identifyBucket(ctx context.Context, rec *meta.DriveRecord) err
 // bucket opens the object store of a drive, with the credentials that the provider's own
 // tools would use.
 func (m *Manager) bucket(ctx context.Context, rec *meta.DriveRecord) (object.Store, error) {
-	return url.All().Open(ctx, rec.Where, url.Secrets{}, provider.Options{Hold: m.uploads, Tell: traceRequests(m.o.Trace, rec.Name)})
+	part := m.n.Config.NodeBuffer(provider.DefaultPartSize, 5<<20)
+	return url.All().Open(ctx, rec.Where, url.Secrets{}, provider.Options{PartSize: part, Hold: m.uploads, Tell: traceRequests(m.o.Trace, rec.Name)})
 }
 
 // uploadMemory bounds the memory that all bucket drives together may hold for single-request uploads:

@@ -65,7 +65,7 @@ func (r *rebuild) lostOfNewest(ctx context.Context, from []drive.Drive, restored
 	if err := r.FS.RemoveAll(dir); err != nil {
 		return loss, fsapi.Wrap(fsapi.IO, err, "remove the remains of an earlier restore in "+dir)
 	}
-	e, err := pebble.Open(pebble.Options{FS: r.FS, Dir: dir, CacheBytes: int64(r.Config.Cache.Metadata), Log: r.Log})
+	e, err := pebble.Open(r.PebbleOptions(dir))
 	if err != nil {
 		return loss, err
 	}

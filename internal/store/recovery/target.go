@@ -46,7 +46,7 @@ func (t dirTarget) open(context.Context) (kv.Engine, error) {
 	if err := t.r.FS.RemoveAll(t.aside()); err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "remove the remains of an earlier restore in "+t.aside())
 	}
-	return pebble.Open(pebble.Options{FS: t.r.FS, Dir: t.aside(), CacheBytes: int64(t.r.Config.Cache.Metadata), Log: t.r.Log})
+	return pebble.Open(t.r.PebbleOptions(t.aside()))
 }
 
 // commit implements target. A crash leaves the old metadata, the new, or, between the two renames, neither in

@@ -311,12 +311,13 @@ func (vs *Table) Add(rec meta.Volume) error {
 // openVolume opens a volume's vfs.
 func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	v := &Volume{ID: rec.ID}
+	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
 		Reclaim: vs.expectClients && vs.o.Sessions() == nil, Wanted: vs.lockWanted, Linger: local.DefaultLinger,
 		CopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:          vs.o.Meta, Blob: local.FromStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
-		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(vs.o.Config.Share.Of(vs.o.Config.Read.Ahead)), Nodes: int(vs.o.Config.Share.Scale(int64(vs.o.Config.Cache.Inodes))), InlineMax: int(vs.o.Config.Write.Inline),
-		Segment: int64(vs.o.Config.Segment.Size), Available: vs.o.Drives.Available, Remote: vs.remote.wait, Possible: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
+		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(sizes.Ahead), Nodes: sizes.Inodes, InlineMax: int(vs.o.Config.Write.Inline),
+		Segment: sizes.Segment, Available: vs.o.Drives.Available, Remote: vs.remote.wait, Possible: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
 		return nil, err

@@ -50,7 +50,7 @@ type known struct {
 	place *message.Place // what Parent answers; nil: not known
 }
 
-// Bounds of what is known.
+// Bounds of what is known. Options.Scale lowers the first three.
 const (
 	maxKnown      = 1 << 15 // inodes
 	maxKnownNames = 1 << 17
@@ -141,7 +141,7 @@ func (c *cache) learn(mark uint64, ino fsapi.Ino, note func(*known)) {
 	}
 	c.bytes, c.names = c.bytes+int64(len(k.data)), c.names+len(k.names)
 	for other := range c.nodes { // any
-		if len(c.nodes) <= maxKnown && c.bytes <= maxKnownBytes && c.names <= maxKnownNames {
+		if part := max(float64(c.fs.o.Scale), 1.0/8); float64(len(c.nodes)) <= part*maxKnown && float64(c.bytes) <= part*maxKnownBytes && float64(c.names) <= part*maxKnownNames {
 			return
 		}
 		c.dropLocked(other)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
@@ -46,6 +47,8 @@ type Options struct {
 	Keep int64
 	// Memory bounds the same of several FS together; nil: nothing does.
 	Memory *Memory
+	// Scale applies to DefaultKeep, and to what is cached of names and small files; 0: 1.
+	Scale memory.Scale
 	// Timeout is for how long a call waits for a server that is unreachable before it was sent: fsapi.TimedOut. What was
 	// sent waits until it is known what became of it. 0: as long as its caller.
 	Timeout time.Duration
@@ -138,7 +141,8 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	if o.ServersChanged == nil {
 		o.ServersChanged = func() {}
 	}
-	o.Keep = cmp.Or(o.Keep, DefaultKeep)
+	o.Scale = min(cmp.Or(o.Scale, 1), 1)
+	o.Keep = cmp.Or(o.Keep, int64(o.Scale.Buffer(DefaultKeep, 16<<20)))
 	fs := &FS{o: o, changed: make(chan struct{}), files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.keep.init(fs)

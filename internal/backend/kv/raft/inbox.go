@@ -10,6 +10,8 @@ import (
 
 // inbox is what others want of the loop.
 type inbox struct {
+	most int64 // bytes of messages that may wait; beyond, they are lost, as the network may lose them
+
 	wake chan struct{} // of one: something has come
 
 	mu sync.Mutex
@@ -39,9 +41,6 @@ type confirm struct {
 	done chan struct{}
 }
 
-// inboxBytes of messages may wait; beyond, they are lost, as the network may lose them.
-const inboxBytes = 64 << 20
-
 func (i *inbox) change(f func()) {
 	i.mu.Lock()
 	f()
@@ -55,7 +54,7 @@ func (i *inbox) change(f func()) {
 // receive queues a message of some size, unless there are too many.
 func (i *inbox) receive(m *pb.Message, size int) {
 	i.change(func() {
-		if i.bytes < inboxBytes {
+		if i.bytes < i.most {
 			i.messages = append(i.messages, m)
 			i.bytes += int64(size)
 		}

@@ -26,8 +26,6 @@ const (
 	// zeroStep is how far ahead of what is written a file is filled with zeros. A sync
 	// then writes what was appended and nothing else: the size of the file stays.
 	zeroStep = 256 << 10
-	// cacheBytes of the newest entries stay in memory, for those who follow closely.
-	cacheBytes = 16 << 20
 )
 
 // raftLog is the Raft log on disk. One goroutine writes; reading is concurrent.
@@ -39,6 +37,7 @@ type raftLog struct {
 	fs      osfs.FS
 	dir     string
 	segment int64 // bytes from which on a new file is begun
+	cache   int64 // bytes of the newest entries that stay in memory, for those who follow closely
 
 	// Of the one who writes.
 	buf    []byte
@@ -102,7 +101,7 @@ func createLog(fsys osfs.FS, dir string, s state) error {
 
 // openLog reads the log in dir. fsapi.NotExist: there is none.
 func openLog(fsys osfs.FS, dir string) (*raftLog, error) {
-	l := &raftLog{fs: fsys, dir: dir, segment: segmentBytes}
+	l := &raftLog{fs: fsys, dir: dir, segment: segmentBytes, cache: DefaultBufferBytes / 4}
 	numbers, err := l.numbers()
 	if err != nil {
 		return nil, err
@@ -451,7 +450,7 @@ func (l *raftLog) write(f *logFile, b []byte) error {
 // evict forgets the data of old entries. Those that are not committed stay: Raft asks for
 // them. REQUIRES mu.
 func (l *raftLog) evict() {
-	for l.bytes > cacheBytes && l.cached < len(l.slots) && l.base+uint64(l.cached) < l.state.hard.commit {
+	for l.bytes > l.cache && l.cached < len(l.slots) && l.base+uint64(l.cached) < l.state.hard.commit {
 		s := &l.slots[l.cached]
 		l.bytes -= int64(s.len)
 		s.entry = nil

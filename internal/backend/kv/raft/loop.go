@@ -22,7 +22,6 @@ import (
 // Bounds of what Raft does at a time, in bytes.
 const (
 	messageBytes  = 1 << 20  // of entries in a message; one entry may be more
-	inflightBytes = 64 << 20 // on the way to one follower
 	readyBytes    = 16 << 20 // of committed entries that are looked at together
 	proposalBytes = 16 << 20 // that are written to the log together; one batch may be more
 )
@@ -78,7 +77,7 @@ func (l *loop) restart() (err error) {
 	l.raw, err = etcd.NewRawNode(&etcd.Config{
 		ID: uint64(o.ID), ElectionTick: o.Election, HeartbeatTick: 1, Storage: storage{l.log, l},
 		Applied: l.log.quiet(), MaxSizePerMsg: messageBytes, MaxCommittedSizePerReady: readyBytes,
-		MaxInflightMsgs: 256, MaxInflightBytes: inflightBytes,
+		MaxInflightMsgs: 256, MaxInflightBytes: uint64(o.BufferBytes),
 		PreVote: true, CheckQuorum: true, ReadOnlyOption: etcd.ReadOnlySafe,
 		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: logger{o.Log.With("node", o.ID)},
 	})

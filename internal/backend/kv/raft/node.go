@@ -134,7 +134,7 @@ func Open(o Options) (*Node, error) {
 		return nil, err
 	}
 	o.fit()
-	n := &Node{o: o, lock: unlock, inbox: inbox{wake: make(chan struct{}, 1)}}
+	n := &Node{o: o, lock: unlock, inbox: inbox{most: o.BufferBytes, wake: make(chan struct{}, 1)}}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	ended, end := context.WithCancel(context.Background())
 	end()
@@ -160,7 +160,7 @@ func (n *Node) start() (err error) {
 	if err != nil {
 		return err
 	}
-	n.log.segment = n.o.segment
+	n.log.segment, n.log.cache = n.o.segment, n.o.BufferBytes/4
 	s := n.log.current()
 	if s.node != n.o.ID {
 		return fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", n.o.Dir, s.node, n.o.ID)

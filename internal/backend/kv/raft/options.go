@@ -18,6 +18,7 @@ const (
 	DefaultElection     = 10
 	DefaultLogBytes     = 64 << 20
 	DefaultPendingBytes = 64 << 20
+	DefaultBufferBytes  = 64 << 20
 )
 
 // Options of a node. ID, FS, Dir and Transport are required.
@@ -52,6 +53,9 @@ type Options struct {
 	LogBytes int64
 	// PendingBytes that no majority has yet make an Update wait.
 	PendingBytes int64
+	// BufferBytes of messages may be on the way to one follower, and as many may wait here. A quarter as many of the
+	// newest entries stay in memory.
+	BufferBytes int64
 	// CacheBytes, MemTableBytes and MaxMemTableBytes are as in pebble.Options, TailBytes as in kv.Config.
 	CacheBytes, MemTableBytes, MaxMemTableBytes, TailBytes int64
 	// Log takes what people should know; nil is slog.Default.
@@ -71,6 +75,7 @@ func (o *Options) setDefaults() error {
 	o.Heartbeat = cmp.Or(o.Heartbeat, DefaultHeartbeat)
 	o.Election = cmp.Or(o.Election, DefaultElection)
 	o.PendingBytes = cmp.Or(o.PendingBytes, DefaultPendingBytes)
+	o.BufferBytes = cmp.Or(o.BufferBytes, DefaultBufferBytes)
 	o.TailBytes = cmp.Or(o.TailBytes, kv.DefaultTailBytes)
 	o.Log = cmp.Or(o.Log, slog.Default())
 	return nil

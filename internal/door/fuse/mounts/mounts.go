@@ -148,7 +148,7 @@ func (m *Table) Mount(as Request) (Mount, error) {
 	o := fuse.Options{
 		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: as.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
-		Watched: m.o.Watched, PlainDir: m.o.DataDir,
+		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(),
 	}
 	if name != m.o.Config.Volume.Name {
 		// Programs tell file systems apart by their source: Samba's file ids, for one.

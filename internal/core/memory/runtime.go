@@ -1,0 +1,48 @@
+package memory
+
+import (
+	"bytes"
+	"os"
+	"runtime/debug"
+	"strconv"
+)
+
+// LimitRuntime sets the Go runtime's soft memory limit so that the process stays within limit bytes. The
+// runtime does not count the mapped program, so that is subtracted, up to half of limit. GOMEMLIMIT takes
+// precedence.
+func LimitRuntime(limit int64) {
+	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
+		return
+	}
+	maps, err := os.ReadFile("/proc/self/maps")
+	if err != nil {
+		maps = nil // not Linux
+	}
+	debug.SetMemoryLimit(max(limit-programSize(maps), limit/2))
+}
+
+// programSize returns the mapped bytes of the executable, or 0 if unknown. maps is the content of
+// /proc/self/maps (proc_pid_maps(5)), whose first mapping is the executable.
+func programSize(maps []byte) (size int64) {
+	inode := ""
+	for line := range bytes.Lines(maps) {
+		f := bytes.Fields(line)
+		if len(f) < 6 {
+			continue
+		}
+		from, to, ok := bytes.Cut(f[0], []byte("-"))
+		first, err1 := strconv.ParseInt(string(from), 16, 64)
+		end, err2 := strconv.ParseInt(string(to), 16, 64)
+		if !ok || err1 != nil || err2 != nil {
+			continue
+		}
+		file := string(f[3]) + " " + string(f[4]) // device and inode
+		if inode == "" {
+			inode = file
+		}
+		if file == inode {
+			size += end - first
+		}
+	}
+	return size
+}
