@@ -158,6 +158,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	n.Space = n.newSpace()
 	o := meta.Options{Clock: n.Clock, Full: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name}
+	o.ReadCache = int(n.Config.Buffer(meta.DefaultReadCache, 1<<20))
 	if l := n.o.Leader; l != nil {
 		o.After = l.After()
 	}

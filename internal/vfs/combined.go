@@ -51,6 +51,22 @@ func (x *Xattrs) Get(ctx context.Context, fs FS, c *fsapi.Cred, ino fsapi.Ino, n
 	return append([]byte{}, *x.Values[i]...), nil
 }
 
+type namesKey struct{}
+
+// WithNamesWanted says that the function given to Dir.ReadNames will probably stop at the n-th entry, so
+// that the FS reads that many at once, and no more.
+func WithNamesWanted(ctx context.Context, n int) context.Context {
+	return context.WithValue(ctx, namesKey{}, n)
+}
+
+// NamesWanted is what WithNamesWanted was told, and at least 1; or else usual.
+func NamesWanted(ctx context.Context, usual int) int {
+	if n, ok := ctx.Value(namesKey{}).(int); ok {
+		return max(n, 1)
+	}
+	return usual
+}
+
 // DirSync is a batch that is followed by SyncDir, as the superuser. It is for one goroutine.
 type DirSync struct {
 	Dir  fsapi.Ino

@@ -188,9 +188,13 @@ func (t *Table) Key(id string) (secret string, who *Identity, err error) {
 	if who, err = s.keyHolder(k.ref(), t.clock.Now()); err != nil {
 		return "", nil, err
 	}
+	if known, ok := s.secrets.Load(id); ok {
+		return known.(string), who, nil
+	}
 	if secret, err = t.unseal(&k); err != nil {
 		return "", nil, err
 	}
+	s.secrets.Store(strings.Clone(id), secret) // id is part of a request
 	return secret, who, nil
 }
 

@@ -77,6 +77,9 @@ type state struct {
 	deletedUsers, deletedKeys map[string]tombstone
 
 	generation uint64 // see Table.Generation
+
+	// secrets has the secret of each of keys that was unsealed so far, by its id. A clone begins without any.
+	secrets sync.Map
 }
 
 // Open reads the records. storeKey is what secrets are sealed with; it is not copied.

@@ -13,6 +13,8 @@ import (
 type stamps struct {
 	seed  maphash.Seed
 	slots [1 << 16]atomic.Uint64
+	// groups is the same for the groups of keys: see Marker.
+	groups [1 << 15]atomic.Uint64
 }
 
 func newStamps() *stamps { return &stamps{seed: maphash.MakeSeed()} }
@@ -21,9 +23,18 @@ func (s *stamps) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
 
 func (s *stamps) slot(hash uint64) *atomic.Uint64 { return &s.slots[hash%uint64(len(s.slots))] }
 
-func (s *stamps) mark(ws []write, seq Seq) {
-	for i := range ws {
-		s.slot(ws[i].hash).Store(uint64(seq))
+// group is the slot of the group of a key, which has at least GroupLen bytes.
+func (s *stamps) group(key []byte) *atomic.Uint64 {
+	return &s.groups[s.hash(key[:GroupLen])%uint64(len(s.groups))]
+}
+
+func (s *stamps) mark(ws *writes, seq Seq) {
+	for i := range ws.keys {
+		w := &ws.keys[i]
+		s.slot(w.hash).Store(uint64(seq))
+		if key := w.key.of(ws.enc); len(key) >= GroupLen {
+			s.group(key).Store(uint64(seq))
+		}
 	}
 }
 

@@ -60,7 +60,8 @@ type engine struct {
 	hlc     *clock.HLC
 	history *history
 	stamps  *stamps
-	opened  Seq // the newest batch then: stamps know those after it
+	opened  Seq  // the newest batch then: stamps know those after it
+	follows bool // its batches come from another engine, and stamps know none of them
 	flushes flushes
 	txs     sync.Pool // *tx
 	views   sync.Pool // *view
@@ -102,7 +103,7 @@ func newEngine(s Store, c *Config) *engine {
 		ticket: make(chan struct{}, 1), calls: newCalls(), recovery: newRecovery(),
 	}
 	e.txs.New = func() any { return &tx{view: view{e: e}} }
-	e.views.New = func() any { return &view{e: e} }
+	e.views.New = func() any { return &view{e: e, marks: !e.follows} }
 	e.flushes.flush, e.flushes.detached, e.flushes.most = e.flush, c.SlowSync, max(c.Syncs, 1)
 	return e
 }
@@ -311,9 +312,9 @@ func (e *engine) commitLocked(t *tx, batch []byte) (Seq, error) {
 	enc := appendState(batch, p)
 	entry := newEntry(p, enc[:n:n])
 	// Marked before it is visible: who reads it will find the mark.
-	e.stamps.mark(t.writes.keys, p.Seq)
+	e.stamps.mark(&t.writes, p.Seq)
 	if err := e.store.Apply(Commit{Seq: p.Seq, Stamp: p.Stamp, Ops: enc}); err != nil {
-		e.stamps.mark(t.writes.keys, p.Seq-1) // the number will be another batch's
+		e.stamps.mark(&t.writes, p.Seq-1) // the number will be another batch's
 		return 0, e.fail(err)
 	}
 	e.history.publish(entry)

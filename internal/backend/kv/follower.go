@@ -15,6 +15,7 @@ var _ Engine = (*Follower)(nil)
 // Follow makes a follower of a store. The follower owns the store.
 func Follow(s Store, c Config) (*Follower, error) {
 	e := newEngine(s, &c)
+	e.follows = true
 	if err := e.recover(c); err != nil {
 		return nil, err
 	}

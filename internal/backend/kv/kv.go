@@ -12,7 +12,8 @@
 // write per hash answers nearly always, else the batches themselves, which the
 // history keeps for tails anyway. Most of that happens before the commit lock.
 // The same table tells who knows what a key held whether it still does (Unwritten);
-// a transaction that relies on that alone pins no view.
+// a transaction that relies on that alone pins no view. A second table does so for
+// groups of keys, so that views can keep what they read (Marker).
 //
 // Keys that start with Reserved belong to the engine.
 //

@@ -31,6 +31,8 @@ func (a *arena) copy(b []byte) []byte {
 type view struct {
 	e     *engine
 	r     StoreReader
+	held  Seq  // r certainly holds the batches up to it
+	marks bool // see Marker
 	arena arena
 }
 
@@ -40,6 +42,7 @@ func (v *view) open() error {
 	if v.r != nil {
 		return nil
 	}
+	v.held = v.e.LastSeq()
 	r, err := v.e.store.NewReader()
 	if err != nil {
 		return err

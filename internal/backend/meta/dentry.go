@@ -2,6 +2,7 @@ package meta
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -155,10 +156,26 @@ func (tx *Tx) Empty(dir fsapi.Ino) (bool, error) {
 // ReadDir returns up to limit entries of a directory sorted by name after
 // `after` ("" from the start), with attributes. Cookies are set.
 func (tx *Tx) ReadDir(dir fsapi.Ino, afterName string, limit int) ([]fsapi.Dirent, error) {
-	if limit <= 0 {
-		return nil, nil
+	p, err := tx.readPage(dir, afterName, limit)
+	if err != nil {
+		return nil, err
 	}
-	list := make([]fsapi.Dirent, 0, min(limit, 64))
+	return p.entries, nil
+}
+
+// Room for entries is made in two steps, since most directories are small.
+const (
+	fewEntries  = 16
+	manyEntries = 256
+)
+
+// readPage is ReadDir by one scan.
+func (tx *Tx) readPage(dir fsapi.Ino, afterName string, limit int) (*dirPage, error) {
+	p := new(dirPage)
+	if limit <= 0 {
+		return p, nil
+	}
+	list := make([]fsapi.Dirent, 0, min(limit, fewEntries))
 	var names []byte // of all entries, so that one string holds them
 	ends := make([]int, 0, min(limit, 64))
 	tx.end = after(tx.end, inoKey(tx.key, tabDentry, tx.vol, dir))
@@ -173,10 +190,15 @@ func (tx *Tx) ReadDir(dir fsapi.Ino, afterName string, limit int) ([]fsapi.Diren
 			return false, err
 		}
 		if !e.embedded {
+			p.linked = true
 			if err := tx.attrOf(&e); err != nil {
 				return false, err
 			}
 		}
+		if len(list) == fewEntries {
+			list = slices.Grow(list, min(limit, manyEntries)-fewEntries)
+		}
+		p.bare = append(p.bare, e.embedded && e.flags&(HasXattr|HasACL|HasDefACL|HasRetention) == 0)
 		names = append(names, k[inoKeyLen:]...)
 		ends = append(ends, len(names))
 		list = append(list, fsapi.Dirent{Ino: e.Ino, Type: e.Type, Cookie: e.cookie, Attr: e.Attr})
@@ -190,7 +212,8 @@ func (tx *Tx) ReadDir(dir fsapi.Ino, afterName string, limit int) ([]fsapi.Diren
 		list[i].Name = all[at:end]
 		at = end
 	}
-	return list, nil
+	p.entries, p.end, p.bytes = list, len(list) < limit, len(all)
+	return p, nil
 }
 
 // attrOf completes a dentry whose inode is kept by number.

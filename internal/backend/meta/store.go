@@ -25,6 +25,7 @@ type Store struct {
 	volumes map[fsapi.VolumeID]*volumeState // guarded by mu
 
 	homes    *homes
+	reads    *readCache
 	tops     tops
 	full     func() error // Options.Full
 	grants   grants
@@ -76,6 +77,7 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	s := &Store{homes: new(homes), e: e, clock: o.Clock, full: o.Full, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s.reads = newReadCache(cmp.Or(o.ReadCache, DefaultReadCache))
 	if !o.After.IsZero() {
 		s.last.Store(o.After.UnixNano())
 	}

@@ -141,4 +141,6 @@ type Options struct {
 	// DefaultVolume names the volume whose top-level directories cannot take the names of other
 	// volumes. Empty: none.
 	DefaultVolume string
+	// ReadCache bounds the bytes that are kept for ListDir and CachedXattr. 0: DefaultReadCache.
+	ReadCache int
 }

@@ -11,13 +11,23 @@ const (
 // Xattr is the value of an extended attribute: fsapi.NoAttr. The slice is the
 // caller's.
 func (tx *Tx) Xattr(ino fsapi.Ino, name string) ([]byte, error) {
+	v, err := tx.storedXattr(ino, name)
+	if v == nil && err == nil {
+		err = errNoXattr(ino, name)
+	}
+	return v, err
+}
+
+func errNoXattr(ino fsapi.Ino, name string) error {
+	return fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", ino, name)
+}
+
+// storedXattr is Xattr with nil where there is none.
+func (tx *Tx) storedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 	tx.key = xattrKey(tx.key, tx.vol, ino, name)
 	v, ok, err := tx.r.Get(tx.key)
-	if err != nil {
+	if err != nil || !ok {
 		return nil, err
-	}
-	if !ok {
-		return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", ino, name)
 	}
 	return append(make([]byte, 0, len(v)), v...), nil
 }
@@ -95,7 +105,7 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 		return err
 	}
 	if !ok {
-		return fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", in.Ino, name)
+		return errNoXattr(in.Ino, name)
 	}
 	was, old, err := tx.attrBytes(in, name)
 	if err == nil {

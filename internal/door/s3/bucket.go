@@ -1,14 +1,17 @@
 package s3
 
 import (
+	"bytes"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
+	"hash/crc32"
 	"maps"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -79,10 +82,34 @@ func (q *request) openBucket(name string) (*bucket, error) {
 	if len(found.Settings) == 0 {
 		return b, nil
 	}
-	if err := json.Unmarshal(found.Settings, &b.settings); err != nil {
+	if err := q.parsed.read(name, found.Settings, &b.settings); err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+name)
 	}
 	return b, nil
+}
+
+// parsedSettings remembers what the JSON of some buckets' settings means. A request still gets the
+// JSON anew, so nothing here can be out of date. Safe for concurrent use.
+type parsedSettings [64]atomic.Pointer[settingsOfText]
+
+type settingsOfText struct {
+	text     []byte
+	settings settings
+}
+
+// read is json.Unmarshal. What s points to is shared: a change replaces a field whole.
+func (p *parsedSettings) read(bucket string, text []byte, s *settings) error {
+	slot := &p[crc32.ChecksumIEEE([]byte(bucket))%uint32(len(p))]
+	known := slot.Load()
+	if known == nil || !bytes.Equal(known.text, text) {
+		known = &settingsOfText{text: text}
+		if err := json.Unmarshal(text, &known.settings); err != nil {
+			return err
+		}
+		slot.Store(known)
+	}
+	*s = known.settings
+	return nil
 }
 
 // lookAgain reads the settings of the bucket anew, which others may have changed since the

@@ -18,9 +18,16 @@ type conditions struct {
 // conditionsOf reads the conditional headers whose names begin with prefix.
 func conditionsOf(h http.Header, prefix string) conditions {
 	c := conditions{match: h.Get(prefix + "If-Match"), noneMatch: h.Get(prefix + "If-None-Match")}
-	c.since, _ = http.ParseTime(h.Get(prefix + "If-Modified-Since"))
-	c.unmodified, _ = http.ParseTime(h.Get(prefix + "If-Unmodified-Since"))
+	c.since, c.unmodified = timeIn(h, prefix+"If-Modified-Since"), timeIn(h, prefix+"If-Unmodified-Since")
 	return c
+}
+
+// timeIn is the time in a header; zero where there is none, or it is not understood.
+func timeIn(h http.Header, name string) (t time.Time) {
+	if text := h.Get(name); text != "" { // failing to parse is slow
+		t, _ = http.ParseTime(text)
+	}
+	return t
 }
 
 func failed(which string) error {

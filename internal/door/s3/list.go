@@ -1,9 +1,11 @@
 package s3
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/xml"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -21,7 +23,8 @@ type listing struct {
 	escaped           bool // names are sent as in URLs
 	owners            bool
 
-	contents  []byte // XML of the keys
+	contents  []byte  // XML of the keys
+	buffer    *[]byte // of Door.texts, in which contents begins
 	prefixes  []string
 	count     int
 	last      string // the last key or prefix
@@ -37,6 +40,8 @@ func (q *request) newListing() (*listing, error) {
 		}
 		l.max = min(n, maxKeys)
 	}
+	l.buffer = q.texts.Get().(*[]byte)
+	l.contents = (*l.buffer)[:0]
 	var err error
 	l.escaped, err = q.wantsEscaped()
 	return l, err
@@ -74,9 +79,13 @@ func (l *listing) fill(w *walk, more func(e *entry) (int, error)) error {
 			w.skipped = l.after // it was a common prefix of the page before
 		}
 	}
+	w.delimiter = l.delimiter
+	e := new(entry) // one for all keys
 	for {
-		e, ok, err := w.next()
-		if err != nil || !ok {
+		var ok bool
+		var err error
+		w.left = l.max - l.count + 1 // one more shows whether the page is the last
+		if *e, ok, err = w.next(); err != nil || !ok {
 			return err
 		}
 		if l.count >= l.max {
@@ -91,7 +100,7 @@ func (l *listing) fill(w *walk, more func(e *entry) (int, error)) error {
 			continue
 		}
 		l.last = e.key
-		n, err := more(&e)
+		n, err := more(e)
 		if err != nil {
 			return err
 		}
@@ -132,7 +141,7 @@ func appendOwner(b []byte, name string) []byte {
 func appendText(b []byte, s string) []byte {
 	plain := true
 	for i := range len(s) {
-		if c := s[i]; c < ' ' || c > '~' || strings.IndexByte(`<>&"'`, c) >= 0 {
+		if c := s[i]; c < ' ' || c > '~' || c == '<' || c == '>' || c == '&' || c == '"' || c == '\'' {
 			plain = false
 			break
 		}
@@ -187,7 +196,7 @@ func (q *request) listV1() error {
 	if l.truncated && l.delimiter != "" {
 		out.NextMarker = l.name(l.last)
 	}
-	return q.spliced(out, l.contents)
+	return q.spliced(out, l)
 }
 
 func (q *request) listV2() error {
@@ -236,7 +245,7 @@ func (q *request) listV2() error {
 	if l.truncated {
 		out.NextContinuationToken = base64.RawURLEncoding.EncodeToString([]byte(l.last))
 	}
-	return q.spliced(out, l.contents)
+	return q.spliced(out, l)
 }
 
 func (q *request) listKeys(l *listing) error {
@@ -247,21 +256,27 @@ func (q *request) listKeys(l *listing) error {
 	})
 }
 
-// spliced answers a document whose element Contents stands for XML that was made already.
-func (q *request) spliced(v any, contents []byte) error {
+// keptText bounds the buffer of a listing that is used again, in bytes.
+const keptText = 512 << 10
+
+// spliced answers a document whose element Contents stands for the contents of l, which it uses up.
+func (q *request) spliced(v any, l *listing) error {
 	b, err := xml.Marshal(v)
 	if err != nil {
 		return err
 	}
-	head, tail, _ := strings.Cut(string(b), "<Contents></Contents>")
+	head, tail, _ := bytes.Cut(append([]byte(xml.Header), b...), []byte("<Contents></Contents>"))
+	text := append(slices.Insert(l.contents, 0, head...), tail...)
 	h := q.w.Header()
 	h.Set("Content-Type", "application/xml")
-	contentLength(h, int64(len(xml.Header)+len(head)+len(contents)+len(tail)))
+	contentLength(h, int64(len(text)))
 	q.w.WriteHeader(http.StatusOK)
-	for _, part := range []string{xml.Header + head, string(contents), tail} {
-		if err := q.write(part); err != nil {
-			return err
-		}
+	if err := q.writeBytes(text); err != nil {
+		return err
+	}
+	if cap(text) <= keptText {
+		*l.buffer = text
+		q.texts.Put(l.buffer)
 	}
 	return nil
 }

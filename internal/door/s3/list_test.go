@@ -89,7 +89,7 @@ func TestKeys(t *testing.T) {
 		if i%20 != 19 {
 			continue
 		}
-		for _, prefix := range []string{"", "a", "a/", "a/.", "a-", "x", "zz"} {
+		for _, prefix := range []string{"", "a", "a/", "a/.", "a/b/", "a//a", "a-", "x", "zz"} {
 			for _, delimiter := range []string{"", "/", "b", "/a"} {
 				contents, prefixes := want(keys, prefix, delimiter)
 				gotContents, gotPrefixes := r.pages(prefix, delimiter, int32(1+rnd.IntN(12)))

@@ -45,7 +45,7 @@ func (q *request) listVersions() error {
 			out.NextVersionIDMarker = v.last
 		}
 	}
-	return q.spliced(out, l.contents)
+	return q.spliced(out, l)
 }
 
 // versionList answers versions.

@@ -69,9 +69,19 @@ type tag struct {
 // understood, as after somebody wrote it by hand, is as none.
 func readRecord(value []byte) (r record) {
 	at, text, ok := bytes.Cut(value, []byte(" "))
-	n, err := strconv.ParseInt(string(at), 10, 64)
-	if !ok || err != nil || json.Unmarshal(text, &r) != nil {
+	if !ok {
 		return record{}
+	}
+	n, err := strconv.ParseInt(string(at), 10, 64)
+	if err != nil {
+		return record{}
+	}
+	if !r.readPlain(string(text)) {
+		var other record // on the heap, which r is not
+		if json.Unmarshal(text, &other) != nil {
+			return record{}
+		}
+		r = other
 	}
 	r.at = n
 	return r

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"encoding/xml"
 	"errors"
-	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -152,6 +151,7 @@ func (q *request) signIn() error {
 		q.be(iam.Nobody())
 		return nil
 	}
+	sig.Keys = &q.keys
 	if q.hosted {
 		sig.Bucket = q.bucketName
 	}
@@ -238,32 +238,46 @@ func (q *request) allowGranted(action, key string, more map[string][]string, gra
 // conditions is what policies may ask for of a request.
 func (q *request) conditions() map[string][]string {
 	now := q.o.Clock.Now().UTC()
-	c := map[string][]string{
-		"aws:sourceip":        {audit.ClientAddress(q.r)},
-		"aws:securetransport": {strconv.FormatBool(httpdoor.Client(q.r).TLS)},
-		"aws:currenttime":     {now.Format(time.RFC3339)},
-		"aws:epochtime":       {itoa(now.Unix())},
+	c, values := map[string][]string{}, make([]string, 0, 8)
+	put := func(key, value string) {
+		values = append(values, value)
+		c[key] = slices.Clip(values[len(values)-1:])
 	}
-	put := func(key, value string, given bool) {
-		if given {
-			c[key] = []string{value}
+	put("aws:sourceip", audit.ClientAddress(q.r))
+	put("aws:securetransport", strconv.FormatBool(httpdoor.Client(q.r).TLS))
+	put("aws:currenttime", now.Format(time.RFC3339))
+	put("aws:epochtime", itoa(now.Unix()))
+	for _, h := range [...]struct{ key, header string }{
+		{"aws:useragent", "User-Agent"},
+		{"aws:referer", "Referer"},
+		{"s3:x-amz-acl", "X-Amz-Acl"},
+		{"s3:x-amz-copy-source", "X-Amz-Copy-Source"},
+		{"s3:x-amz-metadata-directive", "X-Amz-Metadata-Directive"},
+		{"s3:x-amz-server-side-encryption", "X-Amz-Server-Side-Encryption"},
+		{"s3:x-amz-storage-class", "X-Amz-Storage-Class"},
+		{"s3:x-amz-content-sha256", "X-Amz-Content-Sha256"},
+		{"s3:x-amz-grant-read", "X-Amz-Grant-Read"},
+		{"s3:x-amz-grant-write", "X-Amz-Grant-Write"},
+		{"s3:x-amz-grant-full-control", "X-Amz-Grant-Full-Control"},
+		{"s3:if-none-match", "If-None-Match"},
+		{"s3:if-match", "If-Match"},
+	} {
+		if v := q.r.Header[h.header]; len(v) > 0 {
+			put(h.key, v[0])
 		}
 	}
-	for key, header := range map[string]string{
-		"aws:useragent": "User-Agent", "aws:referer": "Referer", "s3:x-amz-acl": "X-Amz-Acl", "s3:x-amz-copy-source": "X-Amz-Copy-Source",
-		"s3:x-amz-metadata-directive": "X-Amz-Metadata-Directive", "s3:x-amz-server-side-encryption": "X-Amz-Server-Side-Encryption",
-		"s3:x-amz-storage-class": "X-Amz-Storage-Class", "s3:x-amz-content-sha256": "X-Amz-Content-Sha256",
-		"s3:x-amz-grant-read": "X-Amz-Grant-Read", "s3:x-amz-grant-write": "X-Amz-Grant-Write", "s3:x-amz-grant-full-control": "X-Amz-Grant-Full-Control",
-		"s3:if-none-match": "If-None-Match", "s3:if-match": "If-Match",
-	} {
-		put(key, q.r.Header.Get(header), len(q.r.Header.Values(header)) > 0)
-	}
 	for _, name := range []string{"prefix", "delimiter", "max-keys", "versionId"} {
-		put("s3:"+strings.ToLower(name), q.query.Get(name), q.query.Has(name))
+		if q.query.Has(name) {
+			put("s3:"+strings.ToLower(name), q.query.Get(name))
+		}
 	}
 	if q.sig != nil {
-		put("s3:signatureversion", q.sig.Version(), true)
-		put("s3:authtype", map[bool]string{true: "REST-QUERY-STRING", false: "REST-HEADER"}[q.sig.Presigned], true)
+		kind := "REST-HEADER"
+		if q.sig.Presigned {
+			kind = "REST-QUERY-STRING"
+		}
+		put("s3:signatureversion", q.sig.Version())
+		put("s3:authtype", kind)
 	}
 	return c
 }
@@ -280,12 +294,14 @@ func (q *request) xml(status int, v any) error {
 }
 
 // write sends a document, or a part of it, to a client that takes it within pieceTime.
-func (q *request) write(text string) error {
+func (q *request) write(text string) error { return q.writeBytes([]byte(text)) }
+
+func (q *request) writeBytes(text []byte) error {
 	q.sent = true
 	conn := http.NewResponseController(q.w)
 	_ = conn.SetWriteDeadline(deadline(true)) // a connection that cannot has none
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
-	_, err := io.WriteString(q.w, text)
+	_, err := q.w.Write(text)
 	return err
 }
 

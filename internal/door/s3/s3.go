@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
 // door is this door's name in changes.
@@ -51,7 +53,7 @@ type Options struct {
 	Remote bool
 }
 
-// Door answers requests. It holds nothing between them.
+// Door answers requests. Between them it holds only what saves work.
 type Door struct {
 	o    Options
 	ops  []operation
@@ -59,11 +61,19 @@ type Door struct {
 	// locks serializes changes that take several steps: of bucket settings, the ends of uploads
 	// and object locks. In a cluster the leader makes all of these, so memory is enough.
 	locks keymutex.Mutex
+
+	keys   sigv4.Keys
+	parsed parsedSettings
+	texts  sync.Pool // *[]byte: the XML of listings
+	pages  sync.Pool // *[]named: see names.page
 }
 
 // New makes the door.
 func New(o Options) *Door {
-	return &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}}
+	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}}
+	d.texts.New = func() any { return new([]byte) }
+	d.pages.New = func() any { return new([]named) }
+	return d
 }
 
 // Server runs the door on a listener and ends with Shutdown.

@@ -23,6 +23,10 @@ type walk struct {
 	versions bool   // keys that have only versions that are not the present one, too
 	stack    []*level
 	skipped  string // keys that begin with it are left out; "": none
+
+	// These two only decide how many names are read at a time.
+	left      int    // about how many more keys will be asked for; 0: not known
+	delimiter string // the keys that have it after the prefix will be skipped; "": none
 }
 
 // entry is a key, or a directory that leads to some.
@@ -39,7 +43,8 @@ type entry struct {
 type level struct {
 	ino     fsapi.Ino
 	key     string // with which its keys begin
-	now     *names
+	opened  bool
+	now     *names // nil: only the name that the prefix has there matters
 	past    *names // of its versions; nil: they are not wanted, or there are none
 	waiting []entry
 }
@@ -49,8 +54,9 @@ type names struct {
 	dir   vfs.Dir
 	ino   fsapi.Ino
 	after string
-	page  int
-	buf   []named
+	size  int      // of the last page; 0: none was read
+	page  *[]named // of Door.pages
+	buf   []named  // what is left of page
 	end   bool
 }
 
@@ -68,15 +74,17 @@ func (q *request) newWalk(w *walk) *walk {
 
 func (w *walk) close() {
 	for _, l := range w.stack {
-		l.close()
+		l.close(w.q)
 	}
 	w.stack = nil
 }
 
-func (l *level) close() {
+func (l *level) close(q *request) {
 	for _, n := range []*names{l.now, l.past} {
 		if n != nil {
 			_ = n.dir.Close() // nothing was written
+			clear(*n.page)
+			q.pages.Put(n.page)
 		}
 	}
 }
@@ -85,7 +93,7 @@ func (l *level) close() {
 func (w *walk) skip(prefix string) {
 	w.skipped = prefix
 	for n := len(w.stack); n > 0 && strings.HasPrefix(w.stack[n-1].key, prefix); n-- {
-		w.stack[n-1].close()
+		w.stack[n-1].close(w.q)
 		w.stack = w.stack[:n-1]
 	}
 }
@@ -97,7 +105,8 @@ func (w *walk) next() (entry, bool, error) {
 		var e entry
 		var ok bool
 		var err error
-		if l.now == nil {
+		if !l.opened {
+			l.opened = true
 			err = w.open(l)
 		}
 		if err == nil {
@@ -111,7 +120,7 @@ func (w *walk) next() (entry, bool, error) {
 		case err != nil:
 			return e, false, err
 		case !ok:
-			l.close()
+			l.close(w.q)
 			w.stack = w.stack[:len(w.stack)-1]
 		case w.over(e.key):
 			w.close()
@@ -161,6 +170,11 @@ func (w *walk) open(l *level) error {
 	if err != nil {
 		return err
 	}
+	if rest, ok := strings.CutPrefix(w.prefix, l.key); ok {
+		if part, _, through := strings.Cut(rest, "/"); through && fileName(part) == part {
+			return w.through(l, part)
+		}
+	}
 	if l.now, err = q.namesOf(l.ino, start); err != nil {
 		return err
 	}
@@ -187,6 +201,16 @@ func (w *walk) open(l *level) error {
 		}
 	}
 	return nil
+}
+
+// through adds the one directory through which the prefix leads. No other name there has a key that is wanted.
+func (w *walk) through(l *level, name string) error {
+	n, ok, err := w.q.lookup(l.ino, name, objectXattr)
+	if ok && n.Type == fsapi.TypeDirectory {
+		l.wait(l.entry(name+"/", &n, false))
+		l.waiting[0].dir = true
+	}
+	return err
 }
 
 // mayOpen checks the mode of a directory, as other doors do: the user must be able to search it, and to
@@ -243,7 +267,7 @@ const staleAfter = 24 * time.Hour
 func (w *walk) odd(l *level, n *names, past bool) error {
 	q := w.q
 	var list []named
-	err := n.dir.ReadNames(q.ctx, ownPrefix, objectXattr, func(e fsapi.Dirent, v []byte) bool {
+	err := n.dir.ReadNames(vfs.WithNamesWanted(q.ctx, 1), ownPrefix, objectXattr, func(e fsapi.Dirent, v []byte) bool {
 		if !strings.HasPrefix(e.Name, ownPrefix) {
 			return false
 		}
@@ -275,9 +299,13 @@ func (w *walk) odd(l *level, n *names, past bool) error {
 	return nil
 }
 
+func (l *level) entry(part string, n *named, past bool) entry {
+	return entry{key: l.key + part, attr: n.Attr, rec: readRecord(n.value), past: past, level: l.ino}
+}
+
 // add has an entry wait for its turn.
 func (w *walk) add(l *level, part string, n named, past bool) error {
-	e := entry{key: l.key + part, attr: n.Attr, rec: readRecord(n.value), past: past, level: l.ino}
+	e := l.entry(part, &n, past)
 	switch {
 	case past || n.Type == fsapi.TypeRegular:
 		l.wait(e)
@@ -319,18 +347,21 @@ func (w *walk) pop(l *level) (entry, bool, error) {
 			if n == nil {
 				continue
 			}
-			e, ok, err := n.peek(w.q)
+			e, err := w.peek(l, n)
 			if err != nil {
 				return entry{}, false, err
 			}
-			if !ok || len(l.waiting) > 0 && l.waiting[0].key < l.key+e.Name {
+			if e == nil || len(l.waiting) > 0 && l.waiting[0].key < l.key+e.Name {
 				continue
 			}
 			n.buf, moved = n.buf[1:], true
 			if strings.HasPrefix(e.Name, ownPrefix) { // odd has it
 				continue
 			}
-			if err := w.add(l, e.Name, e, n == l.past); err != nil {
+			if e.Type == fsapi.TypeRegular && len(l.waiting) == 0 && l.past == nil { // nothing can come before it
+				return l.entry(e.Name, e, false), true, nil
+			}
+			if err := w.add(l, e.Name, *e, n == l.past); err != nil {
 				return entry{}, false, err
 			}
 		}
@@ -351,28 +382,52 @@ func (q *request) namesOf(dir fsapi.Ino, after string) (*names, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &names{dir: h, ino: dir, after: after, page: 16}, nil
+	return &names{dir: h, ino: dir, after: after, page: q.pages.Get().(*[]named)}, nil
 }
 
-// peek is the next name.
-func (n *names) peek(q *request) (named, bool, error) {
+// How many names are read at a time.
+const (
+	fewNames   = 16
+	firstNames = 256
+	mostNames  = 1024
+)
+
+// pageSize is how many names of a directory to read next, after a page of last names.
+func (w *walk) pageSize(l *level, last int) int {
+	below, inside := strings.CutPrefix(l.key, w.prefix)
+	switch {
+	case last > 0 && w.left > 0:
+		return min(4*last, mostNames, max(w.left, fewNames))
+	case last > 0:
+		return min(4*last, mostNames)
+	case inside && w.delimiter != "" && strings.Contains(below, w.delimiter): // one key proves the common prefix
+		return 2
+	case inside && w.left > 0:
+		return min(w.left, firstNames)
+	}
+	return fewNames // the prefix may end soon
+}
+
+// peek is the next name, until the next call; nil at the end.
+func (w *walk) peek(l *level, n *names) (*named, error) {
 	if len(n.buf) == 0 && !n.end {
-		n.buf = make([]named, 0, n.page)
-		err := n.dir.ReadNames(q.ctx, n.after, objectXattr, func(e fsapi.Dirent, v []byte) bool {
+		n.size = w.pageSize(l, n.size)
+		clear(*n.page)
+		n.buf = (*n.page)[:0]
+		err := n.dir.ReadNames(vfs.WithNamesWanted(w.q.ctx, n.size), n.after, objectXattr, func(e fsapi.Dirent, v []byte) bool {
 			n.buf = append(n.buf, named{e, v})
-			return len(n.buf) < n.page
+			return len(n.buf) < n.size
 		})
-		if err != nil {
-			return named{}, false, err
+		if *n.page = n.buf; err != nil {
+			return nil, err
 		}
-		n.end = len(n.buf) < n.page
+		n.end = len(n.buf) < n.size
 		if len(n.buf) > 0 {
 			n.after = n.buf[len(n.buf)-1].Name
 		}
-		n.page = min(4*n.page, 1024)
 	}
 	if len(n.buf) == 0 {
-		return named{}, false, nil
+		return nil, nil //nolint:nilnil // the end
 	}
-	return n.buf[0], true, nil
+	return &n.buf[0], nil
 }

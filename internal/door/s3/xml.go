@@ -60,7 +60,10 @@ func (s *several[T]) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error 
 func stamp(t time.Time) string { return string(appendStamp(nil, t)) }
 
 func appendStamp(b []byte, t time.Time) []byte {
-	return api.NearTime(t).UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
+	t = api.NearTime(t).UTC()
+	b = t.AppendFormat(b, time.RFC3339) // the only layout that is fast
+	ms := t.Nanosecond() / 1e6
+	return append(b[:len(b)-1], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
 }
 
 // httpTime is a time as headers have it.

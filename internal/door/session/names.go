@@ -418,8 +418,9 @@ func readNames(ctx context.Context, s *session, q *message.ReadDir) (message.Mes
 		return nil, err
 	}
 	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	err = d.ReadNames(ctx, q.After, q.Xattr, func(e fsapi.Dirent, value []byte) bool {
-		if len(out.List) >= min(int(q.Most), pageEntries) || size >= pageBytes {
+	most := min(int(q.Most), pageEntries)
+	err = d.ReadNames(vfs.WithNamesWanted(ctx, most+1), q.After, q.Xattr, func(e fsapi.Dirent, value []byte) bool {
+		if len(out.List) >= most || size >= pageBytes {
 			out.End = false
 			return false
 		}

@@ -22,7 +22,7 @@ const (
 // dirPage is how many entries are read at a time.
 const dirPage = 512
 
-// fewNames is how many ReadNames reads first.
+// fewNames is how many ReadNames reads first, unless the caller says.
 const fewNames = 16
 
 // dirHandle is an open directory. It holds its node.
@@ -129,14 +129,12 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 	if !h.noTime {
 		h.fs.writeback.accessed(h.n)
 	}
-	for page := fewNames; ; page = min(2*page, dirPage) { // many want the first few only
+	var e fsapi.Dirent // a copy: the entries of a page are shared
+	for page := min(vfs.NamesWanted(ctx, fewNames), dirPage); ; page = min(max(2*page, fewNames), dirPage) {
 		var es []fsapi.Dirent
 		var values [][]byte
 		err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
-			if es, err = tx.ReadDir(h.n.ino, after, page); err != nil || xattr == "" {
-				return err
-			}
-			values, err = xattrsOf(tx, es, xattr)
+			es, values, err = tx.ListDir(h.n.ino, after, page, xattr)
 			return err
 		})
 		if err != nil {
@@ -146,19 +144,20 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 			return err
 		}
 		for i := range es {
-			if omit, err := h.omits(ctx, &es[i]); err != nil {
+			e = es[i]
+			if omit, err := h.omits(ctx, &e); err != nil {
 				return err
 			} else if omit {
 				continue
 			}
-			if err := h.fs.unlease(ctx, &es[i]); err != nil {
+			if err := h.fs.unlease(ctx, &e); err != nil {
 				return err
 			}
 			var value []byte
 			if values != nil {
 				value = values[i]
 			}
-			if !fn(es[i], value) {
+			if !fn(e, value) {
 				return nil
 			}
 		}
@@ -167,21 +166,6 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 		}
 		after = es[len(es)-1].Name
 	}
-}
-
-// xattrsOf is an attribute of each of some entries.
-func xattrsOf(tx *meta.Tx, es []fsapi.Dirent, name string) ([][]byte, error) {
-	values := make([][]byte, len(es))
-	for i := range es {
-		v, err := tx.Xattr(es[i].Ino, name)
-		if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
-			return nil, err
-		}
-		if err == nil {
-			values[i] = v
-		}
-	}
-	return values, nil
 }
 
 // readNames is ReadNames of a directory that is small, or whose entries come in order.

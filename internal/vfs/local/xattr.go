@@ -149,14 +149,10 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		return nil, errNoAttr(ino, name)
 	}
 	var value []byte
-	err = fs.view(ctx, func(tx *meta.Tx) error {
-		v, err := tx.Xattr(ino, name)
-		value = slices.Clone(v)
+	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
+		value, err = tx.CachedXattr(ino, name)
 		return err
 	})
-	if err == nil && value == nil {
-		value = []byte{}
-	}
 	return value, err
 }
 

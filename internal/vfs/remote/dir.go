@@ -129,7 +129,7 @@ func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(e fsap
 	if err := d.usable(); err != nil {
 		return err
 	}
-	for most := uint32(firstEntries); ; most = min(4*most, mostEntries) {
+	for most := uint32(min(vfs.NamesWanted(ctx, firstEntries), mostEntries)); ; most = min(max(4*most, firstEntries), mostEntries) {
 		var a message.Entries
 		if err := d.fs.ask(ctx, message.OpReadNames, &message.ReadDir{Handle: d.handle, After: after, Xattr: xattr, Most: most}, &a); err != nil {
 			return err

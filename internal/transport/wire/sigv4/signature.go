@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // Algorithm is the one that there is.
@@ -61,6 +62,8 @@ type Signature struct {
 	Payload string
 	// Bucket is set by who verifies, where it is in the host's name: the old URLs sign it.
 	Bucket string
+	// Keys is set by who verifies many requests; nil: each derives its signing key.
+	Keys *Keys
 
 	old                  bool // signature version 2
 	day, region, service string
@@ -90,18 +93,24 @@ func Parse(r *http.Request) (*Signature, error) {
 
 func parseHeader(r *http.Request, auth string) (*Signature, error) {
 	s := &Signature{Token: r.Header.Get("X-Amz-Security-Token"), Payload: r.Header.Get("X-Amz-Content-Sha256")}
-	parts := map[string]string{}
+	var credential, headers string
 	for part := range strings.SplitSeq(strings.TrimPrefix(auth, Algorithm), ",") {
-		name, value, _ := strings.Cut(strings.TrimSpace(part), "=")
-		parts[name] = value
+		switch name, value, _ := strings.Cut(strings.TrimSpace(part), "="); name {
+		case "Credential":
+			credential = value
+		case "SignedHeaders":
+			headers = value
+		case "Signature":
+			s.signature = value
+		}
 	}
-	if parts["Credential"] == "" || parts["SignedHeaders"] == "" || parts["Signature"] == "" {
+	if credential == "" || headers == "" || s.signature == "" {
 		return nil, refuse("AuthorizationHeaderMalformed", "The authorization header is malformed; it needs Credential, SignedHeaders and Signature.")
 	}
-	if err := s.scope(parts["Credential"], "AuthorizationHeaderMalformed"); err != nil {
+	if err := s.scope(credential, "AuthorizationHeaderMalformed"); err != nil {
 		return nil, err
 	}
-	s.headers, s.signature = strings.Split(strings.ToLower(parts["SignedHeaders"]), ";"), parts["Signature"]
+	s.headers = strings.Split(strings.ToLower(headers), ";")
 	date := r.Header.Get("X-Amz-Date")
 	var err error
 	if s.Time, err = time.Parse(dateForm, date); err != nil {
@@ -180,10 +189,14 @@ func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error 
 	if err := s.coversAll(r); err != nil {
 		return err
 	}
-	s.key = deriveKey(secret, s.day, s.region, s.service)
-	want := s.sign("AWS4-HMAC-SHA256", hashed([]byte(s.canonical(r))))
+	from, known := keySource{secret, s.day, s.region, s.service}, false
+	s.key, known = s.Keys.derive(s.AccessKey, from)
+	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r)))
 	if !hmac.Equal([]byte(want), []byte(s.signature)) {
 		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+	}
+	if !known {
+		s.Keys.keep(s.AccessKey, from, s.key)
 	}
 	return nil
 }
@@ -209,27 +222,37 @@ func (s *Signature) inTime(now time.Time) error {
 
 // coversAll refuses requests with headers that anybody could have added.
 func (s *Signature) coversAll(r *http.Request) error {
+	const own = "x-amz-"
 	if !slices.Contains(s.headers, "host") {
 		return refuse("AccessDenied", "There were headers present in the request which were not signed: host")
 	}
 	for name := range r.Header {
+		if len(name) < len(own) || !strings.EqualFold(name[:len(own)], own) {
+			continue
+		}
 		low := strings.ToLower(name)
 		spare := s.Presigned && low == "x-amz-content-sha256"
-		if strings.HasPrefix(low, "x-amz-") && !slices.Contains(s.headers, low) && !spare {
+		if !slices.Contains(s.headers, low) && !spare {
 			return refuse("AccessDenied", "There were headers present in the request which were not signed: %s", low)
 		}
 	}
 	return nil
 }
 
-func (s *Signature) canonical(r *http.Request) string {
-	var b strings.Builder
-	b.WriteString(r.Method + "\n" + Escape(r.URL.Path, true) + "\n" + s.canonicalQuery(r.URL.RawQuery) + "\n")
+// appendCanonical adds the canonical request.
+func (s *Signature) appendCanonical(b []byte, r *http.Request) []byte {
+	b = appendAll(b, r.Method, "\n", Escape(r.URL.Path, true), "\n", s.canonicalQuery(r.URL.RawQuery), "\n")
 	for _, name := range s.headers {
-		b.WriteString(name + ":" + headerValue(r, name) + "\n")
+		b = appendAll(b, name, ":", headerValue(r, name), "\n")
 	}
-	b.WriteString("\n" + strings.Join(s.headers, ";") + "\n" + s.Payload)
-	return b.String()
+	return appendAll(b, "\n", strings.Join(s.headers, ";"), "\n", s.Payload)
+}
+
+func appendAll(b []byte, texts ...string) []byte {
+	for _, t := range texts {
+		b = append(b, t...)
+	}
+	return b
 }
 
 func (s *Signature) canonicalQuery(raw string) string {
@@ -263,6 +286,9 @@ func headerValue(r *http.Request, name string) string {
 		values = []string{r.Host}
 	case name == "content-length" && len(values) == 0:
 		values = []string{strconv.FormatInt(r.ContentLength, 10)}
+	}
+	if len(values) == 1 && !strings.ContainsFunc(values[0], unicode.IsSpace) {
+		return values[0]
 	}
 	clean := make([]string, len(values))
 	for i, v := range values {
@@ -323,6 +349,7 @@ func hashed(b []byte) string {
 func Escape(s string, slashes bool) string {
 	const digits = "0123456789ABCDEF"
 	var b strings.Builder
+	b.Grow(len(s))
 	for i := range len(s) {
 		c := s[i]
 		switch {
