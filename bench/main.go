@@ -34,6 +34,7 @@ type options struct {
 	links    int    // that were laid, for their names
 	rounds   int
 	size     int64 // bytes of the large file
+	image    int64 // bytes of the image that ages
 	files    int   // of the small-file measures
 	json     bool
 	verbose  bool
@@ -54,13 +55,14 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "measure only groups of the set whose name matches: "+groupNames())
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each takes its turn")
 	size := flag.Int("size", 1024, "MiB of the large file")
+	image := flag.Int("image", 256, "MiB of the image of the group aging, which writes eleven times as much")
 	flag.IntVar(&o.files, "files", 10_000, "files of the small-file measures")
 	flag.BoolVar(&o.json, "json", false, "print JSON")
 	flag.BoolVar(&o.verbose, "v", false, "print each turn to standard error")
 	flag.StringVar(&o.args, "serve", "", "more arguments for strake serve, separated by spaces")
 	flag.Var(&o.peers, "peer", "with -groups peers: a mounted file system, NAME=DIR; once for each. See README.md")
 	flag.Parse()
-	o.size = int64(*size) << 20
+	o.size, o.image = int64(*size)<<20, int64(*image)<<20
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -88,6 +90,9 @@ func run(ctx context.Context, o options) (missed bool, err error) {
 			return false, err
 		}
 		defer func() { _ = os.RemoveAll(o.dir) }()
+		if err := os.Chmod(o.dir, 0o711); err != nil { // PostgreSQL runs as another user
+			return false, err
+		}
 	}
 	if o.dir, err = filepath.Abs(o.dir); err != nil {
 		return false, err
@@ -129,6 +134,9 @@ func (o *options) subjects(g *group) []*subject {
 		return o.peers
 	}
 	pair := g.pair(o)
+	if pair[1] == nil {
+		return pair[:1]
+	}
 	return pair[:]
 }
 

@@ -14,8 +14,8 @@ type measure struct {
 	// ratio is Strake's over the reference's: at least min, at most max. Both 0
 	// where the figure is only reported.
 	min, max float64
-	// limit is a bar on Strake's figure itself; 0 for none.
-	limit float64
+	// limit and floor are bars on Strake's figure itself: below, and at least; 0 for none.
+	limit, floor float64
 	// highest: the highest figure of all rounds counts, not the median.
 	highest bool
 }
@@ -25,7 +25,7 @@ type group struct {
 	name     string
 	run      func(m *machine) error
 	measures []measure
-	// pair is Strake and what it is measured against.
+	// pair is Strake and what it is measured against, which may be nil.
 	pair func(o *options) [2]*subject
 	// memory is the measure that takes the peak of the server's memory, in MiB.
 	memory string
@@ -35,7 +35,7 @@ type group struct {
 
 // sets are the sets of groups by name.
 func sets() map[string][]group {
-	return map[string][]group{"mount": mountGroups(), "storage": storageGroups(), "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups()}
+	return map[string][]group{"mount": mountGroups(), "storage": append(storageGroups(), agingGroup()), "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups()}
 }
 
 // ceilingGroups measure what cannot be exceeded on this machine: by a file system
@@ -94,6 +94,12 @@ func mountGroups() []group {
 			{name: "sqlite-bulk", what: "SQLite, 100,000 rows, index, update, select", unit: "s"},
 			{name: "sqlite-fill", what: "SQLite, a transaction of one row that waits for nothing", unit: "µs"},
 		}},
+		{name: "pgbench", run: pgbench, measures: []measure{
+			{name: "pgbench", what: "PostgreSQL, pgbench of scale 10 with 8 clients", unit: "/s", min: 1},
+			{name: "pgbench-load", what: "PostgreSQL, filling its tables", unit: "s"},
+			{name: "cpu-pgbench", what: "server's CPU per transaction", unit: "µs"},
+			{name: "price-pgbench", what: "requests to the bucket for a million of them", unit: "US$"},
+		}},
 		{name: "git", run: git, measures: []measure{
 			{name: "git-add", what: "git add of 3,000 files", unit: "s"},
 			{name: "git-commit", what: "git commit, status, gc", unit: "s"},
@@ -129,6 +135,8 @@ func (m measure) bar() string {
 	switch {
 	case m.limit > 0:
 		return fmt.Sprintf("< %g %s", m.limit, m.unit)
+	case m.floor > 0:
+		return fmt.Sprintf("≥ %g %s", m.floor, m.unit)
 	case m.min > 0:
 		return fmt.Sprintf("≥ %g ×", m.min)
 	case m.max > 0:
@@ -143,6 +151,8 @@ func (m measure) verdict(own, ratio float64) string {
 	switch {
 	case m.limit > 0:
 		ok = own < m.limit
+	case m.floor > 0:
+		ok = own >= m.floor
 	case m.min > 0:
 		ok = ratio >= m.min
 	case m.max > 0:
@@ -150,7 +160,7 @@ func (m measure) verdict(own, ratio float64) string {
 	default:
 		return ""
 	}
-	if ok && (m.limit > 0 || !math.IsNaN(ratio)) {
+	if ok && (m.limit > 0 || m.floor > 0 || !math.IsNaN(ratio)) {
 		return "PASS"
 	}
 	return "MISS"

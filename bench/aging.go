@@ -1,0 +1,130 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+)
+
+// agingGroup measures what ten times its size of random overwrites leave of an image.
+func agingGroup() group {
+	return group{name: "aging", run: aging, pair: alone, measures: []measure{
+		{name: "aging-space", what: "segments and metadata tables / the image, overwritten ten times in 4 KiB, upkeep at rest", unit: "×", limit: 1.3},
+		{name: "aging-directory", what: "the whole data directory / the image: with logs, reserve and past metadata", unit: "×"},
+		{name: "aging-read", what: "cold sequential read of it / of the fresh image", unit: "×", floor: 0.8},
+		{name: "aging-metadata", what: "metadata after ten passes / after five", unit: "×", limit: 1.1},
+		{name: "aging-write", what: "the overwrites, fsync every 64", unit: "/s"},
+		{name: "aging-rest", what: "bringing upkeep to rest after ten passes", unit: "s"},
+	}}
+}
+
+// alone is Strake without a reference.
+func alone(o *options) [2]*subject { return [2]*subject{{name: ownName, command: o.serve}} }
+
+// agingPasses is how many times the image's size is written between two looks at the store.
+const agingPasses = 5
+
+// aged is the store after some passes, with upkeep at rest.
+type aged struct {
+	iops     float64 // of the passes
+	rest     float64 // seconds until upkeep was at rest
+	metadata float64 // bytes of a backup of it, which has no garbage that waits for a compaction
+}
+
+func aging(m *machine) error {
+	if _, err := m.onImage("--rw=write", "--bs=1M", "--end_fsync=1", "--refill_buffers=1"); err != nil {
+		return err
+	}
+	fresh, err := m.readImage()
+	if err != nil {
+		return err
+	}
+	var looks [2]aged
+	for i := range looks {
+		if looks[i], err = m.age(filepath.Join(m.dir, fmt.Sprint("backup", i))); err != nil {
+			return err
+		}
+	}
+	read, err := m.readImage()
+	if err != nil {
+		return err
+	}
+	stored, err := bytesBelow(m.dir+"/data", func(path string) bool {
+		return strings.Contains(path, "/seg/") || strings.HasSuffix(path, ".sst")
+	})
+	all, allErr := bytesBelow(m.dir+"/data", nil)
+	m.value("aging-space", stored/float64(m.o.image))
+	m.value("aging-directory", all/float64(m.o.image))
+	m.value("aging-read", read/fresh)
+	m.value("aging-metadata", looks[1].metadata/looks[0].metadata)
+	m.value("aging-write", looks[1].iops)
+	m.value("aging-rest", looks[1].rest)
+	return errors.Join(err, allErr)
+}
+
+func (m *machine) onImage(args ...string) (fioJob, error) {
+	return m.fio(append(args, "--filename=image", fmt.Sprintf("--size=%d", m.o.image))...)
+}
+
+// readImage is the rate of a cold read in bytes a second: the median of three, as each is short.
+func (m *machine) readImage() (float64, error) {
+	var rates []float64
+	for range 3 {
+		if err := m.cold(); err != nil {
+			return 0, err
+		}
+		j, err := m.onImage("--rw=read", "--bs=1M")
+		if err != nil {
+			return 0, err
+		}
+		rates = append(rates, j.Read.Bytes)
+	}
+	return median(rates), nil
+}
+
+// age overwrites the image, brings upkeep to rest, and writes a backup of the metadata to a new directory.
+func (m *machine) age(backup string) (a aged, err error) {
+	j, err := m.onImage("--rw=randwrite", "--bs=4k", "--fsync=64", "--end_fsync=1", "--refill_buffers=1",
+		"--overwrite=1", "--norandommap=1", fmt.Sprintf("--io_size=%d", agingPasses*m.o.image))
+	if err != nil {
+		return a, err
+	}
+	a.iops = j.Write.IOPS
+	if a.rest, err = timed(m.rest); err != nil {
+		return a, err
+	}
+	if _, err := m.strake("meta", "backup", "--to", backup); err != nil {
+		return a, err
+	}
+	a.metadata, err = bytesBelow(backup, nil)
+	return a, err
+}
+
+// rest does now what upkeep would do in time.
+func (m *machine) rest() error {
+	for _, command := range []string{"flush", "gc --now", "job start --wait compact", "gc --now"} {
+		if _, err := m.strake(strings.Fields(command)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bytesBelow sums the sizes of the files in a tree whose paths within it count; nil: of all.
+func bytesBelow(dir string, counts func(path string) bool) (sum float64, err error) {
+	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() && (counts == nil || counts(strings.TrimPrefix(path, dir))) {
+			var info fs.FileInfo
+			if info, err = d.Info(); err == nil {
+				sum += float64(info.Size())
+			}
+		}
+		if errors.Is(err, fs.ErrNotExist) { // the server runs
+			return nil
+		}
+		return err
+	})
+	return sum, err
+}
