@@ -1,6 +1,7 @@
 package frame
 
 import (
+	"math"
 	"sync"
 
 	"github.com/klauspost/compress/s2"
@@ -147,8 +148,8 @@ func (c *Compressor) promising(scratch, src []byte) bool {
 	return false
 }
 
-// skewed reports whether some byte values are clearly more frequent than they
-// would be in random data: then an entropy coder saves something. The sum of
+// skewed reports whether some byte values are so much more frequent than they
+// would be in random data that an entropy coder saves enough. The sum of
 // the squared counts of n random bytes is about n²/256 + n.
 func skewed(src []byte) bool {
 	if len(src) < 1024 {
@@ -162,7 +163,18 @@ func skewed(src []byte) bool {
 	for _, c := range count {
 		sum += c * c
 	}
-	return sum > (n*n/256+n)*17/16
+	return sum > (n*n/256+n)*17/16 && entropy(&count, n) < float64(n-n/32)
+}
+
+// entropy is the least bytes that a coder of single bytes needs for n of these frequencies.
+func entropy(count *[256]int, n int) float64 {
+	nats := float64(n) * math.Log(float64(n))
+	for _, c := range count {
+		if c > 1 {
+			nats -= float64(c) * math.Log(float64(c))
+		}
+	}
+	return nats / math.Ln2 / 8
 }
 
 // Decompress fills dst, of the chunk's length exactly, from a body. The error
