@@ -104,9 +104,27 @@ const maxJournalIndex = 1 << 30
 // used twice. Safe for concurrent use.
 type journal struct {
 	ids  *segmentIDs
+	grew chan struct{} // see Store.JournalGrew
 	mu   sync.Mutex
 	id   fsapi.SegmentID // guarded by mu
 	next uint32          // guarded by mu
+}
+
+// journalNotice is after how many bytes of journal frames JournalGrew gets a token.
+const journalNotice = 1 << 20
+
+// JournalGrew holds a token when Stats.BytesJournal has grown by another MiB. It is for one receiver.
+func (s *Store) JournalGrew() <-chan struct{} { return s.journal.grew }
+
+// journalled counts a frame of n bytes for the journal.
+func (s *Store) journalled(n int) {
+	if s.stats.bytesJournal.Add(uint64(n))%journalNotice >= uint64(n) {
+		return
+	}
+	select {
+	case s.journal.grew <- struct{}{}:
+	default:
+	}
 }
 
 // place is where the next frame of length bytes lies.

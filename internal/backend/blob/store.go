@@ -165,7 +165,7 @@ func New(o Options) (*Store, error) {
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.ids.clock, s.ids.rand, s.ids.made = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
-	s.journal.ids, s.dispatch = &s.ids, newDispatcher(&s.o)
+	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
 	s.loads.m = make(map[cache.Key]*load)
 	s.places.m = make(map[fsapi.SegmentID]*where)

@@ -255,16 +255,22 @@ func (u *packing) lookAtJournal(ctx context.Context) error {
 // which is rewritten in place leaves no dead segments, and packs only if more than half
 // the limit is left then. Failures are for Run to report, which meets them, too.
 func (u *Upkeep) TrimJournal(ctx context.Context, limit int64) bool {
-	below := func(limit int64) bool {
-		n, err := u.o.Meta.JournalBytes(ctx)
-		return err == nil && n < limit
+	_, err := u.trim(ctx, limit)
+	return err == nil && u.journalBelow(ctx, limit)
+}
+
+// trim does the work of TrimJournal, and says what it packed.
+func (u *Upkeep) trim(ctx context.Context, limit int64) (PackReport, error) {
+	if u.journalBelow(ctx, limit) {
+		return PackReport{}, nil
 	}
-	if below(limit) {
-		return true
+	if _, err := u.Sweep(ctx); err == nil && u.journalBelow(ctx, limit/2) {
+		return PackReport{}, nil
 	}
-	if _, err := u.Sweep(ctx); err == nil && below(limit/2) {
-		return true
-	}
-	_, err := u.Pack(ctx)
-	return err == nil && below(limit)
+	return u.Pack(ctx)
+}
+
+func (u *packing) journalBelow(ctx context.Context, limit int64) bool {
+	n, err := u.o.Meta.JournalBytes(ctx)
+	return err == nil && n < limit
 }

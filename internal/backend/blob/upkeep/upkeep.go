@@ -14,7 +14,7 @@
 // has a cursor, goes on after a restart, and can be seen, paused and cancelled.
 // Short steps fall due again and again and are not on record.
 //
-// Run has seven goroutines, which it waits for: one packs, one sweeps, deletes
+// Run has eight goroutines, which it waits for: two pack, one sweeps, deletes
 // and encrypts anew, one evicts and promotes, one looks through what is pending and has up to Copiers
 // others write it, one lays out files that came under another policy, one starts jobs when they are due or a drive's state calls
 // for them, and one runs jobs, each in a goroutine of its own; a job that moves
@@ -272,6 +272,7 @@ func (u *Upkeep) Run(ctx context.Context) {
 	for _, steps := range u.steps() {
 		wg.Go(func() { u.loop(ctx, steps) })
 	}
+	wg.Go(func() { u.trimWhileGrowing(ctx) })
 	wg.Go(func() { u.runQueue(ctx) })
 	wg.Go(func() { u.rechecker.runRechecks(ctx) })
 	wg.Go(func() { u.runTiering(ctx) })
