@@ -337,7 +337,7 @@ func finishAll(ctx context.Context, reps []*replica, commit bool) {
 
 // loadImage reads a whole segment from the first source that is good throughout.
 func (s *parts) loadImage(ctx context.Context, seg *fsapi.Segment) (*image, error) {
-	img, err := s.newImage(ctx)
+	img, err := s.newImage(ctx, seg.Size)
 	if err != nil {
 		return nil, err
 	}

@@ -74,15 +74,14 @@ func (m *image) free() {
 	m.end()
 }
 
-// newImage is an image for a segment that exists: there are few at a time. Free
-// it.
-func (s *parts) newImage(ctx context.Context) (*image, error) {
-	select {
-	case s.images <- struct{}{}:
-		return &image{st: s, end: func() { <-s.images }}, nil
-	case <-ctx.Done():
-		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for memory")
+// newImage is an image for a segment that exists, of size bytes: there are few at a time. A segment that
+// was written with more memory counts as several. Free it.
+func (s *parts) newImage(ctx context.Context, size int64) (*image, error) {
+	n := max(1, min(size/max(s.o.SegmentBytes, 1), int64(s.o.Images)))
+	if err := s.images.Acquire(ctx, n); err != nil {
+		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}
+	return &image{st: s, end: func() { s.images.Release(n) }}, nil
 }
 
 // fill reads a segment of size bytes into the image, by read, which may be

@@ -45,7 +45,7 @@ func (s *parts) salvage(ctx context.Context, src source, id fsapi.SegmentID, gra
 	if err != nil {
 		return r.wrap(err)
 	}
-	img, err := s.newImage(ctx)
+	img, err := s.newImage(ctx, size)
 	if err != nil {
 		return err
 	}

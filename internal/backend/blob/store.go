@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/strakefs/strake/internal/backend/blob/cache"
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
@@ -133,7 +135,7 @@ type parts struct {
 	codecs *frame.Codecs
 	pool   *slab.Pool
 	coder  *erasure.Coder
-	images chan struct{} // one token for each segment that is in memory to be copied
+	images *semaphore.Weighted // one token for each segment that is in memory to be copied
 
 	dispatch *dispatcher
 }
@@ -160,7 +162,7 @@ func New(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: make(chan struct{}, o.Images)},
+		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.Images))},
 		keys:  newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), prefetches: make(chan struct{}, maxPrefetches),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}

@@ -59,7 +59,7 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	defer w.memory.Release(need)
 	drives := newTaskDrives(e, open)
 	s := w.tools
-	s.o, s.images = Options{Keys: keys, Drives: drives}, make(chan struct{}, 1)
+	s.o, s.images = Options{Keys: keys, Drives: drives}, semaphore.NewWeighted(1)
 	s.dispatch = newDispatcher(&s.o) // without a crew: nothing is handed on
 	switch err := s.runTask(drive.Background(ctx), e, drives.targets); {
 	case err == nil:

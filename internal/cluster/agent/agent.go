@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -104,7 +105,7 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	l.member = m
 	shareMemory(&l.Node)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
-	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock})
+	l.lender = remote.NewServer(remote.ServerOptions{FS: l.FS, Terms: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer))})
 	if book != nil {
 		l.replica = newReplica(&l.Node, m, book, l.restart)
 	}

@@ -399,6 +399,7 @@ func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver 
 		d, err := dir.Open(dir.Options{
 			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: m.Table.Guard.ReadOnly(),
 			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota, Spindown: rec.Spindown, Clock: m.n.Clock,
+			Buffer: int(m.n.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		})
 		if err != nil {
 			return nil, err

@@ -19,6 +19,7 @@ type Budget struct {
 	level    atomic.Int64 // used, for reading without mu
 	dead     atomic.Bool  // fenced is set, for reading without mu
 	waiting  atomic.Int64 // writers in admit; changed under mu
+	admitted atomic.Int64 // bytes between admit and entered
 	promised atomic.Int64 // bytes of all writes that were given room on the drives, ever
 
 	fetches fetchTurns
@@ -61,13 +62,14 @@ func (b *Budget) slab() int { return min(1<<bits.Len64(uint64(b.initial/32)), ma
 // short reports whether a writer waits for room.
 func (b *Budget) short() bool { return b.waiting.Load() > 0 }
 
-// admit waits until there is room for n more bytes. It charges nothing: pages
-// do, when they are made, so that the bound may be passed by what the writers
-// that were let in write. It fails where ctx ends, or where write-back fails
+// admit waits until there is room for n more bytes, and keeps it from other writers
+// until entered is called. It charges nothing: pages do, when they are made, so the bound
+// may be passed by the writers that run just then. It fails where ctx ends, or where write-back fails
 // while there is no room, with the error of write-back; at once, where nothing can
 // be stored any more (fsapi.Fenced).
 func (b *Budget) admit(ctx context.Context, n int64) error {
-	if b.level.Load()+n <= b.max.Load() && !b.dead.Load() {
+	if b.fits(n) && !b.dead.Load() {
+		b.admitted.Add(n)
 		return nil
 	}
 	b.mu.Lock()
@@ -78,7 +80,7 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	fails := b.fails
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
-	for b.used > 0 && b.used+n > b.max.Load() {
+	for !b.fits(n) {
 		if b.fails > fails {
 			return b.failure
 		}
@@ -94,7 +96,24 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 			return err
 		}
 	}
+	b.admitted.Add(n)
 	return nil
+}
+
+// fits reports whether there is room for n more bytes. An empty budget has room for any write.
+func (b *Budget) fits(n int64) bool {
+	taken := b.level.Load() + b.admitted.Load()
+	return taken <= 0 || taken+n <= b.max.Load()
+}
+
+// entered ends a successful admit, when the write is about to make its pages or has failed.
+func (b *Budget) entered(n int64) {
+	// Above half of the bound, write-back is under way and wakes the writers.
+	if left := b.admitted.Add(-n); b.short() && b.level.Load()+left <= b.max.Load()/2 {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.wakeLocked()
+	}
 }
 
 // jammed is the error of write-back if it has failed while the bound is exceeded, and else nil.

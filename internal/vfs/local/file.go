@@ -212,7 +212,9 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	if err := fs.writeback.budget.admit(ctx, int64(len(p))); err != nil {
 		return 0, err
 	}
-	if err := fs.limits.admit(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p))); err != nil {
+	err := fs.limits.admit(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
+	fs.writeback.budget.entered(int64(len(p)))
+	if err != nil {
 		return 0, err
 	}
 	if err := fs.writeback.dropPriv(&f.cred, n); err != nil {

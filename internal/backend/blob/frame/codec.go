@@ -38,6 +38,10 @@ const (
 	probes    = 3
 )
 
+// zstdWindow is how far back a match may lie, in bytes: twice the largest chunk of the default policy. Each worker holds
+// that much for each level.
+const zstdWindow = 2 << 20
+
 // Codecs compresses and decompresses. Safe for concurrent use. Close it.
 type Codecs struct {
 	mu   sync.Mutex
@@ -96,7 +100,7 @@ func (c *Codecs) encoder(level int) (*zstd.Encoder, error) {
 		return e, nil
 	}
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(l), zstd.WithEncoderConcurrency(c.conc),
-		zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true))
+		zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "make a zstd encoder")
 	}

@@ -67,7 +67,8 @@ const (
 const (
 	DefaultReserve   = 256 << 20 // bytes
 	DefaultOpenFiles = 256
-	DefaultBuffer    = 2 << 20 // bytes
+	DefaultBuffer    = 2 << 20   // bytes
+	LeastBuffer      = 256 << 10 // bytes, where memory is short
 )
 
 // Options say which directory, and how.

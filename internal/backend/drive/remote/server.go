@@ -20,9 +20,10 @@ import (
 
 // ServerOptions are those of NewServer.
 type ServerOptions struct {
-	FS    osfs.FS
-	Terms string // directory for the highest terms of drives that do not take them
-	Clock clock.Clock
+	FS     osfs.FS
+	Terms  string // directory for the highest terms of drives that do not take them
+	Clock  clock.Clock
+	Buffer int // as in dir.Options
 }
 
 // Server gives a leader the directories of this machine as drives. Safe for concurrent use.
@@ -150,7 +151,7 @@ func (l *Server) attach(d *served, o Offer, q *request) (*answer, error) {
 	}
 	open, err := dir.Open(dir.Options{
 		FS: l.o.FS, Path: o.Path, Expect: q.Drive, Owner: &owner, TakeOver: a.TakeOver, Clock: l.o.Clock,
-		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota,
+		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota, Buffer: l.o.Buffer,
 		Claiming: func(_ context.Context, found identity.Owner) error {
 			text := ""
 			if found != (identity.Owner{}) {
