@@ -145,7 +145,7 @@ type cutterName struct {
 	chunking policy.Chunking
 }
 
-// maxCutters bounds the cutters kept, of 2 KiB each.
+// maxCutters bounds the cutters kept, of 4 KiB each.
 const maxCutters = 256
 
 // New makes a store. Close it.

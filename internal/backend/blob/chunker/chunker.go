@@ -46,8 +46,8 @@ const keyInfo = "strake chunker v1"
 type Cutter struct {
 	kind          Kind
 	min, avg, max int
-	gear          *[256]uint64
-	maskS, maskL  uint64 // before and after avg bytes
+	gear, twice   [256]uint64 // the rolling hash's table, and each entry doubled
+	maskS, maskL  uint64      // before and after avg bytes
 }
 
 // New makes a cutter for a policy's chunking. idKey is the volume's key of
@@ -67,7 +67,10 @@ func New(c policy.Chunking, idKey []byte) (*Cutter, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &Cutter{kind: FastCDC, min: c.Min, avg: c.Avg, max: c.Max, gear: gear}
+	k := &Cutter{kind: FastCDC, min: c.Min, avg: c.Avg, max: c.Max, gear: *gear}
+	for i, g := range gear {
+		k.twice[i] = g << 1
+	}
 	k.maskS, k.maskL = masks(c)
 	return k, nil
 }

@@ -2,13 +2,13 @@ package chunker
 
 // The gear hash of a position depends on the 64 bytes before it only, because
 // each step shifts one bit out. So positions far apart can be tested at the
-// same time: four lanes of laneLen bytes keep the processor's adders busy
+// same time: two lanes of laneLen bytes keep the processor's adders busy
 // where one chain of shift and add would wait for itself. The cuts are those of
 // the plain loop (see scan), which finishes what the lanes found.
 const (
 	window  = 64
 	laneLen = 2048
-	block   = 4 * laneLen
+	block   = 2 * laneLen
 )
 
 func (k *Cutter) cutCDC(data []byte) int {
@@ -32,12 +32,12 @@ func (k *Cutter) search(data []byte, i, end int, fp, mask uint64) (int, uint64, 
 		i, fp, found = k.scan(data, i, min(i+window, end), fp, mask)
 	}
 	for !found && end-i >= block {
-		next, hit := k.lanes(data[i-window:i+block:i+block], fp, mask)
+		next, hit := k.lanes((*[window + block]byte)(data[i-window:]), fp, mask)
 		if hit {
 			i, fp, found = k.scan(data, i, i+block, fp, mask)
-			return i, fp, found
+		} else {
+			i, fp = i+block, next
 		}
-		i, fp = i+block, next
 	}
 	if !found {
 		i, fp, found = k.scan(data, i, end, fp, mask)
@@ -47,7 +47,7 @@ func (k *Cutter) search(data []byte, i, end int, fp, mask uint64) (int, uint64, 
 
 // scan is FastCDC's loop.
 func (k *Cutter) scan(data []byte, i, end int, fp, mask uint64) (int, uint64, bool) {
-	g := k.gear
+	g := &k.gear
 	for ; i < end; i++ {
 		fp = fp<<1 + g[data[i]]
 		if fp&mask == 0 {
@@ -59,34 +59,42 @@ func (k *Cutter) scan(data []byte, i, end int, fp, mask uint64) (int, uint64, bo
 
 // lanes tests a block of positions. d starts window bytes before the block; fp
 // is the hash there. The result is the hash at the block's end, or hit where
-// some position matches.
-func (k *Cutter) lanes(d []byte, fp, mask uint64) (last uint64, hit bool) {
-	g := k.gear
-	f0 := fp
-	f1 := k.warm(d[laneLen : laneLen+window])
-	f2 := k.warm(d[2*laneLen : 2*laneLen+window])
-	f3 := k.warm(d[3*laneLen : 3*laneLen+window])
-	d0 := d[window : window+laneLen]
-	d1 := d[window+laneLen:][:laneLen]
-	d2 := d[window+2*laneLen:][:laneLen]
-	d3 := d[window+3*laneLen:][:laneLen]
-	for j := range laneLen {
-		f0 = f0<<1 + g[d0[j]]
-		f1 = f1<<1 + g[d1[j]]
-		f2 = f2<<1 + g[d2[j]]
-		f3 = f3<<1 + g[d3[j]]
-		if f0&mask == 0 || f1&mask == 0 || f2&mask == 0 || f3&mask == 0 {
+// some position may match.
+//
+// It shifts once for two bytes (Xia et al., IEEE TPDS 2020): between them it has twice
+// the hash, without the top bit, so scan must confirm a hit. One array and constant
+// offsets leave the loop no bounds to check.
+func (k *Cutter) lanes(d *[window + block]byte, fp, mask uint64) (last uint64, hit bool) {
+	g, twice, early := &k.gear, &k.twice, mask<<1
+	a, b := fp, uint64(0)
+	for _, c := range d[laneLen : laneLen+window] {
+		b = b<<1 + g[c]
+	}
+	for j := window; j <= window+laneLen-4; j += 4 {
+		if a = a<<2 + twice[d[j]]; a&early == 0 {
+			return 0, true
+		}
+		if b = b<<2 + twice[d[laneLen+j]]; b&early == 0 {
+			return 0, true
+		}
+		if a += g[d[j+1]]; a&mask == 0 {
+			return 0, true
+		}
+		if b += g[d[laneLen+j+1]]; b&mask == 0 {
+			return 0, true
+		}
+		if a = a<<2 + twice[d[j+2]]; a&early == 0 {
+			return 0, true
+		}
+		if b = b<<2 + twice[d[laneLen+j+2]]; b&early == 0 {
+			return 0, true
+		}
+		if a += g[d[j+3]]; a&mask == 0 {
+			return 0, true
+		}
+		if b += g[d[laneLen+j+3]]; b&mask == 0 {
 			return 0, true
 		}
 	}
-	return f3, false
-}
-
-// warm is the hash after a window of bytes.
-func (k *Cutter) warm(d []byte) uint64 {
-	var fp uint64
-	for _, b := range d {
-		fp = fp<<1 + k.gear[b]
-	}
-	return fp
+	return b, false
 }
