@@ -78,7 +78,8 @@ type File interface {
 	Ino() fsapi.Ino
 	Attr(ctx context.Context) (fsapi.Attr, error)
 	// ReadAt fills p from off: fewer bytes than len(p) only at end of file,
-	// with a nil error. fsapi.BadHandle where the file is not open for reading.
+	// with a nil error, unless ctx is of WithShortReads. fsapi.BadHandle where
+	// the file is not open for reading.
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 	// WriteAt writes all of p or fails; with OpenAppend it writes at the end
 	// of file, wherever that is, atomically, and off is ignored.

@@ -138,6 +138,11 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w want, out
 // fetchFrom reads a frame from one source. The error names chunk, segment and
 // drive.
 func (s *Store) fetchFrom(ctx context.Context, src source, loc fsapi.Location, w want, out []byte) error {
+	if loc.Length >= directMin && s.isNear(src) {
+		if lent, err := s.fetchLent(ctx, src, loc, w, out); lent {
+			return err
+		}
+	}
 	sealed := s.pool.Get(int(loc.Length))
 	defer s.pool.Put(sealed)
 	err := src.readAt(ctx, int64(loc.Offset), sealed.B)

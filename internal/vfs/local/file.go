@@ -19,6 +19,8 @@ type file struct {
 	cred  fsapi.Cred
 	flags vfs.OpenFlags
 
+	through through
+
 	ahead  readAhead
 	failed atomic.Uint64 // write-back errors of the node reported already, or older than the handle
 	closed atomic.Bool

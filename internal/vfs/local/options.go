@@ -127,6 +127,7 @@ type Blob interface {
 	NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
+	Near(ctx context.Context, ext *fsapi.Extent) bool
 	DropCaches()
 }
 

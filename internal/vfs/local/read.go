@@ -20,6 +20,9 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
+	if n, err := f.readThrough(ctx, p, off); n > 0 || err != nil {
+		return n, err
+	}
 	seq, cold := f.sequential(off, len(p))
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))

@@ -20,6 +20,7 @@ type stream struct {
 	in     drive.Stream
 	name   string
 	lost   error // why it is done
+	whole  bool  // in has read everything already, and cannot hang
 }
 
 var _ drive.Streamer = (*Drive)(nil)
@@ -34,6 +35,7 @@ func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.St
 		// The stream outlives the call, and with it what it was told of ctx.
 		in, err := drive.OpenStream(s.ctx, d.below, name, off, n)
 		if errors.Is(err, fsapi.NotSupported) {
+			s.whole = true
 			return d.readWhole(s.ctx, name, off, n)
 		}
 		return in, err
@@ -58,6 +60,11 @@ func (s *stream) Next(n int) ([]byte, error) {
 	if s.lost != nil {
 		return nil, c.errorf(fsapi.Closed, "the stream is done: "+s.lost.Error())
 	}
+	if s.whole {
+		p, err := s.in.Next(n)
+		s.d.ops[Read].addBytes(len(p))
+		return p, err
+	}
 	p, gone, err := fly(s.ctx, c, func(context.Context) ([]byte, error) { return s.in.Next(n) }, func([]byte) { s.in.Close() })
 	if gone {
 		s.lost = err
@@ -75,6 +82,10 @@ func (s *stream) Close() {
 	}
 	s.lost = fsapi.Closed
 	s.cancel()
+	if s.whole {
+		s.in.Close()
+		return
+	}
 	c := call{d: s.d, op: Read, name: s.name, limit: s.d.opts.Read, part: true}
 	_, _ = run(context.WithoutCancel(s.ctx), c, func(context.Context) (none, error) {
 		s.in.Close()
