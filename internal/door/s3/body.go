@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/s3/md5lanes"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
@@ -27,6 +28,8 @@ type body struct {
 	size   int64 // bytes that are to come; -1: the client does not say
 	read   int64
 	conn   *http.ResponseController
+
+	behind *md5lanes.Stream // takes the place of md5 in a body that is poured
 
 	md5  hash.Hash
 	sha  hash.Hash // nil: nothing was signed of it
@@ -137,7 +140,9 @@ func knownSum(header string) error {
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.in.Read(p)
 	b.read += int64(n)
-	b.md5.Write(p[:n])
+	if b.behind == nil {
+		b.md5.Write(p[:n])
+	}
 	if b.sha != nil {
 		b.sha.Write(p[:n])
 	}
@@ -178,7 +183,7 @@ func (b *body) verify() error {
 	if b.sha != nil && hex.EncodeToString(b.sha.Sum(nil)) != b.want {
 		return refuse("XAmzContentSHA256Mismatch", "The provided 'x-amz-content-sha256' header does not match what was computed.")
 	}
-	if text := b.header.Get("Content-Md5"); text != "" && text != base64.StdEncoding.EncodeToString(b.md5.Sum(nil)) {
+	if text := b.header.Get("Content-Md5"); text != "" && text != base64.StdEncoding.EncodeToString(b.digest()) {
 		return refuse("BadDigest", "The Content-MD5 you specified did not match what we received.")
 	}
 	if b.sum == nil {
@@ -194,8 +199,16 @@ func (b *body) verify() error {
 	return nil
 }
 
+// digest is the MD5 of what was read. Nothing can be read afterwards.
+func (b *body) digest() []byte {
+	if b.behind != nil {
+		return b.behind.Close()
+	}
+	return b.md5.Sum(nil)
+}
+
 // etag is the entity tag of a body that was read to its end.
-func (b *body) etag() string { return hex.EncodeToString(b.md5.Sum(nil)) }
+func (b *body) etag() string { return hex.EncodeToString(b.digest()) }
 
 // whole reads a body of at most len(buf)-1 bytes.
 func (b *body) whole(buf []byte) ([]byte, error) {

@@ -100,7 +100,7 @@ func (q *request) completeUpload() error {
 			return err
 		}
 		return q.joinBytes(f, chosen)
-	})
+	}, nil)
 	if err == nil {
 		on := *q
 		on.ctx = q.kept() // half of the parts would be of no use to a client that tries again

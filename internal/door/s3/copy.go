@@ -130,7 +130,7 @@ func (q *request) putCopy(t *target, s *source, rec *record) (fsapi.Attr, error)
 			return err
 		}
 		return s.sumAsked(q, whole, rec)
-	})
+	}, nil)
 }
 
 // sumAsked gives a copy the checksum that the request names. Where its source has it, nothing

@@ -72,7 +72,11 @@ func (q *request) send(o *object) (again bool, err error) {
 // stream sends the bytes. Those of a small object are read first: it may be replaced in its
 // place, and then the headers would speak of other bytes.
 func (q *request) stream(o *object, part span, status int) (again bool, err error) {
-	buf := make([]byte, min(readPiece, part.n))
+	buf, release := q.readBuffer(o, part)
+	defer release()
+	if part.n > readPiece {
+		q.ctx = vfs.WithShortReads(q.ctx)
+	}
 	ctx := vfs.WithFirstRead(q.ctx, &vfs.FirstRead{P: buf, Off: part.off})
 	f, err := q.b.fs.Open(ctx, q.cred, o.attr.Ino, vfs.OpenRead)
 	if err != nil {
@@ -108,6 +112,16 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 		off, left = off+int64(n), left-int64(n)
 	}
 	return false, nil
+}
+
+// readBuffer lends the buffer for stream. It holds all that is wanted of a small object.
+func (q *request) readBuffer(o *object, part span) (buf []byte, release func()) {
+	buf, release = httpdoor.Borrow(q.ctx, int(min(readPiece, part.n)))
+	if o.attr.Size <= readPiece && int64(len(buf)) < part.n {
+		release()
+		return make([]byte, part.n), func() {}
+	}
+	return buf, release
 }
 
 func isGone(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }

@@ -245,22 +245,22 @@ func (q *request) putFolder(t *target, rec *record) (fsapi.Attr, error) {
 // putLarge writes an object beside its name, as it comes. least is the fewest bytes that it
 // may have.
 func (q *request) putLarge(t *target, in *body, rec *record, least int64) error {
+	defer in.digest()
 	_, err := q.aside(t, rec, func(f vfs.File) error {
-		if err := pour(q.ctx, in, f); err != nil {
+		if err := q.pour(in, f); err != nil {
 			return err
 		}
 		if in.read < least {
 			return refuse("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
 		}
-		rec.sealed(in)
 		return nil
-	})
+	}, func() { rec.sealed(in) })
 	return err
 }
 
 // aside makes an object of what fill writes to a file without a key, and then gives it its
-// key. fill completes the record.
-func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error) (a fsapi.Attr, err error) {
+// key. fill completes the record, or synced does, if it is not nil, when the file is durable.
+func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error, synced func()) (a fsapi.Attr, err error) {
 	f, dir, tmp, err := q.beside(t)
 	if err != nil {
 		return a, err
@@ -282,6 +282,9 @@ func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error) (a 
 	}
 	if err := f.Sync(q.ctx, false); err != nil {
 		return a, err
+	}
+	if synced != nil {
+		synced()
 	}
 	q.lookAhead(t.key)
 	if err := q.lookAgain(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/s3/md5lanes"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
@@ -62,6 +64,7 @@ type Door struct {
 	// and object locks. In a cluster the leader makes all of these, so memory is enough.
 	locks keymutex.Mutex
 
+	md5    *md5lanes.Hasher
 	keys   sigv4.Keys
 	parsed parsedSettings
 	texts  sync.Pool // *[]byte: the XML of listings
@@ -70,7 +73,7 @@ type Door struct {
 
 // New makes the door.
 func New(o Options) *Door {
-	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}}
+	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
 	d.texts.New = func() any { return new([]byte) }
 	d.pages.New = func() any { return new([]named) }
 	return d

@@ -1,13 +1,11 @@
 package s3
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -181,13 +179,8 @@ func (q *request) putPart() error {
 		in.need(u.Sum)
 	}
 	rec := record{}
-	err = q.storePart(u, n, &rec, func(f vfs.File) error {
-		if err := pour(q.ctx, in, f); err != nil {
-			return err
-		}
-		rec.sealed(in)
-		return nil
-	})
+	defer in.digest()
+	err = q.storePart(u, n, &rec, func(f vfs.File) error { return q.pour(in, f) }, func() { rec.sealed(in) })
 	if err != nil {
 		return err
 	}
@@ -199,28 +192,8 @@ func (q *request) putPart() error {
 	return q.empty(http.StatusOK)
 }
 
-// pour writes a body to a file, and verifies it.
-func pour(ctx context.Context, in *body, f vfs.File) error {
-	buf, off := make([]byte, in.buffer()), int64(0)
-	for {
-		n, err := in.fill(buf)
-		if n > 0 {
-			if _, werr := f.WriteAt(ctx, buf[:n], off); werr != nil {
-				return werr
-			}
-			off += int64(n)
-		}
-		if errors.Is(err, io.EOF) {
-			return in.verify()
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
-// storePart makes a part of what fill writes.
-func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File) error) error {
+// storePart makes a part of what fill writes. fill and synced are as for aside.
+func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File) error, synced func()) error {
 	tmp := tmpPrefix + rand.Text()
 	sender := &fsapi.Cred{Uid: q.cred.Uid, Gid: q.cred.Gid, Checked: true, Door: door} // the part counts to the sender's quotas
 	_, f, err := q.b.fs.Create(q.ctx, sender, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
@@ -235,6 +208,9 @@ func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File)
 		err = f.Sync(q.ctx, false)
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
+		if synced != nil {
+			synced()
+		}
 		var text []byte
 		if text, err = rec.text(); err == nil {
 			path := u.path + "/" + partName(n)
@@ -277,7 +253,7 @@ func (q *request) copyPartOnce() error {
 			return err
 		}
 		return s.hash(q, part, u.Sum, &rec)
-	})
+	}, nil)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,151 @@
+// Package md5lanes computes the MD5 of uploads in the background, several at once. MD5 of one
+// stream cannot be parallelized, but AVX2 hashes eight streams in about the time of one.
+//
+// It owns: the vector code, and when which streams are hashed. Its goroutines end when there is
+// nothing to hash. It must not know HTTP or files, and holds no buffers of its own.
+package md5lanes
+
+import (
+	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
+	"slices"
+	"sync"
+)
+
+const (
+	// turn is the most bytes of each stream that are hashed before the lanes are dealt anew.
+	turn = 64 << 10
+	// company is how many streams with bytes are worth starting for, when processors are scarce.
+	company = 3
+)
+
+// Hasher hashes streams. Safe for concurrent use.
+type Hasher struct {
+	most  int // workers
+	lanes int // streams that a worker takes at most
+
+	mu      sync.Mutex
+	ready   []*Stream // have bytes that no worker has taken, in the order of their turns
+	open    int       // streams that are not closed
+	workers int
+}
+
+// New makes a hasher for a process that has so many processors.
+func New(processors int) *Hasher {
+	if !vectors() {
+		return &Hasher{most: max(processors, 1), lanes: 1}
+	}
+	return &Hasher{most: max(processors/2, 1), lanes: width}
+}
+
+// Stream is the MD5 of one sequence of bytes. It is for one goroutine.
+type Stream struct {
+	h *Hasher
+	d digest // of the worker that took the stream, while there are pieces
+
+	// Guarded by h.mu.
+	pieces  []piece
+	waiting bool // its goroutine is in Wait
+	closed  bool
+	hashed  sync.Cond // a piece was
+}
+
+type piece struct {
+	rest []byte
+	done func()
+}
+
+// Open starts a stream. Close it.
+func (h *Hasher) Open() *Stream {
+	s := &Stream{h: h, d: md5.New().(digest)} //nolint:gosec // see the import
+	s.hashed.L = &h.mu
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.open++
+	return s
+}
+
+// Add appends p, which must not change until done is called. done must neither block nor use the
+// hasher. Hashing may be put off until there are other streams to hash too, or until Wait.
+func (s *Stream) Add(p []byte, done func()) {
+	h := s.h
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s.pieces = append(s.pieces, piece{p, done}); len(s.pieces) == 1 {
+		h.ready = append(h.ready, s)
+	}
+	h.startLocked()
+}
+
+// Wait returns when at most n pieces of the stream are not hashed.
+func (s *Stream) Wait(n int) {
+	s.h.mu.Lock()
+	defer s.h.mu.Unlock()
+	for len(s.pieces) > n {
+		s.waiting = true
+		s.h.startLocked()
+		s.hashed.Wait()
+	}
+	s.waiting = false
+}
+
+// Close waits for all pieces and returns their MD5. It may be called again.
+func (s *Stream) Close() []byte {
+	s.Wait(0)
+	s.h.mu.Lock()
+	defer s.h.mu.Unlock()
+	if !s.closed {
+		s.closed = true
+		s.h.open--
+		s.h.startLocked()
+	}
+	return s.d.Sum(nil)
+}
+
+// dueLocked reports whether the ready streams should be hashed now. With a worker for each
+// stream there is nothing to wait for.
+func (h *Hasher) dueLocked() bool {
+	return len(h.ready) > 0 && (h.open <= h.most || len(h.ready) >= min(company, h.open, h.lanes) ||
+		slices.ContainsFunc(h.ready, func(s *Stream) bool { return s.waiting }))
+}
+
+func (h *Hasher) startLocked() {
+	if h.workers < h.most && h.dueLocked() {
+		h.workers++
+		go h.work()
+	}
+}
+
+func (h *Hasher) work() {
+	taken, lanes := make([]*Stream, 0, width), make([]lane, width)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for h.dueLocked() {
+		taken = append(taken[:0], h.ready[:min(len(h.ready), h.lanes)]...)
+		h.ready = slices.Delete(h.ready, 0, len(taken))
+		h.startLocked()
+		for i, s := range taken {
+			p := s.pieces[0].rest
+			lanes[i].d, lanes[i].p = s.d, p[:min(len(p), turn)]
+		}
+		h.mu.Unlock()
+		absorb(lanes[:len(taken)])
+		h.mu.Lock()
+		for i, s := range taken {
+			s.advanceLocked(len(lanes[i].p))
+		}
+	}
+	h.workers--
+}
+
+// advanceLocked notes that n more bytes are hashed, and queues the stream if it has more.
+func (s *Stream) advanceLocked(n int) {
+	p := &s.pieces[0]
+	if p.rest = p.rest[n:]; len(p.rest) == 0 {
+		p.done()
+		s.pieces = slices.Delete(s.pieces, 0, 1)
+		s.hashed.Signal()
+	}
+	if len(s.pieces) > 0 {
+		s.h.ready = append(s.h.ready, s)
+	}
+}
