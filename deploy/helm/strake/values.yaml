@@ -48,7 +48,7 @@ server:
   # leave out the pod network.
   clients: []
   config: ""                    # more of the server's configuration (TOML)
-  resources: {}
+  resources: {}                 # the server sizes its caches by limits.memory: give it at least 192Mi
 
 driver:
   name: csi.strakefs.github.io  # do not change it while there are volumes

@@ -29,3 +29,17 @@ func Borrow(ctx context.Context, n int) (buf []byte, release func()) {
 		pool.Release(counted)
 	}
 }
+
+// Reserve counts a body of n bytes that a request wants to hold whole, until release is called. ok is false if the
+// doors have no memory for it now: the request should stream it then. Up to 64 KiB are always granted.
+func Reserve(ctx context.Context, n int64) (release func(), ok bool) {
+	x := exchangeOf(ctx)
+	if n <= ownBuffer || x == nil || x.Bodies == nil {
+		return func() {}, true
+	}
+	pool := x.Bodies.transfers
+	if !pool.Reserve(int(n)) {
+		return func() {}, false
+	}
+	return func() { pool.Release(int(n)) }, true
+}

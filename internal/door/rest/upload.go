@@ -165,7 +165,10 @@ func (p *upload) absent() bool { return !p.replaces && (p.cond.noneMatch != nil 
 func (p *upload) store() (fsapi.Attr, error) {
 	// small writes into the file that is there, which would change it under its other names, too.
 	if n := p.r.ContentLength; n >= 0 && n <= smallPut && p.part == nil && p.old.Nlink <= 1 {
-		return p.small(n)
+		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok {
+			defer release()
+			return p.small(n)
+		}
 	}
 	return p.large()
 }

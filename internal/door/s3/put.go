@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -35,7 +36,13 @@ func (q *request) putObject() error {
 	if err := checkWrite(q.r.Header, t.now); err != nil {
 		return err
 	}
-	if in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) {
+	whole := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut)
+	if whole {
+		var release func()
+		release, whole = httpdoor.Reserve(q.ctx, in.size)
+		defer release()
+	}
+	if whole {
 		err = q.putSmall(t, in, &rec)
 	} else {
 		err = q.putLarge(t, in, &rec, 0)

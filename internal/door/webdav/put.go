@@ -129,7 +129,10 @@ func (u *upload) free() error {
 func (u *upload) store() (fsapi.Attr, error) {
 	// small writes into the file that is there, which would change it under its other names, too.
 	if n := u.r.ContentLength; n >= 0 && n <= smallPut && u.old.Nlink <= 1 {
-		return u.small(n)
+		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok {
+			defer release()
+			return u.small(n)
+		}
 	}
 	return u.large()
 }
