@@ -26,6 +26,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		RepairAfter: orNever(n.Config.Repair.After), Jobs: n.Config.Jobs.Running, Rate: orNever(int64(n.Config.Jobs.Rate)),
 		RebalanceAfter: n.Config.Jobs.Rebalance,
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
+		Defrag:         upkeep.Defrag{Volume: n.openVolume, Ship: n.shipMeta, After: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Clock:          n.Clock, Log: n.Log,
 	})
@@ -37,6 +38,22 @@ func (n *Store) settle(_ context.Context, vol fsapi.VolumeID) error {
 		return v.Local.Settle()
 	}
 	return nil
+}
+
+// openVolume returns an open volume, or nil.
+func (n *Store) openVolume(vol fsapi.VolumeID) upkeep.Volume {
+	if v := n.Volumes.ByID(vol); v != nil {
+		return v.Local
+	}
+	return nil
+}
+
+// shipMeta brings the copies of the metadata up to date.
+func (n *Store) shipMeta(ctx context.Context) error {
+	if err := n.Meta.Sync(ctx); err != nil || !n.Backups.Started() {
+		return err
+	}
+	return n.Backups.Flush(ctx)
 }
 
 // volumeMoves returns a volume's count of moves; 0 for a deleted volume.

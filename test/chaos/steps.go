@@ -49,6 +49,8 @@ func steps() []step {
 		{"job gc", 1, start(upkeep.JobGC), true},
 		{"job orphans", 1, start(upkeep.JobOrphans), true},
 		{"job compact", 1, start(upkeep.JobCompact), true},
+		{"job defrag", 2, start(upkeep.JobDefrag), true},
+		{"defrag beside work", 4, (*world).defrag, true},
 		{"rescue", 1, start(upkeep.JobRescue), true},
 		{"upkeep", 8, (*world).upkeepAWhile, true},
 		{"work beside upkeep", 4, (*world).busy, true},
@@ -187,6 +189,14 @@ func (w *world) busy() (err error) {
 		}
 	})
 	return err
+}
+
+// defrag has files defragmented while clients work.
+func (w *world) defrag() error {
+	if _, err := w.s.Upkeep.Runner.Start(w.ctx, upkeep.JobDefrag, nil, false); err != nil {
+		return w.fails("start a job", err)
+	}
+	return w.busy()
 }
 
 // policy sets one, and has what is stored follow.
@@ -424,7 +434,7 @@ func (w *world) pack() error {
 }
 
 func (w *world) gc() error {
-	r, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{Now: w.chance(2)})
+	r, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{Now: w.chance(2), Defrag: w.chance(2)})
 	if d := r.Doubts(); err == nil && len(d) > 0 && !w.hurt() {
 		err = fmt.Errorf("it has doubts: %+v", d)
 	}

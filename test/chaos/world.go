@@ -168,6 +168,7 @@ func (w *world) choose(r *rand.Rand) {
 			o.BatchBytes, o.Copiers, o.Jobs, o.Keys, o.Rate, o.Tiering.PromoteRate = batch, 1, 1, w.keys, -1, -1
 			o.Tiering.Marks, o.Tiering.MinAge = upkeep.Watermarks{High: 0.05, Low: 0.01}, time.Minute
 			o.RepairAfter, o.GatherBytes = 10*time.Minute, 1<<20
+			o.Defrag.After, o.Defrag.MinDead, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter
 		},
 		VFSOptions: func(o *local.Options) {

@@ -48,6 +48,9 @@ var operations = []operation{
 	{name: "clone-dir", feature: "clones", weight: 3, via: anyDoor, draw: drawDirs, run: cloneDir},
 	{name: "disk", feature: "disks", weight: 4, run: createDisk},
 
+	{name: "fragment", feature: "defrag", weight: 4, door: can[patcher], via: anyDoor, draw: drawPatch, run: fragment},
+	{name: "defrag", feature: "defrag", weight: 3, run: defrag},
+
 	{name: "policy", feature: "policies", weight: 6, draw: drawPolicy, run: setPolicy},
 	{name: "evict", feature: "policies", weight: 2, stores: oneMachine, run: evict},
 	{name: "complete", feature: "policies", weight: 4, run: complete},

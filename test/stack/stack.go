@@ -306,6 +306,7 @@ func (s *Stack) openBlob() (err error) {
 
 func (s *Stack) openUpkeep() (err error) {
 	o := upkeep.Options{Store: s.Blob, Meta: s.Meta, Drives: s.Set, Rate: -1, Clock: s.Clock, Log: s.Log}
+	o.Defrag.Volume = func(fsapi.VolumeID) upkeep.Volume { return s.Local }
 	if s.UpkeepOptions != nil {
 		s.UpkeepOptions(&o)
 	}

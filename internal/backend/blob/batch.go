@@ -60,6 +60,7 @@ type item struct {
 	hashed bool // id was computed
 	fresh  bool // the index is not asked, or was
 	bare   bool // makes no extent
+	dense  bool // zeros are stored, too
 
 	loc    fsapi.Location
 	from   fsapi.Location   // of a chunk that is known: where it lies less safely
@@ -144,6 +145,12 @@ func (b *Batch) AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byt
 	return b.add(ctx, item{ino: ino, off: off, fresh: true}, data, hold)
 }
 
+// AddDense is AddNew of all of data that makes no holes: for bytes that a file has already.
+func (b *Batch) AddDense(ctx context.Context, ino fsapi.Ino, off int64, data []byte) error {
+	_, err := b.add(ctx, item{ino: ino, off: off, fresh: true, dense: true}, data, false)
+	return err
+}
+
 // AddChunk stores a whole chunk that exists already, whose frame is to be
 // written anew: it makes no extent, and is looked up nowhere. ino and off are
 // its first owner's, for the directory. data that does not have this id fails
@@ -197,7 +204,7 @@ func (b *Batch) add(ctx context.Context, like item, data []byte, hold bool) (n i
 		it := like
 		it.off, it.data = like.off+int64(n), rest[:cut:cut]
 		b.st.stats.bytesAdded.Add(uint64(cut))
-		if isZero(it.data) {
+		if !it.dense && isZero(it.data) {
 			b.st.stats.bytesZero.Add(uint64(cut))
 		} else if err := b.push(ctx, &it); err != nil {
 			return n, err

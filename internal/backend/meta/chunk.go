@@ -255,22 +255,25 @@ const sweepBatch = 256
 // SweepChunks deletes up to max chunk records whose reference count fell to
 // zero (and their journal frames); more says whether candidates are left.
 func (s *Store) SweepChunks(ctx context.Context, max int) (swept int, more bool, err error) {
-	more = true
-	for more && swept < max && err == nil {
+	// Each batch continues where the last one ended: a scan from the start would pass over all
+	// the keys that were just deleted.
+	from := []byte{tabSweep}
+	for from != nil && swept < max && err == nil {
 		var n int
-		n, more, err = s.sweep(ctx, min(max-swept, sweepBatch))
+		n, from, err = s.sweep(ctx, from, min(max-swept, sweepBatch))
 		swept += n
 	}
-	return swept, more, err
+	return swept, from != nil, err
 }
 
-func (s *Store) sweep(ctx context.Context, limit int) (swept int, more bool, err error) {
+// sweep looks at up to limit candidates from a key on. next is nil if there are no more.
+func (s *Store) sweep(ctx context.Context, from []byte, limit int) (swept int, next []byte, err error) {
 	err = s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		swept, more = 0, false
+		swept, next = 0, nil
 		var keys [][]byte
-		err := w.PeekScan([]byte{tabSweep}, []byte{tabSweep + 1}, func(k, _ []byte) (bool, error) {
+		err := w.PeekScan(from, []byte{tabSweep + 1}, func(k, _ []byte) (bool, error) {
 			if len(keys) == limit {
-				more = true
+				next = bytes.Clone(k)
 				return false, nil
 			}
 			if len(k) != chunkKeyLen {
@@ -293,7 +296,7 @@ func (s *Store) sweep(ctx context.Context, limit int) (swept int, more bool, err
 		}
 		return nil
 	})
-	return swept, more, err
+	return swept, next, err
 }
 
 // sweepChunk deletes the chunk of a candidate key, if it has no references.

@@ -212,9 +212,19 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 		return err
 	}
 	tx.cut(in.Ino, olds, off, end)
-	copies := copyCheck{tx: tx, in: in}
+	if err := tx.markReplaced(in.Ino, olds, off, end, ext); err != nil {
+		return err
+	}
+	if err := tx.addExtents(&copyCheck{tx: tx, in: in}, ext); err != nil {
+		return err
+	}
+	return tx.grow(in, grow)
+}
+
+// addExtents puts new extents into the file whose copies are checked.
+func (tx *Tx) addExtents(copies *copyCheck, ext []fsapi.Extent) error {
 	for i := range ext {
-		c, err := tx.addExtent(in.Ino, ext[i])
+		c, err := tx.addExtent(copies.in.Ino, ext[i])
 		if err == nil {
 			err = copies.chunk(&c)
 		}
@@ -222,7 +232,7 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 			return err
 		}
 	}
-	return tx.grow(in, grow)
+	return nil
 }
 
 // replaced collects the extents that overlap [off, end).
@@ -326,6 +336,11 @@ func (tx *Tx) TruncateExtents(in *Inode, size int64, limit int) (int64, error) {
 		down = max(olds[0].Off, size)
 	}
 	removed := tx.cut(in.Ino, olds, down, math.MaxInt64)
+	if last && size > 0 && splitsChunk(olds, size, math.MaxInt64) {
+		if err := tx.mark(in.Ino, size-1); err != nil {
+			return 0, err
+		}
+	}
 	return down, tx.grow(in, -removed)
 }
 

@@ -27,6 +27,7 @@ type Store struct {
 	homes    *homes
 	reads    *readCache
 	tops     tops
+	marks    markCache
 	full     func() error // Options.Full
 	grants   grants
 	chains   chains                             // quotas above directories

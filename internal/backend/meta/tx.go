@@ -44,12 +44,15 @@ type Tx struct {
 	fresh   []freshChunk   // chunks recorded in this transaction
 	freshAt int            // where the last one used is
 
+	lastMarked Region // saves looking at the same FragmentMark for each extent
+
 	// For the caches of Store; published when the transaction has committed.
 	left          []Inode // inodes as they were stored
 	foundChains   map[chainKey][]quotaAt
 	foundPolicies dirMemo[policy.Policy]
 	foundDepths   dirMemo[int]
 	foundTops     []foundTop
+	marked        []FragmentMark
 	moves         bool // changes what other inodes inherit
 	memoAfterMove bool // the memos were emptied at the last such change
 	anyDepth      bool // see AnyDepth
@@ -81,6 +84,7 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	tx.memoAfterMove, tx.anyDepth = false, false
 	tx.moves, tx.moveRetained, tx.movedAt = false, false, tx.s.moved.Load()
 	tx.admitted = false
+	tx.lastMarked, tx.marked = Region{}, tx.marked[:0]
 	tx.books = bookings{owners: tx.books.owners[:0]}
 	clear(tx.olds)
 	tx.olds = tx.olds[:0]
@@ -103,6 +107,7 @@ func (tx *Tx) publish(seq kv.Seq) {
 	tx.s.policies.publish(tx, tx.foundPolicies)
 	tx.s.depths.publish(tx, tx.foundDepths)
 	tx.publishTops()
+	tx.s.marks.add(tx.marked)
 	tx.publishHomes(seq)
 }
 

@@ -66,7 +66,7 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	if ctx.Err() != nil {
 		return out, stuck
 	}
-	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{Now: req.Now, Unreadable: req.Unreadable})
+	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{Now: req.Now, Unreadable: req.Unreadable, Defrag: req.Now})
 	if stuck != nil && r.Collect.Deleted > 0 && ctx.Err() == nil {
 		packed, stuck = h.pack(ctx)
 	}

@@ -177,6 +177,9 @@ func (n *Metrics) upkeepSamples() []telemetry.Sample {
 	list := []telemetry.Sample{
 		telemetry.Counter("upkeep_packed_frames_total", "Journal frames moved into segments.", u.FramesPacked),
 		telemetry.Counter("upkeep_compacted_segments_total", "Segments whose live frames were moved.", u.Compacted),
+		telemetry.Counter("upkeep_defrag_written_bytes_total", "Bytes of files that defragmentation wrote again.", u.Defragged),
+		telemetry.Counter("upkeep_defrag_released_bytes_total", "Overwritten, trimmed or truncated bytes that it released, before compression.", u.DefragDead),
+		telemetry.Counter("upkeep_defrag_merged_extents_total", "Extents that it saved.", u.DefragExtents),
 		telemetry.Counter("upkeep_deleted_segments_total", "Segments deleted.", u.Deleted),
 		telemetry.Counter("upkeep_freed_bytes_total", "Bytes that deleted segments gave back.", u.BytesFreed),
 		telemetry.Counter("upkeep_scrubbed_bytes_total", "Bytes that scrubs verified.", u.BytesScrubbed),

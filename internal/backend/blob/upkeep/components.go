@@ -49,6 +49,15 @@ type compaction struct {
 	scratch scratchUse // guarded by turn
 }
 
+// defragmenter rewrites fragmented ranges of files.
+type defragmenter struct {
+	*means
+	copies     *copies
+	compaction *compaction
+	surveying  turn
+	started    time.Time // when defragDue last started a job; its own
+}
+
 // copying writes the copies that segments are owed, and holds up writers who are too far
 // ahead of it.
 type copying struct {
@@ -82,6 +91,7 @@ type collector struct {
 	*means
 	copies     *copies
 	compaction *compaction
+	defrag     *defragmenter
 	turn       turn // Sweep, Collect, SweepOrphans
 }
 
@@ -123,6 +133,7 @@ type scheduler struct {
 	copying   *copying
 	collector *collector
 	rekeying  *rekeying
+	defrag    *defragmenter
 	watch     *watch
 	Runner    *job.Runner // of the jobs that were started
 }
@@ -139,12 +150,13 @@ func newComponents(o Options) *Upkeep {
 	u.copying = &copying{means: m, copies: u.copies, packing: u.packing, queue: newQueue(), news: &recheckNews{kick: make(chan struct{}, 1)}, watch: w}
 	u.tiers = &tiers{means: m, copies: u.copies, turn: newTurn(), state: newTierState(), promoting: newPacer(o.Clock, o.Tiering.PromoteRate)}
 	u.scrubber = &scrubber{means: m, copies: u.copies, turn: newTurn()}
-	u.collector = &collector{means: m, copies: u.copies, compaction: u.compaction, turn: newTurn()}
+	defrag := &defragmenter{means: m, copies: u.copies, compaction: u.compaction, surveying: newTurn()}
+	u.collector = &collector{means: m, copies: u.copies, compaction: u.compaction, defrag: defrag, turn: newTurn()}
 	u.rekeying = &rekeying{means: m, copies: u.copies, packing: u.packing, compaction: u.compaction, collector: u.collector, turn: newTurn()}
 	u.moves = &moves{means: m, copies: u.copies, copying: u.copying, collector: u.collector}
 	u.rechecker = &rechecker{
 		means: m, copying: u.copying, moves: u.moves, turn: newTurn(), failed: map[recheckID]recheckFailure{}, large: map[recheckID]bool{},
 	}
-	u.scheduler = &scheduler{means: m, copying: u.copying, collector: u.collector, rekeying: u.rekeying, watch: w}
+	u.scheduler = &scheduler{means: m, copying: u.copying, collector: u.collector, rekeying: u.rekeying, defrag: defrag, watch: w}
 	return u
 }

@@ -23,3 +23,6 @@ func (u *Upkeep) Attend(ctx context.Context) error {
 	}
 	return u.attend(ctx)
 }
+
+// DefragDue is the step that starts defragmentation.
+func (u *Upkeep) DefragDue(ctx context.Context) error { return u.defragDue(ctx) }

@@ -17,11 +17,14 @@ type GCOptions struct {
 	// Unreadable deletes also what is dead and does not say what is in it, since it
 	// is damaged, once all metadata was searched and refers to none of it.
 	Unreadable bool
+	// Defrag has GC defragment files, also those that were just written.
+	Defrag bool
 }
 
 // GCReport is what GC did.
 type GCReport struct {
 	Swept   int // chunk records without references
+	Defrag  DefragReport
 	Compact CompactReport
 	Collect CollectReport
 	Orphans OrphanReport
@@ -34,7 +37,7 @@ func (r *GCReport) Doubts() []Doubt {
 }
 
 // sweepStep bounds the chunk records of one call of SweepChunks.
-const sweepStep = 4096
+const sweepStep = 1 << 16
 
 // GC gives back what nothing needs: sweeps chunks without references, deletes dead
 // segments, compacts, deletes what that emptied, sweeps orphans. All but compacting
@@ -51,6 +54,15 @@ func (u *collector) gc(ctx context.Context, o GCOptions, orphans bool) (GCReport
 	}
 	if r.Collect, err = u.Collect(ctx, o); err != nil { // makes the room that compacting needs
 		return r, err
+	}
+	if o.Defrag {
+		if r.Defrag, err = u.defrag.defragNow(ctx); err != nil {
+			return r, err
+		}
+		swept, err := u.Sweep(ctx)
+		if r.Swept += swept; err != nil {
+			return r, err
+		}
 	}
 	for more := true; more; {
 		c, err := u.compaction.Compact(ctx, o.Now)

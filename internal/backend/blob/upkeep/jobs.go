@@ -25,6 +25,7 @@ const (
 	JobReencrypt = "reencrypt" // VOLUME [VERSION]: encrypt anew what has an old data key
 	JobGC        = "gc"        // sweep, compact, delete what is dead
 	JobCompact   = "compact"   // move live frames out of segments that are mostly dead
+	JobDefrag    = "defrag"    // [all|auto]: rewrite ranges of files that are fragmented or keep dead data
 )
 
 // kinds is the registry of jobs: all there are.
@@ -44,6 +45,7 @@ func (u *Upkeep) kinds() []job.Kind {
 		{Name: JobReencrypt, Usage: "VOLUME", Check: u.checkReencrypt, Run: u.runReencrypt, Help: "Re-encrypt data that uses keys from before the last rotation, and drop those keys."},
 		{Name: JobGC, Run: u.runGC, Help: "Release chunks without references, compact, delete dead segments."},
 		{Name: JobCompact, Run: u.runCompact, Help: "Move live data out of segments that are mostly dead or small."},
+		{Name: JobDefrag, After: repairs, Usage: "[all|auto]", Check: checkDefrag, Run: u.scheduler.defrag.runDefrag, Help: "Rewrite fragmented and partly dead ranges of files; with all after a search of every file; with auto only those that are no longer written."},
 	}
 }
 

@@ -110,9 +110,13 @@ type Progress struct {
 	Promoted      uint64 // segments written to a hotter tier again
 	BytesPromoted uint64 // of these
 	Adopted       uint64 // parts found on drives that were owed, and put on record
+	Defragged     uint64 // bytes of files that defragmentation wrote again
+	DefragDead    uint64 // dead bytes of the chunks that it released
+	DefragExtents uint64 // extents that it saved
 }
 
 type counters struct {
+	defragged, defragDead, defragExtents                                                       atomic.Uint64
 	framesPacked, compacted, bytesMoved, condemned, deleted, bytesFreed                        atomic.Uint64
 	evicted, bytesEvicted, promoted, bytesPromoted                                             atomic.Uint64
 	orphans, scrubbed, bytesScrubbed, bad, repaired, doubts, partsCopied, bytesCopied, adopted atomic.Uint64
@@ -122,6 +126,7 @@ type counters struct {
 func (u *means) Progress() Progress {
 	c := &u.count
 	return Progress{
+		Defragged: c.defragged.Load(), DefragDead: c.defragDead.Load(), DefragExtents: c.defragExtents.Load(),
 		FramesPacked: c.framesPacked.Load(), Compacted: c.compacted.Load(),
 		BytesMoved: c.bytesMoved.Load(), Condemned: c.condemned.Load(), Deleted: c.deleted.Load(), BytesFreed: c.bytesFreed.Load(),
 		Orphans: c.orphans.Load(), Scrubbed: c.scrubbed.Load(), BytesScrubbed: c.bytesScrubbed.Load(),

@@ -1,6 +1,6 @@
 // Package upkeep keeps stored bytes in order while nobody waits: it writes the
 // copies that segments are owed, keeps tiers, packs the journal into segments, sweeps chunks
-// without references, compacts segments that are mostly dead, deletes those that
+// without references, defragments files, compacts segments that are mostly dead, deletes those that
 // are proven dead (D4), sweeps orphans, scrubs, and encrypts data anew whose key
 // was rotated.
 //
@@ -20,7 +20,7 @@
 // for them, and one runs jobs, each in a goroutine of its own; a job that moves
 // segments has up to Copiers others while it does, and what rewrites data has as
 // many. Packing, compacting, getting rid of things, tiering, scrubbing and encrypting
-// anew have a turn each, which a step or job of that kind holds while it works. Turns
+// anew have a turn each, which a step or job of that kind holds while it works; defragmentation takes that of compacting. Turns
 // are never held together, but that encrypting anew packs and compacts. The lock
 // order is
 //
@@ -94,6 +94,11 @@ type Meta interface {
 	ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck, by meta.Claimant) error
 	Receiving(ctx context.Context, vol fsapi.VolumeID) (bool, error)
 	ChunkRefs(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) ([]meta.ChunkRefs, error)
+	FragmentMarks(ctx context.Context, from meta.Region, limit int) ([]meta.FragmentMark, error)
+	SettleMark(ctx context.Context, was meta.FragmentMark, keep bool, next time.Time) error
+	SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error)
+	RestartSurvey(ctx context.Context, vol fsapi.VolumeID) error
+	FileRange(ctx context.Context, r meta.Region, off, maxBytes int64, maxExtents int) (*meta.FileRange, error)
 	// Sync makes durable what was committed before: nothing that metadata
 	// ceased to need is deleted from a drive before that.
 	Sync(ctx context.Context) error
@@ -170,6 +175,7 @@ type Options struct {
 	RebalanceAfter time.Duration
 
 	Tiering Tiering
+	Defrag  Defrag
 
 	// Rand jitters retries: a number below n. Nil is the runtime's source. It may
 	// be called concurrently.
@@ -199,6 +205,7 @@ func (o *Options) defaults() {
 	o.MaxPending = cmp.Or(o.MaxPending, 200_000)
 	o.Jobs = cmp.Or(o.Jobs, 2)
 	o.Tiering.defaults()
+	o.Defrag.defaults()
 	o.LiveRatio = cmp.Or(o.LiveRatio, 0.5)
 	if o.Rand == nil {
 		o.Rand = rand.Int64N
@@ -297,6 +304,7 @@ func (u *Upkeep) steps() [][]step {
 		{name: "pack an old journal", every: u.o.JournalAge, do: u.packAgain},
 	}, {
 		{name: "gc", every: u.o.GCEvery, do: u.tidy},
+		{name: "defragmentation", every: u.o.GCEvery, do: u.defragDue},
 		{name: "re-encryption", every: u.o.GCEvery, do: u.rekey},
 	}}
 }

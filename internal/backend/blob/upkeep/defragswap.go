@@ -1,0 +1,195 @@
+package upkeep
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"sort"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// rewrite stores the bytes of some clusters as new chunks, makes these as safe as the old ones, and
+// swaps the extents. Nothing is locked meanwhile: the swap leaves out what has changed.
+func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *meta.FileRange, list []*cluster) error {
+	data, err := p.readClusters(ctx, r.Volume, list)
+	if err != nil {
+		return err
+	}
+	class := blob.ClassOf(f.Policy)
+	st, err := p.storeClusters(ctx, r, class, list, data)
+	if err != nil {
+		return err
+	}
+	swap := &meta.Swap{Ino: r.Ino, Copies: class.Copies, Stored: st}
+	for _, c := range list {
+		swap.Parts = append(swap.Parts, meta.SwapPart{Old: c.extents, New: within(st.Extents, c)})
+	}
+	var sources []fsapi.SegmentID
+	for _, c := range list {
+		for _, k := range c.chunks {
+			if !slices.Contains(sources, k.Loc.Segment) {
+				sources = append(sources, k.Loc.Segment)
+			}
+		}
+	}
+	if swap.Sound, err = p.soundDuplicates(ctx, r.Volume, st, list); err == nil {
+		err = p.coverLike(ctx, r.Volume, class, st.Segments, sources)
+	}
+	var done []int
+	if err == nil {
+		if done, err = vol.SwapExtents(swap); err != nil {
+			return err // it may be committed all the same: the orphan sweep decides about the segments
+		}
+	}
+	if len(done) == 0 {
+		p.copies.abandon(ctx, st.Segments)
+		return cmp.Or(err, errRewritten)
+	}
+	for i := range st.Segments {
+		p.o.Tiering.Heat.Inherit(st.Segments[i].ID, sources)
+	}
+	for _, i := range done {
+		p.tally(list[i], len(swap.Parts[i].New))
+	}
+	if len(done) < len(list) {
+		return errRewritten
+	}
+	return nil
+}
+
+// tally counts a cluster that has become so many extents.
+func (p *defragPass) tally(c *cluster, extents int) {
+	fewer := max(0, int64(len(c.extents)-extents))
+	p.report.Bytes, p.report.Dead, p.report.Extents = p.report.Bytes+c.live, p.report.Dead+c.dead, p.report.Extents+fewer
+	p.count.defragged.Add(uint64(c.live))
+	p.count.defragDead.Add(uint64(c.dead))
+	p.count.defragExtents.Add(uint64(fewer))
+}
+
+// readClusters returns the live bytes of each cluster. It reads each chunk once, in the order in
+// which they are stored.
+func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list []*cluster) ([][]byte, error) {
+	type use struct {
+		from uint32 // in the chunk
+		to   []byte
+	}
+	data, uses := make([][]byte, len(list)), map[fsapi.ChunkID][]use{}
+	var chunks []fsapi.Chunk
+	for i, c := range list {
+		data[i] = make([]byte, c.live)
+		rest := data[i]
+		for _, e := range c.extents {
+			uses[e.Chunk], rest = append(uses[e.Chunk], use{e.ChunkOff, rest[:e.Len]}), rest[e.Len:]
+		}
+		for _, k := range c.chunks {
+			chunks = append(chunks, k.Chunk)
+		}
+	}
+	slices.SortFunc(chunks, func(a, b fsapi.Chunk) int {
+		return cmp.Or(bytes.Compare(a.Loc.Segment[:], b.Loc.Segment[:]), cmp.Compare(a.Loc.Offset, b.Loc.Offset))
+	})
+	take := func(i int, chunk []byte, err error) error {
+		if err != nil {
+			return err
+		}
+		c := &chunks[i]
+		for _, u := range uses[c.ID] {
+			if int(u.from)+len(u.to) > len(chunk) {
+				return fsapi.Errorf(fsapi.Corrupt, "an extent reaches beyond chunk %v: run fsck", c.ID)
+			}
+			copy(u.to, chunk[u.from:])
+		}
+		delete(uses, c.ID)
+		return p.pace.wait(ctx, int64(c.Loc.Length))
+	}
+	for i, c := range chunks {
+		chunk, err := p.o.Store.ReadChunk(ctx, vol, c)
+		if err := take(i, chunk, err); err != nil {
+			return nil, err
+		}
+	}
+	if len(uses) > 0 { // zeros must never take the place of data
+		return nil, fsapi.Errorf(fsapi.Other, "%d chunks were not read", len(uses))
+	}
+	return data, nil
+}
+
+// storeClusters makes new chunks of the clusters' bytes, and returns when they are durable.
+func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blob.Class, list []*cluster, data [][]byte) (_ *fsapi.Stored, err error) {
+	b := p.o.Store.NewRepack(ctx, r.Volume, class)
+	defer b.Abort()
+	for i, c := range list {
+		c.runs(func(off, at, n int64) {
+			run, head := data[i][at:at+n], int64(0)
+			if fixed := int64(class.Chunking.Fixed); fixed > 0 { // chunks stay aligned with the file's blocks
+				head = min(n, (fixed-off%fixed)%fixed)
+			}
+			err = cmp.Or(err, b.AddDense(ctx, r.Ino, off, run[:head]), b.AddDense(ctx, r.Ino, off+head, run[head:]))
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.Finish(ctx, blob.Segment)
+}
+
+// within are those of some ascending extents that lie in a cluster.
+func within(all []fsapi.FileExtent, c *cluster) (list []fsapi.Extent) {
+	off, end := c.extents[0].Off, c.extents[len(c.extents)-1].End()
+	for i := sort.Search(len(all), func(i int) bool { return all[i].Off >= off }); i < len(all) && all[i].Off < end; i++ {
+		list = append(list, all[i].Extent)
+	}
+	return list
+}
+
+// soundDuplicates finds the new chunks that are recorded already and safe to use. Such a chunk keeps
+// its place, and data that is well must not come to depend on a place that is damaged or lacks copies.
+func (p *defragPass) soundDuplicates(ctx context.Context, vol fsapi.VolumeID, st *fsapi.Stored, list []*cluster) (map[fsapi.ChunkID]bool, error) {
+	sound := map[fsapi.ChunkID]bool{}
+	for _, c := range list {
+		for _, k := range c.chunks {
+			sound[k.ID] = true // the file has it, and it was just read
+		}
+	}
+	ids := make([]fsapi.ChunkID, len(st.Chunks))
+	for i := range st.Chunks {
+		ids[i] = st.Chunks[i].ID
+	}
+	recorded, err := p.o.Meta.ChunkRefs(ctx, vol, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range recorded {
+		if c.Loc.Segment.IsZero() || c.Loc.Segment.IsJournal() || sound[c.ID] {
+			continue
+		}
+		seg, err := p.o.Meta.Segment(ctx, c.Loc.Segment)
+		if err != nil || !seg.Settled() || len(p.copies.gone(&seg)) > 0 || !fsapi.Covers(seg.Want, st.Segments[0].Want) {
+			continue
+		}
+		_, err = p.o.Store.ReadChunk(ctx, vol, c.Chunk)
+		sound[c.ID] = err == nil
+	}
+	return sound, nil
+}
+
+// coverLike gives new segments the copies without which data from the sources would be less safe.
+func (p *defragPass) coverLike(ctx context.Context, vol fsapi.VolumeID, class blob.Class, segs []fsapi.Segment, sources []fsapi.SegmentID) (err error) {
+	w := p.copies.rewriter(vol, class)
+	if w.sure, err = p.o.Meta.AcksRemote(ctx, vol); err != nil {
+		return err
+	}
+	from := map[fsapi.SegmentID][]fsapi.SegmentID{}
+	for i := range segs {
+		from[segs[i].ID] = sources
+	}
+	stay, err := w.stay(ctx, from)
+	if err != nil {
+		return err
+	}
+	return p.copies.cover(ctx, segs, stay)
+}

@@ -1,0 +1,279 @@
+package meta
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+const (
+	// RegionBytes is the size of the aligned part of a file that one FragmentMark stands for.
+	RegionBytes = 64 << 20
+	// SmallExtent is the length in bytes below which an extent counts as a fragment.
+	SmallExtent = 64 << 10
+
+	// Marks are settings, not a table: an earlier release drops no data key while the
+	// metadata has a table that it does not know.
+	markPrefix = "defrag/"
+	markKeyLen = 1 + len(markPrefix) + 4 + 8 + 8
+	markForm   = 1
+
+	markAgain   = 10 * time.Second // before a mark is written again
+	recentMarks = 4096             // bound of markCache
+)
+
+// Region names the RegionBytes of a file from Off.
+type Region struct {
+	Volume fsapi.VolumeID
+	Ino    fsapi.Ino
+	Off    int64
+}
+
+// FragmentMark says that a region may have small extents or partly dead chunks. The transaction
+// that makes them writes the mark, so that upkeep need not search (D20). It is only a hint.
+type FragmentMark struct {
+	Region
+	First time.Time // of the changes that upkeep has not looked at
+	Last  time.Time // of the last change, or up to ten seconds before
+	Next  time.Time // until when upkeep has put it off; zero: it has not
+}
+
+func (r Region) key() []byte {
+	return be64(be64(be32(namedKey(tabSetting, markPrefix), uint32(r.Volume)), uint64(r.Ino)), uint64(r.Off))
+}
+
+func regionOf(vol fsapi.VolumeID, ino fsapi.Ino, off int64) Region {
+	return Region{vol, ino, off - off%RegionBytes}
+}
+
+func isMarkKey(k []byte) bool {
+	return len(k) == markKeyLen && k[0] == tabSetting && string(k[1:1+len(markPrefix)]) == markPrefix
+}
+
+func putMark(w kv.Tx, m *FragmentMark) {
+	w.Put(m.key(), putMoment(putTime(putTime([]byte{markForm}, 0, m.First), 0, m.Last), m.Next))
+}
+
+// decodeMark takes a value that it cannot read for a very old mark. REQUIRES isMarkKey(k).
+func decodeMark(k, v []byte) FragmentMark {
+	at := len(markPrefix) // keyVolume and keyIno skip one byte
+	r := Region{keyVolume(k[at:]), keyIno(k[at:]), int64(keyU64(k, at+inoKeyLen))}
+	d := dec{b: v}
+	form := d.byte()
+	m := FragmentMark{Region: r, First: d.time(0), Last: d.time(0), Next: d.moment()}
+	if form != markForm || !d.done() {
+		return FragmentMark{Region: r, First: timeOf(0), Last: timeOf(0)}
+	}
+	return m
+}
+
+// markCache remembers the marks that were just written, so that a busy file does not write its
+// mark with every fsync. Safe for concurrent use.
+type markCache struct {
+	mu sync.Mutex
+	at map[Region]time.Time // guarded by mu
+}
+
+func (c *markCache) has(r Region, now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at, ok := c.at[r]
+	return ok && now.Sub(at) < markAgain
+}
+
+func (c *markCache) add(list []FragmentMark) {
+	if len(list) == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.at == nil || len(c.at) >= recentMarks {
+		c.at = map[Region]time.Time{}
+	}
+	for i := range list {
+		c.at[list[i].Region] = list[i].Last
+	}
+}
+
+func (c *markCache) forget(r Region) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.at, r)
+}
+
+// mark writes the mark of the region that has an offset. It conflicts with nothing.
+func (tx *Tx) mark(ino fsapi.Ino, off int64) error {
+	r := regionOf(tx.vol, ino, off)
+	if r == tx.lastMarked {
+		return nil
+	}
+	tx.lastMarked = r
+	now := tx.s.now()
+	if tx.s.marks.has(r, now) {
+		return nil
+	}
+	m, key := FragmentMark{Region: r, First: now, Last: now}, r.key()
+	v, ok, err := tx.peek(key)
+	if err != nil {
+		return err
+	}
+	if ok {
+		if old := decodeMark(key, v); old.Next.IsZero() {
+			m.First = old.First
+		}
+	}
+	putMark(tx.w, &m)
+	tx.marked = append(tx.marked, m)
+	return nil
+}
+
+func isPartial(e *fsapi.Extent) bool {
+	return e.Kind == fsapi.ExtentData && e.Len < int64(e.ChunkLen)
+}
+
+func isSmall(e *fsapi.Extent) bool { return e.Kind == fsapi.ExtentData && e.Len < SmallExtent }
+
+// splitsChunk reports whether cutting [off, end) out of some extents may leave a part of a chunk.
+func splitsChunk(olds []fsapi.Extent, off, end int64) bool {
+	return slices.ContainsFunc(olds, func(e fsapi.Extent) bool {
+		return isPartial(&e) || e.Kind == fsapi.ExtentData && (e.Off < off || e.End() > end)
+	})
+}
+
+// markReplaced writes the marks that replacing olds by ext in [off, end) calls for. A file that is
+// written in one piece gets none, though its last chunk is small.
+func (tx *Tx) markReplaced(ino fsapi.Ino, olds []fsapi.Extent, off, end int64, ext []fsapi.Extent) error {
+	if splitsChunk(olds, off, end) {
+		if err := errors.Join(tx.mark(ino, max(off-1, 0)), tx.mark(ino, end)); err != nil {
+			return err
+		}
+	}
+	for i := range ext {
+		e := &ext[i]
+		if isPartial(e) || isSmall(e) && e.Off > 0 && (i == 0 || isSmall(&ext[i-1])) {
+			if err := tx.mark(ino, e.Off); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// FragmentMarks lists up to limit marks that follow a region, in order. The zero Region starts.
+func (s *Store) FragmentMarks(ctx context.Context, from Region, limit int) (list []FragmentMark, err error) {
+	err = s.e.View(ctx, func(r kv.Reader) error {
+		list = nil
+		return r.Scan(append(from.key(), 0), after(nil, namedKey(tabSetting, markPrefix)), func(k, v []byte) (bool, error) {
+			if isMarkKey(k) {
+				list = append(list, decodeMark(k, v))
+			}
+			return len(list) < limit, nil
+		})
+	})
+	return list, err
+}
+
+// SettleMark ends a look at a region. It removes the mark, or with keep puts it off until next. A
+// mark that was written again since it was listed stays, and is not put off.
+func (s *Store) SettleMark(ctx context.Context, was FragmentMark, keep bool, next time.Time) error {
+	defer s.marks.forget(was.Region)
+	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
+		key := was.key()
+		v, ok, err := w.Get(key)
+		if err != nil || !ok {
+			return err
+		}
+		m := decodeMark(key, v)
+		m.First = s.now()
+		switch {
+		case !m.Last.Equal(was.Last):
+		case keep:
+			m.Next = next
+		default:
+			w.Delete(key)
+			return nil
+		}
+		putMark(w, &m)
+		return nil
+	})
+}
+
+// surveySetting holds the key at which the survey of a volume continues; it is empty at the end.
+func surveySetting(vol fsapi.VolumeID) string { return fmt.Sprint("defrag.survey.", uint32(vol)) }
+
+// SurveyFragments marks the fragmented regions among the next limit extents of a volume, and
+// reports whether there are more. It finds what was written without marks: by an earlier release,
+// or by replication. Once it has reached the end it does nothing. One call at a time.
+func (s *Store) SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error) {
+	key, prefix := namedKey(tabSetting, surveySetting(vol)), volKey(nil, tabExtent, vol)
+	var found []Region
+	var next []byte
+	ended := false
+	err = s.e.View(ctx, func(r kv.Reader) error {
+		from, ok, err := r.Get(key)
+		if ended = ok && len(from) == 0; err != nil || ended {
+			return err
+		}
+		if !bytes.HasPrefix(from, prefix) {
+			from = prefix
+		}
+		found, next, err = surveyPage(r, bytes.Clone(from), after(nil, prefix), limit)
+		return err
+	})
+	if err != nil || ended {
+		return false, err
+	}
+	return next != nil, s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
+		now := s.now()
+		for _, r := range found {
+			_, ok, err := w.Peek(r.key())
+			if err != nil {
+				return err
+			}
+			if !ok {
+				putMark(w, &FragmentMark{Region: r, First: now, Last: now})
+			}
+		}
+		w.Put(key, next)
+		return nil
+	})
+}
+
+// surveyPage finds the regions with a part of a chunk, or with two small extents side by side.
+func surveyPage(r kv.Reader, from, to []byte, limit int) (found []Region, next []byte, err error) {
+	var smallIno fsapi.Ino
+	var smallEnd int64
+	err = r.Scan(from, to, func(k, v []byte) (bool, error) {
+		if limit--; limit < 0 {
+			next = bytes.Clone(k)
+			return false, nil
+		}
+		e, damage := decodeExtent(k, v)
+		if damage != nil {
+			return true, nil //nolint:nilerr // fsck reports it
+		}
+		ino := keyIno(k)
+		if isPartial(&e) || isSmall(&e) && ino == smallIno && e.Off == smallEnd {
+			if at := regionOf(keyVolume(k), ino, e.Off); len(found) == 0 || found[len(found)-1] != at {
+				found = append(found, at)
+			}
+		}
+		if isSmall(&e) {
+			smallIno, smallEnd = ino, e.End()
+		}
+		return true, nil
+	})
+	return found, next, err
+}
+
+// RestartSurvey makes SurveyFragments begin again.
+func (s *Store) RestartSurvey(ctx context.Context, vol fsapi.VolumeID) error {
+	return s.DeleteSetting(ctx, surveySetting(vol))
+}
