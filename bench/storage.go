@@ -58,7 +58,7 @@ func storageGroups() []group {
 		g.memory = g.name + "-memory"
 		g.measures = append(g.measures, memory(g.memory, "server's memory, peak"))
 	}
-	return set
+	return append(set, scatteredGroups()...)
 }
 
 // shardDrives is how many drives 4+2 shards need.
@@ -278,31 +278,34 @@ func (m *machine) client(v any, url string, args ...string) error {
 	return json.Unmarshal(out, v)
 }
 
-// puts is how many requests that write the server has made of its bucket.
-func (m *machine) puts() (float64, error) {
+// counter is one of the server's metrics.
+func (m *machine) counter(metric string) (float64, error) {
 	b, err := os.ReadFile(m.path(".strake/metrics"))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(b)) {
 		name, v, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if strings.HasPrefix(name, "object_puts_total") {
+		if strings.HasPrefix(name, metric) {
 			return strconv.ParseFloat(v, 64)
 		}
 	}
-	return 0, errors.New("the metrics have no object_puts_total")
+	return 0, errors.New("the metrics have no " + metric)
 }
 
-// putsOf is how many such requests fn made.
-func (m *machine) putsOf(fn func() error) (float64, error) {
-	before, err := m.puts()
+// putsOf is how many requests that write fn made of the bucket.
+func (m *machine) putsOf(fn func() error) (float64, error) { return growth(m, "object_puts_total", fn) }
+
+// growth is by how much a counter grew during fn.
+func growth(m *machine, metric string, fn func() error) (float64, error) {
+	before, err := m.counter(metric)
 	if err != nil {
 		return 0, err
 	}
 	if err := fn(); err != nil {
 		return 0, err
 	}
-	after, err := m.puts()
+	after, err := m.counter(metric)
 	return after - before, err
 }
 

@@ -345,7 +345,7 @@ func (s *parts) loadImage(ctx context.Context, seg *fsapi.Segment) (*image, erro
 	for _, src := range s.sources(seg.ID, whereOf(seg), 0) {
 		err := img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
 		if err == nil {
-			err = s.verifyImage(ctx, seg, img)
+			err = s.verifySource(ctx, seg, &imageSource{img, seg.ID})
 		}
 		if err == nil {
 			return img, nil
@@ -362,9 +362,19 @@ func (s *parts) loadImage(ctx context.Context, seg *fsapi.Segment) (*image, erro
 	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "read segment "+seg.ID.String())
 }
 
-// verifyImage opens every frame.
-func (s *parts) verifyImage(ctx context.Context, seg *fsapi.Segment, img *image) error {
-	r, err := openSegment(ctx, &imageSource{img, seg.ID}, seg.ID, s.o.Keys, s.codecs)
+// verifySource opens every frame of a segment. A small one in a bucket is fetched whole,
+// rather than header, footer, directory and frames in turn.
+func (s *parts) verifySource(ctx context.Context, seg *fsapi.Segment, src source) error {
+	if src.cost().bucket && seg.Size <= s.o.requestBytes() {
+		img := &image{st: s, end: func() {}}
+		defer img.free()
+		buf := s.pool.Get(int(seg.Size))
+		img.append(buf, len(buf.B))
+		if size, err := src.size(ctx); err == nil && size == seg.Size && readLong(ctx, src, 0, buf.B) == nil {
+			src = &fetched{imageSource{img, seg.ID}, src}
+		}
+	}
+	r, err := s.openSegment(ctx, src, seg.ID)
 	if err == nil {
 		err = r.agrees(seg)
 	}
@@ -392,9 +402,18 @@ func (m *imageSource) stream(context.Context, int64, int64) (drive.Stream, error
 }
 
 func (m *imageSource) size(context.Context) (int64, error) { return m.img.size, nil }
+func (m *imageSource) cost() readCost                      { return costOf(nil) }
 func (m *imageSource) faults() []BadReplica                { return nil }
 func (m *imageSource) fail(error)                          {}
 func (m *imageSource) String() string                      { return fmt.Sprintf("segment %v", m.id) }
+
+// fetched is a segment in memory, as what was read of a source.
+type fetched struct {
+	imageSource
+	from source
+}
+
+func (m *fetched) String() string { return m.from.String() }
 
 // VerifyPart reads back the n-th replica or shard of a copy from where it lies, all
 // of it: of a
@@ -417,14 +436,7 @@ func (s *parts) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 	if c.Sharded() {
 		return s.verifyShard(ctx, seg, c, n, d)
 	}
-	r, err := s.OpenSegment(ctx, d, seg.ID)
-	if err == nil {
-		err = r.agrees(seg)
-	}
-	if err == nil {
-		err = r.Verify(ctx, true, nil)
-	}
-	return err
+	return s.verifySource(ctx, seg, &replicaSource{id: seg.ID, on: d.Info().ID, d: d})
 }
 
 func (s *parts) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, d drive.Drive) error {
@@ -477,12 +489,5 @@ func (s *parts) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.C
 		return err
 	}
 	defer leave()
-	r, err := s.OpenShards(ctx, seg.ID, seg.Size, c)
-	if err == nil {
-		err = r.agrees(seg)
-	}
-	if err == nil {
-		err = r.Verify(ctx, true, nil)
-	}
-	return err
+	return s.verifySource(ctx, seg, s.shardSource(seg.ID, seg.Size, c))
 }

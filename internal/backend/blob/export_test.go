@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
+	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -17,5 +18,6 @@ func OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID, keys Ke
 	if err != nil {
 		return nil, err
 	}
-	return openSegment(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id, keys, codecs)
+	s := parts{o: Options{Keys: keys}, codecs: codecs, pool: &slab.Pool{}}
+	return s.OpenSegment(ctx, d, id)
 }

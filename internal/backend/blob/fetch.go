@@ -145,6 +145,13 @@ func (s *Store) fetchFrom(ctx context.Context, src source, loc fsapi.Location, w
 	}
 	sealed := s.pool.Get(int(loc.Length))
 	defer s.pool.Put(sealed)
+	if src.cost().bucket {
+		s.kept.earn(len(sealed.B))
+		// A kept frame that is bad is read again: the drive may have been repaired since.
+		if s.kept.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) && s.decode(sealed.B, w, out) == nil {
+			return nil
+		}
+	}
 	err := src.readAt(ctx, int64(loc.Offset), sealed.B)
 	if err == nil {
 		if err = s.decode(sealed.B, w, out); err == nil {

@@ -38,6 +38,20 @@ func (l *loads) begin(k cache.Key) (ld *load, mine bool) {
 	return ld, true
 }
 
+// wait returns when no load of k that has begun is under way, or ctx has ended.
+func (l *loads) wait(ctx context.Context, k cache.Key) {
+	l.mu.Lock()
+	ld := l.m[k]
+	l.mu.Unlock()
+	if ld == nil {
+		return
+	}
+	select {
+	case <-ld.done:
+	case <-ctx.Done():
+	}
+}
+
 // end wakes all who joined.
 func (l *loads) end(k cache.Key, ld *load) {
 	l.mu.Lock()
@@ -98,15 +112,4 @@ func (s *Store) loadAlone(ctx context.Context, k cache.Key, ext *fsapi.Extent) (
 		return nil, err
 	}
 	return s.cache.Put(k, buf), nil
-}
-
-// loadAhead is loadAlone for somebody who will come.
-func (s *Store) loadAhead(ctx context.Context, k cache.Key, ext *fsapi.Extent) error {
-	buf := s.pool.Get(int(ext.ChunkLen))
-	if err := s.fetch(ctx, k.Volume, ext, buf.B); err != nil {
-		s.pool.Put(buf)
-		return err
-	}
-	s.cache.PutAhead(k, buf)
-	return nil
 }

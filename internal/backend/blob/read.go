@@ -155,15 +155,27 @@ func openFrame(c *frame.Codecs, k *frame.Key, sealed []byte, h *frame.Header, ou
 // ReadChunk is a chunk's plaintext, which the caller owns, past the cache: for
 // those who rewrite it. Errors as ReadExtent's.
 func (s *Store) ReadChunk(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) ([]byte, error) {
-	if c.Len == 0 || c.Len > MaxChunk {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes", c.ID, vol, c.Len)
+	if err := checkLen(vol, &c); err != nil {
+		return nil, err
 	}
 	out := make([]byte, c.Len)
-	ext := fsapi.Extent{Kind: fsapi.ExtentData, Chunk: c.ID, ChunkLen: c.Len, Len: int64(c.Len), Loc: c.Loc}
-	if err := s.fetch(ctx, vol, &ext, out); err != nil {
+	if err := s.fetch(ctx, vol, wholeChunk(&c), out); err != nil {
 		return nil, err
 	}
 	return out, nil
+}
+
+// checkLen refuses a length that no chunk has.
+func checkLen(vol fsapi.VolumeID, c *fsapi.Chunk) error {
+	if c.Len == 0 || c.Len > MaxChunk {
+		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes", c.ID, vol, c.Len)
+	}
+	return nil
+}
+
+// wholeChunk is an extent of all of a chunk.
+func wholeChunk(c *fsapi.Chunk) *fsapi.Extent {
+	return &fsapi.Extent{Kind: fsapi.ExtentData, Chunk: c.ID, ChunkLen: c.Len, Len: int64(c.Len), Loc: c.Loc}
 }
 
 // OpenFrame is the plaintext of a whole frame, journalled or inline, which the

@@ -36,7 +36,7 @@ const sectorSize = 4096
 // salvage is Salvage from a source of which grain bytes, a power of two, can be read
 // or not.
 func (s *parts) salvage(ctx context.Context, src source, id fsapi.SegmentID, grain int64, fn func(*SegmentReader) error) error {
-	r := &SegmentReader{src: src, keys: s.o.Keys, codecs: s.codecs}
+	r := s.reader(src)
 	r.head.ID = id
 	size, err := src.size(ctx)
 	if err == nil && size > segment.MaxSize {
@@ -54,20 +54,12 @@ func (s *parts) salvage(ctx context.Context, src source, id fsapi.SegmentID, gra
 	if err != nil {
 		return r.wrap(err)
 	}
-	r.src = &salvaged{imageSource{img, id}, src}
+	r.src = &fetched{imageSource{img, id}, src}
 	if err := r.search(ctx, size); err != nil {
 		return r.wrap(errors.Join(err, holes))
 	}
 	return fn(r)
 }
-
-// salvaged is a segment in memory, as what was read of a source.
-type salvaged struct {
-	imageSource
-	from source
-}
-
-func (m *salvaged) String() string { return m.from.String() }
 
 // search looks for frames in all of the segment.
 func (r *SegmentReader) search(ctx context.Context, size int64) error {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/segment"
+	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -32,6 +34,8 @@ type SegmentReader struct {
 	dir    []DirEntry
 	keys   Keys
 	codecs *frame.Codecs
+	pool   *slab.Pool
+	most   int64 // bytes of a request
 }
 
 // maxDirectory bounds a sealed directory in bytes.
@@ -41,12 +45,12 @@ const maxDirectory = segment.MaxFrames*segment.EntrySize + 64
 // one drive. Errors: fsapi.NotExist; fsapi.Corrupt, which names segment and
 // drive; the drive's.
 func (s *parts) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
-	return openSegment(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id, s.o.Keys, s.codecs)
+	return s.openSegment(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id)
 }
 
 // OpenShards is OpenSegment for a segment of size bytes in shards.
 func (s *parts) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) (*SegmentReader, error) {
-	return openSegment(ctx, s.shardSource(id, size, c), id, s.o.Keys, s.codecs)
+	return s.openSegment(ctx, s.shardSource(id, size, c), id)
 }
 
 // Open opens a segment by the first of its replicas and sharded copies that opens
@@ -54,7 +58,7 @@ func (s *parts) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, 
 func (s *parts) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, error) {
 	var errs []error
 	for _, src := range s.sources(seg.ID, whereOf(seg), 0) {
-		r, err := openSegment(ctx, src, seg.ID, s.o.Keys, s.codecs)
+		r, err := s.openSegment(ctx, src, seg.ID)
 		if err == nil {
 			err = r.agrees(seg)
 		}
@@ -78,8 +82,13 @@ func (r *SegmentReader) agrees(seg *fsapi.Segment) error {
 	return nil
 }
 
-func openSegment(ctx context.Context, src source, id fsapi.SegmentID, keys Keys, codecs *frame.Codecs) (*SegmentReader, error) {
-	r := &SegmentReader{src: src, keys: keys, codecs: codecs}
+// reader is a SegmentReader that has read nothing yet.
+func (s *parts) reader(src source) *SegmentReader {
+	return &SegmentReader{src: src, keys: s.o.Keys, codecs: s.codecs, pool: s.pool, most: s.o.requestBytes()}
+}
+
+func (s *parts) openSegment(ctx context.Context, src source, id fsapi.SegmentID) (*SegmentReader, error) {
+	r := s.reader(src)
 	if err := r.open(ctx, id); err != nil {
 		return nil, r.wrap(err)
 	}
@@ -181,11 +190,7 @@ func (r *SegmentReader) Verify(ctx context.Context, deep bool, fn func(DirEntry,
 	}
 	var first error
 	var mem frameMemory
-	for _, e := range r.dir {
-		if err := ctx.Err(); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "verify "+r.src.String())
-		}
-		_, err := r.frame(ctx, e, &mem)
+	found := func(e DirEntry, err error) {
 		if first == nil {
 			first = err
 		}
@@ -193,7 +198,44 @@ func (r *SegmentReader) Verify(ctx context.Context, deep bool, fn func(DirEntry,
 			fn(e, err)
 		}
 	}
+	for _, all := range r.requests() {
+		rest := all
+		if len(all) > 1 && ctx.Err() == nil {
+			rest, _ = all.read(ctx, r.src, r.pool, func(f frameAt, sealed []byte) {
+				_, err := r.openFrame(r.dir[f.n], sealed, &mem)
+				found(r.dir[f.n], r.wrapFrame(r.dir[f.n], err))
+			})
+		}
+		for _, f := range rest { // alone, each frame tells whether it is what cannot be read
+			if err := ctx.Err(); err != nil {
+				return fsapi.Wrap(fsapi.KindOf(err), err, "verify "+r.src.String())
+			}
+			if first != nil && fn == nil {
+				return first
+			}
+			_, err := r.frame(ctx, r.dir[f.n], &mem)
+			found(r.dir[f.n], err)
+		}
+	}
 	return first
+}
+
+// nearVerify is the most bytes of a request that verifies a drive other than a bucket: they
+// are in memory at once, and more would be no faster.
+const nearVerify = 2 << 20
+
+// requests are those that read all frames.
+func (r *SegmentReader) requests() []request {
+	frames := make([]frameAt, len(r.dir))
+	for n, e := range r.dir {
+		frames[n] = frameAt{n: n, off: int64(e.Offset), end: int64(e.Offset) + int64(e.Length)}
+	}
+	cost := r.src.cost()
+	l := limits{gap: cost.gap, spare: math.MaxInt64, size: r.most}
+	if !cost.bucket {
+		l.size = min(l.size, nearVerify)
+	}
+	return coalesce(frames, l)
 }
 
 // ReadFrame reads, opens and decodes one frame: the chunk's plaintext, which
@@ -204,7 +246,11 @@ func (r *SegmentReader) ReadFrame(ctx context.Context, e DirEntry) ([]byte, erro
 
 // frameMemory is where a frame is read and decoded. Verifying uses it again and
 // again, so that it is made and cleared once.
-type frameMemory struct{ sealed, plain []byte }
+type frameMemory struct {
+	sealed, plain []byte
+	key           *frame.Key // of the last frame
+	keyName       keyName
+}
 
 // sized is n bytes of undefined content, of b where it has room.
 func sized(b []byte, n uint32) []byte {
@@ -218,27 +264,46 @@ func sized(b []byte, n uint32) []byte {
 func (r *SegmentReader) frame(ctx context.Context, e DirEntry, mem *frameMemory) ([]byte, error) {
 	out, err := r.readFrame(ctx, e, mem)
 	if err != nil {
-		return nil, fsapi.Wrap(fsapi.KindOf(err), r.wrap(err), "chunk "+e.Chunk.String())
+		return nil, r.wrapFrame(e, err)
 	}
 	return out, nil
 }
 
+// wrapFrame names chunk, segment and drive in an error, which may be nil.
+func (r *SegmentReader) wrapFrame(e DirEntry, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fsapi.Wrap(fsapi.KindOf(err), r.wrap(err), "chunk "+e.Chunk.String())
+}
+
 func (r *SegmentReader) readFrame(ctx context.Context, e DirEntry, mem *frameMemory) ([]byte, error) {
-	if e.Length > frame.MaxSize || e.Len > policy.MaxChunk {
+	if e.Length > frame.MaxSize {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "frame of %d bytes", e.Length)
 	}
 	mem.sealed = sized(mem.sealed, e.Length)
 	if err := r.src.readAt(ctx, int64(e.Offset), mem.sealed); err != nil {
 		return nil, err
 	}
-	h, err := parseFrame(mem.sealed, want{r.head.Volume, r.head.ID, e.Chunk, e.Len})
+	return r.openFrame(e, mem.sealed, mem)
+}
+
+// openFrame verifies a frame, whose bytes are spent, and decodes it into mem.
+func (r *SegmentReader) openFrame(e DirEntry, sealed []byte, mem *frameMemory) ([]byte, error) {
+	if e.Len > policy.MaxChunk {
+		return nil, fsapi.Errorf(fsapi.Corrupt, "chunk of %d bytes", e.Len)
+	}
+	h, err := parseFrame(sealed, want{r.head.Volume, r.head.ID, e.Chunk, e.Len})
 	if err != nil {
 		return nil, err
 	}
-	k, err := deriveKey(r.keys, keyName{h.Segment, h.Volume, h.Key, h.Cipher})
-	if err != nil {
-		return nil, noKey(err)
+	if name := (keyName{h.Segment, h.Volume, h.Key, h.Cipher}); mem.key == nil || mem.keyName != name {
+		k, err := deriveKey(r.keys, name)
+		if err != nil {
+			return nil, noKey(err)
+		}
+		mem.key, mem.keyName = k, name
 	}
 	mem.plain = sized(mem.plain, h.Len)
-	return mem.plain, openFrame(r.codecs, k, mem.sealed, &h, mem.plain)
+	return mem.plain, openFrame(r.codecs, mem.key, sealed, &h, mem.plain)
 }

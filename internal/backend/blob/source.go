@@ -25,6 +25,8 @@ type source interface {
 	stream(ctx context.Context, off, n int64) (drive.Stream, error)
 	// size is the segment's size in bytes.
 	size(ctx context.Context) (int64, error)
+	// cost is what a request costs.
+	cost() readCost
 	// faults are the replicas and shards that were met bad so far.
 	faults() []BadReplica
 	// fail says that bytes which were read turned out to be wrong.
@@ -68,6 +70,8 @@ func (r *replicaSource) size(ctx context.Context) (int64, error) {
 	st, err := r.d.Stat(ctx, SegmentName(r.id))
 	return st.Size, err
 }
+
+func (r *replicaSource) cost() readCost { return costOf(r.d) }
 
 func (r *replicaSource) fail(err error) {
 	r.mu.Lock()
@@ -181,6 +185,18 @@ func (h *shardSource) note(faults []erasure.Fault) {
 
 func (h *shardSource) size(context.Context) (int64, error) { return h.bytes, h.open }
 
+func (h *shardSource) cost() readCost { return h.s.copyCost(h.c) }
+
+// copyCost is the cost of requests at the first drive of a copy that is there.
+func (s *parts) copyCost(c *fsapi.CopyPlace) readCost {
+	for _, on := range c.Drives {
+		if d, err := s.o.Drives.Drive(on); err == nil {
+			return costOf(d)
+		}
+	}
+	return costOf(nil)
+}
+
 // fail cannot tell which shard it was: every block agreed with its checksum.
 func (h *shardSource) fail(error) {}
 
@@ -213,9 +229,12 @@ func (s *parts) sources(id fsapi.SegmentID, at *where, spin int) []source {
 			}
 			continue
 		}
-		first := len(well)
+		first, turn := len(well), spin
+		if len(c.Drives) > 1 && s.copyCost(c).bucket { // a kept block and its frames come from the same one
+			turn = int(id[len(id)-1])
+		}
 		for n := range c.Drives {
-			on := c.Drives[(n+spin)%len(c.Drives)]
+			on := c.Drives[(n+turn)%len(c.Drives)]
 			r := &replicaSource{id: id, on: on}
 			if r.d, r.err = s.o.Drives.Drive(on); r.err != nil {
 				r.err = away(on, r.err)

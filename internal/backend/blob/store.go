@@ -113,19 +113,21 @@ type Store struct {
 	inbound  inbound
 	versions versions
 
-	cpu        chan struct{} // one token for each goroutine that computes
-	gathered   atomic.Int64  // bytes of segments being gathered
-	prefetches chan struct{} // one token for each prefetch under way
+	prefetching prefetching
+	kept        keptBlocks
+
+	cpu      chan struct{} // one token for each goroutine that computes
+	gathered atomic.Int64  // bytes of segments being gathered
+	helpers  chan struct{} // one token for each goroutine that helps a multiRead
 
 	ctx    context.Context // ends with Close; of goroutines that no caller waits for
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of those goroutines
 
-	mu       sync.Mutex
-	closed   bool                           // guarded by mu
-	prefetch int64                          // bytes being prefetched; guarded by mu
-	hashers  map[fsapi.VolumeID]*hasher     // guarded by mu
-	cutters  map[cutterName]*chunker.Cutter // guarded by mu
+	mu      sync.Mutex
+	closed  bool                           // guarded by mu
+	hashers map[fsapi.VolumeID]*hasher     // guarded by mu
+	cutters map[cutterName]*chunker.Cutter // guarded by mu
 }
 
 // parts reads, writes and checks whole replicas and shards, wherever they lie. It knows
@@ -163,12 +165,13 @@ func New(o Options) (*Store, error) {
 	}
 	s := &Store{
 		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.Images))},
-		keys:  newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), prefetches: make(chan struct{}, maxPrefetches),
+		keys:  newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.ids.clock, s.ids.rand, s.ids.made = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
+	s.kept.s = s
 	s.loads.m = make(map[cache.Key]*load)
 	s.places.m = make(map[fsapi.SegmentID]*where)
 	s.versions.open, s.versions.last = make(map[versionName]int), make(map[versionName]time.Time)

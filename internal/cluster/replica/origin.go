@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -396,59 +397,34 @@ func (s *Origin) Size(ctx context.Context, round Span) (a Amount, err error) {
 
 // Chunks implements Source.
 func (s *Origin) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data []byte) error) error {
-	type read struct {
-		data []byte
-		err  error
+	chunks := make([]fsapi.Chunk, 0, len(ids))
+	var missing error // ends the answer, after the chunks before it
+	for _, id := range ids {
+		c, err := s.o.Meta.Chunk(ctx, s.o.Volume, id)
+		if missing = err; err != nil {
+			break
+		}
+		chunks = append(chunks, c)
 	}
-	// A few are read ahead, in order.
-	const ahead = 4
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	queue := make(chan chan read, ahead)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	wg.Go(func() {
-		defer close(queue)
-		for _, id := range ids {
-			got := make(chan read, 1)
-			select {
-			case queue <- got:
-			case <-ctx.Done():
-				return
-			}
-			wg.Go(func() {
-				data, err := s.chunk(ctx, id)
-				got <- read{data, err}
-			})
+	err := s.o.Blob.ReadChunks(ctx, s.o.Volume, chunks, func(i int, data []byte, err error) error {
+		if err != nil {
+			data, err = s.chunkAgain(ctx, ids[i])
 		}
-	})
-	for got := range queue {
-		r := <-got
-		if r.err != nil {
-			return r.err
-		}
-		if err := fn(r.data); err != nil {
+		if err != nil {
 			return err
 		}
-	}
-	return ctx.Err()
+		return fn(data)
+	})
+	return cmp.Or(err, missing, ctx.Err())
 }
 
-func (s *Origin) chunk(ctx context.Context, id fsapi.ChunkID) ([]byte, error) {
+// chunkAgain reads a chunk that could not be read: it may have been moved meanwhile, or be in the cache.
+func (s *Origin) chunkAgain(ctx context.Context, id fsapi.ChunkID) ([]byte, error) {
 	c, err := s.o.Meta.Chunk(ctx, s.o.Volume, id)
 	if err != nil {
 		return nil, err
 	}
-	data, err := s.o.Blob.ReadChunk(ctx, s.o.Volume, c)
-	if err == nil {
-		return data, nil
-	}
-	// It may have been moved meanwhile, or its bytes are in the log.
-	if c, err = s.o.Meta.Chunk(ctx, s.o.Volume, id); err != nil {
-		return nil, err
-	}
-	data = make([]byte, c.Len)
+	data := make([]byte, c.Len)
 	e := fsapi.Extent{Kind: fsapi.ExtentData, Chunk: id, ChunkLen: c.Len, Len: int64(c.Len), Loc: c.Loc}
 	return data, s.o.Blob.ReadExtent(ctx, s.o.Volume, &e, 0, data)
 }

@@ -322,15 +322,24 @@ func (c *checkRun) damaged(ctx context.Context, seg *fsapi.Segment) (where strin
 	}
 	chunks = map[fsapi.ChunkID]bool{}
 	var list []string
-	for _, e := range r.Directory() {
-		ext := fsapi.Extent{Kind: fsapi.ExtentData, Chunk: e.Chunk, ChunkLen: e.Len, Len: int64(e.Len), Loc: r.Location(e)}
-		if c.layers.Blob.ReadExtent(ctx, seg.Volume, &ext, 0, make([]byte, e.Len)) == nil {
-			continue
+	dir := r.Directory()
+	all := make([]fsapi.Chunk, len(dir))
+	for i, e := range dir {
+		all[i] = fsapi.Chunk{ID: e.Chunk, Len: e.Len, Loc: r.Location(e)}
+	}
+	err = c.layers.Blob.ReadChunks(ctx, seg.Volume, all, func(i int, _ []byte, err error) error {
+		if err == nil {
+			return nil
 		}
+		e := dir[i]
 		chunks[e.Chunk] = true
 		if len(list) < maxDamaged {
 			list = append(list, fmt.Sprintf("%s (%d bytes at %d)", v.PathOf(ctx, e.Ino), e.Len, e.FileOff))
 		}
+		return nil
+	})
+	if err != nil {
+		return "", nil
 	}
 	if len(chunks) > len(list) {
 		list = append(list, "and more")

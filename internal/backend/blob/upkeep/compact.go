@@ -342,30 +342,47 @@ func (u *compaction) empty(ctx context.Context, w *rewriter, s meta.SegmentUse, 
 	if err != nil {
 		return err
 	}
+	for page := range slices.Chunk(dir, emptyPage) {
+		live, owners, err := u.liveIn(ctx, s, page)
+		if err != nil {
+			return err
+		}
+		err = u.o.Store.ReadChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
+			e := owners[i]
+			if err == nil {
+				err = w.add(ctx, e.Chunk, live[i].Loc, e.Ino, e.FileOff, data)
+			}
+			if err != nil {
+				return err
+			}
+			r.Bytes += int64(len(data))
+			return u.pace.wait(ctx, int64(e.Length))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// emptyPage is how many frames of a segment are looked up before they are read.
+const emptyPage = 4096
+
+// liveIn are the chunks that still lie where entries of a segment's directory say, and their entries.
+func (u *compaction) liveIn(ctx context.Context, s meta.SegmentUse, dir []blob.DirEntry) (live []fsapi.Chunk, entries []blob.DirEntry, err error) {
 	for _, e := range dir {
 		c, err := u.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
 		if errors.Is(err, fsapi.NotExist) {
 			continue
 		}
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		if c.Loc != (fsapi.Location{Segment: s.ID, Offset: e.Offset, Length: e.Length}) {
-			continue
+		if c.Loc == (fsapi.Location{Segment: s.ID, Offset: e.Offset, Length: e.Length}) {
+			live, entries = append(live, c), append(entries, e)
 		}
-		data, err := u.o.Store.ReadChunk(ctx, s.Volume, c)
-		if err == nil {
-			err = w.add(ctx, e.Chunk, c.Loc, e.Ino, e.FileOff, data)
-		}
-		if err == nil {
-			err = u.pace.wait(ctx, int64(e.Length))
-		}
-		if err != nil {
-			return err
-		}
-		r.Bytes += int64(len(data))
 	}
-	return nil
+	return live, entries, nil
 }
 
 // directory is what a segment says it holds, from the first copy that opens and

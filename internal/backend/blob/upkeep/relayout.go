@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -679,10 +680,10 @@ func (l *layouter) rewriteFile(ctx context.Context, h *homes, ino fsapi.Ino) err
 			delete(p.Chunks, c.ID)
 			use := chunkUse{ino: ino, off: max(0, e.Off-int64(e.ChunkOff)), want: p.Copies}
 			if err := l.rewriteChunk(ctx, h, use, c.Chunk, refs[c.ID] == c.Refs); err != nil {
-				return err
+				return cmp.Or(l.moveChunks(ctx, h), err)
 			}
 		}
-		return nil
+		return l.moveChunks(ctx, h)
 	})
 }
 
@@ -731,7 +732,8 @@ func (l *layouter) rewriteChunk(ctx context.Context, h *homes, use chunkUse, c f
 	if h.stays != nil {
 		return h.stays
 	}
-	return l.moveChunk(ctx, h, c, use, want)
+	h.moving = append(h.moving, chunkMove{c, use, want})
+	return nil
 }
 
 // followChunk is rewriteChunk of one that may lie elsewhere by now, and have other references.
@@ -765,9 +767,29 @@ func (l *layouter) renewFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, 
 	return nil
 }
 
-// moveChunk has a chunk written again with other copies.
-func (l *layouter) moveChunk(ctx context.Context, h *homes, c fsapi.Chunk, use chunkUse, want []fsapi.CopySpec) error {
-	data, err := l.moves.o.Store.ReadChunk(ctx, l.vol, c)
+// chunkMove is a chunk that is to have other copies.
+type chunkMove struct {
+	chunk fsapi.Chunk
+	use   chunkUse
+	want  []fsapi.CopySpec
+}
+
+// moveChunks reads the chunks that are to move, together, and hands them on.
+func (l *layouter) moveChunks(ctx context.Context, h *homes) error {
+	moving := h.moving
+	h.moving = nil
+	chunks := make([]fsapi.Chunk, len(moving))
+	for i := range moving {
+		chunks[i] = moving[i].chunk
+	}
+	return l.moves.o.Store.ReadChunks(ctx, l.vol, chunks, func(i int, data []byte, err error) error {
+		return l.moveChunk(ctx, h, moving[i], data, err)
+	})
+}
+
+// moveChunk has a chunk written again with other copies. err is that of reading it.
+func (l *layouter) moveChunk(ctx context.Context, h *homes, m chunkMove, data []byte, err error) error {
+	c, use, want := m.chunk, m.use, m.want
 	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
 		// Its segment is owed the copies, and gets them should it be readable again.
 		l.moves.o.Log.Warn("a chunk that cannot be read stays in its segment", "chunk", c.ID, "err", err)
@@ -796,6 +818,7 @@ type homes struct {
 	class blob.Class // all of it but the copies
 	m     map[string]*rewriter
 
+	moving   []chunkMove                 // decided on, and not read yet
 	gathered map[fsapi.ChunkID]fsapi.Ino // since the last flush, and for which file
 
 	seg   fsapi.SegmentID // the last one asked for

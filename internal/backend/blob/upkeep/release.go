@@ -110,11 +110,16 @@ func (l *layouter) releaseSegment(ctx context.Context, h *homes, id fsapi.Segmen
 	if err := l.moves.copies.movable(&s, true); err != nil {
 		return err
 	}
-	for _, c := range chunks {
-		if err := l.moveChunk(ctx, h, c.Chunk, spare[c.ID], l.needs(c, s.Want)); err != nil {
+	var waiting int64
+	for i, c := range chunks {
+		h.moving = append(h.moving, chunkMove{c.Chunk, spare[c.ID], l.needs(c, s.Want)})
+		if waiting += int64(c.Len); h.waiting()+waiting < l.moves.o.BatchBytes && i < len(chunks)-1 {
+			continue
+		}
+		if err := l.moveChunks(ctx, h); err != nil {
 			return err
 		}
-		if h.waiting() >= l.moves.o.BatchBytes {
+		if waiting = 0; h.waiting() >= l.moves.o.BatchBytes {
 			if err := l.flush(ctx, h); err != nil {
 				return err
 			}
