@@ -93,6 +93,10 @@ func TestRequestsDoNotFollowFragments(t *testing.T) {
 				for what, work := range map[string]func() error{
 					"read":   func() error { r.stream(t, exts, data, 16<<20); return nil },
 					"verify": func() error { return r.VerifyCopy(t.Context(), seg, &seg.Copies[0]) },
+					"compact": func() error {
+						some := slices.DeleteFunc(chunksOf(dataOf(st)), func(c fsapi.Chunk) bool { return piece < 1<<20 && c.ID[0] > 64 })
+						return r.SweepChunks(t.Context(), vol, some, func(_ int, _ []byte, err error) error { return err })
+					},
 					"rewrite": func() error {
 						return r.ReadChunks(t.Context(), vol, chunksOf(dataOf(st)), func(_ int, _ []byte, err error) error { return err })
 					},

@@ -22,15 +22,29 @@ const (
 	roundWidth = 4
 )
 
-// ReadChunks calls fn for each of the chunks in turn, with its index and its plaintext, which
-// fn owns, or with the error that ReadChunk would return. Neighbours in a segment come in one
-// request. A Loc may be out of date. fn may block. Its error ends the reading, and is the result.
-func (s *Store) ReadChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn func(i int, data []byte, err error) error) error {
+// ChunkFunc gets the i-th chunk of a list: its plaintext, which it owns, or the error that
+// ReadChunk would return. It may block. Its own error ends the reading.
+type ChunkFunc func(i int, data []byte, err error) error
+
+// ReadChunks calls fn for each of the chunks in turn, and returns fn's error or that of ctx.
+// Neighbours in a segment come in one request. A Loc may be out of date.
+func (s *Store) ReadChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn ChunkFunc) error {
+	return s.readRounds(ctx, vol, chunks, false, fn)
+}
+
+// SweepChunks is ReadChunks for a single pass through a segment, by ascending offset. To save
+// requests it may read all of the segment, however few of its chunks are wanted.
+func (s *Store) SweepChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn ChunkFunc) error {
+	return s.readRounds(ctx, vol, chunks, true, fn)
+}
+
+// readRounds holds one round of chunks in memory at a time. No request is under way while fn runs,
+// which may write to the same drive.
+func (s *Store) readRounds(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, sweep bool, fn ChunkFunc) error {
 	type result struct {
 		data []byte
 		err  error
 	}
-	sweep := inStoredOrder(chunks)
 	for first := 0; first < len(chunks); {
 		if err := ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "read chunk "+chunks[first].ID.String())
@@ -66,16 +80,6 @@ func nextRound(chunks []fsapi.Chunk, most int64) []fsapi.Chunk {
 
 // memoryOf is about the bytes that a decoded chunk takes: no buffer is smaller than a page.
 func memoryOf(chunkLen uint32) int64 { return max(int64(chunkLen), 4<<10) }
-
-// inStoredOrder reports whether chunks are those of one segment, ascending.
-func inStoredOrder(chunks []fsapi.Chunk) bool {
-	for i := 1; i < len(chunks); i++ {
-		if a, b := &chunks[i-1].Loc, &chunks[i].Loc; a.Segment != b.Segment || a.Offset >= b.Offset {
-			return false
-		}
-	}
-	return true
-}
 
 // multiRead reads chunks that lie anywhere, in few requests. Whatever a request does not
 // deliver intact is read alone, which tries every copy.

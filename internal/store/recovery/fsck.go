@@ -327,7 +327,7 @@ func (c *checkRun) damaged(ctx context.Context, seg *fsapi.Segment) (where strin
 	for i, e := range dir {
 		all[i] = fsapi.Chunk{ID: e.Chunk, Len: e.Len, Loc: r.Location(e)}
 	}
-	err = c.layers.Blob.ReadChunks(ctx, seg.Volume, all, func(i int, _ []byte, err error) error {
+	err = c.layers.Blob.SweepChunks(ctx, seg.Volume, all, func(i int, _ []byte, err error) error {
 		if err == nil {
 			return nil
 		}

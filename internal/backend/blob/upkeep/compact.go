@@ -347,7 +347,7 @@ func (u *compaction) empty(ctx context.Context, w *rewriter, s meta.SegmentUse, 
 		if err != nil {
 			return err
 		}
-		err = u.o.Store.ReadChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
+		err = u.o.Store.SweepChunks(ctx, s.Volume, live, func(i int, data []byte, err error) error {
 			e := owners[i]
 			if err == nil {
 				err = w.add(ctx, e.Chunk, live[i].Loc, e.Ino, e.FileOff, data)

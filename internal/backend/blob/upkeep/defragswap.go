@@ -106,11 +106,8 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 		delete(uses, c.ID)
 		return p.pace.wait(ctx, int64(c.Loc.Length))
 	}
-	for i, c := range chunks {
-		chunk, err := p.o.Store.ReadChunk(ctx, vol, c)
-		if err := take(i, chunk, err); err != nil {
-			return nil, err
-		}
+	if err := p.o.Store.ReadChunks(ctx, vol, chunks, take); err != nil {
+		return nil, err
 	}
 	if len(uses) > 0 { // zeros must never take the place of data
 		return nil, fsapi.Errorf(fsapi.Other, "%d chunks were not read", len(uses))
