@@ -119,3 +119,17 @@ func FirstReadOf(ctx context.Context) *FirstRead {
 	r, _ := ctx.Value(firstReadKey{}).(*FirstRead)
 	return r
 }
+
+type readEndKey struct{}
+
+// WithReadEnd returns the context for the File.ReadAt calls of a reader that will read on up to the offset
+// end, and no further. It is a hint for read-ahead.
+func WithReadEnd(ctx context.Context, end int64) context.Context {
+	return context.WithValue(ctx, readEndKey{}, end)
+}
+
+// ReadEnd is the offset that WithReadEnd was given, if any.
+func ReadEnd(ctx context.Context) (end int64, ok bool) {
+	end, ok = ctx.Value(readEndKey{}).(int64)
+	return end, ok
+}

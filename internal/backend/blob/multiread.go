@@ -301,7 +301,6 @@ func (m *multiRead) decode(g *segmentRead, n int, sealed []byte) error {
 	if g.cost.bucket {
 		m.s.kept.earn(len(sealed))
 	}
-	m.s.o.Heat.Touch(g.id)
 	m.done(n, plain, nil)
 	return nil
 }

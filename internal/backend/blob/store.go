@@ -73,8 +73,8 @@ type Options struct {
 	// store's. It must not block.
 	Suspect func(BadName)
 
-	// Heat, where set, counts the reads of segments: each chunk that comes from
-	// one, and one in cacheSample of those that are found in the cache.
+	// Heat, where set, counts the uses of segments: see Store.Used. Reads from the cache
+	// count, too: their data should be on a fast drive when the cache has given it up.
 	Heat *heat.Table
 	// NoRoom, where set, is told of a tier that a new segment should have gone
 	// to and could not for lack of room. It must not block.
@@ -108,6 +108,7 @@ type Store struct {
 	places  places
 	repairs repairs
 	stats   counters
+	uses    uses
 
 	rechecks repairs
 	inbound  inbound

@@ -75,7 +75,7 @@ func (c *Content) Err() error { return c.err }
 // is Err. If sent is false, nothing went out and the caller answers with the error. Otherwise
 // the caller must cut the connection; the client then has every byte before the failed read.
 func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mtime time.Time) (sent bool, err error) {
-	held := &heldHeader{ResponseWriter: w, piece: piece}
+	held := &heldHeader{ResponseWriter: w, content: c, piece: piece}
 	if x := exchangeOf(r.Context()); x != nil && x.remote {
 		held.piece = remotePiece
 	}
@@ -96,9 +96,10 @@ func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mti
 // heldHeader delays WriteHeader until the first Write.
 type heldHeader struct {
 	http.ResponseWriter
-	piece  int64 // bytes that are read at a time
-	status int
-	sent   bool
+	content *Content
+	piece   int64 // bytes that are read at a time
+	status  int
+	sent    bool
 }
 
 // WriteHeader implements http.ResponseWriter.
@@ -123,6 +124,9 @@ func (h *heldHeader) ReadFrom(r io.Reader) (int64, error) {
 	size := h.piece
 	if l, ok := r.(*io.LimitedReader); ok {
 		size = max(min(size, l.N), 1)
+		if c := h.content; l.R == io.Reader(c) { // one range; several come through a pipe
+			c.ctx = vfs.WithReadEnd(c.ctx, c.off+l.N)
+		}
 	}
 	return io.CopyBuffer(struct{ io.Writer }{h}, struct{ io.Reader }{r}, make([]byte, size))
 }

@@ -86,7 +86,7 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
 	for off, left := part.off, part.n; left > 0; ctx = q.ctx {
-		n, err := f.ReadAt(ctx, buf[:min(int64(len(buf)), left)], off)
+		n, err := f.ReadAt(vfs.WithReadEnd(ctx, part.off+part.n), buf[:min(int64(len(buf)), left)], off)
 		if err == nil && n == 0 {
 			err = fsapi.Errorf(fsapi.Stale, "the object was cut while it was read")
 		}

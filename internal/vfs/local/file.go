@@ -22,6 +22,7 @@ type file struct {
 	through through
 
 	ahead  readAhead
+	inUse  atomic.Bool   // a read through it was no scan
 	failed atomic.Uint64 // write-back errors of the node reported already, or older than the handle
 	closed atomic.Bool
 

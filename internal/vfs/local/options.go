@@ -128,6 +128,7 @@ type Blob interface {
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
 	Near(ctx context.Context, ext *fsapi.Extent) bool
+	Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -20,6 +19,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
+	ctx = f.classify(ctx, off, len(p))
 	if n, err := f.readThrough(ctx, p, off); n > 0 || err != nil {
 		return n, err
 	}
@@ -199,89 +199,6 @@ func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at i
 // sealed bytes.
 func sameRecord(now, e *fsapi.Extent) bool {
 	return now.Off == e.Off && now.Chunk == e.Chunk && now.Loc == e.Loc && bytes.Equal(now.Inline, e.Inline)
-}
-
-// readAhead watches a handle for reading from one end to the other.
-type readAhead struct {
-	mu   sync.Mutex
-	next int64 // where a sequential read would go on
-	runs int   // sequential reads up to here
-	read int64 // bytes of them
-	upto int64 // prefetched up to here
-	cold bool  // the last of them read stored data
-}
-
-// sequential notes a read and says whether it goes on where another ended, and
-// whether that one read stored data.
-func (f *file) sequential(off int64, n int) (seq, cold bool) {
-	a := &f.ahead
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	// The kernel's own read-ahead may arrive a little out of order.
-	if off >= a.next-1<<20 && off <= a.next+1<<20 && (a.runs > 0 || off == a.next) {
-		a.runs++
-	} else {
-		a.runs, a.read, a.upto, a.cold = 0, 0, 0, false
-	}
-	a.read += int64(n)
-	a.next = off + int64(n)
-	return a.runs > 0, a.cold
-}
-
-// found notes whether a sequential read read stored data, and returns it.
-func (a *readAhead) found(stored bool) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.cold = stored
-	return stored
-}
-
-// minAhead is the window of a reader who has just begun, in bytes. It grows with
-// what he has read, up to Options.ReadAhead: who stops early has not made a bucket
-// send much for nothing, who goes on keeps several requests under way.
-const minAhead = 4 << 20
-
-// readAhead asks blob for the chunks of a read of [at, end) and for those that
-// follow, when half of what was asked for before has been read. It comes before
-// the read: several reads of one reader are under way at a time, and each would
-// ask for its own few chunks.
-func (f *file) readAhead(ctx context.Context, at, end int64) {
-	if f.fs.o.ReadAhead <= 0 || f.flags&vfs.OpenDirect != 0 {
-		return
-	}
-	a := &f.ahead
-	a.mu.Lock()
-	window := min(f.fs.o.ReadAhead, max(minAhead, 2*a.read))
-	from, upto := max(a.upto, at), end+window
-	if from-end > window/2 {
-		a.mu.Unlock()
-		return
-	}
-	a.upto = upto
-	a.mu.Unlock()
-	if got := f.prefetch(ctx, from, upto); got < upto {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if a.upto == upto { // the next read asks for the rest
-			a.upto = got
-		}
-	}
-}
-
-// prefetch asks blob for the chunks of [at, end) and says how far it will load
-// them.
-func (f *file) prefetch(ctx context.Context, at, end int64) int64 {
-	for at < end {
-		exts, next, err := f.fs.extentsAt(ctx, f.n, at, end, true)
-		if err != nil {
-			return at
-		}
-		if n := f.fs.o.Blob.Prefetch(f.fs.vol, exts); n < len(exts) {
-			return max(at, exts[n].Off)
-		}
-		at = next
-	}
-	return end
 }
 
 // accessed sets the access time as the policy says, in memory; it is stored

@@ -34,6 +34,7 @@ type rig struct {
 type rigOptions struct {
 	policy  func(*policy.Policy)
 	options func(*local.Options)
+	blob    func(*blob.Options)
 	engine  kv.Engine
 	keys    blob.Keys   // nil: blobtest's
 	clock   clock.Clock // of metadata and the volume; nil: the machine's
@@ -52,9 +53,11 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	if o.keys == nil {
 		o.keys = blobtest.Keys{Cipher: fsapi.CipherAES256GCM}
 	}
-	r.blob, err = blob.New(blob.Options{
-		Index: r.meta, Keys: o.keys, Drives: blob.NewDriveSet(r.drive),
-	})
+	bo := blob.Options{Index: r.meta, Keys: o.keys, Drives: blob.NewDriveSet(r.drive)}
+	if o.blob != nil {
+		o.blob(&bo)
+	}
+	r.blob, err = blob.New(bo)
 	r.ok(err)
 	p := policy.Default()
 	p.Trash = policy.TrashOff
