@@ -39,13 +39,14 @@ type driveAddCmd struct {
 	Domain  string   `help:"Failure domain: drives of one domain fail together. A path such as rack1/node2 spreads over racks first (default: the drive's name)."`
 	Reserve sizeFlag `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
 
-	Quota    sizeFlag      `help:"Bytes that may be used." placeholder:"SIZE"`
-	Rate     rateFlag      `help:"Bytes per second." placeholder:"SIZE"`
-	Calls    int           `help:"Maximum number of concurrent requests." placeholder:"N"`
-	Deadline time.Duration `help:"Timeout of a request." placeholder:"TIME"`
-	Spindown bool          `help:"Let the disk spin down: upkeep uses it only in batches, and reads prefer other copies."`
-	Cache    sizeFlag      `help:"Size of the local disk cache for reads from this drive." placeholder:"SIZE"`
-	TakeOver bool          `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data. Nothing is removed from it."`
+	Quota        sizeFlag      `help:"Bytes that may be used." placeholder:"SIZE"`
+	Rate         rateFlag      `help:"Bytes per second." placeholder:"SIZE"`
+	RateSchedule string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. Where --rate is lower, it holds." placeholder:"TIMETABLE"`
+	Calls        int           `help:"Maximum number of concurrent requests." placeholder:"N"`
+	Deadline     time.Duration `help:"Timeout of a request." placeholder:"TIME"`
+	Spindown     bool          `help:"Let the disk spin down: upkeep uses it only in batches, and reads prefer other copies."`
+	Cache        sizeFlag      `help:"Size of the local disk cache for reads from this drive." placeholder:"SIZE"`
+	TakeOver     bool          `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data. Nothing is removed from it."`
 }
 
 func (c *driveAddCmd) Run(g *globals) error {
@@ -55,7 +56,9 @@ func (c *driveAddCmd) Run(g *globals) error {
 	}
 	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives", api.DriveAdd{
 		Name: c.Name, Path: path, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve), TakeOver: c.TakeOver,
-		DriveLimits: api.DriveLimits{Quota: int64(c.Quota), Rate: int64(c.Rate), Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache)},
+		DriveLimits: api.DriveLimits{
+			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
+		},
 	})
 	if err != nil {
 		return err
@@ -76,21 +79,22 @@ func drivePath(path string) (string, error) {
 
 // driveSettings are the flags of what can be changed of a drive.
 type driveSettings struct {
-	Tier     *string        `help:"hot, warm or cold." placeholder:"TIER"`
-	Domain   *string        `help:"Failure domain." placeholder:"DOMAIN"`
-	Reserve  *sizeFlag      `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
-	Quota    *sizeFlag      `help:"Bytes that may be used; 0: no limit." placeholder:"SIZE"`
-	Rate     *rateFlag      `help:"Bytes per second; 0: no limit." placeholder:"SIZE"`
-	Calls    *int           `help:"Maximum number of concurrent requests; 0: the default." placeholder:"N"`
-	Deadline *time.Duration `help:"Timeout of a request; 0: the default." placeholder:"TIME"`
-	Spindown *bool          `help:"Let the disk spin down." negatable:""`
-	Cache    *sizeFlag      `help:"Size of the local disk cache for reads from this drive; 0: none." placeholder:"SIZE"`
+	Tier         *string        `help:"hot, warm or cold." placeholder:"TIER"`
+	Domain       *string        `help:"Failure domain." placeholder:"DOMAIN"`
+	Reserve      *sizeFlag      `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
+	Quota        *sizeFlag      `help:"Bytes that may be used; 0: no limit." placeholder:"SIZE"`
+	Rate         *rateFlag      `help:"Bytes per second; 0: no limit." placeholder:"SIZE"`
+	RateSchedule *string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'; '': none. Where --rate is lower, it holds." placeholder:"TIMETABLE"`
+	Calls        *int           `help:"Maximum number of concurrent requests; 0: the default." placeholder:"N"`
+	Deadline     *time.Duration `help:"Timeout of a request; 0: the default." placeholder:"TIME"`
+	Spindown     *bool          `help:"Let the disk spin down." negatable:""`
+	Cache        *sizeFlag      `help:"Size of the local disk cache for reads from this drive; 0: none." placeholder:"SIZE"`
 }
 
 func (s *driveSettings) asked() api.DriveSettings {
 	return api.DriveSettings{
 		Tier: s.Tier, Domain: s.Domain, Reserve: (*int64)(s.Reserve), Quota: (*int64)(s.Quota), Rate: (*int64)(s.Rate),
-		Calls: s.Calls, Deadline: s.Deadline, Spindown: s.Spindown, Cache: (*int64)(s.Cache),
+		Calls: s.Calls, Deadline: s.Deadline, Spindown: s.Spindown, Cache: (*int64)(s.Cache), RateSchedule: s.RateSchedule,
 	}
 }
 
@@ -142,6 +146,9 @@ func printDrives(w io.Writer, ds []api.Drive) {
 		if d.Error != "" {
 			fmt.Fprintf(w, "%s: %s\n", d.Name, d.Error)
 		}
+		if d.RateNow != "" {
+			fmt.Fprintf(w, "%s: rate schedule %s\n", d.Name, scheduleText(&d))
+		}
 		if d.Note != "" && !said[d.Note] {
 			fmt.Fprintf(w, "%s: %s\n", d.Name, d.Note)
 		}
@@ -160,7 +167,7 @@ func (c *driveShowCmd) Run(g *globals) error {
 		if d.Cache > 0 {
 			fmt.Fprintf(w, "cache     %s of %s\n", size(d.Cached), size(d.Cache))
 		}
-		for _, l := range [][2]string{{"latency", latencyText(d.Latency)}, {"limits", limitsText(d.DriveLimits)}, {"note", d.Note}} {
+		for _, l := range [][2]string{{"latency", latencyText(d.Latency)}, {"limits", limitsText(d.DriveLimits)}, {"schedule", scheduleText(&d)}, {"note", d.Note}} {
 			if l[1] != "" {
 				fmt.Fprintf(w, "%-9s %s\n", l[0], l[1])
 			}
@@ -177,6 +184,14 @@ func latencyText(took map[string]time.Duration) string {
 		}
 	}
 	return strings.Join(parts, ", ")
+}
+
+// scheduleText is a drive's rate schedule and what holds now; "" if it has none.
+func scheduleText(d *api.Drive) string {
+	if d.RateNow == "" {
+		return ""
+	}
+	return strings.Join(strings.Fields(d.RateSchedule), " ") + " (now: " + d.RateNow + ")"
 }
 
 // limitsText is how the use of a drive is bounded, as far as it is.

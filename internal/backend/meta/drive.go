@@ -30,6 +30,9 @@ type DriveLimits struct {
 	Deadline time.Duration // of one call
 	Spindown bool          // it sleeps while nothing is asked of it
 	Cache    int64         // bytes of it that are kept on a local disk
+	// RateSchedule is the text of a units.Timetable. It is stored in a setting beside the record,
+	// which earlier releases could not read with it.
+	RateSchedule string
 }
 
 const driveForm = 2
@@ -86,16 +89,27 @@ func decodeDrive(key, v []byte) (DriveRecord, error) {
 
 func driveKey(id fsapi.DriveID) []byte { return be64([]byte{tabDrive}, uint64(id)) }
 
+// scheduleKey is the key of a drive's RateSchedule.
+func scheduleKey(id fsapi.DriveID) []byte {
+	return namedKey(tabSetting, "drive.rate-schedule."+id.String())
+}
+
 // Drives lists the drives by id.
 func (s *Store) Drives(ctx context.Context) ([]DriveRecord, error) {
 	var list []DriveRecord
 	err := s.e.View(ctx, func(r kv.Reader) error {
 		list = nil
-		return r.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
+		err := r.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
 			d, err := decodeDrive(k, v)
 			list = append(list, d)
 			return true, err
 		})
+		for i := 0; i < len(list) && err == nil; i++ {
+			var text []byte
+			text, _, err = r.Get(scheduleKey(list[i].ID))
+			list[i].RateSchedule = string(text)
+		}
+		return err
 	})
 	return list, err
 }
@@ -130,7 +144,13 @@ func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 			return err
 		}
 		for i := range list {
-			w.Put(driveKey(list[i].ID), appendDrive(nil, &list[i]))
+			d := &list[i]
+			w.Put(driveKey(d.ID), appendDrive(nil, d))
+			if d.RateSchedule == "" {
+				w.Delete(scheduleKey(d.ID))
+			} else {
+				w.Put(scheduleKey(d.ID), []byte(d.RateSchedule))
+			}
 		}
 		return nil
 	})
@@ -165,6 +185,7 @@ func (s *Store) DeleteDrive(ctx context.Context, id fsapi.DriveID) error {
 			return err
 		}
 		w.Delete(driveKey(id))
+		w.Delete(scheduleKey(id))
 		return nil
 	})
 }

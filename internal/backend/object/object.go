@@ -92,6 +92,14 @@ type Store interface {
 	Close() error
 }
 
+// Versioned is a Store whose provider may keep versions of objects.
+type Versioned interface {
+	// KeepsDeleted reports whether deleted objects whose keys start with prefix stay for ever: the
+	// bucket keeps versions, and no lifecycle rule removes them. fsapi.NotSupported or fsapi.Access:
+	// the provider does not tell.
+	KeepsDeleted(ctx context.Context, prefix string) (bool, error)
+}
+
 // Writer writes one object from its start to its end. One goroutine at a time.
 type Writer interface {
 	// Write copies p. It may wait for parts written earlier.
@@ -157,7 +165,7 @@ type Requests struct {
 	Lists   int64 // pages
 	Deletes int64 // requests, each for one key or for a batch; uploads given up too
 	Retries int64 // those among the above that repeated one which failed
-	Sent    int64 // bytes of bodies
+	Sent    int64 // bytes of bodies, as they go out
 	Read    int64 // bytes of bodies
 }
 

@@ -100,7 +100,7 @@ func (a *adopter) add(ctx context.Context, m member.Member, o *remote.Offer) {
 	defer cancel()
 	_, err := a.ns.o.Drives().Add(limited, api.DriveAdd{
 		Name: name, Path: m.Name + ":" + o.Path, Tier: o.Tier, Domain: domain, Reserve: o.Reserve,
-		DriveLimits: api.DriveLimits{Quota: o.Quota, Rate: o.Rate, Calls: o.Calls, Deadline: o.Deadline, Spindown: o.Spindown, Cache: o.Cache},
+		DriveLimits: api.DriveLimits{Quota: o.Quota, Rate: o.Rate, Calls: o.Calls, Deadline: o.Deadline, Spindown: o.Spindown, Cache: o.Cache, RateSchedule: o.RateSchedule},
 	})
 	if err == nil {
 		a.ns.n.Log.Info("added a drive of another node", "drive", name, "where", m.Name+":"+o.Path)

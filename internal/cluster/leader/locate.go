@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,8 +20,10 @@ func (s *Staging) Locate(ctx context.Context, l *vfs.Located) bool {
 			return false
 		}
 	}
-	for i := range l.Segments {
-		heat.Touch(l.Segments[i].ID)
+	if !blob.IsScanning(ctx) {
+		for i := range l.Segments {
+			heat.Touch(l.Segments[i].ID)
+		}
 	}
 	for i := range l.Ahead {
 		if !s.locate(ctx, l, &l.Ahead[i]) {
@@ -75,7 +78,7 @@ func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
 // or a cache, which are the leader's.
 func servedBy(ns *Nodes, id fsapi.DriveID) (on *Peer, spindown bool) {
 	rec, _ := ns.o.Drives().Table.Record(id)
-	if rec.Kind != drives.KindNode || rec.Rate != 0 || rec.Calls != 0 || rec.Cache != 0 {
+	if rec.Kind != drives.KindNode || rec.Rate != 0 || rec.RateSchedule != "" || rec.Calls != 0 || rec.Cache != 0 {
 		return nil, false
 	}
 	name, _, _ := drives.SplitNodePath(rec.Where)

@@ -129,6 +129,9 @@ type Drive struct {
 	// Restarting says that the server is about to restart, to take its drives over.
 	Restarting bool `json:"restarting,omitempty"`
 	DriveLimits
+	// RateNow is for people, if there is a schedule: the rate that holds now, and the server's time and zone.
+	RateNow string `json:"rate_now,omitempty"`
+
 	Total    int64 `json:"total"`
 	Used     int64 `json:"used"`
 	Avail    int64 `json:"avail"`
@@ -155,6 +158,8 @@ type DriveLimits struct {
 	Deadline time.Duration `json:"deadline_ns,omitempty"`        // of one call, nanoseconds
 	Spindown bool          `json:"spindown,omitempty"`           // upkeep touches it in batches only
 	Cache    int64         `json:"cache,omitempty" unit:"bytes"` // bytes of it to keep on a local disk
+	// RateSchedule gives rates by the server's time of day, as in "08:00,512KiB 23:00,off". Where Rate is lower, it holds.
+	RateSchedule string `json:"rate_schedule,omitempty"`
 }
 
 // DriveAdd adds a directory or a bucket as a drive. Domain defaults to the
@@ -213,6 +218,8 @@ type DriveSettings struct {
 	Deadline *time.Duration `json:"deadline_ns,omitempty"`
 	Spindown *bool          `json:"spindown,omitempty"`
 	Cache    *int64         `json:"cache,omitempty" unit:"bytes"`
+	// RateSchedule is removed by an empty text.
+	RateSchedule *string `json:"rate_schedule,omitempty"`
 }
 
 // DriveSet changes a drive; nil fields stay. State is online or readonly.

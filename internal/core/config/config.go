@@ -157,6 +157,8 @@ type Drive struct {
 	Deadline time.Duration `toml:"deadline" doc:"Timeout of a request to the drive. 0: a time that suits the kind of drive."`
 	Spindown bool          `toml:"spindown" doc:"Let the disk spin down while it is idle. See docs/guides/tiers.md."`
 	Cache    Size          `toml:"cache" doc:"How much of this drive to cache in disk_cache.dir when it is read. For buckets, NAS and other slow drives." default:"0"`
+
+	RateSchedule string `toml:"rate_schedule" doc:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. Where rate is lower, it holds. See docs/guides/drives.md."`
 }
 
 // HasDrive reports whether the file has a [[drive]] at a path.

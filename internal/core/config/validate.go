@@ -14,6 +14,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // Validate checks values and how they go together. The error is fsapi.Invalid
@@ -224,6 +225,9 @@ func validateDrives(drives []Drive) error {
 			return refuse(key, "has a negative quota, rate, calls or deadline: 0 is none")
 		case d.Cache < 0 || d.Cache > 0 && d.Cache < MinCache:
 			return refuse(key+": cache", "is %v: want 0 (none) or at least %v", d.Cache, MinCache)
+		}
+		if _, err := units.ParseTimetable(d.RateSchedule); err != nil {
+			return refuse(key+": rate_schedule", "is not valid: %v", err)
 		}
 		seen[d.Name] = true
 	}

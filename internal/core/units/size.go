@@ -110,6 +110,9 @@ func (r *Rate) UnmarshalText(text []byte) error {
 	if cut := len(s) - len("/s"); cut > 0 && strings.EqualFold(s[cut:], "/s") {
 		s = s[:cut]
 	}
+	if strings.Contains(s, ":") && strings.Contains(s, ",") {
+		return &Error{Text: s, Want: wantSize, Hint: "a drive takes a timetable in --rate-schedule, or rate_schedule"}
+	}
 	v, err := ParseSize(s)
 	*r = Rate(v)
 	return err

@@ -160,7 +160,7 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (string, error) {
 	rec, _ := h.drives.Record(id)
 	if !h.drives.Wanted(rec).Leaving() {
-		return h.drives.SharedDiskWarning(id), nil
+		return problem.Lines(h.drives.SharedDiskWarning(id), h.drives.Versioning.Warning(id)), nil
 	}
 	var only, bytes int64
 	err := h.upkeep.LostWithout(ctx, id, func(s meta.SegmentUse) bool {

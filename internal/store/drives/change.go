@@ -128,10 +128,13 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		return err
 	}
 	reopen := rec
-	reopen.State = old.State
+	reopen.State, reopen.Rate, reopen.RateSchedule = old.State, old.Rate, old.RateSchedule
 	if reopen == old { // the place is the same, and may be unreachable
 		m.Table.mu.Lock()
 		m.Table.recs[rec.ID] = rec
+		if line := m.Table.lines[rec.ID]; line != nil {
+			line.Set(ratesOf(&rec))
+		}
 		m.Table.mu.Unlock()
 		if err := m.Table.Set.SetState(rec.ID, m.Table.Wanted(rec)); err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
@@ -211,6 +214,7 @@ func applySettings(rec *meta.DriveRecord, s *api.DriveSettings) {
 	assign(&rec.Reserve, s.Reserve)
 	assign(&rec.Quota, s.Quota)
 	assign(&rec.Rate, s.Rate)
+	assign(&rec.RateSchedule, s.RateSchedule)
 	assign(&rec.Calls, s.Calls)
 	assign(&rec.Deadline, s.Deadline)
 	assign(&rec.Spindown, s.Spindown)

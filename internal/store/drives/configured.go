@@ -53,6 +53,8 @@ type configEntry struct {
 	Deadline time.Duration `json:"deadline_ns,omitempty"`
 	Spindown bool          `json:"spindown,omitempty"`
 	Cache    int64         `json:"cache,omitempty"`
+
+	RateSchedule string `json:"rate_schedule,omitempty"`
 }
 
 func entryOf(name string, where, tier, domain string, reserve int64, l api.DriveLimits) configEntry {
@@ -62,7 +64,7 @@ func entryOf(name string, where, tier, domain string, reserve int64, l api.Drive
 	if !IsURL(where) {
 		where = filepath.Clean(where)
 	}
-	return configEntry{where, tier, domain, reserve, l.Quota, l.Rate, l.Calls, l.Deadline, l.Spindown, l.Cache}
+	return configEntry{where, tier, domain, reserve, l.Quota, l.Rate, l.Calls, l.Deadline, l.Spindown, l.Cache, l.RateSchedule}
 }
 
 func configuredEntry(c config.Drive) configEntry {
@@ -241,6 +243,7 @@ func compare(file, was, has configEntry, seen bool) (req api.DriveSet, differ []
 	differs(&c, "reserve", file.Reserve, was.Reserve, has.Reserve, &req.Reserve)
 	differs(&c, "quota", file.Quota, was.Quota, has.Quota, &req.Quota)
 	differs(&c, "rate", file.Rate, was.Rate, has.Rate, &req.Rate)
+	differs(&c, "rate_schedule", file.RateSchedule, was.RateSchedule, has.RateSchedule, &req.RateSchedule)
 	differs(&c, "calls", file.Calls, was.Calls, has.Calls, &req.Calls)
 	differs(&c, "deadline", file.Deadline, was.Deadline, has.Deadline, &req.Deadline)
 	differs(&c, "spindown", file.Spindown, was.Spindown, has.Spindown, &req.Spindown)
@@ -302,8 +305,9 @@ func (c *configured) retry(ctx context.Context) {
 	}
 }
 
-// Problems reports each [[drive]] that could not be added.
-func (m *Manager) Problems() (out []problem.Problem) {
+// Problems reports each bucket that keeps deleted objects, and each [[drive]] that could not be added.
+func (m *Manager) Problems() []problem.Problem {
+	out := m.Table.Versioning.problems()
 	c := m.entries
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -23,6 +23,10 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Hel
 		Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
 	out.Restarting = t.Guard.Restarting()
+	if most, schedule := ratesOf(&rec); !schedule.IsZero() {
+		now := t.n.Clock.Now()
+		out.RateNow = schedule.At(now, most).String() + " at " + now.Format("15:04 MST")
+	}
 	d, err := t.Set.Drive(id)
 	if err != nil {
 		if openErr != nil {

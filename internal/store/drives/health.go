@@ -98,6 +98,7 @@ func (m *Manager) checkHealth(ctx context.Context, last map[fsapi.DriveID]drive.
 	}
 	m.publishStates(last)
 	m.verifyUnclean(ctx)
+	m.Table.Versioning.check(ctx)
 }
 
 // retryOpen tries to open a drive that is not open.
@@ -107,7 +108,8 @@ func (m *Manager) retryOpen(ctx context.Context, rec meta.DriveRecord) {
 	}
 }
 
-// Retry reopens or probes an unhealthy drive at once, ignoring any backoff.
+// Retry reopens or probes an unhealthy drive at once, ignoring any backoff. A bucket that kept
+// deleted objects is asked whether it still does.
 func (m *Manager) Retry(ctx context.Context, id fsapi.DriveID) {
 	m.Table.mu.Lock()
 	rec, closed, w := m.Table.recs[id], m.Table.errs[id] != nil, m.Table.watched[id]
@@ -120,6 +122,8 @@ func (m *Manager) Retry(ctx context.Context, id fsapi.DriveID) {
 		probe, end := context.WithTimeout(ctx, ProbeTimeout)
 		defer end()
 		_ = w.ProbeNow(probe) // the result shows in its status
+	case m.Table.Versioning.last(id).keeps:
+		m.Table.Versioning.ask(ctx, id)
 	}
 }
 

@@ -26,13 +26,16 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // driveOf converts a [[drive]] to the equivalent 'drive add' request.
 func driveOf(c config.Drive) api.DriveAdd {
 	return api.DriveAdd{
 		Name: c.Name, Path: c.Path, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve),
-		DriveLimits: api.DriveLimits{Quota: int64(c.Quota), Rate: int64(c.Rate), Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache)},
+		DriveLimits: api.DriveLimits{
+			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
+		},
 	}
 }
 
@@ -59,6 +62,7 @@ func (m *Manager) Add(ctx context.Context, req api.DriveAdd) (fsapi.DriveID, err
 	if req.TakeOver {
 		m.tookOver(rec)
 	}
+	m.Table.Versioning.ask(ctx, rec.ID)
 	return rec.ID, nil
 }
 
@@ -92,6 +96,9 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 
 // check validates a drive's record, and fills in its kind.
 func (m *Manager) check(rec *meta.DriveRecord) error {
+	if _, err := units.ParseTimetable(rec.RateSchedule); err != nil {
+		return fsapi.Errorf(fsapi.Invalid, "drive %s: rate schedule: %v", rec.Name, err)
+	}
 	switch {
 	case rec.Name == "":
 		return fsapi.Errorf(fsapi.Invalid, "a drive needs a name")
@@ -183,8 +190,23 @@ func (m *Manager) identifyBucket(ctx context.Context, rec *meta.DriveRecord) err
 // bucket opens the object store of a drive, with the credentials that the provider's own
 // tools would use.
 func (m *Manager) bucket(ctx context.Context, rec *meta.DriveRecord) (object.Store, error) {
+	return m.pacedBucket(ctx, rec, nil)
+}
+
+// pacedBucket is bucket with the bodies of requests paced by a line, which may be nil.
+func (m *Manager) pacedBucket(ctx context.Context, rec *meta.DriveRecord, line *limit.Line) (object.Store, error) {
 	part := m.n.Config.NodeBuffer(provider.DefaultPartSize, 5<<20)
-	return url.All().Open(ctx, rec.Where, url.Secrets{}, provider.Options{PartSize: part, Hold: m.uploads, Tell: traceRequests(m.o.Trace, rec.Name)})
+	o := provider.Options{PartSize: part, Hold: m.uploads, Tell: traceRequests(m.o.Trace, rec.Name)}
+	if line != nil {
+		o.Send, o.Receive = line.Write, line.Read
+	}
+	return url.All().Open(ctx, rec.Where, url.Secrets{}, o)
+}
+
+// ratesOf returns the limits of a drive's bandwidth. A schedule that this release cannot read is left out.
+func ratesOf(rec *meta.DriveRecord) (most units.Rates, schedule units.Timetable) {
+	schedule, _ = units.ParseTimetable(rec.RateSchedule)
+	return units.Rates{Read: units.Rate(rec.Rate), Write: units.Rate(rec.Rate)}, schedule
 }
 
 // uploadMemory bounds the memory that all bucket drives together may hold for single-request uploads:
@@ -244,7 +266,7 @@ func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bo
 		return err
 	}
 	delete(m.Table.refused, rec.ID)
-	m.Table.watched[rec.ID] = o.watch
+	m.Table.watched[rec.ID], m.Table.lines[rec.ID] = o.watch, o.line
 	if o.tracked != nil {
 		m.Table.Guard.tracker.Add(o.tracked)
 	}
@@ -306,6 +328,7 @@ func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout
 type opened struct {
 	top     drive.Drive
 	watch   *watch.Drive
+	line    *limit.Line
 	unclean drive.Attached
 	tracked *rollback.Tracked // nil: it has no generations
 }
@@ -318,14 +341,19 @@ const (
 
 // open opens the place of a record, wrapped for health checks, rate limits and caching.
 func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error) {
-	base, err := m.openPlace(ctx, rec, false)
+	line := limit.NewLine(m.n.Clock, limit.DefaultBackgroundShare)
+	base, err := m.openPlace(ctx, rec, false, line)
 	if err != nil {
 		return opened{}, err
 	}
 	id := rec.ID
 	watching := WatchOptions(rec, func(watch.Change) { m.wake(id) })
 	watching.Tell = traceCalls(m.o.Trace, rec.Name)
-	o := opened{watch: watch.New(guardBackups(base), watching)}
+	paced := rec.Kind == KindBucket
+	if paced {
+		watching.ReadWaits, watching.WriteWaits = line.Read.Waits, line.Write.Waits
+	}
+	o := opened{watch: watch.New(guardBackups(base), watching), line: line}
 	if a, ok := base.(drive.Attached); ok {
 		if _, risk := a.AtRisk(); risk {
 			o.unclean = a
@@ -336,7 +364,8 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error
 	if m.o.Shared && !m.o.Follower {
 		below = fenced.New(o.watch, m.o.CheckFence)
 	}
-	o.top = limit.New(below, limit.Options{Read: rec.Rate, Write: rec.Rate, Calls: calls(rec)})
+	line.Set(ratesOf(&rec)) // not before: opening has a timeout
+	o.top = limit.New(below, limit.Options{Line: line, Paced: paced, Calls: calls(rec)})
 	o.top = cached(m.n, rec, o.top)
 	return o, nil
 }
@@ -387,8 +416,8 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 }
 
 // openPlace opens and claims the place of a record, which must belong to this store unless takeOver
-// is set.
-func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver bool) (drive.Drive, error) {
+// is set. line, which may be nil, paces a bucket.
+func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver bool, line *limit.Line) (drive.Drive, error) {
 	owner := m.n.Owner()
 	owner.Incarnation = m.Table.incarnation(rec.ID)
 	claiming := m.claiming(rec, owner.Incarnation, takeOver)
@@ -406,7 +435,7 @@ func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver 
 		}
 		return d, nil
 	}
-	store, err := m.bucket(ctx, &rec)
+	store, err := m.pacedBucket(ctx, &rec, line)
 	if err != nil {
 		return nil, err
 	}
@@ -423,7 +452,7 @@ func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver 
 // claim takes a place over from any store, with an incarnation that no copy of this one can know.
 func (m *Manager) claim(ctx context.Context, rec meta.DriveRecord) error {
 	m.Table.renewIncarnation(rec.ID)
-	d, err := m.openPlace(ctx, rec, true)
+	d, err := m.openPlace(ctx, rec, true, nil)
 	if err != nil {
 		return err
 	}

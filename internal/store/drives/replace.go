@@ -83,7 +83,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if m.Table.Recorded(rec.ID) {
 		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already: mount the new disk there first, or give another place", req.Path, m.Table.Label(rec.ID))
 	}
-	d, err := m.openPlace(ctx, rec, req.TakeOver)
+	d, err := m.openPlace(ctx, rec, req.TakeOver, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/drive/limit"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -24,9 +25,10 @@ const MainDrive = "main"
 // Table holds all recorded drives: their settings, health and capacity. It opens and changes none;
 // Manager does. Safe for concurrent use.
 type Table struct {
-	Set     *blob.DriveSet // the open drives
-	Guard   *Guard
-	Closing *CloseProbe
+	Set        *blob.DriveSet // the open drives
+	Guard      *Guard
+	Closing    *CloseProbe
+	Versioning *Versioning
 
 	n     *datadir.Node
 	o     *Options
@@ -37,6 +39,7 @@ type Table struct {
 	errs          map[fsapi.DriveID]error                // why a drive is not open
 	refused       map[fsapi.DriveID]Refusal              // drives that need an administrator
 	watched       map[fsapi.DriveID]*watch.Drive         // the health of open drives
+	lines         map[fsapi.DriveID]*limit.Line          // the bandwidth of open drives
 	capacities    map[fsapi.DriveID]*capacity            // the capacity of open drives
 	opening       map[fsapi.DriveID]meta.DriveRecord     // attempts to open that have not returned
 	next          time.Time                              // of the next health check
@@ -57,7 +60,9 @@ func newTable(o *Options) *Table {
 		recs: map[fsapi.DriveID]meta.DriveRecord{}, errs: map[fsapi.DriveID]error{}, refused: map[fsapi.DriveID]Refusal{},
 		watched: map[fsapi.DriveID]*watch.Drive{}, capacities: map[fsapi.DriveID]*capacity{}, opening: map[fsapi.DriveID]meta.DriveRecord{},
 		unclean: map[fsapi.DriveID]drive.Attached{}, retaken: map[fsapi.DriveID]identity.Incarnation{}, creationNotes: map[fsapi.DriveID]string{},
+		lines: map[fsapi.DriveID]*limit.Line{},
 	}
+	t.Versioning = &Versioning{t: t, answers: map[fsapi.DriveID]versioningAnswer{}}
 	t.Closing = &CloseProbe{n: o.Node, t: t, unresponsive: map[fsapi.DriveID]bool{}}
 	return t
 }
@@ -115,6 +120,8 @@ func (t *Table) forget(id fsapi.DriveID) {
 	delete(t.errs, id)
 	delete(t.refused, id)
 	delete(t.watched, id)
+	delete(t.lines, id)
+	delete(t.Versioning.answers, id)
 	delete(t.capacities, id)
 	delete(t.unclean, id)
 	t.Guard.tracker.Remove(id)

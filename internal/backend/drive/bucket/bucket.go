@@ -154,6 +154,14 @@ func (d *Drive) Has() object.Capabilities { return d.has }
 // Requests counts what was asked of the provider since the store was opened.
 func (d *Drive) Requests() object.Requests { return d.store.Requests() }
 
+// KeepsDeleted is that of object.Versioned, for the blobs whose names start with prefix.
+func (d *Drive) KeepsDeleted(ctx context.Context, prefix string) (bool, error) {
+	if v, ok := d.store.(object.Versioned); ok {
+		return v.KeepsDeleted(ctx, prefix)
+	}
+	return false, fsapi.NotSupported
+}
+
 // fail names drive and blob in an error of the store. io.EOF stays as it is.
 func (d *Drive) fail(err error, verb, name string) error {
 	if err == nil || err == io.EOF { //nolint:errorlint // ReadAt returns it bare

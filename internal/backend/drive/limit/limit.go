@@ -3,7 +3,7 @@
 // before upkeep (drive.Background).
 //
 // It owns: the two queues and the bytes that may pass. It must not know which
-// drive that is. It starts no goroutine. Lock: limiter.mu, never held while
+// drive that is. It starts no goroutine. Locks: Rate.mu and slots.mu, never held while
 // anything waits.
 package limit
 
@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // Options say how much. The zero value limits nothing.
@@ -22,6 +23,11 @@ type Options struct {
 	// Read and Write are bytes a second, of all callers together; 0: no limit.
 	// A call may exceed them at once; those after it wait the longer.
 	Read, Write int64
+	// Line, if set, takes the place of Read and Write. Close lifts its limits.
+	Line *Line
+	// Paced says that the drive below takes its bytes from Line itself, as they
+	// go over the wire. Otherwise each call takes all of its bytes before it begins.
+	Paced bool
 	// Calls is how many run at once; 0: no limit. A listing is not one of them:
 	// its caller may call the drive from within.
 	Calls int
@@ -38,9 +44,10 @@ const DefaultBackgroundShare = 10
 // Drive is limited. Safe for concurrent use.
 type Drive struct {
 	drive.Drive
-	read, write *rate  // nil: no limit
+	line        *Line
+	read, write *Rate  // nil: the drive below is paced
 	calls       *slots // nil: no limit
-	tight       bool   // it must see every call to keep its limits
+	fewCalls    bool   // it must see every call to keep their limit
 }
 
 var (
@@ -52,12 +59,13 @@ var (
 func New(d drive.Drive, o Options) *Drive {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.BackgroundShare = cmp.Or(o.BackgroundShare, DefaultBackgroundShare)
-	l := &Drive{Drive: d, tight: o.Read > 0 || o.Write > 0 || o.Calls > 0 && o.Calls < ticketCalls}
-	if o.Read > 0 {
-		l.read = newRate(o.Clock, o.Read, o.BackgroundShare)
+	if o.Line == nil {
+		o.Line = NewLine(o.Clock, o.BackgroundShare)
+		o.Line.Set(units.Rates{Read: units.Rate(o.Read), Write: units.Rate(o.Write)}, units.Timetable{})
 	}
-	if o.Write > 0 {
-		l.write = newRate(o.Clock, o.Write, o.BackgroundShare)
+	l := &Drive{Drive: d, line: o.Line, fewCalls: o.Calls > 0 && o.Calls < ticketCalls}
+	if !o.Paced {
+		l.read, l.write = o.Line.Read, o.Line.Write
 	}
 	if o.Calls > 0 {
 		l.calls = newSlots(o.Calls, o.BackgroundShare)
@@ -68,11 +76,18 @@ func New(d drive.Drive, o Options) *Drive {
 // Unwrap is the drive below.
 func (d *Drive) Unwrap() drive.Drive { return d.Drive }
 
+// Close implements drive.Drive. The drive below waits for its transfers, which could take
+// hours at their rate.
+func (d *Drive) Close() error {
+	d.line.Set(units.Rates{}, units.Timetable{})
+	return d.Drive.Close()
+}
+
 // enter waits for a call to be let in, with n bytes that r counts.
-func (d *Drive) enter(ctx context.Context, verb, name string, r *rate, n int) (leave func(), err error) {
+func (d *Drive) enter(ctx context.Context, verb, name string, r *Rate, n int) (leave func(), err error) {
 	leave, err = d.calls.take(ctx)
 	if err == nil && r != nil {
-		if err = r.take(ctx, int64(n)); err != nil {
+		if err = r.Take(ctx, int64(n)); err != nil {
 			leave()
 		}
 	}
@@ -165,7 +180,7 @@ var _ drive.Ticketer = (*Drive)(nil)
 // Ticket implements drive.Ticketer. What is done with a ticket is not seen here, so a drive with a rate, or with few
 // calls, issues none.
 func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
-	if d.tight {
+	if d.fewCalls || d.line.limited() {
 		return drive.Ticket{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no tickets", d.Info().Label())
 	}
 	return drive.IssueTicket(ctx, d.Drive, a)

@@ -104,6 +104,8 @@ type Offer struct {
 	FS       string        `json:"fs,omitempty"`   // tells file systems of the machine apart
 	Disk     string        `json:"disk,omitempty"` // and its disks
 	Error    string        `json:"error,omitempty"`
+
+	RateSchedule string `json:"rate_schedule,omitempty"`
 }
 
 // Term is under what a leader changes drives.

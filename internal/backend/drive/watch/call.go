@@ -90,6 +90,17 @@ func (c *call) end(ctx context.Context, err error) {
 	}
 }
 
+// waits counts the waits for the rate limit that the call is subject to.
+func (c *call) waits() int64 {
+	switch o := &c.d.opts; {
+	case c.op == Read && o.ReadWaits != nil:
+		return o.ReadWaits()
+	case (c.op == Write || c.op == Commit || c.op == Replace) && o.WriteWaits != nil:
+		return o.WriteWaits()
+	}
+	return 0
+}
+
 // late is the error of a call that did not come back in time.
 func (c *call) late() error {
 	return c.errorf(fsapi.TimedOut, "no answer within "+c.limit.String()+"; the call may take place yet")
@@ -203,14 +214,19 @@ func fly[T any](ctx context.Context, c call, below func(context.Context) (T, err
 			orphan(v)
 		}
 	}()
-	select {
-	case a := <-back:
-		c.end(ctx, a.err)
-		return a.v, false, a.err
-	case <-c.d.opts.Clock.After(c.limit):
-		err = c.late()
-	case <-ctx.Done():
-		err = c.ended(ctx.Err())
+	for err == nil {
+		waits := c.waits()
+		select {
+		case a := <-back:
+			c.end(ctx, a.err)
+			return a.v, false, a.err
+		case <-c.d.opts.Clock.After(c.limit):
+			if c.waits() == waits {
+				err = c.late()
+			}
+		case <-ctx.Done():
+			err = c.ended(ctx.Err())
+		}
 	}
 	if !f.leave() { // it came back this very moment
 		a := <-back

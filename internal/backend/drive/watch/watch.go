@@ -57,6 +57,10 @@ type Options struct {
 	// other uploads and each ends by itself when nothing moves; 0: as Write and
 	// Commit say.
 	Upload time.Duration
+	// ReadWaits and WriteWaits count the waits for a rate limit in the drive below; nil: it has
+	// none. A call that moves bytes is not late while its count rises: the limit makes it slow,
+	// not the drive.
+	ReadWaits, WriteWaits func() int64
 	// MaxStuck bounds calls that did not come back.
 	MaxStuck int
 	// Failures is the number of failures in a row (no answer in time, fsapi.IO) that

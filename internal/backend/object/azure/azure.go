@@ -5,6 +5,7 @@
 package azure
 
 import (
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -79,6 +80,7 @@ func (o *Options) client() (*container.Client, error) {
 	opts := &container.ClientOptions{}
 	opts.Retry = policy.RetryOptions{MaxRetries: -1} // provider.Store makes the attempts
 	opts.PerCallPolicies = []policy.Policy{&serverTime{}}
+	opts.PerRetryPolicies = []policy.Policy{pacing{}}
 	if o.ConnectionString != "" {
 		c, err := container.NewClientFromConnectionString(o.ConnectionString, o.Container, opts)
 		return c, invalid(err, "the connection string")
@@ -101,6 +103,15 @@ func (o *Options) client() (*container.Client, error) {
 	}
 	c, err := container.NewClient(at, token, opts)
 	return c, invalid(err, "the endpoint")
+}
+
+// pacing paces the bodies of requests.
+type pacing struct{}
+
+// Do implements policy.Policy. The request is a copy for this attempt.
+func (pacing) Do(r *policy.Request) (*http.Response, error) {
+	provider.SendingRequest(r.Raw())
+	return r.Next()
 }
 
 // invalid tells which setting the client does not take. The error's own text

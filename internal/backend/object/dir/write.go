@@ -80,20 +80,21 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	u.size = max(u.size, off+body.Size())
 	u.mu.Unlock()
 	p := make([]byte, min(body.Size(), 1<<20))
+	in := provider.Sending(ctx, io.NewSectionReader(body, 0, body.Size()))
 	for done := int64(0); done < body.Size(); {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		k := min(int64(len(p)), body.Size()-done)
-		if _, err := body.ReadAt(p[:k], done); err != nil && !errors.Is(err, io.EOF) {
-			return fsapi.Errorf(fsapi.Invalid, "read the body: %w", err)
-		} else if err != nil && done+k < body.Size() {
+		k, err := io.ReadAtLeast(in, p, 1)
+		if errors.Is(err, io.EOF) {
 			return fsapi.Errorf(fsapi.Invalid, "the body is shorter than its size")
+		} else if err != nil {
+			return fsapi.Errorf(fsapi.Invalid, "read the body: %w", err)
 		}
 		if _, err := u.file.WriteAt(p[:k], off+done); err != nil {
 			return missing(err, "write")
 		}
-		done += k
+		done += int64(k)
 	}
 	return nil
 }

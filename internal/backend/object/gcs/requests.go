@@ -57,6 +57,7 @@ func (b *bucket) objects(key string) string {
 
 // do sends a request and gives what is no success a kind. 308 is one, of uploads.
 func (b *bucket) do(req *http.Request) (*http.Response, error) {
+	provider.SendingRequest(req)
 	resp, err := b.client.Do(req)
 	if err != nil {
 		if token, ok := errors.AsType[*oauth2.RetrieveError](err); ok {

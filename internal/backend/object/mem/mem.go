@@ -193,7 +193,7 @@ func (b *Bucket) Head(ctx context.Context, key string) (o object.Object, mark pr
 // Put implements provider.API.
 func (b *Bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (v object.Version, err error) {
 	data := make([]byte, body.Size())
-	if _, err := io.ReadFull(body, data); err != nil {
+	if _, err := io.ReadFull(provider.Sending(ctx, body), data); err != nil {
 		return "", fsapi.Errorf(fsapi.Invalid, "the body is shorter than its size: %v", err)
 	}
 	err = b.do(ctx, Request{Put, key, len(data)}, func() (err error) {

@@ -29,7 +29,7 @@ func (b *Bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
-	data, err := io.ReadAll(body)
+	data, err := io.ReadAll(provider.Sending(ctx, body))
 	if err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "read part: %w", err)
 	}

@@ -4,7 +4,7 @@
 // It owns: what is the same for all providers: keys below a prefix, attempts
 // and how a conditional write recognizes its own earlier one, uploads in parts or
 // held in memory for one request,
-// deletion in batches, paging, counting, closing. It must not know a provider.
+// deletion in batches, paging, pacing, counting, closing. It must not know a provider.
 //
 // Locks: Store.mu and writer.mu are independent and not held during requests, but
 // writer.mu is held while a writer waits for room to send a part, or for memory to
@@ -24,7 +24,8 @@ import (
 
 // API is a provider's bucket. Every method may be called concurrently, makes
 // one attempt, and answers with errors of object.Store's kinds; Store adds the
-// names of store and key to them. Keys are whole, with the prefix.
+// names of store and key to them. Keys are whole, with the prefix. Bodies go out
+// through Sending.
 type API interface {
 	// Traits are what is fixed. They do no I/O.
 	Traits() Traits

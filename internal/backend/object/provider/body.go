@@ -13,12 +13,11 @@ import (
 // body is a part of an object on its way. Its answer has a time to arrive in, as
 // every attempt has.
 type body struct {
-	s      *Store
-	key    string
-	in     io.ReadCloser // nil: there is nothing
-	left   int64         // bytes to come
-	cancel context.CancelFunc
-	close  sync.Once
+	s     *Store
+	key   string
+	d     *download // nil: no attempt has succeeded
+	left  int64     // bytes to come
+	close sync.Once
 }
 
 // Open implements object.Store.
@@ -32,7 +31,7 @@ func (s *Store) Open(ctx context.Context, key string, off, n int64) (_ io.ReadCl
 		err = fsapi.Errorf(fsapi.Invalid, "%d bytes at offset %d", n, off)
 	} else {
 		err = s.retry(ctx, func() error {
-			o, err = b.open(ctx, off, n)
+			b.d, o, err = s.download(ctx, key, off, n)
 			return err
 		})
 	}
@@ -40,21 +39,21 @@ func (s *Store) Open(ctx context.Context, key string, off, n int64) (_ io.ReadCl
 		b.end()
 		return nil, object.Object{}, err
 	}
-	o.Key = key
+	o.Key, b.left = key, inside(o, off, n)
 	return b, o, nil
 }
 
-// open makes one attempt.
-func (b *body) open(ctx context.Context, off, n int64) (o object.Object, err error) {
-	one, cancel := context.WithTimeout(ctx, b.s.limit(n))
-	b.s.counts.gets.Add(1)
-	b.in, o, err = b.s.api.Get(one, b.s.prefix+b.key, off, n)
-	if err = b.s.ended(ctx, one, n, err); err != nil {
-		cancel()
-		return o, err
+// download makes one attempt to get a range. The caller ends it.
+func (s *Store) download(ctx context.Context, key string, off, n int64) (*download, object.Object, error) {
+	d := newDownload(ctx, s.limit(n), s.opts.Receive)
+	s.counts.gets.Add(1)
+	in, o, err := s.api.Get(d.ctx, s.prefix+key, off, n)
+	if err = s.ended(ctx, d.ctx, n, err); err != nil {
+		d.end()
+		return nil, o, err
 	}
-	b.left, b.cancel = inside(o, off, n), cancel
-	return o, nil
+	d.in = in
+	return d, o, nil
 }
 
 // inside is how many of n bytes from off an object has.
@@ -65,10 +64,10 @@ func (b *body) Read(p []byte) (n int, err error) {
 	if b.left == 0 {
 		return 0, io.EOF
 	}
-	if b.in == nil {
+	if b.d.in == nil {
 		return 0, b.s.fail("read", b.key, brokeOff(io.ErrUnexpectedEOF))
 	}
-	n, err = b.in.Read(p[:min(int64(len(p)), b.left)])
+	n, err = b.d.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
 	b.s.counts.read.Add(int64(n))
 	switch {
@@ -99,11 +98,8 @@ func (b *body) Close() error {
 }
 
 func (b *body) end() {
-	if b.in != nil {
-		_ = b.in.Close() // what was read was read
-	}
-	if b.cancel != nil {
-		b.cancel()
+	if b.d != nil {
+		b.d.end()
 	}
 	b.s.leave()
 }

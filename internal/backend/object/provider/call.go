@@ -70,8 +70,18 @@ func (s *Store) once(ctx context.Context, counter *atomic.Int64, size int64, cal
 
 // retry makes attempts of which each ends in time.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
+	return s.retryPaced(ctx, nil, attempt)
+}
+
+// retryPaced is retry for a request whose body goes through a pacer, which may be nil. Under a limit only
+// the number of attempts is bounded: the first one alone may take all the time that they have together.
+func (s *Store) retryPaced(ctx context.Context, pacer Pacer, attempt func() error) error {
+	policy := s.opts.Retry
+	if pacer != nil && pacer.Piece() > 0 {
+		policy.Total = 0
+	}
 	var wait time.Duration
-	return s.opts.Retry.Do(ctx, object.Transient, func(n int) error {
+	return policy.Do(ctx, object.Transient, func(n int) error {
 		if n > 0 {
 			s.pause(ctx, wait)
 			s.counts.retries.Add(1)

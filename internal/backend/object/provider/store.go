@@ -50,6 +50,9 @@ type Options struct {
 	// its answer takes at 64 KiB/s; of one that sends a body, how long nothing of it
 	// may move, see upload. 0: DefaultTimeout.
 	Timeout time.Duration
+	// Send and Receive pace the bodies of uploads and downloads, in every attempt; nil: no limit.
+	// Waiting for them causes no timeout.
+	Send, Receive Pacer
 	// Tell is told of each request as it ends, by the goroutine that made it; nil: nobody is.
 	Tell func(context.Context, Request)
 }
@@ -80,6 +83,8 @@ type Store struct {
 	slots  chan struct{} // one for each part on its way
 	parts  parts         // memory of parts
 	budget budget        // for objects that are sent whole
+	// versioned is api, if it can tell of versions.
+	versioned Versioned
 	// oneByOne is set once the provider has said that it deletes no batches.
 	oneByOne atomic.Bool
 	// undated is set once an object had no time of change.
@@ -99,11 +104,12 @@ var _ object.Store = (*Store)(nil)
 func New(api API, o Options) (*Store, error) {
 	t := api.Traits()
 	o.fill(t)
+	versioned, _ := api.(Versioned)
 	if o.Tell != nil {
 		api = told{api, o.Tell}
 	}
 	s := &Store{
-		api: api, opts: o, traits: t,
+		api: api, opts: o, traits: t, versioned: versioned,
 		label: strings.TrimSuffix(t.URL, "/"),
 		slots: make(chan struct{}, o.Parallel), budget: budget{m: o.Hold, whole: t.Whole, part: o.PartSize}, idle: make(chan struct{}), writers: map[*writer]struct{}{},
 	}
@@ -138,18 +144,19 @@ func (s *Store) Get(ctx context.Context, key string, off int64, p []byte) (n int
 		o, err = s.stat(ctx, key)
 		return 0, o, err
 	}
-	err = s.attempt(ctx, &s.counts.gets, int64(len(p)), func(ctx context.Context) error {
-		body, got, err := s.api.Get(ctx, s.prefix+key, off, int64(len(p)))
-		if err != nil || body == nil {
-			n, o = 0, got
+	err = s.retryPaced(ctx, s.opts.Receive, func() error {
+		d, got, err := s.download(ctx, key, off, int64(len(p)))
+		if err != nil {
 			return err
 		}
-		defer body.Close()
-		o = got
-		n, err = io.ReadFull(body, p[:inside(o, off, int64(len(p)))])
+		defer d.end()
+		if n, o = 0, got; d.in == nil {
+			return nil
+		}
+		n, err = io.ReadFull(d, p[:inside(o, off, int64(len(p)))])
 		s.counts.read.Add(int64(n))
 		if err != nil {
-			return brokeOff(err)
+			return s.ended(ctx, d.ctx, int64(len(p)), brokeOff(err))
 		}
 		return nil
 	})
@@ -194,8 +201,7 @@ func (s *Store) Put(ctx context.Context, key string, body io.ReaderAt, size int6
 	}
 	o := PutOptions{Cond: cond, Mark: newMark()}
 	m := &moving{ReaderAt: body}
-	return s.write(ctx, key, o, size, &m.moved, func(ctx context.Context) (object.Version, error) {
-		s.counts.sent.Add(size)
+	return s.write(ctx, key, o, payload{size, size, &m.moved}, func(ctx context.Context) (object.Version, error) {
 		return s.api.Put(ctx, s.prefix+key, io.NewSectionReader(m, 0, size), o)
 	})
 }
@@ -209,9 +215,8 @@ func newMark() Mark {
 // write makes attempts of a call that makes an object. When an attempt ended
 // without an answer it may have happened, or the answer was lost that refused it: a
 // service that refuses a body it has not read may close the connection on it. So
-// before a body is sent again under a condition, one looks what is there. moved counts
-// what was taken of the body, which has at most so many bytes.
-func (s *Store) write(ctx context.Context, key string, o PutOptions, size int64, moved *atomic.Int64, call func(context.Context) (object.Version, error)) (v object.Version, err error) {
+// before a body is sent again under a condition, one looks what is there.
+func (s *Store) write(ctx context.Context, key string, o PutOptions, body payload, call func(context.Context) (object.Version, error)) (v object.Version, err error) {
 	unsure, done := false, false
 	look := func() error {
 		return s.once(ctx, &s.counts.heads, 0, func(ctx context.Context) (err error) {
@@ -219,13 +224,13 @@ func (s *Store) write(ctx context.Context, key string, o PutOptions, size int64,
 			return err
 		})
 	}
-	err = s.retry(ctx, func() error {
+	err = s.retryPaced(ctx, s.opts.Send, func() error {
 		if unsure && (o.Cond.Absent() || o.Cond.Version() != "") {
 			if err := look(); done || err != nil {
 				return err
 			}
 		}
-		err := s.upload(ctx, &s.counts.puts, moved, size, func(ctx context.Context) (err error) {
+		err := s.upload(ctx, &s.counts.puts, body, func(ctx context.Context) (err error) {
 			v, err = call(ctx)
 			return err
 		})

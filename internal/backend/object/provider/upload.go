@@ -22,16 +22,24 @@ func (s *Store) patience(size int64) time.Duration {
 	return s.opts.Timeout + time.Duration(min(size, sendBuffer)/slowest)*time.Second
 }
 
-// upload is one attempt that sends a body of at most so many bytes, of which moved
-// counts those that were taken. However long it takes on a slow line, it goes on while
+// payload describes the body of a request.
+type payload struct {
+	size  int64         // bytes of the object that count as sent by it
+	most  int64         // bytes that it may have
+	moved *atomic.Int64 // counts those that were taken
+}
+
+// upload is one attempt that sends a body. However long it takes on a slow line, it goes on while
 // something moves: one that was ended after a time would begin anew, and again, and
 // fill the line for ever.
-func (s *Store) upload(ctx context.Context, counter, moved *atomic.Int64, size int64, call func(context.Context) error) error {
-	one, cancel := context.WithCancel(ctx)
+func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload, call func(context.Context) error) error {
+	out := &sending{pacer: s.opts.Send, sent: &s.counts.sent}
+	out.left.Store(body.size)
+	one, cancel := context.WithCancel(context.WithValue(ctx, sendingKey{}, out))
 	defer cancel()
-	limit := s.patience(size)
+	limit := s.patience(body.most)
 	var stuck atomic.Bool
-	stop := watch(moved, limit, func() {
+	stop := watch(body.moved, limit, func() {
 		stuck.Store(true)
 		cancel()
 	})
@@ -40,6 +48,7 @@ func (s *Store) upload(ctx context.Context, counter, moved *atomic.Int64, size i
 	stop()
 	switch {
 	case err == nil:
+		out.count(body.size) // an API may have no wire, or hold the last part back
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()

@@ -224,10 +224,9 @@ func (w *writer) sendPart(n int, p *part) (attempts int, err error) {
 		counter = &s.counts.free
 	}
 	moved := p.counted()
-	err = s.retry(w.ctx, func() error {
-		return s.upload(w.ctx, counter, moved, p.size, func(ctx context.Context) error {
+	err = s.retryPaced(w.ctx, s.opts.Send, func() error {
+		return s.upload(w.ctx, counter, payload{p.size, p.size, moved}, func(ctx context.Context) error {
 			attempts++
-			s.counts.sent.Add(p.size)
 			return w.upload.Part(ctx, n, p.body())
 		})
 	})
@@ -301,7 +300,7 @@ func (w *writer) commit(ctx context.Context) (object.Version, error) {
 	if w.last != nil {
 		moved = w.last.moved
 	}
-	v, err := w.s.write(ctx, w.key, w.opts, w.partSize, moved, func(ctx context.Context) (object.Version, error) {
+	v, err := w.s.write(ctx, w.key, w.opts, payload{most: w.partSize, moved: moved}, func(ctx context.Context) (object.Version, error) {
 		v, err := w.upload.Complete(ctx, w.parts)
 		failed = failed || err != nil
 		return v, err
@@ -322,8 +321,7 @@ func (w *writer) put(ctx context.Context) (object.Version, error) {
 	}
 	p, failed := joined(w.full, w.part), false
 	w.full = nil
-	v, err := w.s.write(ctx, w.key, w.opts, p.size, p.counted(), func(ctx context.Context) (object.Version, error) {
-		w.s.counts.sent.Add(p.size)
+	v, err := w.s.write(ctx, w.key, w.opts, payload{p.size, p.size, p.counted()}, func(ctx context.Context) (object.Version, error) {
 		v, err := w.s.api.Put(ctx, w.s.prefix+w.key, p.body(), w.opts)
 		failed = failed || err != nil
 		return v, err

@@ -63,6 +63,15 @@ func (s signer) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request
 	return err
 }
 
+// pacedClient paces bodies where they are read for the wire, after they were read for the signature.
+type pacedClient struct{ s3.HTTPClient }
+
+// Do implements s3.HTTPClient.
+func (c pacedClient) Do(r *http.Request) (*http.Response, error) {
+	provider.SendingRequest(r)
+	return c.HTTPClient.Do(r)
+}
+
 // readableTimes brings Last-Modified into the form that the SDK reads, or removes it:
 // an object is no worse for a time that nobody can read.
 func readableTimes(stack *middleware.Stack) error {

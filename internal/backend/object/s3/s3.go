@@ -142,7 +142,7 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 func (o Options) client(c *s3.Options) {
 	at := newPlace(o)
 	c.Retryer, c.EndpointResolverV2 = once{place: at}, at
-	c.HTTPSignerV4 = signer{c.HTTPSignerV4}
+	c.HTTPSignerV4, c.HTTPClient = signer{c.HTTPSignerV4}, pacedClient{c.HTTPClient}
 	c.APIOptions = append(c.APIOptions, readableTimes, regions)
 	if o.Endpoint != "" {
 		c.BaseEndpoint = &o.Endpoint

@@ -27,7 +27,7 @@ function details(d, again) {
     ['Holds', `${bytes(d.bytes)} in ${count(d.segments, 'segment')}`], ['Free space', `${bytes(d.avail)} left of ${bytes(d.total)}`],
     ['Errors', d.errors ? [count(d.errors, 'call') + ' failed since the start', d.last_error && h('p', d.last_error)] : 'none since the start'],
   ]
-  for (const [key, name, as] of [['quota', 'Quota', bytes], ['rate', 'Rate', v => bytes(v) + '/s'], ['reserve', 'Reserve', bytes], ['cached', 'In the cache', bytes]]) if (d[key]) facts.push([name, as(d[key])])
+  for (const [key, name, as] of [['quota', 'Quota', bytes], ['rate', 'Rate', v => bytes(v) + '/s'], ['rate_schedule', 'Rate schedule', String], ['rate_now', 'Rate now', String], ['reserve', 'Reserve', bytes], ['cached', 'In the cache', bytes]]) if (d[key]) facts.push([name, as(d[key])])
   const took = Object.entries(d.latency_ns || {}).sort()
   return section(d.name,
     d.note && h('p.warn', d.note),

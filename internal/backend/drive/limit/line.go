@@ -1,0 +1,52 @@
+package limit
+
+import (
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/units"
+)
+
+// Line is the bandwidth of one drive, in both directions. Its limits may be changed while it
+// is in use. Safe for concurrent use.
+type Line struct {
+	Read, Write *Rate
+
+	plan atomic.Pointer[plan] // nil: no limit
+}
+
+// plan is the limits of a Line.
+type plan struct {
+	most     units.Rates
+	schedule units.Timetable
+}
+
+// NewLine returns a line without limits. share is Options.BackgroundShare, above 0. The clock's
+// time zone is that of schedules.
+func NewLine(c clock.Clock, share int) *Line {
+	l := &Line{}
+	l.Read = newRate(c, share, func() int64 { return int64(l.now(c).Read) })
+	l.Write = newRate(c, share, func() int64 { return int64(l.now(c).Write) })
+	return l
+}
+
+// Set changes the limits to the lower of most and what schedule says. Calls that wait notice
+// it within a second.
+func (l *Line) Set(most units.Rates, schedule units.Timetable) {
+	if most == (units.Rates{}) && schedule.IsZero() {
+		l.plan.Store(nil)
+		return
+	}
+	l.plan.Store(&plan{most, schedule})
+}
+
+// limited reports whether the line has a limit at any time of the week.
+func (l *Line) limited() bool { return l.plan.Load() != nil }
+
+func (l *Line) now(c clock.Clock) units.Rates {
+	p := l.plan.Load()
+	if p == nil {
+		return units.Rates{}
+	}
+	return p.schedule.At(c.Now(), p.most)
+}

@@ -1,0 +1,51 @@
+package gcs
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/object/provider"
+)
+
+var _ provider.Versioned = (*bucket)(nil)
+
+// settings are those of a bucket that decide what becomes of deleted objects ("Buckets", Cloud
+// Storage JSON API v1).
+type settings struct {
+	Versioning struct{ Enabled bool }
+	Lifecycle  struct{ Rule []lifecycleRule }
+}
+
+type lifecycleRule struct {
+	Action    struct{ Type string }
+	Condition struct {
+		IsLive                       *bool
+		NumNewerVersions             int
+		MatchesPrefix, MatchesSuffix []string
+	}
+}
+
+func (b *bucket) settings(ctx context.Context) (s settings, err error) {
+	err = b.call(ctx, http.MethodGet, b.host+"/storage/v1/b/"+url.PathEscape(b.name), url.Values{"fields": {"versioning,lifecycle"}}, &s)
+	return s, err
+}
+
+// Versioning implements provider.Versioned.
+func (b *bucket) Versioning(ctx context.Context) (bool, error) {
+	s, err := b.settings(ctx)
+	return s.Versioning.Enabled, err
+}
+
+// Expires implements provider.Versioned. The last version of a deleted object has no newer one, so a
+// rule that counts those never removes it.
+func (b *bucket) Expires(ctx context.Context, prefix string) (bool, error) {
+	s, err := b.settings(ctx)
+	return slices.ContainsFunc(s.Lifecycle.Rule, func(r lifecycleRule) bool {
+		c := &r.Condition
+		covers := len(c.MatchesPrefix) == 0 || slices.ContainsFunc(c.MatchesPrefix, func(p string) bool { return strings.HasPrefix(prefix, p) })
+		return r.Action.Type == "Delete" && (c.IsLive == nil || !*c.IsLive) && c.NumNewerVersions == 0 && len(c.MatchesSuffix) == 0 && covers
+	}), err
+}

@@ -1,0 +1,139 @@
+package provider
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// Pacer limits the bytes per second of all bodies that go in one direction. Safe for concurrent use.
+type Pacer interface {
+	// Piece is the most bytes to move for each Take; 0: there is no limit now.
+	Piece() int
+	// Take waits until n bytes may pass. The only error is that of ctx.
+	Take(ctx context.Context, n int64) error
+}
+
+// piece cuts p to what a pacer, which may be nil, lets pass at once, and reports whether it has a limit now.
+func piece(pacer Pacer, p []byte) (_ []byte, limited bool) {
+	if pacer == nil {
+		return p, false
+	}
+	n := pacer.Piece()
+	if n == 0 {
+		return p, false
+	}
+	return p[:min(n, len(p))], true
+}
+
+// sending is one attempt that sends a body. It goes to the API in the context, for only that knows when
+// the body is read for the wire: clients also read it for checksums and signatures.
+type sending struct {
+	pacer Pacer         // nil: no limit
+	sent  *atomic.Int64 // of the store
+	left  atomic.Int64  // bytes of the object that are not counted in sent yet
+}
+
+type sendingKey struct{}
+
+// count adds up to n bytes to the store's count. What a request has around the object's bytes is left out.
+func (s *sending) count(n int64) {
+	s.sent.Add(min(n, max(s.left.Add(-n)+n, 0)))
+}
+
+// Sending returns a body that is paced and counted as it is read. An API calls it with the context of
+// Put, Part or Complete, for the reading that sends the body. For other contexts it returns body.
+func Sending(ctx context.Context, body io.Reader) io.Reader {
+	if s, ok := ctx.Value(sendingKey{}).(*sending); ok {
+		return &pacedBody{ctx, s, body}
+	}
+	return body
+}
+
+// SendingRequest applies Sending to the body of a request that is about to go to the transport.
+func SendingRequest(r *http.Request) {
+	if r.Body == nil || r.Body == http.NoBody {
+		return
+	}
+	pace := func(body io.ReadCloser) io.ReadCloser {
+		return struct {
+			io.Reader
+			io.Closer
+		}{Sending(r.Context(), body), body}
+	}
+	r.Body = pace(r.Body)
+	if again := r.GetBody; again != nil { // the transport repeats a request that met a closed connection
+		r.GetBody = func() (io.ReadCloser, error) {
+			body, err := again()
+			if err != nil {
+				return nil, err
+			}
+			return pace(body), nil
+		}
+	}
+}
+
+type pacedBody struct {
+	ctx context.Context
+	s   *sending
+	in  io.Reader
+}
+
+// Read implements io.Reader.
+func (b *pacedBody) Read(p []byte) (int, error) {
+	p, limited := piece(b.s.pacer, p)
+	n, err := b.in.Read(p)
+	if limited && n > 0 {
+		if err := b.s.pacer.Take(b.ctx, int64(n)); err != nil {
+			return 0, err
+		}
+	}
+	b.s.count(int64(n))
+	return n, err
+}
+
+// download is one attempt of a get. The time that it waits for its pacer does not count against its
+// timeout. It is for one goroutine.
+type download struct {
+	ctx     context.Context // ends at the timeout
+	cancel  context.CancelCauseFunc
+	timeout *time.Timer
+	due     time.Time
+	pacer   Pacer         // nil: no limit
+	in      io.ReadCloser // nil: there is no body
+}
+
+func newDownload(ctx context.Context, limit time.Duration, pacer Pacer) *download {
+	d := &download{pacer: pacer, due: time.Now().Add(limit)}
+	d.ctx, d.cancel = context.WithCancelCause(ctx)
+	d.timeout = time.AfterFunc(limit, func() { d.cancel(context.DeadlineExceeded) })
+	return d
+}
+
+// Read implements io.Reader.
+func (d *download) Read(p []byte) (int, error) {
+	p, limited := piece(d.pacer, p)
+	n, err := d.in.Read(p)
+	if limited && n > 0 && d.timeout.Stop() {
+		left := time.Until(d.due)
+		if ended := d.pacer.Take(d.ctx, int64(n)); ended != nil {
+			err = ended
+		}
+		d.due = time.Now().Add(left)
+		d.timeout.Reset(left)
+	}
+	if err != nil && err != io.EOF && d.ctx.Err() != nil { //nolint:errorlint // readers return it bare
+		err = context.Cause(d.ctx)
+	}
+	return n, err
+}
+
+func (d *download) end() {
+	if d.in != nil {
+		_ = d.in.Close() // what was read was read
+	}
+	d.timeout.Stop()
+	d.cancel(nil)
+}
