@@ -33,7 +33,7 @@ var dependencies = []dependency{
 	{"github.com/hanwen/go-fuse/v2", "transport/fuseconn door/fuse", "the structs of the FUSE protocol, and the interface of file systems that answer it"},
 	{"github.com/jedib0t/go-pretty/v6", "cmd/* client/topscreen", "tables and progress"},
 	{"github.com/klauspost/compress", "backend/blob/frame backend/checkpoint core/sealed backend/kv/bucket", "s2 and zstd"},
-	{"github.com/klauspost/cpuid/v2", "backend/blob/shapair backend/blob/widegcm door/s3/md5lanes", "which vector instructions the processor has"},
+	{"github.com/klauspost/cpuid/v2", "door/s3/md5lanes", "which vector instructions the processor has"},
 	{"github.com/klauspost/reedsolomon", "backend/erasure", "Reed-Solomon"},
 	{"github.com/minio/crc64nvme", "transport/wire/checksum", "the checksum that every S3 object gets, with the processor's help"},
 	{"github.com/pelletier/go-toml/v2", "core/config", "the configuration file"},

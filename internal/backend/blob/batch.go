@@ -38,7 +38,7 @@ type Batch struct {
 	deferred []*item       // the newest, not yet started: Finish does them without a goroutine
 	pending  int           // bytes of data in deferred
 	last     chan struct{} // closed when the newest started item has its place
-	inflight chan struct{} // one token for each run under way
+	inflight chan struct{} // one token for each item under way
 	wg       sync.WaitGroup
 	done     bool
 	size     atomic.Int64 // bytes of frames placed
@@ -57,7 +57,7 @@ type item struct {
 	data   []byte
 	id     fsapi.ChunkID
 	known  bool // id was given
-	hashed bool // id was computed
+	hashed bool // id was computed before it was added
 	fresh  bool // the index is not asked, or was
 	bare   bool // makes no extent
 	dense  bool // zeros are stored, too
@@ -92,7 +92,7 @@ func (s *Store) NewRepack(ctx context.Context, vol fsapi.VolumeID, c Class) *Bat
 }
 
 func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, cold bool) *Batch {
-	b := &Batch{st: s, vol: vol, class: c, cold: cold, first: make(map[fsapi.ChunkID]*item), inflight: make(chan struct{}, s.o.Workers+2)}
+	b := &Batch{st: s, vol: vol, class: c, cold: cold, first: make(map[fsapi.ChunkID]*item), inflight: make(chan struct{}, 2*s.o.Workers+2)}
 	var cancel context.CancelFunc
 	b.ctx, cancel = context.WithCancel(ctx)
 	b.cancel = func() { cancel(); b.sealedLast() }
@@ -260,12 +260,11 @@ func (b *Batch) ready(ctx context.Context) error {
 const deferMax = 64 << 10
 
 // push defers an item, and starts those deferred before where they are enough
-// for a goroutine, so that a small batch needs none. A run has at least two items,
-// which are hashed together.
+// for a goroutine, so that a small batch needs none.
 func (b *Batch) push(ctx context.Context, it *item) error {
 	b.items = append(b.items, it)
 	b.coming.Add(b.mostSize(it))
-	if len(b.deferred) > 1 && b.pending+len(it.data) > deferMax {
+	if len(b.deferred) > 0 && b.pending+len(it.data) > deferMax {
 		if err := b.start(ctx); err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package blob
 import (
 	"bytes"
 	"errors"
-	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/slab"
@@ -15,9 +14,6 @@ type slabBuf = slab.Buf
 // run takes items through: id, duplicate, compression; then, in their turn,
 // their places; then their seals.
 func (b *Batch) run(r run) {
-	if b.failed() == nil && slices.ContainsFunc(r.items, func(it *item) bool { return !it.hashed }) {
-		b.compute(func() { b.hash.sumAll(r.items, b.identify) })
-	}
 	for _, it := range r.items {
 		if b.failed() == nil {
 			b.compute(func() {
@@ -72,17 +68,16 @@ func (b *Batch) release(it *item) {
 	it.scratch = nil
 }
 
-// identify gives an item the id of its bytes. It fails the batch if the item came with another.
-func (b *Batch) identify(it *item, id fsapi.ChunkID) {
-	if it.known && id != it.id {
-		b.fail(fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id))
-		return
-	}
-	it.id, it.hashed = id, true
-}
-
-// encode finds whether an item is stored already, and compresses it if not.
+// encode finds an item's id and whether it is stored already, and compresses it
+// if not.
 func (b *Batch) encode(it *item) error {
+	if !it.hashed {
+		id := b.hash.sum(it.data)
+		if it.known && id != it.id {
+			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
+		}
+		it.id = id
+	}
 	if b.claim(it) || it.stored {
 		return nil
 	}

@@ -210,7 +210,7 @@ func (b *Batch) cutRun(items []*item, pieces []Piece) (more []*item, left []Piec
 			break
 		}
 		if !isZero(rest[:cut]) {
-			items = append(items, &item{ino: run.Ino, off: run.Off + int64(took), data: rest[:cut:cut], fresh: true})
+			items = append(items, &item{ino: run.Ino, off: run.Off + int64(took), data: rest[:cut:cut], fresh: true, hashed: true})
 		}
 		took += cut
 	}
@@ -222,20 +222,17 @@ func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error
 	if len(items) == 0 {
 		return nil
 	}
+	ids := make([]fsapi.ChunkID, len(items))
 	var hashing sync.WaitGroup
-	workers := min(b.st.o.Workers, (len(items)+1)/2)
+	workers := min(b.st.o.Workers, len(items))
 	for first := range workers {
 		hashing.Go(func() {
-			for i := 2 * first; i < len(items); i += 2 * workers {
-				b.compute(func() { b.hash.sumAll(items[i:min(i+2, len(items))], b.identify) })
+			for i := first; i < len(items); i += workers {
+				b.compute(func() { ids[i] = b.hash.sum(items[i].data) })
 			}
 		})
 	}
 	hashing.Wait()
-	ids := make([]fsapi.ChunkID, len(items))
-	for i, it := range items {
-		ids[i] = it.id
-	}
 	found, err := find(ctx, ids)
 	if err != nil {
 		return err
@@ -244,7 +241,8 @@ func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error
 	for _, c := range found {
 		stored[c.ID] = c
 	}
-	for _, it := range items {
+	for i, it := range items {
+		it.id = ids[i]
 		if c, ok := stored[it.id]; ok {
 			if int(c.Len) != len(it.data) {
 				return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, c.Len, len(it.data))

@@ -1,6 +1,7 @@
 package frame
 
 import (
+	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
 	"crypto/sha256"
@@ -9,7 +10,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/crypto/chacha20poly1305"
 
-	"github.com/strakefs/strake/internal/backend/blob/widegcm"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -69,7 +69,11 @@ func NewKey(c fsapi.Cipher, secret []byte, seg fsapi.SegmentID, info string) (*K
 func newAEAD(c fsapi.Cipher, key []byte) (cipher.AEAD, error) {
 	switch c {
 	case fsapi.CipherAES256GCM:
-		return widegcm.New((*[32]byte)(key))
+		b, err := aes.NewCipher(key)
+		if err != nil {
+			return nil, err
+		}
+		return cipher.NewGCM(b)
 	case fsapi.CipherXChaCha20:
 		return chacha20poly1305.NewX(key)
 	}
