@@ -20,8 +20,8 @@ const (
 	keptCache = 32 << 20
 	// smallRequest is the size in bytes below which a request is worth saving.
 	smallRequest = 2 << 20
-	// A read that takes scatteredFrom small requests is scattered. One that takes manyRequests
-	// need not be followed by another to have its blocks fetched.
+	// A read that takes scatteredFrom small requests is scattered, as is one that uses a kept block.
+	// One that takes manyRequests need not follow another to have its blocks fetched.
 	scatteredFrom, manyRequests = 3, 8
 	// maxAsked bounds the blocks of which it is remembered that they were asked.
 	maxAsked = 1024
@@ -29,8 +29,8 @@ const (
 
 // keptBlocks serves scattered reads of a bucket. A file that was written in random order
 // has its frames all over its segments, so each step of a reader needs a few from
-// everywhere, and the next step their neighbours. A block that such reads ask
-// a second time is fetched whole, and kept in the chunk cache as stored. Frames are
+// everywhere, and the next step their neighbours. If such a read asks a block that was asked
+// before, the block is fetched whole, and kept in the chunk cache as stored. Frames are
 // verified when they are taken out. Safe for concurrent use.
 //
 // That is a bet on the reader going on. The stake is bounded: each block adds its size to
@@ -40,7 +40,7 @@ type keptBlocks struct {
 
 	mu    sync.Mutex
 	debt  int64              // bytes; guarded by mu
-	asked map[cache.Key]bool // by a scattered read; guarded by mu
+	asked map[cache.Key]bool // lately; guarded by mu
 }
 
 // keptKey is a block's key in the cache. No chunk's hash has so many zeros and repeats in it.
@@ -116,7 +116,7 @@ func (k *keptBlocks) plan(segments []*segmentRead) (steps []step) {
 		return nil
 	}
 	asked, small := askedBlocks(segments)
-	if small < scatteredFrom {
+	if small < scatteredFrom && !slices.ContainsFunc(segments, func(g *segmentRead) bool { return g.kept }) {
 		return nil
 	}
 	slices.SortStableFunc(asked, func(a, b askedBlock) int { return cmp.Compare(b.requests, a.requests) })
@@ -160,7 +160,7 @@ func (k *keptBlocks) has(id fsapi.SegmentID, off, end int64) bool {
 func fitsBlock(off, end int64) bool { return off%keptStride+end-off <= keptBytes }
 
 // read fills p with a segment's bytes from off, unverified, and reports whether they were
-// kept. It waits for those on their way.
+// kept. It waits for those on their way. The caller asks the drive for those that are not.
 func (k *keptBlocks) read(ctx context.Context, id fsapi.SegmentID, off int64, p []byte) bool {
 	if !fitsBlock(off, off+int64(len(p))) {
 		return false
@@ -169,6 +169,7 @@ func (k *keptBlocks) read(ctx context.Context, id fsapi.SegmentID, off int64, p 
 	k.s.loads.wait(ctx, key)
 	c := k.s.cache.Get(key)
 	if c == nil {
+		k.askedBefore(key)
 		return false
 	}
 	defer c.Release()

@@ -102,6 +102,7 @@ type segmentRead struct {
 	cost     readCost  // of the nearest copy
 	frames   []frameAt // ascending
 	requests []request // of frames
+	kept     bool      // further frames are in kept blocks
 }
 
 // step is one request, or one chunk that is read alone.
@@ -240,6 +241,7 @@ func (m *multiRead) takeKept(g *segmentRead) (alone []step) {
 		}
 		return kept
 	})
+	g.kept = g.kept || len(alone) > 0
 	return alone
 }
 
