@@ -46,7 +46,10 @@ type Number uint32
 
 func nodeName(id ID, n Number) string { return fmt.Sprintf("node-%d.%s.strake", n, id) }
 
-func leaderName(id ID) string { return "home." + id.String() + ".strake" }
+// leaderPrefix begins the name that only the serving leader has a certificate for.
+const leaderPrefix = "home."
+
+func leaderName(id ID) string { return leaderPrefix + id.String() + ".strake" }
 
 // numberOf is the node that a certificate is of; 0: none of the cluster.
 func numberOf(c *x509.Certificate, id ID) Number {

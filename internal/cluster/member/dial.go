@@ -64,6 +64,8 @@ func unreachable(address string, err error) error {
 	switch {
 	case errors.As(err, &refused): // by who looked at the certificate
 		return err
+	case errors.As(err, &host) && strings.HasPrefix(host.Host, leaderPrefix):
+		return fsapi.Errorf(fsapi.NoDevice, "the node at %s is not the leader, or is still taking over", address)
 	case errors.As(err, &host):
 		return fsapi.Errorf(fsapi.NoDevice, "another node of the cluster answers at %s", address)
 	case errors.As(err, &unknown):
