@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -100,9 +101,10 @@ func (ns *Nodes) inSync(p *Peer) bool {
 	return err == nil && status.Trouble == "" && ns.isVoter(p.Number)
 }
 
-// successor chooses the next leader for a planned failover: a voter that is in sync and has a good clock, and
-// is not draining if possible; 0: there is none.
-func (ns *Nodes) successor() (next member.Number) {
+// successors returns the voters that could lead next: they are in sync and have a good clock, and are not draining
+// unless all such are.
+func successors(ns *Nodes) []member.Number {
+	var fit, draining []member.Number
 	now := time.Now()
 	is := ns.clocks().cluster(now)
 	for _, p := range ns.Peers() {
@@ -110,12 +112,37 @@ func (ns *Nodes) successor() (next member.Number) {
 		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness || is.skew(status.Clock(now)).Abs() > MaxClockSkew {
 			continue
 		}
-		if ns.Member(p.Number).AdminState != member.Draining {
-			return p.Number
+		if ns.Member(p.Number).AdminState == member.Draining {
+			draining = append(draining, p.Number)
+		} else {
+			fit = append(fit, p.Number)
 		}
-		next = p.Number
 	}
-	return next
+	if len(fit) == 0 {
+		return draining
+	}
+	return fit
+}
+
+// successor chooses the next leader for a planned failover; 0: there is none.
+func (ns *Nodes) successor() member.Number {
+	if list := successors(ns); len(list) > 0 {
+		return list[0]
+	}
+	return 0
+}
+
+// preferSuccessors tells Raft who could lead next. Raft ends the term by itself as soon as this node's clock is found
+// wrong, so it must know before: it sees only the voters' logs, and not their clocks.
+func preferSuccessors(ns *Nodes) {
+	if ns.o.Term == nil {
+		return
+	}
+	var ids []raft.NodeID
+	for _, n := range successors(ns) {
+		ids = append(ids, ns.o.Term.RaftID(n))
+	}
+	ns.o.Term.RaftNode().PreferSuccessors(ids)
 }
 
 // handoverTarget is the successor, unless that is draining too; zero: there is none.

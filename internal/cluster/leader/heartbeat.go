@@ -52,6 +52,7 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 				asked.Go(func() { ns.sendHeartbeat(ctx, p, heartbeatTimeout) })
 			}
 			asked.Wait()
+			preferSuccessors(ns)
 			for _, p := range list {
 				if p.reconciling.TryLock() {
 					reconciling.Go(func() {

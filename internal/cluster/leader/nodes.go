@@ -167,6 +167,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	if o.Term != nil {
 		o.Term.SetSuccessor(ns.successor)
 		ns.sendFirstHeartbeats(ctx)
+		preferSuccessors(ns)
 		if err := ns.clocks().compare(); err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -482,11 +483,12 @@ func (l *loop) compact(index uint64) error {
 	return l.log.clean()
 }
 
-// stepDown gives up a term that is over for this node's own reasons: to the voter that
-// has most of the log, or, if none takes it, to whoever is elected.
+// stepDown gives up a term that is over for this node's own reasons: to its successor, or,
+// if that does not take it within an election timeout, to whoever is elected.
 func (l *loop) stepDown() {
 	to := l.successor()
-	if l.leaving++; to != 0 && l.leaving <= l.n.o.Election {
+	strain, _ := l.timeouts.strain(l.n.o.ID)
+	if l.leaving++; to != 0 && l.leaving <= strain.stretch*l.n.o.Election {
 		l.raw.TransferLeader(uint64(to))
 		return
 	}
@@ -495,12 +497,31 @@ func (l *loop) stepDown() {
 	}
 }
 
-// successor is the voter that has most of the log; 0: none answers.
+// successor is the voter that has most of the log, of the preferred ones if there are any;
+// 0: none answers. A preferred voter counts even if it seems silent: the library forgets
+// who has answered at every election timeout.
 func (l *loop) successor() (to NodeID) {
-	match := uint64(0)
+	var preferred []NodeID
+	if l.term != nil {
+		if p := l.term.preferred.Load(); p != nil {
+			preferred = *p
+		}
+	}
+	var bestRank int
+	var bestMatch uint64
 	l.raw.WithProgress(func(id uint64, typ etcd.ProgressType, pr tracker.Progress) {
-		if id != uint64(l.n.o.ID) && typ == etcd.ProgressTypePeer && pr.RecentActive && pr.Match > match {
-			to, match = NodeID(id), pr.Match
+		if id == uint64(l.n.o.ID) || typ != etcd.ProgressTypePeer {
+			return
+		}
+		rank := 0
+		if slices.Contains(preferred, NodeID(id)) {
+			rank = 2
+		}
+		if pr.RecentActive && pr.Match > 0 {
+			rank++
+		}
+		if rank > bestRank || rank > 0 && rank == bestRank && pr.Match > bestMatch {
+			to, bestRank, bestMatch = NodeID(id), rank, pr.Match
 		}
 	})
 	return to

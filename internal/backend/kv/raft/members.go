@@ -164,6 +164,15 @@ func (n *Node) AwaitInSync(ctx context.Context, id NodeID) error {
 	})
 }
 
+// PreferSuccessors names the voters that could serve in this leader's place, for the rest of
+// its term. If it must step down, it hands over to one of them, even if another has more of
+// the log. It does not wait, and keeps ids.
+func (n *Node) PreferSuccessors(ids []NodeID) {
+	if h := n.leader.Load(); h != nil {
+		h.t.preferred.Store(&ids)
+	}
+}
+
 // Transfer gives the lead to a voter and returns when that has it. 0 is the one that has
 // most of the log. What the leader shows and a majority does not have may be taken back: Sync
 // before, and write nothing meanwhile.

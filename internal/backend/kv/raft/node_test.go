@@ -214,6 +214,33 @@ func TestMayLead(t *testing.T) {
 	}
 }
 
+// TestPreferredSuccessor: the only voter that may lead has just come back, and lags. The leader must hand over to it:
+// the other one would not stand, and with its longer log would keep the first from being elected.
+func TestPreferredSuccessor(t *testing.T) {
+	s := newSite(3)
+	var sole atomic.Uint64 // the node that may lead; 0: all
+	s.change = func(o *Options) {
+		id := uint64(o.ID)
+		o.MayLead = func() bool { return sole.Load() == 0 || sole.Load() == id }
+	}
+	g := s.start(t)
+	defer g.Close()
+	old := g.Engine.(*Leader)
+	const next = 3
+	s.wires.cut.Store(next)
+	put(t, old, "k", "v")
+	must(t, old.Sync(t.Context()))
+	old.n.PreferSuccessors([]NodeID{next})
+	sole.Store(next)
+	<-old.Over()
+	s.wires.cut.Store(0)
+	_ = old.Close()
+	g.Engine = g.lead(t)
+	if id := g.Engine.(*Leader).n.o.ID; id != next || get(t, g, "k") != "v" {
+		t.Errorf("node %d leads, and has %q", id, get(t, g, "k"))
+	}
+}
+
 // TestReconfigureRefuses what would end a group.
 func TestReconfigureRefuses(t *testing.T) {
 	g := newSite(1).start(t)

@@ -89,6 +89,8 @@ func (p *progress) advance(seq kv.Seq) {
 // term is a term in which this node leads, from the moment on when a majority has its
 // first entry: then no batch of an earlier term can still come.
 type term struct {
+	preferred atomic.Pointer[[]NodeID] // see Node.PreferSuccessors; nil: none
+
 	number    uint64
 	first     uint64        // index of that entry
 	applied   atomic.Uint64 // seq of the newest batch in the leader's tables; set before it is proposed
