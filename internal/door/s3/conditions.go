@@ -36,6 +36,9 @@ func failed(which string) error {
 
 // check evaluates them in their order (RFC 9110, 13.2.2) for an object that is read.
 func (c *conditions) check(o *object) error {
+	if *c == (conditions{}) {
+		return nil
+	}
 	tag := `"` + o.rec.etag(&o.attr) + `"`
 	changed := o.changed()
 	if c.match != "" && !matches(c.match, tag) {

@@ -31,8 +31,16 @@ const maxFormHead = 4 * maxForm
 
 // isForm reports whether a browser sends an object in a form.
 func (q *request) isForm() bool {
+	return q.bucketName != "" && q.key == "" && q.posts("multipart/form-data")
+}
+
+// posts reports whether the request is a POST of a media type.
+func (q *request) posts(mediaType string) bool {
+	if q.r.Method != http.MethodPost {
+		return false
+	}
 	kind, _, _ := mime.ParseMediaType(q.r.Header.Get("Content-Type"))
-	return q.r.Method == http.MethodPost && q.bucketName != "" && q.key == "" && kind == "multipart/form-data"
+	return kind == mediaType
 }
 
 // form is what a browser sends before the file.

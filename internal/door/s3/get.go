@@ -210,6 +210,9 @@ func (q *request) numbered(o *object, n int) (span, int, error) {
 
 // overrides sets the headers that the URL of a signed request asks for.
 func (q *request) overrides(h http.Header) error {
+	if len(q.query) == 0 {
+		return nil
+	}
 	for _, name := range []string{"Content-Type", "Content-Language", "Expires", "Cache-Control", "Content-Disposition", "Content-Encoding"} {
 		param := "response-" + strings.ToLower(name)
 		if !q.query.Has(param) {

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"encoding/xml"
 	"io"
-	"mime"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -27,8 +26,7 @@ const maxForm = 64 << 10
 // isSTS reports whether a request is one to the Security Token Service, which clients send
 // to the same address.
 func (q *request) isSTS() bool {
-	kind, _, _ := mime.ParseMediaType(q.r.Header.Get("Content-Type"))
-	return q.r.Method == http.MethodPost && q.bucketName == "" && kind == "application/x-www-form-urlencoded"
+	return q.bucketName == "" && q.posts("application/x-www-form-urlencoded")
 }
 
 // sts answers with temporary credentials.

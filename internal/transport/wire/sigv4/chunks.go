@@ -41,7 +41,7 @@ type Chunks struct {
 
 // Body reads the body as Payload says it is sent; nil where it is sent as it is.
 func (s *Signature) Body(body io.Reader) *Chunks {
-	c := &Chunks{in: bufio.NewReaderSize(body, 64<<10), Trailer: http.Header{}, hash: sha256.New()}
+	c := new(Chunks)
 	switch s.Payload {
 	case SignedChunks:
 		c.s, c.prev = s, s.signature
@@ -52,6 +52,7 @@ func (s *Signature) Body(body io.Reader) *Chunks {
 	default:
 		return nil
 	}
+	c.in, c.Trailer, c.hash = bufio.NewReaderSize(body, 64<<10), http.Header{}, sha256.New()
 	return c
 }
 

@@ -69,7 +69,8 @@ type Signature struct {
 	day, region, service string
 	headers              []string // that are signed, in lower case
 	signature            string
-	key                  []byte // set by Verify
+	key                  *signingKey // set by Verify
+	stamp                string      // Time in dateForm; set by Verify
 }
 
 // Parse reads the signature of a request; nil where it has none.
@@ -180,29 +181,30 @@ func (s *Signature) scope(credential, code string) error {
 // Verify checks the signature with the secret of its access key, and the time. The payload's
 // hash is part of what is signed; that the body has it is for the reader of the body to see.
 func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error {
+	var known bool
+	s.key, known = s.Keys.derive(s.AccessKey, keySource{secret, s.day, s.region, s.service}) // also for an old URL, whose body may claim to have signed chunks
 	if s.old {
 		return s.verifyOld(r, secret, now)
 	}
+	s.stamp = s.Time.UTC().Format(dateForm)
 	if err := s.inTime(now); err != nil {
 		return err
 	}
 	if err := s.coversAll(r); err != nil {
 		return err
 	}
-	from, known := keySource{secret, s.day, s.region, s.service}, false
-	s.key, known = s.Keys.derive(s.AccessKey, from)
 	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r)))
 	if !hmac.Equal([]byte(want), []byte(s.signature)) {
 		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
 	if !known {
-		s.Keys.keep(s.AccessKey, from, s.key)
+		s.Keys.keep(s.AccessKey, s.key)
 	}
 	return nil
 }
 
 func (s *Signature) inTime(now time.Time) error {
-	if s.Time.UTC().Format(dayForm) != s.day {
+	if day, _, _ := strings.Cut(s.stamp, "T"); day != s.day {
 		return refuse("SignatureDoesNotMatch", "The day of the credential is not that of the request.")
 	}
 	if s.Presigned {
@@ -299,8 +301,7 @@ func headerValue(r *http.Request, name string) string {
 
 // sign makes a signature of what some hashes stand for.
 func (s *Signature) sign(kind string, rest ...string) string {
-	text := kind + "\n" + s.Time.UTC().Format(dateForm) + "\n" + s.day + "/" + s.region + "/" + s.service + "/aws4_request\n" + strings.Join(rest, "\n")
-	return hex.EncodeToString(mac(s.key, text))
+	return s.key.sign(appendAll(make([]byte, 0, 160), kind, "\n", s.stamp, "\n", s.day, "/", s.region, "/", s.service, "/aws4_request\n", strings.Join(rest, "\n")))
 }
 
 // PolicySignature is the signature of the policy of a browser's form: of its text as
