@@ -34,20 +34,20 @@ type aged struct {
 }
 
 func aging(m *machine) error {
-	if _, err := m.onImage("--rw=write", "--bs=1M", "--end_fsync=1", "--refill_buffers=1"); err != nil {
+	if _, err := onImage(m, "--rw=write", "--bs=1M", "--end_fsync=1", "--refill_buffers=1"); err != nil {
 		return err
 	}
-	fresh, err := m.readImage()
+	fresh, err := readImage(m)
 	if err != nil {
 		return err
 	}
 	var looks [2]aged
 	for i := range looks {
-		if looks[i], err = m.age(filepath.Join(m.dir, fmt.Sprint("backup", i))); err != nil {
+		if looks[i], err = age(m, filepath.Join(m.dir, fmt.Sprint("backup", i))); err != nil {
 			return err
 		}
 	}
-	read, err := m.readImage()
+	read, err := readImage(m)
 	if err != nil {
 		return err
 	}
@@ -64,18 +64,18 @@ func aging(m *machine) error {
 	return errors.Join(err, allErr)
 }
 
-func (m *machine) onImage(args ...string) (fioJob, error) {
+func onImage(m *machine, args ...string) (fioJob, error) {
 	return m.fio(append(args, "--filename=image", fmt.Sprintf("--size=%d", m.o.image))...)
 }
 
 // readImage is the rate of a cold read in bytes a second: the median of three, as each is short.
-func (m *machine) readImage() (float64, error) {
+func readImage(m *machine) (float64, error) {
 	var rates []float64
 	for range 3 {
 		if err := m.cold(); err != nil {
 			return 0, err
 		}
-		j, err := m.onImage("--rw=read", "--bs=1M")
+		j, err := onImage(m, "--rw=read", "--bs=1M")
 		if err != nil {
 			return 0, err
 		}
@@ -85,14 +85,14 @@ func (m *machine) readImage() (float64, error) {
 }
 
 // age overwrites the image, brings upkeep to rest, and writes a backup of the metadata to a new directory.
-func (m *machine) age(backup string) (a aged, err error) {
-	j, err := m.onImage("--rw=randwrite", "--bs=4k", "--fsync=64", "--end_fsync=1", "--refill_buffers=1",
+func age(m *machine, backup string) (a aged, err error) {
+	j, err := onImage(m, "--rw=randwrite", "--bs=4k", "--fsync=64", "--end_fsync=1", "--refill_buffers=1",
 		"--overwrite=1", "--norandommap=1", fmt.Sprintf("--io_size=%d", agingPasses*m.o.image))
 	if err != nil {
 		return a, err
 	}
 	a.iops = j.Write.IOPS
-	if a.rest, err = timed(m.rest); err != nil {
+	if a.rest, err = timed(func() error { return rest(m) }); err != nil {
 		return a, err
 	}
 	if _, err := m.strake("meta", "backup", "--to", backup); err != nil {
@@ -103,7 +103,7 @@ func (m *machine) age(backup string) (a aged, err error) {
 }
 
 // rest does now what upkeep would do in time.
-func (m *machine) rest() error {
+func rest(m *machine) error {
 	for _, command := range []string{"flush", "gc --now", "job start --wait compact", "gc --now"} {
 		if _, err := m.strake(strings.Fields(command)...); err != nil {
 			return err

@@ -26,7 +26,7 @@ type postgres struct {
 
 // pgbench runs PostgreSQL's own benchmark with its defaults, so that each commit waits for the disk.
 func pgbench(m *machine) (err error) {
-	p, err := m.newPostgres()
+	p, err := newPostgres(m)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func pgbench(m *machine) (err error) {
 }
 
 // newPostgres makes the directories of a cluster.
-func (m *machine) newPostgres() (*postgres, error) {
+func newPostgres(m *machine) (*postgres, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // Debian keeps them out of the PATH
 	if path, err := exec.LookPath("initdb"); err == nil {
 		found = append(found, path)
