@@ -74,10 +74,11 @@ func (q *request) send(o *object) (again bool, err error) {
 func (q *request) stream(o *object, part span, status int) (again bool, err error) {
 	buf, release := q.readBuffer(o, part)
 	defer release()
+	reading := q.ctx // which stays as it is: the next attempt may find a small object, and must read that at once
 	if part.n > readPiece {
-		q.ctx = vfs.WithShortReads(q.ctx)
+		reading = vfs.WithShortReads(reading)
 	}
-	ctx := vfs.WithFirstRead(q.ctx, &vfs.FirstRead{P: buf, Off: part.off})
+	ctx := vfs.WithFirstRead(reading, &vfs.FirstRead{P: buf, Off: part.off})
 	f, err := q.b.fs.Open(ctx, q.cred, o.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return isGone(err), err
@@ -85,7 +86,7 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 	defer func() { _ = f.Close() }() // it is only read
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
-	for off, left := part.off, part.n; left > 0; ctx = q.ctx {
+	for off, left := part.off, part.n; left > 0; ctx = reading {
 		n, err := f.ReadAt(vfs.WithReadEnd(ctx, part.off+part.n), buf[:min(int64(len(buf)), left)], off)
 		if err == nil && n == 0 {
 			err = fsapi.Errorf(fsapi.Stale, "the object was cut while it was read")

@@ -76,6 +76,15 @@ type hooked struct {
 	busy atomic.Bool
 	// looking is called before each lookup, also before its own.
 	looking func()
+	// opening is called before each Open.
+	opening func(ctx context.Context)
+}
+
+func (h *hooked) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	if h.opening != nil {
+		h.opening(ctx)
+	}
+	return h.FS.Open(ctx, c, ino, flags)
 }
 
 func (h *hooked) before(ops ...vfs.Op) {
