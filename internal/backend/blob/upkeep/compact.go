@@ -204,8 +204,14 @@ func liveBelow(s meta.SegmentUse, ratio float64) bool {
 // nearlyFull reports whether the drives of a copy that stays are. wake: drives that sleep
 // may be asked.
 func (u *compaction) nearlyFull(ctx context.Context, want []fsapi.CopySpec, wake bool) bool {
+	return u.lacksRoom(ctx, want, u.o.Store.Options().SegmentBytes, wake)
+}
+
+// lacksRoom reports whether the drives of a copy that stays have less room than size bytes, and
+// less than a quarter of their own.
+func (u *compaction) lacksRoom(ctx context.Context, want []fsapi.CopySpec, size int64, wake bool) bool {
 	return slices.ContainsFunc(want, func(c fsapi.CopySpec) bool {
-		return !c.Evictable && (wake || !u.copies.sleeps(c.Tier)) && u.o.Drives.NearlyFull(ctx, c, u.o.Store.Options().SegmentBytes)
+		return !c.Evictable && (wake || !u.copies.sleeps(c.Tier)) && u.o.Drives.NearlyFull(ctx, c, size)
 	})
 }
 

@@ -42,6 +42,11 @@ const (
 	defragAfter   = 10 * time.Minute    // the default of Defrag.After
 	defragOverdue = 24 * time.Hour      // after which a region that is never quiet gives back its dead bytes
 	defragLatest  = 30 * 24 * time.Hour // the longest that a region is put off
+	defragForRoom = time.Hour           // the same where it waits for room, which rewriting others makes
+
+	// defragHeadroom is the room on a drive that is left to writers. The old chunks go only after
+	// compaction and its delay, and until then old and new both take room.
+	defragHeadroom = 4 << 30
 
 	defragBytes   = 16 << 20 // of one swap, and so of memory
 	defragExtents = 4096     // of one swap
@@ -78,12 +83,15 @@ type defragPass struct {
 	dry  bool // it ends with errDefragDue instead of rewriting anything
 
 	report DefragReport
+	tight  int64            // bytes that it set out to write into defragHeadroom
 	full   map[string]error // why there is no room, by the text of the copies
 }
 
 var (
 	errDefragDue = errors.New("there is something to defragment")
+	errSmallGain = errors.New("the drives are nearly full, and it would free too little")
 	errShared    = errors.New("snapshots, clones or duplicates share the data")
+	errHeadroom  = fsapi.Errorf(fsapi.NoSpace, "the drives are nearly full")
 	errRewritten = errors.New("the file is still being changed")
 )
 
@@ -270,8 +278,12 @@ func (p *defragPass) region(ctx context.Context, m meta.FragmentMark, busy bool)
 	var next time.Time
 	if later != nil {
 		p.report.Waiting, p.report.Why = p.report.Waiting+1, later
+		latest := defragLatest
+		if errors.Is(later, fsapi.NoSpace) {
+			latest = defragForRoom
+		}
 		if now := p.o.Clock.Now(); !busy {
-			next = now.Add(min(max(now.Sub(m.Last), p.o.Defrag.After), defragLatest))
+			next = now.Add(min(max(now.Sub(m.Last), p.o.Defrag.After), latest))
 		}
 	}
 	return p.o.Meta.SettleMark(ctx, m, later != nil || busy, next)
@@ -342,11 +354,24 @@ func (p *defragPass) choose(ctx context.Context, f *meta.FileRange, busy bool) (
 			list = append(list, c)
 		}
 	}
-	if len(list) > 0 && p.compaction.nearlyFull(ctx, f.Policy.Copies, p.wake) {
-		// The old chunks go only later. Until then both take room.
-		n := len(list)
-		if list = slices.DeleteFunc(list, func(c *cluster) bool { return !o.pays(c, price{perDeadByte: 1}) }); len(list) < n {
-			later = fsapi.Errorf(fsapi.NoSpace, "the drives are nearly full")
+	if len(list) > 0 && p.compaction.lacksRoom(ctx, f.Policy.Copies, defragHeadroom, p.wake) {
+		list, err := p.ration(list)
+		return list, cmp.Or(err, later)
+	}
+	return list, later
+}
+
+// ration keeps the clusters that may be written into defragHeadroom: those that free at least what
+// they take, and about a batch of them in a pass. GC has no such bound, as it frees the room at once.
+func (p *defragPass) ration(all []*cluster) (list []*cluster, later error) {
+	for _, c := range all {
+		switch {
+		case !p.o.Defrag.pays(c, price{perDeadByte: 1}):
+			later = cmp.Or(later, errSmallGain)
+		case p.tight >= p.o.BatchBytes && !p.wake:
+			later = errHeadroom
+		default:
+			list, p.tight = append(list, c), p.tight+c.live
 		}
 	}
 	return list, later

@@ -267,6 +267,44 @@ func TestDefragOfColdDataNeedsALargeGain(t *testing.T) {
 	}
 }
 
+// crowded is a large drive with room for many segments, but little more.
+type crowded struct{ drive.Drive }
+
+func (d crowded) Capacity(ctx context.Context) (drive.Capacity, error) {
+	c, err := d.Drive.Capacity(ctx)
+	c.Total, c.Avail = 1<<40, 1<<30
+	return c, err
+}
+
+func TestDefragLeavesRoomForWriters(t *testing.T) {
+	m := newImage(t, stack.Options{Drive: func(d drive.Drive) drive.Drive { return crowded{d} }})
+	m.age(100)
+	if r := m.defrag(); r.Bytes > imageSize/4 || r.Waiting == 0 {
+		t.Errorf("for little space: %+v", r)
+	}
+	const files, step, live = 4, 32 << 10, 12 << 10
+	for i := range files {
+		m.ino, m.f = m.create(string(rune('a' + i)))
+		m.write(0, random(uint64(10+i), imageSize))
+		for at := 0; at < imageSize; at += step {
+			m.punch(at+live, step-live)
+		}
+	}
+	m.sync()
+	const all = files * imageSize / step * live
+	n := m.later(30 * 24 * time.Hour)
+	if n == 0 || n > all*3/4 {
+		t.Errorf("one pass rewrote %d of %d bytes", n, all)
+	}
+	for range files {
+		n += m.later(61 * time.Minute)
+	}
+	if n < all*9/10 {
+		t.Errorf("the next passes came to %d of %d bytes", n, all)
+	}
+	m.reads(m.f, m.want)
+}
+
 func TestDefragUnsharesNothing(t *testing.T) {
 	for name, share := range map[string]func(m *image) (end func()){
 		"snapshot": func(m *image) func() {
