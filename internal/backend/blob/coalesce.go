@@ -107,7 +107,21 @@ func (r request) size() int64 { return r[len(r)-1].end - r[0].off }
 
 // read gives each frame to fn as it arrives, unverified; fn may change the bytes, and must
 // neither keep them nor wait for a drive. After an error, rest are the frames that fn did not get.
+//
+// A bucket does not repeat a stream that breaks off. So the rest is asked for again as long as frames arrive:
+// otherwise a dropped connection would cost a request for each frame, and count as a bad copy.
 func (r request) read(ctx context.Context, src source, pool *slab.Pool, fn func(f frameAt, sealed []byte)) (rest request, err error) {
+	for {
+		rest, err = r.readOnce(ctx, src, pool, fn)
+		if err == nil || len(rest) == len(r) || ctx.Err() != nil || errors.Is(err, fsapi.Corrupt) {
+			return rest, err
+		}
+		r = rest
+	}
+}
+
+// readOnce is read with one request.
+func (r request) readOnce(ctx context.Context, src source, pool *slab.Pool, fn func(f frameAt, sealed []byte)) (rest request, err error) {
 	at := r[0].off
 	in, err := openStream(ctx, src, pool, at, r.size())
 	if err != nil {

@@ -587,6 +587,29 @@ func TestUncached(t *testing.T) {
 	}
 }
 
+// streaming is a drive whose streams give bytes of their own.
+type streaming struct{ drive.Drive }
+
+func (streaming) Stream(context.Context, string, int64, int64) (drive.Stream, error) {
+	return drive.Held([]byte("place"), func() {}), nil
+}
+
+func TestOnlyUncachedReadsStream(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Drive = streaming{o.Drive} })
+	r.want("seg/a", r.put("seg/a", pageSize), 0, pageSize)
+	if _, err := r.Stream(t.Context(), "seg/a", 0, 5); !errors.Is(err, fsapi.NotSupported) {
+		t.Errorf("a read that the cache should answer: %v", err)
+	}
+	in, err := r.Stream(drive.Uncached(t.Context()), "seg/a", 0, 5)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	if p, err := in.Next(5); string(p) != "place" {
+		t.Errorf("streamed %q: %v", p, err)
+	}
+}
+
 func TestWarm(t *testing.T) {
 	r := newRig(t, nil)
 	data := r.put("seg/a", 40*pageSize+7)

@@ -38,6 +38,17 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	return n, err
 }
 
+var _ drive.Streamer = (*Drive)(nil)
+
+// Stream implements drive.Streamer for reads that pass the cache by. They verify whole segments, and on a slow
+// line the drive's deadline must hold for each piece, not for all of a long range.
+func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
+	if !drive.IsUncached(ctx) {
+		return nil, fsapi.NotSupported
+	}
+	return drive.OpenStream(ctx, d.Drive, name, off, n)
+}
+
 func (d *Drive) isMutable(b blobKey) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
