@@ -114,6 +114,7 @@ func (c *Client) Call(ctx context.Context, op uint16, head, data, into []byte) (
 }
 
 // Pass is Call for who passes an answer on, whatever its size: room gives the memory for its data.
+// No further answer is read while room runs: give it Call.PassRoom.
 func (c *Client) Pass(ctx context.Context, op uint16, head, data []byte, room func(n int) []byte) (Answer, error) {
 	p := &pending{room: room, done: make(chan struct{})}
 	if err := c.call(ctx, op, head, data, p); err != nil {

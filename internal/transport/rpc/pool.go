@@ -3,6 +3,7 @@ package rpc
 import (
 	"math/bits"
 	"sync"
+	"sync/atomic"
 )
 
 // Pool is the memory for data on its way that the connections of a server share. Safe for
@@ -20,6 +21,8 @@ type Pool struct {
 type share struct {
 	p    *Pool
 	used int // bytes; guarded by p.mu
+
+	sending atomic.Int32 // pieces that only wait for the client to take them; lowered before put
 }
 
 // NewPool makes a pool of max bytes.
@@ -33,13 +36,16 @@ func class(n int) int { return bits.Len(uint(max(n, 4<<10) - 1)) }
 
 // take gives n bytes that may hold anything, when there is room: who reads a connection waits
 // here, and the other end with it. A connection may always have one piece.
-func (s *share) take(n int) []byte {
+func (s *share) take(n int) []byte { return s.takeAfter(n, false) }
+
+// takeAfter is take. With sentOnly it waits only for pieces that are being sent, and otherwise exceeds the bounds.
+func (s *share) takeAfter(n int, sentOnly bool) []byte {
 	if n == 0 {
 		return nil
 	}
 	k, p := class(n), s.p
 	p.mu.Lock()
-	for s.used > 0 && (p.used+1<<k > p.max || s.used+1<<k > p.max/4) {
+	for s.used > 0 && (!sentOnly || s.sending.Load() > 0) && (p.used+1<<k > p.max || s.used+1<<k > p.max/4) {
 		p.less.Wait()
 	}
 	s.used += 1 << k

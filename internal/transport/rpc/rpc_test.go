@@ -120,6 +120,44 @@ func TestCalls(t *testing.T) {
 	}
 }
 
+// handlerFunc is a Handler without notices.
+type handlerFunc func(ctx context.Context, c *Call) (Answer, error)
+
+func (h handlerFunc) Call(ctx context.Context, c *Call) (Answer, error) { return h(ctx, c) }
+func (handlerFunc) Notice(uint16, []byte)                               {}
+
+// A call that is passed on holds its data until it is answered. That must not stop the answers before its own.
+func TestPassWithFullPool(t *testing.T) {
+	far := connect(t, nil)
+	defer far.close()
+	entered := make(chan struct{}, 2)
+	relay := handlerFunc(func(ctx context.Context, c *Call) (Answer, error) {
+		entered <- struct{}{}
+		return far.client.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+	})
+	a, b := net.Pipe()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if s, _, err := Accept(b, Versions{1, 1}, NewPool(4<<20), func(*Server, []byte) (Handler, []byte, error) { return relay, nil, nil }); err == nil {
+			_ = s.Serve(relay) // it ends with the client
+		}
+	})
+	near, _, err := Connect(t.Context(), a, Versions{1, 1}, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer near.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	wg.Go(func() { _, _, _ = near.Call(ctx, opWait, nil, make([]byte, 1<<20), nil) }) // it ends with ctx
+	<-entered
+	got := make([]byte, 4)
+	if _, _, err := near.Call(ctx, opData, []byte("data"), nil, got); err != nil || string(got) != "data" {
+		t.Errorf("got %q: %v", got, err)
+	}
+}
+
 func TestNotices(t *testing.T) {
 	var got []string // read and written by turns: a notice comes before the answer after it
 	p := connect(t, func(op uint16, head []byte) { got = append(got, fmt.Sprint(op, string(head))) })

@@ -23,6 +23,17 @@ type Call struct {
 	Data []byte
 	// Room gives memory for the answer's data, which stays the connection's.
 	Room func(n int) []byte
+
+	pool *share
+	room []byte // what Room or PassRoom gave last
+}
+
+// PassRoom is Room for Client.Pass. It does not wait for the memory of other calls that are under way: their
+// answers come after this one, so they would never end. It does wait for a client that takes no answers.
+func (c *Call) PassRoom(n int) []byte {
+	c.pool.put(c.room)
+	c.room = c.pool.takeAfter(n, true)
+	return c.room
 }
 
 // Answer is what a call led to. Its slices are read before the next call of Room.
@@ -177,7 +188,7 @@ func (s *Server) call(h Handler, f *frame, head []byte) error {
 		return s.w.send(frame{kind: kindFailure, id: f.id, op: op}, text, nil)
 	}
 	id, op := f.id, f.op
-	s.crew.Do(func() { s.run(ctx, h, id, &Call{Op: op, Head: head, Data: data}) })
+	s.crew.Do(func() { s.run(ctx, h, id, &Call{Op: op, Head: head, Data: data, pool: &s.pool}) })
 	return nil
 }
 
@@ -211,11 +222,10 @@ func (s *Server) end(id uint64) {
 
 // run carries out a call and answers it.
 func (s *Server) run(ctx context.Context, h Handler, id uint64, c *Call) {
-	var room []byte
 	c.Room = func(n int) []byte {
-		s.pool.put(room)
-		room = s.pool.take(n)
-		return room
+		s.pool.put(c.room)
+		c.room = s.pool.take(n)
+		return c.room
 	}
 	a, err := h.Call(ctx, c)
 	f := frame{kind: kindAnswer, id: id}
@@ -232,6 +242,10 @@ func (s *Server) run(ctx context.Context, h Handler, id uint64, c *Call) {
 	s.calls[id]()
 	delete(s.calls, id)
 	s.mu.Unlock()
+	if c.room != nil {
+		s.pool.sending.Add(1)
+		defer s.pool.put(c.room)
+		defer s.pool.sending.Add(-1)
+	}
 	_ = s.w.send(f, a.Head, a.Data) // else the connection has ended, which its reader finds
-	s.pool.put(room)
 }

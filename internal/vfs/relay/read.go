@@ -17,10 +17,10 @@ func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 		return rpc.Answer{}, err
 	}
 	ask := message.Locate{Handle: q.Handle, Locating: r.readers.note(q.Handle, q.Off, q.N, r.o.Ahead)}
-	a, err := r.leader.Pass(ctx, message.OpLocate, message.Marshal(&ask), nil, c.Room)
+	a, err := r.leader.Pass(ctx, message.OpLocate, message.Marshal(&ask), nil, c.PassRoom)
 	if err != nil && fsapi.KindOf(err) == fsapi.NotSupported {
 		r.older.Store(true)
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
 	}
 	if err != nil || len(a.Head) == 0 {
 		return a, err
@@ -34,7 +34,7 @@ func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	}
 	p := c.Room(int(at.N))
 	if err := r.fill(ctx, &at.Located, &q, p); err != nil {
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
 	}
 	return rpc.Answer{Data: p}, nil
 }
@@ -46,7 +46,7 @@ func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Answer{}, err
 	}
-	a, err := r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+	a, err := r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
 	var opened message.Opened
 	if err != nil || q.ReadN <= 0 || message.Unmarshal(a.Head, &opened) != nil {
 		return a, err

@@ -120,5 +120,5 @@ func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	if c.Op == message.OpHold { // it would name bytes that another mount wrote
 		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true})}, nil
 	}
-	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
 }

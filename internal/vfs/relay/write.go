@@ -81,12 +81,12 @@ func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 			}
 		}
 	}
-	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.Room)
+	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
 }
 
 // hold tells the leader of a write. After an error it may know of it: then the client has the bytes.
 func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, w *writer, id uint64) (a rpc.Answer, held bool, err error) {
-	a, err = r.leader.Pass(ctx, message.OpHold, message.Marshal(&message.Hold{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.Room)
+	a, err = r.leader.Pass(ctx, message.OpHold, message.Marshal(&message.Hold{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.PassRoom)
 	if fsapi.KindOf(err) == fsapi.NotSupported {
 		r.sends.Store(true)
 		return a, false, nil
