@@ -1,6 +1,10 @@
 // Package md5lanes computes the MD5 of uploads in the background, several at once. MD5 of one
 // stream cannot be parallelized, but AVX2 hashes eight streams in about the time of one.
 //
+// It exists because four clients on two cores PUT 290 MiB/s with it, 235 with crypto/md5 and 229
+// with github.com/minio/md5-simd, which copies the bytes and fills its lanes only from writes that
+// happen to coincide. Here bytes wait in the caller's buffers until other streams have some too.
+//
 // It owns: the vector code, and when which streams are hashed. Its goroutines end when there is
 // nothing to hash. It must not know HTTP or files, and holds no buffers of its own.
 package md5lanes

@@ -72,6 +72,35 @@ func TestStreams(t *testing.T) {
 	}
 }
 
+// FuzzAbsorb compares with crypto/md5. Each byte of shape makes a lane: how much its hash has taken
+// before, and whether it has a whole turn.
+func FuzzAbsorb(f *testing.F) {
+	f.Add([]byte("a"), []byte{0, 0})
+	f.Add(random(1000), []byte{0, 4, 8, 12, 16, 20, 24, 28})
+	f.Add([]byte{0xff, 0xff, 0}, []byte{0, 1, 2, 3, 252, 255})
+	f.Fuzz(func(t *testing.T, pattern, shape []byte) {
+		if len(pattern) == 0 {
+			return
+		}
+		data := bytes.Repeat(pattern, 2*turn/len(pattern)+1)
+		lanes := make([]lane, min(len(shape), New(1).lanes))
+		var want [width][md5.Size]byte
+		for i := range lanes {
+			c := int(shape[i])
+			before, n := c/4*md5.BlockSize+c&1, turn-c&2*c
+			lanes[i] = lane{d: md5.New().(digest), p: data[i+before:][:n]}
+			lanes[i].d.Write(data[i:][:before])
+			want[i] = md5.Sum(data[i:][:before+n])
+		}
+		absorb(lanes)
+		for i := range lanes {
+			if [md5.Size]byte(lanes[i].d.Sum(nil)) != want[i] {
+				t.Errorf("wrong sum in lane %d", i)
+			}
+		}
+	})
+}
+
 func BenchmarkEight(b *testing.B) {
 	data, lanes := random(width*turn), make([]lane, New(2).lanes)
 	for i := range lanes {
