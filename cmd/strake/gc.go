@@ -10,7 +10,7 @@ import (
 
 type gcCmd struct {
 	inGroup
-	Now        bool `help:"Do not wait for gc.delay before deleting."`
+	Now        bool `help:"Do not wait for gc.delay before deleting, and defragment files first."`
 	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them."`
 }
 
