@@ -43,6 +43,11 @@ func (u *collector) collectInTurn(ctx context.Context, o GCOptions, r *CollectRe
 }
 
 func (u *collector) collect(ctx context.Context, o GCOptions, r *CollectReport) error {
+	if o.Now {
+		if err := u.defrag.mayDeleteNow(ctx); err != nil {
+			return err
+		}
+	}
 	var after fsapi.SegmentID
 	for {
 		page, err := u.suspects(ctx, &after)

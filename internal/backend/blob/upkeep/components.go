@@ -56,6 +56,8 @@ type defragmenter struct {
 	compaction *compaction
 	surveying  turn
 	started    time.Time // when defragDue last started a job; its own
+	// unshipped is the time of the last swap, unless the copies of the metadata are known to have it.
+	unshipped atomic.Pointer[time.Time]
 }
 
 // copying writes the copies that segments are owed, and holds up writers who are too far

@@ -84,7 +84,10 @@ type defragPass struct {
 
 	report DefragReport
 	tight  int64            // bytes that it set out to write into defragHeadroom
-	full   map[string]error // why there is no room, by the text of the copies
+	full   map[string]error // why there is no room, by the text of the policy
+
+	shipped bool  // mayRewrite has asked
+	shipErr error // and that was the answer
 }
 
 var (
@@ -214,7 +217,6 @@ func (u *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
 // walk works on the marks after a region that are due, and calls done after each with the bytes
 // that it wrote.
 func (p *defragPass) walk(ctx context.Context, from meta.Region, done func(r meta.Region, bytes int64) error) error {
-	defer p.ship(ctx)
 	p.full = map[string]error{}
 	for {
 		marks, err := p.o.Meta.FragmentMarks(ctx, from, markPage)
@@ -235,17 +237,6 @@ func (p *defragPass) walk(ctx context.Context, from meta.Region, done func(r met
 				return err
 			}
 		}
-	}
-}
-
-// ship follows a pass that somebody asked for, who may go on to delete the old chunks without the
-// usual delay. Copies of the metadata that still referred to them could not restore the files.
-func (p *defragPass) ship(ctx context.Context) {
-	if !p.now || p.report.Bytes == 0 || p.o.Defrag.Ship == nil {
-		return
-	}
-	if err := p.o.Defrag.Ship(ctx); err != nil && ctx.Err() == nil {
-		p.o.Log.Warn("not all copies of the metadata are up to date after defragmentation", "err", err)
 	}
 }
 
@@ -319,6 +310,9 @@ func (p *defragPass) window(ctx context.Context, r meta.Region, off int64, busy 
 		return f.End, later
 	case p.dry:
 		return end, errDefragDue
+	}
+	if err := p.mayRewrite(ctx); err != nil {
+		return end, err
 	}
 	err = p.rewrite(ctx, vol, r, f, list)
 	if errors.Is(err, fsapi.NoSpace) {

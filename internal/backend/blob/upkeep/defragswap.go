@@ -41,7 +41,8 @@ func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *
 	}
 	var done []int
 	if err == nil {
-		if done, err = vol.SwapExtents(swap); err != nil {
+		done, err = vol.SwapExtents(swap)
+		if p.swapped(); err != nil {
 			return err // it may be committed all the same: the orphan sweep decides about the segments
 		}
 	}
