@@ -6,13 +6,17 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 // agingGroup measures what ten times its size of random overwrites leave of an image.
 func agingGroup() group {
 	return group{name: "aging", run: aging, pair: alone, measures: []measure{
 		{name: "aging-space", what: "segments and metadata tables / the image, overwritten ten times in 4 KiB, upkeep at rest", unit: "×", limit: 1.3},
-		{name: "aging-directory", what: "the whole data directory / the image: with logs, reserve and past metadata", unit: "×"},
+		{name: "aging-directory", what: "the whole data directory / the image", unit: "×", limit: 1.3},
+		{name: "aging-past", what: "of that, past metadata: it holds the data of every small fsync, up to backup.keep_bytes", unit: "×"},
+		{name: "aging-copy", what: "of that, the current copy of the metadata on the drive", unit: "×"},
+		{name: "aging-logs", what: "of that, the metadata's logs and the reserve, whose sizes are fixed", unit: "×"},
 		{name: "aging-read", what: "cold sequential read of it / of the fresh image", unit: "×", floor: 0.8},
 		{name: "aging-metadata", what: "metadata after ten passes / after five", unit: "×", limit: 1.1},
 		{name: "aging-write", what: "the overwrites, fsync every 64", unit: "/s"},
@@ -51,17 +55,38 @@ func aging(m *machine) error {
 	if err != nil {
 		return err
 	}
-	stored, err := bytesBelow(m.dir+"/data", func(path string) bool {
-		return strings.Contains(path, "/seg/") || strings.HasSuffix(path, ".sst")
+	stored, err := bytesBelow(m.dir+"/data", func(path string, info fs.FileInfo) int64 {
+		if strings.Contains(path, "/seg/") || strings.HasSuffix(path, ".sst") {
+			return allocated(path, info)
+		}
+		return 0
 	})
-	all, allErr := bytesBelow(m.dir+"/data", nil)
+	all, allErr := bytesBelow(m.dir+"/data", allocated)
 	m.value("aging-space", stored/float64(m.o.image))
 	m.value("aging-directory", all/float64(m.o.image))
 	m.value("aging-read", read/fresh)
 	m.value("aging-metadata", looks[1].metadata/looks[0].metadata)
 	m.value("aging-write", looks[1].iops)
 	m.value("aging-rest", looks[1].rest)
-	return errors.Join(err, allErr)
+	return errors.Join(err, allErr, overhead(m))
+}
+
+// overhead notes what the server says that it takes for itself.
+func overhead(m *machine) error {
+	var status struct {
+		Overhead []struct {
+			Kind  string
+			Bytes float64
+		}
+	}
+	err := m.ask(&status, "status")
+	rows := map[string]string{"past_metadata": "aging-past", "metadata_copy": "aging-copy", "metadata_logs": "aging-logs", "reserve": "aging-logs"}
+	for _, o := range status.Overhead {
+		if row := rows[o.Kind]; row != "" {
+			m.values[row] += o.Bytes / float64(m.o.image)
+		}
+	}
+	return err
 }
 
 func onImage(m *machine, args ...string) (fioJob, error) {
@@ -98,7 +123,7 @@ func age(m *machine, backup string) (a aged, err error) {
 	if _, err := m.strake("meta", "backup", "--to", backup); err != nil {
 		return a, err
 	}
-	a.metadata, err = bytesBelow(backup, nil)
+	a.metadata, err = bytesBelow(backup, func(_ string, info fs.FileInfo) int64 { return info.Size() })
 	return a, err
 }
 
@@ -112,13 +137,16 @@ func rest(m *machine) error {
 	return nil
 }
 
-// bytesBelow sums the sizes of the files in a tree whose paths within it count; nil: of all.
-func bytesBelow(dir string, counts func(path string) bool) (sum float64, err error) {
+// allocated is what a file takes on the disk, as du(1) counts it.
+func allocated(_ string, info fs.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
+
+// bytesBelow sums what size says of the files in a tree, given their paths within it.
+func bytesBelow(dir string, size func(path string, info fs.FileInfo) int64) (sum float64, err error) {
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type().IsRegular() && (counts == nil || counts(strings.TrimPrefix(path, dir))) {
+		if err == nil && d.Type().IsRegular() {
 			var info fs.FileInfo
 			if info, err = d.Info(); err == nil {
-				sum += float64(info.Size())
+				sum += float64(size(strings.TrimPrefix(path, dir), info))
 			}
 		}
 		if errors.Is(err, fs.ErrNotExist) { // the server runs
