@@ -45,7 +45,7 @@ func (b *batches) start(keys []string) {
 
 // delete is one request, in as many attempts as it takes.
 func (b *batches) delete(keys []string) error {
-	err := b.s.attempt(b.ctx, &b.s.counts.deletes, 0, func(ctx context.Context) error { return b.s.api.Delete(ctx, keys) })
+	err := b.s.attempt(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error { return b.s.api.Delete(ctx, keys) })
 	if errors.Is(err, fsapi.NotExist) {
 		return nil
 	}

@@ -55,12 +55,12 @@ func (s *Store) leave() {
 	}
 }
 
-// attempt makes attempts of one request, of whose answer size bytes are the body.
-func (s *Store) attempt(ctx context.Context, counter *atomic.Int64, size int64, call func(context.Context) error) error {
-	return s.retry(ctx, func() error { return s.once(ctx, counter, size, call) })
+// attempt makes attempts of one request that carries no object's content.
+func (s *Store) attempt(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
+	return s.retry(ctx, func() error { return s.once(ctx, counter, 0, call) })
 }
 
-// once is one attempt.
+// once is one attempt, which moves size bytes of content.
 func (s *Store) once(ctx context.Context, counter *atomic.Int64, size int64, call func(context.Context) error) error {
 	one, cancel := context.WithTimeout(ctx, s.limit(size))
 	defer cancel()

@@ -76,7 +76,7 @@ func (l *listing) next(ctx context.Context) (page Page, err error) {
 	if l.after != "" && s.prefix+l.after >= prefix {
 		after = s.prefix + l.after // else it says nothing that the prefix does not
 	}
-	err = s.attempt(ctx, &s.counts.lists, 0, func(ctx context.Context) (err error) {
+	err = s.attempt(ctx, &s.counts.lists, func(ctx context.Context) (err error) {
 		page, err = s.api.List(ctx, prefix, after, l.token)
 		return err
 	})

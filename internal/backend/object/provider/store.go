@@ -181,7 +181,7 @@ func (s *Store) Stat(ctx context.Context, key string) (o object.Object, err erro
 }
 
 func (s *Store) stat(ctx context.Context, key string) (o object.Object, err error) {
-	err = s.attempt(ctx, &s.counts.heads, 0, func(ctx context.Context) (err error) {
+	err = s.attempt(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
 		o, _, err = s.api.Head(ctx, s.prefix+key)
 		return err
 	})

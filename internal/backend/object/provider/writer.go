@@ -211,7 +211,7 @@ func (w *writer) begin() error {
 	if w.upload != nil {
 		return nil
 	}
-	return w.s.attempt(w.ctx, &w.s.counts.puts, 0, func(ctx context.Context) (err error) {
+	return w.s.attempt(w.ctx, &w.s.counts.puts, func(ctx context.Context) (err error) {
 		w.upload, err = w.s.api.Begin(ctx, w.s.prefix+w.key, w.opts)
 		return err
 	})
@@ -348,7 +348,7 @@ func (w *writer) drop() {
 	if w.upload == nil {
 		return
 	}
-	_ = w.s.attempt(context.WithoutCancel(w.ctx), &w.s.counts.deletes, 0, w.upload.Abort)
+	_ = w.s.attempt(context.WithoutCancel(w.ctx), &w.s.counts.deletes, w.upload.Abort)
 }
 
 // end stops what is on its way.
