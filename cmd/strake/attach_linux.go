@@ -29,7 +29,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
-	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
@@ -40,7 +39,7 @@ const attachedLine = "mounted"
 // limitMemory keeps the process within --memory, or what suits a small machine, and returns the scale of its buffers.
 // On a large machine it has no limit: the kernel decides how many inodes a mount must remember.
 func (c *mountCmd) limitMemory() memory.Scale {
-	limit := units.Size(c.Memory)
+	limit := c.Memory
 	if limit == 0 {
 		if limit, _ = memory.ReadMachine().Default(); limit == memory.Usual {
 			return 1

@@ -18,7 +18,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
-	"github.com/strakefs/strake/internal/core/units"
 )
 
 type mountCmd struct {
@@ -43,8 +42,8 @@ func (c *mountCmd) Run(g *globals) error {
 	if !servesHere && (c.Via == "fuse" || runtime.GOOS == "windows") {
 		return fsapi.Errorf(fsapi.NotSupported, "only Linux mounts by FUSE here. %s", otherMounts(runtime.GOOS, g.Server))
 	}
-	if c.Memory != 0 && units.Size(c.Memory) < memory.Least {
-		return fsapi.Errorf(fsapi.Invalid, "--memory is %v: want at least %v", units.Size(c.Memory), memory.Least)
+	if c.Memory != 0 && c.Memory < memory.Least {
+		return fsapi.Errorf(fsapi.Invalid, "--memory is %v: want at least %v", c.Memory, memory.Least)
 	}
 	if c.User != "" || c.SecretFile != "" {
 		if c.User == "" || g.Server == "" || c.Via != "fuse" || c.Path != "" || c.Print {
