@@ -9,11 +9,14 @@ import (
 
 // A frame that leaves the journal while the metadata engine still has it in a memtable is never
 // written to a table. One that stays longer is written there, rewritten by compactions and read
-// back, which costs several times as much as the fsync that stored it. So a journal that grows
-// fast is kept small. One that grows slowly is left to fill a large segment.
+// back, which costs several times as much as the fsync that stored it. So a journal that keeps
+// growing fast is kept small. One that grows slowly is left to fill a large segment, and a burst
+// that fits into the journal is packed when it is over, so that its writers do not pay for that.
 const (
 	// earlyPart is the part of Options.JournalMax from which a journal that grows fast is trimmed.
 	earlyPart = 8
+	// burstParts is how many times Options.JournalMax a burst may write before that begins.
+	burstParts = 4
 	// fastGrowth is within how long a journal that grows fast grows by a MiB.
 	fastGrowth = 500 * time.Millisecond
 )
@@ -21,13 +24,18 @@ const (
 // trimWhileGrowing keeps the journal small while it grows fast, until ctx ends.
 func (u *Upkeep) trimWhileGrowing(ctx context.Context) {
 	var last time.Time
+	var before uint64 // blob.Stats.BytesJournal when the burst began
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-u.o.Store.JournalGrew():
 		}
-		if u.o.Clock.Now().Sub(last) < fastGrowth && !u.keeping.Load() {
+		written := u.o.Store.Stats().BytesJournal
+		if u.o.Clock.Now().Sub(last) >= fastGrowth {
+			before = written
+		}
+		if int64(written-before) >= burstParts*u.o.JournalMax && !u.keeping.Load() {
 			// The steps of Run meet what goes wrong here, too, and report it.
 			if r, err := u.trim(ctx, u.o.JournalMax/earlyPart); err != nil || len(r.Bad) > 0 {
 				_ = clock.Sleep(ctx, u.o.Clock, postponedAgain)

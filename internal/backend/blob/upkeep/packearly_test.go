@@ -10,7 +10,7 @@ import (
 // The clock stands still, so no step of Run falls due: only its growth has the journal packed.
 func TestGrowingJournalIsPackedEarly(t *testing.T) {
 	r := newRig(t, 1)
-	r.journalMax = 4 << 20
+	r.journalMax = 1 << 20
 	r.open()
 	end := r.run()
 	for i := 0; r.blobs() == 0; i++ {
