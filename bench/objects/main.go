@@ -117,6 +117,11 @@ func (o *options) turn(ctx context.Context, s system, res results) (err error) {
 		return err
 	}
 	defer b.Close()
+	// SeaweedFS answers one request before it can answer many. The objects have a size, and so keys, of their own.
+	warmUp := newLoad(b, m, shape{1 << 10, 16, 1}, 0)
+	if err := rig.Until(ctx, func() error { _, err := warmUp.repeat(ctx, (*load).put, within(200*time.Millisecond)); return err }); err != nil {
+		return err
+	}
 	var l *load
 	for _, r := range o.chosen() {
 		if l == nil || l.shape != r.shape {
