@@ -165,7 +165,8 @@ func (p *upload) absent() bool { return !p.replaces && (p.cond.noneMatch != nil 
 func (p *upload) store() (fsapi.Attr, error) {
 	// small writes into the file that is there, which would change it under its other names, too.
 	if n := p.r.ContentLength; n >= 0 && n <= smallPut && p.part == nil && p.old.Nlink <= 1 {
-		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok {
+		// Whether a file keeps its inode must not depend on the load.
+		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok || p.old.Ino != 0 {
 			defer release()
 			return p.small(n)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -33,6 +34,24 @@ func (r *rig) chown(path string, uid, mode uint32) {
 	}
 	if err != nil {
 		r.t.Fatal(err)
+	}
+}
+
+// A small PUT needs no right to the directory, also while the doors have no memory to spare.
+func TestReplaceWithoutMemory(t *testing.T) {
+	r := newRigOn(t, &httpdoor.Network{Bodies: httpdoor.NewBudget(1<<20, 1)})
+	r.policy(`{"Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}`)
+	r.want(201, "MKCOL", "/d", "")
+	r.want(201, "PUT", "/d/f", strings.Repeat("a", 200_000))
+	r.chown("/d", 0, 0o755)
+	r.chown("/d/f", 1000, 0o644)
+	before, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "/d/f", true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.as("ann").want(204, "PUT", "/d/f", strings.Repeat("b", 200_001))
+	if after, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "/d/f", true); err != nil || after.Ino != before.Ino || after.Size != 200_001 {
+		t.Errorf("inode %d of %d bytes in place of inode %d: %v", after.Ino, after.Size, before.Ino, err)
 	}
 }
 

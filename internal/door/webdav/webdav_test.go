@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
 )
@@ -88,6 +89,11 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
+	return newRigOn(t, &httpdoor.Network{})
+}
+
+func newRigOn(t *testing.T, network *httpdoor.Network) *rig {
+	t.Helper()
 	r := &rig{t: t, auth: "root", fs: model.New(model.Options{}), other: model.New(model.Options{})}
 	var err error
 	if r.users, err = iam.Open(t.Context(), &records{m: map[string][]byte{}}, make([]byte, 32), clock.Real); err != nil {
@@ -104,7 +110,7 @@ func newRig(t *testing.T) *rig {
 	s := New(Options{
 		Users: r.users, Tokens: tokens{"r": {Role: access.RoleRead}, "w": {Role: access.RoleWrite}}, Access: r.access,
 		Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
-	}).Serve(l, nil)
+	}).Serve(httpdoor.Listener{Listener: l, Network: network}, nil)
 	t.Cleanup(func() {
 		if err := s.Shutdown(context.Background()); err != nil {
 			t.Error(err)
