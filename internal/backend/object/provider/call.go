@@ -57,15 +57,15 @@ func (s *Store) leave() {
 
 // attempt makes attempts of one request that carries no object's content.
 func (s *Store) attempt(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
-	return s.retry(ctx, func() error { return s.once(ctx, counter, 0, call) })
+	return s.retry(ctx, func() error { return s.once(ctx, counter, call) })
 }
 
-// once is one attempt, which moves size bytes of content.
-func (s *Store) once(ctx context.Context, counter *atomic.Int64, size int64, call func(context.Context) error) error {
-	one, cancel := context.WithTimeout(ctx, s.limit(size))
+// once is one such attempt.
+func (s *Store) once(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
+	one, cancel := context.WithTimeout(ctx, s.limit(0))
 	defer cancel()
 	counter.Add(1)
-	return s.ended(ctx, one, size, call(one))
+	return s.ended(ctx, one, 0, call(one))
 }
 
 // retry makes attempts of which each ends in time.

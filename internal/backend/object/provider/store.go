@@ -219,7 +219,7 @@ func newMark() Mark {
 func (s *Store) write(ctx context.Context, key string, o PutOptions, body payload, call func(context.Context) (object.Version, error)) (v object.Version, err error) {
 	unsure, done := false, false
 	look := func() error {
-		return s.once(ctx, &s.counts.heads, 0, func(ctx context.Context) (err error) {
+		return s.once(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
 			v, done, err = s.decided(ctx, key, o)
 			return err
 		})
