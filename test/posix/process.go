@@ -128,13 +128,15 @@ func processTests() map[string]func(e env) {
 		"Fifo": func(e env) {
 			p := e.path("p")
 			e.ok(unix.Mkfifo(p, 0o644))
-			got := make(chan string)
-			go func() {
-				b, _ := os.ReadFile(p)
-				got <- string(b)
-			}()
-			e.ok(os.WriteFile(p, []byte("through"), 0))
-			if s := <-got; s != "through" {
+			// One end after the other, and neither waits: if the ends got different inodes, blocking opens would hang for ever.
+			in := e.open(p, os.O_RDONLY|unix.O_NONBLOCK, 0)
+			out := e.open(p, os.O_WRONLY|os.O_TRUNC|unix.O_NONBLOCK, 0)
+			_, err := out.WriteString("through")
+			e.ok(err)
+			got := make([]byte, 16)
+			n, err := in.Read(got)
+			e.ok(err)
+			if s := string(got[:n]); s != "through" {
 				e.Errorf("read %q", s)
 			}
 		},
