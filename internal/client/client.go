@@ -210,7 +210,7 @@ func (c *Client) responseError(resp *http.Response) error {
 		return fsapi.Errorf(fsapi.Unauthorized, "%s does not know this token: check that it belongs to that server and was not deleted (`strake token list` there); `strake token create NAME` makes a new one", c.where)
 	}
 	if json.Unmarshal(b, &e) == nil && e.Message != "" {
-		return &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message}
+		return fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message})
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.Contains(b, []byte("HTTP request to an HTTPS server")) {
 		return fsapi.Errorf(fsapi.Invalid, "%s speaks HTTPS only: write --server https://HOST:PORT", c.where)

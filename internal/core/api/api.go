@@ -671,6 +671,7 @@ type Error struct {
 	Kind    string `json:"kind"` // an fsapi kind's text
 	Code    int    `json:"code"` // its number
 	Message string `json:"message"`
+	Field   string `json:"field,omitempty"` // of the request, if one is at fault
 }
 
 // Event is one change in GET /v1/events.

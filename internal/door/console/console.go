@@ -263,7 +263,7 @@ func fail(w http.ResponseWriter, status int, err error) {
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="strake"`) // RFC 9110, 15.5.2
 	}
-	answer(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error()})
+	answer(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err)})
 }
 
 func answer(w http.ResponseWriter, status int, v any) {

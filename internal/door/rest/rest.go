@@ -234,7 +234,7 @@ func (d *Door) fail(w http.ResponseWriter, r *http.Request, err error) {
 
 func refuse(w http.ResponseWriter, status int, err error) {
 	kind := fsapi.KindOf(err)
-	_ = writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error()})
+	_ = writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err)})
 }
 
 // Refuse answers a request with an error, as the door does.

@@ -9,6 +9,7 @@ export class Refused extends Error {
     super(body.message || 'The server answered with ' + status)
     this.status = status
     this.kind = body.kind
+    this.field = body.field
   }
 }
 

@@ -1,0 +1,91 @@
+// Forms, for pages and dialogs. Each says which command does the same, as it would be typed.
+import { h, command } from './dom.js'
+
+// Wrong is an error that belongs beside one field. Errors of the server name their field, too.
+export class Wrong extends Error {
+  constructor(field, message) {
+    super(message)
+    this.field = field
+  }
+}
+
+// form returns a form that calls go with its values, and done with what go answered.
+//   fields: [{name, label, hint, value, type, choices, required, placeholder, autocomplete, check, when}]
+//   check says what is wrong with a value. when says from all values whether the field is asked for.
+//   A hint or placeholder may be a function of all values.
+//   go also gets a function that shows a note while it works. buttons come before the one that submits.
+//   id begins the ids of the fields, and must differ between the forms of one page.
+export function form({ id = 'form', head, fields = [], label = 'Save', danger, command: typed, go, done, buttons }) {
+  const parts = fields.map(f => field(f, `${id}-${f.name}`))
+  const overall = h('p.error', { role: 'alert' })
+  const shown = h('div')
+  const button = h('button.' + (danger ? 'danger' : 'primary'), { type: 'submit' }, label)
+  const read = list => Object.fromEntries(list.map(p => [p.name, p.value()]))
+  const asked = () => parts.filter(p => !p.row.hidden)
+  const el = h('form', { novalidate: true, oninput: show, onsubmit: submit },
+    head, parts.map(p => p.row), overall,
+    typed && h('div.same', h('small', 'The same as a command:'), shown),
+    h('div.row.end', buttons, button))
+  show()
+  return el
+
+  function show() {
+    const all = read(parts)
+    for (const p of parts) p.follow(all)
+    if (typed) shown.replaceChildren(command(typed(read(asked()))))
+  }
+
+  async function submit(e) {
+    e.preventDefault()
+    if (button.disabled) return
+    overall.textContent = ''
+    const wrong = asked().filter(p => !p.check())
+    if (wrong.length) { wrong[0].input.focus(); return }
+    button.disabled = true
+    try {
+      const result = await go(read(asked()), note => { overall.className = 'note'; overall.textContent = note })
+      overall.textContent = ''
+      await done?.(result)
+    } catch (err) {
+      const p = asked().find(p => p.name === err.field) || asked().find(p => !err.field && p.about?.test(err.message))
+      overall.className = 'error'
+      overall.textContent = p ? '' : err.message
+      p?.say(err.message)
+      p?.input.focus()
+    }
+    button.disabled = false
+  }
+}
+
+function field(f, id) {
+  const input = control(f, id), hint = h('small', { id: id + '-hint' }), error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
+  const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), h('label', { for: id }, f.label), input, hint, error)
+  input.setAttribute('aria-describedby', `${id}-hint ${id}-error`)
+  const value = () => f.type === 'checkbox' ? input.checked : f.type === 'password' ? input.value : input.value.trim()
+  const say = text => {
+    error.textContent = text || ''
+    input.setAttribute('aria-invalid', String(!!text))
+    return !text
+  }
+  const follow = all => {
+    const of = x => typeof x === 'function' ? x(all) : x
+    row.hidden = !!f.when && !f.when(all)
+    hint.replaceChildren(...h('div', of(f.hint)).childNodes)
+    if (f.placeholder) input.placeholder = of(f.placeholder) || ''
+  }
+  const check = () => say(f.required && !value() ? 'This field is required.' : value() && f.check?.(value()))
+  return { name: f.name, about: f.about, row, input, value, say, follow, check }
+}
+
+function control(f, id) {
+  const common = { id, name: f.name, autocomplete: f.autocomplete || 'off', required: f.required }
+  if (f.choices) {
+    return h('select', common, f.choices.map(c => {
+      const [value, text] = Array.isArray(c) ? c : [c, c]
+      return h('option', { value, selected: value === f.value }, text)
+    }))
+  }
+  if (f.type === 'checkbox') return h('input', { ...common, type: 'checkbox', checked: !!f.value })
+  if (f.type === 'textarea') return h('textarea', { ...common, rows: f.rows || 10, spellcheck: 'false', value: f.value || '' })
+  return h('input', { ...common, type: f.type || 'text', value: f.value ?? '', spellcheck: 'false', autocapitalize: 'none' })
+}
