@@ -99,7 +99,11 @@ func (g *globals) confirmed() (string, error) {
 // listens there would get it.
 func (g *globals) consent(at, name string) error {
 	// Without the token, to see whether anybody is there at all.
-	resp, err := client.Dial(at, "", "").Do(g.ctx, http.MethodGet, "/healthz", nil, nil, nil)
+	probe := client.Dial(at, "", "")
+	if g.CA != "" {
+		probe.Trust(g.CA)
+	}
+	resp, err := probe.Do(g.ctx, http.MethodGet, "/healthz", nil, nil, nil)
 	if err != nil {
 		return err
 	}

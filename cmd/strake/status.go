@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 type statusCmd struct {
@@ -152,7 +153,9 @@ func printStatus(w io.Writer, s api.Status) {
 	if s.Mount != "" {
 		fmt.Fprintf(w, "mount  %s\n", s.Mount)
 	}
-	if s.Rest != "" {
+	if discovery.Beyond(s.Rest) && len(s.URLs) > 0 {
+		fmt.Fprintf(w, "rest   %s\n", s.URLs[0])
+	} else if s.Rest != "" {
 		fmt.Fprintf(w, "rest   %s\n", s.Rest)
 	}
 	printNodeCount(w, s.Nodes)

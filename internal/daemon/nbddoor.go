@@ -126,7 +126,7 @@ func (d *nbdDoor) Announce(p *banner.Printer) {
 		if at.secure {
 			with = ", over TLS"
 		}
-		p.Line("nbd     %s%s", at.listen, with)
+		p.Line("nbd     %s%s", discovery.Address(at.listen), with)
 	}
 	if d.socket != "" {
 		p.Line("nbd     %s (disks: strake device create NAME SIZE)", d.socket)

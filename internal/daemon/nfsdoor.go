@@ -83,7 +83,7 @@ func (d *nfsDoor) adjust(_ context.Context, _, now *config.Config) (bool, error)
 }
 
 func (d *nfsDoor) Announce(p *banner.Printer) {
-	p.Line("nfs     %s (mount it with: strake mount --via nfs DIR)", d.listen)
+	p.Line("nfs     %s (mount it with: strake mount --via nfs DIR)", discovery.Address(d.listen))
 }
 
 // Holder implements admin.Locker.

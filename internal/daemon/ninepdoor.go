@@ -106,7 +106,7 @@ func ninepToken(file string) (string, error) {
 
 func (d *ninepDoor) Announce(p *banner.Printer) {
 	if d.address() != "" {
-		p.Line("9p      %s", d.address())
+		p.Line("9p      %s", discovery.Address(d.address()))
 	}
 	if d.socket != "" {
 		p.Line("9p      %s (mount it with: strake mount --via 9p DIR)", d.socket)

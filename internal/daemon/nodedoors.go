@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/ops/health"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/tokens"
+	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
@@ -63,7 +64,7 @@ func (s *server) host(c *config.Config) *doorHost {
 	}
 }
 
-// listenWeb opens the port of an HTTP door; l is nil if the door is off. url has no path.
+// listenWeb opens the port of an HTTP door; l is nil if the door is off. url is where clients reach it now, without a path.
 func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, url string, err error) {
 	if l, err = h.listen(section); l == nil || err != nil {
 		h.certs.Forget(section)
@@ -73,9 +74,9 @@ func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener,
 		return nil, nil, "", errors.Join(err, l.Close())
 	}
 	if secure != nil {
-		return l, secure, "https://" + l.Addr().String(), nil
+		return l, secure, "https://" + discovery.Address(l.Addr().String(), h.certs.Names(section)...), nil
 	}
-	return l, nil, "http://" + l.Addr().String(), nil
+	return l, nil, "http://" + discovery.Address(l.Addr().String()), nil
 }
 
 // nodeOpener opens the door of a section on a node.

@@ -132,6 +132,7 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 				out.Mount = strings.TrimPrefix(out.Mount+", "+m.Dir, ", ")
 			}
 			_, out.Rest = s.restAddress()
+			out.URLs = s.restURLs()
 			out.Drill, out.Doors = k.drills.Summary(), s.doorHealth().States()
 			out.Nodes, out.Replicas = k.nodes.Count(), k.sites.All(ctx)
 		},
@@ -145,7 +146,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	doors := admin.Doors{
 		Audit:   s.audit,
 		Lockers: func() []admin.Locker { return doorsWith[admin.Locker](s) },
-		Address: s.restAddress,
+		URLs:    s.restURLs,
 		RefuseMounted: func(ctx context.Context, volume string) error {
 			if err := s.mounts.RefuseMounted(volume); err != nil {
 				return err

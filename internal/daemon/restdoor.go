@@ -73,15 +73,16 @@ func (s *server) listenOwn() (*forward.Gate, error) {
 type restDoor struct {
 	*rest.Server
 	scheme, listen string
+	url            string // when it was opened
 	console        bool
 }
 
 func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
-	tcp, secure, _, err := s.host(c).listenWeb("rest", c.Rest.TLSCert, c.Rest.TLSKey)
+	tcp, secure, url, err := s.host(c).listenWeb("rest", c.Rest.TLSCert, c.Rest.TLSKey)
 	if tcp == nil {
 		return nil, err
 	}
-	d := &restDoor{scheme: "http", listen: tcp.Addr().String(), console: c.Console.Enabled}
+	d := &restDoor{scheme: "http", listen: tcp.Addr().String(), url: url, console: c.Console.Enabled}
 	switch {
 	case secure != nil:
 		d.scheme = "https"
@@ -98,9 +99,9 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 
 func (d *restDoor) Announce(p *banner.Printer) {
 	if d.console {
-		p.Line("console %s://%s/ (sign in with the token, or a user)", d.scheme, d.listen)
+		p.Line("console %s/ (sign in with the token, or a user)", d.url)
 	}
-	p.Line("rest    %s://%s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.scheme, d.listen)
+	p.Line("rest    %s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.url)
 }
 
 // restAddress is that of the REST door on the network; listen is "" while there is none.
@@ -111,6 +112,15 @@ func (s *server) restAddress() (scheme, listen string) {
 		}
 	}
 	return "", ""
+}
+
+// restURLs returns where clients reach the REST door now, the best first; nil while it is not on the network.
+func (s *server) restURLs() []string {
+	scheme, listen := s.restAddress()
+	if listen == "" {
+		return nil
+	}
+	return discovery.URLs(scheme, listen, s.certs.Names("rest")...)
 }
 
 // pages are the web console of the REST door, which its settings replace.

@@ -23,7 +23,7 @@ func (s *source) openACME(dir string) (err error) {
 		HostPolicy: autocert.HostWhitelist(c.Domains...), Client: &acme.Client{DirectoryURL: c.Directory},
 	}
 	for _, name := range c.Domains {
-		s.served = append(s.served, served{name, func() (*x509.Certificate, error) { return leafIn(filepath.Join(dir, name)) }})
+		s.served = append(s.served, served{name: name, leaf: func() (*x509.Certificate, error) { return leafIn(filepath.Join(dir, name)) }})
 	}
 	first := c.Domains[0]
 	s.config = m.TLSConfig()

@@ -17,8 +17,14 @@ import (
 
 // served is a certificate that a door presents.
 type served struct {
-	name string // its configuration section, or its domain
-	leaf func() (*x509.Certificate, error)
+	name  string // its configuration section, or its domain
+	leaf  func() (*x509.Certificate, error)
+	files *certificate // nil: it does not come from files
+}
+
+// served describes a certificate in files.
+func (t *certificate) served() served {
+	return served{name: t.door, leaf: func() (*x509.Certificate, error) { return leafOf(t.get(nil)) }, files: t}
 }
 
 // leafOf returns the leaf of a chain.

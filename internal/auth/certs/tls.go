@@ -3,7 +3,6 @@ package certs
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"log/slog"
 	"reflect"
 	"sync"
@@ -95,7 +94,7 @@ func (t *Set) open(ctx context.Context, c *config.TLS) (*source, error) {
 	switch c.Mode {
 	case "own":
 		s.config = serverConfig(t.ownCertificate)
-		s.served = []served{{"tls", t.ownLeaf}}
+		s.served = []served{{name: "tls", leaf: t.ownLeaf}}
 		if t.o.Leader == nil { // which may not be there yet
 			_, err := t.openAuthority(ctx)
 			return s, err
@@ -106,7 +105,7 @@ func (t *Set) open(ctx context.Context, c *config.TLS) (*source, error) {
 			return nil, err
 		}
 		s.config = serverConfig(cert.get)
-		s.served = []served{{"tls", func() (*x509.Certificate, error) { return leafOf(cert.get(nil)) }}}
+		s.served = []served{cert.served()}
 	case "acme":
 		if t.o.Leader != nil { // an authority's challenge may come to any node, and only the one that asked can answer
 			return nil, fsapi.Errorf(fsapi.NotSupported, "with tls.mode = acme only the leader has the certificates")
@@ -150,7 +149,7 @@ func (t *Set) ForDoor(section, certFile, keyFile string) (*tls.Config, error) {
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.doors[section] = served{section, func() (*x509.Certificate, error) { return leafOf(cert.get(nil)) }}
+		t.doors[section] = cert.served()
 		return serverConfig(cert.get), nil
 	}
 	t.Forget(section)

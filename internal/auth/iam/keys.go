@@ -24,6 +24,7 @@ type keyRecord struct {
 	User     string    `json:"user"`
 	Secret   []byte    `json:"secret"` // sealed
 	Note     string    `json:"note,omitempty"`
+	Device   string    `json:"device,omitempty"`
 	Expires  time.Time `json:"expires,omitzero"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
@@ -35,6 +36,7 @@ type AccessKey struct {
 	User     string
 	Secret   string // where it was just made; empty otherwise
 	Note     string // for people
+	Device   string // the kind of paired device that has it, which Note names; empty: none
 	Expires  time.Time
 	Disabled bool
 	Created  time.Time
@@ -88,7 +90,7 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	}
 	k.Created = t.clock.Now()
 	return k, t.put(ctx, keyPrefix+k.ID, keyRecord{
-		ID: k.ID, User: k.User, Secret: t.seal(k.ID, k.Secret), Note: k.Note, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
+		ID: k.ID, User: k.User, Secret: t.seal(k.ID, k.Secret), Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
 	})
 }
 
@@ -152,7 +154,7 @@ func (t *Table) noteRevoked(ctx context.Context, user string) error {
 func (t *Table) Keys(user string) (list []AccessKey) {
 	for _, k := range sorted(t.state().keys) {
 		if user == "" || k.User == user {
-			list = append(list, AccessKey{ID: k.ID, User: k.User, Note: k.Note, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created})
+			list = append(list, AccessKey{ID: k.ID, User: k.User, Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created})
 		}
 	}
 	return list

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
@@ -118,7 +119,7 @@ func (d *Server) Announce(p *banner.Printer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if self, ok := d.ns.Table.Leader(); ok && d.end == nil {
-		p.Line("cluster %s is its leader, and listens at %s (strake cluster status)", self.Name, d.listen)
+		p.Line("cluster %s is its leader, and listens at %s (strake cluster status)", self.Name, discovery.Address(d.listen))
 	}
 }
 

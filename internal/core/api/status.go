@@ -8,7 +8,8 @@ type Status struct {
 	Started  time.Time `json:"started"`
 	DataDir  string    `json:"data_dir"`
 	Mount    string    `json:"mount,omitempty"`
-	Rest     string    `json:"rest,omitempty"`
+	Rest     string    `json:"rest,omitempty"` // HOST:PORT that the REST door listens at
+	URLs     []string  `json:"urls,omitempty"` // at which clients reach it, the best first
 	Ready    bool      `json:"ready"`
 	Problems []string  `json:"problems"` // what needs the operator's attention, empty when all is well
 	// Health is ok; attention where there are problems or copies are missing; lost
@@ -70,9 +71,10 @@ type Doors struct {
 
 // Door is a door that clients mount, as it is now.
 type Door struct {
-	Name   string `json:"name"`             // fuse, nfs, 9p, …
-	Listen string `json:"listen,omitempty"` // HOST:PORT; empty: not on the network
-	Socket string `json:"socket,omitempty"` // path of its socket on the server's machine
+	Name    string `json:"name"`              // fuse, nfs, 9p, …
+	Listen  string `json:"listen,omitempty"`  // HOST:PORT; empty: not on the network
+	Address string `json:"address,omitempty"` // HOST:PORT at which clients reach Listen
+	Socket  string `json:"socket,omitempty"`  // path of its socket on the server's machine
 	// Connections there are now. A client may have several.
 	Connections int         `json:"connections"`
 	Mounts      []DoorMount `json:"mounts"`

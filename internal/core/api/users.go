@@ -86,6 +86,7 @@ type AccessKey struct {
 	User     string    `json:"user"`
 	Secret   string    `json:"secret,omitempty"`
 	Note     string    `json:"note,omitempty"`
+	Device   string    `json:"device,omitempty"` // PairedDevice.Kind; then Note is the device's name
 	Expires  time.Time `json:"expires,omitzero"` // zero: it works for ever
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`

@@ -118,8 +118,8 @@ func New(o Options) *API {
 type Doors struct {
 	Audit   *audit.Log      // nil: off
 	Lockers func() []Locker // of the open doors
-	// Address is that of the REST door; listen is "" if it is not on the network.
-	Address func() (scheme, listen string)
+	// URLs returns where clients reach the REST door, the best first; nil if it is not on the network.
+	URLs func() []string
 	// RefuseMounted fails with fsapi.Busy while a volume is mounted, here or by a client.
 	RefuseMounted func(ctx context.Context, volume string) error
 }
@@ -128,7 +128,7 @@ type Doors struct {
 func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	const read, write, admin = rest.RoleRead, rest.RoleWrite, rest.RoleAdmin
 	locks, server := a.locks, a.server
-	locks.lockers, server.audit, server.address = d.Lockers, d.Audit, d.Address
+	locks.lockers, server.audit, server.urls = d.Lockers, d.Audit, d.URLs
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}

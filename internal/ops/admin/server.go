@@ -2,34 +2,26 @@ package admin
 
 import (
 	"context"
-	"net"
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
 // serverAdmin answers for share links and the audit log.
 type serverAdmin struct {
-	shares  *tokens.Shares
-	audit   *audit.Log // nil: off
-	address func() (scheme, listen string)
+	shares *tokens.Shares
+	audit  *audit.Log // nil: off
+	urls   func() []string
 }
 
 func (h *serverAdmin) createShare(ctx context.Context, req api.ShareCreate) (api.Share, error) {
-	scheme, listen := h.address()
 	out, err := h.shares.Create(ctx, req)
-	if err != nil || listen == "" {
-		return out, err
+	if urls := h.urls(); err == nil && len(urls) > 0 {
+		out.Address = urls[0] + out.Link
 	}
-	host, port, err := net.SplitHostPort(listen)
-	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		host = datadir.Hostname()
-	}
-	out.Address = scheme + "://" + net.JoinHostPort(host, port) + out.Link
 	return out, err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // DoorReporter is a door that clients mount. Status and the metrics show its state, and `strake mount
@@ -62,7 +63,7 @@ func (n *Doors) States() []api.Door {
 		if st.Mounts == nil {
 			st.Mounts = []api.DoorMount{}
 		}
-		st.Locks = locks[st.Name]
+		st.Locks, st.Address = locks[st.Name], discovery.Address(st.Listen)
 		out = append(out, st)
 	}
 	return out

@@ -3,8 +3,8 @@
 // service type _strake._tcp. Nodes of a cluster that look for each other use
 // _strake-node._tcp.
 //
-// It owns: what is announced and how it is understood. It must not know what a
-// server serves. What is found is said by whoever answers: it proves nothing.
+// It owns: what is announced and how it is understood, and the addresses at which
+// others reach this machine. It must not know what a server serves. What is found is said by whoever answers: it proves nothing.
 //
 // Announce and Find start the goroutines of the library below them and return
 // when these have ended.

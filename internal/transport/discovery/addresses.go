@@ -1,0 +1,97 @@
+package discovery
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// maxAddresses bounds the addresses of interfaces that Addresses lists: machines with containers have many.
+const maxAddresses = 6
+
+// Addresses returns where clients reach a door that listens at HOST:PORT, as HOST:PORT, the best first. It is never
+// empty, and never has 0.0.0.0 or [::]. names are those of the door's certificate: they come first, unless the door
+// is for this machine only. It proves nothing about firewalls or routers.
+func Addresses(listen string, names ...string) []string {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil || !Beyond(listen) {
+		return []string{listen}
+	}
+	hosts := []string{host}
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		hosts = rank(ownAddresses())
+	}
+	var list []string
+	for _, h := range slices.Concat(names, hosts) {
+		at := net.JoinHostPort(h, port)
+		if Beyond(at) && !strings.Contains(h, "*") && !net.ParseIP(h).IsUnspecified() && !slices.Contains(list, at) {
+			list = append(list, at)
+		}
+	}
+	if len(list) == 0 { // there is no network now
+		return []string{net.JoinHostPort("127.0.0.1", port)}
+	}
+	return list
+}
+
+// Address is the first of Addresses.
+func Address(listen string, names ...string) string { return Addresses(listen, names...)[0] }
+
+// URLs is Addresses as URLs of a scheme, without a path.
+func URLs(scheme, listen string, names ...string) []string {
+	list := Addresses(listen, names...)
+	for i := range list {
+		list[i] = scheme + "://" + list[i]
+	}
+	return list
+}
+
+// ownAddress is an address of one of this machine's interfaces.
+type ownAddress struct {
+	ip    netip.Addr
+	iface net.Interface
+}
+
+// ownAddresses lists the addresses of the interfaces that are up; none on an error.
+func ownAddresses() (list []ownAddress) {
+	all, _ := net.Interfaces()
+	for _, i := range all {
+		if i.Flags&net.FlagUp == 0 {
+			continue
+		}
+		addrs, _ := i.Addrs()
+		for _, a := range addrs {
+			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				list = append(list, ownAddress{p.Addr().Unmap(), i})
+			}
+		}
+	}
+	return list
+}
+
+// rank returns the addresses that other machines can use, in the order in which a laptop in the same house would.
+func rank(all []ownAddress) (hosts []string) {
+	all = slices.DeleteFunc(all, func(a ownAddress) bool { return !a.ip.IsGlobalUnicast() })
+	slices.SortStableFunc(all, func(a, b ownAddress) int { return cmp.Or(a.distance()-b.distance(), a.ip.BitLen()-b.ip.BitLen()) })
+	for _, a := range all[:min(len(all), maxAddresses)] {
+		hosts = append(hosts, a.ip.String())
+	}
+	return hosts
+}
+
+// distance grows with how unlikely other machines are to reach the address.
+func (a ownAddress) distance() int {
+	forGuests := slices.ContainsFunc([]string{"docker", "br-", "virbr", "podman", "cni", "flannel", "lxcbr", "lxdbr", "vboxnet", "vmnet", "bridge1"},
+		func(prefix string) bool { return strings.HasPrefix(a.iface.Name, prefix) })
+	switch {
+	case forGuests:
+		return 3
+	case a.iface.Flags&net.FlagRunning == 0: // no cable
+		return 2
+	case a.iface.Flags&net.FlagPointToPoint != 0: // a VPN
+		return 1
+	}
+	return 0
+}
