@@ -27,7 +27,7 @@ type restSocket struct {
 func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error) {
 	s.rest = rest.New(rest.Options{
 		Pages:   &s.pages,
-		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
+		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, Store: s.store.Owner().Store.String(),
@@ -51,7 +51,7 @@ func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 		return nil, err
 	}
 	d := rest.New(rest.Options{
-		Volumes: h.volumes, Tokens: h.tokens, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
+		Volumes: h.volumes, Tokens: h.tokens, Users: h.users, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
 		Store: datadir.StoreID(h.storeKey).String(),
 	})
 	return webDoor{d.Serve(l, false, secure)}, nil

@@ -53,6 +53,7 @@ type Endpoint struct {
 	http    exchange
 	reach   reach
 	viewed  bool // see ThroughView
+	members bool // see ForMembers
 	here    bool // this server answers, whoever keeps the volume
 	serve   func(w http.ResponseWriter, r *http.Request) error
 }

@@ -103,6 +103,7 @@ func (d *Door) endpoints() []Endpoint {
 		raw[deleteQuery, api.Empty]("DELETE", "/v1/files/{path...}", RoleWrite, "Remove a file, symlink or empty directory (to the trash where the policy keeps one).",
 			exchange{headers: conditional, statuses: gone}, d.delete).InVolume().ThroughView(),
 		raw[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", exchange{}, d.meta).InVolume().ThroughView(),
+		raw[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", exchange{}, d.rights).InVolume().ThroughView(),
 		raw[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", exchange{}, d.ranges).InVolume().ThroughView(),
 		raw[xattrQuery, api.Empty]("PUT", "/v1/xattr/{path...}", RoleWrite, "Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.",
 			exchange{headers: conditional, body: bytesType, statuses: gone}, d.setXattr).InVolume().ThroughView(),

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
@@ -52,7 +53,7 @@ func (e Endpoint) ThroughView() Endpoint {
 // admits refuses a grant that may not use the endpoint at all, with fsapi.Access.
 func (e *Endpoint) admits(g *Grant) error {
 	switch {
-	case g.User != nil && (e.viewed || g.Administers()): // the view asks the policies
+	case g.User != nil && (g.Administers() || e.members || e.viewed && e.Role < RoleAdmin): // the handler or the view asks the policies
 	case g.User != nil || g.Role == RoleNone:
 		return fsapi.Errorf(fsapi.Access, "you may not do this")
 	case g.Role < e.Role && e.Role == RoleAdmin:
@@ -72,7 +73,8 @@ func (e *Endpoint) admits(g *Grant) error {
 // caller is who makes a request.
 type caller struct {
 	who   *access.Principal
-	grant *Grant // at its start
+	grant *Grant        // at its start
+	user  *iam.Identity // nil: a token
 	reach reach
 }
 
@@ -87,6 +89,13 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 	if err != nil {
 		return nil, err
 	}
+	first, err := credential()
+	if err != nil {
+		return nil, err
+	}
+	if first.User != nil {
+		credential = mapGrant(credential, asAdministrator)
+	}
 	if most, err := strconv.ParseUint(r.Header.Get(roleHeader), 10, 8); err == nil {
 		credential = mapGrant(credential, func(g Grant) Grant {
 			g.Role = min(g.Role, Role(most))
@@ -98,10 +107,10 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 		return nil, err
 	}
 	who := &access.Principal{Credential: credential}
-	if g.User != nil {
+	if first.User != nil {
 		who.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{who, g, e.reach}, e.admits(g)
+	return &caller{who, g, first.User, e.reach}, e.admits(g)
 }
 
 func (d *Door) authenticate(r *http.Request, trusted bool) (access.Credential, error) {
@@ -113,25 +122,16 @@ func (d *Door) authenticate(r *http.Request, trusted bool) (access.Credential, e
 		if p, ok, err := d.o.Pages.Principal(r); err != nil {
 			return nil, err
 		} else if ok {
-			return mapGrant(p.Credential, consoleRole), nil
+			return p.Credential, nil
 		}
+	}
+	if name, secret, ok := r.BasicAuth(); ok && d.o.Users != nil {
+		return d.signIn(r, name, secret)
 	}
 	if !strings.EqualFold(scheme, "Bearer") { // RFC 9110, 11.1
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "this needs a token: send Authorization: Bearer TOKEN (strake token create makes one)")
 	}
 	return d.o.Tokens.Authenticate(r.Context(), strings.TrimSpace(token))
-}
-
-// consoleRole makes a user of the console an administrator, who browses snapshots too, or nobody. The others have their
-// files by WebDAV.
-func consoleRole(g Grant) Grant {
-	switch {
-	case g.User == nil:
-		return g
-	case g.Administers():
-		return Grant{Role: RoleAdmin, Origin: g.Origin}
-	}
-	return Grant{}
 }
 
 func mapGrant(c access.Credential, change func(Grant) Grant) access.Credential {

@@ -36,7 +36,7 @@ type otherKey struct{}
 // mayGoOn is the request where another server may have to answer it.
 func (d *Door) mayGoOn(r *http.Request, e *Endpoint) *http.Request {
 	// That server could not check a confined grant: the view reaches the volume through this one.
-	if d.o.Elsewhere == nil || e.here || e.viewed && callerOf(r.Context()).grant.Confined() {
+	if d.o.Elsewhere == nil || e.here || callerOf(r.Context()).grant.Confined() {
 		return r
 	}
 	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {

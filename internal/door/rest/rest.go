@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -46,6 +47,7 @@ type Feed interface {
 type Options struct {
 	Volumes   Volumes
 	Tokens    Tokens
+	Users     *iam.Table      // who may sign in with Basic authentication; nil: nobody
 	Access    *access.Checker // of Volumes; nil: one with the defaults
 	Feed      Feed
 	Endpoints []Endpoint // administration
@@ -197,7 +199,7 @@ func (d *Door) guard(e Endpoint, trusted bool) http.Handler {
 			}
 			r = r.WithContext(ctx)
 		}
-		if r = d.mayGoOn(r, &e); d.o.Publish != nil && e.Role == RoleAdmin && e.Method != http.MethodGet {
+		if r = d.mayGoOn(r, &e); d.o.Publish != nil && (e.Role == RoleAdmin || e.members) && e.Method != http.MethodGet {
 			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
 		}
 		if err := e.serve(w, r); err != nil {

@@ -1,0 +1,108 @@
+package api
+
+import "time"
+
+// PersonAdd asks for a user with a password and the private folder /home/NAME in the default volume.
+type PersonAdd struct {
+	Name       string `json:"name" doc:"As typed: it is written in lower case, and ä as ae."`
+	Password   string `json:"password"`
+	QuotaBytes int64  `json:"quota_bytes,omitempty" unit:"bytes" doc:"Of the private folder. Default: no limit."`
+	Admin      bool   `json:"admin,omitempty" doc:"May administer the server, and read all files."`
+	KeepFolder bool   `json:"keep_folder,omitempty" doc:"Gives the person a folder of that name that is there already, with all in it."`
+}
+
+// Person is a user with a private folder.
+type Person struct {
+	Name  string `json:"name"`
+	Home  string `json:"home"`
+	Admin bool   `json:"admin,omitempty"`
+}
+
+// PasswordChange sets a password. Only an administrator may name another User, or leave Old out.
+type PasswordChange struct {
+	User     string `json:"user,omitempty"`
+	Old      string `json:"old,omitempty"`
+	Password string `json:"password"`
+}
+
+// Me is what the caller of a request is and has. User is empty for a token.
+type Me struct {
+	User        string        `json:"user,omitempty"`
+	Admin       bool          `json:"admin"`
+	Home        string        `json:"home,omitempty"` // the private folder, in the default volume
+	HasPassword bool          `json:"has_password"`
+	Volumes     []string      `json:"volumes"` // that the caller reaches, the default one first
+	Shared      []FolderShare `json:"shared"`  // with the caller
+}
+
+// Rights are what the caller may do with a file, or with the things in a folder.
+type Rights struct {
+	List   bool `json:"list"`
+	Read   bool `json:"read"`
+	Write  bool `json:"write"`
+	Delete bool `json:"delete"`
+}
+
+// FolderAccess is what a shared folder allows.
+type FolderAccess string
+
+// The kinds of access to a shared folder.
+const (
+	FolderRead  FolderAccess = "read"
+	FolderWrite FolderAccess = "write" // also read, rename and delete
+	FolderNone  FolderAccess = "none"  // in a request: take the share back
+)
+
+// FolderShare gives a user, a group or everybody who signs in access to a folder.
+type FolderShare struct {
+	Volume    string       `json:"volume"`
+	Path      string       `json:"path"`
+	User      string       `json:"user,omitempty"`
+	Group     string       `json:"group,omitempty"`
+	Everybody bool         `json:"everybody,omitempty"`
+	Access    FolderAccess `json:"access"`
+	From      string       `json:"from,omitempty"`    // the member who shared it; empty: an administrator
+	Missing   bool         `json:"missing,omitempty"` // no folder has the path now; a new one there would be shared
+}
+
+// FolderShareSet shares a folder with one of User, Group and Everybody, or takes that back.
+type FolderShareSet struct {
+	Volume    string       `json:"volume,omitempty"`
+	Path      string       `json:"path"`
+	User      string       `json:"user,omitempty"`
+	Group     string       `json:"group,omitempty"`
+	Everybody bool         `json:"everybody,omitempty"`
+	Access    FolderAccess `json:"access" doc:"read, write, or none to take it back."`
+}
+
+// FolderShares are the shares that the caller may take back, by path, and whom they may share with.
+type FolderShares struct {
+	Shares []FolderShare `json:"shares"`
+	Users  []string      `json:"users"`
+	Groups []string      `json:"groups"`
+}
+
+// FileVersion is an earlier content of a file, in a snapshot or kept by a versioned S3 bucket.
+type FileVersion struct {
+	ID       string    `json:"id"`
+	Snapshot string    `json:"snapshot,omitempty"` // empty: an S3 version
+	Size     int64     `json:"size"`
+	Mtime    time.Time `json:"mtime"`
+}
+
+// FileVersions are those of one file, the newest first.
+type FileVersions struct {
+	Versions []FileVersion `json:"versions"`
+}
+
+// FileVersionReq names a FileVersion.
+type FileVersionReq struct {
+	Volume string `json:"volume,omitempty"`
+	Path   string `json:"path" need:"true"`
+	ID     string `json:"id" need:"true"`
+}
+
+// FileVersionRestored says where a version came back: beside the file, which stays as it is.
+type FileVersionRestored struct {
+	Path string `json:"path"`
+}

@@ -1,0 +1,54 @@
+package rest
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// anyName stands for a thing in a folder when policies are asked about all of them.
+const anyName = "/new"
+
+// The permissions of vfs.FS.Access.
+const (
+	modeRead  = 4
+	modeWrite = 2
+)
+
+// rights tells a page what to offer. Each operation is still checked when it is done.
+func (d *Door) rights(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+	t, err := d.target(r, q.Volume)
+	if err != nil {
+		return err
+	}
+	ctx := r.Context()
+	a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
+	if err != nil {
+		return err
+	}
+	if a.Ino >= fsapi.VirtualIno { // a snapshot does not change
+		return writeJSON(w, http.StatusOK, api.Rights{List: a.Type == fsapi.TypeDirectory, Read: true})
+	}
+	path, err := vfs.PathOf(ctx, t.fs, a.Ino)
+	if errors.Is(err, fsapi.NotExist) {
+		path, err = t.path, nil
+	}
+	if err != nil {
+		return err
+	}
+	modes := func(want uint32) bool { return t.fs.Access(ctx, cred, a.Ino, want) == nil }
+	out, dir := api.Rights{}, a.Type == fsapi.TypeDirectory
+	if dir {
+		out.List = t.fs.May(ctx, path, true, access.ListBucket) == nil
+		path += anyName
+	}
+	may := func(action string) bool { return t.fs.May(ctx, path, false, action) == nil }
+	out.Read = may(access.GetObject) && modes(modeRead)
+	out.Write = may(access.PutObject) && modes(modeWrite)
+	out.Delete = may(access.DeleteObject) && (!dir || modes(modeWrite))
+	return writeJSON(w, http.StatusOK, out)
+}
