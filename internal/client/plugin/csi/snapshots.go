@@ -42,6 +42,9 @@ func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotR
 	snap, err := c.volumes.snapshot(ctx, i)
 	if errors.Is(err, fsapi.NotExist) {
 		snap, err = do(ctx, c.runner, "snapshot "+i.String(), func(ctx context.Context) (snapshot, error) {
+			if snap, err := c.volumes.snapshot(ctx, i); !errors.Is(err, fsapi.NotExist) {
+				return snap, err // another caller was first
+			}
 			v, err := c.volumes.find(ctx, of)
 			if err != nil {
 				return snapshot{}, err
@@ -59,11 +62,9 @@ func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotR
 	return &spec.CreateSnapshotResponse{Snapshot: snap.answer()}, err
 }
 
-// complete goes on with a snapshot that is not complete, and waits for a while.
+// complete goes on with a snapshot, and waits for a while. Also one that is ready may have work left: a
+// driver that died just after the copy has not deleted the Strake snapshot, which holds the whole volume.
 func (c *controller) complete(ctx context.Context, snap *snapshot) error {
-	if snap.ready {
-		return nil
-	}
 	rest := *snap
 	done, err := start(c.runner, "snapshot "+snap.id.String(), func(ctx context.Context) (bool, error) {
 		err := c.volumes.complete(ctx, &rest)
