@@ -30,6 +30,9 @@ func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 	if r.o.NoAtime {
 		o |= vfs.OpenNoTime
 	}
+	if r.o.Sync {
+		o |= vfs.OpenSync
+	}
 	for _, m := range [...]struct {
 		bits uint32
 		flag vfs.OpenFlags

@@ -40,6 +40,7 @@ type Options struct {
 	NoExec     bool // run no programs from it
 	NoAtime    bool // reading a file or directory does not change when it was read
 	NoDirAtime bool // NoAtime for directories alone
+	Sync       bool // every file is opened as with O_SYNC
 
 	// Writeback lets the kernel hold written pages back (FUSE_WRITEBACK_CACHE).
 	// Small writes are faster; other doors see them late, and times and sizes

@@ -28,11 +28,28 @@ func switches() map[string]func(o *Options, on bool) {
 // and systemd, which leave it in the line.
 func ignored(word string) bool {
 	switch word {
-	case "", "defaults", "default_permissions", "relatime", "lazytime", "async", "auto", "noauto", "user", "nouser", "users", "owner", "group",
-		"nofail", "_netdev":
+	case "", "defaults", "default_permissions", "relatime", "nostrictatime", "lazytime", "nolazytime", "auto", "noauto", "user", "nouser", "users", "owner", "group",
+		"nofail", "_netdev", "acl", "user_xattr", "nomand", "iversion", "noiversion":
 		return true
 	}
-	return strings.HasPrefix(word, "x-") || strings.HasPrefix(word, "comment=")
+	return strings.HasPrefix(word, "x-") || strings.HasPrefix(word, "X-") || strings.HasPrefix(word, "comment=")
+}
+
+// refusal says why a mount cannot have an option, and what to do instead.
+func refusal(word string) string {
+	switch name, _, _ := strings.Cut(word, "="); name {
+	case "strictatime", "norelatime":
+		return "access times follow the storage policy. Leave it out, and run: strake policy set / atime=strictatime"
+	case "noacl", "nouser_xattr":
+		return "ACLs and extended attributes are always on. Leave it out"
+	case "dirsync":
+		return "a change of a directory is durable after fsync of the directory. Leave it out; sync makes writes to files durable at once"
+	case "umask", "dmask", "fmask":
+		return "files have their own modes. Leave it out, and use chmod"
+	case "uid", "gid":
+		return "files have their own owners. Leave it out, and use chown, or mount as a user with --user"
+	}
+	return "it is not one of ro, rw, sync, async, fsname=NAME, plain_cache=SIZE, or of these, each also with no before it: suid, dev, exec, atime, diratime, dirleases, allow_other"
 }
 
 // Set takes in mount options as mount(8) and fstab(5) write them, separated by
@@ -45,6 +62,10 @@ func (o *Options) Set(list string) error {
 		}
 		if word == "ro" || word == "rw" {
 			o.ReadOnly = word == "ro"
+			continue
+		}
+		if word == "sync" || word == "async" {
+			o.Sync = word == "sync"
 			continue
 		}
 		if name, ok := strings.CutPrefix(word, "fsname="); ok {
@@ -62,7 +83,7 @@ func (o *Options) Set(list string) error {
 		name, off := strings.CutPrefix(word, "no")
 		set, ok := switches()[name]
 		if !ok {
-			return fsapi.Errorf(fsapi.Invalid, "mount option %q is not one of ro rw suid dev exec atime diratime dirleases allow_other fsname=NAME plain_cache=SIZE, or of suid to allow_other with no before it", word)
+			return fsapi.Errorf(fsapi.Invalid, "mount option %q: %s", word, refusal(word))
 		}
 		set(o, !off)
 	}
@@ -94,7 +115,7 @@ func mountFlags(o *Options) uintptr {
 		bit uintptr
 	}{
 		{!o.Suid, unix.MS_NOSUID}, {!o.Dev, unix.MS_NODEV}, {o.NoExec, unix.MS_NOEXEC},
-		{o.NoAtime, unix.MS_NOATIME}, {o.NoDirAtime, unix.MS_NODIRATIME}, {o.ReadOnly, unix.MS_RDONLY},
+		{o.NoAtime, unix.MS_NOATIME}, {o.NoDirAtime, unix.MS_NODIRATIME}, {o.ReadOnly, unix.MS_RDONLY}, {o.Sync, unix.MS_SYNCHRONOUS},
 	} {
 		if f.on {
 			bits |= f.bit
@@ -109,7 +130,7 @@ func mountWords(o *Options) []string {
 	for _, f := range []struct {
 		on   bool
 		word string
-	}{{o.AllowOther, "allow_other"}, {o.NoExec, "noexec"}, {o.NoAtime, "noatime"}, {o.ReadOnly, "ro"}} {
+	}{{o.AllowOther, "allow_other"}, {o.NoExec, "noexec"}, {o.NoAtime, "noatime"}, {o.ReadOnly, "ro"}, {o.Sync, "sync"}} {
 		if f.on {
 			words = append(words, f.word)
 		}

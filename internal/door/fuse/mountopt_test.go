@@ -22,11 +22,12 @@ func TestSetOptions(t *testing.T) {
 		"ro": {ReadOnly: true}, "ro,rw": {}, "suid, dev": {Suid: true, Dev: true}, "suid,nosuid": {},
 		"rw,nosuid,nodev,noexec,noatime,allow_other": {NoExec: true, NoAtime: true, AllowOther: true},
 		"noatime,nodiratime,lazytime":                {NoAtime: true, NoDirAtime: true},
-		"fsname=/var/lib/strake,ro":                  {ReadOnly: true, Name: "/var/lib/strake"},
+		"sync,acl,user_xattr":                        {Sync: true}, "sync,async": {},
+		"fsname=/var/lib/strake,ro": {ReadOnly: true, Name: "/var/lib/strake"},
 	} {
 		var o Options
 		if err := o.Set(list); err != nil || o.Suid != want.Suid || o.Dev != want.Dev || o.NoExec != want.NoExec ||
-			o.NoAtime != want.NoAtime || o.NoDirAtime != want.NoDirAtime || o.ReadOnly != want.ReadOnly || o.AllowOther != want.AllowOther || o.Name != want.Name {
+			o.NoAtime != want.NoAtime || o.NoDirAtime != want.NoDirAtime || o.ReadOnly != want.ReadOnly || o.AllowOther != want.AllowOther || o.Name != want.Name || o.Sync != want.Sync {
 			t.Errorf("%s: %+v, %v", list, o, err)
 		}
 	}
@@ -37,17 +38,27 @@ func TestSetOptions(t *testing.T) {
 	}
 }
 
+// TestRefusedOptions checks that a usual option that a mount cannot have comes with what to do instead.
+func TestRefusedOptions(t *testing.T) {
+	for list, want := range map[string]string{"ro,strictatime": "atime=strictatime", "noacl": "always on", "dirsync": "fsync", "umask=022": "chmod"} {
+		if err := new(Options).Set(list); fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", list, err)
+		}
+	}
+}
+
 // TestOptionsHold asks the kernel for the options of a mount.
 func TestOptionsHold(t *testing.T) {
 	for list, want := range map[string]int64{
 		"":                  unix.ST_NOSUID | unix.ST_NODEV,
 		"suid,dev":          0,
+		"suid,dev,sync":     unix.ST_SYNCHRONOUS,
 		"ro,noexec,noatime": unix.ST_NOSUID | unix.ST_NODEV | unix.ST_RDONLY | unix.ST_NOEXEC | unix.ST_NOATIME,
 	} {
 		s := mountFS(t, model.New(model.Options{}), func(o *Options) { must(t, o.Set(list)) })
 		var st unix.Statfs_t
 		must(t, unix.Statfs(s.Dir(), &st))
-		const all = unix.ST_NOSUID | unix.ST_NODEV | unix.ST_RDONLY | unix.ST_NOEXEC | unix.ST_NOATIME
+		const all = unix.ST_SYNCHRONOUS | unix.ST_NOSUID | unix.ST_NODEV | unix.ST_RDONLY | unix.ST_NOEXEC | unix.ST_NOATIME
 		if got := st.Flags & all; got != want {
 			t.Errorf("%q: flags %#x, want %#x", list, got, want)
 		}
