@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // MaxDocument is the most bytes of a policy's text, as AWS has it for a bucket.
@@ -145,14 +146,8 @@ func parse(text []byte, bucket string) (*Document, error) {
 	if len(text) > MaxDocument {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has %d bytes; %d are the most", len(text), MaxDocument)
 	}
-	if err := unique(json.NewDecoder(bytes.NewReader(text))); err != nil {
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, fsapi.Errorf(fsapi.Invalid, "the policy is not understood: its JSON ends too early, as if a bracket were missing")
-		}
-		return nil, fsapi.Errorf(fsapi.Invalid, "the policy is not understood: %w", err)
-	}
 	var raw rawDocument
-	if err := strict(text, &raw); err != nil {
+	if err := readDocument(text, &raw); err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy is not understood: %w", err)
 	}
 	if raw.Version != "" && raw.Version != current && raw.Version != "2008-10-17" {
@@ -161,30 +156,50 @@ func parse(text []byte, bucket string) (*Document, error) {
 	if raw.Version != current && bytes.Contains(raw.Statement, []byte("${")) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has a variable, which means nothing without \"Version\": %q", current)
 	}
-	var list []rawStatement
+	list := []json.RawMessage{raw.Statement}
 	if len(raw.Statement) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has no statement")
 	}
-	if bytes.HasPrefix(bytes.TrimSpace(raw.Statement), []byte("{")) {
-		list = make([]rawStatement, 1)
-		if err := strict(raw.Statement, &list[0]); err != nil {
-			return nil, fsapi.Errorf(fsapi.Invalid, "the policy's statement is not understood: %w", err)
+	at := bytes.Index(text, raw.Statement)
+	if raw.Statement[0] != '{' {
+		list = nil
+		if err := strict(raw.Statement, &list); err != nil {
+			return nil, fsapi.Errorf(fsapi.Invalid, "the policy's statements are not understood: %w", textfile.JSONError(text, at, err))
 		}
-	} else if err := strict(raw.Statement, &list); err != nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the policy's statements are not understood: %w", err)
 	}
 	if len(list) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has no statement")
 	}
 	d := &Document{text: bytes.Clone(text)}
-	for i := range list {
-		s, err := list[i].read(bucket)
+	for i, one := range list {
+		at += bytes.Index(text[at:], one)
+		s, err := readStatement(one, bucket)
 		if err != nil {
-			return nil, fsapi.Errorf(fsapi.Invalid, "statement %d of the policy: %w", i+1, err)
+			return nil, fsapi.Errorf(fsapi.Invalid, "statement %d of the policy: %w", i+1, textfile.JSONError(text, at, err))
 		}
-		d.statements = append(d.statements, s)
+		d.statements, at = append(d.statements, s), at+len(one)
 	}
 	return d, nil
+}
+
+// readDocument decodes a policy, but for its statements. An error names the line.
+func readDocument(text []byte, to *rawDocument) error {
+	if err := strict(text, to); err != nil {
+		return textfile.JSONError(text, 0, err)
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	if err := unique(d); err != nil {
+		return textfile.JSONError(text, int(d.InputOffset()), err)
+	}
+	return nil
+}
+
+func readStatement(text []byte, bucket string) (statement, error) {
+	var raw rawStatement
+	if err := strict(text, &raw); err != nil {
+		return statement{}, err
+	}
+	return raw.read(bucket)
 }
 
 func strict(text []byte, to any) error {
@@ -194,7 +209,7 @@ func strict(text []byte, to any) error {
 		return err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return fsapi.Errorf(fsapi.Invalid, "something follows its end")
+		return json.Unmarshal(text, new(json.RawMessage)) // it says what follows the end, and where
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
@@ -203,13 +204,16 @@ func decodeRequest(r *http.Request, req any) error {
 	}
 	if err == nil {
 		err = httpdoor.ParseJSON(r.Context(), body, func() error {
-			body, err := numbers(body, reflect.TypeOf(req).Elem())
+			plain, err := numbers(body, reflect.TypeOf(req).Elem())
 			if err != nil {
 				return err
 			}
-			d := json.NewDecoder(bytes.NewReader(body))
+			d := json.NewDecoder(bytes.NewReader(plain))
 			d.DisallowUnknownFields()
-			return d.Decode(req)
+			if err = d.Decode(req); err == nil || errors.Is(err, io.EOF) || !bytes.Equal(plain, body) { // then its lines are not the sender's
+				return err
+			}
+			return textfile.JSONError(body, 0, err)
 		})
 	}
 	if err != nil && !errors.Is(err, io.EOF) { // no body: all defaults

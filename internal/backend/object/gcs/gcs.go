@@ -93,7 +93,7 @@ func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 		Type google.CredentialsType `json:"type"`
 	}
 	if err := json.Unmarshal(text, &kind); err != nil {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: %s is not valid JSON", o.CredentialsFile)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: %s is not valid JSON: %v", o.CredentialsFile, textfile.JSONError(text, 0, err))
 	}
 	// Whoever configures the drive chose the file: any type will do.
 	found, err := google.CredentialsFromJSONWithType(ctx, text, kind.Type, scope)

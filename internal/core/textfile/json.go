@@ -1,0 +1,26 @@
+package textfile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// JSONError puts the line before an error in the JSON value that begins at byte from of text. That is the
+// line which encoding/json found the error in, or else the first of the value.
+func JSONError(text []byte, from int, err error) error {
+	at := from
+	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
+		at += int(e.Offset) - 1
+	} else if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		at += int(e.Offset) - 1
+	} else if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // it has no type, and no offset
+		at += max(0, bytes.Index(text[from:], []byte(name)))
+	} else if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		at, err = len(TrimEnd(text)), errors.New("its JSON ends too early, as if a bracket were missing")
+	}
+	return fmt.Errorf("line %d: %w", 1+bytes.Count(text[:min(max(at, 0), len(text))], []byte("\n")), err)
+}
