@@ -114,24 +114,21 @@ func (c *lsCmd) Run(g *globals) error {
 	if len(c.Paths) == 0 {
 		c.Paths = []string{"/"}
 	}
-	for i, p := range c.Paths {
+	gap := ""
+	return eachArg(g.ctx, c.Paths, func(p string) error {
 		m, err := r.meta(g.ctx, p)
 		if err != nil {
 			return err
 		}
+		defer func() { gap = "\n" }()
 		if m.Type != "directory" {
-			err = c.show(g, m)
-		} else {
-			if len(c.Paths) > 1 && !g.JSON {
-				fmt.Fprintf(g.out.w, "%s%s:\n", map[bool]string{true: "\n"}[i > 0], g.out.name(p))
-			}
-			err = r.list(g.ctx, p, func(m api.Meta) error { return c.show(g, m) })
+			return c.show(g, m)
 		}
-		if err != nil {
-			return err
+		if len(c.Paths) > 1 && !g.JSON {
+			fmt.Fprintf(g.out.w, "%s%s:\n", gap, g.out.name(p))
 		}
-	}
-	return nil
+		return r.list(g.ctx, p, func(m api.Meta) error { return c.show(g, m) })
+	})
 }
 
 func (c *lsCmd) show(g *globals, m api.Meta) error {
@@ -202,8 +199,7 @@ type rmCmd struct {
 
 func (c *rmCmd) Run(g *globals) error {
 	r, removed := g.remote(c.Volume), []string{}
-	var errs []error
-	for _, p := range c.Paths {
+	err := eachArg(g.ctx, c.Paths, func(p string) error {
 		q := url.Values{}
 		if c.Recursive {
 			q.Set("recursive", "true")
@@ -214,17 +210,18 @@ func (c *rmCmd) Run(g *globals) error {
 			resp.Body.Close()
 			removed = append(removed, p)
 		case path.Join("/", p) == "/":
-			errs = append(errs, fsapi.Errorf(fsapi.Invalid, "the root of a volume cannot be removed: name the entries in it (strake ls / lists them)"))
+			return fsapi.Errorf(fsapi.Invalid, "the root of a volume cannot be removed: name the entries in it (strake ls / lists them)")
 		case errors.Is(err, fsapi.NotEmpty) && c.Recursive:
-			errs = append(errs, fsapi.Errorf(fsapi.NotEmpty, "%s is still not empty: delete the old versions of its objects through S3, or, if a program writes there, stop it and try again", p))
+			return fsapi.Errorf(fsapi.NotEmpty, "%s is still not empty: delete the old versions of its objects through S3, or, if a program writes there, stop it and try again", p)
 		case errors.Is(err, fsapi.NotEmpty):
-			errs = append(errs, fsapi.Errorf(fsapi.NotEmpty, "%s is a directory that is not empty: -r removes it with its contents", p))
+			return fsapi.Errorf(fsapi.NotEmpty, "%s is a directory that is not empty: -r removes it with its contents", p)
 		case !c.Force || !errors.Is(err, fsapi.NotExist):
-			errs = append(errs, err)
+			return err
 		}
-	}
-	if len(errs) > 0 {
-		return errors.Join(errs...)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if len(removed) == 0 {
 		return g.out.done(map[string]any{"removed": removed}, "nothing was there to remove")
@@ -238,22 +235,21 @@ type statCmd struct {
 }
 
 func (c *statCmd) Run(g *globals) error {
-	for i, p := range c.Paths {
-		if i > 0 && !g.JSON {
-			fmt.Fprintln(g.out.w)
-		}
-		if err := showStat(g, g.remote(c.Volume), p); err != nil {
+	r, shown := g.remote(c.Volume), false
+	return eachArg(g.ctx, c.Paths, func(p string) error {
+		m, err := r.meta(g.ctx, p)
+		if err != nil {
 			return err
 		}
-	}
-	return nil
+		if shown && !g.JSON {
+			fmt.Fprintln(g.out.w)
+		}
+		shown = true
+		return showStat(g, p, m)
+	})
 }
 
-func showStat(g *globals, r remote, p string) error {
-	m, err := r.meta(g.ctx, p)
-	if err != nil {
-		return err
-	}
+func showStat(g *globals, p string, m api.Meta) error {
 	return g.out.value(m, func(w io.Writer) {
 		fmt.Fprintf(w, "path    %s\ntype    %s\ninode   %d\nmode    %s %04o\nowner   %d:%d\nlinks   %d\nsize    %d\nused    %d\n", g.out.name(p), m.Type, m.Ino, modeString(m), m.Mode, m.Uid, m.Gid, m.Nlink, m.Size, m.Used)
 		for _, t := range []struct {
@@ -280,17 +276,13 @@ func (c *duCmd) Run(g *globals) error {
 	if len(c.Paths) == 0 {
 		c.Paths = []string{"/"}
 	}
-	for _, p := range c.Paths {
+	return eachArg(g.ctx, c.Paths, func(p string) error {
 		d, err := client.Call[api.Du](g.ctx, g.client(), "GET", "/v1/admin/du", api.PathReq{Volume: c.Volume, Path: p})
 		if err != nil {
 			return err
 		}
-		err = g.out.value(d, func(w io.Writer) {
+		return g.out.value(d, func(w io.Writer) {
 			inert.Fprintf(w, "%s  %s in %s and %s (%s apparent)\n", d.Path, size(d.Bytes), number(d.Files, "file"), number(d.Dirs, "directory"), size(d.Apparent))
 		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	})
 }

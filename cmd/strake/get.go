@@ -114,17 +114,14 @@ func (w *get) apart(ctx context.Context, from, to string) error {
 
 // printFiles writes files to standard output, one after the other.
 func printFiles(g *globals, r remote, from []string) error {
-	for _, p := range from {
+	return eachArg(g.ctx, from, func(p string) error {
 		resp, err := r.do(g.ctx, "GET", "/v1/files", p, nil, nil)
 		if err != nil {
 			return err
 		}
 		_, err = io.Copy(g.out.raw, resp.Body)
-		if err = errors.Join(err, resp.Body.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
+		return errors.Join(err, resp.Body.Close())
+	})
 }
 
 // tree copies p, which m describes, to a local path.

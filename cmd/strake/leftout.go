@@ -20,6 +20,28 @@ var endOfAll = []error{
 	syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS,
 }
 
+func endsAll(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || slices.ContainsFunc(endOfAll, func(all error) bool { return errors.Is(err, all) })
+}
+
+// eachArg calls fn for every argument of a command. As coreutils do, it reports one that fails and goes on,
+// and the command fails in the end.
+func eachArg(ctx context.Context, args []string, fn func(arg string) error) error {
+	var failed error
+	for _, arg := range args {
+		switch err := fn(arg); {
+		case err == nil:
+		case len(args) == 1 || endsAll(ctx, err):
+			return err
+		default:
+			if code := exitCode(ctx, err); failed == nil {
+				failed = exitError{code: code}
+			}
+		}
+	}
+	return failed
+}
+
 // leftOut counts what a copy of many files had to leave out. One that cannot be read keeps
 // nobody from the others.
 type leftOut struct{ n int64 }
@@ -27,7 +49,7 @@ type leftOut struct{ n int64 }
 // goOn tells why one of many was left out. It returns an error that ends the copy: all
 // others would have it, too.
 func (l *leftOut) goOn(ctx context.Context, bar *progress, err error) error {
-	if err == nil || ctx.Err() != nil || slices.ContainsFunc(endOfAll, func(all error) bool { return errors.Is(err, all) }) {
+	if err == nil || endsAll(ctx, err) {
 		return err
 	}
 	bar.clear()

@@ -59,16 +59,13 @@ func (s *sources) each(ctx context.Context, r remote, fn func(from, to string) e
 			return err
 		}
 	}
-	for _, f := range from {
+	return eachArg(ctx, from, func(f string) error {
 		to := dest
 		if into {
 			to = path.Join(dest, path.Base(path.Join("/", f)))
 		}
-		if err := fn(f, to); err != nil {
-			return err
-		}
-	}
-	return nil
+		return fn(f, to)
+	})
 }
 
 type mvCmd struct {
@@ -163,16 +160,17 @@ func (c *mkdirCmd) Run(g *globals) error {
 		mode = &m
 	}
 	r := g.remote(c.Volume)
-	for _, p := range c.Paths {
+	err := eachArg(g.ctx, c.Paths, func(p string) error {
 		op := at("mkdir", p)
 		op.Mode, op.Parents = mode, c.Parents
 		err := r.batch(g.ctx, op)
 		if errors.Is(err, fsapi.NotExist) {
-			err = fsapi.Errorf(fsapi.NotExist, "%s does not exist: -p creates it too", path.Dir(path.Join("/", p)))
+			return fsapi.Errorf(fsapi.NotExist, "%s does not exist: -p creates it too", path.Dir(path.Join("/", p)))
 		}
-		if err != nil {
-			return err
-		}
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	return g.out.done(map[string]any{"made": c.Paths}, "made %s", strings.Join(c.Paths, ", "))
 }
