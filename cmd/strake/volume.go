@@ -10,13 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 type volumeCmd struct {
 	Create volumeCreateCmd `cmd:"" help:"Create a volume."`
 	List   volumeListCmd   `cmd:"" help:"List volumes."`
 	Show   volumeShowCmd   `cmd:"" help:"Show one volume."`
-	Set    volumeSetCmd    `cmd:"" help:"Change a volume's name, policy or quota."`
+	Set    volumeSetCmd    `cmd:"" help:"Change a volume's name, policy, quota or Unicode normalization."`
 	Move   volumeMoveCmd   `cmd:"" help:"Move a volume to another metadata group while it is in use."`
 	Delete volumeDeleteCmd `cmd:"" help:"Delete a volume with everything in it."`
 }
@@ -28,11 +29,14 @@ type volumeCreateCmd struct {
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
 	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)."`
 	Group       *uint32  `help:"Metadata group for the volume, 0 for the first one (default: the one with the fewest volumes)." placeholder:"N"`
+
+	Normalization string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need (default: none)." placeholder:"none|nfc"`
 }
 
 func (c *volumeCreateCmd) Run(g *globals) error {
 	return report(g, "POST", "/v1/admin/volumes", api.VolumeCreate{
 		Name: c.Name, Cipher: c.Cipher, Policy: c.Policy, QuotaBytes: int64(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Group: c.Group,
+		Normalization: c.Normalization,
 	}, func(w io.Writer, v api.Volume) {
 		fmt.Fprintf(w, "made volume %s\n", v.Name)
 		warnHidden(w, &v)
@@ -121,8 +125,11 @@ func (c *volumeShowCmd) Run(g *globals) error {
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "name        %s\nid          %d\ncreated     %s\ncipher      %s (key version %d)\nused        %s in %s\npolicy      %s\n",
 			v.Name, v.ID, when(v.Created), v.Cipher, v.KeyVersion, size(v.Bytes), number(v.Inodes, "inode"), v.Policy)
+		if v.Normalization == string(vfs.NormalizeNFC) {
+			fmt.Fprintln(w, "names       nfc over WebDAV and NFS")
+		}
 		if v.Group != 0 {
-			fmt.Fprintf(w, "group       %d, where it is called %s\n", v.Group, v.There)
+			fmt.Fprintf(w, "group %d, where it is called %s\n", v.Group, v.There)
 		}
 		printMoves(w, []api.Volume{v})
 		if v.Error != "" {
@@ -146,14 +153,16 @@ type volumeSetCmd struct {
 	Policy      *string   `help:"Keys of the policy to change; others stay as they are. key=inherit brings one back to the default."`
 	QuotaBytes  *sizeFlag `help:"New limit of bytes (0: none)." placeholder:"SIZE"`
 	QuotaInodes *int64    `help:"New limit of inodes (0: none)."`
+
+	Normalization *string `help:"nfc: WebDAV and NFS find a name however its accents are encoded, as Macs need. none: names are bytes." placeholder:"none|nfc"`
 }
 
 func (c *volumeSetCmd) Run(g *globals) error {
-	if c.Rename == nil && c.Policy == nil && c.QuotaBytes == nil && c.QuotaInodes == nil {
-		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give --rename, --policy, --quota-bytes or --quota-inodes")
+	if c.Rename == nil && c.Policy == nil && c.QuotaBytes == nil && c.QuotaInodes == nil && c.Normalization == nil {
+		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give --rename, --policy, --quota-bytes, --quota-inodes or --normalization")
 	}
 	v, err := client.Call[api.Volume](g.ctx, g.client(), "POST", "/v1/admin/volumes/set", api.VolumeSet{
-		Name: c.Name, Rename: c.Rename, Policy: c.Policy, QuotaBytes: (*int64)(c.QuotaBytes), QuotaInodes: c.QuotaInodes,
+		Name: c.Name, Rename: c.Rename, Policy: c.Policy, QuotaBytes: (*int64)(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Normalization: c.Normalization,
 	})
 	if err != nil {
 		return err

@@ -47,6 +47,11 @@ func (v *View) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 	return a, nil
 }
 
+// Spelling is vfs.Spelling. It checks no right: the operation on the name does.
+func (v *View) Spelling(ctx context.Context, dir fsapi.Ino, name string) (string, error) {
+	return vfs.Spelling(ctx, v.fs, dir, name)
+}
+
 // Find is the regular file at a path without symbolic links, if the principal may read it. Unlike a walk
 // it needs no right to see the directories on the way, which the ACL of an object does not give.
 func (v *View) Find(ctx context.Context, c *fsapi.Cred, path string) (fsapi.Attr, error) {

@@ -139,7 +139,7 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 			return api.Volume{}, err
 		}
 	}
-	if req.Policy == nil && req.QuotaBytes == nil && req.QuotaInodes == nil {
+	if req.Policy == nil && req.QuotaBytes == nil && req.QuotaInodes == nil && req.Normalization == nil {
 		return t.Show(ctx, rt)
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)

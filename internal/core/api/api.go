@@ -57,6 +57,8 @@ type Volume struct {
 	QuotaBytes  int64     `json:"quota_bytes"` // 0: none
 	QuotaInodes int64     `json:"quota_inodes"`
 	Deleting    bool      `json:"deleting,omitempty"`
+	// Normalization is "nfc" if WebDAV and NFS take the Unicode spellings of a name for one name, else "none".
+	Normalization string `json:"normalization,omitempty"`
 	// Group is the group of the cluster that keeps the volume; 0: the first one. There is its name in that group.
 	Group uint32 `json:"group,omitempty"`
 	There string `json:"there,omitempty"`
@@ -87,6 +89,8 @@ type VolumeCreate struct {
 	Policy      string  `json:"policy,omitempty"`
 	QuotaBytes  int64   `json:"quota_bytes,omitempty" unit:"bytes"`
 	QuotaInodes int64   `json:"quota_inodes,omitempty"`
+	// Normalization is "none" (the default) or "nfc": see Volume.
+	Normalization string `json:"normalization,omitempty"`
 }
 
 // VolumeSet changes a volume; nil fields stay.
@@ -96,6 +100,8 @@ type VolumeSet struct {
 	Policy      *string `json:"policy,omitempty"`
 	QuotaBytes  *int64  `json:"quota_bytes,omitempty" unit:"bytes"`
 	QuotaInodes *int64  `json:"quota_inodes,omitempty"`
+	// Normalization is "none" or "nfc": see Volume.
+	Normalization *string `json:"normalization,omitempty"`
 }
 
 // Named names a volume or drive.

@@ -10,9 +10,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
+// in is the directory of a name, as find or change has it. It gives the name the spelling that the volume has for it.
+func (c *call) in(find func(filehandle []byte) (*target, error), n *nfs3.Name) (*target, error) {
+	t, err := find(n.Dir)
+	if err != nil || !vfs.HasSpellings(n.Name) {
+		return t, err
+	}
+	whole, err := c.d.o.Volumes.Numbered(t.volume) // the export may not reach the root, which has the option
+	if err == nil {
+		n.Name, err = vfs.Spelling(c, whole, t.ino, n.Name)
+	}
+	return t, err
+}
+
 func (c *call) lookup() {
 	args := nfs3.ReadName(&c.r.Args)
-	t, err := c.find(args.Dir)
+	t, err := c.in(c.find, &args)
 	var a fsapi.Attr
 	if err == nil {
 		a, err = export.Lookup(c, t.fs, t.who, t.root, t.ino, args.Name)
@@ -52,7 +65,7 @@ func (c *call) mk(t *target, name string, n vfs.NewNode, s *nfs3.SetAttr) (fsapi
 
 // make makes a file of any type but a regular one.
 func (c *call) make(args nfs3.Name, s *nfs3.SetAttr, n vfs.NewNode) {
-	t, err := c.change(args.Dir)
+	t, err := c.in(c.change, &args)
 	var a fsapi.Attr
 	if err == nil {
 		a, err = c.mk(t, args.Name, n, s)
@@ -90,7 +103,7 @@ func (c *call) mknod() {
 
 func (c *call) create() {
 	args := nfs3.ReadCreate(&c.r.Args)
-	t, err := c.change(args.Dir)
+	t, err := c.in(c.change, &args.Name)
 	var a fsapi.Attr
 	var changes uint64
 	if err == nil {
@@ -149,7 +162,7 @@ func (c *call) rmdir() {
 // take takes away a name.
 func (c *call) take(run func(t *target, name string) error) {
 	args := nfs3.ReadName(&c.r.Args)
-	t, err := c.change(args.Dir)
+	t, err := c.in(c.change, &args)
 	if err == nil {
 		if err = c.onceOnly(func() error { return run(t, args.Name) }); c.isAgain(err, fsapi.NotExist) {
 			err = nil
@@ -170,8 +183,8 @@ func changes(err error) uint64 {
 
 func (c *call) rename() {
 	args := nfs3.ReadRename(&c.r.Args)
-	from, err := c.change(args.From.Dir)
-	to, terr := c.change(args.To.Dir)
+	from, err := c.in(c.change, &args.From)
+	to, terr := c.in(c.change, &args.To)
 	var n uint64
 	switch {
 	case err != nil:
@@ -209,7 +222,7 @@ func (c *call) same(from *target, name string, to *target, as string) bool {
 func (c *call) link() {
 	args := nfs3.ReadLink(&c.r.Args)
 	file, err := c.change(args.Handle)
-	dir, derr := c.change(args.To.Dir)
+	dir, derr := c.in(c.change, &args.To)
 	switch {
 	case err != nil:
 	case derr != nil:

@@ -191,6 +191,10 @@ func (w *walk) run(todo []string) error {
 			}
 			continue
 		}
+		name, err := w.p.fs.Spelling(w.ctx, w.attrs[len(w.names)].Ino, name)
+		if err != nil {
+			return err
+		}
 		next, err := w.lookup(name)
 		if errors.Is(err, fsapi.NotExist) {
 			return w.nothing(name, todo)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Volumes creates, changes, lists and deletes volumes, in whichever metadata group they are.
@@ -83,6 +85,10 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 		return v, nil
 	}
 	err = h.meta.View(ctx, rec.ID, func(tx *meta.Tx) error {
+		v.Normalization = string(vfs.NormalizeNone)
+		if form, err := tx.Xattr(fsapi.RootIno, vfs.NormalizationXattr); err == nil {
+			v.Normalization = string(form)
+		}
 		u, err := tx.Usage(fsapi.RootIno)
 		v.Bytes, v.Inodes = u.Bytes, u.Inodes
 		return err
@@ -110,10 +116,13 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if req.QuotaBytes < 0 || req.QuotaInodes < 0 {
 		return api.Volume{}, fsapi.Errorf(fsapi.Invalid, "a quota is not negative; 0 is none")
 	}
+	form, err := vfs.ParseNormalization(cmp.Or(req.Normalization, string(vfs.NormalizeNone)))
+	if err != nil {
+		return api.Volume{}, err
+	}
 	h.choosing.RLock()
 	defer h.choosing.RUnlock()
 	asked := req.Policy
-	var err error
 	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
 		return api.Volume{}, err
 	}
@@ -121,6 +130,9 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		err = h.routes.Create(ctx, group, req)
 	} else {
 		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
+		if err == nil && form != vfs.NormalizeNone {
+			err = h.setNormalization(ctx, req.Name, string(form))
+		}
 	}
 	if err != nil {
 		return api.Volume{}, err
@@ -132,7 +144,22 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	return v, h.noteExplicit(ctx, v.ID, asked)
 }
 
-// Set changes a volume's name, storage policy or quota. New copies start a relayout.
+func (h *Volumes) setNormalization(ctx context.Context, volume, text string) error {
+	form, err := vfs.ParseNormalization(text)
+	if err != nil {
+		return err
+	}
+	fs, _, err := h.volumes.Volume(volume)
+	if err != nil {
+		return err
+	}
+	if err := form.Set(ctx, fs); err != nil {
+		return err
+	}
+	return h.meta.Sync(ctx)
+}
+
+// Set changes a volume's name, storage policy, quota or normalization. New copies start a relayout.
 func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (api.Volume, error) {
 	h.choosing.RLock()
 	defer h.choosing.RUnlock()
@@ -180,6 +207,11 @@ func (h *Volumes) changeVolume(ctx context.Context, req api.VolumeSet) (api.Volu
 			return api.Volume{}, fsapi.Errorf(fsapi.Invalid, "%s is the default volume: change volume.name in the configuration first", from)
 		}
 		rec.Name = *req.Rename
+	}
+	if req.Normalization != nil {
+		if err := h.setNormalization(ctx, from, *req.Normalization); err != nil {
+			return api.Volume{}, err
+		}
 	}
 	if v := h.volumes.ByID(rec.ID); v != nil {
 		resume, err := v.Local.SuspendLeases(ctx)
