@@ -39,6 +39,8 @@ type driveAddCmd struct {
 	Domain  string   `help:"Failure domain: drives of one domain fail together. A path such as rack1/node2 spreads over racks first (default: the drive's name)."`
 	Reserve sizeFlag `help:"Space to leave free on it (0: the usual 256 MiB)." placeholder:"SIZE"`
 
+	bucketKeyFlags
+
 	Quota        sizeFlag      `help:"Bytes that may be used." placeholder:"SIZE"`
 	Rate         rateFlag      `help:"Bytes per second." placeholder:"SIZE"`
 	RateSchedule string        `help:"Rates by the server's local time of day, as in '08:00,512KiB 23:00,off'. Where --rate is lower, it holds." placeholder:"TIMETABLE"`
@@ -54,8 +56,12 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	keys, err := c.keys()
+	if err != nil {
+		return err
+	}
 	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives", api.DriveAdd{
-		Name: c.Name, Path: path, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve), TakeOver: c.TakeOver,
+		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, Reserve: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
@@ -104,14 +110,26 @@ type driveSetCmd struct {
 	Path   *string `help:"Where it is now, after a disk was mounted elsewhere. Its identity must be the same." placeholder:"PATH"`
 	State  *string `help:"online or readonly." placeholder:"STATE"`
 	driveSettings
-	TakeOver bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives."`
+	bucketKeyFlags
+	ForgetKeys bool `help:"Remove the stored keys of a bucket. The server then looks for credentials in its environment."`
+	TakeOver   bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives."`
 }
 
 func (c *driveSetCmd) Run(g *globals) error {
 	if *c == (driveSetCmd{Name: c.Name}) {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give a flag such as --tier cold ('strake help drive set' lists them)")
 	}
-	req := api.DriveSet{Name: c.Name, Rename: c.Rename, Path: c.Path, State: c.State, DriveSettings: c.asked(), TakeOver: c.TakeOver}
+	if c.ForgetKeys && c.AccessKey != "" {
+		return fsapi.Errorf(fsapi.Invalid, "give either --access-key or --forget-keys")
+	}
+	keys, err := c.keys()
+	if err != nil {
+		return err
+	}
+	if c.ForgetKeys {
+		keys = &api.BucketKeys{}
+	}
+	req := api.DriveSet{Name: c.Name, Rename: c.Rename, Path: c.Path, State: c.State, DriveSettings: c.asked(), Keys: keys, TakeOver: c.TakeOver}
 	if c.Path != nil {
 		path, err := drivePath(*c.Path)
 		if err != nil {
@@ -164,6 +182,9 @@ func (c *driveShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/drives/show", api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
 		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\nsegments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
 			d.Name, d.ID, d.Kind, d.Where, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.Used), size(d.Total), size(d.Avail), size(d.Reserve))
+		if d.StoredKeys {
+			fmt.Fprintln(w, "keys      stored in the server")
+		}
 		if d.Cache > 0 {
 			fmt.Fprintf(w, "cache     %s of %s\n", size(d.Cached), size(d.Cache))
 		}

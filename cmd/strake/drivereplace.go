@@ -14,6 +14,7 @@ type driveReplaceCmd struct {
 	Wait bool   `help:"Show progress until everything is copied; exit 1 if that failed. Otherwise copying continues in the background, as it does after Ctrl-C or a restart."`
 
 	driveSettings
+	bucketKeyFlags
 	SameDisk bool `help:"Even if the new place is on the disk of the old one, or of the system."`
 	TakeOver bool `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data."`
 }
@@ -23,8 +24,12 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	keys, err := c.keys()
+	if err != nil {
+		return err
+	}
 	r, err := client.Call[api.DriveReplaced](g.ctx, g.client(), "POST", "/v1/admin/drives/replace", api.DriveReplace{
-		Name: c.Name, Path: path, DriveSettings: c.asked(), SameDisk: c.SameDisk, TakeOver: c.TakeOver,
+		Name: c.Name, Path: path, DriveSettings: c.asked(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
 	})
 	if err != nil {
 		return err

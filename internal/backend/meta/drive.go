@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"bytes"
 	"context"
 	"time"
 
@@ -19,6 +20,9 @@ type DriveRecord struct {
 	Domain  string // failure domain
 	State   string // what an administrator wants: "online", "readonly", "draining", "retired"
 	Reserve int64  // bytes kept free
+	// Keys are the sealed credentials of a bucket; "": none. Like RateSchedule, they are stored in a
+	// setting beside the record.
+	Keys string
 	DriveLimits
 }
 
@@ -94,21 +98,53 @@ func scheduleKey(id fsapi.DriveID) []byte {
 	return namedKey(tabSetting, "drive.rate-schedule."+id.String())
 }
 
+// bucketKeysKey is the key of a drive's Keys.
+func bucketKeysKey(id fsapi.DriveID) []byte {
+	return namedKey(tabSetting, bucketKeysSetting+id.String())
+}
+
+const bucketKeysSetting = "drive.keys."
+
+// OfDrives reports whether ReadDrives needs a key.
+func OfDrives(key []byte) bool {
+	return len(key) > 0 && key[0] == tabDrive || bytes.HasPrefix(key, namedKey(tabSetting, "drive."))
+}
+
+// ReadDrives lists the drives by id, from metadata that need not be complete.
+func ReadDrives(r kv.Reader) (list []DriveRecord, err error) {
+	err = r.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
+		d, err := decodeDrive(k, v)
+		list = append(list, d)
+		return true, err
+	})
+	beside := func(key []byte) string {
+		var text []byte
+		if err == nil {
+			text, _, err = r.Get(key)
+		}
+		return string(text)
+	}
+	for i := range list {
+		d := &list[i]
+		d.RateSchedule, d.Keys = beside(scheduleKey(d.ID)), beside(bucketKeysKey(d.ID))
+	}
+	return list, err
+}
+
+// putBeside sets a setting that belongs to a drive's record; "" removes it.
+func putBeside(w kv.Tx, key []byte, value string) {
+	if value == "" {
+		w.Delete(key)
+	} else {
+		w.Put(key, []byte(value))
+	}
+}
+
 // Drives lists the drives by id.
 func (s *Store) Drives(ctx context.Context) ([]DriveRecord, error) {
 	var list []DriveRecord
-	err := s.e.View(ctx, func(r kv.Reader) error {
-		list = nil
-		err := r.Scan([]byte{tabDrive}, []byte{tabDrive + 1}, func(k, v []byte) (bool, error) {
-			d, err := decodeDrive(k, v)
-			list = append(list, d)
-			return true, err
-		})
-		for i := 0; i < len(list) && err == nil; i++ {
-			var text []byte
-			text, _, err = r.Get(scheduleKey(list[i].ID))
-			list[i].RateSchedule = string(text)
-		}
+	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+		list, err = ReadDrives(r)
 		return err
 	})
 	return list, err
@@ -146,11 +182,8 @@ func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 		for i := range list {
 			d := &list[i]
 			w.Put(driveKey(d.ID), appendDrive(nil, d))
-			if d.RateSchedule == "" {
-				w.Delete(scheduleKey(d.ID))
-			} else {
-				w.Put(scheduleKey(d.ID), []byte(d.RateSchedule))
-			}
+			putBeside(w, scheduleKey(d.ID), d.RateSchedule)
+			putBeside(w, bucketKeysKey(d.ID), d.Keys)
 		}
 		return nil
 	})
@@ -186,6 +219,7 @@ func (s *Store) DeleteDrive(ctx context.Context, id fsapi.DriveID) error {
 		}
 		w.Delete(driveKey(id))
 		w.Delete(scheduleKey(id))
+		w.Delete(bucketKeysKey(id))
 		return nil
 	})
 }

@@ -404,8 +404,12 @@ func (gs *Groups) addBuckets(ctx context.Context, r *Record) error {
 		if err != nil {
 			return err
 		}
+		keys, err := gs.o.Drives.StoredKeys(rec) // the group seals them under its own store key
+		if err != nil {
+			return err
+		}
 		_, err = call[api.Drive](ctx, gs, r, "POST", "/v1/admin/drives", api.DriveAdd{
-			Name: rec.Name, Path: at, Tier: rec.Tier, Domain: rec.Domain, Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits),
+			Name: rec.Name, Path: at, Keys: keys, Tier: rec.Tier, Domain: rec.Domain, Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits),
 		})
 		if err != nil && !errors.Is(err, fsapi.Exist) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "add bucket drive "+rec.Name)

@@ -132,6 +132,8 @@ type Drive struct {
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
 	Note  string `json:"note,omitempty"` // what else is to be done or known
+	// StoredKeys says that the server opens this bucket with keys of its own, not with those of its environment.
+	StoredKeys bool `json:"stored_keys,omitempty"`
 	// Restarting says that the server is about to restart, to take its drives over.
 	Restarting bool `json:"restarting,omitempty"`
 	DriveLimits
@@ -176,6 +178,8 @@ type DriveAdd struct {
 	Tier    string `json:"tier,omitempty"`
 	Domain  string `json:"domain,omitempty"`
 	Reserve int64  `json:"reserve,omitempty" unit:"bytes"`
+	// Keys of a bucket are tested, and stored. Without them the server looks in its environment.
+	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver claims a place that belongs to another store, or to a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
 	DriveLimits
@@ -235,6 +239,8 @@ type DriveSet struct {
 	Path   *string `json:"path,omitempty"` // where it is now, as after a disk was mounted elsewhere
 	State  *string `json:"state,omitempty"`
 	DriveSettings
+	// Keys of a bucket are tested, and replace the stored ones. Empty keys remove those.
+	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver claims its place back from another store, or a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
 }

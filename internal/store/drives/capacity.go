@@ -291,5 +291,18 @@ func spread(drives []Free, each int64) (sum float64) {
 	return sum
 }
 
+// Usable is how many bytes fit as a copy on disks with so many bytes free, with each replica or shard
+// on a disk of its own.
+func Usable(c policy.Copy, free []int64) int64 {
+	if len(free) < c.Width() {
+		return 0
+	}
+	disks := make([]Free, len(free))
+	for i, n := range free {
+		disks[i].free = min(n, UnknownCapacity/int64(len(free)))
+	}
+	return writable(c, c.Width(), disks)
+}
+
 // TotalFree is how many bytes the drives take together, counting a shared file system once.
 func TotalFree(drives []Free) int64 { return int64(spread(drives, UnknownCapacity)) }

@@ -68,6 +68,9 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 	} else if req.State != nil && st != drive.Online && st != drive.ReadOnly {
 		return fsapi.Errorf(fsapi.Invalid, "state %s cannot be set by hand: want online or readonly, or use 'strake drive evacuate' or 'strake drive remove'", rec.State)
 	}
+	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+		return err
+	}
 	if req.TakeOver {
 		if err := m.reclaim(ctx, rec); err != nil {
 			return err

@@ -22,7 +22,7 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Hel
 		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
 		Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
-	out.Restarting = t.Guard.Restarting()
+	out.Restarting, out.StoredKeys = t.Guard.Restarting(), rec.Keys != ""
 	if most, schedule := ratesOf(&rec); !schedule.IsZero() {
 		now := t.n.Clock.Now()
 		out.RateNow = schedule.At(now, most).String() + " at " + now.Format("15:04 MST")

@@ -83,6 +83,9 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 	if m.Table.ByName(req.Name) != 0 {
 		return rec, fsapi.Errorf(fsapi.Exist, "there is a drive named %s already", req.Name)
 	}
+	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+		return rec, err
+	}
 	if err := m.identifyWithin(ctx, &rec); err != nil {
 		return rec, err
 	}
@@ -187,8 +190,8 @@ func (m *Manager) identifyBucket(ctx context.Context, rec *meta.DriveRecord) err
 	return err
 }
 
-// bucket opens the object store of a drive, with the credentials that the provider's own
-// tools would use.
+// bucket opens the object store of a drive, with its stored keys. Without any, it uses the
+// credentials that the provider's own tools would use.
 func (m *Manager) bucket(ctx context.Context, rec *meta.DriveRecord) (object.Store, error) {
 	return m.pacedBucket(ctx, rec, nil)
 }
@@ -200,7 +203,11 @@ func (m *Manager) pacedBucket(ctx context.Context, rec *meta.DriveRecord, line *
 	if line != nil {
 		o.Send, o.Receive = line.Write, line.Read
 	}
-	return url.All().Open(ctx, rec.Where, url.Secrets{}, o)
+	keys, err := m.Table.StoredKeys(*rec)
+	if err != nil {
+		return nil, err
+	}
+	return OpenBucket(ctx, rec.Where, keys, o)
 }
 
 // ratesOf returns the limits of a drive's bandwidth. A schedule that this release cannot read is left out.

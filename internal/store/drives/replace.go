@@ -74,6 +74,9 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if err := m.checkReplacement(ctx, old, rec, req, held); err != nil {
 		return 0, err
 	}
+	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+		return 0, err
+	}
 	if err := m.identifyWithin(ctx, &rec); err != nil {
 		return 0, err
 	}
@@ -131,6 +134,9 @@ func successorOf(old meta.DriveRecord, req api.DriveReplace) meta.DriveRecord {
 	rec := old
 	rec.ID, rec.Where, rec.State = 0, req.Path, drive.Online.String()
 	applySettings(&rec, &req.DriveSettings)
+	if rec.Keys != "" && (!IsURL(rec.Where) || PlaceOf(&rec).Disk != PlaceOf(&old).Disk) {
+		rec.Keys = "" // they are for another bucket
+	}
 	return rec
 }
 

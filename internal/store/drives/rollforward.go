@@ -211,14 +211,14 @@ func (g *Guard) readable(ctx context.Context, id fsapi.DriveID) bool {
 	return err == nil && s.Drive.Close() == nil
 }
 
-// SetHeld handles 'drive set' while the store is held. It accepts either --path or --take-over, and
-// then restarts the server.
+// SetHeld handles 'drive set' while the store is held. It accepts either --take-over, or a new path
+// or new keys, and then restarts the server.
 func (g *Guard) SetHeld(ctx context.Context, id fsapi.DriveID, req api.DriveSet) error {
 	switch {
 	case req == api.DriveSet{Name: req.Name, TakeOver: true}:
 		return g.accept(ctx, id)
-	case req == api.DriveSet{Name: req.Name, Path: req.Path} && req.Path != nil:
-		return g.move(ctx, id, *req.Path)
+	case req == api.DriveSet{Name: req.Name, Path: req.Path, Keys: req.Keys} && (req.Path != nil || req.Keys != nil):
+		return g.move(ctx, id, req)
 	}
 	return g.Refusal()
 }
@@ -226,16 +226,24 @@ func (g *Guard) SetHeld(ctx context.Context, id fsapi.DriveID, req api.DriveSet)
 // move records where a drive is now. The drive is only read here: the restart compares it with the
 // metadata, like any other. It is not opened before that, so that Await starts no restart that the
 // caller does not know of.
-func (g *Guard) move(ctx context.Context, id fsapi.DriveID, where string) error {
+func (g *Guard) move(ctx context.Context, id fsapi.DriveID, req api.DriveSet) error {
 	old, _ := g.t.Record(id)
 	rec := old
-	rec.Where = where
+	assign(&rec.Where, req.Path)
 	if err := g.m.checkChange(old, &rec); err != nil {
 		return err
 	}
+	if req.Keys != nil { // not tried by writing: a held store writes to no drive
+		if rec.Keys = ""; *req.Keys != (api.BucketKeys{}) {
+			if err := checkKeys(rec.Where, *req.Keys); err != nil {
+				return err
+			}
+			rec.Keys = SealKeys(g.n.Keys.StoreKey(), *req.Keys)
+		}
+	}
 	s, _, err := g.survey(ctx, rec, OpenTimeout)
 	if errors.Is(err, errNotOurs) {
-		return fsapi.Errorf(fsapi.Invalid, "%s does not belong to this store: give the path of drive %s", where, rec.Name)
+		return fsapi.Errorf(fsapi.Invalid, "%s does not belong to this store: give the path of drive %s", rec.Where, rec.Name)
 	}
 	if err != nil {
 		return err
@@ -243,6 +251,10 @@ func (g *Guard) move(ctx context.Context, id fsapi.DriveID, where string) error 
 	_ = s.Drive.Close() // nothing was written
 	if err := g.o.Meta.PutDrive(ctx, rec); err != nil {
 		return err
+	}
+	if req.Path == nil {
+		g.restart("a drive has new keys", id)
+		return nil
 	}
 	if err := g.ledger.Move(ctx, id); err != nil {
 		return err

@@ -80,7 +80,7 @@ func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 	if o.CredentialsFile == "" {
 		found, err := google.FindDefaultCredentials(ctx, scope)
 		if err != nil {
-			return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: no credentials: set GOOGLE_APPLICATION_CREDENTIALS to the file of a service account: %w", err)
+			return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: no credentials: the server needs them: add credentials=FILE of a service account to the URL, or start the server with GOOGLE_APPLICATION_CREDENTIALS (%w)", err)
 		}
 		return found.TokenSource, nil
 	}

@@ -7,6 +7,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"strings"
@@ -43,11 +44,14 @@ type Options struct {
 	Profile string
 	// AccessKey, SecretKey and SessionToken; empty: the standard chain, which
 	// is the environment, the shared configuration and credentials files, web
-	// identity, and the roles of containers and machines.
+	// identity, and the roles of containers and machines. With AccessKey, nothing is
+	// taken from any of these, not even a region or an endpoint.
 	AccessKey, SecretKey, SessionToken string
 
 	provider.Options
 }
+
+const defaultRegion = "us-east-1"
 
 // lookup bounds how long credentials and region are looked for.
 const lookup = 20 * time.Second
@@ -106,6 +110,12 @@ func checkEndpoint(endpoint string) error {
 
 // load finds region and credentials.
 func load(ctx context.Context, o Options) (aws.Config, error) {
+	if o.AccessKey != "" { // the default configuration may name another endpoint, or ask the instance metadata service
+		return aws.Config{
+			Region:      cmp.Or(o.Region, defaultRegion),
+			Credentials: credentials.NewStaticCredentialsProvider(o.AccessKey, o.SecretKey, o.SessionToken),
+		}, nil
+	}
 	var from []func(*config.LoadOptions) error
 	if o.Region != "" {
 		from = append(from, config.WithRegion(o.Region))
@@ -113,16 +123,15 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 	if o.Profile != "" {
 		from = append(from, config.WithSharedConfigProfile(o.Profile))
 	}
-	if o.AccessKey != "" {
-		from = append(from, config.WithCredentialsProvider(credentials.NewStaticCredentialsProvider(o.AccessKey, o.SecretKey, o.SessionToken)))
-	}
 	cfg, err := config.LoadDefaultConfig(ctx, from...)
 	if err != nil {
 		return cfg, fsapi.Errorf(fsapi.Invalid, "s3: shared configuration: %w", err)
 	}
 	found, err := cfg.Credentials.Retrieve(ctx)
 	if err != nil {
-		return cfg, fsapi.Errorf(fsapi.Unauthorized, "s3: no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws: %w", err)
+		return cfg, fsapi.Errorf(fsapi.Unauthorized, "s3: no credentials: the server needs the keys of the bucket, and does not see the environment of this command. "+
+			"For a drive, store them with --access-key ID of 'strake drive add' or 'strake drive set'. "+
+			"Or start the server with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in its ~/.aws (%w)", err)
 	}
 	if fromFile(found) {
 		cfg.Credentials = aws.NewCredentialsCache(&files{last: found, load: func(ctx context.Context) (aws.Credentials, error) {
@@ -134,7 +143,7 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 		}})
 	}
 	if cfg.Region == "" {
-		cfg.Region = "us-east-1"
+		cfg.Region = defaultRegion
 	}
 	return cfg, nil
 }

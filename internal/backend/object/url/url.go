@@ -12,6 +12,7 @@
 package url
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/url"
@@ -31,7 +32,7 @@ import (
 // Secrets are credentials that are given and not looked for where the
 // provider's own tools look. All are optional.
 type Secrets struct {
-	AccessKey, SecretKey, SessionToken string // of S3
+	AccessKey, SecretKey, SessionToken string // of S3; AccessKey also names the account of Azure, unless the URL does
 	ConnectionString, AccountKey       string // of Azure
 }
 
@@ -191,7 +192,7 @@ func openGCS(ctx context.Context, l Location) (object.Store, error) {
 func openAzure(_ context.Context, l Location) (object.Store, error) {
 	p := l.Parameters
 	return opened(azure.Open(azure.Options{
-		Container: l.Bucket, Account: p["account"], Endpoint: p["endpoint"], Class: p["class"],
+		Container: l.Bucket, Account: cmp.Or(p["account"], l.Secrets.AccessKey), Endpoint: p["endpoint"], Class: p["class"],
 		ConnectionString: l.Secrets.ConnectionString, AccountKey: l.Secrets.AccountKey, Options: l.prefix(),
 	}))
 }

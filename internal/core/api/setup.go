@@ -1,0 +1,182 @@
+package api
+
+// BucketKeys are the credentials of a bucket drive: an S3 access key, or the name and key of an Azure
+// storage account. The server stores them encrypted, and no answer but a recovery kit has them.
+type BucketKeys struct {
+	AccessKey string `json:"access_key"`
+	SecretKey string `json:"secret_key"`
+}
+
+// String implements fmt.Stringer, and keeps the keys out of logs.
+func (BucketKeys) String() string { return "(keys of a bucket)" }
+
+// The steps of the set-up guide.
+const (
+	StepDisks   = "disks"
+	StepNAS     = "nas"
+	StepBucket  = "bucket"
+	StepCopies  = "copies"
+	StepNetwork = "network"
+	StepPeople  = "people"
+	StepKit     = "kit"
+)
+
+// Setup is how far a store has been set up.
+type Setup struct {
+	// Show says that the guide should open by itself: the store is new, and the guide is not finished.
+	Show     bool     `json:"show"`
+	Finished bool     `json:"finished"`
+	Done     []string `json:"done"` // steps
+	// Refused says why disks and copies are not set up by the guide here, and what to use instead.
+	Refused string `json:"refused,omitempty"`
+	// SystemDisk is a warning, if files are stored on the disk of the operating system.
+	SystemDisk string       `json:"system_disk,omitempty"`
+	Copies     string       `json:"copies"` // of the default volume
+	Drives     []SetupDrive `json:"drives"`
+	Providers  []Provider   `json:"providers"`
+}
+
+// SetupMark records that a step is done, or that the guide is finished or is to show again.
+type SetupMark struct {
+	Step     string `json:"step,omitempty"`
+	Finished *bool  `json:"finished,omitempty"`
+}
+
+// The kinds of a SetupDrive.
+const (
+	PlaceDisk   = "disk"
+	PlaceNAS    = "nas"
+	PlaceBucket = "bucket"
+	PlaceNode   = "node"
+)
+
+// SetupDrive is a drive as the guide shows it.
+type SetupDrive struct {
+	Name       string `json:"name"`
+	Where      string `json:"where"`
+	Kind       string `json:"kind"` // disk, nas, bucket or node
+	State      string `json:"state"`
+	Avail      int64  `json:"avail"`  // bytes; 0 for a bucket without a quota
+	System     bool   `json:"system"` // it is on the disk of the operating system
+	StoredKeys bool   `json:"stored_keys"`
+}
+
+// Provider is a bucket service, with the fields of SetupBucket that it needs.
+type Provider struct {
+	ID     string          `json:"id"`
+	Name   string          `json:"name"`
+	Hint   string          `json:"hint"` // where its keys are made
+	Fields []ProviderField `json:"fields"`
+}
+
+// ProviderField is one field of the form for a bucket.
+type ProviderField struct {
+	Name        string `json:"name"` // in SetupBucket
+	Label       string `json:"label"`
+	Hint        string `json:"hint,omitempty"`
+	Placeholder string `json:"placeholder,omitempty"`
+	Required    bool   `json:"required"`
+	Secret      bool   `json:"secret"`
+}
+
+// The kinds of a Disk.
+const (
+	DiskLocal     = "local"
+	DiskRemovable = "removable"
+	DiskNAS       = "nas"
+)
+
+// Disk is a mounted file system of the server's machine.
+type Disk struct {
+	Mount  string `json:"mount"`
+	Path   string `json:"path"` // the folder that a drive there would use
+	Source string `json:"source"`
+	Type   string `json:"type"` // of the file system
+	Kind   string `json:"kind"` // local, removable or nas
+	Disk   string `json:"disk"` // the physical disks below it
+	Total  int64  `json:"total"`
+	Avail  int64  `json:"avail"`
+	System bool   `json:"system"`          // it is on the disk of the operating system
+	Drive  string `json:"drive,omitempty"` // a drive that is on it
+	// SameDisk are the mount points of other file systems that fail together with this one.
+	SameDisk []string `json:"same_disk,omitempty"`
+	Problem  string   `json:"problem,omitempty"` // why it cannot be used, and what to do
+	Note     string   `json:"note,omitempty"`
+}
+
+// Disks is the list of a machine's disks.
+type Disks struct {
+	Disks []Disk `json:"disks"`
+}
+
+// SetupFolder asks to store files in a folder. If it is a mount point or holds other files, a folder
+// strake in it is used.
+type SetupFolder struct {
+	Path string `json:"path"`
+	NAS  bool   `json:"nas,omitempty"`  // refuse it unless it is on a network mount
+	Name string `json:"name,omitempty"` // of the drive; "": from the path
+}
+
+// SetupBucket asks to test a bucket, and to add it as a drive with stored keys.
+type SetupBucket struct {
+	Provider  string `json:"provider"`
+	Endpoint  string `json:"endpoint,omitempty"`
+	Region    string `json:"region,omitempty"`
+	Account   string `json:"account,omitempty"`
+	Bucket    string `json:"bucket"`
+	Prefix    string `json:"prefix,omitempty"` // "": strake
+	AccessKey string `json:"access_key,omitempty"`
+	SecretKey string `json:"secret_key"`
+	Name      string `json:"name,omitempty"` // of the drive; "": cloud
+	TestOnly  bool   `json:"test_only,omitempty"`
+}
+
+// ProposalsReq asks for the copies that the present drives allow.
+type ProposalsReq struct {
+	// KeepSystemDisk counts the first drive in, although it is on the system disk and there are others.
+	KeepSystemDisk bool `json:"keep_system_disk,omitempty"`
+}
+
+// Survives says which losses leave all files and the metadata, once the copies have been written.
+type Survives struct {
+	Disk    bool `json:"disk"` // any one disk or NAS
+	Machine bool `json:"machine"`
+	House   bool `json:"house"`
+}
+
+// Proposal is one way to keep copies, in plain words.
+type Proposal struct {
+	ID           string   `json:"id"` // the value of a storage policy's copies
+	Title        string   `json:"title"`
+	Text         string   `json:"text"`
+	Space        string   `json:"space"`
+	Cost         string   `json:"cost,omitempty"`
+	UsableBytes  int64    `json:"usable_bytes"` // for new files; -1: no limit
+	Survives     Survives `json:"survives"`
+	SurvivesText string   `json:"survives_text"`
+	Recommended  bool     `json:"recommended"`
+	Current      bool     `json:"current"`
+}
+
+// Proposals are the ways to keep copies, the recommended one first.
+type Proposals struct {
+	Proposals []Proposal `json:"proposals"`
+	// LeaveSystemDisk is the offer to take the files off the system disk, if there is one.
+	LeaveSystemDisk string `json:"leave_system_disk,omitempty"`
+	Note            string `json:"note,omitempty"`
+}
+
+// RecommendedProposal stands for the ID of the recommended Proposal.
+const RecommendedProposal = "recommended"
+
+// ProposalChoice applies a proposal to the default volume.
+type ProposalChoice struct {
+	ID             string `json:"id"` // or "recommended"
+	KeepSystemDisk bool   `json:"keep_system_disk,omitempty"`
+}
+
+// ProposalApplied is the proposal that holds now.
+type ProposalApplied struct {
+	Proposal Proposal `json:"proposal"`
+	Note     string   `json:"note,omitempty"`
+}

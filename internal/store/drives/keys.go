@@ -1,0 +1,192 @@
+package drives
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/backend/object/url"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/sealed"
+)
+
+// Sealed keys are the form, a random salt, and the JSON of api.BucketKeys under AES-256-GCM.
+const (
+	keysForm    = 1
+	keysSaltLen = 32
+	keysInfo    = "strake bucket keys v1"
+)
+
+// maxKeyLen bounds an access key and a secret key, in bytes.
+const maxKeyLen = 1024
+
+// SealKeys returns keys as meta.DriveRecord.Keys holds them, encrypted under the store key.
+func SealKeys(storeKey []byte, keys api.BucketKeys) string {
+	plain, err := json.Marshal(keys) //nolint:gosec // sealed below
+	if err != nil {
+		panic(err) // two strings
+	}
+	defer clear(plain)
+	salt := make([]byte, keysSaltLen)
+	rand.Read(salt)
+	head := append([]byte{keysForm}, salt...)
+	return string(sealed.Cipher(storeKey, salt, keysInfo).Seal(head, sealed.Nonce(0, true), plain, nil))
+}
+
+// OpenKeys returns the stored keys of a drive; nil: it has none. Keys that cannot be read are
+// fsapi.Corrupt, and never taken for none: the drive would be opened with other credentials.
+func OpenKeys(storeKey []byte, rec meta.DriveRecord) (*api.BucketKeys, error) {
+	if rec.Keys == "" {
+		return nil, nil //nolint:nilnil // having none is no error
+	}
+	var keys api.BucketKeys
+	if b := []byte(rec.Keys); len(b) > 1+keysSaltLen && b[0] == keysForm {
+		plain, err := sealed.Cipher(storeKey, b[1:1+keysSaltLen], keysInfo).Open(nil, sealed.Nonce(0, true), b[1+keysSaltLen:], nil)
+		defer clear(plain)
+		if err == nil && json.Unmarshal(plain, &keys) == nil {
+			return &keys, nil
+		}
+	}
+	return nil, fsapi.Errorf(fsapi.Corrupt, "the stored keys of drive %s cannot be read: give them again with 'strake drive set %[1]s --access-key ID'", rec.Name)
+}
+
+// StoredKeys is OpenKeys with the key of this store.
+func (t *Table) StoredKeys(rec meta.DriveRecord) (*api.BucketKeys, error) {
+	if rec.Keys == "" {
+		return OpenKeys(nil, rec)
+	}
+	return OpenKeys(t.n.Keys.StoreKey(), rec)
+}
+
+// OpenBucket opens the object store at a URL. With keys, no other credentials are looked for; with
+// nil, those are used that the provider's own tools would find.
+func OpenBucket(ctx context.Context, where string, keys *api.BucketKeys, o provider.Options) (object.Store, error) {
+	var secrets url.Secrets
+	if keys != nil {
+		if err := checkKeys(where, *keys); err != nil {
+			return nil, err
+		}
+		secrets = url.Secrets{AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, AccountKey: keys.SecretKey}
+	}
+	return url.All().Open(ctx, where, secrets, o)
+}
+
+// checkKeys refuses keys that are incomplete, or that a place has no use for.
+func checkKeys(where string, keys api.BucketKeys) error {
+	switch {
+	case strings.HasPrefix(where, "gs://"):
+		return fsapi.Errorf(fsapi.Invalid, "a gs:// drive takes the file of a service account, with credentials=FILE in its URL. To store an HMAC key instead, use 'strake setup --provider gcs'")
+	case !strings.HasPrefix(where, "s3://") && !strings.HasPrefix(where, "az://"):
+		return fsapi.Errorf(fsapi.Invalid, "only a bucket with an s3:// or az:// URL has keys")
+	}
+	for _, k := range []struct{ field, what, value string }{{"access_key", "access key", keys.AccessKey}, {"secret_key", "secret key", keys.SecretKey}} {
+		if k.value == "" {
+			return fsapi.InField(k.field, fsapi.Errorf(fsapi.Invalid, "the %s is missing", k.what))
+		}
+		if len(k.value) > maxKeyLen || strings.ContainsFunc(k.value, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			return fsapi.InField(k.field, fsapi.Errorf(fsapi.Invalid, "the %s has a space or another character that keys do not have, or is too long: copy it again", k.what))
+		}
+	}
+	return nil
+}
+
+// setKeys tests keys on the place of a record, and seals them into it. nil changes nothing, and
+// empty keys remove the stored ones.
+func (m *Manager) setKeys(ctx context.Context, rec *meta.DriveRecord, keys *api.BucketKeys) error {
+	switch {
+	case keys == nil:
+	case *keys == api.BucketKeys{}:
+		rec.Keys = ""
+	default:
+		if err := TryBucket(ctx, rec.Where, *keys); err != nil {
+			return err
+		}
+		rec.Keys = SealKeys(m.n.Keys.StoreKey(), *keys)
+	}
+	return nil
+}
+
+// trialTimeout bounds TryBucket: somebody is waiting for it.
+const trialTimeout = 30 * time.Second
+
+// trialKey is always the same, so that a trial removes what a failed one has left.
+const trialKey = object.ProbePrefix + "trial"
+
+// TryBucket writes, reads, lists and deletes a small object. A failure is fsapi.Invalid, and names the
+// field that most likely has to change: endpoint, region, bucket, access_key or secret_key.
+func TryBucket(ctx context.Context, where string, keys api.BucketKeys) error {
+	limited, cancel := context.WithTimeout(ctx, trialTimeout)
+	defer cancel()
+	store, err := OpenBucket(limited, where, &keys, provider.Options{Timeout: trialTimeout / 3, Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
+	if errors.Is(err, fsapi.Unauthorized) {
+		return trialError("open", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = store.Close() }() // every request has been answered
+	verb, err := trial(limited, store)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	return trialError(verb, err)
+}
+
+// trial returns the step that failed, with its error.
+func trial(ctx context.Context, store object.Store) (verb string, err error) {
+	text := []byte("Strake tests this bucket. This object may be deleted.\n")
+	if _, err := object.PutBytes(ctx, store, trialKey, text, object.Condition{}); err != nil {
+		return "write to", err
+	}
+	verb = "read from"
+	got, _, err := object.ReadAll(ctx, store, trialKey, 0, 1<<16)
+	if err == nil && !bytes.Equal(got, text) {
+		err = fsapi.Errorf(fsapi.Corrupt, "it returned other bytes than were written")
+	}
+	if err == nil {
+		verb, err = "list", store.List(ctx, object.ProbePrefix, "", func(object.Object) error { return nil })
+	}
+	if gone := store.Delete(ctx, trialKey); err == nil {
+		return "delete from", gone
+	}
+	return verb, err
+}
+
+// trialError words the failure of a trial. Its kind is never fsapi.Unauthorized, which clients take
+// for the end of their own session.
+func trialError(verb string, err error) error {
+	says := func(words ...string) bool {
+		text := strings.ToLower(err.Error())
+		for _, w := range words {
+			if strings.Contains(text, w) {
+				return true
+			}
+		}
+		return false
+	}
+	field, text := "endpoint", "cannot "+verb+" the bucket: check the address of the service"
+	switch kind := fsapi.KindOf(err); {
+	case says("invalidaccesskeyid", "xadminusernotfound", "credential access key"):
+		field, text = "access_key", "the service does not know this access key: copy it again, and check that it is for this region"
+	case says("signaturedoesnotmatch", "authenticationfailed"), kind == fsapi.Unauthorized:
+		field, text = "secret_key", "the service refuses the secret key: copy it again, or make a new key"
+	case kind == fsapi.NoDevice, says("invalidbucketname"):
+		field, text = "bucket", "the service has no bucket of this name: create it there first, or correct the name"
+	case kind == fsapi.Access:
+		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete"
+	case kind == fsapi.NoSpace:
+		field, text = "bucket", "the bucket is full, or its account has reached a limit"
+	case says("authorizationheadermalformed", "permanentredirect"):
+		field, text = "region", "the bucket is in another region"
+	}
+	return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, "%s (%s)", text, err.Error()))
+}
