@@ -37,9 +37,9 @@ func (c *getCmd) Run(g *globals) error {
 	fi, err := os.Stat(to)
 	into := err == nil && fi.IsDir()
 	switch {
-	case !into && err == nil && strings.HasSuffix(to, "/"), !into && len(from) > 1 && !strings.HasSuffix(to, "/"):
+	case !into && err == nil && endsInSlash(to), !into && len(from) > 1 && !endsInSlash(to):
 		return fsapi.Errorf(fsapi.NotDir, "%s is not a directory", to)
-	case !into && strings.HasSuffix(to, "/"):
+	case !into && endsInSlash(to):
 		into = true
 		if err := os.MkdirAll(to, 0o777); err != nil {
 			return err
@@ -47,11 +47,15 @@ func (c *getCmd) Run(g *globals) error {
 	}
 	last := to
 	for _, p := range from {
-		last = to
-		if into {
-			last = filepath.Join(to, path.Base(path.Join("/", p)))
+		var err error
+		if name := path.Base(path.Join("/", p)); into {
+			if last = filepath.Join(to, name); name != "/" {
+				err = new(transfer.Names).Admit(name)
+			}
 		}
-		err := w.argument(g.ctx, p, last)
+		if err == nil {
+			err = w.argument(g.ctx, p, last)
+		}
 		if len(from) > 1 {
 			err = w.left.goOn(g.ctx, w.bar, err)
 		}
@@ -65,6 +69,9 @@ func (c *getCmd) Run(g *globals) error {
 	}
 	return errors.Join(g.out.done(map[string]any{"to": last, "bytes": w.bytes, "files": w.files}, "got %s, %s", last, size(w.bytes)), w.left.err())
 }
+
+// endsInSlash reports whether a local path ends in a separator, which on Windows is also a backslash.
+func endsInSlash(p string) bool { return p != "" && os.IsPathSeparator(p[len(p)-1]) }
 
 // get copies trees out.
 type get struct {
@@ -145,6 +152,7 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 	if err := os.MkdirAll(to, 0o777); err != nil {
 		return err
 	}
+	var names transfer.Names
 	err := w.r.list(ctx, p, func(e api.Meta) error {
 		name := nameOf(e)
 		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
@@ -153,6 +161,9 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 		if e.Type != "directory" && e.Type != "file" && e.Type != "symlink" {
 			fmt.Fprintf(os.Stderr, "strake: %s is not a regular file: skipped; strake sync copies it\n", printable(path.Join(p, name)))
 			return nil
+		}
+		if err := names.Admit(name); err != nil {
+			return w.left.goOn(ctx, w.bar, fmt.Errorf("%s: %w", printable(p), err))
 		}
 		return w.left.goOn(ctx, w.bar, w.tree(ctx, path.Join(p, name), filepath.Join(to, name), e))
 	})

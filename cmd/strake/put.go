@@ -15,6 +15,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -62,7 +63,7 @@ func (c *putCmd) Run(g *globals) error {
 // content goes there, as of "." and "/".
 func baseOf(p string) string {
 	switch b := filepath.Base(p); b {
-	case ".", "..", "/":
+	case ".", "..", string(filepath.Separator):
 		return ""
 	default:
 		return b
@@ -225,7 +226,7 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) error {
 	q, h := url.Values{}, http.Header{}
 	if fi != nil {
-		q.Set("mode", strconv.FormatUint(uint64(fi.Mode().Perm()), 8))
+		q.Set("mode", strconv.FormatUint(uint64(transfer.Perm(fi)), 8))
 		if p.times {
 			h.Set(api.MtimeHeader, api.TimeText(fi.ModTime()))
 		}

@@ -94,7 +94,7 @@ func migrateSource(ctx context.Context, p string, to transfer.Tree) (transfer.So
 	}
 	tree, err := localSource(ctx, abs, to)
 	s := transfer.Source{Tree: tree}
-	if !strings.HasSuffix(p, "/") {
+	if !endsInSlash(p) {
 		s.Into = filepath.Base(abs)
 	}
 	return s, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
@@ -34,6 +35,14 @@ func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
 	r.mu.Unlock()
 	if r.o.Delete {
 		r.deleteExtra(ctx, list, old)
+	}
+	if _, local := r.o.Dest.(*Local); local {
+		var names Names
+		list = slices.DeleteFunc(list, func(e Entry) bool {
+			err := names.Admit(e.Name())
+			r.fail(ctx, e.Path, err)
+			return err != nil
+		})
 	}
 	_, heir := dest.Xattrs[defaultACL]
 	below := r.makeDirs(ctx, s, list, old)

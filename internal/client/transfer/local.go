@@ -40,6 +40,17 @@ func (l *Local) wrap(err error, what, p string) error {
 	return fsapi.Wrap(localKind(err), err, what+" "+l.at(p))
 }
 
+// Perm is the permissions that a copy of a local file gets.
+func Perm(fi os.FileInfo) os.FileMode {
+	switch {
+	case keepsModes:
+		return fi.Mode().Perm()
+	case fi.IsDir(): // what Windows says lets everybody write
+		return 0o755
+	}
+	return 0o644
+}
+
 // List implements Tree.
 func (l *Local) List(_ context.Context, dir string) ([]Entry, error) {
 	if err := checkName(dir); err != nil {

@@ -64,7 +64,7 @@ func (l *Local) stat(p string) (Entry, error) {
 	if err != nil {
 		return Entry{}, l.wrap(err, "stat", p)
 	}
-	e := Entry{Path: p, Type: fsapi.TypeRegular, Mode: uint32(fi.Mode().Perm()), Nlink: 1, ID: l.at(p), Atime: fi.ModTime(), Mtime: fi.ModTime(), Ctime: fi.ModTime()}
+	e := Entry{Path: p, Type: fsapi.TypeRegular, Mode: uint32(Perm(fi)), Nlink: 1, ID: l.at(p), Atime: fi.ModTime(), Mtime: fi.ModTime(), Ctime: fi.ModTime()}
 	switch m := fi.Mode(); {
 	case m.IsRegular():
 		e.Size = fi.Size()
@@ -82,12 +82,6 @@ func (l *Local) stat(p string) (Entry, error) {
 		e.Type = fsapi.TypeSocket
 	default:
 		return e, l.wrap(errors.ErrUnsupported, "read the kind of", p)
-	}
-	if !keepsModes { // what Windows says lets everybody write
-		e.Mode = 0o644
-		if e.Type == fsapi.TypeDirectory {
-			e.Mode = 0o755
-		}
 	}
 	return e, nil
 }

@@ -1,0 +1,45 @@
+package transfer
+
+import (
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Names decides which names of one directory of a volume can be copied to this machine. A volume compares bytes.
+// Windows and macOS do not, so one file would silently replace another. The zero value is ready. Not for concurrent use.
+type Names struct {
+	goos string            // "": this system
+	seen map[string]string // by folded name
+}
+
+// Admit refuses a name that the system cannot store, or takes for one admitted before: fsapi.NotSupported.
+func (n *Names) Admit(name string) error {
+	goos := n.goos
+	if goos == "" {
+		goos = runtime.GOOS
+	}
+	folded := strings.ToUpper(name)
+	switch goos {
+	case "windows": // it takes \ for a path, : for a stream and CON for a device, and drops a last dot or space
+		if !filepath.IsLocal(name) || strings.ContainsAny(name, `\:*?"<>|`) || strings.TrimRight(name, ". ") != name {
+			return fsapi.Errorf(fsapi.NotSupported, "Windows has no names such as %q: rename it in the volume", name)
+		}
+	case "darwin":
+		folded = norm.NFD.String(folded)
+	default:
+		return nil
+	}
+	if first, ok := n.seen[folded]; ok {
+		return fsapi.Errorf(fsapi.NotSupported, "this system takes %q for the same name as %q: rename one in the volume", name, first)
+	}
+	if n.seen == nil {
+		n.seen = map[string]string{}
+	}
+	n.seen[folded] = name
+	return nil
+}
