@@ -183,6 +183,7 @@ var layers = []layer{
 	// Administration and monitoring.
 	{pkg: "ops/top", below: true},
 	{pkg: "ops/admin", below: true},
+	{pkg: "ops/setup", below: true},
 	{pkg: "ops/health", imports: "ops/admin ops/history ops/notice", below: true},
 	{pkg: "ops/notice", imports: "core/osfs"},
 	{pkg: "ops/history", imports: "core/osfs"},

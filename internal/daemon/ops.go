@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/ops/health"
+	"github.com/strakefs/strake/internal/ops/setup"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
@@ -25,7 +26,7 @@ import (
 func (s *stack) newMonitors() { s.metrics, s.notices = new(health.Metrics), new(health.Notices) }
 
 // openOps wires administration, drills and metrics. It is the last step of opening a stack.
-func (s *stack) openOps(context.Context, datadir.Mode) error {
+func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	st, failover := s.store, s.term != nil
 	s.admin = admin.New(admin.Options{
 		Node: &st.Node, Settings: s.settings.Live, Started: st.Started, Failover: failover, NBDSocket: nbdSocket(&st.Node),
@@ -48,6 +49,13 @@ func (s *stack) openOps(context.Context, datadir.Mode) error {
 		Others: func(ctx context.Context) []telemetry.Sample {
 			return slices.Concat(s.notices.Samples(), s.nodes.Samples(), s.groups.Samples(ctx), s.sites.Samples(ctx))
 		},
+	}
+	s.setup = setup.New(setup.Options{
+		Node: &st.Node, Meta: st.Meta, Drives: st.Drives, Admin: s.admin.Storage(), Policies: s.survival.Policies,
+		Cluster: func() bool { return failover || len(s.nodes.Table.Members()) > 0 },
+	})
+	if st.DriveManager.Created() && !failover {
+		return s.setup.Begin(ctx)
 	}
 	return nil
 }
@@ -158,7 +166,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	return st.RefuseChanges(slices.Concat(
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(),
-		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.admin.Endpoints(doors),
+		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
 			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),
 			rest.JSON("GET", "/v1/doors", rest.RoleRead, "The doors that clients mount, and who has.", s.doorHealth().List).AsGranted(),

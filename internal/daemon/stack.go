@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/ops/health"
+	"github.com/strakefs/strake/internal/ops/setup"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -45,6 +46,7 @@ type stack struct {
 
 	admin    *admin.API
 	drills   *admin.Drills
+	setup    *setup.Guide
 	survival *health.Survival
 	metrics  *health.Metrics
 	notices  *health.Notices

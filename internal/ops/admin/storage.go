@@ -1,0 +1,55 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Storage implements setup.Admin with the handlers of the commands.
+type Storage struct{ a *API }
+
+// Storage returns the changes of drives and policies that the set-up guide makes.
+func (a *API) Storage() Storage { return Storage{a} }
+
+// AddDrive is 'strake drive add'.
+func (s Storage) AddDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
+	return s.a.All.addDrive(ctx, req)
+}
+
+// SetDrive is 'strake drive set'.
+func (s Storage) SetDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
+	return s.a.All.setDrive(ctx, req)
+}
+
+// ShowDrive is 'strake drive show'.
+func (s Storage) ShowDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	return s.a.All.showDrive(ctx, req)
+}
+
+// SetPolicy is 'strake policy set', for a volume of the first group.
+func (s Storage) SetPolicy(ctx context.Context, req api.PolicySet) (api.Policy, error) {
+	return s.a.paths.setPolicy(ctx, req)
+}
+
+// SetVolume is 'strake volume set'.
+func (s Storage) SetVolume(ctx context.Context, req api.VolumeSet) (api.Volume, error) {
+	return s.a.Volumes.Set(ctx, req)
+}
+
+// Vacate is 'strake drive replace' by a drive that the store has already. The steps are those of
+// drives.Manager.Replace, so upkeep starts the job if a crash comes before it.
+func (s Storage) Vacate(ctx context.Context, from, to fsapi.DriveID) error {
+	h := s.a.Drives
+	if err := h.drives.SetSuccessor(ctx, from, to); err != nil {
+		return err
+	}
+	if err := h.manager.SetState(ctx, from, drive.Draining); err != nil {
+		return err
+	}
+	_, err := h.upkeep.Runner.Start(ctx, upkeep.JobReplace, []string{from.String(), to.String()}, false)
+	return err
+}

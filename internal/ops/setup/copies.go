@@ -1,0 +1,86 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+)
+
+// offer is the proposals, with the move off the system disk that they count on.
+type offer struct {
+	api.Proposals
+	from, to place // zero: nothing moves
+}
+
+func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err error) {
+	if err := g.refusal(); err != nil {
+		return o, err
+	}
+	policies, err := g.o.Policies(ctx)
+	if err != nil {
+		return o, err
+	}
+	current := g.currentCopies(policies)
+	others := slices.DeleteFunc(policies, g.isDefault)
+	p := plan(slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable }))
+	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
+		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it ('strake drive show %[1]s' says what is wrong)", p[i].name)
+	}
+	if rest, from, to, ok := p.withoutSystemDisk(others); ok {
+		o.LeaveSystemDisk = fmt.Sprintf("Take files off the system disk: move what is in drive %s to the other disks, and remove that drive.", from.name)
+		if !keepSystemDisk {
+			p, o.from, o.to = rest, from, to
+		}
+	}
+	o.Proposals.Proposals, o.Note = p.proposals(current), p.note()
+	if len(others) > 0 {
+		o.Note += fmt.Sprintf(" The choice is for volume %s. Other volumes, and folders with copies of their own, keep theirs.", g.o.Node.Config.Volume.Name)
+	}
+	return o, nil
+}
+
+func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Proposals, error) {
+	o, err := g.offer(ctx, req.KeepSystemDisk)
+	return o.Proposals, err
+}
+
+// applyProposal sets the policy first: it holds with or without the first drive, so that a failure
+// between the two changes leaves a sound store, and the call can be repeated.
+func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
+	g.changing.Lock()
+	defer g.changing.Unlock()
+	o, err := g.offer(ctx, req.KeepSystemDisk)
+	if err != nil {
+		return out, err
+	}
+	ids := []string{api.RecommendedProposal}
+	for _, p := range o.Proposals.Proposals {
+		if ids = append(ids, p.ID); p.ID == req.ID || p.Recommended && req.ID == api.RecommendedProposal {
+			out.Proposal = p
+		}
+	}
+	if out.Proposal.ID == "" {
+		return out, invalid("id", "%q is no proposal for the present drives: choose one of %s", req.ID, strings.Join(ids, "  "))
+	}
+	if err := g.normalize(ctx); err != nil {
+		return out, err
+	}
+	set, err := g.o.Admin.SetPolicy(ctx, api.PolicySet{Path: "/", Policy: "copies=" + out.Proposal.ID})
+	if err != nil {
+		return out, fsapi.InField("id", err)
+	}
+	out.Proposal.Current, out.Note = true, set.Note
+	if o.to.id != 0 {
+		if err := g.o.Admin.Vacate(ctx, o.from.id, o.to.id); err != nil {
+			return out, fsapi.Errorf(fsapi.KindOf(err), "the copies are set, but files are still on the system disk: try again (%w)", err)
+		}
+		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background; drive "+o.from.name+" is removed then.")
+	}
+	g.tick(ctx, api.StepCopies)
+	return out, nil
+}

@@ -1,0 +1,143 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+	"unicode"
+
+	"github.com/strakefs/strake/internal/backend/drive/device"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// machine looks at the file systems of this machine, any of which may hang.
+type machine struct {
+	fs    osfs.FS
+	clock clock.Clock
+
+	mu   sync.Mutex
+	hung map[string]int // looks that have not returned in time, by path; guarded by mu
+}
+
+func newMachine(fsys osfs.FS, c clock.Clock) *machine {
+	return &machine{fs: fsys, clock: c, hung: map[string]int{}}
+}
+
+// folder is what is known of a directory, which need not exist.
+type folder struct {
+	device.Place
+	system   device.FileSystem
+	path     string // where a drive would be: the directory, or one in it
+	capacity osfs.Capacity
+	notDir   bool
+	denied   error // why the server cannot write to path; nil: it can
+}
+
+// lookTimeout is long enough for a disk to spin up.
+const lookTimeout = 10 * time.Second
+
+// look examines a directory. A mount that hangs keeps one goroutine, however often it is asked for.
+func (m *machine) look(ctx context.Context, dir string) (folder, error) {
+	silent := fsapi.Errorf(fsapi.TimedOut, "%s does not answer: check its disk or NAS", dir)
+	m.mu.Lock()
+	hung := m.hung[dir] > 0
+	m.mu.Unlock()
+	if hung {
+		return folder{}, silent
+	}
+	done := make(chan folder, 1)
+	go func() { done <- m.examine(dir) }()
+	select {
+	case f := <-done:
+		return f, nil
+	case <-ctx.Done():
+		silent = fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "look at "+dir)
+	case <-m.clock.After(lookTimeout):
+	}
+	m.count(dir, 1)
+	go func() { <-done; m.count(dir, -1) }()
+	return folder{}, silent
+}
+
+func (m *machine) count(dir string, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.hung[dir] += n; m.hung[dir] == 0 {
+		delete(m.hung, dir)
+	}
+}
+
+// ownFolder is the folder that a drive gets at a mount point, or among other files.
+const ownFolder = "strake"
+
+func (m *machine) examine(dir string) folder {
+	if fi, err := m.fs.Stat(dir); err == nil && !fi.IsDir() {
+		return folder{notDir: true}
+	}
+	f := folder{Place: device.Of(dir), path: dir}
+	if drive, others := m.contents(dir); !drive && (others || f.Mount == dir) {
+		f.path = filepath.Join(dir, ownFolder)
+	}
+	f.system = device.FileSystemAt(f.Mount)
+	at := f.path
+	for ; at != filepath.Dir(at); at = filepath.Dir(at) {
+		if _, err := m.fs.Stat(at); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	const writeAndSearch = 0o3
+	f.denied = syscall.Access(at, writeAndSearch)
+	f.capacity, _ = m.fs.StatFS(at) // it is shown without a size
+	return f
+}
+
+// contents reports whether a directory is a drive, and whether it holds anything else.
+func (m *machine) contents(dir string) (drive, others bool) {
+	names, _ := m.fs.ReadDir(dir) // one that cannot be read is refused later, with the reason
+	for _, name := range names {
+		drive, others = drive || name == ".strake", others || !osfs.Litter(name)
+	}
+	return drive, others
+}
+
+// problem says why the server cannot store files in a folder, and what to do; "": it can.
+func (f *folder) problem() string {
+	name := strconv.Itoa(os.Geteuid())
+	if u, err := user.LookupId(name); err == nil {
+		name = u.Username
+	}
+	switch {
+	case f.system.Type == "fuse.strake":
+		return "This is a mount of Strake itself. Choose a folder on a disk."
+	case f.denied == nil:
+		return ""
+	case errors.Is(f.denied, syscall.EROFS):
+		return fmt.Sprintf("It is read-only for the server. Mount it for writing: sudo mount -o remount,rw %s. If the server's systemd unit has ProtectSystem= or ProtectHome=, add the folder to ReadWritePaths= there.", quoted(f.Mount))
+	case !errors.Is(f.denied, fs.ErrPermission):
+		return fmt.Sprintf("It cannot be used: %v.", f.denied)
+	case f.system.Network:
+		return fmt.Sprintf("The server, which runs as %s, may not write there. Allow that on the NAS (NFS treats root as a guest unless told otherwise), or mount the share for that user.", name)
+	}
+	return fmt.Sprintf("The server, which runs as %s, may not write there. Make a folder for it: sudo install -d -o %[1]s %s", name, quoted(f.path))
+}
+
+// quoted makes a path one word of a command.
+func quoted(path string) string {
+	if strings.ContainsFunc(path, func(r rune) bool {
+		return r != '/' && r != '-' && r != '.' && r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r)
+	}) {
+		return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	}
+	return path
+}

@@ -1,0 +1,62 @@
+package setup
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/drive/device"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// unlimited is the free space of a bucket without a quota.
+const unlimited = -1
+
+// place is a drive, with what the guide needs to know of it.
+type place struct {
+	id                fsapi.DriveID
+	name, where, tier string
+	kind              string // api.PlaceDisk and its like
+	fs, disk, domain  string // it shares space with those of its fs, and fails with those of its domain
+	avail             int64  // bytes, or unlimited
+
+	open, writable bool
+	system         bool // on the disk of the operating system
+	first          bool // in the data directory
+	onMachine      bool // as status counts it
+	inHouse        bool
+	metadata       bool // it gets copies of the metadata
+	storedKeys     bool
+}
+
+// places describes all drives, by name.
+func (g *Guide) places(ctx context.Context) (list []place) {
+	t := g.o.Drives
+	_ = t.RefreshCapacity(ctx, t.Awake()) // if ctx has ended, nobody reads the answer
+	system, at := device.Of("/").Disk, t.Places()
+	for _, e := range t.List() {
+		p := place{
+			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.PlaceDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
+			open: e.Readable, writable: t.Wanted(e.DriveRecord).Writable(), first: e.Where == g.o.Node.Dir.MainDrive(),
+			onMachine: at[e.ID].Within[redundancy.Machine] != "", inHouse: true, metadata: !e.Spindown, storedKeys: e.Keys != "",
+		}
+		if c, ok := t.LastCapacity(e.ID); ok {
+			p.avail = c.Avail
+		}
+		switch {
+		case e.Kind == drives.KindBucket:
+			if p.kind, p.inHouse = api.PlaceBucket, nearby(e.Where); e.Quota == 0 {
+				p.avail = unlimited
+			}
+		case e.Kind == drives.KindNode:
+			p.kind = api.PlaceNode
+		case device.FileSystemAt(e.Mount).Network:
+			p.kind = api.PlaceNAS
+		default:
+			p.system = device.Overlap(e.Disk, system)
+		}
+		list = append(list, p)
+	}
+	return list
+}

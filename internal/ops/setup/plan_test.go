@@ -1,0 +1,94 @@
+package setup
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/survival"
+)
+
+const tb = 1 << 40
+
+func disk(name, on string, avail int64) place {
+	return place{id: fsapi.DriveID(name[0]), name: name, tier: diskTier, kind: api.PlaceDisk, fs: name, disk: on, domain: on, avail: avail, onMachine: true, inHouse: true, metadata: true}
+}
+
+func nas() place {
+	p := disk("nas", "share", 8*tb)
+	p.tier, p.kind = nasTier, api.PlaceNAS
+	return p
+}
+
+func bucket(where string) place {
+	return place{name: "cloud", where: where, tier: bucketTier, kind: api.PlaceBucket, fs: where, disk: "bucket", domain: "cloud", avail: unlimited, inHouse: nearby(where), metadata: true}
+}
+
+func TestRecommendation(t *testing.T) {
+	a, b, c, far := disk("a", "sda", 4*tb), disk("b", "sdb", 2*tb), disk("c", "sdc", 2*tb), bucket("s3://b/strake")
+	for _, c := range []struct {
+		name   string
+		drives plan
+		id     string
+		want   api.Survives
+		usable int64
+	}{
+		{"one disk", plan{a}, "hot:1", api.Survives{}, 4 * tb},
+		{"two partitions", plan{a, disk("a2", "sda", tb)}, "hot:1", api.Survives{}, 5 * tb},
+		{"two disks", plan{a, b}, "hot:2", api.Survives{Disk: true}, 2 * tb},
+		{"two partitions and a disk", plan{a, disk("a2", "sda", tb), b}, "hot:2", api.Survives{Disk: true}, 2 * tb},
+		{"three disks", plan{a, b, c}, "hot:2", api.Survives{Disk: true}, 4 * tb},
+		{"a NAS", plan{a, nas()}, "hot:1,warm:1", api.Survives{Disk: true}, 4 * tb},
+		{"a bucket", plan{a, far}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true, House: true}, 4 * tb},
+		{"two disks and a bucket", plan{a, b, far}, "hot:2,cold:1", api.Survives{Disk: true, Machine: true, House: true}, 2 * tb},
+		{"a stick and a bucket", plan{a, disk("stick", "sdd", tb/32), far}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true, House: true}, 4*tb + tb/32},
+		{"a NAS and a bucket", plan{a, nas(), far}, "hot:1,warm:1,cold:1", api.Survives{Disk: true, Machine: true, House: true}, 4 * tb},
+		{"a bucket in the house", plan{a, bucket("s3://b?endpoint=http://192.168.1.9:9000")}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true}, 4 * tb},
+	} {
+		got := c.drives.proposals("hot:1")[0]
+		if !got.Recommended || got.ID != c.id || got.Survives != c.want || got.UsableBytes != c.usable {
+			t.Errorf("%s: %+v; want %s, %+v, %d bytes", c.name, got, c.id, c.want, c.usable)
+		}
+	}
+}
+
+// No proposal promises what its copies cannot keep (D16).
+func TestProposalsSayNoMore(t *testing.T) {
+	a, b := disk("a", "sda", tb), disk("b", "sdb", tb)
+	for _, p := range (plan{a, b, nas(), bucket("s3://b")}).proposals("") {
+		off := strings.Contains(p.ID, "cold")
+		if p.Survives.House != off || p.Survives.Machine != off || p.Survives.Disk != (p.ID != "hot:1") || (p.Cost != "") != off {
+			t.Errorf("%+v", p)
+		}
+		if strings.Contains(p.ID, "evictable") != strings.Contains(p.SurvivesText, "the loss of the bucket") {
+			t.Errorf("%s: %s", p.ID, p.SurvivesText)
+		}
+	}
+	hot := bucket("s3://b") // placement may choose the disk instead
+	hot.tier = diskTier
+	b.metadata = false // it spins down
+	for name, drives := range map[string]plan{"a bucket beside a disk": {a, hot}, "metadata on one disk": {a, b}} {
+		for _, p := range drives.proposals("") {
+			if p.Survives != (api.Survives{}) {
+				t.Errorf("%s: %+v", name, p)
+			}
+		}
+	}
+}
+
+func TestLeavingTheSystemDisk(t *testing.T) {
+	first, same, other := disk("main", "sda", tb), disk("same", "sda", tb), disk("other", "sdb", tb)
+	first.first, first.system, same.system = true, true, true
+	if rest, from, to, ok := (plan{first, same, other}).withoutSystemDisk(nil); !ok || from != first || to != other || !slices.Equal(rest, plan{same, other}) {
+		t.Errorf("from %s to %s, %v", from.name, to.name, ok)
+	}
+	if _, _, _, ok := (plan{first, same, nas(), bucket("s3://b")}).withoutSystemDisk(nil); ok {
+		t.Error("offered without another disk")
+	}
+	two := []survival.Policy{{Volume: "photos", Path: "/", Copies: []fsapi.CopySpec{{Tier: diskTier, Replicas: 2}}}}
+	if _, _, _, ok := (plan{first, other}).withoutSystemDisk(two); ok {
+		t.Error("offered although another volume needs both disks")
+	}
+}

@@ -1,0 +1,118 @@
+package setup
+
+import (
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// service is a bucket provider: its form, and how its fields become a URL.
+type service struct {
+	api.Provider
+	// host is that of its endpoint, with * for the value of the field named by hostField; "": the
+	// endpoint is given, or is the default of the scheme.
+	host, hostField string
+	region          string // that requests are signed for, if the form has none
+	// price is the rough list price of storage, and terms what else is charged.
+	price, terms string
+}
+
+// services returns the providers, the most common for homes first.
+func services() []service {
+	bucket := api.ProviderField{Name: "bucket", Label: "Bucket", Hint: "Create it at the provider first, and keep it private.", Required: true}
+	prefix := api.ProviderField{Name: "prefix", Label: "Folder in the bucket", Hint: "It must be empty. Each server needs its own.", Placeholder: ownFolder}
+	region := func(label, hint, example string) api.ProviderField {
+		return api.ProviderField{Name: "region", Label: label, Hint: hint, Placeholder: example, Required: true}
+	}
+	form := func(id, name, hint, access, secret string, first ...api.ProviderField) api.Provider {
+		first = append(first, bucket)
+		if access != "" {
+			first = append(first, api.ProviderField{Name: "access_key", Label: access, Required: true})
+		}
+		return api.Provider{ID: id, Name: name, Hint: hint, Fields: append(first, api.ProviderField{Name: "secret_key", Label: secret, Required: true, Secret: true}, prefix)}
+	}
+	const downloads = "requests and downloads cost extra"
+	return []service{{
+		Provider: form("b2", "Backblaze B2", "Add an application key that may read and write this bucket. The master key does not work.", "keyID", "applicationKey",
+			region("Region", "Or paste the bucket's endpoint, as in s3.eu-central-003.backblazeb2.com.", "eu-central-003")),
+		host: "s3.*.backblazeb2.com", hostField: "region", price: "$6", terms: "large downloads cost extra",
+	}, {
+		Provider: form("aws", "Amazon S3", "In IAM, create an access key for a user who may read, write, list and delete in this bucket.", "Access key ID", "Secret access key",
+			region("Region", "", "eu-central-1")),
+		price: "$23", terms: downloads,
+	}, {
+		Provider: form("r2", "Cloudflare R2", "Create an R2 API token with the permission Object Read & Write.", "Access key ID", "Secret access key",
+			api.ProviderField{Name: "account", Label: "Account ID", Hint: "Or paste the bucket's S3 endpoint.", Required: true}),
+		host: "*.r2.cloudflarestorage.com", hostField: "account", region: "auto", price: "$15", terms: "requests cost extra",
+	}, {
+		Provider: form("wasabi", "Wasabi", "Create an access key under Access Keys.", "Access key", "Secret key", region("Region", "", "eu-central-1")),
+		host:     "s3.*.wasabisys.com", hostField: "region", price: "$7", terms: "at least 1 TB and 90 days are billed",
+	}, {
+		Provider: form("hetzner", "Hetzner Object Storage", "Generate S3 credentials in the bucket's project.", "Access key", "Secret key", region("Location", "", "fsn1")),
+		host:     "*.your-objectstorage.com", hostField: "region", price: "€5", terms: "at least 1 TB is billed",
+	}, {
+		Provider: form("gcs", "Google Cloud Storage", "Create an HMAC key under Settings, Interoperability.", "Access ID", "Secret"),
+		host:     "storage.googleapis.com", region: "auto", price: "$20", terms: downloads,
+	}, {
+		Provider: form("azure", "Azure Blob Storage", "The key is under Access keys of the storage account. The bucket is a container there.", "", "Account key",
+			api.ProviderField{Name: "account", Label: "Storage account", Required: true}),
+		price: "$20", terms: downloads,
+	}, {
+		Provider: form("s3", "Another S3 service", "MinIO, Garage, Ceph, or any other service that speaks S3.", "Access key", "Secret key",
+			api.ProviderField{Name: "endpoint", Label: "Endpoint", Placeholder: "https://s3.example.com", Required: true},
+			api.ProviderField{Name: "region", Label: "Region", Hint: "Leave it empty unless the service names one.", Placeholder: "us-east-1"}),
+	}}
+}
+
+func (s *service) has(field string) bool {
+	return slices.ContainsFunc(s.Fields, func(f api.ProviderField) bool { return f.Name == field })
+}
+
+// hostPart returns what stands for the * in a host of this service.
+func (s *service) hostPart(host string) (part string, ok bool) {
+	before, after, _ := strings.Cut(s.host, "*")
+	part, begins := strings.CutPrefix(host, before)
+	part, ends := strings.CutSuffix(part, after)
+	return part, s.host != "" && begins && ends
+}
+
+// endpointHost returns the host in the URL of a drive; "": it is the default of the scheme.
+func endpointHost(where string) (scheme, host string) {
+	u, err := url.Parse(where)
+	if err != nil {
+		return "", ""
+	}
+	e, err := url.Parse(u.Query().Get("endpoint"))
+	if err != nil {
+		return "", ""
+	}
+	return u.Scheme, strings.ToLower(e.Hostname())
+}
+
+// serviceOf finds the provider of a bucket drive; false: it is none of the known ones.
+func serviceOf(where string) (service, bool) {
+	scheme, host := endpointHost(where)
+	byScheme := map[string]string{"s3": "aws", "gs": "gcs", "az": "azure"}
+	for _, s := range services() {
+		if _, ok := s.hostPart(host); ok || host == "" && s.ID == byScheme[scheme] {
+			return s, true
+		}
+	}
+	return service{}, false
+}
+
+// nearby reports whether the address of a bucket is one that only a local network has.
+func nearby(where string) bool {
+	scheme, host := endpointHost(where)
+	if host == "" {
+		return scheme == "file" || scheme == ""
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return !ip.IsGlobalUnicast() || ip.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(ip)
+	}
+	return !strings.Contains(host, ".") || slices.ContainsFunc([]string{".local", ".localhost", ".lan", ".home", ".home.arpa", ".internal", ".fritz.box"},
+		func(end string) bool { return strings.HasSuffix(host, end) })
+}

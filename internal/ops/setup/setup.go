@@ -1,0 +1,255 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/survival"
+)
+
+// Admin makes the changes that the guide asks for, as the commands of the same names do.
+type Admin interface {
+	AddDrive(context.Context, api.DriveAdd) (api.Drive, error)
+	SetDrive(context.Context, api.DriveSet) (api.Drive, error)
+	ShowDrive(context.Context, api.Named) (api.Drive, error)
+	SetPolicy(context.Context, api.PolicySet) (api.Policy, error)
+	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
+	// Vacate moves the data of a drive to another, and then removes it, in the background.
+	Vacate(ctx context.Context, from, to fsapi.DriveID) error
+}
+
+// Options are the parts of a store that the guide uses. All are required.
+type Options struct {
+	Node   *datadir.Node
+	Meta   *meta.Store
+	Drives *drives.Table
+	Admin  Admin
+	// Policies returns the copies that each volume asks for, at its root and below.
+	Policies func(context.Context) ([]survival.Policy, error)
+	// Cluster reports whether the store is that of a cluster.
+	Cluster func() bool
+}
+
+// Guide answers the routes of the set-up. Safe for concurrent use.
+type Guide struct {
+	o        Options
+	machine  *machine
+	changing sync.Mutex // one change at a time, which also bounds the trials of buckets
+	marking  sync.Mutex // held while the record is changed; taken after changing
+}
+
+// New returns the guide of a store. It does no I/O.
+func New(o Options) *Guide { return &Guide{o: o, machine: newMachine(o.Node.FS, o.Node.Clock)} }
+
+// Endpoints returns the routes of the guide.
+func (g *Guide) Endpoints() []rest.Endpoint {
+	const admin = rest.RoleAdmin
+	return []rest.Endpoint{
+		rest.JSON("GET", "/v1/admin/setup", admin, "How far the server is set up, and the bucket providers that it knows.", g.show),
+		rest.JSON("POST", "/v1/admin/setup", admin, "Mark a step of the set-up guide as done, or the guide as finished.", g.mark),
+		rest.JSON("GET", "/v1/admin/setup/disks", admin, "List the disks and network mounts of the server's machine.", g.listDisks),
+		rest.JSON("POST", "/v1/admin/setup/disks", admin, "Store files in a folder on a disk or NAS; repeatable.", g.addFolder),
+		rest.JSON("POST", "/v1/admin/setup/bucket", admin, "Test a bucket, and add it as a drive with stored keys; repeatable.", g.addBucket),
+		rest.JSON("GET", "/v1/admin/setup/copies", admin, "Propose copies for the present drives, with their space, cost and what they survive.", g.listProposals),
+		rest.JSON("POST", "/v1/admin/setup/copies", admin, "Give the default volume the copies of a proposal.", g.applyProposal),
+	}
+}
+
+// progressSetting holds a progress as JSON. A store of an earlier release has none.
+const progressSetting = "setup.progress"
+
+type progress struct {
+	New      bool     `json:"new,omitempty"` // the store was created with a guide
+	Finished bool     `json:"finished,omitempty"`
+	Done     []string `json:"done,omitempty"`
+	// Normalized says that the default volume was given its normalization. The owner may take it away again.
+	Normalized bool `json:"normalized,omitempty"`
+}
+
+// Begin records that the store was created just now, so that the guide opens by itself.
+func (g *Guide) Begin(ctx context.Context) error {
+	return g.update(ctx, func(p *progress) { p.New = true })
+}
+
+func (g *Guide) progress(ctx context.Context) (p progress, err error) {
+	_, err = g.o.Meta.SettingJSON(ctx, progressSetting, "the progress of the set-up", &p)
+	return p, err
+}
+
+func (g *Guide) update(ctx context.Context, change func(*progress)) error {
+	g.marking.Lock()
+	defer g.marking.Unlock()
+	p, err := g.progress(ctx)
+	if err != nil {
+		return err
+	}
+	change(&p)
+	return g.o.Meta.PutSettingJSON(ctx, progressSetting, p)
+}
+
+func (p *progress) tick(step string) {
+	if step != "" && !slices.Contains(p.Done, step) {
+		p.Done = append(p.Done, step)
+	}
+}
+
+// tick records a step whose change has been made. A failure must not pass for one of that change.
+func (g *Guide) tick(ctx context.Context, step string) {
+	if err := g.update(ctx, func(p *progress) { p.tick(step) }); err != nil {
+		g.o.Node.Log.Warn("cannot record a step of the set-up", "step", step, "err", err)
+	}
+}
+
+// normalize lets the default volume of a new store find the names that a Mac sends. It does that once.
+func (g *Guide) normalize(ctx context.Context) error {
+	if p, err := g.progress(ctx); err != nil || !p.New || p.Normalized {
+		return err
+	}
+	if _, err := g.o.Admin.SetVolume(ctx, api.VolumeSet{Name: g.o.Node.Config.Volume.Name, Normalization: new("nfc")}); err != nil {
+		return err
+	}
+	return g.update(ctx, func(p *progress) { p.Normalized = true })
+}
+
+func (g *Guide) mark(ctx context.Context, req api.SetupMark) (api.Setup, error) {
+	steps := []string{api.StepDisks, api.StepNAS, api.StepBucket, api.StepCopies, api.StepNetwork, api.StepPeople, api.StepKit}
+	if req.Step != "" && !slices.Contains(steps, req.Step) {
+		return api.Setup{}, invalid("step", "there is no step %q: want one of %s", req.Step, strings.Join(steps, ", "))
+	}
+	if req.Finished != nil && *req.Finished {
+		if err := g.normalize(ctx); err != nil {
+			return api.Setup{}, err
+		}
+	}
+	err := g.update(ctx, func(p *progress) {
+		if p.tick(req.Step); req.Finished != nil {
+			p.Finished = *req.Finished
+		}
+	})
+	if err != nil {
+		return api.Setup{}, err
+	}
+	return g.show(ctx, api.Empty{})
+}
+
+func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
+	p, err := g.progress(ctx)
+	if err != nil {
+		return api.Setup{}, err
+	}
+	policies, err := g.o.Policies(ctx)
+	if err != nil {
+		return api.Setup{}, err
+	}
+	out := api.Setup{Finished: p.Finished, Done: append([]string{}, p.Done...), Drives: []api.SetupDrive{}, Copies: g.currentCopies(policies)}
+	if err := g.refusal(); err != nil {
+		out.Refused = err.Error()
+	}
+	out.Show = p.New && !p.Finished && out.Refused == ""
+	var onSystem []string
+	for _, d := range g.places(ctx) {
+		out.Drives = append(out.Drives, api.SetupDrive{
+			Name: d.name, Where: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), Avail: max(d.avail, 0), System: d.system, StoredKeys: d.storedKeys,
+		})
+		if d.system && d.writable {
+			onSystem = append(onSystem, fmt.Sprintf("%s (drive %s)", d.where, d.name))
+		}
+	}
+	if len(onSystem) > 0 {
+		out.SystemDisk = "Files are stored on the system disk, in " + words(onSystem) + ". They can fill it, and reinstalling the system may erase them."
+	}
+	for _, s := range services() {
+		out.Providers = append(out.Providers, s.Provider)
+	}
+	return out, nil
+}
+
+// currentCopies returns the copies at the root of the default volume.
+func (g *Guide) currentCopies(policies []survival.Policy) string {
+	if i := slices.IndexFunc(policies, g.isDefault); i >= 0 {
+		return policy.Copies(policies[i].Copies).String()
+	}
+	return ""
+}
+
+func (g *Guide) isDefault(p survival.Policy) bool {
+	return p.Volume == g.o.Node.Config.Volume.Name && p.Path == "/"
+}
+
+// refusal says why the guide offers no disks and copies for this store; nil: it does.
+func (g *Guide) refusal() error {
+	switch {
+	case g.o.Cluster():
+		return fsapi.Errorf(fsapi.NotSupported, "In a cluster, each node serves the disks in its own configuration, and 'strake cluster auto' chooses the copies. A bucket can be added here, and used with 'strake policy set / copies=…'.")
+	case g.o.Node.Config.Engine.Shared():
+		return fsapi.Errorf(fsapi.NotSupported, "The metadata of this store is not on this machine, so the guide cannot judge its disks. Use 'strake drive add' and 'strake policy set'.")
+	}
+	return nil
+}
+
+// freeName returns name, or name with a number if a drive has it.
+func (g *Guide) freeName(name string) string {
+	free := name
+	for i := 2; g.o.Drives.ByName(free) != 0; i++ {
+		free = fmt.Sprintf("%s-%d", name, i)
+	}
+	return free
+}
+
+// maxName bounds the name of a drive, in bytes.
+const maxName = 64
+
+// driveName checks the name that was asked for, or makes one from usual.
+func (g *Guide) driveName(asked, usual string) (string, error) {
+	switch {
+	case asked == "":
+		return g.freeName(usual), nil
+	case len(asked) > maxName || plainName(asked) != strings.ToLower(asked):
+		return "", invalid("name", "a drive's name has up to %d letters, digits, dots, dashes and underscores, and begins with a letter or digit", maxName)
+	case g.o.Drives.ByName(asked) != 0:
+		return "", invalid("name", "there is a drive named %s already: choose another name", asked)
+	}
+	return asked, nil
+}
+
+// plainName reduces a text to what needs no quotes in a command.
+func plainName(text string) string {
+	return strings.TrimLeft(strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' || r == '_' {
+			return r
+		}
+		return '-'
+	}, strings.ToLower(text)), "-._")
+}
+
+// ofAnotherStore rewords the refusal of a place that another store has claimed. Its advice is to take
+// the place over, but a new user who meets it more likely wants that store's files back.
+func ofAnotherStore(err error) error {
+	if errors.Is(err, fsapi.Busy) && strings.Contains(err.Error(), "belongs to another store") {
+		return fsapi.Errorf(fsapi.Busy, "this folder holds the files of another Strake server: choose another one. If that server is lost, 'strake recover' with its recovery kit brings them back")
+	}
+	return err
+}
+
+func invalid(field, format string, args ...any) error {
+	return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, format, args...))
+}
+
+// words joins a list as a sentence does.
+func words(list []string) string {
+	if n := len(list); n > 1 {
+		return strings.Join(list[:n-1], ", ") + " and " + list[n-1]
+	}
+	return strings.Join(list, "")
+}
