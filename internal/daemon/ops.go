@@ -54,7 +54,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Node: &st.Node, Meta: st.Meta, Drives: st.Drives, Admin: s.admin.Storage(), Policies: s.survival.Policies,
 		Cluster: func() bool { return failover || len(s.nodes.Table.Members()) > 0 },
 	})
-	if st.DriveManager.Created() && !failover {
+	if st.DriveManager.Created && !failover {
 		return s.setup.Begin(ctx)
 	}
 	return nil

@@ -40,6 +40,9 @@ func (s Storage) SetVolume(ctx context.Context, req api.VolumeSet) (api.Volume, 
 	return s.a.Volumes.Set(ctx, req)
 }
 
+// CopyMetadata brings the copies of the metadata on all drives up to date.
+func (s Storage) CopyMetadata(ctx context.Context) error { return s.a.Metadata.backups.Flush(ctx) }
+
 // Vacate is 'strake drive replace' by a drive that the store has already. The steps are those of
 // drives.Manager.Replace, so upkeep starts the job if a crash comes before it.
 func (s Storage) Vacate(ctx context.Context, from, to fsapi.DriveID) error {

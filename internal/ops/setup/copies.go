@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -49,6 +50,17 @@ func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Pr
 	return o.Proposals, err
 }
 
+// metadataTimeout is how long a person is kept waiting for copies that are also made without them.
+const metadataTimeout = 10 * time.Second
+
+// copyMetadata gives new drives the metadata now. Otherwise status would warn of a risk, for some
+// seconds, just after the guide has said that it is gone.
+func (g *Guide) copyMetadata(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	_ = g.o.Admin.CopyMetadata(ctx) // it is tried again in the background, and status reports what lasts
+}
+
 // applyProposal sets the policy first: it holds with or without the first drive, so that a failure
 // between the two changes leaves a sound store, and the call can be repeated.
 func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
@@ -75,6 +87,7 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 		return out, fsapi.InField("id", err)
 	}
 	out.Proposal.Current, out.Note = true, set.Note
+	g.copyMetadata(ctx)
 	if o.to.id != 0 {
 		if err := g.o.Admin.Vacate(ctx, o.from.id, o.to.id); err != nil {
 			return out, fsapi.Errorf(fsapi.KindOf(err), "the copies are set, but files are still on the system disk: try again (%w)", err)

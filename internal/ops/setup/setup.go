@@ -25,6 +25,8 @@ type Admin interface {
 	ShowDrive(context.Context, api.Named) (api.Drive, error)
 	SetPolicy(context.Context, api.PolicySet) (api.Policy, error)
 	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
+	// CopyMetadata brings the copies of the metadata on all drives up to date.
+	CopyMetadata(context.Context) error
 	// Vacate moves the data of a drive to another, and then removes it, in the background.
 	Vacate(ctx context.Context, from, to fsapi.DriveID) error
 }

@@ -68,7 +68,7 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 	} else if req.State != nil && st != drive.Online && st != drive.ReadOnly {
 		return fsapi.Errorf(fsapi.Invalid, "state %s cannot be set by hand: want online or readonly, or use 'strake drive evacuate' or 'strake drive remove'", rec.State)
 	}
-	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return err
 	}
 	if req.TakeOver {

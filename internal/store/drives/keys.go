@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/sealed"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // Sealed keys are the form, a random salt, and the JSON of api.BucketKeys under AES-256-GCM.
@@ -101,7 +102,7 @@ func checkKeys(where string, keys api.BucketKeys) error {
 
 // setKeys tests keys on the place of a record, and seals them into it. nil changes nothing, and
 // empty keys remove the stored ones.
-func (m *Manager) setKeys(ctx context.Context, rec *meta.DriveRecord, keys *api.BucketKeys) error {
+func setKeys(ctx context.Context, n *datadir.Node, rec *meta.DriveRecord, keys *api.BucketKeys) error {
 	switch {
 	case keys == nil:
 	case *keys == api.BucketKeys{}:
@@ -110,7 +111,7 @@ func (m *Manager) setKeys(ctx context.Context, rec *meta.DriveRecord, keys *api.
 		if err := TryBucket(ctx, rec.Where, *keys); err != nil {
 			return err
 		}
-		rec.Keys = SealKeys(m.n.Keys.StoreKey(), *keys)
+		rec.Keys = SealKeys(n.Keys.StoreKey(), *keys)
 	}
 	return nil
 }

@@ -61,6 +61,8 @@ type Voter struct {
 // concurrent use.
 type Manager struct {
 	Table *Table
+	// Created says that Open found a store without drives, and added its first. It does not change afterwards.
+	Created bool
 
 	n        *datadir.Node
 	o        *Options
@@ -70,7 +72,6 @@ type Manager struct {
 	uploads  *provider.Memory // shared by all bucket drives
 	changing sync.Mutex       // held while a record is changed; taken before Table.mu
 	restored bool             // see Restored
-	created  bool             // see Created
 	wakeup   chan struct{}    // holds a token when a drive may have changed
 }
 
@@ -103,9 +104,6 @@ func (m *Manager) Attach(u *upkeep.Upkeep, tally *redundancy.Tally) {
 // Restored reports whether this is the first server to open the metadata since it was restored
 // or accepted.
 func (m *Manager) Restored() bool { return m.restored }
-
-// Created reports whether Open found a store without drives, and added its first.
-func (m *Manager) Created() bool { return m.created }
 
 // Open opens every recorded drive, and for a server adds those of the configuration. A drive that
 // cannot be opened is noted and left out: its replicas may exist elsewhere. ErrReopen says that the
@@ -150,7 +148,7 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 	if err := m.addConfigured(ctx, len(recs) == 0); err != nil {
 		return err
 	}
-	m.created = len(recs) == 0
+	m.Created = len(recs) == 0
 	m.Table.warnSharedDisks()
 	m.restored, err = m.claims.finishRestore(ctx, recs)
 	m.restored = m.restored || guard.accepted

@@ -83,7 +83,7 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 	if m.Table.ByName(req.Name) != 0 {
 		return rec, fsapi.Errorf(fsapi.Exist, "there is a drive named %s already", req.Name)
 	}
-	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return rec, err
 	}
 	if err := m.identifyWithin(ctx, &rec); err != nil {

@@ -1,7 +1,10 @@
 package drives
 
 import (
+	"slices"
+
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -37,7 +40,7 @@ func (t *Table) Defaults() policy.Policy {
 // CheckRemoteAck returns fsapi.Invalid unless data with these copies is sure to reach a bucket, as
 // ack=remote promises. That needs a copy that is not evictable, on a tier of buckets only.
 func (t *Table) CheckRemoteAck(copies []policy.Copy) error {
-	if !t.hasKind(KindBucket) {
+	if !slices.ContainsFunc(t.records(), func(r meta.DriveRecord) bool { return r.Kind == KindBucket }) {
 		return errNoBucket()
 	}
 	var why string

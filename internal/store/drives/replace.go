@@ -74,7 +74,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if err := m.checkReplacement(ctx, old, rec, req, held); err != nil {
 		return 0, err
 	}
-	if err := m.setKeys(ctx, &rec, req.Keys); err != nil {
+	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return 0, err
 	}
 	if err := m.identifyWithin(ctx, &rec); err != nil {

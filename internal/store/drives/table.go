@@ -174,18 +174,6 @@ func (t *Table) Kind(id fsapi.DriveID) string {
 	return t.recs[id].Kind
 }
 
-// hasKind reports whether there is a drive of a kind.
-func (t *Table) hasKind(kind string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range t.recs {
-		if r.Kind == kind {
-			return true
-		}
-	}
-	return false
-}
-
 // OpenError returns the reason that a drive is not open; nil if it is.
 func (t *Table) OpenError(id fsapi.DriveID) error {
 	t.mu.Lock()
