@@ -162,6 +162,9 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (s
 	if !h.drives.Wanted(rec).Leaving() {
 		return problem.Lines(h.drives.SharedDiskWarning(id), h.drives.Versioning.Warning(id)), nil
 	}
+	if held == 0 && rec.Where == h.firstDrive && h.drives.Successor(id) == 0 {
+		return "it holds no files any more, only a copy of the metadata, from which 'strake fsck --rebuild' finds the other drives", nil
+	}
 	var only, bytes int64
 	err := h.upkeep.LostWithout(ctx, id, func(s meta.SegmentUse) bool {
 		only++

@@ -29,6 +29,8 @@ type Drives struct {
 	nodes   *leader.Nodes
 	jobs    *Jobs
 	log     *slog.Logger
+
+	firstDrive string // the path of the drive in the data directory
 }
 
 func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {

@@ -3,10 +3,7 @@ package admin
 import (
 	"context"
 
-	"github.com/strakefs/strake/internal/backend/blob/upkeep"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Storage implements setup.Admin with the handlers of the commands.
@@ -43,16 +40,7 @@ func (s Storage) SetVolume(ctx context.Context, req api.VolumeSet) (api.Volume, 
 // CopyMetadata brings the copies of the metadata on all drives up to date.
 func (s Storage) CopyMetadata(ctx context.Context) error { return s.a.Metadata.backups.Flush(ctx) }
 
-// Vacate is 'strake drive replace' by a drive that the store has already. The steps are those of
-// drives.Manager.Replace, so upkeep starts the job if a crash comes before it.
-func (s Storage) Vacate(ctx context.Context, from, to fsapi.DriveID) error {
-	h := s.a.Drives
-	if err := h.drives.SetSuccessor(ctx, from, to); err != nil {
-		return err
-	}
-	if err := h.manager.SetState(ctx, from, drive.Draining); err != nil {
-		return err
-	}
-	_, err := h.upkeep.Runner.Start(ctx, upkeep.JobReplace, []string{from.String(), to.String()}, false)
-	return err
+// EvacuateDrive is 'strake drive evacuate'.
+func (s Storage) EvacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	return s.a.All.evacuateDrive(ctx, req)
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -49,7 +48,7 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 // putBucket adds a bucket, or gives the drive that it is already these keys.
 func (g *Guide) putBucket(ctx context.Context, name, where string, keys api.BucketKeys) (api.Drive, error) {
 	for _, rec := range g.o.Drives.Buckets() {
-		if samePlace(rec.Where, where) {
+		if drives.BucketPlace(rec.Where) == drives.BucketPlace(where) {
 			d, err := g.o.Admin.SetDrive(ctx, api.DriveSet{Name: rec.Name, Keys: &keys})
 			d.Note = problem.Lines("It is drive "+rec.Name+" already, and now has these keys.", d.Note)
 			return d, err
@@ -64,15 +63,6 @@ func (g *Guide) putBucket(ctx context.Context, name, where string, keys api.Buck
 		d.Note = g.o.Drives.Versioning.Warning(g.o.Drives.ByName(name)) // the other notes are for those who know tiers
 	}
 	return d, ofAnotherStore(err)
-}
-
-// samePlace reports whether two URLs name one prefix of one bucket.
-func samePlace(a, b string) bool {
-	key := func(where string) string {
-		path, _, _ := strings.Cut(where, "?")
-		return drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: where}).Disk + " " + strings.TrimSuffix(path, "/")
-	}
-	return key(a) == key(b)
 }
 
 // blame moves an error to a field that the form of this service has.

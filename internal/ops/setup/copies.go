@@ -15,7 +15,7 @@ import (
 // offer is the proposals, with the move off the system disk that they count on.
 type offer struct {
 	api.Proposals
-	from, to place // zero: nothing moves
+	evacuate string // the drive on the system disk; "": nothing moves
 }
 
 func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err error) {
@@ -32,10 +32,10 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
 		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it ('strake drive show %[1]s' says what is wrong)", p[i].name)
 	}
-	if rest, from, to, ok := p.withoutSystemDisk(others); ok {
-		o.LeaveSystemDisk = fmt.Sprintf("Take files off the system disk: move what is in drive %s to the other disks, and remove that drive.", from.name)
+	if rest, first := p.withoutSystemDisk(others); first != "" {
+		o.LeaveSystemDisk = "Take files off the system disk: move those in drive " + first + " to the other disks, and store no new ones there."
 		if !keepSystemDisk {
-			p, o.from, o.to = rest, from, to
+			p, o.evacuate = rest, first
 		}
 	}
 	o.Proposals.Proposals, o.Note = p.proposals(current), p.note()
@@ -88,11 +88,13 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 	}
 	out.Proposal.Current, out.Note = true, set.Note
 	g.copyMetadata(ctx)
-	if o.to.id != 0 {
-		if err := g.o.Admin.Vacate(ctx, o.from.id, o.to.id); err != nil {
+	// The drive is not removed. It goes on getting the metadata, so that 'strake fsck --rebuild' finds
+	// a current copy in the data directory, and in that copy the other drives.
+	if o.evacuate != "" {
+		if _, err := g.o.Admin.EvacuateDrive(ctx, api.Named{Name: o.evacuate}); err != nil {
 			return out, fsapi.Errorf(fsapi.KindOf(err), "the copies are set, but files are still on the system disk: try again (%w)", err)
 		}
-		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background; drive "+o.from.name+" is removed then.")
+		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background. Drive "+o.evacuate+" keeps only a copy of the metadata.")
 	}
 	g.tick(ctx, api.StepCopies)
 	return out, nil

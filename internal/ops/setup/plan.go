@@ -170,24 +170,20 @@ func (p plan) proposals(current string) []api.Proposal {
 	return out
 }
 
-// withoutSystemDisk returns the plan without the first drive, and the drive that takes its data. It
-// fails unless that drive is on the system disk, and its tier has another disk that suits every policy.
-func (p plan) withoutSystemDisk(others []survival.Policy) (rest plan, from, to place, ok bool) {
+// withoutSystemDisk returns the plan without the first drive, and that drive's name. The name is
+// empty unless the drive is on the system disk, and its tier has other disks that suit the other policies.
+func (p plan) withoutSystemDisk(others []survival.Policy) (rest plan, first string) {
 	i := slices.IndexFunc(p, func(d place) bool { return d.first && d.system })
 	if i < 0 {
-		return p, from, to, false
+		return p, ""
 	}
-	from, rest = p[i], slices.Delete(slices.Clone(p), i, i+1)
-	for _, d := range rest.on(from.tier) {
-		if d.kind == api.PlaceDisk && !d.system && d.avail > to.avail {
-			to = d
-		}
-	}
+	from, rest := p[i], slices.Delete(slices.Clone(p), i, i+1)
+	another := slices.ContainsFunc(rest.on(from.tier), func(d place) bool { return d.kind == api.PlaceDisk && !d.system && d.avail > 0 })
 	needed := slices.ContainsFunc(others, func(o survival.Policy) bool {
 		return slices.ContainsFunc(o.Copies, func(c policy.Copy) bool { return c.Tier == from.tier && c.Width() > len(rest.on(c.Tier).free()) })
 	})
-	if to.id == 0 || needed {
-		return p, from, to, false
+	if !another || needed {
+		return p, ""
 	}
-	return rest, from, to, true
+	return rest, from.name
 }

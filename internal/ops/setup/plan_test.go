@@ -13,7 +13,7 @@ import (
 const tb = 1 << 40
 
 func disk(name, on string, avail int64) place {
-	return place{id: fsapi.DriveID(name[0]), name: name, tier: diskTier, kind: api.PlaceDisk, fs: name, disk: on, domain: on, avail: avail, onMachine: true, inHouse: true, metadata: true}
+	return place{name: name, tier: diskTier, kind: api.PlaceDisk, fs: name, disk: on, domain: on, avail: avail, onMachine: true, inHouse: true, metadata: true}
 }
 
 func nas() place {
@@ -81,14 +81,14 @@ func TestProposalsSayNoMore(t *testing.T) {
 func TestLeavingTheSystemDisk(t *testing.T) {
 	first, same, other := disk("main", "sda", tb), disk("same", "sda", tb), disk("other", "sdb", tb)
 	first.first, first.system, same.system = true, true, true
-	if rest, from, to, ok := (plan{first, same, other}).withoutSystemDisk(nil); !ok || from != first || to != other || !slices.Equal(rest, plan{same, other}) {
-		t.Errorf("from %s to %s, %v", from.name, to.name, ok)
+	if rest, name := (plan{first, same, other}).withoutSystemDisk(nil); name != "main" || !slices.Equal(rest, plan{same, other}) {
+		t.Errorf("%q leaves, and %v stay", name, rest)
 	}
-	if _, _, _, ok := (plan{first, same, nas(), bucket("s3://b")}).withoutSystemDisk(nil); ok {
+	if _, name := (plan{first, same, nas(), bucket("s3://b")}).withoutSystemDisk(nil); name != "" {
 		t.Error("offered without another disk")
 	}
 	two := []survival.Policy{{Volume: "photos", Path: "/", Copies: []fsapi.CopySpec{{Tier: diskTier, Replicas: 2}}}}
-	if _, _, _, ok := (plan{first, other}).withoutSystemDisk(two); ok {
+	if _, name := (plan{first, other}).withoutSystemDisk(two); name != "" {
 		t.Error("offered although another volume needs both disks")
 	}
 }

@@ -23,12 +23,11 @@ type Admin interface {
 	AddDrive(context.Context, api.DriveAdd) (api.Drive, error)
 	SetDrive(context.Context, api.DriveSet) (api.Drive, error)
 	ShowDrive(context.Context, api.Named) (api.Drive, error)
+	EvacuateDrive(context.Context, api.Named) (api.Drive, error)
 	SetPolicy(context.Context, api.PolicySet) (api.Policy, error)
 	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
 	// CopyMetadata brings the copies of the metadata on all drives up to date.
 	CopyMetadata(context.Context) error
-	// Vacate moves the data of a drive to another, and then removes it, in the background.
-	Vacate(ctx context.Context, from, to fsapi.DriveID) error
 }
 
 // Options are the parts of a store that the guide uses. All are required.
@@ -161,6 +160,9 @@ func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
 	out.Show = p.New && !p.Finished && out.Refused == ""
 	var onSystem []string
 	for _, d := range g.places(ctx) {
+		if d.first && !d.writable { // the files were taken off the system disk
+			continue
+		}
 		out.Drives = append(out.Drives, api.SetupDrive{
 			Name: d.name, Where: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), Avail: max(d.avail, 0), System: d.system, StoredKeys: d.storedKeys,
 		})

@@ -32,6 +32,16 @@ func PlaceOf(rec *meta.DriveRecord) device.Place {
 	return device.Place{FS: rec.Where, Disk: BucketDisk + u.Scheme + "://" + u.Host + " " + u.Query().Get("endpoint")}
 }
 
+// BucketPlace is the same for all URLs of one prefix in one bucket, whatever else they set.
+func BucketPlace(where string) string {
+	u, err := neturl.Parse(where)
+	if err != nil {
+		return where
+	}
+	q := u.Query()
+	return strings.Join([]string{u.Scheme, strings.TrimSuffix(q.Get("endpoint"), "/"), q.Get("account"), u.Host, strings.Trim(u.Path, "/")}, " ")
+}
+
 // BucketDisk begins the disk name of a bucket drive.
 const BucketDisk = "bucket "
 
