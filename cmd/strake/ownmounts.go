@@ -26,7 +26,7 @@ func volumeMounts(dir string) (below []string) {
 		dir = at
 	}
 	for _, m := range mountinfo.Table("self") { // other systems have none
-		if m.Type == "fuse.strake" && m.At != dir && strings.HasPrefix(m.At, strings.TrimSuffix(dir, "/")+"/") && !slices.Contains(below, m.At) {
+		if m.Strake() && m.At != dir && strings.HasPrefix(m.At, strings.TrimSuffix(dir, "/")+"/") && !slices.Contains(below, m.At) {
 			below = append(below, m.At)
 		}
 	}

@@ -51,7 +51,7 @@ var dependencies = []dependency{
 	{"golang.org/x/crypto", "backend/keyring backend/blob/frame", "Argon2id, XChaCha20-Poly1305"},
 	{"golang.org/x/oauth2", "backend/object/gcs", "credentials for Google Cloud Storage"},
 	{"golang.org/x/sync", "backend/blob backend/drive/hedge vfs/local */session store/* cluster/*", "errgroup, semaphore, singleflight"},
-	{"golang.org/x/sys", "core/osfs transport/fuseconn door/fuse door/roam client/fusemount client/mount client/transfer", "system calls that package syscall lacks"},
+	{"golang.org/x/sys", "core/host core/mountinfo core/osfs transport/fuseconn door/fuse door/roam client/fusemount client/transfer", "system calls that package syscall lacks"},
 	{"golang.org/x/term", "backend/keyring cmd/* client/topscreen", "passwords without echo, width of the terminal"},
 	{"golang.org/x/text", "vfs client/transfer", "Unicode normalization"},
 	{"pgregory.net/rapid", "", "property tests"},

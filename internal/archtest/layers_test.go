@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/api core/backoff core/banner core/clock core/keymutex core/memory core/mountinfo core/policy core/problem core/sdnotify core/sealed core/telemetry core/textfile core/units"
+const everywhere = "core/api core/backoff core/banner core/clock core/host core/keymutex core/memory core/mountinfo core/policy core/problem core/sdnotify core/sealed core/telemetry core/textfile core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -41,7 +41,9 @@ var layers = []layer{
 	{pkg: "core/banner"},
 	{pkg: "core/keymutex", std: true},
 	{pkg: "core/mountinfo", std: true},
-	{pkg: "core/memory", imports: "core/mountinfo core/units"},
+	{pkg: "core/host", std: true},
+	{pkg: "core/launchd", imports: "core/clock"},
+	{pkg: "core/memory", imports: "core/host core/mountinfo core/units"},
 	{pkg: "core/sdnotify", imports: "core/clock"},
 
 	// Connections and pure codecs.

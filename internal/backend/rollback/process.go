@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/host"
 )
 
 // Process identifies a server, so that the next one on its machine need not wait to learn that it
@@ -25,10 +26,9 @@ type Process struct {
 
 // Self is this process. dir is the osfs.FileID of the lock of its data directory, which it holds.
 func Self(dir string) Process {
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // what is not known stays empty
-	namespace, _ := os.Readlink("/proc/self/ns/pid")
+	namespace, _ := os.Readlink("/proc/self/ns/pid") // what is not known stays empty
 	_, start := procStat("self")
-	return Process{Boot: strings.TrimSpace(string(boot)), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir}
+	return Process{Boot: host.BootID(), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir}
 }
 
 // procStat is the state and the start time of a process, as in proc_pid_stat(5); "": not known.

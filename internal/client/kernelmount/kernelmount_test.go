@@ -97,7 +97,7 @@ func TestPlan(t *testing.T) {
 func TestPlanMacOS(t *testing.T) {
 	mac := Machine{root: t.TempDir(), system: macOS}
 	p, err := mac.Plan(t.Context(), Target{Via: NFS, Host: "nas", Port: 2049, Path: "/media", Dir: "/Volumes/media", Options: "ro"})
-	if got, want := p.Command(), "mount -t nfs -o vers=3,tcp,port=2049,mountport=2049,resvport,hard,locallocks,ro nas:/media /Volumes/media"; got != want || err != nil {
+	if got, want := p.Command(), "mount -t nfs -o vers=3,tcp,port=2049,mountport=2049,resvport,hard,nfc,locallocks,ro nas:/media /Volumes/media"; got != want || err != nil {
 		t.Errorf("%s\nwant %s\n%v", got, want, err)
 	}
 	if _, err := mac.Plan(t.Context(), Target{Via: NineP, Host: "nas", Port: 564}); !errors.Is(err, fsapi.NotSupported) {

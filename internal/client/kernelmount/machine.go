@@ -101,6 +101,10 @@ func (m Machine) Mounted(dir string) (fstype string) {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
 		dir = filepath.Join(parent, filepath.Base(dir))
 	}
+	if m.system == macOS {
+		at, _ := mountinfo.At(mountinfo.Table("self"), dir)
+		return at.Type
+	}
 	lines := bufio.NewScanner(strings.NewReader(m.read("proc/self/mounts")))
 	for lines.Scan() {
 		if f := strings.Fields(lines.Text()); len(f) > 2 && mountinfo.Unescape(f[1]) == dir {

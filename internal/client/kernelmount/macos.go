@@ -12,7 +12,7 @@ import (
 const macOS = "darwin"
 
 // planMacOS is for mount_nfs(8) of macOS. Without a lock manager that the server has for this
-// machine, locks hold among its own programs.
+// machine, locks hold among its own programs. nfc sends names composed, as other systems write them.
 func (m Machine) planMacOS(t Target, p *Plan) error {
 	if t.Via != NFS {
 		return fsapi.Errorf(fsapi.NotSupported, "macOS cannot mount by 9P: use --via nfs")
@@ -22,7 +22,7 @@ func (m Machine) planMacOS(t Target, p *Plan) error {
 		host = "[" + host + "]"
 	}
 	p.Source = host + ":" + path.Join("/", t.Path)
-	p.Options = fmt.Sprintf("vers=3,tcp,port=%d,mountport=%[1]d,resvport,hard", t.Port)
+	p.Options = fmt.Sprintf("vers=3,tcp,port=%d,mountport=%[1]d,resvport,hard,nfc", t.Port)
 	if !t.Locks {
 		p.Options += ",locallocks"
 	}

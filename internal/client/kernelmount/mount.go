@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/internal/transport/wire/nlm"
@@ -28,7 +29,7 @@ func (p Plan) Mount(ctx context.Context) (hides bool, err error) {
 	if err := p.on.check(p.Type); err != nil {
 		return false, err
 	}
-	if t := p.on.Mounted(p.Dir); t == NFS || t == NineP || strings.HasPrefix(t, "fuse.") {
+	if t := p.on.Mounted(p.Dir); t == NFS || t == NineP || t == mountinfo.NFSType || strings.HasPrefix(t, "fuse.") {
 		return false, fsapi.Errorf(fsapi.Busy, "%s is mounted already", p.Dir)
 	}
 	if err := p.reach(ctx); err != nil {

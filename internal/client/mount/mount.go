@@ -17,10 +17,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -84,9 +83,9 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+a.Dir)
 	}
-	host, err := os.Hostname()
+	machine, err := os.Hostname()
 	if err != nil {
-		host = "unknown"
+		machine = "unknown"
 	}
 	var told atomic.Pointer[fuse.Server]
 	fs, err := remote.Open(ctx, remote.Options{
@@ -102,8 +101,8 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			}
 			return 0
 		},
-		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: host, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: Uptime, Log: log, ServersChanged: a.ServersChanged,
+		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: machine, Dir: dir, Version: api.Version(),
+		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged,
 		DirLeases: !o.NoDirLeases, Scale: a.Scale,
 	})
 	if err != nil {
@@ -132,15 +131,6 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	ready(m.Hides())
 	at.notify("READY=1")
 	return at.wait(ctx, again)
-}
-
-// Uptime returns the time since boot. Unlike Go's monotonic clock, it advances while the machine sleeps.
-func Uptime() time.Duration {
-	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
-		panic(err) // Linux has had it since 2.6.39
-	}
-	return time.Duration(t.Nano())
 }
 
 // remoteMount is a running mount.
@@ -220,7 +210,7 @@ func (a *remoteMount) unmount(again <-chan struct{}, force chan struct{}) error 
 
 // controlSocket returns where the process that has mounted dir listens.
 func controlSocket(dir string) string {
-	base := "/run/strake"
+	base := filepath.Join(host.RunDir, "strake")
 	if uid := os.Getuid(); uid != 0 {
 		if base = os.Getenv("XDG_RUNTIME_DIR"); base == "" {
 			base = filepath.Join(os.TempDir(), fmt.Sprint("strake-", uid))

@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -112,8 +113,11 @@ func (g *groupServer) once(ctx context.Context) error {
 		return err
 	}
 
-	// The running program itself, whatever has taken its name since.
-	cmd := exec.Command("/proc/self/exe", "cluster", "group", "serve", "--data", cfg.Data.Dir)
+	self, err := host.Executable()
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "find this program")
+	}
+	cmd := exec.Command(self, "cluster", "group", "serve", "--data", cfg.Data.Dir)
 	cmd.Args[0], cmd.Env, cmd.Stderr = "strake", groupEnv(os.Environ()), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for this process, which ends the others in order
 	life, err := cmd.StdinPipe()

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 )
 
 // lease is for how long a node may trust its catalog. Safe for concurrent use.
 type lease struct {
-	until atomic.Int64 // by mount.Uptime, which goes on while the machine sleeps
+	until atomic.Int64 // by host.Uptime, which goes on while the machine sleeps
 
 	mu      sync.Mutex
 	changed chan struct{} // closed when until or over change; guarded by mu
@@ -22,7 +22,7 @@ type lease struct {
 
 func newLease() *lease { return &lease{changed: make(chan struct{})} }
 
-func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - mount.Uptime() }
+func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - host.Uptime() }
 
 func (l *lease) valid() bool { return l.left() > 0 }
 

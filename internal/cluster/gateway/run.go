@@ -10,13 +10,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -169,7 +169,7 @@ func (n *Node) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	q := n.report()
-	asked, before := mount.Uptime(), n.o.Clock.Now()
+	asked, before := host.Uptime(), n.o.Clock.Now()
 	g, err := call[grant](ctx, n.leader, renewPath, q)
 	if err != nil {
 		return err

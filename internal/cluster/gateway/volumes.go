@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
@@ -240,7 +241,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
 		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
 		Yield: n.Guests.Yield, Memory: v.vs.memory, Scale: n.o.Config().Scale(), Timeout: forward.LeaderWait, Patient: n.o.Patient,
-		Awake: mount.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
+		Awake: host.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {
 		return nil, err

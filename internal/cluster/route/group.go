@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -137,7 +138,7 @@ func (rt *Route) open(ctx context.Context) (ondemand.Volume, error) {
 	return remote.Open(ctx, remote.Options{
 		Dial:    rt.dial,
 		Silence: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name, Version: api.Version(),
-		Yield: o.Yield, Memory: rt.table.memory, Scale: o.Scale, Timeout: forward.LeaderWait, Awake: mount.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
+		Yield: o.Yield, Memory: rt.table.memory, Scale: o.Scale, Timeout: forward.LeaderWait, Awake: host.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
 	})
 }
 

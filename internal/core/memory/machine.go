@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -18,8 +19,13 @@ type Machine struct {
 	Cgroup units.Size // the lowest limit of the process's control group and those above it
 }
 
-// ReadMachine finds the memory of this process's machine. It is the zero Machine where the system is not Linux.
-func ReadMachine() Machine { return readMachine(os.DirFS("/"), mountinfo.Table("self")) }
+// ReadMachine finds the memory of this process's machine. It is the zero Machine where the system does not tell.
+func ReadMachine() Machine {
+	if total := host.Memory(); total > 0 {
+		return Machine{Total: units.Size(total)}
+	}
+	return readMachine(os.DirFS("/"), mountinfo.Table("self"))
+}
 
 // Default is the limit where none is configured: half of the machine, whose kernel and other programs need the
 // rest, or three quarters of the control group, which is also charged for sockets and the page cache. It is between

@@ -1,17 +1,15 @@
 // Package mountinfo reads the kernel's table of mounts. It asks no file system that is mounted, so
-// it does not wait for a server that is gone. It knows nothing of what Strake mounts.
+// it does not wait for a server that is gone. Of Strake's mounts it knows only how to recognize them.
 package mountinfo
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 )
 
 // Mount is a line of the kernel's table of mounts (proc(5), mountinfo).
 type Mount struct {
-	Dev    string // MAJOR:MINOR
+	Dev    string // MAJOR:MINOR; on macOS st_dev, in decimal
 	Root   string // what of the file system is mounted
 	At     string // where
 	Flags  []string
@@ -27,12 +25,24 @@ func Unescape(s string) string { return escapes.Replace(s) }
 
 // Read is the table of mounts that a process sees; "self" is this one. Of two mounts at one place,
 // the later one is seen.
-func Read(pid string) ([]Mount, error) {
-	b, err := os.ReadFile(filepath.Join("/proc", pid, "mountinfo"))
-	if err != nil {
-		return nil, err
+func Read(pid string) ([]Mount, error) { return read(pid) }
+
+// On macOS a Strake process mounts a volume by NFS, from a socket named NFSSocket. Such a mount has the type NFSType.
+const (
+	NFSSocket = "strake-nfs.sock"
+	NFSType   = "nfs.strake"
+)
+
+// Strake reports whether a Strake process of this machine serves the mount.
+func (m Mount) Strake() bool { return m.Type == "fuse.strake" || m.Type == NFSType }
+
+// Socket returns the path of the NFSSocket in the source of a mount, which is "<PATH>:/"; "": there is none.
+func (m Mount) Socket() string {
+	rest, ok := strings.CutPrefix(m.Source, "<")
+	if path, _, _ := strings.Cut(rest, ">:"); ok && strings.HasSuffix(path, "/"+NFSSocket) {
+		return path
 	}
-	return parse(string(b)), nil
+	return ""
 }
 
 func parse(text string) (list []Mount) {

@@ -66,8 +66,8 @@ func (OS) ReadDir(name string) ([]string, error) {
 // SyncDir is fsync(2) on a directory. Some mounts of SMB and of virtual machines' shared
 // folders have none, and answer with one of these errors: the server decides when a name
 // is durable.
-func (OS) SyncDir(name string) error {
-	d, err := os.Open(name)
+func (o OS) SyncDir(name string) error {
+	d, err := o.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}

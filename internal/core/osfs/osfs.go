@@ -63,7 +63,7 @@ type File interface {
 	Name() string
 	Stat() (fs.FileInfo, error)
 	Truncate(size int64) error
-	// Sync is fsync(2): contents and size are durable. After an error what
+	// Sync is fsync(2), on macOS F_FULLFSYNC: contents and size are durable. After an error what
 	// was written since the last good Sync may be lost, and a second Sync
 	// must not be trusted (fsyncgate).
 	Sync() error

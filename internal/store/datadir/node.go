@@ -112,13 +112,13 @@ func (n *Node) openDir(ctx context.Context, mode Mode) error {
 
 // refuseForeign keeps a new store out of a directory that holds other things.
 func (n *Node) refuseForeign() error {
-	names, err := n.FS.ReadDir(n.Dir.Path)
+	names, err := osfs.Contents(n.FS, n.Dir.Path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
 	for _, name := range names {
 		switch name {
-		case "lock", "password", "lost+found", filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
+		case "lock", "password", filepath.Base(n.Dir.Reserve()), filepath.Base(n.Dir.run()):
 		default:
 			return fsapi.Errorf(fsapi.Exist, "%s holds %s but no Strake store: give an empty directory", n.Dir.Path, name)
 		}
@@ -132,7 +132,7 @@ func (n *Node) RefuseLost() error {
 	if len(n.Keys.Volumes()) == 0 {
 		return nil
 	}
-	names, err := n.FS.ReadDir(n.Dir.Meta())
+	names, err := osfs.Contents(n.FS, n.Dir.Meta())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fsapi.Wrap(fsapi.IO, err, "look into "+n.Dir.Meta())
 	}

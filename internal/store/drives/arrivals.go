@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 )
 
 // At boot, drives may appear after this process has started: the network is not up yet, or a NAS is
@@ -43,7 +44,7 @@ func (t *Table) ExpectArrivals() {
 func booting() bool {
 	text, err := os.ReadFile("/proc/uptime")
 	if err != nil {
-		return true
+		return host.Uptime() < bootTime
 	}
 	var up float64
 	_, err = fmt.Sscan(string(text), &up)

@@ -24,7 +24,7 @@ func ListenSocket(sock string) (net.Listener, error) {
 	}
 	l, err := net.Listen("unix", sock)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.IO, "listen on %s: %w (a socket's path has at most 107 bytes: choose a shorter data directory)", sock, err)
+		return nil, fsapi.Errorf(fsapi.IO, "listen on %s: %w (a socket's path has at most 107 bytes, on macOS 103: choose a shorter data directory)", sock, err)
 	}
 	return l, nil
 }

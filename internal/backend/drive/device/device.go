@@ -1,7 +1,7 @@
 // Package device says which disk a directory is on, and where a disk should be
 // mounted and is not.
 //
-// It owns: what the kernel tells of mounts and block devices, and fstab(5). It must
+// It owns: what the kernel or diskutil(8) tells of mounts and block devices, and fstab(5). It must
 // not know drives. On systems without /proc and /sys the device number is all there is.
 package device
 
@@ -9,10 +9,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
 // Place is where a directory lies.
@@ -44,9 +47,21 @@ func Mounted(dir string) bool {
 }
 
 // host is a system's files about its devices, below root.
-type host struct{ root string }
+type host struct {
+	root string
+	// A Mac has no such files; these are nil on other systems.
+	mac   *macDisks
+	table func() []mountinfo.Mount
+}
 
-var system = host{root: "/"}
+var system = thisHost()
+
+func thisHost() host {
+	if runtime.GOOS != "darwin" {
+		return host{root: "/"}
+	}
+	return host{root: "/", mac: &macDisks{info: diskutilInfo}, table: func() []mountinfo.Mount { return mountinfo.Table("self") }}
+}
 
 // mount is a line of /proc/self/mountinfo.
 type mount struct{ dev, at, kind, source string }
@@ -55,7 +70,7 @@ type mount struct{ dev, at, kind, source string }
 // Network block devices are not told from disks.
 func (m *mount) share() string {
 	switch m.kind {
-	case "nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "fuse.glusterfs", "fuse.sshfs":
+	case "nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "fuse.glusterfs", "fuse.sshfs", "smbfs", "afpfs", "webdav":
 	default:
 		return ""
 	}
@@ -70,6 +85,12 @@ func (m *mount) share() string {
 
 // mounts are those of this process, none where they cannot be read.
 func (h host) mounts() (list []mount) {
+	if h.table != nil {
+		for _, m := range h.table() {
+			list = append(list, mount{dev: m.Dev, at: m.At, kind: m.Type, source: m.Source})
+		}
+		return list
+	}
 	text, err := os.ReadFile(filepath.Join(h.root, "proc/self/mountinfo"))
 	if err != nil {
 		return nil
@@ -133,6 +154,14 @@ func (h host) of(path string) Place {
 	if on == nil {
 		n := number(path)
 		return Place{FS: n, Disk: n}
+	}
+	if h.mac != nil {
+		// A path has several spellings there, in another case or through the data volume, and one device number.
+		n := number(path)
+		if i := slices.IndexFunc(mounts, func(m mount) bool { return m.dev == n }); i >= 0 {
+			on = &mounts[i]
+		}
+		return h.mac.place(on, mounts)
 	}
 	p := Place{FS: on.dev, Disk: on.dev, Mount: on.at, Share: on.share()}
 	if on.kind == "zfs" {
@@ -201,6 +230,9 @@ func (h host) disks(sys string) []string {
 }
 
 func (h host) missing(path string) string {
+	if h.mac != nil {
+		return macMissing(resolve(path), h.of(path).Mount)
+	}
 	text, err := os.ReadFile(filepath.Join(h.root, "etc/fstab"))
 	if err != nil || len(h.mounts()) == 0 {
 		return ""
@@ -229,5 +261,5 @@ func Shared(path string) bool {
 		}
 	}
 	return kind == "fuse" || strings.HasPrefix(kind, "fuse.") ||
-		slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph", "lustre", "vboxsf"}, kind)
+		slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph", "lustre", "vboxsf", "smbfs", "afpfs", "webdav", "macfuse"}, kind)
 }

@@ -29,7 +29,7 @@ func files(t *testing.T, list map[string]string) host {
 	return h
 }
 
-const mountinfo = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
+const mountTable = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 30 22 8:2 / /no-such/one rw - ext4 /dev/sda2 rw
 31 22 8:17 / /no-such/two rw - xfs /dev/sdb1 rw
 32 22 253:0 / /no-such/lv rw - xfs /dev/mapper/lv rw
@@ -40,7 +40,7 @@ const mountinfo = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 
 func TestOf(t *testing.T) {
 	h := files(t, map[string]string{
-		"proc/self/mountinfo":                    mountinfo,
+		"proc/self/mountinfo":                    mountTable,
 		"sys/devices/a/block/sda/sda1/partition": "1", "sys/devices/a/block/sda/sda2/partition": "2",
 		"sys/devices/b/block/sdb/sdb1/partition": "1", "sys/devices/b/block/sdb/sdb2/partition": "2",
 		"sys/devices/virtual/block/dm-0/slaves/sdb2": "->sys/devices/b/block/sdb/sdb2",
@@ -68,7 +68,7 @@ func TestOf(t *testing.T) {
 
 func TestMissing(t *testing.T) {
 	h := files(t, map[string]string{
-		"proc/self/mountinfo": mountinfo,
+		"proc/self/mountinfo": mountTable,
 		"etc/fstab":           "# disks\nUUID=1 / ext4 defaults 0 1\nUUID=2 /no-such/one ext4 defaults 0 2\nLABEL=x /no-such/away\\040disk xfs nofail 0 2\nUUID=3 none swap sw 0 0\n",
 	})
 	for path, want := range map[string]string{

@@ -177,7 +177,7 @@ func (d *Drive) load() error {
 			return d.failed("write its identity", err)
 		}
 	}
-	dirs, err := d.o.FS.ReadDir(d.pages())
+	dirs, err := osfs.Contents(d.o.FS, d.pages())
 	if err != nil {
 		return d.failed("read it", err)
 	}

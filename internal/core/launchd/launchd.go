@@ -1,0 +1,153 @@
+// Package launchd installs and removes jobs of launchd(8), the service manager of macOS.
+//
+// It owns: their property lists (launchd.plist(5)) and the calls of launchctl(1). It must not know what a job runs.
+// It builds on every system, so that tests on Linux cover it.
+package launchd
+
+import (
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// StopTimeout is how long a job may take after SIGTERM, before launchd kills it.
+const StopTimeout = 5 * time.Minute
+
+// Job is a program that starts with its domain, and again when it fails.
+type Job struct {
+	Label string   // unique in the domain, in reverse DNS form
+	Args  []string // the first is the absolute path of the program
+	Log   string   // file that its output is appended to; "": none
+	User  string   // who runs a job of the System domain; "": root
+}
+
+// Plist returns the property list of the job.
+func (j *Job) Plist() string {
+	var b strings.Builder
+	entry := func(key, value string) { fmt.Fprintf(&b, "\t<key>%s</key>\n\t%s\n", key, value) }
+	b.WriteString(xml.Header + `<!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">` + "\n")
+	b.WriteString("<plist version=\"1.0\">\n<dict>\n")
+	entry("Label", text(j.Label))
+	args := ""
+	for _, a := range j.Args {
+		args += "\t\t" + text(a) + "\n"
+	}
+	entry("ProgramArguments", "<array>\n"+args+"\t</array>")
+	if j.User != "" {
+		entry("UserName", text(j.User))
+	}
+	if j.Log != "" {
+		entry("StandardOutPath", text(j.Log))
+		entry("StandardErrorPath", text(j.Log))
+	}
+	entry("RunAtLoad", "<true/>")
+	entry("KeepAlive", "<dict><key>SuccessfulExit</key><false/></dict>")
+	entry("ExitTimeOut", fmt.Sprintf("<integer>%d</integer>", StopTimeout/time.Second))
+	entry("ProcessType", text("Interactive")) // launchd throttles the processor and disk use of other types
+	entry("Umask", fmt.Sprintf("<integer>%d</integer>", 0o077))
+	b.WriteString("</dict>\n</plist>\n")
+	return b.String()
+}
+
+func text(s string) string {
+	var b strings.Builder
+	_ = xml.EscapeText(&b, []byte(s)) // a Builder does not fail
+	return "<string>" + b.String() + "</string>"
+}
+
+// Domain is a set of jobs that start together.
+type Domain struct {
+	Target    string // as launchctl names it
+	Dir       string // of the property lists
+	Launchctl string // path of the program
+}
+
+const launchctl = "/bin/launchctl"
+
+// System is the domain that starts at boot. Only root may change it.
+func System() Domain {
+	return Domain{Target: "system", Dir: "/Library/LaunchDaemons", Launchctl: launchctl}
+}
+
+// Login is the domain that starts when a user logs in at the screen.
+func Login(uid int, home string) Domain {
+	return Domain{Target: fmt.Sprint("gui/", uid), Dir: filepath.Join(home, "Library", "LaunchAgents"), Launchctl: launchctl}
+}
+
+// Path is the property list of a job.
+func (d Domain) Path(label string) string { return filepath.Join(d.Dir, label+".plist") }
+
+// Loaded reports whether launchd has a job, running or not.
+func (d Domain) Loaded(ctx context.Context, label string) bool {
+	return d.run(ctx, "print", d.Target+"/"+label) == nil
+}
+
+// Install starts a job, now and with the domain. It first stops and replaces one with the same label. After an error
+// from launchd, the job is not installed.
+func (d Domain) Install(ctx context.Context, j *Job) error {
+	if err := d.Remove(ctx, j.Label); err != nil && !errors.Is(err, fsapi.NotExist) {
+		return err
+	}
+	path := d.Path(j.Label)
+	err := os.MkdirAll(d.Dir, 0o755)
+	if err == nil {
+		err = os.WriteFile(path, []byte(j.Plist()), 0o644)
+	}
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "write the launchd job")
+	}
+	_ = d.run(ctx, "enable", d.Target+"/"+j.Label) // it may have been disabled; bootstrap reports what matters
+	if err := d.run(ctx, "bootstrap", d.Target, path); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}
+
+// Remove stops a job, waits until it has ended, and deletes it: fsapi.NotExist if there is none.
+func (d Domain) Remove(ctx context.Context, label string) error {
+	loaded := d.Loaded(ctx, label)
+	if loaded {
+		if err := d.stop(ctx, label); err != nil {
+			return err
+		}
+	}
+	err := os.Remove(d.Path(label))
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		return fsapi.Wrap(fsapi.IO, err, "remove the launchd job")
+	case !loaded:
+		return fsapi.Errorf(fsapi.NotExist, "there is no launchd job %s", d.Path(label))
+	}
+	return nil
+}
+
+// stop unloads a job. bootout may return, with or without an error, while the job is still ending.
+func (d Domain) stop(ctx context.Context, label string) error {
+	ctx, cancel := context.WithTimeout(ctx, StopTimeout+time.Minute)
+	defer cancel()
+	refusal := d.run(ctx, "bootout", d.Target+"/"+label)
+	for d.Loaded(ctx, label) || ctx.Err() != nil {
+		if err := clock.Sleep(ctx, clock.Real, 200*time.Millisecond); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), errors.Join(err, refusal), "wait for the end of "+label)
+		}
+	}
+	return nil
+}
+
+func (d Domain) run(ctx context.Context, args ...string) error {
+	out, err := exec.CommandContext(ctx, d.Launchctl, args...).CombinedOutput()
+	if err != nil {
+		return fsapi.Errorf(fsapi.Other, "launchctl %s: %s (%w)", strings.Join(args, " "), strings.Join(strings.Fields(string(out)), " "), err)
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+package launchd
+
+import (
+	"encoding/xml"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+func TestPlist(t *testing.T) {
+	j := Job{Label: "x.y", Args: []string{"/usr/local/bin/strake", "serve", "--mount", "/Users/ä/A & <B>"}, Log: "/log", User: "ann"}
+	var list struct {
+		Keys    []string `xml:"dict>key"`
+		Strings []string `xml:"dict>string"`
+		Numbers []int    `xml:"dict>integer"`
+		Args    []string `xml:"dict>array>string"`
+	}
+	if err := xml.Unmarshal([]byte(j.Plist()), &list); err != nil {
+		t.Fatal(err)
+	}
+	const keys = "Label ProgramArguments UserName StandardOutPath StandardErrorPath RunAtLoad KeepAlive ExitTimeOut ProcessType Umask"
+	if strings.Join(list.Keys, " ") != keys || !slices.Equal(list.Args, j.Args) || !slices.Equal(list.Numbers, []int{300, 63}) ||
+		!slices.Equal(list.Strings, []string{"x.y", "ann", "/log", "/log", "Interactive"}) {
+		t.Errorf("%+v from\n%s", list, j.Plist())
+	}
+}
+
+// fakeLaunchctl keeps one job. As launchd may, it answers bootout before the job has ended, and refuses a second bootstrap.
+const fakeLaunchctl = `#!/bin/sh
+cd "$(dirname "$0")"
+case $1 in
+print) if [ -e ending ]; then rm ending loaded; else [ -e loaded ]; fi ;;
+bootout) touch ending; exit 36 ;;
+bootstrap) if [ -e loaded ] || grep -q refused "$3"; then echo "Bootstrap failed: 5"; exit 5; fi; cp "$3" loaded ;;
+esac
+`
+
+func TestInstallAndRemove(t *testing.T) {
+	home, ctx := t.TempDir(), t.Context()
+	d := Login(501, home)
+	d.Launchctl = filepath.Join(home, "launchctl")
+	if err := os.WriteFile(d.Launchctl, []byte(fakeLaunchctl), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, program := range []string{"/first", "/second"} {
+		if err := d.Install(ctx, &Job{Label: "x", Args: []string{program}}); err != nil {
+			t.Fatal(err)
+		}
+		if b, _ := os.ReadFile(filepath.Join(home, "loaded")); !strings.Contains(string(b), program) {
+			t.Errorf("launchd does not run %s: %s", program, b)
+		}
+	}
+	if err := d.Remove(ctx, "x"); err != nil || d.Loaded(ctx, "x") {
+		t.Errorf("remove: %v", err)
+	}
+	if err := d.Install(ctx, &Job{Label: "x", Args: []string{"/refused"}}); err == nil || !strings.Contains(err.Error(), "Bootstrap failed") {
+		t.Errorf("a refused job: %v", err)
+	}
+	if err := d.Remove(ctx, "x"); !errors.Is(err, fsapi.NotExist) {
+		t.Errorf("something was left: %v", err)
+	}
+}
