@@ -1,4 +1,4 @@
-//go:build linux && !clientonly
+//go:build (linux || darwin) && !clientonly
 
 package main
 

@@ -1,4 +1,4 @@
-//go:build !linux || clientonly
+//go:build !(linux || darwin) || clientonly
 
 package main
 
@@ -16,12 +16,12 @@ const servesHere = false
 
 // onLinux is what a command says that opens a data directory.
 func onLinux(command string) error {
-	return fsapi.Errorf(fsapi.NotSupported, "a server and its data directory are on Linux only: run 'strake %s' there", command)
+	return fsapi.Errorf(fsapi.NotSupported, "a server and its data directory are on Linux and macOS only: run 'strake %s' there", command)
 }
 
 // orServer is what a command says that could ask a server instead.
 func orServer(command string) error {
-	return fsapi.Errorf(fsapi.NotSupported, "no server was named: give --server URL, or set STRAKE_SERVER; only on Linux 'strake %s' works without one", command)
+	return fsapi.Errorf(fsapi.NotSupported, "no server was named: give --server URL, or set STRAKE_SERVER; only on Linux and macOS 'strake %s' works without one", command)
 }
 
 func (c *serveCmd) Run(*globals) error             { return onLinux("serve") }
@@ -35,7 +35,7 @@ func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restor
 
 // debugCmd takes what the one on Linux does, to say where that is.
 type debugCmd struct {
-	Args []string `arg:"" optional:"" passthrough:"" help:"Works on Linux only."`
+	Args []string `arg:"" optional:"" passthrough:"" help:"Works on Linux and macOS only."`
 }
 
 func (c *debugCmd) Run(*globals) error { return onLinux("debug") }
@@ -64,12 +64,6 @@ func detach(_ *globals, dir string, _ bool) error {
 
 // serverUser is root: no server of this machine has another user.
 func serverUser(*globals) int { return 0 }
-
-// Containers run on Linux, and so do the programs that give them volumes.
-type (
-	csiCmds    struct{}
-	dockerCmds struct{}
-)
 
 func groupConfig(cfg config.Config, _ uint32) (config.Config, error) {
 	return cfg, onLinux("… --group")

@@ -154,6 +154,8 @@ var examples = map[string][]string{
 	"meta history":            {""},
 	"meta restore":            {"--at '2026-12-18 09:00'"},
 	"bench":                   {"--size 1G --files 1000"},
+	"service install":         {"", "--mount ~/strake"},
+	"service remove":          {""},
 	"config check":            {"/etc/strake.toml"},
 	"help":                    {"", "put", "drive add"},
 	"version":                 {""},

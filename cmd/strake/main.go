@@ -59,6 +59,7 @@ type cli struct {
 	Umount umountCmd `cmd:"" group:"server" help:"Unmount a volume, after everything is saved."`
 	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server."`
 
+	Service  serviceCmd  `cmd:"" group:"server" help:"Run the server in the background on macOS, by launchd."`
 	Flush    flushCmd    `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
 	Config   configCmd   `cmd:"" group:"server" help:"Check, show and change the configuration."`
 	Devices  devicesCmd  `cmd:"" group:"server" help:"List the connected mounts, on this machine and others."`
@@ -212,8 +213,11 @@ func defaultData() string {
 	if err != nil {
 		return "strake-data"
 	}
-	return filepath.Join(home, ".local", "share", "strake")
+	return userData(home)
 }
+
+// userData is the default data directory of the user with a home directory.
+func userData(home string) string { return filepath.Join(home, ".local", "share", "strake") }
 
 // exitError ends a command with an exit code of its own, after err has been printed;
 // nil: the command has said all.

@@ -24,7 +24,7 @@ type mountCmd struct {
 	Dir    string `arg:"" help:"Directory to mount at." type:"path"`
 	Volume string `help:"Volume (default: the default one)." short:"V"`
 
-	Via   string `help:"How: fuse, by the running server itself, or with --server by this program; nfs or 9p, by the kernel: then --server HOST[:PORT] names an NFS or 9P server." enum:"fuse,nfs,9p" default:"fuse"`
+	Via   string `help:"How: fuse, by the running server itself, or with --server by this program (on macOS through a private NFS socket); nfs or 9p, by the kernel: then --server HOST[:PORT] names an NFS or 9P server." enum:"fuse,nfs,9p" default:"fuse"`
 	Path  string `help:"Directory of the volume, with --via nfs or 9p (default: all of it)." placeholder:"PATH"`
 	Print bool   `help:"With --via nfs or 9p: only print the command of mount(8), and the line for /etc/fstab."`
 
@@ -40,7 +40,7 @@ type mountCmd struct {
 
 func (c *mountCmd) Run(g *globals) error {
 	if !servesHere && (c.Via == "fuse" || runtime.GOOS == "windows") {
-		return fsapi.Errorf(fsapi.NotSupported, "only Linux mounts by FUSE here. %s", otherMounts(runtime.GOOS, g.Server))
+		return fsapi.Errorf(fsapi.NotSupported, "this build mounts nothing itself. %s", otherMounts(runtime.GOOS, g.Server))
 	}
 	if c.Memory != 0 && c.Memory < memory.Least {
 		return fsapi.Errorf(fsapi.Invalid, "--memory is %v: want at least %v", c.Memory, memory.Least)

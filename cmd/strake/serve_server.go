@@ -1,4 +1,4 @@
-//go:build linux && !clientonly
+//go:build (linux || darwin) && !clientonly
 
 package main
 
@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"runtime"
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
@@ -36,7 +37,11 @@ func (c *serveCmd) Run(g *globals) error {
 		cfg.Fuse.AllowOther = *c.AllowOther
 	case cfg.Fuse.Mount != "" && cfg.Fuse.AllowOther && !mayLetIn(os.Getuid()):
 		cfg.Fuse.AllowOther = false
-		fmt.Fprintln(os.Stderr, "strake: only you will see the files in the mount; to let others in, put user_allow_other into "+fuseConf)
+		how := "put user_allow_other into " + fuseConf
+		if runtime.GOOS == "darwin" {
+			how = "add --allow-other"
+		}
+		fmt.Fprintln(os.Stderr, "strake: only you will see the files in the mount; to let others in, "+how)
 	}
 	if err := cfg.Validate(); err != nil {
 		return err

@@ -12,6 +12,7 @@ var ungatedDoors = map[string]string{
 	"s3":         "it has finer actions than a view, and asks package access for each of its operations",
 	"session":    "it opens a view for each client with a credential; one without is the machine's administrator",
 	"fuse":       "the kernel names the user",
+	"localmount": "it passes a volume on to the FUSE or NFS door",
 	"export":     "exports trust machines, which name their users",
 	"nfs":        "it serves exports",
 	"nlm":        "it serves exports",

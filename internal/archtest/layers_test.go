@@ -42,7 +42,6 @@ var layers = []layer{
 	{pkg: "core/keymutex", std: true},
 	{pkg: "core/mountinfo", std: true},
 	{pkg: "core/host", std: true},
-	{pkg: "core/launchd", imports: "core/clock"},
 	{pkg: "core/memory", imports: "core/host core/mountinfo core/units"},
 	{pkg: "core/sdnotify", imports: "core/clock"},
 
@@ -136,20 +135,22 @@ var layers = []layer{
 	{pkg: "door/roam", imports: "vfs"},
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},
 	{pkg: "door/fuse", imports: "vfs core/osfs transport/fuseconn door/fuse/plain"},
+	{pkg: "door/localmount", imports: "vfs vfs/remote core/osfs door/fuse door/nfs door/export transport/oncrpc transport/stream"}, // chooses between two
 	{pkg: "door/s3", imports: "door/httpdoor door/s3/md5lanes vfs transport/wire/* auth/iam auth/access auth/audit"},
 	{pkg: "door/s3/md5lanes"},
 	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit"},
 	{pkg: "door/fuse/plain", imports: "vfs"},
-	{pkg: "door/fuse/mounts", imports: "vfs door/fuse core/config"},
+	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/localmount core/config"},
 
 	// Programs beside a server.
 	{pkg: "client"},
 	{pkg: "client/kernelmount", imports: "transport/oncrpc transport/wire/*"},
 	{pkg: "client/fusemount"},
+	{pkg: "client/launchd"},
 	{pkg: "client/transfer", imports: "client"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/validate"},
-	{pkg: "client/mount", imports: "door/fuse transport/stream vfs/remote core/osfs"},
+	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},
 

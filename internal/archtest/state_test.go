@@ -18,7 +18,7 @@ const calls = "errors.New fmt.Errorf fsapi.Errorf regexp.MustCompile crc32.MakeT
 // allowedGlobals are package variables that may stay, with the reason.
 var allowedGlobals = map[string]string{
 	"internal/backend/drive/device.system": "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
-	"test/servers.given": "ports are of the process, whichever test asks for one",
+	"test/servers.given":                   "ports are of the process, whichever test asks for one",
 }
 
 // allowedInits are init functions that may stay, with the reason.

@@ -20,7 +20,7 @@ func serve(t *testing.T) (url, token string) {
 	return server.URL("rest"), filepath.Join(data, "token")
 }
 
-// The client that macOS and Windows get is built for this system here, so that what it does
+// The client that Windows gets is built for this system here, so that what it does
 // can be seen.
 func TestClient(t *testing.T) {
 	harness.Slow(t)
@@ -76,7 +76,7 @@ func TestClient(t *testing.T) {
 	strake("volume", "create", "more")
 
 	for _, c := range []struct{ args, want string }{
-		{"serve", "on Linux only"}, {"debug kv", "on Linux only"}, {"mount /mnt", "--via nfs"}, {"fsck", "--server URL"},
+		{"serve", "on Linux and macOS only"}, {"debug kv", "on Linux and macOS only"}, {"mount /mnt", "--via nfs"}, {"fsck", "--server URL"},
 	} {
 		cmd := exec.Command(client, strings.Fields(c.args)...)
 		cmd.Env = append(os.Environ(), "STRAKE_DATA="+t.TempDir())

@@ -27,11 +27,11 @@ type pkg struct {
 	Module          *struct{ Main bool }
 }
 
-// The command is a client on systems on which no server runs. This reads its types as the
+// The command is a server on macOS, and a client on Windows. This reads its types as the
 // compiler does, which takes seconds where a build takes minutes.
 func TestOtherSystems(t *testing.T) {
 	harness.Slow(t)
-	for _, system := range []string{"darwin/arm64", "windows/amd64"} {
+	for _, system := range []string{"darwin/arm64", "darwin/amd64", "windows/amd64"} {
 		t.Run(system, func(t *testing.T) {
 			goos, arch, _ := strings.Cut(system, "/")
 			list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap,Standard,Module", "github.com/strakefs/strake/cmd/strake")

@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/transport/stream"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -75,7 +76,10 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		return err
 	}
-	o := fuse.Options{Dir: a.Dir, AllowOther: a.AllowOther, Scale: a.Scale}
+	o := localmount.Options{Options: fuse.Options{Dir: a.Dir, AllowOther: a.AllowOther, Scale: a.Scale}}
+	if a.LocalUser != nil {
+		o.Owner = &a.LocalUser.Uid
+	}
 	if err := o.Set(a.Options); err != nil {
 		return err
 	}
@@ -87,11 +91,11 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		machine = "unknown"
 	}
-	var told atomic.Pointer[fuse.Server]
-	fs, err := remote.Open(ctx, remote.Options{
+	var told atomic.Pointer[localmount.Server]
+	session := remote.Options{
 		Told: func(ctx context.Context) error {
 			if m := told.Load(); m != nil {
-				return m.Settle(ctx)
+				return (*m).Settle(ctx)
 			}
 			return nil
 		},
@@ -102,9 +106,10 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			return 0
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: machine, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, Door: "fuse", Selective: true, Dying: fuse.Dying, Rests: fuse.Descends, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged,
-		DirLeases: !o.NoDirLeases, Scale: a.Scale,
-	})
+		LocalUser: a.LocalUser, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged, Scale: a.Scale,
+	}
+	localmount.Suit(&session, &o)
+	fs, err := remote.Open(ctx, session)
 	if err != nil {
 		return err
 	}
@@ -119,11 +124,11 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			return errors.Join(err, fs.Close(ctx))
 		}
 	}
-	m, err := fuse.Mount(o)
+	m, err := localmount.Mount(o)
 	if err != nil {
 		return errors.Join(err, fs.Close(ctx))
 	}
-	told.Store(m)
+	told.Store(&m)
 	at := &remoteMount{fs: fs, mount: m, log: log, ended: make(chan struct{}), embedded: a.Embedded}
 	if err := at.listen(dir); err != nil {
 		log.Warn("strake umount will not wait until everything is saved", "err", err)
@@ -136,7 +141,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 // remoteMount is a running mount.
 type remoteMount struct {
 	fs       *remote.FS
-	mount    *fuse.Server
+	mount    localmount.Server
 	log      *slog.Logger
 	l        net.Listener // the control socket; nil: there is none
 	requests chan bool    // to unmount; true: even if data is lost

@@ -1,3 +1,5 @@
+//go:build linux
+
 package fuse
 
 import (
@@ -111,3 +113,20 @@ func runFusermount(cmd *exec.Cmd) error {
 
 // stack is where this goroutine is, for the log.
 func stack() string { return string(debug.Stack()) }
+
+// mountFlags are o for mount(2).
+func mountFlags(o *Options) uintptr {
+	var bits uintptr
+	for _, f := range []struct {
+		on  bool
+		bit uintptr
+	}{
+		{!o.Suid, unix.MS_NOSUID}, {!o.Dev, unix.MS_NODEV}, {o.NoExec, unix.MS_NOEXEC},
+		{o.NoAtime, unix.MS_NOATIME}, {o.NoDirAtime, unix.MS_NODIRATIME}, {o.ReadOnly, unix.MS_RDONLY}, {o.Sync, unix.MS_SYNCHRONOUS},
+	} {
+		if f.on {
+			bits |= f.bit
+		}
+	}
+	return bits
+}

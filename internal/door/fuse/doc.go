@@ -6,6 +6,8 @@
 // every error kind, and the promise that the kernel's caches agree with what
 // other doors do. It must not know what lies below vfs, or another door.
 //
+// Only Options builds on other systems, for package localmount.
+//
 // # Caching
 //
 // A NodeId is the inode number; numbers are never reused, so FORGET has nothing

@@ -5,8 +5,6 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -105,23 +103,6 @@ func (o *Options) allowed() error {
 		return fsapi.Errorf(fsapi.NotSupported, "the mount option plain_cache works on the machine of the server only: leave it out")
 	}
 	return nil
-}
-
-// mountFlags are o for mount(2).
-func mountFlags(o *Options) uintptr {
-	var bits uintptr
-	for _, f := range []struct {
-		on  bool
-		bit uintptr
-	}{
-		{!o.Suid, unix.MS_NOSUID}, {!o.Dev, unix.MS_NODEV}, {o.NoExec, unix.MS_NOEXEC},
-		{o.NoAtime, unix.MS_NOATIME}, {o.NoDirAtime, unix.MS_NODIRATIME}, {o.ReadOnly, unix.MS_RDONLY}, {o.Sync, unix.MS_SYNCHRONOUS},
-	} {
-		if f.on {
-			bits |= f.bit
-		}
-	}
-	return bits
 }
 
 // mountWords are o for fusermount(1), which sets nosuid and nodev itself.

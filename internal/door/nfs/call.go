@@ -3,6 +3,7 @@ package nfs
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/export"
@@ -176,6 +177,9 @@ func errDeleted(ino fsapi.Ino) error { return fsapi.Errorf(fsapi.Stale, "inode %
 func (c *call) findAny(filehandle []byte) (*target, error) {
 	if c.r.Args.End() != nil { // the reply will say so
 		return nil, errBadHandle
+	}
+	if users := c.d.o.Users; users != nil && !slices.Contains(users, c.who.Uid) {
+		return nil, fsapi.Errorf(fsapi.Access, "this mount is not for uid %d", c.who.Uid)
 	}
 	h, x, err := c.d.resolve(c, c.r, filehandle)
 	if err != nil {

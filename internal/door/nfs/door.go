@@ -28,6 +28,8 @@ type Options struct {
 	Volumes export.Volumes
 	// Exports there are; none: everything, for the superuser of this machine.
 	Exports []export.Export
+	// Users are the uids whose calls are answered, whatever the exports allow; nil: all.
+	Users []uint32
 	// Key makes handles that nobody can forge. It must stay the same for as long as clients
 	// keep theirs; at least 16 bytes.
 	Key []byte

@@ -1,4 +1,4 @@
-// Package mounts is the table of a server's own FUSE mounts: it mounts and unmounts volumes on
+// Package mounts is the table of a server's own mounts: it mounts and unmounts volumes on
 // request, and notices mounts that were taken down from outside.
 //
 // It must not know how volumes are stored or found.
@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,7 +21,9 @@ import (
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -54,11 +55,11 @@ type Request struct {
 	Options    string // as of mount(8)
 }
 
-// Mount is one FUSE mount of this process.
+// Mount is one mount of this process.
 type Mount struct {
 	Dir    string // absolute
 	Volume string
-	server *fuse.Server
+	server localmount.Server
 	as     Request
 }
 
@@ -161,7 +162,7 @@ func (m *Table) Mount(as Request) (Mount, error) {
 		o.ReadOnly, o.NegativeTimeout = true, m.o.FollowTimeout
 		o.EntryTimeout, o.AttrTimeout = min(o.EntryTimeout, m.o.FollowTimeout), min(o.AttrTimeout, m.o.FollowTimeout)
 	}
-	srv, err := fuse.Mount(o)
+	srv, err := localmount.Mount(localmount.Options{Options: o})
 	if err != nil {
 		return Mount{}, err
 	}
@@ -280,21 +281,17 @@ func (m *Table) List() []Mount {
 // Check reports a mount that was taken down behind our back. It asks the
 // kernel's table, not the mount itself, which might wait.
 func (m *Table) Check() error {
-	table, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		return nil // not Linux: nothing to ask
+	table := mountinfo.Table("self")
+	if len(table) == 0 {
+		return nil // nothing to ask
 	}
 	for _, o := range m.List() {
-		if !strings.Contains(string(table), " "+escapeMount(o.Dir)+" ") {
+		// The table has the directory without symlinks, such as /tmp on macOS.
+		if _, ok := mountinfo.At(table, o.Dir); !ok && !o.server.Attached() {
 			return fsapi.Errorf(fsapi.NoDevice, "%s is not mounted any more: mount it again, or run strake umount %s", o.Dir, o.Dir)
 		}
 	}
 	return nil
-}
-
-// escapeMount writes a path as /proc/self/mounts does (getmntent(3)).
-func escapeMount(dir string) string {
-	return strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(dir)
 }
 
 // RefuseMounted returns fsapi.Busy if a volume is mounted.

@@ -1,0 +1,382 @@
+//go:build linux
+
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/transport/fuseconn"
+)
+
+// connOptions says how to talk with the kernel.
+func (o *Options) connOptions() fuseconn.Options {
+	return fuseconn.Options{
+		Capabilities: o.capabilities(),
+		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: o.MaxBackground, MaxMemory: o.inflight(),
+		Panicked: func(v any) fuse.Status {
+			o.Log.Error("a request panicked: this is a defect", "panic", v, "stack", stack())
+			return fuse.EIO
+		},
+		Log: o.Log, Trace: o.Trace,
+	}
+}
+
+// capabilities are wanted of the kernel (FUSE_INIT in linux/fuse.h).
+func (o *Options) capabilities() uint64 {
+	c := uint64(fuse.CAP_ASYNC_READ | fuse.CAP_BIG_WRITES | fuse.CAP_MAX_PAGES | fuse.CAP_FILE_OPS | fuse.CAP_PARALLEL_DIROPS |
+		fuse.CAP_POSIX_LOCKS | fuse.CAP_FLOCK_LOCKS | fuse.CAP_POSIX_ACL | fuse.CAP_CACHE_SYMLINKS |
+		fuse.CAP_DONT_MASK | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_READDIRPLUS | fuse.CAP_READDIRPLUS_AUTO |
+		fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_SETXATTR_EXT | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT)
+	if o.Shared {
+		// The kernel may learn of a new size before Watch tells of the data: it is to drop its pages itself then, or
+		// it shows zeros there.
+		c |= fuse.CAP_AUTO_INVAL_DATA
+	} else {
+		c |= fuse.CAP_EXPLICIT_INVAL_DATA
+	}
+	if o.Writeback && !o.ReadOnly { // else there are no writes to hold back
+		c |= fuse.CAP_WRITEBACK_CACHE
+	}
+	if o.AsyncDirect {
+		c |= fuse.CAP_ASYNC_DIO
+	}
+	if o.PlainCache > 0 {
+		c |= fuse.CAP_PASSTHROUGH
+	}
+	return c
+}
+
+// Server is a mounted volume. Safe for concurrent use.
+type Server struct {
+	r      *raw
+	kernel *fuseconn.Conn
+	conn   string // the connection's name in fusectl; "" where not known
+	at     string // Dir without symlinks, as the kernel's table of mounts has it
+	hides  bool   // Dir was not empty
+	unlook func() // ends the watch
+	served chan struct{}
+
+	unmount sync.Mutex // one at a time
+	gone    bool       // guarded by unmount
+	giveUp  sync.Once
+}
+
+// Mount mounts o.FS on o.Dir and serves it until Unmount, or until somebody
+// else unmounts it. What a dead server left mounted there is unmounted first.
+// fsapi.Busy where another Strake is mounted there already.
+func Mount(o Options) (*Server, error) {
+	if err := o.setDefaults(); err != nil {
+		return nil, err
+	}
+	if err := o.allowed(); err != nil {
+		return nil, err
+	}
+	if err := prepare(o.Dir); err != nil {
+		return nil, err
+	}
+	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: o.Door}, gaveUp: make(chan struct{})}
+	s := &Server{r: r, served: make(chan struct{})}
+	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
+	s.at, s.hides = look(o.Dir)
+	if err := s.mount(); err != nil {
+		return nil, err
+	}
+	unwatch, leave := o.FS.Watch(r.inval.changed), r.joinCaches()
+	s.unlook = func() { leave(); unwatch() }
+	go r.inval.run()
+	go func() {
+		defer close(s.served)
+		s.kernel.Serve()
+	}()
+	if err := s.warm(); err != nil {
+		return nil, errors.Join(err, s.Unmount(context.Background()))
+	}
+	return s, nil
+}
+
+// mount makes the mount and shakes hands with the kernel.
+func (s *Server) mount() error {
+	o := &s.r.o
+	fd, err := mountDevice(o)
+	if err != nil {
+		return err
+	}
+	s.kernel, err = fuseconn.Open(fd, s.r, o.connOptions())
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, errors.Join(err, detachStale(o.Dir)), "mounting on "+o.Dir)
+	}
+	s.r.inval = newInvalidator(s.kernel, o.Door)
+	s.r.inval.open = s.r.openInodes
+	s.r.writeback, s.r.writeLocked = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0, map[fsapi.Ino]int{}
+	s.r.directMmap = s.kernel.Capabilities()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
+	if err := s.openPlain(); err != nil {
+		return errors.Join(err, detachStale(o.Dir), s.kernel.Close())
+	}
+	return nil
+}
+
+// warm does, once requests are served, what needs the mount.
+func (s *Server) warm() error {
+	if err := fuseconn.Probe(s.r.o.Dir); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
+	}
+	var st unix.Stat_t
+	if err := unix.Stat(s.r.o.Dir, &st); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
+	}
+	s.r.dev.Store(st.Dev)
+	s.conn = strconv.FormatUint(uint64(unix.Minor(st.Dev)), 10)
+	if err := setReadAhead(st.Dev, s.r.o.ReadAhead); err != nil {
+		s.r.log.Debug("read-ahead stays at the kernel's default", "dir", s.r.o.Dir, "err", err)
+	}
+	return nil
+}
+
+// setReadAhead raises what the kernel reads ahead on this mount
+// (Documentation/ABI/testing/sysfs-class-bdi).
+func setReadAhead(dev uint64, n int64) error {
+	f := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", unix.Major(dev), unix.Minor(dev))
+	return os.WriteFile(f, fmt.Appendf(nil, "%d", n>>10), 0)
+}
+
+// Dir is where the volume is mounted, as an absolute path.
+func (s *Server) Dir() string { return s.r.o.Dir }
+
+// Hides reports whether Dir held files before, which nobody reaches while the volume
+// is mounted over them.
+func (s *Server) Hides() bool { return s.hides }
+
+// Wait returns when the mount has ended.
+func (s *Server) Wait() { <-s.served }
+
+// Attached reports whether the volume can be reached at Dir: nobody has unmounted it
+// there, also not lazily while it is in use, and no other mount hides it.
+func (s *Server) Attached() bool {
+	select {
+	case <-s.served:
+		return false
+	default:
+	}
+	m, ok := mountinfo.At(mountinfo.Table("self"), s.at)
+	return ok && (s.conn == "" || m.Dev == "0:"+s.conn)
+}
+
+// Done is closed when the mount has ended.
+func (s *Server) Done() <-chan struct{} { return s.served }
+
+// Settle returns when the kernel knows of everything other doors did before the
+// call.
+func (s *Server) Settle(ctx context.Context) error { return s.r.inval.settle(ctx) }
+
+// idle is how long Free waits for users that are just leaving.
+const idle = 2 * time.Second
+
+// Free unmounts, unless files are open there: fsapi.Busy. Then the mount stays as it is. Unmount ends what is
+// left to end.
+func (s *Server) Free() error {
+	for end := time.Now().Add(idle); s.Attached(); time.Sleep(50 * time.Millisecond) {
+		err := unmountOnce(s.r.o.Dir)
+		if err != nil && time.Now().After(end) {
+			return fsapi.Errorf(fsapi.Busy, "programs use what is mounted at %s ('fuser -vm %[1]s' names them): end them first. --force cuts them off", s.r.o.Dir)
+		}
+	}
+	return nil
+}
+
+// Expire unmounts if nobody uses the mount, and reports whether it did. Nobody must have used it since the last
+// call either, so that a program is not caught between two files. Only root may ask the kernel for that
+// (MNT_EXPIRE in umount(2)); for others the requests count, which every change causes.
+func (s *Server) Expire() bool {
+	if os.Geteuid() == 0 {
+		if err := unix.Unmount(s.r.o.Dir, unix.MNT_EXPIRE|unix.UMOUNT_NOFOLLOW); !errors.Is(err, unix.EINVAL) {
+			return err == nil
+		}
+	}
+	return !s.kernel.Used() && unmountOnce(s.r.o.Dir) == nil
+}
+
+// cutOff is how long the kernel may take to end a connection that was aborted.
+const cutOff = 10 * time.Second
+
+// Unmount ends the mount and returns when no request is being served any more.
+// While files are open there it tries until ctx ends, then detaches the mount
+// and cuts its users off: they see ENOTCONN. It may be called again. fsapi.Busy
+// where even that did not end the connection.
+func (s *Server) Unmount(ctx context.Context) error {
+	s.unmount.Lock()
+	defer s.unmount.Unlock()
+	if s.gone {
+		return nil
+	}
+	if !s.detach(ctx) {
+		if err := s.abort(); err != nil {
+			return err
+		}
+	}
+	s.unlook()
+	s.r.folded.close()
+	if s.r.plain != nil {
+		s.r.plain.Close()
+	}
+	close(s.r.inval.stop)
+	<-s.r.inval.done
+	s.gone = true
+	return s.kernel.Close()
+}
+
+// detach unmounts once nobody uses the mount, and reports whether that came to
+// pass before ctx ended.
+func (s *Server) detach(ctx context.Context) bool {
+	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
+		var retry <-chan time.Time
+		if s.Attached() {
+			if err := unmountOnce(s.r.o.Dir); err != nil {
+				retry = time.After(wait)
+			}
+		} // else users or another mount namespace may still hold it: wait only
+		select {
+		case <-s.served:
+			return true
+		case <-retry:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// abort ends the connection whoever uses it (Documentation/filesystems/fuse.rst,
+// "Aborting a filesystem connection"), and every patient call.
+func (s *Server) abort() error {
+	dir := s.r.o.Dir
+	s.r.log.Warn("files are still open: cutting their users off", "dir", dir)
+	s.giveUp.Do(func() { close(s.r.gaveUp) })
+	var err error
+	if s.Attached() {
+		err = unix.Unmount(dir, unix.MNT_DETACH|unix.MNT_FORCE)
+		if err != nil && os.Geteuid() != 0 {
+			err = fusermount("-u", "-z", dir)
+		}
+	}
+	if s.conn != "" {
+		// A detached mount is out of reach of umount2(2), as is that of another mount
+		// namespace.
+		err = errors.Join(err, abortConnection(s.conn))
+	}
+	select {
+	case <-s.served:
+		return nil
+	case <-time.After(cutOff):
+		return fsapi.Wrap(fsapi.Busy, errors.Join(errors.New("the connection did not end: a process or another mount namespace holds it"), err), "unmounting "+dir)
+	}
+}
+
+// abortConnection ends a connection by fusectl, which is mounted for it where nobody
+// has done so.
+func abortConnection(name string) error {
+	file := func(at string) string { return filepath.Join(at, name, "abort") }
+	err := os.WriteFile(file("/sys/fs/fuse/connections"), []byte("1"), 0)
+	if err == nil || !errors.Is(err, unix.ENOENT) || os.Geteuid() != 0 {
+		return err
+	}
+	at, err := os.MkdirTemp("", "strake-fusectl")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(at) }()
+	if err := unix.Mount("none", at, "fusectl", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
+		return fmt.Errorf("mount fusectl: %w", err)
+	}
+	defer func() { _ = unix.Unmount(at, unix.MNT_DETACH) }()
+	err = os.WriteFile(file(at), []byte("1"), 0)
+	if errors.Is(err, unix.ENOENT) { // it has ended
+		return nil
+	}
+	return err
+}
+
+// unmountOnce unmounts dir if nobody uses it.
+func unmountOnce(dir string) error {
+	if os.Geteuid() != 0 {
+		return fusermount("-u", dir)
+	}
+	err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
+	if errors.Is(err, unix.EINVAL) { // not mounted any more
+		return nil
+	}
+	return err
+}
+
+// prepare makes dir ready to be mounted on.
+func prepare(dir string) error {
+	if dead(dir) {
+		if err := detachStale(dir); err != nil {
+			return fsapi.Wrap(fsapi.Busy, err, "unmounting what a dead server left on "+dir)
+		}
+		return prepare(dir) // there may be one more below it
+	}
+	var st unix.Stat_t
+	err := unix.Stat(dir, &st)
+	switch {
+	case errors.Is(err, unix.ENOENT):
+		return fsapi.Wrap(fsapi.IO, os.MkdirAll(dir, 0o755), "making the mount point")
+	case err != nil:
+		return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
+	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
+		return fsapi.Errorf(fsapi.NotDir, "mount point %s is not a directory", dir)
+	case mounted(dir):
+		return fsapi.Errorf(fsapi.Busy, "a Strake volume is mounted on %s already: unmount it, or choose another directory", dir)
+	}
+	return nil
+}
+
+// dead reports whether a FUSE mount whose server is gone is on dir. The kernel
+// answers stat from its cache all the same, but not statfs.
+func dead(dir string) bool {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
+}
+
+// detachStale takes a dead mount out of the tree.
+func detachStale(dir string) error {
+	if os.Geteuid() == 0 {
+		return unix.Unmount(dir, unix.MNT_DETACH)
+	}
+	return fusermount("-u", "-z", dir)
+}
+
+// mounted reports whether a live Strake mount is on dir.
+func mounted(dir string) bool {
+	if at, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = at
+	}
+	m, ok := mountinfo.At(mountinfo.Table("self"), dir)
+	return ok && m.Type == "fuse.strake"
+}
+
+// look finds where a mount point really is, and whether it has files.
+func look(dir string) (at string, files bool) {
+	at, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		at = dir
+	}
+	d, err := os.Open(at)
+	if err != nil {
+		return at, false
+	}
+	defer func() { _ = d.Close() }()
+	names, _ := d.Readdirnames(1)
+	return at, len(names) > 0
+}

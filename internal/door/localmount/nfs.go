@@ -1,0 +1,238 @@
+package localmount
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// kernel is what mounts.
+type kernel interface {
+	// run runs mountProgram or umountProgram, and returns when it or ctx has ended.
+	run(ctx context.Context, program string, args ...string) error
+	table() ([]mountinfo.Mount, error)
+}
+
+const (
+	mountProgram  = "/sbin/mount_nfs"
+	umountProgram = "/sbin/umount"
+)
+
+const (
+	commandTimeout = 30 * time.Second       // of each program; umount writes the kernel's dirty pages first
+	tablePoll      = time.Second            // between looks for an unmount by somebody else
+	umountRetry    = 200 * time.Millisecond // while the mount is in use
+	freeWait       = 2 * time.Second        // for programs that are just leaving
+)
+
+// nfsMount is a mount of a privateDoor.
+type nfsMount struct {
+	kernel kernel
+	door   *privateDoor
+	dir    string // without symlinks
+	hides  bool
+	log    *slog.Logger
+
+	done chan struct{}
+	end  func() // closes done, once
+
+	unmount sync.Mutex // one at a time
+	gone    bool       // guarded by unmount
+}
+
+// mountArgs are the arguments of mount_nfs(8). It takes a socket in angle brackets for a host, with the transport
+// ticotsord. That is in Apple's source, not in the manual page.
+//
+// hard never turns a slow server into lost writes. The door has no lock manager, so locks are local. The kernel
+// cannot be told of changes by others, and trusts attributes for a second.
+func mountArgs(o *Options, socket, dir string) []string {
+	words := []string{"vers=3", "proto=ticotsord", "mountport=" + socket, "noresvport", "hard", "intr", "locallocks", "nfc", "noquota", "actimeo=1", "retrycnt=0"}
+	for _, f := range []struct {
+		on   bool
+		word string
+	}{{!o.Suid, "nosuid"}, {!o.Dev, "nodev"}, {o.NoExec, "noexec"}, {o.NoAtime, "noatime"}, {o.ReadOnly, "rdonly"}, {o.Sync, "sync"}} {
+		if f.on {
+			words = append(words, f.word)
+		}
+	}
+	return []string{"-o", strings.Join(words, ","), "<" + socket + ">:/", dir}
+}
+
+func mountNFS(o *Options, k kernel) (Server, error) {
+	if o.PlainCache != 0 {
+		return nil, fsapi.Errorf(fsapi.NotSupported, "the mount option plain_cache works on Linux only: leave it out")
+	}
+	m := &nfsMount{kernel: k, log: cmp.Or(o.Log, slog.Default()), done: make(chan struct{})}
+	m.end = sync.OnceFunc(func() { close(m.done) })
+	if err := m.prepare(o.Dir); err != nil {
+		return nil, err
+	}
+	var err error
+	if m.door, err = openDoor(o, m.log); err != nil {
+		return nil, err
+	}
+	if err := m.run(mountProgram, mountArgs(o, m.door.socket, m.dir)...); err != nil {
+		err = fsapi.Errorf(fsapi.IO, "mount on %s, which must be a directory of this user: %w", o.Dir, err)
+		return nil, errors.Join(err, m.cutOff(), m.door.close()) // it may be mounted although the program was too slow
+	}
+	go m.watch()
+	return m, nil
+}
+
+func (m *nfsMount) run(program string, args ...string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	return m.kernel.run(ctx, program, args...)
+}
+
+// prepare makes a directory ready to be mounted on. It does not touch one whose mount is dead: that would wait for ever.
+func (m *nfsMount) prepare(dir string) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return fsapi.Wrap(fsapi.Invalid, err, "mount point")
+	}
+	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
+		dir = filepath.Join(parent, filepath.Base(dir))
+	}
+	if err := m.clear(dir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "make the mount point")
+	}
+	if m.dir, err = filepath.EvalSymlinks(dir); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
+	}
+	if err := m.clear(m.dir); err != nil {
+		return err
+	}
+	names, err := osfs.Contents(osfs.OS{}, m.dir)
+	m.hides = len(names) > 0
+	return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
+}
+
+// clear unmounts what a dead process left on a directory.
+func (m *nfsMount) clear(dir string) error {
+	table, err := m.kernel.table()
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "list the mounts")
+	}
+	old, _ := mountinfo.At(table, dir)
+	socket := old.Socket()
+	if socket == "" {
+		return nil
+	}
+	c, err := net.Dial("unix", socket)
+	if err == nil {
+		_ = c.Close()
+	}
+	if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
+		return fsapi.Errorf(fsapi.Busy, "a Strake volume is mounted on %s already: unmount it, or choose another directory", dir)
+	}
+	if err := m.run(umountProgram, "-f", dir); err != nil {
+		return fsapi.Wrap(fsapi.Busy, err, "unmount what a dead server left on "+dir)
+	}
+	removeSocket(socket)
+	return nil
+}
+
+// watch ends the mount when it has left the kernel's table, as after Eject in Finder.
+func (m *nfsMount) watch() {
+	for m.Attached() {
+		select {
+		case <-m.done:
+		case <-time.After(tablePoll):
+		}
+	}
+	m.end()
+}
+
+// Hides implements Server.
+func (m *nfsMount) Hides() bool { return m.hides }
+
+// Done implements Server.
+func (m *nfsMount) Done() <-chan struct{} { return m.done }
+
+// Settle implements Server. An NFS client cannot be told of changes.
+func (m *nfsMount) Settle(context.Context) error { return nil }
+
+// Attached implements Server. In doubt it is: the door must stay open for as long as the kernel may call.
+func (m *nfsMount) Attached() bool {
+	select {
+	case <-m.done:
+		return false
+	default:
+	}
+	table, err := m.kernel.table()
+	return err != nil || slices.ContainsFunc(table, func(o mountinfo.Mount) bool { return o.Socket() == m.door.socket })
+}
+
+// Expire implements Server.
+func (m *nfsMount) Expire() bool {
+	if m.Attached() && m.run(umountProgram, m.dir) != nil && m.Attached() {
+		return false
+	}
+	m.end()
+	return true
+}
+
+// detach unmounts once nobody uses the mount, and reports whether that was before ctx ended. It tries at least once,
+// as each attempt makes the kernel write what it holds.
+func (m *nfsMount) detach(ctx context.Context) bool {
+	for !m.Expire() {
+		if clock.Sleep(ctx, clock.Real, umountRetry) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// Free implements Server.
+func (m *nfsMount) Free() error {
+	ctx, cancel := context.WithTimeout(context.Background(), freeWait)
+	defer cancel()
+	if !m.detach(ctx) {
+		return fsapi.Errorf(fsapi.Busy, "programs use what is mounted at %s ('lsof %[1]s' names them): end them first. --force cuts them off", m.dir)
+	}
+	return nil
+}
+
+// cutOff unmounts whoever uses the mount.
+func (m *nfsMount) cutOff() error {
+	if !m.Attached() {
+		return nil
+	}
+	return fsapi.Wrap(fsapi.Busy, m.run(umountProgram, "-f", m.dir), "unmount "+m.dir)
+}
+
+// Unmount implements Server.
+func (m *nfsMount) Unmount(ctx context.Context) error {
+	m.unmount.Lock()
+	defer m.unmount.Unlock()
+	if m.gone {
+		return nil
+	}
+	if !m.detach(ctx) {
+		m.log.Warn("files are still open: cutting their users off", "dir", m.dir)
+		if err := m.cutOff(); err != nil {
+			return err
+		}
+	}
+	m.end()
+	m.gone = true
+	return m.door.close()
+}

@@ -1,0 +1,9 @@
+package localmount
+
+import "github.com/strakefs/strake/internal/vfs/remote"
+
+func mount(o *Options) (Server, error) { return mountNFS(o, macKernel{}) }
+
+// Suit sets the options of a session that depend on how it is mounted. An NFS door takes the defaults, as on a node:
+// it must have no directory leases, since its replies promise that names are durable.
+func Suit(*remote.Options, *Options) {}

@@ -1,0 +1,20 @@
+package localmount
+
+import (
+	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/vfs/remote"
+)
+
+func mount(o *Options) (Server, error) {
+	s, err := fuse.Mount(o.Options)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Suit sets the options of a session that depend on how it is mounted.
+func Suit(r *remote.Options, o *Options) {
+	r.Door, r.Selective, r.DirLeases = "fuse", true, !o.NoDirLeases
+	r.Dying, r.Rests = fuse.Dying, fuse.Descends
+}
