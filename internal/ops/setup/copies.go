@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -32,7 +33,7 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
 		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it ('strake drive show %[1]s' says what is wrong)", p[i].name)
 	}
-	if rest, first := p.withoutSystemDisk(others); first != "" {
+	if rest, first := p.withoutSystemDisk(others); first != "" && g.fitsOn(ctx, first, rest) {
 		o.LeaveSystemDisk = "Take files off the system disk: move those in drive " + first + " to the other disks, and store no new ones there."
 		if !keepSystemDisk {
 			p, o.evacuate = rest, first
@@ -43,6 +44,13 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 		o.Note += fmt.Sprintf(" The choice is for volume %s. Other volumes, and folders with copies of their own, keep theirs.", g.o.Node.Config.Volume.Name)
 	}
 	return o, nil
+}
+
+// fitsOn reports whether the other drives of its tier have room for what a drive holds.
+func (g *Guide) fitsOn(ctx context.Context, name string, rest plan) bool {
+	d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: name})
+	room := rest.usable(policy.Copies{{Tier: d.Tier, Replicas: 1}})
+	return err == nil && (room == unlimited || d.Bytes <= room)
 }
 
 func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Proposals, error) {

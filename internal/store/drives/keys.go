@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/sealed"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -174,14 +175,19 @@ func trialError(verb string, err error) error {
 		}
 		return false
 	}
+	plain := func(field, text string) error {
+		return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, "%s", text))
+	}
 	field, text := "endpoint", "cannot "+verb+" the bucket: check the address of the service"
 	switch kind := fsapi.KindOf(err); {
 	case says("invalidaccesskeyid", "xadminusernotfound", "credential access key"):
-		field, text = "access_key", "the service does not know this access key: copy it again, and check that it is for this region"
-	case says("signaturedoesnotmatch", "authenticationfailed"), kind == fsapi.Unauthorized:
-		field, text = "secret_key", "the service refuses the secret key: copy it again, or make a new key"
+		return plain("access_key", "the service does not know this access key: copy it again, and check that it is for this region")
+	case says("signaturedoesnotmatch"):
+		return plain("secret_key", "the service refuses the secret key: copy it again, or make a new key")
 	case kind == fsapi.NoDevice, says("invalidbucketname"):
-		field, text = "bucket", "the service has no bucket of this name: create it there first, or correct the name"
+		return plain("bucket", "the service has no bucket of this name: create it there first, or check the name and the region")
+	case kind == fsapi.Unauthorized, says("authenticationfailed"):
+		field, text = "secret_key", "the service refuses these keys: copy them again, or make new ones"
 	case kind == fsapi.Access:
 		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete"
 	case kind == fsapi.NoSpace:
@@ -189,5 +195,5 @@ func trialError(verb string, err error) error {
 	case says("authorizationheadermalformed", "permanentredirect"):
 		field, text = "region", "the bucket is in another region"
 	}
-	return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, "%s (%s)", text, err.Error()))
+	return plain(field, text+" ("+inert.Line(err.Error())+")")
 }
