@@ -10,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 type volumeCmd struct {
@@ -125,7 +124,7 @@ func (c *volumeShowCmd) Run(g *globals) error {
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "name        %s\nid          %d\ncreated     %s\ncipher      %s (key version %d)\nused        %s in %s\npolicy      %s\n",
 			v.Name, v.ID, when(v.Created), v.Cipher, v.KeyVersion, size(v.Bytes), number(v.Inodes, "inode"), v.Policy)
-		if v.Normalization == string(vfs.NormalizeNFC) {
+		if v.Normalization == "nfc" {
 			fmt.Fprintln(w, "names       nfc over WebDAV and NFS")
 		}
 		if v.Group != 0 {
