@@ -29,6 +29,7 @@ func (c *initCmd) Run(*globals) error              { return onLinux("init") }
 func (c *clusterJoinCmd) Run(*globals) error       { return onLinux("cluster join") }
 func (c *clusterRecoverCmd) Run(*globals) error    { return onLinux("cluster recover") }
 func (c *clusterGroupServeCmd) Run(*globals) error { return onLinux("cluster group serve") }
+func (c *recoverCmd) Run(*globals) error           { return onLinux("recover") }
 func (c *metaLoadCmd) Run(*globals) error          { return onLinux("meta load") }
 func (c *metaHistoryCmd) Run(*globals) error       { return onLinux("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restore") }

@@ -112,6 +112,9 @@ type cli struct {
 	dockerCmds
 	csiCmds
 
+	Kit     kitCmd     `cmd:"" group:"safety" help:"Recovery kits: one page with all that is needed when this machine is gone."`
+	Recover recoverCmd `cmd:"" group:"safety" help:"Bring a store back on a new machine, with its recovery kit."`
+
 	Key   keyCmd   `cmd:"" group:"safety" help:"Keys and the password."`
 	Token tokenCmd `cmd:"" name:"token" group:"safety" help:"Bearer tokens of the REST door."`
 	Job   jobCmd   `cmd:"" group:"safety" help:"Background jobs: scrub, repair, evacuate, rebalance, relayout and more."`

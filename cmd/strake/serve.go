@@ -45,6 +45,9 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 	if cfg.Data.Dir, err = filepath.Abs(cfg.Data.Dir); err != nil {
 		return cfg, err
 	}
+	if err := cfg.RecallEngine(); err != nil {
+		return cfg, err
+	}
 	if err := cfg.Validate(); err != nil {
 		return cfg, err
 	}

@@ -158,13 +158,14 @@ var layers = []layer{
 	{pkg: "store/datadir", imports: "client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
 	{pkg: "store/durability"},
 	{pkg: "store/survival"},
+	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},
 	{pkg: "store/drill", imports: "backend/blob backend/checkpoint backend/drive backend/keyring backend/kv backend/kv/pebble backend/meta core/osfs"},
 	{pkg: "store/tokens", below: true},
 	{pkg: "store/drives", imports: "store/datadir", below: true},
 	{pkg: "store/backup", imports: "store/datadir store/drives", below: true},
 	{pkg: "store/volumes", imports: "store/datadir store/drives store/backup", below: true},
 	{pkg: "store", imports: "store/datadir store/tokens store/drives store/backup store/volumes", below: true},
-	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/volumes", below: true},
+	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/kit store/volumes", below: true},
 
 	// Several nodes.
 	{pkg: "cluster/replica", imports: "vfs vfs/local backend/meta backend/blob backend/kv"},

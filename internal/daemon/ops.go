@@ -38,6 +38,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
 		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, VotesWithout: s.nodes.VotesWithout, VotersAdvice: s.nodes.Auto.Advice,
 	}
+	s.admin.Kits.Policies = s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Backups: st.Backups, Budget: st.Budget,
 		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.Judge,
@@ -142,7 +143,7 @@ func (s *server) status(ctx context.Context, req api.Empty) (api.Status, error) 
 			_, out.Rest = s.restAddress()
 			out.URLs = s.restURLs()
 			out.Drill, out.Doors = k.drills.Summary(), s.doorHealth().States()
-			out.Nodes, out.Replicas = k.nodes.Count(), k.sites.All(ctx)
+			out.Nodes, out.Replicas, out.Kit = k.nodes.Count(), k.sites.All(ctx), k.admin.Kits.Reminder(ctx)
 		},
 	}
 	return status.Get(ctx, req)

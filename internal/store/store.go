@@ -137,6 +137,9 @@ func New(o Options) *Store {
 // IsShared reports whether the metadata is in a bucket or in TiKV, from where any machine can take it over.
 func (n *Store) IsShared() bool { return n.o.Leader == nil && n.Shared != nil }
 
+// HasVoters reports whether other nodes can lead as well.
+func (n *Store) HasVoters() bool { return n.o.Leader != nil }
+
 // OpenMeta opens the data directory, the keyring, the metadata and the users.
 func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	if n.Config.Engine.ReadOnly && mode != datadir.OpenFollowing {

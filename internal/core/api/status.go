@@ -28,6 +28,8 @@ type Status struct {
 	Survival *Survival `json:"survival,omitempty"`
 	// Scrubs are the last one of each kind that looked at all drives.
 	Scrubs []Scrub `json:"scrubs"`
+	// Kit is nil from a server of an earlier release, and from one that is read-only.
+	Kit *KitReminder `json:"kit,omitempty"`
 	// Drill is the last drill, where there was one.
 	Drill *DrillSummary `json:"drill,omitempty"`
 	// Trash and Snapshots are what deleted files, and ranges that only snapshots

@@ -72,10 +72,11 @@ func (e *Endpoint) admits(g *Grant) error {
 
 // caller is who makes a request.
 type caller struct {
-	who   *access.Principal
-	grant *Grant        // at its start
-	user  *iam.Identity // nil: a token
-	reach reach
+	who    *access.Principal
+	grant  *Grant        // at its start
+	user   *iam.Identity // nil: a token
+	reach  reach
+	socket bool // see OnSocket
 }
 
 type callerKey struct{}
@@ -110,7 +111,7 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 	if first.User != nil {
 		who.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{who, g, first.User, e.reach}, e.admits(g)
+	return &caller{who, g, first.User, e.reach, trusted}, e.admits(g)
 }
 
 func (d *Door) authenticate(r *http.Request, trusted bool) (access.Credential, error) {
@@ -152,6 +153,10 @@ func callerOf(ctx context.Context) *caller {
 	}
 	return &caller{who: &access.Principal{Credential: access.Fixed(Grant{})}, grant: &Grant{}}
 }
+
+// OnSocket reports whether the request of a context came through the socket in the data directory, and so from
+// the administrator of a machine of the store.
+func OnSocket(ctx context.Context) bool { return callerOf(ctx).socket }
 
 // PrincipalOf is who makes the request of a context; never nil. On the socket it is an administrator.
 func PrincipalOf(ctx context.Context) *access.Principal { return callerOf(ctx).who }

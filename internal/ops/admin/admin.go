@@ -69,6 +69,7 @@ type API struct {
 	Copies  *Copies
 	Tiers   *Tiers
 	SignIn  *WebSignIn
+	Kits    *Kits
 	All     *AllGroups
 
 	paths     *pathAdmin
@@ -110,6 +111,7 @@ func New(o Options) *API {
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{shares: o.Shares},
 	}
+	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
@@ -132,7 +134,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
-	return slices.Concat(a.users.endpoints(), a.quotas.endpoints(), []rest.Endpoint{
+	return slices.Concat(a.users.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first.", server.shares.List),
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory; it is shown once.", server.createShare).InVolume().Here(),

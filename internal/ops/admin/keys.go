@@ -198,7 +198,11 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 func (h *keyAdmin) listKeys(ctx context.Context, _ api.Empty) (api.Keys, error) {
 	out := api.Keys{Keys: []api.Key{}, Wrappings: []api.Wrapping{}, Reencrypt: []api.Rekeying{}}
 	for _, w := range h.node.Keys.Wrappings() {
-		out.Wrappings = append(out.Wrappings, api.Wrapping{ID: w.ID, Kind: w.Kind.String(), Name: w.Name, Provider: w.Provider, Key: w.Key, Created: w.Created})
+		one := api.Wrapping{ID: w.ID, Kind: w.Kind.String(), Name: w.Name, Provider: w.Provider, Key: w.Key, Created: w.Created}
+		if w.RecoveryID() != "" {
+			one.Kind, one.Provider = "kit", ""
+		}
+		out.Wrappings = append(out.Wrappings, one)
 	}
 	for _, v := range h.node.Keys.Volumes() {
 		name := ""

@@ -84,6 +84,9 @@ func (n *Node) openDir(ctx context.Context, mode Mode) error {
 	if _, err := n.FS.Stat(n.Dir.Voter()); err == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "%s belongs to a voter of a cluster, and only its running server can do this: start it, and give the command to the leader. To recover a store whose nodes are lost, give another directory with --data", n.Dir.Path)
 	}
+	if err := n.refuseRecovering(mode); err != nil {
+		return err
+	}
 	made, err := n.Dir.Exists(n.FS)
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)

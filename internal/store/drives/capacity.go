@@ -32,6 +32,7 @@ type capacity struct {
 	device    string // the file system that it is on
 	disk      string // and the disk below that
 	mount     string // and where that is mounted; "": not known
+	share     string // as in device.Place.Share
 	recorded  bool   // mount is in the metadata
 	node      string // as in drive.Info.Node
 	cap       drive.Capacity

@@ -75,6 +75,7 @@ type Entry struct {
 	Readable     bool         // it is open and responds, and its state allows reads
 	Disk         string       // the disk or bucket that it is on; "" unless it is open
 	FS, Mount    string       // its file system, and where that is mounted; "" unless it is open
+	Share        string       // the NAS share that it is on; "" unless it is open
 	CreationNote string       // a note for the user, if this process created its directory
 }
 
@@ -100,7 +101,7 @@ func (t *Table) Get(id fsapi.DriveID) Entry {
 func (t *Table) entryLocked(id fsapi.DriveID) Entry {
 	e := Entry{DriveRecord: t.recs[id], Err: t.errs[id], Watch: t.watched[id], Readable: t.readableLocked(id), CreationNote: t.creationNotes[id]}
 	if r := t.capacities[id]; r != nil {
-		e.Disk, e.FS, e.Mount = r.disk, r.device, r.mount
+		e.Disk, e.FS, e.Mount, e.Share = r.disk, r.device, r.mount, r.share
 	}
 	return e
 }

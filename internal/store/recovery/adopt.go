@@ -43,22 +43,26 @@ func adoptUnknown(ctx context.Context, n *store.Store, present map[fsapi.Segment
 		if err := emit(api.FsckEvent{Phase: "read segments' directories", Done: done, Total: int64(len(present))}); err != nil {
 			return err
 		}
-		if rec, err := n.Meta.Segment(ctx, id); !errors.Is(err, fsapi.NotExist) {
-			if err == nil {
-				err = a.laterCopies(ctx, &rec, on)
-			}
-			if err != nil {
-				return err
-			}
-			continue
-		}
-		if err := a.segment(ctx, id, on); err != nil {
-			if err := a.problem(fmt.Sprintf("segment %v, which no restored record knows: %v", id, err)); err != nil {
-				return err
-			}
+		if err := a.record(ctx, id, on); err != nil {
+			return err
 		}
 	}
 	return n.Meta.Sync(ctx)
+}
+
+// record adopts a segment that was found, or the copies that its record lacks and needs.
+func (a *adoption) record(ctx context.Context, id fsapi.SegmentID, on *foundParts) error {
+	rec, err := a.store.Meta.Segment(ctx, id)
+	switch {
+	case err == nil:
+		return a.laterCopies(ctx, &rec, on)
+	case !errors.Is(err, fsapi.NotExist):
+		return err
+	}
+	if err := a.segment(ctx, id, on); err != nil {
+		return a.problem(fmt.Sprintf("segment %v, which no restored record knows: %v", id, err))
+	}
+	return nil
 }
 
 // adoption records unknown segments.

@@ -31,6 +31,8 @@ type Checker struct {
 	Blob    *blob.Store
 	Upkeep  *upkeep.Upkeep
 	Volumes *volumes.Table
+	// SkipDrives leaves drives that cannot be opened out of the problems: the caller reports them.
+	SkipDrives bool
 }
 
 func checkerOf(n *store.Store) *Checker {
@@ -125,7 +127,7 @@ func (c *checkRun) problem(repaired bool, format string, args ...any) {
 // drives checks that every recorded drive is open.
 func (c *checkRun) drives(ctx context.Context) error {
 	recs, err := c.layers.Meta.Drives(ctx)
-	if err != nil {
+	if err != nil || c.layers.SkipDrives {
 		return err
 	}
 	for i, rec := range recs {

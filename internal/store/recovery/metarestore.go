@@ -81,6 +81,9 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		if err == nil && res.Seq > 0 {
 			err = r.checkRetained(ctx, req, metered, t.engine, &out)
 		}
+		if err == nil && res.Seq > 0 && req.At.IsZero() {
+			err = r.relocate(ctx, t.engine, nil)
+		}
 		return res, err
 	})
 	if err == nil && res.Seq == 0 {

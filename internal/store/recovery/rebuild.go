@@ -18,7 +18,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object/provider"
-	"github.com/strakefs/strake/internal/backend/object/url"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -58,6 +57,8 @@ type rebuild struct {
 	drives  []drive.Drive
 	backups []drive.Drive
 	skipped []string // configured drives that could not be opened, and why
+	// keys returns the keys to open a bucket with, or nil for those of the environment. It may be nil.
+	keys func(where string) *api.BucketKeys
 }
 
 func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.FsckEvent) error) (*rebuild, error) {
@@ -102,18 +103,74 @@ func (r *rebuild) restore(ctx context.Context, from []string) error {
 		return err
 	}
 	t := r.target(false)
-	res, err := r.restoreInto(ctx, t, r.drives, func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
-		return checkpoint.Restore(ctx, from, r.Keys.StoreKey(), apply)
-	})
-	if err == nil && res.Seq > 0 {
-		as := res.Stamp.Time().UTC()
-		err = r.emit(api.FsckEvent{AsOf: &as})
+	if err := r.stage(ctx, t, nil); err != nil {
+		return err
 	}
+	_, err := t.commit(ctx)
+	return err
+}
+
+// stage restores the newest metadata into a target, without committing it. inspect is as for relocate.
+func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.Context, *meta.Store) error) error {
+	t := &openedTarget{target: into}
+	res, err := r.restoreInto(ctx, t, r.drives, func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+		res, err := checkpoint.Restore(ctx, from, r.Keys.StoreKey(), apply)
+		if err == nil && res.Seq > 0 {
+			err = r.relocate(ctx, t.engine, inspect)
+		}
+		return res, err
+	})
+	if err != nil || res.Seq == 0 {
+		return err
+	}
+	as := res.Stamp.Time().UTC()
+	return r.emit(api.FsckEvent{AsOf: &as})
+}
+
+// relocate records in restored metadata where its drives are now, so that the store does not look for them at
+// their former places. It then calls inspect, unless that is nil.
+func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(context.Context, *meta.Store) error) error {
+	m, err := meta.Open(ctx, e, meta.Options{})
 	if err != nil {
 		return err
 	}
-	_, err = t.commit(ctx)
-	return err
+	recs, err := m.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range r.drives {
+		i := slices.IndexFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == d.Info().ID })
+		if i < 0 {
+			continue
+		}
+		if rec := r.placed(recs[i], d.Info().Where, r.Keys.StoreKey()); rec != recs[i] {
+			if err := m.PutDrive(ctx, rec); err != nil {
+				return err
+			}
+		}
+	}
+	if inspect == nil {
+		return nil
+	}
+	return inspect(ctx, m)
+}
+
+// placed returns the record of a drive that was opened at a place, with the keys that were given for it.
+func (r *rebuild) placed(rec meta.DriveRecord, where string, storeKey []byte) meta.DriveRecord {
+	if rec.Kind, rec.Where = drives.KindDir, where; drives.IsURL(where) {
+		rec.Kind = drives.KindBucket
+	}
+	if keys := r.keysFor(where); keys != nil {
+		rec.Keys = drives.SealKeys(storeKey, *keys)
+	}
+	return rec
+}
+
+func (r *rebuild) keysFor(where string) *api.BucketKeys {
+	if r.keys == nil {
+		return nil
+	}
+	return r.keys(where)
 }
 
 // prepare locks the data directory, opens the sources, and then the keyring, which may exist only in them.
@@ -214,7 +271,7 @@ func (r *rebuild) openDrive(ctx context.Context, where string) (drive.Drive, err
 	if !drives.IsURL(where) {
 		return dir.Open(dir.Options{FS: r.FS, Path: where, Name: where})
 	}
-	store, err := url.All().Open(ctx, where, url.Secrets{}, provider.Options{})
+	store, err := drives.OpenBucket(ctx, where, r.keysFor(where), provider.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -345,10 +402,7 @@ func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
 		if !ok {
 			rec = meta.DriveRecord{ID: info.ID, Name: "rebuilt-" + info.ID.String(), Tier: "hot", Domain: info.ID.String(), State: drive.Online.String()}
 		}
-		rec.Kind = drives.KindDir
-		if rec.Where = info.Where; drives.IsURL(rec.Where) {
-			rec.Kind = drives.KindBucket
-		}
+		rec = r.placed(rec, info.Where, n.Keys.StoreKey())
 		if err := n.DriveManager.Start(ctx, rec); err != nil {
 			if err := r.skipDrive(rec.Where, err); err != nil {
 				return err

@@ -92,7 +92,11 @@ func markRestored(ctx context.Context, e kv.Engine, asOf clock.Stamp, path func(
 
 // AdoptAccepted runs between Store.OpenData and Store.OpenVolumes. If an administrator has accepted older
 // metadata, it adopts the segments that only the drives know into lost+found, before upkeep could delete them.
+// It does the same for a drive that was missing in a recovery, and is back.
 func AdoptAccepted(ctx context.Context, n *store.Store) error {
+	if err := adoptReturned(ctx, n); err != nil {
+		return err
+	}
 	return n.Drives.Guard.Adopt(ctx, func(ctx context.Context) error {
 		present, err := findParts(ctx, n.Drives.Set.All())
 		if err != nil {

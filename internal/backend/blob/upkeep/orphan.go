@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -199,6 +200,19 @@ func (u *collector) orphanTurn(ctx context.Context, d drive.Drive, prefix, after
 	return last, r.Bytes - before, err
 }
 
+// UnadoptedSetting is the prefix of the settings that mark a drive which was missing when the metadata was
+// restored; its id follows. What looks like an orphan there may be the only copy of later writes.
+const UnadoptedSetting = "drive.unadopted."
+
+// awaitsAdoption reports whether such a drive is back. No drive is swept then: shards are deleted on all at once.
+func (u *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
+	err = u.o.Meta.Settings(ctx, UnadoptedSetting, func(name string, _ []byte) bool {
+		back = slices.ContainsFunc(u.o.Drives.All(), func(d drive.Drive) bool { return name == UnadoptedSetting+d.Info().ID.String() })
+		return !back
+	})
+	return back, err
+}
+
 // orphanNames is how many names of a drive are listed at once.
 const orphanNames = 1024
 
@@ -207,6 +221,9 @@ const orphanNames = 1024
 func (u *collector) orphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
 	if !u.o.Drives.State(d.Info().ID).Readable() {
 		return "", nil
+	}
+	if wait, err := u.awaitsAdoption(ctx); err != nil || wait {
+		return "", err
 	}
 	var found []drive.Blob
 	err = d.List(ctx, prefix, after, func(b drive.Blob) error {

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/term"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+type kitCmd struct {
+	New    kitNewCmd    `cmd:"" default:"withargs" help:"Make a recovery kit, and write it to a file. Earlier kits stay valid. This is the default."`
+	Saved  kitSavedCmd  `cmd:"" help:"Say that a kit is in a safe place, which ends the reminder."`
+	List   kitListCmd   `cmd:"" help:"List the valid kits, and say what one would bring back."`
+	Revoke kitRevokeCmd `cmd:"" help:"Make a kit useless. The bucket keys in it stay valid until you change them."`
+}
+
+type kitNewCmd struct {
+	Output string `short:"o" help:"File to create; '-' prints the kit (default: strake-recovery-kit-ID.txt in this directory)." placeholder:"FILE"`
+}
+
+func (c *kitNewCmd) Run(g *globals) error { return offerKit(g, c.Output) }
+
+// savedKit is the answer of 'strake kit' where the text went to a file.
+type savedKit struct {
+	api.Kit
+	File string `json:"file"`
+}
+
+// offerKit makes a recovery kit and writes it to a new file; "": in this directory, "-": to standard output. On a
+// terminal it then asks whether the kit is in a safe place.
+func offerKit(g *globals, file string) error {
+	if err := checkKitFile(file); err != nil {
+		return err
+	}
+	k, err := client.Call[api.Kit](g.ctx, g.client(), "POST", "/v1/admin/kits", api.Empty{})
+	if err != nil {
+		return err
+	}
+	later := "When it is in a safe place, run: strake kit saved " + k.ID
+	if file == "-" {
+		fmt.Fprintln(os.Stderr, later)
+		return g.out.value(k, func(w io.Writer) { fmt.Fprint(w, k.Text) })
+	}
+	file = cmp.Or(file, filepath.Base(k.FileName))
+	if err := writeKit(file, k.Text); err != nil {
+		_, undone := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/kits/revoke", api.KitID{ID: k.ID})
+		return errors.Join(fmt.Errorf("%w: name another file with --output", err), undone)
+	}
+	k.Text = ""
+	err = g.out.value(savedKit{k, file}, func(w io.Writer) {
+		inert.Fprintf(w, "recovery kit %s is in %s\n", k.ID, file)
+		for _, text := range append([]string{k.Outlook}, k.Notes...) {
+			inert.Fprintf(w, "%s\n", text)
+		}
+		fmt.Fprintln(w, "Print it, or copy it to a place away from this machine, and delete it here. Whoever has it can read all your files.")
+	})
+	if err != nil || g.JSON {
+		return err
+	}
+	if !agrees(g, "Is it in a safe place now?") {
+		inert.Fprintf(g.out.w, "%s\n", later)
+		return nil
+	}
+	return (&kitSavedCmd{ID: k.ID}).Run(g)
+}
+
+// checkKitFile refuses a file that cannot be created, before a kit is made for it.
+func checkKitFile(file string) error {
+	if file == "" || file == "-" {
+		return nil
+	}
+	if _, err := os.Lstat(file); err == nil {
+		return fsapi.Errorf(fsapi.Exist, "%s exists, and may be a kit that you need: give another name", file)
+	}
+	_, err := os.Stat(filepath.Dir(file))
+	return err
+}
+
+func writeKit(file, text string) error {
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.WriteString(f, text)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(file))
+	}
+	return nil
+}
+
+// agrees asks a question on the terminal. Without one, and after an interrupt, the answer is no.
+func agrees(g *globals, question string) bool {
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
+		return false
+	}
+	fmt.Fprint(os.Stderr, question+" [y/N] ")
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(os.Stdin).ReadString('\n') // none is no
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case a := <-answer:
+		return a == "y" || a == "yes"
+	case <-g.ctx.Done():
+		return false
+	}
+}
+
+type kitSavedCmd struct {
+	ID string `arg:"" name:"id" help:"The kit's id, which is in its first line."`
+}
+
+func (c *kitSavedCmd) Run(g *globals) error {
+	return change(g, "/v1/admin/kits/saved", api.KitID{ID: c.ID}, c.ID, "recovery kit %s counts as saved")
+}
+
+type kitRevokeCmd struct {
+	ID string `arg:"" name:"id" help:"The kit's id, which is in its first line."`
+}
+
+func (c *kitRevokeCmd) Run(g *globals) error {
+	return change(g, "/v1/admin/kits/revoke", api.KitID{ID: c.ID}, c.ID, "recovery kit %s is revoked; if others may have it, change the keys of your buckets, too")
+}
+
+type kitListCmd struct{}
+
+func (c *kitListCmd) Run(g *globals) error {
+	return report(g, "GET", "/v1/admin/kits", nil, func(w io.Writer, v api.Kits) {
+		var t [][]any
+		for _, k := range v.Kits {
+			saved := "no"
+			if k.Saved != nil {
+				saved = when(*k.Saved)
+			}
+			t = append(t, []any{k.ID, when(k.Created), saved, inert.Lines(inert.Line(cmp.Or(k.Lacks, "up to date")))})
+		}
+		if len(t) > 0 {
+			rows(w, []any{"ID", "MADE", "SAVED", "STATE"}, t)
+		}
+		inert.Fprintf(w, "%s\n", v.Outlook)
+		printKitReminder(w, &api.KitReminder{State: v.State, Reminder: v.Reminder})
+	})
+}
+
+// printKitReminder prints nothing for a nil reminder, or once a kit is saved.
+func printKitReminder(w io.Writer, k *api.KitReminder) {
+	if k != nil && k.Reminder != "" {
+		inert.Fprintf(w, "reminder: %s\n", k.Reminder)
+	}
+}

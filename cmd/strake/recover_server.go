@@ -1,0 +1,131 @@
+//go:build (linux || darwin) && !clientonly
+
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/store/recovery"
+)
+
+// recoverEvent is a line that 'strake recover --json' prints between those of the check.
+type recoverEvent struct {
+	Note  string     `json:"note,omitempty"`
+	Risks []string   `json:"risks,omitempty"`
+	AsOf  *time.Time `json:"as_of,omitempty"`
+	Opens bool       `json:"opens,omitempty"` // the last line of a dry run
+	Start string     `json:"start,omitempty"` // the command that starts the server; the last line otherwise
+}
+
+func (c *recoverCmd) Run(g *globals) error {
+	cfg, err := c.load(g)
+	if err != nil {
+		return err
+	}
+	v := &verdict{g: g, bar: newProgress(g)}
+	defer v.bar.clear()
+	k, err := c.begin(g, cfg, v)
+	if err != nil {
+		return err
+	}
+	if c.DryRun {
+		return tryKit(g, k, v)
+	}
+	err = g.restoreGroups(c.configFlags, origins{drives: k.Places()}, func(open recovery.Opener, cfg config.Config, from origins) error {
+		return v.end(k.Restore(g.ctx, open, cfg, from.drives, v.event))
+	})
+	ready, ferr := k.Finish(g.ctx)
+	if ready {
+		start := c.startCommand(&cfg)
+		v.tell(recoverEvent{Start: start}, "the store is recovered. Start the server with: "+start)
+		if _, err := os.Stat(packagedConfig); err == nil && cfg.Data.Dir == packagedData && !g.JSON {
+			fmt.Fprintln(g.out.w, "or as a service: systemctl enable --now strake")
+		}
+	}
+	return cmp.Or(ferr, err)
+}
+
+// Where the service of the packages has its configuration and its store.
+const (
+	packagedConfig = "/etc/strake/strake.toml"
+	packagedData   = "/var/lib/strake"
+)
+
+// tell prints an event, or for people its lines.
+func (v *verdict) tell(e recoverEvent, lines ...string) {
+	v.bar.clear()
+	if v.g.JSON {
+		_ = json.NewEncoder(v.g.out.w).Encode(e) // a reader that has gone must not stop a recovery
+		return
+	}
+	for _, line := range lines {
+		inert.Fprintf(v.g.out.w, "%s\n", line)
+	}
+}
+
+func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery.KitRecovery, error) {
+	if g.Server != "" {
+		return nil, fsapi.Errorf(fsapi.Invalid, "a recovery works on the machine that is to be the server: run it there, without --server and STRAKE_SERVER")
+	}
+	keys, err := c.keys()
+	if err != nil {
+		return nil, err
+	}
+	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
+	req.Confirm = func(risks []string) error {
+		v.tell(recoverEvent{Risks: risks}, risks...)
+		if c.Yes || agrees(g, "Go on?") {
+			return nil
+		}
+		return errors.New("nothing was changed. Connect what is missing and run this command again, or add --yes to go on")
+	}
+	if c.Kit == "-" {
+		req.Kit = untilInterrupted(g.ctx, os.Stdin)
+		return recovery.NewKitRecovery(g.ctx, cfg, req)
+	}
+	f, err := os.Open(c.Kit)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	req.Kit = f
+	return recovery.NewKitRecovery(g.ctx, cfg, req)
+}
+
+func tryKit(g *globals, k *recovery.KitRecovery, v *verdict) error {
+	asOf, err := k.Try(g.ctx)
+	switch {
+	case err != nil:
+	case asOf.IsZero():
+		v.tell(recoverEvent{Opens: true}, "the kit opens the store")
+	default:
+		v.tell(recoverEvent{Opens: true, AsOf: &asOf}, "the kit opens the store; the drives have the metadata as of "+asOf.Format(time.RFC3339))
+	}
+	return err
+}
+
+// startCommand is 'strake serve' with the flags that this command needed, too.
+func (c *recoverCmd) startCommand(cfg *config.Config) string {
+	command := "strake serve"
+	if os.Getenv("SUDO_USER") != "" && cfg.Data.Dir == packagedData {
+		command = "sudo " + command
+	}
+	if cfg.Data.Dir != defaultData() {
+		command += " --data " + printable(cfg.Data.Dir)
+	}
+	if c.Config != "" {
+		command += " --config " + printable(c.Config)
+	}
+	if c.PasswordFile != "" {
+		command += " --password-file " + printable(c.PasswordFile)
+	}
+	return command
+}

@@ -1,0 +1,132 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// withMetadata returns the drives whose copy of the metadata is kept up to date.
+func (h *Kits) withMetadata() (list []fsapi.DriveID) {
+	st := h.keys.backups.Status()
+	for _, d := range st.Drives {
+		if st.Based && d.Err == nil && d.Seq > 0 {
+			list = append(list, d.ID)
+		}
+	}
+	return list
+}
+
+// ship brings the keyring and the metadata to the drives, and returns those from which a kit's wrapping was read
+// back. It fails if there is none, unless a bucket or TiKV holds both.
+func (h *Kits) ship(ctx context.Context, id string) (holders []fsapi.DriveID, err error) {
+	if _, err := h.metadata.flush(ctx, api.Empty{}); err != nil {
+		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "copy the keyring and the metadata to the drives")
+	}
+	for _, on := range h.withMetadata() {
+		d, err := h.drives.Set.Drive(on)
+		if err != nil {
+			continue
+		}
+		copies, _ := checkpoint.Keyrings(ctx, []drive.Drive{d}) // a drive that cannot be read does not count
+		wraps, _ := keyring.Wrappings(keyring.Newest(copies))
+		if slices.ContainsFunc(wraps, func(w keyring.Wrapping) bool { return w.RecoveryID() == id }) {
+			holders = append(holders, on)
+		}
+	}
+	if len(holders) == 0 && !h.node.Config.Engine.Shared() {
+		return nil, fsapi.Errorf(fsapi.NoDevice, "no drive has taken the keyring: 'strake status' says what is wrong with them")
+	}
+	return holders, nil
+}
+
+// elsewhere reports whether a drive is left when the machines of the store are gone with their disks.
+func elsewhere(d *drives.Entry) bool {
+	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord)
+}
+
+// keptElsewhere reports whether a copy is sure to be readable from the drives that are left, once it is written.
+func keptElsewhere(c fsapi.CopySpec, list []drives.Entry, left map[fsapi.DriveID]bool) bool {
+	all, gone := 0, 0
+	for i := range list {
+		if d := &list[i]; d.Tier == c.Tier && drives.WantedState(d.DriveRecord).Writable() {
+			if all++; !left[d.ID] {
+				gone++
+			}
+		}
+	}
+	return !c.Evictable && min(c.Width(), all)-gone >= max(1, c.K)
+}
+
+// outlook says what a kit would bring back if the machine and its disks were gone now (D16). holders are the
+// drives that have the metadata.
+func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text string, whole bool, err error) {
+	list, places, left := h.drives.List(), h.drives.Places(), map[fsapi.DriveID]bool{}
+	var names []string
+	engine := &h.node.Config.Engine
+	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:")
+	for i := range list {
+		if d := &list[i]; elsewhere(d) && places[d.ID].There {
+			left[d.ID], names = true, append(names, d.Name)
+			hasMetadata = hasMetadata || !engine.Shared() && slices.Contains(holders, d.ID)
+		}
+	}
+	when := "If this machine and its disks are gone, "
+	if leader.CountNodes(h.nodes.Table.Members()) > 1 {
+		when = "If all nodes and their disks are gone, "
+	}
+	if !hasMetadata {
+		return when + "nothing comes back: no bucket or NAS that answers has a copy. The kit helps only if a disk survives. Add a bucket or NAS, and choose copies that use it.", false, nil
+	}
+	short, err := h.shortPolicies(ctx, list, left)
+	if err != nil {
+		return "", false, err
+	}
+	lost, err := drives.UnreadableWithout(ctx, h.meta, func(id fsapi.DriveID) bool { return !left[id] })
+	if err != nil {
+		return "", false, err
+	}
+	switch {
+	case short != "":
+		text = "people, settings and the names of files come back, but not the content of files in " + short + ": their storage policy keeps no copy in a bucket or on a NAS."
+	case lost > 0:
+		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.", strings.Join(names, " and "), units.Size(lost).Short())
+	default:
+		text, whole = fmt.Sprintf("files, people and settings come back from %s, except the last changes that were still being copied.", strings.Join(names, " and ")), true
+	}
+	if groups, _ := h.keys.routes.Groups(ctx); len(groups) > 0 {
+		text, whole = text+" This is not known of the volumes in further metadata groups.", false
+	}
+	return when + text, whole, nil
+}
+
+// shortPolicies names the paths whose storage policy keeps no copy on the drives that are left; "": there are none.
+func (h *Kits) shortPolicies(ctx context.Context, list []drives.Entry, left map[fsapi.DriveID]bool) (string, error) {
+	policies, err := h.Policies(ctx)
+	var paths []string
+	for _, p := range policies {
+		if slices.ContainsFunc(p.Copies, func(c fsapi.CopySpec) bool { return keptElsewhere(c, list, left) }) {
+			continue
+		}
+		if p.Path == "/" {
+			paths = append(paths, "volume "+p.Volume)
+		} else {
+			paths = append(paths, p.Path+" of volume "+p.Volume)
+		}
+	}
+	const most = 3
+	if len(paths) > most {
+		paths = append(paths[:most], fmt.Sprintf("%d more places", len(paths)-most))
+	}
+	return strings.Join(paths, ", "), err
+}

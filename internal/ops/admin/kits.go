@@ -1,0 +1,393 @@
+package admin
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/kit"
+	"github.com/strakefs/strake/internal/store/survival"
+)
+
+// Kits issues and revokes recovery kits, and knows whether one is saved. Each kit has a key of its own, which
+// wraps the keyring of every metadata group and is kept nowhere: whoever once knew the store key could read it
+// in the metadata, and would open all later keyrings.
+type Kits struct {
+	// Policies lists the copies that the volumes ask for. Set it before the first call.
+	Policies func(context.Context) ([]survival.Policy, error)
+
+	node     *datadir.Node
+	meta     *meta.Store
+	drives   *drives.Table
+	nodes    *leader.Nodes
+	keys     *keyAdmin
+	metadata *Metadata
+	changing sync.Mutex // held while a kit is made or revoked
+}
+
+// Bounds of kits.
+const (
+	maxKits    = 5  // that open the keyring, which has room for 16 wrappings
+	maxKitDirs = 12 // directories that one names; a recovery finds the others by their identity
+)
+
+// kitSetting is the prefix of the settings that hold a kitRecord. The kit's id follows.
+const kitSetting = "kit."
+
+// kitRecord is what a kit was made with, stored as JSON. The keyring alone says which kits are valid.
+type kitRecord struct {
+	Form  int        `json:"form"` // 1
+	Saved *time.Time `json:"saved,omitempty"`
+	// Places has, by path or URL, a digest of the keys that the kit has for it; "": none.
+	Places map[string]string `json:"places"`
+	Groups []uint32          `json:"groups,omitempty"`
+}
+
+func (h *Kits) endpoints() []rest.Endpoint {
+	const admin = rest.RoleAdmin
+	return []rest.Endpoint{
+		rest.JSON("GET", "/v1/admin/kits", admin, "List the recovery kits, and say what one would bring back.", h.show),
+		rest.JSON("POST", "/v1/admin/kits", admin, "Make a recovery kit; it is shown once.", h.create),
+		rest.JSON("POST", "/v1/admin/kits/saved", admin, "Say that a recovery kit is saved, which ends the reminder.", h.saved),
+		rest.JSON("POST", "/v1/admin/kits/revoke", admin, "Take a recovery kit's right to open the keyring away.", h.revoke),
+		rest.JSON("POST", "/v1/admin/keys/kit", admin, "Add or remove the key of a recovery kit in a further metadata group.", h.setKey),
+	}
+}
+
+// kitPlace is a place that a kit names.
+type kitPlace struct {
+	kit.Place
+	engine bool
+	remote bool // a recovery does not find it among the disks of a machine
+	stored bool // its keys are in the metadata, and not in the server's environment
+}
+
+// places returns the engine and the drives, with all keys that the server has for them.
+func (h *Kits) places() (list []kitPlace) {
+	if e := &h.node.Config.Engine; e.Shared() {
+		list = append(list, kitPlace{Place: kit.Place{Where: e.URL, Keys: kit.KeysIn(os.Getenv, e.URL)}, engine: true, remote: true})
+	}
+	for _, d := range h.drives.List() {
+		p := kitPlace{Place: kit.Place{Name: d.Name, Where: d.Where}, remote: d.Kind == drives.KindBucket || d.Share != ""}
+		switch {
+		case drives.WantedState(d.DriveRecord).Leaving() && (!d.Readable || !p.remote):
+			continue
+		case d.Kind == drives.KindNode:
+			_, p.Where, _ = drives.SplitNodePath(d.Where)
+		case d.Kind == drives.KindBucket:
+			p.Keys = kit.KeysIn(os.Getenv, d.Where)
+			if keys, _ := h.drives.StoredKeys(d.DriveRecord); keys != nil { // the drive reports keys that do not open
+				p.Keys, p.stored = *keys, true
+			}
+		}
+		list = append(list, p)
+	}
+	return list
+}
+
+// digest tells whether keys have changed, without telling them.
+func (h *Kits) digest(keys api.BucketKeys) string {
+	if keys.SecretKey == "" {
+		return ""
+	}
+	m := hmac.New(sha256.New, h.node.Keys.StoreKey())
+	m.Write([]byte("strake kit keys v1\x00" + keys.AccessKey + "\x00" + keys.SecretKey))
+	return hex.EncodeToString(m.Sum(nil)[:8])
+}
+
+// lacks says what a recovery needs now that a kit does not have; "": nothing.
+func (h *Kits) lacks(rec *kitRecord, places []kitPlace, groups []uint32) string {
+	for _, p := range places {
+		what := "drive " + p.Name
+		if p.engine {
+			what = "the place of the metadata"
+		}
+		switch had, named := rec.Places[p.Where]; {
+		case !p.remote:
+		case !named:
+			return "it does not know " + what
+		case had != h.digest(p.Keys) && (p.stored || had != "" && p.Keys.SecretKey != ""):
+			return "the keys of " + what + " have changed"
+		}
+	}
+	for _, number := range groups {
+		if !slices.Contains(rec.Groups, number) {
+			return fmt.Sprintf("it does not open metadata group %d", number)
+		}
+	}
+	return ""
+}
+
+// valid returns the kits that open the keyring, the oldest first.
+func (h *Kits) valid() []api.KitInfo {
+	list := []api.KitInfo{}
+	for _, w := range h.node.Keys.Wrappings() {
+		if id := w.RecoveryID(); id != "" {
+			list = append(list, api.KitInfo{ID: id, Created: w.Created})
+		}
+	}
+	return list
+}
+
+func (h *Kits) isValid(id string) bool {
+	return slices.ContainsFunc(h.valid(), func(k api.KitInfo) bool { return k.ID == id })
+}
+
+func (h *Kits) record(ctx context.Context, id string) (rec kitRecord, err error) {
+	_, err = h.meta.SettingJSON(ctx, kitSetting+id, "the record of a recovery kit", &rec)
+	return rec, err
+}
+
+// list is valid with what the records say.
+func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
+	list := h.valid()
+	if len(list) == 0 {
+		return list, nil
+	}
+	places := h.places()
+	groups, _ := h.keys.routes.Groups(ctx)
+	for i := range list {
+		rec, err := h.record(ctx, list[i].ID)
+		if err != nil {
+			return nil, err
+		}
+		list[i].Saved, list[i].Lacks = rec.Saved, h.lacks(&rec, places, groups)
+	}
+	return list, nil
+}
+
+func remind(list []api.KitInfo) api.KitReminder {
+	out := api.KitReminder{State: api.KitNone, Reminder: "No recovery kit is saved. Run 'strake kit' to make one, and keep it away from this machine."}
+	for _, k := range list {
+		switch {
+		case k.Saved != nil && k.Lacks == "":
+			return api.KitReminder{State: api.KitSaved}
+		case k.Lacks == "":
+			out = api.KitReminder{State: api.KitUnsaved, Reminder: fmt.Sprintf("Recovery kit %s is not known to be saved. Put it in a safe place and run 'strake kit saved %[1]s', or make another with 'strake kit'.", k.ID)}
+		case k.Saved != nil:
+			out = api.KitReminder{State: api.KitOutdated, Reminder: fmt.Sprintf("The saved recovery kit is out of date: %s. Run 'strake kit' to make a new one.", k.Lacks)}
+		}
+	}
+	return out
+}
+
+// Reminder is the part of status; nil where this server makes no kits, or cannot tell.
+func (h *Kits) Reminder(ctx context.Context) *api.KitReminder {
+	if h.node.Config.Group != 0 || h.drives.Guard.ReadOnly() {
+		return nil
+	}
+	list, err := h.list(ctx)
+	if err != nil {
+		return nil
+	}
+	r := remind(list)
+	return &r
+}
+
+func (h *Kits) show(ctx context.Context, _ api.Empty) (out api.Kits, err error) {
+	if out.Kits, err = h.list(ctx); err != nil {
+		return out, err
+	}
+	r := remind(out.Kits)
+	out.State, out.Reminder = r.State, r.Reminder
+	out.Outlook, out.Whole, err = h.outlook(ctx, h.withMetadata())
+	return out, err
+}
+
+// create makes a kit. If it fails, the key that nobody has seen is taken out of the keyrings again.
+func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
+	if h.node.Config.Group != 0 {
+		return api.Kit{}, fsapi.Errorf(fsapi.Invalid, "one recovery kit covers all metadata groups: ask the first group")
+	}
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	notes, err := h.makeRoom(ctx)
+	if err != nil {
+		return api.Kit{}, err
+	}
+	key := keyring.NewRecoveryKey()
+	audit.Note(ctx, func(e *audit.Event) { e.Resource = key.ID() })
+	out, err := h.issue(ctx, key)
+	if err != nil {
+		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+		defer cancel()
+		_ = errors.Join(h.keys.inGroups(undo, "kit", api.KitKey{ID: key.ID()}), h.remove(undo, key.ID())) // what stays opens with a key that is gone
+		return api.Kit{}, fsapi.Wrap(fsapi.KindOf(err), err, "no recovery kit was made")
+	}
+	out.Notes = append(out.Notes, notes...)
+	return out, nil
+}
+
+// makeRoom revokes the oldest kit that was not saved, if there are too many.
+func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
+	list, err := h.list(ctx)
+	if err != nil || len(list) < maxKits {
+		return nil, err
+	}
+	i := slices.IndexFunc(list, func(k api.KitInfo) bool { return k.Saved == nil })
+	if i < 0 {
+		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit revoke %s'", len(list), list[0].ID)
+	}
+	note := fmt.Sprintf("Kit %s, which nobody said was saved, was revoked: a store has at most %d.", list[i].ID, maxKits)
+	return []string{note}, h.removeEverywhere(ctx, list[i].ID)
+}
+
+// issue lets a key open the keyrings, brings these and the metadata to the drives, and writes the page.
+func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit, err error) {
+	k, rec, notes := h.assemble(ctx, key)
+	if err := h.node.Keys.Wrap(ctx, key.KEK()); err != nil {
+		return out, err
+	}
+	if err := h.keys.inGroups(ctx, "kit", api.KitKey{ID: key.ID(), Key: key[:]}); err != nil {
+		return out, fsapi.Errorf(fsapi.KindOf(err), "a metadata group did not take the key: try again when 'strake status' shows all groups (%w)", err)
+	}
+	if err := h.meta.PutSettingJSON(ctx, kitSetting+key.ID(), rec); err != nil {
+		return out, err
+	}
+	holders, err := h.ship(ctx, key.ID())
+	if err != nil {
+		return out, err
+	}
+	out = api.Kit{ID: key.ID(), FileName: k.FileName(), Notes: notes}
+	if out.Outlook, out.Whole, err = h.outlook(ctx, holders); err != nil {
+		return out, err
+	}
+	out.Text, err = k.Page(kit.About{Host: datadir.Hostname(), Created: h.node.Clock.Now(), Outlook: out.Outlook, Notes: notes})
+	return out, err
+}
+
+// assemble collects the content of a kit. Keys from the server's environment may open more than its buckets, so
+// only the administrator of the machine gets them.
+func (h *Kits) assemble(ctx context.Context, key keyring.RecoveryKey) (k *kit.Kit, rec *kitRecord, notes []string) {
+	k = &kit.Kit{Store: h.node.Owner().Store, Key: key, Lease: h.node.Config.Engine.Lease, Cluster: leader.CountNodes(h.nodes.Table.Members()) > 1}
+	rec = &kitRecord{Form: 1, Places: map[string]string{}}
+	rec.Groups, _ = h.keys.routes.Groups(ctx)
+	dirs := 0
+	for _, p := range h.places() {
+		if _, twice := rec.Places[p.Where]; twice || !p.remote && dirs == maxKitDirs {
+			continue
+		}
+		withheld := !p.stored && p.Keys.SecretKey != "" && !rest.OnSocket(ctx)
+		if withheld {
+			p.Keys = api.BucketKeys{}
+		}
+		if p.LacksKeys() {
+			notes = append(notes, keysNote(p.Where, withheld))
+		}
+		rec.Places[p.Where] = h.digest(p.Keys)
+		if !p.remote {
+			dirs++
+		}
+		if p.engine {
+			k.Engine = p.Place
+		} else {
+			k.Drives = append(k.Drives, p.Place)
+		}
+	}
+	return k, rec, notes
+}
+
+func keysNote(where string, withheld bool) string {
+	bucket, _, _ := strings.Cut(where, "?")
+	note := "The keys of " + bucket + " are not in this kit: the new machine needs them as the old one had them."
+	if withheld {
+		note += " A kit that is made on the server, with 'strake kit', has them."
+	}
+	return note
+}
+
+func errNoKit(id string) error {
+	return fsapi.InField("id", fsapi.Errorf(fsapi.NotExist, "there is no recovery kit %q: 'strake kit list' shows them", id))
+}
+
+func (h *Kits) saved(ctx context.Context, req api.KitID) (api.Empty, error) {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	id := strings.ToLower(req.ID)
+	if !h.isValid(id) {
+		return api.Empty{}, errNoKit(req.ID)
+	}
+	rec, err := h.record(ctx, id)
+	if err != nil || rec.Saved != nil {
+		return api.Empty{}, err
+	}
+	now := h.node.Clock.Now().UTC()
+	rec.Form, rec.Saved = 1, &now
+	return api.Empty{}, h.meta.PutSettingJSON(ctx, kitSetting+id, &rec)
+}
+
+func (h *Kits) revoke(ctx context.Context, req api.KitID) (api.Empty, error) {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	id := strings.ToLower(req.ID)
+	if !h.isValid(id) {
+		return api.Empty{}, errNoKit(req.ID)
+	}
+	if err := h.removeEverywhere(ctx, id); err != nil {
+		return api.Empty{}, err
+	}
+	if err := h.keys.backups.Flush(ctx); err != nil {
+		return api.Empty{}, fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
+	}
+	return api.Empty{}, nil
+}
+
+// removeEverywhere begins with the further groups: the kit is listed, and can be revoked again, until all are done.
+func (h *Kits) removeEverywhere(ctx context.Context, id string) error {
+	if err := h.keys.inGroups(ctx, "kit", api.KitKey{ID: id}); err != nil {
+		return fsapi.Errorf(fsapi.KindOf(err), "kit %s is still valid: revoke it again when 'strake status' shows all metadata groups (%w)", id, err)
+	}
+	return h.remove(ctx, id)
+}
+
+// remove takes a kit out of this group's keyring, if it is there.
+func (h *Kits) remove(ctx context.Context, id string) error {
+	if h.isValid(id) {
+		keks, err := h.node.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
+		if err != nil {
+			return err
+		}
+		if err := h.node.Keys.Unwrap(ctx, keyring.RecoveryName(id), keks...); err != nil {
+			return err
+		}
+	}
+	return h.meta.DeleteSetting(ctx, kitSetting+id)
+}
+
+// setKey is the part of a further group in making or revoking a kit.
+func (h *Kits) setKey(ctx context.Context, req api.KitKey) (_ api.Empty, err error) {
+	var key keyring.RecoveryKey
+	switch {
+	case h.node.Config.Group == 0:
+		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "this is the first metadata group: use 'strake kit'")
+	case len(req.Key) == 0:
+		if err = h.remove(ctx, req.ID); err == nil {
+			_, err = h.metadata.flush(ctx, api.Empty{})
+		}
+	case len(req.Key) != len(key):
+		err = fsapi.Errorf(fsapi.Invalid, "a recovery key has %d bytes", len(key))
+	default:
+		key = keyring.RecoveryKey(req.Key)
+		if err = h.node.Keys.Wrap(ctx, key.KEK()); err == nil {
+			_, err = h.ship(ctx, key.ID())
+		}
+	}
+	return api.Empty{}, err
+}

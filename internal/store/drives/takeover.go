@@ -1,0 +1,97 @@
+package drives
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"path/filepath"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/bucket"
+	"github.com/strakefs/strake/internal/backend/drive/device"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+// This file answers what a recovery asks before it takes the drives of a store over.
+
+// InUse reports whether a server still has the drive at a place open (D17). keys may be nil. waiting is called
+// before the server is asked through the drive, which takes up to 25 seconds. An idle cluster does not answer
+// through a bucket.
+func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, waiting func()) (bool, error) {
+	knock := []byte(rand.Text())
+	if !IsURL(where) {
+		d, err := dir.Open(dir.Options{FS: n.FS, Path: where, ReadOnly: true, Name: where})
+		if err != nil {
+			return false, err
+		}
+		defer func() { _ = d.Close() }() // nothing was written
+		if locked := dir.Locked(n.FS, where); locked || !device.Shared(where) {
+			return locked, nil
+		}
+		return answers(ctx, d, func(m rollback.Mark) (bool, error) {
+			waiting()
+			if err := osfs.ReplaceFile(n.FS, filepath.Join(where, rollback.KnockName), knock, 0o600); err != nil {
+				return false, fsapi.Wrap(fsapi.IO, err, "write to "+where)
+			}
+			return rollback.Answered(ctx, n.Clock, d, m, dirPoll)
+		})
+	}
+	store, err := OpenBucket(ctx, where, keys, provider.Options{})
+	if err != nil {
+		return false, err
+	}
+	d, err := bucket.Open(ctx, bucket.Options{Store: store, ReadOnly: true, Name: where, Clock: n.Clock})
+	if err != nil {
+		return false, errors.Join(err, store.Close())
+	}
+	defer func() { _ = d.Close() }() // the knock is complete when it returns
+	return answers(ctx, d, func(m rollback.Mark) (bool, error) {
+		waiting()
+		if _, err := object.PutBytes(ctx, store, rollback.KnockName, knock, object.Condition{}); err != nil {
+			return false, err
+		}
+		return rollback.Answered(ctx, n.Clock, d, m, bucketPoll)
+	})
+}
+
+// answers reports whether the server that wrote the mark of a drive runs. It calls ask if the mark does not tell.
+func answers(ctx context.Context, d drive.Drive, ask func(rollback.Mark) (bool, error)) (bool, error) {
+	m, err := rollback.ReadMark(ctx, d)
+	if err != nil || m.Closed || m.Generation == 0 {
+		return false, err
+	}
+	if runs, known := rollback.Self("").Runs(m.Process); known {
+		return runs, nil
+	}
+	return ask(m)
+}
+
+// Unserved reports whether metadata was restored from the drives, and no server has changed it since.
+func Unserved(ctx context.Context, m *meta.Store) (bool, error) {
+	return (&claims{meta: m}).restored(ctx)
+}
+
+// UnreadableWithout returns the live bytes that cannot be read without some drives. It reads every segment record.
+func UnreadableWithout(ctx context.Context, m *meta.Store, gone func(fsapi.DriveID) bool) (bytes int64, err error) {
+	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		for _, c := range fsapi.Left(s.Copies, gone) {
+			if c.Readable() {
+				return ctx.Err() == nil
+			}
+		}
+		bytes += s.Live
+		return ctx.Err() == nil
+	})
+	if err == nil && ctx.Err() != nil { // a part must not pass for the sum
+		err = fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "count the data")
+	}
+	return bytes, err
+}

@@ -1,0 +1,336 @@
+package recovery
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// kitRebuild is the rebuild of one metadata group with a kit.
+type kitRebuild struct {
+	*KitRecovery
+	run     *rebuild
+	missing []meta.DriveRecord
+	lost    int64 // bytes that cannot be read without them
+	// emptied are missing, too, but were evacuated, as set-up does with the drive in the data directory.
+	emptied []fsapi.DriveID
+}
+
+// errMoreDrives says that the restored metadata has led to further drives, whose own may be newer.
+var errMoreDrives = errors.New("further drives were found")
+
+// Restore is Rebuild with the kit, for the group of cfg from its places. Nothing in the data directory or on the
+// drives is changed before the user has confirmed the risks. Missing drives are no problems of the check, but
+// data that is only on them is.
+func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Config, from []string, emit func(api.FsckEvent) error) (err error) {
+	if cfg.Group == 0 {
+		cfg = k.cfg
+	}
+	var r *kitRebuild
+	for again := true; again; again = errors.Is(err, errMoreDrives) {
+		if cfg.Group == 0 {
+			from = k.Places()
+		}
+		// The log would only repeat that drives are missing.
+		r = &kitRebuild{KitRecovery: k, run: &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, keys: k.keysOf}}
+		err = errors.Join(r.install(ctx, from), r.run.CloseLayers())
+	}
+	if err != nil {
+		return err
+	}
+	n, closeStore, err := open(ctx, r.run.Config, r.run.Log, nil)
+	if err != nil {
+		return err
+	}
+	err = r.complete(ctx, n)
+	if err == nil {
+		k.restored = k.restored || cfg.Group == 0
+		check := checkerOf(n)
+		check.SkipDrives = true
+		err = check.Fsck(ctx, api.Fsck{Repair: true}, r.run.emitCheck)
+	}
+	return errors.Join(err, closeStore(ctx))
+}
+
+// install fills the data directory.
+func (r *kitRebuild) install(ctx context.Context, from []string) error {
+	if _, err := r.run.GivenPassword(); err != nil {
+		return err
+	}
+	lock, err := r.run.Dir.Take(r.run.FS)
+	if errors.Is(err, fsapi.Busy) {
+		return fsapi.Errorf(fsapi.Busy, "a server runs on %s: stop it (with 'systemctl stop strake', if it is the service), and run this command again. A new, empty store is then moved aside; any other is left alone", r.run.Dir.Path)
+	}
+	if err != nil {
+		return err
+	}
+	r.run.OnClose(lock.Close)
+	if err := r.refuseStore(ctx); err != nil {
+		return err
+	}
+	if r.run.Config.Engine.Shared() {
+		return r.installShared(ctx)
+	}
+	if err := r.openPlaces(ctx, from); err != nil {
+		return err
+	}
+	if err := r.unlock(ctx, r.run); err != nil {
+		return err
+	}
+	t := r.run.target(false)
+	if err := r.run.stage(ctx, t, r.survey); err != nil {
+		return err
+	}
+	if err := r.confirm(r.risks()); err != nil {
+		return errors.Join(err, t.drop())
+	}
+	if err := r.clear(); err != nil {
+		return err
+	}
+	if err := r.run.putKeyring(r.run.Keys.Bytes()); err != nil {
+		return err
+	}
+	if err := r.letServerOpen(ctx); err != nil {
+		return err
+	}
+	_, err = t.commit(ctx)
+	return err
+}
+
+// openPlaces opens the drives, once it is known that no server uses them.
+func (r *kitRebuild) openPlaces(ctx context.Context, from []string) error {
+	if err := r.refuseRunning(ctx, &r.run.Node, from); err != nil {
+		return err
+	}
+	for _, where := range from {
+		d, err := r.run.openWithTimeout(ctx, where)
+		if errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0 {
+			continue // a group need not use every bucket
+		}
+		if err != nil {
+			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", where, err)
+		}
+		r.run.drives = append(r.run.drives, d)
+		r.run.OnClose(d.Close)
+	}
+	return nil
+}
+
+// survey compares the restored records with the drives that are there.
+func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
+	recs, err := m.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	there := func(id fsapi.DriveID) bool {
+		return slices.ContainsFunc(r.run.drives, func(d drive.Drive) bool { return d.Info().ID == id })
+	}
+	r.missing = slices.DeleteFunc(slices.Clone(recs), func(rec meta.DriveRecord) bool { return there(rec.ID) || drives.WantedState(rec) == drive.Retired })
+	if r.run.Config.Group == 0 && r.findRecorded(ctx) {
+		return errMoreDrives
+	}
+	// An earlier run of this recovery has made these, and no server has used them: makeWritable takes them again.
+	r.run.drives = slices.DeleteFunc(r.run.drives, func(d drive.Drive) bool {
+		in := d.Info()
+		return strings.HasPrefix(in.Where, spareDrivePath(r.run.Dir, spareDrive)) && !slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == in.ID })
+	})
+	if err := r.setEmptiedApart(ctx, m); err != nil || len(r.missing) == 0 {
+		return err
+	}
+	for _, rec := range r.missing {
+		if err := m.PutSetting(ctx, upkeep.UnadoptedSetting+rec.ID.String(), []byte("{}")); err != nil {
+			return err
+		}
+	}
+	r.lost, err = drives.UnreadableWithout(ctx, m, func(id fsapi.DriveID) bool { return !there(id) })
+	return err
+}
+
+// setEmptiedApart moves the drives that are leaving and hold nothing from missing to emptied.
+func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
+	for _, rec := range r.missing {
+		if rec.Kind == drives.KindNode || !drives.WantedState(rec).Leaving() {
+			continue
+		}
+		holds := false
+		err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+			holds = slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.Contains(c.Drives, rec.ID) })
+			return !holds
+		})
+		if err != nil {
+			return err
+		}
+		if !holds {
+			r.emptied = append(r.emptied, rec.ID)
+		}
+	}
+	r.missing = slices.DeleteFunc(r.missing, func(rec meta.DriveRecord) bool { return slices.Contains(r.emptied, rec.ID) })
+	return nil
+}
+
+// findRecorded looks for the missing drives at their recorded places, which the kit may be too old to know, and
+// with their stored keys. It reports whether it has found one.
+func (r *kitRebuild) findRecorded(ctx context.Context) (more bool) {
+	var places []string
+	var keys [][]*api.BucketKeys
+	for _, rec := range r.missing {
+		stored, _ := drives.OpenKeys(r.run.Keys.StoreKey(), rec) // others may open it
+		if _, path, onNode := drives.SplitNodePath(rec.Where); onNode {
+			rec.Where = path
+		}
+		if r.absent[rec.Where] == nil || stored != nil && !errors.Is(r.absent[rec.Where], fsapi.TimedOut) {
+			places, keys = append(places, rec.Where), append(keys, append([]*api.BucketKeys{stored}, r.keysToTry(rec.Where, false)...))
+		}
+	}
+	for i, seen := range r.sightAll(ctx, places, func(i int) []*api.BucketKeys { return keys[i] }) {
+		if seen.err != nil {
+			r.absent[places[i]] = seen.err
+		} else if addSighting(&r.found, seen.sighting) {
+			r.req.Say("found a drive at " + seen.where)
+			more = true
+		}
+	}
+	return more
+}
+
+// risks says what is missing, and what that costs.
+func (r *kitRebuild) risks() (list []string) {
+	for _, rec := range r.missing {
+		text := fmt.Sprintf("Drive %s was not found. It was at %s", rec.Name, rec.Where)
+		if err := r.absent[rec.Where]; err != nil && !errors.Is(err, fsapi.NotExist) {
+			text += " (" + problem.OneLine(err) + ")"
+		}
+		list = append(list, text+".")
+	}
+	if len(list) > 0 {
+		cost := "All files as of that time can be read from the other drives."
+		if r.lost > 0 {
+			cost = "Up to " + units.Size(r.lost).Short() + " of files cannot be read until a missing drive is back."
+		}
+		list = append(list, cost+" Later changes may be on a missing drive only: if you still have it, connect it and run this command again before you start the server.")
+	}
+	if r.kit.Cluster && r.run.Config.Group == 0 {
+		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. All its voters must be off, and must not start again with their old data directories.")
+	}
+	return list
+}
+
+func (r *kitRebuild) confirm(risks []string) error {
+	if len(risks) == 0 {
+		return nil
+	}
+	return r.req.Confirm(risks)
+}
+
+// installShared makes the data directory a cache of the bucket or of TiKV, which has the metadata as it is.
+func (r *kitRebuild) installShared(ctx context.Context) error {
+	if err := r.unlockShared(ctx, r.run); err != nil {
+		return err
+	}
+	takeOver := "This machine takes the store in " + r.run.Config.Engine.URL + " over. A server that still runs on it stops writing."
+	if err := r.confirm(append(r.absentees(), takeOver)); err != nil {
+		return err
+	}
+	if err := r.openPlaces(ctx, slices.DeleteFunc(r.Places(), drives.IsURL)); err != nil {
+		return err
+	}
+	if err := r.clear(); err != nil {
+		return err
+	}
+	kept, err := json.Marshal(r.engine())
+	if err == nil {
+		err = osfs.ReplaceFile(r.run.FS, filepath.Join(r.run.Dir.Path, config.KeptEngineFile), kept, 0o600)
+	}
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "note where the store is")
+	}
+	objects, err := r.run.SharedPart(ctx, datadir.BucketKeys)
+	if err != nil {
+		return err
+	}
+	r.run.OnClose(objects.Close)
+	shared := r.run.KeyringIn(ctx, objects)
+	data, err := shared.Load()
+	if err == nil {
+		err = r.run.putKeyring(data)
+	}
+	if err != nil {
+		return err
+	}
+	r.run.KeyFS = shared
+	return r.letServerOpen(ctx)
+}
+
+// letServerOpen makes the keyring in the data directory open with what a server has here. Unless something
+// does already, the given password or a generated one replaces the store's.
+func (r *kitRebuild) letServerOpen(ctx context.Context) error {
+	keks, err := r.run.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
+	if err != nil {
+		return err
+	}
+	if keys, err := keyring.OpenWith(ctx, r.run.KeyFS, r.run.Dir.Keyring(), keks...); err == nil {
+		return keys.Close()
+	}
+	keys, err := keyring.OpenWith(ctx, r.run.KeyFS, r.run.Dir.Keyring(), r.kit.Key.KEK())
+	if err != nil {
+		return err
+	}
+	r.run.OnClose(keys.Close)
+	password, err := r.run.FreshKEK(keyring.KindPassword.String(), "")
+	if err == nil {
+		err = keys.Wrap(ctx, password)
+	}
+	if err != nil || r.run.Config.Group != 0 {
+		return err
+	}
+	if given, _ := r.run.GivenPassword(); given != nil { // it was read before
+		r.req.Say("the password that you gave is the store's from now on; the kit stays valid")
+	} else {
+		r.req.Say("the store has a new password, in " + r.run.Dir.Password() + "; the kit stays valid")
+	}
+	return nil
+}
+
+// complete is the part of a recovery that needs the open store.
+func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
+	adopt := r.run.adopt
+	if n.IsShared() { // its metadata lacks nothing
+		adopt = r.run.moveDrives
+	}
+	if err := adopt(ctx, n); err != nil {
+		return err
+	}
+	for _, id := range r.emptied {
+		if _, err := n.DriveManager.Forget(ctx, id); err != nil {
+			return err
+		}
+	}
+	if err := makeWritable(ctx, n, r.req.Say); err != nil {
+		return err
+	}
+	for _, d := range n.Drives.List() {
+		if d.Err != nil && drives.WantedState(d.DriveRecord) != drive.Retired {
+			r.req.Say(fmt.Sprintf("drive %s is missing, and is used again if it comes back. If it is gone for good: strake drive replace %[1]s /NEW/DISK", d.Name))
+		}
+	}
+	return n.Meta.Sync(ctx)
+}

@@ -1,0 +1,77 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// spareDrive begins the names of the drives that a recovery adds.
+const spareDrive = "recovered"
+
+func spareDrivePath(at datadir.Layout, name string) string {
+	return filepath.Join(filepath.Dir(at.MainDrive()), name)
+}
+
+// makeWritable adds drives inside the data directory until each storage policy has one copy that can be written.
+// Where a bucket takes one it adds none: repair would fill the system's disk with all that the bucket holds.
+func makeWritable(ctx context.Context, n *store.Store, say func(string)) error {
+	for _, v := range n.Volumes.All() {
+		_, root, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
+		if err != nil {
+			return err
+		}
+		below, err := n.Meta.CopyPolicies(ctx, v.ID)
+		if err != nil {
+			return err
+		}
+		wanted := [][]fsapi.CopySpec{root.Copies}
+		for _, p := range below {
+			wanted = append(wanted, p.Copies)
+		}
+		for _, copies := range wanted {
+			tier, lacking := cheapestCopy(n.Drives, copies)
+			for range lacking {
+				if err := addSpare(ctx, n, tier, say); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// cheapestCopy returns the tier of the copy that lacks the fewest drives to be written, and how many.
+func cheapestCopy(t *drives.Table, copies []fsapi.CopySpec) (tier string, lacking int) {
+	for i, c := range copies {
+		need := c.Need()
+		for _, d := range t.List() {
+			if d.Tier == c.Tier && d.Err == nil && t.Wanted(d.DriveRecord).Writable() {
+				need--
+			}
+		}
+		if i == 0 || need < lacking {
+			tier, lacking = c.Tier, need
+		}
+	}
+	return tier, max(lacking, 0)
+}
+
+func addSpare(ctx context.Context, n *store.Store, tier string, say func(string)) error {
+	name := spareDrive
+	for i := 2; n.Drives.ByName(name) != 0; i++ {
+		name = fmt.Sprintf("%s%d", spareDrive, i)
+	}
+	path := spareDrivePath(n.Dir, name)
+	if _, err := n.DriveManager.Add(ctx, api.DriveAdd{Name: name, Path: path, Tier: tier}); err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "add a drive for new files")
+	}
+	say("too few drives are left for new files, so drive " + name + " was added at " + path)
+	return nil
+}
