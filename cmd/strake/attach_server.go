@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	nodes "github.com/strakefs/strake/internal/cluster/locate"
@@ -59,7 +60,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	if !c.Foreground {
 		return c.background(g, server, secret)
 	}
-	at := &leaderDialer{g: g, user: c.User, secret: secret, of: map[string]bool{}, stale: make(chan struct{}, 1)}
+	at := &leaderDialer{g: g, saved: c.saved, user: c.User, secret: secret, of: map[string]bool{}, stale: make(chan struct{}, 1)}
 	if server != "" {
 		at.add(strings.Split(server, ",")...)
 		at.learn(g.ctx, leaderTimeout)
@@ -108,8 +109,9 @@ func (c *mountCmd) attach(g *globals, server string) error {
 // leaderDialer connects to whichever server of a cluster is the leader. Safe for concurrent use.
 type leaderDialer struct {
 	g            *globals
-	user, secret string        // shown in place of the token; "": none
-	stale        chan struct{} // of one: follow is to ask at once
+	saved        *connection.Server // makes the clients; nil: the flags do
+	user, secret string             // shown in place of the token; "": none
+	stale        chan struct{}      // of one: follow is to ask at once
 	// refused says that the credential was refused since the mount last connected. Asking on would count as guessing.
 	refused atomic.Bool
 	store   client.StorePin
@@ -129,16 +131,27 @@ func (h *leaderDialer) add(list ...string) {
 		if h.of[one] {
 			continue
 		}
-		c := client.Dial(one, h.g.Token, "")
-		c.Pin(&h.store)
-		if h.g.CA != "" {
-			c.Trust(h.g.CA)
-		}
-		if h.user != "" {
-			c.SignIn(h.user, h.secret)
-		}
-		h.of[one], h.all = true, append(slices.Clip(h.all), c)
+		h.of[one], h.all = true, append(slices.Clip(h.all), h.client(one))
 	}
+}
+
+// client makes the client of an address. REQUIRES mu.
+func (h *leaderDialer) client(address string) *client.Client {
+	switch {
+	case h.saved != nil && len(h.all) == 0: // one that searches is enough
+		return h.saved.Client()
+	case h.saved != nil:
+		return h.saved.ClientAt(address)
+	}
+	c := client.Dial(address, h.g.Token, "")
+	c.Pin(&h.store)
+	if h.g.CA != "" {
+		c.Trust(h.g.CA)
+	}
+	if h.user != "" {
+		c.SignIn(h.user, h.secret)
+	}
+	return c
 }
 
 func (h *leaderDialer) now() []*client.Client {
@@ -339,7 +352,7 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command(self, "mount", "--foreground", "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
+	cmd := exec.Command(self, "mount", "--foreground", fmt.Sprint("--connected=", c.saved != nil), "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
 	cmd.Env = append(os.Environ(), behindEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -374,6 +387,9 @@ func lastWords(log io.ReadSeeker) string {
 	}
 	return strings.TrimPrefix(string(b), "strake: ")
 }
+
+// attached reports whether attach has mounted dir, and its process still runs.
+func attached(dir string) bool { return mount.Running(dir) }
 
 // detach unmounts what attach has mounted. fsapi.NotExist: that is not it.
 func detach(g *globals, dir string, force bool) error { return mount.Unmount(g.ctx, dir, force) }

@@ -40,7 +40,8 @@ type completeCmd struct {
 const completeWithin = 3 * time.Second
 
 func (c *completeCmd) Run(g *globals) error {
-	if _, err := os.Stat(client.Socket(g.Data)); err != nil && g.Server == "" {
+	saved, _ := g.connected() // nil on an error
+	if _, err := os.Stat(client.Socket(g.Data)); err != nil && g.Server == "" && saved == nil {
 		return nil // nobody is to be asked for anything here
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, completeWithin)

@@ -58,6 +58,8 @@ func metaDumpHere(context.Context, config.Config, api.MetaDump, io.Writer) error
 
 func (c *mountCmd) attach(*globals, string) error { return onLinux("mount") }
 
+func attached(string) bool { return false }
+
 // detach finds nothing: this program mounts nothing itself.
 func detach(_ *globals, dir string, _ bool) error {
 	return fsapi.Errorf(fsapi.NotExist, "nothing is mounted at %s by this program", dir)

@@ -20,6 +20,7 @@ Start here:
     strake serve --mount ~/strake    run a server, with your files at ~/strake
     strake put FILE /                copy a file in
     strake status                    show its state
+    strake connect CODE              on a laptop: mount the files of a server
 
 strake help lists all commands, strake help COMMAND shows one with examples.
 `

@@ -65,6 +65,12 @@ type cli struct {
 	Devices  devicesCmd  `cmd:"" group:"server" help:"List the connected mounts, on this machine and others."`
 	Discover discoverCmd `cmd:"" group:"server" help:"Find servers that announce themselves in the local network."`
 
+	Pair        pairCmd        `cmd:"" group:"devices" help:"Show a code with which a computer connects."`
+	Connect     connectCmd     `cmd:"" group:"devices" help:"Connect this computer to a server with such a code, and mount the files, now and at each login."`
+	Disconnect  disconnectCmd  `cmd:"" group:"devices" help:"Undo strake connect: unmount, give up the access and forget the server."`
+	AppPassword appPasswordCmd `cmd:"" group:"devices" help:"Make a password for a phone, Finder or Explorer, which connect by WebDAV."`
+	Paired      pairedCmd      `cmd:"" group:"devices" help:"List and revoke the computers and phones that have access."`
+
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
 	Cat     catCmd     `cmd:"" group:"files" help:"Print a file."`
 	Put     putCmd     `cmd:"" group:"files" help:"Copy local files and directories in."`
@@ -172,6 +178,7 @@ func newParser(c *cli) (*kong.Kong, error) {
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ExplicitGroups([]kong.Group{
 			{Key: "server", Title: "Server:"},
+			{Key: "devices", Title: "Computers and phones:"},
 			{Key: "files", Title: "Files:"},
 			{Key: "storage", Title: "Storage:"},
 			{Key: "users", Title: "Users:"},

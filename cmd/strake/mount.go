@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,6 +37,9 @@ type mountCmd struct {
 	Memory sizeFlag `help:"With --server: soft limit of the mount's process, which sizes its caches and buffers (0: it follows the machine or control group)." placeholder:"SIZE"`
 
 	Options string `help:"Mount options as of mount(8): ro, suid, dev, noexec, noatime, noallow_other; with --user also uid=N and gid=N, the local owner; with --via nfs or 9p those of the kernel." short:"o" placeholder:"LIST"`
+
+	Connected bool               `hidden:"" help:"Mount the server that strake connect has saved, whatever else the flags name."`
+	saved     *connection.Server // nil: the flags name the server
 }
 
 func (c *mountCmd) Run(g *globals) error {
@@ -44,6 +48,11 @@ func (c *mountCmd) Run(g *globals) error {
 	}
 	if c.Memory != 0 && c.Memory < memory.Least {
 		return fsapi.Errorf(fsapi.Invalid, "--memory is %v: want at least %v", c.Memory, memory.Least)
+	}
+	if s, err := c.savedServer(g); err != nil {
+		return err
+	} else if s != nil {
+		return c.attachSaved(g, s)
 	}
 	if c.User != "" || c.SecretFile != "" {
 		if c.User == "" || g.Server == "" || c.Via != "fuse" || c.Path != "" || c.Print {

@@ -15,9 +15,9 @@ import (
 // secretEnv has the secret of --user where no file does.
 const secretEnv = "STRAKE_SECRET"
 
-// secret is that of --user; "" without a user.
+// secret is that of --user; "" without a user, and for a saved server, whose client has it.
 func (c *mountCmd) secret() (string, error) {
-	if c.User == "" {
+	if c.User == "" || c.saved != nil {
 		return "", nil
 	}
 	secret := os.Getenv(secretEnv)

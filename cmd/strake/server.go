@@ -32,9 +32,16 @@ func (g *globals) client() *client.Client {
 	return g.found
 }
 
-// dial chooses the server: the one that was named; else the one on the data directory;
-// else, for those who have a token to show, one that they confirm.
+// dial chooses the server: the one that was named; else the one on the data directory; else the one that
+// strake connect has saved or, for those who have a token to show, one that they confirm.
 func (g *globals) dial() *client.Client {
+	if s, err := g.connected(); err != nil {
+		return client.Refused(err)
+	} else if s != nil {
+		c := s.Client()
+		c.Patient()
+		return c
+	}
 	if err := g.readToken(); err != nil {
 		return client.Refused(err)
 	}
@@ -51,7 +58,7 @@ func (g *globals) dial() *client.Client {
 		}
 	}
 	if at == "" && !servesHere {
-		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER"))
+		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER; or join one with 'strake connect CODE'"))
 	}
 	c := client.Dial(at, g.Token, data)
 	c.Patient()

@@ -37,6 +37,7 @@ var dependencies = []dependency{
 	{"github.com/klauspost/reedsolomon", "backend/erasure", "Reed-Solomon"},
 	{"github.com/minio/crc64nvme", "transport/wire/checksum", "the checksum that every S3 object gets, with the processor's help"},
 	{"github.com/pelletier/go-toml/v2", "core/config", "the configuration file"},
+	{"github.com/piglig/go-qr", "ops/paired", "QR codes of app passwords"},
 	{"github.com/prometheus/client_golang", "core/telemetry vfs/trace", "metrics"},
 	{"github.com/prometheus/client_model", "core/telemetry", "what a collector of client_golang says"},
 	{"github.com/rogpeppe/go-internal", "", "scripts of the command line in tests"},

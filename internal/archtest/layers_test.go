@@ -127,6 +127,7 @@ var layers = []layer{
 	{pkg: "auth/audit", imports: "core/osfs"},
 	{pkg: "auth/access", imports: "auth/iam vfs"},
 	{pkg: "auth/iam"},
+	{pkg: "auth/pairing"},
 	{pkg: "auth/certs", imports: "auth/authority backend/keyring backend/meta core/config core/osfs"},
 
 	// Doors translate a protocol and hold no truth; none knows another.
@@ -145,6 +146,7 @@ var layers = []layer{
 	// Programs beside a server.
 	{pkg: "client"},
 	{pkg: "client/kernelmount", imports: "transport/oncrpc transport/wire/*"},
+	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
 	{pkg: "client/fusemount"},
 	{pkg: "client/launchd"},
 	{pkg: "client/transfer", imports: "client"},
@@ -187,6 +189,7 @@ var layers = []layer{
 	// Administration and monitoring.
 	{pkg: "ops/top", below: true},
 	{pkg: "ops/admin", below: true},
+	{pkg: "ops/paired", imports: "auth/access auth/audit auth/iam auth/pairing door/httpdoor door/rest door/session transport/discovery core/config"},
 	{pkg: "ops/setup", below: true},
 	{pkg: "ops/health", imports: "ops/admin ops/history ops/notice", below: true},
 	{pkg: "ops/notice", imports: "core/osfs"},

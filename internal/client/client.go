@@ -43,6 +43,7 @@ type Client struct {
 	err   error         // why nothing can be asked; nil: it can
 	nodes several       // that one of answers; nil: there is one server
 
+	refusal error     // see OnRefusal; nil: the usual words
 	patient bool      // see Patient
 	pin     *StorePin // nil: any store will do
 	dataDir string    // of the server, if it is reached by its socket
@@ -204,6 +205,8 @@ func (c *Client) responseError(resp *http.Response) error {
 	// Else it is of credentials that the server itself lacks, such as a bucket's.
 	refused := resp.StatusCode == http.StatusUnauthorized && strings.HasPrefix(resp.Header.Get("WWW-Authenticate"), "Bearer")
 	switch {
+	case refused && c.refusal != nil:
+		return c.refusal
 	case refused && c.token == "":
 		return fsapi.Errorf(fsapi.Unauthorized, "%s wants a token: give one with --token-file, --token or STRAKE_TOKEN; on the server, `strake token create NAME` makes one, and the first is in the file 'token' of its data directory", c.where)
 	case refused:

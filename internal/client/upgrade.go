@@ -84,11 +84,11 @@ func (c *Client) connectBase(ctx context.Context) (net.Conn, error) {
 // connect opens a connection to where requests go.
 func (c *Client) connect(ctx context.Context, u *url.URL) (net.Conn, error) {
 	t, _ := c.http.Transport.(*http.Transport)
-	if t != nil && t.DialContext != nil { // the socket in the data directory, or several nodes
+	if t != nil && t.DialContext != nil { // the socket in the data directory, several nodes, or Through
 		return t.DialContext(ctx, "", "")
 	}
 	port := cmp.Or(u.Port(), ports[u.Scheme])
-	conn, err := (&net.Dialer{KeepAliveConfig: patience}).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), port))
+	conn, err := DialTCP(ctx, net.JoinHostPort(u.Hostname(), port))
 	if err != nil || u.Scheme != "https" {
 		return conn, err
 	}

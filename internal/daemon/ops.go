@@ -166,7 +166,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	fsck := &recovery.Checker{Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Volumes: st.Volumes}
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	return st.RefuseChanges(slices.Concat(
-		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(),
+		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
 			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),

@@ -2,16 +2,19 @@ package daemon
 
 import (
 	"context"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/webdav"
+	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // webdavDoor is the WebDAV door with its address.
 type webdavDoor struct {
 	*webdav.Server
-	url string
+	url    string // when it was opened
+	listen string
 }
 
 func (h *doorHost) davOptions() webdav.Options {
@@ -33,7 +36,16 @@ func (h *doorHost) serveDAV(d *webdav.Door) (door, error) {
 	if l == nil {
 		return nil, err
 	}
-	return &webdavDoor{d.Serve(l, secure), url + "/"}, nil
+	return &webdavDoor{d.Serve(l, secure), url + "/", l.Addr().String()}, nil
+}
+
+// webdavURLs is restURLs for the WebDAV door.
+func (s *server) webdavURLs() []string {
+	for _, d := range doorsWith[*webdavDoor](s) {
+		scheme, _, _ := strings.Cut(d.url, ":")
+		return discovery.URLs(scheme, d.listen, s.certs.Names("webdav")...)
+	}
+	return nil
 }
 
 func (d *webdavDoor) Announce(p *banner.Printer) {

@@ -66,7 +66,7 @@ func newRig(t *testing.T) *rig {
 func (r *rig) serve() {
 	r.Helper()
 	var config strings.Builder
-	fmt.Fprintf(&config, "[data]\ndir = %q\n[volume]\npolicy = \"copies=hot:2\"\n[rest]\nlisten = \"127.0.0.1:0\"\n[s3]\nlisten = \"off\"\n[webdav]\nlisten = \"off\"\n[nfs]\nlisten = \"off\"\n[cluster]\nname = \"nas1\"\nlisten = \"127.0.0.1:0\"\n", filepath.Join(r.dir, "data"))
+	fmt.Fprintf(&config, "[data]\ndir = %q\n[volume]\npolicy = \"copies=hot:2\"\n[rest]\nlisten = \"127.0.0.1:0\"\n[s3]\nlisten = \"off\"\n[webdav]\nlisten = \"127.0.0.1:0\"\n[nfs]\nlisten = \"off\"\n[cluster]\nname = \"nas1\"\nlisten = \"127.0.0.1:0\"\n", filepath.Join(r.dir, "data"))
 	for i := range 10 {
 		fmt.Fprintf(&config, "[[drive]]\nname = \"disk%d\"\npath = %q\nreserve = \"1MiB\"\n", i, r.drive(i))
 	}

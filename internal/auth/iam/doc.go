@@ -15,7 +15,8 @@
 // iam/policy/NAME and iam/key/ID. The secret of a key is sealed with AES-256-GCM under a
 // key of its own: HKDF-SHA-256 of the store key with a random salt of 16 bytes and the
 // info "strake access key v1". The record holds the salt and then the ciphertext; the
-// key's id is authenticated with it.
+// key's id is authenticated with it. The key of a paired device has its kind in the field device,
+// and its name in note. A release that drops that field leaves an ordinary key with the same rights.
 //
 // iam/deleted-user/NAME holds when a user of that name was last deleted. From then on the name has
 // another account (Identity.Account): NAME#, and that time in nanoseconds in base 36. Owners are

@@ -283,6 +283,15 @@ func (a *remoteMount) answer(c net.Conn) {
 	_, _ = fmt.Fprintln(c, text) // the caller may have gone
 }
 
+// Running reports whether Run serves dir, an absolute path, in a process of this user.
+func Running(dir string) bool {
+	c, err := net.DialTimeout("unix", controlSocket(dir), time.Second)
+	if err == nil {
+		_ = c.Close()
+	}
+	return err == nil
+}
+
 // Unmount ends a mount that Run serves in another process, and returns when everything is saved. With force it
 // gives up what cannot be saved now. fsapi.NotExist if no such process has mounted dir.
 func Unmount(ctx context.Context, dir string, force bool) error {

@@ -61,6 +61,14 @@ func (r *rights) refresh() (err error) {
 	return nil
 }
 
+// key is Info.Key.
+func (r *rights) key() string {
+	if r.grant == nil || r.grant.User == nil {
+		return ""
+	}
+	return r.grant.User.Key
+}
+
 // mayResume refuses a session that another credential began. Servers and clients of older versions
 // name no owner, and know no confined credentials.
 func (r *rights) mayResume(owner string, confined, readOnly bool) error {

@@ -282,6 +282,7 @@ type Info struct {
 	Host      string // as the client calls itself
 	Dir       string // where it has the volume mounted
 	Address   string // empty: on this machine
+	Key       string // id of the access key that it has shown; empty: none
 	Volume    string
 	ReadOnly  bool
 	Since     time.Time

@@ -258,7 +258,7 @@ func (s *session) info() Info {
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
 		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.brings, Follows: s.follows.Load(),
-		Node: s.rec.node() != "",
+		Node: s.rec.node() != "", Key: s.rights.Load().key(),
 	}
 }
 

@@ -142,6 +142,20 @@ func Find(ctx context.Context, wait time.Duration) ([]Server, error) {
 	return list, nil
 }
 
+// Watch is Find for a client that can verify its server: it calls found, in this goroutine, with a URL for every
+// address of every server as soon as that has answered.
+func Watch(ctx context.Context, wait time.Duration, found func(url string)) error {
+	return browse(ctx, service, wait, func(e dnssd.BrowseEntry) {
+		for _, ip := range e.IPs {
+			one := e
+			one.IPs = []net.IP{ip}
+			if s, ok := serverOf(&one); ok && ip.IsGlobalUnicast() {
+				found(s.URL())
+			}
+		}
+	})
+}
+
 // browse calls add, in this goroutine, for each answer about a service type within a time.
 func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) error {
 	// The library's readers end only with a context that was cancelled: after a deadline they spin for ever.

@@ -7,6 +7,7 @@ const sees = () => me.role !== 'files'
 const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', sees], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['mine', 'Files', () => !sees()],
+  ['devices', 'Devices', () => mayAdmin() || !sees()],
   ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
 ]
 const app = document.getElementById('app')

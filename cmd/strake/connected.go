@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/strakefs/strake/internal/client/connection"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/discovery"
+)
+
+// searchFor is how long a paired computer listens for its server's announcement.
+const searchFor = 4 * time.Second
+
+// searchNetwork implements connection.Search by multicast DNS.
+func searchNetwork(ctx context.Context, found func(url string)) {
+	if os.Getenv("STRAKE_DISCOVER") != "off" {
+		_ = discovery.Watch(ctx, searchFor, found) // without multicast nothing is found
+	}
+}
+
+// savedServer is the one that strake connect has saved. fsapi.NotExist: there is none.
+func savedServer() (*connection.Server, error) {
+	file, err := connection.DefaultFile()
+	if err != nil {
+		return nil, err
+	}
+	return file.Open(searchNetwork)
+}
+
+// hasOwnServer reports whether this machine has a data directory. Its server may be down: a command that was meant for
+// it must not reach another one then.
+func (g *globals) hasOwnServer() bool {
+	entries, err := os.ReadDir(g.Data)
+	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
+// connected is savedServer for a command that names no server and has none on this machine; else nil.
+func (g *globals) connected() (*connection.Server, error) {
+	named := g.Server != "" || g.Token != "" || g.TokenFile != "" || g.group != nil || g.Data != defaultData()
+	if named || g.hasOwnServer() {
+		return nil, nil //nolint:nilnil // the other ways to a server apply
+	}
+	s, err := savedServer()
+	if errors.Is(err, fsapi.NotExist) {
+		err = nil
+	}
+	return s, err
+}
+
+// savedServer is the server that strake connect has saved, if the mount is one of that; else nil.
+func (c *mountCmd) savedServer(g *globals) (*connection.Server, error) {
+	switch {
+	case c.Connected:
+		return savedServer()
+	case c.Via == "fuse" && c.User == "" && c.SecretFile == "" && c.Path == "" && !c.Print:
+		return g.connected()
+	}
+	return nil, nil //nolint:nilnil // the flags say what to mount
+}
+
+// attachSaved mounts a volume of a saved server, as the device's user.
+func (c *mountCmd) attachSaved(g *globals, s *connection.Server) error {
+	c.saved, c.User = s, s.Device.ID
+	return c.attach(g, s.URLs[0])
+}

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/connection"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+type disconnectCmd struct {
+	Force bool `help:"Disconnect even if files are open or the server is unreachable. Unsaved data is lost."`
+}
+
+func (c *disconnectCmd) Run(g *globals) error {
+	file, err := connection.DefaultFile()
+	if err != nil {
+		return err
+	}
+	s, err := file.Open(searchNetwork)
+	if errors.Is(err, fsapi.Corrupt) && c.Force {
+		if err := errors.Join(connection.RemoveLogin(g.ctx), file.Remove()); err != nil {
+			return err
+		}
+		return g.out.done(api.PairedDevice{}, "removed the damaged connection; on the server, 'strake paired revoke' ends its access")
+	}
+	if err != nil {
+		return err
+	}
+	if err := c.leave(g, s); err != nil {
+		return err
+	}
+	if err := errors.Join(connection.RemoveLogin(g.ctx), file.Remove()); err != nil {
+		return err
+	}
+	if s.MadeDir {
+		_ = os.Remove(s.Dir) // it stays if files were put there while nothing was mounted
+	}
+	return g.out.done(s.Device, "disconnected from %s", s.URLs[0])
+}
+
+// leave unmounts, and then gives the access key back: the mount needs it to save what was written.
+func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
+	_, reachErr := ownDevices(g.ctx, s)
+	refused := errors.Is(reachErr, fsapi.Unauthorized)
+	if g.ctx.Err() != nil {
+		return reachErr
+	}
+	if reachErr != nil && !refused && !c.Force {
+		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, and loses what is not saved there", reachErr)
+	}
+	if s.Dir != "" {
+		switch err := detach(g, s.Dir, c.Force); {
+		case err == nil || errors.Is(err, fsapi.NotExist):
+		case errors.Is(err, fsapi.Lost) && (refused || c.Force): // it is unmounted
+			fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
+		default:
+			return err
+		}
+	}
+	switch {
+	case refused:
+		return nil
+	case reachErr != nil:
+		fmt.Fprintf(onTerminal(os.Stderr), "strake: the server did not answer, and still lists this computer: there, run 'strake paired revoke %s'\n", s.Device.ID)
+		return nil
+	}
+	own, err := ownDevices(g.ctx, s)
+	if err != nil {
+		return err
+	}
+	if !c.Force && slices.ContainsFunc(own.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID && d.Mounted }) {
+		return fsapi.Errorf(fsapi.Busy, "this computer has another mount of the server: end it with 'strake umount DIR', and run this again")
+	}
+	return revokeSelf(g.ctx, s)
+}
+
+// revokeSelf has the server delete this computer's access key.
+func revokeSelf(ctx context.Context, s *connection.Server) error {
+	c := s.Client()
+	defer c.CloseIdle()
+	_, err := client.Call[api.PairedDevice](ctx, c, "POST", api.PairedRevokePath, api.PairedRevoke{Name: s.Device.ID})
+	if err != nil { // only the answer may have been lost
+		if _, again := ownDevices(ctx, s); errors.Is(again, fsapi.Unauthorized) {
+			return nil
+		}
+	}
+	return err
+}

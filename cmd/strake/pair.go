@@ -1,0 +1,111 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+type pairCmd struct {
+	User string `arg:"" optional:"" help:"User whose files the computer gets (default: you; on the server, admin)."`
+}
+
+func (c *pairCmd) Run(g *globals) error {
+	return report(g, "POST", "/v1/pairing/codes", api.PairingCreate{User: c.User}, func(w io.Writer, p api.PairingCode) {
+		inert.Fprintf(w, "To connect a computer as %s, run this on it:\n\n    %s\n\n", p.User, p.Command)
+		fmt.Fprintf(w, "The code works once, until %s.\n", p.Expires.Local().Format("15:04"))
+		if strings.HasSuffix(p.Command, p.Code) {
+			inert.Fprintf(w, "If the computer does not find the server, add its address after the code: %s\n", p.Address)
+		}
+		if p.Warning != "" {
+			fmt.Fprintln(w, p.Warning)
+		}
+	})
+}
+
+type pairedCmd struct {
+	List   pairedListCmd   `cmd:"" default:"1" help:"List the computers and apps that have access."`
+	Revoke pairedRevokeCmd `cmd:"" help:"Take a device's access away, at once."`
+}
+
+type pairedListCmd struct {
+	User string `help:"List only the devices of this user." placeholder:"NAME"`
+}
+
+func (c *pairedListCmd) Run(g *globals) error {
+	return report(g, "GET", "/v1/paired", api.PairedDevicesReq{User: c.User}, func(w io.Writer, l api.PairedDevices) {
+		if len(l.Devices) == 0 {
+			fmt.Fprintln(w, "no device is paired: 'strake pair' adds a computer, and 'strake app-password' a phone")
+			return
+		}
+		var t [][]any
+		for _, d := range l.Devices {
+			now := state(d.Disabled)
+			if d.Mounted {
+				now = "mounted"
+			}
+			t = append(t, []any{d.User, d.Name, d.Kind, when(d.Created), d.ID, now})
+		}
+		rows(w, []any{"USER", "DEVICE", "KIND", "ADDED", "ID", "NOW"}, t)
+	})
+}
+
+type pairedRevokeCmd struct {
+	Device string `arg:"" help:"Name or id, as strake paired list shows it."`
+	User   string `help:"Owner of the device, if several have its name." placeholder:"NAME"`
+}
+
+func (c *pairedRevokeCmd) Run(g *globals) error {
+	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User}, func(w io.Writer, d api.PairedDevice) {
+		inert.Fprintf(w, "revoked %s of %s\n", d.Name, d.User)
+	})
+}
+
+type appPasswordCmd struct {
+	Device string `arg:"" help:"Name of the phone or computer, for the list of devices."`
+	User   string `help:"User whose files it gets (default: you; on the server, admin)." placeholder:"NAME"`
+}
+
+const webdavSteps = `
+Finder:    Go, Connect to Server; enter the address, then the user and the password
+Explorer:  This PC, Map network drive; enter the address as the folder, then the user and the password
+Phone:     in an app that speaks WebDAV, add a server with these three values
+`
+
+func (c *appPasswordCmd) Run(g *globals) error {
+	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: c.User, Name: c.Device}, func(w io.Writer, p api.AppPassword) {
+		if _, ok := w.(terminal); ok {
+			printQR(g.out.raw, p.QR)
+		}
+		inert.Fprintf(w, "address   %s\nuser      %s\npassword  %s (shown once)\n", p.Address, p.Device.User, p.Password)
+		if p.Authority != "" {
+			inert.Fprintf(w, "\nFirst install the server's certificate authority on the device, from %s\nIts SHA-256 fingerprint is %s\n", p.Authority, p.Fingerprint)
+		}
+		fmt.Fprint(w, webdavSteps)
+		if p.Warning != "" {
+			fmt.Fprintln(w, "\n"+p.Warning)
+		}
+	})
+}
+
+// printQR draws two rows in a line, black on white whatever the terminal's colours.
+func printQR(w io.Writer, code api.QRCode) {
+	const margin = 4 // modules, as scanners expect
+	dark := func(x, y int) int {
+		if y >= 0 && y < len(code) && x >= 0 && x < len(code[y]) && code[y][x] == '1' {
+			return 1
+		}
+		return 0
+	}
+	blocks := []rune(" ▀▄█")
+	for y := -margin; y < len(code)+margin; y += 2 {
+		var line []rune
+		for x := -margin; x < len(code)+margin; x++ {
+			line = append(line, blocks[dark(x, y)+2*dark(x, y+1)])
+		}
+		fmt.Fprintf(w, "\033[30;107m%s\033[0m\n", string(line))
+	}
+}

@@ -1,0 +1,56 @@
+package pairing
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// HasTLS reports whether the server that has an identity speaks TLS.
+func HasTLS(id *api.ServerIdentity) bool { return id.Authority != "" || len(id.Names) > 0 }
+
+// ClientTLS returns a configuration that accepts only the server that has an identity, whatever host it is reached at.
+// more are certificates in PEM that count like the system's authorities; it may be empty.
+func ClientTLS(id *api.ServerIdentity, more []byte, host string) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12, ServerName: serverName(id, host), NextProtos: []string{"http/1.1"},
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection takes its place, since the address may change
+		VerifyConnection:   func(s tls.ConnectionState) error { return verify(id, more, s.PeerCertificates) },
+	}
+}
+
+// serverName is the name to ask for. With ACME a server has no certificate for others than its own.
+func serverName(id *api.ServerIdentity, host string) string {
+	i := slices.IndexFunc(id.Names, func(n string) bool { return net.ParseIP(n) == nil && !strings.Contains(n, "*") })
+	if i < 0 || slices.Contains(id.Names, host) {
+		return host
+	}
+	return id.Names[i]
+}
+
+func verify(id *api.ServerIdentity, more []byte, chain []*x509.Certificate) error {
+	if len(chain) == 0 {
+		return fsapi.Errorf(fsapi.Unauthorized, "it shows no certificate")
+	}
+	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	if len(id.Names) > 0 { // these authorities sign for others, too
+		if !slices.ContainsFunc(id.Names, func(n string) bool { return chain[0].VerifyHostname(n) == nil }) {
+			return fsapi.Errorf(fsapi.Unauthorized, "its certificate is not for %s", strings.Join(id.Names, " or "))
+		}
+		if system, err := x509.SystemCertPool(); err == nil {
+			o.Roots = system
+		}
+		o.Roots.AppendCertsFromPEM(more)
+	}
+	o.Roots.AppendCertsFromPEM([]byte(id.Authority))
+	for _, c := range chain[1:] {
+		o.Intermediates.AddCert(c)
+	}
+	_, err := chain[0].Verify(o)
+	return err
+}

@@ -1,0 +1,187 @@
+package connection
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/strakefs/strake/internal/auth/pairing"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// maxURLs bounds the addresses that are remembered.
+const maxURLs = 12
+
+// endpoint is the TCP side of a URL.
+type endpoint struct {
+	host, port string
+	tls        bool
+}
+
+func endpointOf(at string) (endpoint, error) {
+	u, err := url.Parse(at)
+	if err != nil {
+		return endpoint{}, fsapi.Wrap(fsapi.Invalid, err, "read the server's address")
+	}
+	if u.Scheme == "https" {
+		return endpoint{u.Hostname(), cmp.Or(u.Port(), "443"), true}, nil
+	}
+	if !loopback(u.Hostname()) {
+		return endpoint{}, fsapi.Errorf(fsapi.Invalid, "%s is plain HTTP, which others in the network can read: give the address without http://, and run 'strake network open' on the server if it has no HTTPS", at)
+	}
+	return endpoint{u.Hostname(), cmp.Or(u.Port(), "80"), false}, nil
+}
+
+func loopback(host string) bool {
+	a, _ := netip.ParseAddr(host) // a name is no address
+	return a.IsLoopback() || host == "localhost"
+}
+
+// open connects, and uses secure if the endpoint has TLS.
+func (e endpoint) open(ctx context.Context, secure *tls.Config) (net.Conn, error) {
+	conn, err := client.DialTCP(ctx, net.JoinHostPort(e.host, e.port))
+	if err != nil || !e.tls {
+		return conn, err
+	}
+	s := tls.Client(conn, secure)
+	if err := s.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// dialVerified connects to a URL, and fails unless the server there has an identity. One without TLS must be on this
+// machine.
+func dialVerified(ctx context.Context, at string, id *api.ServerIdentity, ca string) (net.Conn, error) {
+	e, err := endpointOf(at)
+	if err != nil {
+		return nil, err
+	}
+	if e.tls != pairing.HasTLS(id) {
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "it does not use TLS as the paired server does")
+	}
+	return e.open(ctx, pairing.ClientTLS(id, []byte(ca), e.host))
+}
+
+// Server reaches a saved server wherever it is now. Safe for concurrent use.
+type Server struct {
+	*Saved // as it was loaded; not changed
+	file   File
+	search Search
+
+	mu   sync.Mutex
+	urls []string // guarded by mu; not changed in place
+}
+
+// Open loads a saved connection, with the errors of Load. It does not connect yet. search may be nil.
+func (f File) Open(search Search) (*Server, error) {
+	s, err := f.Load()
+	if err != nil {
+		return nil, err
+	}
+	return f.Server(s, search), nil
+}
+
+// Server is Open for a connection that the caller has.
+func (f File) Server(s *Saved, search Search) *Server {
+	if !pairing.HasTLS(&s.Server) {
+		search = nil
+	}
+	return &Server{Saved: s, file: f, search: search, urls: s.URLs}
+}
+
+// Client returns a client that signs in as the device. It tries all known addresses, and then searches the network.
+func (s *Server) Client() *client.Client { return s.client(s.URLs[0], s.dial) }
+
+// ClientAt is Client for one address, such as that of another node of the cluster.
+func (s *Server) ClientAt(at string) *client.Client {
+	return s.client(at, func(ctx context.Context) (net.Conn, error) {
+		conn, err := dialVerified(ctx, at, &s.Server, s.CA)
+		if err != nil {
+			return nil, s.unreachable(ctx, at, err)
+		}
+		return conn, nil
+	})
+}
+
+func (s *Server) client(base string, dial func(context.Context) (net.Conn, error)) *client.Client {
+	c := client.Through(base, s.Server.Store, dial)
+	c.SignIn(s.Device.ID, s.Secret)
+	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "the server refuses this computer: it was revoked, or the user %s is disabled. To connect anew, run 'strake disconnect', and then 'strake connect' with a new code", s.Device.User))
+	return c
+}
+
+func (s *Server) dial(ctx context.Context) (net.Conn, error) {
+	s.mu.Lock()
+	known := s.urls
+	s.mu.Unlock()
+	r := race[net.Conn]{
+		try:     func(ctx context.Context, at string) (net.Conn, error) { return dialVerified(ctx, at, &s.Server, s.CA) },
+		discard: func(c net.Conn) { _ = c.Close() },
+	}
+	at, conn, failures := r.run(ctx, known, s.search)
+	if at == "" {
+		return nil, s.unreachable(ctx, known[0], failures[known[0]])
+	}
+	if at != known[0] {
+		s.remember(at)
+	}
+	return conn, nil
+}
+
+// unreachable is fsapi.NoDevice also where a stranger answers: a mount must go on waiting for its own server.
+func (s *Server) unreachable(ctx context.Context, at string, cause error) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
+	return fsapi.Errorf(fsapi.NoDevice, "%w as the one that this computer is connected to (%s: %v). Check that it runs; if it has a new address, give that: strake connect --server ADDRESS", client.ErrNoServer, at, cause)
+}
+
+// remember tries an address first from now on, also in other processes.
+func (s *Server) remember(at string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.urls = preferring(at, s.urls)
+	if now, err := s.file.Load(); err == nil && now.Device.ID == s.Device.ID {
+		now.URLs = preferring(at, now.URLs)
+		_ = s.file.Save(now) // else the next process searches again
+	}
+}
+
+// preferring returns a new list with an address at its head.
+func preferring(at string, others []string) []string {
+	list := []string{at}
+	for _, other := range others {
+		if !slices.Contains(list, other) && len(list) < maxURLs {
+			list = append(list, other)
+		}
+	}
+	return list
+}
+
+// Moved verifies that the server is at an address, as people write it, and saves that.
+func (s *Server) Moved(ctx context.Context, address string) error {
+	urls, err := candidates(address)
+	if err != nil {
+		return err
+	}
+	there := *s.Saved
+	there.URLs = urls
+	probe := File("").Server(&there, nil)
+	conn, err := probe.dial(ctx)
+	if err != nil {
+		return err
+	}
+	_ = conn.Close()
+	there.URLs = preferring(probe.urls[0], s.URLs)
+	return s.file.Save(&there)
+}

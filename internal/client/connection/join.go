@@ -1,0 +1,163 @@
+package connection
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/auth/pairing"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+// JoinOptions say which server to join.
+type JoinOptions struct {
+	Code string // as it was typed
+	// Address is HOST, HOST:PORT or a URL. If it is empty, the server is looked for on this machine and by Search.
+	Address string
+	Search  Search // may be nil
+	Name    string // of this computer
+	CA      string // as in Saved
+}
+
+// maxIdentity bounds what an unverified server can make a client read, in bytes.
+const maxIdentity = 256 << 10
+
+// Join finds the server that made a code, and uses the code up for an access key. It saves nothing. The code stays
+// usable after every error but the server's own refusal, or a connection that breaks at the very end.
+func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
+	code, err := pairing.Parse(o.Code)
+	if err != nil {
+		return nil, err
+	}
+	address := o.Address
+	if address == "" {
+		address = "localhost"
+	} else {
+		o.Search = nil
+	}
+	known, err := candidates(address)
+	if err != nil {
+		return nil, err
+	}
+	r := race[*api.ServerIdentity]{
+		try:     func(ctx context.Context, at string) (*api.ServerIdentity, error) { return prove(ctx, at, code, o.CA) },
+		discard: func(*api.ServerIdentity) {},
+	}
+	at, id, failures := r.run(ctx, known, o.Search)
+	if ctx.Err() != nil {
+		return nil, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "look for the server")
+	}
+	if at == "" {
+		return nil, notFound(o.Address, failures)
+	}
+	c := client.Through(at, "", func(ctx context.Context) (net.Conn, error) { return dialVerified(ctx, at, id, o.CA) })
+	defer c.CloseIdle()
+	// Not to be interrupted: the server might make a key that nobody gets.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 6*raceTimeout)
+	defer cancel()
+	got, err := client.Call[api.Pairing](ctx, c, http.MethodPost, api.PairingRedeemPath, api.PairingRedeem{Secret: code.Secret(), Name: o.Name})
+	if err != nil {
+		return nil, err
+	}
+	return &Saved{Server: *id, CA: o.CA, URLs: preferring(at, got.URLs), Device: got.Device, Secret: got.Secret}, nil
+}
+
+// candidates are the URLs that an address can mean. Without a scheme it is https, and on this machine also http.
+func candidates(address string) ([]string, error) {
+	base, err := client.Base(address)
+	if err != nil {
+		return nil, err
+	}
+	_, plainErr := endpointOf(base)
+	if strings.Contains(address, "://") {
+		return []string{base}, plainErr
+	}
+	list := []string{"https" + strings.TrimPrefix(base, "http")}
+	if plainErr == nil {
+		list = append(list, base)
+	}
+	return list, nil
+}
+
+// strangerError is that of a server which answers, but is not the one that is wanted.
+type strangerError struct{ reason string }
+
+func (e strangerError) Error() string { return e.reason }
+
+// prove returns the identity of the server at a URL if that server made the code. It sends nothing of the code.
+func prove(ctx context.Context, at string, code pairing.Code, ca string) (*api.ServerIdentity, error) {
+	id, err := askIdentity(ctx, at)
+	if err != nil {
+		return nil, err
+	}
+	if !code.Proves(id) {
+		return nil, strangerError{"it did not make this code, or its HTTPS has changed since"}
+	}
+	conn, err := dialVerified(ctx, at, id, ca)
+	if err != nil {
+		return nil, strangerError{"it cannot prove that it made this code (" + err.Error() + "): check this computer's clock, and give --ca if a private ACME authority signs for the server"}
+	}
+	_ = conn.Close()
+	return id, nil
+}
+
+// askIdentity returns what the server at a URL claims to be.
+func askIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) {
+	e, err := endpointOf(at)
+	if err != nil {
+		return nil, strangerError{"it has no HTTPS: run 'strake network open' there"}
+	}
+	anyone := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: e.host, InsecureSkipVerify: true} //nolint:gosec // the code verifies the answer
+	open := func(context.Context, string, string) (net.Conn, error) { return e.open(ctx, anyone) }
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at+api.PairingIdentityPath, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := (&http.Transport{DialContext: open, DialTLSContext: open, DisableKeepAlives: true, MaxResponseHeaderBytes: maxIdentity}).RoundTrip(req)
+	if errors.As(err, new(tls.RecordHeaderError)) && !loopback(e.host) {
+		return nil, strangerError{"it has no HTTPS: run 'strake network open' there"}
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	id := new(api.ServerIdentity)
+	if resp.StatusCode == http.StatusBadRequest && !e.tls { // the same server was asked by HTTPS, too
+		return nil, errors.New("it speaks HTTPS only")
+	}
+	if resp.StatusCode != http.StatusOK || json.NewDecoder(io.LimitReader(resp.Body, maxIdentity)).Decode(id) != nil {
+		return nil, strangerError{"it answers " + resp.Status + ", so it is no Strake server that pairs"}
+	}
+	return id, nil
+}
+
+// notFound explains why no address has led to the server. address is the one that was given, if any.
+func notFound(address string, failures map[string]error) error {
+	var strangers []string
+	var cause error
+	for _, at := range slices.Sorted(maps.Keys(failures)) {
+		if cause = failures[at]; errors.As(cause, new(strangerError)) {
+			strangers = append(strangers, inert.Line(at+": "+cause.Error()))
+		}
+	}
+	const advice = "add the address that was shown with the code: strake connect CODE ADDRESS"
+	switch {
+	case len(strangers) > 0 && address != "":
+		return fsapi.Errorf(fsapi.Unauthorized, "the code was not sent to %s", strangers[0])
+	case len(strangers) > 0:
+		return fsapi.Errorf(fsapi.NoDevice, "the server that made this code was not found, and the code was sent to nobody; %s\n  %s", advice, strings.Join(strangers, "\n  "))
+	case address != "":
+		return fsapi.Errorf(fsapi.NoDevice, "%w at %s: check the address, and that 'strake network' on the server says that it is open (%v)", client.ErrNoServer, address, cause)
+	}
+	return fsapi.Errorf(fsapi.NoDevice, "no server was found in the local network; %s", advice)
+}

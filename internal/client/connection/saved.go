@@ -1,0 +1,105 @@
+package connection
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Saved is what a computer knows of the server that it has joined.
+type Saved struct {
+	Server api.ServerIdentity `json:"server"`
+	CA     string             `json:"ca,omitempty"` // more authorities in PEM, as for pairing.ClientTLS
+	URLs   []string           `json:"urls"`         // never empty; the one that answered last comes first
+	Device api.PairedDevice   `json:"device"`
+	Secret string             `json:"secret"`
+
+	Dir     string `json:"dir,omitempty"` // where it is mounted; empty: nowhere
+	MadeDir bool   `json:"made_dir,omitempty"`
+	Volume  string `json:"volume,omitempty"`
+}
+
+// File is the path of a saved connection.
+type File string
+
+// DefaultFile is that of the user who runs the program.
+func DefaultFile() (File, error) {
+	dir, err := os.UserConfigDir()
+	return File(filepath.Join(dir, "strake", "connection.json")), fsapi.Wrap(fsapi.NotExist, err, "find your configuration directory")
+}
+
+// Load reads the file. fsapi.NotExist: this computer has joined no server.
+func (f File) Load() (*Saved, error) {
+	b, err := os.ReadFile(string(f))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fsapi.Errorf(fsapi.NotExist, "this computer is not connected to a server: get a code from the console or 'strake pair', and run 'strake connect CODE'")
+	}
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.IO, err, "read the saved connection")
+	}
+	s := new(Saved)
+	if json.Unmarshal(b, s) != nil || len(s.URLs) == 0 || s.Device.ID == "" {
+		return nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: run 'strake disconnect --force', and connect again", f)
+	}
+	return s, nil
+}
+
+// Save replaces the file, durably and for its owner's eyes only. Several processes may do so at once.
+func (f File) Save(s *Saved) error {
+	b, err := json.MarshalIndent(s, "", "  ") //nolint:gosec // the secret is what the file is for
+	if err == nil {
+		err = replace(string(f), append(b, '\n'))
+	}
+	return fsapi.Wrap(fsapi.IO, err, "save the connection")
+}
+
+// Writable returns an error if Save would fail for lack of rights.
+func (f File) Writable() error {
+	tmp, err := createBeside(string(f))
+	if err == nil {
+		err = errors.Join(tmp.Close(), os.Remove(tmp.Name()))
+	}
+	return fsapi.Wrap(fsapi.IO, err, "save the connection")
+}
+
+// Remove removes the file, which need not exist.
+func (f File) Remove() error { return fsapi.Wrap(fsapi.IO, remove(string(f)), "forget the connection") }
+
+func createBeside(name string) (*os.File, error) {
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return nil, err
+	}
+	return os.CreateTemp(filepath.Dir(name), ".strake-*")
+}
+
+// replace sets the content of a file of mode 0600, all at once.
+func replace(name string, data []byte) error {
+	tmp, err := createBeside(name)
+	if err != nil {
+		return err
+	}
+	_, err = tmp.Write(data)
+	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err == nil {
+		err = os.Rename(tmp.Name(), name)
+	}
+	if err != nil {
+		return errors.Join(err, remove(tmp.Name()))
+	}
+	if dir, err := os.Open(filepath.Dir(name)); err == nil {
+		_ = dir.Sync() // not every system can
+		_ = dir.Close()
+	}
+	return nil
+}
+
+func remove(name string) error {
+	if err := os.Remove(name); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+// Devices: the computers and phones that have access, and how another one gets it.
+import { h, section, table, time, when, sh, put, command, copy } from './dom.js'
+import { me, get, post, mayAdmin } from './api.js'
+import { ask, attempt, toast } from './ask.js'
+import { every } from './app.js'
+
+const kinds = { computer: 'Computer', app: 'App password' }
+
+export default async function open(main, at, signal) {
+  const list = h('div')
+  const refresh = async () => {
+    const { devices } = await get('paired')
+    put(list, table([...mayAdmin() ? ['Person'] : [], 'Device', 'Kind', 'Added', ''], devices.map(d => [
+      ...mayAdmin() ? [d.user] : [],
+      [h('b', { title: d.id }, d.name), d.mounted && h('small.good', ' mounted now'), d.disabled && h('small.warn', ' disabled')],
+      kinds[d.kind] || d.kind, time(d.created),
+      h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…'),
+    ]), 'No device has access yet.'))
+  }
+  const act = fn => () => attempt(async () => { await fn(); if (!signal.aborted) await refresh() })
+  const way = (title, text, label, fn) => h('section.way', h('strong', title), h('p', text), h('button.primary', { onclick: act(fn) }, label))
+  await refresh()
+  if (signal.aborted) return
+  main.append(h('h1', 'Devices'),
+    h('div.cards',
+      way('A computer with Strake', 'One command mounts the files, now and at each login. For Linux and macOS.', 'Connect a computer…', () => connectComputer()),
+      way('A phone, Finder or Explorer', 'These connect by WebDAV, each with a password of its own.', 'Make an app password…', () => connectPhone())),
+    section('Devices that have access', list))
+  every(5, signal, refresh)
+  if (at.rest[0] === 'add') act(() => connectComputer())()
+}
+
+// whoField asks an administrator for whom a device is; there is no field if that is known.
+async function whoField(user) {
+  if (user || !mayAdmin()) return []
+  const names = (await get('admin/users')).users.filter(u => !u.disabled).map(u => u.name)
+  return [{ name: 'user', label: 'For', choices: names, value: names.includes(me.user) ? me.user : 'admin', hint: 'The device sees what this person may see.' }]
+}
+
+// connectComputer shows a pairing code for a user, and resolves when its dialog is closed.
+export async function connectComputer(user) {
+  const fields = await whoField(user)
+  const make = async v => {
+    const who = v.user || user
+    const before = await get('paired')
+    return { before: new Set(before.devices.map(d => d.id)), code: await post('pairing/codes', { user: who }) }
+  }
+  const made = !fields.length ? await make({}) : await ask({
+    title: 'Connect a computer', label: 'Show the code', fields, command: v => `strake pair ${sh(v.user)}`, go: make,
+  })
+  if (made) await showCode(made.code, made.before)
+}
+
+function showCode(p, before) {
+  const state = h('p.note', { role: 'status' }, `The code works once, until ${when(p.expires)}. Waiting for the computer…`)
+  return show(`Connect a computer as ${p.user}`, [
+    p.warning && h('p.warn', p.warning),
+    h('p', 'Install Strake on the computer, and run this in a terminal:'),
+    h('div.pairing', h('code', p.command.split(' ').map(word => [h('span', word), ' '])), copyButton(p.command, 'the command')),
+    p.command.endsWith(p.code) && h('p', 'If it does not find the server, add ', h('code', p.address), ' after the code.'),
+    state,
+  ], (signal, close) => every(2, signal, async () => {
+    const joined = (await get('paired')).devices.find(d => !before.has(d.id) && d.user === p.user && d.kind === 'computer')
+    if (joined) {
+      close()
+      toast(`${joined.name} is connected.`)
+    } else if (Date.now() > new Date(p.expires)) {
+      state.textContent = 'This code has expired. Close this, and make a new one.'
+    }
+  }))
+}
+
+// connectPhone makes an app password for a user, and resolves when its dialog is closed.
+export async function connectPhone(user) {
+  const made = await ask({
+    title: 'Make an app password', label: 'Make it',
+    fields: [...await whoField(user), { name: 'name', label: 'Name of the device', required: true, placeholder: 'Phone', hint: 'By this name you can revoke it later.' }],
+    command: v => `strake app-password ${sh(v.name || 'NAME')}` + (v.user || user ? ` --user ${sh(v.user || user)}` : ''),
+    go: v => post('paired/app-password', { user: v.user || user, name: v.name }),
+  })
+  if (made) await showPassword(made)
+}
+
+// systems are the steps on each: its name, how to trust the authority, and how to connect.
+const systems = [
+  ['iPhone, iPad', /iPhone|iPad/, 'Download the certificate in Safari. In Settings, install the profile, then turn it on under General, About, Certificate Trust Settings.',
+    ['Install an app that speaks WebDAV.', 'Add a WebDAV server there, with the address, user and password.']],
+  ['Android', /Android/, 'Download the certificate. In Settings, search for "CA certificate", and install it. Some apps ask you to accept the server instead.',
+    ['Install an app that speaks WebDAV.', 'Add a WebDAV server there, with the address, user and password.']],
+  ['Finder', /Macintosh/, 'Download the certificate and open it. In Keychain Access, set it to Always Trust.',
+    ['In Finder, choose Go, Connect to Server, and enter the address.', 'Enter the user and the password.']],
+  ['Explorer', /Windows/, ['Download the certificate. In its folder, run as administrator: ', command('certutil -addstore Root ca.pem')],
+    ['In Explorer, right-click This PC, and choose Map network drive.', 'Enter the address as the folder, then the user and the password.']],
+]
+
+function showPassword(p) {
+  const steps = h('div')
+  const choose = h('select', { id: 'system', onchange: showSteps }, systems.map(([name, agent], i) => h('option', { value: i, selected: agent.test(navigator.userAgent) }, name)))
+  function showSteps() {
+    const [, , trust, connect] = systems[choose.selectedIndex]
+    steps.replaceChildren(h('ol.device-steps', p.authority && h('li', trust), connect.map(text => h('li', text))))
+  }
+  showSteps()
+  const value = (name, text) => h('div.secret', h('small', name), h('code', text), copyButton(text, 'the ' + name.toLowerCase()))
+  return show(`App password for ${p.device.name}`, [
+    p.warning && h('p.warn', p.warning),
+    h('p', 'The password is not shown again. The QR code holds all three values.'),
+    h('div.beside-qr', h('div', value('Address', p.address), value('User', p.device.user), value('Password', p.password)), qr(p.qr, 'QR code of the address, user and password')),
+    h('div.field', h('label', { for: 'system' }, 'Steps for'), choose), steps,
+    p.authority && h('div.beside-qr',
+      h('div', h('a.button', { href: '/v1/ca.pem', download: 'ca.pem' }, 'Download the certificate'),
+        h('p', 'Or scan this on the device, which warns of an unknown certificate once. Before you trust it, compare its SHA-256 fingerprint:'), h('code', p.fingerprint)),
+      qr(p.authority_qr, 'QR code of the certificate\'s address')),
+  ])
+}
+
+// qr draws rows of 0 and 1 with the margin that scanners expect.
+function qr(rows, label) {
+  const side = rows.length + 8
+  const d = rows.flatMap((row, y) => [...row.matchAll(/1+/g)].map(m => `M${m.index + 4} ${y + 4}h${m[0].length}v1h-${m[0].length}z`)).join('')
+  return h('svg.qr', { viewBox: `0 0 ${side} ${side}`, role: 'img', 'aria-label': label, 'shape-rendering': 'crispEdges' },
+    h('rect', { width: side, height: side, fill: '#fff' }), h('path', { d, fill: '#000' }))
+}
+
+const copyButton = (text, what) => h('button', { type: 'button', 'aria-label': 'Copy ' + what, onclick: e => copy(text, e.currentTarget) }, 'copy')
+
+// show opens a dialog, and resolves when it is closed. follow gets a signal of that, and a way to close it.
+function show(title, children, follow) {
+  return new Promise(done => {
+    const ending = new AbortController()
+    const close = () => { ending.abort(); dialog.close(); dialog.remove(); done() }
+    const dialog = h('dialog.device', { 'aria-label': title, onclose: close },
+      h('h2', title), children, h('div.row.end', h('button.primary', { onclick: close }, 'Done')))
+    window.addEventListener('hashchange', close, { signal: ending.signal })
+    document.body.append(dialog)
+    dialog.showModal()
+    follow?.(ending.signal, () => dialog.isConnected && close())
+  })
+}
+
+function revoke(d) {
+  return ask({
+    title: `Revoke ${d.name}`, label: 'Revoke', danger: true,
+    text: 'It loses its access at once, and what it has not saved yet. The files on the server stay.',
+    command: () => `strake paired revoke ${sh(d.id)}`, go: () => post('paired/revoke', { name: d.id }),
+  })
+}

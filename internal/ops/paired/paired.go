@@ -1,0 +1,201 @@
+package paired
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/auth/pairing"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/session"
+)
+
+// Options of New. The functions are called for each request.
+type Options struct {
+	Store       string // its id
+	DefaultUser string // for whom a token pairs if it names nobody
+	Users       *iam.Table
+	Access      *access.Checker
+	Clock       clock.Clock
+	Config      func() *config.Config
+	// REST and WebDAV return the URLs of these doors, without a path and the best first; nil: the door is off.
+	REST, WebDAV func() []string
+	// Trust is certs.Set.Trust.
+	Trust    func(ctx context.Context, section string) (authority []byte, names []string, err error)
+	Cluster  func() (api.Cluster, error) // an error: there is none
+	Sessions func() *session.Server      // nil: there are none
+	Publish  func(context.Context) error // as in rest.Options
+}
+
+// API answers the routes. Safe for concurrent use.
+type API struct {
+	o       Options
+	pending *pairing.Pending
+	adding  sync.Mutex // keeps maxDevices exact
+}
+
+// New returns an API without pending codes. It does no I/O.
+func New(o Options) *API { return &API{o: o, pending: pairing.NewPending(o.Clock)} }
+
+// Endpoints returns the routes.
+func (a *API) Endpoints() []rest.Endpoint {
+	const admin, open = rest.RoleAdmin, rest.RoleNone
+	return []rest.Endpoint{
+		rest.JSON("POST", "/v1/pairing/codes", admin, "Make a code with which one computer joins within ten minutes. A member may, for themselves.", a.createCode).ForMembers(),
+		rest.JSON("GET", api.PairingIdentityPath, open, "How to verify this server. A pairing code proves the answer.", a.identity),
+		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).Behind(a.admit),
+		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).ForMembers(),
+		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).ForMembers(),
+		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections. A member may revoke their own.", a.revoke).ForMembers(),
+	}
+}
+
+// Limits of devices.
+const (
+	maxName    = 64  // characters
+	maxDevices = 100 // of one user
+)
+
+// whose is the user whose devices a request may see and revoke; "" is every user.
+func (a *API) whose(ctx context.Context, named string) (string, error) {
+	if rest.Administers(ctx) {
+		return named, nil
+	}
+	user, err := rest.Whose(ctx, named)
+	if err != nil {
+		return "", err
+	}
+	if _, err := a.o.Users.ByOrigin(rest.UserOf(ctx).Origin()); err != nil { // a guest may have the name of a user
+		return "", fsapi.Errorf(fsapi.Access, "devices belong to users of this server: ask an administrator to add you")
+	}
+	return user, nil
+}
+
+// owner is the user for whom a request adds a device.
+func (a *API) owner(ctx context.Context, named string) (string, error) {
+	user, err := a.whose(ctx, named)
+	if err != nil {
+		return "", err
+	}
+	if own := rest.UserOf(ctx); own != nil {
+		if !own.Expires.IsZero() && !rest.Administers(ctx) {
+			return "", fsapi.Errorf(fsapi.Access, "you signed in with credentials that expire, and a device does not: ask an administrator to add it")
+		}
+		user = cmp.Or(user, own.Name)
+	}
+	user = cmp.Or(user, a.o.DefaultUser)
+	return user, fsapi.InField("user", a.mayAdd(user))
+}
+
+// mayAdd refuses a user who can get no further device.
+func (a *API) mayAdd(user string) error {
+	switch u, err := a.o.Users.User(user); {
+	case err != nil:
+		return err
+	case u.Disabled:
+		return fsapi.Errorf(fsapi.Access, "the user %s is disabled: enable them first", user)
+	case len(a.devices(user)) >= maxDevices:
+		return fsapi.Errorf(fsapi.Invalid, "%s has %d devices, which is the limit: revoke one first ('strake paired list' shows them)", user, maxDevices)
+	}
+	return nil
+}
+
+func checkName(name string) error {
+	if n := utf8.RuneCountInString(name); strings.TrimSpace(name) == "" || n > maxName || inert.Line(name) != name {
+		return fsapi.InField("name", fsapi.Errorf(fsapi.Invalid, "name the device with 1 to %d printable characters, such as \"Anna's phone\"", maxName))
+	}
+	return nil
+}
+
+// add makes the access key of a device. An empty secret is drawn.
+func (a *API) add(ctx context.Context, k iam.AccessKey) (iam.AccessKey, error) {
+	a.adding.Lock()
+	defer a.adding.Unlock()
+	if err := a.mayAdd(k.User); err != nil {
+		return k, err
+	}
+	return a.o.Users.CreateKey(ctx, k)
+}
+
+func describe(k *iam.AccessKey) api.PairedDevice {
+	return api.PairedDevice{ID: k.ID, User: k.User, Name: k.Note, Kind: k.Device, Created: k.Created, Disabled: k.Disabled}
+}
+
+// devices are those of a user, or of all.
+func (a *API) devices(user string) []api.PairedDevice {
+	list := []api.PairedDevice{}
+	for _, k := range a.o.Users.Keys(user) {
+		if k.Device != "" {
+			list = append(list, describe(&k))
+		}
+	}
+	slices.SortFunc(list, func(a, b api.PairedDevice) int {
+		return cmp.Or(cmp.Compare(a.User, b.User), cmp.Compare(a.Name, b.Name), a.Created.Compare(b.Created))
+	})
+	return list
+}
+
+func (a *API) list(ctx context.Context, req api.PairedDevicesReq) (api.PairedDevices, error) {
+	user, err := a.whose(ctx, req.User)
+	if err == nil && user != "" {
+		_, err = a.o.Users.User(user)
+	}
+	if err != nil {
+		return api.PairedDevices{}, err
+	}
+	mounted := map[string]bool{}
+	if srv := a.o.Sessions(); srv != nil {
+		for _, m := range srv.Mounts() {
+			mounted[m.Key] = mounted[m.Key] || m.Silent == 0
+		}
+	}
+	list := a.devices(user)
+	for i := range list {
+		list[i].Mounted = mounted[list[i].ID]
+	}
+	return api.PairedDevices{Devices: list}, nil
+}
+
+func (a *API) revoke(ctx context.Context, req api.PairedRevoke) (api.PairedDevice, error) {
+	user, err := a.whose(ctx, req.User)
+	if err != nil {
+		return api.PairedDevice{}, err
+	}
+	d, err := find(a.devices(user), req.Name)
+	if err != nil {
+		return d, err
+	}
+	audit.Note(ctx, func(e *audit.Event) { e.Resource = d.User + " " + d.Name + " " + d.ID })
+	return d, a.o.Access.Revoke(ctx, func() error { return a.o.Users.DeleteKey(ctx, d.ID) })
+}
+
+// find returns the device that has an id, or else the only one that has it as its name.
+func find(all []api.PairedDevice, name string) (found api.PairedDevice, err error) {
+	var same []string
+	for _, d := range all {
+		if d.ID == name {
+			return d, nil
+		}
+		if d.Name == name {
+			found, same = d, append(same, d.ID+" of "+d.User)
+		}
+	}
+	switch len(same) {
+	case 0:
+		return found, fsapi.Errorf(fsapi.NotExist, "there is no paired device %q ('strake paired list' shows them)", name)
+	case 1:
+		return found, nil
+	}
+	return api.PairedDevice{}, fsapi.Errorf(fsapi.Invalid, "several devices are named %q: give the id of one (%s)", name, strings.Join(same, ", "))
+}
