@@ -31,6 +31,7 @@ var examples = map[string][]string{
 	"discover":                {""},
 	"flush":                   {"", "--copies && poweroff"},
 	"ls":                      {"", "-l /photos", "-lh /photos /music"},
+	"find":                    {"invoice", "'*.jpg' /photos", "-l report /.strake/snapshots"},
 	"cat":                     {"/notes.txt"},
 	"put":                     {"holiday.jpg /photos/", "*.jpg /photos/", "holiday /photos/2026", "- /backup/db.sql"},
 	"get":                     {"/photos/holiday.jpg", "/photos ~/copy/", "/backup/db.sql -"},

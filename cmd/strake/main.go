@@ -72,6 +72,7 @@ type cli struct {
 	Paired      pairedCmd      `cmd:"" group:"devices" help:"List and revoke the computers and phones that have access."`
 
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
+	Find    findCmd    `cmd:"" group:"files" help:"Find files and directories by name."`
 	Cat     catCmd     `cmd:"" group:"files" help:"Print a file."`
 	Put     putCmd     `cmd:"" group:"files" help:"Copy local files and directories in."`
 	Get     getCmd     `cmd:"" group:"files" help:"Copy files and directories out."`

@@ -1,9 +1,12 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/http"
+	"path/filepath"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -12,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -28,7 +32,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	s.rest = rest.New(rest.Options{
 		Pages:   &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
-		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere,
+		Tiers: s.store.Volumes.Tiers, Elsewhere: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, Store: s.store.Owner().Store.String(),
 	})
@@ -38,6 +42,14 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 		return nil, err
 	}
 	return &restSocket{s.rest.Serve(s.gates.Add(forward.SocketPort, own), true, nil), s.store.Dir.Socket()}, nil
+}
+
+func (s *server) newThumbnails() *thumbnail.Maker {
+	c := &s.store.Config
+	return thumbnail.New(thumbnail.Options{
+		Dir:   filepath.Join(cmp.Or(c.DiskCache.Dir, s.store.Dir.Cache()), "thumbnails", fmt.Sprint(c.Group)),
+		Space: int64(c.DiskCache.Thumbnails), Memory: c.Buffer(160<<20, 32<<20), Key: s.store.Keys.StoreKey(), Clock: s.store.Clock, Log: s.log,
+	})
 }
 
 func (d *restSocket) Announce(p *banner.Printer) {

@@ -44,6 +44,10 @@ type Meta struct {
 type Listing struct {
 	Entries []Meta `json:"entries"`
 	Next    string `json:"next,omitempty"`
+	// Order, if natural order was asked for, is the order that the pages have. Total is then the number of
+	// names in all of them, unless the order is OrderName.
+	Order string `json:"order,omitempty"`
+	Total int    `json:"total,omitempty"`
 }
 
 // Batch is POST /v1/batch: all of Ops happen, in order, or none.

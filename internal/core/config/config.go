@@ -353,6 +353,7 @@ type DiskCache struct {
 	Page         Size   `toml:"page" doc:"Size of a piece that is fetched and cached."`
 	WriteThrough bool   `toml:"write_through" doc:"Also cache what is written."`
 	Bucket       Size   `toml:"bucket" doc:"With engine.kind bucket: how much of the bucket's data to cache, what is written as well. At most a tenth of the disk. 0: none."`
+	Thumbnails   Size   `toml:"thumbnails" doc:"Space for the thumbnails and screen-size pictures of the console, half for each. At most a quarter of the disk's free space. 0: none are made."`
 }
 
 // GC is [gc].
@@ -432,7 +433,7 @@ func Default() Config {
 			PromoteReads: 3, PromoteWindow: 24 * time.Hour, PromoteApart: 5 * time.Minute, PromoteRate: 32 << 20,
 			Gather: 1 << 30, GatherAge: time.Hour,
 		},
-		DiskCache: DiskCache{Page: 256 << 10, Bucket: 8 << 30},
+		DiskCache: DiskCache{Page: 256 << 10, Bucket: 8 << 30, Thumbnails: 4 << 30},
 		GC:        GC{Delay: 10 * time.Minute, Ratio: 0.5, Interval: time.Minute, DefragAfter: 10 * time.Minute},
 		Scrub:     Scrub{Shallow: 24 * time.Hour, Deep: 30 * 24 * time.Hour},
 		Repair:    Repair{After: time.Hour},

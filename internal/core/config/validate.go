@@ -451,6 +451,7 @@ func (c *Config) sizes() error {
 		{"tiering.gather", c.Tiering.Gather, 1 << 20, 1 << 50},
 		{"disk_cache.page", c.DiskCache.Page, 16 << 10, 4 << 20},
 		{"disk_cache.bucket", c.DiskCache.Bucket, 0, 1 << 50},
+		{"disk_cache.thumbnails", c.DiskCache.Thumbnails, 0, 16 << 30},
 		{"nfs.memory", c.NFS.Memory, 4 << 20, 1 << 40},
 		{"ninep.memory", c.NineP.Memory, 4 << 20, 1 << 40},
 		{"jobs.rate", c.Jobs.Rate, 0, 1 << 50},

@@ -67,6 +67,7 @@ type (
 		After  string `json:"after" doc:"What the page before gave as next."`
 		Limit  *int   `json:"limit" doc:"Entries of the page, at most 10000. Default: 1000."`
 		Xattrs bool   `json:"xattrs" doc:"With extended attributes."`
+		Order  string `json:"order" doc:"name, the default, or natural: directories first, img2 before img10, without regard to case and accents. A directory of more than 200,000 names is always in the order name."`
 	}
 	eventsQuery struct {
 		Volume string `json:"volume" doc:"Leaves out the changes of others."`
@@ -157,7 +158,7 @@ func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error 
 		return err
 	}
 	ctx := r.Context()
-	f, err := t.open(ctx)
+	f, err := t.open(ctx, vfs.OpenRead)
 	if err != nil {
 		return err
 	}
@@ -186,7 +187,7 @@ func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error 
 
 // open opens the file for reading. One that another takes the place of meanwhile is
 // looked for again, as there was one at every moment.
-func (t *target) open(ctx context.Context) (vfs.File, error) {
+func (t *target) open(ctx context.Context, flags vfs.OpenFlags) (vfs.File, error) {
 	for {
 		a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
 		switch {
@@ -197,7 +198,7 @@ func (t *target) open(ctx context.Context) (vfs.File, error) {
 		case a.Type != fsapi.TypeRegular:
 			return nil, fsapi.Errorf(fsapi.NotSupported, "%s is not a regular file", t.path)
 		}
-		f, err := t.fs.Open(ctx, cred, a.Ino, vfs.OpenRead)
+		f, err := t.fs.Open(ctx, cred, a.Ino, flags)
 		if !errors.Is(err, fsapi.Stale) {
 			return f, err
 		}

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strconv"
@@ -16,58 +17,38 @@ const (
 	pageMax     = 10000
 )
 
-// list answers a page. The token between pages is a directory cookie, so a
-// page goes on rightly while names come and go.
+// list answers a page. The token between pages is a position, so a page goes on rightly while names come and go.
 func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
 	t, err := d.target(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	after, limit, err := pageOf(q)
+	limit, err := limitOf(q.Limit)
 	if err != nil {
 		return err
 	}
 	ctx := r.Context()
-	a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
+	dir, err := t.directory(ctx)
 	if err != nil {
 		return err
 	}
-	if a.Type != fsapi.TypeDirectory {
-		return fsapi.Errorf(fsapi.NotDir, "%s is not a directory", t.path)
-	}
-	dh, err := t.fs.OpenDir(ctx, cred, a.Ino)
+	dh, err := t.fs.OpenDir(ctx, cred, dir)
 	if err != nil {
 		return err
 	}
 	defer dh.Close()
-	page := api.Listing{Entries: []api.Meta{}}
-	var last uint64
-	var inos []fsapi.Ino // of page.Entries
-	err = dh.Read(ctx, after, true, func(e fsapi.Dirent) bool {
-		if e.Name == "." || e.Name == ".." {
-			return true
-		}
-		if len(page.Entries) == limit {
-			page.Next = strconv.FormatUint(last, 10)
-			return false
-		}
-		page.Entries = append(page.Entries, metaOf(e.Name, &e.Attr))
-		inos = append(inos, e.Attr.Ino)
-		last = e.Cookie
-		return true
-	})
+	p, err := readPage(ctx, dh, q.Order, q.After, limit)
 	if err != nil {
 		return err
 	}
-	for i := range page.Entries {
-		if m := &page.Entries[i]; m.Type == "symlink" {
-			if m.Target, err = t.fs.Readlink(ctx, inos[i]); err != nil {
-				return err
-			}
-			m.RawTarget = api.Raw(m.Target)
+	page := api.Listing{Entries: make([]api.Meta, len(p.entries)), Next: p.next, Order: p.order, Total: p.total}
+	for i := range p.entries {
+		e, m := &p.entries[i], &page.Entries[i]
+		if *m, err = t.describe(ctx, e); err != nil {
+			return err
 		}
 		if q.Xattrs {
-			if page.Entries[i].Xattrs, err = xattrs(ctx, t.fs, inos[i]); err != nil && !errors.Is(err, fsapi.Stale) {
+			if m.Xattrs, err = xattrs(ctx, t.fs, e.Attr.Ino); err != nil && !errors.Is(err, fsapi.Stale) {
 				return err // not because it was removed meanwhile
 			}
 		}
@@ -75,17 +56,72 @@ func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
 	return writeJSON(w, http.StatusOK, page)
 }
 
-func pageOf(q listQuery) (after uint64, limit int, err error) {
-	limit = pageDefault
-	if q.After != "" {
-		if after, err = strconv.ParseUint(q.After, 10, 64); err != nil {
-			return 0, 0, fsapi.Errorf(fsapi.Invalid, "after=%s is not a token that a page gave as next", q.After)
+// directory is the directory that the target names.
+func (t *target) directory(ctx context.Context) (fsapi.Ino, error) {
+	a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
+	if err == nil && a.Type != fsapi.TypeDirectory {
+		err = fsapi.Errorf(fsapi.NotDir, "%s is not a directory", t.path)
+	}
+	return a.Ino, err
+}
+
+// describe is an entry with the target of a symlink.
+func (t *target) describe(ctx context.Context, e *fsapi.Dirent) (m api.Meta, err error) {
+	if m = metaOf(e.Name, &e.Attr); e.Attr.Type == fsapi.TypeSymlink {
+		m.Target, err = t.fs.Readlink(ctx, e.Attr.Ino)
+		m.RawTarget = api.Raw(m.Target)
+	}
+	return m, err
+}
+
+// dirPage is some entries of a directory, with the fields of api.Listing.
+type dirPage struct {
+	entries     []fsapi.Dirent
+	next, order string
+	total       int
+}
+
+func readPage(ctx context.Context, dh vfs.Dir, order, token string, limit int) (p dirPage, err error) {
+	switch order {
+	case "", api.OrderName:
+	case api.OrderNatural:
+		if p, ok, err := naturalPage(ctx, dh, token, limit); ok || err != nil {
+			return p, err
+		}
+		p.order = api.OrderName
+	default:
+		return p, fsapi.Errorf(fsapi.Invalid, "order=%s is not known: there are %s and %s", order, api.OrderName, api.OrderNatural)
+	}
+	var cookie uint64
+	if token != "" {
+		if cookie, err = strconv.ParseUint(token, 10, 64); err != nil {
+			return p, badToken(token)
 		}
 	}
-	if q.Limit != nil {
-		if limit = *q.Limit; limit < 1 || limit > pageMax {
-			return 0, 0, fsapi.Errorf(fsapi.Invalid, "limit=%d is not a number from 1 to %d", limit, pageMax)
+	err = dh.Read(ctx, cookie, true, func(e fsapi.Dirent) bool {
+		if e.Name == "." || e.Name == ".." {
+			return true
 		}
+		if len(p.entries) == limit {
+			p.next = strconv.FormatUint(p.entries[limit-1].Cookie, 10)
+			return false
+		}
+		p.entries = append(p.entries, e)
+		return true
+	})
+	return p, err
+}
+
+func badToken(token string) error {
+	return fsapi.Errorf(fsapi.Invalid, "after=%.100s is not a token that a page gave as next", token)
+}
+
+func limitOf(given *int) (int, error) {
+	if given == nil {
+		return pageDefault, nil
 	}
-	return after, limit, nil
+	if *given < 1 || *given > pageMax {
+		return 0, fsapi.Errorf(fsapi.Invalid, "limit=%d is not a number from 1 to %d", *given, pageMax)
+	}
+	return *given, nil
 }

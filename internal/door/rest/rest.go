@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -64,6 +65,8 @@ type Options struct {
 	Version string
 	Store   string // the store's id, for api.StoreHeader; "": it is not named
 	Pages   Pages  // on the network; nil: none
+	// Thumbnails makes the renditions of pictures; nil: there are none.
+	Thumbnails *thumbnail.Maker
 	// Publish, if set, returns when what an administrator has changed holds on all nodes. The answer waits for it.
 	Publish func(context.Context) error
 }
@@ -83,6 +86,7 @@ type Pages interface {
 type Door struct {
 	o     Options
 	table []Endpoint
+	finds chan struct{} // one value for each search in progress
 }
 
 // New makes the door. It fails if two endpoints claim one pattern.
@@ -90,8 +94,8 @@ func New(o Options) *Door {
 	if o.Access == nil {
 		o.Access = access.New(o.Volumes, "")
 	}
-	d := &Door{o: o}
-	d.table = append(d.endpoints(), o.Endpoints...)
+	d := &Door{o: o, finds: make(chan struct{}, maxFinds)}
+	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
 	return d
 }
 

@@ -23,7 +23,7 @@ func (fs *FS) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 		return l, false, err
 	}
 	defer n.release()
-	ctx, _ = fs.classifyNode(ctx, n, q.Off, q.Off+q.N)
+	ctx, _ = fs.classifyNode(ctx, n, flags, q.Off, q.Off+q.N)
 	if flags&vfs.OpenDirect != 0 {
 		q.AheadTo = 0
 	}

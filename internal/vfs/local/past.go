@@ -279,7 +279,7 @@ func (f *pastFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 		return 0, nil
 	}
 	p = p[:min(int64(len(p)), f.attr.Size-off)]
-	ctx, _ = f.fs.classify(ctx, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
+	ctx, _ = f.fs.classify(ctx, f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
 	f.mu.Lock()
 	seq := off == f.next && off > 0
 	f.next = off + int64(len(p))

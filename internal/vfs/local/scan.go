@@ -5,6 +5,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Media servers and indexers read the head and the tail of every file, again and again. Such a scan must
@@ -32,9 +33,9 @@ type extentLookup func(ctx context.Context, off, limit int64, seq bool) ([]fsapi
 // classify returns the context for a read of [off, end) of a file of so many bytes, and whether the read is
 // a use. One that leaves the head, or reaches the tail, counts for that, too: its reader has read it, or is
 // about to.
-func (fs *volume) classify(ctx context.Context, size, off, end int64, look extentLookup) (_ context.Context, use bool) {
+func (fs *volume) classify(ctx context.Context, flags vfs.OpenFlags, size, off, end int64, look extentLookup) (_ context.Context, use bool) {
 	e := edgesOf(size)
-	if e.scans(off, end) {
+	if flags&vfs.OpenScan != 0 || e.scans(off, end) {
 		return blob.Scanning(ctx), false
 	}
 	if off > 0 && off <= e.head {
@@ -55,11 +56,11 @@ func (fs *volume) used(ctx context.Context, off, end int64, look extentLookup) {
 }
 
 // classifyNode is classify for a live file.
-func (fs *volume) classifyNode(ctx context.Context, n *node, off, end int64) (_ context.Context, use bool) {
+func (fs *volume) classifyNode(ctx context.Context, n *node, flags vfs.OpenFlags, off, end int64) (_ context.Context, use bool) {
 	n.mu.RLock()
 	size := n.in.Size
 	n.mu.RUnlock()
-	return fs.classify(ctx, size, off, end, func(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
+	return fs.classify(ctx, flags, size, off, end, func(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
 		return fs.extentsAt(ctx, n, off, limit, seq)
 	})
 }
@@ -67,7 +68,7 @@ func (fs *volume) classifyNode(ctx context.Context, n *node, off, end int64) (_ 
 // classify returns the context for a read through the handle. After one use, all its reads are uses:
 // a disk image or a database has busy blocks at its start.
 func (f *file) classify(ctx context.Context, off int64, n int) context.Context {
-	marked, use := f.fs.classifyNode(ctx, f.n, off, off+int64(n))
+	marked, use := f.fs.classifyNode(ctx, f.n, f.flags, off, off+int64(n))
 	if f.inUse.Load() {
 		return ctx
 	}

@@ -2,6 +2,7 @@ package local_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -109,6 +110,10 @@ func TestScansAreNoUse(t *testing.T) {
 		}))
 		for range 5 {
 			r.visit(r.ctx, append(pieces(0, 2<<20, 128*kib), [2]int64{filmSize - 64*kib, 128 * kib})...)
+			f, err := r.fs.Open(r.ctx, fsapi.Root, r.ino, vfs.OpenRead|vfs.OpenScan) // may read all of it
+			r.ok(err)
+			_, err = f.ReadAt(r.ctx, make([]byte, 1<<20), filmSize/2)
+			r.ok(errors.Join(err, f.Close()))
 			time.Sleep(time.Hour)
 		}
 		for _, id := range segments {

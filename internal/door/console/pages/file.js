@@ -5,41 +5,50 @@ import { ask, attempt, toast, tell } from './ask.js'
 import { encoded, asText, url } from './paths.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
-import { remove, move, flag, hash } from './files.js'
+import { member, rights } from './rights.js'
+import { remove, move, flag } from './files.js'
 
 // details shows an entry of a folder, or the folder itself where that is null.
 export async function details(here, entry, again) {
   const names = entry ? [...here.names, encoded(entry)] : here.names
   const path = asText(names), address = url('files', here.volume, names)
   const isDir = !entry || entry.type === 'directory', name = entry ? entry.name : path
-  const dialog = h('dialog.wide')
-  const close = () => { dialog.close(); dialog.remove() }
+  const may = await rights(here.volume, names).catch(() => rights(here.volume, here.names)) // a symlink may lead nowhere
+  const dialog = h('dialog.wide'), open = new AbortController()
+  const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })
   const act = fn => () => { close(); return attempt(async () => { if (await fn()) again() }) }
   const facts = h('dl'), lies = h('div'), past = h('div')
   const fact = (k, v) => facts.append(h('dt', k), h('dd', v))
   dialog.append(h('div.row.head', h('h2', name), h('button', { onclick: close, 'aria-label': 'Close' }, 'Close')),
-    !isDir && await preview(entry, address).catch(() => null) || '',
+    !isDir && may.read && await preview(entry, here.volume, names, open.signal).catch(() => null) || '',
     h('div.row',
-      h('a.button', { href: isDir ? url('archive', here.volume, names) : address, download: isDir ? true : entry.name }, 'Download'),
+      may.read && h('a.button', { href: isDir ? url('archive', here.volume, names) : address, download: isDir ? true : entry.name }, 'Download'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => shareIt(here, path)) }, 'Share…'),
-      mayWrite() && entry && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
+      may.delete && entry && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
       mayAdmin() && isDir && path !== undefined && h('button', { onclick: act(() => quota(here, path)) }, 'Quota…'),
       mayAdmin() && !isDir && path !== undefined && h('button', { onclick: act(() => retention(here, path)) }, 'Retention…'),
-      mayWrite() && entry && h('button', { onclick: act(() => remove(here, [entry])) }, 'Delete…')),
+      may.delete && entry && h('button', { onclick: act(() => remove(here, [entry])) }, 'Delete…')),
     h('p'), facts, lies, past)
   document.body.append(dialog)
   dialog.showModal()
   if (path === undefined) { fact('Name', 'It is not valid UTF-8: the console downloads, moves and deletes such files. For the rest use a mount.'); return }
 
   const q = { volume: here.volume, path }
-  if (entry) { fact('Size', `${bytes(entry.size)}${entry.size < 1024 ? '' : `, ${count(entry.size, 'byte')}`}`); fact('Changed', time(entry.mtime)); fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`) }
+  if (!isDir) fact('Size', `${bytes(entry.size)}${entry.size < 1024 ? '' : `, ${count(entry.size, 'byte')}`}`)
+  if (entry) fact('Changed', time(entry.mtime))
+  await Promise.all([!member() && administration(fact, lies, q, here, entry, isDir), !isDir && !member() && versions(past, here, names, path, entry, act)])
+}
+
+// administration adds what members are not told.
+async function administration(fact, lies, q, here, entry, isDir) {
+  if (entry) fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`)
   const [p, held] = await Promise.all([get('admin/policy', q).catch(() => null), isDir ? get('admin/quota', q).catch(() => null) : get('admin/retention', q).catch(() => null)])
   if (p) fact('Policy', [h('code', p.effective), p.own ? ' (its own: ' + p.own + ')' : ' (from above)', p.note && h('p.warn', p.note)])
   if (isDir && held) fact('Holds', `${bytes(held.used_bytes)} in ${count(held.used_inodes, 'file')}` + (held.bytes ? `, at most ${bytes(held.bytes)}` : ''))
   if (!isDir && held?.active) fact('Held', 'nobody changes or deletes it' + (held.until && !held.until.startsWith('0001') ? ' before ' + when(held.until) : ''))
-  if (!isDir) await Promise.all([whereItLies(lies, q, here), versions(past, here, names, path, entry, act)])
+  if (!isDir) await whereItLies(lies, q, here)
 }
 
 async function whereItLies(box, q, here) {

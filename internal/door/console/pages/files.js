@@ -1,19 +1,24 @@
 // Files: look, bring in, take out, move, get back.
-import { h, bytes, count, when, time, sh, section, table, none, command } from './dom.js'
-import { get, post, request, stream, mayWrite, mayAdmin } from './api.js'
-import { ask, attempt, toast, tell } from './ask.js'
+import { h, put, bytes, count, time, sh, section, table, command } from './dom.js'
+import { get, post, request, mayWrite, mayAdmin } from './api.js'
+import { ask, attempt, toast } from './ask.js'
 import { encoded, shown, asText, field, url } from './paths.js'
 import { upload, fromDrop, fromInput } from './upload.js'
 import { details } from './file.js'
+import { listing, folderFeed, searchFeed } from './listing.js'
+import { viewable } from './preview.js'
+import { member, rights, self } from './rights.js'
+import { view } from './viewer.js'
 
 export default async function open(main, at, signal) {
-  const { volumes } = await get('admin/volumes')
-  const volume = at.rest.length && at.rest[0] ? shown(at.rest[0]) : volumes[0].name
-  const here = { volume, names: at.rest.slice(1).filter(Boolean), main: volume === volumes[0].name }
+  const { volumes } = member() ? await self() : { volumes: (await get('admin/volumes')).volumes.map(v => v.name) }
+  if (signal.aborted) return
+  const volume = at.rest.length && at.rest[0] ? shown(at.rest[0]) : volumes[0]
+  const here = { volume, names: at.rest.slice(1).filter(Boolean), main: volume === volumes[0] }
   main.append(h('div.row.head', crumbs(here),
-    volumes.length > 1 && h('select', { 'aria-label': 'Volume', onchange: e => { location.hash = '#files/' + encodeURIComponent(e.target.value) } }, volumes.map(v => h('option', { selected: v.name === volume }, v.name)))))
+    volumes.length > 1 && h('select', { 'aria-label': 'Volume', onchange: e => { location.hash = '#files/' + encodeURIComponent(e.target.value) } }, volumes.map(v => h('option', { selected: v === volume }, v)))))
   if (at.query.has('trash')) return trash(main, here)
-  await listing(main, here, signal)
+  await browse(main, here, at.query, signal)
 }
 
 export const hash = here => '#files/' + [encodeURIComponent(here.volume), ...here.names].join('/')
@@ -26,11 +31,12 @@ function crumbs(here) {
   return h('h1.crumbs', parts)
 }
 
-async function listing(main, here, signal) {
+async function browse(main, here, query, signal) {
   const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
-  const chosen = new Map() // entries by their names
-  const bulk = h('span'), body = h('tbody'), state = h('p'), uploads = h('div')
-  const filter = h('input', { type: 'search', placeholder: 'Find a name here', 'aria-label': 'Find a name here' })
+  const may = await rights(here.volume, here.names)
+  if (signal.aborted) return
+  const chosen = new Set() // entries
+  const bulk = h('span'), uploads = h('div'), list = h('section.files')
   const pick = multiple => {
     const input = h('input', { type: 'file', multiple: true, webkitdirectory: !multiple, onchange: () => attempt(() => bring(fromInput(input))) })
     input.click()
@@ -40,60 +46,68 @@ async function listing(main, here, signal) {
     if (folders.length) await post('batch', { volume: here.volume, ops: folders.map(f => ({ op: 'mkdir', parents: true, ...field('path', [...here.names, ...f.map(encodeURIComponent)]) })) })
     again()
   }
-  const list = h('section.files', h('div.scroll', h('table', h('thead', h('tr', ['', 'Name', 'Size', 'Changed'].map(t => h('th', { scope: 'col' }, t)))), body)), state)
+  const showBulk = () => {
+    const n = count(chosen.size, 'item'), act = fn => () => attempt(() => fn(here, [...chosen]).then(ok => ok && again()))
+    put(bulk, chosen.size > 0 && [h('button', { onclick: act(remove) }, 'Delete ' + n), ' ', h('button', { onclick: act(move) }, 'Move ' + n)])
+  }
+  const choose = (item, yes) => { chosen[yes ? 'add' : 'delete'](item.entry); showBulk() }
+  const about = item => details(item.folder, item.entry, again)
+
+  const search = h('input', { type: 'search', value: query.get('find') || '', placeholder: here.names.length ? 'Search this folder' : 'Search all files', 'aria-label': 'Search by name', 'aria-describedby': 'search-note', autocapitalize: 'none', spellcheck: 'false' })
+  const note = h('div', { id: 'search-note' })
+  const views = ['List', 'Grid'].map(name => h('button', { onclick: () => { chosenView(name); attempt(show) } }, name))
   main.append(
     h('div.row',
-      mayWrite() && [h('button.primary', { onclick: () => pick(true) }, 'Upload files'), h('button', { onclick: () => pick(false) }, 'Upload a folder'), h('button', { onclick: () => attempt(() => makeFolder(here).then(ok => ok && again())) }, 'New folder')],
-      h('a.button', { href: url('archive', here.volume, here.names), download: true }, 'Download all'),
-      h('button', { onclick: () => attempt(() => details(here, null, again)) }, 'This folder…'),
+      may.write && [h('button.primary', { onclick: () => pick(true) }, 'Upload files'), h('button', { onclick: () => pick(false) }, 'Upload a folder'), h('button', { onclick: () => attempt(() => makeFolder(here).then(ok => ok && again())) }, 'New folder')],
+      may.list && may.read && h('a.button', { href: url('archive', here.volume, here.names), download: true }, 'Download all'),
+      may.list && h('button', { onclick: () => attempt(() => details(here, null, again)) }, 'This folder…'),
       h('a.button', { href: hash(here) + '?trash' }, 'Trash'), bulk),
-    uploads, h('div.row', filter), list)
+    uploads, h('div.row.finder', { role: 'search' }, search, h('div.switch', views)), note, list)
 
-  const showBulk = () => {
-    const n = chosen.size
-    bulk.replaceChildren(...(n && mayWrite() ? [h('button', { onclick: () => attempt(() => remove(here, [...chosen.values()]).then(ok => ok && again())) }, `Delete ${count(n, 'item')}`), ' ',
-      h('button', { onclick: () => attempt(() => move(here, [...chosen.values()]).then(ok => ok && again())) }, `Move ${count(n, 'item')}`)] : []))
-  }
-  const row = e => {
-    const name = encoded(e), dir = e.type === 'directory', inside = { ...here, names: [...here.names, name] }
-    return h('tr',
-      h('td', h('input', { type: 'checkbox', 'aria-label': 'Choose ' + e.name, onchange: x => { if (x.target.checked) chosen.set(name, e); else chosen.delete(name); showBulk() } })),
-      h('td', dir ? h('a.dir', { href: hash(inside) }, e.name + '/')
-        : h('a', { href: url('files', here.volume, inside.names), onclick: x => { if (!x.ctrlKey && !x.metaKey) { x.preventDefault(); attempt(() => details(here, e, again)) } } }, e.name, e.target && h('small', ' → ' + e.target))),
-      h('td', dir ? '' : bytes(e.size)), h('td', when(e.mtime)))
-  }
-
-  // Large directories come in pages, as one scrolls; who looks for a name reads on to the end.
-  let next = '', all = false, seen = 0, busy = false
-  const more = async () => {
-    if (busy || all || signal.aborted) return
-    busy = true
+  let showing = new AbortController(), typing, shownFor
+  signal.addEventListener('abort', () => { showing.abort(); clearTimeout(typing) })
+  async function show() {
+    showing.abort()
+    showing = new AbortController()
+    const name = shownFor = search.value.trim(), asked = name && '?' + new URLSearchParams({ find: name }), ends = showing.signal
+    if (location.hash.includes('?') || name) history.replaceState(null, '', hash(here) + asked) // so that going back finds the results again
+    for (const b of views) b.setAttribute('aria-pressed', String(b.textContent === chosenView()))
+    chosen.clear()
+    showBulk()
+    search.removeAttribute('aria-invalid')
+    put(note, name && h('div.row', here.names.length > 0 && h('a', { href: hash({ ...here, names: [] }) + asked }, 'Search all folders'),
+      command(`strake find${flag(here)}${name.startsWith('-') ? ' --' : ''} ${sh(name)} ${sh(asText(here.names) ?? 'PATH')}`)))
+    const feed = name ? searchFeed(here, name, ends) : folderFeed(here, ends, 'There is nothing here.' + (may.write ? ' Drop files or folders to bring them in.' : ''))
+    const open = item => viewable(item.entry) ? view(feed, item, about, ends) : about(item)
     try {
-      const page = await (await request('GET', url('ls', here.volume, here.names, next ? { after: next, limit: 2000 } : { limit: 500 }), { signal })).json()
-      const wanted = filter.value.toLowerCase()
-      const fits = page.entries.filter(e => e.name.toLowerCase().includes(wanted))
-      body.append(...fits.map(row))
-      seen += page.entries.length
-      next = page.next
-      all = !next
-      state.textContent = all ? (seen ? (wanted ? `${count(body.children.length, 'name')} of ${seen.toLocaleString('en')}` : count(seen, 'name')) : 'There is nothing here. Drop files or folders to bring them in.') : `${seen.toLocaleString('en')} names so far …`
-    } finally { busy = false }
-    if (!all && (filter.value ? body.children.length < 1000 : state.getBoundingClientRect().top < innerHeight + 800)) await more()
+      await listing(list, feed, chosenView() === 'Grid', { hash, open, details: about, choose: may.delete && !name && choose }, ends)
+    } catch (e) {
+      if (ends.aborted) return
+      list.replaceChildren()
+      search.setAttribute('aria-invalid', String(e.field === 'name'))
+      note.replaceChildren(h('p.error', { role: 'alert' }, e.message))
+    }
   }
-  const watch = new IntersectionObserver(seenNow => { if (seenNow.some(s => s.isIntersecting)) attempt(more) }, { rootMargin: '800px' })
-  watch.observe(state)
-  signal.addEventListener('abort', () => watch.disconnect())
-  let typing
-  filter.addEventListener('input', () => {
-    clearTimeout(typing)
-    typing = setTimeout(() => { next = ''; all = false; seen = 0; body.replaceChildren(); attempt(more) }, 200)
-  })
-  await more()
+  const typed = () => { clearTimeout(typing); if (search.value.trim() !== shownFor) attempt(show) }
+  search.addEventListener('input', () => { clearTimeout(typing); typing = setTimeout(typed, 300) })
+  search.addEventListener('keydown', e => { if (e.key === 'Enter') typed() })
+  await show()
 
-  if (!mayWrite()) return
+  if (!may.write) return
   main.addEventListener('dragover', e => { e.preventDefault(); list.classList.add('over') }, { signal })
   main.addEventListener('dragleave', () => list.classList.remove('over'), { signal })
   main.addEventListener('drop', e => { e.preventDefault(); list.classList.remove('over'); attempt(async () => bring(await fromDrop(e.dataTransfer))) }, { signal })
+}
+
+let viewName = 'List'
+
+// chosenView is List or Grid. The browser remembers the choice, if it lets pages store anything.
+function chosenView(name) {
+  viewName = name || viewName
+  try {
+    if (name) localStorage.setItem('files-view', name)
+    return localStorage.getItem('files-view') || viewName
+  } catch { return viewName }
 }
 
 const plain = { check: v => v.includes('/') || v === '.' || v === '..' ? 'A name cannot contain a slash.' : new TextEncoder().encode(v).length > 255 ? 'A name has at most 255 bytes.' : '' }
@@ -153,7 +167,7 @@ async function trash(main, here) {
   section(here.names.length ? 'What was deleted from here' : 'What was deleted',
     table(['Name', 'Deleted', 'Kept until', 'Size', ''], t.entries.map(e => [
       e.path + (e.type === 'directory' ? '/' : ''), time(e.deleted), time(e.expires), bytes(e.bytes ?? e.size),
-      mayWrite() && h('button', { onclick: () => attempt(async () => { const r = await post('admin/trash/restore', { volume: here.volume, ino: e.ino }); toast(`${r.path} is back.`); again() }) }, 'Restore'),
+      (mayWrite() || member()) && h('button', { onclick: () => attempt(async () => { const r = await post('admin/trash/restore', { volume: here.volume, ino: e.ino }); toast(`${r.path} is back.`); again() }) }, 'Restore'),
     ]), 'Nothing was deleted lately, or the policy keeps no trash.'),
     t.entries.length > 0 && h('div.row', command(`strake trash restore ${sh(t.entries[0].path)}${flag(here)}`))))
 }

@@ -5,9 +5,15 @@ import { me } from './api.js'
 
 // encoded is the name of an entry of a listing.
 export function encoded(entry) {
-  if (!entry.raw_name) return encodeURIComponent(entry.name)
-  return Array.from(atob(entry.raw_name), c => '%' + c.charCodeAt(0).toString(16).padStart(2, '0')).join('')
+  return entry.raw_name ? escaped(atob(entry.raw_name)) : encodeURIComponent(entry.name)
 }
+
+// encodedPath is the path of an entry that a search has found.
+export function encodedPath(entry) {
+  return (entry.raw_path ? atob(entry.raw_path).split('/').map(escaped) : entry.path.split('/').map(encodeURIComponent)).filter(Boolean)
+}
+
+const escaped = octets => Array.from(octets, c => '%' + c.charCodeAt(0).toString(16).padStart(2, '0')).join('')
 
 // shown is a name for people.
 export function shown(name) {

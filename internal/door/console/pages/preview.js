@@ -1,25 +1,55 @@
 // A look at a file, as far as browsers show such.
 import { h, bytes } from './dom.js'
 import { request } from './api.js'
+import { url } from './paths.js'
+import { isPicture } from './thumbnails.js'
 
-const kinds = [
-  [/\.(jpe?g|png|gif|webp|avif|bmp|ico)$/i, u => h('img.preview', { src: u, alt: '' })],
-  [/\.(mp4|webm|mov|m4v|ogv)$/i, u => h('video.preview', { src: u, controls: true })],
-  [/\.(mp3|ogg|opus|flac|wav|m4a|aac)$/i, u => h('audio.preview', { src: u, controls: true })],
+const images = /\.(jpe?g|jfif|png|gif|webp|avif|heic|heif|bmp|ico|tiff?)$/i
+const media = [
+  [/\.(mp4|webm|mov|m4v|ogv)$/i, u => h('video.preview', { src: u, controls: true, preload: 'metadata' })],
+  [/\.(mp3|ogg|opus|flac|wav|m4a|aac)$/i, u => h('audio.preview', { src: u, controls: true, preload: 'metadata' })],
   [/\.pdf$/i, u => h('iframe.preview', { src: u, title: 'Preview' })],
 ]
 const firstBytes = 64 << 10
+const smallPicture = 512 << 10 // no larger than a rendition
+const largePicture = 8 << 20 // the original is loaded only if the person asks
+
+// viewable says whether a file's name promises something to see.
+export const viewable = entry => images.test(entry.name) || media.some(([pattern]) => pattern.test(entry.name)) || /\.(txt|md|log|csv)$/i.test(entry.name)
 
 // preview is an element, or null where there is nothing to see.
-export async function preview(entry, address) {
-  const media = kinds.find(([pattern]) => pattern.test(entry.name))
-  if (media) return media[1](address)
+export async function preview(entry, volume, names, signal) {
+  const address = url('files', volume, names)
   if (!entry.size) return null
-  const resp = await request('GET', address, { headers: { Range: `bytes=0-${firstBytes - 1}` } })
+  if (images.test(entry.name)) return picture(entry, volume, names, signal)
+  const kind = media.find(([pattern]) => pattern.test(entry.name))
+  if (kind) return kind[1](address)
+  const resp = await request('GET', address, { signal, headers: { Range: `bytes=0-${firstBytes - 1}` } })
   const start = new Uint8Array(await resp.arrayBuffer())
   if (start.includes(0)) return null
   try {
     const text = new TextDecoder('utf-8', { fatal: true }).decode(start, { stream: true })
-    return h('pre.preview', new Text(text), entry.size > firstBytes && h('small', '\n… and ' + bytes(entry.size - firstBytes) + ' more'))
+    return h('pre.preview', { tabindex: '0' }, new Text(text), entry.size > firstBytes && h('small', '\n… and ' + bytes(entry.size - firstBytes) + ' more'))
   } catch { return null }
+}
+
+// rendition is the address of a screen-size copy; undefined where the original is as good, or may be animated.
+export function rendition(entry, volume, names) {
+  const original = !/\.tiff?$/i.test(entry.name) && entry.size <= (/\.gif$/i.test(entry.name) ? largePicture : smallPicture)
+  return isPicture(entry) && !original ? url('thumbnail', volume, names, { size: 'screen' }) : undefined
+}
+
+function picture(entry, volume, names, signal) {
+  const box = h('div.picture')
+  const load = (src, otherwise) => {
+    const img = h('img.preview', { alt: entry.name, draggable: 'false', onload: () => box.replaceChildren(img), onerror: () => signal?.aborted || otherwise(), src })
+    signal?.addEventListener('abort', () => img.removeAttribute('src'))
+    box.replaceChildren(h('p', 'Loading …'))
+  }
+  const original = () => load(url('files', volume, names), () => box.replaceChildren(h('p', 'This browser cannot show the picture. You can download it.')))
+  const offer = () => entry.size <= largePicture ? original() : box.replaceChildren(h('p', 'There is no smaller copy of this picture. ', h('button', { onclick: original }, `Load all ${bytes(entry.size)}`)))
+  const smaller = rendition(entry, volume, names)
+  if (smaller) load(smaller, offer)
+  else offer()
+  return box
 }

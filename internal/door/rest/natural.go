@@ -1,0 +1,90 @@
+package rest
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// maxNatural is the most names of a directory that is listed in natural order. Each page reads all of them.
+const maxNatural = 200_000
+
+// naturalToken begins the token between such pages. The rest is the key of the last entry, in base64.
+const naturalToken = "n"
+
+// naturalPage returns the first limit entries after a token, directories first. It holds at most twice as many. ok is
+// false if the directory is too large, or was at the first page.
+func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p dirPage, ok bool, err error) {
+	text, natural := strings.CutPrefix(token, naturalToken)
+	if token != "" && !natural {
+		return p, false, nil
+	}
+	after, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil {
+		return p, false, badToken(token)
+	}
+	most := maxNatural
+	if natural { // a listing that has begun survives some growth
+		most *= 2
+	}
+	first, key := firstEntries{limit: limit}, []byte(nil)
+	err = dh.ReadNames(vfs.WithNamesWanted(ctx, most), "", "", func(e fsapi.Dirent, _ []byte) bool {
+		if key = append(key[:0], 1); e.Type == fsapi.TypeDirectory {
+			key[0] = 0
+		}
+		if key = appendNaturalKey(key, e.Name); bytes.Compare(key, after) > 0 {
+			first.add(key, &e)
+		}
+		p.total++
+		return p.total <= most && ctx.Err() == nil
+	})
+	if err == nil {
+		err = vfs.Interrupted(ctx)
+	}
+	if err != nil || p.total > most {
+		return dirPage{}, false, err
+	}
+	first.trim()
+	for _, e := range first.list {
+		p.entries = append(p.entries, e.entry)
+	}
+	p.order = api.OrderNatural
+	if first.bound != nil {
+		p.next = naturalToken + base64.RawURLEncoding.EncodeToString(first.bound)
+	}
+	return p, true, nil
+}
+
+// firstEntries selects the entries with the lowest keys.
+type firstEntries struct {
+	limit int
+	list  []*keyedEntry
+	bound []byte // the highest key that can be among them; nil until one was left out
+}
+
+type keyedEntry struct {
+	key   []byte
+	entry fsapi.Dirent
+}
+
+func (f *firstEntries) add(key []byte, e *fsapi.Dirent) {
+	if f.bound != nil && bytes.Compare(key, f.bound) > 0 {
+		return
+	}
+	if f.list = append(f.list, &keyedEntry{bytes.Clone(key), *e}); len(f.list) > 2*f.limit {
+		f.trim()
+	}
+}
+
+func (f *firstEntries) trim() {
+	slices.SortFunc(f.list, func(a, b *keyedEntry) int { return bytes.Compare(a.key, b.key) })
+	if len(f.list) > f.limit {
+		f.list, f.bound = f.list[:f.limit], f.list[f.limit-1].key
+	}
+}

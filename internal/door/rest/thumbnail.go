@@ -1,0 +1,73 @@
+package rest
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"strconv"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/thumbnail"
+)
+
+type thumbnailQuery struct {
+	Volume string `json:"volume" doc:"The default one where none is given."`
+	Size   string `json:"size" doc:"small: up to 320 pixels on the longer side, the default. screen: up to 2048."`
+}
+
+func (d *Door) thumbnailEndpoint() Endpoint {
+	return raw[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP or TIFF picture. 422 says why the file has none.",
+		exchange{headers: []string{"If-None-Match"}, answer: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.thumbnail).InVolume().ThroughView()
+}
+
+// thumbnail opens the original for every request: that is the check of the caller's right, and reads no content.
+func (d *Door) thumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuery) error {
+	size := cmp.Or(thumbnail.Size(q.Size), thumbnail.Small)
+	if size != thumbnail.Small && size != thumbnail.Screen {
+		return fsapi.Errorf(fsapi.Invalid, "size=%s is not known: there are %s and %s", size, thumbnail.Small, thumbnail.Screen)
+	}
+	if d.o.Thumbnails == nil {
+		return fsapi.Errorf(fsapi.NotSupported, "this server makes no thumbnails")
+	}
+	t, err := d.target(r, q.Volume)
+	if err != nil {
+		return err
+	}
+	known, err := tagsOf(r.Header, "If-None-Match")
+	if err != nil {
+		return err
+	}
+	ctx, o := r.Context(), &thumbnail.Original{Volume: t.volume}
+	if o.File, err = t.open(ctx, thumbnail.OpenFlags); err != nil {
+		return err
+	}
+	defer release(o.File)
+	if o.Attr, err = o.File.Attr(ctx); err != nil {
+		return err
+	}
+	h, tag := w.Header(), `W/"`+d.o.Thumbnails.Tag(o, size)+`"` // weak: with more memory the same picture may get more detail
+	h.Set("Cache-Control", "private, no-cache")
+	if known != nil && known.has(tag[2:], true) {
+		h.Set("ETag", tag)
+		w.WriteHeader(http.StatusNotModified)
+		return nil
+	}
+	image, err := d.o.Thumbnails.Get(ctx, o, size)
+	switch {
+	case errors.Is(err, thumbnail.ErrNone):
+		return &statusError{http.StatusUnprocessableEntity, fsapi.Errorf(fsapi.Invalid, "%s has %v", t.path, err)}
+	case errors.Is(err, fsapi.Busy):
+		return &statusError{http.StatusServiceUnavailable, err}
+	case err != nil:
+		return err
+	}
+	httpdoor.SetType(h, "image/jpeg")
+	h.Set("ETag", tag)
+	h.Set("Content-Length", strconv.Itoa(len(image)))
+	if _, err := w.Write(image); err != nil {
+		return &cutError{err}
+	}
+	return nil
+}

@@ -1,0 +1,236 @@
+package thumbnail
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"image/jpeg"
+	"log/slog"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Size is a kind of rendition. Pictures are never enlarged.
+type Size string
+
+// The sizes.
+const (
+	Small  Size = "small"  // up to 320 pixels on the longer side
+	Screen Size = "screen" // up to 2048
+)
+
+// edge is the longer side in pixels.
+func (s Size) edge() int {
+	if s == Screen {
+		return 2048
+	}
+	return 320
+}
+
+// Limits on the work for one rendition, and on requests.
+const (
+	maxFile    = 256 << 20 // bytes
+	maxPixels  = 256 << 20
+	maxEdge    = 1<<16 - 1 // pixels
+	maxTime    = time.Minute
+	maxWaiting = 256 // requests that wait for a rendition
+)
+
+// How long failures that may pass are remembered. The others last as long as the content.
+const (
+	afterTimeout   = 24 * time.Hour
+	afterReadError = 5 * time.Minute
+)
+
+// Options of New.
+type Options struct {
+	Dir    string // of the cache; it is made at first use
+	Space  int64  // bytes that the cache may take; 0: no renditions are made
+	Memory int64  // bytes for all decoders together
+	Key    []byte // the store key
+	Clock  clock.Clock
+	Log    *slog.Logger
+}
+
+// Maker makes and caches renditions. It has no goroutines. Safe for concurrent use.
+type Maker struct {
+	o       Options
+	cache   cache
+	making  keymutex.Mutex // by entry, so that an original is read once
+	waiting atomic.Int32
+	workers *semaphore.Weighted
+	memory  *semaphore.Weighted
+}
+
+// New makes a Maker.
+func New(o Options) *Maker {
+	return &Maker{
+		o: o, cache: cache{dir: o.Dir, space: o.Space, clock: o.Clock},
+		workers: semaphore.NewWeighted(int64(min(max(runtime.GOMAXPROCS(0)/2, 2), 4))), memory: semaphore.NewWeighted(o.Memory),
+	}
+}
+
+// OpenFlags are those with which to open an original: reading it is no use of the file.
+const OpenFlags = vfs.OpenRead | vfs.OpenNoTime | vfs.OpenScan
+
+// Original is a file that the caller may read.
+type Original struct {
+	Volume string
+	File   vfs.File
+	Attr   fsapi.Attr // of File, after it was opened
+}
+
+// Tag names the rendition of an original's present content. It tells nothing about the file.
+func (m *Maker) Tag(o *Original, size Size) string { return identify(m.o.Key, o, size).name }
+
+// ErrNone is in the errors of Get that are due to the content: its format, its size, or damage.
+var ErrNone = errors.New("no thumbnail")
+
+// Get returns a rendition as JPEG. It fails with ErrNone, with the errors of reading the file, and with fsapi.Busy
+// if too many requests wait or the file changed meanwhile.
+func (m *Maker) Get(ctx context.Context, o *Original, size Size) ([]byte, error) {
+	if m.o.Space <= 0 {
+		return nil, fmt.Errorf("%w: disk_cache.thumbnails is 0", ErrNone)
+	}
+	e := identify(m.o.Key, o, size)
+	if image, err := m.cached(e); image != nil || err != nil {
+		return image, err
+	}
+	defer m.waiting.Add(-1)
+	if m.waiting.Add(1) > maxWaiting {
+		return nil, fsapi.Errorf(fsapi.Busy, "too many thumbnails are being made: try again shortly")
+	}
+	unlock, err := m.making.LockContext(ctx, e.name)
+	if err != nil {
+		return nil, vfs.Interrupted(ctx)
+	}
+	defer unlock()
+	if image, err := m.cached(e); image != nil || err != nil {
+		return image, err
+	}
+	image, err := m.render(ctx, o, size)
+	return image, m.remember(ctx, o, e, image, err)
+}
+
+// The first byte of a cache entry.
+const (
+	isImage   = 'J'
+	isFailure = 'F'
+)
+
+// failure is why there is no rendition.
+type failure struct {
+	Why    string     `json:"why"`
+	Kind   fsapi.Kind `json:"kind,omitzero"`  // of a read error
+	Until  time.Time  `json:"until,omitzero"` // zero: as long as the content
+	Memory int64      `json:"memory"`         // Options.Memory then: with more, it is tried again
+}
+
+func (f *failure) err() error {
+	if f.Kind != 0 {
+		return fsapi.Errorf(f.Kind, "%s", f.Why)
+	}
+	return fmt.Errorf("%w: %s", ErrNone, f.Why)
+}
+
+// cached returns nil and no error if the cache has no answer.
+func (m *Maker) cached(e entry) ([]byte, error) {
+	b := m.cache.get(e)
+	if len(b) == 0 {
+		return nil, nil
+	}
+	if b[0] == isImage {
+		return b[1:], nil
+	}
+	var f failure
+	if known := json.Unmarshal(b[1:], &f) == nil; known && f.Memory >= m.o.Memory && (f.Until.IsZero() || m.o.Clock.Now().Before(f.Until)) {
+		return nil, f.err()
+	}
+	return nil, nil
+}
+
+// remember caches the outcome of render if it holds for every caller, and returns the error for this one.
+func (m *Maker) remember(ctx context.Context, o *Original, e entry, image []byte, failed error) error {
+	if err := vfs.Interrupted(ctx); err != nil && failed != nil {
+		return err
+	}
+	now, err := o.File.Attr(ctx)
+	if err != nil {
+		return err
+	}
+	if now.Size != o.Attr.Size || now.ContentVersion() != o.Attr.ContentVersion() {
+		return fsapi.Errorf(fsapi.Busy, "the file is being written: try again later")
+	}
+	record := append([]byte{isImage}, image...)
+	if failed != nil {
+		f := m.failureOf(failed)
+		if f == nil {
+			return failed
+		}
+		text, _ := json.Marshal(f) // plain fields
+		record, failed = append([]byte{isFailure}, text...), f.err()
+	}
+	if err := m.cache.put(e, record); err != nil {
+		m.o.Log.Warn("a thumbnail could not be cached", "err", err)
+	}
+	return failed
+}
+
+// failureOf is nil for errors that concern only this caller or this moment, such as a revoked right.
+func (m *Maker) failureOf(err error) *failure {
+	f := &failure{Why: err.Error(), Memory: m.o.Memory}
+	if errors.Is(err, errTimeout) {
+		f.Until = m.o.Clock.Now().Add(afterTimeout)
+	} else if read, ok := errors.AsType[*readError](err); ok {
+		if !errors.Is(read, fsapi.IO) && !errors.Is(read, fsapi.Corrupt) && !errors.Is(read, fsapi.Lost) {
+			return nil
+		}
+		f.Why, f.Kind, f.Until = "the picture could not be read just now", fsapi.KindOf(read), m.o.Clock.Now().Add(afterReadError)
+	}
+	return f
+}
+
+var errTimeout = errors.New("reading the picture took more than a minute")
+
+func (m *Maker) render(ctx context.Context, o *Original, size Size) (image []byte, err error) {
+	if o.Attr.Size > maxFile {
+		return nil, fmt.Errorf("the file is larger than %d MiB", maxFile>>20)
+	}
+	if err := m.workers.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer m.workers.Release(1)
+	s := &source{file: o.File, size: o.Attr.Size}
+	var p plan
+	if err := s.within(ctx, func() (err error) { p, err = planFor(s, size.edge(), m.o.Memory); return err }); err != nil {
+		return nil, err
+	}
+	if err := m.memory.Acquire(ctx, p.memory); err != nil { // the wait does not count towards maxTime
+		return nil, err
+	}
+	defer m.memory.Release(p.memory)
+	err = s.within(ctx, func() (err error) { image, err = p.run(size.edge()); return err })
+	return image, err
+}
+
+// run decodes, scales and encodes.
+func (p *plan) run(edge int) ([]byte, error) {
+	r, err := p.decode()
+	if err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	err = jpeg.Encode(&out, shrink(r, edge, cmp.Or(p.orientation, upright)), &jpeg.Options{Quality: 82})
+	return out.Bytes(), err
+}

@@ -1,0 +1,90 @@
+package thumbnail
+
+import "image"
+
+// raster is a decoded picture. row fills rgb with three bytes for each pixel of a row.
+type raster struct {
+	w, h int
+	row  func(y int, rgb []byte)
+}
+
+// orientation is that of Exif: how stored rows and columns are to be shown, from 1 to 8.
+type orientation uint8
+
+const upright orientation = 1
+
+// place is where a stored pixel of a picture of w × h is shown.
+func (o orientation) place(x, y, w, h int) (int, int) {
+	if o == 2 || o == 3 || o == 7 || o == 8 {
+		x = w - 1 - x
+	}
+	if o == 3 || o == 4 || o == 6 || o == 7 {
+		y = h - 1 - y
+	}
+	if o >= 5 {
+		return y, x
+	}
+	return x, y
+}
+
+// fit is the size of a picture whose longer side is cut down to edge.
+func fit(w, h, edge int) (int, int) {
+	long := max(w, h)
+	if long <= edge {
+		return w, h
+	}
+	return max(1, (w*edge+long/2)/long), max(1, (h*edge+long/2)/long)
+}
+
+// shrinkMemory is the bytes for a rendition, as pixels and encoded, and for rows and tables of any decoder.
+func shrinkMemory(w, h, edge int) int64 {
+	dw, dh := fit(w, h, edge)
+	return 6*int64(dw)*int64(dh) + 32*int64(w) + 512<<10
+}
+
+// shrink scales a picture down by averaging areas, and turns it.
+func shrink(r raster, edge int, o orientation) *image.RGBA {
+	w, h := fit(r.w, r.h, edge)
+	bounds := image.Rect(0, 0, w, h)
+	if o >= 5 {
+		bounds = image.Rect(0, 0, h, w)
+	}
+	out := image.NewRGBA(bounds)
+	rgb, narrow, sum := make([]byte, 3*r.w), make([]uint32, 3*(w+1)), make([]uint64, 3*w)
+	area := uint64(r.w) * uint64(r.h)
+	// A source row is h units high and a row of the result r.h, so the first adds to at most two of the second.
+	for sy, y, room := 0, 0, r.h; sy < r.h; sy++ {
+		r.row(sy, rgb)
+		shrinkRow(narrow, rgb, r.w, w)
+		part := min(h, room)
+		for i := range sum {
+			sum[i] += uint64(narrow[i]) * uint64(part)
+		}
+		if room -= part; room > 0 {
+			continue
+		}
+		for x := range w {
+			p := out.Pix[out.PixOffset(o.place(x, y, w, h)):]
+			p[0], p[1], p[2], p[3] = byte((sum[3*x]+area/2)/area), byte((sum[3*x+1]+area/2)/area), byte((sum[3*x+2]+area/2)/area), 0xff
+		}
+		for i := range sum {
+			sum[i] = uint64(narrow[i]) * uint64(h-part)
+		}
+		y, room = y+1, r.h-(h-part)
+	}
+	return out
+}
+
+// shrinkRow adds up from pixels into to. Each sum has the weight from; sums has room for one pixel more.
+func shrinkRow(sums []uint32, rgb []byte, from, to int) {
+	clear(sums)
+	for room := from; len(rgb) > 0; rgb = rgb[3:] {
+		part := min(to, room)
+		r, g, b, weight := uint32(rgb[0]), uint32(rgb[1]), uint32(rgb[2]), uint32(part)
+		sums[0], sums[1], sums[2] = sums[0]+r*weight, sums[1]+g*weight, sums[2]+b*weight
+		if room -= part; room == 0 {
+			sums, weight, room = sums[3:], uint32(to-part), from-(to-part)
+			sums[0], sums[1], sums[2] = r*weight, g*weight, b*weight
+		}
+	}
+}
