@@ -98,6 +98,7 @@ type cli struct {
 	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
 	Device     deviceCmd     `cmd:"" group:"storage" help:"Disks for kernels and virtual machines, served by NBD."`
 	Lock       lockCmd       `cmd:"" group:"storage" help:"File locks, taken through any protocol."`
+	Versions   versionsCmd   `cmd:"" group:"storage" help:"List or restore the earlier versions of a file."`
 	Trash      trashCmd      `cmd:"" group:"storage" help:"Deleted files."`
 
 	Snapshot  snapshotCmd  `cmd:"" group:"storage" help:"Snapshots of volumes."`
@@ -106,6 +107,7 @@ type cli struct {
 	Retention retentionCmd `cmd:"" group:"storage" help:"Protect files from change and deletion for a time."`
 
 	User         userCmd         `cmd:"" group:"users" help:"User accounts."`
+	Folder       folderCmd       `cmd:"" group:"users" help:"Folders that are shared with people."`
 	Group        groupCmd        `cmd:"" group:"users" help:"Groups of users."`
 	AccessKey    accessKeyCmd    `cmd:"" group:"users" help:"Access keys, with which users sign in."`
 	AccessPolicy accessPolicyCmd `cmd:"" group:"users" help:"Access policies, in the language of AWS IAM."`

@@ -11,7 +11,9 @@ import (
 )
 
 type userCmd struct {
-	Create userCreateCmd `cmd:"" help:"Create a user, with an access key that is shown once."`
+	Add    userAddCmd    `cmd:"" help:"Add a person: a user with a password and a private folder."`
+	Passwd userPasswdCmd `cmd:"" help:"Change a password."`
+	Create userCreateCmd `cmd:"" help:"Create a user for a program, with an access key that is shown once."`
 	List   userListCmd   `cmd:"" help:"List users."`
 	Show   userShowCmd   `cmd:"" help:"Show a user, with access keys."`
 	Set    userSetCmd    `cmd:"" help:"Change a user's groups, policies, uid or gid; disable or enable a user."`

@@ -49,7 +49,7 @@ var dependencies = []dependency{
 	{"go.uber.org/zap", "backend/kv/tikv", "the form of that log"},
 	{"go.etcd.io/raft/v3", "backend/kv/raft", "Raft as a state machine, without goroutines, clock or network"},
 	{"golang.org/x/crypto/acme", "auth/certs", "certificates from authorities such as Let's Encrypt"},
-	{"golang.org/x/crypto", "backend/keyring backend/blob/frame", "Argon2id, XChaCha20-Poly1305"},
+	{"golang.org/x/crypto", "auth/iam backend/keyring backend/blob/frame", "Argon2id, XChaCha20-Poly1305"},
 	{"golang.org/x/image", "door/thumbnail", "WebP, BMP and TIFF"},
 	{"golang.org/x/oauth2", "backend/object/gcs", "credentials for Google Cloud Storage"},
 	{"golang.org/x/sync", "backend/blob backend/drive/hedge vfs/local door/thumbnail */session store/* cluster/*", "errgroup, semaphore, singleflight"},

@@ -8,12 +8,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// proof is what an identity was authenticated with. One of key and session is set, or neither for
+// proof is what an identity was authenticated with. One of key, session and password is set, or none for
 // an identity that stands for the user as such.
 type proof struct {
-	key     keyRef
-	session *session
-	created time.Time // of the user
+	key      keyRef
+	session  *session
+	password []byte    // the salt of its hash
+	created  time.Time // of the user
 }
 
 // keyRef names one access key, and no other that is created later under its id.
@@ -26,7 +27,7 @@ func (k *keyRecord) ref() keyRef { return keyRef{k.ID, k.Secret[:min(saltLen, le
 
 // Current is who with the policies, groups and uid of now. It fails with fsapi.Unauthorized if the
 // user, the access key, or the key that issued the temporary credentials was deleted, is disabled or
-// has expired. It does no I/O, and returns who itself if the table has not changed.
+// has expired, or if the password was changed. It does no I/O, and returns who itself if the table has not changed.
 func (t *Table) Current(who *Identity) (*Identity, error) {
 	if who.Name == "" {
 		return who, nil
@@ -43,6 +44,8 @@ func (t *Table) Current(who *Identity) (*Identity, error) {
 		return s.session(p.session, t.clock.Now())
 	case p.key.ID != "":
 		return s.keyHolder(p.key, t.clock.Now())
+	case p.password != nil:
+		return s.passwordHolder(who.Name, p.created, p.password)
 	}
 	return s.user(who.Name, who.proof.created)
 }

@@ -18,6 +18,8 @@ type Identity struct {
 	Expires time.Time   // of temporary credentials; zero: they do not end
 
 	docs    []*Document // one that allows is enough
+	shares  []*received // likewise
+	home    bool        // docs has PrivateFolder
 	session *Document   // of temporary credentials, which must allow too; nil: none
 
 	account string    // see Account
@@ -62,6 +64,7 @@ func (who *Identity) May(r *Request, bucket *Document, granted bool) error {
 		case Silent:
 		}
 	}
+	allowed = allowed || slices.ContainsFunc(who.shares, func(sh *received) bool { return sh.allows(who, r, bucket) })
 	if allowed && who.session != nil && who.session.decide(who, r) != Allowed {
 		allowed = false
 	}

@@ -219,8 +219,17 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 
 func (k *keyRecord) expired(at time.Time) bool { return !k.Expires.IsZero() && !at.Before(k.Expires) }
 
-// identity is a user with all that groups give.
+// identity is a user with all that groups and shares give. A guest has no time of creation, and no shares.
 func (s *state) identity(u *User) *Identity {
+	who := s.ownIdentity(u)
+	if !u.Created.IsZero() {
+		who.shares = s.sharedWith(u)
+	}
+	return who
+}
+
+// ownIdentity is identity without shares, which cannot be passed on.
+func (s *state) ownIdentity(u *User) *Identity {
 	who := &Identity{
 		Name: u.Name, Cred: &fsapi.Cred{Uid: u.Uid, Gid: u.Gid},
 		account: s.account(u.Name), since: s.deletedUsers[u.Name].Deleted, proof: proof{created: u.Created}, state: s,
@@ -228,7 +237,7 @@ func (s *state) identity(u *User) *Identity {
 	add := func(policies []string) {
 		for _, p := range policies {
 			if d := s.policies[p]; d != nil {
-				who.docs = append(who.docs, d)
+				who.docs, who.home = append(who.docs, d), who.home || p == PrivateFolder
 			}
 		}
 	}
@@ -244,7 +253,7 @@ func (s *state) identity(u *User) *Identity {
 }
 
 // SignIn is who has a name and a secret, for protocols that send both: the name is that of
-// an access key or of its user. fsapi.Unauthorized, after a time that grows with each
+// an access key or of its user, whose password does, too. fsapi.Unauthorized, after a time that grows with each
 // wrong attempt from the same address; fsapi.Busy where there are too many of them.
 func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identity, error) {
 	if err := t.guard.admit(from); err != nil {
@@ -254,8 +263,8 @@ func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identit
 		return nil, err
 	}
 	ids := []string{name}
-	if name != "" { // which would be the keys of all
-		for _, k := range t.Keys(name) {
+	if user := t.Meant(name); user != "" { // which would be the keys of all
+		for _, k := range t.Keys(user) {
 			ids = append(ids, k.ID)
 		}
 	}
@@ -265,6 +274,5 @@ func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identit
 			return who, nil
 		}
 	}
-	t.guard.failed(ctx, from)
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "no such user or access key, or a wrong secret")
+	return t.SignInByPassword(ctx, name, secret, from)
 }

@@ -9,15 +9,22 @@ import (
 // Portable is an identity with its policies, for a server that has no table of users: the leader
 // of a further metadata group. It holds no secret, and does not follow later changes.
 type Portable struct {
-	Name     string    `json:"name"`
-	Account  string    `json:"account"`
-	Key      string    `json:"key,omitempty"`
-	Since    time.Time `json:"since,omitzero"`
-	Uid      uint32    `json:"uid"`
-	Gid      uint32    `json:"gid"`
-	Groups   []uint32  `json:"groups,omitempty"`
-	Policies [][]byte  `json:"policies,omitempty"`
-	Session  []byte    `json:"session,omitempty"` // the policy of temporary credentials
+	Name     string          `json:"name"`
+	Account  string          `json:"account"`
+	Key      string          `json:"key,omitempty"`
+	Since    time.Time       `json:"since,omitzero"`
+	Uid      uint32          `json:"uid"`
+	Gid      uint32          `json:"gid"`
+	Groups   []uint32        `json:"groups,omitempty"`
+	Policies [][]byte        `json:"policies,omitempty"`
+	Session  []byte          `json:"session,omitempty"` // the policy of temporary credentials
+	Shares   []portableShare `json:"shares,omitempty"`
+}
+
+// portableShare is the policy of a share, and the member who must be allowed, too.
+type portableShare struct {
+	Policy []byte    `json:"policy"`
+	By     *Portable `json:"by,omitempty"`
 }
 
 // Portable is the identity as it is now.
@@ -27,6 +34,13 @@ func (who *Identity) Portable() *Portable {
 		if d != nil {
 			p.Policies = append(p.Policies, d.text)
 		}
+	}
+	for _, sh := range who.shares {
+		one := portableShare{Policy: sh.policy.text}
+		if sh.by != nil {
+			one.By = sh.by.Portable()
+		}
+		p.Shares = append(p.Shares, one)
 	}
 	if who.session != nil {
 		p.Session = who.session.text
@@ -44,6 +58,16 @@ func (p *Portable) Identity() (who *Identity, err error) {
 			return nil, err
 		}
 		who.docs = append(who.docs, d)
+	}
+	for _, sh := range p.Shares {
+		one := new(received)
+		if one.policy, err = ParseIdentity(sh.Policy); err == nil && sh.By != nil {
+			one.by, err = sh.By.Identity()
+		}
+		if err != nil {
+			return nil, err
+		}
+		who.shares = append(who.shares, one)
 	}
 	if p.Session != nil {
 		who.session, err = ParseIdentity(p.Session)

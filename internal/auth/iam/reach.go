@@ -8,7 +8,11 @@ import "strings"
 // is for finding the way to a resource, and May decides there.
 func (who *Identity) Reaches(prefix string, bucket *Document) (named, possible bool) {
 	arn := arnPrefix + prefix
-	for _, d := range append([]*Document{bucket}, who.docs...) {
+	docs := append([]*Document{bucket}, who.docs...)
+	for _, sh := range who.shares {
+		docs = append(docs, sh.policy)
+	}
+	for _, d := range docs {
 		if d == nil {
 			continue
 		}
@@ -22,16 +26,28 @@ func (who *Identity) Reaches(prefix string, bucket *Document) (named, possible b
 				continue
 			}
 			for _, pattern := range s.resources.list {
-				pattern = who.fill(pattern, &Request{})
-				if strings.HasPrefix(pattern, arn) {
+				literal, wild := beginning(who.fill(pattern, &Request{}))
+				if strings.HasPrefix(literal, arn) {
 					return true, true
 				}
-				literal, _, wild := strings.Cut(strings.ReplaceAll(pattern, "?", "*"), "*")
 				possible = possible || wild && strings.HasPrefix(arn, literal) && s.onObjects()
 			}
 		}
 	}
 	return false, possible
+}
+
+// beginning is the text that a filled pattern has before its first wildcard, and whether it has one.
+func beginning(pattern string) (text string, wild bool) {
+	const marked = "\x00\x00"
+	for i := 0; i < len(pattern); i++ {
+		if strings.HasPrefix(pattern[i:], marked) {
+			i += len(marked)
+		} else if pattern[i] == '*' || pattern[i] == '?' {
+			pattern, wild = pattern[:i], true
+		}
+	}
+	return strings.ReplaceAll(pattern, marked, ""), wild
 }
 
 // onObjects reports whether a statement is about reading, writing or deleting objects.

@@ -29,6 +29,9 @@ const (
 	policyPrefix = RecordPrefix + "policy/"
 	keyPrefix    = RecordPrefix + "key/"
 
+	passwordPrefix = RecordPrefix + "password/"
+	sharePrefix    = RecordPrefix + "folder-share/"
+
 	deletedUserPrefix = RecordPrefix + "deleted-user/"
 	deletedKeyPrefix  = RecordPrefix + "deleted-key/"
 )
@@ -60,6 +63,8 @@ type Table struct {
 	storeKey []byte
 	clock    clock.Clock
 	guard    guard
+	hasher   Hasher
+	recent   recentPasswords
 	fresh    func() error // see Require; nil: always
 
 	changing sync.Mutex // held while something is changed
@@ -74,7 +79,14 @@ type state struct {
 	policies map[string]*Document
 	keys     map[string]keyRecord
 
+	passwords map[string]passwordRecord
+	shares    map[string]*shareRecord // by Share.id
+
 	deletedUsers, deletedKeys map[string]tombstone
+
+	// byRecipient has the shares that are in force, once indexed is done. A clone begins without it.
+	indexed     sync.Once
+	byRecipient map[Recipient][]*received
 
 	generation uint64 // see Table.Generation
 
@@ -95,6 +107,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	defer t.changing.Unlock()
 	s := &state{users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
+	s.passwords, s.shares = map[string]passwordRecord{}, map[string]*shareRecord{}
 	var bad error
 	err := t.records.Settings(ctx, RecordPrefix, func(name string, value []byte) bool {
 		if err := s.read(name, value); err != nil {
@@ -122,6 +135,10 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = readInto(s.groups, name[len(groupPrefix):], value)
 	case strings.HasPrefix(name, keyPrefix):
 		err = readInto(s.keys, name[len(keyPrefix):], value)
+	case strings.HasPrefix(name, passwordPrefix):
+		err = readInto(s.passwords, name[len(passwordPrefix):], value)
+	case strings.HasPrefix(name, sharePrefix):
+		s.shares[name[len(sharePrefix):]], err = readShare(value)
 	case strings.HasPrefix(name, deletedUserPrefix):
 		err = readInto(s.deletedUsers, name[len(deletedUserPrefix):], value)
 	case strings.HasPrefix(name, deletedKeyPrefix):
@@ -149,6 +166,7 @@ func (t *Table) state() *state {
 func (s *state) clone() *state {
 	return &state{
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
+		passwords: maps.Clone(s.passwords), shares: maps.Clone(s.shares),
 		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }
@@ -188,6 +206,8 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.groups, strings.TrimPrefix(name, groupPrefix))
 	delete(next.policies, strings.TrimPrefix(name, policyPrefix))
 	delete(next.keys, strings.TrimPrefix(name, keyPrefix))
+	delete(next.passwords, strings.TrimPrefix(name, passwordPrefix))
+	delete(next.shares, strings.TrimPrefix(name, sharePrefix))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.now = next
@@ -292,7 +312,7 @@ func (t *Table) SetUser(ctx context.Context, name string, change func(*User)) er
 	return t.putUser(ctx, u)
 }
 
-// DeleteUser removes a user with all keys. A later user of the name has another Account.
+// DeleteUser removes a user with their keys, password and shares. A later user of the name has another Account.
 func (t *Table) DeleteUser(ctx context.Context, name string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -307,6 +327,14 @@ func (t *Table) DeleteUser(ctx context.Context, name string) error {
 		if err := t.dropKey(ctx, id); err != nil {
 			return err
 		}
+	}
+	if _, ok := s.passwords[name]; ok {
+		if err := t.drop(ctx, passwordPrefix+name); err != nil {
+			return err
+		}
+	}
+	if err := t.dropShares(ctx, func(sh *Share) bool { return sh.To.User == name || sh.By == name }); err != nil {
+		return err
 	}
 	if err := t.retire(ctx, name); err != nil {
 		return err
@@ -365,6 +393,9 @@ func (t *Table) DeleteGroup(ctx context.Context, name string) error {
 		if slices.Contains(u.Groups, name) {
 			return fsapi.Errorf(fsapi.NotEmpty, "%s is a member of the group %s: take every member out first", u.Name, name)
 		}
+	}
+	if err := t.dropShares(ctx, func(sh *Share) bool { return sh.To.Group == name }); err != nil {
+		return err
 	}
 	return t.drop(ctx, groupPrefix+name)
 }

@@ -12,6 +12,9 @@ type User struct {
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
 	Keys     int       `json:"access_keys"` // how many there are
+
+	HasPassword bool   `json:"has_password,omitempty"`
+	Home        string `json:"home,omitempty"` // the private folder
 }
 
 // Users is a list of users, by name.

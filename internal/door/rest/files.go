@@ -163,6 +163,12 @@ func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error 
 		return err
 	}
 	defer release(f)
+	return send(w, r, &t, f)
+}
+
+// send answers a GET or HEAD with an open file.
+func send(w http.ResponseWriter, r *http.Request, t *target, f vfs.File) error {
+	ctx := r.Context()
 	a, err := f.Attr(ctx)
 	if err != nil {
 		return err
@@ -182,7 +188,7 @@ func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error 
 	case err != nil:
 		return readError(t.path, err)
 	}
-	return out.refusal(r, &t, &a)
+	return out.refusal(r, t, &a)
 }
 
 // open opens the file for reading. One that another takes the place of meanwhile is

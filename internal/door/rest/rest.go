@@ -55,6 +55,8 @@ type Options struct {
 	// Elsewhere finds the server of another group that keeps a volume, and then answers requests about it; nil: this one
 	// does. The field itself may be nil.
 	Elsewhere func(volume string) *Other
+	// Snapshots lists those of a volume of this server, the oldest first; nil: versions come from none.
+	Snapshots func(ctx context.Context, volume string) ([]vfs.Snapshot, error)
 	// Tiers is the bitmask of tiers on which all bytes of a file can be read: bit
 	// 0 hot, 1 warm, 2 cold.
 	Tiers   func(ctx context.Context, volume string, ino fsapi.Ino) (uint8, error)
@@ -95,7 +97,7 @@ func New(o Options) *Door {
 		o.Access = access.New(o.Volumes, "")
 	}
 	d := &Door{o: o, finds: make(chan struct{}, maxFinds)}
-	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
+	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), d.versionEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
 	return d
 }
 

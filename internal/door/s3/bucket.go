@@ -368,7 +368,8 @@ func (q *request) listBuckets() error {
 			}
 			return err
 		}
-		if !b.rules.OwnedBy(q.who) && q.who.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditions()}, nil, false) != nil {
+		if !b.rules.OwnedBy(q.who) && q.who.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditions()}, nil, false) != nil &&
+			len(b.rules.Way(q.who, "", q.conditions())) == 0 {
 			continue
 		}
 		if n := len(out.Buckets.Bucket); n == most {

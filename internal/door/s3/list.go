@@ -249,6 +249,10 @@ func (q *request) listV2() error {
 }
 
 func (q *request) listKeys(l *listing) error {
+	if len(q.way) > 0 {
+		l.fillWay(q.way)
+		return nil
+	}
 	w := q.newWalk(&walk{prefix: l.prefix, after: l.after})
 	return l.fill(w, func(e *entry) (int, error) {
 		l.content(q, e)

@@ -44,6 +44,8 @@ type request struct {
 	cred *fsapi.Cred // with which files are reached
 	b    *bucket     // nil: the request is about none that is there
 
+	way []string // the only prefixes that a listing shows; empty: policies allow it
+
 	locked policy.Retained // of the object that it writes; zero: none
 
 	held  *hold          // nil: nobody has signed in yet
@@ -108,7 +110,7 @@ func (q *request) serve() error {
 		}
 	})
 	if op.action != "" {
-		if err := q.allow(op.action, q.key); err != nil {
+		if err := q.allow(op.action, q.key); err != nil && !q.findsWay(op, err) {
 			return err
 		}
 	}

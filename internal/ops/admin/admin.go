@@ -78,6 +78,7 @@ type API struct {
 	keys      *keyAdmin
 	tokens    *tokenAdmin
 	users     *userAdmin
+	people    *peopleAdmin
 	quotas    *quotaAdmin
 	Metadata  *Metadata
 	locks     lockAdmin
@@ -102,7 +103,8 @@ func New(o Options) *API {
 
 		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs},
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
-		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes},
+		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
+		people:    &peopleAdmin{users: o.Users, access: o.Access, volumes: o.Volumes, routes: o.Routes},
 		keys:      &keyAdmin{node: o.Node, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens},
 		users:     &userAdmin{users: o.Users, access: o.Access},
@@ -134,7 +136,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	deleteVolume := func(ctx context.Context, req api.VolumeDelete) (api.Empty, error) {
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
-	return slices.Concat(a.users.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
+	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first.", server.shares.List),
 		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory; it is shown once.", server.createShare).InVolume().Here(),
@@ -160,8 +162,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/quota", read, "A directory's quota and use.", a.paths.showQuota).InVolume(),
 		rest.JSON("POST", "/v1/admin/quota", admin, "Set or (zeros) unset a directory's quota.", a.paths.setQuota).InVolume(),
 
-		rest.JSON("GET", "/v1/admin/trash", read, "List the trash: file by file, oldest first, or (thrown) by deleted tree.", a.trash.listTrash).InVolume(),
-		rest.JSON("POST", "/v1/admin/trash/restore", write, "Bring back a deleted file, or a directory with all in it.", a.trash.restoreTrash).InVolume(),
+		rest.JSON("GET", "/v1/admin/trash", read, "List the trash: file by file, oldest first, or (thrown) by deleted tree. A member gets what they may restore, by tree.", a.trash.listTrash).InVolume().ForMembers(),
+		rest.JSON("POST", "/v1/admin/trash/restore", write, "Bring back a deleted file, or a directory with all in it.", a.trash.restoreTrash).InVolume().ForMembers(),
 		rest.JSON("POST", "/v1/admin/trash/empty", admin, "Remove deleted files permanently.", a.trash.emptyTrash).InVolume(),
 
 		rest.JSON("GET", "/v1/admin/locks", read, "List the locks of files that are held now.", locks.listLocks),

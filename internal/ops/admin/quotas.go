@@ -67,6 +67,9 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 		if err != nil {
 			return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no user %q: 'strake user list' shows them. For an account of the operating system, give its uid", user)
 		}
+		if slices.Contains(u.Policies, iam.PrivateFolder) && u.Uid == 0 {
+			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own: limit their private folder, with 'strake quota set %s --bytes SIZE'", user, homePath(user))
+		}
 		if u.Uid == uint32(os.Geteuid()) {
 			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own and acts as the server's uid %d: set one with 'strake user set %s --uid UID', and chown their files", user, u.Uid, user)
 		}
@@ -83,13 +86,14 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 	return fsapi.Owner{Group: true, ID: *groups[i].Gid}, nil
 }
 
-// names has the first name of each uid and gid. The server's own uid is nobody's.
+// names has the first name of each uid and gid. The server's own uid and root's are nobody's.
 func (h *quotaAdmin) names() map[fsapi.Owner]string {
 	names := map[fsapi.Owner]string{}
 	for _, u := range slices.Backward(h.users.Users()) {
 		names[fsapi.Owner{ID: u.Uid}] = u.Name
 	}
 	delete(names, fsapi.Owner{ID: uint32(os.Geteuid())})
+	delete(names, fsapi.Owner{ID: 0})
 	for _, g := range slices.Backward(h.users.Groups()) {
 		if g.Gid != nil {
 			names[fsapi.Owner{Group: true, ID: *g.Gid}] = g.Name

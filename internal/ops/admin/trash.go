@@ -2,11 +2,15 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"path"
 	"strings"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -16,9 +20,13 @@ import (
 type trashAdmin struct {
 	meta    *meta.Store
 	volumes *volumes.Table
+	access  *access.Checker
 }
 
 func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Trash, error) {
+	if rest.Member(ctx) {
+		return h.listOwn(ctx, req)
+	}
 	out := api.Trash{Entries: []api.TrashEntry{}}
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
@@ -29,14 +37,7 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 		limit = 1000
 	}
 	if req.Thrown || req.Path != "" || req.Ino != 0 {
-		list, more, err := v.Local.Thrown(ctx, local.ThrownQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
-		for i := range list {
-			e := trashEntry(&list[i].TrashEntry)
-			e.Entries, e.Bytes = list[i].Entries, list[i].Bytes
-			out.Entries = append(out.Entries, e)
-		}
-		out.More = more
-		return out, err
+		return listThrown(ctx, v, local.ThrownQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
 	}
 	entries, more, err := v.Local.Trash(ctx, limit)
 	if err != nil {
@@ -47,6 +48,82 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 		out.Entries = append(out.Entries, trashEntry(&entries[i]))
 	}
 	return out, nil
+}
+
+func listThrown(ctx context.Context, v *volumes.Volume, q local.ThrownQuery) (api.Trash, error) {
+	list, more, err := v.Local.Thrown(ctx, q)
+	out := api.Trash{Entries: []api.TrashEntry{}, More: more}
+	for i := range list {
+		e := trashEntry(&list[i].TrashEntry)
+		e.Entries, e.Bytes = list[i].Entries, list[i].Bytes
+		out.Entries = append(out.Entries, e)
+	}
+	return out, err
+}
+
+// ownVolume is a volume of this metadata group, and a member's view of it.
+func (h *trashAdmin) ownVolume(ctx context.Context, name string) (*volumes.Volume, *access.View, error) {
+	view, err := h.access.Open(rest.PrincipalOf(ctx), name)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := h.volumes.Get(name)
+	if errors.Is(err, fsapi.NotExist) {
+		err = fsapi.Errorf(fsapi.NotSupported, "another metadata group keeps volume %s: ask an administrator to restore from its trash", name)
+	}
+	return v, view, err
+}
+
+// mostOwn bounds a member's list of the trash, in entries.
+const mostOwn = 10_000
+
+// listOwn lists what a member may restore. Nothing else is counted, and a path of somebody else gives an empty list.
+func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash, error) {
+	v, view, err := h.ownVolume(ctx, req.Volume)
+	if err != nil {
+		return api.Trash{}, err
+	}
+	if req.Ino != 0 {
+		return api.Trash{}, fsapi.Errorf(fsapi.Invalid, "name the directory by its path")
+	}
+	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
+	return listThrown(ctx, v, local.ThrownQuery{Limit: min(req.Limit, mostOwn), Keep: func(e *local.TrashEntry) bool {
+		at := "/" + strings.TrimPrefix(e.Path, "/")
+		return strings.HasPrefix(at, within) && view.MayRestore(ctx, at, &e.Attr, e.Deleted) == nil
+	}})
+}
+
+// restoreOwn restores an entry of listOwn. A directory goes back to its place only, where policies that deny
+// something in it still hold.
+func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q local.Undelete) (api.TrashRestored, error) {
+	v, view, err := h.ownVolume(ctx, req.Volume)
+	if err != nil {
+		return api.TrashRestored{}, err
+	}
+	if q.All {
+		return api.TrashRestored{}, fsapi.Errorf(fsapi.Access, "only an administrator restores with --all: restore the entries one by one")
+	}
+	if q.To != "" {
+		q.To = path.Clean("/" + q.To)
+		if err := view.May(ctx, q.To, false, access.PutObject); err != nil {
+			return api.TrashRestored{}, fsapi.InField("to", err)
+		}
+		if _, err := plainWalk(ctx, view, volumes.Admin, path.Dir(q.To)); err != nil { // else it would be made
+			return api.TrashRestored{}, fsapi.InField("to", err)
+		}
+	}
+	q.Admit = func(e *local.TrashEntry) error {
+		if e == nil || view.MayRestore(ctx, e.Path, &e.Attr, e.Deleted) != nil {
+			return fsapi.Errorf(fsapi.NotExist, "that is not in your trash (strake trash list shows what is)")
+		}
+		if q.To != "" && e.Attr.Type == fsapi.TypeDirectory {
+			return fsapi.Errorf(fsapi.Invalid, "a folder comes back to where it was: restore it, and then move it")
+		}
+		return nil
+	}
+	c := rest.UserOf(ctx).As(volumes.Admin.Door)
+	c.Unprivileged = true
+	return h.undelete(ctx, v, c, q)
 }
 
 func trashEntry(e *local.TrashEntry) api.TrashEntry {
@@ -61,14 +138,22 @@ func trashEntry(e *local.TrashEntry) api.TrashEntry {
 }
 
 func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (api.TrashRestored, error) {
+	if (req.Ino == 0) == (req.Path == "") {
+		return api.TrashRestored{}, fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
+	}
+	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, Before: req.Before, To: req.To, All: req.All}
+	if rest.Member(ctx) {
+		return h.restoreOwn(ctx, req, q)
+	}
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
 		return api.TrashRestored{}, err
 	}
-	if (req.Ino == 0) == (req.Path == "") {
-		return api.TrashRestored{}, fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
-	}
-	r, err := v.Local.Undelete(ctx, volumes.Admin, local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, Before: req.Before, To: req.To, All: req.All})
+	return h.undelete(ctx, v, volumes.Admin, q)
+}
+
+func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.Cred, q local.Undelete) (api.TrashRestored, error) {
+	r, err := v.Local.Undelete(ctx, c, q)
 	v.Served.Publish(ctx, volumes.Admin.Door)
 	if err != nil {
 		return api.TrashRestored{}, err

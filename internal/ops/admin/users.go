@@ -47,10 +47,16 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 }
 
 func (h *userAdmin) describe(u iam.User) api.User {
-	return api.User{
+	out := api.User{
 		Name: u.Name, UID: u.Uid, GID: u.Gid, Groups: listed(u.Groups), Policies: listed(u.Policies),
-		Disabled: u.Disabled, Created: u.Created, Keys: len(h.users.Keys(u.Name)),
+		Disabled: u.Disabled, Created: u.Created, Keys: len(h.users.Keys(u.Name)), HasPassword: h.users.HasPassword(u.Name),
 	}
+	if who, err := h.users.Identity(u.Name); err == nil {
+		if _, ok := who.Home(); ok {
+			out.Home = homePath(u.Name)
+		}
+	}
+	return out
 }
 
 // listed is a list that is [] in JSON where it is empty, and not null.
@@ -80,11 +86,7 @@ func (h *userAdmin) createUser(ctx context.Context, req api.UserCreate) (out api
 	if req.GID != nil {
 		u.Gid = *req.GID
 	}
-	recorded, err := h.access.Recorded(ctx, h.users.Account(u.Name))
-	if err == nil && recorded {
-		err = h.users.Retire(ctx, u.Name)
-	}
-	if err != nil {
+	if err := retireLeftovers(ctx, h.users, h.access, u.Name); err != nil {
 		return out, err
 	}
 	if err := h.users.CreateUser(ctx, u); err != nil {
@@ -99,6 +101,15 @@ func (h *userAdmin) createUser(ctx context.Context, req api.UserCreate) (out api
 	}
 	out.User, err = h.showUser(ctx, api.Named{Name: req.Name})
 	return out, err
+}
+
+// retireLeftovers keeps a new user from inheriting buckets that are recorded under their name.
+func retireLeftovers(ctx context.Context, users *iam.Table, checker *access.Checker, name string) error {
+	recorded, err := checker.Recorded(ctx, users.Account(name))
+	if err != nil || !recorded {
+		return err
+	}
+	return users.Retire(ctx, name)
 }
 
 // with returns list plus more and minus less, without duplicates.

@@ -143,3 +143,12 @@ func (vs *Table) SetSchedule(ctx context.Context, req api.ScheduleSet) (api.Sche
 	}
 	return now, vs.applySchedule(ctx, v)
 }
+
+// Snapshots are those of a volume of this metadata group, the oldest first.
+func (vs *Table) Snapshots(ctx context.Context, name string) ([]vfs.Snapshot, error) {
+	v, err := vs.Get(name)
+	if err != nil {
+		return nil, err
+	}
+	return v.Local.Snapshots(ctx)
+}

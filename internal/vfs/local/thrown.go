@@ -1,7 +1,9 @@
 package local
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,6 +23,8 @@ type ThrownQuery struct {
 	Ino   fsapi.Ino // only what was deleted from this directory, which may be deleted itself
 	Path  string    // the same, by path
 	Limit int       // the most to list; 0: 1000
+	// Keep chooses the entries that are listed and counted; nil: all. It may use the volume.
+	Keep func(*TrashEntry) bool
 }
 
 // Thrown lists what was thrown away, the newest first. more says that there is
@@ -40,22 +44,41 @@ func (fs *FS) Thrown(ctx context.Context, q ThrownQuery) (list []Thrown, more bo
 	}
 	var back meta.TrashBack
 	for done := false; !done; {
-		err := fs.view(ctx, func(tx *meta.Tx) error {
-			page, err := back.Next(tx, trashStep)
+		page, err := fs.thrownPage(ctx, &back, q.Keep != nil)
+		if err != nil || len(page) == 0 {
+			return l.list, l.more, err
+		}
+		last := page[len(page)-1]
+		if q.Keep != nil {
+			page = slices.DeleteFunc(page, func(e TrashEntry) bool { return !q.Keep(&e) })
+		}
+		err = fs.view(ctx, func(tx *meta.Tx) error {
 			for i := range page {
 				fs.freshenTrash(&page[i])
 				if err := l.add(tx, &page[i]); err != nil {
 					return err
 				}
 			}
-			done = len(page) == 0 || l.complete(&page[len(page)-1])
-			return err
+			return nil
 		})
 		if err != nil {
 			return nil, false, err
 		}
+		done = l.complete(&last)
 	}
 	return l.list, l.more, nil
+}
+
+// thrownPage is the next entries of the trash, the newest first, with their paths if these are wanted.
+func (fs *FS) thrownPage(ctx context.Context, back *meta.TrashBack, paths bool) (page []TrashEntry, err error) {
+	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
+		page, err = back.Next(tx, trashStep)
+		for i := 0; paths && err == nil && i < len(page); i++ {
+			page[i].Path, err = tx.TrashPath(&page[i])
+		}
+		return err
+	})
+	return page, cmp.Or(err, ctx.Err())
 }
 
 // thrownFrom is the directory that is asked for, in the trash or not.

@@ -28,6 +28,9 @@ type Undelete struct {
 	To string
 	// All restores with a directory also what had been deleted from it long before.
 	All bool
+	// Admit, if set, is asked about the entry that was found, or nil if there is none, and refuses with an error.
+	// It may read the volume.
+	Admit func(*TrashEntry) error
 }
 
 // Undeleted is what came back.
@@ -194,10 +197,15 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 	u := &fs.undeletes
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if r, ok, err := u.again(ctx, fs, &q); ok || err != nil {
-		return r, err
+	if q.Admit == nil { // else the plan may be somebody else's; the janitor completes it
+		if r, ok, err := u.again(ctx, fs, &q); ok || err != nil {
+			return r, err
+		}
 	}
 	e, err := fs.findTrash(ctx, &q)
+	if q.Admit != nil && (err == nil || fsapi.KindOf(err) == fsapi.NotExist || fsapi.KindOf(err) == fsapi.Stale) {
+		err = cmp.Or(q.Admit(e), err)
+	}
 	if err != nil {
 		return Undeleted{}, err
 	}

@@ -8,7 +8,8 @@ const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', sees], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['mine', 'Files', () => !sees()],
   ['devices', 'Devices', () => mayAdmin() || !sees()],
-  ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
+  ['people', 'People', mayAdmin], ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
+  ['account', 'Account', () => !me.user.startsWith('token ')],
 ]
 const app = document.getElementById('app')
 const main = h('main', { id: 'main', tabindex: '-1' })

@@ -3,7 +3,7 @@ import { h, section, table, time, sh, count, none } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast, tell } from './ask.js'
 
-const tabs = [['people', 'People', people], ['groups', 'Groups', groups], ['policies', 'Access policies', policies], ['tokens', 'Tokens', tokens], ['links', 'Links', links], ['log', 'Audit log', log]]
+const tabs = [['people', 'Users', people], ['groups', 'Groups', groups], ['policies', 'Access policies', policies], ['tokens', 'Tokens', tokens], ['links', 'Links', links], ['log', 'Audit log', log]]
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
 const act = fn => () => attempt(async () => { if (await fn()) again() })
 const words = text => text.split(/[\s,]+/).filter(Boolean)
@@ -20,7 +20,7 @@ function danger(title, text, typed, path, body) {
 
 async function people() {
   const [{ users }, { access_keys: keys }] = await Promise.all([get('admin/users'), get('admin/access-keys')])
-  return section('', h('div.row.head', h('h2', 'People who sign in'), h('button.primary', { onclick: act(makeUser) }, 'New user…')),
+  return section('', h('div.row.head', h('h2', 'Users and their access keys'), h('button.primary', { onclick: act(makeUser) }, 'New user…')),
     table(['User', 'May', 'Groups', 'Access keys', ''], users.map(u => [
       [h('b', u.name), u.disabled && h('small.warn', ' disabled'), h('br'), h('small', `number ${u.uid}:${u.gid} on files`)],
       u.policies.join(', ') || 'nothing by themselves', u.groups.join(', '),

@@ -1,0 +1,278 @@
+package access
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	slashpath "path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// The past of a path: what was deleted there, and the earlier versions of its file. A user reaches it with the
+// rights at the path itself, and only from the time on that they have had them: see iam.Identity.AsOf.
+
+func errNoPast() error {
+	return fsapi.Errorf(fsapi.Access, "this credential is for one directory, and does not reach the trash or earlier versions")
+}
+
+// asOf is the decision for what was last at its path at a time.
+func (d *decision) asOf(t time.Time) (*decision, error) {
+	if d.Dir != 0 {
+		return nil, errNoPast()
+	}
+	if d.User == nil {
+		return d, nil
+	}
+	then, g := *d, *d.Grant
+	var existed bool
+	if g.User, existed = d.User.AsOf(t); !existed {
+		return nil, fsapi.Errorf(fsapi.Access, "this is from before %s was a user", d.User.Name)
+	}
+	then.Grant = &g
+	return &then, nil
+}
+
+// MayRestore checks that the principal may know of a file or directory that was deleted from a path at a time, and
+// put it back. That takes the rights to read and to write there, and of a user with a uid that they own it.
+func (v *View) MayRestore(ctx context.Context, path string, a *fsapi.Attr, deleted time.Time) error {
+	now, err := v.begin(ctx)
+	if err != nil {
+		return err
+	}
+	d, err := now.asOf(deleted)
+	if err != nil {
+		return err
+	}
+	if uid := d.cred(nil).Uid; uid != 0 && uid != a.Uid {
+		return fsapi.Errorf(fsapi.Access, "%s belongs to another uid", path)
+	}
+	path = v.clean(path)
+	d.at, d.ino = path, a.Ino // its own ACL and tags count, not those of a file that has the path now
+	return d.allow(path, a.Type == fsapi.TypeDirectory, GetObject, PutObject)
+}
+
+// Version is an earlier content of a file.
+type Version struct {
+	ID       string
+	Snapshot string // that has it; empty: a noncurrent version of S3
+	Attr     fsapi.Attr
+}
+
+// What the ids of versions begin with.
+const snapshotID, s3ID = "snapshot/", "s3/"
+
+// mostVersions bounds the snapshots, and the versions of S3, that Versions looks at.
+const mostVersions = 200
+
+// Versions are the earlier contents of the file at a path that the principal may read, the newest first. That takes
+// s3:GetObjectVersion, too. snapshots are those of the volume, the oldest first. No symbolic link is followed.
+func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapshots []vfs.Snapshot) ([]Version, error) {
+	d, path, err := v.history(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	ids, err := d.noncurrent(c, path)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range slices.Backward(snapshots[max(len(snapshots)-mostVersions, 0):]) {
+		ids = append(ids, snapshotID+s.Name)
+	}
+	type content struct{ size, mtime int64 }
+	seen := map[content]bool{}
+	if _, a, err := d.resolve(d.cred(c), path); err == nil {
+		seen[content{a.Size, a.Mtime.UnixNano()}] = true
+	}
+	var list []Version
+	for _, id := range ids {
+		one, err := d.version(c, path, id, snapshots)
+		if err != nil && !unreachable(err) {
+			return nil, err
+		}
+		if key := (content{one.Attr.Size, one.Attr.Mtime.UnixNano()}); err == nil && !seen[key] {
+			list, seen[key] = append(list, one), true
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Version) int { return b.Attr.Mtime.Compare(a.Attr.Mtime) })
+	return list, nil
+}
+
+// unreachable reports whether an error says that something is not there for the principal.
+func unreachable(err error) bool {
+	return slices.Contains([]fsapi.Kind{fsapi.NotExist, fsapi.Stale, fsapi.Access, fsapi.NameTooLong}, fsapi.KindOf(err))
+}
+
+// history begins an operation on the versions of a path.
+func (v *View) history(ctx context.Context, path string) (*decision, string, error) {
+	d, err := v.begin(ctx)
+	if err == nil && d.Dir != 0 {
+		err = errNoPast()
+	}
+	if path = v.clean(path); err == nil && (path == "" || dotted(path) || hidden(path)) {
+		err = fsapi.Errorf(fsapi.Invalid, "%q has no versions: give the path of a file from the root, without . or ..", path)
+	}
+	if err == nil {
+		err = d.allow(path, false, getObjectVersion)
+	}
+	return &d, path, err
+}
+
+// historyOf is the directory in which S3 keeps the noncurrent versions of a path.
+func historyOf(path string) string {
+	return parentOf(path) + "/" + vfs.VersionsName + "/" + slashpath.Base(path)
+}
+
+// noncurrent are the ids of the newest versions that S3 keeps of a path.
+func (d *decision) noncurrent(c *fsapi.Cred, path string) (ids []string, err error) {
+	_, dir, err := d.resolve(asServer(c), historyOf(path))
+	if unreachable(err) || err == nil && dir.Type != fsapi.TypeDirectory {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	h, err := d.v.fs.OpenDir(d.ctx, asServer(c), dir.Ino)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	err = h.ReadNames(d.ctx, "", ObjectXattr, func(e fsapi.Dirent, record []byte) bool {
+		if marker := e.Attr.Size == 0 && bytes.Contains(record, []byte(`"deleted":true`)); !marker {
+			ids = append(ids, s3ID+e.Name)
+		}
+		return len(ids) < mostVersions
+	})
+	return ids, err
+}
+
+// version finds a version that the principal may read. One that they may not is missing, too: fsapi.NotExist.
+func (d *decision) version(c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (Version, error) {
+	one, at, err := d.findVersion(c, path, id, snapshots)
+	var then *decision
+	if err == nil {
+		then, err = d.asOf(at)
+	}
+	if err == nil {
+		then.at, then.ino = path, one.Attr.Ino
+		err = then.allow(path, false, GetObject, getObjectVersion)
+	}
+	if unreachable(err) || err == nil && one.Attr.Type != fsapi.TypeRegular {
+		err = fsapi.Errorf(fsapi.NotExist, "%s has no version %q ('strake versions' lists those that it has)", path, id)
+	}
+	return one, err
+}
+
+// findVersion also says when the version was last at the path.
+func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (one Version, at time.Time, err error) {
+	one.ID = id
+	if i := slices.IndexFunc(snapshots, func(s vfs.Snapshot) bool { return id == snapshotID+s.Name && !s.Deleting }); i >= 0 {
+		one.Snapshot = snapshots[i].Name
+		_, one.Attr, err = d.resolve(d.cred(c), "/"+vfs.VirtualName+"/snapshots/"+one.Snapshot+path)
+		return one, snapshots[i].Created, err
+	}
+	name, ok := strings.CutPrefix(id, s3ID)
+	if !ok || strings.Contains(name, "/") || dotted("/"+name) {
+		return one, at, fsapi.NotExist
+	}
+	if _, _, err = d.resolve(d.cred(c), parentOf(path)+"/."); err == nil { // the modes on the way count
+		_, one.Attr, err = d.resolve(asServer(c), historyOf(path)+"/"+name)
+	}
+	return one, one.Attr.Ctime, err
+}
+
+// OpenVersion opens one of Versions for reading: fsapi.NotExist. The rights are checked once, so the caller must
+// hold the principal while it reads.
+func (v *View) OpenVersion(ctx context.Context, c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (vfs.File, error) {
+	d, path, err := v.history(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	one, err := d.version(c, path, id, snapshots)
+	if err != nil {
+		return nil, err
+	}
+	return v.fs.Open(ctx, d.cred(c), one.Attr.Ino, vfs.OpenRead)
+}
+
+// RestoreVersion makes a durable copy of one of Versions beside the file, named with the version's date, and returns
+// its path. Nothing is replaced: fsapi.Exist if it was restored before.
+func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (restored string, err error) {
+	old, err := v.OpenVersion(ctx, c, path, id, snapshots)
+	if err != nil {
+		return "", err
+	}
+	defer old.Close()
+	a, err := old.Attr(ctx)
+	if err != nil {
+		return "", err
+	}
+	d, path, err := v.history(ctx, path)
+	if err != nil {
+		return "", err
+	}
+	name := datedName(slashpath.Base(path), a.Mtime)
+	restored = parentOf(path) + "/" + name
+	if err := d.allow(restored, false, PutObject); err != nil {
+		return "", err
+	}
+	c = d.cred(c)
+	_, dir, err := d.resolve(c, parentOf(path))
+	if err != nil {
+		return "", err
+	}
+	temp := v.TempName("restore", name)
+	if err = v.copyTo(ctx, c, old, &a, dir.Ino, temp); err == nil {
+		err = v.fs.Rename(ctx, c, dir.Ino, temp, dir.Ino, name, vfs.RenameNoReplace)
+	}
+	if errors.Is(err, fsapi.Exist) {
+		err = fsapi.Errorf(fsapi.Exist, "%s is there already", restored)
+	}
+	if err != nil {
+		return "", errors.Join(err, v.Discard(ctx, c, dir.Ino, temp))
+	}
+	return restored, v.SyncDir(ctx, c, dir.Ino)
+}
+
+// datedName is a name with a time before its extension, shortened so that it fits.
+func datedName(name string, t time.Time) string {
+	const mostStem, mostExtension = 200, 16
+	ext := slashpath.Ext(name)
+	if len(ext) > mostExtension || ext == name {
+		ext = ""
+	}
+	stem := strings.TrimSuffix(name, ext)
+	if len(stem) > mostStem {
+		stem = strings.ToValidUTF8(stem[:mostStem], "")
+	}
+	return fmt.Sprintf("%s (%s)%s", stem, t.Local().Format("2006-01-02 15.04.05"), ext)
+}
+
+// copyTo makes a durable new file with the content, mode and time of src, whose attributes a is.
+func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi.Attr, dir fsapi.Ino, name string) (err error) {
+	made, dst, err := v.fs.Create(ctx, c, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dst.Close()) }()
+	for off := int64(0); off < a.Size; {
+		n, err := src.CopyRange(ctx, off, dst, off, a.Size-off)
+		if err == nil && n == 0 {
+			err = fsapi.Errorf(fsapi.Stale, "the version was deleted meanwhile")
+		}
+		if err != nil {
+			return err
+		}
+		off += n
+	}
+	mode := a.Mode & 0o777
+	if _, err := v.fs.Setattr(ctx, c, made.Ino, vfs.SetAttr{Mode: &mode, Mtime: &a.Mtime}); err != nil {
+		return err
+	}
+	return dst.Sync(ctx, false)
+}

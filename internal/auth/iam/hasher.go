@@ -1,0 +1,97 @@
+package iam
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/crypto/argon2"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// The cost of new hashes, as OWASP's Password Storage Cheat Sheet recommends it for Argon2id.
+const (
+	hashPasses    = 2
+	hashMemoryKiB = 19 << 10
+	hashLen       = 32
+)
+
+// Bounds of hashing. They limit the memory that a flood of attempts takes.
+const (
+	hashesAtOnce  = 2
+	hashesWaiting = 64
+	mostPasses    = 16
+	mostMemoryKiB = 256 << 10
+)
+
+// PasswordHash is a salted Argon2id hash with its cost, to be stored as JSON.
+type PasswordHash struct {
+	Passes    uint32 `json:"passes"`
+	MemoryKiB uint32 `json:"memory_kib"`
+	Salt      []byte `json:"salt"`
+	Sum       []byte `json:"sum"`
+}
+
+// Hasher hashes passwords, a few at a time. The zero value is ready. Safe for concurrent use.
+type Hasher struct {
+	once    sync.Once
+	slots   chan struct{}
+	waiting atomic.Int32
+}
+
+// Hash hashes a password with a new salt. fsapi.Busy if too many calls wait.
+func (h *Hasher) Hash(ctx context.Context, password string) (PasswordHash, error) {
+	p := unmatchable()
+	rand.Read(p.Salt)
+	leave, err := h.enter(ctx)
+	if err != nil {
+		return PasswordHash{}, err
+	}
+	defer leave()
+	p.Sum = p.sum(password)
+	return p, nil
+}
+
+// Verify reports whether p is the hash of a password. fsapi.Busy if too many calls wait.
+func (h *Hasher) Verify(ctx context.Context, p PasswordHash, password string) (bool, error) {
+	leave, err := h.enter(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer leave()
+	return p.matches(password), nil
+}
+
+// enter waits for a turn to hash.
+func (h *Hasher) enter(ctx context.Context) (leave func(), err error) {
+	h.once.Do(func() { h.slots = make(chan struct{}, hashesAtOnce) })
+	defer h.waiting.Add(-1)
+	if h.waiting.Add(1) > hashesWaiting {
+		return nil, fsapi.Errorf(fsapi.Busy, "too many passwords are being checked: try again in a moment")
+	}
+	select {
+	case h.slots <- struct{}{}:
+		return func() { <-h.slots }, nil
+	case <-ctx.Done():
+		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "check a password")
+	}
+}
+
+// unmatchable is a hash that no password has, and that takes as long to check as any.
+func unmatchable() PasswordHash {
+	return PasswordHash{Passes: hashPasses, MemoryKiB: hashMemoryKiB, Salt: make([]byte, saltLen)}
+}
+
+func (p *PasswordHash) sum(password string) []byte {
+	return argon2.IDKey([]byte(password), p.Salt, p.Passes, p.MemoryKiB, 1, hashLen)
+}
+
+func (p *PasswordHash) matches(password string) bool {
+	if p.Passes == 0 || p.Passes > mostPasses || p.MemoryKiB > mostMemoryKiB {
+		return false
+	}
+	return subtle.ConstantTimeCompare(p.sum(password), p.Sum) == 1
+}

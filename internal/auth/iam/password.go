@@ -1,0 +1,213 @@
+package iam
+
+import (
+	"bytes"
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/sealed"
+)
+
+// passwordInfo tells the keys that seal hashes of passwords from those of other things.
+const passwordInfo = "strake password v1"
+
+// Bounds of a password, in characters.
+const minPassword, maxPassword = 8, 256
+
+// rememberFor is how long a right password is known without another slow hash.
+const rememberFor = 15 * time.Minute
+
+// passwordRecord is a password as stored.
+type passwordRecord struct {
+	// Of is when its user was created. An earlier release deletes a user and leaves this record, which must
+	// not let anybody in as the next user of the name.
+	Of   time.Time    `json:"of"`
+	Hash PasswordHash `json:"hash"` // Sum is sealed, so that the metadata alone allows no guessing
+}
+
+// password is the record of a user's password, if they have one.
+func (s *state) password(name string) (passwordRecord, bool) {
+	p, ok := s.passwords[name]
+	u, there := s.users[name]
+	return p, ok && there && p.Of.Equal(u.Created)
+}
+
+// HasPassword reports whether a user has a password.
+func (t *Table) HasPassword(name string) bool {
+	_, ok := t.state().password(name)
+	return ok
+}
+
+// Hasher is what hashes the table's passwords. Others share it, so that its bounds hold for the server.
+func (t *Table) Hasher() *Hasher { return &t.hasher }
+
+// CheckPassword refuses a password that is too weak or too long for a user: fsapi.Invalid.
+func CheckPassword(name, password string) error {
+	switch n := utf8.RuneCountInString(password); {
+	case n < minPassword:
+		return fsapi.Errorf(fsapi.Invalid, "a password needs at least %d characters", minPassword)
+	case n > maxPassword:
+		return fsapi.Errorf(fsapi.Invalid, "a password has at most %d characters", maxPassword)
+	case strings.EqualFold(name, password):
+		return fsapi.Errorf(fsapi.Invalid, "the password must differ from the name")
+	}
+	return nil
+}
+
+// SetPassword gives a user a password. Whoever signed in with the earlier one is signed out; access keys stay.
+// fsapi.Invalid as by CheckPassword, fsapi.NotExist, fsapi.Busy.
+func (t *Table) SetPassword(ctx context.Context, name, password string) error {
+	if err := CheckPassword(name, password); err != nil {
+		return err
+	}
+	hash, err := t.hasher.Hash(ctx, password)
+	if err != nil {
+		return err
+	}
+	t.changing.Lock()
+	defer t.changing.Unlock()
+	u, ok := t.state().users[name]
+	if !ok {
+		return noUser(name)
+	}
+	return t.putPassword(ctx, &u, hash)
+}
+
+// putPassword stores a hash. REQUIRES changing.
+func (t *Table) putPassword(ctx context.Context, u *User, hash PasswordHash) error {
+	hash.Sum = sealed.Cipher(t.storeKey, hash.Salt, passwordInfo).Seal(nil, sealed.Nonce(0, true), hash.Sum, []byte(u.Name))
+	return t.put(ctx, passwordPrefix+u.Name, passwordRecord{Of: u.Created, Hash: hash})
+}
+
+// SignInByPassword is SignIn that takes no secret of an access key.
+func (t *Table) SignInByPassword(ctx context.Context, name, password, from string) (*Identity, error) {
+	if err := t.guard.admit(from); err != nil {
+		return nil, err
+	}
+	s, err := t.trusted()
+	if err != nil {
+		return nil, err
+	}
+	name = s.meant(name)
+	p, has := s.password(name)
+	if !has {
+		p = passwordRecord{}
+	}
+	right := false
+	if len(s.passwords) > 0 { // a wrong name takes as long as a wrong password
+		if right, err = t.verify(ctx, name, &p, fromLatin1(password), from); err != nil {
+			return nil, err
+		}
+	}
+	if right {
+		if who, err := t.state().passwordHolder(name, p.Of, p.Hash.Salt); err == nil {
+			t.guard.passed(from)
+			return who, nil
+		}
+	}
+	t.guard.failed(ctx, from)
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "no such user or access key, or a wrong secret or password")
+}
+
+// verify reports whether a password is that of a record, which may be zero.
+func (t *Table) verify(ctx context.Context, name string, p *passwordRecord, password, from string) (bool, error) {
+	known := func() bool { return t.recent.has(name, p.Hash.Salt, password, t.clock.Now()) }
+	if known() {
+		return true, nil
+	}
+	leave, err := t.hasher.enter(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer leave()
+	if err := t.guard.admit(from); err != nil { // guesses that waited together stop together
+		return false, err
+	}
+	if known() { // a file manager begins with many requests at once
+		return true, nil
+	}
+	hash := p.Hash
+	if hash.Sum, err = sealed.Cipher(t.storeKey, hash.Salt, passwordInfo).Open(nil, sealed.Nonce(0, true), hash.Sum, []byte(name)); err != nil {
+		hash = unmatchable()
+	}
+	if !hash.matches(password) {
+		return false, nil
+	}
+	t.recent.add(name, hash.Salt, password, t.clock.Now())
+	return true, nil
+}
+
+// passwordHolder is the identity of a user whose password still has a salt: fsapi.Unauthorized.
+func (s *state) passwordHolder(name string, created time.Time, salt []byte) (*Identity, error) {
+	who, err := s.user(name, created)
+	if err != nil {
+		return nil, err
+	}
+	if p, ok := s.password(name); !ok || !bytes.Equal(p.Hash.Salt, salt) {
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the password of %s was changed: sign in again", name)
+	}
+	who.proof.password = salt
+	return who, nil
+}
+
+// fromLatin1 is text as UTF-8. Some WebDAV clients send names and passwords in ISO 8859-1.
+func fromLatin1(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	runes := make([]rune, len(text))
+	for i := range len(text) {
+		runes[i] = rune(text[i])
+	}
+	return string(runes)
+}
+
+// recentPasswords remembers the right passwords of the last minutes, because WebDAV sends one with each request.
+// It keeps a MAC under a key that is only in memory. The zero value is ready.
+type recentPasswords struct {
+	mu   sync.Mutex
+	key  []byte                    // guarded by mu
+	seen map[string]recentPassword // by user; guarded by mu
+}
+
+type recentPassword struct {
+	mac   []byte
+	until time.Time
+}
+
+// mac is that of a password with the salt of its record. REQUIRES mu.
+func (r *recentPasswords) mac(salt []byte, password string) []byte {
+	if r.key == nil {
+		r.key, r.seen = []byte(rand.Text()), map[string]recentPassword{}
+	}
+	h := hmac.New(sha256.New, r.key)
+	h.Write(salt)
+	h.Write([]byte(password))
+	return h.Sum(nil)
+}
+
+func (r *recentPasswords) has(name string, salt []byte, password string, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	mac := r.mac(salt, password)
+	return len(salt) > 0 && hmac.Equal(mac, r.seen[name].mac) && now.Before(r.seen[name].until)
+}
+
+func (r *recentPasswords) add(name string, salt []byte, password string, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	mac := r.mac(salt, password)
+	for user, p := range r.seen {
+		if !now.Before(p.until) {
+			delete(r.seen, user)
+		}
+	}
+	r.seen[strings.Clone(name)] = recentPassword{mac, now.Add(rememberFor)}
+}

@@ -1,0 +1,80 @@
+package iam_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"testing"
+
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+func TestPersonName(t *testing.T) {
+	for typed, want := range map[string]string{
+		"Anna": "anna", " Jürgen  Maier ": "juergen-maier", "Ju\u0308rgen": "juergen", "Zoë": "zoe", "Rene\u0301": "rene", "O'Neil": "oneil",
+		"": "", "a/b": "", ".strake": "", "-x": "", "a*b": "", "李": "", "a name that is far too long to sign in with": "",
+	} {
+		if got, err := iam.PersonName(typed); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q: %q, %v; want %q", typed, got, err, want)
+		}
+	}
+}
+
+func TestPassword(t *testing.T) {
+	r := newRig(t)
+	ctx := t.Context()
+	r.ok(r.CreatePerson(ctx, iam.User{Name: "ann"}, "first password"))
+	for name, value := range r.records {
+		if bytes.Contains(value, []byte("first password")) {
+			t.Errorf("%s has the password", name)
+		}
+	}
+	r.open()
+	who, err := r.SignIn(ctx, "Ann", "first password", "192.0.2.1")
+	r.ok(err)
+	for range 5 {
+		_, err = r.SignIn(ctx, "ann", "a guess", "192.0.2.2")
+		r.fails(fsapi.Unauthorized, err)
+	}
+	if !r.Braked("192.0.2.2") {
+		t.Error("guessing is not slowed")
+	}
+	r.ok(r.SetPassword(ctx, "ann", "second password"))
+	_, err = r.Current(who)
+	r.fails(fsapi.Unauthorized, err)
+	_, err = r.SignIn(ctx, "ann", "first password", "192.0.2.1")
+	r.fails(fsapi.Unauthorized, err)
+}
+
+// An earlier release deletes a user without their password and shares.
+func TestSuccessorInheritsNoPasswordOrShare(t *testing.T) {
+	r := newRig(t)
+	ctx := t.Context()
+	r.ok(r.CreatePerson(ctx, iam.User{Name: "ann"}, "first password"))
+	r.ok(r.PutShare(ctx, iam.Share{Folder: iam.Folder{Bucket: "photos"}, To: iam.Recipient{User: "ann"}}))
+	delete(r.records, "iam/user/ann")
+	r.clock.pass(1)
+	r.open()
+	who := r.user("ann")
+	_, err := r.SignIn(ctx, "ann", "first password", "192.0.2.1")
+	r.fails(fsapi.Unauthorized, err)
+	r.fails(fsapi.Access, who.May(&iam.Request{Action: "s3:GetObject", Resource: "photos/a"}, nil, false))
+}
+
+// The leader of a further metadata group decides as the first one does.
+func TestSharesArePortable(t *testing.T) {
+	r := newRig(t)
+	r.user("ann", `{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::v/d/*.jpg"}}`)
+	r.user("bob")
+	r.ok(r.PutShare(t.Context(), iam.Share{Folder: iam.Folder{Bucket: "v", Key: "d"}, By: "ann"}))
+	bob, err := r.Identity("bob")
+	r.ok(err)
+	text, err := json.Marshal(bob.Portable())
+	r.ok(err)
+	var p iam.Portable
+	r.ok(json.Unmarshal(text, &p))
+	there, err := p.Identity()
+	r.ok(err)
+	r.ok(there.May(&iam.Request{Action: "s3:GetObject", Resource: "v/d/a.jpg"}, nil, false))
+	r.fails(fsapi.Access, there.May(&iam.Request{Action: "s3:GetObject", Resource: "v/d/a.txt"}, nil, false))
+}

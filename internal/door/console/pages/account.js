@@ -1,0 +1,45 @@
+// One's own account: the password, and what one has shared.
+import { h, section, sh } from './dom.js'
+import { post, signIn, me } from './api.js'
+import { attempt, toast } from './ask.js'
+import { form, Wrong } from './form.js'
+import { self } from './rights.js'
+import { folderLink, shareTable } from './sharing.js'
+
+const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
+const act = fn => () => attempt(async () => { if (await fn()) again() })
+
+// newPassword are the fields that ask for one. typedTwice gives it, or throws.
+export const newPassword = label => [
+  { name: 'password', label, type: 'password', autocomplete: 'new-password', required: true, hint: 'At least 8 characters.', check: v => [...v].length < 8 && 'A password needs at least 8 characters.' },
+  { name: 'again', label: 'The same again', type: 'password', autocomplete: 'new-password', required: true },
+]
+export function typedTwice(v) {
+  if (v.password !== v.again) throw new Wrong('again', 'The passwords differ.')
+  return v.password
+}
+
+// setPassword changes a password. That ends the user's sessions, so one's own begins anew.
+export async function setPassword(user, password, old) {
+  await post('password', { user, password, old })
+  if (user === me.user) await signIn({ user, password })
+  toast('The password is changed.')
+}
+
+export default async function open(main) {
+  const i = await self()
+  main.append(h('h1', 'Account'))
+  if (!i.user) { main.append(section('', h('p', 'You signed in with a token or a link, which has no password and no folder. Under People you can add yourself.'))); return }
+  main.append(section(i.user, h('p', i.admin ? 'You are an administrator. ' : '', i.home && ['Your private folder is ', folderLink(i.volumes[0], i.home), '. Administrators can read it, too.'])),
+    section('Password', i.has_password || i.admin ? passwordForm(i) : h('p', 'You have no password here. An administrator can set one.')),
+    i.home && !i.admin ? section('Folders that you share', await shareTable(i.volumes[0], act), h('p', 'To share one, open it under Files and choose This folder.')) : '')
+}
+
+function passwordForm(i) {
+  return form({
+    id: 'account', label: 'Change the password', head: h('p', 'Other browsers must then sign in again. Your devices and app passwords keep working.'),
+    fields: [!i.admin && { name: 'old', label: 'Present password', type: 'password', autocomplete: 'current-password', required: true }, ...newPassword('New password')].filter(Boolean),
+    command: () => 'strake user passwd ' + sh(i.user),
+    go: v => setPassword(i.user, typedTwice(v), v.old), done: again,
+  })
+}

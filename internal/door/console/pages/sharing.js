@@ -1,0 +1,71 @@
+// Folders that are shared with people. Links, for those without an account, are in link.js.
+import { h, sh, table } from './dom.js'
+import { get, post } from './api.js'
+import { ask, attempt, toast } from './ask.js'
+import { self, member } from './rights.js'
+
+const names = path => path.split('/').filter(Boolean)
+const whom = s => s.user || (s.group ? 'the group ' + s.group : 'everybody')
+const may = s => s.access === 'write' ? 'read and write' : 'read'
+const typed = (verb, s, main) => `strake folder ${verb} ${sh(s.path)} ${s.user ? sh(s.user) : s.group ? '--group ' + sh(s.group) : '--everybody'}${s.access === 'write' ? ' --write' : ''}${main ? '' : ' -V ' + sh(s.volume)}`
+
+// folderLink leads to a folder in the file browser.
+export const folderLink = (volume, path, text = path) => h('a', { href: '#files/' + [volume, ...names(path)].map(encodeURIComponent).join('/') }, text)
+
+// places are the ways to one's own folder and to those that others have shared.
+export async function places() {
+  const i = await self(), seen = new Set()
+  const shared = i.shared.filter(s => !seen.has(s.volume + s.path) && seen.add(s.volume + s.path))
+  if (!i.home && !shared.length) return ''
+  return h('p.places', i.home && folderLink(i.volumes[0], i.home, 'My folder'),
+    shared.length > 0 && [i.home && ' · ', 'Shared with me: ', shared.map((s, n) => [n > 0 && ', ', folderLink(s.volume, s.path, names(s.path).at(-1) || s.volume), s.from && h('small', ` from ${s.from}`)])])
+}
+
+// shareButton is the button for a folder that this person may share, else null.
+export async function shareButton(here, path, act) {
+  if (path === undefined || path.startsWith('/.strake') || here.main && (path === '/' || path === '/home')) return null
+  const i = await self()
+  if (!i.admin && !(here.main && i.home && (path + '/').startsWith(i.home + '/'))) return null
+  return h('button', { onclick: act(() => shareFolder(here, path)) }, 'Share with people…')
+}
+
+// shareFolder asks with whom to share a folder; without a path, also which.
+export async function shareFolder(here, path) {
+  const { shares, users, groups } = await get('folders')
+  const now = shares.filter(s => s.volume === here.volume && s.path === path)
+  const request = v => {
+    const [kind, name] = v.user.split(':')
+    return { volume: here.volume, path: path ?? (v.path || 'FOLDER'), [kind]: name ?? true, access: v.access }
+  }
+  const shown = s => {
+    const line = h('span', h('br'), `Shared with ${whom(s)}, to ${may(s)}. `,
+      (!member() || s.from) && h('button.quiet', { type: 'button', onclick: () => attempt(async () => { await takeBack(s); line.remove() }) }, 'take back'))
+    return line
+  }
+  return ask({
+    title: path ? 'Share ' + path : 'Share a folder', label: 'Share it',
+    text: ['They get this folder and all in it, and do not see what is beside it. If it is renamed it is no longer shared; a new folder in its place is.', now.map(shown)],
+    fields: [
+      !path && { name: 'path', label: 'Folder', required: true, placeholder: '/photos' },
+      { name: 'user', label: 'With', required: true, choices: [['', 'Choose…'], ...users.map(u => ['user:' + u, u]), ...groups.map(g => ['group:' + g, 'the group ' + g]), ['everybody', 'everybody who has an account here']] },
+      { name: 'access', label: 'They may', choices: [['read', 'read'], ['write', 'read, add, change and delete']] },
+    ].filter(Boolean),
+    command: v => typed('share', request({ ...v, user: v.user || 'user:NAME' }), here.main),
+    go: async v => { const s = await post('folders', request(v)); toast(`${s.path} is shared with ${whom(s)}.`) },
+  })
+}
+
+const takeBack = s => post('folders', { volume: s.volume, path: s.path, user: s.user, group: s.group, everybody: s.everybody, access: 'none' })
+
+// shareTable lists the shares that this person manages. main is the name of the default volume.
+export async function shareTable(main, act) {
+  const { shares } = await get('folders')
+  const end = s => ask({
+    title: 'Take the share back', label: 'Take it back', danger: true, text: `${s.path} is then no longer shared with ${whom(s)}. The files stay.`,
+    command: () => typed('unshare', { ...s, access: 'none' }, s.volume === main), go: () => takeBack(s),
+  })
+  return table(['Folder', 'With', 'They may', 'Shared by', ''], shares.map(s => [
+    [s.volume !== main && s.volume + ': ', s.missing ? [s.path, h('br'), h('small.warn', 'No folder has this path now. A new one there would be shared.')] : folderLink(s.volume, s.path)],
+    whom(s), may(s), s.from || 'an administrator', (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'),
+  ]), 'No folder is shared.')
+}

@@ -1,0 +1,261 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// peopleAdmin adds people, changes passwords and shares folders.
+type peopleAdmin struct {
+	users   *iam.Table
+	access  *access.Checker
+	volumes *volumes.Table
+	routes  *route.Table
+
+	adding sync.Mutex // held while a person is added
+}
+
+func (h *peopleAdmin) endpoints() []rest.Endpoint {
+	const admin = rest.RoleAdmin
+	return []rest.Endpoint{
+		rest.JSON("POST", "/v1/admin/people", admin, "Add a person: a user with a password and a private folder.", h.add),
+		rest.JSON("GET", "/v1/me", rest.RoleRead, "Who the caller is, with their private folder and the folders shared with them.", h.me).ForMembers(),
+		rest.JSON("POST", "/v1/password", admin, "Change a password: a user their own, with the old one; an administrator anybody's. Access keys stay.", h.setPassword).ForMembers(),
+		rest.JSON("GET", "/v1/folders", admin, "List shared folders: for a member those in their private folder.", h.listShares).ForMembers(),
+		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).ForMembers().Here(),
+	}
+}
+
+// homePath is the private folder of a user.
+func homePath(name string) string { return "/" + iam.HomeBucket + "/" + name }
+
+// add makes the folder first and the user last. What a crash leaves is an empty folder, which the next attempt takes.
+func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, error) {
+	h.adding.Lock()
+	defer h.adding.Unlock()
+	name, err := h.checkPerson(ctx, &req)
+	if err != nil {
+		return api.Person{}, err
+	}
+	made, err := h.makeHome(ctx, name, req.KeepFolder)
+	if err == nil {
+		err = h.giveHome(ctx, name, &req)
+	}
+	if err != nil {
+		if made { // if this fails, too, the next attempt takes the folder
+			h.removeHome(context.WithoutCancel(ctx), name)
+		}
+		return api.Person{}, err
+	}
+	return api.Person{Name: name, Home: homePath(name), Admin: req.Admin}, nil
+}
+
+// checkPerson returns the user's name for a request that has nothing wrong.
+func (h *peopleAdmin) checkPerson(ctx context.Context, req *api.PersonAdd) (string, error) {
+	name, err := iam.PersonName(req.Name)
+	if err == nil {
+		err = h.users.FreeName(name)
+	}
+	if err != nil {
+		return "", fsapi.InField("name", err)
+	}
+	if err := iam.CheckPassword(name, req.Password); err != nil {
+		return "", fsapi.InField("password", err)
+	}
+	if req.QuotaBytes < 0 {
+		return "", fsapi.InField("quota_bytes", fsapi.Errorf(fsapi.Invalid, "a quota cannot be negative"))
+	}
+	if err := h.refuseAmbiguous(iam.HomeBucket); err != nil {
+		return "", err
+	}
+	b, err := h.access.Bucket(ctx, iam.HomeBucket)
+	if err != nil {
+		return name, volumes.IgnoreNotExist(err)
+	}
+	for _, u := range h.users.Users() {
+		if who, err := h.users.Identity(u.Name); err == nil && b.OwnedBy(who) && !administers(who) {
+			return "", fsapi.Errorf(fsapi.Conflict, "the user %s owns /%s and could read every private folder in it: rename it first ('strake mv')", u.Name, iam.HomeBucket)
+		}
+	}
+	return name, nil
+}
+
+func administers(who *iam.Identity) bool { return (&access.Grant{User: who}).Administers() }
+
+// refuseAmbiguous refuses a directory at the root of the default volume that policies cannot tell from another volume.
+func (h *peopleAdmin) refuseAmbiguous(top string) error {
+	if slices.Contains(h.volumeNames()[1:], top) {
+		return fsapi.Errorf(fsapi.Conflict, "a right to /%s would also hold in the volume %s: rename one of them first", top, top)
+	}
+	return nil
+}
+
+// volumeNames are those of all metadata groups, the default volume first.
+func (h *peopleAdmin) volumeNames() []string {
+	names := slices.Concat(h.volumes.Names(), h.routes.RoutedNames())
+	slices.Sort(names[1:])
+	return slices.Compact(names)
+}
+
+// makeHome makes a private folder. One that is there must be empty, unless keep is set.
+func (h *peopleAdmin) makeHome(ctx context.Context, name string, keep bool) (made bool, err error) {
+	fs, _, err := h.volumes.Volume("")
+	if err != nil {
+		return false, err
+	}
+	path := homePath(name)
+	a, err := plainWalk(ctx, fs, volumes.Admin, path)
+	switch {
+	case errors.Is(err, fsapi.NotExist):
+		_, err = fs.Batch(ctx, volumes.Admin, []vfs.Op{
+			{Kind: vfs.OpMkdir, Path: "/" + iam.HomeBucket, Mode: 0o755, Parents: true},
+			{Kind: vfs.OpMkdir, Path: path, Mode: 0o700, IfAbsent: true},
+		})
+		return err == nil, err
+	case err != nil:
+		return false, fsapi.InField("name", err)
+	case keep:
+		return false, nil
+	}
+	if empty, err := isEmpty(ctx, fs, a.Ino); err != nil || empty {
+		return false, err
+	}
+	return false, fsapi.InField("keep_folder", fsapi.Errorf(fsapi.Exist,
+		"%s is there already and has files, perhaps of an earlier %s: move it away, choose another name, or give it to the new person (--keep-folder)", path, name))
+}
+
+// plainWalk finds a directory without following symbolic links, as policies do. path is clean.
+func plainWalk(ctx context.Context, fs vfs.FS, c *fsapi.Cred, path string) (a fsapi.Attr, err error) {
+	a = fsapi.Attr{Ino: fsapi.RootIno, Type: fsapi.TypeDirectory}
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if a, err = fs.Lookup(ctx, c, a.Ino, name); errors.Is(err, fsapi.NotExist) {
+			return a, fsapi.Errorf(fsapi.NotExist, "there is no folder %s", path)
+		} else if err != nil {
+			return a, err
+		}
+		if a.Type != fsapi.TypeDirectory || a.Ino >= fsapi.VirtualIno || strings.HasPrefix(name, vfs.S3Prefix) {
+			return a, fsapi.Errorf(fsapi.NotDir, "%s in %s is not an ordinary folder", name, path)
+		}
+	}
+	return a, nil
+}
+
+func isEmpty(ctx context.Context, fs vfs.FS, dir fsapi.Ino) (empty bool, err error) {
+	d, err := fs.OpenDir(ctx, volumes.Admin, dir)
+	if err != nil {
+		return false, err
+	}
+	defer d.Close()
+	empty = true
+	err = d.ReadNames(ctx, "", "", func(fsapi.Dirent, []byte) bool {
+		empty = false
+		return false
+	})
+	return empty, err
+}
+
+func (h *peopleAdmin) removeHome(ctx context.Context, name string) {
+	if fs, _, err := h.volumes.Volume(""); err == nil {
+		_, _ = fs.Batch(ctx, volumes.Admin, []vfs.Op{{Kind: vfs.OpRemove, Path: homePath(name)}})
+	}
+}
+
+// giveHome makes the user of a private folder that is there.
+func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.PersonAdd) error {
+	p, err := find(ctx, h.volumes, api.PathReq{Path: homePath(name)})
+	if err != nil {
+		return err
+	}
+	if req.QuotaBytes > 0 {
+		if err := p.v.Local.SetQuota(ctx, volumes.Admin, p.attr.Ino, local.Quota{Bytes: req.QuotaBytes}); err != nil {
+			return fsapi.InField("quota_bytes", err)
+		}
+	}
+	if !req.KeepFolder { // shares of an earlier folder at this path would open the new one
+		if err := h.access.Revoke(ctx, func() error { return h.users.DeleteSharesIn(ctx, iam.Folder{Bucket: iam.HomeBucket, Key: name}) }); err != nil {
+			return err
+		}
+	}
+	if err := retireLeftovers(ctx, h.users, h.access, name); err != nil {
+		return err
+	}
+	u := iam.User{Name: name} // uid 0, so that policies alone decide: what an administrator uploads belongs to root
+	if req.Admin {
+		u.Policies = []string{iam.Administrator}
+	}
+	return h.users.CreatePerson(ctx, u, req.Password)
+}
+
+func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (api.Empty, error) {
+	name, err := rest.Whose(ctx, h.users.Meant(req.User))
+	if err != nil {
+		return api.Empty{}, fsapi.InField("user", err)
+	}
+	if err := iam.CheckPassword(name, req.Password); err != nil {
+		return api.Empty{}, fsapi.InField("password", err)
+	}
+	if rest.Member(ctx) || req.Old != "" {
+		if err := h.checkOld(ctx, name, req.Old); err != nil {
+			return api.Empty{}, fsapi.InField("old", err)
+		}
+	}
+	return api.Empty{}, h.access.Revoke(ctx, func() error { return h.users.SetPassword(ctx, name, req.Password) })
+}
+
+// checkOld takes no access key in place of the password: a lost device must not be able to take the account over.
+func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
+	if !h.users.HasPassword(name) {
+		return fsapi.Errorf(fsapi.Access, "%s has no password yet: an administrator sets the first one ('strake user passwd %s')", name, name)
+	}
+	from := ""
+	audit.Note(ctx, func(e *audit.Event) { from = e.Address })
+	_, err := h.users.SignInByPassword(ctx, name, old, from)
+	if errors.Is(err, fsapi.Unauthorized) {
+		return fsapi.Errorf(fsapi.Access, "this is not the present password")
+	}
+	return err
+}
+
+// volumeTimeout bounds the look at a volume whose metadata group does not answer.
+const volumeTimeout = 2 * time.Second
+
+func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
+	out := api.Me{Admin: rest.Administers(ctx), Volumes: h.volumeNames(), Shared: []api.FolderShare{}}
+	who := rest.UserOf(ctx)
+	if who == nil {
+		return out, nil
+	}
+	out.User, out.HasPassword = who.Name, h.users.HasPassword(who.Name)
+	if _, ok := who.Home(); ok {
+		out.Home = homePath(who.Name)
+	}
+	for _, sh := range who.Shared() {
+		if one := h.describeShare(ctx, &sh); !one.Missing {
+			out.Shared = append(out.Shared, one)
+		}
+	}
+	if rest.Member(ctx) {
+		def := out.Volumes[0]
+		out.Volumes = slices.DeleteFunc(out.Volumes, func(name string) bool {
+			ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+			defer cancel()
+			return name != def && !h.access.ReachesVolume(ctx, who, name)
+		})
+	}
+	return out, nil
+}
