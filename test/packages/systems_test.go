@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,6 +23,7 @@ import (
 type pkg struct {
 	ImportPath, Dir string
 	GoFiles         []string
+	IgnoredGoFiles  []string
 	ImportMap       map[string]string
 	Standard        bool
 	Module          *struct{ Main bool }
@@ -34,7 +36,7 @@ func TestOtherSystems(t *testing.T) {
 	for _, system := range []string{"darwin/arm64", "darwin/amd64", "windows/amd64"} {
 		t.Run(system, func(t *testing.T) {
 			goos, arch, _ := strings.Cut(system, "/")
-			list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap,Standard,Module", "github.com/strakefs/strake/cmd/strake")
+			list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,IgnoredGoFiles,ImportMap,Standard,Module", "github.com/strakefs/strake/cmd/strake")
 			list.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+arch)
 			list.Stderr = os.Stderr
 			out, err := list.Output()
@@ -62,10 +64,11 @@ type importer func(path string) (*types.Package, error)
 
 func (i importer) Import(path string) (*types.Package, error) { return i(path) }
 
-// check reads a package, with what its functions do only where it is ours.
+// check reads a package, with what its functions do only where it is ours, or is a library that has other files on other
+// systems: one of those may need cgo there.
 func check(t *testing.T, p *pkg, known map[string]*types.Package, arch string) *types.Package {
 	t.Helper()
-	ours := p.Module != nil && p.Module.Main
+	whole := p.Module != nil && (p.Module.Main || slices.ContainsFunc(p.IgnoredGoFiles, func(f string) bool { return !strings.HasSuffix(f, "_test.go") }))
 	fset := token.NewFileSet()
 	var files []*ast.File
 	for _, name := range p.GoFiles {
@@ -76,9 +79,9 @@ func check(t *testing.T, p *pkg, known map[string]*types.Package, arch string) *
 		files = append(files, f)
 	}
 	c := types.Config{
-		IgnoreFuncBodies: !ours, FakeImportC: true, Sizes: types.SizesFor("gc", arch), GoVersion: strings.Fields(runtime.Version())[0],
+		IgnoreFuncBodies: !whole, FakeImportC: true, Sizes: types.SizesFor("gc", arch), GoVersion: strings.Fields(runtime.Version())[0],
 		Error: func(err error) {
-			if ours {
+			if whole {
 				t.Error(err)
 			}
 		},

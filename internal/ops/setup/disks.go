@@ -135,7 +135,7 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, error) {
 	if !filepath.IsAbs(req.Path) || len(req.Path) > maxPath || strings.ContainsRune(req.Path, 0) {
 		if req.NAS {
-			return folder{}, fsapi.Errorf(fsapi.Invalid, "give the folder on the server at which the NAS is mounted, as in /mnt/nas. Strake does not mount it: add the share to /etc/fstab first")
+			return folder{}, fsapi.Errorf(fsapi.Invalid, "give the folder on the server at which the NAS is mounted, as in /mnt/nas. Strake does not mount it: add the share to /etc/fstab first, or on a Mac connect to it in Finder")
 		}
 		return folder{}, fsapi.Errorf(fsapi.Invalid, "give the full path of a folder on the server, as in /mnt/disk1")
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -118,10 +120,14 @@ func (f *folder) problem() string {
 		name = u.Username
 	}
 	switch {
-	case f.system.Type == "fuse.strake":
+	case mountinfo.Mount{Type: f.system.Type}.Strake():
 		return "This is a mount of Strake itself. Choose a folder on a disk."
 	case f.denied == nil:
 		return ""
+	case runtime.GOOS == "darwin" && f.Mount == "/" && errors.Is(f.denied, syscall.EROFS):
+		return "macOS keeps the top of the system disk read-only. Give a folder in your home folder."
+	case runtime.GOOS == "darwin" && errors.Is(f.denied, syscall.EPERM):
+		return "macOS does not let the server use it. In System Settings, Privacy & Security, give strake Full Disk Access, and restart the server."
 	case errors.Is(f.denied, syscall.EROFS):
 		return fmt.Sprintf("It is read-only for the server. Mount it for writing: sudo mount -o remount,rw %s. If the server's systemd unit has ProtectSystem= or ProtectHome=, add the folder to ReadWritePaths= there.", quoted(f.Mount))
 	case !errors.Is(f.denied, fs.ErrPermission):

@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
-	"github.com/strakefs/strake/internal/backend/kv/tikv"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,7 +36,7 @@ type Node struct {
 	Keys    *keyring.Keyring // nil: not open yet
 	Shared  *BucketKeyring   // nil: the store is on this machine
 
-	tikv    *tikv.Client   // nil: not connected
+	tikv    *tikvClient    // nil: not connected
 	left    *LoadMark      // of a load into the bucket that has come to its end; nil: there is none
 	closers []func() error // in the order of opening
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
-	"github.com/strakefs/strake/internal/backend/kv/tikv"
 	"github.com/strakefs/strake/internal/backend/object"
 )
 
@@ -19,11 +18,6 @@ type SharedEngine interface {
 	// Outage is why what is written does not arrive there now; nil: it does.
 	Outage() error
 }
-
-var (
-	_ SharedEngine = (*bucket.Engine)(nil)
-	_ SharedEngine = (*tikv.Engine)(nil)
-)
 
 // SharedPart opens a part of where the store is: BucketKeys, or another of a bucket.
 func (n *Node) SharedPart(ctx context.Context, part string) (object.Store, error) {
@@ -65,10 +59,7 @@ func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 		if err != nil {
 			return nil, err
 		}
-		m := EngineMemoryOf(&n.Config)
-		return asShared(tikv.Open(ctx, tikv.Options{
-			Client: c, Holder: Hostname(), GC: n.Config.Engine.GC, CacheBytes: m.Cache, TailBytes: m.Tail, Clock: n.Clock, Log: n.Log,
-		}))
+		return n.openTiKV(ctx, c)
 	}
 	o, err := n.BucketOptions(ctx)
 	if err != nil {

@@ -6,25 +6,15 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/strakefs/strake/internal/backend/kv/tikv"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // ClusterOpener connects to the TiKV cluster of a configuration.
-type ClusterOpener func(ctx context.Context, e config.Engine, log *slog.Logger) (*tikv.Client, error)
-
-// OpenCluster is the ClusterOpener for the URLs that people give.
-func OpenCluster(ctx context.Context, e config.Engine, log *slog.Logger) (*tikv.Client, error) {
-	at, err := tikv.ParseURL(e.URL)
-	if err != nil {
-		return nil, fsapi.Errorf(fsapi.KindOf(err), "engine.url: %w", err)
-	}
-	return tikv.Connect(ctx, at, tikv.TLS{CA: e.TLSCA, Cert: e.TLSCert, Key: e.TLSKey}, log)
-}
+type ClusterOpener func(ctx context.Context, e config.Engine, log *slog.Logger) (*tikvClient, error)
 
 // connect is the connection to the cluster, which is closed with the layers.
-func (n *Node) connect(ctx context.Context) (*tikv.Client, error) {
+func (n *Node) connect(ctx context.Context) (*tikvClient, error) {
 	if n.tikv == nil {
 		c, err := n.Cluster(ctx, n.Config.Engine, n.Log)
 		if err != nil {

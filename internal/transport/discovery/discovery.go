@@ -15,8 +15,10 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/brutella/dnssd"
@@ -80,6 +82,10 @@ func announce(ctx context.Context, address string, c dnssd.Config) error {
 	}
 	if c.Ifaces, err = interfacesOf(host); err != nil {
 		return err
+	}
+	if runtime.GOOS == "darwin" {
+		// The port is shared with mDNSResponder, which renames the Mac if somebody else claims its host name.
+		c.Host = "strake-" + strings.ReplaceAll(cmp.Or(c.Host, c.Name), ".", "-")
 	}
 	srv, err := dnssd.NewService(c)
 	if err != nil {

@@ -64,7 +64,10 @@ func thisHost() host {
 }
 
 // mount is a line of /proc/self/mountinfo.
-type mount struct{ dev, at, kind, source string }
+type mount struct {
+	dev, at, kind, source string
+	image                 bool // read-only below /Volumes on a Mac, as the disk images of installers are
+}
 
 // share is the source of a mount of a network file system that another machine serves.
 // Network block devices are not told from disks.
@@ -87,7 +90,8 @@ func (m *mount) share() string {
 func (h host) mounts() (list []mount) {
 	if h.table != nil {
 		for _, m := range h.table() {
-			list = append(list, mount{dev: m.Dev, at: m.At, kind: m.Type, source: m.Source})
+			image := strings.HasPrefix(m.At, macVolumes) && slices.Contains(m.Flags, "ro")
+			list = append(list, mount{dev: m.Dev, at: m.At, kind: m.Type, source: m.Source, image: image})
 		}
 		return list
 	}

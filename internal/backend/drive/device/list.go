@@ -47,13 +47,15 @@ func (m *mount) holdsFiles() bool {
 	if m.at == "/" || below(m.at, "/run/media") {
 		return true
 	}
-	for _, dir := range []string{"/boot", "/efi", "/dev", "/etc", "/proc", "/run", "/snap", "/sys", "/usr", "/var/lib/containers", "/var/lib/docker", "/var/lib/kubelet", "/var/snap"} {
+	for _, dir := range []string{"/boot", "/efi", "/dev", "/etc", "/proc", "/run", "/snap", "/sys", "/usr", "/var/lib/containers", "/var/lib/docker", "/var/lib/kubelet", "/var/snap",
+		"/System", "/Library", "/private", "/Volumes/Recovery", "/Volumes/.timemachine", "/Volumes/com.apple.TimeMachine.localsnapshots", // macOS
+	} {
 		if below(m.at, dir) {
 			return false
 		}
 	}
 	switch m.kind {
-	case "squashfs", "erofs", "iso9660", "udf":
+	case "squashfs", "erofs", "iso9660", "cd9660", "udf":
 		return false
 	case "zfs", "virtiofs", "vboxsf", "fuse.mergerfs":
 		return true
@@ -64,7 +66,9 @@ func (m *mount) holdsFiles() bool {
 func (h host) list() (list []FileSystem) {
 	seen := map[string]mount{} // of two mounts at one place, the later one is seen
 	for _, m := range h.mounts() {
-		seen[m.at] = m
+		if !m.image {
+			seen[m.at] = m
+		}
 	}
 	for _, m := range seen {
 		if m.holdsFiles() {

@@ -2,6 +2,8 @@ package device
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/mountinfo"
@@ -31,7 +33,7 @@ func testMac(asked *int) host {
 			{Dev: "d", At: "/Volumes/Same Container", Type: "apfs", Source: "/dev/disk5s2"},
 			{Dev: "e", At: "/Volumes/Same Disk", Type: "apfs", Source: "/dev/disk6s1"},
 			{Dev: "f", At: "/Volumes/Partition", Type: "hfs", Source: "/dev/disk4s4"},
-			{Dev: "g", At: "/Volumes/Image", Type: "apfs", Source: "/dev/disk8s1"},
+			{Dev: "g", At: "/Volumes/Image", Type: "apfs", Source: "/dev/disk8s1", Flags: []string{"ro"}},
 			{Dev: "h", At: "/Volumes/Silent", Type: "apfs", Source: "/dev/disk9s1"},
 			{Dev: "i", At: "/Volumes/nas", Type: "smbfs", Source: "//ann@nas/share"},
 		}
@@ -59,6 +61,16 @@ func TestMacOf(t *testing.T) {
 	before := asked
 	if h.of("/Volumes/One"); asked != before {
 		t.Error("diskutil was asked again")
+	}
+}
+
+func TestMacList(t *testing.T) {
+	var got []string
+	for _, fs := range testMac(new(int)).list() {
+		got = append(got, strings.TrimPrefix(fs.Mount, macVolumes))
+	}
+	if want := []string{"/", "One", "Partition", "Same Container", "Same Disk", "Silent", "nas"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
 	}
 }
 

@@ -1,0 +1,30 @@
+//go:build !darwin
+
+package datadir
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/strakefs/strake/internal/backend/kv/tikv"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+type tikvClient = tikv.Client
+
+// OpenCluster is the ClusterOpener for the URLs that people give.
+func OpenCluster(ctx context.Context, e config.Engine, log *slog.Logger) (*tikv.Client, error) {
+	at, err := tikv.ParseURL(e.URL)
+	if err != nil {
+		return nil, fsapi.Errorf(fsapi.KindOf(err), "engine.url: %w", err)
+	}
+	return tikv.Connect(ctx, at, tikv.TLS{CA: e.TLSCA, Cert: e.TLSCert, Key: e.TLSKey}, log)
+}
+
+func (n *Node) openTiKV(ctx context.Context, c *tikv.Client) (SharedEngine, error) {
+	m := EngineMemoryOf(&n.Config)
+	return asShared(tikv.Open(ctx, tikv.Options{
+		Client: c, Holder: Hostname(), GC: n.Config.Engine.GC, CacheBytes: m.Cache, TailBytes: m.Tail, Clock: n.Clock, Log: n.Log,
+	}))
+}
