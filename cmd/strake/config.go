@@ -18,7 +18,7 @@ import (
 type configCmd struct {
 	Check configCheckCmd `cmd:"" help:"Check a configuration file, and report each error with its line."`
 	Show  configShowCmd  `cmd:"" help:"Show the effective configuration of the running server, and where each value comes from."`
-	Set   configSetCmd   `cmd:"" help:"Change shared settings on all nodes, without a restart: doors, TLS, exports, sign-in and notifications."`
+	Set   configSetCmd   `cmd:"" help:"Change shared settings on all nodes, without a restart: doors, TLS, exports, sign-in, discovery and notifications."`
 	Unset configUnsetCmd `cmd:"" help:"Remove shared settings, so that the defaults hold again."`
 }
 

@@ -61,6 +61,8 @@ type cli struct {
 
 	Service  serviceCmd  `cmd:"" group:"server" help:"Run the server in the background on macOS, by launchd."`
 	Flush    flushCmd    `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
+	Console  consoleCmd  `cmd:"" group:"server" help:"Print a link that signs in to the web console, once."`
+	Network  networkCmd  `cmd:"" group:"server" help:"Open the server to the local network with HTTPS, or close it."`
 	Config   configCmd   `cmd:"" group:"server" help:"Check, show and change the configuration."`
 	Devices  devicesCmd  `cmd:"" group:"server" help:"List the connected mounts, on this machine and others."`
 	Discover discoverCmd `cmd:"" group:"server" help:"Find servers that announce themselves in the local network."`

@@ -159,6 +159,11 @@ func printStatus(w io.Writer, s api.Status) {
 	} else if s.Rest != "" {
 		fmt.Fprintf(w, "rest   %s\n", s.Rest)
 	}
+	for _, d := range s.Doors {
+		if d.URL != "" {
+			fmt.Fprintf(w, "%-6s %s\n", d.Name, d.URL)
+		}
+	}
 	printNodeCount(w, s.Nodes)
 	m := &s.Metadata
 	fmt.Fprintf(w, "meta   %s, batch %d (durable %d, on drives %d), %s", m.Engine, m.LastSeq, m.DurableSeq, m.BackupSeq, size(m.DiskBytes))

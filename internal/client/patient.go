@@ -45,7 +45,7 @@ func (c *Client) repeats(ctx context.Context, method, path string, err error, at
 func idempotent(method, path string) bool {
 	switch path {
 	case "/v1/cluster/invite", "/v1/cluster/voters", "/v1/cluster/cordon", "/v1/cluster/drain", "/v1/cluster/uncordon", "/v1/cluster/find",
-		"/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/policy", "/v1/admin/quota":
+		"/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota":
 		return true
 	}
 	return method == http.MethodGet

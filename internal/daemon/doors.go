@@ -39,5 +39,5 @@ func (s *server) addDoors() {
 	s.addDoor("", openCatalog)
 	s.addDoor("", openClusterDoor)
 	s.addDoor("", openMounts)
-	s.addDoor("rest", openDiscovery)
+	s.addDoor("discovery", openDiscovery)
 }

@@ -42,7 +42,7 @@ type doorSet struct {
 
 // doorSlot is the place of one door in a doorSet.
 type doorSlot struct {
-	section string // one of config.Doors, or tls; "": the door never reopens
+	section string // one of config.Doors, tls or discovery; "": the door never reopens
 	open    func(context.Context, *config.Config) (door, error)
 
 	door   door           // nil: closed

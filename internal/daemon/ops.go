@@ -165,7 +165,9 @@ func (s *server) endpoints() []rest.Endpoint {
 	}
 	fsck := &recovery.Checker{Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Volumes: st.Volumes}
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
+	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(slices.Concat(
+		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint()},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
@@ -183,6 +185,7 @@ func (s *server) newConsole(c *config.Console) *admin.Console {
 	id := st.Owner().Store
 	return admin.NewConsole(admin.ConsoleOptions{
 		Config: c, Cookie: "strake-" + hex.EncodeToString(id[:4]),
+		SignInLinks: s.pages.links, Before: s.pages.console.Load(),
 		Users: st.Users, Tokens: st.Tokens, Links: st.Shares.Door(s.log), DAV: s.dav, Clock: st.Clock,
 	})
 }

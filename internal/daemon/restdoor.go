@@ -29,6 +29,7 @@ type restSocket struct {
 }
 
 func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error) {
+	s.pages.links = &admin.SignInLinks{Settings: s.live, Clock: s.store.Clock, Listen: s.restAddress, URLs: s.restURLs}
 	s.rest = rest.New(rest.Options{
 		Pages:   &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
@@ -101,7 +102,7 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 	case discovery.Beyond(d.listen):
 		s.log.Warn("the REST door listens beyond this machine without TLS: whoever is on the way can read tokens and data (tls.mode)", "listen", d.listen)
 	}
-	if s.pages.console.Load() == nil || s.pages.with != c.Console { // a new one knows nobody who has signed in
+	if s.pages.console.Load() == nil || s.pages.with != c.Console {
 		s.pages.with = c.Console
 		s.pages.console.Store(s.newConsole(&c.Console))
 	}
@@ -111,7 +112,7 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 
 func (d *restDoor) Announce(p *banner.Printer) {
 	if d.console {
-		p.Line("console %s/ (sign in with the token, or a user)", d.url)
+		p.Line("console %s/ ('strake console' prints a link that signs in)", d.url)
 	}
 	p.Line("rest    %s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.url)
 }
@@ -139,6 +140,7 @@ func (s *server) restURLs() []string {
 type pages struct {
 	console atomic.Pointer[admin.Console] // nil: the door was never on the network
 	with    config.Console                // belongs to openRest
+	links   *admin.SignInLinks
 }
 
 // Routes implements rest.Pages.

@@ -23,9 +23,9 @@ import (
 
 // s3Door is the S3 door with its address.
 type s3Door struct {
-	server   *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
-	url      string
-	endLoops func() // and waits for them
+	server      *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
+	url, listen string
+	endLoops    func() // and waits for them
 }
 
 func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
@@ -55,7 +55,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 			loops.Go(func() { d.Notify(ctx, name) })
 		}
 	}
-	return &s3Door{d.Serve(l, secure), url, func() { cancel(); loops.Wait() }}, nil
+	return &s3Door{d.Serve(l, secure), url, l.Addr().String(), func() { cancel(); loops.Wait() }}, nil
 }
 
 // Shutdown implements door.
@@ -71,7 +71,12 @@ func openNodeS3(_ context.Context, h *doorHost) (door, error) {
 	}
 	o := h.s3Options()
 	o.Retain, o.Encrypted, o.Remote = h.node.Volumes.Retain, h.node.Volumes.Encrypted, true
-	return &s3Door{s3.New(o).Serve(l, secure), url, func() {}}, nil
+	return &s3Door{s3.New(o).Serve(l, secure), url, l.Addr().String(), func() {}}, nil
+}
+
+// State implements health.DoorReporter.
+func (d *s3Door) State() api.Door {
+	return api.Door{Name: "s3", Listen: d.listen, URL: d.url, Connections: d.server.Connections()}
 }
 
 func (h *doorHost) s3Options() s3.Options {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +20,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/gateway"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
@@ -323,34 +321,6 @@ func (s *server) isReady() error {
 		return fsapi.Errorf(fsapi.Fenced, "this server writes no more: %w", err)
 	}
 	return s.mounts.Check()
-}
-
-// announce prints where everything is. Its last line starts with "ready".
-func (s *server) announce(out io.Writer, secret string) error {
-	p := &banner.Printer{Out: out}
-	p.Line("data    %s", s.store.Dir.Path)
-	if s.store.Follower != nil {
-		p.Line("bucket  %s is followed, read-only; the data directory is a cache", s.cfg.Engine.URL)
-	} else if s.cfg.Engine.TiKV() {
-		p.Line("tikv    %s holds the metadata and the keyring", s.cfg.Engine.URL)
-	} else if s.store.IsShared() {
-		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
-	}
-	if _, err := os.Stat(s.store.Dir.Password()); err == nil {
-		p.Line("password in %s: keep a copy elsewhere, nothing can be read without it", s.store.Dir.Password())
-	}
-	if secret != "" {
-		p.Line("token   %s (shown once; also in %s)", secret, s.store.Dir.Token())
-	}
-	if s.first.Secret != "" {
-		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", s.first.User, s.first.ID, s.first.Secret, s.store.Dir.Credentials())
-	}
-	for _, d := range slices.Backward(s.doors.list()) {
-		d.Announce(p)
-	}
-	p.Line("stop    Ctrl-C here, or kill -TERM %d", os.Getpid())
-	p.Line("ready   strake %s", api.Version())
-	return p.Err
 }
 
 // feedWatchdog sends keep-alives to the service manager for as long as the metadata engine, the

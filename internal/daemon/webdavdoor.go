@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/webdav"
@@ -46,6 +47,11 @@ func (s *server) webdavURLs() []string {
 		return discovery.URLs(scheme, d.listen, s.certs.Names("webdav")...)
 	}
 	return nil
+}
+
+// State implements health.DoorReporter.
+func (d *webdavDoor) State() api.Door {
+	return api.Door{Name: "webdav", Listen: d.listen, URL: d.url, Connections: d.Connections()}
 }
 
 func (d *webdavDoor) Announce(p *banner.Printer) {

@@ -45,20 +45,27 @@ func browser(t *testing.T) string {
 }
 
 func newRig(t *testing.T) *rig {
+	r := newBrowser(t)
+	r.serve()
+	r.listen()
+	return r
+}
+
+// newBrowser is a rig without a server. Call listen once url is set. The browser goes on at warnings of
+// certificates, as its user would.
+func newBrowser(t *testing.T) *rig {
 	harness.Slow(t)
 	chrome := browser(t)
 	r := &rig{T: t, dir: t.TempDir(), strake: harness.Program(t)}
-	r.serve()
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(chrome), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.UserDataDir(t.TempDir()),
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
+		chromedp.Flag("ignore-certificate-errors", true), chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
 	alloc, end := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(end)
 	ctx, end := chromedp.NewContext(alloc)
 	t.Cleanup(end)
 	r.ctx, end = context.WithTimeout(ctx, 5*time.Minute)
 	t.Cleanup(end)
-	r.listen()
 	return r
 }
 
@@ -95,6 +102,7 @@ func (r *rig) listen() {
 		defer r.mu.Unlock()
 		r.strange = append(r.strange, fmt.Sprintf(format, args...))
 	}
+	own := strings.Replace(r.url, "https://", "http://", 1)
 	requests, messages, dialogs := chromedp.Events(r.ctx, network.RequestWillBeSent), chromedp.Console(r.ctx), chromedp.Events(r.ctx, page.JavascriptDialogOpening)
 	if _, err := chromedp.Call(r.ctx, network.Enable, network.EnableParams{}); err != nil {
 		r.Fatal(err)
@@ -104,7 +112,7 @@ func (r *rig) listen() {
 			if err != nil {
 				return
 			}
-			if u := e.Request.URL; !strings.HasPrefix(u, r.url) && !strings.HasPrefix(u, "data:") && !strings.HasPrefix(u, "blob:") {
+			if u := strings.Replace(e.Request.URL, "https://", "http://", 1); !strings.HasPrefix(u, own) && !strings.HasPrefix(u, "data:") && !strings.HasPrefix(u, "blob:") {
 				note("a request went to %s", u)
 			}
 		}
@@ -172,7 +180,7 @@ func (r *rig) press(text string) {
 // forms show. Those of a file are in its own window, which closes when a form opens.
 const collect = `(async () => {
 	const values = {
-		name: 'new one', path: '/mnt/new disk', domain: 'shelf', quota: '5 GB', reserve: '1GB', rate: '10MB/s', args: 'deep disk3', to: '/x y', policy: 'copies=hot:2 trash=3d',
+		name: 'new one', path: '/mnt/new disk', domain: 'shelf', quota: '5 GB', quota_bytes: '5 GB', reserve: '1GB', rate: '10MB/s', args: 'deep disk3', to: '/x y', policy: 'copies=hot:2 trash=3d',
 		until: '2027-03-01', days: '3', hourly: '24', daily: '7', confirm: 'main', policies: 'readonly', groups: 'family', note: "ann's laptop", bytes: '5GB', inodes: '1000', cipher: 'none',
 	}
 	const seen = [], pause = () => new Promise(r => setTimeout(r, 20))
@@ -182,6 +190,7 @@ const collect = `(async () => {
 		seen.push((await until(() => document.querySelector('dialog .same code'))).textContent)
 		for (const f of document.querySelectorAll('dialog form [name]')) {
 			if (f.type === 'checkbox') f.checked = !f.checked
+			else if (f.type === 'radio') continue
 			else if (f.matches('select')) f.selectedIndex = f.options.length - 1
 			else if (f.name in values) f.value = values[f.name]
 		}

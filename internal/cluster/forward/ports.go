@@ -12,9 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// autoPort is the usual port of a door whose listen may be auto.
-func autoPort(door string) string {
-	return strconv.Itoa(map[string]int{"s3": 7421, "webdav": 7422, "nfs": 2049}[door])
+// UsualPort is the usual port of the REST door, or of one whose listen may be auto.
+func UsualPort(door string) string {
+	return strconv.Itoa(map[string]int{"rest": 7420, "s3": 7421, "webdav": 7422, "nfs": 2049}[door])
 }
 
 // listen opens the port of a door; nil if the door is off. auto means the usual port on loopback, or a free
@@ -25,7 +25,7 @@ func listen(door string, c *config.Config) (net.Listener, error) {
 	case "":
 		return nil, nil //nolint:nilnil // nil is no port
 	case "auto":
-		if l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", autoPort(door))); err == nil {
+		if l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", UsualPort(door))); err == nil {
 			return l, nil
 		}
 		where = "127.0.0.1:0"
@@ -51,7 +51,7 @@ func ListenTCP(key, where, other string) (net.Listener, error) {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		advice = "this machine has no such address: give one of its own, or 0.0.0.0 for all"
 	}
-	return nil, fsapi.Errorf(kind, "%s=%s: %w (%s)", key, where, err, advice)
+	return nil, fsapi.InField(key, fsapi.Errorf(kind, "%s=%s: %w (%s)", key, where, err, advice))
 }
 
 // CheckPorts tries the ports that this machine would open if its configuration changed from was to now. A
@@ -61,7 +61,7 @@ func CheckPorts(was, now *config.Config) error {
 		if _, port, err := net.SplitHostPort(at); at != "auto" || err == nil {
 			return port
 		}
-		return autoPort(door)
+		return UsualPort(door)
 	}
 	wanted := map[string]string{} // addresses, by key
 	var keys, freed []string

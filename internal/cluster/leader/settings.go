@@ -158,7 +158,7 @@ func (s *sharedSettings) change(ctx context.Context, req api.SettingsChange) (ou
 	was := s.node.Values()
 	next, err := was.Change(req.Set, req.Unset)
 	if err != nil {
-		return out, err
+		return out, fsapi.InField(config.KeyOf(err), err)
 	}
 	out.Changed = settings.Changed(was, next)
 	before, err := s.check(ctx, next)
@@ -195,7 +195,7 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 	for i := range answers {
 		a := &answers[i]
 		if kind := fsapi.KindOf(a.err); a.err != nil && kind != fsapi.NoDevice && (kind != fsapi.NotSupported || len(values) > 0) {
-			errs = append(errs, fsapi.Errorf(kind, "%s cannot use these settings: %s", a.title(), problem.OneLine(a.err)))
+			errs = append(errs, fsapi.InField(fsapi.FieldOf(a.err), fsapi.Errorf(kind, "%s cannot use these settings: %s", a.title(), problem.OneLine(a.err))))
 		}
 	}
 	if len(errs) > 0 {
@@ -294,22 +294,34 @@ func (s *sharedSettings) problems() (out []problem.Problem) {
 		out = append(out, problem.New(settings.KindFailed, problem.Warning, "", "the record of the shared settings is damaged").
 			WithAdvice("See with 'strake config show' what holds now, and set them again with 'strake config set'."))
 	}
-	nodes := []answer{{Report: settings.Report{Member: s.self(), State: s.node.State()}}}
-	for _, p := range s.ns.Peers() {
-		m := s.ns.Member(p.Number)
-		if _, status, _, err := p.Status(); err == nil && status.Settings != nil && !m.Leader {
-			nodes = append(nodes, answer{Report: settings.Report{Member: m, State: *status.Settings}})
-		}
-	}
-	slices.SortFunc(nodes, func(a, b answer) int { return int(a.Number) - int(b.Number) })
-	var reports []settings.Report
-	for i := range nodes {
-		a := &nodes[i]
+	reports := s.reports()
+	for _, r := range reports {
+		a := answer{Report: r}
 		for _, text := range a.State.Trouble {
 			out = append(out, problem.New(settings.KindFailed, problem.Warning, a.Name, "%s cannot use a setting: %s", a.title(), text).
 				WithAdvice("Remove the cause, or change the setting with 'strake config set'. Strake tries again every few seconds."))
 		}
-		reports = append(reports, a.Report)
 	}
 	return append(out, settings.Differences(reports)...)
+}
+
+// reports returns how the reachable nodes are configured, in the order of their numbers.
+func (s *sharedSettings) reports() []settings.Report {
+	nodes := []settings.Report{{Member: s.self(), State: s.node.State()}}
+	for _, p := range s.ns.Peers() {
+		m := s.ns.Member(p.Number)
+		if _, status, _, err := p.Status(); err == nil && status.Settings != nil && !m.Leader {
+			nodes = append(nodes, settings.Report{Member: m, State: *status.Settings})
+		}
+	}
+	slices.SortFunc(nodes, func(a, b settings.Report) int { return int(a.Number) - int(b.Number) })
+	return nodes
+}
+
+// SettingsReports returns how the reachable nodes are configured. A single server is its only node.
+func (ns *Nodes) SettingsReports() []settings.Report { return ns.settings.reports() }
+
+// ChangeSettings changes the shared settings on all nodes, or on none.
+func (ns *Nodes) ChangeSettings(ctx context.Context, req api.SettingsChange) (api.SettingsChanged, error) {
+	return ns.settings.change(ctx, req)
 }

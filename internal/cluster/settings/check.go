@@ -20,7 +20,7 @@ func (x *Node) Check(s peer.Settings) error {
 	was := x.Live.Now()
 	now, err := x.Live.Own().With(s.Values)
 	if _, before := x.Live.Own().With(x.Values()); err != nil && (before == nil || before.Error() != err.Error()) {
-		return fsapi.Errorf(fsapi.Invalid, "together with its own configuration, %w", err)
+		return fsapi.InField(config.KeyOf(err), fsapi.Errorf(fsapi.Invalid, "together with its own configuration, %w", err))
 	}
 	if err := forward.CheckPorts(was, &now); err != nil || !s.Serves {
 		return err
@@ -37,7 +37,7 @@ func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 			continue
 		}
 		if _, err := osfs.ReadFile(x.fs, files[key]); err != nil {
-			errs = append(errs, fsapi.Errorf(fsapi.Invalid, "%s: %w (put the file there, readable by the server's user)", key, err))
+			errs = append(errs, fsapi.InField(key, fsapi.Errorf(fsapi.Invalid, "%s: %w (put the file there, readable by the server's user)", key, err)))
 		}
 	}
 	if len(errs) > 0 {
@@ -47,7 +47,7 @@ func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 		stem, ok := strings.CutSuffix(cert, "cert")
 		if key := stem + "key"; ok && (path != was[cert] || files[key] != was[key]) {
 			section, _, _ := strings.Cut(cert, ".")
-			errs = append(errs, certs.CheckPair(section, path, files[key]))
+			errs = append(errs, fsapi.InField(cert, certs.CheckPair(section, path, files[key])))
 		}
 	}
 	return errors.Join(errs...)

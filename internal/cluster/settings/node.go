@@ -163,6 +163,7 @@ func (x *Node) Hosts() []string { return x.held.Load().settings.Hosts }
 // Show answers GET /v1/admin/config.
 func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {
 	now, shared := x.Live.Now(), x.Values()
+	own, usual, live := x.Live.Own(), config.Default(), config.SharedKeys()
 	out := api.Settings{File: now.File}
 	for _, s := range config.Settings(*now) {
 		overrides := false
@@ -171,7 +172,14 @@ func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {
 				overrides = s.Origin != config.FromShared && now.Text(key) != text
 			}
 		}
-		out.Settings = append(out.Settings, api.Setting{Key: s.Key, Value: s.Value, Default: s.Default, Doc: s.Doc, Origin: string(s.Origin), Overrides: overrides})
+		one := api.Setting{Key: s.Key, Value: s.Value, Default: s.Default, Doc: s.Doc, Origin: string(s.Origin), Overrides: overrides}
+		if slices.Contains(live, s.Key) {
+			one.Live, one.Secret, one.FixedBy = true, config.IsSecret(s.Key), own.Overrides(shared, s.Key)
+			if text := usual.Text(s.Key); text != "[]" {
+				one.Usual = text
+			}
+		}
+		out.Settings = append(out.Settings, one)
 	}
 	return out, nil
 }

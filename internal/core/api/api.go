@@ -498,6 +498,7 @@ type DurabilityOf struct {
 	Nines     *float64          `json:"nines,omitempty"`    // -log10 of loss; absent where nothing can be lost
 	BytesLost float64           `json:"bytes_lost"`         // on average
 	Error     string            `json:"error,omitempty"`    // why it cannot be computed: then there is nothing else
+	Needs     string            `json:"needs,omitempty"`    // with Error: the field of the request that must be given
 	Terms     []DurabilityTerm  `json:"terms"`              // the ways to lose data, the likeliest first
 	Inputs    []DurabilityInput `json:"inputs"`
 }

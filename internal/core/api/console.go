@@ -69,6 +69,13 @@ type Setting struct {
 	Origin  string `json:"origin,omitempty"` // default, shared, file or flag; of memory also machine, cgroup or derived
 	// Overrides says that there is a shared setting for the key, which does not hold on this node.
 	Overrides bool `json:"overrides,omitempty"`
+	// Live says that the key is one of the shared settings, which change without a restart. Only such keys have
+	// the fields below.
+	Live bool `json:"live,omitempty"`
+	// FixedBy is the key in this node's file or flags that keeps a shared value from holding: often Key itself.
+	FixedBy string `json:"fixed_by,omitempty"`
+	Usual   string `json:"usual,omitempty"`  // the default
+	Secret  bool   `json:"secret,omitempty"` // Value only says whether there is one
 }
 
 // SettingsChange changes the shared settings, in one step.

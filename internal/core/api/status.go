@@ -77,6 +77,7 @@ type Door struct {
 	Listen  string `json:"listen,omitempty"`  // HOST:PORT; empty: not on the network
 	Address string `json:"address,omitempty"` // HOST:PORT at which clients reach Listen
 	Socket  string `json:"socket,omitempty"`  // path of its socket on the server's machine
+	URL     string `json:"url,omitempty"`     // of a door that speaks HTTP: Address with its scheme
 	// Connections there are now. A client may have several.
 	Connections int         `json:"connections"`
 	Mounts      []DoorMount `json:"mounts"`

@@ -5,6 +5,7 @@ package banner
 import (
 	"fmt"
 	"io"
+	"strings"
 )
 
 // Printer prints lines, and remembers the first error. Not safe for concurrent use.
@@ -18,4 +19,15 @@ func (p *Printer) Line(format string, args ...any) {
 	if p.Err == nil {
 		_, p.Err = fmt.Fprintf(p.Out, format+"\n", args...)
 	}
+}
+
+// Box prints lines between two rules, for what a person must not miss. Each is indented, so that no script takes
+// it for a line that begins with a name.
+func (p *Printer) Box(lines ...string) {
+	rule := "  " + strings.Repeat("=", 78)
+	p.Line("\n%s", rule)
+	for _, line := range lines {
+		p.Line("%s", strings.TrimRight("  "+line, " "))
+	}
+	p.Line("%s\n", rule)
 }

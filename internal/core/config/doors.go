@@ -39,8 +39,12 @@ func (c *Config) doorKeys(door string) []string {
 	return keys
 }
 
-// Reopens reports whether one of Doors must be closed and opened again when the configuration changes.
+// Reopens reports whether one of Doors, or discovery, must be closed and opened again when the configuration
+// changes.
 func Reopens(door string, was, now *Config) bool {
+	if door == "discovery" { // it announces the REST door
+		return was.Discovery != now.Discovery || Reopens("rest", was, now)
+	}
 	differs := func(key string) bool { return was.Text(key) != now.Text(key) }
 	return was.ListenOf(door) != now.ListenOf(door) || slices.ContainsFunc(slices.Concat(was.doorKeys(door), now.doorKeys(door)), differs)
 }

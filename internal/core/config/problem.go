@@ -60,6 +60,17 @@ type keyError struct {
 func (e *keyError) Error() string { return e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
+// KeyOf returns the key that an error of this package is about, the first of several; "" if there is none.
+func KeyOf(err error) string {
+	if k, ok := errors.AsType[*keyError](err); ok {
+		return k.key
+	}
+	if ps, ok := errors.AsType[Problems](err); ok && len(ps) > 0 {
+		return ps[0].Key
+	}
+	return ""
+}
+
 // lines are the lines of a document's keys and tables. Those in the i-th table of a
 // list have the path "drive[i].path".
 type lines struct {

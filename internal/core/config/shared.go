@@ -38,7 +38,7 @@ const (
 )
 
 // sharedSections are the tables whose keys can be shared.
-const sharedSections = "rest s3 webdav nfs nbd ninep tls http export oidc console notify webhook"
+const sharedSections = "rest s3 webdav nfs nbd ninep tls http export oidc console discovery notify webhook"
 
 // SharedKeys are the keys that can be shared, in the order of the reference.
 func SharedKeys() (keys []string) {

@@ -2,7 +2,6 @@ package httpdoor
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"net/netip"
@@ -48,11 +47,8 @@ type Forwarded interface{ Proxies() []netip.Prefix }
 type proxiesKey struct{}
 
 func (n *Network) withProxies(ctx context.Context, c net.Conn) context.Context {
-	if t, ok := c.(*tls.Conn); ok {
-		c = t.NetConn()
-	}
 	proxies := n.Proxies
-	if f, ok := c.(Forwarded); ok {
+	if f, ok := Accepted(c).(Forwarded); ok {
 		proxies = f.Proxies()
 	}
 	if len(proxies) == 0 {

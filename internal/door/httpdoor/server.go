@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -27,6 +28,8 @@ type Options struct {
 	AllOptions bool
 	// Anywhere reports whether a node that does not lead can answer a request; needed with Listener.Front.
 	Anywhere func(*http.Request) bool
+	// Browsers has a server with TLS redirect those who ask for / without it.
+	Browsers bool
 }
 
 // Server answers requests on a listener and ends with Shutdown.
@@ -35,7 +38,19 @@ type Server struct {
 	http     *http.Server
 	cancel   context.CancelFunc // ends the contexts of requests
 	done     chan error
-	passed   *Server // of Listener.Passed; nil: there is none
+	passed   *Server      // of Listener.Passed; nil: there is none
+	open     atomic.Int64 // connections
+}
+
+// Connections is the number of clients that are connected now, without those of Listener.Passed.
+func (s *Server) Connections() int { return int(s.open.Load()) }
+
+func (s *Server) count(_ net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		s.open.Add(1)
+	} else if state == http.StateClosed || state == http.StateHijacked {
+		s.open.Add(-1)
+	}
 }
 
 // Serve answers on l until Shutdown, at whose beginning the contexts of all requests end. It
@@ -75,6 +90,10 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 			return vfs.WithCaller(network.withProxies(ctx, c), vfs.Caller{Door: o.Door, Address: vfs.AddressOf(from)})
 		},
 	}}
+	s.http.ConnState = s.count
+	if o.TLS != nil && o.Browsers {
+		l = redirectListener{l}
+	}
 	go func() {
 		if o.TLS != nil {
 			s.done <- s.http.ServeTLS(l, "", "")

@@ -217,7 +217,7 @@ func decodeRequest(r *http.Request, req any) error {
 		})
 	}
 	if err != nil && !errors.Is(err, io.EOF) { // no body: all defaults
-		return fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err)
+		return fsapi.InField(fsapi.FieldOf(err), fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err))
 	}
 	return heedQuery(r, reflect.ValueOf(req).Elem())
 }

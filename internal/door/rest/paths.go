@@ -55,5 +55,5 @@ func withPaths(ctx context.Context, fs vfs.FS, err error) error {
 			return p
 		})
 	}
-	return &fsapi.Error{Kind: fsapi.KindOf(err), Msg: strings.Join(parts, `"`)}
+	return fsapi.InField(fsapi.FieldOf(err), &fsapi.Error{Kind: fsapi.KindOf(err), Msg: strings.Join(parts, `"`)})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
@@ -56,7 +57,7 @@ func numbers(body []byte, t reflect.Type) ([]byte, error) {
 		}
 		n, _, err := quantity(f, text)
 		if err != nil {
-			return nil, err
+			return nil, fsapi.InField(jsonName(f), err)
 		}
 		doc[jsonName(f)], _ = json.Marshal(n) // a number cannot fail
 		changed = true

@@ -270,7 +270,7 @@ type Server = httpdoor.Server
 func (d *Door) Serve(l net.Listener, trusted bool, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "HTTP", Door: door, Handler: d.Handler(trusted), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
-		Anywhere: anywhere,
+		Anywhere: anywhere, Browsers: d.o.Pages != nil,
 	})
 }
 

@@ -3,7 +3,6 @@ package rest
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
 // Upgrade makes an endpoint whose connection goes on in another protocol (RFC 9110, 7.8). fn gets the connection,
@@ -48,10 +48,7 @@ type Brought interface{ Brought() }
 
 // brought reports whether a connection is of that kind: the client may rather come directly.
 func brought(c net.Conn) bool {
-	if t, ok := c.(*tls.Conn); ok {
-		c = t.NetConn()
-	}
-	_, ok := c.(Brought)
+	_, ok := httpdoor.Accepted(c).(Brought)
 	return ok
 }
 

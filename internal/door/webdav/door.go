@@ -47,6 +47,9 @@ type Server struct {
 	wait sync.WaitGroup
 }
 
+// Connections is the number of clients that are connected now.
+func (s *Server) Connections() int { return s.http.Connections() }
+
 // Serve answers on l until Shutdown: over TLS where secure is not nil.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	ctx, cancel := context.WithCancel(context.Background())

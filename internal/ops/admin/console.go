@@ -31,6 +31,7 @@ const (
 type Console struct {
 	users   *iam.Table
 	tokens  *tokens.Table
+	signIns *SignInLinks
 	enabled bool
 	console *console.Console
 	links   *share.Door
@@ -39,10 +40,13 @@ type Console struct {
 
 // ConsoleOptions configure a Console.
 type ConsoleOptions struct {
-	Config *config.Console
-	Cookie string // name of the session cookie
-	Users  *iam.Table
-	Tokens *tokens.Table
+	Config      *config.Console
+	Cookie      string // name of the session cookie
+	Users       *iam.Table
+	Tokens      *tokens.Table
+	SignInLinks *SignInLinks
+	// Before is the console that this one replaces, whose sessions go on; nil: there was none.
+	Before *Console
 	Links  *share.Door
 	DAV    *webdav.Door
 	Clock  clock.Clock
@@ -50,10 +54,13 @@ type ConsoleOptions struct {
 
 // NewConsole returns the console's pages. It does no I/O.
 func NewConsole(o ConsoleOptions) *Console {
-	w := &Console{users: o.Users, tokens: o.Tokens, enabled: o.Config.Enabled, links: o.Links, dav: o.DAV}
+	w := &Console{users: o.Users, tokens: o.Tokens, signIns: o.SignInLinks, enabled: o.Config.Enabled, links: o.Links, dav: o.DAV}
 	w.console = console.New(console.Options{
 		SignIn: w.signIn, Still: withRole, Idle: o.Config.Idle, Life: o.Config.Life, Clock: o.Clock, Cookie: o.Cookie,
 	})
+	if o.Before != nil && w.enabled {
+		w.console.Inherit(o.Before.console)
+	}
 	return w
 }
 
@@ -111,6 +118,9 @@ func (w *Console) signIn(ctx context.Context, from string, c console.Credentials
 	}
 	if err := w.users.Admit(from); err != nil {
 		return console.Who{}, err
+	}
+	if strings.HasPrefix(c.Token, linkPrefix) {
+		return w.signInByLink(ctx, from, c.Token)
 	}
 	grant, err := w.tokens.Authenticate(ctx, c.Token)
 	if fsapi.KindOf(err) == fsapi.Unauthorized {

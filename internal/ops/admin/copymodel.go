@@ -58,7 +58,7 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 func statedLoss(name, where string) (durability.Figure, error) {
 	scheme, _, _ := strings.Cut(where, "://")
 	if strings.Contains(where, "endpoint=") || !slices.Contains([]string{"s3", "gs", "az"}, scheme) {
-		return durability.Figure{}, fsapi.Errorf(fsapi.Invalid, "drive %s: the durability of its provider is unknown: set it with --bucket-nines", name)
+		return durability.Figure{}, fsapi.InField("bucket_nines", fsapi.Errorf(fsapi.Invalid, "drive %s: the durability of its provider is unknown: set it with --bucket-nines", name))
 	}
 	return durability.Figure{Value: 1e-11, Source: durability.Stated}, nil
 }

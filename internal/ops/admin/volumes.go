@@ -124,7 +124,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	defer h.choosing.RUnlock()
 	asked := req.Policy
 	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
-		return api.Volume{}, err
+		return api.Volume{}, fsapi.InField("policy", err)
 	}
 	if group := h.routes.Choose(ctx, req.Group); group != 0 {
 		err = h.routes.Create(ctx, group, req)

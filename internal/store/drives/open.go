@@ -81,7 +81,7 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 		return rec, err
 	}
 	if m.Table.ByName(req.Name) != 0 {
-		return rec, fsapi.Errorf(fsapi.Exist, "there is a drive named %s already", req.Name)
+		return rec, fsapi.InField("name", fsapi.Errorf(fsapi.Exist, "there is a drive named %s already", req.Name))
 	}
 	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return rec, err

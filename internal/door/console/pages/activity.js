@@ -79,7 +79,7 @@ function work({ jobs, kinds, rate }, again) {
 function start(kinds) {
   return ask({
     title: 'Start a job', label: 'Start it',
-    fields: [{ name: 'kind', label: 'Job', choices: kinds.map(k => [k.kind, `${k.kind} ${k.usage}: ${k.help}`]), value: 'scrub' }, { name: 'args', label: 'Arguments', placeholder: 'deep', hint: 'As the job says: capitals are names, brackets may be left out.', about: /./ }],
+    fields: [{ name: 'kind', label: 'Job', choices: kinds.map(k => [k.kind, `${k.kind} ${k.usage}: ${k.help}`]), value: 'scrub' }, { name: 'args', label: 'Arguments', placeholder: 'deep', hint: 'As the job says: capitals are names, brackets may be left out.', rest: true }],
     command: v => `strake job start ${v.kind} ${v.args}`.trim(),
     go: async v => { await post('admin/jobs', { kind: v.kind, args: v.args.split(/\s+/).filter(Boolean) }); toast('It has begun.') },
   })
@@ -88,7 +88,7 @@ function start(kinds) {
 function limit(rate) {
   return ask({
     title: 'How fast jobs read', label: 'Set it', text: 'All jobs together, until the next start. Repairs of lost drives are not bounded.',
-    fields: [{ name: 'rate', label: 'Bytes per second', value: rate > 0 ? bytes(rate) : '', hint: 'Such as 100MB. Empty: no limit.', about: /./ }],
+    fields: [{ name: 'rate', label: 'Bytes per second', value: rate > 0 ? bytes(rate) : '', hint: 'Such as 100MB. Empty: no limit.', rest: true }],
     command: v => `strake job rate ${sh(v.rate || '0')}`,
     go: async v => { await post('admin/jobs/rate', { rate: v.rate || -1 }); toast('Done.') },
   })

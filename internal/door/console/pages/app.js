@@ -1,7 +1,7 @@
 // The frame: who is signed in, where one is, and which page that shows.
 import { h } from './dom.js'
 import { me, resume, signIn, signOut, whenSignedOut, get, mayAdmin } from './api.js'
-import { attempt } from './ask.js'
+import { attempt, toast } from './ask.js'
 
 const sees = () => me.role !== 'files'
 const pages = [
@@ -10,6 +10,7 @@ const pages = [
   ['devices', 'Devices', () => mayAdmin() || !sees()],
   ['people', 'People', mayAdmin], ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
   ['account', 'Account', () => !me.user.startsWith('token ')],
+  ['setup', 'Set-up', mayAdmin],
 ]
 const app = document.getElementById('app')
 const main = h('main', { id: 'main', tabindex: '-1' })
@@ -41,6 +42,7 @@ async function show() {
     else a.removeAttribute('aria-current')
   }
   document.title = title + ' · Strake'
+  unfold(false)
   const { default: open } = await import('./' + name + '.js')
   if (ending.signal.aborted) return
   main.replaceChildren()
@@ -50,6 +52,16 @@ async function show() {
     if (!ending.signal.aborted) main.append(h('section', h('h2', 'This cannot be shown'), h('p.error', e.message)))
   }
   if (!ending.signal.aborted) main.setAttribute('aria-busy', 'false')
+}
+
+// redraw shows the page again, after a change.
+export const redraw = () => show()
+
+// On a phone the navigation is folded behind a button.
+const menu = h('button.menu', { type: 'button', onclick: () => unfold(menu.ariaExpanded !== 'true') }, 'Menu')
+function unfold(open) {
+  menu.setAttribute('aria-expanded', String(open))
+  nav.classList.toggle('open', open)
 }
 
 // every calls fn now and again while the page is shown and looked at.
@@ -67,9 +79,10 @@ export function every(seconds, signal, fn) {
 
 async function begin() {
   nav.replaceChildren(
-    h('span.brand', logo(), h('span', 'Strake')),
+    h('span.brand', logo(), h('span', 'Strake')), menu,
     ...pages.filter(([, , may]) => may()).map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
     h('div.self', me.user, h('br'), h('button.quiet', { onclick: () => attempt(async () => { await signOut(); askWho() }) }, 'Sign out')))
+  if (!location.hash && mayAdmin() && (await get('admin/setup').catch(() => ({}))).show) history.replaceState(null, '', '#setup')
   app.replaceChildren(nav, main)
   await show()
   const s = sees() && await get('status').catch(() => null)
@@ -97,12 +110,30 @@ function askWho(why) {
       h('div.field', h('label', { for: 'password' }, 'Secret'), password),
       h('div.row.end', h('button.primary', 'Sign in'))),
     h('form', { onsubmit: submit },
-      h('div.field', h('label', { for: 'token' }, 'Or a token'), token, h('small', 'The token of the first start is in the file ', h('code', 'token'), ' in the data directory.')),
+      h('div.field', h('label', { for: 'token' }, 'Or a token'), token, h('small', 'Without either: ', h('code', 'strake console'), ' on the server prints a link that signs in.')),
       h('div.row.end', h('button', 'Sign in'))))))
   user.focus()
 }
 
+// A link that signs in is #signin=SECRET, perhaps with &then=PAGE. The secret leaves the address bar and the
+// tab's history before anything else happens.
+const isLink = () => location.hash.startsWith('#signin=')
+
+async function arrive() {
+  let refusal
+  if (isLink()) {
+    const link = new URLSearchParams(location.hash.slice(1))
+    history.replaceState(null, '', link.get('then') ? '/#' + link.get('then') : '/')
+    refusal = await signIn({ token: link.get('signin') }).then(() => '', e => e.message)
+  }
+  if (refusal !== '' && !await resume().catch(() => false)) return askWho(refusal)
+  if (refusal) toast('That link no longer works. You are still signed in as before.')
+  await begin()
+}
+
 whenSignedOut(() => askWho('You are no longer signed in.'))
-window.addEventListener('hashchange', () => { if (me.role) show().then(() => main.focus({ preventScroll: true })) })
-if (await resume().catch(() => false)) await begin()
-else askWho()
+window.addEventListener('hashchange', () => {
+  if (isLink()) arrive()
+  else if (me.role) show().then(() => main.focus({ preventScroll: true }))
+})
+arrive()

@@ -31,7 +31,7 @@ export function toast(text, bad) {
   toasts ||= document.body.appendChild(h('div.toasts', { 'aria-live': 'polite' }))
   const one = h('div.toast' + (bad ? '.bad' : ''), text)
   toasts.append(one)
-  setTimeout(() => one.remove(), bad ? 12000 : 4000)
+  setTimeout(() => one.remove(), Math.max(bad ? 12000 : 4000, 80 * text.length))
 }
 
 // attempt runs what a button does, and tells its error.

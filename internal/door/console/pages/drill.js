@@ -1,8 +1,9 @@
 // The last drill: whether a recovery was really tried, and what came of it.
 import { h, bytes, count, when, command, section } from './dom.js'
+import { remedy } from './remedies.js'
 
 export function lastDrill(d) {
-  if (!d) return section('Last drill', h('p', 'No recovery has been tried yet. ', command('strake drill --without machine')))
+  if (!d) return section('Last drill', h('p', 'No recovery has been tried yet. ', remedy('strake drill --without machine')))
   const lost = `${count(d.lost_files, 'file')} (${bytes(d.lost_bytes)})`
   let outcome = h('span.ok', 'Nothing would be lost.')
   if (d.error) outcome = h('span.warn', `It could not be completed: ${d.error}.`)
@@ -11,5 +12,6 @@ export function lastDrill(d) {
   else if (d.lost_files) outcome = h('span', `Only the latest changes would be lost: ${lost}.`)
   return section('Last drill',
     h('p', `Without ${d.without.join(' and ')}, at ${when(d.ended)}. `, outcome),
-    !d.error && h('p', h('small', `${count(d.files, 'file')} checked, ${bytes(d.read_bytes)} read back and verified. `), command('strake drill --last')))
+    !d.error && h('p', h('small', `${count(d.files, 'file')} checked, ${bytes(d.read_bytes)} read back and verified. `), command('strake drill --last')),
+    h('div.row', remedy('strake drill --without machine')))
 }

@@ -4,15 +4,20 @@ import { get, post, mayAdmin } from './api.js'
 import { every } from './app.js'
 import { ask, attempt, toast } from './ask.js'
 import { planks, away } from './planks.js'
+import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
 
 export default async function open(main, at, signal) {
   const chosen = at.rest[0] ? decodeURIComponent(at.rest[0]) : ''
   const all = h('div'), one = h('div')
   main.append(h('h1', 'Drives'), h('p', 'One line for each, by tier. Choose one to see its details.'), all, one)
+  const setup = mayAdmin() && await get('admin/setup')
+  const offer = (text, spec) => h('button', { onclick: () => attempt(async () => { await ask(await spec()); await look() }) }, text)
   const look = async () => {
     const { drives } = await get('admin/drives')
     put(all, section('', planks(drives, { open: d => { location.hash = '#drives/' + encodeURIComponent(d.name) } }),
-      mayAdmin() && h('div.row', h('button', { onclick: () => attempt(() => addDrive().then(look)) }, 'Add a drive…'))))
+      setup && h('div.row',
+        !setup.refused && [offer('Add a disk…', diskForm), offer('Add a NAS folder…', nasForm)], offer('Add a bucket…', () => bucketForm(setup)),
+        !setup.refused && offer('Choose the copies…', copiesForm), offer('Add with all options…', driveForm))))
     const d = drives.find(d => d.name === chosen)
     put(one, chosen && (d ? details(d, look) : section(chosen, h('p', 'This drive no longer exists.'))))
   }
@@ -24,7 +29,7 @@ function details(d, again) {
   const act = fn => () => attempt(async () => { if (await fn()) await again() })
   const facts = [
     ['State', [d.state, d.error && h('p.bad', d.error)]], ['Where', h('code', d.where)], ['Tier', d.tier], d.domain !== d.name && ['Failure domain', d.domain],
-    ['Holds', `${bytes(d.bytes)} in ${count(d.segments, 'segment')}`], ['Free space', `${bytes(d.avail)} left of ${bytes(d.total)}`],
+    ['Holds', `${bytes(d.bytes)} in ${count(d.segments, 'segment')}`], ['Free space', d.kind === 'bucket' && !d.quota ? 'no size limit' : `${bytes(d.avail)} left of ${bytes(d.total)}`],
     ['Errors', d.errors ? [count(d.errors, 'call') + ' failed since the start', d.last_error && h('p', d.last_error)] : 'none since the start'],
   ]
   for (const [key, name, as] of [['quota', 'Quota', bytes], ['rate', 'Rate', v => bytes(v) + '/s'], ['rate_schedule', 'Rate schedule', String], ['rate_now', 'Rate now', String], ['reserve', 'Reserve', bytes], ['cached', 'In the cache', bytes]]) if (d[key]) facts.push([name, as(d[key])])
@@ -35,6 +40,7 @@ function details(d, again) {
     took.length > 0 && h('p', 'Recent latency: ' + took.map(([op, ns]) => `${op} ${seconds(ns / 1e9)}`).join(', ')),
     mayAdmin() && h('div.row',
       h('button', { onclick: act(() => setDrive(d)) }, 'Change…'),
+      d.kind === 'bucket' && h('button', { onclick: act(() => newKeys(d)) }, 'New keys…'),
       d.state === 'readonly' ? h('button', { onclick: act(() => simple(d, 'Let it take data again', `strake drive set ${sh(d.name)} --state online`, 'admin/drives/set', { name: d.name, state: 'online' })) }, 'Let it take data')
         : h('button', { onclick: act(() => simple(d, 'Only read from it', `strake drive set ${sh(d.name)} --state readonly`, 'admin/drives/set', { name: d.name, state: 'readonly' })) }, 'Only read from it'),
       replaceable(d) && h('button', { onclick: act(() => replaceDrive(d)) }, 'Replace…'),
@@ -46,23 +52,32 @@ function simple(d, title, typed, path, body, text) {
   return ask({ title: `${title}: ${d.name}`, label: title, text, command: () => typed, go: async () => { await post(path, body); toast('Done.') } })
 }
 
-const size = { about: /size|quota|reserve|rate|cache/i, check: v => /^[\d.]+\s*([kmgtpe]i?b?|b)?(\/s)?$/i.test(v) ? '' : 'Enter a size, such as 500GB or 64 MiB.' }
+const size = { check: v => /^[\d.]+\s*([kmgtpe]i?b?|b)?(\/s)?$/i.test(v) ? '' : 'Enter a size, such as 500GB or 64 MiB.' }
 const tiers = ['hot', 'warm', 'cold']
 const flag = (name, value) => value ? ` --${name} ${sh(value)}` : ''
 
-function addDrive() {
+function newKeys(d) {
   return ask({
+    title: `New keys for ${d.name}`, label: 'Test and store them', text: 'Strake stores them encrypted. Save a new recovery kit afterwards.',
+    fields: [{ name: 'access_key', label: 'Access key', required: true }, { name: 'secret_key', label: 'Secret key', type: 'password', required: true, rest: true }],
+    command: v => `strake drive set ${sh(d.name)} --access-key ${sh(v.access_key || 'ID')}`,
+    go: async v => { await post('admin/drives/set', { name: d.name, keys: { ...v, secret_key: v.secret_key.trim() } }); toast('The new keys are in use.') },
+  })
+}
+
+function driveForm() {
+  return {
     title: 'Add a drive', label: 'Add it', text: 'A directory on a disk or a NAS, or a bucket.',
     fields: [
-      { name: 'name', label: 'Name', required: true, placeholder: 'disk2', about: /name/i },
-      { name: 'path', label: 'Where', required: true, placeholder: '/mnt/disk2 or s3://BUCKET/PREFIX', hint: 'A path of the server, or the URL of a bucket.', check: v => /^(\/|[a-z0-9]+:)/.test(v) ? '' : 'Enter an absolute path such as /mnt/disk2, or a URL such as s3://BUCKET.', about: /director|path|mounted|bucket|url|place/i },
+      { name: 'name', label: 'Name', required: true, placeholder: 'disk2' },
+      { name: 'path', label: 'Where', required: true, placeholder: '/mnt/disk2 or s3://BUCKET/PREFIX', hint: 'A path of the server, or the URL of a bucket.', check: v => /^(\/|[a-z0-9]+:)/.test(v) ? '' : 'Enter an absolute path such as /mnt/disk2, or a URL such as s3://BUCKET.', rest: true },
       { name: 'tier', label: 'Tier', choices: tiers, value: 'hot', hint: 'hot: fast disks. warm: large disks. cold: buckets and archives.' },
       { name: 'domain', label: 'Failure domain', hint: 'Such as a shelf. Copies are spread over these. Empty: nothing.' },
       { name: 'quota', label: 'At most', hint: 'How much may be stored there. Empty: all there is.', ...size },
     ],
     command: v => `strake drive add ${sh(v.name || 'NAME')} ${sh(v.path || 'PATH')}${v.tier !== 'hot' ? ' --tier ' + v.tier : ''}${flag('domain', v.domain)}${flag('quota', v.quota)}`,
     go: async v => { const d = await post('admin/drives', drop(v)); toast(d.note || `${d.name} is in use.`); return d },
-  })
+  }
 }
 
 // drop leaves out what is empty.
@@ -74,7 +89,7 @@ function setDrive(d) {
   return ask({
     title: `Change ${d.name}`, label: 'Change it',
     fields: [
-      { name: 'path', label: 'Where it is now', value: was.path, required: true, about: /director|path|mounted|bucket|drive is/i },
+      { name: 'path', label: 'Where it is now', value: was.path, required: true, rest: true },
       { name: 'tier', label: 'Tier', choices: tiers, value: d.tier },
       { name: 'domain', label: 'Failure domain', value: d.domain, required: true },
       { name: 'quota', label: 'At most', value: was.quota, ...size },
@@ -94,7 +109,7 @@ export function replaceDrive(d) {
     title: `Replace ${d.name}`, label: 'Replace it',
     text: away(d) ? 'Put in the new disk and mount it. Strake rebuilds the data of the old one from the other copies.' : 'Mount the new disk. Strake moves the data of the old one to it, and tells you when the old one can be removed.',
     fields: [
-      { name: 'path', label: 'Where the new one is', required: true, placeholder: '/mnt/disk7', about: /./ },
+      { name: 'path', label: 'Where the new one is', required: true, placeholder: '/mnt/disk7', rest: true },
       { name: 'same_disk', label: 'It is on the same disk', type: 'checkbox', hint: 'Only for trying this out: one failure loses both.' },
     ],
     command: v => `strake drive replace ${sh(d.name)} ${sh(v.path || '/mnt/NEW')}${v.same_disk ? ' --same-disk' : ''}`,

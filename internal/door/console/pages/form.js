@@ -10,9 +10,11 @@ export class Wrong extends Error {
 }
 
 // form returns a form that calls go with its values, and done with what go answered.
-//   fields: [{name, label, hint, value, type, choices, required, placeholder, autocomplete, check, when}]
+//   fields: [{name, label, hint, value, type, choices, required, placeholder, autocomplete, check, when, rest}]
 //   check says what is wrong with a value. when says from all values whether the field is asked for.
-//   A hint or placeholder may be a function of all values.
+//   rest gives the field the server's refusals that name no other.
+//   label, hint, placeholder and required may be functions of all values.
+//   choices are [value, text], and with the type radio [value, content, disabled].
 //   go also gets a function that shows a note while it works. buttons come before the one that submits.
 //   id begins the ids of the fields, and must differ between the forms of one page.
 export function form({ id = 'form', head, fields = [], label = 'Save', danger, command: typed, go, done, buttons }) {
@@ -38,20 +40,22 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
   async function submit(e) {
     e.preventDefault()
     if (button.disabled) return
+    show()
     overall.textContent = ''
     const wrong = asked().filter(p => !p.check())
-    if (wrong.length) { wrong[0].input.focus(); return }
+    if (wrong.length) { wrong[0].focus(); return }
     button.disabled = true
     try {
       const result = await go(read(asked()), note => { overall.className = 'note'; overall.textContent = note })
       overall.textContent = ''
       await done?.(result)
     } catch (err) {
-      const p = asked().find(p => p.name === err.field) || asked().find(p => !err.field && p.about?.test(err.message))
+      const refused = err.status >= 400 && err.status !== 401
+      const p = asked().find(p => p.name === err.field) || asked().find(p => !err.field && p.about?.test(err.message)) || asked().findLast(p => refused && p.rest)
       overall.className = 'error'
       overall.textContent = p ? '' : err.message
       p?.say(err.message)
-      p?.input.focus()
+      p?.focus()
     }
     button.disabled = false
   }
@@ -59,9 +63,15 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
 
 function field(f, id) {
   const input = control(f, id), hint = h('small', { id: id + '-hint' }), error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
-  const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), h('label', { for: id }, f.label), input, hint, error)
+  const label = h('label', { id: id + '-label', for: f.type !== 'radio' && id })
+  const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), label, input, hint, error)
+  let required
   input.setAttribute('aria-describedby', `${id}-hint ${id}-error`)
-  const value = () => f.type === 'checkbox' ? input.checked : f.type === 'password' ? input.value : input.value.trim()
+  const value = () => {
+    if (f.type === 'radio') return input.querySelector(':checked')?.value ?? ''
+    return f.type === 'checkbox' ? input.checked : f.type === 'password' ? input.value : input.value.trim()
+  }
+  const focus = () => (f.type === 'radio' ? input.querySelector(':checked') || input.querySelector(':enabled') : input)?.focus()
   const say = text => {
     error.textContent = text || ''
     input.setAttribute('aria-invalid', String(!!text))
@@ -70,15 +80,24 @@ function field(f, id) {
   const follow = all => {
     const of = x => typeof x === 'function' ? x(all) : x
     row.hidden = !!f.when && !f.when(all)
-    hint.replaceChildren(...h('div', of(f.hint)).childNodes)
+    for (const [el, text] of [[label, f.label], [hint, f.hint]]) {
+      if (typeof text === 'function' || !el.firstChild) el.replaceChildren(...h('div', of(text)).childNodes)
+    }
+    required = !!of(f.required)
+    input.setAttribute('aria-required', String(required))
     if (f.placeholder) input.placeholder = of(f.placeholder) || ''
   }
-  const check = () => say(f.required && !value() ? 'This field is required.' : value() && f.check?.(value()))
-  return { name: f.name, about: f.about, row, input, value, say, follow, check }
+  const missing = { radio: 'Choose one.', checkbox: 'Confirm this to go on.' }[f.type] || 'This field is required.'
+  const check = () => say(required && !value() ? missing : value() && f.check?.(value()))
+  return { name: f.name, about: f.about, rest: f.rest, row, focus, value, say, follow, check }
 }
 
 function control(f, id) {
-  const common = { id, name: f.name, autocomplete: f.autocomplete || 'off', required: f.required }
+  const common = { id, name: f.name, autocomplete: f.autocomplete || 'off' }
+  if (f.type === 'radio') {
+    return h('div.choices', { id, role: 'radiogroup', 'aria-labelledby': id + '-label' }, f.choices.map(([value, content, disabled]) =>
+      h('label', h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }), h('span', content))))
+  }
   if (f.choices) {
     return h('select', common, f.choices.map(c => {
       const [value, text] = Array.isArray(c) ? c : [c, c]

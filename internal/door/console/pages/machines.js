@@ -2,6 +2,7 @@
 import { h, put, section, table, time, count, seconds, command, sh } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
 import { every } from './app.js'
+import { remedy } from './remedies.js'
 import { ask, attempt, tell, toast } from './ask.js'
 
 export default async function open(main, at, signal) {
@@ -34,7 +35,7 @@ function cluster({ nodes }, look) {
       [h('code', n.address), [n.site, n.rack].filter(Boolean).map(p => h('div', p))],
       mayAdmin() && [n.duty ? button('Use again…', () => use(n), look) : button('Drain…', () => drain(n), look), !n.home && button('Remove…', () => remove(n), look)],
     ])),
-    h('p', h('small', 'What would the next failure cost? '), command('strake cluster check')))
+    h('p', h('small', 'What would the next failure cost? '), remedy('strake cluster check')))
 }
 
 const invite = () => ask({

@@ -15,7 +15,7 @@ export function planks(drives, { marks, open, since } = {}) {
 function plank(d, marks, open, since) {
   const lost = away(d), total = d.total || d.used + d.avail
   const unbounded = d.kind === 'bucket' && !d.quota
-  const share = marks ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1) : unbounded ? (d.bytes ? 1 : 0) : total ? d.used / total : 0
+  const share = marks ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1) : total ? d.used / total : 0
   let text = !lost && !total && !unbounded ? 'does not answer' : lost ? 'unreachable' + (since?.[d.name] ? ' since ' + when(since[d.name]) : '') : unbounded ? bytes(d.bytes) : part(d.used, total)
   if (marks) text = marks[d.name] ? bytes(marks[d.name]) : ''
   else if (!lost && d.state !== 'online') text += ' · ' + d.state
@@ -23,6 +23,6 @@ function plank(d, marks, open, since) {
   const classes = '.plank' + (lost ? '.lost' : '') + (marks && !marks[d.name] ? '.unmarked' : '')
   return h((open ? 'button' : 'div') + classes, open && { onclick: () => open(d), type: 'button' },
     h('span', { title: d.where }, d.name),
-    h('span.bar.' + d.tier, h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
+    unbounded && !marks && !lost ? h('span.bar.boundless', 'no size limit') : h('span.bar.' + d.tier, h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
     h('span.r', text, !lost && !marks && took && h('span.more', ' · ' + seconds(took / 1e9))))
 }

@@ -2,11 +2,13 @@
 // would cost.
 import { h, put, bytes, count, seconds, when, time, command, section, sh } from './dom.js'
 import { get, mayAdmin } from './api.js'
-import { every } from './app.js'
+import { every, redraw } from './app.js'
 import { planks, away } from './planks.js'
 import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
+import { ask } from './ask.js'
+import { remedy, withCommands } from './remedies.js'
 
 export default async function open(main, _, signal) {
   const head = h('div'), cards = h('div.cards'), needs = h('div'), gone = h('div'), lies = h('div'), drill = h('div'), events = h('div')
@@ -27,13 +29,13 @@ export default async function open(main, _, signal) {
       if (!lost) put(gone, null)
       else get('admin/lost', { limit: 100 }).then(
         list => listed === lost && put(gone, section('Files that cannot be read', lostFiles(list))),
-        e => put(gone, section('Files that cannot be read', h('p', e.message), command('strake fsck --online'))))
+        e => put(gone, section('Files that cannot be read', h('p', e.message), remedy('strake fsck --online'))))
     }
     return s
   }
   const s = await look()
   const durable = async () => {
-    chance = await get('admin/durability').catch(e => ({ error: e.message, policies: [] }))
+    chance = await get('admin/durability', { bucket_nines: localStorage.getItem(ninesKey) ?? '' }).catch(e => ({ error: e.message, policies: [] }))
     put(cards, next(s, chance))
   }
   every(3, signal, look)
@@ -81,7 +83,7 @@ const drivesMayFail = v => v.failures.every(f => f.kind !== 'disk' || !f.drives.
 function lostFiles({ files, more }) {
   return [
     h('ul.events', files.map(f => h('li', h('span', h('code', f.path), h('small', ` in volume ${f.volume}${f.trashed ? ', in the trash' : ''}: ${bytes(f.bytes)}`))))),
-    more && h('p', 'There are more. ', command('strake fsck --online')),
+    more && h('p', 'There are more. ', remedy('strake fsck --online')),
   ]
 }
 
@@ -116,11 +118,36 @@ function likely(chance) {
   const title = 'Chance of loss within a year'
   if (!chance) return card(title, '…', 'is being computed')
   const known = chance.policies.filter(p => !p.error)
+  if (chance.policies.some(p => p.needs === 'bucket_nines')) {
+    return card(title, 'not known', ['Strake does not know how reliable the provider of your bucket is. ', h('button.inline', { onclick: askNines }, 'Enter it…')])
+  }
+  const given = localStorage.getItem(ninesKey)
   if (!known.length) return card(title, 'not known', chance.policies[0]?.error || chance.error || 'there is no data yet')
   const loss = 1 - known.reduce((whole, p) => whole * (1 - p.loss), 1)
   const most = known.flatMap(p => p.terms).sort((a, b) => b.rate - a.rate)[0]
-  return card(title, loss > 0 ? '1 in ' + round(1 / loss) : 'none that is known', most ? 'likeliest: ' + most.text : 'computed from measured repair')
+  return card(title, loss > 0 ? '1 in ' + round(1 / loss) : 'none that is known', [
+    most ? 'likeliest: ' + most.text : 'computed from measured repair',
+    given && [`. Buckets are taken to have ${given} nines. `, h('button.inline', { onclick: askNines }, 'Change…')],
+  ])
 }
+
+// The durability that a bucket's provider states is an input of the computation only, so this browser keeps it.
+const ninesKey = 'bucket-nines'
+
+const askNines = () => ask({
+  title: 'How reliable is the bucket?', label: 'Compute', text: 'Providers state a durability, such as 99.999999999 %: those are 11 nines. This browser remembers the number.',
+  fields: [{
+    name: 'bucket_nines', label: 'Nines', value: localStorage.getItem(ninesKey), placeholder: '11', hint: 'Empty: not known.', rest: true,
+    check: v => v >= 1 && v <= 20 ? '' : 'Enter a number from 1 to 20.',
+  }],
+  command: v => 'strake durability' + (v.bucket_nines ? ' --bucket-nines ' + sh(v.bucket_nines) : ''),
+  go: async v => {
+    await get('admin/durability', v)
+    if (v.bucket_nines) localStorage.setItem(ninesKey, v.bucket_nines)
+    else localStorage.removeItem(ninesKey)
+    redraw()
+  },
+})
 
 function round(n) {
   for (const [unit, word] of [[1e12, 'trillion'], [1e9, 'billion'], [1e6, 'million'], [1e3, 'thousand']]) {
@@ -135,11 +162,6 @@ function problems(s) {
     s.problems.length > 0 && h('section.needs', h('h2', 'Needs attention'), h('ul.events', s.problems.map(p => h('li', withCommands(p))))),
     risks.length > 0 && section('What one failure would lose', h('ul.events', risks.map(w => h('li', h('span', withCommands(w.text + '. ' + w.todo)))))),
   ]
-}
-
-// withCommands sets what stands in quotes and is a command of ours as one.
-export function withCommands(text) {
-  return text.split(/('strake [^']+')/).map(part => part.startsWith("'strake ") ? command(part.slice(1, -1)) : part)
 }
 
 function whereItLies(s, since) {

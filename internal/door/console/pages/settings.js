@@ -1,27 +1,47 @@
-// Settings: the configuration as it holds, the doors, the keys.
-import { h, section, table, sh, count, command, bytes } from './dom.js'
+// Settings: the network, the configuration, the doors, the keys.
+import { h, section, table, sh, bytes } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
+import { Wrong } from './form.js'
+import { redraw } from './app.js'
+import { networkPanel } from './network.js'
+import { change, reset, fixed, tableOf } from './configure.js'
 
 export default async function open(main) {
-  const [s, config, keys] = await Promise.all([get('status'), get('admin/config'), get('admin/keys')])
-  main.append(h('h1', 'Settings'), doors(s), encryption(keys), settings(config))
+  const [s, config, keys, network] = await Promise.all([get('status'), get('admin/config'), get('admin/keys'), networkPanel(redraw)])
+  main.append(h('h1', 'Settings'), section('Network', network.panel), topics(config), doors(s), encryption(keys), settings(config))
+}
+
+const button = (text, about, fn) => h('button', { 'aria-label': `${text} ${about}`, onclick: () => attempt(async () => { if (await fn()) redraw() }) }, text)
+
+const titles = {
+  notify: 'Alerts by e-mail', discovery: 'Name in the network', console: 'Console', tls: 'HTTPS', rest: 'Address of the console and REST', webdav: 'WebDAV', s3: 'S3',
+  oidc: 'Sign-in with another service', http: 'Reverse proxies', nfs: 'NFS', nbd: 'NBD', ninep: '9P',
+}
+
+function topics(config) {
+  return section('Options', h('p', 'These change at once, without a restart.'), h('ul.topics', Object.entries(titles).map(([name, title]) => {
+    const keys = config.settings.filter(s => s.live && tableOf(s.key) === name), set = keys.filter(s => s.origin === 'shared'), other = keys.filter(s => !s.default)
+    return h('li', { 'data-table': name },
+      h('div', h('b', title), h('div', other.length ? other.map(s => [h('code', `${s.key} = ${s.value}`), ' ']) : h('small', 'defaults'))),
+      set.length > 0 && button('Reset…', title, () => reset(title, set, config)), button('Change…', title, () => change(title, name, config)))
+  })))
 }
 
 function doors(s) {
   return section('Doors', h('p', 'How clients reach the files, and who is there now.'), table(['Door', 'Where', 'Connections', 'Mounts'], [
-    ['http', h('code', s.rest || 'off'), '', ''],
-    ...s.doors.map(d => [d.name, h('code', d.listen || d.socket || 'this machine'), d.connections || '', d.mounts.map(m => h('div', m.path, m.dir && ' at ' + m.dir, m.client && ' by ' + m.client))]),
+    ['console, REST', h('code', s.urls?.[0] || 'off'), '', ''],
+    ...s.doors.map(d => [d.name, h('code', d.url || d.address || d.socket || 'this machine'), d.connections || '', d.mounts.map(m => h('div', m.path, m.dir && ' at ' + m.dir, m.client && ' by ' + m.client))]),
   ]))
 }
 
 function encryption({ keys, wrappings, reencrypt }) {
   const passwd = () => ask({
     title: 'Change the password', label: 'Change it', text: 'It opens the keys, without which nothing can be read. Keep the new one somewhere else, too.',
-    fields: [{ name: 'old', label: 'The old one', type: 'password', required: true, about: /./ }, { name: 'fresh', label: 'The new one', type: 'password', required: true }, { name: 'again', label: 'The new one again', type: 'password', required: true }],
+    fields: [{ name: 'old', label: 'The old one', type: 'password', required: true, rest: true }, { name: 'fresh', label: 'The new one', type: 'password', required: true }, { name: 'again', label: 'The new one again', type: 'password', required: true }],
     command: () => 'strake key passwd',
     go: async v => {
-      if (v.fresh !== v.again) throw new Error('The new passwords differ.')
+      if (v.fresh !== v.again) throw new Wrong('again', 'The new passwords differ.')
       await post('admin/keys/passwd', { old: v.old, new: v.fresh })
       toast('The password is changed.')
     },
@@ -33,15 +53,20 @@ function encryption({ keys, wrappings, reencrypt }) {
     reencrypt.map(r => h('p', `${r.volume} is being re-encrypted: ${bytes(r.done)} of ${bytes(r.total)}`)))
 }
 
-function settings({ file, settings: all }) {
+function settings(config) {
   const body = h('div'), only = h('input', { type: 'checkbox', id: 'changed', checked: true, onchange: () => show() })
   const find = h('input', { type: 'search', placeholder: 'Find a key', 'aria-label': 'Find a key', oninput: () => show() })
+  const how = s => fixed(s, config.file) ? h('small', fixed(s, config.file)) : [
+    button('Change…', s.key, () => change(titles[tableOf(s.key)], tableOf(s.key), config)), s.origin === 'shared' && button('Reset…', s.key, () => reset(s.key, [s], config)),
+  ]
   const show = () => {
     const words = find.value.toLowerCase()
-    const list = all.filter(s => words ? (s.key + ' ' + s.doc).toLowerCase().includes(words) : !only.checked || !s.default)
-    body.replaceChildren(table(['Key', 'Value', 'Meaning'], list.map(s => [h('code', s.key), h(s.default ? 'span' : 'b', s.value === '' ? '–' : s.value), h('small', s.doc)]), 'All keys have their default values.'))
+    const list = config.settings.filter(s => words ? (s.key + ' ' + s.doc).toLowerCase().includes(words) : !only.checked || !s.default)
+    body.replaceChildren(list.length ? h('ul.topics.keys', list.map(s => h('li',
+      h('div', h('code', s.key), ' ', h(s.default ? 'span' : 'b', s.value === '' ? '–' : s.value), h('div', h('small', s.doc))), h('span', how(s)))))
+      : h('p', words ? 'No key matches.' : 'All keys have their default values.'))
   }
   show()
-  return section('', h('div.row.head', h('h2', 'Configuration'), find), h('p', file ? ['From ', h('code', file), ' and the command line. Change the file, check it with ', command(`strake config check ${sh(file)}`), ' and restart the server.'] : 'The server runs without a configuration file.'),
+  return section('', h('div.row.head', h('h2', 'All keys'), find),
     h('div.field.check', only, h('label', { for: 'changed' }, 'Only what differs from the defaults')), body)
 }

@@ -41,19 +41,19 @@ function volume(v, snapshots, schedule, first) {
   ])))
 }
 
-const size = { about: /quota|bytes|size/i, hint: 'Such as 500GB. Empty: no bound.' }
+const size = { hint: 'Such as 500GB. Empty: no bound.' }
 
 function makeVolume() {
   return ask({
     title: 'New volume', label: 'Make it',
     fields: [
-      { name: 'name', label: 'Name', required: true, about: /name|exist/i },
-      { name: 'policy', label: 'Policy', placeholder: 'copies=hot:2 trash=30d', hint: 'Empty: as the configuration says.', about: /polic|copies|tier|drive/i },
-      { name: 'quota', label: 'At most', ...size },
+      { name: 'name', label: 'Name', required: true, rest: true },
+      { name: 'policy', label: 'Policy', placeholder: 'copies=hot:2 trash=30d', hint: 'Empty: as the configuration says.' },
+      { name: 'quota_bytes', label: 'At most', ...size },
       { name: 'cipher', label: 'Encryption', choices: ['aes-256-gcm', 'xchacha20-poly1305', 'none'], value: 'aes-256-gcm' },
     ],
-    command: v => `strake volume create ${sh(v.name || 'NAME')}${v.policy ? ' --policy ' + sh(v.policy) : ''}${v.quota ? ' --quota-bytes ' + sh(v.quota) : ''}${v.cipher === 'aes-256-gcm' ? '' : ' --cipher ' + v.cipher}`,
-    go: v => post('admin/volumes', { name: v.name, policy: v.policy, cipher: v.cipher, ...(v.quota && { quota_bytes: v.quota }) }),
+    command: v => `strake volume create ${sh(v.name || 'NAME')}${v.policy ? ' --policy ' + sh(v.policy) : ''}${v.quota_bytes ? ' --quota-bytes ' + sh(v.quota_bytes) : ''}${v.cipher === 'aes-256-gcm' ? '' : ' --cipher ' + v.cipher}`,
+    go: v => post('admin/volumes', { name: v.name, policy: v.policy, cipher: v.cipher, ...(v.quota_bytes && { quota_bytes: v.quota_bytes }) }),
   })
 }
 
@@ -62,12 +62,12 @@ function setVolume(v) {
   return ask({
     title: `Change ${v.name}`, label: 'Change it',
     fields: [
-      { name: 'quota', label: 'At most', value: was, ...size },
-      { name: 'name', label: 'Name', value: v.name, required: true, about: /name/i },
+      { name: 'quota_bytes', label: 'At most', value: was, ...size },
+      { name: 'name', label: 'Name', value: v.name, required: true, rest: true },
     ],
-    command: x => `strake volume set ${sh(v.name)}${x.quota !== was ? ' --quota-bytes ' + sh(x.quota || '0') : ''}${x.name !== v.name ? ' --rename ' + sh(x.name) : ''}`,
+    command: x => `strake volume set ${sh(v.name)}${x.quota_bytes !== was ? ' --quota-bytes ' + sh(x.quota_bytes || '0') : ''}${x.name !== v.name ? ' --rename ' + sh(x.name) : ''}`,
     go: async x => {
-      await post('admin/volumes/set', { name: v.name, ...(x.quota !== was && { quota_bytes: x.quota || 0 }), ...(x.name !== v.name && { rename: x.name }) })
+      await post('admin/volumes/set', { name: v.name, ...(x.quota_bytes !== was && { quota_bytes: x.quota_bytes || 0 }), ...(x.name !== v.name && { rename: x.name }) })
       return true
     },
   })
@@ -86,7 +86,7 @@ function takeSnapshot(v, flag) {
   const name = new Date().toISOString().slice(0, 16).replace('T', '_').replace(':', '-')
   return ask({
     title: `Take a snapshot of ${v.name}`, label: 'Take it', text: 'It takes no time and, at first, no space.',
-    fields: [{ name: 'name', label: 'Name', value: name, required: true, about: /name|exist/i }, { name: 'days', label: 'Days for which nobody may delete it', hint: 'Empty: it can be deleted at any time.', check: x => /^\d+$/.test(x) ? '' : 'Enter a number of days.' }],
+    fields: [{ name: 'name', label: 'Name', value: name, required: true, rest: true }, { name: 'days', label: 'Days for which nobody may delete it', hint: 'Empty: it can be deleted at any time.', check: x => /^\d+$/.test(x) ? '' : 'Enter a number of days.' }],
     command: x => `strake snapshot create ${sh(x.name || 'NAME')}${x.days ? ` --keep-for ${x.days}d` : ''}${flag}`,
     go: async x => { await post('admin/snapshots', { volume: v.name, name: x.name, ...(x.days && { until: new Date(Date.now() + x.days * 864e5).toISOString() }) }); return true },
   })

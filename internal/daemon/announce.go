@@ -1,0 +1,58 @@
+package daemon
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/ops/admin"
+	"github.com/strakefs/strake/internal/transport/discovery"
+)
+
+// announce prints where everything is. Its last line starts with "ready".
+func (s *server) announce(out io.Writer, secret string) error {
+	p := &banner.Printer{Out: out}
+	p.Line("data    %s", s.store.Dir.Path)
+	if s.store.Follower != nil {
+		p.Line("bucket  %s is followed, read-only; the data directory is a cache", s.cfg.Engine.URL)
+	} else if s.cfg.Engine.TiKV() {
+		p.Line("tikv    %s holds the metadata and the keyring", s.cfg.Engine.URL)
+	} else if s.store.IsShared() {
+		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
+	}
+	if _, err := os.Stat(s.store.Dir.Password()); err == nil {
+		p.Line("password in %s: keep a copy elsewhere, nothing can be read without it", s.store.Dir.Password())
+	}
+	if secret != "" {
+		p.Line("token   %s (shown once; also in %s)", secret, s.store.Dir.Token())
+	}
+	if s.first.Secret != "" {
+		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", s.first.User, s.first.ID, s.first.Secret, s.store.Dir.Credentials())
+	}
+	for _, d := range slices.Backward(s.doors.list()) {
+		d.Announce(p)
+	}
+	p.Line("stop    Ctrl-C here, or kill -TERM %d", os.Getpid())
+	if secret != "" {
+		s.announceLink(p)
+	}
+	p.Line("ready   strake %s", api.Version())
+	return p.Err
+}
+
+// announceLink prints the link of the first start, set apart from the lines that scripts read.
+func (s *server) announceLink(p *banner.Printer) {
+	link, err := s.pages.links.Local()
+	if err != nil { // there is no console
+		return
+	}
+	lines := []string{"Open this link in a browser to set up Strake:", "", "    " + link.URL, "",
+		fmt.Sprintf("It signs in once, within %.0f minutes. 'strake console' prints a new one.", admin.SignInLinkLife.Minutes())}
+	if _, listen := s.restAddress(); !discovery.Beyond(listen) {
+		lines = append(lines, "No browser on this machine? Run 'strake network open', then 'strake console'.")
+	}
+	p.Box(lines...)
+}

@@ -1,0 +1,71 @@
+// Buttons for the commands that the server's advice names, so that nobody has to leave the console.
+import { h, bytes, count, command, sh } from './dom.js'
+import { get, post, stream, mayAdmin } from './api.js'
+import { ask, attempt, toast, tell } from './ask.js'
+
+// report shows lines that take a moment to read.
+const report = (title, lines) => setTimeout(() => tell(title, h('div.stack', lines.map(line => h('p', line))), {}))
+
+const fsck = () => ask({
+  title: 'Check the store', label: 'Check it', text: 'Strake compares the metadata with the drives while it runs, and changes nothing.',
+  command: () => 'strake fsck --online',
+  go: async (_, say) => {
+    const found = []
+    await stream('admin/fsck', {}, e => { if (e.problem) found.push(e.problem); else if (e.phase) say(e.phase + '…') })
+    report('Result of the check', found.length ? [count(found.length, 'problem') + ':', ...found.slice(0, 200)] : ['No problem was found.'])
+  },
+})
+
+const gc = () => ask({
+  title: 'Free unused space', label: 'Free it', text: 'The space of deleted files is freed now instead of later. The trash and snapshots stay.',
+  command: () => 'strake gc --now', go: async () => toast(`${bytes((await post('admin/gc', { now: true })).freed_bytes)} were freed.`),
+})
+
+const clusterCheck = () => ask({
+  title: 'What would the next failure cost?', label: 'Check', command: () => 'strake cluster check',
+  go: async () => {
+    const { findings } = await get('cluster/check')
+    report('What the next failure would cost', findings?.length ? findings.map(f => withCommands(`${f.text}. ${f.todo}`)) : ['Any one machine may fail.'])
+  },
+})
+
+const drill = async () => {
+  const { drives } = await get('admin/drives')
+  return ask({
+    title: 'Try a recovery', label: 'Try it', text: 'Strake pretends that something is lost, and reads your files from what is left. Nothing is changed.',
+    fields: [
+      { name: 'without', label: 'Without', choices: [['machine', 'this machine and its disks'], ...drives.map(d => [d.name, 'drive ' + d.name])], value: 'machine' },
+      { name: 'password', label: 'Password of the store', type: 'password', hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works.' },
+    ],
+    command: v => `strake drill --without ${sh(v.without)}`,
+    go: async (v, say) => { await stream('admin/drill', { without: [v.without], password: v.password }, e => e.phase && say(e.phase + '…')) },
+  })
+}
+
+const remedies = [
+  [/^strake fsck --online$/, 'Check the store…', fsck],
+  [/^strake gc --now$/, 'Free unused space…', gc],
+  [/^strake cluster check$/, 'Check the cluster…', clusterCheck],
+  [/^strake drill --without/, 'Try a recovery…', drill],
+  [/^strake drive add\b/, 'Add a drive', '#drives'],
+  [/^strake drive (set|replace|evacuate|remove|show) ([\w.-]+)/, 'Open the drive', m => '#drives/' + m[2]],
+  [/^strake setup\b/, 'Open the guide', '#setup'],
+  [/^strake policy set \/ copies=/, 'Choose the copies', '#setup/copies'],
+  [/^strake (policy set|volume set|snapshot)\b/, 'Open Volumes', '#volumes'],
+  [/^strake job\b/, 'Open Activity', '#activity'],
+  [/^strake cluster (invite|drain|uncordon|remove|status)\b/, 'Open Machines', '#machines'],
+  [/^strake (config|network|key)\b/, 'Open Settings', '#settings'],
+]
+
+// remedy is a command, and for an administrator the button that does it or leads to where it is done.
+export function remedy(typed) {
+  const [pattern, label, act] = mayAdmin() && remedies.find(([p]) => p.test(typed)) || []
+  if (!pattern) return command(typed)
+  if (label.endsWith('…')) return h('button.inline', { onclick: () => attempt(act), title: typed }, label)
+  return [command(typed), ' ', h('a.button.inline', { href: typeof act === 'string' ? act : act(pattern.exec(typed)) }, label)]
+}
+
+// withCommands sets what stands in quotes and is a command of ours as one.
+export function withCommands(text) {
+  return text.split(/('strake [^']+')/).map(part => part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part)
+}

@@ -1,0 +1,99 @@
+// The set-up guide. The address names the step, and the server remembers which are done, so it survives a
+// reload, and the move to HTTPS.
+import { h, bytes, section } from './dom.js'
+import { get, post } from './api.js'
+import { attempt } from './ask.js'
+import { form } from './form.js'
+import { redraw } from './app.js'
+import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
+import { networkPanel, sentence } from './network.js'
+
+// Each step's show answers its content, and whether something has been done there: else one goes on by Skip.
+const steps = [
+  { name: 'disks', tab: 'Disks', title: 'Where should your files be stored?', why: 'With two disks, one may die and nothing is lost.', show: disks },
+  { name: 'nas', tab: 'NAS', title: 'Do you have a NAS?', why: 'A copy on it outlives this machine. Skip this if you have none.', show: nas },
+  { name: 'bucket', tab: 'Bucket', title: 'Keep a copy outside the house?', why: 'A bucket at a storage provider survives fire and theft. The provider gets only encrypted data.', show: bucket },
+  { name: 'copies', tab: 'Copies', title: 'How many copies?', why: 'These are the choices with the drives that you have.', show: copies },
+  { name: 'network', tab: 'Network', title: 'Reach it from your other devices', show: network },
+  { name: 'kit', tab: 'Recovery kit', title: 'Save your recovery kit', show: kit },
+]
+
+export default async function open(main, at, signal) {
+  const state = await get('admin/setup')
+  const name = [...steps.map(s => s.name), 'done'].find(n => n === at.rest[0]) || steps.find(s => !state.done.includes(s.name))?.name || 'done'
+  const i = steps.findIndex(s => s.name === name), step = steps[i]
+  const to = n => '#setup/' + (steps[n]?.name || 'done')
+  const next = () => attempt(async () => {
+    await post('admin/setup', { step: name, ...(i === steps.length - 1 && { finished: true }) })
+    location.hash = to(i + 1)
+  })
+  const { content, done } = step ? await step.show(state, next) : await finish(state)
+  if (signal.aborted) return
+  history.replaceState(null, '', '#setup/' + name)
+  scrollTo(0, 0)
+  main.append(h('div.guide',
+    h('ol.steps', { 'aria-label': 'Steps' }, steps.map((s, n) => h(state.done.includes(s.name) ? 'li.done' : 'li',
+      h('a', { href: to(n), 'aria-current': s === step && 'step' }, h('i', n + 1), h('span', s.tab))))),
+    h('h1', step?.title || 'Your server is set up'), step?.why && h('p', step.why), content,
+    step && h('div.row.onward',
+      i > 0 && h('a.button', { href: to(i - 1) }, 'Back'),
+      h('span', !state.finished && h('button.quiet', { onclick: () => attempt(leave) }, 'Leave the guide')),
+      h(done ? 'button.primary' : 'button', { onclick: next }, done ? 'Next' : 'Skip'))))
+}
+
+async function leave() {
+  await post('admin/setup', { finished: true })
+  location.hash = '#safety'
+}
+
+function inUse(list) {
+  return list.length > 0 && section('In use', h('ul.plain', list.map(d => h('li',
+    h('b', d.name), ' ', h('code', d.where), d.avail > 0 && h('small', ` ${bytes(d.avail)} free`), d.system && h('small.warn', ' on the system disk'), d.state !== 'online' && h('small', ' · ' + d.state)))))
+}
+
+const framed = ({ title, text, ...spec }, done) => section(title, h('p', text), form({ ...spec, id: 'setup', done }))
+const refused = state => ({ content: section('', h('p', sentence(state.refused))) })
+
+async function adding(state, kind, spec, warning) {
+  const list = state.drives.filter(d => d.kind === kind)
+  return { content: [warning && h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.')), inUse(list), framed(await spec, redraw)], done: list.some(d => !d.system) }
+}
+
+function disks(state) { return state.refused ? refused(state) : adding(state, 'disk', diskForm(), state.system_disk) }
+
+function nas(state) { return state.refused ? refused(state) : adding(state, 'nas', nasForm()) }
+
+function bucket(state) { return adding(state, 'bucket', bucketForm(state)) }
+
+async function copies(state, next) {
+  return state.refused ? refused(state) : { content: framed({ ...await copiesForm(), title: '' }, next) }
+}
+
+async function network() {
+  const { panel, open } = await networkPanel(redraw)
+  return { content: section('', panel), done: open }
+}
+
+async function kit(_, next) {
+  const [{ kitPanel }, { state }] = await Promise.all([import('./kit.js'), get('admin/kits')])
+  return { content: section('', kitPanel({ onSaved: next })), done: state === 'saved' }
+}
+
+async function finish(state) {
+  const [n, kits] = await Promise.all([get('admin/network'), get('admin/kits')])
+  const card = (title, text, href) => h('section', h('h2', title), h('p', text), h('div.row', h('a.button.primary', { href }, title)))
+  const left = [
+    state.system_disk && ['disks', sentence(state.system_disk)],
+    !n.open && ['network', 'The server is not open to your network with HTTPS.'],
+    kits.state !== 'saved' && ['kit', 'No up-to-date recovery kit is saved. You need one when this machine is gone.'],
+  ].filter(Boolean)
+  return {
+    content: [
+      h('p', 'Now let your family in. ', h('a', { href: '#safety' }, 'Safety'), ' always says how your files are.'),
+      h('div.cards',
+        card('Add a person', 'Each gets a password and a private folder. Begin with yourself, as an administrator: then you can sign in without a link.', '#people/add'),
+        card('Connect a device', 'A laptop joins with one command. Phones, Finder and Explorer get an address and a password.', '#devices/add')),
+      left.length > 0 && h('section.needs', h('h2', 'Still open'), h('ul.events', left.map(([name, text]) => h('li', text, ' ', h('a', { href: '#setup/' + name }, 'Do it now'))))),
+    ],
+  }
+}

@@ -1,0 +1,145 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"net"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/console"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+const (
+	// SignInLinkLife is how long an unused sign-in link works.
+	SignInLinkLife = 30 * time.Minute
+	// maxSignInLinks bounds the unused links. A new one ends the oldest.
+	maxSignInLinks = 100
+	// linkPrefix tells the secret of a link from a token. The pages send it in the place of one.
+	linkPrefix = "link-"
+	// localAdministrator is the name of somebody who signs in with a link from the server's own machine.
+	localAdministrator = "administrator"
+)
+
+// SignInLinks makes links that sign in to the console once, with the credential of their maker: revoking that
+// ends link and session. Links are in memory only, like sessions. Safe for concurrent use.
+type SignInLinks struct {
+	Settings *config.Live
+	Clock    clock.Clock
+	// Listen is the address of the REST door, and URLs are where clients reach it; none if it is off.
+	Listen func() (scheme, listen string)
+	URLs   func() []string
+
+	mu     sync.Mutex
+	unused []signInLink // the oldest first; guarded by mu
+}
+
+type signInLink struct {
+	hash    [sha256.Size]byte // of the secret, so that the time of a comparison says nothing about it
+	expires time.Time
+	who     console.Who
+}
+
+// Endpoint is the route of 'strake console'.
+func (l *SignInLinks) Endpoint() rest.Endpoint {
+	return rest.JSON("POST", "/v1/admin/console/link", rest.RoleAdmin, "Make a link that signs in to the console once, as the caller.",
+		func(ctx context.Context, _ api.Empty) (api.ConsoleLink, error) {
+			var account string
+			audit.Note(ctx, func(e *audit.Event) { account = e.User })
+			return l.create(account, rest.PrincipalOf(ctx).Credential)
+		})
+}
+
+// Local returns a link for whoever runs the server. fsapi.NotSupported: there is no console.
+func (l *SignInLinks) Local() (api.ConsoleLink, error) {
+	return l.create("local/start", access.Fixed(access.Grant{Role: access.RoleAdmin}))
+}
+
+func (l *SignInLinks) create(account string, maker access.Credential) (api.ConsoleLink, error) {
+	g, err := maker()
+	if err != nil {
+		return api.ConsoleLink{}, err
+	}
+	urls, err := l.addresses()
+	if err != nil {
+		return api.ConsoleLink{}, err
+	}
+	who := console.Who{Name: localAdministrator, Account: account, Key: "sign-in link", Credential: byToken, Grant: maker}
+	if g.User != nil {
+		who.Name, who.Credential = g.User.Name, byKey
+	}
+	secret, expires := linkPrefix+rand.Text(), l.Clock.Now().Add(SignInLinkLife)
+	for i := range urls {
+		urls[i] += "/#signin=" + secret
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unused = append(l.unused[max(0, len(l.unused)+1-maxSignInLinks):], signInLink{sha256.Sum256([]byte(secret)), expires, who})
+	return api.ConsoleLink{URL: urls[0], Others: urls[1:], Expires: expires}, nil
+}
+
+// addresses returns the URLs of the console, the best for a link first.
+func (l *SignInLinks) addresses() ([]string, error) {
+	urls := slices.Clone(l.URLs())
+	switch {
+	case len(urls) == 0:
+		return nil, fsapi.Errorf(fsapi.NotSupported, "there is no console, as rest.listen is off: %s", l.howToTurnOn("rest.listen"))
+	case !l.Settings.Now().Console.Enabled:
+		return nil, fsapi.Errorf(fsapi.NotSupported, "the console is turned off: %s", l.howToTurnOn("console.enabled"))
+	}
+	// Without TLS the secret had better stay on this machine. A container's published port is there, too.
+	scheme, listen := l.Listen()
+	if host, port, _ := net.SplitHostPort(listen); scheme == "http" && net.ParseIP(host).IsUnspecified() {
+		here := (&url.URL{Scheme: scheme, Host: net.JoinHostPort("127.0.0.1", port)}).String()
+		urls = slices.Insert(slices.DeleteFunc(urls, func(u string) bool { return u == here }), 0, here)
+	}
+	return urls, nil
+}
+
+func (l *SignInLinks) howToTurnOn(key string) string {
+	now := l.Settings.Now()
+	switch now.OriginOf(key) {
+	case config.FromShared:
+		return "'strake config unset " + key + "' turns it on"
+	case config.FromFlag:
+		return "start the server without --listen off"
+	default:
+		return "take " + key + " out of " + cmp.Or(now.File, "the configuration file") + ", and restart the server"
+	}
+}
+
+// take uses a link up.
+func (l *SignInLinks) take(secret string) (console.Who, bool) {
+	hash := sha256.Sum256([]byte(secret))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.IndexFunc(l.unused, func(one signInLink) bool { return one.hash == hash })
+	if i < 0 {
+		return console.Who{}, false
+	}
+	one := l.unused[i]
+	l.unused = slices.Delete(l.unused, i, i+1)
+	return one.who, l.Clock.Now().Before(one.expires)
+}
+
+// signInByLink signs in with the secret of a link. The client has been admitted.
+func (w *Console) signInByLink(ctx context.Context, from, secret string) (console.Who, error) {
+	who, ok := w.signIns.take(secret)
+	if !ok {
+		w.users.Failed(ctx, from)
+		return console.Who{}, fsapi.Errorf(fsapi.Unauthorized, "this link was used already, or has expired: 'strake console' on the server prints a new one")
+	}
+	w.users.Passed(from)
+	return withRole(ctx, who)
+}

@@ -1,0 +1,273 @@
+package console
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/test/harness"
+)
+
+// output runs a command on the server's machine.
+func (r *rig) output(args ...string) string {
+	r.Helper()
+	out, err := exec.Command(r.strake, append([]string{"--data", filepath.Join(r.dir, "data")}, args...)...).CombinedOutput()
+	if err != nil {
+		r.Fatalf("strake %v: %v\n%s", args, err, out)
+	}
+	return string(out)
+}
+
+var signInLink = regexp.MustCompile(`https?://\S+/#signin=\S+`)
+
+// fresh starts a server as a new user does, without a file or an address, and returns the one link that it prints.
+func (r *rig) fresh() (server *harness.Process, link string) {
+	r.Helper()
+	if !isolated() {
+		harness.Missing(r, "network and mount namespaces")
+	}
+	server = harness.Serve(r, exec.Command(r.strake, "serve", "--data", filepath.Join(r.dir, "data")))
+	links := signInLink.FindAllString(server.Output(), -1)
+	if len(links) != 1 {
+		r.Fatalf("want one link in:\n%s", server.Output())
+	}
+	r.url = server.URL("console")
+	r.listen()
+	return server, links[0]
+}
+
+// disk mounts an empty file system, which counts as a disk of its own.
+func (r *rig) disk(name string) string {
+	r.Helper()
+	dir := filepath.Join(r.dir, name)
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		r.Fatal(err)
+	}
+	if err := unix.Mount(name, dir, "tmpfs", 0, "size=8G"); err != nil {
+		r.Fatal(err)
+	}
+	r.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // the test may have taken it away
+	return dir
+}
+
+// provider starts another server as the provider of a bucket, and returns the values for the guide's form.
+func (r *rig) provider() map[string]string {
+	r.Helper()
+	data, file := filepath.Join(r.dir, "provider"), filepath.Join(r.dir, "provider.toml")
+	if err := os.WriteFile(file, []byte("[rest]\nlisten = \"off\"\n[s3]\nlisten = \"127.0.0.1:0\"\n"), 0o600); err != nil {
+		r.Fatal(err)
+	}
+	server := harness.Serve(r, exec.Command(r.strake, "serve", "--data", data, "--config", file))
+	if out, err := exec.Command(r.strake, "--data", data, "mkdir", "/family").CombinedOutput(); err != nil {
+		r.Fatalf("%v: %s", err, out)
+	}
+	key := regexp.MustCompile(`access key (\S+) and secret (\S+)`).FindStringSubmatch(server.Output())
+	return map[string]string{"provider": "s3", "endpoint": server.URL("s3"), "bucket": "family", "access_key": key[1], "secret_key": key[2]}
+}
+
+// step waits until the guide shows a step.
+func (r *rig) step(name string) {
+	r.Helper()
+	r.until(`location.hash === '#setup/%s' && document.querySelector('.guide') && document.querySelector('main').ariaBusy === 'false' && (%[1]q === 'done' || document.querySelector('.steps [aria-current]').hash === location.hash)`, name)
+}
+
+// addFolder types a folder into the form for a disk or NAS.
+func (r *rig) addFolder(path, button string) {
+	r.Helper()
+	r.pick("Another folder")
+	r.fill(map[string]string{"path": path})
+	r.press(button)
+}
+
+// addDisks does the step of the disks.
+func (r *rig) addDisks(dirs ...string) {
+	r.Helper()
+	for _, dir := range dirs {
+		r.step("disks")
+		r.addFolder(dir, "Use this disk")
+		r.until(`[...document.querySelectorAll('ul.plain code')].some(c => c.textContent.startsWith(%q))`, dir)
+	}
+}
+
+// addBucket does the step of the bucket.
+func (r *rig) addBucket(values map[string]string) {
+	r.Helper()
+	r.step("bucket")
+	r.fill(values)
+	r.press("Test and add it")
+	r.until(`document.querySelector('ul.plain')?.innerText.includes(%q)`, values["bucket"])
+}
+
+// openNetwork does the step of the network, and returns the fingerprint that was announced for the certificate.
+func (r *rig) openNetwork() string {
+	r.Helper()
+	r.step("network")
+	r.press("Open to the network…")
+	r.see("your browser will warn you once")
+	fingerprint := r.value(`document.querySelector('dialog .print code').textContent`)
+	r.shot("network-warning")
+	r.press("Open it")
+	r.until(`location.protocol === 'https:' && document.body.innerText.includes('Open to your network')`)
+	r.step("network")
+	return fingerprint
+}
+
+// The guide from the link of the first start to its end, with mistakes, a reload and the move to HTTPS; then
+// the settings.
+func TestGuide(t *testing.T) {
+	r := newBrowser(t)
+	disks, bucket := []string{r.disk("disk1"), r.disk("disk2")}, r.provider()
+	_, link := r.fresh()
+	r.do(chromedp.Navigate(link))
+	r.step("disks") // so the secret has left the address
+	r.shot("disks-fresh")
+	r.addFolder("/no/such/folder", "Use this disk")
+	r.wrong("path", "/no/such")
+	r.addDisks(disks...)
+	r.shot("disks")
+	r.press("Next")
+	r.step("nas")
+	r.addFolder(t.TempDir(), "Use this folder")
+	r.wrong("path", ".")
+	r.shot("nas")
+	r.press("Skip")
+	r.step("bucket")
+	r.do(chromedp.Navigate(r.url + "/"))
+	r.step("bucket")
+	r.fill(bucket)
+	r.fill(map[string]string{"secret_key": "mistyped"})
+	r.press("Test and add it")
+	r.wrong("secret_key", ".")
+	r.shot("bucket")
+	r.addBucket(bucket)
+	r.press("Next")
+	r.step("copies")
+	r.shot("copies")
+	r.press("Keep my files this way")
+
+	r.checkOpen(r.openNetwork())
+	r.shot("network")
+	r.do(chromedp.Navigate(r.url + "/#setup/network")) // a bookmark from before
+	r.until(`location.protocol === 'https:'`)
+	r.step("network")
+	r.press("Next")
+	r.step("kit")
+	r.press("Make the kit")
+	r.see("It is shown only now.")
+	r.shot("kit")
+	r.press("I have saved it")
+	r.step("done")
+	r.see("Add a person")
+	r.shot("done")
+
+	r.open("#safety", "no size limit")
+	r.press("Enter it…")
+	r.fill(map[string]string{"bucket_nines": "11"})
+	r.press("Compute")
+	r.see("Buckets are taken to have 11 nines.")
+	r.shot("safety")
+	r.changeSettings()
+
+	r.press("Sign out")
+	r.do(chromedp.WaitVisible("#token"), chromedp.Navigate(strings.Replace(link, "http:", "https:", 1)))
+	r.see("this link was used already")
+	again := signInLink.FindString(r.output("console"))
+	r.value(fmt.Sprintf("location.hash = %q", again[strings.Index(again, "#"):]))
+	r.until(`document.title === 'Safety · Strake' && !location.hash`)
+	r.quiet()
+}
+
+// checkOpen checks that the doors with passwords are on the network with a certificate, and that others are not.
+func (r *rig) checkOpen(fingerprint string) {
+	r.Helper()
+	authority, err := os.ReadFile(filepath.Join(r.dir, "data", "tls", "ca.pem"))
+	if err != nil {
+		r.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority)
+	for _, port := range []string{"7420", "7421", "7422"} {
+		c, err := tls.Dial("tcp", lanAddress+":"+port, &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12})
+		if err != nil {
+			r.Fatal(err)
+		}
+		if got := fmt.Sprintf("%X", sha256.Sum256(c.ConnectionState().PeerCertificates[0].Raw)); got != strings.ReplaceAll(fingerprint, ":", "") {
+			r.Errorf("port %s has the certificate %s, and the guide announced %s", port, got, fingerprint)
+		}
+		_ = c.Close()
+	}
+	if c, err := net.Dial("tcp", lanAddress+":2049"); err == nil {
+		_ = c.Close()
+		r.Error("NFS is open to the network")
+	}
+	r.see("https://" + lanAddress + ":7420/")
+	err = harness.Poll(harness.Timeout, func() error {
+		if out := r.output("discover"); !strings.Contains(out, lanAddress+":7420") {
+			return fmt.Errorf("the server is not announced: %s", out)
+		}
+		return nil
+	})
+	if err != nil {
+		r.Error(err)
+	}
+}
+
+// changeSettings changes and resets a setting, and tries to lock the browser out.
+func (r *rig) changeSettings() {
+	r.Helper()
+	topic := func(table, button string) {
+		r.Helper()
+		r.until(`(b => (b?.click(), b))([...document.querySelectorAll('[data-table=%s] button')].find(b => b.textContent === %q))`, table, button)
+		r.until(`document.querySelector('dialog form')`)
+	}
+	r.open("#settings", "https://"+lanAddress+":7422/")
+	topic("console", "Change…")
+	r.fill(map[string]string{"console.idle": "soon"})
+	r.press("Save")
+	r.wrong("console.idle", "soon")
+	r.fill(map[string]string{"console.idle": "2h", "console.enabled": "false"})
+	r.press("Save")
+	r.wrong("console.enabled", "lock you out")
+	r.shot("settings-form")
+	r.fill(map[string]string{"console.enabled": "true"})
+	r.press("Save")
+	r.see("console.idle = 2h")
+	r.shot("settings")
+	topic("console", "Reset…")
+	r.press("Reset")
+	r.until(`document.querySelector('[data-table=console]')?.innerText.includes('defaults')`)
+	topic("tls", "Change…")
+	r.fill(map[string]string{"tls.mode": "off", "sure": "yes"})
+	r.press("Save")
+	r.wrong("tls.mode", "without HTTPS")
+	r.press("Cancel")
+	r.press("Close to the network…")
+	r.press("Close it")
+	r.see("Open to the network…")
+	topic("tls", "Reset…")
+	r.fill(map[string]string{"sure": "yes"})
+	r.press("Reset")
+	r.until(`location.protocol === 'http:' && location.hash === '#settings' && document.body.innerText.includes('Open to the network…')`)
+	r.openAgain()
+}
+
+// openAgain opens the server by command, which the browser follows when it reloads.
+func (r *rig) openAgain() {
+	r.Helper()
+	if out := r.output("network", "open"); !strings.Contains(out, "https://"+lanAddress+":7420/") {
+		r.Errorf("strake network open says:\n%s", out)
+	}
+	r.do(chromedp.Reload())
+	r.until(`location.protocol === 'https:' && document.body.innerText.includes('Open to your network')`)
+}
