@@ -93,10 +93,6 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	program, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	cfg, err := config.Load(c.Config, func(string) string { return "" }) // the job does not get this environment
 	if err != nil {
 		return err
@@ -107,7 +103,7 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	job := c.job(s, program, data)
+	job := c.job(s, ownProgram(), data)
 	if _, err := client.Call[api.Doors](g.ctx, client.Dial("", "", data), "GET", "/v1/doors", nil); err == nil && !s.domain.Loaded(g.ctx, serviceLabel) {
 		return fsapi.Errorf(fsapi.Busy, "a server runs on %s already: stop it first, with Ctrl-C, or with 'strake service remove' as it was installed, with or without sudo", data)
 	}

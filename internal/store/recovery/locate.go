@@ -132,12 +132,12 @@ func searchMounts(ctx context.Context, store identity.StoreID, former []string) 
 
 // mayHoldDrives leaves out the kernel's own file systems, those that mount others when they are read, and Strake's.
 func mayHoldDrives(m *mountinfo.Mount) bool {
-	for _, top := range []string{"/proc/", "/sys/", "/dev/"} {
+	for _, top := range []string{"/proc/", "/sys/", "/dev/", "/System/Volumes/"} { // macOS shows its disks a second time below the last
 		if strings.HasPrefix(m.At+"/", top) {
 			return false
 		}
 	}
-	return !slices.Contains([]string{"autofs", "squashfs", "nsfs", "proc", "sysfs", "fuse.strake"}, m.Type)
+	return !m.Strake() && !slices.Contains([]string{"autofs", "squashfs", "nsfs", "proc", "sysfs"}, m.Type)
 }
 
 // searchBelow looks at the top directories of a file system, and where each former path would be if this file
