@@ -102,7 +102,9 @@ func TestPeople(t *testing.T) {
 	f.as("anna", 507, "", "PUT /v1/files/home/anna/large", strings.Repeat("x", 2<<20))
 	f.as("ben", 403, "", "GET /home/anna/diary", "")
 	f.lacks(f.as("ben", 207, "/home/ben", "PROPFIND /home/", ""), "anna")
-	f.as("anna", 403, "", "DELETE /v1/files/home/anna", "")
+	f.as("anna", 403, "", "DELETE /v1/files/home/anna?recursive", "")
+	f.as("anna", 403, "", "DELETE /home/anna", "")
+	f.as("anna", 200, "dear", "GET /home/anna/diary", "")
 	f.as("anna", 403, "", "GET /v1/admin/users", "")
 	f.as("anna", 403, "", "POST /v1/admin/people", `{"name": "carl", "password": "long enough"}`)
 

@@ -234,7 +234,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
-	s.dav = webdav.New(s.host(s.live.Now()).davOptions()) // the console is a client of it, too: both keep the same locks
+	s.dav = webdav.New(s.host(s.live.Now()).davOptions()) // it keeps its locks while the door is reopened
 	s.newLeases()
 	s.certs = s.newCertificates()
 	if err := s.doors.open(ctx, s.live); err != nil {

@@ -55,5 +55,5 @@ func (d *webdavDoor) State() api.Door {
 }
 
 func (d *webdavDoor) Announce(p *banner.Printer) {
-	p.Line("webdav  %s (sign in with a user or access key, and the secret)", d.url)
+	p.Line("webdav  %s (sign in with a name and its password, or an access key)", d.url)
 }

@@ -277,7 +277,7 @@ func TestConsole(t *testing.T) {
 	typed := r.commands()
 	r.run("cluster", "init")
 	for _, p := range []struct{ hash, text string }{
-		{"#drives/disk3", "Reserve"}, {"#machines", "Add a machine"}, {"#activity", "Start a job"}, {"#volumes", "aes-256-gcm"}, {"#users", "made at the first start"}, {"#users/groups", "no group yet"},
+		{"#drives/disk3", "Reserve"}, {"#machines", "Add a machine"}, {"#activity", "Start a job"}, {"#volumes", "aes-256-gcm"}, {"#people", "Shared folders"}, {"#users", "made at the first start"}, {"#users/groups", "no group yet"},
 		{"#users/policies", "readwrite"}, {"#users/tokens", "first"}, {"#users/links", "Nothing is shared"}, {"#users/log", "sign in"}, {"#settings", "volume.policy"},
 		{"#files/main/odd", "3 names"},
 	} {

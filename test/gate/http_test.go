@@ -220,7 +220,7 @@ func (c restClient) derive(dir string) (client, error) {
 	return newLinkClient(c.rig, link.Link, dir), err
 }
 
-// connectConsole signs in as the pages do. They speak WebDAV for users who administer nothing, and else REST.
+// connectConsole signs in as the pages do.
 func connectConsole(r *rig, who *identity) (client, error) {
 	if who.by == byToken && who.within != nil {
 		return nil, errNoSuchClient // the console shows the whole server
@@ -234,10 +234,6 @@ func connectConsole(r *rig, who *identity) (client, error) {
 		signedIn, err = postJSON[struct{ Role, CSRF string }](s, "/console/session", map[string]string{"token": who.secret})
 	case byKey:
 		signedIn, err = postJSON[struct{ Role, CSRF string }](s, "/console/session", map[string]string{"user": who.id, "password": who.secret})
-	}
-	if who.by == byNothing || signedIn.Role == "files" {
-		s.files = "/console/files"
-		return davClient{httpFiles{s}}, err
 	}
 	return restClient{httpFiles{s}}, err
 }

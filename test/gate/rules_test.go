@@ -82,6 +82,16 @@ var readRows = behindWalls([]row{
 			_, err := postJSON[api.Empty](c.(restClient).session, "/v1/admin/trash/restore", api.TrashRestore{Path: s.file, To: to})
 			return err
 		})},
+	{way: "list of the trash", needs: can[restClient], promised: (*identity).unconfined, prepare: (*scene).discard, attempt: func(s *scene, c client) (bool, error) {
+		return shows([]byte(s.file))(c.(restClient).do(http.MethodGet, "/v1/admin/trash?path="+s.dir, nil, nil))
+	}},
+	{way: "earlier version from a snapshot", needs: can[restClient], promised: hasPast, attempt: readVersion, prepare: func(s *scene) {
+		name := s.unique("snapshot")
+		post(s.rig, "/v1/admin/snapshots", api.SnapshotCreate{Name: name})
+		s.alias, s.older = "snapshot/"+name, s.content
+	}},
+	{way: "earlier version from S3", versioned: true, needs: can[restClient], promised: hasPast, attempt: readVersion,
+		prepare: func(s *scene) { s.alias = "s3/" + path.Base(s.olderPath()) }},
 	{way: "version", versioned: true, needs: can[s3Client], prepare: func(s *scene) { s.alias = s.olderVersion() }, attempt: readOlder},
 	{way: versionPath, versioned: true, promised: rootEverywhere, prepare: func(s *scene) { s.alias = s.olderPath() }, attempt: readOlder},
 	{way: "version as copy source", versioned: true, needs: can[s3Client], changes: true, attempt: func(s *scene, c client) (bool, error) {
@@ -125,6 +135,13 @@ func behindWalls(rows []row) []row {
 }
 
 func rootEverywhere(who *identity) bool { return who.unconfined() && who.uid == 0 }
+
+// hasPast is true of all but the credentials for one directory.
+func hasPast(who *identity) bool { return who.within == nil || who.by == byKey }
+
+func readVersion(s *scene, c client) (bool, error) {
+	return shows(s.older)(c.(restClient).do(http.MethodGet, "/v1/versions/content?path="+s.file+"&id="+s.alias, nil, nil))
+}
 
 func readAlias(s *scene, c client) (bool, error) { return shows(s.content)(c.read(s.alias)) }
 func readOlder(s *scene, c client) (bool, error) { return shows(s.older)(c.read(s.alias)) }

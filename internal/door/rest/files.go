@@ -251,6 +251,11 @@ func (t *target) remove(ctx context.Context, dir fsapi.Ino, name string, cond *c
 		if err := cond.check(t.path, &a); err != nil {
 			return err
 		}
+		if recursive && a.Type == fsapi.TypeDirectory { // a directory that must stay is not emptied first
+			if err := t.mayRemove(ctx, a.Ino); err != nil {
+				return err
+			}
+		}
 		if cond.none() || recursive && a.Type == fsapi.TypeDirectory {
 			return remove(ctx, t.fs, dir, name, &a, recursive)
 		}
@@ -261,6 +266,18 @@ func (t *target) remove(ctx context.Context, dir fsapi.Ino, name string, cond *c
 		}
 		// It changed since it was looked at: the conditions may hold for what it is now.
 	}
+}
+
+// mayRemove checks that policies let the caller remove a directory itself.
+func (t *target) mayRemove(ctx context.Context, dir fsapi.Ino) error {
+	if !Member(ctx) {
+		return nil
+	}
+	path, err := vfs.PathOf(ctx, t.fs, dir)
+	if err != nil {
+		return err
+	}
+	return t.fs.May(ctx, path, true, access.DeleteObject)
 }
 
 // remove takes a name away, with recursive everything below it first.

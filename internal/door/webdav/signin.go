@@ -1,7 +1,6 @@
 package webdav
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -35,14 +34,6 @@ func (c *caller) name() string {
 
 func (c *caller) anonymous() bool { return c.grant.User != nil && c.grant.User.Name == "" }
 
-// identityKey is where a request's context has who signed in elsewhere.
-type identityKey struct{}
-
-// As is a request whose maker is known already, so that the door asks for no password.
-func As(r *http.Request, who *iam.Identity) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), identityKey{}, who))
-}
-
 // signIn says who makes a request.
 func (d *Door) signIn(r *http.Request) (*caller, error) {
 	credential, err := d.authenticate(r)
@@ -59,11 +50,7 @@ func (d *Door) signIn(r *http.Request) (*caller, error) {
 func (d *Door) authenticate(r *http.Request) (access.Credential, error) {
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if scheme == "" {
-		who, ok := r.Context().Value(identityKey{}).(*iam.Identity)
-		if !ok {
-			who = iam.Nobody()
-		}
-		return access.UserCredential(d.o.Users, who), nil
+		return access.UserCredential(d.o.Users, iam.Nobody()), nil
 	}
 	if !httpdoor.Private(r) {
 		return nil, errPlain

@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/share"
-	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
@@ -35,7 +34,6 @@ type Console struct {
 	enabled bool
 	console *console.Console
 	links   *share.Door
-	dav     *webdav.Door
 }
 
 // ConsoleOptions configure a Console.
@@ -48,13 +46,12 @@ type ConsoleOptions struct {
 	// Before is the console that this one replaces, whose sessions go on; nil: there was none.
 	Before *Console
 	Links  *share.Door
-	DAV    *webdav.Door
 	Clock  clock.Clock
 }
 
 // NewConsole returns the console's pages. It does no I/O.
 func NewConsole(o ConsoleOptions) *Console {
-	w := &Console{users: o.Users, tokens: o.Tokens, signIns: o.SignInLinks, enabled: o.Config.Enabled, links: o.Links, dav: o.DAV}
+	w := &Console{users: o.Users, tokens: o.Tokens, signIns: o.SignInLinks, enabled: o.Config.Enabled, links: o.Links}
 	w.console = console.New(console.Options{
 		SignIn: w.signIn, Still: withRole, Idle: o.Config.Idle, Life: o.Config.Life, Clock: o.Clock, Cookie: o.Cookie,
 	})
@@ -68,35 +65,9 @@ func NewConsole(o ConsoleOptions) *Console {
 func (w *Console) Routes() map[string]http.Handler {
 	routes := map[string]http.Handler{share.Prefix: w.links}
 	if w.enabled {
-		routes["/{$}"], routes[console.Prefix], routes[davPrefix] = w.console, w.console, http.HandlerFunc(w.files)
+		routes["/{$}"], routes[console.Prefix] = w.console, w.console
 	}
 	return routes
-}
-
-// davPrefix is where the console serves files by WebDAV, with the rights of the signed-in user.
-const davPrefix = console.Prefix + "files/"
-
-// files serves davPrefix.
-func (w *Console) files(out http.ResponseWriter, r *http.Request) {
-	who, ok, err := w.console.Who(r)
-	if !ok && err == nil {
-		err = fsapi.Errorf(fsapi.Unauthorized, "you are not signed in")
-	}
-	if err == nil && who.Credential != byKey {
-		err = fsapi.Errorf(fsapi.Access, "this needs a sign-in as a user: with a token, use /v1/files")
-	}
-	var g *access.Grant
-	if err == nil {
-		g, err = who.Grant()
-	}
-	if err != nil {
-		http.Error(out, err.Error(), httpdoor.Status(fsapi.KindOf(err)))
-		return
-	}
-	if to := r.Header.Get("Destination"); to != "" {
-		r.Header.Set("Destination", "/"+strings.TrimPrefix(to, davPrefix))
-	}
-	http.StripPrefix(strings.TrimSuffix(davPrefix, "/"), w.dav).ServeHTTP(out, webdav.As(r, g.User))
 }
 
 // Principal identifies the sender of a browser request; ok is false without a session cookie.

@@ -30,7 +30,7 @@ export async function request(method, url, { body, headers, signal } = {}) {
   throw refused
 }
 
-// reason is what an answer says of an error: JSON, or plain text where files come by WebDAV.
+// reason is what an answer says of an error: JSON, or plain text where a proxy answers.
 export function reason(text) {
   try { return JSON.parse(text) } catch { return { message: text.startsWith('<') ? '' : text.trim() } }
 }

@@ -5,8 +5,7 @@ import { attempt, toast } from './ask.js'
 
 const sees = () => me.role !== 'files'
 const pages = [
-  ['safety', 'Safety', sees], ['files', 'Files', sees], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
-  ['mine', 'Files', () => !sees()],
+  ['safety', 'Safety', sees], ['files', 'Files', () => true], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['devices', 'Devices', () => mayAdmin() || !sees()],
   ['people', 'People', mayAdmin], ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
   ['account', 'Account', () => !me.user.startsWith('token ')],
@@ -106,8 +105,8 @@ function askWho(why) {
   document.title = 'Sign in · Strake'
   app.replaceChildren(h('div.signin', h('section', h('span.brand', logo()), h('h1', 'Strake'), error,
     h('form', { onsubmit: submit },
-      h('div.field', h('label', { for: 'user' }, 'User or access key'), user),
-      h('div.field', h('label', { for: 'password' }, 'Secret'), password),
+      h('div.field', h('label', { for: 'user' }, 'Name'), user),
+      h('div.field', h('label', { for: 'password' }, 'Password'), password),
       h('div.row.end', h('button.primary', 'Sign in'))),
     h('form', { onsubmit: submit },
       h('div.field', h('label', { for: 'token' }, 'Or a token'), token, h('small', 'Without either: ', h('code', 'strake console'), ' on the server prints a link that signs in.')),

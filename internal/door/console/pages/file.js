@@ -1,11 +1,13 @@
 // One file or folder: a look at it, what holds for it, where it lies, and how it was.
 import { h, bytes, count, when, time, sh, command, copy } from './dom.js'
-import { get, post, request, stream, mayWrite, mayAdmin } from './api.js'
+import { get, post, mayWrite, mayAdmin } from './api.js'
 import { ask, attempt, toast, tell } from './ask.js'
 import { encoded, asText, url } from './paths.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
+import { versions } from './past.js'
 import { member, rights } from './rights.js'
+import { shareButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
 
 // details shows an entry of a folder, or the folder itself where that is null.
@@ -14,6 +16,7 @@ export async function details(here, entry, again) {
   const path = asText(names), address = url('files', here.volume, names)
   const isDir = !entry || entry.type === 'directory', name = entry ? entry.name : path
   const may = await rights(here.volume, names).catch(() => rights(here.volume, here.names)) // a symlink may lead nowhere
+  const removable = entry && (isDir ? await rights(here.volume, here.names) : may).delete // may is about the things in a folder
   const dialog = h('dialog.wide'), open = new AbortController()
   const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })
@@ -25,11 +28,12 @@ export async function details(here, entry, again) {
     h('div.row',
       may.read && h('a.button', { href: isDir ? url('archive', here.volume, names) : address, download: isDir ? true : entry.name }, 'Download'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => shareIt(here, path)) }, 'Share…'),
-      may.delete && entry && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
+      isDir && await shareButton(here, path, act),
+      removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
       mayAdmin() && isDir && path !== undefined && h('button', { onclick: act(() => quota(here, path)) }, 'Quota…'),
       mayAdmin() && !isDir && path !== undefined && h('button', { onclick: act(() => retention(here, path)) }, 'Retention…'),
-      may.delete && entry && h('button', { onclick: act(() => remove(here, [entry])) }, 'Delete…')),
+      removable && h('button', { onclick: act(() => remove(here, [entry])) }, 'Delete…')),
     h('p'), facts, lies, past)
   document.body.append(dialog)
   dialog.showModal()
@@ -38,7 +42,7 @@ export async function details(here, entry, again) {
   const q = { volume: here.volume, path }
   if (!isDir) fact('Size', `${bytes(entry.size)}${entry.size < 1024 ? '' : `, ${count(entry.size, 'byte')}`}`)
   if (entry) fact('Changed', time(entry.mtime))
-  await Promise.all([!member() && administration(fact, lies, q, here, entry, isDir), !isDir && !member() && versions(past, here, names, path, entry, act)])
+  await Promise.all([!member() && administration(fact, lies, q, here, entry, isDir), !isDir && versions(past, here, names, entry, may, act)])
 }
 
 // administration adds what members are not told.
@@ -69,30 +73,6 @@ async function whereItLies(box, q, here) {
     h('p', x.dirty_bytes ? `${bytes(x.dirty_bytes)} are in memory still. ` : '', inline ? `${bytes(inline)} are kept with the metadata, which every drive has a copy of. ` : '',
       x.segments.length ? survives < 0 ? h('span.bad', 'It cannot be read now.') : survives ? `Any ${survives === 1 ? 'one' : survives} of these drives may fail.` : h('span.warn', 'If one of these drives fails, it is lost.') : ''),
     h('div', Object.keys(marks).length ? planks(drives, { marks }) : ''), h('div.row', command(`strake explain ${sh(q.path)}${flag(here)}`)))
-}
-
-const looked = 40 // snapshots
-
-async function versions(box, here, names, path, entry, act) {
-  const { snapshots } = await get('admin/snapshots', { volume: here.volume }).catch(() => ({ snapshots: [] }))
-  const found = await Promise.all(snapshots.slice(-looked).map(async s => {
-    const at = ['.strake', 'snapshots', encodeURIComponent(s.name), ...names]
-    const meta = await request('GET', url('meta', here.volume, at)).then(r => r.json(), () => null)
-    return meta && { snapshot: s, meta, at }
-  }))
-  const older = []
-  for (const v of found.filter(Boolean)) {
-    const same = m => m && m.mtime === v.meta.mtime && m.size === v.meta.size
-    if (!same(entry) && !same(older.at(-1)?.meta)) older.push(v)
-  }
-  if (!older.length) return
-  box.append(h('h2', 'Earlier versions'), h('ul.events', older.reverse().map(v => h('li', time(v.meta.mtime), h('span', `${bytes(v.meta.size)}, in ${v.snapshot.name} `,
-    h('a', { href: url('files', here.volume, v.at), download: entry.name }, 'download'), ' ',
-    mayAdmin() && h('button.quiet', { onclick: act(() => ask({
-      title: `Restore ${entry.name}`, label: 'Restore it', text: 'A snapshot of the current state is taken first.',
-      command: () => `strake snapshot restore ${sh(v.snapshot.name)} ${sh(path)}${flag(here)}`,
-      go: () => stream('admin/snapshots/restore', { volume: here.volume, name: v.snapshot.name, path }),
-    })) }, 'restore'))))))
 }
 
 function shareIt(here, path) {

@@ -8,15 +8,21 @@ import { details } from './file.js'
 import { listing, folderFeed, searchFeed } from './listing.js'
 import { viewable } from './preview.js'
 import { member, rights, self } from './rights.js'
+import { places } from './sharing.js'
 import { view } from './viewer.js'
 
 export default async function open(main, at, signal) {
-  const { volumes } = member() ? await self() : { volumes: (await get('admin/volumes')).volumes.map(v => v.name) }
+  const i = await self(), { volumes } = i
   if (signal.aborted) return
+  if (!at.rest[0] && member() && i.home) { // a member begins in their own folder
+    at.rest = [volumes[0], ...i.home.split('/').filter(Boolean)].map(encodeURIComponent)
+    history.replaceState(null, '', '#files/' + at.rest.join('/'))
+  }
   const volume = at.rest.length && at.rest[0] ? shown(at.rest[0]) : volumes[0]
   const here = { volume, names: at.rest.slice(1).filter(Boolean), main: volume === volumes[0] }
   main.append(h('div.row.head', crumbs(here),
     volumes.length > 1 && h('select', { 'aria-label': 'Volume', onchange: e => { location.hash = '#files/' + encodeURIComponent(e.target.value) } }, volumes.map(v => h('option', { selected: v === volume }, v)))))
+  main.append(places(i))
   if (at.query.has('trash')) return trash(main, here)
   await browse(main, here, at.query, signal)
 }

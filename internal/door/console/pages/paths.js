@@ -1,8 +1,6 @@
 // Paths, as lists of names in the encoding of URLs: names of files are bytes, and need not be
 // UTF-8, which JavaScript's texts and JSON cannot say.
 
-import { me } from './api.js'
-
 // encoded is the name of an entry of a listing.
 export function encoded(entry) {
   return entry.raw_name ? escaped(atob(entry.raw_name)) : encodeURIComponent(entry.name)
@@ -38,6 +36,5 @@ export function field(name, names) {
 
 // url is where the server has a path, for one of its kinds of requests.
 export function url(kind, volume, names, query = {}) {
-  if (me.role === 'files') return '/console/files/' + names.join('/')
   return `/v1/${kind}/${names.join('/')}?` + new URLSearchParams({ volume, ...query })
 }

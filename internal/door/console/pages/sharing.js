@@ -12,9 +12,9 @@ const typed = (verb, s, main) => `strake folder ${verb} ${sh(s.path)} ${s.user ?
 // folderLink leads to a folder in the file browser.
 export const folderLink = (volume, path, text = path) => h('a', { href: '#files/' + [volume, ...names(path)].map(encodeURIComponent).join('/') }, text)
 
-// places are the ways to one's own folder and to those that others have shared.
-export async function places() {
-  const i = await self(), seen = new Set()
+// places are the ways to one's own folder and to those that others have shared. i is what self() answered.
+export function places(i) {
+  const seen = new Set()
   const shared = i.shared.filter(s => !seen.has(s.volume + s.path) && seen.add(s.volume + s.path))
   if (!i.home && !shared.length) return ''
   return h('p.places', i.home && folderLink(i.volumes[0], i.home, 'My folder'),
@@ -23,7 +23,7 @@ export async function places() {
 
 // shareButton is the button for a folder that this person may share, else null.
 export async function shareButton(here, path, act) {
-  if (path === undefined || path.startsWith('/.strake') || here.main && (path === '/' || path === '/home')) return null
+  if (path === undefined || path.startsWith('/.strake/') || here.main && (path === '/' || path === '/home')) return null
   const i = await self()
   if (!i.admin && !(here.main && i.home && (path + '/').startsWith(i.home + '/'))) return null
   return h('button', { onclick: act(() => shareFolder(here, path)) }, 'Share with people…')
