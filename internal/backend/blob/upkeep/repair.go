@@ -193,7 +193,11 @@ func (u *moves) runEvacuate(ctx context.Context, t *job.Task) error {
 		err := u.walk(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.move(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				held.Add(1)
-				return true, u.copies.Leave(ctx, s.ID, id, 0)
+				err := u.copies.Leave(ctx, s.ID, id, 0)
+				if moved := (*movedError)(nil); errors.As(err, &moved) { // as by a relayout: the next pass looks again
+					return false, nil
+				}
+				return true, err
 			})
 		})
 		whole := after.IsZero()
