@@ -195,7 +195,9 @@ func (r *rebuild) openDrives(ctx context.Context, from []string) error {
 			return fsapi.Wrap(fsapi.IO, err, "look into "+inside)
 		}
 		for _, name := range names {
-			from = append(from, filepath.Join(inside, name))
+			if path := filepath.Join(inside, name); !r.wasRemoved(path) {
+				from = append(from, path)
+			}
 		}
 		for _, d := range r.Config.Drives {
 			from = append(from, d.Path)
@@ -204,7 +206,10 @@ func (r *rebuild) openDrives(ctx context.Context, from []string) error {
 	if len(from) == 0 {
 		return fsapi.Errorf(fsapi.NotExist, "neither the data directory nor the configuration has drives: name their directories and buckets with --drive")
 	}
-	for _, path := range from {
+	for _, path := range bucketsLast(from) {
+		if drives.IsURL(path) {
+			r.findKeys(ctx)
+		}
 		d, err := r.openWithTimeout(ctx, path)
 		if err != nil && (named || ctx.Err() != nil) {
 			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", path, err)
@@ -222,6 +227,16 @@ func (r *rebuild) openDrives(ctx context.Context, from []string) error {
 		return fsapi.Errorf(fsapi.NotExist, "no drive of the data directory or the configuration can be opened: name those that are left with --drive")
 	}
 	return nil
+}
+
+// wasRemoved reports whether a directory is a drive that its store has given up. Its copy of the metadata
+// is old, and knows nothing of the drives that took its place.
+func (r *rebuild) wasRemoved(path string) bool {
+	if _, err := dir.ReadIdentity(r.FS, path); err != nil {
+		return false
+	}
+	_, err := dir.ReadOwner(r.FS, path)
+	return errors.Is(err, fsapi.NotExist)
 }
 
 // skipDrive reports a configured drive that cannot be read. The others may suffice.
