@@ -55,6 +55,7 @@ type cli struct {
 
 	Init   initCmd   `cmd:"" group:"server" help:"Create a data directory without starting a server."`
 	Serve  serveCmd  `cmd:"" group:"server" help:"Run the server in the foreground."`
+	Setup  setupCmd  `cmd:"" group:"server" help:"Set the running server up, step by step: disks, NAS, bucket, copies, network, people and the recovery kit."`
 	Mount  mountCmd  `cmd:"" group:"server" help:"Mount a volume, of the server here or, with --server, of one elsewhere."`
 	Umount umountCmd `cmd:"" group:"server" help:"Unmount a volume, after everything is saved."`
 	Status statusCmd `cmd:"" group:"server" help:"Show the state of the server."`

@@ -260,6 +260,7 @@ func startS3(ts *testscript.TestScript, _ bool, args []string) {
 	s.Bucket(t, args[0])
 	buckets.Store(ts.Getenv("WORK"), s)
 	ts.Setenv("BUCKET_DIR", filepath.Join(s.Dir, args[0]))
+	ts.Setenv("BUCKET_ENDPOINT", s.Endpoint)
 	ts.Setenv("BUCKET_URL", "s3://"+args[0]+"/all?endpoint="+s.Endpoint+"&path-style=true&region=us-east-1")
 	ts.Setenv("AWS_ACCESS_KEY_ID", s.AccessKey)
 	ts.Setenv("AWS_SECRET_ACCESS_KEY", s.SecretKey)

@@ -1,0 +1,305 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/term"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+type setupCmd struct {
+	Disk []string `help:"Store files in this folder of the server. At a mount point, or among other files, a folder 'strake' is made. Repeatable." placeholder:"PATH" sep:"none"`
+	NAS  []string `name:"nas" help:"Keep copies in this folder of a mounted NAS. Repeatable." placeholder:"PATH" sep:"none"`
+
+	Provider string `help:"Add a bucket of this provider: b2, aws, r2, wasabi, hetzner, gcs, azure, or s3 for any other." placeholder:"NAME"`
+	Bucket   string `help:"Name of the bucket, which must exist." placeholder:"NAME"`
+	Endpoint string `help:"Address of the service, for the provider s3." placeholder:"URL"`
+	Region   string `help:"Region of the bucket." placeholder:"NAME"`
+	Account  string `help:"Account ID for r2, storage account for azure." placeholder:"NAME"`
+	Prefix   string `help:"Folder in the bucket (default: strake)." placeholder:"NAME"`
+	bucketKeyFlags
+
+	Copies         string `help:"Apply this proposal of copies, or 'recommended'." placeholder:"ID"`
+	KeepSystemDisk bool   `help:"With --copies: leave files on the system disk, although there are other disks."`
+	Network        bool   `help:"Open the server to the local network, with HTTPS."`
+	Person         string `help:"Add a person with a private folder, unless there is one of this name." placeholder:"NAME"`
+	PasswordFile   string `help:"File that holds the person's password, where it cannot be asked for." type:"path" placeholder:"FILE"`
+	Kit            string `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
+	Browser        bool   `help:"Open the server to the local network, and print a link to go on in a browser."`
+	Show           bool   `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
+}
+
+// Help implements kong.HelpProvider.
+func (*setupCmd) Help() string {
+	return "Without flags, on a terminal, it asks step by step. With flags it asks only for secrets, and takes the steps in the order of the flags below. " +
+		"Every step can be repeated. The server must be running."
+}
+
+func (c *setupCmd) Run(g *globals) error {
+	s := &setupSteps{g: g, w: g.out.w}
+	if g.JSON {
+		s.w = io.Discard
+	}
+	steps, err := c.steps(s)
+	if err != nil {
+		return err
+	}
+	if len(steps) == 0 && !c.Show && !g.JSON && term.IsTerminal(int(os.Stdin.Fd())) {
+		return newSetupDialog(s, os.Stdin).run()
+	}
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return flagged(err)
+		}
+	}
+	if len(steps) == 0 || c.Show || g.JSON {
+		return s.overview(c.KeepSystemDisk)
+	}
+	return nil
+}
+
+// steps returns what the flags ask for. It reads the secrets first, so that a missing file changes nothing.
+func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
+	add := func(asked bool, step func() error) {
+		if asked {
+			steps = append(steps, step)
+		}
+	}
+	for i, path := range slices.Concat(c.Disk, c.NAS) {
+		add(true, func() error { return s.folder(path, i >= len(c.Disk)) })
+	}
+	bucket := api.SetupBucket{Provider: c.Provider, Endpoint: c.Endpoint, Region: c.Region, Account: c.Account, Bucket: c.Bucket, Prefix: c.Prefix, AccessKey: c.AccessKey}
+	if bucket != (api.SetupBucket{}) || c.SecretKeyFile != "" {
+		if c.Provider == "" || c.Bucket == "" {
+			return nil, fsapi.Errorf(fsapi.Invalid, "a bucket needs --provider and --bucket ('strake help setup' lists the providers)")
+		}
+		if bucket.SecretKey, err = c.secret(); err != nil {
+			return nil, err
+		}
+		add(true, func() error { return s.bucket(bucket) })
+	}
+	add(c.Copies != "", func() error { return s.copies(api.ProposalChoice{ID: c.Copies, KeepSystemDisk: c.KeepSystemDisk}) })
+	add(c.Network || c.Browser, s.network)
+	var password string
+	if c.Person == "" && c.PasswordFile != "" {
+		return nil, fsapi.Errorf(fsapi.Invalid, "--password-file needs --person, too")
+	} else if c.Person != "" {
+		if password, err = personPassword(c.PasswordFile, c.Person); err != nil {
+			return nil, err
+		}
+	}
+	add(c.Person != "", func() error { return s.person(c.Person, password) })
+	add(c.Kit != "", func() error { return s.kit(c.Kit) })
+	add(c.Browser, s.link)
+	return steps, nil
+}
+
+// flagged names the flag that an error is about.
+func flagged(err error) error {
+	switch field := fsapi.FieldOf(err); field {
+	case "provider", "bucket", "endpoint", "region", "account", "prefix", "access_key":
+		return fsapi.Wrap(fsapi.KindOf(err), err, "--"+strings.ReplaceAll(field, "_", "-"))
+	case "id":
+		return fsapi.Wrap(fsapi.KindOf(err), err, "--copies")
+	}
+	return err
+}
+
+// personPassword reads a new password from a file, or asks for it.
+func personPassword(file, name string) (string, error) {
+	return choosePassword(file, "Password for "+printable(name))
+}
+
+// setupSteps makes the calls of the set-up, for flags and for the dialog, and says what each has done.
+type setupSteps struct {
+	g *globals
+	w io.Writer
+}
+
+func (s *setupSteps) say(format string, args ...any) { inert.Fprintf(s.w, format+"\n", args...) }
+
+func (s *setupSteps) state() (api.Setup, error) {
+	return client.Call[api.Setup](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup", nil)
+}
+
+func (s *setupSteps) mark(m api.SetupMark) error {
+	_, err := client.Call[api.Setup](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup", m)
+	return err
+}
+
+func (s *setupSteps) disks() ([]api.Disk, error) {
+	l, err := client.Call[api.Disks](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup/disks", nil)
+	return l.Disks, err
+}
+
+func (s *setupSteps) proposals(keepSystemDisk bool) (api.Proposals, error) {
+	return client.Call[api.Proposals](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup/copies", api.ProposalsReq{KeepSystemDisk: keepSystemDisk})
+}
+
+func (s *setupSteps) folder(path string, nas bool) (err error) {
+	if !strings.Contains(path, ":") && !strings.HasPrefix(path, `\\`) && !strings.HasPrefix(path, "/") { // the server explains what to do with the address of a share
+		if path, err = drivePath(path); err != nil {
+			return err
+		}
+	}
+	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/disks", api.SetupFolder{Path: path, NAS: nas})
+	if err == nil {
+		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Where, size(d.Avail), noteText(d.Note))
+	}
+	return err
+}
+
+func (s *setupSteps) bucket(req api.SetupBucket) error {
+	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/bucket", req)
+	if err == nil {
+		s.say("The bucket works, and is drive %s. Its keys are stored encrypted.%s", d.Name, noteText(d.Note))
+	}
+	return err
+}
+
+func (s *setupSteps) copies(req api.ProposalChoice) error {
+	a, err := client.Call[api.ProposalApplied](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/copies", req)
+	if err == nil {
+		s.say("Copies: %s (%s).\n%s%s", a.Proposal.Title, a.Proposal.ID, a.Proposal.SurvivesText, noteText(a.Note))
+	}
+	return err
+}
+
+func (s *setupSteps) network() error {
+	n, err := client.Call[api.Network](s.g.ctx, s.g.client(), "POST", "/v1/admin/network", api.NetworkChange{Open: true})
+	if err != nil {
+		return err
+	}
+	printNetwork(s.w, n)
+	return s.mark(api.SetupMark{Step: api.StepNetwork})
+}
+
+func (s *setupSteps) link() error {
+	l, err := client.Call[api.ConsoleLink](s.g.ctx, s.g.client(), "POST", "/v1/admin/console/link", api.Empty{})
+	if err != nil {
+		return err
+	}
+	s.say("\nOpen this link in a browser to go on. It signs you in once, until %s:\n\n  %s", when(l.Expires), l.URL)
+	for _, other := range l.Others {
+		s.say("  or %s", other)
+	}
+	return nil
+}
+
+func (s *setupSteps) person(name, password string) error {
+	p, err := client.Call[api.Person](s.g.ctx, s.g.client(), "POST", "/v1/admin/people", api.PersonAdd{Name: name, Password: password})
+	switch {
+	case errors.Is(err, fsapi.Exist):
+		s.say("Nothing was changed for %s: %v", name, err)
+	case err != nil:
+		return err
+	default:
+		s.say("%s can sign in now, and has the private folder %s.", p.Name, p.Home)
+	}
+	return s.mark(api.SetupMark{Step: api.StepPeople})
+}
+
+func (s *setupSteps) kit(file string) error {
+	quiet := *s.g // with --json, the overview is the only document
+	quiet.out = &printer{w: s.w, raw: s.w}
+	if err := offerKit(&quiet, file); err != nil {
+		return err
+	}
+	return s.mark(api.SetupMark{Step: api.StepKit, Finished: new(true)})
+}
+
+// setupOverview is what 'strake setup --json' prints.
+type setupOverview struct {
+	api.Setup
+	api.Proposals
+	Disks []api.Disk `json:"disks"`
+}
+
+func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
+	var o setupOverview
+	if o.Setup, err = s.state(); err != nil {
+		return err
+	}
+	if o.Refused == "" {
+		if o.Disks, err = s.disks(); err != nil {
+			return err
+		}
+		if o.Proposals, err = s.proposals(keepSystemDisk); errors.Is(err, fsapi.Busy) {
+			o.Note = err.Error()
+		} else if err != nil {
+			return err
+		}
+	}
+	return s.g.out.value(o, func(w io.Writer) {
+		printSetupDrives(w, &o.Setup)
+		if o.Refused != "" {
+			s.say("%s", o.Refused)
+			return
+		}
+		fmt.Fprintln(w, "\nDisks of the server:")
+		printDisks(w, o.Disks)
+		fmt.Fprintln(w, "\nCopies:")
+		printProposals(w, &o.Proposals)
+		if o.LeaveSystemDisk != "" && !keepSystemDisk {
+			s.say("%s --copies does that, unless --keep-system-disk is given.", o.LeaveSystemDisk)
+		}
+	})
+}
+
+func printSetupDrives(w io.Writer, st *api.Setup) {
+	var t [][]any
+	for _, d := range st.Drives {
+		free := size(d.Avail)
+		if d.Kind == api.PlaceBucket && d.Avail == 0 {
+			free = "-"
+		}
+		t = append(t, []any{d.Name, d.Kind, d.State, free, d.Where})
+	}
+	rows(w, []any{"DRIVE", "KIND", "STATE", "FREE", "WHERE"}, t)
+	if st.SystemDisk != "" {
+		inert.Fprintf(w, "%s\n", st.SystemDisk)
+	}
+}
+
+func printDisks(w io.Writer, disks []api.Disk) {
+	for i, d := range disks {
+		line := fmt.Sprintf("%s free of %s, %s, %s", size(d.Avail), size(d.Total), d.Kind, d.Source)
+		if d.Drive != "" {
+			line += ", has drive " + d.Drive
+		}
+		inert.Fprintf(w, "%3d  %s  (%s)\n", i+1, d.Mount, line)
+		printIndented(w, d.Note, d.Problem)
+	}
+}
+
+func printProposals(w io.Writer, l *api.Proposals) {
+	for i, p := range l.Proposals {
+		marks := p.ID
+		if p.Recommended {
+			marks += ", recommended"
+		}
+		if p.Current {
+			marks += ", in use"
+		}
+		inert.Fprintf(w, "%3d  %s  (%s)\n", i+1, p.Title, marks)
+		printIndented(w, p.SurvivesText, p.Space, p.Cost)
+	}
+	inert.Fprintf(w, "%s\n", l.Note)
+}
+
+func printIndented(w io.Writer, lines ...string) {
+	for _, line := range lines {
+		if line != "" {
+			inert.Fprintf(w, "     %s\n", line)
+		}
+	}
+}

@@ -1,0 +1,300 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+)
+
+// setupDialog is the set-up guide on a terminal. An answer that the server refuses is asked for again.
+type setupDialog struct {
+	*setupSteps
+	in *bufio.Reader
+	// ended is set once the input has ended or the command was interrupted. Every question is then
+	// answered with nothing, and no default is taken.
+	ended error
+}
+
+func newSetupDialog(s *setupSteps, in io.Reader) *setupDialog {
+	return &setupDialog{setupSteps: s, in: bufio.NewReader(in)}
+}
+
+func (d *setupDialog) run() error {
+	st, err := d.state()
+	if err != nil {
+		return err
+	}
+	d.say("Each step takes effect at once. You can stop with Ctrl-C, and run 'strake setup' again later.\n")
+	if !st.Finished && !hasScreen() && d.confirm("Go on in the browser of another computer? This opens the server to the local network, with HTTPS.", false) {
+		if err := d.network(); err != nil {
+			return err
+		}
+		return d.link()
+	}
+	printSetupDrives(d.w, &st)
+	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askNetwork, d.askPeople, func() error { return d.askKit(&st) }}
+	if st.Refused != "" {
+		d.say("%s", st.Refused)
+		steps = slices.Concat(steps[2:3], steps[4:])
+	}
+	for _, step := range steps {
+		if d.ended != nil {
+			break
+		}
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	if d.ended != nil {
+		return d.ended
+	}
+	d.say("\nThe server is set up. 'strake pair' connects a laptop, and 'strake console' opens the console.")
+	return d.mark(api.SetupMark{Finished: new(true)})
+}
+
+// hasScreen guesses whether a browser can be opened where this command runs.
+func hasScreen() bool {
+	if os.Getenv("SSH_CONNECTION") != "" {
+		return false
+	}
+	return runtime.GOOS != "linux" || os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != ""
+}
+
+// ask returns a line without the space around it.
+func (d *setupDialog) ask(format string, args ...any) string {
+	if d.ended != nil {
+		return ""
+	}
+	inert.Fprintf(d.w, format+" ", args...)
+	type answer struct {
+		line string
+		err  error
+	}
+	got := make(chan answer, 1)
+	go func() { // a read from a terminal cannot be interrupted
+		line, err := d.in.ReadString('\n')
+		got <- answer{line, err}
+	}()
+	select {
+	case a := <-got:
+		if a.err == nil {
+			return strings.TrimSpace(a.line)
+		}
+		d.ended = fsapi.Errorf(fsapi.Interrupted, "the input has ended: 'strake setup' goes on from here")
+	case <-d.g.ctx.Done():
+		d.ended = d.g.ctx.Err()
+	}
+	d.say("")
+	return ""
+}
+
+func (d *setupDialog) confirm(question string, usual bool) bool {
+	for {
+		switch strings.ToLower(d.ask("%s %s", question, map[bool]string{true: "[Y/n]", false: "[y/N]"}[usual])) {
+		case "":
+			return usual && d.ended == nil
+		case "y", "yes":
+			return true
+		case "n", "no":
+			return false
+		}
+	}
+}
+
+// choose asks for a number from 1 to n, and returns its index; -1: none was given.
+func (d *setupDialog) choose(question string, n int) int {
+	for {
+		text := d.ask("%s", question)
+		if i, err := strconv.Atoi(text); text == "" || err == nil && i >= 1 && i <= n {
+			return i - 1
+		}
+		d.say("Type a number from 1 to %d.", n)
+	}
+}
+
+// accepted shows why an answer was refused, if it was.
+func (d *setupDialog) accepted(err error) bool {
+	if d.g.ctx.Err() != nil {
+		d.ended = d.g.ctx.Err()
+	} else if err != nil {
+		d.say("That did not work: %v", err)
+	}
+	return err == nil
+}
+
+func (d *setupDialog) askDisks() error {
+	disks, err := d.disks()
+	if err != nil {
+		return err
+	}
+	d.say("\nDisks")
+	printDisks(d.w, disks)
+	for {
+		path := d.ask("Store files on (a number or a folder; Enter to go on):")
+		if path == "" {
+			return nil
+		}
+		if i, err := strconv.Atoi(path); err == nil {
+			if i < 1 || i > len(disks) {
+				d.say("There is no disk %d.", i)
+				continue
+			}
+			path = cmp.Or(disks[i-1].Path, disks[i-1].Mount)
+		}
+		d.accepted(d.folder(path, false))
+	}
+}
+
+func (d *setupDialog) askNAS() error {
+	d.say("\nNAS")
+	for {
+		path := d.ask("Folder at which a NAS is mounted (Enter for none):")
+		if path == "" || d.accepted(d.folder(path, true)) {
+			return nil
+		}
+	}
+}
+
+func (d *setupDialog) askBucket(st *api.Setup) error {
+	d.say("\nBucket: an encrypted copy outside the house")
+	for i, p := range st.Providers {
+		d.say("%3d  %s", i+1, p.Name)
+	}
+	for {
+		i := d.choose("Provider (Enter to go on):", len(st.Providers))
+		if i < 0 || d.fillBucket(&st.Providers[i]) {
+			return nil
+		}
+	}
+}
+
+// fillBucket asks for the fields of a provider, and then again for the one at fault. It reports whether
+// the bucket was added; an empty answer to a required field gives up.
+func (d *setupDialog) fillBucket(p *api.Provider) bool {
+	d.say("%s", p.Hint)
+	req := api.SetupBucket{Provider: p.ID}
+	values := map[string]*string{
+		"endpoint": &req.Endpoint, "region": &req.Region, "account": &req.Account, "bucket": &req.Bucket, "prefix": &req.Prefix, "access_key": &req.AccessKey, "secret_key": &req.SecretKey,
+	}
+	for fields := p.Fields; len(fields) > 0; {
+		for _, f := range fields {
+			text := d.askField(f)
+			if text == "" && f.Required || d.ended != nil {
+				return false
+			}
+			if value := values[f.Name]; value != nil {
+				*value = text
+			}
+		}
+		d.say("Testing the bucket…")
+		err := d.bucket(req)
+		if d.accepted(err) {
+			return true
+		}
+		fields = slices.DeleteFunc(slices.Clone(p.Fields), func(f api.ProviderField) bool { return f.Name != fsapi.FieldOf(err) })
+	}
+	return false
+}
+
+func (d *setupDialog) askField(f api.ProviderField) string {
+	switch {
+	case f.Secret && d.ended == nil:
+		secret, err := readPassword("", inert.Line(f.Label)+" (not shown): ", "--secret-key-file")
+		d.accepted(err)
+		return secret
+	case f.Placeholder != "" && f.Required:
+		return d.ask("%s (as in %s):", f.Label, f.Placeholder)
+	case f.Placeholder != "":
+		return d.ask("%s [%s]:", f.Label, f.Placeholder)
+	}
+	return d.ask("%s:", f.Label)
+}
+
+func (d *setupDialog) askCopies() error {
+	d.say("\nCopies")
+	l, err := d.proposals(false)
+	if errors.Is(err, fsapi.Busy) {
+		d.accepted(err)
+		return nil
+	}
+	keep := err == nil && l.LeaveSystemDisk != "" && !d.confirm(l.LeaveSystemDisk, true)
+	if keep {
+		l, err = d.proposals(true)
+	}
+	if err != nil || len(l.Proposals) == 0 || d.ended != nil {
+		return err
+	}
+	st, err := d.state()
+	if err != nil {
+		return err
+	}
+	printProposals(d.w, &l)
+	usual := 0 // the recommended one, unless the owner has chosen before: Enter must not undo that
+	if !st.Show || slices.Contains(st.Done, api.StepCopies) {
+		usual = slices.IndexFunc(l.Proposals, func(p api.Proposal) bool { return p.Current })
+	}
+	for {
+		question := "Your choice [" + strconv.Itoa(usual+1) + "]:"
+		if usual < 0 {
+			question = "Your choice (Enter keeps copies=" + st.Copies + "):"
+		}
+		i := d.choose(question, len(l.Proposals))
+		if i < 0 {
+			i = usual
+		}
+		if i < 0 || d.ended != nil || d.accepted(d.copies(api.ProposalChoice{ID: l.Proposals[i].ID, KeepSystemDisk: keep})) {
+			return nil
+		}
+		usual = -1
+	}
+}
+
+func (d *setupDialog) askNetwork() error {
+	d.say("\nNetwork")
+	n, err := client.Call[api.Network](d.g.ctx, d.g.client(), "GET", "/v1/admin/network", nil)
+	switch {
+	case err != nil:
+		return err
+	case n.Open || len(n.Obstacles) > 0:
+		printNetwork(d.w, n)
+	case d.confirm("Open the server to the local network, with HTTPS? Other devices need that.", true):
+		d.accepted(d.network())
+	}
+	return nil
+}
+
+func (d *setupDialog) askPeople() error {
+	d.say("\nPeople: each gets a password and a private folder")
+	for {
+		name := d.ask("Name of a person (Enter to go on):")
+		if name == "" {
+			return nil
+		}
+		password, err := personPassword("", name)
+		if d.accepted(err) {
+			d.accepted(d.person(name, password))
+		}
+	}
+}
+
+func (d *setupDialog) askKit(st *api.Setup) error {
+	d.say("\nRecovery kit: everything that you need when this machine is gone")
+	for usual := !slices.Contains(st.Done, api.StepKit); d.confirm("Make a kit now?", usual); usual = false {
+		file := d.ask("File to save it in (Enter for one in this folder):")
+		if d.ended != nil || d.accepted(d.kit(file)) {
+			break
+		}
+	}
+	return nil
+}
