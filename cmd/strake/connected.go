@@ -41,7 +41,7 @@ func (g *globals) hasOwnServer() bool {
 // connected is savedServer for a command that names no server and has none on this machine; else nil.
 func (g *globals) connected() (*connection.Server, error) {
 	named := g.Server != "" || g.Token != "" || g.TokenFile != "" || g.group != nil || g.Data != defaultData()
-	if named || g.hasOwnServer() {
+	if named || g.local || g.hasOwnServer() {
 		return nil, nil //nolint:nilnil // the other ways to a server apply
 	}
 	s, err := savedServer()

@@ -47,6 +47,7 @@ Examples:
 }
 
 func (c *dockerCmd) Run(g *globals) error {
+	g.local = true
 	if os.Geteuid() != 0 {
 		return fsapi.Errorf(fsapi.NotPermitted, "the plugin mounts volumes: run it as root")
 	}

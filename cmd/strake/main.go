@@ -47,6 +47,7 @@ type globals struct {
 	found *client.Client // once it was looked for
 
 	behind bool // another strake started this one in the background
+	local  bool // the command takes a server that is not named for one on this machine, so it must not use a saved one
 }
 
 type cli struct {

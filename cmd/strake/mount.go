@@ -126,6 +126,7 @@ func (c *mountCmd) mounted(g *globals, hides bool) error {
 
 // byKernel mounts by the client of the kernel.
 func (c *mountCmd) byKernel(g *globals) error {
+	g.local = true
 	t := kernelmount.Target{Via: c.Via, Path: path.Join("/", c.Volume, c.Path), Dir: c.Dir, Options: c.Options}
 	if err := locate(g, &t); err != nil {
 		return err
@@ -216,6 +217,7 @@ type umountCmd struct {
 }
 
 func (c *umountCmd) Run(g *globals) error {
+	g.local = true
 	dir := filepath.Clean(c.Dir)
 	err := detach(g, dir, c.Force)
 	if fsapi.KindOf(err) != fsapi.NotExist {

@@ -147,6 +147,7 @@ func TestLaptop(t *testing.T) {
 	laptop.refused("may not", "user", "list")
 	laptop.refused("already", "connect", p.Code)
 	laptop.refused("no server answers", "ls", "--data", laptop.path("other"))
+	laptop.refused("no Strake volume is mounted", "umount", laptop.path("other")) // which must not ask the server
 	nas.run("mounted", "paired", "list")
 
 	var phone api.AppPassword
