@@ -25,7 +25,7 @@ func (c *Client) refused() error {
 	if c.nodes == nil && u.Port() != defaultPort {
 		name = ", and use --server " + c.atDefaultPort()
 	}
-	return fsapi.Errorf(fsapi.NoDevice, "%w at %s. By default a server accepts only connections from its own machine: there, set listen = \"0.0.0.0:%s\" in [rest] of the configuration and restart it%s. If none runs there, start it with `strake serve`",
+	return fsapi.Errorf(fsapi.NoDevice, "%w at %s. By default a server accepts only connections from its own machine: there, run 'strake network open', or set listen = \"0.0.0.0:%s\" in [rest] of the configuration and restart it%s. If none runs there, start it with `strake serve`",
 		ErrNoServer, c.where, defaultPort, name)
 }
 

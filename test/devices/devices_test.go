@@ -108,15 +108,9 @@ func TestLaptop(t *testing.T) {
 	nas, laptop := newMachine(t, strake), newMachine(t, strake)
 	nas.ip(fmt.Sprint("link add lan type veth peer name lan netns ", laptop.pid), "addr add 10.98.0.1/24 dev lan", "link set lan up")
 	laptop.ip("addr add 10.98.0.2/24 dev lan", "link set lan up")
-	config := "[rest]\nlisten = \"0.0.0.0:7420\"\n[webdav]\nlisten = \"0.0.0.0:7422\"\n[tls]\nmode = \"own\"\n[discovery]\nannounce = true\n"
-	must(t, os.WriteFile(nas.path("strake.toml"), []byte(config), 0o600))
-	serve := func() *harness.Process {
-		return harness.Serve(t, nas.command(strake, "serve", "--config", nas.path("strake.toml")))
-	}
-	server := serve()
-	if out := server.Output() + nas.run("https://10.98.0.1:7420", "status"); strings.Contains(out, "//[::]") || strings.Contains(out, "//0.0.0.0") {
-		t.Errorf("an address that nobody can use:\n%s", out)
-	}
+	server := harness.Serve(t, nas.command(strake, "serve"))
+	nas.run("Only the server's own machine", "pair")
+	nas.run("", "network", "open")
 	nas.run("", "user", "create", "anna", "--policy", "readwrite")
 	dir := laptop.path("Strake")
 	note := filepath.Join(dir, "docs", "note")
@@ -143,7 +137,8 @@ func TestLaptop(t *testing.T) {
 	must(t, os.Mkdir(filepath.Dir(note), 0o755))
 	must(t, os.WriteFile(note, []byte("hello"), 0o644))
 	laptop.run("hello", "cat", "/docs/note")
-	laptop.run("", "put", nas.path("strake.toml"), "/docs/")
+	must(t, os.WriteFile(laptop.path("report"), []byte("figures"), 0o600))
+	laptop.run("", "put", laptop.path("report"), "/docs/")
 	laptop.refused("may not", "user", "list")
 	laptop.refused("already", "connect", p.Code)
 	laptop.refused("no server answers", "ls", "--data", laptop.path("other"))
@@ -169,7 +164,10 @@ func TestLaptop(t *testing.T) {
 	start, _, _ = strings.Cut(start, "\n")
 	login := harness.Start(t, laptop.command("sh", "-c", "exec "+start))
 	harness.Until(t, "the wait for the server", func() bool { return strings.Contains(login.Output(), "waiting for the server") })
-	server = serve()
+	server = harness.Serve(t, nas.command(strake, "serve"))
+	if out := server.Output() + nas.run("https://10.98.0.7:7420", "status"); strings.Contains(out, "//[::]") || strings.Contains(out, "//0.0.0.0") {
+		t.Errorf("an address that nobody can use:\n%s", out)
+	}
 	harness.Eventually(t, "the mount", func() error { _, err := os.ReadFile(note); return err })
 	laptop.run("10.98.0.7", "connect")
 

@@ -1,5 +1,5 @@
 // Devices: the computers and phones that have access, and how another one gets it.
-import { h, section, table, time, when, sh, put, command, copy } from './dom.js'
+import { h, section, time, when, sh, put, command, copy } from './dom.js'
 import { me, get, post, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { every } from './app.js'
@@ -10,12 +10,10 @@ export default async function open(main, at, signal) {
   const list = h('div')
   const refresh = async () => {
     const { devices } = await get('paired')
-    put(list, table([...mayAdmin() ? ['Person'] : [], 'Device', 'Kind', 'Added', ''], devices.map(d => [
-      ...mayAdmin() ? [d.user] : [],
-      [h('b', { title: d.id }, d.name), d.mounted && h('small.good', ' mounted now'), d.disabled && h('small.warn', ' disabled')],
-      kinds[d.kind] || d.kind, time(d.created),
-      h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…'),
-    ]), 'No device has access yet.'))
+    put(list, !devices.length ? h('p', 'No device has access yet.') : h('ul.devices', devices.map(d => h('li',
+      h('div', h('b', { title: d.id }, d.name), d.mounted && h('small.good', ' mounted now'), d.disabled && h('small.warn', ' disabled'),
+        h('p', kinds[d.kind] || d.kind, mayAdmin() && ` of ${d.user}`, ', added ', time(d.created))),
+      h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…')))))
   }
   const act = fn => () => attempt(async () => { await fn(); if (!signal.aborted) await refresh() })
   const way = (title, text, label, fn) => h('section.way', h('strong', title), h('p', text), h('button.primary', { onclick: act(fn) }, label))
