@@ -1,12 +1,14 @@
 package main
 
 import (
-	"io"
+	"context"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -28,13 +30,7 @@ func (c *findCmd) Run(g *globals) error {
 	}
 	r, ls := g.remote(c.Volume), lsCmd{Long: c.Long}
 	for after := ""; ; {
-		q := url.Values{"name": {c.Name}, "internal": {strconv.FormatBool(c.Internal)}}
-		method, body := http.MethodPost, io.Reader(strings.NewReader(after))
-		if len(after) < longToken {
-			method, body = http.MethodGet, nil
-			q.Set("after", after)
-		}
-		page, err := decode[api.Found](r.do(g.ctx, method, "/v1/find", c.Path, q, body)) //nolint:bodyclose // decode closes it
+		page, err := c.page(g.ctx, r, after)
 		if err != nil {
 			return err
 		}
@@ -50,4 +46,13 @@ func (c *findCmd) Run(g *globals) error {
 			return nil
 		}
 	}
+}
+
+func (c *findCmd) page(ctx context.Context, r remote, after string) (api.Found, error) {
+	if len(after) >= longToken && utf8.ValidString(c.Name) { // JSON cannot carry other bytes
+		req := api.Find{Volume: c.Volume, Name: c.Name, After: after, Internal: c.Internal}
+		return client.Call[api.Found](ctx, r.c, http.MethodPost, client.FilePath("/v1/find", c.Path), req)
+	}
+	q := url.Values{"name": {c.Name}, "after": {after}, "internal": {strconv.FormatBool(c.Internal)}}
+	return decode[api.Found](r.do(ctx, http.MethodGet, "/v1/find", c.Path, q, nil)) //nolint:bodyclose // decode closes it
 }

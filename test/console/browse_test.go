@@ -10,11 +10,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -37,32 +34,6 @@ func photo(w, h, hue, grain int) []byte {
 	return b.Bytes()
 }
 
-// holds waits until an expression is true on the page.
-func (r *rig) holds(js string) {
-	r.Helper()
-	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool]("!!("+js+")")); err != nil {
-		now, _ := chromedp.Run(r.ctx, chromedp.Evaluate[string]("document.body.innerText"))
-		r.Fatalf("%s does not hold: %v. The page says:\n%.2000s", js, err, now)
-	}
-}
-
-// bothWidths saves screenshots at the widths of a phone and a desktop, if SCREENSHOTS names a directory.
-func (r *rig) bothWidths(name string) {
-	r.Helper()
-	for _, size := range [][2]int64{{390, 800}, {1280, 800}} {
-		if _, err := chromedp.Call(r.ctx, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: size[0], Height: size[1], DeviceScaleFactor: 1}); err != nil {
-			r.Fatal(err)
-		}
-		r.holds(fmt.Sprintf("innerWidth === %d && document.documentElement.scrollWidth <= innerWidth", size[0]))
-		if dir := os.Getenv("SCREENSHOTS"); dir != "" {
-			b, err := chromedp.Run(r.ctx, chromedp.CaptureScreenshot())
-			if err = errors.Join(err, os.WriteFile(filepath.Join(dir, fmt.Sprintf("%s-%d.png", name, size[0])), b, 0o600)); err != nil {
-				r.Fatal(err)
-			}
-		}
-	}
-}
-
 func (r *rig) swipeLeft() {
 	r.Helper()
 	for _, p := range []input.DispatchTouchEventParams{
@@ -76,7 +47,7 @@ func (r *rig) swipeLeft() {
 	}
 }
 
-// Natural order over several pages, the grid, the viewer and the search.
+// Natural order over several pages, the grid, the viewer and the search, which a member has, too.
 func TestBrowsing(t *testing.T) {
 	r := newRig(t)
 	files := map[string][]byte{"Rome/img2.jpg": photo(2400, 1600, 2, 40), "Rome/notes.txt": []byte("See the Pantheon."), "Rome/Ba\u0308ren\xff/" + evil + ".jpg": photo(300, 400, 1, 1)}
@@ -100,26 +71,26 @@ func TestBrowsing(t *testing.T) {
 		return fmt.Sprintf("performance.getEntriesByType('resource').filter(e => e.name.includes(%q)).length", part)
 	}
 
-	r.holds(`document.querySelector("main").ariaBusy === "false"`)
+	r.until(`document.querySelector("main").ariaBusy === "false"`)
 	r.open("#files/main/photos/many", "500 of 520 names")
-	r.bothWidths("list")
+	r.shot("files-list")
 	r.press("p500.jpg")
 	r.see("500 of 500+")
 	r.do(chromedp.KeyEvent(kb.ArrowRight))
 	r.see("501 of 520")
 	r.press("Close")
-	r.holds(`!history.state && [...document.querySelectorAll('tbody a')].every((a, i) => a.textContent === 'p' + (i + 1) + '.jpg')`)
+	r.until(`!history.state && [...document.querySelectorAll('tbody a')].every((a, i) => a.textContent === 'p' + (i + 1) + '.jpg')`)
 	r.press("Grid")
-	r.holds(`document.querySelectorAll('.tiles img').length > 3 && ` + fetched("/thumbnail/photos/many/p400.jpg") + ` === 0`)
+	r.until(`document.querySelectorAll('.tiles img').length > 3 && %s === 0`, fetched("/thumbnail/photos/many/p400.jpg"))
 
 	r.open("#files/main/photos/Rome", "14 names")
-	r.holds(`document.querySelectorAll('.tiles img').length === 12`)
-	r.bothWidths("grid")
+	r.until(`document.querySelectorAll('.tiles img').length === 12`)
+	r.shot("files-grid")
 	r.press("img1.jpg")
 	r.see("1 of 13")
 	r.do(chromedp.KeyEvent(kb.ArrowRight))
-	r.holds(`document.querySelector('.viewer img[alt="img2.jpg"]')?.naturalWidth === 2048 && ` + fetched("/files/photos/Rome/img2.jpg") + ` === 0`)
-	r.bothWidths("viewer")
+	r.until(`document.querySelector('.viewer img[alt="img2.jpg"]')?.naturalWidth === 2048 && %s === 0`, fetched("/files/photos/Rome/img2.jpg"))
+	r.shot("files-viewer")
 	r.swipeLeft()
 	r.see("3 of 13")
 	r.press("‹")
@@ -127,14 +98,14 @@ func TestBrowsing(t *testing.T) {
 	r.press("Details")
 	r.see("Where it is stored")
 	r.do(chromedp.KeyEvent(kb.Escape))
-	r.holds(`document.querySelectorAll('dialog').length === 1 && !history.back()`)
-	r.holds(`!document.querySelector('dialog') && location.hash === '#files/main/photos/Rome'`)
+	r.until(`document.querySelectorAll('dialog').length === 1 && !history.back()`)
+	r.until(`!document.querySelector('dialog') && location.hash === '#files/main/photos/Rome'`)
 	r.press("List")
 	r.press("notes.txt")
 	r.see("See the Pantheon.")
-	r.bothWidths("text")
+	r.shot("files-text")
 	r.do(chromedp.KeyEvent(kb.Escape))
-	r.holds(`!document.querySelector('dialog') && !history.state`)
+	r.until(`!document.querySelector('dialog') && !history.state`)
 
 	r.do(chromedp.SendKeys("[type=search]", "*["))
 	r.see("is not a valid pattern")
@@ -142,17 +113,30 @@ func TestBrowsing(t *testing.T) {
 	r.see("1 match among 15 names")
 	r.do(chromedp.SendKeys("[type=search]", "\b\b\bIMG"))
 	r.see("13 matches")
-	r.bothWidths("search")
+	r.shot("files-search")
 	r.press(evil + ".jpg")
-	r.holds(`document.querySelector('.viewer img')?.naturalWidth === 300`)
+	r.until(`document.querySelector('.viewer img')?.naturalWidth === 300`)
 	r.press("Close")
-	r.holds(`!history.state`)
+	r.until(`!history.state`)
 	r.press("Search all folders")
 	r.see("13 matches among 538 names")
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if strange := slices.DeleteFunc(r.strange, func(s string) bool { return strings.Contains(s, "400 (Bad Request)") }); len(strange) > 0 { // the pattern
-		t.Errorf("%s", strings.Join(strange, "\n"))
+	password := filepath.Join(r.dir, "password")
+	if err := os.WriteFile(password, []byte("anna's password"), 0o600); err != nil {
+		t.Fatal(err)
 	}
+	r.run("user", "add", "anna", "--password-file", password)
+	r.run("folder", "share", "/photos/Rome", "anna")
+	r.press("Sign out")
+	r.do(chromedp.WaitVisible("#user"), chromedp.SendKeys("#user", "anna"), chromedp.SendKeys("#password", "anna's password\n"))
+	r.see("Shared with me")
+	r.open("#files/main?find=jpg", "13 matches") // not those in /photos/many
+	r.press("Grid")
+	r.until(`document.querySelectorAll('.tiles img').length > 3`)
+	r.shot("files-member")
+	r.press("img2.jpg")
+	r.until(`document.querySelector('.viewer img')?.naturalWidth === 2048`)
+	r.press("Details")
+	r.until(`document.querySelector('dialog.wide dd') && !/Delete|Move|Policy/.test(document.querySelector('dialog.wide').innerText)`)
+	r.quiet()
 }

@@ -32,45 +32,39 @@ const (
 	findKept = 32
 )
 
-type findQuery struct {
-	Volume   string `json:"volume" doc:"The default one where none is given."`
-	Name     string `json:"name" doc:"A part of a name, or a pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter." need:"true"`
-	After    string `json:"after" doc:"What the page before gave as next."`
-	Limit    *int   `json:"limit" doc:"Entries of the page, at most 10000. Default: 1000."`
-	Internal bool   `json:"internal" doc:"Also unfinished uploads, and the old versions in S3 buckets."`
-}
-
 // findEndpoints are the routes of the search.
 func (d *Door) findEndpoints() []Endpoint {
-	return []Endpoint{
-		raw[findQuery, api.Found]("GET", "/v1/find/{path...}", RoleRead, "A page of the names below a directory that match. It may be empty and still have a next.",
-			exchange{}, d.find).InVolume().ThroughView(),
-		raw[findQuery, api.Found]("POST", "/v1/find/{path...}", RoleRead, "The same with after as the body: in a deep tree it can be too long for a URL.",
-			exchange{body: textType}, d.find).InVolume().ThroughView(),
+	const route = "/v1/find/{path...}"
+	get := raw[api.Find, api.Found]("GET", route, RoleRead, "A page of the names below a directory that match. It may be empty and still have a next.", exchange{}, d.find)
+	post := newEndpoint[api.Find, api.Found]("POST", route, RoleRead, "The same as GET, for deep trees, where after can be too long for a URL.")
+	post.serve = func(w http.ResponseWriter, r *http.Request) error {
+		var q api.Find
+		if err := readRequest(r, &q); err != nil {
+			return err
+		}
+		return d.find(w, r, q)
 	}
+	return []Endpoint{get.InVolume().ThroughView(), post.InVolume().ThroughView()}
 }
 
 // find answers a page of a search. The token is the path of the last entry that was looked at, so the server keeps
 // nothing between pages, and a search goes on rightly while names come and go.
-func (d *Door) find(w http.ResponseWriter, r *http.Request, q findQuery) error {
+func (d *Door) find(w http.ResponseWriter, r *http.Request, q api.Find) error {
 	t, err := d.target(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	s := search{target: t, internal: q.Internal, cred: &fsapi.Cred{Door: door, NoTime: true}}
+	top, err := t.directory(r.Context())
+	if err != nil {
+		return err
+	}
+	s := search{target: t, levels: []level{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: door, NoTime: true}}
 	if s.pattern, err = patternOf(q.Name); err != nil {
 		return fsapi.InField("name", err)
 	}
 	limit, err := limitOf(q.Limit)
 	if err != nil {
 		return err
-	}
-	if r.Method == http.MethodPost {
-		body, err := httpdoor.ReadDocument(r, r.Body, maxBody)
-		if err != nil {
-			return err
-		}
-		q.After = strings.TrimSpace(string(body))
 	}
 	found, err := d.inTurn(r.Context(), func(ctx context.Context) (api.Found, error) {
 		if err := s.resume(ctx, q.After); err != nil {
@@ -120,9 +114,8 @@ func (s *search) resume(ctx context.Context, token string) error {
 	if err != nil {
 		return badToken(token)
 	}
-	dir, err := s.directory(ctx)
-	if s.levels = []level{{dir: dir}}; err != nil || token == "" {
-		return err
+	if token == "" {
+		return nil
 	}
 	for name := range strings.SplitSeq(string(position), "/") {
 		if name == "" || name == "." || name == ".." {

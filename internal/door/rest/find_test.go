@@ -42,7 +42,7 @@ func answerOf[T any](r *rig, method, url, body string) (v T) {
 // found is the paths of all pages of a search. between runs after each.
 func (r *rig) found(query string, between func()) (paths []string) {
 	r.t.Helper()
-	for page := answerOf[api.Found](r, "GET", query, ""); ; page = answerOf[api.Found](r, "POST", query, page.Next) {
+	for page := answerOf[api.Found](r, "GET", query, ""); ; page = answerOf[api.Found](r, "GET", query+"&after="+page.Next, "") {
 		for _, m := range page.Entries {
 			paths = append(paths, api.Text(m.Path, m.RawPath))
 		}
@@ -78,6 +78,10 @@ func TestFind(t *testing.T) {
 	}
 	for _, query := range []string{"", "name=a/b", "name=*[", "name=a&after=!", "name=a&after=" + base64.RawURLEncoding.EncodeToString([]byte("../c")), "name=a&limit=0"} {
 		r.want(400, "GET", "/v1/find/a?"+query, "")
+	}
+	first := answerOf[api.Found](r, "POST", "/v1/find/a", `{"name": "bär", "limit": 1}`)
+	if rest := answerOf[api.Found](r, "POST", "/v1/find/a", `{"name": "bär", "after": "`+first.Next+`"}`); len(rest.Entries) != 1 || rest.Entries[0].Path != "/a/b/bär.png" {
+		t.Errorf("the second page by POST: %+v", rest)
 	}
 	r.want(404, "GET", "/v1/find/missing?name=a", "")
 	r.want(409, "GET", "/v1/find/c/STRASSE?name=a", "")

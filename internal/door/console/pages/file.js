@@ -17,6 +17,7 @@ export async function details(here, entry, again) {
   const isDir = !entry || entry.type === 'directory', name = entry ? entry.name : path
   const may = await rights(here.volume, names).catch(() => rights(here.volume, here.names)) // a symlink may lead nowhere
   const removable = entry && (isDir ? await rights(here.volume, here.names) : may).delete // may is about the things in a folder
+  if (entry && isDir && may.delete) may.delete = (await rights(here.volume, here.names)).delete // its own rights are about what is in it
   const dialog = h('dialog.wide'), open = new AbortController()
   const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })

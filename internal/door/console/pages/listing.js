@@ -43,8 +43,9 @@ export function folderFeed(here, signal, empty) {
 export function searchFeed(here, name, signal) {
   let searched = 0
   return feed(async after => {
-    const long = after.length >= longToken, address = url('find', here.volume, here.names, { name, limit: pageSize, after: long ? '' : after })
-    const page = await (await request(long ? 'POST' : 'GET', address, { signal, body: long ? after : undefined })).json()
+    const q = { name, limit: pageSize, after }
+    const page = await (await (after.length < longToken ? request('GET', url('find', here.volume, here.names, q), { signal })
+      : request('POST', url('find', here.volume, here.names), { signal, body: JSON.stringify(q), headers: { 'Content-Type': 'application/json' } }))).json()
     searched += page.searched
     const items = page.entries.map(entry => {
       const names = encodedPath(entry)
