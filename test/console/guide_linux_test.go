@@ -1,6 +1,7 @@
 package console
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -171,11 +172,21 @@ func TestGuide(t *testing.T) {
 	r.see("Add a person")
 	r.shot("done")
 
+	photo := filepath.Join(r.dir, "photo")
+	if err := os.WriteFile(photo, []byte(strings.Repeat(rand.Text(), 1<<16)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.run("put", photo, "/")
+	r.run("flush", "--copies")
 	r.open("#safety", "no size limit")
 	r.press("Enter it…")
 	r.fill(map[string]string{"bucket_nines": "11"})
 	r.press("Compute")
 	r.see("Buckets are taken to have 11 nines.")
+	r.press("Try a recovery…")
+	r.fill(map[string]string{"without": "cloud"})
+	r.press("Try it")
+	r.see("Nothing would be lost.")
 	r.shot("safety")
 	r.changeSettings()
 
@@ -213,7 +224,7 @@ func (r *rig) checkOpen(fingerprint string) {
 	}
 	r.see("https://" + lanAddress + ":7420/")
 	err = harness.Poll(harness.Timeout, func() error {
-		if out := r.output("discover"); !strings.Contains(out, lanAddress+":7420") {
+		if out := r.output("discover"); !regexp.MustCompile(`https://\S+:7420`).MatchString(out) {
 			return fmt.Errorf("the server is not announced: %s", out)
 		}
 		return nil

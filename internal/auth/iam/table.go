@@ -263,7 +263,7 @@ func (t *Table) putUser(ctx context.Context, u User) error {
 	s := t.state()
 	for _, g := range u.Groups {
 		if _, ok := s.groups[g]; !ok {
-			return fsapi.Errorf(fsapi.NotExist, "there is no group named %s (strake group create makes one)", g)
+			return fsapi.InField("groups", fsapi.Errorf(fsapi.NotExist, "there is no group named %s (strake group create makes one)", g))
 		}
 	}
 	if err := s.known(u.Policies); err != nil {
@@ -279,7 +279,7 @@ func (t *Table) putUser(ctx context.Context, u User) error {
 func (s *state) known(policies []string) error {
 	for _, p := range policies {
 		if s.policies[p] == nil {
-			return fsapi.Errorf(fsapi.NotExist, "there is no policy named %s (strake access-policy list shows them)", p)
+			return fsapi.InField("policies", fsapi.Errorf(fsapi.NotExist, "there is no policy named %s (strake access-policy list shows them)", p))
 		}
 	}
 	return nil

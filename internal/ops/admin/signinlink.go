@@ -29,7 +29,7 @@ const (
 	// linkPrefix tells the secret of a link from a token. The pages send it in the place of one.
 	linkPrefix = "link-"
 	// localAdministrator is the name of somebody who signs in with a link from the server's own machine.
-	localAdministrator = "administrator"
+	localAdministrator = "local administrator"
 )
 
 // SignInLinks makes links that sign in to the console once, with the credential of their maker: revoking that

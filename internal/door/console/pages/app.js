@@ -8,8 +8,8 @@ const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', () => true], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['devices', 'Devices', () => mayAdmin() || !sees()],
   ['people', 'People', mayAdmin], ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
-  ['account', 'Account', () => !me.user.startsWith('token ')],
   ['setup', 'Set-up', mayAdmin],
+  ['account', 'Account', () => !/^(token |local administrator$)/.test(me.user)], // those are no users
 ]
 const app = document.getElementById('app')
 const main = h('main', { id: 'main', tabindex: '-1' })

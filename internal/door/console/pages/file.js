@@ -93,7 +93,7 @@ export async function policy(here, path) {
   const p = await get('admin/policy', { volume: here.volume, path })
   return ask({
     title: 'Policy of ' + path, label: 'Set it', text: 'Now: ' + p.effective,
-    fields: [{ name: 'policy', label: 'Keys to change', value: p.own, placeholder: 'copies=hot:2 trash=30d', hint: 'As in copies=hot:2,cold:1 compression=zstd-9 trash=30d. KEY=inherit removes one.', about: /./ }],
+    fields: [{ name: 'policy', label: 'Keys to change', value: p.own, placeholder: 'copies=hot:2 trash=30d', hint: 'As in copies=hot:2,cold:1 compression=zstd-9 trash=30d. KEY=inherit removes one.', rest: true }],
     command: v => v.policy ? `strake policy set ${sh(path)} ${v.policy}${flag(here)}` : `strake policy unset ${sh(path)}${flag(here)}`,
     go: async v => { await post('admin/policy', { volume: here.volume, path, policy: v.policy }); toast('The policy is in effect. Existing data is converted in the background.') },
   })
@@ -103,7 +103,7 @@ async function quota(here, path) {
   const q = await get('admin/quota', { volume: here.volume, path })
   return ask({
     title: 'Quota of ' + path, label: 'Set it', text: `It holds ${bytes(q.used_bytes)} in ${count(q.used_inodes, 'file')}.`,
-    fields: [{ name: 'bytes', label: 'At most', value: q.bytes ? bytes(q.bytes) : '', hint: 'Such as 50GB. Empty: no bound.', about: /bytes|size/i }, { name: 'inodes', label: 'Files at most', value: q.inodes || '', hint: 'Empty: no bound.', check: v => /^\d+$/.test(v) ? '' : 'Enter a number.' }],
+    fields: [{ name: 'bytes', label: 'At most', value: q.bytes ? bytes(q.bytes) : '', hint: 'Such as 50GB. Empty: no bound.' }, { name: 'inodes', label: 'Files at most', value: q.inodes || '', hint: 'Empty: no bound.', check: v => /^\d+$/.test(v) ? '' : 'Enter a number.' }],
     command: v => `strake quota set ${sh(path)} --bytes ${sh(v.bytes || 0)} --inodes ${v.inodes || 0}${flag(here)}`,
     go: async v => { await post('admin/quota', { volume: here.volume, path, bytes: v.bytes || 0, inodes: Number(v.inodes || 0) }); toast('Done.') },
   })
@@ -114,7 +114,7 @@ function retention(here, path) {
     title: 'Retention of ' + path, label: 'Set it', text: 'Until then nobody can change, move or delete the file, through any door.',
     fields: [
       { name: 'mode', label: 'Mode', choices: [['governance', 'governance: an administrator can end it sooner'], ['compliance', 'compliance: nobody can end it sooner']], value: 'governance' },
-      { name: 'until', label: 'Until', type: 'date', required: true, about: /./ },
+      { name: 'until', label: 'Until', type: 'date', required: true, rest: true },
     ],
     command: v => `strake retention set ${sh(path)} --mode ${v.mode} --until ${v.until || '2027-01-31'}${flag(here)}`,
     go: async v => { await post('admin/retention', { volume: here.volume, path, mode: v.mode, until: new Date(v.until + 'T00:00:00').toISOString() }); toast('Done.') },

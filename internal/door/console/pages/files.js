@@ -120,7 +120,7 @@ const plain = { check: v => v.includes('/') || v === '.' || v === '..' ? 'A name
 
 function makeFolder(here) {
   return ask({
-    title: 'New folder', label: 'Make it', fields: [{ name: 'name', label: 'Name', required: true, ...plain, about: /exist|name/i }],
+    title: 'New folder', label: 'Make it', fields: [{ name: 'name', label: 'Name', required: true, ...plain, rest: true }],
     command: v => `strake mkdir ${sh((asText(here.names) || '') .replace(/^\/$/, '') + '/' + (v.name || 'NAME'))}${flag(here)}`,
     go: v => post('batch', { volume: here.volume, ops: [{ op: 'mkdir', ...field('path', [...here.names, encodeURIComponent(v.name)]) }] }),
   })
@@ -146,7 +146,7 @@ export function move(here, entries) {
   const single = entries.length === 1, from = asText(here.names) ?? ''
   return ask({
     title: single ? `Move or rename ${entries[0].name}` : `Move ${count(entries.length, 'item')}`, label: 'Move',
-    fields: [{ name: 'to', label: single ? 'New path' : 'To the folder', required: true, value: single ? (from === '/' ? '' : from) + '/' + entries[0].name : from, check: v => v.startsWith('/') ? '' : 'Enter a path from the root of the volume, as in /photos/2026.', about: /./ }],
+    fields: [{ name: 'to', label: single ? 'New path' : 'To the folder', required: true, value: single ? (from === '/' ? '' : from) + '/' + entries[0].name : from, check: v => v.startsWith('/') ? '' : 'Enter a path from the root of the volume, as in /photos/2026.', rest: true }],
     command: v => `strake mv ${entries.slice(0, 20).map(e => sh(asText([...here.names, encoded(e)]) || 'PATH')).join(' ')} ${sh(v.to || 'PATH')}${flag(here)}`,
     go: async v => {
       const to = v.to.split('/').filter(Boolean).map(encodeURIComponent)

@@ -37,7 +37,7 @@ export function addPerson() {
     fields: [
       { name: 'name', label: 'Name', required: true },
       ...newPassword('Password'),
-      { name: 'quota_bytes', label: 'Their folder holds at most', placeholder: 'No limit', hint: 'Such as 50GB.', about: /quota_bytes|size/i },
+      { name: 'quota_bytes', label: 'Their folder holds at most', placeholder: 'No limit', hint: 'Such as 50GB.' },
       { name: 'admin', label: 'Administrator: may change the server and read all files', type: 'checkbox' },
       { name: 'keep_folder', label: 'Give them the folder that is there, with its files', type: 'checkbox', when: () => taken },
     ],
@@ -64,7 +64,7 @@ function password(u) {
 function quota(u, q) {
   return ask({
     title: `Quota of ${u.name}`, label: 'Set it',
-    fields: [{ name: 'bytes', label: 'Their folder holds at most', value: q.bytes ? bytes(q.bytes) : '', placeholder: 'No limit', hint: 'Such as 50GB.', about: /./ }],
+    fields: [{ name: 'bytes', label: 'Their folder holds at most', value: q.bytes ? bytes(q.bytes) : '', placeholder: 'No limit', hint: 'Such as 50GB.', rest: true }],
     command: v => `strake quota set ${sh(u.home)} --bytes ${sh(v.bytes || 0)} --inodes ${q.inodes || 0}`,
     go: v => post('admin/quota', { path: u.home, bytes: v.bytes || 0, inodes: q.inodes || 0 }),
   })

@@ -37,7 +37,7 @@ const secretOnce = k => setTimeout(() => tell('The access key', 'The secret is n
 function makeUser() {
   return ask({
     title: 'New user', label: 'Make it',
-    fields: [{ name: 'name', label: 'Name', required: true, about: /name|exist/i }, { name: 'policies', label: 'May', value: 'readwrite', hint: 'Access policies such as readonly, readwrite or admin, with spaces between.', about: /polic/i }, { name: 'groups', label: 'Groups', about: /group/i }],
+    fields: [{ name: 'name', label: 'Name', required: true, rest: true }, { name: 'policies', label: 'May', value: 'readwrite', hint: 'Access policies such as readonly, readwrite or admin, with spaces between.' }, { name: 'groups', label: 'Groups' }],
     command: v => `strake user create ${sh(v.name || 'NAME')}` + words(v.policies).map(p => ' --policy ' + sh(p)).join('') + words(v.groups).map(g => ' --group ' + sh(g)).join(''),
     go: async v => { const r = await post('admin/users', { name: v.name, policies: words(v.policies), groups: words(v.groups) }); if (r.access_key) secretOnce(r.access_key); return true },
   })
@@ -48,7 +48,7 @@ function setUser(u) {
   const change = v => ({ policies: without(words(v.policies), u.policies), no_policies: without(u.policies, words(v.policies)), groups: without(words(v.groups), u.groups), leave_groups: without(u.groups, words(v.groups)) })
   return ask({
     title: `Change ${u.name}`, label: 'Change it',
-    fields: [{ name: 'policies', label: 'May', value: u.policies.join(' '), about: /polic/i }, { name: 'groups', label: 'Groups', value: u.groups.join(' '), about: /group/i }, { name: 'disabled', label: 'May not sign in', type: 'checkbox', value: u.disabled }],
+    fields: [{ name: 'policies', label: 'May', value: u.policies.join(' ') }, { name: 'groups', label: 'Groups', value: u.groups.join(' ') }, { name: 'disabled', label: 'May not sign in', type: 'checkbox', value: u.disabled }],
     command: v => {
       const c = change(v)
       return `strake user set ${sh(u.name)}` + [['policy', c.policies], ['no-policy', c.no_policies], ['group', c.groups], ['no-group', c.leave_groups]].flatMap(([f, l]) => l.map(x => ` --${f} ${sh(x)}`)).join('') + (v.disabled === !!u.disabled ? '' : v.disabled ? ' --disable' : ' --enable')
@@ -70,7 +70,7 @@ async function groups() {
   const { groups: list } = await get('admin/groups')
   const make = (g = { name: '', policies: [] }) => ask({
     title: g.name ? `Change ${g.name}` : 'New group', label: g.name ? 'Change it' : 'Make it',
-    fields: [!g.name && { name: 'name', label: 'Name', required: true, about: /name|exist/i }, { name: 'policies', label: 'Members may', value: g.policies.join(' '), hint: 'Access policies.', about: /polic/i }].filter(Boolean),
+    fields: [!g.name && { name: 'name', label: 'Name', required: true, rest: true }, { name: 'policies', label: 'Members may', value: g.policies.join(' '), hint: 'Access policies.' }].filter(Boolean),
     command: v => `strake group ${g.name ? 'set' : 'create'} ${sh(g.name || v.name || 'NAME')}` + words(v.policies).filter(p => !g.policies.includes(p)).map(p => ' --policy ' + sh(p)).join('') + g.policies.filter(p => !words(v.policies).includes(p)).map(p => ' --no-policy ' + sh(p)).join(''),
     go: async v => {
       const now = words(v.policies)
@@ -92,7 +92,7 @@ async function policies() {
     try { pretty = JSON.stringify(JSON.parse(text), null, 2) } catch { /* as it was written */ }
     return ask({
       title: name || 'New access policy', label: 'Save',
-      fields: [!name && { name: 'name', label: 'Name', required: true, about: /name/i }, { name: 'text', label: 'Policy', type: 'textarea', value: pretty, required: true, about: /./, hint: 'In the language of AWS IAM. A bucket is a folder at the root.' }].filter(Boolean),
+      fields: [!name && { name: 'name', label: 'Name', required: true }, { name: 'text', label: 'Policy', type: 'textarea', value: pretty, required: true, rest: true, hint: 'In the language of AWS IAM. A bucket is a folder at the root.' }].filter(Boolean),
       command: v => `strake access-policy put ${sh(name || v.name || 'NAME')} FILE`,
       go: async v => { await post('admin/access-policies', { name: name || v.name, text: v.text }); return true },
     })
@@ -106,7 +106,7 @@ async function tokens() {
   const { tokens: list } = await get('admin/tokens')
   const make = () => ask({
     title: 'New token', label: 'Make it', text: 'For programs that use the HTTP interface, and for this console.',
-    fields: [{ name: 'name', label: 'Name', required: true, about: /name/i }, { name: 'role', label: 'May', choices: [['read', 'read'], ['write', 'read and write'], ['admin', 'everything']], value: 'write' }],
+    fields: [{ name: 'name', label: 'Name', required: true, rest: true }, { name: 'role', label: 'May', choices: [['read', 'read'], ['write', 'read and write'], ['admin', 'everything']], value: 'write' }],
     command: v => `strake token create ${sh(v.name || 'NAME')} --role ${v.role}`,
     go: async v => { const t = await post('admin/tokens', v); setTimeout(() => tell('The token', 'It is not shown again.', { [t.name]: t.secret })); return true },
   })
