@@ -172,13 +172,15 @@ func TestGuide(t *testing.T) {
 	r.see("Add a person")
 	r.shot("done")
 
-	photo := filepath.Join(r.dir, "photo")
-	if err := os.WriteFile(photo, []byte(strings.Repeat(rand.Text(), 1<<16)), 0o600); err != nil {
+	photo, noise := filepath.Join(r.dir, "photo"), make([]byte, 2<<20)
+	rand.Read(noise)
+	if err := os.WriteFile(photo, noise, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	r.run("put", photo, "/")
 	r.run("flush", "--copies")
 	r.open("#safety", "no size limit")
+	r.see("how reliable the provider of your bucket is")
 	r.press("Enter it…")
 	r.fill(map[string]string{"bucket_nines": "11"})
 	r.press("Compute")

@@ -5,9 +5,9 @@ import { attempt, toast } from './ask.js'
 
 const sees = () => me.role !== 'files'
 const pages = [
-  ['safety', 'Safety', sees], ['files', 'Files', () => true], ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
-  ['devices', 'Devices', () => mayAdmin() || !sees()],
-  ['people', 'People', mayAdmin], ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
+  ['safety', 'Safety', sees], ['files', 'Files', () => true], ['people', 'People', mayAdmin], ['devices', 'Devices', () => mayAdmin() || !sees()],
+  ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
+  ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
   ['setup', 'Set-up', mayAdmin],
   ['account', 'Account', () => !/^(token |local administrator$)/.test(me.user)], // those are no users
 ]
@@ -76,12 +76,19 @@ export function every(seconds, signal, fn) {
   signal.addEventListener('abort', () => clearInterval(timer))
 }
 
-async function begin() {
+// guided says whether the guide opens by itself. Somebody who has given the server its drives and signs in
+// with a token knows the way.
+async function guided(byLink) {
+  const { show, done, drives } = await get('admin/setup').catch(() => ({}))
+  return show && (byLink || done.length > 0 || drives.length < 2)
+}
+
+async function begin(byLink) {
   nav.replaceChildren(
     h('span.brand', logo(), h('span', 'Strake')), menu,
     ...pages.filter(([, , may]) => may()).map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
     h('div.self', me.user, h('br'), h('button.quiet', { onclick: () => attempt(async () => { await signOut(); askWho() }) }, 'Sign out')))
-  if (!location.hash && mayAdmin() && (await get('admin/setup').catch(() => ({}))).show) history.replaceState(null, '', '#setup')
+  if (!location.hash && mayAdmin() && await guided(byLink)) history.replaceState(null, '', '#setup')
   app.replaceChildren(nav, main)
   await show()
   const s = sees() && await get('status').catch(() => null)
@@ -127,7 +134,7 @@ async function arrive() {
   }
   if (refusal !== '' && !await resume().catch(() => false)) return askWho(refusal)
   if (refusal) toast('That link no longer works. You are still signed in as before.')
-  await begin()
+  await begin(refusal === '')
 }
 
 whenSignedOut(() => askWho('You are no longer signed in.'))

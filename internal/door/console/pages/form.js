@@ -51,7 +51,7 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
       await done?.(result)
     } catch (err) {
       const refused = err.status >= 400 && err.status !== 401
-      const p = asked().find(p => p.name === err.field) || asked().find(p => !err.field && p.about?.test(err.message)) || asked().findLast(p => refused && p.rest)
+      const p = asked().find(p => p.name === err.field) || asked().findLast(p => refused && p.rest)
       overall.className = 'error'
       overall.textContent = p ? '' : err.message
       p?.say(err.message)
@@ -89,7 +89,7 @@ function field(f, id) {
   }
   const missing = { radio: 'Choose one.', checkbox: 'Confirm this to go on.' }[f.type] || 'This field is required.'
   const check = () => say(required && !value() ? missing : value() && f.check?.(value()))
-  return { name: f.name, about: f.about, rest: f.rest, row, focus, value, say, follow, check }
+  return { name: f.name, rest: f.rest, row, focus, value, say, follow, check }
 }
 
 function control(f, id) {
