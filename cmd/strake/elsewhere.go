@@ -39,6 +39,9 @@ type debugCmd struct {
 	Args []string `arg:"" optional:"" passthrough:"" help:"Works on Linux and macOS only."`
 }
 
+func (c *sambaEnableCmd) Run(*globals) error  { return onLinux("samba enable") }
+func (c *sambaDisableCmd) Run(*globals) error { return onLinux("samba disable") }
+
 func (c *debugCmd) Run(*globals) error { return onLinux("debug") }
 
 func (c *fsckCmd) here(*globals, *verdict) error {

@@ -120,7 +120,8 @@ type cli struct {
 	Validate validateCmd `cmd:"" group:"files" help:"Write known data to any mount or directory, read it back and report errors."`
 	Trace    traceCmd    `cmd:"" group:"server" help:"Trace file operations and requests to drives and buckets."`
 	Notice   noticeCmd   `cmd:"" help:"Notices: events, and problems that need attention."`
-	Share    shareCmd    `cmd:"" group:"users" help:"Share links, which let others read files without an account."`
+	Share    shareCmd    `cmd:"" group:"users" help:"Share links, which let others read or send files without an account."`
+	Samba    sambaCmd    `cmd:"" group:"users" help:"Serve the files by SMB, through this machine's Samba, with each user's own rights."`
 	Audit    auditCmd    `cmd:"" group:"users" help:"Show the audit log, newest first."`
 	dockerCmds
 	csiCmds

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"io"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
@@ -18,6 +20,26 @@ type shareCreateCmd struct {
 	target
 	For   spanFlag `help:"How long it works, as in 7d." placeholder:"TIME" xor:"end"`
 	Until timeFlag `help:"Until when it works, as in 2027-01-31." placeholder:"TIME" xor:"end"`
+
+	Password     bool   `help:"Ask for a password that visitors must give." xor:"password"`
+	PasswordFile string `help:"File that holds that password." type:"path" placeholder:"FILE" xor:"password"`
+
+	Upload     bool     `help:"Let visitors add files to the directory. They never replace one." xor:"upload"`
+	UploadOnly bool     `help:"The same, but visitors see nothing of the directory." xor:"upload"`
+	MaxSize    sizeFlag `help:"Size of all uploads together (default: 10GiB)." placeholder:"SIZE"`
+	MaxFiles   int64    `help:"Number of uploads (default: 1000)." placeholder:"N"`
+}
+
+// password is that of the link; "" if it is to have none.
+func (c *shareCreateCmd) password() (string, error) {
+	if !c.Password && c.PasswordFile == "" {
+		return "", nil
+	}
+	password, err := readPassword(c.PasswordFile, "Password of the link: ", "--password-file")
+	if err == nil && password == "" {
+		err = fsapi.Errorf(fsapi.Invalid, "the password is empty: give one, or leave the flag out")
+	}
+	return password, err
 }
 
 func (c *shareCreateCmd) Run(g *globals) error {
@@ -28,7 +50,14 @@ func (c *shareCreateCmd) Run(g *globals) error {
 	if end.IsZero() {
 		return fsapi.Errorf(fsapi.Invalid, "give the link's lifetime: --for 7d, or --until 2027-01-31")
 	}
-	s, err := client.Call[api.Share](g.ctx, g.client(), "POST", "/v1/admin/shares", api.ShareCreate{Volume: c.Volume, Path: c.Path, Expires: end})
+	password, err := c.password()
+	if err != nil {
+		return err
+	}
+	s, err := client.Call[api.Share](g.ctx, g.client(), "POST", "/v1/admin/shares", api.ShareCreate{
+		Volume: c.Volume, Path: c.Path, Expires: end, Password: password,
+		Upload: c.Upload, UploadOnly: c.UploadOnly, MaxBytes: int64(c.MaxSize), MaxFiles: c.MaxFiles,
+	})
 	if err != nil {
 		return err
 	}
@@ -44,10 +73,25 @@ func (c *shareListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/shares", nil, func(w io.Writer, l api.Shares) {
 		var t [][]any
 		for _, s := range l.Shares {
-			t = append(t, []any{s.ID, s.Volume, s.Path, when(s.Created), when(s.Expires)})
+			t = append(t, []any{s.ID, s.Volume, s.Path, when(s.Created), when(s.Expires), s.User, shareAllows(&s)})
 		}
-		rows(w, []any{"LINK", "VOLUME", "PATH", "CREATED", "WORKS UNTIL"}, t)
+		rows(w, []any{"LINK", "VOLUME", "PATH", "CREATED", "WORKS UNTIL", "USER", "ALLOWS"}, t)
 	})
+}
+
+func shareAllows(s *api.Share) string {
+	var list []string
+	u := s.Uploads
+	if u == nil || !u.Only {
+		list = append(list, "read")
+	}
+	if u != nil {
+		list = append(list, fmt.Sprintf("upload (%d of %d files, %s of %s)", u.Files, u.MaxFiles, size(u.Bytes), size(u.MaxBytes)))
+	}
+	if s.Protected {
+		list = append(list, "with a password")
+	}
+	return strings.Join(list, ", ")
 }
 
 type shareDeleteCmd struct {

@@ -152,6 +152,7 @@ var layers = []layer{
 	{pkg: "client/launchd"},
 	{pkg: "client/transfer", imports: "client"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
+	{pkg: "client/samba", imports: "core/osfs"},
 	{pkg: "client/validate"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},

@@ -169,6 +169,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	return st.RefuseChanges(slices.Concat(
 		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint()},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
+		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
 			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),
@@ -184,7 +185,7 @@ func (s *server) newConsole(c *config.Console) *admin.Console {
 	st := s.store
 	id := st.Owner().Store
 	return admin.NewConsole(admin.ConsoleOptions{
-		Config: c, Cookie: "strake-" + hex.EncodeToString(id[:4]),
+		Config: c, Cookie: "strake-" + hex.EncodeToString(id[:4]), OIDC: s.stack.admin.SignIn,
 		SignInLinks: s.pages.links, Before: s.pages.console.Load(),
 		Users: st.Users, Tokens: st.Tokens, Links: st.Shares.Door(s.log), Clock: st.Clock,
 	})

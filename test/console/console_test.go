@@ -288,7 +288,7 @@ func TestConsole(t *testing.T) {
 	r.see(evil)
 	r.press("large.bin")
 	r.see("Where it is stored")
-	r.press("Share…")
+	r.press("Link…")
 	r.press("Make a link")
 	r.see("/share/")
 	r.press("Done")

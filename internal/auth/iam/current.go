@@ -94,6 +94,16 @@ func (who *Identity) Origin() string {
 	return userOrigin + who.Name + "/" + strconv.FormatInt(who.proof.created.UnixNano(), 10)
 }
 
+// OriginName is the user's name in an Identity.Origin, for display; empty if it is not a user's.
+func OriginName(origin string) string {
+	rest, isUser := strings.CutPrefix(origin, userOrigin)
+	if !isUser {
+		return ""
+	}
+	name, _, _ := strings.Cut(rest, "/")
+	return name
+}
+
 // ByOrigin is the user of an Identity.Origin, without a key. fsapi.Unauthorized if the user was
 // deleted or is disabled, and for a guest, who has no record.
 func (t *Table) ByOrigin(origin string) (*Identity, error) {

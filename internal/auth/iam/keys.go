@@ -90,7 +90,7 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	}
 	k.Created = t.clock.Now()
 	return k, t.put(ctx, keyPrefix+k.ID, keyRecord{
-		ID: k.ID, User: k.User, Secret: t.seal(k.ID, k.Secret), Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
+		ID: k.ID, User: k.User, Secret: sealSecret(t.storeKey, k.ID, k.Secret), Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created,
 	})
 }
 
@@ -160,18 +160,18 @@ func (t *Table) Keys(user string) (list []AccessKey) {
 	return list
 }
 
-func (t *Table) seal(id, secret string) []byte {
+func sealSecret(storeKey []byte, id, secret string) []byte {
 	salt := make([]byte, saltLen)
 	rand.Read(salt)
-	return sealed.Cipher(t.storeKey, salt, keyInfo).Seal(salt, sealed.Nonce(0, true), []byte(secret), []byte(id))
+	return sealed.Cipher(storeKey, salt, keyInfo).Seal(salt, sealed.Nonce(0, true), []byte(secret), []byte(id))
 }
 
-func (t *Table) unseal(k *keyRecord) (string, error) {
+func (k *keyRecord) unseal(storeKey []byte) (string, error) {
 	if len(k.Secret) < saltLen {
 		return "", fsapi.Errorf(fsapi.Corrupt, "the access key %s has no secret", k.ID)
 	}
 	salt, box := k.Secret[:saltLen], k.Secret[saltLen:]
-	b, err := sealed.Cipher(t.storeKey, salt, keyInfo).Open(nil, sealed.Nonce(0, true), box, []byte(k.ID))
+	b, err := sealed.Cipher(storeKey, salt, keyInfo).Open(nil, sealed.Nonce(0, true), box, []byte(k.ID))
 	if err != nil {
 		return "", fsapi.Errorf(fsapi.Corrupt, "the secret of the access key %s does not open: delete it and make another", k.ID)
 	}
@@ -193,7 +193,7 @@ func (t *Table) Key(id string) (secret string, who *Identity, err error) {
 	if known, ok := s.secrets.Load(id); ok {
 		return known.(string), who, nil
 	}
-	if secret, err = t.unseal(&k); err != nil {
+	if secret, err = k.unseal(t.storeKey); err != nil {
 		return "", nil, err
 	}
 	s.secrets.Store(strings.Clone(id), secret) // id is part of a request

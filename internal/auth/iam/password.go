@@ -29,7 +29,8 @@ type passwordRecord struct {
 	// Of is when its user was created. An earlier release deletes a user and leaves this record, which must
 	// not let anybody in as the next user of the name.
 	Of   time.Time    `json:"of"`
-	Hash PasswordHash `json:"hash"` // Sum is sealed, so that the metadata alone allows no guessing
+	Hash PasswordHash `json:"hash"`         // Sum is sealed, so that the metadata alone allows no guessing
+	NT   []byte       `json:"nt,omitempty"` // sealed; see SMB
 }
 
 // password is the record of a user's password, if they have one.
@@ -77,13 +78,13 @@ func (t *Table) SetPassword(ctx context.Context, name, password string) error {
 	if !ok {
 		return noUser(name)
 	}
-	return t.putPassword(ctx, &u, hash)
+	return t.putPassword(ctx, &u, password, hash)
 }
 
-// putPassword stores a hash. REQUIRES changing.
-func (t *Table) putPassword(ctx context.Context, u *User, hash PasswordHash) error {
+// putPassword stores the hash of a password. REQUIRES changing.
+func (t *Table) putPassword(ctx context.Context, u *User, password string, hash PasswordHash) error {
 	hash.Sum = sealed.Cipher(t.storeKey, hash.Salt, passwordInfo).Seal(nil, sealed.Nonce(0, true), hash.Sum, []byte(u.Name))
-	return t.put(ctx, passwordPrefix+u.Name, passwordRecord{Of: u.Created, Hash: hash})
+	return t.put(ctx, passwordPrefix+u.Name, passwordRecord{Of: u.Created, Hash: hash, NT: SMBOf(t).seal(u.Name, password, hash.Salt)})
 }
 
 // SignInByPassword is SignIn that takes no secret of an access key.
@@ -109,6 +110,7 @@ func (t *Table) SignInByPassword(ctx context.Context, name, password, from strin
 	if right {
 		if who, err := t.state().passwordHolder(name, p.Of, p.Hash.Salt); err == nil {
 			t.guard.passed(from)
+			SMBOf(t).learn(ctx, name, fromLatin1(password), &p)
 			return who, nil
 		}
 	}

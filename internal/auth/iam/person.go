@@ -100,7 +100,7 @@ func (t *Table) CreatePerson(ctx context.Context, u User, password string) error
 	}
 	u.Policies = append([]string{PrivateFolder}, u.Policies...)
 	u.Created = t.nowAfter(t.state().deletedUsers[u.Name].Deleted, t.state().passwords[u.Name].Of)
-	if err := t.putPassword(ctx, &u, hash); err != nil {
+	if err := t.putPassword(ctx, &u, password, hash); err != nil {
 		return err
 	}
 	return t.putUser(ctx, u)

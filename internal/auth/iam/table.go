@@ -80,6 +80,7 @@ type state struct {
 	keys     map[string]keyRecord
 
 	passwords map[string]passwordRecord
+	smb       bool                    // see SMB
 	shares    map[string]*shareRecord // by Share.id
 
 	deletedUsers, deletedKeys map[string]tombstone
@@ -135,6 +136,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = readInto(s.groups, name[len(groupPrefix):], value)
 	case strings.HasPrefix(name, keyPrefix):
 		err = readInto(s.keys, name[len(keyPrefix):], value)
+	case name == smbRecord:
+		err = json.Unmarshal(value, &s.smb)
 	case strings.HasPrefix(name, passwordPrefix):
 		err = readInto(s.passwords, name[len(passwordPrefix):], value)
 	case strings.HasPrefix(name, sharePrefix):
@@ -166,7 +169,7 @@ func (t *Table) state() *state {
 func (s *state) clone() *state {
 	return &state{
 		users: maps.Clone(s.users), groups: maps.Clone(s.groups), policies: maps.Clone(s.policies), keys: maps.Clone(s.keys),
-		passwords: maps.Clone(s.passwords), shares: maps.Clone(s.shares),
+		passwords: maps.Clone(s.passwords), smb: s.smb, shares: maps.Clone(s.shares),
 		deletedUsers: maps.Clone(s.deletedUsers), deletedKeys: maps.Clone(s.deletedKeys), generation: s.generation + 1,
 	}
 }

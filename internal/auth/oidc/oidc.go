@@ -1,7 +1,7 @@
 // Package oidc says whom a token of OpenID Connect is about.
 //
 // It owns: how the issuer and its keys are found, what a token must have to be believed,
-// and which of its claims are a name and policies. It must not know users, nor what becomes
+// which of its claims are a name and policies, and how a browser gets one. It must not know users, nor what becomes
 // of who was believed.
 //
 // It starts no goroutine, but go-oidc has one while it fetches keys, which the timeout of the
@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -33,6 +34,9 @@ const (
 type Options struct {
 	Issuer   string // URL
 	ClientID string // for whom tokens must be
+	// ClientSecret and Scopes are for a Login. The secret may be empty; the scope openid is implied.
+	ClientSecret string
+	Scopes       []string
 	// UserClaim and PolicyClaim name the claims that hold somebody's name, and the names of
 	// their policies: a list, or a text with commas or spaces.
 	UserClaim, PolicyClaim string
@@ -51,9 +55,20 @@ type Verifier struct {
 	o Options
 
 	mu       sync.Mutex
-	verifier *oidc.IDTokenVerifier // nil: the issuer was not reached yet; guarded by mu
-	failed   error                 // of the last attempt to reach it; guarded by mu
-	tried    time.Time             // when that was; guarded by mu
+	provider *provider // nil: the issuer was not reached yet; guarded by mu
+	failed   error     // of the last attempt to reach it; guarded by mu
+	tried    time.Time // when that was; guarded by mu
+
+	probing  sync.Mutex // held by probe; not mu, as tokens can be checked while the issuer is down
+	probed   time.Time  // guarded by probing
+	probeErr error      // guarded by probing
+}
+
+// provider is what discovery found.
+type provider struct {
+	*oidc.IDTokenVerifier
+	endpoint oauth2.Endpoint
+	methods  []string // by which a client may show its secret
 }
 
 // New makes a verifier. The issuer is asked when the first token comes: a server starts
@@ -66,12 +81,12 @@ func New(o Options) *Verifier {
 }
 
 // issuer finds the issuer's keys, once.
-func (v *Verifier) issuer(ctx context.Context) (*oidc.IDTokenVerifier, error) {
+func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := v.o.Clock.Now()
-	if v.verifier != nil || v.failed != nil && now.Sub(v.tried) < retryAfter {
-		return v.verifier, v.failed
+	if v.provider != nil || v.failed != nil && now.Sub(v.tried) < retryAfter {
+		return v.provider, v.failed
 	}
 	v.tried = now
 	p, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.o.Client), v.o.Issuer)
@@ -79,25 +94,42 @@ func (v *Verifier) issuer(ctx context.Context) (*oidc.IDTokenVerifier, error) {
 		v.failed = fsapi.Errorf(fsapi.TimedOut, "discovery of the issuer %s (oidc.issuer) failed: %w", v.o.Issuer, err)
 		return nil, v.failed
 	}
-	v.verifier, v.failed = p.Verifier(&oidc.Config{ClientID: v.o.ClientID, Now: v.o.Clock.Now}), nil
-	return v.verifier, nil
+	var more struct {
+		Methods []string `json:"token_endpoint_auth_methods_supported"`
+	}
+	_ = p.Claims(&more) // without them, the default method holds
+	v.provider, v.failed = &provider{p.Verifier(&oidc.Config{ClientID: v.o.ClientID, Now: v.o.Clock.Now}), p.Endpoint(), more.Methods}, nil
+	return v.provider, nil
 }
 
 // Verify says whom a token is about: fsapi.Unauthorized where it is not to be believed,
 // fsapi.TimedOut where the issuer cannot be asked.
 func (v *Verifier) Verify(ctx context.Context, token string) (Person, error) {
-	issuer, err := v.issuer(ctx)
+	t, err := v.verify(ctx, token)
 	if err != nil {
 		return Person{}, err
+	}
+	return v.person(t)
+}
+
+// verify checks the signature, issuer, audience and expiry of a token.
+func (v *Verifier) verify(ctx context.Context, token string) (*oidc.IDToken, error) {
+	issuer, err := v.issuer(ctx)
+	if err != nil {
+		return nil, err
 	}
 	t, err := issuer.Verify(ctx, token)
 	var expired *oidc.TokenExpiredError
 	switch {
 	case errors.As(err, &expired):
-		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token expired at %s: get another from %s", expired.Expiry.UTC().Format(time.RFC3339), v.o.Issuer)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token expired at %s: get another from %s", expired.Expiry.UTC().Format(time.RFC3339), v.o.Issuer)
 	case err != nil:
-		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token is not valid: %w", err)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token is not valid: %w", err)
 	}
+	return t, nil
+}
+
+func (v *Verifier) person(t *oidc.IDToken) (Person, error) {
 	var claims map[string]json.RawMessage
 	if err := t.Claims(&claims); err != nil {
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token is not understood: %w", err)

@@ -47,6 +47,8 @@ type Options struct {
 	BeforeMount func(context.Context) error
 	// ServersChanged, where set, is called when Dial should ask for the addresses of the servers again. It must not block.
 	ServersChanged func()
+	// Revoked, where set, is called when the server has ended the mount's rights for good. It must not block.
+	Revoked func()
 }
 
 // LocalUser is the local owner of a user's files.
@@ -106,7 +108,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 			return 0
 		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: machine, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged, Scale: a.Scale,
+		LocalUser: a.LocalUser, Awake: host.Uptime, Log: log, ServersChanged: a.ServersChanged, Revoked: a.Revoked, Scale: a.Scale,
 	}
 	localmount.Suit(&session, &o)
 	fs, err := remote.Open(ctx, session)

@@ -8,6 +8,23 @@ type ShareCreate struct {
 	Volume  string    `json:"volume,omitempty"`
 	Path    string    `json:"path"`
 	Expires time.Time `json:"expires"`
+	// Password is asked of every visitor; empty: none.
+	Password string `json:"password,omitempty"`
+	// Upload lets visitors add files to the directory. With UploadOnly they also see nothing of it.
+	Upload     bool `json:"upload,omitempty"`
+	UploadOnly bool `json:"upload_only,omitempty"`
+	// MaxBytes and MaxFiles bound all uploads together; 0: 10 GiB and 1000 files.
+	MaxBytes int64 `json:"max_bytes,omitempty"`
+	MaxFiles int64 `json:"max_files,omitempty"`
+}
+
+// ShareUploads is what a link accepts, and what it has received.
+type ShareUploads struct {
+	Only     bool  `json:"only,omitempty"` // visitors see nothing
+	MaxBytes int64 `json:"max_bytes"`
+	MaxFiles int64 `json:"max_files"`
+	Bytes    int64 `json:"bytes"`
+	Files    int64 `json:"files"`
 }
 
 // Share is a link to a file or directory. Link, the path of its address on the HTTP server, is
@@ -21,6 +38,10 @@ type Share struct {
 	Link    string    `json:"link,omitempty"`
 	// Address is Link on the server's own address, where it listens on the network.
 	Address string `json:"address,omitempty"`
+	// User made the link; empty if a token or the local socket did.
+	User      string        `json:"user,omitempty"`
+	Protected bool          `json:"protected,omitempty"` // by a password
+	Uploads   *ShareUploads `json:"uploads,omitempty"`   // nil: it accepts none
 }
 
 // Shares is a list of links, the newest first.

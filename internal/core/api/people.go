@@ -31,8 +31,9 @@ type Me struct {
 	Admin       bool          `json:"admin"`
 	Home        string        `json:"home,omitempty"` // the private folder, in the default volume
 	HasPassword bool          `json:"has_password"`
-	Volumes     []string      `json:"volumes"` // that the caller reaches, the default one first
-	Shared      []FolderShare `json:"shared"`  // with the caller
+	Guest       bool          `json:"guest,omitempty"` // signed in with another service, and has no user here
+	Volumes     []string      `json:"volumes"`         // that the caller reaches, the default one first
+	Shared      []FolderShare `json:"shared"`          // with the caller
 }
 
 // Rights are what the caller may do with a file, or with the things in a folder.

@@ -274,11 +274,13 @@ type Export struct {
 
 // OIDC is [oidc].
 type OIDC struct {
-	Issuer      string   `toml:"issuer" doc:"URL of the issuer, such as 'https://sso.example.org/realms/home'. Empty: OpenID Connect is off."`
-	ClientID    string   `toml:"client_id" doc:"Client id for which the issuer creates this server's tokens."`
-	UserClaim   string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it."`
-	PolicyClaim string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies."`
-	Policies    []string `toml:"policies" doc:"Access policies of users whose token names none."`
+	Issuer       string   `toml:"issuer" doc:"URL of the issuer, such as 'https://sso.example.org/realms/home'. Empty: OpenID Connect is off."`
+	ClientID     string   `toml:"client_id" doc:"Client id for which the issuer creates this server's tokens."`
+	ClientSecret string   `toml:"client_secret" secret:"true" doc:"Secret of the client, for signing in to the console. Empty: the client is a public one."`
+	Scopes       []string `toml:"scopes" doc:"Scopes that the console asks for besides 'openid', if user_claim or policy_claim needs them: such as 'profile', 'email' or 'groups'."`
+	UserClaim    string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it."`
+	PolicyClaim  string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies."`
+	Policies     []string `toml:"policies" doc:"Access policies of users whose token names none."`
 }
 
 // Discovery is [discovery].

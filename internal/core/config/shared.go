@@ -291,10 +291,16 @@ func (c Config) merge(s Shared) (out Config, errs []error) {
 func IsSecret(key string) bool {
 	var c Config
 	v := c.field(key)
-	if !v.IsValid() || !isTable(v.Type()) {
-		return !v.IsValid() // a key of a newer release may
+	secret := func(f reflect.StructField) bool { return f.Tag.Get("secret") != "" }
+	switch i := strings.LastIndexByte(key, '.'); {
+	case !v.IsValid(): // a key of a newer release may
+		return true
+	case isTable(v.Type()):
+		return slices.ContainsFunc(reflect.VisibleFields(v.Type().Elem()), secret)
+	case i > 0:
+		return slices.ContainsFunc(reflect.VisibleFields(c.field(key[:i]).Type()), func(f reflect.StructField) bool { return secret(f) && f.Tag.Get("toml") == key[i+1:] })
 	}
-	return slices.ContainsFunc(reflect.VisibleFields(v.Type().Elem()), func(f reflect.StructField) bool { return f.Tag.Get("secret") != "" })
+	return false
 }
 
 // Files are the files that the values of SharedKeys name, by the key in messages.

@@ -18,7 +18,7 @@ import (
 // is what the server shows of itself. What is in it is not compressed: most that people keep is
 // already.
 func Zip(ctx context.Context, w io.Writer, fs vfs.FS, cred *fsapi.Cred, dir fsapi.Ino, top string) error {
-	z := &zipper{ctx: ctx, out: zip.NewWriter(w), fs: fs, cred: cred}
+	z := &zipper{ctx: ctx, out: zip.NewWriter(w), fs: fs, cred: cred, top: dir}
 	a, err := fs.Getattr(ctx, dir)
 	if err != nil {
 		return err
@@ -34,6 +34,7 @@ type zipper struct {
 	out  *zip.Writer
 	fs   vfs.FS
 	cred *fsapi.Cred
+	top  fsapi.Ino
 }
 
 // Own reports whether an inode is one with which the server shows something of itself, such as
@@ -68,7 +69,8 @@ func (z *zipper) create(a *fsapi.Attr, path string) (io.Writer, error) {
 // directory adds a tree. path ends in a slash.
 func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	d, err := z.fs.OpenDir(z.ctx, z.cred, a.Ino)
-	if fsapi.KindOf(err) == fsapi.Stale { // removed meanwhile
+	denied := func(err error) bool { return a.Ino != z.top && fsapi.KindOf(err) == fsapi.Access } // left out, as such files are
+	if fsapi.KindOf(err) == fsapi.Stale || denied(err) {                                          // Stale: removed meanwhile
 		return nil
 	}
 	if err != nil {
@@ -91,7 +93,7 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 		}
 		return failed == nil
 	})
-	if failed != nil {
+	if failed != nil || denied(err) {
 		return failed
 	}
 	return err

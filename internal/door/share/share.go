@@ -3,7 +3,6 @@ package share
 import (
 	"cmp"
 	"context"
-	"html/template"
 	"log/slog"
 	"mime"
 	"net/http"
@@ -15,9 +14,9 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/inert"
-	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -25,14 +24,35 @@ import (
 // Prefix is where links lead: to Prefix, a secret, and within a directory the path below it.
 const Prefix = "/share/"
 
-// Link is a file or directory that may be read until a time.
+// Link is a file or directory that visitors may use until a time.
 type Link struct {
 	ID      string // for people, no secret
 	Volume  string
 	Path    string // where it was when the link was made
 	Expires time.Time
-	// Credential grants reading of the link's inode, as its Dir, while the link and its maker's rights last.
+	// Credential grants the link's inode, as its Dir, while the link and its maker's rights last. It may
+	// allow more than the link: the door only reads, and adds files where Uploads says so.
 	Credential access.Credential
+	Password   *Password         // nil: none
+	Uploads    *api.ShareUploads // nil: none are accepted
+	// Admit begins an upload, if Uploads is set: fsapi.TooBig, with a message for the visitor, if the link
+	// accepts no more files.
+	Admit func() (Ticket, error)
+}
+
+// blind reports whether visitors see nothing of what the link leads to.
+func (l *Link) blind() bool { return l.Uploads != nil && l.Uploads.Only }
+
+// methods are those that the link answers.
+func (l *Link) methods() []string {
+	list := []string{http.MethodGet, http.MethodHead}
+	if l.Password != nil {
+		list = append(list, http.MethodPost)
+	}
+	if l.Uploads != nil {
+		list = append(list, http.MethodPut)
+	}
+	return list
 }
 
 // Options of New.
@@ -40,6 +60,7 @@ type Options struct {
 	// Find is the link of a secret: fsapi.NotExist where there is none, or it is over.
 	Find   func(ctx context.Context, secret string) (Link, error)
 	Access *access.Checker
+	Clock  clock.Clock
 	Log    *slog.Logger
 }
 
@@ -53,7 +74,7 @@ var cred = &fsapi.Cred{Door: "share"}
 
 // place is what a request asks for.
 type place struct {
-	fs    vfs.FS
+	fs    *access.View
 	link  Link
 	below string // path within the link; "": what it is of
 	attr  fsapi.Attr
@@ -69,27 +90,46 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	link, err := d.o.Find(r.Context(), secret)
 	audit.Note(r.Context(), func(e *audit.Event) { // not the address, which is the secret
 		e.Action, e.Resource = "read by link", link.Volume+":"+path.Join(link.Path, below)
+		if r.Method == http.MethodPut {
+			e.Action = "upload by link"
+		}
 		if e.User = "link/" + link.ID; err != nil {
 			e.User, e.Resource = "", ""
 		}
 	})
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		h.Set("Allow", "GET, HEAD")
-		http.Error(w, "a share link is read-only", http.StatusMethodNotAllowed)
-		return
-	}
-	if err != nil {
+	switch methods := link.methods(); {
+	case err != nil:
 		d.refuse(w, err)
-		return
+	case !slices.Contains(methods, r.Method):
+		h.Set("Allow", strings.Join(methods, ", "))
+		text := "a share link is read-only"
+		if link.Uploads != nil {
+			text = "this link takes new files by PUT: curl -T FILE LINK/"
+		}
+		http.Error(w, text, http.StatusMethodNotAllowed)
+	case link.Password == nil || d.unlock(w, r, secret, link.Password):
+		d.serve(w, r, link, below)
 	}
-	who := &access.Principal{Credential: link.Credential}
+}
+
+// serve answers a visitor who may use a link.
+func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below string) {
+	who := &access.Principal{Credential: link.Credential, Conditions: httpdoor.Conditions(r)}
 	ctx, done := d.o.Access.Hold(r.Context(), who)
 	defer done()
 	defer httpdoor.AbortOnRevoke(ctx, w)()
 	r = r.WithContext(ctx)
+	name := ""
+	if r.Method == http.MethodPut {
+		below, name = path.Split(below)
+	}
 	p, err := d.find(ctx, who, link, below)
 	if err != nil {
 		d.refuse(w, err)
+		return
+	}
+	if r.Method == http.MethodPut {
+		d.upload(w, r, p, name)
 		return
 	}
 	if err := p.serve(w, r); err != nil {
@@ -99,14 +139,23 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (d *Door) refuse(w http.ResponseWriter, err error) {
-	kind := fsapi.KindOf(err)
-	switch kind {
-	case fsapi.NotExist, fsapi.NotDir, fsapi.Stale, fsapi.Access, fsapi.Unauthorized:
+	if !gone(err) {
+		d.o.Log.Warn("share: request failed", "err", err)
+	}
+	refuseRead(w, err)
+}
+
+// gone reports whether an error means that the link does not lead there, or no longer.
+func gone(err error) bool {
+	return slices.Contains([]fsapi.Kind{fsapi.NotExist, fsapi.NotDir, fsapi.Stale, fsapi.Access, fsapi.Unauthorized}, fsapi.KindOf(err))
+}
+
+func refuseRead(w http.ResponseWriter, err error) {
+	if gone(err) {
 		http.Error(w, "This link is not valid, or has expired. Ask the sender for a new one.", http.StatusNotFound)
 		return
 	}
-	d.o.Log.Warn("share: request failed", "err", err)
-	http.Error(w, "This cannot be read now. Try again later.", httpdoor.Status(kind))
+	http.Error(w, "This cannot be read now. Try again later.", httpdoor.Status(fsapi.KindOf(err)))
 }
 
 // find goes name by name, and not through symlinks, which may lead out of what is shared.
@@ -120,6 +169,9 @@ func (d *Door) find(ctx context.Context, who *access.Principal, link Link, below
 		return nil, err
 	}
 	p := &place{fs: fs, link: link, below: strings.Trim(below, "/")}
+	if link.blind() && p.below != "" {
+		return nil, fsapi.Errorf(fsapi.NotExist, "the link is for uploads only")
+	}
 	if p.attr, err = fs.Getattr(ctx, g.Dir); err != nil {
 		return nil, err
 	}
@@ -155,7 +207,7 @@ func (p *place) serve(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case p.attr.Type == fsapi.TypeRegular:
 		return p.file(w, r)
-	case r.URL.Query().Has("zip"):
+	case r.URL.Query().Has("zip") && !p.link.blind():
 		w.Header().Set("Content-Type", "application/zip")
 		w.Header().Set("Content-Disposition", Attachment(p.name()+".zip"))
 		if r.Method == http.MethodHead {
@@ -178,7 +230,7 @@ func Attachment(name string) string {
 func (p *place) file(w http.ResponseWriter, r *http.Request) error {
 	f, err := p.fs.Open(r.Context(), cred, p.attr.Ino, vfs.OpenRead)
 	if err != nil {
-		http.Error(w, "This cannot be read now. Try again later.", httpdoor.Status(fsapi.KindOf(err)))
+		refuseRead(w, err)
 		return nil
 	}
 	defer func() { _ = f.Close() }() // reading said what went wrong
@@ -196,68 +248,3 @@ func (p *place) file(w http.ResponseWriter, r *http.Request) error {
 	}
 	return err
 }
-
-// mostShown bounds the names on a page: the rest is in the zip file.
-const mostShown = 10_000
-
-type entry struct {
-	Name, Link, Size, Changed string
-	dir                       bool
-}
-
-func (p *place) directory(w http.ResponseWriter, r *http.Request) error {
-	d, err := p.fs.OpenDir(r.Context(), cred, p.attr.Ino)
-	if err == nil {
-		defer d.Close()
-	}
-	var list []entry
-	more := false
-	if err == nil {
-		err = d.Read(r.Context(), 0, true, func(e fsapi.Dirent) bool {
-			if e.Name == "." || e.Name == ".." || !shown(&e.Attr) || httpdoor.Temporary(e.Name) {
-				return true
-			}
-			if more = len(list) == mostShown; !more {
-				list = append(list, entryOf(&e))
-			}
-			return !more
-		})
-	}
-	if err != nil {
-		http.Error(w, "This cannot be read now. Try again later.", httpdoor.Status(fsapi.KindOf(err)))
-		return nil
-	}
-	slices.SortStableFunc(list, func(a, b entry) int {
-		switch {
-		case a.dir && !b.dir:
-			return -1
-		case b.dir && !a.dir:
-			return 1
-		}
-		return 0
-	})
-	h := w.Header()
-	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("X-Frame-Options", "DENY")
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
-	return page.Execute(w, map[string]any{
-		"Name": inert.Line(p.name()), "Up": p.below != "", "Entries": list, "More": more, "Until": p.link.Expires.UTC().Format("2 January 2006, 15:04 MST"),
-	})
-}
-
-func entryOf(e *fsapi.Dirent) entry {
-	out := entry{Name: inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")), Link: "./" + url.PathEscape(e.Name), Changed: e.Attr.Mtime.UTC().Format("2006-01-02"), dir: e.Attr.Type == fsapi.TypeDirectory}
-	if out.dir {
-		out.Name, out.Link = out.Name+"/", out.Link+"/"
-	} else {
-		out.Size = units.Size(e.Attr.Size).String()
-	}
-	return out
-}
-
-var page = template.Must(template.New("").Parse(`<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1"><title>{{.Name}}</title>
-<style>:root{color-scheme:light dark}body{font:16px/1.5 system-ui,sans-serif;max-width:52rem;margin:2rem auto;padding:0 1rem}table{width:100%;border-collapse:collapse}td{padding:.35rem .25rem;border-top:1px solid color-mix(in srgb,currentColor 15%,transparent);overflow-wrap:anywhere}td+td{text-align:right;white-space:nowrap;opacity:.7}p{opacity:.7}</style>
-<h1>{{.Name}}</h1><p><a href="?zip">Download everything as a zip file</a>{{if .Up}} · <a href="../">Up</a>{{end}}</p>
-<table>{{range .Entries}}<tr><td><a href="{{.Link}}">{{.Name}}</a><td>{{.Size}}<td>{{.Changed}}{{end}}</table>
-{{if .More}}<p>There is more than fits on this page: the zip file has everything.</p>{{end}}<p>This link works until {{.Until}}.</p></html>
-`))

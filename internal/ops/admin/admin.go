@@ -138,9 +138,9 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	}
 	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
-		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first.", server.shares.List),
-		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory; it is shown once.", server.createShare).InVolume().Here(),
-		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link.", server.shares.Delete),
+		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first; a member gets their own.", server.shares.List).ForMembers(),
+		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).InVolume().Here().ForMembers(),
+		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link; a member ends their own.", server.shares.Delete).ForMembers(),
 		rest.JSON("GET", "/v1/admin/audit", admin, "List the audit log, newest first.", server.listAudit),
 		rest.JSON("GET", "/v1/admin/volumes", read, "List volumes.", a.Volumes.List).AsGranted(),
 		rest.JSON("GET", "/v1/admin/volumes/show", read, "Show one volume.", a.Volumes.showVolume).AsGranted(),

@@ -34,6 +34,7 @@ type Console struct {
 	enabled bool
 	console *console.Console
 	links   *share.Door
+	oidc    http.Handler
 }
 
 // ConsoleOptions configure a Console.
@@ -46,6 +47,7 @@ type ConsoleOptions struct {
 	// Before is the console that this one replaces, whose sessions go on; nil: there was none.
 	Before *Console
 	Links  *share.Door
+	OIDC   *WebSignIn
 	Clock  clock.Clock
 }
 
@@ -58,6 +60,7 @@ func NewConsole(o ConsoleOptions) *Console {
 	if o.Before != nil && w.enabled {
 		w.console.Inherit(o.Before.console)
 	}
+	w.oidc = w.console.WithProvider(consoleProvider{o.OIDC, o.Config.Life})
 	return w
 }
 
@@ -66,6 +69,7 @@ func (w *Console) Routes() map[string]http.Handler {
 	routes := map[string]http.Handler{share.Prefix: w.links}
 	if w.enabled {
 		routes["/{$}"], routes[console.Prefix] = w.console, w.console
+		routes[console.ProviderPrefix] = w.oidc
 	}
 	return routes
 }

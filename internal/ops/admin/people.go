@@ -240,7 +240,8 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 	if who == nil {
 		return out, nil
 	}
-	out.User, out.HasPassword = who.Name, h.users.HasPassword(who.Name)
+	_, missing := h.users.User(who.Name)
+	out.User, out.HasPassword, out.Guest = who.Name, h.users.HasPassword(who.Name), missing != nil
 	if _, ok := who.Home(); ok {
 		out.Home = homePath(who.Name)
 	}

@@ -2,11 +2,13 @@ package admin
 
 import (
 	"context"
+	"net/url"
 	"os"
 	"reflect"
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/auth/oidc"
@@ -14,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/console"
 )
 
 // WebSignIn signs in the bearers of tokens from the OIDC issuer. It is safe for concurrent use.
@@ -38,7 +41,9 @@ func (w *WebSignIn) verifierFor(c *config.OIDC) *oidc.Verifier {
 	defer w.mu.Unlock()
 	if w.verifier == nil || !reflect.DeepEqual(&w.of, c) {
 		w.of = *c
-		w.verifier = oidc.New(oidc.Options{Issuer: c.Issuer, ClientID: c.ClientID, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim, Clock: w.clock})
+		w.verifier = oidc.New(oidc.Options{
+			Issuer: c.Issuer, ClientID: c.ClientID, ClientSecret: c.ClientSecret, Scopes: c.Scopes, UserClaim: c.UserClaim, PolicyClaim: c.PolicyClaim, Clock: w.clock,
+		})
 	}
 	return w.verifier
 }
@@ -47,15 +52,22 @@ func (w *WebSignIn) verifierFor(c *config.OIDC) *oidc.Verifier {
 // AssumeRoleWithWebIdentity of AWS. policy restricts them, unless it is nil. from is the client's
 // address without its port. On files they act as the server's uid and gid, as users do by default.
 func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []byte, life time.Duration) (k iam.Temporary, name string, err error) {
+	return w.issue(ctx, from, policy, life, func(v *oidc.Verifier) (oidc.Person, error) { return v.Verify(ctx, token) })
+}
+
+var errNoIssuer = fsapi.Errorf(fsapi.NotSupported, "sign-in with OIDC tokens is not configured: set oidc.issuer in the server's configuration")
+
+// issue is Session for the person whom identify names.
+func (w *WebSignIn) issue(ctx context.Context, from string, policy []byte, life time.Duration, identify func(*oidc.Verifier) (oidc.Person, error)) (k iam.Temporary, name string, err error) {
 	c := &w.settings.Now().OIDC
 	if c.Issuer == "" {
-		return k, "", fsapi.Errorf(fsapi.NotSupported, "sign-in with OIDC tokens is not configured: set oidc.issuer in the server's configuration")
+		return k, "", errNoIssuer
 	}
 	users := w.users
 	if err := users.Admit(from); err != nil {
 		return k, "", err
 	}
-	p, err := w.verifierFor(c).Verify(ctx, token)
+	p, err := identify(w.verifierFor(c))
 	if fsapi.KindOf(err) == fsapi.Unauthorized {
 		users.Failed(ctx, from) // each attempt may fetch the issuer's keys
 	}
@@ -66,11 +78,53 @@ func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []by
 	if len(p.Policies) == 0 {
 		p.Policies = c.Policies
 	}
+	if len(p.Policies) == 0 {
+		return k, "", fsapi.Errorf(fsapi.Unauthorized, "%s has no access policy here: an administrator must set oidc.policies, or have the provider name one in the claim %q", p.Name, c.PolicyClaim)
+	}
 	k, err = users.Issue(iam.SessionFor{
 		Name: p.Name, Policy: policy, Life: life,
 		Guest: &iam.Guest{Policies: p.Policies, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())},
 	})
 	return k, p.Name, err
+}
+
+// consoleProvider implements console.Provider. People get the identity that Session gives them.
+type consoleProvider struct {
+	*WebSignIn
+	life time.Duration // of a session of the console
+}
+
+// Name implements console.Provider.
+func (p consoleProvider) Name() string {
+	u, err := url.Parse(p.settings.Now().OIDC.Issuer)
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
+}
+
+// Begin implements console.Provider.
+func (p consoleProvider) Begin(ctx context.Context, l console.Login) (string, error) {
+	c := &p.settings.Now().OIDC
+	if c.Issuer == "" {
+		return "", errNoIssuer
+	}
+	return p.verifierFor(c).LoginURL(ctx, oidc.Login(l))
+}
+
+// Finish implements console.Provider.
+func (p consoleProvider) Finish(ctx context.Context, from string, l console.Login, a console.Answer) (console.Who, error) {
+	k, _, err := p.issue(ctx, from, nil, min(max(p.life, iam.MinSession), iam.MaxSession), func(v *oidc.Verifier) (oidc.Person, error) {
+		return v.Finish(ctx, oidc.Login(l), oidc.Answer(a))
+	})
+	if err != nil {
+		return console.Who{}, err
+	}
+	_, id, err := p.users.Session(k.Token, k.ID)
+	if err != nil {
+		return console.Who{}, err
+	}
+	return withRole(ctx, console.Who{Name: id.Name, Account: id.Name, Key: id.Key, Credential: byKey, Grant: access.UserCredential(p.users, id)})
 }
 
 // defaultSession is the default lifetime of temporary credentials.

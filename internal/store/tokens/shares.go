@@ -1,24 +1,23 @@
 package tokens
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"log/slog"
 	"slices"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/share"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // sharesSetting is the settings record that holds the links, as JSON.
@@ -28,12 +27,14 @@ const sharesSetting = "rest.shares"
 const (
 	maxShareAge = 366 * 24 * time.Hour
 	maxShares   = 10_000
+	// maxMemberShares keeps one user from using up maxShares.
+	maxMemberShares = 500
 )
 
 // shareRecord is a stored share link. It has the hash of the secret, never the secret.
 type shareRecord struct {
 	ID      string    `json:"id"`
-	Hash    []byte    `json:"hash"` // SHA-256
+	Hash    []byte    `json:"hash"` // see shareHash
 	Volume  string    `json:"volume"`
 	Path    string    `json:"path"`
 	Created time.Time `json:"created"`
@@ -43,18 +44,47 @@ type shareRecord struct {
 	Ino      fsapi.Ino      `json:"ino,omitempty"`
 	// Origin is the access.Grant.Origin of the creator. The link ends when that is revoked.
 	Origin string `json:"origin,omitempty"`
+	// Member says that the creator was a user who did not administer. The link has that user's rights.
+	Member   bool              `json:"member,omitempty"`
+	Password *iam.PasswordHash `json:"password,omitempty"`
+	// Uploads is replaced, never changed in place.
+	Uploads *api.ShareUploads `json:"uploads,omitempty"`
 }
 
-// Shares holds the share links, which give read access without an account. Safe for concurrent use.
+// guarded reports whether the link has a limit that earlier releases do not know.
+func (r *shareRecord) guarded() bool { return r.Member || r.Password != nil || r.Uploads != nil }
+
+// shareHash is the SHA-256 of a link's secret. A guarded link has another one, so that a release which does
+// not know its limits does not find it. If such a release rewrites the record without them, none does.
+// The slash keeps a visitor from naming that text as a secret, which ends at the first one.
+func shareHash(secret string, guarded bool) []byte {
+	if guarded {
+		secret = "guarded/" + secret
+	}
+	h := sha256.Sum256([]byte(secret))
+	return h[:]
+}
+
+// Shares holds the share links, which give access without an account. Safe for concurrent use.
 type Shares struct {
 	settingList[shareRecord]
 	o      *Options
 	tokens *Table
+
+	// checking has a value while a password is checked. One at a time leaves the hasher free for sign-ins, and
+	// guesses that arrive together are refused together.
+	checking chan struct{}
+
+	mu        sync.Mutex
+	receiving map[string]*uploadUse // of links with uploads in progress, by id; guarded by mu
 }
 
 // OpenShares reads the share links from the metadata. A link ends with the token or user that created it.
 func OpenShares(ctx context.Context, t *Table) (*Shares, error) {
-	s := &Shares{o: &t.o, tokens: t, settingList: settingList[shareRecord]{meta: t.o.Meta, setting: sharesSetting, what: "the links to files"}}
+	s := &Shares{
+		o: &t.o, tokens: t, checking: make(chan struct{}, 1), receiving: map[string]*uploadUse{},
+		settingList: settingList[shareRecord]{meta: t.o.Meta, setting: sharesSetting, what: "the links to files"},
+	}
 	return s, s.Load(ctx)
 }
 
@@ -68,15 +98,20 @@ func (s *Shares) orphaned(r shareRecord) bool {
 
 // Door serves the links.
 func (s *Shares) Door(log *slog.Logger) *share.Door {
-	return share.New(share.Options{Find: s.find, Access: s.o.Access, Log: log})
+	return share.New(share.Options{Find: s.find, Access: s.o.Access, Clock: s.o.Clock, Log: log})
 }
 
 var errNoShare = fsapi.Errorf(fsapi.NotExist, "there is no such link, or it has expired")
 
 // find returns the link for a secret, or fsapi.NotExist if it is unknown or expired.
 func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
-	h, list := sha256.Sum256([]byte(secret)), s.all()
-	i := slices.IndexFunc(list, func(r shareRecord) bool { return [sha256.Size]byte(r.Hash) == h })
+	plain, guarded, list := shareHash(secret, false), shareHash(secret, true), s.all()
+	i := slices.IndexFunc(list, func(r shareRecord) bool {
+		if r.guarded() {
+			return bytes.Equal(r.Hash, guarded)
+		}
+		return bytes.Equal(r.Hash, plain)
+	})
 	if i < 0 || s.expired(list[i]) {
 		return share.Link{}, errNoShare
 	}
@@ -89,17 +124,27 @@ func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 	if err != nil || volume == "" {
 		return share.Link{}, cmp.Or(err, errNoShare)
 	}
-	return share.Link{ID: r.ID, Volume: volume, Path: r.Path, Expires: r.Expires, Credential: credential}, nil
+	link := share.Link{ID: r.ID, Volume: volume, Path: r.Path, Expires: r.Expires, Credential: credential, Uploads: r.Uploads}
+	if r.Uploads != nil {
+		link.Admit = func() (share.Ticket, error) { return s.admit(r.ID) }
+	}
+	if r.Password != nil {
+		link.Password = s.password(&r)
+	}
+	return link, nil
 }
 
-// credential allows reading a link's target until the link ends or its creator loses the right to create
-// links.
+// credential allows a link's target until the link ends. A member's link has the member's rights of the
+// moment. That of an administrator ends when they no longer are one.
 func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 	creator, err := s.tokens.ByOrigin(r.Origin)
 	if err != nil {
 		return nil, err
 	}
 	g := &access.Grant{Role: access.RoleRead, Dir: r.Ino}
+	if r.Uploads != nil {
+		g.Role = access.RoleWrite
+	}
 	var seen atomic.Pointer[[]shareRecord] // the last list that contained the link
 	return func() (*access.Grant, error) {
 		m, err := creator()
@@ -108,10 +153,13 @@ func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 		}
 		list := s.list.Load()
 		there := list == seen.Load() || slices.ContainsFunc(*list, func(o shareRecord) bool { return o.ID == r.ID })
-		if !there || s.expired(*r) || m.User != nil && !m.Administers() {
+		if !there || s.expired(*r) || m.User != nil && !r.Member && !m.Administers() {
 			return nil, fsapi.Errorf(fsapi.Unauthorized, "the link %s has ended", r.ID)
 		}
 		seen.Store(list)
+		if r.Member {
+			return &access.Grant{User: m.User, Dir: r.Ino}, nil
+		}
 		return g, nil
 	}, nil
 }
@@ -161,92 +209,53 @@ func (s *Shares) BindAll(ctx context.Context) error {
 	return nil
 }
 
-// Create creates a link for the principal of ctx. Only the result has its secret.
-func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, error) {
-	now := s.o.Clock.Now()
-	switch life := req.Expires.Sub(now); {
-	case req.Expires.IsZero():
-		return api.Share{}, fsapi.Errorf(fsapi.Invalid, "expires is missing: give the time at which the link ends")
-	case life <= 0 || life > maxShareAge:
-		return api.Share{}, fsapi.Errorf(fsapi.Invalid, "the link would work until %s: want a time within a year from now", req.Expires.Format(time.RFC3339))
-	}
-	who := rest.PrincipalOf(ctx)
-	creator, err := who.Credential()
-	if err != nil {
-		return api.Share{}, err
-	}
-	fs, err := s.o.Access.Open(who, req.Volume)
-	if err != nil {
-		return api.Share{}, err
-	}
-	id, err := s.o.Volumes.Number(req.Volume)
-	if err != nil {
-		return api.Share{}, err
-	}
-	a, err := vfs.Walk(ctx, fs, fsapi.Root, req.Path, true)
-	if err != nil {
-		return api.Share{}, err
-	}
-	if a.Type != fsapi.TypeRegular && a.Type != fsapi.TypeDirectory {
-		return api.Share{}, fsapi.Errorf(fsapi.Invalid, "%s is neither a file nor a directory", req.Path)
-	}
-	if httpdoor.Own(a.Ino) {
-		return api.Share{}, fsapi.Errorf(fsapi.Invalid, "%s belongs to Strake itself: only users' files and directories, and their snapshots, can be shared", req.Path)
-	}
-	path := req.Path
-	if real, err := vfs.PathOf(ctx, fs, a.Ino); err == nil && a.Nlink < 2 || a.Type == fsapi.TypeDirectory { // else another hard link may be meant
-		path = cmp.Or(real, path)
-	}
-	if strings.Contains(path, "/"+vfs.S3Prefix) || a.Nlink == 0 {
-		return api.Share{}, fsapi.Errorf(fsapi.Invalid, "%s is deleted, or an old version: restore it, and share that", req.Path)
-	}
-	secret := rand.Text()
-	h := sha256.Sum256([]byte(secret))
-	r := shareRecord{
-		ID: strings.ToLower(rand.Text()[:8]), Hash: h[:], Volume: fs.Volume(), Path: path, Created: now, Expires: req.Expires,
-		VolumeID: id, Ino: a.Ino, Origin: creator.Origin,
-	}
-	err = s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		list = slices.DeleteFunc(list, s.expired)
-		if len(list) >= maxShares {
-			list = slices.DeleteFunc(list, s.orphaned)
-		}
-		if len(list) >= maxShares {
-			return nil, fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake share delete'", maxShares)
-		}
-		return append(list, r), nil
-	})
-	if err == nil {
-		err = s.meta.Sync(ctx)
-	}
-	out := r.describe()
-	out.Link = share.Prefix + secret
-	return out, err
-}
-
 func (r *shareRecord) describe() api.Share {
-	return api.Share{ID: r.ID, Volume: r.Volume, Path: r.Path, Created: r.Created, Expires: r.Expires}
+	return api.Share{
+		ID: r.ID, Volume: r.Volume, Path: r.Path, Created: r.Created, Expires: r.Expires,
+		User: iam.OriginName(r.Origin), Protected: r.Password != nil, Uploads: r.Uploads,
+	}
 }
 
-// List returns the links that still work, newest first, without their secrets.
-func (s *Shares) List(context.Context, api.Empty) (api.Shares, error) {
+// isMember reports whether a grant is that of a user who does not administer.
+func isMember(g *access.Grant) bool { return g.User != nil && !g.Administers() }
+
+// managed returns a test for the links that the principal of ctx may list and delete: a member's own, else all.
+func managed(ctx context.Context) (func(*shareRecord) bool, error) {
+	g, err := rest.PrincipalOf(ctx).Credential()
+	if err != nil {
+		return nil, err
+	}
+	member := isMember(g)
+	return func(r *shareRecord) bool { return !member || r.Origin == g.Origin }, nil
+}
+
+// List returns the caller's links that still work, newest first, without their secrets.
+func (s *Shares) List(ctx context.Context, _ api.Empty) (api.Shares, error) {
 	out := api.Shares{Shares: []api.Share{}}
+	own, err := managed(ctx)
+	if err != nil {
+		return out, err
+	}
 	for _, r := range slices.Backward(s.all()) {
-		if !s.expired(r) && !s.orphaned(r) {
+		if own(&r) && !s.expired(r) && !s.orphaned(r) {
 			out.Shares = append(out.Shares, r.describe())
 		}
 	}
 	return out, nil
 }
 
-// Delete revokes a link. It returns fsapi.NotExist for an unknown ID.
+// Delete revokes a link. It returns fsapi.NotExist for an unknown ID, or that of another's link.
 func (s *Shares) Delete(ctx context.Context, req api.ShareID) (api.Empty, error) {
-	return api.Empty{}, s.o.Access.Revoke(ctx, func() error { return s.remove(ctx, req.ID) })
+	own, err := managed(ctx)
+	if err != nil {
+		return api.Empty{}, err
+	}
+	return api.Empty{}, s.o.Access.Revoke(ctx, func() error { return s.remove(ctx, req.ID, own) })
 }
 
-func (s *Shares) remove(ctx context.Context, id string) error {
+func (s *Shares) remove(ctx context.Context, id string, own func(*shareRecord) bool) error {
 	err := s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
-		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == id })
+		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == id && own(&r) })
 		if i < 0 {
 			return nil, fsapi.Errorf(fsapi.NotExist, "there is no link %q: 'strake share list' names them", id)
 		}

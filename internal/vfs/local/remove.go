@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -57,6 +58,9 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	keep, err := fs.keep(n, false)
 	if err != nil {
 		return err
+	}
+	if keep == meta.KeepTrash && n.typ == fsapi.TypeRegular && strings.HasPrefix(name, fsapi.TempPrefix) && n.attr().Size == 0 {
+		keep = fs.keepWhileOpen(n) // an upload that was given up: there is nothing to restore
 	}
 	var dirIn, in *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
@@ -115,12 +119,17 @@ func (fs *FS) keep(n *node, replaced bool) (meta.Keep, error) {
 	if replaced {
 		fs.reclaimer.linger(n, fs.closeNode)
 	}
+	return fs.keepWhileOpen(n), nil
+}
+
+// keepWhileOpen is keep without a trash.
+func (fs *FS) keepWhileOpen(n *node) meta.Keep {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if n.opens > 0 || fs.reclaiming.Load() {
-		return meta.KeepOrphan, nil
+		return meta.KeepOrphan
 	}
-	return meta.KeepNone, nil
+	return meta.KeepNone
 }
 
 // unnamed takes over what a transaction left of an inode that lost a name.

@@ -112,6 +112,9 @@ func (fs *FS) stay(l *link) {
 		if why := fs.revoked.Load(); why != nil {
 			fs.publish(nil, *why)
 			fs.o.Log.Error("the server has ended this mount: unmount it", "err", *why)
+			if fs.o.Revoked != nil {
+				fs.o.Revoked()
+			}
 			return
 		}
 		fs.o.Log.Warn("the connection to the server was lost: calls wait until it is back")

@@ -66,6 +66,8 @@ type Options struct {
 	// ServersChanged, where set, is called when Dial may have other servers to choose from: the server said so, or the FS has
 	// connected and may have missed that. It must not block.
 	ServersChanged func()
+	// Revoked, where set, is called when the server has ended the session for good, as its credential was revoked. It must not block.
+	Revoked func()
 
 	// Yield is roam.Table.Yield of the doors that use the FS; nil: their clients never go on at another node.
 	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)

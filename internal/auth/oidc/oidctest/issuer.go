@@ -13,7 +13,9 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,16 +36,25 @@ type Issuer struct {
 	key  *ecdsa.PrivateKey // guarded by mu
 	kid  int               // guarded by mu
 	away bool              // guarded by mu
+
+	client Client                // guarded by mu
+	codes  map[string]url.Values // the requests that codes were given for; guarded by mu
 }
 
 // Start starts an issuer.
 func Start(t testing.TB) *Issuer {
-	i := &Issuer{TB: t}
+	i := &Issuer{TB: t, codes: map[string]url.Values{}}
 	i.Rotate()
 	mux := http.NewServeMux()
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
-		i.answer(w, map[string]any{"issuer": i.URL, "jwks_uri": i.URL + "/keys", "id_token_signing_alg_values_supported": []string{"ES256"}})
+		i.answer(w, map[string]any{
+			"issuer": i.URL, "jwks_uri": i.URL + "/keys", "id_token_signing_alg_values_supported": []string{"ES256"},
+			"authorization_endpoint": strings.Replace(i.URL, "127.0.0.1", "localhost", 1) + "/authorize", // to browsers, another site
+			"token_endpoint":         i.URL + "/token",
+		})
 	})
+	mux.HandleFunc("GET /authorize", i.authorize)
+	mux.HandleFunc("POST /token", i.token)
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { i.answer(w, map[string]any{"keys": []any{i.public()}}) })
 	s := httptest.NewServer(mux)
 	t.Cleanup(s.Close)

@@ -2,10 +2,12 @@
 import { h } from './dom.js'
 import { me, resume, signIn, signOut, whenSignedOut, get, mayAdmin } from './api.js'
 import { attempt, toast } from './ask.js'
+import { providerButton, finishSignIn } from './oidc.js'
 
 const sees = () => me.role !== 'files'
 const pages = [
   ['safety', 'Safety', sees], ['files', 'Files', () => true], ['people', 'People', mayAdmin], ['devices', 'Devices', () => mayAdmin() || !sees()],
+  ['link', 'Links', () => !sees()],
   ['drives', 'Drives', sees], ['machines', 'Machines', sees], ['activity', 'Activity', sees], ['volumes', 'Volumes', sees],
   ['users', 'Users', mayAdmin], ['settings', 'Settings', mayAdmin],
   ['setup', 'Set-up', mayAdmin],
@@ -111,6 +113,7 @@ function askWho(why) {
   }
   document.title = 'Sign in · Strake'
   app.replaceChildren(h('div.signin', h('section', h('span.brand', logo()), h('h1', 'Strake'), error,
+    providerButton(text => { error.textContent = text }),
     h('form', { onsubmit: submit },
       h('div.field', h('label', { for: 'user' }, 'Name'), user),
       h('div.field', h('label', { for: 'password' }, 'Password'), password),
@@ -126,6 +129,8 @@ function askWho(why) {
 const isLink = () => location.hash.startsWith('#signin=')
 
 async function arrive() {
+  const failure = await finishSignIn()
+  if (failure) return askWho(failure)
   let refusal
   if (isLink()) {
     const link = new URLSearchParams(location.hash.slice(1))

@@ -1,12 +1,13 @@
 // One file or folder: a look at it, what holds for it, where it lies, and how it was.
 import { h, bytes, count, when, time, sh, command, copy } from './dom.js'
 import { get, post, mayWrite, mayAdmin } from './api.js'
-import { ask, attempt, toast, tell } from './ask.js'
+import { ask, attempt, toast } from './ask.js'
 import { encoded, asText, url } from './paths.js'
+import { makeLink } from './link.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
 import { versions } from './past.js'
-import { member, rights } from './rights.js'
+import { member, rights, self } from './rights.js'
 import { shareButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
 
@@ -18,6 +19,7 @@ export async function details(here, entry, again) {
   const may = await rights(here.volume, names).catch(() => rights(here.volume, here.names)) // a symlink may lead nowhere
   const removable = entry && (isDir ? await rights(here.volume, here.names) : may).delete // may is about the things in a folder
   if (entry && isDir && may.delete) may.delete = (await rights(here.volume, here.names)).delete // its own rights are about what is in it
+  const mayLink = (member() ? may.read || isDir && may.write : mayWrite()) && !(await self()).guest
   const dialog = h('dialog.wide'), open = new AbortController()
   const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })
@@ -28,7 +30,7 @@ export async function details(here, entry, again) {
     !isDir && may.read && await preview(entry, here.volume, names, open.signal).catch(() => null) || '',
     h('div.row',
       may.read && h('a.button', { href: isDir ? url('archive', here.volume, names) : address, download: isDir ? true : entry.name }, 'Download'),
-      mayWrite() && path !== undefined && h('button', { onclick: act(() => shareIt(here, path)) }, 'Share…'),
+      mayLink && path !== undefined && h('button', { onclick: act(() => makeLink({ volume: here.volume, path, dir: isDir, flag: flag(here) })) }, 'Link…'),
       isDir && await shareButton(here, path, act),
       removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
       mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
@@ -74,19 +76,6 @@ async function whereItLies(box, q, here) {
     h('p', x.dirty_bytes ? `${bytes(x.dirty_bytes)} are in memory still. ` : '', inline ? `${bytes(inline)} are kept with the metadata, which every drive has a copy of. ` : '',
       x.segments.length ? survives < 0 ? h('span.bad', 'It cannot be read now.') : survives ? `Any ${survives === 1 ? 'one' : survives} of these drives may fail.` : h('span.warn', 'If one of these drives fails, it is lost.') : ''),
     h('div', Object.keys(marks).length ? planks(drives, { marks }) : ''), h('div.row', command(`strake explain ${sh(q.path)}${flag(here)}`)))
-}
-
-function shareIt(here, path) {
-  const spans = [['1', 'a day'], ['7', 'a week'], ['30', 'a month'], ['365', 'a year']]
-  return ask({
-    title: 'Share ' + path, label: 'Make a link', text: 'Anyone with the link can read it, including the contents of a folder.',
-    fields: [{ name: 'days', label: 'The link works for', choices: spans, value: '7' }],
-    command: v => `strake share create ${sh(path)} --for ${v.days}d${flag(here)}`,
-    go: async v => {
-      const s = await post('admin/shares', { volume: here.volume, path, expires: new Date(Date.now() + v.days * 864e5).toISOString() })
-      setTimeout(() => tell('The link', 'Copy it now: it is not shown again. Under Users, Links you can end it.', { Link: location.origin + s.link }))
-    },
-  })
 }
 
 export async function policy(here, path) {

@@ -4,7 +4,7 @@ import { me, get, request } from './api.js'
 // member is true for a user who is no administrator.
 export const member = () => me.role === 'files'
 
-// self answers {user, admin, home, has_password, volumes, shared}.
+// self answers {user, admin, home, has_password, guest, volumes, shared}.
 export const self = () => get('me')
 
 // rights answers {list, read, write, delete} for a file, or for the things in a folder.

@@ -4,6 +4,7 @@ import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { Wrong } from './form.js'
 import { redraw } from './app.js'
+import { oidcHelp } from './oidc.js'
 import { networkPanel } from './network.js'
 import { change, reset, fixed, tableOf } from './configure.js'
 
@@ -23,7 +24,7 @@ function topics(config) {
   return section('Options', h('p', 'These change at once, without a restart.'), h('ul.topics', Object.entries(titles).map(([name, title]) => {
     const keys = config.settings.filter(s => s.live && tableOf(s.key) === name), set = keys.filter(s => s.origin === 'shared'), other = keys.filter(s => !s.default)
     return h('li', { 'data-table': name },
-      h('div', h('b', title), h('div', other.length ? other.map(s => [h('code', `${s.key} = ${s.value}`), ' ']) : h('small', 'defaults'))),
+      h('div', h('b', title), h('div', other.length ? other.map(s => [h('code', `${s.key} = ${s.value}`), ' ']) : h('small', 'defaults')), name === 'oidc' && oidcHelp()),
       set.length > 0 && button('Reset…', title, () => reset(title, set, config)), button('Change…', title, () => change(title, name, config)))
   })))
 }

@@ -2,8 +2,9 @@
 import { h, section, table, time, sh, count, none } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast, tell } from './ask.js'
+import { linkList } from './link.js'
 
-const tabs = [['people', 'Users', people], ['groups', 'Groups', groups], ['policies', 'Access policies', policies], ['tokens', 'Tokens', tokens], ['links', 'Links', links], ['log', 'Audit log', log]]
+const tabs = [['people', 'Users', people], ['groups', 'Groups', groups], ['policies', 'Access policies', policies], ['tokens', 'Tokens', tokens], ['links', 'Links', linkList], ['log', 'Audit log', log]]
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
 const act = fn => () => attempt(async () => { if (await fn()) again() })
 const words = text => text.split(/[\s,]+/).filter(Boolean)
@@ -112,12 +113,6 @@ async function tokens() {
   })
   return section('', h('div.row.head', h('h2', 'Tokens'), h('button.primary', { onclick: act(make) }, 'New token…')),
     table(['Token', 'May', 'Volumes', 'Made', ''], list.map(t => [t.name, t.role, (t.volumes || ['all']).join(', '), time(t.created), h('button', { onclick: danger(`Delete the token ${t.name}`, 'Programs that use it stop working. Its console sessions end.', `strake token delete ${sh(t.name)}`, 'admin/tokens/delete', { name: t.name }) }, 'Delete…')])))
-}
-
-async function links() {
-  const { shares } = await get('admin/shares')
-  return section('Links to files', table(['Path', 'Made', 'Works until', ''], shares.map(s => [`${s.volume}: ${s.path}`, time(s.created), time(s.expires),
-    h('button', { onclick: danger('End the link', `The link no longer gives access to ${s.path}.`, `strake share delete ${s.id}`, 'admin/shares/delete', { id: s.id }) }, 'End it…')]), 'Nothing is shared. Files, Share… makes a link.'))
 }
 
 async function log(at) {

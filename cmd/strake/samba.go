@@ -1,0 +1,20 @@
+package main
+
+type sambaCmd struct {
+	Enable  sambaEnableCmd  `cmd:"" help:"Add a share to this machine's Samba, and keep its users in step from then on."`
+	Disable sambaDisableCmd `cmd:"" help:"Remove that share and its accounts, and have the server forget the hashes for SMB."`
+}
+
+// sambaConf is the flag that both commands take.
+type sambaConf struct {
+	SmbConf string `help:"Samba's configuration file." type:"path" default:"/etc/samba/smb.conf" placeholder:"FILE"`
+}
+
+type sambaEnableCmd struct {
+	sambaConf
+	Share      string `help:"Name of the share." default:"strake" placeholder:"NAME"`
+	Volume     string `help:"Volume (default: the default one)." short:"V"`
+	Foreground bool   `help:"Keep the users in step in this process, instead of installing a systemd service for it."`
+}
+
+type sambaDisableCmd struct{ sambaConf }

@@ -1,0 +1,147 @@
+//go:build (linux || darwin) && !clientonly
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/client/samba"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/sdnotify"
+	"github.com/strakefs/strake/internal/core/telemetry"
+)
+
+// sambaScale sizes the caches of each user's mount. The server on this machine has its own.
+const sambaScale = 0.1
+
+// open checks that this process can change Samba.
+func (c *sambaConf) open(g *globals) (samba.Samba, error) {
+	s := samba.Samba{Conf: c.SmbConf}
+	switch {
+	case runtime.GOOS != "linux":
+		return s, fsapi.Errorf(fsapi.NotSupported, "strake samba needs Linux: Finder and Explorer reach this server by WebDAV")
+	case g.Server != "":
+		return s, fsapi.Errorf(fsapi.Invalid, "strake samba runs on the server's machine: leave out --server, and give --data if needed")
+	case os.Geteuid() != 0:
+		return s, fsapi.Errorf(fsapi.NotPermitted, "only root can change Samba and its accounts: run this with sudo, and with --data %s", g.Data)
+	}
+	return s, samba.CheckInstalled(g.ctx)
+}
+
+// sambaShare is the result of strake samba enable.
+type sambaShare struct {
+	Share   string         `json:"share"`
+	Running bool           `json:"smbd_running"`
+	People  []samba.Person `json:"users"`
+}
+
+func (c *sambaEnableCmd) Run(g *globals) error {
+	s, err := c.open(g)
+	if err != nil {
+		return err
+	}
+	if !c.Foreground && !samba.HasSystemd() {
+		return fsapi.Errorf(fsapi.NotSupported, "this machine has no systemd to keep the users in step: have its service manager run 'strake samba enable --foreground'")
+	}
+	block, err := s.Plan(g.ctx, c.Share)
+	if err != nil {
+		return err
+	}
+	server := client.Dial("", "", g.Data)
+	if c.Volume != "" {
+		if _, err := client.Call[api.Volume](g.ctx, server, "GET", "/v1/admin/volumes/show", api.Named{Name: c.Volume}); err != nil {
+			return err
+		}
+	}
+	now, err := client.Call[api.SambaUsers](g.ctx, server, "POST", "/v1/admin/samba", api.SambaSet{Enabled: true})
+	if err != nil {
+		return err
+	}
+	if err := s.Configure(g.ctx, block); err != nil {
+		return err
+	}
+	if c.Foreground {
+		return c.follow(g, s, server, func() {
+			sdnotify.Notify("READY=1")
+			_ = c.describe(g, s, now.Users) // the log says the same
+		})
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	command := []string{self, "samba", "enable", "--foreground", "--data=" + g.Data, "--smb-conf=" + c.SmbConf, "--share=" + c.Share, "--volume=" + c.Volume}
+	if err := samba.StartService(g.ctx, command); err != nil {
+		return fmt.Errorf("%w. 'journalctl -u %s' says why; then run this again, or 'strake samba disable'", err, samba.Service)
+	}
+	return c.describe(g, s, now.Users)
+}
+
+func (c *sambaEnableCmd) describe(g *globals, s samba.Samba, users []api.SambaUser) error {
+	people, err := s.People(g.ctx, users)
+	if err != nil {
+		return err
+	}
+	out := sambaShare{Share: c.Share, Running: s.Running(g.ctx), People: people}
+	host, _ := os.Hostname() // it is only shown
+	return g.out.value(out, func(w io.Writer) {
+		fmt.Fprintf(w, "People open \\\\%s\\%s in Windows, or smb://%[1]s/%[2]s on a Mac, with their name and password.\n", host, c.Share)
+		for _, p := range people {
+			fmt.Fprintf(w, "  %s: %s\n", p.Name, cmp.Or(p.Obstacle, "can connect"))
+		}
+		if !out.Running {
+			fmt.Fprintln(w, "note: smbd is not running. Start it, as with: systemctl enable --now smbd")
+		}
+	})
+}
+
+func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client, ready func()) error {
+	log, err := telemetry.NewLogger(os.Stderr, "info", "text")
+	if err != nil {
+		return err
+	}
+	return s.Follow(g.ctx, samba.Options{
+		Ready: ready, GiveUp: g.end.serving(), Log: log,
+		Users: func(ctx context.Context) ([]api.SambaUser, error) {
+			list, err := client.Call[api.SambaUsers](ctx, server, "GET", "/v1/admin/samba", nil)
+			return list.Users, err
+		},
+		Mount: func(ctx context.Context, m samba.Mount) error {
+			return mount.Run(ctx, m.GiveUp, mount.Options{
+				// All have the same source, by which Samba knows them for one file system.
+				Server: "samba", Volume: c.Volume, Dir: m.Dir, AllowOther: true, Embedded: true, Scale: sambaScale, Revoked: m.Revoked,
+				LocalUser: &mount.LocalUser{Uid: m.Uid, Gid: m.Gid, Private: true}, HasFailover: func() bool { return false },
+				Dial: func(ctx context.Context, _ bool) (net.Conn, error) {
+					return server.Upgrade(ctx, api.SambaSessionPath+"/"+m.User, api.SessionProtocol)
+				},
+			}, func(bool) { m.Ready() })
+		},
+	})
+}
+
+func (c *sambaDisableCmd) Run(g *globals) error {
+	s, err := c.open(g)
+	if err != nil {
+		return err
+	}
+	if err := samba.RemoveService(g.ctx); err != nil {
+		return err
+	}
+	if err := s.Remove(g.ctx); err != nil {
+		return err
+	}
+	off, err := client.Call[api.SambaUsers](g.ctx, client.Dial("", "", g.Data), "POST", "/v1/admin/samba", api.SambaSet{})
+	if err != nil {
+		return fmt.Errorf("the share and its accounts are removed, but the server still has the hashes for SMB: run this again (%w)", err)
+	}
+	return g.out.done(off, "the share and its accounts are removed")
+}

@@ -1,0 +1,199 @@
+package samba
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// account is the name under which Samba and the machine know a user. It is not the user's name, which
+// somebody else may have here, and no later user of that name gets it.
+type account string
+
+func accountOf(u *api.SambaUser) account {
+	sum := sha256.Sum256([]byte(u.ID))
+	return account("strake-" + hex.EncodeToString(sum[:6]))
+}
+
+func (a account) dir() string { return filepath.Join(mountsDir, string(a)) }
+
+// accountComment begins the comment of these accounts in /etc/passwd. Only one with it is ever changed.
+const accountComment = "Strake SMB user "
+
+var (
+	accountName = regexp.MustCompile(`^strake-[0-9a-f]{12}$`)
+	// userName is what SMB clients send unchanged, and the username map takes literally.
+	userName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
+	ntHash   = regexp.MustCompile(`^[0-9A-Fa-f]{32}$`)
+)
+
+// ids are the numbers of an account.
+type ids struct{ uid, gid uint32 }
+
+// ownAccounts are the accounts of the machine that this package has made.
+func ownAccounts() (map[account]ids, error) {
+	text, err := os.ReadFile("/etc/passwd")
+	own := map[account]ids{}
+	for line := range strings.Lines(string(text)) {
+		f := strings.Split(line, ":")
+		if len(f) < 5 || !accountName.MatchString(f[0]) || !strings.HasPrefix(f[4], accountComment) {
+			continue
+		}
+		uid, uidErr := strconv.ParseUint(f[2], 10, 32)
+		gid, gidErr := strconv.ParseUint(f[3], 10, 32)
+		if uidErr == nil && gidErr == nil {
+			own[account(f[0])] = ids{uint32(uid), uint32(gid)}
+		}
+	}
+	return own, err
+}
+
+// addAccount makes an account of the machine with which nobody can log in.
+func addAccount(ctx context.Context, a account, name string) (ids, error) {
+	_, err := run(ctx, "useradd", "--system", "--user-group", "--no-create-home", "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", "--comment", accountComment+name, string(a))
+	if err != nil {
+		return ids{}, err
+	}
+	own, err := ownAccounts()
+	if _, ok := own[a]; !ok && err == nil {
+		err = fsapi.Errorf(fsapi.NotSupported, "useradd did not put the account %s into /etc/passwd", a)
+	}
+	return own[a], err
+}
+
+// hashes are the NT hashes of all of Samba's users, by name in lower case.
+func (s Samba) hashes(ctx context.Context) (map[string]string, error) {
+	out, err := run(ctx, "pdbedit", "-s", s.Conf, "--list", "--smbpasswd-style")
+	all := map[string]string{}
+	for line := range strings.Lines(out) {
+		if f := strings.Split(line, ":"); len(f) >= 6 {
+			all[strings.ToLower(f[0])] = f[3]
+		}
+	}
+	return all, err
+}
+
+// addHash adds an account to Samba. The hash goes by a file, as everybody can read a command line.
+func (s Samba) addHash(ctx context.Context, a account, uid uint32, hash string) error {
+	dir, err := os.MkdirTemp(mountsDir, ".import")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	name := filepath.Join(dir, "smbpasswd")
+	line := fmt.Sprintf("%s:%d:%s:%s:[UX         ]:LCT-%08X:\n", a, uid, strings.Repeat("X", 32), strings.ToUpper(hash), time.Now().Unix())
+	if err := os.WriteFile(name, []byte(line), 0o600); err != nil {
+		return err
+	}
+	if _, err := run(ctx, "pdbedit", "-s", s.Conf, "--import=smbpasswd:"+name); err != nil {
+		return err
+	}
+	all, err := s.hashes(ctx) // pdbedit reports success for an account that it skipped
+	if err == nil && !strings.EqualFold(all[string(a)], hash) {
+		err = fsapi.Errorf(fsapi.IO, "pdbedit did not add the account %s", a)
+	}
+	return err
+}
+
+// dropHash removes an account from Samba.
+func (s Samba) dropHash(ctx context.Context, a account) error {
+	_, err := run(ctx, "pdbedit", "-s", s.Conf, "--delete", "--user", string(a))
+	return err
+}
+
+// disconnect ends the connections of an account. Samba checks a password only when one begins.
+func (s Samba) disconnect(ctx context.Context, uid uint32) error {
+	out, err := run(ctx, "smbstatus", "-s", s.Conf, "--processes", "--numeric")
+	for line := range strings.Lines(out) {
+		if f := strings.Fields(line); len(f) > 2 && f[1] == strconv.FormatUint(uint64(uid), 10) {
+			_, _ = run(ctx, "smbcontrol", "-s", s.Conf, f[0], "shutdown") // it may have ended
+		}
+	}
+	return err
+}
+
+// Person is a user of Strake, and whether Samba can serve them.
+type Person struct {
+	Name     string `json:"name"`
+	Obstacle string `json:"obstacle,omitempty"` // empty: it can
+}
+
+// People says which of the server's users Samba can serve.
+func (s Samba) People(ctx context.Context, users []api.SambaUser) ([]Person, error) {
+	hashes, err := s.hashes(ctx)
+	return people(users, hashes), err
+}
+
+// people has an entry for each of users. hashes are those of Samba.hashes.
+func people(users []api.SambaUser, hashes map[string]string) []Person {
+	list := make([]Person, len(users))
+	for i, u := range users {
+		_, taken := hashes[strings.ToLower(u.Name)]
+		p := Person{Name: u.Name}
+		switch {
+		case !userName.MatchString(u.Name):
+			p.Obstacle = "SMB cannot carry this name: it takes letters, digits and . _ -"
+		case taken:
+			p.Obstacle = "Samba has an account of this name already, which is left alone: 'smbpasswd -x " + u.Name + "' removes it"
+		case slices.ContainsFunc(users[:i], func(o api.SambaUser) bool { return strings.EqualFold(o.Name, u.Name) }):
+			p.Obstacle = "SMB cannot tell this name from that of an older user, which differs only in case"
+		case !ntHash.MatchString(u.NTHash):
+			p.Obstacle = "must first sign in to the console with their password, or get one by 'strake user passwd " + u.Name + "'"
+		}
+		list[i] = p
+	}
+	return list
+}
+
+// removeAccount takes an account from the machine. Its mount has ended.
+func removeAccount(ctx context.Context, a account) error {
+	_ = os.Remove(a.dir()) // a mount of a killed process stays until the next boot, and serves nobody
+	_, err := run(ctx, "userdel", string(a))
+	return err
+}
+
+// Remove undoes Configure and Follow. fsapi.Busy while Follow runs.
+func (s Samba) Remove(ctx context.Context) error {
+	lock, err := lockMounts()
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	f := &follower{Samba: s}
+	if err := f.reconcile(ctx, nil); err != nil {
+		return err
+	}
+	if err := s.Configure(ctx, ""); err != nil {
+		return err
+	}
+	if info, err := os.Stat(s.ownMap()); err == nil && info.Size() == 0 {
+		return os.Remove(s.ownMap())
+	}
+	return nil
+}
+
+// lockMounts keeps other processes from changing the accounts and mounts.
+func lockMounts() (io.Closer, error) {
+	if err := errors.Join(os.MkdirAll(mountsDir, 0o711), os.Chmod(mountsDir, 0o711)); err != nil {
+		return nil, err
+	}
+	lock, err := osfs.OS{}.Lock(filepath.Join(mountsDir, ".lock"))
+	if err != nil {
+		return nil, fsapi.Errorf(fsapi.Busy, "another 'strake samba enable' is running: stop it first (%w)", err)
+	}
+	return lock, nil
+}

@@ -1,0 +1,281 @@
+package samba
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// mountsDir has a mount for each account.
+const mountsDir = "/run/strake-samba"
+
+// The lines around what this package writes into a file.
+const (
+	beginMark = "# BEGIN strake samba: 'strake samba enable' replaces these lines, 'strake samba disable' removes them\n"
+	endMark   = "# END strake samba\n"
+)
+
+// shareText is the share, of its name and mountsDir. It also sets what another [global] must not change.
+const shareText = `[%s]
+	comment = Strake
+	path = %s/%%u
+	read only = no
+	guest ok = no
+	force user =
+	force group =
+	wide links = no
+	# Strake's access policies decide, so Windows shows no permissions.
+	nt acl support = no
+	create mask = 0666
+	directory mask = 0777
+	force create mode = 0
+	map archive = no
+	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.
+	vfs objects = fileid catia fruit streams_xattr
+	fileid:algorithm = fsname
+	fruit:encoding = native
+	fruit:metadata = stream
+	fruit:veto_appledouble = no
+	fruit:nfs_aces = no
+	ea support = yes
+	store dos attributes = yes
+	strict sync = yes
+	# Other doors write, too: clients must not cache.
+	oplocks = no
+	level2 oplocks = no
+	kernel oplocks = no
+	posix locking = yes
+`
+
+// Samba is the Samba of this machine. Its methods need root.
+type Samba struct {
+	Conf string // path of smb.conf
+}
+
+// toolTimeout bounds one run of another program.
+const toolTimeout = time.Minute
+
+// run runs a program, and returns its output. The error has the last that it said.
+func run(ctx context.Context, name string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
+	defer cancel()
+	var said bytes.Buffer
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), "LC_ALL=C"), &said
+	out, err := cmd.Output()
+	if err != nil {
+		text := strings.Join(strings.Fields(said.String()), " ")
+		return "", fsapi.Errorf(fsapi.IO, "%s failed: %s", name, cmp.Or(text[max(len(text)-400, 0):], err.Error()))
+	}
+	return string(out), nil
+}
+
+// CheckInstalled says what to install, if a program or module is missing: fsapi.NotSupported.
+func CheckInstalled(ctx context.Context) error {
+	const advice = "on Debian and Ubuntu, run: apt-get install samba samba-vfs-modules"
+	for _, name := range []string{"smbd", "testparm", "pdbedit", "smbcontrol", "smbstatus", "useradd", "userdel"} {
+		if _, err := exec.LookPath(name); err != nil {
+			return fsapi.Errorf(fsapi.NotSupported, "the program %s is not installed: %s", name, advice)
+		}
+	}
+	out, err := run(ctx, "smbd", "-b")
+	if err != nil {
+		return err
+	}
+	_, dir, _ := strings.Cut(out, "MODULESDIR: ")
+	dir, _, _ = strings.Cut(dir, "\n")
+	for _, name := range []string{"fileid", "catia", "fruit", "streams_xattr"} {
+		if _, err := os.Stat(filepath.Join(dir, "vfs", name+".so")); err != nil {
+			return fsapi.Errorf(fsapi.NotSupported, "Samba's module %s is not installed: %s", name, advice)
+		}
+	}
+	return nil
+}
+
+// withBlock returns text with block between the marks, which are added at the end if missing. An empty block
+// removes them.
+func withBlock(text, block string) (string, error) {
+	before, rest, found := strings.Cut(text, beginMark)
+	_, after, ended := strings.Cut(rest+"\n", endMark) // an editor may have dropped the last line end
+	after = strings.TrimSuffix(after, "\n")
+	switch {
+	case found != ended || strings.Contains(before+after, "# BEGIN strake samba") || strings.Contains(before+after, "# END strake samba"):
+		return "", fsapi.Errorf(fsapi.Invalid, "the lines '# BEGIN strake samba' and '# END strake samba' were changed: remove them, with what is between")
+	case block == "":
+		return before + after, nil
+	case before != "" && !strings.HasSuffix(before, "\n"):
+		before += "\n"
+	}
+	return before + beginMark + block + endMark + after, nil
+}
+
+// file is a file of Samba that has, or gets, a block.
+type file struct {
+	path string // without symlinks
+	text string
+	mode fs.FileMode
+}
+
+// readFile reads a file; one that is missing is empty.
+func readFile(path string) (*file, error) {
+	real, err := filepath.EvalSymlinks(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &file{path: path, mode: 0o644}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(real)
+	if err != nil {
+		return nil, err
+	}
+	text, err := os.ReadFile(real)
+	return &file{real, string(text), info.Mode().Perm()}, err
+}
+
+func (f *file) with(block string) (string, error) {
+	text, err := withBlock(f.text, block)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", f.path, err)
+	}
+	return text, nil
+}
+
+// setBlock replaces the block of a file, in one step.
+func setBlock(path, block string) error {
+	f, err := readFile(path)
+	if err != nil {
+		return err
+	}
+	text, err := f.with(block)
+	if err != nil || text == f.text {
+		return err
+	}
+	if err := osfs.ReplaceFile(osfs.OS{}, f.path, []byte(text), f.mode); err != nil {
+		return err
+	}
+	return os.Chmod(f.path, f.mode) // whatever the umask
+}
+
+// settings are the parameters of [global], and the names of the shares in brackets, in lower case.
+type settings map[string]string
+
+// load has Samba read a configuration.
+func load(ctx context.Context, text string) (settings, error) {
+	f, err := os.CreateTemp("", "strake-smb-*.conf")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.Remove(f.Name()) }()
+	if _, err := f.WriteString(text); errors.Join(err, f.Close()) != nil {
+		return nil, fsapi.Errorf(fsapi.IO, "cannot write %s", f.Name())
+	}
+	out, err := run(ctx, "testparm", "--suppress-prompt", "--verbose", f.Name())
+	s, section := settings{}, ""
+	for line := range strings.Lines(out) {
+		key, value, _ := strings.Cut(line, "=")
+		if key = strings.ToLower(strings.TrimSpace(key)); strings.HasPrefix(key, "[") {
+			section, s[key] = key, key
+		} else if section == "[global]" {
+			s[key] = strings.TrimSpace(value)
+		}
+	}
+	return s, err
+}
+
+// refuse says why a configuration cannot take the share.
+func (s settings) refuse(share string) string {
+	role, security, backend := strings.ToLower(s["server role"]), strings.ToLower(s["security"]), s["passdb backend"]
+	switch {
+	case s["["+strings.ToLower(share)+"]"] != "":
+		return "it has a share " + share + " already: choose another name with --share"
+	case role != "auto" && role != "standalone server" || security != "auto" && security != "user":
+		return "this Samba belongs to a domain, which has its own users: share a mount by hand, as in the manual"
+	case !strings.HasPrefix(backend, "tdbsam"):
+		return "it keeps its users in " + backend + ", and only tdbsam is supported: share a mount by hand, as in the manual"
+	case s["username map script"] != "" || strings.Contains(s["username map"], "%"):
+		return "it maps user names by a script or a variable: share a mount by hand, as in the manual"
+	}
+	return ""
+}
+
+var shareName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,39}$`)
+
+func (s Samba) ownMap() string { return filepath.Join(filepath.Dir(s.Conf), "strake.map") }
+
+// Plan returns the block for smb.conf, once Samba has accepted it. It changes nothing. fsapi.Invalid if the
+// share does not fit to what is there.
+func (s Samba) Plan(ctx context.Context, share string) (block string, err error) {
+	if !shareName.MatchString(share) || slices.Contains([]string{"global", "homes", "printers"}, strings.ToLower(share)) {
+		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be the name of the share: give up to 40 letters, digits, - and _, and not global, homes or printers", share)
+	}
+	f, err := readFile(s.Conf)
+	if err != nil {
+		return "", err
+	}
+	others, err := f.with("")
+	if err != nil {
+		return "", err
+	}
+	now, err := load(ctx, others)
+	if err != nil {
+		return "", fsapi.Errorf(fsapi.Invalid, "Samba does not accept %s as it is, so nothing was changed: %w", s.Conf, err)
+	}
+	if why := now.refuse(share); why != "" {
+		return "", fsapi.Errorf(fsapi.Invalid, "%s was not changed: %s", s.Conf, why)
+	}
+	if block = fmt.Sprintf(shareText, share, mountsDir); now["username map"] == "" {
+		block = "[global]\n\tusername map = " + s.ownMap() + "\n" + block
+	}
+	text, err := f.with(block)
+	if err == nil {
+		_, err = load(ctx, text)
+	}
+	return block, err
+}
+
+// Configure writes a block of Plan into smb.conf. The first time, it keeps a copy of the file beside it.
+func (s Samba) Configure(ctx context.Context, block string) error {
+	f, err := readFile(s.Conf)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Lstat(s.Conf + ".before-strake"); err != nil && block != "" && f.text != "" && !strings.Contains(f.text, beginMark) {
+		if err := osfs.ReplaceFile(osfs.OS{}, s.Conf+".before-strake", []byte(f.text), f.mode); err != nil {
+			return err
+		}
+	}
+	if err := setBlock(s.Conf, block); err != nil {
+		return err
+	}
+	_, _ = run(ctx, "smbcontrol", "-s", s.Conf, "smbd", "reload-config") // it need not be running
+	return nil
+}
+
+// Running reports whether smbd answers.
+func (s Samba) Running(ctx context.Context) bool {
+	_, err := run(ctx, "smbcontrol", "-s", s.Conf, "--timeout=3", "smbd", "ping")
+	return err == nil
+}
+
+// setNames writes the block of the username map that smb.conf names.
+func (s Samba) setNames(ctx context.Context, block string) error {
+	out, err := run(ctx, "testparm", "--suppress-prompt", "--parameter-name=username map", s.Conf)
+	if err != nil {
+		return err
+	}
+	return setBlock(cmp.Or(strings.TrimSpace(out), s.ownMap()), block)
+}

@@ -1,0 +1,24 @@
+package api
+
+// SambaSet says whether the server keeps the NT hashes of passwords, which SMB needs.
+type SambaSet struct {
+	Enabled bool `json:"enabled"`
+}
+
+// SambaUser is an enabled user as Samba needs to know them.
+type SambaUser struct {
+	Name string `json:"name"`
+	// ID differs from that of any earlier or later user of the name.
+	ID string `json:"id"`
+	// NTHash is MD4 of the password in UTF-16, as 32 hexadecimal digits; empty while it is not known.
+	NTHash string `json:"nt_hash,omitempty"`
+}
+
+// SambaUsers is a list of such users, the oldest first. It is empty unless Enabled.
+type SambaUsers struct {
+	Enabled bool        `json:"enabled"`
+	Users   []SambaUser `json:"users"`
+}
+
+// SambaSessionPath is where a mount for Samba opens its session, followed by a slash and SambaUser.ID.
+const SambaSessionPath = "/v1/remote/samba"

@@ -1,0 +1,68 @@
+// Links for people without an account: the dialog that makes one, and their list.
+import { h, section, table, time, sh, count, bytes, part } from './dom.js'
+import { get, post, me } from './api.js'
+import { ask, tell, attempt } from './ask.js'
+
+const spans = [['1', 'a day'], ['7', 'a week'], ['30', 'a month'], ['365', 'a year']]
+const uses = [['', 'see and download'], ['upload', 'see, download and add files'], ['upload-only', 'only add files, and see nothing']]
+const sizes = [['100MiB', 100 * 2 ** 20], ['1GiB', 2 ** 30], ['10GiB', 10 * 2 ** 30], ['100GiB', 100 * 2 ** 30], ['1TiB', 2 ** 40]]
+
+// makeLink asks for a link to a file or, with dir, a folder, and shows it. flag names the volume in the command.
+export function makeLink({ volume, path, dir, flag = '' }) {
+  const uploads = v => !!v.upload
+  const forFolders = [
+    { name: 'upload', label: 'Visitors may', choices: uses, value: '' },
+    { name: 'max_bytes', label: 'Accept at most', choices: sizes.map(([name, n]) => [name, bytes(n).replace('.0', '')]), value: '10GiB', when: uploads, hint: 'For all uploads together. They never replace a file.' },
+    { name: 'max_files', label: 'In at most this many files', type: 'number', value: 1000, required: true, when: uploads, check: n => /^[1-9]\d{0,8}$/.test(n) ? '' : 'Give a whole number, 1 or more.' },
+  ]
+  return ask({
+    title: 'Link to ' + path, label: 'Make a link', text: `Anyone with the link can use this ${dir ? 'folder' : 'file'}, without an account.`,
+    fields: [
+      { name: 'days', label: 'The link works for', choices: spans, value: '7' },
+      ...dir ? forFolders : [],
+      { name: 'password', label: 'Password (optional)', type: 'password', autocomplete: 'new-password', hint: 'Send it by another way than the link.' },
+    ],
+    command: v => `strake share create ${sh(path)} --for ${v.days}d${uploads(v) ? ` --${v.upload} --max-size ${v.max_bytes} --max-files ${sh(v.max_files)}` : ''}${v.password ? ' --password' : ''}${flag}`,
+    go: async v => {
+      const limits = uploads(v) && { upload: true, upload_only: v.upload === 'upload-only', max_bytes: new Map(sizes).get(v.max_bytes), max_files: Number(v.max_files) }
+      const s = await post('admin/shares', { volume, path, expires: new Date(Date.now() + v.days * 864e5).toISOString(), password: v.password, ...limits })
+      setTimeout(() => show(s))
+    },
+  })
+}
+
+const local = host => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
+
+// The address in the browser is known to work, also through a proxy, but not for others if it is this machine's own.
+function show(s) {
+  const url = local(location.hostname) && s.address && !local(new URL(s.address).hostname) ? s.address : location.origin + s.link
+  const reach = local(new URL(url).hostname) ? ' It works on this machine only, until the server is open to the network.' : ''
+  tell('The link', 'Copy it now: it is not shown again. Under Links you can end it.' + reach, { Link: url })
+}
+
+function allows({ uploads: u, protected: locked }) {
+  return [
+    !u ? 'download' : u.only ? 'add files only' : 'download and add files', locked && ', with a password',
+    u && h('div', h('small', `Received ${u.files} of ${count(u.max_files, 'file')}, ${part(u.bytes, u.max_bytes)}`)),
+  ]
+}
+
+// linkList is a section with a member's own links, or with all of them.
+export async function linkList() {
+  const body = h('div'), all = me.role !== 'files'
+  const end = s => attempt(async () => {
+    const go = () => post('admin/shares/delete', { id: s.id })
+    if (await ask({ title: 'End the link', danger: true, text: `The link no longer gives access to ${s.path}.`, command: () => `strake share delete ${s.id}`, go })) await draw()
+  })
+  const row = s => [all ? `${s.volume}: ${s.path}` : s.path, h('div', allows(s)), [time(s.created), all && s.user && ' by ' + s.user], time(s.expires), h('button', { onclick: () => end(s) }, 'End it…')]
+  const draw = async () => {
+    const { shares } = await get('admin/shares')
+    body.replaceChildren(table(['Path', 'Visitors may', 'Made', 'Works until', ''], shares.map(row), 'Nothing is shared by a link. Open a file or folder under Files to make one.'))
+  }
+  await draw()
+  return section('Links to files', body)
+}
+
+export default async function open(main) {
+  main.append(h('h1', 'Links'), await linkList())
+}

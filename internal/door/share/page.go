@@ -1,0 +1,116 @@
+package share
+
+import (
+	"crypto/rand"
+	_ "embed" // for page.html
+	"html/template"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+)
+
+//go:embed page.html
+var pageText string
+
+var pageTemplate = template.Must(template.New("").Parse(pageText))
+
+// page is what page.html shows: the form for a password, a listing, a form for uploads, or both of these.
+type page struct {
+	Title string
+	Nonce string
+	Until string
+
+	Locked bool
+	Error  string // of the last password
+
+	Listed  bool
+	Up      bool
+	Entries []entry
+	More    bool
+
+	Room *room // nil: no uploads
+}
+
+// room is what a link still accepts.
+type room struct {
+	Bytes, Files int64
+	Size         string // Bytes, for people
+}
+
+type entry struct {
+	Name, Link, Size, Changed string
+	dir                       bool
+}
+
+func (p *page) write(w http.ResponseWriter, status int) error {
+	p.Nonce = rand.Text()
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Frame-Options", "DENY")
+	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src data:; script-src 'nonce-"+p.Nonce+"'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'")
+	w.WriteHeader(status)
+	return pageTemplate.Execute(w, p)
+}
+
+// mostShown bounds the names on a page: the rest is in the zip file.
+const mostShown = 10_000
+
+// directory answers with the page of a directory.
+func (p *place) directory(w http.ResponseWriter, r *http.Request) error {
+	out := page{Title: "Send files", Until: p.link.Expires.UTC().Format("2 January 2006, 15:04 MST")}
+	if u := p.link.Uploads; u != nil {
+		out.Room = &room{Bytes: max(u.MaxBytes-u.Bytes, 0), Files: max(u.MaxFiles-u.Files, 0)}
+		out.Room.Size = units.Size(out.Room.Bytes).Short()
+	}
+	if !p.link.blind() {
+		out.Title, out.Listed, out.Up = inert.Line(p.name()), true, p.below != ""
+		if err := p.list(r, &out); err != nil {
+			refuseRead(w, err)
+			return nil
+		}
+	}
+	return out.write(w, http.StatusOK)
+}
+
+// list fills in the entries of a page, directories first.
+func (p *place) list(r *http.Request, out *page) error {
+	d, err := p.fs.OpenDir(r.Context(), cred, p.attr.Ino)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	var dirs, files []entry
+	err = d.Read(r.Context(), 0, true, func(e fsapi.Dirent) bool {
+		if e.Name == "." || e.Name == ".." || !shown(&e.Attr) || httpdoor.Temporary(e.Name) {
+			return true
+		}
+		if out.More = len(dirs)+len(files) == mostShown; out.More {
+			return false
+		}
+		if one := entryOf(&e); one.dir {
+			dirs = append(dirs, one)
+		} else {
+			files = append(files, one)
+		}
+		return true
+	})
+	out.Entries = slices.Concat(dirs, files)
+	return err
+}
+
+func entryOf(e *fsapi.Dirent) entry {
+	out := entry{Name: inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")), Link: "./" + url.PathEscape(e.Name), Changed: e.Attr.Mtime.UTC().Format("2006-01-02"), dir: e.Attr.Type == fsapi.TypeDirectory}
+	if out.dir {
+		out.Name, out.Link = out.Name+"/", out.Link+"/"
+	} else {
+		out.Size = units.Size(e.Attr.Size).Short()
+	}
+	return out
+}

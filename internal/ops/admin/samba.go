@@ -1,0 +1,71 @@
+package admin
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+// sambaAdmin answers strake samba. Its routes give out hashes of passwords and act as any user, so only
+// the local socket has them.
+type sambaAdmin struct{ users *iam.Table }
+
+// sambaUserKey is where the context of a request has the user that a mount is for.
+type sambaUserKey struct{}
+
+// SambaEndpoints are the routes of strake samba. serve takes the connection of a mount over.
+func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.Conn, who *access.Principal, readOnly bool)) []rest.Endpoint {
+	h := sambaAdmin{users}
+	mount := func(ctx context.Context, conn net.Conn) error {
+		serve(ctx, conn, ctx.Value(sambaUserKey{}).(*access.Principal), false)
+		return nil
+	}
+	return []rest.Endpoint{
+		rest.JSON("GET", "/v1/admin/samba", rest.RoleAdmin, "For strake samba, on the local socket only: the users, with the NT hashes of their passwords.", h.list).Behind(socketOnly),
+		rest.JSON("POST", "/v1/admin/samba", rest.RoleAdmin, "The same, after beginning or ending to keep NT hashes.", h.set).Behind(socketOnly),
+		rest.Upgrade(api.SambaSessionPath+"/{path...}", rest.RoleAdmin, "For strake samba, on the local socket only: the connections of a mount with the rights of the user with this id.", api.SessionProtocol, mount).Behind(h.asUser).Behind(socketOnly),
+	}
+}
+
+// socketOnly refuses tokens and users.
+func socketOnly(r *http.Request) (context.Context, error) {
+	g, err := rest.PrincipalOf(r.Context()).Credential()
+	if err == nil && g.Origin != "" {
+		err = fsapi.Errorf(fsapi.Access, "this is for strake samba on the server's machine, and takes no token or password")
+	}
+	return r.Context(), err
+}
+
+func (h sambaAdmin) asUser(r *http.Request) (context.Context, error) {
+	id, err := h.users.ByOrigin(r.PathValue("path"))
+	if err != nil {
+		return nil, err
+	}
+	audit.Note(r.Context(), func(e *audit.Event) { e.Resource = id.Name })
+	// The client's address is not known, and its connection may be unencrypted.
+	who := &access.Principal{Credential: access.UserCredential(h.users, id), Conditions: map[string][]string{"aws:securetransport": {"false"}}}
+	return context.WithValue(r.Context(), sambaUserKey{}, who), nil
+}
+
+func (h sambaAdmin) list(context.Context, api.Empty) (api.SambaUsers, error) {
+	users, enabled := iam.SMBOf(h.users).Users()
+	out := api.SambaUsers{Enabled: enabled, Users: []api.SambaUser{}}
+	for _, u := range users {
+		out.Users = append(out.Users, api.SambaUser{Name: u.Name, ID: u.Origin, NTHash: u.NTHash})
+	}
+	return out, nil
+}
+
+func (h sambaAdmin) set(ctx context.Context, req api.SambaSet) (api.SambaUsers, error) {
+	if err := iam.SMBOf(h.users).Enable(ctx, req.Enabled); err != nil {
+		return api.SambaUsers{}, err
+	}
+	return h.list(ctx, api.Empty{})
+}

@@ -1,0 +1,199 @@
+package tokens
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/share"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// What a link accepts unless its creator says otherwise.
+const (
+	defaultUploadBytes = 10 << 30
+	defaultUploadFiles = 1000
+)
+
+// Bounds of a link's password, in characters. It is a second secret beside the link, and may be short.
+const minLinkPassword, maxLinkPassword = 4, 256
+
+// Create creates a link for the principal of ctx. Only the result has its secret.
+func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, error) {
+	r, err := s.newRecord(&req)
+	if err != nil {
+		return api.Share{}, err
+	}
+	who := rest.PrincipalOf(ctx)
+	creator, err := who.Credential()
+	if err != nil {
+		return api.Share{}, err
+	}
+	if r.Origin, r.Member = creator.Origin, isMember(creator); s.orphaned(*r) {
+		return api.Share{}, fsapi.Errorf(fsapi.Access, "a link belongs to a user of this server, and you signed in through another service: ask an administrator for a link or a user")
+	}
+	if err := s.aim(ctx, who, &req, r); err != nil {
+		return api.Share{}, err
+	}
+	if req.Password != "" {
+		hash, err := s.o.Users.Hasher().Hash(ctx, req.Password)
+		if err != nil {
+			return api.Share{}, err
+		}
+		r.Password = &hash
+	}
+	secret := rand.Text()
+	r.Hash = shareHash(secret, r.guarded())
+	if err := s.add(ctx, r); err != nil {
+		return api.Share{}, err
+	}
+	out := r.describe()
+	if out.Link = share.Prefix + secret; r.Uploads != nil {
+		out.Link += "/" // curl -T appends the file's name only then
+	}
+	return out, nil
+}
+
+// newRecord checks what needs no volume, and returns a record with the times and limits.
+func (s *Shares) newRecord(req *api.ShareCreate) (*shareRecord, error) {
+	r := &shareRecord{ID: strings.ToLower(rand.Text()[:8]), Created: s.o.Clock.Now(), Expires: req.Expires}
+	refuse := func(field, format string, args ...any) (*shareRecord, error) {
+		return nil, fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, format, args...))
+	}
+	life, chars, uploads := r.Expires.Sub(r.Created), utf8.RuneCountInString(req.Password), req.Upload || req.UploadOnly
+	switch {
+	case req.Expires.IsZero():
+		return refuse("expires", "expires is missing: give the time at which the link ends")
+	case life <= 0 || life > maxShareAge:
+		return refuse("expires", "the link would work until %s: want a time within a year from now", req.Expires.Format(time.RFC3339))
+	case chars != 0 && (chars < minLinkPassword || chars > maxLinkPassword):
+		return refuse("password", "the password of a link has %d to %d characters", minLinkPassword, maxLinkPassword)
+	case req.MaxBytes < 0:
+		return refuse("max_bytes", "the size limit is negative: give a size such as 2GiB")
+	case req.MaxFiles < 0:
+		return refuse("max_files", "the limit of files is negative: give a number such as 100")
+	case !uploads && (req.MaxBytes != 0 || req.MaxFiles != 0):
+		return refuse("upload", "limits are for a link that accepts uploads: add --upload or --upload-only")
+	case uploads:
+		r.Uploads = &api.ShareUploads{Only: req.UploadOnly, MaxBytes: cmp.Or(req.MaxBytes, defaultUploadBytes), MaxFiles: cmp.Or(req.MaxFiles, defaultUploadFiles)}
+	}
+	return r, nil
+}
+
+// aim finds the target of a new link, as its creator sees it, and notes it in r.
+func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareCreate, r *shareRecord) error {
+	fs, err := s.o.Access.Open(who, req.Volume)
+	if err != nil {
+		return err
+	}
+	if r.VolumeID, err = s.o.Volumes.Number(req.Volume); err != nil {
+		return err
+	}
+	a, err := vfs.Walk(ctx, fs, fsapi.Root, req.Path, true)
+	if err != nil {
+		return err
+	}
+	r.Volume, r.Path, r.Ino = fs.Volume(), req.Path, a.Ino
+	dir := a.Type == fsapi.TypeDirectory
+	if real, err := vfs.PathOf(ctx, fs, a.Ino); err == nil && a.Nlink < 2 || dir { // else another hard link may be meant
+		r.Path = cmp.Or(real, r.Path)
+	}
+	switch {
+	case a.Type != fsapi.TypeRegular && !dir:
+		return fsapi.Errorf(fsapi.Invalid, "%s is neither a file nor a directory", req.Path)
+	case httpdoor.Own(a.Ino):
+		return fsapi.Errorf(fsapi.Invalid, "%s belongs to Strake itself: only users' files and directories, and their snapshots, can be shared", req.Path)
+	case strings.Contains(r.Path, "/"+vfs.S3Prefix) || a.Nlink == 0:
+		return fsapi.Errorf(fsapi.Invalid, "%s is deleted, or an old version: restore it, and share that", req.Path)
+	case r.Uploads != nil && (!dir || a.Ino >= fsapi.SnapshotIno):
+		return fsapi.InField("upload", fsapi.Errorf(fsapi.Invalid, "%s cannot take uploads: name a directory outside of snapshots", req.Path))
+	case r.Member:
+		return mayOffer(ctx, fs, r, dir)
+	}
+	return nil
+}
+
+// mayOffer refuses a member's link that would not work now. The view checks each use again.
+func mayOffer(ctx context.Context, fs *access.View, r *shareRecord, dir bool) (err error) {
+	if r.Uploads != nil {
+		if err = fs.May(ctx, r.Path+"/upload", false, access.PutObject); errors.Is(err, fsapi.Access) {
+			return fsapi.InField("upload", fsapi.Errorf(fsapi.Access, "you may not add files to %s, so your link cannot accept uploads", r.Path))
+		}
+		if err != nil || r.Uploads.Only {
+			return err
+		}
+	}
+	action := access.GetObject
+	if dir {
+		action = access.ListBucket
+	}
+	if err = fs.May(ctx, r.Path, dir, action); errors.Is(err, fsapi.Access) {
+		return fsapi.Errorf(fsapi.Access, "you may not read %s, so you cannot make a link to it", r.Path)
+	}
+	return err
+}
+
+// add stores a new link durably.
+func (s *Shares) add(ctx context.Context, r *shareRecord) error {
+	err := s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
+		list = slices.DeleteFunc(list, s.expired)
+		if len(list) >= maxShares {
+			list = slices.DeleteFunc(list, s.orphaned)
+		}
+		if len(list) >= maxShares {
+			return nil, fsapi.Errorf(fsapi.NoSpace, "there are %d links already: delete some with 'strake share delete'", maxShares)
+		}
+		own := 0
+		for i := range list {
+			if list[i].Origin == r.Origin {
+				own++
+			}
+		}
+		if r.Member && own >= maxMemberShares {
+			return nil, fsapi.Errorf(fsapi.NoSpace, "you have %d links already: delete some with 'strake share delete'", own)
+		}
+		return append(list, *r), nil
+	})
+	if err != nil {
+		return err
+	}
+	return s.meta.Sync(ctx)
+}
+
+// password checks the visitors of a link. Wrong attempts count against their address, as at sign-in, and
+// against the link, so that many addresses gain nothing.
+func (s *Shares) password(r *shareRecord) *share.Password {
+	users, link := s.o.Users, "link "+r.ID
+	check := func(ctx context.Context, from, password string) error {
+		select {
+		case s.checking <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		ok, err := false, cmp.Or(users.Admit(from), users.Admit(link))
+		if err == nil {
+			ok, err = users.Hasher().Verify(ctx, *r.Password, password)
+		}
+		<-s.checking
+		if ok || err != nil {
+			return err
+		}
+		var both sync.WaitGroup // the delays overlap
+		both.Go(func() { users.Failed(ctx, link) })
+		users.Failed(ctx, from)
+		both.Wait()
+		return fsapi.Errorf(fsapi.Unauthorized, "wrong password for the link %s", r.ID)
+	}
+	return &share.Password{Check: check, Key: r.Password.Sum}
+}

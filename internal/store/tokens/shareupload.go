@@ -1,0 +1,99 @@
+package tokens
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/share"
+)
+
+// uploadUse is what a link has received, plus what uploads in progress have reserved.
+type uploadUse struct {
+	api.ShareUploads
+	tickets int
+}
+
+// ticket implements share.Ticket.
+type ticket struct {
+	s      *Shares
+	id     string     // of the link
+	use    *uploadUse // guarded by s.mu
+	bytes  int64
+	stored bool
+}
+
+// admit reserves one file of what a link accepts.
+func (s *Shares) admit(id string) (share.Ticket, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	use := s.receiving[id]
+	if use == nil {
+		list := s.all()
+		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == id })
+		if i < 0 {
+			return nil, errNoShare
+		}
+		use = &uploadUse{ShareUploads: *list[i].Uploads}
+	}
+	if use.Files >= use.MaxFiles {
+		return nil, fsapi.Errorf(fsapi.TooBig, "This link accepts no more files: its limit is %d.", use.MaxFiles)
+	}
+	use.Files++
+	use.tickets++
+	s.receiving[id] = use
+	return &ticket{s: s, id: id, use: use}, nil
+}
+
+// Take implements share.Ticket.
+func (t *ticket) Take(bytes int64) error {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	if left := t.use.MaxBytes - t.use.Bytes; bytes > left {
+		return fsapi.Errorf(fsapi.TooBig, "This file is too large: the link accepts %s more.", units.Size(left+t.bytes).Short())
+	}
+	t.use.Bytes += bytes
+	t.bytes += bytes
+	return nil
+}
+
+// Store implements share.Ticket. The count comes first, so that a crash cannot raise the limits.
+func (t *ticket) Store(ctx context.Context, name func() error) error {
+	if err := t.count(ctx, 1); err != nil {
+		return err
+	}
+	if err := name(); err != nil {
+		return errors.Join(err, t.count(context.WithoutCancel(ctx), -1))
+	}
+	t.stored = true
+	return nil
+}
+
+// count adds the file to the link's record, or with -1 takes it away.
+func (t *ticket) count(ctx context.Context, files int64) error {
+	return t.s.change(ctx, func(list []shareRecord) ([]shareRecord, error) {
+		i := slices.IndexFunc(list, func(r shareRecord) bool { return r.ID == t.id })
+		if i < 0 {
+			return nil, errNoShare
+		}
+		u := *list[i].Uploads
+		u.Files, u.Bytes = u.Files+files, u.Bytes+files*t.bytes
+		list[i].Uploads = &u
+		return list, nil
+	})
+}
+
+// Close implements share.Ticket.
+func (t *ticket) Close() {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	if !t.stored {
+		t.use.Files, t.use.Bytes = t.use.Files-1, t.use.Bytes-t.bytes
+	}
+	if t.use.tickets--; t.use.tickets == 0 {
+		delete(t.s.receiving, t.id)
+	}
+}
