@@ -76,6 +76,7 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 	switch {
 	case o == nil && err == nil:
 		out.Health, out.Problems, out.Redundancy, out.Survival, out.Nodes = v.Health, v.Problems, v.Redundancy, v.Survival, v.Count
+		out.Kit = v.Kit
 	case errors.Is(err, fsapi.NotSupported): // by an older leader, while the nodes are updated one after the other
 		out.Health = api.HealthAttention
 		out.Problems = append(out.Problems, "the leader does not say how the whole store is: "+err.Error())

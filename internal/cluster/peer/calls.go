@@ -168,4 +168,5 @@ type Health struct {
 
 	Nodes *api.Cluster      `json:"nodes,omitempty"` // instead of the above, if it was asked for
 	Check *api.ClusterCheck `json:"check,omitempty"` // likewise
+	Kit   *api.KitReminder  `json:"kit,omitempty"`
 }

@@ -156,7 +156,8 @@ func (k *KitRecovery) locate(ctx context.Context) error {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "look for the drives")
 	}
 	if len(k.found) == 0 && k.engine() == nil {
-		return fsapi.Errorf(fsapi.NotExist, "no drive of the store was found: %s. Mount its disks, or name them with --drive. If the keys of a bucket were changed, give them with --access-key", strings.Join(k.absentees(), "; "))
+		return fsapi.Errorf(fsapi.NotExist, "%s. Mount its disks, or name them with --drive. If the keys of a bucket were changed, give them with --access-key",
+			strings.Join(slices.Insert(k.absentees(), 0, "no drive of the store was found"), "; "))
 	}
 	for _, s := range k.found {
 		k.req.Say("found a drive at " + s.where)

@@ -328,9 +328,14 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 		return err
 	}
 	for _, d := range n.Drives.List() {
-		if d.Err != nil && drives.WantedState(d.DriveRecord) != drive.Retired {
-			r.req.Say(fmt.Sprintf("drive %s is missing, and is used again if it comes back. If it is gone for good: strake drive replace %[1]s /NEW/DISK", d.Name))
+		if d.Err == nil || drives.WantedState(d.DriveRecord) == drive.Retired {
+			continue
 		}
+		command := "strake drive replace " + d.Name + " NEW"
+		if node, _, onNode := drives.SplitNodePath(d.Where); onNode {
+			command = "strake cluster remove " + node
+		}
+		r.req.Say("drive " + d.Name + " is missing, and is used again if it comes back. If it is gone for good: " + command)
 	}
 	return n.Meta.Sync(ctx)
 }
