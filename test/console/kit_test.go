@@ -11,12 +11,14 @@ import (
 // The Safety page reminds of the recovery kit, and hands out one that opens the store.
 func TestKit(t *testing.T) {
 	r := newRig(t)
-	r.do(chromedp.Navigate(r.url+"/"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
+	r.do(chromedp.Navigate(r.url+"/#safety"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
 	r.see("No recovery kit is saved.")
+	r.shot("kit-reminder")
 	r.press("Get the kit")
 	r.see("nothing comes back")
 	r.press("Make the kit")
 	r.see("STRAKE RECOVERY KIT")
+	r.shot("kit")
 	const download = `new Promise(got => {
 		const make = URL.createObjectURL
 		URL.createObjectURL = blob => { got(blob.text()); return make(blob) }
@@ -34,4 +36,8 @@ func TestKit(t *testing.T) {
 	r.run("recover", file, "--dry-run")
 	r.press("I have saved it")
 	r.see("A recovery kit is saved")
+	r.press("Show the kits")
+	r.see("Revoke…")
+	r.shot("kit-list")
+	r.quiet()
 }

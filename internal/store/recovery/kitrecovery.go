@@ -278,7 +278,7 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places
 	var once sync.Once
 	waiting := func() {
 		once.Do(func() {
-			k.req.Say("the old server did not stop cleanly: waiting up to 25 seconds to see whether it still runs")
+			k.req.Say("waiting up to 25 seconds to see whether the old server still runs")
 		})
 	}
 	var probes []func() error
