@@ -174,7 +174,7 @@ func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
 }
 
 func remind(list []api.KitInfo) api.KitReminder {
-	out := api.KitReminder{State: api.KitNone, Reminder: "No recovery kit is saved. Run 'strake kit' to make one, and keep it away from this machine."}
+	out := api.KitReminder{State: api.KitNone, Reminder: "No recovery kit is saved. Run 'strake kit' to make one, and keep it somewhere else."}
 	for _, k := range list {
 		switch {
 		case k.Saved != nil && k.Lacks == "":
