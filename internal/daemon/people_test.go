@@ -222,3 +222,28 @@ func TestMemberHasVersionsOfS3(t *testing.T) {
 	f.as("anna", 200, ").txt", "POST /v1/versions/restore", `{"path": "/home/anna/f.txt", "id": "`+id+`"}`)
 	f.as("anna", 409, "is there already", "POST /v1/versions/restore", `{"path": "/home/anna/f.txt", "id": "`+id+`"}`)
 }
+
+// Every route refuses a member, but those that are limited to a member's own things.
+func TestRoutesRefuseMembers(t *testing.T) {
+	f := newFamily(t)
+	own := []string{
+		"/v1/me", "/v1/password", "/v1/folders", "/v1/admin/trash", "/v1/admin/trash/restore", "/v1/versions", "/v1/versions/content", "/v1/versions/restore",
+		"/v1/batch", "/v1/pairing/codes", "/v1/paired", "/v1/paired/app-password", api.PairedRevokePath, "/v1/admin/shares", "/v1/admin/shares/delete",
+	}
+	var doc struct {
+		Paths map[string]map[string]struct{ Security []json.RawMessage }
+	}
+	f.must(json.Unmarshal([]byte(f.as("", 200, "", "GET /v1/openapi.json", "")), &doc))
+	for path, methods := range doc.Paths {
+		for method, op := range methods {
+			if op.Security == nil || strings.Contains(path, "{path}") || slices.Contains(own, path) { // the view checks paths
+				continue
+			}
+			status := 403
+			if strings.HasPrefix(path, "/v1/remote") { // for tokens only
+				status = 401
+			}
+			f.as("anna", status, "", strings.ToUpper(method)+" "+path, "")
+		}
+	}
+}

@@ -90,7 +90,7 @@ func TestPeople(t *testing.T) {
 	r.open("#files", "diary.bin")
 
 	r.signInAs("Jürgen", "correct horse")
-	r.open("#files", "Shared with me")
+	r.see("Shared with me")
 	r.press("holiday")
 	r.see("plan.bin")
 	r.lacks("Upload files", "New folder")

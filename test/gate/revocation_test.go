@@ -42,7 +42,7 @@ var holdings = []holding{
 		finish, err := c.(uploader).upload(s.dir+"/late", mine)
 		return func() bool { return finish() == nil || s.has(s.dir+"/late", mine) }, err
 	}},
-	{"stream of events", func(v visitor) bool { return can[restClient](v.client) }, func(s *scene, c client) (func() bool, error) {
+	{"stream of events", func(v visitor) bool { return can[restClient](v.client) && !ordinaryUser(v.who) }, func(s *scene, c client) (func() bool, error) {
 		events, err := c.(restClient).events()
 		return func() bool {
 			told, _ := s.announces(events) // it may end with an error

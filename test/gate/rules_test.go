@@ -118,7 +118,7 @@ var readRows = behindWalls([]row{
 		}
 		return shows(s.content)(link.read(s.file))
 	}},
-	{way: "events", needs: can[restClient], attempt: func(s *scene, c client) (bool, error) {
+	{way: "events", needs: can[restClient], promised: func(who *identity) bool { return !ordinaryUser(who) }, attempt: func(s *scene, c client) (bool, error) {
 		events, err := c.(restClient).events()
 		if err != nil {
 			return false, err

@@ -42,7 +42,7 @@ func PersonName(typed string) (string, error) {
 	case name == "":
 		return "", fsapi.Errorf(fsapi.Invalid, "give the person a name")
 	case strings.Trim(name, lettersAndDigits+".-_") != "" || strings.IndexByte(lettersAndDigits, name[0]) < 0 || strings.HasSuffix(name, "."):
-		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be a name to sign in with: write it in Latin letters and digits, with . - _ or a space between them", typed)
+		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be a name to sign in with: write it in Latin letters and digits, with spaces, dots or hyphens between them", typed)
 	case len(name) > maxPersonName:
 		return "", fsapi.Errorf(fsapi.Invalid, "a name has at most %d characters", maxPersonName)
 	default:

@@ -27,6 +27,9 @@ const keepAlive = 15 * time.Second
 // an event is its batch's number: a client that resumes may see the last
 // batch's events again, never miss one.
 func (d *Door) events(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
+	if Member(r.Context()) { // an event is not checked against the modes of directories
+		return fsapi.Errorf(fsapi.Access, "the feed of changes is for tokens and administrators")
+	}
 	from, err := d.eventsFrom(r, q)
 	if err != nil {
 		return err

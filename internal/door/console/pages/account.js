@@ -4,7 +4,7 @@ import { post, signIn, me } from './api.js'
 import { attempt, toast } from './ask.js'
 import { form, Wrong } from './form.js'
 import { self } from './rights.js'
-import { folderLink, shareTable } from './sharing.js'
+import { folderLink, shareList } from './sharing.js'
 
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
 const act = fn => () => attempt(async () => { if (await fn()) again() })
@@ -32,7 +32,7 @@ export default async function open(main) {
   if (!i.user) { main.append(section('', h('p', 'You signed in with a token or a link, which has no password and no folder. Under People you can add yourself.'))); return }
   main.append(section(i.user, h('p', i.admin ? 'You are an administrator. ' : '', i.home && ['Your private folder is ', folderLink(i.volumes[0], i.home), '. Administrators can read it, too.'])),
     section('Password', i.has_password || i.admin ? passwordForm(i) : h('p', 'You have no password here. An administrator can set one.')),
-    i.home && !i.admin ? section('Folders that you share', await shareTable(i.volumes[0], act), h('p', 'To share one, open it under Files and choose This folder.')) : '')
+    i.home && !i.admin ? section('Folders that you share', await shareList(i.volumes[0], act), h('p', 'To share one, open it under Files and choose This folder.')) : '')
 }
 
 function passwordForm(i) {

@@ -89,12 +89,18 @@ async function begin(byLink) {
   nav.replaceChildren(
     h('span.brand', logo(), h('span', 'Strake')), menu,
     ...pages.filter(([, , may]) => may()).map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
-    h('div.self', me.user, h('br'), h('button.quiet', { onclick: () => attempt(async () => { await signOut(); askWho() }) }, 'Sign out')))
+    h('div.self', me.user, h('br'), h('button.quiet', { onclick: () => attempt(async () => { await signOut(); forget(); askWho() }) }, 'Sign out')))
   if (!location.hash && mayAdmin() && await guided(byLink)) history.replaceState(null, '', '#setup')
   app.replaceChildren(nav, main)
   await show()
   const s = sees() && await get('status').catch(() => null)
   if (s) nav.querySelector('.self').prepend(h('span', s.version), h('br'))
+}
+
+// forget leaves nothing of one person's folders to the next who signs in.
+function forget() {
+  history.replaceState(null, '', location.pathname)
+  for (const t of document.querySelectorAll('.toast')) t.remove()
 }
 
 function askWho(why) {

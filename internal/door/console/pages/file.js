@@ -24,7 +24,7 @@ export async function details(here, entry, again) {
   const close = () => { open.abort(); dialog.close(); dialog.remove() }
   dialog.addEventListener('cancel', e => { e.preventDefault(); close() })
   const act = fn => () => { close(); return attempt(async () => { if (await fn()) again() }) }
-  const facts = h('dl'), lies = h('div'), past = h('div')
+  const facts = h('dl'), lies = h('div'), past = h('div.past')
   const fact = (k, v) => facts.append(h('dt', k), h('dd', v))
   dialog.append(h('div.row.head', h('h2', name), h('button', { onclick: close, 'aria-label': 'Close' }, 'Close')),
     !isDir && may.read && await preview(entry, here.volume, names, open.signal).catch(() => null) || '',

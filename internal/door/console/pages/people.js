@@ -1,10 +1,10 @@
 // People: who has a password and a private folder, and which folders they share. Keys, groups and policies are in users.js.
-import { h, section, table, sh, bytes, part } from './dom.js'
+import { h, section, sh, bytes, part } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { self } from './rights.js'
 import { newPassword, typedTwice, setPassword } from './account.js'
-import { folderLink, shareFolder, shareTable } from './sharing.js'
+import { folderLink, shareFolder, shareList } from './sharing.js'
 
 const again = () => { window.dispatchEvent(new HashChangeEvent('hashchange')) }
 const act = fn => () => attempt(async () => { if (await fn()) again() })
@@ -13,16 +13,15 @@ export default async function open(main, at) {
   const [{ users }, { volumes: [volume] }] = await Promise.all([get('admin/users'), self()])
   const people = users.filter(u => u.home || u.has_password)
   const quotas = await Promise.all(people.map(u => u.home && get('admin/quota', { path: u.home }).catch(() => null)))
-  const row = (u, q) => [
-    [h('b', u.name), u.policies.includes('admin') && h('small', ' administrator'), u.disabled && h('small.warn', ' disabled')],
-    u.home && [folderLink(volume, u.home), q?.bytes > 0 && [h('br'), h('small', part(q.used_bytes, q.bytes))]], u.groups.join(', '),
-    [h('button', { onclick: act(() => password(u)) }, 'Password…'), q && h('button', { onclick: act(() => quota(u, q)) }, 'Quota…'), h('button', { onclick: act(() => remove(u)) }, 'Remove…')],
-  ]
+  const row = (u, q) => h('li',
+    h('div', h('b', u.name), u.policies.includes('admin') && ', administrator', u.disabled && h('span.warn', ', disabled'),
+      u.home && h('small', folderLink(volume, u.home), q?.bytes > 0 && ', ' + part(q.used_bytes, q.bytes)), u.groups.length > 0 && h('small', 'In ' + u.groups.join(', '))),
+    h('button', { onclick: act(() => password(u)) }, 'Password…'), q && h('button', { onclick: act(() => quota(u, q)) }, 'Quota…'), h('button', { onclick: act(() => remove(u)) }, 'Remove…'))
   main.append(h('h1', 'People'),
     section('', h('div.row.head', h('h2', 'Who signs in'), h('button.primary', { onclick: act(addPerson) }, 'Add a person…')),
-      table(['Name', 'Private folder', 'Groups', ''], people.map((u, n) => row(u, quotas[n])), 'Nobody was added yet. Each person gets a password and a private folder.'),
+      people.length ? h('ul.people', people.map((u, n) => row(u, quotas[n]))) : h('p', 'Nobody was added yet. Each person gets a password and a private folder.'),
       h('p', 'Groups, and users for programs, are under ', h('a', { href: '#users' }, 'Users'), '.')),
-    section('', h('div.row.head', h('h2', 'Shared folders'), h('button', { onclick: act(() => shareFolder({ volume, main: true })) }, 'Share a folder…')), await shareTable(volume, act)))
+    section('', h('div.row.head', h('h2', 'Shared folders'), h('button', { onclick: act(() => shareFolder({ volume, main: true })) }, 'Share a folder…')), await shareList(volume, act)))
   if (at.rest[0] === 'add') {
     history.replaceState(null, '', '#people')
     act(addPerson)()

@@ -1,5 +1,5 @@
 // Folders that are shared with people. Links, for those without an account, are in link.js.
-import { h, sh, table } from './dom.js'
+import { h, sh } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { self, member } from './rights.js'
@@ -44,7 +44,7 @@ export async function shareFolder(here, path) {
   }
   return ask({
     title: path ? 'Share ' + path : 'Share a folder', label: 'Share it',
-    text: ['They get this folder and all in it, and do not see what is beside it. If it is renamed it is no longer shared; a new folder in its place is.', now.map(shown)],
+    text: ['They get this folder and all in it, and do not see what is beside it. The share goes by the folder’s name and place: if you rename or move the folder, share it again, and take the old share back.', now.map(shown)],
     fields: [
       !path && { name: 'path', label: 'Folder', required: true, placeholder: '/photos' },
       { name: 'user', label: 'With', required: true, choices: [['', 'Choose…'], ...users.map(u => ['user:' + u, u]), ...groups.map(g => ['group:' + g, 'the group ' + g]), ['everybody', 'everybody who has an account here']] },
@@ -57,15 +57,17 @@ export async function shareFolder(here, path) {
 
 const takeBack = s => post('folders', { volume: s.volume, path: s.path, user: s.user, group: s.group, everybody: s.everybody, access: 'none' })
 
-// shareTable lists the shares that this person manages. main is the name of the default volume.
-export async function shareTable(main, act) {
+// shareList lists the shares that this person manages. main is the name of the default volume.
+export async function shareList(main, act) {
   const { shares } = await get('folders')
   const end = s => ask({
     title: 'Take the share back', label: 'Take it back', danger: true, text: `${s.path} is then no longer shared with ${whom(s)}. The files stay.`,
     command: () => typed('unshare', { ...s, access: 'none' }, s.volume === main), go: () => takeBack(s),
   })
-  return table(['Folder', 'With', 'They may', 'Shared by', ''], shares.map(s => [
-    [s.volume !== main && s.volume + ': ', s.missing ? [s.path, h('br'), h('small.warn', 'No folder has this path now. A new one there would be shared.')] : folderLink(s.volume, s.path)],
-    whom(s), may(s), s.from || 'an administrator', (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'),
-  ]), 'No folder is shared.')
+  if (!shares.length) return h('p', 'No folder is shared.')
+  return h('ul.people', shares.map(s => h('li',
+    h('div', s.volume !== main && s.volume + ': ', s.missing ? s.path : folderLink(s.volume, s.path),
+      h('small', `With ${whom(s)}, to ${may(s)}. Shared by ${s.from || 'an administrator'}.`),
+      s.missing && h('small.warn', 'No folder has this path now. A new one there would be shared.')),
+    (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'))))
 }
