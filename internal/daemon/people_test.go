@@ -106,6 +106,7 @@ func TestPeople(t *testing.T) {
 	f.as("anna", 403, "", "DELETE /home/anna", "")
 	f.as("anna", 200, "dear", "GET /home/anna/diary", "")
 	f.as("anna", 403, "", "GET /v1/admin/users", "")
+	f.as("anna", 403, "", "GET /v1/cluster", "")
 	f.as("anna", 403, "", "POST /v1/admin/people", `{"name": "carl", "password": "long enough"}`)
 
 	f.as("", 200, "", "POST /v1/admin/access-keys", `{"user": "anna", "secret": "her laptop"}`)
@@ -148,6 +149,9 @@ func TestSharedFolder(t *testing.T) {
 	f.share("", 400, "/home", `"everybody": true`, api.FolderRead)
 	f.share("", 200, "/photos", `"everybody": true`, api.FolderWrite)
 	f.as("ben", 201, "", "PUT /photos/q", "another")
+	// Another directory in the place of his empty folder would not have its quota.
+	f.as("ben", 201, "", "MKCOL /photos/d", "")
+	f.as("ben", 403, "DeleteObject", "POST /v1/batch", `{"ops": [{"op": "rename", "path": "/photos/d", "to": "/home/ben"}]}`)
 	f.share("anna", 200, odd, `"user": "Ben"`, api.FolderRead)
 
 	f.as("ben", 200, `"from":"anna"`, "GET /v1/me", "")

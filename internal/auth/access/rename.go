@@ -99,6 +99,13 @@ func (d *decision) move(m *move) error {
 	if m.prepared {
 		return nil
 	}
+	if d.User != nil && dir && !m.replacesBucket { // an empty directory that it replaces goes, and with it its quota
+		if _, there, err := d.resolve(fsapi.Root, m.target); err == nil && there.Type == fsapi.TypeDirectory {
+			if err := d.remove(m.target, true); err != nil {
+				return err
+			}
+		}
+	}
 	if err := d.remove(m.source, dir); err != nil {
 		return err
 	}

@@ -279,5 +279,5 @@ func (who *Identity) Shared() (list []Share) {
 func (who *Identity) AsOf(t time.Time) (then *Identity, ok bool) {
 	c := *who
 	c.shares = slices.DeleteFunc(slices.Clone(who.shares), func(r *received) bool { return t.Before(r.Created) })
-	return &c, !t.Before(who.proof.created)
+	return &c, !t.Before(who.proof.created) && !t.Before(who.since) // a guest has no time of creation
 }

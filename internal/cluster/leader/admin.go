@@ -124,6 +124,9 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
+	if rest.Member(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
+		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "you may not do this")
+	}
 	if rest.Member(ctx) { // their mounts learn the addresses elsewhere
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "only an administrator may see the cluster")
 	}
