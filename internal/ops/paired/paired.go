@@ -92,10 +92,18 @@ func (a *API) owner(ctx context.Context, named string) (string, error) {
 		if !own.Expires.IsZero() && !rest.Administers(ctx) {
 			return "", fsapi.Errorf(fsapi.Access, "you signed in with credentials that expire, and a device does not: ask an administrator to add it")
 		}
+		if own.Key != "" && !rest.Administers(ctx) && !a.isComputer(own) { // else the new key would outlive that of a program
+			return "", fsapi.Errorf(fsapi.Access, "an access key or app password cannot add devices: sign in with your password, use a connected computer, or ask an administrator")
+		}
 		user = cmp.Or(user, own.Name)
 	}
 	user = cmp.Or(user, a.o.DefaultUser)
 	return user, fsapi.InField("user", a.mayAdd(user))
+}
+
+// isComputer reports whether a user has signed in with the key of a paired computer.
+func (a *API) isComputer(who *iam.Identity) bool {
+	return slices.ContainsFunc(a.devices(who.Name), func(d api.PairedDevice) bool { return d.ID == who.Key && d.Kind == api.DeviceComputer })
 }
 
 // mayAdd refuses a user who can get no further device.

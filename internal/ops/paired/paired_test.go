@@ -104,7 +104,7 @@ func (i issuer) serverTLS(t *testing.T, name string) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{pair}}
 }
 
-// server has the users admin, anna and ben, each with the secret "secret of NAME".
+// server has the users admin, anna and ben, each with the password "secret of NAME".
 type server struct {
 	t      *testing.T
 	issuer issuer
@@ -124,8 +124,7 @@ func newServer(t *testing.T, name string) *server {
 	must(t, err)
 	for user, policies := range map[string][]string{"admin": {iam.Administrator}, "anna": nil, "ben": nil} {
 		must(t, s.users.CreateUser(t.Context(), iam.User{Name: user, Policies: policies}))
-		_, err := s.users.CreateKey(t.Context(), iam.AccessKey{User: user, Secret: "secret of " + user})
-		must(t, err)
+		must(t, s.users.SetPassword(t.Context(), user, "secret of "+user))
 	}
 	cfg, dir := new(config.Config), t.TempDir()
 	cfg.TLS = config.TLS{Mode: "files", Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key")}
@@ -201,6 +200,8 @@ func TestCodeWorksOnceAndForAWhile(t *testing.T) {
 
 func TestCodeEndsWithItsMakerAndItsUser(t *testing.T) {
 	s := newServer(t, "nas.example.org")
+	_, err := s.users.CreateKey(t.Context(), iam.AccessKey{User: "anna", Secret: "secret of anna", Device: api.DeviceComputer})
+	must(t, err)
 	own, forBen := s.code("anna", ""), s.code("admin", "ben")
 	must(t, s.users.DeleteKey(t.Context(), s.users.Keys("anna")[0].ID))
 	must(t, s.users.DeleteUser(t.Context(), "ben"))
@@ -208,6 +209,19 @@ func TestCodeEndsWithItsMakerAndItsUser(t *testing.T) {
 	for what, code := range map[string]string{"of a deleted key": own, "for an earlier user of the name": forBen} {
 		_, err := join(t, code, s.url)
 		refused(t, "a code "+what, err, fsapi.Unauthorized)
+	}
+}
+
+// Deleting the leaked key of a program or a phone must end all that it gave.
+func TestKeysOfProgramsAddNoDevices(t *testing.T) {
+	s := newServer(t, "nas.example.org")
+	for user, kind := range map[string]string{"anna": "", "ben": api.DeviceApp} {
+		_, err := s.users.CreateKey(t.Context(), iam.AccessKey{User: user, Secret: "secret of " + user, Device: kind}) // tried before the password
+		must(t, err)
+		_, err = call[api.PairingCode](s, user, "POST", "/v1/pairing/codes", nil)
+		refused(t, "a code", err, fsapi.Access)
+		_, err = call[api.AppPassword](s, user, "POST", "/v1/paired/app-password", api.AppPasswordCreate{Name: "more"})
+		refused(t, "an app password", err, fsapi.Access)
 	}
 }
 
