@@ -55,30 +55,26 @@ type signInLink struct {
 func (l *SignInLinks) Endpoint() rest.Endpoint {
 	return rest.JSON("POST", "/v1/admin/console/link", rest.RoleAdmin, "Make a link that signs in to the console once, as the caller.",
 		func(ctx context.Context, _ api.Empty) (api.ConsoleLink, error) {
-			var account string
+			name, account := localAdministrator, ""
+			if who := rest.UserOf(ctx); who != nil {
+				name = who.Name
+			}
 			audit.Note(ctx, func(e *audit.Event) { account = e.User })
-			return l.create(account, rest.PrincipalOf(ctx).Credential)
+			return l.create(name, account, rest.PrincipalOf(ctx).Credential)
 		})
 }
 
 // Local returns a link for whoever runs the server. fsapi.NotSupported: there is no console.
 func (l *SignInLinks) Local() (api.ConsoleLink, error) {
-	return l.create("local/start", access.Fixed(access.Grant{Role: access.RoleAdmin}))
+	return l.create(localAdministrator, "local/start", access.Fixed(access.Grant{Role: access.RoleAdmin}))
 }
 
-func (l *SignInLinks) create(account string, maker access.Credential) (api.ConsoleLink, error) {
-	g, err := maker()
-	if err != nil {
-		return api.ConsoleLink{}, err
-	}
+func (l *SignInLinks) create(name, account string, maker access.Credential) (api.ConsoleLink, error) {
 	urls, err := l.addresses()
 	if err != nil {
 		return api.ConsoleLink{}, err
 	}
-	who := console.Who{Name: localAdministrator, Account: account, Key: "sign-in link", Credential: byToken, Grant: maker}
-	if g.User != nil {
-		who.Name, who.Credential = g.User.Name, byKey
-	}
+	who := console.Who{Name: name, Account: account, Key: "sign-in link", Credential: byToken, Grant: maker}
 	secret, expires := linkPrefix+rand.Text(), l.Clock.Now().Add(SignInLinkLife)
 	for i := range urls {
 		urls[i] += "/#signin=" + secret
