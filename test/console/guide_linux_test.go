@@ -1,7 +1,6 @@
 package console
 
 import (
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,41 +11,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"testing"
 
+	cdpbrowser "github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/chromedp"
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/test/harness"
 )
 
-// output runs a command on the server's machine.
-func (r *rig) output(args ...string) string {
-	r.Helper()
-	out, err := exec.Command(r.strake, append([]string{"--data", filepath.Join(r.dir, "data")}, args...)...).CombinedOutput()
-	if err != nil {
-		r.Fatalf("strake %v: %v\n%s", args, err, out)
-	}
-	return string(out)
-}
-
 var signInLink = regexp.MustCompile(`https?://\S+/#signin=\S+`)
-
-// fresh starts a server as a new user does, without a file or an address, and returns the one link that it prints.
-func (r *rig) fresh() (server *harness.Process, link string) {
-	r.Helper()
-	if !isolated() {
-		harness.Missing(r, "network and mount namespaces")
-	}
-	server = harness.Serve(r, exec.Command(r.strake, "serve", "--data", filepath.Join(r.dir, "data")))
-	links := signInLink.FindAllString(server.Output(), -1)
-	if len(links) != 1 {
-		r.Fatalf("want one link in:\n%s", server.Output())
-	}
-	r.url = server.URL("console")
-	r.listen()
-	return server, links[0]
-}
 
 // disk mounts an empty file system, which counts as a disk of its own.
 func (r *rig) disk(name string) string {
@@ -124,12 +97,9 @@ func (r *rig) openNetwork() string {
 	return fingerprint
 }
 
-// The guide from the link of the first start to its end, with mistakes, a reload and the move to HTTPS; then
-// the settings.
-func TestGuide(t *testing.T) {
-	r := newBrowser(t)
-	disks, bucket := []string{r.disk("disk1"), r.disk("disk2")}, r.provider()
-	_, link := r.fresh()
+// walkGuide goes through the guide from the link of the first start to its end, with mistakes, a reload and the move
+// to HTTPS. It returns the file of the recovery kit.
+func (r *home) walkGuide(link string, disks []string, bucket map[string]string) (kit string) {
 	r.do(chromedp.Navigate(link))
 	r.step("disks") // so the secret has left the address
 	r.shot("disks-fresh")
@@ -139,7 +109,7 @@ func TestGuide(t *testing.T) {
 	r.shot("disks")
 	r.press("Next")
 	r.step("nas")
-	r.addFolder(t.TempDir(), "Use this folder")
+	r.addFolder(r.TempDir(), "Use this folder")
 	r.wrong("path", ".")
 	r.shot("nas")
 	r.press("Skip")
@@ -164,22 +134,38 @@ func TestGuide(t *testing.T) {
 	r.step("network")
 	r.press("Next")
 	r.step("kit")
+	r.shot("kit-before")
 	r.press("Make the kit")
 	r.see("It is shown only now.")
 	r.shot("kit")
+	kit = r.download("Download")
 	r.press("I have saved it")
 	r.step("done")
 	r.see("Add a person")
 	r.shot("done")
+	return kit
+}
 
-	photo, noise := filepath.Join(r.dir, "photo"), make([]byte, 2<<20)
-	rand.Read(noise)
-	if err := os.WriteFile(photo, noise, 0o600); err != nil {
-		t.Fatal(err)
+// download presses a button, and returns the file that the browser saves.
+func (r *rig) download(button string) string {
+	r.Helper()
+	dir := r.TempDir()
+	to := cdpbrowser.SetDownloadBehaviorParams{Behavior: cdpbrowser.SetDownloadBehaviorBehaviorAllow, DownloadPath: dir}
+	if _, err := chromedp.Call(r.ctx, cdpbrowser.SetDownloadBehavior, to); err != nil {
+		r.Fatal(err)
 	}
-	r.run("put", photo, "/")
-	r.run("flush", "--copies")
-	r.open("#safety", "no size limit")
+	r.press(button)
+	var files []string
+	harness.Until(r, "the download is complete", func() bool {
+		files, _ = filepath.Glob(filepath.Join(dir, "*.txt")) // until then it has another ending
+		return len(files) == 1
+	})
+	return files[0]
+}
+
+// askSafety answers a question of the Safety page, and tries a recovery there.
+func (r *home) askSafety() {
+	r.see("no size limit")
 	r.see("how reliable the provider of your bucket is")
 	r.press("Enter it…")
 	r.fill(map[string]string{"bucket_nines": "11"})
@@ -190,28 +176,25 @@ func TestGuide(t *testing.T) {
 	r.press("Try it")
 	r.see("Nothing would be lost.")
 	r.shot("safety")
-	r.changeSettings()
+}
 
+// signInByLink tries the link of the first start again, and then a new one.
+func (r *home) signInByLink(link string) {
 	r.press("Sign out")
 	r.do(chromedp.WaitVisible("#token"), chromedp.Navigate(strings.Replace(link, "http:", "https:", 1)))
 	r.see("this link was used already")
-	again := signInLink.FindString(r.output("console"))
+	again := signInLink.FindString(r.server.enter("console"))
 	r.value(fmt.Sprintf("location.hash = %q", again[strings.Index(again, "#"):]))
 	r.until(`document.title === 'Safety · Strake' && !location.hash`)
-	r.quiet()
 }
 
 // checkOpen checks that the doors with passwords are on the network with a certificate, and that others are not.
-func (r *rig) checkOpen(fingerprint string) {
+func (r *home) checkOpen(fingerprint string) {
 	r.Helper()
-	authority, err := os.ReadFile(filepath.Join(r.dir, "data", "tls", "ca.pem"))
-	if err != nil {
-		r.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(authority)
+	r.authority = x509.NewCertPool()
+	r.authority.AppendCertsFromPEM(r.read(filepath.Join(r.server.data(), "tls", "ca.pem")))
 	for _, port := range []string{"7420", "7421", "7422"} {
-		c, err := tls.Dial("tcp", lanAddress+":"+port, &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12})
+		c, err := tls.Dial("tcp", lanAddress+":"+port, &tls.Config{RootCAs: r.authority, MinVersion: tls.VersionTLS12})
 		if err != nil {
 			r.Fatal(err)
 		}
@@ -225,8 +208,8 @@ func (r *rig) checkOpen(fingerprint string) {
 		r.Error("NFS is open to the network")
 	}
 	r.see("https://" + lanAddress + ":7420/")
-	err = harness.Poll(harness.Timeout, func() error {
-		if out := r.output("discover"); !regexp.MustCompile(`https://\S+:7420`).MatchString(out) {
+	err := harness.Poll(harness.Timeout, func() error {
+		if out := r.laptop.look("discover", "--wait", "500ms"); !regexp.MustCompile(`https://\S+:7420`).MatchString(out) {
 			return fmt.Errorf("the server is not announced: %s", out)
 		}
 		return nil
@@ -237,7 +220,7 @@ func (r *rig) checkOpen(fingerprint string) {
 }
 
 // changeSettings changes and resets a setting, and tries to lock the browser out.
-func (r *rig) changeSettings() {
+func (r *home) changeSettings() {
 	r.Helper()
 	topic := func(table, button string) {
 		r.Helper()
@@ -276,9 +259,9 @@ func (r *rig) changeSettings() {
 }
 
 // openAgain opens the server by command, which the browser follows when it reloads.
-func (r *rig) openAgain() {
+func (r *home) openAgain() {
 	r.Helper()
-	if out := r.output("network", "open"); !strings.Contains(out, "https://"+lanAddress+":7420/") {
+	if out := r.server.enter("network", "open"); !strings.Contains(out, "https://"+lanAddress+":7420/") {
 		r.Errorf("strake network open says:\n%s", out)
 	}
 	r.do(chromedp.Reload())

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -16,46 +15,21 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-// machine is a network namespace with a home directory.
+// machine is one that has the program.
 type machine struct {
 	*testing.T
-	strake, ns, home string
-	pid              int // of the process that holds the namespace
+	*harness.Machine
+	strake string
 }
 
 func newMachine(t *testing.T, strake string) *machine {
-	holder := harness.Start(t, exec.Command("unshare", "--net", "sleep", "600"))
-	m := &machine{T: t, strake: strake, pid: holder.Pid(), ns: fmt.Sprintf("/proc/%d/ns/net", holder.Pid()), home: t.TempDir()}
-	own, _ := os.Readlink("/proc/self/ns/net")
-	harness.Until(t, "a network of its own", func() bool {
-		now, err := os.Readlink(m.ns)
-		return err == nil && now != own
-	})
-	m.ip("link set lo up")
-	return m
-}
-
-func (m *machine) command(program string, args ...string) *exec.Cmd {
-	c := exec.Command("nsenter", append([]string{"--net=" + m.ns, program}, args...)...)
-	c.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + m.home, "XDG_DATA_HOME=" + m.path("data"), "XDG_RUNTIME_DIR=" + m.path("run")}
-	return c
-}
-
-func (m *machine) path(name string) string { return filepath.Join(m.home, name) }
-
-func (m *machine) ip(commands ...string) {
-	m.Helper()
-	for _, c := range commands {
-		if out, err := m.command("ip", strings.Fields(c)...).CombinedOutput(); err != nil {
-			m.Fatalf("ip %s: %v: %s", c, err, out)
-		}
-	}
+	return &machine{t, harness.NewMachine(t), strake}
 }
 
 // run runs strake, which must succeed and print a text.
 func (m *machine) run(want string, args ...string) string {
 	m.Helper()
-	out, err := m.command(m.strake, args...).CombinedOutput()
+	out, err := m.Command(m.strake, args...).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), want) {
 		m.Fatalf("strake %v: %v, want %q in:\n%s", args, err, want, out)
 	}
@@ -65,7 +39,7 @@ func (m *machine) run(want string, args ...string) string {
 // refused runs strake, which must fail and print a text.
 func (m *machine) refused(want string, args ...string) {
 	m.Helper()
-	if out, err := m.command(m.strake, args...).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+	if out, err := m.Command(m.strake, args...).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 		m.Fatalf("strake %v: %v, want a failure with %q:\n%s", args, err, want, out)
 	}
 }
@@ -79,10 +53,10 @@ func (m *machine) code() (p api.PairingCode) {
 // untouched fails if connect has left anything behind.
 func (m *machine) untouched() {
 	m.Helper()
-	if _, err := os.Lstat(m.path("Strake")); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(m.Path("Strake")); !errors.Is(err, fs.ErrNotExist) {
 		m.Errorf("the mount point is there: %v", err)
 	}
-	must(m.T, filepath.WalkDir(m.path(".config"), func(name string, d fs.DirEntry, err error) error {
+	must(m.T, filepath.WalkDir(m.Path(".config"), func(name string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			m.Errorf("%s is there", name)
 		}
@@ -101,26 +75,24 @@ func TestLaptop(t *testing.T) {
 	harness.Slow(t)
 	harness.Root(t)
 	harness.FUSE(t)
-	for _, tool := range []string{"ip", "unshare", "nsenter", "curl"} {
-		harness.Tool(t, tool)
-	}
+	harness.Tool(t, "curl")
 	strake := harness.Program(t)
 	nas, laptop := newMachine(t, strake), newMachine(t, strake)
-	nas.ip(fmt.Sprint("link add lan type veth peer name lan netns ", laptop.pid), "addr add 10.98.0.1/24 dev lan", "link set lan up")
-	laptop.ip("addr add 10.98.0.2/24 dev lan", "link set lan up")
-	server := harness.Serve(t, nas.command(strake, "serve"))
+	nas.IP(fmt.Sprint("link add lan type veth peer name lan netns ", laptop.Pid), "addr add 10.98.0.1/24 dev lan", "link set lan up")
+	laptop.IP("addr add 10.98.0.2/24 dev lan", "link set lan up")
+	server := harness.Serve(t, nas.Command(strake, "serve"))
 	nas.run("Only the server's own machine", "pair")
 	nas.run("", "network", "open")
 	nas.run("", "user", "create", "anna", "--policy", "readwrite")
-	dir := laptop.path("Strake")
+	dir := laptop.Path("Strake")
 	note := filepath.Join(dir, "docs", "note")
-	t.Cleanup(func() { _ = laptop.command(strake, "umount", "--force", dir).Run() })
+	t.Cleanup(func() { _ = laptop.Command(strake, "umount", "--force", dir).Run() })
 
 	// What fails leaves nothing on either side.
 	p := nas.code()
 	laptop.refused("typing mistake", "connect", map[bool]string{true: "1", false: "0"}[p.Code[0] == '0']+p.Code[1:])
 	laptop.refused("plain HTTP", "connect", p.Code, "http://10.98.0.1:7420")
-	laptop.refused("has files", "connect", p.Code, "--dir", nas.home)
+	laptop.refused("has files", "connect", p.Code, "--dir", nas.Home)
 	laptop.refused("is not connected", "connect", p.Code, p.Address, "--volume", "none")
 	laptop.untouched()
 	nas.run("no device is paired", "paired")
@@ -131,25 +103,25 @@ func TestLaptop(t *testing.T) {
 		}
 		return nil
 	})
-	laptop.refused("not sent to a discovered one", "ls", "--token", "x", "--ca", nas.path("data/strake/tls/ca.pem"))
-	must(t, os.MkdirAll(laptop.path("run/systemd"), 0o700))
+	laptop.refused("not sent to a discovered one", "ls", "--token", "x", "--ca", nas.Path("data/strake/tls/ca.pem"))
+	must(t, os.MkdirAll(laptop.Path("run/systemd"), 0o700))
 	laptop.run("after each login", "connect", strings.ToLower(nas.code().Code), "--name", "laptop")
 	must(t, os.Mkdir(filepath.Dir(note), 0o755))
 	must(t, os.WriteFile(note, []byte("hello"), 0o644))
 	laptop.run("hello", "cat", "/docs/note")
-	must(t, os.WriteFile(laptop.path("report"), []byte("figures"), 0o600))
-	laptop.run("", "put", laptop.path("report"), "/docs/")
+	must(t, os.WriteFile(laptop.Path("report"), []byte("figures"), 0o600))
+	laptop.run("", "put", laptop.Path("report"), "/docs/")
 	laptop.refused("may not", "user", "list")
 	laptop.refused("already", "connect", p.Code)
-	laptop.refused("no server answers", "ls", "--data", laptop.path("other"))
-	laptop.refused("no Strake volume is mounted", "umount", laptop.path("other")) // which must not ask the server
+	laptop.refused("no server answers", "ls", "--data", laptop.Path("other"))
+	laptop.refused("no Strake volume is mounted", "umount", laptop.Path("other")) // which must not ask the server
 	nas.run("mounted", "paired", "list")
 
 	var phone api.AppPassword
 	must(t, json.Unmarshal([]byte(laptop.run("", "app-password", "phone", "--json")), &phone))
-	ca := laptop.path("ca.pem")
-	must(t, laptop.command("curl", "-fsko", ca, phone.Authority).Run())
-	if out, err := laptop.command("curl", "-fsS", "--cacert", ca, "-u", "anna:"+phone.Password, phone.Address+"docs/note").CombinedOutput(); string(out) != "hello" {
+	ca := laptop.Path("ca.pem")
+	must(t, laptop.Command("curl", "-fsko", ca, phone.Authority).Run())
+	if out, err := laptop.Command("curl", "-fsS", "--cacert", ca, "-u", "anna:"+phone.Password, phone.Address+"docs/note").CombinedOutput(); string(out) != "hello" {
 		t.Fatalf("by WebDAV: %v: %s", err, out)
 	}
 	laptop.run("revoked phone", "paired", "revoke", "phone")
@@ -157,14 +129,14 @@ func TestLaptop(t *testing.T) {
 	// At the next login the server is down, and it comes back at another address.
 	laptop.run("", "umount", dir)
 	must(t, server.Stop())
-	nas.ip("addr del 10.98.0.1/24 dev lan", "addr add 10.98.0.7/24 dev lan")
-	unit, err := os.ReadFile(laptop.path(".config/systemd/user/default.target.wants/strake-connect.service"))
+	nas.IP("addr del 10.98.0.1/24 dev lan", "addr add 10.98.0.7/24 dev lan")
+	unit, err := os.ReadFile(laptop.Path(".config/systemd/user/default.target.wants/strake-connect.service"))
 	must(t, err)
 	_, start, _ := strings.Cut(string(unit), "ExecStart=")
 	start, _, _ = strings.Cut(start, "\n")
-	login := harness.Start(t, laptop.command("sh", "-c", "exec "+start))
+	login := harness.Start(t, laptop.Command("sh", "-c", "exec "+start))
 	harness.Until(t, "the wait for the server", func() bool { return strings.Contains(login.Output(), "waiting for the server") })
-	server = harness.Serve(t, nas.command(strake, "serve"))
+	server = harness.Serve(t, nas.Command(strake, "serve"))
 	if out := server.Output() + nas.run("https://10.98.0.7:7420", "status"); strings.Contains(out, "//[::]") || strings.Contains(out, "//0.0.0.0") {
 		t.Errorf("an address that nobody can use:\n%s", out)
 	}
@@ -181,12 +153,12 @@ func TestLaptop(t *testing.T) {
 	laptop.untouched()
 
 	// Without systemd, and with a second mount, which must be ended first.
-	must(t, os.Remove(laptop.path("run/systemd")))
+	must(t, os.Remove(laptop.Path("run/systemd")))
 	laptop.run("", "connect", nas.code().Code, "10.98.0.7")
-	_, err = os.Stat(laptop.path(".config/autostart/strake-connect.desktop"))
+	_, err = os.Stat(laptop.Path(".config/autostart/strake-connect.desktop"))
 	must(t, err)
-	second := laptop.path("second")
-	t.Cleanup(func() { _ = laptop.command(strake, "umount", "--force", second).Run() })
+	second := laptop.Path("second")
+	t.Cleanup(func() { _ = laptop.Command(strake, "umount", "--force", second).Run() })
 	laptop.run("mounted", "mount", second)
 	must(t, os.WriteFile(note, []byte("last words"), 0o644))
 	laptop.refused("another mount", "disconnect")
