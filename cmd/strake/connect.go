@@ -40,6 +40,7 @@ type connectResult struct {
 	Device api.PairedDevice `json:"device"`
 	Mount  string           `json:"mount,omitempty"`
 	Login  string           `json:"login,omitempty"` // the file that mounts at login
+	Home   string           `json:"home,omitempty"`  // the user's private folder, in the mount
 }
 
 func (c *connectCmd) Run(g *globals) error {
@@ -144,6 +145,7 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 		}
 	}
 	if err == nil {
+		result.Home = privateFolder(g.ctx, s)
 		return result, nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), time.Minute)
@@ -152,6 +154,20 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 		return result, fmt.Errorf("%w\nThis computer is not connected. On the server, run 'strake paired revoke %s': %v", err, s.Device.ID, undo)
 	}
 	return result, fmt.Errorf("%w\nThis computer is not connected, and the code is used up. Get a new one; with --no-mount it connects for commands only", err)
+}
+
+// privateFolder is where the mount has the user's private folder, or "": a member can write nowhere above it.
+func privateFolder(ctx context.Context, s *connection.Server) string {
+	if s.Dir == "" || s.Volume != "" {
+		return ""
+	}
+	c := s.Client()
+	defer c.CloseIdle()
+	me, err := client.Call[api.Me](ctx, c, "GET", "/v1/me", struct{}{})
+	if err != nil || me.Home == "" { // it is only a hint
+		return ""
+	}
+	return filepath.Join(s.Dir, me.Home)
 }
 
 // ownProgram is the path at which this program is found after an upgrade, too: a package manager's link stays, while
@@ -173,6 +189,9 @@ func printConnected(w io.Writer, g *globals, r *connectResult) {
 		inert.Fprintf(w, "your files are in %s; after a restart, 'strake connect' mounts them again\n", r.Mount)
 	case !servesHere:
 		fmt.Fprintln(w, "this program does not mount: use 'strake ls', 'put' and 'get', or 'strake app-password NAME' for your file manager")
+	}
+	if r.Home != "" {
+		inert.Fprintf(w, "your private folder is %s\n", r.Home)
 	}
 	if g.hasOwnServer() {
 		inert.Fprintf(w, "commands such as 'strake ls' still go to this machine's own server, because %s exists\n", g.Data)

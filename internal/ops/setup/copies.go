@@ -102,7 +102,7 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 		if _, err := g.o.Admin.EvacuateDrive(ctx, api.Named{Name: o.evacuate}); err != nil {
 			return out, fsapi.Errorf(fsapi.KindOf(err), "the copies are set, but files are still on the system disk: try again (%w)", err)
 		}
-		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background. Drive "+o.evacuate+" keeps only a copy of the metadata.")
+		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background. Drive "+o.evacuate+" keeps only the list of files, users and settings.")
 	}
 	g.tick(ctx, api.StepCopies)
 	return out, nil

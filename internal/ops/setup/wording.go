@@ -44,7 +44,7 @@ func (p plan) wordCopy(c policy.Copy, first bool) (title, text string) {
 	at := "on " + strings.Join(names, " or ")
 	switch {
 	case p.all(api.PlaceBucket):
-		title, at = "in the bucket", "in the bucket "+strings.Join(names, " or ")
+		title, at = "in the bucket", "in the bucket ("+strings.Join(names, " or ")+")"
 	case p.all(api.PlaceNAS):
 		title = "on the NAS"
 	case p.all(api.PlaceDisk):
@@ -101,7 +101,7 @@ func survivesText(s api.Survives, bucket bool) string {
 
 // note says what the proposals assume, and what would make them safer.
 func (p plan) note() string {
-	list := []string{"This holds once the copies are written, which status shows. Bringing files back on a new machine takes the recovery kit."}
+	list := []string{"This holds once the copies are written. Bringing files back on a new machine takes the recovery kit."}
 	bucket := false
 	for _, d := range p {
 		if d.kind != api.PlaceBucket {

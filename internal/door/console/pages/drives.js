@@ -76,7 +76,7 @@ function driveForm() {
       { name: 'quota', label: 'At most', hint: 'How much may be stored there. Empty: all there is.', ...size },
     ],
     command: v => `strake drive add ${sh(v.name || 'NAME')} ${sh(v.path || 'PATH')}${v.tier !== 'hot' ? ' --tier ' + v.tier : ''}${flag('domain', v.domain)}${flag('quota', v.quota)}`,
-    go: async v => { const d = await post('admin/drives', drop(v)); toast(d.note || `${d.name} is in use.`); return d },
+    go: async v => { const d = await post('admin/drives', drop(v)); toast(d.note || `Added as drive ${d.name}.`); return d },
   }
 }
 

@@ -8,7 +8,7 @@ const other = 'other'
 const absolute = v => v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.'
 
 function added(d) {
-  toast(`${d.name} is in use. ${d.note || ''}`)
+  toast(`Added as drive ${d.name}. ${d.note || ''}`)
   return d
 }
 
@@ -72,7 +72,7 @@ export function bucketForm({ providers }) {
 
 function proposalChoice(p) {
   return [p.id, [
-    h('b', p.title, p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
+    h('b', p.title, ' ', p.recommended && h('span.tag', 'recommended'), p.current && h('span.tag.dim', 'now')),
     h('span', p.text), h('small', p.space, p.cost && ' ' + p.cost), h(p.survives.disk ? 'small.good' : 'small.warn', p.survives_text),
   ]]
 }

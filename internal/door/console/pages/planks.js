@@ -15,9 +15,11 @@ export function planks(drives, { marks, open, since } = {}) {
 function plank(d, marks, open, since) {
   const lost = away(d), total = d.total || d.used + d.avail
   const unbounded = d.kind === 'bucket' && !d.quota
-  const share = marks ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1) : total ? d.used / total : 0
+  const emptied = d.state === 'draining' && !d.bytes // what fills its disk is not Strake's
+  const share = marks ? (marks[d.name] || 0) / Math.max(...Object.values(marks), 1) : total && !emptied ? d.used / total : 0
   let text = !lost && !total && !unbounded ? 'does not answer' : lost ? 'unreachable' + (since?.[d.name] ? ' since ' + when(since[d.name]) : '') : unbounded ? bytes(d.bytes) : part(d.used, total)
   if (marks) text = marks[d.name] ? bytes(marks[d.name]) : ''
+  else if (emptied) text = 'holds no files'
   else if (!lost && d.state !== 'online') text += ' · ' + d.state
   const took = d.latency_ns?.read ?? d.latency_ns?.stat
   const classes = '.plank' + (lost ? '.lost' : '') + (marks && !marks[d.name] ? '.unmarked' : '')

@@ -68,7 +68,7 @@ function headline(s, jobs, open) {
   else first = ['Your data is complete. ', h('span.ok', v.any_node ? 'Any one node may fail.' : 'Any one drive may fail.')]
   if (lost.length) second = `${names} ${lost.length > 1 ? 'are' : 'is'} unreachable. `
   if (repair) second += `The missing copies are being rebuilt: ${progress(repair)}.`
-  else if (r.being_written.bytes) second += `${bytes(r.being_written.bytes)} of new data are being copied to the other drives.`
+  else if (r.being_written.bytes) second += `${bytes(r.being_written.bytes)} of new data ${lost.length ? 'lack some of their copies' : 'are being copied to the other drives'}.`
   else if (lost.length) second += r.lost.bytes ? 'Bring the drives back, or restore from a backup.' : 'Reads and writes are not affected.'
   else if (r.unverified) second += 'Data on a restored drive counts again when the drive is reconciled.'
   else if (r.pending_paths) second += 'They were moved or copied, or their policy was changed.'
@@ -103,13 +103,14 @@ function next(s, chance) {
   const v = s.survival, weak = v.weaknesses[0], spare = v.known && !weak && drivesMayFail(v)
   const here = r.only_on_this_machine.bytes, machine = v.failures.find(f => f.data_dir && (f.kind === 'machine' || f.kind === 'node'))
   const all = here >= r.stored.bytes - r.lost.bytes && !(machine?.survives && s.nodes)
+  const byKit = machine?.survives && !s.nodes && s.kit?.state === 'saved' && 'the recovery kit brings the rest back'
   return [
     card(s.drives.some(away) ? 'If another drive fails now' : 'If a drive fails now',
       costly ? bytes(costly.bytes) + ' are lost' : spare ? 'nothing is lost' : 'data may be lost',
       costly ? 'with ' + (costly.drives?.join(', ') || costly.domain) + ', the worst case' : spare ? 'whichever drive it is' : weak?.text || v.failures.find(f => f.kind === 'disk' && !f.survives)?.why || 'it is not known now'),
     card('If this machine is lost with its drives',
       all ? 'everything is lost' : here ? bytes(here) + ' are lost' : machine?.survives ? 'only the last moments are lost' : 'data may be lost',
-      all ? 'except for backups. A bucket as a drive would keep it' : here ? 'no bucket has them' : machine?.why || 'other machines have everything older'),
+      all ? 'except for backups. A bucket as a drive would keep it' : here ? 'no bucket has them' : byKit || machine?.why || 'other machines have everything older'),
     likely(chance),
   ]
 }

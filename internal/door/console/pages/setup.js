@@ -56,7 +56,11 @@ const refused = state => ({ content: section('', h('p', sentence(state.refused))
 
 async function adding(state, kind, spec, warning) {
   const list = state.drives.filter(d => d.kind === kind)
-  return { content: [warning && h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.')), inUse(list), framed(await spec, redraw)], done: list.some(d => !d.system) }
+  const done = list.some(d => !d.system)
+  const notice = () => done
+    ? section('', h('p', 'The step Copies takes your files off the system disk.'))
+    : h('section.needs', h('p.warn', sentence(warning)), h('p', 'Add a disk here. The step Copies then moves them.'))
+  return { content: [warning && notice(), inUse(list), framed(await spec, redraw)], done }
 }
 
 function disks(state) { return state.refused ? refused(state) : adding(state, 'disk', diskForm(), state.system_disk) }
