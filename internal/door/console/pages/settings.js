@@ -31,8 +31,8 @@ function topics(config) {
 
 function doors(s) {
   return section('Doors', h('p', 'How clients reach the files, and who is there now.'), table(['Door', 'Where', 'Connections', 'Mounts'], [
-    ['console, REST', h('code', s.urls?.[0] || 'off'), '', ''],
-    ...s.doors.map(d => [d.name, h('code', d.url || d.address || d.socket || 'this machine'), d.connections || '', d.mounts.map(m => h('div', m.path, m.dir && ' at ' + m.dir, m.client && ' by ' + m.client))]),
+    [h('span.word', 'console, REST'), h('code', s.urls?.[0] || 'off'), '', ''],
+    ...s.doors.map(d => [h('span.word', d.name), h('code', d.url || d.address || d.socket || 'this machine'), d.connections || '', d.mounts.map(m => h('div', m.path, m.dir && ' at ' + m.dir, m.client && ' by ' + m.client))]),
   ]))
 }
 
