@@ -82,7 +82,7 @@ type kitPlace struct {
 // places returns the engine and the drives, with all keys that the server has for them.
 func (h *Kits) places() (list []kitPlace) {
 	if e := &h.node.Config.Engine; e.Shared() {
-		list = append(list, kitPlace{Place: kit.Place{Where: e.URL, Keys: kit.KeysIn(os.Getenv, e.URL)}, engine: true, remote: true})
+		list = append(list, kitPlace{Place: kit.Place{Where: kit.WithEndpoint(os.Getenv, e.URL), Keys: kit.KeysIn(os.Getenv, e.URL)}, engine: true, remote: true})
 	}
 	for _, d := range h.drives.List() {
 		p := kitPlace{Place: kit.Place{Name: d.Name, Where: d.Where}, remote: d.Kind == drives.KindBucket || d.Share != ""}
@@ -92,9 +92,9 @@ func (h *Kits) places() (list []kitPlace) {
 		case d.Kind == drives.KindNode:
 			_, p.Where, _ = drives.SplitNodePath(d.Where)
 		case d.Kind == drives.KindBucket:
-			p.Keys = kit.KeysIn(os.Getenv, d.Where)
+			p.Where, p.Keys = kit.WithEndpoint(os.Getenv, d.Where), kit.KeysIn(os.Getenv, d.Where)
 			if keys, _ := h.drives.StoredKeys(d.DriveRecord); keys != nil { // the drive reports keys that do not open
-				p.Keys, p.stored = *keys, true
+				p.Where, p.Keys, p.stored = d.Where, *keys, true
 			}
 		}
 		list = append(list, p)
