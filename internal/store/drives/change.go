@@ -125,7 +125,7 @@ func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 }
 
 // apply replaces the record old by rec: durably first, then for the open drive. If the drive is not
-// at a new path, the old record is restored.
+// at a new path, or was open and does not open with other keys, the old record is restored.
 func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 	if err := m.o.Meta.PutDrive(ctx, rec); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		m.Table.renewIncarnation(rec.ID) // what is left at the old place is an old copy from now on
 	}
 	err = m.startWithin(ctx, rec, OpenTimeout)
-	if err != nil && rec.Where != old.Where {
+	if err != nil && (rec.Where != old.Where || rec.Keys != old.Keys && !notOpen) {
 		if back := m.o.Meta.PutDrive(ctx, old); back != nil {
 			return errors.Join(err, back)
 		}

@@ -84,6 +84,7 @@ func TestStoredKeys(t *testing.T) {
 		if _, err := n.set(t.Context(), api.DriveSet{Name: "cloud", Keys: &api.BucketKeys{}}); err == nil {
 			t.Error("the drive opened without any keys")
 		}
+		works(n) // the only keys that open it are kept
 		_, err := n.set(t.Context(), api.DriveSet{Name: "cloud", Keys: &good})
 		r.must(err)
 		works(n)
