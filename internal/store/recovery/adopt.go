@@ -60,6 +60,9 @@ func (a *adoption) record(ctx context.Context, id fsapi.SegmentID, on *foundPart
 		return err
 	}
 	if err := a.segment(ctx, id, on); err != nil {
+		if kind := fsapi.KindOf(err); kind != fsapi.Corrupt && kind != fsapi.NotExist {
+			a.unfinished = true
+		}
 		return a.problem(fmt.Sprintf("segment %v, which no restored record knows: %v", id, err))
 	}
 	return nil
@@ -72,6 +75,8 @@ type adoption struct {
 	made    map[fsapi.SegmentID]bool // by salvage
 	opens   map[fsapi.SegmentID]bool // whether the parts found can be opened; filled on demand
 	problem func(text string) error  // reports damage
+
+	unfinished bool // a segment was left out for a reason that may pass
 }
 
 func newAdoption(n *store.Store, present map[fsapi.SegmentID]*foundParts, problem func(string) error) *adoption {

@@ -27,18 +27,38 @@ const asidePrefix = "before-"
 func (r *kitRebuild) staysInPlace(path string) bool {
 	name := filepath.Base(path)
 	own := []string{r.run.Dir.Password(), r.run.Dir.Reserve(), r.run.Dir.Recovering(), dirTarget{r.run}.aside()}
-	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run", "lost+found"}, name) || strings.HasPrefix(name, asidePrefix)) {
+	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run"}, name) || strings.HasPrefix(name, asidePrefix)) {
 		return true
 	}
 	needed := append(r.Places(), r.run.Config.File, r.run.Config.Data.PasswordFile, r.run.Config.Keys.File)
-	return slices.ContainsFunc(needed, func(p string) bool { return p == path || strings.HasPrefix(p, path+"/") })
+	return slices.ContainsFunc(needed, func(p string) bool { return leadsTo(path, p) })
+}
+
+// leadsTo reports whether path is target or a directory above it, however links and mounts let the two be spelled.
+func leadsTo(path, target string) bool {
+	if target == path || strings.HasPrefix(target, path+"/") {
+		return true
+	}
+	entry, err := os.Stat(path)
+	if err != nil || target == "" {
+		return false
+	}
+	if target, err = filepath.EvalSymlinks(target); err != nil { // a URL, for one
+		return false
+	}
+	for ; target != filepath.Dir(target); target = filepath.Dir(target) {
+		if fi, err := os.Stat(target); err == nil && os.SameFile(fi, entry) {
+			return true
+		}
+	}
+	return false
 }
 
 // leftovers returns the paths in the data directory that must make room.
 func (r *kitRebuild) leftovers() (list []string, err error) {
 	inside := filepath.Dir(r.run.Dir.MainDrive())
 	for _, parent := range []string{inside, r.run.Dir.Path} {
-		names, err := r.run.FS.ReadDir(parent)
+		names, err := osfs.Contents(r.run.FS, parent)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, fsapi.Wrap(fsapi.IO, err, "look into "+parent)
 		}
@@ -76,7 +96,7 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 	if keys, err := keyring.OpenWith(ctx, r.run.FS, r.run.Dir.Keyring(), r.kit.Key.KEK()); err == nil {
 		same, _ = true, keys.Close() // it only wipes
 	}
-	if names, _ := r.run.FS.ReadDir(r.run.Dir.Meta()); len(names) == 0 { // what cannot be read is kept aside, too
+	if names, _ := osfs.Contents(r.run.FS, r.run.Dir.Meta()); len(names) == 0 { // what cannot be read is kept aside, too
 		if same || r.has(filepath.Join(r.run.Dir.Path, config.KeptEngineFile)) {
 			return nil
 		}

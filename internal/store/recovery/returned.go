@@ -47,6 +47,10 @@ func adoptReturned(ctx context.Context, n *store.Store) error {
 			return err
 		}
 	}
+	if a.unfinished { // the orphan sweep would delete what could not be read just now
+		n.Log.Warn("not all content of a returned drive could be read: the next start tries again")
+		return nil
+	}
 	for _, id := range back { // durable after the adoption, which precedes it in the log
 		if err := n.Meta.DeleteSetting(ctx, upkeep.UnadoptedSetting+id.String()); err != nil {
 			return err
