@@ -85,7 +85,7 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead string, st
 		if r.Last.Segments > 0 {
 			worst := r.Last.Bytes // of all drives together
 			if len(r.Failures) > 0 {
-				worst = min(worst, r.Failures[0].Bytes)
+				worst = r.Failures[0].Bytes // also new data that has one copy so far
 			}
 			text += fmt.Sprintf(" One more failure would lose %s.", units.FormatSize(worst))
 		}

@@ -58,7 +58,7 @@ function headline(s, jobs, open) {
   else if (worst) first = [h('span.bad', worst.text)]
   else if (r.unverified) first = [h('span.warn', bytes(r.unverified.bytes) + ' are only on drives that do not count yet.')]
   else if (r.pending_paths) first = ['Your data can be read. ', h('span.warn', 'Some files are still getting the copies of their policy.')]
-  else if (r.one_failure_from_loss.bytes) first = ['Your data is complete. ', h('span.warn', 'One more failure would lose ' + bytes(Math.min(r.one_failure_from_loss.bytes, costly?.bytes ?? Infinity)) + '.')]
+  else if (r.one_failure_from_loss.bytes) first = ['Your data is complete. ', h('span.warn', 'One more failure would lose ' + bytes((costly ?? r.one_failure_from_loss).bytes) + '.')]
   else if (costly) first = ['Your data is complete. ', h('span.warn', `If ${costly.drives?.join(', ') || costly.domain} fails, ${bytes(costly.bytes)} would be lost.`)]
   else if (weak) first = ['Your data is complete. ', h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.')]
   else if (!v.known) first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
