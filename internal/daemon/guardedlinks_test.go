@@ -188,15 +188,25 @@ func TestLinkUploads(t *testing.T) {
 
 	r.expect(200, "", "POST", r.rest+"/v1/admin/quota", `{"path": "/box", "bytes": 65536}`, r.boss)
 	r.expect(507, "no room", "PUT", open+"large", strings.Repeat("x", 100_000))
+
+	r.expect(200, "", "POST", r.rest+"/v1/admin/policy", `{"path": "/box", "policy": "retention=governance:1d"}`, r.boss)
+	r.expect(201, "", "PUT", open+"kept", "x")
+	r.expect(507, "no room", "PUT", open+"large", strings.Repeat("x", 100_000))
+	r.expect(200, "retention=governance", "GET", r.rest+"/v1/admin/policy?path=/box/kept", "", r.boss) // it begins after its grace time
+	if text := r.expect(200, "", "GET", r.rest+"/v1/ls/box", "", r.boss); strings.Contains(text, ".strake-") {
+		t.Errorf("retention keeps a refused upload: %s", text)
+	}
 }
 
 func TestMemberLinks(t *testing.T) {
 	r := newLinkRig(t)
 	r.expect(201, "", "PUT", r.rest+"/v1/files/box/hidden", "x", r.boss)
 	r.expect(201, "", "PUT", r.rest+"/v1/files/else/f", "x", r.boss)
+	r.expect(201, "", "PUT", r.rest+"/v1/files/box/closed/f", "x", r.boss)
 	allow := func(actions string) {
 		t.Helper()
 		text := `{"Statement": [{"Effect": "Allow", "Action": [` + actions + `], "Resource": ["arn:aws:s3:::box", "arn:aws:s3:::box/*"]},
+			{"Effect": "Deny", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::box", "Condition": {"StringLike": {"s3:prefix": "closed/*"}}},
 			{"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/hidden"}]}`
 		r.expect(200, "", "POST", r.rest+"/v1/admin/access-policies", fmt.Sprintf(`{"name": "box", "text": %q}`, text), r.boss)
 	}
@@ -217,6 +227,7 @@ func TestMemberLinks(t *testing.T) {
 	for _, path := range []string{"/else", "/else/f", "/box/hidden", "/"} {
 		r.expect(403, "", "POST", shares, linkRequest(fmt.Sprintf(`"path": %q`, path)), ann)
 	}
+	r.expect(200, "a.txt", "GET", link+"?zip", "")
 	r.expect(200, id, "GET", shares, "", ann)
 	r.expect(200, `"user":"ann"`, "GET", shares, "", r.boss)
 	r.expect(200, `"shares":[]`, "GET", shares, "", bob)

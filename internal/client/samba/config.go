@@ -39,8 +39,8 @@ const shareText = `[%s]
 	wide links = no
 	# Strake's access policies decide, so Windows shows no permissions.
 	nt acl support = no
-	create mask = 0666
-	directory mask = 0777
+	create mask = 0644
+	directory mask = 0755
 	force create mode = 0
 	map archive = no
 	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.

@@ -34,10 +34,10 @@ func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.C
 	}
 }
 
-// socketOnly refuses tokens and users.
+// socketOnly refuses tokens, users and browsers. A session from a sign-in link has no origin either.
 func socketOnly(r *http.Request) (context.Context, error) {
 	g, err := rest.PrincipalOf(r.Context()).Credential()
-	if err == nil && g.Origin != "" {
+	if err == nil && (g.Origin != "" || r.Header.Get("Cookie") != "" || r.Header.Get("Authorization") != "") {
 		err = fsapi.Errorf(fsapi.Access, "this is for strake samba on the server's machine, and takes no token or password")
 	}
 	return r.Context(), err

@@ -37,7 +37,7 @@ const local = host => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host)
 function show(s) {
   const url = local(location.hostname) && s.address && !local(new URL(s.address).hostname) ? s.address : location.origin + s.link
   const reach = local(new URL(url).hostname) ? ' It works on this machine only, until the server is open to the network.' : ''
-  tell('The link', 'Copy it now: it is not shown again. Under Links you can end it.' + reach, { Link: url })
+  tell('The link', 'Copy it now: it is not shown again. Under ' + (me.role === 'files' ? '' : 'Users, ') + 'Links you can end it.' + reach, { Link: url })
 }
 
 function allows({ uploads: u, protected: locked }) {

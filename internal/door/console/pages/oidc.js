@@ -15,7 +15,7 @@ export function providerButton(say) {
       location.assign(url)
     } catch (e) { say(e.message) }
   }
-  call('GET', 'provider').then(({ name }) => name && place.append(h('p', h('button', { id: 'provider', type: 'button', onclick: go }, 'Sign in with ' + name))), () => {})
+  call('GET', 'provider').then(({ name }) => name && place.append(h('div.field', h('button', { id: 'provider', type: 'button', onclick: go }, 'Sign in with ' + name))), () => {})
   return place
 }
 
