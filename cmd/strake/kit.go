@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"github.com/alecthomas/kong"
 	"golang.org/x/term"
 
 	"github.com/strakefs/strake/internal/client"
@@ -40,6 +42,9 @@ type savedKit struct {
 // offerKit makes a recovery kit and writes it to a new file; "": in this directory, "-": to standard output. On a
 // terminal it then asks whether the kit is in a safe place.
 func offerKit(g *globals, file string) error {
+	if strings.HasPrefix(file, "~/") { // typed at a prompt, or as --output=~/x, it has passed no shell
+		file = kong.ExpandPath(file)
+	}
 	if err := checkKitFile(file); err != nil {
 		return err
 	}
@@ -84,6 +89,9 @@ func checkKitFile(file string) error {
 		return fsapi.Errorf(fsapi.Exist, "%s exists, and may be a kit that you need: give another name", file)
 	}
 	_, err := os.Stat(filepath.Dir(file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fsapi.Errorf(fsapi.NotExist, "there is no folder %s to save the kit in", filepath.Dir(file))
+	}
 	return err
 }
 

@@ -52,7 +52,11 @@ func printNetwork(w io.Writer, v api.Network) {
 		inert.Fprintf(w, "certificate SHA-256 %s\n", v.Certificate)
 	}
 	if v.Fingerprint != "" {
-		fmt.Fprintln(w, "browsers warn until they trust that authority, which is at /v1/ca.pem")
+		at := "/v1/ca.pem"
+		if len(v.Console) > 0 {
+			at = v.Console[0] + at
+		}
+		inert.Fprintf(w, "a browser warns about this certificate: compare its fingerprint and go on, or install the authority from %s\n", at)
 	}
 	for _, note := range append(v.Obstacles, v.Notes...) {
 		inert.Fprintf(w, "note: %s\n", note)

@@ -59,7 +59,7 @@ func (d *setupDialog) run() error {
 	if d.ended != nil {
 		return d.ended
 	}
-	d.say("\nThe server is set up. 'strake pair' connects a laptop, and 'strake console' opens the console.")
+	d.say("\nThe server is set up. 'strake pair NAME' connects that person's laptop, and 'strake console' opens the console.")
 	return d.mark(api.SetupMark{Finished: new(true)})
 }
 
@@ -109,6 +109,7 @@ func (d *setupDialog) confirm(question string, usual bool) bool {
 		case "n", "no":
 			return false
 		}
+		d.say("Type y or n.")
 	}
 }
 
@@ -191,6 +192,7 @@ func (d *setupDialog) fillBucket(p *api.Provider) bool {
 		for _, f := range fields {
 			text := d.askField(f)
 			if text == "" && f.Required || d.ended != nil {
+				d.say("The bucket was not added.")
 				return false
 			}
 			if value := values[f.Name]; value != nil {

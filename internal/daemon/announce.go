@@ -24,7 +24,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
 	}
 	if _, err := os.Stat(s.store.Dir.Password()); err == nil {
-		p.Line("password in %s: keep a copy elsewhere, nothing can be read without it", s.store.Dir.Password())
+		p.Line("password in %s: keep a copy elsewhere, or a recovery kit ('strake kit'); nothing can be read without one", s.store.Dir.Password())
 	}
 	if secret != "" {
 		p.Line("token   %s (shown once; also in %s)", secret, s.store.Dir.Token())

@@ -54,7 +54,9 @@ func (e Endpoint) ThroughView() Endpoint {
 func (e *Endpoint) admits(g *Grant) error {
 	switch {
 	case g.User != nil && (g.Administers() || e.members || e.viewed && e.Role < RoleAdmin): // the handler or the view asks the policies
-	case g.User != nil || g.Role == RoleNone:
+	case g.User != nil:
+		return fsapi.Errorf(fsapi.Access, "you may not do this: it is for administrators")
+	case g.Role == RoleNone:
 		return fsapi.Errorf(fsapi.Access, "you may not do this")
 	case g.Role < e.Role && e.Role == RoleAdmin:
 		return fsapi.Errorf(fsapi.Access, "this token may not do this: use one that was made with --role admin")

@@ -109,6 +109,9 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 		switch {
 		case e.Where == f.path:
 			d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: e.Name})
+			if err == nil && d.State == "offline" { // as with a new disk at the old place, after a recovery
+				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. Mount its disk, or if that is gone for good, run: strake drive replace %[1]s %s", d.Name, f.path, quoted(f.path))
+			}
 			d.Note = problem.Lines("It is drive "+d.Name+" already.", d.Note)
 			return d, err
 		case e.Kind == drives.KindDir && inside(f.path, e.Where):
@@ -133,7 +136,8 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 
 // checkFolder refuses a folder that cannot become a drive, before anything is made there.
 func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, error) {
-	if !filepath.IsAbs(req.Path) || len(req.Path) > maxPath || strings.ContainsRune(req.Path, 0) {
+	share := req.NAS && strings.HasPrefix(req.Path, "//") // as in //nas/share
+	if share || !filepath.IsAbs(req.Path) || len(req.Path) > maxPath || strings.ContainsRune(req.Path, 0) {
 		if req.NAS {
 			return folder{}, fsapi.Errorf(fsapi.Invalid, "give the folder on the server at which the NAS is mounted, as in /mnt/nas. Strake does not mount it: add the share to /etc/fstab first, or on a Mac connect to it in Finder")
 		}
@@ -150,6 +154,9 @@ func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, e
 		return f, fsapi.Errorf(fsapi.Invalid, "%s is not on a network mount, but on the disk at %s. Mount the NAS there first, or add the folder as a disk", dir, cmp.Or(f.Mount, "/"))
 	case inside(f.path, g.o.Node.Dir.Path) && f.path != g.o.Node.Dir.MainDrive():
 		return f, fsapi.Errorf(fsapi.Invalid, "%s is in the server's data directory: choose a folder outside it", dir)
+	case f.missing && dir != filepath.Join(f.Mount, ownFolder) && (f.onSystemDisk() || f.inMemory()):
+		// A typing mistake, or a disk that is not mounted. Only the folder that the list of disks offers is made there.
+		return f, fsapi.Errorf(fsapi.Invalid, "there is no directory %s: correct the path, or mount the disk first. If you do want files there, make it: mkdir -p %s", dir, quoted(dir))
 	}
 	if why := f.problem(); why != "" {
 		return f, fsapi.Errorf(fsapi.Invalid, "%s: %s", dir, why)
@@ -160,9 +167,9 @@ func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, e
 // folderNote says what to know of a new drive. sharedDisk is the table's warning for it.
 func folderNote(f *folder, sharedDisk string, avail int64) (note string) {
 	switch {
-	case f.system.Type == "tmpfs" || f.system.Type == "ramfs":
+	case f.inMemory():
 		note = "This folder is in memory: all files in it are lost when the machine stops."
-	case device.Overlap(f.Disk, device.Of("/").Disk):
+	case f.onSystemDisk():
 		note = "This folder is on the system disk. If you meant another disk, check that it is mounted."
 	}
 	if avail == 0 {

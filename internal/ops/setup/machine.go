@@ -43,6 +43,7 @@ type folder struct {
 	path     string // where a drive would be: the directory, or one in it
 	capacity osfs.Capacity
 	notDir   bool
+	missing  bool
 	denied   error // why the server cannot write to path; nil: it can
 }
 
@@ -84,10 +85,11 @@ func (m *machine) count(dir string, n int) {
 const ownFolder = "strake"
 
 func (m *machine) examine(dir string) folder {
-	if fi, err := m.fs.Stat(dir); err == nil && !fi.IsDir() {
+	fi, err := m.fs.Stat(dir)
+	if err == nil && !fi.IsDir() {
 		return folder{notDir: true}
 	}
-	f := folder{Place: device.Of(dir), path: dir}
+	f := folder{Place: device.Of(dir), path: dir, missing: errors.Is(err, fs.ErrNotExist)}
 	if drive, others := m.contents(dir); !drive && (others || f.Mount == dir) {
 		f.path = filepath.Join(dir, ownFolder)
 	}
@@ -112,6 +114,10 @@ func (m *machine) contents(dir string) (drive, others bool) {
 	}
 	return drive, others
 }
+
+func (f *folder) inMemory() bool { return f.system.Type == "tmpfs" || f.system.Type == "ramfs" }
+
+func (f *folder) onSystemDisk() bool { return device.Overlap(f.Disk, device.Of("/").Disk) }
 
 // problem says why the server cannot store files in a folder, and what to do; "": it can.
 func (f *folder) problem() string {

@@ -159,7 +159,7 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 	case !current || s.Unsynced && (out.DataDir || s.Voters && s.onNode(f, s.DataDir.Node)):
 		out.Why = "the copies of the metadata that would be left lack the newest changes"
 	case out.Stops:
-		out.Survives, out.Why = true, "the store would have to be recovered, which needs a copy of its password"
+		out.Survives, out.Why = true, "the store would have to be recovered, which needs a recovery kit or a copy of its password"
 	default:
 		out.Survives = true
 	}
