@@ -137,8 +137,9 @@ var layers = []layer{
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},
 	{pkg: "door/fuse", imports: "vfs core/osfs transport/fuseconn door/fuse/plain"},
 	{pkg: "door/localmount", imports: "vfs vfs/remote core/osfs door/fuse door/nfs door/export transport/oncrpc transport/stream"}, // chooses between two
-	{pkg: "door/s3", imports: "door/httpdoor door/s3/md5lanes vfs transport/wire/* auth/iam auth/access auth/audit"},
+	{pkg: "door/s3", imports: "door/httpdoor door/s3/md5lanes door/s3/ssec vfs transport/wire/* auth/iam auth/access auth/audit"},
 	{pkg: "door/s3/md5lanes"},
+	{pkg: "door/s3/ssec", std: true},
 	{pkg: "door/thumbnail", imports: "vfs core/osfs"},
 	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit door/thumbnail"},
 	{pkg: "door/fuse/plain", imports: "vfs"},

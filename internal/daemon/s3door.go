@@ -81,7 +81,7 @@ func (d *s3Door) State() api.Door {
 
 func (h *doorHost) s3Options() s3.Options {
 	c := &h.cfg.S3
-	return s3.Options{Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, Clock: h.clock, Log: h.log, Audit: h.audit}
+	return s3.Options{Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, KMSKeyIDs: c.KMSKeyIDs, Clock: h.clock, Log: h.log, Audit: h.audit}
 }
 
 func (d *s3Door) Announce(p *banner.Printer) {

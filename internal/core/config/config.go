@@ -210,6 +210,8 @@ type S3 struct {
 	Domains []string `toml:"domains" doc:"Names such as 's3.example.org', below which BUCKET.s3.example.org is a bucket. Clients can always name buckets in the path."`
 	TLSCert string   `toml:"tls_cert" doc:"PEM file of the certificate, followed by any intermediate certificates. Empty: plain HTTP. A changed file takes effect without a restart."`
 	TLSKey  string   `toml:"tls_key" doc:"PEM file of the certificate's private key."`
+
+	KMSKeyIDs []string `toml:"kms_key_ids" doc:"Key ids that clients may name with SSE-KMS, the first by default. Each is only a name for the key of the bucket's volume."`
 }
 
 // TLS is [tls].

@@ -9,7 +9,13 @@ import (
 
 // getAttributes answers what is known of an object.
 func (q *request) getAttributes() error {
-	o, err := q.wanted("s3:GetObjectAttributes")
+	var o *object
+	err := unchanged(func() (err error) {
+		if o, err = q.wanted("s3:GetObjectAttributes"); err != nil {
+			return err
+		}
+		return o.unlockNamed(q)
+	})
 	if err != nil {
 		return err
 	}
@@ -50,7 +56,7 @@ func (q *request) getAttributes() error {
 		out.StorageClass = o.rec.class()
 	}
 	if asked["ObjectSize"] {
-		out.ObjectSize = &o.attr.Size
+		out.ObjectSize = new(o.size())
 	}
 	q.w.Header().Set("Last-Modified", httpTime(o.attr.Mtime))
 	q.showVersion(o.version())

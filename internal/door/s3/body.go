@@ -207,9 +207,6 @@ func (b *body) digest() []byte {
 	return b.md5.Sum(nil)
 }
 
-// etag is the entity tag of a body that was read to its end.
-func (b *body) etag() string { return hex.EncodeToString(b.digest()) }
-
 // whole reads a body of at most len(buf)-1 bytes.
 func (b *body) whole(buf []byte) ([]byte, error) {
 	n, err := b.fill(buf)

@@ -37,15 +37,16 @@ type bucket struct {
 // settings are what S3 knows of a bucket.
 type settings struct {
 	access.Rules
-	Created    time.Time  `json:"created,omitzero"`
-	Versioning string     `json:"versioning,omitempty"` // Enabled or Suspended; "": never
-	Lock       *lockRule  `json:"lock,omitempty"`       // nil: objects cannot be locked
-	Tags       []tag      `json:"tags,omitempty"`
-	CORS       []corsRule `json:"cors,omitempty"`
-	SSE        string     `json:"sse,omitempty"` // what new objects are said to be encrypted with
-	Life       []lifeRule `json:"life,omitempty"`
-	MoveSmall  bool       `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
-	Hooks      []hookRule `json:"hooks,omitempty"`
+	Created    time.Time      `json:"created,omitzero"`
+	Versioning string         `json:"versioning,omitempty"` // Enabled or Suspended; "": never
+	Lock       *lockRule      `json:"lock,omitempty"`       // nil: objects cannot be locked
+	Tags       []tag          `json:"tags,omitempty"`
+	CORS       []corsRule     `json:"cors,omitempty"`
+	SSE        string         `json:"sse,omitempty"` // what new objects are said to be encrypted with
+	SSERule    encryptionRule `json:"sse_rule,omitzero"`
+	Life       []lifeRule     `json:"life,omitempty"`
+	MoveSmall  bool           `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
+	Hooks      []hookRule     `json:"hooks,omitempty"`
 }
 
 // lockRule is the retention that new objects get.

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"crypto/md5" //nolint:gosec // entity tags are made of it
 	"encoding/base64"
 	"encoding/hex"
@@ -24,6 +25,9 @@ type storedPart struct {
 	rec    record
 }
 
+// size is that of the part as it was sent, in bytes.
+func (p *storedPart) size() int64 { return p.rec.size(&p.attr) }
+
 // parts are those of an upload that have arrived, after a number.
 func (q *request) parts(u *upload, after int) (list []storedPart, err error) {
 	h, err := q.b.fs.OpenDir(q.ctx, q.root, u.dir.Ino)
@@ -34,6 +38,9 @@ func (q *request) parts(u *upload, after int) (list []storedPart, err error) {
 	err = h.ReadNames(q.ctx, partName(after), objectXattr, func(e fsapi.Dirent, v []byte) bool {
 		n, err := strconv.Atoi(e.Name)
 		if rec := readRecord(v); err == nil && rec.speaksOf(&e.Attr) { // one that another door changed must be sent again
+			if rec.marked() {
+				rec.reveal(u.Record.key)
+			}
 			list = append(list, storedPart{n, e.Attr, rec})
 		}
 		return true
@@ -76,6 +83,10 @@ func (q *request) completeUpload() error {
 		return q.again(in.Part, err)
 	}
 	rec := u.Record
+	header, err := u.header(q.r.Header, &rec, chosen)
+	if err != nil {
+		return err
+	}
 	if err := join(&rec, u, chosen); err != nil {
 		return err
 	}
@@ -99,7 +110,7 @@ func (q *request) completeUpload() error {
 		if err := q.reserveRecord(f, &rec); err != nil {
 			return err
 		}
-		return q.joinBytes(f, chosen)
+		return q.joinBytes(f, header, chosen)
 	}, nil)
 	if err == nil {
 		on := *q
@@ -141,6 +152,9 @@ func (q *request) again(parts []chosenPart, missing error) error {
 	o, err := q.find(q.key)
 	if err != nil || o.rec.etag(&o.attr) != hex.EncodeToString(tags.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
 		return missing
+	}
+	if o.rec.marked() {
+		o.rec.reveal(nil)
 	}
 	return q.completed(&o.rec)
 }
@@ -185,8 +199,8 @@ func (q *request) choose(u *upload, wanted []chosenPart) ([]storedPart, error) {
 		if !ok || strings.Trim(w.ETag, `"`) != p.rec.ETag || !w.hasSum(&p.rec) {
 			return nil, refuse("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
-		if i < len(wanted)-1 && p.attr.Size < minPart {
-			return nil, refuse("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.attr.Size, minPart)
+		if i < len(wanted)-1 && p.size() < minPart {
+			return nil, refuse("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.size(), minPart)
 		}
 		chosen = append(chosen, p)
 	}
@@ -213,7 +227,7 @@ func join(rec *record, u *upload, parts []storedPart) (err error) {
 			return fsapi.Wrap(fsapi.Corrupt, err, "read the tag of a part")
 		}
 		tags.Write(raw)
-		part := partRecord{Size: p.attr.Size, Sum: p.rec.sum(u.Sum)}
+		part := partRecord{Size: p.size(), Sum: p.rec.sum(u.Sum)}
 		if p.number != i+1 {
 			part.Number = p.number
 		}
@@ -267,10 +281,15 @@ func (q *request) reserveRecord(f vfs.File, rec *record) error {
 	return q.b.fs.Setxattr(q.ctx, q.root, f.Ino(), objectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
 }
 
-// joinBytes brings the parts into a file, one after the other. That needs no room in the quotas
-// that the parts count to.
-func (q *request) joinBytes(f vfs.File, parts []storedPart) error {
-	at := int64(0)
+// joinBytes brings the parts into a file, one after the other, behind a header that may be empty. Only
+// the header needs room in the quotas that the parts count to.
+func (q *request) joinBytes(f vfs.File, header []byte, parts []storedPart) error {
+	at := int64(len(header))
+	if at > 0 {
+		if _, err := f.WriteAt(q.ctx, header, 0); err != nil {
+			return err
+		}
+	}
 	for _, p := range parts {
 		from, err := q.b.fs.Open(q.ctx, q.root, p.attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
 		if isGone(err) {
@@ -288,44 +307,47 @@ func (q *request) joinBytes(f vfs.File, parts []storedPart) error {
 	return nil
 }
 
-// hash reads a part of a source for its tag and checksum.
-func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *record) error {
+// hash reads a part of a source for its tag and checksum, and passes the plaintext on to also.
+func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *record, also io.Writer) error {
 	tag := md5.New() //nolint:gosec // as above
-	to := io.Writer(tag)
+	to := io.MultiWriter(tag, also)
 	var sum hash.Hash
 	if kind != "" {
 		sum = kind.New()
-		to = io.MultiWriter(tag, sum)
+		to = io.MultiWriter(tag, sum, also)
 	}
 	if !s.o.rec.Folder { // which has no file
 		if err := s.read(q, part, to); err != nil {
 			return err
 		}
 	}
-	rec.ETag = hex.EncodeToString(tag.Sum(nil))
+	rec.setETag(tag.Sum(nil))
 	if kind != "" {
 		rec.Sum = &sumRecord{Kind: kind, Value: checksum.Text(sum.Sum(nil))}
 	}
 	return nil
 }
 
-// read gives the bytes of a part of a source to a writer that does not fail.
+// read gives the plaintext of a part of a source to a writer.
 func (s *source) read(q *request, part span, to io.Writer) error {
 	f, err := s.from.b.fs.Open(q.ctx, s.from.cred, s.o.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return err
 	}
+	f = s.o.plaintext(f, part)
 	defer func() { _ = f.Close() }() // it is only read
 	buf := make([]byte, min(readPiece, max(part.n, 1)))
 	for part.n > 0 {
 		n, err := f.ReadAt(q.ctx, buf[:min(int64(len(buf)), part.n)], part.off)
 		if err != nil {
-			return err
+			return cmp.Or(s.still(q.ctx, f), err) // a source that was replaced does not decrypt
 		}
 		if n == 0 {
 			return refuse("InternalError", "The copy source was truncated during the copy")
 		}
-		_, _ = to.Write(buf[:n])
+		if _, err := to.Write(buf[:n]); err != nil {
+			return err
+		}
 		part.off, part.n = part.off+int64(n), part.n-int64(n)
 	}
 	return s.still(q.ctx, f)

@@ -111,7 +111,7 @@ func checkDelete(h http.Header, o *object) error {
 	if v := h.Get("If-Match"); v != "" && !matches(v, `"`+o.rec.etag(&o.attr)+`"`) {
 		return failed("If-Match")
 	}
-	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.attr.Size) {
+	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.size()) {
 		return failed("x-amz-if-match-size")
 	}
 	if v := h.Get("X-Amz-If-Match-Last-Modified-Time"); v != "" {

@@ -45,6 +45,13 @@ func (q *request) copySource() (*source, error) {
 	if s.o, err = s.from.wanted("s3:GetObject"); err != nil {
 		return nil, err
 	}
+	secret, err := sourceKeyOf(q.r)
+	if err == nil {
+		err = s.o.unlock(s.from, secret)
+	}
+	if err != nil {
+		return nil, err
+	}
 	c := conditionsOf(q.r.Header, "X-Amz-Copy-Source-")
 	if err := c.check(s.o); err != nil {
 		return nil, failed("x-amz-copy-source-if-") // also where a read would answer "not modified"
@@ -118,7 +125,7 @@ func (q *request) copyOnce() error {
 
 // putCopy writes what a source has.
 func (q *request) putCopy(t *target, s *source, rec *record) (fsapi.Attr, error) {
-	whole := span{0, s.o.attr.Size}
+	whole := span{0, s.o.size()}
 	if s.o.rec.Folder { // which has no file
 		if err := s.sumAsked(q, whole, rec); err != nil {
 			return fsapi.Attr{}, err
@@ -126,7 +133,13 @@ func (q *request) putCopy(t *target, s *source, rec *record) (fsapi.Attr, error)
 		return q.store(t, rec, nil)
 	}
 	return q.aside(t, rec, func(f vfs.File) error {
-		if err := s.copy(q, f, 0, whole); err != nil {
+		if !s.sameKey(rec) {
+			return s.recrypt(q, f, rec)
+		}
+		if rec.key != nil { // the copy shares the ciphertext
+			rec.key, rec.SSE = s.o.rec.key, s.o.rec.SSE
+		}
+		if err := s.copy(q, f, 0, span{0, s.o.attr.Size}); err != nil {
 			return err
 		}
 		return s.sumAsked(q, whole, rec)
@@ -148,7 +161,7 @@ func (s *source) sumAsked(q *request, whole span, rec *record) error {
 		return nil
 	}
 	var read record
-	if err := s.hash(q, whole, kind, &read); err != nil {
+	if err := s.hash(q, whole, kind, &read, io.Discard); err != nil {
 		return err
 	}
 	rec.Sum = read.Sum
@@ -182,7 +195,7 @@ func (q *request) copiedRecord(s *source) (record, error) {
 		}
 	}
 	if directive != "REPLACE" {
-		same := tagging != "REPLACE" && rec.Class == old.Class && q.r.Header.Get("X-Amz-Server-Side-Encryption") == ""
+		same := tagging != "REPLACE" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && old.key == nil
 		if s.from.b.name == q.b.name && s.o.key == q.key && same && !s.from.query.Has("versionId") {
 			return rec, refuse("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
@@ -198,7 +211,7 @@ func (q *request) copiedRecord(s *source) (record, error) {
 	return rec, nil
 }
 
-// copy brings a part of the source into a file: by sharing what is stored where both are in
+// copy brings a part of the source's file, as it is stored, into a file: by sharing what is stored where both are in
 // one volume.
 func (s *source) copy(q *request, to vfs.File, at int64, part span) error {
 	if s.o.rec.Folder {
@@ -250,7 +263,7 @@ func copyRange(ctx context.Context, from vfs.File, part span, to vfs.File, at in
 func (q *request) copiedSpan(s *source) (span, error) {
 	text := q.r.Header.Get("X-Amz-Copy-Source-Range")
 	if text == "" {
-		return span{0, s.o.attr.Size}, nil
+		return span{0, s.o.size()}, nil
 	}
 	rest, ok := strings.CutPrefix(text, "bytes=")
 	from, to, _ := strings.Cut(rest, "-")
@@ -259,8 +272,8 @@ func (q *request) copiedSpan(s *source) (span, error) {
 	if !ok || errors.Join(err, err2) != nil || first > last || first < 0 {
 		return span{}, refuse("InvalidArgument", "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based offsets of the first and last bytes to copy")
 	}
-	if last >= s.o.attr.Size {
-		return span{}, refuse("InvalidRange", "Range specified is not valid for source object of size: %d", s.o.attr.Size)
+	if last >= s.o.size() {
+		return span{}, refuse("InvalidRange", "Range specified is not valid for source object of size: %d", s.o.size())
 	}
 	return span{first, last - first + 1}, nil
 }

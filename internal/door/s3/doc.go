@@ -40,6 +40,12 @@
 // Owners in the settings are iam accounts, and policy_written is the time of the policy: a user who
 // was made later under a deleted name is not the principal that it names.
 //
+// # Encryption
+//
+// The file of an object with a client's key (SSE-C) is ciphertext, in the format of package ssec. Its
+// record has "sse" as SSE-C/STORED/PLAIN, the sizes of the file and of the object, and its checksums
+// encrypted. Otherwise "sse" and "kms_key" only say by which name the volume's encryption was asked for.
+//
 // # Versions
 //
 // VERSION begins with 16 hexadecimal digits that sort the newest version first. Then come 16 more,

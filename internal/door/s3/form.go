@@ -263,7 +263,8 @@ func (b *bounded) Read(p []byte) (int, error) {
 func (q *request) storeForm(f *form, least, most int64) error {
 	h := http.Header{}
 	for name, v := range f.fields {
-		if strings.HasPrefix(name, "x-amz-meta-") || strings.HasPrefix(name, "x-amz-checksum-") || name == "content-type" || name == "cache-control" || name == "content-disposition" ||
+		if strings.HasPrefix(name, "x-amz-meta-") || strings.HasPrefix(name, "x-amz-checksum-") || strings.HasPrefix(name, "x-amz-server-side-encryption") ||
+			name == "content-type" || name == "cache-control" || name == "content-disposition" ||
 			name == "content-encoding" || name == "expires" || name == "x-amz-storage-class" || name == "x-amz-website-redirect-location" {
 			h.Set(name, v)
 		}

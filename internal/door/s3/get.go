@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"errors"
 	"maps"
 	"net/http"
 	"strconv"
@@ -39,6 +40,9 @@ type span struct{ off, n int64 }
 
 // send answers with an object. again: it was replaced before anything was sent.
 func (q *request) send(o *object) (again bool, err error) {
+	if err := o.unlockNamed(q); err != nil {
+		return errors.Is(err, errChanged), err
+	}
 	c := conditionsOf(q.r.Header, "")
 	if err := c.check(o); err != nil {
 		return false, err
@@ -60,7 +64,7 @@ func (q *request) send(o *object) (again bool, err error) {
 	}
 	httpdoor.SetType(h, h.Get("Content-Type"))
 	if status == http.StatusPartialContent {
-		h.Set("Content-Range", "bytes "+itoa(part.off)+"-"+itoa(part.off+part.n-1)+"/"+itoa(o.attr.Size))
+		h.Set("Content-Range", "bytes "+itoa(part.off)+"-"+itoa(part.off+part.n-1)+"/"+itoa(o.size()))
 	}
 	if q.r.Method == http.MethodHead || part.n == 0 {
 		contentLength(h, part.n)
@@ -78,11 +82,15 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 	if part.n > readPiece {
 		reading = vfs.WithShortReads(reading)
 	}
-	ctx := vfs.WithFirstRead(reading, &vfs.FirstRead{P: buf, Off: part.off})
+	ctx := reading
+	if o.encrypted == nil {
+		ctx = vfs.WithFirstRead(reading, &vfs.FirstRead{P: buf, Off: part.off})
+	}
 	f, err := q.b.fs.Open(ctx, q.cred, o.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return isGone(err), err
 	}
+	f = o.plaintext(f, part)
 	defer func() { _ = f.Close() }() // it is only read
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
@@ -129,7 +137,7 @@ func isGone(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }
 
 // part is what a request wants of an object, and the status for it.
 func (q *request) part(o *object) (span, int, error) {
-	whole := span{0, o.attr.Size}
+	whole := span{0, o.size()}
 	wanted, ranged := q.r.Header.Get("Range"), q.r.Header.Get("Range") != ""
 	if q.query.Get("partNumber") != "" {
 		n, err := q.partNumber()
@@ -147,14 +155,14 @@ func (q *request) part(o *object) (span, int, error) {
 	if v := q.r.Header.Get("If-Range"); v != "" && !matches(v, `"`+o.rec.etag(&o.attr)+`"`) {
 		return whole, http.StatusOK, nil
 	}
-	s, ok := parseRange(wanted, o.attr.Size)
+	s, ok := parseRange(wanted, o.size())
 	switch {
 	case !ok: // as if there were none (RFC 9110, 14.2)
 		return whole, http.StatusOK, nil
 	case s.n <= 0:
 		return whole, 0, &apiError{
 			Code: "InvalidRange", Message: "The requested range is not satisfiable",
-			header: http.Header{"Content-Range": {"bytes */" + itoa(o.attr.Size)}},
+			header: http.Header{"Content-Range": {"bytes */" + itoa(o.size())}},
 		}
 	}
 	return s, http.StatusPartialContent, nil
@@ -193,7 +201,7 @@ func (q *request) numbered(o *object, n int) (span, int, error) {
 	parts := o.rec.parts()
 	if len(parts) == 0 || !o.rec.speaksOf(&o.attr) {
 		if n == 1 {
-			return span{0, o.attr.Size}, http.StatusOK, nil
+			return span{0, o.size()}, http.StatusOK, nil
 		}
 		return span{}, 0, refuse("InvalidPartNumber", "The requested partnumber is not satisfiable")
 	}
@@ -235,7 +243,7 @@ func (o *object) showSum(h http.Header, answered span) {
 		return
 	}
 	value := s.Value
-	if answered.n != o.attr.Size {
+	if answered.n != o.size() {
 		if value = o.rec.partSum(answered); value == "" {
 			return
 		}

@@ -265,7 +265,7 @@ func day(since time.Time, days int) time.Time {
 
 // about reports whether a rule is about an object.
 func (r *lifeRule) about(key string, a *fsapi.Attr, rec *record) bool {
-	if r.Off || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && a.Size <= r.Larger || r.Smaller != 0 && a.Size >= r.Smaller {
+	if size := rec.size(a); r.Off || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && size <= r.Larger || r.Smaller != 0 && size >= r.Smaller {
 		return false
 	}
 	for _, t := range r.Tags {

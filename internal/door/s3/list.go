@@ -122,7 +122,7 @@ func (l *listing) content(q *request, e *entry) {
 		b = append(append(b, s.kindOf(len(e.rec.Parts) > 0)...), "</ChecksumType>"...)
 	}
 	b = append(b, "<Size>"...)
-	b = strconv.AppendInt(b, e.attr.Size, 10)
+	b = strconv.AppendInt(b, e.rec.size(&e.attr), 10)
 	b = append(b, "</Size>"...)
 	if l.owners {
 		b = appendOwner(b, q.ownerOf(q.b))

@@ -56,7 +56,7 @@ func (q *request) listParts() error {
 		PartNumberMarker: after, MaxParts: most, IsTruncated: len(list) > most,
 	}
 	for _, p := range list[:min(most, len(list))] {
-		one := part{PartNumber: p.number, LastModified: stamp(p.attr.Mtime), ETag: `"` + p.rec.ETag + `"`, Size: p.attr.Size, Sum: p.rec.Sum}
+		one := part{PartNumber: p.number, LastModified: stamp(p.attr.Mtime), ETag: `"` + p.rec.ETag + `"`, Size: p.size(), Sum: p.rec.Sum}
 		out.Part = append(out.Part, one)
 		out.NextPartNumberMarker = p.number
 	}

@@ -119,7 +119,7 @@ func (v *versionList) add(o *object, id string, latest bool) {
 	b = append(b, "</LastModified>"...)
 	if !o.rec.Deleted {
 		b = append(append(append(b, "<ETag>&#34;"...), o.rec.etag(&o.attr)...), "&#34;</ETag><Size>"...)
-		b = strconv.AppendInt(b, o.attr.Size, 10)
+		b = strconv.AppendInt(b, o.size(), 10)
 		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.class()...), "</StorageClass>"...)
 	}
 	b = appendOwner(b, v.q.ownerOf(v.q.b))

@@ -209,7 +209,7 @@ func (n *notifier) event(q *request, name string, r *hookRule, o *object) event 
 	e.S3.Bucket.Name, e.S3.Bucket.ARN = q.b.name, "arn:aws:s3:::"+q.b.name
 	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.key, true), fmt.Sprintf("%016X", o.attr.Change)
 	if strings.HasPrefix(name, "ObjectCreated") {
-		e.S3.Object.Size, e.S3.Object.ETag = o.attr.Size, o.rec.etag(&o.attr)
+		e.S3.Object.Size, e.S3.Object.ETag = o.size(), o.rec.etag(&o.attr)
 	}
 	if q.b.settings.Versioning != "" {
 		e.S3.Object.Version = o.version()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/ssec"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -15,11 +16,13 @@ type object struct {
 	place
 	attr fsapi.Attr
 	rec  record
-	seen vfs.Xattrs // by the lookup of its name, until load has used it
-	dir  fsapi.Ino  // of its name
-	file string     // its name there
-	path string     // from the volume's root
-	old  string     // as which version it is kept; "": it is the present one
+	// encrypted is set by unlock, for an object with a client's key.
+	encrypted *ssec.Object
+	seen      vfs.Xattrs // by the lookup of its name, until load has used it
+	dir       fsapi.Ino  // of its name
+	file      string     // its name there
+	path      string     // from the volume's root
+	old       string     // as which version it is kept; "": it is the present one
 
 	id       string // its version, where that is not what its name or record says
 	keepAs   string // of the present one, in a bucket with versions: its name when another replaces it

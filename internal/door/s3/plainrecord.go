@@ -28,6 +28,7 @@ func (r *record) readPlain(text string) bool {
 	}
 	p.text(`,"class":`, &r.Class)
 	p.text(`,"sse":`, &r.SSE)
+	p.text(`,"kms_key":`, &r.KMSKey)
 	if kind, value := "", ""; p.text(`,"sum":{"kind":`, &kind) {
 		if !p.text(`,"value":`, &value) {
 			return false

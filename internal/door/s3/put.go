@@ -36,7 +36,7 @@ func (q *request) putObject() error {
 	if err := checkWrite(q.r.Header, t.now); err != nil {
 		return err
 	}
-	whole := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut)
+	whole := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) && (rec.key == nil || in.size <= smallEncryptedPut)
 	if whole {
 		var release func()
 		release, whole = httpdoor.Reserve(q.ctx, in.size)
@@ -85,7 +85,7 @@ func (r *record) showStored(h http.Header) {
 
 // sealed completes a record with what is known of a body that was read.
 func (rec *record) sealed(in *body) {
-	rec.ETag = in.etag()
+	rec.setETag(in.digest())
 	if in.sum != nil {
 		rec.Sum = &sumRecord{Kind: in.kind, Value: checksum.Text(in.sum.Sum(nil))}
 	}
@@ -107,7 +107,12 @@ func (q *request) putSmall(t *target, in *body, rec *record) error {
 // store writes an object of a few bytes. One without any whose key ends in a slash is a folder.
 func (q *request) store(t *target, rec *record, data []byte) (fsapi.Attr, error) {
 	if len(data) == 0 && t.isFolder() && !lockWanted(q.r.Header) && (t.now == nil || t.now.rec.Folder) {
+		rec.key = nil // a directory has nothing to encrypt
 		return q.putFolder(t, rec)
+	}
+	data, err := rec.encryptBytes(data)
+	if err != nil {
+		return fsapi.Attr{}, err
 	}
 	return q.commit(t, rec, content{data: data})
 }
@@ -254,7 +259,7 @@ func (q *request) putFolder(t *target, rec *record) (fsapi.Attr, error) {
 func (q *request) putLarge(t *target, in *body, rec *record, least int64) error {
 	defer in.digest()
 	_, err := q.aside(t, rec, func(f vfs.File) error {
-		if err := q.pour(in, f); err != nil {
+		if err := rec.encryptObject(q.ctx, f, func(f vfs.File) error { return q.pour(in, f) }); err != nil {
 			return err
 		}
 		if in.read < least {

@@ -27,6 +27,8 @@ const noContent = vfs.NoContent
 // record is what S3 knows of an object besides its file.
 type record struct {
 	at int64 // fsapi.Attr.ContentStamp of the content it speaks of
+	// key is set while a request has the client's key of the object. The checksums are then decrypted.
+	key *objectKey
 
 	ETag    string            `json:"etag,omitempty"`
 	Type    string            `json:"type,omitempty"`
@@ -36,7 +38,9 @@ type record struct {
 	Grants  []grant           `json:"grants,omitzero"` // nil: private
 	Class   string            `json:"class,omitempty"`
 	Moved   *movedRecord      `json:"moved,omitempty"` // by a lifecycle; nil: never
-	SSE     string            `json:"sse,omitempty"`
+	SSE     string            `json:"sse,omitempty"`   // AES256, aws:kms, or see markPrefix
+	KMSKey  string            `json:"kms_key,omitempty"`
+	Cipher  *encryptedPart    `json:"cipher,omitempty"` // of a part with a client's key
 	Sum     *sumRecord        `json:"sum,omitempty"`
 	CRC     string            `json:"crc,omitempty"` // of a part that came with another checksum: defaultSum, in Base64
 	Parts   []partRecord      `json:"parts,omitempty"`
@@ -89,6 +93,9 @@ func readRecord(value []byte) (r record) {
 
 // text is the record without the stamp. What it says of parts is cut until it fits.
 func (r *record) text() ([]byte, error) {
+	if r.key != nil {
+		return r.concealedText()
+	}
 	b, err := json.Marshal(r)
 	short := *r
 	for _, shorter := range []func([]partRecord) []partRecord{withoutSums, asOne} {
@@ -178,7 +185,7 @@ func (q *request) recordOf() (r record, err error) {
 	if r.Tags, err = tagsOfHeader(h.Get("X-Amz-Tagging")); err != nil {
 		return r, err
 	}
-	if r.SSE, err = q.encryption(); err != nil {
+	if err = chooseEncryption(q, &r); err != nil {
 		return r, err
 	}
 	if r.Grants, err = q.grantsOf(q.ownerOf(q.b), q.ownerOf(q.b)); err == nil {
@@ -205,34 +212,6 @@ func storageClass(name string) (string, error) {
 	return "", refuse("InvalidStorageClass", "The storage class you specified is not valid: %s", name)
 }
 
-// mayClaim refuses encryption that there would not be. What a volume with a cipher stores is
-// encrypted with keys of the server, which is what AES256 asks for.
-func (q *request) mayClaim(algorithm string) error {
-	switch {
-	case algorithm == "":
-	case algorithm != "AES256":
-		return refuse("NotImplemented", "Strake encrypts with keys of its own (AES256); %s is not there", algorithm)
-	case !q.o.Encrypted(q.b.volume):
-		return refuse("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none")
-	}
-	return nil
-}
-
-// encryption is what a new object is said to be encrypted with.
-func (q *request) encryption() (string, error) {
-	h := q.r.Header
-	for name := range h {
-		if strings.HasPrefix(name, "X-Amz-Server-Side-Encryption-Customer-") {
-			return "", refuse("NotImplemented", "Strake encrypts with keys of its own; it does not take those of clients")
-		}
-	}
-	asked := h.Get("X-Amz-Server-Side-Encryption")
-	if asked == "" {
-		return q.b.settings.SSE, nil
-	}
-	return asked, q.mayClaim(asked)
-}
-
 // show sets the headers that describe an object.
 func (o *object) show(h http.Header) {
 	r := &o.rec
@@ -255,11 +234,5 @@ func (o *object) show(h http.Header) {
 	r.showEncryption(h)
 	if len(r.Tags) > 0 {
 		h.Set("X-Amz-Tagging-Count", strconv.Itoa(len(r.Tags)))
-	}
-}
-
-func (r *record) showEncryption(h http.Header) {
-	if r.SSE != "" {
-		h.Set("X-Amz-Server-Side-Encryption", r.SSE)
 	}
 }

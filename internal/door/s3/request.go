@@ -110,7 +110,7 @@ func (q *request) serve() error {
 		}
 	})
 	if op.action != "" {
-		if err := q.allow(op.action, q.key); err != nil && !q.findsWay(op, err) {
+		if err := q.allow(op.action, q.key); err != nil && !q.findsWay(op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}
@@ -255,7 +255,9 @@ func (q *request) conditions() map[string][]string {
 		{"s3:x-amz-acl", "X-Amz-Acl"},
 		{"s3:x-amz-copy-source", "X-Amz-Copy-Source"},
 		{"s3:x-amz-metadata-directive", "X-Amz-Metadata-Directive"},
-		{"s3:x-amz-server-side-encryption", "X-Amz-Server-Side-Encryption"},
+		{"s3:x-amz-server-side-encryption", sseHeader},
+		{"s3:x-amz-server-side-encryption-aws-kms-key-id", kmsKeyHeader},
+		{"s3:x-amz-server-side-encryption-customer-algorithm", customerAlgorithmHeader},
 		{"s3:x-amz-storage-class", "X-Amz-Storage-Class"},
 		{"s3:x-amz-content-sha256", "X-Amz-Content-Sha256"},
 		{"s3:x-amz-grant-read", "X-Amz-Grant-Read"},

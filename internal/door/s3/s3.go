@@ -46,6 +46,7 @@ type Options struct {
 	Retain    func(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override bool) error
 	Tiers     Tiers
 	Encrypted func(volume string) bool // whether what it stores is encrypted
+	KMSKeyIDs []string                 // names of the key of each encrypted volume, the first by default; may be empty
 	Region    string                   // that buckets are said to be in
 	Domains   []string                 // of which BUCKET.DOMAIN names a bucket
 	Clock     clock.Clock

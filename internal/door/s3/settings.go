@@ -116,45 +116,6 @@ func (q *request) getPolicyStatus() error {
 	}{IsPublic: public})
 }
 
-type encryptionXML struct {
-	XMLName xml.Name `xml:"ServerSideEncryptionConfiguration"`
-	NS      string   `xml:"xmlns,attr,omitempty"`
-	Rules   []struct {
-		Algorithm string `xml:"ApplyServerSideEncryptionByDefault>SSEAlgorithm"`
-	} `xml:"Rule"`
-}
-
-// getEncryption answers what new objects are said to be encrypted with. What a volume holds is
-// encrypted with keys of the server, or not, whatever it is.
-func (q *request) getEncryption() error {
-	if q.b.settings.SSE == "" {
-		return refuse("ServerSideEncryptionConfigurationNotFoundError", "The server side encryption configuration was not found")
-	}
-	out := encryptionXML{NS: namespace}
-	out.Rules = append(out.Rules, struct {
-		Algorithm string `xml:"ApplyServerSideEncryptionByDefault>SSEAlgorithm"`
-	}{q.b.settings.SSE})
-	return q.xml(http.StatusOK, out)
-}
-
-func (q *request) putEncryption() error {
-	var in encryptionXML
-	if err := q.document(&in); err != nil {
-		return err
-	}
-	if len(in.Rules) != 1 {
-		return refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give one Rule")
-	}
-	if err := q.mayClaim(in.Rules[0].Algorithm); err != nil {
-		return err
-	}
-	return q.configure(http.StatusOK, func(s *settings) { s.SSE = in.Rules[0].Algorithm })
-}
-
-func (q *request) deleteEncryption() error {
-	return q.configure(http.StatusNoContent, func(s *settings) { s.SSE = "" })
-}
-
 // getLogging, getAcceleration and getPayer answer what holds for all buckets.
 func (q *request) getLogging() error {
 	return q.xml(http.StatusOK, struct {

@@ -213,7 +213,7 @@ func (e *expiry) class(key string, a *fsapi.Attr, rec *record, since time.Time, 
 				due = t.Date
 			}
 			rank := fsapi.TierRank(tierOf(t.Class))
-			if rank > far && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.large(r, t.Class, a.Size) {
+			if rank > far && !e.now.Before(due) && (newer < 0 || newer >= t.Keep) && e.large(r, t.Class, rec.size(a)) {
 				class, far = t.Class, rank
 			}
 		}

@@ -1,11 +1,13 @@
 package s3
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -40,6 +42,8 @@ type upload struct {
 	Whole  bool               `json:"whole,omitempty"` // its checksum is of all bytes
 	Free   bool               `json:"free,omitempty"`  // the client chose no checksum: parts may come with any
 	Retain string             `json:"retain,omitempty"`
+
+	Encrypted encryptedUpload `json:"encrypted,omitzero"`
 }
 
 func (q *request) createUpload() error {
@@ -59,7 +63,7 @@ func (q *request) createUpload() error {
 		return err
 	}
 	u.Retain = locked.String()
-	text, err := json.Marshal(&u)
+	text, err := json.Marshal(u.stored())
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode an upload")
 	}
@@ -114,7 +118,7 @@ func noUpload() error {
 	return refuse("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
 }
 
-// openUpload finds the upload that a request names.
+// openUpload finds the upload that a request names, and checks the client's key if it brings one.
 func (q *request) openUpload() (*upload, error) {
 	id := q.query.Get("uploadId")
 	if id == "" || strings.ContainsAny(id, "/.\x00") {
@@ -127,6 +131,9 @@ func (q *request) openUpload() (*upload, error) {
 	u, err := q.readUpload(id, at)
 	if err == nil && u.Key != q.key {
 		err = noUpload()
+	}
+	if err == nil {
+		err = u.unlock(q.r)
 	}
 	return u, err
 }
@@ -144,7 +151,9 @@ func (q *request) readUpload(id string, dir fsapi.Attr) (*upload, error) {
 		return nil, asNoUpload(err)
 	}
 	u := &upload{id: id, dir: dir, in: in, path: q.uploadsPath(in) + "/" + id}
-	return u, fsapi.Wrap(fsapi.Corrupt, json.Unmarshal(text, u), "read the upload "+id)
+	err = json.Unmarshal(text, u)
+	u.Key = cmp.Or(u.Key, u.Encrypted.Key)
+	return u, fsapi.Wrap(fsapi.Corrupt, err, "read the upload "+id)
 }
 
 // partNumber reads the number of a part.
@@ -175,10 +184,13 @@ func (q *request) putPart() error {
 	if u.Sum != "" && !u.Free && in.kind != "" && in.kind != u.Sum {
 		return refuse("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Sum)), strings.ToLower(string(in.kind)))
 	}
+	rec, err := u.newPart(in.kind != "")
+	if err != nil {
+		return err
+	}
 	if u.Sum != "" {
 		in.need(u.Sum)
 	}
-	rec := record{}
 	defer in.digest()
 	err = q.storePart(u, n, &rec, func(f vfs.File) error { return q.pour(in, f) }, func() { rec.sealed(in) })
 	if err != nil {
@@ -203,7 +215,7 @@ func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File)
 		}
 		return err
 	}
-	err = fill(f)
+	err = rec.encryptPart(q.ctx, f, fill)
 	if err == nil {
 		err = f.Sync(q.ctx, false)
 	}
@@ -247,12 +259,18 @@ func (q *request) copyPartOnce() error {
 	if err != nil {
 		return err
 	}
-	rec := record{}
+	rec, err := u.newPart(false)
+	if err != nil {
+		return err
+	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
+		if rec.key != nil || s.o.encrypted != nil {
+			return s.hash(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
+		}
 		if err := s.copy(q, f, 0, part); err != nil {
 			return err
 		}
-		return s.hash(q, part, u.Sum, &rec)
+		return s.hash(q, part, u.Sum, &rec, io.Discard)
 	}, nil)
 	if err != nil {
 		return err
