@@ -45,7 +45,7 @@ func (n Normalization) Set(ctx context.Context, fs FS) error {
 
 // HasSpellings reports whether Spelling may give another name for this one.
 func HasSpellings(name string) bool {
-	return utf8.ValidString(name) && !(norm.NFC.IsNormalString(name) && norm.NFD.IsNormalString(name))
+	return utf8.ValidString(name) && (!norm.NFC.IsNormalString(name) || !norm.NFD.IsNormalString(name))
 }
 
 // Spelling is the name that a door uses in dir for one that a client sent. With NormalizeNFC it is the first

@@ -207,7 +207,7 @@ func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id strin
 	if err != nil {
 		return "", err
 	}
-	defer old.Close()
+	defer func() { _ = old.Close() }() // it was only read
 	a, err := old.Attr(ctx)
 	if err != nil {
 		return "", err

@@ -46,10 +46,12 @@ type Server struct {
 func (s *Server) Connections() int { return int(s.open.Load()) }
 
 func (s *Server) count(_ net.Conn, state http.ConnState) {
-	if state == http.StateNew {
+	switch state {
+	case http.StateNew:
 		s.open.Add(1)
-	} else if state == http.StateClosed || state == http.StateHijacked {
+	case http.StateClosed, http.StateHijacked:
 		s.open.Add(-1)
+	case http.StateActive, http.StateIdle:
 	}
 }
 

@@ -117,7 +117,7 @@ func TestNaturalOrder(t *testing.T) {
 	r := newRig(t)
 	want := []string{
 		"2/", "10/", "zoo/", ".hidden", "_x", "0", "1", "9", "099999999999999999999998", "99999999999999999999999", "a.jpg", "a copy.jpg", "A\u0308pfel", "apple", "Birne",
-		"e", "é", "Éclair", "IMG2.jpg", "img02.jpg", "img2.jpg", "Img10.jpg", "Øl", "Oslo", "Straße", "strat", "Zebra", "Жук", "\xff",
+		"e", "é", "Éclair", "IMG2.jpg", "img02.jpg", "img2.jpg", "Img10.jpg", "Øl", "Oslo", "Straße", "strath", "Zebra", "Жук", "\xff",
 	}
 	r.create(want...)
 	for _, limit := range []int{1, 4, len(want), 1000} {

@@ -109,7 +109,7 @@ func (n *Network) port(door string) string {
 	if err != nil {
 		return forward.UsualPort(door) // the check of the change says whether that is free
 	}
-	defer l.Close()
+	defer func() { _ = l.Close() }() // nobody has connected
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	return port
 }

@@ -307,7 +307,7 @@ func TestPlainHTTPStaysOnTheMachine(t *testing.T) {
 	code, err := pairing.Parse(s.code("anna", ""))
 	must(t, err)
 	w := httptest.NewRecorder()
-	s.door.Handler(false).ServeHTTP(w, httptest.NewRequest("POST", api.PairingRedeemPath, strings.NewReader(`{"name":"x","secret":"`+code.Secret()+`"}`)))
+	s.door.Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodPost, api.PairingRedeemPath, strings.NewReader(`{"name":"x","secret":"`+code.Secret()+`"}`)))
 	if w.Code != http.StatusForbidden {
 		t.Errorf("a code without TLS: %d %s", w.Code, w.Body)
 	}
