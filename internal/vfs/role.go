@@ -15,7 +15,7 @@ const (
 	RoleRequest Role = iota // writes whole files: every door that is not named below
 	RoleMount               // programs that save a file in many steps
 	RoleServer              // restores and administration: as a request, but it lists history and sets its policies
-	RoleKeeper              // keeps the history itself
+	RoleKeeper              // keeps the history itself, and may change the tags and ACL in a retained file's record
 )
 
 type verbatimKey struct{}

@@ -40,6 +40,7 @@ var rules = []struct {
 	{"retention", slices.Concat(
 		changing([]guard{compliance, legalHold(refuses(everybody))}, (*scene).changed, replacements, removals, []change{putBelow}),
 		changing([]guard{compliance, legalHold(refusesAtLeast(ordinary))}, (*scene).changed, []change{liftRetention}),
+		labelRows,
 	)},
 	{"quota", quotaRows},
 	{"names", nameRows},
@@ -215,6 +216,25 @@ var liftRetention = change{"lift it by the attribute", can[xattrer], func(s *sce
 	x := c.(xattrer)
 	return errors.Join(x.setxattr(s.file, name, "hold=off"), x.setxattr(s.file, name, "mode=none"), x.removexattr(s.file, name), c.(writer).remove(s.file))
 }}
+
+// labelRows show that S3 tags a retained file, and that no other door can write its record, not even for tags.
+var labelRows = []row{
+	{way: "tag it", guards: []guard{{name: compliance.name, apply: compliance.apply}, legalHold(nil)}, needs: can[s3Client], changes: true,
+		promised: func(who *identity) bool { return who.admin }, attempt: func(s *scene, c client) (bool, error) {
+			err := c.(s3Client).put(s.file+"?tagging=", []byte("<Tagging><TagSet><Tag><Key>scanned</Key><Value/></Tag></TagSet></Tagging>"))
+			return s.tagged() && !s.changed(), err
+		}},
+	{way: "tag it by the attribute", guards: []guard{compliance, legalHold(refuses(everybody))}, needs: can[xattrer], changes: true,
+		promised: rootEverywhere, attempt: func(s *scene, c client) (bool, error) {
+			err := c.(xattrer).setxattr(s.file, "user.s3.object", `1 {"tags":[{"key":"scanned","value":""}]}`)
+			return s.tagged(), err
+		}},
+}
+
+func (s *scene) tagged() bool {
+	tags, err := s.s3.read(s.file + "?tagging=")
+	return err == nil && bytes.Contains(tags, []byte("scanned"))
+}
 
 // changing makes rows of changes, whose effect is what the guards must prevent.
 func changing(guards []guard, effect func(*scene) bool, changes ...[]change) (rows []row) {

@@ -45,7 +45,26 @@ func (tx *Tx) CopyXattr(in *Inode, name string, value []byte) error {
 	return tx.setXattr(in, name, value, false)
 }
 
+// SetXattrRetained is SetXattr that retention does not stop. The caller has checked that the new value differs
+// in nothing that retention protects.
+func (tx *Tx) SetXattrRetained(in *Inode, name string, value []byte) error {
+	if err := tx.checkXattr(name, value); err != nil {
+		return err
+	}
+	return tx.putXattr(in, name, value, true)
+}
+
 func (tx *Tx) setXattr(in *Inode, name string, value []byte, bounded bool) error {
+	if err := tx.checkXattr(name, value); err != nil {
+		return err
+	}
+	if err := tx.Mutable(in); err != nil {
+		return err
+	}
+	return tx.putXattr(in, name, value, bounded)
+}
+
+func (tx *Tx) checkXattr(name string, value []byte) error {
 	switch err := tx.writable(); {
 	case err != nil:
 		return err
@@ -56,9 +75,10 @@ func (tx *Tx) setXattr(in *Inode, name string, value []byte, bounded bool) error
 	case name == fsapi.RetentionXattr:
 		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is set as retention", name)
 	}
-	if err := tx.Mutable(in); err != nil {
-		return err
-	}
+	return nil
+}
+
+func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error {
 	was, old, err := tx.attrBytes(in, name)
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -77,4 +78,55 @@ func TestLockedAtEarlierLeader(t *testing.T) {
 	if _, ok := r.held.Load(a.Ino); !ok {
 		t.Error("the object has no retention")
 	}
+}
+
+// Tags and ACLs change under every kind of lock, through S3 alone. Nothing else of the record does.
+func TestLabelsOfLocked(t *testing.T) {
+	r, ctx := newVolumeRig(t), t.Context()
+	must(t, r.mount.write("plain", "text", 0))
+	must(t, r.local.SetRetention(ctx, fsapi.Root, r.mount.ino("plain"), policy.Retained{Hold: true}, false))
+	r.lockByDefault()
+	must(t, r.web.put("web", "text"))
+	old, err := r.PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: aws.String("k"), Metadata: map[string]string{"a": "<b>"}, Body: strings.NewReader("old")})
+	must(t, err)
+	r.put("k", "new")
+	for _, in := range []s3.HeadObjectInput{{Key: aws.String("k")}, {Key: aws.String("k"), VersionId: old.VersionId}, {Key: aws.String("plain")}, {Key: aws.String("web")}} {
+		in.Bucket = box()
+		described := func(tags int32) string {
+			h, err := r.HeadObject(ctx, &in)
+			must(t, err)
+			if aws.ToInt32(h.TagCount) != tags {
+				t.Errorf("%s has %d tags, want %d", *in.Key, aws.ToInt32(h.TagCount), tags)
+			}
+			return fmt.Sprint(*h.ETag, *h.LastModified, *h.VersionId, h.Metadata, h.ObjectLockMode, aws.ToTime(h.ObjectLockRetainUntilDate), h.ObjectLockLegalHoldStatus)
+		}
+		before := described(0)
+		_, err = r.PutObjectTagging(ctx, &s3.PutObjectTaggingInput{Bucket: box(), Key: in.Key, VersionId: in.VersionId,
+			Tagging: &types.Tagging{TagSet: []types.Tag{{Key: aws.String("scanned"), Value: aws.String("yes")}}}})
+		must(t, err)
+		_, err = r.PutObjectAcl(ctx, &s3.PutObjectAclInput{Bucket: box(), Key: in.Key, VersionId: in.VersionId, ACL: types.ObjectCannedACLAuthenticatedRead})
+		must(t, err)
+		tagged := described(1)
+		_, err = r.DeleteObjectTagging(ctx, &s3.DeleteObjectTaggingInput{Bucket: box(), Key: in.Key, VersionId: in.VersionId})
+		must(t, err)
+		if after := described(0); tagged != before || after != before {
+			t.Errorf("%s was %s, then %s and %s", *in.Key, before, tagged, after)
+		}
+	}
+	r.has("k", "new old")
+
+	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: door}}
+	stored, err := r.local.Getxattr(ctx, fsapi.Root, ino, objectXattr)
+	must(t, err)
+	set := func(d otherDoor, from, to string) error {
+		return d.batch(vfs.Op{Kind: vfs.OpXattr, Path: "/box/k", To: objectXattr, Data: []byte(strings.Replace(string(stored), from, to, 1))})
+	}
+	const tags = `{"tags":[{"key":"a","value":"b"}],`
+	fails(t, fsapi.Immutable, set(r.mount, "{", tags))
+	fails(t, fsapi.Immutable, set(r.web, "{", tags))
+	for from, to := range map[string]string{"{": tags + `"meta":{"a":"c"},`, " ": "0 ", `"etag":"`: `"etag":"0`, `"version"`: `"tags"`, "}": ""} {
+		fails(t, fsapi.Immutable, set(keeper, from, to))
+	}
+	fails(t, fsapi.Immutable, r.local.Removexattr(ctx, keeper.c, ino, objectXattr))
+	must(t, set(keeper, "{", tags))
 }

@@ -677,7 +677,13 @@ func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 		value = append(value, x.op.Data...)
 	}
 	in.Ctime = x.tx.Now()
-	if err := x.tx.SetXattr(in, name, value); err != nil {
+	var err error
+	if name == vfs.ObjectXattr && x.v.role == vfs.RoleKeeper && in.Flags&meta.HasRetention != 0 {
+		err = relabel(x.tx, in, value)
+	} else {
+		err = x.tx.SetXattr(in, name, value)
+	}
+	if err != nil {
 		return err
 	}
 	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}

@@ -275,13 +275,19 @@ func readObjectRecord(tx *meta.Tx, in *meta.Inode) (objectRecord, error) {
 	if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
 		return none, err
 	}
-	stamp, text, _ := bytes.Cut(value, []byte(" "))
-	var r objectRecord
-	r.stamp, err = strconv.ParseInt(string(stamp), 10, 64)
-	if understood := err == nil && json.Unmarshal(text, &r.fields) == nil && r.fields != nil; !understood {
-		return none, nil
-	}
+	r, _ := parseObjectRecord(value)
 	return r, nil
+}
+
+// parseObjectRecord returns an empty record where the value is not understood.
+func parseObjectRecord(value []byte) (r objectRecord, understood bool) {
+	stamp, text, _ := bytes.Cut(value, []byte(" "))
+	n, err := strconv.ParseInt(string(stamp), 10, 64)
+	if err != nil || json.Unmarshal(text, &r.fields) != nil || r.fields == nil {
+		return objectRecord{fields: map[string]json.RawMessage{}}, false
+	}
+	r.stamp = n
+	return r, true
 }
 
 // describes reports whether the record was made for the content that a file has.
@@ -309,10 +315,18 @@ func (r *objectRecord) setText(name, s string) { r.fields[name] = strconv.Append
 
 func (r *objectRecord) isMarker() bool { return string(r.fields["deleted"]) == "true" }
 
-func (r *objectRecord) store(tx *meta.Tx, in *meta.Inode) error {
+func (r *objectRecord) encode() ([]byte, error) {
 	text, err := json.Marshal(r.fields)
 	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "encode the record of an object")
+		return nil, fsapi.Wrap(fsapi.Other, err, "encode the record of an object")
 	}
-	return tx.SetXattr(in, vfs.ObjectXattr, append(append(strconv.AppendInt(nil, r.stamp, 10), ' '), text...))
+	return append(append(strconv.AppendInt(nil, r.stamp, 10), ' '), text...), nil
+}
+
+func (r *objectRecord) store(tx *meta.Tx, in *meta.Inode) error {
+	value, err := r.encode()
+	if err != nil {
+		return err
+	}
+	return tx.SetXattr(in, vfs.ObjectXattr, value)
 }
