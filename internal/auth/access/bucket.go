@@ -47,9 +47,11 @@ type PublicBlock struct {
 
 // Rules are the fields of BucketXattr that decide about access.
 type Rules struct {
-	Owner         string       `json:"owner,omitempty"` // an iam.Identity.Account
-	Grants        []ACLEntry   `json:"grants,omitzero"`
-	Public        *PublicBlock `json:"public,omitempty"`
+	Owner         string       `json:"owner,omitempty"`         // an iam.Identity.Account
+	Grants        []ACLEntry   `json:"grants,omitzero"`         // see ACL
+	Public        *PublicBlock `json:"public,omitempty"`        // see SetPublicBlock
+	PublicSet     *PublicBlock `json:"public_set,omitempty"`    // the same
+	Owning        Ownership    `json:"ownership,omitempty"`     // see SetOwnership
 	PolicyWritten time.Time    `json:"policy_written,omitzero"` // see iam.Document.WrittenAt
 }
 
@@ -121,7 +123,7 @@ func needs(action string) (onBucket, onObject string) {
 }
 
 func (b *Bucket) has(acl []ACLEntry, who *iam.Identity, need string) bool {
-	return need != "" && slices.ContainsFunc(acl, func(e ACLEntry) bool {
+	return need != "" && !b.ACLsOff() && slices.ContainsFunc(acl, func(e ACLEntry) bool {
 		if e.May != need && e.May != "FULL_CONTROL" || e.Public() && b.Block().IgnoreACLs {
 			return false
 		}

@@ -99,12 +99,6 @@ func (q *request) known(g *grant, kind string) error {
 	return refuse("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema: a grantee of type %q", kind)
 }
 
-// opens reports whether a list lets anybody in but the bucket's owner.
-func (q *request) opens(list []grant) bool {
-	owner := iam.CanonicalID(q.ownerOf(q.b))
-	return slices.ContainsFunc(list, func(g grant) bool { return g.To != owner })
-}
-
 // The document of an access control list.
 type (
 	aclXML struct {
@@ -149,6 +143,9 @@ func (q *request) showACL(owner string, list []grant) error {
 
 // readACL reads a list from the headers or the body.
 func (q *request) readACL(owner string) ([]grant, error) {
+	if q.b.settings.ACLsOff() {
+		return nil, noACLs()
+	}
 	list, err := q.grantsOf(owner, q.ownerOf(q.b))
 	if err != nil || list != nil || q.r.Header.Get("X-Amz-Acl") != "" {
 		return list, errors.Join(err, q.mayGrant(list))
@@ -186,15 +183,23 @@ func (q *request) readACL(owner string) ([]grant, error) {
 	return list, q.mayGrant(list)
 }
 
-func (q *request) getBucketACL() error { return q.showACL(q.ownerOf(q.b), q.b.settings.Grants) }
+func (q *request) getBucketACL() error { return q.showACL(q.ownerOf(q.b), q.b.settings.ACL()) }
 
 func (q *request) putBucketACL() error {
 	list, err := q.readACL(q.ownerOf(q.b))
 	if err != nil {
 		return err
 	}
-	if err := q.setRules(func(s *settings) { s.Grants = list }); err != nil {
+	err = q.setRules(func(s *settings) {
+		if !s.ACLsOff() { // they may have been turned off meanwhile
+			s.Grants = list
+		}
+	})
+	if err != nil {
 		return err
+	}
+	if q.b.settings.ACLsOff() {
+		return noACLs()
 	}
 	return q.empty(http.StatusOK)
 }
@@ -204,7 +209,10 @@ func (q *request) getObjectACL() error {
 	if err != nil {
 		return err
 	}
-	return q.showACL(q.ownerOf(q.b), o.rec.Grants)
+	if q.b.settings.ACLsOff() {
+		return q.showACL(q.ownerOf(q.b), nil)
+	}
+	return q.showACL(q.objectOwner(&o.rec), o.rec.Grants)
 }
 
 func (q *request) putObjectACL() error {
@@ -212,11 +220,11 @@ func (q *request) putObjectACL() error {
 	if err != nil {
 		return err
 	}
-	list, err := q.readACL(q.ownerOf(q.b))
+	list, err := q.readACL(q.objectOwner(&o.rec))
 	if err != nil {
 		return err
 	}
-	if err := q.rewrite(o, func(r *record) { r.Grants = list }); err != nil {
+	if err := q.rewrite(o, "s3:PutObjectAcl", func(r *record) { r.setACL(list) }); err != nil {
 		return err
 	}
 	return q.empty(http.StatusOK)

@@ -14,7 +14,9 @@ func (d *Door) anywhere(r *http.Request) bool {
 		return true // it is refused
 	}
 	q := &request{Door: d, r: r, query: query}
-	q.locate()
+	if q.locate(); q.site {
+		return true
+	}
 	const bypass = "x-amz-bypass-governance-retention"
 	if q.bucketName == "" || r.Header.Get(bypass) != "" || query.Has(bypass) {
 		return false

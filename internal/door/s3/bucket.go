@@ -47,6 +47,7 @@ type settings struct {
 	Life       []lifeRule     `json:"life,omitempty"`
 	MoveSmall  bool           `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
 	Hooks      []hookRule     `json:"hooks,omitempty"`
+	Website    *website       `json:"website,omitempty"`
 }
 
 // lockRule is the retention that new objects get.
@@ -210,12 +211,16 @@ func (q *request) createBucket() error {
 	if err != nil {
 		return err
 	}
+	s := settings{Rules: access.Rules{Owner: q.who.Account(), Grants: grants}, Created: q.o.Clock.Now().UTC()}
+	if err := s.ownAsAsked(q.r.Header); err != nil {
+		return err
+	}
 	if b, err := q.openBucket(q.bucketName); err == nil {
 		if q.b = b; q.ownerOf(b) == q.who.Account() {
-			if q.o.Region != firstRegion {
+			if q.o.Region != firstRegion || s.Ownership() != "" && s.Ownership() != b.settings.Ownership() {
 				return refuse("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
 			}
-			if grants == nil && b.settings.Grants == nil {
+			if grants == nil && b.settings.ACL() == nil {
 				q.w.Header().Set("Location", "/"+q.bucketName)
 				return q.empty(http.StatusOK)
 			}
@@ -229,7 +234,6 @@ func (q *request) createBucket() error {
 	if err != nil {
 		return err
 	}
-	s := settings{Rules: access.Rules{Owner: q.who.Account(), Grants: grants}, Created: q.o.Clock.Now().UTC()}
 	if strings.EqualFold(q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"), "true") {
 		s.Versioning, s.Lock = "Enabled", &lockRule{}
 	}

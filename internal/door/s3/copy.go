@@ -195,11 +195,12 @@ func (q *request) copiedRecord(s *source) (record, error) {
 		}
 	}
 	if directive != "REPLACE" {
-		same := tagging != "REPLACE" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && old.key == nil
+		redirect := rec.Headers[redirectHeader]
+		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.key == nil && old.key == nil
 		if s.from.b.name == q.b.name && s.o.key == q.key && same && !s.from.query.Has("versionId") {
 			return rec, refuse("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
-		rec.Type, rec.Headers, rec.Meta = old.Type, old.Headers, old.Meta
+		rec.Type, rec.Headers, rec.Meta = old.Type, withRedirect(old.Headers, redirect), old.Meta
 	}
 	if tagging != "REPLACE" {
 		rec.Tags = old.Tags

@@ -40,6 +40,10 @@
 // Owners in the settings are iam accounts, and policy_written is the time of the policy: a user who
 // was made later under a deleted name is not the principal that it names.
 //
+// While a bucket's ACLs are off, its "grants" hold only a marker, and "public" ignores public ACLs, with the block
+// that was put in "public_set": earlier releases keep both (see access.Rules.SetOwnership). A record has an "owner" if
+// that is not the bucket's. Of a retained file's record, only "tags" and "grants" can change, which package local enforces.
+//
 // # Encryption
 //
 // The file of an object with a client's key (SSE-C) is ciphertext, in the format of package ssec. Its

@@ -53,7 +53,7 @@ func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Id
 			b, err = checker.Bucket(ctx, a.bucket)
 		}
 		if err == nil {
-			err = b.May(who, a.request, a.granted)
+			err = b.May(who, a.request, a.granted && !b.ACLsOff())
 		}
 		if err != nil {
 			return err

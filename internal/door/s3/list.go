@@ -125,7 +125,7 @@ func (l *listing) content(q *request, e *entry) {
 	b = strconv.AppendInt(b, e.rec.size(&e.attr), 10)
 	b = append(b, "</Size>"...)
 	if l.owners {
-		b = appendOwner(b, q.ownerOf(q.b))
+		b = appendOwner(b, q.objectOwner(&e.rec))
 	}
 	b = append(append(b, "<StorageClass>"...), e.rec.class()...)
 	l.contents = append(b, "</StorageClass></Contents>"...)

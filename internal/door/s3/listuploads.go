@@ -52,7 +52,7 @@ func (q *request) listParts() error {
 		IsTruncated          bool
 		Part                 []part
 	}{
-		Bucket: q.b.name, Key: u.Key, UploadID: u.id, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.ownerOf(q.b)), StorageClass: u.Record.class(),
+		Bucket: q.b.name, Key: u.Key, UploadID: u.id, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record)), StorageClass: u.Record.class(),
 		PartNumberMarker: after, MaxParts: most, IsTruncated: len(list) > most,
 	}
 	for _, p := range list[:min(most, len(list))] {

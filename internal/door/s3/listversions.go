@@ -122,6 +122,6 @@ func (v *versionList) add(o *object, id string, latest bool) {
 		b = strconv.AppendInt(b, o.size(), 10)
 		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.class()...), "</StorageClass>"...)
 	}
-	b = appendOwner(b, v.q.ownerOf(v.q.b))
+	b = appendOwner(b, v.q.objectOwner(&o.rec))
 	v.contents = append(append(append(b, "</"...), name...), '>')
 }

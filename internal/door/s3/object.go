@@ -202,14 +202,14 @@ func versioned(action string) string {
 }
 
 // rewrite changes the record of the object that the request names, and leaves its content. It
-// begins anew where the object was changed since it was looked at.
-func (q *request) rewrite(o *object, change func(*record)) error {
+// begins anew where the object was changed since it was looked at: the action must be allowed on that one, too.
+func (q *request) rewrite(o *object, action string, change func(*record)) error {
 	for try := 0; ; try++ {
 		err := q.rewriteOnce(o, change)
 		if err == nil || !overtaken(err) || try == maxTries {
 			return err
 		}
-		now, err := q.named()
+		now, err := q.wanted(action)
 		if err != nil {
 			return err
 		}

@@ -16,10 +16,11 @@ type publicXML struct {
 }
 
 func (q *request) getPublicBlock() error {
-	if q.b.settings.Public == nil {
+	block := q.b.settings.PublicBlock()
+	if block == nil {
 		return refuse("NoSuchPublicAccessBlockConfiguration", "The public access block configuration was not found")
 	}
-	return q.xml(http.StatusOK, publicXML{NS: namespace, PublicBlock: *q.b.settings.Public})
+	return q.xml(http.StatusOK, publicXML{NS: namespace, PublicBlock: *block})
 }
 
 func (q *request) putPublicBlock() error {
@@ -27,14 +28,14 @@ func (q *request) putPublicBlock() error {
 	if err := q.document(&in); err != nil {
 		return err
 	}
-	if err := q.setRules(func(s *settings) { s.Public = &in.PublicBlock }); err != nil {
+	if err := q.setRules(func(s *settings) { s.SetPublicBlock(&in.PublicBlock) }); err != nil {
 		return err
 	}
 	return q.empty(http.StatusOK)
 }
 
 func (q *request) deletePublicBlock() error {
-	if err := q.setRules(func(s *settings) { s.Public = nil }); err != nil {
+	if err := q.setRules(func(s *settings) { s.SetPublicBlock(nil) }); err != nil {
 		return err
 	}
 	return q.empty(http.StatusNoContent)

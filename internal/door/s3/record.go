@@ -36,6 +36,7 @@ type record struct {
 	Meta    map[string]string `json:"meta,omitempty"`    // x-amz-meta-, without the prefix
 	Tags    []tag             `json:"tags,omitempty"`
 	Grants  []grant           `json:"grants,omitzero"` // nil: private
+	Owner   string            `json:"owner,omitempty"` // an account; "": the bucket's owner
 	Class   string            `json:"class,omitempty"`
 	Moved   *movedRecord      `json:"moved,omitempty"` // by a lifecycle; nil: never
 	SSE     string            `json:"sse,omitempty"`   // AES256, aws:kms, or see markPrefix
@@ -188,13 +189,10 @@ func (q *request) recordOf() (r record, err error) {
 	if err = chooseEncryption(q, &r); err != nil {
 		return r, err
 	}
-	if r.Grants, err = q.grantsOf(q.ownerOf(q.b), q.ownerOf(q.b)); err == nil {
-		err = q.mayGrant(r.Grants)
+	if err = checkRedirect(r.Headers[redirectHeader]); err == nil {
+		err = q.assignOwner(&r)
 	}
-	if err == nil && q.opens(r.Grants) { // who may write may not thereby let others in
-		err = q.allow("s3:PutObjectAcl", q.key)
-	}
-	if err == nil && len(r.Tags) > 0 { // nor give it what policies ask for
+	if err == nil && len(r.Tags) > 0 { // who may write may not thereby give it what policies ask for
 		err = q.allow("s3:PutObjectTagging", q.key)
 	}
 	return r, err

@@ -37,6 +37,7 @@ type request struct {
 
 	bucketName, key string
 	hosted          bool   // the bucket is in the host's name
+	site            bool   // that name is its website's
 	digest          string // of the body, where it was read before the signature was checked
 
 	sig  *sigv4.Signature // nil: nobody signed
@@ -67,12 +68,14 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (q *request) serve() error {
+	if q.locate(); q.site {
+		return q.serveSite()
+	}
 	query, err := url.ParseQuery(q.r.URL.RawQuery)
 	if err != nil {
 		return refuse("InvalidURI", "The query of the URL is not understood: %v", err)
 	}
 	q.query = query
-	q.locate()
 	if q.r.Method == http.MethodOptions {
 		return q.preflight()
 	}
@@ -134,6 +137,10 @@ func (q *request) locate() {
 		host = h
 	}
 	path := strings.TrimPrefix(q.r.URL.Path, "/")
+	if b := q.o.siteBucket(host); b != "" {
+		q.bucketName, q.key, q.site = b, path, true
+		return
+	}
 	for _, d := range q.o.Domains {
 		if b, ok := strings.CutSuffix(strings.ToLower(host), "."+strings.ToLower(d)); ok && b != "" {
 			q.bucketName, q.key, q.hosted = b, path, true

@@ -49,9 +49,11 @@ type Options struct {
 	KMSKeyIDs []string                 // names of the key of each encrypted volume, the first by default; may be empty
 	Region    string                   // that buckets are said to be in
 	Domains   []string                 // of which BUCKET.DOMAIN names a bucket
-	Clock     clock.Clock
-	Log       *slog.Logger
-	Audit     *audit.Log // nil: none
+	// WebsiteDomains are those of which BUCKET.DOMAIN is the website of a bucket.
+	WebsiteDomains []string
+	Clock          clock.Clock
+	Log            *slog.Logger
+	Audit          *audit.Log // nil: none
 	// Remote says that the volumes are sessions. The bytes of a batch then pass the leader, so fewer go in one.
 	Remote bool
 }

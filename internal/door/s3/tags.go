@@ -124,7 +124,7 @@ func (q *request) changeTags(action string, status int) error {
 			return err
 		}
 	}
-	if err := q.rewrite(o, func(r *record) { r.Tags = list }); err != nil {
+	if err := q.rewrite(o, action, func(r *record) { r.Tags = list }); err != nil {
 		return err
 	}
 	q.showVersion(o.version())

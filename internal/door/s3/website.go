@@ -1,0 +1,172 @@
+package s3
+
+import (
+	"encoding/xml"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// website is the configuration of a bucket as a static website. site.go serves it.
+type website struct {
+	All     *redirectAll   `json:"all,omitempty" xml:"RedirectAllRequestsTo"`
+	Index   *indexDocument `json:"index,omitempty" xml:"IndexDocument"`
+	Error   *errorDocument `json:"error,omitempty" xml:"ErrorDocument"`
+	Routing *routingRules  `json:"routing,omitempty" xml:"RoutingRules"`
+}
+
+type (
+	redirectAll struct {
+		Host     string `json:"host" xml:"HostName"`
+		Protocol string `json:"protocol,omitempty" xml:",omitempty"`
+	}
+	indexDocument struct {
+		Suffix string `json:"suffix"`
+	}
+	errorDocument struct {
+		Key string `json:"key"`
+	}
+	routingRules struct {
+		Rules []routingRule `json:"rules" xml:"RoutingRule"`
+	}
+	routingRule struct {
+		If *routingCondition `json:"if,omitempty" xml:"Condition"` // nil: every request
+		To *routingRedirect  `json:"to" xml:"Redirect"`
+	}
+	routingCondition struct {
+		Status string  `json:"status,omitempty" xml:"HttpErrorCodeReturnedEquals,omitempty"`
+		Prefix *string `json:"prefix,omitempty" xml:"KeyPrefixEquals"`
+	}
+	// routingRedirect has pointers where an empty value is not the same as none.
+	routingRedirect struct {
+		Host     string  `json:"host,omitempty" xml:"HostName,omitempty"`
+		Status   string  `json:"status,omitempty" xml:"HttpRedirectCode,omitempty"`
+		Protocol string  `json:"protocol,omitempty" xml:",omitempty"`
+		Prefix   *string `json:"prefix,omitempty" xml:"ReplaceKeyPrefixWith"`
+		Key      *string `json:"key,omitempty" xml:"ReplaceKeyWith"`
+	}
+)
+
+type websiteXML struct {
+	XMLName xml.Name `xml:"WebsiteConfiguration"`
+	NS      string   `xml:"xmlns,attr,omitempty"`
+	website
+}
+
+// Bounds, as AWS has them.
+const (
+	maxRoutingRules = 50
+	maxRedirect     = 2 << 10 // bytes
+)
+
+// redirectHeader makes an object a redirect of its website.
+const redirectHeader = "X-Amz-Website-Redirect-Location"
+
+func noWebsite() error {
+	return refuse("NoSuchWebsiteConfiguration", "The specified bucket does not have a website configuration")
+}
+
+func (q *request) getWebsite() error {
+	if q.b.settings.Website == nil {
+		return noWebsite()
+	}
+	return q.xml(http.StatusOK, websiteXML{NS: namespace, website: *q.b.settings.Website})
+}
+
+func (q *request) putWebsite() error {
+	var in websiteXML
+	if err := q.document(&in); err != nil {
+		return err
+	}
+	if err := in.check(); err != nil {
+		return err
+	}
+	return q.configure(http.StatusOK, func(s *settings) { s.Website = &in.website })
+}
+
+func (q *request) deleteWebsite() error {
+	return q.configure(http.StatusNoContent, func(s *settings) { s.Website = nil })
+}
+
+func (w *website) rules() []routingRule {
+	if w.Routing == nil {
+		return nil
+	}
+	return w.Routing.Rules
+}
+
+func (w *website) check() error {
+	switch {
+	case w.All != nil && (w.Index != nil || w.Error != nil || w.Routing != nil):
+		return refuse("InvalidArgument", "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.")
+	case w.All != nil && w.All.Host == "":
+		return refuse("InvalidArgument", "RedirectAllRequestsTo needs a HostName")
+	case w.All != nil:
+		return checkOrigin(w.All.Protocol, w.All.Host)
+	case w.Index == nil:
+		return refuse("InvalidArgument", "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty")
+	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > maxKey:
+		return refuse("InvalidArgument", "The IndexDocument Suffix is not well formed: give a name without a slash, such as index.html")
+	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > maxKey):
+		return refuse("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
+	case len(w.rules()) > maxRoutingRules:
+		return refuse("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
+	}
+	for _, r := range w.rules() {
+		if err := r.check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r routingRule) check() error {
+	switch {
+	case r.To == nil || *r.To == routingRedirect{}:
+		return refuse("InvalidArgument", "A RoutingRule needs a Redirect that is not empty")
+	case r.To.Key != nil && r.To.Prefix != nil:
+		return refuse("InvalidRequest", "You can only define ReplaceKeyPrefix or ReplaceKey but not both.")
+	case !slices.Contains([]string{"", "301", "302", "303", "307", "308"}, r.To.Status):
+		return refuse("InvalidRequest", "The provided HTTP redirect code (%s) is not valid: give 301, 302, 303, 307 or 308", r.To.Status)
+	case r.If != nil && r.If.Status != "":
+		if n, err := strconv.Atoi(r.If.Status); err != nil || len(r.If.Status) != 3 || n < 400 || n > 599 {
+			return refuse("InvalidRequest", "The provided HTTP error code (%s) is not valid. Valid codes are 4XX or 5XX.", r.If.Status)
+		}
+	}
+	return checkOrigin(r.To.Protocol, r.To.Host)
+}
+
+// checkOrigin checks the start of a redirect's URL. Either part may be empty. As at AWS, a path may follow the host.
+func checkOrigin(protocol, host string) error {
+	if protocol != "" && protocol != "http" && protocol != "https" {
+		return refuse("InvalidRequest", "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.")
+	}
+	if u, err := url.Parse("//" + host); host != "" && (err != nil || u.Hostname() == "" || strings.Contains(host, "://") || len(host) > maxRedirect) {
+		return refuse("InvalidRequest", "The HostName %q is not valid: give a name such as www.example.org, without a protocol", host)
+	}
+	return nil
+}
+
+// checkRedirect checks the value of redirectHeader; "" is none.
+func checkRedirect(to string) error {
+	known := strings.HasPrefix(to, "/") || strings.HasPrefix(to, "http://") || strings.HasPrefix(to, "https://")
+	if to != "" && (!known || len(to) > maxRedirect || strings.ContainsFunc(to, unicode.IsControl)) {
+		return refuse("InvalidRedirectLocation", "The website redirect location must have a prefix of 'http://' or 'https://' or '/', and at most %d bytes.", maxRedirect)
+	}
+	return nil
+}
+
+// withRedirect is the headers of a copy that keeps its source's metadata, with the redirect that its request names.
+func withRedirect(headers map[string]string, to string) map[string]string {
+	if to == "" {
+		return headers
+	}
+	out := map[string]string{}
+	maps.Copy(out, headers)
+	out[redirectHeader] = to
+	return out
+}
