@@ -31,6 +31,7 @@ import (
 // doorHost is what a door needs of the server that runs it: the leader of a term, or any node.
 type doorHost struct {
 	cfg      *config.Config // that the door opens with
+	live     *config.Live
 	log      *slog.Logger
 	clock    clock.Clock
 	dir      datadir.Layout
@@ -59,7 +60,7 @@ type doorVolumes interface {
 func (s *server) host(c *config.Config) *doorHost {
 	st := s.store
 	return &doorHost{
-		cfg: c, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
+		cfg: c, live: s.live, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
 		users: st.Users, tokens: st.Tokens, access: st.Access, audit: s.audit, ports: s.listenFor, certs: s.certs,
 	}
 }
@@ -107,7 +108,7 @@ func openNodeDoors(ctx context.Context, l *agent.Agent, n *gateway.Node) gateway
 	for _, o := range nodeOpeners() {
 		doors.add(o.section, func(ctx context.Context, c *config.Config) (door, error) {
 			d, err := o.open(ctx, &doorHost{
-				cfg: c, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
+				cfg: c, live: l.Settings.Live, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
 				users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n, ports: n.Listen, certs: l.Settings.Certificates,
 			})
 			if err == nil || c.Shares(o.section) && !errors.Is(err, fsapi.NotSupported) { // which is a problem, and is tried again

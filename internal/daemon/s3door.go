@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/textfile"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -46,6 +48,9 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	o.Names, o.Away, o.Retain, o.Encrypted, o.Silent = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
 	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
 	o.Hooks, o.Feed, o.Marks = hooks, s.store.Volumes.Feed(), s.store.Meta
+	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
+		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
+	}
 	d := s3.New(o)
 	ctx, cancel := context.WithCancel(s.store.Context())
 	var loops sync.WaitGroup
@@ -81,7 +86,10 @@ func (d *s3Door) State() api.Door {
 
 func (h *doorHost) s3Options() s3.Options {
 	c := &h.cfg.S3
-	return s3.Options{Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, KMSKeyIDs: c.KMSKeyIDs, Clock: h.clock, Log: h.log, Audit: h.audit}
+	return s3.Options{
+		Volumes: h.volumes, Access: h.access, Users: h.users, Region: c.Region, Domains: c.Domains, Clock: h.clock, Log: h.log, Audit: h.audit,
+		KMSKeyIDs: c.KMSKeyIDs, WebsiteDomains: c.WebsiteDomains, Origins: func() []string { return h.live.Now().S3.CORSOrigins },
+	}
 }
 
 func (d *s3Door) Announce(p *banner.Printer) {
@@ -168,5 +176,5 @@ func (n *bucketVolumes) silent(volume string) error {
 	if l == nil {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: webhooks tell of volumes of the first group only", l.Record().Group, volume)
+	return fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: webhooks and listeners hear of volumes of the first group only", l.Record().Group, volume)
 }

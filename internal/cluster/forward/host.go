@@ -19,6 +19,8 @@ const NodeGate = "node/"
 type Host interface {
 	// Serves reports whether the door of a section takes new clients now.
 	Serves(section string) bool
+	// Opened is Serves without regard to the lease.
+	Opened(section string) bool
 	// Admit refuses a caller that is no member, and reports whether it is trusted with the keys.
 	Admit(member.Caller) (trusted bool, err error)
 }

@@ -194,7 +194,8 @@ func (x *Proxy) accept(section string, l net.Listener) {
 	}
 }
 
-// handle passes a client to a door on this node, or forwards it. During an election the client waits for up to LeaderWait.
+// handle passes a client to a door on this node, or forwards it. During an election the client waits for up to LeaderWait,
+// unless it is a health check.
 func (x *Proxy) handle(section string, c net.Conn) {
 	if section == SocketPort { // the agent answers requests about the node itself, and forwards the rest
 		if !x.passLocal(section, c) && !x.o.Fallback(c) {
@@ -202,12 +203,17 @@ func (x *Proxy) handle(section string, c net.Conn) {
 		}
 		return
 	}
+	if x.passHost(section, c) || x.passLocal(section, c) {
+		return
+	}
+	probe, size := peekProbe(x.o.Config.Now(), section, c)
+	if probe == httpdoor.ProbeLive {
+		answerProbe(c, probe, size)
+		return
+	}
 	ctx, cancel := context.WithTimeout(x.ctx, LeaderWait)
 	defer cancel()
 	for {
-		if x.passHost(section, c) || x.passLocal(section, c) {
-			return
-		}
 		v := visitOf(x.o.Config.Now(), section, c)
 		g, err := x.dialDoor(ctx, v)
 		if err == nil {
@@ -219,8 +225,18 @@ func (x *Proxy) handle(section string, c net.Conn) {
 			_ = c.Close()
 			return
 		}
+		if probe != httpdoor.NoProbe {
+			answerProbe(c, probe, size)
+			return
+		}
+		if x.passWaiting(section, c) {
+			return
+		}
 		if clock.Sleep(ctx, clock.Real, LeaderPoll) != nil {
 			_ = c.Close()
+			return
+		}
+		if x.passHost(section, c) || x.passLocal(section, c) {
 			return
 		}
 	}

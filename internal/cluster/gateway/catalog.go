@@ -103,13 +103,17 @@ type lockAnswer struct {
 // they are forwarded.
 func termsOf(c *config.Config) map[string]string {
 	terms := map[string]string{}
+	s3 := []any{c.S3.Region, orNil(c.S3.Domains)}
+	if len(c.S3.WebsiteDomains) > 0 { // without them, the terms are those of earlier releases
+		s3 = append(s3, c.S3.WebsiteDomains)
+	}
 	for section, d := range map[string]struct {
 		listen string
 		own    []any
 	}{
 		"rest":   {c.Rest.Listen, nil},
 		"webdav": {c.WebDAV.Listen, nil},
-		"s3":     {c.S3.Listen, []any{c.S3.Region, orNil(c.S3.Domains)}},
+		"s3":     {c.S3.Listen, s3},
 		"nfs":    {c.NFS.Listen, []any{orNil(c.Exports), c.NFS.Locks}},
 		"nbd":    {c.NBD.Listen, []any{c.NBD.Exclusive, c.NBD.ClientCA}},
 		"ninep":  {c.NineP.Listen, []any{orNil(c.Exports), c.NineP.TokenFile}},

@@ -135,8 +135,11 @@ func (n *Node) doors() (list []string) {
 
 // Serves implements forward.Host.
 func (n *Node) Serves(section string) bool {
-	return n.lease.valid() && slices.Contains(n.doors(), section)
+	return n.lease.valid() && n.Opened(section)
 }
+
+// Opened implements forward.Host.
+func (n *Node) Opened(section string) bool { return slices.Contains(n.doors(), section) }
 
 // Admit implements forward.Host.
 func (n *Node) Admit(c member.Caller) (trusted bool, err error) {
@@ -174,6 +177,9 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		if n.o.Proxy.Leads() && r.Header.Get("Upgrade") == "" {
 			w.Header().Set("Connection", "close") // the client's next connection reaches the leader's own door
 		}
+		if section == "s3" && n.answerProbe(w, r) {
+			return
+		}
 		// An address that guesses secrets meets the leader's brake, whichever nodes it tries.
 		if !anywhere(r) || n.Users.Braked(audit.ClientAddress(r)) {
 			leader.ServeHTTP(w, r)
@@ -189,6 +195,18 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		n.requests[section].Add(1)
 		own.ServeHTTP(w, r)
 	})
+}
+
+// answerProbe answers a health check, unless the request is none, or the leader must judge. A lease shows that this
+// node reaches a leader that has a majority.
+func (n *Node) answerProbe(w http.ResponseWriter, r *http.Request) bool {
+	c, served := &n.o.Config().S3, n.lease.valid()
+	p := httpdoor.ProbeOf(r, c.Domains, c.WebsiteDomains)
+	if p == httpdoor.NoProbe || served && p != httpdoor.ProbeLive && p != httpdoor.ProbeReady {
+		return false
+	}
+	p.Answer(w, served)
+	return true
 }
 
 // Locked implements webdav.Options.Locked.

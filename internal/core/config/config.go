@@ -205,11 +205,13 @@ type WebDAV struct {
 
 // S3 is [s3].
 type S3 struct {
-	Listen  string   `toml:"listen" doc:"HOST:PORT, off, or auto: port 7421 of this machine alone, or a free one where that is taken, unless rest.listen is off. Set tls_cert for any address but a loopback one."`
-	Region  string   `toml:"region" doc:"Region reported to clients."`
-	Domains []string `toml:"domains" doc:"Names such as 's3.example.org', below which BUCKET.s3.example.org is a bucket. Clients can always name buckets in the path."`
-	TLSCert string   `toml:"tls_cert" doc:"PEM file of the certificate, followed by any intermediate certificates. Empty: plain HTTP. A changed file takes effect without a restart."`
-	TLSKey  string   `toml:"tls_key" doc:"PEM file of the certificate's private key."`
+	Listen         string   `toml:"listen" doc:"HOST:PORT, off, or auto: port 7421 of this machine alone, or a free one where that is taken, unless rest.listen is off. Set tls_cert for any address but a loopback one."`
+	Region         string   `toml:"region" doc:"Region reported for buckets that were not created in another. Requests may be signed for any region."`
+	Domains        []string `toml:"domains" doc:"Names such as 's3.example.org', below which BUCKET.s3.example.org is a bucket. Clients can always name buckets in the path."`
+	WebsiteDomains []string `toml:"website_domains" doc:"Names such as 'web.example.org', below which BUCKET.web.example.org is the website of a bucket. Each name itself is the website of the bucket of that name."`
+	CORSOrigins    []string `toml:"cors_origins" doc:"Origins such as 'https://app.example.org', 'https://*.example.org' or '*', whose scripts may use the buckets that have no CORS rules of their own."`
+	TLSCert        string   `toml:"tls_cert" doc:"PEM file of the certificate, followed by any intermediate certificates. Empty: plain HTTP. A changed file takes effect without a restart."`
+	TLSKey         string   `toml:"tls_key" doc:"PEM file of the certificate's private key."`
 
 	KMSKeyIDs []string `toml:"kms_key_ids" doc:"Key ids that clients may name with SSE-KMS, the first by default. Each is only a name for the key of the bucket's volume."`
 }

@@ -20,8 +20,8 @@ func (c *Config) ListenOf(door string) string {
 	return at
 }
 
-// doorKeys are the keys that a door reads when it opens. It follows exports, and the certificates of [tls],
-// while it runs.
+// doorKeys are the keys that a door reads when it opens. It follows exports, the certificates of [tls] and
+// s3.cors_origins while it runs.
 func (c *Config) doorKeys(door string) []string {
 	tables := []string{door}
 	switch door {
@@ -32,7 +32,7 @@ func (c *Config) doorKeys(door string) []string {
 	case "webdav":
 		tables = append(tables, "http")
 	}
-	keys := slices.DeleteFunc(SharedKeys(), func(key string) bool { return !slices.Contains(tables, sectionOf(key)) })
+	keys := slices.DeleteFunc(SharedKeys(), func(key string) bool { return !slices.Contains(tables, sectionOf(key)) || key == "s3.cors_origins" })
 	if _, by := c.SecurityOf(door); by == "tls.mode" && c.ListenOf(door) != "" {
 		keys = append(keys, by)
 	}

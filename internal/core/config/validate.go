@@ -255,6 +255,20 @@ func (s *S3) validate() error {
 	if s.Region == "" {
 		return refuse("s3.region", "is empty: want a name such as us-east-1")
 	}
+	for _, name := range s.WebsiteDomains {
+		if name == "" || strings.ContainsAny(name, ":/* ") {
+			return refuse("s3.website_domains", "has %q: want names such as web.example.org, without a port", name)
+		}
+		if slices.ContainsFunc(s.Domains, func(d string) bool { return strings.EqualFold(d, name) }) {
+			return refuse("s3.website_domains", "has %q, which is in s3.domains too: websites need a name of their own", name)
+		}
+	}
+	for _, origin := range s.CORSOrigins {
+		_, host, _ := strings.Cut(origin, "://")
+		if origin != "*" && (host == "" || strings.ContainsAny(host, "/? ") || strings.Count(origin, "*") > 1) {
+			return refuse("s3.cors_origins", "has %q: want origins such as https://app.example.org, without a path and with one * at most, or '*'", origin)
+		}
+	}
 	return checkListen("s3", s.Listen, "off", "auto")
 }
 

@@ -48,6 +48,7 @@ type settings struct {
 	MoveSmall  bool           `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
 	Hooks      []hookRule     `json:"hooks,omitempty"`
 	Website    *website       `json:"website,omitempty"`
+	Region     string         `json:"region,omitempty"` // that it was created in; "": the server's
 }
 
 // lockRule is the retention that new objects get.
@@ -191,33 +192,33 @@ func isAddress(name string) bool {
 	return len(parts) == 4
 }
 
-// firstRegion is the one where AWS lets an owner create a bucket again.
-const firstRegion = "us-east-1"
+// asksMoreThan reports whether the settings of a new bucket have something that those of an existing one may lack.
+func (s *settings) asksMoreThan(old *settings) bool {
+	return s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
+}
 
 func (q *request) createBucket() error {
 	if err := checkBucketName(q.bucketName); err != nil {
 		return err
 	}
-	var c struct{ LocationConstraint string }
-	if q.r.ContentLength != 0 {
-		if err := q.document(&c); err != nil {
-			return err
-		}
+	s, err := readCreation(q)
+	if err != nil {
+		return err
 	}
-	if c.LocationConstraint != "" && c.LocationConstraint != q.o.Region {
-		return refuse("InvalidLocationConstraint", "The specified location-constraint is not valid: this server is in %s", q.o.Region)
+	if strings.EqualFold(q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"), "true") {
+		s.Versioning, s.Lock = "Enabled", &lockRule{}
 	}
 	grants, err := q.grantsOf(q.who.Account(), q.who.Account())
 	if err != nil {
 		return err
 	}
-	s := settings{Rules: access.Rules{Owner: q.who.Account(), Grants: grants}, Created: q.o.Clock.Now().UTC()}
+	s.Owner, s.Grants, s.Created = q.who.Account(), grants, q.o.Clock.Now().UTC()
 	if err := s.ownAsAsked(q.r.Header); err != nil {
 		return err
 	}
 	if b, err := q.openBucket(q.bucketName); err == nil {
 		if q.b = b; q.ownerOf(b) == q.who.Account() {
-			if q.o.Region != firstRegion || s.Ownership() != "" && s.Ownership() != b.settings.Ownership() {
+			if q.o.regionOf(&s) != firstRegion || s.asksMoreThan(&b.settings) {
 				return refuse("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
 			}
 			if grants == nil && b.settings.ACL() == nil {
@@ -233,9 +234,6 @@ func (q *request) createBucket() error {
 	fs, _, err := q.o.Volumes.Volume("")
 	if err != nil {
 		return err
-	}
-	if strings.EqualFold(q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"), "true") {
-		s.Versioning, s.Lock = "Enabled", &lockRule{}
 	}
 	text, err := json.Marshal(s)
 	if err != nil {
@@ -270,7 +268,7 @@ func (q *request) ownerOf(b *bucket) string {
 }
 
 func (q *request) headBucket() error {
-	q.w.Header().Set("X-Amz-Bucket-Region", q.o.Region)
+	q.w.Header().Set("X-Amz-Bucket-Region", q.o.regionOf(&q.b.settings))
 	return q.empty(200)
 }
 
@@ -375,6 +373,9 @@ func (q *request) listBuckets() error {
 		}
 		if !b.rules.OwnedBy(q.who) && q.who.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditions()}, nil, false) != nil &&
 			len(b.rules.Way(q.who, "", q.conditions())) == 0 {
+			continue
+		}
+		if region := q.query.Get("bucket-region"); region != "" && region != q.o.regionOf(&b.settings) {
 			continue
 		}
 		if n := len(out.Buckets.Bucket); n == most {

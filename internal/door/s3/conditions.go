@@ -91,18 +91,6 @@ func checkUnmodified(h http.Header, o *object) error {
 	return nil
 }
 
-// checkWhole refuses bodies that are a part of an object only: what is not sent would be
-// lost. curl -C sends Content-Range (RFC 9110, 14.5); directory buckets of S3 append with the
-// other one.
-func checkWhole(h http.Header) error {
-	for _, name := range []string{"Content-Range", "X-Amz-Write-Offset-Bytes"} {
-		if h.Get(name) != "" {
-			return refuse("NotImplemented", "A header you provided implies functionality that is not implemented: %s. Send the whole object, or its parts as a multipart upload", name)
-		}
-	}
-	return nil
-}
-
 // checkDelete evaluates those of a request that deletes. What is not there is deleted already.
 func checkDelete(h http.Header, o *object) error {
 	if o == nil {

@@ -3,6 +3,7 @@ package s3
 import (
 	"cmp"
 	"encoding/xml"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -66,10 +67,27 @@ func fits(pattern, text string) bool {
 	return len(text) >= len(before)+len(after) && strings.HasPrefix(text, before) && strings.HasSuffix(text, after)
 }
 
-// rule is the first that lets an origin use a method with some headers; nil: none does.
-func (b *bucket) rule(origin, method string, headers []string) *corsRule {
-	for i := range b.settings.CORS {
-		r := &b.settings.CORS[i]
+// corsOf returns the rules of a bucket, or else the server's. b may be nil.
+func (o *Options) corsOf(b *bucket) []corsRule {
+	if b != nil && len(b.settings.CORS) > 0 {
+		return b.settings.CORS
+	}
+	if o.Origins == nil || len(o.Origins()) == 0 {
+		return nil
+	}
+	return []corsRule{{
+		Origins: o.Origins(), Methods: []string{"GET", "PUT", "POST", "DELETE", "HEAD"}, Headers: []string{"*"},
+		Expose: []string{ // browsers ignore * in requests with credentials
+			"ETag", "Accept-Ranges", "Content-Disposition", "Content-Encoding", "Content-Range", "Date", "Location",
+			"X-Amz-Bucket-Region", "X-Amz-Delete-Marker", "X-Amz-Request-Id", "X-Amz-Version-Id", "*",
+		},
+	}}
+}
+
+// firstRule is the first that lets an origin use a method with some headers; nil: none does.
+func firstRule(rules []corsRule, origin, method string, headers []string) *corsRule {
+	for i := range rules {
+		r := &rules[i]
 		if !slices.ContainsFunc(r.Origins, func(p string) bool { return fits(p, origin) }) || !slices.Contains(r.Methods, method) {
 			continue
 		}
@@ -83,7 +101,7 @@ func (b *bucket) rule(origin, method string, headers []string) *corsRule {
 }
 
 func (r *corsRule) show(h http.Header, origin string) {
-	h.Add("Vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method")
+	h.Set("Vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method")
 	if slices.Contains(r.Origins, "*") {
 		origin = "*"
 	} else {
@@ -99,14 +117,23 @@ func (r *corsRule) show(h http.Header, origin string) {
 	}
 }
 
-// allowOrigin lets a script see the answer, if the bucket says so. As in S3, a request that
-// names a method and headers as a preflight does is judged by those.
+// allowOrigin lets a script see the answer, if the rules say so: the server's until the bucket is open, and then the
+// bucket's. As in S3, a request that names a method and headers as a preflight does is judged by those.
 func (q *request) allowOrigin() {
-	if origin := q.r.Header.Get("Origin"); origin != "" {
-		method := cmp.Or(q.r.Header.Get("Access-Control-Request-Method"), q.r.Method)
-		if r := q.b.rule(origin, method, q.requestedHeaders()); r != nil {
-			r.show(q.w.Header(), origin)
-		}
+	rules := q.o.corsOf(q.b)
+	if len(rules) == 0 {
+		return
+	}
+	h := q.w.Header()
+	h.Set("Vary", "Origin") // or a cache gives scripts the answer to a request without one
+	origin := q.r.Header.Get("Origin")
+	if origin == "" {
+		return
+	}
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Access-Control-") })
+	method := cmp.Or(q.r.Header.Get("Access-Control-Request-Method"), q.r.Method)
+	if r := firstRule(rules, origin, method, q.requestedHeaders()); r != nil {
+		r.show(h, origin)
 	}
 }
 
@@ -126,15 +153,17 @@ func (q *request) preflight() error {
 	if origin == "" || method == "" {
 		return refuse("BadRequest", "Insufficient information. Origin request header needed.")
 	}
-	if q.bucketName == "" {
-		return refuse("AccessForbidden", "CORSResponse: CORS is not enabled here.")
+	var b *bucket
+	var err error
+	if q.bucketName != "" {
+		b, err = q.openBucket(q.bucketName)
 	}
-	b, err := q.openBucket(q.bucketName)
-	if err != nil {
+	rules := q.o.corsOf(b)
+	if err != nil && (rules == nil || asAPI(err).Code != "NoSuchBucket") { // a script may be about to create it
 		return err
 	}
 	headers := q.requestedHeaders()
-	r := b.rule(origin, method, headers)
+	r := firstRule(rules, origin, method, headers)
 	if r == nil {
 		return refuse("AccessForbidden", "CORSResponse: This CORS request is not allowed.")
 	}

@@ -98,6 +98,9 @@ func (q *request) postForm() error {
 	if q.key = strings.ReplaceAll(f.fields["key"], "${filename}", f.file.FileName()); q.key == "" {
 		return refuse("InvalidArgument", "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
 	}
+	if err := q.words.checkForm(f.fields); err != nil {
+		return err
+	}
 	if err := q.signForm(f); err != nil {
 		return err
 	}

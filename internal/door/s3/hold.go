@@ -13,6 +13,7 @@ import (
 // hold ends a request in progress when its credential ends, or a right that it used is taken away.
 type hold struct {
 	done, finish func()
+	who          *access.Principal
 
 	mu   sync.Mutex
 	used []allowed // guarded by mu
@@ -41,6 +42,15 @@ func (h *hold) note(a allowed) {
 	}
 }
 
+// user is the request's user with the policies that hold now.
+func (h *hold) user() (*iam.Identity, error) {
+	g, err := h.who.Credential()
+	if err != nil {
+		return nil, err
+	}
+	return g.User, nil
+}
+
 // recheck makes the decisions again, with the user and the buckets as they are now.
 func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Identity) error {
 	h.mu.Lock()
@@ -67,8 +77,8 @@ func (q *request) hold() {
 	if q.held != nil {
 		return
 	}
-	h, checker := &hold{}, q.o.Access
 	who := &access.Principal{Credential: access.UserCredential(q.o.Users, q.who)}
+	h, checker := &hold{who: who}, q.o.Access
 	q.ctx, h.done = checker.HoldWhile(q.ctx, who, func(ctx context.Context, g *access.Grant) error { return h.recheck(ctx, checker, g.User) })
 	q.held, h.finish = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
 }

@@ -22,6 +22,7 @@ type listing struct {
 	max               int
 	escaped           bool // names are sent as in URLs
 	owners            bool
+	metadata          bool // MinIO's extension: each key has its metadata and tags
 
 	contents  []byte  // XML of the keys
 	buffer    *[]byte // of Door.texts, in which contents begins
@@ -40,6 +41,7 @@ func (q *request) newListing() (*listing, error) {
 		}
 		l.max = min(n, maxKeys)
 	}
+	l.metadata = q.query.Get("metadata") == "true"
 	l.buffer = q.texts.Get().(*[]byte)
 	l.contents = (*l.buffer)[:0]
 	var err error
@@ -124,6 +126,9 @@ func (l *listing) content(q *request, e *entry) {
 	b = append(b, "<Size>"...)
 	b = strconv.AppendInt(b, e.rec.size(&e.attr), 10)
 	b = append(b, "</Size>"...)
+	if l.metadata {
+		b = appendMetadata(b, q, &object{place: place{key: e.key}, attr: e.attr, rec: e.rec})
+	}
 	if l.owners {
 		b = appendOwner(b, q.objectOwner(&e.rec))
 	}

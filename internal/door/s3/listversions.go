@@ -122,6 +122,9 @@ func (v *versionList) add(o *object, id string, latest bool) {
 		b = strconv.AppendInt(b, o.size(), 10)
 		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.class()...), "</StorageClass>"...)
 	}
+	if v.metadata && !o.rec.Deleted {
+		b = appendMetadata(b, v.q, o)
+	}
 	b = appendOwner(b, v.q.objectOwner(&o.rec))
 	v.contents = append(append(append(b, "</"...), name...), '>')
 }

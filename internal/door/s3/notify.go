@@ -2,23 +2,17 @@ package s3
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/transport/wire/sigv4"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Feed follows committed changes of all volumes. fn gets each batch's changes in order; the
@@ -95,15 +89,19 @@ func (n *notifier) follow(ctx context.Context) error {
 			}
 		}
 	}
+	t := &translator{d: n.d, most: maxHookWaiting, wanted: func(b *bucket) bool { return len(b.settings.Hooks) > 0 }}
 	return n.d.o.Feed.Follow(ctx, n.next, func(seq uint64, changes []fsapi.Change) error {
-		events, err := n.events(ctx, changes)
-		if err = cmp.Or(err, ctx.Err()); err != nil { // some may be missing
+		list, err := t.translate(ctx, seq, changes)
+		if err != nil {
 			return err
 		}
-		if len(events) > 0 {
+		if events := n.events(list); len(events) > 0 {
 			if err := n.tell(ctx, events); err != nil {
 				return err
 			}
+		}
+		if t.count > 0 { // after an error or a restart, the removals that wait must be read again
+			return nil
 		}
 		n.next = seq + 1
 		if now := n.d.o.Clock.Now(); len(changes) > 0 && now.Sub(n.marked) >= markEvery { // a mark is a batch without changes
@@ -153,166 +151,17 @@ func (n *notifier) send(ctx context.Context, body []byte) error {
 	return nil
 }
 
-// event is a record as S3 has it.
-type event struct {
-	Version string    `json:"eventVersion"`
-	Source  string    `json:"eventSource"`
-	Region  string    `json:"awsRegion"`
-	Time    time.Time `json:"eventTime"`
-	Name    string    `json:"eventName"`
-	S3      struct {
-		Schema string `json:"s3SchemaVersion"`
-		Rule   string `json:"configurationId"`
-		Bucket struct {
-			Name string `json:"name"`
-			ARN  string `json:"arn"`
-		} `json:"bucket"`
-		Object struct {
-			Key       string `json:"key"` // escaped as in URLs
-			Size      int64  `json:"size,omitempty"`
-			ETag      string `json:"eTag,omitempty"`
-			Version   string `json:"versionId,omitempty"`
-			Sequencer string `json:"sequencer"`
-		} `json:"object"`
-	} `json:"s3"`
-}
-
-// events are what the webhook is to hear of some changes. An error is one that passes: what
-// happened cannot be looked up now.
-func (n *notifier) events(ctx context.Context, changes []fsapi.Change) (list []event, err error) {
-	seen := map[string]bool{}
-	for _, c := range changes {
-		if c.Type != fsapi.TypeRegular || c.Kind == fsapi.ChangeAttr {
-			continue
-		}
-		q := &request{Door: n.d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, who: iam.Nobody(), cred: n.d.root}
-		name, o, err := q.changed(n.d.o.Feed.VolumeName(c.Volume), &c)
-		if err != nil && fsapi.Transient(err) {
-			return nil, err
-		}
-		if err != nil || o == nil || seen[name+o.key] {
-			continue // it is no object, or has gone since: another event tells of that
-		}
-		seen[name+o.key] = true
-		for i := range q.b.settings.Hooks {
-			if r := &q.b.settings.Hooks[i]; r.Hook == n.name && r.hears(name, o.key) {
-				list = append(list, n.event(q, name, r, o))
+// events are what the webhook is to hear of some happenings.
+func (n *notifier) events(list []happening) (events []event) {
+	for i := range list {
+		h := &list[i]
+		for j := range h.b.settings.Hooks {
+			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.hears(h.name, h.o.key) {
+				e := h.event(&n.d.o)
+				e.S3.Rule = r.ID
+				events = append(events, e)
 			}
 		}
 	}
-	return list, nil
-}
-
-func (n *notifier) event(q *request, name string, r *hookRule, o *object) event {
-	e := event{Version: "2.1", Source: "strake:s3", Region: n.d.o.Region, Time: n.d.o.Clock.Now().UTC(), Name: name}
-	e.S3.Schema, e.S3.Rule = "1.0", r.ID
-	e.S3.Bucket.Name, e.S3.Bucket.ARN = q.b.name, "arn:aws:s3:::"+q.b.name
-	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.key, true), fmt.Sprintf("%016X", o.attr.Change)
-	if strings.HasPrefix(name, "ObjectCreated") {
-		e.S3.Object.Size, e.S3.Object.ETag = o.size(), o.rec.etag(&o.attr)
-	}
-	if q.b.settings.Versioning != "" {
-		e.S3.Object.Version = o.version()
-	}
-	return e
-}
-
-// changed says what a change is for S3, and opens its bucket; nil where it is nothing.
-func (q *request) changed(volume string, c *fsapi.Change) (name string, o *object, err error) {
-	fs, home, err := q.o.Volumes.Volume(volume)
-	if err != nil {
-		return "", nil, err
-	}
-	dir, last := c.Dir, c.Name
-	if c.Kind == fsapi.ChangeContent {
-		if dir, last, err = fs.Parent(q.ctx, c.Ino); err != nil {
-			return "", nil, err
-		}
-	}
-	path, err := vfs.PathOf(q.ctx, fs, dir)
-	if err != nil {
-		return "", nil, err
-	}
-	names := strings.Split(strings.Trim(path, "/")+"/"+last, "/")
-	if names[0] == "" {
-		names = names[1:]
-	}
-	bucket := volume
-	if _, first, err := q.o.Volumes.Volume(""); err == nil && first == home {
-		bucket, names = names[0], names[1:]
-	}
-	if len(names) == 0 {
-		return "", nil, nil
-	}
-	if q.b, err = q.openBucket(bucket); err != nil || len(q.b.settings.Hooks) == 0 {
-		return "", nil, err
-	}
-	return q.happened(c, names)
-}
-
-// happened says what a change of the file with some names in the bucket is.
-func (q *request) happened(c *fsapi.Change, names []string) (string, *object, error) {
-	name := "ObjectCreated:Put"
-	if n := len(names); n > 2 && names[n-3] == versionsName { // only a marker tells of something new
-		attr, err := q.b.fs.Getattr(q.ctx, c.Ino)
-		if err != nil {
-			return "", nil, err
-		}
-		o := &object{attr: attr, old: names[n-1]}
-		if err := q.load(o); err != nil || !o.rec.Deleted {
-			return "", nil, err
-		}
-		o.key, err = q.keyOf(append(names[:n-3:n-3], names[n-2]))
-		return "ObjectRemoved:DeleteMarkerCreated", o, err
-	}
-	if strings.HasPrefix(names[len(names)-1], fsapi.TempPrefix) { // another door still receives it
-		return "", nil, nil
-	}
-	key, err := q.keyOf(names)
-	if err != nil || key == "" {
-		return "", nil, err
-	}
-	if c.Kind == fsapi.ChangeRemove {
-		if _, err := q.find(key); err == nil { // another file took its place, of which another event tells
-			return "", nil, nil
-		}
-		return "ObjectRemoved:Delete", &object{place: place{key: key}}, nil
-	}
-	o, err := q.find(key)
-	return name, o, err
-}
-
-// keyOf is the key that some names stand for; "" where they stand for none.
-func (q *request) keyOf(names []string) (string, error) {
-	parts := make([]string, 0, len(names))
-	at := q.b.root.Ino
-	for i, name := range names {
-		if i == len(names)-1 && name == selfName {
-			break
-		}
-		part, ok := partOf(name)
-		if ok && !isHash(name) {
-			parts = append(parts, part)
-		}
-		if i == len(names)-1 && !isHash(name) {
-			if !ok {
-				return "", nil
-			}
-			break
-		}
-		a, err := q.b.fs.Lookup(q.ctx, q.root, at, name)
-		if err != nil {
-			return "", err
-		}
-		if at = a.Ino; isHash(name) {
-			v, err := q.b.fs.Getxattr(q.ctx, q.root, at, nameXattr)
-			if err != nil {
-				return "", err
-			}
-			parts = append(parts, string(v))
-		} else if !ok {
-			return "", nil
-		}
-	}
-	return strings.Join(parts, "/"), nil
+	return events
 }

@@ -1,10 +1,6 @@
 package s3
 
-import (
-	"net/http"
-	"slices"
-	"strings"
-)
+import "net/http"
 
 // operation is one thing that S3 does.
 type operation struct {
@@ -14,6 +10,8 @@ type operation struct {
 	header string // header that picks it among those
 	action string // which policies must allow; "": the operation asks itself
 	makes  bool   // the bucket need not be there
+	// service says that it is about no bucket.
+	service bool
 	// anywhere says of a change that any node may make it: see Door.anywhere.
 	anywhere bool
 	run      func(*request) error
@@ -23,6 +21,9 @@ type operation struct {
 func operations() []operation {
 	const get, put, post, del, head = http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead
 	return []operation{
+		{method: get, service: true, sub: "events", run: listen},
+		{method: get, service: true, run: (*request).listBuckets},
+
 		{method: get, sub: "location", action: "s3:GetBucketLocation", run: (*request).getLocation},
 		{method: get, sub: "versioning", action: "s3:GetBucketVersioning", run: (*request).getVersioning},
 		{method: put, sub: "versioning", action: "s3:PutBucketVersioning", run: (*request).putVersioning},
@@ -62,11 +63,13 @@ func operations() []operation {
 		{method: get, sub: "accelerate", action: "s3:GetAccelerateConfiguration", run: (*request).getAcceleration},
 		{method: get, sub: "requestPayment", action: "s3:GetBucketRequestPayment", run: (*request).getPayer},
 		{method: get, sub: "uploads", action: "s3:ListBucketMultipartUploads", run: (*request).listUploads},
+		{method: get, sub: "events", run: listen},
 		{method: get, sub: "versions", action: "s3:ListBucketVersions", run: (*request).listVersions},
 		{method: get, sub: "list-type", action: "s3:ListBucket", run: (*request).listV2},
 		{method: get, action: "s3:ListBucket", run: (*request).listV1},
 		{method: head, action: "s3:ListBucket", run: (*request).headBucket},
 		{method: put, makes: true, action: "s3:CreateBucket", run: (*request).createBucket},
+		{method: del, header: "X-Minio-Force-Delete", action: "s3:DeleteBucket", run: forceDeleteBucket},
 		{method: del, action: "s3:DeleteBucket", run: (*request).deleteBucket},
 		{method: post, sub: "delete", anywhere: true, run: (*request).deleteObjects},
 
@@ -94,44 +97,34 @@ func operations() []operation {
 	}
 }
 
-// others are the query parameters that pick operations which there are not.
-func others() []string {
-	return []string{
-		"accelerate", "analytics", "intelligent-tiering", "inventory", "logging", "metrics", "ownershipControls",
-		"replication", "requestPayment", "restore", "select", "torrent", "website", "renameObject", "session",
-	}
-}
-
 // none answers that a bucket does not have what no bucket has: tools ask for all settings.
 func none(code, message string) func(*request) error {
 	return func(*request) error { return refuse(code, "%s", message) }
 }
 
-// operation picks what is asked for.
+// operation picks what is asked for, and refuses a request that asks for more.
 func (q *request) operation() (*operation, error) {
-	if q.bucketName == "" {
-		if q.r.Method != http.MethodGet {
-			return nil, refuse("MethodNotAllowed", "The specified method is not allowed against this resource.")
-		}
-		return &operation{run: (*request).listBuckets}, nil
+	op := pick(q)
+	if err := q.words.check(op, q.r.Header, q.query); err != nil {
+		return nil, err
 	}
-	fits := func(op operation) bool {
-		return op.method == q.r.Method && op.object == (q.key != "") && (op.sub == "" || q.query.Has(op.sub)) && (op.header == "" || q.r.Header.Get(op.header) != "")
-	}
-	i := slices.IndexFunc(q.ops, fits)
-	if i >= 0 && q.ops[i].sub != "" {
-		return &q.ops[i], nil
-	}
-	for _, name := range others() {
-		if q.query.Has(name) {
-			return nil, refuse("NotImplemented", "Strake does not have what ?%s asks for.", name)
+	if op.run == nil {
+		return nil, &apiError{
+			Code: "MethodNotAllowed", Message: "The specified method is not allowed against this resource.",
+			header: http.Header{"Allow": {"GET, HEAD, PUT, POST, DELETE"}},
 		}
 	}
-	if i >= 0 {
-		return &q.ops[i], nil
+	return op, nil
+}
+
+// pick finds the operation of a request. Its run is nil if there is none.
+func pick(q *request) *operation {
+	for i := range q.ops {
+		op := &q.ops[i]
+		if op.method == q.r.Method && op.service == (q.bucketName == "") && op.object == (q.key != "" && !op.service) &&
+			(op.sub == "" || q.query.Has(op.sub)) && (op.header == "" || q.r.Header.Get(op.header) != "") {
+			return op
+		}
 	}
-	return nil, &apiError{
-		Code: "MethodNotAllowed", Message: "The specified method is not allowed against this resource.",
-		header: http.Header{"Allow": {strings.Join([]string{"GET", "HEAD", "PUT", "POST", "DELETE"}, ", ")}},
-	}
+	return &operation{method: q.r.Method, object: q.key != ""}
 }

@@ -22,9 +22,6 @@ const smallRemotePut = 256 << 10
 // putObject stores an object. It is replaced at once, when all of the body has arrived, is
 // what the client meant, and is durable.
 func (q *request) putObject() error {
-	if err := checkWhole(q.r.Header); err != nil {
-		return err
-	}
 	rec, err := q.recordOf()
 	if err != nil {
 		return err

@@ -79,6 +79,14 @@ func (q *request) serve() error {
 	if q.r.Method == http.MethodOptions {
 		return q.preflight()
 	}
+	if call := minioCall(q); call != "" {
+		return refuseMinioCall(q, call)
+	}
+	q.allowOrigin()
+	if p := httpdoor.ProbeOf(q.r, q.o.Domains, q.o.WebsiteDomains); p != httpdoor.NoProbe {
+		p.Answer(q.w, q.probes.passes(q.ctx, &q.o, p))
+		return nil
+	}
 	if q.isSTS() {
 		return q.sts()
 	}

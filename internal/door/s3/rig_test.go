@@ -163,7 +163,7 @@ func (r *rig) Leave(_ context.Context, _ string, ino fsapi.Ino, tier string) (bo
 	return true, nil
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t *testing.T, with ...func(*Options)) *rig {
 	t.Helper()
 	fs := &hooked{FS: model.New(model.Options{})}
 	r := &rig{t: t, fs: fs}
@@ -178,6 +178,9 @@ func newRig(t *testing.T) *rig {
 			return nil
 		},
 	})
+	for _, change := range with {
+		change(&d.o)
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	server := d.Serve(l, nil)

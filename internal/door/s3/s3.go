@@ -51,21 +51,29 @@ type Options struct {
 	Domains   []string                 // of which BUCKET.DOMAIN names a bucket
 	// WebsiteDomains are those of which BUCKET.DOMAIN is the website of a bucket.
 	WebsiteDomains []string
-	Clock          clock.Clock
-	Log            *slog.Logger
-	Audit          *audit.Log // nil: none
+	// Health returns why a probe other than httpdoor.ProbeLive fails. A node that does not lead needs none.
+	Health func(context.Context, httpdoor.Probe) error
+	// Origins may use the buckets that have no CORS rules, from now on; nil, as the field itself may be: none may.
+	Origins func() []string
+	Clock   clock.Clock
+	Log     *slog.Logger
+	Audit   *audit.Log // nil: none
 	// Remote says that the volumes are sessions. The bytes of a batch then pass the leader, so fewer go in one.
 	Remote bool
 }
 
 // Door answers requests. Between them it holds only what saves work.
 type Door struct {
-	o    Options
-	ops  []operation
-	root *fsapi.Cred // for what the door keeps for itself
+	o     Options
+	ops   []operation
+	words *vocabulary
+	root  *fsapi.Cred // for what the door keeps for itself
 	// locks serializes changes that take several steps: of bucket settings, the ends of uploads
 	// and object locks. In a cluster the leader makes all of these, so memory is enough.
 	locks keymutex.Mutex
+
+	probes    prober
+	listening listeners
 
 	md5    *md5lanes.Hasher
 	keys   sigv4.Keys
@@ -77,6 +85,7 @@ type Door struct {
 // New makes the door.
 func New(o Options) *Door {
 	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
+	d.words = newVocabulary(d.ops)
 	d.texts.New = func() any { return new([]byte) }
 	d.pages.New = func() any { return new([]named) }
 	return d

@@ -15,7 +15,7 @@ func (q *request) getLocation() error {
 	out := struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ LocationConstraint"`
 		Region  string   `xml:",chardata"`
-	}{Region: q.o.Region}
+	}{Region: q.o.regionOf(&q.b.settings)}
 	if out.Region == "us-east-1" { // which has no name here
 		out.Region = ""
 	}

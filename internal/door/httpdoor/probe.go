@@ -1,0 +1,77 @@
+package httpdoor
+
+import (
+	"net"
+	"net/http"
+	"strings"
+)
+
+// Probe is a health check at the S3 door, at the paths that set-ups for MinIO ask.
+type Probe string
+
+// The probes.
+const (
+	NoProbe          Probe = ""
+	ProbeLive        Probe = "live"         // the process answers
+	ProbeReady       Probe = "ready"        // this node can serve clients
+	ProbeRead        Probe = "cluster/read" // all data can be read
+	ProbeWrite       Probe = "cluster"      // and changes are taken
+	ProbeMaintenance Probe = "maintenance"  // that stays so if this node stops
+)
+
+// ProbePath begins the path of every probe.
+const ProbePath = "/minio/health/"
+
+// ProbeOf returns the probe that a request is. A signed request is none, and neither is one for a host below one of
+// domains: it is about an object.
+func ProbeOf(r *http.Request, domains ...[]string) Probe {
+	name, ok := strings.CutPrefix(r.URL.Path, ProbePath)
+	if !ok || r.Method != http.MethodGet && r.Method != http.MethodHead || r.Header.Get("Authorization") != "" {
+		return NoProbe
+	}
+	query := r.URL.Query()
+	if query.Has("X-Amz-Signature") || query.Has("Signature") || isBelow(r.Host, domains) {
+		return NoProbe
+	}
+	switch p := Probe(name); {
+	case p == ProbeLive || p == ProbeReady:
+		return p
+	case p != ProbeRead && p != ProbeWrite:
+		return NoProbe
+	case query.Get("maintenance") == "true":
+		return ProbeMaintenance
+	default:
+		return p
+	}
+}
+
+func isBelow(host string, domains [][]string) bool {
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	for _, list := range domains {
+		for _, d := range list {
+			if strings.HasSuffix(strings.ToLower(host), "."+strings.ToLower(d)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Status is the HTTP status for a probe that has passed or failed. ProbeLive always passes.
+func (p Probe) Status(passed bool) int {
+	switch {
+	case passed || p == ProbeLive:
+		return http.StatusOK
+	case p == ProbeMaintenance:
+		return http.StatusPreconditionFailed
+	}
+	return http.StatusServiceUnavailable
+}
+
+// Answer answers a probe. It gives no cause, since anybody may ask.
+func (p Probe) Answer(w http.ResponseWriter, passed bool) {
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(p.Status(passed))
+}

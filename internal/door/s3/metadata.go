@@ -1,0 +1,67 @@
+package s3
+
+import (
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
+)
+
+// userMetadata is what MinIO's listings and events show of an object.
+func (r *record) userMetadata() map[string]string {
+	m := map[string]string{}
+	if r.Type != "" {
+		m["content-type"] = r.Type
+	}
+	for name, v := range r.Meta {
+		m[http.CanonicalHeaderKey("x-amz-meta-"+name)] = v
+	}
+	return m
+}
+
+// mayUse asks the policies about an object other than the request's own.
+func mayUse(q *request, who *iam.Identity, b *bucket, action string, o *object) bool {
+	key, rec := o.key, &o.rec
+	if o.old != "" {
+		action = versioned(action)
+	}
+	r := &iam.Request{Action: action, Resource: b.name + "/" + key, Context: q.conditions()}
+	maps.Copy(r.Context, existingTags(rec.Tags))
+	return b.rules.May(who, r, b.rules.ObjectGrants(who, action, rec.Grants)) == nil
+}
+
+// mayReadMetadata reports whether a user could read an object, and so its metadata.
+func mayReadMetadata(q *request, who *iam.Identity, b *bucket, o *object) bool {
+	const read = 4
+	return mayUse(q, who, b, access.GetObject, o) && b.fs.Access(q.ctx, b.rules.Cred(who, who.As(door)), o.attr.Ino, read) == nil
+}
+
+// elementName matches the names of metadata that XML can have as an element.
+var elementName = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
+
+// appendMetadata adds the elements that a listing with ?metadata=true has for a key, as far as the user may read them.
+func appendMetadata(b []byte, q *request, o *object) []byte {
+	if !mayReadMetadata(q, q.who, q.b, o) {
+		return b
+	}
+	b = append(b, "<UserMetadata>"...)
+	m := o.rec.userMetadata()
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		if elementName.MatchString(name) {
+			b = append(appendText(append(b, "<"+name+">"...), m[name]), "</"+name+">"...)
+		}
+	}
+	b = append(b, "</UserMetadata>"...)
+	if len(o.rec.Tags) == 0 || !mayUse(q, q.who, q.b, "s3:GetObjectTagging", o) {
+		return b
+	}
+	tags := url.Values{}
+	for _, t := range o.rec.Tags {
+		tags.Set(t.Key, t.Value)
+	}
+	return append(appendText(append(b, "<UserTags>"...), tags.Encode()), "</UserTags>"...)
+}

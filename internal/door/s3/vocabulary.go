@@ -1,0 +1,184 @@
+package s3
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"unicode"
+)
+
+// extension is a header or a query parameter that changes what a request means, and that Strake does not have.
+// Ignoring it would report success for something else than what was asked.
+type extension struct {
+	name    string                // of a header in canonical form; one that ends in "-" is a prefix
+	on      func(*operation) bool // where it has that meaning; nil: everywhere
+	instead string                // what to do; may be empty
+}
+
+// vocabulary decides which parameters and headers a request may have besides those that pick its operation.
+// It is not changed once it is made.
+type vocabulary struct {
+	headers    []extension
+	parameters map[string]extension
+	ordinary   map[string]bool // parameters that may be empty, and pick no operation
+}
+
+func (op *operation) reads() bool { return op.method == http.MethodGet || op.method == http.MethodHead }
+
+// readsObject reports whether browsers ask for it, with whatever parameters a page adds.
+func (op *operation) readsObject() bool { return op.object && op.reads() }
+
+// changesWhole reports whether it makes, replaces or deletes a bucket or an object.
+func (op *operation) changesWhole() bool { return !op.reads() && (op.sub == "" || op.sub == "uploads") }
+
+// refusedHeaders are tried in order. Other headers are ignored, as by AWS: proxies and SDKs add many.
+func refusedHeaders() []extension {
+	const whole, migrate = "Send the whole object, or its parts as a multipart upload.", "'strake migrate s3://' copies objects with their versions, dates and ETags."
+	uploads := func(op *operation) bool {
+		return op.object && op.changesWhole() && op.method != http.MethodDelete && op.header == ""
+	}
+	return []extension{
+		{name: "Content-Range", on: uploads, instead: whole}, // curl -C sends it (RFC 9110, 14.5)
+		{name: "X-Amz-Write-Offset-Bytes", instead: whole},
+		{name: "X-Amz-Copy-Source-Range", on: (*operation).changesWhole, instead: "Copy a range as a part of a multipart upload."},
+		{name: "X-Amz-Rename-", instead: "Copy the object, which shares its data, and delete the source."},
+		{name: "X-Amz-If-Match-Initiated-Time"},
+		{name: "X-Amz-Meta-Snowball-Auto-Extract", on: uploads, instead: "Upload the files one by one, or unpack the archive on a mount."},
+		{name: "X-Minio-Extract", instead: "Download the archive, or open it on a mount."},
+		{name: "X-Minio-Force-Delete", instead: "Delete the objects and their versions by name, as 'mc rm --recursive --force --versions' does."},
+		{name: "X-Minio-Source-", instead: migrate},
+		{name: "X-Minio-"},
+		{name: "X-Goog-Copy-Source"},
+		{name: "X-Goog-If-", instead: "Use If-Match or If-None-Match."},
+	}
+}
+
+// refusedParameters are those of operations that there are not. Each subresource of operations is refused as well,
+// wherever it picks none.
+func refusedParameters() []extension {
+	const replica = "'strake replica create' replicates a volume to another server."
+	notInBrowsers := func(op *operation) bool { return !op.readsObject() }
+	list := []extension{
+		{name: "versionId", on: func(op *operation) bool {
+			return op.changesWhole() && (!op.object || op.method != http.MethodDelete)
+		}, instead: "The server chooses the ids of new versions."},
+		{name: "partNumber", on: (*operation).changesWhole, instead: "A part needs an uploadId."},
+		{name: "restore", instead: "Every object can be read at once, whatever its storage class."},
+		{name: "select", instead: "Query the objects with a client such as DuckDB."},
+		{name: "renameObject", instead: "Copy the object, which shares its data, and delete the source."},
+		{name: "logging", on: notInBrowsers, instead: "'strake audit' shows the requests."},
+		{name: "torrent"},
+		{name: "lambdaArn"},
+	}
+	for name := range strings.FieldsSeq("replication replication-check replication-metrics replication-reset replication-reset-status") {
+		list = append(list, extension{name: name, on: notInBrowsers, instead: replica})
+	}
+	for name := range strings.FieldsSeq(`Action abac analytics append intelligent-tiering inventory metadataConfiguration metadataInventoryTable
+		metadataJournalTable metadataTable metrics minio-inventory qos qos-metrics session`) {
+		list = append(list, extension{name: name, on: notInBrowsers})
+	}
+	return list
+}
+
+// ordinaryParameters are those that clients send even where they have no value for them.
+const ordinaryParameters = `allow-unordered bucket-region continuation-token delimiter encoding-type fetch-owner key-marker marker max-buckets
+	max-keys max-parts max-uploads metadata part-number-marker partNumber ping prefix start-after suffix upload-id-marker version-id-marker versionId`
+
+func newVocabulary(ops []operation) *vocabulary {
+	v := &vocabulary{headers: refusedHeaders(), parameters: map[string]extension{}, ordinary: map[string]bool{}}
+	for i := range ops {
+		switch sub := ops[i].sub; {
+		case sub == "":
+		case ops[i].object:
+			v.parameters[sub] = extension{name: sub}
+		case v.parameters[sub].name == "": // at an object, ?cors or ?location=x only defeats a cache
+			v.parameters[sub] = extension{name: sub, on: func(op *operation) bool { return !op.readsObject() }}
+		}
+	}
+	for _, e := range refusedParameters() {
+		v.parameters[e.name] = e
+	}
+	for name := range strings.FieldsSeq(ordinaryParameters) {
+		v.ordinary[name] = true
+	}
+	return v
+}
+
+func (e *extension) applies(op *operation) bool { return e.on == nil || e.on(op) }
+
+func (e *extension) refusal(what string) error {
+	return refuse("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.instead))
+}
+
+// check refuses a request that asks for more than op does.
+func (v *vocabulary) check(op *operation, h http.Header, query url.Values) error {
+	for name, values := range h {
+		if err := v.checkHeader(op, name, values[0]); err != nil {
+			return err
+		}
+	}
+	fromBrowser := len(query) > 0 && op.readsObject() && h.Get("Authorization") == ""
+	for name, values := range query {
+		if err := v.checkParameter(op, name, values[0], fromBrowser); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkHeader takes a name in canonical form.
+func (v *vocabulary) checkHeader(op *operation, name, value string) error {
+	for i := range v.headers {
+		e := &v.headers[i]
+		if !strings.HasPrefix(name, e.name) || name != e.name && !strings.HasSuffix(e.name, "-") {
+			continue
+		}
+		if name == op.header || value == "" || strings.EqualFold(value, "false") || !e.applies(op) {
+			return nil
+		}
+		return e.refusal("the header " + name)
+	}
+	return nil
+}
+
+// checkParameter takes an unknown parameter without a value for a subresource. One with a value is ignored, as by AWS.
+func (v *vocabulary) checkParameter(op *operation, name, value string, fromBrowser bool) error {
+	if name == op.sub || name == "" || value == "" && v.ordinary[name] {
+		return nil
+	}
+	e, known := v.parameters[name]
+	switch {
+	case known && e.applies(op):
+	case isHeader(name):
+		return v.checkHeader(op, http.CanonicalHeaderKey(name), value)
+	case value != "" || fromBrowser || !unicode.IsLetter(rune(name[0])):
+		return nil
+	}
+	return e.refusal("?" + name + " for this request")
+}
+
+// isHeader reports whether a parameter stands for a header, as in a presigned URL.
+func isHeader(parameter string) bool {
+	first, _, ok := strings.Cut(parameter, "-")
+	return ok && (strings.EqualFold(first, "x") || strings.EqualFold(first, "content") || first == "response")
+}
+
+// checkForm refuses the fields of a form that would be refused as headers of an upload.
+func (v *vocabulary) checkForm(fields map[string]string) error {
+	put := &operation{method: http.MethodPut, object: true}
+	for name, value := range fields {
+		if err := v.checkHeader(put, http.CanonicalHeaderKey(name), value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forceDeleteBucket deletes an empty bucket, for which MinIO's clients ask in the same way as for a full one.
+func forceDeleteBucket(q *request) error {
+	err := q.deleteBucket()
+	if err != nil && asAPI(err).Code == "BucketNotEmpty" && !strings.EqualFold(q.r.Header.Get("X-Minio-Force-Delete"), "false") {
+		return refuse("NotImplemented", "Strake does not delete a bucket with its content: %v. Delete its objects and their versions first.", err)
+	}
+	return err
+}
