@@ -100,7 +100,7 @@ func (s *Signature) canonicalOld(r *http.Request) (string, error) {
 		b.WriteString("/" + s.Bucket)
 	}
 	b.WriteString(r.URL.EscapedPath())
-	slices.Sort(query)
+	slices.SortFunc(query, byName)
 	if len(query) > 0 {
 		b.WriteString("?" + strings.Join(query, "&"))
 	}

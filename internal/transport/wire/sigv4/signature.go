@@ -1,6 +1,7 @@
 package sigv4
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha1" //nolint:gosec // HMAC-SHA-1 is not broken, and old forms have it
 	"crypto/sha256"
@@ -115,7 +116,7 @@ func parseHeader(r *http.Request, auth string) (*Signature, error) {
 	date := r.Header.Get("X-Amz-Date")
 	var err error
 	if s.Time, err = time.Parse(dateForm, date); err != nil {
-		if s.Time, err = http.ParseTime(r.Header.Get("Date")); err != nil {
+		if s.Time, err = parseDate(r.Header.Get("Date")); err != nil {
 			return nil, refuse("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
 		}
 	}
@@ -270,8 +271,24 @@ func (s *Signature) canonicalQuery(raw string) string {
 		}
 		pairs = append(pairs, Escape(name, false)+"="+Escape(value, false))
 	}
-	slices.Sort(pairs)
+	slices.SortFunc(pairs, byName)
 	return strings.Join(pairs, "&")
+}
+
+// byName orders parameters, each NAME or NAME=VALUE, by name and then by value. As whole texts, v2=1 would
+// come before v=1.
+func byName(a, b string) int {
+	aName, aValue, _ := strings.Cut(a, "=")
+	bName, bValue, _ := strings.Cut(b, "=")
+	return cmp.Or(strings.Compare(aName, bName), strings.Compare(aValue, bValue))
+}
+
+// parseDate reads a Date header. Python writes its zone as -0000, which HTTP does not have.
+func parseDate(text string) (time.Time, error) {
+	if t, err := time.Parse(time.RFC1123Z, text); err == nil {
+		return t, nil
+	}
+	return http.ParseTime(text)
 }
 
 func unescape(s string) string {

@@ -180,3 +180,17 @@ func FuzzChunks(f *testing.F) {
 		}
 	})
 }
+
+func TestParametersAreSortedByName(t *testing.T) {
+	const want = "select=&select-type=2&v=1&v=2&v2=0"
+	if got := new(Signature).canonicalQuery("v2=0&select-type=2&v=2&select&v=1"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestDateWithNumericZone(t *testing.T) {
+	s, err := Parse(request(t, "GET", "https://h/", nil, "Date", "Fri, 24 May 2013 00:00:00 -0000", "X-Amz-Content-Sha256", UnsignedPayload, "Authorization", signed("date;host", "0")))
+	if err != nil || !s.Time.Equal(exampleTime()) {
+		t.Errorf("%v, %v", s, err)
+	}
+}
