@@ -10,9 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"mime"
 	"net/http"
-	"path"
 	"strings"
 	"time"
 
@@ -76,11 +74,7 @@ func readFiles() map[string]file {
 		}
 		body, _ := embedded.ReadFile(name)
 		sum := sha256.Sum256(body)
-		kind := mime.TypeByExtension(path.Ext(name))
-		if path.Ext(name) == ".js" { // the system's table may say something else, and browsers are strict here
-			kind = "text/javascript; charset=utf-8"
-		}
-		files[strings.TrimPrefix(name, "pages/")] = file{body, kind, `"` + hex.EncodeToString(sum[:8]) + `"`}
+		files[strings.TrimPrefix(name, "pages/")] = file{body, httpdoor.MediaType(name), `"` + hex.EncodeToString(sum[:8]) + `"`}
 		return nil
 	})
 	return files

@@ -2,9 +2,7 @@ package rest
 
 import (
 	"io"
-	"mime"
 	"net/http"
-	"path"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,7 +17,7 @@ const sniffed = 512
 // look like. A HEAD does not read them, and may leave out what only they say (RFC 9110,
 // 9.3.2).
 func describe(h http.Header, method, name string, c *httpdoor.Content) error {
-	kind := mime.TypeByExtension(path.Ext(name))
+	kind := httpdoor.MediaType(name)
 	switch {
 	case kind != "":
 	case method == http.MethodHead:

@@ -200,7 +200,7 @@ func (q *request) copiedRecord(s *source) (record, error) {
 		if s.from.b.name == q.b.name && s.o.key == q.key && same && !s.from.query.Has("versionId") {
 			return rec, refuse("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
-		rec.Type, rec.Headers, rec.Meta = old.Type, withRedirect(old.Headers, redirect), old.Meta
+		rec.Type, rec.Headers, rec.Meta = s.o.mediaType(), withRedirect(old.Headers, redirect), old.Meta
 	}
 	if tagging != "REPLACE" {
 		rec.Tags = old.Tags

@@ -215,11 +215,7 @@ func (o *object) show(h http.Header) {
 	r := &o.rec
 	h.Set("ETag", `"`+r.etag(&o.attr)+`"`)
 	h.Set("Last-Modified", httpTime(o.attr.Mtime))
-	if r.Type != "" {
-		h.Set("Content-Type", r.Type)
-	} else {
-		h.Set("Content-Type", "binary/octet-stream")
-	}
+	h.Set("Content-Type", cmp.Or(o.mediaType(), "binary/octet-stream"))
 	for name, v := range r.Headers {
 		h.Set(name, v)
 	}

@@ -235,7 +235,7 @@ func (p *place) file(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer func() { _ = f.Close() }() // reading said what went wrong
 	c := httpdoor.NewContent(r.Context(), f, p.attr.Size)
-	kind := cmp.Or(mime.TypeByExtension(path.Ext(p.name())), "application/octet-stream")
+	kind := cmp.Or(httpdoor.MediaType(p.name()), "application/octet-stream")
 	httpdoor.SetType(w.Header(), kind)
 	if httpdoor.Active(kind) || r.URL.Query().Has("download") {
 		w.Header().Set("Content-Disposition", Attachment(p.name()))

@@ -1,10 +1,9 @@
 package webdav
 
 import (
+	"cmp"
 	"errors"
-	"mime"
 	"net/http"
-	"path"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -14,10 +13,7 @@ import (
 
 // mediaType is what a file is, by its name: to look into each would make lists of files slow.
 func mediaType(name string) string {
-	if t := mime.TypeByExtension(path.Ext(name)); t != "" {
-		return t
-	}
-	return "application/octet-stream"
+	return cmp.Or(httpdoor.MediaType(name), "application/octet-stream")
 }
 
 // get answers GET and HEAD; http.ServeContent does ranges and conditions.
