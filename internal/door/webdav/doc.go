@@ -16,6 +16,9 @@
 // that is longer than an attribute's name may be, it is user.dav.# and the SHA-256 of
 // {NAMESPACE}NAME in hexadecimal. The value is the property's XML element, whole.
 //
+// The attribute user.dav.checksums has the content's stamp (fsapi.Attr.ContentStamp), its size and its
+// checksums as ownCloud shows them, with spaces between. It counts only while stamp and size are the file's.
+//
 // # Locks
 //
 // Locks are in memory, by path. While one lives on a file, the door holds the file's

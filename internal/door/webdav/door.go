@@ -34,6 +34,7 @@ type Options struct {
 type Door struct {
 	o     Options
 	locks *lockTable
+	sums  sumCache
 }
 
 // New makes the door.

@@ -25,6 +25,7 @@ type place struct {
 	dir    fsapi.Attr // in which it is or would be; Ino 0: there is none, or it is the root
 	name   string     // in dir
 	attr   fsapi.Attr // Ino 0: it is not there
+	sums   string     // of the content, as ownCloud shows them, if a PROPFIND asks; "": not known
 }
 
 func (p *place) there() bool  { return p.attr.Ino != 0 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -149,6 +150,11 @@ func (q *request) follow(m *place) bool {
 
 // describe writes the response of one place. It writes nothing where there is an error.
 func (q *request) describe(x *writer, p *place, a *asked) error {
+	if p.attr.Type == fsapi.TypeRegular && slices.Contains(a.names, name{ownCloudNS, "checksums"}) {
+		if err := q.findSums(x, p); err != nil {
+			return err
+		}
+	}
 	var found, missing bytes.Buffer
 	f, m := &writer{w: &found}, &writer{w: &missing}
 	if err := q.properties(f, m, p, a); err != nil {

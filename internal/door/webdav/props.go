@@ -15,8 +15,9 @@ import (
 
 // Namespaces of others whose properties Strake knows.
 const (
-	windowsNS = "urn:schemas-microsoft-com:"
-	apacheNS  = "http://apache.org/dav/props/"
+	windowsNS  = "urn:schemas-microsoft-com:"
+	ownCloudNS = "http://owncloud.org/ns"
+	apacheNS   = "http://apache.org/dav/props/"
 )
 
 // live is a property that Strake makes from what it knows of a file.
@@ -57,6 +58,10 @@ func lives() []live {
 			return true, nil
 		}},
 		{name: name{davNS, "getlastmodified"}, all: true, write: modified, set: setModified},
+		{name: name{davNS, "lastmodified"}, write: modified, set: setModified}, // by which rclone sets the time at ownCloud
+		{name: name{ownCloudNS, "checksums"}, write: showSums, set: func(string) (vfs.SetAttr, error) {
+			return vfs.SetAttr{}, nil // rclone repeats them with a time; only the content decides them
+		}},
 		{name: name{windowsNS, "Win32LastModifiedTime"}, write: modified, set: setModified},
 		{name: name{windowsNS, "Win32LastAccessTime"}, write: func(_ *request, x *writer, p *place) (bool, error) {
 			x.raw(httpTime(p.attr.Atime))

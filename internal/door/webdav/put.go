@@ -27,12 +27,18 @@ type upload struct {
 	mode  uint32
 	mtime *time.Time // nil: now
 	given bool       // the request has conditions
+	body  io.Reader
+	sums  *digest // of the body; nil: the client sent no checksum
 }
 
 // put replaces a file. A small body goes with its name in one transaction; a large one is
 // written beside the name and renamed over it when it is durable.
 func (q *request) put() error {
-	u := &upload{request: q}
+	u := &upload{request: q, body: q.r.Body}
+	if claimed := q.r.Header.Get("OC-Checksum"); claimed != "" {
+		u.sums = newDigest(claimed)
+		u.body = io.TeeReader(u.body, u.sums)
+	}
 	if err := u.prepare(); err != nil {
 		return err
 	}
@@ -140,8 +146,11 @@ func (u *upload) store() (fsapi.Attr, error) {
 
 func (u *upload) small(n int64) (fsapi.Attr, error) {
 	data := make([]byte, n+1) // so that the end is seen
-	if _, err := httpdoor.Fill(u.r.Body, data); !errors.Is(err, io.EOF) {
+	if _, err := httpdoor.Fill(u.body, data); !errors.Is(err, io.EOF) {
 		return fsapi.Attr{}, httpdoor.Unfinished(err)
+	}
+	if err := u.whole(n); err != nil {
+		return fsapi.Attr{}, err
 	}
 	for range mostTries {
 		a, err := u.commit(vfs.Op{Kind: vfs.OpPut, Path: u.p.path, Data: data[:n], Mode: u.mode, IfAbsent: u.old.Ino == 0})
@@ -167,6 +176,9 @@ func (u *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	if u.old.Ino != 0 && u.given {
 		ops = []vfs.Op{{Kind: vfs.OpSetattr, Path: u.p.path, IfIno: u.old.Ino, IfChange: u.old.Change}, op}
 	}
+	if u.sums != nil {
+		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: u.p.path, To: sumsXattr, Data: []byte(u.sums.record()), Stamped: true})
+	}
 	if u.mtime != nil {
 		ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: u.p.path, Set: vfs.SetAttr{Mtime: u.mtime}})
 	}
@@ -185,7 +197,7 @@ func (u *upload) large() (fsapi.Attr, error) {
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	n, err := httpdoor.Receive(u.ctx, f, 0, u.r.Body)
+	n, err := httpdoor.Receive(u.ctx, f, 0, u.body)
 	if err == nil {
 		err = u.whole(n)
 	}
@@ -232,6 +244,14 @@ func (u *upload) place(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 // claim gives the file its name if nobody else has it.
 func (u *upload) claim(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 	fs, dir := u.p.fs, u.p.dir.Ino
+	if u.sums != nil {
+		if a, err = fs.Getattr(u.ctx, ino); err != nil {
+			return a, err
+		}
+		if err := fs.Setxattr(u.ctx, cred, ino, sumsXattr, u.sums.stamped(&a), 0); err != nil {
+			return a, err
+		}
+	}
 	if u.mtime != nil {
 		if _, err := fs.Setattr(u.ctx, cred, ino, vfs.SetAttr{Mtime: u.mtime}); err != nil {
 			return a, err
@@ -246,11 +266,14 @@ func (u *upload) claim(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 	return fs.Getattr(u.ctx, ino)
 }
 
-// whole compares with what Finder says of a body that it sends in chunks.
+// whole compares a body of n bytes with its checksum, and with what Finder says of one that it sends in chunks.
 func (u *upload) whole(n int64) error {
 	text := u.r.Header.Get("X-Expected-Entity-Length")
 	if want, err := strconv.ParseInt(text, 10, 64); text != "" && u.r.ContentLength < 0 && (err != nil || want != n) {
 		return fsapi.Errorf(fsapi.Invalid, "%d bytes came, and X-Expected-Entity-Length is %s: send the file again", n, text)
+	}
+	if u.sums != nil {
+		return u.sums.verify()
 	}
 	return nil
 }
