@@ -2,6 +2,7 @@ package s3
 
 import (
 	"encoding/xml"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -55,6 +56,9 @@ func (q *request) erase(key, id string, versioned bool, h http.Header) (removed,
 		if err != nil {
 			return removed{}, err
 		}
+		if t.now == nil && conditional(h) {
+			return removed{}, checkDeleted(h, t)
+		}
 		if err := checkDelete(h, t.now); err != nil {
 			return removed{}, err
 		}
@@ -68,6 +72,16 @@ func (q *request) erase(key, id string, versioned bool, h http.Header) (removed,
 			return r, err
 		}
 	}
+}
+
+// checkDeleted answers a conditional deletion of a key without a present version, which changes nothing.
+// A delete marker has no entity tag, size or time that a client could name.
+func checkDeleted(h http.Header, t *target) error {
+	named := strings.Trim(h.Get("If-Match"), "*") + h.Get("X-Amz-If-Match-Size") + h.Get("X-Amz-If-Match-Last-Modified-Time")
+	if named != "" && t.newest != "" {
+		return failed("the latest version is a delete marker")
+	}
+	return nil
 }
 
 // removal deletes what was looked at: with conditions, only as it was then.
@@ -85,7 +99,8 @@ func (q *request) unlink(t *target, h http.Header) error {
 		return nil
 	}
 	if t.now.rec.Folder {
-		if err := q.b.fs.Removexattr(q.ctx, q.cred, t.now.attr.Ino, objectXattr); err != nil {
+		err := q.b.fs.Removexattr(q.ctx, q.cred, t.now.attr.Ino, objectXattr)
+		if err != nil && !errors.Is(err, fsapi.NoAttr) && !isGone(err) { // else another request was faster
 			return err
 		}
 		return q.prune(t.dirs)
@@ -148,11 +163,17 @@ func (q *request) removeVersion(key, id string, h http.Header) (removed, error) 
 		if isMissing(err) {
 			return removed{version: id}, nil
 		}
+		if isGone(err) && try < maxTries { // the history went with its last version, which may be the present one now
+			continue
+		}
 		if err != nil {
 			return removed{}, err
 		}
 		if err := checkDelete(h, o); err != nil {
 			return removed{}, err
+		}
+		if o.rec.Folder && o.old == "" { // the directory stays for the keys in it
+			return removed{version: id}, q.unlink(&target{place: o.place, now: o}, h)
 		}
 		if err := q.releaseGovernance(o); err != nil {
 			return removed{}, err
@@ -186,7 +207,8 @@ func (q *request) removeOnce(o *object, h http.Header) error {
 }
 
 // successor gives the key to the newest version that is left, if the one that goes was before
-// all others, and that is no delete marker.
+// all others, and that is no delete marker. Otherwise it checks that the version in the way is still there:
+// two deletions at once would each leave the work to the other.
 func (q *request) successor(o *object) (ops []vfs.Op, err error) {
 	to := o.path
 	if o.old != "" { // a marker hides the versions before it; any other is one of those
@@ -194,8 +216,11 @@ func (q *request) successor(o *object) (ops []vfs.Op, err error) {
 			return nil, nil
 		}
 		t, err := q.aim(o.key)
-		if err != nil || t.now != nil {
+		if err != nil {
 			return nil, err
+		}
+		if t.now != nil {
+			return t.now.stillThere(), nil
 		}
 		free, err := q.free(t)
 		if err != nil {
@@ -208,15 +233,21 @@ func (q *request) successor(o *object) (ops []vfs.Op, err error) {
 		if p.old == o.old {
 			return true
 		}
-		if !p.rec.Deleted && (o.old == "" || p.old > o.old) {
-			next = p
-		}
+		next = p
 		return false
 	})
 	if next == nil || err != nil {
 		return nil, err
 	}
+	if next.rec.Deleted || next.old < o.old {
+		return next.stillThere(), nil
+	}
 	return append(ops, vfs.Op{Kind: vfs.OpRename, Path: next.path, To: to, IfIno: next.attr.Ino, Retained: true}), q.recordID(next)
+}
+
+// stillThere fails a batch if a version has left its place.
+func (o *object) stillThere() []vfs.Op {
+	return []vfs.Op{{Kind: vfs.OpSetattr, Path: o.path, IfIno: o.attr.Ino}}
 }
 
 // free fails later if anything was written where a target has nothing: a file that is renamed

@@ -1,8 +1,11 @@
 package s3
 
 import (
+	"cmp"
 	"encoding/xml"
 	"strconv"
+
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // listVersions answers all versions of the keys, the newest of each first.
@@ -52,7 +55,7 @@ func (q *request) listVersions() error {
 type versionList struct {
 	*listing
 	q    *request
-	from string // the last version of the page before; "": none
+	from string // the last version of the page before: its id or its position; "": none
 	seen bool   // it was come by
 	last string
 	done string // the key that was answered last
@@ -67,27 +70,25 @@ func (v *versionList) key(e *entry) (int, error) {
 	if v.from != "" && e.key != v.after { // the marker's key has gone
 		v.seen = true
 	}
-	n, first := 0, true
+	n, first, position := 0, true, ""
 	one := func(o *object) bool {
 		id := o.version()
 		if !v.seen {
-			v.seen, first = id == v.from, false
-			return true
+			if v.seen = o.position() > v.from && !v.endedAt(o); !v.seen { // the marker's version may be deleted by now
+				v.seen, first = v.endedAt(o), false
+				return true
+			}
 		}
 		if v.count+n >= v.max {
-			v.truncated = true
+			v.truncated, v.last = true, position
 			return false
 		}
 		v.add(o, id, first)
-		v.last, first = id, false
+		v.last, position, first = id, o.position(), false
 		n++
 		return true
 	}
 	now := &object{attr: e.attr, rec: e.rec, place: place{key: e.key}}
-	if e.rec.Folder {
-		one(now)
-		return n, nil
-	}
 	p, err := placeOf(e.key)
 	if err != nil {
 		return n, err
@@ -104,6 +105,15 @@ func (v *versionList) key(e *entry) (int, error) {
 	}
 	return n, err
 }
+
+// endedAt reports whether the page before ended with a version.
+func (v *versionList) endedAt(o *object) bool {
+	return o.version() == v.from || o.position() == v.from || o.old == "" && o.version() == vfs.VersionID(v.from)
+}
+
+// position sorts a version among those of its key, the newest first. It is the id of most; that of the
+// null version says nothing about where to go on once it is deleted.
+func (o *object) position() string { return cmp.Or(o.old, o.keepAs) }
 
 func (v *versionList) add(o *object, id string, latest bool) {
 	b, name := v.contents, "Version"
