@@ -46,6 +46,7 @@ type settings struct {
 	SSERule    encryptionRule `json:"sse_rule,omitzero"`
 	Life       []lifeRule     `json:"life,omitempty"`
 	MoveSmall  bool           `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
+	MFADelete  string         `json:"mfa_delete,omitempty"` // Disabled, once a client has said so
 	Hooks      []hookRule     `json:"hooks,omitempty"`
 	Website    *website       `json:"website,omitempty"`
 	Region     string         `json:"region,omitempty"` // that it was created in; "": the server's

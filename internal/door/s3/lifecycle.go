@@ -1,6 +1,8 @@
 package s3
 
 import (
+	"cmp"
+	"crypto/rand"
 	"encoding/xml"
 	"net/http"
 	"slices"
@@ -27,6 +29,8 @@ type lifeRule struct {
 
 	Moves    []transition `json:"moves,omitempty"`     // of the present version
 	OldMoves []transition `json:"old_moves,omitempty"` // of the others
+
+	Form lifeForm `json:"form,omitempty"`
 }
 
 // The document of a lifecycle.
@@ -46,22 +50,25 @@ type (
 		Abort      *abortXML       `xml:"AbortIncompleteMultipartUpload,omitempty"`
 		Moves      []transitionXML `xml:"Transition,omitempty"`
 		OldMoves   []transitionXML `xml:"NoncurrentVersionTransition,omitempty"`
+		Others     unknownXML      `xml:",any"`
 	}
 	lifeFilterXML struct {
-		Prefix  string         `xml:",omitempty"`
+		Prefix  *string        `xml:",omitempty"`
 		Tag     []tag          `xml:",omitempty"`
-		Larger  int64          `xml:"ObjectSizeGreaterThan,omitempty"`
-		Smaller int64          `xml:"ObjectSizeLessThan,omitempty"`
+		Larger  *int64         `xml:"ObjectSizeGreaterThan,omitempty"`
+		Smaller *int64         `xml:"ObjectSizeLessThan,omitempty"`
 		And     *lifeFilterXML `xml:",omitempty"`
+		Others  unknownXML     `xml:",any"`
 	}
 	expirationXML struct {
-		Days   int    `xml:",omitempty"`
-		Date   string `xml:",omitempty"`
-		Marker bool   `xml:"ExpiredObjectDeleteMarker,omitempty"`
+		Days   *int       `xml:",omitempty"`
+		Date   string     `xml:",omitempty"`
+		Marker *bool      `xml:"ExpiredObjectDeleteMarker,omitempty"`
+		Others unknownXML `xml:",any"`
 	}
 	noncurrentXML struct {
-		Days int `xml:"NoncurrentDays,omitempty"`
-		Keep int `xml:"NewerNoncurrentVersions,omitempty"`
+		Days int  `xml:"NoncurrentDays,omitempty"`
+		Keep *int `xml:"NewerNoncurrentVersions,omitempty"`
 	}
 	abortXML struct {
 		Days int `xml:"DaysAfterInitiation"`
@@ -73,36 +80,23 @@ const maxLifeRules = 1000
 
 func (x *lifeRuleXML) read() (r lifeRule, err error) {
 	bad := func(why string) (lifeRule, error) { return r, refuse("MalformedXML", "%s", why) }
-	r = lifeRule{ID: x.ID, Off: x.Status == "Disabled"}
-	f := x.Filter
-	if f != nil && f.And != nil {
-		f = f.And
-	}
+	r = lifeRule{ID: cmp.Or(x.ID, rand.Text()), Off: x.Status == "Disabled"}
 	switch {
 	case x.Status != "Enabled" && x.Status != "Disabled":
 		return bad("The Status of a lifecycle rule is Enabled or Disabled")
 	case len(x.ID) > 255:
 		return r, refuse("InvalidArgument", "ID length should not exceed allowed limit of 255")
-	case f != nil:
-		r.Prefix, r.Tags, r.Larger, r.Smaller = f.Prefix, f.Tag, f.Larger, f.Smaller
-	case x.Prefix != nil:
-		r.Prefix = *x.Prefix
-	default:
-		return bad("A lifecycle rule needs a Filter")
 	}
-	if e := x.Expiration; e != nil {
-		r.Days, r.Markers = e.Days, e.Marker
-		if e.Date != "" {
-			if r.Date, err = lifeDate(e.Date); err != nil {
-				return r, err
-			}
-		}
-		if n := count(e.Days != 0, e.Date != "", e.Marker); n != 1 || e.Days < 0 {
-			return bad("Expiration has either Days, Date or ExpiredObjectDeleteMarker")
+	if err := cmp.Or(x.Others.refuse("a lifecycle rule"), r.readFilter(x)); err != nil {
+		return r, err
+	}
+	if x.Expiration != nil {
+		if err := r.readExpiration(x.Expiration); err != nil {
+			return r, err
 		}
 	}
 	if n := x.Noncurrent; n != nil {
-		if r.OldDays, r.OldKeep = n.Days, n.Keep; n.Days < 1 || n.Keep < 0 {
+		if r.OldDays, r.OldKeep = n.Days, given(n.Keep, &r.Form, formNoKeep); n.Days < 1 || r.OldKeep < 0 {
 			return bad("NoncurrentDays must be a positive integer")
 		}
 	}
@@ -182,21 +176,13 @@ func count(list ...bool) (n int) {
 }
 
 func (r *lifeRule) xml() lifeRuleXML {
-	x := lifeRuleXML{ID: r.ID, Status: "Enabled", Filter: &lifeFilterXML{Prefix: r.Prefix}}
+	x := lifeRuleXML{ID: r.ID, Status: "Enabled", Expiration: r.expiration()}
 	if r.Off {
 		x.Status = "Disabled"
 	}
-	if len(r.Tags) > 0 || r.Larger != 0 || r.Smaller != 0 {
-		x.Filter = &lifeFilterXML{And: &lifeFilterXML{Prefix: r.Prefix, Tag: r.Tags, Larger: r.Larger, Smaller: r.Smaller}}
-	}
-	if r.Days != 0 || !r.Date.IsZero() || r.Markers {
-		x.Expiration = &expirationXML{Days: r.Days, Marker: r.Markers}
-		if !r.Date.IsZero() {
-			x.Expiration.Date = stamp(r.Date)
-		}
-	}
+	r.showFilter(&x)
 	if r.OldDays != 0 {
-		x.Noncurrent = &noncurrentXML{r.OldDays, r.OldKeep}
+		x.Noncurrent = &noncurrentXML{r.OldDays, element(r.OldKeep, r.Form, formNoKeep)}
 	}
 	if r.Uploads != 0 {
 		x.Abort = &abortXML{r.Uploads}
@@ -235,7 +221,7 @@ func (q *request) putLifecycle() error {
 		if rules[i], err = in.Rules[i].read(); err != nil {
 			return err
 		}
-		if id := rules[i].ID; id != "" && ids[id] {
+		if id := rules[i].ID; ids[id] {
 			return refuse("InvalidArgument", "Rule ID must be unique. Found same ID for more than one rule: %s", id)
 		}
 		ids[rules[i].ID] = true
@@ -266,6 +252,9 @@ func day(since time.Time, days int) time.Time {
 // about reports whether a rule is about an object.
 func (r *lifeRule) about(key string, a *fsapi.Attr, rec *record) bool {
 	if size := rec.size(a); r.Off || !strings.HasPrefix(key, r.Prefix) || r.Larger != 0 && size <= r.Larger || r.Smaller != 0 && size >= r.Smaller {
+		return false
+	}
+	if r.Form.has(formLarger) && a.Size == 0 && a.Type != 0 && !rec.Deleted { // uploads and delete markers have no size
 		return false
 	}
 	for _, t := range r.Tags {

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"encoding/xml"
 	"errors"
 	"net/http"
@@ -23,14 +24,15 @@ func (q *request) getLocation() error {
 }
 
 type versioningXML struct {
-	XMLName   xml.Name `xml:"VersioningConfiguration"`
-	NS        string   `xml:"xmlns,attr,omitempty"`
-	Status    string   `xml:",omitempty"`
-	MFADelete string   `xml:"MfaDelete,omitempty"`
+	XMLName   xml.Name   `xml:"VersioningConfiguration"`
+	NS        string     `xml:"xmlns,attr,omitempty"`
+	Status    string     `xml:",omitempty"`
+	MFADelete string     `xml:"MfaDelete,omitempty"`
+	Others    unknownXML `xml:",any"`
 }
 
 func (q *request) getVersioning() error {
-	return q.xml(http.StatusOK, versioningXML{NS: namespace, Status: q.b.settings.Versioning})
+	return q.xml(http.StatusOK, versioningXML{NS: namespace, Status: q.b.settings.Versioning, MFADelete: q.b.settings.MFADelete})
 }
 
 func (q *request) putVersioning() error {
@@ -38,15 +40,18 @@ func (q *request) putVersioning() error {
 	if err := q.document(&in); err != nil {
 		return err
 	}
+	if err := in.Others.refuse("the versioning of a bucket"); err != nil {
+		return err
+	}
 	switch {
-	case in.MFADelete == "Enabled":
+	case in.MFADelete != "" && in.MFADelete != "Disabled":
 		return refuse("NotImplemented", "Strake has no MFA Delete; object lock keeps versions from being deleted")
 	case in.Status != "Enabled" && in.Status != "Suspended":
 		return refuse("IllegalVersioningConfigurationException", "The Versioning element must be specified: Enabled or Suspended")
 	case in.Status == "Suspended" && q.b.settings.Lock != nil:
 		return refuse("InvalidBucketState", "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.Versioning = in.Status })
+	return q.configure(http.StatusOK, func(s *settings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
 }
 
 func (q *request) getPolicy() error {
