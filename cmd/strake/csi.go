@@ -39,6 +39,7 @@ type csiCmd struct {
 
 	Protocol   string `help:"Controller: how nodes mount files of storage classes that do not say so (default: fuse if the server belongs to a cluster with failover, else nfs)." enum:",fuse,nfs,9p" default:"" placeholder:"PROTOCOL"`
 	AlwaysFUSE bool   `name:"always-fuse" help:"Node: mount by fuse also the volumes that were made for nfs or 9p."`
+	FSGroup    bool   `name:"apply-fs-group" help:"Node: apply the fsGroup of pods in kubelet's place, and only to volumes whose top directory lacks it."`
 	Mounts     string `help:"Node: directory for mounts by fuse. In a container it must be the same as on the machine (default: /var/lib/kubelet/plugins/NAME/volumes)." type:"path" placeholder:"DIR"`
 
 	NFS   string `name:"nfs" help:"Where nodes find the NFS server (default: as the server says)." placeholder:"HOST:PORT"`
@@ -58,7 +59,7 @@ Examples:
 func (c *csiCmd) Run(g *globals) error {
 	g.local = true
 	o := csi.Options{
-		Name: c.Name, Version: api.Version(), Endpoint: c.Endpoint, Volume: c.Volume, Protocol: c.Protocol, AlwaysFUSE: c.AlwaysFUSE, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Name: c.Name, Version: api.Version(), Endpoint: c.Endpoint, Volume: c.Volume, Protocol: c.Protocol, AlwaysFUSE: c.AlwaysFUSE, ApplyGroup: c.FSGroup, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		Locate: csi.Locator{Files: c.files(g), NBD: (&diskServers{g: g, named: c.NBD}).find},
 	}
 	if slices.Contains(c.Role, roleController) {

@@ -20,11 +20,17 @@ func TestChart(t *testing.T) {
 	for _, c := range []struct {
 		values []string
 		want   string // of what is rendered
+		lacks  string
 		refuse string // or why it is not
 	}{
 		{values: outside, want: "--nfs=nas:2049"},
 		{values: append([]string{"--set", "server.ca=PEM", "--set", "storageClasses[0].parameters.copies=hot:2", "--set", "storageClasses[0].name=x"}, outside...), want: `copies: "hot:2"`},
 		{values: outside, want: "--protocol=nfs"},
+		{values: outside, want: "seLinuxOptions: {type: spc_t"},
+		{values: outside, want: "path: /var/lib/kubelet/plugins/csi.strakefs.github.io/socket,", lacks: "path: /var/lib/kubelet/plugins/csi.strakefs.github.io,"},
+		{values: outside, want: "--apply-fs-group"},
+		{values: append([]string{"--set", "driver.fsGroupPolicy=None"}, outside...), lacks: "--apply-fs-group"},
+		{values: append([]string{"--set", "driver.fsGroupChangePolicy=Always"}, outside...), lacks: "--apply-fs-group"},
 		{values: append([]string{"--set", "server.nodeToken=y"}, outside...), want: "--protocol=fuse"},
 		{values: append([]string{"--set", "server.nodeToken=y", "--set", `server.url=https://nas1:7420\,https://nas2:7420`}, outside[2:]...), want: "--nfs=nas1:2049"},
 		{values: append([]string{"--set", "server.nodeToken=y", "--set", `server.url=https://nas1:7420\,https://nas2`}, outside[2:]...), want: "--nbd=nas1:10809,nas2:10809\n"},
@@ -43,6 +49,9 @@ func TestChart(t *testing.T) {
 		out, err := exec.Command(helm, append([]string{"template", "strake", chart, "--namespace", "strake", "--kube-version", "1.30.0"}, c.values...)...).CombinedOutput()
 		if (err != nil) != (c.refuse != "") || !strings.Contains(string(out), c.want+c.refuse) {
 			t.Errorf("with %q: %v, want %q:\n%s", c.values, err, c.want+c.refuse, out)
+		}
+		if c.lacks != "" && strings.Contains(string(out), c.lacks) {
+			t.Errorf("with %q there is %q:\n%s", c.values, c.lacks, out)
 		}
 	}
 	for _, values := range [][]string{outside, inside} {

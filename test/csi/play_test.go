@@ -2,6 +2,7 @@ package csi
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
 // kube does on a node, in a virtual machine, what Kubernetes does. What fails ends it.
@@ -32,7 +35,7 @@ type kube struct {
 }
 
 // plays are what machines run, by name.
-var plays = map[string]func(k *kube){"files": playFiles, "second": playSecond, "disk": playDisk, "remote": playRemote}
+var plays = map[string]func(k *kube){"files": playFiles, "second": playSecond, "disk": playDisk, "remote": playRemote, "kubelet": playKubelet}
 
 // play runs one in this machine. The driver finds its server by its environment.
 func play(name string) (code int) {
@@ -43,7 +46,9 @@ func play(name string) (code int) {
 		}
 	}()
 	k := &kube{program: []string{os.Getenv("STRAKE"), "csi"}, socket: "/run/csi.sock", dir: "/pods", staging: "/staging"}
-	k.start()
+	if name != "kubelet" { // it prepares its node first
+		k.start()
+	}
 	plays[name](k)
 	return 0
 }
@@ -129,9 +134,34 @@ func (k *kube) create(r *spec.CreateVolumeRequest) *spec.Volume {
 	return got(k.CreateVolume(ctx(), r)).GetVolume()
 }
 
+// stagingPath makes that of a volume, with kubelet's note beside it.
+func (k *kube) stagingPath(v *spec.Volume) string {
+	dir := filepath.Join(k.staging, fmt.Sprintf("%x", sha256.Sum256([]byte(v.GetVolumeId()))))
+	must(os.MkdirAll(dir, 0o750))
+	write(dir+"/vol_data.json", fmt.Sprintf(`{"driverName":"csi.strakefs.github.io","volumeHandle":%q}`, v.GetVolumeId()))
+	_ = os.Mkdir(dir+"/globalmount", 0o750) // it may be there, with a dead mount
+	return dir + "/globalmount"
+}
+
+// otherRefs are the mounts for which kubelet does not unstage a volume: those with the device and root of its staging path.
+func otherRefs(path string) (refs []string) {
+	table := mountinfo.Table("self")
+	var dev, root string
+	for _, m := range table {
+		if rest, ok := strings.CutPrefix(path+"/", strings.TrimSuffix(m.At, "/")+"/"); ok {
+			dev, root = m.Dev, filepath.Join(m.Root, rest)
+		}
+	}
+	for _, m := range table {
+		if m.Dev == dev && m.Root == root && !strings.Contains(m.At, path) {
+			refs = append(refs, m.At)
+		}
+	}
+	return refs
+}
+
 func (k *kube) stage(v *spec.Volume, c *spec.VolumeCapability) error {
-	at := filepath.Join(k.staging, v.GetVolumeId())
-	must(os.MkdirAll(at, 0o755))
+	at := k.stagingPath(v)
 	_, err := k.NodeStageVolume(ctx(), &spec.NodeStageVolumeRequest{VolumeId: v.GetVolumeId(), StagingTargetPath: at, VolumeCapability: c, VolumeContext: v.GetVolumeContext()})
 	return err
 }
@@ -139,9 +169,14 @@ func (k *kube) stage(v *spec.Volume, c *spec.VolumeCapability) error {
 // give shows a volume to a pod, and returns where.
 func (k *kube) give(v *spec.Volume, c *spec.VolumeCapability, pod string, readOnly bool) string {
 	must(k.stage(v, c))
+	return k.publish(v, c, pod, readOnly)
+}
+
+// publish is give for a volume that is staged: kubelet stages it only once.
+func (k *kube) publish(v *spec.Volume, c *spec.VolumeCapability, pod string, readOnly bool) string {
 	at := filepath.Join(k.dir, pod)
 	got(k.NodePublishVolume(ctx(), &spec.NodePublishVolumeRequest{
-		VolumeId: v.GetVolumeId(), StagingTargetPath: filepath.Join(k.staging, v.GetVolumeId()), TargetPath: at,
+		VolumeId: v.GetVolumeId(), StagingTargetPath: k.stagingPath(v), TargetPath: at,
 		VolumeCapability: c, VolumeContext: v.GetVolumeContext(), Readonly: readOnly,
 	}))
 	return at
@@ -150,12 +185,20 @@ func (k *kube) give(v *spec.Volume, c *spec.VolumeCapability, pod string, readOn
 // take takes a volume from pods, and from the node.
 func (k *kube) take(v *spec.Volume, pods ...string) {
 	for _, pod := range pods {
-		at := filepath.Join(k.dir, pod)
-		got(k.NodeUnpublishVolume(ctx(), &spec.NodeUnpublishVolumeRequest{VolumeId: v.GetVolumeId(), TargetPath: at}))
-		_, err := os.Lstat(at)
-		want(errors.Is(err, os.ErrNotExist), "%s is still there: %v", at, err)
+		k.unpublish(v, pod)
 	}
-	got(k.NodeUnstageVolume(ctx(), &spec.NodeUnstageVolumeRequest{VolumeId: v.GetVolumeId(), StagingTargetPath: filepath.Join(k.staging, v.GetVolumeId())}))
+	at := k.stagingPath(v)
+	want(otherRefs(at) == nil, "kubelet does not unstage %s: it is also mounted at %q", at, otherRefs(at))
+	got(k.NodeUnstageVolume(ctx(), &spec.NodeUnstageVolumeRequest{VolumeId: v.GetVolumeId(), StagingTargetPath: at}))
+	must(os.Remove(at))
+}
+
+// unpublish takes a volume from a pod.
+func (k *kube) unpublish(v *spec.Volume, pod string) {
+	at := filepath.Join(k.dir, pod)
+	got(k.NodeUnpublishVolume(ctx(), &spec.NodeUnpublishVolumeRequest{VolumeId: v.GetVolumeId(), TargetPath: at}))
+	_, err := os.Lstat(at)
+	want(errors.Is(err, os.ErrNotExist), "%s is still there: %v", at, err)
 }
 
 // ask sends a request to the server. A program that starts takes seconds in such a machine.

@@ -11,7 +11,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if script := os.Getenv("STRAKE_CSI_SCRIPT"); script != "" { // in a virtual machine
+	if script := os.Getenv("STRAKE_CSI_SCRIPT"); script != "" { // in a virtual machine, or in namespaces
 		os.Exit(play(script))
 	}
 	os.Exit(m.Run())

@@ -53,9 +53,11 @@ server:
 driver:
   name: csi.strakefs.github.io  # do not change it while there are volumes
   volume: kubernetes            # Strake volume for classes that name none; made if missing
-  # How a pod's fsGroup is applied. File: kubelet changes every file if the top directory has
-  # another group. None: not at all, as needed for exports with squash = "root".
+  # File: a volume's files are given to the pod's fsGroup. None: they are not, as needed for exports with squash = "root".
   fsGroupPolicy: File
+  # OnRootMismatch: the driver changes every file if the top directory lacks the group or its permissions, else none.
+  # Always: kubelet changes every file at each start of a pod, unless the pod's own fsGroupChangePolicy says otherwise.
+  fsGroupChangePolicy: OnRootMismatch
   kubeletDir: /var/lib/kubelet  # differs in some distributions
 
 controller:

@@ -19,6 +19,12 @@
 // A generation is a version of this program with a server and a token. What a program of another generation had mounted
 // stays until nobody uses it, and new users get a new mount.
 //
+// # Repair
+//
+// A container gets a living mount on top of a dead one. In a shared directory, such as kubelet's, that would not do: the
+// mount would propagate to all peers of the dead one, and so would its unmount, and kubelet unmounts a subPath only once.
+// There the living mount goes beneath the dead one, which is then detached.
+//
 // # State
 //
 // There is none that could be lost: the kernel's tables of mounts say what is mounted, and who has it.

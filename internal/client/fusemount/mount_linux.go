@@ -128,25 +128,6 @@ func Show(volume, name, at string) error {
 // held is a path of an open file, whatever becomes of its name.
 func held(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
-// attributeOf are the options of a single mount that a container may have set.
-var attributeOf = map[string]uint64{
-	"ro": unix.MOUNT_ATTR_RDONLY, "nosuid": unix.MOUNT_ATTR_NOSUID, "nodev": unix.MOUNT_ATTR_NODEV, "noexec": unix.MOUNT_ATTR_NOEXEC,
-	"noatime": unix.MOUNT_ATTR_NOATIME, "nodiratime": unix.MOUNT_ATTR_NODIRATIME,
-}
-
-// Graft puts the mount at from on top of another one in the namespace of a process, with the options of that
-// (mount_setattr(2); Linux 5.12).
-func Graft(pid, from string, to mountinfo.Mount) error {
-	there, err := openPlace(pid, "mnt")
-	if err != nil {
-		return err
-	}
-	defer there.close()
-	done := make(chan error, 1)
-	go onOwnThread(func() { done <- graftThere(there, from, to) })
-	return <-done
-}
-
 // onOwnThread runs fn, which may enter other namespaces, on a thread that ends with the calling
 // goroutine. That is never the main thread: it cannot end, and /proc/self shows its namespaces.
 func onOwnThread(fn func()) {
@@ -162,28 +143,6 @@ func onOwnThread(fn func()) {
 		onOwnThread(fn)
 	}()
 	<-done
-}
-
-func graftThere(there place, from string, to mountinfo.Mount) error {
-	tree, err := unix.OpenTree(unix.AT_FDCWD, from, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-	if err != nil {
-		return os.NewSyscallError("open_tree", err)
-	}
-	defer func() { _ = unix.Close(tree) }()
-	a := unix.MountAttr{Propagation: unix.MS_PRIVATE}
-	for _, f := range to.Flags {
-		a.Attr_set |= attributeOf[f]
-	}
-	if a.Attr_set&unix.MOUNT_ATTR_NOATIME != 0 {
-		a.Attr_clr = unix.MOUNT_ATTR__ATIME // it must be cleared whole to be set
-	}
-	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &a); err != nil {
-		return os.NewSyscallError("mount_setattr", err)
-	}
-	if err := there.enter(); err != nil {
-		return err
-	}
-	return os.NewSyscallError("move_mount", unix.MoveMount(tree, "", unix.AT_FDCWD, to.At, unix.MOVE_MOUNT_F_EMPTY_PATH))
 }
 
 // place is where a process is: in namespaces, and below a directory that it takes for the root.

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -43,6 +43,8 @@ type Mounter struct {
 	o          Options
 	generation string
 	probe      Probe
+	lost       atomic.Bool // a dead process was found since Tend last looked
+	repairing  sync.Mutex  // taken before mu
 
 	mu     sync.Mutex           // one volume is mounted, shown or unmounted at a time
 	copied bool                 // this program was given to the machine; guarded by mu
@@ -111,8 +113,11 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 	}
 	dir = filepath.Join(m.o.Dir, m.generation, word)
 	delete(m.idle, dir)
-	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) && m.probe.Alive(dir) {
-		return dir, nil
+	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) {
+		if m.probe.Alive(dir) {
+			return dir, nil
+		}
+		m.lost.Store(true) // Tend will find the new process, and must repair what the old one had
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount is there, and no directory
 		return "", err
@@ -222,8 +227,8 @@ func (m *Mounter) Tend(ctx context.Context) {
 		for _, o := range own {
 			checked = checked && m.probe.Alive(o.At)
 		}
-		if !checked {
-			err := m.mend(ctx)
+		if m.lost.Swap(false) || !checked {
+			err := m.Repair(ctx)
 			if pause, checked = look, err == nil; err != nil {
 				pause = lookRarely
 				if said != err.Error() {
@@ -249,71 +254,16 @@ func (m *Mounter) mounted() (list []mountinfo.Mount) {
 	return list
 }
 
-// within reports whether a place is one of Options.Dir. Other containers may see that, too, below any directory.
-func (m *Mounter) within(at string) bool {
+// Keeps reports whether a place is one of Options.Dir. Other containers may see that, too, below any directory.
+func (m *Mounter) Keeps(at string) bool {
 	return strings.HasPrefix(at, m.o.Dir+"/") || strings.Contains(at, m.o.Outside+"/")
-}
-
-// mend puts living mounts in the place of dead ones, first here: what has the mounts from here gets them, too.
-func (m *Mounter) mend(ctx context.Context) error {
-	errs := []error{m.mendIn(ctx, Tenant{"self", mountinfo.Table("self")})}
-	for _, t := range Tenants() {
-		errs = append(errs, m.mendIn(ctx, t))
-	}
-	return errors.Join(errs...)
-}
-
-func (m *Mounter) mendIn(ctx context.Context, t Tenant) error {
-	var errs []error
-	for _, o := range t.Table {
-		top, _ := mountinfo.At(t.Table, o.At)
-		if !m.Has(o) || m.within(o.At) || top.Dev != o.Dev || m.probe.Alive(filepath.Join("/proc", t.PID, "root", o.At)) {
-			continue
-		}
-		inner := func(in mountinfo.Mount) bool { return strings.HasPrefix(in.At, strings.TrimSuffix(o.At, "/")+"/") }
-		if i := slices.IndexFunc(t.Table, inner); i >= 0 {
-			m.o.Log.Warn("a container has lost a volume, and has other mounts within: start it again", "process", t.PID, "dir", o.At, "within", t.Table[i].At)
-			continue
-		}
-		err := m.replace(ctx, t.PID, o)
-		if errors.Is(err, fsapi.NotExist) {
-			m.o.Log.Warn("a container has lost a volume whose directory is gone", "process", t.PID, "dir", o.At, "err", err)
-			continue
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s of process %s: %w", o.At, t.PID, err))
-			continue
-		}
-		m.o.Log.Info("remounted a volume whose process had exited. Programs that had files open must be restarted", "dir", o.At, "process", t.PID)
-	}
-	return errors.Join(errs...)
-}
-
-// replace puts a living mount on a dead one.
-func (m *Mounter) replace(ctx context.Context, pid string, o mountinfo.Mount) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	name, err := url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(o.Source, m.o.Name+":"), theDefault))
-	if err != nil {
-		return err
-	}
-	from, err := m.volume(ctx, name)
-	if err != nil {
-		return err
-	}
-	dir, err := openIn(from, o.Root)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return Graft(pid, held(dir), o)
 }
 
 // sweep unmounts volumes that nobody has used for a while.
 func (m *Mounter) sweep(ctx context.Context, own []mountinfo.Mount) {
 	table := mountinfo.Table("self")
 	for _, o := range own {
-		used := func(u mountinfo.Mount) bool { return u.Dev == o.Dev && !m.within(u.At) }
+		used := func(u mountinfo.Mount) bool { return u.Dev == o.Dev && !m.Keeps(u.At) }
 		since, long := m.idleSince(o.At, !slices.ContainsFunc(table, used))
 		if !long || time.Since(since) < unused {
 			continue

@@ -9,6 +9,9 @@ import (
 
 // Mount is a line of the kernel's table of mounts (proc(5), mountinfo).
 type Mount struct {
+	ID     string // "" on macOS
+	Parent string // ID of the mount that this one is on
+	Shared string // peer group (mount_namespaces(7)); "": none
 	Dev    string // MAJOR:MINOR; on macOS st_dev, in decimal
 	Root   string // what of the file system is mounted
 	At     string // where
@@ -23,8 +26,8 @@ var escapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134
 // Unescape undoes how the kernel writes blanks and backslashes in names, as getmntent(3) does.
 func Unescape(s string) string { return escapes.Replace(s) }
 
-// Read is the table of mounts that a process sees; "self" is this one. Of two mounts at one place,
-// the later one is seen.
+// Read is the table of mounts that a process sees; "self" is this one. Of several mounts at one place,
+// At finds the one that is seen.
 func Read(pid string) ([]Mount, error) { return read(pid) }
 
 // On macOS a Strake process mounts a volume by NFS, from a socket named NFSSocket. Such a mount has the type NFSType.
@@ -53,11 +56,21 @@ func parse(text string) (list []Mount) {
 			continue
 		}
 		list = append(list, Mount{
-			Dev: f[2], Root: Unescape(f[3]), At: Unescape(f[4]), Flags: strings.Split(f[5], ","),
+			ID: f[0], Parent: f[1], Shared: peerGroup(f[6:i]), Dev: f[2], Root: Unescape(f[3]), At: Unescape(f[4]), Flags: strings.Split(f[5], ","),
 			Type: f[i+1], Source: Unescape(f[i+2]), Super: strings.Split(f[i+3], ","),
 		})
 	}
 	return list
+}
+
+// peerGroup finds it among the optional fields of a line.
+func peerGroup(fields []string) string {
+	for _, f := range fields {
+		if group, ok := strings.CutPrefix(f, "shared:"); ok {
+			return group
+		}
+	}
+	return ""
 }
 
 // Table is Read for callers to whom a table that cannot be read is empty.
@@ -69,11 +82,28 @@ func Table(pid string) []Mount {
 // At is what is seen at a directory.
 func At(table []Mount, dir string) (m Mount, ok bool) {
 	for _, o := range table {
-		if o.At == dir {
+		if o.At == dir && !slices.ContainsFunc(table, o.covered) { // a later one may be beneath an earlier one
 			m, ok = o, true
 		}
 	}
 	return m, ok
+}
+
+// covered reports whether another mount is on top of m.
+func (m Mount) covered(by Mount) bool { return by.At == m.At && by.Parent == m.ID && by.ID != m.ID }
+
+// Stack returns the mounts at a directory, the uppermost first, and the mount that has the directory, if the table shows it.
+func Stack(table []Mount, dir string) (stack []Mount, parent Mount) {
+	m, ok := At(table, dir)
+	for ok && m.At == dir && len(stack) < len(table) { // a table that changed while it was read may have a cycle
+		stack = append(stack, m)
+		i := slices.IndexFunc(table, func(o Mount) bool { return o.ID == m.Parent && o.ID != m.ID })
+		if i < 0 {
+			return stack, Mount{}
+		}
+		m = table[i]
+	}
+	return stack, m
 }
 
 // Same reports whether two mounts show the same files of the same server. The server may have

@@ -15,6 +15,9 @@ spec:
     spec:
       serviceAccountName: {{ include "strake.name" . }}-node
       priorityClassName: system-node-critical
+      securityContext:
+        # SELinux keeps ordinary containers from the socket of a privileged one, and from kubelet's directories.
+        seLinuxOptions: {type: spc_t, level: s0}
       hostNetwork: true # mounts belong to the node, and outlive this pod
       dnsPolicy: ClusterFirstWithHostNet
       {{- if $secret }}
@@ -41,6 +44,9 @@ spec:
             - --nfs={{ include "strake.host" . }}:{{ .Values.server.ports.nfs }}
             - --9p={{ include "strake.host" . }}:{{ .Values.server.ports.ninep }}
             - --nbd={{ include "strake.disks" . }}
+            {{- if and (eq .Values.driver.fsGroupPolicy "File") (ne (.Values.driver.fsGroupChangePolicy | default "") "Always") }}
+            - --apply-fs-group
+            {{- end }}
             {{- if $secret }}
             - --server={{ include "strake.url" . }}
             - --token-file=/etc/strake/token/{{ .Values.server.nodeTokenSecret.key }}
@@ -79,14 +85,15 @@ spec:
         - name: registrar
           image: {{ .Values.sidecars.registrar }}
           imagePullPolicy: {{ .Values.sidecars.pullPolicy }}
-          args: [--csi-address=/csi/csi.sock, --kubelet-registration-path={{ $plugin }}/csi.sock]
+          args: [--csi-address=/csi/csi.sock, --kubelet-registration-path={{ $plugin }}/socket/csi.sock]
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: registration, mountPath: /registration}
         {{- include "strake.liveness" (list . 9809) | nindent 8 }}
       volumes:
         - name: socket
-          hostPath: {path: {{ $plugin }}, type: DirectoryOrCreate}
+          # Not the directory above: each container would keep a copy of the mounts in it, and their processes.
+          hostPath: {path: {{ $plugin }}/socket, type: DirectoryOrCreate}
         - name: registration
           hostPath: {path: {{ .Values.driver.kubeletDir }}/plugins_registry, type: DirectoryOrCreate}
         - name: kubelet

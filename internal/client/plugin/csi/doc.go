@@ -25,6 +25,11 @@
 // of it, which shares all content, and gives it up. The moment is that of the first call,
 // however often the copying is broken off.
 //
+// # Mounts
+//
+// A node mounts the files of a volume once, in a directory of the staging path. Each pod gets a bind mount of that, in a peer
+// group of its own.
+//
 // # State
 //
 // The driver has none. What there is to know is on the server and in the kernel of the

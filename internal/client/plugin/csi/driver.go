@@ -34,6 +34,10 @@ type Locator struct {
 type Mounter interface {
 	// Show mounts a directory of a Strake volume at a place. The volume "" is the default one.
 	Show(ctx context.Context, volume, name, at string) error
+	// Repair replaces the mounts whose process has exited.
+	Repair(ctx context.Context) error
+	// Keeps reports whether a mount point is the Mounter's own.
+	Keeps(at string) bool
 	// Tend looks after the mounts until ctx ends.
 	Tend(ctx context.Context)
 }
@@ -56,6 +60,9 @@ type Options struct {
 	Server  *client.Client
 	// AlwaysFUSE mounts volumes by FUSE that were made for another protocol, too.
 	AlwaysFUSE bool
+	// ApplyGroup has the node give volumes to the fsGroup of pods, in kubelet's place and whatever the CSIDriver's
+	// fsGroupPolicy is.
+	ApplyGroup bool
 	Log        *slog.Logger
 }
 

@@ -127,15 +127,7 @@ func bind(from, to string, readOnly bool) error {
 		if err := makeTarget(from, to); err != nil {
 			return err
 		}
-		// Read-only from the start, as the node gets a copy of the mount as it was made. Linux before 5.12 cannot do that.
-		err := error(syscall.ENOSYS)
-		if readOnly {
-			err = fusemount.Graft("self", from, mountinfo.Mount{At: to, Flags: []string{"ro"}})
-		}
-		if errors.Is(err, syscall.ENOSYS) {
-			err = syscall.Mount(from, to, "", syscall.MS_BIND, "")
-		}
-		if err != nil {
+		if err := bindApart(from, to, readOnly); err != nil {
 			return fsapi.Errorf(fsapi.IO, "mount %s: %w", to, err)
 		}
 		if there, err = mountedAt(to); err != nil || there == nil {
@@ -153,6 +145,24 @@ func bind(from, to string, readOnly bool) error {
 		return fsapi.Errorf(fsapi.IO, "make %s read-only: %w", to, err)
 	}
 	return nil
+}
+
+// bindApart makes a bind mount that is no peer of other pods' mounts. It is read-only from the start, as the node gets a copy
+// of the mount as it was made. Linux before 5.12 can do neither.
+func bindApart(from, to string, readOnly bool) error {
+	var flags []string
+	if readOnly {
+		flags = []string{"ro"}
+	}
+	tree, err := fusemount.Clone(from, flags...)
+	if errors.Is(err, syscall.ENOSYS) {
+		return syscall.Mount(from, to, "", syscall.MS_BIND, "")
+	}
+	if err != nil {
+		return err
+	}
+	defer tree.Close()
+	return tree.Attach(to)
 }
 
 // makeTarget makes what something is mounted over.
@@ -179,6 +189,9 @@ func unmount(path string) error {
 		}
 		const noFollow = 8 // UMOUNT_NOFOLLOW
 		err = syscall.Unmount(path, noFollow)
+		if errors.Is(err, syscall.EBUSY) && dead(new(fusemount.Probe), path) { // it has nothing left to save
+			err = syscall.Unmount(path, noFollow|syscall.MNT_DETACH)
+		}
 		if errors.Is(err, syscall.EBUSY) {
 			return fsapi.Errorf(fsapi.Busy, "%s is in use", path)
 		}

@@ -1,10 +1,10 @@
 package csi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -27,18 +27,21 @@ type node struct {
 	locate func(ctx context.Context, t *kernelmount.Target) error
 	disks  *disks
 	runner *runner
+	groups bool // Options.ApplyGroup
+	log    *slog.Logger
 }
 
 // registerNode adds the node's service to a server.
 func registerNode(ctx context.Context, s *grpc.Server, o *Options, t *runner) error {
 	d := &disks{log: o.Log, locate: func(ctx context.Context) ([]string, error) { return o.Locate.NBD(ctx) }}
-	n := &node{name: o.Node, locate: o.Locate.Files, runner: t, disks: d}
+	n := &node{name: o.Node, locate: o.Locate.Files, runner: t, disks: d, groups: o.ApplyGroup, log: o.Log}
 	if o.Mounter != nil {
 		n.remote = &remote{m: o.Mounter, c: o.Server, always: o.AlwaysFUSE}
 		go o.Mounter.Tend(ctx)
 	}
 	spec.RegisterNodeServer(s, n)
 	go d.keep(ctx)
+	go n.adopt(ctx, o.Name)
 	return nil
 }
 
@@ -50,12 +53,16 @@ func (n *node) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.Nod
 // NodeGetCapabilities implements the specification.
 func (n *node) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesRequest) (*spec.NodeGetCapabilitiesResponse, error) {
 	resp := &spec.NodeGetCapabilitiesResponse{}
-	for _, t := range []spec.NodeServiceCapability_RPC_Type{
+	types := []spec.NodeServiceCapability_RPC_Type{
 		spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
 		spec.NodeServiceCapability_RPC_GET_VOLUME_STATS,
 		spec.NodeServiceCapability_RPC_EXPAND_VOLUME,
 		spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
-	} {
+	}
+	if n.groups {
+		types = append(types, spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP)
+	}
+	for _, t := range types {
 		resp.Capabilities = append(resp.Capabilities, &spec.NodeServiceCapability{
 			Type: &spec.NodeServiceCapability_Rpc{Rpc: &spec.NodeServiceCapability_RPC{Type: t}},
 		})
@@ -95,45 +102,13 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeStageVolumeResponse, error) {
 		resp := &spec.NodeStageVolumeResponse{}
 		if r.GetVolumeCapability().GetBlock() == nil {
-			return resp, n.stageFiles(ctx, r)
+			_, err := n.stageFiles(ctx, r)
+			return resp, err
 		}
 		one, reading := oneNode(r.GetVolumeCapability())
 		_, err := n.disks.attach(ctx, r.GetVolumeId(), one, reading)
 		return resp, err
 	})
-}
-
-// stageFiles mounts the files of a volume. A volume that the driver did not make says in its
-// context which path of the server it is.
-func (n *node) stageFiles(ctx context.Context, r *spec.NodeStageVolumeRequest) error {
-	there, err := mountedAt(r.GetStagingTargetPath())
-	if err != nil || there != nil {
-		return err
-	}
-	t := kernelmount.Target{
-		Via: kernelmount.NFS, Path: r.GetVolumeContext()["path"], Dir: r.GetStagingTargetPath(),
-		Options: strings.Join(r.GetVolumeCapability().GetMount().GetMountFlags(), ","),
-	}
-	if v := r.GetVolumeContext()["protocol"]; v != "" {
-		t.Via = v
-	}
-	if t.Via == FUSE || n.remote != nil && n.remote.always {
-		return n.remote.stage(ctx, r.GetVolumeId(), t)
-	}
-	if t.Path == "" {
-		i, err := parseID(r.GetVolumeId())
-		if err != nil {
-			return err
-		}
-		t.Path = "/" + i.volume + i.files()
-	}
-	if err := n.locate(ctx, &t); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(t.Dir, 0o750); err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "make the staging directory")
-	}
-	return mountFiles(ctx, t)
 }
 
 // NodeUnstageVolume implements the specification.
@@ -142,7 +117,7 @@ func (n *node) NodeUnstageVolume(ctx context.Context, r *spec.NodeUnstageVolumeR
 		return nil, err
 	}
 	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnstageVolumeResponse, error) {
-		err := unmount(r.GetStagingTargetPath())
+		err := unstageFiles(r.GetStagingTargetPath())
 		if err == nil {
 			err = n.disks.detach(r.GetVolumeId())
 		}
@@ -162,34 +137,51 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	if r.GetStagingTargetPath() == "" {
 		return nil, fsapi.Errorf(fsapi.Busy, "the request has no staging_target_path: stage the volume first")
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodePublishVolumeResponse, error) {
-		return &spec.NodePublishVolumeResponse{}, publish(r)
+	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodePublishVolumeResponse, error) {
+		return &spec.NodePublishVolumeResponse{}, n.publish(ctx, r)
 	})
 }
 
-func publish(r *spec.NodePublishVolumeRequest) error {
-	from := r.GetStagingTargetPath()
-	_, reading := oneNode(r.GetVolumeCapability())
-	readOnly := r.GetReadonly() || reading
-	if r.GetVolumeCapability().GetBlock() != nil {
-		index, export := attached(r.GetVolumeId())
-		if export == "" {
-			return fsapi.Errorf(fsapi.NotExist, "the disk %s is not attached: stage the volume first", r.GetVolumeId())
-		}
-		from = device(index)
-	} else if staged, err := mountedAt(from); err != nil || staged == nil {
-		return cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "nothing is mounted at %s: stage the volume first", from))
+func (n *node) publish(ctx context.Context, r *spec.NodePublishVolumeRequest) error {
+	from, err := n.source(ctx, r)
+	if err != nil {
+		return err
 	}
-	if r.GetVolumeCapability().GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER {
-		if err := nobodyElse(from, r.GetTargetPath()); err != nil {
+	c := r.GetVolumeCapability()
+	if c.GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER {
+		if err := n.nobodyElse(from, r.GetTargetPath()); err != nil {
+			return err
+		}
+	}
+	_, reading := oneNode(c)
+	readOnly := r.GetReadonly() || reading
+	if group := c.GetMount().GetVolumeMountGroup(); group != "" && !readOnly {
+		if err := applyGroup(ctx, from, group, n.log.With("volume", r.GetVolumeId())); err != nil {
 			return err
 		}
 	}
 	return bind(from, r.GetTargetPath(), readOnly)
 }
 
+// source is the device or the directory that pods get.
+func (n *node) source(ctx context.Context, r *spec.NodePublishVolumeRequest) (string, error) {
+	if r.GetVolumeCapability().GetBlock() != nil {
+		index, export := attached(r.GetVolumeId())
+		if export == "" {
+			return "", fsapi.Errorf(fsapi.NotExist, "the disk %s is not attached: stage the volume first", r.GetVolumeId())
+		}
+		return device(index), nil
+	}
+	// kubelet does not stage again what it takes for staged, so a mount that was lost is made here.
+	dir, err := n.stageFiles(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	return dir, n.remote.revive(ctx, dir)
+}
+
 // nobodyElse refuses a volume that is for one pod, and which another one has (fsapi.Busy).
-func nobodyElse(from, target string) error {
+func (n *node) nobodyElse(from, target string) error {
 	list, err := mountinfo.Read("self")
 	if err != nil {
 		return err
@@ -199,8 +191,8 @@ func nobodyElse(from, target string) error {
 		show = func(m *mountinfo.Mount) bool {
 			return m.Type == "devtmpfs" && m.Root == strings.TrimPrefix(from, "/dev")
 		}
-	} else if staged, err := mountedAt(from); err == nil && staged != nil {
-		show = func(m *mountinfo.Mount) bool { return same(staged, m) }
+	} else if source, err := mountedAt(from); err == nil && source != nil {
+		show = func(m *mountinfo.Mount) bool { return same(source, m) && (n.remote == nil || !n.remote.m.Keeps(m.At)) }
 	}
 	for i := range list {
 		if m := &list[i]; show(m) && m.At != target && m.At != from {
@@ -226,7 +218,7 @@ func (n *node) NodeUnpublishVolume(ctx context.Context, r *spec.NodeUnpublishVol
 
 // at finds what of a volume is mounted at a path: fsapi.NotExist.
 func at(volume, path string) (*mountinfo.Mount, error) {
-	m, err := mountedAt(path)
+	m, err := staged(path)
 	if _, export := attached(volume); err == nil && m == nil && export == "" {
 		err = fsapi.Errorf(fsapi.NotExist, "volume %s is not at %s", volume, path)
 	}
@@ -251,7 +243,7 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, r *spec.NodeGetVolumeStat
 	if err := need("volume_id", r.GetVolumeId(), "volume_path", r.GetVolumePath()); err != nil {
 		return nil, err
 	}
-	m, err := mountedAt(r.GetVolumePath())
+	m, err := staged(r.GetVolumePath())
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +257,7 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, r *spec.NodeGetVolumeStat
 	// The server may be away: then this waits, and others that ask meanwhile do not.
 	return do(ctx, n.runner, "the usage of volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeGetVolumeStatsResponse, error) {
 		var st syscall.Statfs_t
-		if err := syscall.Statfs(r.GetVolumePath(), &st); err != nil {
+		if err := syscall.Statfs(m.At, &st); err != nil {
 			return nil, fsapi.Wrap(fsapi.IO, err, "ask for the usage of "+r.GetVolumePath())
 		}
 		unit := st.Bsize

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,6 +20,25 @@ type remote struct {
 	m      Mounter
 	c      *client.Client
 	always bool // also those that were made for another protocol
+	probe  fusemount.Probe
+}
+
+// revive repairs a staged mount whose process has exited, before a pod gets it.
+func (m *remote) revive(ctx context.Context, dir string) error {
+	if m == nil || !dead(&m.probe, dir) {
+		return nil
+	}
+	err := m.m.Repair(ctx)
+	if !dead(&m.probe, dir) { // the error is of other mounts
+		return nil
+	}
+	return cmp.Or(err, fsapi.Errorf(fsapi.IO, "the mount at %s has lost its process and cannot be repaired: the driver's log says why", dir))
+}
+
+// dead reports whether the mount at a path is by FUSE, and has lost its process.
+func dead(p *fusemount.Probe, path string) bool {
+	m, _ := mountedAt(path) // without a table, nothing is known to be dead
+	return m != nil && m.Type == fusemount.Type && !p.Alive(path)
 }
 
 // stage mounts a volume of files at t.Dir, as t.Options say.
