@@ -29,7 +29,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/console"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -222,7 +221,7 @@ func TestKeyAndPolicyChangesEndTransfers(t *testing.T) {
 	cookie := r.signIn(`{"user":"laptop","password":"always the same"}`)
 	running := map[string]io.Reader{
 		"presigned URL": r.open(presigned, ""), "temporary credentials": r.open(temporary, ""),
-		"WebDAV": r.open(r.dav+"/box/big", basic(key.ID, key.Secret)), "console": r.open(r.rest+console.Prefix+"files/box/big", cookie),
+		"WebDAV": r.open(r.dav+"/box/big", basic(key.ID, key.Secret)), "console": r.open(r.rest+"/v1/files/box/big", cookie),
 	}
 	ofOther := r.presign(r.temporary(other.ID, other.Secret), "box", "big")
 
@@ -231,7 +230,7 @@ func TestKeyAndPolicyChangesEndTransfers(t *testing.T) {
 	r.broken(running)
 	r.status(http.StatusForbidden, presigned)
 	r.status(http.StatusBadRequest, temporary)
-	r.status(http.StatusUnauthorized, r.rest+console.Prefix+"files/box/big", cookie)
+	r.status(http.StatusUnauthorized, r.rest+"/v1/files/box/big", cookie)
 
 	running = map[string]io.Reader{
 		"S3 with the new key": r.open(r.presign(r.s3Client(key.ID, key.Secret, ""), "box", "big"), ""),
