@@ -86,7 +86,7 @@ func showSums(_ *request, x *writer, p *place) (bool, error) {
 
 // findSums sets p.sums. Where another door wrote the file it must be read: without checksums, rclone takes
 // files of equal size for equal. A file that cannot be read has none, and is still listed.
-func (q *request) findSums(x *writer, p *place) error {
+func findSums(q *request, x *writer, p *place) error {
 	value, err := p.fs.Getxattr(q.ctx, cred, p.attr.Ino, sumsXattr)
 	if err != nil && !errors.Is(err, fsapi.NoAttr) { // also for who may not read the file
 		return q.ctx.Err()
@@ -102,17 +102,17 @@ func (q *request) findSums(x *writer, p *place) error {
 			return err
 		}
 	}
-	if value, err = q.readSums(p); err != nil {
+	if value, err = readSums(q, p); err != nil {
 		q.d.o.Log.Debug("webdav: a file is listed without checksums", "path", p.path, "err", err)
 		return q.ctx.Err()
 	}
 	p.sums = sumsOf(value, &p.attr)
-	q.keepSums(p, value)
+	keepSums(q, p, value)
 	return nil
 }
 
 // readSums reads a file, and returns a value of sumsXattr. It brings p.attr up to date.
-func (q *request) readSums(p *place) ([]byte, error) {
+func readSums(q *request, p *place) ([]byte, error) {
 	f, err := p.fs.Open(q.ctx, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenScan)
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (q *request) readSums(p *place) ([]byte, error) {
 
 // keepSums saves the next listing from reading the file. To set the attribute changes the file's entity tag,
 // which a client that has locked the file relies on. Then, or if the caller may not, memory must do.
-func (q *request) keepSums(p *place, value []byte) {
+func keepSums(q *request, p *place, value []byte) {
 	if p.sums == "" {
 		return
 	}

@@ -151,7 +151,7 @@ func (q *request) follow(m *place) bool {
 // describe writes the response of one place. It writes nothing where there is an error.
 func (q *request) describe(x *writer, p *place, a *asked) error {
 	if p.attr.Type == fsapi.TypeRegular && slices.Contains(a.names, name{ownCloudNS, "checksums"}) {
-		if err := q.findSums(x, p); err != nil {
+		if err := findSums(q, x, p); err != nil {
 			return err
 		}
 	}
