@@ -17,7 +17,7 @@ type corsRule struct {
 	Methods []string `json:"methods" xml:"AllowedMethod"`
 	Headers []string `json:"headers,omitempty" xml:"AllowedHeader"`
 	Expose  []string `json:"expose,omitempty" xml:"ExposeHeader"`
-	MaxAge  int      `json:"max_age,omitempty" xml:"MaxAgeSeconds,omitempty"`
+	MaxAge  *int     `json:"max_age,omitempty" xml:"MaxAgeSeconds,omitempty"`
 }
 
 type corsXML struct {
@@ -112,8 +112,8 @@ func (r *corsRule) show(h http.Header, origin string) {
 	if len(r.Expose) > 0 {
 		h.Set("Access-Control-Expose-Headers", strings.Join(r.Expose, ", "))
 	}
-	if r.MaxAge > 0 {
-		h.Set("Access-Control-Max-Age", strconv.Itoa(r.MaxAge))
+	if r.MaxAge != nil && *r.MaxAge >= 0 {
+		h.Set("Access-Control-Max-Age", strconv.Itoa(*r.MaxAge))
 	}
 }
 

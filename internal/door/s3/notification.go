@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"encoding/xml"
 	"net/http"
 	"slices"
@@ -14,6 +15,7 @@ type hookRule struct {
 	Events []string `json:"events"` // as s3:ObjectCreated:*
 	Prefix string   `json:"prefix,omitempty"`
 	Suffix string   `json:"suffix,omitempty"`
+	Kind   string   `json:"kind,omitempty"` // what the client called the target: topic or function; "": queue
 }
 
 // The document of notifications. Clients call a target a topic, a queue or a function: all
@@ -25,14 +27,18 @@ type (
 		Topics    []hookRuleXML `xml:"TopicConfiguration"`
 		Queues    []hookRuleXML `xml:"QueueConfiguration"`
 		Functions []hookRuleXML `xml:"CloudFunctionConfiguration"`
+		Bridge    *struct{}     `xml:"EventBridgeConfiguration"`
 	}
 	hookRuleXML struct {
-		ID       string      `xml:"Id,omitempty"`
-		Topic    string      `xml:",omitempty"`
-		Queue    string      `xml:",omitempty"`
-		Function string      `xml:"CloudFunction,omitempty"`
-		Event    []string    `xml:"Event"`
-		Rules    []hookRange `xml:"Filter>S3Key>FilterRule,omitempty"`
+		ID       string   `xml:"Id,omitempty"`
+		Topic    string   `xml:",omitempty"`
+		Queue    string   `xml:",omitempty"`
+		Function string   `xml:"CloudFunction,omitempty"`
+		Event    []string `xml:"Event"`
+		Filter   *hookFilterXML
+	}
+	hookFilterXML struct {
+		Rules []hookRange `xml:"S3Key>FilterRule"`
 	}
 	hookRange struct{ Name, Value string }
 )
@@ -54,12 +60,17 @@ func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 		return r, refuse("InvalidArgument", "Unable to validate the destination %q: give %sNAME of a [[webhook]] in the server's configuration", arn, hookARN)
 	}
 	r = hookRule{ID: x.ID, Hook: name, Events: x.Event}
+	if x.Topic != "" {
+		r.Kind = "topic"
+	} else if x.Function != "" {
+		r.Kind = "function"
+	}
 	for _, e := range x.Event {
 		if !slices.Contains(knownEvents(), e) {
 			return r, refuse("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
 		}
 	}
-	for _, f := range x.Rules {
+	for _, f := range cmp.Or(x.Filter, &hookFilterXML{}).Rules {
 		switch strings.ToLower(f.Name) {
 		case "prefix":
 			r.Prefix = f.Value
@@ -78,13 +89,22 @@ func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 func (q *request) getNotification() error {
 	out := notificationXML{NS: namespace}
 	for _, r := range q.b.settings.Hooks {
-		x := hookRuleXML{ID: r.ID, Queue: hookARN + r.Hook, Event: r.Events}
+		x := hookRuleXML{ID: r.ID, Event: r.Events}
 		for _, f := range []hookRange{{"prefix", r.Prefix}, {"suffix", r.Suffix}} {
 			if f.Value != "" {
-				x.Rules = append(x.Rules, f)
+				x.Filter = cmp.Or(x.Filter, &hookFilterXML{})
+				x.Filter.Rules = append(x.Filter.Rules, f)
 			}
 		}
-		out.Queues = append(out.Queues, x)
+		target, list := &x.Queue, &out.Queues
+		switch r.Kind {
+		case "topic":
+			target, list = &x.Topic, &out.Topics
+		case "function":
+			target, list = &x.Function, &out.Functions
+		}
+		*target = hookARN + r.Hook
+		*list = append(*list, x)
 	}
 	return q.xml(http.StatusOK, out)
 }
@@ -93,6 +113,9 @@ func (q *request) putNotification() error {
 	var in notificationXML
 	if err := q.document(&in); err != nil {
 		return err
+	}
+	if in.Bridge != nil {
+		return refuse("NotImplemented", "Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
 	}
 	var rules []hookRule
 	for _, x := range slices.Concat(in.Topics, in.Queues, in.Functions) {

@@ -30,13 +30,17 @@ const (
 
 // Terraform takes any other document than the one that it put for drift.
 func TestSettingsComeBackAsPut(t *testing.T) {
-	r := newRig(t)
+	r := newRig(t, func(o *Options) { o.Hooks = map[string]Hook{"h": {URL: "http://127.0.0.1:1"}} })
 	r.openToAll()
+	const hook, event = hookARN + "h", "<Event>s3:ObjectCreated:*</Event>"
 	cases := [][2]string{
+		{"notification", "<NotificationConfiguration><TopicConfiguration><Id>t</Id><Topic>" + hook + "</Topic>" + event + "</TopicConfiguration>" +
+			"<QueueConfiguration><Id>q</Id><Queue>" + hook + "</Queue>" + event + "<Filter><S3Key><FilterRule><Name>suffix</Name><Value>.a</Value></FilterRule></S3Key></Filter></QueueConfiguration>" +
+			"<CloudFunctionConfiguration><Id>f</Id><CloudFunction>" + hook + "</CloudFunction>" + event + "</CloudFunctionConfiguration></NotificationConfiguration>"},
 		{"versioning", "<VersioningConfiguration><Status>Enabled</Status><MfaDelete>Disabled</MfaDelete></VersioningConfiguration>"},
 		{"object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Years>1</Years></DefaultRetention></Rule></ObjectLockConfiguration>"},
 		{"tagging", "<Tagging><TagSet><Tag><Key>z</Key><Value></Value></Tag>" + someTag + "</TagSet></Tagging>"},
-		{"cors", "<CORSConfiguration><CORSRule><ID>a</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>PUT</AllowedMethod><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>"},
+		{"cors", "<CORSConfiguration><CORSRule><ID>a</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>PUT</AllowedMethod><AllowedMethod>GET</AllowedMethod><MaxAgeSeconds>0</MaxAgeSeconds></CORSRule></CORSConfiguration>"},
 	}
 	for _, rule := range []string{
 		"<Prefix>a/</Prefix>" + inThreeDays,
@@ -68,6 +72,7 @@ func TestNoPartOfASettingIsDropped(t *testing.T) {
 	r := newRig(t)
 	r.openToAll()
 	for _, c := range [][3]string{
+		{"notification", "<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>", "NotImplemented"},
 		{"versioning", "<VersioningConfiguration><Status>Enabled</Status><ExcludeFolders>true</ExcludeFolders></VersioningConfiguration>", "NotImplemented"},
 		{"lifecycle", lifecycleOf("<Filter/><Expiration><Days>3</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>"), "NotImplemented"},
 		{"lifecycle", lifecycleOf("<Filter/><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>"), "NotImplemented"},
