@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories fuzz docs packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes fuzz docs packages image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -65,6 +65,10 @@ scale: ## thousands of drives, years of failures, bad days: prints the tables of
 
 histories: ## half an hour of clients on all nodes of a cluster in which everything fails (SEED=N for another)
 	STRAKE_LONG=1 $(GO) test -count=1 -v -timeout 2h -run '^TestHistories$$' ./test/cluster -args -seed $${SEED:-1}
+
+kubernetes: build ## the Helm chart on a real Kubernetes of one node; needs root, and installs that
+	@tools/needs kubernetes
+	STRAKE_KUBERNETES=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h ./test/kubernetes
 
 fuzz: ## run every fuzz test for FUZZTIME (default 60s)
 	@tools/fuzz $${FUZZTIME:-60s}

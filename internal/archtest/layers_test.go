@@ -153,6 +153,7 @@ var layers = []layer{
 	{pkg: "client/launchd"},
 	{pkg: "client/transfer", imports: "client"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
+	{pkg: "client/pod", imports: "core/config client"},
 	{pkg: "client/samba", imports: "core/osfs"},
 	{pkg: "client/validate"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},

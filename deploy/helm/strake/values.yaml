@@ -39,13 +39,15 @@ server:
     nbd: 10809
 
   # Run the server in this cluster, too. Its data is on a volume of another storage class.
-  # It then needs neither a URL nor a token.
+  # It then needs neither a URL nor a token: it makes one for the nodes.
   deploy: false
-  storage:
+  replicas: 1                   # or 3: a Strake cluster, of which any pod may fail
+  antiAffinity: required        # or preferred: several of the 3 may share a node, and fail with it
+  storage:                      # of each pod
     size: 100Gi
     className: ""               # default: that of the cluster
-  # Networks of the nodes, such as ["192.168.10.0/24"]. Any client in them may mount everything:
-  # leave out the pod network.
+  # Only for nfs, 9p and disks: networks of the nodes, such as ["192.168.10.0/24"]. Any client in them
+  # may mount everything: leave out the pod network.
   clients: []
   config: ""                    # more of the server's configuration (TOML)
   resources: {}                 # the server sizes its caches by limits.memory: give it at least 192Mi
@@ -73,12 +75,12 @@ node:
   nodeSelector: {}
   tolerations: [{operator: Exists}]
 
-# The CSI sidecars.
+# The CSI sidecars. The first three have the versions of tools/sidecars/go.mod, which `make kubernetes` tests.
 sidecars:
   pullPolicy: IfNotPresent
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
-  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.1
-  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.2.1
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.0
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
   registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.13.0
   liveness: registry.k8s.io/sig-storage/livenessprobe:v2.15.0
 

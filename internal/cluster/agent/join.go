@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"time"
@@ -82,6 +83,19 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		return out, err
 	}
 	return Joined{Node: m.Name(), Number: uint32(m.Number), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
+}
+
+// Unused reports whether the data directory holds neither a store nor a node of a cluster.
+func Unused(cfg *config.Config) (bool, error) {
+	n := datadir.New(*cfg, slog.New(slog.DiscardHandler))
+	if made, err := n.Dir.Exists(n.FS); made || err != nil {
+		return false, err
+	}
+	_, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock)
+	if errors.Is(err, fsapi.NotExist) {
+		return true, nil
+	}
+	return false, err
 }
 
 // A leader is not reached for a moment while it restarts as a voter, or during a failover.

@@ -64,9 +64,24 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- end -}}
 {{- end -}}
 
+{{/* Number of pods of the server. Values that `helm upgrade --reuse-values` keeps may not have it. */}}
+{{- define "strake.replicas" -}}
+{{- .Values.server.replicas | default 1 -}}
+{{- end -}}
+
+{{/*
+Not empty if the server runs here and gives the nodes a token. That turns HTTPS on for all its doors, so a single
+server with clients by address does not do it if its configuration sets such doors up.
+*/}}
+{{- define "strake.managed" -}}
+{{- $own := regexMatch `(?m)^\s*\[?\s*(tls|rest|s3|webdav)\s*[].=]` .Values.server.config -}}
+{{- if and .Values.server.deploy (not (and $own .Values.server.clients (eq (include "strake.replicas" .) "1"))) }}yes{{ end -}}
+{{- end -}}
+
 {{/* Secret with the token of the nodes; empty: they have none, and mount by the kernel */}}
 {{- define "strake.nodeSecret" -}}
 {{- if .Values.server.deploy -}}
+{{- if include "strake.managed" . }}{{ .Values.server.nodeTokenSecret.name | default (printf "%s-server-mounts" (include "strake.name" .)) }}{{ end -}}
 {{- else if .Values.server.nodeTokenSecret.name -}}
 {{- .Values.server.nodeTokenSecret.name -}}
 {{- else if .Values.server.nodeToken -}}
@@ -147,4 +162,19 @@ app.kubernetes.io/component: {{ index . 1 }}
   volumeMounts: [{name: socket, mountPath: /csi}]
 {{- end }}
 {{ include "strake.liveness" (list . 9808) }}
+{{- end -}}
+
+{{/* controller.affinity, with the rule that keeps the pods of a cluster apart */}}
+{{- define "strake.serverAffinity" -}}
+{{- $affinity := deepCopy .Values.controller.affinity -}}
+{{- if ne (include "strake.replicas" .) "1" -}}
+{{- $labels := include "strake.selector" (list . "server") | fromYaml -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $labels) -}}
+{{- $how := .Values.server.antiAffinity | default "required" -}}
+{{- if eq $how "preferred" }}{{ $term = dict "weight" 100 "podAffinityTerm" $term }}{{ end -}}
+{{- $key := printf "%sDuringSchedulingIgnoredDuringExecution" $how -}}
+{{- $anti := $affinity.podAntiAffinity | default dict -}}
+{{- $_ := set $affinity "podAntiAffinity" (set $anti $key (append (get $anti $key | default list) $term)) -}}
+{{- end -}}
+{{- toYaml $affinity -}}
 {{- end -}}

@@ -1,5 +1,7 @@
 {{- $plugin := printf "%s/plugins/%s" .Values.driver.kubeletDir .Values.driver.name }}
 {{- $secret := include "strake.nodeSecret" . }}
+{{- $managed := include "strake.managed" . }}
+{{- $mounts := printf "%s-server-mounts" (include "strake.name" .) }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -48,13 +50,13 @@ spec:
             - --apply-fs-group
             {{- end }}
             {{- if $secret }}
-            - --server={{ include "strake.url" . }}
-            - --token-file=/etc/strake/token/{{ .Values.server.nodeTokenSecret.key }}
+            - --server={{ if $managed }}$(SERVER_URL){{ else }}{{ include "strake.url" . }}{{ end }}
+            - --token-file=/etc/strake/token/{{ if eq $secret $mounts }}token{{ else }}{{ .Values.server.nodeTokenSecret.key }}{{ end }}
             - --mounts={{ $plugin }}/volumes
-            {{- if .Values.server.ca }}
+            {{- if or $managed .Values.server.ca }}
             - --ca=/etc/strake/ca/ca.pem
             {{- end }}
-            {{- if .Values.node.alwaysFuse }}
+            {{- if or .Values.node.alwaysFuse (and $managed (not .Values.server.clients)) }}
             - --always-fuse
             {{- end }}
             {{- end }}
@@ -62,6 +64,11 @@ spec:
             - name: NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+            {{- if $managed }}
+            - name: SERVER_URL # the container waits until the server has written it
+              valueFrom:
+                secretKeyRef: {name: {{ $mounts }}, key: url-{{ include "strake.replicas" . }}}
+            {{- end }}
           securityContext:
             privileged: true # it mounts
             runAsUser: 0
@@ -78,7 +85,7 @@ spec:
             - {name: dev, mountPath: /dev}
             {{- if $secret }}
             - {name: token, mountPath: /etc/strake/token, readOnly: true}
-            {{- if .Values.server.ca }}
+            {{- if or $managed .Values.server.ca }}
             - {name: ca, mountPath: /etc/strake/ca, readOnly: true}
             {{- end }}
             {{- end }}
@@ -104,7 +111,15 @@ spec:
         - name: token
           secret:
             secretName: {{ $secret }}
-        {{- if .Values.server.ca }}
+            {{- if eq $secret $mounts }}
+            items: [{key: token, path: token}] # the driver reads it once, so the pod waits for it
+            {{- end }}
+        {{- if $managed }}
+        - name: ca
+          secret:
+            secretName: {{ $mounts }}
+            items: [{key: ca.pem, path: ca.pem}]
+        {{- else if .Values.server.ca }}
         - name: ca
           configMap:
             name: {{ include "strake.name" . }}-ca

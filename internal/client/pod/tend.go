@@ -1,0 +1,175 @@
+package pod
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Tend keeps the cluster complete and the Secrets current, until ctx ends. Each step may be repeated, also by another
+// leader.
+func (p *Pod) Tend(ctx context.Context) {
+	var said string
+	for pause := retry; clock.Sleep(ctx, clock.Real, pause) == nil; {
+		round, cancel := context.WithTimeout(ctx, time.Minute)
+		err := p.tendOnce(round)
+		cancel()
+		if err == nil {
+			pause, said = recheck, ""
+			continue
+		}
+		if pause = retry; err.Error() != said && ctx.Err() == nil {
+			said = err.Error()
+			p.o.Log.Info("the set-up for Kubernetes is not complete", "reason", said)
+		}
+	}
+}
+
+func (p *Pod) tendOnce(ctx context.Context) error {
+	if p.o.Replicas == 1 {
+		return p.publish(ctx)
+	}
+	c, err := client.Call[api.Cluster](ctx, p.o.Server, http.MethodGet, "/v1/cluster", nil)
+	if errors.Is(err, fsapi.NotExist) {
+		c, err = p.found(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if c.Outage != nil {
+		return errors.New(c.Outage.Text)
+	}
+	if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Home && n.Name == c.Self }) {
+		if err := p.invite(ctx, &c); err != nil {
+			return err
+		}
+		if voters(&c) >= p.o.Replicas {
+			return p.publish(ctx)
+		}
+	}
+	if n := voters(&c); n < p.o.Replicas {
+		return fsapi.Errorf(fsapi.Busy, "the cluster has %d of %d voters", n, p.o.Replicas)
+	}
+	return nil
+}
+
+func voters(c *api.Cluster) (n int) {
+	for i := range c.Nodes {
+		if c.Nodes[i].Voter {
+			n++
+		}
+	}
+	return n
+}
+
+// found creates the cluster on the first pod, unless the others have one.
+func (p *Pod) found(ctx context.Context) (api.Cluster, error) {
+	s, err := p.o.Secrets.Get(ctx, p.joinSecret())
+	if err != nil {
+		return api.Cluster{}, err
+	}
+	if s[keyCluster] != "" || p.o.Name != p.names[0] {
+		return api.Cluster{}, p.errStranger()
+	}
+	return client.Call[api.Cluster](ctx, p.o.Server, http.MethodPost, "/v1/cluster/init", api.ClusterInit{})
+}
+
+func (p *Pod) errStranger() error {
+	return fsapi.Errorf(fsapi.Exist, "the volume of %s holds another store than that of the cluster in the Secret %s: give the pod its own volume back", p.o.Name, p.joinSecret())
+}
+
+// inviteAgain is half the life of an invite.
+const inviteAgain = 30 * time.Minute
+
+// invite records the cluster, and keeps an invite for each pod that is no member. It never replaces a member: a volume
+// that looks empty may only be the wrong one.
+func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
+	s, err := p.o.Secrets.Get(ctx, p.joinSecret())
+	if err != nil {
+		return err
+	}
+	if s[keyCluster] != "" && s[keyCluster] != c.ID {
+		return p.errStranger()
+	}
+	want := map[string]string{keyCluster: c.ID}
+	for _, name := range p.names {
+		i := slices.IndexFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Name == name })
+		switch {
+		case i >= 0 && c.Nodes[i].State == api.NodeOnline:
+			want[name] = ""
+		case i < 0 && (s[name] == "" || time.Since(p.invited[name]) > inviteAgain):
+			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{For: 2 * inviteAgain})
+			if err != nil {
+				return err
+			}
+			want[name], p.invited[name] = v.Invite, time.Now()
+		}
+	}
+	return p.update(ctx, p.joinSecret(), s, want)
+}
+
+// publish gives the nodes of Kubernetes what they mount with.
+func (p *Pod) publish(ctx context.Context) error {
+	s, err := p.o.Secrets.Get(ctx, p.mountsSecret())
+	if err != nil {
+		return err
+	}
+	var ca strings.Builder
+	if err := p.o.Server.Download(ctx, "/v1/ca.pem", nil, &ca); err != nil {
+		return err
+	}
+	var urls []string
+	for _, host := range p.hosts[:p.o.Replicas] {
+		urls = append(urls, "https://"+net.JoinHostPort(host, restPort))
+	}
+	want := map[string]string{keyCA: ca.String(), "url-" + strconv.Itoa(p.o.Replicas): strings.Join(urls, ",")}
+	l, err := client.Call[api.Tokens](ctx, p.o.Server, http.MethodGet, "/v1/admin/tokens", nil)
+	if err != nil {
+		return err
+	}
+	valid := func(t api.Token) bool { return t.Name == s[keyTokenName] && slices.Contains(t.Volumes, p.o.Volume) }
+	if s[keyToken] != "" && slices.ContainsFunc(l.Tokens, valid) {
+		return p.update(ctx, p.mountsSecret(), s, want)
+	}
+	return p.issue(ctx, s, want)
+}
+
+// issue publishes a new token. Earlier ones stay valid, since mounts may use them.
+func (p *Pod) issue(ctx context.Context, s, want map[string]string) error {
+	_, err := client.Call[api.Volume](ctx, p.o.Server, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: p.o.Volume})
+	if err != nil && !errors.Is(err, fsapi.Exist) {
+		return err
+	}
+	// This write comes first, so that no tokens pile up while the Secret cannot be written.
+	name := "kubernetes-nodes-" + strings.ToLower(rand.Text()[:8])
+	if err := p.o.Secrets.Patch(ctx, p.mountsSecret(), map[string]string{keyTokenName: name, keyToken: ""}); err != nil {
+		return err
+	}
+	t, err := client.Call[api.Token](ctx, p.o.Server, http.MethodPost, "/v1/admin/tokens", api.TokenCreate{Name: name, Role: "write", Volumes: []string{p.o.Volume}})
+	if err != nil {
+		return err
+	}
+	want[keyToken] = t.Secret
+	return p.update(ctx, p.mountsSecret(), s, want)
+}
+
+// update writes want, unless the Secret has it.
+func (p *Pod) update(ctx context.Context, secret string, has, want map[string]string) error {
+	for key, value := range want {
+		if has[key] != value {
+			return p.o.Secrets.Patch(ctx, secret, want)
+		}
+	}
+	return nil
+}
