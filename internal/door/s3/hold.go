@@ -24,7 +24,12 @@ type allowed struct {
 	request  *iam.Request
 	inBucket bool // one that exists
 	bucket   string
-	granted  bool // by the ACL of an object
+	granted  bool // by the ACL of an object, or because the action needs only not to be denied
+}
+
+// stillGranted is granted in a bucket as it is now. Turning its ACLs off ends only what an ACL gave.
+func (a allowed) stillGranted(b *access.Bucket) bool {
+	return a.granted && (!b.ACLsOff() || a.request.Action == listenToBucket)
 }
 
 // mostUsed bounds the decisions that are made again. Only a bulk delete has more, and it is short.
@@ -63,7 +68,7 @@ func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Id
 			b, err = checker.Bucket(ctx, a.bucket)
 		}
 		if err == nil {
-			err = b.May(who, a.request, a.granted && !b.ACLsOff())
+			err = b.May(who, a.request, a.stillGranted(b))
 		}
 		if err != nil {
 			return err

@@ -138,6 +138,10 @@ func TestListenRights(t *testing.T) {
 		t.Errorf("listening to the whole bucket: %s", resp.Status)
 	}
 	streams := []stream{r.listen(ann, "/box?prefix=ann/&"+allEvents), r.listen(ann, "/?"+allEvents)}
+	const noACLs = "<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>"
+	if status, text := r.asAdmin("PUT", "/box?ownershipControls", noACLs); status != http.StatusOK { // it takes no right from ann
+		t.Fatal(text)
+	}
 	_, err = r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpMkdir, Path: "/box/ann", Mode: 0o755}, {Kind: vfs.OpMkdir, Path: "/box/ann/closed", Mode: 0o700}})
 	must(t, err)
 	for _, key := range []string{"bob/secret", "ann/closed/secret", "ann/own"} {
