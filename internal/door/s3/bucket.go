@@ -193,9 +193,12 @@ func isAddress(name string) bool {
 	return len(parts) == 4
 }
 
-// asksMoreThan reports whether the settings of a new bucket have something that those of an existing one may lack.
-func (s *settings) asksMoreThan(old *settings) bool {
-	return s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
+// mayCreateAgain reports whether the owner's request for a bucket that exists succeeds, as in the first region of AWS.
+// It must ask for nothing that the bucket lacks. MinIO's clients take success to mean that the bucket is new.
+func mayCreateAgain(q *request, s *settings) bool {
+	old := &q.b.settings
+	more := s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
+	return !more && q.o.regionOf(s) == firstRegion && q.o.regionOf(old) == firstRegion && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
 }
 
 func (q *request) createBucket() error {
@@ -219,7 +222,7 @@ func (q *request) createBucket() error {
 	}
 	if b, err := q.openBucket(q.bucketName); err == nil {
 		if q.b = b; q.ownerOf(b) == q.who.Account() {
-			if q.o.regionOf(&s) != firstRegion || s.asksMoreThan(&b.settings) {
+			if !mayCreateAgain(q, &s) {
 				return refuse("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
 			}
 			if grants == nil && b.settings.ACL() == nil {

@@ -30,6 +30,7 @@ const (
 type happening struct {
 	name string // of the event
 	b    *bucket
+	tree []string  // the names of a directory that was moved, in place of name and o
 	o    *object   // its key is "" in an event of a bucket
 	dir  fsapi.Ino // the innermost directory above it that still exists; 0: none
 	dark bool      // another door removed it from a directory that is gone, whose mode is not known
@@ -65,13 +66,14 @@ type translator struct {
 	d       *Door
 	wanted  func(b *bucket) bool
 	most    int               // trails in waiting
+	trees   bool              // it tells of each file in a directory that is moved, up to most
 	waiting map[inode][]trail // by directory
 	count   int               // of the trails in waiting
 	swept   uint64            // the last batch of the feed when waiting was last swept
 }
 
 // errBehind ends a reader of the feed that would miss events. Its kind is the feed's for that.
-var errBehind = fsapi.Errorf(fsapi.NotExist, "too many removals wait for the names of their directories")
+var errBehind = fsapi.Errorf(fsapi.NotExist, "too many files were removed or moved at once")
 
 // translate takes each batch in order. After an error, which passes unless it is errBehind, it must be replaced.
 func (t *translator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) (list []happening, err error) {
@@ -79,15 +81,14 @@ func (t *translator) translate(ctx context.Context, seq uint64, changes []fsapi.
 	for i := range changes {
 		for _, tr := range t.trails(&changes[i]) {
 			q := &request{Door: t.d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, who: iam.Nobody(), cred: t.d.root}
-			h, err := t.follow(q, &tr)
-			if err != nil && fsapi.Transient(err) {
+			found, err := t.all(q, &tr)
+			if err != nil {
 				return nil, err
 			}
-			if err != nil || h.o == nil {
-				continue // it is no object, or has gone since: another event tells of that
-			}
-			if id := [3]string{h.name, h.b.name, h.o.key}; !seen[id] {
-				seen[id], list = true, append(list, h)
+			for _, h := range found {
+				if id := [3]string{h.name, h.b.name, h.o.key}; !seen[id] {
+					seen[id], list = true, append(list, h)
+				}
 			}
 		}
 	}
@@ -95,6 +96,88 @@ func (t *translator) translate(ctx context.Context, seq uint64, changes []fsapi.
 		return nil, errBehind
 	}
 	return list, ctx.Err()
+}
+
+// all are the happenings of a trail.
+func (t *translator) all(q *request, tr *trail) (list []happening, err error) {
+	h, err := t.follow(q, tr)
+	switch {
+	case err != nil:
+		return nil, ifTransient(err)
+	case h.tree != nil:
+		w := movedTree{q: q, kind: tr.Kind, left: t.most, base: h}
+		err = w.walk(tr.Ino, h.tree)
+		return w.found, err
+	case h.o != nil:
+		list = append(list, h)
+	}
+	return list, nil
+}
+
+// ifTransient drops an error that means that a file is no object, or has gone since: another event tells of that.
+func ifTransient(err error) error {
+	if fsapi.Transient(err) {
+		return err
+	}
+	return nil
+}
+
+// movedTree finds the objects that came or went with a directory.
+type movedTree struct {
+	q     *request
+	kind  fsapi.ChangeKind
+	base  happening
+	left  int // names that may still be looked at
+	found []happening
+}
+
+func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
+	entries, err := w.read(dir)
+	if err != nil {
+		return ifTransient(err)
+	}
+	if w.left < 0 {
+		return errBehind
+	}
+	for _, e := range entries {
+		below := append(slices.Clip(names), e.Name)
+		if e.Type == fsapi.TypeDirectory && e.Name != versionsName {
+			err = w.walk(e.Ino, below)
+		} else if e.Type == fsapi.TypeRegular {
+			err = w.add(dir, e.Ino, below)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *movedTree) read(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
+	h, err := w.q.b.fs.OpenDir(w.q.ctx, &fsapi.Cred{Door: door, NoTime: true}, dir)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	err = h.ReadNames(w.q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
+		entries = append(entries, e)
+		w.left--
+		return w.left >= 0
+	})
+	return entries, err
+}
+
+func (w *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
+	h := w.base
+	if w.kind == fsapi.ChangeRemove {
+		h.dark = true
+	} else {
+		h.dir = dir
+	}
+	if h.name, h.o, err = happened(w.q, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
+		w.found = append(w.found, h)
+	}
+	return ifTransient(err)
 }
 
 // trails are the files that a change tells of.
@@ -112,14 +195,13 @@ func (t *translator) trails(c *fsapi.Change) (list []trail) {
 		}
 	case c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeCreate && c.Dir == fsapi.RootIno:
 		list = append(list, own)
-	case c.Type != fsapi.TypeRegular || c.Kind == fsapi.ChangeAttr:
-	case c.Kind == fsapi.ChangeRename:
+	case c.Kind == fsapi.ChangeRename && (c.Type == fsapi.TypeRegular || c.Type == fsapi.TypeDirectory && t.trees):
 		from := trail{Change: *c, dir: c.FromDir, names: []string{c.From}}
 		from.Kind = fsapi.ChangeRemove
 		if list = append(list, own); !madeByS3(c) { // S3 renames only what it receives, and versions
 			list = append(list, from)
 		}
-	default:
+	case c.Type == fsapi.TypeRegular && c.Kind != fsapi.ChangeAttr:
 		list = append(list, own)
 	}
 	return list
@@ -186,13 +268,18 @@ func (t *translator) follow(q *request, tr *trail) (h happening, err error) {
 			return t.ofBucket(q, tr, name)
 		}
 	}
-	if len(names) == 0 || tr.Type != fsapi.TypeRegular {
+	moved := tr.Type == fsapi.TypeDirectory && tr.From != ""
+	if len(names) == 0 || tr.Type != fsapi.TypeRegular && !moved {
 		return h, nil
 	}
 	if q.b, err = q.openBucket(name); err != nil || q.b.volume != volume || !t.wanted(q.b) {
 		return h, err
 	}
 	h = happening{b: q.b, dir: tr.dir, dark: tr.gone > 0 && !madeByS3(&tr.Change)}
+	if moved {
+		h.tree = names
+		return h, nil
+	}
 	h.name, h.o, err = happened(q, &tr.Change, names)
 	return h, err
 }

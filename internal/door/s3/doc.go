@@ -37,6 +37,7 @@
 // record: the tag is then made of the file's number, size and content version. The stamp 1 says
 // that a mount wrote the content, and "arrived" when another door brought the file to its key. The
 // attribute user.s3.bucket has the settings of a bucket, as JSON, and user.s3.policy its policy.
+// A bucket's region, and the ARN of a webhook in MinIO's form, are only shown: an earlier release may drop them.
 // Owners in the settings are iam accounts, and policy_written is the time of the policy: a user who
 // was made later under a deleted name is not the principal that it names.
 //

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"strconv"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
@@ -131,6 +132,10 @@ func (q *request) fail(err error) {
 		panic(http.ErrAbortHandler)
 	}
 	maps.Copy(q.w.Header(), e.header)
+	if e.Code == "NotImplemented" && q.r.Method == http.MethodHead { // which has no body: mc prints these
+		q.w.Header().Set("X-Minio-Error-Code", e.Code)
+		q.w.Header().Set("X-Minio-Error-Desc", strconv.QuoteToASCII(e.Message))
+	}
 	if status == http.StatusNotModified || q.r.Method == http.MethodHead {
 		q.w.WriteHeader(status)
 		return

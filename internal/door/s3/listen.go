@@ -159,7 +159,7 @@ func (l *listener) complete() error {
 // follow reads the feed until it fails or ctx ends.
 func (l *listener) follow(ctx context.Context, from uint64, batches chan<- []happening) error {
 	name := l.q.bucketName
-	t := &translator{d: l.q.Door, most: maxListenerWaiting, wanted: func(b *bucket) bool { return name == "" || b.name == name }}
+	t := &translator{d: l.q.Door, most: maxListenerWaiting, trees: true, wanted: func(b *bucket) bool { return name == "" || b.name == name }}
 	return t.d.o.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil || len(list) == 0 {

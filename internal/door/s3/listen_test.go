@@ -113,6 +113,13 @@ func TestListen(t *testing.T) {
 	all.until("s3:ObjectCreated:Put box/moved.jpg")
 	all.until("s3:ObjectRemoved:Delete box/a.txt")
 
+	r.put("old/in/f", "x")
+	all.until("s3:ObjectCreated:Put box/old/in/f")
+	_, err = r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: "/box/old", To: "/box/new"}})
+	must(t, err)
+	all.until("s3:ObjectCreated:Put box/new/in/f")
+	all.until("s3:ObjectRemoved:Delete box/old/in/f")
+
 	feed.forgotten.Store(true)
 	r.put("missed.jpg", "x")
 	one.isCutOff()
@@ -155,6 +162,20 @@ func TestListenRights(t *testing.T) {
 	must(t, r.door.o.Access.Revoke(t.Context(), func() error { return r.users.DeleteKey(t.Context(), ann.ID) }))
 	for _, s := range streams {
 		s.isCutOff()
+	}
+}
+
+func TestWebhookByMinioName(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Hooks = map[string]Hook{"index": {URL: "http://127.0.0.1:1"}} })
+	const arn = "arn:minio:sqs::index:webhook"
+	for event, want := range map[string]int{"*": http.StatusOK, "Copy": http.StatusNotImplemented} {
+		rule := "<QueueConfiguration><Queue>" + arn + "</Queue><Event>s3:ObjectCreated:" + event + "</Event></QueueConfiguration>"
+		if status, text := r.asAdmin("PUT", "/box?notification", "<NotificationConfiguration>"+rule+"</NotificationConfiguration>"); status != want {
+			t.Errorf("%s: %d %s", event, status, text)
+		}
+	}
+	if _, text := r.asAdmin("GET", "/box?notification", ""); !strings.Contains(text, arn) {
+		t.Errorf("the bucket has %s", text)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/xml"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -11,8 +12,9 @@ import (
 // hookRule has a webhook hear of what happens to keys.
 type hookRule struct {
 	ID     string   `json:"id,omitempty"`
-	Hook   string   `json:"hook"`   // its name in the configuration
-	Events []string `json:"events"` // as s3:ObjectCreated:*
+	Hook   string   `json:"hook"`          // its name in the configuration
+	ARN    string   `json:"arn,omitempty"` // as the client wrote it, where that is in MinIO's form
+	Events []string `json:"events"`        // as s3:ObjectCreated:*
 	Prefix string   `json:"prefix,omitempty"`
 	Suffix string   `json:"suffix,omitempty"`
 	Kind   string   `json:"kind,omitempty"` // what the client called the target: topic or function; "": queue
@@ -46,6 +48,9 @@ type (
 // hookARN begins the name of a webhook as clients write it.
 const hookARN = "arn:strake:webhook:::"
 
+// minioARN is the other form, and the only one that mc sends. Its group is the name.
+var minioARN = regexp.MustCompile(`^arn:minio:sqs:[^:]{0,63}:([^:]+):webhook$`)
+
 func knownEvents() []string {
 	return []string{
 		"s3:ObjectCreated:*", "s3:ObjectCreated:Put", "s3:ObjectCreated:Post", "s3:ObjectCreated:Copy", "s3:ObjectCreated:CompleteMultipartUpload",
@@ -56,19 +61,20 @@ func knownEvents() []string {
 func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 	arn := x.Topic + x.Queue + x.Function
 	name, ok := strings.CutPrefix(arn, hookARN)
-	if !ok || q.o.Hooks[name].URL == "" {
-		return r, refuse("InvalidArgument", "Unable to validate the destination %q: give %sNAME of a [[webhook]] in the server's configuration", arn, hookARN)
+	if m := minioARN.FindStringSubmatch(arn); m != nil {
+		name, ok, r.ARN = m[1], true, arn
 	}
-	r = hookRule{ID: x.ID, Hook: name, Events: x.Event}
+	if !ok || q.o.Hooks[name].URL == "" {
+		return r, refuse("InvalidArgument", "Unable to validate the destination %q: give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
+	}
+	r.ID, r.Hook, r.Events = x.ID, name, x.Event
 	if x.Topic != "" {
 		r.Kind = "topic"
 	} else if x.Function != "" {
 		r.Kind = "function"
 	}
-	for _, e := range x.Event {
-		if !slices.Contains(knownEvents(), e) {
-			return r, refuse("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
-		}
+	if err := checkEvents(x.Event); err != nil {
+		return r, err
 	}
 	for _, f := range cmp.Or(x.Filter, &hookFilterXML{}).Rules {
 		switch strings.ToLower(f.Name) {
@@ -84,6 +90,19 @@ func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 		return r, refuse("MalformedXML", "A notification needs an Event")
 	}
 	return r, nil
+}
+
+// checkEvents refuses events of which a webhook would never hear.
+func checkEvents(events []string) error {
+	for _, e := range events {
+		if !slices.Contains(knownEvents(), e) {
+			return refuse("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
+		}
+		if strings.HasPrefix(e, "s3:ObjectCreated:") && !(&hookRule{Events: events}).hears(objectCreated, "") {
+			return refuse("NotImplemented", "Strake reports every new object as s3:%s: ask for that instead of %s", objectCreated, e)
+		}
+	}
+	return nil
 }
 
 func (q *request) getNotification() error {
@@ -103,7 +122,7 @@ func (q *request) getNotification() error {
 		case "function":
 			target, list = &x.Function, &out.Functions
 		}
-		*target = hookARN + r.Hook
+		*target = cmp.Or(r.ARN, hookARN+r.Hook)
 		*list = append(*list, x)
 	}
 	return q.xml(http.StatusOK, out)

@@ -194,14 +194,19 @@ func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error 
 	if err := s.coversAll(r); err != nil {
 		return err
 	}
-	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r)))
-	if !hmac.Equal([]byte(want), []byte(s.signature)) {
+	if !s.matches(r, byName) && !s.matches(r, byNameAlone) {
 		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
 	if !known {
 		s.Keys.keep(s.AccessKey, s.key)
 	}
 	return nil
+}
+
+// matches compares the signature with that of a request whose parameters are in an order.
+func (s *Signature) matches(r *http.Request, order func(a, b string) int) bool {
+	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r, order)))
+	return hmac.Equal([]byte(want), []byte(s.signature))
 }
 
 func (s *Signature) inTime(now time.Time) error {
@@ -243,8 +248,8 @@ func (s *Signature) coversAll(r *http.Request) error {
 }
 
 // appendCanonical adds the canonical request.
-func (s *Signature) appendCanonical(b []byte, r *http.Request) []byte {
-	b = appendAll(b, r.Method, "\n", Escape(r.URL.Path, true), "\n", s.canonicalQuery(r.URL.RawQuery), "\n")
+func (s *Signature) appendCanonical(b []byte, r *http.Request, order func(a, b string) int) []byte {
+	b = appendAll(b, r.Method, "\n", Escape(r.URL.Path, true), "\n", s.canonicalQuery(r.URL.RawQuery, order), "\n")
 	for _, name := range s.headers {
 		b = appendAll(b, name, ":", headerValue(r, name), "\n")
 	}
@@ -258,7 +263,7 @@ func appendAll(b []byte, texts ...string) []byte {
 	return b
 }
 
-func (s *Signature) canonicalQuery(raw string) string {
+func (s *Signature) canonicalQuery(raw string, order func(a, b string) int) string {
 	var pairs []string
 	for pair := range strings.SplitSeq(raw, "&") {
 		if pair == "" {
@@ -271,7 +276,7 @@ func (s *Signature) canonicalQuery(raw string) string {
 		}
 		pairs = append(pairs, Escape(name, false)+"="+Escape(value, false))
 	}
-	slices.SortFunc(pairs, byName)
+	slices.SortStableFunc(pairs, order)
 	return strings.Join(pairs, "&")
 }
 
@@ -281,6 +286,13 @@ func byName(a, b string) int {
 	aName, aValue, _ := strings.Cut(a, "=")
 	bName, bValue, _ := strings.Cut(b, "=")
 	return cmp.Or(strings.Compare(aName, bName), strings.Compare(aValue, bValue))
+}
+
+// byNameAlone is the order of MinIO's clients, which leave the values of a repeated parameter as they send them.
+func byNameAlone(a, b string) int {
+	aName, _, _ := strings.Cut(a, "=")
+	bName, _, _ := strings.Cut(b, "=")
+	return strings.Compare(aName, bName)
 }
 
 // parseDate reads a Date header. Python writes its zone as -0000, which HTTP does not have.

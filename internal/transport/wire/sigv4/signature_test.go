@@ -2,6 +2,7 @@ package sigv4
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"io"
 	"net/http"
@@ -183,8 +184,25 @@ func FuzzChunks(f *testing.F) {
 
 func TestParametersAreSortedByName(t *testing.T) {
 	const want = "select=&select-type=2&v=1&v=2&v2=0"
-	if got := new(Signature).canonicalQuery("v2=0&select-type=2&v=2&select&v=1"); got != want {
+	if got := new(Signature).canonicalQuery("v2=0&select-type=2&v=2&select&v=1", byName); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// mc watch signs the values of a repeated parameter in the order in which it sends them.
+func TestRepeatedParameterAsSent(t *testing.T) {
+	const canonical = "GET\n/\ne=2&e=1&p=\nhost:h\nx-amz-content-sha256:UNSIGNED-PAYLOAD\n\nhost;x-amz-content-sha256\n" + UnsignedPayload
+	text := Algorithm + "\n20130524T000000Z\n20130524/us-east-1/s3/aws4_request\n" + hashed([]byte(canonical))
+	signature := hex.EncodeToString(mac(deriveKey("secret", "20130524", "us-east-1", "s3"), text))
+	for query, valid := range map[string]bool{"p=&e=2&e=1": true, "p=&e=1&e=2": false, "p=&e=2": false} {
+		r := request(t, "GET", "https://h/?"+query, nil, "Date", "Fri, 24 May 2013 00:00:00 GMT", "X-Amz-Content-Sha256", UnsignedPayload, "Authorization", signed("host;x-amz-content-sha256", signature))
+		s, err := Parse(r)
+		if err == nil {
+			err = s.Verify(r, "secret", exampleTime())
+		}
+		if (err == nil) != valid {
+			t.Errorf("%s: %v", query, err)
+		}
 	}
 }
 
