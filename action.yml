@@ -8,11 +8,13 @@ branding:
 
 inputs:
   bucket:
-    description: "Where everything is: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Its credentials come from the environment."
+    description: "Where everything is: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Its credentials come from the environment, or from 'role'."
     required: true
   password:
     description: Opens what is in the bucket. Nothing can be read without it, so keep a copy elsewhere than in the secrets of GitHub.
     required: true
+  role:
+    description: "ARN of the AWS role for an s3:// bucket. The action assumes it with GitHub's OpenID Connect token, and renews the credentials for as long as the job runs. Needs the permission id-token: write."
   path:
     description: "Directory to mount at: absolute, below ~/, or below the workspace. It is made if it is missing. Default: a directory for this job alone, which the output 'path' names."
   volume:

@@ -4,9 +4,10 @@
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
-const { Failure, input, output, save, say, mask, run } = require('./runner')
+const { Failure, input, output, save, say, warning, mask, run } = require('./runner')
 const { Server } = require('./server')
 const release = require('./release')
+const role = require('./role')
 
 run(async () => {
   const password = input('password')
@@ -22,10 +23,15 @@ run(async () => {
   save('mount', mount)
   const server = new Server(dir, await release.strake(dir))
 
+  const env = asked.role ? await role.environment(asked.role, asked.bucket, dir) : process.env
+  if (asked.bucket.startsWith('s3:') && env.AWS_SESSION_TOKEN) {
+    warning('AWS_SESSION_TOKEN: these credentials expire, by default after an hour, and nothing can be saved after that. Set the input "role", with which the action renews them')
+  }
+
   const file = path.join(dir, 'password')
   fs.writeFileSync(file, password + '\n', { mode: 0o600 })
   try {
-    await server.start(['--bucket', asked.bucket, '--password-file', file, ...(asked.readOnly ? ['--read-only'] : [])])
+    await server.start(['--bucket', asked.bucket, '--password-file', file, ...(asked.readOnly ? ['--read-only'] : [])], env)
   } finally {
     fs.rmSync(file)
   }
@@ -54,12 +60,13 @@ function checked(password) {
   }
   const readOnly = { true: true, false: false, '': false }[input('read-only').toLowerCase()]
   if (readOnly === undefined) throw new Failure(`read-only: "${input('read-only')}" is neither true nor false`)
+  if (input('role') && !bucket.startsWith('s3:')) throw new Failure('role: it is for buckets with s3://')
   let at = input('path')
   if (at === '~' || at.startsWith('~/')) at = path.join(os.homedir(), at.slice(1))
   if (at) at = path.resolve(process.env.GITHUB_WORKSPACE || '.', at)
   if (at && fs.existsSync(at) && !fs.statSync(at).isDirectory()) throw new Failure(`path: ${at} is a file; a directory is needed to mount at`)
   if (at && at === process.env.GITHUB_WORKSPACE) throw new Failure('path: that is the workspace itself, whose files would be hidden: choose a directory below it')
-  return { bucket, readOnly, path: at, volume: input('volume'), options: input('options') }
+  return { bucket, role: input('role'), readOnly, path: at, volume: input('volume'), options: input('options') }
 }
 
 // machine fails where nothing can be mounted.

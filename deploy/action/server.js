@@ -22,9 +22,9 @@ class Server {
 
   // start returns when the server is ready. The shell outlives this process, and
   // notes how the server ends.
-  async start(args) {
+  async start(args, environment) {
     const out = fs.openSync(this.log, 'a', 0o600)
-    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('INPUT_'))) // one is the password
+    const env = Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('INPUT_'))) // one is the password
     const script = 'pid=$1 exit=$2; shift 2; "$@" & echo $! >"$pid"; wait $!; echo $? >"$exit.new"; mv "$exit.new" "$exit"'
     spawn('/bin/sh', ['-c', script, 'strake', this.pid, this.exit, this.binary, 'serve', '--data', this.data, '--listen', 'off', ...args],
       { detached: true, env, stdio: ['ignore', out, out] }).unref()

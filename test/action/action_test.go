@@ -98,7 +98,7 @@ func TestTwoWriters(t *testing.T) {
 	if first.end() {
 		t.Errorf("the first job ended well:\n%s", &first.log)
 	}
-	if said := first.log.String(); !strings.Contains(said, "::error") || !strings.Contains(said, "Only one job may write at a time") {
+	if said := first.log.String(); !strings.Contains(said, "::error") || !strings.Contains(said, "Only one job may write at a time") || !strings.Contains(said, "queue: max") {
 		t.Errorf("the first job was told:\n%s", said)
 	}
 	if !second.end() {
@@ -153,6 +153,7 @@ func TestBadInput(t *testing.T) {
 		{"bucket", "my-bucket", `bucket: "my-bucket" is not a URL`},
 		{"password", "", "password: it is empty"},
 		{"read-only", "maybe", `read-only: "maybe" is neither true nor false`},
+		{"role", role, "role: it is for buckets with s3://"},
 		{"path", ".", "the workspace itself"},
 		{"binary", "missing", "is not a program"},
 		{"version", "v1.2.3", `"binary" or "version", not both`},
