@@ -38,7 +38,7 @@ type Options struct {
 	ClientSecret string
 	Scopes       []string
 	// UserClaim and PolicyClaim name the claims that hold somebody's name, and the names of
-	// their policies: a list, or a text with commas or spaces.
+	// their policies: a list, or a text with commas or spaces. Dots lead into nested objects.
 	UserClaim, PolicyClaim string
 	Clock                  clock.Clock
 	Client                 *http.Client // nil: one of its own
@@ -135,11 +135,26 @@ func (v *Verifier) person(t *oidc.IDToken) (Person, error) {
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token is not understood: %w", err)
 	}
 	var p Person
-	if err := json.Unmarshal(claims[v.o.UserClaim], &p.Name); err != nil || p.Name == "" {
+	if err := json.Unmarshal(claim(claims, v.o.UserClaim), &p.Name); err != nil || p.Name == "" {
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token has no name in its claim %q (oidc.user_claim)", v.o.UserClaim)
 	}
-	p.Policies = list(claims[v.o.PolicyClaim])
+	p.Policies = list(claim(claims, v.o.PolicyClaim))
 	return p, nil
+}
+
+// claim is the value at a path such as realm_access.roles; nil: there is none. Names may have dots themselves, as
+// https://example.org/roles has: at each level the longest name that the object has is taken.
+func claim(object map[string]json.RawMessage, path string) json.RawMessage {
+	if value, ok := object[path]; ok {
+		return value
+	}
+	for end := strings.LastIndexByte(path, '.'); end > 0; end = strings.LastIndexByte(path[:end], '.') {
+		var inner map[string]json.RawMessage
+		if json.Unmarshal(object[path[:end]], &inner) == nil {
+			return claim(inner, path[end+1:])
+		}
+	}
+	return nil
 }
 
 // list reads names from a list or a text; nil where it is neither.

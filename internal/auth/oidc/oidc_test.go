@@ -88,3 +88,17 @@ func TestIssuerAway(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestNestedClaims(t *testing.T) {
+	i := oidctest.Start(t)
+	signed := token(i, oidctest.Claims{
+		"kubernetes.io": oidctest.Claims{"pod": oidctest.Claims{"name": "app"}}, "realm_access": oidctest.Claims{"roles": []string{"nested"}},
+		"a.b": "dotted", "a": oidctest.Claims{"b": "hidden"}, "https://example.org/roles": "url",
+	})
+	for path, want := range map[string]string{"realm_access.roles": "nested", "a.b": "dotted", "https://example.org/roles": "url", "sub.x": "", "realm_access": ""} {
+		v := oidc.New(oidc.Options{Issuer: i.URL, ClientID: oidctest.ClientID, UserClaim: "kubernetes.io.pod.name", PolicyClaim: path, Clock: &testClock{}})
+		if p, err := v.Verify(t.Context(), signed); err != nil || p.Name != "app" || strings.Join(p.Policies, ",") != want {
+			t.Errorf("%s: %+v, %v", path, p, err)
+		}
+	}
+}

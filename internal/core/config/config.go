@@ -282,8 +282,8 @@ type OIDC struct {
 	ClientID     string   `toml:"client_id" doc:"Client id for which the issuer creates this server's tokens."`
 	ClientSecret string   `toml:"client_secret" secret:"true" doc:"Secret of the client, for signing in to the console. Empty: the client is a public one."`
 	Scopes       []string `toml:"scopes" doc:"Scopes that the console asks for besides 'openid', if user_claim or policy_claim needs them: such as 'profile', 'email' or 'groups'."`
-	UserClaim    string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it."`
-	PolicyClaim  string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies."`
+	UserClaim    string   `toml:"user_claim" doc:"Claim with the user's name. It must be unique, and users must not be able to change it. Dots lead into nested claims."`
+	PolicyClaim  string   `toml:"policy_claim" doc:"Claim with the names of the user's access policies, such as 'groups' or 'realm_access.roles'."`
 	Policies     []string `toml:"policies" doc:"Access policies of users whose token names none."`
 }
 

@@ -24,9 +24,12 @@ const defaultSession = time.Hour
 const maxForm = 64 << 10
 
 // isSTS reports whether a request is one to the Security Token Service, which clients send
-// to the same address.
+// to the same address. Its parameters are in a form, in the query, or in both.
 func (q *request) isSTS() bool {
-	return q.bucketName == "" && q.posts("application/x-www-form-urlencoded")
+	if q.bucketName != "" {
+		return false
+	}
+	return q.posts("application/x-www-form-urlencoded") || q.query.Has("Action") && (q.r.Method == http.MethodPost || q.r.Method == http.MethodGet)
 }
 
 // sts answers with temporary credentials.
@@ -48,6 +51,12 @@ func (q *request) sts() error {
 	f, err := url.ParseQuery(string(text))
 	if err != nil {
 		return q.failSTS(refuse("MalformedQueryString", "The form is not understood: %v", err))
+	}
+	for name, values := range q.query { // a limit in one place must not be lost for another value in the other
+		if f.Has(name) && f.Get(name) != values[0] {
+			return q.failSTS(refuse("ValidationError", "The query and the form have different values for %s", name))
+		}
+		f[name] = values
 	}
 	life := defaultSession
 	if v := f.Get("DurationSeconds"); v != "" {
@@ -97,7 +106,7 @@ func (q *request) credentials(action, name string, k *iam.Temporary) error {
 	}
 	r := result{XMLName: xml.Name{Local: action + "Result"}, Credentials: credentials{k.ID, k.Secret, k.Token, stamp(k.Expires)}}
 	if action == "AssumeRoleWithWebIdentity" {
-		r.Subject = name
+		r.Subject, _ = url.PathUnescape(name) // undoes iam.EscapeName
 	}
 	return q.xml(http.StatusOK, struct {
 		XMLName xml.Name
