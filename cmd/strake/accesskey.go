@@ -50,6 +50,9 @@ func printAccessKeys(w io.Writer, keys []api.AccessKey) {
 		if s == "" && !k.Expires.IsZero() && k.Expires.Before(time.Now()) {
 			s = "ended"
 		}
+		if s == "" && k.Policy != "" {
+			s = "limited"
+		}
 		t = append(t, []any{k.ID, k.User, when(k.Created), when(k.Expires), k.Note, s})
 	}
 	rows(w, []any{"ACCESS KEY", "USER", "CREATED", "EXPIRES", "NOTE", ""}, t)

@@ -7,7 +7,9 @@ import (
 	"io"
 	"os"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
@@ -35,7 +37,17 @@ func (c *accessPolicyPutCmd) Run(g *globals) error {
 		return err
 	}
 	req := api.AccessPolicyPut{Name: c.Name, Text: string(textfile.Decode(text))}
-	return change(g, "/v1/admin/access-policies", req, c.Name, "access policy %s is in effect")
+	stored, err := client.Call[api.AccessPolicyStored](g.ctx, g.client(), "POST", "/v1/admin/access-policies", req)
+	if err != nil {
+		return err
+	}
+	stored.Name = c.Name // an earlier release answers nothing
+	return g.out.value(stored, func(w io.Writer) {
+		inert.Fprintf(w, "access policy %s is in effect\n", c.Name)
+		for _, note := range stored.Notes {
+			inert.Fprintf(w, "  %s\n", note)
+		}
+	})
 }
 
 type accessPolicyShowCmd struct {

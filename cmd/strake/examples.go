@@ -136,6 +136,7 @@ var examples = map[string][]string{
 	"folder list":             {""},
 	"versions":                {"/plans/house.odt", "/plans/house.odt --restore snapshot/monday"},
 	"user create":             {"ann --policy readwrite", "bob --uid 1001 --gid 1001 --group family"},
+	"user import":             {"old-iam-info.zip --dry-run", "old-iam-info.zip --root-user minioadmin --root-secret-file root.txt"},
 	"user list":               {""},
 	"user show":               {"ann"},
 	"user set":                {"ann --group family --no-policy readwrite", "bob --disable"},

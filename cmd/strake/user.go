@@ -14,6 +14,7 @@ type userCmd struct {
 	Add    userAddCmd    `cmd:"" help:"Add a person: a user with a password and a private folder."`
 	Passwd userPasswdCmd `cmd:"" help:"Change a password."`
 	Create userCreateCmd `cmd:"" help:"Create a user for a program, with an access key that is shown once."`
+	Import userImportCmd `cmd:"" help:"Import the users, groups, access keys and policies of a MinIO."`
 	List   userListCmd   `cmd:"" help:"List users."`
 	Show   userShowCmd   `cmd:"" help:"Show a user, with access keys."`
 	Set    userSetCmd    `cmd:"" help:"Change a user's groups, policies, uid or gid; disable or enable a user."`

@@ -127,6 +127,7 @@ var layers = []layer{
 	{pkg: "auth/audit", imports: "core/osfs"},
 	{pkg: "auth/access", imports: "auth/iam vfs"},
 	{pkg: "auth/iam"},
+	{pkg: "auth/minio", imports: "auth/iam"},
 	{pkg: "auth/pairing"},
 	{pkg: "auth/certs", imports: "auth/authority backend/keyring backend/meta core/config core/osfs"},
 

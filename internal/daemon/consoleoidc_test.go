@@ -99,6 +99,11 @@ func TestConsoleOIDC(t *testing.T) {
 		t.Errorf("after refusals: %s", text)
 	}
 
+	configure(map[string]string{"oidc.policy_claim": "realm_access.roles"})
+	register("", oidctest.Claims{"sub": "f:0b1c:ann/x", "realm_access": oidctest.Claims{"roles": []string{"offline_access", "readonly"}}})
+	other.finish(other.visit(), `"user":"f:0b1c:ann%2Fx","role":"files"`)
+	configure(map[string]string{"oidc.policy_claim": "policy"})
+
 	const secret = "s3cr3t/+"
 	register(secret, oidctest.Claims{"policy": "admin"})
 	b.finish(b.visit(), "oidc.client_secret")

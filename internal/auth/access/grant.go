@@ -28,7 +28,7 @@ const (
 	ListBucket          = "s3:ListBucket"
 	CreateBucket        = "s3:CreateBucket"
 	DeleteBucket        = "s3:DeleteBucket"
-	Administrate        = "strake:Administrate"
+	Administrate        = iam.Administrate
 
 	getObjectVersion = "s3:GetObjectVersion"
 	putBucketACL     = "s3:PutBucketAcl"

@@ -44,7 +44,7 @@ func AccountName(account string) string {
 func (t *Table) Retire(ctx context.Context, name string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
-	if _, ok := t.state().users[name]; ok || checkName("user", name) != nil {
+	if _, ok := t.state().users[name]; ok || !Importable(name) {
 		return nil
 	}
 	return t.retire(ctx, name)

@@ -38,11 +38,31 @@ const s3Actions = `
 	ObjectOwnerOverrideToBucketOwner ReplicateDelete ReplicateObject ReplicateTags RestoreObject
 `
 
+// minioActions are those that MinIO has besides. Policies that come from there may name them.
+const minioActions = `
+	DeleteBucketCors ForceDeleteBucket HeadBucket ListenBucketNotification ListenNotification
+	PutObjectFanOut ResetBucketReplicationState
+`
+
+// S3Actions are all actions of the service s3 that a policy may name, such as s3:GetObject.
+func S3Actions() []string {
+	list := strings.Fields(s3Actions + minioActions)
+	for i := range list {
+		list[i] = "s3:" + list[i]
+	}
+	return list
+}
+
+// Covers reports whether a pattern in a policy, such as s3:Get*, includes an action.
+func Covers(pattern, action string) bool {
+	return like(strings.ToLower(pattern), strings.ToLower(action))
+}
+
 // KnownActions refuses a policy with an action of S3 that there is not: one that is spelled
 // wrong would have no effect, also where it was to deny. Policies that are stored already
 // are not asked.
 func (d *Document) KnownActions() error {
-	known := strings.Fields(strings.ToLower(s3Actions))
+	known := strings.Fields(strings.ToLower(s3Actions + minioActions))
 	for i := range d.statements {
 		for _, pattern := range d.statements[i].actions.list {
 			name, ok := strings.CutPrefix(pattern, "s3:")

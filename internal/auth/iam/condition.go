@@ -132,7 +132,7 @@ func within(have, want string) bool {
 	return err == nil && ok && n.Contains(a.Unmap())
 }
 
-func readConditions(raw map[string]map[string]oneOrMany) ([]condition, error) {
+func readConditions(raw map[string]map[string]Strings) ([]condition, error) {
 	ops, not := operators(), negated()
 	var list []condition
 	for written, keys := range raw {

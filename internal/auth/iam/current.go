@@ -80,6 +80,7 @@ func (s *state) user(name string, created time.Time) (*Identity, error) {
 const (
 	userOrigin  = "user/"
 	guestOrigin = "guest/"
+	keyOrigin   = "limited-key/"
 )
 
 // Origin names the user for records that must end with the user, such as share links. It is no
@@ -90,6 +91,8 @@ func (who *Identity) Origin() string {
 		return ""
 	case who.proof.session != nil && who.proof.session.Guest != nil:
 		return guestOrigin + who.account
+	case who.limitedKey(): // what it makes must not get the rights of its user
+		return keyOrigin + who.Key + "/" + who.account
 	}
 	return userOrigin + who.Name + "/" + strconv.FormatInt(who.proof.created.UnixNano(), 10)
 }
@@ -105,7 +108,7 @@ func OriginName(origin string) string {
 }
 
 // ByOrigin is the user of an Identity.Origin, without a key. fsapi.Unauthorized if the user was
-// deleted or is disabled, and for a guest, who has no record.
+// deleted or is disabled, for a guest, who has no record, and for a key with a policy of its own.
 func (t *Table) ByOrigin(origin string) (*Identity, error) {
 	s, err := t.trusted()
 	if err != nil {

@@ -18,6 +18,11 @@
 // key's id is authenticated with it. The key of a paired device has its kind in the field device,
 // and its name in note. A release that drops that field leaves an ordinary key with the same rights.
 //
+// iam/limited-key/ID is a key with a policy that must allow, too, and with the time at which its user was
+// created. Releases that do not know it refuse the key. An imported user or group has the field imported; a
+// release that drops it only keeps later imports from changing the record. Policies are stored in the
+// language that every release reads: see Adapt.
+//
 // iam/deleted-user/NAME holds when a user of that name was last deleted. From then on the name has
 // another account (Identity.Account): NAME#, and that time in nanoseconds in base 36. Owners are
 // recorded by account. iam/deleted-key/ID does the same for keys whose id was chosen, so that the

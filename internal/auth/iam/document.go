@@ -55,21 +55,21 @@ type (
 		Effect       string
 		Principal    *principals
 		NotPrincipal *principals
-		Action       oneOrMany
-		NotAction    oneOrMany
-		Resource     oneOrMany
-		NotResource  oneOrMany
-		Condition    map[string]map[string]oneOrMany
+		Action       Strings
+		NotAction    Strings
+		Resource     Strings
+		NotResource  Strings
+		Condition    map[string]map[string]Strings
 	}
-	// oneOrMany is a string or a list of strings; numbers and truth values are taken as
+	// Strings is a string or a list of strings; numbers and truth values are taken as
 	// their text, as people write them in conditions.
-	oneOrMany []string
+	Strings []string
 	// principals is "*" or an object that lists them by kind.
 	principals []string
 )
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (m *oneOrMany) UnmarshalJSON(b []byte) error {
+func (m *Strings) UnmarshalJSON(b []byte) error {
 	var one any
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
@@ -80,7 +80,7 @@ func (m *oneOrMany) UnmarshalJSON(b []byte) error {
 	if !ok {
 		list = []any{one}
 	}
-	*m = oneOrMany{}
+	*m = Strings{}
 	for _, v := range list {
 		switch v := v.(type) {
 		case string:
@@ -99,7 +99,7 @@ func (m *oneOrMany) UnmarshalJSON(b []byte) error {
 // UnmarshalJSON implements json.Unmarshaler.
 func (p *principals) UnmarshalJSON(b []byte) error {
 	if b[0] != '{' {
-		var all oneOrMany
+		var all Strings
 		if err := json.Unmarshal(b, &all); err != nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func (p *principals) UnmarshalJSON(b []byte) error {
 		*p = principals(all)
 		return nil
 	}
-	var kinds map[string]oneOrMany
+	var kinds map[string]Strings
 	if err := json.Unmarshal(b, &kinds); err != nil {
 		return err
 	}
@@ -308,7 +308,7 @@ func (r *rawStatement) readPrincipals(s *statement, bucket string) error {
 }
 
 // either reads a list that is given by what is in it or by what is not.
-func either(what string, in, out oneOrMany) (names, error) {
+func either(what string, in, out Strings) (names, error) {
 	switch {
 	case len(in) > 0 && len(out) > 0:
 		return names{}, fsapi.Errorf(fsapi.Invalid, "%s and Not%s exclude each other", what, what)

@@ -20,13 +20,16 @@ type Identity struct {
 	docs    []*Document // one that allows is enough
 	shares  []*received // likewise
 	home    bool        // docs has PrivateFolder
-	session *Document   // of temporary credentials, which must allow too; nil: none
+	session *Document   // of temporary credentials or of the key, which must allow too; nil: none
 
 	account string    // see Account
 	since   time.Time // when the previous user of the name was deleted; zero: there was none
 	proof   proof
 	state   *state // that it was made from
 }
+
+// limitedKey reports whether the identity is that of an access key with a policy of its own.
+func (who *Identity) limitedKey() bool { return who.session != nil && who.proof.key.ID != "" }
 
 // Nobody is who did not sign in: what is public is all they reach, with the rights of the
 // user nobody.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"encoding/json"
 	"strings"
 	"time"
 
@@ -28,6 +29,34 @@ type keyRecord struct {
 	Expires  time.Time `json:"expires,omitzero"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
+
+	// Policy must allow, too; nil: the key has all rights of its user. UserCreated goes with it: see isOf.
+	Policy      []byte    `json:"policy,omitempty"`
+	UserCreated time.Time `json:"user_created,omitzero"`
+	limit       *Document // Policy, parsed
+}
+
+// record is the name under which the key is stored.
+func (k *keyRecord) record() string {
+	if k.Policy != nil {
+		return limitedKeyPrefix + k.ID
+	}
+	return keyPrefix + k.ID
+}
+
+// readLimitedKey leaves alone an ordinary key of the same id, which an earlier release has made since.
+func (s *state) readLimitedKey(id string, value []byte) (err error) {
+	var k keyRecord
+	if err := json.Unmarshal(value, &k); err != nil {
+		return err
+	}
+	if k.limit, err = ParseIdentity(k.Policy); err != nil {
+		return err
+	}
+	if other, ok := s.keys[id]; !ok || other.Policy != nil {
+		s.keys[id] = k
+	}
+	return nil
 }
 
 // AccessKey is a name and a secret with which a user signs in at every door.
@@ -37,6 +66,7 @@ type AccessKey struct {
 	Secret   string // where it was just made; empty otherwise
 	Note     string // for people
 	Device   string // the kind of paired device that has it, which Note names; empty: none
+	Policy   string // must allow, too; empty: none. Only an Import makes such keys
 	Expires  time.Time
 	Disabled bool
 	Created  time.Time
@@ -71,6 +101,8 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 		k.Secret = strings.ToLower(rand.Text()) + rand.Text()[:14]
 	}
 	switch {
+	case k.Policy != "":
+		return k, fsapi.Errorf(fsapi.NotSupported, "only an imported access key can have a policy of its own")
 	case len(k.ID) < minKeyID || len(k.ID) > maxKeyID || strings.ContainsAny(k.ID, "/:=, \t\n"):
 		return k, fsapi.Errorf(fsapi.Invalid, "the id %q of an access key: give %d to %d characters without / : = , and spaces", k.ID, minKeyID, maxKeyID)
 	case len(k.Secret) < minSecret || len(k.Secret) > maxSecret:
@@ -108,7 +140,7 @@ func (t *Table) DisableKey(ctx context.Context, id string, disabled bool) error 
 		}
 	}
 	k.Disabled = disabled
-	return t.put(ctx, keyPrefix+id, k)
+	return t.put(ctx, k.record(), k)
 }
 
 func noKey(id string) error {
@@ -123,21 +155,32 @@ func (t *Table) DeleteKey(ctx context.Context, id string) error {
 	if !ok {
 		return noKey(id)
 	}
+	return t.revokeKey(ctx, &k)
+}
+
+// revokeKey is DeleteKey. REQUIRES changing.
+func (t *Table) revokeKey(ctx context.Context, k *keyRecord) error {
 	if err := t.noteRevoked(ctx, k.User); err != nil {
 		return err
 	}
-	return t.dropKey(ctx, id)
+	return t.dropKey(ctx, k.ID)
 }
 
 // dropKey removes a key. One whose id was chosen can be created again, and leaves a tombstone.
 // REQUIRES changing.
 func (t *Table) dropKey(ctx context.Context, id string) error {
+	k := t.state().keys[id]
 	if len(id) != len(drawnPrefix)+drawnLen || !strings.HasPrefix(id, drawnPrefix) {
 		if err := t.put(ctx, deletedKeyPrefix+id, tombstone{Deleted: t.clock.Now()}); err != nil {
 			return err
 		}
+		if k.Policy == nil { // a limited key that it hides must not come back
+			if err := t.records.DeleteSetting(ctx, limitedKeyPrefix+id); err != nil {
+				return err
+			}
+		}
 	}
-	return t.drop(ctx, keyPrefix+id)
+	return t.drop(ctx, k.record())
 }
 
 // noteRevoked ends those temporary credentials of a user that do not name their key. REQUIRES changing.
@@ -154,7 +197,7 @@ func (t *Table) noteRevoked(ctx context.Context, user string) error {
 func (t *Table) Keys(user string) (list []AccessKey) {
 	for _, k := range sorted(t.state().keys) {
 		if user == "" || k.User == user {
-			list = append(list, AccessKey{ID: k.ID, User: k.User, Note: k.Note, Device: k.Device, Expires: k.Expires, Disabled: k.Disabled, Created: k.Created})
+			list = append(list, AccessKey{ID: k.ID, User: k.User, Note: k.Note, Device: k.Device, Policy: string(k.Policy), Expires: k.Expires, Disabled: k.Disabled, Created: k.Created})
 		}
 	}
 	return list
@@ -205,7 +248,7 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 	k, ok := s.keys[ref.ID]
 	u, there := s.users[k.User]
 	switch {
-	case !ok || !there || !bytes.Equal(k.ref().Salt, ref.Salt):
+	case !ok || !there || !k.isOf(u.Created) || !bytes.Equal(k.ref().Salt, ref.Salt):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "there is no access key %s", ref.ID)
 	case k.Disabled || u.Disabled:
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the access key %s is disabled", ref.ID)
@@ -214,6 +257,9 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 	}
 	who := s.identity(&u)
 	who.Key, who.Expires, who.proof.key = ref.ID, k.Expires, ref
+	if k.limit != nil { // a private folder would let it share what it may not read
+		who.session, who.home = k.limit, false
+	}
 	return who, nil
 }
 

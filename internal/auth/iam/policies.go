@@ -60,7 +60,7 @@ func (t *Table) Policy(name string) ([]byte, error) {
 func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
-	if err := checkName("policy", name); err != nil {
+	if err := checkName("policy", name); err != nil && t.state().policies[name] == nil { // an imported one may have any name
 		return err
 	}
 	if builtin()[name] != nil {

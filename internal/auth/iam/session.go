@@ -32,7 +32,7 @@ type Guest struct {
 
 // SessionFor says for whom temporary credentials are.
 type SessionFor struct {
-	Name string // of the user
+	Name string // of the user; a guest's subject, of which GuestName makes the name
 	// By is the user as authenticated with an access key. The credentials end with that key. With nil
 	// they end with any key of the user; a guest has none.
 	By *Identity
@@ -62,6 +62,20 @@ type session struct {
 	Key *keyRef `json:"key,omitempty"`
 }
 
+// prepare gives the name and the policy the form in which a token has them.
+func (f *SessionFor) prepare() (err error) {
+	if f.By != nil && f.By.limitedKey() {
+		return fsapi.Errorf(fsapi.Access, "the access key %s has a policy of its own, and gives no temporary credentials: sign with another key", f.By.Key)
+	}
+	if f.Policy != nil {
+		f.Policy, _ = Adapt(f.Policy, "")
+	}
+	if f.Guest != nil {
+		f.Name, err = GuestName(f.Name)
+	}
+	return err
+}
+
 // Issue makes temporary credentials. They hold what somebody may do then, not now: a user
 // who is disabled or deleted can use them no more, and a policy that changes changes them.
 func (t *Table) Issue(f SessionFor) (Temporary, error) {
@@ -71,7 +85,7 @@ func (t *Table) Issue(f SessionFor) (Temporary, error) {
 	if len(f.Policy) > maxSessionPolicy {
 		return Temporary{}, fsapi.Errorf(fsapi.Invalid, "the policy of temporary credentials has %d bytes; %d are the most", len(f.Policy), maxSessionPolicy)
 	}
-	if err := checkName("user", f.Name); err != nil {
+	if err := f.prepare(); err != nil {
 		return Temporary{}, err
 	}
 	now := t.clock.Now()

@@ -107,7 +107,7 @@ func TestWrongSessions(t *testing.T) {
 		{iam.SessionFor{Name: "ann", Life: time.Minute}, fsapi.Invalid},
 		{iam.SessionFor{Name: "ann", Life: 24 * time.Hour}, fsapi.Invalid},
 		{iam.SessionFor{Name: "eve", Life: time.Hour}, fsapi.Unauthorized},
-		{iam.SessionFor{Name: "a b", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Invalid},
+		{iam.SessionFor{Name: strings.Repeat("a", 256), Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Invalid},
 		{iam.SessionFor{Name: "ann", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Unauthorized},
 		{iam.SessionFor{Name: "eve", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"nothing"}}}, fsapi.Unauthorized},
 		{iam.SessionFor{Name: "ann", Life: time.Hour, Policy: []byte("{")}, fsapi.Invalid},

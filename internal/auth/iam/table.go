@@ -29,6 +29,9 @@ const (
 	policyPrefix = RecordPrefix + "policy/"
 	keyPrefix    = RecordPrefix + "key/"
 
+	// limitedKeyPrefix has the keys with a policy of their own, where releases that would ignore it do not find them.
+	limitedKeyPrefix = RecordPrefix + "limited-key/"
+
 	passwordPrefix = RecordPrefix + "password/"
 	sharePrefix    = RecordPrefix + "folder-share/"
 
@@ -45,6 +48,7 @@ type User struct {
 	Policies []string  `json:"policies,omitempty"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
+	Imported bool      `json:"imported,omitempty"` // an Import made it, and another may change it
 	// KeyRevoked is when one of the user's access keys was last deleted or disabled.
 	KeyRevoked time.Time `json:"key_revoked,omitzero"`
 }
@@ -55,6 +59,7 @@ type Group struct {
 	Gid      *uint32   `json:"gid,omitempty"` // nil: it has none in POSIX
 	Policies []string  `json:"policies,omitempty"`
 	Created  time.Time `json:"created"`
+	Imported bool      `json:"imported,omitempty"` // as for a User
 }
 
 // Table is all users, groups, access keys and policies. Safe for concurrent use.
@@ -136,6 +141,8 @@ func (s *state) read(name string, value []byte) (err error) {
 		err = readInto(s.groups, name[len(groupPrefix):], value)
 	case strings.HasPrefix(name, keyPrefix):
 		err = readInto(s.keys, name[len(keyPrefix):], value)
+	case strings.HasPrefix(name, limitedKeyPrefix):
+		err = s.readLimitedKey(name[len(limitedKeyPrefix):], value)
 	case name == smbRecord:
 		err = json.Unmarshal(value, &s.smb)
 	case strings.HasPrefix(name, passwordPrefix):
@@ -209,6 +216,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.groups, strings.TrimPrefix(name, groupPrefix))
 	delete(next.policies, strings.TrimPrefix(name, policyPrefix))
 	delete(next.keys, strings.TrimPrefix(name, keyPrefix))
+	delete(next.keys, strings.TrimPrefix(name, limitedKeyPrefix))
 	delete(next.passwords, strings.TrimPrefix(name, passwordPrefix))
 	delete(next.shares, strings.TrimPrefix(name, sharePrefix))
 	t.mu.Lock()
@@ -221,12 +229,16 @@ func (t *Table) drop(ctx context.Context, name string) error {
 func checkName(what, name string) error {
 	ok := name != "" && len(name) <= 64 && name != "." && name != ".."
 	for _, c := range name {
-		ok = ok && (c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("+=,.@_-", c))
+		ok = ok && inName(c)
 	}
 	if !ok {
 		return fsapi.Errorf(fsapi.Invalid, "the name %q of a %s: give 1 to 64 letters, digits and + = , . @ _ -", name, what)
 	}
 	return nil
+}
+
+func inName(c rune) bool {
+	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("+=,.@_-", c)
 }
 
 // Empty reports whether there are no users.

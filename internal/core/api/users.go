@@ -90,6 +90,7 @@ type AccessKey struct {
 	Secret   string    `json:"secret,omitempty"`
 	Note     string    `json:"note,omitempty"`
 	Device   string    `json:"device,omitempty"` // PairedDevice.Kind; then Note is the device's name
+	Policy   string    `json:"policy,omitempty"` // of an imported key: it must allow, too
 	Expires  time.Time `json:"expires,omitzero"` // zero: it works for ever
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
@@ -157,4 +158,36 @@ type Session struct {
 	Secret    string    `json:"secret"`
 	Token     string    `json:"token"`
 	Expires   time.Time `json:"expires"`
+}
+
+// AccessPolicyStored answers AccessPolicyPut.
+type AccessPolicyStored struct {
+	Name  string   `json:"name"`
+	Notes []string `json:"notes,omitempty"` // what became of MinIO's own actions
+}
+
+// UsersImport brings in the users, groups, access keys and policies of a MinIO.
+type UsersImport struct {
+	Export []byte `json:"export"` // the zip file of 'mc admin cluster iam export'
+	DryRun bool   `json:"dry_run,omitempty"`
+	// Replace updates what an earlier import made, where it differs.
+	Replace bool `json:"replace,omitempty"`
+	// RootUser is MinIO's root user, who is not in the export. With RootSecret, that user's key is made, too.
+	RootUser   string `json:"root_user,omitempty"`
+	RootSecret string `json:"root_secret,omitempty"`
+}
+
+// UsersImported is what an import did, or would do. It has no secrets.
+type UsersImported struct {
+	Items   []ImportedItem `json:"items"`
+	LeftOut int            `json:"left_out"` // how many of them
+	DryRun  bool           `json:"dry_run,omitempty"`
+}
+
+// ImportedItem is one line of the report of an import.
+type ImportedItem struct {
+	Kind   string   `json:"kind"` // policy, group, user or key
+	Name   string   `json:"name"`
+	Result string   `json:"result"` // created, replaced, unchanged, left out, or only here
+	Notes  []string `json:"notes,omitempty"`
 }

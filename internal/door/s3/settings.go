@@ -73,6 +73,7 @@ func (q *request) putPolicy() error {
 	if err != nil {
 		return err
 	}
+	text, _ = iam.Adapt(text, q.b.name)
 	policy, err := iam.ParseBucket(text, q.b.name)
 	if err == nil {
 		err = policy.KnownActions()

@@ -85,8 +85,10 @@ func (h *userAdmin) showPolicy(_ context.Context, req api.Named) (api.AccessPoli
 	return p, nil
 }
 
-func (h *userAdmin) putPolicy(ctx context.Context, req api.AccessPolicyPut) (api.Empty, error) {
-	return h.revoking(ctx, func() error { return h.users.PutPolicy(ctx, req.Name, []byte(req.Text)) })
+func (h *userAdmin) putPolicy(ctx context.Context, req api.AccessPolicyPut) (api.AccessPolicyStored, error) {
+	text, notes := iam.Adapt([]byte(req.Text), "")
+	_, err := h.revoking(ctx, func() error { return h.users.PutPolicy(ctx, req.Name, text) })
+	return api.AccessPolicyStored{Name: req.Name, Notes: notes}, err
 }
 
 func (h *userAdmin) deletePolicy(ctx context.Context, req api.Named) (api.Empty, error) {

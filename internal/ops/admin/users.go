@@ -26,6 +26,7 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/users", admin, "List users.", h.listUsers),
 		rest.JSON("GET", "/v1/admin/users/show", admin, "Show one user.", h.showUser),
 		rest.JSON("POST", "/v1/admin/users", admin, "Make a user, with an access key whose secret is shown once.", h.createUser),
+		rest.JSON("POST", "/v1/admin/users/import", admin, "Import the users, groups, access keys and policies of a MinIO.", h.importUsers),
 		rest.JSON("POST", "/v1/admin/users/set", admin, "Change a user.", h.setUser),
 		rest.JSON("POST", "/v1/admin/users/delete", admin, "Delete a user with all access keys.", h.deleteUser),
 

@@ -85,7 +85,7 @@ func (w *WebSignIn) issue(ctx context.Context, from string, policy []byte, life 
 		Name: p.Name, Policy: policy, Life: life,
 		Guest: &iam.Guest{Policies: p.Policies, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())},
 	})
-	return k, p.Name, err
+	return k, iam.EscapeName(p.Name), err
 }
 
 // consoleProvider implements console.Provider. People get the identity that Session gives them.
