@@ -80,7 +80,7 @@ type cli struct {
 	Cat     catCmd     `cmd:"" group:"files" help:"Print a file."`
 	Put     putCmd     `cmd:"" group:"files" help:"Copy local files and directories in."`
 	Get     getCmd     `cmd:"" group:"files" help:"Copy files and directories out."`
-	Migrate migrateCmd `cmd:"" group:"files" help:"Copy local trees in with all attributes; run it again to copy what has changed."`
+	Migrate migrateCmd `cmd:"" group:"files" help:"Copy local trees, or the buckets of an S3 server such as MinIO, in with all attributes; run it again to copy what has changed."`
 	Sync    syncCmd    `cmd:"" group:"files" help:"Synchronize a directory of the volume with a local one, in either direction."`
 	Mv      mvCmd      `cmd:"" group:"files" help:"Move or rename files and directories of the volume."`
 	Cp      cpCmd      `cmd:"" group:"files" help:"Copy files and directories within the volume, at once, by sharing their content."`

@@ -26,16 +26,23 @@ import (
 const remoteMark = "strake:"
 
 type migrateCmd struct {
-	Paths    []string `arg:"" in:"volume,last" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there."`
+	Paths    []string `arg:"" in:"volume,last" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
 	Volume   string   `help:"Volume." short:"V"`
 	Verify   bool     `help:"Read everything back at the end and compare it."`
 	DryRun   bool     `help:"Change nothing; show what would be done."`
 	Checksum bool     `help:"Compare content, not size and time, to find out what is there already."`
-	Workers  int      `help:"Directories and files worked on at one time." default:"8"`
+	Workers  int      `help:"Directories and files, or keys, worked on at one time." default:"8"`
 	Journal  string   `help:"Journal file, used to resume an interrupted run (default: one for these directories in the user's cache)." type:"path" placeholder:"FILE"`
+	migrateS3Flags
 }
 
 func (c *migrateCmd) Run(g *globals) error {
+	if slices.ContainsFunc(c.Paths, isBucketURL) {
+		return c.buckets(g)
+	}
+	if c.migrateS3Flags != (migrateS3Flags{}) {
+		return fsapi.Errorf(fsapi.Invalid, "these flags are for buckets: name them as s3://BUCKET, or all as s3://")
+	}
 	if len(c.Paths) < 2 {
 		return fsapi.Errorf(fsapi.Invalid, "name one or more local directories, and where they go")
 	}

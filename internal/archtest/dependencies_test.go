@@ -14,7 +14,7 @@ var dependencies = []dependency{
 	{"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob", "backend/object/azure", "Azure Blob Storage"},
 	{"github.com/PlakarKorp/go-cdc-chunkers", "backend/blob/chunker", "content-defined chunking"},
 	{"github.com/alecthomas/kong", "cmd/* client/manual", "command line"},
-	{"github.com/aws/aws-sdk-go-v2", "backend/object/s3 backend/keyring/kms", "S3, with the standard chain of credentials; the signer for AWS KMS"},
+	{"github.com/aws/aws-sdk-go-v2", "backend/object/s3 backend/keyring/kms client/s3migrate", "S3, with the standard chain of credentials; the signer for AWS KMS and migrations"},
 	{"github.com/aws/smithy-go", "backend/object/s3", "errors of aws-sdk-go-v2"},
 	{"github.com/anishathalye/porcupine", "", "whether a history of concurrent clients is linearizable"},
 	{"github.com/brutella/dnssd", "transport/discovery", "multicast DNS"},

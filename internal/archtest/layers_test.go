@@ -47,6 +47,7 @@ var layers = []layer{
 
 	// Connections and pure codecs.
 	{pkg: "transport/discovery"},
+	{pkg: "transport/wire/s3import", std: true},
 	{pkg: "transport/wire/xdr", std: true},
 	{pkg: "transport/wire/rpcmsg", imports: "transport/wire/xdr"},
 	{pkg: "transport/wire/nfs3", imports: "transport/wire/xdr"},
@@ -156,6 +157,7 @@ var layers = []layer{
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/pod", imports: "core/config client"},
 	{pkg: "client/samba", imports: "core/osfs"},
+	{pkg: "client/s3migrate", imports: "transport/wire/*"},
 	{pkg: "client/validate"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs/remote core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},

@@ -57,6 +57,30 @@ func NewVersionName(at time.Time, newest string, null bool) string {
 	return versionOrder(at, newest) + hex.EncodeToString(more[:])
 }
 
+// ImportableID reports whether a version id of another server can be kept: it becomes part of a name,
+// and is sent in XML and headers as it is.
+func ImportableID(id string) bool {
+	const allowed = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ._-+="
+	return id != "" && len(id) <= 200 && strings.Trim(id, allowed) == ""
+}
+
+// ImportedVersionName is NewVersionName for a version that has an ImportableID already.
+func ImportedVersionName(at time.Time, newest, id string) string {
+	switch {
+	case id == NullVersion:
+		return NewVersionName(at, newest, true)
+	case wellFormed(id) && (newest == "" || id < newest):
+		return id
+	}
+	return versionOrder(at, newest) + "." + id
+}
+
+// imported reports whether a name is one of ImportedVersionName, with an id unlike those of NewVersionName.
+func imported(name string) bool {
+	order, id, _ := strings.Cut(name, ".")
+	return len(order) == orderLen && wellFormed(order+order) && ImportableID(id) && id != NullVersion && !wellFormed(id)
+}
+
 // VersionID is the id by which clients know the version with a name; of "", NullVersion.
 func VersionID(name string) string {
 	if _, id, ok := strings.Cut(name, "."); ok {
@@ -100,18 +124,23 @@ func ImplicitMarkerName(newest string, created time.Time) string {
 // Noncurrent calls fn for the noncurrent versions of a key, newest first, until it returns false.
 type Noncurrent func(fn func(id, name string, a *fsapi.Attr) bool) error
 
-// IdentifyVersion gives the current version of a key, whose record has an id, one that no other
+// IdentifyVersion gives the current version of a key, whose record has a name, an id that no other
 // version has, and the name under which it would be kept. It reads one name unless a mount or an
 // earlier release put the file there.
-func IdentifyVersion(a *fsapi.Attr, id string, each Noncurrent) (unique, keepAs string, err error) {
-	if id != NullVersion && !wellFormed(id) { // anybody can write a record, and the id becomes part of a path
+func IdentifyVersion(a *fsapi.Attr, recorded string, each Noncurrent) (unique, keepAs string, err error) {
+	id := VersionID(recorded)
+	own := id // its name, if that sorts first
+	if imported(recorded) {
+		own = recorded
+	} else if id != NullVersion && !wellFormed(id) { // anybody can write a record, and the id becomes part of a path
 		id = derivedID(versionOrder(a.Btime, ""), id)
+		own = id
 	}
 	newest, taken := "", map[string]bool{}
 	err = each(func(oldID, name string, old *fsapi.Attr) bool {
 		if newest == "" {
 			newest = name
-			if id != NullVersion && id < newest { // no id sorts before its name
+			if id != NullVersion && own < newest { // no id sorts before its name
 				return false
 			}
 		}
@@ -122,12 +151,13 @@ func IdentifyVersion(a *fsapi.Attr, id string, each Noncurrent) (unique, keepAs 
 	})
 	for try := 0; taken[id]; try++ {
 		id = derivedID(versionOrder(a.Btime, ""), fmt.Sprint(a.Ino, try))
+		own = id
 	}
 	switch first := versionOrder(a.Btime, newest); {
 	case id == NullVersion:
 		return id, first + NullVersion, err
-	case newest == "" || id < newest:
-		return id, id, err
+	case newest == "" || own < newest:
+		return id, own, err
 	default:
 		return id, first + "." + id, err
 	}

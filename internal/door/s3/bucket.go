@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -50,6 +51,8 @@ type settings struct {
 	Hooks      []hookRule     `json:"hooks,omitempty"`
 	Website    *website       `json:"website,omitempty"`
 	Region     string         `json:"region,omitempty"` // that it was created in; "": the server's
+
+	Import s3import.State `json:"import,omitzero"`
 }
 
 // lockRule is the retention that new objects get.

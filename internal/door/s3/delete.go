@@ -143,6 +143,9 @@ func (q *request) mark(t *target, h http.Header) (removed, error) {
 			ops = append(ops, t.now.removal(h))
 		}
 	}
+	if q.imported != nil {
+		name = q.imported.label(t, &rec)
+	}
 	text, err := rec.text()
 	if err != nil {
 		return removed{}, err
@@ -151,7 +154,7 @@ func (q *request) mark(t *target, h http.Header) (removed, error) {
 	ops = append(append(ops, q.shelf(t)...),
 		vfs.Op{Kind: vfs.OpPut, Path: path, IfAbsent: true},
 		vfs.Op{Kind: vfs.OpXattr, Path: path, To: objectXattr, Data: text, Stamped: true})
-	_, err = q.b.fs.Batch(q.ctx, q.cred, ops)
+	_, err = q.b.fs.Batch(q.ctx, q.cred, q.imported.dated(ops))
 	return removed{marker: true, version: vfs.VersionID(name)}, err
 }
 

@@ -57,6 +57,11 @@
 // and the whole name is the version's id; or "null"; or a dot and the id, where the id itself would
 // not sort first. The id of the present version is in its record; without one it is null.
 //
+// An imported version keeps the id that another server gave it. Its VERSION and its record have the
+// digits, a dot and that id. The record's "origin" and "origin_tags" are hashes of where it came from
+// and of the tags that it came with, and the bucket's "import" is a s3import.State. Without them, as after an
+// earlier release has rewritten either, a migration takes the version or setting for a client's, and leaves it.
+//
 // This package writes versions itself. For all other doors package vfs does, which also has the
 // names and ids. A directory that they have removed stays for the versions below it, marked by its
 // Rdev; only this door sees it.

@@ -42,6 +42,10 @@ func (d *Door) Expire(ctx context.Context) {
 			err = nil // removed meanwhile, or without a lifecycle
 			continue
 		}
+		if q.b.settings.Import.Copying {
+			d.o.Log.Warn("s3: the lifecycle of a bucket waits until strake migrate has finished: run that again if it was interrupted", "bucket", name)
+			continue
+		}
 		q.bucketName = name
 		for i := range q.b.settings.Life {
 			if r := &q.b.settings.Life[i]; !r.Off && r.invalidDate() {

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -116,7 +117,7 @@ func (q *request) identify(o *object) error {
 // identify gives the present version an id that no other version has, and the name under which it
 // would be kept.
 func (h *history) identify(o *object) error {
-	id, keepAs, err := vfs.IdentifyVersion(&o.attr, o.version(), func(fn func(id, name string, a *fsapi.Attr) bool) error {
+	id, keepAs, err := vfs.IdentifyVersion(&o.attr, cmp.Or(o.id, o.old, o.rec.Version), func(fn func(id, name string, a *fsapi.Attr) bool) error {
 		return h.read("", func(old *object) bool { return fn(old.id, old.old, &old.attr) })
 	})
 	if o.keepAs = keepAs; id != o.version() && !o.rec.Folder {
@@ -176,6 +177,8 @@ func (q *request) recordID(o *object) error {
 	}
 	if o.rec.Version = id; id == nullVersion {
 		o.rec.Version = ""
+	} else if vfs.VersionID(o.old) == id { // an imported id counts only with its order
+		o.rec.Version = o.old
 	}
 	return unlessRefused(q.saveRecord(q.root, o))
 }

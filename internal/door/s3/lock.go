@@ -78,6 +78,9 @@ func (q *request) putLock() error {
 // lockAsked is the retention that a new object gets: what the headers ask for, or the rule of
 // the bucket.
 func (q *request) lockAsked() (r policy.Retained, err error) {
+	if q.imported != nil {
+		return q.imported.lock, nil
+	}
 	h, l := q.r.Header, q.b.settings.Lock
 	mode, until, hold := h.Get("X-Amz-Object-Lock-Mode"), h.Get("X-Amz-Object-Lock-Retain-Until-Date"), h.Get("X-Amz-Object-Lock-Legal-Hold")
 	if l == nil {

@@ -1,6 +1,10 @@
 package s3
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
 
 // operation is one thing that S3 does.
 type operation struct {
@@ -23,6 +27,10 @@ func operations() []operation {
 	return []operation{
 		{method: get, service: true, sub: "events", run: listen},
 		{method: get, service: true, run: (*request).listBuckets},
+
+		{method: get, sub: s3import.Query, action: "s3:ListBucketVersions", run: listImported},
+		{method: post, sub: s3import.Query, run: putImportState},
+		{method: post, object: true, sub: s3import.Query, run: importChange},
 
 		{method: get, sub: "location", action: "s3:GetBucketLocation", run: (*request).getLocation},
 		{method: get, sub: "versioning", action: "s3:GetBucketVersioning", run: (*request).getVersioning},

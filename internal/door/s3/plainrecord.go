@@ -39,6 +39,7 @@ func (r *record) readPlain(text string) bool {
 		}
 	}
 	p.text(`,"version":`, &r.Version)
+	p.text(`,"origin":`, &r.Origin)
 	return p == "}"
 }
 

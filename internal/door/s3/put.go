@@ -103,6 +103,9 @@ func (q *request) putSmall(t *target, in *body, rec *record) error {
 
 // store writes an object of a few bytes. One without any whose key ends in a slash is a folder.
 func (q *request) store(t *target, rec *record, data []byte) (fsapi.Attr, error) {
+	if q.imported != nil {
+		return q.imported.store(q, t, rec, data)
+	}
 	if len(data) == 0 && t.isFolder() && !lockWanted(q.r.Header) && (t.now == nil || t.now.rec.Folder) {
 		rec.key = nil // a directory has nothing to encrypt
 		return q.putFolder(t, rec)
@@ -154,6 +157,9 @@ func (q *request) commitOnce(t *target, rec *record, c content, durable *vfs.Dir
 	if q.b.settings.keeps() {
 		rec.Version = vfs.NewVersionName(q.o.Clock.Now(), t.newest, false)
 	}
+	if err := q.imported.prepare(q, t, rec); err != nil {
+		return nil, err
+	}
 	text, err := rec.text()
 	if err != nil {
 		return nil, err
@@ -165,7 +171,7 @@ func (q *request) commitOnce(t *target, rec *record, c content, durable *vfs.Dir
 	if err != nil {
 		return nil, err
 	}
-	return q.batchLocked(durable, append(ops, t.labelled(t.path, text)...), t.path)
+	return q.batchLocked(durable, q.imported.dated(append(ops, t.labelled(t.path, text)...)), t.path)
 }
 
 // steps bring the content to the target's path. Where it matters what is there, they fail if

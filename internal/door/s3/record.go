@@ -30,25 +30,27 @@ type record struct {
 	// key is set while a request has the client's key of the object. The checksums are then decrypted.
 	key *objectKey
 
-	ETag    string            `json:"etag,omitempty"`
-	Type    string            `json:"type,omitempty"`
-	Headers map[string]string `json:"headers,omitempty"` // such as Cache-Control
-	Meta    map[string]string `json:"meta,omitempty"`    // x-amz-meta-, without the prefix
-	Tags    []tag             `json:"tags,omitempty"`
-	Grants  []grant           `json:"grants,omitzero"` // nil: private
-	Owner   string            `json:"owner,omitempty"` // an account; "": the bucket's owner
-	Class   string            `json:"class,omitempty"`
-	Moved   *movedRecord      `json:"moved,omitempty"` // by a lifecycle; nil: never
-	SSE     string            `json:"sse,omitempty"`   // AES256, aws:kms, or see markPrefix
-	KMSKey  string            `json:"kms_key,omitempty"`
-	Cipher  *encryptedPart    `json:"cipher,omitempty"` // of a part with a client's key
-	Sum     *sumRecord        `json:"sum,omitempty"`
-	CRC     string            `json:"crc,omitempty"` // of a part that came with another checksum: defaultSum, in Base64
-	Parts   []partRecord      `json:"parts,omitempty"`
-	Version string            `json:"version,omitempty"` // empty: null
-	Arrived time.Time         `json:"arrived,omitzero"`  // at its key, through another door
-	Deleted bool              `json:"deleted,omitempty"` // it is a delete marker
-	Folder  bool              `json:"folder,omitempty"`  // it is an object whose key ends in a slash
+	ETag       string            `json:"etag,omitempty"`
+	Type       string            `json:"type,omitempty"`
+	Headers    map[string]string `json:"headers,omitempty"` // such as Cache-Control
+	Meta       map[string]string `json:"meta,omitempty"`    // x-amz-meta-, without the prefix
+	Tags       []tag             `json:"tags,omitempty"`
+	Grants     []grant           `json:"grants,omitzero"` // nil: private
+	Owner      string            `json:"owner,omitempty"` // an account; "": the bucket's owner
+	Class      string            `json:"class,omitempty"`
+	Moved      *movedRecord      `json:"moved,omitempty"` // by a lifecycle; nil: never
+	SSE        string            `json:"sse,omitempty"`   // AES256, aws:kms, or see markPrefix
+	KMSKey     string            `json:"kms_key,omitempty"`
+	Cipher     *encryptedPart    `json:"cipher,omitempty"` // of a part with a client's key
+	Sum        *sumRecord        `json:"sum,omitempty"`
+	CRC        string            `json:"crc,omitempty"` // of a part that came with another checksum: defaultSum, in Base64
+	Parts      []partRecord      `json:"parts,omitempty"`
+	Version    string            `json:"version,omitempty"`     // empty: null
+	Origin     string            `json:"origin,omitempty"`      // of an imported version: see originOf
+	OriginTags string            `json:"origin_tags,omitempty"` // tagsMark of the tags that were imported
+	Arrived    time.Time         `json:"arrived,omitzero"`      // at its key, through another door
+	Deleted    bool              `json:"deleted,omitempty"`     // it is a delete marker
+	Folder     bool              `json:"folder,omitempty"`      // it is an object whose key ends in a slash
 }
 
 // sumRecord is the checksum of an object or a part: the one that the client chose, or

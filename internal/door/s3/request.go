@@ -49,6 +49,8 @@ type request struct {
 
 	locked policy.Retained // of the object that it writes; zero: none
 
+	imported *importer // of the version that it writes; nil: it is no import
+
 	held  *hold          // nil: nobody has signed in yet
 	ahead *vfs.Lookahead // of ctx; nil: lookups are no round trips, or the request is not for an object as such
 }

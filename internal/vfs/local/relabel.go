@@ -13,7 +13,7 @@ import (
 )
 
 // relabel sets the ObjectXattr of a file for vfs.RoleKeeper. Retention does not cover the tags and the ACL of an
-// object, so these two fields of a retained file's record may change. Any other difference is fsapi.Immutable.
+// object, so these fields of a retained file's record may change, and an import's hash of the tags. Any other difference is fsapi.Immutable.
 func relabel(tx *meta.Tx, in *meta.Inode, value []byte) error {
 	retained := tx.Mutable(in)
 	if retained == nil {
@@ -32,7 +32,7 @@ func relabel(tx *meta.Tx, in *meta.Inode, value []byte) error {
 		return retained
 	}
 	was.stamp = cmp.Or(was.stamp, vfs.NoContent) // of a file that had no record
-	for _, name := range []string{"tags", "grants"} {
+	for _, name := range []string{"tags", "grants", "origin_tags"} {
 		delete(was.fields, name)
 		if label, ok := now.fields[name]; ok {
 			was.fields[name] = label

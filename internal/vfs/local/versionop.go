@@ -147,7 +147,7 @@ func (v *versionRun) nameFor(k objectKey, in *meta.Inode) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, name, err := vfs.IdentifyVersion(&in.Attr, vfs.VersionID(rec.text("version")), func(fn func(id, name string, a *fsapi.Attr) bool) error {
+	id, name, err := vfs.IdentifyVersion(&in.Attr, rec.text("version"), func(fn func(id, name string, a *fsapi.Attr) bool) error {
 		var ids vfs.VersionIDs
 		return v.each(history, func(e *fsapi.Dirent) (bool, error) { return fn(ids.Next(e.Name), e.Name, &e.Attr), nil })
 	})

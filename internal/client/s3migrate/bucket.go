@@ -1,0 +1,194 @@
+package s3migrate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
+
+// bucketCopy brings one bucket up to date.
+type bucketCopy struct {
+	run  *Run
+	from *sourceBucket
+	to   *targetBucket
+
+	exists    bool // in Strake; false only in a dry run
+	encrypted bool
+	state     s3import.State
+
+	incomplete atomic.Bool // a key has failed
+	noted      sync.Map    // texts of noteOnce
+}
+
+func (b *bucketCopy) note(key, format string, args ...any) {
+	b.run.report(Finding{Bucket: b.from.name, Key: key, Text: fmt.Sprintf(format, args...)})
+}
+
+func (b *bucketCopy) noteOnce(text string) {
+	if _, said := b.noted.LoadOrStore(text, true); !said {
+		b.note("", "%s", text)
+	}
+}
+
+func (b *bucketCopy) fail(key string, err error) {
+	b.run.report(Finding{Bucket: b.from.name, Key: key, Text: err.Error(), Failed: true})
+}
+
+func (b *bucketCopy) failKey(key string, err error) {
+	b.incomplete.Store(true)
+	b.fail(key, err)
+}
+
+// would reports whether this is a dry run, and then says what would be done.
+func (b *bucketCopy) would(action, key, id string) bool {
+	if !b.run.o.DryRun {
+		return false
+	}
+	what := b.from.name
+	if key != "" {
+		what += "/" + key
+	}
+	if id != "" && id != nullVersion {
+		what += " " + id
+	}
+	b.run.say(action, what)
+	return true
+}
+
+// do copies the bucket. Settings that act on objects come last: the import itself never applies default
+// retention, and State.Copying stops a lifecycle that is there already.
+func (b *bucketCopy) do(ctx context.Context) error {
+	if err := b.run.retry(ctx, func() error { return b.prepare(ctx) }); err != nil {
+		return err
+	}
+	if err := b.copyKeys(ctx); err != nil {
+		return err
+	}
+	if err := b.copySettings(ctx); err != nil {
+		return err
+	}
+	b.state.Copying = false
+	return b.run.retry(ctx, func() error { return b.saveState(ctx) })
+}
+
+func (b *bucketCopy) saveState(ctx context.Context) error {
+	if b.run.o.DryRun {
+		return nil
+	}
+	return b.to.putState(ctx, b.state)
+}
+
+// prepare makes the bucket, with what its versions need: versioning and object lock.
+func (b *bucketCopy) prepare(ctx context.Context) error {
+	versioning, err := readSetting(ctx, b.from.from, b.from.name, "versioning")
+	if err != nil {
+		return err
+	}
+	lock, err := readSetting(ctx, b.from.from, b.from.name, "object-lock")
+	if err != nil {
+		return err
+	}
+	status := valueOf(versioning, "Status")
+	b.from.versioned, b.from.locked = status == "Enabled" || status == "Suspended", valueOf(lock, "ObjectLockEnabled") == "Enabled"
+	if err := b.open(ctx); err != nil {
+		return err
+	}
+	b.state.Created, b.state.Copying = b.from.created, true
+	if err := b.saveState(ctx); err != nil || !b.from.versioned {
+		return err
+	}
+	for _, l := range leavesOf(versioning) {
+		if l.name != "Status" && l.value != "Disabled" {
+			b.noteOnce("versioning applies to all keys in Strake, without " + l.name + " " + l.value)
+		}
+	}
+	err = b.carry(ctx, "versioning", []byte("<VersioningConfiguration><Status>"+status+"</Status></VersioningConfiguration>"))
+	if errors.Is(err, errSettingConflict) { // versions can be imported in either state
+		b.noteOnce(err.Error())
+	} else if err != nil {
+		return err
+	}
+	return b.enableLock(ctx)
+}
+
+// open reads the state of the bucket in Strake, which it makes if there is none.
+func (b *bucketCopy) open(ctx context.Context) error {
+	p, err := b.to.page(ctx, "key", "-")
+	if refusalOf(err).Code == "NoSuchBucket" {
+		if b.would("create", "", "") {
+			return nil
+		}
+		if _, _, err = b.to.to.fetch(ctx, call{method: http.MethodPut, bucket: b.to.name}); err == nil {
+			p, err = b.to.page(ctx, "key", "-")
+		}
+	}
+	b.exists, b.encrypted, b.state = true, p.Encrypted, p.State
+	return err
+}
+
+// lockWithoutRule enables object lock without a default retention.
+const lockWithoutRule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
+
+func (b *bucketCopy) enableLock(ctx context.Context) error {
+	if !b.from.locked || b.run.o.DryRun {
+		return nil
+	}
+	if has, err := readSetting(ctx, b.to.to, b.to.name, "object-lock"); err != nil || has != nil {
+		return err
+	}
+	return b.carry(ctx, "object-lock", []byte(lockWithoutRule))
+}
+
+// copyKeys goes through both listings, and has the workers bring each key up to date.
+func (b *bucketCopy) copyKeys(ctx context.Context) error {
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(b.run.o.Workers)
+	err := b.eachKey(ctx, func(k *keyCopy) {
+		k.added, k.fresh = map[string]bool{}, !b.exists
+		workers.Go(func() error { return k.do(ctx) })
+	})
+	if werr := workers.Wait(); werr != nil {
+		return werr
+	}
+	return err
+}
+
+// eachKey calls fn for the keys of the source, and for those in Strake that have imported versions.
+func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
+	var s history
+	var t s3import.Key
+	sources, targets := b.from.list("", b.run.o.PageSize), &targetLister{bucket: b.to, end: !b.exists}
+	nextSource := func() (err error) { s, err = sources.next(ctx); return err }
+	nextTarget := func() (err error) { t, err = targets.next(ctx); return err }
+	err := errors.Join(b.run.retry(ctx, nextSource), b.run.retry(ctx, nextTarget))
+	empty := s.key == ""
+	for err == nil && ctx.Err() == nil && (s.key != "" || t.Name != nil) {
+		k := &keyCopy{bucketCopy: b, key: s.key}
+		if s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0 {
+			k.key, k.target = string(t.Name), t.Versions
+			err = b.run.retry(ctx, nextTarget)
+		}
+		if k.key == s.key {
+			k.source = s.versions
+			err = errors.Join(err, b.run.retry(ctx, nextSource))
+		}
+		switch {
+		case k.source == nil && !slices.ContainsFunc(k.target, func(v s3import.Version) bool { return v.Imported }):
+		case empty && !b.run.o.Overwrite:
+			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --overwrite deletes it"))
+			return err
+		default:
+			fn(k)
+		}
+	}
+	return errors.Join(err, ctx.Err())
+}

@@ -1,0 +1,229 @@
+package s3migrate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/md5" //nolint:gosec // S3 asks for Content-MD5
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/wire/sigv4"
+)
+
+// Server is an S3 server, and the keys for it. Buckets are named in the path.
+type Server struct {
+	URL                  string // scheme, host and port
+	AccessKey, SecretKey string
+	SessionToken         string // of temporary credentials; "": none
+	Region               string // "": the one that the server asks for
+}
+
+const (
+	// answerTimeout is how long a server may stay silent before its answer or within it.
+	answerTimeout = 10 * time.Minute
+	// maxDocument bounds an answer that is read into memory, in bytes.
+	maxDocument = 256 << 20
+)
+
+// endpoint sends signed requests. Safe for concurrent use.
+type endpoint struct {
+	role   string // for messages: "the source" or "Strake"
+	base   url.URL
+	keys   aws.Credentials
+	region atomic.Pointer[string]
+	signer *v4.Signer
+	http   *http.Transport // no http.Client: a redirect must not be followed
+}
+
+func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (*endpoint, error) {
+	u, err := url.Parse(s.URL)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+		return nil, fsapi.Errorf(fsapi.Invalid, "write the address of %s as https://HOST:PORT or http://HOST:PORT, without keys or a path", role)
+	}
+	e := &endpoint{
+		role: role, base: url.URL{Scheme: u.Scheme, Host: strings.ToLower(u.Host)},
+		keys:   aws.Credentials{AccessKeyID: s.AccessKey, SecretAccessKey: s.SecretKey, SessionToken: s.SessionToken},
+		signer: v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }),
+		http: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
+			TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}, TLSHandshakeTimeout: time.Minute,
+			DisableCompression:  true, // objects with Content-Encoding: gzip are copied as they are
+			MaxIdleConnsPerHost: connections, IdleConnTimeout: 20 * time.Second, ResponseHeaderTimeout: answerTimeout,
+			ReadBufferSize: 64 << 10, WriteBufferSize: 64 << 10,
+		},
+	}
+	region := cmp.Or(s.Region, "us-east-1")
+	e.region.Store(&region)
+	return e, nil
+}
+
+// call is a request.
+type call struct {
+	method      string
+	bucket, key string
+	query       url.Values
+	header      http.Header
+	document    []byte    // a body that is signed
+	stream      io.Reader // or one that is not, of size bytes
+	size        int64
+}
+
+// refusal is an answer that is no success.
+type refusal struct {
+	role    string
+	status  int
+	Code    string
+	Message string
+	Region  string
+}
+
+// Error implements error.
+func (r *refusal) Error() string {
+	if r.Code == "" {
+		return fmt.Sprintf("%s answers %d %s", r.role, r.status, http.StatusText(r.status))
+	}
+	return fmt.Sprintf("%s answers %s: %s", r.role, r.Code, r.Message)
+}
+
+// refusalOf returns the refusal in err, or an empty one.
+func refusalOf(err error) *refusal {
+	if r, ok := errors.AsType[*refusal](err); ok {
+		return r
+	}
+	return &refusal{}
+}
+
+// transient reports whether trying again may help.
+func transient(err error) bool {
+	switch status := refusalOf(err).status; status {
+	case 0:
+		_, certificate := errors.AsType[*tls.CertificateVerificationError](err)
+		return errors.Is(err, errConnection) && !certificate
+	case http.StatusNotImplemented, http.StatusInsufficientStorage:
+		return false
+	default:
+		return status >= http.StatusInternalServerError || status == http.StatusTooManyRequests
+	}
+}
+
+var errConnection = errors.New("the connection failed")
+
+// send returns a successful answer, whose body the caller closes, or a *refusal.
+func (e *endpoint) send(ctx context.Context, c call) (*http.Response, error) {
+	region := *e.region.Load()
+	resp, err := e.sendIn(ctx, c, region)
+	if other := refusalOf(err).Region; other != "" && other != region && c.stream == nil {
+		e.region.Store(&other)
+		return e.sendIn(ctx, c, other)
+	}
+	return resp, err
+}
+
+func (e *endpoint) sendIn(ctx context.Context, c call, region string) (*http.Response, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	req, err := e.request(ctx, c, region)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	resp, err := e.http.RoundTrip(req)
+	if err != nil {
+		cancel()
+		return nil, e.broken(err)
+	}
+	resp.Body = &watchedBody{ReadCloser: resp.Body, from: e, cancel: cancel}
+	if resp.StatusCode/100 == 2 {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	r := &refusal{role: e.role, status: resp.StatusCode}
+	_ = xml.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(r) // without a document the status counts
+	return nil, r
+}
+
+func (e *endpoint) broken(err error) error {
+	if errors.Is(err, errConnection) { // a stream from the other side has failed
+		return err
+	}
+	return fmt.Errorf("%s at %s: %w: %w", e.role, e.base.Host, errConnection, err)
+}
+
+func (e *endpoint) request(ctx context.Context, c call, region string) (*http.Request, error) {
+	u := e.base
+	if u.Path = "/" + c.bucket; c.key != "" {
+		u.Path += "/" + c.key
+	}
+	u.RawPath, u.RawQuery = sigv4.Escape(u.Path, true), strings.ReplaceAll(c.query.Encode(), "+", "%20")
+	body, payload := c.stream, sigv4.UnsignedPayload
+	if body == nil {
+		sum := sha256.Sum256(c.document)
+		body, payload, c.size = bytes.NewReader(c.document), hex.EncodeToString(sum[:]), int64(len(c.document))
+	}
+	req, err := http.NewRequestWithContext(ctx, c.method, u.String(), body)
+	if err != nil {
+		return nil, err
+	}
+	req.ContentLength = c.size
+	maps.Copy(req.Header, c.header)
+	if len(c.document) > 0 {
+		sum := md5.Sum(c.document) //nolint:gosec // as above
+		req.Header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	req.Header.Set("X-Amz-Content-Sha256", payload)
+	req.Header.Set("User-Agent", "strake-migrate")
+	return req, e.signer.SignHTTP(ctx, e.keys, req, payload, "s3", region, time.Now())
+}
+
+// fetch sends a request, and reads the whole answer.
+func (e *endpoint) fetch(ctx context.Context, c call) ([]byte, http.Header, error) {
+	resp, err := e.send(ctx, c)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument))
+	return text, resp.Header, err
+}
+
+// watchedBody ends a request whose answer stalls, and marks errors as those of the connection.
+type watchedBody struct {
+	io.ReadCloser
+	from   *endpoint
+	cancel context.CancelFunc
+}
+
+// Read implements io.Reader.
+func (b *watchedBody) Read(p []byte) (int, error) {
+	timer := time.AfterFunc(answerTimeout, b.cancel)
+	defer timer.Stop()
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) {
+		err = b.from.broken(err)
+	}
+	return n, err
+}
+
+// Close implements io.Closer.
+func (b *watchedBody) Close() error {
+	defer b.cancel()
+	return b.ReadCloser.Close()
+}

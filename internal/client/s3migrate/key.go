@@ -1,0 +1,217 @@
+package s3migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
+
+// keyCopy brings one key up to date.
+type keyCopy struct {
+	*bucketCopy
+	key    string
+	source []version // oldest first
+	target []s3import.Version
+	fresh  bool // both were looked up for this key, not taken from the listings
+
+	unreadable []string        // ids
+	added      map[string]bool // ids, by earlier attempts too
+}
+
+// errLookAgain asks for an attempt with fresh versions.
+var errLookAgain = errors.New("the listings are not enough")
+
+// keyAttempts is how often a key is begun anew after a failure that may pass.
+const keyAttempts = 4
+
+// do reports what becomes of the key. Its error ends the run: a server cannot be reached.
+func (k *keyCopy) do(ctx context.Context) error {
+	err := k.attempt(ctx)
+	for try := 0; try < keyAttempts && worthAgain(err) && ctx.Err() == nil; try++ {
+		if transient(err) {
+			k.run.pause(ctx, try)
+		}
+		if err = k.run.retry(ctx, func() error { return k.lookUp(ctx) }); errors.Is(err, errConnection) {
+			return err
+		}
+		if err == nil {
+			err = k.attempt(ctx)
+		}
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	for _, id := range k.unreadable {
+		k.failKey(k.key, fmt.Errorf("version %s: %w", id, errUnreadable))
+	}
+	if err != nil {
+		k.failKey(k.key, err)
+	}
+	return nil
+}
+
+func worthAgain(err error) bool {
+	status := refusalOf(err).status
+	return transient(err) || errors.Is(err, errLookAgain) || errors.Is(err, errChanged) || refusalOf(err).Code == "IncompleteBody" ||
+		slices.Contains([]int{http.StatusPreconditionFailed, http.StatusNotFound, http.StatusConflict}, status)
+}
+
+func (k *keyCopy) lookUp(ctx context.Context) (err error) {
+	k.fresh = true
+	if k.source, err = k.from.lookUp(ctx, k.key); err == nil {
+		k.target, err = k.to.lookUp(ctx, k.key)
+	}
+	return err
+}
+
+func (k *keyCopy) attempt(ctx context.Context) error {
+	source, err := k.readable(ctx)
+	if err != nil {
+		return err
+	}
+	p, err := newPlan(source, k.target, k.run.o.Overwrite)
+	if !k.fresh && (err != nil || p.removes()) { // the listings are of different times, and their orders may differ
+		return errLookAgain
+	}
+	if err != nil {
+		return err
+	}
+	if err := k.apply(ctx, &p); err != nil || !k.run.o.Verify || k.run.o.DryRun {
+		return err
+	}
+	for _, pair := range p.kept {
+		p.add = append(slices.Clip(p.add), pair.source)
+	}
+	return k.verify(ctx, p.add)
+}
+
+// readable describes the versions of the source, and leaves out those that need a customer's key.
+func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
+	k.unreadable = nil
+	for _, v := range k.source {
+		if !v.Marker {
+			err = k.from.describe(ctx, k.key, &v)
+		}
+		switch {
+		case errors.Is(err, errUnreadable):
+			k.unreadable, err = append(k.unreadable, v.ID), nil
+			continue
+		case err != nil:
+			return nil, fmt.Errorf("version %s: %w", v.ID, err)
+		}
+		v.Folder = len(k.source) == 1 && strings.HasSuffix(k.key, "/") && v.ID == nullVersion && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}
+		list = append(list, v)
+	}
+	return list, nil
+}
+
+func (k *keyCopy) apply(ctx context.Context, p *plan) error {
+	if i := slices.IndexFunc(p.displaced, isLocked); i >= 0 { // before any of them is removed
+		return fmt.Errorf("version %s is locked in Strake, and would have to be copied again to get the source's history", p.displaced[i].ID)
+	}
+	for _, v := range p.displaced {
+		if err := k.remove(ctx, v); err != nil {
+			return err
+		}
+	}
+	for _, v := range p.add {
+		if err := k.add(ctx, &v, p.after); err != nil {
+			return fmt.Errorf("version %s: %w", v.ID, err)
+		}
+		p.after = v.ID
+	}
+	var errs []error
+	for _, pair := range p.kept {
+		errs = append(errs, k.update(ctx, &pair))
+	}
+	for _, v := range p.stale {
+		errs = append(errs, k.removeStale(ctx, v))
+	}
+	return errors.Join(errs...)
+}
+
+func isLocked(v s3import.Version) bool {
+	return v.Lock.Hold || v.Lock.Mode != "" && v.Lock.Until.After(time.Now())
+}
+
+func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error) {
+	switch {
+	case k.would("copy", k.key, v.ID):
+		k.run.Bytes.Add(v.Size)
+	case v.Marker:
+		err = k.to.change(ctx, k.key, s3import.Change{Action: s3import.Add, Version: v.Version, After: after}, nil, nil)
+	default:
+		err = k.copyObject(ctx, v, after)
+	}
+	if err != nil {
+		return err
+	}
+	if k.added[v.ID] = true; v.Marker {
+		k.run.Markers.Add(1)
+	} else {
+		k.run.Versions.Add(1)
+	}
+	return nil
+}
+
+// update carries tags and locks that have changed at the source.
+func (k *keyCopy) update(ctx context.Context, p *pair) error {
+	want := p.target
+	want.Lock = stronger(p.source.Lock, p.target.Lock, time.Now())
+	if !sameLock(want.Lock, p.source.Lock) && isLocked(want) {
+		k.note(k.key, "version %s keeps its lock in Strake, which is stronger than at the source", want.ID)
+	}
+	if k.run.o.Overwrite || want.Imported && !want.Retagged {
+		want.Tags = p.source.Tags
+	} else if want.Tags != p.source.Tags {
+		k.note(k.key, "version %s keeps the tags that it has in Strake; --overwrite replaces them", want.ID)
+	}
+	if want.Tags == p.target.Tags && sameLock(want.Lock, p.target.Lock) {
+		if !k.added[want.ID] {
+			k.run.Unchanged.Add(1)
+		}
+		return nil
+	}
+	if !k.would("update", k.key, want.ID) {
+		if err := k.to.change(ctx, k.key, s3import.Change{Action: s3import.Update, Version: want}, nil, nil); err != nil {
+			return fmt.Errorf("the tags or the lock of version %s: %w", want.ID, err)
+		}
+	}
+	k.run.Updated.Add(1)
+	return nil
+}
+
+func (k *keyCopy) removeStale(ctx context.Context, v s3import.Version) error {
+	if v.Imported {
+		gone, err := k.from.gone(ctx, k.key, v.ID)
+		if err != nil {
+			return err
+		}
+		if !gone {
+			k.note(k.key, "version %s stays in Strake: the source does not list it, but does not confirm that it was deleted", v.ID)
+			return nil
+		}
+	}
+	if isLocked(v) {
+		k.note(k.key, "version %s stays in Strake, where it is locked, although the source does not have it", v.ID)
+		return nil
+	}
+	return k.remove(ctx, v)
+}
+
+func (k *keyCopy) remove(ctx context.Context, v s3import.Version) error {
+	if !k.would("delete", k.key, v.ID) {
+		v.Lock = s3import.Lock{}
+		if err := k.to.change(ctx, k.key, s3import.Change{Action: s3import.Remove, Version: v}, nil, nil); err != nil {
+			return fmt.Errorf("delete version %s: %w", v.ID, err)
+		}
+	}
+	k.run.Deleted.Add(1)
+	return nil
+}

@@ -1,0 +1,358 @@
+package s3migrate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
+
+const nullVersion = "null"
+
+// version is a version at the source.
+type version struct {
+	s3import.Version
+	latest bool
+	header http.Header // of its HEAD; nil: a marker, or not asked yet
+}
+
+// history is a key at the source with its versions, the oldest first.
+type history struct {
+	key      string
+	versions []version
+}
+
+// sourceBucket reads a bucket of the source. Safe for concurrent use.
+type sourceBucket struct {
+	from      *endpoint
+	name      string
+	created   time.Time
+	minio     bool // the server says that it is MinIO
+	versioned bool // now or earlier
+	locked    bool
+}
+
+func (s *sourceBucket) get(ctx context.Context, key string, query url.Values) ([]byte, http.Header, error) {
+	return s.from.fetch(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: query})
+}
+
+// of is the query that names a version, and a subresource if sub is not empty.
+func (s *sourceBucket) of(id, sub string) url.Values {
+	query := url.Values{}
+	if s.versioned {
+		query.Set("versionId", id)
+	}
+	if sub != "" {
+		query.Set(sub, "")
+	}
+	return query
+}
+
+// listPage is an answer of ListObjectVersions or ListObjectsV2.
+type listPage struct {
+	XMLName               xml.Name
+	IsTruncated           bool
+	EncodingType          string
+	NextKeyMarker         string
+	NextVersionIDMarker   string `xml:"NextVersionIdMarker"`
+	NextContinuationToken string
+	Entries               []struct { // versions and markers in one list, which keeps their order
+		XMLName      xml.Name
+		Key, ETag    string
+		VersionID    string `xml:"VersionId"`
+		IsLatest     bool
+		LastModified time.Time
+		Size         int64
+	} `xml:",any"`
+}
+
+func (p *listPage) decode(key string) (string, error) {
+	if p.EncodingType == "url" {
+		return url.QueryUnescape(key)
+	}
+	return key, nil
+}
+
+// sourceLister goes through the keys of a bucket.
+type sourceLister struct {
+	bucket  *sourceBucket
+	query   url.Values // of the next page; nil: there is none
+	pending []history  // each with its newest version first
+	open    string     // the key that was read last, which may go on in the next page
+}
+
+func (s *sourceBucket) list(prefix string, pageSize int) *sourceLister {
+	query := url.Values{"prefix": {prefix}, "encoding-type": {"url"}, "max-keys": {strconv.Itoa(pageSize)}}
+	if s.versioned {
+		query.Set("versions", "")
+	} else {
+		query.Set("list-type", "2")
+	}
+	return &sourceLister{bucket: s, query: query}
+}
+
+// next returns the next key; one without a name at the end. It can be called again after an error.
+func (l *sourceLister) next(ctx context.Context) (history, error) {
+	for l.query != nil && (len(l.pending) < 2 || l.pending[0].key == l.open) {
+		if err := l.readPage(ctx); err != nil {
+			return history{}, err
+		}
+	}
+	if len(l.pending) == 0 {
+		return history{}, nil
+	}
+	h := l.pending[0]
+	l.pending = l.pending[1:]
+	oldestFirst(h.versions)
+	return h, nil
+}
+
+// oldestFirst turns the order of a listing round. Some servers list markers apart from versions;
+// only then do dates decide, as they may be equal or out of order.
+func oldestFirst(list []version) {
+	changes := 0
+	for i := 1; i < len(list); i++ {
+		if list[i].Marker != list[i-1].Marker {
+			changes++
+		}
+	}
+	if changes == 1 {
+		slices.SortStableFunc(list, func(a, b version) int {
+			if a.Marker == b.Marker {
+				return 0
+			}
+			return b.Modified.Compare(a.Modified)
+		})
+	}
+	if i := slices.IndexFunc(list, func(v version) bool { return v.latest }); i > 0 {
+		latest := list[i]
+		copy(list[1:], list[:i])
+		list[0] = latest
+	}
+	slices.Reverse(list)
+}
+
+func (l *sourceLister) readPage(ctx context.Context) error {
+	text, _, err := l.bucket.get(ctx, "", l.query)
+	if err != nil {
+		return err
+	}
+	var p listPage
+	if err := xml.Unmarshal(text, &p); err != nil {
+		return fmt.Errorf("the listing of the source is not understood: %w", err)
+	}
+	if name := p.XMLName.Local; !strings.HasPrefix(name, "List") || l.bucket.versioned && name == "ListBucketResult" {
+		return fmt.Errorf("the source answers %s instead of a listing", name)
+	}
+	for _, e := range p.Entries {
+		kind := e.XMLName.Local
+		if kind != "Version" && kind != "DeleteMarker" && kind != "Contents" {
+			continue
+		}
+		key, err := p.decode(e.Key)
+		if err != nil || key == "" {
+			return fmt.Errorf("the source lists the invalid key %q", e.Key)
+		}
+		v := s3import.Version{ID: cmp.Or(e.VersionID, nullVersion), Modified: e.LastModified, Marker: kind == "DeleteMarker"}
+		if !v.Marker {
+			v.Size, v.ETag = e.Size, strings.Trim(e.ETag, `"`)
+		}
+		l.add(key, version{Version: v, latest: e.IsLatest})
+	}
+	return l.advance(&p)
+}
+
+func (l *sourceLister) add(key string, v version) {
+	l.open = key
+	i := len(l.pending) - 1
+	for i >= 0 && l.pending[i].key > key { // markers may come after the versions of all keys
+		i--
+	}
+	if i < 0 || l.pending[i].key != key {
+		i++
+		l.pending = slices.Insert(l.pending, i, history{key: key})
+	}
+	l.pending[i].versions = append(l.pending[i].versions, v)
+}
+
+func (l *sourceLister) advance(p *listPage) error {
+	if !p.IsTruncated {
+		l.query = nil
+		return nil
+	}
+	before := l.query.Encode()
+	marker, err := p.decode(p.NextKeyMarker)
+	if l.bucket.versioned {
+		l.query.Set("key-marker", marker)
+		if l.query.Del("version-id-marker"); p.NextVersionIDMarker != "" {
+			l.query.Set("version-id-marker", p.NextVersionIDMarker)
+		}
+	} else {
+		l.query.Set("continuation-token", p.NextContinuationToken)
+	}
+	if err != nil || l.query.Encode() == before {
+		return errors.New("the listing of the source does not advance")
+	}
+	return nil
+}
+
+// lookUp returns the versions that a key has now.
+func (s *sourceBucket) lookUp(ctx context.Context, key string) ([]version, error) {
+	h, err := s.list(key, 100).next(ctx)
+	if err != nil || h.key != key {
+		return nil, err
+	}
+	return h.versions, nil
+}
+
+func (s *sourceBucket) head(ctx context.Context, key string, query url.Values) (http.Header, error) {
+	_, h, err := s.from.fetch(ctx, call{method: http.MethodHead, bucket: s.name, key: key, query: query, header: http.Header{"X-Amz-Checksum-Mode": {"ENABLED"}}})
+	return h, err
+}
+
+var (
+	errChanged    = errors.New("it changes at the source while it is copied")
+	errUnreadable = errors.New("it cannot be read without its customer key (SSE-C): copy it with mc cp --enc-c")
+)
+
+// describe adds what listings leave out: headers, tags and the lock.
+func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (err error) {
+	if v.header, err = s.head(ctx, key, s.of(v.ID, "")); err != nil {
+		return s.whyNot(ctx, key, v.ID, err)
+	}
+	if strings.Trim(v.header.Get("Etag"), `"`) != v.ETag {
+		return errChanged
+	}
+	if v.Size, err = strconv.ParseInt(v.header.Get("Content-Length"), 10, 64); err != nil {
+		return fmt.Errorf("the source does not tell the size: %w", err)
+	}
+	if !s.minio || v.header.Get("X-Amz-Tagging-Count") != "" { // other servers do not count tags in a HEAD
+		if v.Tags, err = s.tags(ctx, key, v.ID); err != nil {
+			return err
+		}
+	}
+	if s.locked {
+		v.Lock, err = s.lock(ctx, key, v)
+	}
+	return err
+}
+
+// whyNot explains a HEAD that failed, as that has no message.
+func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) error {
+	switch refusalOf(err).status {
+	case http.StatusNotFound:
+		return errChanged
+	case http.StatusBadRequest, http.StatusForbidden:
+		resp, gerr := s.from.send(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: s.of(id, "")})
+		if gerr == nil {
+			return errors.Join(err, resp.Body.Close())
+		}
+		if r := refusalOf(gerr); r.status == http.StatusBadRequest && strings.Contains(strings.ToLower(r.Message), "encrypt") {
+			return errUnreadable
+		}
+		return gerr
+	}
+	return err
+}
+
+// document reads a subresource of a version. It leaves into as it is if there is none.
+func (s *sourceBucket) document(ctx context.Context, key, id, sub string, into any) error {
+	text, _, err := s.get(ctx, key, s.of(id, sub))
+	if r := refusalOf(err); r.Code == "NoSuchObjectLockConfiguration" || r.Code == "NoSuchTagSet" || r.status == http.StatusNotImplemented {
+		return nil
+	}
+	if err == nil {
+		err = xml.Unmarshal(text, into)
+	}
+	if err != nil {
+		return fmt.Errorf("read its %s: %w", sub, err)
+	}
+	return nil
+}
+
+func (s *sourceBucket) tags(ctx context.Context, key, id string) (string, error) {
+	var doc struct {
+		Tags []struct{ Key, Value string } `xml:"TagSet>Tag"`
+	}
+	err := s.document(ctx, key, id, "tagging", &doc)
+	values := url.Values{}
+	for _, t := range doc.Tags {
+		values.Set(t.Key, t.Value)
+	}
+	return values.Encode(), err
+}
+
+// lock asks for what the headers do not have: they silently lack what the key may not read.
+func (s *sourceBucket) lock(ctx context.Context, key string, v *version) (l s3import.Lock, err error) {
+	doc := struct{ Mode, RetainUntilDate, Status string }{
+		v.header.Get("X-Amz-Object-Lock-Mode"), v.header.Get("X-Amz-Object-Lock-Retain-Until-Date"), v.header.Get("X-Amz-Object-Lock-Legal-Hold"),
+	}
+	if doc.Mode == "" {
+		err = s.document(ctx, key, v.ID, "retention", &doc)
+	}
+	if doc.Status == "" && err == nil {
+		err = s.document(ctx, key, v.ID, "legal-hold", &doc)
+	}
+	l.Mode, l.Hold = strings.ToUpper(doc.Mode), strings.EqualFold(doc.Status, "ON")
+	if l.Mode != "" && err == nil {
+		l.Until, err = time.Parse(time.RFC3339, doc.RetainUntilDate)
+	}
+	return l, err
+}
+
+// parts returns the sizes of the parts of a version; nil if it came in one piece, or the server does not tell them.
+func (s *sourceBucket) parts(ctx context.Context, key string, v *version) ([]int64, error) {
+	_, suffix, _ := strings.Cut(v.ETag, "-")
+	count, _ := strconv.Atoi(suffix) // 0: in one piece
+	var sizes []int64
+	left := v.Size
+	for n := 1; n <= min(count, s3import.MaxParts); n++ {
+		size := left
+		if n < count {
+			query := s.of(v.ID, "")
+			query.Set("partNumber", strconv.Itoa(n))
+			h, err := s.head(ctx, key, query)
+			if transient(err) {
+				return nil, err
+			}
+			if size, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64); size <= 0 || size > left || h.Get("X-Amz-Mp-Parts-Count") == "" {
+				return nil, nil
+			}
+		}
+		sizes, left = append(sizes, size), left-size
+	}
+	return sizes, nil
+}
+
+// gone reports whether the source confirms that a version does not exist. A listing alone is not
+// reason enough to delete.
+func (s *sourceBucket) gone(ctx context.Context, key, id string) (bool, error) {
+	_, err := s.head(ctx, key, s.of(id, ""))
+	if transient(err) {
+		return false, err
+	}
+	return refusalOf(err).status == http.StatusNotFound, nil
+}
+
+// quota returns the quota of a MinIO bucket in bytes; 0: none.
+func (s *sourceBucket) quota(ctx context.Context) (int64, error) {
+	text, _, err := s.from.fetch(ctx, call{method: http.MethodGet, bucket: "minio", key: "admin/v3/get-bucket-quota", query: url.Values{"bucket": {s.name}}})
+	if refusalOf(err).status == http.StatusNotFound {
+		return 0, nil
+	}
+	var doc struct{ Quota, Size int64 }
+	if err == nil {
+		err = json.Unmarshal(text, &doc)
+	}
+	return cmp.Or(doc.Size, doc.Quota), err
+}

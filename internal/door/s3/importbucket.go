@@ -1,0 +1,118 @@
+package s3
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
+
+// maxImportState bounds the JSON of a s3import.State, in bytes.
+const maxImportState = 4 << 10
+
+// putImportState answers a POST of a s3import.State.
+func putImportState(q *request) error {
+	if err := mayImport(q); err != nil {
+		return err
+	}
+	text, err := q.text(maxImportState)
+	if err != nil {
+		return err
+	}
+	var state s3import.State
+	if err := json.Unmarshal(text, &state); err != nil {
+		return refuse("InvalidArgument", "The state of the import is not understood: %v", err)
+	}
+	return q.configure(http.StatusOK, func(s *settings) {
+		if s.Import = state; state.Created.Year() > 1970 && state.Created.Before(s.Created) {
+			s.Created = state.Created
+		}
+	})
+}
+
+// listImported answers a s3import.Page. A page has whole keys.
+func listImported(q *request) error {
+	if err := mayImport(q); err != nil {
+		return err
+	}
+	page := s3import.Page{State: q.b.settings.Import, Encrypted: q.o.Encrypted(q.b.volume)}
+	var err error
+	if q.query.Has("key") {
+		_, err = appendImported(q, &page, q.query.Get("key"))
+	} else {
+		err = fillImported(q, &page)
+	}
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(page)
+	if err != nil {
+		return fsapi.Wrap(fsapi.Other, err, "encode a listing")
+	}
+	q.w.Header().Set("Content-Type", "application/json")
+	return q.writeBytes(text)
+}
+
+func fillImported(q *request, page *s3import.Page) error {
+	last := q.query.Get("after")
+	w := q.newWalk(&walk{after: last, versions: true})
+	defer w.close()
+	for count := 0; ; {
+		e, ok, err := w.next()
+		if err != nil || !ok {
+			return err
+		}
+		if e.key == last { // it has a present version, and others
+			continue
+		}
+		if page.More = count >= maxKeys; page.More {
+			return nil
+		}
+		n, err := appendImported(q, page, e.key)
+		if err != nil {
+			return err
+		}
+		last, count = e.key, count+n
+	}
+}
+
+// appendImported adds a key to a page, if it has versions, and returns their number.
+func appendImported(q *request, page *s3import.Page, key string) (int, error) {
+	p, err := placeOf(key)
+	if err != nil {
+		return 0, err
+	}
+	var all []*object
+	if now, err := q.find(key); err == nil {
+		all = append(all, now)
+	} else if !isMissing(err) {
+		return 0, err
+	}
+	if err := q.noncurrent(&p, len(all) == 0, func(o *object) bool { all = append(all, o); return true }); err != nil || len(all) == 0 {
+		return 0, err
+	}
+	k := s3import.Key{Name: []byte(key), Versions: make([]s3import.Version, len(all))}
+	for i, o := range all {
+		if k.Versions[i], err = importedVersion(q, o); err != nil {
+			return 0, err
+		}
+	}
+	page.Keys = append(page.Keys, k)
+	return len(all), nil
+}
+
+func importedVersion(q *request, o *object) (s3import.Version, error) {
+	v := s3import.Version{ID: o.version(), Modified: o.attr.Mtime.UTC(), Marker: o.rec.Deleted, Folder: o.rec.Folder, Imported: o.importedFrom(q.query.Get("source"))}
+	if v.Marker {
+		return v, nil
+	}
+	v.Size, v.ETag, v.Tags, v.Retagged = o.size(), o.rec.etag(&o.attr), encodeTags(o.rec.Tags), o.retagged()
+	if q.b.settings.Lock == nil || v.Folder {
+		return v, nil
+	}
+	r, err := q.retentionOf(o)
+	v.Lock = s3import.Lock{Mode: strings.ToUpper(string(r.Mode)), Until: r.Until, Hold: r.Hold}
+	return v, err
+}

@@ -1,0 +1,134 @@
+package s3
+
+import (
+	"bytes"
+	"crypto/md5" //nolint:gosec // entity tags are made of it
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"hash"
+	"io"
+	"net/http"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/wire/checksum"
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
+)
+
+// importedContent is the body of an import as putObject reads it. It ends with an error instead of io.EOF
+// if the bytes are not those that the source describes, so that nothing wrong is committed, or locked.
+type importedContent struct {
+	io.Closer
+	in   io.Reader
+	want *s3import.Change
+	left int64 // bytes
+	end  error // nil: not reached yet
+	crc  hash.Hash
+
+	// Of an object in parts.
+	upload   upload
+	parts    []storedPart // that were read
+	inPart   int64        // bytes that were read of the next
+	md5, sum hash.Hash    // of these
+	joined   record
+}
+
+// newImportedContent makes r the request of an ordinary PutObject. That checks the entity tag and the
+// checksum of an object in one piece.
+func newImportedContent(r *http.Request, want *s3import.Change) (*importedContent, error) {
+	c := &importedContent{Closer: r.Body, in: r.Body, want: want, left: want.Version.Size, crc: defaultSum.New()}
+	r.Body, r.ContentLength = c, want.Version.Size
+	kind := checksum.Parse(want.SumKind)
+	if want.SumKind != "" && kind == "" {
+		return nil, noAlgorithm()
+	}
+	if len(want.Parts) > 0 {
+		if c.upload.Sum, c.upload.Whole = kind, !want.Composite; kind == "" {
+			c.upload.Sum, c.upload.Whole = defaultSum, true
+		}
+		if c.upload.Whole && !c.upload.Sum.Linear() {
+			return nil, refuse("InvalidRequest", "The FULL_OBJECT checksum type cannot be used with the %s checksum algorithm.", kind)
+		}
+		c.md5, c.sum = md5.New(), c.upload.Sum.New() //nolint:gosec // as above
+		return c, nil
+	}
+	if kind != "" {
+		r.Header.Set(kind.Header(), want.Sum)
+	}
+	if !want.OpaqueETag {
+		raw, err := hex.DecodeString(want.Version.ETag)
+		if err != nil {
+			return nil, refuse("InvalidDigest", "The entity tag %s is no MD5", want.Version.ETag)
+		}
+		r.Header.Set("Content-Md5", base64.StdEncoding.EncodeToString(raw))
+	}
+	return c, nil
+}
+
+// Read implements io.Reader.
+func (c *importedContent) Read(p []byte) (int, error) {
+	if c.left == 0 {
+		if c.end == nil {
+			c.end = c.finish()
+		}
+		return 0, c.end
+	}
+	n, err := c.in.Read(p[:min(int64(len(p)), c.left)])
+	c.left -= int64(n)
+	c.crc.Write(p[:n])
+	c.hashParts(p[:n])
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF // the trailer is missing
+	}
+	return n, err
+}
+
+// hashParts adds bytes to the parts that they belong to, and closes those that are complete.
+func (c *importedContent) hashParts(p []byte) {
+	for len(c.parts) < len(c.want.Parts) {
+		size := c.want.Parts[len(c.parts)]
+		n := min(int64(len(p)), size-c.inPart)
+		c.md5.Write(p[:n])
+		c.sum.Write(p[:n])
+		if p, c.inPart = p[n:], c.inPart+n; c.inPart < size {
+			return
+		}
+		rec := record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &sumRecord{Kind: c.upload.Sum, Value: checksum.Text(c.sum.Sum(nil))}}
+		c.parts, c.inPart = append(c.parts, storedPart{number: len(c.parts) + 1, attr: fsapi.Attr{Size: size}, rec: rec}), 0
+		c.md5.Reset()
+		c.sum.Reset()
+	}
+}
+
+// finish returns io.EOF if the content is right.
+func (c *importedContent) finish() error {
+	var sent [s3import.TrailerSize]byte
+	if _, err := io.ReadFull(c.in, sent[:]); err != nil {
+		return io.ErrUnexpectedEOF
+	}
+	if !bytes.Equal(sent[:], c.crc.Sum(nil)) {
+		return refuse("IncompleteBody", "The content was changed on its way: it does not match the CRC behind it")
+	}
+	if len(c.want.Parts) == 0 {
+		return io.EOF
+	}
+	c.hashParts(nil)
+	if err := join(&c.joined, &c.upload, c.parts); err != nil {
+		return err
+	}
+	switch {
+	case !c.want.OpaqueETag && c.joined.ETag != c.want.Version.ETag:
+		return refuse("BadDigest", "The parts have the entity tag %s, not %s", c.joined.ETag, c.want.Version.ETag)
+	case c.want.SumKind != "" && !c.joined.Sum.is(c.want.Sum):
+		return refuse("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Sum)
+	}
+	return io.EOF
+}
+
+// describe puts into a record what the source says of the content, which has been read.
+func (c *importedContent) describe(rec *record) {
+	rec.ETag = c.want.Version.ETag
+	if len(c.parts) > 0 {
+		rec.Parts, rec.Sum = c.joined.Parts, c.joined.Sum
+	}
+}
