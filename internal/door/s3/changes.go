@@ -376,7 +376,7 @@ type event struct {
 			ARN  string `json:"arn"`
 		} `json:"bucket"`
 		Object struct {
-			Key       string            `json:"key"` // escaped as in URLs
+			Key       string            `json:"key"` // for webhooks, escaped as in URLs
 			Size      int64             `json:"size,omitempty"`
 			ETag      string            `json:"eTag,omitempty"`
 			Version   string            `json:"versionId,omitempty"`

@@ -191,7 +191,8 @@ func (l *listener) tell(list []happening) error {
 			continue
 		}
 		e := h.event(&l.q.o)
-		if e.Name = "s3:" + e.Name; h.name == objectCreated && mayReadMetadata(l.q, who, h.b, h.o) {
+		e.Name, e.S3.Object.Key = "s3:"+e.Name, h.o.key // unlike in S3's messages
+		if h.name == objectCreated && mayReadMetadata(l.q, who, h.b, h.o) {
 			e.S3.Object.Type, e.S3.Object.Meta = h.o.rec.Type, h.o.rec.userMetadata()
 		}
 		line, err := json.Marshal(struct{ Records []event }{[]event{e}})

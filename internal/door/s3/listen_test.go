@@ -55,7 +55,7 @@ type stream struct {
 
 func (r *rig) listen(k iam.AccessKey, path string) stream {
 	r.t.Helper()
-	resp, err := (&http.Client{Timeout: time.Minute}).Do(r.signedBy(k, "GET", path, "")) //nolint:bodyclose // by Cleanup
+	resp, err := (&http.Client{Timeout: time.Minute}).Do(r.signedBy(k, "GET", path, ""))
 	must(r.t, err)
 	r.t.Cleanup(func() { _ = resp.Body.Close() })
 	if resp.StatusCode != http.StatusOK {
@@ -95,6 +95,7 @@ func TestListen(t *testing.T) {
 	one, all := r.listen(r.admin, "/box?prefix=&suffix=.jpg&"+allEvents), r.listen(r.admin, "/?"+allEvents)
 	r.asAdmin("PUT", "/other", "")
 	r.asAdmin("PUT", "/other/b.jpg", "x")
+	r.put("a +ü", "x")
 	r.put("a.txt", "x")
 	r.put("deep/er/a.jpg", "x")
 	if got := one.until("box/deep/er/a.jpg"); got != "s3:ObjectCreated:Put box/deep/er/a.jpg\n" {
@@ -102,6 +103,7 @@ func TestListen(t *testing.T) {
 	}
 	all.until("s3:BucketCreated:* other/")
 	all.until("s3:ObjectCreated:Put other/b.jpg")
+	all.until("s3:ObjectCreated:Put box/a +ü")
 
 	feed.behind.Lock() // the directories go before the listener looks
 	r.asAdmin("DELETE", "/box/deep/er/a.jpg", "")
