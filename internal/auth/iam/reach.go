@@ -7,11 +7,20 @@ import "strings"
 // prefix out. possible: one does, or covers it by a wildcard. Conditions and denials are ignored: this
 // is for finding the way to a resource, and May decides there.
 func (who *Identity) Reaches(prefix string, bucket *Document) (named, possible bool) {
-	arn := arnPrefix + prefix
 	docs := append([]*Document{bucket}, who.docs...)
 	for _, sh := range who.shares {
 		docs = append(docs, sh.policy)
 	}
+	named, possible = who.reachesBy(docs, prefix)
+	if possible && who.limitedKey() { // it is not shown the way to what only its user may use
+		namedByKey, byKey := who.reachesBy([]*Document{who.session}, prefix)
+		return byKey && (named || namedByKey), byKey
+	}
+	return named, possible
+}
+
+func (who *Identity) reachesBy(docs []*Document, prefix string) (named, possible bool) {
+	arn := arnPrefix + prefix
 	for _, d := range docs {
 		if d == nil {
 			continue

@@ -192,9 +192,17 @@ func TestOursStay(t *testing.T) {
 func TestLimitedKey(t *testing.T) {
 	r := records{}
 	table := open(t, r)
-	into(t, read(t), table, "")
+	im := read(t)
+	limited := slices.IndexFunc(im.Keys, func(k iam.ImportedKey) bool { return k.ID == "alice-get" })
+	im.Keys[limited].Policy = []byte(`{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::team/a/*"}}`)
+	into(t, im, table, "")
 	_, who, err := table.Key("alice-get")
 	must(t, err)
+	for prefix, want := range map[string]bool{"team/": true, "team/a/": true, "team/b/": false, "home/": false} {
+		if _, possible := who.Reaches(prefix, nil); possible != want {
+			t.Errorf("the way to %s is shown: %v", prefix, possible)
+		}
+	}
 	if _, err := table.Issue(iam.SessionFor{Name: "alice", By: who, Life: time.Hour}); !errors.Is(err, fsapi.Access) {
 		t.Errorf("temporary credentials: %v", err)
 	}
