@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -119,7 +120,7 @@ func (r *Run) findBuckets(ctx context.Context) error {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if _, listed := created[name]; !listed {
-			if _, _, err := r.from.fetch(ctx, call{method: http.MethodHead, bucket: name}); err != nil {
+			if _, _, err := r.from.fetch(ctx, call{method: http.MethodGet, bucket: name, query: url.Values{"max-keys": {"1"}}}); err != nil { // a HEAD would not say why
 				return fmt.Errorf("bucket %s: %w", name, err)
 			}
 		}
