@@ -24,6 +24,7 @@ type bucketCopy struct {
 	exists    bool // in Strake; false only in a dry run
 	encrypted bool
 	state     s3import.State
+	mixed     bool // Strake has objects in it that are not from the source; known after copyKeys
 
 	incomplete atomic.Bool // a key has failed
 	noted      sync.Map    // texts of noteOnce
@@ -162,6 +163,8 @@ func (b *bucketCopy) copyKeys(ctx context.Context) error {
 	return err
 }
 
+func isForeign(v s3import.Version) bool { return !v.Imported && !v.Marker }
+
 // eachKey calls fn for the keys of the source, and for those in Strake that have imported versions.
 func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	var s history
@@ -175,6 +178,7 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 		k := &keyCopy{bucketCopy: b, key: s.key}
 		if s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0 {
 			k.key, k.target = string(t.Name), t.Versions
+			b.mixed = b.mixed || slices.ContainsFunc(k.target, isForeign)
 			err = b.run.retry(ctx, nextTarget)
 		}
 		if k.key == s.key {

@@ -164,7 +164,9 @@ func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error)
 func (k *keyCopy) update(ctx context.Context, p *pair) error {
 	want := p.target
 	want.Lock = stronger(p.source.Lock, p.target.Lock, time.Now())
-	if !sameLock(want.Lock, p.source.Lock) && isLocked(want) {
+	if l := p.source.Lock; l.Mode == compliance && want.Lock.Mode != compliance && l.Until.After(time.Now()) {
+		k.failKey(k.key, fmt.Errorf("version %s is in compliance mode at the source, and keeps its longer governance retention in Strake: end that, and run again", want.ID))
+	} else if !sameLock(want.Lock, l) && isLocked(want) {
 		k.note(k.key, "version %s keeps its lock in Strake, which is stronger than at the source", want.ID)
 	}
 	if k.run.o.Overwrite || want.Imported && !want.Retagged {

@@ -79,6 +79,8 @@ func newPlan(source []version, target []s3import.Version, overwrite bool) (plan,
 	return plan{}, errConflict
 }
 
+const compliance = "COMPLIANCE"
+
 // stronger returns the lock that holds as long as both do.
 func stronger(source, target s3import.Lock, now time.Time) s3import.Lock {
 	l := source
@@ -89,7 +91,7 @@ func stronger(source, target s3import.Lock, now time.Time) s3import.Lock {
 	if source.Mode == "" || source.Until.Before(target.Until) { // the mode stays, too: compliance would last longer than asked for
 		l.Mode, l.Until = target.Mode, target.Until
 	}
-	if target.Mode == "COMPLIANCE" {
+	if target.Mode == compliance {
 		l.Mode = target.Mode
 	}
 	return l

@@ -18,6 +18,11 @@ import (
 
 var errSettingConflict = errors.New("it was set otherwise in Strake, and stays so; --overwrite replaces it")
 
+var errMixed = errors.New("it would also apply to the files that Strake had in this bucket, and is not set: move those out, or set it yourself")
+
+// opensOrDeletes reports whether a setting gives others the objects of a bucket, or ends them.
+func opensOrDeletes(name string) bool { return name == "policy" || name == "lifecycle" }
+
 // leaf is an element of a document that has text.
 type leaf struct{ name, value string }
 
@@ -162,6 +167,8 @@ func (b *bucketCopy) carry(ctx context.Context, name string, doc []byte) (err er
 	switch {
 	case source == mark(doc) && ours, bytes.Equal(doc, has), note == "" && name == "versioning" && lacks(doc, has) == nil:
 		return lacks(doc, has)
+	case b.mixed && has == nil && note == "" && opensOrDeletes(name):
+		return errMixed
 	case b.run.o.Overwrite || ours:
 	case source == mark(doc):
 		b.noteOnce("setting " + name + " was changed in Strake, and stays so")

@@ -221,6 +221,31 @@ func TestImportKeepsWhatClientsWrote(t *testing.T) {
 	}
 }
 
+// A directory of Strake may have the name of a bucket of the source by chance.
+func TestImportNeitherOpensNorExpiresOtherFiles(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("dir/public", "x")
+	m.to.put("private", "x")
+	for path, doc := range map[string]string{
+		"/box?policy":    `{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::box/*"}]}`,
+		"/box?lifecycle": `<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>`,
+	} {
+		if status, text := m.from.asAdmin("PUT", path, doc); status/100 != 2 {
+			t.Fatal(path, status, text)
+		}
+	}
+	for _, overwrite := range []bool{false, true} {
+		m.run(s3migrate.Options{Overwrite: overwrite}, 2, "setting policy: it would also apply", "setting lifecycle: it would also apply")
+	}
+	for _, path := range []string{"/box?policy", "/box?lifecycle"} {
+		if status, text := m.to.asAdmin("GET", path, ""); status != http.StatusNotFound {
+			t.Fatal(path, status, text)
+		}
+	}
+	m.to.drop("private", nil)
+	m.run(s3migrate.Options{}, 0)
+}
+
 // damaged changes the first byte that is written.
 type damaged struct {
 	http.ResponseWriter
