@@ -92,7 +92,11 @@ func unstageFiles(path string) error {
 	if err := unmount(dir); err != nil {
 		return err
 	}
-	return removeTarget(dir)
+	// Not os.Remove: if a repair has mounted at path meanwhile, that would delete a file of this name in the volume.
+	if err := syscall.Rmdir(dir); err != nil && !errors.Is(err, syscall.ENOENT) {
+		return fsapi.Errorf(fsapi.IO, "remove %s: %w", dir, err)
+	}
+	return nil
 }
 
 // adopt moves the mounts that an earlier release has made at kubelet's staging paths to stagedDir, so that kubelet unstages
