@@ -41,7 +41,7 @@ func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, er
 		return api.Share{}, err
 	}
 	if r.Origin, r.Member = creator.Origin, isMember(creator); s.orphaned(*r) {
-		return api.Share{}, fsapi.Errorf(fsapi.Access, "a link belongs to a user of this server, and you signed in through another service: ask an administrator for a link or a user")
+		return api.Share{}, fsapi.Errorf(fsapi.Access, "a link belongs to a user of this server, and you signed in through another service, or with a key that has its own policy: ask an administrator for a link or a user")
 	}
 	if err := s.aim(ctx, who, &req, r); err != nil {
 		return api.Share{}, err
