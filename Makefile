@@ -10,10 +10,10 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes fuzz docs packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes s3-tests fuzz docs packages image demo clean
 
 help: ## list these targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
 
 run: build ## build and start Strake with no configuration, mounted at ~/strake (MOUNT=DIR for elsewhere)
 	@tools/needs run
@@ -69,6 +69,11 @@ histories: ## half an hour of clients on all nodes of a cluster in which everyth
 kubernetes: build ## the Helm chart on a real Kubernetes of one node; needs root, and installs that
 	@tools/needs kubernetes
 	STRAKE_KUBERNETES=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h ./test/kubernetes
+
+s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes docs/reference/s3-tests.md
+	@test -d "$(S3TESTS)/s3tests" || { echo "give S3TESTS=DIR, a checkout of Ceph's s3-tests: see docs/reference/s3-tests.md" >&2; exit 2; }
+	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 2h -run '^TestSuite$$' ./test/s3tests -suite "$(abspath $(S3TESTS))" \
+		$(if $(PYTHON),-python "$(if $(findstring /,$(PYTHON)),$(abspath $(PYTHON)),$(PYTHON))") $(if $(AGAIN),-again)
 
 fuzz: ## run every fuzz test for FUZZTIME (default 60s)
 	@tools/fuzz $${FUZZTIME:-60s}
