@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -104,6 +105,7 @@ func TestStoresOpenWhole(t *testing.T) {
 				t.Errorf("what was written is %q", got)
 			}
 			s.stop()
+			s.people()
 			s.backups()
 		})
 	}
@@ -389,6 +391,41 @@ func (s *store) write(path, text string) {
 	_, err = io.WriteString(f, text)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		s.Error(err)
+	}
+}
+
+// people checks that the password of a person still opens what it did, and no more.
+func (s *store) people() {
+	s.Helper()
+	if _, err := os.Stat(s.record + "/asked/folders.json"); err != nil {
+		return // a version without them
+	}
+	s.begin(append([]string{"serve", "--listen", "127.0.0.1:0"}, s.serve...)...)
+	defer s.stop()
+	var status struct{ Rest string }
+	if err := json.Unmarshal([]byte(s.strake("status", "--json")), &status); err != nil {
+		s.Fatal(err)
+	}
+	const right = "correct horse battery"
+	for _, c := range []struct {
+		path, password string
+		want           int
+	}{
+		{"/v1/files/bounded/file", right, http.StatusOK}, {"/v1/files/bounded/file", "wrong", http.StatusUnauthorized},
+		{"/v1/files/docs/small", right, http.StatusForbidden}, {"/v1/ls/home/ann", right, http.StatusOK},
+	} {
+		req, err := http.NewRequestWithContext(s.Context(), http.MethodGet, "http://"+status.Rest+c.path, nil)
+		if err != nil {
+			s.Fatal(err)
+		}
+		req.SetBasicAuth("ann", c.password)
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			s.Fatal(err)
+		}
+		if resp.Body.Close(); resp.StatusCode != c.want {
+			s.Errorf("%s with the password %q: %s, want %d", c.path, c.password, resp.Status, c.want)
+		}
 	}
 }
 
