@@ -41,7 +41,6 @@ func newTiKVRig(t *testing.T) *tikvRig {
 		t.Fatal(err)
 	}
 	testutils.BootstrapWithSingleStore(nodes)
-	t.Cleanup(func() { _ = rpc.Close() })
 	r := &tikvRig{t: t, root: t.TempDir(), rpc: staying{rpc}, pd: placement}
 	if err := os.WriteFile(filepath.Join(r.root, "password"), []byte("secret words\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -49,7 +48,8 @@ func newTiKVRig(t *testing.T) *tikvRig {
 	return r
 }
 
-// staying is a cluster that outlives connections to it.
+// staying is a cluster that outlives connections to it. It is never closed: the client may still resolve
+// locks after its Close, and the mock would panic.
 type staying struct{ client.Client }
 
 func (staying) Close() error { return nil }

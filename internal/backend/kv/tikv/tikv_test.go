@@ -10,6 +10,7 @@ import (
 
 	"github.com/tikv/client-go/v2/testutils"
 	client "github.com/tikv/client-go/v2/tikv"
+	"github.com/tikv/client-go/v2/tikvrpc"
 	pd "github.com/tikv/pd/client"
 	"github.com/tikv/pd/client/clients/tso"
 
@@ -38,10 +39,35 @@ func cluster(t testing.TB, hijack func(client.Client) client.Client, split ...st
 		keys = append(keys, []byte(k))
 	}
 	testutils.BootstrapWithMultiRegions(nodes, keys...)
-	kv, err := client.NewTestTiKVStore(rpc, &hasty{Client: placement, began: time.Now()}, hijack, nil, 0)
+	kv, err := client.NewTestTiKVStore(&draining{Client: rpc}, &hasty{Client: placement, began: time.Now()}, hijack, nil, 0)
 	must(t, err)
 	t.Cleanup(func() { must(t, kv.Close()) })
 	return kv
+}
+
+// draining is a mock cluster that closes between requests. The client resolves locks in goroutines that its Close
+// does not wait for, and the mock's database panics if it is closed under one.
+type draining struct {
+	client.Client
+
+	mu     sync.RWMutex // held shared by a request
+	closed bool         // guarded by mu
+}
+
+func (d *draining) SendRequest(ctx context.Context, addr string, req *tikvrpc.Request, timeout time.Duration) (*tikvrpc.Response, error) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if d.closed {
+		return nil, context.Canceled
+	}
+	return d.Client.SendRequest(ctx, addr, req, timeout)
+}
+
+func (d *draining) Close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.closed = true
+	return d.Client.Close()
 }
 
 // hasty is a PD whose time runs fast, so that locks nobody removes end soon.
