@@ -70,7 +70,8 @@ const toolTimeout = time.Minute
 
 // run runs a program, and returns its output. The error has the last that it said.
 func run(ctx context.Context, name string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
+	// A stop lets the tool finish: userdel, for one, leaves a group behind if it is killed.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toolTimeout)
 	defer cancel()
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...)
