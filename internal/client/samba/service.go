@@ -29,6 +29,7 @@ Type=notify
 ExecStart=%s
 Restart=always
 RestartSec=5s
+KillMode=mixed
 TimeoutStopSec=5min
 
 [Install]
