@@ -161,6 +161,13 @@ func (q *request) mark(t *target, h http.Header) (removed, error) {
 // removeVersion deletes a version for good. Where it was the present one, that before it
 // takes its place.
 func (q *request) removeVersion(key, id string, h http.Header) (removed, error) {
+	// Clients delete a key's versions in parallel, and each deletion may move another version or change its derived id.
+	// Deletions at different nodes still race: one may then leave its version in place.
+	done, err := q.locks.LockContext(q.ctx, "versions/"+q.b.name+"/"+key)
+	if err != nil {
+		return removed{}, err
+	}
+	defer done()
 	for try := 0; ; try++ {
 		o, err := q.anyVersion(key, id)
 		if isMissing(err) {

@@ -102,7 +102,8 @@ func TestTwoDeletionsUncoverAVersion(t *testing.T) {
 		marker, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("k")})
 		must(t, err)
 		ids := []string{*marker.VersionId, *r.put("k", "new").VersionId}
-		other := sync.OnceFunc(func() { r.deleteVersion("k", ids[1-first]) })
+		node := r.otherNode()
+		other := sync.OnceFunc(func() { node.deleteVersion("k", ids[1-first]) })
 		r.fs.hook = func(vfs.Op) { other() }
 		r.deleteVersion("k", ids[first])
 		if got := r.get("k"); got != "old" {
@@ -120,6 +121,24 @@ func TestRepeatedConditionalDelete(t *testing.T) {
 	_, err = r.DeleteObject(t.Context(), in)
 	refused(t, err, "PreconditionFailed")
 	if all := r.history("k"); len(all) != 2 {
+		t.Errorf("versions: %v", all)
+	}
+}
+
+func TestDeletedImplicitMarkerStaysDeleted(t *testing.T) {
+	r := newRig(t)
+	r.versioning(types.BucketVersioningStatusEnabled)
+	oldest := *r.put("k", "v").VersionId
+	r.put("k", "w")
+	r.put("k", "removed by a mount")
+	r.mounted(vfs.Op{Kind: vfs.OpRemove, Path: "/box/k"})
+	out, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
+	must(t, err)
+	node := r.otherNode()
+	other := sync.OnceFunc(func() { node.deleteVersion("k", *out.DeleteMarkers[0].VersionId) })
+	r.fs.hook = func(vfs.Op) { other() }
+	r.deleteVersion("k", oldest)
+	if all := r.history("k"); len(all) != 1 || r.get("k") != "w" {
 		t.Errorf("versions: %v", all)
 	}
 }

@@ -92,7 +92,7 @@ func (h *history) implicitMarker(newest *object) *object {
 	name := vfs.ImplicitMarkerName(newest.old, newest.attr.Btime)
 	return &object{
 		place: *h.p, attr: fsapi.Attr{Type: fsapi.TypeRegular, Mtime: newest.attr.Ctime}, rec: record{Deleted: true, Version: name},
-		dir: h.ino, file: name, path: h.q.b.versions(h.p) + "/" + name, old: name, implicit: true,
+		dir: h.ino, file: name, path: h.q.b.versions(h.p) + "/" + name, old: name, implicit: true, hides: newest,
 	}
 }
 
@@ -194,6 +194,7 @@ func (q *request) storeMarker(o *object) error {
 		return err
 	}
 	_, err = q.b.fs.Batch(q.ctx, q.root, []vfs.Op{
+		o.hides.stillThere()[0], // else another request may have deleted the marker, which would come back
 		{Kind: vfs.OpPut, Path: o.path, IfAbsent: true},
 		{Kind: vfs.OpSetattr, Path: o.path, Set: vfs.SetAttr{Mtime: &o.attr.Mtime}},
 		{Kind: vfs.OpXattr, Path: o.path, To: objectXattr, Data: text, Stamped: true},

@@ -24,9 +24,10 @@ type object struct {
 	path      string     // from the volume's root
 	old       string     // as which version it is kept; "": it is the present one
 
-	id       string // its version, where that is not what its name or record says
-	keepAs   string // of the present one, in a bucket with versions: its name when another replaces it
-	implicit bool   // it is a delete marker that has no file: the key was removed through another door
+	id       string  // its version, where that is not what its name or record says
+	keepAs   string  // of the present one, in a bucket with versions: its name when another replaces it
+	implicit bool    // it is a delete marker that has no file: the key was removed through another door
+	hides    *object // of an implicit marker: the version below it
 }
 
 func noKey(key string) error {

@@ -120,7 +120,8 @@ func TestMarkerGoesWhileWritten(t *testing.T) {
 func TestVersionGoesWhilePromoted(t *testing.T) {
 	r := newRig(t)
 	r.versions(true)
-	remove := func(version *string) {
+	node := r.otherNode()
+	remove := func(r *rig, version *string) {
 		if _, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: aws.String("f"), VersionId: version}); err != nil {
 			t.Error(err)
 		}
@@ -130,10 +131,10 @@ func TestVersionGoesWhilePromoted(t *testing.T) {
 		var count atomic.Int64
 		r.fs.looking = func() {
 			if count.Add(1) == lookup {
-				remove(newer.VersionId)
+				remove(node, newer.VersionId)
 			}
 		}
-		remove(older.VersionId)
+		remove(r, older.VersionId)
 		if r.fs.looking = nil; count.Load() < lookup {
 			return
 		}

@@ -193,6 +193,17 @@ func newRig(t *testing.T, with ...func(*Options)) *rig {
 	return r
 }
 
+// otherNode is the rig at a second door to the same files, for a request that overtakes one at the first.
+func (r *rig) otherNode() *rig {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(r.t, err)
+	server := New(r.door.o).Serve(l, nil)
+	r.t.Cleanup(func() { must(r.t, server.Shutdown(context.Background())) })
+	other := &rig{t: r.t, fs: r.fs, url: "http://" + l.Addr().String()}
+	other.Client = other.as(r.admin)
+	return other
+}
+
 // user makes a user with an access key.
 func (r *rig) user(name string, policies ...string) iam.AccessKey {
 	r.t.Helper()
