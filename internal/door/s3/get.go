@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"net/http"
@@ -104,7 +105,7 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 			if aerr == nil && !sameContent(&now, &o.attr) {
 				return true, nil
 			}
-			if err != nil || aerr != nil {
+			if err = cmp.Or(err, aerr); err != nil {
 				return false, fsapi.Wrap(fsapi.KindOf(err), err, "read "+q.key)
 			}
 			contentLength(q.w.Header(), part.n)
