@@ -32,6 +32,9 @@ func (s *parts) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Cop
 		Tier: spec.Tier, N: len(slots), Min: 1, Size: driveBytes(spec, seg.Size), Beside: held(c), Apart: heldElsewhere(seg, c.Tier), Avoid: avoid,
 		InTurn: len(s.dispatch.hands(ctx)) > 0,
 	})
+	if err == nil {
+		err = s.checkReplaces(seg, spec, c, drives)
+	}
 	if err != nil {
 		return none, err
 	}
@@ -117,11 +120,15 @@ func held(c *fsapi.CopyPlace) []fsapi.DriveID {
 	return ids
 }
 
-// heldElsewhere are the drives that hold a segment's copies on other tiers.
+// heldElsewhere are the drives that hold a segment's copies on other tiers, without surplus replicas.
 func heldElsewhere(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
 	for i := range seg.Copies {
 		if c := &seg.Copies[i]; c.Tier != tier {
-			ids = append(ids, held(c)...)
+			on := held(c)
+			if w := slices.IndexFunc(seg.Want, c.Is); w >= 0 {
+				on = on[:min(len(on), seg.Want[w].Width())]
+			}
+			ids = append(ids, on...)
 		}
 	}
 	return ids

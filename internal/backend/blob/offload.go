@@ -112,7 +112,7 @@ func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
 			return fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", g.ID, grantTime)
 		}
 		on := slices.DeleteFunc(slices.Clone(e.Drives), func(d drive.Drive) bool { return !slices.Contains(g.Copies[0].Drives, d.Info().ID) })
-		if len(on) != g.Copies[0].Count() || len(on) < e.Copy.Need() || countNodes(on) < s.apart(e.Copy) {
+		if len(on) != g.Copies[0].Count() || !s.sufficient(e.Copy, on) {
 			return fsapi.Errorf(fsapi.NoDevice, "segment %v is on %d drives, which are too few", g.ID, len(on))
 		}
 	}

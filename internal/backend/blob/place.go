@@ -21,14 +21,9 @@ type chosen struct {
 func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (chosen, error) {
 	var errs []error
 	for _, c := range want {
-		ds, err := s.o.Drives.Place(ctx, Wish{Tier: c.Tier, N: c.Width(), Min: c.Need(), Size: driveBytes(c, size), Avoid: bad, Near: near, Busy: s.inbound.now()})
+		to, err := s.placeCopy(ctx, want, c, size, Wish{Avoid: bad, Near: near, Busy: s.inbound.now()})
 		if err == nil {
-			if apart := s.apart(c); countNodes(ds) < apart {
-				err = fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s have room on %d: bring back unreachable nodes, or add drives", apart, c.Tier, countNodes(ds))
-			}
-		}
-		if err == nil {
-			return chosen{c, ds}, nil
+			return to, nil
 		}
 		errs = append(errs, err)
 		if s.o.NoRoom != nil && errors.Is(err, fsapi.NoSpace) {
@@ -38,21 +33,26 @@ func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad [
 	return chosen{}, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "place a segment")
 }
 
-// apart is on how many nodes a copy must be before it counts as written.
-func (s *Store) apart(c policy.Copy) int {
-	if s.o.Apart == nil {
-		return 0
+// placeCopy picks the drives of c, which is one of want, or of interim replicas if c would survive too few node
+// failures. w has the preferences.
+func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w Wish) (chosen, error) {
+	pick := func(c policy.Copy) (to chosen, tolerance int, err error) {
+		w.Tier, w.N, w.Min, w.Size = c.Tier, c.Width(), c.Need(), driveBytes(c, size)
+		drives, err := s.o.Drives.Place(ctx, w)
+		return chosen{c, drives}, nodeTolerance(c, partsByNode(drives)), err
 	}
-	return min(s.o.Apart(c.Tier), c.Width())
-}
-
-// countNodes is on how many nodes drives are.
-func countNodes(list []drive.Drive) int {
-	seen := map[string]bool{}
-	for _, d := range list {
-		seen[d.Info().Node] = true
+	to, have, err := pick(c)
+	if err != nil || have >= s.nodesToSurvive(c.Tier) {
+		return to, err
 	}
-	return len(seen)
+	need := s.promisedTolerance(want, c.Tier)
+	if have < need {
+		to, have, err = pick(interimReplicas(c, need))
+	}
+	if err == nil && have < need {
+		err = fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s have room on %d: bring back unreachable nodes, or add drives", need+1, c.Tier, have+1)
+	}
+	return to, err
 }
 
 // driveBytes is about what a segment of size bytes takes on each drive of a

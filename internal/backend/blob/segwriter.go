@@ -295,7 +295,6 @@ func (w *segWriter) shard(commit bool) {
 func (w *segWriter) wait() error {
 	w.wg.Wait()
 	var errs []error
-	good := 0
 	var written []drive.Drive
 	for _, r := range w.reps {
 		switch {
@@ -303,11 +302,10 @@ func (w *segWriter) wait() error {
 		case r.err != nil:
 			errs = append(errs, r.err)
 		default:
-			good++
 			written = append(written, r.d)
 		}
 	}
-	if good < w.to.spec.Need() || countNodes(written) < w.b.st.apart(w.to.spec) {
+	if !w.b.st.sufficient(w.to.spec, written) {
 		if len(errs) == 0 {
 			errs = append(errs, closed("store data"))
 		}
@@ -317,7 +315,7 @@ func (w *segWriter) wait() error {
 		w.b.st.o.Log.Warn("a drive failed while a segment was written; what it should hold is owed", "segment", w.id, "err", err)
 	}
 	w.b.st.stats.segments.Add(1)
-	w.b.st.stats.segmentBytes.Add(uint64(driveBytes(w.to.spec, w.off)) * uint64(good))
+	w.b.st.stats.segmentBytes.Add(uint64(driveBytes(w.to.spec, w.off)) * uint64(len(written)))
 	return nil
 }
 

@@ -40,19 +40,35 @@ func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
 	return ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.OneCopy = choice })
 }
 
-// Storing counts the nodes on which a new segment of a tier is expected: those with a writable drive there.
-// Unreachable and cordoned ones count only if writes with one copy are refused.
+// Storing counts the nodes on which a new segment of a tier is expected: those with a drive for new data there.
+// Unreachable and cordoned ones count only if writes with one copy are refused. A reachable one whose disk has
+// failed counts unless they were accepted.
 func Storing(ns *Nodes, tier string) int {
-	if ns.Table.Rules().OneCopy != member.OneCopyRefuse {
+	choice, table := ns.Table.Rules().OneCopy, ns.o.Drives().Table
+	if choice == member.OneCopyAccept {
 		return ns.CountWritable(tier, "")
 	}
 	on := map[string]bool{}
-	for _, d := range ns.o.Drives().Table.List() {
-		if d.Tier == tier && meantForData(d.DriveRecord) {
-			on[ns.Within(&d.DriveRecord)[redundancy.Machine]] = true
+	for _, d := range table.List() {
+		if d.Tier != tier || !meantForData(d.DriveRecord) {
+			continue
+		}
+		node := ns.Within(&d.DriveRecord)[redundancy.Machine]
+		if choice == member.OneCopyRefuse || table.Wanted(d.DriveRecord).Writable() && (d.Readable || steadilyReachable(ns, node)) {
+			on[node] = true
 		}
 	}
 	return len(on)
+}
+
+// steadilyReachable reports whether a node has answered heartbeats for long enough to have its drives opened.
+func steadilyReachable(ns *Nodes, name string) bool {
+	p, _, err := ns.peerByName(name)
+	if err != nil {
+		return false
+	}
+	_, _, since, err := p.Status()
+	return err == nil && !since.IsZero() && ns.n.Clock.Now().Sub(since) >= heartbeatTimeout
 }
 
 // meantForData reports whether a drive takes new data while its node is reachable and in service.

@@ -20,7 +20,7 @@ type Rules struct {
 func (r Rules) ChoosesVoters() bool { return r.Automatic && !r.NamedVoters }
 
 // OneCopy says whether a write is acknowledged while too few of the nodes that could store it are reachable (D14).
-// The zero value, no choice, acts as OneCopyAccept.
+// The zero value, no choice, acts as OneCopyAccept for nodes that are unreachable, but not for failed disks.
 type OneCopy string
 
 // The choices.

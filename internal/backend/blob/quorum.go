@@ -1,0 +1,118 @@
+package blob
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+)
+
+// A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (D14). Where the
+// first copy of its policy would not, as k shards without parity, the segment is written as interim replicas on that
+// tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
+
+// sufficient reports whether a copy counts as written with one part on each of some drives.
+func (s *parts) sufficient(c policy.Copy, on []drive.Drive) bool {
+	return len(on) >= c.Need() && s.survivesNodes(c, on, s.nodesToSurvive(c.Tier))
+}
+
+// nodesToSurvive is how many node failures a new segment of a tier should survive; 0 without voters.
+func (s *parts) nodesToSurvive(tier string) int {
+	if s.o.Apart == nil {
+		return 0
+	}
+	return max(s.o.Apart(tier)-1, 0)
+}
+
+// survivesNodes reports whether a copy on some drives survives n node failures, or as many as it ever could.
+func (s *parts) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
+	have := nodeTolerance(c, partsByNode(on))
+	return have >= n || have >= s.bestTolerance(c)
+}
+
+func partsByNode(on []drive.Drive) []int {
+	count := map[string]int{}
+	for _, d := range on {
+		count[d.Info().Node]++
+	}
+	return slices.Collect(maps.Values(count))
+}
+
+// nodeTolerance is how many nodes a copy can lose, whichever they are; -1: it is unreadable already. It sorts
+// perNode, the number of its parts on each node.
+func nodeTolerance(c policy.Copy, perNode []int) int {
+	slices.Sort(perNode)
+	left := 0
+	for i, n := range perNode {
+		if left += n; left >= max(1, c.K) {
+			return len(perNode) - 1 - i
+		}
+	}
+	return -1
+}
+
+// bestTolerance is the nodeTolerance of a complete copy if all drives of its tier worked and had free space. It is
+// below c.Tolerates where shards outnumber the nodes.
+func (s *parts) bestTolerance(c policy.Copy) int {
+	set, ok := s.o.Drives.(*DriveSet)
+	if !ok || c.K == 0 {
+		return c.Tolerates()
+	}
+	drives := partsByNode(slices.DeleteFunc(set.All(), func(d drive.Drive) bool {
+		return d.Info().Tier != c.Tier || set.State(d.Info().ID).Leaving()
+	}))
+	for range set.away(c.Tier) { // their nodes are not known here: assume the best
+		drives = append(drives, 1)
+	}
+	perNode, left := make([]int, len(drives)), c.Width()
+	for round := range c.Width() {
+		for i := range drives {
+			if left > 0 && drives[i] > round {
+				perNode[i]++
+				left--
+			}
+		}
+	}
+	return nodeTolerance(c, append(perNode, slices.Repeat([]int{1}, left)...))
+}
+
+// promisedTolerance is how many node failures a segment must survive once its first copy, on tier, is written: at most
+// as many as all its wanted copies will.
+func (s *parts) promisedTolerance(want []policy.Copy, tier string) int {
+	nodes := 0
+	for _, c := range want {
+		nodes += s.bestTolerance(c) + 1
+	}
+	return min(s.nodesToSurvive(tier), nodes-1)
+}
+
+// interimReplicas stand in for the copy c. They survive n nodes, and as many drives as its minimum does.
+func interimReplicas(c policy.Copy, n int) policy.Copy {
+	need := c.Need() - max(1, c.K) + 1
+	return policy.Copy{Tier: c.Tier, Replicas: max(n+1, need), Min: need}
+}
+
+// checkReplaces refuses further shards on the drives to while the shards would be lost with one node, and the replicas
+// that they are to replace would not: fsapi.NoSpace.
+func (s *parts) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.CopyPlace, to []drive.Drive) error {
+	replica := policy.Copy{Tier: spec.Tier, Replicas: 1}
+	replicas := seg.Copy(replica)
+	if spec.K == 0 || replicas == nil || s.nodesToSurvive(spec.Tier) == 0 ||
+		nodeTolerance(replica, partsByNode(s.readableDrives(replicas))) < 1 ||
+		s.survivesNodes(spec, append(s.readableDrives(shards), to...), 1) {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "segment %v keeps its replicas, because too few nodes can take the shards of %s: free some space, bring back unreachable drives, or add drives",
+		seg.ID, policy.Copies{spec})
+}
+
+func (s *parts) readableDrives(c *fsapi.CopyPlace) (list []drive.Drive) {
+	for _, id := range held(c) {
+		if d, err := s.o.Drives.Drive(id); err == nil && s.o.Drives.State(id).Readable() {
+			list = append(list, d)
+		}
+	}
+	return list
+}
