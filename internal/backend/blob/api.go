@@ -103,11 +103,12 @@ type Class struct {
 	Copies      []policy.Copy // wanted; the first that can be placed is written at once
 	Compression policy.Compression
 	Chunking    policy.Chunking
+	Remote      bool `json:"-"` // the acknowledgement class is remote; only the leader needs to know
 }
 
 // ClassOf is what blob obeys of a policy, whose slices the Class shares.
 func ClassOf(p policy.Policy) Class {
-	return Class{Copies: p.Copies, Compression: p.Compression, Chunking: p.Chunking}
+	return Class{Copies: p.Copies, Compression: p.Compression, Chunking: p.Chunking, Remote: p.Ack == policy.AckRemote}
 }
 
 // MaxChunk is the largest chunk in bytes.

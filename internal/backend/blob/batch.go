@@ -27,6 +27,7 @@ type Batch struct {
 	class   Class
 	cold    bool     // rewritten in the background
 	plan    *Offload // what is left of another store's plan; nil: it chooses ids and drives itself
+	dedup   *Dedup
 	hash    *hasher
 	cut     *chunker.Cutter
 	comp    *frame.Compressor
@@ -59,11 +60,12 @@ type item struct {
 	known  bool // id was given
 	hashed bool // id was computed before it was added
 	fresh  bool // the index is not asked, or was
+	always bool // gets a frame even if a reusable duplicate exists
 	bare   bool // makes no extent
 	dense  bool // zeros are stored, too
 
 	loc    fsapi.Location
-	from   fsapi.Location   // of a chunk that is known: where it lies less safely
+	from   fsapi.Location   // of a chunk that is known: where it lies, if that is not reusable
 	had    []fsapi.CopySpec // the copies it should have there
 	inline []byte
 	same   *item // the item of the batch that stores the same chunk
@@ -92,7 +94,7 @@ func (s *Store) NewRepack(ctx context.Context, vol fsapi.VolumeID, c Class) *Bat
 }
 
 func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, cold bool) *Batch {
-	b := &Batch{st: s, vol: vol, class: c, cold: cold, first: make(map[fsapi.ChunkID]*item), inflight: make(chan struct{}, 2*s.o.Workers+2)}
+	b := &Batch{st: s, vol: vol, class: c, cold: cold, dedup: s.NewDedup(vol, c), first: make(map[fsapi.ChunkID]*item), inflight: make(chan struct{}, 2*s.o.Workers+2)}
 	var cancel context.CancelFunc
 	b.ctx, cancel = context.WithCancel(ctx)
 	b.cancel = func() { cancel(); b.sealedLast() }
@@ -139,20 +141,21 @@ func (b *Batch) Add(ctx context.Context, ino fsapi.Ino, off int64, data []byte, 
 	return b.add(ctx, item{ino: ino, off: off}, data, hold)
 }
 
-// AddNew is Add without looking for duplicates in the index: for the second
+// AddNew is Add that stores duplicates, too: for the second
 // attempt after fsapi.Conflict from meta, when a duplicate was swept.
 func (b *Batch) AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (n int, err error) {
-	return b.add(ctx, item{ino: ino, off: off, fresh: true}, data, hold)
+	return b.add(ctx, item{ino: ino, off: off, always: true}, data, hold)
 }
 
 // AddDense is AddNew of all of data that makes no holes: for bytes that a file has already.
+// It looks nothing up: the caller must check the chunks that are recorded already.
 func (b *Batch) AddDense(ctx context.Context, ino fsapi.Ino, off int64, data []byte) error {
 	_, err := b.add(ctx, item{ino: ino, off: off, fresh: true, dense: true}, data, false)
 	return err
 }
 
 // AddChunk stores a whole chunk that exists already, whose frame is to be
-// written anew: it makes no extent, and is looked up nowhere. ino and off are
+// written anew: it makes no extent, and a repack does not look it up. ino and off are
 // its first owner's, for the directory. data that does not have this id fails
 // the batch with fsapi.Corrupt.
 func (b *Batch) AddChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, off int64, data []byte) error {
@@ -163,7 +166,7 @@ func (b *Batch) AddChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, o
 		b.fail(fsapi.Errorf(fsapi.Corrupt, "chunk %v has %d bytes", id, len(data)))
 		return b.failed()
 	}
-	return b.push(ctx, &item{ino: ino, off: off, id: id, known: true, fresh: true, bare: true, data: data})
+	return b.push(ctx, &item{ino: ino, off: off, id: id, known: true, fresh: b.cold, always: true, bare: true, data: data})
 }
 
 // AddInlineChunk is AddChunk for the chunk of a small file: an inline frame, of which there is

@@ -2,7 +2,6 @@ package blob
 
 import (
 	"bytes"
-	"errors"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/slab"
@@ -16,11 +15,9 @@ type slabBuf = slab.Buf
 func (b *Batch) run(r run) {
 	for _, it := range r.items {
 		if b.failed() == nil {
-			b.compute(func() {
-				if err := b.encode(it); err != nil {
-					b.fail(err)
-				}
-			})
+			if err := b.encode(it); err != nil {
+				b.fail(err)
+			}
 		}
 	}
 	if r.turn != nil {
@@ -72,7 +69,8 @@ func (b *Batch) release(it *item) {
 // if not.
 func (b *Batch) encode(it *item) error {
 	if !it.hashed {
-		id := b.hash.sum(it.data)
+		var id fsapi.ChunkID
+		b.compute(func() { id = b.hash.sum(it.data) })
 		if it.known && id != it.id {
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
 		}
@@ -86,7 +84,7 @@ func (b *Batch) encode(it *item) error {
 			return err
 		}
 	}
-	b.compress(it)
+	b.compute(func() { b.compress(it) })
 	return nil
 }
 
@@ -105,48 +103,26 @@ func (b *Batch) claim(it *item) bool {
 	return it.same != nil
 }
 
-// lookup asks the index for the chunk, once. What goes to the journal is not
-// looked up: whoever records it finds out, in the same transaction.
+// lookup finds out, once, whether an item's chunk is stored already, and whether its record must move to
+// the item's frame. It may wait for drives, so the caller must not hold a processor.
 func (b *Batch) lookup(it *item) error {
 	if it.fresh {
 		return nil
 	}
 	it.fresh = true
-	c, err := b.st.o.Index.Chunk(b.ctx, b.vol, it.id)
+	dup, found, err := b.dedup.Find(b.ctx, it.id)
 	switch {
-	case errors.Is(err, fsapi.NotExist):
-		return nil
-	case err != nil:
+	case err != nil || !found:
 		return err
-	case int(c.Len) != len(it.data):
-		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, c.Len, len(it.data))
+	case int(dup.Len) != len(it.data):
+		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, dup.Len, len(it.data))
+	case !dup.Reusable:
+		it.from, it.had = dup.Loc, dup.Want
+	case !it.always:
+		it.loc, it.stored = dup.Loc, true
+		b.countDup(it)
 	}
-	had, ok, err := b.safe(c.Loc.Segment)
-	if err != nil || !ok {
-		it.from, it.had = c.Loc, had
-		return err
-	}
-	it.loc, it.stored = c.Loc, true
-	b.countDup(it)
 	return nil
-}
-
-// safe reports whether what lies in a segment is as safe as the batch's class
-// asks, and which copies the segment should have. Where it is not, the chunk is
-// stored anew and its record follows, to a segment that has the copies of both:
-// data shared by files of different policies is as safe as each of them asks.
-func (b *Batch) safe(id fsapi.SegmentID) (had []fsapi.CopySpec, ok bool, err error) {
-	if id.IsJournal() {
-		return nil, true, nil
-	}
-	at, err := b.st.whereIs(b.ctx, id)
-	if errors.Is(err, fsapi.NotExist) { // compacted since
-		return nil, false, nil
-	}
-	if err != nil {
-		return nil, false, err
-	}
-	return at.want, fsapi.Covers(at.want, b.class.Copies), nil
 }
 
 func (b *Batch) countDup(it *item) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -22,7 +23,7 @@ const maxMoves = 8
 func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, out []byte) error {
 	loc := ext.Loc
 	var first error
-	for range maxMoves {
+	for moves := 0; moves < maxMoves; {
 		err := s.fetchAt(ctx, vol, ext, loc, out)
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -36,12 +37,16 @@ func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent
 			return first
 		case e != nil:
 			return fsapi.Wrap(fsapi.KindOf(e), e, "find chunk "+ext.Chunk.String())
+		case c.Loc == loc && !loc.Segment.IsJournal() && s.await(ctx, loc.Segment): // only now: the chunk may have been stored again
+			first = nil
+			continue
 		case c.Loc == loc && errors.Is(first, fsapi.NotExist) && !errors.Is(first, ErrNoKey):
 			return unreadable(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", ext.Chunk, loc.Segment, first))
 		case c.Loc == loc:
 			return unreadable(loc, first)
 		}
 		loc = c.Loc
+		moves++
 	}
 	return first
 }
@@ -77,9 +82,6 @@ func (s *Store) fetchAt(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Exte
 	err := s.fetchCopies(ctx, loc, w, out)
 	if err != nil && ctx.Err() == nil {
 		s.places.drop(loc.Segment) // the copies may have moved since they were remembered
-		err = s.fetchCopies(ctx, loc, w, out)
-	}
-	for err != nil && ctx.Err() == nil && s.await(ctx, loc.Segment) {
 		err = s.fetchCopies(ctx, loc, w, out)
 	}
 	return err
@@ -176,12 +178,14 @@ func readFull(ctx context.Context, d drive.Drive, name string, off int64, p []by
 // maxPlaces bounds the segments whose copies are remembered.
 const maxPlaces = 8192
 
-// where is what is remembered of a segment. It is not changed.
+// where is what is remembered of a segment. Only decrypts is changed.
 type where struct {
 	size   int64
 	want   []fsapi.CopySpec
 	copies []fsapi.CopyPlace // the nearest first
 	told   bool              // by Learn: the index does not have it
+
+	decrypts atomic.Bool // see Store.decrypts
 }
 
 // places remembers where segments are. Safe for concurrent use.

@@ -128,6 +128,10 @@ func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) {
 
 func (b *Batch) toJournal(st *fsapi.Stored) error {
 	for _, it := range b.out.staged {
+		it.always = true // the transaction drops the frame of a reusable duplicate, and needs no retry after a sweep
+		if err := b.lookup(it); err != nil {
+			return err
+		}
 		data, err := b.sealJournal(it)
 		if err != nil {
 			return err
@@ -189,10 +193,11 @@ func (b *Batch) collect(st *fsapi.Stored) {
 		switch {
 		case it.same != nil:
 			loc = it.same.loc
-		case it.inline == nil && !it.stored && !it.from.IsZero():
-			st.Moves = append(st.Moves, fsapi.Moved{Chunk: it.id, From: it.from, To: loc})
 		case it.inline == nil && !it.stored:
 			st.Chunks = append(st.Chunks, fsapi.Chunk{ID: it.id, Len: uint32(len(it.data)), Loc: loc})
+			if !it.from.IsZero() {
+				st.Moves = append(st.Moves, fsapi.Moved{Chunk: it.id, From: it.from, To: loc})
+			}
 		}
 		if it.bare {
 			continue

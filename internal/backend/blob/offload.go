@@ -119,6 +119,22 @@ func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
 	return nil
 }
 
+// AcceptDuplicates refuses the result of an offloaded flush with fsapi.NotSupported if it has a chunk whose record
+// points to data that is not reusable (D21). A node cannot know: its metadata may lag, and it does not track drives.
+func (s *Store) AcceptDuplicates(ctx context.Context, vol fsapi.VolumeID, c Class, st *fsapi.Stored) error {
+	dedup := s.NewDedup(vol, c)
+	for i := range st.Extents {
+		dup, found, err := dedup.Find(ctx, st.Extents[i].Chunk)
+		if err != nil {
+			return err
+		}
+		if found && !dup.Reusable {
+			return fsapi.Errorf(fsapi.NotSupported, "the leader must store chunk %v again", dup.ID)
+		}
+	}
+	return nil
+}
+
 // FindDuplicates returns those of some chunks that are stored already. fsapi.NotSupported if one is less safe than want
 // asks: only the leader can move it without making it less safe for the files that have it now.
 func FindDuplicates(ctx context.Context, index Index, vol fsapi.VolumeID, want []fsapi.CopySpec, ids []fsapi.ChunkID) (found []fsapi.Chunk, err error) {

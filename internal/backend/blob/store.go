@@ -86,6 +86,9 @@ type Options struct {
 	// Bad, where set, is told of each bad replica that a read met, after the
 	// attempt to repair it. It must not block.
 	Bad func(BadReplica)
+	// Damaged, where set, returns the drives whose part of a segment is known to be missing or
+	// damaged. No write relies on those (D21).
+	Damaged func(ctx context.Context, id fsapi.SegmentID) ([]fsapi.DriveID, error)
 }
 
 // BadReplica is a replica or shard that could not be read or verified.

@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -134,7 +135,8 @@ func (tx *Tx) doomFresh() {
 
 // Record records stored data's segments, chunks and journal frames. Extents
 // are set with SetExtents, in the same transaction. A chunk that has a record
-// already keeps it, unless what was stored anew is safer: it is not live then.
+// already keeps it, and its new frame is not live, unless st.Moves names it or it
+// wants more copies now. fsapi.Conflict: the data must be stored again.
 func (tx *Tx) Record(st *fsapi.Stored) error {
 	if err := tx.writable(); err != nil {
 		return err
@@ -159,7 +161,8 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		}
 		switch {
 		case ok && frame != nil:
-			if err := tx.safer(known, frame); err != nil {
+			replace := slices.Contains(st.Moves, fsapi.Moved{Chunk: c.ID, From: known.Loc, To: c.Loc})
+			if err := tx.safer(known, frame, replace); err != nil {
 				return err
 			}
 			continue
@@ -177,24 +180,32 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		tx.fresh = append(tx.fresh, freshChunk{Chunk: *c})
 	}
 	for i := range st.Moves {
-		if err := tx.moveIfSafer(&st.Moves[i]); err != nil {
+		if err := tx.move(&st.Moves[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// moveIfSafer points a chunk to where a writer has stored it again, unless the place where it
-// lies has come to want copies that the writer did not know of.
-func (tx *Tx) moveIfSafer(m *fsapi.Moved) error {
+// move points a chunk to the segment in which a writer has stored it again. fsapi.Conflict if its old place
+// has come to want copies that the writer did not know of: moving would take these from other files, and
+// not moving could leave the writer with data that is gone (D21).
+func (tx *Tx) move(m *fsapi.Moved) error {
+	if m.To.Segment.IsJournal() { // done by safer
+		return nil
+	}
 	from, err := wantedAt(tx.r.Get, tx.vol, m.From)
 	if err != nil {
 		return err
 	}
 	to, err := wantedAt(tx.peek, tx.vol, m.To)
-	if err == nil && fsapi.Covers(to, from) {
-		_, err = relocate(tx.w, tx.vol, m)
+	if err != nil {
+		return err
 	}
+	if !fsapi.Covers(to, from) {
+		return fsapi.Errorf(fsapi.Conflict, "chunk %s wants other copies now; store it again", m.Chunk)
+	}
+	_, err = relocate(tx.w, tx.vol, m)
 	return err
 }
 

@@ -64,11 +64,11 @@ func (tx *Tx) putJournal(id fsapi.ChunkID, f *fsapi.JournalFrame) {
 }
 
 // safer makes a recorded chunk that is stored again, in the journal, take its
-// place there where what there was of it is not as safe as is asked now. c is
-// the chunk as it is recorded.
-func (tx *Tx) safer(c fsapi.Chunk, f *fsapi.JournalFrame) error {
+// place there where what there was of it is not as safe as is asked now, and
+// with replace in any case. c is the chunk as it is recorded.
+func (tx *Tx) safer(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
 	have, err := wantedAt(tx.r.Get, tx.vol, c.Loc)
-	if err != nil || fsapi.Covers(have, f.Want) {
+	if err != nil || !replace && fsapi.Covers(have, f.Want) {
 		return err
 	}
 	unplace(tx.w, tx.vol, c.Loc)

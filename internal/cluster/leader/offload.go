@@ -56,6 +56,9 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 	if err != nil || slices.ContainsFunc(st.Segments, func(g fsapi.Segment) bool { return g.Copies[0].Count() < len(e.Drives) }) {
 		s.forgetPermits(q.Drives)
 	}
+	if err == nil {
+		err = s.blob().AcceptDuplicates(ctx, vol, c, &st)
+	}
 	return &st, err
 }
 

@@ -195,7 +195,8 @@ func (f *Follower) store(ctx context.Context, list []meta.Entry) error {
 // piece is as many entries as are stored in one transaction.
 type piece struct {
 	entries []meta.Entry
-	chunks  []wanted // that are not here
+	class   blob.Class
+	chunks  []wanted // that are not here, or not reusable
 	small   []small
 	bytes   int64 // of the extents, whether they had to come or not
 }
@@ -214,7 +215,12 @@ type small struct {
 }
 
 func (f *Follower) cut(ctx context.Context, list []meta.Entry) (*piece, error) {
-	p := &piece{entries: list}
+	class, err := f.class(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := &piece{entries: list, class: class}
+	dedup := f.o.Blob.NewDedup(f.state.Volume, class)
 	asked := map[fsapi.ChunkID]bool{}
 	size := int64(0)
 	for i := range list {
@@ -239,10 +245,12 @@ func (f *Follower) cut(ctx context.Context, list []meta.Entry) (*piece, error) {
 				continue
 			}
 			asked[e.Chunk] = true
-			if _, err := f.o.Meta.Chunk(ctx, f.state.Volume, e.Chunk); err == nil {
-				continue
-			} else if !errors.Is(err, fsapi.NotExist) {
+			dup, _, err := dedup.Find(ctx, e.Chunk)
+			if err != nil {
 				return nil, err
+			}
+			if dup.Reusable {
+				continue
 			}
 			p.chunks = append(p.chunks, wanted{e.Chunk, list[i].Ino(), e.Off})
 			size += int64(e.ChunkLen)
@@ -284,11 +292,11 @@ func (f *Follower) count(bytes int64) {
 	}
 }
 
-// fetch brings the chunks of a piece, and makes them durable here.
-func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
+// class is how this store keeps the data of the volume.
+func (f *Follower) class(ctx context.Context) (blob.Class, error) {
 	pol, err := f.o.Meta.VolumePolicy(ctx, f.state.Volume)
 	if err != nil {
-		return nil, err
+		return blob.Class{}, err
 	}
 	// A volume that was a source may have a policy at its root, where 'strake policy set /' puts it.
 	err = f.o.Meta.View(ctx, f.state.Volume, func(tx *meta.Tx) error {
@@ -296,10 +304,12 @@ func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
 		pol = own.Or(pol)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	b := f.o.Blob.NewBatch(ctx, f.state.Volume, blob.ClassOf(pol))
+	return blob.ClassOf(pol), err
+}
+
+// fetch brings the chunks of a piece, and makes them durable here.
+func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
+	b := f.o.Blob.NewBatch(ctx, f.state.Volume, p.class)
 	defer b.Abort()
 	for _, s := range p.small {
 		if err := b.AddInlineChunk(ctx, s.Chunk, p.entries[s.at].Ino(), s.Inline); err != nil {

@@ -373,7 +373,7 @@ func (f *flight) record(stored *fsapi.Stored, mode blob.Mode) (seq kv.Seq, err e
 	}
 }
 
-// again stores all pieces once more, without looking for duplicates.
+// again stores all pieces once more, duplicates included.
 func (f *flight) again(mode blob.Mode) (*fsapi.Stored, error) {
 	ctx := f.fs.ctx
 	b := f.fs.o.Blob.NewBatch(ctx, f.fs.vol, f.class.class)

@@ -14,7 +14,7 @@ type CollectReport struct {
 	Condemned int
 	Deleted   int   // segments
 	Bytes     int64 // of their replicas
-	Waiting   int   // condemned, their delay not over or a drive of theirs asleep
+	Waiting   int   // condemned, their delay not over, a drive of theirs asleep, or not superseded yet
 	Doubts    []Doubt
 
 	unreadable []fsapi.Segment // dead, and to be looked for in all metadata
@@ -120,17 +120,29 @@ func notGone(err error) error {
 
 // execute proves that a condemned segment is dead, and deletes it.
 func (u *collector) execute(ctx context.Context, s fsapi.Segment, o GCOptions, r *CollectReport) error {
-	dir, err := u.copies.directory(ctx, s)
+	if len(s.Copies) == 0 { // given up with its drive: only the record is left to delete
+		return u.bury(ctx, s, nil, r)
+	}
+	if u.stillAwaited(ctx, &s) {
+		r.Waiting++
+		return nil
+	}
+	reader, err := u.o.Store.Open(ctx, &s)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err != nil && o.Unreadable && fsapi.KindOf(err) != fsapi.NotSupported && len(u.copies.gone(&s)) == 0:
+	case err != nil && (o.Unreadable || givenUp(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(u.copies.gone(&s)) == 0:
 		r.unreadable = append(r.unreadable, s)
 		return nil
 	case err != nil:
 		u.doubt(&r.Doubts, Doubt{Segment: s.ID, Err: unreadable(err)})
 		return nil
 	}
+	if ok, err := u.superseded(ctx, &s, reader); err != nil || !ok {
+		r.Waiting++
+		return err
+	}
+	dir := reader.Directory()
 	ids := make([]fsapi.ChunkID, len(dir))
 	for i, e := range dir {
 		ids[i] = e.Chunk

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
@@ -95,6 +96,8 @@ type collector struct {
 	compaction *compaction
 	defrag     *defragmenter
 	turn       turn // Sweep, Collect, SweepOrphans
+
+	awaited map[fsapi.SegmentID]fsapi.ChunkID // by dead segment, a chunk that is less safe where it has moved; guarded by turn
 }
 
 // rekeying encrypts data anew whose key was rotated.

@@ -1,0 +1,188 @@
+package blob
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// probeTimeout bounds the check of one segment. After it, the write stores its own bytes.
+const probeTimeout = 5 * time.Second
+
+// Dedup decides which stored chunks one write may refer to instead of storing their bytes (D21).
+// A new chunk costs one lookup in the index. A segment with duplicates is probed once and the
+// result is kept, so a Dedup must not outlive its write. Safe for concurrent use.
+type Dedup struct {
+	s     *Store
+	vol   fsapi.VolumeID
+	class Class
+
+	mu       sync.Mutex
+	segments map[fsapi.SegmentID]*segmentCheck // guarded by mu
+}
+
+// segmentCheck is the verdict on one segment. Its fields are valid once done is closed.
+type segmentCheck struct {
+	done     chan struct{}
+	want     []fsapi.CopySpec
+	reusable bool
+	err      error
+}
+
+// Duplicate is a recorded chunk that a write has the bytes of.
+type Duplicate struct {
+	fsapi.Chunk
+	// Reusable is true if the chunk's segment wants all copies of the write's class, and what can be
+	// reached of it now would suffice to acknowledge a new write. Otherwise the write must store the
+	// chunk again. Its record then moves, which repairs every file and snapshot that uses it.
+	Reusable bool
+	// Want are the copies that its segment should have, and so must a segment that it moves to.
+	Want []fsapi.CopySpec
+}
+
+// NewDedup returns the Dedup for one write to a volume.
+func (s *Store) NewDedup(vol fsapi.VolumeID, c Class) *Dedup {
+	return &Dedup{s: s, vol: vol, class: c}
+}
+
+// Find looks a chunk up. found is false if it has no record. Errors are those of the index: a drive
+// that fails only makes the chunk not reusable.
+func (d *Dedup) Find(ctx context.Context, id fsapi.ChunkID) (dup Duplicate, found bool, err error) {
+	c, err := d.s.o.Index.Chunk(ctx, d.vol, id)
+	switch {
+	case errors.Is(err, fsapi.NotExist):
+		return dup, false, nil
+	case err != nil:
+		return dup, false, err
+	case c.Loc.Segment.IsJournal(): // as durable as the extents that will refer to it
+		return Duplicate{Chunk: c, Reusable: true}, true, nil
+	}
+	check, first := d.checkOf(c.Loc.Segment)
+	if first {
+		check.want, check.reusable, check.err = d.checkSegment(ctx, c)
+		close(check.done)
+	}
+	<-check.done
+	return Duplicate{Chunk: c, Reusable: check.reusable, Want: check.want}, true, check.err
+}
+
+// checkOf returns the check of a segment. The first caller must run it.
+func (d *Dedup) checkOf(id fsapi.SegmentID) (check *segmentCheck, first bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if check = d.segments[id]; check != nil {
+		return check, false
+	}
+	if d.segments == nil {
+		d.segments = make(map[fsapi.SegmentID]*segmentCheck)
+	}
+	check = &segmentCheck{done: make(chan struct{})}
+	d.segments[id] = check
+	return check, true
+}
+
+// checkSegment judges the segment of a chunk. It reads the record, since cached places may be stale.
+func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.CopySpec, reusable bool, err error) {
+	s := d.s
+	seg, err := s.o.Index.Segment(ctx, c.Loc.Segment)
+	if errors.Is(err, fsapi.NotExist) { // compacted since
+		return nil, false, nil
+	}
+	if err != nil || !fsapi.Covers(seg.Want, d.class.Copies) {
+		return seg.Want, false, err
+	}
+	var damaged []fsapi.DriveID
+	if s.o.Damaged != nil {
+		if damaged, err = s.o.Damaged(ctx, seg.ID); err != nil {
+			return nil, false, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	for _, spec := range d.class.Copies {
+		// An fsync of class remote waits for pending copies, but not for those that are on record.
+		required := d.class.Remote && !spec.Evictable
+		for i := range seg.Copies {
+			cp := &seg.Copies[i]
+			if cp.Tier != spec.Tier || reusable && !required {
+				continue
+			}
+			on := s.reachableParts(ctx, &seg, cp, damaged)
+			switch {
+			case s.enough(inLayoutOf(cp, spec), on) && (slices.ContainsFunc(on, costlyToProbe) || s.decrypts(ctx, d.vol, c)):
+				reusable = true
+			case required:
+				return seg.Want, false, nil
+			}
+		}
+	}
+	return seg.Want, reusable, nil
+}
+
+func (s *Store) enough(c fsapi.CopySpec, on []drive.Drive) bool {
+	return len(on) >= c.Need() && countNodes(on) >= s.apart(c)
+}
+
+// inLayoutOf translates what spec demands into the layout of a copy: the same number of parts
+// beyond those that a read needs.
+func inLayoutOf(c *fsapi.CopyPlace, spec fsapi.CopySpec) fsapi.CopySpec {
+	if c.K == spec.K {
+		return spec
+	}
+	out := fsapi.CopySpec{Tier: c.Tier, K: c.K, Min: max(1, c.K) + spec.Need() - max(1, spec.K)}
+	if c.Sharded() {
+		out.M = spec.Tolerates()
+	} else {
+		out.Replicas = spec.Tolerates() + 1
+	}
+	return out
+}
+
+// reachableParts returns the drives that have their replica or shard of a copy now. A drive's state
+// lags behind its failure, and says nothing of single blobs, so the drive is asked where that is cheap.
+func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, damaged []fsapi.DriveID) (on []drive.Drive) {
+	for n, id := range c.Drives {
+		d, err := s.o.Drives.Drive(id)
+		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || slices.Contains(damaged, id) {
+			continue
+		}
+		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Counts(id) {
+			if b, err := d.Stat(drive.Uncached(ctx), PartName(seg.ID, c, n)); err != nil || b.Size != PartSize(seg.Size, c, n) {
+				continue
+			}
+		}
+		on = append(on, d)
+	}
+	return on
+}
+
+// reconciler is implemented by Drives that know which drives may have gone back in time (D17).
+type reconciler interface {
+	Counts(id fsapi.DriveID) bool
+}
+
+// costlyToProbe reports whether a request to a drive is billed, or wakes a disk.
+func costlyToProbe(d drive.Drive) bool { return costOf(d).bucket || d.Info().Spindown }
+
+// decrypts reports whether a frame of a chunk's segment has been opened: intact blobs are of no use if
+// their key is lost. It reads the chunk once for as long as the segment's place is cached.
+func (s *Store) decrypts(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) bool {
+	at, err := s.whereIs(ctx, c.Loc.Segment)
+	if err != nil || checkLen(vol, &c) != nil {
+		return false
+	}
+	if !at.decrypts.Load() {
+		out := s.pool.Get(int(c.Len))
+		defer s.pool.Put(out)
+		if s.fetchAt(ctx, vol, wholeChunk(&c), c.Loc, out.B) != nil {
+			return false
+		}
+		at.decrypts.Store(true)
+	}
+	return true
+}

@@ -1,0 +1,131 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A write stores a chunk again if its segment is unreachable (D21), and is acknowledged with its first
+// copy. If the old segment comes back, nothing is live in it, but it may have the chunk's only copy in
+// a bucket, or its only copy at all. It is therefore kept until it is superseded.
+
+// superseded reports whether every chunk of a dead segment is gone, or as safe where it is now. Chunks whose
+// new segment was given up are copied out of the dead one. REQUIRES u.turn.
+func (u *collector) superseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
+	moved := map[fsapi.SegmentID][]fsapi.Chunk{}
+	var successors []fsapi.SegmentID
+	for _, e := range r.Directory() {
+		c, err := u.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
+		if notGone(err) != nil {
+			return false, err
+		}
+		if to := c.Loc.Segment; err == nil && to != s.ID {
+			if moved[to] == nil {
+				successors = append(successors, to)
+			}
+			moved[to] = append(moved[to], c)
+		}
+	}
+	for _, id := range successors {
+		wait, lost, err := u.successorState(ctx, s, id)
+		if lost != nil {
+			if err := u.restore(ctx, r, lost, moved[id]); err != nil {
+				u.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
+			} else {
+				u.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
+			}
+			return false, ctx.Err() // the next pass judges their new segment
+		}
+		if wait {
+			if u.awaited == nil {
+				u.awaited = map[fsapi.SegmentID]fsapi.ChunkID{}
+			}
+			u.awaited[s.ID] = moved[id][0].ID
+		}
+		if wait || err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// stillAwaited reports whether the chunk that last kept a dead segment still keeps it. It reads only
+// metadata, so that waiting costs no requests to a bucket. REQUIRES u.turn.
+func (u *collector) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
+	id, ok := u.awaited[s.ID]
+	if !ok {
+		return false
+	}
+	if c, err := u.o.Meta.Chunk(ctx, s.Volume, id); err == nil {
+		if wait, _, err := u.successorState(ctx, s, c.Loc.Segment); err == nil && wait {
+			return true
+		}
+	}
+	delete(u.awaited, s.ID)
+	return false
+}
+
+// successorState judges a segment to which chunks of old have moved. wait: it is less safe than old for now.
+// lost is its record if it was given up.
+func (u *collector) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
+	if id.IsJournal() { // packing writes only the first copy at once
+		return len(old.Want) > 1, nil, nil
+	}
+	s, err := u.o.Meta.Segment(ctx, id)
+	switch {
+	case err != nil:
+		return false, nil, notGone(err)
+	case givenUp(&s):
+		return false, &s, nil
+	case u.copies.tolerance(&s, 0) < 0:
+		return true, nil, nil
+	}
+	return slices.ContainsFunc(u.copies.stays(old), func(tier string) bool {
+		return !covered(&s, []string{tier}) && !u.needsSpace(ctx, &s, tier)
+	}), nil, nil
+}
+
+// needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
+func (u *collector) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	return u.copies.takes(tier) && slices.ContainsFunc(s.Owed(), func(c fsapi.CopySpec) bool {
+		if c.Tier != tier {
+			return false
+		}
+		size := blob.PartSize(s.Size, &fsapi.CopyPlace{K: c.K, M: c.M}, 0)
+		_, err := u.o.Drives.Place(ctx, blob.Wish{Tier: tier, Min: c.Need(), Size: size})
+		return errors.Is(err, fsapi.NoSpace)
+	})
+}
+
+// restore writes chunks of a lost segment again, from their frames in another one.
+func (u *collector) restore(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
+	class, err := u.classOf(ctx, lost.Volume)
+	if err != nil {
+		return err
+	}
+	class.Copies = lost.Want
+	w := u.copies.rewriter(lost.Volume, class)
+	defer w.abort()
+	var unread error
+	for _, e := range from.Directory() { // chunks are in the same order
+		if len(chunks) == 0 || chunks[0].ID != e.Chunk {
+			continue
+		}
+		if data, err := from.ReadFrame(ctx, e); err != nil {
+			unread = err
+		} else if err := w.add(ctx, e.Chunk, chunks[0].Loc, e.Ino, e.FileOff, data); err != nil {
+			return err
+		}
+		chunks = chunks[1:]
+	}
+	return errors.Join(w.flush(ctx), unread)
+}
+
+// givenUp reports whether too few parts of a segment are on record to read it.
+func givenUp(s *fsapi.Segment) bool {
+	return !slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return c.Readable() })
+}
