@@ -96,59 +96,34 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 	if err != nil || !fsapi.Covers(seg.Want, d.class.Copies) {
 		return seg.Want, false, err
 	}
-	var damaged []fsapi.DriveID
-	if s.o.Damaged != nil {
-		if damaged, err = s.o.Damaged(ctx, seg.ID); err != nil {
-			return nil, false, err
-		}
-	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	for _, spec := range d.class.Copies {
-		// An fsync of class remote waits for pending copies, but not for those that are on record.
-		required := d.class.Remote && !spec.Evictable
-		for i := range seg.Copies {
-			cp := &seg.Copies[i]
-			if cp.Tier != spec.Tier || reusable && !required {
-				continue
-			}
-			on := s.reachableParts(ctx, &seg, cp, damaged)
-			switch {
-			case s.enough(inLayoutOf(cp, spec), on) && (slices.ContainsFunc(on, costlyToProbe) || s.decrypts(ctx, d.vol, c)):
-				reusable = true
-			case required:
+	complete, cheap := len(seg.Owed()) == 0, false
+	for i := range seg.Copies {
+		cp := &seg.Copies[i]
+		on := s.reachableParts(ctx, &seg, cp)
+		complete = complete && len(on) == cp.Count()
+		cheap = cheap || len(on) >= max(1, cp.K) && !slices.ContainsFunc(on, costlyToProbe)
+		for _, spec := range d.class.Copies {
+			switch spare := len(on) - max(1, cp.K); {
+			case spec.Tier != cp.Tier:
+			case spare >= spec.Need()-max(1, spec.K):
+				nodes := nodeTolerance(fsapi.CopySpec{K: cp.K}, partsByNode(on))
+				reusable = reusable || nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
+			case d.class.Remote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
 				return seg.Want, false, nil
 			}
 		}
 	}
-	return seg.Want, reusable, nil
-}
-
-func (s *Store) enough(c fsapi.CopySpec, on []drive.Drive) bool {
-	return len(on) >= c.Need() && countNodes(on) >= s.apart(c)
-}
-
-// inLayoutOf translates what spec demands into the layout of a copy: the same number of parts
-// beyond those that a read needs.
-func inLayoutOf(c *fsapi.CopyPlace, spec fsapi.CopySpec) fsapi.CopySpec {
-	if c.K == spec.K {
-		return spec
-	}
-	out := fsapi.CopySpec{Tier: c.Tier, K: c.K, Min: max(1, c.K) + spec.Need() - max(1, spec.K)}
-	if c.Sharded() {
-		out.M = spec.Tolerates()
-	} else {
-		out.Replicas = spec.Tolerates() + 1
-	}
-	return out
+	return seg.Want, (reusable || complete) && (!cheap || s.decrypts(ctx, d.vol, c)), nil
 }
 
 // reachableParts returns the drives that have their replica or shard of a copy now. A drive's state
 // lags behind its failure, and says nothing of single blobs, so the drive is asked where that is cheap.
-func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, damaged []fsapi.DriveID) (on []drive.Drive) {
+func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) (on []drive.Drive) {
 	for n, id := range c.Drives {
 		d, err := s.o.Drives.Drive(id)
-		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || slices.Contains(damaged, id) {
+		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || s.o.Damaged != nil && s.o.Damaged(seg.ID, id) {
 			continue
 		}
 		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Counts(id) {

@@ -86,9 +86,9 @@ type Options struct {
 	// Bad, where set, is told of each bad replica that a read met, after the
 	// attempt to repair it. It must not block.
 	Bad func(BadReplica)
-	// Damaged, where set, returns the drives whose part of a segment is known to be missing or
-	// damaged. No write relies on those (D21).
-	Damaged func(ctx context.Context, id fsapi.SegmentID) ([]fsapi.DriveID, error)
+	// Damaged, where set, reports whether a drive's part of a segment is known to be missing or
+	// damaged. No write relies on such a part (D21). It must not block.
+	Damaged func(fsapi.SegmentID, fsapi.DriveID) bool
 }
 
 // BadReplica is a replica or shard that could not be read or verified.
