@@ -174,6 +174,9 @@ const (
 	// OpenScan says that reads are no use of the file, as those for a thumbnail: they do not count for tiering, and
 	// neither share reservations nor delegations hinder them.
 	OpenScan OpenFlags = 1 << 12
+	// OpenStable is for FS.Open without OpenWrite. Attr, ReadAt, Seek and CopyRange of the handle see the file as it was
+	// when it was opened, also after an OpPut or an append. After other changes of the content, reads may fail with ErrChanged.
+	OpenStable OpenFlags = 1 << 13
 )
 
 // RenameFlags are those of renameat2(2).

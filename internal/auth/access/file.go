@@ -17,6 +17,7 @@ type file struct {
 	path atomic.Pointer[string] // the last one known, by which a deleted file is judged
 
 	locksOnly bool
+	stable    bool // it was opened with vfs.OpenStable
 }
 
 func (v *View) guard(f vfs.File, path string) *file {
@@ -46,7 +47,9 @@ func (v *View) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 	if err != nil {
 		return nil, err
 	}
-	return v.guard(f, path), nil
+	guarded := v.guard(f, path)
+	guarded.stable = flags&vfs.OpenStable != 0
+	return guarded, nil
 }
 
 // OpenToLock opens a file for locks only. It needs the right to write the file, and not that to read it.
@@ -74,6 +77,13 @@ func (f *file) allow(ctx context.Context, action string) error {
 		return fsapi.Errorf(fsapi.BadHandle, "the file is open for locks only")
 	}
 	d, err := f.v.begin(ctx)
+	if errors.Is(err, fsapi.NotExist) && f.stable && d.Grant != nil && d.Dir == f.f.Ino() {
+		// The link to a file ends when another file takes its place, but a download that has begun may finish.
+		d.top = *f.path.Load()
+		if _, _, missing := d.resolve(fsapi.Root, d.top); missing == nil || errors.Is(missing, fsapi.Stale) {
+			err = nil
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -64,12 +64,12 @@ func lookBelow(ctx context.Context, s *session, at fsapi.Attr, p *message.PathAh
 const maxFirstExtents = 256
 
 // locateFirst says where the bytes are that a client will read first of a file that it opens; nil: it must ask.
-func locateFirst(ctx context.Context, s *session, q *message.Open) *message.Located {
-	if q.ReadN <= 0 || q.ReadN > rpc.MaxData || q.Flags != vfs.OpenRead || !s.rights.Load().direct() {
+func locateFirst(ctx context.Context, s *session, q *message.Open, f vfs.File) *message.Located {
+	if q.ReadN <= 0 || q.ReadN > rpc.MaxData || q.Flags&^vfs.OpenStable != vfs.OpenRead || !s.rights.Load().direct() {
 		return nil
 	}
 	l, ok, err := s.vol.Local.Locate(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino, q.Flags, vfs.Locating{Off: q.ReadOff, N: q.ReadN})
-	if err != nil || !ok || len(l.Extents) > maxFirstExtents {
+	if err != nil || !ok || len(l.Extents) > maxFirstExtents || !locatable(ctx, s, f, q.Flags) {
 		return nil
 	}
 	return &message.Located{Located: l}

@@ -50,7 +50,7 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 	if flags&vfs.OpenTrunc != 0 {
 		s.srv.Settle(ctx)
 	}
-	first := locateFirst(ctx, s, q)
+	first := locateFirst(ctx, s, q, f)
 	a, err := f.Attr(ctx)
 	if err != nil {
 		_ = f.Close()
@@ -58,7 +58,7 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 	}
 	o, err := s.openedAs(ctx, q.Handle, f, a, q.Flags, q.Cred)
 	if err == nil {
-		o.First = first
+		o.First, o.Stable = first, flags&vfs.OpenStable != 0
 	}
 	return o, err
 }

@@ -27,10 +27,23 @@ func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
 		return s.read(ctx, c, f, q.Off, q.N)
 	}
 	l, ok, err := s.vol.Local.Locate(ctx, f.cred, f.Ino(), f.flags, q.Locating)
-	if err != nil || !ok {
+	if err != nil || !ok || !locatable(ctx, s, f, f.flags) {
 		return s.read(ctx, c, f, q.Off, q.N)
 	}
 	return rpc.Answer{Head: message.Marshal(&message.Located{Located: l})}, nil
+}
+
+// locatable reports whether extents that were just located in an inode are those that its handle f reads.
+func locatable(ctx context.Context, s *session, f vfs.File, flags vfs.OpenFlags) bool {
+	if flags&vfs.OpenStable == 0 {
+		return true
+	}
+	opened, err := f.Attr(ctx)
+	if err != nil {
+		return false
+	}
+	now, err := s.fs().Getattr(ctx, f.Ino())
+	return err == nil && vfs.SameContent(&opened, &now)
 }
 
 // read answers with bytes of a file.

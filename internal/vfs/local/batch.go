@@ -90,7 +90,9 @@ type batch struct {
 	others []fsapi.Ino         // that errOther is about
 	quiet  map[fsapi.Ino]*node // regular files that are locked and not dirty
 	held   []*node             // of quiet, those whose io and fl are held
-	locked map[fsapi.Ino]*node // whose ns is held: they lose a name, or their names change
+	locked map[fsapi.Ino]*node // whose ns is held: they lose a name or their content, or their names change
+
+	overwritten map[fsapi.Ino]*node // of quiet, those whose content an OpPut replaced in the rehearsal
 
 	// alone, where set, is done in place of the only operation: see runAlone.
 	alone func(x *opRun) (*meta.Inode, error)
@@ -129,6 +131,7 @@ func (b *batch) run(ctx context.Context) ([]fsapi.Attr, error) {
 			n.release()
 		}
 	}()
+	b.cloneForReaders()
 	seq, err := fs.update(b.transact)
 	for try := 0; fsapi.KindOf(err) == fsapi.Conflict && try < 3; try++ {
 		if err = b.storeAll(ctx, BlobBatch.AddNew); err == nil {

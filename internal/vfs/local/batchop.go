@@ -350,6 +350,7 @@ func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, 
 		if err := x.resize(in, 0); err != nil {
 			return nil, err
 		}
+		x.b.noteOverwrite(in.Ino)
 	}
 	if size > 0 && !x.b.dry {
 		if err := x.tx.SetExtents(in, 0, size, x.b.datas[x.i]); err != nil {

@@ -54,7 +54,7 @@
 //	      names.moves
 //	        node.ns of directories    the upper one first, then by number
 //	          node.ns of others       by number
-//	            node.mu
+//	            node.mu                 that of a file before that of its clone: see stable.go
 //	              tableBin.mu
 //	              Budget.mu
 //	                queue.mu

@@ -73,7 +73,10 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		return nil, err
 	}
 	defer n.release()
-	var f *file
+	if flags&vfs.OpenStable != 0 && flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
+		return nil, fsapi.Errorf(fsapi.Invalid, "a stable handle of inode %d cannot write", ino)
+	}
+	var f vfs.File
 	err = fs.claims.around(ctx, c, func() (err error) {
 		f, err = fs.openOnce(ctx, c, n, flags)
 		return err
@@ -81,11 +84,14 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	if err != nil {
 		return nil, err
 	}
-	return f, fs.truncateOnOpen(ctx, f)
+	if plain, ok := f.(*file); ok {
+		err = fs.truncateOnOpen(ctx, plain)
+	}
+	return f, err
 }
 
 // openOnce opens a file, unless a claim is in the way: *hindrance.
-func (fs *FS) openOnce(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) (*file, error) {
+func (fs *FS) openOnce(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error) {
 	if err := fs.mayOpen(ctx, c, n, flags); err != nil {
 		return nil, err
 	}
@@ -99,7 +105,7 @@ func (fs *FS) openOnce(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Op
 	if err := fs.claims.checkLocked(c, n, use{access: accessOf(flags)}); err != nil && !repeats(ctx, c) {
 		return nil, err
 	}
-	return fs.openLocked(c, n, flags), nil
+	return fs.openLocked(c, n, flags).handle(), nil
 }
 
 // truncateOnOpen does what O_TRUNC asks; on an error the handle is closed.
@@ -245,6 +251,7 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	if err := fs.writeback.dropPriv(&f.cred, n); err != nil {
 		return 0, err
 	}
+	unaffected := f.unaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
 	if err := fs.mutable(ctx, n); err != nil {
@@ -268,7 +275,9 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 		return 0, errTooBig(n.ino)
 	}
 	d := vfs.DataCallOf(ctx, &f.cred)
+	before := n.in.ContentVersion()
 	stream := fs.writeback.writeLocked(n, p, off, f.cred.Door, d.Now(fs.now()))
+	n.spareReadersLocked(before, off, unaffected)
 	if d != nil {
 		d.Offset = off
 	}

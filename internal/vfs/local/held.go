@@ -170,7 +170,9 @@ func (fs *FS) holdOnce(ctx context.Context, c *fsapi.Cred, n *node, appends bool
 	}
 	n.held = append(n.held, heldPart{HeldPart: p, number: fs.writeback.offloads.parts.Add(1), before: n.in.Size})
 	d := vfs.DataCallOf(ctx, c)
+	before := n.in.ContentVersion()
 	fs.writeback.wroteLocked(n, p.End(), c.Door, d.Now(fs.now()))
+	n.spareReadersLocked(before, p.Off, nil)
 	if d != nil {
 		d.Offset = p.Off
 	}

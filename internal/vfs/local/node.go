@@ -53,6 +53,7 @@ type node struct {
 	stream  bool       // on the queue of streams
 	// unsettled is what a session may write again (D12); nil: nothing.
 	unsettled *unsettled
+	stable    []*stableFile        // its handles of vfs.OpenStable
 	extents   windows              // stored extents
 	acl       *aclPair             // nil: not loaded
 	pol       *effective           // nil or of an older generation: not known

@@ -255,7 +255,9 @@ func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 	}
 	f := fs.openNode(c, n, flags)
 	fs.claims.warn(c, n, use{access: accessOf(flags)})
-	return f, nil
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return f.handle(), nil
 }
 
 // RevokeLocks releases every lock of an inode that owners hold whose doors begin with a prefix.

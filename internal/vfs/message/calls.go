@@ -385,6 +385,8 @@ type Opened struct {
 	Plain bool
 	// First says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
 	First *Located
+	// Stable says that the server has honoured vfs.OpenStable.
+	Stable bool
 }
 
 // Fields implements Message.
@@ -395,6 +397,7 @@ func (m *Opened) Fields(c *Coder) {
 	flag(c, &m.There)
 	flag(c, &m.Plain)
 	optional(c, &m.First, func(c *Coder, l *Located) { l.Fields(c) })
+	flag(c, &m.Stable)
 }
 
 // Link is a call.

@@ -14,7 +14,7 @@ func Recognize(err error) error {
 		return nil
 	}
 	kind := fsapi.KindOf(err)
-	for _, sentinel := range [...]error{vfs.ErrShareDenied, vfs.ErrGrace, vfs.ErrNoGrace, vfs.ErrRecalling} {
+	for _, sentinel := range [...]error{vfs.ErrShareDenied, vfs.ErrGrace, vfs.ErrNoGrace, vfs.ErrRecalling, vfs.ErrChanged} {
 		if kind != fsapi.KindOf(sentinel) {
 			continue
 		}

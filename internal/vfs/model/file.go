@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -16,6 +17,7 @@ type file struct {
 	n      *node
 	flags  vfs.OpenFlags
 	closed bool
+	stable *node // with vfs.OpenStable, a copy of n as it was opened
 }
 
 var _ vfs.File = (*file)(nil)
@@ -74,8 +76,15 @@ func (f *FS) handle(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	n.handles++
 	h := &file{f: f, c: *c, n: n, flags: flags}
 	h.c.Groups = append([]uint32(nil), c.Groups...)
+	if flags&vfs.OpenStable != 0 {
+		h.stable = new(n.clone())
+		h.stable.data = n.data.clone()
+	}
 	return h
 }
+
+// seen is the node as reads of the handle see it.
+func (h *file) seen() *node { return cmp.Or(h.stable, h.n) }
 
 // Ino implements vfs.File.
 func (h *file) Ino() fsapi.Ino { return h.n.attr.Ino }
@@ -95,7 +104,7 @@ func (h *file) Attr(context.Context) (fsapi.Attr, error) {
 	if err := h.usable(0); err != nil {
 		return fsapi.Attr{}, err
 	}
-	return h.n.stat(), nil
+	return h.seen().stat(), nil
 }
 
 // ReadAt implements vfs.File.
@@ -108,7 +117,7 @@ func (h *file) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "%d is not an offset", off)
 	}
-	n := h.n.data.read(p, off)
+	n := h.seen().data.read(p, off)
 	if len(p) > 0 && h.flags&vfs.OpenNoTime == 0 {
 		h.f.accessed(h.n)
 	}
@@ -187,7 +196,7 @@ func (h *file) Seek(_ context.Context, off int64, hole bool) (int64, error) {
 	if err := h.usable(0); err != nil {
 		return 0, err
 	}
-	d := &h.n.data
+	d := &h.seen().data
 	if off >= 0 && off < d.size {
 		if at, ok := d.seek(off, hole); ok {
 			return at, nil
@@ -216,7 +225,7 @@ func (h *file) CopyRange(_ context.Context, off int64, dst vfs.File, dstOff, n i
 	if off < 0 || dstOff < 0 || n < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "negative offset or length")
 	}
-	n = min(n, max(h.n.data.size-off, 0))
+	n = min(n, max(h.seen().data.size-off, 0))
 	if n == 0 {
 		return 0, nil
 	}
@@ -226,7 +235,7 @@ func (h *file) CopyRange(_ context.Context, off int64, dst vfs.File, dstOff, n i
 	if h.n == to.n && off < dstOff+n && dstOff < off+n {
 		return 0, fsapi.Errorf(fsapi.Invalid, "the ranges overlap")
 	}
-	src := h.n.data.clone()
+	src := h.seen().data.clone()
 	h.f.edit(to.n, func(d *content) { d.copy(&src, off, dstOff, n) })
 	h.f.accessed(h.n)
 	to.wrote(dstOff, n)

@@ -42,12 +42,13 @@ type news struct {
 
 // known is what is known of an inode.
 type known struct {
-	attr  fsapi.Attr // Ino is 0 where it is not known
-	aged  bool       // attr may have an old atime, or an old Used
-	data  []byte     // all bytes of a file; nil: not known
-	names map[string]fsapi.Ino
-	all   bool           // a name that names does not have is not there
-	place *message.Place // what Parent answers; nil: not known
+	attr    fsapi.Attr           // Ino is 0 where it is not known
+	aged    bool                 // attr may have an old atime, or an old Used
+	data    []byte               // all bytes of a file; nil: not known
+	version fsapi.ContentVersion // of data
+	names   map[string]fsapi.Ino
+	all     bool           // a name that names does not have is not there
+	place   *message.Place // what Parent answers; nil: not known
 }
 
 // Bounds of what is known. Options.Scale lowers the first three.
@@ -256,7 +257,7 @@ func (c *cache) wrote(mark uint64, a *fsapi.Attr, data []byte) {
 	now := c.touchLocked(a.Ino) // what is heard from here on counts
 	c.mu.Unlock()
 	if alone {
-		c.learn(now, a.Ino, func(k *known) { k.attr, k.aged, k.data = *a, false, data })
+		c.learn(now, a.Ino, func(k *known) { k.attr, k.aged, k.data, k.version = *a, false, data, a.ContentVersion() })
 	}
 }
 

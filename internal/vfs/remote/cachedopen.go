@@ -99,7 +99,7 @@ func (fs *FS) openNamed(ctx context.Context, dir fsapi.Ino, name string) {
 
 // peek opens a small file without the server, or with one call that does not open it there. nil: open it as others.
 func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
-	if flags&^vfs.OpenNoTime != vfs.OpenRead || !mayLook(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.holders.excludeReaders(ino) {
+	if flags&^(vfs.OpenNoTime|vfs.OpenStable) != vfs.OpenRead || !mayLook(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.holders.excludeReaders(ino) {
 		return nil, nil //nolint:nilnil // as the comment says
 	}
 	var a fsapi.Attr
@@ -110,6 +110,9 @@ func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 			return false
 		}
 		a, data = k.attr, k.data
+		if flags&vfs.OpenStable != 0 && k.version != a.ContentVersion() { // attributes can overtake the notice of their change
+			data = nil
+		}
 		return true
 	})
 	if !found || a.Type != fsapi.TypeRegular || a.Size > smallFile {
@@ -122,7 +125,7 @@ func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		}
 		var m message.Glanced
 		data = make([]byte, smallFile)
-		n, err := fs.read(ctx, message.OpGlance, &message.Glance{Cred: *c, Ino: ino, Flags: flags, Most: smallFile - 1}, &m, data)
+		n, err := fs.read(ctx, message.OpGlance, &message.Glance{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, Most: smallFile - 1}, &m, data)
 		if err != nil {
 			return nil, err
 		}
@@ -131,7 +134,7 @@ func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		}
 		a, data = m.Attr, append(make([]byte, 0, n), data[:n]...)
 		learnt := false
-		fs.cache.learn(mark, ino, func(k *known) { k.attr, k.aged, k.data, learnt = a, false, data, true })
+		fs.cache.learn(mark, ino, func(k *known) { k.attr, k.aged, k.data, k.version, learnt = a, false, data, a.ContentVersion(), true })
 		if !learnt {
 			return nil, nil //nolint:nilnil // it changes right now
 		}
@@ -166,7 +169,7 @@ func (g *cachedOpen) open(ctx context.Context) (vfs.File, error) {
 	if f, err := g.opened(); f != nil || err != nil {
 		return f, err
 	}
-	f, err := g.fs.open(ctx, g.cred, g.first.Ino, g.flags, nil)
+	f, err := g.fs.open(ctx, g.cred, g.first.Ino, g.flags&^vfs.OpenStable, nil)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch kind := fsapi.KindOf(err); {
@@ -185,6 +188,9 @@ func (g *cachedOpen) open(ctx context.Context) (vfs.File, error) {
 func (g *cachedOpen) isClosed() error {
 	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", g.first.Ino)
 }
+
+// stable reports whether the handle is of vfs.OpenStable: it then keeps to the bytes that it has.
+func (g *cachedOpen) stable() bool { return g.flags&vfs.OpenStable != 0 }
 
 // held reports whether the bytes are the file's.
 func (g *cachedOpen) held(ctx context.Context) bool {
@@ -205,7 +211,7 @@ func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	if !g.held(ctx) {
+	if !g.stable() && !g.held(ctx) {
 		f, err := g.open(ctx)
 		if err == nil {
 			return f.ReadAt(ctx, p, off)
@@ -230,6 +236,9 @@ func (g *cachedOpen) isGone() bool {
 
 // Attr implements vfs.File.
 func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
+	if g.stable() {
+		return g.first, nil
+	}
 	if err := g.fs.lease.await(ctx, g.first.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -303,12 +312,16 @@ func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
 
 // Seek implements vfs.File.
 func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	f, err := g.open(ctx)
+	if !g.stable() { // else holes count as data, as lseek(2) allows
+		f, err := g.open(ctx)
+		if err == nil {
+			return f.Seek(ctx, off, hole)
+		}
+		if !g.isGone() {
+			return 0, err
+		}
+	}
 	switch size := int64(len(g.data)); {
-	case err == nil:
-		return f.Seek(ctx, off, hole)
-	case !g.isGone():
-		return 0, err
 	case off < 0 || off >= size:
 		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", g.first.Ino, off)
 	case hole:
@@ -319,6 +332,9 @@ func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, err
 
 // CopyRange implements vfs.File.
 func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
+	if g.stable() {
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", g.first.Ino)
+	}
 	f, err := g.open(ctx)
 	if g.isGone() { // the kernel, like cp(1), then reads and writes
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "inode %d was deleted, and only this machine has its bytes", g.first.Ino)

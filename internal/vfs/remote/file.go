@@ -28,6 +28,8 @@ type file struct {
 	closed atomic.Bool
 	gone   atomic.Pointer[error] // why it can be used no more: a lock was lost, say; nil: it can
 
+	stableAtServer atomic.Bool // see verifyStable
+
 	maker  *fsapi.Cred // who made the file under the directory lease; nil: the server opened it
 	making *deferred   // the change that opens it at the server; nil: it is answered; guarded by dirLease.mu
 }
@@ -45,6 +47,7 @@ func (fs *FS) newHandle() uint64 {
 // opened makes the file that the server has opened. i is held, and the file's from then on.
 func (fs *FS) opened(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags, o *message.Opened) *file {
 	f := &file{fs: fs, i: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), ticket: o.Ticket, first: o.Attr, keep: o.Keep, noWait: c.NoWait}
+	f.stableAtServer.Store(o.Stable)
 	i.setPlain(o.Plain)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
 		i.setTicket(o.Ticket)
@@ -198,7 +201,7 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.usable(); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if firstRead(ctx, f) != nil {
+	if f.flags&vfs.OpenStable != 0 || firstRead(ctx, f) != nil {
 		return f.first, nil
 	}
 	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
@@ -243,6 +246,9 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 		}
 		if done += n; n < len(part) || done == len(p) {
 			f.fs.cache.read(f.i.ino)
+			if err := f.verifyStable(ctx); err != nil {
+				return 0, err
+			}
 			return done, nil
 		}
 	}
@@ -425,7 +431,7 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	}
 	var a message.Number
 	err := f.fs.ask(ctx, message.OpSeek, &message.Range{Handle: f.handle, Off: off, Hole: hole}, &a)
-	return a.N, err
+	return a.N, cmp.Or(f.verifyStable(ctx), err)
 }
 
 // CopyRange implements vfs.File.
@@ -444,6 +450,9 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	err := d.alone(ctx, func() error {
 		return f.fs.change(d.through(ctx), message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
 	})
+	if err == nil {
+		err = f.verifyStable(ctx)
+	}
 	return a.N, err
 }
 

@@ -132,6 +132,7 @@ func (b *reclaimer) file(f *file) {
 	if f.maker != nil && f.ticket == nil { // the backlog opens it
 		return
 	}
+	f.stableAtServer.Store(false)
 	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Ticket: f.ticket}, nil)
 	if err != nil && b.broken() == nil {
 		err = fsapi.Wrap(fsapi.Stale, err, "open a file again after a restart of the server")

@@ -1,0 +1,209 @@
+package local
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// stableFile is a handle of vfs.OpenStable. It compares the content version after each read, so every change fails
+// it unless the writer has provided for it: an append moves the expected version along (spareReadersLocked), and an OpPut
+// first gives the handle a clone (cloneForReaders). Opening and reading store nothing and hold no writer up.
+type stableFile struct {
+	*file
+	attr fsapi.Attr // when it was opened
+
+	version fsapi.ContentVersion // of the node, as long as it begins with the opened content; guarded by node.mu
+	clone   *file                // an orphan with that content; nil: the node has it; guarded by node.mu
+}
+
+// handle returns what the opener of f gets. REQUIRES n.ns, shared, and n.mu.
+func (f *file) handle() vfs.File {
+	if f.flags&vfs.OpenStable == 0 {
+		return f
+	}
+	s := &stableFile{file: f, attr: f.n.attrLocked(), version: f.n.in.ContentVersion()}
+	f.n.stable = append(f.n.stable, s)
+	return s
+}
+
+// current reports whether the handle reads the node, and that has its content. REQUIRES n.mu.
+func (s *stableFile) current() bool {
+	return s.clone == nil && !s.n.gone && s.version == s.n.in.ContentVersion() && s.attr.Size <= s.n.in.Size
+}
+
+// source returns the file that has the opened content, or nil.
+func (s *stableFile) source() *file {
+	s.n.mu.RLock()
+	defer s.n.mu.RUnlock()
+	if s.current() {
+		return s.file
+	}
+	return s.clone
+}
+
+// read calls fn for the source, and once more if the content has moved to a clone meanwhile.
+func (s *stableFile) read(fn func(from *file) error) error {
+	for from := s.source(); from != nil; {
+		err := fn(from)
+		after := s.source()
+		if after == from {
+			return err
+		}
+		from = after
+	}
+	return vfs.ErrChanged
+}
+
+// within returns how many of n bytes at off the opened content has.
+func (s *stableFile) within(off, n int64) int64 { return min(n, max(s.attr.Size-off, 0)) }
+
+// Attr implements vfs.File.
+func (s *stableFile) Attr(context.Context) (fsapi.Attr, error) { return s.attr, nil }
+
+// ReadAt implements vfs.File.
+func (s *stableFile) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = s.read(func(from *file) (err error) {
+		n, err = from.ReadAt(ctx, p[:s.within(off, int64(len(p)))], off)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return n, nil
+}
+
+// Seek implements vfs.File.
+func (s *stableFile) Seek(ctx context.Context, off int64, hole bool) (at int64, err error) {
+	err = s.read(func(from *file) (err error) {
+		at, err = from.Seek(ctx, off, hole)
+		return err
+	})
+	if err == nil && (off >= s.attr.Size || !hole && at >= s.attr.Size) {
+		err = fsapi.Errorf(fsapi.NoDevice, "inode %d has no data from %d on", s.n.ino, off)
+	}
+	return min(at, s.attr.Size), err
+}
+
+// CopyRange implements vfs.File.
+func (s *stableFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, length int64) (n int64, err error) {
+	err = s.read(func(from *file) (err error) {
+		n, err = from.CopyRange(ctx, off, dst, dstOff, s.within(off, length))
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return n, nil
+}
+
+// Close implements vfs.File.
+func (s *stableFile) Close() error {
+	s.n.mu.Lock()
+	if s.n.stable = slices.DeleteFunc(s.n.stable, func(o *stableFile) bool { return o == s }); len(s.n.stable) == 0 {
+		s.n.stable = nil
+	}
+	clone := s.clone
+	s.n.mu.Unlock()
+	if clone != nil {
+		_ = clone.Close() // it fails only at a second call, as does the next line
+	}
+	return s.file.Close()
+}
+
+// spareReadersLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
+// before off, and the unaffected ones. before is the content version before the write. REQUIRES n.mu.
+func (n *node) spareReadersLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
+	for _, s := range n.stable {
+		if s.version == before && (off >= s.attr.Size || slices.Contains(unaffected, s)) {
+			s.version = n.in.ContentVersion()
+		}
+	}
+}
+
+// unaffectedBy returns the stable handles whose last bytes a write of p at off only repeats. A kernel's page cache
+// appends in that way: it writes the last page again. The caller holds no lock.
+func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*stableFile) {
+	if f.flags&vfs.OpenAppend != 0 {
+		return nil
+	}
+	var overlap int64
+	f.n.mu.RLock()
+	for _, s := range f.n.stable {
+		if tail := s.attr.Size - off; tail > 0 && tail < int64(len(p)) && s.current() {
+			list, overlap = append(list, s), max(overlap, tail)
+		}
+	}
+	f.n.mu.RUnlock()
+	if len(list) == 0 {
+		return nil
+	}
+	old := make([]byte, overlap)
+	if n, _, err := f.fs.read(ctx, f.n, old, off, false, f.cred.Call.Session); err != nil || !bytes.Equal(old[:n], p[:overlap]) {
+		return nil
+	}
+	return list
+}
+
+// noteOverwrite records for cloneForReaders that the batch replaces the content of a file.
+func (b *batch) noteOverwrite(ino fsapi.Ino) {
+	if n := b.quiet[ino]; n != nil && b.dry {
+		if b.overwritten == nil {
+			b.overwritten = map[fsapi.Ino]*node{}
+		}
+		b.overwritten[ino] = n
+	}
+}
+
+// cloneForReaders moves the stable handles of the files that the batch overwrites to clones, and holds further opens
+// back until the batch has ended. REQUIRES gate, exclusively.
+func (b *batch) cloneForReaders() {
+	for ino, n := range b.overwritten {
+		n.ns.Lock()
+		n.hold()
+		b.locked[ino] = n
+		n.mu.RLock()
+		wanted := slices.ContainsFunc(n.stable, (*stableFile).current)
+		n.mu.RUnlock()
+		if !wanted {
+			continue
+		}
+		if err := b.moveToClone(n); err != nil { // a reader must not fail a writer
+			b.fs.o.Log.Warn("the old content of an overwritten file cannot be kept: its downloads will fail", "inode", ino, "err", err)
+		}
+	}
+}
+
+// moveToClone is cloneForReaders for one file, which is quiet.
+func (b *batch) moveToClone(n *node) error {
+	var newBytes int64
+	for i := range b.ops {
+		newBytes += int64(len(b.ops[i].Data))
+	}
+	var stored *meta.Inode
+	seq, err := b.fs.update(func(tx *meta.Tx) error {
+		in, err := n.stored(tx)
+		if err == nil {
+			stored, err = tx.CloneAsOrphan(in, newBytes, maxClonedExtents)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	clone := b.fs.names.nodes.put(stored, seq)
+	defer clone.release()
+	own := b.fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
+	n.mu.Lock()
+	for _, s := range n.stable {
+		if s.current() {
+			s.clone = b.fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoTime)
+		}
+	}
+	n.mu.Unlock()
+	return own.Close()
+}

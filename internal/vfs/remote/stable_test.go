@@ -1,0 +1,86 @@
+package remote_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/relay"
+)
+
+// putRandom overwrites the file "f" in place.
+func (r *rig) putRandom(fs vfs.FS, size int, seed byte) (fsapi.Ino, []byte) {
+	data := make([]byte, size)
+	rand.NewChaCha8([32]byte{seed}).Read(data)
+	attrs, err := fs.Batch(r.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "f", Data: data}})
+	r.ok(err)
+	return attrs[0].Ino, data
+}
+
+func (r *rig) openStable(fs vfs.FS, ino fsapi.Ino) vfs.File {
+	_, err := fs.Getattr(r.Context(), ino) // so that a small file is opened from the cache
+	r.ok(err)
+	f, err := fs.Open(r.Context(), fsapi.Root, ino, vfs.OpenRead|vfs.OpenStable)
+	r.ok(err)
+	return f
+}
+
+func readsAs(ctx context.Context, f vfs.File, want []byte) error {
+	got := make([]byte, len(want))
+	n, err := f.ReadAt(ctx, got, 0)
+	if err == nil && !bytes.Equal(got[:n], want) {
+		err = fmt.Errorf("read %d other bytes", n)
+	}
+	return err
+}
+
+// TestStableAtAnotherNode: a handle keeps its version, whether its bytes come from the cache, the server or the drives.
+func TestStableAtAnotherNode(t *testing.T) {
+	for _, size := range []int{100, 1 << 20} {
+		r, ctx := newRig(t), t.Context()
+		writer := r.client(nil)
+		for _, fs := range []vfs.FS{r.client(nil), r.client(by(relay.Options{
+			Pool: rpc.NewPool(8 << 20), Dial: r.dial, Silence: rpc.Silence,
+			Open: func(context.Context, *vfs.Located) (relay.Reader, error) { return r.blob, nil },
+		}))} {
+			ino, old := r.putRandom(writer, size, 1)
+			f := r.openStable(fs, ino)
+			r.putRandom(writer, size, 2)
+			r.ok(readsAs(ctx, f, old))
+			_, dst, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "copy", vfs.NewNode{Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite|vfs.OpenTrunc)
+			r.ok(err)
+			r.ok(vfs.CopyContent(ctx, f, 0, dst, 0, int64(size)))
+			r.ok(errors.Join(readsAs(ctx, dst, old), dst.Close(), f.Close()))
+		}
+	}
+}
+
+// TestStableFails: a write in place, or a restart that loses the overwritten version, is an error and never a mix.
+func TestStableFails(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	fs := r.client(nil)
+	ino, old := r.putRandom(fs, 1<<20, 1)
+	overwritten := r.openStable(fs, ino)
+	_, current := r.putRandom(fs, 1<<20, 2)
+	untouched := r.openStable(fs, ino)
+	r.crash()
+	r.start()
+	if err := readsAs(ctx, overwritten, old); !errors.Is(err, vfs.ErrChanged) {
+		t.Errorf("after a restart: %v", err)
+	}
+	r.ok(readsAs(ctx, untouched, current))
+	w, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenWrite)
+	r.ok(err)
+	_, err = w.WriteAt(ctx, []byte("changed"), 0)
+	r.ok(err)
+	if err := readsAs(ctx, untouched, current); !errors.Is(err, vfs.ErrChanged) {
+		t.Errorf("after a write: %v", err)
+	}
+	r.ok(errors.Join(w.Close(), untouched.Close(), overwritten.Close()))
+}

@@ -1,0 +1,19 @@
+package vfs
+
+import (
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// UploadTemp reports whether a name is one that a door or strake sync has made up for an upload or copy that is
+// not finished. Copies of a tree leave these out, so it does not match just any name with fsapi.TempPrefix.
+func UploadTemp(name string) bool {
+	for _, prefix := range [...]string{S3TempPrefix, fsapi.TempPrefix + "put-", fsapi.TempPrefix + "link-", fsapi.TempPrefix + "copy-"} {
+		if id, ok := strings.CutPrefix(name, prefix); ok {
+			return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == "" || // of rand.Text
+				len(id) == 24 && strings.Trim(id, "0123456789abcdef") == ""
+		}
+	}
+	return false
+}
