@@ -58,8 +58,21 @@ type Content struct {
 // asks for 32 KiB at a time. So pieces grow while a client goes on reading.
 const largestPiece = 256 << 10
 
-// NewContent reads an open file, which stays the caller's. size is what clients are told, in
-// bytes: a file that has become shorter is fsapi.Stale.
+// OpenContent opens one version of a file, with vfs.OpenStable besides flags, and returns its attributes.
+func OpenContent(ctx context.Context, fs vfs.FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, fsapi.Attr, error) {
+	f, err := fs.Open(ctx, c, ino, flags|vfs.OpenStable)
+	if err != nil {
+		return nil, fsapi.Attr{}, err
+	}
+	a, err := f.Attr(ctx)
+	if err != nil {
+		_ = f.Close() // nothing was written
+		return nil, a, err
+	}
+	return f, a, nil
+}
+
+// NewContent reads a file of OpenContent, which stays the caller's. size is what clients are told, in bytes.
 func NewContent(ctx context.Context, f vfs.File, size int64) *Content {
 	return &Content{ctx: ctx, f: f, size: size}
 }
@@ -78,6 +91,9 @@ func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mti
 	held := &heldHeader{ResponseWriter: w, content: c, piece: piece}
 	if x := exchangeOf(r.Context()); x != nil && x.remote {
 		held.piece = remotePiece
+	}
+	if v := r.Header.Get("If-Range"); v != "" && v[0] != '"' { // two versions can have one date (RFC 9110, 8.8.2.2)
+		r.Header.Del("Range")
 	}
 	http.ServeContent(held, r, name, mtime, c)
 	switch {
@@ -162,7 +178,7 @@ func (c *Content) next(asked int) error {
 	p := c.buf[:min(int64(size), c.size-c.off)]
 	n, err := c.f.ReadAt(c.ctx, p, c.off)
 	if err == nil && n < len(p) {
-		err = fsapi.Errorf(fsapi.Stale, "the file became shorter while it was read")
+		err = vfs.ErrChanged
 	}
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package httpdoor
 
 import (
 	"archive/zip"
+	"cmp"
 	"context"
 	"io"
 	iofs "io/fs"
@@ -82,14 +83,14 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	}
 	var failed error
 	err = d.Read(z.ctx, 0, true, func(e fsapi.Dirent) bool {
-		if e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) {
+		if e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.UploadTemp(e.Name) {
 			return true
 		}
 		switch e.Attr.Type {
 		case fsapi.TypeDirectory:
 			failed = z.directory(&e.Attr, path+e.Name+"/")
 		case fsapi.TypeRegular:
-			failed = z.file(&e.Attr, path+e.Name)
+			failed = z.file(a.Ino, &e, path+e.Name)
 		}
 		return failed == nil
 	})
@@ -99,23 +100,23 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	return err
 }
 
-func (z *zipper) file(a *fsapi.Attr, path string) error {
-	f, err := z.fs.Open(z.ctx, z.cred, a.Ino, vfs.OpenRead)
-	if fsapi.KindOf(err) == fsapi.Stale || fsapi.KindOf(err) == fsapi.Access { // removed meanwhile, or not for this reader
+// file adds one version of a file, unless it has been removed or is not for this reader.
+func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
+	var failed error // after the entry was begun
+	removed, err := vfs.ReadEntry(z.ctx, z.fs, z.cred, dir, e, func(found *fsapi.Attr) error {
+		f, a, err := OpenContent(z.ctx, z.fs, z.cred, found.Ino, vfs.OpenRead)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }() // reading said what went wrong
+		var out io.Writer
+		if out, failed = z.create(&a, path); failed == nil {
+			_, failed = io.Copy(out, NewContent(z.ctx, f, a.Size))
+		}
+		return nil
+	})
+	if removed || fsapi.KindOf(err) == fsapi.Access {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }() // reading said what went wrong
-	out, err := z.create(a, path)
-	if err != nil {
-		return err
-	}
-	now, err := f.Attr(z.ctx)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, NewContent(z.ctx, f, now.Size))
-	return err
+	return cmp.Or(err, failed)
 }

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -157,27 +158,17 @@ func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error 
 	if err != nil {
 		return err
 	}
-	ctx := r.Context()
-	f, err := t.open(ctx, vfs.OpenRead)
-	if err != nil {
-		return err
-	}
-	defer release(f)
-	return send(w, r, &t, f)
+	return t.read(r.Context(), vfs.OpenRead, func(f vfs.File, a *fsapi.Attr) error { return send(w, r, &t, f, a) })
 }
 
-// send answers a GET or HEAD with an open file.
-func send(w http.ResponseWriter, r *http.Request, t *target, f vfs.File) error {
-	ctx := r.Context()
-	a, err := f.Attr(ctx)
-	if err != nil {
-		return err
-	}
-	c := httpdoor.NewContent(ctx, f, a.Size)
+// send answers a GET or HEAD with an open file, whose attributes a is.
+func send(w http.ResponseWriter, r *http.Request, t *target, f vfs.File, a *fsapi.Attr) error {
+	c := httpdoor.NewContent(r.Context(), f, a.Size)
 	if err := describe(w.Header(), r.Method, lastName(t.path), c); err != nil {
 		return readError(t.path, err)
 	}
-	w.Header().Set("ETag", httpdoor.ETag(&a))
+	w.Header().Set("ETag", httpdoor.ETag(a))
+	w.Header().Set(api.MtimeHeader, api.TimeText(a.Mtime))
 	if r.Method == http.MethodHead { // which has no parts (RFC 9110, 14.2)
 		r.Header.Del("Range")
 	}
@@ -188,27 +179,36 @@ func send(w http.ResponseWriter, r *http.Request, t *target, f vfs.File) error {
 	case err != nil:
 		return readError(t.path, err)
 	}
-	return out.refusal(r, t, &a)
+	return out.refusal(r, t, a)
 }
 
-// open opens the file for reading. One that another takes the place of meanwhile is
-// looked for again, as there was one at every moment.
-func (t *target) open(ctx context.Context, flags vfs.OpenFlags) (vfs.File, error) {
-	for {
-		a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
+// current is vfs.ReadCurrent for the path. follow is as in vfs.Walk.
+func (t *target) current(ctx context.Context, follow bool, read func(*fsapi.Attr) error) error {
+	return vfs.ReadCurrent(ctx, func() (fsapi.Attr, error) { return vfs.Walk(ctx, t.fs, cred, t.path, follow) }, read)
+}
+
+// read calls use with one version of the file, and with a later one if that was lost before anything was sent.
+func (t *target) read(ctx context.Context, flags vfs.OpenFlags, use func(vfs.File, *fsapi.Attr) error) error {
+	var cut error
+	err := t.current(ctx, true, func(found *fsapi.Attr) error {
 		switch {
-		case err != nil:
-			return nil, err
-		case a.Type == fsapi.TypeDirectory:
-			return nil, fsapi.Errorf(fsapi.IsDir, "%s is a directory: 'strake ls' lists it, and so does GET /v1/ls/%s", t.path, t.path)
-		case a.Type != fsapi.TypeRegular:
-			return nil, fsapi.Errorf(fsapi.NotSupported, "%s is not a regular file", t.path)
+		case found.Type == fsapi.TypeDirectory:
+			return fsapi.Errorf(fsapi.IsDir, "%s is a directory: 'strake ls' lists it, and so does GET /v1/ls/%s", t.path, t.path)
+		case found.Type != fsapi.TypeRegular:
+			return fsapi.Errorf(fsapi.NotSupported, "%s is not a regular file", t.path)
 		}
-		f, err := t.fs.Open(ctx, cred, a.Ino, flags)
-		if !errors.Is(err, fsapi.Stale) {
-			return f, err
+		f, a, err := httpdoor.OpenContent(ctx, t.fs, cred, found.Ino, flags)
+		if err != nil {
+			return err
 		}
-	}
+		defer release(f)
+		err = use(f, &a)
+		if _, sent := errors.AsType[*cutError](err); sent {
+			cut, err = err, nil
+		}
+		return err
+	})
+	return cmp.Or(err, cut)
 }
 
 func lastName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
@@ -367,12 +367,11 @@ func (d *Door) meta(w http.ResponseWriter, r *http.Request, q volumeQuery) error
 	if err != nil {
 		return err
 	}
-	ctx := r.Context()
-	a, err := vfs.Walk(ctx, t.fs, cred, t.path, false)
-	if err != nil {
-		return err
-	}
-	m := metaOf(lastName(strings.TrimRight(t.path, "/")), &a)
+	return t.current(r.Context(), false, func(a *fsapi.Attr) error { return d.sendMeta(r.Context(), w, &t, a) })
+}
+
+func (d *Door) sendMeta(ctx context.Context, w http.ResponseWriter, t *target, a *fsapi.Attr) (err error) {
+	m := metaOf(lastName(strings.TrimRight(t.path, "/")), a)
 	if m.Path, err = vfs.PathOf(ctx, t.fs, a.Ino); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}

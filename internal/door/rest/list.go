@@ -2,7 +2,6 @@ package rest
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 
@@ -44,13 +43,14 @@ func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
 	page := api.Listing{Entries: make([]api.Meta, len(p.entries)), Next: p.next, Order: p.order, Total: p.total}
 	for i := range p.entries {
 		e, m := &p.entries[i], &page.Entries[i]
-		if *m, err = t.describe(ctx, e); err != nil {
-			return err
-		}
-		if q.Xattrs {
-			if m.Xattrs, err = xattrs(ctx, t.fs, e.Attr.Ino); err != nil && !errors.Is(err, fsapi.Stale) {
-				return err // not because it was removed meanwhile
+		removed, err := vfs.ReadEntry(ctx, t.fs, cred, dir, e, func(a *fsapi.Attr) (err error) {
+			if *m, err = t.describe(ctx, &fsapi.Dirent{Name: e.Name, Attr: *a}); err == nil && q.Xattrs {
+				m.Xattrs, err = xattrs(ctx, t.fs, a.Ino)
 			}
+			return err
+		})
+		if err != nil && !removed {
+			return err
 		}
 	}
 	return writeJSON(w, http.StatusOK, page)

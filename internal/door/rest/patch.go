@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -133,19 +134,15 @@ func (d *Door) ranges(w http.ResponseWriter, r *http.Request, q rangesQuery) err
 	if err := checkOffset(from); err != nil {
 		return err
 	}
-	ctx := r.Context()
-	a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
-	if err != nil {
-		return err
-	}
-	f, err := t.fs.Open(ctx, cred, a.Ino, vfs.OpenRead)
+	return t.current(r.Context(), true, func(a *fsapi.Attr) error { return t.sendRanges(r.Context(), w, a.Ino, from) })
+}
+
+func (t *target) sendRanges(ctx context.Context, w http.ResponseWriter, ino fsapi.Ino, from int64) error {
+	f, a, err := httpdoor.OpenContent(ctx, t.fs, cred, ino, vfs.OpenRead)
 	if err != nil {
 		return err
 	}
 	defer release(f)
-	if a, err = f.Attr(ctx); err != nil {
-		return err
-	}
 	out := api.Ranges{Size: a.Size, Ranges: []api.Range{}}
 	for len(out.Ranges) < rangesMax {
 		off, err := f.Seek(ctx, from, false)

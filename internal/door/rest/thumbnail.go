@@ -2,6 +2,7 @@ package rest
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/http"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/thumbnail"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 type thumbnailQuery struct {
@@ -39,14 +41,13 @@ func (d *Door) thumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuer
 	if err != nil {
 		return err
 	}
-	ctx, o := r.Context(), &thumbnail.Original{Volume: t.volume}
-	if o.File, err = t.open(ctx, thumbnail.OpenFlags); err != nil {
-		return err
-	}
-	defer release(o.File)
-	if o.Attr, err = o.File.Attr(ctx); err != nil {
-		return err
-	}
+	return t.read(r.Context(), thumbnail.OpenFlags, func(f vfs.File, a *fsapi.Attr) error {
+		return d.sendThumbnail(r.Context(), w, t.path, &thumbnail.Original{Volume: t.volume, File: f, Attr: *a}, size, known)
+	})
+}
+
+// sendThumbnail answers with a rendition, or with 304 if its tag is among known.
+func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path string, o *thumbnail.Original, size thumbnail.Size, known *tags) error {
 	h, tag := w.Header(), `W/"`+d.o.Thumbnails.Tag(o, size)+`"` // weak: with more memory the same picture may get more detail
 	h.Set("Cache-Control", "private, no-cache")
 	if known != nil && known.has(tag[2:], true) {
@@ -57,7 +58,7 @@ func (d *Door) thumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuer
 	image, err := d.o.Thumbnails.Get(ctx, o, size)
 	switch {
 	case errors.Is(err, thumbnail.ErrNone):
-		return &statusError{http.StatusUnprocessableEntity, fsapi.Errorf(fsapi.Invalid, "%s has %v", t.path, err)}
+		return &statusError{http.StatusUnprocessableEntity, fsapi.Errorf(fsapi.Invalid, "%s has %v", path, err)}
 	case errors.Is(err, fsapi.Busy):
 		return &statusError{http.StatusServiceUnavailable, err}
 	case err != nil:

@@ -64,7 +64,11 @@ func (d *Door) getVersion(w http.ResponseWriter, r *http.Request, q api.FileVers
 		return err
 	}
 	defer release(f)
-	return send(w, r.WithContext(ctx), &target{fs, fs.Volume(), q.Path}, f)
+	a, err := f.Attr(ctx)
+	if err != nil {
+		return err
+	}
+	return send(w, r.WithContext(ctx), &target{fs, fs.Volume(), q.Path}, f, &a)
 }
 
 func (d *Door) restoreVersion(ctx context.Context, req api.FileVersionReq) (api.FileVersionRestored, error) {

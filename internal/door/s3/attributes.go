@@ -10,10 +10,8 @@ import (
 // getAttributes answers what is known of an object.
 func (q *request) getAttributes() error {
 	var o *object
-	err := unchanged(func() (err error) {
-		if o, err = q.wanted("s3:GetObjectAttributes"); err != nil {
-			return err
-		}
+	err := readObject(q, "s3:GetObjectAttributes", func(found *object) error {
+		o = found
 		return o.unlockNamed(q)
 	})
 	if err != nil {

@@ -1,7 +1,6 @@
 package s3
 
 import (
-	"cmp"
 	"crypto/md5" //nolint:gosec // entity tags are made of it
 	"encoding/base64"
 	"encoding/hex"
@@ -298,7 +297,7 @@ func (q *request) joinBytes(f vfs.File, header []byte, parts []storedPart) error
 		if err != nil {
 			return err
 		}
-		err = copyRange(q.ctx, from, span{0, p.attr.Size}, f, at)
+		err = vfs.CopyContent(q.ctx, from, 0, f, at, p.attr.Size)
 		if err = errors.Join(err, from.Close()); err != nil {
 			return err
 		}
@@ -330,25 +329,20 @@ func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *recor
 
 // read gives the plaintext of a part of a source to a writer.
 func (s *source) read(q *request, part span, to io.Writer) error {
-	f, err := s.from.b.fs.Open(q.ctx, s.from.cred, s.o.attr.Ino, vfs.OpenRead)
-	if err != nil {
-		return err
-	}
-	f = s.o.plaintext(f, part)
-	defer func() { _ = f.Close() }() // it is only read
+	f := s.o.plaintext(part)
 	buf := make([]byte, min(readPiece, max(part.n, 1)))
 	for part.n > 0 {
 		n, err := f.ReadAt(q.ctx, buf[:min(int64(len(buf)), part.n)], part.off)
 		if err != nil {
-			return cmp.Or(s.still(q.ctx, f), err) // a source that was replaced does not decrypt
+			return err
 		}
 		if n == 0 {
-			return refuse("InternalError", "The copy source was truncated during the copy")
+			return vfs.ErrChanged
 		}
 		if _, err := to.Write(buf[:n]); err != nil {
 			return err
 		}
 		part.off, part.n = part.off+int64(n), part.n-int64(n)
 	}
-	return s.still(q.ctx, f)
+	return nil
 }

@@ -1,7 +1,6 @@
 package s3
 
 import (
-	"context"
 	"encoding/xml"
 	"errors"
 	"io"
@@ -22,74 +21,52 @@ type source struct {
 	o    *object
 }
 
-// copySource finds what the header x-amz-copy-source names, if it may be read and is as the
-// request wants it.
-func (q *request) copySource() (*source, error) {
+// copySource calls use with one version of what the header x-amz-copy-source names, if it may be
+// read and is as the request wants it. use is called again if that version is lost meanwhile.
+func (q *request) copySource(use func(*source) error) error {
 	text := q.r.Header.Get("X-Amz-Copy-Source")
 	path, query, _ := strings.Cut(text, "?")
 	path, err := url.PathUnescape(path)
 	values, err2 := url.ParseQuery(query)
 	bucket, key, ok := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	if err != nil || err2 != nil || !ok || bucket == "" || key == "" {
-		return nil, refuse("InvalidArgument", "Copy Source must mention the source bucket and key: sourcebucket/sourcekey")
+		return refuse("InvalidArgument", "Copy Source must mention the source bucket and key: sourcebucket/sourcekey")
 	}
 	from := *q
 	from.bucketName, from.key, from.query = bucket, key, values
 	if from.b, err = q.openBucket(bucket); err != nil {
-		return nil, err
-	}
-	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.ownerOf(from.b)).ID {
-		return nil, refuse("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
-	}
-	s := &source{from: &from}
-	if s.o, err = s.from.wanted("s3:GetObject"); err != nil {
-		return nil, err
-	}
-	secret, err := sourceKeyOf(q.r)
-	if err == nil {
-		err = s.o.unlock(s.from, secret)
-	}
-	if err != nil {
-		return nil, err
-	}
-	c := conditionsOf(q.r.Header, "X-Amz-Copy-Source-")
-	if err := c.check(s.o); err != nil {
-		return nil, failed("x-amz-copy-source-if-") // also where a read would answer "not modified"
-	}
-	return s, nil
-}
-
-// errChanged says that a source was written while it was copied: what is described is not what
-// was copied.
-var errChanged = fsapi.Errorf(fsapi.Conflict, "the source was written to while it was copied: try again")
-
-// unchanged calls fn again while it finds that its source is being written.
-func unchanged(fn func() error) error {
-	for range 3 {
-		if err := fn(); !errors.Is(err, errChanged) {
-			return err
-		}
-	}
-	return errChanged
-}
-
-// still is errChanged where an open source is not as it was looked at.
-func (s *source) still(ctx context.Context, f vfs.File) error {
-	a, err := f.Attr(ctx)
-	if err == nil && !sameContent(&a, &s.o.attr) {
-		err = errChanged
-	}
-	return err
-}
-
-func (q *request) copyObject() error { return unchanged(q.copyOnce) }
-
-// copyOnce makes an object of another one, whose bytes it shares.
-func (q *request) copyOnce() error {
-	s, err := q.copySource()
-	if err != nil {
 		return err
 	}
+	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.ownerOf(from.b)).ID {
+		return refuse("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
+	}
+	attempts := 0
+	return readObject(&from, "s3:GetObject", func(o *object) error {
+		secret, err := sourceKeyOf(q.r)
+		if err == nil {
+			err = o.unlock(&from, secret)
+		}
+		if err != nil {
+			return err
+		}
+		c := conditionsOf(q.r.Header, "X-Amz-Copy-Source-")
+		if err := c.check(o); err != nil {
+			return failed("x-amz-copy-source-if-") // also where a read would answer "not modified"
+		}
+		// use opens the source as late as it can, so that the copy is recent. Frequent uploads must not starve it.
+		if attempts++; attempts > 1 {
+			if err := o.open(q.ctx, &from); err != nil {
+				return err
+			}
+		}
+		return use(&source{from: &from, o: o})
+	})
+}
+
+func (q *request) copyObject() error { return q.copySource(q.copyOnce) }
+
+// copyOnce makes an object of another one, whose bytes it shares.
+func (q *request) copyOnce(s *source) error {
 	rec, err := q.copiedRecord(s)
 	if err != nil {
 		return err
@@ -133,13 +110,16 @@ func (q *request) putCopy(t *target, s *source, rec *record) (fsapi.Attr, error)
 		return q.store(t, rec, nil)
 	}
 	return q.aside(t, rec, func(f vfs.File) error {
+		if err := s.o.open(q.ctx, s.from); err != nil {
+			return err
+		}
 		if !s.sameKey(rec) {
 			return s.recrypt(q, f, rec)
 		}
 		if rec.key != nil { // the copy shares the ciphertext
 			rec.key, rec.SSE = s.o.rec.key, s.o.rec.SSE
 		}
-		if err := s.copy(q, f, 0, span{0, s.o.attr.Size}); err != nil {
+		if err := vfs.CopyContent(q.ctx, s.o.content, 0, f, 0, s.o.attr.Size); err != nil {
 			return err
 		}
 		return s.sumAsked(q, whole, rec)
@@ -210,54 +190,6 @@ func (q *request) copiedRecord(s *source) (record, error) {
 		rec.Sum, rec.Parts = old.Sum, old.Parts
 	}
 	return rec, nil
-}
-
-// copy brings a part of the source's file, as it is stored, into a file: by sharing what is stored where both are in
-// one volume.
-func (s *source) copy(q *request, to vfs.File, at int64, part span) error {
-	if s.o.rec.Folder {
-		return nil
-	}
-	from, err := s.from.b.fs.Open(q.ctx, s.from.cred, s.o.attr.Ino, vfs.OpenRead)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = from.Close() }() // it is only read
-	if s.from.b.volume == q.b.volume {
-		if err := copyRange(q.ctx, from, part, to, at); err != nil {
-			return err
-		}
-		return s.still(q.ctx, from)
-	}
-	buf := make([]byte, readPiece)
-	for part.n > 0 {
-		n, err := from.ReadAt(q.ctx, buf[:min(int64(len(buf)), part.n)], part.off)
-		if err == nil && n == 0 {
-			err = io.ErrUnexpectedEOF
-		}
-		if err == nil {
-			_, err = to.WriteAt(q.ctx, buf[:n], at)
-		}
-		if err != nil {
-			return err
-		}
-		part.off, part.n, at = part.off+int64(n), part.n-int64(n), at+int64(n)
-	}
-	return s.still(q.ctx, from)
-}
-
-func copyRange(ctx context.Context, from vfs.File, part span, to vfs.File, at int64) error {
-	for part.n > 0 {
-		n, err := from.CopyRange(ctx, part.off, to, at, part.n)
-		if err != nil {
-			return err
-		}
-		if n == 0 {
-			return refuse("InternalError", "The copy source was truncated during the copy")
-		}
-		part.off, part.n, at = part.off+n, part.n-n, at+n
-	}
-	return nil
 }
 
 // copiedSpan is the part of a source that the header x-amz-copy-source-range names.

@@ -2,7 +2,6 @@ package s3
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"net/http"
 	"strconv"
@@ -20,37 +19,35 @@ const readPiece = 1 << 20
 func (q *request) getObject() error {
 	h := q.w.Header()
 	before := h.Clone()
-	for {
-		o, err := q.wanted("s3:GetObject")
-		if err != nil {
-			return err
+	var failed error // after the header was sent
+	err := readObject(q, "s3:GetObject", func(o *object) error {
+		err := q.send(o)
+		if q.sent {
+			failed = err
+			return nil
 		}
-		again, err := q.send(o)
-		if !q.sent { // what was said of the object is not true of what is answered
-			clear(h)
-			maps.Copy(h, before)
-		}
-		if !again {
-			return err
-		}
-	}
+		clear(h) // what was said of the object is not true of what is answered
+		maps.Copy(h, before)
+		return err
+	})
+	return cmp.Or(err, failed)
 }
 
 // span is a part of an object, in bytes.
 type span struct{ off, n int64 }
 
-// send answers with an object. again: it was replaced before anything was sent.
-func (q *request) send(o *object) (again bool, err error) {
+// send answers with an object.
+func (q *request) send(o *object) error {
 	if err := o.unlockNamed(q); err != nil {
-		return errors.Is(err, errChanged), err
+		return err
 	}
 	c := conditionsOf(q.r.Header, "")
 	if err := c.check(o); err != nil {
-		return false, err
+		return err
 	}
 	part, status, err := q.part(o)
 	if err != nil {
-		return false, err
+		return err
 	}
 	h := q.w.Header()
 	o.show(h)
@@ -61,7 +58,7 @@ func (q *request) send(o *object) (again bool, err error) {
 		o.showSum(h, part)
 	}
 	if err := q.overrides(h); err != nil {
-		return false, err
+		return err
 	}
 	httpdoor.SetType(h, h.Get("Content-Type"))
 	if status == http.StatusPartialContent {
@@ -69,17 +66,16 @@ func (q *request) send(o *object) (again bool, err error) {
 	}
 	if q.r.Method == http.MethodHead || part.n == 0 {
 		contentLength(h, part.n)
-		return false, q.empty(status)
+		return q.empty(status)
 	}
 	return q.stream(o, part, status)
 }
 
-// stream sends the bytes. Those of a small object are read first: it may be replaced in its
-// place, and then the headers would speak of other bytes.
-func (q *request) stream(o *object, part span, status int) (again bool, err error) {
-	buf, release := q.readBuffer(o, part)
+// stream sends the bytes. The header waits for the first of them, so that an error can still be answered.
+func (q *request) stream(o *object, part span, status int) error {
+	buf, release := httpdoor.Borrow(q.ctx, int(min(readPiece, part.n)))
 	defer release()
-	reading := q.ctx // which stays as it is: the next attempt may find a small object, and must read that at once
+	reading := q.ctx
 	if part.n > readPiece {
 		reading = vfs.WithShortReads(reading)
 	}
@@ -87,51 +83,32 @@ func (q *request) stream(o *object, part span, status int) (again bool, err erro
 	if o.encrypted == nil {
 		ctx = vfs.WithFirstRead(reading, &vfs.FirstRead{P: buf, Off: part.off})
 	}
-	f, err := q.b.fs.Open(ctx, q.cred, o.attr.Ino, vfs.OpenRead)
-	if err != nil {
-		return isGone(err), err
+	if err := o.open(ctx, q); err != nil {
+		return err
 	}
-	f = o.plaintext(f, part)
-	defer func() { _ = f.Close() }() // it is only read
+	f := o.plaintext(part)
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
 	for off, left := part.off, part.n; left > 0; ctx = reading {
 		n, err := f.ReadAt(vfs.WithReadEnd(ctx, part.off+part.n), buf[:min(int64(len(buf)), left)], off)
 		if err == nil && n == 0 {
-			err = fsapi.Errorf(fsapi.Stale, "the object was cut while it was read")
+			err = vfs.ErrChanged
+		}
+		if err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "read "+q.key)
 		}
 		if !q.sent {
-			now, aerr := f.Attr(ctx)
-			if aerr == nil && !sameContent(&now, &o.attr) {
-				return true, nil
-			}
-			if err = cmp.Or(err, aerr); err != nil {
-				return false, fsapi.Wrap(fsapi.KindOf(err), err, "read "+q.key)
-			}
 			contentLength(q.w.Header(), part.n)
 			q.w.WriteHeader(status)
 			q.sent = true
 		}
-		if err != nil {
-			return false, err
-		}
 		_ = conn.SetWriteDeadline(deadline(true))
 		if _, err := q.w.Write(buf[:n]); err != nil {
-			return false, nil // the client went away
+			return nil // the client went away
 		}
 		off, left = off+int64(n), left-int64(n)
 	}
-	return false, nil
-}
-
-// readBuffer lends the buffer for stream. It holds all that is wanted of a small object.
-func (q *request) readBuffer(o *object, part span) (buf []byte, release func()) {
-	buf, release = httpdoor.Borrow(q.ctx, int(min(readPiece, part.n)))
-	if o.attr.Size <= readPiece && int64(len(buf)) < part.n {
-		release()
-		return make([]byte, part.n), func() {}
-	}
-	return buf, release
+	return nil
 }
 
 func isGone(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }

@@ -109,7 +109,7 @@ func (q *request) identify(o *object) error {
 	}
 	a, err := q.b.fs.Lookup(q.ctx, q.root, o.dir, o.file) // the version with its id may be the one that replaced it
 	if errors.Is(err, fsapi.NotExist) || err == nil && a.Ino != o.attr.Ino {
-		return fsapi.Errorf(fsapi.Stale, "%s was replaced meanwhile", o.path)
+		return o.replaced()
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -18,6 +19,7 @@ type object struct {
 	rec  record
 	// encrypted is set by unlock, for an object with a client's key.
 	encrypted *ssec.Object
+	content   vfs.File   // set by open
 	seen      vfs.Xattrs // by the lookup of its name, until load has used it
 	dir       fsapi.Ino  // of its name
 	file      string     // its name there
@@ -124,13 +126,28 @@ func (q *request) load(o *object) error {
 		if o.rec = readRecord(v); o.rec.at == 0 || o.rec.speaksOf(&o.attr) {
 			return nil
 		}
-		now, err := q.b.fs.Getattr(q.ctx, o.attr.Ino)
-		if err != nil || now.Change == o.attr.Change {
+		now, err := o.attrAgain(q)
+		if err != nil || now.Change <= o.attr.Change {
 			return err
 		}
-		o.attr = now
+		if o.attr = now; o.rec.speaksOf(&now) && o.rec.at >= now.Ctime.UnixNano() { // else its tags may have changed, too
+			return nil
+		}
 	}
 	return nil
+}
+
+// attrAgain reads the attributes once more. If the record is newer than they are, a cache or an unfinished
+// transaction may give the old ones again. An open with vfs.OpenScan passes the first and waits for the second.
+func (o *object) attrAgain(q *request) (fsapi.Attr, error) {
+	if o.attr.Type != fsapi.TypeRegular || o.rec.at <= o.attr.Ctime.UnixNano() {
+		return q.b.fs.Getattr(q.ctx, o.attr.Ino)
+	}
+	f, a, err := httpdoor.OpenContent(q.ctx, q.b.fs, q.root, o.attr.Ino, vfs.OpenRead|vfs.OpenScan)
+	if err != nil {
+		return a, err
+	}
+	return a, f.Close()
 }
 
 // walkTo finds the directory of a place: NoSuchKey.

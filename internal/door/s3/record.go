@@ -122,9 +122,6 @@ func (r *record) speaksOf(a *fsapi.Attr) bool {
 	return r.at != 0 && r.at != noContent && a.HasContent(r.at) || r.Folder && a.Type == fsapi.TypeDirectory
 }
 
-// sameContent reports whether two looks at a file saw the same content.
-func sameContent(a, b *fsapi.Attr) bool { return a.Size == b.Size && a.HasContent(b.ContentStamp()) }
-
 // sum is the checksum of a kind; nil: there is none.
 func (r *record) sum(kind checksum.Algorithm) *sumRecord {
 	switch {

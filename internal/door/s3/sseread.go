@@ -36,7 +36,7 @@ func (o *object) unlockNamed(q *request) error {
 
 // unlock checks the key that a request brings for an object, or that it needs none. The object then describes
 // its plaintext, and its record must not be saved. With a key the file decides, whatever the record says: so
-// a request with a key gets authenticated bytes or an error. errChanged.
+// a request with a key gets authenticated bytes or an error. It may open the object.
 func (o *object) unlock(q *request, key clientKey) error {
 	if key == nil {
 		if _, encrypted := o.rec.plainSize(&o.attr); encrypted {
@@ -66,19 +66,10 @@ func (o *object) unlock(q *request, key clientKey) error {
 }
 
 func (o *object) readHeader(q *request, key clientKey) (*ssec.Object, error) {
-	f, err := q.b.fs.Open(q.ctx, q.cred, o.attr.Ino, vfs.OpenRead)
-	if isGone(err) {
-		return nil, errChanged
-	}
-	if err != nil {
+	if err := o.open(q.ctx, q); err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // it is only read
-	opened, err := ssec.Open(fileReader{vfs.WithReadEnd(q.ctx, ssec.HeaderSize(1)), f}, o.attr.Size, key)
-	if now, aerr := f.Attr(q.ctx); aerr == nil && !sameContent(&now, &o.attr) {
-		return nil, errChanged
-	}
-	return opened, err
+	return ssec.Open(fileReader{vfs.WithReadEnd(q.ctx, ssec.HeaderSize(1)), o.content}, o.attr.Size, key)
 }
 
 func asCorrupt(err error) error {
@@ -89,11 +80,11 @@ func asCorrupt(err error) error {
 }
 
 // plaintext returns the open file of an object as its client sees it, for reading a span.
-func (o *object) plaintext(f vfs.File, wanted span) vfs.File {
+func (o *object) plaintext(wanted span) vfs.File {
 	if o.encrypted == nil {
-		return f
+		return o.content
 	}
-	return &decryptedFile{File: f, reader: o.encrypted.NewReader(), end: o.encrypted.StoredEnd(wanted.off + wanted.n)}
+	return &decryptedFile{File: o.content, reader: o.encrypted.NewReader(), end: o.encrypted.StoredEnd(wanted.off + wanted.n)}
 }
 
 // decryptedFile is a file whose ReadAt, alone, is about the plaintext. It is for one goroutine.

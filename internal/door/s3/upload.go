@@ -239,10 +239,8 @@ func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File)
 	return q.durable()
 }
 
-func (q *request) copyPart() error { return unchanged(q.copyPartOnce) }
-
-// copyPartOnce makes a part of another object.
-func (q *request) copyPartOnce() error {
+// copyPart makes a part of another object.
+func (q *request) copyPart() error {
 	n, err := q.partNumber()
 	if err != nil {
 		return err
@@ -251,10 +249,10 @@ func (q *request) copyPartOnce() error {
 	if err != nil {
 		return err
 	}
-	s, err := q.copySource()
-	if err != nil {
-		return err
-	}
+	return q.copySource(func(s *source) error { return q.copyPartOnce(u, n, s) })
+}
+
+func (q *request) copyPartOnce(u *upload, n int, s *source) error {
 	part, err := q.copiedSpan(s)
 	if err != nil {
 		return err
@@ -264,10 +262,13 @@ func (q *request) copyPartOnce() error {
 		return err
 	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
+		if err := s.o.open(q.ctx, s.from); err != nil {
+			return err
+		}
 		if rec.key != nil || s.o.encrypted != nil {
 			return s.hash(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
 		}
-		if err := s.copy(q, f, 0, part); err != nil {
+		if err := vfs.CopyContent(q.ctx, s.o.content, part.off, f, 0, part.n); err != nil {
 			return err
 		}
 		return s.hash(q, part, u.Sum, &rec, io.Discard)

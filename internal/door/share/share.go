@@ -3,6 +3,7 @@ package share
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"mime"
 	"net/http"
@@ -123,17 +124,33 @@ func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below st
 	if r.Method == http.MethodPut {
 		below, name = path.Split(below)
 	}
-	p, err := d.find(ctx, who, link, below)
+	var p *place
+	var failed error // after the response was begun
+	err := vfs.ReadCurrent(ctx, func() (_ fsapi.Attr, err error) {
+		if p, err = d.find(ctx, who, link, below); err != nil {
+			return fsapi.Attr{}, err
+		}
+		return p.attr, nil
+	}, func(*fsapi.Attr) error {
+		switch {
+		case r.Method == http.MethodPut:
+			d.upload(w, r, p, name)
+		case p.attr.Type == fsapi.TypeRegular:
+			sent, err := p.file(w, r)
+			if !sent {
+				return err
+			}
+			failed = err
+		default:
+			failed = p.folder(w, r)
+		}
+		return nil
+	})
 	if err != nil {
 		d.refuse(w, err)
-		return
 	}
-	if r.Method == http.MethodPut {
-		d.upload(w, r, p, name)
-		return
-	}
-	if err := p.serve(w, r); err != nil {
-		d.o.Log.Warn("share: response cut short", "link", link.ID, "err", err)
+	if failed != nil {
+		d.o.Log.Warn("share: response cut short", "link", link.ID, "err", failed)
 		panic(http.ErrAbortHandler) // nobody is to take a part for the whole
 	}
 }
@@ -202,11 +219,9 @@ func (p *place) name() string {
 	return p.link.Volume
 }
 
-// serve answers. An error is one after the beginning of the answer.
-func (p *place) serve(w http.ResponseWriter, r *http.Request) error {
+// folder answers for a directory. An error is one after the beginning of the answer.
+func (p *place) folder(w http.ResponseWriter, r *http.Request) error {
 	switch {
-	case p.attr.Type == fsapi.TypeRegular:
-		return p.file(w, r)
 	case r.URL.Query().Has("zip") && !p.link.blind():
 		w.Header().Set("Content-Type", "application/zip")
 		w.Header().Set("Content-Disposition", Attachment(p.name()+".zip"))
@@ -227,24 +242,24 @@ func Attachment(name string) string {
 	return mime.FormatMediaType("attachment", map[string]string{"filename": strings.ToValidUTF8(name, "_")})
 }
 
-func (p *place) file(w http.ResponseWriter, r *http.Request) error {
-	f, err := p.fs.Open(r.Context(), cred, p.attr.Ino, vfs.OpenRead)
+// file answers with one version of a file. Its results are those of httpdoor.Content.Serve.
+func (p *place) file(w http.ResponseWriter, r *http.Request) (sent bool, err error) {
+	f, a, err := httpdoor.OpenContent(r.Context(), p.fs, cred, p.attr.Ino, vfs.OpenRead)
 	if err != nil {
-		refuseRead(w, err)
-		return nil
+		return false, err
 	}
 	defer func() { _ = f.Close() }() // reading said what went wrong
-	c := httpdoor.NewContent(r.Context(), f, p.attr.Size)
+	c := httpdoor.NewContent(r.Context(), f, a.Size)
 	kind := cmp.Or(httpdoor.MediaType(p.name()), "application/octet-stream")
 	httpdoor.SetType(w.Header(), kind)
 	if httpdoor.Active(kind) || r.URL.Query().Has("download") {
 		w.Header().Set("Content-Disposition", Attachment(p.name()))
 	}
-	w.Header().Set("ETag", httpdoor.ETag(&p.attr))
-	sent, err := c.Serve(w, r, p.name(), p.attr.Mtime)
-	if err != nil && !sent { // the cause names drives, which are not a visitor's business
+	w.Header().Set("ETag", httpdoor.ETag(&a))
+	sent, err = c.Serve(w, r, p.name(), a.Mtime)
+	if err != nil && !sent && !errors.Is(err, vfs.ErrChanged) { // the cause names drives, which are not a visitor's business
 		http.Error(w, "The server cannot read this file: its data is lost or unreachable. Tell whoever gave you the link.", httpdoor.Status(fsapi.KindOf(err)))
-		return nil
+		return true, nil
 	}
-	return err
+	return sent, err
 }

@@ -169,7 +169,7 @@ func (m *Maker) remember(ctx context.Context, o *Original, e entry, image []byte
 	if err != nil {
 		return err
 	}
-	if now.Size != o.Attr.Size || now.ContentVersion() != o.Attr.ContentVersion() {
+	if !vfs.SameContent(&now, &o.Attr) {
 		return fsapi.Errorf(fsapi.Busy, "the file is being written: try again later")
 	}
 	record := append([]byte{isImage}, image...)

@@ -88,6 +88,9 @@ func showSums(_ *request, x *writer, p *place) (bool, error) {
 // files of equal size for equal. A file that cannot be read has none, and is still listed.
 func findSums(q *request, x *writer, p *place) error {
 	value, err := p.fs.Getxattr(q.ctx, cred, p.attr.Ino, sumsXattr)
+	if errors.Is(err, fsapi.Stale) {
+		return err
+	}
 	if err != nil && !errors.Is(err, fsapi.NoAttr) { // also for who may not read the file
 		return q.ctx.Err()
 	}
@@ -102,7 +105,9 @@ func findSums(q *request, x *writer, p *place) error {
 			return err
 		}
 	}
-	if value, err = readSums(q, p); err != nil {
+	if value, err = readSums(q, p); errors.Is(err, fsapi.Stale) {
+		return err
+	} else if err != nil {
 		q.d.o.Log.Debug("webdav: a file is listed without checksums", "path", p.path, "err", err)
 		return q.ctx.Err()
 	}
@@ -113,25 +118,17 @@ func findSums(q *request, x *writer, p *place) error {
 
 // readSums reads a file, and returns a value of sumsXattr. It brings p.attr up to date.
 func readSums(q *request, p *place) ([]byte, error) {
-	f, err := p.fs.Open(q.ctx, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenScan)
+	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenScan)
 	if err != nil {
 		return nil, err
 	}
 	defer release(f)
-	before, err := f.Attr(q.ctx)
-	if err != nil {
-		return nil, err
-	}
 	d := newDigest("")
-	if _, err := io.Copy(d, httpdoor.NewContent(q.ctx, f, min(before.Size, maxSummed))); err != nil {
+	if _, err := io.Copy(d, httpdoor.NewContent(q.ctx, f, min(a.Size, maxSummed))); err != nil {
 		return nil, err
 	}
-	after, err := f.Attr(q.ctx)
-	if err != nil {
-		return nil, err
-	}
-	p.attr = after
-	return d.stamped(&before), nil // which does not count if the file was written meanwhile
+	p.attr = a
+	return d.stamped(&a), nil
 }
 
 // keepSums saves the next listing from reading the file. To set the attribute changes the file's entity tag,
@@ -144,8 +141,8 @@ func keepSums(q *request, p *place, value []byte) {
 		q.d.sums.put(p, value)
 		return
 	}
-	if now, err := p.fs.Getattr(q.ctx, p.attr.Ino); err == nil {
-		p.attr, p.sums = now, sumsOf(value, &now)
+	if now, err := p.fs.Getattr(q.ctx, p.attr.Ino); err == nil && vfs.SameContent(&now, &p.attr) {
+		p.attr = now
 	}
 }
 

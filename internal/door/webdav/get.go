@@ -2,7 +2,6 @@ package webdav
 
 import (
 	"cmp"
-	"errors"
 	"net/http"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -18,17 +17,32 @@ func mediaType(name string) string {
 
 // get answers GET and HEAD; http.ServeContent does ranges and conditions.
 func (q *request) get() error {
-	p, f, err := q.open()
-	if err != nil {
+	var p *place
+	var failed error // after the header was sent
+	err := vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
+		if p, err = q.regular(); err != nil {
+			return fsapi.Attr{}, err
+		}
+		return p.attr, nil
+	}, func(*fsapi.Attr) error {
+		sent, err := q.send(p)
+		if sent {
+			failed, err = err, nil
+		}
 		return err
+	})
+	return cmp.Or(err, cut(failed))
+}
+
+// send answers with one version of a file. Its results are those of httpdoor.Content.Serve.
+func (q *request) send(p *place) (sent bool, err error) {
+	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead)
+	if err != nil {
+		return false, err
 	}
 	defer release(f)
 	if err := q.checkIf(); err != nil {
-		return err
-	}
-	a, err := f.Attr(q.ctx)
-	if err != nil {
-		return err
+		return false, err
 	}
 	h := q.w.Header()
 	httpdoor.SetType(h, mediaType(p.name))
@@ -36,12 +50,7 @@ func (q *request) get() error {
 	if q.r.Method == http.MethodHead { // which has no parts (RFC 9110, 14.2)
 		q.r.Header.Del("Range")
 	}
-	c := httpdoor.NewContent(q.ctx, f, a.Size)
-	sent, err := c.Serve(q.w, q.r, p.name, api.NearTime(a.Mtime))
-	if !sent {
-		return err
-	}
-	return cut(err)
+	return httpdoor.NewContent(q.ctx, f, a.Size).Serve(q.w, q.r, p.name, api.NearTime(a.Mtime))
 }
 
 // cut is an error after part of an answer was sent.
@@ -52,27 +61,22 @@ func cut(err error) error {
 	return &cutError{err}
 }
 
-// open opens the file that the request is about. One that another takes the place of
-// meanwhile is looked for again, as there was one at every moment.
-func (q *request) open() (*place, vfs.File, error) {
-	for try := 1; ; try++ {
-		p, err := q.existing(true)
-		if err != nil {
-			return nil, nil, err
-		}
-		if p.isDir() {
-			if err := p.fs.MayDescribe(q.ctx, p.path, true); err != nil && !p.isRoot() {
-				return nil, nil, err
-			}
-			return nil, nil, refuse(http.StatusMethodNotAllowed, "%s is a directory: open this address with a WebDAV client, such as a file manager", q.shownPath(p))
-		}
-		if p.attr.Type != fsapi.TypeRegular {
-			return nil, nil, fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", q.shownPath(p))
-		}
-		if f, err := p.fs.Open(q.ctx, cred, p.attr.Ino, vfs.OpenRead); !errors.Is(err, fsapi.Stale) || try == mostTries {
-			return p, f, err
-		}
+// regular finds the regular file that the request is about.
+func (q *request) regular() (*place, error) {
+	p, err := q.existing(true)
+	if err != nil {
+		return nil, err
 	}
+	if p.isDir() {
+		if err := p.fs.MayDescribe(q.ctx, p.path, true); err != nil && !p.isRoot() {
+			return nil, err
+		}
+		return nil, refuse(http.StatusMethodNotAllowed, "%s is a directory: open this address with a WebDAV client, such as a file manager", q.shownPath(p))
+	}
+	if p.attr.Type != fsapi.TypeRegular {
+		return nil, fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", q.shownPath(p))
+	}
+	return p, nil
 }
 
 // release closes a file that was only read: nothing can be lost.

@@ -32,6 +32,9 @@ func (p *place) there() bool  { return p.attr.Ino != 0 }
 func (p *place) isDir() bool  { return p.attr.Type == fsapi.TypeDirectory }
 func (p *place) isRoot() bool { return p.path == "" }
 
+// entry is the place as a listing of its directory has it.
+func (p *place) entry() *fsapi.Dirent { return &fsapi.Dirent{Name: p.name, Attr: p.attr} }
+
 // key is the place as locks know it.
 func (p *place) key() key { return key{p.volume, p.path} }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // asked is what a PROPFIND wants to know.
@@ -150,6 +151,20 @@ func (q *request) follow(m *place) bool {
 
 // describe writes the response of one place. It writes nothing where there is an error.
 func (q *request) describe(x *writer, p *place, a *asked) error {
+	first := true
+	return vfs.ReadCurrent(q.ctx, func() (fsapi.Attr, error) {
+		if first {
+			first = false
+			return p.attr, nil
+		}
+		return vfs.Walk(q.ctx, p.fs, cred, p.path, false) // p.name may be that of a symlink to it
+	}, func(now *fsapi.Attr) error {
+		p.attr = *now
+		return q.describeOnce(x, p, a)
+	})
+}
+
+func (q *request) describeOnce(x *writer, p *place, a *asked) error {
 	if p.attr.Type == fsapi.TypeRegular && slices.Contains(a.names, name{ownCloudNS, "checksums"}) {
 		if err := findSums(q, x, p); err != nil {
 			return err

@@ -158,8 +158,14 @@ func (t *transfer) free() error {
 func (t *transfer) build() error {
 	dst := t.dst
 	tmp := dst.fs.TempName("copy", dst.name)
-	c := &copier{ctx: t.ctx, from: t.src.fs, to: dst.fs, flat: t.flat, sync: !t.src.isDir()}
-	err := c.copy(&t.src.attr, dst.dir.Ino, tmp)
+	c := &copier{ctx: t.ctx, from: t.src.fs, to: dst.fs, flat: t.flat, move: t.move, sync: !t.src.isDir()}
+	if !t.src.isDir() {
+		c.admit = func(a *fsapi.Attr) error { // it may be newer than the one that the conditions held for
+			t.src.attr = *a
+			return t.holdsFor(t.src)
+		}
+	}
+	_, err := c.copy(t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
 	if err == nil && t.src.isDir() {
 		err = dst.fs.Syncfs(t.ctx)
 	}

@@ -1,0 +1,51 @@
+package s3
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// readObject is vfs.ReadCurrent for the object that a request names, if action is allowed on it. read may open it.
+func readObject(q *request, action string, read func(*object) error) error {
+	var o *object
+	return vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
+		if o, err = q.wanted(action); err != nil {
+			return fsapi.Attr{}, err
+		}
+		return o.attr, nil
+	}, func(*fsapi.Attr) error {
+		defer o.close()
+		return read(o)
+	})
+}
+
+// open sets o.content, unless it is set or o is a folder. It fails with fsapi.Stale if the file no longer has the
+// content that o describes.
+func (o *object) open(ctx context.Context, q *request) error {
+	if o.content != nil || o.attr.Type == fsapi.TypeDirectory {
+		return nil
+	}
+	f, a, err := httpdoor.OpenContent(ctx, q.b.fs, q.cred, o.attr.Ino, vfs.OpenRead)
+	if err != nil {
+		return err
+	}
+	if o.content = f; !vfs.SameContent(&a, &o.attr) {
+		o.close()
+		return o.replaced()
+	}
+	return nil
+}
+
+func (o *object) close() {
+	if o.content != nil {
+		_ = o.content.Close() // it was only read
+		o.content = nil
+	}
+}
+
+func (o *object) replaced() error {
+	return fsapi.Errorf(fsapi.Stale, "%s was replaced meanwhile", o.path)
+}
