@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 type getCmd struct {
@@ -158,6 +159,9 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
 			return fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q, which is not a valid name", p, name)
 		}
+		if vfs.UploadTemp(name) {
+			return nil
+		}
 		if e.Type != "directory" && e.Type != "file" && e.Type != "symlink" {
 			fmt.Fprintf(os.Stderr, "strake: %s is not a regular file: skipped; strake sync copies it\n", printable(path.Join(p, name)))
 			return nil
@@ -193,6 +197,9 @@ func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 		return err
 	}
 	defer resp.Body.Close()
+	if mtime, err := api.ParseTime(resp.Header.Get(api.MtimeHeader)); err == nil { // m may be of an earlier version
+		m.Mtime = mtime
+	}
 	body := &counter{r: resp.Body, tick: func(n int64) { w.bar.show("get "+printable(to), n, resp.ContentLength, size) }}
 	if fi, err := os.Stat(to); err == nil && !fi.Mode().IsRegular() && !fi.IsDir() {
 		return w.device(to, body)

@@ -159,7 +159,7 @@ var layers = []layer{
 	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
 	{pkg: "client/fusemount"},
 	{pkg: "client/launchd"},
-	{pkg: "client/transfer", imports: "client"},
+	{pkg: "client/transfer", imports: "client vfs"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/pod", imports: "core/config client"},
 	{pkg: "client/samba", imports: "core/osfs"},

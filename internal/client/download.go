@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,8 @@ type download struct {
 
 // explained wraps the body of the answer to a GET that supports ranges.
 func (c *Client) explained(ctx context.Context, path string, q url.Values, resp *http.Response) io.ReadCloser {
-	d := &download{ReadCloser: resp.Body, why: func(off int64) error { return c.probe(ctx, path, q, off) }}
+	etag := resp.Header.Get("ETag")
+	d := &download{ReadCloser: resp.Body, why: func(off int64) error { return c.probe(ctx, path, q, etag, off) }}
 	_, _ = fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-", &d.off) // without the header it starts at 0
 	return d
 }
@@ -45,10 +47,13 @@ func (d *download) Read(p []byte) (int, error) {
 }
 
 // probe returns why the server cannot read a file at or shortly after off; nil: it can, or does not say.
-func (c *Client) probe(ctx context.Context, path string, q url.Values, off int64) error {
+func (c *Client) probe(ctx context.Context, path string, q url.Values, etag string, off int64) error {
 	end := off + probeBytes
 	for range maxProbes {
-		resp, err := c.do(ctx, http.MethodGet, path, q, http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, end)}}, nil)
+		resp, err := c.do(ctx, http.MethodGet, path, q, http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, end)}, "If-Match": {cmp.Or(etag, "*")}}, nil)
+		if errors.Is(err, fsapi.Precondition) {
+			return fsapi.Errorf(fsapi.Conflict, "the download was cut, and the file has changed: try again, or read it from a snapshot")
+		}
 		if err != nil {
 			if errors.Is(err, fsapi.IO) || errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.TimedOut) || errors.Is(err, fsapi.Archived) {
 				return err

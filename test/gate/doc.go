@@ -9,6 +9,8 @@
 // because the door cannot do the thing at all. At the end each identity is revoked while its
 // connections are open.
 //
+// TestReadDuringOverwrite uses the same server and clients to check that a read returns one version (D23).
+//
 // The test runs in its own network, mount and PID namespaces. That needs root on Linux; elsewhere
 // it is skipped.
 //

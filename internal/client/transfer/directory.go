@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // dir copies what a directory holds, and then what is below.
@@ -16,7 +17,7 @@ func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
 	if ctx.Err() != nil {
 		return
 	}
-	list, err := s.Tree.List(ctx, p)
+	list, err := s.list(ctx, p)
 	if err != nil {
 		r.fail(ctx, path.Join(s.Tree.String(), p), err)
 		return
@@ -54,6 +55,12 @@ func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
 	for _, sub := range below {
 		r.spawn(wg, func() { r.dir(ctx, wg, s, sub) })
 	}
+}
+
+// list is Tree.List without the uploads that are under way.
+func (s Source) list(ctx context.Context, dir string) ([]Entry, error) {
+	list, err := s.Tree.List(ctx, dir)
+	return slices.DeleteFunc(list, func(e Entry) bool { return vfs.UploadTemp(e.Name()) }), err
 }
 
 // oldNames is what a directory of the destination holds; what a copy that was

@@ -208,6 +208,8 @@ func (r *localReader) Section(_ context.Context, off, n int64) (io.ReadCloser, e
 	return io.NopCloser(io.NewSectionReader(r.f, off, n)), nil
 }
 
+func (r *localReader) Mtime() time.Time { return time.Unix(r.st.Mtim.Unix()) }
+
 func (r *localReader) Changed(context.Context) (bool, error) {
 	var now unix.Stat_t
 	if err := unix.Fstat(int(r.f.Fd()), &now); err != nil {

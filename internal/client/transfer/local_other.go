@@ -142,6 +142,8 @@ func (r *localReader) Section(_ context.Context, off, n int64) (io.ReadCloser, e
 	return io.NopCloser(io.NewSectionReader(r.f, off, n)), nil
 }
 
+func (r *localReader) Mtime() time.Time { return r.st.ModTime() }
+
 func (r *localReader) Changed(context.Context) (bool, error) {
 	now, err := r.f.Stat()
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -12,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
@@ -24,13 +24,14 @@ type Remote struct {
 	c      *client.Client
 	volume string
 	root   string
+	older  atomic.Bool // the server is of a release whose downloads may mix versions: they lack api.MtimeHeader
 }
 
 var _ Tree = (*Remote)(nil)
 
 // NewRemote is the tree below root of a volume ("": the default one).
 func NewRemote(c *client.Client, volume, root string) *Remote {
-	return &Remote{c, volume, path.Join("/", root)}
+	return &Remote{c: c, volume: volume, root: path.Join("/", root)}
 }
 
 // String implements Tree.
@@ -137,59 +138,6 @@ func entryFrom(p string, m *api.Meta) Entry {
 		e.Xattrs[name] = v
 	}
 	return e
-}
-
-// remoteReader is a file of the server.
-type remoteReader struct {
-	r    *Remote
-	p    string
-	size int64
-	etag string
-}
-
-// Open implements Tree.
-func (r *Remote) Open(ctx context.Context, p string) (Reader, error) {
-	m, err := get[api.Meta](ctx, r, "/v1/meta", p, nil)
-	if err != nil {
-		return nil, err
-	}
-	return &remoteReader{r, p, m.Size, m.ETag}, nil
-}
-
-func (f *remoteReader) Size() int64 { return f.size }
-func (f *remoteReader) Close()      {}
-
-func (f *remoteReader) Ranges(ctx context.Context, fn func(off, n int64) error) error {
-	for from := int64(0); ; {
-		page, err := get[api.Ranges](ctx, f.r, "/v1/ranges", f.p, url.Values{"from": {strconv.FormatInt(from, 10)}})
-		if err != nil {
-			return err
-		}
-		for _, x := range page.Ranges {
-			if n := min(x.Len, f.size-x.Off); n > 0 {
-				if err := fn(x.Off, n); err != nil {
-					return err
-				}
-			}
-		}
-		if from = page.Next; from == 0 {
-			return nil
-		}
-	}
-}
-
-func (f *remoteReader) Section(ctx context.Context, off, n int64) (io.ReadCloser, error) {
-	h := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+n-1)}}
-	resp, err := f.r.do(ctx, "GET", "/v1/files", f.p, nil, h, nil)
-	if err != nil {
-		return nil, err
-	}
-	return resp.Body, nil
-}
-
-func (f *remoteReader) Changed(ctx context.Context) (bool, error) {
-	m, err := get[api.Meta](ctx, f.r, "/v1/meta", f.p, nil)
-	return m.ETag != f.etag, err
 }
 
 // Bounds of a request to /v1/batch, well below the server's.

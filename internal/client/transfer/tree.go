@@ -69,13 +69,15 @@ type Tree interface {
 
 // Reader is an open regular file. Not for concurrent use.
 type Reader interface {
+	// Size and Mtime are those of the file when it was opened.
 	Size() int64
+	Mtime() time.Time
 	// Ranges calls fn for what is not a hole, ascending.
 	Ranges(ctx context.Context, fn func(off, n int64) error) error
 	// Section reads [off, off+n).
 	Section(ctx context.Context, off, n int64) (io.ReadCloser, error)
-	// Changed reports whether the file is not the one any more that it was
-	// when it was opened.
+	// Changed reports whether the bytes read so far may not be those that the
+	// file had when it was opened.
 	Changed(ctx context.Context) (bool, error)
 	// Close releases the file: nothing is to be lost by it.
 	Close()

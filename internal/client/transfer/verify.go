@@ -19,7 +19,7 @@ func (r *Run) verifyAll(ctx context.Context) {
 }
 
 func (r *Run) verifyDir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
-	list, err := s.Tree.List(ctx, p)
+	list, err := s.list(ctx, p)
 	if err != nil {
 		r.fail(ctx, path.Join(s.Tree.String(), p), err)
 		return

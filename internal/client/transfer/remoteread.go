@@ -1,0 +1,110 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// remoteReader is one version of a file of the server. A file without holes comes in one response, which the
+// server completes even if the file is replaced. One with holes takes a request for each range, with If-Match.
+type remoteReader struct {
+	r     *Remote
+	p     string
+	size  int64
+	mtime time.Time
+	etag  string
+
+	body io.ReadCloser // all of the content; nil: it is read by ranges
+	off  atomic.Int64  // how much of body was read; the request to a remote destination does that
+}
+
+// Open implements Tree.
+func (r *Remote) Open(ctx context.Context, p string) (Reader, error) {
+	page, err := get[api.Ranges](ctx, r, "/v1/ranges", p, nil)
+	if err != nil {
+		return nil, err
+	}
+	if (page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size) && !r.older.Load() {
+		resp, err := r.do(ctx, "GET", "/v1/files", p, nil, http.Header{"Accept-Encoding": {"identity"}}, nil)
+		if err != nil {
+			return nil, err
+		}
+		if mtime, err := api.ParseTime(resp.Header.Get(api.MtimeHeader)); err == nil && resp.ContentLength >= 0 {
+			return &remoteReader{r: r, p: p, size: resp.ContentLength, mtime: mtime, etag: resp.Header.Get("ETag"), body: resp.Body}, nil
+		}
+		r.older.Store(true)
+		resp.Body.Close()
+	}
+	m, err := get[api.Meta](ctx, r, "/v1/meta", p, nil)
+	if err != nil {
+		return nil, err
+	}
+	return &remoteReader{r: r, p: p, size: m.Size, mtime: m.Mtime, etag: m.ETag}, nil
+}
+
+func (f *remoteReader) Size() int64      { return f.size }
+func (f *remoteReader) Mtime() time.Time { return f.mtime }
+
+func (f *remoteReader) Close() {
+	if f.body != nil {
+		f.body.Close()
+	}
+}
+
+func (f *remoteReader) Ranges(ctx context.Context, fn func(off, n int64) error) error {
+	if f.size == 0 {
+		return nil
+	}
+	if f.body != nil {
+		return fn(0, f.size)
+	}
+	for from := int64(0); ; {
+		page, err := get[api.Ranges](ctx, f.r, "/v1/ranges", f.p, url.Values{"from": {strconv.FormatInt(from, 10)}})
+		if err != nil {
+			return err
+		}
+		for _, x := range page.Ranges {
+			if n := min(x.Len, f.size-x.Off); n > 0 {
+				if err := fn(x.Off, n); err != nil {
+					return err
+				}
+			}
+		}
+		if from = page.Next; from == 0 {
+			return nil
+		}
+	}
+}
+
+func (f *remoteReader) Section(ctx context.Context, off, n int64) (io.ReadCloser, error) {
+	if f.body != nil && off == f.off.Load() {
+		return io.NopCloser(io.TeeReader(io.LimitReader(f.body, n), &ticking{io.Discard, func(n int64) { f.off.Add(n) }})), nil
+	}
+	h := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+n-1)}, "If-Match": {f.etag}}
+	resp, err := f.r.do(ctx, "GET", "/v1/files", f.p, nil, h, nil)
+	if errors.Is(err, fsapi.Precondition) {
+		err = errChanged
+	}
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+func (f *remoteReader) Changed(ctx context.Context) (bool, error) {
+	if f.body != nil && f.off.Load() == f.size {
+		return false, nil
+	}
+	m, err := get[api.Meta](ctx, f.r, "/v1/meta", f.p, nil)
+	return m.ETag != f.etag, err
+}
