@@ -234,6 +234,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	if err := n.openDrives(ctx, mode, nodes); err != nil {
 		return err
 	}
+	n.Drives.Guard.RepairKeyring(ctx)
 	n.heat = n.newHeat()
 	n.BadCopies = &BadCopies{meta: n.Meta, drives: n.Drives, log: n.Log, repaired: n.o.Repaired, bad: map[string]badPart{}}
 	sizes := n.Config.MemorySizes()

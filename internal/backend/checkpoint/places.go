@@ -245,7 +245,7 @@ func (s *Shipper) wanted() []object {
 
 // catchUpJob makes one drive hold what the log was when it began: blobs it lacks
 // are copied from another drive; then, if there is a checkpoint, what is
-// neither wanted nor kept of the past goes. The fields down to keyringNow are
+// neither wanted nor kept of the past goes. The fields down to putKeyring are
 // set before it starts, the others while it runs.
 type catchUpJob struct {
 	key        []byte
@@ -260,7 +260,7 @@ type catchUpJob struct {
 	full       bool  // the drive refused a blob for lack of room
 	measure    bool  // its capacity is not known otherwise
 	keyringWas string
-	keyringNow []byte
+	putKeyring func(context.Context, drive.Drive, string) ([]byte, error) // Shipper.putKeyring; nil: there is no keyring
 
 	again    bool   // a Flush came while it ran: if it fails, it is tried again at once
 	keyring  []byte // what was set or found in place
@@ -281,7 +281,7 @@ func (s *Shipper) launchCatchUp(p *place) {
 		j.measure = !known
 	}
 	if s.o.Keyring != nil {
-		j.keyringNow = s.o.Keyring()
+		j.putKeyring = s.putKeyring
 	}
 	for _, o := range s.sorted() {
 		if o != p {
@@ -421,17 +421,31 @@ func copyBlob(ctx context.Context, from, to drive.Drive, o object, key []byte) e
 
 // copyKeyring sets the drive's copy of the keyring where it is not the present
 // one.
-func (j *catchUpJob) copyKeyring(ctx context.Context) error {
-	if j.keyringNow == nil {
-		return nil
+func (j *catchUpJob) copyKeyring(ctx context.Context) (err error) {
+	if j.putKeyring != nil {
+		j.keyring, err = j.putKeyring(ctx, j.d, j.keyringWas)
 	}
-	if j.keyringWas != string(j.keyringNow) {
-		if err := j.d.Replace(ctx, nameKeyring, j.keyringNow); err != nil {
-			return err
+	return err
+}
+
+// putKeyring updates a drive's copy of the keyring, and returns it. was is the copy that this Shipper last
+// wrote there; "": unknown. Safe for concurrent use.
+func (s *Shipper) putKeyring(ctx context.Context, d drive.Drive, was string) ([]byte, error) {
+	if was == "" && s.o.SalvageKeys != nil {
+		if found, err := readSmall(ctx, d, nameKeyring); err == nil { // an unreadable copy must be replaced
+			if err := s.o.SalvageKeys(ctx, found); err != nil {
+				return nil, err
+			}
 		}
 	}
-	j.keyring = j.keyringNow
-	return nil
+	now := s.o.Keyring()
+	if now == nil || was == string(now) {
+		return now, nil
+	}
+	if err := d.Replace(ctx, nameKeyring, now); err != nil {
+		return nil, err
+	}
+	return now, nil
 }
 
 // list calls fn for every checkpoint and group on a drive, with its size.

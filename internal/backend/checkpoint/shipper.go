@@ -43,6 +43,9 @@ type Options struct {
 	// Keyring is the wrapped keyring as it is now, kept on each drive; nil:
 	// none is kept.
 	Keyring func() []byte
+	// SalvageKeys gets a keyring that was found on a drive, before that is overwritten. After an error
+	// the drive keeps it, and stays behind. It is called concurrently, as Keyring is. May be nil.
+	SalvageKeys func(ctx context.Context, found []byte) error
 	// Epochs knows which epoch was begun last, where several machines follow one history in turn and a
 	// drive that is away now may have the newest. Nil: the drives that there are tell.
 	Epochs Epochs

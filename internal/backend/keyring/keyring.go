@@ -116,12 +116,17 @@ func OpenWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Key
 // and refuses changes with fsapi.ReadOnly until Bind. Errors as OpenWith. data
 // may be changed afterwards.
 func ParseWith(ctx context.Context, data []byte, keks ...KEK) (*Keyring, error) {
+	return parse(data, func(h *header) (*lock, error) { return h.unlock(ctx, keks) })
+}
+
+// parse opens a keyring's bytes with the lock that unlock returns, which it then owns.
+func parse(data []byte, unlock func(*header) (*lock, error)) (*Keyring, error) {
 	data = slices.Clone(data)
 	h, err := parseHeader(data)
 	if err != nil {
 		return nil, err
 	}
-	l, err := h.unlock(ctx, keks)
+	l, err := unlock(h)
 	if err != nil {
 		return nil, err
 	}

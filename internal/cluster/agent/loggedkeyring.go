@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -30,7 +31,7 @@ type loggedKeyring struct {
 // The settings that hold the keyring: a loggedHead, and its parts under the head's name, a dot, their
 // hash and number.
 const (
-	keyringSetting = "cluster.keyring"
+	keyringSetting = leader.KeyringSetting
 	keyringPart    = 60 << 10 // bytes
 )
 
@@ -41,8 +42,9 @@ type loggedHead struct {
 	Parts int    `json:"parts"`
 }
 
-// openLoggedKeyring brings the file on this machine up to date. ctx gives later changes their values.
-func openLoggedKeyring(ctx context.Context, n *datadir.Node, e kv.Engine) (*loggedKeyring, error) {
+// openLoggedKeyring brings the log and the file on this machine up to date. ctx gives later changes their
+// values. onlyVoter is as for currentKeyring.
+func openLoggedKeyring(ctx context.Context, n *datadir.Node, e kv.Engine, onlyVoter string) (*loggedKeyring, error) {
 	m, err := meta.Open(ctx, e, meta.Options{Clock: n.Clock})
 	if err != nil {
 		return nil, err
@@ -55,10 +57,15 @@ func openLoggedKeyring(ctx context.Context, n *datadir.Node, e kv.Engine) (*logg
 		return k, k.save(there)
 	case err != nil:
 		return nil, err
-	case rerr == nil && bytes.Equal(there, logged):
-		return k, nil
 	}
-	return k, fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, k.path, logged, 0o600), "write "+k.path)
+	current, err := currentKeyring(ctx, n, m, logged, there, onlyVoter)
+	if err != nil {
+		return nil, err
+	}
+	if err := k.save(current); err != nil || bytes.Equal(there, current) {
+		return k, err
+	}
+	return k, fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, k.path, current, 0o600), "write "+k.path)
 }
 
 func partSetting(hash string, i int) string {

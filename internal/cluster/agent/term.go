@@ -103,7 +103,11 @@ func (t *Term) Leave() error {
 // OpenNode opens the data directory and the keyring. The keyring is taken from the
 // Raft log, since a node that was not the leader may have an older one.
 func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode) error {
-	keys, err := openLoggedKeyring(ctx, n, t.Engine)
+	onlyVoter := ""
+	if len(t.raft.Status().Members.Voters) == 1 {
+		onlyVoter = t.Name()
+	}
+	keys, err := openLoggedKeyring(ctx, n, t.Engine, onlyVoter)
 	if err != nil {
 		return err
 	}

@@ -165,6 +165,9 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.Number, want []me
 	if err := a.ns.Table.Enroll(ctx, a.n.FS, a.n.Dir.Cluster()); err != nil {
 		return err
 	}
+	if err := a.dropLoggedKeyring(ctx); err != nil {
+		return err
+	}
 	places, known := map[string]string{}, map[string]fsapi.DriveID{}
 	for _, rec := range a.drives.OnNode("") {
 		places[rec.Name], known[rec.Name] = filepath.Clean(rec.Where), rec.ID
@@ -205,6 +208,23 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.Number, want []me
 		}
 	}
 	return voter.CreateState(a.n.FS, a.n.Dir.Voter(), self, true, a.ns.Table.Members())
+}
+
+// KeyringSetting is the prefix of the settings in which voters replicate the keyring.
+const KeyringSetting = "cluster.keyring"
+
+// dropLoggedKeyring deletes the keyring that restored metadata has from its former voters. A server without
+// voters changes only the file, which the first term then records.
+func (a *Admin) dropLoggedKeyring(ctx context.Context) error {
+	stale := map[string][]byte{}
+	err := a.meta.Settings(ctx, KeyringSetting, func(name string, _ []byte) bool {
+		stale[name] = nil
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	return a.meta.ChangeSettings(ctx, stale)
 }
 
 // keysTimeout is how long a node may take to open the keys.

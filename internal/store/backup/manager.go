@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"sync"
 
@@ -40,6 +41,9 @@ type Manager struct {
 	copies copier // nil before Start
 	ages   copyAges
 	taking chan struct{} // holds a token during Take
+
+	salvaging sync.Mutex
+	salvaged  []byte // the last keyring that salvageKeys has handled; guarded by salvaging
 
 	mu    sync.Mutex
 	open  map[string]drive.Drive // by place; guarded by mu
@@ -148,8 +152,23 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		Engine: b.o.Engine, Drives: drives, Key: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
 		Keep: c.Keep, KeepBytes: int64(c.KeepBytes), Capacity: b.o.Drives.LastCapacity, Unnamed: b.unusedBucket,
-		Transient: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log,
+		Transient: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,
 	}
+}
+
+// salvageKeys implements checkpoint.Options.SalvageKeys. Opening a copy can take as much time and memory as a
+// password does, so drives take turns, and equal copies are opened once.
+func (b *Manager) salvageKeys(ctx context.Context, found []byte) error {
+	b.salvaging.Lock()
+	defer b.salvaging.Unlock()
+	if bytes.Equal(found, b.salvaged) {
+		return nil
+	}
+	err := b.o.Node.SalvageKeys(ctx, found)
+	if err == nil {
+		b.salvaged = found
+	}
+	return err
 }
 
 // unusedBucket implements checkpoint.Options.Unnamed: a bucket drive that holds no data,

@@ -1,7 +1,6 @@
 package drives
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,13 +13,11 @@ import (
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
-	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -156,38 +153,6 @@ func (g *Guard) hasUnknown(ctx context.Context, d drive.Drive, after time.Time) 
 	return found, err
 }
 
-// TakeNewerKeyring replaces the open keyring and its file by the newest copy on drives, if that is
-// newer: it has the keys of volumes that were made or rotated since, and would be overwritten by the
-// older one. The file that was there stays as keyring.before-TIME.
-func TakeNewerKeyring(ctx context.Context, n *datadir.Node, from []drive.Drive) error {
-	copies, _ := checkpoint.Keyrings(ctx, from) // without one there is no newer one
-	mine := n.Keys.Bytes()
-	best := keyring.Newest(copies)
-	if g, err := keyring.Generation(best); err != nil || g <= n.Keys.Generation() {
-		return nil
-	}
-	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
-	if err != nil {
-		return err
-	}
-	next, err := keyring.ParseWith(ctx, best, keks...)
-	if err != nil {
-		return fsapi.Errorf(fsapi.KindOf(err), "the drives have a newer keyring, which does not open (%w). If the password was changed, stop the server, move %s away, and run 'strake meta restore --drive WHERE --password-file FILE' with the new one", err, n.Dir.Keyring())
-	}
-	if !bytes.Equal(next.StoreKey(), n.Keys.StoreKey()) { // of another store
-		return next.Close()
-	}
-	err = osfs.ReplaceFile(n.FS, n.Dir.Keyring()+".before-"+datadir.Timestamp(n.Clock.Now()), mine, 0o600)
-	if err == nil {
-		err = osfs.ReplaceFile(n.FS, n.Dir.Keyring(), best, 0o600)
-	}
-	if err != nil {
-		return errors.Join(fsapi.Wrap(fsapi.IO, err, "write "+n.Dir.Keyring()), next.Close())
-	}
-	n.Keys.Adopt(next)
-	return nil
-}
-
 // Await runs while the store is held. When a drive that it waits for is back, the server restarts.
 func (g *Guard) Await(ctx context.Context) error {
 	for g.hold.Reason == rollback.Waiting {
@@ -291,7 +256,7 @@ func (g *Guard) Refusal() error {
 // is compared when it returns: its segments cannot be adopted now, and would be deleted as orphans.
 func (g *Guard) claimAll(ctx context.Context, seen []rollback.Sighting) error {
 	n := g.n
-	if err := TakeNewerKeyring(ctx, n, rollback.Drives(seen)); err != nil {
+	if err := MergeKeyring(ctx, n, rollback.Drives(seen), datadir.OwnMetadata); err != nil {
 		n.Log.Warn("the keyring of the data directory replaces a newer one on the drives", "err", err)
 	}
 	for _, d := range seen {

@@ -323,10 +323,10 @@ func (r *rebuild) openKeyring(ctx context.Context) (err error) {
 	return err
 }
 
-// renewKeyring replaces the data directory's keyring, which may be from a backup, by a newer copy.
-// One that does not open is a problem, and the restore goes on without it.
+// renewKeyring merges the keyring of the sources into the data directory's, which may be older or newer.
+// A newer one that does not open is a problem, and the restore goes on without it.
 func (r *rebuild) renewKeyring(ctx context.Context, from []drive.Drive) error {
-	err := drives.TakeNewerKeyring(ctx, &r.Node, from)
+	err := drives.MergeKeyring(ctx, &r.Node, from, datadir.RestoredMetadata)
 	if err == nil || errors.Is(err, fsapi.IO) {
 		return err
 	}

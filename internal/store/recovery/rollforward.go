@@ -42,7 +42,7 @@ func RollForward(ctx context.Context, n *datadir.Node, from []drive.Drive, after
 		if err := markRestored(ctx, e, res.Stamp, path); err != nil {
 			return err
 		}
-		return drives.TakeNewerKeyring(ctx, n, from) // first: a key must be durable before the data that needs it
+		return drives.MergeKeyring(ctx, n, from, datadir.RestoredMetadata) // first: a key must be durable before the data that needs it
 	})
 	if err != nil {
 		return err
