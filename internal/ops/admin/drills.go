@@ -32,6 +32,7 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drill"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/readonly"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -229,17 +230,13 @@ func (d *Drills) sharedKeyring(ctx context.Context) ([]byte, error) {
 }
 
 // follow implements drill.Options.Follow.
-func (d *Drills) follow(ctx context.Context, key []byte, dir string) (kv.Engine, error) {
+func (d *Drills) follow(ctx context.Context, key []byte, cache *readonly.Scratch) (kv.Engine, error) {
 	n := d.o.Node
 	store, err := n.SharedPart(ctx, datadir.BucketMeta)
 	if err != nil {
 		return nil, err
 	}
-	o := bucket.Options{Objects: store, Key: key, FS: n.FS, Dir: dir, DiskBytes: int64(n.Config.Engine.Cache), CacheBytes: 16 << 20, Clock: n.Clock, Log: n.Log}
-	if c, err := n.FS.StatFS(n.Dir.Path); err == nil {
-		o.DiskBytes = max(1, min(o.DiskBytes, c.Avail/4))
-	}
-	e, err := bucket.Follow(ctx, o)
+	e, err := cache.Follow(ctx, bucket.Options{Objects: store, Key: key, DiskBytes: int64(n.Config.Engine.Cache), Clock: n.Clock})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}

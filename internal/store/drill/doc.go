@@ -6,8 +6,7 @@
 // be recovered, the schedule, and the file with the last result. It must not know how
 // drives are opened, nor doors or cluster membership: Options.Layout describes them.
 //
-// A drill writes nothing to the store. Drives are read through a wrapper that refuses
-// changes and passes their caches by, and with a blob.Store of the drill's own. Restored
+// A drill writes nothing to the store. It reads through package readonly. Restored
 // metadata goes to Options.Scratch, which is removed afterwards.
 //
 // One drill runs at a time. It starts goroutines for its reads and waits for them.

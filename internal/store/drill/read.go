@@ -13,12 +13,12 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // Bounds of reading.
 const (
-	parallelReads = 4
-	queuedReads   = 64
+	queuedReads = 64
 	// requestBytes is the least that a read counts for in a sample: requests cost, too.
 	requestBytes = 64 << 10
 	// maxSegments bounds the segments whose reach is remembered.
@@ -47,7 +47,7 @@ type read struct {
 // reader checks the records of every extent, and reads some or all. Not for concurrent use.
 type reader struct {
 	w           *walker
-	left, awake driveSet
+	left, awake readonly.Drives
 	blobs       *blob.Store // finds chunks by the surviving metadata
 	current     *blob.Store // finds them by the server's
 	reaches     map[fsapi.SegmentID]reach
@@ -60,12 +60,12 @@ type reader struct {
 }
 
 func newReader(w *walker) (r *reader, err error) {
-	r = &reader{w: w, left: driveSet{}, awake: driveSet{}, reaches: map[fsapi.SegmentID]reach{}}
+	r = &reader{w: w, left: readonly.Drives{}, awake: readonly.Drives{}, reaches: map[fsapi.SegmentID]reach{}}
 	for _, at := range w.plan.left() {
 		if at.Kind != KindDrive {
 			continue
 		}
-		d := &readOnlyDrive{Drive: at.Drive}
+		d := readonly.Drive(at.Drive, nil)
 		r.left[d.Info().ID] = d
 		if !w.out.Scheduled || !at.sleeps() {
 			r.awake[d.Info().ID] = d
@@ -85,7 +85,7 @@ func newReader(w *walker) (r *reader, err error) {
 }
 
 func (r *reader) open(index blob.Index, keys blob.Keys) (*blob.Store, error) {
-	s, err := blob.New(blob.Options{Index: leftIndex{index, r.awake}, Keys: keys, Drives: r.awake, CacheBytes: 16 << 20, Workers: parallelReads, Prefetch: -1})
+	s, err := r.awake.Blobs(index, keys)
 	if err == nil {
 		r.w.closers = append(r.w.closers, s.Close)
 	}
@@ -107,9 +107,9 @@ func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID)
 	case gone(err):
 	case err != nil:
 		return found, err
-	case r.awake.holds(&seg):
+	case r.awake.Holds(&seg):
 		found = reachAwake
-	case r.left.holds(&seg):
+	case r.left.Holds(&seg):
 		found = reachAsleep
 	}
 	if s == r.w.left {
@@ -229,10 +229,10 @@ func (r *reader) drain(ctx context.Context) error {
 	w, queue := r.w, r.queue
 	r.queue = nil
 	var reads sync.WaitGroup
-	for first := range parallelReads {
+	for first := range readonly.ParallelReads {
 		reads.Go(func() {
 			var buf []byte
-			for i := first; i < len(queue) && ctx.Err() == nil; i += parallelReads {
+			for i := first; i < len(queue) && ctx.Err() == nil; i += readonly.ParallelReads {
 				if q := &queue[i]; !q.file.lost {
 					buf = slices.Grow(buf[:0], int(q.extent.Len))[:q.extent.Len]
 					q.err = r.blobs.ReadExtent(ctx, q.file.volume.ID, q.extent, 0, buf)

@@ -5,21 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // ErrNeedsKey is in the error of a drill that was given no password, where all that the
@@ -110,7 +108,7 @@ func (r *run) promised(ctx context.Context) bool {
 func (r *run) recover(ctx context.Context) error {
 	from, copies := r.plan.origin(), r.copies()
 	// Before the copies are read: whatever they lack of this was at risk when the drill began.
-	start, err := freeze(r.o.Engine)
+	start, err := readonly.Freeze(r.o.Engine)
 	if err != nil {
 		return err
 	}
@@ -141,7 +139,7 @@ func (r *run) recover(ctx context.Context) error {
 	if r.present, err = meta.OpenReadOnly(ctx, start, meta.Options{}); err != nil || e == nil {
 		return err
 	}
-	left, err := freeze(e)
+	left, err := readonly.Freeze(e)
 	if err != nil {
 		return err
 	}
@@ -150,10 +148,10 @@ func (r *run) recover(ctx context.Context) error {
 		return err
 	}
 	if r.out.AsOf == nil {
-		at := left.snap.Stamp().Time().UTC()
+		at := left.Time()
 		r.out.AsOf = &at
 	}
-	if !r.out.AsOf.Before(start.snap.Stamp().Time()) && r.reached >= start.snap.Seq() {
+	if !r.out.AsOf.Before(start.Time()) && r.reached >= start.Seq() {
 		r.present = r.left
 		return start.Close()
 	}
@@ -198,9 +196,9 @@ func claimed(places []*Place) (seq kv.Seq) {
 	return seq
 }
 
-func readers(places []*Place, read func(bytes int)) (list []drive.Drive) {
+func readers(places []*Place) (list []drive.Drive) {
 	for _, at := range places {
-		list = append(list, &readOnlyDrive{Drive: at.Drive, read: read})
+		list = append(list, readonly.Drive(at.Drive, nil))
 	}
 	return list
 }
@@ -224,7 +222,7 @@ func (r *run) findKeyring(ctx context.Context, from origin, copies []*Place) (da
 		data, err = r.o.SharedKeyring(ctx)
 		return data, "in " + shared.Where, fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring in "+shared.Where)
 	}
-	found, err := checkpoint.Keyrings(ctx, readers(copies, nil))
+	found, err := checkpoint.Keyrings(ctx, readers(copies))
 	if ctx.Err() != nil {
 		return nil, "", ctx.Err()
 	}
@@ -323,30 +321,14 @@ func (r *run) candidates(from origin, data []byte) ([]Key, error) {
 	return nil, fsapi.Errorf(fsapi.Unauthorized, "the server has no password or key that opens the keyring: %w", ErrNeedsKey)
 }
 
-// scratch empties the scratch directory, now and at the end of the drill.
-func (r *run) scratch() error {
-	remove := func() error { return fsapi.Wrap(fsapi.IO, r.o.FS.RemoveAll(r.o.Scratch), "remove "+r.o.Scratch) }
-	if err := remove(); err != nil {
-		return err
-	}
-	r.closers = append(r.closers, remove)
-	return r.roomFor(0)
-}
-
-// spareBytes is what a drill leaves free for the server's own metadata, where that is
-// less than a tenth of the disk.
+// spareBytes is what a drill leaves free for the server's own metadata.
 const spareBytes = 2 << 30
 
-// roomFor fails where the scratch directory cannot grow by so many bytes.
-func (r *run) roomFor(bytes int64) error {
-	c, err := r.o.FS.StatFS(path.Dir(r.o.Scratch))
-	if err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "measure the disk of "+r.o.Scratch)
-	}
-	if c.Avail-bytes < min(spareBytes, c.Total/10) {
-		return fsapi.Errorf(fsapi.NoSpace, "the drill needs room for a second copy of the metadata in %s, whose disk has only %s left: free some space there", r.o.Scratch, units.Size(c.Avail).Short())
-	}
-	return nil
+// scratch empties the scratch directory, now and at the end of the drill.
+func (r *run) scratch() (*readonly.Scratch, error) {
+	s := &readonly.Scratch{FS: r.o.FS, Dir: r.o.Scratch, Spare: spareBytes, User: "the drill", Log: r.o.Log}
+	r.closers = append(r.closers, s.Close)
+	return s, s.Reset()
 }
 
 // follow opens the metadata in the bucket as a new machine would; nil: it does not open.
@@ -356,10 +338,11 @@ func (r *run) follow(ctx context.Context) (kv.Engine, error) {
 		r.out.Metadata = "it is in " + where + ", but cannot be decrypted"
 		return nil, nil
 	}
-	if err := errors.Join(r.scratch(), r.emit(api.DrillEvent{Phase: "open the metadata", Unit: api.UnitBytes})); err != nil {
+	cache, err := r.scratch()
+	if err := errors.Join(err, r.emit(api.DrillEvent{Phase: "open the metadata", Unit: api.UnitBytes})); err != nil {
 		return nil, err
 	}
-	e, err := r.o.Follow(ctx, r.keys.StoreKey(), r.o.Scratch)
+	e, err := r.o.Follow(ctx, r.keys.StoreKey(), cache)
 	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
 		r.out.Metadata = "it cannot be read from " + where
 		r.fault("the metadata in %s cannot be read: %v", where, err)
@@ -373,41 +356,32 @@ func (r *run) follow(ctx context.Context) (kv.Engine, error) {
 	return e, nil
 }
 
-// restoreAttempts is how often copies are read that had problems: the server merges and
-// deletes their blobs meanwhile.
-const restoreAttempts = 3
-
 // restore reads the copies of the metadata. With keep it returns an engine that holds
 // them, or nil where none can be used; without, it only verifies them.
 func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Engine, err error) {
-	var e kv.Engine
 	if keep {
 		r.out.Metadata = "no usable copy would be left"
 	}
 	if r.keys == nil || len(copies) == 0 {
 		return nil, nil
 	}
+	job := readonly.Restore{
+		From: readers(copies), StoreKey: r.keys.StoreKey(), Replay: r.o.Replay,
+		Complete: func(res *checkpoint.Restored) bool { return len(res.Problems) == 0 && res.Seq >= claimed(copies) },
+		Progress: func(bytes int64) error {
+			return r.progress(api.DrillEvent{Phase: "read the metadata", Done: bytes, Unit: api.UnitBytes})
+		},
+	}
 	if keep {
-		if err := r.scratch(); err != nil {
+		if job.Into, err = r.scratch(); err != nil {
 			return nil, err
 		}
-		r.closers = append(r.closers, func() error { return closeEngine(e) })
 	}
-	var res checkpoint.Restored
-	var damage error
-	for range restoreAttempts {
-		if keep {
-			if e, err = r.emptyEngine(e); err != nil {
-				return nil, err
-			}
-		}
-		if res, damage, err = r.restoreOnce(ctx, copies, e); err != nil {
-			return nil, err
-		}
-		if damage == nil && len(res.Problems) == 0 && res.Seq >= claimed(copies) {
-			break
-		}
+	res, err := job.Run(ctx)
+	if err != nil {
+		return nil, err
 	}
+	damage := res.Damage
 	for _, p := range res.Problems[:min(len(res.Problems), 10)] {
 		r.note("metadata copies: %s", p)
 	}
@@ -426,49 +400,5 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 	}
 	at := res.Stamp.Time().UTC()
 	r.out.Metadata, r.out.AsOf, r.reached = "restored from "+names(copies), &at, res.Seq
-	return e, nil
-}
-
-func closeEngine(e kv.Engine) error {
-	if e == nil {
-		return nil
-	}
-	return e.Close()
-}
-
-// emptyEngine replaces the engine in the scratch directory, which may be nil.
-func (r *run) emptyEngine(old kv.Engine) (kv.Engine, error) {
-	if err := errors.Join(closeEngine(old), r.o.FS.RemoveAll(r.o.Scratch)); err != nil {
-		return nil, err
-	}
-	const small = 8 << 20 // it runs beside the server's
-	return pebble.Open(pebble.Options{FS: r.o.FS, Dir: r.o.Scratch, CacheBytes: 2 * small, MemTableBytes: small, TailBytes: small, Log: r.o.Log})
-}
-
-// restoreOnce restores into e, or verifies where that is nil. damage is why the copies
-// cannot be used; err ends the drill.
-func (r *run) restoreOnce(ctx context.Context, copies []*Place, e kv.Engine) (res checkpoint.Restored, damage, err error) {
-	var read atomic.Int64
-	unmeasured := 0 // bytes written since the disk was measured
-	apply := func(b kv.Batch) error {
-		if err := r.progress(api.DrillEvent{Phase: "read the metadata", Done: read.Load(), Unit: api.UnitBytes}); err != nil || e == nil {
-			return err
-		}
-		for i := range b.Ops {
-			unmeasured += len(b.Ops[i].Key) + len(b.Ops[i].Value)
-		}
-		if unmeasured > 1<<20 {
-			if err := r.roomFor(2 * int64(unmeasured)); err != nil { // in the log, and in a table
-				return err
-			}
-			unmeasured = 0
-		}
-		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { return r.o.Replay(tx, b.Ops) })
-		return err
-	}
-	res, damage = checkpoint.Restore(ctx, readers(copies, func(n int) { read.Add(int64(n)) }), r.keys.StoreKey(), func(b kv.Batch) error {
-		err = apply(b)
-		return err
-	})
-	return res, damage, cmp.Or(ctx.Err(), err)
+	return res.Engine, nil
 }

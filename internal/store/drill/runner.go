@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // Options of New. All but those of the schedule and of shared metadata must be set. The
@@ -39,9 +40,9 @@ type Options struct {
 
 	// SharedKeyring reads the keyring from the place of KindMetadata, where there is one.
 	SharedKeyring func(ctx context.Context) ([]byte, error)
-	// Follow opens the metadata in that place read-only, with a store key, and with its
-	// cache in dir; nil: only the server can read it.
-	Follow func(ctx context.Context, key []byte, dir string) (kv.Engine, error)
+	// Follow opens the metadata in that place read-only, with a store key;
+	// nil: only the server can read it.
+	Follow func(ctx context.Context, key []byte, cache *readonly.Scratch) (kv.Engine, error)
 
 	FS      osfs.FS
 	Scratch string // directory of the runner's own, removed after each drill

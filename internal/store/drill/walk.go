@@ -3,17 +3,14 @@ package drill
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
-
-// page is how many names or extents are read in one transaction.
-const page = 256
 
 // maxLosses bounds the lost files in a stored result.
 const maxLosses = 100
@@ -24,6 +21,11 @@ type tree struct {
 	snapshot fsapi.SnapshotID // 0: the present
 	// newer is the state that was walked before a snapshot: what it has alike is passed over.
 	newer fsapi.SnapshotID
+}
+
+// in is the tree as the metadata in s has it.
+func (t tree) in(s *meta.Store) readonly.Tree {
+	return readonly.Tree{Meta: s, Volume: t.volume.ID, Snapshot: t.snapshot}
 }
 
 // file is one name that is being checked.
@@ -133,32 +135,24 @@ func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 }
 
 func (w *walker) dir(ctx context.Context, t tree, dir fsapi.Ino, path string) error {
-	for after := ""; ; {
-		var names []fsapi.Dirent
-		err := w.view(ctx, t, func(tx *meta.Tx) (err error) {
-			names, err = tx.ReadDir(dir, after, page)
-			return err
-		})
+	for e, err := range t.in(w.present).Entries(ctx, dir) {
+		if gone(err) && w.present == w.o.Meta {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		for i := range names {
-			e := &names[i]
-			after = e.Name
-			f := &file{DrillFile: api.DrillFile{Path: path + "/" + e.Name}, tree: t, dir: dir, name: e.Name, attr: e.Attr}
-			if err := w.file(ctx, f); err != nil {
+		f := &file{DrillFile: api.DrillFile{Path: path + "/" + e.Name}, tree: t, dir: dir, name: e.Name, attr: e.Attr}
+		if err := w.file(ctx, f); err != nil {
+			return err
+		}
+		if e.Type == fsapi.TypeDirectory {
+			if err := w.dir(ctx, t, e.Ino, f.Path); err != nil {
 				return err
 			}
-			if e.Type == fsapi.TypeDirectory {
-				if err := w.dir(ctx, t, e.Ino, f.Path); err != nil {
-					return err
-				}
-			}
-		}
-		if len(names) < page {
-			return nil
 		}
 	}
+	return nil
 }
 
 func (w *walker) trash(ctx context.Context, t tree) error {
@@ -166,7 +160,7 @@ func (w *walker) trash(ctx context.Context, t tree) error {
 	for {
 		var entries []meta.TrashEntry
 		err := w.view(ctx, t, func(tx *meta.Tx) (err error) {
-			entries, err = tx.Trash(last, page)
+			entries, err = tx.Trash(last, readonly.Page)
 			return err
 		})
 		if err != nil || len(entries) == 0 {
@@ -216,35 +210,27 @@ func (w *walker) file(ctx context.Context, f *file) error {
 	if f.attr.Type != fsapi.TypeRegular || f.attr.Used == 0 {
 		return nil
 	}
-	for off := int64(0); !f.lost; {
-		list, err := extents(ctx, w.left, f, off)
-		if gone(err) && w.left == w.o.Meta {
+	for x, err := range f.in(w.left).Extents(ctx, f.attr.Ino, 0) {
+		if f.lost || gone(err) && w.left == w.o.Meta {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		for i := range list {
-			off = list[i].End()
-			if err := w.reader.check(ctx, f, &list[i]); err != nil {
-				return err
-			}
-		}
-		if len(list) < page {
-			break
+		if err := w.reader.check(ctx, f, x); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
 // extents are the next extents of a file from an offset.
-func extents(ctx context.Context, s *meta.Store, f *file, off int64) (list []fsapi.Extent, err error) {
-	err = s.ViewAt(ctx, f.volume.ID, f.snapshot, func(tx *meta.Tx) (err error) {
-		list, err = tx.Extents(f.attr.Ino, off, math.MaxInt64, page)
-		return err
-	})
-	return list, err
+func extents(ctx context.Context, s *meta.Store, f *file, off int64) ([]fsapi.Extent, error) {
+	return f.in(s).ExtentPage(ctx, f.attr.Ino, off)
 }
+
+// gone reports whether an error says that a record is not there.
+func gone(err error) bool { return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) }
 
 // seen reports whether a snapshot's file was checked in the next newer state.
 func (w *walker) seen(ctx context.Context, f *file) (same bool, err error) {
@@ -304,7 +290,7 @@ func (w *walker) outdated(ctx context.Context, f *file) (why string, err error) 
 			return "", errors.Join(werr, ierr)
 		case !slices.EqualFunc(was, is, sameContent):
 			return changed, nil
-		case len(is) < page:
+		case len(is) < readonly.Page:
 			return why, nil
 		}
 		off = is[len(is)-1].End()

@@ -1,22 +1,24 @@
-package drill
+package readonly
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // errReadOnly refuses a change.
-var errReadOnly = fsapi.Errorf(fsapi.ReadOnly, "a drill changes nothing")
+var errReadOnly = fsapi.Errorf(fsapi.ReadOnly, "the store is open for reading only")
 
-// readOnlyDrive reads a drive past its caches, behind the reads of users, and refuses
-// all changes. Safe for concurrent use.
+// Drive wraps d so that reads bypass its caches and yield to those of users, and all changes
+// are refused. read, unless nil, gets the size of each read. Safe for concurrent use.
+func Drive(d drive.Drive, read func(bytes int)) drive.Drive {
+	return &readOnlyDrive{Drive: d, read: read}
+}
+
 type readOnlyDrive struct {
 	drive.Drive
 	read func(bytes int)
@@ -58,14 +60,14 @@ func (*readOnlyDrive) Delete(context.Context, string) error { return errReadOnly
 // Replace implements drive.Drive.
 func (*readOnlyDrive) Replace(context.Context, string, []byte) error { return errReadOnly }
 
-// Close implements drive.Drive: the drive is the server's.
+// Close implements drive.Drive: the drive stays open for its owner.
 func (*readOnlyDrive) Close() error { return nil }
 
-// driveSet implements blob.Drives over the drives that a drill reads.
-type driveSet map[fsapi.DriveID]drive.Drive
+// Drives implements blob.Drives over the drives that are available.
+type Drives map[fsapi.DriveID]drive.Drive
 
 // Drive implements blob.Drives.
-func (s driveSet) Drive(id fsapi.DriveID) (drive.Drive, error) {
+func (s Drives) Drive(id fsapi.DriveID) (drive.Drive, error) {
 	if d := s[id]; d != nil {
 		return d, nil
 	}
@@ -73,18 +75,18 @@ func (s driveSet) Drive(id fsapi.DriveID) (drive.Drive, error) {
 }
 
 // Place implements blob.Drives.
-func (driveSet) Place(context.Context, blob.Wish) ([]drive.Drive, error) { return nil, errReadOnly }
+func (Drives) Place(context.Context, blob.Wish) ([]drive.Drive, error) { return nil, errReadOnly }
 
-// State implements blob.Drives. A suspect drive is read, but no repair of it begins.
-func (s driveSet) State(id fsapi.DriveID) drive.State {
+// State implements blob.Drives.
+func (s Drives) State(id fsapi.DriveID) drive.State {
 	if s[id] == nil {
 		return drive.Offline
 	}
-	return drive.Suspect
+	return drive.Online
 }
 
-// holds reports whether the drives are recorded to have enough of a segment to read it.
-func (s driveSet) holds(seg *fsapi.Segment) bool {
+// Holds reports whether the drives are recorded to have enough of a segment to read it.
+func (s Drives) Holds(seg *fsapi.Segment) bool {
 	for i := range seg.Copies {
 		n := 0
 		for _, id := range seg.Copies[i].Drives {
@@ -99,11 +101,19 @@ func (s driveSet) holds(seg *fsapi.Segment) bool {
 	return false
 }
 
+// Blobs returns a blob.Store that reads from these drives only, and repairs nothing. The caller closes it.
+func (s Drives) Blobs(index blob.Index, keys blob.Keys) (*blob.Store, error) {
+	return blob.New(blob.Options{Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, Prefetch: -1, Suspect: func(blob.BadName) {}})
+}
+
+// ParallelReads is how many concurrent reads a store of Blobs is sized for.
+const ParallelReads = 4
+
 // leftIndex is an index without the copies on other drives, so that the error of a read
 // is of a copy that would be left.
 type leftIndex struct {
 	blob.Index
-	drives driveSet
+	drives Drives
 }
 
 // Segment implements blob.Index.
@@ -123,43 +133,3 @@ func (x leftIndex) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segme
 	}
 	return seg, err
 }
-
-// frozen is an engine whose views all show one snapshot. Views take turns, and must not
-// be nested.
-type frozen struct {
-	kv.Engine
-	mu   sync.Mutex
-	snap kv.Snapshot // read with mu held; nil after Close
-}
-
-func freeze(e kv.Engine) (*frozen, error) {
-	snap, err := e.Snapshot()
-	return &frozen{Engine: e, snap: snap}, err
-}
-
-// View implements kv.Engine.
-func (f *frozen) View(ctx context.Context, fn func(kv.Reader) error) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return fn(f.snap)
-}
-
-// Update implements kv.Engine.
-func (*frozen) Update(context.Context, kv.UpdateOptions, func(kv.Tx) error) (kv.Seq, error) {
-	return 0, errReadOnly
-}
-
-// Close releases the snapshot, not the engine. It may be called again.
-func (f *frozen) Close() error {
-	snap := f.snap
-	if f.snap = nil; snap == nil {
-		return nil
-	}
-	return snap.Close()
-}
-
-// gone reports whether an error says that a record is not there.
-func gone(err error) bool { return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) }

@@ -1,0 +1,153 @@
+package readonly
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"path"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/bucket"
+	"github.com/strakefs/strake/internal/backend/kv/pebble"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/units"
+)
+
+// Scratch is a directory for a temporary copy of the metadata. Not safe for concurrent use.
+type Scratch struct {
+	FS    osfs.FS
+	Dir   string // its parent must exist
+	Spare int64  // bytes to leave free on its disk, at most a tenth of the disk
+	User  string // names the caller in errors, as in "the drill"
+	Log   *slog.Logger
+
+	engine kv.Engine // nil: none is open
+}
+
+// Close closes the restored engine and removes the directory. It may be called again.
+func (s *Scratch) Close() (err error) {
+	if s.engine != nil {
+		err, s.engine = s.engine.Close(), nil
+	}
+	return errors.Join(err, fsapi.Wrap(fsapi.IO, s.FS.RemoveAll(s.Dir), "remove "+s.Dir))
+}
+
+// Reset is Close before a new use. fsapi.NoSpace: the disk is too full for that.
+func (s *Scratch) Reset() error {
+	if err := s.Close(); err != nil {
+		return err
+	}
+	return s.checkSpace(0)
+}
+
+// checkSpace fails if the directory cannot grow by so many bytes.
+func (s *Scratch) checkSpace(bytes int64) error {
+	c, err := s.FS.StatFS(path.Dir(s.Dir))
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "measure the disk of "+s.Dir)
+	}
+	if c.Avail-bytes < min(s.Spare, c.Total/10) {
+		return fsapi.Errorf(fsapi.NoSpace, "%s needs room for a second copy of the metadata in %s, whose disk has only %s left: free some space there", s.User, s.Dir, units.Size(c.Avail).Short())
+	}
+	return nil
+}
+
+func (s *Scratch) emptyEngine() (kv.Engine, error) {
+	if err := s.Reset(); err != nil {
+		return nil, err
+	}
+	const small = 8 << 20 // it may run beside a server
+	e, err := pebble.Open(pebble.Options{FS: s.FS, Dir: s.Dir, CacheBytes: 2 * small, MemTableBytes: small, TailBytes: small, Log: s.Log})
+	if err == nil {
+		s.engine = e
+	}
+	return e, err
+}
+
+// Follow opens the metadata in a bucket for reading, with its cache in the directory. The cache takes at
+// most a quarter of the free space. The caller closes the engine before s.
+func (s *Scratch) Follow(ctx context.Context, o bucket.Options) (*bucket.Follower, error) {
+	o.FS, o.Dir, o.Log, o.CacheBytes = s.FS, s.Dir, s.Log, 16<<20
+	if c, err := s.FS.StatFS(path.Dir(s.Dir)); err == nil {
+		o.DiskBytes = max(1, min(o.DiskBytes, c.Avail/4))
+	}
+	return bucket.Follow(ctx, o)
+}
+
+// Restore reads the copies of the metadata on drives that a server may be using.
+type Restore struct {
+	From     []drive.Drive
+	StoreKey []byte
+	Into     *Scratch // nil: the copies are only verified
+	// Replay applies the operations of a batch.
+	Replay func(tx kv.Tx, ops []kv.Op) error
+	// Complete reports whether a result needs no further attempt.
+	Complete func(*checkpoint.Restored) bool
+	// Progress gets the bytes read in this attempt. Its error ends the restore.
+	Progress func(bytes int64) error
+}
+
+// Restored is the result of the last attempt of a Restore.
+type Restored struct {
+	checkpoint.Restored
+	Engine   kv.Engine // belongs to Restore.Into; nil without that
+	Damage   error     // why the copies cannot be used at all
+	Complete bool      // Restore.Complete accepted it
+}
+
+// restoreAttempts is how often copies are read that had problems: a server merges and
+// deletes their blobs meanwhile.
+const restoreAttempts = 3
+
+// Run restores the newest metadata. Its error is not about the copies: see Restored.Damage.
+func (r *Restore) Run(ctx context.Context) (res Restored, err error) {
+	for range restoreAttempts {
+		if res, err = r.attempt(ctx); err != nil {
+			break
+		}
+		if res.Complete = res.Damage == nil && r.Complete(&res.Restored); res.Complete {
+			break
+		}
+	}
+	return res, err
+}
+
+func (r *Restore) attempt(ctx context.Context) (res Restored, err error) {
+	if r.Into != nil {
+		if res.Engine, err = r.Into.emptyEngine(); err != nil {
+			return res, err
+		}
+	}
+	var read atomic.Int64
+	var from []drive.Drive
+	for _, d := range r.From {
+		from = append(from, Drive(d, func(n int) { read.Add(int64(n)) }))
+	}
+	unmeasured := 0 // bytes written since the disk was measured
+	apply := func(b kv.Batch) error {
+		if err := r.Progress(read.Load()); err != nil || r.Into == nil {
+			return err
+		}
+		for i := range b.Ops {
+			unmeasured += len(b.Ops[i].Key) + len(b.Ops[i].Value)
+		}
+		if unmeasured > 1<<20 {
+			if err := r.Into.checkSpace(2 * int64(unmeasured)); err != nil { // in the log, and in a table
+				return err
+			}
+			unmeasured = 0
+		}
+		_, err := res.Engine.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { return r.Replay(tx, b.Ops) })
+		return err
+	}
+	res.Restored, res.Damage = checkpoint.Restore(ctx, from, r.StoreKey, func(b kv.Batch) error {
+		err = apply(b)
+		return err
+	})
+	return res, cmp.Or(ctx.Err(), err)
+}
