@@ -30,6 +30,7 @@ func (c *clusterJoinCmd) Run(*globals) error       { return onLinux("cluster joi
 func (c *clusterRecoverCmd) Run(*globals) error    { return onLinux("cluster recover") }
 func (c *clusterGroupServeCmd) Run(*globals) error { return onLinux("cluster group serve") }
 func (c *recoverCmd) Run(*globals) error           { return onLinux("recover") }
+func (c *extractCmd) Run(*globals) error           { return onLinux("extract") }
 func (c *metaLoadCmd) Run(*globals) error          { return onLinux("meta load") }
 func (c *metaHistoryCmd) Run(*globals) error       { return onLinux("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restore") }

@@ -72,6 +72,7 @@ var examples = map[string][]string{
 	"cluster join":            {"strake-join-1-oAGHGSDqv5Jq", "--name nas2 --data /srv/strake strake-join-1-oAGHGSDqv5Jq"},
 	"cluster status":          {""},
 	"cluster voters":          {"nas1 nas2 nas3"},
+	"extract":                 {"kit.txt", "kit.txt --to out", "kit.txt -V main --snapshot monday --path /photos --list", "--drive /mnt/olddisk/strake --password-file password --to out"},
 	"cluster recover":         {"", "--alone"},
 	"cluster move":            {"nas2"},
 	"cluster find":            {"192.168.1.11 192.168.1.12 192.168.1.13"},

@@ -4,7 +4,7 @@
 // daemon or client, a print. It must hold no logic of its own.
 //
 // Exit codes: 0 done; 1 it failed; 2 the command line or configuration is
-// wrong; 3 fsck or drill found problems; 130 interrupted. status --check has codes of its own.
+// wrong; 3 fsck, drill or extract found problems; 130 interrupted. status --check has codes of its own.
 package main
 
 import (
@@ -128,6 +128,7 @@ type cli struct {
 
 	Kit     kitCmd     `cmd:"" group:"safety" help:"Recovery kits: one page with all that is needed when this machine is gone."`
 	Recover recoverCmd `cmd:"" group:"safety" help:"Bring a store back on a new machine, with its recovery kit."`
+	Extract extractCmd `cmd:"" group:"safety" help:"List and copy out files straight from drives or a bucket, without a server. Writes nothing to them."`
 
 	Key   keyCmd   `cmd:"" group:"safety" help:"Keys and the password."`
 	Token tokenCmd `cmd:"" name:"token" group:"safety" help:"Bearer tokens of the REST door."`

@@ -174,13 +174,14 @@ var layers = []layer{
 	{pkg: "store/durability"},
 	{pkg: "store/survival"},
 	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},
-	{pkg: "store/drill", imports: "backend/blob backend/checkpoint backend/drive backend/keyring backend/kv backend/kv/pebble backend/meta core/osfs"},
+	{pkg: "store/readonly", imports: "backend/blob backend/checkpoint backend/drive backend/kv backend/kv/bucket backend/kv/pebble backend/meta core/osfs"},
+	{pkg: "store/drill", imports: "store/readonly backend/blob backend/checkpoint backend/drive backend/keyring backend/kv backend/meta core/osfs"},
 	{pkg: "store/tokens", below: true},
 	{pkg: "store/drives", imports: "store/datadir", below: true},
 	{pkg: "store/backup", imports: "store/datadir store/drives", below: true},
 	{pkg: "store/volumes", imports: "store/datadir store/drives store/backup", below: true},
 	{pkg: "store", imports: "store/datadir store/tokens store/drives store/backup store/volumes", below: true},
-	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/kit store/volumes", below: true},
+	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/kit store/readonly store/volumes", below: true},
 
 	// Several nodes.
 	{pkg: "cluster/replica", imports: "vfs vfs/local backend/meta backend/blob backend/kv"},
@@ -200,6 +201,7 @@ var layers = []layer{
 	{pkg: "cluster/voter", imports: "cluster/member backend/kv/raft transport/rpc core/osfs"},
 
 	// Administration and monitoring.
+	{pkg: "ops/extract", below: true},
 	{pkg: "ops/top", below: true},
 	{pkg: "ops/admin", below: true},
 	{pkg: "ops/paired", imports: "auth/access auth/audit auth/iam auth/pairing door/httpdoor door/rest door/session transport/discovery core/config"},
@@ -209,7 +211,7 @@ var layers = []layer{
 	{pkg: "ops/history", imports: "core/osfs"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

@@ -57,6 +57,9 @@ type Record struct {
 	Found     bool           `json:"found,omitempty"`  // adopted by repair, so it may also be deleted in its group
 }
 
+// Ready reports whether the volume is neither being created nor being deleted.
+func (rec *Record) Ready() bool { return rec.State == stateReady }
+
 // encode returns the name and value of the record's setting.
 func (rec *Record) encode() (setting string, value []byte, err error) {
 	b, err := json.Marshal(rec)
@@ -146,14 +149,24 @@ func New(o Options) *Table {
 
 // Load reads the stored routes. It connects to no group.
 func (t *Table) Load(ctx context.Context) error {
-	return t.o.Meta.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
+	list, err := ReadRecords(ctx, t.o.Meta)
+	for _, rec := range list {
+		t.put(rec)
+	}
+	return err
+}
+
+// ReadRecords returns the routes in the metadata of the first group.
+func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) {
+	err = m.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
 		var rec Record
 		if err := json.Unmarshal(value, &rec); err != nil {
 			return fsapi.Wrap(fsapi.Corrupt, err, "read the setting "+name)
 		}
-		t.put(rec)
+		list = append(list, rec)
 		return nil
 	})
+	return list, err
 }
 
 // put adds or updates a route in memory.

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"encoding/hex"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,6 +45,16 @@ func (r *record) plainSize(a *fsapi.Attr) (n int64, encrypted bool) {
 		return a.Size, false
 	}
 	return n, true
+}
+
+// ClientEncrypted reports whether a file holds the ciphertext of an SSE-C object. xattr is its vfs.ObjectXattr.
+func ClientEncrypted(a *fsapi.Attr, xattr []byte) bool {
+	var r record
+	if json.Unmarshal(xattr, &r) != nil {
+		return false
+	}
+	_, encrypted := r.plainSize(a)
+	return encrypted
 }
 
 func (o *object) size() int64 { return o.rec.size(&o.attr) }

@@ -1,0 +1,133 @@
+package extract
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// finish gives an entry its attributes and its name, or reports why it cannot.
+func (c *copier) finish(ctx context.Context, f *file) {
+	defer c.advance(f, f.Size)
+	in, err := c.v.inode(ctx, f.Ino)
+	switch {
+	case err != nil:
+		c.problem(c.v.name, f.path, NoMetadata, err)
+		return
+	case f.Type == fsapi.TypeDirectory:
+		var fd int
+		if fd, err = c.dest.dir(c.pathOf(&f.entry)); err == nil {
+			c.setAttrs(f, dirTarget(fd), &in)
+		}
+	case f.writeErr != nil:
+		err = f.writeErr
+	case f.readErr != nil:
+		c.problem(c.v.name, f.path, Unreadable, errors.Join(f.readErr, c.keepDamaged(f)))
+	case f.first != nil && f.first.readErr != nil:
+		c.problem(c.v.name, f.path, Unreadable, f.first.readErr)
+	case f.staged:
+		err = c.placePart(f, &in)
+	default:
+		err = c.placeLink(ctx, f)
+	}
+	if err != nil {
+		c.notWritten(&f.entry, err)
+	}
+	if stage := c.dest.stage; f.staged && (err != nil || f.readErr != nil) && !stage.has(f.id+offsetSuffix) {
+		stage.remove(f.id + partSuffix)
+	}
+}
+
+func (c *copier) setAttrs(f *file, t attrTarget, in *inode) {
+	if err := t.apply(in); err != nil {
+		c.warn(c.v.name, f.path, Attributes, err)
+	}
+}
+
+func (c *copier) placePart(f *file, in *inode) (err error) {
+	stage, part := c.dest.stage, f.id+partSuffix
+	switch f.Type {
+	case fsapi.TypeRegular:
+		stage.remove(f.id + offsetSuffix)
+	case fsapi.TypeSymlink:
+		err = retry(func() error { return unix.Symlinkat(in.target, stage.fd, part) })
+	default: // by path, since macOS has no mknodat
+		err = retry(func() error { return unix.Mknod(filepath.Join(stage.path, part), typeBits(f.Type)|0o600, int(f.Rdev)) })
+	}
+	if err != nil {
+		return fmt.Errorf("create a %s: %w", api.TypeName(f.Type), err)
+	}
+	c.setAttrs(f, stage.target(part), in)
+	if err := c.place(f, part); err != nil {
+		return err
+	}
+	if s3.ClientEncrypted(&in.Attr, in.xattrs[vfs.ObjectXattr]) {
+		c.warn(c.v.name, f.path, ClientEncrypted, errors.New("it was uploaded with SSE-C, and is still encrypted with the client's key: see docs/reference/s3.md"))
+	}
+	return nil
+}
+
+// placeLink makes a further name of a file. If that is impossible, it copies the file again.
+func (c *copier) placeLink(ctx context.Context, f *file) error {
+	stage := c.dest.stage
+	if stage.link(slot{dir: stage.fd, name: f.id + linkSuffix}, f.id+tempSuffix) == nil {
+		return c.place(f, f.id+tempSuffix)
+	}
+	c.warn(c.v.name, f.path, Attributes, errors.New("cannot link it to its other name, so it is a separate file"))
+	// The batch is empty during a flush, so this one has only this file.
+	c.stage(ctx, f)
+	c.flush(ctx)
+	return nil
+}
+
+// place moves a complete file out of the staging directory, unless something is in the way.
+func (c *copier) place(f *file, staged string) error {
+	stage := c.dest.stage
+	defer stage.remove(staged)
+	s, err := c.dest.slot(c.pathOf(&f.entry))
+	if err != nil {
+		return err
+	}
+	if s.existing != nil && !c.Overwrite {
+		if !f.mayEqual(s) {
+			return errDiffers
+		}
+		if same, err := stage.equals(staged, s); !same {
+			return cmp.Or(err, error(errDiffers))
+		}
+		c.keep(f, s)
+		return nil
+	}
+	c.remember(f, slot{dir: stage.fd, name: staged})
+	if err := stage.move(staged, s); err != nil {
+		return err
+	}
+	c.result.Files++
+	c.result.Bytes += f.dataBytes()
+	return nil
+}
+
+// keepDamaged saves what was read of a file beside its name, if that was requested.
+func (c *copier) keepDamaged(f *file) error {
+	if !c.KeepDamaged {
+		return nil
+	}
+	c.dest.stage.remove(f.id + offsetSuffix)
+	s, err := c.dest.slot(c.pathOf(&f.entry) + DamagedSuffix)
+	if err == nil && s.existing != nil && !c.Overwrite {
+		err = errDiffers
+	}
+	if err == nil {
+		err = c.dest.stage.move(f.id+partSuffix, s)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "save "+f.path+DamagedSuffix)
+}

@@ -1,0 +1,193 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/kit"
+	"github.com/strakefs/strake/internal/store/readonly"
+)
+
+// SourceRequest holds the arguments of OpenSource. At least one of Kit, Drives, History and the drives
+// and bucket of Config says where the store is.
+type SourceRequest struct {
+	// Config gives passwords, keys, further drives, and the bucket that holds the whole store. Its data
+	// directory is not used.
+	Config config.Config
+	Kit    io.Reader       // may be nil
+	Drives []string        // absolute paths and URLs of drives, which must be there
+	Keys   *api.BucketKeys // of buckets, tried first; may be nil
+	// History is the drive or metadata backup whose keyring and metadata are read; "": the newest of all drives.
+	History string
+	// NoSearch leaves out the drives that only the kit, Config, the metadata or the mount table lead to.
+	NoSearch bool
+	// Ask prompts for the password if nothing else opens the keyring; nil: there is no terminal.
+	Ask func() ([]byte, error)
+	// Scratch is a private directory. It gets a copy of the metadata that only this process can decrypt.
+	Scratch string
+	// Say gets sentences for the user.
+	Say func(text string)
+	// Progress gets the bytes of metadata that were read. Its error ends the opening.
+	Progress func(bytes int64) error
+}
+
+// Source is one metadata group, open for reading without a server or a data directory. It writes to no
+// drive or bucket, so a server may be running. Its methods are not safe for concurrent use.
+type Source struct {
+	Store   identity.StoreID
+	Meta    *meta.Store // never changes
+	Keys    *keyring.Keyring
+	Drives  readonly.Drives
+	Missing []meta.DriveRecord // on record, but not among Drives
+	AsOf    time.Time          // of the last change in Meta
+	// Truncated says that there were later changes, whose copies are damaged.
+	Truncated bool
+
+	req     SourceRequest
+	finder  *KitRecovery // without a kit from the user, its kit holds only the store's id
+	keks    []keyring.KEK
+	history drive.Drive // nil without SourceRequest.History
+	scratch readonly.Scratch
+	stamp   clock.Stamp // of the last restored batch
+	opened  []io.Closer // drives
+	loaded  []io.Closer // what Meta and Keys need, in the order of opening
+}
+
+// OpenSource finds the drives of a store as a recovery does, and opens the keyring and the metadata of
+// its first group. The caller closes it. fsapi.NotExist: no drive or no metadata was found.
+// fsapi.Unauthorized: nothing opens the keyring.
+func OpenSource(ctx context.Context, req SourceRequest) (*Source, error) {
+	req.Config.Data.Dir = req.Scratch
+	ask := req.Ask
+	if ask == nil {
+		ask = func() ([]byte, error) { return nil, fsapi.Errorf(fsapi.Unauthorized, "no password was given") }
+	}
+	n := datadir.New(req.Config, slog.New(slog.DiscardHandler))
+	n.Asked = keyring.Asked(ask)
+	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
+	if err != nil {
+		return nil, err
+	}
+	k := &kit.Kit{}
+	if req.Kit != nil {
+		text, err := io.ReadAll(io.LimitReader(req.Kit, kit.MaxSize+1))
+		if err != nil {
+			return nil, fsapi.Wrap(fsapi.IO, err, "read the recovery kit")
+		}
+		if k, err = kit.Parse(text); err != nil {
+			return nil, err
+		}
+		keks = slices.Insert(keks, 0, k.Key.KEK())
+	}
+	if req.Config.Engine.Shared() {
+		k.Engine.Where = req.Config.Engine.URL
+	}
+	for _, d := range req.Config.Drives {
+		if !req.NoSearch {
+			k.Drives = append(k.Drives, kit.Place{Name: d.Name, Where: d.Path})
+		}
+	}
+	return openSource(ctx, req, k, keks, nil)
+}
+
+// Group opens a further metadata group with the keys that opened s. placeIn maps the path or URL of a
+// drive to that of the group's drive inside it.
+func (s *Source) Group(ctx context.Context, number uint32, placeIn func(where string) (string, error)) (_ *Source, err error) {
+	req, k := s.req, &kit.Kit{}
+	req.Config.Group, req.Drives = number, nil
+	if req.History != "" {
+		if req.History, err = placeIn(req.History); err != nil {
+			return nil, err
+		}
+	}
+	var likely []string
+	for _, seen := range s.finder.found {
+		where, err := placeIn(seen.where)
+		if err != nil {
+			return nil, err
+		}
+		if likely = append(likely, where); seen.keys != nil {
+			k.Drives = append(k.Drives, kit.Place{Where: where, Keys: *seen.keys})
+		}
+	}
+	return openSource(ctx, req, k, s.keks, likely)
+}
+
+// scratchSpare is what the copy of the metadata leaves free, in bytes.
+const scratchSpare = 256 << 20
+
+// openSource opens one group. likely are places at which it may have a drive.
+func openSource(ctx context.Context, req SourceRequest, k *kit.Kit, keks []keyring.KEK, likely []string) (*Source, error) {
+	s := &Source{req: req, keks: keks, Drives: readonly.Drives{}}
+	s.finder = &KitRecovery{req: KitRequest{Keys: req.Keys, Say: func(string) {}}, kit: k, absent: map[string]error{}}
+	s.scratch = readonly.Scratch{
+		FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(req.Scratch, fmt.Sprint(req.Config.Group)),
+		Spare: scratchSpare, User: "this command", Log: slog.New(slog.DiscardHandler),
+	}
+	if err := s.open(ctx, likely); err != nil {
+		return nil, errors.Join(cmp.Or(ctx.Err(), err), s.Close())
+	}
+	return s, nil
+}
+
+func (s *Source) open(ctx context.Context, likely []string) error {
+	if err := s.locate(ctx, likely); err != nil {
+		return err
+	}
+	for stale := s.Meta == nil; ; {
+		if stale {
+			if err := s.load(ctx); err != nil {
+				return err
+			}
+		}
+		more, err := s.locateRecorded(ctx)
+		if err != nil {
+			return err
+		}
+		if stale = more && s.outdated(ctx); !stale {
+			break
+		}
+	}
+	for _, rec := range s.Missing {
+		text := fmt.Sprintf("drive %s was not found. It was at %s", rec.Name, rec.Where)
+		if err := s.finder.absent[rec.Where]; err != nil && !errors.Is(err, fsapi.NotExist) {
+			text += " (" + problem.OneLine(err) + ")"
+		}
+		s.req.Say(text)
+	}
+	return ctx.Err()
+}
+
+// Places returns the paths and URLs that are read.
+func (s *Source) Places() []string {
+	return slices.DeleteFunc(append(s.finder.Places(), s.req.History, s.finder.kit.Engine.Where), func(where string) bool { return where == "" })
+}
+
+// Close closes the drives, wipes the keys and removes the copy of the metadata.
+func (s *Source) Close() error { return errors.Join(s.unload(), closeInReverse(&s.opened)) }
+
+func closeInReverse(list *[]io.Closer) (err error) {
+	for _, c := range slices.Backward(*list) {
+		err = errors.Join(err, c.Close())
+	}
+	*list = nil
+	return err
+}

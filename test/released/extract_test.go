@@ -1,0 +1,100 @@
+package released
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/strakefs/strake/test/harness"
+)
+
+// TestExtractReadsAll copies the files out of the drives of each release, without a server.
+func TestExtractReadsAll(t *testing.T) {
+	harness.Slow(t)
+	harness.Root(t)
+	stores, _ := filepath.Glob("*/*-stopped.tar.gz")
+	clusters, _ := filepath.Glob("*/cluster.tar.gz")
+	if len(stores) == 0 || len(clusters) == 0 {
+		t.Fatal("there are no stores")
+	}
+	for _, archive := range append(stores, clusters...) {
+		t.Run(strings.TrimSuffix(archive, ".tar.gz"), func(t *testing.T) {
+			s := &store{T: t, bin: programs(t), dir: t.TempDir(), record: strings.TrimSuffix(strings.TrimSuffix(archive, ".tar.gz"), "-stopped")}
+			unpack(t, archive, s.dir)
+			from := s.extractArgs()
+			s.strake(append(from, "--to", s.dir+"/out")...)
+			records, _ := filepath.Glob(s.record + "/*.txt")
+			if len(records) == 0 {
+				t.Fatal("nothing is recorded")
+			}
+			for _, record := range records {
+				switch name := strings.TrimSuffix(filepath.Base(record), ".txt"); {
+				case name == "site": // another store
+				case name == "mnt":
+					s.compareExtracted(record, "out/main")
+				case strings.HasPrefix(name, "snapshot-"):
+					s.strake(append(from, "--snapshot", strings.TrimPrefix(name, "snapshot-"), "--to", s.dir+"/"+name)...)
+					s.compareExtracted(record, name+"/main")
+				default:
+					s.compareExtracted(record, "out/"+name)
+				}
+			}
+			if archive == clusters[0] {
+				s.extractWithoutGroup(from)
+			}
+		})
+	}
+}
+
+func (s *store) extractArgs() []string {
+	args := []string{"extract", "--no-search", "--versions"}
+	var disks []string
+	switch filepath.Base(s.record) {
+	case "bucket":
+		args = append(args, "--password-file", s.dir+"/password", "--bucket", "file://"+s.dir+"/objects")
+	case "cluster":
+		args = append(args, "--password-file", s.dir+"/n1/password")
+		disks, _ = filepath.Glob(s.dir + "/n[123].disk")
+	default:
+		args = append(args, "--key-file", s.dir+"/keep/keyfile")
+		disks, _ = filepath.Glob(s.dir + "/dir/drives/*")
+	}
+	for _, d := range disks {
+		args = append(args, "--drive", d)
+	}
+	return args
+}
+
+// storeSettings are the attributes that only a mount shows.
+var storeSettings = regexp.MustCompile(` (user|trusted)\.strake\.\w+="[^"]*"`)
+
+func (s *store) compareExtracted(record, dir string) {
+	s.Helper()
+	want, rerr := os.ReadFile(record)
+	got, err := exec.Command(filepath.Join(s.bin, "tree"), filepath.Join(s.dir, dir)).CombinedOutput()
+	if err := errors.Join(rerr, err); err != nil {
+		s.Fatalf("%v: %s", err, got)
+	}
+	if diff := cmp.Diff(lines(storeSettings.ReplaceAll(want, nil)), lines(got)); diff != "" {
+		s.Errorf("%s is not what it was (-then +now):\n%s", dir, diff)
+	}
+}
+
+// extractWithoutGroup checks that the volumes of a lost metadata group are named, and the others copied.
+func (s *store) extractWithoutGroup(from []string) {
+	groups, _ := filepath.Glob(s.dir + "/*.disk/.strake/groups")
+	for _, g := range groups {
+		os.RemoveAll(g)
+	}
+	c := s.command(append(from, "--to", s.dir+"/rest")...)
+	if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 3 || !regexp.MustCompile(`not extracted: volume \w+ \(metadata group 1`).Match(out) {
+		s.Errorf("without group 1: %v\n%s", err, out)
+	}
+	s.compareExtracted(s.record+"/main.txt", "rest/main")
+}
