@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -17,10 +18,12 @@ import (
 type Capabilities struct {
 	// IfAbsent: Put refuses to replace an object under IfAbsent.
 	IfAbsent bool
-	// IfVersion: Put refuses to replace another version under IfVersion.
+	// IfVersion: under IfVersion, Put replaces that version and refuses to replace another.
 	IfVersion bool
-	// Parts: both hold for objects written in parts, as far as they hold for Put.
+	// Parts: IfAbsent holds for multipart uploads, as far as it holds for Put.
 	Parts bool
+	// PartsRefused: IfAbsent works for Put, but fails a multipart upload even where it holds.
+	PartsRefused bool
 }
 
 // ProbePrefix begins the keys of the objects that Probe makes.
@@ -32,9 +35,46 @@ const probeAge = 24 * time.Hour
 
 // Probe finds out what a store does by trying it, on an object of its own with
 // a random name, which it removes, with those that probes left which were broken
-// off a day ago or before. It takes about ten requests. An error says that the store
-// could not be tried, not that it lacks something.
+// off a day ago or before. Each condition is tried where it holds and where it does not,
+// in about 20 requests. An error says that the store could not be tried, not that it lacks
+// something.
 func Probe(ctx context.Context, s Store) (c Capabilities, err error) {
+	err = withProbeKey(ctx, s, func(key string) (err error) {
+		if c, err = probePut(ctx, s, key); err != nil {
+			return err
+		}
+		if c.Parts = true; c.IfAbsent {
+			c.Parts, c.PartsRefused, err = probeParts(ctx, s, key)
+		}
+		return err
+	})
+	return c, err
+}
+
+// RequireFencing probes the conditions of Put as Probe does. It returns fsapi.NotSupported if they
+// cannot keep a second writer out.
+func RequireFencing(ctx context.Context, s Store) error {
+	var c Capabilities
+	err := withProbeKey(ctx, s, func(key string) (err error) {
+		c, err = probePut(ctx, s, key)
+		return err
+	})
+	missing := "If-None-Match and If-Match"
+	switch {
+	case err != nil, c.IfAbsent && c.IfVersion:
+		return err
+	case c.IfAbsent:
+		missing = "If-Match"
+	case c.IfVersion:
+		missing = "If-None-Match"
+	}
+	return fsapi.Errorf(fsapi.NotSupported, "%s does not support conditional writes (%s), so it cannot keep a second server out: "+
+		"use the bucket as a drive instead, or add --single-writer-lease and make sure that no two machines serve it at once", s.Info().URL, missing)
+}
+
+// withProbeKey calls probe with an unused key, and then removes the objects whose keys start
+// with it, and those of old probes.
+func withProbeKey(ctx context.Context, s Store, probe func(key string) error) (err error) {
 	var nonce [12]byte
 	rand.Read(nonce[:])
 	key := fmt.Sprintf("%s%x", ProbePrefix, nonce)
@@ -46,10 +86,14 @@ func Probe(ctx context.Context, s Store) (c Capabilities, err error) {
 			err = fsapi.Wrap(fsapi.KindOf(err), err, "remove the objects of probes")
 		}
 	}()
-	return probe(ctx, s, key)
+	if err := probe(key); err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "probe conditions")
+	}
+	return nil
 }
 
-// left are the keys of old objects of probes, as seen when there is one at key.
+// left are the keys of old objects of probes, as seen when there is one at key, and of
+// the other objects of that probe.
 func left(ctx context.Context, s Store, key string) (old []string, err error) {
 	var now time.Time
 	all := map[string]time.Time{}
@@ -61,54 +105,59 @@ func left(ctx context.Context, s Store, key string) (old []string, err error) {
 		return nil
 	})
 	for k, t := range all {
-		if now.Sub(t) > probeAge {
+		if now.Sub(t) > probeAge || k != key && strings.HasPrefix(k, key) {
 			old = append(old, k)
 		}
 	}
 	return old, err
 }
 
-func probe(ctx context.Context, s Store, key string) (c Capabilities, err error) {
-	first, err := PutIf(ctx, s, key, []byte("1"), IfAbsent())
-	if err != nil {
-		return c, fsapi.Wrap(fsapi.KindOf(err), err, "probe conditions")
-	}
-	put := func(cond Condition, body string) func() (Version, error) {
-		return func() (Version, error) { return PutBytes(ctx, s, key, []byte(body), cond) }
-	}
-	parts := func(cond Condition, body string) func() (Version, error) {
-		return func() (Version, error) { return createInParts(ctx, s, key, []byte(body), cond) }
-	}
-	if c.IfAbsent, err = refused(put(IfAbsent(), "2")); err != nil {
-		return c, err
-	}
-	if _, err = put(Condition{}, "3")(); err != nil { // first is stale from here on
-		return c, fsapi.Wrap(fsapi.KindOf(err), err, "probe conditions")
-	}
-	if c.IfVersion, err = refused(put(IfVersion(first), "4")); err != nil {
-		return c, err
-	}
-	absent, err := refused(parts(IfAbsent(), "5"))
+// probePut finds IfAbsent and IfVersion. It leaves an object at key, which it replaces as seldom as
+// it can: some services allow one write a second to an object.
+func probePut(ctx context.Context, s Store, key string) (c Capabilities, err error) {
+	written, err := PutIf(ctx, s, key, []byte("1"), IfAbsent())
 	if err != nil {
 		return c, err
 	}
-	stale, err := refused(parts(IfVersion(first), "6"))
-	c.Parts = (absent || !c.IfAbsent) && (stale || !c.IfVersion)
-	return c, err
+	second, err := PutBytes(ctx, s, key, []byte("2"), IfAbsent())
+	if c.IfAbsent = errors.Is(err, fsapi.Precondition); unrelated(err) != nil {
+		return c, err
+	}
+	if err == nil {
+		written = second
+	}
+	// A start replaces the version that it has read, and a running server the one that it has written.
+	_, read, err := ReadAll(ctx, s, key, 0, 4096)
+	if err != nil || read.Version != written {
+		return c, err
+	}
+	if _, err := PutBytes(ctx, s, key, []byte("3"), IfVersion(read.Version)); err != nil {
+		return c, unrelated(err)
+	}
+	// The stale version comes last, so that it is sent in the form that the service has accepted.
+	_, err = PutBytes(ctx, s, key, []byte("4"), IfVersion(read.Version))
+	c.IfVersion = errors.Is(err, fsapi.Precondition)
+	return c, unrelated(err)
 }
 
-// refused tells whether a write whose condition does not hold is refused.
-func refused(write func() (Version, error)) (bool, error) {
-	_, err := write()
-	switch {
-	case err == nil:
-		return false, nil
-	case errors.Is(err, fsapi.Precondition):
-		return true, nil
-	case conditionless(err):
-		return false, nil
+// probeParts finds Parts and PartsRefused. There must be an object at key.
+func probeParts(ctx context.Context, s Store, key string) (enforced, refused bool, err error) {
+	if _, err = PutInParts(ctx, s, key, []byte("5"), IfAbsent()); errors.Is(err, fsapi.Precondition) {
+		_, err = PutInParts(ctx, s, key+"-parts", []byte("6"), IfAbsent())
+		enforced = err == nil
 	}
-	return false, fsapi.Wrap(fsapi.KindOf(err), err, "probe conditions")
+	if errors.Is(err, fsapi.Access) { // a drive that may not upload in parts can still be read
+		return false, true, nil
+	}
+	return enforced, err != nil, unrelated(err)
+}
+
+// unrelated returns the error of a conditional write, or nil if the condition caused it.
+func unrelated(err error) error {
+	if errors.Is(err, fsapi.Precondition) || conditionless(err) {
+		return nil
+	}
+	return err
 }
 
 // conditionless reports whether a store may have refused a request for having a condition.
@@ -116,9 +165,10 @@ func conditionless(err error) bool {
 	return errors.Is(err, fsapi.NotSupported) || errors.Is(err, fsapi.Invalid)
 }
 
-// createInParts writes a small object in the way that large ones are written.
-func createInParts(ctx context.Context, s Store, key string, data []byte, cond Condition) (Version, error) {
-	w, err := s.Create(ctx, key, s.Info().PartSize+1, cond)
+// PutInParts writes a small object as a multipart upload, to test a store.
+func PutInParts(ctx context.Context, s Store, key string, data []byte, cond Condition) (Version, error) {
+	const neverWhole = 1 << 30 // bytes: more than any store holds back for a single request
+	w, err := s.Create(ctx, key, s.Info().PartSize+neverWhole, cond)
 	if err != nil {
 		return "", err
 	}
@@ -152,12 +202,15 @@ func PutIf(ctx context.Context, s Store, key string, data []byte, cond Condition
 	return PutBytes(ctx, s, key, data, Condition{})
 }
 
+// readAttempts bounds how often ReadAll finds an object larger than it expected.
+const readAttempts = 8
+
 // ReadAll reads a whole object of at most limit bytes; fsapi.TooBig for a larger
 // one. All bytes are of one version. guess is the size expected, 0 for unknown:
 // an object no larger takes one request.
 func ReadAll(ctx context.Context, s Store, key string, guess, limit int64) ([]byte, Object, error) {
 	size := min(max(guess, 4096), limit)
-	for {
+	for range readAttempts {
 		p := make([]byte, size+1)
 		n, o, err := s.Get(ctx, key, 0, p)
 		switch {
@@ -170,6 +223,7 @@ func ReadAll(ctx context.Context, s Store, key string, guess, limit int64) ([]by
 		}
 		size = o.Size // or it has become larger meanwhile: once more
 	}
+	return nil, Object{}, fsapi.Errorf(fsapi.IO, "%s: %s was larger than its reported size in %d reads", s.Info().URL, key, readAttempts)
 }
 
 // Transient reports whether another attempt may do better: see Store.

@@ -82,6 +82,11 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	case errors.Is(err, fsapi.NotExist) && n.Config.Engine.TiKV():
 		return n.refuseUnknownKeys()
 	case errors.Is(err, fsapi.NotExist):
+		if keys.conditional { // before the keyring is written, so that a refused bucket stays empty
+			if err := object.RequireFencing(ctx, store); err != nil {
+				return err
+			}
+		}
 		return n.dropCache()
 	case err != nil:
 		return err

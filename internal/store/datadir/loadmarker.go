@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -108,6 +109,9 @@ func (l *LoadMark) write(ctx context.Context) error {
 	v, err := object.PutBytes(ctx, l.store, LoadObject, b, cond)
 	if errors.Is(err, fsapi.Precondition) {
 		return fsapi.Errorf(fsapi.Busy, "%s: another load into it has begun", l.store.Info().URL)
+	}
+	if l.conditional && errors.Is(err, fsapi.NotSupported) {
+		return cmp.Or(object.RequireFencing(ctx, l.store), err) // which says what to do
 	}
 	if err == nil {
 		l.version = v

@@ -123,8 +123,9 @@ const trialTimeout = 30 * time.Second
 // trialKey is always the same, so that a trial removes what a failed one has left.
 const trialKey = object.ProbePrefix + "trial"
 
-// TryBucket writes, reads, lists and deletes a small object. A failure is fsapi.Invalid, and names the
-// field that most likely has to change: endpoint, region, bucket, access_key or secret_key.
+// TryBucket writes, reads, lists and deletes a small object, and makes a multipart upload. A failure is
+// fsapi.Invalid, and names the field that most likely has to change: endpoint, region, bucket, access_key
+// or secret_key. Conditional writes are probed whenever the drive is opened.
 func TryBucket(ctx context.Context, where string, keys api.BucketKeys) error {
 	limited, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
@@ -155,12 +156,32 @@ func trial(ctx context.Context, store object.Store) (verb string, err error) {
 		err = fsapi.Errorf(fsapi.Corrupt, "it returned other bytes than were written")
 	}
 	if err == nil {
-		verb, err = "list", store.List(ctx, object.ProbePrefix, "", func(object.Object) error { return nil })
+		verb, err = "list", findTrial(ctx, store)
 	}
 	if gone := store.Delete(ctx, trialKey); err == nil {
-		return "delete from", gone
+		verb, err = "delete from", gone
 	}
-	return verb, err
+	if err != nil {
+		return verb, err
+	}
+	const partsKey = trialKey + "-parts" // some services allow one write a second to an object
+	if _, err := object.PutInParts(ctx, store, partsKey, text, object.Condition{}); err != nil {
+		return "make a multipart upload to", err
+	}
+	return "delete from", store.Delete(ctx, partsKey)
+}
+
+// findTrial checks that listings show the trial's object: a recovery finds the metadata by listing it.
+func findTrial(ctx context.Context, store object.Store) error {
+	found := false
+	err := store.List(ctx, object.ProbePrefix, "", func(o object.Object) error {
+		found = found || o.Key == trialKey
+		return nil
+	})
+	if err == nil && !found {
+		return fsapi.Errorf(fsapi.NotSupported, "its listing lacks an object that was just written")
+	}
+	return err
 }
 
 // trialError words the failure of a trial. Its kind is never fsapi.Unauthorized, which clients take

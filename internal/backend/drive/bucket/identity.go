@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/object"
@@ -44,6 +45,9 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	}
 	found := ""
 	err := s.List(ctx, "", "", func(o object.Object) error {
+		if strings.HasPrefix(o.Key, object.ProbePrefix) { // left by an attempt that failed
+			return nil
+		}
 		found = o.Key
 		return io.EOF
 	})

@@ -30,7 +30,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, err
 	}
 	var cond object.Condition
-	if d.exclusive() {
+	if d.has.IfAbsent && !d.has.PartsRefused { // also if only single requests enforce it: most blobs are one
 		cond = object.IfAbsent()
 	}
 	out, err := d.store.Create(ctx, name, size, cond)

@@ -33,7 +33,7 @@ var _ kv.Engine = (*Engine)(nil)
 // on. fsapi.Fenced: yet another took over meanwhile. fsapi.NotSupported: the
 // store does not keep conditions, and o.Lease is nil. fsapi.Corrupt: what is in
 // the bucket does not verify, or is sealed with another key. fsapi.Busy: o.Dir is
-// in use.
+// in use, or the bucket keeps refusing the takeover.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
 	s := newStore(o)
@@ -146,28 +146,27 @@ func (s *store) secure(ctx context.Context) error {
 		s.lease, s.remote.Store = l, l
 		return nil
 	}
-	c, err := object.Probe(ctx, s.o.Objects)
-	if err != nil {
-		return err
-	}
-	missing := ""
-	switch {
-	case !c.IfAbsent && !c.IfVersion:
-		missing = "If-None-Match and If-Match"
-	case !c.IfAbsent:
-		missing = "If-None-Match"
-	case !c.IfVersion:
-		missing = "If-Match"
-	default:
-		return nil
-	}
-	return fsapi.Errorf(fsapi.NotSupported, "kv: %s takes writes with %s whose condition does not hold, so it cannot keep a second writer out: use another store, or run with a single-writer lease if you make sure that no two machines serve it at once",
-		s.o.Objects.Info().URL, missing)
+	return object.RequireFencing(ctx, s.o.Objects)
+}
+
+// Bounds of the conditional writes that a start may lose.
+const (
+	// maxClaims is for one object: the head, or one number of the journal.
+	maxClaims = 16
+	// maxJournalClaims is for the end of a journal to which the previous writer still appends. That
+	// writer is fenced at its next checkpoint, which comes much sooner.
+	maxJournalClaims = 10_000
+)
+
+// contended is the error of a start that has reached one of these bounds.
+func (s *store) contended(key string) error {
+	return fsapi.Errorf(fsapi.Busy, "kv: %s keeps refusing the conditional write of %s: stop other servers that use it and start again; "+
+		"if there are none, the service's conditional writes are faulty: add --single-writer-lease", s.remote.Info().URL, key)
 }
 
 // takeHead makes this writer the one who commits manifests.
 func (s *store) takeHead(ctx context.Context) error {
-	for {
+	for range maxClaims {
 		old, v, err := s.remote.loadHead(ctx)
 		cond := object.IfVersion(v)
 		switch {
@@ -185,6 +184,7 @@ func (s *store) takeHead(ctx context.Context) error {
 		}
 		// Another did the same at the same time. It is his turn or ours: again.
 	}
+	return s.contended(keyHead)
 }
 
 // loadHead reads the head. fsapi.NotExist: the bucket is empty.
@@ -303,9 +303,12 @@ func layOut(disk osfs.FS, dir string, files []smallFile) (vfs.FS, error) {
 func (s *store) takeJournal(ctx context.Context, p kv.Position) (kv.Config, error) {
 	r := replay{s: s.Tables, last: p, limit: s.o.TailBytes}
 	s.journal.next = s.chain.now.from
-	for {
+	for claims, stalled := 0, 0; ; claims, stalled = claims+1, stalled+1 {
+		if claims == maxJournalClaims || stalled == maxClaims {
+			return kv.Config{}, s.contended(journalKey(s.journal.next))
+		}
 		err := s.remote.follow(ctx, s.journal.next, func(rec record) error {
-			s.journal.next = rec.after()
+			s.journal.next, stalled = rec.after(), 0
 			s.journal.add(rec.size, &s.o)
 			return s.remote.named(journalKey(rec.number), r.take(ctx, rec, s.journal.epoch))
 		})

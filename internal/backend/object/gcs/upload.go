@@ -122,7 +122,7 @@ func (u *upload) send(ctx context.Context, body *io.SectionReader, total string)
 			return resp, err
 		}
 		resp.Body.Close()
-		if u.stored == before {
+		if u.stored <= before {
 			return nil, fsapi.Errorf(fsapi.IO, "the provider takes none of %d bytes", lack)
 		}
 	}

@@ -27,6 +27,8 @@ type Capabilities struct {
 	// Keys is the number of keys to list; 0: 2100, which is more than a page of
 	// any provider's and little enough for a real server.
 	Keys int
+	// LongKey is the length in bytes of the longest key to test; 0: almost object.MaxKey.
+	LongKey int
 	// Unfinished counts uploads neither completed nor given up; nil: it cannot
 	// be told.
 	Unfinished func(t *testing.T) int
@@ -46,6 +48,9 @@ func All() object.Capabilities {
 func Run(t *testing.T, open func(t *testing.T) object.Store, caps Capabilities) {
 	if caps.Keys == 0 {
 		caps.Keys = 2100
+	}
+	if caps.LongKey == 0 {
+		caps.LongKey = object.MaxKey - 8
 	}
 	cases := []struct {
 		name string

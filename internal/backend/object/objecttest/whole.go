@@ -126,7 +126,7 @@ func testNotExist(t *testing.T, s *suite) {
 
 func testKeys(t *testing.T, s *suite) {
 	part := strings.Repeat("k", 100)
-	long := strings.Repeat(part+"/", 5)[:object.MaxKey-8]
+	long := strings.Repeat(part+"/", 5)[:s.caps.LongKey]
 	for _, key := range []string{"a", ".hidden/x", "A-Z_0.9=", "1/2/3/4/5/6", "x/a..b", "x/-", "%"[1:] + "y", long} {
 		s.put(t, key, []byte(key))
 		s.wantObject(t, key, []byte(key))

@@ -12,6 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// maxStalledPages bounds the consecutive pages of a listing that bring no new key. It is high because a
+// versioned bucket may return an empty page for every thousand deleted objects.
+const maxStalledPages = 10_000
+
 // List implements object.Store.
 func (s *Store) List(ctx context.Context, prefix, after string, fn func(object.Object) error) error {
 	if err := s.enter(ctx); err != nil {
@@ -22,10 +26,13 @@ func (s *Store) List(ctx context.Context, prefix, after string, fn func(object.O
 		return s.fail("list", prefix, fsapi.Errorf(fsapi.Invalid, "listing of %q after %q: these are not key prefixes", prefix, after))
 	}
 	l := &listing{s: s, prefix: prefix, after: after, last: after, fn: fn}
-	for {
+	for stalled, highest := 0, ""; stalled < maxStalledPages; stalled++ {
 		page, err := l.next(ctx)
 		if err != nil {
 			return s.fail("list", prefix, err)
+		}
+		if n := len(page.Objects); n > 0 && page.Objects[n-1].Key > highest {
+			stalled, highest = 0, page.Objects[n-1].Key
 		}
 		objects, err := l.wanted(page.Objects)
 		if err == nil {
@@ -46,6 +53,7 @@ func (s *Store) List(ctx context.Context, prefix, after string, fn func(object.O
 		}
 		l.token = page.Next
 	}
+	return s.fail("list", prefix, fsapi.Errorf(fsapi.NotSupported, "the listing does not end: %d pages without a new object after %q", maxStalledPages, l.last))
 }
 
 // listable reports whether a text may be the beginning of keys, or empty.

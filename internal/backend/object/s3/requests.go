@@ -62,38 +62,28 @@ func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.
 	return o, provider.Mark(out.Metadata[markName]), nil
 }
 
-// conditions are a condition as headers: If-None-Match and If-Match.
-func conditions(c object.Condition) (none, match *string) {
-	if c.Absent() {
-		none = aws.String("*")
-	}
-	if v := c.Version(); v != "" {
-		match = aws.String(`"` + string(v) + `"`)
-	}
-	return none, match
-}
-
 // Put implements provider.API.
-func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (v object.Version, err error) {
+func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (object.Version, error) {
 	sum, err := b.checks.sum(body)
 	if err != nil {
 		return "", err
 	}
-	if v, err = b.put(ctx, key, body, o, sum); sum != nil {
-		err = b.checks.without(err, func() (err error) {
-			v, err = b.put(ctx, key, io.NewSectionReader(body, 0, body.Size()), o, nil)
-			return err
-		})
-	}
-	return v, err
+	return b.conditional(ctx, key, o.Cond, &b.unquotedPut, func(p preconditions) (v object.Version, err error) {
+		if v, err = b.put(ctx, key, body, o, p, sum); sum != nil {
+			err = b.checks.without(err, func() (err error) {
+				v, err = b.put(ctx, key, body, o, p, nil)
+				return err
+			})
+		}
+		return v, err
+	})
 }
 
-// put is Put with the body's checksum; nil: without one.
-func (b *bucket) put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions, sum *string) (object.Version, error) {
-	none, match := conditions(o.Cond)
+// put is one PutObject request with the body's checksum; nil: without one.
+func (b *bucket) put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions, p preconditions, sum *string) (object.Version, error) {
 	out, err := b.client.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &b.name, Key: &key, Body: body, ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
-		IfNoneMatch: none, IfMatch: match, StorageClass: types.StorageClass(b.traits.Class),
+		Bucket: &b.name, Key: &key, Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
+		IfNoneMatch: p.noneMatch, IfMatch: p.match, StorageClass: types.StorageClass(b.traits.Class),
 		Metadata: map[string]string{markName: string(o.Mark)},
 	}, b.checks.options(sum)...)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"context"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -74,6 +75,8 @@ type bucket struct {
 	checks checks
 	// deletes is how several objects are deleted.
 	deletes deletion
+	// How PutObject and CompleteMultipartUpload spell If-Match: see conditional.
+	unquotedPut, unquotedComplete atomic.Bool
 }
 
 var _ provider.API = (*bucket)(nil)

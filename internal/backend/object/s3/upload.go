@@ -24,7 +24,12 @@ type upload struct {
 	key  string
 	id   *string
 	opts provider.PutOptions
-	sums bool // the service takes checksums of the parts
+	// sums is set if the upload was begun with a checksum algorithm. Every part then carries its
+	// checksum: Garage does not confirm the algorithm, yet its process aborts at a part without one.
+	sums bool
+	// confirmed is set if the service repeated the algorithm. Otherwise it may have ignored it, and may
+	// refuse the checksums later.
+	confirmed bool
 	// broken is set once a part ended without its success: it may arrive yet.
 	broken atomic.Bool
 
@@ -56,7 +61,7 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, a
 	}
 	return &upload{
 		b: b, key: key, id: out.UploadId, opts: o, parts: map[int]types.CompletedPart{},
-		sums: algorithm != "" && out.ChecksumAlgorithm == algorithm,
+		sums: algorithm != "", confirmed: out.ChecksumAlgorithm == algorithm,
 	}, nil
 }
 
@@ -65,17 +70,28 @@ func number(n int) *int32 { return aws.Int32(int32(n) + 1) } //nolint:gosec // b
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
-	in := &s3.UploadPartInput{
-		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, PartNumber: number(n),
-		Body: body, ContentLength: aws.Int64(body.Size()),
-	}
+	var sum *string
 	if u.sums {
-		var err error
-		if in.ChecksumCRC32C, err = u.b.checks.sum(body); err != nil {
+		crc, err := provider.CRC32C(body)
+		if err != nil {
 			return err
 		}
+		sum = &crc
 	}
-	out, err := u.b.client.UploadPart(ctx, in, u.b.checks.options(in.ChecksumCRC32C)...)
+	err := u.part(ctx, n, body, sum)
+	if u.sums && !u.confirmed {
+		err = u.b.checks.without(err, func() error { return u.part(ctx, n, body, nil) })
+	}
+	return err
+}
+
+// part is one UploadPart request with the body's checksum; nil: without one.
+func (u *upload) part(ctx context.Context, n int, body *io.SectionReader, sum *string) error {
+	in := &s3.UploadPartInput{
+		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, PartNumber: number(n),
+		Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
+	}
+	out, err := u.b.client.UploadPart(ctx, in, u.b.checks.options(sum)...)
 	if err != nil {
 		u.broken.Store(true)
 		return kinded(err)
@@ -95,13 +111,31 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 		parts[i] = u.parts[i]
 	}
 	u.mu.Unlock()
-	none, match := conditions(u.opts.Cond)
+	return u.b.conditional(ctx, u.key, u.opts.Cond, &u.b.unquotedComplete, func(p preconditions) (object.Version, error) {
+		v, err := u.complete(ctx, parts, p)
+		if u.sums && !u.confirmed && (refusal(err) || code(err) == "MalformedXML" || code(err) == "InvalidPart") {
+			for i := range parts {
+				parts[i].ChecksumCRC32C = nil
+			}
+			return u.complete(ctx, parts, p)
+		}
+		return v, err
+	})
+}
+
+// complete is one CompleteMultipartUpload request.
+func (u *upload) complete(ctx context.Context, parts []types.CompletedPart, p preconditions) (object.Version, error) {
 	out, err := u.b.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, IfNoneMatch: none, IfMatch: match,
+		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, IfNoneMatch: p.noneMatch, IfMatch: p.match,
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 	})
 	if err != nil {
 		return "", kindedWrite(err, u.opts.Cond)
+	}
+	if aws.ToString(out.ETag) == "" { // Ceph RGW 16. The upload has succeeded even if this lookup fails.
+		if o, mark, err := u.b.Head(ctx, u.key); err == nil && mark == u.opts.Mark {
+			return o.Version, nil
+		}
 	}
 	return version(aws.ToString(out.ETag), string(u.opts.Mark)), nil
 }
