@@ -45,7 +45,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	})
 	*s.metrics = health.Metrics{
 		FS: st.FS, DataDir: st.Dir.Path, Clock: st.Clock, Log: st.Log, Trace: st.Trace, Engine: st.Engine, Meta: st.Meta, Space: st.Space,
-		Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, BadCopies: st.BadCopies, Budget: st.Budget, Volumes: st.Volumes, Backups: st.Backups,
+		Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Budget: st.Budget, Volumes: st.Volumes, Backups: st.Backups,
 		Copies: s.admin.Copies, Survival: s.survival, GroupSurvival: s.groups.AddSurvival, Drills: s.drills.Samples,
 		Others: func(ctx context.Context) []telemetry.Sample {
 			return slices.Concat(s.notices.Samples(), s.nodes.Samples(), s.groups.Samples(ctx), s.sites.Samples(ctx))
@@ -113,12 +113,12 @@ func (s *server) doorHealth() *health.Doors {
 func (s *server) checker() *health.Checker {
 	st, k := s.store, s.stack
 	return &health.Checker{
-		FS: st.FS, DataDir: st.Dir.Path, Engine: st.Engine, Space: st.Space, Drives: st.DriveManager, Tally: st.Tally, Backups: st.Backups,
+		FS: st.FS, DataDir: st.Dir.Path, Engine: st.Engine, Space: st.Space, Drives: st.DriveManager, Tally: st.Tally, Damage: st.Damage, Backups: st.Backups,
 		Copies: k.admin.Copies, Jobs: k.admin.Jobs, Survival: k.survival, Nodes: k.nodes, Groups: k.groups,
 		Following: st.Follower.State, Ready: s.isReady, Unsaved: s.unsaved,
 		Maintenance: &health.Maintenance{
 			Dir: st.Dir, Shared: st.IsShared(), Engine: st.Engine, MetaScrub: st.MetaScrub, Upkeep: st.Upkeep,
-			BadCopies: st.BadCopies, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,
+			Meta: st.Meta, Drives: st.Drives, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,
 		},
 		Others: func(ctx context.Context) ([]problem.Problem, error) {
 			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, s.cfg.MemorySizes().Segment), st.Volumes.HiddenProblems(ctx), k.drills.Problems())

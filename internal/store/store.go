@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/heat"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -100,7 +101,7 @@ type Store struct {
 
 	Drives       *drives.Table
 	DriveManager *drives.Manager
-	BadCopies    *BadCopies
+	Damage       *damage.Register
 	Blob         *blob.Store
 	Tally        *redundancy.Tally
 	Backups      *backup.Manager
@@ -236,14 +237,14 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	}
 	n.Drives.Guard.RepairKeyring(ctx)
 	n.heat = n.newHeat()
-	n.BadCopies = &BadCopies{meta: n.Meta, drives: n.Drives, log: n.Log, repaired: n.o.Repaired, bad: map[string]badPart{}}
+	n.Damage = n.openDamage(ctx)
 	sizes := n.Config.MemorySizes()
 	o := blob.Options{
 		Index: n.Meta, Keys: n.blobKeys(), Drives: n.Drives.Set,
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMax: int(n.Config.Journal.Max),
 		InlineMax: int(n.Config.Write.Inline), Workers: sizes.Workers, Prefetch: sizes.Prefetch, Images: segmentBuffers(&n.Config),
 		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.BadCopies.note, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.noteBadCopy, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
 		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
 	}
 	backups := backup.Options{

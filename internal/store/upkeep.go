@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -18,8 +19,8 @@ import (
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, Settle: n.settle, Moves: n.volumeMoves, Successor: n.Drives.Successor, Forget: n.DriveManager.ForgetReplaced,
-		ScrubMeta: n.MetaScrub.Scrub,
-		Delay:     n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
+		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage,
+		Delay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMax: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
 		GatherBytes: int64(n.Config.Tiering.Gather), GatherTime: n.Config.Tiering.GatherAge, Tiering: n.tiering(),
 		ScrubEvery: orNever(n.Config.Scrub.Shallow), DeepEvery: orNever(n.Config.Scrub.Deep), OrphanEvery: orNever(n.Config.Jobs.Orphans),
@@ -92,7 +93,7 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 // newTally returns the counter of available copies for each segment.
 func (n *Store) newTally() *redundancy.Tally {
 	o := redundancy.Options{Meta: n.Meta, Places: n.Drives.Places, Clock: n.Clock, Log: n.Log}
-	o.BadParts = func(ctx context.Context, fn func(*fsapi.Segment, []fsapi.DriveID)) { n.Upkeep.EachBad(ctx, fn) } // upkeep is created later
+	o.BadParts = func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) { n.Upkeep.EachBad(ctx, fn) } // upkeep is created later
 	if n.Follower != nil {
 		o.Newest = func() kv.Seq { return n.Engine.LastSeq() }
 	}

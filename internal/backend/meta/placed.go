@@ -107,3 +107,18 @@ func (s *Store) EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *P
 		return true, cmp.Or(fn(p), ctx.Err())
 	})
 }
+
+// PlacedSegment returns one segment as EachPlaced does, and its live bytes: fsapi.NotExist.
+func (s *Store) PlacedSegment(ctx context.Context, id fsapi.SegmentID) (p *Placed, live int64, err error) {
+	err = s.e.View(ctx, func(r kv.Reader) error {
+		seg, err := getSegment(r, id)
+		if err == nil {
+			p, err = placedNow(r, &seg)
+		}
+		if err == nil {
+			live, err = r.Counter(segmentKey(nil, tabLive, id))
+		}
+		return err
+	})
+	return p, live, err
+}

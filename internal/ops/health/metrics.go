@@ -32,23 +32,22 @@ import (
 // Metrics reads the metrics of a store. Its fields must be set before the first sample is read,
 // and not change afterwards; its methods are safe for concurrent use.
 type Metrics struct {
-	FS        osfs.FS
-	DataDir   string
-	Clock     clock.Clock
-	Log       *slog.Logger
-	Trace     *trace.Log
-	Engine    kv.Engine
-	Meta      *meta.Store
-	Space     *space.Budget
-	Drives    *drives.Table
-	Blob      *blob.Store
-	Upkeep    *upkeep.Upkeep
-	BadCopies *store.BadCopies
-	Budget    *local.Budget
-	Volumes   *volumes.Table
-	Backups   *backup.Manager
-	Copies    *admin.Copies
-	Survival  *Survival
+	FS       osfs.FS
+	DataDir  string
+	Clock    clock.Clock
+	Log      *slog.Logger
+	Trace    *trace.Log
+	Engine   kv.Engine
+	Meta     *meta.Store
+	Space    *space.Budget
+	Drives   *drives.Table
+	Blob     *blob.Store
+	Upkeep   *upkeep.Upkeep
+	Budget   *local.Budget
+	Volumes  *volumes.Table
+	Backups  *backup.Manager
+	Copies   *admin.Copies
+	Survival *Survival
 
 	GroupSurvival GroupSurvival
 	Drills        func() []telemetry.Sample
@@ -228,7 +227,7 @@ func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 		telemetry.Counter("damaged_parts_total", found, u.Bad, "found_by", "scrub"),
 		telemetry.Counter("repaired_parts_total", mended, b.Repaired, "found_by", "read"),
 		telemetry.Counter("repaired_parts_total", mended, u.Repaired, "found_by", "scrub"),
-		telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", max(n.BadCopies.Count(), len(n.Upkeep.BadParts(ctx)))),
+		telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(n.Upkeep.Damage().Segments(ctx))),
 	}
 	scrubs, _ := n.Upkeep.Scrubs(ctx)
 	for _, s := range scrubs {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
@@ -43,6 +44,7 @@ type Checker struct {
 	Space    *space.Budget
 	Drives   *drives.Manager
 	Tally    *redundancy.Tally
+	Damage   *damage.Register
 	Backups  *backup.Manager
 	Copies   *admin.Copies
 	Jobs     *admin.Jobs
@@ -109,7 +111,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		return out, err
 	}
 	away, given := n.missing(ctx)
-	stuck := slices.ContainsFunc(failed, upkeep.Remakes)
+	stuck := slices.ContainsFunc(failed, upkeep.Remakes) || len(n.Damage.Segments(ctx)) > 0
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {

@@ -52,7 +52,7 @@ const (
 )
 
 // redundancyProblems reports lost and under-replicated data. away and given come from Checker.missing,
-// dead from deadAdvice. stuck means that the last rebuild failed, which is a problem of its own.
+// dead from deadAdvice. stuck means that the last rebuild failed or copies are damaged, which is a problem of its own.
 func redundancyProblems(r *api.Redundancy, away, given []string, dead string, stuck bool) (out []problem.Problem) {
 	add := func(kind string, level problem.Level, text, todo string) {
 		f := problem.Fact{Kind: kind, Level: level, Text: text, Todo: todo}

@@ -5,12 +5,13 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/ops/admin"
-	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
@@ -23,7 +24,8 @@ type Maintenance struct {
 	Engine    kv.Engine
 	MetaScrub *metascrub.Scrubber
 	Upkeep    *upkeep.Upkeep
-	BadCopies *store.BadCopies
+	Meta      *meta.Store
+	Drives    *drives.Table
 	Volumes   *volumes.Table
 	Backups   *backup.Manager
 	Jobs      *admin.Jobs
@@ -32,12 +34,7 @@ type Maintenance struct {
 // Problems reports damage that could not be repaired, data kept because of a doubt, and failed jobs,
 // copies and schedules.
 func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
-	out = n.BadCopies.Problems(ctx)
-	if bad := n.Upkeep.BadParts(ctx); len(bad) > 0 {
-		out = append(out, problem.New("scrub_errors", problem.Warning, "", "%d replicas are missing or damaged and could not be repaired yet: run 'strake job start scrub deep' when all drives are there. The first: %s", len(bad), bad[0]).
-			WithText("%d replicas are missing or damaged and could not be repaired yet. The first: %s", len(bad), bad[0]).
-			WithAdvice("Run 'strake job start scrub deep' when all drives are there."))
-	}
+	out = append(n.damagedCopies(ctx), recovery.FsckProblems(ctx, n.Meta)...)
 	if doubts := n.Upkeep.Doubts(ctx); len(doubts) > 0 {
 		out = append(out, problem.New("upkeep_doubts", problem.Warning, "", "upkeep keeps %d things because of a doubt: 'strake gc' names them. The first: %s", len(doubts), doubts[0]).
 			WithText("Strake keeps %d things that it would delete, because it is not sure that nothing needs them. The first: %s", len(doubts), doubts[0]).

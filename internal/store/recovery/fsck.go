@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -44,6 +47,7 @@ type checkRun struct {
 	layers *Checker
 	req    api.Fsck
 	emit   func(api.FsckEvent) error
+	found  fsckFindings
 
 	mu       sync.Mutex // held during emit
 	problems int64      // guarded by mu
@@ -80,7 +84,7 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 // and the verdict go to emit, which is never called concurrently. An error means that the check was aborted.
 func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
 	c := &checkRun{layers: n, req: req, emit: emit}
-	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.segments, c.files, c.orphans, c.journal} {
+	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.segments, c.files, c.orphans, c.journal, c.recordFindings} {
 		if err := phase(ctx); err != nil {
 			return err
 		}
@@ -154,7 +158,7 @@ func (c *checkRun) metadata(ctx context.Context) error {
 		found := 0
 		report := func(p meta.Problem) {
 			found++
-			c.problem(c.req.Repair && p.Mendable, "volume %s: %s: %s", rec.Name, p.Kind, p.Text)
+			c.finding(&c.found.Present, c.req.Repair && p.Mendable, "volume %s: %s: %s", rec.Name, p.Kind, p.Text)
 		}
 		if !c.req.Repair {
 			if err := check.Check(ctx, rec.ID, progress, report); err != nil {
@@ -173,7 +177,7 @@ func (c *checkRun) metadata(ctx context.Context) error {
 			return err
 		}
 		if left > 0 {
-			c.problem(false, "volume %s: %d of %d problems could not be repaired", rec.Name, left, found)
+			c.finding(&c.found.Present, false, "volume %s: %d of %d problems could not be repaired", rec.Name, left, found)
 		}
 	}
 	return nil
@@ -195,7 +199,7 @@ func (c *checkRun) snapshots(ctx context.Context, rec meta.Volume) error {
 		err := c.layers.Meta.CheckSnapshot(ctx, rec.ID, s.ID,
 			func(stage string, done int64) { c.progress(rec.Name+" at "+s.Name+": "+stage, done, 0) },
 			func(p meta.Problem) {
-				c.problem(false, "volume %s at snapshot %s: %s: %s", rec.Name, s.Name, p.Kind, p.Text)
+				c.finding(&c.found.Snapshots, false, "volume %s at snapshot %s: %s: %s", rec.Name, s.Name, p.Kind, p.Text)
 			})
 		if err != nil && !errors.Is(err, fsapi.NotExist) { // deleted while we check
 			return err
@@ -254,10 +258,46 @@ func (c *checkRun) segments(ctx context.Context) error {
 	return checks.Wait()
 }
 
-// segment checks each replica and shard, and with Repair rewrites a bad one from the others. It skips parts on
-// unreachable drives, which were reported already.
+// badPart is a replica or shard that failed its check.
+type badPart struct {
+	drive    fsapi.DriveID
+	err      error
+	repaired bool
+}
+
+// segment checks one segment, and reports its problems unless nothing lives in it.
 func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
-	readable := false
+	bad, readable, err := c.parts(ctx, seg)
+	if err != nil || readable && len(bad) == 0 || !c.needed(ctx, seg.ID) {
+		return err
+	}
+	var where string
+	var chunks map[fsapi.ChunkID]bool
+	vacated := false
+	if !readable {
+		where, chunks = c.damaged(ctx, seg)
+		vacated = c.req.Repair && chunks != nil && c.vacate(ctx, seg, chunks)
+	}
+	for _, b := range bad {
+		c.problem(b.repaired || vacated, "segment %v on drive %s: %v", seg.ID, c.layers.Drives.Label(b.drive), b.err)
+	}
+	if readable || vacated {
+		return nil
+	}
+	c.problem(false, "segment %v cannot be read whole from its remaining copies: the damaged data is lost unless a drive comes back%s", seg.ID, where)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lost == nil {
+		c.lost = map[fsapi.SegmentID]map[fsapi.ChunkID]bool{}
+	}
+	c.lost[seg.ID] = chunks
+	return nil
+}
+
+// parts checks each replica and shard, with Repair rewrites a bad one from the others, and updates the register
+// that status shows. It skips parts on unreachable drives, which were reported already.
+func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart, readable bool, err error) {
+	known := c.layers.Upkeep.Damage()
 	for i := range seg.Copies {
 		cp := &seg.Copies[i]
 		good := 0
@@ -265,32 +305,40 @@ func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
 			if _, err := c.layers.Drives.Set.Drive(id); id == 0 || err != nil {
 				continue
 			}
-			err := c.part(ctx, seg, cp, part)
+			deep := c.req.Deep || known.Has(seg.ID, id) // that it is there does not clear it
+			err := c.part(ctx, seg, cp, part, deep)
 			if err != nil && ctx.Err() != nil {
-				return ctx.Err()
+				return nil, false, ctx.Err()
 			}
-			repaired := false
+			repaired := err != nil && c.repair(ctx, seg, id)
 			if err != nil {
-				repaired = c.repair(ctx, seg, id)
-				c.problem(repaired, "segment %v on drive %s: %v", seg.ID, c.layers.Drives.Label(id), err)
+				bad = append(bad, badPart{id, err, repaired})
 			}
-			if err == nil || repaired {
-				good++
+			switch {
+			case err == nil || repaired:
+				if good++; deep {
+					known.Clear(ctx, seg.ID, id)
+				}
+			case !blob.Silent(err) && c.layers.Drives.Get(id).Readable:
+				known.Add(ctx, seg.ID, id, damage.ByFsck, err)
 			}
 		}
 		readable = readable || good >= max(1, cp.K)
 	}
-	if !readable && c.needed(ctx, seg.ID) {
-		where, chunks := c.damaged(ctx, seg)
-		c.problem(false, "segment %v cannot be read whole from its remaining copies: the damaged data is lost unless a drive comes back%s", seg.ID, where)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.lost == nil {
-			c.lost = map[fsapi.SegmentID]map[fsapi.ChunkID]bool{}
-		}
-		c.lost[seg.ID] = chunks
+	return bad, readable, nil
+}
+
+// vacate moves the live data out of a damaged segment, if no file needs its unreadable chunks any more.
+func (c *checkRun) vacate(ctx context.Context, seg *fsapi.Segment, unreadable map[fsapi.ChunkID]bool) bool {
+	records, err := c.layers.Meta.ChunkRefs(ctx, seg.Volume, slices.Collect(maps.Keys(unreadable)))
+	if err != nil || slices.ContainsFunc(records, func(r meta.ChunkRefs) bool { return r.Loc.Segment == seg.ID }) {
+		return false
 	}
-	return nil
+	done, err := c.layers.Upkeep.Vacate(ctx, seg.ID)
+	if err != nil {
+		c.problem(false, "the intact data of segment %v cannot be moved out of it: %v", seg.ID, err)
+	}
+	return done
 }
 
 // files names every file that has data in the segments that were found unreadable.
@@ -349,20 +397,19 @@ func (c *checkRun) damaged(ctx context.Context, seg *fsapi.Segment) (where strin
 	return ": " + strings.Join(list, ", "), chunks
 }
 
-// needed reports whether a segment is still recorded: it may have been deleted
-// while we check online.
+// needed reports whether a segment may have live data. It may have been deleted while we check online.
 func (c *checkRun) needed(ctx context.Context, id fsapi.SegmentID) bool {
-	s, err := c.layers.Meta.Segment(ctx, id)
-	return err == nil && s.Condemned.IsZero()
+	_, live, err := c.layers.Meta.PlacedSegment(ctx, id)
+	return live != 0 || err != nil && !errors.Is(err, fsapi.NotExist)
 }
 
 func (c *checkRun) repair(ctx context.Context, seg *fsapi.Segment, id fsapi.DriveID) bool {
 	return c.req.Repair && c.layers.Blob.Repair(ctx, seg.ID, id) == nil
 }
 
-// part checks the presence, identity and size of one replica or shard; with Deep, all its bytes.
-func (c *checkRun) part(ctx context.Context, seg *fsapi.Segment, cp *fsapi.CopyPlace, n int) error {
-	if c.req.Deep {
+// part checks the presence, identity and size of one replica or shard; if deep, all its bytes.
+func (c *checkRun) part(ctx context.Context, seg *fsapi.Segment, cp *fsapi.CopyPlace, n int, deep bool) error {
+	if deep {
 		return c.layers.Blob.VerifyPart(ctx, seg, cp, n)
 	}
 	d, err := c.layers.Drives.Set.Drive(cp.Drives[n])
@@ -424,7 +471,7 @@ func (c *checkRun) journal(ctx context.Context) error {
 			}
 			ext := fsapi.Extent{Kind: fsapi.ExtentData, Chunk: f.Chunk, ChunkLen: rec.Len, Len: int64(rec.Len), Loc: rec.Loc}
 			if err := c.layers.Blob.ReadExtent(ctx, v.ID, &ext, 0, make([]byte, rec.Len)); err != nil {
-				c.problem(false, "journal frame of chunk %v: %v", f.Chunk, err)
+				c.finding(&c.found.Present, false, "journal frame of chunk %v: %v", f.Chunk, err)
 			}
 			c.progress("journal", int64(i), int64(len(frames)))
 		}

@@ -265,7 +265,7 @@ func (s *Store) dataWeakness(kind string) []api.Weakness {
 	}
 	return []api.Weakness{{
 		Kind: api.WeakData, Of: kind, Text: fmt.Sprintf("if %s fails, up to %s are lost", which, size(worst)),
-		Todo: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made.",
+		Todo: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. 'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
 	}}
 }
 

@@ -39,7 +39,7 @@ type Options struct {
 	// Places are all drives on record as they are now. It is called often and must
 	// not block.
 	Places func() map[fsapi.DriveID]Place
-	// BadParts tells what unverified drives are known to lack; nil: nothing is known.
+	// BadParts tells what drives are known to lack; nil: nothing is known.
 	BadParts BadParts
 	// Newest is the newest batch of metadata that another process writes: changes
 	// are not told then, and are counted anew now and then. nil: this one writes.
@@ -65,6 +65,7 @@ type Summary struct {
 	// of a copy that is counted here.
 	Seq     kv.Seq
 	Classes map[Class]Sum
+	Absent  Sum // the part of Lost that is due to missing drives alone, not to damage
 	Drives  map[fsapi.DriveID]Held
 	Domains map[string]Sum         // by failure domain, what could not be read any more without it
 	Units   [Units]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
@@ -251,12 +252,12 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 		case <-counted:
 			continue
 		case <-late:
-			return t.withFoundLost(ctx, t.summary(true)), nil
+			return t.withoutDamaged(ctx, t.summary(true)), nil
 		case <-ctx.Done():
 			return Summary{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "count the copies of segments")
 		}
 	}
-	return t.withFoundLost(ctx, t.summary(false)), nil
+	return t.withoutDamaged(ctx, t.summary(false)), nil
 }
 
 // Wait returns when everything has been counted once. fsapi.Interrupted or TimedOut

@@ -263,13 +263,13 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Places: r.places, BadParts: func(ctx context.Context, fn func(*fsapi.Segment, []fsapi.DriveID)) {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Places: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) {
 		for _, id := range found {
-			s, err := r.meta.Segment(ctx, id)
+			s, _, err := r.meta.PlacedSegment(ctx, id)
 			if err != nil {
 				t.Fatal(err)
 			}
-			fn(&s, s.Copies[0].Drives[:1])
+			fn(s, s.Copies[0].Drives[:1])
 		}
 	}})
 	r.at[1] = redundancy.Place{Unverified: true, Domain: "one"}

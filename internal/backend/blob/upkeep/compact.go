@@ -58,6 +58,24 @@ func (u *compaction) Compact(ctx context.Context, wake bool) (CompactReport, err
 	return r, err
 }
 
+// Vacate moves the live chunks of one segment into new ones, and reports whether none is left. That rids the store of
+// a segment whose damage touches no live chunk, or another in each replica.
+func (u *compaction) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
+	give, err := u.turn.take(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer give()
+	p, live, err := u.o.Meta.PlacedSegment(ctx, id)
+	if err == nil {
+		err = u.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, Live: live}}, &CompactReport{})
+	}
+	if err == nil {
+		_, live, err = u.o.Meta.PlacedSegment(ctx, id)
+	}
+	return err == nil && live == 0, err
+}
+
 func (u *compaction) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
 	for len(cands) > 0 {
 		n := sameHome(cands)

@@ -85,8 +85,7 @@ type tiers struct {
 type scrubber struct {
 	*means
 	copies *copies
-	turn   turn     // Scrub
-	bad    troubles // parts that could not be repaired
+	turn   turn // Scrub
 }
 
 // collector deletes what is proven dead.

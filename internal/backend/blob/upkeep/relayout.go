@@ -38,9 +38,8 @@ import (
 // meta.Recheck of its own if the top has one; else the job walks again. So does a file
 // whose chunks something else moved meanwhile, or may: see meta.CopyGuard.
 //
-// What only a snapshot or the trash has keeps its layout, but in the first phase:
-// the policy of which directory should hold for it is that of the time of the
-// snapshot, and nothing but a walk of every snapshot would say where it is.
+// What only a snapshot or the trash has gets the volume's copies in the first phase. Otherwise a
+// job ends by adding the copies that it lacks: see rewriteKept.
 //
 // A snapshot holds no reference to data that its file still has. So while the volume has
 // snapshots, only a changed policy makes data less redundant: see layouter.sole.
@@ -134,6 +133,7 @@ type layouter struct {
 	at    []byte      // the cursor of the last step
 	note  struct{ changed, moved, kept int }
 
+	withKept bool // also the trash and snapshots; not for each moved file, since all of them are read
 	ordered  bool // a policy was changed: that also holds for the snapshots of its files
 	shielded bool // snapshots may have the files under other policies; set by files
 
@@ -154,7 +154,7 @@ func (u *moves) runRelayout(ctx context.Context, t *job.Task) error {
 		return err
 	}
 	c := t.Cursor()
-	l := &layouter{moves: u, t: t, vol: vol, tops: []fsapi.Ino{top}, at: c, scans: releaseScans}
+	l := &layouter{moves: u, t: t, vol: vol, tops: []fsapi.Ino{top}, at: c, scans: releaseScans, withKept: true}
 	resumed := len(c) > 0
 	own := []meta.Recheck{{Volume: vol, Ino: top}, {Volume: vol, Ino: top, Tree: true}}
 	tracked := resumed // what moves is noted by the metadata
@@ -631,6 +631,9 @@ func (l *layouter) rewrite(ctx context.Context, after []byte) error {
 		}
 		return ctx.Err()
 	})
+	if err == nil && l.withKept {
+		err = l.rewriteKept(ctx, h, func() error { return step(false) })
+	}
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -115,15 +116,15 @@ func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 	if sc.on != 0 {
 		return u.scanAll(ctx, t, sc, nil)
 	}
-	var damage error // of the metadata; it must not keep the data from being scrubbed
+	var metaErr error // of the metadata; it must not keep the data from being scrubbed
 	if sc.deep && u.o.ScrubMeta != nil && len(t.Cursor()) == 0 {
-		damage = u.o.ScrubMeta(ctx)
+		metaErr = u.o.ScrubMeta(ctx)
 	}
 	log, err := u.logScrub(ctx, t.Args()[0], len(t.Cursor()) > 0)
 	if err == nil {
 		err = u.scanAll(ctx, t, sc, log)
 	}
-	return cmp.Or(err, damage)
+	return cmp.Or(err, metaErr, u.o.Damage.Flush(ctx))
 }
 
 // scanAll is a job that looks at all segments. What it finds is logged, unless log is
@@ -222,7 +223,9 @@ func (u *scrubber) scrub(ctx context.Context, s fsapi.Segment, sc scan, r *Scrub
 			}
 			r.Replicas++
 			u.count.scrubbed.Add(1)
-			n, err := u.copies.look(ctx, &s, c, part, sc)
+			how := sc
+			how.deep = sc.deep || u.o.Damage.Has(s.ID, id) // that it is there does not clear it
+			n, err := u.copies.look(ctx, &s, c, part, how)
 			r.Bytes += n
 			u.count.bytesScrubbed.Add(uint64(n))
 			if errors.Is(err, fsapi.Archived) {
@@ -235,9 +238,9 @@ func (u *scrubber) scrub(ctx context.Context, s fsapi.Segment, sc scan, r *Scrub
 				}
 				continue
 			}
-			if err == nil {
-				u.bad.over(badKey(s.ID, id))
-			} else if ctx.Err() == nil && u.copies.needed(ctx, s.ID) {
+			if err == nil && how.deep {
+				u.o.Damage.Clear(ctx, s.ID, id)
+			} else if err != nil && ctx.Err() == nil && u.copies.needed(ctx, s.ID) {
 				u.repair(ctx, BadReplica{Segment: s.ID, Drive: id, Err: err}, r)
 			}
 			if err := u.pace.wait(ctx, n); err != nil {
@@ -292,19 +295,15 @@ func (u *copies) stat(ctx context.Context, name string, size int64, on fsapi.Dri
 	return b, err
 }
 
-func badKey(s fsapi.SegmentID, on fsapi.DriveID) string { return s.String() + on.String() }
-
 func (u *scrubber) repair(ctx context.Context, b BadReplica, r *ScrubReport) {
 	u.count.bad.Add(1)
 	b.Repair = u.o.Store.Repair(ctx, b.Segment, b.Drive)
 	b.Repaired = b.Repair == nil
 	if b.Repaired {
-		u.bad.over(badKey(b.Segment, b.Drive))
+		u.o.Damage.Clear(ctx, b.Segment, b.Drive)
 		u.count.repaired.Add(1)
 		u.o.Log.Warn("repaired a replica", "segment", b.Segment, "drive", b.Drive, "was", b.Err)
-	} else if u.bad.meet(badKey(b.Segment, b.Drive), trouble{
-		segment: b.Segment, text: fmt.Sprintf("segment %v on drive %v: %v", b.Segment, b.Drive, b.Err), met: u.o.Clock.Now(),
-	}) {
+	} else if u.o.Damage.Add(ctx, b.Segment, b.Drive, damage.ByScrub, b.Err) {
 		u.o.Log.Error("a replica is bad and cannot be repaired", "segment", b.Segment, "drive", b.Drive, "was", b.Err, "err", b.Repair)
 	}
 	r.Bad = append(r.Bad, b)

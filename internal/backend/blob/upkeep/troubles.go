@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/damage"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -74,52 +76,19 @@ func (t *troubles) now(ctx context.Context, u *means) (list []string) {
 // Doubts are the things that are kept now because of a doubt.
 func (u *means) Doubts(ctx context.Context) []string { return u.doubts.now(ctx, u) }
 
-// BadParts are the replicas and shards that were found missing or damaged and could not
-// be repaired yet.
-func (u *scrubber) BadParts(ctx context.Context) []string { return u.bad.now(ctx, u.means) }
+// Damage returns the register of the parts that were found missing or damaged.
+func (u *scrubber) Damage() *damage.Register { return u.o.Damage }
 
 // BadPartsOn is how many parts of a drive were found missing or damaged, could not be repaired
 // yet, and are still needed. It counts up to troublesMost.
-func (u *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) (n int) {
-	u.bad.mu.Lock()
-	all := maps.Clone(u.bad.all)
-	u.bad.mu.Unlock()
-	for key, x := range all {
-		if key != badKey(x.segment, id) {
-			continue
-		}
-		s, err := u.o.Meta.Segment(ctx, x.segment)
-		if err == nil && s.Condemned.IsZero() && holds(&s, id) || err != nil && !errors.Is(err, fsapi.NotExist) {
-			n++
-		}
-	}
-	return n
+func (u *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
+	return u.o.Damage.CountOn(ctx, id, troublesMost)
 }
 
 // EachBad calls fn for the segments in use that have parts which were found missing or damaged and
-// could not be repaired yet, with the drives of those parts. It knows of up to troublesMost parts.
-func (u *scrubber) EachBad(ctx context.Context, fn func(s *fsapi.Segment, on []fsapi.DriveID)) {
-	u.bad.mu.Lock()
-	all := maps.Clone(u.bad.all)
-	u.bad.mu.Unlock()
-	seen := map[fsapi.SegmentID]bool{}
-	for _, x := range all {
-		if seen[x.segment] {
-			continue
-		}
-		seen[x.segment] = true
-		s, err := u.o.Meta.Segment(ctx, x.segment)
-		if err != nil || !s.Condemned.IsZero() {
-			continue
-		}
-		var on []fsapi.DriveID
-		for i := range s.Copies {
-			for _, id := range s.Copies[i].Drives {
-				if _, bad := all[badKey(s.ID, id)]; bad {
-					on = append(on, id)
-				}
-			}
-		}
-		fn(&s, on)
+// could not be repaired yet, with the drives of those parts.
+func (u *scrubber) EachBad(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID)) {
+	for _, s := range u.o.Damage.Segments(ctx) {
+		fn(s.Placed, s.Drives())
 	}
 }

@@ -2,7 +2,6 @@ package upkeep_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What is wrong with a part is told until the part is whole, its segment is gone, or
-// nobody met the trouble again for longer than a day.
+// What is wrong with a part is told until the part is whole or its segment is gone. Neither time
+// nor a shallow scrub ends it.
 func TestBadPartsEndWithTheirCause(t *testing.T) {
 	for _, c := range []struct {
 		how string
@@ -24,7 +23,6 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 			whole()
 			r.mustJob(upkeep.JobScrub, "deep")
 		}},
-		{"nobody met it again", func(r *rig, _ func()) { r.clock.move(26 * time.Hour) }},
 		{"its segment is deleted", func(r *rig, _ func()) {
 			r.remove("a")
 			r.gc(upkeep.GCOptions{Now: true})
@@ -33,7 +31,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 		t.Run(c.how, func(t *testing.T) {
 			r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
 			r.write("a", blob.Segment, random(1, 30_000))
-			if bad := r.up.BadParts(t.Context()); len(bad) != 0 {
+			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
 				t.Fatalf("before anything was looked at: %v", bad)
 			}
 			name := r.drives[0].Names()[0]
@@ -42,7 +40,9 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 				d.Damage(name, func(b []byte) []byte { b[900] ^= 1; return b })
 			}
 			r.mustJob(upkeep.JobScrub, "deep")
-			if bad := r.up.BadParts(t.Context()); len(bad) != 2 || !strings.Contains(bad[0], "segment ") {
+			r.clock.move(26 * time.Hour)
+			r.mustJob(upkeep.JobScrub, "shallow")
+			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 1 || len(bad[0].Drives()) != 2 {
 				t.Fatalf("two replicas are bad, and this is told: %v", bad)
 			}
 			c.end(r, func() {
@@ -50,7 +50,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 					d.Damage(name, func([]byte) []byte { return good })
 				}
 			})
-			if bad := r.up.BadParts(t.Context()); len(bad) != 0 {
+			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
 				t.Errorf("it is over, and this is told: %v", bad)
 			}
 		})
@@ -70,7 +70,7 @@ func TestScrubOfADriveThatGoesAway(t *testing.T) {
 	if j := r.job(upkeep.JobVerify, two.Info().ID.String(), "2020-01-01T00:00:00Z"); j.State != job.Failed {
 		t.Errorf("nothing could be verified: %+v", j)
 	}
-	if bad := r.up.BadParts(t.Context()); len(bad) != 0 {
+	if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
 		t.Errorf("nobody has seen that a part is bad: %v", bad)
 	}
 }

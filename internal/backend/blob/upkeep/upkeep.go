@@ -40,6 +40,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -50,6 +51,7 @@ import (
 
 // Meta is the metadata upkeep works on; *meta.Store is one.
 type Meta interface {
+	damage.Meta
 	Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error)
 	Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error)
 	Segments(ctx context.Context, after fsapi.SegmentID, fn func(meta.SegmentUse) bool) error
@@ -85,6 +87,7 @@ type Meta interface {
 	FilesIn(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(meta.AffectedFile) bool) error
 	FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.FileWant) error) error
 	FileChunks(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino, fn func(*meta.FileChunks) error) error
+	KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*meta.FileChunks) error) error
 	Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (map[fsapi.ChunkID]*meta.Holders, error)
 	GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*meta.CopyGuard, error)
 	Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error
@@ -128,6 +131,8 @@ type Options struct {
 	Meta   Meta
 	Drives Drives
 	Keys   Keys // nil: data is never encrypted anew
+	// Damage is where scrubs record what they cannot repair; nil: in memory only.
+	Damage *damage.Register
 	// Settle stores what was written in a volume before; nil: all is stored.
 	Settle func(ctx context.Context, vol fsapi.VolumeID) error
 	// Moves counts how often files and directories of a volume moved to another
@@ -224,6 +229,9 @@ func (o *Options) defaults() {
 	}
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	if o.Damage == nil {
+		o.Damage = damage.New(damage.Options{Meta: o.Meta, Volatile: true, Clock: o.Clock, Log: o.Log})
+	}
 }
 
 // Upkeep does the steps. Safe for concurrent use; they take turns.

@@ -1,0 +1,63 @@
+package redundancy
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// BadParts lists segments with the drives on which their parts were found missing or damaged.
+type BadParts func(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID))
+
+// MayRead reports whether copies can be read, if the unverified drives have their parts. bad are
+// the drives that are known not to.
+func MayRead(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place, bad []fsapi.DriveID) bool {
+	return readable(answering(copies, at, bad))
+}
+
+// answering are the parts on drives that are there or unverified, and not in bad.
+func answering(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place, bad []fsapi.DriveID) []fsapi.CopyPlace {
+	return fsapi.Left(copies, func(id fsapi.DriveID) bool {
+		return !at[id].There && !at[id].Unverified || slices.Contains(bad, id)
+	})
+}
+
+// withoutDamaged counts the segments with damaged parts as if they lacked those. The records still name
+// the parts, so the counters cannot know.
+func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
+	s.Absent = s.Classes[Lost]
+	if !s.Ready || t.o.BadParts == nil {
+		return s
+	}
+	at, delta := t.o.Places(), newSums()
+	t.o.BadParts(ctx, func(p *meta.Placed, on []fsapi.DriveID) {
+		if len(on) == 0 {
+			return
+		}
+		left := *p
+		left.Copies, left.Since = fsapi.Left(p.Copies, func(id fsapi.DriveID) bool { return slices.Contains(on, id) }), time.Time{}
+		delta.count(-1, p, at)
+		delta.count(1, &left, at)
+	})
+	for c, d := range delta.classes {
+		s.Classes[Class(c)] = s.Classes[Class(c)].plus(d)
+	}
+	for name, d := range delta.domains {
+		if s.Domains[name] = s.Domains[name].plus(*d); s.Domains[name].Segments == 0 {
+			delete(s.Domains, name)
+		}
+	}
+	for u, losses := range delta.units {
+		for name, d := range losses {
+			l := s.Units[u][name]
+			s.Units[u][name] = Loss{l.Unreadable.plus(d.Unreadable), l.Together.plus(d.Together), l.Bare.plus(d.Bare)}
+		}
+	}
+	return s
+}
+
+// plus stops at zero: a record may be newer than the summary.
+func (s Sum) plus(d Sum) Sum { return Sum{max(s.Segments+d.Segments, 0), max(s.Bytes+d.Bytes, 0)} }

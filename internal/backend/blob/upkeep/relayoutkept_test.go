@@ -1,0 +1,58 @@
+package upkeep_test
+
+import (
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A new policy reaches the data that no name leads to, and only that from below its directory.
+func TestRelayoutOfTrashAndSnapshots(t *testing.T) {
+	r := treeRig(t)
+	r.mkdir("inbox/sub")
+	chunks := map[string][]fsapi.Chunk{}
+	for i, name := range []string{"trashed", "small", "snapped", "open", "elsewhere"} {
+		mode := blob.Segment
+		if name == "small" {
+			mode = blob.Auto
+		}
+		chunks[name] = r.write(name, mode, random(uint64(i), 20_000)).Chunks
+		delete(r.files, name)
+		if name != "elsewhere" {
+			r.rename(name, "inbox/sub/"+name)
+		}
+	}
+	r.unlink("inbox/sub/trashed", meta.KeepTrash)
+	r.unlink("inbox/sub/small", meta.KeepTrash)
+	r.unlink("inbox/sub/open", meta.KeepOrphan)
+	r.unlink("elsewhere", meta.KeepTrash)
+	if _, err := r.meta.CreateSnapshot(t.Context(), r.vol.ID, meta.Snapshot{Name: "s"}); err != nil {
+		t.Fatal(err)
+	}
+	r.rename("inbox/sub/snapped", "snapped")
+	r.remove("snapped")
+	expect := func(replicas int, names ...string) {
+		t.Helper()
+		for _, name := range names {
+			for _, c := range chunks[name] {
+				c, err := r.meta.Chunk(t.Context(), r.vol.ID, c.ID)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if s, err := r.meta.Segment(t.Context(), c.Loc.Segment); err != nil || s.Copies[0].Count() != replicas {
+					t.Fatalf("%s has the copies %+v, want %d replicas: %v", name, s.Copies, replicas, err)
+				}
+			}
+		}
+	}
+	r.relayout(r.setPolicy("inbox", "hot:2"))
+	if _, err := r.up.Pack(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expect(2, "trashed", "small", "snapped")
+	expect(1, "elsewhere")
+	r.relayout(r.setPolicy("", "hot:2"))
+	expect(2, "elsewhere", "open")
+}
