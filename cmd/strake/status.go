@@ -81,6 +81,9 @@ func printRisks(w io.Writer, s *api.Status) {
 			inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Todo)
 		}
 	}
+	for _, text := range s.Survival.Assumptions {
+		inert.Fprintf(w, "note: %s\n", text)
+	}
 }
 
 // summary is whether all is well, in a few words.

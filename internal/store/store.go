@@ -244,7 +244,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMax: int(n.Config.Journal.Max),
 		InlineMax: int(n.Config.Write.Inline), Workers: sizes.Workers, Prefetch: sizes.Prefetch, Images: segmentBuffers(&n.Config),
 		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.noteBadCopy, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.noteBadCopy, Damaged: n.Damage.Has, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
 		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
 	}
 	backups := backup.Options{

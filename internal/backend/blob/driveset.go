@@ -30,6 +30,7 @@ type DriveSet struct {
 	away   func(tier string) []string
 	counts func(id fsapi.DriveID) bool
 	rota   rota
+	groups atomic.Pointer[map[string]string] // drive.DiskGroups of the members; nil: to be worked out again
 	mu     sync.RWMutex
 	m      map[fsapi.DriveID]*member // guarded by mu
 	list   []*member                 // those of m by id: replaced, never changed; guarded by mu
@@ -69,8 +70,7 @@ type place struct {
 
 // place is where the drive is. What it shares is found out once: thousands of drives are compared for
 // each segment.
-func (m *member) place() *place {
-	i := m.Info()
+func (m *member) place(i drive.Info) *place {
 	p := m.known.Load()
 	if p == nil || p.Info != i {
 		p = &place{i, sharesOf(i)}
@@ -114,6 +114,7 @@ func (s *DriveSet) Add(d drive.Drive) error {
 	s.m[i.ID] = m
 	at, _ := s.find(i.ID)
 	s.list = slices.Insert(slices.Clone(s.list), at, m)
+	s.groups.Store(nil)
 	return nil
 }
 
@@ -128,6 +129,7 @@ func (s *DriveSet) Remove(id fsapi.DriveID) (drive.Drive, error) {
 	delete(s.m, id)
 	at, _ := s.find(id)
 	s.list = slices.Delete(slices.Clone(s.list), at, at+1)
+	s.groups.Store(nil)
 	return m.Drive, nil
 }
 
@@ -305,16 +307,30 @@ func (s *DriveSet) lopsided(ctx context.Context, w Wish) bool {
 }
 
 // infos are those of the drives that are there.
-func (s *DriveSet) infos(ids []fsapi.DriveID) []drive.Info {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	var list []drive.Info
+func (s *DriveSet) infos(ids []fsapi.DriveID) (list []drive.Info) {
 	for _, id := range ids {
-		if m := s.m[id]; m != nil {
-			list = append(list, m.Info())
+		if d, err := s.Drive(id); err == nil {
+			list = append(list, s.Grouped(d.Info()))
 		}
 	}
 	return list
+}
+
+// Grouped returns a drive's Info with its failure domain as Disk, so that drives whose disks overlap have the same.
+func (s *DriveSet) Grouped(i drive.Info) drive.Info {
+	groups := s.groups.Load()
+	if groups == nil {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
+		disks := make([]string, len(s.list))
+		for n, m := range s.list {
+			disks[n] = m.Info().Disk
+		}
+		groups = new(drive.DiskGroups(disks))
+		s.groups.Store(groups)
+	}
+	i.Disk = cmp.Or((*groups)[i.Disk], i.Disk)
+	return i
 }
 
 // domainOf is a drive's failure domain: its own where none was given.
@@ -341,7 +357,7 @@ type candidate struct {
 func (s *DriveSet) candidates(ctx context.Context, w Wish) (cands []candidate, lack lacks) {
 	lack.kind = fsapi.NoSpace
 	for _, m := range s.members() {
-		i := m.place()
+		i := m.place(s.Grouped(m.Info()))
 		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.Beside, i.ID) {
 			continue
 		}

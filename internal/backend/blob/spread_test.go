@@ -103,3 +103,20 @@ func TestDepthOfDomainDoesNotDecide(t *testing.T) {
 		t.Error("a copy may not move from the first node to the third")
 	}
 }
+
+// Drives whose disks overlap, also by way of a third, get one replica between them.
+func TestSpreadOverOverlappingDisks(t *testing.T) {
+	s := NewDriveSet()
+	for i, disk := range []string{"sda", "sdb", "sda+sdb", "sdc"} {
+		s.Add(mem.New(mem.Options{Info: drive.Info{ID: fsapi.DriveID(i + 1), Tier: "hot", Disk: disk}}))
+	}
+	for range 50 {
+		list, err := s.Place(t.Context(), Wish{Tier: "hot", N: 2, Min: 2, Size: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a, b := list[0].Info().Disk, list[1].Info().Disk; a != "sdc" && b != "sdc" {
+			t.Fatalf("the replicas are on %s and %s", a, b)
+		}
+	}
+}

@@ -66,6 +66,6 @@ func There(drives *DriveSet, without fsapi.DriveID) func(id fsapi.DriveID) (driv
 		if err != nil {
 			return drive.Info{}, false
 		}
-		return d.Info(), true
+		return drives.Grouped(d.Info()), true
 	}
 }

@@ -133,7 +133,7 @@ type Info struct {
 	Tier   string // hot, warm, cold
 	Domain string // failure domain: two drives with one Domain fail together
 	// Disk is what the place is on: two drives with one Disk are lost together, whatever
-	// their domains. "": nothing is known.
+	// their domains. Several disks are joined by "+": see DiskGroups. "": nothing is known.
 	Disk string
 	// Node is the machine that the place is on, as SITE/RACK/NAME, where this one's own site and
 	// rack are empty. "": it is on this one, or on none.

@@ -37,6 +37,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	if _, ok := a.ns.Table.Leader(); !ok {
 		return out, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake status' and 'strake durability' say what a single machine survives")
 	}
+	refreshReach(ctx, a.ns)
 	if err := a.tally.Wait(ctx); err != nil {
 		return out, err
 	}
@@ -52,7 +53,10 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	units := a.failureDomains(&sum)
 	for i := range units {
 		a.checkRebuild(&units[i], &sum, wanted)
-		out.Losses = append(out.Losses, units[i].ClusterLoss)
+		loss := units[i].ClusterLoss
+		o := a.ns.TakeoverObstacle(func(m member.Member) bool { return PlaceOfMember(m)[units[i].of] == loss.Name })
+		loss.Stops = loss.Stops || o != nil && o.Stops
+		out.Losses = append(out.Losses, loss)
 	}
 	found, err := a.o.Problems(ctx)
 	if err != nil {

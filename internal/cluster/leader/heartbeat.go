@@ -54,6 +54,12 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 			asked.Wait()
 			preferSuccessors(ns)
 			for _, p := range list {
+				if p.reaching.TryLock() {
+					reconciling.Go(func() {
+						defer p.reaching.Unlock()
+						askReach(ctx, ns, p, false)
+					})
+				}
 				if p.reconciling.TryLock() {
 					reconciling.Go(func() {
 						defer p.reconciling.Unlock()

@@ -120,6 +120,9 @@ type Peer struct {
 	clone   string    // address of the clone that was refused last; guarded by mu
 	cloneAt time.Time // when; guarded by mu
 
+	reach    reachReport // guarded by mu
+	reaching sync.Mutex  // held during the periodic askReach
+
 	reconciling sync.Mutex // held during Nodes.reconcile; taken before all other locks
 }
 

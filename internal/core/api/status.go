@@ -218,6 +218,8 @@ type Survival struct {
 	AnyNode    bool              `json:"any_node"`
 	Failures   []SurvivalFailure `json:"failures"`
 	Weaknesses []Weakness        `json:"weaknesses"`
+	// Assumptions are what the judgement takes for granted although it is not so.
+	Assumptions []string `json:"assumptions,omitempty"`
 }
 
 // Kinds of SurvivalFailure, beside those of ClusterLoss.
@@ -247,6 +249,8 @@ const (
 	WeakCopiesTogether = "copies_apart"   // they cannot be kept apart for another reason
 	WeakMetadata       = "metadata_alone" // the metadata depends on one disk or node
 	WeakData           = "data_alone"     // stored data does, although the policies do not
+	WeakUnknownDisks   = "disks_unknown"  // copies are apart only if disks that cannot be determined are
+	WeakTakeover       = "takeover"       // the next leader would lack keys, nodes or drives
 )
 
 // Weakness is a lasting reason why some failure would not be survived.

@@ -117,6 +117,9 @@ func (d *Drills) drivePlace(rec *meta.DriveRecord, open drive.Drive) drill.Place
 	default:
 		at.Node, at.Disk, at.InData = on, open.Info().Disk, strings.Contains(path+"/", datadir.Layout{Path: "/"}.MainDrive()+"/")
 	}
+	if at.Remote == "" && d.o.Drives.Get(rec.ID).UnknownDisks {
+		at.Caveat = "its disks cannot be determined, and may be among the lost ones"
+	}
 	at.Domain, at.Drive = rec.Domain, open
 	return at
 }
@@ -160,7 +163,20 @@ func (d *Drills) layout() *drill.Layout {
 			return n.Nodes.VotesWithout(func(m member.Member) bool { return lost(m.Name) })
 		}
 	}
+	groupDisks(l.Places)
 	return l
+}
+
+// groupDisks gives places whose disks overlap the same Disk.
+func groupDisks(places []drill.Place) {
+	disks := make([]string, len(places))
+	for i := range places {
+		disks[i] = places[i].Disk
+	}
+	groups := drive.DiskGroups(disks)
+	for i := range places {
+		places[i].Disk = groups[disks[i]]
+	}
 }
 
 // metadataPlaces are the data directories of all nodes, and the bucket or TiKV cluster of

@@ -21,7 +21,6 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/ops/admin"
-	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -41,7 +43,9 @@ type Survival struct {
 	VotersAdvice func() string
 	// VotesWithout counts the voters that remain if some members are gone, and how many make a quorum.
 	VotesWithout func(gone func(member.Member) bool) (left, need int)
-	DataDir      string
+	// Obstacle is leader.Nodes.TakeoverObstacle.
+	Obstacle func(gone func(member.Member) bool) *survival.Obstacle
+	DataDir  string
 }
 
 // survivalInput collects what package survival judges.
@@ -50,6 +54,7 @@ type survivalInput struct {
 	store   survival.Store
 	drives  map[fsapi.DriveID]survival.Place // those that can be read now
 	domains map[string]string                // by disk of this machine, or bucket
+	images  []string                         // the drives that count as disks although they are in temporary image files
 	here    survival.Place                   // of this machine, without a Domain
 }
 
@@ -74,6 +79,9 @@ func (n *Survival) Judge(ctx context.Context) (*api.Survival, error) {
 	in.addMetadata(sum.Seq)
 	in.addFailures(&sum)
 	v := survival.Judge(&in.store)
+	if len(in.images) > 0 {
+		v.Assumptions = []string{fmt.Sprintf("temporary image files count as real disks, which suits a trial only: %s", strings.Join(in.images, ", "))}
+	}
 	return &v, nil
 }
 
@@ -105,7 +113,7 @@ func (n *Survival) Policies(ctx context.Context) (list []survival.Policy, err er
 }
 
 func survivalPlace(domain string, in [redundancy.Units]string) survival.Place {
-	return survival.Place{Domain: domain, Node: in[redundancy.Machine], Rack: in[redundancy.Rack], Site: in[redundancy.Site]}
+	return survival.Place{Domain: domain, Node: in[redundancy.Machine], Rack: in[redundancy.Rack], Site: in[redundancy.Site], Host: in[redundancy.Machine]}
 }
 
 func (in *survivalInput) addDrives() {
@@ -119,6 +127,10 @@ func (in *survivalInput) addDrives() {
 			continue
 		}
 		at := survivalPlace(p.Domain, p.Within)
+		at.Unknown, at.Host = d.UnknownDisks, cmp.Or(device.Server(d.Share), at.Host)
+		if d.Image {
+			in.images = append(in.images, d.Name)
+		}
 		in.drives[d.ID], in.domains[d.Disk] = at, p.Domain
 		in.store.Drives = append(in.store.Drives, survival.Drive{Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable()})
 	}
@@ -129,7 +141,15 @@ func (in *survivalInput) onDisk(disk string) (at survival.Place) {
 	if !strings.HasPrefix(disk, drives.BucketDisk) {
 		at = in.here
 	}
-	at.Domain = cmp.Or(in.domains[disk], "disk "+disk)
+	for _, group := range slices.Sorted(maps.Keys(in.domains)) {
+		if device.Overlap(group, disk) {
+			at.Spans = append(at.Spans, in.domains[group])
+		}
+	}
+	at.Domain = cmp.Or(cmp.Or(at.Spans...), "disk "+disk)
+	if i := slices.IndexFunc(in.store.Drives, func(d survival.Drive) bool { return d.Disk == disk }); i >= 0 {
+		at.Unknown, at.Host = in.store.Drives[i].Unknown, in.store.Drives[i].Host
+	}
 	return at
 }
 
@@ -172,7 +192,7 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 			return
 		}
 		left, need := in.VotesWithout(gone)
-		s.Failures = append(s.Failures, survival.Failure{Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need})
+		s.Failures = append(s.Failures, survival.Failure{Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need, Obstacle: in.Obstacle(gone)})
 	}
 	none := func(member.Member) bool { return false }
 	for i := range s.Drives { // which disk of a voter has its metadata is not known here: any may

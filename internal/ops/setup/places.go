@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
@@ -28,6 +29,8 @@ type place struct {
 	inHouse        bool
 	metadata       bool // it gets copies of the metadata
 	storedKeys     bool
+	unknownDisks   bool
+	host           string // that has its disks: this machine or a NAS
 }
 
 // places describes all drives, by name.
@@ -40,6 +43,7 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.PlaceDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
 			open: e.Readable, writable: t.Wanted(e.DriveRecord).Writable(), first: e.Where == g.o.Node.Dir.MainDrive(),
 			onMachine: at[e.ID].Within[redundancy.Machine] != "", inHouse: true, metadata: !e.Spindown, storedKeys: e.Keys != "",
+			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].Within[redundancy.Machine]),
 		}
 		if c, ok := t.LastCapacity(e.ID); ok {
 			p.avail = c.Avail

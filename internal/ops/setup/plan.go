@@ -108,7 +108,7 @@ const (
 func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 	var store survival.Store
 	for _, d := range p {
-		at := survival.Place{Domain: d.domain}
+		at := survival.Place{Domain: d.domain, Unknown: d.unknownDisks, Host: d.host}
 		if d.onMachine {
 			at.Node = thisMachine
 		}

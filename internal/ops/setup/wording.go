@@ -104,6 +104,9 @@ func (p plan) note() string {
 	list := []string{"This holds once the copies are written. Bringing files back on a new machine takes the recovery kit."}
 	bucket := false
 	for _, d := range p {
+		if d.unknownDisks && slices.ContainsFunc(p, func(o place) bool { return o.host == d.host && o.domain != d.domain }) {
+			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run 'strake drive set %[1]s --domain disk-of-%[1]s'.", d.name))
+		}
 		if d.kind != api.PlaceBucket {
 			continue
 		}

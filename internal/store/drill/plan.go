@@ -32,6 +32,8 @@ type Place struct {
 	Node string
 	// Remote says why Node is empty, as in "a bucket".
 	Remote string
+	// Caveat is why the place might be lost when a drill takes it to be left.
+	Caveat string
 	// Disk and Domain are shared by places that fail together; "": with none.
 	Disk, Domain string
 	// InData says that the place is inside the data directory of Node.
@@ -152,7 +154,7 @@ func (p *plan) judge(at *Place) (lost bool, why string) {
 	case kept:
 		return false, "kept"
 	}
-	return false, at.Remote
+	return false, cmp.Or(at.Remote, at.Caveat)
 }
 
 func (p *plan) lost(at *Place) bool {

@@ -33,6 +33,8 @@ type capacity struct {
 	disk      string // and the disk below that
 	mount     string // and where that is mounted; "": not known
 	share     string // as in device.Place.Share
+	unknown   bool   // as in device.Place.Unknown
+	image     bool   // as in device.Place.Image
 	recorded  bool   // mount is in the metadata
 	node      string // as in drive.Info.Node
 	cap       drive.Capacity

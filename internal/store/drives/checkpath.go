@@ -90,7 +90,7 @@ func (t *Table) otherOnDisk(disk, mount string, old fsapi.DriveID) (name string)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, r := range t.capacities {
-		if id != old && r.disk == disk && r.mount != mount && (name == "" || t.recs[id].Name < name) {
+		if id != old && device.Overlap(r.disk, disk) && r.mount != mount && (name == "" || t.recs[id].Name < name) {
 			name = t.recs[id].Name
 		}
 	}

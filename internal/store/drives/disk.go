@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -53,6 +54,9 @@ func sharedDiskText(disk string) string {
 	return "on one disk"
 }
 
+// diskGroup is the same for open drives whose disks overlap.
+func (t *Table) diskGroup(r *capacity) string { return t.Set.Grouped(drive.Info{Disk: r.disk}).Disk }
+
 // sameDisk names the other drives on the disk of a drive.
 func (t *Table) sameDisk(id fsapi.DriveID) (names []string) {
 	t.mu.Lock()
@@ -62,7 +66,7 @@ func (t *Table) sameDisk(id fsapi.DriveID) (names []string) {
 		return nil
 	}
 	for o, other := range t.capacities {
-		if o != id && other.disk == r.disk && !t.Wanted(t.recs[o]).Leaving() {
+		if o != id && t.diskGroup(other) == t.diskGroup(r) && !t.Wanted(t.recs[o]).Leaving() {
 			names = append(names, t.recs[o].Name)
 		}
 	}
@@ -88,7 +92,7 @@ func (t *Table) warnSharedDisks() {
 	by := map[string][]string{}
 	t.mu.Lock()
 	for id, r := range t.capacities {
-		by[r.disk] = append(by[r.disk], t.recs[id].Name)
+		by[t.diskGroup(r)] = append(by[t.diskGroup(r)], t.recs[id].Name)
 	}
 	t.mu.Unlock()
 	for disk, names := range by {
@@ -109,7 +113,7 @@ func (t *Table) CrowdingWarning(copies []policy.Copy) string {
 		t.mu.Lock()
 		for id, r := range t.capacities {
 			if rec := t.recs[id]; rec.Tier == c.Tier && t.Wanted(rec).Writable() {
-				disks[r.disk] = append(disks[r.disk], rec.Name)
+				disks[t.diskGroup(r)] = append(disks[t.diskGroup(r)], rec.Name)
 				n++
 			}
 		}

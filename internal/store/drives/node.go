@@ -85,7 +85,7 @@ func (m *Manager) placeOf(rec *meta.DriveRecord) device.Place {
 	at := device.Place{FS: rec.Where, Disk: rec.Where}
 	offers := m.o.Nodes.Offers(name)
 	if i := slices.IndexFunc(offers, func(o remote.Offer) bool { return o.ID == rec.ID }); i >= 0 && offers[i].Disk != "" {
-		at = device.Place{FS: name + ":" + offers[i].FS, Disk: name + ":" + offers[i].Disk}
+		at = device.Place{FS: name + ":" + offers[i].FS, Disk: name + ":" + strings.ReplaceAll(offers[i].Disk, "+", "+"+name+":")}
 	}
 	return at
 }

@@ -277,7 +277,7 @@ func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bo
 	if o.tracked != nil {
 		m.Table.Guard.tracker.Add(o.tracked)
 	}
-	m.Table.capacities[rec.ID] = &capacity{device: at.FS, disk: at.Disk, mount: at.Mount, share: at.Share, node: o.top.Info().Node}
+	m.Table.capacities[rec.ID] = &capacity{device: at.FS, disk: at.Disk, mount: at.Mount, share: at.Share, unknown: at.Unknown, image: at.Image, node: o.top.Info().Node}
 	if o.unclean != nil {
 		m.Table.unclean[rec.ID] = o.unclean
 		m.wake(rec.ID)

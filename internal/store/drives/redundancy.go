@@ -29,14 +29,14 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.Place {
 		merged = false
 		first := map[string]string{} // by disk or node: the domain that stands for it
 		for id, p := range at {
-			if r := t.capacities[id]; r != nil && (first[r.failureUnit()] == "" || p.Domain < first[r.failureUnit()]) {
-				first[r.failureUnit()] = p.Domain
+			if r := t.capacities[id]; r != nil && (first[t.failureUnit(r)] == "" || p.Domain < first[t.failureUnit(r)]) {
+				first[t.failureUnit(r)] = p.Domain
 			}
 		}
 		renamed := map[string]string{}
 		for id, p := range at {
-			if r := t.capacities[id]; r != nil && first[r.failureUnit()] < cmp.Or(renamed[p.Domain], p.Domain) {
-				renamed[p.Domain], merged = first[r.failureUnit()], true
+			if r := t.capacities[id]; r != nil && first[t.failureUnit(r)] < cmp.Or(renamed[p.Domain], p.Domain) {
+				renamed[p.Domain], merged = first[t.failureUnit(r)], true
 			}
 		}
 		for id, p := range at {
@@ -49,11 +49,11 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.Place {
 
 // failureUnit is what a drive is lost with: its disk, or the other node that it is on. The drives
 // of this machine are not grouped, because without this machine there is no store.
-func (r *capacity) failureUnit() string {
+func (t *Table) failureUnit(r *capacity) string {
 	if r.node != "" {
 		return "node " + r.node
 	}
-	return r.disk
+	return t.diskGroup(r)
 }
 
 // InDomains returns the names of the readable drives, by failure domain.

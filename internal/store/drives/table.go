@@ -73,7 +73,9 @@ type Entry struct {
 	Err          error        // why it is not open
 	Watch        *watch.Drive // its health and call statistics; nil: it is not open
 	Readable     bool         // it is open and responds, and its state allows reads
-	Disk         string       // the disk or bucket that it is on; "" unless it is open
+	Disk         string       // the bucket or the group of disks (drive.DiskGroups) that it is on; "" unless it is open
+	UnknownDisks bool         // its disks cannot be determined, and nobody has named its failure domain
+	Image        bool         // as in device.Place.Image
 	FS, Mount    string       // its file system, and where that is mounted; "" unless it is open
 	Share        string       // the NAS share that it is on; "" unless it is open
 	CreationNote string       // a note for the user, if this process created its directory
@@ -101,7 +103,8 @@ func (t *Table) Get(id fsapi.DriveID) Entry {
 func (t *Table) entryLocked(id fsapi.DriveID) Entry {
 	e := Entry{DriveRecord: t.recs[id], Err: t.errs[id], Watch: t.watched[id], Readable: t.readableLocked(id), CreationNote: t.creationNotes[id]}
 	if r := t.capacities[id]; r != nil {
-		e.Disk, e.FS, e.Mount, e.Share = r.disk, r.device, r.mount, r.share
+		e.Disk, e.FS, e.Mount, e.Share = t.diskGroup(r), r.device, r.mount, r.share
+		e.Image, e.UnknownDisks = r.image, r.unknown && (e.Domain == "" || e.Domain == e.Name)
 	}
 	return e
 }

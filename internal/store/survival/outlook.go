@@ -11,6 +11,7 @@ func (s *Store) WouldSurvive(copies []fsapi.CopySpec, f Failure) bool {
 			return false
 		}
 	}
+	f = *s.atWorst(f)
 	left, _ := s.metadataWithout(&f)
 	return left && len(copies) > 0 && !s.exposed(copies, &f)
 }

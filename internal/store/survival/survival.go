@@ -22,6 +22,11 @@ import (
 type Place struct {
 	Domain           string // its disk, or the wider failure domain that the disk is in
 	Node, Rack, Site string
+	// Spans are further domains with disks of its file system.
+	Spans []string
+	// Unknown says that its disks cannot be determined: they may be any of Host, the machine or NAS that has them.
+	Unknown bool
+	Host    string
 }
 
 // Drive is a drive that can be read now.
@@ -52,6 +57,15 @@ type Failure struct {
 	Key        string
 	Unreadable api.Amount // stored data that could not be read without it
 	NoQuorum   bool       // too few voters would be left
+	Obstacle   *Obstacle  // nil: none
+
+	hosts []string // it also takes their places with unknown disks: see atWorst
+}
+
+// Obstacle is why the nodes that a failure leaves might not serve all files, although enough voters are among them.
+type Obstacle struct {
+	Stops      bool // none of them could become the leader
+	Text, Todo string
 }
 
 // Store is a store as it is at one moment.
@@ -83,7 +97,7 @@ type Store struct {
 func (f *Failure) takes(p Place) bool {
 	switch f.Kind {
 	case api.LossDisk:
-		return p.Domain == f.Key
+		return p.Domain == f.Key || slices.Contains(p.Spans, f.Key) || p.Unknown && slices.Contains(f.hosts, p.Host)
 	case api.LossRack:
 		return p.Rack == f.Key
 	case api.LossSite:
@@ -109,6 +123,7 @@ func Judge(s *Store) api.Survival {
 			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind)...)
 		}
 	}
+	out.Weaknesses = slices.Concat(out.Weaknesses, s.takeoverWeakness(), s.unknownDisksWeakness())
 	conclude(&out)
 	return out
 }
@@ -132,7 +147,7 @@ func conclude(v *api.Survival) {
 
 // cost judges one failure, for the data that is stored now.
 func (s *Store) cost(f *Failure) api.SurvivalFailure {
-	out := api.SurvivalFailure{Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), DataDir: f.takes(s.DataDir), Unreadable: f.Unreadable, Stops: f.NoQuorum}
+	out := api.SurvivalFailure{Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), DataDir: f.takes(s.DataDir), Unreadable: f.Unreadable, Stops: f.NoQuorum || f.Obstacle != nil && f.Obstacle.Stops}
 	switch f.Kind {
 	case api.LossDisk:
 		out.Name = cmp.Or(strings.Join(out.Drives, "+"), "metadata")
@@ -156,6 +171,10 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 		out.Why = "too few voters would be left"
 	case !left:
 		out.Why = "no copy of the metadata would be left"
+	case f.Obstacle != nil:
+		out.Why = f.Obstacle.Text
+	case s.doubtful(f):
+		out.Why = "the disks of some drives cannot be determined, and they may fail with it"
 	case !current || s.Unsynced && (out.DataDir || s.Voters && s.onNode(f, s.DataDir.Node)):
 		out.Why = "the copies of the metadata that would be left lack the newest changes"
 	case out.Stops:
@@ -248,6 +267,17 @@ func (s *Store) metadataWeakness(kind string) []api.Weakness {
 		w.Todo = "Add a drive on another disk with 'strake drive add', or set backup.to in the configuration."
 	}
 	return []api.Weakness{w}
+}
+
+// takeoverWeakness is that the others could not fully take over from the leader.
+func (s *Store) takeoverWeakness() (out []api.Weakness) {
+	for i := range s.Failures {
+		if f := &s.Failures[i]; f.Kind == api.LossNode && f.Obstacle != nil {
+			text := fmt.Sprintf("if node %s fails, files may be unavailable: %s", f.Key, f.Obstacle.Text)
+			out = append(out, api.Weakness{Kind: api.WeakTakeover, Of: f.Kind, Text: text, Todo: f.Obstacle.Todo})
+		}
+	}
+	return out
 }
 
 // dataWeakness is stored data that depends on one thing although the policies do not: it was

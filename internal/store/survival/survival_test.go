@@ -11,7 +11,8 @@ import (
 )
 
 // store makes a store of drives written as "tier/node/disk", with one policy. A drive without a
-// node is a bucket. Several nodes are voters; a single one has its metadata on its first disk
+// node is a bucket, and the disk "?" is unknown.
+// Several nodes are voters; a single one has its metadata on its first disk
 // and a current copy on every drive.
 func store(t *testing.T, copies string, drives ...string) *survival.Store {
 	t.Helper()
@@ -22,7 +23,7 @@ func store(t *testing.T, copies string, drives ...string) *survival.Store {
 	s := &survival.Store{Counted: true, Policies: []survival.Policy{{Volume: "main", Path: "/", Copies: p.Copies}}}
 	add := func(kind, key string) bool {
 		f := survival.Failure{Kind: kind, Key: key}
-		fresh := key != "" && !slices.Contains(s.Failures, f)
+		fresh := key != "" && !slices.ContainsFunc(s.Failures, func(o survival.Failure) bool { return o.Kind == kind && o.Key == key })
 		if fresh {
 			s.Failures = append(s.Failures, f)
 		}
@@ -30,7 +31,7 @@ func store(t *testing.T, copies string, drives ...string) *survival.Store {
 	}
 	for i, text := range drives {
 		part := strings.Split(text, "/")
-		at := survival.Place{Domain: part[1] + part[2], Node: part[1]}
+		at := survival.Place{Domain: part[1] + part[2], Node: part[1], Host: part[1], Unknown: part[2] == "?"}
 		s.Drives = append(s.Drives, survival.Drive{Place: at, Name: string(rune('a' + i)), Tier: part[0], Disk: at.Domain, Writable: true})
 		s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Primary: i == 0, Current: true})
 		add(api.LossDisk, at.Domain)
@@ -61,6 +62,8 @@ func TestPolicies(t *testing.T) {
 		{"hot:2", "hot/./1 hot/./2", "", true, false},
 		{"hot:2", "hot/./1 hot/./1 warm/./2", "shared_disk/disk", false, false},
 		{"hot:2", "hot/./1 hot/./1 hot/./2", "", true, false},
+		{"hot:2", "hot/./1 hot/./?", "disks_unknown/disk", false, false},
+		{"hot:1,cold:1", "hot/./? cold//s3", "", true, false},
 		{"hot:2", "hot/./1 warm/./2", "copies_apart/disk", false, false},
 		{"hot:1,cold:1", "hot/./1 cold//s3", "", true, false},
 		{"hot:1,cold:1", "hot/./1 cold/./1 warm/./2", "copies_apart/disk", false, false},

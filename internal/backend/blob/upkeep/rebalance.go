@@ -86,7 +86,7 @@ func (u *means) plan(ctx context.Context, args []string) (*plan, error) {
 	p := &plan{drives: make(map[fsapi.DriveID]*fill)}
 	byTier := make(map[string][]measured)
 	for _, d := range u.o.Drives.All() {
-		i := d.Info()
+		i := u.o.Drives.Grouped(d.Info())
 		if u.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
 			continue
 		}
@@ -186,7 +186,7 @@ func (u *moves) infos(c *fsapi.CopyPlace, n int) []drive.Info {
 		}
 		info := drive.Info{ID: id}
 		if d, err := u.o.Drives.Drive(id); err == nil {
-			info = d.Info()
+			info = u.o.Drives.Grouped(d.Info())
 		}
 		list = append(list, info)
 	}

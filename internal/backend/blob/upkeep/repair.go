@@ -27,7 +27,7 @@ func (u *copies) outlives(seg *fsapi.Segment, isThere func(fsapi.DriveID) bool) 
 		if err != nil || !isThere(id) {
 			return drive.Info{}, false
 		}
-		return d.Info(), true
+		return u.o.Drives.Grouped(d.Info()), true
 	})
 }
 

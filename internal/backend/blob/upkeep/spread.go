@@ -64,7 +64,9 @@ func (u *moves) farther(ctx context.Context, seg *fsapi.Segment, i, n int) (fsap
 			others = append(others, u.infos(&seg.Copies[k], -1)...)
 		}
 	}
-	better := func(to drive.Info) bool { return to.Tier == c.Tier && blob.Relieves(others, d.Info(), to) }
+	better := func(to drive.Info) bool {
+		return to.Tier == c.Tier && blob.Relieves(others, u.o.Drives.Grouped(d.Info()), u.o.Drives.Grouped(to))
+	}
 	if !u.anyOnline(better) { // as nearly always: no drive need be asked for its room
 		return 0, nil
 	}

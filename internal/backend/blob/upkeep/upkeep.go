@@ -113,6 +113,8 @@ var _ Meta = (*meta.Store)(nil)
 type Drives interface {
 	blob.Drives
 	All() []drive.Drive
+	// Grouped gives drives whose disks overlap the same Disk.
+	Grouped(i drive.Info) drive.Info
 	// Counts is false for a drive that may lack what is recorded on it.
 	Counts(id fsapi.DriveID) bool
 	// Capacity measures a drive, or believes an older measurement where asking

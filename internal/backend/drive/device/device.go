@@ -23,8 +23,12 @@ type Place struct {
 	// FS tells file systems apart: directories on one share its free space.
 	FS string
 	// Disk tells apart what fails by itself: partitions of one disk share it, and so
-	// do volumes on the same disks.
+	// do volumes on the same disks. Several disks are joined by "+": see Overlap.
 	Disk string
+	// Unknown says that not all disks could be determined. Disk then names the file system in their place.
+	Unknown bool
+	// Image says that Disk names a loop device over a temporary file, rather than the disk of that file.
+	Image bool
 	// Mount is the mount point; "": not known.
 	Mount string
 	// Share is what is mounted there from another machine, as in nas:/export; "": the
@@ -48,7 +52,9 @@ func Mounted(dir string) bool {
 
 // host is a system's files about its devices, below root.
 type host struct {
-	root string
+	root     string
+	zpool    func(pool string) (nodes []string)
+	branches func(mergerfs string) (dirs []string)
 	// A Mac has no such files; these are nil on other systems.
 	mac   *macDisks
 	table func() []mountinfo.Mount
@@ -58,7 +64,8 @@ var system = thisHost()
 
 func thisHost() host {
 	if runtime.GOOS != "darwin" {
-		return host{root: "/"}
+		pools := &zpools{known: map[string]zpoolAnswer{}}
+		return host{root: "/", zpool: pools.devices, branches: mergerfsBranches}
 	}
 	return host{root: "/", mac: &macDisks{info: diskutilInfo}, table: func() []mountinfo.Mount { return mountinfo.Table("self") }}
 }
@@ -66,7 +73,8 @@ func thisHost() host {
 // mount is a line of /proc/self/mountinfo.
 type mount struct {
 	dev, at, kind, source string
-	image                 bool // read-only below /Volumes on a Mac, as the disk images of installers are
+	options               string // of the file system, escaped
+	image                 bool   // read-only below /Volumes on a Mac, as the disk images of installers are
 }
 
 // share is the source of a mount of a network file system that another machine serves.
@@ -103,7 +111,7 @@ func (h host) mounts() (list []mount) {
 		front, back, ok := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
 		f, b := strings.Fields(front), strings.Fields(back)
 		if ok && len(f) >= 5 && len(b) >= 2 {
-			list = append(list, mount{dev: f[2], at: unescape(f[4]), kind: b[0], source: unescape(b[1])})
+			list = append(list, mount{dev: f[2], at: unescape(f[4]), kind: b[0], source: unescape(b[1]), options: b[len(b)-1]})
 		}
 	}
 	return list
@@ -147,17 +155,11 @@ func below(path, dir string) bool {
 
 func (h host) of(path string) Place {
 	path = resolve(path)
-	var on *mount
 	mounts := h.mounts()
-	for i := range mounts {
-		m := &mounts[i]
-		if below(path, m.at) && (on == nil || len(m.at) >= len(on.at)) { // the last one covers those before
-			on = m
-		}
-	}
+	on := mountOf(mounts, path)
 	if on == nil {
 		n := number(path)
-		return Place{FS: n, Disk: n}
+		return Place{FS: n, Disk: n, Unknown: true}
 	}
 	if h.mac != nil {
 		// A path has several spellings there, in another case or through the data volume, and one device number.
@@ -167,20 +169,18 @@ func (h host) of(path string) Place {
 		}
 		return h.mac.place(on, mounts)
 	}
-	p := Place{FS: on.dev, Disk: on.dev, Mount: on.at, Share: on.share()}
+	s := h.search(mounts, on)
+	p := Place{FS: on.dev, Disk: strings.Join(s.disks, "+"), Unknown: s.unknown, Image: s.image, Mount: on.at, Share: on.share()}
 	if on.kind == "zfs" {
-		pool, _, _ := strings.Cut(on.source, "/")
-		p.FS, p.Disk = "zfs "+pool, "zfs "+pool
-		return p
-	}
-	dev := on.dev
-	if strings.HasPrefix(dev, "0:") && strings.HasPrefix(on.source, "/dev/") { // btrfs has numbers of its own
-		dev = blockNumber(on.source)
-	}
-	if disks := h.disks(filepath.Join(h.root, "sys/dev/block", dev)); len(disks) > 0 {
-		p.Disk = strings.Join(disks, "+")
+		p.FS = "zfs " + on.pool()
 	}
 	return p
+}
+
+// Server is the machine in a Place.Share; "" for none.
+func Server(share string) string {
+	server, _, _ := strings.Cut(strings.TrimPrefix(share[strings.LastIndex(share, "@")+1:], "//"), "/")
+	return strings.TrimSuffix(server, ":")
 }
 
 // number is the device number of the nearest directory that exists.
@@ -200,7 +200,7 @@ func number(path string) string {
 // blockNumber is the MAJOR:MINOR of a block device, as Linux puts them into a number.
 func blockNumber(name string) string {
 	fi, err := os.Stat(name)
-	if err != nil {
+	if err != nil || fi.Mode().Type() != os.ModeDevice {
 		return ""
 	}
 	st, ok := fi.Sys().(*syscall.Stat_t)
@@ -209,28 +209,6 @@ func blockNumber(name string) string {
 	}
 	n := uint64(st.Rdev) //nolint:unconvert // it is smaller on other systems
 	return fmt.Sprintf("%d:%d", n>>8&0xfff|n>>32&^0xfff, n&0xff|n>>12&^0xff)
-}
-
-// disks are the names of the disks that a block device is on, sorted: of a partition
-// its disk, of a volume or array those below it.
-func (h host) disks(sys string) []string {
-	dir, err := filepath.EvalSymlinks(sys)
-	if err != nil || filepath.Base(sys) == "block" {
-		return nil
-	}
-	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
-		dir = filepath.Dir(dir)
-	}
-	slaves, _ := os.ReadDir(filepath.Join(dir, "slaves")) // none where it is a disk
-	var list []string
-	for _, s := range slaves {
-		list = append(list, h.disks(filepath.Join(dir, "slaves", s.Name()))...)
-	}
-	if len(list) == 0 {
-		return []string{filepath.Base(dir)}
-	}
-	slices.Sort(list)
-	return slices.Compact(list)
 }
 
 func (h host) missing(path string) string {

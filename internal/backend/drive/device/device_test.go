@@ -10,7 +10,7 @@ import (
 // directory, a text that begins with "->" a symlink.
 func files(t *testing.T, list map[string]string) host {
 	t.Helper()
-	h := host{root: t.TempDir()}
+	h := host{root: t.TempDir(), zpool: func(string) []string { return nil }}
 	for name, text := range list {
 		at := filepath.Join(h.root, name)
 		if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
@@ -53,8 +53,8 @@ func TestOf(t *testing.T) {
 		"/no-such/onetwo":   {FS: "8:1", Disk: "sda", Mount: "/"},
 		"/no-such/two":      {FS: "8:17", Disk: "sdb", Mount: "/no-such/two"},
 		"/no-such/lv/x":     {FS: "253:0", Disk: "sdb", Mount: "/no-such/lv"},
-		"/no-such/z a/x":    {FS: "zfs tank", Disk: "zfs tank", Mount: "/no-such/z a"},
-		"/no-such/zb":       {FS: "zfs tank", Disk: "zfs tank", Mount: "/no-such/zb"},
+		"/no-such/z a/x":    {FS: "zfs tank", Disk: "zfs tank", Unknown: true, Mount: "/no-such/z a"},
+		"/no-such/zb":       {FS: "zfs tank", Disk: "zfs tank", Unknown: true, Mount: "/no-such/zb"},
 		"/no-such/ram/a/b/": {FS: "0:50", Disk: "0:50", Mount: "/no-such/ram"},
 	} {
 		if got := h.of(path); got != want {

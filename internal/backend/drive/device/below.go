@@ -1,0 +1,172 @@
+package device
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// diskSearch follows a Linux mount down to its disks, through file systems and block devices that lie on others.
+type diskSearch struct {
+	host
+	all  []mount
+	seen map[*mount]bool // a file system may be mounted over its own source
+
+	disks   []string
+	unknown bool // there may be further ones
+	image   bool // as Place.Image
+}
+
+// mountOf returns the mount that a resolved path is on; nil: none.
+func mountOf(mounts []mount, path string) (on *mount) {
+	for i := range mounts {
+		m := &mounts[i]
+		if below(path, m.at) && (on == nil || len(m.at) >= len(on.at)) { // the last one covers those before
+			on = m
+		}
+	}
+	return on
+}
+
+func (h host) search(mounts []mount, on *mount) *diskSearch {
+	s := &diskSearch{host: h, all: mounts, seen: map[*mount]bool{}}
+	s.addMount(on)
+	slices.Sort(s.disks)
+	s.disks = slices.Compact(s.disks)
+	return s
+}
+
+func (s *diskSearch) addMount(m *mount) {
+	s.seen[m] = true
+	defer delete(s.seen, m)
+	known, name := false, m.dev
+	switch {
+	case m.inMemory():
+		s.disks, known = append(s.disks, m.dev), true
+	case m.fileSystem().Network:
+	case m.kind == "zfs":
+		name, known = "zfs "+m.pool(), each(s.zpool(m.pool()), s.addNode)
+	case m.kind == "btrfs":
+		known = s.addBtrfs(m)
+	case m.kind == "fuse.mergerfs":
+		known = each(s.branches(m.at), s.addPath)
+	case m.kind == "overlay":
+		known = s.addPath(m.option("upperdir"))
+	case m.kind == "bcachefs":
+		known = each(strings.Split(m.source, ":"), s.addNode)
+	case !strings.HasPrefix(m.dev, "0:"):
+		known = s.addBlock(filepath.Join(s.root, "sys/dev/block", m.dev))
+	case strings.HasPrefix(m.source, "/dev/"):
+		known = s.addNode(m.source)
+	default: // bindfs, gocryptfs and eCryptfs name the directory below them
+		known = s.addPath(m.source)
+	}
+	if !known {
+		s.disks, s.unknown = append(s.disks, name), true
+	}
+}
+
+// each calls add for all of a list, and reports whether there were some and all were found.
+func each(list []string, add func(string) bool) bool {
+	found := len(list) > 0
+	for _, name := range list {
+		found = add(name) && found
+	}
+	return found
+}
+
+// addPath adds the disks of a file or directory. In a container, the kernel may name one that only the host has.
+func (s *diskSearch) addPath(path string) bool {
+	if _, err := os.Stat(filepath.Join(s.root, path)); err != nil || !filepath.IsAbs(path) {
+		return false
+	}
+	m := mountOf(s.all, resolve(path))
+	if m == nil || s.seen[m] {
+		return false
+	}
+	s.addMount(m)
+	return true
+}
+
+// sysDir is the directory in sysfs of a device node. A container lacks most nodes, but not their names.
+func (s *diskSearch) sysDir(node string) string {
+	if n := blockNumber(filepath.Join(s.root, node)); n != "" {
+		return filepath.Join(s.root, "sys/dev/block", n)
+	}
+	return filepath.Join(s.root, "sys/class/block", filepath.Base(node))
+}
+
+func (s *diskSearch) addNode(node string) bool { return s.addBlock(s.sysDir(node)) }
+
+// addBtrfs adds all members of a btrfs. The table of mounts names only one.
+func (s *diskSearch) addBtrfs(m *mount) bool {
+	named, err := filepath.EvalSymlinks(s.sysDir(m.source))
+	if err != nil {
+		return false
+	}
+	s.addBlock(named)
+	found, _ := filepath.Glob(filepath.Join(s.root, "sys/fs/btrfs/*/devices", filepath.Base(named))) // the pattern is valid
+	return each(found, func(member string) bool { return each(entries(filepath.Dir(member)), s.addBlock) })
+}
+
+// entries are the paths in a directory; none if it cannot be read.
+func entries(dir string) (paths []string) {
+	list, _ := os.ReadDir(dir)
+	for _, e := range list {
+		paths = append(paths, filepath.Join(dir, e.Name()))
+	}
+	return paths
+}
+
+// addBlock adds the disks of a block device: of a partition its disk, of a volume, array or loop device those below it.
+func (s *diskSearch) addBlock(sys string) bool {
+	dir, err := filepath.EvalSymlinks(sys)
+	if err != nil {
+		return false
+	}
+	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
+		dir = filepath.Dir(dir)
+	}
+	if slaves := entries(filepath.Join(dir, "slaves")); len(slaves) > 0 {
+		return each(slaves, s.addBlock)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "loop/backing_file"))
+	switch file := strings.TrimSuffix(string(text), "\n"); {
+	case err != nil: // no loop device
+	case blockNumber(filepath.Join(s.root, file)) != "":
+		return s.addNode(file)
+	case s.isTrialImage(file):
+		s.image = true
+	case s.addPath(filepath.Dir(file)): // the file itself may be deleted
+		return true
+	default:
+		s.unknown = true
+	}
+	s.disks = append(s.disks, filepath.Base(dir))
+	return true
+}
+
+// isTrialImage reports whether an image file is in a directory for temporary files. Nobody keeps data there: such
+// images stand in for disks while somebody tries out failures.
+func (s *diskSearch) isTrialImage(file string) bool {
+	return slices.ContainsFunc([]string{os.TempDir(), "/tmp", "/var/tmp", "/dev/shm"}, func(dir string) bool { return below(file, resolve(dir)) })
+}
+
+func (m *mount) inMemory() bool { return m.kind == "tmpfs" || m.kind == "ramfs" }
+
+// pool is that of a ZFS dataset.
+func (m *mount) pool() string {
+	pool, _, _ := strings.Cut(m.source, "/")
+	return pool
+}
+
+// option is the value of an option of the file system; "": it is not set.
+func (m *mount) option(name string) string {
+	for o := range strings.SplitSeq(m.options, ",") {
+		if value, ok := strings.CutPrefix(o, name+"="); ok {
+			return unescape(value)
+		}
+	}
+	return ""
+}

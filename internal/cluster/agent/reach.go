@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive/bucket"
+	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/transport/rpc"
+)
+
+// reachBucketTimeout bounds the trial of one bucket.
+const reachBucketTimeout = 8 * time.Second
+
+// answerReach implements peer.OpReach.
+func answerReach(ctx context.Context, finder *locate.Finder, call *rpc.Call) (out peer.Reach, err error) {
+	q, err := peer.DecodeRequest[peer.ReachRequest](call)
+	if err != nil {
+		return out, err
+	}
+	errs := make([]error, len(q.Buckets))
+	var all sync.WaitGroup
+	for i, b := range q.Buckets {
+		all.Go(func() { errs[i] = reachBucket(ctx, b) })
+	}
+	out = peer.Reach{Nodes: finder.Unreachable(ctx, q.Nodes), Buckets: map[string]string{}}
+	all.Wait()
+	for i, err := range errs {
+		if err != nil {
+			out.Buckets[q.Buckets[i].Where] = problem.OneLine(err)
+		}
+	}
+	return out, ctx.Err()
+}
+
+// reachBucket reads the identity of a bucket drive. It writes nothing: the drive is the leader's.
+func reachBucket(ctx context.Context, b peer.ReachBucket) error {
+	ctx, cancel := context.WithTimeout(ctx, reachBucketTimeout)
+	defer cancel()
+	store, err := drives.OpenBucket(ctx, b.Where, b.Keys, provider.Options{Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
+	if err != nil {
+		return err
+	}
+	found, err := bucket.ReadIdentity(ctx, store)
+	if err == nil && found.ID != b.ID {
+		err = fsapi.Errorf(fsapi.NoDevice, "its URL leads to another drive there")
+	}
+	return errors.Join(err, store.Close())
+}

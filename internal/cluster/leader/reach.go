@@ -1,0 +1,173 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/survival"
+)
+
+// That the leader reaches every node and bucket says nothing of its successors. So each of them tries for itself (D16).
+const (
+	reachNodesEvery   = 5 * time.Second
+	reachBucketsEvery = 15 * time.Minute // providers bill each request
+	reachBucketsRetry = 30 * time.Second // after a failure
+	reachTimeout      = 12 * time.Second
+)
+
+// reachReport is what a voter could not reach. It is never changed.
+type reachReport struct {
+	peer.Reach
+	nodesAt, bucketsAt time.Time          // when each was last tried
+	buckets            []meta.DriveRecord // that were tried
+	started            int64              // peer.NodeStatus.Started: a new process may have other credentials
+}
+
+// refreshReach has all successors try now, and waits for them.
+func refreshReach(ctx context.Context, ns *Nodes) {
+	var asked sync.WaitGroup
+	for _, p := range ns.Peers() {
+		asked.Go(func() { askReach(ctx, ns, p, true) })
+	}
+	asked.Wait()
+}
+
+// askReach renews the report of a node that could lead, if that is due or forced. A node that does not answer, or runs an
+// earlier release, keeps its last one.
+func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
+	if !ns.inSync(p) || p.Number == ns.o.Term.Number() || ns.Member(p.Number).Role == member.RoleWitness {
+		return
+	}
+	_, status, _, _ := p.Status()
+	now, was := ns.n.Clock.Now(), p.lastReach()
+	next := reachReport{nodesAt: now, bucketsAt: now, started: status.Started}
+	var q peer.ReachRequest
+	next.buckets, q.Buckets = openBuckets(ns.o.Drives().Table)
+	every := reachBucketsEvery
+	if len(was.Buckets) > 0 {
+		every = reachBucketsRetry
+	}
+	if !force && was.started == next.started && slices.Equal(was.buckets, next.buckets) && now.Sub(was.bucketsAt).Abs() < every {
+		if now.Sub(was.nodesAt).Abs() < reachNodesEvery && len(was.Nodes) == 0 {
+			return
+		}
+		q.Buckets, next.bucketsAt, next.Buckets = nil, was.bucketsAt, was.Buckets
+	}
+	for _, o := range ns.Peers() {
+		if m := ns.Member(o.Number); o != p && !m.Leader && o.Unreachable() == nil && (m.Voter || m.Role.Stores()) {
+			q.Nodes = append(q.Nodes, m)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	got, err := peer.Call[peer.Reach](ctx, p.Link, peer.OpReach, q)
+	if err != nil {
+		return
+	}
+	if next.Nodes = got.Nodes; q.Buckets != nil {
+		next.Buckets = got.Buckets
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.reach.nodesAt.Equal(was.nodesAt) || force { // else a forced trial has overtaken this one
+		p.reach = next
+	}
+}
+
+func (p *Peer) lastReach() reachReport {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.reach
+}
+
+// openBuckets returns the bucket drives that the leader can read, and the same for a request.
+func openBuckets(t *drives.Table) (recs []meta.DriveRecord, list []peer.ReachBucket) {
+	for _, d := range t.List() {
+		if d.Kind != drives.KindBucket || !d.Readable || !drives.IsOffMachine(&d.DriveRecord) { // a directory counts as lost with the leader
+			continue
+		}
+		if keys, err := t.StoredKeys(d.DriveRecord); err == nil { // else it would not be open
+			recs, list = append(recs, d.DriveRecord), append(list, peer.ReachBucket{ID: d.ID, Where: d.Where, Keys: keys})
+		}
+	}
+	return recs, list
+}
+
+// TakeoverObstacle returns why the remaining nodes might not serve all files if those that gone selects failed, although
+// enough voters would be left; nil: there is no such reason. It does no I/O.
+func (ns *Nodes) TakeoverObstacle(gone func(member.Member) bool) *survival.Obstacle {
+	self, _ := ns.Table.Leader()
+	left, need := ns.VotesWithout(gone)
+	if ns.o.Term == nil || !gone(self) || left < need {
+		return nil
+	}
+	none := &survival.Obstacle{Stops: true, Text: "no other voter could become the leader", Todo: "See 'strake cluster status': a witness, or a node whose clock is wrong, cannot lead."}
+	electable := false
+	for _, n := range successors(ns) {
+		if p := ns.Peer(n); p != nil && !gone(ns.Member(n)) {
+			switch o := obstacleOf(ns, p, gone); {
+			case o == nil:
+				electable = true
+			case o.Stops:
+				none = o
+			default: // the election may choose this one
+				return o
+			}
+		}
+	}
+	if electable {
+		return nil
+	}
+	return none
+}
+
+// obstacleOf is TakeoverObstacle for one successor. Stops means that it could not become the leader.
+func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obstacle {
+	name := ns.Member(p.Number).Name
+	p.mu.Lock()
+	report, keysErr := p.reach, p.keysErr
+	p.mu.Unlock()
+	if keysErr != nil {
+		return &survival.Obstacle{Stops: true, Text: "node " + name + " cannot open the keys", Todo: "Start its server with the option that unlocks the leader's keys, such as --password-file."}
+	}
+	var cut []string
+	hasDrives := false
+	for _, n := range report.Nodes {
+		if m := ns.Member(n); !gone(m) && reachableSince(ns.Peer(n), report.nodesAt) {
+			cut, hasDrives = append(cut, m.Name), hasDrives || len(ns.drivesOf(m)) > 0
+		}
+	}
+	left, need := ns.VotesWithout(func(m member.Member) bool { return gone(m) || slices.Contains(cut, m.Name) })
+	if left < need || hasDrives {
+		return &survival.Obstacle{
+			Stops: left < need, Text: fmt.Sprintf("node %s cannot reach %s", name, strings.Join(cut, ", ")),
+			Todo: "Check the routes and firewalls between them: each node must reach the addresses that 'strake cluster status' shows.",
+		}
+	}
+	for _, rec := range report.buckets {
+		if why, failed := report.Buckets[rec.Where]; failed {
+			return &survival.Obstacle{
+				Text: fmt.Sprintf("node %s cannot open drive %s (%s)", name, rec.Name, why),
+				Todo: fmt.Sprintf("Make %s reachable from every voter. If credentials are missing there, store them for all nodes with 'strake drive set %s --access-key ID'.", rec.Where, rec.Name),
+			}
+		}
+	}
+	return nil
+}
+
+// reachableSince reports whether the leader has reached a node, which may be nil, without a break since a time.
+func reachableSince(p *Peer, t time.Time) bool {
+	if p == nil {
+		return false
+	}
+	_, _, since, err := p.Status()
+	return err == nil && !since.After(t)
+}

@@ -1,0 +1,23 @@
+package locate
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// Unreachable returns those of some nodes that fail to answer this one twice in a row, at their recorded addresses.
+func (f *Finder) Unreachable(ctx context.Context, nodes []member.Member) (list []member.Number) {
+	hello := f.greeting()
+	hello.Members, nodes = nil, slices.Clone(nodes)
+	for range 2 {
+		for _, a := range greet(ctx, f.o.Identity, addressesOf(nodes), &hello) {
+			nodes = slices.DeleteFunc(nodes, func(m member.Member) bool { return a.err == nil && m.Address == a.address })
+		}
+	}
+	for i := range nodes {
+		list = append(list, nodes[i].Number)
+	}
+	return list
+}

@@ -1,0 +1,29 @@
+package peer
+
+import (
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// OpReach is a call of DriveService: ReachRequest, answered with Reach. Earlier releases refuse it.
+const OpReach = 145
+
+// ReachRequest has a voter try what it would need as the leader. A witness gets none.
+type ReachRequest struct {
+	Nodes   []member.Member `json:"nodes,omitempty"`
+	Buckets []ReachBucket   `json:"buckets,omitempty"`
+}
+
+// ReachBucket is a bucket drive.
+type ReachBucket struct {
+	ID    fsapi.DriveID   `json:"id"`
+	Where string          `json:"where"`
+	Keys  *api.BucketKeys `json:"keys,omitempty"` // nil: the node looks for credentials of its own
+}
+
+// Reach lists what a voter could not reach.
+type Reach struct {
+	Nodes   []member.Number   `json:"nodes,omitempty"`
+	Buckets map[string]string `json:"buckets,omitempty"` // the cause, by ReachBucket.Where
+}
