@@ -192,6 +192,11 @@ func (u *moves) runRelayout(ctx context.Context, t *job.Task) error {
 		}
 		c, l.pass = nil, l.pass+1
 	}
+	if l.note.moved > 0 { // status counts the emptied segments, with their old copies, until they are condemned
+		if _, err := u.collector.Collect(ctx, GCOptions{}); err != nil && ctx.Err() == nil {
+			u.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
+		}
+	}
 	err = u.o.Meta.ClearRechecks(ctx, vol, own, meta.ByJob)
 	u.copying.Kick()
 	return notHere(err)

@@ -55,4 +55,7 @@ func TestRelayoutOfTrashAndSnapshots(t *testing.T) {
 	expect(1, "elsewhere")
 	r.relayout(r.setPolicy("", "hot:2"))
 	expect(2, "elsewhere", "open")
+	if s, err := r.meta.Segment(t.Context(), chunks["open"][0].Loc.Segment); err != nil || s.Condemned.IsZero() {
+		t.Errorf("the emptied segment, with its one copy, still counts: %+v, %v", s, err)
+	}
 }
