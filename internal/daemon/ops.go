@@ -36,8 +36,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	})
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
-		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, VotesWithout: s.nodes.VotesWithout, VotersAdvice: s.nodes.Auto.Advice,
-		Obstacle: s.nodes.TakeoverObstacle,
+		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice,
 	}
 	s.admin.Kits.Policies = s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{

@@ -54,7 +54,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	for i := range units {
 		a.checkRebuild(&units[i], &sum, wanted)
 		loss := units[i].ClusterLoss
-		o := a.ns.TakeoverObstacle(func(m member.Member) bool { return PlaceOfMember(m)[units[i].of] == loss.Name })
+		o := TakeoverObstacle(a.ns, func(m member.Member) bool { return PlaceOfMember(m)[units[i].of] == loss.Name })
 		loss.Stops = loss.Stops || o != nil && o.Stops
 		out.Losses = append(out.Losses, loss)
 	}

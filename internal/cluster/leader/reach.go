@@ -103,7 +103,7 @@ func openBuckets(t *drives.Table) (recs []meta.DriveRecord, list []peer.ReachBuc
 
 // TakeoverObstacle returns why the remaining nodes might not serve all files if those that gone selects failed, although
 // enough voters would be left; nil: there is no such reason. It does no I/O.
-func (ns *Nodes) TakeoverObstacle(gone func(member.Member) bool) *survival.Obstacle {
+func TakeoverObstacle(ns *Nodes, gone func(member.Member) bool) *survival.Obstacle {
 	self, _ := ns.Table.Leader()
 	left, need := ns.VotesWithout(gone)
 	if ns.o.Term == nil || !gone(self) || left < need {

@@ -41,11 +41,8 @@ type Survival struct {
 
 	// VotersAdvice is survival.Store.VotersAdvice; it may be nil.
 	VotersAdvice func() string
-	// VotesWithout counts the voters that remain if some members are gone, and how many make a quorum.
-	VotesWithout func(gone func(member.Member) bool) (left, need int)
-	// Obstacle is leader.Nodes.TakeoverObstacle.
-	Obstacle func(gone func(member.Member) bool) *survival.Obstacle
-	DataDir  string
+	Nodes        *leader.Nodes
+	DataDir      string
 }
 
 // survivalInput collects what package survival judges.
@@ -191,8 +188,8 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 		if key == "" || slices.ContainsFunc(s.Failures, func(f survival.Failure) bool { return f.Kind == kind && f.Key == key }) {
 			return
 		}
-		left, need := in.VotesWithout(gone)
-		s.Failures = append(s.Failures, survival.Failure{Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need, Obstacle: in.Obstacle(gone)})
+		left, need := in.Nodes.VotesWithout(gone)
+		s.Failures = append(s.Failures, survival.Failure{Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need, Obstacle: leader.TakeoverObstacle(in.Nodes, gone)})
 	}
 	none := func(member.Member) bool { return false }
 	for i := range s.Drives { // which disk of a voter has its metadata is not known here: any may

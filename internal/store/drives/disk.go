@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -55,7 +56,9 @@ func sharedDiskText(disk string) string {
 }
 
 // diskGroup is the same for open drives whose disks overlap.
-func (t *Table) diskGroup(r *capacity) string { return t.Set.Grouped(drive.Info{Disk: r.disk}).Disk }
+func (r *capacity) diskGroup(set *blob.DriveSet) string {
+	return set.Grouped(drive.Info{Disk: r.disk}).Disk
+}
 
 // sameDisk names the other drives on the disk of a drive.
 func (t *Table) sameDisk(id fsapi.DriveID) (names []string) {
@@ -66,7 +69,7 @@ func (t *Table) sameDisk(id fsapi.DriveID) (names []string) {
 		return nil
 	}
 	for o, other := range t.capacities {
-		if o != id && t.diskGroup(other) == t.diskGroup(r) && !t.Wanted(t.recs[o]).Leaving() {
+		if o != id && other.diskGroup(t.Set) == r.diskGroup(t.Set) && !t.Wanted(t.recs[o]).Leaving() {
 			names = append(names, t.recs[o].Name)
 		}
 	}
@@ -92,7 +95,7 @@ func (t *Table) warnSharedDisks() {
 	by := map[string][]string{}
 	t.mu.Lock()
 	for id, r := range t.capacities {
-		by[t.diskGroup(r)] = append(by[t.diskGroup(r)], t.recs[id].Name)
+		by[r.diskGroup(t.Set)] = append(by[r.diskGroup(t.Set)], t.recs[id].Name)
 	}
 	t.mu.Unlock()
 	for disk, names := range by {
@@ -113,7 +116,7 @@ func (t *Table) CrowdingWarning(copies []policy.Copy) string {
 		t.mu.Lock()
 		for id, r := range t.capacities {
 			if rec := t.recs[id]; rec.Tier == c.Tier && t.Wanted(rec).Writable() {
-				disks[t.diskGroup(r)] = append(disks[t.diskGroup(r)], rec.Name)
+				disks[r.diskGroup(t.Set)] = append(disks[r.diskGroup(t.Set)], rec.Name)
 				n++
 			}
 		}

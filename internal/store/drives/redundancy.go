@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -29,14 +30,14 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.Place {
 		merged = false
 		first := map[string]string{} // by disk or node: the domain that stands for it
 		for id, p := range at {
-			if r := t.capacities[id]; r != nil && (first[t.failureUnit(r)] == "" || p.Domain < first[t.failureUnit(r)]) {
-				first[t.failureUnit(r)] = p.Domain
+			if r := t.capacities[id]; r != nil && (first[r.failureUnit(t.Set)] == "" || p.Domain < first[r.failureUnit(t.Set)]) {
+				first[r.failureUnit(t.Set)] = p.Domain
 			}
 		}
 		renamed := map[string]string{}
 		for id, p := range at {
-			if r := t.capacities[id]; r != nil && first[t.failureUnit(r)] < cmp.Or(renamed[p.Domain], p.Domain) {
-				renamed[p.Domain], merged = first[t.failureUnit(r)], true
+			if r := t.capacities[id]; r != nil && first[r.failureUnit(t.Set)] < cmp.Or(renamed[p.Domain], p.Domain) {
+				renamed[p.Domain], merged = first[r.failureUnit(t.Set)], true
 			}
 		}
 		for id, p := range at {
@@ -49,11 +50,11 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.Place {
 
 // failureUnit is what a drive is lost with: its disk, or the other node that it is on. The drives
 // of this machine are not grouped, because without this machine there is no store.
-func (t *Table) failureUnit(r *capacity) string {
+func (r *capacity) failureUnit(set *blob.DriveSet) string {
 	if r.node != "" {
 		return "node " + r.node
 	}
-	return t.diskGroup(r)
+	return r.diskGroup(set)
 }
 
 // InDomains returns the names of the readable drives, by failure domain.

@@ -103,7 +103,7 @@ func (t *Table) Get(id fsapi.DriveID) Entry {
 func (t *Table) entryLocked(id fsapi.DriveID) Entry {
 	e := Entry{DriveRecord: t.recs[id], Err: t.errs[id], Watch: t.watched[id], Readable: t.readableLocked(id), CreationNote: t.creationNotes[id]}
 	if r := t.capacities[id]; r != nil {
-		e.Disk, e.FS, e.Mount, e.Share = t.diskGroup(r), r.device, r.mount, r.share
+		e.Disk, e.FS, e.Mount, e.Share = r.diskGroup(t.Set), r.device, r.mount, r.share
 		e.Image, e.UnknownDisks = r.image, r.unknown && (e.Domain == "" || e.Domain == e.Name)
 	}
 	return e
