@@ -11,7 +11,6 @@ import (
 	"unicode"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // A line of the code is its number, 20 bytes of the payload in eight groups of four symbols, and a ninth group
@@ -53,6 +52,9 @@ func codeLines(payload []byte) (lines []string) {
 // symbolsOf returns the letters and digits of a text as the alphabet has them.
 func symbolsOf(text string) string {
 	return strings.Map(func(r rune) rune {
+		if r >= '０' && r <= 'ｚ' { // full width, from an East Asian keyboard
+			r -= '０' - '0'
+		}
 		switch r = unicode.ToUpper(r); {
 		case r == 'O':
 			return '0'
@@ -108,6 +110,35 @@ func scanText(text string) *scan {
 	return s
 }
 
+// maxGap is how many symbols scanSymbols allows between two lines: the footer and header of a printed page.
+const maxGap = 400
+
+// scanSymbols finds the lines by their checks alone, if they are in order. Their numbers and breaks may be gone.
+func scanSymbols(text string) *scan {
+	s := &scan{good: map[int][]byte{}}
+	symbols := symbolsOf(text)
+	start := encoding().EncodeToString([]byte{version, 0})[:2] // a payload has fewer than 16 KiB in practice
+	next, last, end := 1, 0, 0
+	for at := 0; at+lineSymbols <= len(symbols); at++ {
+		line := symbols[at : at+lineSymbols]
+		var data []byte
+		if next <= last && at-end <= maxGap {
+			data = decodeLine(next, line)
+		}
+		if data == nil && strings.HasPrefix(line, start) {
+			if data = decodeLine(1, line); data != nil {
+				next, last = 1, linesFor(int(binary.BigEndian.Uint16(data[1:])))
+			}
+		}
+		if data != nil {
+			s.add(next, data, lineSymbols)
+			next, end = next+1, at+lineSymbols
+			at = end - 1
+		}
+	}
+	return s
+}
+
 // add notes a line of n symbols. data is nil if it does not check.
 func (s *scan) add(number int, data []byte, n int) {
 	const slack = 2 * groupSymbols // beyond which a line that does not check is prose
@@ -142,11 +173,27 @@ func (s *scan) faults(n int) (list []string) {
 // the kit is of a newer format.
 func Parse(text []byte) (*Kit, error) {
 	if len(text) > MaxSize {
-		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: it is larger than %d bytes", MaxSize)
+		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: it is larger than %d bytes. Copy its numbered lines into a text file", MaxSize)
 	}
-	s := scanText(string(textfile.Decode(text)))
+	best := &scan{}
+	for _, reading := range readings(text) {
+		for _, find := range []func(string) *scan{scanText, scanSymbols} {
+			s := find(reading)
+			if k, err := s.kit(); err == nil || s.mixed {
+				return k, err
+			}
+			if len(s.good) > len(best.good) {
+				best = s
+			}
+		}
+	}
+	return best.kit()
+}
+
+// kit decodes the lines, or says what is wrong with them.
+func (s *scan) kit() (*Kit, error) {
 	if len(s.good) == 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: give a file of plain text with its numbered lines, which look like '01: ABCD 1234 …'")
+		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: give a file of plain text with its numbered lines, which look like '01: ABCD 1234 …'. From a PDF or a picture, copy or type them into one")
 	}
 	if s.mixed {
 		return nil, errMixed()

@@ -1,11 +1,16 @@
 package kit
 
 import (
+	"archive/zip"
+	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"mime/quotedprintable"
 	"os"
 	"reflect"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -60,7 +65,28 @@ func TestReadsWhatPeopleMakeOfIt(t *testing.T) {
 	for line := range strings.Lines(code) {
 		broken.WriteString(line[:28] + "\n" + line[29:])
 	}
+	markup := strings.NewReplacer("\n", "</span></p><p class=a1><span>", " ", "&nbsp;").Replace(text)
+	var mail, word strings.Builder
+	quoted := quotedprintable.NewWriter(&mail)
+	fmt.Fprint(quoted, strings.ReplaceAll(markup, "&nbsp;", "\u00a0"))
+	quoted.Close()
+	archive := zip.NewWriter(&word)
+	document, _ := archive.Create("word/document.xml")
+	fmt.Fprint(document, strings.NewReplacer("\n", "</w:t></w:p><w:p><w:t>", " ", "</w:t><w:t> ").Replace(text))
+	archive.Close()
 	for name, variant := range map[string]string{
+		"HTML":          markup,
+		"HTML mail":     mail.String(),
+		"attachment":    "Content-Transfer-Encoding: base64\r\n\r\n" + regexp.MustCompile(`.{76}`).ReplaceAllString(base64.StdEncoding.EncodeToString([]byte(text)), "$0\r\n") + "\r\n--part--",
+		"Word":          word.String(),
+		"RTF":           `{\rtf1\ansi ` + strings.NewReplacer("\n", `\par\f0\fs24 `, " ", `\'a0`).Replace(text) + "}",
+		"JSON":          `{"notes":` + strconv.QuoteToASCII(strings.ReplaceAll(text, " ", "\u00a0")) + "}",
+		"no numbers":    regexp.MustCompile(`\d\d:`).ReplaceAllString(code, ""),
+		"no blanks":     strings.Join(strings.Fields(text), ""),
+		"narrow":        strings.ReplaceAll(text, " ", "\n> "),
+		"dashes":        strings.ReplaceAll(code, " ", "–"),
+		"full width":    strings.NewReplacer("0", "０", "A", "ａ").Replace(code),
+		"UTF-16, cut":   string(wide[:len(wide)-1]),
 		"as it is":      text,
 		"Notepad":       "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"),
 		"UTF-16":        string(wide),
