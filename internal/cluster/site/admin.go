@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -160,7 +159,7 @@ func (r *Replicas) createVolume(ctx context.Context, name string, d *replica.Des
 		return nil, err
 	}
 	p := o.Volumes.DefaultCopies(ctx).Or(o.Drives.Defaults())
-	rec, err := o.Meta.CreateVolumeFor(ctx, meta.Volume{Name: name, Encrypted: d.Cipher != fsapi.CipherNone, Policy: p}, uint32(os.Geteuid()), uint32(os.Getegid()))
+	rec, err := o.Volumes.CreateRecord(ctx, meta.Volume{Name: name, Encrypted: d.Cipher != fsapi.CipherNone, Policy: p})
 	if err != nil {
 		return nil, err
 	}

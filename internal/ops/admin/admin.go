@@ -105,7 +105,7 @@ func New(o Options) *API {
 		snapshots: &snapshotAdmin{meta: o.Meta, volumes: o.Volumes, routes: o.Routes},
 		trash:     &trashAdmin{meta: o.Meta, volumes: o.Volumes, access: o.Access},
 		people:    &peopleAdmin{users: o.Users, access: o.Access, volumes: o.Volumes, routes: o.Routes},
-		keys:      &keyAdmin{node: o.Node, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
+		keys:      &keyAdmin{node: o.Node, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens},
 		users:     &userAdmin{users: o.Users, access: o.Access},
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -30,6 +31,7 @@ type keyAdmin struct {
 	backups  *backup.Manager
 	groups   *group.Groups
 	routes   *route.Table
+	nodes    *leader.Nodes
 	failover bool
 }
 
@@ -69,6 +71,7 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	if err != nil {
 		return api.Empty{}, err
 	}
+	leader.ShareKeys(ctx, h.nodes)
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "passwd", req)) // the copies on the drives
 }
 
@@ -92,6 +95,7 @@ func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, er
 	if err := h.node.Keys.Wrap(ctx, kek); err != nil {
 		return api.Empty{}, err
 	}
+	leader.ShareKeys(ctx, h.nodes)
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "wrap", req))
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,24 @@ import (
 
 // deletedSetting, followed by a volume number, holds the deletion time of a volume whose keys are kept.
 const deletedSetting = "volume.deleted."
+
+// CreateRecord records a new volume under a number that has no keys yet. Restored metadata hands out numbers
+// again, and the volume would inherit the cipher of a forgotten one, which may be none.
+func (vs *Table) CreateRecord(ctx context.Context, v meta.Volume) (meta.Volume, error) {
+	for {
+		// The root directory belongs to the user of this process, who could not write to it otherwise.
+		rec, err := vs.o.Meta.CreateVolumeFor(ctx, v, uint32(os.Geteuid()), uint32(os.Getegid()))
+		if err != nil {
+			return rec, err
+		}
+		if _, _, err := vs.o.Keys.Current(rec.ID); errors.Is(err, fsapi.NotExist) {
+			return rec, nil
+		}
+		if err := vs.o.Meta.DeleteVolume(context.WithoutCancel(ctx), rec.ID); err != nil {
+			return meta.Volume{}, err
+		}
+	}
+}
 
 // finishCreate creates the keys of a volume that has none. A crash during Create can only leave an empty
 // volume without keys; for any other the keyring is the wrong one.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -264,10 +263,7 @@ func (vs *Table) Create(ctx context.Context, name, cipher, policyText string, q 
 	if err := vs.EnsureKeySpace(ctx); err != nil {
 		return err
 	}
-	// The root directory belongs to the user of this process, who could not write to it otherwise.
-	rec, err := vs.o.Meta.CreateVolumeFor(ctx,
-		meta.Volume{Name: name, Encrypted: c != fsapi.CipherNone, Policy: whole, Quota: q},
-		uint32(os.Geteuid()), uint32(os.Getegid()))
+	rec, err := vs.CreateRecord(ctx, meta.Volume{Name: name, Encrypted: c != fsapi.CipherNone, Policy: whole, Quota: q})
 	if err != nil {
 		return err
 	}

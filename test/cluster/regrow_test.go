@@ -1,0 +1,64 @@
+package cluster
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// TestRecoveredClusterGrows: keys and passwords from after a recovery survive new voters, a failover and a
+// second recovery with the same kit (D22).
+func TestRecoveredClusterGrows(t *testing.T) {
+	n := newNetwork(t)
+	kit, password := filepath.Join(t.TempDir(), "kit"), filepath.Join(t.TempDir(), "password")
+	recoverFrom := func(leader *machine, lost []*machine) *machine {
+		leader.run("flush", "--copies")
+		for _, m := range lost {
+			m.kill()
+		}
+		m := n.machine()
+		m.config(door)
+		m.run("recover", kit, "--yes", "--drive", filepath.Join(leader.data, "drives", "main"))
+		m.start()
+		return m
+	}
+	old := n.trio("hot:3", 0)
+	first, _ := n.home(old...)
+	before, after := n.file(1<<20), n.file(1<<20)
+	first.run("put", before, "/before")
+	first.run("kit", "new", "-o", kit)
+
+	recovered := recoverFrom(first, old)
+	recovered.run("key", "rotate", "main")
+	recovered.run("put", after, "/after")
+	for _, m := range old {
+		if m != first {
+			recovered.run("cluster", "remove", m.host)
+		}
+	}
+	all := []*machine{recovered, n.machine(), n.machine()}
+	for _, m := range all[1:] {
+		m.config(door)
+		m.join(recovered)
+	}
+	recovered.drives(5)
+	recovered.run("cluster", "voters", first.host, all[1].host, all[2].host)
+	recovered.host = first.host // it has the name of the lost leader
+	leader := n.voters(3, all...)
+	leader.holds("/after", after)
+
+	if err := os.WriteFile(password, []byte("a new password\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	leader.run("key", "passwd", "--new-file", password)
+	leader.kill()
+	others := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == leader })
+	next, _ := n.home(others...)
+	leader.start()
+	n.voters(3, all...)
+
+	again := recoverFrom(next, all)
+	again.holds("/before", before)
+	again.holds("/after", after)
+}
