@@ -10,9 +10,11 @@ import (
 	"os"
 	"time"
 
+	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
@@ -39,12 +41,23 @@ func (c *recoverCmd) Run(g *globals) error {
 	if c.DryRun {
 		return tryKit(g, k, v)
 	}
-	err = g.restoreGroups(c.configFlags, origins{drives: k.Places()}, func(open recovery.Opener, cfg config.Config, from origins) error {
-		return v.end(k.Restore(g.ctx, open, cfg, from.drives, v.event))
-	})
+	done, err := k.ResetPassword(g.ctx, agent.GroupsIn(cfg.Data.Dir, nil))
+	if !done && err == nil {
+		err = g.restoreGroups(c.configFlags, origins{drives: k.Places()}, func(open recovery.Opener, cfg config.Config, from origins) error {
+			return v.end(k.Restore(g.ctx, open, cfg, from.drives, v.event))
+		})
+	}
 	ready, ferr := k.Finish(g.ctx)
 	if ready {
 		start := c.startCommand(&cfg)
+		switch mount := k.Mount(); {
+		case cfg.Fuse.Mount != "": // the configuration mounts it
+		case mount.Dir != "":
+			start += serveMountFlags(mount)
+		default:
+			const note = "to see the files in a folder, start the server with --mount DIR"
+			v.tell(recoverEvent{Note: note}, note)
+		}
 		v.tell(recoverEvent{Start: start}, "the store is recovered. Start the server with: "+start)
 		if _, err := os.Stat(packagedConfig); err == nil && cfg.Data.Dir == packagedData && !g.JSON {
 			fmt.Fprintln(g.out.w, "or as a service: systemctl enable --now strake")
@@ -119,13 +132,28 @@ func (c *recoverCmd) startCommand(cfg *config.Config) string {
 		command = "sudo " + command
 	}
 	if cfg.Data.Dir != defaultData() {
-		command += " --data " + printable(cfg.Data.Dir)
+		command += " --data " + shell.Quote(cfg.Data.Dir)
 	}
 	if c.Config != "" {
-		command += " --config " + printable(c.Config)
+		command += " --config " + shell.Quote(c.Config)
 	}
 	if c.PasswordFile != "" {
-		command += " --password-file " + printable(c.PasswordFile)
+		command += " --password-file " + shell.Quote(c.PasswordFile)
 	}
 	return command
+}
+
+// serveMountFlags returns the flags of 'strake serve' that make a mount, each after a blank.
+func serveMountFlags(m recovery.Mount) string {
+	flags := " --mount " + shell.Quote(m.Dir)
+	if m.Volume != "" {
+		flags += " --volume " + shell.Quote(m.Volume)
+	}
+	if m.Options != "" {
+		flags += " --options " + shell.Quote(m.Options)
+	}
+	if !m.AllowOther {
+		flags += " --no-allow-other"
+	}
+	return flags
 }

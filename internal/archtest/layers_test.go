@@ -31,6 +31,7 @@ var layers = []layer{
 	{pkg: "core/backoff", imports: "core/clock"},
 	{pkg: "core/policy", imports: "core/units"},
 	{pkg: "core/units"},
+	{pkg: "core/shell", std: true},
 	{pkg: "core/textfile", std: true},
 	{pkg: "core/telemetry"},
 	{pkg: "core/osfs", std: true},
@@ -156,7 +157,7 @@ var layers = []layer{
 
 	// Programs beside a server.
 	{pkg: "client"},
-	{pkg: "client/kernelmount", imports: "transport/oncrpc transport/wire/*"},
+	{pkg: "client/kernelmount", imports: "core/shell transport/oncrpc transport/wire/*"},
 	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
 	{pkg: "client/fusemount"},
 	{pkg: "client/launchd"},
@@ -171,7 +172,7 @@ var layers = []layer{
 	{pkg: "client/topscreen"},
 
 	// One open store, which knows nothing of other nodes.
-	{pkg: "store/datadir", imports: "client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
+	{pkg: "store/datadir", imports: "core/shell client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
 	{pkg: "store/durability"},
 	{pkg: "store/survival"},
 	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},

@@ -246,6 +246,9 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	client.EndRestart(s.store.Dir.Path)
 	if s.writes() {
 		s.store.Run(ctx, "autopilot", s.clusterAdmin().RunAutopilot)
+		if err := recovery.RecordMount(ctx, s.store.Meta, &s.cfg.Fuse); err != nil {
+			s.log.Warn("cannot record the mount for 'strake recover'", "err", err)
+		}
 	}
 	if err := s.startNotices(ctx); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // The kinds of mount: the names of file systems in the kernel.
@@ -127,7 +128,7 @@ func (p Plan) args() []string {
 func (p Plan) Command() string {
 	words := []string{"mount"}
 	for _, a := range p.args() {
-		words = append(words, quote(a))
+		words = append(words, shell.Quote(a))
 	}
 	return strings.Join(words, " ")
 }

@@ -125,6 +125,9 @@ func unreachableAdvice(d *api.Drive) string {
 	if node, _, lent := drives.SplitNodePath(d.Where); lent {
 		return fmt.Sprintf("Mount its disk on node %s. %s.", node, drives.NewDiskAdvice(d.Name, node))
 	}
+	if strings.HasPrefix(d.Where, "s3:") || strings.HasPrefix(d.Where, "az:") {
+		return fmt.Sprintf("See that this machine reaches the bucket. If its keys were changed, run 'strake drive set %s --access-key ID'. If it is gone, run 'strake drive replace %[1]s URL'.", d.Name)
+	}
 	return fmt.Sprintf("Bring it back: mount it, or see that this machine reaches it. If it is dead, put in another and run 'strake drive replace %s PATH'.", d.Name)
 }
 

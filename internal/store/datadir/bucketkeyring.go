@@ -43,6 +43,9 @@ func (n *Node) KeyringIn(ctx context.Context, store object.Store) *BucketKeyring
 // Load reads the keyring from the bucket.
 func (k *BucketKeyring) Load() ([]byte, error) {
 	b, o, err := object.ReadAll(k.ctx, k.store, KeyringObject, 16<<10, MaxKeyring)
+	if errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Access) {
+		return nil, fsapi.Errorf(fsapi.KindOf(err), "%w. If the bucket's keys were changed, put the new ones into the environment, or run 'strake recover KIT --access-key ID'", err)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // Open opens what a process has, from the lock to the keyring.
@@ -109,10 +110,22 @@ func (n *Node) Unlock(ctx context.Context) (*keyring.Keyring, error) {
 			n.Log.Warn("waiting for a key that opens the keyring", "kms", w.Identity().Name, "again_in", pause, "err", err)
 		})
 	})
-	if err != nil {
-		return nil, err
+	var keys *keyring.Keyring
+	if err == nil {
+		keys, err = keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
 	}
-	return keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
+	if kind := fsapi.KindOf(err); err != nil && (kind == fsapi.Unauthorized || kind == fsapi.NotExist || kind == fsapi.Invalid) {
+		err = fsapi.Errorf(kind, "%w. %s", err, n.kitAdvice())
+	}
+	return keys, err
+}
+
+// kitAdvice is the next step for a store whose password or key is lost.
+func (n *Node) kitAdvice() string {
+	if _, err := n.FS.Stat(n.Dir.Voter()); err == nil {
+		return "If no voter has the password any more, stop all nodes and run 'strake recover KIT --data NEW' with your recovery kit"
+	}
+	return "If the password is lost, your recovery kit sets a new one: strake recover KIT --data " + shell.Quote(n.Dir.First().Path)
 }
 
 // KEKs are the keys that the configuration gives. decorate wraps services.

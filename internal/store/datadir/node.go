@@ -100,6 +100,9 @@ func (n *Node) openDir(ctx context.Context, mode Mode) error {
 		return fsapi.Errorf(fsapi.NotExist, "%s is not a Strake data directory: it has no keyring (make one with strake init or strake serve)", n.Dir.Path)
 	}
 	if !made {
+		if names, _ := osfs.Contents(n.FS, n.Dir.Meta()); len(names) > 0 { // refuseForeign covers an unreadable one
+			return fsapi.Errorf(fsapi.Exist, "%s has metadata but no keyring: copy meta/keyring from one of its drives to %s", n.Dir.Path, n.Dir.Keyring())
+		}
 		if err := n.refuseForeign(); err != nil {
 			return err
 		}

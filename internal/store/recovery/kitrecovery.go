@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	neturl "net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -46,6 +47,8 @@ type KitRecovery struct {
 	absent map[string]error // why the places of the kit that were not found are not
 	owner  *owner
 
+	mount Mount // of the lost server
+
 	begun    bool // the data directory was changed
 	restored bool // the first group is in it
 }
@@ -63,7 +66,12 @@ func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*Ki
 	}
 	switch e := k.engine(); {
 	case e != nil:
-		err = e.Apply(&k.cfg)
+		if req.Keys != nil { // they win over those of the environment
+			for name := range e.Env {
+				err = errors.Join(err, os.Unsetenv(name))
+			}
+		}
+		err = errors.Join(err, e.Apply(&k.cfg))
 	case cfg.Engine.Shared():
 		err = fsapi.Errorf(fsapi.Invalid, "this store keeps its metadata in the data directory: recover it without --bucket, --tikv and [engine]")
 	}
@@ -177,6 +185,9 @@ func (k *KitRecovery) sightAll(ctx context.Context, places []string, keys func(i
 		try := keys(i)
 		probes = append(probes, func() (a attempt) {
 			a.sighting, a.err = sight(ctx, k.kit.Store, where, try...)
+			if keysRefused(where, a.err) {
+				a.err = fsapi.Errorf(fsapi.KindOf(a.err), "%w; give the bucket's current keys with --access-key", a.err)
+			}
 			return a
 		})
 	}
@@ -274,7 +285,8 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 }
 
 // refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
-func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places []string) error {
+// failed has the disks that could not be asked, and must not be used.
+func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places []string) (failed map[string]error, err error) {
 	var once sync.Once
 	waiting := func() {
 		once.Do(func() {
@@ -296,16 +308,27 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places
 		})
 	}
 	errs, done := inTime(ctx, 2*openTimeout, probes)
-	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
-		return errs[i]
-	}
 	if err := ctx.Err(); err != nil {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "see whether the old server runs")
+		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "see whether the old server runs")
 	}
-	if i := slices.Index(done, false); i >= 0 {
-		return fsapi.Errorf(fsapi.TimedOut, "%s does not answer", places[i])
+	failed = map[string]error{}
+	for i, where := range places {
+		if !done[i] {
+			errs[i] = fsapi.Errorf(fsapi.TimedOut, "%s does not answer", where)
+		}
+		if errs[i] != nil && !k.diskFailed(where, errs[i]) {
+			return nil, errs[i]
+		}
+		failed[where] = errs[i]
 	}
-	return nil
+	return failed, nil
+}
+
+// diskFailed reports whether a drive that was found counts as missing after an error: a dying disk may
+// still show its identity. A drive that the user has named must work.
+func (k *KitRecovery) diskFailed(where string, err error) bool {
+	broken := []fsapi.Kind{fsapi.IO, fsapi.Corrupt, fsapi.ReadOnly, fsapi.NoDevice, fsapi.TimedOut}
+	return err != nil && slices.Contains(broken, fsapi.KindOf(err)) && !drives.IsURL(where) && !slices.Contains(k.req.Drives, where)
 }
 
 // Finish lets a server start on the data directory if the first group was restored and ctx has not ended, which
@@ -315,5 +338,5 @@ func (k *KitRecovery) Finish(ctx context.Context) (ready bool, err error) {
 		n := datadir.New(k.cfg, nil)
 		err = n.Dir.EndRecovery(n.FS)
 	}
-	return ready && err == nil, errors.Join(err, k.owner.give(k.begun, k.Places()))
+	return ready && err == nil, errors.Join(err, k.owner.give(k.begun, slices.DeleteFunc(k.Places(), func(where string) bool { return k.absent[where] != nil })))
 }

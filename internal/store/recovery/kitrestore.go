@@ -74,7 +74,7 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 // install fills the data directory.
 func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if _, err := r.run.GivenPassword(); err != nil {
-		return err
+		return fsapi.Errorf(fsapi.KindOf(err), "%w. With the kit, a new password will do", err)
 	}
 	lock, err := r.run.Dir.Take(r.run.FS)
 	if errors.Is(err, fsapi.Busy) {
@@ -118,11 +118,20 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 
 // openPlaces opens the drives, once it is known that no server uses them.
 func (r *kitRebuild) openPlaces(ctx context.Context, from []string) error {
-	if err := r.refuseRunning(ctx, &r.run.Node, from); err != nil {
+	failed, err := r.refuseRunning(ctx, &r.run.Node, from)
+	if err != nil {
 		return err
 	}
 	for _, where := range from {
-		d, err := r.run.openWithTimeout(ctx, where)
+		d, err := drive.Drive(nil), failed[where]
+		if err == nil {
+			d, err = r.run.openWithTimeout(ctx, where)
+		}
+		if r.diskFailed(where, err) {
+			r.absent[where] = err
+			r.req.Say("the drive at " + where + " cannot be used: " + problem.OneLine(err))
+			continue
+		}
 		if errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0 {
 			continue // a group need not use every bucket
 		}
@@ -302,16 +311,15 @@ func (r *kitRebuild) letServerOpen(ctx context.Context) error {
 	if err != nil || r.run.Config.Group != 0 {
 		return err
 	}
-	if given, _ := r.run.GivenPassword(); given != nil { // it was read before
-		r.req.Say("the password that you gave is the store's from now on; the kit stays valid")
-	} else {
-		r.req.Say("the store has a new password, in " + r.run.Dir.Password() + "; the kit stays valid")
-	}
+	r.announcePassword(&r.run.Node)
 	return nil
 }
 
 // complete is the part of a recovery that needs the open store.
 func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
+	if r.run.Config.Group == 0 {
+		r.mount = recordedMount(ctx, n.Meta)
+	}
 	adopt := r.run.adopt
 	if n.IsShared() { // its metadata lacks nothing
 		adopt = r.run.moveDrives

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -98,7 +99,7 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 }
 
 // openSources opens the backups and drives that are named, or the drives that the
-// present metadata knows.
+// present metadata knows, or the configured ones.
 func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 	for _, where := range req.From {
 		d, err := backup.OpenPlace(ctx, r.FS, where, nil)
@@ -108,24 +109,25 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 		r.backups = append(r.backups, d)
 		r.OnClose(d.Close)
 	}
-	drives := req.Drives
-	if len(drives) == 0 && len(req.From) == 0 {
-		var err error
-		if drives, err = r.recorded(ctx); err != nil {
-			return err
-		}
-	}
-	if len(drives) == 0 {
+	switch {
+	case len(req.Drives) > 0:
+		return r.openDrives(ctx, req.Drives)
+	case len(req.From) > 0:
 		return nil
+	case r.Config.Engine.Shared():
+		return fsapi.Errorf(fsapi.Invalid, "a store in a bucket or in TiKV has no older metadata on its drives: name a backup with --from")
+	case r.refuseMeta() == nil: // there is none, and opening it would make an empty one
+		return r.openDrives(ctx, nil)
 	}
-	return r.openDrives(ctx, drives)
+	places, err := r.recorded(ctx)
+	if err != nil {
+		return err
+	}
+	return r.openEach(ctx, places, false)
 }
 
 // recorded returns the locations of the drives in the present metadata.
 func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
-	if r.Config.Engine.Shared() {
-		return nil, fsapi.Errorf(fsapi.Invalid, "a store in a bucket or in TiKV has no older metadata on its drives: name a backup with --from")
-	}
 	e, err := r.bare().Pebble(ctx)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "the present metadata does not say which drives there are: name them with --drive: %w", err)
@@ -164,12 +166,18 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 	}
 	for _, d := range append(slices.Clone(r.backups), r.drives...) {
 		list, err := checkpoint.History(ctx, d, r.Keys.StoreKey())
-		if err != nil {
+		if err != nil && (len(req.From)+len(req.Drives) > 0 || ctx.Err() != nil) {
 			return nil, err
+		}
+		if err != nil {
+			r.skipped = append(r.skipped, fmt.Sprintf("drive %s is left out: %v", d.Info().Where, err))
 		}
 		for _, s := range list {
 			spans = append(spans, MetaSpan{Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes})
 		}
+	}
+	for _, text := range r.skipped {
+		r.Log.Error(text)
 	}
 	return spans, nil
 }

@@ -186,23 +186,30 @@ func (r *rebuild) prepare(ctx context.Context, open func() error) error {
 	return r.unlock(ctx)
 }
 
-func (r *rebuild) openDrives(ctx context.Context, from []string) error {
-	named := len(from) > 0
-	if !named {
-		inside := filepath.Dir(r.Dir.MainDrive())
-		names, err := r.FS.ReadDir(inside)
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fsapi.Wrap(fsapi.IO, err, "look into "+inside)
-		}
-		for _, name := range names {
-			if path := filepath.Join(inside, name); !r.wasRemoved(path) {
-				from = append(from, path)
-			}
-		}
-		for _, d := range r.Config.Drives {
-			from = append(from, d.Path)
+// openDrives opens the named drives, which must all be there, or else the configured ones.
+func (r *rebuild) openDrives(ctx context.Context, named []string) error {
+	if len(named) > 0 {
+		return r.openEach(ctx, named, true)
+	}
+	var from []string
+	inside := filepath.Dir(r.Dir.MainDrive())
+	names, err := r.FS.ReadDir(inside)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		from = append(from, inside) // it is reported like a drive that does not open
+	}
+	for _, name := range names {
+		if path := filepath.Join(inside, name); !r.wasRemoved(path) {
+			from = append(from, path)
 		}
 	}
+	for _, d := range r.Config.Drives {
+		from = append(from, d.Path)
+	}
+	return r.openEach(ctx, from, false)
+}
+
+// openEach opens drives. Unless the user has named them, one that fails is reported and left out.
+func (r *rebuild) openEach(ctx context.Context, from []string, named bool) error {
 	if len(from) == 0 {
 		return fsapi.Errorf(fsapi.NotExist, "neither the data directory nor the configuration has drives: name their directories and buckets with --drive")
 	}
@@ -211,6 +218,9 @@ func (r *rebuild) openDrives(ctx context.Context, from []string) error {
 			r.findKeys(ctx)
 		}
 		d, err := r.openWithTimeout(ctx, path)
+		if keysRefused(path, err) {
+			err = fsapi.Errorf(fsapi.KindOf(err), "%w. Put the bucket's keys into the environment, or run 'strake recover KIT --access-key ID'", err)
+		}
 		if err != nil && (named || ctx.Err() != nil) {
 			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", path, err)
 		}

@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -78,4 +80,9 @@ func recordsOn(ctx context.Context, from []drive.Drive, storeKey []byte) (recs [
 		return err
 	})
 	return recs, err
+}
+
+// keysRefused reports whether an error of the drive at where calls for other bucket keys.
+func keysRefused(where string, err error) bool {
+	return (strings.HasPrefix(where, "s3:") || strings.HasPrefix(where, "az:")) && (errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Access))
 }
