@@ -213,7 +213,7 @@ var layers = []layer{
 	{pkg: "ops/history", imports: "core/osfs"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/shell transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

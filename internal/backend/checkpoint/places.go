@@ -260,7 +260,7 @@ type catchUpJob struct {
 	full       bool  // the drive refused a blob for lack of room
 	measure    bool  // its capacity is not known otherwise
 	keyringWas string
-	putKeyring func(context.Context, drive.Drive, string) ([]byte, error) // Shipper.putKeyring; nil: there is no keyring
+	putKeyring func(context.Context, drive.Drive, string) ([]byte, error) // Options.putKeyring; nil: there is no keyring
 
 	again    bool   // a Flush came while it ran: if it fails, it is tried again at once
 	keyring  []byte // what was set or found in place
@@ -281,7 +281,7 @@ func (s *Shipper) launchCatchUp(p *place) {
 		j.measure = !known
 	}
 	if s.o.Keyring != nil {
-		j.putKeyring = s.putKeyring
+		j.putKeyring = s.o.putKeyring
 	}
 	for _, o := range s.sorted() {
 		if o != p {
@@ -428,17 +428,17 @@ func (j *catchUpJob) copyKeyring(ctx context.Context) (err error) {
 	return err
 }
 
-// putKeyring updates a drive's copy of the keyring, and returns it. was is the copy that this Shipper last
+// putKeyring updates a drive's copy of the keyring, and returns it. was is the copy that the Shipper last
 // wrote there; "": unknown. Safe for concurrent use.
-func (s *Shipper) putKeyring(ctx context.Context, d drive.Drive, was string) ([]byte, error) {
-	if was == "" && s.o.SalvageKeys != nil {
+func (o *Options) putKeyring(ctx context.Context, d drive.Drive, was string) ([]byte, error) {
+	if was == "" && o.SalvageKeys != nil {
 		if found, err := readSmall(ctx, d, nameKeyring); err == nil { // an unreadable copy must be replaced
-			if err := s.o.SalvageKeys(ctx, found); err != nil {
+			if err := o.SalvageKeys(ctx, found); err != nil {
 				return nil, err
 			}
 		}
 	}
-	now := s.o.Keyring()
+	now := o.Keyring()
 	if now == nil || was == string(now) {
 		return now, nil
 	}

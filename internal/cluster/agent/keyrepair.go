@@ -83,7 +83,7 @@ func mergeNewer(ctx context.Context, n *datadir.Node, m *meta.Store, logged, oth
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "check that the newer keyring belongs to this store")
 	}
 	n.Log.Warn("the keyring in the metadata is out of date: repairing it", "generation", have, "newer", offered)
-	if err := n.SetKeyringAside(logged); err != nil {
+	if err := datadir.SetKeyringAside(n, logged); err != nil {
 		return nil, err
 	}
 	older, err := newer.OpenCopy(ctx, logged, keks...)

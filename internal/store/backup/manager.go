@@ -164,7 +164,7 @@ func (b *Manager) salvageKeys(ctx context.Context, found []byte) error {
 	if bytes.Equal(found, b.salvaged) {
 		return nil
 	}
-	err := b.o.Node.SalvageKeys(ctx, found)
+	err := datadir.SalvageKeys(ctx, b.o.Node, found)
 	if err == nil {
 		b.salvaged = found
 	}

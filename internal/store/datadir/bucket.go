@@ -175,7 +175,7 @@ func (n *Node) wantPassword(data []byte) error {
 		names = append(names, w.Name)
 	}
 	return fsapi.Errorf(fsapi.Unauthorized, "%s holds a store that opens with: %s. Give the password with --password-file or in the environment variable %s. %s",
-		n.Config.Engine.URL, strings.Join(names, ", "), n.Config.Data.PasswordEnv, n.kitAdvice())
+		n.Config.Engine.URL, strings.Join(names, ", "), n.Config.Data.PasswordEnv, kitAdvice(n))
 }
 
 // TakeOver keeps a machine that had the bucket before from changing the keyring, as the

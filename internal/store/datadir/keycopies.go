@@ -36,7 +36,7 @@ func (n *Node) MergeKeyring(ctx context.Context, data []byte, origin MetadataOri
 		return nil
 	}
 	newer := generation > n.Keys.Generation()
-	found, err := n.openCopy(ctx, data, newer)
+	found, err := openCopy(ctx, n, data, newer)
 	if errors.Is(err, fsapi.Invalid) || err != nil && !newer {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (n *Node) MergeKeyring(ctx context.Context, data []byte, origin MetadataOri
 	if bytes.Equal(next.Bytes(), own) {
 		return next.Close()
 	}
-	if err = n.SetKeyringAside(own); err == nil {
+	if err = SetKeyringAside(n, own); err == nil {
 		err = fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.KeyFS, n.Dir.Keyring(), next.Bytes(), 0o600), "write "+n.Dir.Keyring())
 	}
 	if err != nil {
@@ -66,7 +66,7 @@ func (n *Node) MergeKeyring(ctx context.Context, data []byte, origin MetadataOri
 }
 
 // SetKeyringAside durably keeps a wrapped keyring that is about to be replaced, as keyring.before-TIME.
-func (n *Node) SetKeyringAside(data []byte) error {
+func SetKeyringAside(n *Node, data []byte) error {
 	path := n.Dir.Keyring() + ".before-" + Timestamp(n.Clock.Now())
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, path, data, 0o600), "write "+path)
 }
@@ -74,12 +74,12 @@ func (n *Node) SetKeyringAside(data []byte) error {
 // SalvageKeys adds to the open keyring the keys that only a wrapped copy has, before that copy is overwritten.
 // A copy whose keys cannot be added is kept as keyring.found-HASH. The store may be serving, but calls must
 // not overlap. After an error the copy must stay.
-func (n *Node) SalvageKeys(ctx context.Context, data []byte) error {
+func SalvageKeys(ctx context.Context, n *Node, data []byte) error {
 	generation, damaged := keyring.Generation(data)
 	if damaged != nil || bytes.Equal(data, n.Keys.Bytes()) {
 		return nil
 	}
-	found, err := n.openCopy(ctx, data, false)
+	found, err := openCopy(ctx, n, data, false)
 	switch {
 	case errors.Is(err, fsapi.Invalid), err != nil && generation < n.Keys.Generation(): // a revoked password must not open a kept file
 		return nil
@@ -100,7 +100,7 @@ func (n *Node) SalvageKeys(ctx context.Context, data []byte) error {
 }
 
 // openCopy opens a copy of the open keyring. ask allows a prompt for its password.
-func (n *Node) openCopy(ctx context.Context, data []byte, ask bool) (*keyring.Keyring, error) {
+func openCopy(ctx context.Context, n *Node, data []byte, ask bool) (*keyring.Keyring, error) {
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return n.Keys.OpenCopy(ctx, data) // the password file was taken away after the start

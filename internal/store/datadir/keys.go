@@ -115,13 +115,13 @@ func (n *Node) Unlock(ctx context.Context) (*keyring.Keyring, error) {
 		keys, err = keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
 	}
 	if kind := fsapi.KindOf(err); err != nil && (kind == fsapi.Unauthorized || kind == fsapi.NotExist || kind == fsapi.Invalid) {
-		err = fsapi.Errorf(kind, "%w. %s", err, n.kitAdvice())
+		err = fsapi.Errorf(kind, "%w. %s", err, kitAdvice(n))
 	}
 	return keys, err
 }
 
 // kitAdvice is the next step for a store whose password or key is lost.
-func (n *Node) kitAdvice() string {
+func kitAdvice(n *Node) string {
 	if _, err := n.FS.Stat(n.Dir.Voter()); err == nil {
 		return "If no voter has the password any more, stop all nodes and run 'strake recover KIT --data NEW' with your recovery kit"
 	}
