@@ -29,7 +29,7 @@ var ErrNewerKeyring = errors.New("a newer keyring, which does not open")
 // MergeKeyring merges a wrapped copy into the open keyring and its file, by keyring.Merge. The previous file
 // stays as keyring.before-TIME. A copy is ignored if it is damaged or of another store, or if it does not open
 // and is not newer. Nothing else may change the keyring meanwhile.
-func (n *Node) MergeKeyring(ctx context.Context, data []byte, origin MetadataOrigin) error {
+func MergeKeyring(ctx context.Context, n *Node, data []byte, origin MetadataOrigin) error {
 	own := n.Keys.Bytes()
 	generation, damaged := keyring.Generation(data)
 	if damaged != nil || bytes.Equal(data, own) || origin == OwnMetadata && generation < n.Keys.Generation() {

@@ -12,10 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// MergeKeyring is datadir.Node.MergeKeyring with the newest copy on drives, if they have one.
+// MergeKeyring is datadir.MergeKeyring with the newest copy on drives, if they have one.
 func MergeKeyring(ctx context.Context, n *datadir.Node, from []drive.Drive, origin datadir.MetadataOrigin) error {
 	copies, _ := checkpoint.Keyrings(ctx, from) // without one there is nothing to merge
-	err := n.MergeKeyring(ctx, keyring.Newest(copies), origin)
+	err := datadir.MergeKeyring(ctx, n, keyring.Newest(copies), origin)
 	if errors.Is(err, datadir.ErrNewerKeyring) {
 		return fsapi.Errorf(fsapi.KindOf(err), "the drives have %w. If the password was changed, stop the server, move %s away, and run 'strake meta restore --drive WHERE --password-file FILE' with the new one", err, n.Dir.Keyring())
 	}

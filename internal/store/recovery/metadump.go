@@ -97,7 +97,7 @@ func (r *rebuild) unseal(ctx context.Context, in io.Reader) (io.Reader, error) {
 	if err := r.openKeyring(ctx); err != nil {
 		return nil, err
 	}
-	if err := r.MergeKeyring(ctx, dump.Keyring(), datadir.RestoredMetadata); err != nil {
+	if err := datadir.MergeKeyring(ctx, &r.Node, dump.Keyring(), datadir.RestoredMetadata); err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "cannot merge the keyring of the dump with %s: load the dump into an empty data directory, with its own password (%w)", r.Dir.Keyring(), err)
 	}
 	dump.Unlock(r.Keys.StoreKey())
