@@ -98,6 +98,9 @@ func (l *listing) wanted(objects []object.Object) ([]object.Object, error) {
 	l.seen, l.repeated = nil, 0
 	kept := objects[:0]
 	for _, o := range objects {
+		if !strings.HasPrefix(o.Key, l.s.prefix+l.prefix) {
+			continue // SeaweedFS may ignore the prefix of a listing that starts after a key
+		}
 		o.Key = strings.TrimPrefix(o.Key, l.s.prefix)
 		if o.Key <= l.after || object.CheckKey(o.Key) != nil {
 			continue // the latter put there by somebody else

@@ -33,9 +33,18 @@ func preconditionsOf(c object.Condition, unquoted bool) (p preconditions) {
 // header that it cannot parse, and must not get one from a writer that has lost. unquoted remembers the
 // spelling that worked last, which may change when the service is upgraded.
 func (b *bucket) conditional(ctx context.Context, key string, c object.Condition, unquoted *atomic.Bool, write func(preconditions) (object.Version, error)) (object.Version, error) {
+	if c.Version() == "" {
+		return write(preconditionsOf(c, false))
+	}
+	// MinIO ignores If-Match if there is no object. These writes are rare, so a lookup costs little.
+	if _, _, err := b.Head(ctx, key); errors.Is(err, fsapi.NotExist) {
+		return "", fsapi.Errorf(fsapi.Precondition, "there is no object")
+	} else if err != nil {
+		return "", err
+	}
 	first := unquoted.Load()
 	v, err := write(preconditionsOf(c, first))
-	if c.Version() == "" || !errors.Is(err, fsapi.Precondition) {
+	if !errors.Is(err, fsapi.Precondition) {
 		return v, err
 	}
 	current, _, headErr := b.Head(ctx, key)

@@ -146,3 +146,23 @@ func TestCompleteWithoutETag(t *testing.T) {
 		t.Errorf("the upload returned version %q; the object has %q, %v", v, o.Version, err)
 	}
 }
+
+// TestIfMatchOfMissingObject writes to a service that, like MinIO, would create the object.
+func TestIfMatchOfMissingObject(t *testing.T) {
+	s := like(t, servers.S3(t), "bucket", ignoresConditions)
+	if _, err := object.PutBytes(t.Context(), s, "x", random(10), object.IfVersion("deleted")); !errors.Is(err, fsapi.Precondition) {
+		t.Errorf("got %v, want a failed precondition", err)
+	}
+}
+
+// TestListingBeyondPrefix lists from a service that, like SeaweedFS, returns keys outside the prefix.
+func TestListingBeyondPrefix(t *testing.T) {
+	s := like(t, servers.S3(t), "bucket", servers.When(servers.Lists, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		r.URL.RawQuery = "list-type=2"
+		next.ServeHTTP(w, r)
+	}))
+	put(t, s, "a/1", "b/1")
+	if keys, _ := keysOf(t, s, "a/"); strings.Join(keys, " ") != "a/1" {
+		t.Errorf("listed %q", keys)
+	}
+}
