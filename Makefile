@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes s3-tests pynfs fuzz docs packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs packages image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -69,6 +69,10 @@ histories: ## half an hour of clients on all nodes of a cluster in which everyth
 kubernetes: build ## the Helm chart on a real Kubernetes of one node; needs root, and installs that
 	@tools/needs kubernetes
 	STRAKE_KUBERNETES=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h ./test/kubernetes
+
+buckets: build ## conformance and a store's whole life on real Ceph, Garage, SeaweedFS and MinIO (ONLY=Ceph for one); needs root, and installs them
+	@tools/needs buckets
+	STRAKE_BUCKETS=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h -run '^Test$(ONLY)' ./test/buckets
 
 s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes docs/reference/s3-tests.md
 	@test -d "$(S3TESTS)/s3tests" || { echo "give S3TESTS=DIR, a checkout of Ceph's s3-tests: see docs/reference/s3-tests.md" >&2; exit 2; }

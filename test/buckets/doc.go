@@ -1,0 +1,6 @@
+// Package buckets tests Strake against real S3 services: Ceph RGW, Garage, SeaweedFS and MinIO.
+// make buckets installs them and runs it.
+//
+// It owns: starting each service in a network namespace of its own, and what each is known to support.
+// It must not be the only test of a quirk: internal/backend/object/s3 pins those for CI.
+package buckets
