@@ -33,28 +33,36 @@ var clusterServers = []string{"n1", "n2", "n3", "site"}
 
 func clusterAddress(i int) string { return fmt.Sprintf("10.20.0.%d", i+1) }
 
-// TestClustersOpenWhole runs itself again for each archive, in namespaces that give the servers the
-// addresses and paths that they had, and no route to anywhere else.
 func TestClustersOpenWhole(t *testing.T) {
+	isolate(t, "*/cluster.tar.gz", func(c *cluster) { c.check() })
+}
+
+// isolate runs the test again for each archive, in namespaces that give the servers the
+// addresses and paths that they had, and no route to anywhere else. There it calls check.
+func isolate(t *testing.T, pattern string, check func(*cluster)) {
 	harness.Slow(t)
 	harness.FUSE(t)
-	archives, err := filepath.Glob("*/cluster.tar.gz")
+	archives, err := filepath.Glob(pattern)
 	if err != nil || len(archives) == 0 {
-		t.Fatal("there are no clusters", err)
+		t.Fatal("there is no", pattern, err)
+	}
+	// The certificates of nodes last 90 days and links a year at most, so the servers need a clock that can be set.
+	var strake string
+	if os.Getenv(programsEnv) == "" {
+		strake = harness.Program(t, "wrongclock")
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Dir(archive), func(t *testing.T) {
 			if os.Getenv(programsEnv) != "" && os.Getpid() == 1 {
-				openCluster(t, archive).check()
+				check(openCluster(t, archive))
 				return
 			}
 			isolated := []string{"--net", "--mount", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child"}
 			if out, err := exec.Command("unshare", append(isolated, "true")...).CombinedOutput(); err != nil {
 				t.Skipf("this machine does not let a test have namespaces of its own: %s", out)
 			}
-			// The certificates of nodes last 90 days, so the servers need a clock that can be set.
 			bin := t.TempDir()
-			for name, path := range map[string]string{"strake": harness.Program(t, "wrongclock"), "tree": filepath.Join(programs(t), "tree")} {
+			for name, path := range map[string]string{"strake": strake, "tree": filepath.Join(programs(t), "tree")} {
 				if err := os.Symlink(path, filepath.Join(bin, name)); err != nil {
 					t.Fatal(err)
 				}
@@ -68,7 +76,7 @@ func TestClustersOpenWhole(t *testing.T) {
 	}
 }
 
-// cluster is an unpacked cluster with its site replica. Commands go to its first node.
+// cluster is an unpacked archive of several servers. Commands go to n1.
 type cluster struct {
 	*store
 	ahead time.Duration // of the servers' clock, which shows the time at which the archive was made
@@ -95,11 +103,13 @@ func openCluster(t *testing.T, archive string) *cluster {
 	for i := range clusterServers {
 		c.system("ip", "addr", "add", clusterAddress(i)+"/32", "dev", "lo")
 	}
-	for _, name := range clusterServers {
-		data := filepath.Join(clusterRoot, name)
-		harness.Start(c, c.command("serve", "--data", data, "--config", data+".toml"))
-	}
 	return c
+}
+
+// serveCommand is the command that runs a server of the archive.
+func (c *cluster) serveCommand(name string) *exec.Cmd {
+	data := filepath.Join(clusterRoot, name)
+	return c.command("serve", "--data", data, "--config", data+".toml")
 }
 
 func (c *cluster) system(name string, args ...string) {
@@ -136,6 +146,9 @@ func (c *cluster) says(text string, args ...string) {
 }
 
 func (c *cluster) check() {
+	for _, name := range clusterServers {
+		harness.Start(c, c.serveCommand(name))
+	}
 	site := []string{"--data", clusterRoot + "/site"}
 	c.says("", "cluster", "check")
 	c.says(`"volumes": 2`, "--json", "cluster", "group", "list")
@@ -196,6 +209,13 @@ func (c *cluster) s3(user, method, path, body string) (*http.Response, []byte) {
 	if err != nil {
 		c.Fatal(err)
 	}
+	c.sign(q, user)
+	return c.whole((&http.Transport{}).RoundTrip(q))
+}
+
+// sign signs a request to S3 with a user's access key.
+func (c *cluster) sign(q *http.Request, user string) {
+	c.Helper()
 	const unsigned = "UNSIGNED-PAYLOAD"
 	q.Header.Set("X-Amz-Content-Sha256", unsigned)
 	q.Header.Set("X-Amz-Checksum-Mode", "ENABLED")
@@ -203,7 +223,6 @@ func (c *cluster) s3(user, method, path, body string) (*http.Response, []byte) {
 	if err := v4.NewSigner().SignHTTP(c.Context(), aws.Credentials{AccessKeyID: id, SecretAccessKey: secret}, q, unsigned, "s3", "us-east-1", time.Now().Add(c.ahead)); err != nil {
 		c.Fatal(err)
 	}
-	return c.whole((&http.Transport{}).RoundTrip(q))
 }
 
 // whole reads the body of a response.

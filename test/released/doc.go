@@ -12,5 +12,9 @@
 // site replica, users and S3 objects, with the responses of S3 and the metrics. From v7
 // on the cluster is automatic, and has an unused invite; it and the stores have shared settings.
 // From v8 on the stores have a person, a shared folder and imported users. From v9 on there is
-// a store that was killed under a client of NFS version 4.
+// a store that was killed under a client of NFS version 4. From v9.1 on there is a household:
+// a server with people, shares, links, paired devices, SSE-C objects and a recovery kit, and a
+// cluster with a witness.
+//
+// A release that keeps the stored format of vN is named vN.1, vN.2 and so on. v9.1 is commit 5ae419e9.
 package released

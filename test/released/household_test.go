@@ -1,0 +1,192 @@
+package released
+
+import (
+	"crypto/md5"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/test/harness"
+)
+
+// What make-household has written, and the doors of its server.
+const (
+	households = "*/household.tar.gz"
+	clientsDir = clusterRoot + "/clients"
+	restURL    = "https://10.20.0.1:7420"
+	s3URL      = "https://10.20.0.1:7421"
+	webdavURL  = "https://10.20.0.1:7422"
+)
+
+// TestCredentialsStillWork: all that a release handed out opens what it did, and no more.
+func TestCredentialsStillWork(t *testing.T) {
+	isolate(t, households, func(c *cluster) {
+		h := serveHousehold(c)
+		h.useAll()
+		h.stop()
+
+		// A paired computer checks the server's certificate by the real time.
+		c.Setenv("STRAKE_CLOCK_AHEAD", "")
+		c.server = harness.Serve(c, c.serveCommand("nas"))
+		cat := c.command("cat", "/home/ann/diary")
+		cat.Env = []string{"XDG_CONFIG_HOME=" + clientsDir, "HOME=" + clientsDir}
+		if out, err := cat.CombinedOutput(); err != nil || string(out) != "of ann" {
+			c.Errorf("the paired computer read %q: %v", out, err)
+		}
+		c.stop()
+	})
+}
+
+// TestKitStillRecovers: a release's kit and disk bring the store back, without its data directory and password.
+func TestKitStillRecovers(t *testing.T) {
+	isolate(t, households, func(c *cluster) {
+		c.data = clusterRoot + "/nas"
+		c.must(os.RemoveAll(c.data))
+		c.strake("recover", clientsDir+"/kit.txt", "--config", c.data+".toml", "--drive", c.data+".disk")
+		h := serveHousehold(c)
+		h.useAll()
+		h.stop()
+	})
+}
+
+// TestWitnessStillVotes: when the leader dies, the other full node needs the vote of the witness.
+func TestWitnessStillVotes(t *testing.T) {
+	isolate(t, households, func(c *cluster) {
+		servers := map[string]*harness.Process{}
+		for _, name := range []string{"n1", "n2", "witness"} {
+			servers[name] = harness.Start(c, c.serveCommand(name))
+		}
+		c.says("", "cluster", "check")
+		type node struct {
+			Name, Role string
+			Leader     bool `json:"home"`
+			Voter      bool
+		}
+		var status struct{ Nodes []node }
+		c.must(json.Unmarshal([]byte(c.strake("--json", "cluster", "status")), &status))
+		i := slices.IndexFunc(status.Nodes, func(n node) bool { return n.Leader })
+		if i < 0 || !slices.Contains(status.Nodes, node{Name: "witness", Role: "witness", Voter: true}) {
+			c.Fatalf("want a leader and a witness that votes, got %+v", status.Nodes)
+		}
+		leader := status.Nodes[i].Name
+		servers[leader].Kill()
+		if leader == "n1" {
+			c.data = clusterRoot + "/n2"
+		}
+		c.says(read(c.T, clientsDir+"/noise"), "cat", "/noise")
+		c.says("", "put", clientsDir+"/ca.pem", "/new")
+		c.says(read(c.T, clientsDir+"/ca.pem"), "cat", "/new")
+	})
+}
+
+// household is the running server of an archive, as its clients see it.
+type household struct {
+	*cluster
+	transport *http.Transport
+}
+
+// serveHousehold starts the server. Its clients trust the certificate authority that the release made.
+func serveHousehold(c *cluster) *household {
+	c.Helper()
+	c.data = clusterRoot + "/nas"
+	c.server = harness.Serve(c, c.serveCommand("nas"))
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(read(c.T, clientsDir+"/ca.pem")))
+	return &household{c, &http.Transport{
+		DisableKeepAlives: true,
+		TLSClientConfig:   &tls.Config{RootCAs: roots, Time: func() time.Time { return time.Now().Add(c.ahead) }},
+	}}
+}
+
+// saved is a secret that a client has kept.
+func (h *household) saved(name string) string {
+	return strings.TrimSpace(read(h.T, clientsDir+"/"+name))
+}
+
+func (h *household) request(method, url, body string) *http.Request {
+	h.Helper()
+	q, err := http.NewRequestWithContext(h.Context(), method, url, strings.NewReader(body))
+	h.must(err)
+	return q
+}
+
+// expect sends a request, and checks the status of the response and, unless want is empty, its body.
+func (h *household) expect(what string, q *http.Request, status int, want string) {
+	h.Helper()
+	if r, got := h.whole(h.transport.RoundTrip(q)); r.StatusCode != status || want != "" && string(got) != want {
+		h.Errorf("%s: got %s %.300q, want %d %.300q", what, r.Status, got, status, want)
+	}
+}
+
+func (h *household) useAll() {
+	h.answers()
+	h.useCredentials()
+	h.useCustomerKey()
+}
+
+func (h *household) useCredentials() {
+	const files, ann, bob = restURL + "/v1/files", "the password of ann", "the password of bob"
+	link := func(name string) string { return restURL + h.saved(name+"-link") }
+	for _, c := range []struct {
+		what, url, user, password string
+		put                       string // empty: GET
+		status                    int
+		want                      string
+	}{
+		{"own folder", files + "/home/ann/diary", "ann", ann, "", http.StatusOK, "of ann"},
+		{"another person's folder", files + "/home/ann/diary", "bob", bob, "", http.StatusForbidden, ""},
+		{"writable share", files + "/family/new", "ann", ann, "from ann", http.StatusCreated, ""},
+		{"read-only share", files + "/family/new", "bob", bob, "", http.StatusOK, "from ann"},
+		{"write to a read-only share", files + "/family/other", "bob", bob, "from bob", http.StatusForbidden, ""},
+		{"phone", webdavURL + "/home/ann/diary", "ann", h.saved("phone"), "", http.StatusOK, "of ann"},
+		{"link", link("open"), "", "", "", http.StatusOK, "of the family"},
+		{"link with its password", link("locked"), "", "the password of the link", "", http.StatusOK, "of the family"},
+		{"link without its password", link("locked"), "", "", "", http.StatusUnauthorized, ""},
+		{"upload link", strings.TrimSuffix(link("upload"), "/") + "/sent", "", "", "from a visitor", http.StatusCreated, ""},
+		{"revoked link", link("revoked"), "", "", "", http.StatusNotFound, ""},
+		{"revoked phone", webdavURL + "/home/ann/diary", "ann", h.saved("lost-phone"), "", http.StatusUnauthorized, ""},
+		{"wrong password", files + "/home/ann/diary", "ann", bob, "", http.StatusUnauthorized, ""},
+	} {
+		q := h.request(http.MethodGet, c.url, c.put)
+		if c.put != "" {
+			q.Method = http.MethodPut
+		}
+		if c.password != "" {
+			q.SetBasicAuth(c.user, c.password)
+		}
+		h.expect(c.what, q, c.status, c.want)
+	}
+	if got := h.strake("cat", "/inbox/sent"); got != "from a visitor" {
+		h.Errorf("the upload is %q", got)
+	}
+}
+
+// useCustomerKey reads an SSE-C object, and completes the upload that the release has begun.
+func (h *household) useCustomerKey() {
+	with := func(key, method, path, body string) *http.Request {
+		q := h.request(method, s3URL+path, body)
+		if key != "" {
+			const prefix = "X-Amz-Server-Side-Encryption-Customer-"
+			sum := md5.Sum([]byte(key))
+			q.Header.Set(prefix+"Algorithm", "AES256")
+			q.Header.Set(prefix+"Key", base64.StdEncoding.EncodeToString([]byte(key)))
+			q.Header.Set(prefix+"Key-Md5", base64.StdEncoding.EncodeToString(sum[:]))
+		}
+		h.sign(q, "admin")
+		return q
+	}
+	key := h.saved("sse-key")
+	h.expect("SSE-C object", with(key, http.MethodGet, "/vault/object", ""), http.StatusOK, "under the key of a customer")
+	h.expect("SSE-C object without a key", with("", http.MethodGet, "/vault/object", ""), http.StatusBadRequest, "")
+	h.expect("SSE-C object with a wrong key", with(strings.ToUpper(key), http.MethodGet, "/vault/object", ""), http.StatusBadRequest, "")
+	parts := "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>" + h.saved("etag") + "</ETag></Part></CompleteMultipartUpload>"
+	h.expect("SSE-C upload", with(key, http.MethodPost, "/vault/parts?uploadId="+h.saved("upload"), parts), http.StatusOK, "")
+	h.expect("SSE-C object in parts", with(key, http.MethodGet, "/vault/parts", ""), http.StatusOK, strings.Repeat("p", 66000))
+}
