@@ -232,12 +232,15 @@ func (tx *Tx) attrOf(e *dentry) error {
 	return nil
 }
 
-// NameAt finds the name that has a cookie, for a listing that is read on from there.
+// NameAt finds the name that has or recently had a cookie, for a listing that is read on from there.
 // A name that was given to its file later is looked for in the whole directory.
 // fsapi.NotExist.
 func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
 	name, err := tx.firstName(dir, cookie)
 	if err != nil || name != "" {
+		return name, err
+	}
+	if name, err = tx.removedName(dir, cookie); err != nil || name != "" {
 		return name, err
 	}
 	prefix := inoKey(nil, tabDentry, tx.vol, dir)
@@ -249,7 +252,7 @@ func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
 		return name == "", err
 	})
 	if err == nil && name == "" {
-		err = fsapi.Errorf(fsapi.NotExist, "no name in directory %d has cookie %d", dir, cookie)
+		err = fsapi.Errorf(fsapi.NotExist, "position %d in directory %d has expired or was never valid: list the directory from the start", cookie, dir)
 	}
 	return name, err
 }

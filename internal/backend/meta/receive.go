@@ -40,7 +40,10 @@ func (s *Store) EndReceive(ctx context.Context, vol fsapi.VolumeID) error {
 	if err := s.DeleteSetting(ctx, receivingSetting(vol)); err != nil {
 		return err
 	}
-	return s.reclaimAll(ctx, vol)
+	if err := s.reclaimAll(ctx, vol); err != nil {
+		return err
+	}
+	return s.ExpireTombstones(ctx, vol) // no janitor writes to a volume that receives
 }
 
 // Receiving reports whether a volume has a part of a round.
@@ -226,12 +229,13 @@ func (tx *Tx) holds(dir fsapi.Ino, used, n int64) {
 func (tx *Tx) receiveDentry(k, old, v []byte) error {
 	dir := keyIno(k)
 	var named fsapi.Ino
+	var retired uint64 // the cookie that the name loses; 0: none
 	if old != nil {
 		e, err := decodeDentry(k, old)
 		if err != nil {
 			return err
 		}
-		named = e.Ino
+		named, retired = e.Ino, e.cookie
 		if e.embedded {
 			tx.holds(dir, e.Used, -1)
 		}
@@ -240,6 +244,9 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 		e, err := decodeDentry(k, v)
 		if err != nil {
 			return err
+		}
+		if e.cookie == retired {
+			retired = 0
 		}
 		if isDir := e.Type == fsapi.TypeDirectory; e.Ino != named && (isDir || e.Type == fsapi.TypeRegular) {
 			if err := tx.recheckReceived(e.Ino, isDir); err != nil {
@@ -253,6 +260,9 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 			tx.holds(dir, e.Used, 1)
 			v = appendDentry(nil, e.inode(dir, string(k[inoKeyLen:])))
 		}
+	}
+	if retired != 0 {
+		tx.putTombstone(dir, string(k[inoKeyLen:]), retired)
 	}
 	tx.hold(k, v)
 	return nil

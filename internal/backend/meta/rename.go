@@ -31,6 +31,14 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 			return err
 		}
 	}
+	if err := tx.retireCookie(from.Ino, fromName, in); err != nil {
+		return err
+	}
+	if victim != nil {
+		if err := tx.retireCookie(to.Ino, toName, victim); err != nil {
+			return err
+		}
+	}
 	if victim != nil && !exchange {
 		if err := tx.dropName(to, toName, victim, keep); err != nil {
 			return err

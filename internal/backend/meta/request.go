@@ -106,20 +106,6 @@ func (s *Store) DeleteRequests(ctx context.Context, vol fsapi.VolumeID, indexes 
 	return nil
 }
 
-// reclaimRequests removes up to most requests of a deleted volume.
-func reclaimRequests(w kv.Tx, vol fsapi.VolumeID, most int) (int, error) {
-	var keys [][]byte
-	prefix := requestsKey(nil, vol)
-	err := w.Scan(prefix, after(nil, prefix), func(k, _ []byte) (bool, error) {
-		keys = append(keys, slices.Clone(k))
-		return len(keys) < most, nil
-	})
-	for _, k := range keys {
-		w.Delete(k)
-	}
-	return len(keys), err
-}
-
 // RequestNotes is SessionNotes for the requests of a volume.
 func (s *Store) RequestNotes(ctx context.Context, vol fsapi.VolumeID, last []byte, most int) ([]SessionNote, error) {
 	return s.notes(ctx, requestsKey(nil, vol), last, most)

@@ -27,6 +27,9 @@ func (tx *Tx) remove(dir *Inode, name string, in *Inode, keep Keep) error {
 	if err := tx.checkName(dir.Ino, name, in); err != nil {
 		return err
 	}
+	if err := tx.retireCookie(dir.Ino, name, in); err != nil {
+		return err
+	}
 	tx.deleteDentry(dir.Ino, name)
 	if err := tx.dropName(dir, name, in, keep); err != nil {
 		return err

@@ -43,6 +43,7 @@ type volumeState struct {
 	// look for one. It is cleared with the gate held alone.
 	treeRechecks atomic.Bool
 	guards       copyGuards
+	tombstones   tombstoneState
 }
 
 // The forms of a volume's record.
@@ -470,9 +471,12 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 				return nil
 			}
 		}
-		n, err := reclaimRequests(w, id, left)
-		if more = n >= left; err != nil || more {
-			return err
+		for _, prefix := range [][]byte{requestsKey(nil, id), tombstonesKey(nil, id)} {
+			n, err := reclaimPrefix(w, prefix, left)
+			if more = n >= left; err != nil || more {
+				return err
+			}
+			left -= n
 		}
 		w.Delete(namedKey(tabSetting, surveySetting(id))) // upkeep drops the volume's marks
 		for _, tab := range []byte{tabVolume, tabNumber, tabJournalN} {
@@ -486,6 +490,19 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 		s.mu.Unlock()
 	}
 	return more, err
+}
+
+// reclaimPrefix removes up to most keys that have a prefix.
+func reclaimPrefix(w kv.Tx, prefix []byte, most int) (int, error) {
+	var keys [][]byte
+	err := w.Scan(prefix, after(nil, prefix), func(k, _ []byte) (bool, error) {
+		keys = append(keys, slices.Clone(k))
+		return len(keys) < most, nil
+	})
+	for _, k := range keys {
+		w.Delete(k)
+	}
+	return len(keys), err
 }
 
 // reclaimTable removes up to max records of one table. Two at once conflict:

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // OpenDir implements fuse.RawFileSystem. The kernel keeps the listing until the
@@ -69,7 +70,7 @@ func (r *raw) readDir(in *fuse.ReadIn, attrs bool, add func(*fsapi.Dirent) bool)
 	defer r.inval.end()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return r.status("readdir", &in.InHeader, d.dir.Read(r.patient(&in.InHeader), in.Offset, attrs,
+	return r.status("readdir", &in.InHeader, vfs.ResumeDir(r.patient(&in.InHeader), d.dir, in.Offset, attrs,
 		func(e fsapi.Dirent) bool { return add(&e) }))
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/ninep"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // answer makes the first n bytes of data in the request's piece its reply.
@@ -54,7 +55,7 @@ func (r *request) readdir(in *ninep.Treaddir) (ninep.Message, error) {
 	p.open.mu.Lock()
 	defer p.open.mu.Unlock()
 	b, full := r.p.Buf[:ninep.DataHeaderSize], false
-	err = p.open.dir.Read(r, in.Offset, false, func(e fsapi.Dirent) bool {
+	err = vfs.ResumeDir(r, p.open.dir, in.Offset, false, func(e fsapi.Dirent) bool {
 		if p.ino == p.root && e.Name == ".." { // nothing is above it
 			e.Ino = p.ino
 		}

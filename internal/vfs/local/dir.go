@@ -16,7 +16,7 @@ import (
 // The cookies of the two entries that are not stored.
 const (
 	cookieDot    = 1
-	cookieDotDot = 2
+	cookieDotDot = vfs.AfterDots
 )
 
 // dirPage is how many entries are read at a time.
@@ -291,8 +291,8 @@ func (h *dirHandle) fill(ctx context.Context, cookie uint64, name string, attrs 
 	return nil
 }
 
-// listings are where directories were read last, so that a cookie can be resumed from
-// by another handle after its name has gone, and without a search.
+// listings are where directories were read last, so that another handle can resume from
+// a cookie without a search. They are only a cache of meta.Tx.NameAt.
 type listings struct {
 	mu    sync.Mutex
 	pages [listingMax]listing

@@ -53,6 +53,9 @@ func (fs *FS) janitor() {
 			if err := fs.requests.sweep(); err != nil {
 				fs.o.Log.Warn("old requests of NFS clients could not be deleted", "err", err)
 			}
+			if err := fs.o.Meta.ExpireTombstones(fs.ctx, fs.vol); err != nil {
+				fs.o.Log.Warn("tombstones of removed names could not be deleted; retrying", "err", err)
+			}
 			if err := cmp.Or(fs.commitDue(fs.ctx), fs.o.Meta.KeepRetentionClock(fs.ctx)); err != nil {
 				fs.o.Log.Warn("files could not be put under retention; retrying", "err", err)
 			}

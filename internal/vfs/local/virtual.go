@@ -1,10 +1,12 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -333,7 +335,7 @@ func (v *virtual) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 		}
 		for i := range es {
 			if e := &es[i]; sees(c, &e.Attr) {
-				h.add(entryName(e), e.Ino, e.Attr.Type)
+				h.addAt(trashCookie(e), entryName(e), e.Ino, e.Attr.Type)
 			}
 		}
 	case virtualSnaps:
@@ -345,17 +347,38 @@ func (v *virtual) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 		}
 		for i := range list {
 			if s := &list[i]; !s.Deleting {
-				h.add(s.Name, snapIno(s.ID, fsapi.RootIno), fsapi.TypeDirectory)
+				h.addAt(cookieDotDot+uint64(s.ID), s.Name, snapIno(s.ID, fsapi.RootIno), fsapi.TypeDirectory)
 			}
 		}
 	default:
 		return nil, fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", uint64(ino))
 	}
+	h.sort()
 	return h, h.stat(ctx, v.fs)
 }
 
+// add appends an entry that is always there.
 func (h *virtualHandle) add(name string, ino fsapi.Ino, t fsapi.FileType) {
-	h.entries = append(h.entries, fsapi.Dirent{Name: name, Ino: ino, Type: t, Cookie: uint64(len(h.entries) + 1)})
+	h.addAt(uint64(len(h.entries)+1), name, ino, t)
+}
+
+// addAt appends an entry with a cookie that stays the same while others come and go.
+func (h *virtualHandle) addAt(cookie uint64, name string, ino fsapi.Ino, t fsapi.FileType) {
+	h.entries = append(h.entries, fsapi.Dirent{Name: name, Ino: ino, Type: t, Cookie: cookie})
+}
+
+// trashCookie orders the trash by the time of deletion. Its low bits tell the entries of one transaction apart.
+func trashCookie(e *TrashEntry) uint64 {
+	const low = 1<<12 - 1 // 4 µs, less than a transaction takes
+	return uint64(e.Deleted.UnixNano())&^low | uint64(e.Ino)&low
+}
+
+// sort orders the entries by cookie, and makes equal cookies distinct.
+func (h *virtualHandle) sort() {
+	slices.SortStableFunc(h.entries, func(a, b fsapi.Dirent) int { return cmp.Compare(a.Cookie, b.Cookie) })
+	for i := 1; i < len(h.entries); i++ {
+		h.entries[i].Cookie = max(h.entries[i].Cookie, h.entries[i-1].Cookie+1)
+	}
 }
 
 // stat fills in attributes. What has gone meanwhile keeps empty ones.
@@ -372,7 +395,11 @@ func (h *virtualHandle) stat(ctx context.Context, fs *FS) error {
 }
 
 func (h *virtualHandle) Read(_ context.Context, cookie uint64, _ bool, fn func(fsapi.Dirent) bool) error {
-	for _, e := range h.entries[min(cookie, uint64(len(h.entries))):] {
+	i, found := slices.BinarySearchFunc(h.entries, cookie, func(e fsapi.Dirent, c uint64) int { return cmp.Compare(e.Cookie, c) })
+	if found {
+		i++
+	}
+	for _, e := range h.entries[i:] {
 		if !fn(e) {
 			return nil
 		}

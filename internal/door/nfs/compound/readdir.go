@@ -3,6 +3,8 @@ package compound
 import (
 	"cmp"
 	"errors"
+	"hash/fnv"
+	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
@@ -52,9 +54,18 @@ func readdir(c *compound, a *nfs4.ReaddirArgs) error {
 	return nil
 }
 
+// pseudoCookie depends on the name alone, so that it stays valid when the exports change.
+func pseudoCookie(name string) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(name))
+	return fsal.AfterDots + 1 + h.Sum64()>>2 // clients use it as a signed offset
+}
+
 func (l *listing) pseudo(after uint64) {
-	for i, name := range below(admitted(l.compound), l.current.pseudo) {
-		cookie := uint64(fsal.AfterDots + 1 + i)
+	names := below(admitted(l.compound), l.current.pseudo)
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(pseudoCookie(a), pseudoCookie(b)) })
+	for _, name := range names {
+		cookie := pseudoCookie(name)
 		if cookie <= after {
 			continue
 		}

@@ -2,7 +2,6 @@ package fsal
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -204,21 +203,14 @@ func (c *Call) Allowed(t *Target) (may Access) {
 }
 
 // AfterDots is the cookie of "..", which every directory of a vfs.FS has second.
-const AfterDots = 2
+const AfterDots = vfs.AfterDots
 
-// List is vfs.Dir.Read of a target.
+// List is vfs.ResumeDir of a target.
 func (c *Call) List(t *Target, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
 	dir, err := t.FS.OpenDir(c, t.Who, t.Ino)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	err = dir.Read(c, cookie, attrs, fn)
-	if cookie > AfterDots && errors.Is(err, fsapi.NotExist) {
-		// The name that the client read last was deleted, and nobody knows any more where it
-		// was. An error would end the client's listing, and so rm -r would leave something
-		// behind. It gets all names there are: some of them again.
-		err = dir.Read(c, AfterDots, attrs, fn)
-	}
-	return err
+	return vfs.ResumeDir(c, dir, cookie, attrs, fn)
 }
