@@ -1,11 +1,13 @@
 package buckets
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/test/harness"
@@ -94,7 +96,10 @@ func testLifeAsDrive(t *testing.T) {
 	second.run("drive", "set", "cloud", "--take-over")
 	f.checkAndWrite(second, "/taken-over")
 	harness.Eventually(t, "the first server has lost the drive", func() error {
-		first.try("mkdir", "/"+rand.Text()) // an idle server does not check the owner
+		// Only a write makes a server check the owner. Once the drive is lost, that write waits for it.
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		first.command(ctx, "mkdir", "/"+rand.Text()).Run()
 		if out, _ := first.try("status"); !strings.Contains(out, "another copy") {
 			return fmt.Errorf("status prints %s", out)
 		}
