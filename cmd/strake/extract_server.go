@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/ops/extract"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/recovery"
@@ -66,6 +67,8 @@ func (c *extractCmd) source() (req recovery.SourceRequest, err error) {
 	if err != nil {
 		return req, err
 	}
+	cfg.FitMachine(memory.ReadMachine())
+	memory.LimitRuntime(int64(cfg.Memory.Limit))
 	if c.Bucket != "" {
 		cfg.Engine.Kind, cfg.Engine.URL = "bucket", c.Bucket
 	}

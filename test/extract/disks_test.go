@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -41,6 +42,7 @@ func testDisks(s *store) {
 		$strake sync tree strake:/tree; $strake put tree/a /changed; $strake snapshot create monday
 		$strake flush; cp -a was/c old
 		$strake put password /changed; $strake volume create second; $strake put password /other -V second
+		$strake volume create single; $strake policy set / copies=hot:1 -V single; $strake put tree/big /big -V single
 		$strake kit new --output kit; $strake flush`)
 	s.sub("beside the server", func(s *store) {
 		s.sh("$strake extract --drive was/a --password-file password --to live", `found a drive at .*/was/b`)
@@ -50,7 +52,7 @@ func testDisks(s *store) {
 		s.same("tree", "then/main/tree")
 	})
 	s.check(server.Stop())
-	s.sh("rm -r data old was/c; mv was disks; chmod -R a+rX disks kit")
+	s.sh("mv data/drives/main/" + blob.SegmentPrefix + " replicas; rm -r data old was/c; mv was disks; chmod -R a+rX disks kit")
 	before := s.describe("disks")
 	s.sub("select", testSelect)
 	s.sub("unprivileged", testUnprivileged)
@@ -129,6 +131,11 @@ func testDamage(s *store) {
 	s.sh("test ! -e partial/tree/big; mv partial/tree/big.strake-damaged kept; test $(wc -c < kept) = 3000000")
 	s.sh(run + "--drive disks/b")
 	s.same("tree", "partial/tree")
+
+	// Replicas that were written after the last copy of the metadata are on no record.
+	const single = "$strake extract kit --no-search --drive bad -V single --to single"
+	s.exits(3, single, `single:/big .*drive main`)
+	s.sh("cp -aT replicas bad/" + blob.SegmentPrefix + ";" + single + "; cmp tree/big single/big")
 
 	// A damaged copy of the metadata matters only if no other drive has it.
 	s.sh(`truncate -s -1 $(find bad/meta/b -type f | sort | tail -1)`)

@@ -45,15 +45,27 @@ func TestExtractReadsAll(t *testing.T) {
 					s.compareExtracted(record, "out/"+name)
 				}
 			}
-			if archive == clusters[0] {
+			if archive == "v9/cluster.tar.gz" {
+				s.extractVersions(from)
 				s.extractWithoutGroup(from)
 			}
 		})
 	}
 }
 
+// TestExtractWithKit reads a store with a released kit, which is older than its keys.
+func TestExtractWithKit(t *testing.T) {
+	harness.Slow(t)
+	s := &store{T: t, bin: programs(t), dir: t.TempDir()}
+	unpack(t, "v9.1/household.tar.gz", s.dir)
+	out := s.strake("extract", s.dir+"/clients/kit.txt", "--no-search", "--drive", s.dir+"/nas.disk", "--json", "--to", s.dir+"/out")
+	if !strings.Contains(out, `"path":"/vault/object","reason":"sse_c"`) {
+		t.Errorf("the SSE-C object is not named:\n%s", out)
+	}
+}
+
 func (s *store) extractArgs() []string {
-	args := []string{"extract", "--no-search", "--versions"}
+	args := []string{"extract", "--no-search"}
 	var disks []string
 	switch filepath.Base(s.record) {
 	case "bucket":
@@ -71,8 +83,8 @@ func (s *store) extractArgs() []string {
 	return args
 }
 
-// storeSettings are the attributes that only a mount shows.
-var storeSettings = regexp.MustCompile(` (user|trusted)\.strake\.\w+="[^"]*"`)
+// notExtracted matches what a record has of the store's own settings, and of earlier versions.
+var notExtracted = regexp.MustCompile(`(?m) (user|trusted)\.strake\.\w+="[^"]*"|^"[^"]*\.s3~versions.*\n`)
 
 func (s *store) compareExtracted(record, dir string) {
 	s.Helper()
@@ -81,8 +93,17 @@ func (s *store) compareExtracted(record, dir string) {
 	if err := errors.Join(rerr, err); err != nil {
 		s.Fatalf("%v: %s", err, got)
 	}
-	if diff := cmp.Diff(lines(storeSettings.ReplaceAll(want, nil)), lines(got)); diff != "" {
+	if diff := cmp.Diff(lines(notExtracted.ReplaceAll(want, nil)), lines(got)); diff != "" {
 		s.Errorf("%s is not what it was (-then +now):\n%s", dir, diff)
+	}
+}
+
+func (s *store) extractVersions(from []string) {
+	s.strake(append(from, "-V", "main", "--versions", "--to", s.dir+"/history")...)
+	for _, dir := range []string{"versions", "versions/folder"} { // the second one was deleted
+		if found, _ := filepath.Glob(filepath.Join(s.dir, "history", dir, ".s3~versions/doc/*")); len(found) < 2 {
+			s.Errorf("the versions of %s/doc are %q", dir, found)
+		}
 	}
 }
 

@@ -2,7 +2,6 @@ package s3
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,10 +48,7 @@ func (r *record) plainSize(a *fsapi.Attr) (n int64, encrypted bool) {
 
 // ClientEncrypted reports whether a file holds the ciphertext of an SSE-C object. xattr is its vfs.ObjectXattr.
 func ClientEncrypted(a *fsapi.Attr, xattr []byte) bool {
-	var r record
-	if json.Unmarshal(xattr, &r) != nil {
-		return false
-	}
+	r := readRecord(xattr)
 	_, encrypted := r.plainSize(a)
 	return encrypted
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -75,7 +74,7 @@ func (s *staging) target(file string) attrTarget {
 		dir: s.fd, name: file,
 		chmod: func(mode uint32) error { return unix.Fchmodat(s.fd, file, mode, 0) },
 		setxattr: func(name string, value []byte) error {
-			return unix.Lsetxattr(filepath.Join(s.path, file), name, value, 0)
+			return unix.Lsetxattr(s.pathOf(file), name, value, 0)
 		},
 	}
 }

@@ -19,7 +19,7 @@ import (
 const (
 	firstBatchBytes = 8 << 20
 	maxBatchBytes   = 256 << 20
-	maxBatchItems   = 1 << 15 // entries and extents
+	maxBatchItems   = 1 << 14 // entries and extents
 )
 
 // file is an entry on its way to the destination.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -61,7 +60,7 @@ func (c *copier) placePart(f *file, in *inode) (err error) {
 	case fsapi.TypeSymlink:
 		err = retry(func() error { return unix.Symlinkat(in.target, stage.fd, part) })
 	default: // by path, since macOS has no mknodat
-		err = retry(func() error { return unix.Mknod(filepath.Join(stage.path, part), typeBits(f.Type)|0o600, int(f.Rdev)) })
+		err = retry(func() error { return unix.Mknod(stage.pathOf(part), typeBits(f.Type)|0o600, int(f.Rdev)) })
 	}
 	if err != nil {
 		return fmt.Errorf("create a %s: %w", api.TypeName(f.Type), err)

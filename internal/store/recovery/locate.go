@@ -36,29 +36,45 @@ type sighting struct {
 
 // peek opens a drive of a store for reading, whoever uses it.
 func peek(ctx context.Context, store identity.StoreID, where string, keys *api.BucketKeys) (drive.Drive, error) {
-	owned := func(o identity.Owner, err error) error {
+	return openPlace(ctx, where, keys, func(owner identity.StoreID, id identity.Identity) error {
+		if owner != store {
+			return fsapi.Errorf(fsapi.NotExist, "the drive there belongs to another store")
+		}
+		return id.Is(identity.Drive, where)
+	})
+}
+
+// openPlace opens a drive or a metadata backup for reading, unless admit refuses its owner or identity.
+func openPlace(ctx context.Context, where string, keys *api.BucketKeys, admit func(identity.StoreID, identity.Identity) error) (drive.Drive, error) {
+	var id identity.Identity
+	check := func(o identity.Owner, err error, readIdentity func() (identity.Identity, error)) error {
 		if errors.Is(err, fsapi.NotExist) {
 			return fsapi.Errorf(fsapi.NotExist, "no drive of this store is there")
 		}
-		if err == nil && o.Store != store {
-			return fsapi.Errorf(fsapi.NotExist, "the drive there belongs to another store")
+		if err == nil {
+			id, err = readIdentity()
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return admit(o.Store, id)
 	}
 	if !drives.IsURL(where) {
-		if err := owned(dir.ReadOwner(osfs.OS{}, where)); err != nil {
+		o, err := dir.ReadOwner(osfs.OS{}, where)
+		if err := check(o, err, func() (identity.Identity, error) { return dir.ReadIdentity(osfs.OS{}, where) }); err != nil {
 			return nil, err
 		}
-		return dir.Open(dir.Options{Path: where, Name: where, ReadOnly: true})
+		return dir.Open(dir.Options{Path: where, Name: where, Role: id.Role, ReadOnly: true})
 	}
 	objects, err := drives.OpenBucket(ctx, where, keys, provider.Options{})
 	if err != nil {
 		return nil, err
 	}
-	if err := owned(bucket.ReadOwner(ctx, objects)); err != nil {
+	o, err := bucket.ReadOwner(ctx, objects)
+	if err := check(o, err, func() (identity.Identity, error) { return bucket.ReadIdentity(ctx, objects) }); err != nil {
 		return nil, errors.Join(err, objects.Close())
 	}
-	d, err := bucket.Open(ctx, bucket.Options{Store: objects, Name: where, ReadOnly: true})
+	d, err := bucket.Open(ctx, bucket.Options{Store: objects, Name: where, Role: id.Role, ReadOnly: true})
 	if err != nil {
 		return nil, errors.Join(err, objects.Close())
 	}

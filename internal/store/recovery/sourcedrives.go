@@ -10,14 +10,10 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/bucket"
-	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -94,7 +90,7 @@ func placeAdvice(where string, err error) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission) && (!drives.IsURL(where) || strings.HasPrefix(where, "file:")):
 		return ". Run the command as a user who may read it"
-	case refused:
+	case refused && !strings.Contains(err.Error(), "--access-key"):
 		return ". Give keys that may read and list the bucket with --access-key"
 	case errors.Is(err, fsapi.NotExist) && drives.IsURL(where):
 		return ". Name a bucket drive with --drive, and a store that was served with --bucket with --bucket"
@@ -107,10 +103,10 @@ func placeAdvice(where string, err error) string {
 // identify opens a drive or metadata backup. Its owner becomes the store to read, unless that is known.
 func (s *Source) identify(ctx context.Context, where string, named bool) (_ drive.Drive, first error) {
 	for _, keys := range s.finder.keysToTry(where, named) {
-		d, owner, err := openPlace(ctx, where, keys)
+		d, err := openPlace(ctx, where, keys, func(store identity.StoreID, _ identity.Identity) error { return s.setStore(store) })
 		if err == nil {
 			s.opened = append(s.opened, d)
-			return d, s.setStore(owner)
+			return d, nil
 		}
 		first = cmp.Or(first, err)
 	}
@@ -119,41 +115,9 @@ func (s *Source) identify(ctx context.Context, where string, named bool) (_ driv
 
 func (s *Source) setStore(id identity.StoreID) error {
 	if s.finder.kit.Store = cmp.Or(s.finder.kit.Store, id); s.finder.kit.Store != id {
-		return fsapi.Errorf(fsapi.NotExist, "it belongs to another store than the kit")
+		return fsapi.Errorf(fsapi.Invalid, "it belongs to another store than the kit")
 	}
 	return nil
-}
-
-// openPlace opens a drive or metadata backup of any store for reading, and says whose it is.
-func openPlace(ctx context.Context, where string, keys *api.BucketKeys) (d drive.Drive, store identity.StoreID, err error) {
-	if !drives.IsURL(where) {
-		owner, err := dir.ReadOwner(osfs.OS{}, where)
-		if err != nil {
-			return nil, store, err
-		}
-		id, err := dir.ReadIdentity(osfs.OS{}, where)
-		if err != nil {
-			return nil, store, err
-		}
-		d, err = dir.Open(dir.Options{Path: where, Name: where, Role: id.Role, ReadOnly: true})
-		return d, owner.Store, err
-	}
-	objects, err := drives.OpenBucket(ctx, where, keys, provider.Options{})
-	if err != nil {
-		return nil, store, err
-	}
-	var id identity.Identity
-	owner, err := bucket.ReadOwner(ctx, objects)
-	if err == nil {
-		id, err = bucket.ReadIdentity(ctx, objects)
-	}
-	if err == nil {
-		d, err = bucket.Open(ctx, bucket.Options{Store: objects, Name: where, Role: id.Role, ReadOnly: true})
-	}
-	if err != nil {
-		return nil, store, errors.Join(err, objects.Close())
-	}
-	return d, owner.Store, nil
 }
 
 // searchMounts looks for directory drives in the mounted file systems. former are places that drives had.

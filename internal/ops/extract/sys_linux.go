@@ -1,6 +1,9 @@
 package extract
 
 import (
+	"fmt"
+	"path/filepath"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -11,4 +14,14 @@ func syncFS(fd int) (supported bool, err error) {
 		return false, nil
 	}
 	return true, retry(func() error { return unix.Syncfs(fd) })
+}
+
+// pathOf is a path to a staged file for calls that take no directory descriptor. With /proc, it holds
+// even if another user renames the staging directory.
+func (s *staging) pathOf(name string) string {
+	dir := fmt.Sprint("/proc/self/fd/", s.fd)
+	if unix.Access(dir, unix.F_OK) != nil {
+		dir = s.path
+	}
+	return filepath.Join(dir, name)
 }
