@@ -92,7 +92,7 @@ type batch struct {
 	held   []*node             // of quiet, those whose io and fl are held
 	locked map[fsapi.Ino]*node // whose ns is held: they lose a name or their content, or their names change
 
-	overwritten map[fsapi.Ino]*node // of quiet, those whose content an OpPut replaced in the rehearsal
+	overwritten map[fsapi.Ino]*node // of quiet, those that an OpPut found in the rehearsal
 
 	// alone, where set, is done in place of the only operation: see runAlone.
 	alone func(x *opRun) (*meta.Inode, error)
@@ -360,7 +360,24 @@ func (b *batch) transact(tx *meta.Tx) error {
 	if err := cmp.Or(b.checkLeases(ends), err); err != nil { // an error may rest on a leased inode, too
 		return err
 	}
+	if !b.dry {
+		b.holdLookups()
+	}
 	return b.checkClaims()
+}
+
+// holdLookups locks the directories in which an existing inode gets a name. Between commit and publish, a lookup
+// would find the new name with the node as it was before the batch: an upload without its time or its S3 record.
+func (b *batch) holdLookups() {
+	for _, e := range b.events {
+		if e.Kind != fsapi.ChangeRename && e.Kind != fsapi.ChangeCreate || b.made[e.Ino] || b.locked[e.Dir] != nil {
+			continue
+		}
+		if d := b.fs.names.nodes.peek(e.Dir); d != nil {
+			d.ns.Lock()
+			b.locked[e.Dir] = d
+		}
+	}
 }
 
 // operate carries out the operations in a transaction.

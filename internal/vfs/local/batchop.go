@@ -344,13 +344,13 @@ func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, 
 		if err := x.permit(in, mayWrite); err != nil {
 			return nil, err
 		}
+		x.b.noteOverwrite(in.Ino) // whatever beforePut says now: it depends on open handles, which come and go
 		if in, err = x.v.beforePut(k, dir, name, in); err != nil {
 			return nil, err
 		}
 		if err := x.resize(in, 0); err != nil {
 			return nil, err
 		}
-		x.b.noteOverwrite(in.Ino)
 	}
 	if size > 0 && !x.b.dry {
 		if err := x.tx.SetExtents(in, 0, size, x.b.datas[x.i]); err != nil {

@@ -149,7 +149,7 @@ func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*s
 	return list
 }
 
-// noteOverwrite records for cloneForReaders that the batch replaces the content of a file.
+// noteOverwrite records for cloneForReaders that the batch may replace the content of a file.
 func (b *batch) noteOverwrite(ino fsapi.Ino) {
 	if n := b.quiet[ino]; n != nil && b.dry {
 		if b.overwritten == nil {

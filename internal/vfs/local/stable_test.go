@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -75,5 +78,40 @@ func TestStableAndWrites(t *testing.T) {
 			t.Errorf("%s: read %q, %v", name, got[:n], err)
 		}
 		r.ok(errors.Join(f.Close(), w.Close()))
+	}
+}
+
+// TestUploadAppearsWithItsAttributes: a lookup never finds a renamed file without what the same batch gave it.
+func TestUploadAppearsWithItsAttributes(t *testing.T) {
+	harness.Slow(t)
+	r := newRig(t, rigOptions{})
+	upload := func() {
+		r.ok(r.create("new").Close())
+		_, err := r.fs.Batch(r.ctx, fsapi.Root, []vfs.Op{
+			{Kind: vfs.OpRename, Path: "new", To: "f"}, {Kind: vfs.OpXattr, Path: "f", To: "user.tag", Data: []byte("x")},
+		})
+		r.ok(err)
+	}
+	upload()
+	var done atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer done.Store(true)
+	wg.Go(func() {
+		for ; !done.Load(); runtime.Gosched() {
+			a, err := r.fs.Lookup(r.ctx, fsapi.Root, fsapi.RootIno, "f")
+			if err == nil {
+				if _, err = r.fs.Getxattr(r.ctx, fsapi.Root, a.Ino, "user.tag"); errors.Is(err, fsapi.Stale) {
+					continue
+				}
+			}
+			if err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	for range 5000 {
+		upload()
 	}
 }

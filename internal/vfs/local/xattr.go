@@ -153,6 +153,9 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		value, err = tx.CachedXattr(ino, name)
 		return err
 	})
+	if err != nil && n.isGone() { // its attributes went with it
+		return nil, errGone(ino)
+	}
 	return value, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -20,6 +21,9 @@ import (
 // after the mark is not learnt.
 type cache struct {
 	fs *FS
+	// replacing counts this FS's calls under way that may replace a file. The server reports that as a removal
+	// and a new name, and the name must not be missing between the two.
+	replacing atomic.Int32
 
 	mu       sync.Mutex
 	term     time.Duration // of leases; 0: there are none; guarded by mu
@@ -412,7 +416,7 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 		ino, named := d.names[name]
 		if ino == 0 {
 			err = fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", dir, name)
-			return named || d.all
+			return (named || d.all) && c.replacing.Load() == 0
 		}
 		if err = nil; c.nodes[ino] == nil {
 			return false

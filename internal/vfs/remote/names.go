@@ -242,6 +242,8 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 		return err
 	}
 	fs.openNamed(ctx, toDir, to)
+	fs.cache.replacing.Add(1)
+	defer fs.cache.replacing.Add(-1)
 	return fs.change(ctx, message.OpRename, q, &message.Empty{})
 }
 
@@ -326,6 +328,8 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	openAll(ctx, fs.cachedOpens.outdate(0))
 	fs.cache.changed(&unknown, false)
 	defer fs.cache.changed(&unknown, false)
+	fs.cache.replacing.Add(1)
+	defer fs.cache.replacing.Add(-1)
 	var a message.Batched
 	sync := vfs.DirSyncWanted(ctx)
 	if err := fs.change(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, Sync: sync.Dir}, &a); err != nil {

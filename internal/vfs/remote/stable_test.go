@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/relay"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // putRandom overwrites the file "f" in place.
@@ -83,4 +87,31 @@ func TestStableFails(t *testing.T) {
 		t.Errorf("after a write: %v", err)
 	}
 	r.ok(errors.Join(w.Close(), untouched.Close(), overwritten.Close()))
+}
+
+// TestReplacedNameIsNeverMissing: the server reports a rename over a file as a removal and a rename, and the cache must
+// not answer from the state between them.
+func TestReplacedNameIsNeverMissing(t *testing.T) {
+	harness.Slow(t)
+	r, ctx := newRig(t), t.Context()
+	fs := r.client(nil)
+	r.putRandom(fs, 1, 1)
+	var done atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer done.Store(true)
+	wg.Go(func() {
+		for !done.Load() {
+			if _, err := fs.Lookup(ctx, fsapi.Root, fsapi.RootIno, "f"); err != nil {
+				t.Error(err)
+				return
+			}
+			runtime.Gosched()
+		}
+	})
+	for range 3000 {
+		_, err := fs.Mknod(ctx, fsapi.Root, fsapi.RootIno, "new", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
+		r.ok(err)
+		r.ok(fs.Rename(ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "f", 0))
+	}
 }
