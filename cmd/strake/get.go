@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 type getCmd struct {
@@ -159,7 +158,7 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") {
 			return fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q, which is not a valid name", p, name)
 		}
-		if vfs.UploadTemp(name) {
+		if transfer.Unfinished(name) {
 			return nil
 		}
 		if e.Type != "directory" && e.Type != "file" && e.Type != "symlink" {

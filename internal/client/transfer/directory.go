@@ -57,10 +57,13 @@ func (r *Run) dir(ctx context.Context, wg *sync.WaitGroup, s Source, p string) {
 	}
 }
 
+// Unfinished reports whether a name is that of an upload under way, which the copy of a tree leaves out.
+func Unfinished(name string) bool { return vfs.UploadTemp(name) }
+
 // list is Tree.List without the uploads that are under way.
 func (s Source) list(ctx context.Context, dir string) ([]Entry, error) {
 	list, err := s.Tree.List(ctx, dir)
-	return slices.DeleteFunc(list, func(e Entry) bool { return vfs.UploadTemp(e.Name()) }), err
+	return slices.DeleteFunc(list, func(e Entry) bool { return Unfinished(e.Name()) }), err
 }
 
 // oldNames is what a directory of the destination holds; what a copy that was

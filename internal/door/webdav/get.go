@@ -25,7 +25,7 @@ func (q *request) get() error {
 		}
 		return p.attr, nil
 	}, func(*fsapi.Attr) error {
-		sent, err := q.send(p)
+		sent, err := sendFile(q, p)
 		if sent {
 			failed, err = err, nil
 		}
@@ -34,8 +34,8 @@ func (q *request) get() error {
 	return cmp.Or(err, cut(failed))
 }
 
-// send answers with one version of a file. Its results are those of httpdoor.Content.Serve.
-func (q *request) send(p *place) (sent bool, err error) {
+// sendFile answers with one version of a file. Its results are those of httpdoor.Content.Serve.
+func sendFile(q *request, p *place) (sent bool, err error) {
 	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err

@@ -160,11 +160,11 @@ func (q *request) describe(x *writer, p *place, a *asked) error {
 		return vfs.Walk(q.ctx, p.fs, cred, p.path, false) // p.name may be that of a symlink to it
 	}, func(now *fsapi.Attr) error {
 		p.attr = *now
-		return q.describeOnce(x, p, a)
+		return describeOnce(q, x, p, a)
 	})
 }
 
-func (q *request) describeOnce(x *writer, p *place, a *asked) error {
+func describeOnce(q *request, x *writer, p *place, a *asked) error {
 	if p.attr.Type == fsapi.TypeRegular && slices.Contains(a.names, name{ownCloudNS, "checksums"}) {
 		if err := findSums(q, x, p); err != nil {
 			return err
