@@ -112,7 +112,7 @@ type driveSetCmd struct {
 	driveSettings
 	bucketKeyFlags
 	ForgetKeys bool `help:"Remove the stored keys of a bucket. The server then looks for credentials in its environment."`
-	TakeOver   bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives."`
+	TakeOver   bool `help:"Claim its place back from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: discard that metadata."`
 }
 
 func (c *driveSetCmd) Run(g *globals) error {

@@ -63,11 +63,11 @@ var layers = []layer{
 	{pkg: "transport/fuseconn", std: true}, // so that others could use it
 
 	// Bytes and records. No engine, provider or drive kind knows another.
-	{pkg: "backend/checkpoint", imports: "backend/kv backend/drive"},
+	{pkg: "backend/checkpoint", imports: "backend/keyring backend/kv backend/drive"},
 	{pkg: "backend/metascrub", imports: "backend/checkpoint backend/kv backend/drive"},
 	{pkg: "backend/space", imports: "core/osfs"},
-	{pkg: "backend/rollback", imports: "backend/drive"},
 	{pkg: "backend/blob/upkeep", imports: "backend/blob backend/blob/damage backend/blob/heat backend/blob/upkeep/job backend/meta backend/drive backend/erasure"},
+	{pkg: "backend/rollback", imports: "backend/checkpoint backend/drive"},
 	{pkg: "backend/blob/upkeep/job"},
 	{pkg: "backend/blob/damage", imports: "backend/meta"},
 	{pkg: "backend/blob/redundancy", imports: "backend/blob backend/meta backend/kv"},

@@ -76,7 +76,7 @@ func newStack(term *agent.Term, cfg config.Config, log *slog.Logger, asked keyri
 	s.newMonitors()
 	s.newStaging()
 	s.store = store.New(store.Options{
-		Config: cfg, Log: log, Asked: asked, Leader: s.storeLeader(), RollForward: recovery.RollForward, Repaired: s.notices.Repaired,
+		Config: cfg, Log: log, Asked: asked, Leader: s.storeLeader(), RollForward: recovery.RollForward, CheckDismiss: recovery.CheckDismiss, Repaired: s.notices.Repaired,
 		OnOpen:    s.configureVolume,
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },
 		OnReclaim: func(ctx context.Context, id fsapi.VolumeID) error { return replica.ForgetAll(ctx, s.store.Meta, id) },

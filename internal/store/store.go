@@ -49,6 +49,8 @@ type Options struct {
 
 	// RollForward is drives.Options.RollForward for the store's data directory.
 	RollForward func(ctx context.Context, n *datadir.Node, from []drive.Drive, after clock.Stamp, path func(meta.DriveRecord) string) error
+	// CheckDismiss is drives.Options.CheckDismiss for the open store.
+	CheckDismiss func(context.Context, *Store, fsapi.DriveID) error
 	// Repaired is told that a copy on a drive was repaired, or with "" the metadata in the data directory.
 	Repaired func(drive string)
 	// OnOpen, OnDelete and OnReclaim are those of volumes.Options.
@@ -277,6 +279,7 @@ func (n *Store) openDrives(ctx context.Context, mode datadir.Mode, nodes drives.
 	o := drives.Options{
 		Node: &n.Node, Meta: n.Meta, Engine: n.Engine, Space: n.Space, Trace: n.Trace, Nodes: nodes,
 		Started: n.Started, OpenedAt: n.openedAt, Incarnation: n.Incarnation, Shared: n.IsShared(), Follower: n.Follower != nil,
+		CheckDismiss: func(ctx context.Context, id fsapi.DriveID) error { return n.o.CheckDismiss(ctx, n, id) },
 		TookOver: func(why string) {
 			if n.Backups != nil {
 				n.Backups.NewEpoch(why)

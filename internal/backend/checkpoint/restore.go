@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -222,7 +223,20 @@ func (r *restorer) use(batches []kv.Batch) error {
 // Keyrings are the copies of the keyring on drives, alike ones once. Their
 // generation (keyring.Generation) tells which is newest. The error says why
 // there is none.
+//
+// Generations compare only within one history, and a drive of an earlier epoch may have one
+// that a recovery left behind. Its copy is returned only if the others are all damaged.
 func Keyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
+	all, err := readKeyrings(ctx, drives)
+	if len(all) > 1 {
+		if own, _ := readKeyrings(ctx, inNewestEpoch(ctx, drives)); keyring.Newest(own) != nil {
+			return own, nil
+		}
+	}
+	return all, err
+}
+
+func readKeyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 	var copies [][]byte
 	var errs []error
 	for _, d := range drives {
@@ -268,19 +282,11 @@ func Newest(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.S
 	if len(c.errs) > 0 {
 		return 0, errors.Join(c.errs...)
 	}
-	var bases []object
-	for o := range c.places {
-		if o.kind == kindCheckpoint {
-			bases = append(bases, o)
-		}
-	}
-	if len(bases) == 0 {
+	log := c.log()
+	if log == nil {
 		return 0, nil
 	}
-	last := slices.MaxFunc(bases, order)
-	if chain, _ := cover(last.last, c.groups(last.epoch)); len(chain) > 0 {
-		last = chain[len(chain)-1]
-	}
+	last := log[len(log)-1]
 	var errs []error
 	for _, d := range c.places[last] {
 		b, err := open(ctx, d, last, storeKey)

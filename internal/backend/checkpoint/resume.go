@@ -86,8 +86,11 @@ func (s *Shipper) begunAnew(why string) {
 // and goes on from there if that is the engine's own history; otherwise it begins a
 // new epoch. REQUIRES busy.
 func (s *Shipper) resume(ctx context.Context) error {
-	why := s.askedAnew()
-	if s.resumed && why == "" {
+	why, abandoned := s.askedAnew(), uint64(0)
+	if s.o.Abandoned != nil {
+		abandoned = s.o.Abandoned()
+	}
+	if s.resumed && why == "" && s.epoch > abandoned {
 		return nil
 	}
 	asked := why
@@ -103,7 +106,10 @@ func (s *Shipper) resume(ctx context.Context) error {
 	if len(c.errs) == len(drives) {
 		return errors.Join(c.errs...)
 	}
-	if asked == "" {
+	if asked == "" && abandoned != 0 && (s.resumed || c.epoch <= abandoned) {
+		why = "a drive has another history with a higher epoch"
+	}
+	if why == "" {
 		last := uint64(0)
 		if s.o.Epochs != nil {
 			var err error
@@ -115,7 +121,7 @@ func (s *Shipper) resume(ctx context.Context) error {
 		c.epoch = max(c.epoch, last)
 	}
 	if why != "" {
-		if err := s.begin(ctx, max(s.epoch, c.epoch), why); err != nil {
+		if err := s.begin(ctx, max(s.epoch, c.epoch, abandoned), why); err != nil {
 			return err
 		}
 	}

@@ -49,6 +49,9 @@ type Options struct {
 	// Epochs knows which epoch was begun last, where several machines follow one history in turn and a
 	// drive that is away now may have the newest. Nil: the drives that there are tell.
 	Epochs Epochs
+	// Abandoned is the highest epoch of another history on a drive that Drives leaves out, or 0.
+	// The Shipper stays above it, so that Restore prefers this history. It must be fast. Nil: none.
+	Abandoned func() uint64
 
 	GroupBytes      int64         // bytes of batches written together; DefaultGroupBytes
 	GroupAge        time.Duration // age at which fewer are written; DefaultGroupAge

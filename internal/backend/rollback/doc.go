@@ -2,8 +2,9 @@
 // (D17): after a restore from a backup, the revert of a snapshot, or the start of a clone.
 //
 // It owns: the generation of each drive, which is kept both on the drive (Mark) and in the
-// metadata (Ledger) and grows while the store changes (Tracker); and what a server does at its
-// start when the two disagree (Survey). It must not know how drives are opened, how metadata is
+// metadata (Ledger) and grows while the store changes (Tracker); what a server does at its
+// start when the two disagree (Survey); and which drives have metadata that a recovery missed
+// (Recovery). It must not know how drives are opened, how metadata is
 // restored, or how missing copies are repaired. FORMAT.md describes what is stored.
 //
 // # Generations

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -36,6 +37,10 @@ type Record struct {
 	Run     string    `json:"run,omitempty"`
 	Stale   time.Time `json:"stale,omitzero"`
 	Moved   bool      `json:"moved,omitempty"`
+
+	Fork      checkpoint.Position `json:"fork,omitzero"`
+	Newer     checkpoint.Position `json:"newer,omitzero"`
+	Dismissed bool                `json:"dismissed,omitempty"`
 }
 
 // Run is what the metadata knows of the last server that wrote it. FORMAT.md explains the fields.
@@ -51,16 +56,17 @@ type Run struct {
 	Accepted bool          `json:"accepted,omitempty"`
 }
 
-// Ledger is the records of all drives, and the Run. Only one Ledger may change them at a time.
+// Ledger is the records of all drives, the Run and the Recovery. Only one Ledger may change them at a time.
 // Safe for concurrent use.
 type Ledger struct {
 	settings Settings
 	batches  atomic.Uint64 // that it has written, or is writing
 
-	writing sync.Mutex
-	mu      sync.RWMutex
-	records map[fsapi.DriveID]Record // guarded by mu
-	run     Run                      // guarded by mu
+	writing  sync.Mutex
+	mu       sync.RWMutex
+	records  map[fsapi.DriveID]Record // guarded by mu
+	run      Run                      // guarded by mu
+	recovery Recovery                 // guarded by mu
 }
 
 // OpenLedger reads the records: fsapi.Corrupt, or fsapi.NotSupported for those of a newer release.
@@ -79,14 +85,20 @@ func OpenLedger(ctx context.Context, s Settings) (*Ledger, error) {
 	if err != nil || bad != nil {
 		return nil, errors.Join(err, bad)
 	}
-	err = s.Settings(ctx, runSetting, func(name string, value []byte) bool {
-		if name == runSetting {
-			err := json.Unmarshal(value, &l.run)
-			bad = unreadable(name, l.run.Form, err)
+	return l, errors.Join(readSetting(ctx, s, runSetting, &l.run, &l.run.Form), readSetting(ctx, s, recoverySetting, &l.recovery, &l.recovery.Form))
+}
+
+// readSetting decodes a setting into v, if it exists. version points to the format version in v.
+func readSetting(ctx context.Context, s Settings, setting string, v any, version *int) error {
+	var bad error
+	err := s.Settings(ctx, setting, func(name string, value []byte) bool {
+		if name == setting {
+			err := json.Unmarshal(value, v)
+			bad = unreadable(name, *version, err)
 		}
 		return false
 	})
-	return l, errors.Join(err, bad)
+	return errors.Join(err, bad)
 }
 
 func unreadable(name string, found int, err error) error {
@@ -180,7 +192,7 @@ func (l *Ledger) Admit(ctx context.Context, id fsapi.DriveID, m Mark, forced boo
 		if r.Age(m, true) == Older {
 			r.setStale(m)
 		}
-		r.Next, r.Moved = max(r.Next, m.Generation), false
+		r.Next, r.Moved, r.Fork = max(r.Next, m.Generation), false, checkpoint.Position{}
 		if forced {
 			r.Lineage = rand.Text()
 		}

@@ -188,7 +188,7 @@ func (h *Hold) Advice() string {
 			if d.Remote {
 				return "To keep the metadata here, run " + accept + "." + found
 			}
-			restore += " --drive " + shellWord(d.Where)
+			restore += " --drive " + ShellWord(d.Where)
 		}
 		return "To continue with the history on the drive, stop this server and run '" + restore + "'. To keep the metadata here, run " + accept + "." + found
 	case Incomplete:
@@ -200,8 +200,8 @@ func (h *Hold) Advice() string {
 	return "Remove the cause and restart the server. To discard the newer metadata, run " + accept + "." + found
 }
 
-// shellWord quotes a path or URL for a command that stands in single quotes itself.
-func shellWord(s string) string {
+// ShellWord quotes a path or URL for a command that stands in single quotes itself.
+func ShellWord(s string) string {
 	if strings.ContainsAny(s, " ?&;*#()") {
 		return `"` + s + `"`
 	}

@@ -167,8 +167,8 @@ func (t *Tracker) Returned(id fsapi.DriveID) {
 
 // Counts reports whether the copies that are recorded on a drive can be relied on. It does no I/O.
 func (t *Tracker) Counts(id fsapi.DriveID) bool {
-	d := t.find(id)
-	return (d == nil || !d.doubted.Load()) && t.o.Ledger.Record(id).Stale.IsZero()
+	d, r := t.find(id), t.o.Ledger.Record(id)
+	return (d == nil || !d.doubted.Load()) && r.Stale.IsZero() && !r.Preserved()
 }
 
 // Missing is how many parts a stale drive lacked after its last verification.
@@ -454,5 +454,5 @@ func (t *Tracker) verify(ctx context.Context, d *Tracked) error {
 	if d.ended || d.doubted.Load() {
 		return fsapi.Errorf(fsapi.Busy, "it came back or was replaced during the verification")
 	}
-	return t.o.Ledger.change(ctx, d.id, func(r *Record) { r.Stale, r.Done = time.Time{}, min(r.Done, d.seen) }) // a full disk keeps its old mark
+	return t.o.Ledger.change(ctx, d.id, func(r *Record) { r.Stale, r.Dismissed, r.Done = time.Time{}, false, min(r.Done, d.seen) }) // a full disk keeps its old mark
 }

@@ -3,12 +3,14 @@ package agent
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -28,6 +30,15 @@ func currentKeyring(ctx context.Context, n *datadir.Node, m *meta.Store, logged,
 	if err != nil {
 		return nil, err
 	}
+	ledger, err := rollback.OpenLedger(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	// A drive that a recovery missed may have the keyring of another history.
+	recs = slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool {
+		r := ledger.Record(rec.ID)
+		return r.Preserved() || r.Fork.Stamp != 0
+	})
 	found := make(chan []byte, 1)
 	go func() { found <- keyringOnDrives(ctx, n, recs, onlyVoter) }()
 	select {

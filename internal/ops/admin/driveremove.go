@@ -158,6 +158,9 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 // driveNote returns a note for the operator about a drive with held segments. For a drive that is
 // leaving, it says whether the disk may be pulled.
 func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (string, error) {
+	if h.drives.Guard.Preserved(id) {
+		return "it has newer metadata than the store was recovered from, and is left unchanged: 'strake status' shows how to get its files", nil
+	}
 	rec, _ := h.drives.Record(id)
 	if !h.drives.Wanted(rec).Leaving() {
 		return problem.Lines(h.drives.SharedDiskWarning(id), h.drives.Versioning.Warning(id)), nil

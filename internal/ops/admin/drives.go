@@ -45,6 +45,9 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 	}
 	d, err := h.describeDrive(ctx, id)
 	d.Note = problem.Lines(h.drives.Get(id).CreationNote, d.Note)
+	if h.drives.Guard.Preserved(id) {
+		return d, err
+	}
 	if err == nil && d.Error == "" && d.Avail == 0 {
 		d.Note = problem.Lines(d.Note, "nothing can be stored there: "+fullReason(&d))
 	} else if err == nil && d.Segments == 0 && h.tierInUse(ctx, d.Tier) {

@@ -148,7 +148,7 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		epochs = copyEpoch{b.o.Meta, b.o.Term}
 	}
 	return checkpoint.Options{
-		Epochs: epochs,
+		Epochs: epochs, Abandoned: b.o.Drives.Guard.PreservedEpoch,
 		Engine: b.o.Engine, Drives: drives, Key: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
 		Keep: c.Keep, KeepBytes: int64(c.KeepBytes), Capacity: b.o.Drives.LastCapacity, Unnamed: b.unusedBucket,

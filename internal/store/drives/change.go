@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // Changed wakes the health loop and upkeep, which may have waited for a drive.
@@ -33,7 +34,12 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return api.Drive{}, err
 	}
-	if err == nil { // it was open
+	note := m.entries.note(id, true)
+	if m.Table.Guard.Preserved(id) { // it keeps its owner and its record in the ledger, in case it is added again
+		const kept = "it still has newer metadata than the store was recovered from: 'strake extract --history' reads its files"
+		note = problem.Lines(note, kept)
+		m.n.Log.Warn("a drive was removed, and "+kept, "drive", rec.Name, "where", rec.Where)
+	} else if err == nil { // it was open
 		err := m.release(ctx, rec)
 		if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Stale) { // its disk is elsewhere
 			m.n.Log.Warn("a drive that was removed keeps the mark of this store, where it is: another store takes it with 'strake drive add --take-over'", "drive", rec.Name, "where", rec.Where, "err", err)
@@ -45,7 +51,7 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 		}
 	}
 	return api.Drive{
-		Note: m.entries.note(id, true),
+		Note: note,
 		ID:   id.String(), Name: rec.Name, Kind: rec.Kind, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: "removed",
 	}, nil
 }
@@ -70,6 +76,12 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 	}
 	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return err
+	}
+	if req.TakeOver && m.Table.Guard.Preserved(id) {
+		if err := m.apply(ctx, old, rec); err != nil {
+			return err
+		}
+		return m.Table.Guard.dismiss(ctx, rec)
 	}
 	if req.TakeOver {
 		if err := m.reclaim(ctx, rec); err != nil {

@@ -221,7 +221,7 @@ func (p *CloseProbe) probe(ctx context.Context, d drive.Drive) error {
 // BackupDrives returns the drives that hold metadata backups. Drives that spin down or are retired
 // are left out unless there is no other.
 func (t *Table) BackupDrives() []drive.Drive {
-	all := t.Set.All()
+	all := t.Guard.Claimed()
 	var awake []drive.Drive
 	for _, d := range all {
 		if i := d.Info(); !i.Spindown && t.Set.State(i.ID) != drive.Retired {

@@ -45,6 +45,8 @@ type Options struct {
 	// TookOver is called when a drive was taken over, so that the metadata backups on the drives
 	// start a new epoch.
 	TookOver func(why string)
+	// CheckDismiss fails if giving up the other history of a preserved drive would lose content of this one.
+	CheckDismiss func(context.Context, fsapi.DriveID) error
 	// RollForward restores the embedded metadata from the newest backups on drives, which must
 	// end later than after. path says where a restored drive is now. On success it returns
 	// ErrReopen. Only a server calls it.
@@ -140,6 +142,11 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 	for _, rec := range recs {
 		if err := m.tryStart(ctx, rec, OpenTimeout); err != nil && mode != datadir.OpenOrCreate { // a server logs it in publishStates
 			m.n.Log.Error("a drive cannot be opened", "drive", rec.Name, "where", rec.Where, "err", err)
+		}
+	}
+	if !guard.ReadOnly() {
+		if err := guard.ledger.Opened(ctx); err != nil {
+			return err
 		}
 	}
 	if mode != datadir.OpenOrCreate || guard.hold != nil {

@@ -113,7 +113,7 @@ func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *i
 		},
 		Reopened: func() { m.Table.Guard.tracker.Returned(rec.ID) },
 	}
-	if m.Table.Guard.hold != nil {
+	if m.Table.Guard.hold != nil || m.Table.Guard.Preserved(rec.ID) {
 		return remote.Inspect(o.Node, o.Info), nil
 	}
 	mine := takeOver || m.claims.takesAny(ctx, rec.ID)

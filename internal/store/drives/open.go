@@ -423,8 +423,18 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 }
 
 // openPlace opens and claims the place of a record, which must belong to this store unless takeOver
-// is set. line, which may be nil, paces a bucket.
+// is set. A preserved drive is opened read-only instead. line, which may be nil, paces a bucket.
 func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver bool, line *limit.Line) (drive.Drive, error) {
+	was := m.Table.Guard.Preserved(rec.ID)
+	d, err := openPlaceOnce(ctx, m, rec, takeOver, line)
+	if err != nil && !was && m.Table.Guard.Preserved(rec.ID) { // the attempt to claim it found that out
+		return openPlaceOnce(ctx, m, rec, takeOver, line)
+	}
+	return d, err
+}
+
+func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOver bool, line *limit.Line) (drive.Drive, error) {
+	readOnly := m.Table.Guard.ReadOnly() || m.Table.Guard.Preserved(rec.ID)
 	owner := m.n.Owner()
 	owner.Incarnation = m.Table.incarnation(rec.ID)
 	claiming := m.claiming(rec, owner.Incarnation, takeOver)
@@ -433,7 +443,7 @@ func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver 
 	}
 	if rec.Kind != KindBucket {
 		d, err := dir.Open(dir.Options{
-			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: m.Table.Guard.ReadOnly(),
+			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
 			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota, Spindown: rec.Spindown, Clock: m.n.Clock,
 			Buffer: int(m.n.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		})
@@ -447,7 +457,7 @@ func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver 
 		return nil, err
 	}
 	d, err := bucket.Open(ctx, bucket.Options{
-		Store: store, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: m.Table.Guard.ReadOnly(),
+		Store: store, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
 		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock,
 	})
 	if err != nil {
@@ -463,7 +473,9 @@ func (m *Manager) claim(ctx context.Context, rec meta.DriveRecord) error {
 	if err != nil {
 		return err
 	}
-	m.n.Log.Warn("a drive was claimed for this store", "drive", rec.Name, "where", rec.Where)
+	if !m.Table.Guard.Preserved(rec.ID) {
+		m.n.Log.Warn("a drive was claimed for this store", "drive", rec.Name, "where", rec.Where)
+	}
 	return d.Close()
 }
 

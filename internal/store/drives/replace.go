@@ -93,6 +93,9 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if err := d.Close(); err != nil {
 		return 0, err
 	}
+	if m.Table.Guard.Preserved(rec.ID) {
+		return 0, refusePreserved(rec)
+	}
 	leaving := old
 	leaving.Name, leaving.State = m.freeName(old.Name+"-old"), drive.Draining.String()
 	if leaving.Domain == old.Name {

@@ -108,7 +108,7 @@ const (
 // tracks reports whether a drive has generations. The buckets of a shared engine have none: there
 // each request is paid for, and the engine keeps two servers apart.
 func (g *Guard) tracks(rec *meta.DriveRecord) bool {
-	return !g.ReadOnly() && (!g.o.Shared || rec.Kind != KindBucket)
+	return !g.ReadOnly() && !g.Preserved(rec.ID) && (!g.o.Shared || rec.Kind != KindBucket)
 }
 
 // prepare raises the generation of a drive that was just opened; nil: it has none.
@@ -168,8 +168,11 @@ func (g *Guard) verify(ctx context.Context, id fsapi.DriveID, since time.Time) e
 }
 
 // admit decides from its mark and its owner whether a drive may be claimed. It is refused if it is
-// newer than the metadata, or in use. forced: it is claimed in any case.
+// newer than the metadata, or in use. forced: it is claimed unless it is to be preserved.
 func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.Owner, forced bool) error {
+	if g.Preserved(rec.ID) {
+		return refusePreserved(rec)
+	}
 	known, err := g.m.claims.knows(ctx, rec.ID, found.Incarnation)
 	if err != nil {
 		return err
@@ -194,6 +197,9 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 		return byClaim()
 	}
 	if err != nil {
+		return err
+	}
+	if err := g.compareHistory(ctx, rec, d, found, m, known); err != nil {
 		return err
 	}
 	if !forced && !free {
@@ -298,7 +304,8 @@ func (g *Guard) Problems() (out []problem.Problem) {
 		return out
 	}
 	out = append(out, g.o.Nodes.CloneProblems()...)
-	for _, d := range g.t.Set.All() {
+	out = append(out, g.PreservedProblems()...)
+	for _, d := range g.Claimed() {
 		in := d.Info()
 		if g.ledger.Record(in.ID).Stale.IsZero() || g.t.Set.State(in.ID) == drive.Retired {
 			continue
@@ -307,7 +314,11 @@ func (g *Guard) Problems() (out []problem.Problem) {
 		if g.tracker.Missing(in.ID) > 0 {
 			todo = "Some copies that it lacks are on no other drive now. Bring back the unreachable drives, or the newer disk. Otherwise 'strake fsck --online' names the files: delete them, or restore them from a backup."
 		}
-		add("drive_rolled_back", problem.Warning, in.Name, "drive "+in.Name+" was restored from an older image, and its copies do not count until it is reconciled", todo)
+		cause := " was restored from an older image"
+		if g.ledger.Record(in.ID).Dismissed {
+			cause = " was taken over"
+		}
+		add("drive_rolled_back", problem.Warning, in.Name, "drive "+in.Name+cause+", and its copies do not count until it is reconciled", todo)
 	}
 	return out
 }

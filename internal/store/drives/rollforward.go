@@ -30,8 +30,8 @@ var ErrReopen = errors.New("the metadata was restored from the drives")
 // when it opens.
 const surveyTimeout = 2 * time.Second
 
-// surveyAll surveys all drives concurrently. Those of another store, and those that restored
-// metadata may claim anyway, are left out. The caller closes the drives.
+// surveyAll surveys all drives concurrently. Those of another store, preserved ones, and those that
+// restored metadata may claim anyway, are left out. The caller closes the drives.
 func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollback.Sighting {
 	timeout := surveyTimeout
 	if r := g.ledger.Run(); r.Conflict != 0 || r.Accepted || r.AsOf != 0 || r.ID != "" && r.Dir != g.self.Dir {
@@ -40,7 +40,7 @@ func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollba
 	seen := make([]rollback.Sighting, len(recs))
 	var all sync.WaitGroup
 	for i, rec := range recs {
-		if WantedState(rec) == drive.Retired || g.m.claims.takesAny(ctx, rec.ID) {
+		if WantedState(rec) == drive.Retired || g.Preserved(rec.ID) || g.m.claims.takesAny(ctx, rec.ID) {
 			continue
 		}
 		all.Go(func() {

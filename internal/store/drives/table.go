@@ -186,7 +186,7 @@ func (t *Table) OpenError(id fsapi.DriveID) error {
 }
 
 // Wanted is the state that an administrator has set for a drive, combined with the admin state of
-// its node. It does not lock the table.
+// its node. A preserved drive is read-only. It does not lock the table.
 func (t *Table) Wanted(rec meta.DriveRecord) drive.State {
 	st := WantedState(rec)
 	switch t.o.Nodes.AdminState(&rec) {
@@ -198,6 +198,9 @@ func (t *Table) Wanted(rec meta.DriveRecord) drive.State {
 		if st == drive.Online || st == drive.ReadOnly {
 			return drive.Draining
 		}
+	}
+	if st == drive.Online && t.Guard.Preserved(rec.ID) {
+		return drive.ReadOnly
 	}
 	return st
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
@@ -22,7 +21,7 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err := r.moveDrives(ctx, n); err != nil {
 		return err
 	}
-	present, err := findParts(ctx, n.Drives.Set.All())
+	present, err := findParts(ctx, n.Drives.Guard.Claimed())
 	if err != nil {
 		if ctx.Err() != nil {
 			return err
@@ -60,12 +59,18 @@ func (a *adoption) record(ctx context.Context, id fsapi.SegmentID, on *foundPart
 		return err
 	}
 	if err := a.segment(ctx, id, on); err != nil {
-		if kind := fsapi.KindOf(err); kind != fsapi.Corrupt && kind != fsapi.NotExist {
+		if !permanent(err) {
 			a.unfinished = true
 		}
 		return a.problem(fmt.Sprintf("segment %v, which no restored record knows: %v", id, err))
 	}
 	return nil
+}
+
+// permanent reports whether err is a read error that a retry would meet again.
+func permanent(err error) bool {
+	kind := fsapi.KindOf(err)
+	return err != nil && (kind == fsapi.Corrupt || kind == fsapi.NotExist)
 }
 
 // adoption records unknown segments.
@@ -76,6 +81,7 @@ type adoption struct {
 	opens   map[fsapi.SegmentID]bool // whether the parts found can be opened; filled on demand
 	problem func(text string) error  // reports damage
 
+	otherKeys  bool // segments may be sealed with the keys of a history that was given up
 	unfinished bool // a segment was left out for a reason that may pass
 }
 
@@ -87,10 +93,7 @@ func newAdoption(n *store.Store, present map[fsapi.SegmentID]*foundParts, proble
 // recorded ones do not suffice to read it. Parts that do not verify are left out. Otherwise the
 // orphan sweep decides about them.
 func (a *adoption) laterCopies(ctx context.Context, rec *fsapi.Segment, parts *foundParts) error {
-	absent := func(id fsapi.DriveID) bool {
-		return !slices.ContainsFunc(parts.whole, func(d drive.Drive) bool { return d.Info().ID == id }) &&
-			!slices.ContainsFunc(parts.shards, func(s foundShard) bool { return s.d.Info().ID == id })
-	}
+	absent := func(id fsapi.DriveID) bool { return !parts.isOn(id) }
 	if !rec.Condemned.IsZero() || slices.ContainsFunc(fsapi.Left(rec.Copies, absent), func(c fsapi.CopyPlace) bool { return c.Readable() }) {
 		return nil
 	}
@@ -172,6 +175,11 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 	if len(moves) == 0 && len(fresh) == 0 {
 		return nil // nothing needs it: the orphan sweep will look again
 	}
+	if a.otherKeys {
+		if err := a.checkKey(ctx, r); err != nil {
+			return err
+		}
+	}
 	if _, err := a.store.Meta.Relocate(ctx, rec.Volume, []fsapi.Segment{rec}, moves); err != nil {
 		return err
 	}
@@ -186,6 +194,23 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		}
 	}
 	return bad
+}
+
+// checkKey fails unless this store has the volume and the key of a segment. Two histories may use one key
+// version for different keys, so only a frame that opens is proof.
+func (a *adoption) checkKey(ctx context.Context, r *blob.SegmentReader) (err error) {
+	if _, err := a.store.Meta.VolumePolicy(ctx, r.Header().Volume); err != nil {
+		return err
+	}
+	for _, e := range r.Directory() {
+		if _, err = r.ReadFrame(ctx, e); !errors.Is(err, fsapi.Corrupt) {
+			break
+		}
+	}
+	if errors.Is(err, blob.ErrNoKey) { // of the kind fsapi.IO, but a retry cannot help here
+		return fsapi.Errorf(fsapi.NotExist, "%v", err)
+	}
+	return err
 }
 
 // lost reports whether a chunk is unknown, or recorded only at a location, from, that is gone.
@@ -222,8 +247,7 @@ func (a *adoption) readable(ctx context.Context, id fsapi.SegmentID) (bool, erro
 	if err != nil && ctx.Err() != nil {
 		return false, err
 	}
-	kind := fsapi.KindOf(err)
-	a.opens[id] = err == nil || kind != fsapi.Corrupt && kind != fsapi.NotExist
+	a.opens[id] = !permanent(err)
 	if a.opens[id] {
 		return true, nil
 	}

@@ -152,3 +152,9 @@ func (f *foundParts) open(ctx context.Context, s *blob.Store, id fsapi.SegmentID
 	}
 	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "open segment "+id.String())
 }
+
+// isOn reports whether a drive has a replica or a shard.
+func (f *foundParts) isOn(id fsapi.DriveID) bool {
+	return slices.ContainsFunc(f.whole, func(d drive.Drive) bool { return d.Info().ID == id }) ||
+		slices.ContainsFunc(f.shards, func(s foundShard) bool { return s.d.Info().ID == id })
+}

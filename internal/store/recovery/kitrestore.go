@@ -235,7 +235,7 @@ func (r *kitRebuild) risks() (list []string) {
 		if r.lost > 0 {
 			cost = "Up to " + units.Size(r.lost).Short() + " of files cannot be read until a missing drive is back."
 		}
-		list = append(list, cost+" Later changes may be on a missing drive only: if you still have it, connect it and run this command again before you start the server.")
+		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
 	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
 		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. All its voters must be off, and must not start again with their old data directories.")
@@ -344,6 +344,9 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 			command = "strake cluster remove " + node
 		}
 		r.req.Say("drive " + d.Name + " is missing, and is used again if it comes back. If it is gone for good: " + command)
+	}
+	for _, p := range n.Drives.Guard.PreservedProblems() {
+		r.req.Say(p.Line)
 	}
 	return n.Meta.Sync(ctx)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -53,6 +54,7 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 	if err != nil {
 		return out, err
 	}
+	r.chosen = true
 	out, err = r.restoreAt(ctx, req)
 	if err := errors.Join(err, r.CloseLayers()); err != nil || req.DryRun {
 		return out, err
@@ -67,6 +69,11 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	}
 	t := &openedTarget{target: r.target(req.DryRun)}
 	from := append(slices.Clone(r.backups), r.drives...)
+	if !req.DryRun && len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
+		if err := r.renewKeyring(ctx, r.drives); err != nil {
+			return out, err
+		}
+	}
 	if !req.DryRun {
 		if err := r.renewKeyring(ctx, from); err != nil {
 			return out, err
@@ -126,7 +133,7 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 	return r.openEach(ctx, places, false)
 }
 
-// recorded returns the locations of the drives in the present metadata.
+// recorded returns the locations of the drives in the present metadata, except those with another history.
 func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
 	e, err := r.bare().Pebble(ctx)
 	if err != nil {
@@ -137,9 +144,13 @@ func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	ledger, err := rollback.OpenLedger(ctx, m)
+	if err != nil {
+		return nil, err
+	}
 	recs, err := m.Drives(ctx)
 	for _, rec := range recs {
-		if rec.Kind != drives.KindNode { // other nodes cannot be reached without metadata
+		if rec.Kind != drives.KindNode && !ledger.Record(rec.ID).Preserved() { // other nodes cannot be reached without metadata
 			places = append(places, rec.Where)
 		}
 	}

@@ -57,6 +57,7 @@ type rebuild struct {
 	drives  []drive.Drive
 	backups []drive.Drive
 	skipped []string // configured drives that could not be opened, and why
+	chosen  bool     // the user asked for this state, whatever the reachable drives have
 	// keys returns the keys to open a bucket with, or nil for those of the environment. It may be nil.
 	keys func(where string) *api.BucketKeys
 }
@@ -88,7 +89,7 @@ func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) err
 	if adopt {
 		err = r.adopt(ctx, n)
 	}
-	return errors.Join(err, checkerOf(n).Fsck(ctx, api.Fsck{Repair: true, Deep: deep}, r.emitCheck), closeStore(ctx))
+	return errors.Join(err, reportPreserved(r, n), checkerOf(n).Fsck(ctx, api.Fsck{Repair: true, Deep: deep}, r.emitCheck), closeStore(ctx))
 }
 
 // restore fills an empty engine from the drives.
@@ -371,6 +372,9 @@ func (r *rebuild) restoreInto(ctx context.Context, t target, from []drive.Drive,
 			err = errors.Join(err, r.emit(api.FsckEvent{Problem: fmt.Sprint(p)}))
 		}
 		if err != nil || res.Seq == 0 {
+			return err
+		}
+		if err := recordForkPoint(ctx, r, e, from, res); err != nil {
 			return err
 		}
 		return drives.ResetClaims(ctx, e)

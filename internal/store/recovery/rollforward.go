@@ -98,7 +98,7 @@ func AdoptAccepted(ctx context.Context, n *store.Store) error {
 		return err
 	}
 	return n.Drives.Guard.Adopt(ctx, func(ctx context.Context) error {
-		present, err := findParts(ctx, n.Drives.Set.All())
+		present, err := findParts(ctx, n.Drives.Guard.Claimed())
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "look for content that the accepted metadata does not know")
 		}

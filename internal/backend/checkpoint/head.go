@@ -1,0 +1,97 @@
+package checkpoint
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Position identifies a batch in the copies of the metadata. The zero Position is none.
+type Position struct {
+	Epoch uint64      `json:"epoch,string"`
+	Seq   kv.Seq      `json:"seq,string"`
+	Stamp clock.Stamp `json:"stamp,string"`
+}
+
+// Head returns the last batch that one drive has; zero if it has no checkpoint. It lists the
+// drive and reads one header, or earlier ones if that is damaged. The drive must belong to the store.
+func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error) {
+	c := catalogue(ctx, []drive.Drive{d})
+	if len(c.errs) > 0 {
+		return Position{}, c.errs[0]
+	}
+	for _, o := range slices.Backward(c.log()) {
+		b, err := open(ctx, d, o, storeKey)
+		if err == nil {
+			return Position{Epoch: o.epoch, Seq: o.last, Stamp: b.stamp}, nil
+		}
+		if !errors.Is(err, fsapi.Corrupt) {
+			return Position{}, err
+		}
+	}
+	return Position{}, nil
+}
+
+// log returns the newest checkpoint and the groups that continue it; nil if there is no checkpoint.
+func (c *catalog) log() []object {
+	var bases []object
+	for o := range c.places {
+		if o.kind == kindCheckpoint {
+			bases = append(bases, o)
+		}
+	}
+	if len(bases) == 0 {
+		return nil
+	}
+	base := slices.MaxFunc(bases, order)
+	chain, _ := cover(base.last, c.groups(base.epoch))
+	return append([]object{base}, chain...)
+}
+
+// Unchanged reports whether a drive proves that no batch after from, up to its Head, changed a key
+// for which matters is true. It is false if any of these batches is missing or unreadable.
+func Unchanged(ctx context.Context, d drive.Drive, storeKey []byte, from, head Position, matters func(key []byte) bool) bool {
+	if from.Epoch != head.Epoch {
+		return false
+	}
+	chain, end := cover(from.Seq, catalogue(ctx, []drive.Drive{d}).groups(from.Epoch))
+	if end != head.Seq {
+		return false
+	}
+	check := func(b kv.Batch) error {
+		if b.Seq > from.Seq && slices.ContainsFunc(b.Ops, func(op kv.Op) bool { return matters(op.Key) }) {
+			return errChanged
+		}
+		return nil
+	}
+	for _, o := range chain {
+		if r, err := open(ctx, d, o, storeKey); err != nil || r.batches(ctx, check) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+var errChanged = errors.New("a key was changed")
+
+// inNewestEpoch returns the drives without those whose checkpoints are all of an earlier epoch than
+// another drive's.
+func inNewestEpoch(ctx context.Context, drives []drive.Drive) (list []drive.Drive) {
+	epochs := make([]uint64, len(drives))
+	for i := range drives {
+		if log := catalogue(ctx, drives[i:i+1]).log(); log != nil {
+			epochs[i] = log[0].epoch
+		}
+	}
+	for i, d := range drives {
+		if epochs[i] == 0 || epochs[i] == slices.Max(epochs) {
+			list = append(list, d)
+		}
+	}
+	return list
+}

@@ -1,0 +1,54 @@
+package recovery
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store"
+)
+
+// recordForkPoint records in restored metadata how far its sources reach, so that a drive with later
+// metadata is noticed. Batches that were left out on purpose, or reported as damaged, count as reached.
+func recordForkPoint(ctx context.Context, r *rebuild, e kv.Engine, from []drive.Drive, res checkpoint.Restored) error {
+	rec := rollback.Recovery{Head: checkpoint.Position{Epoch: res.Epoch, Seq: res.Seq, Stamp: res.Stamp}, Time: r.Clock.Now().UTC(), Chosen: r.chosen}
+	for _, d := range from {
+		// An unreadable source is like a missing one.
+		if head, err := checkpoint.Head(ctx, d, r.Keys.StoreKey()); err == nil && head.Epoch >= res.Epoch && head.Stamp > rec.Head.Stamp {
+			rec.Head = head
+		}
+	}
+	m, err := meta.Open(ctx, e, meta.Options{})
+	if err != nil {
+		return err
+	}
+	recs, err := m.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	ids := make([]fsapi.DriveID, len(recs))
+	for i := range recs {
+		ids[i] = recs[i].ID
+	}
+	ledger, err := rollback.OpenLedger(ctx, m)
+	if err != nil {
+		return err
+	}
+	return ledger.Recovered(ctx, rec, ids)
+}
+
+// reportPreserved reports each drive that has another history as a problem of the rebuild.
+func reportPreserved(r *rebuild, n *store.Store) error {
+	for _, p := range n.Drives.Guard.PreservedProblems() {
+		r.skipped = append(r.skipped, p.Line)
+		if err := r.emit(api.FsckEvent{Problem: p.Line}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
