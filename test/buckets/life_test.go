@@ -113,7 +113,11 @@ func testLifeAsDrive(t *testing.T) {
 	third.run("recover", kit, "--yes")
 	third.start()
 	f.checkAndWrite(third, "/recovered")
-	third.run("fsck", "--online")
+	third.run("drive", "replace", "main", t.TempDir()) // it was in the data directory
+	harness.Eventually(t, "the store is clean", func() error {
+		_, err := third.try("fsck", "--online")
+		return err
+	})
 }
 
 // testLifeAsStore keeps everything in the bucket. A service that cannot fence needs the lease.
