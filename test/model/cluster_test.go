@@ -14,17 +14,16 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
+// voters is how many nodes vote: the first ones.
+const voters = 3
+
 // formCluster makes the first machine one of three voters.
 func formCluster(w *world) error {
 	if err := post(w.front, "/v1/cluster/init", api.Empty{}); err != nil {
 		return err
 	}
-	for range 2 {
-		m, err := join(w)
-		if err != nil {
-			return err
-		}
-		w.nodes = append(w.nodes, m)
+	if err := grow(w, voters); err != nil {
+		return err
 	}
 	awaitVoters(w) // the third node brings them, and a restart that would cut a request off
 	if err := post(w.front, "/v1/admin/policy", api.PolicySet{Path: "/", Policy: "copies=" + w.policies["/"]}); err != nil {
@@ -33,13 +32,29 @@ func formCluster(w *world) error {
 	return setVoters(w)
 }
 
+// grow adds machines until the cluster has n nodes.
+func grow(w *world, n int) error {
+	for len(w.nodes) < n {
+		m, err := join(w)
+		if err != nil {
+			return err
+		}
+		w.nodes = append(w.nodes, m)
+	}
+	return nil
+}
+
 // join adds a new machine to the cluster, and waits for its drive.
 func join(w *world) (*machine, error) {
-	m, err := newMachine(w, nil)
+	d, err := w.newDrive(fmt.Sprintf("n%d/disk%[1]d", w.machines+1), "hot")
 	if err != nil {
 		return nil, err
 	}
-	invited, err := client.Call[api.ClusterInvited](context.Background(), w.front.api, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{})
+	m, err := newMachine(w, []drive{d})
+	if err != nil {
+		return nil, err
+	}
+	invited, err := client.Call[api.ClusterInvited](context.Background(), w.front.api, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{Role: "full"})
 	if err != nil {
 		return nil, err
 	}
@@ -55,18 +70,20 @@ func join(w *world) (*machine, error) {
 
 func online(w *world, m *machine) error {
 	list, err := get[api.Drives](w, "/v1/admin/drives", api.Empty{})
-	if err == nil && !slices.ContainsFunc(list.Drives, func(d api.Drive) bool { return w.diskOf(d.Name) == m.disk && d.State == "online" }) {
-		err = fmt.Errorf("drives: %+v", list.Drives)
+	for _, name := range driveNames(m.drives) {
+		if err == nil && !slices.ContainsFunc(list.Drives, func(d api.Drive) bool { return d.Name == name && d.State == "online" }) {
+			err = fmt.Errorf("%s is not online: %+v", name, list.Drives)
+		}
 	}
 	return err
 }
 
 func setVoters(w *world) error {
-	var voters api.ClusterVoters
-	for _, m := range w.nodes {
-		voters.Names = append(voters.Names, m.name)
+	var req api.ClusterVoters
+	for _, m := range w.nodes[:voters] {
+		req.Names = append(req.Names, m.member)
 	}
-	if err := post(w.front, "/v1/cluster/voters", voters); err != nil {
+	if err := post(w.front, "/v1/cluster/voters", req); err != nil {
 		return err
 	}
 	awaitVoters(w)
@@ -81,7 +98,7 @@ func awaitVoters(w *world) {
 			return err
 		}
 		for _, m := range w.nodes {
-			if !slices.ContainsFunc(check.Losses, func(l api.ClusterLoss) bool { return l.Name == m.name && !l.Stops }) {
+			if !slices.ContainsFunc(check.Losses, func(l api.ClusterLoss) bool { return l.Name == m.member && !l.Stops }) {
 				return fmt.Errorf("the check says %+v", check)
 			}
 			if err := online(w, m); err != nil {
@@ -97,13 +114,23 @@ func (w *world) leader() (*machine, error) {
 	if w.kind != cluster {
 		return w.front, nil
 	}
-	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+	name, err := w.leaderName()
 	for _, m := range w.nodes {
-		if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Home && n.Name == m.name }) {
+		if m.member == name {
 			return m, nil
 		}
 	}
-	return nil, errors.Join(err, fmt.Errorf("no leader among %+v", c.Nodes))
+	return nil, errors.Join(err, fmt.Errorf("the leader is %q", name))
+}
+
+func (w *world) leaderName() (string, error) {
+	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+	for _, n := range c.Nodes {
+		if n.Home {
+			return n.Name, nil
+		}
+	}
+	return "", errors.Join(err, fmt.Errorf("no leader among %+v", c.Nodes))
 }
 
 // destroyNode loses a node that the cluster calls expendable, with its disk, and puts a new one in its place.
@@ -113,14 +140,26 @@ func destroyNode(w *world, s step) error {
 		return err
 	}
 	lost := nodes[s.n%len(nodes)]
-	i := slices.Index(w.nodes, lost)
-	lost.stop(syscall.SIGKILL)
-	delete(w.images, lost.disk)
-	if err := wipe(lost.disk); err != nil {
+	if err := loseNode(w, lost); err != nil {
 		return err
 	}
+	if err := readBack(w); err != nil {
+		return violated("survival", "the check said that node %s may be lost, but: %v", lost.name, err)
+	}
+	if err := regrow(w); err != nil {
+		return err
+	}
+	if err := forgetLost(w, false); err != nil {
+		return err
+	}
+	return complete(w, s)
+}
+
+// killNode kills the server of a node, and waits until the others serve.
+func killNode(w *world, lost *machine) {
+	lost.stop(syscall.SIGKILL)
 	if w.front == lost {
-		w.front = w.nodes[(i+1)%len(w.nodes)]
+		w.front = except(w.nodes, lost)[0]
 	}
 	w.await("another node leads", func() error {
 		if m, err := w.leader(); err != nil || m == lost {
@@ -128,17 +167,39 @@ func destroyNode(w *world, s step) error {
 		}
 		return w.mkdirAll("/one")
 	})
-	if err := readBack(w); err != nil {
-		return violated("survival", "the check said that node %s may be lost, but: %v", lost.name, err)
+}
+
+// loseNode kills a node, and takes its disks away.
+func loseNode(w *world, lost *machine) error {
+	killNode(w, lost)
+	return scrap(w, lost)
+}
+
+// scrap takes a stopped node out of the story, and wipes its disks. Images of them stay for returnOldNode.
+func scrap(w *world, m *machine) error {
+	w.nodes, w.oldNode = except(w.nodes, m), m
+	err := saveImages(w, m.disks())
+	for _, disk := range m.disks() {
+		err = errors.Join(err, wipe(disk))
 	}
-	if w.nodes[i], err = join(w); err != nil {
+	return err
+}
+
+// regrow gives a cluster that has lost nodes three voters again.
+func regrow(w *world) error {
+	if err := grow(w, voters); err != nil {
 		return err
 	}
-	if err := setVoters(w); err != nil {
-		return err
+	return setVoters(w)
+}
+
+// removeLostNodes removes the members that the story has scrapped.
+func removeLostNodes(w *world, lose bool) error {
+	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+	for _, n := range c.Nodes {
+		if n.State != "removed" && !slices.ContainsFunc(w.nodes, func(m *machine) bool { return m.member == n.Name }) {
+			err = errors.Join(err, post(w.front, "/v1/cluster/remove", api.ClusterRemove{Name: n.Name, Lose: lose}))
+		}
 	}
-	if err := post(w.front, "/v1/cluster/remove", api.ClusterRemove{Name: lost.name}); err != nil {
-		return err
-	}
-	return complete(w, s)
+	return err
 }

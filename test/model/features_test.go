@@ -4,6 +4,7 @@ package model
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"time"
@@ -24,10 +25,6 @@ func fsck(w *world, s step) error {
 	if err := complete(w, s); err != nil { // a copy that is being repaired is a problem to it
 		return err
 	}
-	// The drive of a node that was destroyed and removed stays on record for a time, and fsck calls it missing.
-	if list, err := get[api.Drives](w, "/v1/admin/drives", api.Empty{}); err != nil || w.kind == cluster && len(list.Drives) > len(w.nodes) {
-		return err
-	}
 	return client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/fsck", api.Fsck{Deep: true}, func(e api.FsckEvent) error {
 		if e.Problem != "" || e.Error != "" {
 			return violated("fsck", "%s%s", e.Problem, e.Error)
@@ -36,11 +33,23 @@ func fsck(w *world, s step) error {
 	})
 }
 
-func evict(w *world, _ step) error { return post(w.front, "/v1/admin/evict", api.Evict{Path: "/"}) }
-
-func rotateKey(w *world, _ step) error {
-	return post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main"})
+// runJob starts a background job, and waits until it is done.
+func runJob(w *world, kind string) error {
+	j, err := client.Call[api.Job](context.Background(), w.front.api, http.MethodPost, "/v1/admin/jobs", api.JobStart{Kind: kind})
+	if err != nil {
+		return err
+	}
+	w.await("the "+kind+" job ends", func() error {
+		now, err := get[api.Job](w, "/v1/admin/jobs/show", api.JobID{ID: j.ID})
+		if err == nil && now.State != "done" {
+			err = fmt.Errorf("the job is %s: %s", now.State, now.Error)
+		}
+		return err
+	})
+	return nil
 }
+
+func evict(w *world, _ step) error { return post(w.front, "/v1/admin/evict", api.Evict{Path: "/"}) }
 
 func setPolicy(w *world, s step) error {
 	if s.path != "/" {
@@ -85,7 +94,17 @@ func snapshot(w *world, s step) error {
 		return errSkip
 	}
 	w.snapshots[s.name] = w.clone()
-	return post(w.front, "/v1/admin/snapshots", api.SnapshotCreate{Name: s.name})
+	if err := post(w.front, "/v1/admin/snapshots", api.SnapshotCreate{Name: s.name}); err != nil {
+		return err
+	}
+	for p, f := range w.snapshots[s.name].files {
+		file, err := explain(w, p)
+		if err != nil {
+			return err
+		}
+		f.chunks = chunksOf(file)
+	}
+	return nil
 }
 
 func deleteSnapshot(w *world, s step) error {

@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"os"
 	"path"
 	"slices"
@@ -133,8 +131,9 @@ func (w *world) rewrite(s step, data []byte, sync bool) {
 // ordinary reports whether p is a file that may be renamed, cut and removed.
 func (w *world) ordinary(p string) bool { return w.files[p] != nil && p != diskPath }
 
-func put(w *world, s step) error {
-	data := content(s.salt, s.size)
+func put(w *world, s step) error { return putData(w, s, content(s.salt, s.size)) }
+
+func putData(w *world, s step, data []byte) error {
 	return w.change(s, change{
 		do: func() error {
 			if d, ok := w.doors[s.door].(s3Door); ok && s.how == inParts {
@@ -146,7 +145,7 @@ func put(w *world, s step) error {
 			w.supersede(s.door, s.path, false)
 			w.put(s.path, &file{data: data, writer: w.writerAt(s.door, s.path)})
 		},
-		protected: []string{s.path}, target: s.path, adds: s.size,
+		protected: []string{s.path}, target: s.path, adds: len(data),
 	})
 }
 
@@ -279,7 +278,7 @@ func changeDir(w *world, s step, do func() error, from tree, keep bool) error {
 	if s.path == "" || s.to == "" || len(sources) == 0 || len(w.under(s.to)) > 0 {
 		return errSkip
 	}
-	if _, err := (restDoor{w}).do(http.MethodDelete, s.to, url.Values{"recursive": {"true"}}, nil); err != nil && !isMissing(err) {
+	if err := removeTree(w, s.to); err != nil {
 		return err
 	}
 	maps.DeleteFunc(w.policies, func(p, _ string) bool { return below(p, s.to) })
@@ -391,7 +390,7 @@ func readAll(w *world, s step) error {
 	for _, name := range sorted(w.snapshots) {
 		files := w.snapshots[name].files
 		for _, p := range sorted(files) {
-			if old := "/.strake/snapshots/" + name + p; w.doors[via].reaches(old) {
+			if old := snapshotsDir + name + p; w.doors[via].reaches(old) {
 				if err := compare(w.doors[via], via, old, files[p]); err != nil {
 					return err
 				}

@@ -38,7 +38,7 @@ func storeOf(seed int) string {
 func policies(kind string) []string {
 	switch kind {
 	case cluster:
-		return []string{"hot:2", "hot:3", "hot:1"}
+		return []string{"hot:2", "hot:3", "hot:1", "hot:2+1"}
 	case bucket:
 		return []string{"hot:1"}
 	}
@@ -51,7 +51,7 @@ func generate(w *world, r request) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		g := &generator{Rand: rand.New(rand.NewPCG(uint64(r.Seed), 0)), w: w}
 		kind := cmp.Or(r.Store, storeOf(r.Seed))
-		features := map[string]bool{"": true, "space": r.Features == ""}
+		features := map[string]bool{"": true, "space": r.Features == "", "disasters": r.Features == ""}
 		for name := range strings.SplitSeq(r.Features, ",") {
 			features[name] = true
 		}
@@ -80,22 +80,43 @@ func generate(w *world, r request) iter.Seq[step] {
 		if kind != cluster {
 			first.how = pick(g, policies(kind))
 		}
+		if g.IntN(4) > 0 { // hashing a password is most of the work of a start
+			first.keys = "file"
+		}
 		if !yield(first) {
 			return
 		}
-		for range r.Steps {
-			if !yield(g.draw(pick(g, weighted))) {
+		for _, name := range g.plot(r.Steps) {
+			op, fixed := operationNamed(name)
+			if !fixed {
+				op = pick(g, weighted)
+			}
+			if (features[op.feature] || name == "complete") && !yield(g.draw(op)) {
 				return
 			}
 		}
-		for _, name := range []string{"complete", "destroy", "read-all", "fsck", "wreck"} {
-			if op, _ := operationNamed(name); features[op.feature] || name == "complete" {
-				if !yield(g.draw(op)) {
-					return
-				}
+	}
+}
+
+// plot is the operations of a story, with "" for each of the n that are drawn by weight. Half of these come before
+// the first disaster. The others mix with what operators do after it, and after the second.
+func (g *generator) plot(n int) []string {
+	plot := make([]string, n/2)
+	for _, steps := range []int{n / 3, n - n/2 - n/3} {
+		after := make([]string, steps)
+		for _, name := range []string{"add-drive", "add-node", "rotate-key", "old-disk", "old-node"} {
+			if g.IntN(3) == 0 {
+				after = slices.Insert(after, g.IntN(len(after)+1), name)
 			}
 		}
+		disasters := []string{"recover", "recover", "wreck", "wreck", "newer-disk"}
+		plot = append(plot, pick(g, slices.DeleteFunc(disasters, func(name string) bool {
+			op, _ := operationNamed(name)
+			return !op.appliesTo(g.w.kind)
+		})))
+		plot = append(plot, after...)
 	}
+	return append(plot, "complete", "destroy", "read-all", "fsck", "extract")
 }
 
 func (g *generator) draw(op operation) step {
@@ -272,6 +293,53 @@ func drawLoss(g *generator, s *step) {
 	if g.w.kind != cluster {
 		s.name = pick(g, []string{"a", "b", "c", "d", "data", "machine", "machine"})
 	}
+}
+
+// someDrives names drives of a single server, often more than its policies survive. It spares a hot one, and those that fail the test.
+func (g *generator) someDrives(test func(drive) bool) string {
+	spared := pick(g, []string{"a", "b", "c"})
+	return loss{drives: slices.DeleteFunc(g.w.drives(), func(d drive) bool { return d.name == spared || !test(d) || g.IntN(4) == 0 })}.name()
+}
+
+func drawOutage(g *generator, s *step) {
+	if g.w.kind == cluster {
+		s.n = g.IntN(12)
+	} else {
+		s.name = g.someDrives(func(d drive) bool { return !d.bucket })
+	}
+}
+
+func drawWreck(g *generator, s *step) {
+	if s.how = pick(g, []string{"", giveUp}); g.w.kind == cluster {
+		s.n = g.IntN(12)
+	} else {
+		s.name = cmp.Or(g.someDrives(func(drive) bool { return true }), "a")
+	}
+}
+
+func drawRecovery(g *generator, s *step) {
+	drawWreck(g, s)
+	switch s.how = pick(g, []string{byKit, byRebuild}); {
+	case g.w.kind == bucket || g.IntN(4) == 0:
+		s.name = "none"
+	case g.w.kind == cluster && g.IntN(3) == 0:
+		s.how = alone
+	}
+}
+
+func drawFullDisk(g *generator, s *step) {
+	s.how, s.n = pick(g, []string{"hot:2+1", "hot:2+1", "hot:2", "hot:3"}), g.IntN(12)
+}
+
+func drawOverwrite(g *generator, s *step) {
+	s.size, s.salt, s.n = pick(g, []int{300, 70_000, 300_000}), g.salt(), 20
+	if s.how = pick(g, []string{"", "range", "copy", "archive", "link"}); s.how == "range" {
+		s.off = g.IntN(s.size / 2)
+	}
+}
+
+func drawExtract(g *generator, s *step) {
+	s.how, s.name = pick(g, []string{"", byKit}), pick(g, append(sorted(g.w.snapshots), ""))
 }
 
 func drawDrive(g *generator, s *step) { s.name = pick(g, []string{"a", "a", "d"}) }

@@ -117,6 +117,10 @@ func exchange(m *machine, req *http.Request) ([]byte, http.Header, error) {
 		return nil, nil, err
 	}
 	defer resp.Body.Close()
+	if fn := m.w.midway; fn != nil {
+		m.w.midway = nil
+		fn()
+	}
 	body, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode < 300 {
 		return body, resp.Header, err

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -136,19 +137,46 @@ func (ps *processes) killAll() {
 	}
 }
 
-// drive is a drive of the store, on a disk of its own.
+// drive is a drive of the store.
 type drive struct {
-	name   string // in the configuration of its machine
-	tier   string
-	disk   string // mount point; of a bucket, the directory that has its objects
-	bucket bool
+	name    string // as the store lists it
+	tier    string
+	disk    string // mount point; of a bucket or a built-in drive, the directory that has its files
+	bucket  bool
+	builtin bool // it is in the data directory, and not on a disk of its own
 }
 
 func (d drive) path() string {
-	if d.bucket {
+	switch {
+	case d.bucket:
 		return bucketURL
+	case d.builtin:
+		return d.disk
 	}
 	return d.disk + "/strake"
+}
+
+// unplug hides the disk of a stopped server under an empty mount point, until plug.
+func (d drive) unplug() error { return unix.Mount("none", d.disk, "tmpfs", unix.MS_RDONLY, "") }
+func (d drive) plug() error   { return unix.Unmount(d.disk, unix.MNT_DETACH) }
+
+func each(drives []drive, fn func(drive) error) (err error) {
+	for _, d := range drives {
+		err = errors.Join(err, fn(d))
+	}
+	return err
+}
+
+func driveNames(drives []drive) (names []string) {
+	for _, d := range drives {
+		names = append(names, d.name)
+	}
+	return names
+}
+
+// except is a copy of list without the elements of gone.
+func except[T comparable](list []T, gone ...T) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(e T) bool { return slices.Contains(gone, e) })
 }
 
 // The bucket of a story, and the access key and secret for it.
@@ -182,6 +210,7 @@ func serveBucket(w *world, dir string) error {
 type machine struct {
 	w       *world
 	name    string
+	member  string // its name in the cluster: after a recovery, that of the last leader
 	address string
 	network *os.File
 	disk    string // mount point
@@ -194,11 +223,24 @@ func (m *machine) data() string   { return m.disk + "/data" }
 func (m *machine) config() string { return m.w.root + "/" + m.name + ".toml" }
 func (m *machine) log() string    { return m.w.root + "/" + m.name + ".log" }
 
-// machineConfig takes the name and the address of the machine.
+// disks are the mount points that a backup or a clone of the machine includes. A single server's drives are apart from it.
+func (m *machine) disks() []string {
+	disks := []string{m.disk}
+	for _, d := range m.drives {
+		if m.w.kind == cluster && !d.builtin {
+			disks = append(disks, d.disk)
+		}
+	}
+	return disks
+}
+
+// machineConfig takes the name and the address of the machine. Steps start a rebalance, and no timer: see prepareLoss.
 const machineConfig = `
 [cluster]
 name = %q
 address = "%s:7425"
+[jobs]
+rebalance = "0s"
 [rest]
 listen = "0.0.0.0:7420"
 [s3]
@@ -224,14 +266,17 @@ any_port = true
 func newMachine(w *world, drives []drive) (*machine, error) {
 	w.machines++
 	name := fmt.Sprint("n", w.machines)
-	m := &machine{w: w, name: name, address: fmt.Sprint(subnet, w.machines), disk: w.root + "/" + name, drives: drives}
+	m := &machine{w: w, name: name, member: name, address: fmt.Sprint(subnet, w.machines), disk: w.root + "/" + name, drives: drives}
 	m.api = client.Dial("", "", m.data())
 	config := fmt.Sprintf(machineConfig, m.name, m.address)
 	if w.kind == bucket {
 		config += fmt.Sprintf("[engine]\nkind = \"bucket\"\nurl = %q\n", bucketURL)
 	}
+	if w.keyFile != "" {
+		config += fmt.Sprintf("[keys]\nwrap = \"file\"\nfile = %q\n", w.keyFile)
+	}
 	for _, d := range drives {
-		config += fmt.Sprintf("[[drive]]\nname = %q\npath = %q\ntier = %q\nreserve = \"2MiB\"\n", d.name, d.path(), d.tier)
+		config += fmt.Sprintf("[[drive]]\nname = %q\npath = %q\ntier = %q\nreserve = \"2MiB\"\n", path.Base(d.name), d.path(), d.tier)
 	}
 	if err := errors.Join(newDisk(m.disk, w.dataDiskSize()), os.WriteFile(m.config(), []byte(config), 0o600)); err != nil {
 		return nil, err
@@ -290,6 +335,15 @@ func (m *machine) command(args ...string) error {
 	return m.inside(func() error { return run(exec.Command(m.w.program, append(args, "--data", m.data())...)) })
 }
 
+// tolerateProblems drops the error of a command that did its work, and exits with 3 to say that drives or files are missing.
+func tolerateProblems(err error) error {
+	var exit *exec.ExitError
+	if errors.As(err, &exit) && exit.ExitCode() == 3 {
+		return nil
+	}
+	return err
+}
+
 // launch starts the server, and returns a function that reports whether it is ready.
 func (m *machine) launch() (ready func() bool, err error) {
 	before, _ := os.ReadFile(m.log()) // there is none at the first start
@@ -307,13 +361,28 @@ func (m *machine) launch() (ready func() bool, err error) {
 func (m *machine) start() error {
 	m.w.floating.add(m)
 	ready, err := m.launch()
-	for ; err == nil && !ready(); time.Sleep(5 * time.Millisecond) {
+	for ; err == nil && !ready(); time.Sleep(logPoll) {
 		if !m.server.running() {
 			return violated("start", "the server of %s does not start: %s", m.name, tail(m.log(), 1))
 		}
 	}
 	return err
 }
+
+// intrude starts a server that must do no harm, and reports whether it got ready. That decides nothing: it only gets the time to do harm.
+func (m *machine) intrude() (bool, error) {
+	ready, err := m.launch()
+	if err != nil {
+		return false, err
+	}
+	for limit := time.Now().Add(10 * time.Second); !ready() && m.server.running() && time.Now().Before(limit); {
+		time.Sleep(logPoll)
+	}
+	return ready(), nil
+}
+
+// logPoll is the time between two looks at the log of a server that starts.
+const logPoll = 20 * time.Millisecond
 
 // stop ends the server with a signal. Its mounts go with it.
 func (m *machine) stop(s syscall.Signal) {
@@ -341,7 +410,7 @@ func (m *machine) frozen(fn func() error) error {
 }
 
 // routine matches what every start prints.
-var routine = regexp.MustCompile(`^$|listens beyond this machine|got a new directory|^mounted at|^(data|password|token|user|9p|nfs|nbd|drive|cluster|webdav|s3|console|rest|socket|stop) `)
+var routine = regexp.MustCompile(`^$|^  |not detached cleanly|metadata checkpoint|node is reachable|listens beyond this machine|got a new directory|^mounted at|^(data|password|token|user|9p|nfs|nbd|drive|cluster|webdav|s3|console|rest|socket|stop) `)
 
 // tail is the last n lines of a log, without the routine ones.
 func tail(name string, n int) string {

@@ -5,7 +5,6 @@ package model
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -167,12 +166,11 @@ func runChild(t *testing.T, r request) (o outcome) {
 		t.Fatal(err)
 	}
 	defer os.Remove(r.Root)
-	self, err := os.Executable()
-	in, jsonErr := json.Marshal(r)
-	if err := errors.Join(err, jsonErr); err != nil {
+	in, err := json.Marshal(r)
+	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(self)
+	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = []string{childEnv + "=1", "PATH=" + os.Getenv("PATH"), "HOME=" + r.Root, "GOGC=400",
 		"AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=" + bucketKey, "AWS_SECRET_ACCESS_KEY=" + bucketKey}
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr

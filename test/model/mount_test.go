@@ -113,17 +113,12 @@ func (m *mount) read(p string) (data []byte, err error) {
 	return data, err
 }
 
-func (m *mount) list(dir string) ([]string, error) {
-	return walk(dir, func(dir string) (list []entry, err error) {
-		err = m.at(dir, func(local string) error {
-			entries, err := os.ReadDir(local)
-			for _, e := range entries {
-				list = append(list, entry{e.Name(), e.IsDir()})
-			}
-			return err
-		})
-		return list, err
+func (m *mount) list(dir string) (files []string, err error) {
+	err = m.at("", func(root string) error {
+		files, err = localDir(root).list(dir)
+		return err
 	})
+	return files, err
 }
 
 // with calls fn with an open file, and syncs it if asked to.

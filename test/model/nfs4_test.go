@@ -39,6 +39,13 @@ func (f *floating) add(m *machine) {
 	}
 }
 
+// remove keeps the address from a machine that has left the cluster.
+func (f *floating) remove(m *machine) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.machines = except(f.machines, m)
+}
+
 func (f *floating) dial(ctx context.Context) (net.Conn, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 type operation struct {
 	name    string
 	feature string   // a story uses some of the features; empty: every story has it
-	weight  int      // how often the generator picks it, relative to the others; 0: only to begin or end a story, or in testdata
+	weight  int      // how often the generator picks it, relative to the others; 0: only where the plot has it, or in testdata
 	stores  []string // kinds of store that it applies to; nil: all
 	// door and via say which doors can be the step's; nil: it has none.
 	door, via func(door) bool
@@ -78,7 +78,13 @@ var operations = []operation{
 	{name: "user-quota", feature: "quotas", weight: 2, door: can[patcher], via: anyDoor, draw: drawOld, run: exceedUserQuota},
 	{name: "retention", feature: "retention", weight: 4, draw: drawRetention, run: setRetention},
 	{name: "put-below", feature: "retention", weight: 1, via: anyDoor, draw: drawRetained, run: putBelowRetained},
-	{name: "rotate-key", feature: "keys", weight: 1, run: rotateKey},
+
+	{name: "rotate-key", feature: "keys", weight: 1, draw: drawHow("", "prune"), run: rotateKey},
+	{name: "passwd", feature: "keys", weight: 1, run: changePassword},
+	{name: "kit", feature: "keys", weight: 1, run: saveKit},
+
+	{name: "overwrite", feature: "readers", weight: 3, door: can[putter], via: can[downloader], draw: drawOverwrite, run: overwrite},
+	{name: "overtake", feature: "readers", weight: 1, door: can[putter], via: can[downloader], draw: drawHow("", "range", "archive", "link"), run: overtake},
 
 	{name: "grant", feature: "users", weight: 5, draw: drawGrant, run: grant},
 	{name: "revoke", feature: "users", weight: 1, draw: drawHow("key", "user", "disable", "policy"), run: revoke},
@@ -99,12 +105,22 @@ var operations = []operation{
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
 	{name: "destroy", feature: "losses", weight: 2, stores: withDrives, draw: drawLoss, run: destroy},
 	{name: "lose-machine", feature: "losses", weight: 1, stores: []string{single, small, cloud, bucket}, run: loseMachine},
-	{name: "wreck", feature: "losses", stores: oneMachine, door: can[lister], draw: drawNode(""), run: wreck},
 	{name: "backup", feature: "rollbacks", weight: 3, draw: drawNode("running", "running", "off"), run: backUp},
 	{name: "rollback", feature: "rollbacks", weight: 3, draw: drawNode("kill", "stop"), run: rollBack},
 	{name: "drive-backup", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: backUpDrive},
 	{name: "drive-rollback", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: rollBackDrive},
 	{name: "clone-machine", feature: "rollbacks", weight: 1, stores: withDrives, draw: drawNode(""), run: cloneMachine},
+
+	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
+	{name: "full-disk", feature: "disasters", weight: 1, stores: withDrives, door: can[putter], draw: drawFullDisk, run: fullDisk},
+	{name: "wreck", feature: "disasters", stores: withDrives, door: canStore, via: can[lister], draw: drawWreck, run: wreck},
+	{name: "recover", feature: "disasters", door: canStore, via: can[lister], draw: drawRecovery, run: recoverStore},
+	{name: "add-drive", feature: "disasters", stores: oneMachine, draw: drawHow("", "rebalance"), run: addDrive},
+	{name: "add-node", feature: "disasters", stores: []string{cluster}, draw: drawHow("", "rebalance"), run: addNode},
+	{name: "old-disk", feature: "disasters", stores: oneMachine, run: returnOldDisk},
+	{name: "old-node", feature: "disasters", stores: []string{cluster}, run: returnOldNode},
+	{name: "newer-disk", feature: "disasters", stores: []string{single, small}, draw: drawHow(byKit, byRebuild), run: returnNewerDisk},
+	{name: "extract", feature: "extract", draw: drawExtract, run: extract},
 }
 
 func operationNamed(name string) (operation, bool) {
@@ -115,9 +131,13 @@ func operationNamed(name string) (operation, bool) {
 	return operations[i], true
 }
 
+func (op operation) appliesTo(kind string) bool {
+	return op.stores == nil || slices.Contains(op.stores, kind)
+}
+
 // perform runs a step if its store and its doors fit. A step may leave out via.
 func (op operation) perform(w *world, s step) error {
-	if w.wrecked || op.stores != nil && !slices.Contains(op.stores, w.kind) ||
+	if !op.appliesTo(w.kind) ||
 		op.door != nil && !fits(w.doors[s.door], op.door, s) ||
 		s.via != "" && (op.via == nil || !fits(w.doors[s.via], op.via, s)) {
 		return errSkip

@@ -4,12 +4,9 @@ package model
 
 import (
 	"errors"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -41,9 +38,11 @@ func end(w *world, m *machine, how string) error {
 // detachRemotes ends remote mounts, as before their server is rebuilt or replaced.
 func detachRemotes(w *world) { w.detach(func(m *mount) bool { return m.remote }) }
 
+func dropCaches(w *world) error { return post(w.front, "/v1/admin/evict", api.Evict{}) }
+
 // readBack reads everything from the drives, not from memory.
 func readBack(w *world) error {
-	if err := post(w.front, "/v1/admin/evict", api.Evict{}); err != nil {
+	if err := dropCaches(w); err != nil {
 		return err
 	}
 	return readAll(w, step{})
@@ -86,10 +85,8 @@ func destroy(w *world, s step) error {
 	if err := suffer(w, l, s.how == "off"); err != nil {
 		return violated("survival", "the status said that %s may be lost, but: %v", l.name(), err)
 	}
-	for _, d := range l.drives {
-		if err := replaceDrive(w, d); err != nil {
-			return err
-		}
+	if err := replaceDrives(w, l.drives); err != nil {
+		return err
 	}
 	awaitStatus(w, "the old drives are forgotten", func(s api.Status) bool { return len(s.Drives) == len(w.front.drives) })
 	return nil
@@ -111,7 +108,7 @@ func suffer(w *world, l loss, off bool) error {
 		}
 	}
 	if l.dataDir {
-		if err := rebuild(w, l.drives); err != nil {
+		if err := recoverOn(w, m, byRebuild, except(m.drives, l.drives...), len(l.drives) > 0); err != nil {
 			return err
 		}
 	}
@@ -123,41 +120,22 @@ func suffer(w *world, l loss, off bool) error {
 	return readBack(w)
 }
 
-// rebuild loses the data directory, and makes it again from the password and the drives that are left.
-func rebuild(w *world, lost []drive) error {
-	m := w.front
-	w.rebuilt = true
-	if err := newDisk(m.disk, w.dataDiskSize()); err != nil {
-		return err
-	}
-	args := []string{"fsck", "--rebuild", "--password-file", w.root + "/password"}
-	for _, d := range m.drives {
-		if !slices.Contains(lost, d) {
-			args = append(args, "--drive", d.path())
+// replaceDrives puts an empty disk, or the emptied bucket, in the place of each destroyed one.
+func replaceDrives(w *world, drives []drive) (err error) {
+	for _, d := range drives {
+		if d.bucket {
+			err = wipe(d.disk)
+		} else {
+			err = newDisk(d.disk, w.driveSize())
 		}
-	}
-	const problems = 3 // the exit code that says that drives are missing
-	var exit *exec.ExitError
-	if w.kind != bucket { // where the server itself fetches everything
-		if err := m.command(args...); err != nil && (len(lost) == 0 || !errors.As(err, &exit) || exit.ExitCode() != problems) {
+		if err != nil {
+			return err
+		}
+		if err := post(w.front, "/v1/admin/drives/replace", api.DriveReplace{Name: d.name, Path: d.path()}); err != nil {
 			return err
 		}
 	}
-	return errors.Join(os.MkdirAll(m.data(), 0o700), os.WriteFile(m.data()+"/password", []byte(w.secrets.password), 0o600))
-}
-
-// replaceDrive puts an empty disk, or the emptied bucket, in the place of a destroyed one.
-func replaceDrive(w *world, d drive) error {
-	var err error
-	if d.bucket {
-		err = wipe(d.disk)
-	} else {
-		err = newDisk(d.disk, w.driveSize())
-	}
-	if err != nil {
-		return err
-	}
-	return post(w.front, "/v1/admin/drives/replace", api.DriveReplace{Name: d.name, Path: d.path()})
+	return nil
 }
 
 // loseMachine loses the data directory. The drives have everything after a flush, and a bucket
@@ -173,10 +151,24 @@ func loseMachine(w *world, s step) error {
 	return suffer(w, loss{dataDir: true}, true)
 }
 
-// image copies a disk of a machine, while its server is "running" or "off".
-func image(w *world, m *machine, disk, how string) error {
-	w.images[disk] = disk + ".image"
-	save := func() error { return copyDisk(disk, w.images[disk]) }
+func saveImages(w *world, disks []string) (err error) {
+	for _, disk := range disks {
+		w.images[disk] = w.shelf(disk)
+		err = errors.Join(err, copyDisk(disk, w.images[disk]))
+	}
+	return err
+}
+
+func loadImages(w *world, disks []string) (err error) {
+	for _, disk := range disks {
+		err = errors.Join(err, copyDisk(w.images[disk], disk))
+	}
+	return err
+}
+
+// image copies disks of a machine, while its server is "running" or "off".
+func image(w *world, m *machine, disks []string, how string) error {
+	save := func() error { return saveImages(w, disks) }
 	if how != "off" {
 		return m.frozen(save)
 	}
@@ -187,11 +179,11 @@ func image(w *world, m *machine, disk, how string) error {
 	return start(w, m)
 }
 
-// restoreImage puts the old copy of a disk back while its machine is off. Nothing may be missing
+// restoreImage puts the old copy of disks back while their machine is off. Nothing may be missing
 // afterwards, and gc must not delete what the old copy does not know.
 // If mayAsk, the server may be read-only until the operator does what its status says.
-func restoreImage(w *world, m *machine, disk string, mayAsk bool) error {
-	if err := copyDisk(w.images[disk], disk); err != nil {
+func restoreImage(w *world, m *machine, disks []string, mayAsk bool) error {
+	if err := loadImages(w, disks); err != nil {
 		return err
 	}
 	if err := start(w, m); err != nil {
@@ -234,6 +226,7 @@ func followAdvice(w *world, m *machine, advice string) error {
 	command, _, _ = strings.Cut(command, "'")
 	offline := strings.Contains(advice, "stop this server")
 	if offline {
+		command += " --config " + m.config()
 		m.stop(syscall.SIGTERM)
 	}
 	if err := m.command(strings.Fields(strings.ReplaceAll(command, `"`, ""))...); err != nil {
@@ -248,7 +241,7 @@ func followAdvice(w *world, m *machine, advice string) error {
 
 func backUp(w *world, s step) error {
 	w.rebuilt = false
-	return image(w, w.node(s), w.node(s).disk, s.how)
+	return image(w, w.node(s), w.node(s).disks(), s.how)
 }
 
 // rollBack restores a data directory. On a single machine, the drives have the newest metadata
@@ -273,10 +266,10 @@ func rollBack(w *world, s step) error {
 		m.stop(syscall.SIGTERM)
 	}
 	// Background work may have followed the flush, and a rebuild begins another history.
-	return restoreImage(w, m, m.disk, s.how == "kill" || w.rebuilt)
+	return restoreImage(w, m, m.disks(), s.how == "kill" || w.rebuilt)
 }
 
-func backUpDrive(w *world, s step) error { return image(w, w.front, w.diskOf(s.name), s.how) }
+func backUpDrive(w *world, s step) error { return image(w, w.front, []string{w.diskOf(s.name)}, s.how) }
 
 // rollBackDrive restores a drive from an older image, if the status says that it may be lost.
 func rollBackDrive(w *world, s step) error {
@@ -295,18 +288,35 @@ func rollBackDrive(w *world, s step) error {
 		signal = syscall.SIGTERM // an image from the last seconds before a crash is not noticed: docs/guides/rollback.md
 	}
 	w.front.stop(signal)
-	return restoreImage(w, w.front, disk, false)
+	return restoreImage(w, w.front, []string{disk}, false)
 }
 
-// cloneMachine starts a copy of a running machine beside it. The copy reaches the same drives,
-// unless they are in its data directory. It may refuse to start; the original must go on unharmed.
+// copyMachine makes a machine with copies of the disks of a running one.
+func copyMachine(w *world, m *machine) (*machine, error) {
+	drives := slices.DeleteFunc(slices.Clone(m.drives), func(d drive) bool { return d.builtin })
+	if w.kind == cluster {
+		for i := range drives {
+			drives[i].disk = w.shelf(drives[i].disk + ".clone")
+		}
+	}
+	twin, err := newMachine(w, drives)
+	if err != nil {
+		return nil, err
+	}
+	return twin, m.frozen(func() (err error) {
+		for i, disk := range m.disks() {
+			err = errors.Join(err, copyDisk(disk, twin.disks()[i]))
+		}
+		return err
+	})
+}
+
+// cloneMachine starts a copy of a running machine beside it. The copy of a single server reaches
+// the same drives. It may refuse to start; the original must go on unharmed.
 func cloneMachine(w *world, s step) error {
 	m := w.node(s)
-	twin, err := newMachine(w, m.drives)
+	twin, err := copyMachine(w, m)
 	if err != nil {
-		return err
-	}
-	if err := m.frozen(func() error { return copyDisk(m.disk, twin.disk) }); err != nil {
 		return err
 	}
 	newer := func(salt int) error { // in a segment that the copy does not know
@@ -318,15 +328,11 @@ func cloneMachine(w *world, s step) error {
 	if err := newer(1); err != nil {
 		return err
 	}
-	ready, err := twin.launch()
+	ready, err := twin.intrude()
 	if err != nil {
 		return err
 	}
-	// Whether it gets ready decides nothing: it only gets the time to do harm.
-	for limit := time.Now().Add(10 * time.Second); !ready() && twin.server.running() && time.Now().Before(limit); {
-		time.Sleep(5 * time.Millisecond)
-	}
-	if ready() && w.kind != cluster {
+	if ready && w.kind != cluster {
 		_ = post(twin, "/v1/admin/gc", api.GC{Now: true}) // it should refuse
 	}
 	err = errors.Join(newer(2), readBack(w))

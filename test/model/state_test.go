@@ -12,10 +12,11 @@ import (
 
 // The directories at the root, each of which is an S3 bucket, and the file that NBD serves.
 const (
-	versionsDir = "/versions" // may keep versions; has no subdirectories
-	quotaDir    = "/quota"    // may have a quota; has no subdirectories
-	diskPath    = "/.nbd/disk"
-	diskSize    = 1 << 20
+	versionsDir  = "/versions" // may keep versions; has no subdirectories
+	quotaDir     = "/quota"    // may have a quota; has no subdirectories
+	snapshotsDir = "/.strake/snapshots/"
+	diskPath     = "/.nbd/disk"
+	diskSize     = 1 << 20
 )
 
 var (
@@ -30,6 +31,7 @@ type file struct {
 	unsynced bool // written without fsync: a crash may lose that
 	charged  bool // has had a name in quotaDir, so that its quota may apply
 	writer   writer
+	chunks   []string // ids; only of a file in a snapshot, which the store does not explain later
 }
 
 // writer is who last wrote a file. That decides whether a mount keeps it as a version.
@@ -81,6 +83,17 @@ func newState(copies string) *state {
 		tree:      tree{files: map[string]*file{}, policies: map[string]string{"/": copies}, versions: map[string][]noncurrent{}},
 		snapshots: map[string]tree{}, trash: map[string]trashed{}, etags: map[string][]byte{},
 	}
+}
+
+// withSnapshots is the files of the volume and of its snapshots, by their paths at a door.
+func (s *state) withSnapshots() map[string]*file {
+	all := maps.Clone(s.files)
+	for name, t := range s.snapshots {
+		for p, f := range t.files {
+			all[snapshotsDir+name+p] = f
+		}
+	}
+	return all
 }
 
 // clone copies the tree with its hard links.

@@ -20,11 +20,22 @@ func awaitStatus(w *world, what string, wanted func(api.Status) bool) (status ap
 			return err
 		}
 		if r := status.Redundancy; r.State == api.RedundancyCounting || r.Behind || !wanted(status) {
-			return fmt.Errorf("redundancy %+v, backlog %+v, problems %q", r, status.Backlog, status.Problems)
+			return fmt.Errorf("problems %q, redundancy %+v, backlog %+v", status.Problems, r, status.Backlog)
 		}
 		return nil
 	})
 	return status
+}
+
+func explain(w *world, p string) (api.Explain, error) {
+	return get[api.Explain](w, "/v1/admin/explain", api.PathReq{Path: p})
+}
+
+func chunksOf(file api.Explain) (ids []string) {
+	for _, e := range file.Extents {
+		ids = append(ids, e.Chunk)
+	}
+	return ids
 }
 
 // complete waits until the status says that all copies are written. Then every file must have
@@ -41,7 +52,7 @@ func complete(w *world, _ step) error {
 	}
 	blobs := map[string]string{}
 	for _, p := range sorted(w.files) {
-		file, err := get[api.Explain](w, "/v1/admin/explain", api.PathReq{Path: p})
+		file, err := explain(w, p)
 		if err != nil {
 			return err
 		}
@@ -55,6 +66,15 @@ func complete(w *world, _ step) error {
 		}
 	}
 	return nil
+}
+
+// awaitHealth waits until the status has no complaint. Then the copies must be on the disks, and read back.
+func awaitHealth(w *world) error {
+	if err := complete(w, step{}); err != nil {
+		return err
+	}
+	awaitStatus(w, "the store is healthy", func(s api.Status) bool { return s.Health == api.HealthOK })
+	return readBack(w)
 }
 
 // checkPromise wants the status not to say that any disk or node may fail while a policy keeps
@@ -117,11 +137,7 @@ func (l loss) name() string {
 	case l.dataDir:
 		return "data"
 	}
-	var names []string
-	for _, d := range l.drives {
-		names = append(names, d.name)
-	}
-	return strings.Join(names, "+")
+	return strings.Join(driveNames(l.drives), "+")
 }
 
 // survivable are the losses that the status says a single machine would survive now, by its
@@ -158,5 +174,5 @@ func expendableNodes(w *world) ([]*machine, error) {
 			expendable[f.Name] = expendable[f.Name] || f.Kind == api.LossNode && f.Survives && !f.Stops
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(w.nodes), func(m *machine) bool { return !expendable[m.name] }), err
+	return slices.DeleteFunc(slices.Clone(w.nodes), func(m *machine) bool { return !expendable[m.member] }), err
 }

@@ -20,6 +20,7 @@ type step struct {
 	to   string
 	name string // of a snapshot, drive, policy or kind of store
 	how  string // a variant of the operation
+	keys string // what opens the keyring of a new store: "file", or by default a password
 	off  int    // bytes
 	size int    // bytes
 	salt int    // chooses the content: see content
@@ -39,7 +40,7 @@ func (s *step) fields() []field {
 	return []field{
 		{key: "door", text: &s.door}, {key: "path", text: &s.path}, {key: "to", text: &s.to}, {key: "name", text: &s.name},
 		{key: "how", text: &s.how}, {key: "off", number: &s.off}, {key: "size", number: &s.size},
-		{key: "salt", number: &s.salt}, {key: "n", number: &s.n}, {key: "via", text: &s.via},
+		{key: "salt", number: &s.salt}, {key: "n", number: &s.n}, {key: "via", text: &s.via}, {key: "keys", text: &s.keys},
 	}
 }
 

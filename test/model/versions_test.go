@@ -122,6 +122,23 @@ func pruneVersions(w *world, s step) error {
 	return look(w, s.via, s.path)
 }
 
+// deleteNoncurrent deletes the old versions of all paths without reading them.
+func deleteNoncurrent(w *world) error {
+	for _, p := range sorted(w.versions) {
+		list, err := s3Door{w}.versions(p)
+		for _, v := range slices.Backward(list) {
+			if !v.IsLatest {
+				err = errors.Join(err, s3Door{w}.remove(v.target()))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	clear(w.versions)
+	return nil
+}
+
 // undoVersion deletes versions from the latest on, until an older content is the file again.
 func undoVersion(w *world, s step) error {
 	list, err := checkVersions(w, s.path)

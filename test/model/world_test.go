@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -26,7 +27,7 @@ const (
 	small   = "small"   // the same on disks that a story can fill
 	cloud   = "cloud"   // the same as single, but the cold drive is a bucket
 	bucket  = "bucket"  // everything is in a bucket, and the data directory is a cache
-	cluster = "cluster" // three voters, each with a drive in its data directory
+	cluster = "cluster" // three voters, each with a drive: the first in its data directory
 )
 
 // world is the real store of a story, and the model of it.
@@ -40,14 +41,19 @@ type world struct {
 	front     *machine     // the node that mounts and commands use
 	turn      atomic.Int64 // of nextNode
 	floating  floating
-	machines  int // made so far
+	midway    func() // runs once, between the header and the body of the next HTTP response
+	machines  int    // made so far
 	doors     map[string]door
 	userMount *mount
 	processes processes
 	waiting   waiting
 	secrets   secrets
 	rebuilt   bool              // the metadata, since the last backup of the data directory
-	wrecked   bool              // data was lost on purpose, and no further step applies
+	keyFile   string            // opens the keyring; empty: a password does
+	hasKit    bool              // in the file kitFile
+	fresh     int               // contents that freshContent has made
+	oldDisk   *drive            // copy of the last disk that a single server lost, and has replaced since
+	oldNode   *machine          // the last node that the cluster lost, and has removed since; its disks are in images
 	images    map[string]string // directory with an old copy, by mount point of the disk
 }
 
@@ -77,7 +83,7 @@ func (w *world) nextNode() *machine {
 // await waits until ready returns nil. The timeout of the step bounds that.
 func (w *world) await(what string, ready func() error) {
 	defer w.waiting.text.Store(nil)
-	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	for pause := 5 * time.Millisecond; ; pause = min(pause*3/2, 500*time.Millisecond) {
 		err := ready()
 		if err == nil {
 			return
@@ -115,23 +121,41 @@ func (w *world) dataDiskSize() int {
 
 // newDrive makes a drive on a new disk.
 func (w *world) newDrive(name, tier string) (drive, error) {
-	d := drive{name: name, tier: tier, disk: w.diskOf(name), bucket: w.kind == cloud && tier == "cold"}
+	d := drive{name: name, tier: tier, disk: w.root + "/disk-" + strings.ReplaceAll(name, "/", "-"), bucket: w.kind == cloud && tier == "cold"}
 	if d.bucket {
 		return d, serveBucket(w, d.disk)
 	}
 	return d, newDisk(d.disk, w.driveSize())
 }
 
-// diskOf is the mount point of the disk that a drive of the store is on.
+// drives are those of all nodes.
+func (w *world) drives() (all []drive) {
+	for _, m := range w.nodes {
+		all = append(all, m.drives...)
+	}
+	return all
+}
+
+// drivesNamed are the drives in a list such as "a+c".
+func (w *world) drivesNamed(names string) []drive {
+	return slices.DeleteFunc(w.drives(), func(d drive) bool { return !slices.Contains(strings.Split(names, "+"), d.name) })
+}
+
+// diskOf is the directory that has the files of a drive.
 func (w *world) diskOf(name string) string {
-	if w.kind != cluster {
-		return w.root + "/disk-" + name
+	if found := w.drivesNamed(name); len(found) > 0 {
+		return found[0].disk
 	}
-	node, _, ok := strings.Cut(name, "/")
-	if !ok { // the drive that the store had before it became a cluster
-		node = "n1"
-	}
-	return w.root + "/" + node
+	return w.root + "/disk-" + name
+}
+
+// shelf is a directory for the copy of a disk. It is too deep for 'strake recover' to find.
+func (w *world) shelf(name string) string { return w.root + "/shelf/of/disks/" + filepath.Base(name) }
+
+// freshContent fills a segment, and shares no chunk with any file.
+func (w *world) freshContent() []byte {
+	w.fresh++
+	return content(40_000+w.fresh, 600_000)
 }
 
 // get asks the node that clients use.
@@ -177,6 +201,9 @@ func makeStore(w *world, s step) error {
 		return errSkip
 	}
 	w.kind, w.images = s.name, map[string]string{}
+	if s.keys == "file" {
+		w.keyFile = w.root + "/key"
+	}
 	if err := makeFirstMachine(w); err != nil {
 		return err
 	}
@@ -220,18 +247,20 @@ func makeFirstMachine(w *world) error {
 		return err
 	}
 	w.nodes = []*machine{w.front}
+	if w.kind == cluster {
+		w.front.drives = []drive{{name: "main", tier: "hot", disk: w.front.data() + "/drives/main", builtin: true}}
+	}
 	if err := w.front.start(); err != nil {
 		return err
 	}
 	token, err1 := os.ReadFile(w.front.data() + "/token")
-	password, err2 := os.ReadFile(w.front.data() + "/password")
-	credentials, err3 := os.ReadFile(w.front.data() + "/credentials")
+	credentials, err2 := os.ReadFile(w.front.data() + "/credentials")
 	key := regexp.MustCompile(`(?s)key_id *= *(\S+).*secret_access_key *= *(\S+)`).FindStringSubmatch(string(credentials))
-	if err := errors.Join(err1, err2, err3); err != nil || key == nil {
+	if err := errors.Join(err1, err2); err != nil || key == nil {
 		return fmt.Errorf("the secrets of the first start cannot be read: %w", err)
 	}
-	w.secrets = secrets{token: strings.TrimSpace(string(token)), keyID: key[1], secretKey: key[2], password: string(password)}
-	return errors.Join(os.WriteFile(w.root+"/token", token, 0o600), os.WriteFile(w.root+"/password", password, 0o600))
+	w.secrets = secrets{token: strings.TrimSpace(string(token)), keyID: key[1], secretKey: key[2]}
+	return errors.Join(os.WriteFile(w.root+"/token", token, 0o600), w.copyPassword(w.front))
 }
 
 // batch does one operation of the REST door's batches.

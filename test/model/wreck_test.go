@@ -3,8 +3,10 @@
 package model
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"syscall"
@@ -13,53 +15,176 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// wreck destroys a drive whatever the status says, which ends the story. The files that cannot
-// be read then must be just those that were named: before by 'drive only' and by a drill, and
-// afterwards as lost.
+// giveUp is the variant of a disaster in which the operator removes the dead drives with --lose before restoring the files.
+const giveUp = "lose"
+
+// wreck destroys the drives s.name, or in a cluster node s.n, whatever the status says. See restore for what follows.
 func wreck(w *world, s step) error {
-	if err := complete(w, s); err != nil { // so that nothing moves between the questions
-		return err
+	m, dead := w.node(s), w.drivesNamed(s.name)
+	if w.kind == cluster {
+		dead = m.drives
 	}
-	d := w.front.drives[s.n%len(w.front.drives)]
-	only, err := get[api.LostFiles](w, "/v1/admin/drives/only", api.DriveOnlyReq{Name: d.name, Limit: 1000})
+	if len(dead) == 0 {
+		return errSkip
+	}
+	expected, err := prepareLoss(w, dead)
 	if err != nil {
 		return err
 	}
-	drilled, err := drill(w, d)
+	if w.kind == cluster {
+		err = loseNode(w, m)
+	} else {
+		m.stop(syscall.SIGKILL)
+		err = errors.Join(loseDrives(w, dead), start(w, m))
+	}
 	if err != nil {
 		return err
 	}
-	w.wrecked = true
-	w.front.stop(syscall.SIGKILL)
-	if err := errors.Join(wipe(d.disk), start(w, w.front)); err != nil {
-		return err
-	}
-	lost, err := get[api.LostFiles](w, "/v1/admin/lost", api.LostReq{Limit: 1000})
-	if err != nil {
-		return err
-	}
-	for _, p := range sorted(w.files) {
-		named := func(f api.LostFile) bool { return f.Path == p && !f.Trashed }
-		predicted := slices.ContainsFunc(only.Files, named)
-		// A drill reports a file under one of its names.
-		inDrill := slices.ContainsFunc(w.names(w.files[p]), func(name string) bool { return slices.Contains(drilled, name) })
-		if after := slices.ContainsFunc(lost.Files, named); predicted != after || predicted != inDrill {
-			return violated("lost", "is %s lost with drive %s? 'drive only' said %v, the drill %v, and the list of lost files says %v", p, d.name, predicted, inDrill, after)
+	return restore(w, s, expected, s.how == giveUp)
+}
+
+// loseDrives wipes drives of a stopped single server. A copy of one stays for returnOldDisk.
+func loseDrives(w *world, dead []drive) (err error) {
+	for _, d := range dead {
+		if !d.bucket {
+			w.oldDisk = &drive{tier: d.tier, disk: w.shelf("old")}
+			err = errors.Join(err, copyDisk(d.disk, w.oldDisk.disk))
 		}
-		if !predicted {
-			if err := compare(w.doors["rest"], "rest", p, w.files[p]); err != nil {
-				return err
+		delete(w.images, d.disk)
+		err = errors.Join(err, wipe(d.disk))
+	}
+	return err
+}
+
+// damage is what the loss of some drives does to the files.
+type damage struct {
+	drives []drive
+	chunks map[string][]string // ids of the chunks that are lost, by the paths of withSnapshots that need any
+	// lingering are paths in chunks that a drill reads all the same: their chunks have moved, and the old segment waits for gc.delay.
+	lingering map[string]bool
+}
+
+// prepareLoss brings the store to rest, so that no data moves before the drives are destroyed, and works out
+// the damage from the files on the other disks. A drill and 'drive only' must predict the same.
+func prepareLoss(w *world, dead []drive) (damage, error) {
+	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}}
+	if err := errors.Join(complete(w, step{}), post(w.front, "/v1/admin/gc", api.GC{})); err != nil {
+		return d, err
+	}
+	awaitJobs(w)
+	if err := errors.Join(complete(w, step{}), flush(w, step{})); err != nil || len(dead) == 0 {
+		return d, err
+	}
+	blobs := map[string]string{}
+	for p := range w.files {
+		file, err := explain(w, p)
+		if err != nil {
+			return d, err
+		}
+		for _, segment := range file.Segments {
+			if spare(w, segment, dead, blobs) < 0 {
+				for _, e := range file.Extents {
+					if e.Segment == segment.ID {
+						d.chunks[p] = append(d.chunks[p], e.Chunk)
+					}
+				}
 			}
-		} else if _, err := w.doors[s.door].read(p); err == nil && w.doors[s.door].reaches(p) {
-			return violated("lost", "%s is called lost with drive %s, but %s reads it", p, d.name, s.door)
+		}
+	}
+	return d, d.checkPredictions(w)
+}
+
+func awaitJobs(w *world) {
+	w.await("no job runs", func() error {
+		list, err := get[api.Jobs](w, "/v1/admin/jobs", api.Empty{})
+		for _, j := range list.Jobs {
+			if j.State == "queued" || j.State == "running" {
+				return fmt.Errorf("%+v", j)
+			}
+		}
+		return err
+	})
+}
+
+// spare is how many disks besides the dead ones a segment can lose; -1 if it cannot be read. For blobs, see strengthOnDisks.
+func spare(w *world, segment api.ExplainSegment, dead []drive, blobs map[string]string) int {
+	segment.Copies = slices.Clone(segment.Copies)
+	for i, c := range segment.Copies {
+		segment.Copies[i].Drives = except(c.Drives, driveNames(dead)...)
+	}
+	n := -1
+	for _, disks := range strengthOnDisks(w, segment, blobs) {
+		n += disks
+	}
+	return n
+}
+
+func (d damage) checkPredictions(w *world) error {
+	drilled, err := drill(w, d.drives)
+	if err != nil {
+		return err
+	}
+	for p, f := range w.files {
+		// A drill reports a file under one of its names.
+		named := slices.ContainsFunc(w.names(f), func(name string) bool { return slices.Contains(drilled, name) })
+		if named && d.chunks[p] == nil {
+			return violated("lost", "the drill loses %s with %v, but other disks have it", p, driveNames(d.drives))
+		}
+		d.lingering[p] = !named && d.chunks[p] != nil
+	}
+	if len(d.drives) > 1 {
+		return nil
+	}
+	only, err := get[api.LostFiles](w, "/v1/admin/drives/only", api.DriveOnlyReq{Name: d.drives[0].name, Limit: 1000})
+	if err != nil {
+		return err
+	}
+	return d.checkList(w, "'drive only'", only)
+}
+
+// checkList wants a list to name the damaged files of the volume, and no others.
+func (d damage) checkList(w *world, source string, list api.LostFiles) error {
+	for _, p := range sorted(w.files) {
+		named := slices.ContainsFunc(list.Files, func(f api.LostFile) bool { return f.Path == p && !f.Trashed })
+		if lost := d.chunks[p] != nil; named != lost {
+			return violated("lost", "is %s lost with %v? The disks say %v, and %s says %v", p, driveNames(d.drives), lost, source, named)
 		}
 	}
 	return nil
 }
 
-// drill returns the paths that a drill would lose with a drive.
-func drill(w *world, d drive) (paths []string, err error) {
-	req := api.Drill{DrillLoss: api.DrillLoss{Without: []string{d.name}, Alone: true}, All: true}
+// addSnapshots adds the files of snapshots that a list names. All their chunks count as lost.
+func (d damage) addSnapshots(w *world, list api.LostFiles) {
+	files := w.withSnapshots()
+	for _, lost := range list.Files {
+		if f := files[lost.Path]; f != nil && lost.Snapshot != "" {
+			d.chunks[lost.Path] = f.chunks
+		}
+	}
+}
+
+// checkReads wants the damaged files to fail through the door via, if there is one, and all others to be intact.
+func (d damage) checkReads(w *world, via string) error {
+	files := w.withSnapshots()
+	for _, p := range sorted(files) {
+		if d.chunks[p] == nil || d.lingering[p] {
+			if err := compare(restDoor{w}, "rest", p, files[p]); err != nil {
+				return err
+			}
+		} else if door := w.doors[via]; door != nil && door.reaches(p) {
+			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
+			cached := isMount(via) || w.kind == cluster || w.files[p] == nil
+			if data, err := door.read(p); isMissing(err) || err == nil && (!cached || !bytes.Equal(data, files[p].data)) {
+				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
+			}
+		}
+	}
+	return nil
+}
+
+// drill returns the paths that a drill would lose with some drives.
+func drill(w *world, without []drive) (paths []string, err error) {
+	req := api.Drill{DrillLoss: api.DrillLoss{Without: driveNames(without), Alone: true}, All: true}
 	err = client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/drill", req, func(e api.DrillEvent) error {
 		if e.File != nil && !e.File.Trashed {
 			paths = append(paths, e.File.Path)

@@ -1,5 +1,5 @@
 # What changes a file recalls its delegation, also one that was reclaimed: the client of NFSv4 reads from its memory until then.
-store name=single
+store name=single keys=file
 put door=rest path=/one/f size=5000 salt=1
 create door=nfs4 path=/one/g size=300000 salt=2
 put door=s3 path=/two/f size=70000 salt=3

@@ -1,5 +1,5 @@
 # A user reaches what her policy allows now, also through a mount that stays connected.
-store name=single how=hot:2
+store name=single how=hot:2 keys=file
 put door=rest path=/one/f size=100 salt=1
 put door=rest path=/two/f size=100 salt=2
 grant path=/one

@@ -1,5 +1,5 @@
 # A file that another door puts over a versioned object does not repeat a version id.
-store name=single how=hot:2
+store name=single how=hot:2 keys=file
 version-put path=/versions/f size=100 salt=1 via=nfs
 versioning
 version-put path=/versions/f size=100 salt=3 via=rest

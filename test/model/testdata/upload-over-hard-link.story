@@ -1,5 +1,5 @@
 # An upload replaces one name, however small it is: the other hard links keep their content.
-store name=single how=hot:2
+store name=single how=hot:2 keys=file
 put door=rest path=/one/f size=5000 salt=1
 link door=rest path=/one/f to=/two/f
 link door=rest path=/one/f to=/two/g

@@ -1,5 +1,5 @@
 # Every door keeps the version that it replaces, renames or deletes, also for a user who may destroy none.
-store name=single how=hot:2
+store name=single how=hot:2 keys=file
 versioning
 grant path=/versions
 version-put path=/versions/f size=100 salt=1 via=rest

@@ -1,0 +1,48 @@
+//go:build linux
+
+package model
+
+import (
+	"github.com/strakefs/strake/internal/core/api"
+)
+
+// addDrive gives a single server another hot drive.
+func addDrive(w *world, s step) error {
+	d, err := w.newDrive(w.nextDriveName(), "hot")
+	if err != nil {
+		return err
+	}
+	if err := attachDrive(w, d); err != nil {
+		return err
+	}
+	return rebalance(w, s)
+}
+
+func (w *world) nextDriveName() string { return string(rune('a' + len(w.front.drives))) }
+
+func attachDrive(w *world, d drive) error {
+	w.front.drives = append(w.front.drives, d)
+	return post(w.front, "/v1/admin/drives", api.DriveAdd{Name: d.name, Path: d.path(), Tier: d.tier, Reserve: 2 << 20})
+}
+
+// addNode gives a cluster a fourth node, which does not vote.
+func addNode(w *world, s step) error {
+	if len(w.nodes) > voters {
+		return errSkip
+	}
+	if err := grow(w, voters+1); err != nil {
+		return err
+	}
+	return rebalance(w, s)
+}
+
+// rebalance moves old data to new drives if the step says so.
+func rebalance(w *world, s step) error {
+	if s.how != "rebalance" {
+		return nil
+	}
+	if err := runJob(w, "rebalance"); err != nil {
+		return err
+	}
+	return readBack(w)
+}
