@@ -101,9 +101,16 @@ func (m *Manager) checkHealth(ctx context.Context, last map[fsapi.DriveID]drive.
 	m.Table.Versioning.check(ctx)
 }
 
-// retryOpen tries to open a drive that is not open.
+// retryOpen tries to open a drive that is not open, unless it has been changed or removed since rec was read:
+// the attempt would put the old record back into the table.
 func (m *Manager) retryOpen(ctx context.Context, rec meta.DriveRecord) {
-	if m.tryStart(ctx, rec, ProbeTimeout) == nil {
+	m.Table.mu.Lock()
+	due := m.Table.recs[rec.ID] == rec && m.Table.opening[rec.ID] != rec
+	if due {
+		m.Table.beginOpenLocked(rec)
+	}
+	m.Table.mu.Unlock()
+	if due && m.awaitOpen(ctx, rec, ProbeTimeout) == nil {
 		m.Changed()
 	}
 }

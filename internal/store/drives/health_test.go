@@ -129,3 +129,24 @@ func TestRefusedDriveBacksOff(t *testing.T) {
 		t.Errorf("the place came back and was not looked at: %v", err)
 	}
 }
+
+// The health loop lists the drives to retry before it tries them, and a command may come between.
+func TestRetryLeavesRemovedDrive(t *testing.T) {
+	ctx, root := t.Context(), t.TempDir()
+	cfg := config.Default()
+	cfg.Data.Dir = filepath.Join(root, "data")
+	cfg.Drives = []config.Drive{{Name: "a", Path: filepath.Join(root, "a"), Tier: "hot"}, {Name: "b", Path: filepath.Join(root, "b"), Tier: "hot"}}
+	n, err := openRig(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close(context.Background())
+	listed, _ := n.Table.Record(n.Table.ByName("b"))
+	if _, err := n.Forget(ctx, listed.ID); err != nil {
+		t.Fatal(err)
+	}
+	n.retryOpen(ctx, listed)
+	if n.Table.Recorded(listed.ID) {
+		t.Error("the retry has put the removed drive back")
+	}
+}

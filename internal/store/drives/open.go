@@ -306,12 +306,20 @@ func errNoResponse(rec *meta.DriveRecord) error {
 // startWithin is Start with a timeout. The goroutine that waits for a hung place cannot be
 // cancelled: it opens the drive when the place returns, unless the record has changed by then.
 func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) error {
-	timedOut := errNoResponse(&rec)
 	m.Table.mu.Lock()
-	m.Table.opening[rec.ID] = rec
-	m.Table.recs[rec.ID] = rec
-	m.Table.errs[rec.ID] = timedOut
+	m.Table.beginOpenLocked(rec)
 	m.Table.mu.Unlock()
+	return m.awaitOpen(ctx, rec, timeout)
+}
+
+// beginOpenLocked records a drive as not answering, until the awaitOpen that must follow knows better.
+func (t *Table) beginOpenLocked(rec meta.DriveRecord) {
+	t.opening[rec.ID] = rec
+	t.recs[rec.ID] = rec
+	t.errs[rec.ID] = errNoResponse(&rec)
+}
+
+func (m *Manager) awaitOpen(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) error {
 	done := make(chan error, 1)
 	go func() {
 		err := m.startIf(context.WithoutCancel(ctx), rec, true)
@@ -328,7 +336,7 @@ func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout
 	case <-ctx.Done():
 	case <-m.n.Clock.After(timeout):
 	}
-	return timedOut
+	return errNoResponse(&rec)
 }
 
 // opened is an open drive with its health watcher. unclean is set if it was not detached cleanly.
