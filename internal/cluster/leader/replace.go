@@ -91,6 +91,9 @@ func (r replacer) freeName(ctx context.Context, m member.Member, rec meta.DriveR
 }
 
 func (r replacer) forgetIfEmpty(ctx context.Context, rec meta.DriveRecord) error {
+	if err := r.ns.o.Upkeep().ReleaseDead(ctx, rec.ID); err != nil {
+		return err
+	}
 	held, _, err := r.ns.o.Upkeep().HeldBy(ctx, rec.ID)
 	if err == nil && held == 0 {
 		_, err = r.ns.o.Drives().Forget(ctx, rec.ID)

@@ -29,7 +29,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", req.Name)
 	}
-	held, bytes, err := h.upkeep.HeldBy(ctx, id)
+	held, _, err := h.upkeep.HeldBy(ctx, id)
 	if err != nil {
 		return api.Drive{}, err
 	}
@@ -63,15 +63,16 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		if lost > 0 {
 			h.log.Warn("data was given up with a drive: 'strake fsck --online' names the files", "drive", req.Name, "segments", lost, "bytes", bytes)
 		}
-		if held, _, err = h.upkeep.HeldBy(ctx, id); err != nil {
-			return d, err
-		}
-		if held == 0 {
-			d, err = h.forget(ctx, id)
-			d.Note = problem.Lines(d.Note, drives.GivenUpText(&only, retained))
-			return d, err
-		}
 		d.Note = drives.GivenUpText(&only, retained)
+	}
+	held, bytes, err := h.upkeep.HeldBy(ctx, id)
+	if err != nil {
+		return d, err
+	}
+	if held == 0 {
+		d, err = h.forget(ctx, id)
+		d.Note = problem.Lines(d.Note, drives.GivenUpText(&only, retained))
+		return d, err
 	}
 	d.Error = fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
 	if why := h.LastFailure(ctx, id); why != "" {
@@ -119,6 +120,11 @@ func (h *Drives) Leave(ctx context.Context, name string, st drive.State) (api.Dr
 	}
 	if err := h.manager.SetState(ctx, id, st); err != nil {
 		return api.Drive{}, err
+	}
+	if st == drive.Retired {
+		if err := h.upkeep.ReleaseDead(ctx, id); err != nil {
+			return api.Drive{}, err
+		}
 	}
 	return h.describeDrive(ctx, id)
 }
