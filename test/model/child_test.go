@@ -3,6 +3,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -70,7 +73,7 @@ func play(w *world, steps iter.Seq[step], r request) outcome {
 		select {
 		case err = <-done:
 		case <-time.After(r.Timeout):
-			err = violated("hang", "no end after %v%s", r.Timeout, w.waiting.String())
+			err = violated("hang", "no end after %v%s", r.Timeout, cmp.Or(w.waiting.String(), " in "+stepStack()))
 		}
 		if errors.Is(err, errSkip) {
 			continue
@@ -86,6 +89,17 @@ func play(w *world, steps iter.Seq[step], r request) outcome {
 		}
 	}
 	return outcome{Story: took.String()}
+}
+
+// stepStack is the lines of this package at which the running step is, the innermost first.
+func stepStack() string {
+	stacks := make([]byte, 1<<20)
+	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+		if strings.Contains(stack, "operation.perform") {
+			return strings.Join(regexp.MustCompile(`\w+_test\.go:\d+`).FindAllString(stack, -1), ", ")
+		}
+	}
+	return "no step"
 }
 
 // isolate prepares the namespaces of the child process: a tmpfs at root, and a bridge without a way out.

@@ -3,7 +3,8 @@
 // A story is a list of steps, one a line: file operations through every door, changes of
 // policies, snapshots, versions and quotas, and what operators do to machines and disks. The
 // real program runs each step, and the model says what every door must show afterwards. Some
-// steps ask the status what would survive, destroy that, and read everything back.
+// steps ask the status what would survive, destroy that, and read everything back. Others
+// destroy more than that: the store is recovered, gets the lost content again, and goes on.
 //
 // A seed generates a story. A step that does not apply in the state it meets is skipped, so
 // every part of a story is a story, and a failing one shrinks by dropping lines.

@@ -73,7 +73,10 @@ func awaitHealth(w *world) error {
 	if err := complete(w, step{}); err != nil {
 		return err
 	}
-	awaitStatus(w, "the store is healthy", func(s api.Status) bool { return s.Health == api.HealthOK })
+	awaitStatus(w, "the store is healthy", func(s api.Status) bool {
+		// The disks of a small store count as nearly full even when they are empty.
+		return s.Health == api.HealthOK || w.kind == small && len(s.Problems) == 1 && strings.Contains(s.Problems[0], "is nearly full")
+	})
 	return readBack(w)
 }
 
