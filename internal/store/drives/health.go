@@ -107,7 +107,7 @@ func (m *Manager) retryOpen(ctx context.Context, rec meta.DriveRecord) {
 	m.Table.mu.Lock()
 	due := m.Table.recs[rec.ID] == rec && m.Table.opening[rec.ID] != rec
 	if due {
-		m.Table.beginOpenLocked(rec)
+		beginOpenLocked(m.Table, rec)
 	}
 	m.Table.mu.Unlock()
 	if due && m.awaitOpen(ctx, rec, ProbeTimeout) == nil {

@@ -307,13 +307,13 @@ func errNoResponse(rec *meta.DriveRecord) error {
 // cancelled: it opens the drive when the place returns, unless the record has changed by then.
 func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) error {
 	m.Table.mu.Lock()
-	m.Table.beginOpenLocked(rec)
+	beginOpenLocked(m.Table, rec)
 	m.Table.mu.Unlock()
 	return m.awaitOpen(ctx, rec, timeout)
 }
 
 // beginOpenLocked records a drive as not answering, until the awaitOpen that must follow knows better.
-func (t *Table) beginOpenLocked(rec meta.DriveRecord) {
+func beginOpenLocked(t *Table, rec meta.DriveRecord) {
 	t.opening[rec.ID] = rec
 	t.recs[rec.ID] = rec
 	t.errs[rec.ID] = errNoResponse(&rec)
