@@ -68,7 +68,8 @@ func (h *Drives) inherit(ctx context.Context, id, by fsapi.DriveID) error {
 			continue
 		}
 		first, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || !h.drives.Recorded(first) || started[first] {
+		// A drive that was added again since, or whose replacement was undone, is not leaving.
+		if rec, ok := h.drives.Record(first); err != nil || !ok || !h.drives.Wanted(rec).Leaving() || started[first] {
 			continue
 		}
 		started[first] = true
