@@ -3,7 +3,10 @@
 package model
 
 import (
+	"errors"
+
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // addDrive gives a single server another hot drive.
@@ -20,9 +23,15 @@ func addDrive(w *world, s step) error {
 
 func (w *world) nextDriveName() string { return string(rune('a' + len(w.front.drives))) }
 
+// attachDrive adds a drive, with --take-over if the store asks for that: restored metadata may not know the mark on an old disk.
 func attachDrive(w *world, d drive) error {
 	w.front.drives = append(w.front.drives, d)
-	return post(w.front, "/v1/admin/drives", api.DriveAdd{Name: d.name, Path: d.path(), Tier: d.tier, Reserve: 2 << 20})
+	req := api.DriveAdd{Name: d.name, Path: d.path(), Tier: d.tier, Reserve: 2 << 20}
+	err := post(w.front, "/v1/admin/drives", req)
+	if req.TakeOver = errors.Is(err, fsapi.Busy); req.TakeOver {
+		err = post(w.front, "/v1/admin/drives", req)
+	}
+	return err
 }
 
 // addNode gives a cluster a fourth node, which does not vote.
