@@ -110,7 +110,7 @@ func (m *Manager) retryOpen(ctx context.Context, rec meta.DriveRecord) {
 		beginOpenLocked(m.Table, rec)
 	}
 	m.Table.mu.Unlock()
-	if due && m.awaitOpen(ctx, rec, ProbeTimeout) == nil {
+	if due && awaitOpen(ctx, m, rec, ProbeTimeout) == nil {
 		m.Changed()
 	}
 }

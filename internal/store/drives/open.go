@@ -309,7 +309,7 @@ func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout
 	m.Table.mu.Lock()
 	beginOpenLocked(m.Table, rec)
 	m.Table.mu.Unlock()
-	return m.awaitOpen(ctx, rec, timeout)
+	return awaitOpen(ctx, m, rec, timeout)
 }
 
 // beginOpenLocked records a drive as not answering, until the awaitOpen that must follow knows better.
@@ -319,7 +319,7 @@ func beginOpenLocked(t *Table, rec meta.DriveRecord) {
 	t.errs[rec.ID] = errNoResponse(&rec)
 }
 
-func (m *Manager) awaitOpen(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) error {
+func awaitOpen(ctx context.Context, m *Manager, rec meta.DriveRecord, timeout time.Duration) error {
 	done := make(chan error, 1)
 	go func() {
 		err := m.startIf(context.WithoutCancel(ctx), rec, true)
