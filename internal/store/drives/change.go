@@ -23,6 +23,8 @@ func (m *Manager) Changed() {
 // Forget removes the record of an empty drive. Its identity and its metadata backups stay on it;
 // another store may then add it.
 func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, error) {
+	m.changing.Lock() // or a change in progress puts the record back
+	defer m.changing.Unlock()
 	rec, _ := m.Table.Record(id)
 	if err := m.entries.remove(ctx, id); err != nil {
 		return api.Drive{}, err
@@ -95,7 +97,10 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 func (m *Manager) SetState(ctx context.Context, id fsapi.DriveID, st drive.State) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
-	old, _ := m.Table.Record(id)
+	old, ok := m.Table.Record(id)
+	if !ok {
+		return fsapi.Errorf(fsapi.NotExist, "drive %s has been removed", id)
+	}
 	rec := old
 	rec.State = st.String()
 	return m.apply(ctx, old, rec)
