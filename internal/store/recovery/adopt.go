@@ -172,7 +172,7 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 			moves = append(moves, fsapi.Moved{Chunk: e.Chunk, From: from, To: r.Location(e)})
 		}
 	}
-	if len(moves) == 0 && len(fresh) == 0 {
+	if len(moves) == 0 && (len(fresh) == 0 || a.keyDestroyed(rec.Volume, r.Header().Key)) {
 		return nil // nothing needs it: the orphan sweep will look again
 	}
 	if a.otherKeys {
@@ -194,6 +194,17 @@ func (a *adoption) segment(ctx context.Context, id fsapi.SegmentID, parts *found
 		}
 	}
 	return bad
+}
+
+// keyDestroyed reports whether a data key was pruned after a rotation. A disk that was away then still has
+// segments under it, which nobody can read or copy.
+func (a *adoption) keyDestroyed(vol fsapi.VolumeID, version fsapi.KeyVersion) bool {
+	current, _, err := a.store.Keys.Current(vol)
+	if err != nil || version >= current {
+		return false
+	}
+	_, err = a.store.Keys.DataKey(vol, version)
+	return errors.Is(err, fsapi.NotExist)
 }
 
 // checkKey fails unless this store has the volume and the key of a segment. Two histories may use one key
