@@ -122,6 +122,9 @@ func suffer(w *world, l loss, off bool) error {
 
 // replaceDrives puts an empty disk, or the emptied bucket, in the place of each destroyed one.
 func replaceDrives(w *world, drives []drive) (err error) {
+	if w.backedUp = except(w.backedUp, drives...); len(w.backedUp) == 0 && len(drives) > 0 {
+		delete(w.images, w.front.disk) // it has no drive to roll forward from
+	}
 	for _, d := range drives {
 		if d.bucket {
 			err = wipe(d.disk)
@@ -224,6 +227,9 @@ func readOnly(s api.Status) string {
 func followAdvice(w *world, m *machine, advice string) error {
 	_, command, _ := strings.Cut(advice, "'strake ")
 	command, _, _ = strings.Cut(command, "'")
+	if strings.HasPrefix(command, "meta restore") { // the story may have lifted a retention since the backup
+		command += " --lose-retained"
+	}
 	offline := strings.Contains(advice, "stop this server")
 	if offline {
 		command += " --config " + m.config()
@@ -240,7 +246,7 @@ func followAdvice(w *world, m *machine, advice string) error {
 }
 
 func backUp(w *world, s step) error {
-	w.rebuilt = false
+	w.rebuilt, w.backedUp = false, slices.DeleteFunc(w.drives(), func(d drive) bool { return d.bucket })
 	return image(w, w.node(s), w.node(s).disks(), s.how)
 }
 

@@ -86,9 +86,8 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	if err := writeAgain(w, s.door, expected); err != nil {
 		return err
 	}
-	if err := discardLost(w); err != nil {
-		return err
-	}
+	// A file that was replaced while a door had it open goes only when the door closes it.
+	w.await("no lost file is left", func() error { return discardLost(w) })
 	if err := forgetLost(w, false); err != nil {
 		return err
 	}
@@ -159,7 +158,7 @@ func replaceLost(w *world, p string) error {
 	return putData(w, step{door: "rest", path: p}, f.data)
 }
 
-// discardLost deletes what is still damaged and cannot be overwritten: snapshots, old versions and the trash.
+// discardLost deletes what is still damaged and cannot be overwritten: snapshots, old versions and the trash. It fails if there was any.
 func discardLost(w *world) error {
 	lost, err := lostFiles(w)
 	snapshots := map[string]bool{}
@@ -179,7 +178,7 @@ func discardLost(w *world) error {
 		err = errors.Join(err, post(w.front, "/v1/admin/snapshots/delete", api.SnapshotReq{Name: name}))
 	}
 	if len(lost.Files) > 0 {
-		err = errors.Join(err, emptyTrash(w, step{}))
+		err = errors.Join(err, emptyTrash(w, step{}), fmt.Errorf("lost: %+v", lost.Files))
 	}
 	return errors.Join(err, post(w.front, "/v1/admin/gc", api.GC{})) // which otherwise runs within a minute
 }

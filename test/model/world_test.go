@@ -50,6 +50,7 @@ type world struct {
 	secrets   secrets
 	rebuilt   bool              // the metadata, since the last backup of the data directory
 	keyFile   string            // opens the keyring; empty: a password does
+	backedUp  []drive           // the drives that the backup of the data directory knows, and that were not replaced since
 	hasKit    bool              // in the file kitFile
 	fresh     int               // contents that freshContent has made
 	oldDisk   *drive            // copy of the last disk that a single server lost, and has replaced since
