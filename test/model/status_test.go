@@ -74,8 +74,10 @@ func awaitHealth(w *world) error {
 		return err
 	}
 	awaitStatus(w, "the store is healthy", func(s api.Status) bool {
-		// The disks of a small store count as nearly full even when they are empty.
-		return s.Health == api.HealthOK || w.kind == small && len(s.Problems) == 1 && strings.Contains(s.Problems[0], "is nearly full")
+		// The disks of a small store count as nearly full even when empty, and a clone is reported for ten minutes.
+		return s.Health == api.HealthOK || len(s.Problems) > 0 && !slices.ContainsFunc(s.Problems, func(p string) bool {
+			return (w.kind != small || !strings.Contains(p, "is nearly full")) && !strings.HasPrefix(p, "a clone of node")
+		})
 	})
 	return readBack(w)
 }
