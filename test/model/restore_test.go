@@ -5,6 +5,7 @@ package model
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -64,6 +65,11 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	lost, err := lostFiles(w)
 	if err != nil {
 		return err
+	}
+	if s.op == "recover" { // it also adopts copies that no record names; checkReads demands the files that it claims
+		maps.DeleteFunc(expected.chunks, func(p string, _ []string) bool {
+			return !slices.ContainsFunc(lost.Files, func(f api.LostFile) bool { return f.Path == p && !f.Trashed })
+		})
 	}
 	if err := expected.checkList(w, "the list of lost files", lost); err != nil {
 		return err
