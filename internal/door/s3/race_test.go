@@ -334,3 +334,21 @@ func TestConditionOfALargeWrite(t *testing.T) {
 		t.Error("the second writer has replaced the object")
 	}
 }
+
+// A source that is replaced while a part is copied from it does not end the upload.
+func TestCopyPartWhileReplaced(t *testing.T) {
+	r := newRig(t)
+	r.put("f", "old")
+	old, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: box(), Key: aws.String("f")})
+	must(t, err)
+	up, err := r.CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: box(), Key: aws.String("g")})
+	must(t, err)
+	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpPut }, func() { r.put("f", "new") })
+	part, err := r.UploadPartCopy(t.Context(), &s3.UploadPartCopyInput{
+		Bucket: box(), Key: aws.String("g"), UploadId: up.UploadId, PartNumber: aws.Int32(1), CopySource: aws.String("box/f"),
+	})
+	must(t, err)
+	if !called() || *part.CopyPartResult.ETag != *old.ETag {
+		t.Errorf("the part has the tag %s, and its source had %s", *part.CopyPartResult.ETag, *old.ETag)
+	}
+}

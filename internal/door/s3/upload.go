@@ -253,6 +253,9 @@ func (q *request) copyPart() error {
 }
 
 func (q *request) copyPartOnce(u *upload, n int, s *source) error {
+	if err := s.o.open(q.ctx, s.from); err != nil { // not in storePart, which takes fsapi.Stale for an aborted upload
+		return err
+	}
 	part, err := q.copiedSpan(s)
 	if err != nil {
 		return err
@@ -262,9 +265,6 @@ func (q *request) copyPartOnce(u *upload, n int, s *source) error {
 		return err
 	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
-		if err := s.o.open(q.ctx, s.from); err != nil {
-			return err
-		}
 		if rec.key != nil || s.o.encrypted != nil {
 			return s.hash(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
 		}
