@@ -123,7 +123,7 @@ func (u *collector) execute(ctx context.Context, s fsapi.Segment, o GCOptions, r
 	if len(s.Copies) == 0 { // given up with its drive: only the record is left to delete
 		return u.bury(ctx, s, nil, r)
 	}
-	if u.stillAwaited(ctx, &s) {
+	if u.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
 		return nil
 	}
@@ -138,7 +138,7 @@ func (u *collector) execute(ctx context.Context, s fsapi.Segment, o GCOptions, r
 		u.doubt(&r.Doubts, Doubt{Segment: s.ID, Err: unreadable(err)})
 		return nil
 	}
-	if ok, err := u.superseded(ctx, &s, reader); err != nil || !ok {
+	if ok, err := u.successors.superseded(ctx, &s, reader); err != nil || !ok {
 		r.Waiting++
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
@@ -95,8 +94,7 @@ type collector struct {
 	compaction *compaction
 	defrag     *defragmenter
 	turn       turn // Sweep, Collect, SweepOrphans
-
-	awaited map[fsapi.SegmentID]fsapi.ChunkID // by dead segment, a chunk that is less safe where it has moved; guarded by turn
+	successors successors
 }
 
 // rekeying encrypts data anew whose key was rotated.
@@ -155,7 +153,7 @@ func newComponents(o Options) *Upkeep {
 	u.tiers = &tiers{means: m, copies: u.copies, turn: newTurn(), state: newTierState(), promoting: newPacer(o.Clock, o.Tiering.PromoteRate)}
 	u.scrubber = &scrubber{means: m, copies: u.copies, turn: newTurn()}
 	defrag := &defragmenter{means: m, copies: u.copies, compaction: u.compaction, surveying: newTurn()}
-	u.collector = &collector{means: m, copies: u.copies, compaction: u.compaction, defrag: defrag, turn: newTurn()}
+	u.collector = &collector{means: m, copies: u.copies, successors: successors{copies: u.copies}, compaction: u.compaction, defrag: defrag, turn: newTurn()}
 	u.rekeying = &rekeying{means: m, copies: u.copies, packing: u.packing, compaction: u.compaction, collector: u.collector, turn: newTurn()}
 	u.moves = &moves{means: m, copies: u.copies, copying: u.copying, collector: u.collector}
 	u.rechecker = &rechecker{

@@ -13,30 +13,36 @@ import (
 // copy. If the old segment comes back, nothing is live in it, but it may have the chunk's only copy in
 // a bucket, or its only copy at all. It is therefore kept until it is superseded.
 
+// successors compares dead segments with those that their chunks have moved to. Guarded by collector.turn.
+type successors struct {
+	copies  *copies
+	awaited map[fsapi.SegmentID]fsapi.ChunkID // by dead segment, a chunk that is less safe where it has moved
+}
+
 // superseded reports whether every chunk of a dead segment is gone, or as safe where it is now. Chunks whose
-// new segment was given up are copied out of the dead one. REQUIRES u.turn.
-func (u *collector) superseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
+// new segment was given up are copied out of the dead one.
+func (u *successors) superseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
 	moved := map[fsapi.SegmentID][]fsapi.Chunk{}
-	var successors []fsapi.SegmentID
+	var targets []fsapi.SegmentID
 	for _, e := range r.Directory() {
-		c, err := u.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
+		c, err := u.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
 		if notGone(err) != nil {
 			return false, err
 		}
 		if to := c.Loc.Segment; err == nil && to != s.ID {
 			if moved[to] == nil {
-				successors = append(successors, to)
+				targets = append(targets, to)
 			}
 			moved[to] = append(moved[to], c)
 		}
 	}
-	for _, id := range successors {
+	for _, id := range targets {
 		wait, lost, err := u.successorState(ctx, s, id)
 		if lost != nil {
 			if err := u.restore(ctx, r, lost, moved[id]); err != nil {
-				u.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
+				u.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
 			} else {
-				u.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
+				u.copies.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
 			}
 			return false, ctx.Err() // the next pass judges their new segment
 		}
@@ -54,13 +60,13 @@ func (u *collector) superseded(ctx context.Context, s *fsapi.Segment, r *blob.Se
 }
 
 // stillAwaited reports whether the chunk that last kept a dead segment still keeps it. It reads only
-// metadata, so that waiting costs no requests to a bucket. REQUIRES u.turn.
-func (u *collector) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
+// metadata, so that waiting costs no requests to a bucket.
+func (u *successors) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
 	id, ok := u.awaited[s.ID]
 	if !ok {
 		return false
 	}
-	if c, err := u.o.Meta.Chunk(ctx, s.Volume, id); err == nil {
+	if c, err := u.copies.o.Meta.Chunk(ctx, s.Volume, id); err == nil {
 		if wait, _, err := u.successorState(ctx, s, c.Loc.Segment); err == nil && wait {
 			return true
 		}
@@ -71,11 +77,11 @@ func (u *collector) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
 
 // successorState judges a segment to which chunks of old have moved. wait: it is less safe than old for now.
 // lost is its record if it was given up.
-func (u *collector) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
+func (u *successors) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
 	if id.IsJournal() { // packing writes only the first copy at once
 		return len(old.Want) > 1, nil, nil
 	}
-	s, err := u.o.Meta.Segment(ctx, id)
+	s, err := u.copies.o.Meta.Segment(ctx, id)
 	switch {
 	case err != nil:
 		return false, nil, notGone(err)
@@ -90,20 +96,20 @@ func (u *collector) successorState(ctx context.Context, old *fsapi.Segment, id f
 }
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
-func (u *collector) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+func (u *successors) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
 	return u.copies.takes(tier) && slices.ContainsFunc(s.Owed(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false
 		}
 		size := blob.PartSize(s.Size, &fsapi.CopyPlace{K: c.K, M: c.M}, 0)
-		_, err := u.o.Drives.Place(ctx, blob.Wish{Tier: tier, Min: c.Need(), Size: size})
+		_, err := u.copies.o.Drives.Place(ctx, blob.Wish{Tier: tier, Min: c.Need(), Size: size})
 		return errors.Is(err, fsapi.NoSpace)
 	})
 }
 
 // restore writes chunks of a lost segment again, from their frames in another one.
-func (u *collector) restore(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
-	class, err := u.classOf(ctx, lost.Volume)
+func (u *successors) restore(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
+	class, err := u.copies.classOf(ctx, lost.Volume)
 	if err != nil {
 		return err
 	}
