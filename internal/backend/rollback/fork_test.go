@@ -20,7 +20,7 @@ func TestForked(t *testing.T) {
 	other := Mark{Lineage: "other", Generation: 6}
 	for name, c := range map[string]struct {
 		Recovery
-		Record
+		record Record
 		Arrival
 		want bool
 	}{
@@ -36,7 +36,7 @@ func TestForked(t *testing.T) {
 		"an image from before":         {last, claimed, Arrival{Head: at(2, 90)}, false},
 		"an image from afterwards":     {last, claimed, Arrival{Head: at(3, 250)}, false},
 	} {
-		if got := c.Forked(c.Record, c.Arrival); got != c.want {
+		if got := c.Forked(c.record, c.Arrival); got != c.want {
 			t.Errorf("%s: forked is %t", name, got)
 		}
 	}
