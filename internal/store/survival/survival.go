@@ -123,7 +123,7 @@ func Judge(s *Store) api.Survival {
 			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind)...)
 		}
 	}
-	out.Weaknesses = slices.Concat(out.Weaknesses, s.takeoverWeakness(), s.unknownDisksWeakness())
+	out.Weaknesses = append(append(out.Weaknesses, s.takeoverWeakness()...), s.unknownDisksWeakness()...) // stays non-nil: clients expect a list
 	conclude(&out)
 	return out
 }
