@@ -103,7 +103,9 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 		cp := &seg.Copies[i]
 		on := s.reachableParts(ctx, &seg, cp)
 		complete = complete && len(on) == cp.Count()
-		cheap = cheap || len(on) >= max(1, cp.K) && !slices.ContainsFunc(on, costlyToProbe)
+		// A segment written since the store opened has a key in the keyring, so it is not worth a read from another node.
+		remote := seg.Created.After(s.opened) && slices.ContainsFunc(on, s.onOtherNode)
+		cheap = cheap || len(on) >= max(1, cp.K) && !remote && !slices.ContainsFunc(on, costlyToProbe)
 		for _, spec := range d.class.Copies {
 			switch spare := len(on) - max(1, cp.K); {
 			case spec.Tier != cp.Tier:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -26,11 +27,12 @@ func (s *Store) Near(ctx context.Context, e *fsapi.Extent) bool {
 // isNear reports whether a source is a replica in a directory of this machine.
 func (s *Store) isNear(src source) bool {
 	r, ok := src.(*replicaSource)
-	if !ok || r.d == nil {
-		return false
-	}
-	on := r.d.Info()
-	return on.Kind == "dir" && (on.Node == "" || on.Node == s.o.Node)
+	return ok && r.d != nil && r.d.Info().Kind == "dir" && !s.onOtherNode(r.d)
+}
+
+func (s *Store) onOtherNode(d drive.Drive) bool {
+	node := d.Info().Node
+	return node != "" && node != s.o.Node
 }
 
 // fetchLent is fetchFrom without a copy of the frame: it is decoded from the memory that the

@@ -103,6 +103,7 @@ type BadReplica struct {
 // Store is the one way to file bytes. Safe for concurrent use.
 type Store struct {
 	parts
+	opened  time.Time
 	ids     segmentIDs
 	journal journal
 	keys    *keyCache
@@ -175,6 +176,7 @@ func New(o Options) (*Store, error) {
 	s.ids.clock, s.ids.rand, s.ids.made = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
+	s.opened = o.Clock.Now()
 	s.kept.s = s
 	s.loads.m = make(map[cache.Key]*load)
 	s.places.m = make(map[fsapi.SegmentID]*where)
