@@ -110,6 +110,14 @@ func TestDrives(t *testing.T) {
 	m.await(p.sh("Remove a drive"), "")
 	m.run(p.sh("A drive belongs to another store"))
 	m.run("strake cat /big | cmp - big")
+
+	m.run("mkdir -p /mnt/backup/photos; cp big /mnt/backup/photos; strake sync /mnt/backup/photos strake:/photos")
+	m.stop("TERM")
+	m.run("rm -rf /mnt/disk?/strake/seg/* /var/lib/strake/drives/main/seg/*")
+	m.serve("strake serve")
+	m.run("if strake cat /big >/dev/null; then false; fi")
+	m.run(p.sh("Some files are lost"))
+	m.run("strake cat /photos/big | cmp - big; strake cat /big | cmp - big")
 }
 
 func TestUsers(t *testing.T) {
