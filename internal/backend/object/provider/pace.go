@@ -31,9 +31,10 @@ func piece(pacer Pacer, p []byte) (_ []byte, limited bool) {
 // sending is one attempt that sends a body. It goes to the API in the context, for only that knows when
 // the body is read for the wire: clients also read it for checksums and signatures.
 type sending struct {
-	pacer Pacer         // nil: no limit
-	sent  *atomic.Int64 // of the store
-	left  atomic.Int64  // bytes of the object that are not counted in sent yet
+	ctx   context.Context // of the attempt; the request may outlive it
+	pacer Pacer           // nil: no limit
+	sent  *atomic.Int64   // of the store
+	left  atomic.Int64    // bytes of the object that are not counted in sent yet
 }
 
 type sendingKey struct{}
@@ -91,6 +92,10 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 		}
 	}
 	b.s.count(int64(n))
+	// After the count, so that a body that awaitResponse has seen incomplete is never completed.
+	if ended := b.s.ctx.Err(); ended != nil && n > 0 {
+		return 0, ended
+	}
 	return n, err
 }
 

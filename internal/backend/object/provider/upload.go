@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -33,10 +34,10 @@ type payload struct {
 // something moves: one that was ended after a time would begin anew, and again, and
 // fill the line for ever.
 func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload, call func(context.Context) error) error {
-	out := &sending{pacer: s.opts.Send, sent: &s.counts.sent}
-	out.left.Store(body.size)
-	one, cancel := context.WithCancel(context.WithValue(ctx, sendingKey{}, out))
+	one, cancel := context.WithCancel(ctx)
 	defer cancel()
+	out := &sending{ctx: one, pacer: s.opts.Send, sent: &s.counts.sent}
+	out.left.Store(body.size)
 	limit := s.patience(body.most)
 	var stuck atomic.Bool
 	stop := watch(body.moved, limit, func() {
@@ -44,7 +45,7 @@ func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload,
 		cancel()
 	})
 	counter.Add(1)
-	err := call(one)
+	err := call(context.WithValue(one, sendingKey{}, out))
 	stop()
 	switch {
 	case err == nil:
@@ -56,6 +57,23 @@ func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload,
 		return fsapi.Errorf(fsapi.TimedOut, "nothing moved for %v: %w", limit, err)
 	}
 	return err
+}
+
+// awaitResponse returns the context for a part's request, given that of an attempt by upload. It ends with
+// the attempt, or limit later if the whole body has been sent. The provider stores such a part even if
+// the connection is closed, and a part that is stored after the abort of its upload stays and is billed.
+func awaitResponse(attempt context.Context, limit time.Duration) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(attempt))
+	stop := context.AfterFunc(attempt, func() {
+		if out, ok := attempt.Value(sendingKey{}).(*sending); ok && out.left.Load() <= 0 {
+			_ = clock.Sleep(ctx, clock.Real, limit) // release ends it early
+		}
+		cancel()
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // looks is how often one looks whether something moved, before it is said that

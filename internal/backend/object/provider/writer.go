@@ -227,6 +227,8 @@ func (w *writer) sendPart(n int, p *part) (attempts int, err error) {
 	err = s.retryPaced(w.ctx, s.opts.Send, func() error {
 		return s.upload(w.ctx, counter, payload{p.size, p.size, moved}, func(ctx context.Context) error {
 			attempts++
+			ctx, release := awaitResponse(ctx, s.opts.Timeout)
+			defer release()
 			return w.upload.Part(ctx, n, p.body())
 		})
 	})
@@ -351,7 +353,7 @@ func (w *writer) drop() {
 	_ = w.s.attempt(context.WithoutCancel(w.ctx), &w.s.counts.deletes, w.upload.Abort)
 }
 
-// end stops what is on its way.
+// end stops the parts that are being sent, and waits for the responses to those that were sent.
 func (w *writer) end() {
 	if len(w.full) > 0 {
 		w.s.budget.give(int64(len(w.full)) * w.partSize)
