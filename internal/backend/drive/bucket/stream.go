@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // stream is a part of a blob as the provider sends it. It goes through one small
@@ -37,6 +38,9 @@ func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.St
 
 // Next implements drive.Stream.
 func (s *stream) Next(n int) ([]byte, error) {
+	if s.buf == nil {
+		return nil, s.d.fail(fsapi.Closed, "read", s.name)
+	}
 	if cap(*s.buf) < n {
 		*s.buf = make([]byte, n+n/4)
 	}

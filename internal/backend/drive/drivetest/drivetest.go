@@ -252,14 +252,17 @@ func testStream(t *testing.T, s *suite) {
 	const size = 3 << 20
 	data := Bytes(7, size)
 	s.put(t, "seg/ab/stream", data)
-	if _, err := drive.OpenStream(s.ctx, s, "seg/ab/stream", 0, 1); errors.Is(err, fsapi.NotSupported) {
+	probe, err := drive.OpenStream(s.ctx, s.Drive, "seg/ab/stream", 0, 1)
+	if errors.Is(err, fsapi.NotSupported) {
 		t.Skip("the drive does not stream")
 	}
+	must(t, err)
+	probe.Close()
 	for _, r := range []struct{ off, n, step int }{
 		{0, size, 1 << 20}, {0, size, 100_000}, {4095, 70_000, 4096}, {size - 10, 10, 3}, {size - 10, 20, 20},
 		{size, 10, 5}, {size + 1, 10, 10}, {0, size, size},
 	} {
-		in, err := drive.OpenStream(s.ctx, s, "seg/ab/stream", int64(r.off), int64(r.n))
+		in, err := drive.OpenStream(s.ctx, s.Drive, "seg/ab/stream", int64(r.off), int64(r.n))
 		must(t, err)
 		var got []byte
 		want := data[min(r.off, size):min(r.off+r.n, size)]
@@ -276,10 +279,10 @@ func testStream(t *testing.T, s *suite) {
 		in.Close()
 	}
 	s.wantBlob(t, "seg/ab/stream", data)
-	_, err := drive.OpenStream(s.ctx, s, "seg/ab/none", 0, 1)
+	_, err = drive.OpenStream(s.ctx, s.Drive, "seg/ab/none", 0, 1)
 	wantKind(t, err, fsapi.NotExist, "seg/ab/none")
 	// One that is left in the midst holds up nobody.
-	in, err := drive.OpenStream(s.ctx, s, "seg/ab/stream", 0, size)
+	in, err := drive.OpenStream(s.ctx, s.Drive, "seg/ab/stream", 0, size)
 	must(t, err)
 	_, err = in.Next(1)
 	must(t, err)
@@ -289,7 +292,7 @@ func testStream(t *testing.T, s *suite) {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
-	_, err = drive.OpenStream(ctx, s, "seg/ab/stream", 0, size)
+	_, err = drive.OpenStream(ctx, s.Drive, "seg/ab/stream", 0, size)
 	wantKind(t, err, fsapi.Interrupted, "seg/ab/stream")
 }
 
@@ -797,5 +800,5 @@ func testReopen(t *testing.T, s *suite) {
 	s.wantList(t, "", "", "pointer", "seg/ab/kept")
 	s.wantBlob(t, "seg/ab/kept", data)
 	s.wantBlob(t, "pointer", []byte("p"))
-	wantKind(t, Put(s.ctx, s, "seg/ab/kept", nil, 0, 1), fsapi.Exist, "seg/ab/kept")
+	wantKind(t, Put(s.ctx, s.Drive, "seg/ab/kept", nil, 0, 1), fsapi.Exist, "seg/ab/kept")
 }
