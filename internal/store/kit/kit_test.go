@@ -78,6 +78,7 @@ func TestReadsWhatPeopleMakeOfIt(t *testing.T) {
 		"HTML":          markup,
 		"HTML mail":     mail.String(),
 		"attachment":    "Content-Transfer-Encoding: base64\r\n\r\n" + regexp.MustCompile(`.{76}`).ReplaceAllString(base64.StdEncoding.EncodeToString([]byte(text)), "$0\r\n") + "\r\n--part--",
+		"YAML binary":   "kit: !!binary |\n  " + regexp.MustCompile(`.{64}`).ReplaceAllString(base64.StdEncoding.EncodeToString([]byte(text)), "$0\n  "),
 		"Word":          word.String(),
 		"RTF":           `{\rtf1\ansi ` + strings.NewReplacer("\n", `\par\f0\fs24 `, " ", `\'a0`).Replace(text) + "}",
 		"JSON":          `{"notes":` + strconv.QuoteToASCII(strings.ReplaceAll(text, " ", "\u00a0")) + "}",

@@ -34,10 +34,12 @@ func fromHexEscapes(text string) string {
 	})
 }
 
-// fromBase64 decodes the blocks of base64 in a text, such as the attachments of a mail.
+// fromBase64 decodes the blocks of base64 in a text, such as the attachments of a mail. Their lines may
+// be indented, quoted or joined.
 func fromBase64(text string) string {
 	var out strings.Builder
-	for _, block := range regexp.MustCompile(`(?:[A-Za-z0-9+/]{60,}\r?\n?)+[A-Za-z0-9+/]*`).FindAllString(text, -1) {
+	for _, block := range regexp.MustCompile(`(?:[A-Za-z0-9+/]{60,}\r?\n?[ \t>]*)+[A-Za-z0-9+/]*`).FindAllString(text, -1) {
+		block = strings.NewReplacer(" ", "", "\t", "", ">", "").Replace(block)
 		b, _ := base64.RawStdEncoding.DecodeString(block) // the part before an error may suffice
 		out.Write(textfile.Decode(b))
 		out.WriteByte('\n')
