@@ -37,6 +37,9 @@ func (c *extractCmd) Run(g *globals) error {
 			return err
 		}
 		defer f.Close()
+		if info, err := f.Stat(); err == nil && info.IsDir() {
+			return fsapi.Errorf(fsapi.Invalid, "%s is a directory, not a recovery kit: name a drive with --drive", c.Kit)
+		}
 		source.Kit = f
 	}
 	// After 'strake extract --list | head', the scratch directory must still be removed.
@@ -54,7 +57,7 @@ func (c *extractCmd) Run(g *globals) error {
 	case err != nil:
 		return err
 	}
-	if err := p.summary(c, res); err != nil || res.Problems == 0 {
+	if err := p.summary(c, res); err != nil || res.Problems+res.Encrypted == 0 {
 		return err
 	}
 	return errProblems
@@ -206,6 +209,10 @@ func (p *extractPrinter) summary(c *extractCmd, res extract.Result) error {
 	}
 	if p.lacking > maxAttributeWarnings {
 		fmt.Fprintf(p.log, "%s in all lack attributes\n", number(p.lacking, "file"))
+	}
+	if res.Encrypted > 0 {
+		fmt.Fprintf(p.log, "still encrypted with a client's key (SSE-C): %s, named above. To decrypt one, copy it into an S3 bucket of any "+
+			"Strake server with 'strake put', and download it through S3 with that key\n", number(res.Encrypted, "file"))
 	}
 	if res.Problems > 0 {
 		fmt.Fprintf(p.log, "the result is incomplete: see %s above\n", number(res.Problems, "problem"))

@@ -76,6 +76,7 @@ func testSelect(s *store) {
 	s.exits(1, "$strake extract --drive disks/a", `no password was given.*--password-file`)
 	s.exits(1, "STRAKE_PASSWORD=wrong $strake extract --drive disks/a", `the keyring does not open`)
 	s.exits(1, "$strake extract --drive disks", `contains \.strake`)
+	s.exits(2, "$strake extract disks/a", `name a drive with --drive`)
 }
 
 // testUnprivileged runs without root or a network, and lets the kit find disks that are mounted read-only elsewhere.
@@ -89,6 +90,8 @@ func testUnprivileged(s *store) {
 		s.Error(out)
 	}
 	s.sh("diff -r --no-dereference -x fifo tree home/out/tree; cd home/out/tree; stat -c '%n %a %u' setuid locked", `^setuid 755 65534`, `^locked 500`)
+	s.exits(1, `mkdir -m 700 was; unshare -mn sh -ec 'mount -t tmpfs none disks
+		exec setpriv --reuid 65534 --regid 65534 --clear-groups ./program extract kit'`, `as a user who may read it`)
 }
 
 func testDestination(s *store) {
@@ -141,4 +144,7 @@ func testDamage(s *store) {
 	s.sh(`truncate -s -1 $(find bad/meta/b -type f | sort | tail -1)`)
 	s.exits(3, "$strake extract kit --no-search --drive bad", `changes after .* may be missing`)
 	s.sh("$strake extract kit --no-search --drive bad --drive disks/a")
+
+	s.sh("truncate -s -1 bad/.strake/owner;"+fromDisks+"--drive bad -V main --to past", `bad is damaged, and is left out`)
+	s.same("tree", "past/tree")
 }

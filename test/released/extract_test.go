@@ -58,9 +58,14 @@ func TestExtractWithKit(t *testing.T) {
 	harness.Slow(t)
 	s := &store{T: t, bin: programs(t), dir: t.TempDir()}
 	unpack(t, "v9.1/household.tar.gz", s.dir)
-	out := s.strake("extract", s.dir+"/clients/kit.txt", "--no-search", "--drive", s.dir+"/nas.disk", "--json", "--to", s.dir+"/out")
-	if !strings.Contains(out, `"path":"/vault/object","reason":"sse_c"`) {
-		t.Errorf("the SSE-C object is not named:\n%s", out)
+	for _, run := range []struct{ flag, want string }{ // the second one finds all files there
+		{"--json", `(?s)"path":"/vault/object","reason":"sse_c".*"problems":0,.*"encrypted":2}`},
+		{"--json=false", `(?s)/vault/object \(still encrypted.*extracted 0 files.*\(SSE-C\): 2 files,`},
+	} {
+		c := s.command("extract", s.dir+"/clients/kit.txt", "--no-search", "--drive", s.dir+"/nas.disk", run.flag, "--to", s.dir+"/out")
+		if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 3 || !regexp.MustCompile(run.want).Match(out) {
+			t.Errorf("%s: %v, want exit code 3 and the SSE-C object named:\n%s", run.flag, err, out)
+		}
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Bounds of a batch. An interruption loses one batch, so the first ones are small.
@@ -25,10 +27,11 @@ const (
 // file is an entry on its way to the destination.
 type file struct {
 	entry
-	id       string // begins its names in the staging directory
-	staged   bool   // it has a part; otherwise it is a directory, or a further name of a hard link
-	first    *file  // the earlier name in the same batch, if it is such a name
-	received int64  // bytes that count as progress
+	id         string // begins its names in the staging directory
+	staged     bool   // it has a part; otherwise it is a directory, or a further name of a hard link
+	first      *file  // the earlier name in the same batch, if it is such a name
+	ciphertext bool   // it is an SSE-C object
+	received   int64  // bytes that count as progress
 
 	readErr, writeErr error // the first of each
 }
@@ -145,6 +148,8 @@ func (c *copier) idOf(e *entry) string {
 }
 
 func (c *copier) plan(ctx context.Context, f *file) error {
+	in, _ := c.v.inode(ctx, f.Ino) // finish reports the error, if the file has to be copied
+	f.ciphertext = s3.ClientEncrypted(&f.Attr, in.xattrs[vfs.ObjectXattr])
 	s, err := c.dest.slot(c.pathOf(&f.entry))
 	switch {
 	case err != nil:
@@ -152,7 +157,7 @@ func (c *copier) plan(ctx context.Context, f *file) error {
 	case s.existing == nil:
 	case s.holds(fsapi.TypeDirectory):
 		return errDirectory
-	case c.looksCopied(ctx, f, s):
+	case c.looksCopied(f, &in, s):
 		c.keep(f, s)
 		return nil
 	case !c.Overwrite && !f.mayEqual(s):
@@ -174,26 +179,34 @@ func (f *file) mayEqual(s slot) bool {
 }
 
 // looksCopied compares an existing file with f, without reading content.
-func (c *copier) looksCopied(ctx context.Context, f *file, s slot) bool {
+func (c *copier) looksCopied(f *file, in *inode, s slot) bool {
 	switch {
 	case !s.holds(f.Type):
 		return false
 	case f.Type == fsapi.TypeRegular:
 		return !c.Verify && f.mayEqual(s) && f.Mtime.Sub(time.Unix(s.existing.Mtim.Unix())).Abs() <= c.dest.stage.timeError
 	case f.Type == fsapi.TypeSymlink:
-		in, err := c.v.inode(ctx, f.Ino)
 		target := make([]byte, len(in.target)+1)
-		n, lerr := unix.Readlinkat(s.dir, s.name, target)
-		return err == nil && lerr == nil && string(target[:n]) == in.target
+		n, err := unix.Readlinkat(s.dir, s.name, target)
+		return err == nil && string(target[:n]) == in.target
 	}
 	return uint32(s.existing.Rdev) == f.Rdev
 }
 
 // keep accepts the file that the destination has.
 func (c *copier) keep(f *file, s slot) {
+	c.reportCiphertext(f)
 	c.result.Unchanged++
 	c.advance(f, f.Size)
 	c.remember(f, s)
+}
+
+// reportCiphertext names a file in the destination that looks complete, but that no program can read.
+func (c *copier) reportCiphertext(f *file) {
+	if f.ciphertext {
+		c.result.Encrypted++
+		c.warn(c.v.name, f.path, ClientEncrypted, errors.New("still encrypted: it was uploaded with SSE-C, and only the client has its key"))
+	}
 }
 
 // remember lets the further names of a hard link find the file. If that fails, they become copies.

@@ -91,6 +91,7 @@ type Result struct {
 	Unchanged int64 `json:"unchanged"`
 	Problems  int64 `json:"problems"`
 	Warnings  int64 `json:"warnings"`
+	Encrypted int64 `json:"encrypted"` // SSE-C objects, copied or unchanged: the destination has their ciphertext
 }
 
 // run is one call of Run. Its methods are called by one goroutine at a time.

@@ -10,8 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/s3"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // finish gives an entry its attributes and its name, or reports why it cannot.
@@ -66,13 +64,7 @@ func (c *copier) placePart(f *file, in *inode) (err error) {
 		return fmt.Errorf("create a %s: %w", api.TypeName(f.Type), err)
 	}
 	c.setAttrs(f, stage.target(part), in)
-	if err := c.place(f, part); err != nil {
-		return err
-	}
-	if s3.ClientEncrypted(&in.Attr, in.xattrs[vfs.ObjectXattr]) {
-		c.warn(c.v.name, f.path, ClientEncrypted, errors.New("it was uploaded with SSE-C, and is still encrypted with the client's key: see docs/reference/s3.md"))
-	}
-	return nil
+	return c.place(f, part)
 }
 
 // placeLink makes a further name of a file. If that is impossible, it copies the file again.
@@ -110,6 +102,7 @@ func (c *copier) place(f *file, staged string) error {
 	if err := stage.move(staged, s); err != nil {
 		return err
 	}
+	c.reportCiphertext(f)
 	c.result.Files++
 	c.result.Bytes += f.dataBytes()
 	return nil

@@ -150,7 +150,7 @@ func (r *run) choose(ctx context.Context, all []*volume) (list []*volume, err er
 // selectPath adds a path to the selection of each volume that has it.
 func selectPath(ctx context.Context, list []*volume, p string) error {
 	names := splitPath(path.Join("/", p))
-	missing := fsapi.Errorf(fsapi.NotExist, "%s was not found: a path starts at the root of a volume, and --list shows all. For a path in a snapshot, add --snapshot", p)
+	missing := fsapi.Errorf(fsapi.NotExist, "%s was not found: a path starts at the root of a volume, without the volume's name, and --list shows all. For a path in a snapshot, add --snapshot", p)
 	for _, v := range list {
 		at, err := fsapi.RootIno, error(nil)
 		for i := 0; i < len(names) && err == nil; i++ {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
@@ -62,15 +63,21 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	s.Store = k.kit.Store
 	given := func(i int) bool { return i < len(named) || places[i] == s.req.History }
 	var absent []string
+	advice := ". Mount its disks, or name them with --drive. Give the keys of a bucket with --access-key"
 	for i, seen := range k.sightAll(ctx, places, func(i int) []*api.BucketKeys { return k.keysToTry(places[i], given(i)) }) {
 		switch seen.named = given(i); {
 		case seen.err == nil && seen.where == s.req.History: // of two images of a drive, the one that matches the metadata
 			k.found = append(slices.DeleteFunc(k.found, func(o sighting) bool { return o.id == seen.id }), seen.sighting)
 		case seen.err == nil:
 			addSighting(&k.found, seen.sighting)
+		case i < len(named) && (errors.Is(seen.err, fsapi.Corrupt) || errors.Is(seen.err, syscall.EIO)): // the others may suffice
+			s.req.Say("the drive at " + places[i] + " is damaged, and is left out: " + problem.OneLine(seen.err))
 		case i < len(named):
 			return fsapi.Errorf(fsapi.KindOf(seen.err), "--drive %s: %w%s", places[i], seen.err, placeAdvice(places[i], seen.err))
 		default:
+			if errors.Is(seen.err, fs.ErrPermission) && !drives.IsURL(places[i]) {
+				advice = placeAdvice(places[i], seen.err)
+			}
 			k.absent[places[i]] = seen.err
 			absent = append(absent, fmt.Sprintf("; %s: %s", places[i], problem.OneLine(seen.err)))
 		}
@@ -79,7 +86,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 		s.searchMounts(ctx, former)
 	}
 	if s.openFound(ctx); len(s.Drives) == 0 && s.history == nil && !s.inBucket() {
-		return fsapi.Errorf(fsapi.NotExist, "no drive of the store was found%s. Mount its disks, or name them with --drive. Give the keys of a bucket with --access-key", strings.Join(absent, ""))
+		return fsapi.Errorf(fsapi.NotExist, "no drive of the store was found%s%s", strings.Join(absent, ""), advice)
 	}
 	return nil
 }

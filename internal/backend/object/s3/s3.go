@@ -132,9 +132,9 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 	}
 	found, err := cfg.Credentials.Retrieve(ctx)
 	if err != nil {
-		return cfg, fsapi.Errorf(fsapi.Unauthorized, "s3: no credentials: the server needs the keys of the bucket, and does not see the environment of this command. "+
-			"For a drive, store them with --access-key ID of 'strake drive add' or 'strake drive set'. "+
-			"Or start the server with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in its ~/.aws (%w)", err)
+		return cfg, fsapi.Errorf(fsapi.Unauthorized, "s3: no credentials: give the keys of the bucket with --access-key ID of "+
+			"'strake drive add', 'strake drive set', 'strake recover' or 'strake extract'. "+
+			"Or use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws; a server sees only those that it was started with (%w)", err)
 	}
 	if fromFile(found) {
 		cfg.Credentials = aws.NewCredentialsCache(&files{last: found, load: func(ctx context.Context) (aws.Credentials, error) {
