@@ -240,6 +240,10 @@ func (w *world) born(check bool) error {
 		w.seen[s.ID] = true
 		if check && !w.shared(s) && !slices.ContainsFunc(s.Want, func(want fsapi.CopySpec) bool {
 			c := s.Copy(want)
+			if c == nil && want.K > 0 && want.Min == 0 { // two replicas stand in for shards without parity
+				c = s.Copy(fsapi.CopySpec{Tier: want.Tier, Replicas: 2})
+				return c != nil && c.Count() == 2
+			}
 			return c != nil && c.Count() >= want.Need()
 		}) {
 			return fmt.Errorf("segment %v was acknowledged with %+v, which is less than %+v ask for", s.ID, s.Copies, s.Want)

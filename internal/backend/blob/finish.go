@@ -63,6 +63,9 @@ func (b *Batch) settle(mode Mode, st *fsapi.Stored) error {
 	}
 	for i, w := range b.out.segs {
 		err := w.wait()
+		if err == nil {
+			err = lostParity(w)
+		}
 		if err != nil {
 			if w, err = b.rewrite(w, err); err != nil {
 				return err

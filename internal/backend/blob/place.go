@@ -34,7 +34,7 @@ func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad [
 }
 
 // placeCopy picks the drives of c, which is one of want, or of interim replicas if c would survive too few node
-// failures. w has the preferences.
+// failures or have no parity. w has the preferences.
 func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w Wish) (chosen, error) {
 	pick := func(c policy.Copy) (to chosen, tolerance int, err error) {
 		w.Tier, w.N, w.Min, w.Size = c.Tier, c.Width(), c.Need(), driveBytes(c, size)
@@ -42,6 +42,12 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 		return chosen{c, drives}, nodeTolerance(c, partsByNode(drives)), err
 	}
 	to, have, err := pick(c)
+	if err == nil && lacksParity(c, len(to.drives)) {
+		// Without space for them, the shards still meet the policy's minimum.
+		if replicas, tolerance, err := pick(policy.Copy{Tier: c.Tier, Replicas: 2, Min: 2}); err == nil {
+			to, have = replicas, tolerance
+		}
+	}
 	if err != nil || have >= s.nodesToSurvive(c.Tier) {
 		return to, err
 	}

@@ -12,6 +12,20 @@ import (
 // A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (D14). Where the
 // first copy of its policy would not, as k shards without parity, the segment is written as interim replicas on that
 // tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
+// A store without voters does the same for shards without parity, where two replicas fit.
+
+// lacksParity reports whether n shards of c survive no drive, although two replicas on their drives would. A policy
+// with its own minimum has chosen that.
+func lacksParity(c policy.Copy, n int) bool { return c.K > 1 && c.M > 0 && c.Min == 0 && n <= c.K }
+
+// lostParity returns the errors of the drives whose failure left a written segment without parity, or nil. An
+// offloaded flush cannot choose other drives, so the leader judges it.
+func lostParity(w *segWriter) error {
+	if written := placed(w.to.spec, w.reps); w.b.plan != nil || !lacksParity(w.to.spec, written.Count()) {
+		return nil
+	}
+	return failures(w.reps)
+}
 
 // sufficient reports whether a copy counts as written with one part on each of some drives.
 func (s *parts) sufficient(c policy.Copy, on []drive.Drive) bool {
@@ -66,6 +80,12 @@ func (s *parts) bestTolerance(c policy.Copy) int {
 	for range set.away(c.Tier) { // their nodes are not known here: assume the best
 		drives = append(drives, 1)
 	}
+	return SpreadTolerance(c, drives)
+}
+
+// SpreadTolerance is how many nodes or disks a complete copy can lose if it is spread evenly over them. drives has
+// the number of drives of each. Parts that find no drive are assumed to fail separately.
+func SpreadTolerance(c policy.Copy, drives []int) int {
 	perNode, left := make([]int, len(drives)), c.Width()
 	for round := range c.Width() {
 		for i := range drives {
@@ -94,17 +114,21 @@ func interimReplicas(c policy.Copy, n int) policy.Copy {
 	return policy.Copy{Tier: c.Tier, Replicas: max(n+1, need), Min: need}
 }
 
-// checkReplaces refuses further shards on the drives to while the shards would be lost with one node, and the replicas
-// that they are to replace would not: fsapi.NoSpace.
+// checkReplaces refuses further shards on the drives to while the shards would be lost with one drive or node, and the
+// replicas that they are to replace would not: fsapi.NoSpace.
 func (s *parts) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.CopyPlace, to []drive.Drive) error {
 	replica := policy.Copy{Tier: spec.Tier, Replicas: 1}
 	replicas := seg.Copy(replica)
-	if spec.K == 0 || replicas == nil || s.nodesToSurvive(spec.Tier) == 0 ||
-		nodeTolerance(replica, partsByNode(s.readableDrives(replicas))) < 1 ||
-		s.survivesNodes(spec, append(s.readableDrives(shards), to...), 1) {
+	if spec.K == 0 || replicas == nil {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NoSpace, "segment %v keeps its replicas, because too few nodes can take the shards of %s: free some space, bring back unreachable drives, or add drives",
+	before, after := s.readableDrives(replicas), append(s.readableDrives(shards), to...)
+	needsEveryDrive := len(before) > 1 && lacksParity(spec, len(after))
+	needsOneNode := s.nodesToSurvive(spec.Tier) > 0 && nodeTolerance(replica, partsByNode(before)) > 0 && !s.survivesNodes(spec, after, 1)
+	if !needsEveryDrive && !needsOneNode {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "segment %v keeps its replicas, because too few drives or nodes can take the shards of %s: free some space, bring back unreachable drives, or add drives",
 		seg.ID, policy.Copies{spec})
 }
 

@@ -95,13 +95,20 @@ func covered(seg *fsapi.Segment, tiers []string) bool {
 	var on []string
 	for _, w := range seg.Want {
 		c := seg.Copy(w)
-		enough := c != nil && c.Count() >= w.Need()
+		enough := c != nil && c.Count() >= w.Need() || hasInterimReplicas(seg, w)
 		if enough {
 			on = append(on, w.Tier)
 		}
 		owes = owes || !enough && !w.Evictable
 	}
 	return !owes || !slices.ContainsFunc(tiers, func(t string) bool { return !slices.Contains(on, t) })
+}
+
+// hasInterimReplicas reports whether replicas stand in for the shards w, and survive as many drives as their minimum.
+// They must count as that copy: the shards may wait for the very space that deleting older segments frees.
+func hasInterimReplicas(seg *fsapi.Segment, w fsapi.CopySpec) bool {
+	c := seg.Copy(fsapi.CopySpec{Tier: w.Tier, Replicas: 1})
+	return w.K > 0 && c != nil && c.Count() >= max(2, w.Need()-w.K+1)
 }
 
 // takes reports whether a tier has a drive that takes new segments, room aside.

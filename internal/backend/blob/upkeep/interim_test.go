@@ -1,0 +1,76 @@
+package upkeep_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/blobtest"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A single server writes replicas while a drive cannot take its shard, and converts them afterwards.
+func TestReplicasStandInForParity(t *testing.T) {
+	for how, spoil := range map[string]func(*rig, *blobtest.Drive) (undo func()){
+		"offline": (*rig).unplug,
+		"full": func(_ *rig, d *blobtest.Drive) func() {
+			d.SetAvail(0)
+			return func() { d.SetAvail(1 << 30) }
+		},
+		"full during the write": func(_ *rig, d *blobtest.Drive) func() {
+			was := d.Fail
+			d.Fail = func(op, name string) error {
+				if op == "Commit" {
+					return fsapi.Errorf(fsapi.NoSpace, "the disk is full")
+				}
+				return was(op, name)
+			}
+			return func() { d.Fail = was }
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			r := copiesRig(t, "hot:2+1", map[string]int{"hot": 3})
+			undo := spoil(r, r.drives[2])
+			r.write("a", blob.Segment, random(1, 100_000))
+			for _, d := range r.drives[:2] {
+				plug := r.unplug(d)
+				r.store.DropCaches()
+				r.check()
+				plug()
+			}
+			undo()
+			r.fulfil()
+			if s := r.segment(); !s.Settled() {
+				t.Errorf("with all drives back: %+v", s.Copies)
+			}
+			r.whole()
+		})
+	}
+}
+
+// A full drive leaves one copy: shards without parity beside the replicas would only take space.
+func TestLayoutBesideAFullDrive(t *testing.T) {
+	for copies, sharded := range map[string]bool{"hot:2+1": false, "hot:2+1:min=2": true} {
+		r := copiesRig(t, copies, map[string]int{"hot": 3})
+		r.drives[2].SetAvail(0)
+		r.write("a", blob.Segment, random(1, 100_000))
+		err := r.up.Fulfil(t.Context(), r.segment().ID)
+		if got := r.segment().Copies; !errors.Is(err, fsapi.NoSpace) || len(got) != 1 || got[0].Sharded() != sharded {
+			t.Errorf("%s: %+v, %v", copies, got, err)
+		}
+	}
+}
+
+func TestCompactionFreesTheDriveThatShardsWaitFor(t *testing.T) {
+	r := copiesRig(t, "hot:2+1", map[string]int{"hot": 3})
+	r.fillSparse(true)
+	full := r.drives[2]
+	full.SetAvail(0)
+	r.set.Remove(full.Info().ID) // so that it is measured again
+	r.set.Add(full)
+	if rep := r.gc(upkeep.GCOptions{Now: true}); len(full.Names()) > 0 {
+		t.Errorf("%d shards are left on the full drive: %+v", len(full.Names()), rep)
+	}
+	r.check()
+}
