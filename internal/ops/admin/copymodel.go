@@ -1,10 +1,13 @@
 package admin
 
 import (
+	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -47,10 +50,37 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 	if spec.K == 0 {
 		c.Drives.K, c.Drives.M = 1, spec.Replicas-1
 	}
-	if len(domains) < count {
+	if disks := drivesByDisk(ds, spec.Tier); len(disks) < count {
+		if c.Drives.Count = len(disks); len(disks) < spec.Width() {
+			c.Name += " on shared disks"
+			c.Drives.M = blob.SpreadTolerance(spec, slices.Collect(maps.Values(disks)))
+			c.Drives.K = len(disks) - c.Drives.M
+		}
+	}
+	if len(domains) < c.Drives.Count {
 		c.Drives.Domains = len(domains)
 	}
 	return c, nil
+}
+
+// drivesByDisk counts the drives of a tier on each disk. A drive that is not open is assumed to have its own.
+func drivesByDisk(ds *drives.Table, tier string) map[string]int {
+	disks := map[string]int{}
+	for _, e := range ds.List() {
+		if e.Tier == tier && !ds.Wanted(e.DriveRecord).Leaving() {
+			disks[cmp.Or(e.Disk, "drive "+e.Name)]++
+		}
+	}
+	return disks
+}
+
+// addsNoDisk reports whether a copy is on a single disk that one of the earlier permanent copies uses. The model
+// would take their failures for independent.
+func addsNoDisk(ds *drives.Table, spec fsapi.CopySpec, earlier []fsapi.CopySpec) bool {
+	disks := slices.Collect(maps.Keys(drivesByDisk(ds, spec.Tier)))
+	return len(disks) == 1 && slices.ContainsFunc(earlier, func(c fsapi.CopySpec) bool {
+		return !c.Evictable && drivesByDisk(ds, c.Tier)[disks[0]] > 0
+	})
 }
 
 // statedLoss returns the annual loss per object that a bucket's provider states: eleven nines for

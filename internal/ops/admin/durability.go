@@ -139,10 +139,14 @@ func (h *Copies) system(use heldCopies, repair durability.Figure, req *api.Durab
 		Bytes: use.bytes, From: from, Segment: max(use.bytes/max(use.segments, 1), 1),
 		SiteLoss: figure(req.SiteLoss), Ingest: h.ingest(req.Ingest),
 	}
+	var counted []fsapi.CopySpec
 	for i, spec := range use.copies {
 		c, err := copyModel(h.drives, spec, req)
 		if err != nil {
 			return s, err
+		}
+		if c.Drives != nil && addsNoDisk(h.drives, spec, counted) {
+			continue
 		}
 		if i > 0 {
 			c.Pending = h.pendingAge()
@@ -161,9 +165,9 @@ func (h *Copies) system(use heldCopies, repair durability.Figure, req *api.Durab
 		if c.Drives != nil && h.config.Repair.After > 0 {
 			c.Drives.Detect = durability.Figure{Value: durability.Years(h.config.Repair.After), Source: durability.Given}
 		}
-		s.Copies = append(s.Copies, c)
+		s.Copies, counted = append(s.Copies, c), append(counted, spec)
 	}
-	s.Copies = limitEvictable(s.Copies, use.copies)
+	s.Copies = limitEvictable(s.Copies, counted)
 	return s, nil
 }
 
