@@ -148,9 +148,13 @@ func (s *diskSearch) addBlock(sys string) bool {
 }
 
 // isTrialImage reports whether an image file is in a directory for temporary files. Nobody keeps data there: such
-// images stand in for disks while somebody tries out failures.
+// images stand in for disks while somebody tries out failures. A disk that is mounted there is not temporary.
 func (s *diskSearch) isTrialImage(file string) bool {
-	return slices.ContainsFunc([]string{os.TempDir(), "/tmp", "/var/tmp", "/dev/shm"}, func(dir string) bool { return below(file, resolve(dir)) })
+	on := mountOf(s.all, file)
+	return slices.ContainsFunc([]string{os.TempDir(), "/tmp", "/var/tmp", "/dev/shm"}, func(dir string) bool {
+		dir = resolve(dir)
+		return below(file, dir) && (on == nil || on.inMemory() || below(dir, on.at))
+	})
 }
 
 func (m *mount) inMemory() bool { return m.kind == "tmpfs" || m.kind == "ramfs" }

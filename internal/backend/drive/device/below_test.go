@@ -18,6 +18,7 @@ errors: No known data errors
 `
 
 func TestDisksBelowOtherLayers(t *testing.T) {
+	mounted := resolve("/tmp/no-such")
 	h := files(t, map[string]string{
 		"proc/self/mountinfo": `1 1 8:0 / / rw - ext4 /dev/sda rw
 2 1 0:30 / /no-such/btrfs rw - btrfs /dev/sdc rw
@@ -31,7 +32,10 @@ func TestDisksBelowOtherLayers(t *testing.T) {
 10 1 0:34 / /no-such/zfs rw - zfs tank/a rw
 11 1 0:35 / /no-such/fuse rw - fuse.shfs shfs rw
 12 1 0:36 / /no-such/self rw - fuse /no-such/self rw
+13 1 7:2 / /no-such/nested rw - ext4 /dev/loop2 rw
+14 1 8:17 / ` + mounted + ` rw - ext4 /dev/sdb1 rw
 `,
+		mounted + "/disk.img": "", "sys/d/loop2/loop/backing_file": mounted + "/disk.img\n", "sys/dev/block/7:2": "->sys/d/loop2",
 		"no-such/a/f": "", "no-such/b/up/f": "", "no-such/self/f": "",
 		"sys/d/sda/size": "", "sys/d/sdb/sdb1/partition": "1", "sys/d/sdc/size": "",
 		"sys/d/dm-0/slaves/md0": "->sys/d/md0", "sys/d/md0/slaves/sda": "->sys/d/sda", "sys/d/md0/slaves/sdc": "->sys/d/sdc",
@@ -45,7 +49,7 @@ func TestDisksBelowOtherLayers(t *testing.T) {
 	h.branches = func(string) []string { return []string{"/no-such/a", "/no-such/b"} }
 	for dir, want := range map[string]Place{
 		"btrfs": {Disk: "sdb+sdc"}, "lv": {Disk: "sda+sdc"}, "merged": {Disk: "sda+sdb"}, "zfs": {Disk: "sdb+sdc"},
-		"overlay": {Disk: "sdb"}, "loop": {Disk: "sdb"}, "trial": {Disk: "loop1", Image: true},
+		"overlay": {Disk: "sdb"}, "loop": {Disk: "sdb"}, "trial": {Disk: "loop1", Image: true}, "nested": {Disk: "sdb"},
 		"container": {Disk: "0:33", Unknown: true}, "fuse": {Disk: "0:35", Unknown: true}, "self": {Disk: "0:36", Unknown: true},
 	} {
 		got := h.of("/no-such/" + dir)
