@@ -1,6 +1,7 @@
 package survival_test
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -78,6 +79,9 @@ func TestPolicies(t *testing.T) {
 		v := survival.Judge(store(t, c.copies, strings.Fields(c.drives)...))
 		if got := kinds(v); got != c.want || v.AnyDisk != c.disk || v.AnyNode != c.node {
 			t.Errorf("copies=%s on %s: %q, any disk %v, any node %v; want %q, %v, %v", c.copies, c.drives, got, v.AnyDisk, v.AnyNode, c.want, c.disk, c.node)
+		}
+		if text, err := json.Marshal(v); err != nil || !strings.Contains(string(text), `"weaknesses":[`) {
+			t.Errorf("copies=%s on %s: the weaknesses are no list: %s, %v", c.copies, c.drives, text, err)
 		}
 	}
 }
