@@ -243,3 +243,41 @@ func TestNewDriveBesideOneThatIsAway(t *testing.T) {
 		})
 	}
 }
+
+// A group that is merged away while a new drive copies it does not fail the Flush that waits for that drive.
+func TestGroupReplacedWhileCopied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		s := w.shipper(Options{})
+		defer s.Close()
+		for range 2 { // a checkpoint and a group
+			w.commit()
+			must(t, s.Flush(t.Context()))
+		}
+		fresh, merged := newDrive(9), make(chan struct{})
+		fresh.setFail(func(op, name string) error {
+			if o, _ := parseName(name); op == "create" && o.kind == kindGroup {
+				<-merged
+			}
+			return nil
+		})
+		w.drives = append(w.drives, fresh)
+		w.commits(20)
+		old := w.drives[0]
+		copying := make(chan struct{})
+		old.after = func(op, _ string) {
+			if op == "commit" {
+				<-copying
+			}
+		}
+		done := make(chan error)
+		go func() { done <- s.Flush(t.Context()) }()
+		synctest.Wait() // the small group is verified, and not deleted yet
+		close(copying)
+		synctest.Wait()
+		close(merged)
+		must(t, <-done)
+		w.check([]*fakeDrive{fresh}, w.last())
+		must(t, w.e.Close())
+	})
+}

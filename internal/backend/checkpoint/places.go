@@ -371,6 +371,11 @@ func (j *catchUpJob) fetch(ctx context.Context, o object) error {
 		if err == nil {
 			return nil
 		}
+		if errors.Is(err, fsapi.NotExist) { // a larger group may have replaced it since it was verified
+			if _, err := from.Stat(ctx, o.name()); errors.Is(err, fsapi.NotExist) {
+				continue
+			}
+		}
 		failed = append(failed, err)
 	}
 	if len(failed) > 0 {
