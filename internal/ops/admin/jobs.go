@@ -220,7 +220,11 @@ func isIn(path, dir string) bool {
 
 // Name returns a job's kind and arguments as 'strake job start' takes them.
 func (h *Jobs) Name(j job.Job) string {
-	return strings.Join(append([]string{j.Kind}, h.jobText(context.Background(), j)...), " ")
+	args := h.jobText(context.Background(), j)
+	if j.Kind == upkeep.JobReencrypt && len(args) == 2 {
+		args = args[:1] // a new job takes the current key version
+	}
+	return strings.Join(append([]string{j.Kind}, args...), " ")
 }
 
 // reportFailureFor is how long a failed evacuation is reported after the operator has called it off.
@@ -253,6 +257,9 @@ func (h *Jobs) stillMatters(j job.Job) bool {
 		at := h.drives.Places()
 		return slices.ContainsFunc(slices.Collect(maps.Values(at)), func(p redundancy.Place) bool { return !p.There })
 	}
+	if j.Kind == upkeep.JobReencrypt && len(j.Args) == 2 {
+		return h.reencryptPending(j.Args[0], j.Args[1])
+	}
 	which := driveArgs(j.Kind)
 	if len(which) == 0 || which[0] >= len(j.Args) {
 		return true
@@ -273,6 +280,18 @@ func (h *Jobs) stillMatters(j job.Job) bool {
 		return h.drives.Wanted(rec).Leaving() || h.clock.Now().Sub(j.Ended) < reportFailureFor
 	}
 	return true
+}
+
+// reencryptPending reports whether a volume still has data to re-encrypt for a key version. Once it has none,
+// upkeep drops the old keys without a job, so no later job would clear the failure.
+func (h *Jobs) reencryptPending(volume, version string) bool {
+	vol, _ := strconv.ParseUint(volume, 10, 32) // both were checked when the job started
+	to, _ := strconv.ParseUint(version, 10, 32)
+	if h.volumes.ByID(fsapi.VolumeID(vol)) == nil {
+		return false
+	}
+	c, err := h.upkeep.Reencrypting(context.Background(), fsapi.VolumeID(vol))
+	return err != nil || uint64(c.To) < to || uint64(c.To) == to && c.Phase != upkeep.PhaseWaiting
 }
 
 // holds reports whether any data is on record on a drive.

@@ -44,7 +44,7 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	jobs := &Jobs{drives: n.Drives, tally: n.Tally, clock: n.Clock}
+	jobs := &Jobs{drives: n.Drives, volumes: n.Volumes, upkeep: n.Upkeep, tally: n.Tally, clock: n.Clock}
 	t.Cleanup(func() {
 		if err := n.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -64,6 +64,21 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 		if got := jobs.stillMatters(job.Job{Kind: kind, Args: args, Ended: n.Clock.Now().Add(-ended)}); got != want {
 			t.Errorf("%s: it matters: %t, want %t", what, got, want)
 		}
+	}
+	for range 2 {
+		if _, err := n.Keys.NewVersion(1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	matters("data with an old key", true, upkeep.JobReencrypt, 0, "1", "3")
+	if err := n.Upkeep.Reencrypt(t.Context(), 1<<30, true); err != nil {
+		t.Fatal(err)
+	}
+	matters("all data is re-encrypted", false, upkeep.JobReencrypt, 0, "1", "3")
+	matters("the key was rotated again", false, upkeep.JobReencrypt, 0, "1", "2")
+	matters("a volume that was deleted", false, upkeep.JobReencrypt, 0, "9", "2")
+	if name := jobs.Name(job.Job{Kind: upkeep.JobReencrypt, Args: []string{"1", "3"}}); name != "reencrypt main" {
+		t.Errorf("status would advise 'strake job start %s'", name)
 	}
 	gone := drives.NewID().String()
 	matters("all drives are there", false, upkeep.JobRescue, 0)
