@@ -62,12 +62,14 @@ type damage struct {
 	chunks map[string][]string // ids of the chunks that are lost, by the paths of withSnapshots that need any
 	// lingering are paths in chunks that a drill reads all the same: their chunks have moved, and the old segment waits for gc.delay.
 	lingering map[string]bool
+	// partial are paths in chunks whose lost segments all keep a data shard. The bytes in that shard can still be read.
+	partial map[string]bool
 }
 
 // prepareLoss brings the store to rest, so that no data moves before the drives are destroyed, and works out
 // the damage from the files on the other disks. A drill and 'drive only' must predict the same.
 func prepareLoss(w *world, dead []drive) (damage, error) {
-	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}}
+	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}, partial: map[string]bool{}}
 	if err := errors.Join(complete(w, step{}), post(w.front, "/v1/admin/gc", api.GC{})); err != nil {
 		return d, err
 	}
@@ -81,8 +83,10 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 		if err != nil {
 			return d, err
 		}
+		d.partial[p] = true
 		for _, segment := range file.Segments {
 			if spare(w, segment, dead, blobs) < 0 {
+				d.partial[p] = d.partial[p] && keepsDataShard(segment, dead)
 				for _, e := range file.Extents {
 					if e.Segment == segment.ID {
 						d.chunks[p] = append(d.chunks[p], e.Chunk)
@@ -92,6 +96,13 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 		}
 	}
 	return d, d.checkPredictions(w)
+}
+
+func keepsDataShard(segment api.ExplainSegment, dead []drive) bool {
+	return slices.ContainsFunc(segment.Copies, func(c api.ExplainCopy) bool {
+		_, k := parseLayout(c.Layout)
+		return k > 1 && len(except(c.Drives[:k], append(driveNames(dead), "")...)) > 0
+	})
 }
 
 func awaitJobs(w *world) {
@@ -173,8 +184,8 @@ func (d damage) checkReads(w *world, via string) error {
 			}
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
-			cached := isMount(via) || w.kind == cluster || w.files[p] == nil
-			if data, err := door.read(p); isMissing(err) || err == nil && (!cached || !bytes.Equal(data, files[p].data)) {
+			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p]
+			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
 				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
 			}
 		}
