@@ -19,7 +19,7 @@ import (
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, Settle: n.settle, Moves: n.volumeMoves, Successor: n.Drives.Successor, Forget: n.DriveManager.ForgetReplaced,
-		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage,
+		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, Retain: n.Drives.Guard.OtherHistoryNeeds,
 		Delay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMax: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
 		GatherBytes: int64(n.Config.Tiering.Gather), GatherTime: n.Config.Tiering.GatherAge, Tiering: n.tiering(),

@@ -6,10 +6,16 @@ import (
 	"os"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/telemetry"
+	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // Remains describes what a voter has of the metadata.
@@ -63,4 +69,23 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	}
 	out.Alone = true
 	return out, raft.Recover(l.replica.options())
+}
+
+// lastBatch returns the position of an engine, without an epoch.
+func lastBatch(e kv.Engine) (checkpoint.Position, error) {
+	s, err := e.Snapshot()
+	if err != nil {
+		return checkpoint.Position{}, err
+	}
+	end := checkpoint.Position{Seq: s.Seq(), Stamp: s.Stamp()}
+	return end, s.Close()
+}
+
+// recordForkPoint records where the log of a voter ended that continues alone. The lost voters may have copied
+// later batches to drives, which are then preserved.
+func recordForkPoint(ctx context.Context, m *meta.Store, end checkpoint.Position, now time.Time) (err error) {
+	if end.Epoch, err = backup.RecordedEpoch(ctx, m); err != nil {
+		return err
+	}
+	return drives.RecordRecovery(ctx, m, rollback.Recovery{Head: end, Time: now.UTC()})
 }

@@ -107,7 +107,14 @@ func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode)
 	if len(t.raft.Status().Members.Voters) == 1 {
 		onlyVoter = t.Name()
 	}
+	end, err := lastBatch(t.Engine) // before this term writes anything
+	if err != nil {
+		return err
+	}
 	keys, err := openLoggedKeyring(ctx, n, t.Engine, onlyVoter)
+	if err == nil && t.Alone() { // afterwards: no keyring is taken from a drive with a fork point
+		err = recordForkPoint(ctx, keys.records, end, n.Clock.Now())
+	}
 	if err != nil {
 		return err
 	}

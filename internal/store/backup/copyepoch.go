@@ -61,3 +61,9 @@ func ContinueEpoch(ctx context.Context, m *meta.Store, was, term uint64) error {
 	r.Term = term
 	return c.write(ctx, r)
 }
+
+// RecordedEpoch returns the last epoch that a leader began, in whichever term; 0 if none is recorded.
+func RecordedEpoch(ctx context.Context, m *meta.Store) (uint64, error) {
+	r, err := copyEpoch{meta: m}.read(ctx)
+	return r.Epoch, err
+}

@@ -2,6 +2,7 @@ package drives
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"sync"
 	"time"
@@ -145,7 +146,7 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 		}
 	}
 	if !guard.ReadOnly() {
-		if err := guard.ledger.Opened(ctx); err != nil {
+		if err := errors.Join(guard.recordLoad(ctx, recs), guard.ledger.Opened(ctx)); err != nil {
 			return err
 		}
 	}

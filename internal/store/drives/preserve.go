@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -35,6 +36,17 @@ func (g *Guard) PreservesOpen() bool {
 	return slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool { return g.Preserved(d.Info().ID) })
 }
 
+// OtherHistoryNeeds implements upkeep.Options.Retain. The history on an open preserved drive may use any segment
+// from before its end, and loses it to a deletion unless the preserved drives have a whole copy. It does no I/O.
+func (g *Guard) OtherHistoryNeeds(s *fsapi.Segment) bool {
+	shared := slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool {
+		r := g.ledger.Record(d.Info().ID)
+		return r.Preserved() && !blob.SegmentTime(s.ID).After(r.Newer.Stamp.Time())
+	})
+	claimed := func(id fsapi.DriveID) bool { return !g.Preserved(id) }
+	return shared && !slices.ContainsFunc(fsapi.Left(s.Copies, claimed), func(c fsapi.CopyPlace) bool { return c.Readable() })
+}
+
 // PreservedEpoch implements checkpoint.Options.Abandoned.
 func (g *Guard) PreservedEpoch() uint64 { return g.ledger.PreservedEpoch() }
 
@@ -46,10 +58,11 @@ func (g *Guard) Claimed() []drive.Drive {
 // compareHistory preserves a drive that is about to be claimed, if a recovery has missed metadata on
 // it, and then returns refusePreserved. d is the drive, open read-only. known is as for rollback.Record.Age.
 func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d drive.Drive, owner identity.Owner, m rollback.Mark, known bool) error {
-	if g.o.Shared || owner.Store != g.n.Owner().Store || known && !g.m.claims.takesAny(ctx, rec.ID) {
+	last, r, key := g.ledger.Recovery(), g.ledger.Record(rec.ID), g.n.Keys.StoreKey()
+	lostVoters := g.o.Voter != nil && r.Fork.Stamp != 0 // 'cluster recover' keeps the lost leader's claims
+	if g.o.Shared || owner.Store != g.n.Owner().Store || known && !lostVoters && !g.m.claims.takesAny(ctx, rec.ID) {
 		return nil
 	}
-	last, r, key := g.ledger.Recovery(), g.ledger.Record(rec.ID), g.n.Keys.StoreKey()
 	usedLater := r.Age(m.For(g.store()), true) == rollback.Newer && !r.Dismissed
 	if last.Form == 0 { // earlier releases recorded only which drives a recovery missed
 		missed, err := g.o.Meta.SettingJSON(ctx, upkeep.UnadoptedSetting+rec.ID.String(), "the record of a missing drive", new(Unadopted))
@@ -129,7 +142,7 @@ func (g *Guard) PreservedProblems() (out []problem.Problem) {
 		}
 		f := problem.Fact{
 			Kind: "drive_newer", Level: problem.Warning, Subject: d.Name,
-			Text: fmt.Sprintf("Drive %s has newer metadata than the store was recovered from: another history, up to %s, whose changes are missing here. The drive is left unchanged, and its copies do not count.",
+			Text: fmt.Sprintf("Drive %s has newer metadata than the store was recovered from: another history, up to %s, whose changes are missing here. The drive is left unchanged, and its copies do not count. Deleting older files frees no space meanwhile.",
 				d.Name, r.Newer.Stamp.Time().UTC().Format(time.RFC3339)),
 			Todo: fmt.Sprintf("To copy its files out, run 'strake extract KIT --history %s --to DIR'%s (without a recovery kit, give the old password with --password-file). Then run 'strake drive set %s --take-over' to discard that history and use the drive again.",
 				rollback.ShellWord(where), on, rollback.ShellWord(d.Name)),

@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // recordForkPoint records in restored metadata how far its sources reach, so that a drive with later
@@ -27,19 +27,7 @@ func recordForkPoint(ctx context.Context, r *rebuild, e kv.Engine, from []drive.
 	if err != nil {
 		return err
 	}
-	recs, err := m.Drives(ctx)
-	if err != nil {
-		return err
-	}
-	ids := make([]fsapi.DriveID, len(recs))
-	for i := range recs {
-		ids[i] = recs[i].ID
-	}
-	ledger, err := rollback.OpenLedger(ctx, m)
-	if err != nil {
-		return err
-	}
-	return ledger.Recovered(ctx, rec, ids)
+	return drives.RecordRecovery(ctx, m, rec)
 }
 
 // reportPreserved reports each drive that has another history as a problem of the rebuild.

@@ -14,7 +14,7 @@ type CollectReport struct {
 	Condemned int
 	Deleted   int   // segments
 	Bytes     int64 // of their replicas
-	Waiting   int   // condemned, their delay not over, a drive of theirs asleep, or not superseded yet
+	Waiting   int   // condemned, their delay not over, a drive of theirs asleep, retained, or not superseded yet
 	Doubts    []Doubt
 
 	unreadable []fsapi.Segment // dead, and to be looked for in all metadata
@@ -123,7 +123,7 @@ func (u *collector) execute(ctx context.Context, s fsapi.Segment, o GCOptions, r
 	if len(s.Copies) == 0 { // given up with its drive: only the record is left to delete
 		return u.bury(ctx, s, nil, r)
 	}
-	if u.successors.stillAwaited(ctx, &s) {
+	if u.o.Retain != nil && u.o.Retain(&s) || u.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
 		return nil
 	}

@@ -145,6 +145,9 @@ type Options struct {
 	// drives; nil: nothing does.
 	ScrubMeta func(ctx context.Context) error
 
+	// Retain reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
+	Retain func(s *fsapi.Segment) bool
+
 	// Successor is the drive that takes the place of another which is leaving; 0, and
 	// nil: none does. Forget is told that the place is taken: nothing is recorded on
 	// the old drive any more.
