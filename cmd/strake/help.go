@@ -107,10 +107,10 @@ func edits(a, b string) int {
 }
 
 // usage says what is wrong with a command line.
-func usage(w io.Writer, k *kong.Kong, err error) int {
+func usage(w io.Writer, err error) int {
 	var pe *kong.ParseError
 	if errors.As(err, &pe) && pe.Context != nil {
-		at, path := k.Model.Node, []string{}
+		at, path := pe.Context.Model.Node, []string{}
 		if s := pe.Context.Selected(); s != nil {
 			at, path = s, strings.Fields(s.Path())
 		}

@@ -38,11 +38,7 @@ func TestExamples(t *testing.T) {
 	}
 	for path, list := range examples {
 		for _, e := range list {
-			k, err := newParser(&cli{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := k.Parse(habits(slices.Concat(strings.Fields(path), arguments(e)))); err != nil {
+			if err := parseLine(slices.Concat(strings.Fields(path), arguments(e))); err != nil {
 				t.Errorf("strake %s %s: %v", path, e, err)
 			}
 		}
@@ -56,15 +52,18 @@ func TestConsole(t *testing.T) {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(shown)) {
-		k, err := newParser(&cli{})
-		if err != nil {
-			t.Fatal(err)
-		}
 		args := arguments(strings.TrimSpace(line))
-		if _, err := k.Parse(habits(args[1:])); err != nil {
+		if err := parseLine(args[1:]); err != nil {
 			t.Errorf("%s: %v", strings.TrimSpace(line), err)
 		}
 	}
+}
+
+// parseLine parses a command line as the first attempt of run does.
+func parseLine(args []string) error {
+	args = habits(args)
+	_, _, err := parse(args, ignoreUnnamedCommands(args))
+	return err
 }
 
 // arguments parts an example as a shell would, as far as examples need it.
@@ -94,7 +93,7 @@ func TestUnknownCommand(t *testing.T) {
 	} {
 		_, err := k.Parse(strings.Fields(line))
 		var b strings.Builder
-		if code := usage(&b, k, err); code != exitUsage || !strings.Contains(b.String(), want) {
+		if code := usage(&b, err); code != exitUsage || !strings.Contains(b.String(), want) {
 			t.Errorf("strake %s: %d, %s; want %q", line, code, b.String(), want)
 		}
 	}

@@ -13,6 +13,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/alecthomas/kong"
 
@@ -158,15 +161,13 @@ func run(args []string) int {
 		fmt.Fprint(os.Stdout, welcome)
 		return 0
 	}
-	var c cli
-	parser, err := newParser(&c)
+	args = habits(args)
+	c, k, err := parse(args, ignoreUnnamedCommands(args))
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "strake:", err)
-		return exitUsage
+		c, k, err = parse(args) // the message may suggest any command
 	}
-	k, err := parser.Parse(habits(args))
 	if err != nil {
-		return usage(onTerminal(os.Stderr), parser, err)
+		return usage(onTerminal(os.Stderr), err)
 	}
 	c.ctx, c.end, c.out = ctx, end, newPrinter(c.JSON)
 	c.group = selectedGroup(k)
@@ -177,8 +178,39 @@ func run(args []string) int {
 	return exitCode(ctx, k.Run(&c.globals))
 }
 
-func newParser(c *cli) (*kong.Kong, error) {
-	k, err := kong.New(c,
+func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {
+	c := new(cli)
+	parser, err := newParser(c, options...)
+	if err != nil {
+		return nil, nil, err
+	}
+	k, err := parser.Parse(args)
+	return c, k, err
+}
+
+// ignoreUnnamedCommands leaves out the commands that args cannot select, unless they ask for help.
+// Building the grammar of all commands takes half the time of a short one.
+func ignoreUnnamedCommands(args []string) kong.Option {
+	var unnamed []string
+	named := false
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[cli]()) {
+		if _, ok := f.Tag.Lookup("cmd"); !ok {
+			continue
+		}
+		if slices.ContainsFunc(args, func(a string) bool { return strings.EqualFold(strings.ReplaceAll(a, "-", ""), f.Name) }) {
+			named = true
+		} else if _, flag := reflect.TypeFor[globals]().FieldByName(f.Name); !flag { // Token is both
+			unnamed = append(unnamed, f.Name)
+		}
+	}
+	if !named || slices.Contains(args, "--help") || slices.Contains(args, "-h") {
+		return kong.IgnoreFields()
+	}
+	return kong.IgnoreFields(`^cli\.(` + strings.Join(unnamed, "|") + `)$`)
+}
+
+func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
+	k, err := kong.New(c, append(options,
 		kong.Name("strake"),
 		kong.Description("A file system on the disks, NAS and buckets that you own, which repairs itself."),
 		kong.Vars{"data": defaultData(), "version": "strake " + api.Version()},
@@ -194,7 +226,7 @@ func newParser(c *cli) (*kong.Kong, error) {
 			{Key: "safety", Title: "Safety and upkeep:"},
 			{Key: "other", Title: "Other:"},
 		}),
-	)
+	)...)
 	if err == nil {
 		addExamples(k.Model)
 	}

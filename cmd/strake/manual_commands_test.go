@@ -31,11 +31,7 @@ func TestCommandsOfTheManual(t *testing.T) {
 		}
 		for _, block := range shellBlock.FindAllString(string(page), -1) {
 			for _, m := range command.FindAllStringSubmatch(block, -1) {
-				k, err := newParser(&cli{})
-				if err != nil {
-					t.Fatal(err)
-				}
-				_, err = k.Parse(habits(arguments(strings.ReplaceAll(m[1], `"`, "'"))))
+				err := parseLine(arguments(strings.ReplaceAll(m[1], `"`, "'")))
 				if err != nil && !errors.Is(err, fs.ErrNotExist) { // the reader's files are not here
 					t.Errorf("%s: strake %s: %v", file, m[1], err)
 				}
