@@ -28,21 +28,23 @@ func TestCopiesGoOn(t *testing.T) {
 	n := newNetwork(t)
 	all := n.trio("hot:2", 0)
 	home, _ := n.home(all...)
-	for i := range 5 {
-		home.run("put", n.file(1000), fmt.Sprintf("/file%d", i))
-	}
 	newest := func(m *machine, kind string) string {
 		if list := m.copies(kind); len(list) > 0 {
 			return slices.Max(list)
 		}
 		return ""
 	}
+	// A voter has no batches from before its snapshot, so it cannot resume from what the drives have now.
+	early := newest(home, "b")
+	for i := range 5 {
+		home.run("put", n.file(1000), fmt.Sprintf("/file%d", i))
+	}
 	var base string
 	n.until("all drives have a copy of the metadata", 60*time.Second, func() string {
 		base = newest(home, "c")
 		for _, m := range all {
 			run := strings.Split(newest(m, "b"), "-") // epoch, first and last batch; it may begin before the copy
-			if c := newest(m, "c"); c != base || run[0]+"-"+run[len(run)-1] <= base {
+			if c := newest(m, "c"); c != base || newest(m, "b") <= early || run[0]+"-"+run[len(run)-1] <= base {
 				return fmt.Sprint(m.host, m.copies("c"), m.copies("b"))
 			}
 		}
