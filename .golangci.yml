@@ -1,6 +1,4 @@
 version: "2"
-run:
-  timeout: 40m # a new machine has no cache, and two processors
 linters:
   default: none
   enable:
