@@ -67,7 +67,7 @@ func (s *scene) all() []*history {
 func TestHistories(t *testing.T) {
 	var tags []string
 	if os.Getenv("STRAKE_LONG") != "" {
-		tags = []string{"wrongclock"} // which takes a minute to build
+		tags = []string{"wrongclock"}
 		*flagHistories = max(*flagHistories, longHistories)
 	}
 	t.Logf("go test -run TestHistories ./test/cluster -seed %d -histories %v", *flagSeed, *flagHistories)

@@ -20,7 +20,7 @@ func Program(t testing.TB, tags ...string) string {
 		return bin
 	}
 	bin := filepath.Join(t.TempDir(), "strake")
-	build := exec.Command("go", "build", "-tags", strings.Join(tags, ","), "-o", bin, "github.com/strakefs/strake/cmd/strake")
+	build := exec.Command("go", "build", "-ldflags=-w", "-tags", strings.Join(tags, ","), "-o", bin, "github.com/strakefs/strake/cmd/strake")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as it is released: other machines of tests run it, too
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)

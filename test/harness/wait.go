@@ -13,10 +13,12 @@ const Timeout = 2 * time.Minute
 
 // Poll calls try until it returns nil, and returns its last error once timeout
 // has passed. The pauses grow from 1 ms to 100 ms: what happens at once is seen
-// at once, and a long wait costs little.
+// at once, and a long wait costs little. A slow try, such as one that starts a
+// program, pauses for up to half a second, to leave the processor to the server.
 func Poll(timeout time.Duration, try func() error) error {
 	deadline := time.Now().Add(timeout)
 	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+		start := time.Now()
 		err := try()
 		if err == nil {
 			return nil
@@ -24,7 +26,7 @@ func Poll(timeout time.Duration, try func() error) error {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("after %v: %w", timeout, err)
 		}
-		time.Sleep(pause)
+		time.Sleep(max(pause, min(2*time.Since(start), 5*pause)))
 	}
 }
 

@@ -23,7 +23,7 @@ var Real Clock = real{}
 
 type real struct{}
 
-func (real) Now() time.Time                         { return now() }
+func (real) Now() time.Time                         { return time.Now() }
 func (real) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
 // Sleep waits until d has passed on c and returns nil, or until ctx ends and

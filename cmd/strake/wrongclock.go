@@ -1,6 +1,6 @@
 //go:build wrongclock && linux
 
-package clock
+package main
 
 import (
 	"os"
@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"github.com/strakefs/strake/internal/core/clock"
 )
 
 // A program that is built with the tag wrongclock is for tests of clocks that jump. Its clock is as many
@@ -30,9 +32,14 @@ var ahead = sync.OnceValue(func() *int64 {
 	return (*int64)(unsafe.Pointer(&b[0]))
 })
 
-// now changes what Time.wall says, which has the seconds from its 30th bit on. Time.Add would change the monotonic
+// The clock is replaced here, not in its own package, so that the tag recompiles only this one.
+func init() { clock.Real = wrongClock{clock.Real} }
+
+type wrongClock struct{ clock.Clock }
+
+// Now changes what Time.wall says, which has the seconds from its 30th bit on. Time.Add would change the monotonic
 // reading, too.
-func now() time.Time {
+func (wrongClock) Now() time.Time {
 	t := time.Now()
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(atomic.LoadInt64(ahead())) << 30
 	return t

@@ -1,7 +1,0 @@
-//go:build !wrongclock
-
-package clock
-
-import "time"
-
-func now() time.Time { return time.Now() }
