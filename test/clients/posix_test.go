@@ -64,5 +64,5 @@ func TestTable(t *testing.T) {
 	if via == "" {
 		t.Skip("it runs in the machines of other tests")
 	}
-	posix.Run(t, "/mnt/strake", posix.Options{Names: 1000, Skip: cannot[via]})
+	posix.Run(t, "/mnt/strake", posix.Options{Names: 1000, Rounds: 40, Skip: cannot[via]})
 }

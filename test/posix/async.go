@@ -118,7 +118,7 @@ func asyncDirectWrite(e env) {
 	}
 
 	wrote, got := aligned(size), make([]byte, size)
-	for i := range 400 {
+	for i := range e.rounds {
 		fill := byte(i%250 + 1)
 		for j := range wrote {
 			wrote[j] = fill

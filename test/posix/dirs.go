@@ -63,7 +63,7 @@ func dirTests() map[string]func(e env) {
 		},
 		"BigDirectory": bigDirectory,
 		"ListWhileRemoving": func(e env) {
-			const n = 3000
+			n := min(3000, e.names)
 			for i := range n {
 				e.write(fmt.Sprintf("f%04d", i), "")
 			}

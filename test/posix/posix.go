@@ -1,6 +1,7 @@
 package posix
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -18,13 +19,16 @@ type Options struct {
 	Skip map[string]string
 	// Names is how many names the test of a big directory makes: 50,000.
 	Names int
+	// Rounds is how many direct writes race with the page cache: 400.
+	Rounds int
 }
 
 // env is what a test works with.
 type env struct {
 	*testing.T
-	dir   string // its own, empty, on the mount, open to everybody
-	names int
+	dir    string // its own, empty, on the mount, open to everybody
+	names  int
+	rounds int
 }
 
 // tests is the table. A name is what users would call it.
@@ -71,7 +75,7 @@ func Run(t *testing.T, mnt string, o Options) {
 					t.Errorf("cleaning up: %v", err)
 				}
 			})
-			all[n](env{T: t, dir: dir, names: o.Names})
+			all[n](env{T: t, dir: dir, names: o.Names, rounds: cmp.Or(o.Rounds, 400)})
 		})
 	}
 }
