@@ -111,7 +111,8 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 			case spec.Tier != cp.Tier:
 			case spare >= spec.Need()-max(1, spec.K):
 				nodes := nodeTolerance(fsapi.CopySpec{K: cp.K}, partsByNode(on))
-				reusable = reusable || nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
+				survives := nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
+				reusable = reusable || survives && !lacksParity(spec, spec.K+spare)
 			case d.class.Remote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
 				return seg.Want, false, nil
 			}

@@ -74,3 +74,14 @@ func TestCompactionFreesTheDriveThatShardsWaitFor(t *testing.T) {
 	}
 	r.check()
 }
+
+// A duplicate of shards that have lost their parity is stored again.
+func TestDuplicateOfShardsWithoutParity(t *testing.T) {
+	r := copiesRig(t, "hot:2+1", map[string]int{"hot": 3})
+	r.write("a", blob.Segment, random(1, 100_000))
+	r.unplug(r.drives[2])
+	r.write("b", blob.Segment, random(1, 100_000))
+	r.unplug(r.drives[1])
+	r.store.DropCaches()
+	r.check()
+}
