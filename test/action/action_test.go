@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -94,7 +95,10 @@ func TestTwoWriters(t *testing.T) {
 	write(t, "first", a, "a")
 	b := second.begin()
 	write(t, "second", b, "b")
-	write(t, "late", a, "late")
+	// The first server refuses this at once if its own upload has already met the second.
+	if err := os.WriteFile(filepath.Join(a, "late"), []byte("late"), 0o644); err != nil && !errors.Is(err, syscall.EIO) {
+		t.Fatal(err)
+	}
 	if first.end() {
 		t.Errorf("the first job ended well:\n%s", &first.log)
 	}
