@@ -46,10 +46,16 @@ func (s *S3Server) Bucket(t testing.TB, name string) {
 // aborted.
 func (s *S3Server) Uploads(t testing.TB, bucket string) int {
 	t.Helper()
-	// versitygw keeps .sgwtmp/multipart/HASH-OF-KEY/UPLOAD.
+	// versitygw keeps .sgwtmp/multipart/HASH-OF-KEY/UPLOAD, a directory. Files beside it are parts that it is still receiving.
 	found, err := filepath.Glob(filepath.Join(s.Dir, bucket, ".sgwtmp", "multipart", "*", "*"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return len(found)
+	uploads := 0
+	for _, name := range found {
+		if info, err := os.Stat(name); err == nil && info.IsDir() {
+			uploads++
+		}
+	}
+	return uploads
 }
