@@ -138,7 +138,9 @@ func (k *kube) create(r *spec.CreateVolumeRequest) *spec.Volume {
 func (k *kube) stagingPath(v *spec.Volume) string {
 	dir := filepath.Join(k.staging, fmt.Sprintf("%x", sha256.Sum256([]byte(v.GetVolumeId()))))
 	must(os.MkdirAll(dir, 0o750))
-	write(dir+"/vol_data.json", fmt.Sprintf(`{"driverName":"csi.strakefs.github.io","volumeHandle":%q}`, v.GetVolumeId()))
+	if _, err := os.Stat(dir + "/vol_data.json"); err != nil { // a starting driver must not find it truncated
+		write(dir+"/vol_data.json", fmt.Sprintf(`{"driverName":"csi.strakefs.github.io","volumeHandle":%q}`, v.GetVolumeId()))
+	}
 	_ = os.Mkdir(dir+"/globalmount", 0o750) // it may be there, with a dead mount
 	return dir + "/globalmount"
 }
