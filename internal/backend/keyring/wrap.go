@@ -29,6 +29,10 @@ type Params struct {
 // 64 MiB, 4 lanes.
 func DefaultParams() Params { return Params{Passes: 3, MemoryKiB: 64 << 10, Lanes: 4} }
 
+// GeneratedParams are only for a password that GeneratePassword has just returned. Its 140 random
+// bits cannot be guessed at any cost per guess, so stretching it would only slow every start.
+func GeneratedParams() Params { return Params{Passes: 3, MemoryKiB: 1 << 10, Lanes: 4} }
+
 // check refuses what Argon2 does not define and what would hang or exhaust a
 // machine.
 func (p Params) check() error {

@@ -75,7 +75,10 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 		return nil, err
 	}
 	if given == nil {
-		given, _, err = keyring.EnsurePasswordFile(n.FS, n.Dir.Password())
+		var generated bool // a file that was there already may hold a person's password
+		if given, generated, err = keyring.EnsurePasswordFile(n.FS, n.Dir.Password()); generated {
+			return keyring.Password(given, keyring.GeneratedParams()), nil
+		}
 	}
 	return keyring.Password(given, keyring.DefaultParams()), err
 }

@@ -90,11 +90,13 @@ func (k *KitRecovery) setPassword(ctx context.Context, fsys osfs.FS, at datadir.
 	if err != nil {
 		return err
 	}
+	cost := keyring.DefaultParams()
 	if generated {
+		cost = keyring.GeneratedParams()
 		err = fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(fsys, at.Password(), fmt.Appendf(nil, "%s\n", password), 0o600), "write "+at.Password())
 	}
 	if err == nil {
-		err = keys.Wrap(ctx, keyring.Password(password, keyring.DefaultParams()))
+		err = keys.Wrap(ctx, keyring.Password(password, cost))
 	}
 	return errors.Join(err, keys.Close())
 }
