@@ -90,9 +90,20 @@ func setVoters(w *world) error {
 	return nil
 }
 
-// awaitVoters waits until all drives are online, and the metadata survives the loss of any node.
+// awaitVoters waits until the first nodes are the voters, all drives are online, and the metadata survives the
+// loss of any node. The check alone is not enough: it counts a killed voter until a heartbeat fails, and the node
+// that takes over its vote has yet to restart.
 func awaitVoters(w *world) {
 	w.await("all nodes are voters", func() error {
+		c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+		if err != nil {
+			return err
+		}
+		for _, m := range w.nodes[:voters] {
+			if !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Name == m.member && n.Voter }) {
+				return fmt.Errorf("%s has no vote: %+v", m.member, c.Nodes)
+			}
+		}
 		check, err := get[api.ClusterCheck](w, "/v1/cluster/check", api.Empty{})
 		if err != nil {
 			return err
