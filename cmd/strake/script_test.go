@@ -62,6 +62,7 @@ func TestScripts(t *testing.T) {
 				return err
 			}
 			e.Defer(func() { os.RemoveAll(dir) })
+			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("STRAKE_DATA", filepath.Join(dir, "d"))
 			e.Defer(func() { unmount(filepath.Join(e.WorkDir, "mnt")) })
 			e.Values["t"] = t
