@@ -23,29 +23,29 @@ set -ex
 $strake mount --via nfs --server server /mnt/nfs
 grep "/mnt/nfs nfs4 .*vers=4.2" /proc/mounts
 echo by nfs > /mnt/nfs/f
-! $strake mount --via nfs --server server /mnt/nfs
+$strake mount --via nfs --server server /mnt/nfs && exit 1
 
 mv /usr/sbin/mount.nfs /usr/sbin/mount.nfs.away
 $strake mount --via nfs --server server /mnt/direct
 grep "/mnt/direct nfs4 .*vers=4.2.*local_lock=none" /proc/mounts
 flock /mnt/direct/f cat /mnt/direct/f
 $strake umount /mnt/direct
-! grep /mnt/direct /proc/mounts
+grep /mnt/direct /proc/mounts && exit 1
 mv /usr/sbin/mount.nfs.away /usr/sbin/mount.nfs
 
 # With rpcbind, the locks of version 3 are shared: the server has them.
 umount /mnt/nfs
 rpcbind
 $strake mount --via nfs -o vers=3 --server server /mnt/nfs
-! grep "/mnt/nfs .*nolock" /proc/mounts
+grep "/mnt/nfs .*nolock" /proc/mounts && exit 1
 flock /mnt/nfs/f true
 
 $strake mount --via 9p --server server /mnt/9p
 cat /mnt/9p/f
 $strake umount /mnt/9p
 
-! $strake mount --via nfs --server server --path /nowhere /mnt/x
-! $strake mount --via nfs --server server:2050 /mnt/x
+$strake mount --via nfs --server server --path /nowhere /mnt/x && exit 1
+$strake mount --via nfs --server server:2050 /mnt/x && exit 1
 
 # By its URL, the server says itself where to mount it, and then who has.
 export STRAKE_SERVER=http://server:7420 STRAKE_TOKEN_FILE=` + r.data + `/token
