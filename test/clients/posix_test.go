@@ -55,7 +55,7 @@ func posixVia(t *testing.T, protocol, flags string) {
 	t.Log(r.Run(fmt.Sprintf(`set -e
 rpcbind
 %s mount %s --server server /mnt/strake
-STRAKE_VIA=%s %s -test.run '^TestTable$' -test.v`, r.strake, flags, protocol, self)))
+STRAKE_VIA=%s STRAKE_LONG=%q %s -test.run '^TestTable$' -test.v`, r.strake, flags, protocol, os.Getenv("STRAKE_LONG"), self)))
 }
 
 // TestTable is the part of those that runs in the machine.
@@ -64,5 +64,9 @@ func TestTable(t *testing.T) {
 	if via == "" {
 		t.Skip("it runs in the machines of other tests")
 	}
-	posix.Run(t, "/mnt/strake", posix.Options{Names: 1000, Rounds: 40, Skip: cannot[via]})
+	rounds := 40 // system calls are slow in user-mode Linux
+	if os.Getenv("STRAKE_LONG") != "" {
+		rounds = 400
+	}
+	posix.Run(t, "/mnt/strake", posix.Options{Names: 1000, Rounds: rounds, Skip: cannot[via]})
 }

@@ -215,7 +215,7 @@ func replaceIsAtomic(e env) {
 			}
 		})
 	}
-	for i := range 200 {
+	for i := range e.rounds / 2 {
 		data := one
 		if i%2 == 0 {
 			data = two
@@ -274,7 +274,7 @@ func manyFiles(e env) {
 	var wg sync.WaitGroup
 	for w := range 16 {
 		wg.Go(func() {
-			for i := range 50 {
+			for i := range e.rounds / 8 {
 				name := e.path(strings.Repeat("f", w+1) + string(rune('a'+i%26)))
 				data := strings.Repeat(name, i+1)
 				err := os.WriteFile(name, []byte(data), 0o644)

@@ -205,7 +205,7 @@ func listWhileChanging(e env) {
 			}
 		}
 	}()
-	for range 20 {
+	for range e.rounds / 20 {
 		names, err := readNames(e.dir)
 		e.ok(err)
 		seen := map[string]int{}

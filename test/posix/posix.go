@@ -19,7 +19,7 @@ type Options struct {
 	Skip map[string]string
 	// Names is how many names the test of a big directory makes: 50,000.
 	Names int
-	// Rounds is how many direct writes race with the page cache: 400.
+	// Rounds scales how often the tests of races repeat: 400. At least 40.
 	Rounds int
 }
 

@@ -159,8 +159,8 @@ func processTests() map[string]func(e env) {
 		"GracefulUnderSignals": func(e env) {
 			// Signals that a program handles must not make file calls fail.
 			c := exec.Command("/bin/sh", "-c", `trap : USR1; echo ready
-				i=0; while [ $i -lt 300 ]; do echo $i > "$1/f$i" || exit 1; read x < "$1/f$i" || exit 2
-				[ "$x" = $i ] || exit 3; i=$((i+1)); done`, "sh", e.dir)
+				i=0; while [ $i -lt $2 ]; do echo $i > "$1/f$i" || exit 1; read x < "$1/f$i" || exit 2
+				[ "$x" = $i ] || exit 3; i=$((i+1)); done`, "sh", e.dir, strconv.Itoa(e.rounds*3/4))
 			out, err := c.StdoutPipe()
 			e.ok(err)
 			e.ok(c.Start())

@@ -3,14 +3,18 @@ package vm
 import (
 	"errors"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/test/harness"
 )
@@ -67,7 +71,12 @@ func (n *Net) Start(script string) *Machine {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	m.cmd = n.Command(args[0], args[1:]...)
+	cpu, err := anyCPU()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	// The kernel and its processes take turns at every system call, which costs a third less on one processor.
+	m.cmd = n.Command("taskset", append([]string{"--cpu-list", strconv.Itoa(cpu)}, args...)...)
 	console, err := os.Create(filepath.Join(m.dir, "console"))
 	if err != nil {
 		n.t.Fatal(err)
@@ -87,6 +96,21 @@ func (n *Net) Start(script string) *Machine {
 	go m.keepTime()
 	n.t.Cleanup(m.Kill)
 	return m
+}
+
+// anyCPU picks one of the processors that this process may use.
+func anyCPU() (int, error) {
+	var set unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &set); err != nil {
+		return 0, err
+	}
+	var cpus []int
+	for cpu := 0; len(cpus) < set.Count(); cpu++ {
+		if set.IsSet(cpu) {
+			cpus = append(cpus, cpu)
+		}
+	}
+	return cpus[rand.IntN(len(cpus))], nil
 }
 
 // Kill ends a machine as a power cut does.

@@ -187,7 +187,6 @@ func TestElsewhere(t *testing.T) {
 	harness.Serve(t, n.Command(bin, "serve", "--data", data, "--config", cfg))
 	script := `
 export STRAKE_SERVER=http://server:7420 STRAKE_TOKEN_FILE=` + data + `/token
-until ` + bin + ` status >/dev/null 2>&1; do sleep 0.2; done
 PATH=$plugin_path ` + bin + ` docker --socket /tmp/p.sock &
 until [ -S /tmp/p.sock ]; do sleep 0.1; done
 ask() { curl -sS --unix-socket /tmp/p.sock -d "$2" http://plugin/VolumeDriver.$1; }
