@@ -72,7 +72,8 @@ func TestOnlyRightClockCannotLead(t *testing.T) {
 	}
 	defer keepFull(t, home.data)()
 	s.until("one of the others is the home", 3*time.Minute, func() string {
-		if _, failure := others[0].try("put", s.file(1<<10), "/file"); failure != "" {
+		// Small files go through the Raft log, and use up the space that the full node has preallocated for it.
+		if _, failure := others[0].try("put", s.file(32<<10), "/file"); failure != "" {
 			return failure
 		}
 		all := ""
