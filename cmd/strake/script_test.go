@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,6 +27,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/manual"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/test/harness"
@@ -99,15 +102,21 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// waitSocket waits until the server of the data directory listens.
+// waitSocket waits until the server of the data directory has started, healthy or not. Its
+// socket answers before the other doors and the mounts are open.
 func waitSocket(ts *testscript.TestScript, _ bool, _ []string) {
-	sock := filepath.Join(ts.Getenv("STRAKE_DATA"), "run", "strake.sock")
+	c := client.Dial("", "", ts.Getenv("STRAKE_DATA"))
+	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Timeout)
+	defer cancel()
 	ts.Check(harness.Poll(harness.Timeout, func() error {
-		c, err := net.Dial("unix", sock) // a killed server leaves the file
-		if err != nil {
-			return err
+		resp, err := c.Do(ctx, http.MethodGet, "/readyz", nil, http.Header{"Connection": {"close"}}, nil)
+		if err == nil {
+			return resp.Body.Close()
 		}
-		return c.Close()
+		if _, why, ok := strings.Cut(err.Error(), "not ready: "); ok && !strings.HasPrefix(why, "starting") {
+			return nil
+		}
+		return err
 	}))
 }
 
