@@ -4,6 +4,7 @@ package extract
 
 import (
 	"os"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -40,8 +41,12 @@ func testDisks(s *store) {
 	s.sh(`for d in a b c; do mkdir -p was/$d; $strake drive add $d $PWD/was/$d --tier warm --domain $d; done
 		$strake policy set / copies=warm:2+1
 		$strake sync tree strake:/tree; $strake put tree/a /changed; $strake snapshot create monday
-		$strake flush; cp -a was/c old
-		$strake put password /changed; $strake volume create second; $strake put password /other -V second
+		$strake flush`)
+	// Even an idle server replaces files on its drives.
+	s.sh(`pid=` + strconv.Itoa(server.Pid()) + `; trap 'kill -CONT $pid' EXIT; kill -STOP $pid
+		while grep -L '^State:.T' /proc/$pid/task/*/status | grep -q .; do sleep 0.01; done
+		cp -a was/c old`)
+	s.sh(`$strake put password /changed; $strake volume create second; $strake put password /other -V second
 		$strake volume create single; $strake policy set / copies=hot:1 -V single; $strake put tree/big /big -V single
 		$strake kit new --output kit; $strake flush`)
 	s.sub("beside the server", func(s *store) {

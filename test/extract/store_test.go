@@ -40,6 +40,8 @@ func newStore(t *testing.T, bin string) *store {
 	s.check(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	s.sh("chmod 755 .; mkdir -m 777 tmp; echo 'correct horse' > password")
+	// A slow upload must not be split: the tests count requests, and find segments by their size.
+	s.sh(`echo 'write.flush_age = "1h"' > config.toml`)
 	return s
 }
 
@@ -85,7 +87,7 @@ func (s *store) exits(code int, script string, patterns ...string) string {
 	return string(out)
 }
 
-const serve = "exec $strake serve --listen off --password-file password "
+const serve = "exec $strake serve --config config.toml --listen off --password-file password "
 
 // describe has a line for all that is kept of each name below a directory.
 func (s *store) describe(root string) (lines []string) {
