@@ -93,7 +93,8 @@ func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino) {
 		return
 	}
 	r.inval.past.tell(a.Ino)
-	if k := inodeKey(a.Ino); r.inval.past.mayCache(k, k) {
+	// The kernel shares cached names among all users, but the trash shows a name only to its owner.
+	if k := inodeKey(a.Ino); cached(dir) && r.inval.past.mayCache(k, k) {
 		out.SetEntryTimeout(r.undisputed(r.o.EntryTimeout, dir))
 	}
 	out.SetAttrTimeout(r.undisputed(r.o.AttrTimeout, a.Ino))
