@@ -193,3 +193,23 @@ func TestTakenOver(t *testing.T) {
 		}
 	}
 }
+
+// TestMarkDuringTakeOver: the former owner raises the generation just before it loses the drive.
+// That is a conflict unless the claim was forced.
+func TestMarkDuringTakeOver(t *testing.T) {
+	for forced, want := range map[bool]Age{true: Current, false: Newer} {
+		r := newRig(t, Spec{})
+		late := r.mark()
+		if err := r.ledger.Admit(t.Context(), 1, late, forced); err != nil {
+			t.Fatal(err)
+		}
+		late.Generation++
+		if err := writeMark(t.Context(), r.spec.Drive, late); err != nil {
+			t.Fatal(err)
+		}
+		d := r.tracker.Prepare(t.Context(), r.spec, true)
+		if age, err := r.tracker.check(t.Context(), d); age != want || err != nil || (r.mark().Generation > late.Generation) != forced {
+			t.Errorf("forced %t: age %d, %v, generation %d after %d", forced, age, err, r.mark().Generation, late.Generation)
+		}
+	}
+}

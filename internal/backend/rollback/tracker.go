@@ -118,10 +118,17 @@ func (t *Tracker) Prepare(ctx context.Context, s Spec, now bool) *Tracked {
 	if !now {
 		return d
 	}
-	if age, err := t.check(ctx, d); err == nil && age == Current {
+	if age, err := t.check(ctx, d); err == nil && (age == Current || age == Newer && t.admitLateMark(ctx, d)) {
 		_ = t.advance(ctx, d, false) // it stays due
 	}
 	return d
+}
+
+// admitLateMark accepts the mark that a running copy of the store wrote between a forced Ledger.Admit and the
+// claim, and reports whether it did. That copy has lost the drive, so a conflict would leave it to neither.
+func (t *Tracker) admitLateMark(ctx context.Context, d *Tracked) bool {
+	m, err := ReadMark(ctx, d.Drive)
+	return err == nil && m.Lineage != t.o.Ledger.Record(d.id).Lineage && t.o.Ledger.Admit(ctx, d.id, m, false) == nil
 }
 
 // activity counts the batches that are not the ledger's own.
