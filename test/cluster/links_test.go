@@ -52,9 +52,9 @@ func TestVolumesOfGroups(t *testing.T) {
 	byServer.reach(10)
 	t.Logf("%s dies, the home of the first group", home.host)
 	home.die()
-	byNode.reach(byNode.done() + 20)
+	byNode.reach(20)
 	t.Logf("the pause of the mount on a node was %v", time.Duration(byNode.longest.Load()))
-	byServer.reach(byServer.done() + 20)
+	byServer.reach(20)
 	t.Logf("the pause of the mount elsewhere was %v", time.Duration(byServer.longest.Load()))
 	home.start()
 	g = n.groups(1, all...)[0]
@@ -63,8 +63,8 @@ func TestVolumesOfGroups(t *testing.T) {
 		if m.host == g.Home && m != near {
 			t.Logf("%s dies, the home of group 1", m.host)
 			m.die()
-			byNode.reach(byNode.done() + 20)
-			byServer.reach(byServer.done() + 20)
+			byNode.reach(20)
+			byServer.reach(20)
 			m.start()
 		}
 	}
@@ -81,7 +81,7 @@ func TestVolumesOfGroups(t *testing.T) {
 	byNode = newAppender(t, filepath.Join(near.mountOn("moved"), "near"))
 	for _, group := range []string{"1", "0"} {
 		home.run("volume", "move", "moved", "--group", group, "--wait")
-		byNode.reach(byNode.done() + 20)
+		byNode.reach(20)
 		for _, m := range all {
 			m.same("moved", "/file", file)
 		}
