@@ -41,10 +41,14 @@ func TestShards(t *testing.T) {
 	first := home
 	first.kill()
 	other.kill()
+	lost := time.Now()
 	s.progress()
 	home, _ = s.home(s.nodes...)
 	home.holds("/before", before)
 	s.say("all of a file was read")
+	// A new leader waits two minutes for missing drives (drives.failoverGrace). The full load is back before it repairs.
+	s.slow.Store(true)
+	defer time.AfterFunc(110*time.Second-time.Since(lost), func() { s.slow.Store(false) }).Stop()
 	s.restored("the lost shards are there again")
 	s.progress()
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -39,6 +40,7 @@ type storm struct {
 	checks []func(fresh string, home *machine)
 	stop   chan struct{}
 	done   sync.WaitGroup
+	slow   atomic.Bool // programs take long pauses between steps
 }
 
 // TestStorm: programs on two machines write, rename and lock, while one node after the other fails in every way

@@ -215,7 +215,10 @@ func TestOthersVote(t *testing.T) {
 		}
 		return ""
 	})
+	w.slow.Store(true)
 	time.Sleep(16 * time.Second) // a mount asks every 15 s who can be the home
+	w.slow.Store(false)
+	w.reach(1)
 	home.run("cluster", "move", "n4")
 	n.until("n4 is the home", 20*time.Second, func() string {
 		if h, _ := n.home(all...); h != four {
@@ -273,6 +276,7 @@ type appender struct {
 	stop    chan struct{}
 	ended   chan error
 	longest atomic.Int64 // nanoseconds that a record took
+	slow    atomic.Bool  // it takes long pauses between records
 }
 
 func newAppender(t *testing.T, path string) *appender {
@@ -301,10 +305,14 @@ func (a *appender) run(path string) error {
 		default:
 		}
 		a.count <- i
+		pause := 5 * time.Millisecond
+		if a.slow.Load() {
+			pause = 500 * time.Millisecond
+		}
 		select {
 		case <-a.stop:
 			return f.Close()
-		case <-time.After(5 * time.Millisecond):
+		case <-time.After(pause):
 		}
 	}
 }

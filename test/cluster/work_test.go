@@ -78,10 +78,14 @@ func (s *storm) start(name string, step func(i int) error, check func(fresh stri
 			}
 			w.longest.Store(max(w.longest.Load(), int64(time.Since(begin))))
 			w.steps.Add(1)
+			pause := 20 * time.Millisecond // the machine has others to serve
+			if s.slow.Load() {
+				pause = 5 * time.Second
+			}
 			select {
 			case <-s.stop:
 				return
-			case <-time.After(20 * time.Millisecond): // the machine has others to serve
+			case <-time.After(pause):
 			}
 		}
 	})
