@@ -78,7 +78,7 @@ func TestDisk(t *testing.T) {
 func (r *rig) killWhenAsked(m *vm.Machine) {
 	r.t.Helper()
 	data := filepath.Join(r.dir, "data")
-	for end := time.Now().Add(3 * time.Minute); exec.Command(r.strake, "stat", "/kill", "--data", data).Run() != nil; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(3 * time.Minute); exec.Command(r.strake, "stat", "/kill", "--data", data).Run() != nil; time.Sleep(time.Second) {
 		if time.Now().After(end) || m.Ended() {
 			m.Kill()
 			out, _ := m.Wait()
