@@ -55,8 +55,8 @@ func TestCopiesGoOn(t *testing.T) {
 		old := home
 		end(old)
 		home, _ = n.home(all...)
-		home.run("put", n.file(1000), fmt.Sprintf("/later%d", i))
 		before := newest(home, "b")
+		home.run("put", n.file(1000), fmt.Sprintf("/later%d", i))
 		n.until("the next home adds to the copies", 60*time.Second, func() string {
 			if c := newest(home, "c"); c != base {
 				t.Fatalf("%s was the newest copy, and now %s is", base, c)

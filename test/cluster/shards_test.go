@@ -48,7 +48,8 @@ func TestShards(t *testing.T) {
 	s.say("all of a file was read")
 	// A new leader waits two minutes for missing drives (drives.failoverGrace). The full load is back before it repairs.
 	s.slow.Store(true)
-	defer time.AfterFunc(110*time.Second-time.Since(lost), func() { s.slow.Store(false) }).Stop()
+	resume := time.AfterFunc(110*time.Second-time.Since(lost), func() { s.slow.Store(false) })
+	defer resume.Stop()
 	s.restored("the lost shards are there again")
 	s.progress()
 
