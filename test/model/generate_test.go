@@ -80,7 +80,7 @@ func generate(w *world, r request) iter.Seq[step] {
 		if kind != cluster {
 			first.how = pick(g, policies(kind))
 		}
-		if g.IntN(4) > 0 { // hashing a password is most of the work of a start
+		if g.IntN(4) > 0 { // a chosen password makes each start slow
 			first.keys = "file"
 		}
 		if !yield(first) {
