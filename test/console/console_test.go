@@ -318,7 +318,12 @@ func TestConsole(t *testing.T) {
 	}
 
 	r.press("Sign out")
-	r.do(chromedp.WaitVisible("#token"))
+	r.do(chromedp.WaitVisible("#user"), chromedp.SendKeys("#user", "anna"))
+	r.value(`import(new URL('api.js', document.querySelector('script[type=module]').src)).then(api => api.get('status')).catch(() => {}), ''`)
+	r.see("You are no longer signed in.")
+	if got := r.value(`document.querySelector('#user').value`); got != "anna" {
+		t.Errorf("a request that failed after the sign-out changed the typed name to %q", got)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.strange) > 0 {

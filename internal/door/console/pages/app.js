@@ -105,6 +105,12 @@ function forget() {
 
 function askWho(why) {
   leave()
+  // Each request that was under way when the session ended comes here. A new form would lose what was typed since.
+  const shown = app.querySelector('.signin .error')
+  if (shown) {
+    shown.textContent = why ?? ''
+    return
+  }
   const error = h('p.error', { role: 'alert' }, why)
   const token = h('input', { id: 'token', type: 'password', autocomplete: 'off' })
   const user = h('input', { id: 'user', name: 'username', autocomplete: 'username', autocapitalize: 'none' })
