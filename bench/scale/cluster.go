@@ -64,7 +64,7 @@ func (m *measure) served() error {
 func (m *measure) home() (int, error) {
 	c, err := client.Call[api.Cluster](m.ctx, m.s.client, "GET", "/v1/cluster", nil)
 	i := slices.IndexFunc(m.s.nodes, func(n *node) bool {
-		return slices.ContainsFunc(c.Nodes, func(o api.ClusterNode) bool { return o.Home && o.Name == n.name })
+		return slices.ContainsFunc(c.Nodes, func(o api.ClusterNode) bool { return o.Leader && o.Name == n.name })
 	})
 	if err == nil && i < 0 {
 		err = errors.New("the cluster has no leader")

@@ -72,7 +72,7 @@ func (c *clusterInviteCmd) Run(g *globals) error {
 		if v.Note != "" {
 			fmt.Fprintln(os.Stderr, inert.Lines(v.Note))
 		}
-		fmt.Fprintf(os.Stderr, "Run this on the machine that is to join. It works once, until %s. Anyone who has the text can join:\n", when(v.Ends))
+		fmt.Fprintf(os.Stderr, "Run this on the machine that is to join. It works once, until %s. Anyone who has the text can join:\n", when(v.Expires))
 	}
 	return g.out.done(v, "strake cluster join %s", v.Invite)
 }
@@ -131,15 +131,15 @@ func printCluster(w io.Writer, v *api.Cluster) {
 		n := &v.Nodes[i]
 		role := cmp.Or(n.Role, "storage")
 		switch {
-		case n.Home:
+		case n.Leader:
 			role = "leader"
 		case n.Role == "witness":
 		case n.Voter:
 			role = "voter"
 		}
 		state := n.State
-		if n.Duty != "" {
-			state += ", " + n.Duty
+		if n.AdminState != "" {
+			state += ", " + n.AdminState
 		}
 		since := ""
 		if n.Since != nil {

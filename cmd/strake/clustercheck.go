@@ -53,7 +53,7 @@ func printClusterCheck(w io.Writer, v *api.ClusterCheck) {
 		if l.Obstacle != "" {
 			again = "no"
 		}
-		t = append(t, []any{l.Kind + " " + l.Name, files, size(l.Unreadable.Bytes), size(l.Bare.Bytes), again})
+		t = append(t, []any{l.Kind + " " + l.Name, files, size(l.Unreadable.Bytes), size(l.Unprotected.Bytes), again})
 	}
 	fmt.Fprintln(w)
 	rows(w, []any{"IF THIS FAILS", "ALL FILES", "UNREADABLE", "WITHOUT REDUNDANCY", "CAN BE REBUILT"}, t)

@@ -72,11 +72,11 @@ func (c *clusterDrainCmd) follow(g *globals) error {
 		case n.Idle:
 			bar.clear()
 			return g.out.done(n, "node %s: %s", c.Name, n.Note)
-		case n.Home:
+		case n.Leader:
 			moves = time.Now()
 		default:
-			most = max(most, n.Held)
-			bar.show("move", most-n.Held, most, size)
+			most = max(most, n.StoredBytes)
+			bar.show("move", most-n.StoredBytes, most, size)
 		}
 		if clock.Sleep(g.ctx, clock.Real, jobPoll) != nil {
 			bar.clear()
@@ -92,7 +92,7 @@ func (c *clusterDrainCmd) look(g *globals) (n api.ClusterNode, err error) {
 		return n, err
 	}
 	for _, n := range v.Nodes {
-		if n.Name == c.Name && n.Duty != "" {
+		if n.Name == c.Name && n.AdminState != "" {
 			return n, nil
 		}
 	}

@@ -31,7 +31,7 @@ func (c *clusterGroupListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/cluster/groups", nil, func(w io.Writer, v api.ClusterGroups) {
 		var t [][]any
 		for _, r := range v.Groups {
-			t = append(t, []any{r.Number, r.State, r.Home, r.Volumes, r.Data})
+			t = append(t, []any{r.Number, r.State, r.Leader, r.Volumes, r.Data})
 		}
 		rows(w, []any{"GROUP", "STATE", "LEADER", "VOLUMES", "DATA"}, t)
 		for _, r := range v.Groups {

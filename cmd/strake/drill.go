@@ -146,14 +146,14 @@ func printDrillPlan(w io.Writer, p *api.DrillPlan) {
 	side := func(title string, places []api.DrillPlace) {
 		var lines []string
 		for _, at := range places {
-			line := at.Kind + " " + at.Name + " at " + at.Where
+			line := at.Kind + " " + at.Name + " at " + at.Location
 			switch {
 			case at.Kind == "data" && at.Name != "":
 				line = "the data directory of node " + at.Name
 			case at.Kind == "data":
-				line = "the data directory " + at.Where
+				line = "the data directory " + at.Location
 			case at.Kind == "metadata":
-				line = "the metadata in " + at.Where
+				line = "the metadata in " + at.Location
 			case at.Kind == "backup":
 				line = "the metadata backup in " + at.Name
 			}

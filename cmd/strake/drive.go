@@ -69,7 +69,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Where, size(d.Avail), noteText(d.Note))
+	return g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.Avail), noteText(d.Note))
 }
 
 // onNode is a directory of another node, as in nas2:/mnt/disk1.
@@ -156,7 +156,7 @@ func (c *driveListCmd) Run(g *globals) error {
 func printDrives(w io.Writer, ds []api.Drive) {
 	var t [][]any
 	for _, d := range ds {
-		t = append(t, []any{d.Name, d.Tier, d.State, size(d.Bytes), size(d.Avail), size(d.Total), d.Domain, d.Where})
+		t = append(t, []any{d.Name, d.Tier, d.State, size(d.Bytes), size(d.Avail), size(d.Total), d.Domain, d.Location})
 	}
 	rows(w, []any{"DRIVE", "TIER", "STATE", "SEGMENTS", "AVAIL", "SIZE", "DOMAIN", "WHERE"}, t)
 	said := map[string]bool{} // what is so of several drives
@@ -181,7 +181,7 @@ type driveShowCmd struct {
 func (c *driveShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/drives/show", api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
 		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\nsegments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
-			d.Name, d.ID, d.Kind, d.Where, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.Used), size(d.Total), size(d.Avail), size(d.Reserve))
+			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.Used), size(d.Total), size(d.Avail), size(d.Reserve))
 		if d.StoredKeys {
 			fmt.Fprintln(w, "keys      stored in the server")
 		}

@@ -24,7 +24,7 @@ func (c *durabilityCmd) Run(g *globals) error {
 		Copies: c.Copies, AFR: (*float64)(c.AFR), Latent: c.Latent, DomainLoss: (*float64)(c.DomainLoss), SiteLoss: (*float64)(c.SiteLoss),
 		BucketNines: c.BucketNines, BucketLoss: (*float64)(c.BucketLoss), Ingest: (*float64)(c.Ingest),
 	}, func(w io.Writer, d api.Durability) {
-		if r := &d.Redundancy; r.Lost.Segments+r.Unverified.Segments+r.Last.Segments+r.Fewer.Segments > 0 {
+		if r := &d.Redundancy; r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments > 0 {
 			for _, line := range redundancyLines(r) {
 				fmt.Fprintln(w, line)
 			}
@@ -49,7 +49,7 @@ func onAverage(bytes float64) string {
 
 func printDurability(w io.Writer, p api.DurabilityOf) {
 	what := "in use"
-	if p.Supposed {
+	if p.Hypothetical {
 		what = "supposed"
 	}
 	fmt.Fprintf(w, "copies=%s: %s %s\n", p.Copies, size(p.Bytes), what)

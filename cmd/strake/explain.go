@@ -125,7 +125,7 @@ func stillToCome(p *api.Pending) string {
 	if p == nil {
 		return ""
 	}
-	text := strings.Join(p.Owed, ", ")
+	text := strings.Join(p.Missing, ", ")
 	if p.Error != "" {
 		text += fmt.Sprintf(" (%d attempts failed: %s)", p.Attempts, p.Error)
 	}

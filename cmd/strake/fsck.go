@@ -51,7 +51,7 @@ func (v *verdict) event(e api.FsckEvent) error {
 	case e.Problem != "":
 		v.bar.clear()
 		mended := ""
-		if e.Mended {
+		if e.Repaired {
 			mended = " (mended)"
 		}
 		inert.Fprintf(v.g.out.w, "problem: %s%s\n", e.Problem, mended)

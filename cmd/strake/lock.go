@@ -44,7 +44,7 @@ func lockType(k *api.Lock) string {
 // lockedBytes is the range of a lock.
 func lockedBytes(k *api.Lock) string {
 	switch {
-	case k.Whole:
+	case k.Flock:
 		return "flock"
 	case k.End < 0 && k.Start == 0:
 		return "all"

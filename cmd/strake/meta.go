@@ -82,7 +82,7 @@ func (c *metaBackupCmd) Run(g *globals) error {
 	for _, number := range last.Backup.Groups {
 		note = problem.Lines(note, fmt.Sprintf("the leader of group %d wrote that group's backup to .strake/groups/%[1]d below it", number))
 	}
-	return g.out.done(last.Backup, "%s holds the metadata as of %s%s", last.Backup.Place, last.Backup.AsOf.Format(time.RFC3339Nano), noteText(note))
+	return g.out.done(last.Backup, "%s holds the metadata as of %s%s", last.Backup.Location, last.Backup.AsOf.Format(time.RFC3339Nano), noteText(note))
 }
 
 type metaDumpCmd struct {

@@ -25,7 +25,7 @@ func printOverhead(w io.Writer, all []api.Overhead) {
 		text := size(s.Bytes) + " " + strings.ReplaceAll(s.Kind, "_", " ")
 		switch {
 		case s.Bytes == 0:
-		case s.Kind == api.OverheadCopy || s.Kind == api.OverheadPast:
+		case s.Kind == api.OverheadCopy || s.Kind == api.OverheadOldCopies:
 			drives = append(drives, text)
 		default:
 			local = append(local, text)

@@ -75,11 +75,11 @@ func printPending(w io.Writer, l api.PendingList) {
 	}
 	var t [][]any
 	for _, p := range l.Pending {
-		what := strings.Join(p.Owed, ", ")
+		what := strings.Join(p.Missing, ", ")
 		if len(p.Surplus) > 0 {
 			what = strings.TrimPrefix(what+"; to go: "+strings.Join(p.Surplus, ", "), "; ")
 		}
-		t = append(t, []any{p.Segment, size(p.Size), what, when(p.Since), p.Attempts, when(p.Next), p.Waits, p.Error})
+		t = append(t, []any{p.Segment, size(p.Size), what, when(p.Since), p.Attempts, when(p.Next), p.BlockedBy, p.Error})
 	}
 	if len(t) > 0 {
 		rows(w, []any{"SEGMENT", "SIZE", "OWED", "SINCE", "FAILED", "NEXT", "WAITS FOR", "LAST ERROR"}, t)

@@ -81,8 +81,8 @@ func (c *replicaFollowCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if r.Left != "" {
-		return g.out.done(r, "%s follows %s. Changes that never reached the source are in its snapshot %s", r.Volume, r.From, r.Left)
+	if r.Diverged != "" {
+		return g.out.done(r, "%s follows %s. Changes that never reached the source are in its snapshot %s", r.Volume, r.From, r.Diverged)
 	}
 	return g.out.done(r, "%s follows %s, which has all of its changes", r.Volume, r.From)
 }
@@ -111,7 +111,7 @@ func (c *replicaListCmd) Run(g *globals) error {
 				if s.Frozen {
 					note = "takes over: the volume is read-only"
 				}
-				t = append(t, []any{s.Volume, s.As, when(s.Seen), size(s.Held), note})
+				t = append(t, []any{s.Volume, s.As, when(s.Seen), size(s.Retained), note})
 			}
 			rows(w, []any{"VOLUME", "FOLLOWED BY", "SEEN", "HOLDS", ""}, t)
 		}
@@ -147,7 +147,7 @@ func (c *replicaPromoteCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(p, "%s is writable now, with the state of its source at %s", p.Volume, when(p.Moment))
+	return g.out.done(p, "%s is writable now, with the state of its source at %s", p.Volume, when(p.SyncPoint))
 }
 
 type replicaForgetCmd struct {

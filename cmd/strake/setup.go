@@ -153,7 +153,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 	}
 	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/disks", api.SetupFolder{Path: path, NAS: nas})
 	if err == nil {
-		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Where, size(d.Avail), noteText(d.Note))
+		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.Avail), noteText(d.Note))
 	}
 	return err
 }
@@ -262,7 +262,7 @@ func printSetupDrives(w io.Writer, st *api.Setup) {
 		if d.Kind == api.PlaceBucket && d.Avail == 0 {
 			free = "-"
 		}
-		t = append(t, []any{d.Name, d.Kind, d.State, free, d.Where})
+		t = append(t, []any{d.Name, d.Kind, d.State, free, d.Location})
 	}
 	rows(w, []any{"DRIVE", "KIND", "STATE", "FREE", "WHERE"}, t)
 	if st.SystemDisk != "" {

@@ -65,7 +65,7 @@ func (c *snapshotListCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/snapshots", api.VolumeReq{Volume: c.Volume}, func(w io.Writer, l api.Snapshots) {
 		var t [][]any
 		for _, s := range l.Snapshots {
-			t = append(t, []any{s.Name, when(s.Created), size(s.Held), when(s.Until), snapshotState(s)})
+			t = append(t, []any{s.Name, when(s.Created), size(s.Retained), when(s.Until), snapshotState(s)})
 		}
 		rows(w, []any{"NAME", "CREATED", "HOLDS", "KEPT UNTIL", ""}, t)
 	})
@@ -89,7 +89,7 @@ type snapshotShowCmd struct {
 func (c *snapshotShowCmd) Run(g *globals) error {
 	return report(g, "GET", "/v1/admin/snapshots/show", api.SnapshotReq{Volume: c.Volume, Name: c.Name}, func(w io.Writer, s api.Snapshot) {
 		fmt.Fprintf(w, "name        %s\nnumber      %d\ncreated     %s\nholds       %s that the volume does not have any more\nkept until  %s\n",
-			s.Name, s.ID, when(s.Created), size(s.Held), when(s.Until))
+			s.Name, s.ID, when(s.Created), size(s.Retained), when(s.Until))
 	})
 }
 

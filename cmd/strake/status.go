@@ -35,7 +35,7 @@ func (c *statusCmd) Run(g *globals) error {
 		}
 		return g.out.value(s, func(w io.Writer) { printStatus(w, s) })
 	}
-	if err == nil && s.Lends != nil && s.Health != api.HealthLost && s.Redundancy.State == "" { // a node of an earlier release speaks of itself only
+	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" { // a node of an earlier release speaks of itself only
 		s, err = client.Call[api.Status](g.ctx, g.client(), "GET", "/v1/cluster/status", nil)
 	}
 	if err != nil {
@@ -60,8 +60,8 @@ func healthExit(health string) error {
 
 // printCheck is what status --check says: a line that sums up, then each problem.
 func printCheck(w io.Writer, s *api.Status) {
-	if s.Lends != nil && s.Redundancy.State == "" {
-		fmt.Fprintf(w, "%s: node %s does not know the state of the whole store\n", s.Health, s.Lends.Node)
+	if s.StorageNode != nil && s.Redundancy.State == "" {
+		fmt.Fprintf(w, "%s: node %s does not know the state of the whole store\n", s.Health, s.StorageNode.Node)
 	} else {
 		fmt.Fprintf(w, "%s: %s\n", s.Health, redundancyLines(&s.Redundancy)[0])
 	}
@@ -92,7 +92,7 @@ func summary(s *api.Status) string {
 	switch {
 	case s.Health == api.HealthAttention:
 		return "something needs attention"
-	case s.Health == api.HealthLost && s.Lends != nil && s.Redundancy.State == "":
+	case s.Health == api.HealthLost && s.StorageNode != nil && s.Redundancy.State == "":
 		return "the leader cannot be reached"
 	case s.Health == api.HealthLost && s.Ready:
 		return "some data cannot be read now"
@@ -150,7 +150,7 @@ func printStatus(w io.Writer, s api.Status) {
 	printRisks(w, &s)
 	printKitReminder(w, s.Kit)
 	fmt.Fprintf(w, "\nstrake %s, up since %s\ndata   %s\n", s.Version, when(s.Started), s.DataDir)
-	if s.Lends != nil {
+	if s.StorageNode != nil {
 		printLending(w, &s)
 		return
 	}
@@ -179,7 +179,7 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	fmt.Fprintf(w, "write  %s dirty, %s in the journal\n", size(s.Write.DirtyBytes), size(s.Write.JournalBytes))
 	copies := append(redundancyLines(&s.Redundancy), survivalLines(&s)...)
-	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Last.Segments+r.Fewer.Segments == 0 { // else copies are missing that no queue has
+	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments == 0 { // else copies are missing that no queue has
 		copies = append(copies, backlogLine(s.Backlog))
 	}
 	fmt.Fprintf(w, "copies %s\n", strings.Join(copies, "\n       "))
@@ -210,20 +210,20 @@ func printNodeCount(w io.Writer, n *api.NodeCount) {
 		return
 	}
 	rest := ""
-	if len(n.Resting) > 0 {
-		rest = "; cordoned or drained: " + strings.Join(n.Resting, ", ")
+	if len(n.Cordoned) > 0 {
+		rest = "; cordoned or drained: " + strings.Join(n.Cordoned, ", ")
 	}
-	fmt.Fprintf(w, "nodes  %d, %d unreachable%s ('strake cluster status' lists them)\n", n.Total, n.Away, rest)
+	fmt.Fprintf(w, "nodes  %d, %d unreachable%s ('strake cluster status' lists them)\n", n.Total, n.Unreachable, rest)
 }
 
 // printLending is the rest of what status says of a node that lends its drives.
 func printLending(w io.Writer, s *api.Status) {
 	called := "no heartbeat yet"
-	if s.Lends.Called != nil {
-		called = "last heartbeat at " + when(*s.Lends.Called)
+	if s.StorageNode.LastHeartbeat != nil {
+		called = "last heartbeat at " + when(*s.StorageNode.LastHeartbeat)
 	}
 	// With failover, these are the addresses of all voters.
-	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.Lends.Node, strings.Join(s.Lends.Home, " or "), called)
+	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader at %s; %s\n", s.StorageNode.Node, strings.Join(s.StorageNode.Leader, " or "), called)
 	printNodeCount(w, s.Nodes)
 	if s.Redundancy.State != "" {
 		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))
@@ -244,7 +244,7 @@ func redundancyLines(r *api.Redundancy) []string {
 		line += "no segments yet; small data is on the drives with the metadata"
 	case r.State == api.RedundancyFull:
 		line += "all " + size(r.Stored.Bytes) + " have every copy they should have"
-	case r.Paths > 0 && r.Lost.Segments+r.Unverified.Segments+r.Last.Segments+r.Fewer.Segments+r.Writing.Segments == 0:
+	case r.Paths > 0 && r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0:
 		line += pendingPaths(r.Paths)
 	default:
 		var parts []string
@@ -252,8 +252,8 @@ func redundancyLines(r *api.Redundancy) []string {
 			api.Amount
 			what string
 		}{
-			{r.Lost, "cannot be read now"}, {r.Unverified, "are only on drives that do not count yet"}, {r.Last, "are one more failure from being lost"},
-			{r.Fewer, "have fewer copies than they should"}, {r.Writing, "are new and still being copied"},
+			{r.Lost, "cannot be read now"}, {r.Unverified, "are only on drives that do not count yet"}, {r.Critical, "are one more failure from being lost"},
+			{r.Degraded, "have fewer copies than they should"}, {r.Writing, "are new and still being copied"},
 		} {
 			if p.Segments > 0 {
 				parts = append(parts, size(p.Bytes)+" "+p.what)
@@ -265,7 +265,7 @@ func redundancyLines(r *api.Redundancy) []string {
 			line += "of " + size(r.Stored.Bytes) + " " + text
 		}
 	}
-	if r.Behind {
+	if r.Stale {
 		line += " (a drive was added or lost: recounting)"
 	}
 	lines := []string{line}

@@ -31,7 +31,7 @@ type trashListCmd struct {
 func (c *trashListCmd) Run(g *globals) error {
 	req := api.TrashList{Volume: c.Volume, Limit: c.Limit}
 	req.Ino, req.Path = deleted(c.What)
-	req.Thrown = c.What != "" || !c.All && !g.JSON
+	req.Trees = c.What != "" || !c.All && !g.JSON
 	l, err := client.Call[api.Trash](g.ctx, g.client(), "GET", "/v1/admin/trash", req)
 	if err != nil {
 		return err

@@ -128,7 +128,7 @@ func (c *volumeShowCmd) Run(g *globals) error {
 			fmt.Fprintln(w, "names       nfc over WebDAV and NFS")
 		}
 		if v.Group != 0 {
-			fmt.Fprintf(w, "group %d, where it is called %s\n", v.Group, v.There)
+			fmt.Fprintf(w, "group %d, where it is called %s\n", v.Group, v.NameInGroup)
 		}
 		printMoves(w, []api.Volume{v})
 		if v.Error != "" {

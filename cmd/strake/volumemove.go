@@ -46,8 +46,8 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 			return g.out.done(v, "volume %s is in group %d", c.Name, *c.Group)
 		case v.Moving == nil:
 			return fsapi.Errorf(fsapi.Interrupted, "the move of volume %s was cancelled: it is in group %d", c.Name, v.Group)
-		case v.Moving.Waits != waits && v.Moving.Waits != "":
-			waits = v.Moving.Waits
+		case v.Moving.BlockedBy != waits && v.Moving.BlockedBy != "":
+			waits = v.Moving.BlockedBy
 			fmt.Fprintln(os.Stderr, moveLine(v.Moving))
 		}
 		if clock.Sleep(g.ctx, clock.Real, moveLook) != nil {
@@ -70,8 +70,8 @@ func moveLine(m *api.Moving) string {
 	if m.BytesTotal > 0 && m.State == api.MoveCopying {
 		line += fmt.Sprintf(", %s of %s", size(m.BytesDone), size(m.BytesTotal))
 	}
-	if m.Waits != "" {
-		line += ". It waits: " + m.Waits
+	if m.BlockedBy != "" {
+		line += ". It waits: " + m.BlockedBy
 	}
 	return line
 }

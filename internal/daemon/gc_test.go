@@ -33,7 +33,7 @@ func TestGCFreesWhatWasJustDeleted(t *testing.T) {
 	keep := func(v *volumes.Volume) error {
 		_, err := v.Local.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "s"})
 		err = errors.Join(err, unlink(v))
-		v.Local.Release() // only the snapshot has the file now
+		v.Local.ReclaimNow() // only the snapshot has the file now
 		return err
 	}
 	for name, remove := range map[string]func(*store.Store, *volumes.Volume) error{

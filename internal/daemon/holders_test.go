@@ -22,7 +22,7 @@ func TestHoldersForOperators(t *testing.T) {
 	r.must(err)
 	evicted := make(chan struct{}, 1)
 	e := vfs.Enrollment{Client: 7, Name: "10.0.0.7", Grace: time.Hour, Evict: func() { evicted <- struct{}{} }}
-	enroll := func() vfs.Holder {
+	enroll := func() vfs.NFSClient {
 		h, err := v.Local.Enroll(ctx, e)
 		r.must(err)
 		return h

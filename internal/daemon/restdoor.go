@@ -33,7 +33,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	s.rest = rest.New(rest.Options{
 		Pages:   &s.pages,
 		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed(), Endpoints: s.endpoints(),
-		Tiers: s.store.Volumes.Tiers, Snapshots: s.store.Volumes.Snapshots, Elsewhere: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
+		Tiers: s.store.Volumes.Tiers, Snapshots: s.store.Volumes.Snapshots, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.newThumbnails(),
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, Store: s.store.Owner().Store.String(),
 	})

@@ -45,9 +45,9 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	o := h.s3Options()
-	o.Names, o.Away, o.Retain, o.Encrypted, o.Silent = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
+	o.Names, o.RemoteBuckets, o.Retain, o.Encrypted, o.CheckFeed = vols.otherVolumes, vols.away, vols.retain, vols.encrypted, vols.silent
 	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
-	o.Hooks, o.Feed, o.Marks = hooks, s.store.Volumes.Feed(), s.store.Meta
+	o.Hooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}
@@ -55,7 +55,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	ctx, cancel := context.WithCancel(s.store.Context())
 	var loops sync.WaitGroup
 	if !s.store.Drives.Guard.ReadOnly() {
-		loops.Go(func() { d.Tend(ctx) })
+		loops.Go(func() { d.RunLifecycles(ctx) })
 		for name := range hooks {
 			loops.Go(func() { d.Notify(ctx, name) })
 		}
@@ -158,13 +158,13 @@ func (n *bucketVolumes) encrypted(volume string) bool {
 }
 
 // away is of s3.Options. Of a group that does not answer the buckets are listed as they were made.
-func (n *bucketVolumes) away(ctx context.Context) (list []s3.Away) {
+func (n *bucketVolumes) away(ctx context.Context) (list []s3.RemoteBucket) {
 	if n.routes.Empty() {
 		return nil
 	}
 	for _, v := range n.routes.List(ctx, api.VolumesReq{Brief: true, Buckets: true}, func(string) error { return nil }) {
 		if !v.Deleting {
-			list = append(list, s3.Away{Name: v.Name, Created: v.Created, Settings: v.Bucket})
+			list = append(list, s3.RemoteBucket{Name: v.Name, Created: v.Created, Settings: v.Bucket})
 		}
 	}
 	return list

@@ -196,7 +196,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	}
 	var over <-chan struct{}
 	if s.term != nil {
-		over = s.term.Engine.Over()
+		over = s.term.Engine.Done()
 	}
 	select {
 	case <-ctx.Done():

@@ -35,12 +35,12 @@ func (s *server) openSessions(ctx context.Context) error {
 	key := hmac.New(sha256.New, n.Keys.StoreKey())
 	key.Write([]byte("tickets of sessions"))
 	o := session.Options{
-		Volume: n.Volumes.ForSession, Numbered: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), Reclaimed: n.Volumes.EndGrace,
-		Called: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Scale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
+		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), Reclaimed: n.Volumes.EndGrace,
+		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, Scale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
 		o.Confirm, o.ReclaimTimeout, o.Staging = s.term.Engine.Call, failoverGrace, s.stack.staging
-		o.Away = func(node string) bool { return leader.Away(s.stack.nodes, node) }
+		o.Unreachable = func(node string) bool { return leader.Away(s.stack.nodes, node) }
 		o.MayLease = func() bool { return s.stack.nodes.Table.Level() >= member.LevelRoles }
 	}
 	srv, err := session.New(ctx, o)
@@ -70,7 +70,7 @@ func openSessionDoor(_ context.Context, s *server, _ *config.Config) (door, erro
 
 // Shutdown implements door. Clients wait for the next server.
 func (d *sessionDoor) Shutdown(ctx context.Context) error {
-	d.srv.Leave(ctx)
+	d.srv.Shutdown(ctx)
 	return nil
 }
 
@@ -118,8 +118,8 @@ func (s *server) sessionEndpoints() []rest.Endpoint {
 		}
 	}
 	return append([]rest.Endpoint{
-		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).AsGranted().ThroughView().Behind(mountToken(s.store.Tokens)),
-		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).AsGranted().ThroughView().Behind(mountToken(s.store.Tokens)),
+		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).AsGranted().ThroughView().WithAuth(mountToken(s.store.Tokens)),
+		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).AsGranted().ThroughView().WithAuth(mountToken(s.store.Tokens)),
 		rest.JSON("GET", "/v1/devices", rest.RoleRead, "Who is connected: mounts on this machine and others.", s.listClients),
 	}, userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount)...)
 }

@@ -134,7 +134,7 @@ func (s *server) save() error {
 	for pause := firstSavePause; ; pause = min(2*pause, lastSavePause) {
 		var errs []error
 		for _, v := range n.Volumes.All() {
-			errs = append(errs, v.Local.Settle())
+			errs = append(errs, v.Local.FlushAll())
 		}
 		err := errors.Join(errs...)
 		if err == nil || errors.Is(err, fsapi.Fenced) || n.Fenced() != nil {

@@ -104,7 +104,7 @@ func (s *stack) storeLeader() *store.Leader {
 func (s *stack) configureVolume(ctx context.Context, o *local.Options) error {
 	o.Virtual = s.metrics.Files()
 	if s.term != nil {
-		o.StoreHeld, o.Locate = s.staging.Flush, s.staging.Locate
+		o.StoreStaged, o.Locate = s.staging.Flush, s.staging.Locate
 	}
 	return site.ConfigureVolume(ctx, s.store.Meta, o)
 }

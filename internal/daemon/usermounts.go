@@ -40,7 +40,7 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 		return rest.Upgrade(UserSessionPath(readOnly), rest.RoleNone, summary, api.SessionProtocol, func(ctx context.Context, conn net.Conn) error {
 			serve(ctx, conn, ctx.Value(principalKey{}).(*access.Principal), readOnly)
 			return nil
-		}).Behind(admit)
+		}).WithAuth(admit)
 	}
 	servers := func(context.Context, api.Empty) (out api.Cluster, err error) {
 		all, err := cluster()
@@ -53,7 +53,7 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 	return []rest.Endpoint{
 		upgrade(false, "The connections of strake mount --user. It takes Basic authentication with a user's name or access key and the secret, over TLS or on this machine."),
 		upgrade(true, "The same for a mount that only reads."),
-		rest.JSON("GET", UserServersPath, rest.RoleNone, "For the same clients: the addresses of the cluster's nodes; 404 where there is no cluster.", servers).Behind(admit),
+		rest.JSON("GET", UserServersPath, rest.RoleNone, "For the same clients: the addresses of the cluster's nodes; 404 where there is no cluster.", servers).WithAuth(admit),
 	}
 }
 

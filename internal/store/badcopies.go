@@ -14,7 +14,7 @@ func (n *Store) openDamage(ctx context.Context) *damage.Register {
 	return r
 }
 
-// noteBadCopy is blob.Options.Bad.
+// noteBadCopy is blob.Options.OnBadPart.
 func (n *Store) noteBadCopy(b blob.BadReplica) {
 	n.Log.Error("a stored replica is bad", "segment", b.Segment, "drive", b.Drive, "repaired", b.Repaired, "err", b.Err)
 	ctx := context.Background() // the register bounds its writes

@@ -113,7 +113,7 @@ func (f *Follower) apply(ctx context.Context, b kv.Batch) error {
 	if err != nil {
 		return err
 	}
-	f.store.Meta.Refreshed()
+	f.store.Meta.InvalidateCaches()
 	for _, t := range touched {
 		if v := f.store.Volumes.ByID(t.Volume); v != nil {
 			if err := v.Local.Refresh(ctx, t); err != nil {
@@ -130,7 +130,7 @@ func (f *Follower) apply(ctx context.Context, b kv.Batch) error {
 // resync invalidates everything, because a checkpoint has replaced batches that were not applied.
 func (f *Follower) resync(ctx context.Context) error {
 	last := f.engine.LastSeq()
-	f.store.Meta.Refreshed()
+	f.store.Meta.InvalidateCaches()
 	for _, v := range f.store.Volumes.All() {
 		if err := v.Local.RefreshAll(ctx); err != nil {
 			return err
@@ -266,7 +266,7 @@ func (f *Follower) State() *api.Following {
 func (n *Store) configureVolume(ctx context.Context, o *local.Options) error {
 	o.ReadOnly = n.Drives.Guard.ReadOnly()
 	if o.ReadOnly {
-		o.ReadOnlyWhy = n.Drives.Guard.Refusal()
+		o.ReadOnlyErr = n.Drives.Guard.Refusal()
 	}
 	if n.Follower != nil {
 		o.CatchUp = n.Follower.engine.CatchUp

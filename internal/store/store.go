@@ -246,7 +246,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMax: int(n.Config.Journal.Max),
 		InlineMax: int(n.Config.Write.Inline), Workers: sizes.Workers, Prefetch: sizes.Prefetch, Images: segmentBuffers(&n.Config),
 		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, Bad: n.noteBadCopy, Damaged: n.Damage.Has, Heat: n.heat, NoRoom: n.noRoom, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, Await: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, Damaged: n.Damage.Has, Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
 		Admit: func(ctx context.Context) error { return n.Upkeep.Admit(ctx) },
 	}
 	backups := backup.Options{
@@ -254,10 +254,10 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		Sync: func(ctx context.Context) error { return n.Volumes.Sync(ctx) },
 	}
 	if l := n.o.Leader; l != nil {
-		o.Apart, o.Node, backups.Term = l.Apart, "//"+l.Name, l.Term // in its own site and rack
+		o.MinNodes, o.Node, backups.Term = l.Apart, "//"+l.Name, l.Term // in its own site and rack
 	}
-	if cluster, ok := nodes.(interface{ Crew() blob.Crew }); ok {
-		o.Crew = cluster.Crew()
+	if cluster, ok := nodes.(interface{ Crew() blob.WorkerPool }); ok {
+		o.WorkerPool = cluster.Crew()
 	}
 	if n.Blob, err = blob.New(o); err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
-		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, Settle: n.settle, Moves: n.volumeMoves, Successor: n.Drives.Successor, Forget: n.DriveManager.ForgetReplaced,
+		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, Moves: n.volumeMoves, Successor: n.Drives.Successor, Forget: n.DriveManager.ForgetReplaced,
 		ScrubMeta: n.MetaScrub.Scrub, Damage: n.Damage, Retain: n.Drives.Guard.OtherHistoryNeeds,
 		Delay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMax: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
@@ -36,7 +36,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 // settle writes back a volume's dirty data. A deleted volume has none.
 func (n *Store) settle(_ context.Context, vol fsapi.VolumeID) error {
 	if v := n.Volumes.ByID(vol); v != nil {
-		return v.Local.Settle()
+		return v.Local.FlushAll()
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 
 // newTally returns the counter of available copies for each segment.
 func (n *Store) newTally() *redundancy.Tally {
-	o := redundancy.Options{Meta: n.Meta, Places: n.Drives.Places, Clock: n.Clock, Log: n.Log}
+	o := redundancy.Options{Meta: n.Meta, Drives: n.Drives.Places, Clock: n.Clock, Log: n.Log}
 	o.BadParts = func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) { n.Upkeep.EachBad(ctx, fn) } // upkeep is created later
 	if n.Follower != nil {
 		o.Newest = func() kv.Seq { return n.Engine.LastSeq() }
@@ -103,7 +103,7 @@ func (n *Store) newTally() *redundancy.Tally {
 // newHeat returns the access statistics for tiering.
 func (n *Store) newHeat() *heat.Table {
 	t := &n.Config.Tiering
-	return heat.New(heat.Options{Segments: int(n.Config.Buffer(64<<20, 4<<20) / 64), Reads: t.PromoteReads, Window: t.PromoteWindow, Apart: t.PromoteApart, Clock: n.Clock})
+	return heat.New(heat.Options{Segments: int(n.Config.Buffer(64<<20, 4<<20) / 64), Reads: t.PromoteReads, Window: t.PromoteWindow, AccessInterval: t.PromoteApart, Clock: n.Clock})
 }
 
 // tiering converts the configuration for upkeep.
@@ -122,4 +122,4 @@ func (n *Store) tiering() upkeep.Tiering {
 }
 
 // noRoom tells upkeep that a new segment found no free space on a tier.
-func (n *Store) noRoom(tier string) { n.Upkeep.Room(tier) }
+func (n *Store) noRoom(tier string) { n.Upkeep.RequestSpace(tier) }

@@ -6,8 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ACLTag says whom an ACL entry is for, with the numbers of
-// linux/posix_acl_xattr.h.
+// ACLTag is the type of an ACL entry, with the numbers of linux/posix_acl_xattr.h.
 type ACLTag uint16
 
 // The tags.
@@ -20,8 +19,7 @@ const (
 	ACLOther    ACLTag = 0x20
 )
 
-// ACLEntry gives Perm (a set of 4, 2, 1) to whom Tag and, for ACLUser and
-// ACLGroup, ID name.
+// ACLEntry grants Perm (a set of 4, 2, 1) to the class that Tag selects. ID counts only for ACLUser and ACLGroup.
 type ACLEntry struct {
 	Tag  ACLTag
 	Perm uint16
@@ -96,7 +94,7 @@ func (a ACL) validate() error {
 	return nil
 }
 
-// Bytes is the kernel's binary form.
+// Bytes returns the kernel's binary form.
 func (a ACL) Bytes() []byte {
 	b := binary.LittleEndian.AppendUint32(make([]byte, 0, aclHeader+len(a)*aclEntry), aclVersion)
 	for _, e := range a {
@@ -107,8 +105,7 @@ func (a ACL) Bytes() []byte {
 	return b
 }
 
-// Allows is the access check algorithm of acl(5) for who is not the owner and
-// not the superuser.
+// Allows runs the access check of acl(5) for a file owned by uid and gid. The caller handles the superuser.
 func (a ACL) Allows(c *fsapi.Cred, uid, gid uint32, want uint32) bool {
 	var perm uint16
 	mask, group, matched := uint16(7), false, false
@@ -165,8 +162,7 @@ func (a ACL) Chmod(mode uint32) {
 	}
 }
 
-// Mode is the permission bits that a stands for, and whether a says no more
-// than they do.
+// Mode returns the permission bits that a stands for, and whether they express it completely.
 func (a ACL) Mode() (bits uint32, minimal bool) {
 	minimal = true
 	var group uint32
@@ -188,9 +184,8 @@ func (a ACL) Mode() (bits uint32, minimal bool) {
 	return bits | group, minimal
 }
 
-// Inherit makes the access ACL of a new inode from its directory's default ACL
-// and the mode asked for: Linux's posix_acl_create. nil where the mode says it
-// all.
+// Inherit derives the access ACL and mode of a new inode from its directory's default ACL, as Linux's posix_acl_create
+// does. The ACL is nil if the mode is equivalent.
 func (a ACL) Inherit(mode uint32) (ACL, uint32) {
 	acc := append(ACL(nil), a...)
 	group := -1

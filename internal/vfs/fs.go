@@ -28,7 +28,7 @@ type FS interface {
 	Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s SetAttr) (fsapi.Attr, error)
 	// Access is access(2): want is a set of 4 (read), 2 (write), 1 (execute).
 	Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error
-	// Readlink is the target of a symlink.
+	// Readlink returns the target of a symlink.
 	Readlink(ctx context.Context, ino fsapi.Ino) (string, error)
 
 	// Mknod makes an inode of any type: mkdir(2), mknod(2), symlink(2), and a
@@ -49,10 +49,9 @@ type FS interface {
 	// OpenDir is opendir(3).
 	OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (Dir, error)
 
-	// Getxattr is the whole value; the caller owns it. system.posix_acl_access
-	// and system.posix_acl_default are in the kernel's binary form (acl(5),
-	// linux/posix_acl_xattr.h). user.strake.policy is the policy as text; to set it changes the keys
-	// named, as policy.ParseChange has it.
+	// Getxattr returns the whole value; the caller owns it. system.posix_acl_access and system.posix_acl_default are in
+	// the kernel's binary form (acl(5), linux/posix_acl_xattr.h). user.strake.policy is the policy as text; setting it
+	// changes the named keys (policy.ParseChange).
 	Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error)
 	// Setxattr is setxattr(2) with its flags.
 	Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags XattrFlags) error
@@ -68,8 +67,8 @@ type FS interface {
 	// Watch calls fn for every change after it happened, in order per inode,
 	// until stop is called. fn must return quickly and not call FS.
 	Watch(fn func(fsapi.Change)) (stop func())
-	// Parent is the directory and name by which an inode is best known, for
-	// building paths: fsapi.NotExist for orphans, 0 and "" for the root.
+	// Parent returns one directory and name of an inode, for building paths. It returns 0 and "" for the root, and
+	// fsapi.NotExist for an orphan.
 	Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error)
 }
 
@@ -77,9 +76,8 @@ type FS interface {
 type File interface {
 	Ino() fsapi.Ino
 	Attr(ctx context.Context) (fsapi.Attr, error)
-	// ReadAt fills p from off: fewer bytes than len(p) only at end of file,
-	// with a nil error, unless ctx is of WithShortReads. fsapi.BadHandle where
-	// the file is not open for reading.
+	// ReadAt fills p from off. It returns fewer bytes, with a nil error, only at end of file or under WithShortReads.
+	// It returns fsapi.BadHandle if the file is not open for reading.
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 	// WriteAt writes all of p or fails; with OpenAppend it writes at the end
 	// of file, wherever that is, atomically, and off is ignored.
@@ -99,10 +97,10 @@ type File interface {
 	// CopyRange is copy_file_range(2): shares chunks where it can. dst must be
 	// of the same FS, else fsapi.CrossDevice.
 	CopyRange(ctx context.Context, off int64, dst File, dstOff, n int64) (int64, error)
-	// GetLock finds a lock that would refuse l; Type LockNone where none does.
+	// GetLock returns a lock that conflicts with l, or one of type LockNone.
 	GetLock(ctx context.Context, l Lock) (Lock, error)
-	// SetLock takes or (LockNone) releases l. fsapi.WouldBlock where it is held
-	// by another and wait is false; fsapi.Deadlock; fsapi.Interrupted.
+	// SetLock takes or (LockNone) releases l. It returns fsapi.WouldBlock on a conflict if wait is false. A wait may
+	// fail with fsapi.Deadlock or fsapi.Interrupted.
 	SetLock(ctx context.Context, l Lock, wait bool) error
 	// Close releases the handle with its flock; it never blocks on storage.
 	Close() error
@@ -115,10 +113,9 @@ type Dir interface {
 	// the whole time between two reads is seen exactly once. attrs asks for
 	// Dirent.Attr.
 	Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error
-	// ReadNames calls fn for the entries whose names are greater than after, in the
-	// order of their bytes and without "." and "..", until fn returns false. Each has
-	// its attributes and the value of an extended attribute, which is read whoever
-	// asks: nil where it has none, or where xattr is empty. The value belongs to fn.
+	// ReadNames calls fn for the entries whose names are greater than after, in byte order and without "." and "..",
+	// until fn returns false. fn gets each entry's attributes, and owns the value of its extended attribute xattr,
+	// which is read without a permission check. That is nil if it is missing or xattr is empty.
 	ReadNames(ctx context.Context, after, xattr string, fn func(e fsapi.Dirent, value []byte) bool) error
 	// Sync is fsync(2) of the directory: its names are durable.
 	Sync(ctx context.Context) error
@@ -138,8 +135,7 @@ type SetAttr struct {
 	Ctime *time.Time
 }
 
-// NewNode is what to make. Umask is applied unless a default ACL takes its
-// place, so Mode is as the process gave it.
+// NewNode describes an inode to create. Mode is as the process gave it; Umask is applied unless there is a default ACL.
 type NewNode struct {
 	Type   fsapi.FileType
 	Mode   uint32
@@ -168,11 +164,11 @@ const (
 	// OpenReplaced refuses a file without a name (fsapi.Stale), unless a rename replaced it within Options.Linger. It is
 	// for doors whose clients keep file handles, which must not reach deleted files.
 	OpenReplaced OpenFlags = 1 << 10
-	// OpenSuperseded says that the file is removed once it is copied: CopyRange from it needs no room in the quotas that it
-	// counts to. It has an effect only for the server itself and administrators, and is never for what a client asks for.
+	// OpenSuperseded declares that the file is removed once it is copied, so CopyRange from it is not charged to the quotas that it
+	// already counts to. It works only for the server and administrators; a door must not let clients choose it.
 	OpenSuperseded OpenFlags = 1 << 11
-	// OpenScan says that reads are no use of the file, as those for a thumbnail: they do not count for tiering, and
-	// neither share reservations nor delegations hinder them.
+	// OpenScan marks background reads, such as for a thumbnail: they do not count for tiering, and ignore share
+	// reservations and delegations.
 	OpenScan OpenFlags = 1 << 12
 	// OpenStable is for FS.Open without OpenWrite. Attr, ReadAt, Seek and CopyRange of the handle see the file as it was
 	// when it was opened, also after an OpPut or an append. After other changes of the content, reads may fail with ErrChanged.
@@ -255,8 +251,8 @@ const (
 	OpSetattr OpKind = 6
 	OpSymlink OpKind = 7 // Path points to Target
 	OpMknod   OpKind = 8 // Path is of Type, with Rdev: a device, FIFO or socket
-	// OpXattr gives Path the extended attribute To, which begins with "user.", with the value Data. Only RoleKeeper sets
-	// RetentionXattr so, on a file that has none; a server of an earlier release says fsapi.Invalid to that, too.
+	// OpXattr sets the extended attribute To, which begins with "user.", of Path to Data. Only RoleVersionOwner may set
+	// RetentionXattr this way, on a file that has none; an earlier release refuses that with fsapi.Invalid.
 	OpXattr OpKind = 9
 )
 
@@ -275,8 +271,8 @@ type Op struct {
 	// Retained lets an OpRename move a file under retention, which stays as it is: for doors
 	// that keep versions, never for what a client asks for.
 	Retained bool
-	// Stamped puts before the value of an OpXattr the file's fsapi.Attr.ContentStamp, as
-	// decimal digits, and a space: so the value tells of which content it speaks.
+	// Stamped prefixes the value of an OpXattr with the file's fsapi.Attr.ContentStamp in decimal and a space, so that
+	// a reader can detect later changes of the content.
 	Stamped bool
 	// IfChange and IfIno, where not 0, are the Change and number the inode at
 	// Path must have (fsapi.Precondition); IfAbsent asks that Path does not
@@ -303,7 +299,7 @@ type HardLink struct {
 
 // LinkLister is an FS that knows all names of a file, where FS.Parent gives one.
 type LinkLister interface {
-	// HardLinks are the names of a file that has several; none for other inodes.
+	// HardLinks returns the names of a file that has several, and none for other inodes.
 	HardLinks(ctx context.Context, ino fsapi.Ino) ([]HardLink, error)
 }
 
@@ -315,8 +311,8 @@ func CheckLockRange(l *Lock) error {
 	return nil
 }
 
-// CheckLock reports why a file that was opened with flags cannot take or release a lock, whoever
-// has it: fsapi.Invalid, or fsapi.BadHandle where a read lock needs reading, or a write lock writing (fcntl(2)).
+// CheckLock validates l for a file opened with flags. It returns fsapi.Invalid as CheckLockRange does, and
+// fsapi.BadHandle if the open mode does not allow the lock type (fcntl(2)).
 func CheckLock(l *Lock, flags OpenFlags) error {
 	if err := CheckLockRange(l); err != nil {
 		return err
@@ -330,9 +326,8 @@ func CheckLock(l *Lock, flags OpenFlags) error {
 // CounterStep is how far one write, truncation or change of times advances Attr.Change.
 const CounterStep = 16
 
-// WroteOnce reports whether two values of Attr.Change of a regular file have nothing between
-// them but one write, truncation or change of times, where the caller knows of one. false
-// where that cannot be told.
+// WroteOnce reports whether the caller's one write, truncation or change of times is certainly the only change between
+// two values of a regular file's Attr.Change.
 func WroteOnce(before, after uint64) bool {
 	return before%CounterStep == 0 && after == before+CounterStep
 }

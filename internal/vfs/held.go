@@ -6,70 +6,70 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Held is bytes that were written on another machine and are there still. Safe for concurrent use.
-type Held interface {
-	// ReadAt fills p with the bytes from off. fsapi.Lost: nobody has them any more, nor ever will. ErrHolderEnds: that is not certain yet.
-	// ErrServerEnds. Once they are needed no more, it fails soon.
+// StagedData refers to written bytes that are still in another node's staging buffer. Safe for concurrent use.
+type StagedData interface {
+	// ReadAt fills p with the bytes from off. It returns fsapi.Lost only if they are gone for good, and
+	// ErrSessionEnding or ErrServerStopping if the client may still resend them. After Done it fails promptly.
 	ReadAt(ctx context.Context, p []byte, off int64) error
-	// Done says that they are needed no more. It is called once, and returns at once.
+	// Done releases the bytes. It is called once, and does not block.
 	Done()
 }
 
-// ErrServerEnds says that no client reaches this server any more, and that who wrote what is held writes it again to the next.
-var ErrServerEnds = fsapi.Errorf(fsapi.Busy, "this server is stopping; the client that wrote this data will resend it to the next one")
+// ErrServerStopping means that staged data is out of reach, and its client will replay it at the next server.
+var ErrServerStopping = fsapi.Errorf(fsapi.Busy, "this server is stopping; the client that wrote this data will resend it to the next one")
 
-// ErrHolderEnds says that who wrote what is held is being given up.
-var ErrHolderEnds = fsapi.Errorf(fsapi.Busy, "the client that wrote this data is not responding, and its session is ending: try again")
+// ErrSessionEnding means that the client with the staged data has timed out, but the end of its session is not stored yet.
+var ErrSessionEnding = fsapi.Errorf(fsapi.Busy, "the client that wrote this data is not responding, and its session is ending: try again")
 
-// HeldPart is what one write put into a file, and is held.
-type HeldPart struct {
+// StagedWrite is the range of a file that one write has staged.
+type StagedWrite struct {
 	Off, N int64
 	Node   uint32 // the machine that has the bytes
-	Bytes  Held
+	Bytes  StagedData
 }
 
-// End is the first byte after the part.
-func (p *HeldPart) End() int64 { return p.Off + p.N }
+// End returns the offset after the write.
+func (p *StagedWrite) End() int64 { return p.Off + p.N }
 
-// HeldPiece is a range of a HeldPart that no later one has overwritten.
-type HeldPiece struct {
+// StagedRange is a part of a StagedWrite that no later write has overwritten.
+type StagedRange struct {
 	Ino    fsapi.Ino
 	Off, N int64 // in the file
 	Skip   int64 // where it begins in Bytes
-	Bytes  Held
+	Bytes  StagedData
 }
 
-// End is the first byte after the piece.
-func (p *HeldPiece) End() int64 { return p.Off + p.N }
+// End returns the offset after the range.
+func (p *StagedRange) End() int64 { return p.Off + p.N }
 
-// Locating is a read by somebody who reads from the drives by himself.
-type Locating struct {
+// LocateRequest asks where a range of a file is stored, for a node that reads the drives directly.
+type LocateRequest struct {
 	Off, N             int64
-	AheadFrom, AheadTo int64 // the range that he expects to read next; it may be empty
+	AheadFrom, AheadTo int64 // the read-ahead range; may be empty
 }
 
-// Located is where the bytes of a part of a file are. What no extent has is zeros.
-type Located struct {
+// Layout maps a range of a file to extents, segments and drives, like a layout of pNFS. Gaps between extents read as zeros.
+type Layout struct {
 	Volume  fsapi.VolumeID
-	N       int64 // bytes that there are
+	N       int64 // length of the range, up to the end of file
 	Extents []fsapi.Extent
 	// Ahead are some extents of the range that is to be read next. They may be outdated by then, and are good
 	// only for loading chunks.
 	Ahead    []fsapi.Extent
-	Segments []SegmentPlace // of all extents, each once
-	Drives   []DrivePlace   // of all segments, each once
-	Keys     uint64         // generation of a keyring that opens them
+	Segments []SegmentLocation // of all extents, each once
+	Drives   []DriveLocation   // of all segments, each once
+	Keys     uint64            // generation of a keyring that opens them
 }
 
-// SegmentPlace is the copies of a segment that nodes can read.
-type SegmentPlace struct {
+// SegmentLocation lists the copies of a segment that nodes can read.
+type SegmentLocation struct {
 	ID     fsapi.SegmentID
 	Size   int64 // bytes
 	Copies []fsapi.CopyPlace
 }
 
-// DrivePlace is the node that serves a drive.
-type DrivePlace struct {
+// DriveLocation names the node that serves a drive.
+type DriveLocation struct {
 	ID       fsapi.DriveID
 	Node     uint32
 	Spindown bool // it may have to wake up first

@@ -32,23 +32,23 @@ type Enrollment struct {
 	Name string
 	// Grace is how long the client has to reclaim after its door was lost.
 	Grace time.Duration
-	// Wanted is called when somebody else waits for, or was refused because of, a lock, share reservation or delegation that
-	// the client has of an inode. It must return at once. It may be called concurrently and repeatedly.
-	Wanted func(ino fsapi.Ino)
-	// Evict is called when the client has gone on at another door, or the volume has taken back all that it had. The Holder
-	// is then of no more use. Evict returns when the door has released the client's locks in this volume. It may call the FS.
+	// OnConflict is called when another client waits for, or was refused because of, a lock, share reservation or
+	// delegation that this one has of an inode. It must not block. It may be called concurrently and repeatedly.
+	OnConflict func(ino fsapi.Ino)
+	// Evict is called when the client has switched to another door, or the volume has revoked all its state. The NFSClient is
+	// unusable then. Evict returns when the door has released the client's locks in this volume. It may call the FS.
 	Evict func()
 	// Stop is called before Evict if others may have the client's locks already, as its door's session has ended. It cancels the
 	// contexts of the client's calls, those to come included. It must return at once, and not call the FS. It may be nil.
 	Stop func()
 }
 
-// Enroller is a volume that keeps clients' state for them.
+// Enroller is a volume that keeps the state of NFSv4 clients.
 type Enroller interface {
 	// Enroll stores a record of the client, and returns when that is durable. From then on, the loss of the door or of the
 	// server starts a grace period for the client. It replaces the client's records at Host and at Former, after their doors
 	// have evicted it; the client may then reclaim what it had there. fsapi.NotSupported: the leader is of an earlier release.
-	Enroll(ctx context.Context, e Enrollment) (Holder, error)
+	Enroll(ctx context.Context, e Enrollment) (NFSClient, error)
 	// ReclaimComplete ends the grace periods of the client's records at Host and at Former, in all volumes of this one's
 	// store, and deletes those that Enroll has not replaced. It returns when that is durable. The functions of e are not used.
 	ReclaimComplete(ctx context.Context, e Enrollment) error
@@ -62,16 +62,21 @@ type Claim struct {
 	Delegation LockType
 }
 
-// Holder is an enrolled client in one volume. It takes byte-range locks through files that it has opened with its
+// NFSClient is an enrolled client in one volume. It takes byte-range locks through files that it has opened with its
 // fsapi.Cred.Client. Safe for concurrent use.
-type Holder interface {
+type NFSClient interface {
 	// Reclaiming reports whether the client may reclaim: nobody can have got what it had before Enroll. It is false after
 	// ReclaimComplete, and after Enrollment.Grace.
 	Reclaiming() bool
-	// Claim replaces the client's claim of a file. It does not wait for other clients. A claim that adds nothing is never
-	// refused. ErrShareDenied: the file is open in a way that Deny forbids. fsapi.WouldBlock: others use the file, so that it
-	// cannot be delegated. ErrRecalling: Deny must wait for another client's delegation. A reclaim is refused only for the
-	// claims of others: if they have the file open, it is granted and wanted at once. ErrGrace: reclaim is false, and the volume is in a grace period.
+	// Claim replaces the client's claim of a file, without waiting for other clients. A claim that adds nothing always
+	// succeeds. Otherwise it returns
+	//
+	//   - ErrShareDenied if the file is open in a way that Deny forbids;
+	//   - fsapi.WouldBlock if others use the file, so that it cannot be delegated;
+	//   - ErrRecalling if Deny must wait for another client's delegation;
+	//   - ErrGrace during a grace period, unless reclaim is set.
+	//
+	// Only other claims can refuse a reclaim. If others merely have the file open, it is granted and OnConflict is called.
 	Claim(ctx context.Context, ino fsapi.Ino, c Claim, reclaim bool) error
 	// Withdraw deletes the record, and then releases the claims. A door that takes byte-range locks from a client releases
 	// them afterwards: else the client could reclaim them after a crash, although another has had them.
@@ -93,8 +98,8 @@ var (
 	ErrRecalling = fsapi.Errorf(fsapi.WouldBlock, "a delegation of the file is being recalled")
 )
 
-// Enroll is Enroller.Enroll: fsapi.NotSupported if fs is no Enroller.
-func Enroll(ctx context.Context, fs FS, e Enrollment) (Holder, error) {
+// Enroll calls Enroller.Enroll. It returns fsapi.NotSupported if fs is no Enroller.
+func Enroll(ctx context.Context, fs FS, e Enrollment) (NFSClient, error) {
 	if to, ok := fs.(Enroller); ok {
 		return to.Enroll(ctx, e)
 	}

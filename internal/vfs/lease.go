@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// LeaseHolder is a session that may hold a directory lease: inodes that nobody else has seen, and whose changes its
-// client answers before the server has them. The pointer is its identity.
+// LeaseHolder is a session that may hold a directory lease: exclusive use of new inodes, whose changes its client
+// acknowledges before the server has them. The pointer is its identity.
 type LeaseHolder struct {
 	// Recall asks for the lease back, and returns at once. The lease then ends in a bounded time, unless Stopped is closed.
 	// It may be called concurrently and repeatedly.
@@ -30,7 +30,7 @@ func LeaseHolderOf(ctx context.Context) *LeaseHolder {
 	return h
 }
 
-// Preset is what the holder of a directory lease has decided about a change of names.
+// Preset has the results of a change of names that a lease holder has already reported to its programs.
 type Preset struct {
 	Ino fsapi.Ino // of the inode to make; 0: the volume chooses
 	At  time.Time // the time stamp of the change; zero: now

@@ -17,18 +17,18 @@ const MaxLookahead = 16
 // Safe for concurrent use.
 type Lookahead struct {
 	mu    sync.Mutex
-	path  PathAhead    // what is left of it; guarded by mu
-	steps []LookupStep // answers that were not asked for yet; guarded by mu
+	path  PathAhead    // the remaining names; guarded by mu
+	steps []LookupStep // prefetched results; guarded by mu
 }
 
-// PathAhead is names that are looked up one below the other.
+// PathAhead is the components of a path that will be looked up in order.
 type PathAhead struct {
 	Cred   *fsapi.Cred // of the lookups; those of fsapi.Root may come first
 	Names  []string
 	Xattrs []string // wanted of the last name: see Xattrs
 }
 
-// LookupStep is the answer to a lookup that is expected.
+// LookupStep is the prefetched result of a lookup.
 type LookupStep struct {
 	FS   FS
 	Cred *fsapi.Cred
@@ -62,7 +62,7 @@ func (l *Lookahead) Begin(p PathAhead) {
 // End makes further lookups ordinary ones.
 func (l *Lookahead) End() { l.Begin(PathAhead{}) }
 
-// Below is for an FS that is about to ask its server for a name: it returns what will be looked up below that.
+// Below returns the rest of the path after name, for an FS that is about to look name up at its server.
 func (l *Lookahead) Below(c *fsapi.Cred, name string) (p PathAhead) {
 	if l == nil {
 		return p
@@ -83,8 +83,8 @@ func (l *Lookahead) Below(c *fsapi.Cred, name string) (p PathAhead) {
 	return p
 }
 
-// Keep takes the answers for what Below returned.
-func (l *Lookahead) Keep(steps []LookupStep) {
+// Store saves the results for the names that Below returned.
+func (l *Lookahead) Store(steps []LookupStep) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.steps = steps

@@ -24,7 +24,7 @@ const (
 	NormalizeNFC  Normalization = "nfc"  // a name finds its NFC and NFD forms, and a new one is stored as NFC
 )
 
-// ParseNormalization reads a Normalization: fsapi.Invalid.
+// ParseNormalization returns fsapi.Invalid for anything but "none" and "nfc".
 func ParseNormalization(text string) (Normalization, error) {
 	if n := Normalization(text); n == NormalizeNone || n == NormalizeNFC {
 		return n, nil

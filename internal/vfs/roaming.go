@@ -6,8 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// In a cluster, several nodes run the same door on one volume, and a client may go on at another node. This
-// file has what doors need of an FS for that. Package door/roam explains the protocol.
+// In a cluster, several nodes run the same door on one volume, and a client may switch nodes. This file has what doors
+// need of an FS to keep its changes in order and apply each once. Package door/roam explains the protocol.
 
 // Arrival announces a client's connection that is about to change a volume.
 type Arrival struct {
@@ -51,7 +51,7 @@ func Arrive(ctx context.Context, fs FS, a Arrival) (Admission, error) {
 // Setattr may have made some of its changes if it fails, and so before a crash. It stores the request last, and writes a
 // regular file back before that if it sets size or times.
 //
-// Create and Batch store no request, and fail with ErrNotCarried if Replay is set. Open, the calls of a File, and calls that
+// Create and Batch store no request, and fail with ErrNotExecuted if Replay is set. Open, the calls of a File, and calls that
 // change nothing ignore ID, Slot and Replay. So does a session that is not a node's, where Replay always fails.
 //
 // A volume keeps requests for an hour, or for five minutes if they have no Slot, and for an hour after a start. It keeps 65,536
@@ -63,13 +63,13 @@ type Request struct {
 	// Slot names a sequence of requests of which the client has one under way at a time: a request replaces the last one
 	// of its slot. Empty: the ID is unique among all clients, and is its own slot.
 	Slot string
-	// Replay allows only a request that is stored; others fail with ErrNotCarried, whatever else is wrong with them.
+	// Replay allows only a request that is stored; others fail with ErrNotExecuted, whatever else is wrong with them.
 	Replay bool
 	// Session is the only one in which changes may be made; others fail with ErrSessionEnded. 0: any.
 	Session fsapi.SessionID
 }
 
-// MaxRequestName is the most bytes of Request.ID, and of Request.Slot.
+// MaxRequestName is the maximum length of Request.ID and of Request.Slot, in bytes.
 const MaxRequestName = 32
 
 // Once reports whether a change must be looked for among the stored requests.
@@ -80,11 +80,11 @@ func WithRequest(ctx context.Context, r Request) context.Context {
 	return context.WithValue(ctx, RequestKey{}, r)
 }
 
-// Carried returns the result of the context's Request if that is stored, and changes nothing: ErrNotCarried.
+// Carried returns the result of the context's Request if that is stored, and changes nothing: ErrNotExecuted.
 func Carried(ctx context.Context, fs FS) (fsapi.Attr, error) {
 	r := RequestOf(ctx)
 	if r.ID == "" {
-		return fsapi.Attr{}, ErrNotCarried
+		return fsapi.Attr{}, ErrNotExecuted
 	}
 	r.Replay = true
 	return fs.Mknod(WithRequest(ctx, r), fsapi.Root, 0, "", NewNode{}) // an FS that stores no requests refuses these arguments
@@ -99,8 +99,8 @@ func RequestOf(ctx context.Context) Request {
 	return r
 }
 
-// ErrNotCarried refuses a Request.Replay that was not carried out before. errors.Is finds it through a session, too.
-var ErrNotCarried = fsapi.Errorf(fsapi.Precondition, "the request was not carried out before")
+// ErrNotExecuted refuses a Request.Replay that was not carried out before. errors.Is finds it through a session, too.
+var ErrNotExecuted = fsapi.Errorf(fsapi.Precondition, "the request was not carried out before")
 
 // ErrSessionEnded refuses a change whose Request.Session has ended. The change may have been made before that.
 var ErrSessionEnded = fsapi.Errorf(fsapi.Lost, "the leader has ended this node's session: the client may have gone on at another node")

@@ -12,10 +12,10 @@ type Role uint8
 
 // The roles.
 const (
-	RoleRequest Role = iota // writes whole files: every door that is not named below
-	RoleMount               // programs that save a file in many steps
-	RoleServer              // restores and administration: as a request, but it lists history and sets its policies
-	RoleKeeper              // keeps the history itself, and may change the tags and ACL in a retained file's record
+	RoleRequest      Role = iota // writes whole files: every door that is not named below
+	RoleMount                    // programs that save a file in many steps
+	RoleServer                   // restores and administration: as a request, but it lists history and sets its policies
+	RoleVersionOwner             // keeps the history itself, and may change the tags and ACL in a retained file's record
 )
 
 type verbatimKey struct{}
@@ -35,12 +35,12 @@ func RoleOf(ctx context.Context, c *fsapi.Cred) Role {
 	}
 	switch door, _, _ := strings.Cut(door, ":"); door {
 	case "s3":
-		return RoleKeeper
+		return RoleVersionOwner
 	case "fuse", "nfs", "9p", "nbd", "containerd":
 		return RoleMount
 	case "", "admin":
 		if ctx.Value(verbatimKey{}) != nil {
-			return RoleKeeper
+			return RoleVersionOwner
 		}
 		return RoleServer
 	}
@@ -51,7 +51,7 @@ func RoleOf(ctx context.Context, c *fsapi.Cred) Role {
 // finds deleted directories, and history moves between directories without a Change.
 func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
 	if err != nil {
-		return RoleOf(context.Background(), c) != RoleKeeper
+		return RoleOf(context.Background(), c) != RoleVersionOwner
 	}
 	return a.Type != fsapi.TypeDirectory || a.Rdev == 0 && name != VersionsName
 }

@@ -7,10 +7,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// DataCall is a change of a regular file's data or times that a session may ask for again.
+// DataCall identifies a change of a regular file's data or times that a session may replay. The volume uses the number
+// to apply it only once (D12).
 type DataCall struct {
-	Number   uint64 // grows with the session's changes of the file; 0: it will not ask again
-	Answered uint64 // the session has the answers of all with numbers below
+	Number     uint64 // increases with the session's changes of the file; 0: it will not be replayed
+	AckedBelow uint64 // the session has the replies to all changes with lower numbers
 	// At is when the change was first made; zero: it is new.
 	At time.Time
 	// Offset is set by a write to where it began, which is the end of file of an append.
@@ -48,7 +49,7 @@ func CallOf(ctx context.Context, c *fsapi.Cred) (call fsapi.Call) {
 	return call
 }
 
-// Now is the time that the change is to have.
+// Now returns the time stamp for the change: At for a replay, and otherwise now. d may be nil.
 func (d *DataCall) Now(now time.Time) time.Time {
 	if d == nil || d.At.IsZero() {
 		return now

@@ -11,13 +11,13 @@ type Snapshot struct {
 	ID      fsapi.SnapshotID
 	Name    string
 	Created time.Time
-	// Until is before when it cannot be deleted; zero: it can.
+	// Until protects it from deletion before that time; zero: unprotected.
 	Until time.Time
-	// Auto says that a schedule, or an operation that wants a way back, made it.
+	// Auto means that a schedule created it, or an operation did to allow an undo.
 	Auto bool
 	// Deleting says that its space is being released.
 	Deleting bool
-	// Held is the bytes of file ranges that are kept for it, and perhaps for
-	// older ones, though the volume does not have them any more.
+	// Held is the bytes of file ranges that the live volume no longer has, and that are retained for this snapshot and
+	// perhaps older ones.
 	Held int64
 }

@@ -11,7 +11,7 @@ type Span struct {
 // Overlaps reports whether two spans have a byte in common.
 func (s Span) Overlaps(o Span) bool { return s.Start <= o.End && o.Start <= s.End }
 
-// Lock is the span as the lock of an owner.
+// Lock returns the span as a lock of o.
 func (s Span) Lock(o LockOwner) Lock {
 	l := Lock{Owner: o, Type: LockRead, Start: s.Start, End: s.End}
 	if s.Write {
@@ -20,10 +20,10 @@ func (s Span) Lock(o LockOwner) Lock {
 	return l
 }
 
-// Spans are what an owner has of a file: by start, and not overlapping.
+// Spans are one owner's locks of a file, sorted by start and not overlapping.
 type Spans []Span
 
-// Within is the part that lies in a range.
+// Within returns the parts that lie in r.
 func (ss Spans) Within(r Span) (out Spans) {
 	for _, s := range ss {
 		if s.Overlaps(r) {
@@ -33,7 +33,7 @@ func (ss Spans) Within(r Span) (out Spans) {
 	return out
 }
 
-// Without is what lies outside a range.
+// Without returns the parts that lie outside r.
 func (ss Spans) Without(r Span) (out Spans) {
 	for _, s := range ss {
 		if s.Start < r.Start {
@@ -46,7 +46,7 @@ func (ss Spans) Without(r Span) (out Spans) {
 	return out
 }
 
-// With is the spans after r was locked.
+// With returns the spans after r was locked, with adjacent ones of the same type merged.
 func (ss Spans) With(r Span) Spans {
 	out := append(ss.Without(r), r)
 	slices.SortFunc(out, func(a, b Span) int {

@@ -10,7 +10,7 @@ import (
 // A download or copy returns one version of a file (D23) in two steps: ReadCurrent gets from the name to an
 // inode, and OpenStable from the inode to one content.
 
-// ErrChanged means that the content which a handle of OpenStable reads has been overwritten in place.
+// ErrChanged means that the content which an OpenStable handle reads has been overwritten in place.
 var ErrChanged = fsapi.Errorf(fsapi.Conflict, "the file was changed while it was read: try again, or read it from a snapshot")
 
 // SameContent reports whether two attributes of one regular file describe the same bytes.

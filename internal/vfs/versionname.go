@@ -33,11 +33,11 @@ const NullVersion = "null"
 // NoContent is the stamp of a record that describes no content: a mount wrote the file.
 const NoContent = 1
 
-// orderLen is the length of the beginning of a version's name, by which versions are sorted.
+// orderLen is the length of the sort prefix of a version's name.
 const orderLen = 16
 
-// versionOrder begins the name of a version that is made at a time: later ones sort first. It sorts
-// before newest, the name of the key's newest version if it has any, whatever clocks say.
+// versionOrder returns the sort prefix for a version created at a time; later versions sort first. Even if clocks are
+// wrong, it sorts before newest, the name of the key's newest version, if any.
 func versionOrder(at time.Time, newest string) string {
 	n := uint64(math.MaxInt64 - max(at.UnixNano(), 0))
 	if m, err := strconv.ParseUint(newest[:min(len(newest), orderLen)], 16, 64); err == nil && m > 0 {
@@ -69,19 +69,19 @@ func ImportedVersionName(at time.Time, newest, id string) string {
 	switch {
 	case id == NullVersion:
 		return NewVersionName(at, newest, true)
-	case wellFormed(id) && (newest == "" || id < newest):
+	case isNativeID(id) && (newest == "" || id < newest):
 		return id
 	}
 	return versionOrder(at, newest) + "." + id
 }
 
-// imported reports whether a name is one of ImportedVersionName, with an id unlike those of NewVersionName.
-func imported(name string) bool {
+// isImportedName reports whether a name is from ImportedVersionName and has a foreign id.
+func isImportedName(name string) bool {
 	order, id, _ := strings.Cut(name, ".")
-	return len(order) == orderLen && wellFormed(order+order) && ImportableID(id) && id != NullVersion && !wellFormed(id)
+	return len(order) == orderLen && isNativeID(order+order) && ImportableID(id) && id != NullVersion && !isNativeID(id)
 }
 
-// VersionID is the id by which clients know the version with a name; of "", NullVersion.
+// VersionID returns the S3 version id for a version's name, and NullVersion for "".
 func VersionID(name string) string {
 	if _, id, ok := strings.Cut(name, "."); ok {
 		return id
@@ -92,7 +92,7 @@ func VersionID(name string) string {
 	return name
 }
 
-// derivedID is an id that sorts as a name does, and is the same whenever it is made of the same text.
+// derivedID returns an id with the sort prefix of name and a hash of text.
 func derivedID(name, text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return fmt.Sprintf("%.*s%x", orderLen, name, sum[:8])
@@ -101,8 +101,8 @@ func derivedID(name, text string) string {
 // VersionIDs gives the noncurrent versions of one key their ids. The zero value is ready.
 type VersionIDs struct{ null bool }
 
-// Next is the id of the next name, newest first. Of several null versions, which earlier releases
-// kept, only the first is NullVersion.
+// Next returns the id of the next name, newest first. Of several null versions, which earlier releases kept, only the
+// first is NullVersion.
 func (v *VersionIDs) Next(name string) string {
 	id := VersionID(name)
 	switch {
@@ -124,15 +124,15 @@ func ImplicitMarkerName(newest string, created time.Time) string {
 // Noncurrent calls fn for the noncurrent versions of a key, newest first, until it returns false.
 type Noncurrent func(fn func(id, name string, a *fsapi.Attr) bool) error
 
-// IdentifyVersion gives the current version of a key, whose record has a name, an id that no other
-// version has, and the name under which it would be kept. It reads one name unless a mount or an
+// IdentifyVersion returns a unique id for a key's current version, and the name that it gets when it becomes
+// noncurrent. recorded is the name in its record. It reads only the newest noncurrent version, unless a mount or an
 // earlier release put the file there.
 func IdentifyVersion(a *fsapi.Attr, recorded string, each Noncurrent) (unique, keepAs string, err error) {
 	id := VersionID(recorded)
 	own := id // its name, if that sorts first
-	if imported(recorded) {
+	if isImportedName(recorded) {
 		own = recorded
-	} else if id != NullVersion && !wellFormed(id) { // anybody can write a record, and the id becomes part of a path
+	} else if id != NullVersion && !isNativeID(id) { // anybody can write a record, and the id becomes part of a path
 		id = derivedID(versionOrder(a.Btime, ""), id)
 		own = id
 	}
@@ -163,8 +163,8 @@ func IdentifyVersion(a *fsapi.Attr, recorded string, each Noncurrent) (unique, k
 	}
 }
 
-// wellFormed reports whether an id is like those of NewVersionName.
-func wellFormed(id string) bool {
+// isNativeID reports whether an id is like those of NewVersionName.
+func isNativeID(id string) bool {
 	return len(id) == 2*orderLen && strings.Trim(id, "0123456789abcdef") == ""
 }
 

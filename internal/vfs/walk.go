@@ -21,7 +21,7 @@ func Walk(ctx context.Context, fs FS, c *fsapi.Cred, path string, follow bool) (
 	if err != nil {
 		return at, err
 	}
-	return w.from(at, path, follow)
+	return w.resolve(at, path, follow)
 }
 
 // WalkParent finds the directory of the last name of path, and that name. The
@@ -48,7 +48,7 @@ type walker struct {
 	steps int
 }
 
-func (w *walker) from(at fsapi.Attr, path string, follow bool) (fsapi.Attr, error) {
+func (w *walker) resolve(at fsapi.Attr, path string, follow bool) (fsapi.Attr, error) {
 	parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
 	mustDir := strings.HasSuffix(path, "/")
 	for i, name := range parts {
@@ -63,7 +63,7 @@ func (w *walker) from(at fsapi.Attr, path string, follow bool) (fsapi.Attr, erro
 			return at, err
 		}
 		if next.Type == fsapi.TypeSymlink && (follow || mustDir || i < len(parts)-1) {
-			if next, err = w.link(at, next); err != nil {
+			if next, err = w.followLink(at, next); err != nil {
 				return at, err
 			}
 		}
@@ -75,7 +75,7 @@ func (w *walker) from(at fsapi.Attr, path string, follow bool) (fsapi.Attr, erro
 	return at, nil
 }
 
-func (w *walker) link(dir, link fsapi.Attr) (fsapi.Attr, error) {
+func (w *walker) followLink(dir, link fsapi.Attr) (fsapi.Attr, error) {
 	if w.links++; w.links > maxSymlinks {
 		return link, fsapi.Errorf(fsapi.Loop, "more than %d symbolic links in a path", maxSymlinks)
 	}
@@ -88,11 +88,10 @@ func (w *walker) link(dir, link fsapi.Attr) (fsapi.Attr, error) {
 			return link, err
 		}
 	}
-	return w.from(dir, target, true)
+	return w.resolve(dir, target, true)
 }
 
-// PathOf is the path of an inode from the root, with a leading slash, by the
-// names it is best known by: fsapi.NotExist for orphans.
+// PathOf returns a path of an inode from the root, with a leading slash. It returns fsapi.NotExist for an orphan.
 func PathOf(ctx context.Context, fs FS, ino fsapi.Ino) (string, error) {
 	var names []string
 	for ino != fsapi.RootIno {

@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Watchers are told of every change. Its zero value has none. Safe for concurrent use.
+// Watchers is a set of FS.Watch callbacks. The zero value is empty. Safe for concurrent use.
 type Watchers struct {
 	count atomic.Int32
 	mu    sync.RWMutex
@@ -15,7 +15,7 @@ type Watchers struct {
 	next  int                        // guarded by mu
 }
 
-// Add has fn called for every change, as FS.Watch says, until stop is called.
+// Add registers fn. Once stop has returned, fn is not called again.
 func (w *Watchers) Add(fn func(fsapi.Change)) (stop func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -36,8 +36,8 @@ func (w *Watchers) Add(fn func(fsapi.Change)) (stop func()) {
 	}
 }
 
-// Tell calls the watchers for each change.
-func (w *Watchers) Tell(changes ...fsapi.Change) {
+// Notify calls the watchers for each change.
+func (w *Watchers) Notify(changes ...fsapi.Change) {
 	if w.count.Load() == 0 {
 		return
 	}

@@ -435,7 +435,7 @@ func (w *world) pack() error {
 
 func (w *world) gc() error {
 	r, err := w.s.Upkeep.GC(w.ctx, upkeep.GCOptions{Now: w.chance(2), Defrag: w.chance(2)})
-	if d := r.Doubts(); err == nil && len(d) > 0 && !w.hurt() {
+	if d := r.Skipped(); err == nil && len(d) > 0 && !w.hurt() {
 		err = fmt.Errorf("it has doubts: %+v", d)
 	}
 	return w.fails("gc", err)
@@ -450,7 +450,7 @@ func (w *world) orphans() error {
 func (w *world) reasons() error {
 	var errs []error
 	err := w.s.Meta.Pending(w.ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
-		if why := w.s.Upkeep.Waits(p); why == "" || p.Attempts > 0 && p.Err == "" {
+		if why := w.s.Upkeep.WaitReason(p); why == "" || p.Attempts > 0 && p.Err == "" {
 			errs = append(errs, fmt.Errorf("segment %v is pending after %d attempts, waits for %q and failed because of %q", p.Segment, p.Attempts, why, p.Err))
 		}
 		return len(errs) < 10

@@ -212,15 +212,15 @@ func (l *locked) Read(p []byte) (int, error) {
 }
 
 // luck decides between drives, by what is wanted and when.
-func (w *world) luck(wish *blob.Wish, id fsapi.DriveID) float64 {
+func (w *world) luck(wish *blob.PlacementRequest, id fsapi.DriveID) float64 {
 	h := fnv.New64a()
-	fmt.Fprint(h, w.seed, time.Now().UnixNano(), wish.Tier, wish.Size, wish.Avoid, wish.Beside, id)
+	fmt.Fprint(h, w.seed, time.Now().UnixNano(), wish.Tier, wish.Size, wish.Avoid, wish.SameCopy, id)
 	return rand.New(rand.NewPCG(h.Sum64(), 1)).Float64()
 }
 
 // openDrives opens what answers. Upkeep is told of the rest by settle.
 func (w *world) openDrives(set *blob.DriveSet) error {
-	set.SetChance(w.luck)
+	set.SetRandom(w.luck)
 	for _, p := range w.places {
 		d, err := p.open(w.fault, w.life)
 		if errors.Is(err, fsapi.NoDevice) {

@@ -61,7 +61,7 @@ func TestAddressesChange(t *testing.T) {
 	two.start()
 	out, failure := one.try("cluster", "status", "--json")
 	var c api.Cluster
-	if err := json.Unmarshal([]byte(out), &c); err != nil || c.Outage == nil || len(c.Nodes) != 3 || c.Nodes[2].State != api.NodeAway {
+	if err := json.Unmarshal([]byte(out), &c); err != nil || c.Outage == nil || len(c.Nodes) != 3 || c.Nodes[2].State != api.NodeUnreachable {
 		t.Fatalf("without a quorum: %s%s", out, failure)
 	}
 	if !strings.Contains(failure, "Missing: n2 (") || !strings.Contains(failure, "; n3 (") || !strings.Contains(failure, "'strake cluster find ADDRESS...'") {

@@ -72,8 +72,8 @@ func TestGroup(t *testing.T) {
 	home.run("cluster", "group", "add")
 	g := n.groups(1, all...)[0]
 	t.Logf("the group was made in %v", time.Since(begun).Round(time.Millisecond))
-	if g.Home == home.host {
-		t.Errorf("both homes are on %s", g.Home)
+	if g.Leader == home.host {
+		t.Errorf("both homes are on %s", g.Leader)
 	}
 	file, later := n.file(5<<20), n.file(3<<20)
 	home.in(1).run("volume", "create", "photos", "--policy", "copies=hot:2")
@@ -90,8 +90,8 @@ func TestGroup(t *testing.T) {
 	}
 	home.prints("photos", "volume", "list", "--group", "1")
 
-	t.Logf("the server of %s is killed, where the home of the group is", g.Home)
-	dead := all[slices.IndexFunc(all, func(m *machine) bool { return m.host == g.Home })]
+	t.Logf("the server of %s is killed, where the home of the group is", g.Leader)
+	dead := all[slices.IndexFunc(all, func(m *machine) bool { return m.host == g.Leader })]
 	left := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == dead })
 	dead.kill()
 	left[0].in(1).same("photos", "/file", file)

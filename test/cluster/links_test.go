@@ -42,7 +42,7 @@ func TestVolumesOfGroups(t *testing.T) {
 
 	var near *machine // neither home is on it
 	for _, m := range all {
-		if m != home && m.host != g.Home {
+		if m != home && m.host != g.Leader {
 			near = m
 		}
 	}
@@ -60,7 +60,7 @@ func TestVolumesOfGroups(t *testing.T) {
 	g = n.groups(1, all...)[0]
 
 	for _, m := range all {
-		if m.host == g.Home && m != near {
+		if m.host == g.Leader && m != near {
 			t.Logf("%s dies, the home of group 1", m.host)
 			m.die()
 			byNode.reach(20)

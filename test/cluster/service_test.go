@@ -71,10 +71,10 @@ func TestService(t *testing.T) {
 	home.whole()
 
 	home.run("cluster", "cordon", "n3")
-	had := home.on("n3").Held
+	had := home.on("n3").StoredBytes
 	home.run("put", during, "/during")
 	home.whole()
-	if now := home.on("n3"); now.Held != had || now.Duty != "cordoned" {
+	if now := home.on("n3"); now.StoredBytes != had || now.AdminState != "cordoned" {
 		t.Errorf("a cordoned node had %d bytes, and then %+v", had, now)
 	}
 	home.refused("new data of tier hot must be on 2 nodes", "cluster", "cordon", "n2")
@@ -133,7 +133,7 @@ func TestCheck(t *testing.T) {
 	})
 	v, _ := home.check()
 	for _, l := range v.Losses {
-		if l.Unreadable.Bytes != 0 || l.Bare.Bytes < 20<<20 || l.Stops || l.Obstacle == "" {
+		if l.Unreadable.Bytes != 0 || l.Unprotected.Bytes < 20<<20 || l.Stops || l.Obstacle == "" {
 			t.Errorf("%+v", l)
 		}
 	}

@@ -65,7 +65,7 @@ func TestStatusAnywhere(t *testing.T) {
 	says(one, three, "attention", "exit status 1") // it has no voters
 	two.kill()
 	three.until("it knows of the dead node", 20*time.Second, func() string {
-		if text := three.run("status"); !strings.Contains(text, "node n2 is unreachable") || three.on("n2").State != api.NodeAway {
+		if text := three.run("status"); !strings.Contains(text, "node n2 is unreachable") || three.on("n2").State != api.NodeUnreachable {
 			return text
 		}
 		return ""

@@ -47,7 +47,7 @@ func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 				n.t.Fatal(err)
 			}
 			for _, v := range c.Nodes {
-				if v.Home && v.Name == m.host {
+				if v.Leader && v.Name == m.host {
 					home = m
 					return ""
 				}

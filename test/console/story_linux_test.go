@@ -299,7 +299,7 @@ func (r *home) awaitBucket() {
 		var s api.Status
 		out, _ := r.server.command("status", "--json").Output() // its exit code is the health
 		r.must(json.Unmarshal(out, &s))
-		if seq == 0 && s.Write.DirtyBytes+s.Redundancy.Writing.Bytes+s.Redundancy.Here.Bytes == 0 {
+		if seq == 0 && s.Write.DirtyBytes+s.Redundancy.Writing.Bytes+s.Redundancy.LocalOnly.Bytes == 0 {
 			seq = s.Metadata.LastSeq
 		}
 		if seq == 0 || s.Metadata.BackupSeq < seq {

@@ -133,7 +133,7 @@ func TestMoveWaitsForDeletedFileOf9P(t *testing.T) {
 		m.ok(m.begin(2))
 		harness.Until(m, "the move waits", func() bool {
 			all := m.moves()
-			return len(all) == 0 || strings.Contains(all[0].Waits, "deleted file")
+			return len(all) == 0 || strings.Contains(all[0].BlockedBy, "deleted file")
 		})
 		_, err = f.WriteString("meanwhile")
 		m.ok(errors.Join(err, f.Sync(), f.Close()))

@@ -113,7 +113,7 @@ func (f *follower) refresh() {
 		tail, err := f.engine.Tail(f.seen + 1)
 		if errors.Is(err, fsapi.NotExist) { // newer tables came instead
 			f.seen = f.engine.LastSeq()
-			f.meta.Refreshed()
+			f.meta.InvalidateCaches()
 			f.ok(f.local.RefreshAll(f.ctx))
 			continue
 		}
@@ -133,7 +133,7 @@ func (f *follower) take(tail kv.Tail) {
 		f.ok(err)
 		vols, _, err := meta.TouchedBy(b)
 		f.ok(err)
-		f.meta.Refreshed()
+		f.meta.InvalidateCaches()
 		for _, v := range vols {
 			f.ok(f.local.Refresh(f.ctx, v))
 		}

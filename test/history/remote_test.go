@@ -64,8 +64,8 @@ func (h *home) start() {
 		there, err := v.Meta.Sessions(context.Background())
 		h.ok(err)
 		v.Reclaim = len(there) > 0
-		v.Wanted = func(l vfs.LockOwner, ino fsapi.Ino) { h.srv.Wanted(l, ino) }
-		v.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error) {
+		v.OnLockConflict = func(l vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(l, ino) }
+		v.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
 			return h.node.Store(h.s.Blob)(ctx, vol, c, pieces)
 		}
 	}
@@ -137,7 +137,7 @@ func (h *home) dial(context.Context) (net.Conn, error) {
 
 // dialNear connects by way of a machine that keeps what is written.
 func (h *home) dialNear(context.Context) (net.Conn, error) {
-	o := relay.Options{Pool: h.pool, Dial: h.dial, Silence: rpc.Silence, Staging: h.node.StagingBuffer, HoldLeast: 1}
+	o := relay.Options{Pool: h.pool, Dial: h.dial, Silence: rpc.IdleTimeout, Staging: h.node.StagingBuffer, HoldLeast: 1}
 	near, far := net.Pipe()
 	go func() { _ = relay.Serve(context.Background(), far, o) }()
 	return near, nil

@@ -137,7 +137,7 @@ func (w *world) leader() (*machine, error) {
 func (w *world) leaderName() (string, error) {
 	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
 	for _, n := range c.Nodes {
-		if n.Home {
+		if n.Leader {
 			return n.Name, nil
 		}
 	}

@@ -19,7 +19,7 @@ func awaitStatus(w *world, what string, wanted func(api.Status) bool) (status ap
 		if status, err = get[api.Status](w, "/v1/status", api.Empty{}); err != nil {
 			return err
 		}
-		if r := status.Redundancy; r.State == api.RedundancyCounting || r.Behind || !wanted(status) {
+		if r := status.Redundancy; r.State == api.RedundancyCounting || r.Stale || !wanted(status) {
 			return fmt.Errorf("problems %q, redundancy %+v, backlog %+v", status.Problems, r, status.Backlog)
 		}
 		return nil

@@ -13,7 +13,7 @@ import (
 // crew is the nodes of a store, each with the real worker and all with the keys.
 type crew struct {
 	disks *disks
-	hands []blob.Hand
+	hands []blob.WorkerNode
 	nodes map[string]*hand
 }
 
@@ -24,7 +24,7 @@ type hand struct {
 	disks  []*disk
 }
 
-var _ blob.Crew = (*crew)(nil)
+var _ blob.WorkerPool = (*crew)(nil)
 
 // newCrew gives each node memory for so many segments.
 func newCrew(ds *disks, images int) (*crew, error) {
@@ -36,7 +36,7 @@ func newCrew(ds *disks, images int) (*crew, error) {
 			if err != nil {
 				return nil, err
 			}
-			c.nodes[node], c.hands = &hand{worker: w, card: d.card}, append(c.hands, blob.Hand{Node: node, Keys: true})
+			c.nodes[node], c.hands = &hand{worker: w, card: d.card}, append(c.hands, blob.WorkerNode{Node: node, Keys: true})
 		}
 		c.nodes[node].disks = append(c.nodes[node].disks, d)
 	}
@@ -50,9 +50,9 @@ func (c *crew) close() (err error) {
 	return err
 }
 
-// Hands implements blob.Crew: the nodes that have a disk left.
-func (c *crew) Hands() []blob.Hand {
-	list := make([]blob.Hand, 0, len(c.hands))
+// Workers implements blob.WorkerPool: the nodes that have a disk left.
+func (c *crew) Workers() []blob.WorkerNode {
+	list := make([]blob.WorkerNode, 0, len(c.hands))
 	for _, h := range c.hands {
 		for _, d := range c.nodes[h.Node].disks {
 			if !d.broken.Load() {
@@ -64,14 +64,14 @@ func (c *crew) Hands() []blob.Hand {
 	return list
 }
 
-// NodeOf implements blob.Crew.
+// NodeOf implements blob.WorkerPool.
 func (c *crew) NodeOf(d drive.Info) string { return d.Node }
 
 // taskTrips is how many round trips a task costs the leader: for tickets, the task, the look at what was
 // written, and the end of the tickets.
 const taskTrips = 4
 
-// Send implements blob.Crew.
+// Send implements blob.WorkerPool.
 func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
 	time.Sleep(time.Duration(taskTrips * float64(c.disks.trip) * c.disks.calls))
 	h := c.nodes[node]

@@ -55,7 +55,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 		return nil, err
 	}
 	h.set = blob.NewDriveSet()
-	h.set.SetChance(m.luck.luck)
+	h.set.SetRandom(m.luck.luck)
 	for i, d := range c.disks.list {
 		site, _, _, _ := c.o.fleet.at(i)
 		if err := h.set.Add(&fenced{Drive: d, disk: d, site: site, m: m, term: e.Term()}); err != nil {
@@ -65,8 +65,8 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 	apart := (len(c.machines)-1)/2 + 1
 	b := blob.Options{
 		Index: h.meta, Keys: blobtest.Keys{}, Drives: h.set, Clock: m, Log: log, CacheBytes: 8 << 20, Workers: 1,
-		Apart: func(string) int { return apart },
-		Admit: func(ctx context.Context) error { return h.upkeep.Admit(ctx) },
+		MinNodes: func(string) int { return apart },
+		Admit:    func(ctx context.Context) error { return h.upkeep.Admit(ctx) },
 	}
 	u := upkeep.Options{Meta: h.meta, Drives: h.set, Clock: m, Log: log, Rand: m.luck.below}
 	if c.o.small {
@@ -87,7 +87,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 	}
 	if h.local, err = local.New(local.Options{
 		Meta: h.meta, Blob: local.FromStore(h.blob), Volume: vol.ID, Reclaim: len(there) > 0, Clock: m, Log: log,
-		Wanted: func(o vfs.LockOwner, ino fsapi.Ino) { h.srv.Wanted(o, ino) },
+		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(o, ino) },
 	}); err != nil {
 		return nil, err
 	}

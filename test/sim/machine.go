@@ -105,7 +105,7 @@ func (m *machine) lead(ctx context.Context) {
 		m.c.say("machine %d is the home", m.id)
 		m.home.Store(h)
 		select {
-		case <-e.Over():
+		case <-e.Done():
 		case <-ctx.Done():
 		}
 		m.home.Store(nil)

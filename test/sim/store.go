@@ -71,8 +71,8 @@ func (c *chance) below(n int64) int64 {
 	return c.r.Int64N(n)
 }
 
-// luck is for blob.DriveSet.SetChance.
-func (c *chance) luck(*blob.Wish, fsapi.DriveID) float64 {
+// luck is for blob.DriveSet.SetRandom.
+func (c *chance) luck(*blob.PlacementRequest, fsapi.DriveID) float64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.r.Float64()
@@ -102,7 +102,7 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 	}
 	s.set = blob.NewDriveSet()
 	luck := newChance(o.seed)
-	s.set.SetChance(luck.luck)
+	s.set.SetRandom(luck.luck)
 	for _, d := range s.disks.list {
 		if err := s.set.Add(d); err != nil {
 			return nil, err
@@ -117,7 +117,7 @@ func newStore(ctx context.Context, o storeOptions) (s *store, err error) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	if s.blob, err = blob.New(blob.Options{
-		Index: s.meta, Keys: blobtest.Keys{}, Drives: drives, Crew: s.crew, SegmentBytes: 1, CacheBytes: 1 << 20, Images: o.images, Log: log,
+		Index: s.meta, Keys: blobtest.Keys{}, Drives: drives, WorkerPool: s.crew, SegmentBytes: 1, CacheBytes: 1 << 20, Images: o.images, Log: log,
 	}); err != nil {
 		return nil, err
 	}
@@ -153,8 +153,8 @@ type nearNode struct {
 }
 
 // Place implements blob.Drives.
-func (d nearNode) Place(ctx context.Context, w blob.Wish) ([]drive.Drive, error) {
-	w.Near = d.node
+func (d nearNode) Place(ctx context.Context, w blob.PlacementRequest) ([]drive.Drive, error) {
+	w.PreferNode = d.node
 	return d.DriveSet.Place(ctx, w)
 }
 
@@ -235,7 +235,7 @@ func (s *store) look(ctx context.Context, enough int) (state, error) {
 }
 
 func lookAt(ctx context.Context, m *meta.Store, set *blob.DriveSet, enough int) (st state, err error) {
-	there := blob.There(set, 0)
+	there := blob.AvailableDrives(set, 0)
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
 		st.all++
 		short := len(u.Owed()) > 0

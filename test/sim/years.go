@@ -73,7 +73,7 @@ const secondsAYear = 8766 * 3600
 
 func newYears(ctx context.Context, o yearsOptions) (*years, error) {
 	y := &years{o: o, r: rand.New(rand.NewPCG(o.seed, 4)), set: blob.NewDriveSet()}
-	y.set.SetChance(func(*blob.Wish, fsapi.DriveID) float64 { return y.r.Float64() })
+	y.set.SetRandom(func(*blob.PlacementRequest, fsapi.DriveID) float64 { return y.r.Float64() })
 	for i := range o.fleet.count() {
 		if err := y.set.Add(mem.New(mem.Options{Info: o.fleet.info(i)})); err != nil {
 			return nil, err
@@ -95,7 +95,7 @@ func (y *years) whole(ctx context.Context) error {
 	}
 	for s := range y.segs {
 		n := y.o.copies.Width()
-		ds, err := y.set.Place(ctx, blob.Wish{Tier: "hot", N: n, Min: n, Size: 1})
+		ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", N: n, Min: n, Size: 1})
 		if err != nil {
 			return err
 		}
@@ -244,7 +244,7 @@ func (y *years) place(ctx context.Context, l lack) error {
 			beside = append(beside, fsapi.DriveID(p.drive+1))
 		}
 	}
-	ds, err := y.set.Place(ctx, blob.Wish{Tier: "hot", N: 1, Min: 1, Size: 1, Beside: beside})
+	ds, err := y.set.Place(ctx, blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1, SameCopy: beside})
 	if err != nil {
 		return err
 	}

@@ -117,7 +117,7 @@ func (c *trio) home(group int) (home *server) {
 			case s.process == nil:
 			case i < 0 || !st.Nodes[i].Voter || st.Nodes[i].State != api.NodeOnline:
 				return errors.Join(err, fmt.Errorf("%+v", st))
-			case st.Nodes[i].Home:
+			case st.Nodes[i].Leader:
 				home = s
 			}
 		}

@@ -245,8 +245,8 @@ func lostSite(t *testing.T, seed uint64) {
 	p.ok(p.a.start(t.Context()))
 	p.same(p.look(p.a, done.Snapshot), promoted)
 	left := p.look(p.a, "")
-	if back := p.follow(p.a, p.b, true); back.Left != "" {
-		p.same(left, p.look(p.a, back.Left))
+	if back := p.follow(p.a, p.b, true); back.Diverged != "" {
+		p.same(left, p.look(p.a, back.Diverged))
 	} else {
 		p.same(left, promoted)
 	}

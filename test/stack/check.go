@@ -70,7 +70,7 @@ func (s *Stack) GC(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("gc: %w", err)
 		}
-		if d := r.Doubts(); len(d) > 0 {
+		if d := r.Skipped(); len(d) > 0 {
 			return fmt.Errorf("gc has doubts: %+v", d)
 		}
 		if r.Swept == 0 && r.Collect.Condemned == 0 && r.Collect.Deleted == 0 && r.Orphans.Deleted == 0 {
@@ -119,7 +119,7 @@ func (s *Stack) CheckSpace(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if _, mine := s.Blob.Made(id); !mine && !known[b.Name] {
+			if _, mine := s.Blob.IssuedAt(id); !mine && !known[b.Name] {
 				errs = append(errs, fmt.Errorf("drive %s holds %s, which is not recorded", d.Info().Name, b.Name))
 			}
 			return nil

@@ -1,21 +1,17 @@
-// Package blob turns file bytes into durable frames and back: chunking, ids,
-// dedup, compression, sealing, segments, the journal's frames, placement on
-// drives, reading through a cache of chunks.
+// Package blob turns file bytes into durable frames and back. It cuts data into chunks, deduplicates, compresses and
+// seals (encrypts or checksums) them, packs the frames into segments or the journal, places segments on drives, and
+// reads through a chunk cache. A copy is one layout of a segment on one tier; its parts are its replicas or shards.
 //
-// It owns: the formats of frames and segments (FORMAT.md), which drive holds
-// what. It must not know names, paths or doors; metadata it asks for through
-// Index.
+// It owns: the formats of frames and segments (FORMAT.md), and placement. It must not know names, paths or doors; it
+// reads metadata through Index.
 //
-// Goroutines: a Batch has one for each chunk under way (at most 2 × Workers + 2)
-// and one for each replica of a segment being written; Finish and Abort wait
-// for them. Store.cpu bounds how many compute. A Store has one for each
-// prefetch and each repair that a read started; Close waits for them.
+// Goroutines: a Batch has one per group of chunks in flight (at most 2 × Workers + 2) and one per replica being
+// written; Finish and Abort wait for them. Store.cpu bounds how many compute. A Store has one per prefetch and per read
+// repair; Close waits for them.
 //
-// Locks are leaves: none is held while another is taken or while I/O is done,
-// except DriveSet's per drive while its capacity is measured, which its rota may wait for. A batch's output
-// (staged items, current segment) has no lock: it belongs to the item that has
-// the turn (see item.turn), which alone may wait for a free block. Blocks become
-// free because replicas write them without waiting for anybody's turn.
+// No lock is held during I/O, except DriveSet's per-drive lock while it measures capacity. A batch's output has no
+// lock: chunk groups own it one after another (see chunkGroup), and only the owner may wait for a free block. That
+// cannot deadlock, because replicas write and free blocks independently.
 package blob
 
 import (
@@ -26,14 +22,14 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Index is the metadata blob asks for. Safe for concurrent use.
+// Index is the metadata that this package reads. Safe for concurrent use.
 type Index interface {
-	// Chunk is a chunk's record; fsapi.NotExist where there is none.
+	// Chunk returns a chunk's record, or fsapi.NotExist.
 	Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error)
-	// Segment is a segment's record; fsapi.NotExist where there is none.
+	// Segment returns a segment's record, or fsapi.NotExist.
 	Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error)
-	// JournalFrame is a sealed frame still in the log; fsapi.NotExist after it
-	// was packed. The caller owns the slice.
+	// JournalFrame returns a sealed frame from the journal, or fsapi.NotExist once it has been packed into a segment.
+	// The caller owns the slice.
 	JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location) ([]byte, error)
 }
 
@@ -47,58 +43,52 @@ const (
 	CipherXChaCha20 = fsapi.CipherXChaCha20
 )
 
-// Keys gives the keys of volumes. Safe for concurrent use. The slices must not
-// be changed. Errors: fsapi.NotExist for an unknown volume or version.
+// Keys supplies the keys of volumes. Safe for concurrent use. Callers must not modify the slices. Methods return
+// fsapi.NotExist for an unknown volume or version.
 type Keys interface {
-	// Current is the version and cipher new frames of a volume are sealed
-	// with; version 0 and CipherNone where the volume is not encrypted.
+	// Current returns the key version and cipher for a volume's new frames: 0 and CipherNone if the volume is not encrypted.
 	Current(vol fsapi.VolumeID) (fsapi.KeyVersion, Cipher, error)
 	// DataKey is the 32-byte key of one version, from which each segment's
 	// own key is derived (HKDF-SHA-256, RFC 5869, with the segment id).
 	DataKey(vol fsapi.VolumeID, v fsapi.KeyVersion) ([]byte, error)
 	// IDKey is the 32-byte key of chunk ids, nil for plain SHA-256.
 	IDKey(vol fsapi.VolumeID) ([]byte, error)
-	// StoreKey is the 32-byte key of what belongs to no volume: segment
-	// directories, checkpoints.
+	// StoreKey returns the 32-byte key for data that belongs to no volume: segment directories and checkpoints.
 	StoreKey() []byte
 }
 
-// Drives is the set of drives there are. Safe for concurrent use.
+// Drives is the set of attached drives. Safe for concurrent use.
 type Drives interface {
-	// Drive is one drive, or fsapi.NotExist.
+	// Drive returns a drive, or fsapi.NotExist.
 	Drive(id fsapi.DriveID) (drive.Drive, error)
-	// Place picks drives for replicas or shards: up to w.N, at least w.Min, as
-	// many failure domains apart as possible, those with free space first.
-	// fsapi.NoSpace where fewer than w.Min can take it; the error says what is
-	// missing.
-	Place(ctx context.Context, w Wish) ([]drive.Drive, error)
-	// State says what may be done with a drive: drive.Offline where it is not
-	// there.
+	// Place picks w.Min to w.N drives for replicas or shards, spread over as many failure domains as possible and
+	// weighted by free space. If fewer than w.Min are eligible, it returns fsapi.NoSpace with the reasons.
+	Place(ctx context.Context, w PlacementRequest) ([]drive.Drive, error)
+	// State returns a drive's state, or drive.Offline if it is not attached.
 	State(id fsapi.DriveID) drive.State
 }
 
-// Wish is what is asked of Drives.Place.
-type Wish struct {
+// PlacementRequest is the argument of Drives.Place.
+type PlacementRequest struct {
 	Tier   string
-	N, Min int   // drives wanted, and at least; Min ≥ 1
-	Size   int64 // bytes for each
-	// Avoid are drives not to be picked. Beside are drives that hold the same
-	// copy already: not to be picked either, and to be kept apart from.
-	Avoid, Beside []fsapi.DriveID
-	// Apart are drives of other tiers that hold the same segment: to be kept apart from, too.
-	Apart []fsapi.DriveID
-	// Near is the node (drive.Info.Node) that has the data: one of its drives is picked first, if one can take it and is not
-	// much fuller than the others.
-	Near string
-	// InTurn has drives take turns instead of being picked at random: for upkeep, which ends with its busiest target.
-	InTurn bool
-	// Busy is how many segments are on their way to each node. Of drives that are equally far apart, those of busy nodes are
+	N, Min int   // desired and minimum number of drives; Min ≥ 1
+	Size   int64 // bytes per drive
+	// Avoid lists drives to exclude. SameCopy lists drives that already store parts of this copy: they are excluded
+	// too, and their failure domains are avoided.
+	Avoid, SameCopy []fsapi.DriveID
+	// OtherTiers lists drives of other tiers that store the segment. Their failure domains are avoided too.
+	OtherTiers []fsapi.DriveID
+	// PreferNode is the node (drive.Info.Node) that has the data. One of its drives is picked first, if one is eligible
+	// and not much fuller than the others.
+	PreferNode string
+	// RoundRobin replaces the random choice with weighted round robin: an upkeep job takes as long as its busiest target.
+	RoundRobin bool
+	// Busy counts the segments in transit to each node. Among equally well separated drives, those of busy nodes are
 	// picked less often.
 	Busy map[string]int
 }
 
-// Class is how a batch of data is to be stored: the part of a policy that blob
-// obeys.
+// Class is the part of a storage policy that determines how a batch is stored.
 type Class struct {
 	Copies      []policy.Copy // wanted; the first that can be placed is written at once
 	Compression policy.Compression
@@ -106,7 +96,7 @@ type Class struct {
 	Remote      bool `json:"-"` // the acknowledgement class is remote; only the leader needs to know
 }
 
-// ClassOf is what blob obeys of a policy, whose slices the Class shares.
+// ClassOf returns the Class of a policy. They share slices.
 func ClassOf(p policy.Policy) Class {
 	return Class{Copies: p.Copies, Compression: p.Compression, Chunking: p.Chunking, Remote: p.Ack == policy.AckRemote}
 }

@@ -14,72 +14,73 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Batch gathers data of one volume. Not for concurrent use; inside, chunks are
-// hashed, compressed and sealed in parallel, and get their places in the order
-// in which they were added: each run of them waits for its turn.
+// Batch stores data of one volume. Nothing in it may be recorded in the metadata before Finish succeeds (D1). Not for
+// concurrent use. Internally, chunks are hashed, compressed and sealed in parallel, but get their locations in the
+// order in which they were added.
 type Batch struct {
 	st     *Store
 	ctx    context.Context // ends with Abort, Finish, or Close of the store
 	cancel context.CancelFunc
 	unhook func() bool
 
-	vol     fsapi.VolumeID
-	class   Class
-	cold    bool     // rewritten in the background
-	plan    *Offload // what is left of another store's plan; nil: it chooses ids and drives itself
-	dedup   *Dedup
-	hash    *hasher
-	cut     *chunker.Cutter
-	comp    *frame.Compressor
-	version fsapi.KeyVersion
-	cipher  Cipher
-	sealing bool // is counted in the store's versions, and guarded by their mu
+	vol       fsapi.VolumeID
+	class     Class
+	repack    bool     // existing data is being rewritten in the background
+	plan      *Offload // the unused part of the leader's plan; nil if the batch chooses ids and drives itself
+	dedup     *Dedup
+	hash      *hasher
+	cut       *chunker.Cutter
+	comp      *frame.Compressor
+	version   fsapi.KeyVersion
+	cipher    Cipher
+	keyPinned bool // counted in Store.versions; guarded by its mu
 
-	items    []*item
-	deferred []*item       // the newest, not yet started: Finish does them without a goroutine
-	pending  int           // bytes of data in deferred
-	last     chan struct{} // closed when the newest started item has its place
-	inflight chan struct{} // one token for each item under way
-	wg       sync.WaitGroup
-	done     bool
-	size     atomic.Int64 // bytes of frames placed
-	coming   atomic.Int64 // the most bytes of frames not placed yet
-	out      output       // of whoever has the turn
+	items         []*pendingChunk
+	deferred      []*pendingChunk // the newest chunks, not yet started: Finish processes them without a goroutine
+	deferredBytes int
+	lastPlaced    chan struct{} // closed when the newest started group has its locations
+	inflight      chan struct{} // one token per group in flight
+	wg            sync.WaitGroup
+	done          bool
+	size          atomic.Int64 // bytes of frames placed
+	unplacedBytes atomic.Int64 // upper bound for the frames that have no location yet
+	out           batchOutput  // owned by one chunkGroup at a time
 
-	mu    sync.Mutex
-	first map[fsapi.ChunkID]*item // which item stores a chunk; guarded by mu
-	err   error                   // the first; guarded by mu
+	mu        sync.Mutex
+	firstByID map[fsapi.ChunkID]*pendingChunk // the first occurrence of each chunk, which stores it; guarded by mu
+	err       error                           // the first; guarded by mu
 }
 
-// item is one chunk of a batch.
-type item struct {
-	ino    fsapi.Ino
-	off    int64
-	data   []byte
-	id     fsapi.ChunkID
-	known  bool // id was given
-	hashed bool // id was computed before it was added
-	fresh  bool // the index is not asked, or was
-	always bool // gets a frame even if a reusable duplicate exists
-	bare   bool // makes no extent
-	dense  bool // zeros are stored, too
+// pendingChunk is one chunk of a batch on its way to becoming a frame.
+type pendingChunk struct {
+	ino            fsapi.Ino
+	off            int64
+	data           []byte
+	id             fsapi.ChunkID
+	verifyID       bool // the caller supplied id, and data must match it
+	hashed         bool // id was computed before it was added
+	skipLookup     bool // the dedup lookup is done or not wanted
+	storeDuplicate bool // gets a frame even if a reusable duplicate exists
+	noExtent       bool
+	keepZeros      bool
 
-	loc    fsapi.Location
-	from   fsapi.Location   // of a chunk that is known: where it lies, if that is not reusable
-	had    []fsapi.CopySpec // the copies it should have there
-	inline []byte
-	same   *item // the item of the batch that stores the same chunk
-	stored bool  // loc is from the index
+	loc         fsapi.Location
+	oldLoc      fsapi.Location   // the location of an existing duplicate that is not reusable
+	oldCopies   []fsapi.CopySpec // the copies that oldLoc's segment should have
+	inline      []byte
+	duplicateOf *pendingChunk // another chunk of this batch with the same id
+	stored      bool          // deduplicated: loc comes from the index
 
 	body    []byte // compressed
 	codec   frame.Codec
 	scratch *slabBuf
 }
 
-// run is items that one goroutine takes through, one after another.
-type run struct {
-	items      []*item
-	turn, next chan struct{} // closed when they may be placed, when they have been; a nil turn is now
+// chunkGroup is consecutive chunks that one goroutine processes. It owns the batch's output from when prevPlaced is
+// closed until it closes placed.
+type chunkGroup struct {
+	items              []*pendingChunk
+	prevPlaced, placed chan struct{} // prevPlaced is nil for the first group
 }
 
 // NewBatch starts a batch for one volume and class. Finish or Abort it.
@@ -87,47 +88,46 @@ func (s *Store) NewBatch(ctx context.Context, vol fsapi.VolumeID, c Class) *Batc
 	return s.newBatch(ctx, vol, c, false)
 }
 
-// NewRepack is NewBatch for data that is rewritten in the background: what is
-// compressed automatically is compressed harder.
+// NewRepack is like NewBatch for data that is rewritten in the background. Automatic compression then uses the stronger codec.
 func (s *Store) NewRepack(ctx context.Context, vol fsapi.VolumeID, c Class) *Batch {
 	return s.newBatch(ctx, vol, c, true)
 }
 
-func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, cold bool) *Batch {
-	b := &Batch{st: s, vol: vol, class: c, cold: cold, dedup: s.NewDedup(vol, c), first: make(map[fsapi.ChunkID]*item), inflight: make(chan struct{}, 2*s.o.Workers+2)}
+func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, repack bool) *Batch {
+	b := &Batch{st: s, vol: vol, class: c, repack: repack, dedup: s.NewDedup(vol, c), firstByID: make(map[fsapi.ChunkID]*pendingChunk), inflight: make(chan struct{}, 2*s.o.Workers+2)}
 	var cancel context.CancelFunc
 	b.ctx, cancel = context.WithCancel(ctx)
-	b.cancel = func() { cancel(); b.sealedLast() }
+	b.cancel = func() { cancel(); b.unpinKeyVersion() }
 	b.unhook = context.AfterFunc(s.ctx, func() {
-		b.fail(closed("store data"))
+		b.fail(closedError("store data"))
 		b.cancel()
 	})
 	b.out.b = b
 	b.out.tokens = make(chan struct{}, maxBlocks)
-	if err := b.setup(cold); err != nil {
+	if err := b.setup(repack); err != nil {
 		b.fail(err)
 	}
 	return b
 }
 
-func (b *Batch) setup(cold bool) (err error) {
+func (b *Batch) setup(repack bool) (err error) {
 	s := b.st
 	if s.ctx.Err() != nil {
-		return closed("store data")
+		return closedError("store data")
 	}
 	if len(b.class.Copies) == 0 || slices.ContainsFunc(b.class.Copies, func(c policy.Copy) bool { return c.Width() == 0 }) {
 		return fsapi.Errorf(fsapi.Invalid, "store data: the policy asks for no copies")
 	}
-	if err := b.seals(); err != nil {
+	if err := b.pinKeyVersion(); err != nil {
 		return err
 	}
-	if b.hash, err = s.hasher(b.vol); err != nil {
+	if b.hash, err = s.hasherFor(b.vol); err != nil {
 		return err
 	}
-	if b.cut, err = s.cutter(b.vol, b.class.Chunking); err != nil {
+	if b.cut, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
 		return err
 	}
-	b.comp, err = s.codecs.Compressor(b.class.Compression, cold)
+	b.comp, err = s.codecs.Compressor(b.class.Compression, repack)
 	return err
 }
 
@@ -138,52 +138,50 @@ func (b *Batch) setup(cold bool) (err error) {
 // returned and must not change. Add blocks for back-pressure. A chunk of
 // zeros becomes a hole: it gives no extent.
 func (b *Batch) Add(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (n int, err error) {
-	return b.add(ctx, item{ino: ino, off: off}, data, hold)
+	return b.cutAndAdd(ctx, pendingChunk{ino: ino, off: off}, data, hold)
 }
 
-// AddNew is Add that stores duplicates, too: for the second
-// attempt after fsapi.Conflict from meta, when a duplicate was swept.
+// AddNew is like Add, but stores duplicates too. Use it to retry after meta returned fsapi.Conflict because GC removed
+// a duplicate.
 func (b *Batch) AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (n int, err error) {
-	return b.add(ctx, item{ino: ino, off: off, always: true}, data, hold)
+	return b.cutAndAdd(ctx, pendingChunk{ino: ino, off: off, storeDuplicate: true}, data, hold)
 }
 
-// AddDense is AddNew of all of data that makes no holes: for bytes that a file has already.
-// It looks nothing up: the caller must check the chunks that are recorded already.
+// AddDense stores all of data, including zeros and duplicates, to rewrite bytes that a file already has. It does no
+// lookups: the caller must check the chunks that are already recorded.
 func (b *Batch) AddDense(ctx context.Context, ino fsapi.Ino, off int64, data []byte) error {
-	_, err := b.add(ctx, item{ino: ino, off: off, fresh: true, dense: true}, data, false)
+	_, err := b.cutAndAdd(ctx, pendingChunk{ino: ino, off: off, skipLookup: true, keepZeros: true}, data, false)
 	return err
 }
 
-// AddChunk stores a whole chunk that exists already, whose frame is to be
-// written anew: it makes no extent, and a repack does not look it up. ino and off are
-// its first owner's, for the directory. data that does not have this id fails
-// the batch with fsapi.Corrupt.
+// AddChunk writes a new frame for an existing chunk. It creates no extent, and a repack does not look it up. ino and off identify
+// the first owner, for the segment directory. If data does not hash to id, the batch fails with fsapi.Corrupt.
 func (b *Batch) AddChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, off int64, data []byte) error {
-	if err := b.ready(ctx); err != nil {
+	if err := b.checkOpen(ctx); err != nil {
 		return err
 	}
 	if len(data) == 0 || len(data) > policy.MaxChunk {
 		b.fail(fsapi.Errorf(fsapi.Corrupt, "chunk %v has %d bytes", id, len(data)))
-		return b.failed()
+		return b.firstError()
 	}
-	return b.push(ctx, &item{ino: ino, off: off, id: id, known: true, fresh: b.cold, always: true, bare: true, data: data})
+	return b.enqueueChunk(ctx, &pendingChunk{ino: ino, off: off, id: id, verifyID: true, skipLookup: b.repack, storeDuplicate: true, noExtent: true, data: data})
 }
 
-// AddInlineChunk is AddChunk for the chunk of a small file: an inline frame, of which there is
-// an extent in the result, where that is not over Options.InlineMax.
+// AddInlineChunk is like AddChunk for the only chunk of a small file. If the frame fits Options.InlineMax, it becomes
+// an inline extent in the result.
 func (b *Batch) AddInlineChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.Ino, data []byte) error {
-	if err := b.ready(ctx); err != nil {
+	if err := b.checkOpen(ctx); err != nil {
 		return err
 	}
 	if len(data) > 0 && len(data) <= 64*b.st.o.InlineMax {
-		it := &item{ino: ino, data: data}
-		ok, err := b.inline(it)
+		it := &pendingChunk{ino: ino, data: data}
+		ok, err := b.tryInline(it)
 		if err == nil && it.id != id {
 			err = fsapi.Errorf(fsapi.Corrupt, "expected chunk %v, found %v", id, it.id)
 		}
 		if err != nil {
 			b.fail(err)
-			return b.failed()
+			return b.firstError()
 		}
 		if ok {
 			b.items = append(b.items, it)
@@ -193,9 +191,9 @@ func (b *Batch) AddInlineChunk(ctx context.Context, id fsapi.ChunkID, ino fsapi.
 	return b.AddChunk(ctx, id, ino, 0, data)
 }
 
-// add cuts data. like is what the items share.
-func (b *Batch) add(ctx context.Context, like item, data []byte, hold bool) (n int, err error) {
-	if err := b.ready(ctx); err != nil {
+// cutAndAdd cuts data into chunks, each of which starts as a copy of template.
+func (b *Batch) cutAndAdd(ctx context.Context, template pendingChunk, data []byte, hold bool) (n int, err error) {
+	if err := b.checkOpen(ctx); err != nil {
 		return 0, err
 	}
 	for n < len(data) {
@@ -204,12 +202,12 @@ func (b *Batch) add(ctx context.Context, like item, data []byte, hold bool) (n i
 		if hold && cut == len(rest) && cut < b.cut.Max() {
 			break
 		}
-		it := like
-		it.off, it.data = like.off+int64(n), rest[:cut:cut]
+		it := template
+		it.off, it.data = template.off+int64(n), rest[:cut:cut]
 		b.st.stats.bytesAdded.Add(uint64(cut))
-		if !it.dense && isZero(it.data) {
+		if !it.keepZeros && isZero(it.data) {
 			b.st.stats.bytesZero.Add(uint64(cut))
-		} else if err := b.push(ctx, &it); err != nil {
+		} else if err := b.enqueueChunk(ctx, &it); err != nil {
 			return n, err
 		}
 		n += cut
@@ -217,23 +215,22 @@ func (b *Batch) add(ctx context.Context, like item, data []byte, hold bool) (n i
 	return n, nil
 }
 
-// isZero compares data with itself one byte on, which runs as fast as memory.
+// isZero compares data with itself shifted by one byte, which runs at memory speed.
 func isZero(data []byte) bool {
 	return len(data) > 0 && data[0] == 0 && bytes.Equal(data[1:], data[:len(data)-1])
 }
 
-// AddInline stores a whole small file as an inline frame, or as Add does where
-// its frame is over Options.InlineMax.
+// AddInline stores a whole small file as an inline frame. It falls back to Add if the frame exceeds Options.InlineMax.
 func (b *Batch) AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error {
-	if err := b.ready(ctx); err != nil || len(data) == 0 {
+	if err := b.checkOpen(ctx); err != nil || len(data) == 0 {
 		return err
 	}
 	if len(data) <= policy.MaxChunk && len(data) <= 64*b.st.o.InlineMax && !isZero(data) {
-		it := &item{ino: ino, data: data}
-		ok, err := b.inline(it)
+		it := &pendingChunk{ino: ino, data: data}
+		ok, err := b.tryInline(it)
 		if err != nil {
 			b.fail(err)
-			return b.failed()
+			return b.firstError()
 		}
 		if ok {
 			b.items = append(b.items, it)
@@ -244,73 +241,70 @@ func (b *Batch) AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error
 	return err
 }
 
-// ready is why nothing can be added, or nil.
-func (b *Batch) ready(ctx context.Context) error {
+// checkOpen returns an error if the batch accepts no more data.
+func (b *Batch) checkOpen(ctx context.Context) error {
 	if b.done {
 		return fsapi.Errorf(fsapi.Invalid, "store data: the batch is finished")
 	}
 	if err := ctx.Err(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "store data")
 	}
-	if b.st.ctx.Err() != nil { // what hooks on it may not have run yet
-		return closed("store data")
+	if b.st.ctx.Err() != nil { // the AfterFunc hook may not have run yet
+		return closedError("store data")
 	}
-	return b.failed()
+	return b.firstError()
 }
 
-// deferMax is how many bytes of data are put off. What the switches between
-// goroutines cost is then little beside the work.
-const deferMax = 64 << 10
+// maxDeferredBytes is the size of a chunk group: large enough to amortize the cost of a goroutine.
+const maxDeferredBytes = 64 << 10
 
-// push defers an item, and starts those deferred before where they are enough
-// for a goroutine, so that a small batch needs none.
-func (b *Batch) push(ctx context.Context, it *item) error {
+// enqueueChunk defers a chunk, after starting the earlier ones if they fill a group. A small batch thus needs no goroutine.
+func (b *Batch) enqueueChunk(ctx context.Context, it *pendingChunk) error {
 	b.items = append(b.items, it)
-	b.coming.Add(b.mostSize(it))
-	if len(b.deferred) > 0 && b.pending+len(it.data) > deferMax {
-		if err := b.start(ctx); err != nil {
+	b.unplacedBytes.Add(b.maxFrameSize(it))
+	if len(b.deferred) > 0 && b.deferredBytes+len(it.data) > maxDeferredBytes {
+		if err := b.startGroup(ctx); err != nil {
 			return err
 		}
 	}
 	b.deferred = append(b.deferred, it)
-	b.pending += len(it.data)
-	return b.failed()
+	b.deferredBytes += len(it.data)
+	return b.firstError()
 }
 
-// start gives the deferred items to a goroutine.
-func (b *Batch) start(ctx context.Context) error {
+// startGroup hands the deferred chunks to a goroutine. It blocks while too many groups are in flight.
+func (b *Batch) startGroup(ctx context.Context) error {
 	select {
 	case b.inflight <- struct{}{}:
 	case <-ctx.Done():
 		b.fail(fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "store data"))
-		return b.failed()
+		return b.firstError()
 	}
 	run := b.takeDeferred()
 	b.wg.Go(func() {
-		b.run(run)
+		b.processGroup(run)
 		<-b.inflight
 	})
 	return nil
 }
 
-// takeDeferred gives the deferred items their turn after those before them.
-func (b *Batch) takeDeferred() run {
-	r := run{items: b.deferred, turn: b.last, next: make(chan struct{})}
-	b.deferred, b.pending, b.last = nil, 0, r.next
+// takeDeferred turns the deferred chunks into a group that follows the previous one.
+func (b *Batch) takeDeferred() chunkGroup {
+	r := chunkGroup{items: b.deferred, prevPlaced: b.lastPlaced, placed: make(chan struct{})}
+	b.deferred, b.deferredBytes, b.lastPlaced = nil, 0, r.placed
 	return r
 }
 
-// Size is the bytes of frames so far, without those under way.
+// Size returns the bytes of the frames placed so far.
 func (b *Batch) Size() int64 { return b.size.Load() }
 
-// Room is how many bytes of frames surely fit yet into one segment with all that was
-// added: what is under way counts as if it could not be compressed and there were no
-// duplicates. 0 where there is more than a segment of it.
-func (b *Batch) Room() int64 {
-	return max(0, b.st.o.SegmentBytes-segment.HeaderSize-b.size.Load()-b.coming.Load()-tailSize(len(b.items)))
+// Remaining returns how many more frame bytes certainly fit into one segment with everything added so far, or 0. Chunks
+// in flight count as incompressible and unique.
+func (b *Batch) Remaining() int64 {
+	return max(0, b.st.o.SegmentBytes-segment.HeaderSize-b.size.Load()-b.unplacedBytes.Load()-tailSize(len(b.items)))
 }
 
-// fail keeps the first error, for failed.
+// fail records the batch's first error.
 func (b *Batch) fail(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -319,7 +313,7 @@ func (b *Batch) fail(err error) {
 	}
 }
 
-func (b *Batch) failed() error {
+func (b *Batch) firstError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.err

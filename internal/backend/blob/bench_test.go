@@ -145,7 +145,7 @@ func BenchmarkPlace(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := set.Place(b.Context(), blob.Wish{Tier: "hot", N: 3, Min: 2, Size: 1000}); err != nil {
+				if _, err := set.Place(b.Context(), blob.PlacementRequest{Tier: "hot", N: 3, Min: 2, Size: 1000}); err != nil {
 					b.Fatal(err)
 				}
 			}

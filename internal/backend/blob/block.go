@@ -6,69 +6,64 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/slab"
 )
 
-// blockSize is the bytes of a segment that are gathered before they are
-// written, and maxBlocks how many such blocks a batch may have at a time: what
-// bounds its memory.
+// A segment is written in blocks of blockSize bytes. A batch has at most maxBlocks at a time, which bounds its memory.
 const (
 	blockSize = 2 << 20
 	maxBlocks = 4
 )
 
-// block is a piece of a segment on its way to the drives. Frames are sealed
-// into it by several goroutines; when the last is done each replica writes it.
-type block struct {
-	buf    *slab.Buf
-	used   int          // bytes reserved; of whoever has the turn
-	open   atomic.Int32 // slots not yet sealed, and one while more may come
-	ready  chan struct{}
-	refs   atomic.Int32 // replicas that have not written it
-	queued atomic.Int32 // replicas that have not taken it
-	pool   *slab.Pool
-	tokens chan struct{} // nil: of an image, which gives the memory back
+// writeBlock buffers part of a segment on its way to the drives. Several goroutines seal frames into it. Replicas write
+// it only after ready is closed, and the buffer returns to the pool only after all have released it.
+type writeBlock struct {
+	buf      *slab.Buf
+	used     int          // bytes reserved; accessed only by the owner of the batch's output
+	unsealed atomic.Int32 // reservations not yet filled, plus one while more may follow
+	ready    chan struct{}
+	refs     atomic.Int32 // replicas that have not written it
+	queued   atomic.Int32 // replicas that have not taken it
+	pool     *slab.Pool
+	tokens   chan struct{} // nil if the block belongs to a segment image, which frees the buffer
 }
 
 // newBlock waits until the batch may have another block.
-func newBlock(pool *slab.Pool, tokens chan struct{}, n, replicas int) *block {
+func newBlock(pool *slab.Pool, tokens chan struct{}, n, replicas int) *writeBlock {
 	if tokens != nil {
 		tokens <- struct{}{}
 	}
-	b := &block{buf: pool.Get(max(n, blockSize)), ready: make(chan struct{}), pool: pool, tokens: tokens}
-	b.open.Store(1)
+	b := &writeBlock{buf: pool.Get(max(n, blockSize)), ready: make(chan struct{}), pool: pool, tokens: tokens}
+	b.unsealed.Store(1)
 	b.refs.Store(int32(replicas))
 	b.queued.Store(int32(replicas))
 	return b
 }
 
-// reserve takes the next n bytes, to be followed by done; false where they do
-// not fit.
-func (b *block) reserve(n int) ([]byte, bool) {
+// reserve returns the next n bytes, or false if they do not fit. Call markFilled after filling them.
+func (b *writeBlock) reserve(n int) ([]byte, bool) {
 	if b.used+n > len(b.buf.B) {
 		return nil, false
 	}
 	p := b.buf.B[b.used : b.used+n : b.used+n]
 	b.used += n
-	b.open.Add(1)
+	b.unsealed.Add(1)
 	return p, true
 }
 
-// done ends one reservation, or the chance of more.
-func (b *block) done() {
-	if b.open.Add(-1) == 0 {
+// markFilled completes one reservation. One extra call declares that no more will follow.
+func (b *writeBlock) markFilled() {
+	if b.unsealed.Add(-1) == 0 {
 		close(b.ready)
 	}
 }
 
-// taken is called by each replica when the drive's writer has taken the block over:
-// from then on that one bounds the memory.
-func (b *block) taken() {
+// markHandedOver records that one replica's drive writer has the block, and bounds the memory from now on.
+func (b *writeBlock) markHandedOver() {
 	if b.queued.Add(-1) == 0 {
 		<-b.tokens
 	}
 }
 
-// release is called for each replica when nobody reads the block for it any more,
-// if that is known.
-func (b *block) release() {
+// release drops one replica's reference. It may never be called if a drive call was abandoned.
+func (b *writeBlock) release() {
 	if b.refs.Add(-1) == 0 {
 		b.pool.Put(b.buf)
 	}

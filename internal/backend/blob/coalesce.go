@@ -12,22 +12,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Whoever reads several frames of one segment groups them with coalesce, and reads each
-// group with request.read.
+// To read several frames of one segment, group them with coalesce and read each group with rangeRequest.read.
 
 const (
-	// maxRequest is the most bytes of one request, unless a single frame has more: beyond it
-	// a bucket's requests cost no less, and several at a time bring more than one does.
+	// maxRequest bounds a request in bytes, unless a single frame is larger. Beyond it, bucket requests get no cheaper
+	// and parallel requests are faster.
 	maxRequest = 8 << 20
-	// nearGap and farGap are the widest gaps between two frames that are read and dropped, rather
-	// than asking twice: about what a drive sends in the time of a request. Buckets and disks
-	// that spin down are far.
-	nearGap, farGap = 64 << 10, 1 << 20
-	// arrivalBytes is how much of a request is waited for at a time, unless a single frame has more.
-	arrivalBytes = 128 << 10
+	// The widest gap between two frames that is read and discarded to save a request: about what a drive transfers
+	// during one round trip. slowDriveGap applies to buckets and to disks that spin down.
+	fastDriveGap, slowDriveGap = 64 << 10, 1 << 20
+	// streamReadBytes is how much of a response is consumed at a time, unless a single frame is larger.
+	streamReadBytes = 128 << 10
 )
 
-// requestBytes is maxRequest, or less where little memory is set aside for reading.
+// requestBytes returns maxRequest, or less if the prefetch budget is small.
 func (o *Options) requestBytes() int64 {
 	if o.Prefetch <= 0 {
 		return maxRequest
@@ -41,38 +39,38 @@ type readCost struct {
 	bucket bool  // each request is billed, and takes a round trip to the provider
 }
 
-// costOf is the cost of a drive's requests. d may be nil.
+// costOf returns the cost of a request to d, which may be nil.
 func costOf(d drive.Drive) readCost {
 	if d == nil {
-		return readCost{gap: nearGap}
+		return readCost{gap: fastDriveGap}
 	}
 	i := d.Info()
 	if bucket := i.Kind == "bucket"; bucket || i.Spindown {
-		return readCost{gap: farGap, bucket: bucket}
+		return readCost{gap: slowDriveGap, bucket: bucket}
 	}
-	return readCost{gap: nearGap}
+	return readCost{gap: fastDriveGap}
 }
 
-// frameAt is a frame that is wanted of a segment.
-type frameAt struct {
+// frameRange is the position of a requested frame.
+type frameRange struct {
 	n        int   // its index in the caller's list
 	off, end int64 // in the segment
-	plain    int64 // bytes of memory that its plaintext will keep
+	plain    int64 // bytes of memory that its plaintext needs
 }
 
-// request is frames that one read of a drive gets: at least one, ascending.
-type request []frameAt
+// rangeRequest lists the frames that one drive read fetches: at least one, by ascending offset.
+type rangeRequest []frameRange
 
-// limits bound what coalesce makes, in bytes.
-type limits struct {
-	gap   int64 // each gap that is bridged
-	spare int64 // all of them together
-	size  int64 // a request of several frames, as stored and as plaintext
+// coalesceLimits bounds the requests that coalesce builds, in bytes.
+type coalesceLimits struct {
+	gap      int64 // each gap that is bridged
+	totalGap int64 // all bridged gaps together
+	size     int64 // a request of several frames, as stored and as plaintext
 }
 
 // coalesce groups frames of one segment, ascending, into few requests. The narrowest
 // gaps are bridged first: each saves one request, whatever its width.
-func coalesce(frames []frameAt, l limits) (requests []request) {
+func coalesce(frames []frameRange, l coalesceLimits) (requests []rangeRequest) {
 	if len(frames) == 0 {
 		return nil
 	}
@@ -86,7 +84,7 @@ func coalesce(frames []frameAt, l limits) (requests []request) {
 	slices.SortStableFunc(narrow, func(a, b int) int { return cmp.Compare(gap(a), gap(b)) })
 	bridged := make([]bool, len(frames))
 	for _, i := range narrow {
-		if l.spare -= gap(i); l.spare < 0 {
+		if l.totalGap -= gap(i); l.totalGap < 0 {
 			break
 		}
 		bridged[i] = true
@@ -102,15 +100,15 @@ func coalesce(frames []frameAt, l limits) (requests []request) {
 	return append(requests, frames[first:])
 }
 
-// size is the bytes that a request reads, gaps included.
-func (r request) size() int64 { return r[len(r)-1].end - r[0].off }
+// size returns the bytes that the request reads, gaps included.
+func (r rangeRequest) size() int64 { return r[len(r)-1].end - r[0].off }
 
-// read gives each frame to fn as it arrives, unverified; fn may change the bytes, and must
-// neither keep them nor wait for a drive. After an error, rest are the frames that fn did not get.
+// read passes each frame to fn as it arrives, unverified. fn may modify the bytes, but must not retain them or wait for
+// a drive. After an error, rest lists the undelivered frames.
 //
-// A bucket does not repeat a stream that breaks off. So the rest is asked for again as long as frames arrive:
-// otherwise a dropped connection would cost a request for each frame, and count as a bad copy.
-func (r request) read(ctx context.Context, src source, pool *slab.Pool, fn func(f frameAt, sealed []byte)) (rest request, err error) {
+// A bucket drive does not retry a broken stream, so read requests the rest again as long as it makes progress.
+// Otherwise a dropped connection would cost one request per frame and count as a bad copy.
+func (r rangeRequest) read(ctx context.Context, src segmentSource, pool *slab.Pool, fn func(f frameRange, sealed []byte)) (rest rangeRequest, err error) {
 	for {
 		rest, err = r.readOnce(ctx, src, pool, fn)
 		if err == nil || len(rest) == len(r) || ctx.Err() != nil || errors.Is(err, fsapi.Corrupt) {
@@ -120,8 +118,8 @@ func (r request) read(ctx context.Context, src source, pool *slab.Pool, fn func(
 	}
 }
 
-// readOnce is read with one request.
-func (r request) readOnce(ctx context.Context, src source, pool *slab.Pool, fn func(f frameAt, sealed []byte)) (rest request, err error) {
+// readOnce makes one attempt of read.
+func (r rangeRequest) readOnce(ctx context.Context, src segmentSource, pool *slab.Pool, fn func(f frameRange, sealed []byte)) (rest rangeRequest, err error) {
 	at := r[0].off
 	in, err := openStream(ctx, src, pool, at, r.size())
 	if err != nil {
@@ -130,7 +128,7 @@ func (r request) readOnce(ctx context.Context, src source, pool *slab.Pool, fn f
 	defer in.Close()
 	for len(r) > 0 {
 		n := 1
-		for n < len(r) && r[n].end-at <= arrivalBytes {
+		for n < len(r) && r[n].end-at <= streamReadBytes {
 			n++
 		}
 		p, err := nextFull(in, int(r[n-1].end-at))
@@ -145,8 +143,8 @@ func (r request) readOnce(ctx context.Context, src source, pool *slab.Pool, fn f
 	return nil, nil
 }
 
-// openStream is n bytes of a source from off, as they arrive or all at once.
-func openStream(ctx context.Context, src source, pool *slab.Pool, off, n int64) (drive.Stream, error) {
+// openStream streams n bytes of src from off. If src cannot stream, it reads them at once.
+func openStream(ctx context.Context, src segmentSource, pool *slab.Pool, off, n int64) (drive.Stream, error) {
 	in, err := src.stream(ctx, off, n)
 	if !errors.Is(err, fsapi.NotSupported) {
 		return in, err
@@ -156,11 +154,10 @@ func openStream(ctx context.Context, src source, pool *slab.Pool, off, n int64) 
 		pool.Put(sealed)
 		return nil, err
 	}
-	return drive.Held(sealed.B, func() { pool.Put(sealed) }), nil
+	return drive.NewBufferStream(sealed.B, func() { pool.Put(sealed) }), nil
 }
 
-// nextFull is the next n bytes of a stream; one that ends too early is
-// fsapi.Corrupt.
+// nextFull returns the next n bytes of a stream, or fsapi.Corrupt if it ends early.
 func nextFull(in drive.Stream, n int) ([]byte, error) {
 	p, err := in.Next(n)
 	if len(p) == n {
@@ -172,9 +169,9 @@ func nextFull(in drive.Stream, n int) ([]byte, error) {
 	return nil, err
 }
 
-// readLong is src.readAt for a long range: on a slow line, the drive's deadline holds
-// for each piece and not for all of it.
-func readLong(ctx context.Context, src source, off int64, p []byte) error {
+// readLong is like src.readAt, but streams, so that on a slow link the drive's timeout applies to each piece and not to
+// the whole range.
+func readLong(ctx context.Context, src segmentSource, off int64, p []byte) error {
 	in, err := src.stream(ctx, off, int64(len(p)))
 	if errors.Is(err, fsapi.NotSupported) {
 		return src.readAt(ctx, off, p)
@@ -184,7 +181,7 @@ func readLong(ctx context.Context, src source, off int64, p []byte) error {
 	}
 	defer in.Close()
 	for len(p) > 0 {
-		piece, err := nextFull(in, min(len(p), arrivalBytes))
+		piece, err := nextFull(in, min(len(p), streamReadBytes))
 		if err != nil {
 			return err
 		}

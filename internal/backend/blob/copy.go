@@ -13,24 +13,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// FillCopy writes what a segment lacks of a wanted copy, on drives that hold
-// nothing of that copy yet, none of avoid, and says where it lies now: of shards
-// only the new ones are set. It may be a part, beside an error that says why it
-// is not all. Nothing is recorded; what the caller cannot record he removes with
-// RemovePart.
-func (s *parts) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.CopyPlace, error) {
+// FillCopy writes the missing parts of a wanted copy to drives that store no part of it and are not in avoid. It
+// returns only the new parts, possibly together with an error if some are still missing. It records nothing: the caller
+// must record the parts or remove them with RemovePart.
+func (s *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.CopyPlace, error) {
 	c := seg.Copy(spec)
 	if c == nil {
 		c = &fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M, Drives: make([]fsapi.DriveID, spec.K+spec.M)}
 	}
-	slots := missing(c, spec)
+	slots := missingSlots(c, spec)
 	none := fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M}
 	if len(slots) == 0 {
 		return none, nil
 	}
-	drives, err := s.o.Drives.Place(ctx, Wish{
-		Tier: spec.Tier, N: len(slots), Min: 1, Size: driveBytes(spec, seg.Size), Beside: held(c), Apart: heldElsewhere(seg, c.Tier), Avoid: avoid,
-		InTurn: len(s.dispatch.hands(ctx)) > 0,
+	drives, err := s.o.Drives.Place(ctx, PlacementRequest{
+		Tier: spec.Tier, N: len(slots), Min: 1, Size: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
+		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
 	})
 	if err == nil {
 		err = s.checkReplaces(seg, spec, c, drives)
@@ -39,30 +37,29 @@ func (s *parts) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.Cop
 		return none, err
 	}
 	want := len(slots)
-	slots, drives = apart(seg, c, slots, drives)
+	slots, drives = matchSlots(seg, c, slots, drives)
 	short := want - len(drives)
 	reps, err := s.writeParts(ctx, seg, c, slots, drives, false)
 	if err != nil {
 		return none, err
 	}
-	added := placed(spec, reps)
-	err = failures(reps)
+	added := writtenCopy(spec, reps)
+	err = joinPartErrors(reps)
 	if err == nil && short > 0 {
 		err = fsapi.Errorf(fsapi.NoSpace, "segment %v should have %d more drives of tier %s than can take it", seg.ID, short, spec.Tier)
 	}
 	return added, err
 }
 
-// apart gives each drive one of the slots of a copy, so that none gets a shard whose
-// name that of another layout of the segment has there. Drives for which there is
-// no slot are left out.
-func apart(seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive) ([]int, []drive.Drive) {
+// matchSlots assigns each drive a slot of a copy, so that no shard's name collides with a shard of another layout of
+// the segment on that drive. It omits drives that fit no slot.
+func matchSlots(seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive) ([]int, []drive.Drive) {
 	if !c.Sharded() {
 		return slots[:len(drives)], drives
 	}
-	taken := make([]int, len(slots)) // by which drive, from 1 on; 0: none
+	taken := make([]int, len(slots)) // index of the drive plus one; 0 if free
 	for i := range drives {
-		assign(i, make([]bool, len(slots)), taken, func(drive, slot int) bool {
+		augmentMatching(i, make([]bool, len(slots)), taken, func(drive, slot int) bool {
 			return !seg.Names(true, slots[slot], drives[drive].Info().ID)
 		})
 	}
@@ -76,14 +73,14 @@ func apart(seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.D
 	return n, on
 }
 
-// assign finds a slot for a drive, moving others where that helps (Kuhn, 1955).
-func assign(i int, seen []bool, taken []int, fits func(drive, slot int) bool) bool {
+// augmentMatching finds a slot for drive i, reassigning others if necessary (Kuhn, 1955).
+func augmentMatching(i int, seen []bool, taken []int, fits func(drive, slot int) bool) bool {
 	for slot := range taken {
 		if seen[slot] || !fits(i, slot) {
 			continue
 		}
 		seen[slot] = true
-		if taken[slot] == 0 || assign(taken[slot]-1, seen, taken, fits) {
+		if taken[slot] == 0 || augmentMatching(taken[slot]-1, seen, taken, fits) {
 			taken[slot] = i + 1
 			return true
 		}
@@ -91,9 +88,8 @@ func assign(i int, seen []bool, taken []int, fits func(drive, slot int) bool) bo
 	return false
 }
 
-// missing are the slots of a copy that are empty: indexes of shards, or any
-// numbers, one for each replica.
-func missing(c *fsapi.CopyPlace, spec fsapi.CopySpec) []int {
+// missingSlots returns the indexes of a copy's missing shards, or one arbitrary number per missing replica.
+func missingSlots(c *fsapi.CopyPlace, spec fsapi.CopySpec) []int {
 	var slots []int
 	if !c.Sharded() {
 		for i := c.Count(); i < spec.Replicas; i++ {
@@ -109,8 +105,7 @@ func missing(c *fsapi.CopyPlace, spec fsapi.CopySpec) []int {
 	return slots
 }
 
-// held are the drives of a copy.
-func held(c *fsapi.CopyPlace) []fsapi.DriveID {
+func drivesOfCopy(c *fsapi.CopyPlace) []fsapi.DriveID {
 	var ids []fsapi.DriveID
 	for _, d := range c.Drives {
 		if d != 0 {
@@ -120,11 +115,11 @@ func held(c *fsapi.CopyPlace) []fsapi.DriveID {
 	return ids
 }
 
-// heldElsewhere are the drives that hold a segment's copies on other tiers, without surplus replicas.
-func heldElsewhere(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
+// drivesOnOtherTiers returns the drives of a segment's copies on other tiers, ignoring surplus replicas.
+func drivesOnOtherTiers(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
 	for i := range seg.Copies {
 		if c := &seg.Copies[i]; c.Tier != tier {
-			on := held(c)
+			on := drivesOfCopy(c)
 			if w := slices.IndexFunc(seg.Want, c.Is); w >= 0 {
 				on = on[:min(len(on), seg.Want[w].Width())]
 			}
@@ -134,7 +129,7 @@ func heldElsewhere(seg *fsapi.Segment, tier string) (ids []fsapi.DriveID) {
 	return ids
 }
 
-func failures(reps []*replica) error {
+func joinPartErrors(reps []*partWriter) error {
 	var errs []error
 	for _, r := range reps {
 		if r != nil && r.err != nil {
@@ -147,38 +142,35 @@ func failures(reps []*replica) error {
 	return fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "copy a segment")
 }
 
-// CopyPart writes the n-th replica or shard of a copy anew, from wherever the
-// segment can be read best, to a drive that holds nothing of the copy yet.
-// Nothing is recorded.
-func (s *parts) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, to drive.Drive) error {
+// CopyPart writes the n-th replica or shard of a copy from the best source to a drive that stores no part of the copy.
+// It records nothing.
+func (s *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, to drive.Drive) error {
 	reps, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{to}, false)
 	if err != nil {
 		return err
 	}
-	return failures(reps)
+	return joinPartErrors(reps)
 }
 
-// remake is CopyPart to the drive that holds a bad one: all new bytes are there
-// before the old go.
-func (s *parts) remake(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, on drive.Drive) error {
+// replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted only after all new bytes are written.
+func (s *partIO) replacePart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, on drive.Drive) error {
 	reps, err := s.writeParts(ctx, seg, c, []int{n}, []drive.Drive{on}, true)
 	if err != nil {
 		return err
 	}
-	return failures(reps)
+	return joinPartErrors(reps)
 }
 
-// Place is Drives.Place for a replica or shard that takes the place of one there
-// is, on a drive of avoid: it is kept apart from the others.
-func (s *parts) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, avoid []fsapi.DriveID) (drive.Drive, error) {
+// Place picks a new drive for a part that must leave a drive in avoid, separated from the copy's other parts.
+func (s *partIO) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, avoid []fsapi.DriveID) (drive.Drive, error) {
 	spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M, Replicas: 1}
 	if c.Sharded() {
 		spec.Replicas = 0
 	}
-	others := slices.DeleteFunc(held(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
-	ds, err := s.o.Drives.Place(ctx, Wish{
-		Tier: c.Tier, N: 1, Min: 1, Size: driveBytes(spec, seg.Size), Beside: others, Apart: heldElsewhere(seg, c.Tier), Avoid: avoid,
-		InTurn: len(s.dispatch.hands(ctx)) > 0,
+	others := slices.DeleteFunc(drivesOfCopy(c), func(d fsapi.DriveID) bool { return slices.Contains(avoid, d) })
+	ds, err := s.o.Drives.Place(ctx, PlacementRequest{
+		Tier: c.Tier, N: 1, Min: 1, Size: driveBytes(spec, seg.Size), SameCopy: others, OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
+		RoundRobin: len(s.dispatch.workersFor(ctx)) > 0,
 	})
 	if err != nil {
 		return nil, err
@@ -186,9 +178,8 @@ func (s *parts) Place(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlac
 	return ds[0], nil
 }
 
-// RemovePart deletes the n-th replica or shard of a copy from its drive. One that
-// is not there is removed.
-func (s *parts) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.CopyPlace, n int) error {
+// RemovePart deletes the n-th replica or shard of a copy from its drive. A missing blob is not an error.
+func (s *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.CopyPlace, n int) error {
 	d, err := s.o.Drives.Drive(c.Drives[n])
 	if err == nil {
 		err = d.Delete(ctx, PartName(id, c, n))
@@ -199,13 +190,12 @@ func (s *parts) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Cop
 	return err
 }
 
-// PartName is the name of the n-th replica or shard of a copy on its drive.
+// PartName returns the blob name of the n-th replica or shard of a copy.
 func PartName(id fsapi.SegmentID, c *fsapi.CopyPlace, n int) string {
 	return blobName(id, c.Sharded(), n)
 }
 
-// PartSize is the bytes that the n-th replica or shard of a copy of a segment of
-// size bytes takes on its drive.
+// PartSize returns the blob size in bytes of the n-th replica or shard of a copy, for a segment of size bytes.
 func PartSize(size int64, c *fsapi.CopyPlace, n int) int64 {
 	if !c.Sharded() {
 		return size
@@ -213,19 +203,18 @@ func PartSize(size int64, c *fsapi.CopyPlace, n int) int64 {
 	return erasure.For(c.K, c.M, size).BlobSize(n)
 }
 
-// writeParts writes slots of a copy to drives. Shards are rebuilt from the others
-// of the copy where they suffice; anything else is made from the whole segment in
-// memory, of which every frame has been verified (D8). The result is by slot; an
-// error says that there was nothing to write from. A node does the work where one
-// can, unless a bad part is replaced: no ticket allows a deletion.
-func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*replica, error) {
-	if !replace && s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.write(c, slots, drives) }) {
+// writeParts writes slots of a copy to drives. Shards are rebuilt from the copy's other shards if enough exist;
+// anything else is written from an in-memory image whose frames have all been verified (D8). The result has each part's
+// outcome; an error means that no source was usable. The work is delegated to a node if possible, except for
+// replacements: no ticket allows a deletion.
+func (s *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	if !replace && s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planWrite(c, slots, drives) }) {
 		return writtenTo(c, slots, drives), nil
 	}
 	if c.Sharded() && c.Readable() {
-		reps, err := s.rebuild(ctx, seg, c, slots, drives, replace)
+		reps, err := s.rebuildShards(ctx, seg, c, slots, drives, replace)
 		if err == nil {
-			s.takeOver(ctx, seg, c, reps)
+			s.adoptExistingParts(ctx, seg, c, reps)
 		}
 		if err == nil || ctx.Err() != nil {
 			return reps, err
@@ -233,29 +222,29 @@ func (s *parts) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 		s.o.Log.Warn("shards cannot be rebuilt from the others; trying other copies", "segment", seg.ID, "err", err)
 	}
 	reps, err := s.copyImage(ctx, seg, c, slots, drives, replace)
-	s.takeOver(ctx, seg, c, reps)
+	s.adoptExistingParts(ctx, seg, c, reps)
 	return reps, err
 }
 
-// writtenTo is the result of writeParts where all went well.
-func writtenTo(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) []*replica {
-	reps := make([]*replica, max(len(drives), c.K+c.M))
+// writtenTo builds the result of a writeParts that fully succeeded.
+func writtenTo(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) []*partWriter {
+	reps := make([]*partWriter, max(len(drives), c.K+c.M))
 	for i, d := range drives {
 		if c.Sharded() {
 			i = slots[i]
 		}
-		reps[i] = &replica{d: d}
+		reps[i] = &partWriter{d: d}
 	}
 	return reps
 }
 
-// copyImage is writeParts from the whole segment.
-func (s *parts) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*replica, error) {
-	leave, err := s.dispatch.admit(ctx, s.dispatch.copying)
+// copyImage loads and verifies the whole segment, and writes the parts from it.
+func (s *partIO) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.copying)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer release()
 	img, err := s.loadImage(ctx, seg)
 	if err != nil {
 		return nil, err
@@ -265,14 +254,14 @@ func (s *parts) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Copy
 		spec := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M}
 		return s.writeShards(ctx, seg.ID, img, spec, drives, slots, replace), nil
 	}
-	reps := make([]*replica, len(drives))
+	reps := make([]*partWriter, len(drives))
 	var wg sync.WaitGroup
 	for i, d := range drives {
-		r := s.newReplica(ctx, d, SegmentName(seg.ID), seg.Size, replace)
+		r := s.newPartWriter(ctx, d, SegmentName(seg.ID), seg.Size, replace)
 		reps[i] = r
 		wg.Go(func() {
 			if r.err == nil {
-				r.err = img.write(r.w)
+				r.err = img.writeTo(r.w)
 			}
 			r.finish(ctx, true)
 		})
@@ -281,25 +270,24 @@ func (s *parts) copyImage(ctx context.Context, seg *fsapi.Segment, c *fsapi.Copy
 	return reps, nil
 }
 
-// takeOver counts parts as written that were there already, and are whole: what
-// an attempt left that ended before it was on record. One that is not whole is
-// left to the orphan sweep.
-func (s *parts) takeOver(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, reps []*replica) {
+// adoptExistingParts counts a part as written if its blob already existed and verifies: an earlier attempt ended before
+// recording it. Blobs that do not verify are left to the orphan sweep.
+func (s *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, reps []*partWriter) {
 	for n, r := range reps {
 		if r == nil || r.err == nil || !errors.Is(r.err, fsapi.Exist) {
 			continue
 		}
-		there := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, max(len(reps), c.K+c.M))}
-		there.Drives[n] = r.d.Info().ID
-		if s.VerifyPart(ctx, seg, &there, n) == nil {
+		existing := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, max(len(reps), c.K+c.M))}
+		existing.Drives[n] = r.d.Info().ID
+		if s.VerifyPart(ctx, seg, &existing, n) == nil {
 			r.err = nil
 		}
 	}
 }
 
-// newReplica begins a blob on a drive. replace: it takes the place of a bad one.
-func (s *parts) newReplica(ctx context.Context, d drive.Drive, name string, size int64, replace bool) *replica {
-	r := &replica{d: d}
+// newPartWriter creates a blob on a drive. With replace, committing it first deletes the existing blob.
+func (s *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, size int64, replace bool) *partWriter {
+	r := &partWriter{d: d}
 	if r.w, r.err = d.Create(ctx, name, size); r.err != nil {
 		r.w = nil
 	}
@@ -309,21 +297,21 @@ func (s *parts) newReplica(ctx context.Context, d drive.Drive, name string, size
 	return r
 }
 
-// rebuild makes shards from the others of their copy.
-func (s *parts) rebuild(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*replica, error) {
+// rebuildShards reconstructs shards from the other shards of their copy.
+func (s *partIO) rebuildShards(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
 	src := s.shardSource(seg.ID, seg.Size, c)
-	if src.open != nil {
-		return nil, src.open
+	if src.openErr != nil {
+		return nil, src.openErr
 	}
-	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
-	reps := make([]*replica, c.K+c.M)
+	defer release()
+	reps := make([]*partWriter, c.K+c.M)
 	out := make([]io.Writer, c.K+c.M)
 	for i, n := range slots {
-		reps[n] = s.newReplica(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
+		reps[n] = s.newPartWriter(ctx, drives[i], ShardName(seg.ID, n), PartSize(seg.Size, c, n), replace)
 		out[n] = reps[n]
 	}
 	_, err = src.r.Rebuild(ctx, out)
@@ -331,8 +319,8 @@ func (s *parts) rebuild(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPl
 	return reps, err
 }
 
-// finishAll makes what was written durable, or drops it.
-func finishAll(ctx context.Context, reps []*replica, commit bool) {
+// finishAll commits or aborts all parts in parallel.
+func finishAll(ctx context.Context, reps []*partWriter, commit bool) {
 	var wg sync.WaitGroup
 	for _, r := range reps {
 		if r != nil {
@@ -342,14 +330,14 @@ func finishAll(ctx context.Context, reps []*replica, commit bool) {
 	wg.Wait()
 }
 
-// loadImage reads a whole segment from the first source that is good throughout.
-func (s *parts) loadImage(ctx context.Context, seg *fsapi.Segment) (*image, error) {
+// loadImage reads a whole segment from the first source that verifies completely.
+func (s *partIO) loadImage(ctx context.Context, seg *fsapi.Segment) (*segmentImage, error) {
 	img, err := s.newImage(ctx, seg.Size)
 	if err != nil {
 		return nil, err
 	}
 	var errs []error
-	for _, src := range s.sources(seg.ID, whereOf(seg), 0) {
+	for _, src := range s.sources(seg.ID, locationOf(seg), 0) {
 		err := img.fill(seg.Size, func(off int64, p []byte) error { return src.readAt(ctx, off, p) })
 		if err == nil {
 			err = s.verifySource(ctx, seg, &imageSource{img, seg.ID})
@@ -369,21 +357,21 @@ func (s *parts) loadImage(ctx context.Context, seg *fsapi.Segment) (*image, erro
 	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "read segment "+seg.ID.String())
 }
 
-// verifySource opens every frame of a segment. A small one in a bucket is fetched whole,
-// rather than header, footer, directory and frames in turn.
-func (s *parts) verifySource(ctx context.Context, seg *fsapi.Segment, src source) error {
+// verifySource opens every frame of a segment. A small segment in a bucket is fetched with one request, instead of
+// separate ones for header, footer, directory and frames.
+func (s *partIO) verifySource(ctx context.Context, seg *fsapi.Segment, src segmentSource) error {
 	if src.cost().bucket && seg.Size <= s.o.requestBytes() {
-		img := &image{st: s, end: func() {}}
+		img := &segmentImage{st: s, onFree: func() {}}
 		defer img.free()
 		buf := s.pool.Get(int(seg.Size))
 		img.append(buf, len(buf.B))
 		if size, err := src.size(ctx); err == nil && size == seg.Size && readLong(ctx, src, 0, buf.B) == nil {
-			src = &fetched{imageSource{img, seg.ID}, src}
+			src = &bufferedSource{imageSource{img, seg.ID}, src}
 		}
 	}
 	r, err := s.openSegment(ctx, src, seg.ID)
 	if err == nil {
-		err = r.agrees(seg)
+		err = r.checkRecord(seg)
 	}
 	if err == nil {
 		err = r.Verify(ctx, true, nil)
@@ -393,7 +381,7 @@ func (s *parts) verifySource(ctx context.Context, seg *fsapi.Segment, src source
 
 // imageSource is a segment in memory.
 type imageSource struct {
-	img *image
+	img *segmentImage
 	id  fsapi.SegmentID
 }
 
@@ -411,30 +399,28 @@ func (m *imageSource) stream(context.Context, int64, int64) (drive.Stream, error
 func (m *imageSource) size(context.Context) (int64, error) { return m.img.size, nil }
 func (m *imageSource) cost() readCost                      { return costOf(nil) }
 func (m *imageSource) faults() []BadReplica                { return nil }
-func (m *imageSource) fail(error)                          {}
+func (m *imageSource) markBad(error)                       {}
 func (m *imageSource) String() string                      { return fmt.Sprintf("segment %v", m.id) }
 
-// fetched is a segment in memory, as what was read of a source.
-type fetched struct {
+// bufferedSource is an imageSource whose errors name the source that it was read from.
+type bufferedSource struct {
 	imageSource
-	from source
+	from segmentSource
 }
 
-func (m *fetched) String() string { return m.from.String() }
+func (m *bufferedSource) String() string { return m.from.String() }
 
-// VerifyPart reads back the n-th replica or shard of a copy from where it lies, all
-// of it: of a
-// replica every frame, of a shard every block. nil: it is whole. Errors:
-// fsapi.Corrupt and NotExist: it is bad; others: the drive could not tell.
-func (s *parts) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) error {
-	if s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.check(c, n) }) {
+// VerifyPart reads back the n-th part of a copy, bypassing caches, and verifies every frame of a replica or every block of a shard.
+// It returns fsapi.Corrupt or fsapi.NotExist if the part is bad. Any other error leaves its state unknown.
+func (s *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) error {
+	if s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
 		return nil
 	}
-	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	ctx = drive.Uncached(ctx)
 	d, err := s.o.Drives.Drive(c.Drives[n])
 	if err != nil {
@@ -446,34 +432,34 @@ func (s *parts) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 	return s.verifySource(ctx, seg, &replicaSource{id: seg.ID, on: d.Info().ID, d: d})
 }
 
-func (s *parts) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, d drive.Drive) error {
+func (s *partIO) verifyShard(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int, d drive.Drive) error {
 	name := ShardName(seg.ID, n)
-	what := func(err error) error {
+	wrap := func(err error) error {
 		i := d.Info()
 		return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("shard blob %s on drive %s (%v)", name, i.Name, i.ID))
 	}
 	st, err := d.Stat(ctx, name)
 	if err != nil {
-		return what(err)
+		return wrap(err)
 	}
 	h := erasure.Header{Segment: seg.ID, Layout: erasure.For(c.K, c.M, seg.Size), Index: n}
 	faults, err := s.coder.Verify(ctx, h, st.Size, func(ctx context.Context, off int64, p []byte) error {
 		return readFull(ctx, d, name, off, p)
 	})
 	for _, f := range faults {
-		if err == nil || errors.Is(err, fsapi.Corrupt) { // what could not be read outweighs what is wrong
+		if err == nil || errors.Is(err, fsapi.Corrupt) { // a read error takes precedence over corruption
 			err = f.Err
 		}
 	}
 	if err != nil {
-		return what(err)
+		return wrap(err)
 	}
 	return nil
 }
 
-// VerifyCopy reads back a whole copy: every replica, or every shard and through
-// them every frame. nil says that it is complete and right (D5).
-func (s *parts) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
+// VerifyCopy reads back every replica of a copy, or every shard and the frames in them. It returns nil only if the copy
+// is complete and intact (D5).
+func (s *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
 	ctx = drive.Uncached(ctx)
 	for n, id := range c.Drives {
 		if id == 0 {
@@ -483,18 +469,18 @@ func (s *parts) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.Cop
 			return err
 		}
 	}
-	if !c.Sharded() || s.dispatch.delegate(ctx, seg, func(p *planner) *draft { return p.checkFrames(c) }) {
+	if !c.Sharded() || s.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheckFrames(c) }) {
 		return nil
 	}
 	return s.verifyFrames(ctx, seg, c)
 }
 
 // verifyFrames opens every frame that a copy's shards hold.
-func (s *parts) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
-	leave, err := s.dispatch.admit(ctx, s.dispatch.checking)
+func (s *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace) error {
+	release, err := s.dispatch.acquireLocalSlot(ctx, s.dispatch.checking)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	return s.verifySource(ctx, seg, s.shardSource(seg.ID, seg.Size, c))
 }

@@ -86,7 +86,7 @@ func (d *Dedup) checkOf(id fsapi.SegmentID) (check *segmentCheck, first bool) {
 	return check, true
 }
 
-// checkSegment judges the segment of a chunk. It reads the record, since cached places may be stale.
+// checkSegment decides whether a chunk's segment is reusable. It reads the record, since the location cache may be stale.
 func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.CopySpec, reusable bool, err error) {
 	s := d.s
 	seg, err := s.o.Index.Segment(ctx, c.Loc.Segment)
@@ -118,7 +118,7 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (want []fsapi.C
 			}
 		}
 	}
-	return seg.Want, (reusable || complete) && (!cheap || s.decrypts(ctx, d.vol, c)), nil
+	return seg.Want, (reusable || complete) && (!cheap || s.canDecrypt(ctx, d.vol, c)), nil
 }
 
 // reachableParts returns the drives that have their replica or shard of a copy now. A drive's state
@@ -129,7 +129,7 @@ func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi
 		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || s.o.Damaged != nil && s.o.Damaged(seg.ID, id) {
 			continue
 		}
-		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Counts(id) {
+		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Reconciled(id) {
 			if b, err := d.Stat(drive.Uncached(ctx), PartName(seg.ID, c, n)); err != nil || b.Size != PartSize(seg.Size, c, n) {
 				continue
 			}
@@ -139,18 +139,18 @@ func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	return on
 }
 
-// reconciler is implemented by Drives that know which drives may have gone back in time (D17).
+// reconciler is implemented by Drives that know which drives may have been rolled back (D17).
 type reconciler interface {
-	Counts(id fsapi.DriveID) bool
+	Reconciled(id fsapi.DriveID) bool
 }
 
 // costlyToProbe reports whether a request to a drive is billed, or wakes a disk.
 func costlyToProbe(d drive.Drive) bool { return costOf(d).bucket || d.Info().Spindown }
 
-// decrypts reports whether a frame of a chunk's segment has been opened: intact blobs are of no use if
-// their key is lost. It reads the chunk once for as long as the segment's place is cached.
-func (s *Store) decrypts(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) bool {
-	at, err := s.whereIs(ctx, c.Loc.Segment)
+// canDecrypt reports whether a frame of a chunk's segment can be opened: intact blobs are useless if their key is lost.
+// Success is remembered while the segment's location is cached.
+func (s *Store) canDecrypt(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) bool {
+	at, err := s.lookupSegment(ctx, c.Loc.Segment)
 	if err != nil || checkLen(vol, &c) != nil {
 		return false
 	}

@@ -17,64 +17,64 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// capacityAge is how long a drive's measured capacity is believed.
-const capacityAge = 2 * time.Second
+// capacityTTL is how long a drive's capacity is cached.
+const capacityTTL = 2 * time.Second
 
-// sleepyAge is that of a drive that spins down: asking would wake it.
-const sleepyAge = time.Hour
+// spindownCapacityTTL applies to drives that spin down, since measuring wakes them.
+const spindownCapacityTTL = time.Hour
 
-// DriveSet is Drives over drives in this process. Safe for concurrent use.
+// DriveSet implements Drives for the drives that this process has attached, and decides placement. It picks only
+// writable drives with enough free space, and never one drive twice for a copy. Safe for concurrent use.
 type DriveSet struct {
-	clock  clock.Clock
-	luck   func(w *Wish, id fsapi.DriveID) float64
-	away   func(tier string) []string
-	counts func(id fsapi.DriveID) bool
-	rota   rota
-	groups atomic.Pointer[map[string]string] // drive.DiskGroups of the members; nil: to be worked out again
-	mu     sync.RWMutex
-	m      map[fsapi.DriveID]*member // guarded by mu
-	list   []*member                 // those of m by id: replaced, never changed; guarded by mu
+	clock       clock.Clock
+	random      func(w *PlacementRequest, id fsapi.DriveID) float64
+	unreachable func(tier string) []string
+	reconciled  func(id fsapi.DriveID) bool
+	scheduler   strideScheduler
+	groups      atomic.Pointer[map[string]string] // cached drive.DiskGroups of the members; nil if stale
+	mu          sync.RWMutex
+	m           map[fsapi.DriveID]*driveEntry // guarded by mu
+	list        []*driveEntry                 // m sorted by id; copy-on-write; guarded by mu
 }
 
-// member is a drive with its capacity, measured now and then.
-type member struct {
+// driveEntry is an attached drive with its state and cached capacity.
+type driveEntry struct {
 	drive.Drive
-	id    fsapi.DriveID
-	known atomic.Pointer[place]
-	state atomic.Uint32           // drive.State
-	turn  chan struct{}           // holds one: the turn to measure, for which callers wait no longer than their ctx
-	last  atomic.Pointer[measure] // nil: it must be measured; written by who has the turn
-	due   float64                 // when it is next in the rota; 0: it has no place there yet; guarded by rota.mu
+	id        fsapi.DriveID
+	topology  atomic.Pointer[driveTopology]
+	state     atomic.Uint32                  // drive.State
+	measuring chan struct{}                  // a mutex for measuring, whose wait a context can cancel
+	sample    atomic.Pointer[capacitySample] // nil if not measured; written while holding measuring
+	nextPass  float64                        // virtual time of its next round-robin pick, or 0; guarded by strideScheduler.mu
 }
 
-// measure is what a drive said about its capacity, and when.
-type measure struct {
+// capacitySample is a drive's capacity at one time.
+type capacitySample struct {
 	drive.Capacity
 	at time.Time
 }
 
-// holds reports whether a measure is not older than believed.
-func (c *measure) holds(now time.Time, believed time.Duration) bool {
+// isFresh reports whether the sample exists and is at most maxAge old.
+func (c *capacitySample) isFresh(now time.Time, maxAge time.Duration) bool {
 	if c == nil {
 		return false
 	}
 	age := now.Sub(c.at)
-	return age >= 0 && age <= believed
+	return age >= 0 && age <= maxAge
 }
 
-// place is a drive's Info, with what it shares with others.
-type place struct {
+// driveTopology is a drive's Info with its failure domains.
+type driveTopology struct {
 	drive.Info
-	shares []string // sharesOf(Info)
+	domains []string // domainKeys(Info)
 }
 
-// place is where the drive is. What it shares is found out once: thousands of drives are compared for
-// each segment.
-func (m *member) place(i drive.Info) *place {
-	p := m.known.Load()
+// topologyFor returns the drive's topology. It is cached, because thousands of drives may be compared per segment.
+func (m *driveEntry) topologyFor(i drive.Info) *driveTopology {
+	p := m.topology.Load()
 	if p == nil || p.Info != i {
-		p = &place{i, sharesOf(i)}
-		m.known.Store(p)
+		p = &driveTopology{i, domainKeys(i)}
+		m.topology.Store(p)
 	}
 	return p
 }
@@ -84,25 +84,26 @@ var _ Drives = (*DriveSet)(nil)
 // NewDriveSet makes a set. It does not close the drives. Of drives with one id
 // the first counts.
 func NewDriveSet(drives ...drive.Drive) *DriveSet {
-	s := &DriveSet{clock: clock.Real, luck: atRandom, away: func(string) []string { return nil }, m: make(map[fsapi.DriveID]*member)}
+	s := &DriveSet{clock: clock.Real, random: atRandom, unreachable: func(string) []string { return nil }, m: make(map[fsapi.DriveID]*driveEntry)}
 	for _, d := range drives {
 		_ = s.Add(d)
 	}
 	return s
 }
 
-func atRandom(*Wish, fsapi.DriveID) float64 { return rand.Float64() }
+func atRandom(*PlacementRequest, fsapi.DriveID) float64 { return rand.Float64() }
 
-// SetChance replaces what decides between drives that could take the same: a
-// number of [0, 1), for each wish and drive, evenly distributed. It may be called
-// concurrently. Not once the set is in use.
-func (s *DriveSet) SetChance(luck func(w *Wish, id fsapi.DriveID) float64) { s.luck = luck }
+// SetRandom replaces the source of randomness for placement. random must be safe for concurrent use and uniform in [0,
+// 1). Call SetRandom before the set is used.
+func (s *DriveSet) SetRandom(random func(w *PlacementRequest, id fsapi.DriveID) float64) {
+	s.random = random
+}
 
-// SetAway gives the names of the drives of a tier that should be in the set and are not:
-// where too few can take a segment, people are told of them. Not once the set is in use.
-func (s *DriveSet) SetAway(names func(tier string) []string) { s.away = names }
+// SetUnreachable sets the function that names the configured drives of a tier that are not attached. Placement errors
+// list them. Call it before the set is used.
+func (s *DriveSet) SetUnreachable(names func(tier string) []string) { s.unreachable = names }
 
-// Add puts a drive in; fsapi.Exist where its id is there.
+// Add attaches a drive. It returns fsapi.Exist if its id is in use.
 func (s *DriveSet) Add(d drive.Drive) error {
 	i := d.Info()
 	s.mu.Lock()
@@ -110,15 +111,15 @@ func (s *DriveSet) Add(d drive.Drive) error {
 	if s.m[i.ID] != nil {
 		return fsapi.Errorf(fsapi.Exist, "drive %s (%v) is in use already", i.Name, i.ID)
 	}
-	m := &member{Drive: d, id: i.ID, turn: make(chan struct{}, 1)}
+	m := &driveEntry{Drive: d, id: i.ID, measuring: make(chan struct{}, 1)}
 	s.m[i.ID] = m
-	at, _ := s.find(i.ID)
+	at, _ := s.searchLocked(i.ID)
 	s.list = slices.Insert(slices.Clone(s.list), at, m)
 	s.groups.Store(nil)
 	return nil
 }
 
-// Remove takes a drive out and returns it; fsapi.NotExist.
+// Remove detaches a drive and returns it, or fsapi.NotExist.
 func (s *DriveSet) Remove(id fsapi.DriveID) (drive.Drive, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,19 +128,19 @@ func (s *DriveSet) Remove(id fsapi.DriveID) (drive.Drive, error) {
 		return nil, noDrive(id)
 	}
 	delete(s.m, id)
-	at, _ := s.find(id)
+	at, _ := s.searchLocked(id)
 	s.list = slices.Delete(slices.Clone(s.list), at, at+1)
 	s.groups.Store(nil)
 	return m.Drive, nil
 }
 
-// find is where a drive is in the list, or belongs. REQUIRES s.mu.
-func (s *DriveSet) find(id fsapi.DriveID) (at int, ok bool) {
-	return slices.BinarySearchFunc(s.list, id, func(m *member, id fsapi.DriveID) int { return cmp.Compare(m.id, id) })
+// searchLocked returns a drive's index or insertion point in s.list. REQUIRES s.mu.
+func (s *DriveSet) searchLocked(id fsapi.DriveID) (at int, ok bool) {
+	return slices.BinarySearchFunc(s.list, id, func(m *driveEntry, id fsapi.DriveID) int { return cmp.Compare(m.id, id) })
 }
 
-// members are the drives, ordered by id. The slice is not changed.
-func (s *DriveSet) members() []*member {
+// members returns an immutable list of the drives, ordered by id.
+func (s *DriveSet) members() []*driveEntry {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.list
@@ -149,7 +150,7 @@ func noDrive(id fsapi.DriveID) error {
 	return fsapi.Errorf(fsapi.NotExist, "drive %v is not attached", id)
 }
 
-// All are the drives, ordered by id.
+// All returns the drives, ordered by id.
 func (s *DriveSet) All() []drive.Drive {
 	members := s.members()
 	all := make([]drive.Drive, 0, len(members))
@@ -159,7 +160,7 @@ func (s *DriveSet) All() []drive.Drive {
 	return all
 }
 
-// Drive is one drive, or fsapi.NotExist.
+// Drive implements Drives.
 func (s *DriveSet) Drive(id fsapi.DriveID) (drive.Drive, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -169,7 +170,7 @@ func (s *DriveSet) Drive(id fsapi.DriveID) (drive.Drive, error) {
 	return nil, noDrive(id)
 }
 
-// SetState says what may be done with a drive; fsapi.NotExist.
+// SetState sets a drive's state. It returns fsapi.NotExist if the drive is not attached.
 func (s *DriveSet) SetState(id fsapi.DriveID, st drive.State) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -181,8 +182,8 @@ func (s *DriveSet) SetState(id fsapi.DriveID, st drive.State) error {
 	return nil
 }
 
-// Capacity measures a drive; one that spins down is not asked again while what
-// it said is not older than an hour. fsapi.NotExist; errors of the drive.
+// Capacity measures a drive. For one that spins down, the result may be an hour old. It returns fsapi.NotExist or the
+// drive's error.
 func (s *DriveSet) Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capacity, error) {
 	s.mu.RLock()
 	m := s.m[id]
@@ -191,12 +192,12 @@ func (s *DriveSet) Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capaci
 		return drive.Capacity{}, noDrive(id)
 	}
 	if m.Info().Spindown {
-		return m.measure(ctx, s.clock.Now(), sleepyAge)
+		return m.cachedCapacity(ctx, s.clock.Now(), spindownCapacityTTL)
 	}
 	return m.Capacity(ctx)
 }
 
-// State is what may be done with a drive: drive.Offline where it is not there.
+// State implements Drives.
 func (s *DriveSet) State(id fsapi.DriveID) drive.State {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -206,47 +207,46 @@ func (s *DriveSet) State(id fsapi.DriveID) drive.State {
 	return drive.Offline
 }
 
-// Place picks drives at random, a drive with twice the room twice as often, as
-// far apart as there are failure domains. So a segment's partners spread over
-// all drives, and drives fill up together.
-func (s *DriveSet) Place(ctx context.Context, w Wish) ([]drive.Drive, error) {
-	cands, lack := s.candidates(ctx, w)
+// Place implements Drives. Among equally well separated drives it picks at random, in proportion to free space. Copies
+// thus spread over all drives, and the drives fill up together.
+func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive, error) {
+	cands, rejected := s.eligibleDrives(ctx, w)
 	if len(cands) < w.Min {
-		why, advice := s.explain(ctx, w, lack)
-		return nil, fsapi.Errorf(lack.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.Size, len(cands), why, advice)
+		why, advice := s.explainShortage(ctx, w, rejected)
+		return nil, fsapi.Errorf(rejected.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.Size, len(cands), why, advice)
 	}
-	apart := newSpread(s.infos(slices.Concat(w.Beside, w.Apart)))
-	if w.InTurn {
-		s.rota.mu.Lock()
-		defer s.rota.mu.Unlock()
-		s.rota.order(cands, w.Tier, func(m *member) float64 { return s.luck(&w, m.id) })
+	used := newDomainUsage(s.infos(slices.Concat(w.SameCopy, w.OtherTiers)))
+	if w.RoundRobin {
+		s.scheduler.mu.Lock()
+		defer s.scheduler.mu.Unlock()
+		s.scheduler.assignKeys(cands, w.Tier, func(m *driveEntry) float64 { return s.random(&w, m.id) })
 	}
 	var picked []drive.Drive
 	for len(picked) < w.N && len(cands) > 0 {
 		i := -1
 		if len(picked) == 0 {
-			i = nearest(cands, w.Near)
+			i = bestOnNode(cands, w.PreferNode)
 		}
 		if i < 0 {
-			i = apart.farthest(cands)
+			i = used.bestSeparated(cands)
 		}
-		if w.InTurn {
-			s.rota.take(&cands[i], w.Tier)
+		if w.RoundRobin {
+			s.scheduler.advance(&cands[i], w.Tier)
 		}
-		cands[i].m.took(w.Size)
+		cands[i].m.chargeCapacity(w.Size)
 		picked = append(picked, cands[i].m.Drive)
-		apart.add(cands[i].at.shares)
+		used.add(cands[i].topology.domains)
 		cands[i] = cands[len(cands)-1]
 		cands = cands[:len(cands)-1]
 	}
 	return picked, nil
 }
 
-// nearSlack is by which part of its size a drive may be fuller than the mean, and still be picked for being near.
-const nearSlack = 0.1
+// preferredNodeSlack is how much fuller than the mean a drive of the preferred node may be, as a fraction of its size.
+const preferredNodeSlack = 0.1
 
-// nearest is the first of the candidates on a node; -1: there is none.
-func nearest(cands []candidate, node string) int {
+// bestOnNode returns the index of the best candidate on a node, or -1.
+func bestOnNode(cands []candidate, node string) int {
 	best, mean := -1, 0.0
 	if node == "" {
 		return best
@@ -255,58 +255,57 @@ func nearest(cands []candidate, node string) int {
 		mean += cands[i].free / float64(len(cands))
 	}
 	for i := range cands {
-		if c := &cands[i]; c.at.Node == node && c.free >= mean-nearSlack && (best < 0 || c.key < cands[best].key) {
+		if c := &cands[i]; c.topology.Node == node && c.free >= mean-preferredNodeSlack && (best < 0 || c.key < cands[best].key) {
 			best = i
 		}
 	}
 	return best
 }
 
-// lacks is why drives cannot take something.
-type lacks struct {
-	texts []string
-	full  bool       // one has no room, and something that could move elsewhere
-	away  bool       // one is not there
-	kind  fsapi.Kind // the error where too few can: room, or what kept a drive from saying how much it has
+// rejections collects why drives are not eligible.
+type rejections struct {
+	reasons     []string
+	full        bool       // a drive is full and has data that could move elsewhere
+	unreachable bool       // a drive is suspect or offline
+	kind        fsapi.Kind // fsapi.NoSpace, or the kind of a failed measurement
 }
 
-// explain says why too few drives can take what is wished, and what helps.
-func (s *DriveSet) explain(ctx context.Context, w Wish, l lacks) (why, advice string) {
-	for _, name := range s.away(w.Tier) {
-		l.texts, l.away = append(l.texts, name+" is unreachable"), true
+// explainShortage describes why too few drives are eligible, and the remedy.
+func (s *DriveSet) explainShortage(ctx context.Context, w PlacementRequest, l rejections) (why, advice string) {
+	for _, name := range s.unreachable(w.Tier) {
+		l.reasons, l.unreachable = append(l.reasons, name+" is unreachable"), true
 	}
 	switch {
-	case l.full && s.lopsided(ctx, w):
+	case l.full && s.rebalanceWouldHelp(ctx, w):
 		advice = "'strake job start rebalance' makes room on the full drives"
-	case l.away:
+	case l.unreachable:
 		advice = "bring back the unreachable drives, or add drives"
 	default:
 		advice = "add drives, or choose other copies"
 	}
-	if len(l.texts) > 0 {
-		why = " (" + strings.Join(l.texts, "; ") + ")"
+	if len(l.reasons) > 0 {
+		why = " (" + strings.Join(l.reasons, "; ") + ")"
 	}
 	return why, advice
 }
 
-// lopsided reports whether a drive has room that cannot take the segment only because it
-// has a part of it already.
-func (s *DriveSet) lopsided(ctx context.Context, w Wish) bool {
-	for _, id := range w.Beside {
+// rebalanceWouldHelp reports whether a drive with free space is excluded only because it already stores a part of the copy.
+func (s *DriveSet) rebalanceWouldHelp(ctx context.Context, w PlacementRequest) bool {
+	for _, id := range w.SameCopy {
 		s.mu.RLock()
 		m := s.m[id]
 		s.mu.RUnlock()
 		if m == nil || m.Info().Tier != w.Tier || !drive.State(m.state.Load()).Writable() {
 			continue
 		}
-		if c, err := m.room(ctx, s.clock.Now(), w.Size); err == nil && c.Avail >= w.Size {
+		if c, err := m.capacityFor(ctx, s.clock.Now(), w.Size); err == nil && c.Avail >= w.Size {
 			return true
 		}
 	}
 	return false
 }
 
-// infos are those of the drives that are there.
+// infos returns the Info of those drives that are attached.
 func (s *DriveSet) infos(ids []fsapi.DriveID) (list []drive.Info) {
 	for _, id := range ids {
 		if d, err := s.Drive(id); err == nil {
@@ -333,7 +332,7 @@ func (s *DriveSet) Grouped(i drive.Info) drive.Info {
 	return i
 }
 
-// domainOf is a drive's failure domain: its own where none was given.
+// domainOf returns a drive's configured failure domain, or else one of its own.
 func domainOf(i drive.Info) string {
 	if i.Domain == "" {
 		return i.ID.String()
@@ -341,155 +340,151 @@ func domainOf(i drive.Info) string {
 	return i.Domain
 }
 
-// candidate is a member with its key: of two that are equally far apart from the others the one with the lower
-// key is picked.
+// candidate is an eligible drive. Of two equally well separated candidates, the one with the lower key wins.
 type candidate struct {
-	m   *member
-	at  *place
-	key float64
+	m        *driveEntry
+	topology *driveTopology
+	key      float64
 
-	stride float64 // between its turns in the rota
-	free   float64 // the part of its size that it has room for
+	stride float64 // virtual time between its round-robin picks
+	free   float64 // free fraction of its size
 }
 
-// candidates are the drives that may be picked, with keys that are random and
-// weighted by room (Efraimidis and Spirakis, 2006), and what the others lack.
-func (s *DriveSet) candidates(ctx context.Context, w Wish) (cands []candidate, lack lacks) {
-	lack.kind = fsapi.NoSpace
+// eligibleDrives returns the candidates, with random keys weighted by free space (Efraimidis and Spirakis, 2006), and
+// why the other drives were rejected.
+func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cands []candidate, rejected rejections) {
+	rejected.kind = fsapi.NoSpace
 	for _, m := range s.members() {
-		i := m.place(s.Grouped(m.Info()))
-		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.Beside, i.ID) {
+		i := m.topologyFor(s.Grouped(m.Info()))
+		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.SameCopy, i.ID) {
 			continue
 		}
 		if st := drive.State(m.state.Load()); !st.Writable() {
-			lack.texts = append(lack.texts, i.Name+" is "+st.String())
-			lack.away = lack.away || st == drive.Suspect || st == drive.Offline
+			rejected.reasons = append(rejected.reasons, i.Name+" is "+st.String())
+			rejected.unreachable = rejected.unreachable || st == drive.Suspect || st == drive.Offline
 			continue
 		}
-		cands = append(cands, candidate{m: m, at: i})
+		cands = append(cands, candidate{m: m, topology: i})
 	}
-	rooms := s.rooms(ctx, cands, w.Size)
+	results := s.measureAll(ctx, cands, w.Size)
 	fit := cands[:0]
 	for n, c := range cands {
-		avail, err := rooms[n].Avail, rooms[n].err
+		avail, err := results[n].Avail, results[n].err
 		switch {
 		case err != nil:
-			lack.texts = append(lack.texts, fmt.Sprintf("%s: %v", c.at.Name, err))
+			rejected.reasons = append(rejected.reasons, fmt.Sprintf("%s: %v", c.topology.Name, err))
 			if k := fsapi.KindOf(err); k != fsapi.Other {
-				lack.kind = k
+				rejected.kind = k
 			}
 		case avail < w.Size:
-			lack.full = lack.full || rooms[n].Used >= w.Size
-			lack.texts = append(lack.texts, fmt.Sprintf("%s has %d bytes left", c.at.Name, avail))
+			rejected.full = rejected.full || results[n].Used >= w.Size
+			rejected.reasons = append(rejected.reasons, fmt.Sprintf("%s has %d bytes left", c.topology.Name, avail))
 		default:
-			u := 1 - s.luck(&w, c.at.ID) // not 0
+			u := 1 - s.random(&w, c.topology.ID) // not 0
 			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
-			busy := float64(1 + w.Busy[c.at.Node])
+			busy := float64(1 + w.Busy[c.topology.Node])
 			c.key *= busy * busy * busy
-			c.free = float64(avail) / float64(max(rooms[n].Total, avail))
+			c.free = float64(avail) / float64(max(results[n].Total, avail))
 			fit = append(fit, c)
 		}
 	}
-	return fit, lack
+	return fit, rejected
 }
 
-// room is what a drive has for a write, or why that is not known.
-type room struct {
+type capacityResult struct {
 	drive.Capacity
 	err error
 }
 
-// asked is how many drives are asked for their room at a time. Thousands on other machines, one after the
-// other, would take longer than what they say is believed.
-const asked = 64
+// maxParallelMeasures bounds concurrent capacity calls. Measuring thousands of remote drives sequentially would outlast
+// capacityTTL.
+const maxParallelMeasures = 64
 
-// rooms are those of candidates, for a write of need bytes.
-func (s *DriveSet) rooms(ctx context.Context, cands []candidate, need int64) []room {
-	rooms := make([]room, len(cands))
-	ask := make([]int, 0, 8)
-	now, own := s.clock.Now(), drive.MakesRoom(ctx)
+// measureAll returns each candidate's capacity for a write of need bytes.
+func (s *DriveSet) measureAll(ctx context.Context, cands []candidate, need int64) []capacityResult {
+	results := make([]capacityResult, len(cands))
+	stale := make([]int, 0, 8)
+	now, usesReserve := s.clock.Now(), drive.IsReclaiming(ctx)
 	for i := range cands {
-		if last := cands[i].m.last.Load(); !own && last.holds(now, capacityAge) && last.Avail >= need {
-			rooms[i].Capacity = last.Capacity
+		if last := cands[i].m.sample.Load(); !usesReserve && last.isFresh(now, capacityTTL) && last.Avail >= need {
+			results[i].Capacity = last.Capacity
 		} else {
-			ask = append(ask, i)
+			stale = append(stale, i)
 		}
 	}
-	answer := func(i int) { rooms[i].Capacity, rooms[i].err = cands[i].m.room(ctx, s.clock.Now(), need) }
-	if len(ask) == 1 {
-		answer(ask[0])
-		return rooms
+	measure := func(i int) { results[i].Capacity, results[i].err = cands[i].m.capacityFor(ctx, s.clock.Now(), need) }
+	if len(stale) == 1 {
+		measure(stale[0])
+		return results
 	}
 	var wg sync.WaitGroup
-	for first := range min(len(ask), asked) {
+	for first := range min(len(stale), maxParallelMeasures) {
 		wg.Go(func() {
-			for n := first; n < len(ask); n += asked {
-				answer(ask[n])
+			for n := first; n < len(stale); n += maxParallelMeasures {
+				measure(stale[n])
 			}
 		})
 	}
 	wg.Wait()
-	return rooms
+	return results
 }
 
-// room is the drive's capacity, for a write of need bytes. A drive that spins down is
-// asked again only where it would be refused for what it said long ago.
-func (m *member) room(ctx context.Context, now time.Time, need int64) (drive.Capacity, error) {
-	if drive.MakesRoom(ctx) { // there is more for it than was measured for others
+// capacityFor returns the drive's capacity for a write of need bytes. It bypasses the cache if the cached value would
+// reject the write.
+func (m *driveEntry) capacityFor(ctx context.Context, now time.Time, need int64) (drive.Capacity, error) {
+	if drive.IsReclaiming(ctx) { // such writes may use the reserve, which the cached value excludes
 		return m.Capacity(ctx)
 	}
 	if m.Info().Spindown {
-		if c, err := m.measure(ctx, now, sleepyAge); err != nil || c.Avail >= need {
+		if c, err := m.cachedCapacity(ctx, now, spindownCapacityTTL); err != nil || c.Avail >= need {
 			return c, err
 		}
 	}
-	c, err := m.measure(ctx, now, capacityAge)
+	c, err := m.cachedCapacity(ctx, now, capacityTTL)
 	if err == nil && c.Avail < need { // something may have been deleted since
-		c, err = m.measure(ctx, now, 0)
+		c, err = m.cachedCapacity(ctx, now, 0)
 	}
 	return c, err
 }
 
-// measure is the drive's capacity, not older than age. A failure is not believed
-// for a while, as a result is.
-func (m *member) measure(ctx context.Context, now time.Time, believed time.Duration) (drive.Capacity, error) {
+// cachedCapacity returns a capacity that is at most maxAge old. Errors are not cached.
+func (m *driveEntry) cachedCapacity(ctx context.Context, now time.Time, maxAge time.Duration) (drive.Capacity, error) {
 	select {
-	case m.turn <- struct{}{}:
+	case m.measuring <- struct{}{}:
 	case <-ctx.Done():
 		return drive.Capacity{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "measure drive "+m.Info().Name)
 	}
-	defer func() { <-m.turn }()
-	if last := m.last.Load(); last.holds(now, believed) {
+	defer func() { <-m.measuring }()
+	if last := m.sample.Load(); last.isFresh(now, maxAge) {
 		return last.Capacity, nil
 	}
 	c, err := m.Capacity(ctx)
 	if err != nil {
-		m.last.Store(nil)
+		m.sample.Store(nil)
 		return c, err
 	}
-	m.last.Store(&measure{c, now})
+	m.sample.Store(&capacitySample{c, now})
 	return c, nil
 }
 
-// took notes what is about to be written, where it is not measured soon.
-func (m *member) took(n int64) {
+// chargeCapacity subtracts a planned write from the cached capacity of a drive that spins down.
+func (m *driveEntry) chargeCapacity(n int64) {
 	if !m.Info().Spindown {
 		return
 	}
-	m.turn <- struct{}{}
-	defer func() { <-m.turn }()
-	if last := m.last.Load(); last != nil {
+	m.measuring <- struct{}{}
+	defer func() { <-m.measuring }()
+	if last := m.sample.Load(); last != nil {
 		now := *last
 		now.Avail -= n
 		now.Used += n
-		m.last.Store(&now)
+		m.sample.Store(&now)
 	}
 }
 
-// SetCounts says how to learn whether a drive can be relied on to have what is recorded on it. Call
-// it before the set is used.
-func (s *DriveSet) SetCounts(counts func(id fsapi.DriveID) bool) { s.counts = counts }
+// SetReconciled sets the function behind Reconciled. Call it before the set is used.
+func (s *DriveSet) SetReconciled(reconciled func(id fsapi.DriveID) bool) { s.reconciled = reconciled }
 
-// Counts is false for a drive that may lack what is recorded on it, though it answers: no other
-// copy may be given up for those (D17).
-func (s *DriveSet) Counts(id fsapi.DriveID) bool { return s.counts == nil || s.counts(id) }
+// Reconciled returns false for a drive that responds but may have been rolled back, and so may lack recorded parts. No
+// other copy may be deleted on the strength of those parts (D17).
+func (s *DriveSet) Reconciled(id fsapi.DriveID) bool { return s.reconciled == nil || s.reconciled(id) }

@@ -10,106 +10,104 @@ import (
 
 type slabBuf = slab.Buf
 
-// run takes items through: id, duplicate, compression; then, in their turn,
-// their places; then their seals.
-func (b *Batch) run(r run) {
+// processGroup hashes, deduplicates and compresses a group's chunks, assigns their locations once the previous group has its own,
+// and seals them. Only the middle step is serialized, so frames are stored in the order in which they were added.
+func (b *Batch) processGroup(r chunkGroup) {
 	for _, it := range r.items {
-		if b.failed() == nil {
-			if err := b.encode(it); err != nil {
+		if b.firstError() == nil {
+			if err := b.encodeChunk(it); err != nil {
 				b.fail(err)
 			}
 		}
 	}
-	if r.turn != nil {
-		<-r.turn
+	if r.prevPlaced != nil {
+		<-r.prevPlaced
 	}
 	for _, it := range r.items {
-		if b.failed() != nil {
+		if b.firstError() != nil {
 			break
 		}
-		if s := b.out.place(it); s != nil {
-			b.out.open = append(b.out.open, sealing{s, it})
+		if s := b.out.placeChunk(it); s != nil {
+			b.out.unsealed = append(b.out.unsealed, sealJob{s, it})
 		}
 	}
-	open := b.out.open
-	b.out.open = nil
-	close(r.next)
+	open := b.out.unsealed
+	b.out.unsealed = nil
+	close(r.placed)
 	b.sealAll(open)
 	for _, it := range r.items {
-		b.release(it)
+		b.releaseScratch(it)
 	}
 }
 
-// sealing is an item that has its slot.
-type sealing struct {
-	s  *slot
-	it *item
+// sealJob is a chunk that has a slot and is not sealed yet.
+type sealJob struct {
+	s  *frameSlot
+	it *pendingChunk
 }
 
-func (b *Batch) sealAll(list []sealing) {
+func (b *Batch) sealAll(list []sealJob) {
 	for _, l := range list {
-		b.compute(func() { l.s.seal(l.it) })
+		b.withCPU(func() { l.s.seal(l.it) })
 	}
 }
 
-// compute runs fn when a processor is free for it.
-func (b *Batch) compute(fn func()) {
+// withCPU runs fn while holding one of the store's CPU tokens.
+func (b *Batch) withCPU(fn func()) {
 	b.st.cpu <- struct{}{}
 	fn()
 	<-b.st.cpu
 }
 
-// release gives back an item's scratch space.
-func (b *Batch) release(it *item) {
+func (b *Batch) releaseScratch(it *pendingChunk) {
 	b.st.pool.Put(it.scratch)
 	it.scratch = nil
 }
 
-// encode finds an item's id and whether it is stored already, and compresses it
-// if not.
-func (b *Batch) encode(it *item) error {
+// encodeChunk hashes a chunk, and compresses it unless it is a duplicate.
+func (b *Batch) encodeChunk(it *pendingChunk) error {
 	if !it.hashed {
 		var id fsapi.ChunkID
-		b.compute(func() { id = b.hash.sum(it.data) })
-		if it.known && id != it.id {
+		b.withCPU(func() { id = b.hash.sum(it.data) })
+		if it.verifyID && id != it.id {
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
 		}
 		it.id = id
 	}
-	if b.claim(it) || it.stored {
+	if b.dedupWithinBatch(it) || it.stored {
 		return nil
 	}
 	if b.size.Load() > int64(b.st.o.JournalMax) {
-		if err := b.lookup(it); err != nil || it.stored {
+		if err := b.dedupAgainstIndex(it); err != nil || it.stored {
 			return err
 		}
 	}
-	b.compute(func() { b.compress(it) })
+	b.withCPU(func() { b.compress(it) })
 	return nil
 }
 
-// claim reports whether another item of the batch stores the same chunk.
-func (b *Batch) claim(it *item) bool {
+// dedupWithinBatch reports whether another chunk of the batch has the same id. If not, this one will store it.
+func (b *Batch) dedupWithinBatch(it *pendingChunk) bool {
 	b.mu.Lock()
-	if f := b.first[it.id]; f != nil {
-		it.same = f
+	if f := b.firstByID[it.id]; f != nil {
+		it.duplicateOf = f
 	} else {
-		b.first[it.id] = it
+		b.firstByID[it.id] = it
 	}
 	b.mu.Unlock()
-	if it.same != nil {
+	if it.duplicateOf != nil {
 		b.countDup(it)
 	}
-	return it.same != nil
+	return it.duplicateOf != nil
 }
 
-// lookup finds out, once, whether an item's chunk is stored already, and whether its record must move to
-// the item's frame. It may wait for drives, so the caller must not hold a processor.
-func (b *Batch) lookup(it *item) error {
-	if it.fresh {
+// dedupAgainstIndex checks, once, whether a chunk is already stored, or whether its record must move to the new frame.
+// It may wait for drives, so the caller must not hold a CPU token.
+func (b *Batch) dedupAgainstIndex(it *pendingChunk) error {
+	if it.skipLookup {
 		return nil
 	}
-	it.fresh = true
+	it.skipLookup = true
 	dup, found, err := b.dedup.Find(b.ctx, it.id)
 	switch {
 	case err != nil || !found:
@@ -117,21 +115,20 @@ func (b *Batch) lookup(it *item) error {
 	case int(dup.Len) != len(it.data):
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes, its id was made of %d: run fsck", it.id, b.vol, dup.Len, len(it.data))
 	case !dup.Reusable:
-		it.from, it.had = dup.Loc, dup.Want
-	case !it.always:
+		it.oldLoc, it.oldCopies = dup.Loc, dup.Want
+	case !it.storeDuplicate:
 		it.loc, it.stored = dup.Loc, true
 		b.countDup(it)
 	}
 	return nil
 }
 
-func (b *Batch) countDup(it *item) {
+func (b *Batch) countDup(it *pendingChunk) {
 	b.st.stats.bytesDup.Add(uint64(len(it.data)))
 }
 
-// compress sets an item's body, which is its data where compression does not
-// pay.
-func (b *Batch) compress(it *item) {
+// compress sets a chunk's body, which is its data if compression saves too little.
+func (b *Batch) compress(it *pendingChunk) {
 	n := b.comp.Bound(len(it.data))
 	if n == 0 {
 		it.body, it.codec = it.data, frame.CodecNone
@@ -140,44 +137,42 @@ func (b *Batch) compress(it *item) {
 	it.scratch = b.st.pool.Get(n)
 	it.body, it.codec = b.comp.Compress(it.scratch.B, it.data)
 	if it.codec == frame.CodecNone {
-		b.release(it)
+		b.releaseScratch(it)
 	}
 }
 
-// keep lets an item's body outlive its scratch space.
-func (b *Batch) keep(it *item) {
+// detachBody copies a chunk's body out of its scratch buffer and frees that.
+func (b *Batch) detachBody(it *pendingChunk) {
 	if it.scratch != nil {
 		it.body = bytes.Clone(it.body)
-		b.release(it)
+		b.releaseScratch(it)
 	}
 }
 
-// header is an item's frame header at a place.
-func (b *Batch) header(it *item, seg fsapi.SegmentID, index uint32) frame.Header {
+func (b *Batch) frameHeader(it *pendingChunk, seg fsapi.SegmentID, index uint32) frame.Header {
 	return frame.Header{
 		Codec: it.codec, Volume: b.vol, Key: b.version, Index: index,
 		Len: uint32(len(it.data)), Segment: seg, Chunk: it.id,
 	}
 }
 
-// frameSize is the length of an item's frame in bytes.
-func (b *Batch) frameSize(it *item) int {
+// frameSize returns the length of a compressed chunk's frame in bytes.
+func (b *Batch) frameSize(it *pendingChunk) int {
 	return frame.HeaderSize + len(it.body) + frame.Overhead(b.cipher)
 }
 
-// mostSize is the length that an item's frame has at most, in bytes.
-func (b *Batch) mostSize(it *item) int64 {
+// maxFrameSize returns the frame's length in bytes if the chunk does not compress.
+func (b *Batch) maxFrameSize(it *pendingChunk) int64 {
 	return int64(frame.HeaderSize + len(it.data) + frame.Overhead(b.cipher))
 }
 
-// sealed counts a frame.
-func (b *Batch) sealed(n int) {
+func (b *Batch) countSealed(n int) {
 	b.st.stats.bytesSealed.Add(uint64(n))
 }
 
-// sealJournal makes a frame that travels in the metadata log.
-func (b *Batch) sealJournal(it *item) ([]byte, error) {
-	loc, err := b.st.journal.place(b.frameSize(it))
+// sealJournal seals a chunk as a frame that is stored in the metadata.
+func (b *Batch) sealJournal(it *pendingChunk) ([]byte, error) {
+	loc, err := b.st.journal.nextLocation(b.frameSize(it))
 	if err != nil {
 		return nil, err
 	}
@@ -186,18 +181,18 @@ func (b *Batch) sealJournal(it *item) ([]byte, error) {
 		return nil, err
 	}
 	data := make([]byte, loc.Length)
-	h := b.header(it, loc.Segment, loc.Offset)
+	h := b.frameHeader(it, loc.Segment, loc.Offset)
 	k.Seal(data, &h, it.body)
 	it.loc = loc
-	b.sealed(len(data))
+	b.countSealed(len(data))
 	return data, nil
 }
 
-// inline makes an item an inline frame if that is small enough.
-func (b *Batch) inline(it *item) (bool, error) {
+// tryInline seals a chunk as an inline frame if that fits Options.InlineMax.
+func (b *Batch) tryInline(it *pendingChunk) (bool, error) {
 	it.id = b.hash.sum(it.data)
 	b.compress(it)
-	defer b.release(it)
+	defer b.releaseScratch(it)
 	if b.frameSize(it) > b.st.o.InlineMax {
 		it.body = nil
 		return false, nil

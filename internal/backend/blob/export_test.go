@@ -18,6 +18,6 @@ func OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID, keys Ke
 	if err != nil {
 		return nil, err
 	}
-	s := parts{o: Options{Keys: keys}, codecs: codecs, pool: &slab.Pool{}}
+	s := partIO{o: Options{Keys: keys}, codecs: codecs, pool: &slab.Pool{}}
 	return s.OpenSegment(ctx, d, id)
 }

@@ -17,10 +17,9 @@ import (
 // maxMoves is how often a chunk may move while it is being read.
 const maxMoves = 8
 
-// fetch fills out with a chunk's plaintext from where its extent's hint says,
-// and from where its record says if that fails: the segment may have gone
-// since (D4's delay covers only those who are reading already).
-func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, out []byte) error {
+// fetchChunk fills out with a chunk's verified plaintext (D8). It tries the extent's location hint, then the location in the
+// chunk's record: the segment may have been compacted, and D4's delay protects only reads that have already begun.
+func (s *Store) fetchChunk(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, out []byte) error {
 	loc := ext.Loc
 	var first error
 	for moves := 0; moves < maxMoves; {
@@ -37,13 +36,13 @@ func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent
 			return first
 		case e != nil:
 			return fsapi.Wrap(fsapi.KindOf(e), e, "find chunk "+ext.Chunk.String())
-		case c.Loc == loc && !loc.Segment.IsJournal() && s.await(ctx, loc.Segment): // only now: the chunk may have been stored again
+		case c.Loc == loc && !loc.Segment.IsJournal() && s.awaitDrives(ctx, loc.Segment): // wait only now: the chunk may have been stored again
 			first = nil
 			continue
 		case c.Loc == loc && errors.Is(first, fsapi.NotExist) && !errors.Is(first, ErrNoKey):
-			return unreadable(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", ext.Chunk, loc.Segment, first))
+			return unreadableError(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", ext.Chunk, loc.Segment, first))
 		case c.Loc == loc:
-			return unreadable(loc, first)
+			return unreadableError(loc, first)
 		}
 		loc = c.Loc
 		moves++
@@ -51,9 +50,9 @@ func (s *Store) fetch(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent
 	return first
 }
 
-// unreadable is the error for a chunk that no copy could supply. A missing drive becomes
-// fsapi.IO: doors would answer fsapi.NoDevice with ENXIO, or as a bad request.
-func unreadable(loc fsapi.Location, err error) error {
+// unreadableError returns the error for a chunk that no copy could supply. A missing drive becomes fsapi.IO: doors
+// would report fsapi.NoDevice as ENXIO or as a bad request.
+func unreadableError(loc fsapi.Location, err error) error {
 	kind := fsapi.KindOf(err)
 	switch {
 	case loc.Segment.IsJournal() || errors.Is(err, ErrNoKey):
@@ -66,33 +65,33 @@ func unreadable(loc fsapi.Location, err error) error {
 	return fsapi.Wrap(kind, err, "the data is lost unless a drive comes back: no copy can be read ('strake status' names missing drives, 'strake fsck --online' the affected files)")
 }
 
-// fetchAt reads a frame at one place.
+// fetchAt reads and decodes the frame at loc.
 func (s *Store) fetchAt(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, loc fsapi.Location, out []byte) error {
-	w := want{vol, loc.Segment, ext.Chunk, ext.ChunkLen}
+	w := expectedFrame{vol, loc.Segment, ext.Chunk, ext.ChunkLen}
 	if loc.Segment.IsJournal() {
 		data, err := s.o.Index.JournalFrame(ctx, vol, loc)
 		if err != nil {
 			return err
 		}
-		if err = s.decode(data, w, out); err != nil {
+		if err = s.decodeFrame(data, w, out); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in journal frame %v/%d", ext.Chunk, loc.Segment, loc.Offset))
 		}
 		return nil
 	}
 	err := s.fetchCopies(ctx, loc, w, out)
 	if err != nil && ctx.Err() == nil {
-		s.places.drop(loc.Segment) // the copies may have moved since they were remembered
+		s.locations.invalidate(loc.Segment) // the cached locations may be stale
 		err = s.fetchCopies(ctx, loc, w, out)
 	}
 	return err
 }
 
-// await reports whether a drive came that holds some of a segment and was away.
-func (s *Store) await(ctx context.Context, id fsapi.SegmentID) bool {
+// awaitDrives waits for a detached drive of a segment, and reports whether one was attached.
+func (s *Store) awaitDrives(ctx context.Context, id fsapi.SegmentID) bool {
 	if s.o.Await == nil {
 		return false
 	}
-	at, err := s.whereIs(ctx, id)
+	at, err := s.lookupSegment(ctx, id)
 	if err != nil {
 		return false
 	}
@@ -107,9 +106,9 @@ func (s *Store) await(ctx context.Context, id fsapi.SegmentID) bool {
 	return len(gone) > 0 && s.o.Await(ctx, gone)
 }
 
-// fetchCopies tries the copies of a segment in turn, and reports what was bad.
-func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w want, out []byte) error {
-	at, err := s.whereIs(ctx, loc.Segment)
+// fetchCopies tries a segment's sources in order, and reports the bad parts.
+func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w expectedFrame, out []byte) error {
+	at, err := s.lookupSegment(ctx, loc.Segment)
 	if err != nil {
 		return err
 	}
@@ -122,7 +121,7 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w want, out
 		}
 		bad = append(bad, src.faults()...)
 		if err == nil {
-			s.report(bad, true)
+			s.reportBadParts(bad, true)
 			return nil
 		}
 		if first == nil {
@@ -132,33 +131,33 @@ func (s *Store) fetchCopies(ctx context.Context, loc fsapi.Location, w want, out
 	if first == nil {
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: segment %v has no copies on record: run fsck", w.chunk, loc.Segment)
 	}
-	s.report(bad, false)
+	s.reportBadParts(bad, false)
 	return first
 }
 
 // fetchFrom reads a frame from one source. The error names chunk, segment and
 // drive.
-func (s *Store) fetchFrom(ctx context.Context, src source, loc fsapi.Location, w want, out []byte) error {
-	if loc.Length >= directMin && s.isNear(src) {
-		if lent, err := s.fetchLent(ctx, src, loc, w, out); lent {
+func (s *Store) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Location, w expectedFrame, out []byte) error {
+	if loc.Length >= minUncachedRead && s.isLocalReplica(src) {
+		if lent, err := s.fetchZeroCopy(ctx, src, loc, w, out); lent {
 			return err
 		}
 	}
 	sealed := s.pool.Get(int(loc.Length))
 	defer s.pool.Put(sealed)
 	if src.cost().bucket {
-		s.kept.earn(len(sealed.B))
+		s.bucketBlocks.repay(len(sealed.B))
 		// A kept frame that is bad is read again: the drive may have been repaired since.
-		if s.kept.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) && s.decode(sealed.B, w, out) == nil {
+		if s.bucketBlocks.read(ctx, loc.Segment, int64(loc.Offset), sealed.B) && s.decodeFrame(sealed.B, w, out) == nil {
 			return nil
 		}
 	}
 	err := src.readAt(ctx, int64(loc.Offset), sealed.B)
 	if err == nil {
-		if err = s.decode(sealed.B, w, out); err == nil {
+		if err = s.decodeFrame(sealed.B, w, out); err == nil {
 			return nil
 		}
-		src.fail(err)
+		src.markBad(err)
 	}
 	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("chunk %v in %v", w.chunk, src))
 }
@@ -175,41 +174,39 @@ func readFull(ctx context.Context, d drive.Drive, name string, off int64, p []by
 	return err
 }
 
-// maxPlaces bounds the segments whose copies are remembered.
-const maxPlaces = 8192
+const maxCachedLocations = 8192
 
-// where is what is remembered of a segment. Only decrypts is changed.
-type where struct {
-	size   int64
-	want   []fsapi.CopySpec
-	copies []fsapi.CopyPlace // the nearest first
-	told   bool              // by Learn: the index does not have it
+// segmentLocation is the cached part of a segment's record. It is immutable, except for decrypts.
+type segmentLocation struct {
+	size       int64
+	want       []fsapi.CopySpec
+	copies     []fsapi.CopyPlace // hottest tier first
+	fromLeader bool              // set by Learn: the local index does not have it
 
-	decrypts atomic.Bool // see Store.decrypts
+	decrypts atomic.Bool // see Store.canDecrypt
 }
 
-// places remembers where segments are. Safe for concurrent use.
-type places struct {
+// locationCache caches where segments are stored, with random eviction. Safe for concurrent use.
+type locationCache struct {
 	mu sync.Mutex
-	m  map[fsapi.SegmentID]*where // guarded by mu
+	m  map[fsapi.SegmentID]*segmentLocation // guarded by mu
 }
 
-// drop forgets a segment, unless only the next Learn can say more.
-func (p *places) drop(id fsapi.SegmentID) {
+// invalidate removes an entry, unless it came from Learn and so cannot be reloaded.
+func (p *locationCache) invalidate(id fsapi.SegmentID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if at := p.m[id]; at != nil && !at.told {
+	if at := p.m[id]; at != nil && !at.fromLeader {
 		delete(p.m, id)
 	}
 }
 
-// Forget makes the next read ask the index where a segment's copies are: call
-// it when they have changed.
-func (s *Store) Forget(id fsapi.SegmentID) { s.places.drop(id) }
+// Forget invalidates the cached locations of a segment's copies. Call it after changing them.
+func (s *Store) Forget(id fsapi.SegmentID) { s.locations.invalidate(id) }
 
-// whereIs says where the copies of a segment are.
-func (s *Store) whereIs(ctx context.Context, id fsapi.SegmentID) (*where, error) {
-	p := &s.places
+// lookupSegment returns a segment's location from the cache or the index.
+func (s *Store) lookupSegment(ctx context.Context, id fsapi.SegmentID) (*segmentLocation, error) {
+	p := &s.locations
 	p.mu.Lock()
 	at := p.m[id]
 	p.mu.Unlock()
@@ -220,16 +217,15 @@ func (s *Store) whereIs(ctx context.Context, id fsapi.SegmentID) (*where, error)
 	if err != nil {
 		return nil, err
 	}
-	at = whereOf(&seg)
+	at = locationOf(&seg)
 	p.put(id, at)
 	return at, nil
 }
 
-// put remembers a segment.
-func (p *places) put(id fsapi.SegmentID, at *where) {
+func (p *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.m) >= maxPlaces && p.m[id] == nil {
+	if len(p.m) >= maxCachedLocations && p.m[id] == nil {
 		for old := range p.m {
 			delete(p.m, old)
 			break
@@ -238,8 +234,8 @@ func (p *places) put(id fsapi.SegmentID, at *where) {
 	p.m[id] = at
 }
 
-func whereOf(seg *fsapi.Segment) *where {
-	at := &where{size: seg.Size, want: seg.Want, copies: fsapi.CloneCopies(seg.Copies)}
+func locationOf(seg *fsapi.Segment) *segmentLocation {
+	at := &segmentLocation{size: seg.Size, want: seg.Want, copies: fsapi.CloneCopies(seg.Copies)}
 	slices.SortStableFunc(at.copies, func(a, b fsapi.CopyPlace) int {
 		if c := cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)); c != 0 {
 			return c

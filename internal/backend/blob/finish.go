@@ -9,12 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Finish makes everything durable on its copies, or returns journal frames and
-// inline extents that become durable with the caller's transaction. After an
-// error nothing may be recorded; what was written is swept later. The result's
-// slices belong to the caller. The batch is done either way.
+// Finish makes the batch's segments durable (D1), or returns journal frames and inline extents that become durable with
+// the caller's transaction. After an error the caller must record nothing; the orphan sweep removes what was written.
+// The caller owns the result. The batch is finished either way.
 func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.Stored, error) {
-	if err := b.ready(ctx); err != nil {
+	if err := b.checkOpen(ctx); err != nil {
 		b.Abort()
 		return nil, err
 	}
@@ -26,39 +25,38 @@ func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.Stored, error) {
 		mode = Segment
 	}
 	st := &fsapi.Stored{}
-	if err := b.settle(mode, st); err != nil {
+	if err := b.flushOutput(mode, st); err != nil {
 		b.fail(err)
 		if e := ctx.Err(); e != nil {
 			err = fsapi.Wrap(fsapi.KindOf(e), e, "store data")
 		}
 		return nil, err
 	}
-	b.out.kept = true
-	b.collect(st)
+	b.out.returned = true
+	b.buildResult(st)
 	return st, nil
 }
 
-// drain runs the deferred items and waits for those under way.
+// drain processes the deferred chunks and waits for the groups in flight.
 func (b *Batch) drain() {
 	if len(b.deferred) > 0 {
-		b.run(b.takeDeferred())
+		b.processGroup(b.takeDeferred())
 	}
 	b.wg.Wait()
 }
 
-// settle sends what is staged to the journal or to a segment, and waits for
-// all segments.
-func (b *Batch) settle(mode Mode, st *fsapi.Stored) error {
-	if err := b.failed(); err != nil {
+// flushOutput sends the staged chunks to the journal or to a segment, and waits for all segments.
+func (b *Batch) flushOutput(mode Mode, st *fsapi.Stored) error {
+	if err := b.firstError(); err != nil {
 		return err
 	}
 	if b.out.cur == nil && mode == Auto {
-		return b.toJournal(st)
+		return b.journalStaged(st)
 	}
-	if err := b.out.unstage(); err != nil {
+	if err := b.out.spillStaged(); err != nil {
 		return err
 	}
-	if err := b.out.close(); err != nil {
+	if err := b.out.closeSegment(); err != nil {
 		return err
 	}
 	for i, w := range b.out.segs {
@@ -67,31 +65,30 @@ func (b *Batch) settle(mode Mode, st *fsapi.Stored) error {
 			err = lostParity(w)
 		}
 		if err != nil {
-			if w, err = b.rewrite(w, err); err != nil {
+			if w, err = b.retrySegment(w, err); err != nil {
 				return err
 			}
 			b.out.segs[i] = w
 		}
 		seg := w.record()
-		b.honour(w, &seg)
+		b.preserveRedundancy(w, &seg)
 		st.Segments = append(st.Segments, seg)
 	}
 	return nil
 }
 
-// honour makes what was acknowledged before, and moves to a new segment since it
-// is shared now, as safe there as it was acknowledged with: what the batch itself
-// must write may be less. Where that cannot be it is owed, as the rest is: what
-// must be written for another file does not fail this one.
-func (b *Batch) honour(w *segWriter, seg *fsapi.Segment) {
-	for _, had := range w.had {
+// preserveRedundancy writes further parts if chunks of other files moved into this segment, so that they stay as safe
+// as when they were acknowledged: this batch's policy may require less. If that fails the parts stay pending, because
+// another file's policy must not fail this write.
+func (b *Batch) preserveRedundancy(w *segWriter, seg *fsapi.Segment) {
+	for _, had := range w.oldCopies {
 		i := slices.IndexFunc(seg.Want, func(c fsapi.CopySpec) bool { return c.Tier == had.Tier })
-		if i < 0 || honoured(seg, w.had) {
+		if i < 0 || meetsMinimum(seg, w.oldCopies) {
 			return
 		}
 		added, err := b.st.FillCopy(b.ctx, seg, seg.Want[i], nil)
 		if err != nil {
-			b.st.o.Log.Warn("data that another file shares is less safe than that file asks until what is owed is written", "segment", seg.ID, "err", err)
+			b.st.o.Log.Warn("deduplicated data has less redundancy than another file's policy requires until its pending copies are written", "segment", seg.ID, "err", err)
 		}
 		if added.Count() > 0 {
 			addParts(seg, seg.Want[i], added)
@@ -99,9 +96,8 @@ func (b *Batch) honour(w *segWriter, seg *fsapi.Segment) {
 	}
 }
 
-// honoured reports whether a segment is as safe as writing one of the wanted
-// copies makes it.
-func honoured(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
+// meetsMinimum reports whether a segment tolerates as many drive failures as the write minimum of one of the wanted copies.
+func meetsMinimum(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		spare := c.Count() - max(1, c.K)
@@ -112,7 +108,7 @@ func honoured(seg *fsapi.Segment, want []fsapi.CopySpec) bool {
 	return len(want) == 0
 }
 
-// addParts puts what FillCopy wrote into the record that it was given.
+// addParts merges the result of FillCopy into seg.
 func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) {
 	c := seg.Copy(spec)
 	switch {
@@ -129,10 +125,10 @@ func addParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) {
 	}
 }
 
-func (b *Batch) toJournal(st *fsapi.Stored) error {
+func (b *Batch) journalStaged(st *fsapi.Stored) error {
 	for _, it := range b.out.staged {
-		it.always = true // the transaction drops the frame of a reusable duplicate, and needs no retry after a sweep
-		if err := b.lookup(it); err != nil {
+		it.storeDuplicate = true // the transaction drops the frame of a reusable duplicate, and needs no retry after a sweep
+		if err := b.dedupAgainstIndex(it); err != nil {
 			return err
 		}
 		data, err := b.sealJournal(it)
@@ -140,19 +136,18 @@ func (b *Batch) toJournal(st *fsapi.Stored) error {
 			return err
 		}
 		st.Journal = append(st.Journal, fsapi.JournalFrame{Loc: it.loc, Data: data, Want: b.class.Copies, Ino: it.ino, Off: it.off})
-		b.st.journalled(len(data))
+		b.st.countJournalBytes(len(data))
 	}
 	return nil
 }
 
-// rewrite writes the chunks of a failed segment again, once, as a new segment
-// with a new id, without the drives that failed.
-func (b *Batch) rewrite(old *segWriter, cause error) (*segWriter, error) {
+// retrySegment writes the chunks of a failed segment once more, under a new id and without the drives that failed.
+func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 	if b.ctx.Err() != nil || errors.Is(cause, fsapi.Fenced) {
 		return nil, cause
 	}
 	var bad []fsapi.DriveID
-	for _, r := range old.reps {
+	for _, r := range old.parts {
 		if r != nil && r.err != nil {
 			bad = append(bad, r.d.Info().ID)
 		}
@@ -165,7 +160,7 @@ func (b *Batch) rewrite(old *segWriter, cause error) (*segWriter, error) {
 	for _, it := range old.items {
 		b.compress(it)
 		w.reserve(it, b.frameSize(it)).seal(it)
-		b.release(it)
+		b.releaseScratch(it)
 	}
 	if err = w.close(); err == nil {
 		err = w.wait()
@@ -173,36 +168,35 @@ func (b *Batch) rewrite(old *segWriter, cause error) (*segWriter, error) {
 	if err != nil {
 		return nil, errors.Join(cause, err)
 	}
-	b.discard(b.ctx, old)
+	b.discardSegment(b.ctx, old)
 	return w, nil
 }
 
-// discard deletes what a failed segment left on the drives that did commit it.
-// What cannot be deleted is an orphan, swept later.
-func (b *Batch) discard(ctx context.Context, w *segWriter) {
-	for i, r := range w.reps {
+// discardSegment deletes the committed parts of a failed segment. Any that remain are left to the orphan sweep.
+func (b *Batch) discardSegment(ctx context.Context, w *segWriter) {
+	for i, r := range w.parts {
 		if r != nil && r.err == nil {
 			if err := r.d.Delete(ctx, blobName(w.id, w.to.spec.K > 0, i)); err != nil && !errors.Is(err, fsapi.NotExist) {
-				b.st.o.Log.Info("a replica without a record is left to the sweep", "segment", w.id, "err", err)
+				b.st.o.Log.Info("cannot delete an unrecorded replica; the orphan sweep will remove it", "segment", w.id, "err", err)
 			}
 		}
 	}
 }
 
-// collect lists chunks and extents in the order in which they were added.
-func (b *Batch) collect(st *fsapi.Stored) {
+// buildResult lists chunks and extents in the order in which they were added.
+func (b *Batch) buildResult(st *fsapi.Stored) {
 	for _, it := range b.items {
 		loc := it.loc
 		switch {
-		case it.same != nil:
-			loc = it.same.loc
+		case it.duplicateOf != nil:
+			loc = it.duplicateOf.loc
 		case it.inline == nil && !it.stored:
 			st.Chunks = append(st.Chunks, fsapi.Chunk{ID: it.id, Len: uint32(len(it.data)), Loc: loc})
-			if !it.from.IsZero() {
-				st.Moves = append(st.Moves, fsapi.Moved{Chunk: it.id, From: it.from, To: loc})
+			if !it.oldLoc.IsZero() {
+				st.Moves = append(st.Moves, fsapi.Moved{Chunk: it.id, From: it.oldLoc, To: loc})
 			}
 		}
-		if it.bare {
+		if it.noExtent {
 			continue
 		}
 		e := fsapi.FileExtent{Ino: it.ino, Extent: fsapi.Extent{
@@ -216,8 +210,7 @@ func (b *Batch) collect(st *fsapi.Stored) {
 	}
 }
 
-// Abort drops what was added. It may be called after Finish, and does nothing
-// then.
+// Abort discards the batch. After Finish it does nothing.
 func (b *Batch) Abort() {
 	if b.done {
 		return
@@ -234,11 +227,11 @@ func (b *Batch) Abort() {
 		w.abort()
 		w.wg.Wait()
 	}
-	if !b.out.kept && errors.Is(b.failed(), fsapi.NoSpace) {
+	if !b.out.returned && errors.Is(b.firstError(), fsapi.NoSpace) {
 		b.discardAll()
 	}
 	for _, it := range b.items {
-		b.release(it)
+		b.releaseScratch(it)
 	}
 }
 
@@ -251,6 +244,6 @@ func (b *Batch) discardAll() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), discardTimeout)
 	defer cancel()
 	for _, w := range b.out.segs {
-		b.discard(ctx, w)
+		b.discardSegment(ctx, w)
 	}
 }

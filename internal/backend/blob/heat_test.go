@@ -47,7 +47,7 @@ func TestCountingReadsAllocatesNothing(t *testing.T) {
 // make room are told.
 func TestNoRoomIsTold(t *testing.T) {
 	var told []string
-	r := newRig(t, fsapi.CipherAES256GCM, 2, func(o *blob.Options) { o.NoRoom = func(tier string) { told = append(told, tier) } })
+	r := newRig(t, fsapi.CipherAES256GCM, 2, func(o *blob.Options) { o.OnTierFull = func(tier string) { told = append(told, tier) } })
 	r.drives[0].SetAvail(1000)
 	r.drives[1].With("cold", "far")
 	c := class(1, "none", cdc)

@@ -29,38 +29,36 @@ func newHasher(key []byte) *hasher {
 	return h
 }
 
-// sum is the id of a chunk.
+// sum returns the id of a chunk.
 func (h *hasher) sum(data []byte) fsapi.ChunkID {
 	m := h.pool.Get().(hash.Hash)
 	m.Reset()
-	write(m, data)
+	hashWithPrefetch(m, data)
 	var id fsapi.ChunkID
 	m.Sum(id[:0])
 	h.pool.Put(m)
 	return id
 }
 
-// fetchSize is how much of a chunk is brought near before it is hashed: what the
-// nearest cache holds.
-const fetchSize = 16 << 10
+// cpuPrefetchBytes is how much data is prefetched before it is hashed. It fits the L1 cache.
+const cpuPrefetchBytes = 16 << 10
 
-// write is m.Write of data that no cache holds. SHA-256 takes one cache line after
-// the other and waits for each: memory is read faster ahead of it, many lines at a
-// time.
-func write(m hash.Hash, data []byte) {
+// hashWithPrefetch is m.Write for data that is not in the CPU cache. SHA-256 would stall on each cache line; touching
+// the lines first loads many in parallel.
+func hashWithPrefetch(m hash.Hash, data []byte) {
 	for len(data) > 0 {
-		k := min(len(data), fetchSize)
-		_ = touch(data[:k])
+		k := min(len(data), cpuPrefetchBytes)
+		_ = touchCacheLines(data[:k])
 		_, _ = m.Write(data[:k])
 		data = data[k:]
 	}
 }
 
 // touch reads a byte of each cache line. It is not inlined, or the compiler would
-// see that nobody wants the sum.
+// remove the loads, whose result is unused.
 //
 //go:noinline
-func touch(p []byte) (sum byte) {
+func touchCacheLines(p []byte) (sum byte) {
 	for i := 0; i < len(p); i += 64 {
 		sum += p[i]
 	}

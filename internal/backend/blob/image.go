@@ -13,31 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// image is a whole segment in memory: what shards are made from, and what is
-// copied to other drives.
-type image struct {
-	st     *parts
+// segmentImage is a whole segment in memory, to be erasure-coded or copied. Its buffers never return to the pool while
+// a drive may still read them.
+type segmentImage struct {
+	st     *partIO
 	blocks []imageBlock
 	size   int64
-	end    func()       // after the memory was given back
-	lent   atomic.Int32 // blocks that writers of drives may be reading
+	onFree func()
+	inUse  atomic.Int32 // blocks that drive writers may be reading
 }
 
 // imageBlock is a piece of an image.
 type imageBlock struct {
 	off int64
 	buf *slab.Buf
-	n   int // bytes of buf that count
+	n   int // valid bytes of buf
 }
 
-// append takes a buffer of which n bytes are the segment's next.
-func (m *image) append(buf *slab.Buf, n int) {
+// append takes ownership of a buffer with the segment's next n bytes.
+func (m *segmentImage) append(buf *slab.Buf, n int) {
 	m.blocks = append(m.blocks, imageBlock{m.size, buf, n})
 	m.size += int64(n)
 }
 
-// ReadAt is io.ReaderAt's.
-func (m *image) ReadAt(p []byte, off int64) (n int, err error) {
+// ReadAt implements io.ReaderAt.
+func (m *segmentImage) ReadAt(p []byte, off int64) (n int, err error) {
 	i, found := slices.BinarySearchFunc(m.blocks, off, func(b imageBlock, off int64) int { return int(b.off - off) })
 	if !found {
 		i--
@@ -52,41 +52,40 @@ func (m *image) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// write writes the image to a drive, which reads the image's own memory.
-func (m *image) write(w drive.Writer) error {
+// writeTo writes the image to a drive without copying it.
+func (m *segmentImage) writeTo(w drive.Writer) error {
 	for _, b := range m.blocks {
-		m.lent.Add(1)
-		if err := drive.Give(w, b.buf.B[:b.n], func() { m.lent.Add(-1) }); err != nil {
+		m.inUse.Add(1)
+		if err := drive.Give(w, b.buf.B[:b.n], func() { m.inUse.Add(-1) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// free gives the memory back, unless a call that was left behind may be reading it.
-func (m *image) free() {
-	if m.lent.Load() == 0 {
+// free returns the buffers to the pool, unless an abandoned drive call may still read them.
+func (m *segmentImage) free() {
+	if m.inUse.Load() == 0 {
 		for _, b := range m.blocks {
 			m.st.pool.Put(b.buf)
 		}
 	}
 	m.blocks = nil
-	m.end()
+	m.onFree()
 }
 
-// newImage is an image for a segment that exists, of size bytes: there are few at a time. A segment that
-// was written with more memory counts as several. Free it.
-func (s *parts) newImage(ctx context.Context, size int64) (*image, error) {
+// newImage waits for memory for a segment of size bytes (see Options.Images). A segment larger than
+// Options.SegmentBytes counts as several. The caller must free the image.
+func (s *partIO) newImage(ctx context.Context, size int64) (*segmentImage, error) {
 	n := max(1, min(size/max(s.o.SegmentBytes, 1), int64(s.o.Images)))
 	if err := s.images.Acquire(ctx, n); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
 	}
-	return &image{st: s, end: func() { s.images.Release(n) }}, nil
+	return &segmentImage{st: s, onFree: func() { s.images.Release(n) }}, nil
 }
 
-// fill reads a segment of size bytes into the image, by read, which may be
-// called concurrently.
-func (m *image) fill(size int64, read func(off int64, p []byte) error) error {
+// fill loads size bytes into the image with concurrent calls of read.
+func (m *segmentImage) fill(size int64, read func(off int64, p []byte) error) error {
 	for m.size < size {
 		n := int(min(size-m.size, blockSize))
 		m.append(m.st.pool.Get(n), n)

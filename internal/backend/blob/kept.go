@@ -12,39 +12,38 @@ import (
 )
 
 const (
-	// keptBytes is the size of a kept block. One begins every keptStride bytes of a segment: they
-	// overlap, so that a small frame ends in the block in which it begins.
-	keptBytes  = 5 << 20
-	keptStride = keptBytes - 256<<10
-	// keptCache is the smallest cache that keeps blocks: in less, they would push out what was read ahead.
-	keptCache = 32 << 20
+	// A cached block begins every bucketBlockStride bytes of a segment. Blocks overlap, so that a small frame ends in
+	// the block in which it begins.
+	bucketBlockBytes  = 5 << 20
+	bucketBlockStride = bucketBlockBytes - 256<<10
+	// minCacheForBlocks is the smallest chunk cache that takes blocks. In a smaller one they would evict prefetched chunks.
+	minCacheForBlocks = 32 << 20
 	// smallRequest is the size in bytes below which a request is worth saving.
 	smallRequest = 2 << 20
-	// A read that takes scatteredFrom small requests is scattered, as is one that uses a kept block.
-	// One that takes manyRequests need not follow another to have its blocks fetched.
+	// A read is scattered if it needs scatteredFrom small requests or uses a cached block. With manyRequests, its
+	// blocks are fetched even on their first use.
 	scatteredFrom, manyRequests = 3, 8
-	// maxAsked bounds the blocks of which it is remembered that they were asked.
-	maxAsked = 1024
+	// maxRecentBlocks bounds bucketBlockCache.recent.
+	maxRecentBlocks = 1024
 )
 
-// keptBlocks serves scattered reads of a bucket. A file that was written in random order
-// has its frames all over its segments, so each step of a reader needs a few from
-// everywhere, and the next step their neighbours. If such a read asks a block that was asked
-// before, the block is fetched whole, and kept in the chunk cache as stored. Frames are
+// bucketBlockCache saves requests for scattered reads of a bucket. A file that was written in random order has frames
+// all over its segments, so each read needs a few from everywhere, and the next read their neighbours. When such a read
+// touches a block for the second time, the whole block is fetched into the chunk cache, still sealed. Frames are
 // verified when they are taken out. Safe for concurrent use.
 //
-// That is a bet on the reader going on. The stake is bounded: each block adds its size to
-// a debt, and each frame that is needed of a bucket takes its own off.
-type keptBlocks struct {
+// The speculative traffic is bounded: each block adds its size to a limited debt, and each frame that a reader needs
+// from a bucket repays its own size.
+type bucketBlockCache struct {
 	s *Store
 
-	mu    sync.Mutex
-	debt  int64              // bytes; guarded by mu
-	asked map[cache.Key]bool // lately; guarded by mu
+	mu     sync.Mutex
+	debt   int64              // bytes; guarded by mu
+	recent map[cache.Key]bool // recently touched blocks; guarded by mu
 }
 
-// keptKey is a block's key in the cache. No chunk's hash has so many zeros and repeats in it.
-func keptKey(id fsapi.SegmentID, block int64) cache.Key {
+// bucketBlockKey returns a block's cache key. It has too many zeros and repeats to collide with a chunk hash.
+func bucketBlockKey(id fsapi.SegmentID, block int64) cache.Key {
 	var k cache.Key
 	k.Chunk[0] = id[len(id)-1] + byte(block)                                                     //nolint:gosec // it only spreads blocks over the cache's shards
 	binary.LittleEndian.PutUint64(k.Chunk[8:], binary.LittleEndian.Uint64(id[8:])+uint64(block)) //nolint:gosec // not negative
@@ -52,8 +51,8 @@ func keptKey(id fsapi.SegmentID, block int64) cache.Key {
 	return k
 }
 
-// borrow adds n bytes to the debt, unless that would be more than may be read ahead, or kept.
-func (k *keptBlocks) borrow(n int64) bool {
+// borrow adds n bytes to the debt, unless that would exceed the prefetch budget or half the cache.
+func (k *bucketBlockCache) borrow(n int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.debt+n > min(k.s.o.Prefetch, k.s.o.CacheBytes/2) {
@@ -63,115 +62,115 @@ func (k *keptBlocks) borrow(n int64) bool {
 	return true
 }
 
-// earn takes n bytes off the debt.
-func (k *keptBlocks) earn(n int) {
+// repay takes n bytes off the debt.
+func (k *bucketBlockCache) repay(n int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.debt = max(k.debt-int64(n), 0)
 }
 
-// askedBefore notes that a block is asked, and reports whether it was lately.
-func (k *keptBlocks) askedBefore(key cache.Key) bool {
+// markTouched records a use of a block, and reports whether it was also used recently.
+func (k *bucketBlockCache) markTouched(key cache.Key) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	before := k.asked[key]
-	if k.asked == nil || len(k.asked) >= maxAsked {
-		k.asked = map[cache.Key]bool{}
+	before := k.recent[key]
+	if k.recent == nil || len(k.recent) >= maxRecentBlocks {
+		k.recent = map[cache.Key]bool{}
 	}
-	k.asked[key] = true
+	k.recent[key] = true
 	return before
 }
 
-// askedBlock is a block in which small requests begin.
-type askedBlock struct {
-	of       *segmentRead
+// touchedBlock is a block in which small requests begin.
+type touchedBlock struct {
+	segment  *segmentRead
 	block    int64
 	requests int
-	urgency  int
+	priority int
 }
 
-// askedBlocks are the blocks of buckets in which small requests begin, and the number of those.
-func askedBlocks(segments []*segmentRead) (asked []askedBlock, small int) {
+// touchedBlocks returns the bucket blocks in which small requests begin, and the number of those requests.
+func touchedBlocks(segments []*segmentRead) (touched []touchedBlock, small int) {
 	for _, g := range segments {
 		for _, r := range g.requests {
 			if !g.cost.bucket || r.size() >= smallRequest {
 				continue
 			}
-			block := r[0].off / keptStride
-			if n := len(asked); n == 0 || asked[n-1].of != g || asked[n-1].block != block {
-				asked = append(asked, askedBlock{of: g, block: block, urgency: r[0].n})
+			block := r[0].off / bucketBlockStride
+			if n := len(touched); n == 0 || touched[n-1].segment != g || touched[n-1].block != block {
+				touched = append(touched, touchedBlock{segment: g, block: block, priority: r[0].n})
 			}
-			b := &asked[len(asked)-1]
-			b.requests, b.urgency = b.requests+1, min(b.urgency, r.urgency())
+			b := &touched[len(touched)-1]
+			b.requests, b.priority = b.requests+1, min(b.priority, r.priority())
 			small++
 		}
 	}
-	return asked, small
+	return touched, small
 }
 
-// plan begins the loads of the blocks that save the most requests. The caller must do
-// every step, and before any that reads a frame: readers wait for them.
-func (k *keptBlocks) plan(segments []*segmentRead) (steps []step) {
-	if k.s.o.CacheBytes < keptCache {
+// planLoads registers the loads of the blocks that save the most requests. The caller must run every step, before any
+// step that reads a frame, because readers wait for them.
+func (k *bucketBlockCache) planLoads(segments []*segmentRead) (steps []readStep) {
+	if k.s.o.CacheBytes < minCacheForBlocks {
 		return nil
 	}
-	asked, small := askedBlocks(segments)
-	if small < scatteredFrom && !slices.ContainsFunc(segments, func(g *segmentRead) bool { return g.kept }) {
+	touched, small := touchedBlocks(segments)
+	if small < scatteredFrom && !slices.ContainsFunc(segments, func(g *segmentRead) bool { return g.usesBlocks }) {
 		return nil
 	}
-	slices.SortStableFunc(asked, func(a, b askedBlock) int { return cmp.Compare(b.requests, a.requests) })
-	for _, b := range asked {
-		key, off := keptKey(b.of.id, b.block), b.block*keptStride
-		size := min(keptBytes, b.of.at.size-off)
-		again := k.askedBefore(key) || b.requests > 1 && small >= manyRequests
-		if !again || size <= 0 || !k.s.absent(key) || !k.borrow(size) {
+	slices.SortStableFunc(touched, func(a, b touchedBlock) int { return cmp.Compare(b.requests, a.requests) })
+	for _, b := range touched {
+		key, off := bucketBlockKey(b.segment.id, b.block), b.block*bucketBlockStride
+		size := min(bucketBlockBytes, b.segment.at.size-off)
+		again := k.markTouched(key) || b.requests > 1 && small >= manyRequests
+		if !again || size <= 0 || !k.s.needsLoad(key) || !k.borrow(size) {
 			continue
 		}
-		ld, mine := k.s.loads.begin(key)
-		if !mine {
-			k.earn(int(size))
+		ld, started := k.s.loads.begin(key)
+		if !started {
+			k.repay(int(size))
 			continue
 		}
-		steps = append(steps, step{b.urgency, func(ctx context.Context) {
+		steps = append(steps, readStep{b.priority, func(ctx context.Context) {
 			defer k.s.loads.end(key, ld)
-			k.load(ctx, b.of, key, off, size)
+			k.loadBlock(ctx, b.segment, key, off, size)
 		}})
 	}
 	return steps
 }
 
-// load brings a block into the cache. If it cannot, the reads of its frames find out why.
-func (k *keptBlocks) load(ctx context.Context, g *segmentRead, key cache.Key, off, size int64) {
+// loadBlock fetches a block into the cache. It ignores errors, which the reads of its frames will report.
+func (k *bucketBlockCache) loadBlock(ctx context.Context, g *segmentRead, key cache.Key, off, size int64) {
 	src, buf := k.s.sources(g.id, g.at, 0)[0], k.s.pool.Get(int(size))
 	if readLong(ctx, src, off, buf.B) != nil {
 		k.s.pool.Put(buf)
 		return
 	}
-	k.s.cache.PutAhead(key, buf)
-	k.s.report(src.faults(), true) // shards that others stood in for
+	k.s.cache.PutPrefetched(key, buf)
+	k.s.reportBadParts(src.faults(), true) // shards that had to be reconstructed
 }
 
-// has reports whether the bytes [off, end) of a segment are kept, or on their way.
-func (k *keptBlocks) has(id fsapi.SegmentID, off, end int64) bool {
-	return fitsBlock(off, end) && !k.s.absent(keptKey(id, off/keptStride))
+// has reports whether bytes [off, end) of a segment are cached or being loaded.
+func (k *bucketBlockCache) has(id fsapi.SegmentID, off, end int64) bool {
+	return fitsBlock(off, end) && !k.s.needsLoad(bucketBlockKey(id, off/bucketBlockStride))
 }
 
 // fitsBlock reports whether [off, end) ends in the block in which it begins.
-func fitsBlock(off, end int64) bool { return off%keptStride+end-off <= keptBytes }
+func fitsBlock(off, end int64) bool { return off%bucketBlockStride+end-off <= bucketBlockBytes }
 
-// read fills p with a segment's bytes from off, unverified, and reports whether they were
-// kept. It waits for those on their way. The caller asks the drive for those that are not.
-func (k *keptBlocks) read(ctx context.Context, id fsapi.SegmentID, off int64, p []byte) bool {
+// read fills p with a segment's unverified bytes from off, waiting for a load in flight. If it returns false, the
+// caller must read the drive.
+func (k *bucketBlockCache) read(ctx context.Context, id fsapi.SegmentID, off int64, p []byte) bool {
 	if !fitsBlock(off, off+int64(len(p))) {
 		return false
 	}
-	key := keptKey(id, off/keptStride)
+	key := bucketBlockKey(id, off/bucketBlockStride)
 	k.s.loads.wait(ctx, key)
 	c := k.s.cache.Get(key)
 	if c == nil {
-		k.askedBefore(key)
+		k.markTouched(key)
 		return false
 	}
 	defer c.Release()
-	return copy(p, c.Bytes()[min(int(off%keptStride), len(c.Bytes())):]) == len(p)
+	return copy(p, c.Bytes()[min(int(off%bucketBlockStride), len(c.Bytes())):]) == len(p)
 }

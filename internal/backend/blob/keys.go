@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// maxKeys bounds the segment keys kept.
+// maxKeys bounds the cached segment keys.
 const maxKeys = 1024
 
-// keyCache keeps derived keys of segments. Safe for concurrent use.
+// keyCache caches derived segment keys, with random eviction. Safe for concurrent use.
 type keyCache struct {
 	keys Keys
 	mu   sync.Mutex
@@ -30,7 +30,7 @@ func newKeyCache(keys Keys) *keyCache {
 	return &keyCache{keys: keys, m: make(map[keyName]*frame.Key)}
 }
 
-// get is the key of a segment's frames.
+// get returns the key of a segment's frames.
 func (c *keyCache) get(n keyName) (*frame.Key, error) {
 	c.mu.Lock()
 	k := c.m[n]
@@ -65,8 +65,7 @@ func deriveKey(keys Keys, n keyName) (*frame.Key, error) {
 	return frame.NewKey(n.cipher, secret, n.segment, frame.FrameInfo)
 }
 
-// directoryKey is the key of a segment's directory, and its cipher: none only
-// in a store that has no key.
+// directoryKey returns the key and cipher of a segment's directory. The cipher is CipherNone only if the store has no key.
 func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, Cipher, error) {
 	secret, c := keys.StoreKey(), CipherAES256GCM
 	if secret == nil {
@@ -76,10 +75,10 @@ func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, Cipher, error) {
 	return k, c, err
 }
 
-// ErrNoKey is in the error of a read whose frame is sealed with a key that Keys does not have. Its kind is fsapi.IO.
+// ErrNoKey is wrapped, with kind fsapi.IO, by reads of a frame whose key Keys does not have.
 var ErrNoKey = errors.New("it is missing")
 
-// noKey has another kind than err, which is fsapi.NotExist: the frame is there.
-func noKey(err error) error {
+// missingKeyError turns the keyring's fsapi.NotExist into fsapi.IO, because the frame itself exists.
+func missingKeyError(err error) error {
 	return fsapi.Wrap(fsapi.IO, fmt.Errorf("%w: %w", ErrNoKey, err), "find the key of the frame")
 }

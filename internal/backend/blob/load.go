@@ -8,38 +8,40 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// loads makes sure that a chunk wanted by several is fetched once.
-type loads struct {
+// loadGroup lets concurrent readers of a chunk share one fetch. They share only success: a reader never gets another
+// reader's error.
+type loadGroup struct {
 	mu sync.Mutex
-	m  map[cache.Key]*load // guarded by mu
+	m  map[cache.Key]*pendingLoad // guarded by mu
 }
 
-// load is a chunk being fetched.
-type load struct {
+// pendingLoad is a chunk being fetched.
+type pendingLoad struct {
 	done chan struct{}
-	err  error // after done
+	err  error // valid once done is closed
 }
 
-func (l *loads) has(k cache.Key) bool {
+func (l *loadGroup) has(k cache.Key) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.m[k] != nil
 }
 
-// begin joins the load of a chunk, or starts it (mine).
-func (l *loads) begin(k cache.Key) (ld *load, mine bool) {
+// begin returns the chunk's load in flight, or registers one. If started is true, the caller must fetch the chunk and
+// call end.
+func (l *loadGroup) begin(k cache.Key) (ld *pendingLoad, started bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if ld = l.m[k]; ld != nil {
 		return ld, false
 	}
-	ld = &load{done: make(chan struct{})}
+	ld = &pendingLoad{done: make(chan struct{})}
 	l.m[k] = ld
 	return ld, true
 }
 
-// wait returns when no load of k that has begun is under way, or ctx has ended.
-func (l *loads) wait(ctx context.Context, k cache.Key) {
+// wait blocks until the current load of k, if any, or ctx has ended.
+func (l *loadGroup) wait(ctx context.Context, k cache.Key) {
 	l.mu.Lock()
 	ld := l.m[k]
 	l.mu.Unlock()
@@ -52,62 +54,58 @@ func (l *loads) wait(ctx context.Context, k cache.Key) {
 	}
 }
 
-// end wakes all who joined.
-func (l *loads) end(k cache.Key, ld *load) {
+// end completes a load and wakes its waiters.
+func (l *loadGroup) end(k cache.Key, ld *pendingLoad) {
 	l.mu.Lock()
 	delete(l.m, k)
 	l.mu.Unlock()
 	close(ld.done)
 }
 
-// load brings a chunk into the cache. Release it.
-func (s *Store) load(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
+// loadChunk returns a chunk from the cache, fetching it if necessary. The caller must release it.
+func (s *Store) loadChunk(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
 	for {
 		if c := s.cache.Get(k); c != nil {
 			return c, nil
 		}
-		ld, mine := s.loads.begin(k)
-		if mine {
-			return s.loadNow(ctx, k, ext, ld)
+		ld, started := s.loads.begin(k)
+		if started {
+			return s.runLoad(ctx, k, ext, ld)
 		}
 		select {
 		case <-ld.done:
 		case <-ctx.Done():
 			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "read chunk "+ext.Chunk.String())
 		}
-		// The other's context may have ended, its extent may have been older
-		// than ours, and the cache may have refused the chunk: only a real
-		// success is shared.
+		// The other reader may have been cancelled or had a stale extent, and the cache may have rejected the chunk.
 		if c := s.cache.Get(k); c != nil {
 			return c, nil
 		}
 		if ld.err == nil {
-			return s.loadAlone(ctx, k, ext)
+			return s.fetchIntoCache(ctx, k, ext)
 		}
 	}
 }
 
-// absent reports whether a chunk is neither under way nor in the cache. A load that
-// ends has put its chunk there: asked in the other order, both could say no.
-func (s *Store) absent(k cache.Key) bool { return !s.loads.has(k) && !s.cache.Has(k) }
+// needsLoad reports whether a chunk is neither being loaded nor cached. The order of the checks matters: a load fills
+// the cache before it ends.
+func (s *Store) needsLoad(k cache.Key) bool { return !s.loads.has(k) && !s.cache.Has(k) }
 
-// loadNow does a load that is the caller's, unless another ended after the caller had
-// looked into the cache.
-func (s *Store) loadNow(ctx context.Context, k cache.Key, ext *fsapi.Extent, ld *load) (*cache.Chunk, error) {
+// runLoad performs a load that the caller registered. It checks the cache again, since another load may have just ended.
+func (s *Store) runLoad(ctx context.Context, k cache.Key, ext *fsapi.Extent, ld *pendingLoad) (*cache.Chunk, error) {
 	if c := s.cache.Get(k); c != nil {
 		s.loads.end(k, ld)
 		return c, nil
 	}
-	c, err := s.loadAlone(ctx, k, ext)
+	c, err := s.fetchIntoCache(ctx, k, ext)
 	ld.err = err
 	s.loads.end(k, ld)
 	return c, err
 }
 
-// loadAlone fetches a chunk into a buffer that goes to the cache.
-func (s *Store) loadAlone(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
+func (s *Store) fetchIntoCache(ctx context.Context, k cache.Key, ext *fsapi.Extent) (*cache.Chunk, error) {
 	buf := s.pool.Get(int(ext.ChunkLen))
-	if err := s.fetch(ctx, k.Volume, ext, buf.B); err != nil {
+	if err := s.fetchChunk(ctx, k.Volume, ext, buf.B); err != nil {
 		s.pool.Put(buf)
 		return nil, err
 	}

@@ -8,18 +8,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A machine that has the keys can read for the store of another: that says where the frames are (Locate), and looks after
-// what is found bad (Recheck).
+// A node that has the keys can read drives directly. The leader tells it where frames are (Locate, then Learn on the
+// node), and verifies the node's reports of bad parts before acting on them (Recheck).
 
-// Locate returns the ID, size and copies of the segment that has an extent's frame now, the nearest copy first, and corrects
-// ext.Loc if the frame has moved. The copies must not be changed. fsapi.NotSupported: the frame is in the journal.
+// Locate returns the ID, size and copies (hottest first) of the segment that now has an extent's frame, and updates ext.Loc if the
+// frame has moved. The copies are read-only. It returns fsapi.NotSupported if the frame is in the journal.
 func (s *Store) Locate(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent) (fsapi.Segment, error) {
-	at, err := s.whereStored(ctx, ext.Loc.Segment)
+	at, err := s.lookupStoredSegment(ctx, ext.Loc.Segment)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotSupported) {
 		var c fsapi.Chunk
 		if c, err = s.o.Index.Chunk(ctx, vol, ext.Chunk); err == nil {
 			ext.Loc = c.Loc
-			at, err = s.whereStored(ctx, c.Loc.Segment)
+			at, err = s.lookupStoredSegment(ctx, c.Loc.Segment)
 		}
 	}
 	if err != nil {
@@ -28,31 +28,31 @@ func (s *Store) Locate(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Exten
 	return fsapi.Segment{ID: ext.Loc.Segment, Size: at.size, Copies: at.copies}, nil
 }
 
-func (s *Store) whereStored(ctx context.Context, id fsapi.SegmentID) (*where, error) {
+func (s *Store) lookupStoredSegment(ctx context.Context, id fsapi.SegmentID) (*segmentLocation, error) {
 	if id.IsJournal() {
 		return nil, fsapi.NotSupported
 	}
-	return s.whereIs(ctx, id)
+	return s.lookupSegment(ctx, id)
 }
 
-// Learn takes what another store's Locate said in place of the index's record.
+// Learn caches a result of the leader's Locate, to be used instead of the local index.
 func (s *Store) Learn(seg *fsapi.Segment) {
-	at := whereOf(seg)
-	at.told = true
-	s.places.put(seg.ID, at)
+	at := locationOf(seg)
+	at.fromLeader = true
+	s.locations.put(seg.ID, at)
 }
 
-// maxRechecks bounds the rechecks under way. The next read of what is left out asks again.
+// maxRechecks bounds concurrent rechecks. Further reports are dropped; the next read repeats them.
 const maxRechecks = 4
 
-// Recheck verifies, in the background, what another machine found bad. If it is, that is reported and repaired as if a
-// read of this store had met it.
-func (s *Store) Recheck(n BadName) {
+// Recheck verifies in the background a part that another node reported as bad. If it is, the part is reported and
+// repaired as after a local read.
+func (s *Store) Recheck(n PartRef) {
 	if !s.rechecks.begin(n, maxRechecks) {
 		return
 	}
-	s.places.drop(n.Segment) // the copy may only have moved
-	started := s.background(func() {
+	s.locations.invalidate(n.Segment) // the copy may only have moved
+	started := s.goBackground(func() {
 		defer s.rechecks.end(n)
 		seg, err := s.o.Index.Segment(s.ctx, n.Segment)
 		if err != nil || !seg.Condemned.IsZero() {
@@ -69,7 +69,7 @@ func (s *Store) Recheck(n BadName) {
 				if c.Sharded() {
 					bad.Shard = part
 				}
-				s.report([]BadReplica{bad}, true)
+				s.reportBadParts([]BadReplica{bad}, true)
 			}
 		}
 	})

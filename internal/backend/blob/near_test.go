@@ -23,7 +23,7 @@ func (d lender) Stream(ctx context.Context, name string, off, n int64) (drive.St
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	return drive.Held(p[:k], func() { clear(p) }), nil
+	return drive.NewBufferStream(p[:k], func() { clear(p) }), nil
 }
 
 // A large frame that a directory lends is verified like any other: a bad replica is left for
@@ -42,7 +42,7 @@ func TestLentFramesAreVerified(t *testing.T) {
 			}
 			data := bytesOf(1, 1<<20, "random")
 			st := r.store(t, class(replicas, "auto", cdc), blob.Segment, data)
-			if got, err := r.read(t.Context(), st.Extents, len(data)); err != nil || !bytes.Equal(got, data) || !r.Near(t.Context(), &st.Extents[0].Extent) {
+			if got, err := r.read(t.Context(), st.Extents, len(data)); err != nil || !bytes.Equal(got, data) || !r.ReadsLocally(t.Context(), &st.Extents[0].Extent) {
 				t.Fatalf("before the damage: %v, or other bytes, or the chunk is not near", err)
 			}
 			near.Damage(blob.SegmentName(st.Segments[0].ID), damage)

@@ -13,41 +13,41 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// A machine that has data, and the keys, can make segments of it for the store of another: that chooses their drives and ids, and records
-// them. So the data does not go by way of the store.
+// In an offloaded flush, a node that has the data and the keys writes segments itself, so the bytes bypass the leader.
+// The leader chooses ids and drives (NewOffload), and records the result only after validating it (Accept).
 
 // Offload is the plan of an offloaded flush: what the leader chose for data that a node has staged.
 type Offload struct {
 	Class        Class
-	Copy         policy.Copy       // that is to be written
+	Copy         policy.Copy       // the copy to write
 	Drives       []drive.Drive     // for its replicas or shards
-	Segments     []fsapi.SegmentID // for as many segments as the data can fill
-	SegmentBytes int64             // at which a segment is full
-	Version      fsapi.KeyVersion  // that it must be sealed with
+	Segments     []fsapi.SegmentID // enough ids for all the data
+	SegmentBytes int64             // size limit of a segment
+	Version      fsapi.KeyVersion  // the key version to seal with
 }
 
-// grantTime is for how long the ids of an Offload can be accepted. It is far below the age from which a segment
-// without a record is an orphan (D4).
-const grantTime = 5 * time.Minute
+// offloadTTL is how long the ids of an Offload are accepted. It is far below the age at which an unrecorded segment
+// counts as an orphan (D4).
+const offloadTTL = 5 * time.Minute
 
-// NewOffload chooses for size bytes of data that a node has (drive.Info.Node). The caller ends it when the node has
-// answered or was given up: until then keys that it may need stay.
+// NewOffload plans the flush of size bytes that are staged on a node (drive.Info.Node). Call end once the node has
+// replied or was abandoned; until then the key version stays pinned.
 func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, size int64, node string) (e Offload, end func(), err error) {
 	if s.o.Admit != nil {
 		if err := s.o.Admit(ctx); err != nil {
 			return e, nil, err
 		}
 	}
-	b := s.NewBatch(ctx, vol, c) // nothing is added to it: it stands for the node's
+	b := s.NewBatch(ctx, vol, c) // stays empty: it only pins the key version
 	defer func() {
 		if err != nil {
 			b.Abort()
 		}
 	}()
-	if err := b.failed(); err != nil {
+	if err := b.firstError(); err != nil {
 		return e, nil, err
 	}
-	to, err := s.place(ctx, c.Copies, min(size, s.o.SegmentBytes), nil, node)
+	to, err := s.placeSegment(ctx, c.Copies, min(size, s.o.SegmentBytes), nil, node)
 	if err != nil {
 		return e, nil, err
 	}
@@ -66,13 +66,13 @@ func (s *Store) NewOffload(ctx context.Context, vol fsapi.VolumeID, c Class, siz
 	}, nil
 }
 
-// inbound counts the offloads whose bytes cross the network to each node. Safe for concurrent use.
-type inbound struct {
+// inboundCounter counts the offloads whose bytes cross the network to each node. Safe for concurrent use.
+type inboundCounter struct {
 	mu sync.Mutex
 	m  map[string]int // by drive.Info.Node; guarded by mu
 }
 
-func (in *inbound) add(to []drive.Drive, from string, n int) {
+func (in *inboundCounter) add(to []drive.Drive, from string, n int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.m == nil {
@@ -87,8 +87,8 @@ func (in *inbound) add(to []drive.Drive, from string, n int) {
 	}
 }
 
-// now is Wish.Busy.
-func (in *inbound) now() map[string]int {
+// snapshot returns the counts for PlacementRequest.Busy.
+func (in *inboundCounter) snapshot() map[string]int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if len(in.m) == 0 {
@@ -97,8 +97,8 @@ func (in *inbound) now() map[string]int {
 	return maps.Clone(in.m)
 }
 
-// Accept refuses what an offloaded flush led to if it is not what was asked for: too few drives have it, say, or it comes
-// too late (fsapi.TimedOut).
+// Accept validates the result of an offloaded flush. It returns fsapi.Invalid if the result deviates from the plan,
+// fsapi.NoDevice if too few drives have it, and fsapi.TimedOut if the plan has expired.
 func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
 	if len(st.Journal)+len(st.Moves) > 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a node stored data elsewhere than in new segments")
@@ -108,11 +108,11 @@ func (s *Store) Accept(e *Offload, st *fsapi.Stored) error {
 		if !slices.Contains(e.Segments, g.ID) || len(g.Copies) != 1 || !g.Copies[0].Is(e.Copy) {
 			return fsapi.Errorf(fsapi.Invalid, "a node wrote segment %v, which was not requested", g.ID)
 		}
-		if made, ok := s.Made(g.ID); !ok || s.o.Clock.Now().Sub(made) > grantTime {
-			return fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", g.ID, grantTime)
+		if made, ok := s.IssuedAt(g.ID); !ok || s.o.Clock.Now().Sub(made) > offloadTTL {
+			return fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", g.ID, offloadTTL)
 		}
 		on := slices.DeleteFunc(slices.Clone(e.Drives), func(d drive.Drive) bool { return !slices.Contains(g.Copies[0].Drives, d.Info().ID) })
-		if len(on) != g.Copies[0].Count() || !s.sufficient(e.Copy, on) {
+		if len(on) != g.Copies[0].Count() || !s.meetsWriteQuorum(e.Copy, on) {
 			return fsapi.Errorf(fsapi.NoDevice, "segment %v is on %d drives, which are too few", g.ID, len(on))
 		}
 	}
@@ -135,10 +135,10 @@ func (s *Store) AcceptDuplicates(ctx context.Context, vol fsapi.VolumeID, c Clas
 	return nil
 }
 
-// FindDuplicates returns those of some chunks that are stored already. fsapi.NotSupported if one is less safe than want
-// asks: only the leader can move it without making it less safe for the files that have it now.
+// FindDuplicates returns the records of those ids that are already stored. It returns fsapi.NotSupported if one has
+// fewer copies than want: only the leader can move it without weakening it for the files that use it.
 func FindDuplicates(ctx context.Context, index Index, vol fsapi.VolumeID, want []fsapi.CopySpec, ids []fsapi.ChunkID) (found []fsapi.Chunk, err error) {
-	var safe fsapi.SegmentID // the last one that was looked at
+	var safe fsapi.SegmentID // the last segment that passed the check
 	for _, id := range ids {
 		c, err := index.Chunk(ctx, vol, id)
 		if errors.Is(err, fsapi.NotExist) {
@@ -162,7 +162,7 @@ func FindDuplicates(ctx context.Context, index Index, vol fsapi.VolumeID, want [
 	return found, nil
 }
 
-// Piece is bytes of a file, which nobody changes.
+// Piece is an immutable range of a file's bytes.
 type Piece struct {
 	Ino  fsapi.Ino
 	Off  int64
@@ -172,15 +172,15 @@ type Piece struct {
 // Finder is FindDuplicates for the volume and class of an offload.
 type Finder func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error)
 
-// offloadStep is about how many bytes are hashed, and looked for with one question, before they are written.
+// offloadStep is about how many bytes are hashed and looked up with one call before they are written.
 const offloadStep = 8 << 20
 
-// StoreOffload makes segments of pieces as another store has planned it. Pieces that adjoin are cut into chunks as one.
-// fsapi.Busy where this machine has another version of the volume's key.
+// StoreOffload writes pieces as segments according to the leader's plan. Adjacent pieces are chunked as one. It returns
+// fsapi.Busy if this node has another version of the volume's key.
 func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, e Offload, pieces []Piece, find Finder) (*fsapi.Stored, error) {
 	b := s.NewBatch(ctx, vol, e.Class)
 	defer b.Abort()
-	if err := b.failed(); err != nil {
+	if err := b.firstError(); err != nil {
 		return nil, err
 	}
 	if b.version != e.Version {
@@ -188,22 +188,22 @@ func (s *Store) StoreOffload(ctx context.Context, vol fsapi.VolumeID, e Offload,
 	}
 	b.plan = &e
 	for pieces = slices.Clone(pieces); len(pieces) > 0; {
-		var items []*item
+		var items []*pendingChunk
 		for bytes := 0; len(pieces) > 0 && bytes < offloadStep; {
 			var n int
-			items, pieces, n = b.cutRun(items, pieces)
+			items, pieces, n = b.cutAdjacent(items, pieces)
 			bytes += n
 		}
-		if err := b.pushFound(ctx, items, find); err != nil {
+		if err := b.dedupAndEnqueue(ctx, items, find); err != nil {
 			return nil, err
 		}
 	}
 	return b.Finish(ctx, Segment)
 }
 
-// cutRun cuts the first pieces, as far as they adjoin, into further items. It returns the pieces that are left, and how many
-// bytes it took. It changes pieces.
-func (b *Batch) cutRun(items []*item, pieces []Piece) (more []*item, left []Piece, took int) {
+// cutAdjacent cuts the leading adjacent pieces into chunks and appends them to items. It returns the remaining pieces
+// and the bytes consumed. It modifies pieces.
+func (b *Batch) cutAdjacent(items []*pendingChunk, pieces []Piece) (more []*pendingChunk, left []Piece, consumed int) {
 	run, n, size := pieces[0], 1, len(pieces[0].Data)
 	adjoins := func() bool {
 		return n < len(pieces) && pieces[n].Ino == run.Ino && pieces[n].Off == run.Off+int64(size)
@@ -217,24 +217,24 @@ func (b *Batch) cutRun(items []*item, pieces []Piece) (more []*item, left []Piec
 			run.Data = append(run.Data, p.Data...)
 		}
 	}
-	for took < size {
-		rest := run.Data[took:]
+	for consumed < size {
+		rest := run.Data[consumed:]
 		cut := b.cut.Cut(rest)
 		if cut == len(rest) && cut < b.cut.Max() && adjoins() { // the chunk goes on in the next piece
 			n--
-			pieces[n] = Piece{run.Ino, run.Off + int64(took), rest}
+			pieces[n] = Piece{run.Ino, run.Off + int64(consumed), rest}
 			break
 		}
 		if !isZero(rest[:cut]) {
-			items = append(items, &item{ino: run.Ino, off: run.Off + int64(took), data: rest[:cut:cut], fresh: true, hashed: true})
+			items = append(items, &pendingChunk{ino: run.Ino, off: run.Off + int64(consumed), data: rest[:cut:cut], skipLookup: true, hashed: true})
 		}
-		took += cut
+		consumed += cut
 	}
-	return items, pieces[n:], took
+	return items, pieces[n:], consumed
 }
 
-// pushFound hashes items, asks once which of them are stored already, and adds them.
-func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error {
+// dedupAndEnqueue hashes chunks, looks them up with one call, and adds them to the batch.
+func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find Finder) error {
 	if len(items) == 0 {
 		return nil
 	}
@@ -244,7 +244,7 @@ func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error
 	for first := range workers {
 		hashing.Go(func() {
 			for i := first; i < len(items); i += workers {
-				b.compute(func() { ids[i] = b.hash.sum(items[i].data) })
+				b.withCPU(func() { ids[i] = b.hash.sum(items[i].data) })
 			}
 		})
 	}
@@ -265,19 +265,20 @@ func (b *Batch) pushFound(ctx context.Context, items []*item, find Finder) error
 			}
 			it.loc, it.stored = c.Loc, true
 		}
-		if err := b.push(ctx, it); err != nil {
+		if err := b.enqueueChunk(ctx, it); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// next is the id and the drives of an offload's next segment. Where drives have failed, the leader chooses others.
-func (e *Offload) next(bad []fsapi.DriveID) (fsapi.SegmentID, chosen, error) {
+// nextSegment returns the id and drives of the next segment. After a drive failure it returns fsapi.NotSupported, since
+// only the leader can choose other drives.
+func (e *Offload) nextSegment(bad []fsapi.DriveID) (fsapi.SegmentID, copyTarget, error) {
 	if len(bad) > 0 || len(e.Segments) == 0 {
-		return fsapi.SegmentID{}, chosen{}, fsapi.Errorf(fsapi.NotSupported, "the data needs other drives or more segments than the leader has granted")
+		return fsapi.SegmentID{}, copyTarget{}, fsapi.Errorf(fsapi.NotSupported, "the data needs other drives or more segments than the leader has granted")
 	}
 	id := e.Segments[0]
 	e.Segments = e.Segments[1:]
-	return id, chosen{e.Copy, e.Drives}, nil
+	return id, copyTarget{e.Copy, e.Drives}, nil
 }

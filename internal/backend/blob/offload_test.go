@@ -17,7 +17,7 @@ import (
 
 // other is the store of another machine, which has the keys and reaches the drives, and has no metadata.
 func (r *rig) other(t *testing.T) *blob.Store {
-	s, err := blob.New(blob.Options{Index: newIndex(), Keys: r.keys, Drives: r.set, Suspect: r.Recheck})
+	s, err := blob.New(blob.Options{Index: newIndex(), Keys: r.keys, Drives: r.set, ReportToLeader: r.Recheck})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestRecheck(t *testing.T) {
 		data := bytesOf(1, 4<<20, "random")
 		st := r.store(t, class(2, "none", cdc), blob.Segment, data)
 		name := blob.SegmentName(st.Segments[0].ID)
-		r.Recheck(blob.BadName{Segment: st.Segments[0].ID, Drive: 1})
+		r.Recheck(blob.PartRef{Segment: st.Segments[0].ID, Drive: 1})
 		if synctest.Wait(); len(r.bad) > 0 {
 			t.Fatalf("reported: %+v", <-r.bad)
 		}
@@ -163,7 +163,7 @@ func TestOwnDriveFirst(t *testing.T) {
 	drives[0].SetAvail(1 << 20)
 	own, set := 0, blob.NewDriveSet(drives[0], drives[1], drives[2], drives[3])
 	for range 20 {
-		if ds, err := set.Place(t.Context(), blob.Wish{Tier: "hot", N: 1, Min: 1, Size: 1000, Near: "//a"}); err != nil || ds[0].Info().ID == 1 {
+		if ds, err := set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1000, PreferNode: "//a"}); err != nil || ds[0].Info().ID == 1 {
 			own++
 		}
 	}

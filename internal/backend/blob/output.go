@@ -5,47 +5,46 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// output is where a batch's frames get their places. It is used by the item
-// that has the turn, and after the last one by Finish.
-type output struct {
-	b      *Batch
-	staged []*item   // not yet placed: they may still go to the journal
-	bytes  int64     // of the staged frames
-	open   []sealing // placed by who has the turn, and to be sealed when it is over
-	cur    *segWriter
-	segs   []*segWriter // all, cur included
-	tokens chan struct{}
-	kept   bool // Finish has returned segs, to be recorded
+// batchOutput assigns locations to a batch's frames. It stages them while the batch is small enough for the journal,
+// and then fills segments. It has no lock: one chunkGroup owns it at a time, and finally Finish.
+type batchOutput struct {
+	b        *Batch
+	staged   []*pendingChunk // not yet placed: they may still go to the journal
+	bytes    int64           // of the staged frames
+	unsealed []sealJob       // placed by the current owner, which seals them after passing ownership on
+	cur      *segWriter
+	segs     []*segWriter // all, cur included
+	tokens   chan struct{}
+	returned bool // Finish has returned segs, to be recorded
 }
 
-// slot is a frame's place in a segment, reserved but not yet filled.
-type slot struct {
+// frameSlot is the reserved, unfilled space for a frame in a segment.
+type frameSlot struct {
 	w     *segWriter
-	blk   *block
+	blk   *writeBlock
 	buf   []byte
 	index uint32
 }
 
-// place gives an item its place: a slot to seal it into, or nil where it needs
-// none or is staged. Errors fail the batch.
-func (o *output) place(it *item) *slot {
-	o.b.coming.Add(-o.b.mostSize(it))
-	if it.same != nil || it.stored {
+// placeChunk returns the slot to seal a chunk into, or nil if it is a duplicate or was staged. Errors fail the batch.
+func (o *batchOutput) placeChunk(it *pendingChunk) *frameSlot {
+	o.b.unplacedBytes.Add(-o.b.maxFrameSize(it))
+	if it.duplicateOf != nil || it.stored {
 		return nil
 	}
 	n := int64(o.b.frameSize(it))
 	o.b.size.Add(n)
-	if o.cur == nil && it.from.IsZero() && o.bytes+n <= int64(o.b.st.o.JournalMax) {
-		o.b.keep(it)
+	if o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.st.o.JournalMax) {
+		o.b.detachBody(it)
 		o.staged = append(o.staged, it)
 		o.bytes += n
 		return nil
 	}
-	if err := o.unstage(); err != nil {
+	if err := o.spillStaged(); err != nil {
 		o.b.fail(err)
 		return nil
 	}
-	s, err := o.enter(it)
+	s, err := o.reserveUnlessStored(it)
 	if err != nil {
 		o.b.fail(err)
 		return nil
@@ -53,12 +52,12 @@ func (o *output) place(it *item) *slot {
 	return s
 }
 
-// unstage puts what was staged into a segment.
-func (o *output) unstage() error {
+// spillStaged moves the staged chunks into a segment.
+func (o *batchOutput) spillStaged() error {
 	staged := o.staged
 	o.staged, o.bytes = nil, 0
 	for _, it := range staged {
-		s, err := o.enter(it)
+		s, err := o.reserveUnlessStored(it)
 		if err != nil {
 			return err
 		}
@@ -69,20 +68,19 @@ func (o *output) unstage() error {
 	return nil
 }
 
-// enter is slot for an item that the index may not have been asked about; nil
-// where the chunk is stored already.
-func (o *output) enter(it *item) (*slot, error) {
-	if err := o.b.lookup(it); err != nil || it.stored {
+// reserveUnlessStored does a chunk's outstanding dedup lookup. It returns a slot, or nil for a duplicate.
+func (o *batchOutput) reserveUnlessStored(it *pendingChunk) (*frameSlot, error) {
+	if err := o.b.dedupAgainstIndex(it); err != nil || it.stored {
 		return nil, err
 	}
-	return o.slot(it)
+	return o.reserveSlot(it)
 }
 
-// slot reserves an item's place in the current segment, or in the next.
-func (o *output) slot(it *item) (*slot, error) {
+// reserveSlot reserves space in the current segment, or starts the next one.
+func (o *batchOutput) reserveSlot(it *pendingChunk) (*frameSlot, error) {
 	n := o.b.frameSize(it)
-	if o.cur != nil && o.cur.full(n) {
-		if err := o.close(); err != nil {
+	if o.cur != nil && o.cur.isFull(n) {
+		if err := o.closeSegment(); err != nil {
 			return nil, err
 		}
 	}
@@ -96,8 +94,8 @@ func (o *output) slot(it *item) (*slot, error) {
 	return o.cur.reserve(it, n), nil
 }
 
-// close ends the current segment; its drives go on writing it.
-func (o *output) close() error {
+// closeSegment ends the current segment without waiting for its drives.
+func (o *batchOutput) closeSegment() error {
 	w := o.cur
 	o.cur = nil
 	if w == nil {
@@ -106,28 +104,27 @@ func (o *output) close() error {
 	return w.close()
 }
 
-// sizeHint is about how large the next segment will be, in bytes, for choosing
-// drives: at least what is known so far.
+// sizeHint estimates the next segment's size in bytes, for placement.
 func (b *Batch) sizeHint() int64 {
-	if drive.MakesRoom(b.ctx) { // any room will do that it fits in
-		return min(b.size.Load(), b.st.o.SegmentBytes/leastOfSegment)
+	if drive.IsReclaiming(b.ctx) { // compaction of a full drive must accept little free space
+		return min(b.size.Load(), b.st.o.SegmentBytes/minSegmentDivisor)
 	}
 	return min(max(b.size.Load(), 1<<20), b.st.o.SegmentBytes)
 }
 
 // seal fills the slot.
-func (s *slot) seal(it *item) {
-	h := s.w.b.header(it, s.w.id, s.index)
+func (s *frameSlot) seal(it *pendingChunk) {
+	h := s.w.b.frameHeader(it, s.w.id, s.index)
 	s.w.key.Seal(s.buf, &h, it.body)
-	s.w.b.sealed(len(s.buf))
-	s.blk.done()
+	s.w.b.countSealed(len(s.buf))
+	s.blk.markFilled()
 }
 
-// tailSize is the bytes behind the frames of a segment that has so many, and one more.
+// tailSize returns the bytes of directory and footer for entries+1 frames.
 func tailSize(entries int) int64 { return int64(entries+1)*segment.EntrySize + segment.FooterSize + 64 }
 
-// full reports whether a frame of n bytes should go to the next segment.
-func (w *segWriter) full(n int) bool {
+// isFull reports whether a frame of n bytes should go to the next segment.
+func (w *segWriter) isFull(n int) bool {
 	tail := tailSize(len(w.entries))
 	switch {
 	case len(w.entries) == 0:
@@ -135,6 +132,6 @@ func (w *segWriter) full(n int) bool {
 	case w.off+int64(n)+tail > w.limit || len(w.entries) >= segment.MaxFrames:
 		return true
 	}
-	// Gathered bytes are bounded: what is there makes a smaller segment.
+	// Close the segment early if too much memory is buffered for erasure coding.
 	return w.img != nil && w.blk.used+n > len(w.blk.buf.B) && w.b.st.gathered.Load() > w.b.st.o.GatherBytes
 }

@@ -10,36 +10,36 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// chosen is a copy with the drives it is to be written to.
-type chosen struct {
+// copyTarget is a copy and the drives chosen for it.
+type copyTarget struct {
 	spec   policy.Copy
 	drives []drive.Drive
 }
 
-// place picks the drives of the first wanted copy that can be placed: the
-// others follow later. Where none can, the error says what each lacks. near is Wish.Near.
-func (s *Store) place(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (chosen, error) {
+// placeSegment picks drives for the first wanted copy that can be placed; upkeep writes the others later. If none can,
+// the error gives each copy's reason. near is PlacementRequest.PreferNode.
+func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (copyTarget, error) {
 	var errs []error
 	for _, c := range want {
-		to, err := s.placeCopy(ctx, want, c, size, Wish{Avoid: bad, Near: near, Busy: s.inbound.now()})
+		to, err := s.placeCopy(ctx, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, Busy: s.inbound.snapshot()})
 		if err == nil {
 			return to, nil
 		}
 		errs = append(errs, err)
-		if s.o.NoRoom != nil && errors.Is(err, fsapi.NoSpace) {
-			s.o.NoRoom(c.Tier)
+		if s.o.OnTierFull != nil && errors.Is(err, fsapi.NoSpace) {
+			s.o.OnTierFull(c.Tier)
 		}
 	}
-	return chosen{}, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "place a segment")
+	return copyTarget{}, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "place a segment")
 }
 
 // placeCopy picks the drives of c, which is one of want, or of interim replicas if c would survive too few node
 // failures or have no parity. w has the preferences.
-func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w Wish) (chosen, error) {
-	pick := func(c policy.Copy) (to chosen, tolerance int, err error) {
+func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
+	pick := func(c policy.Copy) (to copyTarget, tolerance int, err error) {
 		w.Tier, w.N, w.Min, w.Size = c.Tier, c.Width(), c.Need(), driveBytes(c, size)
 		drives, err := s.o.Drives.Place(ctx, w)
-		return chosen{c, drives}, nodeTolerance(c, partsByNode(drives)), err
+		return copyTarget{c, drives}, nodeTolerance(c, partsByNode(drives)), err
 	}
 	to, have, err := pick(c)
 	if err == nil && lacksParity(c, len(to.drives)) {
@@ -61,8 +61,7 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 	return to, err
 }
 
-// driveBytes is about what a segment of size bytes takes on each drive of a
-// copy.
+// driveBytes estimates the bytes that a segment of size bytes takes on each drive of a copy.
 func driveBytes(c policy.Copy, size int64) int64 {
 	if c.K == 0 {
 		return size

@@ -11,30 +11,28 @@ import (
 const (
 	// maxPrefetches bounds the calls of Prefetch whose chunks are being loaded at a time.
 	maxPrefetches = 64
-	// prefetchWidth is how many requests each has under way.
+	// prefetchWidth is how many requests each has in flight.
 	prefetchWidth = 32
 )
 
-// Prefetch starts loading the chunks of extents into the cache, the first ones first, as
-// many as Options.Prefetch bytes allow at a time; it does not block, and leaves
-// out the rest. It returns how many of the extents it did not leave out. Neighbours in a
-// segment come in one request, in whatever order the extents name them: one long list takes
-// fewer requests than several short ones.
+// Prefetch starts loading the chunks of extents into the cache, in order, up to Options.Prefetch bytes in flight. It
+// never blocks, and returns how many leading extents it accepted. Neighbours in a segment share a request whatever
+// their order, so one long list needs fewer requests than several short ones.
 func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	var missing []int
 	for i := range exts {
-		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.absent(cache.Key{Volume: vol, Chunk: e.Chunk}) {
+		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: vol, Chunk: e.Chunk}) {
 			missing = append(missing, i)
 		}
 	}
 	if len(missing) == 0 {
 		return len(exts)
 	}
-	p := &prefetch{multiRead: multiRead{s: s, vol: vol}}
-	n := s.prefetching.admit(p, exts, missing)
-	if n > 0 && !s.background(p.load) {
+	p := &prefetchJob{multiRead: multiRead{s: s, vol: vol}}
+	n := s.prefetching.reserve(p, exts, missing)
+	if n > 0 && !s.goBackground(p.load) {
 		for i := range p.chunks {
-			p.arrived(i, nil, closed("prefetch"))
+			p.finishChunk(i, nil, closedError("prefetch"))
 		}
 		s.prefetching.end()
 		n = 0
@@ -45,49 +43,48 @@ func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	return len(exts)
 }
 
-// prefetch is the chunks that one call of Prefetch loads.
-type prefetch struct {
+// prefetchJob is the chunks that one call of Prefetch loads.
+type prefetchJob struct {
 	multiRead
-	loads []*load // by chunk
+	loads []*pendingLoad // by chunk
 }
 
-// add makes the load of an extent's chunk p's, unless it has been begun.
-func (p *prefetch) add(e *fsapi.Extent) bool {
-	ld, mine := p.s.loads.begin(cache.Key{Volume: p.vol, Chunk: e.Chunk})
-	if mine {
+// add registers the load of an extent's chunk, unless one is in flight.
+func (p *prefetchJob) add(e *fsapi.Extent) bool {
+	ld, started := p.s.loads.begin(cache.Key{Volume: p.vol, Chunk: e.Chunk})
+	if started {
 		p.chunks, p.loads = append(p.chunks, fsapi.Chunk{ID: e.Chunk, Len: e.ChunkLen, Loc: e.Loc}), append(p.loads, ld)
 	}
-	return mine
+	return started
 }
 
-func (p *prefetch) load() {
+func (p *prefetchJob) load() {
 	defer p.s.prefetching.end()
-	p.done = p.arrived
+	p.done = p.finishChunk
 	p.run(p.s.ctx, prefetchWidth)
 }
 
-// arrived ends a chunk's load. After an error, a reader who has joined it loads alone.
-func (p *prefetch) arrived(n int, plain *slab.Buf, err error) {
+// finishChunk ends a chunk's load. After an error, waiting readers fetch the chunk themselves.
+func (p *prefetchJob) finishChunk(n int, plain *slab.Buf, err error) {
 	k, ld := cache.Key{Volume: p.vol, Chunk: p.chunks[n].ID}, p.loads[n]
 	if ld.err = err; err == nil {
 		p.s.stats.prefetched.Add(1)
-		p.s.cache.PutAhead(k, plain)
+		p.s.cache.PutPrefetched(k, plain)
 	}
 	p.s.prefetching.release(memoryOf(p.chunks[n].Len))
 	p.s.loads.end(k, ld)
 }
 
-// prefetching is the account of what is being prefetched. Safe for concurrent use.
-type prefetching struct {
-	mu    sync.Mutex // taken before that of loads
+// prefetchBudget bounds the calls and bytes of prefetches in flight. Safe for concurrent use.
+type prefetchBudget struct {
+	mu    sync.Mutex // taken before loadGroup.mu
 	calls int        // guarded by mu
 	bytes int64      // of chunks that have not arrived; guarded by mu
 }
 
-// admit adds to p the first of the missing extents, as many as there is room for, and says how
-// many. Unless that is 0, the caller calls end. A little room is not used for a part of them:
-// that would make many small requests.
-func (a *prefetching) admit(p *prefetch, exts []fsapi.Extent, missing []int) int {
+// reserve adds to p as many leading missing extents as the budget allows, and returns their number. Unless that is 0,
+// the caller must call end. A small remainder of the budget stays unused, since it would cause many small requests.
+func (a *prefetchBudget) reserve(p *prefetchJob, exts []fsapi.Extent, missing []int) int {
 	limit := p.s.o.Prefetch
 	var need int64
 	for _, i := range missing {
@@ -114,13 +111,13 @@ func (a *prefetching) admit(p *prefetch, exts []fsapi.Extent, missing []int) int
 	return n
 }
 
-func (a *prefetching) release(bytes int64) {
+func (a *prefetchBudget) release(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.bytes -= bytes
 }
 
-func (a *prefetching) end() {
+func (a *prefetchBudget) end() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.calls--

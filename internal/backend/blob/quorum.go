@@ -14,34 +14,34 @@ import (
 // tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
 // A store without voters does the same for shards without parity, where two replicas fit.
 
-// lacksParity reports whether n shards of c survive no drive, although two replicas on their drives would. A policy
-// with its own minimum has chosen that.
+// lacksParity reports whether n shards of c survive no drive failure, although two replicas would. It returns false if
+// the policy sets its own minimum.
 func lacksParity(c policy.Copy, n int) bool { return c.K > 1 && c.M > 0 && c.Min == 0 && n <= c.K }
 
 // lostParity returns the errors of the drives whose failure left a written segment without parity, or nil. An
 // offloaded flush cannot choose other drives, so the leader judges it.
 func lostParity(w *segWriter) error {
-	if written := placed(w.to.spec, w.reps); w.b.plan != nil || !lacksParity(w.to.spec, written.Count()) {
+	if written := writtenCopy(w.to.spec, w.parts); w.b.plan != nil || !lacksParity(w.to.spec, written.Count()) {
 		return nil
 	}
-	return failures(w.reps)
+	return joinPartErrors(w.parts)
 }
 
-// sufficient reports whether a copy counts as written with one part on each of some drives.
-func (s *parts) sufficient(c policy.Copy, on []drive.Drive) bool {
+// meetsWriteQuorum reports whether a copy counts as written with one part on each of the given drives.
+func (s *partIO) meetsWriteQuorum(c policy.Copy, on []drive.Drive) bool {
 	return len(on) >= c.Need() && s.survivesNodes(c, on, s.nodesToSurvive(c.Tier))
 }
 
 // nodesToSurvive is how many node failures a new segment of a tier should survive; 0 without voters.
-func (s *parts) nodesToSurvive(tier string) int {
-	if s.o.Apart == nil {
+func (s *partIO) nodesToSurvive(tier string) int {
+	if s.o.MinNodes == nil {
 		return 0
 	}
-	return max(s.o.Apart(tier)-1, 0)
+	return max(s.o.MinNodes(tier)-1, 0)
 }
 
 // survivesNodes reports whether a copy on some drives survives n node failures, or as many as it ever could.
-func (s *parts) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
+func (s *partIO) survivesNodes(c policy.Copy, on []drive.Drive, n int) bool {
 	have := nodeTolerance(c, partsByNode(on))
 	return have >= n || have >= s.bestTolerance(c)
 }
@@ -54,8 +54,8 @@ func partsByNode(on []drive.Drive) []int {
 	return slices.Collect(maps.Values(count))
 }
 
-// nodeTolerance is how many nodes a copy can lose, whichever they are; -1: it is unreadable already. It sorts
-// perNode, the number of its parts on each node.
+// nodeTolerance returns how many arbitrary nodes a copy can lose, or -1 if it is already unreadable. It sorts perNode,
+// the number of its parts on each node.
 func nodeTolerance(c policy.Copy, perNode []int) int {
 	slices.Sort(perNode)
 	left := 0
@@ -69,7 +69,7 @@ func nodeTolerance(c policy.Copy, perNode []int) int {
 
 // bestTolerance is the nodeTolerance of a complete copy if all drives of its tier worked and had free space. It is
 // below c.Tolerates where shards outnumber the nodes.
-func (s *parts) bestTolerance(c policy.Copy) int {
+func (s *partIO) bestTolerance(c policy.Copy) int {
 	set, ok := s.o.Drives.(*DriveSet)
 	if !ok || c.K == 0 {
 		return c.Tolerates()
@@ -77,7 +77,7 @@ func (s *parts) bestTolerance(c policy.Copy) int {
 	drives := partsByNode(slices.DeleteFunc(set.All(), func(d drive.Drive) bool {
 		return d.Info().Tier != c.Tier || set.State(d.Info().ID).Leaving()
 	}))
-	for range set.away(c.Tier) { // their nodes are not known here: assume the best
+	for range set.unreachable(c.Tier) { // their nodes are not known here: assume the best
 		drives = append(drives, 1)
 	}
 	return SpreadTolerance(c, drives)
@@ -100,7 +100,7 @@ func SpreadTolerance(c policy.Copy, drives []int) int {
 
 // promisedTolerance is how many node failures a segment must survive once its first copy, on tier, is written: at most
 // as many as all its wanted copies will.
-func (s *parts) promisedTolerance(want []policy.Copy, tier string) int {
+func (s *partIO) promisedTolerance(want []policy.Copy, tier string) int {
 	nodes := 0
 	for _, c := range want {
 		nodes += s.bestTolerance(c) + 1
@@ -108,15 +108,16 @@ func (s *parts) promisedTolerance(want []policy.Copy, tier string) int {
 	return min(s.nodesToSurvive(tier), nodes-1)
 }
 
-// interimReplicas stand in for the copy c. They survive n nodes, and as many drives as its minimum does.
+// interimReplicas returns replicas that stand in for c. They survive n node failures, and as many drive failures as c's
+// minimum.
 func interimReplicas(c policy.Copy, n int) policy.Copy {
 	need := c.Need() - max(1, c.K) + 1
 	return policy.Copy{Tier: c.Tier, Replicas: max(n+1, need), Min: need}
 }
 
-// checkReplaces refuses further shards on the drives to while the shards would be lost with one drive or node, and the
-// replicas that they are to replace would not: fsapi.NoSpace.
-func (s *parts) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.CopyPlace, to []drive.Drive) error {
+// checkReplaces returns fsapi.NoSpace if the shards, including new ones on to, would be lost with one drive or node
+// while the replicas that they replace would not.
+func (s *partIO) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsapi.CopyPlace, to []drive.Drive) error {
 	replica := policy.Copy{Tier: spec.Tier, Replicas: 1}
 	replicas := seg.Copy(replica)
 	if spec.K == 0 || replicas == nil {
@@ -132,8 +133,8 @@ func (s *parts) checkReplaces(seg *fsapi.Segment, spec policy.Copy, shards *fsap
 		seg.ID, policy.Copies{spec})
 }
 
-func (s *parts) readableDrives(c *fsapi.CopyPlace) (list []drive.Drive) {
-	for _, id := range held(c) {
+func (s *partIO) readableDrives(c *fsapi.CopyPlace) (list []drive.Drive) {
+	for _, id := range drivesOfCopy(c) {
 		if d, err := s.o.Drives.Drive(id); err == nil && s.o.Drives.State(id).Readable() {
 			list = append(list, d)
 		}

@@ -16,7 +16,7 @@ import (
 // quorumRig has three voters, and a drive on the node that each letter of nodes names.
 func quorumRig(t *testing.T, nodes, copies string) (*rig, blob.Class) {
 	t.Helper()
-	r := newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.Apart = func(string) int { return 2 } })
+	r := newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.MinNodes = func(string) int { return 2 } })
 	for i, node := range strings.Split(nodes, "") {
 		r.drives = append(r.drives, blobtest.NewDrive(fsapi.DriveID(i+1)).OnNode("//"+node))
 		r.set.Add(r.drives[i])

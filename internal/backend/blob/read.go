@@ -8,20 +8,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// directMin is the length in bytes from which a read of a whole chunk is
-// decoded straight into the reader's buffer, past the cache: one who reads so
-// much at a time has a cache of his own or will not come back.
-const directMin = 64 << 10
+// minUncachedRead is the size in bytes from which a whole chunk is decoded directly into the reader's buffer, bypassing
+// the cache. Such readers usually stream or have their own cache.
+const minUncachedRead = 64 << 10
 
-// ReadExtent fills p with the extent's bytes from off, relative to the extent;
-// [off, off+len(p)) lies within [0, ext.Len). Data and inline extents only.
-// Every byte was verified (D8). A replica that is bad is left for another, and
-// repaired in the background. Where the frame is no longer at ext.Loc, the
-// chunk's record says where it is.
+// ReadExtent fills p from offset off of a data or inline extent; the range must lie within [0, ext.Len). It returns
+// only verified bytes (D8). It skips a bad replica and repairs it in the background. If the frame has left ext.Loc, it
+// follows the chunk's record.
 //
-// fsapi.Closed after Close. fsapi.NotExist: there is no such chunk any more, so the extent has been
-// replaced since the caller read it. fsapi.Corrupt names chunk, segment and
-// drive; fsapi.IO and fsapi.TimedOut come from drives.
+// It returns fsapi.NotExist if the chunk is gone, which means that the extent has been replaced, and fsapi.Closed after
+// Close. fsapi.Corrupt names chunk, segment and drive; fsapi.IO and fsapi.TimedOut come from drives.
 func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error {
 	if off < 0 || int64(len(p)) > ext.Len-off || int64(ext.ChunkOff)+ext.Len > int64(ext.ChunkLen) {
 		return fsapi.Errorf(fsapi.Invalid, "read %d bytes at %d of an extent of %d (chunk %v of %d)", len(p), off, ext.Len, ext.Chunk, ext.ChunkLen)
@@ -30,9 +26,9 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 		return nil
 	}
 	if s.ctx.Err() != nil {
-		return closed("read chunk " + ext.Chunk.String())
+		return closedError("read chunk " + ext.Chunk.String())
 	}
-	err := s.read(ctx, vol, ext, int(ext.ChunkOff)+int(off), p)
+	err := s.readThroughCache(ctx, vol, ext, int(ext.ChunkOff)+int(off), p)
 	if err == nil {
 		s.stats.bytesServed.Add(uint64(len(p)))
 		s.Used(ctx, vol, ext)
@@ -40,7 +36,7 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 	return err
 }
 
-func (s *Store) read(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []byte) error {
+func (s *Store) readThroughCache(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []byte) error {
 	switch ext.Kind {
 	case fsapi.ExtentInline:
 		return s.readInline(vol, ext, at, p)
@@ -52,22 +48,21 @@ func (s *Store) read(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent,
 	if c := s.cache.Get(k); c != nil {
 		defer c.Release()
 		s.stats.cacheHits.Add(1)
-		return give(c, ext, at, p)
+		return copyFromChunk(c, ext, at, p)
 	}
 	s.stats.cacheMisses.Add(1)
-	if len(p) == int(ext.ChunkLen) && len(p) >= directMin && s.absent(k) {
-		return s.fetch(ctx, vol, ext, p)
+	if len(p) == int(ext.ChunkLen) && len(p) >= minUncachedRead && s.needsLoad(k) {
+		return s.fetchChunk(ctx, vol, ext, p)
 	}
-	c, err := s.load(ctx, k, ext)
+	c, err := s.loadChunk(ctx, k, ext)
 	if err != nil {
 		return err
 	}
 	defer c.Release()
-	return give(c, ext, at, p)
+	return copyFromChunk(c, ext, at, p)
 }
 
-// give copies from a decoded chunk.
-func give(c *cache.Chunk, ext *fsapi.Extent, at int, p []byte) error {
+func copyFromChunk(c *cache.Chunk, ext *fsapi.Extent, at int, p []byte) error {
 	if len(c.Bytes()) != int(ext.ChunkLen) {
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v has %d bytes, its extent says %d", ext.Chunk, len(c.Bytes()), ext.ChunkLen)
 	}
@@ -78,12 +73,12 @@ func give(c *cache.Chunk, ext *fsapi.Extent, at int, p []byte) error {
 func (s *Store) readInline(vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []byte) error {
 	h, err := frame.Parse(ext.Inline)
 	if err == nil {
-		sealed := s.pool.Get(len(ext.Inline)) // opened in place; the extent's bytes stay as they are
+		sealed := s.pool.Get(len(ext.Inline)) // decrypting in place would destroy the extent's bytes
 		defer s.pool.Put(sealed)
 		copy(sealed.B, ext.Inline)
 		plain := s.pool.Get(int(ext.ChunkLen))
 		defer s.pool.Put(plain)
-		err = s.decode(sealed.B, want{vol, h.Segment, ext.Chunk, ext.ChunkLen}, plain.B)
+		err = s.decodeFrame(sealed.B, expectedFrame{vol, h.Segment, ext.Chunk, ext.ChunkLen}, plain.B)
 		if err == nil {
 			copy(p, plain.B[at:])
 			return nil
@@ -92,24 +87,23 @@ func (s *Store) readInline(vol fsapi.VolumeID, ext *fsapi.Extent, at int, p []by
 	return fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+ext.Chunk.String())
 }
 
-// want is what a frame must be.
-type want struct {
+// expectedFrame holds the header fields that a frame must have, which detects misdirected reads.
+type expectedFrame struct {
 	volume  fsapi.VolumeID
 	segment fsapi.SegmentID
 	chunk   fsapi.ChunkID
 	length  uint32 // plaintext bytes
 }
 
-// decode verifies a frame and fills out, of the chunk's length, with the
-// plaintext. The frame's bytes are spent.
-func (s *Store) decode(sealed []byte, w want, out []byte) error {
+// decodeFrame verifies a frame and writes its plaintext to out, which has the chunk's length. It may overwrite sealed.
+func (s *Store) decodeFrame(sealed []byte, w expectedFrame, out []byte) error {
 	h, err := parseFrame(sealed, w)
 	if err != nil {
 		return err
 	}
 	k, err := s.keys.get(keyName{h.Segment, h.Volume, h.Key, h.Cipher})
 	if err != nil {
-		return noKey(err)
+		return missingKeyError(err)
 	}
 	if err := openFrame(s.codecs, k, sealed, &h, out); err != nil {
 		return err
@@ -119,8 +113,8 @@ func (s *Store) decode(sealed []byte, w want, out []byte) error {
 	return nil
 }
 
-// parseFrame reads a frame's header and compares it with what is wanted.
-func parseFrame(sealed []byte, w want) (frame.Header, error) {
+// parseFrame parses a frame's header and checks it against w.
+func parseFrame(sealed []byte, w expectedFrame) (frame.Header, error) {
 	h, err := frame.Parse(sealed)
 	switch {
 	case err != nil:
@@ -146,20 +140,20 @@ func openFrame(c *frame.Codecs, k *frame.Key, sealed []byte, h *frame.Header, ou
 	return c.Decompress(out, body, h.Codec)
 }
 
-// ReadChunk is a chunk's plaintext, which the caller owns, past the cache: for
-// those who rewrite it. Errors as ReadExtent's.
+// ReadChunk returns a chunk's plaintext, bypassing the cache, for jobs that rewrite it. The caller owns the result.
+// Errors are those of ReadExtent.
 func (s *Store) ReadChunk(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) ([]byte, error) {
 	if err := checkLen(vol, &c); err != nil {
 		return nil, err
 	}
 	out := make([]byte, c.Len)
-	if err := s.fetch(ctx, vol, wholeChunk(&c), out); err != nil {
+	if err := s.fetchChunk(ctx, vol, wholeChunk(&c), out); err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-// checkLen refuses a length that no chunk has.
+// checkLen returns fsapi.Corrupt if a chunk's recorded length is impossible.
 func checkLen(vol fsapi.VolumeID, c *fsapi.Chunk) error {
 	if c.Len == 0 || c.Len > MaxChunk {
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v of volume %d: its record says %d bytes", c.ID, vol, c.Len)
@@ -167,14 +161,13 @@ func checkLen(vol fsapi.VolumeID, c *fsapi.Chunk) error {
 	return nil
 }
 
-// wholeChunk is an extent of all of a chunk.
+// wholeChunk returns an extent that covers a chunk.
 func wholeChunk(c *fsapi.Chunk) *fsapi.Extent {
 	return &fsapi.Extent{Kind: fsapi.ExtentData, Chunk: c.ID, ChunkLen: c.Len, Len: int64(c.Len), Loc: c.Loc}
 }
 
-// OpenFrame is the plaintext of a whole frame, journalled or inline, which the
-// caller owns; sealed stays as it is. seg is where it is said to lie; zero where
-// that is not known (inline frames). The error is fsapi.Corrupt.
+// OpenFrame returns the plaintext of a journal or inline frame without modifying sealed. seg is the expected segment,
+// or zero for an inline frame. The caller owns the result. It returns fsapi.Corrupt if verification fails.
 func (s *Store) OpenFrame(vol fsapi.VolumeID, id fsapi.ChunkID, seg fsapi.SegmentID, sealed []byte) ([]byte, error) {
 	h, err := frame.Parse(sealed)
 	if err != nil {
@@ -187,7 +180,7 @@ func (s *Store) OpenFrame(vol fsapi.VolumeID, id fsapi.ChunkID, seg fsapi.Segmen
 	defer s.pool.Put(buf)
 	copy(buf.B, sealed)
 	out := make([]byte, h.Len)
-	if err := s.decode(buf.B, want{vol, seg, id, h.Len}, out); err != nil {
+	if err := s.decodeFrame(buf.B, expectedFrame{vol, seg, id, h.Len}, out); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "frame of chunk "+id.String()+" in segment "+seg.String())
 	}
 	return out, nil

@@ -9,23 +9,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// maxRepairs bounds the repairs that reads have started at a time; scrub finds
-// what is left out.
+// maxRepairs bounds concurrent read repairs. Scrub repairs the rest.
 const maxRepairs = 2
 
-// BadName is what one drive holds of a segment.
-type BadName struct {
+// PartRef identifies the replica or shards of a segment on one drive.
+type PartRef struct {
 	Segment fsapi.SegmentID
 	Drive   fsapi.DriveID
 }
 
-// repairs are those under way.
-type repairs struct {
+// activeParts is the set of parts that are being repaired or rechecked.
+type activeParts struct {
 	mu   sync.Mutex
-	busy map[BadName]bool // guarded by mu
+	busy map[PartRef]bool // guarded by mu
 }
 
-func (r *repairs) begin(n BadName, limit int) bool {
+func (r *activeParts) begin(n PartRef, limit int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.busy[n] || len(r.busy) >= limit {
@@ -35,53 +34,51 @@ func (r *repairs) begin(n BadName, limit int) bool {
 	return true
 }
 
-func (r *repairs) end(n BadName) {
+func (r *activeParts) end(n PartRef) {
 	r.mu.Lock()
 	delete(r.busy, n)
 	r.mu.Unlock()
 }
 
-// report tells of replicas and shards that are bad: not of those on drives that
-// are away or do not answer, of which nothing can be said. Where another copy answered they are repaired in the
-// background first.
-func (s *Store) report(bad []BadReplica, repairable bool) {
+// reportBadParts handles the parts that a read found bad. It ignores unreachable drives, whose parts may be intact. If
+// another copy served the read (repairable), it first repairs the part in the background.
+func (s *Store) reportBadParts(bad []BadReplica, repairable bool) {
 	for _, b := range bad {
-		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || Silent(b.Err) {
+		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || IsUnavailable(b.Err) {
 			continue
 		}
-		if !repairable && errors.Is(b.Err, ErrNoKey) { // the keyring is behind: nothing is known of the replica
+		if !repairable && errors.Is(b.Err, ErrNoKey) { // the keyring is out of date; the replica may be intact
 			continue
 		}
-		n := BadName{b.Segment, b.Drive}
-		if s.o.Suspect != nil {
-			s.o.Suspect(n)
+		n := PartRef{b.Segment, b.Drive}
+		if s.o.ReportToLeader != nil {
+			s.o.ReportToLeader(n)
 			continue
 		}
 		s.stats.badReplicas.Add(1)
-		s.distrust(b)
+		s.dropDriveCache(b)
 		if !repairable || !s.repairs.begin(n, maxRepairs) {
-			s.tell(b)
+			s.notifyBadPart(b)
 			continue
 		}
-		started := s.background(func() {
+		started := s.goBackground(func() {
 			defer s.repairs.end(n)
 			if err := s.Repair(s.ctx, b.Segment, b.Drive); err != nil {
 				s.o.Log.Error("a bad replica could not be repaired", "segment", b.Segment, "drive", b.Drive, "found", b.Err, "err", err)
 			} else {
 				b.Repaired = true
 			}
-			s.tell(b)
+			s.notifyBadPart(b)
 		})
 		if !started {
 			s.repairs.end(n)
-			s.tell(b)
+			s.notifyBadPart(b)
 		}
 	}
 }
 
-// distrust drops what a cache in front of a drive holds of what turned out bad:
-// the next read sees the drive.
-func (s *Store) distrust(b BadReplica) {
+// dropDriveCache evicts a bad part from the drive's cache, so that the next read reaches the drive.
+func (s *Store) dropDriveCache(b BadReplica) {
 	d, err := s.o.Drives.Drive(b.Drive)
 	if err != nil {
 		return
@@ -92,9 +89,9 @@ func (s *Store) distrust(b BadReplica) {
 	}
 }
 
-// Silent reports whether an error says that a drive did not answer or does not give
-// a blob out, rather than what is wrong with the blob.
-func Silent(err error) bool {
+// IsUnavailable reports whether err means that a drive did not respond or denied access, which says nothing about the
+// blob's integrity.
+func IsUnavailable(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Closed, fsapi.Interrupted, fsapi.Archived, fsapi.Access, fsapi.Unauthorized:
 		return true
@@ -102,18 +99,16 @@ func Silent(err error) bool {
 	return false
 }
 
-func (s *Store) tell(b BadReplica) {
+func (s *Store) notifyBadPart(b BadReplica) {
 	s.o.Log.Warn("bad replica", "segment", b.Segment, "drive", b.Drive, "repaired", b.Repaired, "err", b.Err)
-	if s.o.Bad != nil {
-		s.o.Bad(b)
+	if s.o.OnBadPart != nil {
+		s.o.OnBadPart(b)
 	}
 }
 
-// Repair makes what a drive holds of a segment whole again, in its place: the
-// same bytes, made from others all of which verify. What is whole already is
-// left alone. fsapi.Corrupt where there is nothing good to make it from: then
-// nothing is touched. A drive that fails to answer is its own error: what cannot
-// be read now is not taken for bad.
+// Repair rewrites the damaged or missing parts of a segment on one drive from verified sources, and leaves intact parts
+// alone. If no good source exists, it changes nothing and returns fsapi.Corrupt. If the drive does not respond, it
+// returns that error: an unreadable part is not assumed to be bad.
 func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID) error {
 	seg, err := s.o.Index.Segment(ctx, id)
 	if err != nil {
@@ -136,7 +131,7 @@ func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 			case !errors.Is(err, fsapi.Corrupt) && !errors.Is(err, fsapi.NotExist):
 				return err
 			}
-			if err := s.remake(ctx, &seg, c, n, d); err != nil {
+			if err := s.replacePart(ctx, &seg, c, n, d); err != nil {
 				return err
 			}
 			s.stats.repaired.Add(1)

@@ -13,7 +13,7 @@ import (
 
 // dropping is a source whose streams break off after so many bytes.
 type dropping struct {
-	source
+	segmentSource
 	data     []byte
 	after    int
 	requests int
@@ -21,7 +21,7 @@ type dropping struct {
 
 func (d *dropping) stream(_ context.Context, off, n int64) (drive.Stream, error) {
 	d.requests++
-	return &dropped{drive.Held(bytes.Clone(d.data[off:off+n]), func() {}), d.after}, nil
+	return &dropped{drive.NewBufferStream(bytes.Clone(d.data[off:off+n]), func() {}), d.after}, nil
 }
 
 type dropped struct {
@@ -40,12 +40,12 @@ func TestRequestGoesOnWhereItBrokeOff(t *testing.T) {
 	const frames, size = 256, 4 << 10
 	data := make([]byte, frames*size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
-	var r request
+	var r rangeRequest
 	for n := range frames {
-		r = append(r, frameAt{n: n, off: int64(n) * size, end: int64(n+1) * size})
+		r = append(r, frameRange{n: n, off: int64(n) * size, end: int64(n+1) * size})
 	}
 	var got []byte
-	keep := func(_ frameAt, sealed []byte) { got = append(got, sealed...) }
+	keep := func(_ frameRange, sealed []byte) { got = append(got, sealed...) }
 
 	src := &dropping{data: data, after: len(data) / 2}
 	if rest, err := r.read(t.Context(), src, &slab.Pool{}, keep); err != nil || len(rest) > 0 || src.requests != 2 || !bytes.Equal(got, data) {

@@ -5,32 +5,32 @@ import (
 	"sync"
 )
 
-// rota has drives take turns, each as often as its room says: stride scheduling (Waldspurger and Weihl, 1995). In the
-// long run it fills drives as chance does. But a repair ends when its busiest target does, and chance gives one
-// drive twice as much as another of a few dozen segments.
-type rota struct {
-	mu  sync.Mutex
-	now map[string]float64 // by tier: the newest turn that was taken; guarded by mu
+// strideScheduler picks drives by round robin, in proportion to their free space (Waldspurger and Weihl, 1995). In the
+// long run it fills them as random placement does. But a repair lasts as long as its busiest target, and over a few
+// dozen segments a random choice gives one drive twice as much as another.
+type strideScheduler struct {
+	mu          sync.Mutex
+	virtualTime map[string]float64 // by tier, the pass of the latest pick; guarded by mu
 }
 
-// order sets the keys of candidates to their next turns. One that is far from its turn, because it is new, was passed
-// over or has other room now, starts again at random. REQUIRES r.mu.
-func (r *rota) order(cands []candidate, tier string, luck func(*member) float64) {
-	now := r.now[tier]
+// assignKeys sets each candidate's key to its next pass. A drive whose pass is far off, because it is new, was skipped
+// or its free space changed, restarts at a random offset. REQUIRES r.mu.
+func (r *strideScheduler) assignKeys(cands []candidate, tier string, random func(*driveEntry) float64) {
+	now := r.virtualTime[tier]
 	for i := range cands {
 		c := &cands[i]
-		if c.m.due == 0 || math.Abs(c.m.due-now) > 2*c.stride {
-			c.m.due = now + (1-luck(c.m))*c.stride
+		if c.m.nextPass == 0 || math.Abs(c.m.nextPass-now) > 2*c.stride {
+			c.m.nextPass = now + (1-random(c.m))*c.stride
 		}
-		c.key = c.m.due
+		c.key = c.m.nextPass
 	}
 }
 
-// take ends the turn of a candidate. REQUIRES r.mu.
-func (r *rota) take(c *candidate, tier string) {
-	if r.now == nil {
-		r.now = map[string]float64{}
+// advance records that a candidate was picked. REQUIRES r.mu.
+func (r *strideScheduler) advance(c *candidate, tier string) {
+	if r.virtualTime == nil {
+		r.virtualTime = map[string]float64{}
 	}
-	r.now[tier] = max(r.now[tier], c.m.due)
-	c.m.due += c.stride
+	r.virtualTime[tier] = max(r.virtualTime[tier], c.m.nextPass)
+	c.m.nextPass += c.stride
 }

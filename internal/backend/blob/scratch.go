@@ -8,15 +8,14 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// A full drive gets space back only when all the live data of one segment has been written
-// again. So segments are no larger than the scratch space of the drives that hold them.
+// A full drive regains space only after all live data of one segment has been rewritten. Segments are therefore no
+// larger than their drives' scratch space, the reserve kept for that (drive.Scratch).
 
-// leastOfSegment bounds how much smaller than Options.SegmentBytes that makes them, as a
-// divisor: compaction would merge still smaller ones over and over.
-const leastOfSegment = 8
+// The limit is at least Options.SegmentBytes/minSegmentDivisor: compaction would merge smaller segments endlessly.
+const minSegmentDivisor = 8
 
-// segmentLimit is the bytes at which a segment with such copies is closed. It does no I/O:
-// call it after placing, which measures the drives.
+// segmentLimit returns the size in bytes at which a segment with these copies is closed. It does no I/O: call it after
+// placement, which measures the drives.
 func (s *Store) segmentLimit(want []policy.Copy) int64 {
 	limit := s.o.SegmentBytes
 	set, ok := s.o.Drives.(*DriveSet)
@@ -24,7 +23,7 @@ func (s *Store) segmentLimit(want []policy.Copy) int64 {
 		return limit
 	}
 	for _, m := range set.members() {
-		last := m.last.Load()
+		last := m.sample.Load()
 		if last == nil || last.Scratch <= 0 || last.Scratch >= limit || !drive.State(m.state.Load()).Writable() {
 			continue
 		}
@@ -35,11 +34,11 @@ func (s *Store) segmentLimit(want []policy.Copy) int64 {
 			}
 		}
 	}
-	return max(limit, s.o.SegmentBytes/leastOfSegment)
+	return max(limit, s.o.SegmentBytes/minSegmentDivisor)
 }
 
-// NearlyFull reports whether a copy lacks drives with room for a segment of size bytes.
-// It is false where the copy lacks drives whatever their room.
+// NearlyFull reports whether too few drives have free space for copy c of a segment of size bytes. It returns false if
+// there are too few drives anyway.
 func (s *DriveSet) NearlyFull(ctx context.Context, c policy.Copy, size int64) bool {
 	var cands []candidate
 	for _, m := range s.members() {
@@ -48,12 +47,12 @@ func (s *DriveSet) NearlyFull(ctx context.Context, c policy.Copy, size int64) bo
 		}
 	}
 	size = driveBytes(c, size)
-	rooms := slices.DeleteFunc(s.rooms(ctx, cands, size), func(r room) bool { return r.err != nil })
-	roomy := 0
-	for _, r := range rooms {
+	capacities := slices.DeleteFunc(s.measureAll(ctx, cands, size), func(r capacityResult) bool { return r.err != nil })
+	withSpace := 0
+	for _, r := range capacities {
 		if r.Avail >= drive.LowSpace(size, r.Total) {
-			roomy++
+			withSpace++
 		}
 	}
-	return len(rooms) >= c.Need() && roomy < c.Need()
+	return len(capacities) >= c.Need() && withSpace < c.Need()
 }

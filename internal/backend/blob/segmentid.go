@@ -10,20 +10,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// segmentIDs makes ids of segments. Safe for concurrent use.
+// segmentIDs generates segment ids from a timestamp and 79 random bits. An id is never reused (D3): it determines the
+// segment's key. The lowest bit marks journal ids. Safe for concurrent use.
 type segmentIDs struct {
-	clock clock.Clock
-	mu    sync.Mutex
-	rand  io.Reader                     // guarded by mu
-	made  map[fsapi.SegmentID]time.Time // the newest maxMade stored ones; guarded by mu
-	order []fsapi.SegmentID             // of made, oldest first; guarded by mu
+	clock    clock.Clock
+	mu       sync.Mutex
+	rand     io.Reader                     // guarded by mu
+	issuedAt map[fsapi.SegmentID]time.Time // the newest maxRecentIDs non-journal ids; guarded by mu
+	order    []fsapi.SegmentID             // keys of issuedAt, oldest first; guarded by mu
 }
 
-// maxMade is how many ids are remembered: far more than segments can be under
-// way.
-const maxMade = 1 << 16
+// maxRecentIDs is far more than the number of segments that can be in flight.
+const maxRecentIDs = 1 << 16
 
-// next is a new id. fsapi.IO where there is no randomness.
+// next returns a new id, or fsapi.IO if the random source fails.
 func (g *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
 	var b [8]byte
 	var id fsapi.SegmentID
@@ -47,33 +47,31 @@ func (g *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
 func (g *segmentIDs) remember(id fsapi.SegmentID) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.order) >= maxMade {
-		delete(g.made, g.order[0])
+	if len(g.order) >= maxRecentIDs {
+		delete(g.issuedAt, g.order[0])
 		g.order = g.order[1:]
 	}
-	g.made[id] = g.clock.Now()
+	g.issuedAt[id] = g.clock.Now()
 	g.order = append(g.order, id)
 }
 
-// Made is when a segment was begun by this store, by a clock that does not
-// jump; ok is false where it was not, or is none of the newest 65,536. Such a
-// segment may still be on its way into the metadata.
-func (s *Store) Made(id fsapi.SegmentID) (at time.Time, ok bool) {
+// IssuedAt returns when this store generated a segment id, by the monotonic clock. Such a segment may not be recorded
+// yet. ok is false unless the id is among this store's newest 65,536.
+func (s *Store) IssuedAt(id fsapi.SegmentID) (at time.Time, ok bool) {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
-	at, ok = s.ids.made[id]
+	at, ok = s.ids.issuedAt[id]
 	return at, ok
 }
 
-// SegmentTime is when a segment's id was made, by the clock of its writer.
+// SegmentTime returns the timestamp in a segment id, by its writer's clock.
 func SegmentTime(id fsapi.SegmentID) time.Time {
 	var b [8]byte
 	copy(b[2:], id[:6])
 	return time.UnixMilli(int64(binary.BigEndian.Uint64(b[:])))
 }
 
-// SegmentName is the name of a segment's blob on its drives: SegmentPrefix, two
-// digits that spread over directories, the id.
+// SegmentName returns a segment's blob name: SegmentPrefix, two digits that spread blobs over directories, and the id.
 func SegmentName(id fsapi.SegmentID) string {
 	h := id.String()
 	return SegmentPrefix + h[len(h)-4:len(h)-2] + "/" + h
@@ -82,7 +80,7 @@ func SegmentName(id fsapi.SegmentID) string {
 // SegmentPrefix starts the names of segments.
 const SegmentPrefix = "seg/"
 
-// ParseSegmentName is the id in a name that SegmentName made; fsapi.Invalid.
+// ParseSegmentName is the inverse of SegmentName. It returns fsapi.Invalid for other names.
 func ParseSegmentName(name string) (fsapi.SegmentID, error) {
 	const at = len(SegmentPrefix) + 3
 	if len(name) < at {
@@ -95,14 +93,12 @@ func ParseSegmentName(name string) (fsapi.SegmentID, error) {
 	return id, nil
 }
 
-// maxJournalIndex is where a journal segment's id is changed, far below where
-// its 32-bit counter would repeat a nonce.
+// maxJournalIndex is the frame count at which the journal gets a new id, long before its 32-bit counter would repeat a nonce.
 const maxJournalIndex = 1 << 30
 
-// journal numbers the frames of this process that go to the metadata log. Its
-// segment exists as an id only: random for each process, so that no nonce is
-// used twice. Safe for concurrent use.
-type journal struct {
+// journalAllocator numbers the frames that this process stores in the metadata. Their segment exists only as an id,
+// which is random per process, so that no nonce is used twice. Safe for concurrent use.
+type journalAllocator struct {
 	ids  *segmentIDs
 	grew chan struct{} // see Store.JournalGrew
 	mu   sync.Mutex
@@ -110,15 +106,13 @@ type journal struct {
 	next uint32          // guarded by mu
 }
 
-// journalNotice is after how many bytes of journal frames JournalGrew gets a token.
-const journalNotice = 1 << 20
+const journalSignalBytes = 1 << 20
 
-// JournalGrew holds a token when Stats.BytesJournal has grown by another MiB. It is for one receiver.
+// JournalGrew is signalled whenever Stats.BytesJournal has grown by another MiB. It supports one receiver.
 func (s *Store) JournalGrew() <-chan struct{} { return s.journal.grew }
 
-// journalled counts a frame of n bytes for the journal.
-func (s *Store) journalled(n int) {
-	if s.stats.bytesJournal.Add(uint64(n))%journalNotice >= uint64(n) {
+func (s *Store) countJournalBytes(n int) {
+	if s.stats.bytesJournal.Add(uint64(n))%journalSignalBytes >= uint64(n) {
 		return
 	}
 	select {
@@ -127,8 +121,8 @@ func (s *Store) journalled(n int) {
 	}
 }
 
-// place is where the next frame of length bytes lies.
-func (j *journal) place(length int) (fsapi.Location, error) {
+// nextLocation allocates the location of a frame of length bytes.
+func (j *journalAllocator) nextLocation(length int) (fsapi.Location, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.id.IsZero() || j.next >= maxJournalIndex {

@@ -25,42 +25,40 @@ type DirEntry struct {
 	Volume  fsapi.VolumeID
 }
 
-// SegmentReader reads one replica of a segment, or one copy of it in shards, by
-// what the segment says of itself. Safe for concurrent use.
+// SegmentReader reads one replica or sharded copy of a segment through the segment's own directory, without the
+// metadata. It returns only verified data. Safe for concurrent use.
 type SegmentReader struct {
-	src    source
-	head   segment.Header
-	foot   segment.Footer
-	dir    []DirEntry
-	keys   Keys
-	codecs *frame.Codecs
-	pool   *slab.Pool
-	most   int64 // bytes of a request
+	src        segmentSource
+	head       segment.Header
+	foot       segment.Footer
+	dir        []DirEntry
+	keys       Keys
+	codecs     *frame.Codecs
+	pool       *slab.Pool
+	maxRequest int64 // bytes
 }
 
 // maxDirectory bounds a sealed directory in bytes.
 const maxDirectory = segment.MaxFrames*segment.EntrySize + 64
 
-// OpenSegment reads and verifies a segment's header, footer and directory on
-// one drive. Errors: fsapi.NotExist; fsapi.Corrupt, which names segment and
-// drive; the drive's.
-func (s *parts) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
+// OpenSegment reads and verifies a segment's header, footer and directory on one drive. It returns fsapi.NotExist,
+// fsapi.Corrupt naming segment and drive, or the drive's error.
+func (s *partIO) OpenSegment(ctx context.Context, d drive.Drive, id fsapi.SegmentID) (*SegmentReader, error) {
 	return s.openSegment(ctx, &replicaSource{id: id, on: d.Info().ID, d: d}, id)
 }
 
 // OpenShards is OpenSegment for a segment of size bytes in shards.
-func (s *parts) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) (*SegmentReader, error) {
+func (s *partIO) OpenShards(ctx context.Context, id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) (*SegmentReader, error) {
 	return s.openSegment(ctx, s.shardSource(id, size, c), id)
 }
 
-// Open opens a segment by the first of its replicas and sharded copies that opens
-// and agrees with its record.
-func (s *parts) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, error) {
+// Open returns a reader for the first replica or sharded copy that opens and matches the segment's record.
+func (s *partIO) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, error) {
 	var errs []error
-	for _, src := range s.sources(seg.ID, whereOf(seg), 0) {
+	for _, src := range s.sources(seg.ID, locationOf(seg), 0) {
 		r, err := s.openSegment(ctx, src, seg.ID)
 		if err == nil {
-			err = r.agrees(seg)
+			err = r.checkRecord(seg)
 		}
 		if err == nil {
 			return r, nil
@@ -73,29 +71,28 @@ func (s *parts) Open(ctx context.Context, seg *fsapi.Segment) (*SegmentReader, e
 	return nil, fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "open segment "+seg.ID.String())
 }
 
-// agrees compares a segment with its record.
-func (r *SegmentReader) agrees(seg *fsapi.Segment) error {
-	if is := r.Record(); is.Volume != seg.Volume || is.Size != seg.Size || is.Payload != seg.Payload || is.Frames != seg.Frames {
-		return r.wrap(fsapi.Errorf(fsapi.Corrupt, "it says volume %d, %d bytes, %d frames; its record says volume %d, %d bytes, %d frames",
-			is.Volume, is.Size, is.Frames, seg.Volume, seg.Size, seg.Frames))
+// checkRecord returns fsapi.Corrupt if the segment differs from its record.
+func (r *SegmentReader) checkRecord(seg *fsapi.Segment) error {
+	if actual := r.Record(); actual.Volume != seg.Volume || actual.Size != seg.Size || actual.Payload != seg.Payload || actual.Frames != seg.Frames {
+		return r.wrapError(fsapi.Errorf(fsapi.Corrupt, "it says volume %d, %d bytes, %d frames; its record says volume %d, %d bytes, %d frames",
+			actual.Volume, actual.Size, actual.Frames, seg.Volume, seg.Size, seg.Frames))
 	}
 	return nil
 }
 
-// reader is a SegmentReader that has read nothing yet.
-func (s *parts) reader(src source) *SegmentReader {
-	return &SegmentReader{src: src, keys: s.o.Keys, codecs: s.codecs, pool: s.pool, most: s.o.requestBytes()}
+func (s *partIO) newSegmentReader(src segmentSource) *SegmentReader {
+	return &SegmentReader{src: src, keys: s.o.Keys, codecs: s.codecs, pool: s.pool, maxRequest: s.o.requestBytes()}
 }
 
-func (s *parts) openSegment(ctx context.Context, src source, id fsapi.SegmentID) (*SegmentReader, error) {
-	r := s.reader(src)
+func (s *partIO) openSegment(ctx context.Context, src segmentSource, id fsapi.SegmentID) (*SegmentReader, error) {
+	r := s.newSegmentReader(src)
 	if err := r.open(ctx, id); err != nil {
-		return nil, r.wrap(err)
+		return nil, r.wrapError(err)
 	}
 	return r, nil
 }
 
-func (r *SegmentReader) wrap(err error) error {
+func (r *SegmentReader) wrapError(err error) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, r.src.String())
 }
 
@@ -124,10 +121,10 @@ func (r *SegmentReader) open(ctx context.Context, id fsapi.SegmentID) error {
 	if r.head.ID != id || r.foot.ID != id || r.foot.HeaderCRC != binary.LittleEndian.Uint32(head[segment.HeaderSize-4:]) {
 		return fsapi.Errorf(fsapi.Corrupt, "it is segment %v by its header, %v by its footer", r.head.ID, r.foot.ID)
 	}
-	return r.openDirectory(ctx, segment.Bound(head[:], foot[:]))
+	return r.openDirectory(ctx, segment.DirectoryAAD(head[:], foot[:]))
 }
 
-func (r *SegmentReader) openDirectory(ctx context.Context, bound []byte) error {
+func (r *SegmentReader) openDirectory(ctx context.Context, aad []byte) error {
 	if r.foot.DirLength > maxDirectory {
 		return fsapi.Errorf(fsapi.Corrupt, "segment directory of %d bytes", r.foot.DirLength)
 	}
@@ -142,7 +139,7 @@ func (r *SegmentReader) openDirectory(ctx context.Context, bound []byte) error {
 	if err = r.src.readAt(ctx, int64(r.foot.DirOffset), sealed); err != nil {
 		return err
 	}
-	plain, err := key.OpenBytes(nil, 0, bound, sealed)
+	plain, err := key.OpenBytes(nil, 0, aad, sealed)
 	if err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "open the segment directory")
 	}
@@ -157,14 +154,13 @@ func (r *SegmentReader) openDirectory(ctx context.Context, bound []byte) error {
 	return nil
 }
 
-// Header is what the segment's header says.
+// Header returns the segment's header.
 func (r *SegmentReader) Header() segment.Header { return r.head }
 
-// Size is the bytes of the file.
+// Size returns the segment's size in bytes.
 func (r *SegmentReader) Size() int64 { return int64(r.foot.Size) }
 
-// Record is the segment's record as far as the segment knows it: without
-// copies. For rebuilding metadata.
+// Record reconstructs the segment's record, without its copies, for rebuilding metadata.
 func (r *SegmentReader) Record() fsapi.Segment {
 	return fsapi.Segment{
 		ID: r.head.ID, Volume: r.head.Volume, Size: r.Size(), Payload: r.foot.Payload(),
@@ -172,25 +168,23 @@ func (r *SegmentReader) Record() fsapi.Segment {
 	}
 }
 
-// Location is where an entry's frame lies.
+// Location returns the location of an entry's frame.
 func (r *SegmentReader) Location(e DirEntry) fsapi.Location {
 	return fsapi.Location{Segment: r.head.ID, Offset: e.Offset, Length: e.Length}
 }
 
-// Directory is the entries in the order of their offsets. It must not be
-// changed.
+// Directory returns the entries ordered by offset. The caller must not modify them.
 func (r *SegmentReader) Directory() []DirEntry { return r.dir }
 
-// Verify checks the segment; deep reads and opens every frame. fn, where not
-// nil, is called for each frame with what is wrong with it or nil. The result
-// is the first thing wrong.
+// Verify reads and opens every frame if deep is set, and returns the first error. If fn is not nil, it receives each
+// frame's result.
 func (r *SegmentReader) Verify(ctx context.Context, deep bool, fn func(DirEntry, error)) error {
 	if !deep {
 		return nil // opening has checked the rest
 	}
 	var first error
-	var mem frameMemory
-	found := func(e DirEntry, err error) {
+	var mem frameBuffers
+	report := func(e DirEntry, err error) {
 		if first == nil {
 			first = err
 		}
@@ -198,70 +192,68 @@ func (r *SegmentReader) Verify(ctx context.Context, deep bool, fn func(DirEntry,
 			fn(e, err)
 		}
 	}
-	for _, all := range r.requests() {
+	for _, all := range r.planRequests() {
 		rest := all
 		if len(all) > 1 && ctx.Err() == nil {
-			rest, _ = all.read(ctx, r.src, r.pool, func(f frameAt, sealed []byte) {
+			rest, _ = all.read(ctx, r.src, r.pool, func(f frameRange, sealed []byte) {
 				_, err := r.openFrame(r.dir[f.n], sealed, &mem)
-				found(r.dir[f.n], r.wrapFrame(r.dir[f.n], err))
+				report(r.dir[f.n], r.wrapFrame(r.dir[f.n], err))
 			})
 		}
-		for _, f := range rest { // alone, each frame tells whether it is what cannot be read
+		for _, f := range rest { // read singly, to find out which frames are unreadable
 			if err := ctx.Err(); err != nil {
 				return fsapi.Wrap(fsapi.KindOf(err), err, "verify "+r.src.String())
 			}
 			if first != nil && fn == nil {
 				return first
 			}
-			_, err := r.frame(ctx, r.dir[f.n], &mem)
-			found(r.dir[f.n], err)
+			_, err := r.readFrameInto(ctx, r.dir[f.n], &mem)
+			report(r.dir[f.n], err)
 		}
 	}
 	return first
 }
 
-// nearVerify is the most bytes of a request that verifies a drive other than a bucket: they
-// are in memory at once, and more would be no faster.
-const nearVerify = 2 << 20
+// maxDiskVerifyBytes bounds a verifying request to a drive other than a bucket. Larger ones would take more memory and
+// be no faster.
+const maxDiskVerifyBytes = 2 << 20
 
-// requests are those that read all frames.
-func (r *SegmentReader) requests() []request {
-	frames := make([]frameAt, len(r.dir))
+// planRequests returns requests that cover all frames.
+func (r *SegmentReader) planRequests() []rangeRequest {
+	frames := make([]frameRange, len(r.dir))
 	for n, e := range r.dir {
-		frames[n] = frameAt{n: n, off: int64(e.Offset), end: int64(e.Offset) + int64(e.Length)}
+		frames[n] = frameRange{n: n, off: int64(e.Offset), end: int64(e.Offset) + int64(e.Length)}
 	}
 	cost := r.src.cost()
-	l := limits{gap: cost.gap, spare: math.MaxInt64, size: r.most}
+	l := coalesceLimits{gap: cost.gap, totalGap: math.MaxInt64, size: r.maxRequest}
 	if !cost.bucket {
-		l.size = min(l.size, nearVerify)
+		l.size = min(l.size, maxDiskVerifyBytes)
 	}
 	return coalesce(frames, l)
 }
 
-// ReadFrame reads, opens and decodes one frame: the chunk's plaintext, which
-// the caller owns. The error names chunk, segment and drive.
+// ReadFrame returns the verified plaintext of one frame, which the caller owns. Errors name chunk, segment and drive.
 func (r *SegmentReader) ReadFrame(ctx context.Context, e DirEntry) ([]byte, error) {
-	return r.frame(ctx, e, &frameMemory{})
+	return r.readFrameInto(ctx, e, &frameBuffers{})
 }
 
-// frameMemory is where a frame is read and decoded. Verifying uses it again and
-// again, so that it is made and cleared once.
-type frameMemory struct {
+// frameBuffers lets Verify reuse its buffers and key across frames.
+type frameBuffers struct {
 	sealed, plain []byte
 	key           *frame.Key // of the last frame
 	keyName       keyName
 }
 
-// sized is n bytes of undefined content, of b where it has room.
-func sized(b []byte, n uint32) []byte {
+// resizeBuffer returns n bytes of undefined content, reusing b if it is large enough.
+func resizeBuffer(b []byte, n uint32) []byte {
 	if uint32(cap(b)) >= n { //nolint:gosec // at most frame.MaxSize
 		return b[:n]
 	}
 	return make([]byte, n)
 }
 
-// frame is ReadFrame into mem, which the result belongs to.
-func (r *SegmentReader) frame(ctx context.Context, e DirEntry, mem *frameMemory) ([]byte, error) {
+// readFrameInto is like ReadFrame, but the result aliases mem.
+func (r *SegmentReader) readFrameInto(ctx context.Context, e DirEntry, mem *frameBuffers) ([]byte, error) {
 	out, err := r.readFrame(ctx, e, mem)
 	if err != nil {
 		return nil, r.wrapFrame(e, err)
@@ -274,36 +266,36 @@ func (r *SegmentReader) wrapFrame(e DirEntry, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fsapi.Wrap(fsapi.KindOf(err), r.wrap(err), "chunk "+e.Chunk.String())
+	return fsapi.Wrap(fsapi.KindOf(err), r.wrapError(err), "chunk "+e.Chunk.String())
 }
 
-func (r *SegmentReader) readFrame(ctx context.Context, e DirEntry, mem *frameMemory) ([]byte, error) {
+func (r *SegmentReader) readFrame(ctx context.Context, e DirEntry, mem *frameBuffers) ([]byte, error) {
 	if e.Length > frame.MaxSize {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "frame of %d bytes", e.Length)
 	}
-	mem.sealed = sized(mem.sealed, e.Length)
+	mem.sealed = resizeBuffer(mem.sealed, e.Length)
 	if err := r.src.readAt(ctx, int64(e.Offset), mem.sealed); err != nil {
 		return nil, err
 	}
 	return r.openFrame(e, mem.sealed, mem)
 }
 
-// openFrame verifies a frame, whose bytes are spent, and decodes it into mem.
-func (r *SegmentReader) openFrame(e DirEntry, sealed []byte, mem *frameMemory) ([]byte, error) {
+// openFrame verifies a frame and decodes it into mem. It may overwrite sealed.
+func (r *SegmentReader) openFrame(e DirEntry, sealed []byte, mem *frameBuffers) ([]byte, error) {
 	if e.Len > policy.MaxChunk {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "chunk of %d bytes", e.Len)
 	}
-	h, err := parseFrame(sealed, want{r.head.Volume, r.head.ID, e.Chunk, e.Len})
+	h, err := parseFrame(sealed, expectedFrame{r.head.Volume, r.head.ID, e.Chunk, e.Len})
 	if err != nil {
 		return nil, err
 	}
 	if name := (keyName{h.Segment, h.Volume, h.Key, h.Cipher}); mem.key == nil || mem.keyName != name {
 		k, err := deriveKey(r.keys, name)
 		if err != nil {
-			return nil, noKey(err)
+			return nil, missingKeyError(err)
 		}
 		mem.key, mem.keyName = k, name
 	}
-	mem.plain = sized(mem.plain, h.Len)
+	mem.plain = resizeBuffer(mem.plain, h.Len)
 	return mem.plain, openFrame(r.codecs, mem.key, sealed, &h, mem.plain)
 }

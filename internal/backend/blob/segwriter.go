@@ -14,39 +14,38 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// segWriter writes one segment to the first of its copies that can be placed.
-// Replicas are streamed; for shards the segment is gathered in memory first.
-// reserve and close are called by whoever has the batch's turn.
+// segWriter writes one segment to the first of its copies that can be placed. Replicas are streamed; for shards the
+// segment is gathered in memory first. The segment may be recorded only after wait has confirmed a write quorum. Only
+// the owner of the batch's output calls reserve and close.
 type segWriter struct {
-	b       *Batch
-	id      fsapi.SegmentID
-	head    segment.Header
-	headCRC uint32
-	key     *frame.Key
-	off     int64 // bytes so far
-	limit   int64 // bytes at which it is full
-	blk     *block
-	entries []segment.Entry
-	items   []*item // of the entries, to write them again
-	to      chosen
-	want    []fsapi.CopySpec // the copies it should have
-	had     []fsapi.CopySpec // those that chunks moved here should have had before
-	img     *image           // where the copy is shards
-	gather  []*block         // of img, as they were begun
-	reps    []*replica
-	wg      sync.WaitGroup // of the goroutines that write
-	closed  bool
+	b         *Batch
+	id        fsapi.SegmentID
+	head      segment.Header
+	headCRC   uint32
+	key       *frame.Key
+	off       int64 // bytes so far
+	limit     int64 // bytes at which it is full
+	blk       *writeBlock
+	entries   []segment.Entry
+	items     []*pendingChunk // parallel to entries, for a retry
+	to        copyTarget
+	want      []fsapi.CopySpec // the copies it should have
+	oldCopies []fsapi.CopySpec // the copies that chunks which moved here had to have before
+	img       *segmentImage    // nil unless the copy is sharded
+	gather    []*writeBlock    // the blocks of img, in order
+	parts     []*partWriter
+	wg        sync.WaitGroup // of the goroutines that write
+	closed    bool
 }
 
-// replica is one drive to which a segment is being written, by a goroutine of
-// its own: so a slow drive delays the others by at most maxBlocks. Of shards it
-// is the drive of one of them.
-type replica struct {
+// partWriter writes one replica or shard to its drive. Each replica has its own goroutine, so a slow drive may lag by
+// maxBlocks before it delays the others.
+type partWriter struct {
 	d      drive.Drive
-	w      drive.Writer // nil where Create failed
-	blocks chan *block
+	w      drive.Writer // nil if Create failed
+	blocks chan *writeBlock
 	commit bool // set before blocks is closed
-	// replace is the name of a bad blob whose place this one takes.
+	// replace names a bad blob to delete just before the commit.
 	replace string
 	err     error
 }
@@ -54,7 +53,7 @@ type replica struct {
 // beginSegment chooses drives, leaving out bad ones, and starts a segment.
 func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error) {
 	w := &segWriter{b: b, want: b.class.Copies}
-	err := w.choose(size, bad)
+	err := w.chooseTarget(size, bad)
 	if err != nil {
 		return nil, err
 	}
@@ -64,21 +63,21 @@ func (b *Batch) beginSegment(size int64, bad []fsapi.DriveID) (*segWriter, error
 	if w.to.spec.K > 0 {
 		w.img = b.newGather()
 	} else {
-		w.start()
+		w.startReplicas()
 	}
 	w.putHeader()
 	return w, nil
 }
 
-// choose sets the segment's id, drives and limit.
-func (w *segWriter) choose(size int64, bad []fsapi.DriveID) (err error) {
+// chooseTarget sets the segment's id, drives and limit.
+func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 	b, s := w.b, w.b.st
 	if b.plan != nil {
 		w.limit = b.plan.SegmentBytes
-		w.id, w.to, err = b.plan.next(bad)
+		w.id, w.to, err = b.plan.nextSegment(bad)
 		return err
 	}
-	if s.o.Admit != nil && !b.cold {
+	if s.o.Admit != nil && !b.repack {
 		if err := s.o.Admit(b.ctx); err != nil {
 			return err
 		}
@@ -87,28 +86,27 @@ func (w *segWriter) choose(size int64, bad []fsapi.DriveID) (err error) {
 		return err
 	}
 	near := s.o.Node
-	if b.cold || drive.IsBackground(b.ctx) { // else all data would end up on the leader
+	if b.repack || drive.IsBackground(b.ctx) { // else all data would end up on the leader
 		near = ""
 	}
-	w.to, err = s.place(b.ctx, b.class.Copies, size, bad, near)
+	w.to, err = s.placeSegment(b.ctx, b.class.Copies, size, bad, near)
 	w.limit = s.segmentLimit(b.class.Copies)
 	return err
 }
 
-// start opens the replicas. One that cannot be opened fails the segment only
-// when it is finished, where another drive is tried.
-func (w *segWriter) start() {
+// startReplicas creates the replicas' blobs. Errors surface in Finish, which retries on other drives.
+func (w *segWriter) startReplicas() {
 	name := SegmentName(w.id)
 	for _, d := range w.to.drives {
-		r := w.b.st.newReplica(w.b.ctx, d, name, 0, false)
-		r.blocks = make(chan *block, maxBlocks)
-		w.reps = append(w.reps, r)
-		w.wg.Go(func() { r.run(w.b.ctx) })
+		r := w.b.st.newPartWriter(w.b.ctx, d, name, 0, false)
+		r.blocks = make(chan *writeBlock, maxBlocks)
+		w.parts = append(w.parts, r)
+		w.wg.Go(func() { r.writeBlocks(w.b.ctx) })
 	}
 }
 
-// run writes blocks until there are no more, then commits.
-func (r *replica) run(ctx context.Context) {
+// writeBlocks writes blocks until the channel is closed, then commits or aborts.
+func (r *partWriter) writeBlocks(ctx context.Context) {
 	for blk := range r.blocks {
 		<-blk.ready
 		if r.err == nil {
@@ -116,13 +114,13 @@ func (r *replica) run(ctx context.Context) {
 		} else {
 			blk.release()
 		}
-		blk.taken()
+		blk.markHandedOver()
 	}
 	r.finish(ctx, r.commit)
 }
 
-// finish makes what was written durable, or drops it.
-func (r *replica) finish(ctx context.Context, commit bool) {
+// finish commits or aborts the blob.
+func (r *partWriter) finish(ctx context.Context, commit bool) {
 	switch {
 	case r.w == nil:
 	case r.err == nil && commit:
@@ -139,8 +137,8 @@ func (r *replica) finish(ctx context.Context, commit bool) {
 	}
 }
 
-// Write notes a failure instead of returning it: the other shards go on.
-func (r *replica) Write(p []byte) (int, error) {
+// Write implements io.Writer. It records an error instead of returning it, so that the other shards continue.
+func (r *partWriter) Write(p []byte) (int, error) {
 	if r.err == nil {
 		_, r.err = r.w.Write(p)
 	}
@@ -156,60 +154,60 @@ func (w *segWriter) putHeader() {
 	if w.b.hash.keyed {
 		w.head.Hash = segment.HMACSHA256
 	}
-	p := w.bytes(segment.HeaderSize)
+	p := w.reserveBytes(segment.HeaderSize)
 	w.head.Put(p)
 	w.headCRC = binary.LittleEndian.Uint32(p[segment.HeaderSize-4:])
-	w.blk.done()
+	w.blk.markFilled()
 }
 
-// bytes reserves n bytes of the file. The block's done must follow.
-func (w *segWriter) bytes(n int) []byte {
+// reserveBytes reserves the segment's next n bytes. The caller must then call w.blk.markFilled.
+func (w *segWriter) reserveBytes(n int) []byte {
 	if w.blk != nil {
 		if p, ok := w.blk.reserve(n); ok {
 			w.off += int64(n)
 			return p
 		}
-		w.flush()
+		w.flushBlock()
 	}
 	if w.img != nil {
 		w.blk = newBlock(w.b.st.pool, nil, n, 0)
 		w.gather = append(w.gather, w.blk)
 		w.b.st.gathered.Add(int64(len(w.blk.buf.B)))
 	} else {
-		w.blk = newBlock(w.b.st.pool, w.b.out.tokens, n, len(w.reps))
+		w.blk = newBlock(w.b.st.pool, w.b.out.tokens, n, len(w.parts))
 	}
 	p, _ := w.blk.reserve(n)
 	w.off += int64(n)
 	return p
 }
 
-// flush hands the block to the replicas.
-func (w *segWriter) flush() {
+// flushBlock hands the block to the replicas.
+func (w *segWriter) flushBlock() {
 	if w.blk == nil {
 		return
 	}
-	w.blk.done()
+	w.blk.markFilled()
 	if w.img == nil {
-		for _, r := range w.reps {
+		for _, r := range w.parts {
 			r.blocks <- w.blk
 		}
 	}
 	w.blk = nil
 }
 
-// reserve gives an item its place.
-func (w *segWriter) reserve(it *item, n int) *slot {
+// reserve assigns a chunk its location and directory entry.
+func (w *segWriter) reserve(it *pendingChunk, n int) *frameSlot {
 	off := w.off
-	p := w.bytes(n)
+	p := w.reserveBytes(n)
 	it.loc = fsapi.Location{Segment: w.id, Offset: uint32(off), Length: uint32(n)}
-	s := &slot{w: w, blk: w.blk, buf: p, index: uint32(len(w.entries))}
+	s := &frameSlot{w: w, blk: w.blk, buf: p, index: uint32(len(w.entries))}
 	w.entries = append(w.entries, segment.Entry{
 		Chunk: it.id, Offset: uint32(off), Length: uint32(n), Len: uint32(len(it.data)), Ino: it.ino, FileOff: it.off,
 	})
 	w.items = append(w.items, it)
-	if len(it.had) > 0 {
-		w.want = fsapi.JoinCopies(w.want, it.had)
-		w.had = fsapi.JoinCopies(w.had, it.had)
+	if len(it.oldCopies) > 0 {
+		w.want = fsapi.JoinCopies(w.want, it.oldCopies)
+		w.oldCopies = fsapi.JoinCopies(w.oldCopies, it.oldCopies)
 	}
 	return s
 }
@@ -231,72 +229,70 @@ func (w *segWriter) close() error {
 	}
 	var head [segment.HeaderSize]byte
 	w.head.Put(head[:])
-	p := w.bytes(sealed + segment.FooterSize)
+	p := w.reserveBytes(sealed + segment.FooterSize)
 	f.Put(p[sealed:])
-	key.SealBytes(p[:sealed], 0, segment.Bound(head[:], p[sealed:]), plain)
-	w.blk.done()
-	w.end(true)
+	key.SealBytes(p[:sealed], 0, segment.DirectoryAAD(head[:], p[sealed:]), plain)
+	w.blk.markFilled()
+	w.endWrites(true)
 	return nil
 }
 
 // abort drops the segment.
-func (w *segWriter) abort() { w.end(false) }
+func (w *segWriter) abort() { w.endWrites(false) }
 
-func (w *segWriter) end(commit bool) {
+func (w *segWriter) endWrites(commit bool) {
 	if w.closed {
 		return
 	}
 	w.closed = true
-	w.flush()
+	w.flushBlock()
 	if w.img != nil {
-		w.wg.Go(func() { w.shard(commit) })
+		w.wg.Go(func() { w.encodeShards(commit) })
 		return
 	}
-	for _, r := range w.reps {
+	for _, r := range w.parts {
 		r.commit = commit
 		close(r.blocks)
 	}
 }
 
-// newGather is the image of a segment that is being gathered. Where too much is
-// gathered already the batch first waits for what it has under way itself: never
-// for other batches, which may wait for the same caller. What the caller itself
-// has placed is sealed before: the segments that are waited for may need it.
-func (b *Batch) newGather() *image {
+// newGather returns an empty image for a sharded segment. Above Options.GatherBytes it first waits for this batch's
+// earlier segments, never for other batches, which may be waiting for the same caller. It seals the caller's placed
+// chunks first, since those segments may need them.
+func (b *Batch) newGather() *segmentImage {
 	if b.st.gathered.Load() > b.st.o.GatherBytes {
-		b.sealAll(b.out.open)
-		b.out.open = nil
+		b.sealAll(b.out.unsealed)
+		b.out.unsealed = nil
 		for _, w := range b.out.segs {
 			w.wg.Wait()
 		}
 	}
-	return &image{st: &b.st.parts}
+	return &segmentImage{st: &b.st.partIO}
 }
 
-// shard writes the gathered segment as shards.
-func (w *segWriter) shard(commit bool) {
-	held := int64(0)
+// encodeShards writes the gathered segment as shards.
+func (w *segWriter) encodeShards(commit bool) {
+	buffered := int64(0)
 	for _, blk := range w.gather {
 		<-blk.ready
 		w.img.append(blk.buf, blk.used)
-		held += int64(len(blk.buf.B))
+		buffered += int64(len(blk.buf.B))
 	}
-	w.img.end = func() { w.b.st.gathered.Add(-held) }
+	w.img.onFree = func() { w.b.st.gathered.Add(-buffered) }
 	defer w.img.free()
 	w.gather = nil
 	if !commit || w.b.ctx.Err() != nil {
 		return
 	}
-	w.reps = w.b.st.writeShards(w.b.ctx, w.id, w.img, w.to.spec, w.to.drives, nil, false)
+	w.parts = w.b.st.writeShards(w.b.ctx, w.id, w.img, w.to.spec, w.to.drives, nil, false)
 }
 
-// wait returns when the copy is durable on as many drives as it needs, or what
-// kept it from that.
+// wait blocks until all parts are finished, and returns an error unless a write quorum is durable.
 func (w *segWriter) wait() error {
 	w.wg.Wait()
 	var errs []error
 	var written []drive.Drive
-	for _, r := range w.reps {
+	for _, r := range w.parts {
 		switch {
 		case r == nil: // a shard for which there was no drive
 		case r.err != nil:
@@ -305,32 +301,32 @@ func (w *segWriter) wait() error {
 			written = append(written, r.d)
 		}
 	}
-	if !w.b.st.sufficient(w.to.spec, written) {
+	if !w.b.st.meetsWriteQuorum(w.to.spec, written) {
 		if len(errs) == 0 {
-			errs = append(errs, closed("store data"))
+			errs = append(errs, closedError("store data"))
 		}
 		return fsapi.Wrap(fsapi.KindOf(errs[0]), errors.Join(errs...), "write segment "+w.id.String())
 	}
 	for _, err := range errs {
-		w.b.st.o.Log.Warn("a drive failed while a segment was written; what it should hold is owed", "segment", w.id, "err", err)
+		w.b.st.o.Log.Warn("a drive failed while a segment was written; its copy will be written later", "segment", w.id, "err", err)
 	}
 	w.b.st.stats.segments.Add(1)
 	w.b.st.stats.segmentBytes.Add(uint64(driveBytes(w.to.spec, w.off)) * uint64(len(written)))
 	return nil
 }
 
-// record is what is to be recorded of the segment.
+// record returns the segment's metadata record.
 func (w *segWriter) record() fsapi.Segment {
 	last := w.entries[len(w.entries)-1]
 	return fsapi.Segment{
 		ID: w.id, Volume: w.b.vol, Size: w.off, Payload: int64(last.Offset+last.Length) - segment.HeaderSize,
 		Frames: uint32(len(w.entries)), Created: w.head.Created,
-		Want: slices.Clone(w.want), Copies: []fsapi.CopyPlace{placed(w.to.spec, w.reps)},
+		Want: slices.Clone(w.want), Copies: []fsapi.CopyPlace{writtenCopy(w.to.spec, w.parts)},
 	}
 }
 
-// placed is a copy where those that did not fail left it.
-func placed(spec policy.Copy, reps []*replica) fsapi.CopyPlace {
+// writtenCopy returns the copy that the successful parts form.
+func writtenCopy(spec policy.Copy, reps []*partWriter) fsapi.CopyPlace {
 	p := fsapi.CopyPlace{Tier: spec.Tier, K: spec.K, M: spec.M}
 	if spec.K > 0 {
 		p.Drives = make([]fsapi.DriveID, spec.K+spec.M)

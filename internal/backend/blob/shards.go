@@ -14,15 +14,14 @@ import (
 // ShardPrefix starts the names of shards.
 const ShardPrefix = "shd/"
 
-// ShardName is the name of a shard's blob on its drive: ShardPrefix, two digits
-// that spread over directories, the segment's id, the shard's index.
+// ShardName returns a shard's blob name: ShardPrefix, two digits that spread blobs over directories, the segment id and
+// the shard index.
 func ShardName(id fsapi.SegmentID, index int) string {
 	h := id.String()
 	return fmt.Sprintf("%s%s/%s-%02d", ShardPrefix, h[len(h)-4:len(h)-2], h, index)
 }
 
-// ParseShardName is the segment and index in a name that ShardName made;
-// fsapi.Invalid.
+// ParseShardName is the inverse of ShardName. It returns fsapi.Invalid for other names.
 func ParseShardName(name string) (fsapi.SegmentID, int, error) {
 	const at = len(ShardPrefix) + 3
 	const idLen = 2 * len(fsapi.SegmentID{})
@@ -36,7 +35,7 @@ func ParseShardName(name string) (fsapi.SegmentID, int, error) {
 	return fsapi.SegmentID{}, 0, fsapi.Errorf(fsapi.Invalid, "%q is not the name of a shard", name)
 }
 
-// blobName is the name of the i-th replica or shard of a copy.
+// blobName returns the name of the i-th replica or shard of a copy.
 func blobName(id fsapi.SegmentID, sharded bool, i int) string {
 	if sharded {
 		return ShardName(id, i)
@@ -44,19 +43,18 @@ func blobName(id fsapi.SegmentID, sharded bool, i int) string {
 	return SegmentName(id)
 }
 
-// writeShards writes shards of a segment, the i-th of slots (nil: all) to the
-// i-th drive, and makes them durable. A drive that fails does not stop the
-// others. The result is by shard, nil where it was not wanted.
-func (s *parts) writeShards(ctx context.Context, id fsapi.SegmentID, img *image, spec policy.Copy, drives []drive.Drive, slots []int, replace bool) []*replica {
+// writeShards erasure-codes a segment and durably writes shard slots[i] (shard i if slots is nil) to drives[i]. A
+// failing drive does not stop the others. The result is indexed by shard, with nil for those not requested.
+func (s *partIO) writeShards(ctx context.Context, id fsapi.SegmentID, img *segmentImage, spec policy.Copy, drives []drive.Drive, slots []int, replace bool) []*partWriter {
 	l := erasure.For(spec.K, spec.M, img.size)
-	reps := make([]*replica, l.Shards())
+	reps := make([]*partWriter, l.Shards())
 	out := make([]io.Writer, l.Shards())
 	for i, d := range drives {
 		n := i
 		if slots != nil {
 			n = slots[i]
 		}
-		reps[n] = s.newReplica(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
+		reps[n] = s.newPartWriter(ctx, d, ShardName(id, n), l.BlobSize(n), replace)
 		out[n] = reps[n]
 	}
 	err := s.coder.Encode(ctx, id, l, img, out)
@@ -69,9 +67,9 @@ func (s *parts) writeShards(ctx context.Context, id fsapi.SegmentID, img *image,
 	return reps
 }
 
-// IdentifyShard is what a shard's blob says it is: its segment, layout and index.
-// fsapi.Corrupt where neither its header nor its trailer can be read.
-func (s *parts) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob) (erasure.Header, error) {
+// IdentifyShard reads a shard's segment, layout and index from its blob. It returns fsapi.Corrupt if neither header nor
+// trailer is readable, or if they contradict the name.
+func (s *partIO) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob) (erasure.Header, error) {
 	h, err := erasure.Identify(ctx, b.Size, func(ctx context.Context, off int64, p []byte) error {
 		return readFull(ctx, d, b.Name, off, p)
 	})
@@ -84,7 +82,7 @@ func (s *parts) IdentifyShard(ctx context.Context, d drive.Drive, b drive.Blob) 
 	return h, nil
 }
 
-// ShardNames starts the names of all shards of a segment.
+// ShardNames returns the common name prefix of a segment's shards.
 func ShardNames(id fsapi.SegmentID) string {
 	name := ShardName(id, 0)
 	return name[:len(name)-2]

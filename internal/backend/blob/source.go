@@ -14,23 +14,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// source is one way to a segment's bytes: a replica, or a copy's shards. Safe
-// for concurrent use.
-type source interface {
-	// readAt fills p with the segment's bytes from off. What comes from a
-	// replica is not verified yet. Errors name the drive.
+// segmentSource reads a segment's bytes from one replica or one sharded copy, and collects the faults that it meets.
+// The caller must verify the frames. Safe for concurrent use.
+type segmentSource interface {
+	// readAt fills p with the segment's bytes from off. Errors name the drive.
 	readAt(ctx context.Context, off int64, p []byte) error
-	// stream is what readAt reads, as it arrives. The caller closes it.
-	// fsapi.NotSupported: there is readAt only.
+	// stream returns n bytes from off as they arrive, or fsapi.NotSupported. The caller must close the stream.
 	stream(ctx context.Context, off, n int64) (drive.Stream, error)
-	// size is the segment's size in bytes.
+	// size returns the segment's size in bytes.
 	size(ctx context.Context) (int64, error)
-	// cost is what a request costs.
+	// cost returns the cost of one request.
 	cost() readCost
-	// faults are the replicas and shards that were met bad so far.
+	// faults returns the replicas and shards found bad so far.
 	faults() []BadReplica
-	// fail says that bytes which were read turned out to be wrong.
-	fail(err error)
+	// markBad records that bytes from this source failed verification.
+	markBad(err error)
 	// String names segment and drive.
 	String() string
 }
@@ -39,7 +37,7 @@ type source interface {
 type replicaSource struct {
 	id fsapi.SegmentID
 	on fsapi.DriveID
-	d  drive.Drive // nil: err says why
+	d  drive.Drive // nil if the drive is not attached; see err
 	mu sync.Mutex
 	// err is the first failure; guarded by mu.
 	err error
@@ -51,7 +49,7 @@ func (r *replicaSource) readAt(ctx context.Context, off int64, p []byte) error {
 	}
 	err := readFull(ctx, r.d, SegmentName(r.id), off, p)
 	if err != nil && ctx.Err() == nil {
-		r.fail(err)
+		r.markBad(err)
 	}
 	return err
 }
@@ -73,7 +71,7 @@ func (r *replicaSource) size(ctx context.Context) (int64, error) {
 
 func (r *replicaSource) cost() readCost { return costOf(r.d) }
 
-func (r *replicaSource) fail(err error) {
+func (r *replicaSource) markBad(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err == nil {
@@ -98,67 +96,66 @@ func (r *replicaSource) String() string {
 	return fmt.Sprintf("segment blob %s on drive %s (%v)", SegmentName(r.id), i.Name, i.ID)
 }
 
-// away is the error of a drive that is not there. No blob is missing because of it.
-func away(on fsapi.DriveID, err error) error {
+// unreachableError turns the fsapi.NotExist of a detached drive into fsapi.NoDevice, so that it is not mistaken for a
+// missing blob.
+func unreachableError(on fsapi.DriveID, err error) error {
 	if errors.Is(err, fsapi.NotExist) {
 		return fsapi.Errorf(fsapi.NoDevice, "drive %v is unreachable: see 'strake status'", on)
 	}
 	return err
 }
 
-// shardSource reads a copy that is laid out as shards: the one that holds what
-// is wanted, or enough others to compute it.
+// shardSource reads a sharded copy. It reads the shard that has the range, or reconstructs the range from others.
 type shardSource struct {
-	s     *parts
-	id    fsapi.SegmentID
-	bytes int64
-	c     *fsapi.CopyPlace
-	r     *erasure.Reader
-	open  error // why there is no r
+	s       *partIO
+	id      fsapi.SegmentID
+	bytes   int64
+	c       *fsapi.CopyPlace
+	r       *erasure.Reader
+	openErr error // set if r is nil
 
 	mu  sync.Mutex
 	bad map[int]error // by shard; guarded by mu
 }
 
-func (s *parts) shardSource(id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) *shardSource {
+func (s *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.CopyPlace) *shardSource {
 	h := &shardSource{s: s, id: id, bytes: size, c: c}
-	h.r, h.open = s.coder.Open(id, erasure.For(c.K, c.M, size), s.nearest(c), h.read)
+	h.r, h.openErr = s.coder.Open(id, erasure.For(c.K, c.M, size), s.shardOrder(c), h.readShard)
 	return h
 }
 
-// nearest are the shards of a copy that there are, those on drives that are well
-// first.
-func (s *parts) nearest(c *fsapi.CopyPlace) []int {
-	var well, unwell []int
+// shardOrder returns the indexes of a copy's shards, those on healthy drives first.
+func (s *partIO) shardOrder(c *fsapi.CopyPlace) []int {
+	var healthy, unhealthy []int
 	for i, d := range c.Drives {
 		switch st := s.o.Drives.State(d); {
 		case d == 0:
 		case st == drive.Suspect || !st.Readable():
-			unwell = append(unwell, i)
+			unhealthy = append(unhealthy, i)
 		default:
-			well = append(well, i)
+			healthy = append(healthy, i)
 		}
 	}
-	return append(well, unwell...)
+	return append(healthy, unhealthy...)
 }
 
-// read is erasure.ReadFunc.
-func (h *shardSource) read(ctx context.Context, shard int, off int64, p []byte) error {
+// readShard is an erasure.ReadFunc.
+func (h *shardSource) readShard(ctx context.Context, shard int, off int64, p []byte) error {
 	on := h.c.Drives[shard]
 	d, err := h.s.o.Drives.Drive(on)
 	if err != nil {
-		return away(on, err)
+		return unreachableError(on, err)
 	}
 	return readFull(ctx, d, ShardName(h.id, shard), off, p)
 }
 
 func (h *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
-	if h.open != nil {
-		return h.open
+	if h.openErr != nil {
+		return h.openErr
 	}
 	n, faults, err := h.r.ReadAt(ctx, p, off)
 	if ctx.Err() == nil {
-		h.note(faults)
+		h.recordFaults(faults)
 	}
 	if errors.Is(err, io.EOF) {
 		err = fsapi.Errorf(fsapi.Corrupt, "segment %v ends after %d of %d bytes at %d", h.id, n, len(p), off)
@@ -170,7 +167,7 @@ func (h *shardSource) stream(context.Context, int64, int64) (drive.Stream, error
 	return nil, fsapi.NotSupported
 }
 
-func (h *shardSource) note(faults []erasure.Fault) {
+func (h *shardSource) recordFaults(faults []erasure.Fault) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, f := range faults {
@@ -183,12 +180,12 @@ func (h *shardSource) note(faults []erasure.Fault) {
 	}
 }
 
-func (h *shardSource) size(context.Context) (int64, error) { return h.bytes, h.open }
+func (h *shardSource) size(context.Context) (int64, error) { return h.bytes, h.openErr }
 
 func (h *shardSource) cost() readCost { return h.s.copyCost(h.c) }
 
-// copyCost is the cost of requests at the first drive of a copy that is there.
-func (s *parts) copyCost(c *fsapi.CopyPlace) readCost {
+// copyCost returns the request cost of a copy's first attached drive.
+func (s *partIO) copyCost(c *fsapi.CopyPlace) readCost {
 	for _, on := range c.Drives {
 		if d, err := s.o.Drives.Drive(on); err == nil {
 			return costOf(d)
@@ -197,8 +194,8 @@ func (s *parts) copyCost(c *fsapi.CopyPlace) readCost {
 	return costOf(nil)
 }
 
-// fail cannot tell which shard it was: every block agreed with its checksum.
-func (h *shardSource) fail(error) {}
+// markBad cannot blame a shard, since every block matched its checksum.
+func (h *shardSource) markBad(error) {}
 
 func (h *shardSource) faults() []BadReplica {
 	h.mu.Lock()
@@ -215,46 +212,44 @@ func (h *shardSource) String() string {
 	return fmt.Sprintf("segment %v in %d+%d shards on tier %s", h.id, h.c.K, h.c.M, h.c.Tier)
 }
 
-// sources are the ways to a segment's bytes, the nearest first: hotter tiers,
-// replicas before shards, drives that are awake before those that spin down, and
-// those before drives that are not well. Among
-// equals this machine's come first, then the least busy; then `spin` chooses, so that readers spread over replicas.
-func (s *parts) sources(id fsapi.SegmentID, at *where, spin int) []source {
-	var well, asleep, unwell []source
+// sources returns a segment's sources, best first: hotter tiers first and replicas before shards, then drives that spin down, then
+// unhealthy ones. Among equals it prefers this node, then the least busy drive; seed spreads readers over the rest.
+func (s *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []segmentSource {
+	var healthy, asleep, unhealthy []segmentSource
 	for i := range at.copies {
 		c := &at.copies[i]
 		if c.Sharded() {
 			if c.Readable() {
-				well = append(well, s.shardSource(id, at.size, c))
+				healthy = append(healthy, s.shardSource(id, at.size, c))
 			}
 			continue
 		}
-		first, turn := len(well), spin
-		if len(c.Drives) > 1 && s.copyCost(c).bucket { // a kept block and its frames come from the same one
-			turn = int(id[len(id)-1])
+		first, rotation := len(healthy), seed
+		if len(c.Drives) > 1 && s.copyCost(c).bucket { // read a cached block and its frames from the same bucket
+			rotation = int(id[len(id)-1])
 		}
 		for n := range c.Drives {
-			on := c.Drives[(n+turn)%len(c.Drives)]
+			on := c.Drives[(n+rotation)%len(c.Drives)]
 			r := &replicaSource{id: id, on: on}
 			if r.d, r.err = s.o.Drives.Drive(on); r.err != nil {
-				r.err = away(on, r.err)
+				r.err = unreachableError(on, r.err)
 			}
 			switch st := s.o.Drives.State(on); {
 			case r.d == nil || !st.Readable() || st == drive.Suspect:
-				unwell = append(unwell, r)
+				unhealthy = append(unhealthy, r)
 			case r.d.Info().Spindown:
 				asleep = append(asleep, r)
 			default:
-				well = append(well, r)
+				healthy = append(healthy, r)
 			}
 		}
-		s.nearestFirst(well[first:])
+		s.preferFastest(healthy[first:])
 	}
-	return append(append(well, asleep...), unwell...)
+	return append(append(healthy, asleep...), unhealthy...)
 }
 
-// nearestFirst moves to the front the replica that should answer soonest.
-func (s *parts) nearestFirst(replicas []source) {
+// preferFastest moves the replica that should respond soonest to the front.
+func (s *partIO) preferFastest(replicas []segmentSource) {
 	if s.o.Node == "" || len(replicas) < 2 {
 		return
 	}

@@ -7,63 +7,61 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// Crowds reports whether a replica or shard on drive `to` would share more of
+// WorsensSpread reports whether a replica or shard on drive `to` would share more of
 // its disk, node and failure domains with the others of its copy than it does on drive `from`.
-func Crowds(others []drive.Info, from, to drive.Info) bool {
-	s := newSpread(others)
-	return s.compare(sharesOf(to), s.load(sharesOf(from))) > 0
+func WorsensSpread(others []drive.Info, from, to drive.Info) bool {
+	s := newDomainUsage(others)
+	return s.compare(domainKeys(to), s.load(domainKeys(from))) > 0
 }
 
-// Relieves reports whether a replica or shard on drive `to` would share less of its disk, node, rack,
+// ImprovesSpread reports whether a replica or shard on drive `to` would share less of its disk, node, rack,
 // site or failure domain with the others than it does on drive `from`.
-func Relieves(others []drive.Info, from, to drive.Info) bool {
-	s := newSpread(others)
+func ImprovesSpread(others []drive.Info, from, to drive.Info) bool {
+	s := newDomainUsage(others)
 	load := func(i drive.Info) []int {
-		all := s.load(sharesOf(i))
-		return append(all[:domainShares:domainShares], all[len(all)-1]) // of the domain, the whole path
+		all := s.load(domainKeys(i))
+		return append(all[:builtinDomains:builtinDomains], all[len(all)-1]) // of the domain, the whole path
 	}
 	return slices.Compare(load(to), load(from)) < 0
 }
 
-// spread keeps replicas and shards apart. Drives are first spread over disks, then over nodes,
-// racks and sites: what fails most often must take the least with it. Then come failure domains. One
-// is a path from the largest part to the smallest, as in "zone1/rack2/node3" or just "node3":
-// drives are spread over the largest parts, then within them.
-type spread struct {
-	held map[string]int // by what drives share
+// domainUsage counts a segment's parts per failure domain, so that placement can separate them. Separation by disk has
+// priority, then node, rack and site: the most frequent failure must take the fewest parts. Configured domains come
+// last. They are paths such as "zone1/rack2/node3", compared from the outermost component.
+type domainUsage struct {
+	parts map[string]int // by domain key
 }
 
-func newSpread(held []drive.Info) *spread {
-	s := &spread{held: make(map[string]int)}
-	for _, i := range held {
-		s.add(sharesOf(i))
+func newDomainUsage(drives []drive.Info) *domainUsage {
+	s := &domainUsage{parts: make(map[string]int)}
+	for _, i := range drives {
+		s.add(domainKeys(i))
 	}
 	return s
 }
 
-// add counts a drive in all that it shares.
-func (s *spread) add(shares []string) {
-	for _, p := range shares {
-		s.held[p]++
+// add counts one part in each of a drive's domains.
+func (s *domainUsage) add(keys []string) {
+	for _, p := range keys {
+		s.parts[p]++
 	}
 }
 
-// domainShares is where the failure domain begins in what sharesOf returns.
-const domainShares = 4
+// builtinDomains is the number of keys that precede the configured domain in domainKeys.
+const builtinDomains = 4
 
-// sharesOf names what a drive shares with others, in the order in which it counts: its disk, node,
-// rack and site, and each part of its domain, the largest part first.
-func sharesOf(i drive.Info) []string {
+// domainKeys returns a drive's failure domains by priority: disk, node, rack, site, and each prefix of its configured domain.
+func domainKeys(i drive.Info) []string {
 	at := nodeOf(i)
-	shares := make([]string, domainShares, domainShares+2)
-	shares[0], shares[1], shares[2], shares[3] = "disk "+diskOf(i), "node "+at[0], "rack "+at[1], "site "+at[2]
-	for _, p := range prefixes(domainOf(i)) {
-		shares = append(shares, "domain "+p)
+	keys := make([]string, builtinDomains, builtinDomains+2)
+	keys[0], keys[1], keys[2], keys[3] = "disk "+diskOf(i), "node "+at[0], "rack "+at[1], "site "+at[2]
+	for _, p := range pathPrefixes(domainOf(i)) {
+		keys = append(keys, "domain "+p)
 	}
-	return shares
+	return keys
 }
 
-// diskOf is what a drive is on: its own where nothing is known.
+// diskOf returns a drive's disk. If that is unknown, the drive counts as a disk of its own.
 func diskOf(i drive.Info) string {
 	if i.Disk == "" {
 		return "drive " + i.ID.String()
@@ -71,7 +69,7 @@ func diskOf(i drive.Info) string {
 	return i.Disk
 }
 
-// nodeOf are the node, the rack and the site that a drive is in.
+// nodeOf returns a drive's node, rack and site.
 func nodeOf(i drive.Info) [3]string {
 	path := i.Node
 	if path == "" {
@@ -82,8 +80,8 @@ func nodeOf(i drive.Info) [3]string {
 	return [3]string{path, rack, site}
 }
 
-// prefixes are the leading paths of a domain, the shortest first.
-func prefixes(domain string) []string {
+// pathPrefixes returns the leading paths of a domain, shortest first.
+func pathPrefixes(domain string) []string {
 	var list []string
 	for i := range len(domain) {
 		if domain[i] == '/' {
@@ -93,14 +91,13 @@ func prefixes(domain string) []string {
 	return append(list, strings.TrimSuffix(domain, "/"))
 }
 
-// farthest is the index of the candidate that shares least with what is
-// held, and of several that of the lowest key.
-func (s *spread) farthest(cands []candidate) int {
-	best, load := 0, s.load(cands[0].at.shares)
+// bestSeparated returns the index of the candidate whose domains have the fewest parts. The lowest key breaks ties.
+func (s *domainUsage) bestSeparated(cands []candidate) int {
+	best, load := 0, s.load(cands[0].topology.domains)
 	for i := 1; i < len(cands); i++ {
-		switch c := s.compare(cands[i].at.shares, load); {
+		switch c := s.compare(cands[i].topology.domains, load); {
 		case c < 0:
-			best, load = i, s.load(cands[i].at.shares)
+			best, load = i, s.load(cands[i].topology.domains)
 		case c == 0 && cands[i].key < cands[best].key:
 			best = i
 		}
@@ -108,25 +105,25 @@ func (s *spread) farthest(cands []candidate) int {
 	return best
 }
 
-// load is how many drives are held in each of some shares.
-func (s *spread) load(shares []string) []int {
-	l := make([]int, len(shares))
-	for i, p := range shares {
-		l[i] = s.held[p]
+// load returns the number of parts in each of the domains.
+func (s *domainUsage) load(keys []string) []int {
+	l := make([]int, len(keys))
+	for i, p := range keys {
+		l[i] = s.parts[p]
 	}
 	return l
 }
 
-// compare orders the load of some shares against another. It looks no further than it must. The depth of a domain
-// does not count: else the drive "main" of a cluster's first node would beat every "node/main", and get a copy of everything.
-func (s *spread) compare(shares []string, load []int) int {
-	if len(s.held) == 0 {
+// compare lexicographically compares the load of some domains with another load. Missing levels count as zero.
+// Otherwise the first node's drive "main" would beat every "node/main" and get a copy of everything.
+func (s *domainUsage) compare(keys []string, load []int) int {
+	if len(s.parts) == 0 {
 		return 0
 	}
-	for i := range max(len(shares), len(load)) {
+	for i := range max(len(keys), len(load)) {
 		c := 0
-		if i < len(shares) {
-			c = s.held[shares[i]]
+		if i < len(keys) {
+			c = s.parts[keys[i]]
 		}
 		if i < len(load) {
 			c -= load[i]

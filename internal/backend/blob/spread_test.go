@@ -23,7 +23,7 @@ func nodesOf(t *testing.T, n int, drives ...string) (nodes []string) {
 			t.Fatal(err)
 		}
 	}
-	list, err := s.Place(t.Context(), Wish{Tier: "hot", N: n, Min: n, Size: 1})
+	list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: n, Min: n, Size: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestSpreadAsBefore(t *testing.T) {
 		return drive.Info{ID: fsapi.DriveID(id), Disk: fmt.Sprint(id), Domain: domain}
 	}
 	held := []drive.Info{info(1, "shelf1/a")}
-	if !Crowds(held, info(2, "shelf2/b"), info(3, "shelf1/c")) || Crowds(held, info(2, "shelf1/b"), info(3, "shelf2/c")) {
+	if !WorsensSpread(held, info(2, "shelf2/b"), info(3, "shelf1/c")) || WorsensSpread(held, info(2, "shelf1/b"), info(3, "shelf2/c")) {
 		t.Error("drives are not spread over domains")
 	}
 }
@@ -90,7 +90,7 @@ func TestDepthOfDomainDoesNotDecide(t *testing.T) {
 	}
 	second := map[fsapi.DriveID]int{}
 	for range 100 {
-		list, err := s.Place(t.Context(), Wish{Tier: "hot", N: 2, Min: 2, Size: 1, Near: "//n2"})
+		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: 2, Min: 2, Size: 1, PreferNode: "//n2"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,7 @@ func TestDepthOfDomainDoesNotDecide(t *testing.T) {
 	if second[1] == 0 || second[3] == 0 {
 		t.Errorf("second copies by drive: %v", second)
 	}
-	if Crowds(infos[1:2], infos[0], infos[2]) {
+	if WorsensSpread(infos[1:2], infos[0], infos[2]) {
 		t.Error("a copy may not move from the first node to the third")
 	}
 }
@@ -111,7 +111,7 @@ func TestSpreadOverOverlappingDisks(t *testing.T) {
 		s.Add(mem.New(mem.Options{Info: drive.Info{ID: fsapi.DriveID(i + 1), Tier: "hot", Disk: disk}}))
 	}
 	for range 50 {
-		list, err := s.Place(t.Context(), Wish{Tier: "hot", N: 2, Min: 2, Size: 1})
+		list, err := s.Place(t.Context(), PlacementRequest{Tier: "hot", N: 2, Min: 2, Size: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,12 +19,12 @@ type Stats struct {
 	Prefetched   uint64 // chunks
 	BadReplicas  uint64
 	Repaired     uint64
-	Tasks        uint64 // that nodes have run
-	TasksFailed  uint64 // that failed, so that the store did the work itself
+	Tasks        uint64 // upkeep tasks that other nodes completed
+	TasksFailed  uint64 // tasks that failed, so that the leader did the work itself
 	CacheBytes   int64  // now in the cache
 }
 
-// counters are Stats while they grow.
+// counters is the atomic form of Stats.
 type counters struct {
 	bytesAdded, bytesDup, bytesZero    atomic.Uint64
 	bytesSealed, bytesJournal          atomic.Uint64
@@ -45,6 +45,6 @@ func (s *Store) Stats() Stats {
 		FramesRead: c.framesRead.Load(), BytesRead: c.bytesRead.Load(), BytesServed: c.bytesServed.Load(),
 		CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), Prefetched: c.prefetched.Load(),
 		BadReplicas: c.badReplicas.Load(), Repaired: c.repaired.Load(),
-		Tasks: s.dispatch.done.Load(), TasksFailed: s.dispatch.redo.Load(), CacheBytes: bytes,
+		Tasks: s.dispatch.succeeded.Load(), TasksFailed: s.dispatch.failed.Load(), CacheBytes: bytes,
 	}
 }

@@ -44,7 +44,7 @@ type Options struct {
 	Workers     int   // goroutines that hash, compress or seal at a time; GOMAXPROCS
 	GatherBytes int64 // bytes of segments gathered to be written as shards, beyond one block for each batch; 256 MiB
 	Prefetch    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
-	Images      int   // segments that are in memory to be copied at a time: without a Crew, what bounds how fast lost replicas are made anew; 2
+	Images      int   // segments in memory for copying; without a WorkerPool this bounds the repair rate; 2
 
 	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
@@ -52,42 +52,38 @@ type Options struct {
 	Rand  io.Reader    // crypto/rand.Reader
 	Log   *slog.Logger // discards
 
-	// Admit, where set, is asked before a batch that is not rewritten data begins
-	// a segment: it waits while too many copies are owed.
+	// Admit, if set, is called before a batch other than a repack begins a segment. It blocks while too many copies are
+	// pending.
 	Admit func(ctx context.Context) error
 
-	// Apart, where set, is on how many nodes a new segment of a tier must be before it counts as
-	// written (D14), as far as its copies allow.
-	Apart func(tier string) int
+	// MinNodes, if set, returns on how many nodes a new segment of a tier must be before it counts as written (D14), as
+	// far as its copies allow.
+	MinNodes func(tier string) int
 
-	// Crew, where set, are the nodes that copy, rebuild and check parts for upkeep (drive.Background).
-	Crew Crew
+	// WorkerPool, if set, has the nodes that copy, rebuild and check parts for upkeep (drive.Background).
+	WorkerPool WorkerPool
 
-	// Node, where set, is this machine as drive.Info.Node names it: its drives are read first, and are the first to get
-	// what clients write.
+	// Node, if set, is this machine's drive.Info.Node. Its drives are preferred for reads and for client writes.
 	Node string
-	// Pending, where set, is how many bytes this machine waits for from a drive. Of the replicas on other machines, the one
-	// with the fewest is read.
+	// Pending, if set, returns the bytes of this machine's outstanding reads from a drive. Among remote replicas, the
+	// least busy is read.
 	Pending func(fsapi.DriveID) int64
-	// Suspect, where set, is told of what a read found bad, in place of Bad and of the repair: the drives are another
-	// store's. It must not block.
-	Suspect func(BadName)
+	// ReportToLeader is set on nodes that do not own the drives. It receives the parts that reads found bad, and
+	// replaces OnBadPart and read repair. It must not block.
+	ReportToLeader func(PartRef)
 
-	// Heat, where set, counts the uses of segments: see Store.Used. Reads from the cache
-	// count, too: their data should be on a fast drive when the cache has given it up.
+	// Heat, if set, counts the uses of segments: see Store.Used. Cache hits count too, so that the data is on a fast
+	// drive once it is evicted.
 	Heat *heat.Table
-	// NoRoom, where set, is told of a tier that a new segment should have gone
-	// to and could not for lack of room. It must not block.
-	NoRoom func(tier string)
-	// Await, where set, is asked when what is read cannot be had and drives that hold it
-	// are not there. It waits for one of them to come, and reports whether one did; false
-	// at once where none is expected.
+	// OnTierFull, if set, is called when a tier has no space for a new segment. It must not block.
+	OnTierFull func(tier string)
+	// Await, if set, is called when a read fails and drives with the data are detached. It waits for one of them and
+	// reports whether one was attached. It returns false at once if none is expected.
 	Await func(ctx context.Context, drives []fsapi.DriveID) bool
-	// Bad, where set, is told of each bad replica that a read met, after the
-	// attempt to repair it. It must not block.
-	Bad func(BadReplica)
-	// Damaged, where set, reports whether a drive's part of a segment is known to be missing or
-	// damaged. No write relies on such a part (D21). It must not block.
+	// OnBadPart, if set, receives each bad part that a read met, after the attempt to repair it. It must not block.
+	OnBadPart func(BadReplica)
+	// Damaged, if set, reports whether a drive's part of a segment is known to be missing or damaged. No write relies
+	// on such a part (D21). It must not block.
 	Damaged func(fsapi.SegmentID, fsapi.DriveID) bool
 }
 
@@ -95,37 +91,38 @@ type Options struct {
 type BadReplica struct {
 	Segment  fsapi.SegmentID
 	Drive    fsapi.DriveID
-	Shard    int // its index, where it is one
+	Shard    int // index, if the part is a shard
 	Err      error
 	Repaired bool
 }
 
-// Store is the one way to file bytes. Safe for concurrent use.
+// Store writes and reads all file data. It only reads metadata: callers record what a Batch has made durable (D1).
+// Every read is verified (D8). Safe for concurrent use.
 type Store struct {
-	parts
-	opened  time.Time
-	ids     segmentIDs
-	journal journal
-	keys    *keyCache
-	cache   *cache.Cache
-	loads   loads
-	places  places
-	repairs repairs
-	stats   counters
-	uses    uses
+	partIO
+	opened    time.Time
+	ids       segmentIDs
+	journal   journalAllocator
+	keys      *keyCache
+	cache     *cache.Cache
+	loads     loadGroup
+	locations locationCache
+	repairs   activeParts
+	stats     counters
+	uses      accessSampler
 
-	rechecks repairs
-	inbound  inbound
-	versions versions
+	rechecks activeParts
+	inbound  inboundCounter
+	versions keyVersionUsage
 
-	prefetching prefetching
-	kept        keptBlocks
+	prefetching  prefetchBudget
+	bucketBlocks bucketBlockCache
 
 	cpu      chan struct{} // one token for each goroutine that computes
 	gathered atomic.Int64  // bytes of segments being gathered
 	helpers  chan struct{} // one token for each goroutine that helps a multiRead
 
-	ctx    context.Context // ends with Close; of goroutines that no caller waits for
+	ctx    context.Context // for background goroutines; cancelled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of those goroutines
 
@@ -135,9 +132,9 @@ type Store struct {
 	cutters map[cutterName]*chunker.Cutter // guarded by mu
 }
 
-// parts reads, writes and checks whole replicas and shards, wherever they lie. It knows
-// neither files nor chunks. Safe for concurrent use.
-type parts struct {
+// partIO reads, writes and verifies whole replicas and shards. It needs no metadata, so a Worker can use it too. Safe
+// for concurrent use.
+type partIO struct {
 	o      Options // of the store
 	codecs *frame.Codecs
 	pool   *slab.Pool
@@ -152,7 +149,7 @@ type cutterName struct {
 	chunking policy.Chunking
 }
 
-// maxCutters bounds the cutters kept, of 4 KiB each.
+// maxCutters bounds the cached cutters, of 4 KiB each.
 const maxCutters = 256
 
 // New makes a store. Close it.
@@ -160,7 +157,7 @@ func New(o Options) (*Store, error) {
 	if o.Index == nil || o.Keys == nil || o.Drives == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "blob: Index, Keys and Drives must be given")
 	}
-	o.defaults()
+	o.setDefaults()
 	if o.SegmentBytes > segment.MaxSize/2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "blob: segments of %d bytes: want at most %d", o.SegmentBytes, segment.MaxSize/2)
 	}
@@ -169,24 +166,24 @@ func New(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		parts: parts{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.Images))},
-		keys:  newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
+		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.Images))},
+		keys:   newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
-	s.ids.clock, s.ids.rand, s.ids.made = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
+	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache = cache.New(o.CacheBytes, s.pool)
 	s.opened = o.Clock.Now()
-	s.kept.s = s
-	s.loads.m = make(map[cache.Key]*load)
-	s.places.m = make(map[fsapi.SegmentID]*where)
+	s.bucketBlocks.s = s
+	s.loads.m = make(map[cache.Key]*pendingLoad)
+	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)
 	s.versions.open, s.versions.last = make(map[versionName]int), make(map[versionName]time.Time)
-	s.repairs.busy, s.rechecks.busy = make(map[BadName]bool), make(map[BadName]bool)
+	s.repairs.busy, s.rechecks.busy = make(map[PartRef]bool), make(map[PartRef]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
 
-func (o *Options) defaults() {
+func (o *Options) setDefaults() {
 	o.CacheBytes = cmp.Or(o.CacheBytes, 128<<20)
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
 	o.JournalMax = cmp.Or(o.JournalMax, 512<<10)
@@ -202,8 +199,7 @@ func (o *Options) defaults() {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 }
 
-// Close ends what goes on in the background and drops the caches. Batches in
-// progress fail with fsapi.Closed. The drives are not closed.
+// Close stops background work and drops the caches. Batches in progress fail with fsapi.Closed. It does not close the drives.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -215,12 +211,12 @@ func (s *Store) Close() error {
 	return nil
 }
 
-func closed(what string) error {
+func closedError(what string) error {
 	return fsapi.Errorf(fsapi.Closed, "%s: the store is closed", what)
 }
 
-// background runs fn in a goroutine that Close waits for; false after Close.
-func (s *Store) background(fn func()) bool {
+// goBackground runs fn in a goroutine that Close waits for. It returns false after Close.
+func (s *Store) goBackground(fn func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -230,14 +226,13 @@ func (s *Store) background(fn func()) bool {
 	return true
 }
 
-// Options are the store's, with defaults filled in.
+// Options returns the store's options, with defaults filled in.
 func (s *Store) Options() Options { return s.o }
 
 // DropCaches forgets all decoded chunks.
 func (s *Store) DropCaches() { s.cache.Clear() }
 
-// hasher is the hasher of a volume.
-func (s *Store) hasher(vol fsapi.VolumeID) (*hasher, error) {
+func (s *Store) hasherFor(vol fsapi.VolumeID) (*hasher, error) {
 	s.mu.Lock()
 	h := s.hashers[vol]
 	s.mu.Unlock()
@@ -255,8 +250,7 @@ func (s *Store) hasher(vol fsapi.VolumeID) (*hasher, error) {
 	return h, nil
 }
 
-// cutter is the cutter of a volume for a chunking.
-func (s *Store) cutter(vol fsapi.VolumeID, c policy.Chunking) (*chunker.Cutter, error) {
+func (s *Store) cutterFor(vol fsapi.VolumeID, c policy.Chunking) (*chunker.Cutter, error) {
 	n := cutterName{vol, c}
 	s.mu.Lock()
 	k := s.cutters[n]

@@ -7,14 +7,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Survives is how many disks a segment surely outlives, whichever they are: all drives
-// of a disk are lost with it. -1: it cannot be read as it is. there says which drives
-// are, and what they are.
-func Survives(seg *fsapi.Segment, there func(id fsapi.DriveID) (drive.Info, bool)) int {
-	lost := map[string]bool{} // disks without which it cannot be read
+// Survives returns how many arbitrary disk failures a segment tolerates, or -1 if it is already unreadable. All drives
+// on a disk fail together. available returns the Info of each drive that may be counted.
+func Survives(seg *fsapi.Segment, available func(id fsapi.DriveID) (drive.Info, bool)) int {
+	lost := map[string]bool{} // a worst-case set of disks whose loss makes it unreadable
 	for i := range seg.Copies {
 		if c := &seg.Copies[i]; !c.Sharded() {
-			for disk := range partsByDisk(c, there) {
+			for disk := range partsByDisk(c, available) {
 				lost[disk] = true
 			}
 		}
@@ -25,41 +24,41 @@ func Survives(seg *fsapi.Segment, there func(id fsapi.DriveID) (drive.Info, bool
 			continue
 		}
 		left := 0
-		var most []int
+		var counts []int
 		var disks []string
-		for disk, n := range partsByDisk(c, there) {
+		for disk, n := range partsByDisk(c, available) {
 			if !lost[disk] {
 				left += n
-				at, _ := slices.BinarySearchFunc(most, n, func(a, b int) int { return b - a }) // the fullest first
-				most, disks = slices.Insert(most, at, n), slices.Insert(disks, at, disk)
+				at, _ := slices.BinarySearchFunc(counts, n, func(a, b int) int { return b - a }) // the fullest first
+				counts, disks = slices.Insert(counts, at, n), slices.Insert(disks, at, disk)
 			}
 		}
 		for k := 0; left >= c.K; k++ {
 			lost[disks[k]] = true
-			left -= most[k]
+			left -= counts[k]
 		}
 	}
 	return len(lost) - 1
 }
 
-// partsByDisk counts the parts of a copy that are there.
-func partsByDisk(c *fsapi.CopyPlace, there func(id fsapi.DriveID) (drive.Info, bool)) map[string]int {
+// partsByDisk counts a copy's available parts per disk.
+func partsByDisk(c *fsapi.CopyPlace, available func(id fsapi.DriveID) (drive.Info, bool)) map[string]int {
 	n := map[string]int{}
 	for _, id := range c.Drives {
 		if id == 0 {
 			continue
 		}
-		if i, ok := there(id); ok {
+		if i, ok := available(id); ok {
 			n[diskOf(i)]++
 		}
 	}
 	return n
 }
 
-// There is for Survives: the drives that are worth asking now and count, but for one.
-func There(drives *DriveSet, without fsapi.DriveID) func(id fsapi.DriveID) (drive.Info, bool) {
+// AvailableDrives returns an argument for Survives that accepts all readable, reconciled drives except without.
+func AvailableDrives(drives *DriveSet, without fsapi.DriveID) func(id fsapi.DriveID) (drive.Info, bool) {
 	return func(id fsapi.DriveID) (drive.Info, bool) {
-		if id == without || !drives.State(id).Readable() || !drives.Counts(id) {
+		if id == without || !drives.State(id).Readable() || !drives.Reconciled(id) {
 			return drive.Info{}, false
 		}
 		d, err := drives.Drive(id)

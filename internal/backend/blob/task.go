@@ -9,32 +9,32 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// In a cluster, the leader plans upkeep and the nodes move the bytes. To copy, rebuild or check parts of a segment,
-// the store picks sources and a node, gets a ticket for each blob from its drive, and sends the node a Task.
+// In a cluster, the leader plans upkeep and the nodes move the bytes. To copy, rebuild or check parts of a segment, the
+// store picks sources and a node, gets a ticket (a capability for one blob) from each drive, and sends the node a Task.
 // The node's Worker runs the code that the store would run.
 //
-//   - Only success is believed. After any failure the store does the work itself, so no part is taken for bad and no
-//     drive is blamed on another node's word.
-//   - The only checksum of a frame is its seal. So replicas are copied and checked, and shards are first made, by nodes
-//     that have the keys (D8); best by one that holds the source or the target.
-//   - Shards have checksums of their own. A node without keys rebuilds and checks those on its own drives, where it
-//     could lose them anyway. Nothing that it says counts for another node's drive.
-//   - Tickets never allow a deletion, and end with the task and with the term (D7).
+//   - Only success is trusted. After any failure the store does the work itself, so another node's report never marks a
+//     part or a drive as bad.
+//   - A frame's only checksum is its seal. So only nodes with keys copy and check replicas or first encode shards (D8),
+//     preferably the node of the source or the target.
+//   - Shards have their own checksums. A node without keys rebuilds and checks only those on its own drives, which it
+//     could lose anyway.
+//   - Tickets never allow a deletion, and expire with the task and with the term (D7).
 
-// Crew is the nodes that run tasks. Safe for concurrent use.
-type Crew interface {
-	// Hands are the nodes that can be asked now, and whose drives issue tickets. It does no I/O.
-	Hands() []Hand
-	// NodeOf is the name of the node that serves a drive; "": none does.
+// WorkerPool is the nodes that run tasks. Safe for concurrent use.
+type WorkerPool interface {
+	// Workers returns the reachable nodes whose drives issue tickets. It does no I/O.
+	Workers() []WorkerNode
+	// NodeOf returns the name of the node that serves a drive, or "".
 	NodeOf(d drive.Info) string
-	// Send has a node run a task. An error says that the node runs none now.
+	// Send runs a task on a node. An error means that the node cannot run tasks now.
 	Send(ctx context.Context, node string, e *Task) (Report, error)
 }
 
-// Hand is a node that runs tasks.
-type Hand struct {
+// WorkerNode is a node that runs tasks.
+type WorkerNode struct {
 	Node string
-	Keys bool // the administrator trusts it with them
+	Keys bool // the node is trusted with the keys
 }
 
 // TaskKind is what a task does. The values are sent between nodes.
@@ -52,12 +52,12 @@ const (
 type Task struct {
 	Kind    TaskKind      `json:"kind"`
 	Segment fsapi.Segment `json:"segment"` // without its copies
-	From    Side          `json:"from"`
-	To      Side          `json:"to,omitzero"`
+	From    PartSet       `json:"from"`
+	To      PartSet       `json:"to,omitzero"`
 }
 
-// Side is the parts of one copy that a task reads, or those that it writes.
-type Side struct {
+// PartSet lists the parts of one copy that a task reads or writes.
+type PartSet struct {
 	K     int    `json:"k,omitempty"` // as in fsapi.CopyPlace
 	M     int    `json:"m,omitempty"`
 	Parts []Part `json:"parts"`
@@ -65,20 +65,20 @@ type Side struct {
 
 // Part is a replica or shard that a task reads or writes.
 type Part struct {
-	Shard  int          `json:"shard,omitempty"` // its index, where it is one
+	Shard  int          `json:"shard,omitempty"` // index, if the part is a shard
 	Node   string       `json:"node"`
 	Drive  string       `json:"drive"` // its name, for messages
 	Ticket drive.Ticket `json:"ticket"`
 }
 
-// Info is what a node knows of the part's drive.
+// Info returns the id and name of the part's drive.
 func (p *Part) Info() drive.Info { return drive.Info{ID: p.Ticket.Drive, Name: p.Drive} }
 
-// Report is how a task went.
+// Report is the outcome of a task.
 type Report struct {
-	Done      bool   `json:"done,omitempty"`      // all was verified, and what was written is durable
-	Failure   string `json:"failure,omitempty"`   // why not, for people
-	Unreached string `json:"unreached,omitempty"` // a node whose drive did not answer
+	Done      bool   `json:"done,omitempty"`      // everything was verified, and all writes are durable
+	Failure   string `json:"failure,omitempty"`   // the error message
+	Unreached string `json:"unreached,omitempty"` // a node whose drive did not respond
 }
 
 // NeedsKeys reports whether the task opens frames.
@@ -86,14 +86,14 @@ func (t *Task) NeedsKeys() bool {
 	return t.From.K == 0 || t.Kind != TaskRebuild && t.Kind != TaskCheck
 }
 
-// check refuses a task that no leader makes, before anything is allocated for it: fsapi.Invalid.
-func (t *Task) check() error {
+// validate returns fsapi.Invalid for a malformed task, before any memory is allocated for it.
+func (t *Task) validate() error {
 	size := t.Segment.Size
 	if size <= 0 || size > segment.MaxSize {
 		return fsapi.Errorf(fsapi.Invalid, "a task for a segment of %d bytes", size)
 	}
-	for _, s := range []*Side{&t.From, &t.To} {
-		if err := s.check(size); err != nil {
+	for _, s := range []*PartSet{&t.From, &t.To} {
+		if err := s.validate(size); err != nil {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ func (t *Task) check() error {
 	return nil
 }
 
-func (s *Side) check(size int64) error {
+func (s *PartSet) validate(size int64) error {
 	if s.K != 0 || s.M != 0 {
 		if err := erasure.For(s.K, s.M, size).Check(); err != nil {
 			return err
@@ -126,8 +126,8 @@ func (s *Side) check(size int64) error {
 	return nil
 }
 
-// place is the side as a copy that has no other parts.
-func (s *Side) place() *fsapi.CopyPlace {
+// asCopy returns a copy that consists of only these parts.
+func (s *PartSet) asCopy() *fsapi.CopyPlace {
 	c := &fsapi.CopyPlace{K: s.K, M: s.M, Drives: make([]fsapi.DriveID, s.K+s.M)}
 	for _, p := range s.Parts {
 		if c.Sharded() {

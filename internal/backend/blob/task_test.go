@@ -50,7 +50,7 @@ func newCrew(t *testing.T, nodes int) *crew {
 		t: t, keyless: never, old: never, tickets: map[drive.Ticket]drive.Access{},
 		cut: func(_, _ string) bool { return false }, forge: func(string) *blob.Report { return nil },
 	}
-	c.rig = newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.Crew = c })
+	c.rig = newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.WorkerPool = c })
 	for i := range nodes {
 		id := fsapi.DriveID(i + 1)
 		d := blobtest.NewDrive(id).OnNode("//" + nodeOf(id))
@@ -131,10 +131,10 @@ func (d bearer) Create(ctx context.Context, name string, size int64) (drive.Writ
 	return d.Drive.Create(ctx, name, size)
 }
 
-func (c *crew) Hands() (list []blob.Hand) {
+func (c *crew) Workers() (list []blob.WorkerNode) {
 	for _, d := range c.drives {
 		if node := nodeOf(d.Info().ID); !c.old(node) {
-			list = append(list, blob.Hand{Node: node, Keys: !c.keyless(node)})
+			list = append(list, blob.WorkerNode{Node: node, Keys: !c.keyless(node)})
 		}
 	}
 	return list
@@ -350,7 +350,7 @@ func TestTargetsTakeTurns(t *testing.T) {
 	c := newCrew(t, 6)
 	got := map[fsapi.DriveID]int{}
 	for range 60 {
-		ds, err := c.set.Place(t.Context(), blob.Wish{Tier: "hot", N: 1, Min: 1, Size: 1, InTurn: true})
+		ds, err := c.set.Place(t.Context(), blob.PlacementRequest{Tier: "hot", N: 1, Min: 1, Size: 1, RoundRobin: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -368,16 +368,16 @@ func FuzzTask(f *testing.F) {
 	part := func(shard int) blob.Part {
 		return blob.Part{Shard: shard, Node: "n", Ticket: drive.Ticket{Drive: fsapi.DriveID(shard + 1), Number: 1}}
 	}
-	shards := blob.Side{K: 2, M: 1, Parts: []blob.Part{part(0), part(1)}}
-	one := blob.Side{Parts: []blob.Part{part(0)}}
+	shards := blob.PartSet{K: 2, M: 1, Parts: []blob.Part{part(0), part(1)}}
+	one := blob.PartSet{Parts: []blob.Part{part(0)}}
 	for _, e := range []blob.Task{
 		{Kind: blob.TaskCopy, From: one, To: shards},
 		{Kind: blob.TaskCopy, From: shards, To: one},
-		{Kind: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(2)}}},
-		{Kind: blob.TaskRebuild, From: shards, To: blob.Side{K: 2, M: 1, Parts: []blob.Part{part(3)}}},
+		{Kind: blob.TaskRebuild, From: shards, To: blob.PartSet{K: 2, M: 1, Parts: []blob.Part{part(2)}}},
+		{Kind: blob.TaskRebuild, From: shards, To: blob.PartSet{K: 2, M: 1, Parts: []blob.Part{part(3)}}},
 		{Kind: blob.TaskRebuild, From: one, To: one},
 		{Kind: blob.TaskCheck, From: one},
-		{Kind: blob.TaskCheck, From: blob.Side{K: -1, M: 1}},
+		{Kind: blob.TaskCheck, From: blob.PartSet{K: -1, M: 1}},
 		{Kind: blob.TaskCheckFrames, From: shards},
 		{Kind: "other", From: one},
 	} {

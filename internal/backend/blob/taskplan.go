@@ -8,49 +8,50 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// spot is a replica or shard, or where one is to be.
-type spot struct {
+// plannedPart is a replica or shard that a task may read or write.
+type plannedPart struct {
 	drive.Access
 	d     drive.Drive
-	node  string // "": its drive issues no tickets now
+	node  string // "" if its drive issues no tickets now
 	shard int
 }
 
-// draft is a task whose sources and node are not chosen yet.
-type draft struct {
-	Task           // without parts
-	sources []spot // that could be read
-	need    int    // how many of them must be
-	targets []spot
+// taskDraft is a task whose sources and node are not chosen yet.
+type taskDraft struct {
+	Task                  // without parts
+	sources []plannedPart // candidates
+	need    int           // how many sources must be read
+	targets []plannedPart
 }
 
-// planner drafts tasks for one segment, with the nodes that there are now.
-type planner struct {
-	crew   Crew
-	drives Drives
-	hands  []Hand
-	seg    *fsapi.Segment
+// taskPlanner drafts upkeep tasks for one segment, by the rules in task.go. A nil draft means that the leader must do
+// the work itself.
+type taskPlanner struct {
+	pool    WorkerPool
+	drives  Drives
+	workers []WorkerNode
+	seg     *fsapi.Segment
 }
 
-func (p *planner) spot(c *fsapi.CopyPlace, n int, d drive.Drive) spot {
-	s := spot{Access: drive.Access{Name: PartName(p.seg.ID, c, n), Size: PartSize(p.seg.Size, c, n)}, d: d}
+func (p *taskPlanner) planPart(c *fsapi.CopyPlace, n int, d drive.Drive) plannedPart {
+	s := plannedPart{Access: drive.Access{Name: PartName(p.seg.ID, c, n), Size: PartSize(p.seg.Size, c, n)}, d: d}
 	if c.Sharded() {
 		s.shard = n
 	}
-	if node := p.crew.NodeOf(d.Info()); slices.ContainsFunc(p.hands, func(h Hand) bool { return h.Node == node }) {
+	if node := p.pool.NodeOf(d.Info()); slices.ContainsFunc(p.workers, func(h WorkerNode) bool { return h.Node == node }) {
 		s.node = node
 	}
 	return s
 }
 
-// well are the parts of a copy, among those wanted, that are on drives which are well.
-func (p *planner) well(c *fsapi.CopyPlace, wanted func(n int) bool) (list []spot) {
+// healthyParts returns the wanted parts of a copy that are on healthy drives.
+func (p *taskPlanner) healthyParts(c *fsapi.CopyPlace, wanted func(n int) bool) (list []plannedPart) {
 	for n, id := range c.Drives {
 		if st := p.drives.State(id); id == 0 || !wanted(n) || !st.Readable() || st == drive.Suspect {
 			continue
 		}
 		if d, err := p.drives.Drive(id); err == nil {
-			list = append(list, p.spot(c, n, d))
+			list = append(list, p.planPart(c, n, d))
 		}
 	}
 	return list
@@ -58,67 +59,67 @@ func (p *planner) well(c *fsapi.CopyPlace, wanted func(n int) bool) (list []spot
 
 func anyPart(int) bool { return true }
 
-func offNode(s spot) bool { return s.node == "" }
+func lacksTickets(s plannedPart) bool { return s.node == "" }
 
-func asleep(s spot) bool { return s.d.Info().Spindown }
+func spinsDown(s plannedPart) bool { return s.d.Info().Spindown }
 
-// draft is a task that reads need of some parts of a copy; nil where too few of them issue tickets.
-func (p *planner) draft(kind TaskKind, from *fsapi.CopyPlace, sources []spot, need int) *draft {
-	if sources = slices.DeleteFunc(sources, offNode); len(sources) < need {
+// newDraft drafts a task that reads need of the sources. It returns nil if too few of their drives issue tickets.
+func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.CopyPlace, sources []plannedPart, need int) *taskDraft {
+	if sources = slices.DeleteFunc(sources, lacksTickets); len(sources) < need {
 		return nil
 	}
-	d := &draft{Task: Task{Kind: kind, Segment: *p.seg, From: Side{K: from.K, M: from.M}}, sources: sources, need: need}
+	d := &taskDraft{Task: Task{Kind: kind, Segment: *p.seg, From: PartSet{K: from.K, M: from.M}}, sources: sources, need: need}
 	d.Segment.Want, d.Segment.Copies = nil, nil
 	return d
 }
 
-// write drafts parts.writeParts; nil: it is the leader's work.
-func (p *planner) write(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) *draft {
-	var targets []spot
+// planWrite drafts the work of partIO.writeParts.
+func (p *taskPlanner) planWrite(c *fsapi.CopyPlace, slots []int, drives []drive.Drive) *taskDraft {
+	var targets []plannedPart
 	for i, d := range drives {
-		t := p.spot(c, slots[i], d)
+		t := p.planPart(c, slots[i], d)
 		t.Write = true
 		targets = append(targets, t)
 	}
-	if len(targets) == 0 || slices.ContainsFunc(targets, offNode) {
+	if len(targets) == 0 || slices.ContainsFunc(targets, lacksTickets) {
 		return nil
 	}
-	d := p.rebuild(c, slots)
+	d := p.planRebuild(c, slots)
 	if d == nil {
-		d = p.copy()
+		d = p.planCopy()
 	}
 	if d != nil {
-		d.To, d.targets = Side{K: c.K, M: c.M}, targets
+		d.To, d.targets = PartSet{K: c.K, M: c.M}, targets
 	}
 	return d
 }
 
-// rebuild drafts the making of shards from themselves, if they only move, or else from others of their copy.
-func (p *planner) rebuild(c *fsapi.CopyPlace, slots []int) *draft {
+// planRebuild drafts copying the shards themselves if they are readable, or else reconstructing them.
+func (p *taskPlanner) planRebuild(c *fsapi.CopyPlace, slots []int) *taskDraft {
 	if !c.Sharded() {
 		return nil
 	}
-	same := p.well(c, func(n int) bool { return slices.Contains(slots, n) })
-	if d := p.draft(TaskRebuild, c, same, len(slots)); d != nil {
+	same := p.healthyParts(c, func(n int) bool { return slices.Contains(slots, n) })
+	if d := p.newDraft(TaskRebuild, c, same, len(slots)); d != nil {
 		return d
 	}
-	return p.draft(TaskRebuild, c, p.well(c, anyPart), c.K)
+	return p.newDraft(TaskRebuild, c, p.healthyParts(c, anyPart), c.K)
 }
 
-// copy drafts the reading of the whole segment from the copy that parts.sources would try first.
-func (p *planner) copy() *draft {
-	copies := whereOf(p.seg).copies
+// planCopy drafts reading the whole segment from the copy that partIO.sources would try first.
+func (p *taskPlanner) planCopy() *taskDraft {
+	copies := locationOf(p.seg).copies
 	for _, wake := range []bool{false, true} {
 		for i := range copies {
 			c := &copies[i]
-			sources, need := p.well(c, anyPart), max(c.K, 1)
+			sources, need := p.healthyParts(c, anyPart), max(c.K, 1)
 			if !wake && !c.Sharded() {
-				sources = slices.DeleteFunc(sources, asleep)
+				sources = slices.DeleteFunc(sources, spinsDown)
 			}
 			if len(sources) < need {
 				continue
 			}
-			d := p.draft(TaskCopy, c, sources, need)
+			d := p.newDraft(TaskCopy, c, sources, need)
 			if d != nil && c.Sharded() {
 				d.sources = d.sources[:need] // data shards come first, and need no decoding
 			}
@@ -128,31 +129,31 @@ func (p *planner) copy() *draft {
 	return nil
 }
 
-// check drafts parts.VerifyPart.
-func (p *planner) check(c *fsapi.CopyPlace, part int) *draft {
-	return p.draft(TaskCheck, c, p.well(c, func(n int) bool { return n == part }), 1)
+// planCheck drafts the work of partIO.VerifyPart.
+func (p *taskPlanner) planCheck(c *fsapi.CopyPlace, part int) *taskDraft {
+	return p.newDraft(TaskCheck, c, p.healthyParts(c, func(n int) bool { return n == part }), 1)
 }
 
-// checkFrames drafts parts.verifyFrames.
-func (p *planner) checkFrames(c *fsapi.CopyPlace) *draft {
-	return p.draft(TaskCheckFrames, c, p.well(c, func(n int) bool { return n < c.K }), c.K)
+// planCheckFrames drafts the work of partIO.verifyFrames.
+func (p *taskPlanner) planCheckFrames(c *fsapi.CopyPlace) *taskDraft {
+	return p.newDraft(TaskCheckFrames, c, p.healthyParts(c, func(n int) bool { return n < c.K }), c.K)
 }
 
-// assignment is who runs a task, and from which sources.
+// assignment is the node and the sources chosen for a task.
 type assignment struct {
-	node    string
-	sources []spot
-	crosses int64 // bytes that go over the network
-	behind  int64 // bytes that the nodes of the sources have yet to give
-	queued  int64 // bytes of the tasks that the node has already
+	node          string
+	sources       []plannedPart
+	networkBytes  int64
+	sourceBacklog int64 // bytes that the first source's node has yet to send
+	workerBacklog int64 // bytes of the node's unfinished tasks
 }
 
-func (a *assignment) better(b *assignment) bool {
-	return b == nil || cmp.Or(cmp.Compare(a.crosses, b.crosses), cmp.Compare(a.behind, b.behind), cmp.Compare(a.queued, b.queued)) < 0
+func (a *assignment) betterThan(b *assignment) bool {
+	return b == nil || cmp.Or(cmp.Compare(a.networkBytes, b.networkBytes), cmp.Compare(a.sourceBacklog, b.sourceBacklog), cmp.Compare(a.workerBacklog, b.workerBacklog)) < 0
 }
 
-// workload is what the nodes have been asked for and have not finished, in bytes by node.
-type workload struct{ giving, running map[string]int64 }
+// workload counts the bytes of unfinished tasks by node: as a source, and as the worker.
+type workload struct{ sending, running map[string]int64 }
 
 func (w *workload) add(a *assignment, size, sign int64) {
 	count := func(m map[string]int64, node string, n int64) {
@@ -162,31 +163,31 @@ func (w *workload) add(a *assignment, size, sign int64) {
 	}
 	count(w.running, a.node, size)
 	for _, s := range a.sources {
-		count(w.giving, s.node, s.Size)
+		count(w.sending, s.node, s.Size)
 	}
 }
 
-// assign chooses so that the fewest bytes cross the network, and then so that the nodes are equally busy; nil where no
-// node can do it.
-func (d *draft) assign(hands []Hand, w *workload, reaches func(from, to string) bool) (best *assignment) {
-	slices.SortStableFunc(d.sources, func(a, b spot) int { return cmp.Compare(w.giving[a.node], w.giving[b.node]) })
-	options := [][]spot{d.sources[:d.need]}
+// assign picks the node and sources that minimize network traffic, and then balance the load. It returns nil if no node
+// can run the task.
+func (d *taskDraft) assign(workers []WorkerNode, w *workload, reaches func(from, to string) bool) (best *assignment) {
+	slices.SortStableFunc(d.sources, func(a, b plannedPart) int { return cmp.Compare(w.sending[a.node], w.sending[b.node]) })
+	options := [][]plannedPart{d.sources[:d.need]}
 	for i := 1; d.need == 1 && i < len(d.sources); i++ { // one of them may be on the node of the target
 		options = append(options, d.sources[i:i+1])
 	}
 	for _, sources := range options {
 		all := slices.Concat(sources, d.targets)
-		for _, h := range hands {
-			if !d.allows(h, sources) || !reaches(h.Node, h.Node) || slices.ContainsFunc(all, func(s spot) bool { return !reaches(h.Node, s.node) }) {
+		for _, h := range workers {
+			if !d.mayRunOn(h, sources) || !reaches(h.Node, h.Node) || slices.ContainsFunc(all, func(s plannedPart) bool { return !reaches(h.Node, s.node) }) {
 				continue
 			}
-			a := assignment{node: h.Node, sources: sources, behind: w.giving[sources[0].node], queued: w.running[h.Node]}
+			a := assignment{node: h.Node, sources: sources, sourceBacklog: w.sending[sources[0].node], workerBacklog: w.running[h.Node]}
 			for _, s := range all {
 				if s.node != h.Node {
-					a.crosses += s.Size
+					a.networkBytes += s.Size
 				}
 			}
-			if a.better(best) {
+			if a.betterThan(best) {
 				best = &a
 			}
 		}
@@ -194,8 +195,8 @@ func (d *draft) assign(hands []Hand, w *workload, reaches func(from, to string) 
 	return best
 }
 
-// allows reports whether a node may run the task. One without keys is believed only about its own drives.
-func (d *draft) allows(h Hand, sources []spot) bool {
+// mayRunOn reports whether a node may run the task. A node without keys is trusted only about its own drives.
+func (d *taskDraft) mayRunOn(h WorkerNode, sources []plannedPart) bool {
 	if h.Keys {
 		return true
 	}
@@ -203,5 +204,5 @@ func (d *draft) allows(h Hand, sources []spot) bool {
 	if len(vouched) == 0 {
 		vouched = sources
 	}
-	return !d.NeedsKeys() && !slices.ContainsFunc(vouched, func(s spot) bool { return s.node != h.Node })
+	return !d.NeedsKeys() && !slices.ContainsFunc(vouched, func(s plannedPart) bool { return s.node != h.Node })
 }

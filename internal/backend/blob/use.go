@@ -8,31 +8,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// scanning marks contexts.
-type scanning struct{}
+type scanningKey struct{}
 
-// Scanning is a context for reads that are no use of the data, such as an indexer's look at a
-// header. They neither promote a segment nor keep it from being evicted.
+// Scanning marks reads that tiering must ignore, such as an indexer's read of a header. They neither promote a segment
+// nor delay its eviction.
 func Scanning(ctx context.Context) context.Context {
-	return context.WithValue(ctx, scanning{}, true)
+	return context.WithValue(ctx, scanningKey{}, true)
 }
 
 // IsScanning reports whether ctx came from Scanning.
-func IsScanning(ctx context.Context) bool { return ctx.Value(scanning{}) != nil }
+func IsScanning(ctx context.Context) bool { return ctx.Value(scanningKey{}) != nil }
 
-// maxUseLookups bounds the lookups in the index that counting makes in a second. A file of small
-// writes has a stale location in each extent, and its reads from the cache must stay cheap.
+// maxUseLookups bounds the index lookups per second for access counting. A file of small writes has a stale location in
+// each extent, and its cached reads must stay cheap.
 const maxUseLookups = 256
 
-// uses keeps the counting of reads cheap. Safe for concurrent use; a race only counts twice.
-type uses struct {
+// accessSampler limits access counting to once per segment and second. Safe for concurrent use; a race only counts twice.
+type accessSampler struct {
 	counted [256]atomic.Uint64 // a segment id mixed with the second in which it was last counted
 	second  atomic.Int64       // of lookups, Unix time
 	lookups atomic.Int64
 }
 
-// first reports whether a segment was not counted in this second yet, and notes that it is now.
-func (u *uses) first(id fsapi.SegmentID, second int64) bool {
+// firstInSecond marks a segment as counted in this second, and reports whether it was not before.
+func (u *accessSampler) firstInSecond(id fsapi.SegmentID, second int64) bool {
 	h := (binary.LittleEndian.Uint64(id[:8]) ^ binary.BigEndian.Uint64(id[8:])) * 0x9e3779b97f4a7c15
 	slot, mark := &u.counted[h>>56], h+uint64(second)
 	if slot.Load() == mark {
@@ -42,7 +41,7 @@ func (u *uses) first(id fsapi.SegmentID, second int64) bool {
 	return true
 }
 
-func (u *uses) mayLookUp(second int64) bool {
+func (u *accessSampler) mayLookUp(second int64) bool {
 	if u.second.Swap(second) != second {
 		u.lookups.Store(0)
 	}
@@ -56,10 +55,10 @@ func (s *Store) Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 		return
 	}
 	id, second := ext.Loc.Segment, s.o.Clock.Now().Unix()
-	if !s.uses.first(id, second) {
+	if !s.uses.firstInSecond(id, second) {
 		return
 	}
-	if !s.places.has(id) {
+	if !s.locations.has(id) {
 		if !s.uses.mayLookUp(second) {
 			return
 		}
@@ -73,8 +72,7 @@ func (s *Store) Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	s.o.Heat.Touch(id)
 }
 
-// has reports whether a segment's copies are remembered.
-func (p *places) has(id fsapi.SegmentID) bool {
+func (p *locationCache) has(id fsapi.SegmentID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.m[id] != nil

@@ -8,11 +8,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// versions knows which versions of data keys batches seal with. Safe for
-// concurrent use.
-type versions struct {
+// keyVersionUsage tracks which data key versions batches seal with, so that key rotation never retires a version that
+// is still in use. Safe for concurrent use.
+type keyVersionUsage struct {
 	mu   sync.Mutex
-	open map[versionName]int       // batches under way; guarded by mu
+	open map[versionName]int       // number of open batches; guarded by mu
 	last map[versionName]time.Time // when the last one ended; guarded by mu
 }
 
@@ -21,10 +21,9 @@ type versionName struct {
 	version fsapi.KeyVersion
 }
 
-// seals sets what a batch seals with, and takes note of it until the batch
-// ends. A key that comes into use meanwhile is taken at once, so that Quiet
-// misses nobody.
-func (b *Batch) seals() error {
+// pinKeyVersion selects the batch's key version and registers it until the batch ends. Both happen under one lock, so
+// that OldKeysIdle misses no batch.
+func (b *Batch) pinKeyVersion() error {
 	v := &b.st.versions
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -33,19 +32,19 @@ func (b *Batch) seals() error {
 		return err
 	}
 	v.open[versionName{b.vol, b.version}]++
-	b.sealing = true
+	b.keyPinned = true
 	return nil
 }
 
-// sealedLast takes the note away, once, with the end of the batch.
-func (b *Batch) sealedLast() {
+// unpinKeyVersion undoes pinKeyVersion. It is idempotent.
+func (b *Batch) unpinKeyVersion() {
 	v := &b.st.versions
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !b.sealing {
+	if !b.keyPinned {
 		return
 	}
-	b.sealing = false
+	b.keyPinned = false
 	n := versionName{b.vol, b.version}
 	v.last[n] = b.st.o.Clock.Now()
 	if v.open[n]--; v.open[n] == 0 {
@@ -53,11 +52,9 @@ func (b *Batch) sealedLast() {
 	}
 }
 
-// Quiet reports whether no batch under way seals frames of a volume with a
-// version below v, and since when: the zero time where none did since New. What
-// such a batch made may still be on its way into the metadata for as long as
-// its caller takes. REQUIRES that v is current.
-func (s *Store) Quiet(vol fsapi.VolumeID, v fsapi.KeyVersion) (since time.Time, quiet bool) {
+// OldKeysIdle reports whether no open batch of a volume uses a key version below v, and when the last one ended (zero
+// if there was none since New). That batch's caller may still be recording its frames. REQUIRES that v is current.
+func (s *Store) OldKeysIdle(vol fsapi.VolumeID, v fsapi.KeyVersion) (since time.Time, idle bool) {
 	s.versions.mu.Lock()
 	defer s.versions.mu.Unlock()
 	for n := range s.versions.open {
@@ -73,16 +70,14 @@ func (s *Store) Quiet(vol fsapi.VolumeID, v fsapi.KeyVersion) (since time.Time, 
 	return since, true
 }
 
-// FrameVersion is the version of the data key that a frame is sealed with; 0
-// without encryption. fsapi.Corrupt.
+// FrameVersion returns the key version of a frame, or 0 if it is not encrypted. It returns fsapi.Corrupt for a bad header.
 func FrameVersion(sealed []byte) (fsapi.KeyVersion, error) {
 	h, err := frame.Parse(sealed)
 	return h.Key, err
 }
 
-// Reseal is an inline frame sealed anew with the volume's current data key; ok
-// is false where it is already. sealed stays as it is. fsapi.Corrupt where it
-// does not open.
+// Reseal re-encrypts an inline frame with the volume's current data key, without modifying sealed. ok is false if the
+// frame already uses that key. It returns fsapi.Corrupt if the frame does not verify.
 func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fresh []byte, ok bool, err error) {
 	h, err := frame.Parse(sealed)
 	if err != nil {
@@ -92,15 +87,15 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 	if err != nil || h.Key >= version && h.Cipher == cipher {
 		return nil, false, err
 	}
-	if _, err := parseFrame(sealed, want{vol, h.Segment, id, h.Len}); err != nil {
+	if _, err := parseFrame(sealed, expectedFrame{vol, h.Segment, id, h.Len}); err != nil {
 		return nil, false, fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+id.String())
 	}
 	k, err := s.keys.get(keyName{h.Segment, vol, h.Key, h.Cipher})
 	if err != nil {
 		return nil, false, err
 	}
-	spent := append([]byte(nil), sealed...) // opened in place
-	body, err := k.Open(nil, spent, &h)
+	scratch := append([]byte(nil), sealed...) // opened in place
+	body, err := k.Open(nil, scratch, &h)
 	if err != nil {
 		return nil, false, fsapi.Wrap(fsapi.Corrupt, err, "inline frame of chunk "+id.String())
 	}
@@ -110,7 +105,7 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 // resealBody seals an opened body as the next journal frame of this process.
 func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher Cipher, body []byte) ([]byte, bool, error) {
 	n := frame.HeaderSize + len(body) + frame.Overhead(cipher)
-	loc, err := s.journal.place(n)
+	loc, err := s.journal.nextLocation(n)
 	if err != nil {
 		return nil, false, err
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Warm brings a segment into the cache of the drives from which it would be
-// read, and says how many bytes that fetched: 0 where they have no cache.
+// Warm loads a segment into the caches of the drives from which it would be read. It returns the bytes fetched, which
+// is 0 if they have no cache.
 func (s *Store) Warm(ctx context.Context, seg *fsapi.Segment) (int64, error) {
-	at := whereOf(seg)
+	at := locationOf(seg)
 	for i := range at.copies {
 		c := &at.copies[i]
 		if !c.Readable() {
@@ -24,7 +24,7 @@ func (s *Store) Warm(ctx context.Context, seg *fsapi.Segment) (int64, error) {
 	return 0, nil
 }
 
-// warmParts warms the first n replicas or shards whose drives are there.
+// warmParts warms the first n replicas or shards whose drives are readable.
 func (s *Store) warmParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.CopyPlace, n int) (fetched int64, err error) {
 	for i, id := range c.Drives {
 		d, derr := s.o.Drives.Drive(id)

@@ -15,42 +15,43 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Worker runs tasks on a node. It needs no metadata. Safe for concurrent use.
+// Worker runs the leader's upkeep tasks on a node. It has no metadata, and reaches drives only through each task's
+// tickets. It reports success only if all was verified and is durable. Safe for concurrent use.
 type Worker struct {
-	tools  parts // without keys and drives, which each task brings
-	budget int64
-	memory *semaphore.Weighted
+	template partIO // lacks keys and drives, which each task supplies
+	budget   int64
+	memory   *semaphore.Weighted
 }
 
-// NewWorker makes a worker whose tasks hold about memory bytes together; more wait. Close it.
+// NewWorker returns a worker whose tasks together use about memory bytes; further tasks wait. The caller must close it.
 func NewWorker(memory int64) (*Worker, error) {
 	codecs, err := frame.NewCodecs(runtime.GOMAXPROCS(0))
 	if err != nil {
 		return nil, err
 	}
 	return &Worker{
-		tools:  parts{codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{})},
-		budget: memory, memory: semaphore.NewWeighted(memory),
+		template: partIO{codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{})},
+		budget:   memory, memory: semaphore.NewWeighted(memory),
 	}, nil
 }
 
-// Close frees what the worker holds, once no task is under way.
+// Close frees the worker's resources. No task may be running.
 func (w *Worker) Close() error {
-	w.tools.codecs.Close()
+	w.template.codecs.Close()
 	return nil
 }
 
-// Run runs a task. open gives the drive of a part, without I/O. keys may be nil unless the task NeedsKeys.
-// An error says that this node could not try: fsapi.Invalid, fsapi.NotSupported, ErrNoKey, or that of ctx.
+// Run runs a task. open returns a part's drive without I/O. keys may be nil unless the task NeedsKeys. An error means
+// that this node could not attempt the task: fsapi.Invalid, fsapi.NotSupported, ErrNoKey, or ctx's error.
 func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part) drive.Drive) (Report, error) {
-	if err := e.check(); err != nil {
+	if err := e.validate(); err != nil {
 		return Report{}, err
 	}
 	if keys == nil && e.NeedsKeys() {
-		return Report{}, noKey(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
+		return Report{}, missingKeyError(fsapi.Errorf(fsapi.NotExist, "this node has no keys"))
 	}
 	need := min(e.Segment.Size, w.budget)
-	if e.Kind != TaskCopy { // which alone holds the whole segment
+	if e.Kind != TaskCopy { // only a copy holds the whole segment in memory
 		need = min(need, erasure.DefaultMemory)
 	}
 	if err := w.memory.Acquire(ctx, need); err != nil {
@@ -58,9 +59,9 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	}
 	defer w.memory.Release(need)
 	drives := newTaskDrives(e, open)
-	s := w.tools
+	s := w.template
 	s.o, s.images = Options{Keys: keys, Drives: drives}, semaphore.NewWeighted(1)
-	s.dispatch = newDispatcher(&s.o) // without a crew: nothing is handed on
+	s.dispatch = newDispatcher(&s.o) // has no WorkerPool, so it never delegates
 	switch err := s.runTask(drive.Background(ctx), e, drives.targets); {
 	case err == nil:
 		return Report{Done: true}, nil
@@ -71,14 +72,14 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	}
 }
 
-func (s *parts) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
-	seg, from := e.Segment, e.From.place()
+func (s *partIO) runTask(ctx context.Context, e *Task, targets []drive.Drive) error {
+	seg, from := e.Segment, e.From.asCopy()
 	seg.Copies = []fsapi.CopyPlace{*from}
 	slots := make([]int, len(e.To.Parts))
 	for i, p := range e.To.Parts {
 		slots[i] = p.Shard
 	}
-	var reps []*replica
+	var reps []*partWriter
 	var err error
 	switch e.Kind {
 	case TaskCheck:
@@ -86,21 +87,21 @@ func (s *parts) runTask(ctx context.Context, e *Task, targets []drive.Drive) err
 	case TaskCheckFrames:
 		return s.verifyFrames(drive.Uncached(ctx), &seg, from)
 	case TaskRebuild:
-		reps, err = s.rebuild(ctx, &seg, from, slots, targets, false)
+		reps, err = s.rebuildShards(ctx, &seg, from, slots, targets, false)
 	case TaskCopy:
-		reps, err = s.copyImage(ctx, &seg, e.To.place(), slots, targets, false)
+		reps, err = s.copyImage(ctx, &seg, e.To.asCopy(), slots, targets, false)
 	}
 	if err != nil {
 		return err
 	}
-	return failures(reps)
+	return joinPartErrors(reps)
 }
 
-// taskDrives are the drives of one task. As Drives they are its sources.
+// taskDrives holds the drives of one task. It implements Drives over the sources.
 type taskDrives struct {
 	sources   map[fsapi.DriveID]drive.Drive
 	targets   []drive.Drive
-	unreached atomic.Pointer[string] // the first node that did not answer
+	unreached atomic.Pointer[string] // the first node that did not respond
 }
 
 var _ Drives = (*taskDrives)(nil)
@@ -134,7 +135,7 @@ func (e *taskDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
 }
 
 // Place implements Drives.
-func (e *taskDrives) Place(context.Context, Wish) ([]drive.Drive, error) {
+func (e *taskDrives) Place(context.Context, PlacementRequest) ([]drive.Drive, error) {
 	return nil, fsapi.Errorf(fsapi.ReadOnly, "only the leader chooses drives")
 }
 
@@ -146,16 +147,16 @@ func (e *taskDrives) State(id fsapi.DriveID) drive.State {
 	return drive.ReadOnly
 }
 
-// taskDrive notes if its node does not answer.
+// taskDrive records when its node does not respond.
 type taskDrive struct {
 	drive.Drive
-	of   *taskDrives
+	task *taskDrives
 	node string
 }
 
-func (d taskDrive) note(err error) error {
-	if Silent(err) {
-		d.of.unreached.CompareAndSwap(nil, &d.node)
+func (d taskDrive) recordUnreachable(err error) error {
+	if IsUnavailable(err) {
+		d.task.unreached.CompareAndSwap(nil, &d.node)
 	}
 	return err
 }
@@ -163,17 +164,17 @@ func (d taskDrive) note(err error) error {
 // ReadAt implements drive.Drive.
 func (d taskDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	n, err := d.Drive.ReadAt(ctx, name, off, p)
-	return n, d.note(err)
+	return n, d.recordUnreachable(err)
 }
 
 // Stat implements drive.Drive.
 func (d taskDrive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	b, err := d.Drive.Stat(ctx, name)
-	return b, d.note(err)
+	return b, d.recordUnreachable(err)
 }
 
 // Create implements drive.Drive.
 func (d taskDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	w, err := d.Drive.Create(ctx, name, size)
-	return w, d.note(err)
+	return w, d.recordUnreachable(err)
 }

@@ -97,7 +97,7 @@ func away(t *testing.T, fn func(w *world, s *Shipper, h *absentee)) {
 		s, err := New(Options{
 			Engine: w.e, Key: storeKey, IsCounter: isCounter,
 			Drives:     func() []drive.Drive { return []drive.Drive{w.drives[0], h, w.drives[2]} },
-			GroupBytes: 4 << 10, GroupAge: 10 * time.Second, CheckpointBytes: 16 << 10, Patience: 5 * time.Second,
+			GroupBytes: 4 << 10, GroupAge: 10 * time.Second, CheckpointBytes: 16 << 10, StragglerTimeout: 5 * time.Second,
 		})
 		must(t, err)
 		ctx, cancel := context.WithCancel(t.Context())

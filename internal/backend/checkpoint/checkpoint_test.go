@@ -82,7 +82,7 @@ func TestRun(t *testing.T) {
 		go func() { done <- s.Run(ctx) }()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := w.check(w.drives, 0); got.Checkpoint != 0 || got.Epoch == 0 || !s.Status().Based {
+		if got := w.check(w.drives, 0); got.Checkpoint != 0 || got.Epoch == 0 || !s.Status().HasBase {
 			t.Errorf("at the start: %+v", got)
 		}
 
@@ -151,7 +151,7 @@ func TestTrickle(t *testing.T) {
 		must(t, s.Flush(t.Context()))
 		most = max(most, len(w.drives[0].names(prefixGroup)))
 	}
-	for _, p := range s.open {
+	for _, p := range s.mergeable {
 		plain += len(p.data)
 	}
 	if most > 20 {
@@ -271,9 +271,9 @@ func (w *world) copied(d *fakeDrive, epoch uint64, from, to kv.Seq) {
 	other.commits(int(to))
 	c := other.shipper(Options{})
 	c.resumed, c.epoch, c.last, c.gap = true, epoch, from, from
-	must(w.t, c.pull(w.t.Context(), to))
-	o := object{kindGroup, c.epoch, from + 1, to}
-	must(w.t, create(w.t.Context(), d, o, c.seal(o, c.pend)))
+	must(w.t, c.readTailTo(w.t.Context(), to))
+	o := blobID{kindGroup, c.epoch, from + 1, to}
+	must(w.t, createBlob(w.t.Context(), d, o, c.sealGroup(o, c.pending)))
 }
 
 // A copy of the store had a drive, and wrote batches of the same numbers there, in the
@@ -368,11 +368,11 @@ func TestAllDrivesFail(t *testing.T) {
 		if st := s.Status(); st.Err == nil {
 			t.Errorf("no error in %+v", st)
 		}
-		must(t, lock(ctx, s.busy))
-		if n := len(s.pend.data); n > 8<<10 {
+		must(t, lock(ctx, s.logMu))
+		if n := len(s.pending.data); n > 8<<10 {
 			t.Errorf("%d bytes are held", n)
 		}
-		unlock(s.busy)
+		unlock(s.logMu)
 		for _, d := range w.drives {
 			d.setFail(nil)
 		}
@@ -466,7 +466,7 @@ func TestCrashPoints(t *testing.T) {
 				mu.Lock()
 				flushed, based = w.last(), true
 				mu.Unlock()
-				must(t, s.checkpoint(t.Context())) // if due
+				must(t, s.checkpointIfDue(t.Context())) // if due
 			}
 		}
 		if len(points) < 100 {
@@ -588,7 +588,7 @@ func TestRandom(t *testing.T) {
 					flushed, ok = w.last(), true
 				}
 			},
-			"checkpoint": func(*rapid.T) { _ = s.checkpoint(t.Context()) },
+			"checkpoint": func(*rapid.T) { _ = s.checkpointIfDue(t.Context()) },
 			"restart":    func(*rapid.T) { s = w.shipper(o) },
 			"fault": func(rt *rapid.T) {
 				d, at := w.drives[rapid.IntRange(0, 1).Draw(rt, "drive")], rapid.IntRange(1, 12).Draw(rt, "call")
@@ -624,24 +624,24 @@ func TestRandom(t *testing.T) {
 }
 
 func TestCover(t *testing.T) {
-	g := func(first, last kv.Seq) object { return object{kindGroup, 1, first, last} }
+	g := func(first, last kv.Seq) blobID { return blobID{kindGroup, 1, first, last} }
 	tests := []struct {
 		base   kv.Seq
-		groups []object
-		want   []object
+		groups []blobID
+		want   []blobID
 		end    kv.Seq
 	}{
 		{5, nil, nil, 5},
-		{5, []object{g(6, 7), g(8, 9)}, []object{g(6, 7), g(8, 9)}, 9},
-		{5, []object{g(8, 9), g(1, 7)}, []object{g(1, 7), g(8, 9)}, 9},
-		{5, []object{g(7, 9)}, nil, 5},
-		{5, []object{g(1, 5)}, nil, 5},
-		{5, []object{g(6, 6), g(6, 9), g(7, 7), g(8, 9)}, []object{g(6, 9)}, 9},
-		{5, []object{g(6, 7), g(9, 9)}, []object{g(6, 7)}, 7},
+		{5, []blobID{g(6, 7), g(8, 9)}, []blobID{g(6, 7), g(8, 9)}, 9},
+		{5, []blobID{g(8, 9), g(1, 7)}, []blobID{g(1, 7), g(8, 9)}, 9},
+		{5, []blobID{g(7, 9)}, nil, 5},
+		{5, []blobID{g(1, 5)}, nil, 5},
+		{5, []blobID{g(6, 6), g(6, 9), g(7, 7), g(8, 9)}, []blobID{g(6, 9)}, 9},
+		{5, []blobID{g(6, 7), g(9, 9)}, []blobID{g(6, 7)}, 7},
 	}
 	for _, tt := range tests {
-		got, end := cover(tt.base, tt.groups)
-		if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(object{})); diff != "" || end != tt.end {
+		got, end := chainFrom(tt.base, tt.groups)
+		if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(blobID{})); diff != "" || end != tt.end {
 			t.Errorf("cover(%d, %v) ends at %d, want %d: %s", tt.base, tt.groups, end, tt.end, diff)
 		}
 	}
@@ -673,10 +673,10 @@ func TestDumpIsBounded(t *testing.T) {
 	snap, err := w.e.Snapshot()
 	must(t, err)
 	defer snap.Close()
-	h := newHeader(object{kindCheckpoint, 1, snap.Seq(), snap.Seq()}, snap.Stamp())
+	h := newHeader(blobID{kindCheckpoint, 1, snap.Seq(), snap.Seq()}, snap.Stamp())
 	blocks, largest := 0, 0
 	seal := newSealer(storeKey, &h)
-	must(t, dump(snap, seal, h.stamp, isCounter, func(b []byte) error {
+	must(t, dumpSnapshot(snap, seal, h.stamp, isCounter, func(b []byte) error {
 		blocks++
 		largest = max(largest, len(b))
 		return nil
@@ -688,7 +688,7 @@ func TestDumpIsBounded(t *testing.T) {
 
 // Whatever the bytes, they are refused or read as what a blob may hold.
 func FuzzBlob(f *testing.F) {
-	o := object{kindGroup, 3, 5, 6}
+	o := blobID{kindGroup, 3, 5, 6}
 	h := newHeader(o, 77)
 	var plain []byte
 	for _, seq := range []kv.Seq{5, 6} {
@@ -699,7 +699,7 @@ func FuzzBlob(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw, plain []byte) {
 		d := newDrive(1)
 		d.blobs[o.name()] = raw
-		if err := verify(t.Context(), d, o, storeKey); err != nil {
+		if err := verifyBlob(t.Context(), d, o, storeKey); err != nil {
 			if k := fsapi.KindOf(err); k != fsapi.Corrupt && k != fsapi.NotSupported {
 				t.Fatalf("%v has kind %v", err, k)
 			}
@@ -707,11 +707,11 @@ func FuzzBlob(f *testing.F) {
 		// The same plaintext, properly sealed: what is inside must be checked too.
 		d.blobs[o.name()] = newSealer(storeKey, &h).appendBlock(nil, plain, true)
 		n := 0
-		r, err := open(t.Context(), d, o, storeKey)
+		r, err := openBlob(t.Context(), d, o, storeKey)
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = r.batches(t.Context(), func(b kv.Batch) error {
+		err = r.forEachBatch(t.Context(), func(b kv.Batch) error {
 			n++
 			return nil
 		})
@@ -723,8 +723,8 @@ func FuzzBlob(f *testing.F) {
 
 // A name that is taken is the only one of its blob.
 func FuzzName(f *testing.F) {
-	f.Add(object{kindGroup, 3, 5, 6}.name())
-	f.Add(object{kindCheckpoint, 3, 5, 5}.name())
+	f.Add(blobID{kindGroup, 3, 5, 6}.name())
+	f.Add(blobID{kindCheckpoint, 3, 5, 5}.name())
 	f.Add("meta/b/-")
 	f.Fuzz(func(t *testing.T, name string) {
 		if o, ok := parseName(name); ok && o.name() != name {
@@ -753,8 +753,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 	for b.Loop() {
 		snap, err := w.e.Snapshot()
 		must(b, err)
-		h := newHeader(object{kindCheckpoint, 1, snap.Seq(), snap.Seq()}, snap.Stamp())
-		must(b, dump(snap, newSealer(storeKey, &h), h.stamp, isCounter, func([]byte) error { return nil }))
+		h := newHeader(blobID{kindCheckpoint, 1, snap.Seq(), snap.Seq()}, snap.Stamp())
+		must(b, dumpSnapshot(snap, newSealer(storeKey, &h), h.stamp, isCounter, func([]byte) error { return nil }))
 		must(b, snap.Close())
 	}
 }

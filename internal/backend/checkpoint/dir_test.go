@@ -72,7 +72,7 @@ func TestPowerCutOnDirectories(t *testing.T) {
 			lockClones <- struct{}{}
 			flushed = w.last()
 			<-lockClones
-			must(t, s.checkpoint(t.Context()))
+			must(t, s.checkpointIfDue(t.Context()))
 		}
 		fault.SetRule(nil)
 		close(points)

@@ -10,47 +10,46 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// laneBlocks is how many blocks of a checkpoint may wait for a drive.
-const laneBlocks = 8
+// uploadQueueBlocks is the number of checkpoint blocks buffered per drive.
+const uploadQueueBlocks = 8
 
-// fan writes one blob to several drives at once. Drives that fail drop out, and
-// so do those for which the others would have to wait longer than Patience.
-type fan struct {
-	*made
-	lanes    []*lane
-	patience time.Duration
-	began    time.Time
-	cancel   context.CancelFunc // ends what is under way
+// fanoutWriter streams one checkpoint to several drives concurrently. It drops drives that fail or that delay the
+// others by more than StragglerTimeout. A drive succeeds only once its blob is committed and verified.
+type fanoutWriter struct {
+	*writtenCheckpoint
+	uploads []*driveUpload
+	timeout time.Duration
+	began   time.Time
+	cancel  context.CancelFunc // aborts all uploads
 }
 
-// lane is the way to one drive: a goroutine that creates the blob, writes blocks
-// until there are no more, commits and reads it back.
-type lane struct {
-	blocks chan []byte
-	ended  chan struct{} // closed when err is set
-	err    error
-	out    error         // why it was dropped
-	waited time.Duration // for it
+// driveUpload is the goroutine that writes, commits and verifies the blob on one drive.
+type driveUpload struct {
+	blocks  chan []byte
+	ended   chan struct{} // closed when err is set
+	err     error
+	dropErr error         // why it was dropped
+	waited  time.Duration // total time that it blocked the writer
 }
 
-func (s *Shipper) newFan(ctx context.Context, m *made) *fan {
+func (s *Shipper) newFanoutWriter(ctx context.Context, m *writtenCheckpoint) *fanoutWriter {
 	ctx = drive.Essential(ctx)
 	m.errs = make([]error, len(m.drives))
-	f := &fan{made: m, patience: s.o.Patience, began: time.Now()}
+	f := &fanoutWriter{writtenCheckpoint: m, timeout: s.o.StragglerTimeout, began: time.Now()}
 	ctx, f.cancel = context.WithCancel(ctx)
 	for _, d := range m.drives {
-		l := &lane{blocks: make(chan []byte, laneBlocks), ended: make(chan struct{})}
-		f.lanes = append(f.lanes, l)
+		up := &driveUpload{blocks: make(chan []byte, uploadQueueBlocks), ended: make(chan struct{})}
+		f.uploads = append(f.uploads, up)
 		s.jobs.Go(func() {
-			defer close(l.ended)
-			l.err = l.run(ctx, d, m.object, s.o.Key)
+			defer close(up.ended)
+			up.err = up.run(ctx, d, m.blobID, s.o.Key)
 		})
 	}
 	return f
 }
 
-func (l *lane) run(ctx context.Context, d drive.Drive, o object, key []byte) error {
-	// One of the same name was never made use of, or it would be base.
+func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, key []byte) error {
+	// An existing blob of this name was never installed as the base, so it can be replaced.
 	if err := drive.DeleteMany(ctx, d, []string{o.name()}); err != nil {
 		return err
 	}
@@ -61,12 +60,12 @@ func (l *lane) run(ctx context.Context, d drive.Drive, o object, key []byte) err
 	defer w.Abort()
 	for {
 		select {
-		case b, more := <-l.blocks:
+		case b, more := <-up.blocks:
 			if !more {
 				if err := w.Commit(ctx); err != nil {
 					return err
 				}
-				return verify(ctx, d, o, key)
+				return verifyBlob(ctx, d, o, key)
 			}
 			if _, err := w.Write(b); err != nil {
 				return err
@@ -77,107 +76,105 @@ func (l *lane) run(ctx context.Context, d drive.Drive, o object, key []byte) err
 	}
 }
 
-// live are the lanes that have not dropped out.
-func (f *fan) live() (list []*lane) {
-	for i, l := range f.lanes {
+// activeUploads returns the uploads that have not failed or been dropped, and updates errs.
+func (f *fanoutWriter) activeUploads() (list []*driveUpload) {
+	for i, up := range f.uploads {
 		select {
-		case <-l.ended:
-			l.out = l.err
+		case <-up.ended:
+			up.dropErr = up.err
 		default:
 		}
-		if f.errs[i] = l.out; l.out == nil {
-			list = append(list, l)
+		if f.errs[i] = up.dropErr; up.dropErr == nil {
+			list = append(list, up)
 		}
 	}
 	return list
 }
 
-func (f *fan) write(ctx context.Context, b []byte) error {
+func (f *fanoutWriter) write(ctx context.Context, b []byte) error {
 	f.size += int64(len(b))
 	b = bytes.Clone(b) // the caller's is valid during the call only
-	for _, l := range f.live() {
-		f.give(ctx, l, b)
+	for _, up := range f.activeUploads() {
+		f.sendBlock(ctx, up, b)
 	}
-	if len(f.live()) == 0 {
-		return none(f.errs)
+	if len(f.activeUploads()) == 0 {
+		return noCheckpointError(f.errs)
 	}
 	return ctx.Err()
 }
 
-// give hands a block to a lane, and drops the lane if it is too slow. The last
-// one is never too slow.
-func (f *fan) give(ctx context.Context, l *lane, b []byte) {
+// sendBlock queues a block for one drive. It drops the drive if it is too slow, unless it is the last one.
+func (f *fanoutWriter) sendBlock(ctx context.Context, up *driveUpload, b []byte) {
 	select {
-	case l.blocks <- b:
+	case up.blocks <- b:
 		return
 	default:
 	}
 	start := time.Now()
-	defer func() { l.waited += time.Since(start) }()
-	var late <-chan time.Time
-	if len(f.live()) > 1 {
-		late = time.After(f.patience - l.waited)
+	defer func() { up.waited += time.Since(start) }()
+	var timeout <-chan time.Time
+	if len(f.activeUploads()) > 1 {
+		timeout = time.After(f.timeout - up.waited)
 	}
 	select {
-	case l.blocks <- b:
-	case <-l.ended:
-	case <-late:
-		l.out = errSlow
+	case up.blocks <- b:
+	case <-up.ended:
+	case <-timeout:
+		up.dropErr = errSlow
 	case <-ctx.Done():
 	}
 }
 
 var errSlow = fsapi.Errorf(fsapi.TimedOut, "the drive is much slower than another or does not answer: it gets the checkpoint separately")
 
-// end waits until the blob is there and verified, on all drives or, when one has
-// it, until as much time has gone by again, four times, and Patience.
-func (f *fan) end() {
+// finish waits for the uploads. After the first succeeds, the others get four times its duration plus the timeout.
+func (f *fanoutWriter) finish() {
 	defer f.cancel()
-	live := f.live()
-	for _, l := range live {
-		close(l.blocks)
+	active := f.activeUploads()
+	for _, up := range active {
+		close(up.blocks)
 	}
-	back := make(chan *lane, len(live))
-	for _, l := range live {
-		go func() { <-l.ended; back <- l }()
+	results := make(chan *driveUpload, len(active))
+	for _, up := range active {
+		go func() { <-up.ended; results <- up }()
 	}
-	var late <-chan time.Time
-	for range live {
+	var timeout <-chan time.Time
+	for range active {
 		select {
-		case l := <-back:
-			if l.err == nil && late == nil {
-				late = time.After(4*time.Since(f.began) + f.patience)
+		case up := <-results:
+			if up.err == nil && timeout == nil {
+				timeout = time.After(4*time.Since(f.began) + f.timeout)
 			}
 			continue
-		case <-late:
+		case <-timeout:
 		}
 		break
 	}
-	f.settle()
+	f.recordResults()
 }
 
-// settle notes for good how each lane ended; one that has not is too slow.
-func (f *fan) settle() {
-	for i, l := range f.lanes {
+// recordResults sets the final errs. Unfinished uploads count as too slow.
+func (f *fanoutWriter) recordResults() {
+	for i, up := range f.uploads {
 		select {
-		case <-l.ended:
-			f.errs[i] = l.err
+		case <-up.ended:
+			f.errs[i] = up.err
 		default:
 			f.errs[i] = errSlow
 		}
-		if l.out != nil {
-			f.errs[i] = l.out
+		if up.dropErr != nil {
+			f.errs[i] = up.dropErr
 		}
 	}
 }
 
-// none is the error of a checkpoint that no drive took.
-func none(errs []error) error {
+// noCheckpointError returns the error for a checkpoint that no drive stored.
+func noCheckpointError(errs []error) error {
 	if err := errors.Join(errs...); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "no drive takes the metadata checkpoint")
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "no drive is there to take the metadata checkpoint")
 }
 
-// stop ends what is under way.
-func (f *fan) stop() { f.cancel() }
+// stop aborts the unfinished uploads.
+func (f *fanoutWriter) stop() { f.cancel() }

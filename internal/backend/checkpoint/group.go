@@ -13,54 +13,49 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// shipped is the newest batch in a group. REQUIRES busy.
-func (s *Shipper) shipped() kv.Seq {
-	if len(s.pend.data) > 0 {
-		return s.pend.first - 1
+// lastShipped returns the newest batch that is in a group. REQUIRES logMu.
+func (s *Shipper) lastShipped() kv.Seq {
+	if len(s.pending.data) > 0 {
+		return s.pending.first - 1
 	}
 	return s.last
 }
 
-// tend looks after the drives: it brings those that are behind up, renews the
-// copies of the keyring, and removes what is too old. It makes no group: a drive
-// is brought up to a log that stands, and would be behind again with each.
-// REQUIRES busy.
-func (s *Shipper) tend(ctx context.Context) {
-	s.refresh()
+// maintainDrives catches up lagging drives, updates the keyring copies and expires history. It writes no group, because
+// each new group would leave a drive that is catching up behind again. REQUIRES logMu.
+func (s *Shipper) maintainDrives(ctx context.Context) {
+	s.refreshDrives()
 	s.catchUp(ctx)
 	s.syncKeyrings(ctx)
-	s.expire(ctx)
+	s.expireHistory(ctx)
 }
 
-// ship tends, and makes a group of the pending batches, on every drive that takes
-// it. It fails where no drive takes the group; the batches stay pending then.
-// REQUIRES busy.
-//
-// The keyring goes first: a group may speak of a volume whose keys it holds.
-func (s *Shipper) ship(ctx context.Context) error {
-	s.tend(ctx)
-	if len(s.pend.data) == 0 {
+// shipPending writes the pending batches as one group to every drive that is in sync. If no drive stores it, it fails and the
+// batches stay pending. The keyring is written first, because the group may refer to a volume with new keys. REQUIRES logMu.
+func (s *Shipper) shipPending(ctx context.Context) error {
+	s.maintainDrives(ctx)
+	if len(s.pending.data) == 0 {
 		return nil
 	}
-	// What a crash of the engine would take back must not be on the drives.
+	// Never ship a batch that an engine crash could still lose.
 	if err := s.o.Engine.Sync(ctx); err != nil {
 		return err
 	}
-	whole, merged := s.merge()
-	o := object{kindGroup, s.epoch, whole.first, whole.last}
-	blob := s.seal(o, whole)
-	good := s.tryAll(ctx, s.up(), func(ctx context.Context, p *place) error { return s.put(ctx, p.d, o, whole.stamp, blob) })
+	run, merged := s.mergePending()
+	o := blobID{kindGroup, s.epoch, run.first, run.last}
+	blob := s.sealGroup(o, run)
+	good := s.runOnDrives(ctx, s.inSyncDrives(), func(ctx context.Context, p *driveState) error { return s.putGroup(ctx, p.d, o, run.stamp, blob) })
 	if len(good) == 0 {
-		return s.nowhere()
+		return s.noGroupError()
 	}
-	s.settle(ctx, good, o, whole, merged, int64(len(blob)))
+	s.commitGroup(ctx, good, o, run, merged, int64(len(blob)))
 	return nil
 }
 
-// nowhere is the error of a group that no drive took.
-func (s *Shipper) nowhere() error {
+// noGroupError returns the error for a group that no drive stored.
+func (s *Shipper) noGroupError() error {
 	var errs []error
-	for _, p := range s.sorted() {
+	for _, p := range s.sortedDrives() {
 		errs = append(errs, p.err)
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -69,95 +64,91 @@ func (s *Shipper) nowhere() error {
 	return fsapi.Errorf(fsapi.NoSpace, "no drive is there to take the metadata")
 }
 
-// syncKeyrings renews the copies of the keyring. REQUIRES busy.
+// syncKeyrings replaces outdated copies of the keyring. REQUIRES logMu.
 func (s *Shipper) syncKeyrings(ctx context.Context) {
 	if s.o.Keyring == nil {
 		return
 	}
 	now := s.o.Keyring()
-	old := slices.DeleteFunc(s.up(), func(p *place) bool { return p.keyring == string(now) })
+	old := slices.DeleteFunc(s.inSyncDrives(), func(p *driveState) bool { return p.keyring == string(now) })
 	for _, p := range old {
 		p.keyring = ""
 	}
-	for _, p := range s.tryAll(ctx, old, func(ctx context.Context, p *place) error { return p.d.Replace(ctx, nameKeyring, now) }) {
+	for _, p := range s.runOnDrives(ctx, old, func(ctx context.Context, p *driveState) error { return p.d.Replace(ctx, nameKeyring, now) }) {
 		p.keyring = string(now)
 	}
 }
 
-// expiryEvery is between two removals of what of the past has become too old,
-// beside those at each checkpoint.
+// expiryEvery is the interval at which history expires, in addition to each checkpoint.
 const expiryEvery = time.Hour
 
-// expire removes what of the past is not kept any longer. REQUIRES busy.
-func (s *Shipper) expire(ctx context.Context) {
+// expireHistory deletes the history that exceeds its age or size limit. REQUIRES logMu.
+func (s *Shipper) expireHistory(ctx context.Context) {
 	now := time.Now()
-	if s.base == nil || now.Before(s.expiry) && !slices.ContainsFunc(s.up(), func(p *place) bool { return p.crowded(s.retention(p)) }) {
+	if s.base == nil || now.Before(s.nextExpiry) && !slices.ContainsFunc(s.inSyncDrives(), func(p *driveState) bool { return p.overHistoryLimit(s.retentionFor(p)) }) {
 		return
 	}
-	s.expiry = now.Add(expiryEvery)
-	names := map[*place][]string{}
-	var list []*place
-	for _, p := range s.up() {
-		keep := s.retention(p)
-		for _, o := range keep.surplus(p.held) {
+	s.nextExpiry = now.Add(expiryEvery)
+	names := map[*driveState][]string{}
+	var list []*driveState
+	for _, p := range s.inSyncDrives() {
+		keep := s.retentionFor(p)
+		for _, o := range keep.expiredBlobs(p.history) {
 			names[p] = append(names[p], o.name())
-			delete(p.held, o)
+			delete(p.history, o)
 		}
 		if len(names[p]) > 0 {
 			list = append(list, p)
 		}
 	}
-	s.tryAll(ctx, list, func(ctx context.Context, p *place) error { return drive.DeleteMany(ctx, p.d, names[p]) })
+	s.runOnDrives(ctx, list, func(ctx context.Context, p *driveState) error { return drive.DeleteMany(ctx, p.d, names[p]) })
 }
 
-// merge joins the pending batches with the newest groups that are no larger,
-// so that however few batches come at a time, the number of groups grows with
-// the logarithm of their bytes only, and each byte is written as many times.
-// REQUIRES busy.
-func (s *Shipper) merge() (whole piece, merged int) {
-	total := len(s.pend.data)
-	for merged < len(s.open) && len(s.open[len(s.open)-1-merged].data) <= total {
+// mergePending joins the pending batches with the newest groups that are no larger. However slowly batches arrive, both
+// the number of groups and the write amplification stay logarithmic. REQUIRES logMu.
+func (s *Shipper) mergePending() (run batchRun, merged int) {
+	total := len(s.pending.data)
+	for merged < len(s.mergeable) && len(s.mergeable[len(s.mergeable)-1-merged].data) <= total {
 		merged++
-		total += len(s.open[len(s.open)-merged].data)
+		total += len(s.mergeable[len(s.mergeable)-merged].data)
 	}
 	if merged == 0 {
-		return s.pend, 0
+		return s.pending, 0
 	}
-	parts := append(s.open[len(s.open)-merged:len(s.open):len(s.open)], s.pend)
-	whole = piece{first: parts[0].first, last: s.pend.last, stamp: s.pend.stamp, data: make([]byte, 0, total)}
+	parts := append(s.mergeable[len(s.mergeable)-merged:len(s.mergeable):len(s.mergeable)], s.pending)
+	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, data: make([]byte, 0, total)}
 	for _, p := range parts {
-		whole.data = append(whole.data, p.data...)
+		run.data = append(run.data, p.data...)
 	}
-	return whole, merged
+	return run, merged
 }
 
-// settle takes note of a group that is on drives, and removes those that were
-// merged into it. REQUIRES busy.
-func (s *Shipper) settle(ctx context.Context, good []*place, o object, whole piece, merged int, size int64) {
+// commitGroup adds a written group to the log and deletes the groups merged into it. REQUIRES logMu.
+func (s *Shipper) commitGroup(ctx context.Context, good []*driveState, o blobID, run batchRun, merged int, size int64) {
 	n := len(s.groups) - merged
 	var names []string
 	for _, g := range s.groups[n:] {
 		names = append(names, g.name())
-		s.since -= g.size
+		s.groupBytes -= g.size
 	}
-	s.groups = append(s.groups[:n], group{o, size, whole.stamp})
-	s.open = append(s.open[:len(s.open)-merged], whole)
-	s.since += size
-	if int64(len(whole.data)) >= s.o.GroupBytes {
-		s.open = nil
-		if cap(s.pend.data) <= 4*int(s.o.GroupBytes) {
-			s.spare = s.pend.data[:0]
+	s.groups = append(s.groups[:n], storedGroup{o, size, run.stamp})
+	s.mergeable = append(s.mergeable[:len(s.mergeable)-merged], run)
+	s.groupBytes += size
+	if int64(len(run.data)) >= s.o.GroupBytes {
+		s.mergeable = nil
+		if cap(s.pending.data) <= 4*int(s.o.GroupBytes) {
+			s.spare = s.pending.data[:0]
 		}
 	}
-	s.pend = piece{}
-	for _, p := range s.tryAll(ctx, good, func(ctx context.Context, p *place) error { return drive.DeleteMany(ctx, p.d, names) }) {
+	s.pending = batchRun{}
+	for _, p := range s.runOnDrives(ctx, good, func(ctx context.Context, p *driveState) error { return drive.DeleteMany(ctx, p.d, names) }) {
 		p.seq = s.last
-		p.healed()
+		p.markInSync()
 	}
 }
 
-// seal makes the bytes of a group.
-func (s *Shipper) seal(o object, p piece) []byte {
+// sealGroup compresses and encrypts a group.
+func (s *Shipper) sealGroup(o blobID, p batchRun) []byte {
 	h := newHeader(o, p.stamp)
 	w := newSealer(s.o.Key, &h)
 	w.packed = s.packed
@@ -168,30 +159,29 @@ func (s *Shipper) seal(o object, p piece) []byte {
 	return blob
 }
 
-func newHeader(o object, stamp clock.Stamp) header {
-	h := header{object: o, stamp: stamp}
+func newHeader(o blobID, stamp clock.Stamp) header {
+	h := header{blobID: o, stamp: stamp}
 	rand.Read(h.salt[:])
 	return h
 }
 
-// put writes a blob to a drive. Where a former attempt left one of the same
-// name, it is as good if it verifies: the name fixes what is in it, but where a copy
-// of the store wrote it, with another stamp.
-func (s *Shipper) put(ctx context.Context, d drive.Drive, o object, stamp clock.Stamp, blob []byte) error {
-	err := create(ctx, d, o, blob)
+// putGroup writes a group to a drive. It accepts an existing blob from an earlier attempt if that verifies and has the
+// same stamp. The name determines the content, unless a clone of the store wrote it.
+func (s *Shipper) putGroup(ctx context.Context, d drive.Drive, o blobID, stamp clock.Stamp, blob []byte) error {
+	err := createBlob(ctx, d, o, blob)
 	if !errors.Is(err, fsapi.Exist) {
 		return err
 	}
-	if r, err := open(ctx, d, o, s.o.Key); err == nil && r.stamp == stamp && r.batches(ctx, func(kv.Batch) error { return nil }) == nil {
+	if r, err := openBlob(ctx, d, o, s.o.Key); err == nil && r.stamp == stamp && r.forEachBatch(ctx, func(kv.Batch) error { return nil }) == nil {
 		return nil
 	}
 	if err := drive.DeleteMany(ctx, d, []string{o.name()}); err != nil {
 		return err
 	}
-	return create(ctx, d, o, blob)
+	return createBlob(ctx, d, o, blob)
 }
 
-func create(ctx context.Context, d drive.Drive, o object, blob []byte) error {
+func createBlob(ctx context.Context, d drive.Drive, o blobID, blob []byte) error {
 	w, err := d.Create(ctx, o.name(), int64(len(blob)))
 	if err != nil {
 		return err

@@ -21,12 +21,12 @@ type Position struct {
 // Head returns the last batch that one drive has; zero if it has no checkpoint. It lists the
 // drive and reads one header, or earlier ones if that is damaged. The drive must belong to the store.
 func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error) {
-	c := catalogue(ctx, []drive.Drive{d})
+	c := readCatalog(ctx, []drive.Drive{d})
 	if len(c.errs) > 0 {
 		return Position{}, c.errs[0]
 	}
-	for _, o := range slices.Backward(c.log()) {
-		b, err := open(ctx, d, o, storeKey)
+	for _, o := range slices.Backward(c.currentLog()) {
+		b, err := openBlob(ctx, d, o, storeKey)
 		if err == nil {
 			return Position{Epoch: o.epoch, Seq: o.last, Stamp: b.stamp}, nil
 		}
@@ -37,10 +37,10 @@ func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error)
 	return Position{}, nil
 }
 
-// log returns the newest checkpoint and the groups that continue it; nil if there is no checkpoint.
-func (c *catalog) log() []object {
-	var bases []object
-	for o := range c.places {
+// currentLog returns the newest checkpoint and the groups that continue it; nil if there is no checkpoint.
+func (c *catalog) currentLog() []blobID {
+	var bases []blobID
+	for o := range c.locations {
 		if o.kind == kindCheckpoint {
 			bases = append(bases, o)
 		}
@@ -48,9 +48,9 @@ func (c *catalog) log() []object {
 	if len(bases) == 0 {
 		return nil
 	}
-	base := slices.MaxFunc(bases, order)
-	chain, _ := cover(base.last, c.groups(base.epoch))
-	return append([]object{base}, chain...)
+	base := slices.MaxFunc(bases, compareByEnd)
+	chain, _ := chainFrom(base.last, c.groupsOf(base.epoch))
+	return append([]blobID{base}, chain...)
 }
 
 // Unchanged reports whether a drive proves that no batch after from, up to its Head, changed a key
@@ -59,7 +59,7 @@ func Unchanged(ctx context.Context, d drive.Drive, storeKey []byte, from, head P
 	if from.Epoch != head.Epoch {
 		return false
 	}
-	chain, end := cover(from.Seq, catalogue(ctx, []drive.Drive{d}).groups(from.Epoch))
+	chain, end := chainFrom(from.Seq, readCatalog(ctx, []drive.Drive{d}).groupsOf(from.Epoch))
 	if end != head.Seq {
 		return false
 	}
@@ -70,7 +70,7 @@ func Unchanged(ctx context.Context, d drive.Drive, storeKey []byte, from, head P
 		return nil
 	}
 	for _, o := range chain {
-		if r, err := open(ctx, d, o, storeKey); err != nil || r.batches(ctx, check) != nil {
+		if r, err := openBlob(ctx, d, o, storeKey); err != nil || r.forEachBatch(ctx, check) != nil {
 			return false
 		}
 	}
@@ -84,7 +84,7 @@ var errChanged = errors.New("a key was changed")
 func inNewestEpoch(ctx context.Context, drives []drive.Drive) (list []drive.Drive) {
 	epochs := make([]uint64, len(drives))
 	for i := range drives {
-		if log := catalogue(ctx, drives[i:i+1]).log(); log != nil {
+		if log := readCatalog(ctx, drives[i:i+1]).currentLog(); log != nil {
 			epochs[i] = log[0].epoch
 		}
 	}

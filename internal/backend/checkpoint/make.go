@@ -15,48 +15,46 @@ import (
 // blockBytes is how much of a checkpoint is sealed at a time.
 const blockBytes = 1 << 20
 
-// due reports whether a checkpoint should be made: writing one costs its size,
-// so it is not made before as many bytes of groups have come. REQUIRES busy.
-func (s *Shipper) due() bool {
-	return s.resumed && (s.base == nil || s.base.last < s.renew || s.budget.outgrown(s.size, s.since) || s.last > s.base.last && s.budget.squeezed())
+// checkpointDue reports whether a checkpoint is needed. Normally that is once the groups are at least as large as the
+// checkpoint would be. REQUIRES logMu.
+func (s *Shipper) checkpointDue() bool {
+	return s.resumed && (s.base == nil || s.base.last < s.minBase || s.budget.checkpointPaysOff(s.baseBytes, s.groupBytes) || s.last > s.base.last && s.budget.dueForSpace())
 }
 
-// checkpoint makes a checkpoint if one is due: it writes it to every drive
-// that is up, reads each back, and then removes what it replaces. Groups go on
-// being written beside it.
-func (s *Shipper) checkpoint(ctx context.Context) error {
-	if err := lock(ctx, s.making); err != nil {
+// checkpointIfDue writes a due checkpoint to every drive, verifies each copy, and only then deletes the blobs that it
+// replaces. Groups are written concurrently.
+func (s *Shipper) checkpointIfDue(ctx context.Context) error {
+	if err := lock(ctx, s.checkpointMu); err != nil {
 		return err
 	}
-	defer unlock(s.making)
-	if err := lock(ctx, s.busy); err != nil {
+	defer unlock(s.checkpointMu)
+	if err := lock(ctx, s.logMu); err != nil {
 		return err
 	}
-	due, epoch, drives := s.due(), s.epoch, s.targets()
-	unlock(s.busy)
+	due, epoch, drives := s.checkpointDue(), s.epoch, s.checkpointTargets()
+	unlock(s.logMu)
 	if !due {
 		return nil
 	}
 	s.setMaking(true)
 	defer s.setMaking(false)
-	m, err := s.write(ctx, epoch, drives)
+	m, err := s.writeCheckpoint(ctx, epoch, drives)
 	if err != nil && (m == nil || !errors.Is(err, fsapi.NoSpace)) {
 		return err
 	}
-	if err := lock(ctx, s.busy); err != nil {
+	if err := lock(ctx, s.logMu); err != nil {
 		return err
 	}
-	defer unlock(s.busy)
-	defer s.report(nil)
-	return s.install(ctx, m)
+	defer unlock(s.logMu)
+	defer s.publishStatus(nil)
+	return s.installCheckpoint(ctx, m)
 }
 
-// targets are the drives that take part: also those that are behind, as a
-// checkpoint needs nothing of what they lack. REQUIRES busy.
-func (s *Shipper) targets() []drive.Drive {
-	s.refresh()
+// checkpointTargets returns all selected drives, including lagging ones, since a checkpoint is self-contained. REQUIRES logMu.
+func (s *Shipper) checkpointTargets() []drive.Drive {
+	s.refreshDrives()
 	var list []drive.Drive
-	for _, p := range s.sorted() {
+	for _, p := range s.sortedDrives() {
 		list = append(list, p.d)
 	}
 	return list
@@ -68,50 +66,48 @@ func (s *Shipper) setMaking(on bool) {
 	s.status.Making = on
 }
 
-// made is a checkpoint that was written.
-type made struct {
-	object
+// writtenCheckpoint is the result of writeCheckpoint.
+type writtenCheckpoint struct {
+	blobID
 	stamp     clock.Stamp
 	size      int64
 	transient int64 // Options.Transient
 	drives    []drive.Drive
-	errs      []error // by drive; nil where it is there and verifies
+	errs      []error // by drive; nil if stored and verified
 }
 
-// write writes a checkpoint of the engine as it is now, and verifies it. The
-// error is the engine's; those of drives are in the result, which also comes with the
-// error where every drive failed.
-func (s *Shipper) write(ctx context.Context, epoch uint64, drives []drive.Drive) (m *made, err error) {
+// writeCheckpoint writes and verifies a snapshot of the engine. Drive errors are in m.errs. It returns an error if the
+// engine fails, or together with m if every drive fails while streaming.
+func (s *Shipper) writeCheckpoint(ctx context.Context, epoch uint64, drives []drive.Drive) (m *writtenCheckpoint, err error) {
 	snap, err := s.o.Engine.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	// What a crash of the engine would take back must not be on the drives.
+	// Never ship a batch that an engine crash could still lose.
 	if err := s.o.Engine.Sync(ctx); err != nil {
 		return nil, err
 	}
-	m = &made{object: object{kindCheckpoint, epoch, snap.Seq(), snap.Seq()}, stamp: snap.Stamp(), drives: drives}
+	m = &writtenCheckpoint{blobID: blobID{kindCheckpoint, epoch, snap.Seq(), snap.Seq()}, stamp: snap.Stamp(), drives: drives}
 	if s.o.Transient != nil {
 		m.transient = s.o.Transient()
 	}
-	f := s.newFan(ctx, m)
+	f := s.newFanoutWriter(ctx, m)
 	defer f.stop()
-	h := newHeader(m.object, snap.Stamp())
-	if err := dump(snap, newSealer(s.o.Key, &h), h.stamp, s.o.IsCounter, func(b []byte) error { return f.write(ctx, b) }); err != nil {
-		if len(f.live()) == 0 {
+	h := newHeader(m.blobID, snap.Stamp())
+	if err := dumpSnapshot(snap, newSealer(s.o.Key, &h), h.stamp, s.o.IsCounter, func(b []byte) error { return f.write(ctx, b) }); err != nil {
+		if len(f.activeUploads()) == 0 {
 			return m, err
 		}
 		return nil, err
 	}
-	f.end()
+	f.finish()
 	return m, nil
 }
 
-// dump writes all that a snapshot holds as the blocks of a checkpoint, in
-// bounded memory.
-func dump(snap kv.Snapshot, seal *sealer, stamp clock.Stamp, isCounter func([]byte) bool, write func([]byte) error) error {
-	d := dumper{seal: seal, write: write, batch: kv.Batch{Seq: snap.Seq(), Stamp: stamp}}
+// dumpSnapshot encodes a snapshot as checkpoint blocks, in bounded memory.
+func dumpSnapshot(snap kv.Snapshot, seal *sealer, stamp clock.Stamp, isCounter func([]byte) bool, write func([]byte) error) error {
+	d := blockBuilder{seal: seal, write: write, batch: kv.Batch{Seq: snap.Seq(), Stamp: stamp}}
 	d.arena = make([]byte, 0, blockBytes)
 	err := snap.Scan(nil, nil, func(key, value []byte) (bool, error) {
 		err := d.add(key, value, isCounter(key))
@@ -123,8 +119,8 @@ func dump(snap kv.Snapshot, seal *sealer, stamp clock.Stamp, isCounter func([]by
 	return d.flush(true)
 }
 
-// dumper gathers keys and values until they make a block.
-type dumper struct {
+// blockBuilder buffers keys and values until they fill a block.
+type blockBuilder struct {
 	seal  *sealer
 	write func([]byte) error
 	batch kv.Batch
@@ -133,7 +129,7 @@ type dumper struct {
 	blob  []byte // scratch
 }
 
-func (d *dumper) add(key, value []byte, counter bool) error {
+func (d *blockBuilder) add(key, value []byte, counter bool) error {
 	if need := len(key) + len(value); need > cap(d.arena)-len(d.arena) {
 		if err := d.flush(false); err != nil {
 			return err
@@ -142,47 +138,46 @@ func (d *dumper) add(key, value []byte, counter bool) error {
 			d.arena = make([]byte, 0, need)
 		}
 	}
-	op := kv.Op{Kind: kv.OpPut, Key: d.keep(key)}
+	op := kv.Op{Kind: kv.OpPut, Key: d.copyToArena(key)}
 	if counter {
 		op.Kind, op.Delta = kv.OpAdd, kv.DecodeCounter(value)
 	} else {
-		op.Value = d.keep(value)
+		op.Value = d.copyToArena(value)
 	}
 	d.batch.Ops = append(d.batch.Ops, op)
 	return nil
 }
 
-// keep copies b into the arena, which has room.
-func (d *dumper) keep(b []byte) []byte {
+// copyToArena requires that the arena has capacity for b.
+func (d *blockBuilder) copyToArena(b []byte) []byte {
 	n := len(d.arena)
 	d.arena = append(d.arena, b...)
 	return d.arena[n:len(d.arena):len(d.arena)]
 }
 
-func (d *dumper) flush(final bool) error {
+func (d *blockBuilder) flush(final bool) error {
 	if len(d.batch.Ops) == 0 && !final {
 		return nil
 	}
 	d.plain = kv.AppendBatch(d.plain[:0], d.batch)
 	d.blob = d.seal.appendBlock(d.blob[:0], d.plain, final)
 	d.batch.Ops, d.arena = d.batch.Ops[:0], d.arena[:0]
-	if cap(d.arena) > blockBytes { // it held one that is larger
+	if cap(d.arena) > blockBytes { // grown for an oversized value
 		d.arena = make([]byte, 0, blockBytes)
 	}
 	return d.write(d.blob)
 }
 
-// install makes a checkpoint the base of the log and removes what it replaces.
-// REQUIRES busy.
-func (s *Shipper) install(ctx context.Context, m *made) error {
+// installCheckpoint makes a checkpoint the base of the log and deletes the blobs that it replaces. REQUIRES logMu.
+func (s *Shipper) installCheckpoint(ctx context.Context, m *writtenCheckpoint) error {
 	var errs []error
 	good := 0
 	for i, d := range m.drives {
-		switch p := s.places[d.Info().ID]; {
-		case p == nil || p.d != d: // gone
+		switch p := s.drives[d.Info().ID]; {
+		case p == nil || p.d != d: // removed or reopened
 		case m.errs[i] != nil:
-			p.failed(m.errs[i])
-			if errors.Is(m.errs[i], fsapi.NoSpace) { // its past goes before the next attempt
+			p.markFailed(m.errs[i])
+			if errors.Is(m.errs[i], fsapi.NoSpace) { // retry at once, after dropping its history
 				p.retry = time.Time{}
 			}
 			errs = append(errs, m.errs[i])
@@ -193,13 +188,13 @@ func (s *Shipper) install(ctx context.Context, m *made) error {
 	}
 	switch {
 	case good == 0:
-		return none(errs)
+		return noCheckpointError(errs)
 	case m.epoch != s.epoch || m.last < s.gap:
-		return nil // batches after it were missed meanwhile: it is of no use
+		return nil // useless, since later batches were missed meanwhile
 	}
-	s.adopt(m)
-	s.budget.paceSqueeze()
-	for _, p := range s.places { // those that lack it get it from the others
+	s.setBase(m)
+	s.budget.noteCheckpoint()
+	for _, p := range s.drives { // drives that lack it copy it from the others
 		p.behind = true
 	}
 	s.catchUp(ctx)
@@ -207,38 +202,38 @@ func (s *Shipper) install(ctx context.Context, m *made) error {
 	return nil
 }
 
-// adopt sets the base and drops the groups before it. REQUIRES busy.
-func (s *Shipper) adopt(m *made) {
-	s.pass(m.last)
-	s.base, s.size, s.baseStamp, s.budget.transient = &m.object, m.size, m.stamp, m.transient
-	if m.last >= s.renew && s.renew > 0 {
+// setBase sets the base and drops the groups before it. REQUIRES logMu.
+func (s *Shipper) setBase(m *writtenCheckpoint) {
+	s.moveToHistory(m.last)
+	s.base, s.baseBytes, s.baseStamp, s.budget.transient = &m.blobID, m.size, m.stamp, m.transient
+	if m.last >= s.minBase && s.minBase > 0 {
 		s.floor = s.base
 	}
-	s.groups = slices.DeleteFunc(s.groups, func(g group) bool { return g.last <= m.last })
-	s.open = slices.DeleteFunc(s.open, func(p piece) bool { return p.last <= m.last })
-	s.since = 0
+	s.groups = slices.DeleteFunc(s.groups, func(g storedGroup) bool { return g.last <= m.last })
+	s.mergeable = slices.DeleteFunc(s.mergeable, func(p batchRun) bool { return p.last <= m.last })
+	s.groupBytes = 0
 	for _, g := range s.groups {
-		s.since += g.size
+		s.groupBytes += g.size
 	}
-	if s.pend.last <= m.last {
-		s.pend = piece{}
+	if s.pending.last <= m.last {
+		s.pending = batchRun{}
 	}
 	s.last = max(s.last, m.last)
 }
 
-// pass lets the places know of what becomes the past with a checkpoint at seq,
-// which they otherwise would read for its stamp. REQUIRES busy.
-func (s *Shipper) pass(seq kv.Seq) {
-	for _, p := range s.places {
-		if p.held == nil {
-			p.held = map[object]holding{}
+// moveToHistory adds the blobs that a checkpoint at seq supersedes to each drive's history, which saves reading their
+// stamps later. REQUIRES logMu.
+func (s *Shipper) moveToHistory(seq kv.Seq) {
+	for _, p := range s.drives {
+		if p.history == nil {
+			p.history = map[blobID]historyBlob{}
 		}
 		if s.base != nil {
-			p.held[*s.base] = holding{stamp: s.baseStamp, size: s.size}
+			p.history[*s.base] = historyBlob{stamp: s.baseStamp, size: s.baseBytes}
 		}
 		for _, g := range s.groups {
 			if g.last <= seq && g.stamp != 0 {
-				p.held[g.object] = holding{stamp: g.stamp, size: g.size}
+				p.history[g.blobID] = historyBlob{stamp: g.stamp, size: g.size}
 			}
 		}
 	}

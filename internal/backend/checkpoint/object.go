@@ -14,12 +14,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// kind tells checkpoints from groups. The numbers are stored.
-type kind uint8
+// blobKind distinguishes checkpoints from groups. The numbers are stored.
+type blobKind uint8
 
 const (
-	kindCheckpoint kind = 1
-	kindGroup      kind = 2
+	kindCheckpoint blobKind = 1
+	kindGroup      blobKind = 2
 )
 
 // Prefix begins the names of all blobs.
@@ -32,23 +32,23 @@ const (
 	nameKeyring      = "meta/keyring"
 )
 
-// object is what a blob's name says: it identifies the blob on every drive.
-type object struct {
-	kind  kind
+// blobID is the parsed name of a checkpoint or group. It identifies the same content on every drive.
+type blobID struct {
+	kind  blobKind
 	epoch uint64
-	first kv.Seq // of a checkpoint: last
+	first kv.Seq // equals last for a checkpoint
 	last  kv.Seq
 }
 
-func (o object) name() string {
+func (o blobID) name() string {
 	if o.kind == kindCheckpoint {
 		return fmt.Sprintf("%s%016x-%016x", prefixCheckpoint, o.epoch, uint64(o.last))
 	}
 	return fmt.Sprintf("%s%016x-%016x-%016x", prefixGroup, o.epoch, uint64(o.first), uint64(o.last))
 }
 
-// parseName reads what name wrote; ok is false for anything else.
-func parseName(name string) (o object, ok bool) {
+// parseName is the inverse of name. ok is false for any other string.
+func parseName(name string) (o blobID, ok bool) {
 	var rest string
 	if rest, ok = strings.CutPrefix(name, prefixCheckpoint); ok {
 		o.kind = kindCheckpoint
@@ -57,13 +57,13 @@ func parseName(name string) (o object, ok bool) {
 	}
 	parts := strings.Split(rest, "-")
 	if !ok || len(parts) != int(o.kind)+1 {
-		return object{}, false
+		return blobID{}, false
 	}
 	var n [3]uint64
 	for i, p := range parts {
 		var err error
 		if n[i], err = strconv.ParseUint(p, 16, 64); err != nil {
-			return object{}, false
+			return blobID{}, false
 		}
 	}
 	o.epoch, o.first, o.last = n[0], kv.Seq(n[1]), kv.Seq(n[len(parts)-1])
@@ -88,7 +88,7 @@ const (
 
 // header is the head of a blob.
 type header struct {
-	object
+	blobID
 	stamp clock.Stamp
 	salt  [saltLen]byte
 }
@@ -110,8 +110,7 @@ func (h *header) encode() []byte {
 	return b
 }
 
-// decodeHeader reads a header. fsapi.Corrupt, or NotSupported where a newer
-// release wrote it.
+// decodeHeader returns fsapi.Corrupt for a damaged header, and fsapi.NotSupported if a newer release wrote it.
 func decodeHeader(b []byte) (h header, err error) {
 	le := binary.LittleEndian
 	switch {
@@ -122,7 +121,7 @@ func decodeHeader(b []byte) (h header, err error) {
 	case le.Uint16(b[len(magic):]) != version:
 		return h, fsapi.Errorf(fsapi.NotSupported, "it has version %d, this program knows version %d: use a newer release", le.Uint16(b[len(magic):]), version)
 	}
-	h.kind = kind(b[offKind])
+	h.kind = blobKind(b[offKind])
 	h.epoch = le.Uint64(b[offEpoch:])
 	h.first = kv.Seq(le.Uint64(b[offFirst:]))
 	h.last = kv.Seq(le.Uint64(b[offLast:]))
@@ -131,16 +130,16 @@ func decodeHeader(b []byte) (h header, err error) {
 	return h, nil
 }
 
-// cover picks out of one epoch's groups those that continue a checkpoint at
-// base, each reaching as far as one can, and says how far they come together.
-func cover(base kv.Seq, groups []object) (chain []object, end kv.Seq) {
+// chainFrom greedily picks a gapless chain of one epoch's groups that continues after batch base, and returns it with
+// its last batch.
+func chainFrom(base kv.Seq, groups []blobID) (chain []blobID, end kv.Seq) {
 	groups = slices.Clone(groups)
-	slices.SortFunc(groups, func(a, b object) int {
+	slices.SortFunc(groups, func(a, b blobID) int {
 		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last))
 	})
 	end = base
 	for i := 0; i < len(groups); {
-		best := object{}
+		best := blobID{}
 		for ; i < len(groups) && groups[i].first <= end+1; i++ {
 			if groups[i].last > max(end, best.last) {
 				best = groups[i]

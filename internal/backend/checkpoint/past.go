@@ -9,92 +9,86 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// holding is what is known of a blob of the past: one that a drive has and the
-// log does not need any more.
-type holding struct {
+// historyBlob describes a superseded checkpoint or group that a drive still stores.
+type historyBlob struct {
 	stamp clock.Stamp // of its last batch; 0 before the first
 	size  int64
 	bad   bool // its header is damaged
 }
 
-// retention says which blobs of the past a drive keeps, so that the metadata can
-// be restored as of any moment since from.
+// retention decides which history a drive keeps, so that the metadata can be restored to any point since from.
 type retention struct {
-	from  clock.Stamp // the largest: nothing is kept
-	bytes int64       // bound of what is kept; 0: none
-	base  *object     // the newest checkpoint
+	from  clock.Stamp // math.MaxUint64 keeps no history
+	bytes int64       // size limit; 0: none
+	base  *blobID     // the newest checkpoint
 	stamp clock.Stamp // of base
-	floor *object     // nothing before it is kept; nil: no such
+	floor *blobID     // nothing before it is kept; may be nil
 }
 
-// retention is what holds for a drive now. REQUIRES busy.
-func (s *Shipper) retention(p *place) retention {
-	r := retention{from: math.MaxUint64, bytes: s.budget.pastLimit(p), base: s.base, stamp: s.baseStamp, floor: s.floor}
+// retentionFor returns a drive's current retention. REQUIRES logMu.
+func (s *Shipper) retentionFor(p *driveState) retention {
+	r := retention{from: math.MaxUint64, bytes: s.budget.historyLimit(p), base: s.base, stamp: s.baseStamp, floor: s.floor}
 	if s.o.Keep > 0 {
 		r.from = stampAt(time.Now().Add(-s.o.Keep))
 	}
 	return r
 }
 
-// stampAt is the newest stamp of a moment's millisecond.
+// stampAt returns the highest stamp within the millisecond of t.
 func stampAt(t time.Time) clock.Stamp { return clock.Stamp(max(0, t.UnixMilli()))<<16 | 0xffff }
 
-// nothing reports whether no past is kept.
-func (r *retention) nothing() bool { return r.from == math.MaxUint64 }
+func (r *retention) keepsNothing() bool { return r.from == math.MaxUint64 }
 
-// order sorts objects by when what they hold ends.
-func order(a, b object) int {
+// compareByEnd orders blobs by epoch and last batch.
+func compareByEnd(a, b blobID) int {
 	return cmp.Or(cmp.Compare(a.epoch, b.epoch), cmp.Compare(a.last, b.last))
 }
 
-// ended reports whether what o holds is all in the checkpoint c, or of an epoch
-// before it.
-func ended(o, c object) bool {
+// supersededBy reports whether o is contained in checkpoint c or belongs to an earlier epoch.
+func supersededBy(o, c blobID) bool {
 	return o != c && (o.epoch < c.epoch || o.epoch == c.epoch && o.last <= c.last)
 }
 
-// surplus are the blobs of the past that are not kept. What is needed for a
-// moment is the newest checkpoint before it, and the groups from there on; so
-// what goes is all that ends at or before one checkpoint.
-func (r *retention) surplus(held map[object]holding) []object {
-	checkpoints := []object{*r.base}
+// expiredBlobs returns the history to delete. Restoring a point in time needs the preceding checkpoint and the groups
+// after it, so history is always cut at a checkpoint.
+func (r *retention) expiredBlobs(history map[blobID]historyBlob) []blobID {
+	checkpoints := []blobID{*r.base}
 	total := int64(0)
-	for o, h := range held {
+	for o, h := range history {
 		if o.kind == kindCheckpoint && !h.bad && o.epoch <= r.base.epoch {
 			checkpoints = append(checkpoints, o)
 		}
 		total += h.size
 	}
-	slices.SortFunc(checkpoints, order)
+	slices.SortFunc(checkpoints, compareByEnd)
 	first := 0
 	for i, c := range checkpoints {
-		old := c == *r.base && r.stamp <= r.from || held[c].stamp <= r.from && c != *r.base
-		if old || r.floor != nil && ended(c, *r.floor) || r.floor != nil && c == *r.floor {
+		old := c == *r.base && r.stamp <= r.from || history[c].stamp <= r.from && c != *r.base
+		if old || r.floor != nil && supersededBy(c, *r.floor) || r.floor != nil && c == *r.floor {
 			first = i
 		}
 	}
 	for {
-		gone := r.before(held, checkpoints[first])
+		expired := r.obsoleteAt(history, checkpoints[first])
 		left := total
-		for _, o := range gone {
-			left -= held[o].size
+		for _, o := range expired {
+			left -= history[o].size
 		}
 		if r.bytes == 0 || left <= r.bytes || first == len(checkpoints)-1 {
-			return gone
+			return expired
 		}
 		first++
 	}
 }
 
-// before are the blobs that end at or before a checkpoint, and those that are of
-// no use: what cannot be read, groups of the present that were merged into
-// others, and what is of an epoch that never was.
-func (r *retention) before(held map[object]holding, c object) (gone []object) {
-	for o, h := range held {
+// obsoleteAt returns the blobs that checkpoint c supersedes, and the useless ones: damaged blobs, groups that were
+// merged into others, and blobs of an abandoned higher epoch.
+func (r *retention) obsoleteAt(history map[blobID]historyBlob, c blobID) (expired []blobID) {
+	for o, h := range history {
 		merged := o.epoch == r.base.epoch && o.last > r.base.last
-		if merged || h.bad || o.epoch > r.base.epoch || ended(o, c) {
-			gone = append(gone, o)
+		if merged || h.bad || o.epoch > r.base.epoch || supersededBy(o, c) {
+			expired = append(expired, o)
 		}
 	}
-	return gone
+	return expired
 }

@@ -23,7 +23,7 @@ func TestPastGoes(t *testing.T) {
 		for range 12 {
 			w.commits(20)
 			must(t, s.Flush(t.Context()))
-			must(t, s.checkpoint(t.Context()))
+			must(t, s.checkpointIfDue(t.Context()))
 			must(t, s.Flush(t.Context()))
 		}
 		s.Close()
@@ -51,7 +51,7 @@ func TestRestoreAtEachBatch(t *testing.T) {
 		stamps = append(stamps, snap.Stamp())
 		must(t, snap.Close())
 		must(t, s.Flush(t.Context()))
-		must(t, s.checkpoint(t.Context()))
+		must(t, s.checkpointIfDue(t.Context()))
 	}
 	s.Close()
 	for seq := 1; seq < len(stamps); seq++ {
@@ -120,11 +120,11 @@ func TestFlushWaitsForTheOnlyDrive(t *testing.T) {
 		w.commits(10)
 		must(t, s.Flush(t.Context()))
 		s.o.Drives = func() []drive.Drive { return []drive.Drive{slow} }
-		must(t, lock(t.Context(), s.busy))
-		s.refresh()
-		s.launchCatchUp(s.sorted()[0])
-		must(t, s.begin(t.Context(), s.epoch, "for a test"))
-		unlock(s.busy)
+		must(t, lock(t.Context(), s.logMu))
+		s.refreshDrives()
+		s.launchCatchUp(s.sortedDrives()[0])
+		must(t, s.beginEpoch(t.Context(), s.epoch, "for a test"))
+		unlock(s.logMu)
 		w.commits(10)
 		done := make(chan error)
 		go func() { done <- s.Flush(t.Context()) }()

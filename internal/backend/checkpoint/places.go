@@ -15,70 +15,67 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// refresh takes note of drives that came or went. REQUIRES busy.
-func (s *Shipper) refresh() {
-	now := map[fsapi.DriveID]bool{}
-	drives, unnamed := s.selection.chosen(s.ctx, s.places)
+// refreshDrives updates s.drives after drives were added, removed or reopened. REQUIRES logMu.
+func (s *Shipper) refreshDrives() {
+	present := map[fsapi.DriveID]bool{}
+	drives, unnamed := s.selector.selectDrives(s.ctx, s.drives)
 	for _, d := range drives {
 		id := d.Info().ID
-		now[id] = true
-		if p := s.places[id]; p == nil || p.d != d { // new, or opened again
-			s.places[id] = &place{d: d, behind: true}
+		present[id] = true
+		if p := s.drives[id]; p == nil || p.d != d { // new, or opened again
+			s.drives[id] = &driveState{d: d, behind: true}
 		}
-		s.places[id].unnamed = unnamed[id]
+		s.drives[id].unnamed = unnamed[id]
 	}
-	for id := range s.places {
-		if !now[id] {
-			delete(s.places, id)
+	for id := range s.drives {
+		if !present[id] {
+			delete(s.drives, id)
 		}
 	}
 }
 
-// sorted are the places in a fixed order. REQUIRES busy.
-func (s *Shipper) sorted() []*place {
-	return slices.SortedFunc(maps.Values(s.places), func(a, b *place) int { return cmp.Compare(a.d.Info().ID, b.d.Info().ID) })
+// sortedDrives returns the drives in ID order. REQUIRES logMu.
+func (s *Shipper) sortedDrives() []*driveState {
+	return slices.SortedFunc(maps.Values(s.drives), func(a, b *driveState) int { return cmp.Compare(a.d.Info().ID, b.d.Info().ID) })
 }
 
-// up are the places that lack nothing, and of which nothing is asked. REQUIRES
-// busy.
-func (s *Shipper) up() []*place {
-	return slices.DeleteFunc(s.sorted(), func(p *place) bool { return p.behind || !p.idle() })
+// inSyncDrives returns the drives that have the whole log and no call in flight. REQUIRES logMu.
+func (s *Shipper) inSyncDrives() []*driveState {
+	return slices.DeleteFunc(s.sortedDrives(), func(p *driveState) bool { return p.behind || !p.isIdle() })
 }
 
-// tryAll runs fn for the drives of places at once, notes failures, and returns
-// the places where it went well. Once it went well with one, the others get
-// Patience more: those that do not answer are left behind. fn must not touch
-// the place. REQUIRES busy.
-func (s *Shipper) tryAll(ctx context.Context, list []*place, fn func(context.Context, *place) error) (good []*place) {
+// runOnDrives calls fn for the drives concurrently, marks the failed ones as behind and returns the others. After the
+// first success, the rest time out at StragglerTimeout. fn must not modify the driveState. REQUIRES logMu.
+func (s *Shipper) runOnDrives(ctx context.Context, list []*driveState, fn func(context.Context, *driveState) error) (good []*driveState) {
 	limited, cancel := context.WithCancel(drive.Essential(ctx))
 	defer cancel()
-	type answer struct {
-		p   *place
+	type result struct {
+		p   *driveState
 		err error
 	}
-	back := make(chan answer, len(list))
-	waiting := map[*place]bool{}
+	results := make(chan result, len(list))
+	waiting := map[*driveState]bool{}
 	for _, p := range list {
 		waiting[p] = true
-		p.start(&s.jobs, func() { back <- answer{p, fn(limited, p)} })
+		p.startCall(&s.jobs, func() { results <- result{p, fn(limited, p)} })
 	}
-	var late <-chan time.Time
+	var timeout <-chan time.Time
 	for len(waiting) > 0 {
 		select {
-		case a := <-back:
+		case a := <-results:
 			delete(waiting, a.p)
-			a.p.running = nil // it has ended but for closing its channel
+			a.p.running = nil // finished, except for closing its channel
 			if a.err != nil {
-				a.p.failed(a.err)
+				a.p.markFailed(a.err)
 				continue
 			}
 			good = append(good, a.p)
-			if late == nil {
-				late = time.After(s.o.Patience)
+			if timeout == nil {
+				timeout = time.After(s.o.StragglerTimeout)
 			}
-		case <-late:
+		case <-timeout:
 			for p := range waiting {
-				p.failed(slow(p.d))
+				p.markFailed(slowDriveError(p.d))
 			}
 			return good
 		}
@@ -86,14 +83,12 @@ func (s *Shipper) tryAll(ctx context.Context, list []*place, fn func(context.Con
 	return good
 }
 
-// slow is the error of a drive that holds up the others.
-func slow(d drive.Drive) error {
+func slowDriveError(d drive.Drive) error {
 	return fsapi.Errorf(fsapi.TimedOut, "drive %s is much slower than another or does not answer: it catches up separately", d.Info().Name)
 }
 
-// start runs fn in a goroutine; until it ends no other call is made for the
-// place. REQUIRES busy.
-func (p *place) start(jobs *sync.WaitGroup, fn func()) {
+// startCall runs fn in a goroutine. No other call is made to the drive until it returns. REQUIRES logMu.
+func (p *driveState) startCall(jobs *sync.WaitGroup, fn func()) {
 	done := make(chan struct{})
 	p.running = done
 	jobs.Go(func() {
@@ -102,8 +97,8 @@ func (p *place) start(jobs *sync.WaitGroup, fn func()) {
 	})
 }
 
-// idle reports whether nothing is being done for the place. REQUIRES busy.
-func (p *place) idle() bool {
+// isIdle reports whether the drive has no call in flight. REQUIRES logMu.
+func (p *driveState) isIdle() bool {
 	if p.running == nil {
 		return true
 	}
@@ -116,27 +111,26 @@ func (p *place) idle() bool {
 	}
 }
 
-func (p *place) failed(err error) {
+func (p *driveState) markFailed(err error) {
 	p.behind, p.err = true, err
 	p.full = p.full || errors.Is(err, fsapi.NoSpace)
-	p.pause = min(max(2*p.pause, firstPause), lastPause)
-	p.retry = time.Now().Add(p.pause)
+	p.backoff = min(max(2*p.backoff, minBackoff), maxBackoff)
+	p.retry = time.Now().Add(p.backoff)
 }
 
-func (p *place) healed() {
-	p.behind, p.err, p.pause, p.retry = false, nil, 0, time.Time{}
+func (p *driveState) markInSync() {
+	p.behind, p.err, p.backoff, p.retry = false, nil, 0, time.Time{}
 }
 
-// catchUp starts to bring places that are behind, and whose time has come, up
-// to what the log is, each by itself. It waits for them only while no other
-// place could take a group, and then Patience after the first. REQUIRES busy.
+// catchUp starts a catchUpJob for each lagging drive whose backoff has expired. It waits for them only if no drive is
+// in sync to take a group. REQUIRES logMu.
 func (s *Shipper) catchUp(ctx context.Context) {
-	s.collect()
+	s.collectCatchUps()
 	for again := true; again; {
-		wait := len(s.up()) == 0
-		var running []*place
-		for _, p := range s.sorted() {
-			if p.behind && p.idle() && !time.Now().Before(p.retry) {
+		wait := len(s.inSyncDrives()) == 0
+		var running []*driveState
+		for _, p := range s.sortedDrives() {
+			if p.behind && p.isIdle() && !time.Now().Before(p.retry) {
 				s.launchCatchUp(p)
 			}
 			if p.job != nil {
@@ -144,19 +138,18 @@ func (s *Shipper) catchUp(ctx context.Context) {
 			}
 		}
 		if wait {
-			s.await(ctx, running)
+			s.awaitCatchUps(ctx, running)
 		}
-		s.collect()
-		// What was running may have begun before the log became another.
-		again = wait && len(s.up()) == 0 && ctx.Err() == nil && slices.ContainsFunc(running, func(p *place) bool { return p.idle() && p.err == nil })
+		s.collectCatchUps()
+		// A job may have caught up with an older state of the log.
+		again = wait && len(s.inSyncDrives()) == 0 && ctx.Err() == nil && slices.ContainsFunc(running, func(p *driveState) bool { return p.isIdle() && p.err == nil })
 	}
 }
 
-// await waits for the places' jobs, or Patience after the first that went well.
-// REQUIRES busy.
-func (s *Shipper) await(ctx context.Context, list []*place) {
-	var late <-chan time.Time
-	back := make(chan *place, len(list))
+// awaitCatchUps waits for the drives' jobs, but at most StragglerTimeout after the first success. REQUIRES logMu.
+func (s *Shipper) awaitCatchUps(ctx context.Context, list []*driveState) {
+	var timeout <-chan time.Time
+	results := make(chan *driveState, len(list))
 	stop := make(chan struct{})
 	defer close(stop)
 	for _, p := range list {
@@ -164,18 +157,18 @@ func (s *Shipper) await(ctx context.Context, list []*place) {
 		s.jobs.Go(func() {
 			select {
 			case <-done:
-				back <- p
+				results <- p
 			case <-stop:
 			}
 		})
 	}
 	for range list {
 		select {
-		case p := <-back:
-			if late == nil && p.job.err == nil {
-				late = time.After(s.o.Patience)
+		case p := <-results:
+			if timeout == nil && p.job.err == nil {
+				timeout = time.After(s.o.StragglerTimeout)
 			}
-		case <-late:
+		case <-timeout:
 			return
 		case <-ctx.Done():
 			return
@@ -183,11 +176,10 @@ func (s *Shipper) await(ctx context.Context, list []*place) {
 	}
 }
 
-// collect takes note of catch-ups that ended. A log that nobody has whole is
-// restarted. REQUIRES busy.
-func (s *Shipper) collect() {
-	for _, p := range s.sorted() {
-		if p.job == nil || !p.idle() {
+// collectCatchUps applies the results of finished jobs. It resets the log if no drive has one of its blobs. REQUIRES logMu.
+func (s *Shipper) collectCatchUps() {
+	for _, p := range s.sortedDrives() {
+		if p.job == nil || !p.isIdle() {
 			continue
 		}
 		j := p.job
@@ -196,85 +188,83 @@ func (s *Shipper) collect() {
 			p.keyring = string(j.keyring)
 		}
 		p.measured = j.measured
-		want := s.wanted()
-		lost := errors.Is(j.err, errLost) || errors.Is(j.err, errAway)
+		want := s.logBlobs()
+		lost := errors.Is(j.err, errLost) || errors.Is(j.err, errUnreachable)
 		switch {
 		case lost && !slices.Contains(want, j.lost): // it was replaced meanwhile
 			p.retry = time.Time{}
 		case errors.Is(j.err, errLost):
-			s.restart("no drive has " + j.lost.name() + " whole")
+			s.resetLog("no drive has " + j.lost.name() + " whole")
 			p.retry = time.Time{}
-		case lost && !slices.ContainsFunc(s.sorted(), func(o *place) bool { return !o.behind || o.job != nil }): // nor will anybody else have it soon
-			s.restart("the drives that have " + j.lost.name() + " are unreachable")
+		case lost && !slices.ContainsFunc(s.sortedDrives(), func(o *driveState) bool { return !o.behind || o.job != nil }): // and no other drive will have it soon
+			s.resetLog("the drives that have " + j.lost.name() + " are unreachable")
 			p.retry = time.Time{}
 		case j.err != nil:
-			p.failed(j.err)
-			if j.again {
+			p.markFailed(j.err)
+			if j.retryAtOnce {
 				p.retry = time.Time{}
 			}
-			if !p.said {
-				p.said = true
-				s.o.Log.Warn("the metadata's copy on a drive is behind; trying again until it is not", "drive", p.d.Info().Name, "err", j.err)
+			if !p.lagLogged {
+				p.lagLogged = true
+				s.o.Log.Warn("the metadata's copy on a drive is behind; retrying", "drive", p.d.Info().Name, "err", j.err)
 			}
 		default:
-			p.held = j.held
-			if j.based {
+			p.history = j.history
+			if j.hasBase {
 				p.seq = j.seq
 			}
-			if p.said {
-				p.said = false
-				s.o.Log.Info("the metadata's copy on a drive is kept up again", "drive", p.d.Info().Name)
+			if p.lagLogged {
+				p.lagLogged = false
+				s.o.Log.Info("the metadata's copy on a drive has caught up", "drive", p.d.Info().Name)
 			}
-			p.healed()
+			p.markInSync()
 			p.behind = !slices.Equal(want, j.want)
 		}
 	}
 }
 
-// wanted are the blobs that make up the log. REQUIRES busy.
-func (s *Shipper) wanted() []object {
-	var list []object
+// logBlobs returns the blobs of the current log. REQUIRES logMu.
+func (s *Shipper) logBlobs() []blobID {
+	var list []blobID
 	if s.base != nil {
 		list = append(list, *s.base)
 	}
 	for _, g := range s.groups {
-		list = append(list, g.object)
+		list = append(list, g.blobID)
 	}
 	return list
 }
 
-// catchUpJob makes one drive hold what the log was when it began: blobs it lacks
-// are copied from another drive; then, if there is a checkpoint, what is
-// neither wanted nor kept of the past goes. The fields down to putKeyring are
-// set before it starts, the others while it runs.
+// catchUpJob brings one drive up to the log as of the job's start. It copies missing blobs from other drives and only then, if
+// there is a checkpoint, deletes expired ones. The fields down to putKeyring are inputs; the others are set while it runs.
 type catchUpJob struct {
 	key        []byte
 	d          drive.Drive
 	others     []drive.Drive
-	want       []object
-	based      bool
+	want       []blobID
+	hasBase    bool
 	seq        kv.Seq // the newest batch in want
 	keep       retention
 	epoch      uint64
 	size       int64 // bytes of want
-	full       bool  // the drive refused a blob for lack of room
+	full       bool  // the last attempt failed with fsapi.NoSpace
 	measure    bool  // its capacity is not known otherwise
 	keyringWas string
 	putKeyring func(context.Context, drive.Drive, string) ([]byte, error) // Options.putKeyring; nil: there is no keyring
 
-	again    bool   // a Flush came while it ran: if it fails, it is tried again at once
-	keyring  []byte // what was set or found in place
-	held     map[object]holding
-	measured drive.Capacity
-	lost     object // with errLost and errAway
-	err      error
+	retryAtOnce bool   // Flush was called while it ran, so a failure skips the backoff
+	keyring     []byte // the keyring now on the drive
+	history     map[blobID]historyBlob
+	measured    drive.Capacity
+	lost        blobID // with errLost and errUnreachable
+	err         error
 }
 
-// launchCatchUp starts the job of a place that is idle. REQUIRES busy.
-func (s *Shipper) launchCatchUp(p *place) {
+// launchCatchUp starts the job of an idle drive. REQUIRES logMu.
+func (s *Shipper) launchCatchUp(p *driveState) {
 	j := &catchUpJob{
-		key: s.o.Key, d: p.d, want: s.wanted(), based: s.base != nil, seq: s.shipped(), keep: s.retention(p),
-		keyringWas: p.keyring, held: maps.Clone(p.held), epoch: s.epoch, size: s.size + s.since, full: errors.Is(p.err, fsapi.NoSpace),
+		key: s.o.Key, d: p.d, want: s.logBlobs(), hasBase: s.base != nil, seq: s.lastShipped(), keep: s.retentionFor(p),
+		keyringWas: p.keyring, history: maps.Clone(p.history), epoch: s.epoch, size: s.baseBytes + s.groupBytes, full: errors.Is(p.err, fsapi.NoSpace),
 	}
 	if in := p.d.Info(); s.o.Capacity != nil && in.Kind == "dir" { // measuring a bucket may list it
 		_, known := s.o.Capacity(in.ID)
@@ -283,22 +273,22 @@ func (s *Shipper) launchCatchUp(p *place) {
 	if s.o.Keyring != nil {
 		j.putKeyring = s.o.putKeyring
 	}
-	for _, o := range s.sorted() {
+	for _, o := range s.sortedDrives() {
 		if o != p {
 			j.others = append(j.others, o.d)
 		}
 	}
 	p.job, p.keyring = j, ""
-	p.start(&s.jobs, func() { j.err = j.run(drive.Essential(s.ctx)) })
+	p.startCall(&s.jobs, func() { j.err = j.run(drive.Essential(s.ctx)) })
 }
 
 func (j *catchUpJob) run(ctx context.Context) error {
-	have := map[object]int64{}
-	if err := list(ctx, j.d, func(o object, size int64) { have[o] = size }); err != nil {
+	have := map[blobID]int64{}
+	if err := listBlobs(ctx, j.d, func(o blobID, size int64) { have[o] = size }); err != nil {
 		return err
 	}
 	if j.full {
-		if err := j.shed(ctx, have); err != nil {
+		if err := j.dropHistory(ctx, have); err != nil {
 			return err
 		}
 	}
@@ -307,9 +297,9 @@ func (j *catchUpJob) run(ctx context.Context) error {
 			delete(have, o)
 			continue
 		}
-		err := j.fetch(ctx, o)
-		if j.full && j.based && o == *j.keep.base && errors.Is(err, fsapi.NoSpace) && j.displace(ctx, have) {
-			err = j.fetch(ctx, o)
+		err := j.fetchBlob(ctx, o)
+		if j.full && j.hasBase && o == *j.keep.base && errors.Is(err, fsapi.NoSpace) && j.dropOutdatedLog(ctx, have) {
+			err = j.fetchBlob(ctx, o)
 		}
 		if err != nil {
 			return err
@@ -317,27 +307,26 @@ func (j *catchUpJob) run(ctx context.Context) error {
 	}
 	if j.measure {
 		if c, err := j.d.Capacity(ctx); err == nil {
-			j.measured, j.keep.bytes = c, pastWithin(j.keep.bytes, c)
+			j.measured, j.keep.bytes = c, capHistory(j.keep.bytes, c)
 		}
 	}
-	if j.based {
-		if err := j.tidy(ctx, have); err != nil {
+	if j.hasBase {
+		if err := j.deleteExpired(ctx, have); err != nil {
 			return err
 		}
 	}
 	return j.copyKeyring(ctx)
 }
 
-// tidy removes what is neither wanted nor kept of the past. unwanted are the
-// blobs that are not wanted, with their sizes.
-func (j *catchUpJob) tidy(ctx context.Context, unwanted map[object]int64) error {
-	held := map[object]holding{}
+// deleteExpired applies the retention to the blobs that are not in the log. unwanted maps them to their sizes.
+func (j *catchUpJob) deleteExpired(ctx context.Context, unwanted map[blobID]int64) error {
+	history := map[blobID]historyBlob{}
 	for o, size := range unwanted {
-		h, known := j.held[o]
+		h, known := j.history[o]
 		if !known {
-			h = holding{size: size}
-			if !j.keep.nothing() {
-				r, err := open(ctx, j.d, o, j.key)
+			h = historyBlob{size: size}
+			if !j.keep.keepsNothing() {
+				r, err := openBlob(ctx, j.d, o, j.key)
 				if err != nil && fsapi.KindOf(err) != fsapi.Corrupt {
 					return err
 				}
@@ -346,25 +335,24 @@ func (j *catchUpJob) tidy(ctx context.Context, unwanted map[object]int64) error 
 				}
 			}
 		}
-		held[o] = h
+		history[o] = h
 	}
 	var names []string
-	for _, o := range j.keep.surplus(held) {
+	for _, o := range j.keep.expiredBlobs(history) {
 		names = append(names, o.name())
-		delete(held, o)
+		delete(history, o)
 	}
-	j.held = held
+	j.history = history
 	return drive.DeleteMany(ctx, j.d, names)
 }
 
-// fetch copies a blob to the drive from any other that has it whole. Where none
-// has, the log is broken and a new checkpoint must be made: errLost. errAway is that
-// a drive may have it which cannot be read now.
-func (j *catchUpJob) fetch(ctx context.Context, o object) error {
-	var without, failed []error
+// fetchBlob copies a blob from any other drive on which it verifies. It returns errLost if no drive has it, which
+// requires a new checkpoint, and errUnreachable if an unreadable drive may have it.
+func (j *catchUpJob) fetchBlob(ctx context.Context, o blobID) error {
+	var unusable, failed []error
 	for _, from := range j.others {
-		if err := verify(ctx, from, o, j.key); err != nil {
-			without = append(without, err)
+		if err := verifyBlob(ctx, from, o, j.key); err != nil {
+			unusable = append(unusable, err)
 			continue
 		}
 		err := copyBlob(ctx, from, j.d, o, j.key)
@@ -382,23 +370,23 @@ func (j *catchUpJob) fetch(ctx context.Context, o object) error {
 		return errors.Join(failed...)
 	}
 	j.lost = o
-	for _, err := range without {
+	for _, err := range unusable {
 		if !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Corrupt) {
-			return fmt.Errorf("%w: %w", errAway, err)
+			return fmt.Errorf("%w: %w", errUnreachable, err)
 		}
 	}
 	return errLost
 }
 
 var (
-	errLost = errors.New("no drive has a blob of the log")
-	errAway = errors.New("a part of the metadata is on a drive that cannot be read now")
+	errLost        = errors.New("no drive has a blob of the log")
+	errUnreachable = errors.New("a part of the metadata is on a drive that cannot be read now")
 )
 
 const copyBytes = 1 << 20
 
 // copyBlob copies a blob, and verifies the copy.
-func copyBlob(ctx context.Context, from, to drive.Drive, o object, key []byte) error {
+func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte) error {
 	b, err := from.Stat(ctx, o.name())
 	if err != nil {
 		return err
@@ -421,11 +409,10 @@ func copyBlob(ctx context.Context, from, to drive.Drive, o object, key []byte) e
 	if err := w.Commit(ctx); err != nil {
 		return err
 	}
-	return verify(ctx, to, o, key)
+	return verifyBlob(ctx, to, o, key)
 }
 
-// copyKeyring sets the drive's copy of the keyring where it is not the present
-// one.
+// copyKeyring updates the drive's copy of the keyring if it is outdated.
 func (j *catchUpJob) copyKeyring(ctx context.Context) (err error) {
 	if j.putKeyring != nil {
 		j.keyring, err = j.putKeyring(ctx, j.d, j.keyringWas)
@@ -453,8 +440,8 @@ func (o *Options) putKeyring(ctx context.Context, d drive.Drive, was string) ([]
 	return now, nil
 }
 
-// list calls fn for every checkpoint and group on a drive, with its size.
-func list(ctx context.Context, d drive.Drive, fn func(object, int64)) error {
+// listBlobs calls fn for every checkpoint and group on a drive, with its size.
+func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) error {
 	return d.List(ctx, Prefix, "", func(b drive.Blob) error {
 		if o, ok := parseName(b.Name); ok {
 			fn(o, b.Size)

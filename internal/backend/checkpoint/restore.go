@@ -16,94 +16,89 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Restored says what Restore found.
+// Restored is the result of Restore.
 type Restored struct {
 	Epoch      uint64
 	Checkpoint kv.Seq      // the batch of the checkpoint that was taken
 	Seq        kv.Seq      // the last batch that was applied
 	Stamp      clock.Stamp // its stamp
-	// Problems are for people: what was damaged, missing or could not be read,
-	// and what was taken in its stead or lost.
+	// Problems describes, for users, the damaged, missing and unreadable blobs and any lost batches.
 	Problems []string
 }
 
-// Restore reads the metadata back from drives: the newest checkpoint that
-// verifies to its end, then every batch after it that any drive has, without
-// gaps. apply gets the checkpoint's contents as several batches, all with its
-// number, for an engine that is empty, and then the batches; a batch and its
-// slices are valid during the call only. Everything applied was verified (D8);
-// where something is damaged everywhere, the longest valid prefix was applied
-// and Problems says what is missing.
+// Restore reads the metadata from drives: the newest checkpoint that verifies completely, then the gapless sequence of
+// later batches from any drive. apply first receives the checkpoint as several batches with its sequence number, meant
+// for an empty engine. A batch and its slices are valid only during the call.
 //
-// A nil apply only verifies; with one drive that says whether its copy is good.
+// Only verified data is applied (D8). If a group is damaged on every drive, Restore applies the longest valid prefix
+// and reports the loss in Problems. A nil apply only verifies.
 //
-// Errors: fsapi.NotExist where no drive has a checkpoint, fsapi.Corrupt where
-// none verifies, fsapi.IO where drives cannot be read; an error of apply.
+// It returns fsapi.NotExist if no drive has a checkpoint, fsapi.Corrupt if none verifies, fsapi.IO if drives are
+// unreadable, or the error of apply.
 func Restore(ctx context.Context, drives []drive.Drive, storeKey []byte, apply func(kv.Batch) error) (Restored, error) {
 	return restoreTo(ctx, drives, storeKey, math.MaxUint64, apply)
 }
 
-// RestoreAt is Restore as of a moment, in milliseconds: of what drives keep of
-// the past, the newest checkpoint that is not after it and the batches up to it.
-// fsapi.NotExist where no drive reaches so far back.
+// RestoreAt is like Restore, but stops at a point in time, with millisecond precision. It returns fsapi.NotExist if no
+// drive's history reaches back that far.
 func RestoreAt(ctx context.Context, drives []drive.Drive, storeKey []byte, at time.Time, apply func(kv.Batch) error) (Restored, error) {
 	return restoreTo(ctx, drives, storeKey, stampAt(at), apply)
 }
 
 func restoreTo(ctx context.Context, drives []drive.Drive, storeKey []byte, until clock.Stamp, apply func(kv.Batch) error) (Restored, error) {
-	r := restorer{key: storeKey, until: until, apply: apply, c: catalogue(ctx, drives)}
+	r := restorer{key: storeKey, until: until, apply: apply, c: readCatalog(ctx, drives)}
 	if apply == nil {
 		r.apply = func(kv.Batch) error { return nil }
 	}
 	for _, err := range r.c.errs {
-		r.problem("%v", err)
+		r.addProblem("%v", err)
 	}
-	d, o, err := r.choose(ctx)
+	d, o, err := r.chooseCheckpoint(ctx)
 	if err != nil {
 		return r.Restored, err
 	}
 	r.Epoch, r.Checkpoint, r.Seq = o.epoch, o.last, o.last
-	if err := r.base(ctx, d, o); err != nil {
+	if err := r.applyCheckpoint(ctx, d, o); err != nil {
 		return r.Restored, err
 	}
-	return r.Restored, r.follow(ctx)
+	return r.Restored, r.applyGroups(ctx)
 }
 
 // restorer is one Restore.
 type restorer struct {
 	Restored
-	key   []byte
-	until clock.Stamp // nothing later is applied
-	apply func(kv.Batch) error
-	c     *catalog
-	later bool // there was a batch after until
+	key          []byte
+	until        clock.Stamp // nothing later is applied
+	apply        func(kv.Batch) error
+	c            *catalog
+	reachedUntil bool // there was a batch after until
 }
 
-func (r *restorer) problem(format string, args ...any) {
+func (r *restorer) addProblem(format string, args ...any) {
 	r.Problems = append(r.Problems, fmt.Sprintf(format, args...))
 }
 
-// choose finds the newest checkpoint that verifies, and a drive where it does.
-func (r *restorer) choose(ctx context.Context) (drive.Drive, object, error) {
-	var all []object
-	for o := range r.c.places {
+// chooseCheckpoint finds the newest checkpoint that verifies, and a drive where it does.
+func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, error) {
+	var all []blobID
+	for o := range r.c.locations {
 		if o.kind == kindCheckpoint {
 			all = append(all, o)
 		}
 	}
-	slices.SortFunc(all, func(a, b object) int { // newest first
+	slices.SortFunc(all, func(a, b blobID) int { // newest first
 		return cmp.Or(cmp.Compare(b.epoch, a.epoch), cmp.Compare(b.last, a.last))
 	})
-	late := 0
+	tooNew := 0
 	for _, o := range all {
-		for _, d := range r.c.places[o] {
-			after, err := r.after(ctx, d, o)
+		for _, d := range r.c.locations[o] {
+			after, err := r.isTooNew(ctx, d, o)
 			if err == nil && after {
-				late++
+				tooNew++
 				break
 			}
 			if err == nil {
-				err = verify(ctx, d, o, r.key)
+				err = verifyBlob(ctx, d, o, r.key)
 			}
 			if err == nil {
 				return d, o, nil
@@ -111,105 +106,103 @@ func (r *restorer) choose(ctx context.Context) (drive.Drive, object, error) {
 			if ctx.Err() != nil {
 				return nil, o, err
 			}
-			r.problem("checkpoint cannot be used: %v", err)
+			r.addProblem("checkpoint cannot be used: %v", err)
 		}
 	}
 	switch {
-	case late > 0:
-		return nil, object{}, fsapi.Errorf(fsapi.NotExist, "no drive keeps the metadata as of %v: the %d checkpoints that there are come later", r.until.Time().Format(time.RFC3339), late)
+	case tooNew > 0:
+		return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive keeps the metadata as of %v: the %d checkpoints that there are come later", r.until.Time().Format(time.RFC3339), tooNew)
 	case len(all) > 0:
-		return nil, object{}, fsapi.Errorf(fsapi.Corrupt, "none of the %d metadata checkpoints verifies: is this the right keyring? Otherwise rebuild from the segments alone", len(all))
+		return nil, blobID{}, fsapi.Errorf(fsapi.Corrupt, "none of the %d metadata checkpoints verifies: is this the right keyring? Otherwise rebuild from the segments alone", len(all))
 	case len(r.c.errs) > 0:
-		return nil, object{}, fsapi.Wrap(fsapi.IO, errors.Join(r.c.errs...), "no metadata checkpoint was found, but not every drive could be read")
+		return nil, blobID{}, fsapi.Wrap(fsapi.IO, errors.Join(r.c.errs...), "no metadata checkpoint was found, but not every drive could be read")
 	}
-	return nil, object{}, fsapi.Errorf(fsapi.NotExist, "no drive has a metadata checkpoint: rebuild from the segments alone")
+	return nil, blobID{}, fsapi.Errorf(fsapi.NotExist, "no drive has a metadata checkpoint: rebuild from the segments alone")
 }
 
-// after reports whether a checkpoint is of a later moment than the one wanted.
-func (r *restorer) after(ctx context.Context, d drive.Drive, o object) (bool, error) {
+// isTooNew reports whether a checkpoint is later than r.until.
+func (r *restorer) isTooNew(ctx context.Context, d drive.Drive, o blobID) (bool, error) {
 	if r.until == math.MaxUint64 {
 		return false, nil
 	}
-	b, err := open(ctx, d, o, r.key)
+	b, err := openBlob(ctx, d, o, r.key)
 	return err == nil && b.stamp > r.until, err
 }
 
-// base applies the checkpoint.
-func (r *restorer) base(ctx context.Context, d drive.Drive, o object) error {
-	b, err := open(ctx, d, o, r.key)
+func (r *restorer) applyCheckpoint(ctx context.Context, d drive.Drive, o blobID) error {
+	b, err := openBlob(ctx, d, o, r.key)
 	if err != nil {
 		return err
 	}
 	r.Stamp = b.stamp
-	return b.batches(ctx, r.apply)
+	return b.forEachBatch(ctx, r.apply)
 }
 
-// follow applies groups while there is one that holds the next batch.
-func (r *restorer) follow(ctx context.Context) error {
-	groups := r.c.groups(r.Epoch)
-	slices.SortFunc(groups, func(a, b object) int { return cmp.Compare(b.last, a.last) }) // the furthest first
+// applyGroups applies groups while there is one that holds the next batch.
+func (r *restorer) applyGroups(ctx context.Context) error {
+	groups := r.c.groupsOf(r.Epoch)
+	slices.SortFunc(groups, func(a, b blobID) int { return cmp.Compare(b.last, a.last) }) // the furthest first
 	for {
-		more, err := r.advance(ctx, groups)
+		more, err := r.applyNextGroup(ctx, groups)
 		if err != nil {
 			return err
 		}
-		if !more || r.later {
+		if !more || r.reachedUntil {
 			break
 		}
 	}
-	if !r.later && len(groups) > 0 && groups[0].last > r.Seq {
-		r.problem("batches %d to %d are lost: no drive has batch %d whole", r.Seq+1, groups[0].last, r.Seq+1)
+	if !r.reachedUntil && len(groups) > 0 && groups[0].last > r.Seq {
+		r.addProblem("batches %d to %d are lost: no drive has batch %d whole", r.Seq+1, groups[0].last, r.Seq+1)
 	}
 	return nil
 }
 
-// advance applies one group that holds the next batch, and says whether there
-// was one. The error is apply's or the context's.
-func (r *restorer) advance(ctx context.Context, groups []object) (bool, error) {
+// applyNextGroup applies a group that contains the next batch and reports whether it found one. Only apply and ctx
+// cause errors.
+func (r *restorer) applyNextGroup(ctx context.Context, groups []blobID) (bool, error) {
 	for _, o := range groups {
 		if o.first > r.Seq+1 || o.last <= r.Seq {
 			continue
 		}
-		for _, d := range r.c.places[o] {
-			batches, err := r.load(ctx, d, o)
+		for _, d := range r.c.locations[o] {
+			batches, err := r.loadGroup(ctx, d, o)
 			if ctx.Err() != nil {
 				return false, err
 			}
 			if err != nil {
-				r.problem("group cannot be used: %v", err)
+				r.addProblem("group cannot be used: %v", err)
 				continue
 			}
-			return true, r.use(batches)
+			return true, r.applyBatches(batches)
 		}
-		r.c.places[o] = nil // do not try again
+		r.c.locations[o] = nil // do not try again
 	}
 	return false, nil
 }
 
-// load reads a whole group, so that nothing of one that does not verify is
-// applied.
-func (r *restorer) load(ctx context.Context, d drive.Drive, o object) ([]kv.Batch, error) {
-	b, err := open(ctx, d, o, r.key)
+// loadGroup reads a whole group first, so that no batch of a corrupt group is applied.
+func (r *restorer) loadGroup(ctx context.Context, d drive.Drive, o blobID) ([]kv.Batch, error) {
+	b, err := openBlob(ctx, d, o, r.key)
 	if err != nil {
 		return nil, err
 	}
-	b.keep = true
+	b.noReuse = true
 	var batches []kv.Batch
-	err = b.batches(ctx, func(one kv.Batch) error {
+	err = b.forEachBatch(ctx, func(one kv.Batch) error {
 		batches = append(batches, one)
 		return nil
 	})
 	return batches, err
 }
 
-// use applies the batches that come next.
-func (r *restorer) use(batches []kv.Batch) error {
+// applyBatches applies the batches after r.Seq, up to r.until.
+func (r *restorer) applyBatches(batches []kv.Batch) error {
 	for _, b := range batches {
 		if b.Seq <= r.Seq {
 			continue
 		}
 		if b.Stamp > r.until {
-			r.later = true
+			r.reachedUntil = true
 			return nil
 		}
 		if err := r.apply(b); err != nil {
@@ -220,12 +213,11 @@ func (r *restorer) use(batches []kv.Batch) error {
 	return nil
 }
 
-// Keyrings are the copies of the keyring on drives, alike ones once. Their
-// generation (keyring.Generation) tells which is newest. The error says why
-// there is none.
+// Keyrings returns the distinct copies of the keyring on drives, or an error if there is none. keyring.Generation tells
+// which is newest.
 //
-// Generations compare only within one history, and a drive of an earlier epoch may have one
-// that a recovery left behind. Its copy is returned only if the others are all damaged.
+// Generations are comparable only within one history, and a drive of an earlier epoch may hold a keyring that a
+// recovery abandoned. That copy is returned only if all others are damaged.
 func Keyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 	all, err := readKeyrings(ctx, drives)
 	if len(all) > 1 {
@@ -274,22 +266,21 @@ func readSmall(ctx context.Context, d drive.Drive, name string) ([]byte, error) 
 	return b, nil
 }
 
-// Newest is the stamp of the last batch that Restore would apply; 0: the drives have no
-// checkpoint. It reads one header, so only Restore finds blobs that are damaged. It fails if
-// a drive cannot be listed.
+// Newest returns the stamp of the last batch that Restore would apply, or 0 without a checkpoint. It reads one header,
+// so it does not detect damaged blobs. It fails if a drive cannot be listed.
 func Newest(ctx context.Context, drives []drive.Drive, storeKey []byte) (clock.Stamp, error) {
-	c := catalogue(ctx, drives)
+	c := readCatalog(ctx, drives)
 	if len(c.errs) > 0 {
 		return 0, errors.Join(c.errs...)
 	}
-	log := c.log()
+	log := c.currentLog()
 	if log == nil {
 		return 0, nil
 	}
 	last := log[len(log)-1]
 	var errs []error
-	for _, d := range c.places[last] {
-		b, err := open(ctx, d, last, storeKey)
+	for _, d := range c.locations[last] {
+		b, err := openBlob(ctx, d, last, storeKey)
 		if err == nil {
 			return b.stamp, nil
 		}

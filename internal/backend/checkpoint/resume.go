@@ -10,20 +10,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// catalog is what all drives together have.
+// catalog lists the metadata blobs on a set of drives.
 type catalog struct {
-	places map[object][]drive.Drive
-	sizes  map[object]int64
-	epoch  uint64 // the highest
-	errs   []error
+	locations map[blobID][]drive.Drive
+	sizes     map[blobID]int64
+	epoch     uint64 // the highest
+	errs      []error
 }
 
-// catalogue lists drives. Those that cannot be listed are in errs.
-func catalogue(ctx context.Context, drives []drive.Drive) *catalog {
-	c := &catalog{places: map[object][]drive.Drive{}, sizes: map[object]int64{}}
+// readCatalog lists drives. Those that cannot be listed are in errs.
+func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
+	c := &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
 	for _, d := range drives {
-		err := list(ctx, d, func(o object, size int64) {
-			c.places[o] = append(c.places[o], d)
+		err := listBlobs(ctx, d, func(o blobID, size int64) {
+			c.locations[o] = append(c.locations[o], d)
 			c.sizes[o] = size
 			c.epoch = max(c.epoch, o.epoch)
 		})
@@ -34,10 +34,9 @@ func catalogue(ctx context.Context, drives []drive.Drive) *catalog {
 	return c
 }
 
-// groups are the groups of an epoch.
-func (c *catalog) groups(epoch uint64) []object {
-	var list []object
-	for o := range c.places {
+func (c *catalog) groupsOf(epoch uint64) []blobID {
+	var list []blobID
+	for o := range c.locations {
 		if o.kind == kindGroup && o.epoch == epoch {
 			list = append(list, o)
 		}
@@ -45,10 +44,10 @@ func (c *catalog) groups(epoch uint64) []object {
 	return list
 }
 
-// newest is the newest checkpoint of an epoch, or nil.
-func (c *catalog) newest(epoch uint64) *object {
-	var best *object
-	for o := range c.places {
+// newestCheckpoint returns nil if the epoch has no checkpoint.
+func (c *catalog) newestCheckpoint(epoch uint64) *blobID {
+	var best *blobID
+	for o := range c.locations {
 		if o.kind == kindCheckpoint && o.epoch == epoch && (best == nil || o.last > best.last) {
 			best = &o
 		}
@@ -56,57 +55,54 @@ func (c *catalog) newest(epoch uint64) *object {
 	return best
 }
 
-// NewEpoch has a new epoch begin, above all that the drives have and whatever history
-// they have, with the next thing that is done: for when one was in use by a copy of
-// the store, which may have written other batches of the same epoch and numbers. A
-// drive that cannot be seen then may have a higher epoch yet; it goes when the drive
-// is brought up. It does no I/O.
+// NewEpoch makes the next operation start an epoch above all those on the drives. Call it after a clone of the store
+// used a drive, since the clone may have written different batches under the same epoch and numbers. If an unreachable
+// drive has a still higher epoch, that is deleted when the drive catches up. NewEpoch does no I/O.
 func (s *Shipper) NewEpoch(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.anew = why
+	s.newEpochReason = why
 }
 
-func (s *Shipper) askedAnew() string {
+func (s *Shipper) requestedEpochReason() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.anew
+	return s.newEpochReason
 }
 
-// begunAnew takes note of a new epoch, unless another is asked for since.
-func (s *Shipper) begunAnew(why string) {
+// clearEpochRequest clears a fulfilled request, unless another has replaced it.
+func (s *Shipper) clearEpochRequest(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.anew == why {
-		s.anew = ""
+	if s.newEpochReason == why {
+		s.newEpochReason = ""
 	}
 }
 
-// resume finds out, once and when it is asked to begin anew, where the drives are,
-// and goes on from there if that is the engine's own history; otherwise it begins a
-// new epoch. REQUIRES busy.
+// resume runs at startup and when a new epoch is required. It continues the log on the drives if that is the engine's
+// own history, and otherwise starts a new epoch. REQUIRES logMu.
 func (s *Shipper) resume(ctx context.Context) error {
-	why, abandoned := s.askedAnew(), uint64(0)
+	why, abandoned := s.requestedEpochReason(), uint64(0)
 	if s.o.Abandoned != nil {
 		abandoned = s.o.Abandoned()
 	}
 	if s.resumed && why == "" && s.epoch > abandoned {
 		return nil
 	}
-	asked := why
-	s.refresh()
+	requested := why
+	s.refreshDrives()
 	var drives []drive.Drive
-	for _, p := range s.sorted() {
+	for _, p := range s.sortedDrives() {
 		drives = append(drives, p.d)
 	}
 	if len(drives) == 0 {
 		return fsapi.Errorf(fsapi.NoSpace, "no drive is there to take the metadata")
 	}
-	c := catalogue(ctx, drives)
+	c := readCatalog(ctx, drives)
 	if len(c.errs) == len(drives) {
 		return errors.Join(c.errs...)
 	}
-	if asked == "" && abandoned != 0 && (s.resumed || c.epoch <= abandoned) {
+	if requested == "" && abandoned != 0 && (s.resumed || c.epoch <= abandoned) {
 		why = "a drive has another history with a higher epoch"
 	}
 	if why == "" {
@@ -117,71 +113,71 @@ func (s *Shipper) resume(ctx context.Context) error {
 				return err
 			}
 		}
-		why = s.pickUp(ctx, c, last)
+		why = s.continueEpoch(ctx, c, last)
 		c.epoch = max(c.epoch, last)
 	}
 	if why != "" {
-		if err := s.begin(ctx, max(s.epoch, c.epoch, abandoned), why); err != nil {
+		if err := s.beginEpoch(ctx, max(s.epoch, c.epoch, abandoned), why); err != nil {
 			return err
 		}
 	}
-	for _, p := range s.places {
-		if asked != "" { // the copy may be another store's, or damaged
+	for _, p := range s.drives {
+		if requested != "" { // the copy may be another store's, or damaged
 			p.keyring = ""
 		}
 	}
 	s.resumed = true
-	s.begunAnew(asked)
+	s.clearEpochRequest(requested)
 	return nil
 }
 
-// pickUp goes on with the newest epoch there is, or says why it cannot. last is the
-// one that Epochs knows. REQUIRES busy.
-func (s *Shipper) pickUp(ctx context.Context, c *catalog, last uint64) (why string) {
+// continueEpoch adopts the newest log on the drives, or returns the reason why it cannot. last is the result of
+// Epochs.Last. REQUIRES logMu.
+func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (why string) {
 	switch {
 	case s.o.Epochs != nil && last == 0:
 		return "an unreachable drive may have a newer one"
 	case s.o.Epochs != nil && last != c.epoch:
 		return "the newest one is on unreachable drives"
 	case s.o.Epochs == nil && len(c.errs) > 0:
-		// A drive that cannot be seen may have a later epoch.
+		// An unlisted drive may have a later epoch.
 		return errors.Join(c.errs...).Error()
 	}
-	base := c.newest(c.epoch)
+	base := c.newestCheckpoint(c.epoch)
 	if base == nil {
 		return "the drives have none"
 	}
-	chain, end := cover(base.last, c.groups(c.epoch))
+	chain, end := chainFrom(base.last, c.groupsOf(c.epoch))
 	newest := *base
 	if len(chain) > 0 {
 		newest = chain[len(chain)-1]
 	}
-	stamp, err := s.stampOf(ctx, newest, c.places[newest])
+	stamp, err := s.stampOf(ctx, newest, c.locations[newest])
 	if err != nil {
 		return err.Error()
 	}
-	if !s.isHistory(ctx, end, stamp) {
+	if !s.engineHasBatch(ctx, end, stamp) {
 		return "the drives have a different history than the engine, or one too old to resume from"
 	}
-	if s.baseStamp, err = s.stampOf(ctx, *base, c.places[*base]); err != nil {
+	if s.baseStamp, err = s.stampOf(ctx, *base, c.locations[*base]); err != nil {
 		return err.Error()
 	}
-	s.epoch, s.base, s.size = c.epoch, base, c.sizes[*base]
+	s.epoch, s.base, s.baseBytes = c.epoch, base, c.sizes[*base]
 	s.last = end
 	for _, o := range chain {
-		s.groups = append(s.groups, group{object: o, size: c.sizes[o]})
-		s.since += c.sizes[o]
+		s.groups = append(s.groups, storedGroup{blobID: o, size: c.sizes[o]})
+		s.groupBytes += c.sizes[o]
 	}
 	return ""
 }
 
-// stampOf is the verified stamp of the last batch in a blob.
-func (s *Shipper) stampOf(ctx context.Context, o object, drives []drive.Drive) (clock.Stamp, error) {
+// stampOf returns the authenticated stamp of the last batch in a blob.
+func (s *Shipper) stampOf(ctx context.Context, o blobID, drives []drive.Drive) (clock.Stamp, error) {
 	var errs []error
 	for _, d := range drives {
-		r, err := open(ctx, d, o, s.o.Key)
+		r, err := openBlob(ctx, d, o, s.o.Key)
 		if err == nil {
-			_, err = r.block(ctx) // it binds the header
+			_, err = r.nextBlock(ctx) // authenticates the header
 		}
 		if err == nil {
 			return r.stamp, nil
@@ -191,24 +187,23 @@ func (s *Shipper) stampOf(ctx context.Context, o object, drives []drive.Drive) (
 	return 0, errors.Join(errs...)
 }
 
-// isHistory reports whether the engine's batch seq has that stamp, and the
-// batches after it can be had.
-func (s *Shipper) isHistory(ctx context.Context, seq kv.Seq, stamp clock.Stamp) bool {
+// engineHasBatch reports whether the engine's batch seq has this stamp and the later batches are still available.
+func (s *Shipper) engineHasBatch(ctx context.Context, seq kv.Seq, stamp clock.Stamp) bool {
 	if s.o.Engine.LastSeq() < seq {
 		return false
 	}
 	if snap, err := s.o.Engine.Snapshot(); err == nil {
-		at, is := snap.Seq(), snap.Stamp()
+		at, actual := snap.Seq(), snap.Stamp()
 		if snap.Close() == nil && at == seq { // nothing came after it
-			return is == stamp
+			return actual == stamp
 		}
 	}
 	if seq == 0 {
 		return false
 	}
 	if e, ok := s.o.Engine.(kv.Stamper); ok {
-		if is, known := e.StampOf(seq); known {
-			return is == stamp
+		if actual, known := e.StampOf(seq); known {
+			return actual == stamp
 		}
 	}
 	tail, err := s.o.Engine.Tail(seq)

@@ -12,16 +12,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Run follows the engine until ctx ends or the engine closes, and brings its
-// batches to the drives: when there are GroupBytes of them, and when the oldest
-// is GroupAge old. While nothing is committed it does nothing. Failures are
-// logged, shown in Status, and tried again; Run returns nil.
+// Run tails the engine until ctx ends or the engine closes. It ships the pending batches when they reach GroupBytes or
+// the oldest reaches GroupAge. Failures are logged, shown in Status and retried; Run always returns nil.
 func (s *Shipper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	pause := time.Duration(0)
 	for {
-		err := s.follow(ctx, &wg)
+		err := s.tailEngine(ctx, &wg)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, fsapi.Closed):
 			return nil
@@ -29,63 +27,60 @@ func (s *Shipper) Run(ctx context.Context) error {
 			pause = 0
 			continue
 		}
-		pause = min(max(2*pause, firstPause), lastPause)
+		pause = min(max(2*pause, minBackoff), maxBackoff)
 		s.o.Log.Warn("metadata is not being copied to drives", "err", err, "retry", pause)
-		if !s.note(ctx, err) || clock.Sleep(ctx, clock.Real, pause) != nil {
+		if !s.publishError(ctx, err) || clock.Sleep(ctx, clock.Real, pause) != nil {
 			return nil
 		}
 	}
 }
 
-// note shows an error in Status.
-func (s *Shipper) note(ctx context.Context, err error) bool {
-	if lock(ctx, s.busy) != nil {
+// publishError shows err in Status. It returns false if ctx has ended.
+func (s *Shipper) publishError(ctx context.Context, err error) bool {
+	if lock(ctx, s.logMu) != nil {
 		return false
 	}
-	defer unlock(s.busy)
-	s.report(err)
+	defer unlock(s.logMu)
+	s.publishStatus(err)
 	return true
 }
 
-// gatherTime is how long batches gather before they are taken. Following would
-// otherwise be woken by every commit, which costs those who commit more than the
-// copying does.
-const gatherTime = 50 * time.Millisecond
+// pollInterval lets batches accumulate. Waking on every commit would cost the committers more than the copying does.
+const pollInterval = 50 * time.Millisecond
 
-// follow reads the tail until something fails. It returns nil where it should
-// be called again at once.
-func (s *Shipper) follow(ctx context.Context, wg *sync.WaitGroup) error {
-	next, err := s.start(ctx)
+// tailEngine ships batches until an error occurs. A nil result means that it should be called again at once.
+func (s *Shipper) tailEngine(ctx context.Context, wg *sync.WaitGroup) error {
+	next, err := s.prepareTail(ctx)
 	if err != nil {
 		return err
 	}
 	tail, err := s.o.Engine.Tail(next)
 	if errors.Is(err, fsapi.NotExist) {
-		return s.missed(ctx)
+		return s.resetAfterGap(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	defer tail.Close()
 	for {
-		wake, err := s.step(ctx, wg)
+		wake, err := s.runDueWork(ctx, wg)
 		if err != nil {
 			return err
 		}
 		full := false
 		b, err := nextBatch(ctx, tail, wake)
 		if err == nil {
-			full, err = s.take(ctx, tail, b)
+			full, err = s.bufferAvailable(ctx, tail, b)
 		}
 		switch {
 		case err == nil:
 			if !full {
-				_ = clock.Sleep(ctx, clock.Real, gatherTime)
+				_ = clock.Sleep(ctx, clock.Real, pollInterval)
 			}
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case errors.Is(err, fsapi.NotExist):
-			return s.missed(ctx)
+			return s.resetAfterGap(ctx)
 		case errors.Is(err, errWake):
 		default:
 			return err
@@ -93,44 +88,44 @@ func (s *Shipper) follow(ctx context.Context, wg *sync.WaitGroup) error {
 	}
 }
 
-// start resumes, and says which batch comes next.
-func (s *Shipper) start(ctx context.Context) (kv.Seq, error) {
-	if err := lock(ctx, s.busy); err != nil {
+// prepareTail resumes the log and returns the next batch to read.
+func (s *Shipper) prepareTail(ctx context.Context) (kv.Seq, error) {
+	if err := lock(ctx, s.logMu); err != nil {
 		return 0, err
 	}
-	defer unlock(s.busy)
-	defer s.report(nil)
+	defer unlock(s.logMu)
+	defer s.publishStatus(nil)
 	if err := s.resume(ctx); err != nil {
 		return 0, err
 	}
-	s.refresh()
+	s.refreshDrives()
 	s.catchUp(ctx)
 	return s.last + 1, nil
 }
 
-// missed restarts after the tail was lost.
-func (s *Shipper) missed(ctx context.Context) error {
-	if err := lock(ctx, s.busy); err != nil {
+// resetAfterGap resets the log after the engine discarded unshipped batches.
+func (s *Shipper) resetAfterGap(ctx context.Context) error {
+	if err := lock(ctx, s.logMu); err != nil {
 		return err
 	}
-	defer unlock(s.busy)
-	s.restart("the engine no longer retains the batches to resume from")
-	s.report(nil)
+	defer unlock(s.logMu)
+	s.resetLog("the engine no longer retains the batches to resume from")
+	s.publishStatus(nil)
 	return nil
 }
 
-// take adds a batch and those that came after it, until there is a full group.
-func (s *Shipper) take(ctx context.Context, tail kv.Tail, b kv.Batch) (full bool, err error) {
-	if err := lock(ctx, s.busy); err != nil {
+// bufferAvailable buffers b and the batches committed after it, up to a full group.
+func (s *Shipper) bufferAvailable(ctx context.Context, tail kv.Tail, b kv.Batch) (full bool, err error) {
+	if err := lock(ctx, s.logMu); err != nil {
 		return false, err
 	}
-	defer unlock(s.busy)
+	defer unlock(s.logMu)
 	if b.Seq > s.last+1 {
-		s.restart("batches are missing in the engine's tail")
+		s.resetLog("batches are missing in the engine's tail")
 	}
 	for newest := s.o.Engine.LastSeq(); ; {
-		s.add(b)
-		if full = int64(len(s.pend.data)) >= s.o.GroupBytes; full || b.Seq >= newest {
+		s.bufferBatch(b)
+		if full = int64(len(s.pending.data)) >= s.o.GroupBytes; full || b.Seq >= newest {
 			return full, nil
 		}
 		if b, err = tail.Next(ctx); err != nil {
@@ -139,104 +134,100 @@ func (s *Shipper) take(ctx context.Context, tail kv.Tail, b kv.Batch) (full bool
 	}
 }
 
-// step writes what is due, starts a checkpoint if one is, and says when to
-// look again though no batch comes; the zero time is never.
-func (s *Shipper) step(ctx context.Context, wg *sync.WaitGroup) (wake time.Time, err error) {
-	if err := lock(ctx, s.busy); err != nil {
+// runDueWork ships a due group and starts a due checkpoint. It returns the result of nextWakeup.
+func (s *Shipper) runDueWork(ctx context.Context, wg *sync.WaitGroup) (wake time.Time, err error) {
+	if err := lock(ctx, s.logMu); err != nil {
 		return time.Time{}, err
 	}
-	defer unlock(s.busy)
+	defer unlock(s.logMu)
 	if err := s.resume(ctx); err != nil {
 		return time.Time{}, err
 	}
 	now := time.Now()
-	full := int64(len(s.pend.data)) >= s.o.GroupBytes
-	aged := len(s.pend.data) > 0 && now.Sub(s.pend.since) >= s.o.GroupAge
+	full := int64(len(s.pending.data)) >= s.o.GroupBytes
+	aged := len(s.pending.data) > 0 && now.Sub(s.pending.since) >= s.o.GroupAge
 	if full || aged {
-		err = s.ship(ctx)
-		s.report(err)
-	} else if retry, ok := s.retryAt(); ok && !now.Before(retry) || slices.ContainsFunc(s.up(), func(p *place) bool { return p.crowded(s.retention(p)) }) {
-		s.tend(ctx)
-		s.report(nil)
+		err = s.shipPending(ctx)
+		s.publishStatus(err)
+	} else if retry, ok := s.retryAt(); ok && !now.Before(retry) || slices.ContainsFunc(s.inSyncDrives(), func(p *driveState) bool { return p.overHistoryLimit(s.retentionFor(p)) }) {
+		s.maintainDrives(ctx)
+		s.publishStatus(nil)
 	}
-	if (err == nil || s.budget.anyFull()) && s.due() {
-		s.launch(ctx, wg)
+	if (err == nil || s.budget.anyFull()) && s.checkpointDue() {
+		s.startCheckpoint(ctx, wg)
 	}
-	return s.wake(), err
+	return s.nextWakeup(), err
 }
 
-// wake is when there will be something to do though no batch comes; zero is
-// never. REQUIRES busy.
-func (s *Shipper) wake() (at time.Time) {
-	first := func(t time.Time) {
+// nextWakeup returns when work becomes due without a new batch, or zero for never. REQUIRES logMu.
+func (s *Shipper) nextWakeup() (at time.Time) {
+	wakeBy := func(t time.Time) {
 		if at.IsZero() || t.Before(at) {
 			at = t
 		}
 	}
-	if len(s.pend.data) > 0 {
-		first(s.pend.since.Add(s.o.GroupAge))
+	if len(s.pending.data) > 0 {
+		wakeBy(s.pending.since.Add(s.o.GroupAge))
 	}
 	if retry, ok := s.retryAt(); ok {
 		if retry.IsZero() { // at once
 			retry = time.Now()
 		}
-		first(retry)
+		wakeBy(retry)
 	}
-	for _, p := range s.places {
-		if p.job != nil || p.behind && !p.idle() { // look whether it ended
-			first(time.Now().Add(time.Second))
+	for _, p := range s.drives {
+		if p.job != nil || p.behind && !p.isIdle() { // poll for its end
+			wakeBy(time.Now().Add(time.Second))
 		}
-		if s.o.Capacity != nil && len(p.held) > 0 { // others may fill its disk
-			first(time.Now().Add(spaceEvery))
+		if s.o.Capacity != nil && len(p.history) > 0 { // other data may fill its disk
+			wakeBy(time.Now().Add(spaceEvery))
 		}
 	}
 	switch {
-	case s.launched: // look what has become of it
-		first(time.Now().Add(time.Second))
-	case s.due():
-		first(s.makeRetry)
+	case s.checkpointRunning: // poll for its result
+		wakeBy(time.Now().Add(time.Second))
+	case s.checkpointDue():
+		wakeBy(s.checkpointRetry)
 	}
 	return at
 }
 
-// retryAt is when a drive that is behind is to be tried again, the zero time
-// being at once; ok is false where there is none of which nothing is asked.
-// REQUIRES busy.
+// retryAt returns the earliest retry time of the idle lagging drives, where zero means now. ok is false if there are
+// none. REQUIRES logMu.
 func (s *Shipper) retryAt() (at time.Time, ok bool) {
-	for _, p := range s.places {
-		if p.behind && p.idle() && (!ok || p.retry.Before(at)) {
+	for _, p := range s.drives {
+		if p.behind && p.isIdle() && (!ok || p.retry.Before(at)) {
 			at, ok = p.retry, true
 		}
 	}
 	return at, ok
 }
 
-// launch makes a checkpoint beside the groups, unless one is being made, or
-// failed a short while ago. REQUIRES busy.
-func (s *Shipper) launch(ctx context.Context, wg *sync.WaitGroup) {
-	if s.launched || time.Now().Before(s.makeRetry) {
+// startCheckpoint writes a checkpoint in the background, unless one is running or recently failed. REQUIRES logMu.
+func (s *Shipper) startCheckpoint(ctx context.Context, wg *sync.WaitGroup) {
+	if s.checkpointRunning || time.Now().Before(s.checkpointRetry) {
 		return
 	}
-	s.launched = true
+	s.checkpointRunning = true
 	wg.Go(func() {
-		err := s.checkpoint(ctx)
-		s.landed(ctx, err)
+		err := s.checkpointIfDue(ctx)
+		s.finishCheckpoint(ctx, err)
 	})
 }
 
-// landed takes note of how a launched checkpoint ended.
-func (s *Shipper) landed(ctx context.Context, err error) {
-	s.busy <- struct{}{} // always: launched must be reset
-	defer unlock(s.busy)
-	s.launched = false
+// finishCheckpoint records the result of a background checkpoint.
+func (s *Shipper) finishCheckpoint(ctx context.Context, err error) {
+	s.logMu <- struct{}{} // not cancellable: checkpointRunning must be reset
+	defer unlock(s.logMu)
+	s.checkpointRunning = false
 	if err == nil || ctx.Err() != nil {
-		s.makePause = 0
+		s.checkpointBackoff = 0
 		return
 	}
-	s.makePause = min(max(2*s.makePause, firstPause), lastPause)
-	s.makeRetry = time.Now().Add(s.makePause)
-	s.o.Log.Warn("metadata checkpoint failed", "err", err, "retry", s.makePause)
-	s.report(err)
+	s.checkpointBackoff = min(max(2*s.checkpointBackoff, minBackoff), maxBackoff)
+	s.checkpointRetry = time.Now().Add(s.checkpointBackoff)
+	s.o.Log.Warn("metadata checkpoint failed", "err", err, "retry", s.checkpointBackoff)
+	s.publishStatus(err)
 }
 
 var errWake = errors.New("time to look again")

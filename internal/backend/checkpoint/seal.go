@@ -26,7 +26,8 @@ func aeadOf(storeKey []byte, h *header) cipher.AEAD {
 	return sealed.Cipher(storeKey, h.salt[:], "strake metadata v1")
 }
 
-// sealer makes the bytes of a blob, block by block.
+// sealer compresses and encrypts a blob block by block. Each block authenticates the header, its index and whether it
+// is the last, so that reordering and truncation are detected.
 type sealer struct {
 	aead   cipher.AEAD
 	header []byte
@@ -50,65 +51,65 @@ func (s *sealer) appendBlock(dst, plain []byte, final bool) []byte {
 	return dst
 }
 
-// opener reads a blob of a drive, block by block, verifying all of it (D8).
-type opener struct {
+// blobReader reads a blob of a drive, block by block, verifying all of it (D8).
+type blobReader struct {
 	header
-	d     drive.Drive
-	aead  cipher.AEAD
-	raw   []byte // the header as it is stored
-	size  int64
-	off   int64 // of the next block
-	index uint64
-	ahead []byte // what was read from off on; in buf
-	buf   []byte // scratch
-	plain []byte // scratch
-	keep  bool   // plaintexts stay valid
+	d       drive.Drive
+	aead    cipher.AEAD
+	raw     []byte // the header as it is stored
+	size    int64
+	off     int64 // of the next block
+	index   uint64
+	ahead   []byte // what was read from off on; in buf
+	buf     []byte // scratch
+	plain   []byte // scratch
+	noReuse bool   // returned plaintexts stay valid
 }
 
-// open reads a blob's header. Errors name drive and blob.
-func open(ctx context.Context, d drive.Drive, o object, storeKey []byte) (*opener, error) {
+// openBlob reads a blob's header. Errors name drive and blob.
+func openBlob(ctx context.Context, d drive.Drive, o blobID, storeKey []byte) (*blobReader, error) {
 	b, err := d.Stat(ctx, o.name())
 	if err != nil {
 		return nil, err
 	}
-	r := &opener{d: d, raw: make([]byte, headerLen), size: b.Size, off: headerLen}
-	r.object = o
-	if err := r.read(ctx, r.raw, 0); err != nil {
+	r := &blobReader{d: d, raw: make([]byte, headerLen), size: b.Size, off: headerLen}
+	r.blobID = o
+	if err := r.readFull(ctx, r.raw, 0); err != nil {
 		return nil, err
 	}
 	h, err := decodeHeader(r.raw)
 	if err != nil {
-		return nil, r.failed(err)
+		return nil, r.wrapError(err)
 	}
-	if h.object != o {
-		return nil, r.corrupt("its header belongs to %s", h.name())
+	if h.blobID != o {
+		return nil, r.corruptf("its header belongs to %s", h.name())
 	}
 	r.header, r.aead = h, aeadOf(storeKey, &h)
 	return r, nil
 }
 
-func (r *opener) read(ctx context.Context, p []byte, off int64) error {
+func (r *blobReader) readFull(ctx context.Context, p []byte, off int64) error {
 	n, err := r.d.ReadAt(ctx, r.name(), off, p)
 	if n == len(p) {
 		return nil
 	}
 	if errors.Is(err, io.EOF) || err == nil {
-		return r.corrupt("it ends within its first %d bytes", off+int64(len(p)))
+		return r.corruptf("it ends within its first %d bytes", off+int64(len(p)))
 	}
 	return err
 }
 
-func (r *opener) corrupt(format string, args ...any) error {
-	return r.failed(fsapi.Errorf(fsapi.Corrupt, format, args...))
+func (r *blobReader) corruptf(format string, args ...any) error {
+	return r.wrapError(fsapi.Errorf(fsapi.Corrupt, format, args...))
 }
 
-func (r *opener) failed(err error) error {
+func (r *blobReader) wrapError(err error) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("drive %s: %s", r.d.Info().Name, r.name()))
 }
 
-// block returns the next block's plaintext, valid until the next call, or
+// nextBlock returns the next block's plaintext, valid until the next call, or
 // io.EOF after the last.
-func (r *opener) block(ctx context.Context) ([]byte, error) {
+func (r *blobReader) nextBlock(ctx context.Context) ([]byte, error) {
 	if r.off == r.size && r.index > 0 {
 		return nil, io.EOF
 	}
@@ -118,7 +119,7 @@ func (r *opener) block(ctx context.Context) ([]byte, error) {
 	n := int64(binary.LittleEndian.Uint32(r.ahead))
 	end := r.off + blockHeader + n
 	if end > r.size || n > maxPlain+maxPlain/4 {
-		return nil, r.corrupt("block %d is cut short", r.index)
+		return nil, r.corruptf("block %d is cut short", r.index)
 	}
 	if err := r.readAhead(ctx, blockHeader+n); err != nil {
 		return nil, err
@@ -127,51 +128,50 @@ func (r *opener) block(ctx context.Context) ([]byte, error) {
 	r.ahead = r.ahead[blockHeader+n:]
 	packed, err := r.aead.Open(body[:0], sealed.Nonce(r.index, end == r.size), body, r.raw)
 	if err != nil {
-		return nil, r.corrupt("block %d does not verify", r.index)
+		return nil, r.corruptf("block %d does not verify", r.index)
 	}
 	if size, err := s2.DecodedLen(packed); err != nil || size > maxPlain {
-		return nil, r.corrupt("block %d does not decompress", r.index)
+		return nil, r.corruptf("block %d does not decompress", r.index)
 	}
-	if r.keep {
+	if r.noReuse {
 		r.plain = nil
 	}
 	if r.plain, err = s2.Decode(r.plain[:cap(r.plain)], packed); err != nil {
-		return nil, r.corrupt("block %d does not decompress: %v", r.index, err)
+		return nil, r.corruptf("block %d does not decompress: %v", r.index, err)
 	}
 	r.off, r.index = end, r.index+1
 	return r.plain, nil
 }
 
-// aheadBytes is how much is read at once: a bucket answers it about as soon as a
-// single block.
+// aheadBytes is the read size. A bucket returns this much about as fast as a single block.
 const aheadBytes = 4 << 20
 
-// readAhead has at least n bytes in ahead.
-func (r *opener) readAhead(ctx context.Context, n int64) error {
+// readAhead fills r.ahead with at least n bytes.
+func (r *blobReader) readAhead(ctx context.Context, n int64) error {
 	have := int64(len(r.ahead))
 	if have >= n {
 		return nil
 	}
 	if n > r.size-r.off {
-		return r.corrupt("block %d is cut short", r.index)
+		return r.corruptf("block %d is cut short", r.index)
 	}
 	want := int(min(max(n, aheadBytes), r.size-r.off))
 	buf := slices.Grow(r.buf[:0], want)[:want]
-	copy(buf, r.ahead) // which may be in it
+	copy(buf, r.ahead) // they may overlap
 	r.buf = buf
-	if err := r.read(ctx, r.buf[have:], r.off+have); err != nil {
+	if err := r.readFull(ctx, r.buf[have:], r.off+have); err != nil {
 		return err
 	}
 	r.ahead = r.buf
 	return nil
 }
 
-// batches calls fn for every batch to the blob's end, checking their numbers.
+// forEachBatch calls fn for every batch to the blob's end, checking their numbers.
 // A batch is valid during the call only.
-func (r *opener) batches(ctx context.Context, fn func(kv.Batch) error) error {
+func (r *blobReader) forEachBatch(ctx context.Context, fn func(kv.Batch) error) error {
 	next := r.first
 	for {
-		plain, err := r.block(ctx)
+		plain, err := r.nextBlock(ctx)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -181,10 +181,10 @@ func (r *opener) batches(ctx context.Context, fn func(kv.Batch) error) error {
 		for len(plain) > 0 {
 			var b kv.Batch
 			if b, plain, err = kv.DecodeBatch(plain); err != nil {
-				return r.failed(err)
+				return r.wrapError(err)
 			}
 			if b.Seq != next {
-				return r.corrupt("it holds batch %d where %d should be", b.Seq, next)
+				return r.corruptf("it holds batch %d where %d should be", b.Seq, next)
 			}
 			if r.kind == kindGroup {
 				next++
@@ -195,16 +195,16 @@ func (r *opener) batches(ctx context.Context, fn func(kv.Batch) error) error {
 		}
 	}
 	if r.kind == kindGroup && next != r.last+1 {
-		return r.corrupt("it ends before batch %d", next)
+		return r.corruptf("it ends before batch %d", next)
 	}
 	return nil
 }
 
-// verify reads a blob from its start to its end.
-func verify(ctx context.Context, d drive.Drive, o object, storeKey []byte) error {
-	r, err := open(ctx, d, o, storeKey)
+// verifyBlob reads and authenticates a whole blob.
+func verifyBlob(ctx context.Context, d drive.Drive, o blobID, storeKey []byte) error {
+	r, err := openBlob(ctx, d, o, storeKey)
 	if err != nil {
 		return err
 	}
-	return r.batches(ctx, func(kv.Batch) error { return nil })
+	return r.forEachBatch(ctx, func(kv.Batch) error { return nil })
 }

@@ -9,36 +9,35 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// probe is whether a drive that no policy names has metadata.
-type probe struct {
+// probeResult caches whether a drive that no storage policy names already has metadata.
+type probeResult struct {
 	has   bool
-	retry time.Time // when it is asked again; zero: the answer is known
+	retry time.Time // when to probe again; zero if the result is final
 }
 
-// How long a drive may take to say whether it has metadata, and when it is asked again
-// if it does not.
+// The timeout of a probe, and the delay after a failed one.
 const (
 	probeTimeout = 5 * time.Second
 	probePause   = time.Minute
 )
 
-// selection decides which drives take the metadata. Guarded by Shipper.busy.
-type selection struct {
+// driveSelector decides which drives receive the metadata. Guarded by Shipper.logMu.
+type driveSelector struct {
 	drives  func() []drive.Drive   // Options.Drives
 	unnamed func(drive.Drive) bool // Options.Unnamed
-	probes  map[fsapi.DriveID]probe
+	probes  map[fsapi.DriveID]probeResult
 }
 
 // hasCopy reports whether a drive has, or was given, metadata.
-func (s *selection) hasCopy(ctx context.Context, d drive.Drive, given places) bool {
+func (s *driveSelector) hasCopy(ctx context.Context, d drive.Drive, current driveStates) bool {
 	id := d.Info().ID
-	p, asked := s.probes[id]
-	if given[id] != nil {
-		p = probe{has: true}
-	} else if !asked || !p.retry.IsZero() && time.Now().After(p.retry) {
+	p, probed := s.probes[id]
+	if current[id] != nil {
+		p = probeResult{has: true}
+	} else if !probed || !p.retry.IsZero() && time.Now().After(p.retry) {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		p = probe{}
+		p = probeResult{}
 		if d.List(ctx, Prefix, "", func(drive.Blob) error { p.has = true; return io.EOF }) != nil {
 			p.retry = time.Now().Add(probePause)
 		}
@@ -47,9 +46,9 @@ func (s *selection) hasCopy(ctx context.Context, d drive.Drive, given places) bo
 	return p.has
 }
 
-// chosen are the drives that take the metadata, and those among them that
-// Options.Unnamed holds for. given are those that took it so far.
-func (s *selection) chosen(ctx context.Context, given places) (drives []drive.Drive, unnamed map[fsapi.DriveID]bool) {
+// selectDrives returns the drives that receive the metadata, and the set for which Options.Unnamed is true. An unnamed
+// drive is selected only if it already has a copy or all drives are unnamed.
+func (s *driveSelector) selectDrives(ctx context.Context, current driveStates) (drives []drive.Drive, unnamed map[fsapi.DriveID]bool) {
 	all := s.drives()
 	unnamed = map[fsapi.DriveID]bool{}
 	for _, d := range all {
@@ -61,7 +60,7 @@ func (s *selection) chosen(ctx context.Context, given places) (drives []drive.Dr
 		return all, nil
 	}
 	for _, d := range all {
-		if !unnamed[d.Info().ID] || s.hasCopy(ctx, d, given) {
+		if !unnamed[d.Info().ID] || s.hasCopy(ctx, d, current) {
 			drives = append(drives, d)
 		}
 	}

@@ -89,7 +89,7 @@ func TestPastIsBoundedByTheDriveAndGivesWay(t *testing.T) {
 	onSized(t, 1, true, Options{CheckpointBytes: 8 << 10}, func(w *world, d *sized, churn func(int)) {
 		const current = 24 << 10 // a checkpoint and its groups, at most
 		churn(60)
-		if n := d.bytes(); n > d.total/pastOfTotal+current || n <= current {
+		if n := d.bytes(); n > d.total/historyOfTotal+current || n <= current {
 			w.t.Fatalf("the metadata takes %d bytes of a drive of %d", n, d.total)
 		}
 		d.other.Store(d.total)

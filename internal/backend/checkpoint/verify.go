@@ -10,9 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Verify reads what a Restore from one drive would use: its newest checkpoint and the groups
-// after it, which must reach the batch want; 0: the drive need not have any. fsapi.Corrupt says
-// what is damaged or missing. It may run beside a Shipper.
+// Verify reads the newest checkpoint of one drive and the groups after it, which must reach batch want. If want is 0, the drive may
+// have none. It returns fsapi.Corrupt if a blob is damaged or missing. It may run concurrently with a Shipper.
 func Verify(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) (err error) {
 	for range verifyAttempts {
 		if err = verifyChain(ctx, d, storeKey, want); !errors.Is(err, fsapi.NotExist) {
@@ -22,8 +21,7 @@ func Verify(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) (e
 	return fsapi.Errorf(fsapi.Corrupt, "the metadata on drive %s is incomplete: %v", d.Info().Name, err)
 }
 
-// VerifyKeyring checks a drive's copy of the keyring with valid: fsapi.Corrupt if it is damaged
-// or missing.
+// VerifyKeyring checks a drive's copy of the keyring with valid. It returns fsapi.Corrupt if the copy is damaged or missing.
 func VerifyKeyring(ctx context.Context, d drive.Drive, valid func([]byte) bool) error {
 	b, err := readSmall(ctx, d, nameKeyring)
 	if errors.Is(err, fsapi.NotExist) || err == nil && !valid(b) {
@@ -32,18 +30,18 @@ func VerifyKeyring(ctx context.Context, d drive.Drive, valid func([]byte) bool) 
 	return err
 }
 
-// verifyAttempts is how often a blob must be missing: a Shipper replaces them meanwhile.
+// verifyAttempts bounds the retries after a missing blob, which a Shipper may just have replaced.
 const verifyAttempts = 3
 
 func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Seq) error {
-	c := catalogue(ctx, []drive.Drive{d})
+	c := readCatalog(ctx, []drive.Drive{d})
 	if len(c.errs) > 0 {
 		return c.errs[0]
 	}
-	var blobs []object
+	var blobs []blobID
 	var end kv.Seq
-	if base := c.newest(c.epoch); base != nil {
-		blobs, end = cover(base.last, c.groups(c.epoch))
+	if base := c.newestCheckpoint(c.epoch); base != nil {
+		blobs, end = chainFrom(base.last, c.groupsOf(c.epoch))
 		slices.Reverse(blobs) // the newest are replaced soonest
 		blobs = append(blobs, *base)
 	}
@@ -51,7 +49,7 @@ func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Se
 		return fsapi.Errorf(fsapi.NotExist, "it ends at batch %d instead of %d", end, want)
 	}
 	for _, o := range blobs {
-		if err := verify(ctx, d, o, storeKey); err != nil {
+		if err := verifyBlob(ctx, d, o, storeKey); err != nil {
 			return err
 		}
 	}

@@ -2,52 +2,49 @@ package drive
 
 import "context"
 
-// background marks contexts.
-type background struct{}
+// A context carries the I/O class of a drive call: its priority, and how much of the drive's reserved space it may use.
+type backgroundKey struct{}
 
-// Background is a context for calls that serve no one who waits: upkeep. Drives
-// that are limited prefer other calls to them.
+// Background marks calls that no client waits for, such as upkeep. Rate-limited drives serve other calls first.
 func Background(ctx context.Context) context.Context {
-	return context.WithValue(ctx, background{}, true)
+	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
 // IsBackground reports whether ctx came from Background.
-func IsBackground(ctx context.Context) bool { return ctx.Value(background{}) != nil }
+func IsBackground(ctx context.Context) bool { return ctx.Value(backgroundKey{}) != nil }
 
-// makingRoom marks contexts.
-type makingRoom struct{}
+type reclaimingKey struct{}
 
-// MakingRoom is a context for writes after which more can be deleted than they take: on
-// a full drive they may use half of what it keeps in reserve, and Capacity counts that.
-func MakingRoom(ctx context.Context) context.Context {
-	return context.WithValue(ctx, makingRoom{}, true)
+// Reclaiming marks writes that free more space than they take, such as compaction. On a full drive they may use half of
+// the reserve, and Capacity includes that.
+func Reclaiming(ctx context.Context) context.Context {
+	return context.WithValue(ctx, reclaimingKey{}, true)
 }
 
-// MakesRoom reports whether ctx came from MakingRoom.
-func MakesRoom(ctx context.Context) bool { return ctx.Value(makingRoom{}) != nil }
+// IsReclaiming reports whether ctx came from Reclaiming.
+func IsReclaiming(ctx context.Context) bool { return ctx.Value(reclaimingKey{}) != nil }
 
-// essential marks contexts.
-type essential struct{}
+type essentialKey struct{}
 
-// Essential is a context for small writes without which less is safe, such as copies of
-// the metadata: on a full drive they may use all of its reserve but the scratch space.
+// Essential marks small writes that safety depends on, such as metadata copies. On a full drive they may use all of the
+// reserve except the scratch space.
 func Essential(ctx context.Context) context.Context {
-	return context.WithValue(ctx, essential{}, true)
+	return context.WithValue(ctx, essentialKey{}, true)
 }
 
 // IsEssential reports whether ctx came from Essential.
-func IsEssential(ctx context.Context) bool { return ctx.Value(essential{}) != nil }
+func IsEssential(ctx context.Context) bool { return ctx.Value(essentialKey{}) != nil }
 
 // LastResort is a context for moving the live data out of one segment that is deleted
 // afterwards. Only such writes may use a drive's scratch space, so nothing else can keep
-// a full drive from being emptied. It is MakingRoom and Essential together.
-func LastResort(ctx context.Context) context.Context { return MakingRoom(Essential(ctx)) }
+// a full drive from being emptied. It is Reclaiming and Essential together.
+func LastResort(ctx context.Context) context.Context { return Reclaiming(Essential(ctx)) }
 
-// maxScratch is the most scratch space, in bytes: a segment of the default size.
+// maxScratch bounds the scratch space in bytes: one segment of the default size.
 const maxScratch = 64 << 20
 
-// Scratch is the part of a reserve that is kept for LastResort on a disk of total bytes.
-// There is none where the reserve leaves no room for segments.
+// Scratch returns the part of a reserve that only LastResort may use, on a disk of total bytes. It is 0 if the reserve
+// takes the whole disk.
 func Scratch(reserve, total int64) int64 {
 	if reserve >= total {
 		return 0
@@ -55,38 +52,37 @@ func Scratch(reserve, total int64) int64 {
 	return min(reserve/2, total/16, maxScratch)
 }
 
-// Kept is how much of a drive's reserve a write made with ctx must leave on a disk of
-// total bytes.
-func Kept(ctx context.Context, reserve, total int64) int64 {
-	switch room, essential := MakesRoom(ctx), IsEssential(ctx); {
-	case room && essential:
+// EffectiveReserve returns the bytes that a write with ctx must leave free on a disk of total bytes.
+func EffectiveReserve(ctx context.Context, reserve, total int64) int64 {
+	switch reclaiming, essential := IsReclaiming(ctx), IsEssential(ctx); {
+	case reclaiming && essential:
 		return Scratch(reserve, total) / 8 // the metadata may be on the same disk
 	case essential:
 		return Scratch(reserve, total)
-	case room:
+	case reclaiming:
 		return reserve / 2
 	}
 	return reserve
 }
 
-// overQuota is how many bytes more than its quota a drive takes of essential writes.
+// overQuota is by how many bytes essential writes may exceed a drive's quota.
 const overQuota = 64 << 20
 
-// Within is the quota that holds for a write made with ctx, in bytes.
-func Within(ctx context.Context, quota int64) int64 {
-	switch room, essential := MakesRoom(ctx), IsEssential(ctx); {
-	case room && essential:
+// EffectiveQuota returns the quota in bytes for a write with ctx.
+func EffectiveQuota(ctx context.Context, quota int64) int64 {
+	switch reclaiming, essential := IsReclaiming(ctx), IsEssential(ctx); {
+	case reclaiming && essential:
 		return quota + overQuota + maxScratch
 	case essential:
 		return quota + overQuota
-	case room:
+	case reclaiming:
 		return quota + overQuota/2
 	}
 	return quota
 }
 
-// LowSpace is the room below which drives of total bytes (0: not known) count as nearly
-// full: a segment, or less where they are small.
+// LowSpace returns the free bytes below which drives of total bytes (0 if unknown) count as nearly full: one segment,
+// or less for small drives.
 func LowSpace(segment, total int64) int64 {
 	if total <= 0 {
 		return segment
@@ -94,11 +90,9 @@ func LowSpace(segment, total int64) int64 {
 	return min(segment, total/4)
 }
 
-// uncachedKey marks a context.
 type uncachedKey struct{}
 
-// Uncached marks the reads made with ctx as those that must see the place itself
-// and no cache in front of it: to verify what lies there (D5, scrub).
+// Uncached marks reads that must bypass all caches, to verify what the drive really stores (D5, scrub).
 func Uncached(ctx context.Context) context.Context {
 	return context.WithValue(ctx, uncachedKey{}, true)
 }

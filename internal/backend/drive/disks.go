@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// DiskGroups maps each of some values of Info.Disk to its failure domain: all disks of the values that overlap with
-// it, also by way of others, in the same notation. A file system on several disks is taken to be lost with any of them.
+// DiskGroups maps each Info.Disk value ("sda+sdb") to its failure domain: the union of all values that transitively
+// share a disk with it, in the same notation. A file system on several disks is assumed to fail with any of them.
 func DiskGroups(disks []string) map[string]string {
 	together := map[string][]string{} // by single disk
 	for _, d := range disks {

@@ -6,18 +6,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of names and of what Replace takes.
+// Limits on blob names and on the data of Replace.
 const (
 	MaxName    = 200     // bytes
 	MaxParts   = 4       // between slashes
 	MaxReplace = 1 << 20 // bytes
 )
 
-// ClaimPrefix starts the names of the blobs that say who uses a drive. Other processes replace
-// them, so that a drive reads them afresh each time.
+// ClaimPrefix starts the names of the blobs that record who uses a drive. Other processes replace them, so drives must
+// not cache them.
 const ClaimPrefix = "claim/"
 
-// CheckName says fsapi.Invalid for what is not a name of a blob: see Drive.
+// CheckName returns fsapi.Invalid unless name is a valid blob name: see Drive.
 func CheckName(name string) error {
 	if len(name) == 0 || len(name) > MaxName {
 		return fsapi.Errorf(fsapi.Invalid, "blob name of %d bytes: want 1 to %d", len(name), MaxName)
@@ -35,7 +35,7 @@ func CheckName(name string) error {
 			}
 		case i == start && name[i] == '.':
 			return fsapi.Errorf(fsapi.Invalid, "blob name %q has a part that starts with a dot", name)
-		case !nameByte(name[i]):
+		case !isNameByte(name[i]):
 			return fsapi.Errorf(fsapi.Invalid, "blob name %q has a byte outside [a-zA-Z0-9._/-]", name)
 		}
 	}
@@ -45,6 +45,6 @@ func CheckName(name string) error {
 	return nil
 }
 
-func nameByte(c byte) bool {
+func isNameByte(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.IndexByte("._-", c) >= 0
 }

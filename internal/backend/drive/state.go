@@ -2,19 +2,17 @@ package drive
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// State says what may be done with a drive. The numbers are stored: append
-// only.
+// State determines how a drive may be used. The numbers are stored: append only.
 type State uint8
 
-// The states. Online takes new segments; the others do not. Suspect and
-// Offline are what was observed of it; the rest is an administrator's will.
+// Only an Online drive takes new segments. Suspect and Offline are observed; an administrator sets the others.
 const (
 	Online   State = 0
-	Suspect  State = 1 // answers late or not always: read last
-	Offline  State = 2 // not there: nothing is asked of it
-	Draining State = 3 // readable; everything on it is to go elsewhere
-	Retired  State = 4 // given up: what it held is made anew from other copies
-	ReadOnly State = 5 // readable; what is on it stays
+	Suspect  State = 1 // slow or failing: read last
+	Offline  State = 2 // unreachable: not used
+	Draining State = 3 // readable; its data is being moved off
+	Retired  State = 4 // abandoned: its data is rebuilt from other copies
+	ReadOnly State = 5 // readable; its data stays
 )
 
 var stateText = [...]string{"online", "suspect", "offline", "draining", "retired", "readonly"}
@@ -27,7 +25,7 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// ParseState reads what String wrote: fsapi.Invalid.
+// ParseState is the inverse of String. It returns fsapi.Invalid for other text.
 func ParseState(text string) (State, error) {
 	for i, name := range stateText {
 		if text == name {
@@ -37,11 +35,11 @@ func ParseState(text string) (State, error) {
 	return 0, fsapi.Errorf(fsapi.Invalid, "%q is not a state of a drive: want online, suspect, offline, draining, retired or readonly", text)
 }
 
-// Readable reports whether a drive in this state is worth asking.
+// Readable reports whether reads should try a drive in this state.
 func (s State) Readable() bool { return s != Offline && s != Retired }
 
 // Writable reports whether a drive in this state takes new segments.
 func (s State) Writable() bool { return s == Online }
 
-// Leaving reports whether what is on the drive needs another place.
+// Leaving reports whether the drive's data must move to other drives.
 func (s State) Leaving() bool { return s == Draining || s == Retired }

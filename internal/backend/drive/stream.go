@@ -7,26 +7,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Streamer is a Drive that gives a long range as it arrives.
+// Streamer is a Drive that can deliver a long range incrementally.
 type Streamer interface {
-	// Stream starts reading n bytes of a blob from off, n being above 0. ctx holds
-	// for the Stream. fsapi.NotSupported: it cannot; use ReadAt.
+	// Stream starts reading n > 0 bytes of a blob from off. ctx governs the whole stream. After fsapi.NotSupported, use
+	// ReadAt.
 	Stream(ctx context.Context, name string, off, n int64) (Stream, error)
 }
 
-// Stream gives a range of a blob from its start to its end. One goroutine at a
-// time.
+// Stream reads a range of a blob sequentially. Not for concurrent use.
 type Stream interface {
-	// Next is the next n bytes, which are the caller's to read and to change until
-	// the next call. Fewer come with io.EOF, of a blob that ends before. After an
-	// error the stream is done.
+	// Next returns the next n bytes, which the caller may read and modify until the next call. It returns fewer with
+	// io.EOF if the blob ends. Any error ends the stream.
 	Next(n int) ([]byte, error)
-	// Close ends the stream, and with it the use of what Next gave. It may be
-	// called again.
+	// Close ends the stream and invalidates the last result of Next. It is idempotent.
 	Close()
 }
 
-// OpenStream is d's own Stream, or fsapi.NotSupported where it has none.
+// OpenStream calls d.Stream, or returns fsapi.NotSupported if d is not a Streamer.
 func OpenStream(ctx context.Context, d Drive, name string, off, n int64) (Stream, error) {
 	if s, ok := d.(Streamer); ok {
 		return s.Stream(ctx, name, off, n)
@@ -34,17 +31,16 @@ func OpenStream(ctx context.Context, d Drive, name string, off, n int64) (Stream
 	return nil, fsapi.Errorf(fsapi.NotSupported, "drive %s does not stream", d.Info().Name)
 }
 
-// Held is a stream of bytes that have been read. release, called once, at Close,
-// takes their memory back.
-func Held(p []byte, release func()) Stream { return &held{p, release} }
+// NewBufferStream returns a Stream over p. Its first Close calls release.
+func NewBufferStream(p []byte, release func()) Stream { return &bufferStream{p, release} }
 
-type held struct {
+type bufferStream struct {
 	rest    []byte
 	release func() // nil once closed
 }
 
 // Next implements Stream.
-func (h *held) Next(n int) (p []byte, err error) {
+func (h *bufferStream) Next(n int) (p []byte, err error) {
 	if n > len(h.rest) {
 		n, err = len(h.rest), io.EOF
 	}
@@ -53,7 +49,7 @@ func (h *held) Next(n int) (p []byte, err error) {
 }
 
 // Close implements Stream.
-func (h *held) Close() {
+func (h *bufferStream) Close() {
 	if h.release != nil {
 		h.release()
 		h.rest, h.release = nil, nil

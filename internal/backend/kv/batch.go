@@ -42,12 +42,11 @@ func AppendBatch(dst []byte, b Batch) []byte {
 	return dst
 }
 
-// AppendCommit appends the encoding of the batch that c is, without the operation
-// that sets StateKey: DecodeCommit adds it again.
+// AppendCommit appends c as an encoded batch. It omits the final operation that sets StateKey, which DecodeCommit restores.
 func AppendCommit(dst []byte, c Commit) []byte {
 	start := len(dst)
 	dst = append(dst, make([]byte, batchHeader)...)
-	dst = append(dst, c.Ops[:len(c.Ops)-stateOp]...)
+	dst = append(dst, c.Ops[:len(c.Ops)-stateOpSize]...)
 	sealBatch(dst[start:], c.Seq, c.Stamp)
 	return dst
 }
@@ -67,11 +66,11 @@ func DecodeCommit(src []byte) (c Commit, rest []byte, err error) {
 		return c, src, r.Err()
 	}
 	p := Position{Seq: b.Seq, Stamp: b.Stamp}
-	enc := append(make([]byte, 0, len(ops)+stateOp), ops...)
+	enc := append(make([]byte, 0, len(ops)+stateOpSize), ops...)
 	return Commit{Seq: b.Seq, Stamp: b.Stamp, Ops: appendState(enc, p)}, rest, nil
 }
 
-// appendState appends the operation that ends every Commit.
+// appendState appends the put of StateKey that ends every Commit.
 func appendState(enc []byte, p Position) []byte {
 	enc = appendKey(enc, OpPut, []byte(stateKey))
 	enc = append(enc, stateSize)
@@ -105,9 +104,8 @@ func appendKey(dst []byte, kind OpKind, key []byte) []byte {
 	return append(dst, key...)
 }
 
-// DecodeBatch reads the batch at the start of src and returns what follows it.
-// Keys and values alias src. A batch cut short, changed or of an unknown
-// version is fsapi.Corrupt.
+// DecodeBatch decodes the batch at the start of src and returns the remaining bytes. Keys and values alias src. It
+// returns fsapi.Corrupt if the batch is truncated, fails its checksum or has an unknown version.
 func DecodeBatch(src []byte) (b Batch, rest []byte, err error) {
 	b, ops, rest, err := cutBatch(src)
 	if err == nil {
@@ -119,8 +117,8 @@ func DecodeBatch(src []byte) (b Batch, rest []byte, err error) {
 	return b, rest, nil
 }
 
-// cutBatch checks the frame of the batch at the start of src: b has no
-// operations yet, ops are they as encoded.
+// cutBatch verifies the header and checksum of the batch at the start of src. It returns the operations still encoded,
+// in ops, and leaves b.Ops nil.
 func cutBatch(src []byte) (b Batch, ops, rest []byte, err error) {
 	if len(src) < batchHeader {
 		return b, nil, src, fsapi.Errorf(fsapi.Corrupt, "kv: batch header of %d bytes cut short to %d", batchHeader, len(src))
@@ -165,10 +163,10 @@ type OpReader struct {
 	err  error
 }
 
-// ReadOps walks the operations of a Commit or of the body of a batch.
+// ReadOps returns an iterator over the operations of a Commit or of a batch's body.
 func ReadOps(enc []byte) OpReader { return OpReader{rest: enc} }
 
-// Err is why Next returned false before the end: fsapi.Corrupt, or nil.
+// Err returns fsapi.Corrupt if Next stopped at an invalid operation, and nil otherwise.
 func (r *OpReader) Err() error { return r.err }
 
 // Next moves to the next operation.

@@ -6,41 +6,40 @@ import (
 	"sync/atomic"
 )
 
-// stamps is a table of the newest write to any key of a hash, as in TL2 (Dice,
-// Shalev, Shavit: "Transactional Locking II", 2006). It answers "was this key
-// written since?" with no or perhaps, in fixed memory. Written under the commit
-// lock before a batch becomes visible; read without a lock.
-type stamps struct {
+// versionTable maps key hashes to the Seq of the last batch that wrote them, as in TL2 (Dice, Shalev, Shavit:
+// "Transactional Locking II", 2006). Its size is fixed, so collisions can report a write that did not happen, but a
+// write is never missed. The engine updates it under the commit lock before a batch becomes visible; readers take no
+// lock.
+type versionTable struct {
 	seed  maphash.Seed
 	slots [1 << 16]atomic.Uint64
-	// groups is the same for the groups of keys: see Marker.
+	// groups tracks key prefixes of GroupLen bytes in the same way: see Marker.
 	groups [1 << 15]atomic.Uint64
 }
 
-func newStamps() *stamps { return &stamps{seed: maphash.MakeSeed()} }
+func newVersionTable() *versionTable { return &versionTable{seed: maphash.MakeSeed()} }
 
-func (s *stamps) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
+func (s *versionTable) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
 
-func (s *stamps) slot(hash uint64) *atomic.Uint64 { return &s.slots[hash%uint64(len(s.slots))] }
+func (s *versionTable) slot(hash uint64) *atomic.Uint64 { return &s.slots[hash%uint64(len(s.slots))] }
 
-// group is the slot of the group of a key, which has at least GroupLen bytes.
-func (s *stamps) group(key []byte) *atomic.Uint64 {
+// groupSlot returns the slot of key's group. key must have at least GroupLen bytes.
+func (s *versionTable) groupSlot(key []byte) *atomic.Uint64 {
 	return &s.groups[s.hash(key[:GroupLen])%uint64(len(s.groups))]
 }
 
-func (s *stamps) mark(ws *writes, seq Seq) {
+func (s *versionTable) recordWrites(ws *writeSet, seq Seq) {
 	for i := range ws.keys {
 		w := &ws.keys[i]
 		s.slot(w.hash).Store(uint64(seq))
 		if key := w.key.of(ws.enc); len(key) >= GroupLen {
-			s.group(key).Store(uint64(seq))
+			s.groupSlot(key).Store(uint64(seq))
 		}
 	}
 }
 
-// reads is what a transaction depends on: hashes of keys, and ranges as far as
-// they were scanned.
-type reads struct {
+// readSet records what a transaction has read: key hashes, and the scanned part of each range.
+type readSet struct {
 	keys   []uint64
 	ranges []keyRange
 	arena  []byte // bounds of the ranges
@@ -48,12 +47,12 @@ type reads struct {
 
 type keyRange struct{ from, to span }
 
-func (r *reads) reset() { r.keys, r.ranges, r.arena = r.keys[:0], r.ranges[:0], r.arena[:0] }
+func (r *readSet) reset() { r.keys, r.ranges, r.arena = r.keys[:0], r.ranges[:0], r.arena[:0] }
 
-func (r *reads) addKey(hash uint64) { r.keys = append(r.keys, hash) }
+func (r *readSet) addKey(hash uint64) { r.keys = append(r.keys, hash) }
 
-// addRange records [from, to), or [from, to] where inclusive.
-func (r *reads) addRange(from, to []byte, inclusive bool) {
+// addRange records [from, to), or [from, to] if inclusive is set.
+func (r *readSet) addRange(from, to []byte, inclusive bool) {
 	var kr keyRange
 	kr.from.off = len(r.arena)
 	r.arena = append(r.arena, from...)
@@ -67,24 +66,24 @@ func (r *reads) addRange(from, to []byte, inclusive bool) {
 	r.ranges = append(r.ranges, kr)
 }
 
-func (r *reads) empty() bool { return len(r.keys)+len(r.ranges) == 0 }
+func (r *readSet) empty() bool { return len(r.keys)+len(r.ranges) == 0 }
 
-// validate reports whether nothing in r was written by the batches after base
-// up to and including head. Only what the table suspects is compared.
-func (r *reads) validate(s *stamps, base, head *entry) bool {
+// validate reports whether no batch in (base, head] wrote to the read set. It skips keys that the version table proves
+// unchanged, and returns false if it needs a batch that the history has trimmed.
+func (r *readSet) validate(s *versionTable, base, head *historyEntry) bool {
 	if base == head || r.empty() {
 		return true
 	}
-	suspects := r.suspects(s, base.Seq)
+	suspects := r.partitionSuspects(s, base.Seq)
 	if suspects == 0 && len(r.ranges) == 0 {
 		return true
 	}
 	for e := base; e != head; {
-		next, ops, ok := e.after()
+		next, ops, ok := e.successor()
 		if !ok || next == nil {
 			return false
 		}
-		if r.hit(s, ops, suspects) {
+		if r.conflictsWith(s, ops, suspects) {
 			return false
 		}
 		e = next
@@ -92,9 +91,8 @@ func (r *reads) validate(s *stamps, base, head *entry) bool {
 	return true
 }
 
-// suspects moves the keys that may have been written since to the front and
-// counts them.
-func (r *reads) suspects(s *stamps, since Seq) int {
+// partitionSuspects moves the keys that may have been written after since to the front of r.keys, and returns their number.
+func (r *readSet) partitionSuspects(s *versionTable, since Seq) int {
 	n := 0
 	for i, h := range r.keys {
 		if s.slot(h).Load() > uint64(since) {
@@ -105,8 +103,8 @@ func (r *reads) suspects(s *stamps, since Seq) int {
 	return n
 }
 
-// hit reports whether one batch wrote anything in r.
-func (r *reads) hit(s *stamps, ops []byte, suspects int) bool {
+// conflictsWith reports whether ops write to one of the first suspects keys or into a scanned range.
+func (r *readSet) conflictsWith(s *versionTable, ops []byte, suspects int) bool {
 	for it := ReadOps(ops); it.Next(); {
 		if suspects > 0 {
 			h := s.hash(it.Op.Key)

@@ -13,25 +13,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Config of the transaction layer.
+// Config configures the transaction layer.
 type Config struct {
 	// Last is the newest batch the store holds: the value of StateKey, or zero.
 	Last Position
-	// Recovered are batches up to Last that a tail may start in: ascending,
-	// without gaps, ending at Last; or none.
+	// Recovered seeds the history, so that a Tail can start before Last. If not empty, the batches must be consecutive
+	// and end at Last.
 	Recovered []Batch
-	// Before is the position before the first of Recovered; zero: its stamp is not known.
+	// Before is the position preceding Recovered[0], or zero if its stamp is unknown.
 	Before Position
-	// TailBytes bounds the committed batches kept in memory for tails, for
-	// detecting conflicts, and, of a Recoverer, for writing again what is not
-	// durable where the log fails: at half of it an Update makes them durable
-	// first. It may be passed by the batches of Updates that run at once. 0 is
-	// DefaultTailBytes.
+	// TailBytes limits the committed batches kept in memory. They serve tails, conflict detection and, for a Recoverer,
+	// replay after a log failure. With a Recoverer, Update syncs first once half of the limit is unsynced. Concurrent
+	// Updates may exceed the limit. 0 means DefaultTailBytes.
 	TailBytes int64
-	// SlowSync says that Store.Sync may take long, as over a network: who waits
-	// for it then never runs it, so that the end of a context ends the wait.
+	// SlowSync indicates that Store.Sync may block for long, as over a network. It then always runs in its own
+	// goroutine, so that callers can cancel their wait.
 	SlowSync bool
-	// Syncs is how many calls of Store.Sync may be under way at a time, of a store that is no Recoverer; 0 is 1.
+	// Syncs limits concurrent calls of Store.Sync; 0 means 1. It must not exceed 1 for a Recoverer.
 	Syncs int
 	// Clock stamps batches and waits; nil is clock.Real.
 	Clock clock.Clock
@@ -42,38 +40,38 @@ type Config struct {
 // DefaultTailBytes is the default of Config.TailBytes.
 const DefaultTailBytes = 64 << 20
 
-// How Update retries: at once, then after growing jittered pauses, then queued
-// behind one ticket so that losers no longer disturb each other, and at last
-// with the commit lock held, where nobody can win against it.
+// Update escalates after these numbers of conflicts. It first retries immediately, then with jittered backoff, then
+// serialized with other retrying transactions, and finally under the commit lock, where it cannot conflict.
 const (
-	retryPaused    = 2
-	retryTicket    = 4
-	retryExclusive = 8
-	pauseUnit      = 20 * time.Microsecond
+	backoffAfter   = 2
+	serializeAfter = 4
+	exclusiveAfter = 8
+	backoffUnit    = 20 * time.Microsecond
 )
 
-// engine is optimistic concurrency control over a Store.
+// engine implements serializable transactions over a Store with optimistic concurrency control: a transaction commits
+// only if no batch since its snapshot wrote anything that it read.
 type engine struct {
-	store   Store
-	clock   clock.Clock
-	rand    func(n int64) int64
-	hlc     *clock.HLC
-	history *history
-	stamps  *stamps
-	opened  Seq  // the newest batch then: stamps know those after it
-	follows bool // its batches come from another engine, and stamps know none of them
-	flushes flushes
-	txs     sync.Pool // *tx
-	views   sync.Pool // *view
+	store      Store
+	clock      clock.Clock
+	rand       func(n int64) int64
+	hlc        *clock.HLC
+	history    *history
+	versions   *versionTable
+	openSeq    Seq  // the last batch at open; versions covers only later batches
+	isFollower bool // batches come from another engine, and versions is not maintained
+	syncGroup  syncGroup
+	txs        sync.Pool // *tx
+	views      sync.Pool // *view
 
 	commits, conflicts, syncs atomic.Int64
 
-	ticket   chan struct{} // holds a token while a loser retries in the queue
-	commit   sync.Mutex    // orders commits
-	flushing sync.RWMutex  // held shared during Store.Sync, and alone during Recover
-	recovery recovery
+	retrySem chan struct{} // a mutex for transactions that have conflicted serializeAfter times
+	commitMu sync.Mutex    // orders commits
+	syncMu   sync.RWMutex  // read-locked during Store.Sync, write-locked during Recover and Install
+	recovery logRecovery
 
-	calls calls
+	calls callTracker
 }
 
 var (
@@ -81,16 +79,16 @@ var (
 	_ Stamper = (*engine)(nil)
 )
 
-// NewEngine makes an engine of a store. The engine owns the store.
+// NewEngine returns an Engine over s. Closing the engine closes s.
 func NewEngine(s Store, c Config) (Engine, error) {
 	e := newEngine(s, &c)
-	if err := e.recover(c); err != nil {
+	if err := e.loadHistory(c); err != nil {
 		return nil, err
 	}
 	return e, nil
 }
 
-// newEngine is one without a history. It sets defaults in c.
+// newEngine applies the defaults to c and returns an engine whose history the caller must set.
 func newEngine(s Store, c *Config) *engine {
 	c.TailBytes = cmp.Or(c.TailBytes, DefaultTailBytes)
 	c.Clock = cmp.Or(c.Clock, clock.Real)
@@ -99,25 +97,25 @@ func newEngine(s Store, c *Config) *engine {
 	}
 	e := &engine{
 		store: s, clock: c.Clock, rand: c.Rand,
-		hlc: clock.NewHLC(c.Clock, c.Last.Stamp), stamps: newStamps(), opened: c.Last.Seq,
-		ticket: make(chan struct{}, 1), calls: newCalls(), recovery: newRecovery(),
+		hlc: clock.NewHLC(c.Clock, c.Last.Stamp), versions: newVersionTable(), openSeq: c.Last.Seq,
+		retrySem: make(chan struct{}, 1), calls: newCallTracker(), recovery: newRecovery(),
 	}
 	e.txs.New = func() any { return &tx{view: view{e: e}} }
-	e.views.New = func() any { return &view{e: e, marks: !e.follows} }
-	e.flushes.flush, e.flushes.detached, e.flushes.most = e.flush, c.SlowSync, max(c.Syncs, 1)
+	e.views.New = func() any { return &view{e: e, hasMarks: !e.isFollower} }
+	e.syncGroup.syncLog, e.syncGroup.detached, e.syncGroup.maxRunning = e.syncStore, c.SlowSync, max(c.Syncs, 1)
 	return e
 }
 
-// recover fills the history with batches found in the log.
-func (e *engine) recover(c Config) error {
+// loadHistory fills the history from c.Recovered.
+func (e *engine) loadHistory(c Config) error {
 	base := c.Last
 	if n := len(c.Recovered); n > 0 {
 		if base = (Position{Seq: c.Recovered[0].Seq - 1}); c.Before.Seq == base.Seq {
 			base = c.Before
 		}
 	}
-	_, keep := e.store.(Recoverer)
-	e.history = newHistory(c.TailBytes, keep, base)
+	_, retainUnsynced := e.store.(Recoverer)
+	e.history = newHistory(c.TailBytes, retainUnsynced, base)
 	for _, b := range c.Recovered {
 		if want := e.history.head.Load().Seq + 1; b.Seq != want {
 			return fsapi.Errorf(fsapi.Corrupt, "kv: log has batch %d where %d should be", b.Seq, want)
@@ -127,7 +125,7 @@ func (e *engine) recover(c Config) error {
 			enc = appendOp(enc, &b.Ops[i])
 		}
 		e.history.publish(newEntry(Position{Seq: b.Seq, Stamp: b.Stamp}, enc))
-		e.history.settled(e.history.head.Load())
+		e.history.markDurable(e.history.head.Load())
 	}
 	if got := e.history.head.Load().Seq; got != c.Last.Seq {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: log ends at batch %d but the store holds %d", got, c.Last.Seq)
@@ -135,7 +133,7 @@ func (e *engine) recover(c Config) error {
 	return nil
 }
 
-// enter begins a call; leave ends it. Between them the store stays open.
+// enter registers a call, or returns fsapi.Closed. The store stays open until the matching leave.
 func (e *engine) enter() error {
 	if !e.calls.enter() {
 		return errClosed()
@@ -147,14 +145,14 @@ func (e *engine) leave() { e.calls.leave() }
 
 func errClosed() error { return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed") }
 
-func interrupted(ctx context.Context) error {
+func errInterrupted(ctx context.Context) error {
 	return fsapi.Errorf(fsapi.Interrupted, "kv: %w", context.Cause(ctx))
 }
 
 // View implements Engine.
 func (e *engine) View(ctx context.Context, fn func(r Reader) error) (err error) {
 	if ctx.Err() != nil {
-		return interrupted(ctx)
+		return errInterrupted(ctx)
 	}
 	if err := e.enter(); err != nil {
 		return err
@@ -176,21 +174,21 @@ func (e *engine) Update(ctx context.Context, opts UpdateOptions, fn func(tx Tx) 
 		return 0, err
 	}
 	defer e.leave()
-	seq, err := e.update(ctx, fn)
+	seq, err := e.retryUntilCommitted(ctx, fn)
 	if err != nil || seq == 0 || !opts.Sync {
 		return seq, err
 	}
-	return seq, e.sync(ctx, seq)
+	return seq, e.awaitDurable(ctx, seq)
 }
 
-// update runs fn until it commits, with ever more insistence.
-func (e *engine) update(ctx context.Context, fn func(tx Tx) error) (Seq, error) {
+// retryUntilCommitted runs fn until it commits or fails, escalating after each conflict.
+func (e *engine) retryUntilCommitted(ctx context.Context, fn func(tx Tx) error) (Seq, error) {
 	t := e.txs.Get().(*tx)
-	defer e.release(t)
-	ticket := false
-	for lost := 0; ; lost++ {
+	defer e.releaseTx(t)
+	serialized := false
+	for conflicts := 0; ; conflicts++ {
 		if ctx.Err() != nil {
-			return 0, interrupted(ctx)
+			return 0, errInterrupted(ctx)
 		}
 		if err := e.failure(); err != nil {
 			return 0, err
@@ -198,23 +196,23 @@ func (e *engine) update(ctx context.Context, fn func(tx Tx) error) (Seq, error) 
 		if err := e.admit(ctx); err != nil {
 			return 0, err
 		}
-		if lost == retryTicket {
+		if conflicts == serializeAfter {
 			select {
-			case e.ticket <- struct{}{}:
-				ticket = true
+			case e.retrySem <- struct{}{}:
+				serialized = true
 			case <-ctx.Done():
-				return 0, interrupted(ctx)
+				return 0, errInterrupted(ctx)
 			}
-			defer func() { <-e.ticket }()
-		} else if lost >= retryPaused && !ticket {
-			if err := e.pause(ctx, lost); err != nil {
+			defer func() { <-e.retrySem }()
+		} else if conflicts >= backoffAfter && !serialized {
+			if err := e.backOff(ctx, conflicts); err != nil {
 				return 0, err
 			}
 		}
-		if lost >= retryExclusive {
-			return e.exclusive(t, fn)
+		if conflicts >= exclusiveAfter {
+			return e.commitExclusive(t, fn)
 		}
-		seq, ok, err := e.attempt(t, fn)
+		seq, ok, err := e.tryCommit(t, fn)
 		if ok || err != nil {
 			return seq, err
 		}
@@ -222,74 +220,74 @@ func (e *engine) update(ctx context.Context, fn func(tx Tx) error) (Seq, error) 
 	}
 }
 
-// admit waits while the store is too far behind, and makes durable what has
-// become too much to be kept in memory otherwise.
+// admit applies backpressure. It waits for the store, and syncs if unsynced batches that cannot be trimmed fill half of
+// the history.
 func (e *engine) admit(ctx context.Context) error {
 	if err := e.store.Admit(ctx); err != nil {
 		return err
 	}
-	if e.history.keep && e.history.unsettled() > e.history.limit/2 {
-		return e.flushes.wait(ctx)
+	if e.history.retainUnsynced && e.history.unsyncedBytes() > e.history.limit/2 {
+		return e.syncGroup.wait(ctx)
 	}
 	return nil
 }
 
-// release readies t for the next transaction, also where fn panicked.
-func (e *engine) release(t *tx) {
+// releaseTx resets t and returns it to the pool. It also runs after a panic in fn.
+func (e *engine) releaseTx(t *tx) {
 	_ = t.close()
 	t.reset()
 	e.txs.Put(t)
 }
 
-// pause waits a random time that grows with the number of lost attempts.
-func (e *engine) pause(ctx context.Context, lost int) error {
-	d := time.Duration(e.rand(int64(pauseUnit) << lost))
-	if d < pauseUnit {
+// backOff sleeps for a random time whose limit doubles with each conflict.
+func (e *engine) backOff(ctx context.Context, conflicts int) error {
+	d := time.Duration(e.rand(int64(backoffUnit) << conflicts))
+	if d < backoffUnit {
 		runtime.Gosched()
 		return nil
 	}
 	if clock.Sleep(ctx, e.clock, d) != nil {
-		return interrupted(ctx)
+		return errInterrupted(ctx)
 	}
 	return nil
 }
 
-// attempt runs fn once; ok says that it committed or had nothing to commit.
-func (e *engine) attempt(t *tx, fn func(tx Tx) error) (seq Seq, ok bool, err error) {
-	err = e.run(t, fn)
-	if t.torn {
+// tryCommit runs fn once and commits its writes, if any. It returns false and a nil error on a conflict.
+func (e *engine) tryCommit(t *tx, fn func(tx Tx) error) (seq Seq, ok bool, err error) {
+	err = e.runTx(t, fn)
+	if t.staleRead {
 		return 0, false, nil
 	}
 	if err != nil || len(t.writes.enc) == 0 {
 		return 0, err == nil, err
 	}
-	// Most of the window is compared before the lock is taken.
+	// Validate up to the current head first, which leaves little to do under the lock.
 	head := e.history.head.Load()
-	if t.base != nil && !t.reads.validate(e.stamps, t.base, head) {
+	if t.base != nil && !t.reads.validate(e.versions, t.base, head) {
 		return 0, false, nil
 	}
-	batch := t.writes.batch()
-	e.commit.Lock()
-	defer e.commit.Unlock()
-	if t.base != nil && !t.reads.validate(e.stamps, head, e.history.head.Load()) {
+	batch := t.writes.encodeBatch()
+	e.commitMu.Lock()
+	defer e.commitMu.Unlock()
+	if t.base != nil && !t.reads.validate(e.versions, head, e.history.head.Load()) {
 		return 0, false, nil
 	}
 	seq, err = e.commitLocked(t, batch)
 	return seq, err == nil, err
 }
 
-// exclusive runs fn while nobody else can commit.
-func (e *engine) exclusive(t *tx, fn func(tx Tx) error) (Seq, error) {
-	e.commit.Lock()
-	defer e.commit.Unlock()
-	if err := e.run(t, fn); err != nil || len(t.writes.enc) == 0 {
+// commitExclusive runs fn and commits under the commit lock, so it cannot conflict.
+func (e *engine) commitExclusive(t *tx, fn func(tx Tx) error) (Seq, error) {
+	e.commitMu.Lock()
+	defer e.commitMu.Unlock()
+	if err := e.runTx(t, fn); err != nil || len(t.writes.enc) == 0 {
 		return 0, err
 	}
-	return e.commitLocked(t, t.writes.batch())
+	return e.commitLocked(t, t.writes.encodeBatch())
 }
 
-// run is one execution of fn over a fresh view.
-func (e *engine) run(t *tx, fn func(tx Tx) error) error {
+// runTx runs fn once on a fresh snapshot.
+func (e *engine) runTx(t *tx, fn func(tx Tx) error) error {
 	t.reset()
 	err := fn(t)
 	cerr := t.close()
@@ -302,7 +300,7 @@ func (e *engine) run(t *tx, fn func(tx Tx) error) error {
 	return cerr
 }
 
-// commitLocked gives the batch its place. REQUIRES: e.commit held.
+// commitLocked assigns the batch the next Seq, applies it and appends it to the history. REQUIRES e.commitMu.
 func (e *engine) commitLocked(t *tx, batch []byte) (Seq, error) {
 	if err := e.failure(); err != nil {
 		return 0, err
@@ -311,11 +309,11 @@ func (e *engine) commitLocked(t *tx, batch []byte) (Seq, error) {
 	n := len(batch)
 	enc := appendState(batch, p)
 	entry := newEntry(p, enc[:n:n])
-	// Marked before it is visible: who reads it will find the mark.
-	e.stamps.mark(&t.writes, p.Seq)
+	// Record the writes first, so that any reader that sees the batch also sees its versions.
+	e.versions.recordWrites(&t.writes, p.Seq)
 	if err := e.store.Apply(Commit{Seq: p.Seq, Stamp: p.Stamp, Ops: enc}); err != nil {
-		e.stamps.mark(&t.writes, p.Seq-1) // the number will be another batch's
-		return 0, e.fail(err)
+		e.versions.recordWrites(&t.writes, p.Seq-1) // the next batch will reuse p.Seq
+		return 0, e.failWrites(err)
 	}
 	e.history.publish(entry)
 	e.commits.Add(1)
@@ -328,33 +326,33 @@ func (e *engine) Sync(ctx context.Context) error {
 		return err
 	}
 	defer e.leave()
-	return e.sync(ctx, e.LastSeq())
+	return e.awaitDurable(ctx, e.LastSeq())
 }
 
-// sync returns when the batches up to seq are durable.
-func (e *engine) sync(ctx context.Context, seq Seq) error {
+// awaitDurable blocks until all batches up to seq are durable.
+func (e *engine) awaitDurable(ctx context.Context, seq Seq) error {
 	if e.DurableSeq() >= seq {
 		return nil
 	}
-	return e.flushes.wait(ctx)
+	return e.syncGroup.wait(ctx)
 }
 
-// flush makes what is committed durable. Config.Syncs at a time.
-func (e *engine) flush() error {
+// syncStore makes all committed batches durable. Up to Config.Syncs calls run concurrently.
+func (e *engine) syncStore() error {
 	if err := e.failure(); err != nil {
 		return err
 	}
-	e.flushing.RLock()
-	defer e.flushing.RUnlock()
+	e.syncMu.RLock()
+	defer e.syncMu.RUnlock()
 	if err := e.failure(); err != nil {
 		return err
 	}
 	head := e.history.head.Load()
 	if err := e.store.Sync(); err != nil {
-		return e.fail(err)
+		return e.failWrites(err)
 	}
 	e.syncs.Add(1)
-	e.history.settled(head)
+	e.history.markDurable(head)
 	return nil
 }
 
@@ -399,13 +397,13 @@ func (e *engine) Stats() Stats {
 
 // Close implements Engine. It waits for running calls and open snapshots.
 func (e *engine) Close() error {
-	e.history.end()
+	e.history.close()
 	if !e.calls.close() {
 		return nil
 	}
-	e.flushes.wg.Wait()
-	e.recovery.end()
-	err := e.flush()
+	e.syncGroup.wg.Wait()
+	e.recovery.shutDown()
+	err := e.syncStore()
 	if err != nil && e.recoverLog() {
 		err = nil
 	}

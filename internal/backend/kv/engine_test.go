@@ -338,9 +338,9 @@ func TestRecoveredMustFit(t *testing.T) {
 // TestManyKeys: the index of a transaction's own writes, above and below the
 // number from which there is a map.
 func TestManyKeys(t *testing.T) {
-	s := newStamps()
-	for n := range 3 * indexFrom {
-		var w writes
+	s := newVersionTable()
+	for n := range 3 * maxUnindexedKeys {
+		var w writeSet
 		for range 2 { // the second time after a reset
 			w.reset()
 			for i := range n {
@@ -358,8 +358,8 @@ func TestManyKeys(t *testing.T) {
 		}
 	}
 	// Two keys of one hash, in the map and not.
-	var w writes
-	for i := range 2 * indexFrom {
+	var w writeSet
+	for i := range 2 * maxUnindexedKeys {
 		k := fmt.Appendf(nil, "k%d", i)
 		w.put(7, k, k)
 		for j := range i + 1 {
@@ -374,7 +374,7 @@ func TestManyKeys(t *testing.T) {
 // TestBatchHoldsWhatIsLeft: a batch has one operation for a key, the last, however
 // often the transaction wrote it; a counter that was deleted and added to has two.
 func TestBatchHoldsWhatIsLeft(t *testing.T) {
-	for _, n := range []int{4, 4 * indexFrom} {
+	for _, n := range []int{4, 4 * maxUnindexedKeys} {
 		var got Commit
 		e := newStub(t, &stub{apply: func(c Commit) error { got = c; return nil }}, Config{})
 		_, err := e.Update(t.Context(), UpdateOptions{}, func(tx Tx) error {

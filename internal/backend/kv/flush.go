@@ -6,87 +6,87 @@ import (
 	"time"
 )
 
-// flushes lets concurrent callers share flushes of the log: those who come while as many run as may share the next.
-type flushes struct {
-	flush    func() error
-	detached bool // every flush runs in a goroutine of its own
-	most     int  // flushes at a time
+// syncGroup implements group commit: callers that arrive while the maximum number of log syncs is running share the
+// next one. A caller never joins a sync that has already started.
+type syncGroup struct {
+	syncLog    func() error
+	detached   bool // callers never run a sync inline
+	maxRunning int
 
-	wg      sync.WaitGroup // flushes that run in a goroutine of their own
+	wg      sync.WaitGroup // sync goroutines
 	mu      sync.Mutex
-	running int     // guarded by mu
-	next    *flight // those waiting for the next flush; guarded by mu
+	running int          // guarded by mu
+	next    *pendingSync // nil if no caller is waiting for a sync to start; guarded by mu
 }
 
-// flight is one flush and those who wait for it.
-type flight struct {
+// pendingSync delivers the result of one sync to all of its waiters.
+type pendingSync struct {
 	done chan struct{} // closed after err is set
 	err  error
 }
 
-// gatherTime is how long a flush waits for others to join it that begins beside another: those whom the one before served come back at
-// about the same time.
-const gatherTime = time.Millisecond
+// batchDelay delays a sync that overlaps another, so that more callers can join it. The waiters of the previous sync
+// tend to return at about the same time.
+const batchDelay = time.Millisecond
 
-// wait returns when a flush that began after the call has ended. Where none
-// runs, the caller does it himself and ctx cannot interrupt him, unless flushes
-// are detached.
-func (f *flushes) wait(ctx context.Context) error {
+// wait blocks until a sync that started after the call has finished. If no sync is running and the group is not
+// detached, the caller syncs inline, and ctx cannot interrupt it.
+func (f *syncGroup) wait(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return interrupted(ctx)
+		return errInterrupted(ctx)
 	}
 	f.mu.Lock()
 	if f.running == 0 && !f.detached {
 		f.running = 1
 		f.mu.Unlock()
-		err := f.flush()
-		f.ended()
+		err := f.syncLog()
+		f.releaseSlot()
 		return err
 	}
 	if f.next == nil {
-		f.next = &flight{done: make(chan struct{})}
-		if f.running < f.most {
-			beside := f.running > 0
+		f.next = &pendingSync{done: make(chan struct{})}
+		if f.running < f.maxRunning {
+			overlapping := f.running > 0
 			f.running++
-			f.wg.Go(func() { f.run(beside) })
+			f.wg.Go(func() { f.runPending(overlapping) })
 		}
 	}
-	fl := f.next
+	pending := f.next
 	f.mu.Unlock()
 	select {
-	case <-fl.done:
-		return fl.err
+	case <-pending.done:
+		return pending.err
 	case <-ctx.Done():
-		return interrupted(ctx)
+		return errInterrupted(ctx)
 	}
 }
 
-// run flushes for those who wait. beside: another flush is under way.
-func (f *flushes) run(beside bool) {
-	if beside {
-		time.Sleep(gatherTime)
+// runPending performs the pending sync and wakes its waiters.
+func (f *syncGroup) runPending(overlapping bool) {
+	if overlapping {
+		time.Sleep(batchDelay)
 	}
 	f.mu.Lock()
-	fl := f.next
+	pending := f.next
 	f.next = nil
 	f.mu.Unlock()
-	if fl == nil { // the other flush took it over
-		f.ended()
+	if pending == nil { // another goroutine took it
+		f.releaseSlot()
 		return
 	}
-	fl.err = f.flush()
-	f.ended() // before those who waited come back
-	close(fl.done)
+	pending.err = f.syncLog()
+	f.releaseSlot() // before the waiters can call wait again
+	close(pending.done)
 }
 
-// ended makes room for the next flush, and starts it if somebody waits for it.
-func (f *flushes) ended() {
+// releaseSlot passes a finished sync's slot to the pending sync, or frees it if there is none.
+func (f *syncGroup) releaseSlot() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.next == nil {
 		f.running--
 		return
 	}
-	beside := f.running > 1
-	f.wg.Go(func() { f.run(beside) })
+	overlapping := f.running > 1
+	f.wg.Go(func() { f.runPending(overlapping) })
 }

@@ -6,67 +6,65 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Follower is an Engine of batches that another engine committed: whoever reads
-// that one's log gives them to Publish. Updates are refused with fsapi.ReadOnly.
+// Follower is a read-only Engine that replicates another engine. The caller reads that engine's log and passes each
+// durable batch to Publish, in order. Update returns fsapi.ReadOnly.
 type Follower struct{ e *engine }
 
 var _ Engine = (*Follower)(nil)
 
-// Follow makes a follower of a store. The follower owns the store.
+// Follow returns a Follower over s. Closing the follower closes s.
 func Follow(s Store, c Config) (*Follower, error) {
 	e := newEngine(s, &c)
-	e.follows = true
-	if err := e.recover(c); err != nil {
+	e.isFollower = true
+	if err := e.loadHistory(c); err != nil {
 		return nil, err
 	}
 	return &Follower{e: e}, nil
 }
 
-// Lead makes an engine that goes on from where the follower stands: for one term, in
-// which nobody else commits. s shows what the follower's own store shows, and is the
-// engine's until that closes. Tails of the engine may start where those of the
-// follower may. c.Last and c.Recovered are not used.
+// Lead returns a writable engine that continues from the follower's position, for one term in which no other engine
+// commits. s must have the same content as the follower's store, and belongs to the engine until it closes. The engine
+// inherits the follower's history for tails. c.Last and c.Recovered are ignored.
 func (f *Follower) Lead(s Store, c Config) Engine {
-	f.e.commit.Lock()
-	defer f.e.commit.Unlock()
+	f.e.commitMu.Lock()
+	defer f.e.commitMu.Unlock()
 	c.Last = f.e.history.head.Load().Position
 	e := newEngine(s, &c)
-	_, keep := s.(Recoverer)
-	e.history = f.e.history.fork(c.TailBytes, keep)
+	_, retainUnsynced := s.(Recoverer)
+	e.history = f.e.history.fork(c.TailBytes, retainUnsynced)
 	return e
 }
 
-// Publish applies the batch after the newest one and makes it visible.
-// fsapi.Invalid where it is another. Concurrent calls take turns.
+// Publish applies c and makes it visible. It returns fsapi.Invalid unless c is the next batch in sequence. Concurrent
+// calls are serialized.
 func (f *Follower) Publish(c Commit) error {
-	f.e.commit.Lock()
-	defer f.e.commit.Unlock()
+	f.e.commitMu.Lock()
+	defer f.e.commitMu.Unlock()
 	if want := f.e.LastSeq() + 1; c.Seq != want {
 		return fsapi.Errorf(fsapi.Invalid, "kv: batch %d published where %d should be", c.Seq, want)
 	}
 	if err := f.e.store.Apply(c); err != nil {
 		return err
 	}
-	n := len(c.Ops) - stateOp
+	n := len(c.Ops) - stateOpSize
 	f.e.hlc.Observe(c.Stamp)
 	entry := newEntry(Position{Seq: c.Seq, Stamp: c.Stamp}, c.Ops[:n:n])
 	f.e.history.publish(entry)
-	f.e.history.settled(entry)
+	f.e.history.markDurable(entry)
 	f.e.commits.Add(1)
 	return nil
 }
 
-// Jump says that the store holds all batches up to p, which is not before the
-// newest one, without having got them from Publish. Tails end with
-// fsapi.NotExist, unless p is the newest one.
-func (f *Follower) Jump(p Position) {
-	f.e.commit.Lock()
-	defer f.e.commit.Unlock()
+// SkipTo advances the follower to p after the store received those batches by other means than Publish, such as a
+// snapshot. Open tails then fail with fsapi.NotExist. It does nothing unless p is ahead of the follower.
+func (f *Follower) SkipTo(p Position) {
+	f.e.commitMu.Lock()
+	defer f.e.commitMu.Unlock()
 	if p.Seq <= f.e.LastSeq() {
 		return
 	}
 	f.e.hlc.Observe(p.Stamp)
-	f.e.history.jump(p)
+	f.e.history.skipTo(p)
 }
 
 // View implements Engine.
@@ -77,10 +75,10 @@ func (f *Follower) Update(context.Context, UpdateOptions, func(tx Tx) error) (Se
 	return 0, fsapi.Errorf(fsapi.ReadOnly, "kv: this engine follows another one: write there")
 }
 
-// Sync implements Engine: what is visible here is durable where it was read.
+// Sync implements Engine. Published batches are already durable at their source.
 func (f *Follower) Sync(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return interrupted(ctx)
+		return errInterrupted(ctx)
 	}
 	if err := f.e.enter(); err != nil {
 		return err
@@ -110,5 +108,5 @@ func (f *Follower) Repair(ctx context.Context, from Source) error { return f.e.R
 // Stats implements Engine.
 func (f *Follower) Stats() Stats { return f.e.Stats() }
 
-// Close implements Engine. No Publish may run.
+// Close implements Engine. It must not run concurrently with Publish.
 func (f *Follower) Close() error { return f.e.Close() }

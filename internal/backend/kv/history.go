@@ -9,22 +9,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// entry is one committed batch in the chain that validation and tails walk. A
-// trimmed entry has given up its operations; a cut one also its successor.
-type entry struct {
+// historyEntry is one committed batch in the linked list that validation and tails traverse. Trimming first clears its
+// ops, and later unlinks it from its successor.
+type historyEntry struct {
 	Position
-	upto int64 // bytes of every batch there ever was in the history, up to this one
-	next atomic.Pointer[entry]
-	ops  atomic.Pointer[[]byte]
-	cut  atomic.Bool
+	totalBytes int64 // cumulative size of all batches up to and including this one
+	next       atomic.Pointer[historyEntry]
+	ops        atomic.Pointer[[]byte]
+	unlinked   atomic.Bool
 }
 
-// after is the successor of e. ok is false where the history between them is
-// no longer retained; next is nil where e is the newest.
-func (e *entry) after() (next *entry, ops []byte, ok bool) {
+// successor returns the next entry and its operations, or nil if e is the newest. ok is false if the next batch has
+// been trimmed.
+func (e *historyEntry) successor() (next *historyEntry, ops []byte, ok bool) {
 	n := e.next.Load()
 	if n == nil {
-		return nil, nil, !e.cut.Load()
+		return nil, nil, !e.unlinked.Load()
 	}
 	p := n.ops.Load()
 	if p == nil {
@@ -33,67 +33,66 @@ func (e *entry) after() (next *entry, ops []byte, ok bool) {
 	return n, *p, true
 }
 
-// history is the chain of newest batches, bounded in bytes. Appending is
-// serialized by the engine's commit lock; walking takes no lock.
+// history retains the most recent batches, without gaps, up to a byte limit. The engine's commit lock serializes
+// appends; traversal takes no lock.
 type history struct {
-	limit   int64
-	keep    bool                  // what is not durable: where the log fails it is written again from here
-	head    atomic.Pointer[entry] // newest visible
-	durable atomic.Pointer[entry] // newest durable
-	bytes   atomic.Int64
+	limit          int64
+	retainUnsynced bool                         // never trim unsynced batches: they are replayed after a log failure
+	head           atomic.Pointer[historyEntry] // newest visible
+	durable        atomic.Pointer[historyEntry] // newest durable
+	bytes          atomic.Int64
 
 	mu      sync.Mutex
-	oldest  *entry        // position before the oldest retained batch; guarded by mu
-	waiting chan struct{} // closed at the next publish or end; nil while nobody waits; guarded by mu
-	ended   bool          // guarded by mu
+	oldest  *historyEntry // position before the oldest retained batch; guarded by mu
+	waiting chan struct{} // closed by the next publish, skipTo or close; nil without waiters; guarded by mu
+	closed  bool          // guarded by mu
 }
 
-// entryCost is what an entry takes in memory beside its operations.
-const entryCost = 128
+// entryOverhead is the memory that an entry uses in addition to its operations, in bytes.
+const entryOverhead = 128
 
-func newHistory(limit int64, keep bool, base Position) *history {
-	h := &history{limit: limit, keep: keep}
-	e := &entry{Position: base}
+func newHistory(limit int64, retainUnsynced bool, base Position) *history {
+	h := &history{limit: limit, retainUnsynced: retainUnsynced}
+	e := &historyEntry{Position: base}
 	h.oldest = e
 	h.head.Store(e)
 	h.durable.Store(e)
 	return h
 }
 
-// newEntry is a batch that is not yet in a history.
-func newEntry(p Position, ops []byte) *entry {
-	e := &entry{Position: p}
+func newEntry(p Position, ops []byte) *historyEntry {
+	e := &historyEntry{Position: p}
 	e.ops.Store(&ops)
 	return e
 }
 
-// fork is a history that begins as a copy of h, all of it durable. The operations are
-// shared. Nobody publishes meanwhile.
-func (h *history) fork(limit int64, keep bool) *history {
+// fork returns a copy of h in which every batch is durable. The copies share the operations. It must not run
+// concurrently with publish.
+func (h *history) fork(limit int64, retainUnsynced bool) *history {
 	h.mu.Lock()
 	cur := h.oldest
 	h.mu.Unlock()
-	f := newHistory(limit, keep, cur.Position)
+	f := newHistory(limit, retainUnsynced, cur.Position)
 	for {
-		next, ops, ok := cur.after()
+		next, ops, ok := cur.successor()
 		if !ok { // trimmed meanwhile
-			return newHistory(limit, keep, h.head.Load().Position)
+			return newHistory(limit, retainUnsynced, h.head.Load().Position)
 		}
 		if next == nil {
 			return f
 		}
 		f.publish(newEntry(next.Position, ops))
-		f.settled(f.head.Load())
+		f.markDurable(f.head.Load())
 		cur = next
 	}
 }
 
-// publish makes e the newest batch and wakes those who wait for it.
-func (h *history) publish(e *entry) {
-	cost := int64(len(*e.ops.Load())) + entryCost
+// publish appends e and wakes waiting tails.
+func (h *history) publish(e *historyEntry) {
+	cost := int64(len(*e.ops.Load())) + entryOverhead
 	h.bytes.Add(cost)
 	prev := h.head.Load()
-	e.upto = prev.upto + cost
+	e.totalBytes = prev.totalBytes + cost
 	prev.next.Store(e)
 	h.head.Store(e)
 	h.mu.Lock()
@@ -105,30 +104,30 @@ func (h *history) publish(e *entry) {
 	h.mu.Unlock()
 }
 
-// settled says that e and all before it are durable.
-func (h *history) settled(e *entry) {
+// markDurable records that all batches up to and including e are durable.
+func (h *history) markDurable(e *historyEntry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if e.Seq < h.durable.Load().Seq { // a flush that began later has ended before
+	if e.Seq < h.durable.Load().Seq { // a later sync finished first
 		return
 	}
 	h.durable.Store(e)
 	h.trimLocked()
 }
 
-// unsettled is the bytes of the batches that are not durable.
-func (h *history) unsettled() int64 { return h.head.Load().upto - h.durable.Load().upto }
+func (h *history) unsyncedBytes() int64 {
+	return h.head.Load().totalBytes - h.durable.Load().totalBytes
+}
 
-// jump makes p the newest position without the batches before it: what there was
-// is cut off.
-func (h *history) jump(p Position) {
+// skipTo discards all batches and restarts the history at p.
+func (h *history) skipTo(p Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before := h.head.Load()
-	e := &entry{Position: p, upto: before.upto}
+	e := &historyEntry{Position: p, totalBytes: before.totalBytes}
 	h.head.Store(e)
 	h.durable.Store(e)
-	before.cut.Store(true)
+	before.unlinked.Store(true)
 	h.oldest = e
 	h.bytes.Store(0)
 	if h.waiting != nil {
@@ -137,32 +136,32 @@ func (h *history) jump(p Position) {
 	}
 }
 
-// trimLocked forgets the oldest batches beyond the limit, but never the newest
-// nor what is to be kept. REQUIRES h.mu.
+// trimLocked drops the oldest batches until the history fits its limit. It keeps the newest batch and honours
+// retainUnsynced. REQUIRES h.mu.
 func (h *history) trimLocked() {
 	newest, durable := h.head.Load(), h.durable.Load().Seq
 	for h.bytes.Load() > h.limit {
 		before, victim := h.oldest, h.oldest.next.Load()
-		if victim == nil || victim == newest || h.keep && victim.Seq > durable {
+		if victim == nil || victim == newest || h.retainUnsynced && victim.Seq > durable {
 			return
 		}
-		h.bytes.Add(-int64(len(*victim.ops.Load())) - entryCost)
+		h.bytes.Add(-int64(len(*victim.ops.Load())) - entryOverhead)
 		victim.ops.Store(nil)
-		before.cut.Store(true)
+		before.unlinked.Store(true)
 		before.next.Store(nil)
 		h.oldest = victim
 	}
 }
 
-// wait returns when e has a successor. It fails when ctx or the engine ends.
-func (h *history) wait(ctx context.Context, e *entry) error {
+// awaitSuccessor blocks until e has a successor or is unlinked. It fails if ctx ends or the history closes.
+func (h *history) awaitSuccessor(ctx context.Context, e *historyEntry) error {
 	for {
 		h.mu.Lock()
-		if e.next.Load() != nil || e.cut.Load() {
+		if e.next.Load() != nil || e.unlinked.Load() {
 			h.mu.Unlock()
 			return nil
 		}
-		if h.ended {
+		if h.closed {
 			h.mu.Unlock()
 			return errClosed()
 		}
@@ -174,23 +173,23 @@ func (h *history) wait(ctx context.Context, e *entry) error {
 		select {
 		case <-c:
 		case <-ctx.Done():
-			return interrupted(ctx)
+			return errInterrupted(ctx)
 		}
 	}
 }
 
-// end fails everyone who waits, now and later.
-func (h *history) end() {
+// close fails all current and future waiters.
+func (h *history) close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ended = true
+	h.closed = true
 	if h.waiting != nil {
 		close(h.waiting)
 		h.waiting = nil
 	}
 }
 
-// stampOf is the stamp of a batch that is retained, or of the one before.
+// stampOf returns the stamp of a retained batch, or of the batch just before the oldest retained one.
 func (h *history) stampOf(seq Seq) (stamp clock.Stamp, known bool) {
 	h.mu.Lock()
 	e := h.oldest
@@ -205,7 +204,7 @@ func (h *history) stampOf(seq Seq) (stamp clock.Stamp, known bool) {
 }
 
 // seek finds the entry whose successor is, or will be, the batch `from`.
-func (h *history) seek(from Seq) (*entry, error) {
+func (h *history) seek(from Seq) (*historyEntry, error) {
 	h.mu.Lock()
 	e := h.oldest
 	h.mu.Unlock()
@@ -215,23 +214,23 @@ func (h *history) seek(from Seq) (*entry, error) {
 			"kv: batch %d is not retained (only %d to %d are); take a snapshot and follow from there", from, e.Seq+1, last)
 	}
 	for e.Seq+1 < from {
-		next, _, ok := e.after()
+		next, _, ok := e.successor()
 		if !ok || next == nil {
-			return nil, errBehind(e.Seq + 1)
+			return nil, errTrimmed(e.Seq + 1)
 		}
 		e = next
 	}
 	return e, nil
 }
 
-func errBehind(seq Seq) error {
+func errTrimmed(seq Seq) error {
 	return fsapi.Errorf(fsapi.NotExist, "kv: batch %d is no longer retained; take a snapshot and follow from there", seq)
 }
 
-// tail is a subscription: the entry it has returned last.
+// tail implements Tail. cur is the entry that it returned last.
 type tail struct {
 	h      *history
-	cur    *entry
+	cur    *historyEntry
 	closed context.Context
 	close  context.CancelFunc
 }
@@ -244,9 +243,9 @@ func (t *tail) Next(ctx context.Context) (Batch, error) {
 		if t.closed.Err() != nil {
 			return Batch{}, errClosed()
 		}
-		next, ops, ok := t.cur.after()
+		next, ops, ok := t.cur.successor()
 		if !ok {
-			return Batch{}, errBehind(t.cur.Seq + 1)
+			return Batch{}, errTrimmed(t.cur.Seq + 1)
 		}
 		if next == nil {
 			if err := t.wait(ctx); err != nil {
@@ -263,12 +262,12 @@ func (t *tail) Next(ctx context.Context) (Batch, error) {
 	}
 }
 
-// wait is history.wait that Close ends too.
+// wait blocks until the next batch is published, ctx ends or the tail is closed.
 func (t *tail) wait(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.closed, cancel)()
-	err := t.h.wait(ctx, t.cur)
+	err := t.h.awaitSuccessor(ctx, t.cur)
 	if err != nil && t.closed.Err() != nil {
 		return errClosed()
 	}

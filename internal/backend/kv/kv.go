@@ -1,32 +1,26 @@
-// Package kv keeps ordered transactional keys. An Engine is one state machine
-// fed by a log of batches; what differs between engines is only where that log
-// is made durable.
+// Package kv is an ordered, transactional key-value store. An Engine is a state machine fed by a log of batches;
+// engines differ only in where that log is made durable.
 //
-// It owns: the Engine seam, batches and their encoding, the transaction layer
-// that all engines share (optimistic concurrency control over a Store), the
-// tail of committed batches. It must not know inodes, chunks or nodes.
+// It owns: the Engine interface, batches and their encoding, the transaction layer that all engines share (optimistic
+// concurrency control over a Store), and the history of recent batches. It must not know inodes, chunks or nodes.
 //
-// A transaction reads one view of the Store, remembers hashes of the keys and
-// the ranges it read, and buffers its writes already encoded. To commit it
-// compares what it read with the batches that came since: a table of the newest
-// write per hash answers nearly always, else the batches themselves, which the
-// history keeps for tails anyway. Most of that happens before the commit lock.
-// The same table tells who knows what a key held whether it still does (Unwritten);
-// a transaction that relies on that alone pins no view. A second table does so for
-// groups of keys, so that views can keep what they read (Marker).
+// A transaction reads one snapshot of the Store, records key hashes and scanned ranges in a read set, and buffers its
+// writes in encoded form. At commit, it validates the read set against the batches committed since. A table of the last
+// write per key hash usually decides; otherwise the batches in the history are compared. Most validation happens before
+// the commit lock is taken. The same table lets callers validate cached values without opening a snapshot
+// (Tx.Unwritten), and a second one does so for groups of keys (Marker).
 //
 // Keys that start with Reserved belong to the engine.
 //
 // Locks, outermost first:
 //
-//	engine.ticket    one of the transactions that lost several times
-//	  engine.commit  order of batches; held for the last comparison, Store.Apply and Recover
-//	    engine.flushing  held shared for Store.Sync, and alone for Recover
-//	      history.mu     trimming, and who waits for the next batch
-//	flushes.mu       who waits for which flush; never held during one
+//	engine.retrySem  serializes transactions that conflicted repeatedly
+//	engine.commitMu  orders batches; held for final validation, Store.Apply and Recover
+//	engine.syncMu    read-locked for Store.Sync, write-locked for Recover
+//	history.mu       trimming, and waiters for the next batch
+//	syncGroup.mu     waiters for the next sync; never held during one
 //
-// Goroutines: a flush that somebody waited for while another ran has one of its
-// own, and the recovery of a log that failed; Close waits for them.
+// Goroutines: one per sync that does not run inline, and one that recovers a failed log. Close waits for them.
 package kv
 
 import (
@@ -35,32 +29,24 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// Engine is ordered keys with serializable transactions. Keys order as bytes.
-// Every method may be called concurrently. Implementations pass kvtest.
+// Engine is a key-value store with serializable transactions and bytewise key order. It is safe for concurrent use.
+// Implementations must pass kvtest.
 //
-// Errors: fsapi.Closed after Close; fsapi.IO, NoSpace while the log cannot be
-// written, see below; Busy where a directory is open elsewhere; fsapi.Fenced
-// where another writer took over; fsapi.Interrupted where ctx ended before
-// commit.
+// Methods return fsapi.Closed after Close, fsapi.IO or fsapi.NoSpace while the log cannot be written, fsapi.Busy if the directory
+// is open elsewhere, fsapi.Fenced if another writer took over, and fsapi.Interrupted if ctx ended before the commit.
 //
-// Where the log fails, every Update is refused at once with the cause, and so is
-// a Sync that would have to write; views go on, and show what they showed. The
-// engine then tries to begin the log anew, after growing pauses, for as long as
-// the cause lasts. Before it takes an Update again, everything that was
-// committed is durable: nothing that was visible is taken back, unless the
-// process ends before. Only fsapi.Fenced is for good.
+// After a log failure, Update and any Sync that would have to write fail immediately with the cause. Reads are unaffected. The
+// engine keeps trying to start a new log, with backoff, and makes every committed batch durable before it accepts Updates again. A
+// visible batch is therefore lost only if the process exits first. Only fsapi.Fenced is permanent.
 type Engine interface {
 	// View runs fn on one consistent snapshot. fn must not keep r.
 	View(ctx context.Context, fn func(r Reader) error) error
-	// Update runs fn, which reads a snapshot and buffers writes, and commits
-	// them as one batch if nothing fn read with Get or Scan was changed since;
-	// otherwise fn runs again after a jittered pause, so it must have no
-	// effect but through tx. An error of fn aborts. When Update returns, the
-	// batch is visible to every later View and Update and has its place in the
-	// log, but it is durable only after Sync (or with opts.Sync). The result
-	// is the batch's sequence number, or 0 where fn wrote nothing. An error
-	// says that nothing was committed, but beside a sequence number that the
-	// batch was, and is not durable yet.
+	// Update runs fn on a snapshot and commits its buffered writes as one batch. If anything that fn read with Get or Scan has
+	// changed, fn runs again, so it must have no side effects outside tx. An error from fn aborts the transaction.
+	//
+	// On return, the batch is ordered in the log and visible to every later View and Update, but durable only after
+	// Sync or with opts.Sync. Update returns the batch's Seq, or 0 if fn wrote nothing. An error with Seq 0 means that
+	// nothing was committed; an error with another Seq means that the batch is committed but not yet durable.
 	Update(ctx context.Context, opts UpdateOptions, fn func(tx Tx) error) (Seq, error)
 	// Sync returns when every batch committed before the call is durable.
 	// Concurrent callers share one flush of the log.
@@ -69,9 +55,8 @@ type Engine interface {
 	// DurableSeq of the newest durable one.
 	LastSeq() Seq
 	DurableSeq() Seq
-	// Tail follows committed batches from `from` (inclusive), in order,
-	// without gaps. fsapi.NotExist says that `from` is no longer (or not yet
-	// by more than one) retained: take a snapshot and follow from there.
+	// Tail streams committed batches in order and without gaps, starting with from. It returns fsapi.NotExist if from
+	// has been trimmed or exceeds LastSeq+1: take a snapshot and follow from there.
 	Tail(from Seq) (Tail, error)
 	// Snapshot pins a consistent view together with the sequence number of
 	// the last batch in it, until closed. For checkpoints and long scans.
@@ -79,20 +64,19 @@ type Engine interface {
 	// Scrub reads all files of the engine and verifies their checksums. fsapi.Corrupt
 	// names the first damaged one. An engine without files of its own returns nil.
 	Scrub(ctx context.Context) error
-	// Repair replaces the engine's files with a copy and the retained batches after
-	// it. Nothing changes for readers and writers, except that commits wait during the
-	// last step. It needs disk space for a second set of files. One call at a time.
-	// fsapi.Stale: the copy is too old or of another history, so that a batch would be
-	// lost. fsapi.NotSupported: not with this engine.
+	// Repair rebuilds the engine's files from a copy plus the retained batches after it. Readers and writers continue,
+	// except that commits wait during the last step. It needs disk space for a second set of files, and calls must not
+	// overlap. It returns fsapi.Stale if the copy is too old or belongs to another history, and fsapi.NotSupported if
+	// the engine cannot be repaired online.
 	Repair(ctx context.Context, from Source) error
-	// Stats are for people and metrics.
+	// Stats returns values for status output and metrics.
 	Stats() Stats
 	// Close makes everything durable and ends the engine.
 	Close() error
 }
 
-// Stamper is an Engine that may know the stamp of a batch that Tail does not begin with
-// any more: of the one before those that are retained.
+// Stamper is an Engine that can look up the stamp of a retained batch, and possibly of the batch just before the oldest
+// one that Tail can return.
 type Stamper interface {
 	StampOf(seq Seq) (stamp clock.Stamp, known bool)
 }
@@ -100,7 +84,7 @@ type Stamper interface {
 // Seq numbers batches from 1 without gaps.
 type Seq uint64
 
-// UpdateOptions of one Update.
+// UpdateOptions configures one Update.
 type UpdateOptions struct {
 	// Sync makes the batch durable before Update returns.
 	Sync bool
@@ -109,37 +93,34 @@ type UpdateOptions struct {
 // Reader reads one snapshot. Returned slices are valid until the function that
 // got the Reader returns, and must not be changed. Not for concurrent use.
 type Reader interface {
-	// Get is the value of a key, or ok false.
+	// Get returns the value of key. ok is false if the key does not exist.
 	Get(key []byte) (value []byte, ok bool, err error)
 	// Scan calls fn for keys in [from, to) in ascending order until fn
 	// returns false. A nil to is the end. The slices are valid during the
 	// call of fn only. fn may Get but not write.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool, err error)) error
-	// Counter is the value of a counter kept with Tx.Add: 0 where none is.
+	// Counter returns the value of a counter maintained with Tx.Add, or 0 if it does not exist.
 	Counter(key []byte) (int64, error)
 }
 
-// Tx is a Reader that sees its own writes. Reads take part in conflict
-// detection: a key, or a range as far as it was scanned.
+// Tx is a Reader that sees its own writes. Each key that it reads, and the scanned part of each range, is checked for
+// conflicts.
 type Tx interface {
 	Reader
 	// Put sets a key. key and value are copied.
 	Put(key, value []byte)
 	// Delete removes a key, or a counter, present or not.
 	Delete(key []byte)
-	// Add adds delta to a counter, blindly: it never conflicts with other
-	// Adds. A counter and a plain key must not share a key. A counter of 0
-	// does not exist for Get and Scan; Scan shows others as DecodeCounter
-	// reads them. An engine may keep the key of one that came to 0: Delete
-	// what is no longer needed.
+	// Add adds delta to a counter without reading it, so Adds never conflict with each other. A key must not be used
+	// both as a counter and with Put. Get and Scan treat a zero counter as absent, and return others in the encoding of
+	// DecodeCounter. An engine may still store a zero counter, so Delete counters that are no longer needed.
 	Add(key []byte, delta int64)
 	// Peek and PeekCounter read without taking part in conflict detection.
 	Peek(key []byte) (value []byte, ok bool, err error)
 	PeekCounter(key []byte) (int64, error)
-	// Unwritten reports whether a key certainly has not been written since a
-	// batch, so that who knows what it held then need not read it. It counts as
-	// read then. Where it is false, and that may be without a reason, read the
-	// key. It is false for a batch from before the engine was opened.
+	// Unwritten reports whether key is certainly unchanged since the given batch, so that the caller can use a cached
+	// value. If so, it adds key to the read set. It may return false spuriously, and always does for a batch from
+	// before the engine was opened; the caller must then read the key.
 	Unwritten(key []byte, since Seq) bool
 	// PeekScan is Scan without conflict detection.
 	PeekScan(from, to []byte, fn func(key, value []byte) (more bool, err error)) error
@@ -187,12 +168,11 @@ type Batch struct {
 	Ops   []Op
 }
 
-// Stats of an engine. Bytes on disk, in the log, and of tail held in memory.
+// Stats describes an engine. The sizes are those of its files, its log and its in-memory history.
 type Stats struct {
 	DiskBytes, LogBytes, TailBytes int64
 	Commits, Conflicts, Syncs      int64
-	// LogFailures counts how often the log failed, and Failure is why Updates
-	// are refused now; nil: they are not.
+	// LogFailures counts log failures. Failure is the error with which Updates currently fail, or nil.
 	LogFailures int64
 	Failure     error
 	// Damage names a file that a read or a scrub found damaged: some keys cannot be

@@ -3,19 +3,19 @@ package kv
 // GroupLen is how many leading bytes the keys of one group share. A shorter key is in no group.
 const GroupLen = 13
 
-// Mark is a point in the history of one engine. The zero Mark is none.
+// Mark identifies a point in one engine's history. The zero Mark is invalid.
 type Mark struct {
 	e   *engine
 	seq Seq
 }
 
-// Marker is a Reader with which what was read may be kept for later views. Only the views of
-// the engine that commits have marks: those of a Follower and of an Update have none.
+// Marker is a Reader whose results can be cached and revalidated in later views. Only a View of a writable engine
+// provides marks; a Follower or an Update does not.
 type Marker interface {
-	// Mark is to be kept with what is read from this view. False: there is none.
+	// Mark returns the mark to cache alongside values read from this view, or false if it has none.
 	Mark() (Mark, bool)
-	// Unchanged reports whether this view certainly shows the same of a group of keys as the view that
-	// gave a mark. key is any key of the group. False may be without a reason.
+	// Unchanged reports whether key's group certainly has the same content in this view as in the view that returned
+	// since. It may return false spuriously.
 	Unchanged(key []byte, since Mark) bool
 }
 
@@ -23,15 +23,15 @@ var _ Marker = (*view)(nil)
 
 // Mark implements Marker.
 func (v *view) Mark() (Mark, bool) {
-	if !v.marks || v.open() != nil { // a read reports the error
+	if !v.hasMarks || v.open() != nil { // a read reports the error
 		return Mark{}, false
 	}
-	return Mark{v.e, v.held}, true
+	return Mark{v.e, v.minSeq}, true
 }
 
-// Unchanged implements Marker. Both views are pinned by now, and a batch stamps its groups before
-// it can be in a view. So if neither lacks the batches up to the mark, the stamp covers all that differs.
+// Unchanged implements Marker. Both snapshots are open by now and contain all batches up to since. A batch updates its
+// groups' versions before it becomes visible, so the version covers every difference between them.
 func (v *view) Unchanged(key []byte, since Mark) bool {
 	now, ok := v.Mark()
-	return ok && since.e == now.e && since.seq <= now.seq && len(key) >= GroupLen && v.e.stamps.group(key).Load() <= uint64(since.seq)
+	return ok && since.e == now.e && since.seq <= now.seq && len(key) >= GroupLen && v.e.versions.groupSlot(key).Load() <= uint64(since.seq)
 }

@@ -11,46 +11,46 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Pauses between attempts to begin a log anew. The first attempt comes at once:
-// an error may have been a single one.
+// Backoff between attempts to recover the log. The first attempt is immediate, because the error may be transient.
 const (
-	firstPause = 100 * time.Millisecond
-	lastPause  = 10 * time.Second
+	minRecoveryBackoff = 100 * time.Millisecond
+	maxRecoveryBackoff = 10 * time.Second
 )
 
-// recovery is what an engine knows of its log's failure.
-type recovery struct {
-	cause    atomic.Pointer[error] // why Updates are refused; nil: they are not
-	failures atomic.Int64          // times the log failed
+// logRecovery tracks a log failure and the goroutine that recovers from it. The engine rejects writes from the failure
+// until every committed batch is durable in a new log.
+type logRecovery struct {
+	cause    atomic.Pointer[error] // the error with which Updates fail, or nil
+	failures atomic.Int64
 
-	stop    chan struct{}  // closed when the engine ends
-	running sync.WaitGroup // the goroutine that tries
+	stop    chan struct{}  // closed by shutDown
+	running sync.WaitGroup // the recovery goroutine
 
-	mu    sync.Mutex
-	ended bool // none is started any more; guarded by mu
+	mu      sync.Mutex
+	stopped bool // guarded by mu
 }
 
-func newRecovery() recovery { return recovery{stop: make(chan struct{})} }
+func newRecovery() logRecovery { return logRecovery{stop: make(chan struct{})} }
 
-// start runs try in a goroutine, unless the engine ends.
-func (r *recovery) start(try func()) {
+// start runs try in a goroutine, unless shutDown has been called.
+func (r *logRecovery) start(try func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.ended {
+	if !r.stopped {
 		r.running.Go(try)
 	}
 }
 
-// end lets no further attempt begin and waits for a running one.
-func (r *recovery) end() {
+// shutDown prevents further attempts and waits for a running one.
+func (r *logRecovery) shutDown() {
 	r.mu.Lock()
-	r.ended = true
+	r.stopped = true
 	r.mu.Unlock()
 	close(r.stop)
 	r.running.Wait()
 }
 
-// failure is why the engine refuses to write, or nil.
+// failure returns the error with which writes currently fail, or nil.
 func (e *engine) failure() error {
 	if p := e.recovery.cause.Load(); p != nil {
 		return *p
@@ -58,26 +58,25 @@ func (e *engine) failure() error {
 	return nil
 }
 
-// fail closes the engine for writing until its log is begun anew, and returns
-// what it tells everyone. REQUIRES e.commit or e.flushing.
-func (e *engine) fail(err error) error {
+// failWrites rejects writes until the log is recovered, starts the recovery if possible, and returns the error for
+// callers. REQUIRES e.commitMu or e.syncMu.
+func (e *engine) failWrites(err error) error {
 	err = fsapi.Wrap(cmp.Or(fsapi.KindOf(err), fsapi.IO), err, "kv: the log cannot be written")
 	if !e.recovery.cause.CompareAndSwap(nil, &err) {
 		return e.failure()
 	}
 	e.recovery.failures.Add(1)
-	if _, ok := e.store.(Recoverer); ok && !final(err) {
-		e.recovery.start(e.keepRecovering)
+	if _, ok := e.store.(Recoverer); ok && !isPermanent(err) {
+		e.recovery.start(e.retryRecovery)
 	}
 	return err
 }
 
-// final says that nothing is to be done about an error here.
-func final(err error) bool { return fsapi.KindOf(err) == fsapi.Fenced }
+func isPermanent(err error) bool { return fsapi.KindOf(err) == fsapi.Fenced }
 
-// keepRecovering tries until it succeeds, or until the engine ends.
-func (e *engine) keepRecovering() {
-	for pause := firstPause; !e.recoverLog() && !final(e.failure()); pause = min(2*pause, lastPause) {
+// retryRecovery calls recoverLog until it succeeds, or the engine is fenced or closed.
+func (e *engine) retryRecovery() {
+	for pause := minRecoveryBackoff; !e.recoverLog() && !isPermanent(e.failure()); pause = min(2*pause, maxRecoveryBackoff) {
 		select {
 		case <-e.clock.After(pause):
 		case <-e.recovery.stop:
@@ -86,33 +85,32 @@ func (e *engine) keepRecovering() {
 	}
 }
 
-// recoverLog is one attempt to begin the log anew, with everything committed in
-// it. Nobody commits or flushes meanwhile.
+// recoverLog tries once to start a new log with every committed batch, and reports success. It blocks commits and syncs.
 func (e *engine) recoverLog() bool {
 	store, ok := e.store.(Recoverer)
 	if !ok {
 		return false
 	}
-	e.commit.Lock()
-	defer e.commit.Unlock()
-	e.flushing.Lock()
-	defer e.flushing.Unlock()
-	if final(e.failure()) {
+	e.commitMu.Lock()
+	defer e.commitMu.Unlock()
+	e.syncMu.Lock()
+	defer e.syncMu.Unlock()
+	if isPermanent(e.failure()) {
 		return false
 	}
-	if err := store.Recover(e.missing); err != nil {
+	if err := store.Recover(e.commitsAfter); err != nil {
 		err = fsapi.Wrap(cmp.Or(fsapi.KindOf(err), fsapi.IO), err, "kv: the log cannot be restarted")
 		e.recovery.cause.Store(&err)
 		return false
 	}
 	e.syncs.Add(1)
-	e.history.settled(e.history.head.Load())
+	e.history.markDurable(e.history.head.Load())
 	e.recovery.cause.Store(nil)
 	return true
 }
 
-// missing walks the batches after one, up to the newest.
-func (e *engine) missing(after Seq) iter.Seq2[Commit, error] {
+// commitsAfter iterates over the history from batch after+1 to the newest.
+func (e *engine) commitsAfter(after Seq) iter.Seq2[Commit, error] {
 	return func(yield func(Commit, error) bool) {
 		cur, err := e.history.seek(after + 1)
 		if err != nil {
@@ -120,10 +118,10 @@ func (e *engine) missing(after Seq) iter.Seq2[Commit, error] {
 			return
 		}
 		for {
-			next, ops, ok := cur.after()
+			next, ops, ok := cur.successor()
 			switch {
 			case !ok:
-				yield(Commit{}, errBehind(cur.Seq+1))
+				yield(Commit{}, errTrimmed(cur.Seq+1))
 				return
 			case next == nil:
 				return

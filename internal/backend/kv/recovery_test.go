@@ -158,10 +158,10 @@ func TestRecoveryPauses(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		time.Sleep(time.Hour)
-		if a := set(nil); len(a) < 300 || len(a) > 400 || a[0] != 0 || a[1] != firstPause || a[2] != 3*firstPause {
+		if a := set(nil); len(a) < 300 || len(a) > 400 || a[0] != 0 || a[1] != minRecoveryBackoff || a[2] != 3*minRecoveryBackoff {
 			t.Errorf("%d attempts in an hour: %v", len(a), a)
 		}
-		time.Sleep(lastPause)
+		time.Sleep(maxRecoveryBackoff)
 		synctest.Wait()
 		if seq, err := put(e, true); err != nil || e.DurableSeq() != seq {
 			t.Errorf("batch %d: %v", seq, err)

@@ -9,32 +9,30 @@ import (
 
 // Scrubber is a Store that can verify its files.
 type Scrubber interface {
-	// Scrub is Engine.Scrub. Concurrent.
+	// Scrub implements Engine.Scrub. It is safe for concurrent use.
 	Scrub(ctx context.Context) error
 }
 
 // Replacer is a Store whose files can be replaced while it is open.
 type Replacer interface {
-	// Stage begins an empty replacement. One at a time; concurrent with all other calls.
+	// Stage creates an empty Replacement. Only one may exist at a time. Stage may run concurrently with any other call.
 	Stage() (Replacement, error)
 }
 
-// Replacement is a store that is filled beside the one that it will replace. Not for
-// concurrent use.
+// Replacement is a new set of files that is built while the store stays in use. It is not safe for concurrent use.
 type Replacement interface {
-	// Apply is Store.Admit and Store.Apply, but several commits may have one number.
+	// Apply combines Store.Admit and Store.Apply. Several commits may share a Seq.
 	Apply(ctx context.Context, c Commit) error
-	// Install makes all that was applied durable, and the content of the store. Open
-	// readers stay valid. No call of the store but NewReader, Admit, Stats and Scrub is
-	// under way. After an error the store holds what it held, but Apply may fail (see
-	// Recoverer).
+	// Install makes the replacement durable and switches the store to it. Open readers stay valid. Only the store's
+	// NewReader, Admit, Stats and Scrub may run concurrently. After an error the store's content is unchanged, but
+	// Apply may fail (see Recoverer).
 	Install() error
 	// Close removes the replacement unless it was installed.
 	Close() error
 }
 
-// Source reads a copy of an engine: a checkpoint, as batches that all have its number and
-// stamp, then the batches after it, without gaps. A batch is valid during the call of apply.
+// Source streams a backup of an engine to apply: first a checkpoint, as batches that all carry its Seq and Stamp, then
+// the consecutive batches after it. Each batch is valid only during the call of apply.
 type Source func(ctx context.Context, apply func(Batch) error) error
 
 // Scrub implements Engine.
@@ -77,22 +75,22 @@ func (e *engine) Repair(ctx context.Context, from Source) (err error) {
 	if err != nil {
 		return err
 	}
-	return e.install(ctx, r, end)
+	return e.catchUpAndInstall(ctx, r, end)
 }
 
-// install brings a replacement that ends at a position up to the newest batch, and installs
-// it. Nobody commits or flushes meanwhile.
-func (e *engine) install(ctx context.Context, r Replacement, end Position) error {
-	e.commit.Lock()
-	defer e.commit.Unlock()
-	e.flushing.Lock()
-	defer e.flushing.Unlock()
+// catchUpAndInstall applies the batches after end to r and installs it. It blocks commits and syncs, so no committed
+// batch is lost.
+func (e *engine) catchUpAndInstall(ctx context.Context, r Replacement, end Position) error {
+	e.commitMu.Lock()
+	defer e.commitMu.Unlock()
+	e.syncMu.Lock()
+	defer e.syncMu.Unlock()
 	head := e.history.head.Load()
-	// Equal stamps prove that the copy is of this history, and not of a clone's.
+	// Equal stamps prove that the copy belongs to this history and not to a clone's.
 	if stamp, known := e.history.stampOf(end.Seq); !known || stamp != end.Stamp {
 		return fsapi.Errorf(fsapi.Stale, "kv: the copy ends at batch %d, from which the log does not lead to batch %d", end.Seq, head.Seq)
 	}
-	for c, err := range e.missing(end.Seq) {
+	for c, err := range e.commitsAfter(end.Seq) {
 		if err == nil {
 			err = r.Apply(ctx, c)
 		}
@@ -103,6 +101,6 @@ func (e *engine) install(ctx context.Context, r Replacement, end Position) error
 	if err := r.Install(); err != nil {
 		return err
 	}
-	e.history.settled(head)
+	e.history.markDurable(head)
 	return nil
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// snapshot is a view with a name: the position its own state key tells.
+// snapshot implements Snapshot. It reads its Position from StateKey in the view itself, so the two always match.
+// Engine.Close waits until it is closed.
 type snapshot struct {
 	view
 	Position
@@ -21,14 +22,14 @@ func (e *engine) Snapshot() (Snapshot, error) {
 		return nil, err
 	}
 	s := &snapshot{view: view{e: e}}
-	if err := s.pin(); err != nil {
+	if err := s.loadPosition(); err != nil {
 		_ = s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-func (s *snapshot) pin() error {
+func (s *snapshot) loadPosition() error {
 	if err := s.open(); err != nil {
 		return err
 	}

@@ -13,30 +13,25 @@ import (
 // is 1 to MaxKey bytes and does not start with it; Scan never shows such keys.
 const Reserved = 0xff
 
-// Bounds of what one transaction may write, in bytes.
+// Size limits of a key, a value and a transaction, in bytes.
 const (
 	MaxKey   = 16 << 10
 	MaxValue = 32 << 20
 	MaxBatch = 64 << 20
 )
 
-// Store is what an engine adds to the transaction layer: a place where batches
-// are applied in order and read back. NewEngine makes an Engine of it. A Store
-// knows nothing of transactions, conflicts or subscribers.
+// Store is the storage backend below the transaction layer: it applies batches in order and provides snapshots.
+// NewEngine turns it into an Engine. A Store knows nothing of transactions, conflicts or tails.
 type Store interface {
-	// NewReader pins a consistent view: it holds every batch whose Apply
-	// returned before the call, and of any other batch all or nothing.
-	// Concurrent.
+	// NewReader opens a snapshot. It contains every batch whose Apply returned before the call, and never part of a
+	// batch. It is safe for concurrent use.
 	NewReader() (StoreReader, error)
-	// Apply appends one batch to the log and makes it visible to every later
-	// NewReader. The engine calls it for one batch at a time, in Seq order;
-	// it should not wait for a disk. After an error nothing of the batch is
-	// or becomes visible, also not in what is opened later, and the engine
-	// does not call Apply again unless the store recovers (see Recoverer).
-	// c.Ops may be kept but not changed.
+	// Apply appends one batch to the log and makes it visible to every later NewReader. The engine calls it serially, in Seq order;
+	// it should not wait for a disk. After an error, no part of the batch may ever become visible, even after a restart, and the
+	// engine calls Apply again only after Recover. Apply may retain c.Ops but must not modify it.
 	Apply(c Commit) error
-	// Admit waits while the store is too far behind to take more writes.
-	// Called before Apply without any lock. Concurrent.
+	// Admit applies backpressure: it blocks while the store cannot accept more writes. The engine calls it before
+	// Apply, concurrently and without locks.
 	Admit(ctx context.Context) error
 	// Sync returns when every batch whose Apply returned before the call is
 	// durable. One call at a time, or Config.Syncs, concurrent with Apply. After an error the
@@ -49,59 +44,52 @@ type Store interface {
 	Close() error
 }
 
-// Recoverer is a Store that can go on after its log failed. An engine of one
-// that is not stays closed for writing.
+// Recoverer is a Store that can resume after a log failure. With any other Store, the engine rejects writes permanently.
 type Recoverer interface {
-	// Recover makes the store fit for Apply and Sync again, after one of them
-	// failed. When it returns nil the store holds every batch up to the newest,
-	// all of them durable. What a log that failed seems to hold proves nothing:
-	// a flush that failed may have dropped what it was to write, and the next
-	// one say that all is well (Rebello et al., "Can Applications Recover from
-	// fsync Failures?", 2020). So what the old log holds and what it lacks is
-	// written anew, elsewhere.
+	// Recover restores the store after Apply or Sync failed. On success, every committed batch is durable. The failed
+	// log must not be trusted: a failed fsync may drop dirty pages, and the next one may report success (Rebello et
+	// al., "Can Applications Recover from fsync Failures?", 2020). So Recover rewrites both the old log's content and
+	// the batches that it lacks to new files.
 	//
-	// missing walks the batches that follow one, in order, up to the newest.
-	// Readers that are open stay valid, and new ones see what they saw before.
-	// After an error the store is as before the call, but may have kept more
-	// of the batches; Recover is then called again. No other call but
-	// NewReader, Admit and Stats is under way.
+	// missing iterates over the committed batches after a given one. Open readers stay valid, and new readers see the
+	// same content as before. After an error the store is unchanged, except that it may have persisted more batches,
+	// and the engine retries. Only NewReader, Admit and Stats may run concurrently.
 	Recover(missing func(after Seq) iter.Seq2[Commit, error]) error
 }
 
 // StoreReader reads one view of a Store. Not for concurrent use, except that
 // the function given to Scan may call Get and Scan.
 type StoreReader interface {
-	// Get is the value of a key, valid until the next call of Get or Close.
-	// A counter's value is as AppendCounter writes it.
+	// Get returns the value of key, which is valid until the next Get or Close. Counters are encoded as by AppendCounter.
 	Get(key []byte) (value []byte, ok bool, err error)
-	// Scan is Reader.Scan. to is never nil.
+	// Scan behaves like Reader.Scan, but to is never nil.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool, err error)) error
 	Close() error
 }
 
-// Commit is one batch on its way into a Store. Ops are encoded as in a batch
-// (see AppendBatch); OpReader walks them. The last of them writes StateKey.
+// Commit is a batch in the form that a Store applies. Ops holds the encoded operations (see AppendBatch and OpReader).
+// The last one writes StateKey.
 type Commit struct {
 	Seq   Seq
 	Stamp clock.Stamp
 	Ops   []byte
 }
 
-// Position is how far a log has come: the newest batch and its stamp.
+// Position identifies a batch in the log.
 type Position struct {
 	Seq   Seq
 	Stamp clock.Stamp
 }
 
-// StateKey is the reserved key that every batch sets to its own Position, so
-// that a store that holds a prefix of the log also knows which.
+// StateKey returns the reserved key that every batch sets to its own Position. A store thus records which prefix of the
+// log it contains.
 func StateKey() []byte { return []byte(stateKey) }
 
 const (
 	stateKey  = "\xffseq"
 	stateSize = 16
-	// stateOp is the size of the encoded operation that writes the state.
-	stateOp = 1 + 1 + len(stateKey) + 1 + stateSize
+	// stateOpSize is the size of the encoded operation that writes the state.
+	stateOpSize = 1 + 1 + len(stateKey) + 1 + stateSize
 )
 
 // AppendPosition appends the value of StateKey.
@@ -118,13 +106,12 @@ func DecodePosition(v []byte) (Position, error) {
 	return Position{Seq: Seq(binary.BigEndian.Uint64(v)), Stamp: clock.Stamp(binary.BigEndian.Uint64(v[8:]))}, nil
 }
 
-// AppendCounter writes a counter as stores keep it and as Scan shows it: eight
-// bytes, little-endian two's complement.
+// AppendCounter appends the encoding of a counter that stores and Scan use: eight bytes, little-endian two's complement.
 func AppendCounter(dst []byte, n int64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(n))
 }
 
-// DecodeCounter reads a counter shown by Scan. A value that is no counter is 0.
+// DecodeCounter decodes a counter returned by Scan. It returns 0 unless v has eight bytes.
 func DecodeCounter(v []byte) int64 {
 	if len(v) != 8 {
 		return 0

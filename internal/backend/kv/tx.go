@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// arena hands out copies that stay where they are until reset.
+// arena allocates copies of small values in chunks. They stay valid until the view is closed.
 type arena struct{ cur []byte }
 
 const arenaChunk = 4 << 10
@@ -27,13 +27,13 @@ func (a *arena) copy(b []byte) []byte {
 	return a.cur[n:len(a.cur):len(a.cur)]
 }
 
-// view is a Reader over one view of the store, opened when first read.
+// view implements Reader over a store snapshot, which it opens on the first read.
 type view struct {
-	e     *engine
-	r     StoreReader
-	held  Seq  // r certainly holds the batches up to it
-	marks bool // see Marker
-	arena arena
+	e        *engine
+	r        StoreReader
+	minSeq   Seq  // r contains at least the batches up to this one
+	hasMarks bool // see Marker
+	arena    arena
 }
 
 var _ Reader = (*view)(nil)
@@ -42,7 +42,7 @@ func (v *view) open() error {
 	if v.r != nil {
 		return nil
 	}
-	v.held = v.e.LastSeq()
+	v.minSeq = v.e.LastSeq()
 	r, err := v.e.store.NewReader()
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (v *view) open() error {
 	return nil
 }
 
-// close gives the store's view back and forgets what was handed out.
+// close releases the snapshot and invalidates all returned values.
 func (v *view) close() error {
 	v.arena.cur = v.arena.cur[:0]
 	if v.r == nil {
@@ -62,9 +62,9 @@ func (v *view) close() error {
 	return r.Close()
 }
 
-func (v *view) raw(key []byte) ([]byte, bool, error) {
+func (v *view) getNoCopy(key []byte) ([]byte, bool, error) {
 	if !validKey(key) {
-		return nil, false, errKey(key)
+		return nil, false, errInvalidKey(key)
 	}
 	if err := v.open(); err != nil {
 		return nil, false, err
@@ -74,7 +74,7 @@ func (v *view) raw(key []byte) ([]byte, bool, error) {
 
 // Get implements Reader.
 func (v *view) Get(key []byte) ([]byte, bool, error) {
-	val, ok, err := v.raw(key)
+	val, ok, err := v.getNoCopy(key)
 	if err != nil || !ok {
 		return nil, false, err
 	}
@@ -83,7 +83,7 @@ func (v *view) Get(key []byte) ([]byte, bool, error) {
 
 // Counter implements Reader.
 func (v *view) Counter(key []byte) (int64, error) {
-	val, ok, err := v.raw(key)
+	val, ok, err := v.getNoCopy(key)
 	if err != nil || !ok {
 		return 0, err
 	}
@@ -92,7 +92,7 @@ func (v *view) Counter(key []byte) (int64, error) {
 
 // Scan implements Reader.
 func (v *view) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) error {
-	from, to = clamp(from, to)
+	from, to = clampRange(from, to)
 	if bytes.Compare(from, to) >= 0 {
 		return nil
 	}
@@ -102,8 +102,8 @@ func (v *view) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) e
 	return v.r.Scan(from, to, fn)
 }
 
-// clamp keeps a range below the reserved keys.
-func clamp(from, to []byte) (lo, hi []byte) {
+// clampRange excludes the reserved keys from a range.
+func clampRange(from, to []byte) (lo, hi []byte) {
 	end := []byte{Reserved}
 	if to == nil || bytes.Compare(to, end) > 0 {
 		to = end
@@ -111,14 +111,14 @@ func clamp(from, to []byte) (lo, hi []byte) {
 	return from, to
 }
 
-// tx is a transaction: a view, what it read, what it writes.
+// tx implements Tx. It overlays buffered writes on a snapshot, and records its reads for validation at commit.
 type tx struct {
 	view
-	base     *entry // the newest batch that is certainly in the view
-	reads    reads
-	writes   writes
-	scanning int  // Scans that are running now
-	torn     bool // the view is newer than what was relied on before it was pinned
+	base      *historyEntry // the read set is validated against the batches after this one
+	reads     readSet
+	writes    writeSet
+	scanning  int  // Scans in progress
+	staleRead bool // a key accepted by Unwritten may have changed before the snapshot was opened
 }
 
 var _ Tx = (*tx)(nil)
@@ -127,44 +127,44 @@ func (t *tx) reset() {
 	t.base = nil
 	t.reads.reset()
 	t.writes.reset()
-	t.scanning, t.torn = 0, false
+	t.scanning, t.staleRead = 0, false
 }
 
-// errTorn ends an attempt that would read a view newer than what it knows.
-var errTorn = errors.New("kv: the view is newer than what the transaction relies on")
+// errStaleRead aborts an attempt whose cached values may not match its snapshot. Update retries it.
+var errStaleRead = errors.New("kv: a cached value changed before the snapshot was opened")
 
-// begin notes what the view certainly holds, before anything is read. The view may
-// hold more than base, which validation then takes for a conflict.
-func (t *tx) begin() {
+// setBase records the newest batch before the first read. The snapshot may contain later batches, which at worst causes
+// a spurious conflict.
+func (t *tx) setBase() {
 	if t.base == nil {
 		t.base = t.e.history.head.Load()
 	}
 }
 
-// open pins the view. Keys that were relied on before must hold in it what they
-// held at base: keys are marked before a batch can be in a view.
+// open opens the snapshot and checks that the keys accepted by Unwritten are still unchanged since base. The check is
+// sound because a batch updates the version table before it becomes visible.
 func (t *tx) open() error {
 	if t.r == nil {
-		t.begin()
+		t.setBase()
 		if err := t.view.open(); err != nil {
 			return err
 		}
-		t.torn = t.reads.suspects(t.e.stamps, t.base.Seq) > 0
+		t.staleRead = t.reads.partitionSuspects(t.e.versions, t.base.Seq) > 0
 	}
-	if t.torn {
-		return errTorn
+	if t.staleRead {
+		return errStaleRead
 	}
 	return nil
 }
 
 // Unwritten implements Tx.
 func (t *tx) Unwritten(key []byte, since Seq) bool {
-	hash := t.e.stamps.hash(key)
+	hash := t.e.versions.hash(key)
 	if t.writes.find(hash, key) != nil {
 		return false
 	}
-	t.begin() // before the mark is looked at
-	if since <= t.e.opened || since > t.base.Seq || t.e.stamps.slot(hash).Load() > uint64(since) {
+	t.setBase() // must precede the version check
+	if since <= t.e.openSeq || since > t.base.Seq || t.e.versions.slot(hash).Load() > uint64(since) {
 		return false
 	}
 	t.reads.addKey(hash)
@@ -184,7 +184,7 @@ func (t *tx) Counter(key []byte) (int64, error) { return t.counter(key, true) }
 func (t *tx) PeekCounter(key []byte) (int64, error) { return t.counter(key, false) }
 
 func (t *tx) get(key []byte, track bool) ([]byte, bool, error) {
-	hash := t.e.stamps.hash(key)
+	hash := t.e.versions.hash(key)
 	if w := t.writes.find(hash, key); w != nil {
 		switch w.kind {
 		case OpPut:
@@ -209,7 +209,7 @@ func (t *tx) get(key []byte, track bool) ([]byte, bool, error) {
 }
 
 func (t *tx) counter(key []byte, track bool) (int64, error) {
-	hash := t.e.stamps.hash(key)
+	hash := t.e.versions.hash(key)
 	var own int64
 	if w := t.writes.find(hash, key); w != nil {
 		switch {
@@ -217,7 +217,7 @@ func (t *tx) counter(key []byte, track bool) (int64, error) {
 			return DecodeCounter(w.val.of(t.writes.enc)), nil
 		case w.kind == OpDelete:
 			return 0, nil
-		case w.absolute:
+		case w.afterDelete:
 			return t.writes.delta(w), nil
 		}
 		own = t.writes.delta(w)
@@ -234,11 +234,11 @@ func (t *tx) counter(key []byte, track bool) (int64, error) {
 
 // Scan implements Reader.
 func (t *tx) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) error {
-	from, to = clamp(from, to)
+	from, to = clampRange(from, to)
 	if bytes.Compare(from, to) >= 0 {
 		return nil
 	}
-	last, done, err := t.scan(from, to, fn)
+	last, done, err := t.scanMerged(from, to, fn)
 	switch {
 	case done:
 		t.reads.addRange(from, to, false)
@@ -250,89 +250,89 @@ func (t *tx) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) err
 
 // PeekScan implements Tx.
 func (t *tx) PeekScan(from, to []byte, fn func(key, value []byte) (bool, error)) error {
-	from, to = clamp(from, to)
+	from, to = clampRange(from, to)
 	if bytes.Compare(from, to) >= 0 {
 		return nil
 	}
-	_, _, err := t.scan(from, to, fn)
+	_, _, err := t.scanMerged(from, to, fn)
 	return err
 }
 
-// scan merges the view and the transaction's own writes. It says whether it
-// came to the end and, where it did not, the last key it showed.
-func (t *tx) scan(from, to []byte, fn func(key, value []byte) (bool, error)) (last []byte, done bool, err error) {
+// scanMerged scans the snapshot overlaid with the buffered writes. done reports that it reached the end of the range;
+// otherwise last is the key at which fn stopped.
+func (t *tx) scanMerged(from, to []byte, fn func(key, value []byte) (bool, error)) (last []byte, done bool, err error) {
 	if err := t.open(); err != nil {
 		return nil, false, err
 	}
 	t.scanning++
 	defer func() { t.scanning-- }()
-	m := merge{w: &t.writes, own: t.writes.window(from, to), fn: fn}
-	err = t.r.Scan(from, to, m.stored)
+	m := scanMerger{w: &t.writes, buffered: t.writes.sortedRange(from, to), fn: fn}
+	err = t.r.Scan(from, to, m.emitStored)
 	if err == nil && !m.stopped {
-		err = m.ownBelow(nil)
+		err = m.emitBufferedBefore(nil)
 	}
 	return m.last, err == nil && !m.stopped, err
 }
 
-// merge shows stored keys and a transaction's own writes in one order.
-type merge struct {
-	w       *writes
-	own     []int32 // not yet shown
-	fn      func(key, value []byte) (bool, error)
-	last    []byte // the key that fn stopped or failed at
-	stopped bool
+// scanMerger merges stored keys and buffered writes in key order.
+type scanMerger struct {
+	w        *writeSet
+	buffered []int32 // sorted indexes into w.keys that remain to be emitted
+	fn       func(key, value []byte) (bool, error)
+	last     []byte // the key that fn stopped or failed at
+	stopped  bool
 }
 
-// stored takes one key from the store.
-func (m *merge) stored(key, value []byte) (bool, error) {
-	if err := m.ownBelow(key); err != nil || m.stopped {
+// emitStored emits the buffered writes before a stored key, then the key or the write that overrides it.
+func (m *scanMerger) emitStored(key, value []byte) (bool, error) {
+	if err := m.emitBufferedBefore(key); err != nil || m.stopped {
 		return false, err
 	}
-	if len(m.own) > 0 {
-		w := &m.w.keys[m.own[0]]
+	if len(m.buffered) > 0 {
+		w := &m.w.keys[m.buffered[0]]
 		if k := w.key.of(m.w.enc); bytes.Equal(k, key) {
-			m.own = m.own[1:]
-			err := m.showOwn(w, value)
+			m.buffered = m.buffered[1:]
+			err := m.emitBuffered(w, value)
 			return !m.stopped, err
 		}
 	}
-	err := m.show(key, value)
+	err := m.emit(key, value)
 	return !m.stopped, err
 }
 
-// ownBelow shows own writes with keys below limit, or all where it is nil.
-func (m *merge) ownBelow(limit []byte) error {
-	for len(m.own) > 0 && !m.stopped {
-		w := &m.w.keys[m.own[0]]
+// emitBufferedBefore emits the buffered writes with keys below limit, or all of them if limit is nil.
+func (m *scanMerger) emitBufferedBefore(limit []byte) error {
+	for len(m.buffered) > 0 && !m.stopped {
+		w := &m.w.keys[m.buffered[0]]
 		if limit != nil && bytes.Compare(w.key.of(m.w.enc), limit) >= 0 {
 			return nil
 		}
-		m.own = m.own[1:]
-		if err := m.showOwn(w, nil); err != nil {
+		m.buffered = m.buffered[1:]
+		if err := m.emitBuffered(w, nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// showOwn shows a key as w leaves it over the stored value, if it leaves any.
-func (m *merge) showOwn(w *write, stored []byte) error {
+// emitBuffered emits the result of applying w to the stored value, unless the key no longer exists.
+func (m *scanMerger) emitBuffered(w *keyWrite, stored []byte) error {
 	switch w.kind {
 	case OpPut:
-		return m.show(w.key.of(m.w.enc), w.val.of(m.w.enc))
+		return m.emit(w.key.of(m.w.enc), w.val.of(m.w.enc))
 	case OpAdd:
 		n := m.w.delta(w)
-		if !w.absolute {
+		if !w.afterDelete {
 			n += DecodeCounter(stored)
 		}
 		if n != 0 {
-			return m.show(w.key.of(m.w.enc), AppendCounter(nil, n))
+			return m.emit(w.key.of(m.w.enc), AppendCounter(nil, n))
 		}
 	}
 	return nil
 }
 
-func (m *merge) show(key, value []byte) error {
+func (m *scanMerger) emit(key, value []byte) error {
 	more, err := m.fn(key, value)
 	if err != nil || !more {
 		m.stopped = true
@@ -344,26 +344,25 @@ func (m *merge) show(key, value []byte) error {
 // Put implements Tx.
 func (t *tx) Put(key, value []byte) {
 	if t.mayWrite(key) {
-		t.writes.put(t.e.stamps.hash(key), key, value)
+		t.writes.put(t.e.versions.hash(key), key, value)
 	}
 }
 
 // Delete implements Tx.
 func (t *tx) Delete(key []byte) {
 	if t.mayWrite(key) {
-		t.writes.delete(t.e.stamps.hash(key), key)
+		t.writes.delete(t.e.versions.hash(key), key)
 	}
 }
 
 // Add implements Tx.
 func (t *tx) Add(key []byte, delta int64) {
 	if t.mayWrite(key) {
-		t.writes.add(t.e.stamps.hash(key), key, delta)
+		t.writes.add(t.e.versions.hash(key), key, delta)
 	}
 }
 
-// mayWrite fails the transaction where a Scan is running: its order of own
-// writes would no longer hold.
+// mayWrite fails the transaction if a Scan is in progress, because a write would invalidate the scan's sorted index.
 func (t *tx) mayWrite(key []byte) bool {
 	if t.scanning == 0 {
 		return true

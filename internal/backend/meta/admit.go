@@ -6,20 +6,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Admitted exempts the transaction from quotas and from Options.Full. It is for
-// write-back: its data was checked when it was written, and the writer has been told
-// that the write succeeded. Usage is counted as always, and may pass a quota.
-func (tx *Tx) Admitted() { tx.admitted = true }
+// SkipQuotas exempts the transaction from quotas and from Options.Full. Write-back uses it, because its data was
+// already checked and acknowledged at write time. Usage is still counted and may exceed a quota.
+func (tx *Tx) SkipQuotas() { tx.skipQuotas = true }
 
-// Supersedes exempts the transaction from the quotas that a file counts to. It is for a copy of
-// that file's data, when the caller is going to remove the file. Usage is counted as always.
-func (tx *Tx) Supersedes(in *Inode) {
+// SkipQuotasOf exempts the transaction from the quotas that apply to in. Use it to copy the data of a file that the
+// caller is about to remove. Usage is still counted.
+func (tx *Tx) SkipQuotasOf(in *Inode) {
 	if in.Nlink > 0 {
-		tx.books.spared = in
+		tx.accounting.exempt = in
 	}
 }
 
-// Full is Options.Full: why nothing may be added now, or nil.
+// Full returns the error of Options.Full if the metadata disk is too full to add data, or nil.
 func (s *Store) Full() error {
 	if s.full == nil {
 		return nil
@@ -33,10 +32,9 @@ type ByteLimit struct {
 	Bytes int64
 }
 
-// ByteLimits are all quotas on bytes that hold for in (by its primary name),
-// innermost first.
+// ByteLimits returns the byte quotas that apply to in through its primary name, innermost first.
 func (tx *Tx) ByteLimits(in *Inode) (limits []ByteLimit, err error) {
-	list, err := tx.chain(in.ownDir())
+	list, err := tx.quotaChain(in.quotaDir())
 	if err != nil {
 		return nil, err
 	}
@@ -51,27 +49,26 @@ func (tx *Tx) ByteLimits(in *Inode) (limits []ByteLimit, err error) {
 	return limits, nil
 }
 
-// grants counts the bytes that quotas have granted to transactions. Quotas share the
-// counters by hash, which bounds the memory and can only make a count too high.
-type grants [251]atomic.Int64
+// grantCounters counts the bytes that each quota has granted to transactions. Quotas are hashed onto a fixed number of
+// counters; a collision can only make a count too high.
+type grantCounters [251]atomic.Int64
 
-// of is the counter of a directory's quota; 0 and RootIno are the volume.
-func (g *grants) of(vol fsapi.VolumeID, dir fsapi.Ino) *atomic.Int64 {
+// forDir returns the counter of a directory quota. 0 and RootIno select the volume quota.
+func (g *grantCounters) forDir(vol fsapi.VolumeID, dir fsapi.Ino) *atomic.Int64 {
 	return &g[(uint64(vol)*31+uint64(max(dir, fsapi.RootIno)))%uint64(len(g))]
 }
 
-// Granted is a counter that grows by at least the bytes that transactions other than
-// Admitted ones add under the quota of dir (RootIno: the volume's). It lets a caller
-// keep an estimate of what is left without reading the usage.
+// Granted returns a monotonic counter that grows by at least the bytes added under the quota of dir (RootIno for the volume),
+// except by transactions that call SkipQuotas. Callers use it to estimate the remaining quota without reading the usage.
 func (s *Store) Granted(vol fsapi.VolumeID, dir fsapi.Ino) int64 {
-	return s.grants.of(vol, dir).Load()
+	return s.grants.forDir(vol, dir).Load()
 }
 
-func (g *grants) ofOwner(vol fsapi.VolumeID, o fsapi.Owner) *atomic.Int64 {
-	return g.of(vol, fsapi.RootIno+1+fsapi.Ino(ownerID(o)))
+func (g *grantCounters) forOwner(vol fsapi.VolumeID, o fsapi.Owner) *atomic.Int64 {
+	return g.forDir(vol, fsapi.RootIno+1+fsapi.Ino(ownerID(o)))
 }
 
 // GrantedTo is Granted for the quota of a user or group.
 func (s *Store) GrantedTo(vol fsapi.VolumeID, o fsapi.Owner) int64 {
-	return s.grants.ofOwner(vol, o).Load()
+	return s.grants.forOwner(vol, o).Load()
 }

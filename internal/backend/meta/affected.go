@@ -13,21 +13,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// AffectedFile is one name of a file that has data in some segments.
+// AffectedFile is one path of a file that has data in the segments given to FilesIn.
 type AffectedFile struct {
 	Volume string
 	Ino    fsapi.Ino
 	// Path starts at the root of the volume. A file in the trash has the path it was deleted
 	// from, and one in a snapshot its path below /.strake/snapshots.
 	Path     string
-	Snapshot string // empty: the file is in the present tree, or in the trash
+	Snapshot string // empty if the file is in the live tree or in the trash
 	Trashed  bool
 	Retained bool              // under retention, or in a snapshot that is kept until a later date
-	Bytes    int64             // of the file that are in the segments
-	Segments []fsapi.SegmentID // that hold these bytes, in the order of the file
+	Bytes    int64             // bytes of the file that are stored in the segments
+	Segments []fsapi.SegmentID // the segments that hold those bytes, in file order
 }
 
-// String names the file for people.
+// String describes the file for messages.
 func (f AffectedFile) String() string {
 	if f.Trashed {
 		return fmt.Sprintf("%s (volume %s, in the trash)", f.Path, f.Volume)
@@ -35,11 +35,12 @@ func (f AffectedFile) String() string {
 	return fmt.Sprintf("%s (volume %s)", f.Path, f.Volume)
 }
 
-// FilesIn calls fn for every name of every file with data in one of the segments, until fn
-// returns false: hard links, clones, the trash and snapshots included. It reads only metadata,
-// as of one moment, so the segments may be lost. The files of all volumes come before those of
-// any snapshot. It scans the chunks of each volume and the extents of each affected one, and
-// keeps 8 bytes for each chunk in the segments. fsapi.Interrupted or TimedOut when ctx ends.
+// FilesIn calls fn for every path of every file that has data in one of the segments, until fn returns false. It covers
+// hard links, clones, the trash and snapshots; live files of all volumes come before any snapshot's. It reads one
+// consistent view of the metadata only, so the segments may be lost.
+//
+// It scans all chunk records and the extents of each affected volume, and uses 8 bytes of memory per matching chunk. It
+// returns fsapi.Interrupted or TimedOut if ctx ends.
 func (s *Store) FilesIn(ctx context.Context, segments map[fsapi.SegmentID]bool, fn func(AffectedFile) bool) error {
 	if len(segments) == 0 {
 		return nil
@@ -49,7 +50,7 @@ func (s *Store) FilesIn(ctx context.Context, segments map[fsapi.SegmentID]bool, 
 
 // FilesWith is FilesIn for single chunks: those for which match returns true.
 func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool, fn func(AffectedFile) bool) (err error) {
-	snap, err := s.e.Snapshot()
+	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, i
 		}
 		return true, err
 	})
-	for _, step := range []func(*fileSearch, context.Context) error{(*fileSearch).present, (*fileSearch).snapshots} {
+	for _, step := range []func(*fileSearch, context.Context) error{(*fileSearch).searchLive, (*fileSearch).searchSnapshots} {
 		for _, f := range searches {
 			if err == nil {
 				err = step(f, ctx)
@@ -80,7 +81,7 @@ func (s *Store) FilesWith(ctx context.Context, match func(chunk fsapi.ChunkID, i
 
 var errSearchStopped = errors.New("the caller wants no more files")
 
-// fileSearch is the part of FilesWith for one volume.
+// fileSearch holds the state of FilesWith for one volume.
 type fileSearch struct {
 	s      *Store
 	r      kv.Reader
@@ -89,12 +90,12 @@ type fileSearch struct {
 	fn     func(AffectedFile) bool
 
 	chunks []uint64           // the first 8 bytes of the ids of the matching chunks, sorted
-	inodes map[fsapi.Ino]bool // that have or had an extent of such a chunk
+	inodes map[fsapi.Ino]bool // inodes that reference such a chunk, now or in a snapshot
 }
 
-// present reports the files of the present tree and of the trash.
-func (f *fileSearch) present(ctx context.Context) error {
-	err := f.scan(ctx, tabChunk, func(k, v []byte) error {
+// searchLive reports the affected files in the live tree and the trash.
+func (f *fileSearch) searchLive(ctx context.Context) error {
+	err := f.scanTable(ctx, tabChunk, func(k, v []byte) error {
 		if len(k) != chunkKeyLen {
 			return corrupt(k, "bad key")
 		}
@@ -108,9 +109,9 @@ func (f *fileSearch) present(ctx context.Context) error {
 		return err
 	}
 	f.inodes = map[fsapi.Ino]bool{}
-	err = f.scan(ctx, tabExtent, func(k, v []byte) error {
+	err = f.scanTable(ctx, tabExtent, func(k, v []byte) error {
 		e, err := decodeExtent(k, v)
-		if err == nil && f.candidate(&e) {
+		if err == nil && f.mayMatch(&e) {
 			f.inodes[keyIno(k)] = true
 		}
 		return err
@@ -118,21 +119,21 @@ func (f *fileSearch) present(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return f.report(ctx, Snapshot{})
+	return f.reportFiles(ctx, Snapshot{})
 }
 
-// snapshots reports the files of each snapshot. It follows present.
-func (f *fileSearch) snapshots(ctx context.Context) error {
+// searchSnapshots reports the affected files in each snapshot. Call it after searchLive.
+func (f *fileSearch) searchSnapshots(ctx context.Context) error {
 	if len(f.chunks) == 0 {
 		return nil
 	}
-	err := f.scan(ctx, tabHistory, func(k, v []byte) error {
+	err := f.scanTable(ctx, tabHistory, func(k, v []byte) error {
 		if len(k) <= snapKeyLen {
 			return corrupt(k, "bad key")
 		}
-		key := presentKey(k)
+		key := liveKey(k)
 		e, err := historyExtent(k, key, v)
-		if err == nil && e != nil && f.candidate(e) {
+		if err == nil && e != nil && f.mayMatch(e) {
 			f.inodes[keyIno(key)] = true
 		}
 		return err
@@ -140,19 +141,19 @@ func (f *fileSearch) snapshots(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	list, err := snapshots(f.r, f.volume.ID)
+	list, err := readSnapshots(f.r, f.volume.ID)
 	for _, s := range list {
 		if err == nil && !s.Deleting {
-			err = f.report(ctx, s)
+			err = f.reportFiles(ctx, s)
 		}
 	}
 	return err
 }
 
-// scan visits the volume's keys of a table.
-func (f *fileSearch) scan(ctx context.Context, tab byte, fn func(k, v []byte) error) error {
+// scanTable calls fn for each of the volume's records in a table.
+func (f *fileSearch) scanTable(ctx context.Context, tab byte, fn func(k, v []byte) error) error {
 	from, n := volKey(nil, tab, f.volume.ID), 0
-	return f.r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+	return f.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return false, errSearchEnded(ctx)
 		}
@@ -164,20 +165,20 @@ func errSearchEnded(ctx context.Context) error {
 	return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "find the files of segments")
 }
 
-// candidate reports whether an extent's chunk may match. The extent's own
-// location is of no use: compaction moves chunks and leaves extents alone.
-func (f *fileSearch) candidate(e *fsapi.Extent) bool {
+// mayMatch reports whether an extent's chunk may match. It ignores the extent's location hint, which compaction does
+// not update.
+func (f *fileSearch) mayMatch(e *fsapi.Extent) bool {
 	_, found := slices.BinarySearch(f.chunks, binary.BigEndian.Uint64(e.Chunk[:]))
 	return found && e.Kind == fsapi.ExtentData
 }
 
-// report calls fn for the affected files of a snapshot; the zero Snapshot is the present.
-func (f *fileSearch) report(ctx context.Context, at Snapshot) error {
+// reportFiles calls fn for the affected files of a snapshot. The zero Snapshot selects the live tree.
+func (f *fileSearch) reportFiles(ctx context.Context, at Snapshot) error {
 	for _, ino := range slices.Sorted(maps.Keys(f.inodes)) {
 		if ctx.Err() != nil {
 			return errSearchEnded(ctx)
 		}
-		tx, err := f.s.reading(f.volume.ID, f.r).At(at.ID)
+		tx, err := f.s.newReadTx(f.volume.ID, f.r).At(at.ID)
 		if err == nil {
 			err = f.reportFile(tx, ino, &at)
 		}
@@ -201,7 +202,7 @@ func (f *fileSearch) reportFile(tx *Tx, ino fsapi.Ino, at *Snapshot) error {
 	if in.Nlink == 0 && (!file.Trashed || snapshot != "") { // snapshots do not keep the trash
 		return nil
 	}
-	if err := f.measure(tx, &file); err != nil || file.Bytes == 0 {
+	if err := f.sumAffectedBytes(tx, &file); err != nil || file.Bytes == 0 {
 		return err
 	}
 	file.Retained = f.s.RetentionNow().Before(at.Until) || snapshot == "" && errors.Is(tx.Mutable(in), fsapi.Immutable)
@@ -217,11 +218,11 @@ func (f *fileSearch) reportFile(tx *Tx, ino fsapi.Ino, at *Snapshot) error {
 	return err
 }
 
-// measure fills in Bytes and Segments.
-func (f *fileSearch) measure(tx *Tx, file *AffectedFile) error {
+// sumAffectedBytes fills in file.Bytes and file.Segments.
+func (f *fileSearch) sumAffectedBytes(tx *Tx, file *AffectedFile) error {
 	seen := map[fsapi.SegmentID]bool{}
 	return tx.scanExtents(file.Ino, 0, math.MaxInt64, false, func(e *fsapi.Extent) (bool, error) {
-		if !f.candidate(e) {
+		if !f.mayMatch(e) {
 			return true, nil
 		}
 		c, ok, err := getChunk(f.r, chunkKey(nil, tabChunk, f.volume.ID, &e.Chunk))
@@ -248,7 +249,7 @@ func (tx *Tx) pathsOf(in *Inode) (paths []string, err error) {
 		err = add(in.Parent, in.Name)
 		return paths, err
 	}
-	err = tx.scan(inoKey(nil, tabLink, tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
+	err = tx.scanPrefix(inoKey(nil, tabLink, tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
 			return false, corrupt(k, "bad key")
 		}

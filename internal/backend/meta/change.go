@@ -5,11 +5,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-const changesForm = 1
+const changesVersion = 1
 
-// Note adds a change to the batch's events. Volume, and Door where it is
-// empty, are filled in.
-func (tx *Tx) Note(c fsapi.Change) {
+// Emit adds a change event to the transaction. It sets c.Volume, and c.Door if that is empty.
+func (tx *Tx) Emit(c fsapi.Change) {
 	c.Volume = tx.vol
 	if c.Door == "" {
 		c.Door = tx.door
@@ -17,24 +16,24 @@ func (tx *Tx) Note(c fsapi.Change) {
 	tx.changes = append(tx.changes, c)
 }
 
-func (tx *Tx) note(kind fsapi.ChangeKind, in *Inode, dir fsapi.Ino, name string) {
-	tx.Note(fsapi.Change{Kind: kind, Ino: in.Ino, Type: in.Type, Dir: dir, Name: name})
+func (tx *Tx) emitChange(kind fsapi.ChangeKind, in *Inode, dir fsapi.Ino, name string) {
+	tx.Emit(fsapi.Change{Kind: kind, Ino: in.Ino, Type: in.Type, Dir: dir, Name: name})
 }
 
-func (tx *Tx) noteRename(in *Inode, from fsapi.Ino, fromName string, to fsapi.Ino, toName string) {
-	tx.Note(fsapi.Change{
+func (tx *Tx) emitRename(in *Inode, from fsapi.Ino, fromName string, to fsapi.Ino, toName string) {
+	tx.Emit(fsapi.Change{
 		Kind: fsapi.ChangeRename, Ino: in.Ino, Type: in.Type,
 		Dir: to, Name: toName, FromDir: from, From: fromName,
 	})
 }
 
-// putChanges writes the events into the batch: one key, which every batch
-// overwrites, so that they travel with the log and take no other room.
+// putChanges writes the transaction's events under a single key that every batch overwrites. Followers of the log thus
+// see every event, atomically with its change, while the database stores only the last batch's.
 func (tx *Tx) putChanges() {
 	if len(tx.changes) == 0 {
 		return
 	}
-	b := append(tx.val[:0], changesForm)
+	b := append(tx.val[:0], changesVersion)
 	for i := range tx.changes {
 		b = appendChange(b, &tx.changes[i])
 	}
@@ -58,9 +57,9 @@ func appendChange(b []byte, c *fsapi.Change) []byte {
 }
 
 func decodeChanges(key, v []byte) ([]fsapi.Change, error) {
-	d := dec{b: v}
-	if d.byte() != changesForm {
-		return nil, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != changesVersion {
+		return nil, corrupt(key, "unknown format version")
 	}
 	var list []fsapi.Change
 	for len(d.b) > 0 {
@@ -76,8 +75,7 @@ func decodeChanges(key, v []byte) ([]fsapi.Change, error) {
 	return list, nil
 }
 
-// Changes reads the events of a tailed batch, in order; none where it has
-// none.
+// Changes returns the change events in a batch read from the log, in order.
 func Changes(b kv.Batch) ([]fsapi.Change, error) {
 	for i := range b.Ops {
 		op := &b.Ops[i]

@@ -6,23 +6,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// inodes goes through all inodes by number.
-func (c *check) inodes() error {
+// checkInodes verifies every record of the inode table, and sums the volume's usage for later stages.
+func (c *volumeCheck) checkInodes() error {
 	if err := c.beginLedger(); err != nil {
 		return err
 	}
-	return c.table(tabInode, inoKeyLen, func(k, v []byte) error {
+	return c.scanTable(tabInode, inoKeyLen, func(k, v []byte) error {
 		ino := keyIno(k)
 		p, err := decodeInode(k, v, ino)
 		if err != nil {
-			return c.damaged(err)
+			return c.reportCorrupt(err)
 		}
 		in := p.in
 		if in == nil {
-			if in, err = c.pointed(k, ino, p); err != nil || in == nil {
+			if in, err = c.resolvePointer(k, ino, p); err != nil || in == nil {
 				return err
 			}
-		} else if err := c.byNumber(in); err != nil {
+		} else if err := c.checkStandalone(in); err != nil {
 			return err
 		}
 		c.usage.Bytes += in.Used
@@ -30,12 +30,12 @@ func (c *check) inodes() error {
 		if in.Type == fsapi.TypeDirectory && in.Nlink > 0 {
 			c.dirs++
 		}
-		return cmp.Or(c.belongings(in), c.booked(in))
+		return cmp.Or(c.checkInodeRecords(in), c.addToLedgerSums(in))
 	})
 }
 
-// pointed reads an inode at its dentry, or nil where it is not there.
-func (c *check) pointed(k []byte, ino fsapi.Ino, p inodeValue) (*Inode, error) {
+// resolvePointer returns the inode embedded in the dentry that p points to. It reports a dangling pointer and returns nil.
+func (c *volumeCheck) resolvePointer(k []byte, ino fsapi.Ino, p inodeValue) (*Inode, error) {
 	key := dentryKey(nil, c.tx.vol, p.dir, string(p.name))
 	v, ok, err := c.tx.r.Get(key)
 	if err != nil {
@@ -44,66 +44,65 @@ func (c *check) pointed(k []byte, ino fsapi.Ino, p inodeValue) (*Inode, error) {
 	if ok {
 		e, err := decodeDentry(key, v)
 		if err != nil {
-			return nil, c.damaged(err)
+			return nil, c.reportCorrupt(err)
 		}
 		if e.embedded && e.Ino == ino {
 			return e.inode(p.dir, string(p.name)), nil
 		}
 	}
-	c.bad(ProblemInode, deleteKey(k), "inode %d should be %q in directory %d, which does not hold it", ino, p.name, p.dir)
+	c.reportf(ProblemInode, deleteKey(k), "inode %d should be %q in directory %d, which does not hold it", ino, p.name, p.dir)
 	return nil, nil
 }
 
-// byNumber checks an inode that is kept by number: the root, one without a
-// name, or one with several.
-func (c *check) byNumber(in *Inode) error {
+// checkStandalone verifies an inode that is not embedded in a dentry: the root, an unlinked inode, or one with hard links.
+func (c *volumeCheck) checkStandalone(in *Inode) error {
 	switch {
 	case in.Ino == fsapi.RootIno:
 		if in.Type != fsapi.TypeDirectory || in.Parent != 0 || in.Nlink < 2 {
-			c.bad(ProblemInode, nil, "the root is not a directory")
+			c.reportf(ProblemInode, nil, "the root is not a directory")
 		}
 		return nil
 	case in.Flags&Orphan != 0:
-		return c.nameless(in, inoKey(nil, tabOrphan, c.tx.vol, in.Ino), "orphans")
+		return c.checkUnlinked(in, inoKey(nil, tabOrphan, c.tx.vol, in.Ino), "orphans")
 	case in.Flags&Trashed != 0:
-		return c.nameless(in, trashKey(nil, c.tx.vol, in.deleted, in.Ino), "trash")
+		return c.checkUnlinked(in, trashKey(nil, c.tx.vol, in.deleted, in.Ino), "trash")
 	case in.Type == fsapi.TypeDirectory:
-		c.bad(ProblemInode, nil, "directory %d has no name", in.Ino)
+		c.reportf(ProblemInode, nil, "directory %d has no name", in.Ino)
 		return nil
 	}
-	return c.links(in)
+	return c.checkHardLinks(in)
 }
 
-// nameless checks an orphan or trashed inode.
-func (c *check) nameless(in *Inode, key []byte, where string) error {
+// checkUnlinked verifies that an orphan or trashed inode has no links and is indexed under key.
+func (c *volumeCheck) checkUnlinked(in *Inode, key []byte, where string) error {
 	if in.Nlink != 0 {
-		c.bad(ProblemLinks, c.setLinks(in.Ino, 0), "inode %d has no name and says %d links", in.Ino, in.Nlink)
+		c.reportf(ProblemLinks, c.setLinks(in.Ino, 0), "inode %d has no name but records %d links", in.Ino, in.Nlink)
 	}
-	if c.tx.past { // the lists are of the present
+	if c.tx.inSnapshotView { // the indexes are not versioned
 		return nil
 	}
-	ok, err := c.there(key)
+	ok, err := c.hasKey(key)
 	if err == nil && !ok {
-		c.bad(ProblemIndex, putKey(key), "inode %d is not listed in the %s", in.Ino, where)
+		c.reportf(ProblemIndex, putKey(key), "inode %d is not listed in the %s", in.Ino, where)
 	}
 	return err
 }
 
-// links checks the names of an inode with several.
-func (c *check) links(in *Inode) error {
+// checkHardLinks verifies an inode's link index, link count and primary name.
+func (c *volumeCheck) checkHardLinks(in *Inode) error {
 	names, primary := uint32(0), false
-	err := c.tx.scan(inoKey(nil, tabLink, c.tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
+	err := c.tx.scanPrefix(inoKey(nil, tabLink, c.tx.vol, in.Ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
-			c.bad(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
+			c.reportf(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
 			return true, nil
 		}
 		dir, name := fsapi.Ino(keyU64(k, inoKeyLen)), string(k[inoKeyLen+8:])
-		e, ok, err := c.tx.dentry(dir, name)
+		e, ok, err := c.tx.readDentry(dir, name)
 		if err != nil {
-			return true, c.damaged(err)
+			return true, c.reportCorrupt(err)
 		}
 		if !ok || e.Ino != in.Ino {
-			c.bad(ProblemIndex, deleteKey(k), "inode %d is said to have the name %q in directory %d", in.Ino, name, dir)
+			c.reportf(ProblemIndex, deleteKey(k), "inode %d has a stale link record for %q in directory %d", in.Ino, name, dir)
 			return true, nil
 		}
 		names++
@@ -114,23 +113,23 @@ func (c *check) links(in *Inode) error {
 		return err
 	}
 	if names != in.Nlink || names < 2 {
-		c.bad(ProblemLinks, c.relink(in.Ino), "inode %d has %d names and says %d", in.Ino, names, in.Nlink)
+		c.reportf(ProblemLinks, c.recountLinks(in.Ino), "inode %d has %d names but records %d", in.Ino, names, in.Nlink)
 	} else if !primary {
-		c.bad(ProblemLinks, c.relink(in.Ino), "inode %d is said to be %q in directory %d first", in.Ino, in.Name, in.Parent)
+		c.reportf(ProblemLinks, c.recountLinks(in.Ino), "inode %d has a stale primary name %q in directory %d", in.Ino, in.Name, in.Parent)
 	}
 	return nil
 }
 
-// relink counts the names of an inode that has several anew, and keeps it
-// where it belongs then.
-func (c *check) relink(ino fsapi.Ino) func(tx *Tx) error {
+// recountLinks returns a repair that sets the link count from the link index. An inode without links becomes an orphan,
+// and one with a single link moves into its dentry.
+func (c *volumeCheck) recountLinks(ino fsapi.Ino) func(tx *Tx) error {
 	return func(tx *Tx) error {
 		in, err := tx.Inode(ino)
 		if err != nil {
 			return err
 		}
 		n, primary := uint32(0), false
-		err = tx.scan(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
+		err = tx.scanPrefix(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
 			n++
 			primary = primary || in.Parent == fsapi.Ino(keyU64(k, inoKeyLen)) && in.Name == string(k[inoKeyLen+8:])
 			return true, nil
@@ -152,31 +151,31 @@ func (c *check) relink(ino fsapi.Ino) func(tx *Tx) error {
 				return err
 			}
 		}
-		tx.store(in)
+		tx.putInode(in)
 		return nil
 	}
 }
 
-// belongings checks what an inode is said to have.
-func (c *check) belongings(in *Inode) error {
-	if c.tx.past && in.Nlink == 0 { // no way leads to it: what it had need not be kept
+// checkInodeRecords verifies that the records implied by an inode's flags and sizes exist.
+func (c *volumeCheck) checkInodeRecords(in *Inode) error {
+	if c.tx.inSnapshotView && in.Nlink == 0 { // snapshots need not preserve the records of unreachable inodes
 		return nil
 	}
 	if in.Type == fsapi.TypeSymlink && in.Size != int64(len(in.Target)) {
-		c.bad(ProblemInode, c.fix(in.Ino, func(in *Inode) { in.Size = int64(len(in.Target)) }),
+		c.reportf(ProblemInode, c.updateInode(in.Ino, func(in *Inode) { in.Size = int64(len(in.Target)) }),
 			"symlink %d points to %d bytes and has size %d", in.Ino, len(in.Target), in.Size)
 	}
 	if in.Used > 0 {
-		ok, err := c.any(inoKey(nil, tabExtent, c.tx.vol, in.Ino))
+		ok, err := c.hasPrefix(inoKey(nil, tabExtent, c.tx.vol, in.Ino))
 		if err != nil {
 			return err
 		}
 		if !ok {
-			c.bad(ProblemUsed, c.fix(in.Ino, func(in *Inode) { in.Used = 0 }), "inode %d has no extents and says %d bytes", in.Ino, in.Used)
+			c.reportf(ProblemUsed, c.updateInode(in.Ino, func(in *Inode) { in.Used = 0 }), "inode %d has no extents but records %d bytes", in.Ino, in.Used)
 		}
 	}
-	if in.Ino >= fsapi.Ino(c.next) {
-		c.bad(ProblemInode, nil, "inode %d was never given out", in.Ino)
+	if in.Ino >= fsapi.Ino(c.nextIno) {
+		c.reportf(ProblemInode, nil, "inode %d was never allocated", in.Ino)
 	}
 	for _, f := range []struct {
 		flag Flags
@@ -193,25 +192,25 @@ func (c *check) belongings(in *Inode) error {
 		if in.Flags&f.flag == 0 {
 			continue
 		}
-		ok, err := c.any(f.key)
+		ok, err := c.hasPrefix(f.key)
 		if err != nil {
 			return err
 		}
 		if !ok {
-			c.bad(ProblemInode, c.setFlags(in.Ino, f.flag, 0), "inode %d is said to have %s and has not", in.Ino, f.what)
+			c.reportf(ProblemInode, c.setFlags(in.Ino, f.flag, 0), "inode %d is flagged as having %s, but the record is missing", in.Ino, f.what)
 		}
 	}
-	return c.listedRetention(in)
+	return c.checkRetentionIndexed(in)
 }
 
-// attributes checks that what belongs to inodes has one that knows of it.
-func (c *check) attributes() error {
+// checkAttributes verifies that every xattr, policy and quota record belongs to an inode with the matching flag.
+func (c *volumeCheck) checkAttributes() error {
 	for _, t := range []struct {
 		tab  byte
 		flag Flags
 		what string
 	}{{tabXattr, HasXattr, "an extended attribute"}, {tabPolicy, HasPolicy, "a policy"}, {tabQuota, HasQuota, "a quota"}} {
-		err := c.table(t.tab, inoKeyLen, func(k, v []byte) error {
+		err := c.scanTable(t.tab, inoKeyLen, func(k, v []byte) error {
 			var err error
 			want := t.flag
 			switch t.tab {
@@ -230,9 +229,9 @@ func (c *check) attributes() error {
 				}
 			}
 			if err != nil {
-				return c.damaged(err)
+				return c.reportCorrupt(err)
 			}
-			return c.owned(k, want, t.what)
+			return c.checkOwnerFlags(k, want, t.what)
 		})
 		if err != nil {
 			return err
@@ -241,71 +240,70 @@ func (c *check) attributes() error {
 	return nil
 }
 
-// owned checks that a record's inode has the flags for it.
-func (c *check) owned(k []byte, want Flags, what string) error {
+// checkOwnerFlags verifies that the inode of record k has the flags in want, or is queued for reclaim.
+func (c *volumeCheck) checkOwnerFlags(k []byte, want Flags, what string) error {
 	ino := keyIno(k)
-	in, err := c.tx.load(ino)
+	in, err := c.tx.loadInode(ino)
 	switch {
 	case err == nil && in.Flags&want != want:
-		c.bad(ProblemInode, c.setFlags(ino, 0, want), "inode %d has %s and does not say so", ino, what)
+		c.reportf(ProblemInode, c.setFlags(ino, 0, want), "inode %d has %s but lacks the flag", ino, what)
 		return nil
 	case err == nil:
 		return nil
 	case fsapi.KindOf(err) != fsapi.Stale:
-		return c.damaged(err)
-	case c.tx.past:
+		return c.reportCorrupt(err)
+	case c.tx.inSnapshotView:
 		return nil
 	}
-	waiting, err := c.there(inoKey(nil, tabReclaim, c.tx.vol, ino))
+	waiting, err := c.hasKey(inoKey(nil, tabReclaim, c.tx.vol, ino))
 	if err == nil && !waiting {
-		c.bad(ProblemInode, deleteKey(k), "inode %d, which is not there, has %s", ino, what)
+		c.reportf(ProblemInode, deleteKey(k), "inode %d, which does not exist, has %s", ino, what)
 	}
 	return err
 }
 
-// queues checks the lists of orphans, trash, inodes to reclaim and names of
-// inodes with several.
-func (c *check) queues() error {
+// checkIndexes reports stale entries in the orphan, trash, reclaim, retention and link indexes.
+func (c *volumeCheck) checkIndexes() error {
 	flagged := func(k []byte, ino fsapi.Ino, flag Flags, where string) error {
-		in, err := c.tx.load(ino)
+		in, err := c.tx.loadInode(ino)
 		if err != nil && fsapi.KindOf(err) != fsapi.Stale {
-			return c.damaged(err)
+			return c.reportCorrupt(err)
 		}
 		if err != nil || in.Flags&flag == 0 || flag == Trashed && in.deleted != int64(keyU64(k, volKeyLen)) {
-			c.bad(ProblemIndex, deleteKey(k), "inode %d is listed in the %s and does not belong there", ino, where)
+			c.reportf(ProblemIndex, deleteKey(k), "inode %d is listed in the %s and does not belong there", ino, where)
 		}
 		return nil
 	}
-	err := c.table(tabOrphan, inoKeyLen, func(k, _ []byte) error { return flagged(k, keyIno(k), Orphan, "orphans") })
+	err := c.scanTable(tabOrphan, inoKeyLen, func(k, _ []byte) error { return flagged(k, keyIno(k), Orphan, "orphans") })
 	if err != nil {
 		return err
 	}
-	err = c.table(tabTrash, trashKeyLen, func(k, _ []byte) error {
+	err = c.scanTable(tabTrash, trashKeyLen, func(k, _ []byte) error {
 		return flagged(k, fsapi.Ino(keyU64(k, volKeyLen+8)), Trashed, "trash")
 	})
 	if err != nil {
 		return err
 	}
-	err = c.table(tabReclaim, inoKeyLen, func(k, _ []byte) error {
-		live, err := c.there(inoKey(nil, tabInode, c.tx.vol, keyIno(k)))
+	err = c.scanTable(tabReclaim, inoKeyLen, func(k, _ []byte) error {
+		live, err := c.hasKey(inoKey(nil, tabInode, c.tx.vol, keyIno(k)))
 		if err == nil && live {
-			c.bad(ProblemIndex, deleteKey(k), "inode %d is there and waits to be reclaimed", keyIno(k))
+			c.reportf(ProblemIndex, deleteKey(k), "inode %d exists but is queued for reclaim", keyIno(k))
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := c.retentions(); err != nil {
+	if err := c.checkRetentionIndex(); err != nil {
 		return err
 	}
-	return c.table(tabLink, inoKeyLen+9, func(k, _ []byte) error {
-		p, err := c.tx.inodeValue(keyIno(k))
+	return c.scanTable(tabLink, inoKeyLen+9, func(k, _ []byte) error {
+		p, err := c.tx.readInodeValue(keyIno(k))
 		if err != nil && fsapi.KindOf(err) != fsapi.Stale {
-			return c.damaged(err)
+			return c.reportCorrupt(err)
 		}
 		if err != nil || p.in == nil || p.in.Nlink < 2 {
-			c.bad(ProblemIndex, deleteKey(k), "inode %d does not have several names and has a list of them", keyIno(k))
+			c.reportf(ProblemIndex, deleteKey(k), "inode %d has link records but no hard links", keyIno(k))
 		}
 		return nil
 	})

@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ledgerCheck adds up what the ledger should hold. Its memory grows with the number of owners, and
-// of directories that hold inodes with charged attributes.
+// ledgerCheck recomputes the ledger's counters (see ledger.go) from the inodes. Its memory grows with the number of
+// owners, and of directories that hold inodes with charged attributes.
 type ledgerCheck struct {
-	ledger
+	ledgerState
 	want map[ledgerCounter]int64 // without ledgerInodeAttrs
 }
 
@@ -21,17 +21,17 @@ type ledgerCounter struct {
 	id    uint64
 }
 
-// beginLedger finds out how much of the ledger there is to check: void counters are no damage.
-func (c *check) beginLedger() (err error) {
+// beginLedger reads how far the ledger has been counted. Counters that await a recount are not checked.
+func (c *volumeCheck) beginLedger() (err error) {
 	c.ledger = ledgerCheck{want: map[ledgerCounter]int64{}}
-	if !c.tx.past { // counters are of the present
-		c.ledger.ledger, err = c.tx.ledger()
+	if !c.tx.inSnapshotView { // counters are not versioned
+		c.ledger.ledgerState, err = c.tx.readLedgerState()
 	}
 	return err
 }
 
-// booked checks the attribute bytes of an inode, and adds it to the sums.
-func (c *check) booked(in *Inode) error {
+// addToLedgerSums verifies an inode's attribute byte counter and adds the inode to the expected sums.
+func (c *volumeCheck) addToLedgerSums(in *Inode) error {
 	l := &c.ledger
 	if in.Ino >= l.counted {
 		return nil
@@ -40,8 +40,8 @@ func (c *check) booked(in *Inode) error {
 	if err != nil {
 		return err
 	}
-	if in.Flags&HasXattr != 0 || recordedAttrs(attrs) != 0 { // ledgerCounters finds those of others
-		if err := c.ledgerCounter(ledgerCounter{ledgerInodeAttrs, uint64(in.Ino)}, recordedAttrs(attrs)); err != nil {
+	if in.Flags&HasXattr != 0 || recordedAttrs(attrs) != 0 { // checkLedger finds stray counters of other inodes
+		if err := c.checkLedgerCounter(ledgerCounter{ledgerInodeAttrs, uint64(in.Ino)}, recordedAttrs(attrs)); err != nil {
 			return err
 		}
 	}
@@ -57,25 +57,25 @@ func (c *check) booked(in *Inode) error {
 		}
 	}
 	if charge != 0 {
-		l.want[ledgerCounter{ledgerDirAttrs, uint64(in.ownDir())}] += charge
+		l.want[ledgerCounter{ledgerDirAttrs, uint64(in.quotaDir())}] += charge
 	}
 	return nil
 }
 
-// ledgerCounters compares the ledger with the sums of all inodes.
-func (c *check) ledgerCounters() error {
+// checkLedger compares every ledger counter with the sum computed from the inodes.
+func (c *volumeCheck) checkLedger() error {
 	l := &c.ledger
 	if l.counted == 0 {
 		return nil
 	}
-	err := c.table(tabQuota, inoKeyLen, func(k, _ []byte) error {
+	err := c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
 		sum := int64(0)
 		err := c.tx.walkDirs(keyIno(k), func(dir fsapi.Ino) error {
 			sum += l.want[ledgerCounter{ledgerDirAttrs, uint64(dir)}]
 			return nil
 		})
 		l.want[ledgerCounter{ledgerTreeAttrs, uint64(keyIno(k))}] = sum
-		return c.damaged(err)
+		return c.reportCorrupt(err)
 	})
 	if err != nil {
 		return err
@@ -83,36 +83,36 @@ func (c *check) ledgerCounters() error {
 	from, to := usageKey(nil, c.tx.vol, 0, ledgerOwnerBytes), inoKey(nil, tabUsage, c.tx.vol, 1)
 	err = c.tx.r.Scan(from, to, func(k, _ []byte) (bool, error) {
 		if len(k) != ledgerKeyLen {
-			c.bad(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
+			c.reportf(ProblemDamaged, deleteKey(k), "%v", corrupt(k, "bad key"))
 			return true, nil
 		}
-		return true, cmp.Or(c.stored(ledgerCounter{k[inoKeyLen], keyU64(k, inoKeyLen+1)}), c.tick())
+		return true, cmp.Or(c.visitStoredCounter(ledgerCounter{k[inoKeyLen], keyU64(k, inoKeyLen+1)}), c.tick())
 	})
 	if err != nil {
 		return err
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(l.want), ledgerCounter.compare) {
-		if err := c.ledgerCounter(at, l.want[at]); err != nil {
+		if err := c.checkLedgerCounter(at, l.want[at]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// stored makes sure that a counter that is there gets checked, also if no inode adds to it.
-func (c *check) stored(at ledgerCounter) error {
+// visitStoredCounter ensures that a stored counter is checked even if no inode contributes to it.
+func (c *volumeCheck) visitStoredCounter(at ledgerCounter) error {
 	switch at.which {
 	case ledgerInodeAttrs:
-		in, err := c.tx.load(fsapi.Ino(at.id))
+		in, err := c.tx.loadInode(fsapi.Ino(at.id))
 		if err != nil && !isDamage(err) {
 			return err
 		}
 		if err == nil && (in.Flags&HasXattr != 0 || recordedAttrs(int64(len(in.Target))) != 0) {
-			return nil // booked has checked it
+			return nil // checked by addToLedgerSums
 		}
-		return c.ledgerCounter(at, 0)
+		return c.checkLedgerCounter(at, 0)
 	case ledgerOwnerBytes, ledgerOwnerInodes:
-		if !c.ledger.owners { // left from when there were quotas; the next one clears them
+		if !c.ledger.owners { // left over from removed quotas; setting a new one clears them
 			return nil
 		}
 	}
@@ -120,15 +120,15 @@ func (c *check) stored(at ledgerCounter) error {
 	return nil
 }
 
-func (c *check) ledgerCounter(at ledgerCounter, want int64) error {
-	return c.counter(ProblemUsage, ledgerKey(nil, c.tx.vol, at.which, at.id), want, at.String())
+func (c *volumeCheck) checkLedgerCounter(at ledgerCounter, want int64) error {
+	return c.checkCounter(ProblemUsage, ledgerKey(nil, c.tx.vol, at.which, at.id), want, at.String())
 }
 
 func (a ledgerCounter) compare(b ledgerCounter) int {
 	return slices.Compare([]uint64{uint64(a.which), a.id}, []uint64{uint64(b.which), b.id})
 }
 
-// String names the counter for people.
+// String describes the counter for messages.
 func (a ledgerCounter) String() string {
 	switch {
 	case a.which == ledgerOwnerBytes:
@@ -142,5 +142,5 @@ func (a ledgerCounter) String() string {
 	case a.id == 0:
 		return "use of the volume by attributes"
 	}
-	return fmt.Sprintf("use of what is below directory %d by attributes", a.id)
+	return fmt.Sprintf("use of the tree below directory %d by attributes", a.id)
 }

@@ -62,7 +62,7 @@ func (f *fixture) furnish() {
 	kept := f.make(fsapi.RootIno, "kept", fsapi.TypeRegular)
 	f.change(kept, func(tx *Tx, in *Inode) error {
 		r := policy.Retained{Mode: policy.Compliance, Until: startOfTests().Add(time.Hour)}
-		return cmp.Or(tx.SetRetention(in, r, false), tx.AddCommit(Commit{Ino: a, Due: startOfTests()}))
+		return cmp.Or(tx.SetRetention(in, r, false), tx.AddAutoCommit(AutoCommit{Ino: a, Due: startOfTests()}))
 	})
 	if err := f.s.Recheck(context.Background(), f.vol, d); err != nil {
 		f.t.Fatal(err)

@@ -2,10 +2,10 @@ package meta
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// usages compares the counters of the volume and of quotas with what was
-// found, and looks for directories that no way leads to.
-func (c *check) usages() error {
-	if err := c.tree(0, c.usage, "use of the volume"); err != nil {
+// checkUsage compares the usage counters of the volume and of each quota with the computed sums. It also reports
+// unreachable directories and leftover counters.
+func (c *volumeCheck) checkUsage() error {
+	if err := c.checkTreeUsage(0, c.usage, "use of the volume"); err != nil {
 		return err
 	}
 	reached := int64(0)
@@ -14,23 +14,23 @@ func (c *check) usages() error {
 		return c.tick()
 	})
 	if err != nil {
-		return c.damaged(err)
+		return c.reportCorrupt(err)
 	}
 	if reached != c.dirs {
-		c.bad(ProblemTree, nil, "there are %d directories, and the root leads to %d", c.dirs, reached)
+		c.reportf(ProblemTree, nil, "there are %d directories, but %d are reachable from the root", c.dirs, reached)
 	}
-	err = c.table(tabQuota, inoKeyLen, func(k, _ []byte) error {
+	err = c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
 		dir := keyIno(k)
 		sum, _, err := c.tx.sumTree(dir)
 		if err != nil {
-			return c.damaged(err)
+			return c.reportCorrupt(err)
 		}
-		return c.tree(dir, sum, "use of what is below directory "+utoa(uint64(dir)))
+		return c.checkTreeUsage(dir, sum, "use of the tree below directory "+utoa(uint64(dir)))
 	})
 	if err != nil {
 		return err
 	}
-	return c.table(tabUsage, inoKeyLen+1, func(k, v []byte) error {
+	return c.scanTable(tabUsage, inoKeyLen+1, func(k, v []byte) error {
 		dir, which := keyIno(k), k[inoKeyLen]
 		if dir == 0 {
 			return nil
@@ -39,18 +39,18 @@ func (c *check) usages() error {
 		if which >= usageTreeBytes {
 			tab = tabQuota
 		}
-		ok, err := c.there(inoKey(nil, tab, c.tx.vol, dir))
+		ok, err := c.hasKey(inoKey(nil, tab, c.tx.vol, dir))
 		if err != nil || ok {
 			return err
 		}
-		return c.counter(ProblemUsage, k, 0, "use of directory "+utoa(uint64(dir))+", which is not there or has no quota,")
+		return c.checkCounter(ProblemUsage, k, 0, "use of directory "+utoa(uint64(dir))+", which does not exist or has no quota,")
 	})
 }
 
-func (c *check) tree(dir fsapi.Ino, want fsapi.Usage, what string) error {
-	err := c.counter(ProblemUsage, usageKey(nil, c.tx.vol, dir, usageTreeBytes), want.Bytes, what+" in bytes")
+func (c *volumeCheck) checkTreeUsage(dir fsapi.Ino, want fsapi.Usage, what string) error {
+	err := c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, dir, usageTreeBytes), want.Bytes, what+" in bytes")
 	if err != nil {
 		return err
 	}
-	return c.counter(ProblemUsage, usageKey(nil, c.tx.vol, dir, usageTreeInodes), want.Inodes, what+" in inodes")
+	return c.checkCounter(ProblemUsage, usageKey(nil, c.tx.vol, dir, usageTreeInodes), want.Inodes, what+" in inodes")
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-const chunkForm = 1
+const chunkVersion = 1
 
 func appendChunk(b []byte, c *fsapi.Chunk) []byte {
-	return putLoc(putUint(append(b, chunkForm), uint64(c.Len)), c.Loc)
+	return putLoc(putUint(append(b, chunkVersion), uint64(c.Len)), c.Loc)
 }
 
 const chunkKeyLen = volKeyLen + 32
@@ -24,9 +24,9 @@ func decodeChunk(key, v []byte) (fsapi.Chunk, error) {
 		return c, corrupt(key, "bad key")
 	}
 	copy(c.ID[:], key[volKeyLen:])
-	d := dec{b: v}
-	if d.byte() != chunkForm {
-		return c, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != chunkVersion {
+		return c, corrupt(key, "unknown format version")
 	}
 	c.Len, c.Loc = d.u32(), d.loc()
 	if !d.done() {
@@ -44,101 +44,97 @@ func getChunk(r kv.Reader, key []byte) (fsapi.Chunk, bool, error) {
 	return c, err == nil, err
 }
 
-// chunk reads a chunk record with tracking, so that a sweep which deletes it
-// meanwhile conflicts with this transaction (D1).
-func (tx *Tx) chunk(id *fsapi.ChunkID) (fsapi.Chunk, bool, error) {
-	if f := tx.freshChunk(id); f != nil {
+// readChunk does a tracked read of a chunk record, so that a concurrent sweep of the chunk conflicts with this
+// transaction (D1).
+func (tx *Tx) readChunk(id *fsapi.ChunkID) (fsapi.Chunk, bool, error) {
+	if f := tx.findNewChunk(id); f != nil {
 		return f.Chunk, true, nil
 	}
 	tx.key = chunkKey(tx.key, tabChunk, tx.vol, id)
 	return getChunk(tx.r, tx.key)
 }
 
-// Chunk is a chunk's record: fsapi.NotExist where there is none.
+// Chunk returns a chunk's record, or fsapi.NotExist.
 func (s *Store) Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error) {
 	var c fsapi.Chunk
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		var ok bool
 		var err error
 		c, ok, err = getChunk(r, chunkKey(make([]byte, 0, chunkKeyLen), tabChunk, vol, &id))
 		if err == nil && !ok {
-			err = &noChunk{id}
+			err = &chunkNotFoundError{id}
 		}
 		return err
 	})
 	return c, err
 }
 
-// noChunk is cheap to make: blob asks for each new chunk whether it is there.
-type noChunk struct{ id fsapi.ChunkID }
+// chunkNotFoundError formats its message lazily, because deduplication looks up every new chunk.
+type chunkNotFoundError struct{ id fsapi.ChunkID }
 
-func (n *noChunk) Error() string { return "chunk " + n.id.String() + " is not recorded" }
-func (n *noChunk) Unwrap() error { return fsapi.NotExist }
+func (n *chunkNotFoundError) Error() string { return "chunk " + n.id.String() + " is not recorded" }
+func (n *chunkNotFoundError) Unwrap() error { return fsapi.NotExist }
 
-// freshChunk is a chunk this transaction recorded, and whether it also made
-// an extent of it.
-type freshChunk struct {
+// newChunk is a chunk that this transaction recorded. used is set once an extent references it.
+type newChunk struct {
 	fsapi.Chunk
 	used bool
 }
 
-// freshChunk finds what this transaction recorded of a chunk, or nil. Extents
-// come in the order of their chunks.
-func (tx *Tx) freshChunk(id *fsapi.ChunkID) *freshChunk {
-	for i := range tx.fresh {
-		at := tx.freshAt + i
-		if at >= len(tx.fresh) {
-			at -= len(tx.fresh)
+// findNewChunk returns the chunk if this transaction recorded it, or nil. The search resumes at the last hit, because
+// extents usually come in chunk order.
+func (tx *Tx) findNewChunk(id *fsapi.ChunkID) *newChunk {
+	for i := range tx.newChunks {
+		at := tx.newChunkAt + i
+		if at >= len(tx.newChunks) {
+			at -= len(tx.newChunks)
 		}
-		if f := &tx.fresh[at]; f.ID == *id {
-			tx.freshAt = at
+		if f := &tx.newChunks[at]; f.ID == *id {
+			tx.newChunkAt = at
 			return f
 		}
 	}
 	return nil
 }
 
-// refer counts extents of a chunk. A chunk that lost one may have none left,
-// which the sweep finds out.
-func (tx *Tx) refer(e *fsapi.Extent, n int64) {
+// addChunkRefs adds n to the reference count of an extent's chunk. It does not read the count, so a decrement queues
+// the chunk for the sweep, which does.
+func (tx *Tx) addChunkRefs(e *fsapi.Extent, n int64) {
 	if e.Kind != fsapi.ExtentData || n == 0 {
 		return
 	}
 	tx.key = chunkKey(tx.key, tabRefs, tx.vol, &e.Chunk)
 	tx.w.Add(tx.key, n)
 	if n < 0 {
-		if !tx.hist.holds(&e.Chunk) {
-			tx.doom(&e.Chunk)
+		if !tx.hist.justReferenced(&e.Chunk) {
+			tx.queueSweep(&e.Chunk)
 		}
 		return
 	}
-	if f := tx.freshChunk(&e.Chunk); f != nil {
+	if f := tx.findNewChunk(&e.Chunk); f != nil {
 		f.used = true
 	}
 }
 
-// doom makes a chunk a candidate of the sweep.
-func (tx *Tx) doom(id *fsapi.ChunkID) {
+func (tx *Tx) queueSweep(id *fsapi.ChunkID) {
 	tx.key = chunkKey(tx.key, tabSweep, tx.vol, id)
 	tx.w.Put(tx.key, nil)
 }
 
-// doomFresh makes candidates of chunks that were recorded but not used, as
-// happens when a file is truncated while its data is being stored.
-func (tx *Tx) doomFresh() {
-	for i := range tx.fresh {
-		if f := &tx.fresh[i]; !f.used {
-			tx.doom(&f.ID)
+// queueUnusedChunks queues chunks that were recorded but never referenced, as when a file is truncated during write-back.
+func (tx *Tx) queueUnusedChunks() {
+	for i := range tx.newChunks {
+		if f := &tx.newChunks[i]; !f.used {
+			tx.queueSweep(&f.ID)
 		}
 	}
 }
 
-// Record records stored data's segments, chunks and journal frames. Extents
-// are set with SetExtents, in the same transaction. A chunk that has a record
-// already keeps it, and its new frame is not live, unless st.Moves names it or it
-// wants more copies now. fsapi.Conflict: the data must be stored again.
+// Record writes the segment, chunk and journal records of newly stored data. Call SetExtents in the same transaction. A
+// chunk that already has a record keeps its location, and its new frame is garbage, unless st.Moves lists it or it now
+// needs more copies. Record returns fsapi.Conflict if the caller must store the data again.
 func (tx *Tx) Record(st *fsapi.Stored) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	for i := range st.Segments {
@@ -162,7 +158,7 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		switch {
 		case ok && frame != nil:
 			replace := slices.Contains(st.Moves, fsapi.Moved{Chunk: c.ID, From: known.Loc, To: c.Loc})
-			if err := tx.safer(known, frame, replace); err != nil {
+			if err := tx.moveToJournal(known, frame, replace); err != nil {
 				return err
 			}
 			continue
@@ -177,21 +173,21 @@ func (tx *Tx) Record(st *fsapi.Stored) error {
 		tx.key = chunkKey(tx.key, tabChunk, tx.vol, &c.ID)
 		tx.val = appendChunk(tx.val[:0], c)
 		tx.w.Put(tx.key, tx.val)
-		tx.fresh = append(tx.fresh, freshChunk{Chunk: *c})
+		tx.newChunks = append(tx.newChunks, newChunk{Chunk: *c})
 	}
 	for i := range st.Moves {
-		if err := tx.move(&st.Moves[i]); err != nil {
+		if err := tx.moveChunk(&st.Moves[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// move points a chunk to the segment in which a writer has stored it again. fsapi.Conflict if its old place
-// has come to want copies that the writer did not know of: moving would take these from other files, and
-// not moving could leave the writer with data that is gone (D21).
-func (tx *Tx) move(m *fsapi.Moved) error {
-	if m.To.Segment.IsJournal() { // done by safer
+// moveChunk points a chunk to the segment in which a writer has stored it again. It returns fsapi.Conflict if the old
+// location now wants copies that the new one does not: moving would take them from other files, and not moving could
+// leave the writer relying on lost data (D21).
+func (tx *Tx) moveChunk(m *fsapi.Moved) error {
+	if m.To.Segment.IsJournal() { // done by moveToJournal
 		return nil
 	}
 	from, err := wantedAt(tx.r.Get, tx.vol, m.From)
@@ -205,14 +201,12 @@ func (tx *Tx) move(m *fsapi.Moved) error {
 	if !fsapi.Covers(to, from) {
 		return fsapi.Errorf(fsapi.Conflict, "chunk %s wants other copies now; store it again", m.Chunk)
 	}
-	_, err = relocate(tx.w, tx.vol, m)
+	_, err = relocateChunk(tx.w, tx.vol, m)
 	return err
 }
 
-// Relocate records new segments and points chunk records that still lie at
-// From to To, in one transaction; journal frames at From are deleted. Records
-// that no longer lie at From are left alone. Result: how many moved. It is
-// durable after Sync.
+// Relocate atomically records new segments and points each chunk that is still at From to To, deleting any journal frame at From.
+// It skips chunks that have moved meanwhile, and returns the number moved. The change is durable after Sync.
 func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.Moved) (int, error) {
 	moved := 0
 	err := s.updatePlaced(ctx, func(w kv.Tx) ([]PlacedChange, error) {
@@ -221,7 +215,7 @@ func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.S
 			putNewSegment(w, &segs[i])
 		}
 		for i := range moves {
-			ok, err := relocate(w, vol, &moves[i])
+			ok, err := relocateChunk(w, vol, &moves[i])
 			if err != nil {
 				return nil, err
 			}
@@ -234,9 +228,8 @@ func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.S
 	return moved, err
 }
 
-// relocate points a chunk's record to where its frame was written anew, if it
-// still lies at m.From.
-func relocate(w kv.Tx, vol fsapi.VolumeID, m *fsapi.Moved) (bool, error) {
+// relocateChunk points a chunk record to m.To if it is still at m.From.
+func relocateChunk(w kv.Tx, vol fsapi.VolumeID, m *fsapi.Moved) (bool, error) {
 	key := chunkKey(make([]byte, 0, chunkKeyLen), tabChunk, vol, &m.Chunk)
 	c, ok, err := getChunk(w, key)
 	if err != nil || !ok || c.Loc != m.From {
@@ -244,13 +237,13 @@ func relocate(w kv.Tx, vol fsapi.VolumeID, m *fsapi.Moved) (bool, error) {
 	}
 	c.Loc = m.To
 	w.Put(key, appendChunk(nil, &c))
-	unplace(w, vol, m.From)
+	releaseFrame(w, vol, m.From)
 	w.Add(segmentKey(nil, tabLive, m.To.Segment), int64(m.To.Length))
 	return true, nil
 }
 
-// unplace says that a frame is no longer live where it lies.
-func unplace(w kv.Tx, vol fsapi.VolumeID, loc fsapi.Location) {
+// releaseFrame subtracts a frame from its segment's live bytes, or deletes it from the journal.
+func releaseFrame(w kv.Tx, vol fsapi.VolumeID, loc fsapi.Location) {
 	if !loc.Segment.IsJournal() {
 		w.Add(segmentKey(nil, tabLive, loc.Segment), -int64(loc.Length))
 		return
@@ -263,22 +256,21 @@ func unplace(w kv.Tx, vol fsapi.VolumeID, loc fsapi.Location) {
 // seldom conflicts with writers.
 const sweepBatch = 256
 
-// SweepChunks deletes up to max chunk records whose reference count fell to
-// zero (and their journal frames); more says whether candidates are left.
+// SweepChunks deletes up to max unreferenced chunk records and their journal frames. more reports whether candidates remain.
 func (s *Store) SweepChunks(ctx context.Context, max int) (swept int, more bool, err error) {
 	// Each batch continues where the last one ended: a scan from the start would pass over all
 	// the keys that were just deleted.
 	from := []byte{tabSweep}
 	for from != nil && swept < max && err == nil {
 		var n int
-		n, from, err = s.sweep(ctx, from, min(max-swept, sweepBatch))
+		n, from, err = s.sweepPage(ctx, from, min(max-swept, sweepBatch))
 		swept += n
 	}
 	return swept, from != nil, err
 }
 
-// sweep looks at up to limit candidates from a key on. next is nil if there are no more.
-func (s *Store) sweep(ctx context.Context, from []byte, limit int) (swept int, next []byte, err error) {
+// sweepPage examines up to limit candidates starting at from. next is nil if there are no more.
+func (s *Store) sweepPage(ctx context.Context, from []byte, limit int) (swept int, next []byte, err error) {
 	err = s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		swept, next = 0, nil
 		var keys [][]byte
@@ -310,10 +302,8 @@ func (s *Store) sweep(ctx context.Context, from []byte, limit int) (swept int, n
 	return swept, next, err
 }
 
-// sweepChunk deletes the chunk of a candidate key, if it has no references.
-// The counter is read with tracking: a transaction that adds one meanwhile
-// makes this one run again, and one that read the chunk's record in order to
-// refer to it is made to run again by this one.
+// sweepChunk dequeues a candidate and deletes its chunk record if it has no references. It cannot race with a new
+// reference: the sweep tracks the counter and the writer tracks the record, so whichever commits second retries.
 func sweepChunk(w kv.Tx, candidate []byte) (gone bool, err error) {
 	vol := keyVolume(candidate)
 	id := fsapi.ChunkID(candidate[volKeyLen:])
@@ -333,6 +323,6 @@ func sweepChunk(w kv.Tx, candidate []byte) (gone bool, err error) {
 	}
 	w.Delete(key)
 	w.Delete(refsKey)
-	unplace(w, vol, c.Loc)
+	releaseFrame(w, vol, c.Loc)
 	return true, nil
 }

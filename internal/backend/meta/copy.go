@@ -7,12 +7,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bits of a wanted copy.
+// Flag bits of an encoded fsapi.CopySpec.
 const (
 	specEvictable = 1 << iota
 	specAll       = 1<<iota - 1
 )
 
+// putSpecs encodes the copies that a policy, segment or journal frame wants. KEYS.md defines the stored layout.
 func putSpecs(b []byte, list []fsapi.CopySpec) []byte {
 	b = putUint(b, uint64(len(list)))
 	for i := range list {
@@ -30,7 +31,7 @@ func putSpecs(b []byte, list []fsapi.CopySpec) []byte {
 	return b
 }
 
-func (d *dec) specs() []fsapi.CopySpec {
+func (d *decoder) specs() []fsapi.CopySpec {
 	n := d.uint()
 	if n > uint64(len(d.b)) {
 		d.fail()
@@ -55,6 +56,7 @@ func (d *dec) specs() []fsapi.CopySpec {
 	return list
 }
 
+// putCopyPlace encodes the drives that hold one copy of a segment: its replicas, or exactly K+M shards.
 func putCopyPlace(b []byte, c *fsapi.CopyPlace) []byte {
 	b = putStr(b, c.Tier)
 	b = putUint(putUint(b, uint64(c.K)), uint64(c.M))
@@ -62,10 +64,10 @@ func putCopyPlace(b []byte, c *fsapi.CopyPlace) []byte {
 	for _, d := range c.Drives {
 		b = be64(b, uint64(d))
 	}
-	return putMoment(b, c.Verified)
+	return putOptionalTime(b, c.Verified)
 }
 
-func (d *dec) copyPlace() (c fsapi.CopyPlace) {
+func (d *decoder) copyPlace() (c fsapi.CopyPlace) {
 	c.Tier = d.str()
 	c.K, c.M = int(d.u32()), int(d.u32())
 	n := d.uint()
@@ -76,19 +78,19 @@ func (d *dec) copyPlace() (c fsapi.CopyPlace) {
 	for range n {
 		c.Drives = append(c.Drives, fsapi.DriveID(binary.BigEndian.Uint64(d.take(8))))
 	}
-	c.Verified = d.moment()
+	c.Verified = d.optionalTime()
 	return c
 }
 
-// putMoment writes a time that may be none.
-func putMoment(b []byte, t time.Time) []byte {
+// putOptionalTime encodes a time that may be zero.
+func putOptionalTime(b []byte, t time.Time) []byte {
 	if t.IsZero() {
 		return append(b, 0)
 	}
 	return putTime(append(b, 1), 0, t)
 }
 
-func (d *dec) moment() time.Time {
+func (d *decoder) optionalTime() time.Time {
 	switch d.byte() {
 	case 0:
 	case 1:

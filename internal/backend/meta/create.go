@@ -6,11 +6,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Create makes an inode with a name. dir is from this transaction; its times,
-// link count and Change are updated in place and stored. fsapi.Exist, Quota,
-// TooManyLinks; NameTooLong beyond fsapi.MaxDepth; NotExist where dir has been removed.
+// Create creates an inode and links it as dir/name. dir must come from this transaction; Create updates and stores its
+// times, link count and Change. It returns fsapi.Exist, Quota, TooManyLinks, NameTooLong beyond fsapi.MaxDepth, or
+// NotExist if dir was removed.
 func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
-	if err := tx.checkNew(dir, name); err != nil {
+	if err := tx.checkNewName(dir, name); err != nil {
 		return nil, err
 	}
 	isDir := n.Type == fsapi.TypeDirectory
@@ -23,18 +23,18 @@ func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
 		}
 	}
 	target := attrCharge(int64(len(n.Target)), 0)
-	if err := tx.affordVolume(target, 1); err != nil {
+	if err := tx.checkVolumeQuota(target, 1); err != nil {
 		return nil, err
 	}
-	if err := tx.affordDir(dir.Ino, target, 1); err != nil {
+	if err := tx.checkDirQuotas(dir.Ino, target, 1); err != nil {
 		return nil, err
 	}
 	in, err := tx.newInode(n)
 	if err != nil {
 		return nil, err
 	}
-	tx.embed(in, dir.Ino, name, uint64(in.Ino)) // so that NameAt finds it
-	tx.know(in)
+	tx.embedInode(in, dir.Ino, name, uint64(in.Ino)) // the cookie equals the inode number, which NameAt exploits
+	tx.addLoaded(in)
 	tx.result = uint64(in.Ino)
 	if isDir {
 		tx.putSubdir(dir, in)
@@ -44,13 +44,13 @@ func (tx *Tx) Create(dir *Inode, name string, n NewInode) (*Inode, error) {
 		return nil, err
 	}
 	tx.touchDir(dir)
-	tx.note(fsapi.ChangeCreate, in, dir.Ino, name)
+	tx.emitChange(fsapi.ChangeCreate, in, dir.Ino, name)
 	return in, nil
 }
 
-// checkNew asks whether a name can be added to a directory.
-func (tx *Tx) checkNew(dir *Inode, name string) error {
-	switch err := tx.writable(); {
+// checkNewName returns an error if name cannot be added to dir.
+func (tx *Tx) checkNewName(dir *Inode, name string) error {
+	switch err := tx.checkWritable(); {
 	case err != nil:
 		return err
 	case dir.Type != fsapi.TypeDirectory:
@@ -60,9 +60,9 @@ func (tx *Tx) checkNew(dir *Inode, name string) error {
 	case name == "":
 		return fsapi.Errorf(fsapi.Invalid, "an empty name for directory %d", dir.Ino)
 	case len(name) > fsapi.MaxName:
-		return fsapi.Errorf(fsapi.NameTooLong, "name of %d bytes; %d is the most", len(name), fsapi.MaxName)
+		return fsapi.Errorf(fsapi.NameTooLong, "name of %d bytes; the limit is %d", len(name), fsapi.MaxName)
 	}
-	return tx.free(dir.Ino, name)
+	return tx.checkNameFree(dir.Ino, name)
 }
 
 func (tx *Tx) newInode(n NewInode) (*Inode, error) {
@@ -70,7 +70,7 @@ func (tx *Tx) newInode(n NewInode) (*Inode, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%d is not a type of file", n.Type)
 	}
 	if n.Ino == 0 {
-		num, err := tx.number()
+		num, err := tx.allocNumber()
 		if err != nil {
 			return nil, err
 		}
@@ -92,14 +92,14 @@ func (tx *Tx) newInode(n NewInode) (*Inode, error) {
 		in.Nlink = 2
 	case fsapi.TypeSymlink:
 		if len(n.Target) > fsapi.MaxSymlink {
-			return nil, fsapi.Errorf(fsapi.NameTooLong, "symlink to %d bytes; %d is the most", len(n.Target), fsapi.MaxSymlink)
+			return nil, fsapi.Errorf(fsapi.NameTooLong, "symlink to %d bytes; the limit is %d", len(n.Target), fsapi.MaxSymlink)
 		}
 		in.Target, in.Size = n.Target, int64(len(n.Target))
 	}
 	return in, nil
 }
 
-// putSubdir counts and lists a directory in another; the caller stores dir.
+// putSubdir adds in to the subdirectory index and link count of dir. The caller stores dir.
 func (tx *Tx) putSubdir(dir, in *Inode) {
 	dir.Nlink++
 	tx.key = subdirKey(tx.key, tx.vol, dir.Ino, in.Ino)
@@ -113,19 +113,18 @@ func (tx *Tx) dropSubdir(dir, in *Inode) {
 	tx.w.Delete(tx.key)
 }
 
-// touchDir stamps and stores a directory whose names changed.
+// touchDir updates the times of a directory whose entries changed, and stores it.
 func (tx *Tx) touchDir(dir *Inode) {
 	dir.Mtime = tx.Now()
-	tx.changed(dir)
-	tx.store(dir)
-	tx.missed = missing{}
+	tx.touchCtime(dir)
+	tx.putInode(dir)
+	tx.absent = missingName{}
 }
 
-// Link gives in (not a directory, unless it has no name) another name. An
-// orphan or trashed inode comes back to life. fsapi.Exist, TooManyLinks,
-// Quota.
+// Link adds the name dir/name to in. It also relinks an orphan or trashed inode; only then may in be a directory. It
+// returns fsapi.Exist, TooManyLinks or Quota.
 func (tx *Tx) Link(dir *Inode, name string, in *Inode) error {
-	if err := tx.checkNew(dir, name); err != nil {
+	if err := tx.checkNewName(dir, name); err != nil {
 		return err
 	}
 	if err := cmp.Or(tx.Mutable(in), tx.checkTopName(dir, name, in.Type)); err != nil {
@@ -133,7 +132,7 @@ func (tx *Tx) Link(dir *Inode, name string, in *Inode) error {
 	}
 	switch {
 	case in.Nlink == 0:
-		if err := tx.revive(dir, name, in); err != nil {
+		if err := tx.relinkUnlinked(dir, name, in); err != nil {
 			return err
 		}
 	case in.Type == fsapi.TypeDirectory:
@@ -146,13 +145,13 @@ func (tx *Tx) Link(dir *Inode, name string, in *Inode) error {
 		}
 	}
 	tx.touchDir(dir)
-	tx.note(fsapi.ChangeCreate, in, dir.Ino, name)
+	tx.emitChange(fsapi.ChangeCreate, in, dir.Ino, name)
 	return nil
 }
 
-// addLink gives an inode that has a name one more.
+// addLink adds a hard link. An embedded inode moves to the inode table.
 func (tx *Tx) addLink(dir *Inode, name string, in *Inode) error {
-	cookie, err := tx.number()
+	cookie, err := tx.allocNumber()
 	if err != nil {
 		return err
 	}
@@ -160,15 +159,15 @@ func (tx *Tx) addLink(dir *Inode, name string, in *Inode) error {
 		return err
 	}
 	if in.embedded {
-		tx.putRef(in.Parent, in.Name, in, in.cookie)
+		tx.putLinkDentry(in.Parent, in.Name, in, in.cookie)
 		tx.putLink(in.Ino, in.Parent, in.Name)
 		in.embedded = false
 	}
-	tx.putRef(dir.Ino, name, in, cookie)
+	tx.putLinkDentry(dir.Ino, name, in, cookie)
 	tx.putLink(in.Ino, dir.Ino, name)
 	in.Nlink++
-	tx.changed(in)
-	tx.store(in)
+	tx.touchCtime(in)
+	tx.putInode(in)
 	return nil
 }
 
@@ -182,12 +181,12 @@ func (tx *Tx) deleteLink(ino, dir fsapi.Ino, name string) {
 	tx.w.Delete(tx.key)
 }
 
-// revive names an orphan or trashed inode.
-func (tx *Tx) revive(dir *Inode, name string, in *Inode) error {
-	if err := tx.affordEntry(dir.Ino, in); err != nil {
+// relinkUnlinked gives an orphan or trashed inode a name.
+func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
+	if err := tx.checkEntryQuota(dir.Ino, in); err != nil {
 		return err
 	}
-	cookie, err := tx.number()
+	cookie, err := tx.allocNumber()
 	if err != nil {
 		return err
 	}
@@ -206,18 +205,18 @@ func (tx *Tx) revive(dir *Inode, name string, in *Inode) error {
 	if in.Type == fsapi.TypeDirectory {
 		in.Nlink = 2
 		tx.putSubdir(dir, in)
-		tx.inheritAnew()
+		tx.invalidateInheritance()
 	} else {
-		tx.recheck(in) // no policy was followed while it had no name
+		tx.queueRecheck(in) // policy changes skipped it while it was unlinked
 	}
-	tx.changed(in)
-	tx.embed(in, dir.Ino, name, cookie)
+	tx.touchCtime(in)
+	tx.embedInode(in, dir.Ino, name, cookie)
 	return tx.chargeDir(dir.Ino, in.Used, 1)
 }
 
-// inheritAnew makes caches forget what directories inherit: one that was in
-// the trash may come back elsewhere.
-func (tx *Tx) inheritAnew() {
+// invalidateInheritance invalidates the cached policies and quota chains, because a trashed directory may be restored
+// under another parent.
+func (tx *Tx) invalidateInheritance() {
 	tx.inheritanceChanged()
 	if tx.volume.quotas > 0 {
 		tx.volume.epoch++
@@ -225,9 +224,8 @@ func (tx *Tx) inheritAnew() {
 	}
 }
 
-// checkTopName refuses a directory at the root of the default volume that would have the name of
-// another volume, here or in another store: both would be one S3 bucket, and the directory would hide
-// the volume. One that is there already stays.
+// checkTopName rejects a new top-level directory of the default volume that is named like another volume, local or not.
+// Both would map to the same S3 bucket, and the directory would hide the volume.
 func (tx *Tx) checkTopName(dir *Inode, name string, t fsapi.FileType) error {
 	def := tx.s.defaultVolume
 	if dir.Ino != fsapi.RootIno || t != fsapi.TypeDirectory || def == "" || name == def {

@@ -7,14 +7,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The forms of a dentry value. A changed layout takes a new number.
+// The layouts of a dentry value. A changed layout needs a new number.
 const (
-	dentryInode = 1 // with the record of the inode, which has no other name
-	dentryRef   = 2 // the inode has several names and is kept by number
+	dentryInode = 1 // embeds the record of an inode that has no other name
+	dentryRef   = 2 // refers to a hard-linked inode in the inode table
 )
 
-// dentry is a decoded dentry value. flags, target (aliasing the value) and the
-// rest of Attr are set where the inode is embedded.
+// dentry is a decoded directory entry. An inode with exactly one name is embedded in its dentry, so that a lookup or
+// listing needs no second read. Otherwise only Ino, Type and cookie are set. target aliases the stored value.
 type dentry struct {
 	fsapi.Attr
 	cookie   uint64
@@ -23,7 +23,7 @@ type dentry struct {
 	target   []byte
 }
 
-// appendDentry writes the dentry that holds in.
+// appendDentry encodes a dentry that embeds in.
 func appendDentry(b []byte, in *Inode) []byte {
 	b = append(b, dentryInode, byte(in.Type))
 	b = putUint(putUint(b, uint64(in.Ino)), in.cookie)
@@ -36,7 +36,7 @@ func appendDentryRef(b []byte, t fsapi.FileType, ino fsapi.Ino, cookie uint64) [
 
 func decodeDentry(key, v []byte) (dentry, error) {
 	var e dentry
-	d := dec{b: v}
+	d := decoder{b: v}
 	form := d.byte()
 	e.Type = d.fileType()
 	e.Ino = fsapi.Ino(d.uint())
@@ -47,7 +47,7 @@ func decodeDentry(key, v []byte) (dentry, error) {
 		e.flags, e.target = d.attr(&e.Attr)
 	case dentryRef:
 	default:
-		return e, corrupt(key, "unknown form")
+		return e, corrupt(key, "unknown format version")
 	}
 	if !d.done() || e.Ino == 0 {
 		return e, corrupt(key, "bad dentry")
@@ -55,36 +55,35 @@ func decodeDentry(key, v []byte) (dentry, error) {
 	return e, nil
 }
 
-// inode is the embedded inode.
+// inode returns the embedded inode.
 func (e *dentry) inode(dir fsapi.Ino, name string) *Inode {
 	in := &Inode{
 		Attr: e.Attr, Parent: dir, Name: name, Target: string(e.target),
 		Flags: e.flags, embedded: true, cookie: e.cookie,
 	}
-	in.booked = in.booking()
+	in.accounted = in.accountedState()
 	return in
 }
 
-// missing says that a directory does not have a name. It is not built by
-// fsapi.Errorf because looking for what is not there is common.
-type missing struct {
+// missingName is the error of a failed lookup. It formats its message lazily, because such lookups are common.
+type missingName struct {
 	dir  fsapi.Ino
 	name string
 }
 
-func (m *missing) Error() string {
+func (m *missingName) Error() string {
 	return fmt.Sprintf("%q in directory %d: %v", m.name, m.dir, fsapi.NotExist)
 }
-func (m *missing) Unwrap() error { return fsapi.NotExist }
+func (m *missingName) Unwrap() error { return fsapi.NotExist }
 
-// Missing is the error of a name that a directory does not have.
-func Missing(dir fsapi.Ino, name string) error { return &missing{dir, name} }
+// ErrMissing returns the fsapi.NotExist error for dir/name.
+func ErrMissing(dir fsapi.Ino, name string) error { return &missingName{dir, name} }
 
-// Lacks says that a directory does not have a name: the next change of it is not to look.
-func (tx *Tx) Lacks(dir fsapi.Ino, name string) { tx.missed = missing{dir, name} }
+// AssumeAbsent declares that dir/name does not exist, so that creating it next skips the lookup. The caller must
+// exclude concurrent creation.
+func (tx *Tx) AssumeAbsent(dir fsapi.Ino, name string) { tx.absent = missingName{dir, name} }
 
-// dentry reads a dentry, or ok false.
-func (tx *Tx) dentry(dir fsapi.Ino, name string) (e dentry, ok bool, err error) {
+func (tx *Tx) readDentry(dir fsapi.Ino, name string) (e dentry, ok bool, err error) {
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
 	v, ok, err := tx.r.Get(tx.key)
 	if err != nil || !ok {
@@ -94,30 +93,30 @@ func (tx *Tx) dentry(dir fsapi.Ino, name string) (e dentry, ok bool, err error) 
 	return e, err == nil, err
 }
 
-// Lookup finds a name: fsapi.NotExist.
+// Lookup returns the inode of dir/name, or fsapi.NotExist.
 func (tx *Tx) Lookup(dir fsapi.Ino, name string) (*Inode, error) {
-	e, ok, err := tx.dentry(dir, name)
+	e, ok, err := tx.readDentry(dir, name)
 	if err != nil {
 		return nil, err
 	}
 	if !ok {
-		tx.missed = missing{dir, name}
-		return nil, &missing{dir, name}
+		tx.absent = missingName{dir, name}
+		return nil, &missingName{dir, name}
 	}
-	if in := tx.known(e.Ino); in != nil {
+	if in := tx.findLoaded(e.Ino); in != nil {
 		return in, nil
 	}
 	if !e.embedded {
 		return tx.Inode(e.Ino)
 	}
 	in := e.inode(dir, name)
-	tx.know(in)
+	tx.addLoaded(in)
 	return in, nil
 }
 
-// free fails with fsapi.Exist where a directory has a name already.
-func (tx *Tx) free(dir fsapi.Ino, name string) error {
-	if tx.missed.dir == dir && tx.missed.name == name {
+// checkNameFree returns fsapi.Exist if dir/name exists.
+func (tx *Tx) checkNameFree(dir fsapi.Ino, name string) error {
+	if tx.absent.dir == dir && tx.absent.name == name {
 		return nil
 	}
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
@@ -128,12 +127,12 @@ func (tx *Tx) free(dir fsapi.Ino, name string) error {
 	return err
 }
 
-// putRef writes a dentry that refers to an inode kept by number.
-func (tx *Tx) putRef(dir fsapi.Ino, name string, in *Inode, cookie uint64) {
+// putLinkDentry writes a dentry that refers to an inode in the inode table.
+func (tx *Tx) putLinkDentry(dir fsapi.Ino, name string, in *Inode, cookie uint64) {
 	tx.key = dentryKey(tx.key, tx.vol, dir, name)
 	tx.val = appendDentryRef(tx.val[:0], in.Type, in.Ino, cookie)
 	tx.w.Put(tx.key, tx.val)
-	tx.missed = missing{}
+	tx.absent = missingName{}
 }
 
 func (tx *Tx) deleteDentry(dir fsapi.Ino, name string) {
@@ -144,7 +143,7 @@ func (tx *Tx) deleteDentry(dir fsapi.Ino, name string) {
 // Empty reports whether a directory has no names.
 func (tx *Tx) Empty(dir fsapi.Ino) (bool, error) {
 	tx.key = inoKey(tx.key, tabDentry, tx.vol, dir)
-	tx.end = after(tx.end, tx.key)
+	tx.end = prefixEnd(tx.end, tx.key)
 	empty := true
 	err := tx.r.Scan(tx.key, tx.end, func(_, _ []byte) (bool, error) {
 		empty = false
@@ -153,37 +152,36 @@ func (tx *Tx) Empty(dir fsapi.Ino) (bool, error) {
 	return empty, err
 }
 
-// ReadDir returns up to limit entries of a directory sorted by name after
-// `after` ("" from the start), with attributes. Cookies are set.
+// ReadDir returns up to limit entries that sort after afterName, with attributes and cookies. "" starts at the beginning.
 func (tx *Tx) ReadDir(dir fsapi.Ino, afterName string, limit int) ([]fsapi.Dirent, error) {
-	p, err := tx.readPage(dir, afterName, limit)
+	p, err := tx.readDirPage(dir, afterName, limit)
 	if err != nil {
 		return nil, err
 	}
 	return p.entries, nil
 }
 
-// Room for entries is made in two steps, since most directories are small.
+// The entry slice grows in two steps, because most directories are small.
 const (
 	fewEntries  = 16
 	manyEntries = 256
 )
 
-// readPage is ReadDir by one scan.
-func (tx *Tx) readPage(dir fsapi.Ino, afterName string, limit int) (*dirPage, error) {
+// readDirPage implements ReadDir with a single scan.
+func (tx *Tx) readDirPage(dir fsapi.Ino, afterName string, limit int) (*dirPage, error) {
 	p := new(dirPage)
 	if limit <= 0 {
 		return p, nil
 	}
 	list := make([]fsapi.Dirent, 0, min(limit, fewEntries))
-	var names []byte // of all entries, so that one string holds them
+	var names []byte // concatenated, so that all names share one allocation
 	ends := make([]int, 0, min(limit, 64))
-	tx.end = after(tx.end, inoKey(tx.key, tabDentry, tx.vol, dir))
+	tx.end = prefixEnd(tx.end, inoKey(tx.key, tabDentry, tx.vol, dir))
 	tx.key = dentryKey(tx.key, tx.vol, dir, afterName)
 	if afterName != "" {
 		tx.key = append(tx.key, 0)
 	}
-	from := append([]byte(nil), tx.key...) // attrOf uses tx.key
+	from := append([]byte(nil), tx.key...) // loadLinkedAttr uses tx.key
 	err := tx.r.Scan(from, tx.end, func(k, v []byte) (bool, error) {
 		e, err := decodeDentry(k, v)
 		if err != nil {
@@ -191,14 +189,14 @@ func (tx *Tx) readPage(dir fsapi.Ino, afterName string, limit int) (*dirPage, er
 		}
 		if !e.embedded {
 			p.linked = true
-			if err := tx.attrOf(&e); err != nil {
+			if err := tx.loadLinkedAttr(&e); err != nil {
 				return false, err
 			}
 		}
 		if len(list) == fewEntries {
 			list = slices.Grow(list, min(limit, manyEntries)-fewEntries)
 		}
-		p.bare = append(p.bare, e.embedded && e.flags&(HasXattr|HasACL|HasDefACL|HasRetention) == 0)
+		p.noXattrs = append(p.noXattrs, e.embedded && e.flags&(HasXattr|HasACL|HasDefACL|HasRetention) == 0)
 		names = append(names, k[inoKeyLen:]...)
 		ends = append(ends, len(names))
 		list = append(list, fsapi.Dirent{Ino: e.Ino, Type: e.Type, Cookie: e.cookie, Attr: e.Attr})
@@ -216,12 +214,12 @@ func (tx *Tx) readPage(dir fsapi.Ino, afterName string, limit int) (*dirPage, er
 	return p, nil
 }
 
-// attrOf completes a dentry whose inode is kept by number.
-func (tx *Tx) attrOf(e *dentry) error {
-	p, err := tx.inodeValue(e.Ino)
+// loadLinkedAttr fills in the attributes of a dentry from the inode table.
+func (tx *Tx) loadLinkedAttr(e *dentry) error {
+	p, err := tx.readInodeValue(e.Ino)
 	if err != nil {
 		if fsapi.KindOf(err) == fsapi.Stale {
-			err = corrupt(tx.key, "a name refers to this inode, which is not there")
+			err = corrupt(tx.key, "a name refers to this inode, which does not exist")
 		}
 		return err
 	}
@@ -232,19 +230,18 @@ func (tx *Tx) attrOf(e *dentry) error {
 	return nil
 }
 
-// NameAt finds the name that has or recently had a cookie, for a listing that is read on from there.
-// A name that was given to its file later is looked for in the whole directory.
-// fsapi.NotExist.
+// NameAt returns the name that has, or recently had, a readdir cookie, so that a listing can resume there. For a name
+// created by link or rename it scans the directory. It returns fsapi.NotExist for an unknown cookie.
 func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
-	name, err := tx.firstName(dir, cookie)
+	name, err := tx.findOriginalName(dir, cookie)
 	if err != nil || name != "" {
 		return name, err
 	}
-	if name, err = tx.removedName(dir, cookie); err != nil || name != "" {
+	if name, err = tx.findTombstone(dir, cookie); err != nil || name != "" {
 		return name, err
 	}
 	prefix := inoKey(nil, tabDentry, tx.vol, dir)
-	err = tx.scan(prefix, func(k, v []byte) (bool, error) {
+	err = tx.scanPrefix(prefix, func(k, v []byte) (bool, error) {
 		e, err := decodeDentry(k, v)
 		if err == nil && e.cookie == cookie {
 			name = string(k[inoKeyLen:])
@@ -257,15 +254,14 @@ func (tx *Tx) NameAt(dir fsapi.Ino, cookie uint64) (string, error) {
 	return name, err
 }
 
-// cookieAhead is how far the cookie of a new file's name was ahead of the file's number
-// at most, mostly, when the two were not the same.
-const cookieAhead = 8
+// maxCookieLead is how far the cookie of a file created by an older release usually exceeds its inode number, at most.
+const maxCookieLead = 8
 
-// firstName is the name that has a cookie where its file was made with it: the file's
-// number leads there. "" where that is not so.
-func (tx *Tx) firstName(dir fsapi.Ino, cookie uint64) (string, error) {
-	for n := cookie; n > 0 && n+cookieAhead >= cookie; n-- {
-		p, err := tx.inodeValue(fsapi.Ino(n))
+// findOriginalName resolves a cookie through the inode numbers at or just below it. That works if the file still has
+// the name it was created with; otherwise it returns "".
+func (tx *Tx) findOriginalName(dir fsapi.Ino, cookie uint64) (string, error) {
+	for n := cookie; n > 0 && n+maxCookieLead >= cookie; n-- {
+		p, err := tx.readInodeValue(fsapi.Ino(n))
 		if fsapi.KindOf(err) == fsapi.Stale || err == nil && (p.in != nil || p.dir != dir) {
 			continue
 		}
@@ -273,16 +269,16 @@ func (tx *Tx) firstName(dir fsapi.Ino, cookie uint64) (string, error) {
 			return "", err
 		}
 		name := string(p.name)
-		if e, ok, err := tx.dentry(dir, name); err != nil || ok && e.cookie == cookie {
+		if e, ok, err := tx.readDentry(dir, name); err != nil || ok && e.cookie == cookie {
 			return name, err
 		}
 	}
 	return "", nil
 }
 
-// Links calls fn for the names of an inode that has several, until fn returns false.
+// Links calls fn for each name of a hard-linked inode, until fn returns false.
 func (tx *Tx) Links(ino fsapi.Ino, fn func(dir fsapi.Ino, name string) bool) error {
-	return tx.scan(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
+	return tx.scanPrefix(inoKey(nil, tabLink, tx.vol, ino), func(k, _ []byte) (bool, error) {
 		if len(k) <= inoKeyLen+8 {
 			return false, corrupt(k, "bad key")
 		}

@@ -6,22 +6,20 @@ import (
 	"strings"
 )
 
-// IsCounter reports whether a key holds a counter (kv.Tx.Add) rather than a
-// value: a snapshot shows both alike.
+// IsCounter reports whether a key holds a counter (kv.Tx.Add) rather than a plain value. A scan cannot tell them apart.
 func IsCounter(key []byte) bool {
 	if len(key) == 0 {
 		return false
 	}
 	switch key[0] {
-	case tabUsage, tabRefs, tabLive, tabJournalN, tabHeld:
+	case tabUsage, tabRefs, tabLive, tabJournalN, tabSnapBytes:
 		return true
 	}
 	return false
 }
 
-// tableText names a table for people, and says how its keys go on after the
-// first byte.
-func tableText(tab byte) (name, parts string) {
+// describeTable returns a table's name and the layout of its keys, in the notation of describeKey.
+func describeTable(tab byte) (name, parts string) {
 	switch tab {
 	case tabFormat:
 		return "format", ""
@@ -91,7 +89,7 @@ func tableText(tab byte) (name, parts string) {
 		return "snapshot-name", "vn"
 	case tabHistory:
 		return "history", "vsx"
-	case tabHeld:
+	case tabSnapBytes:
 		return "held", "vs"
 	case tabChanges:
 		return "changes", ""
@@ -99,13 +97,13 @@ func tableText(tab byte) (name, parts string) {
 	return "", ""
 }
 
-// Describe prints a record for people: its table, its key in parts, its value
-// as far as it can be read, else in hexadecimal.
+// Describe formats a raw record for debugging: the table's name, the key's fields, and the value in hexadecimal. It
+// accepts damaged records.
 func Describe(key, value []byte) (table, k, v string) {
 	if len(key) == 0 {
 		return "unknown", "", fmt.Sprintf("%x", value)
 	}
-	name, parts := tableText(key[0])
+	name, parts := describeTable(key[0])
 	if name == "" {
 		return "unknown", fmt.Sprintf("%x", key), fmt.Sprintf("%x", value)
 	}

@@ -9,8 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// DriveRecord is what the metadata knows of a drive. What the words mean is
-// for those who use them.
+// DriveRecord is the stored configuration of a drive. This package keeps names unique and does not interpret the other fields.
 type DriveRecord struct {
 	ID      fsapi.DriveID
 	Name    string
@@ -18,7 +17,7 @@ type DriveRecord struct {
 	Where   string // a directory, or the address of a bucket
 	Tier    string
 	Domain  string // failure domain
-	State   string // what an administrator wants: "online", "readonly", "draining", "retired"
+	State   string // admin state: "online", "readonly", "draining" or "retired"
 	Reserve int64  // bytes kept free
 	// Keys are the sealed credentials of a bucket; "": none. Like RateSchedule, they are stored in a
 	// setting beside the record.
@@ -30,25 +29,25 @@ type DriveRecord struct {
 type DriveLimits struct {
 	Quota    int64         // bytes that may be used
 	Rate     int64         // bytes per second
-	Calls    int           // calls at a time
+	Calls    int           // concurrent calls
 	Deadline time.Duration // of one call
-	Spindown bool          // it sleeps while nothing is asked of it
-	Cache    int64         // bytes of it that are kept on a local disk
-	// RateSchedule is the text of a units.Timetable. It is stored in a setting beside the record,
-	// which earlier releases could not read with it.
+	Spindown bool          // the disk may spin down while idle
+	Cache    int64         // size of its cache on a local disk, in bytes
+	// RateSchedule is the text of a units.Timetable. It is stored in a separate setting, so that older releases can
+	// still decode the record.
 	RateSchedule string
 }
 
-const driveForm = 2
+const driveVersion = 2
 
-// Bits of a drive.
+// Flag bits of a drive record.
 const (
 	driveSpindown = 1 << iota
 	driveAll      = 1<<iota - 1
 )
 
 func appendDrive(b []byte, d *DriveRecord) []byte {
-	b = append(b, driveForm)
+	b = append(b, driveVersion)
 	for _, s := range []string{d.Name, d.Kind, d.Where, d.Tier, d.Domain, d.State} {
 		b = putStr(b, s)
 	}
@@ -69,9 +68,9 @@ func decodeDrive(key, v []byte) (DriveRecord, error) {
 		return r, corrupt(key, "bad key")
 	}
 	r.ID = fsapi.DriveID(keyU64(key, 1))
-	d := dec{b: v}
-	if d.byte() != driveForm {
-		return r, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != driveVersion {
+		return r, corrupt(key, "unknown format version")
 	}
 	for _, s := range []*string{&r.Name, &r.Kind, &r.Where, &r.Tier, &r.Domain, &r.State} {
 		*s = d.str()
@@ -105,8 +104,8 @@ func bucketKeysKey(id fsapi.DriveID) []byte {
 
 const bucketKeysSetting = "drive.keys."
 
-// OfDrives reports whether ReadDrives needs a key.
-func OfDrives(key []byte) bool {
+// IsDriveKey reports whether ReadDrives needs a key.
+func IsDriveKey(key []byte) bool {
 	return len(key) > 0 && key[0] == tabDrive || bytes.HasPrefix(key, namedKey(tabSetting, "drive."))
 }
 
@@ -117,7 +116,7 @@ func ReadDrives(r kv.Reader) (list []DriveRecord, err error) {
 		list = append(list, d)
 		return true, err
 	})
-	beside := func(key []byte) string {
+	readSetting := func(key []byte) string {
 		var text []byte
 		if err == nil {
 			text, _, err = r.Get(key)
@@ -126,13 +125,13 @@ func ReadDrives(r kv.Reader) (list []DriveRecord, err error) {
 	}
 	for i := range list {
 		d := &list[i]
-		d.RateSchedule, d.Keys = beside(scheduleKey(d.ID)), beside(bucketKeysKey(d.ID))
+		d.RateSchedule, d.Keys = readSetting(scheduleKey(d.ID)), readSetting(bucketKeysKey(d.ID))
 	}
 	return list, err
 }
 
-// putBeside sets a setting that belongs to a drive's record; "" removes it.
-func putBeside(w kv.Tx, key []byte, value string) {
+// putDriveSetting writes a setting that extends a drive record. "" deletes it.
+func putDriveSetting(w kv.Tx, key []byte, value string) {
 	if value == "" {
 		w.Delete(key)
 	} else {
@@ -143,19 +142,17 @@ func putBeside(w kv.Tx, key []byte, value string) {
 // Drives lists the drives by id.
 func (s *Store) Drives(ctx context.Context) ([]DriveRecord, error) {
 	var list []DriveRecord
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		list, err = ReadDrives(r)
 		return err
 	})
 	return list, err
 }
 
-// PutDrive adds or changes a drive: fsapi.Exist where another has the name.
-// It returns when that is durable.
+// PutDrive durably adds or updates a drive. It returns fsapi.Exist if another drive has the name.
 func (s *Store) PutDrive(ctx context.Context, d DriveRecord) error { return s.PutDrives(ctx, d) }
 
-// PutDrives is PutDrive of several, all or none: one may take a name that another of
-// them gives up.
+// PutDrives is like PutDrive for several drives, atomically. They may exchange names.
 func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 	names := map[string]fsapi.DriveID{}
 	ids := map[fsapi.DriveID]bool{}
@@ -164,7 +161,7 @@ func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 			return fsapi.Errorf(fsapi.Invalid, "a drive needs an id and a name")
 		}
 		if _, taken := names[d.Name]; taken {
-			return fsapi.Errorf(fsapi.Exist, "two drives cannot be %q", d.Name)
+			return fsapi.Errorf(fsapi.Exist, "two drives cannot both be named %q", d.Name)
 		}
 		names[d.Name], ids[d.ID] = d.ID, true
 	}
@@ -182,15 +179,15 @@ func (s *Store) PutDrives(ctx context.Context, list ...DriveRecord) error {
 		for i := range list {
 			d := &list[i]
 			w.Put(driveKey(d.ID), appendDrive(nil, d))
-			putBeside(w, scheduleKey(d.ID), d.RateSchedule)
-			putBeside(w, bucketKeysKey(d.ID), d.Keys)
+			putDriveSetting(w, scheduleKey(d.ID), d.RateSchedule)
+			putDriveSetting(w, bucketKeysKey(d.ID), d.Keys)
 		}
 		return nil
 	})
 }
 
-// DeleteDrive forgets a drive: fsapi.NotExist; Busy where a segment has a copy
-// there (found by a scan of all segments).
+// DeleteDrive durably deletes a drive's record. It returns fsapi.NotExist, or Busy if a scan of all segments finds a
+// copy on the drive.
 func (s *Store) DeleteDrive(ctx context.Context, id fsapi.DriveID) error {
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		_, ok, err := w.Get(driveKey(id))

@@ -15,15 +15,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// dumpLine is one line of a dump.
+// dumpLine is one JSON line of a dump.
 //
-// The first says what it is: Dump, and the Version of the form. Each of the others is
-// a record. Key and Value are in base64, as KEYS.md describes them; Table is the key's
-// first byte. A counter has N instead of Value. Records are in the order of their keys.
-// The last line has End, the number of records before it, Seq, the batch the dump is as
-// of, and Sum, which dumpSum makes of them.
+// The header line has Dump and Version. Records follow in key order: Key and Value are base64 (see KEYS.md), Table is
+// the key's first byte, and a counter has N instead of Value. The trailer has End (the number of records), Seq (the
+// last batch included) and Sum (see dumpSum).
 //
-// Version 1 had neither the first line nor Sum.
+// Version 1 had neither the header nor Sum.
 type dumpLine struct {
 	Dump    string  `json:"dump,omitempty"`
 	Version int     `json:"version,omitempty"`
@@ -66,10 +64,9 @@ func (s dumpSum) addLine(l *dumpLine) {
 
 func (s dumpSum) sum() []byte { return s.h.Sum(nil) }
 
-// Dump writes all records of all volumes, as of one moment, as lines of JSON
-// that Load reads into any engine.
+// Dump writes a consistent copy of all records as JSON lines, which Load can read into any engine.
 func (s *Store) Dump(ctx context.Context, w io.Writer) (err error) {
-	snap, err := s.e.Snapshot()
+	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -108,20 +105,18 @@ func (s *Store) Dump(ctx context.Context, w io.Writer) (err error) {
 	return out.Flush()
 }
 
-// loadBatch bounds what one transaction of Load writes, in bytes.
+// loadBatch limits the bytes that Load writes per transaction.
 const loadBatch = 4 << 20
 
-// Load fills an empty engine from what Dump wrote, before it is opened, and reads
-// everything back. fsapi.Exist where the engine holds metadata; NotSupported where the
-// dump is of a newer version; Corrupt where it is damaged or cut short: what was loaded by
-// then is to be thrown away. The format record comes last, so that a store loaded in part
-// does not open as one.
+// Load fills an empty engine from a dump and verifies it by reading it back. Call it before Open. It returns fsapi.Exist if the
+// engine is not empty, NotSupported for a newer dump version, and Corrupt for a damaged or truncated dump; the caller must then
+// discard the engine. The format record is written last, so a partially loaded store cannot be opened.
 func Load(ctx context.Context, e kv.Engine, r io.Reader) error {
 	if err := mustBeEmpty(ctx, e); err != nil {
 		return err
 	}
-	l := loading{e: e, dec: json.NewDecoder(bufio.NewReaderSize(r, 1<<16)), sum: newDumpSum(), version: 1}
-	end, err := l.records(ctx)
+	l := dumpLoader{e: e, dec: json.NewDecoder(bufio.NewReaderSize(r, 1<<16)), sum: newDumpSum(), version: 1}
+	end, err := l.loadRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -139,14 +134,14 @@ func Load(ctx context.Context, e kv.Engine, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if l.version == 1 { // whose records may have been put in another order
+	if l.version == 1 { // its records may have been reordered
 		sum = nil
 	}
 	return verifyLoaded(ctx, e, l.n, sum)
 }
 
-// loading is a dump that is being read.
-type loading struct {
+// dumpLoader holds the state of one Load.
+type dumpLoader struct {
 	e       kv.Engine
 	dec     *json.Decoder
 	version int
@@ -154,19 +149,18 @@ type loading struct {
 	n       int64  // records read
 	sum     dumpSum
 
-	held []dumpLine // for the next transaction
-	size int        // of those, in bytes
+	batch []dumpLine // for the next transaction
+	size  int        // of batch, in bytes
 }
 
-// next is the next line.
-func (l *loading) next() (line dumpLine, err error) {
+func (l *dumpLoader) readLine() (line dumpLine, err error) {
 	err = l.dec.Decode(&line)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return line, fsapi.Errorf(fsapi.Corrupt, "the dump is cut short after %d records", l.n)
 	}
 	if err != nil {
 		kind := fsapi.KindOf(err)
-		if kind == fsapi.Other { // of the decoder
+		if kind == fsapi.Other { // a JSON syntax error
 			kind = fsapi.Corrupt
 		}
 		return line, fsapi.Wrap(kind, err, "read the dump")
@@ -174,31 +168,30 @@ func (l *loading) next() (line dumpLine, err error) {
 	return line, nil
 }
 
-// records loads all of them, but for the format record, and returns the last line.
-func (l *loading) records(ctx context.Context) (end dumpLine, err error) {
+// loadRecords writes all records except the format record, and returns the trailer.
+func (l *dumpLoader) loadRecords(ctx context.Context) (end dumpLine, err error) {
 	for first := true; ; first = false {
-		line, err := l.next()
+		line, err := l.readLine()
 		switch {
 		case err != nil:
 			return line, err
 		case first && line.Dump != "":
-			if err := l.begin(&line); err != nil {
+			if err := l.checkHeader(&line); err != nil {
 				return line, err
 			}
 			continue
 		case line.End != nil:
 			return line, l.flush(ctx)
 		}
-		if err := l.record(ctx, line); err != nil {
+		if err := l.addRecord(ctx, line); err != nil {
 			return line, err
 		}
 	}
 }
 
-// begin reads what the dump says of itself.
-func (l *loading) begin(line *dumpLine) error {
+func (l *dumpLoader) checkHeader(line *dumpLine) error {
 	if line.Dump != dumpName {
-		return fsapi.Errorf(fsapi.Invalid, "this is %q and no dump of metadata", line.Dump)
+		return fsapi.Errorf(fsapi.Invalid, "this is %q, not a metadata dump", line.Dump)
 	}
 	if line.Version > dumpVersion {
 		return fsapi.Errorf(fsapi.NotSupported, "the dump has version %d, and this program reads up to %d: use a newer one", line.Version, dumpVersion)
@@ -207,7 +200,7 @@ func (l *loading) begin(line *dumpLine) error {
 	return nil
 }
 
-func (l *loading) record(ctx context.Context, line dumpLine) error {
+func (l *dumpLoader) addRecord(ctx context.Context, line dumpLine) error {
 	l.n++
 	if len(line.Key) == 0 || line.Key[0] == kv.Reserved || line.Table != string(line.Key[:1]) || IsCounter(line.Key) != (line.N != nil) {
 		return fsapi.Errorf(fsapi.Corrupt, "record %d of the dump is damaged", l.n)
@@ -217,34 +210,33 @@ func (l *loading) record(ctx context.Context, line dumpLine) error {
 		l.format = line.Value
 		return checkFormat(line.Key, line.Value)
 	}
-	l.held = append(l.held, line)
+	l.batch = append(l.batch, line)
 	if l.size += len(line.Key) + len(line.Value); l.size < loadBatch {
 		return nil
 	}
 	return l.flush(ctx)
 }
 
-func (l *loading) flush(ctx context.Context) error {
-	err := loadLines(ctx, l.e, l.held)
-	l.held, l.size = l.held[:0], 0
+func (l *dumpLoader) flush(ctx context.Context) error {
+	err := loadLines(ctx, l.e, l.batch)
+	l.batch, l.size = l.batch[:0], 0
 	return err
 }
 
-// verifyLoaded reads everything back, and compares it with the dump; a nil sum: the
-// number of records only.
+// verifyLoaded compares the engine's contents with the dump's record count and, unless it is nil, its checksum.
 func verifyLoaded(ctx context.Context, e kv.Engine, want int64, sum []byte) error {
-	n, there := int64(0), newDumpSum()
+	n, stored := int64(0), newDumpSum()
 	err := e.View(ctx, func(r kv.Reader) error {
 		return r.Scan([]byte{0}, nil, func(k, v []byte) (bool, error) {
 			if n++; n%1024 == 0 && ctx.Err() != nil {
 				return false, ctx.Err()
 			}
-			there.add(k, v)
+			stored.add(k, v)
 			return true, nil
 		})
 	})
-	if err == nil && (n != want || sum != nil && !bytes.Equal(there.sum(), sum)) {
-		err = fsapi.Errorf(fsapi.Corrupt, "the store does not hold what was loaded into it: %d records of %d, or others", n, want)
+	if err == nil && (n != want || sum != nil && !bytes.Equal(stored.sum(), sum)) {
+		err = fsapi.Errorf(fsapi.Corrupt, "the store differs from the loaded dump: it has %d records, the dump has %d", n, want)
 	}
 	return err
 }

@@ -8,31 +8,29 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Between says which two states of a volume Entries compares.
+// Between selects the two snapshots that Entries compares.
 type Between struct {
-	// From is the snapshot that the reader has; 0: nothing, and all of To is told.
+	// From is the snapshot that the receiver has. 0 sends all of To.
 	From fsapi.SnapshotID
-	// To is the snapshot that the reader is to have. It may be the older one.
+	// To is the snapshot to send. It may be older than From.
 	To fsapi.SnapshotID
-	// Trash includes the trash, which is otherwise each store's own. The reader needs Tx.ReceiveWithTrash.
+	// Trash also replicates the trash. The receiver must use Tx.ReceiveWithTrash.
 	Trash bool
 }
 
-// entryPasses are the tables in the order in which entries of them come: names first, then
-// what they name. The last pass tells what belongs to inodes that had no name before, which
-// did not change and is not known where the entries go, and which directories are no more.
+// entryPasses lists the tables in the order in which they are sent. The last pass (tabUsage) sends the xattrs and
+// extents of relinked inodes, which are unchanged but unknown to the receiver, and lists the deleted directories.
 var entryPasses = []byte{tabDentry, tabInode, tabLink, tabSubdir, tabXattr, tabExtent, tabUsage}
 
-// Entries is a page of what differs between two states of a volume's tree: the entries after
-// a mark, of about max bytes, and the mark from which to go on; nil: these were the last. It
-// reads what was kept for snapshots between the two, and inodes that are younger, not the
-// tree. fsapi.NotExist where a snapshot is gone.
-func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between, from Mark, most int) (list []Entry, next Mark, err error) {
-	at, err := from.place()
+// Entries returns one page of the replication stream that turns one snapshot into another, like an incremental ZFS
+// send. The page starts after from and has about maxBytes; next is nil after the last page. It reads only the history
+// between the snapshots and the newer inodes. It returns fsapi.NotExist if a snapshot was deleted.
+func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between, from Mark, maxBytes int) (list []Entry, next Mark, err error) {
+	at, err := from.decode()
 	if err != nil {
 		return nil, nil, err
 	}
-	snap, err := s.e.Snapshot()
+	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -41,15 +39,15 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	if err != nil {
 		return nil, nil, err
 	}
-	w := &entryWalk{ctx: ctx, vol: vol, most: most, scan: snap.Scan}
+	w := &entryWalk{ctx: ctx, vol: vol, maxBytes: maxBytes, scan: snap.Scan}
 	state := func(id fsapi.SnapshotID) (*Tx, error) {
 		tx := &Tx{s: s}
-		return tx, tx.beginAt(rec, id, &past{get: snap.Get, scan: snap.Scan, counter: snap.Counter})
+		return tx, tx.beginAt(rec, id, &snapshotReader{get: snap.Get, scan: snap.Scan, counter: snap.Counter})
 	}
 	if w.new.tx, err = state(between.To); err != nil {
 		return nil, nil, err
 	}
-	w.young = w.new.tx.r.Scan
+	w.scanNewer = w.new.tx.r.Scan
 	if w.old.trash, w.new.trash = between.Trash, between.Trash; between.Trash {
 		if w.removals, err = newRemovalWalk(snap, vol, between.From); err != nil {
 			return nil, nil, err
@@ -63,43 +61,43 @@ func (s *Store) Entries(ctx context.Context, vol fsapi.VolumeID, between Between
 	}
 	older, newer := between.From, between.To
 	if older > newer {
-		older, newer, w.young = newer, older, w.old.tx.r.Scan
+		older, newer, w.scanNewer = newer, older, w.old.tx.r.Scan
 	}
 	for _, ref := range rec.snaps {
 		if ref.id == older {
 			w.limit = ref.limit
 		}
 		if ref.id >= older && ref.id < newer {
-			w.kept = append(w.kept, ref.id)
+			w.histories = append(w.histories, ref.id)
 		}
 	}
 	return w.run(at)
 }
 
-// treeState is one of the two states, or (Tx nil) none.
+// treeState reads one of the two snapshots. A nil tx is the empty tree.
 type treeState struct {
 	tx      *Tx
-	ino     fsapi.Ino // that was asked for last
-	alive   bool      // whether it has a name
-	trashed bool      // whether it is in the trash
-	trash   bool      // inodes in the trash count as having one
+	ino     fsapi.Ino // the inode last passed to hasInode
+	alive   bool      // ino is replicated
+	trashed bool      // ino is in the trash
+	trash   bool      // trashed inodes are replicated
 }
 
-// has reports whether an inode has a name, or is the root.
-func (t *treeState) has(ino fsapi.Ino) (bool, error) {
+// hasInode reports whether an inode exists and is replicated.
+func (t *treeState) hasInode(ino fsapi.Ino) (bool, error) {
 	if t.tx == nil || ino == t.ino {
 		return t.alive, nil
 	}
-	p, err := t.tx.inodeValue(ino)
+	p, err := t.tx.readInodeValue(ino)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return false, err
 	}
-	t.ino, t.alive = ino, err == nil && (p.in == nil || travels(p.in, t.trash))
+	t.ino, t.alive = ino, err == nil && (p.in == nil || isReplicated(p.in, t.trash))
 	t.trashed = t.alive && p.in != nil && p.in.Nlink == 0
 	return t.alive, nil
 }
 
-// value is what a key holds, as entries have it.
+// value returns the replicated value of a key, or nil.
 func (t *treeState) value(k []byte) ([]byte, error) {
 	if t.tx == nil {
 		return nil, nil
@@ -108,32 +106,31 @@ func (t *treeState) value(k []byte) ([]byte, error) {
 	if err != nil || !ok {
 		return nil, err
 	}
-	return told(k, v, t.trash)
+	return replicatedValue(k, v, t.trash)
 }
 
-// ownFlags are the flags of what each store has of its own.
-const ownFlags = HasPolicy | HasQuota
+// localFlags are not replicated, because each store has its own policies and quotas.
+const localFlags = HasPolicy | HasQuota
 
-// told is the value of a key as it is told to other stores: without what is their own,
-// and nil where it is of an inode that does not travel. It may alias v.
-func told(k, v []byte, trash bool) ([]byte, error) {
+// replicatedValue returns v without localFlags, or nil for an inode that is not replicated. The result may alias v.
+func replicatedValue(k, v []byte, trash bool) ([]byte, error) {
 	switch k[0] {
 	case tabDentry:
 		e, err := decodeDentry(k, v)
-		if err != nil || !e.embedded || e.flags&ownFlags == 0 {
+		if err != nil || !e.embedded || e.flags&localFlags == 0 {
 			return v, err
 		}
-		e.flags &^= ownFlags
+		e.flags &^= localFlags
 		return appendDentry(nil, e.inode(keyIno(k), string(k[inoKeyLen:]))), nil
 	case tabInode:
 		p, err := decodeInode(k, v, keyIno(k))
 		switch {
 		case err != nil || p.in == nil:
 			return v, err
-		case !travels(p.in, trash):
+		case !isReplicated(p.in, trash):
 			return nil, nil
 		}
-		p.in.Flags &^= ownFlags
+		p.in.Flags &^= localFlags
 		return appendInode(nil, p.in), nil
 	}
 	if v == nil {
@@ -144,51 +141,50 @@ func told(k, v []byte, trash bool) ([]byte, error) {
 
 // entryWalk makes one page of entries.
 type entryWalk struct {
-	ctx      context.Context
-	vol      fsapi.VolumeID
-	old, new treeState
-	kept     []fsapi.SnapshotID // whose history has what changed of inodes below limit
-	limit    fsapi.Ino          // inodes from here up are in one of the states only
-	scan     scanFunc           // of the store as it is
-	young    scanFunc           // of the state that has them
-	most     int
-	removals *removalWalk // nil: the trash does not travel
+	ctx       context.Context
+	vol       fsapi.VolumeID
+	old, new  treeState
+	histories []fsapi.SnapshotID // snapshots whose history holds the changes to inodes below limit
+	limit     fsapi.Ino          // inodes from here up are in one of the states only
+	scan      scanFunc           // scans the engine
+	scanNewer scanFunc           // scans the newer snapshot
+	maxBytes  int
+	removals  *removalWalk // nil unless the trash is replicated
 
 	list []Entry
 	size int
 }
 
-// errPage ends a page that is full.
-var errPage = errors.New("the page is full")
+var errPageFull = errors.New("the page is full")
 
-func (w *entryWalk) run(at place) ([]Entry, Mark, error) {
-	for ; at.pass < len(entryPasses); at = (place{pass: at.pass + 1}) {
-		err := w.pass(&at)
-		if errors.Is(err, errPage) {
-			return w.list, at.mark(), nil
+func (w *entryWalk) run(at scanCursor) ([]Entry, Mark, error) {
+	for ; at.pass < len(entryPasses); at = (scanCursor{pass: at.pass + 1}) {
+		err := w.runPass(&at)
+		if errors.Is(err, errPageFull) {
+			return w.list, at.encode(), nil
 		}
 		if err != nil {
 			return nil, nil, err
 		}
 	}
 	if w.removals != nil {
-		return w.removedNames(at)
+		return w.addRemovedLinks(at)
 	}
 	return w.list, nil, nil
 }
 
-func (w *entryWalk) full() bool { return w.size >= w.most }
+func (w *entryWalk) full() bool { return w.size >= w.maxBytes }
 
 func (w *entryWalk) add(k, v []byte) {
 	w.list = append(w.list, entryOf(k, v))
 	w.size += len(k) + len(v) + 16
 }
 
-// pass goes on with one table, and keeps its place up to date.
-func (w *entryWalk) pass(at *place) error {
-	tab, visit := entryPasses[at.pass], w.visit
+// runPass continues the pass over one table and advances at.
+func (w *entryWalk) runPass(at *scanCursor) error {
+	tab, visit := entryPasses[at.pass], w.addIfChanged
 	if tab == tabUsage {
-		tab, visit = tabInode, w.turned
+		tab, visit = tabInode, w.addRelinkedOrDeleted
 	}
 	prefix := volKey(nil, tab, w.vol)
 	from := prefix
@@ -210,32 +206,32 @@ func (w *entryWalk) pass(at *place) error {
 		}
 		at.sub = nil
 		if w.full() {
-			return errPage
+			return errPageFull
 		}
 		return nil
 	}
 	edge := inoKey(nil, tab, w.vol, w.limit)
 	if w.limit > 0 && bytes.Compare(from, edge) < 0 {
-		if err := w.changed(from, edge, step); err != nil {
+		if err := w.eachChangedKey(from, edge, step); err != nil {
 			return err
 		}
 		from = edge
 	}
-	return w.young(from, after(nil, prefix), func(k, _ []byte) (bool, error) {
+	return w.scanNewer(from, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
 		err := step(k)
 		return err == nil, err
 	})
 }
 
-// changed calls fn for the keys of [from, to) that may have changed, in order.
-func (w *entryWalk) changed(from, to []byte, fn func(k []byte) error) error {
-	m := make([]cursor, len(w.kept))
-	for i, id := range w.kept {
-		m[i] = cursor{next: historyKey(nil, id, from), to: historyKey(nil, id, to), history: true}
+// eachChangedKey calls fn, in order, for each key in [from, to) that has a history entry.
+func (w *entryWalk) eachChangedKey(from, to []byte, fn func(k []byte) error) error {
+	m := make([]mergeCursor, len(w.histories))
+	for i, id := range w.histories {
+		m[i] = mergeCursor{next: historyKey(nil, id, from), to: historyKey(nil, id, to), history: true}
 	}
-	p := &past{scan: w.scan}
+	p := &snapshotReader{scan: w.scan}
 	for {
-		k, _, _, err := p.lowest(m)
+		k, _, _, err := p.popLowest(m)
 		if err != nil || k == nil {
 			return err
 		}
@@ -248,11 +244,11 @@ func (w *entryWalk) changed(from, to []byte, fn func(k []byte) error) error {
 	}
 }
 
-// visit tells what a key holds, if that is another thing than before.
-func (w *entryWalk) visit(k []byte, _ *place) error {
+// addIfChanged adds an entry if the key's value differs between the snapshots.
+func (w *entryWalk) addIfChanged(k []byte, _ *scanCursor) error {
 	if k[0] == tabXattr || k[0] == tabExtent {
-		// What an inode has that lost its last name goes with it.
-		if alive, err := w.new.has(keyIno(k)); err != nil || !alive {
+		// The receiver reclaims the records of a deleted inode itself.
+		if alive, err := w.new.hasInode(keyIno(k)); err != nil || !alive {
 			return err
 		}
 	}
@@ -271,34 +267,33 @@ func (w *entryWalk) visit(k []byte, _ *place) error {
 	return nil
 }
 
-// turned tells of an inode that got a name again what belongs to it, and of a directory that
-// it is gone.
-func (w *entryWalk) turned(k []byte, at *place) error {
+// addRelinkedOrDeleted adds the records of an inode that got a name again, or the entry for a deleted directory.
+func (w *entryWalk) addRelinkedOrDeleted(k []byte, at *scanCursor) error {
 	if w.old.tx == nil {
 		return nil
 	}
 	ino := keyIno(k)
-	was, err := w.old.has(ino)
+	was, err := w.old.hasInode(ino)
 	if err != nil {
 		return err
 	}
-	is, err := w.new.has(ino)
+	is, err := w.new.hasInode(ino)
 	switch {
 	case err == nil && is && w.old.trashed:
-		// Snapshots do not hold what is in the trash, so a reader that has gone back to one may have the inode alone.
-		return w.belongings(ino, at)
+		// Snapshots do not preserve trashed data, so a receiver that was rolled back may have only the inode.
+		return w.addInodeRecords(ino, at)
 	case err != nil || was == is:
 		return err
 	case is && ino < w.limit:
-		return w.belongings(ino, at)
+		return w.addInodeRecords(ino, at)
 	case is:
 		return nil
 	}
-	w.old.tx.few, w.old.tx.many = nil, nil
+	w.old.tx.loaded, w.old.tx.loadedMap = nil, nil
 	in, err := w.old.tx.Inode(ino)
 	if fsapi.KindOf(err) == fsapi.Corrupt {
-		// A state in which a round ended halfway may have the number and not the name any more. If it was no
-		// directory, the entry does no harm.
+		// A snapshot of an interrupted replication pass may have a dangling inode pointer. The entry is harmless if the
+		// inode was not a directory.
 		in, err = nil, nil
 	}
 	if err == nil && (in == nil || in.Type == fsapi.TypeDirectory) {
@@ -307,8 +302,8 @@ func (w *entryWalk) turned(k []byte, at *place) error {
 	return err
 }
 
-// belongings tells all extended attributes and extents of an inode, from at.sub on.
-func (w *entryWalk) belongings(ino fsapi.Ino, at *place) error {
+// addInodeRecords adds all xattrs and extents of an inode, resuming after at.sub.
+func (w *entryWalk) addInodeRecords(ino fsapi.Ino, at *scanCursor) error {
 	for _, tab := range []byte{tabXattr, tabExtent} {
 		prefix := inoKey(nil, tab, w.vol, ino)
 		from := prefix
@@ -318,14 +313,14 @@ func (w *entryWalk) belongings(ino fsapi.Ino, at *place) error {
 			}
 			from = append(append(volKey(nil, tab, w.vol), at.sub[1:]...), 0)
 		}
-		err := w.new.tx.r.Scan(from, after(nil, prefix), func(k, v []byte) (bool, error) {
+		err := w.new.tx.r.Scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 			if v == nil {
 				v = []byte{}
 			}
 			w.add(k, v)
 			at.sub = append([]byte{tab}, k[volKeyLen:]...)
 			if w.full() {
-				return false, errPage
+				return false, errPageFull
 			}
 			return true, nil
 		})

@@ -6,19 +6,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Entry is what one key of a volume's tree holds in one state of it. Entries are
-// how a tree travels to another store: names, inode numbers and all else are the
-// same there. Numbers of volumes and places of chunks are a store's own.
+// Entry is the unit of volume replication: one key of the tree and its value. Names, inode numbers and attributes are
+// identical in the replica; volume ids and chunk locations are local to each store.
 type Entry struct {
-	// Key is a key as KEYS.md has it, without the volume: its table, and the rest.
+	// Key is a key as in KEYS.md, without the volume id.
 	Key []byte
-	// Value is what it holds; nil: nothing, or no more.
+	// Value is nil if the key is to be deleted.
 	Value []byte
 }
 
-// Entries are of the tables that snapshots see, but for policies and quotas, which
-// each store has of its own; and of tabUsage, without a value, for a directory that
-// is no more. With Between.Trash there are the records of removals, too.
+// valid reports whether the key is well formed and may be replicated. That covers the versioned tables except policies
+// and quotas, tabUsage without a value (a deleted directory), and the trash's removal records.
 func (e *Entry) valid() bool {
 	if len(e.Key) < entryInoLen {
 		return false
@@ -45,10 +43,10 @@ func (e *Entry) valid() bool {
 
 const entryInoLen = 9
 
-// Ino is the inode, or the directory, that an entry belongs to.
+// Ino returns the inode or directory that the entry belongs to.
 func (e *Entry) Ino() fsapi.Ino { return fsapi.Ino(keyU64(e.Key, 1)) }
 
-// key is the entry's key in a volume.
+// key returns the entry's full key in a volume.
 func (e *Entry) key(b []byte, vol fsapi.VolumeID) []byte {
 	return append(volKey(b, e.Key[0], vol), e.Key[1:]...)
 }
@@ -61,9 +59,8 @@ func entryOf(k, v []byte) Entry {
 	return Entry{Key: key, Value: append(make([]byte, 0, len(v)), v...)}
 }
 
-// Extent is the extent that an entry holds; ok is false where it holds none. That of
-// a small file has its chunk in Inline: as it is stored in the store that it is from,
-// and as plain bytes on the way.
+// Extent decodes the entry's extent; ok is false if it has none. Inline data is sealed as read from a store, and
+// plaintext in transit.
 func (e *Entry) Extent() (x fsapi.Extent, ok bool, err error) {
 	if !e.valid() {
 		return x, false, errEntry(e.Key)
@@ -82,8 +79,8 @@ func errEntry(key []byte) error {
 	return fsapi.Errorf(fsapi.Corrupt, "%s is not a key of a volume's tree that this version knows: use the same version of Strake at both ends", keyText(key))
 }
 
-// AppendEntries writes entries as they travel: for each, uv length of the key, the
-// key, uv 0 where it holds nothing, else uv length of the value and one, the value.
+// AppendEntries encodes entries for the wire. Each is a length-prefixed key, then uvarint 0 for a nil value or uvarint
+// len(value)+1 followed by the value.
 func AppendEntries(b []byte, list []Entry) []byte {
 	for i := range list {
 		e := &list[i]
@@ -97,9 +94,9 @@ func AppendEntries(b []byte, list []Entry) []byte {
 	return b
 }
 
-// ReadEntries undoes AppendEntries: fsapi.Corrupt. What it returns aliases b.
+// ReadEntries decodes the output of AppendEntries, or returns fsapi.Corrupt. The result aliases b.
 func ReadEntries(b []byte) ([]Entry, error) {
-	d := dec{b: b}
+	d := decoder{b: b}
 	var list []Entry
 	for len(d.b) > 0 {
 		e := Entry{Key: d.bytes()}
@@ -119,36 +116,35 @@ func ReadEntries(b []byte) ([]Entry, error) {
 	return list, nil
 }
 
-// Mark is how far a walk over entries has come; nil: it begins. It stays good for as long as
-// both states are there.
+// Mark is an opaque resume token for Entries; nil starts at the beginning. It is valid as long as both snapshots exist.
 type Mark []byte
 
-// place is what a mark says: the pass, the key that was dealt with last, without its
-// volume, and within an inode that came back the last of its own.
-type place struct {
+// scanCursor is a decoded Mark: the index into entryPasses, the last key visited (without table and volume), and the
+// last record sent of a relinked inode.
+type scanCursor struct {
 	pass int
 	key  []byte
 	sub  []byte
 }
 
-func (m Mark) place() (p place, err error) {
+func (m Mark) decode() (p scanCursor, err error) {
 	if len(m) == 0 {
 		return p, nil
 	}
-	d := dec{b: m}
-	p = place{pass: int(d.byte()), key: d.bytes(), sub: d.bytes()}
+	d := decoder{b: m}
+	p = scanCursor{pass: int(d.byte()), key: d.bytes(), sub: d.bytes()}
 	if !d.done() || p.pass > len(entryPasses) {
-		return p, fsapi.Errorf(fsapi.Invalid, "%x marks no place among the entries of a volume", []byte(m))
+		return p, fsapi.Errorf(fsapi.Invalid, "%x is not a valid replication resume token", []byte(m))
 	}
 	return p, nil
 }
 
-func (p place) mark() Mark {
+func (p scanCursor) encode() Mark {
 	b := append(putUint([]byte{byte(p.pass)}, uint64(len(p.key))), p.key...)
 	return append(putUint(b, uint64(len(p.sub))), p.sub...)
 }
 
-// sameValue reports whether two values of a key say the same, wherever chunks lie.
+// sameValue reports whether two values of a key are equal, ignoring chunk locations.
 func sameValue(key, a, b []byte) bool {
 	switch {
 	case (a == nil) != (b == nil):

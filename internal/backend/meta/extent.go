@@ -11,7 +11,7 @@ func putLoc(b []byte, l fsapi.Location) []byte {
 	return putUint(putUint(append(b, l.Segment[:]...), uint64(l.Offset)), uint64(l.Length))
 }
 
-func (d *dec) loc() (l fsapi.Location) {
+func (d *decoder) loc() (l fsapi.Location) {
 	copy(l.Segment[:], d.take(len(l.Segment)))
 	l.Offset, l.Length = d.u32(), d.u32()
 	return l
@@ -40,7 +40,7 @@ func decodeExtent(key, v []byte) (fsapi.Extent, error) {
 		return e, corrupt(key, "bad key")
 	}
 	end := keyU64(key, inoKeyLen)
-	d := dec{b: v}
+	d := decoder{b: v}
 	e.Kind = fsapi.ExtentKind(d.byte())
 	e.Len = d.size()
 	switch e.Kind {
@@ -66,8 +66,8 @@ func decodeExtent(key, v []byte) (fsapi.Extent, error) {
 	return e, nil
 }
 
-// part is the bytes [off, end) of e, which must lie within it.
-func part(e fsapi.Extent, off, end int64) fsapi.Extent {
+// sliceExtent returns the part [off, end) of e. The range must be within e.
+func sliceExtent(e fsapi.Extent, off, end int64) fsapi.Extent {
 	if e.Kind != fsapi.ExtentUnwritten {
 		e.ChunkOff += uint32(off - e.Off)
 	}
@@ -75,14 +75,12 @@ func part(e fsapi.Extent, off, end int64) fsapi.Extent {
 	return e
 }
 
-// scanExtents calls fn for the extents that overlap [off, end), ascending.
-// Inline aliases what is valid during the call only. Nobody changes extents
-// without writing the inode, so a transaction that read the inode with
-// tracking may peek at them.
+// scanExtents calls fn for the extents that overlap [off, end), ascending. Inline is valid only during the call. Every
+// change of extents also writes the inode, so a transaction that tracks the inode may set peek.
 func (tx *Tx) scanExtents(ino fsapi.Ino, off, end int64, peek bool, fn func(e *fsapi.Extent) (bool, error)) error {
 	tx.key = extentKey(tx.key, tx.vol, ino, off+1)
 	tx.end = inoKey(tx.end, tabExtent, tx.vol, ino)
-	tx.end = after(nil, tx.end)
+	tx.end = prefixEnd(nil, tx.end)
 	scan := tx.r.Scan
 	if peek {
 		scan = tx.peekScan
@@ -93,8 +91,7 @@ func (tx *Tx) scanExtents(ino fsapi.Ino, off, end int64, peek bool, fn func(e *f
 			return false, err
 		}
 		more, err := fn(&e)
-		// The one that reaches the end is the last. Looking for another would
-		// pass over every older version of its key that is still in memory.
+		// Stop at the extent that reaches end. Advancing would step over every older version of its key in the memtable.
 		return more && e.End() < end, err
 	})
 }
@@ -106,9 +103,7 @@ func checkRange(off, end int64) error {
 	return nil
 }
 
-// Extents returns up to limit extents of a file that overlap [off, end),
-// ascending, whole: the first and last may reach beyond the range. The slices
-// are the caller's.
+// Extents returns up to limit extents that overlap [off, end), ascending and untrimmed. The caller owns the result.
 func (tx *Tx) Extents(ino fsapi.Ino, off, end int64, limit int) ([]fsapi.Extent, error) {
 	if limit <= 0 || off < 0 || end <= off {
 		return nil, nil
@@ -125,10 +120,10 @@ func (tx *Tx) Extents(ino fsapi.Ino, off, end int64, limit int) ([]fsapi.Extent,
 	return list, err
 }
 
-// collect appends the extents that overlap [off, end) to tx.olds, up to limit
-// (0: all), and says whether these are all.
-func (tx *Tx) collect(ino fsapi.Ino, off, end int64, limit int) (list []fsapi.Extent, all bool, err error) {
-	list, all = tx.olds[:0], true
+// collectExtents returns up to limit (0 for no limit) extents that overlap [off, end), and whether those are all. The
+// next call overwrites the list.
+func (tx *Tx) collectExtents(ino fsapi.Ino, off, end int64, limit int) (list []fsapi.Extent, all bool, err error) {
+	list, all = tx.extentBuf[:0], true
 	err = tx.scanExtents(ino, off, end, true, func(e *fsapi.Extent) (bool, error) {
 		if limit > 0 && len(list) == limit {
 			all = false
@@ -138,59 +133,54 @@ func (tx *Tx) collect(ino fsapi.Ino, off, end int64, limit int) (list []fsapi.Ex
 		list[len(list)-1].Inline = bytes.Clone(e.Inline)
 		return true, nil
 	})
-	tx.olds = list
+	tx.extentBuf = list
 	return list, all, err
 }
 
 // extentsAfter collects up to limit extents that end above off.
 func (tx *Tx) extentsAfter(ino fsapi.Ino, off int64, limit int) ([]fsapi.Extent, bool, error) {
-	return tx.collect(ino, off, math.MaxInt64, limit)
+	return tx.collectExtents(ino, off, math.MaxInt64, limit)
 }
 
-// cut removes what extents hold in [off, end), keeping what lies outside, and
-// returns how many bytes that was.
-func (tx *Tx) cut(ino fsapi.Ino, olds []fsapi.Extent, off, end int64) (removed int64) {
+// cutExtents removes [off, end) from olds, keeps the parts outside it, adjusts reference counts and returns the bytes removed.
+func (tx *Tx) cutExtents(ino fsapi.Ino, olds []fsapi.Extent, off, end int64) (removed int64) {
 	for i := range olds {
 		e := &olds[i]
 		refs := int64(-1)
 		removed += min(e.End(), end) - max(e.Off, off)
 		if e.Off < off {
-			left := part(*e, e.Off, off)
+			left := sliceExtent(*e, e.Off, off)
 			tx.putExtent(ino, &left)
 			refs++
 		}
 		if e.End() > end {
-			right := part(*e, end, e.End())
+			right := sliceExtent(*e, end, e.End())
 			tx.putExtent(ino, &right)
 			refs++
 		} else {
 			tx.key = extentKey(tx.key, tx.vol, ino, e.End())
 			tx.w.Delete(tx.key)
 		}
-		tx.refer(e, refs)
+		tx.addChunkRefs(e, refs)
 	}
 	return removed
 }
 
 func (tx *Tx) putExtent(ino fsapi.Ino, e *fsapi.Extent) {
-	tx.raiseTop(ino, e.End())
+	tx.raiseExtentEnd(ino, e.End())
 	tx.key = extentKey(tx.key, tx.vol, ino, e.End())
 	tx.val = appendExtent(tx.val[:0], e)
 	tx.w.Put(tx.key, tx.val)
 }
 
-// SetExtents replaces what [off, end) of a file holds by ext (within the
-// range, ascending, not overlapping; none: a hole), splitting extents at the
-// edges, keeping references, Used and usage. Each data extent's chunk must be
-// recorded already or now, else fsapi.Conflict names a chunk that is not (it
-// was swept since it was found as a duplicate; store it anew); the stored
-// location hint is where the chunk lies now. fsapi.Quota. in.Used and
-// in.Change are updated in place and stored; in.Size and the times are the
-// caller's. A transaction can replace some 200,000 extents (kv.MaxBatch): to
-// empty a range that may hold more, do it in parts that end where an extent
-// that Extents returned ends.
+// SetExtents replaces the range [off, end) of a file with ext, which must be ascending, disjoint and within the range;
+// gaps become holes. It splits extents at the edges, so that extents never overlap, and updates reference counts,
+// usage, in.Used and in.Change. The caller updates in.Size and the times.
+//
+// It returns fsapi.Quota, or Conflict if a chunk has no record: it was swept after deduplication found it, and must be stored
+// again. One transaction can replace about 200,000 extents (kv.MaxBatch); split larger ranges at extent boundaries.
 func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	added, err := checkExtents(in, off, end, ext)
@@ -200,7 +190,7 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 	if err := tx.Mutable(in); err != nil {
 		return err
 	}
-	olds, err := tx.replaced(in, off, end)
+	olds, err := tx.overlappingExtents(in, off, end)
 	if err != nil {
 		return err
 	}
@@ -208,25 +198,25 @@ func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
 	for i := range olds {
 		grow -= min(olds[i].End(), end) - max(olds[i].Off, off)
 	}
-	if err := tx.affordUsed(in, grow); err != nil {
+	if err := tx.checkGrowthQuota(in, grow); err != nil {
 		return err
 	}
-	tx.cut(in.Ino, olds, off, end)
+	tx.cutExtents(in.Ino, olds, off, end)
 	if err := tx.markReplaced(in.Ino, olds, off, end, ext); err != nil {
 		return err
 	}
 	if err := tx.addExtents(&copyCheck{tx: tx, in: in}, ext); err != nil {
 		return err
 	}
-	return tx.grow(in, grow)
+	return tx.addUsed(in, grow)
 }
 
-// addExtents puts new extents into the file whose copies are checked.
+// addExtents adds extents to the file copies.in, and checks that their chunks have enough copies.
 func (tx *Tx) addExtents(copies *copyCheck, ext []fsapi.Extent) error {
 	for i := range ext {
 		c, err := tx.addExtent(copies.in.Ino, ext[i])
 		if err == nil {
-			err = copies.chunk(&c)
+			err = copies.checkChunk(&c)
 		}
 		if err != nil {
 			return err
@@ -235,19 +225,19 @@ func (tx *Tx) addExtents(copies *copyCheck, ext []fsapi.Extent) error {
 	return nil
 }
 
-// replaced collects the extents that overlap [off, end).
-func (tx *Tx) replaced(in *Inode, off, end int64) ([]fsapi.Extent, error) {
+// overlappingExtents returns the extents that overlap [off, end). It avoids the scan for an append.
+func (tx *Tx) overlappingExtents(in *Inode, off, end int64) ([]fsapi.Extent, error) {
 	if in.Used == 0 {
 		return nil, nil
 	}
-	if above, err := tx.above(in, off); above || err != nil {
+	if above, err := tx.isBeyondExtents(in, off); above || err != nil {
 		return nil, err
 	}
-	olds, _, err := tx.collect(in.Ino, off, end, 0)
+	olds, _, err := tx.collectExtents(in.Ino, off, end, 0)
 	return olds, err
 }
 
-// checkExtents returns how many bytes ext covers.
+// checkExtents validates the arguments of SetExtents and returns the total length of ext.
 func checkExtents(in *Inode, off, end int64, ext []fsapi.Extent) (covered int64, err error) {
 	if in.Type != fsapi.TypeRegular {
 		return 0, fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file and has no extents", in.Ino)
@@ -272,11 +262,11 @@ func checkExtents(in *Inode, off, end int64, ext []fsapi.Extent) (covered int64,
 	return covered, nil
 }
 
-// addExtent puts a new extent and refers to its chunk, which it returns.
+// addExtent writes a new extent with its chunk's current location, references the chunk and returns it.
 func (tx *Tx) addExtent(ino fsapi.Ino, e fsapi.Extent) (c fsapi.Chunk, err error) {
 	if e.Kind == fsapi.ExtentData {
 		var ok bool
-		switch c, ok, err = tx.chunk(&e.Chunk); {
+		switch c, ok, err = tx.readChunk(&e.Chunk); {
 		case err != nil:
 			return c, err
 		case !ok:
@@ -285,28 +275,28 @@ func (tx *Tx) addExtent(ino fsapi.Ino, e fsapi.Extent) (c fsapi.Chunk, err error
 			return c, fsapi.Errorf(fsapi.Invalid, "extent at %d reaches beyond chunk %s of %d bytes", e.Off, e.Chunk, c.Len)
 		}
 		e.ChunkLen, e.Loc = c.Len, c.Loc
-		tx.refer(&e, 1)
+		tx.addChunkRefs(&e, 1)
 	}
 	tx.putExtent(ino, &e)
 	return c, nil
 }
 
-// affordUsed asks whether the quotas admit that an inode grows.
-func (tx *Tx) affordUsed(in *Inode, bytes int64) error {
-	if bytes <= 0 || tx.admitted {
+// checkGrowthQuota returns an error if the volume or directory quotas do not let in grow by bytes.
+func (tx *Tx) checkGrowthQuota(in *Inode, bytes int64) error {
+	if bytes <= 0 || tx.skipQuotas {
 		return nil
 	}
-	if err := tx.affordVolume(bytes, 0); err != nil {
+	if err := tx.checkVolumeQuota(bytes, 0); err != nil {
 		return err
 	}
-	return tx.affordDir(in.ownDir(), bytes, 0)
+	return tx.checkDirQuotas(in.quotaDir(), bytes, 0)
 }
 
-// grow changes Used of a file and what counts it, and stores the file.
-func (tx *Tx) grow(in *Inode, bytes int64) error {
+// addUsed adds bytes to in.Used and to the usage counters, and stores in.
+func (tx *Tx) addUsed(in *Inode, bytes int64) error {
 	in.Used += bytes
 	in.Change++
-	tx.store(in)
+	tx.putInode(in)
 	tx.chargeVolume(bytes, 0)
 	if in.Nlink == 0 {
 		return nil
@@ -314,11 +304,10 @@ func (tx *Tx) grow(in *Inode, bytes int64) error {
 	return tx.chargeDir(in.Parent, bytes, 0)
 }
 
-// TruncateExtents removes up to limit extents at the end of a file down to size,
-// highest first, and returns the offset above which nothing is left: size when
-// done. It keeps Used, usage and Change; in.Size is the caller's.
+// TruncateExtents removes up to limit extents beyond size, from the end of the file. It returns the offset above which
+// none remain, which equals size when it is done. It updates Used, Change and usage; the caller updates in.Size.
 func (tx *Tx) TruncateExtents(in *Inode, size int64, limit int) (int64, error) {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return 0, err
 	}
 	if err := checkRange(size, size); err != nil {
@@ -335,18 +324,17 @@ func (tx *Tx) TruncateExtents(in *Inode, size int64, limit int) (int64, error) {
 	if !last {
 		down = max(olds[0].Off, size)
 	}
-	removed := tx.cut(in.Ino, olds, down, math.MaxInt64)
+	removed := tx.cutExtents(in.Ino, olds, down, math.MaxInt64)
 	if last && size > 0 && splitsChunk(olds, size, math.MaxInt64) {
-		if err := tx.mark(in.Ino, size-1); err != nil {
+		if err := tx.markFragmented(in.Ino, size-1); err != nil {
 			return 0, err
 		}
 	}
-	return down, tx.grow(in, -removed)
+	return down, tx.addUsed(in, -removed)
 }
 
-// lastExtents finds the up to n highest extents that end above size, and says
-// whether these are all. Keys can be read upwards only, so it looks for an
-// offset above which there are at most 2 n by halving.
+// lastExtents returns the last n or fewer extents that end above size, and whether those are all. The engine scans only
+// forwards, so it bisects for an offset with at most 2n extents above it.
 func (tx *Tx) lastExtents(ino fsapi.Ino, size int64, n int) (list []fsapi.Extent, all bool, err error) {
 	// Some extent ends above floor, unless it is size; none above ceiling.
 	floor, ceiling := size, int64(fsapi.MaxFileSize)
@@ -370,12 +358,10 @@ func (tx *Tx) lastExtents(ino fsapi.Ino, size int64, n int) (list []fsapi.Extent
 // shiftMax bounds the extents one transaction moves.
 const shiftMax = 1 << 17
 
-// ShiftExtents moves all extents at or after off by delta bytes
-// (FALLOC_FL_COLLAPSE_RANGE, INSERT_RANGE), splitting one that straddles off.
-// A collapsed range must be a hole already: fsapi.Invalid. A file with more
-// than 131,072 extents there is fsapi.TooBig.
+// ShiftExtents moves all extents at or after off by delta bytes (FALLOC_FL_COLLAPSE_RANGE, INSERT_RANGE), splitting one that
+// straddles off. It returns fsapi.Invalid if a collapsed range is not a hole, and TooBig for more than 131,072 extents.
 func (tx *Tx) ShiftExtents(in *Inode, off, delta int64) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	if err := checkRange(min(off, off+delta), max(off, off+delta)); err != nil {
@@ -385,7 +371,7 @@ func (tx *Tx) ShiftExtents(in *Inode, off, delta int64) error {
 		return err
 	}
 	if delta < 0 {
-		olds, _, err := tx.collect(in.Ino, off+delta, off, 1)
+		olds, _, err := tx.collectExtents(in.Ino, off+delta, off, 1)
 		if err != nil {
 			return err
 		}
@@ -402,29 +388,28 @@ func (tx *Tx) ShiftExtents(in *Inode, off, delta int64) error {
 	case olds[len(olds)-1].End() > fsapi.MaxFileSize-delta:
 		return fsapi.Errorf(fsapi.FileTooBig, "inode %d would reach beyond %d", in.Ino, int64(fsapi.MaxFileSize))
 	}
-	return tx.shift(in, olds, off, delta)
+	return tx.moveExtents(in, olds, off, delta)
 }
 
-func (tx *Tx) shift(in *Inode, olds []fsapi.Extent, off, delta int64) error {
+func (tx *Tx) moveExtents(in *Inode, olds []fsapi.Extent, off, delta int64) error {
 	for i := range olds {
 		tx.key = extentKey(tx.key, tx.vol, in.Ino, olds[i].End())
 		tx.w.Delete(tx.key)
 	}
 	if e := &olds[0]; e.Off < off {
-		left := part(*e, e.Off, off)
+		left := sliceExtent(*e, e.Off, off)
 		tx.putExtent(in.Ino, &left)
-		*e = part(*e, off, e.End())
-		tx.refer(e, 1)
+		*e = sliceExtent(*e, off, e.End())
+		tx.addChunkRefs(e, 1)
 	}
 	for i := range olds {
 		olds[i].Off += delta
 		tx.putExtent(in.Ino, &olds[i])
 	}
-	return tx.grow(in, 0)
+	return tx.addUsed(in, 0)
 }
 
-// NextData is SEEK_DATA over stored extents within [off, end): end where there
-// is none. Unwritten extents are holes.
+// NextData implements SEEK_DATA within [off, end), and returns end if there is no data. Unwritten extents are holes.
 func (tx *Tx) NextData(ino fsapi.Ino, off, end int64) (int64, error) {
 	found := end
 	err := tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {
@@ -437,8 +422,7 @@ func (tx *Tx) NextData(ino fsapi.Ino, off, end int64) (int64, error) {
 	return found, err
 }
 
-// NextHole is SEEK_HOLE over stored extents within [off, end): end where there
-// is none. Unwritten extents are holes.
+// NextHole implements SEEK_HOLE within [off, end), and returns end if there is no hole. Unwritten extents are holes.
 func (tx *Tx) NextHole(ino fsapi.Ino, off, end int64) (int64, error) {
 	at := off
 	err := tx.scanExtents(ino, off, end, false, func(e *fsapi.Extent) (bool, error) {

@@ -19,30 +19,30 @@ const (
 	// SmallExtent is the length in bytes below which an extent counts as a fragment.
 	SmallExtent = 64 << 10
 
-	// Marks are settings, not a table: an earlier release drops no data key while the
-	// metadata has a table that it does not know.
-	markPrefix = "defrag/"
-	markKeyLen = 1 + len(markPrefix) + 4 + 8 + 8
-	markForm   = 1
+	// Marks are stored as settings, because an older release refuses to drop a data key while the metadata has a table
+	// that it does not know.
+	markPrefix  = "defrag/"
+	markKeyLen  = 1 + len(markPrefix) + 4 + 8 + 8
+	markVersion = 1
 
-	markAgain   = 10 * time.Second // before a mark is written again
-	recentMarks = 4096             // bound of markCache
+	markInterval   = 10 * time.Second // minimum time between writes of one mark
+	maxCachedMarks = 4096
 )
 
-// Region names the RegionBytes of a file from Off.
+// Region identifies the RegionBytes of a file that start at Off.
 type Region struct {
 	Volume fsapi.VolumeID
 	Ino    fsapi.Ino
 	Off    int64
 }
 
-// FragmentMark says that a region may have small extents or partly dead chunks. The transaction
-// that makes them writes the mark, so that upkeep need not search (D20). It is only a hint.
+// FragmentMark queues a region for defragmentation: it may have small extents or partly dead chunks. The transaction
+// that fragments a region writes the mark, so that upkeep need not search (D20). A mark is only a hint.
 type FragmentMark struct {
 	Region
-	First time.Time // of the changes that upkeep has not looked at
-	Last  time.Time // of the last change, or up to ten seconds before
-	Next  time.Time // until when upkeep has put it off; zero: it has not
+	First time.Time // oldest change that upkeep has not examined
+	Last  time.Time // latest change, up to ten seconds early
+	Next  time.Time // upkeep has postponed the region until then; zero if it has not
 }
 
 func (r Region) key() []byte {
@@ -58,17 +58,17 @@ func isMarkKey(k []byte) bool {
 }
 
 func putMark(w kv.Tx, m *FragmentMark) {
-	w.Put(m.key(), putMoment(putTime(putTime([]byte{markForm}, 0, m.First), 0, m.Last), m.Next))
+	w.Put(m.key(), putOptionalTime(putTime(putTime([]byte{markVersion}, 0, m.First), 0, m.Last), m.Next))
 }
 
-// decodeMark takes a value that it cannot read for a very old mark. REQUIRES isMarkKey(k).
+// decodeMark treats an undecodable value as a very old mark. REQUIRES isMarkKey(k).
 func decodeMark(k, v []byte) FragmentMark {
 	at := len(markPrefix) // keyVolume and keyIno skip one byte
 	r := Region{keyVolume(k[at:]), keyIno(k[at:]), int64(keyU64(k, at+inoKeyLen))}
-	d := dec{b: v}
+	d := decoder{b: v}
 	form := d.byte()
-	m := FragmentMark{Region: r, First: d.time(0), Last: d.time(0), Next: d.moment()}
-	if form != markForm || !d.done() {
+	m := FragmentMark{Region: r, First: d.time(0), Last: d.time(0), Next: d.optionalTime()}
+	if form != markVersion || !d.done() {
 		return FragmentMark{Region: r, First: timeOf(0), Last: timeOf(0)}
 	}
 	return m
@@ -85,7 +85,7 @@ func (c *markCache) has(r Region, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at, ok := c.at[r]
-	return ok && now.Sub(at) < markAgain
+	return ok && now.Sub(at) < markInterval
 }
 
 func (c *markCache) add(list []FragmentMark) {
@@ -94,7 +94,7 @@ func (c *markCache) add(list []FragmentMark) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.at == nil || len(c.at) >= recentMarks {
+	if c.at == nil || len(c.at) >= maxCachedMarks {
 		c.at = map[Region]time.Time{}
 	}
 	for i := range list {
@@ -108,8 +108,8 @@ func (c *markCache) forget(r Region) {
 	delete(c.at, r)
 }
 
-// mark writes the mark of the region that has an offset. It conflicts with nothing.
-func (tx *Tx) mark(ino fsapi.Ino, off int64) error {
+// markFragmented writes the mark of the region that contains off. It never conflicts.
+func (tx *Tx) markFragmented(ino fsapi.Ino, off int64) error {
 	r := regionOf(tx.vol, ino, off)
 	if r == tx.lastMarked {
 		return nil
@@ -147,18 +147,18 @@ func splitsChunk(olds []fsapi.Extent, off, end int64) bool {
 	})
 }
 
-// markReplaced writes the marks that replacing olds by ext in [off, end) calls for. A file that is
-// written in one piece gets none, though its last chunk is small.
+// markReplaced marks the regions that replacing olds with ext in [off, end) fragments. A file written in one piece is
+// not marked, even though its last chunk is small.
 func (tx *Tx) markReplaced(ino fsapi.Ino, olds []fsapi.Extent, off, end int64, ext []fsapi.Extent) error {
 	if splitsChunk(olds, off, end) {
-		if err := errors.Join(tx.mark(ino, max(off-1, 0)), tx.mark(ino, end)); err != nil {
+		if err := errors.Join(tx.markFragmented(ino, max(off-1, 0)), tx.markFragmented(ino, end)); err != nil {
 			return err
 		}
 	}
 	for i := range ext {
 		e := &ext[i]
 		if isPartial(e) || isSmall(e) && e.Off > 0 && (i == 0 || isSmall(&ext[i-1])) {
-			if err := tx.mark(ino, e.Off); err != nil {
+			if err := tx.markFragmented(ino, e.Off); err != nil {
 				return err
 			}
 		}
@@ -168,9 +168,9 @@ func (tx *Tx) markReplaced(ino fsapi.Ino, olds []fsapi.Extent, off, end int64, e
 
 // FragmentMarks lists up to limit marks that follow a region, in order. The zero Region starts.
 func (s *Store) FragmentMarks(ctx context.Context, from Region, limit int) (list []FragmentMark, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		list = nil
-		return r.Scan(append(from.key(), 0), after(nil, namedKey(tabSetting, markPrefix)), func(k, v []byte) (bool, error) {
+		return r.Scan(append(from.key(), 0), prefixEnd(nil, namedKey(tabSetting, markPrefix)), func(k, v []byte) (bool, error) {
 			if isMarkKey(k) {
 				list = append(list, decodeMark(k, v))
 			}
@@ -180,8 +180,8 @@ func (s *Store) FragmentMarks(ctx context.Context, from Region, limit int) (list
 	return list, err
 }
 
-// SettleMark ends a look at a region. It removes the mark, or with keep puts it off until next. A
-// mark that was written again since it was listed stays, and is not put off.
+// SettleMark deletes the mark of an examined region or, with keep, postpones it until next. A mark that was rewritten
+// since it was listed stays due.
 func (s *Store) SettleMark(ctx context.Context, was FragmentMark, keep bool, next time.Time) error {
 	defer s.marks.forget(was.Region)
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
@@ -205,18 +205,18 @@ func (s *Store) SettleMark(ctx context.Context, was FragmentMark, keep bool, nex
 	})
 }
 
-// surveySetting holds the key at which the survey of a volume continues; it is empty at the end.
+// surveySetting names the setting with the resume key of a volume's survey. An empty value means that the survey is complete.
 func surveySetting(vol fsapi.VolumeID) string { return fmt.Sprint("defrag.survey.", uint32(vol)) }
 
-// SurveyFragments marks the fragmented regions among the next limit extents of a volume, and
-// reports whether there are more. It finds what was written without marks: by an earlier release,
-// or by replication. Once it has reached the end it does nothing. One call at a time.
+// SurveyFragments marks the fragmented regions among the next limit extents of a volume, and reports whether more
+// remain. It covers data written without marks, by an older release or by replication. After the last extent it does
+// nothing. Calls must not overlap.
 func (s *Store) SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error) {
 	key, prefix := namedKey(tabSetting, surveySetting(vol)), volKey(nil, tabExtent, vol)
 	var found []Region
 	var next []byte
 	ended := false
-	err = s.e.View(ctx, func(r kv.Reader) error {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		from, ok, err := r.Get(key)
 		if ended = ok && len(from) == 0; err != nil || ended {
 			return err
@@ -224,7 +224,7 @@ func (s *Store) SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit i
 		if !bytes.HasPrefix(from, prefix) {
 			from = prefix
 		}
-		found, next, err = surveyPage(r, bytes.Clone(from), after(nil, prefix), limit)
+		found, next, err = surveyPage(r, bytes.Clone(from), prefixEnd(nil, prefix), limit)
 		return err
 	})
 	if err != nil || ended {
@@ -246,7 +246,7 @@ func (s *Store) SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit i
 	})
 }
 
-// surveyPage finds the regions with a part of a chunk, or with two small extents side by side.
+// surveyPage finds the regions that have a partial chunk or two adjacent small extents.
 func surveyPage(r kv.Reader, from, to []byte, limit int) (found []Region, next []byte, err error) {
 	var smallIno fsapi.Ino
 	var smallEnd int64

@@ -144,7 +144,7 @@ func FuzzPolicy(f *testing.F) {
 
 func FuzzQuota(f *testing.F) {
 	fuzzRecord(f, inoKey(nil, tabQuota, 1, 2), []Quota{{}, {5, 1 << 62}}, func(b []byte, q *Quota) []byte {
-		return appendQuota(append(b, quotaForm), *q)
+		return appendQuota(append(b, quotaVersion), *q)
 	}, decodeQuota)
 }
 
@@ -164,7 +164,7 @@ func FuzzChanges(f *testing.F) {
 		Type: fsapi.TypeRegular, Off: 5, Len: -1, Door: "nfs",
 	}, {Kind: fsapi.ChangeAttr}}
 	fuzzRecord(f, changesKey(), [][]fsapi.Change{seed}, func(b []byte, list *[]fsapi.Change) []byte {
-		b = append(b, changesForm)
+		b = append(b, changesVersion)
 		for i := range *list {
 			b = appendChange(b, &(*list)[i])
 		}
@@ -181,7 +181,7 @@ func FuzzTouchedBy(f *testing.F) {
 	f.Add(extentKey(nil, 1, 300, 4096), []byte("value"), true)
 	f.Add(snapNameKey(1, "snap"), putUint(nil, 3), true)
 	f.Add(volKey(nil, tabVolume, 1), []byte{}, true)
-	f.Add(changesKey(), appendChange([]byte{changesForm}, &fsapi.Change{Kind: fsapi.ChangeRename, Volume: 2, Ino: 3, Dir: 4, Name: "n"}), true)
+	f.Add(changesKey(), appendChange([]byte{changesVersion}, &fsapi.Change{Kind: fsapi.ChangeRename, Volume: 2, Ino: 3, Dir: 4, Name: "n"}), true)
 	f.Fuzz(func(t *testing.T, key, value []byte, put bool) {
 		op := kv.Op{Kind: kv.OpDelete, Key: key}
 		if put {
@@ -207,5 +207,5 @@ func FuzzTouchedBy(f *testing.F) {
 // storedFields compares records by all that they store.
 var storedFields = cmp.Options{
 	cmp.AllowUnexported(Inode{}, dentry{}, inodeValue{}, volumeRecord{}, snapRef{}),
-	cmpopts.IgnoreTypes(booking{}, ledger{}),
+	cmpopts.IgnoreTypes(accountedState{}, ledgerState{}),
 }

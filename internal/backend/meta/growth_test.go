@@ -38,8 +38,8 @@ func TestNameAtDoesNotSearch(t *testing.T) {
 			var in *Inode
 			if in, err = tx.Create(dir, fmt.Sprintf("old%03d", i), NewInode{Type: fsapi.TypeRegular}); err == nil {
 				var cookie uint64
-				cookie, err = tx.number()
-				tx.embed(in, d, in.Name, cookie)
+				cookie, err = tx.allocNumber()
+				tx.embedInode(in, d, in.Name, cookie)
 			}
 		}
 		return err
@@ -54,7 +54,7 @@ func TestNameAtDoesNotSearch(t *testing.T) {
 				if name, err := tx.NameAt(d, list[i].Cookie); err != nil || name != list[i].Name {
 					t.Errorf("name at the cookie of %q: %q, %v", list[i].Name, name, err)
 				}
-			}); n > 2*(cookieAhead+1) {
+			}); n > 2*(maxCookieLead+1) {
 				t.Errorf("to find %q, %d keys were read", list[i].Name, n)
 			}
 		}
@@ -74,7 +74,7 @@ func TestCheckReadsOnce(t *testing.T) {
 	}
 	check := func(most int) (found []string, reads int64) {
 		k := f.s.Checker()
-		k.most = most
+		k.maxChunks = most
 		reads = c.Reads(func() {
 			if err := k.Check(t.Context(), f.vol, nil, func(p Problem) { found = append(found, p.Kind) }); err != nil {
 				t.Fatal(err)

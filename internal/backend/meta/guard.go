@@ -9,45 +9,43 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// CopyGuard protects a relayout from acting on what it read a while ago. Between its look at the
-// files and its commit, another file may come to use the same chunks and find their copies
-// sufficient. So both sides announce themselves here, and whichever comes second gives way: the
-// relayout keeps the copies that were relied on, or the file gets a Recheck.
+// CopyGuard keeps a relayout from dropping copies that another file needs. Between the relayout's read and its commit,
+// another file may start to share the same chunks and find their copies sufficient. Both sides therefore register here,
+// and the later one yields: either the relayout keeps those copies, or the file gets a Recheck.
 //
-// A guard lives in memory: a relayout that is interrupted reads again. Safe for concurrent use.
+// Guards are not persistent, because an interrupted relayout starts over. Safe for concurrent use.
 type CopyGuard struct {
 	v *volumeState
 
 	// Guarded by v.guards.mu.
-	relied     map[fsapi.Location][]fsapi.CopySpec // what others count on, by place
-	everywhere []fsapi.CopySpec                    // the same, of places beyond reliedMax
-	changes    map[fsapi.Location][][]fsapi.CopySpec
-	earlier    map[fsapi.Location][][]fsapi.CopySpec // changes of guards that were closed while this one was open
+	relied         map[fsapi.Location][]fsapi.CopySpec // copies that others rely on, by copyUnit
+	reliedOverflow []fsapi.CopySpec                    // applies to all locations once relied is full
+	changes        map[fsapi.Location][][]fsapi.CopySpec
+	earlier        map[fsapi.Location][][]fsapi.CopySpec // changes of guards that were closed while this one was open
 }
 
-// reliedMax bounds the places that a guard tells apart.
+// reliedMax limits the size of CopyGuard.relied.
 const reliedMax = 1 << 16
 
 // copyGuards are the open guards of a volume.
 type copyGuards struct {
-	open atomic.Bool // there are some
+	open atomic.Bool // len(all) > 0
 	mu   sync.Mutex
 	all  []*CopyGuard // guarded by mu
 }
 
-// placeOf is what has one list of wanted copies: a segment, or a frame in the journal.
-func placeOf(loc fsapi.Location) fsapi.Location {
+// copyUnit returns the unit that has one list of wanted copies: a whole segment, or a journal frame.
+func copyUnit(loc fsapi.Location) fsapi.Location {
 	if loc.Segment.IsJournal() {
 		return loc
 	}
 	return fsapi.Location{Segment: loc.Segment}
 }
 
-// GuardCopies opens a guard, which the caller closes. It waits for the transactions of the volume
-// that are under way: all later ones see the guard, and the policies and Recheck records
-// committed before it.
+// GuardCopies opens a guard, which the caller must close. It waits for the volume's running transactions, so all later
+// ones see the guard, and the policies and Recheck records committed before it.
 func (s *Store) GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*CopyGuard, error) {
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return nil, err
 	}
@@ -55,8 +53,8 @@ func (s *Store) GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*CopyGuard
 		v: v, relied: map[fsapi.Location][]fsapi.CopySpec{},
 		changes: map[fsapi.Location][][]fsapi.CopySpec{}, earlier: map[fsapi.Location][][]fsapi.CopySpec{},
 	}
-	v.gate.Lock()
-	defer v.gate.Unlock()
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	v.guards.mu.Lock()
 	defer v.guards.mu.Unlock()
 	v.guards.all = append(v.guards.all, g)
@@ -64,10 +62,10 @@ func (s *Store) GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*CopyGuard
 	return g, nil
 }
 
-// Close ends the guard, after the changes it announced were committed or given up.
+// Close releases the guard. Call it after the announced changes were committed or abandoned.
 func (g *CopyGuard) Close() {
-	g.v.gate.Lock() // a transaction under way may have read what was there before
-	defer g.v.gate.Unlock()
+	g.v.mu.Lock() // a running transaction may have read the old copies
+	defer g.v.mu.Unlock()
 	gs := &g.v.guards
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -80,28 +78,28 @@ func (g *CopyGuard) Close() {
 	}
 }
 
-// Change announces that the data at a location, or some of its segment's, is to have other copies.
-// It returns the copies to use: want, and what others have come to rely on.
+// Change announces that the data at loc, or part of its segment, is about to get different copies. It returns the
+// copies to use: want plus those that others now rely on.
 func (g *CopyGuard) Change(loc fsapi.Location, want []fsapi.CopySpec) []fsapi.CopySpec {
-	at := placeOf(loc)
+	at := copyUnit(loc)
 	g.v.guards.mu.Lock()
 	defer g.v.guards.mu.Unlock()
-	want = fsapi.CoverCopies(fsapi.CoverCopies(want, g.relied[at]), g.everywhere)
+	want = fsapi.CoverCopies(fsapi.CoverCopies(want, g.relied[at]), g.reliedOverflow)
 	if !slices.ContainsFunc(g.changes[at], func(c []fsapi.CopySpec) bool { return slices.Equal(c, want) }) {
 		g.changes[at] = append(g.changes[at], want)
 	}
 	return want
 }
 
-// Rely announces that the data at a location was found to have the copies that a file wants.
-// It is false where another relayout may take them away: the file must be checked again.
+// Rely announces that a file relies on the data at loc having the copies in want. It returns false if another relayout
+// may drop them; the file must then be rechecked.
 func (g *CopyGuard) Rely(loc fsapi.Location, want []fsapi.CopySpec) bool {
 	return g.v.guards.rely(g, loc, want)
 }
 
-// rely is Rely for a guard, or for a transaction (nil).
+// rely implements Rely. by is nil for an ordinary transaction.
 func (gs *copyGuards) rely(by *CopyGuard, loc fsapi.Location, want []fsapi.CopySpec) bool {
-	at := placeOf(loc)
+	at := copyUnit(loc)
 	fewer := func(c []fsapi.CopySpec) bool { return !fsapi.Covers(c, want) }
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -113,7 +111,7 @@ func (gs *copyGuards) rely(by *CopyGuard, loc fsapi.Location, want []fsapi.CopyS
 		if had, known := g.relied[at]; known || len(g.relied) < reliedMax {
 			g.relied[at] = fsapi.CoverCopies(had, want)
 		} else {
-			g.everywhere = fsapi.CoverCopies(g.everywhere, want)
+			g.reliedOverflow = fsapi.CoverCopies(g.reliedOverflow, want)
 		}
 		sure = sure && !slices.ContainsFunc(g.changes[at], fewer)
 	}

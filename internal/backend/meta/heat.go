@@ -9,10 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-const heatForm = 1
+const heatVersion = 1
 
+// appendHeat encodes a segment's access statistics. Tiering uses them as a hint; they may be stale or missing.
 func appendHeat(b []byte, h *fsapi.Heat) []byte {
-	b = putTime(append(b, heatForm), 0, h.Last)
+	b = putTime(append(b, heatVersion), 0, h.Last)
 	b = putTime(b, h.Last.Unix(), h.Visit)
 	return be64(b, math.Float64bits(h.Count))
 }
@@ -23,9 +24,9 @@ func decodeHeat(key, v []byte) (fsapi.Heat, error) {
 		return h, corrupt(key, "bad key")
 	}
 	copy(h.Segment[:], key[1:])
-	d := dec{b: v}
-	if d.byte() != heatForm {
-		return h, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != heatVersion {
+		return h, corrupt(key, "unknown format version")
 	}
 	h.Last = d.time(0)
 	h.Visit = d.time(h.Last.Unix())
@@ -38,8 +39,7 @@ func decodeHeat(key, v []byte) (fsapi.Heat, error) {
 	return h, nil
 }
 
-// PutHeats keeps what is remembered of accesses to segments; what there is no
-// segment of is left out. It is durable after Sync: the newest may be lost.
+// PutHeats stores access statistics, skipping segments that no longer exist. They are durable after Sync.
 func (s *Store) PutHeats(ctx context.Context, list []fsapi.Heat) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		for i := range list {
@@ -55,13 +55,12 @@ func (s *Store) PutHeats(ctx context.Context, list []fsapi.Heat) error {
 	})
 }
 
-// Heats calls fn for what was kept of accesses, by segment, until fn returns
-// false.
+// Heats calls fn for the stored access statistics in segment order, until fn returns false.
 func (s *Store) Heats(ctx context.Context, fn func(fsapi.Heat) bool) error {
 	from := []byte{tabHeat}
 	for more := true; more; {
 		var page []fsapi.Heat
-		err := s.e.View(ctx, func(r kv.Reader) error {
+		err := s.engine.View(ctx, func(r kv.Reader) error {
 			page = page[:0]
 			return r.Scan(from, []byte{tabHeat + 1}, func(k, v []byte) (bool, error) {
 				h, err := decodeHeat(k, v)

@@ -7,53 +7,49 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// versionedTables are the tables that snapshots see: what a reader of the tree
-// needs. Counters, queues and chunks are of the present only.
+// versionedTables are the tables that snapshots preserve: those needed to read the tree. Counters, queues and chunk
+// records are not versioned.
 const versionedTables = "DILdEXYq"
 
 func versioned(tab byte) bool { return strings.IndexByte(versionedTables, tab) >= 0 }
 
-// The forms of a history entry.
+// The first byte of a history entry.
 const (
-	historyAbsent = 0 // the key was not there
-	historyValue  = 1 // rest: its value
+	historyAbsent = 0 // the key did not exist
+	historyValue  = 1 // followed by the old value
 )
 
-func decodeHistory(key, v []byte) (value []byte, there bool, err error) {
+func decodeHistory(key, v []byte) (value []byte, existed bool, err error) {
 	switch {
 	case len(v) == 1 && v[0] == historyAbsent:
 		return nil, false, nil
 	case len(v) >= 1 && v[0] == historyValue:
 		return v[1:], true, nil
 	}
-	return nil, false, corrupt(key, "unknown form")
+	return nil, false, corrupt(key, "unknown format version")
 }
 
-// history is a kv.Tx of a volume with snapshots. Before a key is first changed
-// after a snapshot it keeps what it held, for the newest snapshot alone: an
-// older one finds it there. What was kept once stays, so a key costs one entry
-// a snapshot however often it changes.
+// historyTx wraps a kv.Tx with copy-on-write for snapshots. Before a versioned key first changes after a snapshot, it
+// saves the old value in the history of the newest snapshot, where older snapshots find it too. Entries are never
+// overwritten, so a key costs at most one per snapshot.
 //
-// What it looks at it does not track: a transaction that changes a key which
-// another changed meanwhile, without having read it, keeps the same value as
-// that one did.
-type history struct {
+// Its reads are untracked: two concurrent blind writers of a key save the same old value.
+type historyTx struct {
 	kv.Tx
-	snaps []snapRef
-	at    int // the snapshot to keep for; -1: none
-	err   error
+	snaps  []snapRef
+	target int // index in snaps of the history to save to; -1 for none
+	err    error
 
-	last     fsapi.ChunkID // of the extent kept last
+	last     fsapi.ChunkID // chunk of the last saved extent
 	haveLast bool
 	key, val []byte // scratch
 }
 
-// begin readies h for one run of a transaction and reports whether it is
-// needed.
-func (h *history) begin(w kv.Tx, snaps []snapRef) bool {
+// begin resets h for one attempt of a transaction, and reports whether the volume has a live snapshot.
+func (h *historyTx) begin(w kv.Tx, snaps []snapRef) bool {
 	h.Tx, h.snaps, h.err, h.haveLast = w, snaps, nil, false
-	h.at = newestLive(snaps)
-	return h.at >= 0
+	h.target = newestLive(snaps)
+	return h.target >= 0
 }
 
 func newestLive(snaps []snapRef) int {
@@ -66,70 +62,67 @@ func newestLive(snaps []snapRef) int {
 }
 
 // Put implements kv.Tx.
-func (h *history) Put(key, value []byte) {
-	h.keep(key)
+func (h *historyTx) Put(key, value []byte) {
+	h.preserve(key)
 	h.Tx.Put(key, value)
 }
 
 // Delete implements kv.Tx.
-func (h *history) Delete(key []byte) {
-	h.keep(key)
+func (h *historyTx) Delete(key []byte) {
+	h.preserve(key)
 	h.Tx.Delete(key)
 }
 
-// keep saves what a key holds for the snapshot at h.at, unless that or a later
-// one has it saved already, or cannot see the key because its inode is younger.
-func (h *history) keep(key []byte) {
-	if h.at < 0 || h.err != nil || !versioned(key[0]) || keyIno(key) >= h.snaps[h.at].limit {
+// preserve saves a key's current value for the target snapshot, unless that or a later snapshot already has an entry,
+// or the inode is newer than the snapshot.
+func (h *historyTx) preserve(key []byte) {
+	if h.target < 0 || h.err != nil || !versioned(key[0]) || keyIno(key) >= h.snaps[h.target].limit {
 		return
 	}
-	for i := len(h.snaps) - 1; i >= h.at; i-- {
+	for i := len(h.snaps) - 1; i >= h.target; i-- {
 		h.key = historyKey(h.key, h.snaps[i].id, key)
-		_, kept, err := h.Peek(h.key)
-		if err != nil || kept {
+		_, saved, err := h.Peek(h.key)
+		if err != nil || saved {
 			h.err = err
 			return
 		}
 	}
-	old, there, err := h.Peek(key)
+	old, existed, err := h.Peek(key)
 	switch {
 	case err != nil:
 		h.err = err
-	case !there:
+	case !existed:
 		h.Tx.Put(h.key, []byte{historyAbsent})
 	default:
 		h.val = append(append(h.val[:0], historyValue), old...)
 		h.Tx.Put(h.key, h.val)
 		if key[0] == tabExtent {
-			h.keepExtent(key, h.val[1:])
+			h.countSavedExtent(key, h.val[1:])
 		}
 	}
 }
 
-// keepExtent counts an extent that the history now has, besides the present
-// one, which is about to lose it.
-func (h *history) keepExtent(key, v []byte) {
+// countSavedExtent adds a saved extent to the snapshot's byte counter and takes a reference on its chunk.
+func (h *historyTx) countSavedExtent(key, v []byte) {
 	e, err := decodeExtent(key, v)
 	if err != nil {
 		h.err = err
 		return
 	}
 	vol := keyVolume(key)
-	h.Add(snapKey(nil, tabHeld, vol, h.snaps[h.at].id), e.Len)
+	h.Add(snapKey(nil, tabSnapBytes, vol, h.snaps[h.target].id), e.Len)
 	if e.Kind == fsapi.ExtentData {
 		h.Add(chunkKey(nil, tabRefs, vol, &e.Chunk), 1)
 		h.last, h.haveLast = e.Chunk, true
 	}
 }
 
-// holds reports whether this transaction has just kept an extent of a chunk, so
-// that it certainly has references.
-func (h *history) holds(id *fsapi.ChunkID) bool { return h.haveLast && h.last == *id }
+// justReferenced reports whether the last saved extent references a chunk, which then needs no sweep.
+func (h *historyTx) justReferenced(id *fsapi.ChunkID) bool { return h.haveLast && h.last == *id }
 
-// keepFor makes h keep what follows for another snapshot than the newest, until
-// the result is called. at is a place in snaps; -1: nothing is kept.
-func (h *history) keepFor(at int) (restore func()) {
-	was := h.at
-	h.at = at
-	return func() { h.at = was }
+// setTarget redirects saved values to snaps[at] until restore is called. -1 disables saving.
+func (h *historyTx) setTarget(at int) (restore func()) {
+	was := h.target
+	h.target = at
+	return func() { h.target = was }
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// FileChunks is a page of a file's data, with what it should have, as of one moment.
+// FileChunks is a consistent page of a file's data extents, their chunk records and the copies that the file wants.
 type FileChunks struct {
 	Ino     fsapi.Ino
 	Copies  []fsapi.CopySpec // must not be changed
@@ -16,8 +16,7 @@ type FileChunks struct {
 	Chunks  map[fsapi.ChunkID]ChunkRefs
 }
 
-// FileChunks calls fn for the pages of a file, in order, until fn returns an error, which it
-// returns. A file that is gone or has no name has none.
+// FileChunks calls fn for each page of a file in order, and returns fn's first error. A deleted or unlinked file has no pages.
 func (s *Store) FileChunks(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino, fn func(*FileChunks) error) error {
 	for off, all := int64(0), false; !all; {
 		page := &FileChunks{Ino: ino, Chunks: map[fsapi.ChunkID]ChunkRefs{}}
@@ -64,44 +63,44 @@ func (p *FileChunks) add(tx *Tx, list []fsapi.Extent) (err error) {
 	return nil
 }
 
-// Holders says what refers to a chunk.
-type Holders struct {
+// Referrers describes the references to a chunk.
+type Referrers struct {
 	ChunkRefs
-	Files   []FileHolder // with a name: one for each different list of copies
-	Trashed fsapi.Ino    // a file in the trash; 0: none
-	Named   int64        // references of files with a name
-	Removed int64        // references of files without; the rest are those of snapshots
+	Files   []FileReferrer // linked files: one per distinct list of wanted copies
+	Trashed fsapi.Ino      // a file in the trash; 0: none
+	Named   int64          // references from linked files
+	Removed int64          // references from unlinked files; snapshots hold the rest
 }
 
-// FileHolder is a file that refers to a chunk, and the copies it should have.
-type FileHolder struct {
+// FileReferrer is a file that references a chunk, with the copies that it wants.
+type FileReferrer struct {
 	Ino    fsapi.Ino
 	Copies []fsapi.CopySpec // must not be changed
 }
 
-// Holders finds what refers to some chunks, as of one moment. Nothing leads from a chunk to its
-// files, so it reads all extents of the volume. A chunk without a record is left out.
-func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (found map[fsapi.ChunkID]*Holders, err error) {
-	movedAt := s.moved.Load()
-	snap, err := s.e.Snapshot()
+// Holders returns the referrers of the given chunks, from one consistent view. There is no reverse index, so it scans
+// all extents of the volume. It omits chunks without a record.
+func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (found map[fsapi.ChunkID]*Referrers, err error) {
+	movedAt := s.inheritEpoch.Load()
+	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	found = make(map[fsapi.ChunkID]*Holders, len(ids))
+	found = make(map[fsapi.ChunkID]*Referrers, len(ids))
 	for i := range ids {
 		c, err := chunkRefs(snap, vol, &ids[i])
 		if err != nil {
 			return nil, err
 		}
 		if !c.Loc.Segment.IsZero() {
-			found[c.ID] = &Holders{ChunkRefs: c}
+			found[c.ID] = &Referrers{ChunkRefs: c}
 		}
 	}
 	tx := &Tx{s: s}
 	var file chunkUser
 	n, from := 0, volKey(nil, tabExtent, vol)
-	err = snap.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+	err = snap.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return false, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "look for the files that share chunks")
 		}
@@ -112,8 +111,8 @@ func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.Chu
 		}
 		if ino := keyIno(k); ino != file.Ino {
 			tx.begin(vol, snap, nil) // forgets the inodes read so far
-			tx.movedAt = movedAt
-			if file, err = tx.chunkUser(ino); err != nil {
+			tx.inheritEpoch = movedAt
+			if file, err = tx.readChunkUser(ino); err != nil {
 				return false, err
 			}
 		}
@@ -123,14 +122,14 @@ func (s *Store) Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.Chu
 	return found, err
 }
 
-// chunkUser is a file as Holders sees it. Copies is nil where it has no name.
+// chunkUser is a file that references a chunk. Copies is nil if it is unlinked.
 type chunkUser struct {
-	FileHolder
+	FileReferrer
 	trashed bool
 }
 
-func (tx *Tx) chunkUser(ino fsapi.Ino) (chunkUser, error) {
-	file := chunkUser{FileHolder: FileHolder{Ino: ino}}
+func (tx *Tx) readChunkUser(ino fsapi.Ino) (chunkUser, error) {
+	file := chunkUser{FileReferrer: FileReferrer{Ino: ino}}
 	in, err := tx.Inode(ino)
 	switch {
 	case errors.Is(err, fsapi.Stale): // its extents wait to be reclaimed
@@ -144,7 +143,7 @@ func (tx *Tx) chunkUser(ino fsapi.Ino) (chunkUser, error) {
 	return file, err
 }
 
-func (h *Holders) add(file *chunkUser) {
+func (h *Referrers) add(file *chunkUser) {
 	if file.Copies == nil {
 		if h.Removed++; file.trashed {
 			h.Trashed = file.Ino
@@ -152,7 +151,7 @@ func (h *Holders) add(file *chunkUser) {
 		return
 	}
 	h.Named++
-	if !slices.ContainsFunc(h.Files, func(f FileHolder) bool { return slices.Equal(f.Copies, file.Copies) }) {
-		h.Files = append(h.Files, file.FileHolder)
+	if !slices.ContainsFunc(h.Files, func(f FileReferrer) bool { return slices.Equal(f.Copies, file.Copies) }) {
+		h.Files = append(h.Files, file.FileReferrer)
 	}
 }

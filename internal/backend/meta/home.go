@@ -8,54 +8,51 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// homes remembers some inodes: in which dentry each was last found, to find it
-// with one read instead of two, and what a transaction left of it, which the next
-// one need not read at all. It needs no invalidation. A dentry that holds an inode
-// is the only one that does, and one that does not is seen when it is read; and kv
-// knows whether a key was written since. Lock-free; an inode displaces another of
-// the same slot.
-type homes [homeSlots]atomic.Pointer[home]
+// inodeCache is a lock-free, direct-mapped cache of inodes. An entry records the dentry that embeds the inode, which
+// saves one of two reads, and possibly the inode's last committed value, which saves both.
+//
+// It needs no invalidation, because every use is validated: only one dentry can embed an inode, and kv knows whether a
+// key was written after a given batch.
+type inodeCache [inodeCacheSlots]atomic.Pointer[cachedInode]
 
-const homeSlots = 1 << 13
+const inodeCacheSlots = 1 << 13
 
-type home struct {
+type cachedInode struct {
 	vol fsapi.VolumeID
-	seq kv.Seq // of the batch that stored in; 0: only its place holds
+	seq kv.Seq // the batch that stored in; 0 if only its location is usable
 	in  Inode
 }
 
-func (h *homes) slot(vol fsapi.VolumeID, ino fsapi.Ino) *atomic.Pointer[home] {
-	return &h[(uint64(ino)+uint64(vol)*0x9e3779b9)%homeSlots]
+func (h *inodeCache) slot(vol fsapi.VolumeID, ino fsapi.Ino) *atomic.Pointer[cachedInode] {
+	return &h[(uint64(ino)+uint64(vol)*0x9e3779b9)%inodeCacheSlots]
 }
 
-func (h *homes) get(vol fsapi.VolumeID, ino fsapi.Ino) *home {
+func (h *inodeCache) get(vol fsapi.VolumeID, ino fsapi.Ino) *cachedInode {
 	if e := h.slot(vol, ino).Load(); e != nil && e.in.Ino == ino && e.vol == vol {
 		return e
 	}
 	return nil
 }
 
-func (h *homes) put(vol fsapi.VolumeID, in *Inode, seq kv.Seq) {
-	e := &home{vol, seq, *in}
-	e.in.Target = "" // it may be long, and recall is not for symlinks
+func (h *inodeCache) put(vol fsapi.VolumeID, in *Inode, seq kv.Seq) {
+	e := &cachedInode{vol, seq, *in}
+	e.in.Target = "" // may be long; only the location of a symlink is used
 	h.slot(vol, in.Ino).Store(e)
 }
 
-// Seen says how the caller last saw an inode, so that it is found with one read
-// where it is kept still.
-func (tx *Tx) Seen(in *Inode) {
-	if tx.s.homes.get(tx.vol, in.Ino) == nil {
-		tx.s.homes.put(tx.vol, in, 0)
+// HintLocation records where the caller last saw an inode, so that loading it takes one read unless it has moved.
+func (tx *Tx) HintLocation(in *Inode) {
+	if tx.s.inodes.get(tx.vol, in.Ino) == nil {
+		tx.s.inodes.put(tx.vol, in, 0)
 	}
 }
 
-// recall is an inode as a transaction left it, or nil where it may have changed
-// since.
-func (tx *Tx) recall(h *home) *Inode {
-	if h.seq == 0 || tx.w == nil || tx.past {
+// useCachedValue returns a copy of the cached inode, or nil if its key may have been written since.
+func (tx *Tx) useCachedValue(h *cachedInode) *Inode {
+	if h.seq == 0 || tx.w == nil || tx.inSnapshotView {
 		return nil
 	}
-	tx.key = tx.homeKey(tx.key, &h.in)
+	tx.key = tx.recordKey(tx.key, &h.in)
 	if !tx.w.Unwritten(tx.key, h.seq) {
 		return nil
 	}
@@ -63,37 +60,35 @@ func (tx *Tx) recall(h *home) *Inode {
 	return &in
 }
 
-// homeKey is the key that an inode is kept under.
-func (tx *Tx) homeKey(b []byte, in *Inode) []byte {
+// recordKey returns the key of an inode's record: its dentry, or its entry in the inode table.
+func (tx *Tx) recordKey(b []byte, in *Inode) []byte {
 	if in.embedded {
 		return dentryKey(b, tx.vol, in.Parent, in.Name)
 	}
 	return inoKey(b, tabInode, tx.vol, in.Ino)
 }
 
-// leave takes note of an inode as it is stored now. One that is stored again is
-// among the last, but for those of large transactions, where it does no harm that
-// it is noted twice.
-func (tx *Tx) leave(in *Inode) {
+// rememberWritten queues a stored inode for the cache. It looks for an earlier version among the last few only;
+// pruneWritten drops the others.
+func (tx *Tx) rememberWritten(in *Inode) {
 	if in.Target != "" {
 		return // it may be long
 	}
-	for i := len(tx.left) - 1; i >= max(0, len(tx.left)-fewInodes); i-- {
-		if tx.left[i].Ino == in.Ino {
-			tx.left[i] = *in
+	for i := len(tx.written) - 1; i >= max(0, len(tx.written)-fewInodes); i-- {
+		if tx.written[i].Ino == in.Ino {
+			tx.written[i] = *in
 			return
 		}
 	}
-	tx.left = append(tx.left, *in)
+	tx.written = append(tx.written, *in)
 }
 
-// confirmLeft forgets of tx.left what is not what the batch holds: an inode that the
-// transaction stored and then stored again, moved or removed.
-func (tx *Tx) confirmLeft() error {
-	kept := tx.left[:0]
-	for i := range tx.left {
-		in := &tx.left[i]
-		tx.key = tx.homeKey(tx.key, in)
+// pruneWritten drops the queued inodes that the transaction later overwrote, moved or deleted.
+func (tx *Tx) pruneWritten() error {
+	kept := tx.written[:0]
+	for i := range tx.written {
+		in := &tx.written[i]
+		tx.key = tx.recordKey(tx.key, in)
 		v, ok, err := tx.w.Peek(tx.key)
 		if err != nil {
 			return err
@@ -103,13 +98,13 @@ func (tx *Tx) confirmLeft() error {
 			kept = append(kept, *in)
 		}
 	}
-	tx.left = kept
+	tx.written = kept
 	return nil
 }
 
-// publishHomes gives what the transaction left, as of its batch, to the next ones.
-func (tx *Tx) publishHomes(seq kv.Seq) {
-	for i := range tx.left {
-		tx.s.homes.put(tx.vol, &tx.left[i], seq)
+// publishInodes caches the inodes committed in batch seq.
+func (tx *Tx) publishInodes(seq kv.Seq) {
+	for i := range tx.written {
+		tx.s.inodes.put(tx.vol, &tx.written[i], seq)
 	}
 }

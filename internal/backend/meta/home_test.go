@@ -83,7 +83,7 @@ func TestHomesHoldNoTargets(t *testing.T) {
 			return err
 		})
 	}
-	if h := f.s.homes.get(f.vol, ino); h == nil || h.in.Target != "" {
+	if h := f.s.inodes.get(f.vol, ino); h == nil || h.in.Target != "" {
 		t.Errorf("%+v is remembered", h)
 	}
 }

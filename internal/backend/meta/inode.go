@@ -6,21 +6,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The forms of an inode value. A changed layout takes a new number.
+// The layouts of a value in the inode table. A changed layout needs a new number.
 const (
 	inodePointer = 1 // directory and name of the dentry that holds the record
 	inodeRecord  = 2 // the record itself
 )
 
-// appendAttr writes the part of an inode record that is the same wherever it
-// is kept. Times are relative to the second of creation.
+// appendAttr encodes the attributes, which embedded and standalone inodes share. Times are relative to the second of Btime.
 func appendAttr(b []byte, in *Inode) []byte {
 	b = putUint(b, uint64(in.Flags))
 	b = putUint(b, uint64(in.Mode))
 	b = putUint(b, uint64(in.Uid))
 	b = putUint(b, uint64(in.Gid))
 	b = putUint(b, uint64(in.Nlink))
-	if in.Type == fsapi.TypeRegular { // it has no device number, and earlier releases keep whatever is there
+	if in.Type == fsapi.TypeRegular { // reuses the field of Rdev, which older releases preserve
 		b = putUint(b, uint64(in.Skew))
 	} else {
 		b = putUint(b, uint64(in.Rdev))
@@ -39,8 +38,8 @@ func appendAttr(b []byte, in *Inode) []byte {
 	return b
 }
 
-// attr reads what appendAttr wrote into a and says the rest. a.Type is set.
-func (d *dec) attr(a *fsapi.Attr) (fl Flags, target []byte) {
+// attr decodes the output of appendAttr. The caller must have set a.Type.
+func (d *decoder) attr(a *fsapi.Attr) (fl Flags, target []byte) {
 	fl = Flags(d.u32())
 	a.Mode = d.u32()
 	a.Uid = d.u32()
@@ -67,7 +66,7 @@ func (d *dec) attr(a *fsapi.Attr) (fl Flags, target []byte) {
 	return fl, target
 }
 
-func (d *dec) fileType() fsapi.FileType {
+func (d *decoder) fileType() fsapi.FileType {
 	t := fsapi.FileType(d.byte())
 	if t < fsapi.TypeRegular || t > fsapi.TypeSocket {
 		d.fail()
@@ -90,7 +89,8 @@ func appendInode(b []byte, in *Inode) []byte {
 	return b
 }
 
-// inodeValue is a decoded inode value: a pointer where in is nil.
+// inodeValue is a decoded value of the inode table. Every inode has one: a pointer to the dentry that embeds it if it
+// has exactly one name (in is nil), or else the standalone record.
 type inodeValue struct {
 	dir  fsapi.Ino
 	name []byte
@@ -98,7 +98,7 @@ type inodeValue struct {
 }
 
 func decodeInode(key, v []byte, ino fsapi.Ino) (inodeValue, error) {
-	d := dec{b: v}
+	d := decoder{b: v}
 	switch form := d.byte(); form {
 	case inodePointer:
 		p := inodeValue{dir: fsapi.Ino(d.uint())}
@@ -121,61 +121,60 @@ func decodeInode(key, v []byte, ino fsapi.Ino) (inodeValue, error) {
 		if !d.done() {
 			return inodeValue{}, corrupt(key, "bad inode")
 		}
-		in.booked = in.booking()
+		in.accounted = in.accountedState()
 		return inodeValue{in: in}, nil
 	default:
-		return inodeValue{}, corrupt(key, "unknown form")
+		return inodeValue{}, corrupt(key, "unknown format version")
 	}
 }
 
-// Inode reads an inode: fsapi.Stale where there is none. The same inode is the
-// same *Inode throughout a transaction.
+// Inode returns an inode, or fsapi.Stale if it does not exist. Repeated calls in one transaction return the same pointer.
 func (tx *Tx) Inode(ino fsapi.Ino) (*Inode, error) {
-	if in := tx.known(ino); in != nil {
+	if in := tx.findLoaded(ino); in != nil {
 		return in, nil
 	}
-	in, err := tx.load(ino)
+	in, err := tx.loadInode(ino)
 	if err == nil {
-		tx.know(in)
+		tx.addLoaded(in)
 	}
 	return in, err
 }
 
-// load reads an inode from where it is kept.
-func (tx *Tx) load(ino fsapi.Ino) (*Inode, error) {
-	if h := tx.s.homes.get(tx.vol, ino); h != nil {
-		if in := tx.recall(h); in != nil {
+// loadInode reads an inode through the store's cache, without adding it to the transaction's loaded set.
+func (tx *Tx) loadInode(ino fsapi.Ino) (*Inode, error) {
+	if h := tx.s.inodes.get(tx.vol, ino); h != nil {
+		if in := tx.useCachedValue(h); in != nil {
 			return in, nil
 		}
-		if in := tx.revisit(h); in != nil {
+		if in := tx.readAtCachedLocation(h); in != nil {
 			return in, nil
 		}
 	}
-	p, err := tx.inodeValue(ino)
+	p, err := tx.readInodeValue(ino)
 	if err != nil || p.in != nil {
 		return p.in, err
 	}
-	in, err := tx.follow(ino, p)
-	if err == nil && !tx.past {
-		tx.s.homes.put(tx.vol, in, 0)
+	in, err := tx.followPointer(ino, p)
+	if err == nil && !tx.inSnapshotView {
+		tx.s.inodes.put(tx.vol, in, 0)
 	}
 	return in, err
 }
 
-// revisit reads an inode where it was last found, or is nil.
-func (tx *Tx) revisit(h *home) *Inode {
+// readAtCachedLocation returns nil if the cached dentry no longer embeds the inode or cannot be read.
+func (tx *Tx) readAtCachedLocation(h *cachedInode) *Inode {
 	if !h.in.embedded {
 		return nil
 	}
-	e, ok, err := tx.dentry(h.in.Parent, h.in.Name)
+	e, ok, err := tx.readDentry(h.in.Parent, h.in.Name)
 	if err != nil || !ok || !e.embedded || e.Ino != h.in.Ino {
 		return nil
 	}
 	return e.inode(h.in.Parent, h.in.Name)
 }
 
-// inodeValue reads what is kept by an inode's number.
-func (tx *Tx) inodeValue(ino fsapi.Ino) (inodeValue, error) {
+// readInodeValue reads the inode table. It returns fsapi.Stale for a missing inode.
+func (tx *Tx) readInodeValue(ino fsapi.Ino) (inodeValue, error) {
 	tx.key = inoKey(tx.key, tabInode, tx.vol, ino)
 	v, ok, err := tx.r.Get(tx.key)
 	if err != nil {
@@ -187,8 +186,8 @@ func (tx *Tx) inodeValue(ino fsapi.Ino) (inodeValue, error) {
 	return decodeInode(tx.key, v, ino)
 }
 
-// follow reads an inode at the dentry that holds it.
-func (tx *Tx) follow(ino fsapi.Ino, p inodeValue) (*Inode, error) {
+// followPointer reads the inode embedded in the dentry that p points to.
+func (tx *Tx) followPointer(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 	name := string(p.name)
 	tx.key = dentryKey(tx.key, tx.vol, p.dir, name)
 	v, ok, err := tx.r.Get(tx.key)
@@ -196,7 +195,7 @@ func (tx *Tx) follow(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 		return nil, err
 	}
 	if !ok {
-		return nil, corrupt(tx.key, "an inode points to this name, which is not there")
+		return nil, corrupt(tx.key, "an inode points to this name, which does not exist")
 	}
 	e, err := decodeDentry(tx.key, v)
 	if err != nil {
@@ -208,34 +207,33 @@ func (tx *Tx) follow(ino fsapi.Ino, p inodeValue) (*Inode, error) {
 	return e.inode(p.dir, name), nil
 }
 
-// parent is the directory of an inode's primary name: 0 for the root and for
-// orphans. It is cheaper than Inode.
-func (tx *Tx) parent(ino fsapi.Ino) (fsapi.Ino, error) {
-	if in := tx.known(ino); in != nil {
+// parentOf returns the directory of an inode's primary name, or 0 for the root and orphans. It is cheaper than Inode.
+func (tx *Tx) parentOf(ino fsapi.Ino) (fsapi.Ino, error) {
+	if in := tx.findLoaded(ino); in != nil {
 		return in.Parent, nil
 	}
-	p, err := tx.inodeValue(ino)
+	p, err := tx.readInodeValue(ino)
 	if err != nil {
 		return 0, err
 	}
 	if p.in != nil {
-		tx.know(p.in)
+		tx.addLoaded(p.in)
 		return p.in.Parent, nil
 	}
 	return p.dir, nil
 }
 
-// store writes an inode to where it is kept.
-func (tx *Tx) store(in *Inode) {
-	tx.book(in, in.booking())
-	tx.keepTop(in)
+// putInode writes an inode's record and updates the ledger.
+func (tx *Tx) putInode(in *Inode) {
+	tx.accountInode(in, in.accountedState())
+	tx.stampExtentEnd(in)
 	tx.val = appendStored(tx.val[:0], in)
-	tx.key = tx.homeKey(tx.key, in)
+	tx.key = tx.recordKey(tx.key, in)
 	tx.w.Put(tx.key, tx.val)
-	tx.leave(in)
+	tx.rememberWritten(in)
 }
 
-// appendStored writes the value that an inode has where it is kept.
+// appendStored encodes the value stored under recordKey.
 func appendStored(b []byte, in *Inode) []byte {
 	if in.embedded {
 		return appendDentry(b, in)
@@ -243,26 +241,25 @@ func appendStored(b []byte, in *Inode) []byte {
 	return appendInode(b, in)
 }
 
-// embed makes the dentry dir/name the home of an inode.
-func (tx *Tx) embed(in *Inode, dir fsapi.Ino, name string, cookie uint64) {
+// embedInode stores an inode in the dentry dir/name and points the inode table to it.
+func (tx *Tx) embedInode(in *Inode, dir fsapi.Ino, name string, cookie uint64) {
 	in.embedded, in.Parent, in.Name, in.cookie = true, dir, name, cookie
 	tx.key = inoKey(tx.key, tabInode, tx.vol, in.Ino)
 	tx.val = appendPointer(tx.val[:0], dir, name)
 	tx.w.Put(tx.key, tx.val)
-	tx.store(in)
+	tx.putInode(in)
 }
 
-// changed stamps a change of attributes.
-func (tx *Tx) changed(in *Inode) {
+// touchCtime sets Ctime and advances the change counter.
+func (tx *Tx) touchCtime(in *Inode) {
 	in.Ctime = tx.Now()
-	in.Change = max(in.Change, LeastChange(fsapi.Ino(tx.numbers.first.Load()), in.Ino)) + 1
+	in.Change = max(in.Change, MinChange(fsapi.Ino(tx.numbers.first.Load()), in.Ino)) + 1
 }
 
-// SetInode writes back Mode, Uid, Gid, Rdev, Skew, Size, the times, and Flags of an
-// inode read in this transaction, and increments Change. Nlink, Used, Parent
-// and Name are kept by the other calls.
+// SetInode stores Mode, Uid, Gid, Rdev, Skew, Size, the times and Flags of an inode read in this transaction, and
+// increments Change. The caller must not modify Nlink, Used, Parent or Name.
 func (tx *Tx) SetInode(in *Inode) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	if in.Size < 0 || in.Size > fsapi.MaxFileSize {
@@ -270,7 +267,7 @@ func (tx *Tx) SetInode(in *Inode) error {
 	}
 	in.Mode &= fsapi.ModeMask
 	in.Change++
-	tx.store(in)
+	tx.putInode(in)
 	return nil
 }
 
@@ -284,19 +281,18 @@ func (tx *Tx) IsAncestor(a, ino fsapi.Ino) (bool, error) {
 			return false, errDepth(ino)
 		}
 		var err error
-		if ino, err = tx.parent(ino); err != nil {
+		if ino, err = tx.parentOf(ino); err != nil {
 			return false, err
 		}
 	}
 	return false, nil
 }
 
-// maxDepth bounds walks towards the root, so that damage cannot make one
-// endless.
+// maxDepth limits walks towards the root, so that a cycle in damaged metadata cannot hang them.
 const maxDepth = 1 << 20
 
 func errDepth(ino fsapi.Ino) error {
-	return fsapi.Errorf(fsapi.Corrupt, "inode %d has no way to the root within %d steps; run strake fsck", ino, maxDepth)
+	return fsapi.Errorf(fsapi.Corrupt, "inode %d does not reach the root within %d steps; run strake fsck", ino, maxDepth)
 }
 
 func timeOf(nanos int64) time.Time { return time.Unix(0, nanos).UTC() }

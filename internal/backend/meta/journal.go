@@ -9,20 +9,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// JournalChunk is a journalled frame with the chunk it holds.
+// JournalChunk is a journal frame and its chunk id. The journal keeps the frames of small writes in the metadata until
+// upkeep packs them into segments. Exactly one chunk record points to each frame.
 type JournalChunk struct {
 	Chunk fsapi.ChunkID
 	fsapi.JournalFrame
 }
 
 const (
-	journalForm   = 2
-	journalKeyLen = volKeyLen + 16 + 4
+	journalVersion = 2
+	journalKeyLen  = volKeyLen + 16 + 4
 )
 
 // appendJournal writes the value of a journal frame.
 func appendJournal(b []byte, j *JournalChunk) []byte {
-	b = append(append(b, journalForm), j.Chunk[:]...)
+	b = append(append(b, journalVersion), j.Chunk[:]...)
 	b = putUint(putUint(b, uint64(j.Ino)), uint64(j.Off))
 	b = putSpecs(b, j.Want)
 	return append(putUint(b, uint64(j.Loc.Length)), j.Data...)
@@ -35,13 +36,13 @@ func decodeJournal(key, v []byte) (JournalChunk, error) {
 		return j, corrupt(key, "bad key")
 	}
 	copy(j.Loc.Segment[:], key[volKeyLen:])
-	d := dec{b: key[volKeyLen+16:]}
+	d := decoder{b: key[volKeyLen+16:]}
 	for range 4 {
 		j.Loc.Offset = j.Loc.Offset<<8 | uint32(d.byte())
 	}
-	d = dec{b: v}
-	if d.byte() != journalForm {
-		return j, corrupt(key, "unknown form")
+	d = decoder{b: v}
+	if d.byte() != journalVersion {
+		return j, corrupt(key, "unknown format version")
 	}
 	copy(j.Chunk[:], d.take(len(j.Chunk)))
 	j.Ino, j.Off = fsapi.Ino(d.uint()), d.size()
@@ -54,7 +55,7 @@ func decodeJournal(key, v []byte) (JournalChunk, error) {
 	return j, nil
 }
 
-// putJournal keeps a chunk's sealed frame in the log.
+// putJournal stores a chunk's sealed frame in the journal.
 func (tx *Tx) putJournal(id fsapi.ChunkID, f *fsapi.JournalFrame) {
 	tx.key = journalKey(tx.key, tx.vol, f.Loc)
 	tx.val = appendJournal(tx.val[:0], &JournalChunk{Chunk: id, JournalFrame: *f})
@@ -63,15 +64,14 @@ func (tx *Tx) putJournal(id fsapi.ChunkID, f *fsapi.JournalFrame) {
 	tx.w.Add(tx.key, int64(f.Loc.Length))
 }
 
-// safer makes a recorded chunk that is stored again, in the journal, take its
-// place there where what there was of it is not as safe as is asked now, and
-// with replace in any case. c is the chunk as it is recorded.
-func (tx *Tx) safer(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
+// moveToJournal points the recorded chunk c to its new frame f, if replace is set or its current location wants fewer
+// copies than f. The frame then wants the copies of both.
+func (tx *Tx) moveToJournal(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
 	have, err := wantedAt(tx.r.Get, tx.vol, c.Loc)
 	if err != nil || !replace && fsapi.Covers(have, f.Want) {
 		return err
 	}
-	unplace(tx.w, tx.vol, c.Loc)
+	releaseFrame(tx.w, tx.vol, c.Loc)
 	c.Loc = f.Loc
 	both := *f
 	both.Want = fsapi.JoinCopies(f.Want, have)
@@ -82,8 +82,7 @@ func (tx *Tx) safer(c fsapi.Chunk, f *fsapi.JournalFrame, replace bool) error {
 	return nil
 }
 
-// wantedAt are the copies that what lies at a place should have; none where that is
-// not known.
+// wantedAt returns the wanted copies of the segment or journal frame at loc, or nil if it has no record.
 func wantedAt(get func(key []byte) ([]byte, bool, error), vol fsapi.VolumeID, loc fsapi.Location) ([]fsapi.CopySpec, error) {
 	if !loc.Segment.IsJournal() {
 		key := segmentKey(nil, tabSegment, loc.Segment)
@@ -126,11 +125,10 @@ func (f *frameFinder) find(loc fsapi.Location) *fsapi.JournalFrame {
 	return nil
 }
 
-// JournalFrame is a sealed frame still in the log; fsapi.NotExist after it was
-// packed or swept. The caller owns the slice.
+// JournalFrame returns a copy of a sealed frame, or fsapi.NotExist if it was packed or swept.
 func (s *Store) JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location) ([]byte, error) {
 	var data []byte
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		key := journalKey(nil, vol, loc)
 		v, ok, err := r.Get(key)
 		if err != nil {
@@ -150,12 +148,12 @@ func (s *Store) JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.
 // until they hold maxBytes (0: no bound). The caller owns the slices.
 func (s *Store) JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, maxBytes int64) ([]JournalChunk, error) {
 	var list []JournalChunk
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		list = nil
-		var bytesHeld int64
+		var size int64
 		from := volKey(nil, tabJournal, vol)
-		return r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
-			if len(list) >= max || maxBytes > 0 && bytesHeld >= maxBytes {
+		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
+			if len(list) >= max || maxBytes > 0 && size >= maxBytes {
 				return false, nil
 			}
 			j, err := decodeJournal(k, v)
@@ -163,7 +161,7 @@ func (s *Store) JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, 
 				return false, err
 			}
 			j.Data = bytes.Clone(j.Data)
-			bytesHeld += int64(len(j.Data))
+			size += int64(len(j.Data))
 			list = append(list, j)
 			return true, nil
 		})
@@ -174,22 +172,21 @@ func (s *Store) JournalFrames(ctx context.Context, vol fsapi.VolumeID, max int, 
 // renewBytes bounds how much of the journal one transaction of RenewJournal writes again.
 const renewBytes = 4 << 20
 
-// RenewJournal has all journalled frames of a volume packed with other copies than they were to
-// be. Nobody may pack meanwhile.
+// RenewJournal sets the wanted copies of all of a volume's journal frames. The caller must prevent concurrent packing.
 func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsapi.CopySpec) error {
 	from := volKey(nil, tabJournal, vol)
-	end := after(nil, from)
+	end := prefixEnd(nil, from)
 	for more := true; more; {
 		var page []fsapi.Location
-		err := s.e.View(ctx, func(r kv.Reader) error {
-			held := 0
+		err := s.engine.View(ctx, func(r kv.Reader) error {
+			size := 0
 			page, more = nil, false
 			return r.Scan(from, end, func(k, v []byte) (bool, error) {
-				if more = held >= renewBytes; more {
+				if more = size >= renewBytes; more {
 					return false, nil
 				}
 				j, err := decodeJournal(k, v)
-				held += len(v)
+				size += len(v)
 				page = append(page, j.Loc)
 				return true, err
 			})
@@ -199,7 +196,7 @@ func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsa
 		}
 		if _, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 			for _, loc := range page {
-				if _, err := tx.renewFrame(loc, func([]fsapi.CopySpec) []fsapi.CopySpec { return want }); err != nil {
+				if _, err := tx.updateFrameCopies(loc, func([]fsapi.CopySpec) []fsapi.CopySpec { return want }); err != nil {
 					return err
 				}
 			}
@@ -212,17 +209,16 @@ func (s *Store) RenewJournal(ctx context.Context, vol fsapi.VolumeID, want []fsa
 	return nil
 }
 
-// RenewFrame is RenewJournal of one frame: fn says what copies instead of those it was to have.
-// there is false where it is not in the journal any more.
-func (s *Store) RenewFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (there bool, err error) {
+// RenewFrame replaces one frame's wanted copies with fn's result. found is false if the frame has left the journal.
+func (s *Store) RenewFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location, fn func(have []fsapi.CopySpec) []fsapi.CopySpec) (found bool, err error) {
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) (err error) {
-		there, err = tx.renewFrame(loc, fn)
+		found, err = tx.updateFrameCopies(loc, fn)
 		return err
 	})
-	return there, err
+	return found, err
 }
 
-func (tx *Tx) renewFrame(loc fsapi.Location, fn func([]fsapi.CopySpec) []fsapi.CopySpec) (there bool, err error) {
+func (tx *Tx) updateFrameCopies(loc fsapi.Location, fn func([]fsapi.CopySpec) []fsapi.CopySpec) (found bool, err error) {
 	key := journalKey(nil, tx.vol, loc)
 	v, ok, err := tx.r.Get(key)
 	if err != nil || !ok {
@@ -239,10 +235,10 @@ func (tx *Tx) renewFrame(loc fsapi.Location, fn func([]fsapi.CopySpec) []fsapi.C
 	return true, nil
 }
 
-// JournalBytes is how many bytes of frames the logs of all volumes hold.
+// JournalBytes returns the total size of the journal frames of all volumes.
 func (s *Store) JournalBytes(ctx context.Context) (int64, error) {
 	var sum int64
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		sum = 0
 		return r.Scan([]byte{tabJournalN}, []byte{tabJournalN + 1}, func(_, v []byte) (bool, error) {
 			sum += kv.DecodeCounter(v)

@@ -7,13 +7,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A volume that another store keeps has a number and a name here, as others have, and no record: what is known of it
-// is a setting, whose name and bytes are its owner's. Number, name and setting change together, so that none is there
-// without the others.
+// A remote volume lives in another metadata group's store. This store has no volume record for it, only its id, its
+// name and a setting that the caller defines. The three always change in one transaction.
 
-// NameVolume takes a name and a number, never used before, for a volume that another store keeps, and stores the
-// setting that record makes of the number. fsapi.Exist where the name is taken. It returns when that is durable.
-func (s *Store) NameVolume(ctx context.Context, name string, record func(id fsapi.VolumeID) (setting string, value []byte, err error)) (id fsapi.VolumeID, err error) {
+// AddRemoteVolume durably reserves a name and a new id, and stores the setting that record returns for the id. It
+// returns fsapi.Exist if the name is taken.
+func (s *Store) AddRemoteVolume(ctx context.Context, name string, record func(id fsapi.VolumeID) (setting string, value []byte, err error)) (id fsapi.VolumeID, err error) {
 	if err := checkVolumeName(name); err != nil {
 		return 0, err
 	}
@@ -26,19 +25,19 @@ func (s *Store) NameVolume(ctx context.Context, name string, record func(id fsap
 			return err
 		}
 		w.Put(namedKey(tabSetting, setting), value)
-		return claimVolumeName(w, name, id)
+		return reserveVolumeName(w, name, id)
 	})
 	return id, err
 }
 
-// RenameVolume gives a volume that another store keeps another name, and its setting another value. fsapi.Exist.
-func (s *Store) RenameVolume(ctx context.Context, id fsapi.VolumeID, from, to, setting string, value []byte) error {
+// RenameRemoteVolume durably renames a remote volume and updates its setting. It returns fsapi.Exist if the name is taken.
+func (s *Store) RenameRemoteVolume(ctx context.Context, id fsapi.VolumeID, from, to, setting string, value []byte) error {
 	if err := checkVolumeName(to); err != nil {
 		return err
 	}
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		if from != to {
-			if err := claimVolumeName(w, to, id); err != nil {
+			if err := reserveVolumeName(w, to, id); err != nil {
 				return err
 			}
 			w.Delete(namedKey(tabVolName, from))
@@ -48,9 +47,8 @@ func (s *Store) RenameVolume(ctx context.Context, id fsapi.VolumeID, from, to, s
 	})
 }
 
-// FreeVolumeName gives back the name of a volume that another store keeps, and removes its setting. The number is not
-// used again.
-func (s *Store) FreeVolumeName(ctx context.Context, name, setting string) error {
+// RemoveRemoteVolume durably frees a remote volume's name and deletes its setting. The id is never reused.
+func (s *Store) RemoveRemoteVolume(ctx context.Context, name, setting string) error {
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		w.Delete(namedKey(tabVolName, name))
 		w.Delete(namedKey(tabSetting, setting))
@@ -58,9 +56,9 @@ func (s *Store) FreeVolumeName(ctx context.Context, name, setting string) error 
 	})
 }
 
-// GiveVolume marks a volume as going that another store keeps from now on. Its name and number stay, with the setting that
-// says so: all in one step. ReclaimVolume removes what it held. It returns when that is durable.
-func (s *Store) GiveVolume(ctx context.Context, id fsapi.VolumeID, setting string, value []byte) error {
+// MakeVolumeRemote durably marks a volume that has moved to another store as deleting, and stores its setting. The name
+// and id stay reserved. ReclaimVolume deletes the local contents.
+func (s *Store) MakeVolumeRemote(ctx context.Context, id fsapi.VolumeID, setting string, value []byte) error {
 	return s.changeVolume(ctx, id, func(w kv.Tx, rec *volumeRecord) error {
 		rec.Deleting = true
 		w.Put(namedKey(tabSetting, setting), value)
@@ -68,9 +66,9 @@ func (s *Store) GiveVolume(ctx context.Context, id fsapi.VolumeID, setting strin
 	})
 }
 
-// TakeVolume lets a volume of this store take the name of one that another store kept, and changes settings in the same step: a nil
-// value removes one. It may be repeated, and returns when that is durable.
-func (s *Store) TakeVolume(ctx context.Context, id fsapi.VolumeID, name string, settings map[string][]byte) error {
+// MakeVolumeLocal durably gives the name of a remote volume to the local volume id, and changes settings in the same
+// transaction; a nil value deletes one. It is idempotent.
+func (s *Store) MakeVolumeLocal(ctx context.Context, id fsapi.VolumeID, name string, settings map[string][]byte) error {
 	return s.changeVolume(ctx, id, func(w kv.Tx, rec *volumeRecord) error {
 		w.Delete(namedKey(tabVolName, rec.Name))
 		w.Put(namedKey(tabVolName, name), putUint(nil, uint64(id)))

@@ -15,14 +15,14 @@ func TestVolumeOfAnotherStore(t *testing.T) {
 	record := func(id fsapi.VolumeID) (string, []byte, error) {
 		return fmt.Sprint("away/", id), []byte("first"), nil
 	}
-	id, err := f.s.NameVolume(ctx, "far", record)
+	id, err := f.s.AddRemoteVolume(ctx, "far", record)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := f.s.CreateVolume(ctx, Volume{Name: "far"}); !errors.Is(err, fsapi.Exist) {
 		t.Errorf("a volume here of the same name: %v", err)
 	}
-	if _, err := f.s.NameVolume(ctx, "far", record); !errors.Is(err, fsapi.Exist) {
+	if _, err := f.s.AddRemoteVolume(ctx, "far", record); !errors.Is(err, fsapi.Exist) {
 		t.Errorf("a second one there of the same name: %v", err)
 	}
 	near, err := f.s.CreateVolume(ctx, Volume{Name: "near"})
@@ -30,10 +30,10 @@ func TestVolumeOfAnotherStore(t *testing.T) {
 		t.Fatalf("volume %d after %d, %v", near.ID, id, err)
 	}
 	setting := fmt.Sprint("away/", id)
-	if err := f.s.RenameVolume(ctx, id, "far", "near", setting, nil); !errors.Is(err, fsapi.Exist) {
+	if err := f.s.RenameRemoteVolume(ctx, id, "far", "near", setting, nil); !errors.Is(err, fsapi.Exist) {
 		t.Errorf("renamed to a name that is taken: %v", err)
 	}
-	if err := f.s.RenameVolume(ctx, id, "far", "farther", setting, []byte("second")); err != nil {
+	if err := f.s.RenameRemoteVolume(ctx, id, "far", "farther", setting, []byte("second")); err != nil {
 		t.Fatal(err)
 	}
 	if v, err := f.s.Setting(ctx, setting); err != nil || string(v) != "second" {
@@ -42,7 +42,7 @@ func TestVolumeOfAnotherStore(t *testing.T) {
 	if list, err := f.s.Volumes(ctx); err != nil || len(list) != 2 {
 		t.Errorf("the volumes of this store are %v, %v", list, err)
 	}
-	if err := f.s.FreeVolumeName(ctx, "farther", setting); err != nil {
+	if err := f.s.RemoveRemoteVolume(ctx, "farther", setting); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := f.s.Setting(ctx, setting); !errors.Is(err, fsapi.NotExist) {

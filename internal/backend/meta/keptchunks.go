@@ -8,38 +8,38 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// KeptChunks is FileChunks for the data that FilesBelow does not lead to: that of files in the trash, of removed files
-// that are still open, and of snapshots. It takes the files that are or were at or below top. They want the copies that
-// the policies along their last path ask for now. A chunk may be met several times.
+// KeptChunks is like FileChunks for the data that FilesBelow cannot reach: that of trashed files, open unlinked files
+// and snapshots. It covers the files that are or were at or below top. Their wanted copies follow the current policies
+// along their last path. It may report a chunk more than once.
 func (s *Store) KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*FileChunks) error) error {
-	w := keptWalk{s: s, vol: vol, top: top, fn: fn}
+	w := detachedWalk{s: s, vol: vol, top: top, fn: fn}
 	for _, tab := range []byte{tabOrphan, tabTrash} {
-		if err := w.nameless(ctx, tab, 0); err != nil {
+		if err := w.visitUnlinked(ctx, tab, 0); err != nil {
 			return err
 		}
 	}
 	list, err := s.Snapshots(ctx, vol)
 	if err == nil && len(list) > 0 { // the extents of deleted files that are yet to move into the history
-		err = w.nameless(ctx, tabReclaim, list[len(list)-1].ID)
+		err = w.visitUnlinked(ctx, tabReclaim, list[len(list)-1].ID)
 	}
 	for i := len(list) - 1; i >= 0 && err == nil; i-- { // the history of a deleted snapshot moves to an older one
-		err = w.extents(ctx, append(snapKey(nil, tabHistory, vol, list[i].ID), tabExtent), list[i].ID)
+		err = w.visitExtents(ctx, append(snapKey(nil, tabHistory, vol, list[i].ID), tabExtent), list[i].ID)
 	}
 	return err
 }
 
-// keptWalk is one call of KeptChunks.
-type keptWalk struct {
+// detachedWalk holds the state of one KeptChunks call.
+type detachedWalk struct {
 	s   *Store
 	vol fsapi.VolumeID
 	top fsapi.Ino
 	fn  func(*FileChunks) error
 }
 
-// nameless visits the inodes of a table whose keys end with their number.
-func (w *keptWalk) nameless(ctx context.Context, tab byte, snap fsapi.SnapshotID) error {
+// visitUnlinked visits the inodes in an index whose keys end with the inode number.
+func (w *detachedWalk) visitUnlinked(ctx context.Context, tab byte, snap fsapi.SnapshotID) error {
 	from := volKey(nil, tab, w.vol)
-	for end := after(nil, from); ; {
+	for end := prefixEnd(nil, from); ; {
 		var inos []fsapi.Ino
 		var next []byte
 		err := w.s.View(ctx, w.vol, func(tx *Tx) error {
@@ -48,12 +48,12 @@ func (w *keptWalk) nameless(ctx context.Context, tab byte, snap fsapi.SnapshotID
 				if len(k) < inoKeyLen {
 					return false, corrupt(k, "bad key")
 				}
-				inos, next = append(inos, fsapi.Ino(keyU64(k, len(k)-8))), after(next, k)
+				inos, next = append(inos, fsapi.Ino(keyU64(k, len(k)-8))), prefixEnd(next, k)
 				return len(inos) < filesPage, nil
 			})
 		})
 		for i := 0; i < len(inos) && err == nil; i++ {
-			err = w.extents(ctx, inoKey(nil, tabExtent, w.vol, inos[i]), snap)
+			err = w.visitExtents(ctx, inoKey(nil, tabExtent, w.vol, inos[i]), snap)
 		}
 		if err != nil || len(inos) < filesPage {
 			return err
@@ -62,13 +62,13 @@ func (w *keptWalk) nameless(ctx context.Context, tab byte, snap fsapi.SnapshotID
 	}
 }
 
-// extents visits the extents whose keys have a prefix. snap, unless 0, knows the inodes that are gone.
-func (w *keptWalk) extents(ctx context.Context, prefix []byte, snap fsapi.SnapshotID) error {
+// visitExtents visits the extents under a key prefix. It looks up deleted inodes in snap, unless that is 0.
+func (w *detachedWalk) visitExtents(ctx context.Context, prefix []byte, snap fsapi.SnapshotID) error {
 	for from := prefix; from != nil; {
 		var page *FileChunks
 		var next []byte
 		err := w.s.View(ctx, w.vol, func(tx *Tx) (err error) {
-			page, next, err = w.page(tx, from, after(nil, prefix), snap)
+			page, next, err = w.readPage(tx, from, prefixEnd(nil, prefix), snap)
 			return err
 		})
 		if err == nil && len(page.Extents) > 0 {
@@ -82,8 +82,8 @@ func (w *keptWalk) extents(ctx context.Context, prefix []byte, snap fsapi.Snapsh
 	return nil
 }
 
-// page reads extents of the first file in a range of keys; none if it was not below the top. next is nil at the end.
-func (w *keptWalk) page(tx *Tx, from, end []byte, snap fsapi.SnapshotID) (page *FileChunks, next []byte, err error) {
+// readPage reads extents of the first file in a key range, or skips the file if it was not below top. next is nil at the end.
+func (w *detachedWalk) readPage(tx *Tx, from, end []byte, snap fsapi.SnapshotID) (page *FileChunks, next []byte, err error) {
 	page = &FileChunks{Chunks: map[fsapi.ChunkID]ChunkRefs{}}
 	var list []fsapi.Extent
 	err = tx.r.Scan(from, end, func(k, v []byte) (more bool, err error) {
@@ -94,8 +94,8 @@ func (w *keptWalk) page(tx *Tx, from, end []byte, snap fsapi.SnapshotID) (page *
 		switch ino := fsapi.Ino(keyU64(file, len(file)-8)); {
 		case page.Ino == 0:
 			page.Ino = ino
-			if page.Copies, err = w.wanted(tx, ino, snap); page.Copies == nil {
-				next = after(nil, file)
+			if page.Copies, err = w.wantedCopies(tx, ino, snap); page.Copies == nil {
+				next = prefixEnd(nil, file)
 				return false, err
 			}
 		case ino != page.Ino || len(list) == extentPage:
@@ -106,7 +106,7 @@ func (w *keptWalk) page(tx *Tx, from, end []byte, snap fsapi.SnapshotID) (page *
 		if k[0] == tabExtent {
 			*e, err = decodeExtent(k, v)
 		} else {
-			e, err = historyExtent(k, presentKey(k), v)
+			e, err = historyExtent(k, liveKey(k), v)
 		}
 		if err == nil && e != nil {
 			list = append(list, *e)
@@ -119,9 +119,9 @@ func (w *keptWalk) page(tx *Tx, from, end []byte, snap fsapi.SnapshotID) (page *
 	return page, next, page.add(tx, list)
 }
 
-// wanted returns the copies for a file by its last path; nil if that does not lead through the top. Inodes that are gone
-// are looked up in the snapshot. A path that breaks off continues at the root.
-func (w *keptWalk) wanted(tx *Tx, ino fsapi.Ino, snap fsapi.SnapshotID) ([]fsapi.CopySpec, error) {
+// wantedCopies returns the copies for a file's last path, or nil if the path does not pass through top. It looks up
+// deleted inodes in snap, and continues at the root if an ancestor is missing.
+func (w *detachedWalk) wantedCopies(tx *Tx, ino fsapi.Ino, snap fsapi.SnapshotID) ([]fsapi.CopySpec, error) {
 	if err := tx.readVolume(); err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (w *keptWalk) wanted(tx *Tx, ino fsapi.Ino, snap fsapi.SnapshotID) ([]fsapi
 	return p.Or(tx.volume.Policy).Or(policy.Default()).Copies, nil
 }
 
-// policyAndParent returns an inode's own policy and its directory, in a snapshot or in the present (0).
+// policyAndParent returns an inode's own policy and its directory, in a snapshot or (snap 0) in the live tree.
 func (tx *Tx) policyAndParent(ino fsapi.Ino, snap fsapi.SnapshotID) (own policy.Policy, parent fsapi.Ino, err error) {
 	at, err := tx.At(snap)
 	if err != nil {

@@ -15,10 +15,10 @@ const (
 	tabNumber    = 'N' // vol: next number to reserve
 	tabDrive     = 'W' // drive: drive record
 	tabSetting   = 'p' // name: bytes
-	tabDentry    = 'D' // vol dir name: dentry, with the inode where this is its only name
-	tabInode     = 'I' // vol ino: where the inode is, or itself
-	tabLink      = 'L' // vol ino dir name: one name of an inode that has several
-	tabSubdir    = 'd' // vol dir ino: a directory within a directory
+	tabDentry    = 'D' // vol dir name: dentry; embeds the inode if this is its only name
+	tabInode     = 'I' // vol ino: pointer to the embedding dentry, or the inode record
+	tabLink      = 'L' // vol ino dir name: index of hard links
+	tabSubdir    = 'd' // vol dir ino: index of subdirectories
 	tabExtent    = 'E' // vol ino end: extent
 	tabXattr     = 'X' // vol ino name: bytes
 	tabPolicy    = 'Y' // vol ino: policy
@@ -30,24 +30,24 @@ const (
 	tabReclaim   = 'Q' // vol ino
 	tabChunk     = 'C' // vol chunk: chunk record
 	tabRefs      = 'c' // vol chunk: counter of extents
-	tabSweep     = 'Z' // vol chunk: may have no references
+	tabSweep     = 'Z' // vol chunk: queue of chunks that may be unreferenced
 	tabSegment   = 'S' // segment: segment record
 	tabLive      = 's' // segment: counter of live bytes
-	tabPending   = 'P' // segment: its copies are not those it should have
-	tabRecheck   = 'M' // vol kind ino: its files may not have the copies they should have
-	tabHeat      = 'a' // segment: how it was accessed
+	tabPending   = 'P' // segment: queue of segments whose copies differ from the wanted ones
+	tabRecheck   = 'M' // vol kind ino: queue of files and trees whose copies need checking
+	tabHeat      = 'a' // segment: access statistics
 	tabJournal   = 'J' // vol segment index: journal frame
 	tabJournalN  = 'j' // vol: counter of journal bytes
 	tabRetention = 'R' // vol until ino: under retention
-	tabCommit    = 'K' // vol due ino: to come under retention
+	tabCommit    = 'K' // vol due ino: queue of files awaiting automatic retention
 	tabSnapshot  = 'G' // vol snapshot: snapshot record
 	tabSnapName  = 'g' // vol name: snapshot of that name
-	tabHistory   = 'H' // vol snapshot table rest: what a key held for the snapshot
-	tabHeld      = 'h' // vol snapshot: counter of bytes of extents in its history
+	tabHistory   = 'H' // vol snapshot table rest: a key's value at the time of the snapshot
+	tabSnapBytes = 'h' // vol snapshot: counter of bytes of extents in its history
 	tabChanges   = 'e' // the changes of the last batch that had any
 )
 
-// Which counter of a directory; for the volume the directory is 0.
+// The usage counters of a directory. Directory 0 stands for the volume.
 const (
 	usageBytes      = 0 // Used of the inodes whose primary name is in the directory
 	usageInodes     = 1 // their number
@@ -58,7 +58,8 @@ const (
 func be32(b []byte, n uint32) []byte { return binary.BigEndian.AppendUint32(b, n) }
 func be64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
-// volKey starts a key of a table that is kept by volume.
+// volKey builds table, volume. Like all key builders it overwrites b, and uses big-endian integers so that keys sort
+// numerically.
 func volKey(b []byte, tab byte, vol fsapi.VolumeID) []byte {
 	return be32(append(b[:0], tab), uint32(vol))
 }
@@ -121,15 +122,14 @@ func snapNameKey(vol fsapi.VolumeID, name string) []byte {
 	return append(volKey(nil, tabSnapName, vol), name...)
 }
 
-// historyKey is where what key held is kept for a snapshot. The volume is that
-// of key.
+// historyKey returns the key under which a snapshot preserves the old value of key.
 func historyKey(b []byte, id fsapi.SnapshotID, key []byte) []byte {
 	b = snapKey(b, tabHistory, keyVolume(key), id)
 	return append(append(b, key[0]), key[volKeyLen:]...)
 }
 
-// presentKey undoes historyKey.
-func presentKey(k []byte) []byte {
+// liveKey is the inverse of historyKey.
+func liveKey(k []byte) []byte {
 	b := append(append(make([]byte, 0, len(k)), k[snapKeyLen]), k[1:volKeyLen]...)
 	return append(b, k[snapKeyLen+1:]...)
 }
@@ -138,8 +138,8 @@ func namedKey(tab byte, name string) []byte {
 	return append([]byte{tab}, name...)
 }
 
-// after is the first key above every key that starts with prefix.
-func after(b, prefix []byte) []byte {
+// prefixEnd returns the smallest key greater than all keys with a prefix, or nil if there is none. It overwrites b.
+func prefixEnd(b, prefix []byte) []byte {
 	b = append(b[:0], prefix...)
 	for i := len(b) - 1; i >= 0; i-- {
 		if b[i]++; b[i] != 0 {
@@ -164,7 +164,7 @@ const (
 	inoKeyLen  = 13
 )
 
-// keyText prints a key for people: its table, then hexadecimal.
+// keyText formats a key for messages: its table, then hexadecimal.
 func keyText(k []byte) string {
 	if len(k) == 0 {
 		return "(empty)"

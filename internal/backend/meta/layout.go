@@ -10,18 +10,17 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// FileWant is a regular file with data, and the copies that should have.
+// FileWant is a regular file with data, and the copies that its policies want.
 type FileWant struct {
 	Ino    fsapi.Ino
 	Copies []fsapi.CopySpec // must not be changed
 	Linked bool             // it has several names: the walk may meet it again
 	Bytes  int64            // of data
-	// Next is where FilesBelow goes on after this file.
+	// Next is the cursor that resumes FilesBelow after this file.
 	Next []byte
 }
 
-// UniformCopies are the copies that all data of a volume should have; ok is
-// false where some inode has a policy of its own, so that they may differ.
+// UniformCopies returns the copies that the volume's policy wants. ok is false if any inode has its own policy.
 func (s *Store) UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, ok bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		if err := tx.readVolume(); err != nil {
@@ -33,23 +32,22 @@ func (s *Store) UniformCopies(ctx context.Context, vol fsapi.VolumeID) (copies [
 	return copies, ok, err
 }
 
-// remoteLook bounds the policies that AcksRemote looks at.
-const remoteLook = 1 << 16
+// maxAckPolicies limits the policies that AcksRemote reads.
+const maxAckPolicies = 1 << 16
 
-// AcksRemote reports whether an fsync in a volume may wait for a bucket: whether a
-// policy in it has the acknowledgement class remote, or there are too many to look
-// at all of them.
+// AcksRemote reports whether an fsync in a volume may wait for a bucket: some policy has ack=remote, or there are too
+// many policies to check.
 func (s *Store) AcksRemote(ctx context.Context, vol fsapi.VolumeID) (remote bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		if err := tx.readVolume(); err != nil {
 			return err
 		}
-		remote = tx.volume.Policy.Or(policy.Default()).Ack == policy.AckRemote || tx.volume.policies > remoteLook
+		remote = tx.volume.Policy.Or(policy.Default()).Ack == policy.AckRemote || tx.volume.policies > maxAckPolicies
 		if remote || tx.volume.policies == 0 {
 			return nil
 		}
 		from := volKey(nil, tabPolicy, vol)
-		return tx.r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+		return tx.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 			p, err := decodePolicy(k, v)
 			remote = p.Ack == policy.AckRemote
 			return !remote && err == nil, err
@@ -62,33 +60,31 @@ func (s *Store) AcksRemote(ctx context.Context, vol fsapi.VolumeID) (remote bool
 // fn may take its time without holding a snapshot.
 const filesPage = 256
 
-// FilesBelow calls fn for the regular files with data in a directory and
-// everywhere below it, or for a file itself, until fn returns an error, which it
-// returns. after is the Next of the file to go on after, or nil. What moves
-// meanwhile may be met twice or not at all. A directory more than 1024 levels below top
-// is left out, and gets a Recheck. fsapi.Stale where top is gone.
+// FilesBelow calls fn for each regular file with data at or below top, and returns fn's first error. after is a
+// FileWant.Next to resume from, or nil. Files that move during the walk may be visited twice or missed. A directory
+// more than 1024 levels below top is skipped and gets a Recheck. It returns fsapi.Stale if top does not exist.
 func (s *Store) FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(FileWant) error) error {
 	w := &fileWalk{s: s, vol: vol, fn: fn}
 	if len(after) > 0 {
-		if err := w.parse(after); err != nil {
+		if err := w.decodeCursor(after); err != nil {
 			return err
 		}
 	} else if done, err := w.begin(ctx, top); done || err != nil {
 		return err
 	}
 	for len(w.stack) > 0 {
-		if err := w.files(ctx); err != nil {
+		if err := w.visitFiles(ctx); err != nil {
 			return err
 		}
-		if err := w.descend(ctx); err != nil {
+		if err := w.nextDir(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fileWalk is where FilesBelow is: in the directory at the end of stack, after
-// name; every directory's files come before those below it.
+// fileWalk is the position of FilesBelow: after name, in the last directory of stack. It visits a directory's files
+// before its subdirectories.
 type fileWalk struct {
 	s     *Store
 	vol   fsapi.VolumeID
@@ -97,10 +93,10 @@ type fileWalk struct {
 	name  string
 }
 
-// walkLevel is a directory and the last one within it that was entered.
+// walkLevel is a directory and its most recently entered subdirectory.
 type walkLevel struct{ dir, last fsapi.Ino }
 
-// begin puts the top on the stack; a file is all there is to do.
+// begin pushes top on the stack. If top is a file, it visits it and returns done.
 func (w *fileWalk) begin(ctx context.Context, top fsapi.Ino) (done bool, err error) {
 	var f *FileWant
 	err = w.s.View(ctx, w.vol, func(tx *Tx) error {
@@ -118,10 +114,10 @@ func (w *fileWalk) begin(ctx context.Context, top fsapi.Ino) (done bool, err err
 	return done, err
 }
 
-// files calls fn for the files in the directory at hand.
-func (w *fileWalk) files(ctx context.Context) error {
+// visitFiles calls fn for the files in the current directory.
+func (w *fileWalk) visitFiles(ctx context.Context) error {
 	for {
-		page, more, err := w.page(ctx)
+		page, more, err := w.readPage(ctx)
 		if err != nil {
 			return err
 		}
@@ -136,8 +132,8 @@ func (w *fileWalk) files(ctx context.Context) error {
 	}
 }
 
-// page reads the next entries of the directory at hand.
-func (w *fileWalk) page(ctx context.Context) (page []FileWant, more bool, err error) {
+// readPage reads the next entries of the current directory.
+func (w *fileWalk) readPage(ctx context.Context) (page []FileWant, more bool, err error) {
 	at := w.name
 	err = w.s.View(ctx, w.vol, func(tx *Tx) error {
 		page, w.name = nil, at
@@ -154,7 +150,7 @@ func (w *fileWalk) page(ctx context.Context) (page []FileWant, more bool, err er
 			if err != nil {
 				return err
 			}
-			f.Next = w.place()
+			f.Next = w.encodeCursor()
 			page = append(page, *f)
 		}
 		more = len(list) == filesPage
@@ -172,8 +168,8 @@ func fileWant(tx *Tx, ino fsapi.Ino) (*FileWant, error) {
 	return &FileWant{Ino: ino, Copies: want, Linked: in.Nlink > 1, Bytes: in.Used}, err
 }
 
-// descend goes to the next directory in the order of the walk.
-func (w *fileWalk) descend(ctx context.Context) error {
+// nextDir advances to the next directory in depth-first order.
+func (w *fileWalk) nextDir(ctx context.Context) error {
 	var deep []fsapi.Ino
 	err := w.s.View(ctx, w.vol, func(tx *Tx) error {
 		for len(w.stack) > 0 {
@@ -184,7 +180,7 @@ func (w *fileWalk) descend(ctx context.Context) error {
 			}
 			if child != 0 {
 				top.last = child
-				if len(w.stack) == maxWalk {
+				if len(w.stack) == maxWalkDepth {
 					deep = append(deep, child)
 					continue
 				}
@@ -203,14 +199,12 @@ func (w *fileWalk) descend(ctx context.Context) error {
 	return err
 }
 
-// maxWalk bounds how deep a walk that can be interrupted goes: its place must
-// remain small.
-const maxWalk = 1024
+// maxWalkDepth keeps the cursor of a walk small.
+const maxWalkDepth = 1024
 
-// place is where the walk is, as bytes: the directories from the top, each with
-// the last one within it that was entered (8 bytes each, big-endian), their
-// number before them and the name of the last file after them.
-func (w *fileWalk) place() []byte {
+// encodeCursor encodes the position: the stack's length (uvarint), dir and last of each level (big-endian, 8 bytes
+// each), and the last file's name.
+func (w *fileWalk) encodeCursor() []byte {
 	b := binary.AppendUvarint(nil, uint64(len(w.stack)))
 	for _, l := range w.stack {
 		b = be64(be64(b, uint64(l.dir)), uint64(l.last))
@@ -218,10 +212,10 @@ func (w *fileWalk) place() []byte {
 	return append(b, w.name...)
 }
 
-func (w *fileWalk) parse(b []byte) error {
+func (w *fileWalk) decodeCursor(b []byte) error {
 	n, size := binary.Uvarint(b)
-	if size <= 0 || n == 0 || n > maxWalk || uint64(len(b)-size) < 16*n {
-		return fsapi.Errorf(fsapi.Corrupt, "%d bytes are no place in a walk", len(b))
+	if size <= 0 || n == 0 || n > maxWalkDepth || uint64(len(b)-size) < 16*n {
+		return fsapi.Errorf(fsapi.Corrupt, "%d bytes are not a valid walk cursor", len(b))
 	}
 	b = b[size:]
 	for range n {
@@ -232,17 +226,16 @@ func (w *fileWalk) parse(b []byte) error {
 	return nil
 }
 
-// ChunkRefs is a chunk's record and how many extents refer to it, of files as
-// they are now.
+// ChunkRefs is a chunk's record and its reference count.
 type ChunkRefs struct {
 	fsapi.Chunk
 	Refs int64
 }
 
-// ChunkRefs reads the records of chunks; one that has none has the zero Loc.
+// ChunkRefs reads chunk records. A missing chunk has the zero Loc.
 func (s *Store) ChunkRefs(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) ([]ChunkRefs, error) {
 	list := make([]ChunkRefs, len(ids))
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		for i := 0; i < len(ids) && err == nil; i++ {
 			list[i], err = chunkRefs(r, vol, &ids[i])
 		}

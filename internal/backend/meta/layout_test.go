@@ -123,15 +123,15 @@ func TestChunkRefs(t *testing.T) {
 }
 
 func FuzzWalkPlace(f *testing.F) {
-	f.Add((&fileWalk{stack: []walkLevel{{1, 2}, {3, 0}}, name: "x"}).place())
+	f.Add((&fileWalk{stack: []walkLevel{{1, 2}, {3, 0}}, name: "x"}).encodeCursor())
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var w fileWalk
-		if w.parse(b) != nil {
+		if w.decodeCursor(b) != nil {
 			return
 		}
 		var again fileWalk
-		if err := again.parse(w.place()); err != nil || !bytes.Equal(again.place(), w.place()) {
+		if err := again.decodeCursor(w.encodeCursor()); err != nil || !bytes.Equal(again.encodeCursor(), w.encodeCursor()) {
 			t.Fatalf("%x: %v", b, err)
 		}
 	})

@@ -8,29 +8,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The ledger is the usage that earlier releases do not count: the bytes of extended attributes and
-// symlink targets, and what each user and group owns. It is kept apart from their counters, so
-// that they can still run the store, and it can be counted again while the volume is in use.
-// Every inode passes through Tx.store or Tx.releaseInode, which book it. See KEYS.md.
+// The ledger holds the usage counters that older releases do not maintain: the bytes of xattrs and symlink targets, and the usage
+// of each user and group. It is separate from the other counters so that those releases can still run the store, and it can be
+// recounted online. Tx.putInode and Tx.releaseInode keep it equal to the sum over all counted inodes. See KEYS.md.
 
-// The counters of the ledger. They follow those of a directory, under directory 0, with a number.
+// The kinds of ledger counter. Their keys are usage keys of directory 0, followed by an id.
 const (
 	ledgerMark        = 4 // markSeal, markCounted
 	ledgerLimitBytes  = 5 // by owner: its quota
 	ledgerLimitInodes = 6
 
-	// From here on they are counted from the inodes.
+	// The following are derived from the inodes.
 	ledgerOwnerBytes  = 7 // by owner
 	ledgerOwnerInodes = 8
-	ledgerInodeAttrs  = 9  // by inode: its attribute bytes, if they are more than any inode has free
+	ledgerInodeAttrs  = 9  // by inode: its attribute bytes, if they exceed the minimum free allowance
 	ledgerDirAttrs    = 10 // by directory: charged attribute bytes of itself and of the files in it
-	ledgerTreeAttrs   = 11 // by directory with a quota, 0 for the volume: those of all below, too
+	ledgerTreeAttrs   = 11 // by directory with a quota, 0 for the volume: the same for the whole tree
 )
 
-// The numbers of ledgerMark.
+// The ids of ledgerMark.
 const (
-	markSeal    = 0 // the volume's record in tabNumber, as a release with a ledger left it
-	markCounted = 1 // ledger.counted and one; 0: allCounted
+	markSeal    = 0 // copy of the volume's tabNumber value; older releases do not update it
+	markCounted = 1 // ledgerState.counted + 1, so that 0 means allCounted
 )
 
 const ledgerKeyLen = inoKeyLen + 1 + 8
@@ -39,22 +38,22 @@ func ledgerKey(b []byte, vol fsapi.VolumeID, which byte, id uint64) []byte {
 	return be64(usageKey(b, vol, 0, which), id)
 }
 
-// ledger is the state of a volume's ledger. It changes only with the volume's gate held alone.
-type ledger struct {
-	counted fsapi.Ino // inodes below it are in the counters; 0: the counters are void
+// ledgerState describes a volume's ledger. It changes only under the exclusive volume lock.
+type ledgerState struct {
+	counted fsapi.Ino // the counters cover the inodes below it; 0: they are invalid
 	owners  bool      // a user or group has a quota, so all are counted
 }
 
-const allCounted = fsapi.Ino(math.MaxUint64) // and one is 0
+const allCounted = fsapi.Ino(math.MaxUint64) // wraps to 0 in markCounted
 
-// reservedNumbers reads a volume's record in tabNumber; 0: it has none.
+// reservedNumbers returns the limit of a volume's reserved inode numbers, or 0 if none were reserved.
 func reservedNumbers(r kv.Reader, vol fsapi.VolumeID) (uint64, error) {
 	key := volKey(nil, tabNumber, vol)
 	v, ok, err := r.Get(key)
 	if err != nil || !ok {
 		return 0, err
 	}
-	d := dec{b: v}
+	d := decoder{b: v}
 	n := d.uint()
 	if !d.done() {
 		return 0, corrupt(key, "bad number")
@@ -62,9 +61,9 @@ func reservedNumbers(r kv.Reader, vol fsapi.VolumeID) (uint64, error) {
 	return n, nil
 }
 
-// readLedger finds the counters void if an earlier release has changed the volume. Every process
-// reserves numbers before its first change, and only putReserved moves the seal along.
-func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledger, err error) {
+// readLedger reads the ledger's state. It treats the counters as invalid if an older release has changed the volume:
+// every process reserves numbers before its first change, and only putReserved advances the seal with them.
+func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledgerState, err error) {
 	if l.owners, err = hasOwnerQuotas(r, vol); err != nil {
 		return l, err
 	}
@@ -79,7 +78,7 @@ func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledger, err error) {
 
 func isSealed(r kv.Reader, vol fsapi.VolumeID) (bool, error) {
 	reserved, err := reservedNumbers(r, vol)
-	if isDamage(err) { // who needs a number reports it
+	if isDamage(err) { // reported by the next reservation
 		return false, nil
 	}
 	if err != nil {
@@ -89,7 +88,7 @@ func isSealed(r kv.Reader, vol fsapi.VolumeID) (bool, error) {
 	return uint64(seal) == reserved, err
 }
 
-// putReserved records that the numbers below one are reserved. An intact seal stays intact.
+// putReserved stores the limit of reserved numbers, and advances the seal if it is intact.
 func putReserved(w kv.Tx, vol fsapi.VolumeID, below uint64) error {
 	sealed, err := isSealed(w, vol)
 	if sealed {
@@ -106,8 +105,7 @@ func setCounter(w kv.Tx, key []byte, n int64) {
 	}
 }
 
-// ledger is the state of the volume's ledger.
-func (tx *Tx) ledger() (ledger, error) {
+func (tx *Tx) readLedgerState() (ledgerState, error) {
 	if tx.state != nil {
 		return tx.volume.ledger, nil
 	}
@@ -116,7 +114,7 @@ func (tx *Tx) ledger() (ledger, error) {
 
 // setCounted stores how far the ledger is counted, and seals it.
 func (tx *Tx) setCounted(below fsapi.Ino) error {
-	if err := tx.needGate(); err != nil {
+	if err := tx.requireExclusive(); err != nil {
 		return err
 	}
 	reserved, err := reservedNumbers(tx.r, tx.vol)
@@ -129,22 +127,22 @@ func (tx *Tx) setCounted(below fsapi.Ino) error {
 	return nil
 }
 
-// voidLedger has the ledger counted again, by CountUsage.
-func (tx *Tx) voidLedger() error {
+// invalidateLedger makes CountUsage recount the ledger.
+func (tx *Tx) invalidateLedger() error {
 	if tx.volume.ledger.counted == 0 {
 		return nil
 	}
 	return tx.setCounted(0)
 }
 
-// ledgerValue reads a counter that is counted from the inodes; 0 while they are void.
+// ledgerValue reads a derived counter. It returns 0 while the ledger is invalid.
 func (tx *Tx) ledgerValue(which byte, id uint64) (int64, error) {
 	tx.key = ledgerKey(tx.key, tx.vol, which, id)
 	n, err := tx.peekCounter(tx.key)
 	if err != nil || n == 0 {
 		return 0, err
 	}
-	l, err := tx.ledger()
+	l, err := tx.readLedgerState()
 	if err != nil || l.counted == 0 {
 		return 0, err
 	}
@@ -158,34 +156,34 @@ func (tx *Tx) addLedger(which byte, id uint64, n int64) {
 	}
 }
 
-// booking is what the ledger's counters depend on of an inode, besides its attribute bytes. The
-// zero value is that of an inode that does not exist.
-type booking struct {
+// accountedState holds the fields of an inode that the ledger depends on, other than attribute bytes. The zero value
+// stands for no inode.
+type accountedState struct {
 	used          int64
 	dir           fsapi.Ino // of the primary name; 0: it has none
 	uid, gid      uint32
 	exists, named bool
 }
 
-func (in *Inode) booking() booking {
-	b := booking{used: in.Used, uid: in.Uid, gid: in.Gid, exists: true}
+func (in *Inode) accountedState() accountedState {
+	b := accountedState{used: in.Used, uid: in.Uid, gid: in.Gid, exists: true}
 	if in.Nlink > 0 {
 		b.dir, b.named = in.Parent, true
 	}
 	return b
 }
 
-// bookings is what one transaction has booked.
-type bookings struct {
-	owners []ownerUsage // changes; finish checks and writes them
-	spared *Inode       // see Tx.Supersedes
-	err    error        // of a booking; it fails the transaction
+// ledgerChanges collects the accounting of one transaction.
+type ledgerChanges struct {
+	owners []ownerUsage // net changes; chargeOwners checks and writes them
+	exempt *Inode       // see Tx.SkipQuotasOf
+	err    error        // first accounting error; fails the transaction
 }
 
-// attrCharge is how many of an inode's attribute bytes count to quotas.
+// attrCharge returns the attribute bytes that count towards quotas.
 func attrCharge(attrs, used int64) int64 { return max(attrs-fsapi.FreeAttrBytes(used), 0) }
 
-// recordedAttrs is what ledgerInodeAttrs holds for an inode with so many attribute bytes.
+// recordedAttrs returns the value of ledgerInodeAttrs for an inode with attrs attribute bytes.
 func recordedAttrs(attrs int64) int64 {
 	if attrCharge(attrs, 0) == 0 {
 		return 0
@@ -193,9 +191,9 @@ func recordedAttrs(attrs int64) int64 {
 	return attrs
 }
 
-// bookedAttrs is recordedAttrs of an inode as it is booked. They change only together with the
-// inode, which was read with tracking.
-func (tx *Tx) bookedAttrs(in *Inode) (int64, error) {
+// accountedAttrs returns the attribute bytes currently in the ledger for in. A peek suffices, because they change only
+// together with the tracked inode.
+func (tx *Tx) accountedAttrs(in *Inode) (int64, error) {
 	if in.Flags&HasXattr == 0 {
 		return recordedAttrs(int64(len(in.Target))), nil
 	}
@@ -203,28 +201,28 @@ func (tx *Tx) bookedAttrs(in *Inode) (int64, error) {
 	return tx.peekCounter(tx.key)
 }
 
-// book brings the ledger up to date with an inode that is stored, or released.
-func (tx *Tx) book(in *Inode, now booking) {
-	was := in.booked
+// accountInode updates the ledger for an inode that is being stored or deleted.
+func (tx *Tx) accountInode(in *Inode, now accountedState) {
+	was := in.accounted
 	if was == now {
 		return
 	}
-	in.booked = now
-	if in.Ino < tx.volume.ledger.counted && tx.books.err == nil {
-		tx.books.err = tx.rebook(in, was, now)
+	in.accounted = now
+	if in.Ino < tx.volume.ledger.counted && tx.accounting.err == nil {
+		tx.accounting.err = tx.applyLedgerChange(in, was, now)
 	}
 }
 
-func (tx *Tx) rebook(in *Inode, was, now booking) error {
+func (tx *Tx) applyLedgerChange(in *Inode, was, now accountedState) error {
 	samePlace := was.exists == now.exists && was.named == now.named && was.dir == now.dir
 	if !tx.volume.ledger.owners && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {
 		return nil
 	}
-	attrs, err := tx.bookedAttrs(in)
+	attrs, err := tx.accountedAttrs(in)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(tx.post(in, was, attrs, -1), tx.post(in, now, attrs, 1)); err != nil {
+	if err := cmp.Or(tx.chargeLedger(in, was, attrs, -1), tx.chargeLedger(in, now, attrs, 1)); err != nil {
 		return err
 	}
 	switch {
@@ -240,9 +238,9 @@ func (tx *Tx) rebook(in *Inode, was, now booking) error {
 	return nil
 }
 
-// post adds an inode to the counters, or with sign -1 takes it out. The attributes of a directory
-// count to its own quota, too: who may fill it may usually set them.
-func (tx *Tx) post(in *Inode, b booking, attrs, sign int64) error {
+// chargeLedger adds an inode to the counters, or subtracts it if sign is -1. A directory's attributes also count
+// towards its own quota, because users who may fill it can usually set them.
+func (tx *Tx) chargeLedger(in *Inode, b accountedState, attrs, sign int64) error {
 	if !b.exists {
 		return nil
 	}
@@ -253,8 +251,8 @@ func (tx *Tx) post(in *Inode, b booking, attrs, sign int64) error {
 	}
 	if tx.volume.ledger.owners {
 		u := fsapi.Usage{Bytes: sign*b.used + charge, Inodes: sign}
-		tx.books.add(fsapi.Owner{ID: b.uid}, u)
-		tx.books.add(fsapi.Owner{Group: true, ID: b.gid}, u)
+		tx.accounting.add(fsapi.Owner{ID: b.uid}, u)
+		tx.accounting.add(fsapi.Owner{Group: true, ID: b.gid}, u)
 	}
 	if charge == 0 {
 		return nil
@@ -267,37 +265,35 @@ func (tx *Tx) post(in *Inode, b booking, attrs, sign int64) error {
 	if in.Flags&HasQuota != 0 {
 		tx.addLedger(ledgerTreeAttrs, uint64(in.Ino), charge)
 	}
-	list, err := tx.chain(b.dir)
+	list, err := tx.quotaChain(b.dir)
 	for _, q := range list {
 		tx.addLedger(ledgerTreeAttrs, uint64(q.dir), charge)
 	}
 	return err
 }
 
-// bookAttrs books that an inode's attribute bytes change from was to now. The caller changes
-// HasXattr afterwards.
-func (tx *Tx) bookAttrs(in *Inode, was, now int64) error {
-	tx.book(in, in.booking())
+// accountAttrs updates the ledger for a change of attribute bytes from was to now. Call it before changing HasXattr.
+func (tx *Tx) accountAttrs(in *Inode, was, now int64) error {
+	tx.accountInode(in, in.accountedState())
 	if now = recordedAttrs(now); in.Ino >= tx.volume.ledger.counted || recordedAttrs(was) == now {
 		return nil
 	}
-	was, err := tx.bookedAttrs(in)
+	was, err := tx.accountedAttrs(in)
 	if err != nil {
 		return err
 	}
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerInodeAttrs, uint64(in.Ino)), now)
-	return cmp.Or(tx.post(in, in.booked, was, -1), tx.post(in, in.booked, now, 1))
+	return cmp.Or(tx.chargeLedger(in, in.accounted, was, -1), tx.chargeLedger(in, in.accounted, now, 1))
 }
 
-// attrBytes adds up an inode's symlink target and the names and values of its extended attributes,
-// and says how many of the bytes are those of one. Retention is not the owner's to store, and is
-// left out.
+// attrBytes returns the total size of an inode's symlink target and xattr names and values, and the size of the xattr
+// called name. The retention xattr is not charged.
 func (tx *Tx) attrBytes(in *Inode, name string) (total, ofName int64, err error) {
 	total = int64(len(in.Target))
 	if in.Flags&HasXattr == 0 {
 		return total, 0, nil
 	}
-	err = tx.scan(inoKey(nil, tabXattr, tx.vol, in.Ino), func(k, v []byte) (bool, error) {
+	err = tx.scanPrefix(inoKey(nil, tabXattr, tx.vol, in.Ino), func(k, v []byte) (bool, error) {
 		n := int64(len(k) - inoKeyLen + len(v))
 		if string(k[inoKeyLen:]) == fsapi.RetentionXattr {
 			return true, nil
@@ -310,8 +306,8 @@ func (tx *Tx) attrBytes(in *Inode, name string) (total, ofName int64, err error)
 	return total, ofName, err
 }
 
-// affordEntry fails where a quota at or above dir has no room for an inode that comes there.
-func (tx *Tx) affordEntry(dir fsapi.Ino, in *Inode) error {
+// checkEntryQuota returns fsapi.Quota if in does not fit in the quotas at and above dir.
+func (tx *Tx) checkEntryQuota(dir fsapi.Ino, in *Inode) error {
 	if tx.volume.quotas == 0 {
 		return nil
 	}
@@ -319,5 +315,5 @@ func (tx *Tx) affordEntry(dir fsapi.Ino, in *Inode) error {
 	if err != nil {
 		return err
 	}
-	return tx.affordDir(dir, in.Used+attrCharge(attrs, in.Used), 1)
+	return tx.checkDirQuotas(dir, in.Used+attrCharge(attrs, in.Used), 1)
 }

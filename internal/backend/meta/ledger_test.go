@@ -186,7 +186,7 @@ func TestOwnerQuota(t *testing.T) {
 	f.clean()
 
 	f.raw(func(w kv.Tx) { w.Add(ledgerKey(nil, f.vol, ledgerOwnerBytes, ownerID(ann)), 5) })
-	if p := f.problems(); len(p) != 1 || p[0].Text != "use of user 7 in bytes is counted as 605 and is 600" {
+	if p := f.problems(); len(p) != 1 || p[0].Text != "use of user 7 in bytes is recorded as 605 but should be 600" {
 		t.Fatalf("the check finds %v", p)
 	}
 	_, err := f.s.Repair(t.Context(), f.vol, nil, func(Problem) {})

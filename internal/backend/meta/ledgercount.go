@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// One step of CountUsage holds up the volume's other Updates, so it is short.
+// Limits of one step of CountUsage, which blocks all other Updates of the volume.
 const (
 	countStepInodes = 256
 	countStepBytes  = fsapi.MaxXattrTotal // of attributes that are read
@@ -18,21 +18,20 @@ const (
 // UsageCounted reports whether the usage of a volume is complete. Until it is, some attributes and
 // some files of users and groups are missing from it, and quotas admit that much more.
 func (tx *Tx) UsageCounted() (bool, error) {
-	l, err := tx.ledger()
+	l, err := tx.readLedgerState()
 	return l.counted == allCounted, err
 }
 
-// CountUsage does the next short step of counting the usage of a volume, and says whether more
-// are left. The volume may change meanwhile, and the count goes on after a restart. There is
-// something to count after an earlier release ran the volume, after it received entries, and when
-// the first user or group got a quota. It does nothing while the volume has a part of a round.
+// CountUsage runs one short step of recounting a volume's ledger, and reports whether more remain. The volume may change between
+// steps, and the count resumes after a restart. A recount is needed after an older release ran the volume, after replication into
+// it, and after its first user or group quota is set. It does nothing during an incomplete replication pass.
 func (s *Store) CountUsage(ctx context.Context, vol fsapi.VolumeID) (more bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		l, err := tx.ledger()
+		l, err := tx.readLedgerState()
 		if more = l.counted != allCounted; err != nil || !more || l.counted == 0 {
 			return err
 		}
-		_, _, err = tx.uncounted(l.counted) // into the engine's cache, while nobody has to wait
+		_, _, err = tx.readUncounted(l.counted) // warms the engine's cache before taking the lock
 		return err
 	})
 	if err != nil || !more {
@@ -40,13 +39,13 @@ func (s *Store) CountUsage(ctx context.Context, vol fsapi.VolumeID) (more bool, 
 	}
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		more = false
-		if err := tx.needGate(); err != nil {
+		if err := tx.requireExclusive(); err != nil {
 			return err
 		}
 		if _, partial, err := tx.r.Get(namedKey(tabSetting, receivingSetting(vol))); err != nil || partial {
 			return err
 		}
-		tx.Admitted()
+		tx.SkipQuotas()
 		err := tx.countStep()
 		more = tx.volume.ledger.counted != allCounted
 		return err
@@ -62,24 +61,24 @@ func (tx *Tx) countStep() error {
 	case 0:
 		return tx.clearLedger()
 	}
-	list, next, err := tx.uncounted(from)
+	list, next, err := tx.readUncounted(from)
 	if err != nil {
 		return err
 	}
 	for _, c := range list {
 		attrs := recordedAttrs(c.attrs)
 		tx.addLedger(ledgerInodeAttrs, uint64(c.in.Ino), attrs)
-		if err := tx.post(c.in, c.in.booking(), attrs, 1); err != nil && !isDamage(err) {
+		if err := tx.chargeLedger(c.in, c.in.accountedState(), attrs, 1); err != nil && !isDamage(err) {
 			return err
 		}
 	}
 	return tx.setCounted(next)
 }
 
-// isDamage reports whether an error is one for fsck, which must not keep the rest from being counted.
+// isDamage reports whether err indicates damaged metadata, which the count skips and leaves to fsck.
 func isDamage(err error) bool { return errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.Stale) }
 
-// clearLedger deletes some of the void counters. After the last, counting begins.
+// clearLedger deletes a batch of invalid counters, and starts the count after the last one.
 func (tx *Tx) clearLedger() error {
 	var keys [][]byte
 	from, to := usageKey(nil, tx.vol, 0, ledgerOwnerBytes), inoKey(nil, tabUsage, tx.vol, 1)
@@ -105,11 +104,11 @@ type countedInode struct {
 	attrs int64
 }
 
-// uncounted reads the inodes of one step, from a number on. next is where the step after it begins.
-func (tx *Tx) uncounted(from fsapi.Ino) (list []countedInode, next fsapi.Ino, err error) {
+// readUncounted reads one step's inodes, starting at from. next is the start of the following step.
+func (tx *Tx) readUncounted(from fsapi.Ino) (list []countedInode, next fsapi.Ino, err error) {
 	next = allCounted
 	seen, read := 0, int64(0)
-	err = tx.peekScan(inoKey(nil, tabInode, tx.vol, from), after(nil, volKey(nil, tabInode, tx.vol)), func(k, v []byte) (bool, error) {
+	err = tx.peekScan(inoKey(nil, tabInode, tx.vol, from), prefixEnd(nil, volKey(nil, tabInode, tx.vol)), func(k, v []byte) (bool, error) {
 		if len(k) != inoKeyLen {
 			return true, nil
 		}
@@ -120,7 +119,7 @@ func (tx *Tx) uncounted(from fsapi.Ino) (list []countedInode, next fsapi.Ino, er
 		}
 		p, err := decodeInode(k, v, ino)
 		if err == nil && p.in == nil {
-			p.in, err = tx.follow(ino, p)
+			p.in, err = tx.followPointer(ino, p)
 		}
 		if err != nil {
 			if isDamage(err) {

@@ -7,30 +7,29 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// lineage says how to compute a value that each directory derives from its parent's, such as its
-// policy or its depth.
-type lineage[T any] struct {
-	// known returns a directory's value if it is at hand. It must know directory 0, above the root.
-	known func(dir fsapi.Ino) (T, bool)
-	// derive computes a directory's value, and remembers it for known.
+// inheritedValue defines a value that each directory derives from its parent's, such as its policy or depth.
+type inheritedValue[T any] struct {
+	// cached returns a directory's value if it is known. It must succeed for directory 0, the root's parent.
+	cached func(dir fsapi.Ino) (T, bool)
+	// derive computes a directory's value and caches it.
 	derive func(dir fsapi.Ino, parent T) (T, error)
 }
 
-// of returns the value of a directory. It goes up only to the nearest known one and derives all on
-// the way back, so that visiting every level of a deep tree is linear in its depth.
-func (l lineage[T]) of(tx *Tx, dir fsapi.Ino) (v T, err error) {
+// resolve returns a directory's value. It climbs only to the nearest cached ancestor and derives the values on the way
+// down, so that visiting every level of a deep tree takes linear time.
+func (l inheritedValue[T]) resolve(tx *Tx, dir fsapi.Ino) (v T, err error) {
 	var few [8]fsapi.Ino
 	unknown := few[:0]
 	for d := dir; ; {
 		var ok bool
-		if v, ok = l.known(d); ok {
+		if v, ok = l.cached(d); ok {
 			break
 		}
 		if len(unknown) == maxDepth {
 			return v, errDepth(dir)
 		}
 		unknown = append(unknown, d)
-		if d, err = tx.parent(d); err != nil {
+		if d, err = tx.parentOf(d); err != nil {
 			return v, err
 		}
 	}
@@ -42,8 +41,8 @@ func (l lineage[T]) of(tx *Tx, dir fsapi.Ino) (v T, err error) {
 	return v, err
 }
 
-// dirCache holds values of directories for as long as Store.moved is what it was when the
-// transaction that found them began. Safe for concurrent use.
+// dirCache caches inherited values. Entries are keyed by the Store.inheritEpoch at which their transaction began, so
+// advancing the epoch invalidates them all. Safe for concurrent use.
 type dirCache[T any] struct {
 	mu sync.RWMutex
 	m  map[dirKey]T // guarded by mu; cleared when it grows over dirCacheMax
@@ -52,7 +51,7 @@ type dirCache[T any] struct {
 type dirKey struct {
 	vol   fsapi.VolumeID
 	dir   fsapi.Ino
-	moved int64
+	epoch int64
 }
 
 const dirCacheMax = 1 << 15
@@ -62,12 +61,12 @@ type dirMemo[T any] map[fsapi.Ino]T
 
 // get looks in the transaction's memo, then in the cache unless the transaction has outdated it.
 func (c *dirCache[T]) get(tx *Tx, memo dirMemo[T], dir fsapi.Ino) (T, bool) {
-	if v, ok := memo[dir]; ok || tx.moves {
-		return v, ok && (!tx.moves || tx.memoAfterMove)
+	if v, ok := memo[dir]; ok || tx.changesInheritance {
+		return v, ok && (!tx.changesInheritance || tx.memoValid)
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	v, ok := c.m[dirKey{tx.vol, dir, tx.movedAt}]
+	v, ok := c.m[dirKey{tx.vol, dir, tx.inheritEpoch}]
 	return v, ok
 }
 
@@ -78,9 +77,9 @@ func (m *dirMemo[T]) put(dir fsapi.Ino, v T) {
 	(*m)[dir] = v
 }
 
-// publish adds the memo of a transaction that has ended well.
+// publish adds the memo of a successful transaction, unless it is already outdated.
 func (c *dirCache[T]) publish(tx *Tx, memo dirMemo[T]) {
-	if len(memo) == 0 || tx.moves || tx.s.moved.Load() != tx.movedAt {
+	if len(memo) == 0 || tx.changesInheritance || tx.s.inheritEpoch.Load() != tx.inheritEpoch {
 		return
 	}
 	c.mu.Lock()
@@ -89,21 +88,20 @@ func (c *dirCache[T]) publish(tx *Tx, memo dirMemo[T]) {
 		c.m = make(map[dirKey]T)
 	}
 	for dir, v := range memo {
-		c.m[dirKey{tx.vol, dir, tx.movedAt}] = v
+		c.m[dirKey{tx.vol, dir, tx.inheritEpoch}] = v
 	}
 }
 
-// inheritanceChanged is called when a directory moves or a policy changes. What the transaction
-// derives from then on holds until the next call.
+// inheritanceChanged discards the transaction's derived values. Call it when a directory moves or a policy changes.
 func (tx *Tx) inheritanceChanged() {
-	tx.moves, tx.memoAfterMove = true, true
+	tx.changesInheritance, tx.memoValid = true, true
 	tx.foundPolicies, tx.foundDepths = nil, nil
 }
 
-// Depth is how many levels below the root a directory is.
+// Depth returns how many levels below the root a directory is.
 func (tx *Tx) Depth(dir fsapi.Ino) (int, error) {
-	return lineage[int]{
-		known: func(d fsapi.Ino) (int, bool) {
+	return inheritedValue[int]{
+		cached: func(d fsapi.Ino) (int, bool) {
 			if d <= fsapi.RootIno {
 				return 0, true
 			}
@@ -113,7 +111,7 @@ func (tx *Tx) Depth(dir fsapi.Ino) (int, error) {
 			tx.foundDepths.put(d, parent+1)
 			return parent + 1, nil
 		},
-	}.of(tx, dir)
+	}.resolve(tx, dir)
 }
 
 // AnyDepth exempts the transaction from fsapi.MaxDepth. It is for restoring a tree as it was.
@@ -131,8 +129,8 @@ func (tx *Tx) checkDepth(dir fsapi.Ino) error {
 	return fsapi.CheckDepth(depth + 1)
 }
 
-// checkMoveDepth refuses to move a directory further down, to beyond fsapi.MaxDepth. What is below
-// it is not looked at: a rename takes the same time for a tree of any size.
+// checkMoveDepth rejects moving a directory deeper, beyond fsapi.MaxDepth. It ignores the directory's descendants, so
+// that a rename takes constant time.
 func (tx *Tx) checkMoveDepth(from, in, to *Inode) error {
 	if in.Type != fsapi.TypeDirectory || from.Ino == to.Ino {
 		return nil

@@ -8,33 +8,32 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// dirPage is some entries of a directory. It is not changed once it is in the cache.
+// dirPage is a page of directory entries. It is immutable once cached.
 type dirPage struct {
-	entries []fsapi.Dirent
-	bare    []bool // by entry: it certainly has no extended attributes
-	end     bool   // nothing comes after entries
-	linked  bool   // the attributes of some entry are kept outside the directory
-	bytes   int    // of the names; in the cache, of all
-	mark    kv.Mark
+	entries  []fsapi.Dirent
+	noXattrs []bool // per entry: known to have no xattrs
+	end      bool   // last page of the directory
+	linked   bool   // has a hard link, whose attributes can change without its dentry: not cacheable
+	bytes    int    // size of the names; once cached, of the whole page
+	mark     kv.Mark
 }
 
-// ListDir is ReadDir with an extended attribute of each entry: nil where it has none. With an empty xattr
-// there are no values. What has not changed since it was last read so comes from memory: the entries
-// are shared and must not be changed. The values are the caller's.
+// ListDir is like ReadDir, and also returns each entry's value of one xattr (nil if it has none), unless xattr is "". It serves
+// unchanged data from the read cache. The entries are shared and must not be modified; the caller owns the values.
 func (tx *Tx) ListDir(dir fsapi.Ino, afterName string, limit int, xattr string) (entries []fsapi.Dirent, values [][]byte, err error) {
 	c, key := tx.cachedReads(xattr), pageKey{tx.vol, dir, afterName}
-	p := tx.s.reads.page(key)
+	p := tx.s.reads.getPage(key)
 	if p == nil || len(p.entries) < limit && !p.end || !c.unchanged(tabDentry, dir, p.mark) {
-		if p, err = tx.readPage(dir, afterName, limit); err != nil {
+		if p, err = tx.readDirPage(dir, afterName, limit); err != nil {
 			return nil, nil, err
 		}
 		if p.mark = c.mark; c.marker != nil && !p.linked {
-			tx.s.reads.keepPage(key, p)
+			tx.s.reads.putPage(key, p)
 		}
 	}
 	entries = p.entries[:min(limit, len(p.entries))]
 	if xattr != "" {
-		values, err = c.xattrsOf(entries, p.bare)
+		values, err = c.xattrsOf(entries, p.noXattrs)
 	}
 	return entries, values, err
 }
@@ -45,12 +44,12 @@ type xattrWanted struct {
 	value *[]byte
 }
 
-// xattrsOf is the attribute of each of some entries, copied into one allocation.
-func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, bare []bool) ([][]byte, error) {
+// xattrsOf returns each entry's xattr, copied into one allocation.
+func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, noXattrs []bool) ([][]byte, error) {
 	values := make([][]byte, len(entries))
 	var wanted []xattrWanted
 	for i := range entries {
-		ok := bare[i]
+		ok := noXattrs[i]
 		if !ok {
 			values[i], ok = c.get(entries[i].Ino)
 		}
@@ -62,7 +61,7 @@ func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, bare []bool) ([][]byte, e
 		return nil, err
 	}
 	for _, w := range wanted {
-		c.keep(w.ino, *w.value)
+		c.put(w.ino, *w.value)
 	}
 	size := 0
 	for _, v := range values {
@@ -78,11 +77,11 @@ func (c *cachedReads) xattrsOf(entries []fsapi.Dirent, bare []bool) ([][]byte, e
 	return values, nil
 }
 
-// nearInodes is how many keys a scan passes in about the time of one lookup.
+// nearInodes is roughly how many keys a scan skips in the time of one point lookup.
 const nearInodes = 8
 
-// readXattrs reads an attribute of some inodes, which it sorts. Files that were made together have
-// close numbers, so one scan finds those of many.
+// readXattrs sorts wanted and reads one xattr of each inode. Files created together have nearby numbers, so one scan
+// serves many.
 func (tx *Tx) readXattrs(wanted []xattrWanted, name string) (err error) {
 	slices.SortFunc(wanted, func(a, b xattrWanted) int { return cmp.Compare(a.ino, b.ino) })
 	for len(wanted) > 0 && err == nil {
@@ -100,27 +99,27 @@ func (tx *Tx) readXattrs(wanted []xattrWanted, name string) (err error) {
 	return err
 }
 
-// scanXattrs is readXattrs by one scan, and returns for how many inodes it is done: at least one.
-// It gives up where the inodes have many other attributes.
+// scanXattrs reads the xattrs with one scan, and returns how many inodes it completed, at least one. It stops early if
+// it has to skip many other keys.
 func (tx *Tx) scanXattrs(wanted []xattrWanted, name string) (done int, err error) {
 	tx.key = xattrKey(tx.key, tx.vol, wanted[0].ino, name)
 	tx.end = append(xattrKey(tx.end, tx.vol, wanted[len(wanted)-1].ino, name), 0)
-	passed, left := 0, false
+	skipped, gaveUp := 0, false
 	err = tx.r.Scan(tx.key, tx.end, func(k, v []byte) (bool, error) {
 		if len(k) < inoKeyLen {
 			return false, corrupt(k, "bad key")
 		}
 		ino, of := keyIno(k), k[inoKeyLen:]
-		passed++
+		skipped++
 		for ; done < len(wanted) && (wanted[done].ino < ino || wanted[done].ino == ino && name <= string(of)); done++ {
-			if passed = 0; wanted[done].ino == ino && name == string(of) {
+			if skipped = 0; wanted[done].ino == ino && name == string(of) {
 				*wanted[done].value = append([]byte{}, v...)
 			}
 		}
-		left = passed > 2*nearInodes
-		return !left, nil
+		gaveUp = skipped > 2*nearInodes
+		return !gaveUp, nil
 	})
-	if !left {
+	if !gaveUp {
 		done = len(wanted)
 	}
 	return done, err

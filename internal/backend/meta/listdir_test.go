@@ -60,8 +60,8 @@ func TestListDirIsNeverStale(t *testing.T) {
 			compare(past, r)
 		}
 		readers.Wait()
-		if c := f.s.reads; c.room < 0 || len(c.pages) == 0 {
-			t.Errorf("%d pages, and room for %d bytes", len(c.pages), c.room)
+		if c := f.s.reads; c.free < 0 || len(c.pages) == 0 {
+			t.Errorf("%d pages, and room for %d bytes", len(c.pages), c.free)
 		}
 	}
 }

@@ -710,7 +710,7 @@ func (x *machine) dropAll() {
 	x.compare()
 	x.check()
 	err := x.f.e.View(context.Background(), func(r kv.Reader) error {
-		for _, tab := range []byte{tabHistory, tabSnapshot, tabSnapName, tabHeld} {
+		for _, tab := range []byte{tabHistory, tabSnapshot, tabSnapName, tabSnapBytes} {
 			err := r.Scan([]byte{tab}, []byte{tab + 1}, func(k, _ []byte) (bool, error) {
 				return false, corrupt(k, "left over")
 			})

@@ -10,28 +10,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Inode numbers and cookies come from one counter per volume. Blocks of it are
-// reserved durably, so that a crash never makes a number come twice.
+// Inode numbers and readdir cookies come from one counter per volume. Blocks are reserved durably before use, so that
+// no number is reused after a crash.
 const (
 	firstNumber = 16
 	numberBlock = 1 << 16
-	numbersLow  = 1 << 10 // reserved numbers with which a transaction may start
+	numbersLow  = 1 << 10 // a transaction reserves more before it starts if fewer are left
 )
 
-// errStarved ends an attempt that ran out of reserved numbers.
-var errStarved = errors.New("out of reserved numbers")
+// errOutOfNumbers aborts an attempt so that Update can reserve more and retry.
+var errOutOfNumbers = errors.New("out of reserved numbers")
 
-// numbers are the reserved ones of a volume.
-type numbers struct {
+// inoAllocator hands out a volume's reserved numbers.
+type inoAllocator struct {
 	refill sync.Mutex    // held while a block is reserved; before mu
-	first  atomic.Uint64 // of the last CountAnew; 0: there was none
+	first  atomic.Uint64 // result of the last BeginChangeEpoch, or 0
 
 	mu          sync.Mutex
 	next, limit uint64 // guarded by mu
 }
 
-// take is the first of count adjoining numbers, or ok false where too few reserved ones are left.
-func (n *numbers) take(count uint64) (uint64, bool) {
+// take allocates count consecutive numbers and returns the first, or false if too few are reserved.
+func (n *inoAllocator) take(count uint64) (uint64, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.next+count > n.limit {
@@ -41,21 +41,21 @@ func (n *numbers) take(count uint64) (uint64, bool) {
 	return n.next - count, true
 }
 
-// peek is the number that will be given out next, which is above all that were.
-func (n *numbers) peek() uint64 {
+// peek returns the next number, which is greater than all allocated ones.
+func (n *inoAllocator) peek() uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.next
 }
 
-func (n *numbers) left() int {
+func (n *inoAllocator) remaining() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return int(n.limit - n.next)
 }
 
 // extend adds a reserved block.
-func (n *numbers) extend(from, to uint64) {
+func (n *inoAllocator) extend(from, to uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.limit != from {
@@ -64,11 +64,11 @@ func (n *numbers) extend(from, to uint64) {
 	n.limit = to
 }
 
-// reserve makes sure that a volume has some numbers. One caller reserves
-// ahead while others go on with what is left.
-func (s *Store) reserve(ctx context.Context, v *volumeState, need int) error {
+// reserveNumbers reserves a block if fewer than need numbers remain. While some are left, one caller refills and the
+// others do not wait.
+func (s *Store) reserveNumbers(ctx context.Context, v *volumeState, need int) error {
 	n := &v.numbers
-	left := n.left()
+	left := n.remaining()
 	if left >= need {
 		return nil
 	}
@@ -80,7 +80,7 @@ func (s *Store) reserve(ctx context.Context, v *volumeState, need int) error {
 		n.refill.Lock()
 	}
 	defer n.refill.Unlock()
-	if n.left() >= need {
+	if n.remaining() >= need {
 		return nil
 	}
 	var from, to uint64
@@ -92,7 +92,7 @@ func (s *Store) reserve(ctx context.Context, v *volumeState, need int) error {
 		}
 		from = firstNumber
 		if ok {
-			d := dec{b: val}
+			d := decoder{b: val}
 			if from = d.uint(); !d.done() || from < firstNumber {
 				return corrupt(key, "bad number")
 			}
@@ -109,14 +109,14 @@ func (s *Store) reserve(ctx context.Context, v *volumeState, need int) error {
 	return err
 }
 
-// NewIno reserves an inode number, never given out again.
+// NewIno allocates an inode number that is never reused.
 func (s *Store) NewIno(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
 	return s.NewInos(ctx, vol, 1)
 }
 
-// NewInos is NewIno for count adjoining numbers, at least one. It returns the first.
+// NewInos allocates count (at least one) consecutive inode numbers and returns the first.
 func (s *Store) NewInos(ctx context.Context, vol fsapi.VolumeID, count int) (fsapi.Ino, error) {
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
@@ -124,16 +124,16 @@ func (s *Store) NewInos(ctx context.Context, vol fsapi.VolumeID, count int) (fsa
 		if n, ok := v.numbers.take(uint64(count)); ok {
 			return fsapi.Ino(n), nil
 		}
-		if err := s.reserve(ctx, v, numbersLow+count-1); err != nil {
+		if err := s.reserveNumbers(ctx, v, numbersLow+count-1); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// CountAnew takes a number above all that a volume gave out or skipped, and returns when that is
-// durable. From then on, changes of names and attributes count on from LeastChange of it.
-func (s *Store) CountAnew(ctx context.Context, vol fsapi.VolumeID) (first fsapi.Ino, err error) {
-	v, err := s.state(ctx, vol)
+// BeginChangeEpoch durably allocates a number above all that the volume has used or skipped. Later namespace and attribute changes
+// raise an inode's change counter above MinChange of that number, so that values lost in a crash are not repeated.
+func (s *Store) BeginChangeEpoch(ctx context.Context, vol fsapi.VolumeID) (first fsapi.Ino, err error) {
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
@@ -141,25 +141,24 @@ func (s *Store) CountAnew(ctx context.Context, vol fsapi.VolumeID) (first fsapi.
 		return 0, err
 	}
 	v.numbers.first.Store(uint64(first))
-	return first, s.Sync(ctx) // else the start after a power cut would begin at the same number
+	return first, s.Sync(ctx) // otherwise a restart after a power cut could reuse the number
 }
 
-// LeastChange is what the change counter of an inode is above after its next change, where first is
-// from CountAnew. An inode that was made since has no past.
-func LeastChange(first, ino fsapi.Ino) uint64 {
+// MinChange returns the value that an inode's change counter exceeds after its next change. first is the result of
+// BeginChangeEpoch; inodes created since need no minimum.
+func MinChange(first, ino fsapi.Ino) uint64 {
 	if ino >= first {
 		return 0
 	}
-	const room = 24 // bits; each start takes at least 1<<16 inode numbers, which never come again
-	return min(uint64(first), 1<<(63-room)) << room
+	const shift = 24 // each start consumes at least 1<<16 inode numbers
+	return min(uint64(first), 1<<(63-shift)) << shift
 }
 
-// number takes one for this transaction.
-func (tx *Tx) number() (uint64, error) {
+func (tx *Tx) allocNumber() (uint64, error) {
 	n, ok := tx.numbers.take(1)
 	if !ok {
-		tx.starved = true
-		return 0, errStarved
+		tx.outOfNumbers = true
+		return 0, errOutOfNumbers
 	}
 	return n, nil
 }

@@ -1,8 +1,8 @@
 package meta
 
-// OfFiles reports whether a key describes volumes, files or their content. A store in which nobody
-// changes a file still writes the other keys. An access time counts as a change.
-func OfFiles(key []byte) bool {
+// IsFileKey reports whether a key describes volumes, files (including access times) or their content. Even an idle
+// store writes the other keys.
+func IsFileKey(key []byte) bool {
 	if len(key) == 0 {
 		return false
 	}

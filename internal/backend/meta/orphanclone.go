@@ -2,16 +2,16 @@ package meta
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// CloneAsOrphan makes an orphan that shares the content of a regular file, which the caller is about to
-// replace by newBytes bytes. The volume's quota must admit those, since the old ones now stay: fsapi.Quota.
-// A file of more than maxExtents extents is fsapi.FileTooBig.
+// CloneAsOrphan creates an orphan that shares the content of a regular file, which the caller is about to overwrite
+// with newBytes bytes. The old data then stays, so it returns fsapi.Quota unless the volume has space for both. It
+// returns fsapi.FileTooBig for more than maxExtents extents.
 //
-// The clone is in no change feed and asks for no further copies. It lives until DropOrphan.
+// The clone emits no change event and requests no further copies. It exists until DropOrphan.
 func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, error) {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
-	if err := tx.affordVolume(newBytes, 1); err != nil {
+	if err := tx.checkVolumeQuota(newBytes, 1); err != nil {
 		return nil, err
 	}
 	exts, err := tx.Extents(in.Ino, 0, fsapi.MaxFileSize, maxExtents+1)
@@ -31,7 +31,7 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 		}
 	}
 	clone.Size, clone.Used = in.Size, in.Used
-	tx.know(clone)
+	tx.addLoaded(clone)
 	tx.chargeVolume(clone.Used, 1)
-	return clone, tx.bury(clone, KeepOrphan)
+	return clone, tx.disposeUnlinked(clone, KeepOrphan)
 }

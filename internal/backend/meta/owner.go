@@ -9,15 +9,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// OwnerQuota is the quota of a user or group in a volume, and what counts to it: the inodes that
-// belong to the owner and have a name. Used is counted only while some owner has a quota.
+// OwnerQuota is the quota and usage of a user or group in a volume. Used covers the owner's linked inodes, and is
+// maintained only while some owner has a quota.
 type OwnerQuota struct {
 	Owner fsapi.Owner
 	Quota Quota
 	Used  fsapi.Usage
 }
 
-// ownerID is the number of an owner in the keys of the ledger.
+// ownerID encodes an owner as the id of a ledger key.
 func ownerID(o fsapi.Owner) uint64 {
 	if o.Group {
 		return 1<<32 | uint64(o.ID)
@@ -51,16 +51,16 @@ func (tx *Tx) ownerLimit(which byte, o fsapi.Owner) (int64, error) {
 	return tx.peekCounter(tx.key)
 }
 
-// OwnerQuota is the quota of a user or group, zero where it has none, and its usage.
+// OwnerQuota returns the quota (zero if there is none) and usage of a user or group.
 func (tx *Tx) OwnerQuota(o fsapi.Owner) (OwnerQuota, error) {
-	l, err := tx.ledger()
+	l, err := tx.readLedgerState()
 	if err != nil {
 		return OwnerQuota{}, err
 	}
 	return tx.ownerQuota(l, o)
 }
 
-func (tx *Tx) ownerQuota(l ledger, o fsapi.Owner) (q OwnerQuota, err error) {
+func (tx *Tx) ownerQuota(l ledgerState, o fsapi.Owner) (q OwnerQuota, err error) {
 	q.Owner = o
 	read := func(which byte) int64 {
 		n, readErr := tx.peekCounter(ledgerKey(nil, tx.vol, which, ownerID(o)))
@@ -84,7 +84,7 @@ func (tx *Tx) OwnerQuotas() (list []OwnerQuota, err error) {
 	if err != nil || len(ids) == 0 {
 		return nil, err
 	}
-	l, err := tx.ledger()
+	l, err := tx.readLedgerState()
 	if err != nil {
 		return nil, err
 	}
@@ -98,16 +98,16 @@ func (tx *Tx) OwnerQuotas() (list []OwnerQuota, err error) {
 	return list, nil
 }
 
-// SetOwnerQuota sets the quota of a user or group; zero removes it. What is over it stays. After
-// the first one of a volume, CountUsage has to count what everybody owns. fsapi.Invalid.
+// SetOwnerQuota sets the quota of a user or group; zero removes it. Existing usage may exceed it. A volume's first
+// owner quota requires a recount by CountUsage. It returns fsapi.Invalid for a negative quota.
 func (tx *Tx) SetOwnerQuota(o fsapi.Owner, q Quota) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	if q.Bytes < 0 || q.Inodes < 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a quota of %d bytes and %d inodes is negative", q.Bytes, q.Inodes)
 	}
-	if err := tx.needGate(); err != nil {
+	if err := tx.requireExclusive(); err != nil {
 		return err
 	}
 	setCounter(tx.w, ledgerKey(nil, tx.vol, ledgerLimitBytes, ownerID(o)), q.Bytes)
@@ -117,16 +117,16 @@ func (tx *Tx) SetOwnerQuota(o fsapi.Owner, q Quota) error {
 	if tx.volume.ledger.owners = has; err != nil || had || !has {
 		return err
 	}
-	return tx.voidLedger()
+	return tx.invalidateLedger()
 }
 
-// ownerUsage is by how much a transaction changes the usage of an owner.
+// ownerUsage is a transaction's net change to an owner's usage.
 type ownerUsage struct {
 	owner fsapi.Owner
 	fsapi.Usage
 }
 
-func (b *bookings) add(o fsapi.Owner, u fsapi.Usage) {
+func (b *ledgerChanges) add(o fsapi.Owner, u fsapi.Usage) {
 	for i := range b.owners {
 		if sum := &b.owners[i]; sum.owner == o {
 			sum.Bytes += u.Bytes
@@ -137,16 +137,16 @@ func (b *bookings) add(o fsapi.Owner, u fsapi.Usage) {
 	b.owners = append(b.owners, ownerUsage{o, u})
 }
 
-// chargeOwners ends the bookings of a transaction. Quotas of owners are compared with its net
-// change, so that replacing a file needs no more room than the difference.
+// chargeOwners checks and writes the owners' usage at the end of a transaction. It checks the net change, so that
+// replacing a file needs quota only for the difference.
 func (tx *Tx) chargeOwners() error {
-	if tx.books.err != nil {
-		return tx.books.err
+	if tx.accounting.err != nil {
+		return tx.accounting.err
 	}
-	for _, u := range tx.books.owners {
-		if !tx.admitted && !tx.books.spares(u.owner) {
-			err := cmp.Or(tx.affordOwner(u.owner, ledgerLimitBytes, ledgerOwnerBytes, u.Bytes),
-				tx.affordOwner(u.owner, ledgerLimitInodes, ledgerOwnerInodes, u.Inodes))
+	for _, u := range tx.accounting.owners {
+		if !tx.skipQuotas && !tx.accounting.isExempt(u.owner) {
+			err := cmp.Or(tx.checkOwnerQuota(u.owner, ledgerLimitBytes, ledgerOwnerBytes, u.Bytes),
+				tx.checkOwnerQuota(u.owner, ledgerLimitInodes, ledgerOwnerInodes, u.Inodes))
 			if err != nil {
 				return err
 			}
@@ -157,14 +157,14 @@ func (tx *Tx) chargeOwners() error {
 	return nil
 }
 
-func (b *bookings) spares(o fsapi.Owner) bool {
-	in := b.spared
+func (b *ledgerChanges) isExempt(o fsapi.Owner) bool {
+	in := b.exempt
 	return in != nil && (o == fsapi.Owner{ID: in.Uid} || o == fsapi.Owner{Group: true, ID: in.Gid})
 }
 
-// affordOwner fails where one limit of an owner does not admit more. As with directories,
-// transactions that run at the same moment may together go over it.
-func (tx *Tx) affordOwner(o fsapi.Owner, limitAt, usedAt byte, more int64) error {
+// checkOwnerQuota returns fsapi.Quota if adding more would exceed one of an owner's limits. Concurrent transactions may
+// together exceed it.
+func (tx *Tx) checkOwnerQuota(o fsapi.Owner, limitAt, usedAt byte, more int64) error {
 	if more <= 0 {
 		return nil
 	}
@@ -181,12 +181,12 @@ func (tx *Tx) affordOwner(o fsapi.Owner, limitAt, usedAt byte, more int64) error
 	case used+more > limit:
 		return ErrOwnerQuota(o, used, limit, "inodes")
 	case usedAt == ledgerOwnerBytes:
-		tx.s.grants.ofOwner(tx.vol, o).Add(more)
+		tx.s.grants.forOwner(tx.vol, o).Add(more)
 	}
 	return nil
 }
 
-// ErrOwnerQuota is the fsapi.Quota of a user or group. unit is "bytes" or "inodes".
+// ErrOwnerQuota returns the fsapi.Quota error of a user or group. unit is "bytes" or "inodes".
 func ErrOwnerQuota(o fsapi.Owner, used, limit int64, unit string) error {
 	return fsapi.Errorf(fsapi.Quota, "%s owns %d of %d %s in this volume: delete something, or raise the quota with 'strake quota set --%s %d'",
 		o, used, limit, unit, o.Kind(), o.ID)

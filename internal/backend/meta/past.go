@@ -8,11 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// past is a kv.Reader of a volume as it was when a snapshot was taken: a key
-// holds what the first history from that snapshot on has of it, else what it
-// holds now. Tables that are not versioned read as they are. It reads without
-// conflict detection: what a snapshot sees does not change.
-type past struct {
+// snapshotReader is a kv.Reader that shows a volume as of a snapshot. A key's value is its first history entry in that
+// snapshot or a later one, or else its live value. Unversioned tables show their live values. Reads are untracked,
+// because a snapshot never changes.
+type snapshotReader struct {
 	get     func(key []byte) ([]byte, bool, error)
 	scan    scanFunc
 	counter func(key []byte) (int64, error)
@@ -22,14 +21,14 @@ type past struct {
 
 type scanFunc func(from, to []byte, fn func(k, v []byte) (bool, error)) error
 
-var _ kv.Reader = (*past)(nil)
+var _ kv.Reader = (*snapshotReader)(nil)
 
 // Get implements kv.Reader.
-func (p *past) Get(key []byte) ([]byte, bool, error) {
+func (p *snapshotReader) Get(key []byte) ([]byte, bool, error) {
 	if len(key) == 0 || !versioned(key[0]) {
 		return p.get(key)
 	}
-	if !p.sees(key) {
+	if !p.isVisible(key) {
 		return nil, false, nil
 	}
 	for _, s := range p.snaps {
@@ -45,31 +44,31 @@ func (p *past) Get(key []byte) ([]byte, bool, error) {
 	return p.get(key)
 }
 
-// sees reports whether a versioned key is of an inode that there was already.
-func (p *past) sees(key []byte) bool {
+// isVisible reports whether a versioned key belongs to an inode older than the snapshot.
+func (p *snapshotReader) isVisible(key []byte) bool {
 	return len(key) >= inoKeyLen && keyIno(key) < p.snaps[0].limit
 }
 
-// Counter implements kv.Reader. Counters are of the present.
-func (p *past) Counter(key []byte) (int64, error) { return p.counter(key) }
+// Counter implements kv.Reader. Counters are not versioned.
+func (p *snapshotReader) Counter(key []byte) (int64, error) { return p.counter(key) }
 
-// Scan implements kv.Reader: it merges the present with the history of each
-// snapshot. The range is within one versioned table of a volume, or in others.
-func (p *past) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
+// Scan implements kv.Reader by merging the live keys with each snapshot's history. A range that starts in a versioned
+// table must stay within that table and volume.
+func (p *snapshotReader) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
 	if len(from) < volKeyLen || !versioned(from[0]) {
 		return p.scan(from, to, fn)
 	}
-	m := make([]cursor, 0, len(p.snaps)+1)
+	m := make([]mergeCursor, 0, len(p.snaps)+1)
 	for _, s := range p.snaps {
 		m = append(m, historyCursor(s.id, from, to))
 	}
-	m = append(m, cursor{next: bytes.Clone(from), to: to})
+	m = append(m, mergeCursor{next: bytes.Clone(from), to: to})
 	for {
-		k, v, there, err := p.lowest(m)
+		k, v, exists, err := p.popLowest(m)
 		if err != nil || k == nil {
 			return err
 		}
-		if !there || !p.sees(k) {
+		if !exists || !p.isVisible(k) {
 			continue
 		}
 		if more, err := fn(k, v); err != nil || !more {
@@ -78,10 +77,10 @@ func (p *past) Scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
 	}
 }
 
-// lowest takes the lowest key that any cursor is at, off all of them. The first
-// that has it says what it holds. k is nil at the end.
-func (p *past) lowest(m []cursor) (k, v []byte, there bool, err error) {
-	var at *cursor
+// popLowest removes the lowest key from all cursors, and returns its value in the first cursor that has it. k is nil at
+// the end.
+func (p *snapshotReader) popLowest(m []mergeCursor) (k, v []byte, exists bool, err error) {
+	var at *mergeCursor
 	for i := range m {
 		c := &m[i]
 		if err := c.fill(p.scan); err != nil {
@@ -95,9 +94,9 @@ func (p *past) lowest(m []cursor) (k, v []byte, there bool, err error) {
 		return nil, nil, false, nil
 	}
 	e := at.page[0]
-	v, there = e.v, true
+	v, exists = e.v, true
 	if at.history {
-		if v, there, err = decodeHistory(e.k, e.v); err != nil {
+		if v, exists, err = decodeHistory(e.k, e.v); err != nil {
 			return nil, nil, false, err
 		}
 	}
@@ -106,47 +105,47 @@ func (p *past) lowest(m []cursor) (k, v []byte, there bool, err error) {
 			c.page = c.page[1:]
 		}
 	}
-	return e.k, v, there, nil
+	return e.k, v, exists, nil
 }
 
-// cursor reads a range page by page, so that several can be merged.
-type cursor struct {
-	next, to []byte // what is left to read; next nil: nothing
-	history  bool   // the keys are of a history
-	page     []pair // read and not taken, by the keys of the present
-	size     int    // of the last page
+// mergeCursor reads a key range in pages, so that several ranges can be merged.
+type mergeCursor struct {
+	next, to []byte     // the unread range; next is nil at the end
+	history  bool       // the range holds history entries
+	page     []keyValue // buffered records, under their live keys
+	size     int        // of the last page
 }
 
-type pair struct{ k, v []byte }
+type keyValue struct{ k, v []byte }
 
 const (
-	firstPage = 8
-	lastPage  = 512
+	minCursorPage = 8
+	maxCursorPage = 512
 )
 
-// historyCursor reads what the history of a snapshot has of a range.
-func historyCursor(id fsapi.SnapshotID, from, to []byte) cursor {
-	c := cursor{next: historyKey(nil, id, from), history: true}
+// historyCursor returns a cursor over a snapshot's history entries for a range of live keys.
+func historyCursor(id fsapi.SnapshotID, from, to []byte) mergeCursor {
+	c := mergeCursor{next: historyKey(nil, id, from), history: true}
 	if to != nil && bytes.HasPrefix(to, from[:volKeyLen]) {
 		c.to = historyKey(nil, id, to)
 	} else {
-		c.to = after(nil, historyKey(nil, id, from[:volKeyLen]))
+		c.to = prefixEnd(nil, historyKey(nil, id, from[:volKeyLen]))
 	}
 	return c
 }
 
-// fill reads the next page where the last one is used up.
-func (c *cursor) fill(scan scanFunc) error {
+// fill reads the next page if the buffer is empty.
+func (c *mergeCursor) fill(scan scanFunc) error {
 	if len(c.page) > 0 || c.next == nil {
 		return nil
 	}
-	c.size = min(max(4*c.size, firstPage), lastPage)
-	c.page = make([]pair, 0, c.size)
+	c.size = min(max(4*c.size, minCursorPage), maxCursorPage)
+	c.page = make([]keyValue, 0, c.size)
 	var last []byte
 	err := scan(c.next, c.to, func(k, v []byte) (bool, error) {
-		e := pair{v: bytes.Clone(v)}
+		e := keyValue{v: bytes.Clone(v)}
 		if c.history {
-			e.k = presentKey(k)
+			e.k = liveKey(k)
 		} else {
 			e.k = bytes.Clone(k)
 		}
@@ -164,29 +163,27 @@ func (c *cursor) fill(scan scanFunc) error {
 	return err
 }
 
-// ViewAt runs fn on a volume as it was when a snapshot was taken, from one
-// snapshot of the store: fsapi.NotExist where it is none, or being deleted.
-// fn must not keep tx. Usage and quotas are not of that time.
+// ViewAt is like View for a snapshot of the volume; id 0 selects the live tree. Usage and quotas are not those of the
+// snapshot. It returns fsapi.NotExist if the snapshot is missing or being deleted.
 func (s *Store) ViewAt(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID, fn func(tx *Tx) error) error {
 	if id == 0 {
 		return s.View(ctx, vol, fn)
 	}
 	tx := s.txs.Get().(*Tx)
-	defer s.release(tx)
-	return s.e.View(ctx, func(r kv.Reader) error {
+	defer s.releaseTx(tx)
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, vol)
 		if err != nil {
 			return err
 		}
-		if err := tx.beginAt(rec, id, &past{get: r.Get, scan: r.Scan, counter: r.Counter}); err != nil {
+		if err := tx.beginAt(rec, id, &snapshotReader{get: r.Get, scan: r.Scan, counter: r.Counter}); err != nil {
 			return err
 		}
 		return fn(tx)
 	})
 }
 
-// At is the volume as it was when a snapshot was taken, for reading within this
-// transaction, whose end ends it too; id 0 is tx itself: fsapi.NotExist.
+// At returns a read-only view of a snapshot that is valid until tx ends, or fsapi.NotExist. For id 0 it returns tx.
 func (tx *Tx) At(id fsapi.SnapshotID) (*Tx, error) {
 	if id == 0 {
 		return tx, nil
@@ -195,23 +192,23 @@ func (tx *Tx) At(id fsapi.SnapshotID) (*Tx, error) {
 		return nil, err
 	}
 	old := &Tx{s: tx.s}
-	p := &past{get: tx.r.Get, scan: tx.r.Scan, counter: tx.r.Counter}
+	p := &snapshotReader{get: tx.r.Get, scan: tx.r.Scan, counter: tx.r.Counter}
 	if tx.w != nil {
 		p.get, p.scan, p.counter = tx.w.Peek, tx.w.PeekScan, tx.w.PeekCounter
 	}
 	return old, old.beginAt(tx.volume, id, p)
 }
 
-// beginAt readies tx for reading the past.
-func (tx *Tx) beginAt(rec volumeRecord, id fsapi.SnapshotID, p *past) error {
-	i, err := rec.find(id)
+// beginAt prepares tx to read a snapshot.
+func (tx *Tx) beginAt(rec volumeRecord, id fsapi.SnapshotID, p *snapshotReader) error {
+	i, err := rec.snapshotIndex(id)
 	if err != nil {
 		return err
 	}
 	tx.begin(rec.ID, p, nil)
 	p.snaps = rec.snaps[i:]
-	tx.past = true
-	tx.inheritanceChanged() // what is inherited is not that of now: no cache has it
+	tx.inSnapshotView = true
+	tx.inheritanceChanged() // bypass the caches, which describe the live tree
 	tx.volume, tx.haveVolume = rec, true
 	tx.volume.policies, tx.volume.quotas = 1, 0 // there may have been policies
 	return nil

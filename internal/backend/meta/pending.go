@@ -8,26 +8,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Pending is a segment whose copies are not those it should have: some are
-// owed, or some are to go. There is one for each such segment, written in the
-// transaction that made it so.
+// Pending queues a segment whose copies differ from the wanted ones, so that upkeep adds or removes some. Every such
+// segment has exactly one entry, written in the transaction that caused the difference.
 type Pending struct {
 	Segment  fsapi.SegmentID
 	Size     int64     // bytes of the segment
-	Since    time.Time // when it came to be so
-	Attempts int       // that failed since something was last achieved
+	Since    time.Time // when the difference arose
+	Attempts int       // failures since the last progress
 	Next     time.Time // when to try again
-	Err      string    // why the last attempt failed; "" before there was one
+	Err      string    // error of the last attempt, if any
 }
 
 const (
-	pendingForm = 1
-	// maxPendingErr bounds what is kept of an error, in bytes.
+	pendingVersion = 1
+	// maxPendingErr limits the stored error text, in bytes.
 	maxPendingErr = 512
 )
 
 func appendPending(b []byte, p *Pending) []byte {
-	b = putUint(append(b, pendingForm), uint64(p.Size))
+	b = putUint(append(b, pendingVersion), uint64(p.Size))
 	b = putTime(b, 0, p.Since)
 	b = putUint(b, uint64(p.Attempts))
 	b = putTime(b, p.Since.Unix(), p.Next)
@@ -40,9 +39,9 @@ func decodePending(key, v []byte) (Pending, error) {
 		return p, corrupt(key, "bad key")
 	}
 	copy(p.Segment[:], key[1:])
-	d := dec{b: v}
-	if d.byte() != pendingForm {
-		return p, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != pendingVersion {
+		return p, corrupt(key, "unknown format version")
 	}
 	p.Size = d.size()
 	p.Since = d.time(0)
@@ -59,9 +58,8 @@ func putPending(w kv.Tx, p *Pending) {
 	w.Put(segmentKey(nil, tabPending, p.Segment), appendPending(nil, p))
 }
 
-// settle makes the pending entry of a segment agree with its record, after
-// something was achieved.
-func (s *Store) settle(w kv.Tx, seg *fsapi.Segment) error {
+// updatePending deletes a segment's pending entry if no work remains. Otherwise it makes the entry due now and keeps its age.
+func (s *Store) updatePending(w kv.Tx, seg *fsapi.Segment) error {
 	key := segmentKey(nil, tabPending, seg.ID)
 	if seg.Settled() || !seg.Condemned.IsZero() {
 		w.Delete(key)
@@ -79,8 +77,7 @@ func (s *Store) settle(w kv.Tx, seg *fsapi.Segment) error {
 	return err
 }
 
-// PendingFailed notes a failed attempt on a segment and when to try again. A
-// segment with nothing pending is left so.
+// PendingFailed records a failed attempt and the time of the next one. It does nothing if the segment has no pending entry.
 func (s *Store) PendingFailed(ctx context.Context, id fsapi.SegmentID, next time.Time, why error) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		key := segmentKey(nil, tabPending, id)
@@ -100,11 +97,10 @@ func (s *Store) PendingFailed(ctx context.Context, id fsapi.SegmentID, next time
 	})
 }
 
-// PendingOf is the pending entry of a segment: the zero Pending with its id where
-// there is none.
+// PendingOf returns a segment's pending entry. If there is none, only Segment is set.
 func (s *Store) PendingOf(ctx context.Context, id fsapi.SegmentID) (Pending, error) {
 	p := Pending{Segment: id}
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		key := segmentKey(nil, tabPending, id)
 		v, ok, err := r.Get(key)
 		if err == nil && ok {
@@ -115,13 +111,12 @@ func (s *Store) PendingOf(ctx context.Context, id fsapi.SegmentID) (Pending, err
 	return p, err
 }
 
-// Pending calls fn for the pending entries after `after`, oldest segment first,
-// until fn returns false. It reads them in pages, each from a snapshot of its
-// own.
+// Pending calls fn for the pending entries after afterID, oldest segment first, until fn returns false. Each page is
+// read from a separate view.
 func (s *Store) Pending(ctx context.Context, afterID fsapi.SegmentID, fn func(Pending) bool) error {
 	for {
 		var page []Pending
-		err := s.e.View(ctx, func(r kv.Reader) error {
+		err := s.engine.View(ctx, func(r kv.Reader) error {
 			page = page[:0]
 			from := append(segmentKey(nil, tabPending, afterID), 0)
 			if afterID.IsZero() {

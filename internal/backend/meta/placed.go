@@ -10,28 +10,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Placed is a segment's record, and since when its copies are not those it should
-// have: as long as the segment is old where they never were; zero where they are.
+// Placed is a segment's record and the time since which its copies differ from the wanted ones. Since is zero if they
+// match, and the creation time if they never did.
 type Placed struct {
 	fsapi.Segment
 	Since time.Time
 }
 
-// PlacedChange is a committed change of a segment's record, and the batch that has
-// it. Was is nil for a new segment, Is for one that is gone.
+// PlacedChange is a change of a segment record, committed in batch Seq. Was is nil for a new segment, Is for a deleted one.
 type PlacedChange struct {
 	Seq     kv.Seq
 	Was, Is *Placed
 }
 
-// WatchPlaced has fn told of every change of a segment's record that is committed
-// from now on, by the goroutine that made it, before that goes on: in any order,
-// and several at a time. fn must not block, nor keep what it is given. There is one
-// fn; a store that only reads never calls it.
-func (s *Store) WatchPlaced(fn func(PlacedChange)) { s.placed.Store(&fn) }
+// WatchPlaced registers the only observer of segment records. The committing goroutine calls fn synchronously after every change,
+// so calls may be concurrent and out of order. fn must not block or retain its argument. A read-only store never calls it.
+func (s *Store) WatchPlaced(fn func(PlacedChange)) { s.onPlaced.Store(&fn) }
 
-func (s *Store) tellPlaced(seq kv.Seq, changes []PlacedChange) {
-	fn := s.placed.Load()
+func (s *Store) notifyPlaced(seq kv.Seq, changes []PlacedChange) {
+	fn := s.onPlaced.Load()
 	if seq == 0 || fn == nil {
 		return
 	}
@@ -41,18 +38,18 @@ func (s *Store) tellPlaced(seq kv.Seq, changes []PlacedChange) {
 	}
 }
 
-// updatePlaced is update for what changes records of segments: fn says which.
+// updatePlaced runs a transaction and notifies the observer of the changes that fn returns.
 func (s *Store) updatePlaced(ctx context.Context, fn func(w kv.Tx) ([]PlacedChange, error)) error {
 	var changes []PlacedChange
-	seq, err := s.e.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) (err error) {
+	seq, err := s.engine.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) (err error) {
 		changes, err = fn(w)
 		return err
 	})
-	s.tellPlaced(seq, changes)
+	s.notifyPlaced(seq, changes)
 	return err
 }
 
-// newPlaced are the changes that recording segments is.
+// newPlaced returns the changes for newly recorded segments.
 func newPlaced(segs []fsapi.Segment) []PlacedChange {
 	list := make([]PlacedChange, len(segs))
 	for i := range segs {
@@ -65,8 +62,8 @@ func newPlaced(segs []fsapi.Segment) []PlacedChange {
 	return list
 }
 
-// placedNow is a segment as it is recorded, sharing nothing with it.
-func placedNow(r kv.Reader, seg *fsapi.Segment) (*Placed, error) {
+// readPlaced returns a deep copy of seg with the age of its pending entry.
+func readPlaced(r kv.Reader, seg *fsapi.Segment) (*Placed, error) {
 	p := &Placed{Segment: *seg}
 	p.Want, p.Copies = slices.Clone(seg.Want), fsapi.CloneCopies(seg.Copies)
 	if p.Settled() || !p.Condemned.IsZero() {
@@ -77,16 +74,15 @@ func placedNow(r kv.Reader, seg *fsapi.Segment) (*Placed, error) {
 	if err != nil || !ok {
 		return p, err
 	}
-	owed, err := decodePending(key, v)
-	p.Since = owed.Since
+	pending, err := decodePending(key, v)
+	p.Since = pending.Since
 	return p, err
 }
 
-// EachPlaced calls fn for every segment as all of them were at one time, in order of
-// id, until fn fails, and before that begin with the newest batch that they show. p is
-// valid during the call. It may take long, and hinders nobody meanwhile.
+// EachPlaced calls begin with the last batch of a consistent view, then fn for every segment of that view in id order,
+// and returns fn's first error. p is valid only during the call. It does not block writers.
 func (s *Store) EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *Placed) error) error {
-	snap, err := s.e.Snapshot()
+	snap, err := s.engine.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -101,19 +97,19 @@ func (s *Store) EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *P
 		if !seg.Condemned.IsZero() || seg.Settled() {
 			return true, cmp.Or(fn(p), ctx.Err())
 		}
-		if p, err = placedNow(snap, &seg); err != nil {
+		if p, err = readPlaced(snap, &seg); err != nil {
 			return false, err
 		}
 		return true, cmp.Or(fn(p), ctx.Err())
 	})
 }
 
-// PlacedSegment returns one segment as EachPlaced does, and its live bytes: fsapi.NotExist.
+// PlacedSegment returns one segment and its live bytes, or fsapi.NotExist.
 func (s *Store) PlacedSegment(ctx context.Context, id fsapi.SegmentID) (p *Placed, live int64, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		seg, err := getSegment(r, id)
 		if err == nil {
-			p, err = placedNow(r, &seg)
+			p, err = readPlaced(r, &seg)
 		}
 		if err == nil {
 			live, err = r.Counter(segmentKey(nil, tabLive, id))

@@ -10,9 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-const policyForm = 1
+const policyVersion = 1
 
-// The fields of a policy record, as bits of what follows, in this order.
+// Presence bits of a policy record's fields, in encoding order.
 const (
 	polCopies = 1 << iota
 	polCompression
@@ -26,8 +26,8 @@ const (
 
 func appendPolicy(b []byte, p policy.Policy) []byte {
 	var bits uint64
-	set := func(bit uint64, there bool) {
-		if there {
+	set := func(bit uint64, present bool) {
+		if present {
 			bits |= bit
 		}
 	}
@@ -38,7 +38,7 @@ func appendPolicy(b []byte, p policy.Policy) []byte {
 	set(polTrash, p.Trash != 0)
 	set(polAtime, p.Atime != "")
 	set(polRetention, p.Retention != policy.Retention{})
-	b = putUint(append(b, policyForm), bits)
+	b = putUint(append(b, policyVersion), bits)
 	if bits&polCopies != 0 {
 		b = putSpecs(b, p.Copies)
 	}
@@ -66,8 +66,8 @@ func appendPolicy(b []byte, p policy.Policy) []byte {
 }
 
 // policy reads what appendPolicy wrote.
-func (d *dec) policy() (p policy.Policy) {
-	if d.byte() != policyForm {
+func (d *decoder) policy() (p policy.Policy) {
+	if d.byte() != policyVersion {
 		d.fail()
 	}
 	bits := d.uint()
@@ -102,7 +102,7 @@ func (d *dec) policy() (p policy.Policy) {
 }
 
 func decodePolicy(key, v []byte) (policy.Policy, error) {
-	d := dec{b: v}
+	d := decoder{b: v}
 	p := d.policy()
 	if !d.done() {
 		return policy.Policy{}, corrupt(key, "bad policy")
@@ -110,7 +110,7 @@ func decodePolicy(key, v []byte) (policy.Policy, error) {
 	return p, nil
 }
 
-// Policy is an inode's own policy (zero where it has none).
+// Policy returns an inode's own storage policy, or zero if it has none.
 func (tx *Tx) Policy(ino fsapi.Ino) (policy.Policy, error) {
 	tx.key = inoKey(tx.key, tabPolicy, tx.vol, ino)
 	v, ok, err := tx.r.Get(tx.key)
@@ -120,15 +120,16 @@ func (tx *Tx) Policy(ino fsapi.Ino) (policy.Policy, error) {
 	return decodePolicy(tx.key, v)
 }
 
-// SetPolicy sets an inode's own policy (zero removes it).
+// SetPolicy sets an inode's own storage policy; zero removes it. If the wanted copies change, it queues a Recheck in
+// the same transaction (D15).
 func (tx *Tx) SetPolicy(in *Inode, p policy.Policy) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	if err := tx.Mutable(in); err != nil {
 		return err
 	}
-	if err := tx.needGate(); err != nil {
+	if err := tx.requireExclusive(); err != nil {
 		return err
 	}
 	key := inoKey(nil, tabPolicy, tx.vol, in.Ino)
@@ -157,8 +158,8 @@ func (tx *Tx) SetPolicy(in *Inode, p policy.Policy) error {
 		tx.countPolicy(has)
 	}
 	tx.inheritanceChanged()
-	tx.changed(in)
-	tx.store(in)
+	tx.touchCtime(in)
+	tx.putInode(in)
 	return nil
 }
 
@@ -171,9 +172,8 @@ func (tx *Tx) countPolicy(more bool) {
 	tx.putVolume()
 }
 
-// EffectivePolicy is an inode's policy with everything it inherits through its
-// primary name; for an orphan or a trashed inode what it had itself, and the
-// volume's. The slices in it must not be changed.
+// EffectivePolicy returns an inode's policy, with unset fields inherited along its primary name and finally from the
+// volume. An unlinked inode inherits only from the volume. The caller must not modify the slices.
 func (tx *Tx) EffectivePolicy(in *Inode) (policy.Policy, error) {
 	if err := tx.readVolume(); err != nil {
 		return policy.Policy{}, err
@@ -192,15 +192,14 @@ func (tx *Tx) EffectivePolicy(in *Inode) (policy.Policy, error) {
 	if in.Nlink == 0 {
 		dir = 0
 	}
-	above, err := tx.inherited(dir)
+	above, err := tx.inheritedPolicy(dir)
 	return own.Or(above), err
 }
 
-// inherited is the policy of what lies in a directory: its own and those
-// above, and the volume's (dir 0).
-func (tx *Tx) inherited(dir fsapi.Ino) (policy.Policy, error) {
-	p, err := lineage[policy.Policy]{
-		known: func(d fsapi.Ino) (policy.Policy, bool) {
+// inheritedPolicy returns the policy that the entries of dir inherit. For dir 0 that is the volume's.
+func (tx *Tx) inheritedPolicy(dir fsapi.Ino) (policy.Policy, error) {
+	p, err := inheritedValue[policy.Policy]{
+		cached: func(d fsapi.Ino) (policy.Policy, bool) {
 			if d == 0 {
 				return policy.Policy{}, true
 			}
@@ -213,7 +212,7 @@ func (tx *Tx) inherited(dir fsapi.Ino) (policy.Policy, error) {
 			}
 			return own, err
 		},
-	}.of(tx, dir)
+	}.resolve(tx, dir)
 	return p.Or(tx.volume.Policy), err
 }
 
@@ -229,7 +228,7 @@ func (s *Store) CopyPolicies(ctx context.Context, vol fsapi.VolumeID) (list []Co
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		list = nil
 		seen := map[string]bool{}
-		return tx.scan(volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
+		return tx.scanPrefix(volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
 			p, err := decodePolicy(k, v)
 			key := policy.Copies(p.Copies).String()
 			if err != nil || len(p.Copies) == 0 || seen[key] || keyIno(k) == fsapi.RootIno {

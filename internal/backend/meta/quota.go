@@ -8,18 +8,18 @@ import (
 
 func utoa(n uint64) string { return strconv.FormatUint(n, 10) }
 
-const quotaForm = 1
+const quotaVersion = 1
 
 func appendQuota(b []byte, q Quota) []byte {
 	return putUint(putUint(b, uint64(max(q.Bytes, 0))), uint64(max(q.Inodes, 0)))
 }
 
-func (d *dec) quota() Quota { return Quota{Bytes: d.size(), Inodes: d.size()} }
+func (d *decoder) quota() Quota { return Quota{Bytes: d.size(), Inodes: d.size()} }
 
 func decodeQuota(key, v []byte) (Quota, error) {
-	d := dec{b: v}
-	if d.byte() != quotaForm {
-		return Quota{}, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != quotaVersion {
+		return Quota{}, corrupt(key, "unknown format version")
 	}
 	q := d.quota()
 	if !d.done() {
@@ -28,7 +28,7 @@ func decodeQuota(key, v []byte) (Quota, error) {
 	return q, nil
 }
 
-// ownQuota is the quota record of a directory other than the root.
+// ownQuota reads the quota record of a directory other than the root.
 func (tx *Tx) ownQuota(dir fsapi.Ino) (Quota, bool, error) {
 	tx.key = inoKey(tx.key, tabQuota, tx.vol, dir)
 	v, ok, err := tx.peek(tx.key)
@@ -39,8 +39,7 @@ func (tx *Tx) ownQuota(dir fsapi.Ino) (Quota, bool, error) {
 	return q, err == nil, err
 }
 
-// Quota is the quota of a directory, the volume's for RootIno; zero where it
-// has none.
+// Quota returns a directory's quota, or zero if it has none. RootIno selects the volume quota.
 func (tx *Tx) Quota(dir fsapi.Ino) (Quota, error) {
 	if dir == fsapi.RootIno {
 		err := tx.readVolume()
@@ -50,11 +49,11 @@ func (tx *Tx) Quota(dir fsapi.Ino) (Quota, error) {
 	return q, err
 }
 
-// SetQuota sets the quota of a directory (zero removes it), or for the root
-// the volume's. It counts the subtree as it stands, which holds up every
-// other Update of the volume. What is over a new quota stays.
+// SetQuota sets a directory's quota, or the volume's for the root; zero removes it. Only directories with a quota have
+// subtree counters, so a new quota sums the subtree while blocking all other Updates of the volume. Existing usage may
+// exceed the quota.
 func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
-	switch err := tx.writable(); {
+	switch err := tx.checkWritable(); {
 	case err != nil:
 		return err
 	case dir.Type != fsapi.TypeDirectory || dir.Nlink == 0:
@@ -62,7 +61,7 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 	case q.Bytes < 0 || q.Inodes < 0:
 		return fsapi.Errorf(fsapi.Invalid, "a quota of %d bytes and %d inodes is negative", q.Bytes, q.Inodes)
 	}
-	if err := tx.needGate(); err != nil {
+	if err := tx.requireExclusive(); err != nil {
 		return err
 	}
 	if dir.Ino == fsapi.RootIno {
@@ -77,7 +76,7 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 	if q == (Quota{}) {
 		if had {
 			tx.dropQuota(dir)
-			tx.store(dir)
+			tx.putInode(dir)
 		}
 		return nil
 	}
@@ -87,14 +86,14 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 		}
 	}
 	tx.key = inoKey(tx.key, tabQuota, tx.vol, dir.Ino)
-	tx.val = appendQuota(append(tx.val[:0], quotaForm), q)
+	tx.val = appendQuota(append(tx.val[:0], quotaVersion), q)
 	tx.w.Put(tx.key, tx.val)
 	tx.volume.epoch++
 	tx.putVolume()
 	return nil
 }
 
-// beginQuota counts a subtree that gets its first quota.
+// beginQuota initializes the subtree counters of a directory that had no quota.
 func (tx *Tx) beginQuota(dir *Inode) error {
 	sum, attrs, err := tx.sumTree(dir.Ino)
 	if err != nil {
@@ -104,13 +103,12 @@ func (tx *Tx) beginQuota(dir *Inode) error {
 	tx.setUsage(dir.Ino, usageTreeBytes, sum.Bytes)
 	tx.setUsage(dir.Ino, usageTreeInodes, sum.Inodes)
 	dir.Flags |= HasQuota
-	tx.changed(dir)
-	tx.store(dir)
+	tx.touchCtime(dir)
+	tx.putInode(dir)
 	tx.volume.quotas++
 	return nil
 }
 
-// setUsage makes a counter what it should be.
 func (tx *Tx) setUsage(dir fsapi.Ino, which byte, n int64) {
 	tx.key = usageKey(tx.key, tx.vol, dir, which)
 	setCounter(tx.w, tx.key, n)
@@ -124,7 +122,7 @@ func (tx *Tx) dropQuota(dir *Inode) {
 	tx.setUsage(dir.Ino, usageTreeInodes, 0)
 	tx.w.Delete(ledgerKey(nil, tx.vol, ledgerTreeAttrs, uint64(dir.Ino)))
 	dir.Flags &^= HasQuota
-	tx.changed(dir)
+	tx.touchCtime(dir)
 	tx.volume.epoch++
 	tx.volume.quotas--
 	tx.putVolume()
@@ -136,7 +134,7 @@ func (tx *Tx) NearestQuota(in *Inode) (fsapi.Ino, Quota, error) {
 	if err := tx.readVolume(); err != nil {
 		return 0, Quota{}, err
 	}
-	list, err := tx.chain(in.ownDir())
+	list, err := tx.quotaChain(in.quotaDir())
 	if err != nil || len(list) == 0 {
 		return fsapi.RootIno, tx.volume.Quota, err
 	}

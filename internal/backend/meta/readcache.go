@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The keys of one inode in one table are a group of kv.
+// Assert that the keys of one inode in one table form one kv key group.
 var _ [kv.GroupLen]byte = [inoKeyLen]byte{}
 
 // DefaultReadCache is the default of Options.ReadCache.
@@ -18,22 +18,22 @@ const DefaultReadCache = 8 << 20
 
 // Sizes in bytes.
 const (
-	cachedXattrMax = 288 // of a name and a value; the record of a plain S3 object has half of it
+	cachedXattrMax = 288 // name plus value; a plain S3 object's record needs half of this
 	xattrSlotCost  = cachedXattrMax + 96
 	direntCost     = 192 // without the name
 	pageCost       = 256 // without the entries
 )
 
-// readCache keeps small extended attributes and pages of directories that views have read. No writer
-// has to know of it: an entry is used only where kv says that its keys are unchanged. Safe for concurrent use.
+// readCache caches small xattrs and directory pages for read-only transactions. Writers need not invalidate it: an
+// entry is used only if kv confirms that its keys are unchanged. Safe for concurrent use.
 type readCache struct {
 	seed   maphash.Seed
-	xattrs []atomic.Pointer[cachedXattr] // one displaces another of the same slot
+	xattrs []atomic.Pointer[cachedXattr] // direct-mapped
 
-	mu    sync.Mutex
-	pages map[pageKey]*dirPage // guarded by mu
-	room  int                  // bytes left for pages; guarded by mu
-	most  int                  // bytes of one page
+	mu      sync.Mutex
+	pages   map[pageKey]*dirPage // guarded by mu
+	free    int                  // bytes left for pages; guarded by mu
+	maxPage int                  // largest cacheable page, in bytes
 }
 
 // cachedXattr is not changed once it is in the cache.
@@ -55,20 +55,20 @@ func newReadCache(bytes int) *readCache {
 	pages := bytes / 4
 	return &readCache{
 		seed: maphash.MakeSeed(), xattrs: make([]atomic.Pointer[cachedXattr], max((bytes-pages)/xattrSlotCost, 1)),
-		pages: map[pageKey]*dirPage{}, room: pages, most: pages / 8,
+		pages: map[pageKey]*dirPage{}, free: pages, maxPage: pages / 8,
 	}
 }
 
-// page is the one that was kept last for a key, current or not; nil: there is none.
-func (c *readCache) page(k pageKey) *dirPage {
+// getPage returns a cached page, which may be stale, or nil.
+func (c *readCache) getPage(k pageKey) *dirPage {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pages[k]
 }
 
-// keepPage displaces random pages to make room.
-func (c *readCache) keepPage(k pageKey, p *dirPage) {
-	if p.bytes += pageCost + len(k.after) + cap(p.entries)*direntCost; p.bytes > c.most {
+// putPage caches a page, evicting random ones as needed.
+func (c *readCache) putPage(k pageKey, p *dirPage) {
+	if p.bytes += pageCost + len(k.after) + cap(p.entries)*direntCost; p.bytes > c.maxPage {
 		return
 	}
 	k.after = strings.Clone(k.after) // it may be part of a request, or of another page
@@ -76,27 +76,27 @@ func (c *readCache) keepPage(k pageKey, p *dirPage) {
 	defer c.mu.Unlock()
 	c.dropPage(k)
 	for other := range c.pages {
-		if c.room >= p.bytes {
+		if c.free >= p.bytes {
 			break
 		}
 		c.dropPage(other)
 	}
 	c.pages[k] = p
-	c.room -= p.bytes
+	c.free -= p.bytes
 }
 
 // dropPage REQUIRES c.mu.
 func (c *readCache) dropPage(k pageKey) {
 	if p := c.pages[k]; p != nil {
-		c.room += p.bytes
+		c.free += p.bytes
 		delete(c.pages, k)
 	}
 }
 
-// cachedReads is the cache as one transaction may use it.
+// cachedReads is one transaction's handle on the readCache.
 type cachedReads struct {
 	tx     *Tx
-	marker kv.Marker // nil: it may not, as in an Update or a snapshot
+	marker kv.Marker // nil disables the cache, as in an Update or a volume snapshot
 	mark   kv.Mark
 	xattr  string // the name that is asked for
 	hash   uint64 // of the volume and that name
@@ -118,13 +118,13 @@ func (c *cachedReads) unchanged(tab byte, ino fsapi.Ino, since kv.Mark) bool {
 	return c.marker != nil && c.marker.Unchanged(c.tx.key, since)
 }
 
-// slot gives inodes that were made one after the other a slot each.
+// slot maps consecutive inodes to distinct slots.
 func (c *cachedReads) slot(ino fsapi.Ino) *atomic.Pointer[cachedXattr] {
 	slots := c.tx.s.reads.xattrs
 	return &slots[(c.hash+uint64(ino))%uint64(len(slots))]
 }
 
-// get is the attribute of an inode, which must not be changed; nil: it has none. False: it must be read.
+// get returns an inode's cached xattr (nil if it has none), or false on a miss. The caller must not modify it.
 func (c *cachedReads) get(ino fsapi.Ino) ([]byte, bool) {
 	x := c.slot(ino).Load()
 	if x == nil || x.ino != ino || x.vol != c.tx.vol || x.name != c.xattr || !c.unchanged(tabXattr, ino, x.mark) {
@@ -133,14 +133,14 @@ func (c *cachedReads) get(ino fsapi.Ino) ([]byte, bool) {
 	return x.value, true
 }
 
-// keep takes what was read of an inode. Nobody changes value from then on.
-func (c *cachedReads) keep(ino fsapi.Ino, value []byte) {
+// put caches value, which must not be modified afterwards.
+func (c *cachedReads) put(ino fsapi.Ino, value []byte) {
 	if c.marker != nil && len(c.xattr)+len(value) <= cachedXattrMax {
 		c.slot(ino).Store(&cachedXattr{vol: c.tx.vol, ino: ino, name: c.xattr, value: value, mark: c.mark})
 	}
 }
 
-// CachedXattr is Xattr, from memory where it has not changed since it was last read so.
+// CachedXattr is like Xattr, but uses the read cache.
 func (tx *Tx) CachedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 	c := tx.cachedReads(name)
 	value, ok := c.get(ino)
@@ -149,7 +149,7 @@ func (tx *Tx) CachedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 		if value, err = tx.storedXattr(ino, name); err != nil {
 			return nil, err
 		}
-		c.keep(ino, value)
+		c.put(ino, value)
 	}
 	if value == nil {
 		return nil, errNoXattr(ino, name)

@@ -13,17 +13,15 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// A volume that receives entries of another one changes key by key, each by itself. What
-// counts others follows from what a key held and holds: so entries may come in any
-// number of transactions, and again. The tree is whole when all of a round have come, and
-// only then it is to be looked at: by a snapshot that is taken then.
+// This file is the receiving side of volume replication. Each entry is applied on its own, and counters and indexes are
+// adjusted from the key's old and new values. Entries may therefore be split across transactions and repeated. The tree
+// is consistent only at the end of a replication pass, so readers use the snapshot taken then.
 
-// receivingSetting is there while a volume has a part of a round.
+// receivingSetting names the setting that exists while a replication pass is incomplete.
 func receivingSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("receiving/%d", vol) }
 
-// BeginReceive says that entries are going to come, of inodes with numbers below next. What
-// waits to be reclaimed is, so that a number that comes back finds nothing of its past. It
-// returns when that is durable.
+// BeginReceive durably starts a replication pass whose inode numbers are below next. It first empties the reclaim
+// queue, so that an inode that reappears finds no stale records.
 func (s *Store) BeginReceive(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
 	if err := s.reclaimAll(ctx, vol); err != nil {
 		return err
@@ -34,19 +32,19 @@ func (s *Store) BeginReceive(ctx context.Context, vol fsapi.VolumeID, next fsapi
 	return s.PutSetting(ctx, receivingSetting(vol), []byte{1})
 }
 
-// EndReceive says that the tree is whole. It returns when all that came is durable.
+// EndReceive ends a replication pass, and returns once all received entries are durable.
 func (s *Store) EndReceive(ctx context.Context, vol fsapi.VolumeID) error {
-	s.tops.forget(vol)
+	s.extentEnds.forgetVolume(vol)
 	if err := s.DeleteSetting(ctx, receivingSetting(vol)); err != nil {
 		return err
 	}
 	if err := s.reclaimAll(ctx, vol); err != nil {
 		return err
 	}
-	return s.ExpireTombstones(ctx, vol) // no janitor writes to a volume that receives
+	return s.ExpireTombstones(ctx, vol) // no background task expires them on a replica
 }
 
-// Receiving reports whether a volume has a part of a round.
+// Receiving reports whether a replication pass into the volume is incomplete.
 func (s *Store) Receiving(ctx context.Context, vol fsapi.VolumeID) (bool, error) {
 	_, err := s.Setting(ctx, receivingSetting(vol))
 	if errors.Is(err, fsapi.NotExist) {
@@ -71,10 +69,9 @@ func (s *Store) reclaimAll(ctx context.Context, vol fsapi.VolumeID) error {
 	return nil
 }
 
-// SkipNumbers makes sure that no number below next is given out any more, and returns when
-// that is durable.
+// SkipNumbers durably ensures that no number below next is allocated from now on.
 func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.Ino) error {
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return err
 	}
@@ -93,7 +90,7 @@ func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.
 		}
 		at = max(uint64(next), firstNumber)
 		if ok {
-			d := dec{b: val}
+			d := decoder{b: val}
 			if at = max(at, d.uint()); !d.done() {
 				return corrupt(key, "bad number")
 			}
@@ -112,23 +109,23 @@ func (s *Store) SkipNumbers(ctx context.Context, vol fsapi.VolumeID, next fsapi.
 	return nil
 }
 
-// GivenOut is above all numbers of inodes that a volume has given out, once CountAnew was called. It writes nothing.
-func (s *Store) GivenOut(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
-	v, err := s.state(ctx, vol)
+// InoLimit returns a number above all that the volume has allocated. It is valid after BeginChangeEpoch, and writes nothing.
+func (s *Store) InoLimit(ctx context.Context, vol fsapi.VolumeID) (fsapi.Ino, error) {
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
 	return fsapi.Ino(v.numbers.peek()), nil
 }
 
-// NextIno is above all numbers of inodes that a snapshot has: fsapi.NotExist.
-func (s *Store) NextIno(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (next fsapi.Ino, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+// SnapshotInoLimit returns a number above all inodes in a snapshot, or fsapi.NotExist.
+func (s *Store) SnapshotInoLimit(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (next fsapi.Ino, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, vol)
 		if err != nil {
 			return err
 		}
-		i, err := rec.find(id)
+		i, err := rec.snapshotIndex(id)
 		if err == nil {
 			next = rec.snaps[i].limit
 		}
@@ -137,46 +134,46 @@ func (s *Store) NextIno(ctx context.Context, vol fsapi.VolumeID, id fsapi.Snapsh
 	return next, err
 }
 
-// Receive makes keys of the tree hold what entries say. Chunks of extents are recorded
-// before, or in this transaction: fsapi.Conflict where one is not.
+// Receive applies replicated entries. It returns fsapi.Conflict if an extent's chunk has not been recorded, earlier or
+// in this transaction.
 func (tx *Tx) Receive(list []Entry) error { return tx.receiveAll(list, false) }
 
-// ReceiveWithTrash is Receive for entries of Between.Trash: the volume has no trash of its own.
+// ReceiveWithTrash is like Receive for a stream made with Between.Trash. The volume's trash then mirrors the sender's.
 func (tx *Tx) ReceiveWithTrash(list []Entry) error { return tx.receiveAll(list, true) }
 
 func (tx *Tx) receiveAll(list []Entry, trash bool) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	if err := tx.voidLedger(); err != nil { // it needs whole inodes, and entries come one by one
+	if err := tx.invalidateLedger(); err != nil { // the ledger cannot follow partially received inodes
 		return err
 	}
-	tx.moves = true
-	tx.s.retainedDirs.get(tx.vol).outdate()
+	tx.changesInheritance = true
+	tx.s.retainedDirs.get(tx.vol).invalidate()
 	for i := range list {
-		if err := tx.receive(&list[i], trash); err != nil {
+		if err := tx.receiveEntry(&list[i], trash); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (tx *Tx) receive(e *Entry, trash bool) error {
+func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 	if !e.valid() || e.IsRemoval() && !trash {
 		return errEntry(e.Key)
 	}
 	k := e.key(nil, tx.vol)
 	if k[0] == tabUsage {
-		return tx.receiveGone(e.Ino())
+		return tx.receiveDirDeletion(e.Ino())
 	}
-	old, there, err := tx.r.Get(k)
+	old, exists, err := tx.r.Get(k)
 	if err != nil {
 		return err
 	}
-	if there && old == nil {
+	if exists && old == nil {
 		old = []byte{}
 	}
-	if !there {
+	if !exists {
 		old = nil
 	}
 	if k[0] != tabDentry && k[0] != tabInode && sameValue(k, old, e.Value) {
@@ -188,7 +185,7 @@ func (tx *Tx) receive(e *Entry, trash bool) error {
 	case tabInode:
 		return tx.receiveInode(k, old, e.Value, trash)
 	case tabTrash:
-		if !there { // it comes and goes with its inode
+		if !exists { // receiveInode creates and deletes this key
 			return nil
 		}
 	case tabUnlinked:
@@ -204,12 +201,12 @@ func (tx *Tx) receive(e *Entry, trash bool) error {
 			}
 		}
 	}
-	tx.hold(k, e.Value)
+	tx.putOrDelete(k, e.Value)
 	return nil
 }
 
-// hold makes a key hold a value; nil: nothing.
-func (tx *Tx) hold(k, v []byte) {
+// putOrDelete deletes the key if v is nil.
+func (tx *Tx) putOrDelete(k, v []byte) {
 	if v == nil {
 		tx.w.Delete(k)
 		return
@@ -217,8 +214,8 @@ func (tx *Tx) hold(k, v []byte) {
 	tx.w.Put(k, v)
 }
 
-// holds counts an inode where it is kept: n is 1, or -1 where it is not any more.
-func (tx *Tx) holds(dir fsapi.Ino, used, n int64) {
+// chargeReceived adds (n = 1) or subtracts (n = -1) an inode in the usage of the volume and of dir.
+func (tx *Tx) chargeReceived(dir fsapi.Ino, used, n int64) {
 	tx.chargeVolume(n*used, n)
 	if dir != 0 {
 		tx.addUsage(dir, usageBytes, n*used)
@@ -237,7 +234,7 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 		}
 		named, retired = e.Ino, e.cookie
 		if e.embedded {
-			tx.holds(dir, e.Used, -1)
+			tx.chargeReceived(dir, e.Used, -1)
 		}
 	}
 	if v != nil {
@@ -254,23 +251,23 @@ func (tx *Tx) receiveDentry(k, old, v []byte) error {
 			}
 		}
 		if e.embedded {
-			if e.flags, err = tx.withOwn(e.Ino, e.flags); err != nil {
+			if e.flags, err = tx.withLocalFlags(e.Ino, e.flags); err != nil {
 				return err
 			}
-			tx.holds(dir, e.Used, 1)
+			tx.chargeReceived(dir, e.Used, 1)
 			v = appendDentry(nil, e.inode(dir, string(k[inoKeyLen:])))
 		}
 	}
 	if retired != 0 {
 		tx.putTombstone(dir, string(k[inoKeyLen:]), retired)
 	}
-	tx.hold(k, v)
+	tx.putOrDelete(k, v)
 	return nil
 }
 
-// withOwn are the flags of an inode with those of what this store has of its own.
-func (tx *Tx) withOwn(ino fsapi.Ino, f Flags) (Flags, error) {
-	f &^= ownFlags | Orphan | Trashed
+// withLocalFlags replaces the flags that are not replicated with this store's.
+func (tx *Tx) withLocalFlags(ino fsapi.Ino, f Flags) (Flags, error) {
+	f &^= localFlags | Orphan | Trashed
 	if tx.volume.policies > 0 {
 		_, ok, err := tx.r.Get(inoKey(nil, tabPolicy, tx.vol, ino))
 		if err != nil {
@@ -293,26 +290,26 @@ func (tx *Tx) receiveInode(k, old, v []byte, trash bool) error {
 		}
 	}
 	if v == nil {
-		if old == nil || was.in != nil && !travels(was.in, trash) {
-			return nil // it is in the trash here, which is this store's own
+		if old == nil || was.in != nil && !isReplicated(was.in, trash) {
+			return nil // missing, or in this store's own trash
 		}
 		if was.in != nil {
-			tx.leaveQueues(was.in)
+			tx.unaccountStandalone(was.in)
 		}
-		return tx.receiveLoss(k, ino)
+		return tx.receiveInodeDeletion(k, ino)
 	}
 	is, err := decodeInode(k, v, ino)
 	if err != nil {
 		return err
 	}
 	if was.in != nil {
-		tx.leaveQueues(was.in)
+		tx.unaccountStandalone(was.in)
 	}
 	if is.in != nil {
-		if !travels(is.in, trash) {
+		if !isReplicated(is.in, trash) {
 			return corrupt(k, "an inode without a name came from another site")
 		}
-		if is.in.Flags, err = tx.withOwn(ino, is.in.Flags); err != nil {
+		if is.in.Flags, err = tx.withLocalFlags(ino, is.in.Flags); err != nil {
 			return err
 		}
 		dir := is.in.Parent
@@ -320,21 +317,20 @@ func (tx *Tx) receiveInode(k, old, v []byte, trash bool) error {
 			dir, is.in.Flags = 0, is.in.Flags|Trashed
 			tx.w.Put(trashKey(nil, tx.vol, is.in.deleted, ino), nil) // the next entry says how it was removed
 		}
-		tx.holds(dir, is.in.Used, 1)
+		tx.chargeReceived(dir, is.in.Used, 1)
 		v = appendInode(nil, is.in)
 	}
 	tx.w.Put(k, v)
 	return nil
 }
 
-// leaveQueues discounts an inode that was kept by number, and takes it off the lists of those
-// without a name.
-func (tx *Tx) leaveQueues(was *Inode) {
+// unaccountStandalone subtracts a standalone inode from the usage and removes it from the orphan or trash index.
+func (tx *Tx) unaccountStandalone(was *Inode) {
 	dir := was.Parent
 	if was.Nlink == 0 {
 		dir = 0
 	}
-	tx.holds(dir, was.Used, -1)
+	tx.chargeReceived(dir, was.Used, -1)
 	switch {
 	case was.Flags&Orphan != 0:
 		tx.w.Delete(inoKey(nil, tabOrphan, tx.vol, was.Ino))
@@ -343,10 +339,10 @@ func (tx *Tx) leaveQueues(was *Inode) {
 	}
 }
 
-// receiveLoss removes an inode that has no name any more; what belongs to it is left to Reclaim.
-func (tx *Tx) receiveLoss(k []byte, ino fsapi.Ino) error {
+// receiveInodeDeletion deletes an inode and queues its extents and xattrs for Reclaim.
+func (tx *Tx) receiveInodeDeletion(k []byte, ino fsapi.Ino) error {
 	tx.w.Delete(k)
-	tx.forget(ino)
+	tx.dropLoaded(ino)
 	if tx.volume.policies > 0 {
 		own := inoKey(nil, tabPolicy, tx.vol, ino)
 		_, ok, err := tx.r.Get(own)
@@ -358,26 +354,26 @@ func (tx *Tx) receiveLoss(k []byte, ino fsapi.Ino) error {
 			tx.countPolicy(false)
 		}
 	}
-	held := xattrKey(nil, tx.vol, ino, fsapi.RetentionXattr)
-	v, ok, err := tx.r.Get(held)
+	retention := xattrKey(nil, tx.vol, ino, fsapi.RetentionXattr)
+	v, ok, err := tx.r.Get(retention)
 	if err != nil {
 		return err
 	}
 	if ok {
-		if err := tx.receiveRetention(held, v, nil); err != nil {
+		if err := tx.receiveRetention(retention, v, nil); err != nil {
 			return err
 		}
 	}
 	for _, tab := range []byte{tabExtent, tabXattr} {
-		any := false
-		err := tx.scan(inoKey(nil, tab, tx.vol, ino), func(_, _ []byte) (bool, error) {
-			any = true
+		found := false
+		err := tx.scanPrefix(inoKey(nil, tab, tx.vol, ino), func(_, _ []byte) (bool, error) {
+			found = true
 			return false, nil
 		})
 		if err != nil {
 			return err
 		}
-		if any {
+		if found {
 			tx.w.Put(inoKey(nil, tabReclaim, tx.vol, ino), nil)
 			return nil
 		}
@@ -385,10 +381,10 @@ func (tx *Tx) receiveLoss(k []byte, ino fsapi.Ino) error {
 	return nil
 }
 
-// receiveGone forgets what a directory held that is no more.
-func (tx *Tx) receiveGone(ino fsapi.Ino) error {
-	_, there, err := tx.r.Get(inoKey(nil, tabInode, tx.vol, ino))
-	if err != nil || there {
+// receiveDirDeletion deletes the usage counters of a deleted directory.
+func (tx *Tx) receiveDirDeletion(ino fsapi.Ino) error {
+	_, exists, err := tx.r.Get(inoKey(nil, tabInode, tx.vol, ino))
+	if err != nil || exists {
 		return err
 	}
 	tx.setUsage(ino, usageBytes, 0)
@@ -436,19 +432,19 @@ func (tx *Tx) receiveExtent(k, old, v []byte) error {
 	}
 	e, err := decodeExtent(k, old)
 	if err == nil {
-		tx.refer(&e, -1)
+		tx.addChunkRefs(&e, -1)
 	}
 	return err
 }
 
-// Surplus is up to limit entries that take away what the volume has between two marks and a
-// page of all there is does not: for who has no state in common with the sender. trash is Between.Trash.
+// Surplus supports a full resync without a common snapshot. It returns up to limit deletions for the keys that this
+// volume has between two marks and that page, the sender's complete list for that range, lacks. trash is Between.Trash.
 func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, page []Entry, limit int, trash bool) (list []Entry, err error) {
-	at, err := from.place()
+	at, err := from.decode()
 	if err != nil {
 		return nil, err
 	}
-	end, err := to.place()
+	end, err := to.decode()
 	if err != nil {
 		return nil, err
 	}
@@ -461,17 +457,17 @@ func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, 
 	}
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		state := treeState{tx: tx, trash: trash}
-		for ; at.pass <= end.pass && at.pass < len(entryPasses) && len(list) < limit; at = (place{pass: at.pass + 1}) {
+		for ; at.pass <= end.pass && at.pass < len(entryPasses) && len(list) < limit; at = (scanCursor{pass: at.pass + 1}) {
 			tab := entryPasses[at.pass]
 			if tab == tabUsage {
 				return nil
 			}
 			lo := append(volKey(nil, tab, vol), at.key...)
-			hi := after(nil, volKey(nil, tab, vol))
+			hi := prefixEnd(nil, volKey(nil, tab, vol))
 			if at.pass == end.pass {
 				hi = append(append(volKey(nil, tab, vol), end.key...), 0)
 			}
-			if err := state.surplus(lo, hi, at.key, keep, limit, &list); err != nil {
+			if err := state.appendSurplus(lo, hi, at.key, keep, limit, &list); err != nil {
 				return err
 			}
 		}
@@ -480,19 +476,19 @@ func (s *Store) Surplus(ctx context.Context, vol fsapi.VolumeID, from, to Mark, 
 	return list, err
 }
 
-// surplus appends to list what a range has after a key, and keep does not.
-func (t *treeState) surplus(lo, hi, last []byte, keep map[string]bool, limit int, list *[]Entry) error {
+// appendSurplus appends a deletion for each replicated key in [lo, hi) other than last and those in keep.
+func (t *treeState) appendSurplus(lo, hi, last []byte, keep map[string]bool, limit int, list *[]Entry) error {
 	return t.tx.r.Scan(lo, hi, func(k, v []byte) (bool, error) {
 		e := entryOf(k, nil)
 		if keep[string(e.Key)] || last != nil && bytes.Equal(k[volKeyLen:], last) {
 			return true, nil
 		}
 		if k[0] == tabXattr || k[0] == tabExtent {
-			if alive, err := t.has(keyIno(k)); err != nil || !alive {
+			if alive, err := t.hasInode(keyIno(k)); err != nil || !alive {
 				return true, err
 			}
 		}
-		if v, err := told(k, v, t.trash); err != nil || v == nil {
+		if v, err := replicatedValue(k, v, t.trash); err != nil || v == nil {
 			return true, err
 		}
 		*list = append(*list, e)
@@ -500,16 +496,16 @@ func (t *treeState) surplus(lo, hi, last []byte, keep map[string]bool, limit int
 	})
 }
 
-// heldFor is how long a snapshot is kept that has a file under a legal hold, which has no end.
-const heldFor = 100 * 365 * 24 * time.Hour
+// legalHoldPeriod stands in for the unlimited duration of a legal hold.
+const legalHoldPeriod = 100 * 365 * 24 * time.Hour
 
-// RetainedUntil is when the last file of a volume that is under retention is not any more; zero: none is.
+// RetainedUntil returns when the last retention in a volume ends, or zero if no file is retained.
 func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until time.Time, err error) {
 	now := s.RetentionNow()
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		from := be64(volKey(nil, tabRetention, vol), uint64(now.UnixNano())+1)
-		return tx.r.Scan(from, after(nil, from[:volKeyLen]), func(k, _ []byte) (bool, error) {
-			until = now.Add(heldFor)
+		return tx.r.Scan(from, prefixEnd(nil, from[:volKeyLen]), func(k, _ []byte) (bool, error) {
+			until = now.Add(legalHoldPeriod)
 			if end := keyU64(k, volKeyLen); end <= math.MaxInt64 {
 				until = timeOf(int64(end))
 			}
@@ -519,7 +515,7 @@ func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until ti
 	return until, err
 }
 
-// Quotas are those of all directories but the root.
+// Quotas returns the quotas of all directories except the root.
 func (s *Store) Quotas(ctx context.Context, vol fsapi.VolumeID) (all map[fsapi.Ino]Quota, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) (err error) {
 		all, err = tx.DirQuotas()
@@ -528,11 +524,11 @@ func (s *Store) Quotas(ctx context.Context, vol fsapi.VolumeID) (all map[fsapi.I
 	return all, err
 }
 
-// Policies are those that inodes of a volume have of their own.
+// Policies returns the own policy of every inode that has one.
 func (s *Store) Policies(ctx context.Context, vol fsapi.VolumeID) (map[fsapi.Ino]policy.Policy, error) {
 	all := map[fsapi.Ino]policy.Policy{}
 	err := s.View(ctx, vol, func(tx *Tx) error {
-		return tx.scan(volKey(nil, tabPolicy, tx.vol), func(k, v []byte) (bool, error) {
+		return tx.scanPrefix(volKey(nil, tabPolicy, tx.vol), func(k, v []byte) (bool, error) {
 			p, err := decodePolicy(k, v)
 			all[keyIno(k)] = p
 			return true, err
@@ -541,10 +537,10 @@ func (s *Store) Policies(ctx context.Context, vol fsapi.VolumeID) (map[fsapi.Ino
 	return all, err
 }
 
-// DirQuotas are the quotas of all directories but the root.
+// DirQuotas returns the quotas of all directories except the root.
 func (tx *Tx) DirQuotas() (map[fsapi.Ino]Quota, error) {
 	all := map[fsapi.Ino]Quota{}
-	err := tx.scan(volKey(nil, tabQuota, tx.vol), func(k, v []byte) (bool, error) {
+	err := tx.scanPrefix(volKey(nil, tabQuota, tx.vol), func(k, v []byte) (bool, error) {
 		q, err := decodeQuota(k, v)
 		all[keyIno(k)] = q
 		return true, err
@@ -552,14 +548,14 @@ func (tx *Tx) DirQuotas() (map[fsapi.Ino]Quota, error) {
 	return all, err
 }
 
-// DropQuotas takes the quotas of all directories away, which do not change otherwise: what is below
-// them cannot be counted while entries come one by one.
+// DropQuotas durably removes all directory quotas without changing the directories' times. A replica cannot maintain
+// subtree usage while it receives entries.
 func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{Sync: true}, func(tx *Tx) error {
 		if tx.volume.quotas == 0 {
 			return nil
 		}
-		if err := tx.needGate(); err != nil {
+		if err := tx.requireExclusive(); err != nil {
 			return err
 		}
 		all, err := tx.DirQuotas()
@@ -574,7 +570,7 @@ func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
 			change, ctime := in.Change, in.Ctime
 			tx.dropQuota(in)
 			in.Change, in.Ctime = change, ctime
-			tx.store(in)
+			tx.putInode(in)
 		}
 		return nil
 	})

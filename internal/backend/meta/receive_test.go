@@ -81,7 +81,7 @@ func (s *sites) round() {
 		s.moments++
 		snap := must[Snapshot](s.t)(s.f.s.CreateSnapshot(ctx, s.f.vol, Snapshot{Name: fmt.Sprint("moment", s.moments)}))
 		s.to, s.toWas, s.at, s.going = snap.ID, s.m.clone(), nil, true
-		next := must[fsapi.Ino](s.t)(s.f.s.NextIno(ctx, s.f.vol, snap.ID))
+		next := must[fsapi.Ino](s.t)(s.f.s.SnapshotInoLimit(ctx, s.f.vol, snap.ID))
 		if err := s.other.s.BeginReceive(ctx, s.other.vol, next); err != nil {
 			s.t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func (s *sites) swap() {
 	}
 	ctx := context.Background()
 	s.back(s.other, s.there)
-	next := must[fsapi.Ino](s.t)(s.other.s.NextIno(ctx, s.other.vol, s.there))
+	next := must[fsapi.Ino](s.t)(s.other.s.SnapshotInoLimit(ctx, s.other.vol, s.there))
 	if err := s.other.s.SkipNumbers(ctx, s.other.vol, next+1<<30); err != nil {
 		s.t.Fatal(err)
 	}

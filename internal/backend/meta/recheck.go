@@ -11,10 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Recheck says that a file, or the files below a directory, may not have the copies that
-// their policies ask for (D15). The transaction that makes it so writes the record, whatever
-// the size of the tree. Upkeep claims it, walks the files, and clears it unless it was
-// written again meanwhile.
+// Recheck queues a file or a tree whose data may lack the copies that its policies want (D15). The transaction that
+// causes this writes one record, whatever the size of the tree. Upkeep claims the record, walks the files, and clears
+// it unless it was rewritten meanwhile.
 type Recheck struct {
 	Volume fsapi.VolumeID
 	Ino    fsapi.Ino
@@ -24,7 +23,7 @@ type Recheck struct {
 	claim  Claimant
 }
 
-// Claimant is who works on a Recheck. The numbers are stored.
+// Claimant identifies the worker that processes a Recheck. The values are stored.
 type Claimant uint8
 
 // The claimants.
@@ -35,17 +34,16 @@ const (
 )
 
 const (
-	recheckForm   = 1
-	recheckKeyLen = volKeyLen + 1 + 8
-	recheckPolicy = 1 << 0 // bit of the record
+	recheckVersion = 1
+	recheckKeyLen  = volKeyLen + 1 + 8
+	recheckPolicy  = 1 << 0 // bit of the record
 
 	// The byte after the volume in the key.
 	recheckFile = 'f'
 	recheckTree = 't'
 )
 
-// recheckedSetting is there once all data has been checked or has a Recheck. Versions that
-// kept no such records did not write it.
+// recheckedSetting exists once all data has been checked or has a Recheck. Releases without Recheck records do not write it.
 const recheckedSetting = "copies.rechecked"
 
 func (r *Recheck) key() []byte {
@@ -61,7 +59,7 @@ func putRecheck(w kv.Tx, r *Recheck) {
 	if r.Policy {
 		bits |= recheckPolicy
 	}
-	w.Put(r.key(), putTime(putUint([]byte{recheckForm, byte(r.claim)}, bits), 0, r.Since))
+	w.Put(r.key(), putTime(putUint([]byte{recheckVersion, byte(r.claim)}, bits), 0, r.Since))
 }
 
 func decodeRecheck(key, v []byte) (Recheck, error) {
@@ -69,9 +67,9 @@ func decodeRecheck(key, v []byte) (Recheck, error) {
 		return Recheck{}, corrupt(key, "bad key")
 	}
 	r := Recheck{Volume: keyVolume(key), Tree: key[volKeyLen] == recheckTree, Ino: fsapi.Ino(keyU64(key, volKeyLen+1))}
-	d := dec{b: v}
-	if d.byte() != recheckForm {
-		return r, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != recheckVersion {
+		return r, corrupt(key, "unknown format version")
 	}
 	r.claim = Claimant(d.byte())
 	r.Policy = d.uint()&recheckPolicy != 0
@@ -81,35 +79,34 @@ func decodeRecheck(key, v []byte) (Recheck, error) {
 	return r, nil
 }
 
-// treeRechecks is the prefix of the records of a volume's directories.
-func treeRechecks(vol fsapi.VolumeID) []byte {
+func treeRecheckPrefix(vol fsapi.VolumeID) []byte {
 	return append(volKey(nil, tabRecheck, vol), recheckTree)
 }
 
 // hasTreeRechecks reports whether some directory of a volume has a record.
 func hasTreeRechecks(scan scanFunc, vol fsapi.VolumeID) (found bool, err error) {
-	from := treeRechecks(vol)
-	err = scan(from, after(nil, from), func(_, _ []byte) (bool, error) {
+	from := treeRecheckPrefix(vol)
+	err = scan(from, prefixEnd(nil, from), func(_, _ []byte) (bool, error) {
 		found = true
 		return false, nil
 	})
 	return found, err
 }
 
-// markRecheck writes a record, blindly. That takes it from whoever has claimed it.
-func (v *volumeState) markRecheck(w kv.Tx, r Recheck) {
+// queueRecheck writes a record blindly, which also revokes any claim on it.
+func (v *volumeState) queueRecheck(w kv.Tx, r Recheck) {
 	if r.Volume = v.id; r.Tree {
 		v.treeRechecks.Store(true)
 	}
 	putRecheck(w, &r)
 }
 
-// markVolume writes the record of the root, unless the volume has no data.
-func (v *volumeState) markVolume(w kv.Tx, r Recheck) error {
+// queueVolumeRecheck queues the root, unless the volume has no data.
+func (v *volumeState) queueVolumeRecheck(w kv.Tx, r Recheck) error {
 	used, err := w.PeekCounter(usageKey(nil, v.id, 0, usageTreeBytes))
 	if err == nil && used > 0 {
 		r.Ino, r.Tree = fsapi.RootIno, true
-		v.markRecheck(w, r)
+		v.queueRecheck(w, r)
 	}
 	return err
 }
@@ -119,14 +116,14 @@ func holdsData(t fsapi.FileType, used int64) bool {
 	return t == fsapi.TypeDirectory || t == fsapi.TypeRegular && used > 0
 }
 
-// recheck writes the record of an inode that may hold data.
-func (tx *Tx) recheck(in *Inode) {
+// queueRecheck queues an inode if it may hold data.
+func (tx *Tx) queueRecheck(in *Inode) {
 	if holdsData(in.Type, in.Used) {
-		tx.state.markRecheck(tx.w, Recheck{Ino: in.Ino, Tree: in.Type == fsapi.TypeDirectory, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, Tree: in.Type == fsapi.TypeDirectory, Since: tx.Now()})
 	}
 }
 
-// recheckPolicy writes the record of an inode whose own policy asks for other copies than before.
+// recheckPolicy queues an inode whose own policy now wants different copies.
 func (tx *Tx) recheckPolicy(in *Inode) error {
 	dir := in.Type == fsapi.TypeDirectory
 	if dir {
@@ -135,46 +132,45 @@ func (tx *Tx) recheckPolicy(in *Inode) error {
 		}
 	}
 	if holdsData(in.Type, in.Used) {
-		tx.state.markRecheck(tx.w, Recheck{Ino: in.Ino, Tree: dir, Policy: true, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: in.Ino, Tree: dir, Policy: true, Since: tx.Now()})
 	}
 	return nil
 }
 
-// recheckMove writes the record of an inode that had or has a name in from and gets one in to,
-// if that calls for other copies, or if the walk of a tree above from would miss it now.
-// It reads nothing in a volume without policies and without such trees.
+// recheckMove queues an inode that is moved or linked from one directory to another, if the two want different copies
+// or a pending walk above from would now miss it. It reads nothing in a volume without policies and queued trees.
 func (tx *Tx) recheckMove(in *Inode, from, to fsapi.Ino) error {
 	dir := in.Type == fsapi.TypeDirectory
 	if !holdsData(in.Type, in.Used) || dir && from == to { // directories are walked by number, files by name
 		return nil
 	}
-	needed, err := tx.otherCopies(from, to)
+	needed, err := tx.copiesDiffer(from, to)
 	if err == nil && !needed && tx.state.treeRechecks.Load() {
 		if needed = !dir && in.Nlink > 1; !needed { // any of its names may be in such a tree
-			needed, err = tx.belowRecheck(from)
+			needed, err = tx.inQueuedTree(from)
 		}
 	}
 	if needed {
-		tx.recheck(in)
+		tx.queueRecheck(in)
 	}
 	return err
 }
 
-// otherCopies reports whether two directories ask for different copies.
-func (tx *Tx) otherCopies(a, b fsapi.Ino) (bool, error) {
+// copiesDiffer reports whether two directories ask for different copies.
+func (tx *Tx) copiesDiffer(a, b fsapi.Ino) (bool, error) {
 	if a == b || tx.volume.policies == 0 {
 		return false, nil
 	}
-	pa, err := tx.inherited(a)
+	pa, err := tx.inheritedPolicy(a)
 	if err != nil {
 		return false, err
 	}
-	pb, err := tx.inherited(b)
+	pb, err := tx.inheritedPolicy(b)
 	return err == nil && !slices.Equal(pa.Copies, pb.Copies), err
 }
 
-// belowRecheck reports whether a directory, or one above it, has a record.
-func (tx *Tx) belowRecheck(dir fsapi.Ino) (bool, error) {
+// inQueuedTree reports whether dir or one of its ancestors has a Recheck.
+func (tx *Tx) inQueuedTree(dir fsapi.Ino) (bool, error) {
 	for depth := 0; dir != 0; depth++ {
 		if depth == maxDepth {
 			return false, errDepth(dir)
@@ -183,16 +179,15 @@ func (tx *Tx) belowRecheck(dir fsapi.Ino) (bool, error) {
 		if err != nil || ok || dir == fsapi.RootIno {
 			return ok, err
 		}
-		if dir, err = tx.parent(dir); err != nil {
+		if dir, err = tx.parentOf(dir); err != nil {
 			return false, err
 		}
 	}
 	return false, nil
 }
 
-// recheckReceived writes the record of an inode of which a name or an extent came from another
-// site. All that comes is stored as the root asks, so that nothing is needed where no other
-// inode has a policy.
+// recheckReceived queues an inode after replication delivered one of its names or extents. Received data is stored
+// under the root's policy, so this is unnecessary if no other inode has a policy and no tree is queued.
 func (tx *Tx) recheckReceived(ino fsapi.Ino, dir bool) error {
 	others := tx.volume.policies
 	if others == 1 {
@@ -205,13 +200,13 @@ func (tx *Tx) recheckReceived(ino fsapi.Ino, dir bool) error {
 		}
 	}
 	if others > 0 || tx.state.treeRechecks.Load() {
-		tx.state.markRecheck(tx.w, Recheck{Ino: ino, Tree: dir, Since: tx.Now()})
+		tx.state.queueRecheck(tx.w, Recheck{Ino: ino, Tree: dir, Since: tx.Now()})
 	}
 	return nil
 }
 
-// recheckReceivedChunk is recheckReceived for an extent. Its chunk may have been here before,
-// with fewer copies than the root asks for now. The file's inode may be yet to come.
+// recheckReceivedChunk is like recheckReceived for an extent. Its chunk may already have been stored with fewer copies
+// than the root now wants. The inode may not have arrived yet.
 func (tx *Tx) recheckReceivedChunk(ino fsapi.Ino, chunk *fsapi.Chunk) error {
 	if err := tx.recheckReceived(ino, false); err != nil {
 		return err
@@ -221,11 +216,11 @@ func (tx *Tx) recheckReceivedChunk(ino fsapi.Ino, chunk *fsapi.Chunk) error {
 		return err
 	}
 	check := copyCheck{tx: tx, in: &Inode{Attr: fsapi.Attr{Ino: ino, Nlink: 1}}, want: root.Or(tx.volume.Policy).Copies}
-	return check.chunk(chunk)
+	return check.checkChunk(chunk)
 }
 
-// WantedCopies are the copies that a file's data should have: with several names, what the
-// policies at all of them ask for. The result must not be changed.
+// WantedCopies returns the copies that a file's data should have. For hard links they cover the policies of all names.
+// The caller must not modify the result.
 func (tx *Tx) WantedCopies(in *Inode) ([]fsapi.CopySpec, error) {
 	p, err := tx.EffectivePolicy(in)
 	if err != nil {
@@ -252,7 +247,7 @@ func (tx *Tx) WantedCopies(in *Inode) ([]fsapi.CopySpec, error) {
 		return nil, err
 	}
 	for _, dir := range slices.Compact(dirs) {
-		if p, err = tx.inherited(dir); err != nil {
+		if p, err = tx.inheritedPolicy(dir); err != nil {
 			return nil, err
 		}
 		want = fsapi.CoverCopies(want, p.Copies)
@@ -260,19 +255,18 @@ func (tx *Tx) WantedCopies(in *Inode) ([]fsapi.CopySpec, error) {
 	return want, nil
 }
 
-// copyCheck finds out whether the chunks that a transaction gives a file lie where they get the
-// file's copies. They may not: a clone or a duplicate was stored for another file, and a file
-// may move while its data is being stored.
+// copyCheck queues a Recheck if a transaction gives a file a chunk with too few copies. That happens when a cloned or
+// deduplicated chunk was stored for another file, or when the file moved during write-back.
 type copyCheck struct {
 	tx   *Tx
 	in   *Inode
 	want []fsapi.CopySpec // nil until the first chunk
-	last fsapi.SegmentID  // found to be enough
+	last fsapi.SegmentID  // last segment found to have enough copies
 	done bool             // the record is written
 }
 
-// chunk looks at one chunk. The zero Chunk stands for an extent without one.
-func (c *copyCheck) chunk(chunk *fsapi.Chunk) (err error) {
+// checkChunk ignores the zero Chunk, which stands for an extent without one.
+func (c *copyCheck) checkChunk(chunk *fsapi.Chunk) (err error) {
 	tx, loc := c.tx, chunk.Loc
 	if c.done || c.in.Nlink == 0 || loc.Segment.IsZero() || loc.Segment == c.last {
 		return nil
@@ -287,26 +281,26 @@ func (c *copyCheck) chunk(chunk *fsapi.Chunk) (err error) {
 		return err
 	}
 	enough := fsapi.Covers(have, c.want)
-	if guards := &tx.state.guards; enough && guards.open.Load() && tx.freshChunk(&chunk.ID) == nil {
+	if guards := &tx.state.guards; enough && guards.open.Load() && tx.findNewChunk(&chunk.ID) == nil {
 		enough = guards.rely(nil, loc, c.want)
 	}
 	switch {
 	case !enough:
 		c.done = true
-		tx.state.markRecheck(tx.w, Recheck{Ino: c.in.Ino, Since: tx.Now()})
-	case !loc.Segment.IsJournal(): // there each frame has copies of its own
+		tx.state.queueRecheck(tx.w, Recheck{Ino: c.in.Ino, Since: tx.Now()})
+	case !loc.Segment.IsJournal(): // journal frames have individual copy lists
 		c.last = loc.Segment
 	}
 	return nil
 }
 
-// Recheck writes the records of inodes. One that is gone or holds no data gets none.
+// Recheck queues the given inodes, skipping those that are deleted or hold no data.
 func (s *Store) Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		for _, ino := range inos {
 			in, err := tx.Inode(ino)
 			if err == nil {
-				tx.recheck(in)
+				tx.queueRecheck(in)
 			} else if !errors.Is(err, fsapi.Stale) {
 				return err
 			}
@@ -316,8 +310,8 @@ func (s *Store) Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.I
 	return err
 }
 
-// RecheckOnce has the volumes checked that a version without Recheck records may have left with
-// too few copies. It does so once, and again after ForgetRechecked.
+// RecheckOnce queues the volumes that a release without Recheck records may have left with too few copies. It runs once
+// per store, and again after ForgetRechecked.
 func (s *Store) RecheckOnce(ctx context.Context) error {
 	if _, err := s.Setting(ctx, recheckedSetting); !errors.Is(err, fsapi.NotExist) {
 		return err
@@ -347,7 +341,7 @@ func (s *Store) RecheckOnce(ctx context.Context) error {
 		if !suspect[v.ID] {
 			continue
 		}
-		_, err := s.Update(ctx, v.ID, kv.UpdateOptions{}, func(tx *Tx) error { return tx.state.markVolume(tx.w, Recheck{Since: tx.Now()}) })
+		_, err := s.Update(ctx, v.ID, kv.UpdateOptions{}, func(tx *Tx) error { return tx.state.queueVolumeRecheck(tx.w, Recheck{Since: tx.Now()}) })
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
@@ -355,16 +349,15 @@ func (s *Store) RecheckOnce(ctx context.Context) error {
 	return s.PutSetting(ctx, recheckedSetting, []byte{1})
 }
 
-// ForgetRechecked makes the next RecheckOnce check again: a version without Recheck records has
-// written to the store since. It returns when that is durable.
+// ForgetRechecked durably re-arms RecheckOnce. Call it after a release without Recheck records has written to the store.
 func (s *Store) ForgetRechecked(ctx context.Context) error {
 	return s.DeleteSetting(ctx, recheckedSetting)
 }
 
-// Rechecks lists up to limit records that follow one, by volume, files before directories, and
-// inode. The zero Recheck starts.
+// Rechecks returns up to limit records after from, ordered by volume, files before trees, and inode. The zero Recheck
+// starts at the beginning.
 func (s *Store) Rechecks(ctx context.Context, from Recheck, limit int) (list []Recheck, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		list = nil
 		return r.Scan(append(from.key(), 0), []byte{tabRecheck + 1}, func(k, v []byte) (bool, error) {
 			rec, err := decodeRecheck(k, v)
@@ -375,19 +368,19 @@ func (s *Store) Rechecks(ctx context.Context, from Recheck, limit int) (list []R
 	return list, err
 }
 
-// AwaitsRecheck reports whether a file has a record, or a directory above its primary name.
+// AwaitsRecheck reports whether a file, or an ancestor of its primary name, is queued.
 func (s *Store) AwaitsRecheck(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino) (waits bool, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) (err error) {
 		if _, waits, err = tx.peek((&Recheck{Volume: vol, Ino: ino}).key()); err == nil && !waits {
-			waits, err = tx.belowRecheck(ino)
+			waits, err = tx.inQueuedTree(ino)
 		}
 		return err
 	})
 	return waits, err
 }
 
-// ClaimRechecks notes who begins to work on records of one volume, and returns those that there
-// are. A CopyGuard must be opened after it and before the files are read.
+// ClaimRechecks claims and returns the listed records that still exist. The caller must then open a CopyGuard before it
+// reads the files.
 func (s *Store) ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []Recheck, by Claimant) (claimed []Recheck, err error) {
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		claimed = nil
@@ -400,7 +393,7 @@ func (s *Store) ClaimRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 	return claimed, err
 }
 
-// ClearRechecks removes those of some records of one volume that a claimant still has.
+// ClearRechecks deletes the listed records that are still claimed by the given claimant.
 func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Recheck, by Claimant) error {
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		return tx.eachRecheck(list, func(r Recheck) {
@@ -412,20 +405,20 @@ func (s *Store) ClearRechecks(ctx context.Context, vol fsapi.VolumeID, list []Re
 	if err != nil {
 		return err
 	}
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil || !v.treeRechecks.Load() || !slices.ContainsFunc(list, func(r Recheck) bool { return r.Tree }) {
 		return err
 	}
-	v.gate.Lock() // no transaction is about to commit another
-	defer v.gate.Unlock()
-	return s.e.View(ctx, func(r kv.Reader) error {
+	v.mu.Lock() // excludes transactions that are about to queue a tree
+	defer v.mu.Unlock()
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		some, err := hasTreeRechecks(r.Scan, vol)
 		v.treeRechecks.Store(some || err != nil)
 		return err
 	})
 }
 
-// eachRecheck calls fn for those of a list that are stored, as they are now.
+// eachRecheck calls fn with the current value of each listed record that exists.
 func (tx *Tx) eachRecheck(list []Recheck, fn func(Recheck)) error {
 	for _, r := range list {
 		key := r.key()

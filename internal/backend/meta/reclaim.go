@@ -7,15 +7,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Reclaim removes up to limit records of inodes waiting to be released; more
-// says whether any are left. Two at once conflict.
+// Reclaim deletes up to limit extents and xattrs of deleted inodes, and reports whether more remain. An inode stays
+// queued until all its records are gone. Concurrent calls conflict.
 func (tx *Tx) Reclaim(limit int) (more bool, err error) {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return false, err
 	}
 	left := max(limit, 1)
 	var queue []fsapi.Ino
-	err = tx.inos(tabReclaim, 0, left+1, func(ino fsapi.Ino) { queue = append(queue, ino) })
+	err = tx.scanInoIndex(tabReclaim, 0, left+1, func(ino fsapi.Ino) { queue = append(queue, ino) })
 	if err != nil {
 		return false, err
 	}
@@ -23,7 +23,7 @@ func (tx *Tx) Reclaim(limit int) (more bool, err error) {
 		if left <= 0 {
 			return true, nil
 		}
-		n, done, err := tx.reclaimOne(ino, left)
+		n, done, err := tx.reclaimInode(ino, left)
 		if err != nil {
 			return false, err
 		}
@@ -36,25 +36,23 @@ func (tx *Tx) Reclaim(limit int) (more bool, err error) {
 	return more, nil
 }
 
-// reclaimOne removes up to max records of one inode, and says how many, and
-// whether that was all.
-func (tx *Tx) reclaimOne(ino fsapi.Ino, max int) (n int, done bool, err error) {
-	// Reading and writing the queue's key keeps two from removing, and
-	// counting, the same extents.
+// reclaimInode deletes up to max records of one inode. It returns their number and whether none remain.
+func (tx *Tx) reclaimInode(ino fsapi.Ino, max int) (n int, done bool, err error) {
+	// The tracked read and the write of the queue key keep two transactions from releasing the same extents twice.
 	key := inoKey(nil, tabReclaim, tx.vol, ino)
 	if _, ok, err := tx.r.Get(key); err != nil || !ok {
 		return 0, true, err
 	}
-	at, err := tx.holder(ino)
+	at, err := tx.newestSnapshotWith(ino)
 	if err != nil {
 		return 0, false, err
 	}
-	defer tx.hist.keepFor(at)()
+	defer tx.hist.setTarget(at)()
 	olds, all, err := tx.extentsAfter(ino, 0, max)
 	if err != nil {
 		return 0, false, err
 	}
-	tx.cut(ino, olds, 0, math.MaxInt64)
+	tx.cutExtents(ino, olds, 0, math.MaxInt64)
 	n = len(olds)
 	if all {
 		var xattrs int
@@ -72,11 +70,11 @@ func (tx *Tx) reclaimOne(ino fsapi.Ino, max int) (n int, done bool, err error) {
 	return n, all, nil
 }
 
-// deletePrefix deletes up to max keys and says whether these were all.
+// deletePrefix deletes up to max keys and reports whether none remain.
 func (tx *Tx) deletePrefix(prefix []byte, max int) (n int, all bool, err error) {
 	var keys [][]byte
 	all = true
-	err = tx.scan(prefix, func(k, _ []byte) (bool, error) {
+	err = tx.scanPrefix(prefix, func(k, _ []byte) (bool, error) {
 		if len(keys) >= max {
 			all = false
 			return false, nil
@@ -90,22 +88,20 @@ func (tx *Tx) deletePrefix(prefix []byte, max int) (n int, all bool, err error) 
 	return len(keys), all, err
 }
 
-// Orphans lists up to limit orphans after `after`, by number (at start all are
-// dropped: no handle survives a restart).
+// Orphans returns up to limit orphans with numbers greater than after, ascending.
 func (tx *Tx) Orphans(after fsapi.Ino, limit int) ([]fsapi.Ino, error) {
 	var list []fsapi.Ino
-	err := tx.inos(tabOrphan, after, limit, func(ino fsapi.Ino) { list = append(list, ino) })
+	err := tx.scanInoIndex(tabOrphan, after, limit, func(ino fsapi.Ino) { list = append(list, ino) })
 	return list, err
 }
 
-// inos calls fn for up to limit inode numbers after `after` of a table that is
-// keyed by them alone, without taking part in conflict detection.
-func (tx *Tx) inos(tab byte, afterIno fsapi.Ino, limit int, fn func(fsapi.Ino)) error {
+// scanInoIndex calls fn for up to limit inodes after afterIno in a table keyed by inode number. The scan is untracked.
+func (tx *Tx) scanInoIndex(tab byte, afterIno fsapi.Ino, limit int, fn func(fsapi.Ino)) error {
 	if limit <= 0 {
 		return nil
 	}
 	from := inoKey(nil, tab, tx.vol, afterIno+1)
-	to := after(nil, volKey(nil, tab, tx.vol))
+	to := prefixEnd(nil, volKey(nil, tab, tx.vol))
 	n := 0
 	return tx.peekScan(from, to, func(k, _ []byte) (bool, error) {
 		if len(k) != inoKeyLen {
@@ -117,9 +113,9 @@ func (tx *Tx) inos(tab byte, afterIno fsapi.Ino, limit int, fn func(fsapi.Ino)) 
 	})
 }
 
-// DropOrphan hands an orphan to Reclaim: fsapi.Stale where it is none.
+// DropOrphan deletes an orphan and leaves its data to Reclaim. It returns fsapi.Stale if ino is not an orphan.
 func (tx *Tx) DropOrphan(ino fsapi.Ino) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	in, err := tx.Inode(ino)

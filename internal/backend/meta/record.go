@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// dec reads a record. After the first field that is not there or out of its
-// bounds every read is zero and ok is false.
-type dec struct {
+// decoder reads the fields of a stored value. Errors are sticky: after a truncated or out-of-range field every read
+// returns zero and done returns false, so callers check once at the end.
+type decoder struct {
 	b   []byte
 	bad bool
 }
 
-func (d *dec) fail() {
+func (d *decoder) fail() {
 	d.bad = true
 	d.b = nil
 }
 
-func (d *dec) uint() uint64 {
+func (d *decoder) uint() uint64 {
 	if len(d.b) > 0 && d.b[0] < 0x80 {
 		n := uint64(d.b[0])
 		d.b = d.b[1:]
@@ -32,12 +32,12 @@ func (d *dec) uint() uint64 {
 	return n
 }
 
-func (d *dec) int() int64 {
+func (d *decoder) int() int64 {
 	u := d.uint()
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-func (d *dec) u32() uint32 {
+func (d *decoder) u32() uint32 {
 	n := d.uint()
 	if n > 1<<32-1 {
 		d.fail()
@@ -46,8 +46,8 @@ func (d *dec) u32() uint32 {
 	return uint32(n)
 }
 
-// size is a count of bytes: not negative as an int64.
-func (d *dec) size() int64 {
+// size reads an unsigned value that must fit in an int64.
+func (d *decoder) size() int64 {
 	n := d.uint()
 	if n > 1<<63-1 {
 		d.fail()
@@ -56,7 +56,7 @@ func (d *dec) size() int64 {
 	return int64(n)
 }
 
-func (d *dec) byte() byte {
+func (d *decoder) byte() byte {
 	if len(d.b) == 0 {
 		d.fail()
 		return 0
@@ -66,8 +66,8 @@ func (d *dec) byte() byte {
 	return c
 }
 
-// take is the next n bytes, aliasing the record.
-func (d *dec) take(n int) []byte {
+// take returns the next n bytes, aliasing the record.
+func (d *decoder) take(n int) []byte {
 	if n > len(d.b) {
 		d.fail()
 		return nil
@@ -77,8 +77,8 @@ func (d *dec) take(n int) []byte {
 	return p
 }
 
-// bytes is a length and as many bytes, aliasing the record.
-func (d *dec) bytes() []byte {
+// bytes reads a length-prefixed byte string, aliasing the record.
+func (d *decoder) bytes() []byte {
 	n := d.uint()
 	if n > uint64(len(d.b)) {
 		d.fail()
@@ -87,12 +87,12 @@ func (d *dec) bytes() []byte {
 	return d.take(int(n))
 }
 
-func (d *dec) str() string { return string(d.bytes()) }
+func (d *decoder) str() string { return string(d.bytes()) }
 
-// rest is everything that is left.
-func (d *dec) rest() []byte { return d.take(len(d.b)) }
+// rest returns the remaining bytes.
+func (d *decoder) rest() []byte { return d.take(len(d.b)) }
 
-func (d *dec) nsec() int64 {
+func (d *decoder) nsec() int64 {
 	n := d.uint()
 	if n >= 1e9 {
 		d.fail()
@@ -101,14 +101,14 @@ func (d *dec) nsec() int64 {
 	return int64(n)
 }
 
-// time is seconds relative to base, and nanoseconds.
-func (d *dec) time(base int64) time.Time {
+// time reads seconds relative to base, then nanoseconds.
+func (d *decoder) time(base int64) time.Time {
 	s := d.int()
 	return time.Unix(base+s, d.nsec()).UTC()
 }
 
-// done reports whether everything was there and nothing is left over.
-func (d *dec) done() bool { return !d.bad && len(d.b) == 0 }
+// done reports whether all reads succeeded and no bytes remain.
+func (d *decoder) done() bool { return !d.bad && len(d.b) == 0 }
 
 func putUint(b []byte, n uint64) []byte {
 	if n < 0x80 {

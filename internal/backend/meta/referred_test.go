@@ -27,7 +27,7 @@ func TestReferred(t *testing.T) {
 	var lies, moved []byte
 	take := func(to *[]byte) {
 		t.Helper()
-		err := f.s.e.View(ctx, func(r kv.Reader) (err error) {
+		err := f.s.engine.View(ctx, func(r kv.Reader) (err error) {
 			*to, _, err = r.Get(chunk)
 			*to = append([]byte(nil), *to...)
 			return err

@@ -4,11 +4,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// removalForm begins the record of how something came into the trash. Later
-// versions may append fields, which readers that do not know them leave alone.
-const removalForm = 1
+// removalVersion starts an encoded Removal. Newer releases may append fields, which older ones ignore.
+const removalVersion = 1
 
-// Bits of what a removal's record holds, in this order.
+// Presence bits of a removal's fields, in encoding order.
 const (
 	removalUser = 1 << iota
 	removalDirMtime
@@ -22,7 +21,7 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	if !r.DirMtime.IsZero() {
 		bits |= removalDirMtime
 	}
-	b = putStr(putUint(append(b, removalForm), bits), r.Door)
+	b = putStr(putUint(append(b, removalVersion), bits), r.Door)
 	if r.HasUser {
 		b = putUint(b, uint64(r.User))
 	}
@@ -32,10 +31,9 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	return b
 }
 
-// removal reads what appendRemoval wrote. Nothing, and a form of a later
-// version, is a removal of which nothing is known.
-func (d *dec) removal() (r Removal) {
-	if len(d.b) == 0 || d.byte() != removalForm {
+// removal decodes the output of appendRemoval. An empty value or an unknown version yields the zero Removal.
+func (d *decoder) removal() (r Removal) {
+	if len(d.b) == 0 || d.byte() != removalVersion {
 		return r
 	}
 	bits := d.uint()
@@ -49,8 +47,8 @@ func (d *dec) removal() (r Removal) {
 	return r
 }
 
-// removal is what this transaction knows of a name it takes from a directory.
-func (tx *Tx) removal(dir fsapi.Ino) (Removal, error) {
+// newRemoval describes this transaction's removal of a name from dir.
+func (tx *Tx) newRemoval(dir fsapi.Ino) (Removal, error) {
 	r := Removal{Door: tx.door, HasUser: tx.user != 0}
 	if r.HasUser {
 		r.User = uint32(tx.user - 1)
@@ -64,14 +62,13 @@ func (tx *Tx) removal(dir fsapi.Ino) (Removal, error) {
 	return r, nil
 }
 
-// trashName remembers a name that is taken from an inode with others, so that
-// its directory can come back whole.
-func (tx *Tx) trashName(dir *Inode, name string, in *Inode) error {
-	p, err := tx.inherited(dir.Ino)
+// trashLink records the removal of one of several hard links, so that its directory can be restored completely.
+func (tx *Tx) trashLink(dir *Inode, name string, in *Inode) error {
+	p, err := tx.inheritedPolicy(dir.Ino)
 	if err != nil {
 		return err
 	}
-	r, err := tx.removal(dir.Ino)
+	r, err := tx.newRemoval(dir.Ino)
 	if err != nil {
 		return err
 	}
@@ -100,7 +97,7 @@ func decodeUnlinked(k, v []byte) (TrashEntry, error) {
 	if len(k) <= unlinkedKeyLen {
 		return TrashEntry{}, corrupt(k, "bad key")
 	}
-	d := dec{b: v}
+	d := decoder{b: v}
 	e := TrashEntry{
 		Ino: fsapi.Ino(keyU64(k, volKeyLen+8)), Parent: fsapi.Ino(keyU64(k, trashKeyLen)), Name: string(k[unlinkedKeyLen:]),
 		Deleted: timeOf(int64(keyU64(k, volKeyLen))), Expires: timeOf(d.int()), Unlinked: true, Removal: d.removal(),

@@ -6,13 +6,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Rename moves from/fromName (in) to to/toName; from and to may be the same
-// *Inode. victim is what to/toName names now, or nil; it is replaced (keep as
-// in Unlink/Rmdir) or, with exchange, takes in's old name. The caller has
-// checked types and cycles. fsapi.CrossDevice where a directory would cross a
-// quota boundary; NotEmpty where victim is a directory with names; Quota.
-// Where in and victim are one inode, or the names are the same, nothing
-// happens, as POSIX says.
+// Rename moves in from from/fromName to to/toName; from and to may be the same. victim is the inode now at to/toName,
+// or nil. It is unlinked according to keep or, with exchange, moved to the old name. As in POSIX, nothing happens if
+// both names refer to the same inode.
+//
+// The caller must have checked types and cycles. Rename returns fsapi.CrossDevice if a directory would cross a quota
+// boundary, NotEmpty if it would replace a non-empty directory, or Quota.
 func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName string, victim *Inode, exchange bool, keep Keep) error {
 	if from.Ino == to.Ino {
 		to = from
@@ -43,13 +42,13 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 		if err := tx.dropName(to, toName, victim, keep); err != nil {
 			return err
 		}
-		tx.note(fsapi.ChangeRemove, victim, to.Ino, toName)
+		tx.emitChange(fsapi.ChangeRemove, victim, to.Ino, toName)
 	}
-	if err := tx.affordMove(from, in, to); err != nil {
+	if err := tx.checkMoveQuota(from, in, to); err != nil {
 		return err
 	}
 	if exchange {
-		if err := tx.affordMove(to, victim, from); err != nil {
+		if err := tx.checkMoveQuota(to, victim, from); err != nil {
 			return err
 		}
 		if err := tx.moveName(to, toName, victim, from, fromName); err != nil {
@@ -65,27 +64,27 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 		tx.touchDir(from)
 	}
 	tx.touchDir(to)
-	tx.noteRename(in, from.Ino, fromName, to.Ino, toName)
+	tx.emitRename(in, from.Ino, fromName, to.Ino, toName)
 	if exchange {
-		tx.noteRename(victim, to.Ino, toName, from.Ino, fromName)
+		tx.emitRename(victim, to.Ino, toName, from.Ino, fromName)
 	}
 	return nil
 }
 
 func (tx *Tx) checkRename(from *Inode, fromName string, in, to *Inode, toName string, victim *Inode, exchange bool) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	if err := tx.checkName(from.Ino, fromName, in); err != nil {
+	if err := tx.checkIsNameOf(from.Ino, fromName, in); err != nil {
 		return err
 	}
-	if err := tx.movable(in, to); err != nil {
+	if err := tx.checkMovable(in, to); err != nil {
 		return err
 	}
 	if victim != nil {
 		err := tx.Mutable(victim)
 		if err == nil && exchange {
-			err = tx.movable(victim, from)
+			err = tx.checkMovable(victim, from)
 		}
 		if err != nil {
 			return err
@@ -93,13 +92,13 @@ func (tx *Tx) checkRename(from *Inode, fromName string, in, to *Inode, toName st
 	}
 	switch {
 	case victim != nil:
-		if err := tx.checkName(to.Ino, toName, victim); err != nil {
+		if err := tx.checkIsNameOf(to.Ino, toName, victim); err != nil {
 			return err
 		}
 	case exchange:
-		return &missing{to.Ino, toName}
+		return &missingName{to.Ino, toName}
 	default:
-		if err := tx.checkNew(to, toName); err != nil {
+		if err := tx.checkNewName(to, toName); err != nil {
 			return err
 		}
 	}
@@ -107,56 +106,56 @@ func (tx *Tx) checkRename(from *Inode, fromName string, in, to *Inode, toName st
 	if grows && from != to && to.Nlink >= fsapi.MaxLinks {
 		return fsapi.Errorf(fsapi.TooManyLinks, "directory %d holds %d directories already", to.Ino, to.Nlink-2)
 	}
-	if err := cmp.Or(tx.sameQuota(from, in, to), tx.checkMoveDepth(from, in, to)); err != nil || !exchange {
+	if err := cmp.Or(tx.checkQuotaBoundary(from, in, to), tx.checkMoveDepth(from, in, to)); err != nil || !exchange {
 		return err
 	}
-	return cmp.Or(tx.sameQuota(to, victim, from), tx.checkMoveDepth(to, victim, from))
+	return cmp.Or(tx.checkQuotaBoundary(to, victim, from), tx.checkMoveDepth(to, victim, from))
 }
 
-// sameQuota fails where a directory would cross a quota boundary, as XFS
-// project quotas do: its subtree would have to be counted anew.
-func (tx *Tx) sameQuota(from, in, to *Inode) error {
+// checkQuotaBoundary returns fsapi.CrossDevice if a directory would cross a quota boundary, like XFS project quotas.
+// Its subtree would otherwise need a recount.
+func (tx *Tx) checkQuotaBoundary(from, in, to *Inode) error {
 	if in.Type != fsapi.TypeDirectory || from == to {
 		return nil
 	}
-	a, err := tx.nearest(from.Ino)
+	a, err := tx.nearestQuotaDir(from.Ino)
 	if err != nil {
 		return err
 	}
-	b, err := tx.nearest(to.Ino)
+	b, err := tx.nearestQuotaDir(to.Ino)
 	if err == nil && a != b {
 		err = fsapi.Errorf(fsapi.CrossDevice, "directory %d cannot move to another quota; copy it", in.Ino)
 	}
 	return err
 }
 
-// affordMove asks whether the quotas above to admit what moves there.
-func (tx *Tx) affordMove(from, in, to *Inode) error {
+// checkMoveQuota returns fsapi.Quota if a file does not fit in the quotas of its destination.
+func (tx *Tx) checkMoveQuota(from, in, to *Inode) error {
 	if from == to || in.Type == fsapi.TypeDirectory || in.Parent != from.Ino {
 		return nil
 	}
-	a, err := tx.nearest(from.Ino)
+	a, err := tx.nearestQuotaDir(from.Ino)
 	if err != nil {
 		return err
 	}
-	b, err := tx.nearest(to.Ino)
+	b, err := tx.nearestQuotaDir(to.Ino)
 	if err != nil || a == b {
 		return err
 	}
-	return tx.affordEntry(to.Ino, in)
+	return tx.checkEntryQuota(to.Ino, in)
 }
 
-// moveName makes from/fromName of in to/toName. The old dentry is left to the
-// caller, and so is storing the directories.
+// moveName writes the new dentry and moves the indexes and usage. The caller removes the old dentry and stores both
+// directories.
 func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName string) error {
-	cookie, err := tx.number()
+	cookie, err := tx.allocNumber()
 	if err != nil {
 		return err
 	}
 	if err := tx.recheckMove(in, from.Ino, to.Ino); err != nil {
 		return err
 	}
-	tx.changed(in)
+	tx.touchCtime(in)
 	if in.Type == fsapi.TypeDirectory && from != to {
 		tx.dropSubdir(from, in)
 		tx.putSubdir(to, in)
@@ -164,15 +163,15 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 	}
 	primary := in.Parent == from.Ino && in.Name == fromName
 	if in.embedded {
-		tx.embed(in, to.Ino, toName, cookie)
+		tx.embedInode(in, to.Ino, toName, cookie)
 	} else {
 		tx.deleteLink(in.Ino, from.Ino, fromName)
 		tx.putLink(in.Ino, to.Ino, toName)
-		tx.putRef(to.Ino, toName, in, cookie)
+		tx.putLinkDentry(to.Ino, toName, in, cookie)
 		if primary {
 			in.Parent, in.Name = to.Ino, toName
 		}
-		tx.store(in)
+		tx.putInode(in)
 	}
 	if !primary || from == to {
 		return nil

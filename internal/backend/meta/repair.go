@@ -7,12 +7,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of Repair: problems it keeps in memory and mends in one transaction,
-// and how often it checks again because mending one thing shows another.
+// Limits of Repair: repairs held in memory, repairs per transaction, and repeated checks (one repair can expose another
+// problem).
 const (
-	repairKeep   = 1 << 16
-	repairBatch  = 256
-	repairRounds = 8
+	maxQueuedRepairs = 1 << 16
+	repairBatch      = 256
+	repairRounds     = 8
 )
 
 // Repair is Checker.Repair for one volume.
@@ -20,19 +20,18 @@ func (s *Store) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(st
 	return s.Checker().Repair(ctx, vol, progress, report)
 }
 
-// Repair is Check that mends what it can, then checks again until nothing
-// mendable is left. The caller keeps everybody else from changing the volume.
-// report gets the problems found at first; where some are left, these follow
-// (the first 1000 of them) and left is their number. The result is durable.
+// Repair runs Check and applies the repairs until no repairable problem remains. The caller must exclude all other
+// writers. report receives the problems of the first check and then, if anything was repaired, the first 1000 that
+// remain; left counts all that remain. The repairs are durable on return.
 func (k *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(stage string, done int64), report func(Problem)) (left int, err error) {
 	s := k.s
 	for round := 0; ; round++ {
-		var mends []func(tx *Tx) error
+		var repairs []func(tx *Tx) error
 		var remain []Problem
 		left = 0
 		err := k.Check(ctx, vol, progress, func(p Problem) {
-			if p.mend != nil && len(mends) < repairKeep && round < repairRounds {
-				mends = append(mends, p.mend)
+			if p.repair != nil && len(repairs) < maxQueuedRepairs && round < repairRounds {
+				repairs = append(repairs, p.repair)
 			} else if left++; left <= 1000 {
 				remain = append(remain, p)
 			}
@@ -43,7 +42,7 @@ func (k *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(
 		if err != nil {
 			return left, err
 		}
-		if len(mends) == 0 {
+		if len(repairs) == 0 {
 			if round > 0 {
 				for _, p := range remain {
 					report(p)
@@ -51,18 +50,18 @@ func (k *Checker) Repair(ctx context.Context, vol fsapi.VolumeID, progress func(
 			}
 			return left, s.Sync(ctx)
 		}
-		if err := s.mend(ctx, vol, mends); err != nil {
+		if err := s.applyRepairs(ctx, vol, repairs); err != nil {
 			return left, err
 		}
 	}
 }
 
-func (s *Store) mend(ctx context.Context, vol fsapi.VolumeID, mends []func(tx *Tx) error) error {
-	for len(mends) > 0 {
-		batch := mends[:min(len(mends), repairBatch)]
-		mends = mends[len(batch):]
+func (s *Store) applyRepairs(ctx context.Context, vol fsapi.VolumeID, repairs []func(tx *Tx) error) error {
+	for len(repairs) > 0 {
+		batch := repairs[:min(len(repairs), repairBatch)]
+		repairs = repairs[len(batch):]
 		_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
-			tx.Admitted()
+			tx.SkipQuotas()
 			for _, m := range batch {
 				err := m(tx)
 				if err != nil && fsapi.KindOf(err) != fsapi.Stale && fsapi.KindOf(err) != fsapi.Corrupt {
@@ -78,16 +77,15 @@ func (s *Store) mend(ctx context.Context, vol fsapi.VolumeID, mends []func(tx *T
 	return nil
 }
 
-// refound gives an inode that is lost, though what it held is there, a new
-// record: "lost-N" in the root, for root's eyes only. The root itself comes
-// back as the root.
-func refound(ino fsapi.Ino, t fsapi.FileType, size, used int64) func(tx *Tx) error {
+// recreateInode returns a repair for a lost inode whose entries or extents survive. It links a new record as "/lost-N",
+// accessible only to root. A lost root is recreated in place.
+func recreateInode(ino fsapi.Ino, t fsapi.FileType, size, used int64) func(tx *Tx) error {
 	return func(tx *Tx) error {
-		if _, err := tx.inodeValue(ino); err == nil || fsapi.KindOf(err) != fsapi.Stale {
+		if _, err := tx.readInodeValue(ino); err == nil || fsapi.KindOf(err) != fsapi.Stale {
 			return err
 		}
 		if ino == fsapi.RootIno {
-			tx.store(newRoot(tx.Now()))
+			tx.putInode(newRoot(tx.Now()))
 			return nil
 		}
 		in, err := tx.newInode(NewInode{Type: t, Mode: 0o700, Ino: ino})
@@ -100,14 +98,14 @@ func refound(ino fsapi.Ino, t fsapi.FileType, size, used int64) func(tx *Tx) err
 			return err
 		}
 		name := "lost-" + utoa(uint64(ino))
-		if err := tx.free(root.Ino, name); err != nil {
+		if err := tx.checkNameFree(root.Ino, name); err != nil {
 			return err
 		}
-		cookie, err := tx.number()
+		cookie, err := tx.allocNumber()
 		if err != nil {
 			return err
 		}
-		tx.embed(in, root.Ino, name, cookie)
+		tx.embedInode(in, root.Ino, name, cookie)
 		if t == fsapi.TypeDirectory {
 			tx.putSubdir(root, in)
 		}

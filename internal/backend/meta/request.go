@@ -9,15 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The requests that a volume has carried out lately (fsapi.Request) lie among the settings, which earlier releases ignore.
-// Their keys are indexes that the volume reuses, so that a new request replaces an old one without a read or a delete.
+// This file is a persistent duplicate request cache. A request (fsapi.Request) is stored in the transaction that
+// executes it, so that a retry is recognized even after a failover. The records are settings, which older releases
+// ignore. Their keys are reused indexes, so a new request replaces an old one without a read or delete.
 
 const (
 	requestPrefix = "request/"
 	requestKeyLen = 1 + len(requestPrefix) + 4 + 4
 )
 
-// MaxRequests is above every fsapi.Request.Index.
+// MaxRequests is the exclusive upper limit of fsapi.Request.Index.
 const MaxRequests = 1 << 16
 
 func requestsKey(b []byte, vol fsapi.VolumeID) []byte {
@@ -32,18 +33,18 @@ func isRequestKey(k []byte) bool {
 	return len(k) == requestKeyLen && k[0] == tabSetting && string(k[1:1+len(requestPrefix)]) == requestPrefix
 }
 
-// Made names the inode that the transaction's call has made, if that is not the last one that it created.
-func (tx *Tx) Made(ino fsapi.Ino) { tx.result = uint64(ino) }
+// SetResultIno sets the inode that is recorded as the call's result. The default is the last one created.
+func (tx *Tx) SetResultIno(ino fsapi.Ino) { tx.result = uint64(ino) }
 
-// answered is the inode that the answer to the transaction's request describes.
-func (tx *Tx) answered() fsapi.Ino {
+// replyIno returns the inode that the reply to the request describes.
+func (tx *Tx) replyIno() fsapi.Ino {
 	if r := tx.call.Request; r.Ino != 0 || r.Type == 0 {
 		return r.Ino
 	}
 	return fsapi.Ino(tx.result)
 }
 
-// putRequest stores the request that the transaction carries out.
+// putRequest stores the request that the transaction executes.
 func (tx *Tx) putRequest() {
 	r := tx.call.Request
 	if r == nil {
@@ -51,29 +52,29 @@ func (tx *Tx) putRequest() {
 	}
 	tx.key = requestKey(tx.key, tx.vol, r.Index)
 	v := putInt(tx.val[:0], tx.Now().UnixNano())
-	v = putUint(putUint(v, uint64(tx.answered())), uint64(r.Type))
+	v = putUint(putUint(v, uint64(tx.replyIno())), uint64(r.Type))
 	tx.val = putStr(putStr(v, r.Slot), r.ID)
 	tx.w.Put(tx.key, tx.val)
 }
 
-// publishRequest tells the owner of the transaction's request that it is stored.
+// publishRequest updates the caller's fsapi.Request after the commit.
 func (tx *Tx) publishRequest() {
 	if r := tx.call.Request; r != nil {
-		r.Ino, r.At = tx.answered(), tx.Now()
+		r.Ino, r.At = tx.replyIno(), tx.Now()
 	}
 }
 
-// Requests are the stored requests of a volume, by index. One that cannot be decoded has only its index: it costs a
-// client an error at most, and must not keep the volume from changing.
+// Requests returns a volume's stored requests in index order. An undecodable record yields only its index: at worst one
+// client sees an error, which is better than blocking all changes.
 func (s *Store) Requests(ctx context.Context, vol fsapi.VolumeID) ([]fsapi.Request, error) {
-	notes, err := s.RequestNotes(ctx, vol, nil, MaxRequests)
-	list := make([]fsapi.Request, 0, len(notes))
-	for _, n := range notes {
+	records, err := s.RequestRecords(ctx, vol, nil, MaxRequests)
+	list := make([]fsapi.Request, 0, len(records))
+	for _, n := range records {
 		index, ok := requestIndex(n.Key)
 		if !ok {
 			continue
 		}
-		d := dec{b: n.Value}
+		d := decoder{b: n.Value}
 		r := fsapi.Request{Index: index, At: timeOf(d.int()), Ino: fsapi.Ino(d.uint()), Type: fsapi.FileType(d.byte()), Slot: d.str(), ID: d.str()}
 		if !d.done() {
 			r = fsapi.Request{Index: index}
@@ -83,17 +84,17 @@ func (s *Store) Requests(ctx context.Context, vol fsapi.VolumeID) ([]fsapi.Reque
 	return list, err
 }
 
-func requestIndex(note []byte) (index uint32, ok bool) {
-	if len(note) != 4 {
+func requestIndex(key []byte) (index uint32, ok bool) {
+	if len(key) != 4 {
 		return 0, false
 	}
-	index = binary.BigEndian.Uint32(note)
+	index = binary.BigEndian.Uint32(key)
 	return index, index < MaxRequests
 }
 
 // DeleteRequests removes requests of a volume. It does not wait until that is durable.
 func (s *Store) DeleteRequests(ctx context.Context, vol fsapi.VolumeID, indexes []uint32) error {
-	for part := range slices.Chunk(indexes, endStep) {
+	for part := range slices.Chunk(indexes, deleteBatch) {
 		if err := s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 			for _, index := range part {
 				w.Delete(requestKey(nil, vol, index))
@@ -106,13 +107,13 @@ func (s *Store) DeleteRequests(ctx context.Context, vol fsapi.VolumeID, indexes 
 	return nil
 }
 
-// RequestNotes is SessionNotes for the requests of a volume.
-func (s *Store) RequestNotes(ctx context.Context, vol fsapi.VolumeID, last []byte, most int) ([]SessionNote, error) {
-	return s.notes(ctx, requestsKey(nil, vol), last, most)
+// RequestRecords is like SessionRecords for a volume's requests.
+func (s *Store) RequestRecords(ctx context.Context, vol fsapi.VolumeID, last []byte, limit int) ([]ReplayRecord, error) {
+	return s.readReplayRecords(ctx, requestsKey(nil, vol), last, limit)
 }
 
-// PutRequestNotes is PutSessionNotes for the requests of a volume.
-func (s *Store) PutRequestNotes(ctx context.Context, vol fsapi.VolumeID, list []SessionNote) error {
+// PutRequestRecords is like PutSessionRecords for a volume's requests.
+func (s *Store) PutRequestRecords(ctx context.Context, vol fsapi.VolumeID, list []ReplayRecord) error {
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		for _, n := range list {
 			index, ok := requestIndex(n.Key)

@@ -10,58 +10,55 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// InlineAt is where an inline extent is: the file and the offset at which the
-// extent ends, now or as a snapshot's history has it. The zero value is before
-// all of them; the present comes first.
+// InlineAt identifies an inline extent by snapshot history, inode and end offset. Live extents sort first, and the zero
+// value sorts before all.
 type InlineAt struct {
-	Snapshot fsapi.SnapshotID // 0: the present
+	Snapshot fsapi.SnapshotID // 0 for a live extent
 	Ino      fsapi.Ino
 	End      int64
 }
 
-// Inline is an inline extent's frame. The bytes are the caller's.
+// Inline is the sealed frame of an inline extent. Key rotation must reseal every such frame, including those in
+// snapshots, before it drops a data key. The caller owns the bytes.
 type Inline struct {
 	At    InlineAt
 	Chunk fsapi.ChunkID
 	Frame []byte
-	Fresh []byte // of ReplaceInline: what takes Frame's place
+	Fresh []byte // the resealed frame, for ReplaceInline
 }
 
-// InlineFrames lists the inline extents among the next look extents of a volume
-// after a place, in order: those of its files, then those that are kept for
-// snapshots. next is the place to go on from, more whether there may be anything
-// behind it. Those of files that are gone, but whose extents are not removed
-// yet, are among them.
-func (s *Store) InlineFrames(ctx context.Context, vol fsapi.VolumeID, after InlineAt, look int) (list []Inline, next InlineAt, more bool, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
-		f := inlineFinder{r: r, vol: vol, look: look, at: after}
+// InlineFrames examines up to limit extents after a position, and returns the inline ones: first live extents, including those that
+// await Reclaim, then snapshot history. next is the position to resume from, and more reports whether any may remain.
+func (s *Store) InlineFrames(ctx context.Context, vol fsapi.VolumeID, after InlineAt, limit int) (list []Inline, next InlineAt, more bool, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
+		f := inlineFinder{r: r, vol: vol, budget: limit, at: after}
 		err := f.run()
-		list, next, more = f.list, f.at, f.look == 0
+		list, next, more = f.list, f.at, f.budget == 0
 		return err
 	})
 	return list, next, more, err
 }
 
-// inlineFinder is one InlineFrames.
+// inlineFinder holds the state of one InlineFrames call.
 type inlineFinder struct {
-	r    kv.Reader
-	vol  fsapi.VolumeID
-	look int // extents still to be looked at
-	at   InlineAt
-	list []Inline
+	r      kv.Reader
+	vol    fsapi.VolumeID
+	budget int // extents left to examine
+	at     InlineAt
+	list   []Inline
 }
 
 func (f *inlineFinder) run() error {
 	if f.at.Snapshot == 0 {
 		from := extentKey(nil, f.vol, f.at.Ino, f.at.End+1)
 		prefix := volKey(nil, tabExtent, f.vol)
-		err := f.r.Scan(from, after(nil, prefix), func(k, v []byte) (bool, error) { return f.take(0, k, v) })
-		if err != nil || f.look == 0 {
+		err := f.r.Scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) { return f.visitExtent(0, k, v) })
+		if err != nil || f.budget == 0 {
 			return err
 		}
 	}
-	for f.look > 0 {
-		found, err := f.history()
+	for f.budget > 0 {
+		found, err := f.scanNextHistory()
 		if err != nil || !found {
 			return err
 		}
@@ -69,15 +66,14 @@ func (f *inlineFinder) run() error {
 	return nil
 }
 
-// history looks at what the next snapshot with extents keeps of them, and says
-// whether there was one.
-func (f *inlineFinder) history() (found bool, err error) {
+// scanNextHistory examines the extents in the next non-empty snapshot history, and reports whether there was one.
+func (f *inlineFinder) scanNextHistory() (found bool, err error) {
 	from := snapKey(nil, tabHistory, f.vol, f.at.Snapshot)
 	if f.at.Snapshot != 0 {
 		from = historyKey(nil, f.at.Snapshot, extentKey(nil, f.vol, f.at.Ino, f.at.End+1))
 	}
 	id := fsapi.SnapshotID(0)
-	err = f.r.Scan(from, after(nil, volKey(nil, tabHistory, f.vol)), func(k, _ []byte) (bool, error) {
+	err = f.r.Scan(from, prefixEnd(nil, volKey(nil, tabHistory, f.vol)), func(k, _ []byte) (bool, error) {
 		if len(k) <= snapKeyLen {
 			return false, corrupt(k, "bad key")
 		}
@@ -87,34 +83,34 @@ func (f *inlineFinder) history() (found bool, err error) {
 	if err != nil || id == 0 {
 		return false, err
 	}
-	// Its extents are one run of keys, whether or not the first key is one.
+	// A history's extents are contiguous, but need not be its first keys.
 	run := append(snapKey(nil, tabHistory, f.vol, id), tabExtent)
-	end := after(nil, run)
+	end := prefixEnd(nil, run)
 	if id == f.at.Snapshot && string(from) > string(run) {
 		run = from
 	}
 	err = f.r.Scan(run, end, func(k, v []byte) (bool, error) {
-		old, there, err := decodeHistory(k, v)
+		old, existed, err := decodeHistory(k, v)
 		if err != nil {
 			return false, err
 		}
-		if !there {
+		if !existed {
 			old = nil
 		}
-		return f.take(id, presentKey(k), old)
+		return f.visitExtent(id, liveKey(k), old)
 	})
-	if err == nil && f.look > 0 { // on to the next snapshot
+	if err == nil && f.budget > 0 { // on to the next snapshot
 		f.at = InlineAt{Snapshot: id + 1}
 	}
 	return true, err
 }
 
-// take looks at an extent; v is nil where a history says that there was none.
-func (f *inlineFinder) take(id fsapi.SnapshotID, k, v []byte) (bool, error) {
-	if f.look == 0 {
+// visitExtent examines one extent. v is nil for a history entry that records an absent key.
+func (f *inlineFinder) visitExtent(id fsapi.SnapshotID, k, v []byte) (bool, error) {
+	if f.budget == 0 {
 		return false, nil
 	}
-	f.look--
+	f.budget--
 	if len(k) != extentKeyLen {
 		return false, corrupt(k, "bad key")
 	}
@@ -132,19 +128,17 @@ func (f *inlineFinder) take(id fsapi.SnapshotID, k, v []byte) (bool, error) {
 	return true, nil
 }
 
-// ReplaceInline puts Fresh in the place of Frame in each of a volume's inline
-// extents that still holds it, in one transaction: the same chunk, sealed anew.
-// Result: how many were changed. Extents of files that are gone are left to
-// Reclaim. It is durable after Sync.
+// ReplaceInline atomically replaces Frame with Fresh in each extent that still holds Frame, and returns how many it
+// changed. It skips the extents of deleted files. The change is durable after Sync.
 func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []Inline) (int, error) {
 	changed := 0
 	_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) error {
 		changed = 0
-		defer tx.hist.keepFor(-1)() // snapshots may see the new frame, too: the bytes are the same
+		defer tx.hist.setTarget(-1)() // snapshots may see the new frame, too: the bytes are the same
 		for i := range list {
 			replace := tx.replaceInline
 			if list[i].At.Snapshot != 0 {
-				replace = tx.replaceKept
+				replace = tx.replaceInlineInHistory
 			}
 			n, err := replace(&list[i])
 			if err != nil {
@@ -157,8 +151,7 @@ func (s *Store) ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []In
 	return changed, err
 }
 
-// replaceInline writes the inode as it is, so that who read it, and its extents
-// untracked, runs again.
+// replaceInline also rewrites the unchanged inode, to conflict with transactions that peeked at its extents.
 func (tx *Tx) replaceInline(in *Inline) (int, error) {
 	file, err := tx.Inode(in.At.Ino)
 	if errors.Is(err, fsapi.Stale) {
@@ -169,7 +162,7 @@ func (tx *Tx) replaceInline(in *Inline) (int, error) {
 	}
 	var found fsapi.Extent
 	err = tx.scanExtents(in.At.Ino, in.At.End-1, in.At.End, true, func(e *fsapi.Extent) (bool, error) {
-		if e.End() == in.At.End && in.is(e) {
+		if e.End() == in.At.End && in.matches(e) {
 			found = *e
 		}
 		return false, nil
@@ -179,58 +172,55 @@ func (tx *Tx) replaceInline(in *Inline) (int, error) {
 	}
 	found.Inline = in.Fresh
 	tx.putExtent(in.At.Ino, &found)
-	tx.store(file)
+	tx.putInode(file)
 	return 1, nil
 }
 
-// is reports whether an extent is the one that was listed.
-func (in *Inline) is(e *fsapi.Extent) bool {
+// matches reports whether e is still the extent that was listed.
+func (in *Inline) matches(e *fsapi.Extent) bool {
 	return e.Kind == fsapi.ExtentInline && e.Chunk == in.Chunk && bytes.Equal(e.Inline, in.Frame)
 }
 
-// replaceKept is replaceInline in the history of a snapshot. The tracked read
-// makes this, or the end of the snapshot, run again.
-func (tx *Tx) replaceKept(in *Inline) (int, error) {
+// replaceInlineInHistory uses a tracked read, to conflict with a concurrent ReclaimSnapshots.
+func (tx *Tx) replaceInlineInHistory(in *Inline) (int, error) {
 	key := extentKey(nil, tx.vol, in.At.Ino, in.At.End)
-	kept := historyKey(nil, in.At.Snapshot, key)
-	v, ok, err := tx.r.Get(kept)
+	histKey := historyKey(nil, in.At.Snapshot, key)
+	v, ok, err := tx.r.Get(histKey)
 	if err != nil || !ok {
 		return 0, err
 	}
-	e, err := historyExtent(kept, key, v)
-	if err != nil || e == nil || !in.is(e) {
+	e, err := historyExtent(histKey, key, v)
+	if err != nil || e == nil || !in.matches(e) {
 		return 0, err
 	}
 	e.Inline = in.Fresh
-	tx.w.Put(kept, appendExtent([]byte{historyValue}, e))
+	tx.w.Put(histKey, appendExtent([]byte{historyValue}, e))
 	return 1, nil
 }
 
-// EachJournalFrame calls fn for the sealed frames in a volume's journal, oldest
-// first, until it returns false. The bytes are fn's during the call only.
+// EachJournalFrame calls fn for the sealed frames in a volume's journal, oldest first, until it returns false. frame is
+// valid only during the call.
 func (s *Store) EachJournalFrame(ctx context.Context, vol fsapi.VolumeID, fn func(frame []byte) bool) error {
-	return s.e.View(ctx, func(r kv.Reader) error {
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		from := volKey(nil, tabJournal, vol)
-		return r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 			j, err := decodeJournal(k, v)
 			return err == nil && fn(j.Data), err
 		})
 	})
 }
 
-// tables are all that this program knows.
-var tables = string([]byte{
+var knownTables = string([]byte{
 	tabFormat, tabVolume, tabVolName, tabNumber, tabDrive, tabSetting, tabDentry, tabInode, tabLink, tabSubdir,
 	tabExtent, tabXattr, tabPolicy, tabQuota, tabUsage, tabOrphan, tabTrash, tabUnlinked, tabReclaim, tabChunk, tabRefs, tabSweep,
 	tabSegment, tabLive, tabPending, tabHeat, tabJournal, tabJournalN, tabRetention, tabCommit, tabSnapshot, tabSnapName,
-	tabHistory, tabHeld, tabChanges, tabRecheck,
+	tabHistory, tabSnapBytes, tabChanges, tabRecheck,
 })
 
-// FramesKnown fails where the metadata may hold sealed frames that neither
-// InlineFrames nor EachJournalFrame lists: in a table that this program does not
-// know. Whoever gives up a data key asks first.
+// FramesKnown returns fsapi.NotSupported if the metadata has an unknown table, which could hold sealed frames that
+// InlineFrames and EachJournalFrame miss. Call it before dropping a data key.
 func (s *Store) FramesKnown(ctx context.Context) error {
-	return s.e.View(ctx, func(r kv.Reader) error {
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		for at := []byte{0}; ; {
 			var tab byte
 			found := false
@@ -241,7 +231,7 @@ func (s *Store) FramesKnown(ctx context.Context) error {
 			if err != nil || !found {
 				return err
 			}
-			if strings.IndexByte(tables, tab) < 0 {
+			if strings.IndexByte(knownTables, tab) < 0 {
 				return fsapi.Errorf(fsapi.NotSupported, "the metadata has a table %q that this program does not know, which may need any key", tab)
 			}
 			if tab == 0xff {

@@ -27,12 +27,12 @@ func TestTablesOfFramesAreKnown(t *testing.T) {
 			return true
 		}
 		n++
-		if tab, _, _, err := strconv.UnquoteChar(lit.Value[1:], '\''); err != nil || !strings.ContainsRune(tables, tab) {
+		if tab, _, _, err := strconv.UnquoteChar(lit.Value[1:], '\''); err != nil || !strings.ContainsRune(knownTables, tab) {
 			t.Errorf("%s is not among the tables in reseal.go: does it hold frames?", v.Names[0].Name)
 		}
 		return true
 	})
-	if n != len(tables) {
-		t.Errorf("keys.go has %d tables, reseal.go %d", n, len(tables))
+	if n != len(knownTables) {
+		t.Errorf("keys.go has %d tables, reseal.go %d", n, len(knownTables))
 	}
 }

@@ -45,7 +45,7 @@ func (fs *retainedFilters) get(vol fsapi.VolumeID) *retainedFilter {
 type retainedFilter struct {
 	mu       sync.Mutex
 	bits     map[uint32]uint64 // by word; sparse
-	next     []byte            // key in the list of retained files at which filling goes on; nil: the first
+	next     []byte            // resume key in the retention index; nil starts at the beginning
 	complete bool
 }
 
@@ -60,8 +60,8 @@ func (f *retainedFilter) has(dir fsapi.Ino) bool {
 	return f.bits[word]&bit != 0
 }
 
-// outdate is for who writes retained files without SetRetention.
-func (f *retainedFilter) outdate() {
+// invalidate restarts filling. Call it when retained files are written without SetRetention.
+func (f *retainedFilter) invalidate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.next, f.complete = nil, false
@@ -135,8 +135,8 @@ func (tx *Tx) markRetained(ino, to fsapi.Ino) error {
 	return err
 }
 
-// IndexRetained does a few milliseconds of the work that the first rename of a large directory
-// would do otherwise, and reports whether none is left. It works in a View.
+// IndexRetained spends a few milliseconds filling the filter, and reports whether it is complete. Otherwise the first
+// rename of a large directory does that work. It works in a View.
 func (tx *Tx) IndexRetained() (complete bool, err error) {
 	f := tx.s.retainedDirs.get(tx.vol)
 	f.mu.Lock()
@@ -175,17 +175,17 @@ func (tx *Tx) IndexRetained() (complete bool, err error) {
 	return f.complete, nil
 }
 
-// MutableBelow fails with fsapi.Immutable where a file anywhere below a directory is under
-// retention. It reads only directories that have, or had, such a file below them.
+// MutableBelow returns fsapi.Immutable if any file below dir is under retention. Once the filter is complete, it reads
+// only directories that have, or had, such a file below them.
 func (tx *Tx) MutableBelow(dir fsapi.Ino) error {
 	// SetRetention writes this key, so one that commits during the search makes it run again.
-	if _, _, err := tx.r.Get(namedKey(tabSetting, retentionClock)); err != nil {
+	if _, _, err := tx.r.Get(namedKey(tabSetting, retentionClockSetting)); err != nil {
 		return err
 	}
 	complete, err := tx.IndexRetained()
 	if err == nil && !complete {
-		var whole bool
-		if whole, err = tx.searchRetained(dir, func(fsapi.Ino) bool { return true }, smallTree); whole {
+		var finished bool
+		if finished, err = tx.searchRetained(dir, func(fsapi.Ino) bool { return true }, smallTree); finished {
 			return err
 		}
 	}
@@ -198,9 +198,9 @@ func (tx *Tx) MutableBelow(dir fsapi.Ino) error {
 	return err
 }
 
-// searchRetained returns the error of the first retained file in the directories from top down
-// that enter accepts. whole is false where it stopped after limit entries.
-func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limit int) (whole bool, err error) {
+// searchRetained returns fsapi.Immutable for the first retained file below top, descending only into directories that
+// enter accepts. finished is false if it stopped after limit entries.
+func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limit int) (finished bool, err error) {
 	var todo []fsapi.Ino
 	if enter(top) {
 		todo = append(todo, top)
@@ -208,13 +208,13 @@ func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limi
 	for len(todo) > 0 && err == nil && limit >= 0 {
 		dir := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
-		err = tx.scan(inoKey(nil, tabDentry, tx.vol, dir), func(k, v []byte) (bool, error) {
+		err = tx.scanPrefix(inoKey(nil, tabDentry, tx.vol, dir), func(k, v []byte) (bool, error) {
 			limit--
 			e, err := decodeDentry(k, v)
 			switch {
 			case err != nil:
 			case e.Type == fsapi.TypeRegular:
-				err = tx.mutableEntry(&e)
+				err = tx.checkEntryMutable(&e)
 			case e.Type == fsapi.TypeDirectory && enter(e.Ino):
 				todo = append(todo, e.Ino)
 			}
@@ -224,11 +224,11 @@ func (tx *Tx) searchRetained(top fsapi.Ino, enter func(dir fsapi.Ino) bool, limi
 	return err != nil || limit >= 0, err
 }
 
-// mutableEntry is Mutable of the file that a dentry names.
-func (tx *Tx) mutableEntry(e *dentry) error {
+// checkEntryMutable calls Mutable for a dentry's file.
+func (tx *Tx) checkEntryMutable(e *dentry) error {
 	switch {
 	case !e.embedded:
-		p, err := tx.inodeValue(e.Ino)
+		p, err := tx.readInodeValue(e.Ino)
 		if err != nil || p.in == nil {
 			return err
 		}
@@ -239,9 +239,8 @@ func (tx *Tx) mutableEntry(e *dentry) error {
 	return tx.Mutable(e.inode(0, ""))
 }
 
-// movable fails with fsapi.Immutable where moving an inode to a directory would take a retained
-// file from its path, unless MoveRetained allows that.
-func (tx *Tx) movable(in, to *Inode) error {
+// checkMovable returns fsapi.Immutable if moving in would change the path of a retained file, unless MoveRetained allows that.
+func (tx *Tx) checkMovable(in, to *Inode) error {
 	isDir := in.Type == fsapi.TypeDirectory
 	err := tx.Mutable(in)
 	if isDir {

@@ -15,14 +15,14 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// maxRetainedNames is how many names a RetainedLoss has at most.
+// maxRetainedNames limits RetainedLoss.Names.
 const maxRetainedNames = 1000
 
-// RetainedLoss lists what is protected now, and is missing, different, at another path or less
-// protected in an older state: files under retention, and snapshots that are kept until a date.
+// RetainedLoss lists the protected data that a rollback would lose: retained files and locked snapshots that are
+// missing, different, at another path or less protected in the older state.
 type RetainedLoss struct {
 	Count int64
-	Names []string // of the first 1000, for people: path, volume and protection
+	Names []string // path, volume and protection of the first 1000
 }
 
 // Lines lists up to limit names for a message, each on a new line.
@@ -49,7 +49,7 @@ func (l *RetainedLoss) add(path, volume, protection string) {
 func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedLoss, err error) {
 	s, was := newStore(present, Options{}), newStore(older, Options{})
 	err = present.View(ctx, func(now kv.Reader) error {
-		if err := s.openRetention(now); err != nil {
+		if err := s.startRetentionClock(now); err != nil {
 			return err
 		}
 		return older.View(ctx, func(then kv.Reader) error {
@@ -61,8 +61,8 @@ func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedL
 				if err != nil || rec.Deleting {
 					return true, err
 				}
-				err = s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.reading(rec.ID, then), nil })
-				return true, cmp.Or(err, s.compareKept(now, then, &rec, &loss))
+				err = s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.newReadTx(rec.ID, then), nil })
+				return true, cmp.Or(err, s.compareLockedSnapshots(now, then, &rec, &loss))
 			})
 		})
 	})
@@ -72,7 +72,7 @@ func RetainedLost(ctx context.Context, present, older kv.Engine) (loss RetainedL
 // RetainedSince lists the files that taking a volume back to one of its snapshots would lose. With
 // snapshot 0 it lists all retained files of the volume.
 func (s *Store) RetainedSince(ctx context.Context, vol fsapi.VolumeID, snapshot fsapi.SnapshotID) (loss RetainedLoss, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, vol)
 		if err != nil {
 			return err
@@ -81,15 +81,14 @@ func (s *Store) RetainedSince(ctx context.Context, vol fsapi.VolumeID, snapshot 
 			if snapshot == 0 {
 				return nil, nil
 			}
-			return s.reading(vol, r).At(snapshot)
+			return s.newReadTx(vol, r).At(snapshot)
 		})
 	})
 	return loss, err
 }
 
-// reading is a Tx that reads a volume from r. It keeps every inode that it reads, so a long scan
-// takes one for each file.
-func (s *Store) reading(vol fsapi.VolumeID, r kv.Reader) *Tx {
+// newReadTx returns a read-only Tx on r. A Tx holds every inode that it loads, so long scans use one per file.
+func (s *Store) newReadTx(vol fsapi.VolumeID, r kv.Reader) *Tx {
 	tx := &Tx{s: s}
 	tx.begin(vol, r, nil)
 	return tx
@@ -107,7 +106,7 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 			return false, corrupt(k, "bad key")
 		}
 		ino := fsapi.Ino(keyU64(k, volKeyLen+8))
-		now, err := readRetained(s.reading(rec.ID, r), ino)
+		now, err := readRetained(s.newReadTx(rec.ID, r), ino)
 		if err != nil || now == nil {
 			return true, err
 		}
@@ -116,20 +115,20 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 			return false, err
 		}
 		then, err := readRetained(tx, ino)
-		if err == nil && !now.keptBy(then, s.RetentionNow()) {
+		if err == nil && !now.preservedBy(then, s.RetentionNow()) {
 			loss.add(now.paths[0], rec.Name, protectionText(now.retention))
 		}
 		return true, err
 	})
 }
 
-// compareKept adds the snapshots of a volume that are kept until a date, and that then lacks.
-func (s *Store) compareKept(now, then kv.Reader, rec *volumeRecord, loss *RetainedLoss) error {
-	all, err := snapshots(now, rec.ID)
+// compareLockedSnapshots adds the locked snapshots that the older state lacks or unlocks earlier.
+func (s *Store) compareLockedSnapshots(now, then kv.Reader, rec *volumeRecord, loss *RetainedLoss) error {
+	all, err := readSnapshots(now, rec.ID)
 	if err != nil {
 		return err
 	}
-	older, err := snapshots(then, rec.ID)
+	older, err := readSnapshots(then, rec.ID)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
@@ -142,14 +141,14 @@ func (s *Store) compareKept(now, then kv.Reader, rec *volumeRecord, loss *Retain
 	return nil
 }
 
-// retainedFile is what retention protects of a file.
+// retainedFile holds the properties of a file that retention protects.
 type retainedFile struct {
 	attr      fsapi.Attr
 	paths     []string // at least one
 	retention policy.Retained
 }
 
-// readRetained returns nil where tx is nil, or the inode has no name in it.
+// readRetained returns nil if tx is nil or the inode has no name in it.
 func readRetained(tx *Tx, ino fsapi.Ino) (*retainedFile, error) {
 	if tx == nil {
 		return nil, nil
@@ -169,8 +168,8 @@ func readRetained(tx *Tx, ino fsapi.Ino) (*retainedFile, error) {
 	return f, err
 }
 
-// keptBy reports whether old is the same file at the same paths, and protected at least as well.
-func (f *retainedFile) keptBy(old *retainedFile, now time.Time) bool {
+// preservedBy reports whether old is the same file at the same paths, and protected at least as well.
+func (f *retainedFile) preservedBy(old *retainedFile, now time.Time) bool {
 	if old == nil || old.attr.Size != f.attr.Size || !old.attr.Mtime.Equal(f.attr.Mtime) || !slices.Equal(old.paths, f.paths) {
 		return false
 	}

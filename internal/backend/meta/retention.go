@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Retention is what holds a file; zero: nothing.
+// Retention returns a file's WORM retention and legal hold, or zero if it has neither.
 func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 	if in.Flags&HasRetention == 0 {
 		return policy.Retained{}, nil
@@ -21,7 +21,7 @@ func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 		return policy.Retained{}, err
 	}
 	if !ok {
-		return policy.Retained{}, corrupt(key, "the inode says that it is under retention, which is not there")
+		return policy.Retained{}, corrupt(key, "the inode is flagged as retained, but its retention record is missing")
 	}
 	r, err := policy.ParseRetained(string(v))
 	if err != nil {
@@ -30,7 +30,7 @@ func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 	return r, err
 }
 
-// Mutable fails with fsapi.Immutable where an inode is under retention.
+// Mutable returns fsapi.Immutable if an inode is under retention or legal hold.
 func (tx *Tx) Mutable(in *Inode) error {
 	r, err := tx.Retention(in)
 	if err != nil || !r.Active(tx.s.RetentionNow()) {
@@ -50,12 +50,11 @@ func protectionText(r policy.Retained) string {
 	return string(r.Mode) + " retention until " + r.Until.Format(time.RFC3339)
 }
 
-// SetRetention sets what holds a file, stamps it and stores it. What is in
-// force only grows: fsapi.Immutable where r would end it sooner, or under a
-// weaker mode; with override, governance may be ended all the same. A legal hold
-// may be set and released: who may is the caller's to say.
+// SetRetention sets a file's retention, updates its ctime and stores it. An active retention can only be extended:
+// SetRetention returns fsapi.Immutable if r ends sooner or has a weaker mode, except that override bypasses governance
+// mode. A legal hold can always be set or released; the caller checks permissions.
 func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
-	switch err := tx.writable(); {
+	switch err := tx.checkWritable(); {
 	case err != nil:
 		return err
 	case in.Type != fsapi.TypeRegular || in.Nlink == 0:
@@ -65,7 +64,7 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.s.mayRetain(in.Ino, old, r, override); err != nil {
+	if err := tx.s.checkRetentionChange(in.Ino, old, r, override); err != nil {
 		return err
 	}
 	if in.Flags&HasRetention != 0 {
@@ -78,7 +77,7 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 		}
 		tx.w.Delete(key)
 		in.Flags &^= HasRetention
-		if err := tx.recountXattrs(in); err != nil {
+		if err := tx.updateXattrFlag(in); err != nil {
 			return err
 		}
 	} else {
@@ -89,14 +88,13 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 		tx.w.Put(retentionKey(tx.vol, r, in.Ino), nil)
 		in.Flags |= HasRetention | HasXattr
 	}
-	tx.w.Put(namedKey(tabSetting, retentionClock), putUint(nil, uint64(tx.s.RetentionNow().UnixNano())))
-	tx.changed(in)
-	tx.store(in)
+	tx.w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(tx.s.RetentionNow().UnixNano())))
+	tx.touchCtime(in)
+	tx.putInode(in)
 	return nil
 }
 
-// mayRetain checks a change of retention.
-func (s *Store) mayRetain(ino fsapi.Ino, old, r policy.Retained, override bool) error {
+func (s *Store) checkRetentionChange(ino fsapi.Ino, old, r policy.Retained, override bool) error {
 	if !old.Timed(s.RetentionNow()) {
 		return nil
 	}
@@ -110,8 +108,7 @@ func (s *Store) mayRetain(ino fsapi.Ino, old, r policy.Retained, override bool) 
 	return nil
 }
 
-// retentionKey lists an inode under retention by when that ends; under a legal
-// hold, last of all.
+// retentionKey returns a file's key in the retention index, which is ordered by expiry. Legal holds sort last.
 func retentionKey(vol fsapi.VolumeID, r policy.Retained, ino fsapi.Ino) []byte {
 	until := uint64(0)
 	if r.Mode != "" {
@@ -125,8 +122,8 @@ func retentionKey(vol fsapi.VolumeID, r policy.Retained, ino fsapi.Ino) []byte {
 
 const retentionKeyLen = volKeyLen + 16
 
-// forgetRetention takes an inode that goes off the list.
-func (tx *Tx) forgetRetention(in *Inode) error {
+// unindexRetention removes a deleted inode from the retention index.
+func (tx *Tx) unindexRetention(in *Inode) error {
 	if in.Flags&HasRetention == 0 {
 		return nil
 	}
@@ -137,10 +134,10 @@ func (tx *Tx) forgetRetention(in *Inode) error {
 	return err
 }
 
-// recountXattrs takes HasXattr off an inode that has none left.
-func (tx *Tx) recountXattrs(in *Inode) error {
+// updateXattrFlag clears HasXattr if the inode has no xattrs left.
+func (tx *Tx) updateXattrFlag(in *Inode) error {
 	left := false
-	err := tx.scan(inoKey(nil, tabXattr, tx.vol, in.Ino), func(_, _ []byte) (bool, error) {
+	err := tx.scanPrefix(inoKey(nil, tabXattr, tx.vol, in.Ino), func(_, _ []byte) (bool, error) {
 		left = true
 		return false, nil
 	})
@@ -150,14 +147,14 @@ func (tx *Tx) recountXattrs(in *Inode) error {
 	return err
 }
 
-// retainedRange bounds the keys that list the files of a volume whose retention has not ended.
+// retainedRange returns the key range of a volume's unexpired retentions.
 func (s *Store) retainedRange(vol fsapi.VolumeID) (from, to []byte) {
 	from = be64(volKey(nil, tabRetention, vol), uint64(s.RetentionNow().UnixNano())+1)
-	return from, after(nil, from[:volKeyLen])
+	return from, prefixEnd(nil, from[:volKeyLen])
 }
 
-// retained reports whether anything of a volume is under retention.
-func (s *Store) retained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino, err error) {
+// firstRetained returns the retained file that expires first, or 0 if there is none.
+func (s *Store) firstRetained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino, err error) {
 	from, to := s.retainedRange(vol)
 	err = r.Scan(from, to, func(k, _ []byte) (bool, error) {
 		if len(k) != retentionKeyLen {
@@ -169,65 +166,63 @@ func (s *Store) retained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino, err 
 	return found, err
 }
 
-// Commit is a file that is to come under retention when its policy says so.
-type Commit struct {
+// AutoCommit queues a file that its policy will put under retention after a grace period.
+type AutoCommit struct {
 	Ino fsapi.Ino
 	Due time.Time // by the retention clock
 }
 
-// AddCommit lists a file to be looked at when it is due.
-func (tx *Tx) AddCommit(c Commit) error {
-	if err := tx.writable(); err != nil {
+// AddAutoCommit queues a file.
+func (tx *Tx) AddAutoCommit(c AutoCommit) error {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	tx.w.Put(commitKey(tx.vol, c), nil)
 	return nil
 }
 
-// DropCommit takes a file off the list.
-func (tx *Tx) DropCommit(c Commit) error {
-	if err := tx.writable(); err != nil {
+// DropAutoCommit removes a file from the queue.
+func (tx *Tx) DropAutoCommit(c AutoCommit) error {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	tx.w.Delete(commitKey(tx.vol, c))
 	return nil
 }
 
-func commitKey(vol fsapi.VolumeID, c Commit) []byte {
+func commitKey(vol fsapi.VolumeID, c AutoCommit) []byte {
 	return be64(be64(volKey(nil, tabCommit, vol), uint64(max(c.Due.UnixNano(), 0))), uint64(c.Ino))
 }
 
-// Commits lists up to limit files that are due by a time, the earliest first.
-func (tx *Tx) Commits(by time.Time, limit int) ([]Commit, error) {
+// DueAutoCommits returns up to limit queued files that are due by a time, earliest first.
+func (tx *Tx) DueAutoCommits(by time.Time, limit int) ([]AutoCommit, error) {
 	if limit <= 0 {
 		return nil, nil
 	}
-	var list []Commit
+	var list []AutoCommit
 	from := volKey(nil, tabCommit, tx.vol)
 	to := be64(volKey(nil, tabCommit, tx.vol), uint64(max(by.UnixNano(), 0))+1)
 	err := tx.r.Scan(from, to, func(k, _ []byte) (bool, error) {
 		if len(k) != retentionKeyLen {
 			return false, corrupt(k, "bad key")
 		}
-		list = append(list, Commit{Due: timeOf(int64(keyU64(k, volKeyLen))), Ino: fsapi.Ino(keyU64(k, volKeyLen+8))})
+		list = append(list, AutoCommit{Due: timeOf(int64(keyU64(k, volKeyLen))), Ino: fsapi.Ino(keyU64(k, volKeyLen+8))})
 		return len(list) < limit, nil
 	})
 	return list, err
 }
 
-// retentionClock is the setting that keeps the retention clock over restarts.
-const retentionClock = "retention-clock"
+// retentionClockSetting persists the retention clock across restarts.
+const retentionClockSetting = "retention-clock"
 
-// retentionTime is a clock by which retention ends. It goes on with the
-// machine's monotonic time from what was kept of it, or from the machine's
-// clock where that is ahead at the start: setting the machine's clock back makes
-// nothing end sooner, nor does setting it forward while the store is open.
-type retentionTime struct {
+// retentionClock decides when retention expires. It starts at the later of its stored value and the wall clock, then advances with
+// monotonic time. Setting the wall clock back, or forward while the store is open, thus cannot shorten a retention.
+type retentionClock struct {
 	base  time.Time // at start
 	start time.Time // with its monotonic reading
 }
 
-// RetentionNow is the time by which retention is judged. It never goes back.
+// RetentionNow returns the time of the retention clock. It never goes backwards.
 func (s *Store) RetentionNow() time.Time {
 	n := s.worm.base.Add(s.clock.Now().Sub(s.worm.start)).UnixNano()
 	for {
@@ -241,37 +236,35 @@ func (s *Store) RetentionNow() time.Time {
 	}
 }
 
-// openRetention starts the clock.
-func (s *Store) openRetention(r kv.Reader) error {
+func (s *Store) startRetentionClock(r kv.Reader) error {
 	s.worm.start = s.clock.Now()
 	s.worm.base = s.worm.start
-	key := namedKey(tabSetting, retentionClock)
+	key := namedKey(tabSetting, retentionClockSetting)
 	v, ok, err := r.Get(key)
 	if err != nil || !ok {
 		return err
 	}
-	d := dec{b: v}
+	d := decoder{b: v}
 	n := d.uint()
 	if !d.done() || n > math.MaxInt64 {
 		return corrupt(key, "bad time")
 	}
-	if kept := timeOf(int64(n)); kept.After(s.worm.base) {
-		s.worm.base = kept
+	if stored := timeOf(int64(n)); stored.After(s.worm.base) {
+		s.worm.base = stored
 	}
 	return nil
 }
 
-// KeepRetentionClock writes the retention clock down, where anything is under
-// retention, for the next start. It is to be called now and then.
-func (s *Store) KeepRetentionClock(ctx context.Context) error {
+// SaveRetentionClock stores the retention clock for the next start, if any file has a retention. Call it periodically.
+func (s *Store) SaveRetentionClock(ctx context.Context) error {
 	return s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
-		any := false
+		found := false
 		err := w.PeekScan([]byte{tabRetention}, []byte{tabRetention + 1}, func(_, _ []byte) (bool, error) {
-			any = true
+			found = true
 			return false, nil
 		})
-		if err == nil && any {
-			w.Put(namedKey(tabSetting, retentionClock), putUint(nil, uint64(s.RetentionNow().UnixNano())))
+		if err == nil && found {
+			w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(s.RetentionNow().UnixNano())))
 		}
 		return err
 	})

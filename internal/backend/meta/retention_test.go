@@ -138,7 +138,7 @@ func TestRetentionClockNeverGoesBack(t *testing.T) {
 	}
 	f.clock.t = f.clock.t.Add(30 * time.Minute)
 	was := f.s.RetentionNow()
-	if err := f.s.KeepRetentionClock(ctx); err != nil {
+	if err := f.s.SaveRetentionClock(ctx); err != nil {
 		t.Fatal(err)
 	}
 	f.clock.t = f.clock.t.Add(-48 * time.Hour)

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	segmentForm   = 2
-	segmentKeyLen = 1 + 16
+	segmentVersion = 2
+	segmentKeyLen  = 1 + 16
 )
 
 func appendSegment(b []byte, s *fsapi.Segment) []byte {
-	b = putUint(append(b, segmentForm), uint64(s.Volume))
+	b = putUint(append(b, segmentVersion), uint64(s.Volume))
 	b = putUint(b, uint64(s.Size))
 	b = putUint(b, uint64(s.Payload))
 	b = putUint(b, uint64(s.Frames))
@@ -24,7 +24,7 @@ func appendSegment(b []byte, s *fsapi.Segment) []byte {
 	for i := range s.Copies {
 		b = putCopyPlace(b, &s.Copies[i])
 	}
-	return putMoment(b, s.Condemned)
+	return putOptionalTime(b, s.Condemned)
 }
 
 // decodeSegment reads a segment record; the id is in the key.
@@ -34,9 +34,9 @@ func decodeSegment(key, v []byte) (fsapi.Segment, error) {
 		return s, corrupt(key, "bad key")
 	}
 	copy(s.ID[:], key[1:])
-	d := dec{b: v}
-	if d.byte() != segmentForm {
-		return s, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != segmentVersion {
+		return s, corrupt(key, "unknown format version")
 	}
 	s.Volume = fsapi.VolumeID(d.u32())
 	s.Size, s.Payload, s.Frames = d.size(), d.size(), d.u32()
@@ -45,7 +45,7 @@ func decodeSegment(key, v []byte) (fsapi.Segment, error) {
 	for n := d.uint(); n > 0 && !d.bad; n-- {
 		s.Copies = append(s.Copies, d.copyPlace())
 	}
-	s.Condemned = d.moment()
+	s.Condemned = d.optionalTime()
 	if !d.done() {
 		return s, corrupt(key, "bad segment")
 	}
@@ -56,7 +56,7 @@ func putSegment(w kv.Tx, s *fsapi.Segment) {
 	w.Put(segmentKey(nil, tabSegment, s.ID), appendSegment(nil, s))
 }
 
-// putNewSegment records a segment, and what it is owed.
+// putNewSegment records a segment, and a pending entry if it lacks wanted copies.
 func putNewSegment(w kv.Tx, s *fsapi.Segment) {
 	putSegment(w, s)
 	if !s.Settled() {
@@ -76,10 +76,10 @@ func getSegment(r kv.Reader, id fsapi.SegmentID) (fsapi.Segment, error) {
 	return decodeSegment(key, v)
 }
 
-// Segment is a segment's record: fsapi.NotExist where there is none.
+// Segment returns a segment's record, or fsapi.NotExist.
 func (s *Store) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
 	var seg fsapi.Segment
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		seg, err = getSegment(r, id)
 		return err
 	})
@@ -90,11 +90,11 @@ func (s *Store) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment,
 // its time without holding a snapshot.
 const segmentPage = 256
 
-// Segments calls fn for stored segments after `after` in order of id until fn
-// returns false. It reads them in pages, each from a snapshot of its own.
+// Segments calls fn for the segments after afterID in id order, until fn returns false. Each page is read from a
+// separate view.
 func (s *Store) Segments(ctx context.Context, afterID fsapi.SegmentID, fn func(SegmentUse) bool) error {
 	for {
-		page, err := s.segments(ctx, afterID)
+		page, err := s.readSegmentPage(ctx, afterID)
 		if err != nil {
 			return err
 		}
@@ -110,9 +110,9 @@ func (s *Store) Segments(ctx context.Context, afterID fsapi.SegmentID, fn func(S
 	}
 }
 
-func (s *Store) segments(ctx context.Context, afterID fsapi.SegmentID) ([]SegmentUse, error) {
+func (s *Store) readSegmentPage(ctx context.Context, afterID fsapi.SegmentID) ([]SegmentUse, error) {
 	var page []SegmentUse
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		page = page[:0]
 		from := append(segmentKey(nil, tabSegment, afterID), 0)
 		if afterID.IsZero() {
@@ -134,8 +134,8 @@ func (s *Store) segments(ctx context.Context, afterID fsapi.SegmentID) ([]Segmen
 	return page, err
 }
 
-// Condemn stamps a segment in which nothing is live: fsapi.Busy where
-// something is, NotExist. A segment that has a stamp keeps it.
+// Condemn marks a segment without live data for deletion, the first of two steps (D4); DropSegment is the second. An
+// existing mark keeps its time. It returns fsapi.Busy if the segment has live bytes, or NotExist.
 func (s *Store) Condemn(ctx context.Context, id fsapi.SegmentID) error {
 	return s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
 		live, err := w.Counter(segmentKey(nil, tabLive, id))
@@ -149,25 +149,22 @@ func (s *Store) Condemn(ctx context.Context, id fsapi.SegmentID) error {
 			return false, nil
 		}
 		seg.Condemned = s.now()
-		w.Delete(segmentKey(nil, tabPending, id)) // nobody copies what is to go
+		w.Delete(segmentKey(nil, tabPending, id)) // a condemned segment needs no more copies
 		return true, nil
 	})
 }
 
-// Absolve takes the stamp off: fsapi.NotExist.
+// Absolve undoes Condemn. It returns fsapi.NotExist for an unknown segment.
 func (s *Store) Absolve(ctx context.Context, id fsapi.SegmentID) error {
 	return s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
 		had := !seg.Condemned.IsZero()
 		seg.Condemned = time.Time{}
-		return had, s.settle(w, seg)
+		return had, s.updatePending(w, seg)
 	})
 }
 
-// ChangeSegment lets fn change a segment's Want and Copies, seeing the record as
-// it is, and settles what is pending: nothing where they agree, and otherwise
-// an entry due at once, with the age it had. fsapi.NotExist; fn's errors. fn may
-// run several times. It returns the record as it became; that is durable after
-// Sync.
+// ChangeSegment lets fn modify the Want and Copies of a segment's current record, updates its pending entry, and returns the new
+// record. fn may run several times. It returns fsapi.NotExist or fn's error. The change is durable after Sync.
 func (s *Store) ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) error) (fsapi.Segment, error) {
 	var now fsapi.Segment
 	err := s.changeSegment(ctx, id, func(w kv.Tx, seg *fsapi.Segment) (bool, error) {
@@ -175,7 +172,7 @@ func (s *Store) ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(s
 			return false, err
 		}
 		now = *seg
-		return true, s.settle(w, seg)
+		return true, s.updatePending(w, seg)
 	})
 	return now, err
 }
@@ -186,7 +183,7 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 		if err != nil {
 			return nil, err
 		}
-		was, err := placedNow(w, &seg)
+		was, err := readPlaced(w, &seg)
 		if err != nil {
 			return nil, err
 		}
@@ -195,14 +192,13 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 			return nil, err
 		}
 		putSegment(w, &seg)
-		is, err := placedNow(w, &seg)
+		is, err := readPlaced(w, &seg)
 		return []PlacedChange{{Was: was, Is: is}}, err
 	})
 }
 
-// DropSegment removes a segment's record, refusing (fsapi.Busy) unless it is
-// condemned, nothing in it is counted live, and no chunk record of `chunks`
-// (its directory) points to it.
+// DropSegment deletes a segment's record. It returns fsapi.Busy unless the segment is condemned, has no live bytes, and
+// none of chunks (the contents of the segment) still points to it.
 func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fsapi.ChunkID) error {
 	return s.updatePlaced(ctx, func(w kv.Tx) ([]PlacedChange, error) {
 		seg, err := getSegment(w, id)

@@ -10,9 +10,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What the store remembers of a session (fsapi.SessionID) lies among the settings, below
-// "session/ID": the session itself, which is its owner's; below "call/" the last call of each slot
-// that changed something; below "file/" what is known of its numbered writes to a file.
+// Session state is stored in the same transaction as the change that it describes, so that a call replayed after a
+// restart or failover takes effect only once. The records are settings: "session/ID" is the caller's opaque record,
+// "session/ID/call" holds each slot's last mutating call, and "session/ID/file" the numbered writes applied to each
+// file.
 
 const sessionPrefix = "session/"
 
@@ -24,7 +25,7 @@ func callKey(b []byte, c *fsapi.Call) []byte {
 	return be32(b, c.Slot)
 }
 
-// putCall remembers the call that the transaction carries out.
+// putCall records the call that the transaction executes.
 func (tx *Tx) putCall() {
 	if tx.call.Number == 0 {
 		return
@@ -34,14 +35,13 @@ func (tx *Tx) putCall() {
 	tx.w.Put(tx.key, tx.val)
 }
 
-// Carried reports whether a call changed something, and gives the number of the inode that it
-// made, or 0.
-func (s *Store) Carried(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error) {
+// Executed reports whether a call was already committed, and returns the inode that it created, or 0.
+func (s *Store) Executed(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error) {
 	number, made, err := s.lastCall(ctx, &c)
 	return made, number == c.Number && number != 0, err
 }
 
-// LastCall is the number of the last call of a session's slot that changed something; 0: there was none.
+// LastCall returns the number of the last mutating call in a session's slot, or 0.
 func (s *Store) LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (uint64, error) {
 	number, _, err := s.lastCall(ctx, &fsapi.Call{Session: id, Slot: slot})
 	return number, err
@@ -49,12 +49,12 @@ func (s *Store) LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (
 
 func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, made fsapi.Ino, err error) {
 	key := callKey(nil, c)
-	err = s.e.View(ctx, func(r kv.Reader) error {
-		v, there, err := r.Get(key)
-		if err != nil || !there {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
+		v, found, err := r.Get(key)
+		if err != nil || !found {
 			return err
 		}
-		d := dec{b: v}
+		d := decoder{b: v}
 		number, made = d.uint(), fsapi.Ino(d.uint())
 		if !d.done() {
 			return corrupt(key, "bad call of a session")
@@ -64,14 +64,14 @@ func (s *Store) lastCall(ctx context.Context, c *fsapi.Call) (number uint64, mad
 	return number, made, err
 }
 
-func landedKey(vol fsapi.VolumeID, id fsapi.SessionID, ino fsapi.Ino) []byte {
+func appliedWritesKey(vol fsapi.VolumeID, id fsapi.SessionID, ino fsapi.Ino) []byte {
 	b := append(namedKey(tabSetting, sessionName(id)), "/file"...)
 	return be64(be32(b, uint32(vol)), uint64(ino))
 }
 
-// SetLanded stores what an inode holds of a session's writes. Zero fields stay as they are.
-func (tx *Tx) SetLanded(id fsapi.SessionID, ino fsapi.Ino, l fsapi.Landed) error {
-	old, err := tx.Landed(id, ino)
+// SetAppliedWrites records which of a session's writes a file contains. Zero fields keep their stored values.
+func (tx *Tx) SetAppliedWrites(id fsapi.SessionID, ino fsapi.Ino, l fsapi.Landed) error {
+	old, err := tx.AppliedWrites(id, ino)
 	if err != nil {
 		return err
 	}
@@ -82,22 +82,22 @@ func (tx *Tx) SetLanded(id fsapi.SessionID, ino fsapi.Ino, l fsapi.Landed) error
 		l.Append, l.At = old.Append, old.At
 	}
 	v := putUint(putUint(putUint(putUint(nil, l.Below), l.Also), l.Append), uint64(l.At))
-	tx.w.Put(landedKey(tx.vol, id, ino), v)
+	tx.w.Put(appliedWritesKey(tx.vol, id, ino), v)
 	return nil
 }
 
-// Landed is what an inode holds of a session's writes: nothing where nothing is known.
-func (tx *Tx) Landed(id fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
-	key := landedKey(tx.vol, id, ino)
-	v, there, err := tx.peek(key)
-	if err != nil || !there {
+// AppliedWrites returns which of a session's writes a file contains, or zero if there is no record.
+func (tx *Tx) AppliedWrites(id fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
+	key := appliedWritesKey(tx.vol, id, ino)
+	v, found, err := tx.peek(key)
+	if err != nil || !found {
 		return l, err
 	}
-	return decodeLanded(key, v)
+	return decodeAppliedWrites(key, v)
 }
 
-func decodeLanded(key, v []byte) (fsapi.Landed, error) {
-	d := dec{b: v}
+func decodeAppliedWrites(key, v []byte) (fsapi.Landed, error) {
+	d := decoder{b: v}
 	l := fsapi.Landed{Below: d.uint(), Also: d.uint(), Append: d.uint(), At: d.size()}
 	if !d.done() {
 		return l, corrupt(key, "bad writes of a session")
@@ -105,14 +105,14 @@ func decodeLanded(key, v []byte) (fsapi.Landed, error) {
 	return l, nil
 }
 
-// TidySession removes the notes of a session's files that only tell of writes with numbers below one. The client must never repeat
-// such a write. It does not wait until the removal is durable.
-func (s *Store) TidySession(ctx context.Context, id fsapi.SessionID, below uint64) error {
+// TrimSession deletes the per-file records that cover only writes numbered less than below. The client must never
+// replay those. It does not wait for durability.
+func (s *Store) TrimSession(ctx context.Context, id fsapi.SessionID, below uint64) error {
 	prefix := namedKey(tabSetting, sessionName(id)+"/file")
 	for from := prefix; from != nil; {
 		var next []byte
 		err := s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) (err error) {
-			next, err = tidyStep(w, from, after(nil, prefix), below)
+			next, err = trimWritesPage(w, from, prefixEnd(nil, prefix), below)
 			return err
 		})
 		if err != nil {
@@ -123,15 +123,15 @@ func (s *Store) TidySession(ctx context.Context, id fsapi.SessionID, below uint6
 	return nil
 }
 
-// tidyStep is one transaction of TidySession. next is where to go on; nil: it has ended.
-func tidyStep(w kv.Tx, from, to []byte, below uint64) (next []byte, err error) {
+// trimWritesPage runs one transaction of TrimSession. next is the resume key, or nil at the end.
+func trimWritesPage(w kv.Tx, from, to []byte, below uint64) (next []byte, err error) {
 	var keys [][]byte
 	err = w.PeekScan(from, to, func(k, v []byte) (bool, error) {
-		if len(keys) == endStep {
+		if len(keys) == deleteBatch {
 			next = slices.Clone(k)
 			return false, nil
 		}
-		l, err := decodeLanded(k, v)
+		l, err := decodeAppliedWrites(k, v)
 		if err == nil && l.Within(below) && l.Append < below {
 			keys = append(keys, slices.Clone(k))
 		}
@@ -149,13 +149,12 @@ func tidyStep(w kv.Tx, from, to []byte, below uint64) (next []byte, err error) {
 	return next, nil
 }
 
-// SaveSession stores a session's record, whose bytes are its owner's, and returns when it is
-// durable.
+// SaveSession durably stores a session's opaque record.
 func (s *Store) SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error {
 	return s.PutSetting(ctx, sessionName(id), value)
 }
 
-// Sessions are the records of all sessions that have not ended.
+// Sessions returns the records of all sessions that have not ended.
 func (s *Store) Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error) {
 	list := map[fsapi.SessionID][]byte{}
 	err := s.Settings(ctx, sessionPrefix, func(name string, value []byte) bool {
@@ -167,11 +166,10 @@ func (s *Store) Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error
 	return list, err
 }
 
-// endStep is how many records of a session one transaction removes.
-const endStep = 1000
+// deleteBatch limits the session or request records deleted per transaction.
+const deleteBatch = 1000
 
-// EndSession removes a session with all that is remembered of it, and returns when that is
-// durable (D13).
+// EndSession durably deletes a session and all its records (D13).
 func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 	own := namedKey(tabSetting, sessionName(id))
 	for more := true; more; {
@@ -179,16 +177,16 @@ func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 			w.Delete(own)
 			var keys [][]byte
 			from := append(own[:len(own):len(own)], '/')
-			if err := w.PeekScan(from, after(nil, from), func(k, _ []byte) (bool, error) {
+			if err := w.PeekScan(from, prefixEnd(nil, from), func(k, _ []byte) (bool, error) {
 				keys = append(keys, append([]byte{}, k...))
-				return len(keys) < endStep, nil
+				return len(keys) < deleteBatch, nil
 			}); err != nil {
 				return err
 			}
 			for _, k := range keys {
 				w.Delete(k)
 			}
-			more = len(keys) == endStep
+			more = len(keys) == deleteBatch
 			return nil
 		})
 		if err != nil {
@@ -199,34 +197,34 @@ func (s *Store) EndSession(ctx context.Context, id fsapi.SessionID) error {
 }
 
 // Durable reports whether a batch is durable, as far as is known without waiting.
-func (s *Store) Durable(seq kv.Seq) bool { return s.e.DurableSeq() >= seq }
+func (s *Store) Durable(seq kv.Seq) bool { return s.engine.DurableSeq() >= seq }
 
-// LastSeq is the newest batch.
-func (s *Store) LastSeq() kv.Seq { return s.e.LastSeq() }
+// LastSeq returns the sequence number of the newest batch.
+func (s *Store) LastSeq() kv.Seq { return s.engine.LastSeq() }
 
-// SessionNote is something that the store remembers of a session besides its record: a call, or the writes to a file. Key
-// follows the session's own.
-type SessionNote struct{ Key, Value []byte }
+// ReplayRecord is a raw call, write or request record, copied when a volume moves to another store. Key is relative to
+// the prefix of its session or volume.
+type ReplayRecord struct{ Key, Value []byte }
 
-// SessionNotes are up to most notes of a session, in the order of their keys, from the one after a key; nil: from the first.
-func (s *Store) SessionNotes(ctx context.Context, id fsapi.SessionID, last []byte, most int) ([]SessionNote, error) {
-	return s.notes(ctx, namedKey(tabSetting, sessionName(id)+"/"), last, most)
+// SessionRecords returns up to limit replay records of a session in key order, after last. nil starts at the beginning.
+func (s *Store) SessionRecords(ctx context.Context, id fsapi.SessionID, last []byte, limit int) ([]ReplayRecord, error) {
+	return s.readReplayRecords(ctx, namedKey(tabSetting, sessionName(id)+"/"), last, limit)
 }
 
-func (s *Store) notes(ctx context.Context, prefix, last []byte, most int) (list []SessionNote, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
+func (s *Store) readReplayRecords(ctx context.Context, prefix, last []byte, limit int) (list []ReplayRecord, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
 		list = nil
-		return r.Scan(slices.Concat(prefix, last, []byte{0}), after(nil, prefix), func(k, v []byte) (bool, error) {
-			list = append(list, SessionNote{slices.Clone(k[len(prefix):]), slices.Clone(v)})
-			return len(list) < most, nil
+		return r.Scan(slices.Concat(prefix, last, []byte{0}), prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
+			list = append(list, ReplayRecord{slices.Clone(k[len(prefix):]), slices.Clone(v)})
+			return len(list) < limit, nil
 		})
 	})
 	return list, err
 }
 
-// PutSessionNotes stores notes that another store had of a session, whose volume has a number here. It returns when they are
-// durable. fsapi.Invalid for a key that is none of a note.
-func (s *Store) PutSessionNotes(ctx context.Context, id fsapi.SessionID, vol fsapi.VolumeID, list []SessionNote) error {
+// PutSessionRecords durably imports a session's replay records from another store. vol is the volume's id in this
+// store. It returns fsapi.Invalid for a malformed key.
+func (s *Store) PutSessionRecords(ctx context.Context, id fsapi.SessionID, vol fsapi.VolumeID, list []ReplayRecord) error {
 	const kind = len("call")
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		for _, n := range list {
@@ -234,9 +232,9 @@ func (s *Store) PutSessionNotes(ctx context.Context, id fsapi.SessionID, vol fsa
 			case len(n.Key) == kind+4 && string(n.Key[:kind]) == "call":
 				w.Put(callKey(nil, &fsapi.Call{Session: id, Slot: binary.BigEndian.Uint32(n.Key[kind:])}), n.Value)
 			case len(n.Key) == kind+12 && string(n.Key[:kind]) == "file":
-				w.Put(landedKey(vol, id, fsapi.Ino(keyU64(n.Key, kind+4))), n.Value)
+				w.Put(appliedWritesKey(vol, id, fsapi.Ino(keyU64(n.Key, kind+4))), n.Value)
 			default:
-				return fsapi.Errorf(fsapi.Invalid, "%q is not a note of a session", n.Key)
+				return fsapi.Errorf(fsapi.Invalid, "%q is not the key of a session record", n.Key)
 			}
 		}
 		return nil

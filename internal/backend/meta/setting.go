@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Settings are small records of other layers: tokens, clocks, marks of
-// progress. Their names and bytes are their owners'.
+// Settings are small named records that other layers store in the metadata, such as tokens and progress markers. This
+// package does not interpret them.
 
 // PutSetting sets a record of at most 64 KiB and returns when it is durable.
 func (s *Store) PutSetting(ctx context.Context, name string, value []byte) error {
@@ -32,7 +32,7 @@ func checkSetting(name string, value []byte) error {
 	return nil
 }
 
-// ChangeSettings is PutSetting of several records in one step. A nil value removes one.
+// ChangeSettings durably writes several settings in one transaction. A nil value deletes one.
 func (s *Store) ChangeSettings(ctx context.Context, settings map[string][]byte) error {
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error { return changeSettings(w, settings) })
 }
@@ -51,10 +51,10 @@ func changeSettings(w kv.Tx, settings map[string][]byte) error {
 	return nil
 }
 
-// Setting is the value of a record: fsapi.NotExist. The caller owns it.
+// Setting returns a copy of a setting's value, or fsapi.NotExist.
 func (s *Store) Setting(ctx context.Context, name string) ([]byte, error) {
 	var value []byte
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		v, ok, err := r.Get(namedKey(tabSetting, name))
 		if err == nil && !ok {
 			err = fsapi.Errorf(fsapi.NotExist, "there is no setting %q", name)
@@ -90,8 +90,7 @@ func (s *Store) PutSettingJSON(ctx context.Context, name string, v any) error {
 	return s.PutSetting(ctx, name, b)
 }
 
-// DeleteSetting removes a record, there or not, and returns when that is
-// durable.
+// DeleteSetting durably deletes a setting. A missing one is not an error.
 func (s *Store) DeleteSetting(ctx context.Context, name string) error {
 	return s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error {
 		w.Delete(namedKey(tabSetting, name))
@@ -102,9 +101,9 @@ func (s *Store) DeleteSetting(ctx context.Context, name string) error {
 // Settings calls fn for the records whose names start with prefix, by name,
 // until fn returns false. value belongs to fn.
 func (s *Store) Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error {
-	return s.e.View(ctx, func(r kv.Reader) error {
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		from := namedKey(tabSetting, prefix)
-		return r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+		return r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 			return fn(string(k[1:]), bytes.Clone(v)), nil
 		})
 	})

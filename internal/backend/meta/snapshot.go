@@ -10,32 +10,32 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Snapshot is a volume as it was at one moment. It holds no copy: what changes
-// after it is kept in its history, key by key, when it is first changed.
+// Snapshot is a read-only, point-in-time view of a volume. Creating one copies nothing: a key's old value is saved in
+// the snapshot's history when the key first changes (see historyTx).
 type Snapshot struct {
 	ID      fsapi.SnapshotID
 	Name    string
 	Created time.Time
-	// Until is before when it cannot be deleted; zero: it can.
+	// Until locks the snapshot against deletion before that time. Zero means no lock.
 	Until time.Time
-	// Auto says that a schedule, or an operation that wants a way back, made it.
+	// Auto is set if a schedule created it, or an operation as its undo point.
 	Auto bool
-	// Deleting says that it is gone for everybody but ReclaimSnapshots.
+	// Deleting is set from DeleteSnapshot until ReclaimSnapshots has finished.
 	Deleting bool
-	// Held is the bytes of file ranges that are kept for it, and perhaps for
-	// older ones, though the volume does not have them any more.
+	// Held is the total length of the extents in its history: data that the live tree no longer has. Older snapshots
+	// may share it.
 	Held int64
 }
 
-// Bounds of snapshots. A number of an inode of a snapshot's tree holds both:
-// 2,097,151 snapshots in the life of a volume, and 2 Ti numbers of inodes.
+// Limits of snapshots. Clients see a snapshot's files under inode numbers that pack a 21-bit snapshot id, which is
+// never reused, and a 41-bit inode number.
 const (
 	MaxSnapshots  = 4096
 	MaxSnapshotID = fsapi.SnapshotID(1)<<21 - 1
 	MaxSnapIno    = fsapi.Ino(1)<<41 - 1
 )
 
-// snapRef is what every transaction knows of a snapshot.
+// snapRef is a snapshot's entry in the volume record.
 type snapRef struct {
 	id       fsapi.SnapshotID
 	limit    fsapi.Ino // inodes from here up were made after it
@@ -57,7 +57,7 @@ func appendSnapRefs(b []byte, list []snapRef) []byte {
 	return b
 }
 
-func (d *dec) snapRefs(newest fsapi.SnapshotID) []snapRef {
+func (d *decoder) snapRefs(newest fsapi.SnapshotID) []snapRef {
 	n := d.uint()
 	if n > uint64(len(d.b)) {
 		d.fail()
@@ -77,7 +77,7 @@ func (d *dec) snapRefs(newest fsapi.SnapshotID) []snapRef {
 	return list
 }
 
-const snapshotForm = 1
+const snapshotVersion = 1
 
 // Bits of a snapshot's record.
 const snapshotAuto = 1 << 0
@@ -87,7 +87,7 @@ func appendSnapshot(b []byte, s *Snapshot) []byte {
 	if s.Auto {
 		bits |= snapshotAuto
 	}
-	b = putTime(putStr(append(b, snapshotForm), s.Name), 0, s.Created)
+	b = putTime(putStr(append(b, snapshotVersion), s.Name), 0, s.Created)
 	b = putUint(b, bits)
 	if s.Until.IsZero() {
 		return append(b, 0)
@@ -101,9 +101,9 @@ func decodeSnapshot(key, v []byte) (Snapshot, error) {
 		return s, corrupt(key, "bad key")
 	}
 	s.ID = keySnapshot(key)
-	d := dec{b: v}
-	if d.byte() != snapshotForm {
-		return s, corrupt(key, "unknown form")
+	d := decoder{b: v}
+	if d.byte() != snapshotVersion {
+		return s, corrupt(key, "unknown format version")
 	}
 	s.Name = d.str()
 	s.Created = d.time(0)
@@ -129,26 +129,24 @@ func checkSnapshotName(name string) error {
 	return nil
 }
 
-// CreateSnapshot takes a snapshot of a volume: of it Name, Until and Auto count.
-// The cost does not depend on what the volume holds; no other transaction of
-// the volume runs meanwhile. fsapi.Exist where the name is taken; TooBig, NoSpace
-// where a bound is reached. It returns when the snapshot is durable.
+// CreateSnapshot durably creates a snapshot with the Name, Until and Auto of snap. It takes constant time and blocks
+// the volume's other Updates. It returns fsapi.Exist if the name is taken, and TooBig or NoSpace at a limit.
 func (s *Store) CreateSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Snapshot) (Snapshot, error) {
 	snap.Created = s.now()
 	return s.ImportSnapshot(ctx, vol, snap, 0)
 }
 
-// ImportSnapshot is CreateSnapshot for the copy of a snapshot of another store: Created counts too, and its number is
-// higher than above.
+// ImportSnapshot is like CreateSnapshot for a replicated snapshot. It keeps snap.Created, and assigns an id greater
+// than above.
 func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Snapshot, above fsapi.SnapshotID) (Snapshot, error) {
 	if err := checkSnapshotName(snap.Name); err != nil {
 		return Snapshot{}, err
 	}
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	if err := s.reserve(ctx, v, numbersLow); err != nil {
+	if err := s.reserveNumbers(ctx, v, numbersLow); err != nil {
 		return Snapshot{}, err
 	}
 	snap.Deleting, snap.Held = false, 0
@@ -157,7 +155,7 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 		rec.lastSnap = max(rec.lastSnap, above)
 		switch {
 		case len(rec.snaps) >= MaxSnapshots:
-			return fsapi.Errorf(fsapi.TooBig, "volume %s has %d snapshots, which is the most: delete some", rec.Name, len(rec.snaps))
+			return fsapi.Errorf(fsapi.TooBig, "volume %s has %d snapshots, which is the limit: delete some", rec.Name, len(rec.snaps))
 		case rec.lastSnap >= MaxSnapshotID || limit > MaxSnapIno:
 			return fsapi.Errorf(fsapi.NoSpace, "volume %s has used up its numbers of snapshots, or of inodes in them", rec.Name)
 		}
@@ -182,14 +180,14 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 // deleted included.
 func (s *Store) Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]Snapshot, error) {
 	var list []Snapshot
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
-		list, err = snapshots(r, vol)
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
+		list, err = readSnapshots(r, vol)
 		return err
 	})
 	return list, err
 }
 
-func snapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
+func readSnapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
 	rec, err := readVolume(r, vol)
 	if err != nil {
 		return nil, err
@@ -219,14 +217,14 @@ func readSnapshot(r kv.Reader, vol fsapi.VolumeID, ref snapRef) (Snapshot, error
 		return s, err
 	}
 	s.Deleting = ref.deleting
-	s.Held, err = r.Counter(snapKey(nil, tabHeld, vol, ref.id))
+	s.Held, err = r.Counter(snapKey(nil, tabSnapBytes, vol, ref.id))
 	return s, err
 }
 
-// SnapshotByName finds a snapshot that is not being deleted: fsapi.NotExist.
+// SnapshotByName returns a snapshot, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) SnapshotByName(ctx context.Context, vol fsapi.VolumeID, name string) (Snapshot, error) {
 	var snap Snapshot
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		key := snapNameKey(vol, name)
 		v, ok, err := r.Get(key)
 		if err != nil {
@@ -235,7 +233,7 @@ func (s *Store) SnapshotByName(ctx context.Context, vol fsapi.VolumeID, name str
 		if !ok {
 			return fsapi.Errorf(fsapi.NotExist, "there is no snapshot %q of this volume (strake snapshot list shows them)", name)
 		}
-		d := dec{b: v}
+		d := decoder{b: v}
 		id := fsapi.SnapshotID(d.u32())
 		if !d.done() {
 			return corrupt(key, "bad snapshot number")
@@ -246,10 +244,10 @@ func (s *Store) SnapshotByName(ctx context.Context, vol fsapi.VolumeID, name str
 	return snap, err
 }
 
-// SnapshotByID finds a snapshot that is not being deleted: fsapi.NotExist.
+// SnapshotByID returns a snapshot, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) SnapshotByID(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapshot, error) {
 	var snap Snapshot
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		snap, err = snapshotByID(r, vol, id)
 		return err
 	})
@@ -261,16 +259,15 @@ func snapshotByID(r kv.Reader, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapsho
 	if err != nil {
 		return Snapshot{}, err
 	}
-	i, err := rec.find(id)
+	i, err := rec.snapshotIndex(id)
 	if err != nil {
 		return Snapshot{}, err
 	}
 	return readSnapshot(r, vol, rec.snaps[i])
 }
 
-// find is the place in snaps of a snapshot that is not being deleted:
-// fsapi.NotExist.
-func (rec *volumeRecord) find(id fsapi.SnapshotID) (int, error) {
+// snapshotIndex returns a snapshot's index in snaps, or fsapi.NotExist if it is missing or being deleted.
+func (rec *volumeRecord) snapshotIndex(id fsapi.SnapshotID) (int, error) {
 	for i, ref := range rec.snaps {
 		if ref.id == id && !ref.deleting {
 			return i, nil
@@ -279,16 +276,15 @@ func (rec *volumeRecord) find(id fsapi.SnapshotID) (int, error) {
 	return 0, fsapi.Errorf(fsapi.NotExist, "volume %s has no snapshot %d", rec.Name, id)
 }
 
-func errKeptSnapshot(s *Snapshot) error {
+func errSnapshotLocked(s *Snapshot) error {
 	return fsapi.Errorf(fsapi.Immutable, "snapshot %s is kept until %s", s.Name, s.Until.Format(time.RFC3339))
 }
 
-// DeleteSnapshot makes a snapshot go: nobody finds it any more, and
-// ReclaimSnapshots releases what only it needs. fsapi.NotExist; Immutable where
-// it is kept until later. It returns when that is durable.
+// DeleteSnapshot durably marks a snapshot as deleting and frees its name; ReclaimSnapshots releases its data. It
+// returns fsapi.NotExist, or Immutable before the snapshot's Until.
 func (s *Store) DeleteSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) error {
 	return s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
-		i, err := rec.find(id)
+		i, err := rec.snapshotIndex(id)
 		if err != nil {
 			return err
 		}
@@ -297,7 +293,7 @@ func (s *Store) DeleteSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi
 			return err
 		}
 		if s.RetentionNow().Before(snap.Until) {
-			return errKeptSnapshot(&snap)
+			return errSnapshotLocked(&snap)
 		}
 		snaps := append([]snapRef(nil), rec.snaps...)
 		snaps[i].deleting = true

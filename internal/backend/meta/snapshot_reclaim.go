@@ -10,13 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// reclaimBytes bounds what one transaction of ReclaimSnapshots moves.
+// reclaimBytes limits the bytes that ReclaimSnapshots moves per transaction.
 const reclaimBytes = 4 << 20
 
-// ReclaimSnapshots releases what is kept for snapshots that are being deleted:
-// up to max history entries of the oldest; more says whether any are left. The
-// cost is that of the snapshot's own history. It may be broken off at any time,
-// and two at once conflict.
+// ReclaimSnapshots releases up to max history entries of the oldest deleted snapshot, and reports whether work remains.
+// The remaining snapshots read the same after every step, so it can stop at any time. Concurrent calls conflict.
 func (s *Store) ReclaimSnapshots(ctx context.Context, vol fsapi.VolumeID, max int) (more bool, err error) {
 	var gone fsapi.SnapshotID
 	_, err = s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) (err error) {
@@ -26,7 +24,7 @@ func (s *Store) ReclaimSnapshots(ctx context.Context, vol fsapi.VolumeID, max in
 			return nil
 		}
 		more = true
-		n, err := tx.unkeep(i, max)
+		n, err := tx.releaseHistory(i, max)
 		if err == nil && n == 0 {
 			gone = tx.volume.snaps[i].id
 		}
@@ -35,25 +33,24 @@ func (s *Store) ReclaimSnapshots(ctx context.Context, vol fsapi.VolumeID, max in
 	if err != nil || gone == 0 {
 		return more, err
 	}
-	return s.endSnapshot(ctx, vol, gone)
+	return s.dropSnapshotRecord(ctx, vol, gone)
 }
 
 func oldestDeleting(snaps []snapRef) int {
 	return slices.IndexFunc(snaps, func(s snapRef) bool { return s.deleting })
 }
 
-// unkeep takes up to max entries out of the history of the snapshot at i: those
-// that the one before it needs too become its own, the others go. It returns
-// how many. There is none being deleted before it.
-func (tx *Tx) unkeep(i, max int) (int, error) {
+// releaseHistory removes up to max entries from the history of snaps[i], and returns their number. Entries that the
+// previous snapshot needs move to its history. No older snapshot may be deleting.
+func (tx *Tx) releaseHistory(i, max int) (int, error) {
 	from := snapKey(nil, tabHistory, tx.vol, tx.volume.snaps[i].id)
-	var entries []pair
+	var entries []keyValue
 	size := 0
-	err := tx.r.Scan(from, after(nil, from), func(k, v []byte) (bool, error) {
+	err := tx.r.Scan(from, prefixEnd(nil, from), func(k, v []byte) (bool, error) {
 		if len(k) < snapKeyLen+1 {
 			return false, corrupt(k, "bad key")
 		}
-		entries = append(entries, pair{bytes.Clone(k), bytes.Clone(v)})
+		entries = append(entries, keyValue{bytes.Clone(k), bytes.Clone(v)})
 		size += len(k) + len(v)
 		return len(entries) < max && size < reclaimBytes, nil
 	})
@@ -61,22 +58,22 @@ func (tx *Tx) unkeep(i, max int) (int, error) {
 		return 0, err
 	}
 	for _, e := range entries {
-		if err := tx.unkeepOne(i, e); err != nil {
+		if err := tx.releaseHistoryEntry(i, e); err != nil {
 			return 0, err
 		}
 	}
 	return len(entries), nil
 }
 
-func (tx *Tx) unkeepOne(i int, e pair) error {
-	id, key := tx.volume.snaps[i].id, presentKey(e.k)
-	held, err := historyExtent(e.k, key, e.v)
+func (tx *Tx) releaseHistoryEntry(i int, e keyValue) error {
+	id, key := tx.volume.snaps[i].id, liveKey(e.k)
+	extent, err := historyExtent(e.k, key, e.v)
 	if err != nil {
 		return err
 	}
 	tx.w.Delete(e.k)
-	if held != nil {
-		tx.w.Add(snapKey(nil, tabHeld, tx.vol, id), -held.Len)
+	if extent != nil {
+		tx.w.Add(snapKey(nil, tabSnapBytes, tx.vol, id), -extent.Len)
 	}
 	if i > 0 && len(key) >= inoKeyLen && keyIno(key) < tx.volume.snaps[i-1].limit {
 		before := tx.volume.snaps[i-1].id
@@ -87,22 +84,22 @@ func (tx *Tx) unkeepOne(i int, e pair) error {
 		}
 		if !has {
 			tx.w.Put(k, e.v)
-			if held != nil {
-				tx.w.Add(snapKey(nil, tabHeld, tx.vol, before), held.Len)
+			if extent != nil {
+				tx.w.Add(snapKey(nil, tabSnapBytes, tx.vol, before), extent.Len)
 			}
 			return nil
 		}
 	}
-	if held != nil {
-		tx.refer(held, -1)
+	if extent != nil {
+		tx.addChunkRefs(extent, -1)
 	}
 	return nil
 }
 
-// historyExtent is the extent that a history entry keeps, or nil.
+// historyExtent decodes the extent in a history entry, or returns nil if it has none.
 func historyExtent(hk, key, v []byte) (*fsapi.Extent, error) {
-	old, there, err := decodeHistory(hk, v)
-	if err != nil || !there || key[0] != tabExtent {
+	old, existed, err := decodeHistory(hk, v)
+	if err != nil || !existed || key[0] != tabExtent {
 		return nil, err
 	}
 	e, err := decodeExtent(key, old)
@@ -111,11 +108,11 @@ func historyExtent(hk, key, v []byte) (*fsapi.Extent, error) {
 
 var errNotEmpty = errors.New("the history of the snapshot is not empty")
 
-// endSnapshot forgets a snapshot whose history is empty.
-func (s *Store) endSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (more bool, err error) {
+// dropSnapshotRecord deletes a snapshot's records if its history is empty.
+func (s *Store) dropSnapshotRecord(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (more bool, err error) {
 	err = s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
 		from := snapKey(nil, tabHistory, vol, id)
-		err := w.Scan(from, after(nil, from), func(_, _ []byte) (bool, error) { return false, errNotEmpty })
+		err := w.Scan(from, prefixEnd(nil, from), func(_, _ []byte) (bool, error) { return false, errNotEmpty })
 		if err != nil {
 			return err
 		}
@@ -127,7 +124,7 @@ func (s *Store) endSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.Sn
 		}
 		rec.snaps = left
 		w.Delete(snapKey(nil, tabSnapshot, vol, id))
-		w.Delete(snapKey(nil, tabHeld, vol, id))
+		w.Delete(snapKey(nil, tabSnapBytes, vol, id))
 		more = oldestDeleting(left) >= 0
 		return nil
 	})
@@ -137,9 +134,9 @@ func (s *Store) endSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi.Sn
 	return more, err
 }
 
-// holder is the newest snapshot that sees an inode by a name, as a place in the
-// volume's list; -1: none does, so nothing of the inode needs to be kept.
-func (tx *Tx) holder(ino fsapi.Ino) (int, error) {
+// newestSnapshotWith returns the index of the newest live snapshot in which an inode has a name. It returns -1 if there
+// is none, in which case the inode's records need not be preserved.
+func (tx *Tx) newestSnapshotWith(ino fsapi.Ino) (int, error) {
 	snaps := tx.volume.snaps
 	for i := len(snaps) - 1; i >= 0; i-- {
 		if snaps[i].deleting {
@@ -152,7 +149,7 @@ func (tx *Tx) holder(ino fsapi.Ino) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		p, err := old.inodeValue(ino)
+		p, err := old.readInodeValue(ino)
 		if err != nil {
 			if fsapi.KindOf(err) == fsapi.Stale {
 				continue

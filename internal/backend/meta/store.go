@@ -13,33 +13,33 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Store is the metadata of all volumes on one engine, of which it is the only
-// writer, or a reader of what another machine writes. Safe for concurrent use.
+// Store holds the metadata of all volumes in one engine. It must be the engine's only writer, because it caches volume
+// records; see also OpenReadOnly. Safe for concurrent use.
 type Store struct {
-	e     kv.Engine
-	clock clock.Clock
-	txs   sync.Pool    // *Tx
-	last  atomic.Int64 // newest timestamp given out, Unix nanoseconds
+	engine   kv.Engine
+	clock    clock.Clock
+	txs      sync.Pool    // *Tx
+	lastTime atomic.Int64 // latest result of now, in Unix nanoseconds
 
 	mu      sync.Mutex
 	volumes map[fsapi.VolumeID]*volumeState // guarded by mu
 
-	homes    *homes
-	reads    *readCache
-	tops     tops
-	marks    markCache
-	full     func() error // Options.Full
-	grants   grants
-	chains   chains                             // quotas above directories
-	depths   dirCache[int]                      // of directories
-	policies dirCache[policy.Policy]            // policies of directories
-	moved    atomic.Int64                       // counts what may change an inherited policy or a depth
-	placed   atomic.Pointer[func(PlacedChange)] // who is told of segments; nil: nobody
+	inodes       *inodeCache
+	reads        *readCache
+	extentEnds   extentEndCache
+	marks        markCache
+	full         func() error // Options.Full
+	grants       grantCounters
+	quotaChains  quotaChainCache                    // quotas above directories
+	depths       dirCache[int]                      // of directories
+	policies     dirCache[policy.Policy]            // policies of directories
+	inheritEpoch atomic.Int64                       // advances when an inherited policy or a depth may have changed
+	onPlaced     atomic.Pointer[func(PlacedChange)] // see WatchPlaced
 
 	defaultVolume string // Options.DefaultVolume
 
-	worm     retentionTime // set by Open
-	wormLast atomic.Int64  // newest time of it given out, Unix nanoseconds
+	worm     retentionClock // set by Open
+	wormLast atomic.Int64   // latest result of RetentionNow, in Unix nanoseconds
 
 	retainedDirs retainedFilters
 }
@@ -49,9 +49,8 @@ const formatVersion = 2
 
 const formatMagic = "strake-meta"
 
-// Open prepares a store on an engine, which it does not close. An empty engine
-// gets its format record. A store of another format is
-// fsapi.NotSupported.
+// Open opens the store in an engine, and initializes an empty one. The caller closes the engine. It returns
+// fsapi.NotSupported for another format version.
 func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 	s := newStore(e, o)
 	_, err := e.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
@@ -61,13 +60,13 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 			return err
 		}
 		if ok {
-			return cmp.Or(checkFormat(key, v), s.openRetention(w))
+			return cmp.Or(checkFormat(key, v), s.startRetentionClock(w))
 		}
-		if err := empty(w); err != nil {
+		if err := checkEmpty(w); err != nil {
 			return err
 		}
 		w.Put(key, putUint([]byte(formatMagic), formatVersion))
-		return s.openRetention(w)
+		return s.startRetentionClock(w)
 	})
 	if err != nil {
 		return nil, err
@@ -77,18 +76,17 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	s := &Store{homes: new(homes), e: e, clock: o.Clock, full: o.Full, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, full: o.Full, defaultVolume: o.DefaultVolume, volumes: map[fsapi.VolumeID]*volumeState{}}
 	s.reads = newReadCache(cmp.Or(o.ReadCache, DefaultReadCache))
 	if !o.After.IsZero() {
-		s.last.Store(o.After.UnixNano())
+		s.lastTime.Store(o.After.UnixNano())
 	}
 	s.txs.New = func() any { return &Tx{s: s} }
 	return s
 }
 
-// empty fails where an engine without format record holds anything: a load
-// that did not come to its end, or something that is no metadata.
-func empty(r kv.Reader) error {
+// checkEmpty rejects an engine that has keys but no format record: an interrupted Load, or foreign data.
+func checkEmpty(r kv.Reader) error {
 	return r.Scan([]byte{0}, nil, func(k, _ []byte) (bool, error) {
 		return false, fsapi.Errorf(fsapi.Corrupt, "the metadata holds %s but no format record: it was loaded in part, or is something else", keyText(k))
 	})
@@ -98,7 +96,7 @@ func checkFormat(key, v []byte) error {
 	if len(v) < len(formatMagic) || string(v[:len(formatMagic)]) != formatMagic {
 		return corrupt(key, "not the format record of a metadata store")
 	}
-	d := dec{b: v[len(formatMagic):]}
+	d := decoder{b: v[len(formatMagic):]}
 	n := d.uint()
 	switch {
 	case !d.done() || n == 0:
@@ -113,14 +111,14 @@ func checkFormat(key, v []byte) error {
 	return nil
 }
 
-// View runs fn on one snapshot of a volume. fn must not keep tx.
+// View runs fn on a consistent, read-only view of a volume. fn must not retain tx.
 func (s *Store) View(ctx context.Context, vol fsapi.VolumeID, fn func(tx *Tx) error) error {
 	tx := s.txs.Get().(*Tx)
-	defer s.release(tx)
-	moved := s.moved.Load()
-	return s.e.View(ctx, func(r kv.Reader) error {
+	defer s.releaseTx(tx)
+	epoch := s.inheritEpoch.Load()
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		tx.begin(vol, r, nil)
-		tx.movedAt = moved // what moved since may not be in r
+		tx.inheritEpoch = epoch // read before r was opened, so that stale values are never cached
 		if err := fn(tx); err != nil {
 			return err
 		}
@@ -129,58 +127,59 @@ func (s *Store) View(ctx context.Context, vol fsapi.VolumeID, fn func(tx *Tx) er
 	})
 }
 
-// Update runs fn as one transaction on a volume; fn may run several times, must
-// not keep tx, and must not call Update. It fails with fsapi.NotExist where the volume is not there or being deleted.
+// Update runs fn as one transaction on a volume. It retries after a conflict, to reserve more inode numbers, or to take
+// the volume lock exclusively, so fn may run several times. fn must not retain tx or call Update. Update returns
+// fsapi.NotExist if the volume is missing or being deleted.
 func (s *Store) Update(ctx context.Context, vol fsapi.VolumeID, o kv.UpdateOptions, fn func(tx *Tx) error) (kv.Seq, error) {
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
 	tx := s.txs.Get().(*Tx)
-	defer s.release(tx)
-	tx.alone = false
+	defer s.releaseTx(tx)
+	tx.exclusive = false
 	for need := numbersLow; ; {
-		if err := s.reserve(ctx, v, need); err != nil {
+		if err := s.reserveNumbers(ctx, v, need); err != nil {
 			return 0, err
 		}
-		tx.starved, tx.wantGate = false, false
-		seq, err := tx.update(ctx, v, fn)
+		tx.outOfNumbers, tx.needExclusive = false, false
+		seq, err := tx.tryCommit(ctx, v, fn)
 		switch {
-		case tx.starved:
+		case tx.outOfNumbers:
 			need *= 8
-		case tx.wantGate && !tx.alone:
-			tx.alone = true
+		case tx.needExclusive && !tx.exclusive:
+			tx.exclusive = true
 		case err == nil && o.Sync && seq != 0:
-			return seq, s.e.Sync(ctx)
+			return seq, s.engine.Sync(ctx)
 		default:
 			return seq, err
 		}
 	}
 }
 
-// update is one commit, or an attempt that shows what it would take.
-func (tx *Tx) update(ctx context.Context, v *volumeState, fn func(tx *Tx) error) (kv.Seq, error) {
-	if tx.alone {
-		v.gate.Lock()
-		defer v.gate.Unlock()
+// tryCommit runs fn under the volume lock, commits, and updates the caches.
+func (tx *Tx) tryCommit(ctx context.Context, v *volumeState, fn func(tx *Tx) error) (kv.Seq, error) {
+	if tx.exclusive {
+		v.mu.Lock()
+		defer v.mu.Unlock()
 	} else {
-		v.gate.RLock()
-		defer v.gate.RUnlock()
+		v.mu.RLock()
+		defer v.mu.RUnlock()
 	}
-	seq, err := tx.s.e.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { return tx.run(v, w, fn) })
-	tx.s.tellPlaced(seq, tx.placed)
+	seq, err := tx.s.engine.Update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error { return tx.runAttempt(v, w, fn) })
+	tx.s.notifyPlaced(seq, tx.placed)
 	if err != nil {
 		return seq, err
 	}
-	if tx.alone {
+	if tx.exclusive {
 		v.rec = tx.volume
 	}
 	tx.publish(seq)
 	return seq, nil
 }
 
-// run is one attempt of an Update.
-func (tx *Tx) run(v *volumeState, w kv.Tx, fn func(tx *Tx) error) error {
+// runAttempt runs fn once and writes the transaction's deferred records.
+func (tx *Tx) runAttempt(v *volumeState, w kv.Tx, fn func(tx *Tx) error) error {
 	tx.begin(v.id, w, w)
 	tx.numbers, tx.volume, tx.haveVolume, tx.state = &v.numbers, v.rec, true, v
 	if tx.volume.Deleting {
@@ -191,10 +190,10 @@ func (tx *Tx) run(v *volumeState, w kv.Tx, fn func(tx *Tx) error) error {
 	}
 	err := fn(tx)
 	switch {
-	case tx.starved:
-		return errStarved
-	case tx.wantGate && !tx.alone:
-		return errGate
+	case tx.outOfNumbers:
+		return errOutOfNumbers
+	case tx.needExclusive && !tx.exclusive:
+		return errNeedExclusive
 	case err != nil:
 		return err
 	}
@@ -207,30 +206,30 @@ func (tx *Tx) run(v *volumeState, w kv.Tx, fn func(tx *Tx) error) error {
 	return tx.hist.err
 }
 
-func (s *Store) release(tx *Tx) {
+func (s *Store) releaseTx(tx *Tx) {
 	tx.begin(0, nil, nil)
 	tx.hist.begin(nil, nil)
 	s.txs.Put(tx)
 }
 
 // Sync returns when everything committed before the call is durable.
-func (s *Store) Sync(ctx context.Context) error { return s.e.Sync(ctx) }
+func (s *Store) Sync(ctx context.Context) error { return s.engine.Sync(ctx) }
 
-// update is a transaction that belongs to no volume.
+// update runs a transaction without a volume lock or snapshot history.
 func (s *Store) update(ctx context.Context, o kv.UpdateOptions, fn func(w kv.Tx) error) error {
-	_, err := s.e.Update(ctx, o, fn)
+	_, err := s.engine.Update(ctx, o, fn)
 	return err
 }
 
-// now is a timestamp that is never before one given out already.
+// now returns the wall clock time, clamped so that it never goes backwards.
 func (s *Store) now() time.Time {
 	n := s.clock.Now().UnixNano()
 	for {
-		last := s.last.Load()
+		last := s.lastTime.Load()
 		if n <= last {
 			return timeOf(last)
 		}
-		if s.last.CompareAndSwap(last, n) {
+		if s.lastTime.CompareAndSwap(last, n) {
 			return timeOf(n)
 		}
 	}

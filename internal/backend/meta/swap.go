@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// FileRange is how a range of a file is stored, as of one moment.
+// FileRange is a consistent view of the extents and chunks of part of a file, for defragmentation.
 type FileRange struct {
 	Policy policy.Policy // with the copies that all of the file's names ask for
 	// Extents are the data extents of the range, and those near it that have the same chunks, ascending.
@@ -22,25 +22,24 @@ type FileRange struct {
 type RangeChunk struct {
 	ChunkRefs
 	Live int64 // bytes that the extents use
-	// Shared says that replacing the extents would not free the chunk, or would store some of it twice:
-	// a snapshot, another file or another place in this one refers to it.
+	// Shared is set if a snapshot, another file or another range of this file references the chunk. Replacing the
+	// extents would then not free it, or would store data twice.
 	Shared bool
 
 	extents int64
-	usedTo  int64 // in the chunk
+	usedTo  int64 // end of the last extent, as an offset in the chunk
 }
 
-// FileRange reads the part of a region that begins at off and has about maxBytes of data, or
-// maxExtents. Errors: fsapi.Stale or NotExist where the file or volume is gone; fsapi.Busy for a file
-// without a name; fsapi.Immutable under retention; that of Options.Full.
+// FileRange reads a region from off, up to about maxBytes of data or maxExtents. It returns fsapi.Stale or NotExist if
+// the file or volume is deleted, Busy for an unlinked file, Immutable under retention, or the error of Options.Full.
 func (s *Store) FileRange(ctx context.Context, r Region, off, maxBytes int64, maxExtents int) (f *FileRange, err error) {
-	s.marks.forget(r) // a change after this look writes the mark again
+	s.marks.forget(r) // a change after this read must write the mark again
 	err = s.View(ctx, r.Volume, func(tx *Tx) error {
-		in, err := tx.swappable(r.Ino)
+		in, err := tx.loadSwappable(r.Ino)
 		if err != nil {
 			return err
 		}
-		if s.full != nil { // the rest of the disk is for deleting
+		if s.full != nil { // the remaining space is reserved for deletions
 			if err := s.full(); err != nil {
 				return err
 			}
@@ -60,8 +59,8 @@ func (s *Store) FileRange(ctx context.Context, r Region, off, maxBytes int64, ma
 	return f, err
 }
 
-// swappable reads a file whose extents may be swapped.
-func (tx *Tx) swappable(ino fsapi.Ino) (*Inode, error) {
+// loadSwappable returns a file if it is linked and not under retention.
+func (tx *Tx) loadSwappable(ino fsapi.Ino) (*Inode, error) {
 	if err := tx.readVolume(); err != nil {
 		return nil, err
 	}
@@ -77,7 +76,7 @@ func (tx *Tx) swappable(ino fsapi.Ino) (*Inode, error) {
 
 func (f *FileRange) readExtents(tx *Tx, ino fsapi.Ino, off, maxBytes int64, maxExtents int) error {
 	var inner []fsapi.Extent
-	lo, hi := int64(fsapi.MaxFileSize), int64(0) // where the chunks would lie if they were whole
+	lo, hi := int64(fsapi.MaxFileSize), int64(0) // the file range that the complete chunks would cover
 	err := tx.scanExtents(ino, off, f.End, false, func(e *fsapi.Extent) (bool, error) {
 		if e.Kind != fsapi.ExtentData {
 			return true, nil
@@ -141,8 +140,8 @@ func (f *FileRange) readChunks(tx *Tx, ino fsapi.Ino) error {
 	return nil
 }
 
-// inSnapshot reports whether a snapshot sees an extent of the present. The chunk's counter does
-// not show that: it counts the snapshot only once the extent has moved into its history.
+// inSnapshot reports whether a snapshot shares a live extent. The chunk's reference count includes the snapshot only
+// after the extent has been copied to its history.
 func (tx *Tx) inSnapshot(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	snaps := tx.volume.snaps
 	at := newestLive(snaps)
@@ -158,14 +157,14 @@ func (tx *Tx) inSnapshot(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	return true, nil
 }
 
-// Swap gives ranges of a file other chunks with the same bytes.
+// Swap replaces ranges of a file with defragmented chunks that hold the same bytes.
 type Swap struct {
 	Ino    fsapi.Ino
 	Copies []fsapi.CopySpec // that the file wanted when Stored was made
 	Stored *fsapi.Stored    // durable (D1)
 	Parts  []SwapPart       // disjoint
-	// Sound are chunks of Stored that were recorded before, and that the caller found safe to use.
-	Sound map[fsapi.ChunkID]bool
+	// Verified lists the chunks of Stored that already had a record and that the caller found safe to reuse.
+	Verified map[fsapi.ChunkID]bool
 }
 
 // SwapPart is swapped as a whole or not at all. Old and New are data extents, ascending, that cover
@@ -174,14 +173,14 @@ type SwapPart struct {
 	Old, New []fsapi.Extent
 }
 
-// Swap carries out the parts whose extents are still as they were read and are shared with nothing,
-// and returns their indexes. If there are none it writes nothing. The inode stays as it is, and
-// there is no event. fsapi.Invalid where a part would change which bytes the file has.
+// Swap applies the parts whose old extents are unchanged and unshared, and returns their indexes. If there are none it
+// writes nothing. It changes no attribute and emits no event. It returns fsapi.Invalid if a part's old and new extents
+// cover different ranges.
 func (tx *Tx) Swap(s *Swap) (done []int, err error) {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
-	in, err := tx.swappable(s.Ino)
+	in, err := tx.loadSwappable(s.Ino)
 	if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.Busy) || errors.Is(err, fsapi.Immutable) {
 		return nil, nil
 	}
@@ -208,12 +207,12 @@ func (tx *Tx) Swap(s *Swap) (done []int, err error) {
 	}
 	copies := copyCheck{tx: tx, in: in}
 	for _, i := range done {
-		tx.cut(in.Ino, s.Parts[i].Old, 0, fsapi.MaxFileSize)
+		tx.cutExtents(in.Ino, s.Parts[i].Old, 0, fsapi.MaxFileSize)
 		if err := tx.addExtents(&copies, s.Parts[i].New); err != nil {
 			return nil, err
 		}
 	}
-	tx.store(in) // whoever read the inode, and its extents untracked, runs again
+	tx.putInode(in) // conflicts with transactions that peeked at the extents
 	return done, nil
 }
 
@@ -223,7 +222,7 @@ func (tx *Tx) maySwap(s *Swap, p *SwapPart) (bool, error) {
 	}
 	refs := map[fsapi.ChunkID]int64{}
 	for i := range p.Old {
-		if ok, err := tx.ownExtent(s.Ino, &p.Old[i]); err != nil || !ok {
+		if ok, err := tx.hasUnsharedExtent(s.Ino, &p.Old[i]); err != nil || !ok {
 			return false, err
 		}
 		refs[p.Old[i].Chunk]++
@@ -240,15 +239,15 @@ func (tx *Tx) maySwap(s *Swap, p *SwapPart) (bool, error) {
 	}
 	for i := range p.New {
 		id := &p.New[i].Chunk
-		if _, recorded, err := tx.chunk(id); err != nil || recorded && !s.Sound[*id] {
+		if _, recorded, err := tx.readChunk(id); err != nil || recorded && !s.Verified[*id] {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// ownExtent reports whether a file has exactly this extent, and no snapshot sees it.
-func (tx *Tx) ownExtent(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
+// hasUnsharedExtent reports whether a file has exactly this extent, and no snapshot sees it.
+func (tx *Tx) hasUnsharedExtent(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	key := extentKey(nil, tx.vol, ino, e.End())
 	v, ok, err := tx.peek(key) // the inode was read with tracking
 	if err != nil || !ok {
@@ -262,7 +261,7 @@ func (tx *Tx) ownExtent(ino fsapi.Ino, e *fsapi.Extent) (bool, error) {
 	return !seen, err
 }
 
-// coverage is the start and end of each run of adjoining extents.
+// coverage returns the start and end of each run of adjacent extents.
 func coverage(list []fsapi.Extent) (edges []int64) {
 	for i := range list {
 		if e, n := &list[i], len(edges); n > 0 && edges[n-1] == e.Off {

@@ -8,33 +8,33 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// tierLook bounds the records that NamesTier reads.
-const tierLook = 1 << 14
+// maxTierPolicies limits the policies that UsesTier reads.
+const maxTierPolicies = 1 << 14
 
-// NamesTier reports whether the policy of any volume, directory or file asks for a
-// copy on a tier, or there are too many policies to look at all of them.
-func (s *Store) NamesTier(ctx context.Context, tier string) (named bool, err error) {
-	err = s.e.View(ctx, func(r kv.Reader) error {
-		named = false
+// UsesTier reports whether the policy of any volume, directory or file wants a copy on a tier. It errs towards true if
+// there are too many policies to check.
+func (s *Store) UsesTier(ctx context.Context, tier string) (used bool, err error) {
+	err = s.engine.View(ctx, func(r kv.Reader) error {
+		used = false
 		seen := 0
-		look := func(p policy.Policy, err error) (more bool, _ error) {
+		visit := func(p policy.Policy, err error) (more bool, _ error) {
 			seen++
-			named = seen > tierLook || slices.ContainsFunc(p.Copies, func(c policy.Copy) bool { return c.Tier == tier })
-			return !named && err == nil, err
+			used = seen > maxTierPolicies || slices.ContainsFunc(p.Copies, func(c policy.Copy) bool { return c.Tier == tier })
+			return !used && err == nil, err
 		}
 		err := r.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, val []byte) (bool, error) {
 			if len(k) != volKeyLen {
 				return false, corrupt(k, "bad key")
 			}
 			v, err := decodeVolume(k, val, keyVolume(k))
-			return look(v.Policy.Or(policy.Default()), err)
+			return visit(v.Policy.Or(policy.Default()), err)
 		})
-		if named || err != nil {
+		if used || err != nil {
 			return err
 		}
 		return r.Scan([]byte{tabPolicy}, []byte{tabPolicy + 1}, func(k, val []byte) (bool, error) {
-			return look(decodePolicy(k, val))
+			return visit(decodePolicy(k, val))
 		})
 	})
-	return named, err
+	return used, err
 }

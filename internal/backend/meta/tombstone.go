@@ -26,14 +26,14 @@ const (
 	tombstoneAge = time.Hour
 	// tombstoneGrace is the time that clients get to continue after an outage, however long that was.
 	tombstoneGrace = 10 * time.Minute
-	// maxTombstones bounds the space that a volume's take, at some tens of MB. Beyond it the oldest expire early,
-	// though not within a minute.
+	// maxTombstones limits a volume's tombstones to some tens of MB. Beyond it the oldest expire early, but never
+	// within a minute.
 	maxTombstones = 1 << 20
 )
 
-// tombstoneState is what a process knows of the tombstones of a volume.
+// tombstoneState is the in-memory state of a volume's tombstones.
 type tombstoneState struct {
-	count      atomic.Int64 // written minus deleted; an estimate, since attempts count
+	count      atomic.Int64 // written minus deleted; an estimate, because retried transactions count twice
 	firstSweep atomic.Int64 // Unix nanoseconds; 0: there was none
 }
 
@@ -53,7 +53,7 @@ func isTombstoneKey(k []byte) bool {
 func (tx *Tx) retireCookie(dir fsapi.Ino, name string, in *Inode) error {
 	cookie := in.cookie
 	if !in.embedded {
-		e, ok, err := tx.dentry(dir, name)
+		e, ok, err := tx.readDentry(dir, name)
 		if !ok {
 			return err
 		}
@@ -70,10 +70,10 @@ func (tx *Tx) putTombstone(dir fsapi.Ino, name string, cookie uint64) {
 	tx.state.tombstones.count.Add(1)
 }
 
-// removedName is the name in the tombstone of a cookie, or "". It seeks at most twice for each minute that has tombstones.
-func (tx *Tx) removedName(dir fsapi.Ino, cookie uint64) (name string, err error) {
+// findTombstone returns the name that a cookie had, or "". It seeks at most twice per minute that has tombstones.
+func (tx *Tx) findTombstone(dir fsapi.Ino, cookie uint64) (name string, err error) {
 	prefix := tombstonesKey(nil, tx.vol)
-	end := after(nil, prefix)
+	end := prefixEnd(nil, prefix)
 	keyIn := func(minute uint32) []byte { return be64(be64(be32(slices.Clip(prefix), minute), uint64(dir)), cookie) }
 	for next := keyIn(0); next != nil && err == nil; {
 		from := next
@@ -100,7 +100,7 @@ func (tx *Tx) removedName(dir fsapi.Ino, cookie uint64) (name string, err error)
 // ExpireTombstones forgets the listing positions of names that were removed over an hour ago, and the oldest of more
 // than about a million. Call it about once a minute. It writes nothing if nothing has expired. Safe for concurrent use.
 func (s *Store) ExpireTombstones(ctx context.Context, vol fsapi.VolumeID) error {
-	v, err := s.state(ctx, vol)
+	v, err := s.loadVolumeState(ctx, vol)
 	if err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func (s *Store) ExpireTombstones(ctx context.Context, vol fsapi.VolumeID) error 
 	at := func(d time.Duration) []byte { return tombstoneMinuteKey(nil, vol, now.Add(d)) }
 	t.firstSweep.CompareAndSwap(0, now.UnixNano())
 	if now.Sub(timeOf(t.firstSweep.Load())) >= tombstoneGrace {
-		// Those of the future are from a server whose clock was wrong.
-		for _, r := range [][2][]byte{{all, at(-tombstoneAge)}, {at(tombstoneAge), after(nil, all)}} {
+		// Also delete tombstones dated in the future, by a server with a wrong clock.
+		for _, r := range [][2][]byte{{all, at(-tombstoneAge)}, {at(tombstoneAge), prefixEnd(nil, all)}} {
 			if err := s.deleteTombstones(ctx, t, r[0], r[1], func() bool { return true }); err != nil {
 				return err
 			}
@@ -122,7 +122,7 @@ func (s *Store) ExpireTombstones(ctx context.Context, vol fsapi.VolumeID) error 
 func (s *Store) deleteTombstones(ctx context.Context, t *tombstoneState, from, to []byte, more func() bool) error {
 	for more() {
 		var keys [][]byte
-		err := s.e.View(ctx, func(r kv.Reader) error {
+		err := s.engine.View(ctx, func(r kv.Reader) error {
 			keys = nil
 			return r.Scan(from, to, func(k, _ []byte) (bool, error) {
 				keys = append(keys, slices.Clone(k))

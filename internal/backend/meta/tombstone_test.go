@@ -58,7 +58,7 @@ func TestTombstonesExpire(t *testing.T) {
 	old = removed(f, "old")
 	sweepAfter(2 * time.Minute)
 	young = removed(f, "young")
-	v, err := f.s.state(t.Context(), f.vol)
+	v, err := f.s.loadVolumeState(t.Context(), f.vol)
 	f.is(err, nil)
 	v.tombstones.count.Add(2 * maxTombstones)
 	sweepAfter(0)
@@ -87,7 +87,7 @@ func TestTombstoneIsNotSearched(t *testing.T) {
 		f.clock.t = f.clock.t.Add(time.Minute)
 	}
 	for cookie, name := range names {
-		if n := c.Reads(func() { wantName(f, cookie, name) }); n > 2*(cookieAhead+1)+2*minutes {
+		if n := c.Reads(func() { wantName(f, cookie, name) }); n > 2*(maxCookieLead+1)+2*minutes {
 			t.Fatalf("to find %q, %d keys were read", name, n)
 		}
 	}

@@ -7,37 +7,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// tops remembers of files that are appended to where their extents end, so that
-// storing another need not look for what it replaces. An entry holds for one
-// change number of the inode, as whatever writes an extent raises that. Safe for
-// concurrent use.
-type tops struct {
+// extentEndCache remembers where the extents of a file end, so that an append need not scan for extents to replace. An
+// entry is valid for one value of the inode's change counter, which every write advances. Safe for concurrent use.
+type extentEndCache struct {
 	mu sync.Mutex
-	m  map[topKey]top // guarded by mu
+	m  map[fileKey]extentEnd // guarded by mu
 }
 
-type topKey struct {
+type fileKey struct {
 	vol fsapi.VolumeID
 	ino fsapi.Ino
 }
 
-// top is a bound on the extents of a file: none ends above end.
-type top struct {
+// extentEnd is an upper bound on the end offsets of a file's extents.
+type extentEnd struct {
 	change uint64 // of the inode as stored
 	end    int64
 }
 
-// maxTops bounds the entries.
-const maxTops = 8192
+const maxExtentEnds = 8192
 
-func (t *tops) get(k topKey, change uint64) (end int64, ok bool) {
+func (t *extentEndCache) get(k fileKey, change uint64) (end int64, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, ok := t.m[k]
 	return e.end, ok && e.change == change
 }
 
-func (t *tops) put(k topKey, e top) {
+func (t *extentEndCache) put(k fileKey, e extentEnd) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old, ok := t.m[k]
@@ -45,38 +42,37 @@ func (t *tops) put(k topKey, e top) {
 	case ok && old.change > e.change:
 		return
 	case t.m == nil:
-		t.m = make(map[topKey]top)
-	case !ok && len(t.m) >= maxTops:
-		for any := range t.m { // map order is as good as random
-			delete(t.m, any)
+		t.m = make(map[fileKey]extentEnd)
+	case !ok && len(t.m) >= maxExtentEnds:
+		for victim := range t.m { // map order is as good as random
+			delete(t.m, victim)
 			break
 		}
 	}
 	t.m[k] = e
 }
 
-// forget drops what is known of a volume whose inodes another one's took the place of: they may
-// have the same change numbers.
-func (t *tops) forget(vol fsapi.VolumeID) {
+// forgetVolume drops a volume's entries after replication, which may replace files without advancing their change counters.
+func (t *extentEndCache) forgetVolume(vol fsapi.VolumeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.m, func(k topKey, _ top) bool { return k.vol == vol })
+	maps.DeleteFunc(t.m, func(k fileKey, _ extentEnd) bool { return k.vol == vol })
 }
 
-// foundTop is a bound that a transaction knows, with what it changed itself.
-type foundTop struct {
+// txExtentEnd is a bound that includes the transaction's own writes.
+type txExtentEnd struct {
 	ino fsapi.Ino
-	top
-	stored bool // the inode was written with it
+	extentEnd
+	stored bool // the inode was written, so change is valid
 }
 
-// above reports whether off is at or above the end of all extents of in. It
-// looks for one where that is not known and off is where an append goes.
-func (tx *Tx) above(in *Inode, off int64) (bool, error) {
-	if f := tx.foundTop(in.Ino); f != nil {
+// isBeyondExtents reports whether no extent of in ends above off. On a cache miss it scans only if off is at or beyond
+// the file's size, and otherwise returns false.
+func (tx *Tx) isBeyondExtents(in *Inode, off int64) (bool, error) {
+	if f := tx.findExtentEnd(in.Ino); f != nil {
 		return off >= f.end, nil
 	}
-	end, ok := tx.s.tops.get(topKey{tx.vol, in.Ino}, in.Change)
+	end, ok := tx.s.extentEnds.get(fileKey{tx.vol, in.Ino}, in.Change)
 	if !ok {
 		if off < in.Size {
 			return false, nil
@@ -86,37 +82,36 @@ func (tx *Tx) above(in *Inode, off int64) (bool, error) {
 		}
 		end = off
 	}
-	tx.foundTops = append(tx.foundTops, foundTop{ino: in.Ino, top: top{end: end}})
+	tx.extentEnds = append(tx.extentEnds, txExtentEnd{ino: in.Ino, extentEnd: extentEnd{end: end}})
 	return off >= end, nil
 }
 
-func (tx *Tx) foundTop(ino fsapi.Ino) *foundTop {
-	for i := range tx.foundTops {
-		if tx.foundTops[i].ino == ino {
-			return &tx.foundTops[i]
+func (tx *Tx) findExtentEnd(ino fsapi.Ino) *txExtentEnd {
+	for i := range tx.extentEnds {
+		if tx.extentEnds[i].ino == ino {
+			return &tx.extentEnds[i]
 		}
 	}
 	return nil
 }
 
-// raiseTop takes note of an extent that ends at end.
-func (tx *Tx) raiseTop(ino fsapi.Ino, end int64) {
-	if f := tx.foundTop(ino); f != nil {
+func (tx *Tx) raiseExtentEnd(ino fsapi.Ino, end int64) {
+	if f := tx.findExtentEnd(ino); f != nil {
 		f.end = max(f.end, end)
 	}
 }
 
-// keepTop takes note of an inode that was written.
-func (tx *Tx) keepTop(in *Inode) {
-	if f := tx.foundTop(in.Ino); f != nil {
+// stampExtentEnd ties the bound to the change counter of the inode being stored.
+func (tx *Tx) stampExtentEnd(in *Inode) {
+	if f := tx.findExtentEnd(in.Ino); f != nil {
 		f.change, f.stored = in.Change, true
 	}
 }
 
-func (tx *Tx) publishTops() {
-	for i := range tx.foundTops {
-		if f := &tx.foundTops[i]; f.stored {
-			tx.s.tops.put(topKey{tx.vol, f.ino}, f.top)
+func (tx *Tx) publishExtentEnds() {
+	for i := range tx.extentEnds {
+		if f := &tx.extentEnds[i]; f.stored {
+			tx.s.extentEnds.put(fileKey{tx.vol, f.ino}, f.extentEnd)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestAppendSeesWhatLiesAbove(t *testing.T) {
 			for i := range int64(4) {
 				f.write(ino, i*4096, 4096, byte(i+1))
 			}
-			if _, ok := f.s.tops.get(topKey{f.vol, ino}, f.attr(ino).Change); !ok {
+			if _, ok := f.s.extentEnds.get(fileKey{f.vol, ino}, f.attr(ino).Change); !ok {
 				t.Error("after appends the end of the file is not known")
 			}
 			f.do(func(tx *Tx) error {

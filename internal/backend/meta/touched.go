@@ -10,9 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// OpenReadOnly is Open for an engine that follows another one (kv.Follower):
-// nothing is written, and every Update fails. Refreshed is to be called when the
-// engine shows new batches. fsapi.NotExist where it holds nothing yet.
+// OpenReadOnly is like Open for an engine that follows another one (kv.Follower). It writes nothing, and every Update
+// fails. Call InvalidateCaches after the engine applies new batches. It returns fsapi.NotExist if the engine is empty.
 func OpenReadOnly(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 	s := newStore(e, o)
 	err := e.View(ctx, func(r kv.Reader) error {
@@ -24,7 +23,7 @@ func OpenReadOnly(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 		case !ok:
 			return fsapi.Errorf(fsapi.NotExist, "there is no metadata yet")
 		}
-		return cmp.Or(checkFormat(key, v), s.openRetention(r))
+		return cmp.Or(checkFormat(key, v), s.startRetentionClock(r))
 	})
 	if err != nil {
 		return nil, err
@@ -32,9 +31,8 @@ func OpenReadOnly(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 	return s, nil
 }
 
-// Refreshed drops what was cached of batches before those that the engine shows
-// now.
-func (s *Store) Refreshed() { s.moved.Add(1) }
+// InvalidateCaches drops the cached policies and depths of a read-only store.
+func (s *Store) InvalidateCaches() { s.inheritEpoch.Add(1) }
 
 // Name is a name in a directory.
 type Name struct {
@@ -42,21 +40,19 @@ type Name struct {
 	Name string
 }
 
-// Touched is what a batch changed of one volume, as the caches of who follows the
-// batches know it.
+// Touched lists everything that a batch changed in one volume, so that a follower can invalidate its caches.
 type Touched struct {
 	Volume  fsapi.VolumeID
-	Inodes  map[fsapi.Ino]bool // records of inodes and what belongs to them; true: extents
+	Inodes  map[fsapi.Ino]bool // changed inodes; true if their extents changed
 	Names   map[Name]bool      // dentries
-	Changes []fsapi.Change     // that were noted, in order
+	Changes []fsapi.Change     // change events, in order
 
-	Inherited bool            // policies or quotas, of directories or of the volume
+	Inherited bool            // a policy or quota changed, of a directory or of the volume
 	Snapshots map[string]bool // names of snapshots that were taken or deleted
 }
 
-// TouchedBy reads what a tailed batch changed: of volumes, ascending, and in store
-// whether of what belongs to none: the records of volumes and drives, and settings.
-// fsapi.Corrupt.
+// TouchedBy returns what a batch from the log changed, by ascending volume. store reports whether it changed volume
+// records, drives or settings. It returns fsapi.Corrupt for a malformed batch.
 func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 	all := map[fsapi.VolumeID]*Touched{}
 	of := func(k []byte) *Touched {
@@ -88,7 +84,7 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 			if len(op.Key) < inoKeyLen {
 				return nil, false, corrupt(op.Key, "bad key")
 			}
-			if err := of(op.Key).record(op); err != nil {
+			if err := of(op.Key).addOp(op); err != nil {
 				return nil, false, err
 			}
 		}
@@ -105,13 +101,13 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 	return slices.SortedFunc(maps.Values(all), func(a, b *Touched) int { return cmp.Compare(a.Volume, b.Volume) }), store, nil
 }
 
-// NewTouched is of a volume of which nothing has changed yet.
+// NewTouched returns an empty Touched.
 func NewTouched(vol fsapi.VolumeID) *Touched {
 	return &Touched{Volume: vol, Inodes: map[fsapi.Ino]bool{}, Names: map[Name]bool{}, Snapshots: map[string]bool{}}
 }
 
-// Received takes in an entry that came from another site.
-func (t *Touched) Received(e *Entry) error {
+// AddEntry adds a replicated entry.
+func (t *Touched) AddEntry(e *Entry) error {
 	switch e.Key[0] {
 	case tabLink, tabSubdir, tabUsage:
 		return nil
@@ -120,11 +116,11 @@ func (t *Touched) Received(e *Entry) error {
 	if e.Value == nil {
 		op.Kind = kv.OpDelete
 	}
-	return t.record(&op)
+	return t.addOp(&op)
 }
 
-// record takes in one operation on a record of an inode.
-func (t *Touched) record(op *kv.Op) error {
+// addOp adds one write to a record of an inode.
+func (t *Touched) addOp(op *kv.Op) error {
 	ino := keyIno(op.Key)
 	switch op.Key[0] {
 	case tabDentry:

@@ -7,10 +7,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// trash puts an inode that lost its last name into the trash. It remembers the
-// name in Parent and Name; the caller stores it.
-func (tx *Tx) trash(in *Inode) error {
-	p, err := tx.inherited(in.Parent)
+// moveToTrash flags and indexes an inode that lost its last name. It keeps its data, and its last name in Parent and
+// Name, until it is dropped or restored. The caller stores it.
+func (tx *Tx) moveToTrash(in *Inode) error {
+	p, err := tx.inheritedPolicy(in.Parent)
 	if err != nil {
 		return err
 	}
@@ -24,7 +24,7 @@ func (tx *Tx) trash(in *Inode) error {
 	in.Flags |= Trashed
 	in.deleted = tx.Now().UnixNano()
 	in.expires = tx.Now().Add(max(p.Trash, 0)).UnixNano()
-	r, err := tx.removal(in.Parent)
+	r, err := tx.newRemoval(in.Parent)
 	if err != nil {
 		return err
 	}
@@ -36,14 +36,13 @@ func (tx *Tx) trash(in *Inode) error {
 
 const trashKeyLen = volKeyLen + 16
 
-// Trash lists up to limit entries, in the order of their deletion, after
-// `after`; nil starts.
+// Trash returns up to limit entries after afterEntry, oldest deletion first. nil starts at the beginning.
 func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 	if limit <= 0 {
 		return nil, nil
 	}
 	from := volKey(nil, tabTrash, tx.vol)
-	to := after(nil, from)
+	to := prefixEnd(nil, from)
 	if afterEntry != nil {
 		from = trashKey(nil, tx.vol, afterEntry.Deleted.UnixNano(), afterEntry.Ino+1)
 	}
@@ -52,7 +51,7 @@ func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 		if len(k) != trashKeyLen {
 			return false, corrupt(k, "bad key")
 		}
-		d := dec{b: v}
+		d := decoder{b: v}
 		list = append(list, TrashEntry{Ino: fsapi.Ino(keyU64(k, volKeyLen+8)), Removal: d.removal()})
 		return len(list) < limit, nil
 	})
@@ -61,7 +60,7 @@ func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 	}
 	for i := range list {
 		e := &list[i]
-		in, err := tx.trashed(e.Ino)
+		in, err := tx.loadTrashed(e.Ino)
 		if err != nil {
 			return nil, err
 		}
@@ -73,8 +72,8 @@ func (tx *Tx) Trash(afterEntry *TrashEntry, limit int) ([]TrashEntry, error) {
 	return list, nil
 }
 
-// trashed reads an inode that is in the trash: fsapi.NotExist.
-func (tx *Tx) trashed(ino fsapi.Ino) (*Inode, error) {
+// loadTrashed returns fsapi.NotExist if the inode is not in the trash.
+func (tx *Tx) loadTrashed(ino fsapi.Ino) (*Inode, error) {
 	in, err := tx.Inode(ino)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return nil, err
@@ -85,9 +84,8 @@ func (tx *Tx) trashed(ino fsapi.Ino) (*Inode, error) {
 	return in, nil
 }
 
-// oldPath is the path of a name in a directory that is there or was, as of
-// TrashPath.
-func (tx *Tx) oldPath(in fsapi.Ino, name string) (string, error) {
+// relativePath returns the path of a name in a live or trashed directory, in the format of TrashPath.
+func (tx *Tx) relativePath(in fsapi.Ino, name string) (string, error) {
 	parts := []string{name}
 	for depth, dir := 0, in; dir != fsapi.RootIno && dir != 0; depth++ {
 		if depth == maxDepth {
@@ -112,20 +110,21 @@ func (tx *Tx) oldPath(in fsapi.Ino, name string) (string, error) {
 	return strings.Join(parts, "/"), nil
 }
 
-// TrashDrop hands a trash entry to Reclaim: fsapi.NotExist.
+// TrashDrop permanently deletes a trashed inode and leaves its data to Reclaim. It returns fsapi.NotExist if ino is not
+// in the trash.
 func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
-	in, err := tx.takeTrash(ino)
+	in, err := tx.unindexTrashed(ino)
 	if err != nil {
 		return err
 	}
 	return tx.releaseInode(in)
 }
 
-func (tx *Tx) takeTrash(ino fsapi.Ino) (*Inode, error) {
-	if err := tx.writable(); err != nil {
+func (tx *Tx) unindexTrashed(ino fsapi.Ino) (*Inode, error) {
+	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
-	in, err := tx.trashed(ino)
+	in, err := tx.loadTrashed(ino)
 	if err != nil {
 		return nil, err
 	}
@@ -137,13 +136,13 @@ func (tx *Tx) takeTrash(ino fsapi.Ino) (*Inode, error) {
 	return in, nil
 }
 
-// RestoreTrash gives a trash entry a name. dir is from this transaction. A
-// directory comes back empty. fsapi.NotExist, Exist, Quota.
+// RestoreTrash links a trashed inode as dir/name. dir must come from this transaction. A directory is restored empty.
+// It returns fsapi.NotExist, Exist or Quota.
 func (tx *Tx) RestoreTrash(ino fsapi.Ino, dir *Inode, name string) (*Inode, error) {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
-	in, err := tx.trashed(ino)
+	in, err := tx.loadTrashed(ino)
 	if err != nil {
 		return nil, err
 	}

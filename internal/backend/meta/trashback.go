@@ -10,23 +10,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// TrashBack reads the trash from the newest removal to the oldest, as whoever
-// takes removals back needs it: a directory comes before what was in it. The
-// zero value begins at the newest. Not for concurrent use.
-type TrashBack struct {
-	end   int64 // removals before this moment follow, Unix nanoseconds
-	width int64 // of the span that is looked at next, nanoseconds
+// TrashIterator reads the trash from the newest removal to the oldest, so that a restore sees each directory before its
+// contents. The engine scans only forwards, so it steps back through time windows of adaptive width. The zero value
+// starts at the newest removal. Not for concurrent use.
+type TrashIterator struct {
+	end   int64 // removals before this time remain to be read; Unix nanoseconds
+	width int64 // of the next window, in nanoseconds
 	begun bool
 }
 
 // Before makes a scan begin at the newest removal that is no later than t.
-func (b *TrashBack) Before(t time.Time) { b.end, b.begun = t.UnixNano()+1, true }
+func (b *TrashIterator) Before(t time.Time) { b.end, b.begun = t.UnixNano()+1, true }
 
 const firstWidth = int64(time.Second)
 
-// Next is about limit entries, and all of one moment; none: that was all. What
-// of them is gone already is left out. Paths are left to TrashPath.
-func (b *TrashBack) Next(tx *Tx, limit int) ([]TrashEntry, error) {
+// Next returns about limit entries, or none at the end. It never splits entries with the same timestamp, and skips
+// those whose inode is gone. Path is not set; see TrashPath.
+func (b *TrashIterator) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 	if !b.begun {
 		b.end, b.begun = math.MaxInt64, true
 	}
@@ -61,12 +61,11 @@ func (b *TrashBack) Next(tx *Tx, limit int) ([]TrashEntry, error) {
 	}
 }
 
-// trashSpan is the first moment that has a removal, and one that none before
-// end is later than.
+// trashSpan returns the time of the oldest removal, and an upper bound on the times of those before end.
 func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 	low, high = math.MaxInt64, end-1
 	for _, tab := range []byte{tabTrash, tabUnlinked} {
-		err := tx.scan(volKey(nil, tab, tx.vol), func(k, _ []byte) (bool, error) {
+		err := tx.scanPrefix(volKey(nil, tab, tx.vol), func(k, _ []byte) (bool, error) {
 			if len(k) < trashKeyLen {
 				return false, corrupt(k, "bad key")
 			}
@@ -77,7 +76,7 @@ func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 			return 0, 0, err
 		}
 	}
-	// Nothing is removed in the future, but for a clock that was set back.
+	// Removals are dated in the future only if the clock was set back.
 	if now := tx.s.now().UnixNano(); high > now {
 		later, _, err := tx.trashBetween(now+1, end, 1)
 		if err != nil {
@@ -90,14 +89,13 @@ func (tx *Tx) trashSpan(end int64) (low, high int64, err error) {
 	return low, high, nil
 }
 
-// trashBetween is up to limit removals from a moment on and before another, and
-// whether these are all.
+// trashBetween returns the removals in the time range [from, to). If there are more than limit, it stops and all is false.
 func (tx *Tx) trashBetween(from, to int64, limit int) (list []TrashEntry, all bool, err error) {
 	err = tx.trashRange(tabTrash, from, to, func(k, v []byte) (bool, error) {
 		if len(k) != trashKeyLen {
 			return false, corrupt(k, "bad key")
 		}
-		d := dec{b: v}
+		d := decoder{b: v}
 		e := TrashEntry{Ino: fsapi.Ino(keyU64(k, volKeyLen+8)), Deleted: timeOf(int64(keyU64(k, volKeyLen))), Removal: d.removal()}
 		if d.bad {
 			return false, corrupt(k, "bad removal")
@@ -121,7 +119,7 @@ func (tx *Tx) trashRange(tab byte, from, to int64, fn func(k, v []byte) (bool, e
 	return tx.peekScan(be64(bytes.Clone(low), uint64(from)), be64(low, uint64(to)), fn)
 }
 
-// fillTrash reads the inodes of removals, and orders these: the newest first.
+// fillTrash completes entries from their inodes, drops stale ones, and sorts the rest newest first.
 func (tx *Tx) fillTrash(raw []TrashEntry) ([]TrashEntry, error) {
 	list := raw[:0]
 	for _, e := range raw {
@@ -157,10 +155,9 @@ func (tx *Tx) fillTrash(raw []TrashEntry) ([]TrashEntry, error) {
 	return list, nil
 }
 
-// sortByDepth orders what one transaction removed: directories before what was
-// in them.
+// sortByDepth orders the removals of one transaction so that directories precede their contents.
 func (tx *Tx) sortByDepth(list []TrashEntry) error {
-	depths := make(map[fsapi.Ino]int, len(list)) // of what is in a directory
+	depths := make(map[fsapi.Ino]int, len(list)) // by parent directory
 	for i := range list {
 		dir := list[i].Parent
 		if _, ok := depths[dir]; ok {
@@ -173,7 +170,7 @@ func (tx *Tx) sortByDepth(list []TrashEntry) error {
 				break
 			}
 			var err error
-			if at, err = tx.parent(at); err != nil && fsapi.KindOf(err) != fsapi.Stale {
+			if at, err = tx.parentOf(at); err != nil && fsapi.KindOf(err) != fsapi.Stale {
 				return err
 			}
 		}
@@ -183,22 +180,21 @@ func (tx *Tx) sortByDepth(list []TrashEntry) error {
 	return nil
 }
 
-// TrashPath is where an entry was, from the volume's root, without a leading
-// slash. A directory that is gone altogether shows as its number.
+// TrashPath returns an entry's former path without a leading slash. A permanently deleted ancestor appears as "#" and
+// its inode number.
 func (tx *Tx) TrashPath(e *TrashEntry) (string, error) {
-	return tx.oldPath(e.Parent, e.Name)
+	return tx.relativePath(e.Parent, e.Name)
 }
 
-// PutBack gives an entry of the trash a name; a removed name comes back as one
-// of the file that had it. With undo, the directory gets the time back that it
-// was last changed at before the removal, as far as that is known. dir is from
-// this transaction. fsapi.NotExist, Exist, Quota.
-func (tx *Tx) PutBack(e *TrashEntry, dir *Inode, name string, undo bool) (*Inode, error) {
-	if err := tx.writable(); err != nil {
+// RestoreEntry links a trash entry as dir/name; a removed hard link is restored to its file. With undo, dir keeps its
+// mtime, or gets back the one from before the removal if that was its last change. dir must come from this transaction.
+// It returns fsapi.NotExist, Exist or Quota.
+func (tx *Tx) RestoreEntry(e *TrashEntry, dir *Inode, name string, undo bool) (*Inode, error) {
+	if err := tx.checkWritable(); err != nil {
 		return nil, err
 	}
 	was := dir.Mtime
-	in, err := tx.takeBack(e)
+	in, err := tx.prepareRestore(e)
 	if err != nil {
 		return nil, err
 	}
@@ -210,15 +206,15 @@ func (tx *Tx) PutBack(e *TrashEntry, dir *Inode, name string, undo bool) (*Inode
 			was = e.DirMtime
 		}
 		dir.Mtime = was
-		tx.store(dir)
+		tx.putInode(dir)
 	}
 	return in, nil
 }
 
-// takeBack reads the inode of an entry that is about to get a name.
-func (tx *Tx) takeBack(e *TrashEntry) (*Inode, error) {
+// prepareRestore returns an entry's inode. For a removed hard link it deletes the trash record.
+func (tx *Tx) prepareRestore(e *TrashEntry) (*Inode, error) {
 	if !e.Unlinked {
-		return tx.trashed(e.Ino)
+		return tx.loadTrashed(e.Ino)
 	}
 	in, err := tx.Inode(e.Ino)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale {
@@ -233,11 +229,11 @@ func (tx *Tx) takeBack(e *TrashEntry) (*Inode, error) {
 	if in.Flags&Trashed == 0 {
 		return in, nil
 	}
-	// The name that went last stays in the trash, as one of the file's.
+	// The inode leaves the trash, so keep its last name there as a removed hard link.
 	r := Removal{}
 	v, _, err := tx.r.Get(trashKey(nil, tx.vol, in.deleted, in.Ino))
 	if err == nil {
-		d := dec{b: v}
+		d := decoder{b: v}
 		r = d.removal()
 	}
 	tx.putUnlinked(&TrashEntry{
@@ -246,10 +242,9 @@ func (tx *Tx) takeBack(e *TrashEntry) (*Inode, error) {
 	return in, err
 }
 
-// Unlinked lists up to limit removed names that pick picks, the oldest first,
-// without Path and Attr.
+// Unlinked returns up to limit removed hard links that pick accepts, oldest first, without Path and Attr.
 func (tx *Tx) Unlinked(limit int, pick func(*TrashEntry) bool) (list []TrashEntry, err error) {
-	err = tx.scan(volKey(nil, tabUnlinked, tx.vol), func(k, v []byte) (bool, error) {
+	err = tx.scanPrefix(volKey(nil, tabUnlinked, tx.vol), func(k, v []byte) (bool, error) {
 		e, err := decodeUnlinked(k, v)
 		if err == nil && pick(&e) {
 			list = append(list, e)
@@ -259,9 +254,9 @@ func (tx *Tx) Unlinked(limit int, pick func(*TrashEntry) bool) (list []TrashEntr
 	return list, err
 }
 
-// DropUnlinked forgets removed names, there or not.
+// DropUnlinked deletes removed hard links from the trash. Missing ones are ignored.
 func (tx *Tx) DropUnlinked(list []TrashEntry) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	for i := range list {
@@ -270,9 +265,9 @@ func (tx *Tx) DropUnlinked(list []TrashEntry) error {
 	return nil
 }
 
-// TrashEntry is a deleted inode: fsapi.NotExist.
+// TrashEntry returns the entry of a trashed inode, or fsapi.NotExist.
 func (tx *Tx) TrashEntry(ino fsapi.Ino) (*TrashEntry, error) {
-	in, err := tx.trashed(ino)
+	in, err := tx.loadTrashed(ino)
 	if err != nil {
 		return nil, err
 	}
@@ -280,7 +275,7 @@ func (tx *Tx) TrashEntry(ino fsapi.Ino) (*TrashEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := dec{b: v}
+	d := decoder{b: v}
 	e := &TrashEntry{
 		Ino: ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deleted), Expires: timeOf(in.expires), Attr: in.Attr, Removal: d.removal(),
 	}

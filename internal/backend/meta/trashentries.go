@@ -8,19 +8,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Inodes in the trash are in snapshots like all others, so they travel as entries of the tree. The records of how
-// names were removed are of the present only, and are read from there.
+// This file replicates the trash. Trashed inodes are versioned, so Entries sends them like any other. Removal records
+// are not versioned, so they are read from the live tables.
 
-// travels reports whether another store is told of an inode. trash is Between.Trash.
-func travels(in *Inode, trash bool) bool { return in.Nlink > 0 || trash && in.Flags&Trashed != 0 }
+// isReplicated reports whether an inode is sent to the replica. trash is Between.Trash.
+func isReplicated(in *Inode, trash bool) bool { return in.Nlink > 0 || trash && in.Flags&Trashed != 0 }
 
 // IsRemoval reports whether an entry is the record of a removal. Ino has no meaning for it.
 func (e *Entry) IsRemoval() bool { return e.Key[0] == tabTrash || e.Key[0] == tabUnlinked }
 
 // removalWalk reads the records of removals for an entryWalk.
 type removalWalk struct {
-	present kv.Reader
-	since   int64 // the reader has the removed names before this time, in Unix nanoseconds
+	live  kv.Reader
+	since int64 // the receiver already has the links removed before this time; Unix nanoseconds
 }
 
 // removalOverlap allows for clocks that differ between the leaders of a volume.
@@ -28,36 +28,36 @@ const removalOverlap = 10 * time.Minute
 
 func newRemovalWalk(present kv.Reader, vol fsapi.VolumeID, from fsapi.SnapshotID) (*removalWalk, error) {
 	if from == 0 {
-		return &removalWalk{present: present}, nil
+		return &removalWalk{live: present}, nil
 	}
 	s, err := snapshotByID(present, vol, from)
-	return &removalWalk{present: present, since: max(s.Created.Add(-removalOverlap).UnixNano(), 0)}, err
+	return &removalWalk{live: present, since: max(s.Created.Add(-removalOverlap).UnixNano(), 0)}, err
 }
 
-// addRemoval tells how an inode came into the trash, if it is still there.
+// addRemoval adds an inode's removal record if it is still in the trash.
 func (w *entryWalk) addRemoval(k, v []byte) error {
 	p, err := decodeInode(k, v, keyIno(k))
 	if err != nil || p.in == nil || p.in.Flags&Trashed == 0 {
 		return err
 	}
 	key := trashKey(nil, w.vol, p.in.deleted, keyIno(k))
-	removal, _, err := w.removals.present.Get(key)
+	removal, _, err := w.removals.live.Get(key)
 	if len(removal) > 0 {
 		w.add(key, removal)
 	}
 	return err
 }
 
-// removedNames is the last pass: the names in the trash whose files had other names.
-func (w *entryWalk) removedNames(at place) (_ []Entry, next Mark, err error) {
+// addRemovedLinks runs the last pass, which sends the hard links in the trash.
+func (w *entryWalk) addRemovedLinks(at scanCursor) (_ []Entry, next Mark, err error) {
 	prefix := volKey(nil, tabUnlinked, w.vol)
 	from := be64(bytes.Clone(prefix), uint64(w.removals.since))
 	if at.key != nil {
 		from = append(append(bytes.Clone(prefix), at.key...), 0)
 	}
-	err = w.scan(from, after(nil, prefix), func(k, v []byte) (bool, error) {
+	err = w.scan(from, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 		if w.add(k, v); w.full() {
-			next = place{pass: len(entryPasses), key: k[volKeyLen:]}.mark()
+			next = scanCursor{pass: len(entryPasses), key: k[volKeyLen:]}.encode()
 		}
 		return next == nil, nil
 	})

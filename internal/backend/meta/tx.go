@@ -8,120 +8,122 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Tx is a transaction on one volume. Not for concurrent use.
+// Tx is a transaction on one volume. Its methods keep link counts, indexes, usage and reference counts consistent;
+// after an error from a mutating method the caller must abort. It updates the Store's caches only after it succeeds.
+// Not for concurrent use.
 type Tx struct {
 	s   *Store
 	vol fsapi.VolumeID
 	r   kv.Reader
-	w   kv.Tx // nil in a View; tx.hist where the volume has snapshots
+	w   kv.Tx // nil in a View; &tx.hist if the volume has snapshots
 
-	hist history
-	past bool // reads the volume as it was
+	hist           historyTx
+	inSnapshotView bool // see ViewAt
 
 	now  time.Time // of the transaction; zero until asked for
 	door string
-	user uint64 // who asks: the uid and one; 0: not known
+	user uint64 // the caller's uid + 1; 0 if unknown
 
-	call   fsapi.Call // that is carried out; Number 0: none that is to be remembered
-	result uint64     // of call
+	call   fsapi.Call // the call being executed; not recorded if Number is 0
+	result uint64     // the inode that call created
 
-	volume     volumeRecord
-	haveVolume bool
-	numbers    *numbers
-	state      *volumeState // nil in a View
-	starved    bool         // ran out of numbers: Update reserves more and runs again
-	alone      bool         // has the volume's gate alone
-	wantGate   bool         // changes the volume's record
+	volume        volumeRecord
+	haveVolume    bool
+	numbers       *inoAllocator
+	state         *volumeState // nil in a View
+	outOfNumbers  bool         // Update must reserve more and retry
+	exclusive     bool         // holds the volume lock exclusively
+	needExclusive bool         // changes the volume's record
 
-	few    []*Inode             // inodes read or made, while they are few
-	many   map[fsapi.Ino]*Inode // beyond that
-	missed missing              // the last name Lookup did not find: its dentry is certainly not there
+	loaded    []*Inode             // inodes read or created, up to fewInodes
+	loadedMap map[fsapi.Ino]*Inode // replaces loaded beyond that
+	absent    missingName          // a name known not to exist, from the last failed Lookup
 
-	books bookings
+	accounting ledgerChanges
 
-	changes []fsapi.Change
-	placed  []PlacedChange // segments recorded in this transaction
-	fresh   []freshChunk   // chunks recorded in this transaction
-	freshAt int            // where the last one used is
+	changes    []fsapi.Change
+	placed     []PlacedChange // segments recorded in this transaction
+	newChunks  []newChunk     // chunks recorded in this transaction
+	newChunkAt int            // index of the last hit in newChunks
 
 	lastMarked Region // saves looking at the same FragmentMark for each extent
 
 	// For the caches of Store; published when the transaction has committed.
-	left          []Inode // inodes as they were stored
-	foundChains   map[chainKey][]quotaAt
-	foundPolicies dirMemo[policy.Policy]
-	foundDepths   dirMemo[int]
-	foundTops     []foundTop
-	marked        []FragmentMark
-	moves         bool // changes what other inodes inherit
-	memoAfterMove bool // the memos were emptied at the last such change
-	anyDepth      bool // see AnyDepth
-	moveRetained  bool // see MoveRetained
-	admitted      bool // see Admitted
-	movedAt       int64
+	written            []Inode // inodes as they were stored
+	foundChains        map[chainKey][]dirQuota
+	foundPolicies      dirMemo[policy.Policy]
+	foundDepths        dirMemo[int]
+	extentEnds         []txExtentEnd
+	marked             []FragmentMark
+	changesInheritance bool // bypasses the shared policy and depth caches
+	memoValid          bool // the memos were emptied at the last such change
+	anyDepth           bool // see AnyDepth
+	moveRetained       bool // see MoveRetained
+	skipQuotas         bool // see SkipQuotas
+	inheritEpoch       int64
 
 	key, end, val []byte // scratch
-	olds          []fsapi.Extent
+	extentBuf     []fsapi.Extent
 }
 
 const fewInodes = 12
 
-// begin readies tx for one run of its function.
+// begin resets tx for one attempt.
 func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
-	tx.vol, tx.r, tx.w, tx.past = vol, r, w, false
+	tx.vol, tx.r, tx.w, tx.inSnapshotView = vol, r, w, false
 	tx.now, tx.door, tx.user = time.Time{}, "", 0
 	tx.call, tx.result = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
-	clear(tx.few)
-	tx.few, tx.many, tx.missed = tx.few[:0], nil, missing{}
+	clear(tx.loaded)
+	tx.loaded, tx.loadedMap, tx.absent = tx.loaded[:0], nil, missingName{}
 	clear(tx.placed)
 	tx.placed = tx.placed[:0]
 	clear(tx.changes)
-	tx.changes, tx.fresh, tx.freshAt = tx.changes[:0], tx.fresh[:0], 0
-	clear(tx.left)
-	tx.left = tx.left[:0]
-	tx.foundChains, tx.foundPolicies, tx.foundDepths, tx.foundTops = nil, nil, nil, tx.foundTops[:0]
-	tx.memoAfterMove, tx.anyDepth = false, false
-	tx.moves, tx.moveRetained, tx.movedAt = false, false, tx.s.moved.Load()
-	tx.admitted = false
+	tx.changes, tx.newChunks, tx.newChunkAt = tx.changes[:0], tx.newChunks[:0], 0
+	clear(tx.written)
+	tx.written = tx.written[:0]
+	tx.foundChains, tx.foundPolicies, tx.foundDepths, tx.extentEnds = nil, nil, nil, tx.extentEnds[:0]
+	tx.memoValid, tx.anyDepth = false, false
+	tx.changesInheritance, tx.moveRetained, tx.inheritEpoch = false, false, tx.s.inheritEpoch.Load()
+	tx.skipQuotas = false
 	tx.lastMarked, tx.marked = Region{}, tx.marked[:0]
-	tx.books = bookings{owners: tx.books.owners[:0]}
-	clear(tx.olds)
-	tx.olds = tx.olds[:0]
+	tx.accounting = ledgerChanges{owners: tx.accounting.owners[:0]}
+	clear(tx.extentBuf)
+	tx.extentBuf = tx.extentBuf[:0]
 }
 
-// finish writes what accumulated during the transaction.
+// finish writes the records that accumulated during the transaction.
 func (tx *Tx) finish() error {
-	tx.doomFresh()
+	tx.queueUnusedChunks()
 	tx.putChanges()
 	tx.putCall()
 	tx.putRequest()
-	return tx.confirmLeft()
+	return tx.pruneWritten()
 }
 
-// publish gives what the transaction found out, and left in a batch, to the caches.
+// publish updates the Store's caches after the transaction succeeded. seq is 0 for a View.
 func (tx *Tx) publish(seq kv.Seq) {
-	if tx.moves {
-		tx.s.moved.Add(1)
+	if tx.changesInheritance {
+		tx.s.inheritEpoch.Add(1)
 	}
 	tx.publishChains()
 	tx.s.policies.publish(tx, tx.foundPolicies)
 	tx.s.depths.publish(tx, tx.foundDepths)
-	tx.publishTops()
+	tx.publishExtentEnds()
 	tx.s.marks.add(tx.marked)
-	tx.publishHomes(seq)
+	tx.publishInodes(seq)
 	tx.publishRequest()
 }
 
-// Stamp sets the transaction's timestamp, for a change that a client has made and answered earlier. The zero time sets nothing.
-func (tx *Tx) Stamp(at time.Time) {
+// SetTime sets the transaction's timestamp, for a change that a client applied locally earlier. It ignores the zero time.
+func (tx *Tx) SetTime(at time.Time) {
 	if !at.IsZero() {
 		tx.now = timeOf(at.UnixNano())
 	}
 }
 
-// Now is the transaction's timestamp: one for all it changes, and never before
-// that of an earlier transaction, unless it was set by Stamp.
+// Now returns the timestamp of all changes in the transaction. It is never before that of an earlier transaction,
+// unless SetTime set it.
 func (tx *Tx) Now() time.Time {
 	if tx.now.IsZero() {
 		tx.now = tx.s.now()
@@ -129,30 +131,28 @@ func (tx *Tx) Now() time.Time {
 	return tx.now
 }
 
-// By says who asks: which door, for the changes noted from now on, and by which call of a session or request,
-// which the transaction remembers to have carried out.
-func (tx *Tx) By(c *fsapi.Cred) { tx.door, tx.call = c.Door, c.Call }
+// SetCaller sets the door for subsequent change events, and the call or request that the commit records as executed.
+func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door, c.Call }
 
-// SetUser names the user who asks, for what goes to the trash from now on.
+// SetUser sets the user that subsequent removals record in the trash.
 func (tx *Tx) SetUser(uid uint32) { tx.user = uint64(uid) + 1 }
 
-// MoveRetained lets Rename give another name to a file under retention from now on, or not
-// any more. It is for who keeps several versions of a file, of which one has its name.
+// MoveRetained sets whether Rename may move retained files. Object versioning needs that to archive the current version.
 func (tx *Tx) MoveRetained(may bool) { tx.moveRetained = may }
 
-func (tx *Tx) writable() error {
+func (tx *Tx) checkWritable() error {
 	if tx.w == nil {
 		return fsapi.Errorf(fsapi.Invalid, "a change of metadata inside a View; use Update")
 	}
 	return nil
 }
 
-// known is the inode as this transaction has it already.
-func (tx *Tx) known(ino fsapi.Ino) *Inode {
-	if tx.many != nil {
-		return tx.many[ino]
+// findLoaded returns the inode if this transaction has already loaded it, or nil.
+func (tx *Tx) findLoaded(ino fsapi.Ino) *Inode {
+	if tx.loadedMap != nil {
+		return tx.loadedMap[ino]
 	}
-	for _, in := range tx.few {
+	for _, in := range tx.loaded {
 		if in.Ino == ino {
 			return in
 		}
@@ -160,28 +160,27 @@ func (tx *Tx) known(ino fsapi.Ino) *Inode {
 	return nil
 }
 
-func (tx *Tx) know(in *Inode) {
+func (tx *Tx) addLoaded(in *Inode) {
 	switch {
-	case tx.many != nil:
-		tx.many[in.Ino] = in
-	case len(tx.few) < fewInodes:
-		tx.few = append(tx.few, in)
+	case tx.loadedMap != nil:
+		tx.loadedMap[in.Ino] = in
+	case len(tx.loaded) < fewInodes:
+		tx.loaded = append(tx.loaded, in)
 	default:
-		tx.many = make(map[fsapi.Ino]*Inode, 4*fewInodes)
-		for _, f := range tx.few {
-			tx.many[f.Ino] = f
+		tx.loadedMap = make(map[fsapi.Ino]*Inode, 4*fewInodes)
+		for _, f := range tx.loaded {
+			tx.loadedMap[f.Ino] = f
 		}
-		tx.many[in.Ino] = in
+		tx.loadedMap[in.Ino] = in
 	}
 }
 
-// forget drops an inode that is no more.
-func (tx *Tx) forget(ino fsapi.Ino) {
-	delete(tx.many, ino)
-	for i, in := range tx.few {
+func (tx *Tx) dropLoaded(ino fsapi.Ino) {
+	delete(tx.loadedMap, ino)
+	for i, in := range tx.loaded {
 		if in.Ino == ino {
-			tx.few[i] = tx.few[len(tx.few)-1]
-			tx.few = tx.few[:len(tx.few)-1]
+			tx.loaded[i] = tx.loaded[len(tx.loaded)-1]
+			tx.loaded = tx.loaded[:len(tx.loaded)-1]
 			return
 		}
 	}
@@ -209,7 +208,7 @@ func (tx *Tx) peekScan(from, to []byte, fn func(k, v []byte) (bool, error)) erro
 	return tx.r.Scan(from, to, fn)
 }
 
-// scan peeks at all keys with a prefix, which fn must leave alone.
-func (tx *Tx) scan(prefix []byte, fn func(k, v []byte) (bool, error)) error {
-	return tx.peekScan(prefix, after(nil, prefix), fn)
+// scanPrefix does an untracked scan of the keys with a prefix. fn must not modify prefix.
+func (tx *Tx) scanPrefix(prefix []byte, fn func(k, v []byte) (bool, error)) error {
+	return tx.peekScan(prefix, prefixEnd(nil, prefix), fn)
 }

@@ -20,33 +20,31 @@ const (
 	HasQuota  Flags = 1 << 4 // has a quota (directories)
 	Orphan    Flags = 1 << 5 // unlinked but open
 	Trashed   Flags = 1 << 6 // in the trash; Attr.Nlink is 0
-	// HasRetention says that a record holds the file, or held it once.
+	// HasRetention is set if the file has a retention record, which may have expired.
 	HasRetention Flags = 1 << 7
 )
 
-// Inode is an inode with where it is best known from: its primary name, which
-// is the first it was given. Where that goes while there are others, the first
-// in the order of directory number and name takes its place. Whatever follows
-// a file upwards (IsAncestor, EffectivePolicy, quotas) follows primary names.
-// The caller may change the fields of Attr that SetInode lists.
+// Inode is an inode and its primary name, initially the name it was created with. If that link is removed, the first
+// remaining one, by directory number and name, becomes primary. IsAncestor, EffectivePolicy and quotas follow primary
+// names. The caller may modify only the fields that SetInode lists.
 type Inode struct {
 	fsapi.Attr
-	Parent fsapi.Ino // the directory of the primary name; 0 for the root and orphans; for a trashed inode where it was
+	Parent fsapi.Ino // directory of the primary name, or the last one if trashed; 0 for the root and orphans
 	Name   string
 	Target string // TypeSymlink
 	Flags  Flags
 
-	embedded bool   // kept in the dentry Parent/Name, its only name; else by number
+	embedded bool   // stored in the dentry Parent/Name, its only name, rather than in the inode table
 	cookie   uint64 // of that dentry
 	deleted  int64  // Trashed: when, Unix nanoseconds
 	expires  int64  // Trashed: until when it is kept, Unix nanoseconds
 
-	booked booking // as it was read or last stored
+	accounted accountedState // as it was read or last stored
 }
 
-// ownDir is the innermost directory whose quotas hold for an inode: itself, or that of its primary
-// name; 0 where it has no name.
-func (in *Inode) ownDir() fsapi.Ino {
+// quotaDir returns the innermost directory whose quota can apply to in: itself, or its parent. It returns 0 for an
+// unlinked inode.
+func (in *Inode) quotaDir() fsapi.Ino {
 	switch {
 	case in.Nlink == 0:
 		return 0
@@ -56,7 +54,7 @@ func (in *Inode) ownDir() fsapi.Ino {
 	return in.Parent
 }
 
-// NewInode is what Create makes. Times that are not given are the transaction's.
+// NewInode holds the arguments of Create. Nil times default to the transaction's.
 type NewInode struct {
 	Type   fsapi.FileType
 	Mode   uint32
@@ -70,10 +68,10 @@ type NewInode struct {
 	Ino fsapi.Ino
 }
 
-// Keep says what becomes of a file whose last name goes.
+// Keep selects what happens to a file when its last name is removed.
 type Keep uint8
 
-// What becomes of it.
+// The values of Keep.
 const (
 	KeepNone   Keep = iota // its storage is released (in steps, by Reclaim)
 	KeepOrphan             // a handle is open: it lives until DropOrphan
@@ -107,19 +105,17 @@ type TrashEntry struct {
 
 	Parent fsapi.Ino // the directory it was in, which may be in the trash, or gone
 	Name   string
-	// Unlinked says that only a name was removed, of a file that had others. The
-	// file itself lives on, or is another entry.
+	// Unlinked is set if the entry is only a removed hard link. The file is still linked, or has its own entry.
 	Unlinked bool
 	Removal
 }
 
-// Removal is how something came into the trash. What an older version removed
-// has the zero value.
+// Removal records how an entry got into the trash. It is zero for removals by older releases.
 type Removal struct {
 	HasUser  bool
-	User     uint32    // the uid that removed it, where HasUser
-	Door     string    // through which door
-	DirMtime time.Time // of the directory before it; zero: not known
+	User     uint32    // uid of the remover, if HasUser
+	Door     string    // the protocol frontend that was used
+	DirMtime time.Time // the directory's mtime before the removal; zero if unknown
 }
 
 // SegmentUse is a stored segment and how much of it is live.
@@ -131,12 +127,11 @@ type SegmentUse struct {
 // Options of Open.
 type Options struct {
 	Clock clock.Clock
-	// After is a time that all timestamps are to be after: that of the newest change, where another
-	// machine made it, whose clock may be ahead. Zero: none.
+	// After is an optional lower bound for timestamps: the time of the last change by another machine, whose clock may
+	// be ahead.
 	After time.Time
-	// Full says why no inodes and no file data may be added now: the disk of the metadata is
-	// nearly full, and what is left of it is for deleting. Nil: there is always room. It is
-	// called in transactions, and must be fast.
+	// Full returns an error while the metadata disk is so full that the remaining space is reserved for deletions. It
+	// may be nil. It runs inside transactions and must be fast.
 	Full func() error
 	// DefaultVolume names the volume whose top-level directories cannot take the names of other
 	// volumes. Empty: none.

@@ -2,29 +2,29 @@ package meta
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// Unlink removes a name of a non-directory; in.Nlink goes down; at zero keep
-// decides what becomes of it. dir is updated in place and stored.
+// Unlink removes a name of a non-directory, and updates and stores dir. If it was the last name, keep decides what
+// happens to the inode.
 func (tx *Tx) Unlink(dir *Inode, name string, in *Inode, keep Keep) error {
 	if in.Type == fsapi.TypeDirectory {
 		return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", in.Ino)
 	}
-	return tx.remove(dir, name, in, keep)
+	return tx.removeName(dir, name, in, keep)
 }
 
-// Rmdir removes an empty directory: fsapi.NotEmpty. KeepTrash leaves a record
-// so that paths below it can be restored. A quota on it ends.
+// Rmdir removes a directory and its quota, or returns fsapi.NotEmpty. KeepTrash preserves the inode, so that paths
+// below it can be restored.
 func (tx *Tx) Rmdir(dir *Inode, name string, in *Inode, keep Keep) error {
 	if in.Type != fsapi.TypeDirectory {
 		return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", in.Ino)
 	}
-	return tx.remove(dir, name, in, keep)
+	return tx.removeName(dir, name, in, keep)
 }
 
-func (tx *Tx) remove(dir *Inode, name string, in *Inode, keep Keep) error {
-	if err := tx.writable(); err != nil {
+func (tx *Tx) removeName(dir *Inode, name string, in *Inode, keep Keep) error {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	if err := tx.checkName(dir.Ino, name, in); err != nil {
+	if err := tx.checkIsNameOf(dir.Ino, name, in); err != nil {
 		return err
 	}
 	if err := tx.retireCookie(dir.Ino, name, in); err != nil {
@@ -35,18 +35,18 @@ func (tx *Tx) remove(dir *Inode, name string, in *Inode, keep Keep) error {
 		return err
 	}
 	tx.touchDir(dir)
-	tx.note(fsapi.ChangeRemove, in, dir.Ino, name)
+	tx.emitChange(fsapi.ChangeRemove, in, dir.Ino, name)
 	return nil
 }
 
-// checkName makes sure that dir/name is a name of in.
-func (tx *Tx) checkName(dir fsapi.Ino, name string, in *Inode) error {
+// checkIsNameOf returns fsapi.Stale unless dir/name refers to in.
+func (tx *Tx) checkIsNameOf(dir fsapi.Ino, name string, in *Inode) error {
 	if in.embedded {
 		if in.Parent == dir && in.Name == name {
 			return nil
 		}
 	} else if in.Nlink > 1 {
-		e, ok, err := tx.dentry(dir, name)
+		e, ok, err := tx.readDentry(dir, name)
 		if err != nil {
 			return err
 		}
@@ -57,8 +57,8 @@ func (tx *Tx) checkName(dir fsapi.Ino, name string, in *Inode) error {
 	return fsapi.Errorf(fsapi.Stale, "%q in directory %d does not name inode %d", name, dir, in.Ino)
 }
 
-// dropName takes a name from an inode. The caller has overwritten the dentry
-// or deletes it, and stores dir.
+// dropName updates an inode and the usage counters for the loss of one name. The caller deletes or overwrites the
+// dentry, and stores dir.
 func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
 	if err := tx.Mutable(in); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
 	}
 	if in.Nlink > 1 {
 		if keep == KeepTrash {
-			if err := tx.trashName(dir, name, in); err != nil {
+			if err := tx.trashLink(dir, name, in); err != nil {
 				return err
 			}
 		}
@@ -77,10 +77,10 @@ func (tx *Tx) dropName(dir *Inode, name string, in *Inode, keep Keep) error {
 	if err := tx.chargeDir(in.Parent, -in.Used, -1); err != nil {
 		return err
 	}
-	return tx.bury(in, keep)
+	return tx.disposeUnlinked(in, keep)
 }
 
-// dropDir takes the name from an empty directory.
+// dropDir implements dropName for a directory, which must be empty.
 func (tx *Tx) dropDir(dir, in *Inode, keep Keep) error {
 	empty, err := tx.Empty(in.Ino)
 	if err != nil {
@@ -98,19 +98,18 @@ func (tx *Tx) dropDir(dir, in *Inode, keep Keep) error {
 	if in.Flags&HasQuota != 0 {
 		tx.dropQuota(in)
 	}
-	return tx.bury(in, keep)
+	return tx.disposeUnlinked(in, keep)
 }
 
-// dropLink takes one of several names from an inode. Where it was the primary
-// one, the first that is left, in the order of directory number and name,
-// takes its place; the last that is left gets the inode.
+// dropLink removes one of several hard links. If it was the primary name, the first remaining link becomes primary. If
+// only one remains, the inode moves into its dentry.
 func (tx *Tx) dropLink(dir fsapi.Ino, name string, in *Inode) error {
 	tx.deleteLink(in.Ino, dir, name)
 	in.Nlink--
-	tx.changed(in)
+	tx.touchCtime(in)
 	primary := in.Parent == dir && in.Name == name
 	if in.Nlink > 1 && !primary {
-		tx.store(in)
+		tx.putInode(in)
 		return tx.recheckMove(in, dir, in.Parent)
 	}
 	was := in.Parent
@@ -131,10 +130,10 @@ func (tx *Tx) dropLink(dir fsapi.Ino, name string, in *Inode) error {
 	}
 	if in.Nlink > 1 {
 		in.Parent, in.Name = other, otherName
-		tx.store(in)
+		tx.putInode(in)
 		return nil
 	}
-	e, ok, err := tx.dentry(other, otherName)
+	e, ok, err := tx.readDentry(other, otherName)
 	if err != nil {
 		return err
 	}
@@ -142,11 +141,11 @@ func (tx *Tx) dropLink(dir fsapi.Ino, name string, in *Inode) error {
 		return corrupt(tx.key, "it should name inode "+utoa(uint64(in.Ino)))
 	}
 	tx.deleteLink(in.Ino, other, otherName)
-	tx.embed(in, other, otherName, e.cookie)
+	tx.embedInode(in, other, otherName, e.cookie)
 	return nil
 }
 
-// firstLink is the first name of an inode that has, or had, several.
+// firstLink returns an inode's first entry in the link index.
 func (tx *Tx) firstLink(ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	err = tx.Links(ino, func(d fsapi.Ino, n string) bool {
 		dir, name = d, n
@@ -158,11 +157,11 @@ func (tx *Tx) firstLink(ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	return dir, name, err
 }
 
-// bury takes an inode without names out of the namespace.
-func (tx *Tx) bury(in *Inode, keep Keep) error {
+// disposeUnlinked orphans, trashes or deletes an inode that has no names left.
+func (tx *Tx) disposeUnlinked(in *Inode, keep Keep) error {
 	in.Nlink = 0
 	in.embedded = false
-	tx.changed(in)
+	tx.touchCtime(in)
 	switch keep {
 	case KeepOrphan:
 		in.Flags |= Orphan
@@ -170,23 +169,22 @@ func (tx *Tx) bury(in *Inode, keep Keep) error {
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)
 		tx.w.Put(tx.key, nil)
 	case KeepTrash:
-		if err := tx.trash(in); err != nil {
+		if err := tx.moveToTrash(in); err != nil {
 			return err
 		}
 	default:
 		return tx.releaseInode(in)
 	}
-	tx.store(in)
+	tx.putInode(in)
 	return nil
 }
 
-// releaseInode removes an inode that nothing needs any more. What belongs to
-// it is left to Reclaim; it no longer counts.
+// releaseInode deletes an inode and subtracts it from the usage. It queues the extents and xattrs for Reclaim.
 func (tx *Tx) releaseInode(in *Inode) error {
 	if err := tx.Mutable(in); err != nil {
 		return err
 	}
-	if err := tx.forgetRetention(in); err != nil {
+	if err := tx.unindexRetention(in); err != nil {
 		return err
 	}
 	tx.key = inoKey(tx.key, tabInode, tx.vol, in.Ino)
@@ -201,7 +199,7 @@ func (tx *Tx) releaseInode(in *Inode) error {
 		tx.w.Put(tx.key, nil)
 	}
 	tx.chargeVolume(-in.Used, -1)
-	tx.book(in, booking{})
-	tx.forget(in.Ino)
+	tx.accountInode(in, accountedState{})
+	tx.dropLoaded(in.Ino)
 	return nil
 }

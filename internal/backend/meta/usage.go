@@ -7,19 +7,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// quotaAt is a directory with a quota.
-type quotaAt struct {
+// dirQuota is a directory with a quota.
+type dirQuota struct {
 	dir fsapi.Ino
 	Quota
 }
 
-// chains caches which quotas lie at and above a directory, innermost first.
-// For a directory this changes only when a quota is set or removed, because a
-// directory cannot be renamed across a quota boundary; the epoch in the
-// volume record, which every Update reads, counts these.
-type chains struct {
+// quotaChainCache caches the quotas at and above each directory, innermost first. A directory cannot be renamed across
+// a quota boundary, so its chain changes only when a quota is set or removed, or when it is restored from the trash.
+// These advance the volume record's epoch, which is part of the key.
+type quotaChainCache struct {
 	mu sync.RWMutex
-	m  map[chainKey][]quotaAt // guarded by mu; cleared when it grows over chainsMax
+	m  map[chainKey][]dirQuota // guarded by mu; cleared when it grows over chainsMax
 }
 
 type chainKey struct {
@@ -30,23 +29,23 @@ type chainKey struct {
 
 const chainsMax = 1 << 15
 
-func (c *chains) get(k chainKey) ([]quotaAt, bool) {
+func (c *quotaChainCache) get(k chainKey) ([]dirQuota, bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	list, ok := c.m[k]
 	return list, ok
 }
 
-// publishChains gives what a committed transaction found to the cache.
+// publishChains caches the chains that a successful transaction derived.
 func (tx *Tx) publishChains() {
 	if len(tx.foundChains) == 0 {
 		return
 	}
-	c := &tx.s.chains
+	c := &tx.s.quotaChains
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m == nil || len(c.m)+len(tx.foundChains) > chainsMax {
-		c.m = make(map[chainKey][]quotaAt)
+		c.m = make(map[chainKey][]dirQuota)
 	}
 	for key, list := range tx.foundChains {
 		if key.epoch == tx.volume.epoch {
@@ -55,63 +54,63 @@ func (tx *Tx) publishChains() {
 	}
 }
 
-// chain is the quotas at and above a directory, innermost first.
-func (tx *Tx) chain(dir fsapi.Ino) ([]quotaAt, error) {
+// quotaChain returns the quotas at and above a directory, innermost first.
+func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 	if err := tx.readVolume(); err != nil {
 		return nil, err
 	}
 	if tx.volume.quotas == 0 || dir == 0 {
 		return nil, nil
 	}
-	return lineage[[]quotaAt]{
-		known: func(d fsapi.Ino) ([]quotaAt, bool) {
+	return inheritedValue[[]dirQuota]{
+		cached: func(d fsapi.Ino) ([]dirQuota, bool) {
 			key := chainKey{tx.vol, d, tx.volume.epoch}
 			if list, ok := tx.foundChains[key]; ok || d <= fsapi.RootIno {
 				return list, true
 			}
-			return tx.s.chains.get(key)
+			return tx.s.quotaChains.get(key)
 		},
-		derive: func(d fsapi.Ino, list []quotaAt) ([]quotaAt, error) {
+		derive: func(d fsapi.Ino, list []dirQuota) ([]dirQuota, error) {
 			q, ok, err := tx.ownQuota(d)
 			if err != nil {
 				return nil, err
 			}
 			if ok {
-				list = append([]quotaAt{{d, q}}, list...)
+				list = append([]dirQuota{{d, q}}, list...)
 			}
 			if tx.foundChains == nil {
-				tx.foundChains = map[chainKey][]quotaAt{}
+				tx.foundChains = map[chainKey][]dirQuota{}
 			}
 			tx.foundChains[chainKey{tx.vol, d, tx.volume.epoch}] = list
 			return list, nil
 		},
-	}.of(tx, dir)
+	}.resolve(tx, dir)
 }
 
-// nearest is the innermost directory with a quota at or above dir: 0 for none.
-func (tx *Tx) nearest(dir fsapi.Ino) (fsapi.Ino, error) {
-	list, err := tx.chain(dir)
+// nearestQuotaDir returns the innermost directory with a quota at or above dir, or 0.
+func (tx *Tx) nearestQuotaDir(dir fsapi.Ino) (fsapi.Ino, error) {
+	list, err := tx.quotaChain(dir)
 	if err != nil || len(list) == 0 {
 		return 0, err
 	}
 	return list[0].dir, nil
 }
 
-// chargeVolume adds to what the volume holds.
+// chargeVolume adds to the volume's usage.
 func (tx *Tx) chargeVolume(bytes, inodes int64) {
 	tx.addUsage(0, usageTreeBytes, bytes)
 	tx.addUsage(0, usageTreeInodes, inodes)
 }
 
-// chargeDir adds to what a directory and the quotas at and above it hold. An
-// orphan's or trashed file's directory is none: dir 0.
+// chargeDir adds to the usage of a directory and of every quota at or above it. It ignores dir 0, which stands for an
+// unlinked file.
 func (tx *Tx) chargeDir(dir fsapi.Ino, bytes, inodes int64) error {
 	if dir == 0 || bytes == 0 && inodes == 0 {
 		return nil
 	}
 	tx.addUsage(dir, usageBytes, bytes)
 	tx.addUsage(dir, usageInodes, inodes)
-	list, err := tx.chain(dir)
+	list, err := tx.quotaChain(dir)
 	for _, q := range list {
 		tx.addUsage(q.dir, usageTreeBytes, bytes)
 		tx.addUsage(q.dir, usageTreeInodes, inodes)
@@ -126,47 +125,46 @@ func (tx *Tx) addUsage(dir fsapi.Ino, which byte, n int64) {
 	}
 }
 
-// affordVolume fails where the store is full, or the volume's quota does not admit more. The
-// counters are read without tracking: transactions that run at the same
-// moment may together go over a quota by what each of them adds.
-func (tx *Tx) affordVolume(bytes, inodes int64) error {
-	if err := tx.s.Full(); err != nil || tx.books.spared != nil {
+// checkVolumeQuota returns an error if the store is full or the addition exceeds the volume quota. It peeks at the
+// counters, so concurrent transactions may together exceed a quota.
+func (tx *Tx) checkVolumeQuota(bytes, inodes int64) error {
+	if err := tx.s.Full(); err != nil || tx.accounting.exempt != nil {
 		return err
 	}
-	return tx.afford(quotaAt{0, tx.volume.Quota}, bytes, inodes)
+	return tx.checkQuota(dirQuota{0, tx.volume.Quota}, bytes, inodes)
 }
 
-// affordDir fails where a quota at or above dir does not admit more.
-func (tx *Tx) affordDir(dir fsapi.Ino, bytes, inodes int64) error {
-	list, err := tx.chain(dir)
+// checkDirQuotas returns fsapi.Quota if the addition exceeds a quota at or above dir.
+func (tx *Tx) checkDirQuotas(dir fsapi.Ino, bytes, inodes int64) error {
+	list, err := tx.quotaChain(dir)
 	if err != nil {
 		return err
 	}
-	var spared []quotaAt
-	if in := tx.books.spared; in != nil {
-		if spared, err = tx.chain(in.ownDir()); err != nil {
+	var exempt []dirQuota
+	if in := tx.accounting.exempt; in != nil {
+		if exempt, err = tx.quotaChain(in.quotaDir()); err != nil {
 			return err
 		}
 	}
 	for _, q := range list {
-		if slices.Contains(spared, q) {
+		if slices.Contains(exempt, q) {
 			continue
 		}
-		if err := tx.afford(q, bytes, inodes); err != nil {
+		if err := tx.checkQuota(q, bytes, inodes); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (tx *Tx) afford(q quotaAt, bytes, inodes int64) error {
-	if err := tx.affordOne(q.dir, usageTreeBytes, bytes, q.Bytes); err != nil {
+func (tx *Tx) checkQuota(q dirQuota, bytes, inodes int64) error {
+	if err := tx.checkLimit(q.dir, usageTreeBytes, bytes, q.Bytes); err != nil {
 		return err
 	}
-	return tx.affordOne(q.dir, usageTreeInodes, inodes, q.Inodes)
+	return tx.checkLimit(q.dir, usageTreeInodes, inodes, q.Inodes)
 }
 
-func (tx *Tx) affordOne(dir fsapi.Ino, which byte, more, limit int64) error {
+func (tx *Tx) checkLimit(dir fsapi.Ino, which byte, more, limit int64) error {
 	if limit <= 0 || more <= 0 {
 		return nil
 	}
@@ -176,7 +174,7 @@ func (tx *Tx) affordOne(dir fsapi.Ino, which byte, more, limit int64) error {
 	}
 	if used+more <= limit {
 		if which == usageTreeBytes {
-			tx.s.grants.of(tx.vol, dir).Add(more)
+			tx.s.grants.forDir(tx.vol, dir).Add(more)
 		}
 		return nil
 	}
@@ -190,9 +188,8 @@ func (tx *Tx) affordOne(dir fsapi.Ino, which byte, more, limit int64) error {
 	return fsapi.Errorf(fsapi.Quota, "%s may hold %d %s and holds %d", where, limit, what, used)
 }
 
-// Usage is what a subtree, without its top directory, or (RootIno) the whole
-// volume holds. It is counted at once where the directory has a quota, and
-// else by a walk over the directories below.
+// Usage returns the usage of the tree below dir, or of the whole volume for RootIno. It takes constant time for the
+// root and for a directory with a quota, and otherwise walks the subdirectories.
 func (tx *Tx) Usage(dir fsapi.Ino) (fsapi.Usage, error) {
 	if dir == fsapi.RootIno {
 		return tx.treeUsage(0)
@@ -209,9 +206,9 @@ func (tx *Tx) Usage(dir fsapi.Ino) (fsapi.Usage, error) {
 	return u, err
 }
 
-// treeCounter is the bytes, with those of attributes, or the inodes that count to a quota.
+// treeCounter returns the bytes (including attributes) or inodes charged to a quota.
 func (tx *Tx) treeCounter(dir fsapi.Ino, which byte) (int64, error) {
-	n, err := tx.usage(dir, which)
+	n, err := tx.usageCounter(dir, which)
 	if err != nil || which != usageTreeBytes {
 		return n, err
 	}
@@ -223,28 +220,27 @@ func (tx *Tx) treeUsage(dir fsapi.Ino) (u fsapi.Usage, err error) {
 	if u.Bytes, err = tx.treeCounter(dir, usageTreeBytes); err != nil {
 		return u, err
 	}
-	u.Inodes, err = tx.usage(dir, usageTreeInodes)
+	u.Inodes, err = tx.usageCounter(dir, usageTreeInodes)
 	return u, err
 }
 
-func (tx *Tx) usage(dir fsapi.Ino, which byte) (int64, error) {
+func (tx *Tx) usageCounter(dir fsapi.Ino, which byte) (int64, error) {
 	tx.key = usageKey(tx.key, tx.vol, dir, which)
 	return tx.peekCounter(tx.key)
 }
 
-// sumTree adds up what the directories at and below dir hold directly, and apart from
-// that the charged bytes of their attributes.
+// sumTree sums the counters of dir and all directories below it. It returns the charged attribute bytes separately.
 func (tx *Tx) sumTree(dir fsapi.Ino) (sum fsapi.Usage, attrs int64, err error) {
 	volumeAttrs, err := tx.ledgerValue(ledgerTreeAttrs, 0)
 	if err != nil {
 		return sum, 0, err
 	}
 	err = tx.walkDirs(dir, func(d fsapi.Ino) error {
-		b, err := tx.usage(d, usageBytes)
+		b, err := tx.usageCounter(d, usageBytes)
 		if err != nil {
 			return err
 		}
-		n, err := tx.usage(d, usageInodes)
+		n, err := tx.usageCounter(d, usageInodes)
 		sum.Bytes += b
 		sum.Inodes += n
 		if err != nil || volumeAttrs == 0 {
@@ -257,8 +253,7 @@ func (tx *Tx) sumTree(dir fsapi.Ino) (sum fsapi.Usage, attrs int64, err error) {
 	return sum, attrs, err
 }
 
-// walkDirs calls fn for dir and every directory below it. It holds one place
-// per level in memory, whatever the number of directories.
+// walkDirs calls fn for dir and every directory below it. Its memory use depends only on the depth.
 func (tx *Tx) walkDirs(dir fsapi.Ino, fn func(fsapi.Ino) error) error {
 	type level struct{ dir, last fsapi.Ino }
 	stack := []level{{dir: dir}}
@@ -287,10 +282,9 @@ func (tx *Tx) walkDirs(dir fsapi.Ino, fn func(fsapi.Ino) error) error {
 	return nil
 }
 
-// nextSubdir is the directory within dir with the next number after last, or
-// 0.
+// nextSubdir returns the subdirectory of dir with the lowest number above last, or 0.
 func (tx *Tx) nextSubdir(dir, last fsapi.Ino) (child fsapi.Ino, err error) {
-	tx.end = after(tx.end, inoKey(tx.key, tabSubdir, tx.vol, dir))
+	tx.end = prefixEnd(tx.end, inoKey(tx.key, tabSubdir, tx.vol, dir))
 	tx.key = subdirKey(tx.key, tx.vol, dir, last+1)
 	err = tx.peekScan(tx.key, tx.end, func(k, _ []byte) (bool, error) {
 		if len(k) != inoKeyLen+8 {

@@ -15,8 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// volumeRecord is a volume with what transactions need to know about all of
-// it.
+// volumeRecord is a Volume plus the volume-wide state that transactions need.
 type volumeRecord struct {
 	Volume
 	epoch    uint64 // counts changes of directory quotas
@@ -26,30 +25,29 @@ type volumeRecord struct {
 	snaps    []snapRef // ascending; replaced, never changed in place
 	lastSnap fsapi.SnapshotID
 
-	ledger ledger // stored apart from the record, and set only in an Update: see Tx.ledger
+	ledger ledgerState // stored apart from the record, and set only in an Update: see Tx.readLedgerState
 }
 
-// volumeState is what a Store keeps in memory of a volume. Every Update of the
-// volume holds the gate: shared, or alone where it changes the record, so that
-// rec is always the record as it is stored and need not be read each time.
+// volumeState is the in-memory state of a volume. Every Update holds mu: shared, or exclusively if it changes the
+// volume record. rec therefore always equals the stored record, and Updates need not read it.
 type volumeState struct {
 	id      fsapi.VolumeID
-	numbers numbers
+	numbers inoAllocator
 
-	gate sync.RWMutex
-	rec  volumeRecord // guarded by gate
+	mu  sync.RWMutex
+	rec volumeRecord // guarded by mu
 
-	// treeRechecks is false only while no directory has a Recheck, so that renames need not
-	// look for one. It is cleared with the gate held alone.
+	// treeRechecks is false only if no directory has a Recheck, which lets renames skip the search. Clearing it
+	// requires mu exclusively.
 	treeRechecks atomic.Bool
 	guards       copyGuards
 	tombstones   tombstoneState
 }
 
-// The forms of a volume's record.
+// The format versions of a volume record.
 const (
-	volumeForm     = 1
-	volumeSnapForm = 2 // one that has, or had, snapshots
+	volumeVersion     = 1
+	volumeSnapVersion = 2 // used once the volume has had a snapshot
 )
 
 // Bits of a volume record.
@@ -66,15 +64,15 @@ func appendVolume(b []byte, v *volumeRecord) []byte {
 	if v.Deleting {
 		bits |= volumeDeleting
 	}
-	form := byte(volumeForm)
+	form := byte(volumeVersion)
 	if v.lastSnap > 0 {
-		form = volumeSnapForm
+		form = volumeSnapVersion
 	}
 	b = putStr(append(b, form), v.Name)
 	b = putUint(putTime(b, 0, v.Created), bits)
 	b = appendQuota(b, v.Quota)
 	b = putUint(putUint(putUint(b, v.epoch), v.quotas), v.policies)
-	if form == volumeSnapForm {
+	if form == volumeSnapVersion {
 		b = appendSnapRefs(putUint(b, uint64(v.lastSnap)), v.snaps)
 	}
 	return appendPolicy(b, v.Policy)
@@ -82,10 +80,10 @@ func appendVolume(b []byte, v *volumeRecord) []byte {
 
 func decodeVolume(key, val []byte, id fsapi.VolumeID) (volumeRecord, error) {
 	v := volumeRecord{Volume: Volume{ID: id}}
-	d := dec{b: val}
+	d := decoder{b: val}
 	form := d.byte()
-	if form != volumeForm && form != volumeSnapForm {
-		return v, corrupt(key, "unknown form")
+	if form != volumeVersion && form != volumeSnapVersion {
+		return v, corrupt(key, "unknown format version")
 	}
 	v.Name = d.str()
 	v.Created = d.time(0)
@@ -93,7 +91,7 @@ func decodeVolume(key, val []byte, id fsapi.VolumeID) (volumeRecord, error) {
 	v.Encrypted, v.Deleting = bits&volumeEncrypted != 0, bits&volumeDeleting != 0
 	v.Quota = d.quota()
 	v.epoch, v.quotas, v.policies = d.uint(), d.uint(), d.uint()
-	if form == volumeSnapForm {
+	if form == volumeSnapVersion {
 		v.lastSnap = fsapi.SnapshotID(d.u32())
 		v.snaps = d.snapRefs(v.lastSnap)
 	}
@@ -108,8 +106,8 @@ func errNoVolume(id fsapi.VolumeID) error {
 	return fsapi.Errorf(fsapi.NotExist, "there is no volume %d", id)
 }
 
-// state is what is kept in memory of a volume that exists.
-func (s *Store) state(ctx context.Context, id fsapi.VolumeID) (*volumeState, error) {
+// loadVolumeState returns a volume's state, reading it on first use.
+func (s *Store) loadVolumeState(ctx context.Context, id fsapi.VolumeID) (*volumeState, error) {
 	s.mu.Lock()
 	v := s.volumes[id]
 	s.mu.Unlock()
@@ -118,7 +116,7 @@ func (s *Store) state(ctx context.Context, id fsapi.VolumeID) (*volumeState, err
 	}
 	var rec volumeRecord
 	var trees bool
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		if rec, err = readVolume(r, id); err == nil {
 			rec.ledger, err = readLedger(r, id)
 		}
@@ -132,8 +130,7 @@ func (s *Store) state(ctx context.Context, id fsapi.VolumeID) (*volumeState, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Whoever changes the record comes here first, so one that is in the map
-	// by now is at least as new.
+	// Every writer of the record loads the state first, so an entry added meanwhile is at least as new as rec.
 	if v = s.volumes[id]; v == nil {
 		v = &volumeState{id: id, rec: rec}
 		v.treeRechecks.Store(trees)
@@ -146,7 +143,7 @@ func errDeleting(name string) error {
 	return fsapi.Errorf(fsapi.NotExist, "volume %q is being deleted", name)
 }
 
-// readVolume makes tx.volume the volume's record.
+// readVolume loads tx.volume if necessary.
 func (tx *Tx) readVolume() error {
 	if tx.haveVolume {
 		return nil
@@ -158,29 +155,27 @@ func (tx *Tx) readVolume() error {
 	return err
 }
 
-// needGate ends an attempt that changes the volume's record without having the
-// gate alone; Update runs it again with.
-func (tx *Tx) needGate() error {
-	if tx.alone {
+// requireExclusive aborts the attempt unless it holds the volume lock exclusively. Update then retries with that lock.
+func (tx *Tx) requireExclusive() error {
+	if tx.exclusive {
 		return nil
 	}
-	tx.wantGate = true
-	return errGate
+	tx.needExclusive = true
+	return errNeedExclusive
 }
 
-var errGate = errors.New("the volume's record changes: run again alone")
+var errNeedExclusive = errors.New("the transaction needs the exclusive volume lock")
 
 // putVolume writes the volume's record back.
 func (tx *Tx) putVolume() {
-	tx.wantGate = true
+	tx.needExclusive = true
 	tx.key = volKey(tx.key, tabVolume, tx.vol)
 	tx.val = appendVolume(tx.val[:0], &tx.volume)
 	tx.w.Put(tx.key, tx.val)
 }
 
-// Volume is the volume's record (policy and quota). The slices in it must not
-// be changed. Zero where the record cannot be read, which in an Update cannot
-// be.
+// Volume returns the volume's record; the caller must not modify its slices. In a View it returns zero if the record
+// cannot be read.
 func (tx *Tx) Volume() Volume {
 	if tx.readVolume() != nil {
 		return Volume{}
@@ -188,11 +183,9 @@ func (tx *Tx) Volume() Volume {
 	return tx.volume.Volume
 }
 
-// CreateVolume makes a volume with a root directory, owned by root, mode 0755.
-// ID and Created are chosen here; fields of Policy that are zero are taken
-// from policy.Default. fsapi.Exist where the name is taken, Invalid where it
-// is empty, longer than fsapi.MaxName or contains a slash or NUL. It returns
-// when the volume is durable.
+// CreateVolume durably creates a volume whose root belongs to uid 0 and has mode 0755. It sets ID and Created, and
+// fills unset policy fields from policy.Default. It returns fsapi.Exist if the name is taken, and Invalid if it is
+// empty, longer than fsapi.MaxName or contains a slash or NUL.
 func (s *Store) CreateVolume(ctx context.Context, v Volume) (Volume, error) {
 	return s.CreateVolumeFor(ctx, v, 0, 0)
 }
@@ -213,7 +206,7 @@ func (s *Store) CreateVolumeFor(ctx context.Context, v Volume, uid, gid uint32) 
 			return err
 		}
 		v.ID = id
-		if err := claimVolumeName(w, v.Name, id); err != nil {
+		if err := reserveVolumeName(w, v.Name, id); err != nil {
 			return err
 		}
 		w.Put(volKey(nil, tabVolume, id), appendVolume(nil, &volumeRecord{Volume: v}))
@@ -241,7 +234,7 @@ func checkVolumeName(name string) error {
 	return nil
 }
 
-// nextVolumeID takes a volume number; number 0 of the table counts them.
+// nextVolumeID allocates a volume id. The counter is the tabNumber record of volume 0.
 func nextVolumeID(w kv.Tx) (fsapi.VolumeID, error) {
 	key := volKey(nil, tabNumber, 0)
 	val, ok, err := w.Get(key)
@@ -250,7 +243,7 @@ func nextVolumeID(w kv.Tx) (fsapi.VolumeID, error) {
 	}
 	id := uint32(1)
 	if ok {
-		d := dec{b: val}
+		d := decoder{b: val}
 		if id = d.u32(); !d.done() || id == 0 || id == 1<<32-1 {
 			return 0, corrupt(key, "bad number")
 		}
@@ -259,7 +252,7 @@ func nextVolumeID(w kv.Tx) (fsapi.VolumeID, error) {
 	return fsapi.VolumeID(id), nil
 }
 
-func claimVolumeName(w kv.Tx, name string, id fsapi.VolumeID) error {
+func reserveVolumeName(w kv.Tx, name string, id fsapi.VolumeID) error {
 	key := namedKey(tabVolName, name)
 	_, ok, err := w.Get(key)
 	if err != nil {
@@ -275,7 +268,7 @@ func claimVolumeName(w kv.Tx, name string, id fsapi.VolumeID) error {
 // Volumes lists all volumes by number, those being deleted included.
 func (s *Store) Volumes(ctx context.Context) ([]Volume, error) {
 	var list []Volume
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		list = nil
 		return r.Scan([]byte{tabVolume}, []byte{tabVolume + 1}, func(k, val []byte) (bool, error) {
 			if len(k) != volKeyLen {
@@ -289,18 +282,17 @@ func (s *Store) Volumes(ctx context.Context) ([]Volume, error) {
 	return list, err
 }
 
-// Volume is the record of a volume: fsapi.NotExist.
+// Volume returns a volume's record, or fsapi.NotExist.
 func (s *Store) Volume(ctx context.Context, id fsapi.VolumeID) (Volume, error) {
 	var rec volumeRecord
-	err := s.e.View(ctx, func(r kv.Reader) (err error) {
+	err := s.engine.View(ctx, func(r kv.Reader) (err error) {
 		rec, err = readVolume(r, id)
 		return err
 	})
 	return rec.Volume, err
 }
 
-// VolumePolicy is how a volume wants data stored, every field set: the default where
-// the volume is gone already.
+// VolumePolicy returns a volume's storage policy with every field set, or the default if the volume no longer exists.
 func (s *Store) VolumePolicy(ctx context.Context, id fsapi.VolumeID) (policy.Policy, error) {
 	v, err := s.Volume(ctx, id)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
@@ -321,11 +313,10 @@ func readVolume(r kv.Reader, id fsapi.VolumeID) (volumeRecord, error) {
 	return decodeVolume(key, val, id)
 }
 
-// VolumeByName is the record of a volume that is not being deleted:
-// fsapi.NotExist.
+// VolumeByName returns a volume's record, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) VolumeByName(ctx context.Context, name string) (Volume, error) {
 	var rec volumeRecord
-	err := s.e.View(ctx, func(r kv.Reader) error {
+	err := s.engine.View(ctx, func(r kv.Reader) error {
 		key := namedKey(tabVolName, name)
 		val, ok, err := r.Get(key)
 		if err != nil {
@@ -334,7 +325,7 @@ func (s *Store) VolumeByName(ctx context.Context, name string) (Volume, error) {
 		if !ok {
 			return fsapi.Errorf(fsapi.NotExist, "there is no volume %q", name)
 		}
-		d := dec{b: val}
+		d := decoder{b: val}
 		id := d.u32()
 		if !d.done() {
 			return corrupt(key, "bad volume number")
@@ -345,16 +336,15 @@ func (s *Store) VolumeByName(ctx context.Context, name string) (Volume, error) {
 	return rec.Volume, err
 }
 
-// SetVolume changes Name, Policy (zero fields are set to the default) and
-// Quota of a volume. fsapi.NotExist; fsapi.Exist where the new name is taken.
-// It returns when the change is durable.
+// SetVolume durably updates a volume's Name, Quota and Policy; unset policy fields get the default. It returns
+// fsapi.NotExist, or Exist if the new name is taken.
 func (s *Store) SetVolume(ctx context.Context, v Volume) error {
 	if err := checkVolumeName(v.Name); err != nil {
 		return err
 	}
 	return s.changeVolume(ctx, v.ID, func(w kv.Tx, rec *volumeRecord) error {
 		if rec.Name != v.Name {
-			if err := claimVolumeName(w, v.Name, v.ID); err != nil {
+			if err := reserveVolumeName(w, v.Name, v.ID); err != nil {
 				return err
 			}
 			w.Delete(namedKey(tabVolName, rec.Name))
@@ -364,12 +354,11 @@ func (s *Store) SetVolume(ctx context.Context, v Volume) error {
 	})
 }
 
-// DeleteVolume marks a volume as going and frees its name: every later Update
-// of it fails. ReclaimVolume removes what it holds. fsapi.Immutable where a file
-// is under retention, or a snapshot is kept until later.
+// DeleteVolume marks a volume as deleting and frees its name. Later Updates fail, and ReclaimVolume deletes its
+// records. It returns fsapi.Immutable if a file is under retention or a snapshot is locked.
 func (s *Store) DeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
 	return s.changeVolume(ctx, id, func(w kv.Tx, rec *volumeRecord) error {
-		if err := s.mayDelete(w, rec); err != nil {
+		if err := s.checkDeletable(w, rec); err != nil {
 			return err
 		}
 		rec.Deleting = true
@@ -378,20 +367,20 @@ func (s *Store) DeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
 	})
 }
 
-// MayDeleteVolume fails as DeleteVolume would.
+// MayDeleteVolume returns the error that DeleteVolume would return.
 func (s *Store) MayDeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
-	return s.e.View(ctx, func(r kv.Reader) error {
+	return s.engine.View(ctx, func(r kv.Reader) error {
 		rec, err := readVolume(r, id)
 		if err != nil {
 			return err
 		}
-		return s.mayDelete(r, &rec)
+		return s.checkDeletable(r, &rec)
 	})
 }
 
-// mayDelete refuses to delete a volume that holds what must be kept.
-func (s *Store) mayDelete(r kv.Reader, rec *volumeRecord) error {
-	ino, err := s.retained(r, rec.ID)
+// checkDeletable returns fsapi.Immutable if a volume has retained files or locked snapshots.
+func (s *Store) checkDeletable(r kv.Reader, rec *volumeRecord) error {
+	ino, err := s.firstRetained(r, rec.ID)
 	if err != nil {
 		return err
 	}
@@ -407,19 +396,19 @@ func (s *Store) mayDelete(r kv.Reader, rec *volumeRecord) error {
 			return err
 		}
 		if s.RetentionNow().Before(snap.Until) {
-			return errKeptSnapshot(&snap)
+			return errSnapshotLocked(&snap)
 		}
 	}
 	return nil
 }
 
 func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w kv.Tx, rec *volumeRecord) error) error {
-	v, err := s.state(ctx, id)
+	v, err := s.loadVolumeState(ctx, id)
 	if err != nil {
 		return err
 	}
-	v.gate.Lock()
-	defer v.gate.Unlock()
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	if v.rec.Deleting {
 		return errDeleting(v.rec.Name)
 	}
@@ -433,7 +422,7 @@ func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w k
 		if slices.Equal(rec.Policy.Copies, v.rec.Policy.Copies) {
 			return nil
 		}
-		return v.markVolume(w, Recheck{Policy: true, Since: s.now()})
+		return v.queueVolumeRecheck(w, Recheck{Policy: true, Since: s.now()})
 	})
 	if err != nil {
 		return err
@@ -442,14 +431,12 @@ func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w k
 	return s.Sync(ctx)
 }
 
-// volumeTables are the tables a volume has records in, in the order
-// ReclaimVolume empties them: names first, so that nothing of a volume that is
-// half gone can be reached.
+// volumeTables lists the per-volume tables in the order in which ReclaimVolume empties them. Dentries come first, so
+// that no half-deleted file is reachable.
 const volumeTables = "DILdMTtOQqYXEHGghRKuZcCJ"
 
-// ReclaimVolume removes up to max records of a volume that DeleteVolume marked
-// and says whether more are left. Chunks go with it: their bytes in segments
-// are no longer live. fsapi.Busy where the volume is not marked.
+// ReclaimVolume deletes up to max records of a deleted volume, and reports whether more remain. It subtracts the
+// volume's chunks from their segments' live bytes. It returns fsapi.Busy unless the volume is marked as deleting.
 func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (more bool, err error) {
 	err = s.update(ctx, kv.UpdateOptions{}, func(w kv.Tx) error {
 		more = false
@@ -492,12 +479,12 @@ func (s *Store) ReclaimVolume(ctx context.Context, id fsapi.VolumeID, max int) (
 	return more, err
 }
 
-// reclaimPrefix removes up to most keys that have a prefix.
-func reclaimPrefix(w kv.Tx, prefix []byte, most int) (int, error) {
+// reclaimPrefix deletes up to limit keys with a prefix.
+func reclaimPrefix(w kv.Tx, prefix []byte, limit int) (int, error) {
 	var keys [][]byte
-	err := w.Scan(prefix, after(nil, prefix), func(k, _ []byte) (bool, error) {
+	err := w.Scan(prefix, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
 		keys = append(keys, slices.Clone(k))
-		return len(keys) < most, nil
+		return len(keys) < limit, nil
 	})
 	for _, k := range keys {
 		w.Delete(k)
@@ -505,13 +492,12 @@ func reclaimPrefix(w kv.Tx, prefix []byte, most int) (int, error) {
 	return len(keys), err
 }
 
-// reclaimTable removes up to max records of one table. Two at once conflict:
-// the records are read.
+// reclaimTable deletes up to max records of one table. The scan is tracked, so concurrent calls conflict.
 func reclaimTable(w kv.Tx, tab byte, vol fsapi.VolumeID, max int) (int, error) {
 	var keys [][]byte
 	var chunks []fsapi.Location
 	prefix := volKey(nil, tab, vol)
-	err := w.Scan(prefix, after(nil, prefix), func(k, v []byte) (bool, error) {
+	err := w.Scan(prefix, prefixEnd(nil, prefix), func(k, v []byte) (bool, error) {
 		if len(keys) == max {
 			return false, nil
 		}

@@ -48,7 +48,7 @@ func TestDeletedVolumeLeavesNothing(t *testing.T) {
 	f.furnish()
 	for index := range uint32(12) {
 		if err := f.try(func(tx *Tx) error {
-			tx.By(&fsapi.Cred{Call: fsapi.Call{Request: &fsapi.Request{Index: index, ID: "id"}}})
+			tx.SetCaller(&fsapi.Cred{Call: fsapi.Call{Request: &fsapi.Request{Index: index, ID: "id"}}})
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -216,14 +216,14 @@ func TestChangesTravelWithTheBatch(t *testing.T) {
 	}
 	var ino fsapi.Ino
 	f.do(func(tx *Tx) error {
-		tx.By(&fsapi.Cred{Door: "fuse"})
+		tx.SetCaller(&fsapi.Cred{Door: "fuse"})
 		root, _ := tx.Inode(fsapi.RootIno)
 		in, err := tx.Create(root, "a", NewInode{Type: fsapi.TypeRegular})
 		if err != nil {
 			return err
 		}
 		ino = in.Ino
-		tx.Note(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Off: 5, Len: -1, Door: "nfs"})
+		tx.Emit(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Off: 5, Len: -1, Door: "nfs"})
 		return tx.Rename(root, "a", in, root, "b", nil, false, KeepNone)
 	})
 	want := []fsapi.Change{

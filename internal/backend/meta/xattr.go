@@ -8,8 +8,7 @@ const (
 	xattrDefACL = "system.posix_acl_default"
 )
 
-// Xattr is the value of an extended attribute: fsapi.NoAttr. The slice is the
-// caller's.
+// Xattr returns a copy of an extended attribute's value, or fsapi.NoAttr.
 func (tx *Tx) Xattr(ino fsapi.Ino, name string) ([]byte, error) {
 	v, err := tx.storedXattr(ino, name)
 	if v == nil && err == nil {
@@ -22,7 +21,7 @@ func errNoXattr(ino fsapi.Ino, name string) error {
 	return fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", ino, name)
 }
 
-// storedXattr is Xattr with nil where there is none.
+// storedXattr is like Xattr, but returns nil for a missing attribute.
 func (tx *Tx) storedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 	tx.key = xattrKey(tx.key, tx.vol, ino, name)
 	v, ok, err := tx.r.Get(tx.key)
@@ -32,21 +31,20 @@ func (tx *Tx) storedXattr(ino fsapi.Ino, name string) ([]byte, error) {
 	return append(make([]byte, 0, len(v)), v...), nil
 }
 
-// SetXattr sets an extended attribute, keeps HasXattr, HasACL and HasDefACL of
-// in, stamps it and stores it. fsapi.Invalid, TooBig, Quota; NoSpace where the
-// inode's attributes would grow beyond fsapi.MaxXattrTotal. There is always room for ACLs.
+// SetXattr sets an extended attribute, updates the inode's flags and ctime, and stores it. It returns fsapi.Range, TooBig, Quota,
+// Immutable, or NoSpace if the inode's attributes would exceed fsapi.MaxXattrTotal. ACLs are exempt from that total.
 func (tx *Tx) SetXattr(in *Inode, name string, value []byte) error {
 	return tx.setXattr(in, name, value, name != xattrACL && name != xattrDefACL)
 }
 
-// CopyXattr is SetXattr without fsapi.MaxXattrTotal, for the copy of an inode that may have got
-// more from an earlier release.
+// CopyXattr is like SetXattr without the fsapi.MaxXattrTotal limit, for copying an inode on which an older release
+// stored more.
 func (tx *Tx) CopyXattr(in *Inode, name string, value []byte) error {
 	return tx.setXattr(in, name, value, false)
 }
 
-// SetXattrRetained is SetXattr that retention does not stop. The caller has checked that the new value differs
-// in nothing that retention protects.
+// SetXattrRetained is like SetXattr, but also works under retention. The caller must ensure that the change touches
+// nothing that retention protects.
 func (tx *Tx) SetXattrRetained(in *Inode, name string, value []byte) error {
 	if err := tx.checkXattr(name, value); err != nil {
 		return err
@@ -65,13 +63,13 @@ func (tx *Tx) setXattr(in *Inode, name string, value []byte, bounded bool) error
 }
 
 func (tx *Tx) checkXattr(name string, value []byte) error {
-	switch err := tx.writable(); {
+	switch err := tx.checkWritable(); {
 	case err != nil:
 		return err
 	case name == "" || len(name) > fsapi.MaxXattrName:
 		return fsapi.Errorf(fsapi.Range, "attribute name of %d bytes; want 1 to %d", len(name), fsapi.MaxXattrName)
 	case len(value) > fsapi.MaxXattr:
-		return fsapi.Errorf(fsapi.TooBig, "attribute %q of %d bytes; %d is the most", name, len(value), fsapi.MaxXattr)
+		return fsapi.Errorf(fsapi.TooBig, "attribute %q of %d bytes; the limit is %d", name, len(value), fsapi.MaxXattr)
 	case name == fsapi.RetentionXattr:
 		return fsapi.Errorf(fsapi.NotPermitted, "attribute %q is set as retention", name)
 	}
@@ -85,12 +83,12 @@ func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error
 	}
 	now := was - old + int64(len(name)+len(value))
 	if bounded && now > was && now > fsapi.MaxXattrTotal {
-		return fsapi.Errorf(fsapi.NoSpace, "inode %d has %d bytes of extended attributes, and %d are the most: remove some first", in.Ino, was, fsapi.MaxXattrTotal)
+		return fsapi.Errorf(fsapi.NoSpace, "inode %d has %d bytes of extended attributes, and the limit is %d: remove some first", in.Ino, was, fsapi.MaxXattrTotal)
 	}
-	if err := tx.affordUsed(in, attrCharge(now, in.Used)-attrCharge(was, in.Used)); err != nil {
+	if err := tx.checkGrowthQuota(in, attrCharge(now, in.Used)-attrCharge(was, in.Used)); err != nil {
 		return err
 	}
-	if err := tx.bookAttrs(in, was, now); err != nil {
+	if err := tx.accountAttrs(in, was, now); err != nil {
 		return err
 	}
 	tx.key = xattrKey(tx.key, tx.vol, in.Ino, name)
@@ -102,15 +100,15 @@ func (tx *Tx) putXattr(in *Inode, name string, value []byte, bounded bool) error
 	case xattrDefACL:
 		in.Flags |= HasDefACL
 	}
-	tx.changed(in)
-	tx.store(in)
+	tx.touchCtime(in)
+	tx.putInode(in)
 	return nil
 }
 
-// RemoveXattr removes an extended attribute and stamps and stores in:
-// fsapi.NoAttr.
+// RemoveXattr removes an extended attribute, updates the inode's flags and ctime, and stores it. It returns
+// fsapi.NoAttr if the attribute is missing.
 func (tx *Tx) RemoveXattr(in *Inode, name string) error {
-	if err := tx.writable(); err != nil {
+	if err := tx.checkWritable(); err != nil {
 		return err
 	}
 	if name == fsapi.RetentionXattr {
@@ -129,7 +127,7 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 	}
 	was, old, err := tx.attrBytes(in, name)
 	if err == nil {
-		err = tx.bookAttrs(in, was, was-old)
+		err = tx.accountAttrs(in, was, was-old)
 	}
 	if err != nil {
 		return err
@@ -142,11 +140,11 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 	case xattrDefACL:
 		in.Flags &^= HasDefACL
 	}
-	if err := tx.recountXattrs(in); err != nil {
+	if err := tx.updateXattrFlag(in); err != nil {
 		return err
 	}
-	tx.changed(in)
-	tx.store(in)
+	tx.touchCtime(in)
+	tx.putInode(in)
 	return nil
 }
 
@@ -154,7 +152,7 @@ func (tx *Tx) RemoveXattr(in *Inode, name string) error {
 func (tx *Tx) Xattrs(ino fsapi.Ino) ([]string, error) {
 	var names []string
 	prefix := inoKey(nil, tabXattr, tx.vol, ino)
-	err := tx.r.Scan(prefix, after(nil, prefix), func(k, _ []byte) (bool, error) {
+	err := tx.r.Scan(prefix, prefixEnd(nil, prefix), func(k, _ []byte) (bool, error) {
 		names = append(names, string(k[inoKeyLen:]))
 		return true, nil
 	})

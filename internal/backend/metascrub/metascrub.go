@@ -110,7 +110,7 @@ func (s *Scrubber) verify(ctx context.Context, d drive.Drive) error {
 	var want kv.Seq
 	shipped := s.o.Shipped()
 	for _, on := range shipped.Drives {
-		if on.ID == d.Info().ID && shipped.Based && !on.Behind {
+		if on.ID == d.Info().ID && shipped.HasBase && !on.Behind {
 			want = on.Seq
 		}
 	}

@@ -162,16 +162,16 @@ func TestOlderImage(t *testing.T) {
 	if err := writeMark(t.Context(), r.spec.Drive, image); err != nil {
 		t.Fatal(err)
 	}
-	if r.tracker.Check(t.Context()); r.tracker.Counts(1) {
+	if r.tracker.Check(t.Context()); r.tracker.Reconciled(1) {
 		t.Fatal("it counts after the swap")
 	}
 	harness.Until(r, "it is verified", func() bool { return r.tracker.Missing(1) == 1 })
 	restarted, err := OpenLedger(t.Context(), &r.meta)
-	if err != nil || restarted.Record(1).Stale.IsZero() || r.tracker.Counts(1) {
+	if err != nil || restarted.Record(1).Stale.IsZero() || r.tracker.Reconciled(1) {
 		t.Fatalf("it counts with a copy missing: %v", err)
 	}
 	r.missing.Store(0)
-	harness.Until(r, "it counts again", func() bool { return r.tracker.Counts(1) })
+	harness.Until(r, "it counts again", func() bool { return r.tracker.Reconciled(1) })
 	if r.passes.Load() < 2 {
 		t.Error("it was not verified again")
 	}
@@ -188,8 +188,8 @@ func TestTakenOver(t *testing.T) {
 		if err := writeMark(t.Context(), d.Drive, Mark{Generation: generation, Store: "theirs"}); err != nil {
 			t.Fatal(err)
 		}
-		if age, err := r.tracker.check(t.Context(), d); age != Current || err != nil || !d.due || !r.tracker.Counts(1) {
-			t.Errorf("generation %d: age %d, %v, counts: %t", generation, age, err, r.tracker.Counts(1))
+		if age, err := r.tracker.check(t.Context(), d); age != Current || err != nil || !d.due || !r.tracker.Reconciled(1) {
+			t.Errorf("generation %d: age %d, %v, counts: %t", generation, age, err, r.tracker.Reconciled(1))
 		}
 	}
 }

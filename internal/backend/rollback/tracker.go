@@ -172,8 +172,8 @@ func (t *Tracker) Returned(id fsapi.DriveID) {
 	}
 }
 
-// Counts reports whether the copies that are recorded on a drive can be relied on. It does no I/O.
-func (t *Tracker) Counts(id fsapi.DriveID) bool {
+// Reconciled reports whether the copies that are recorded on a drive can be relied on. It does no I/O.
+func (t *Tracker) Reconciled(id fsapi.DriveID) bool {
 	d, r := t.find(id), t.o.Ledger.Record(id)
 	return (d == nil || !d.doubted.Load()) && r.Stale.IsZero() && !r.Preserved()
 }

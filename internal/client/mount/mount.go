@@ -95,7 +95,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	}
 	var told atomic.Pointer[localmount.Server]
 	session := remote.Options{
-		Told: func(ctx context.Context) error {
+		AwaitWatchers: func(ctx context.Context) error {
 			if m := told.Load(); m != nil {
 				return (*m).Settle(ctx)
 			}

@@ -50,7 +50,7 @@ func (p *Pod) tendOnce(ctx context.Context) error {
 	if c.Outage != nil {
 		return errors.New(c.Outage.Text)
 	}
-	if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Home && n.Name == c.Self }) {
+	if slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Leader && n.Name == c.Self }) {
 		if err := p.invite(ctx, &c); err != nil {
 			return err
 		}

@@ -116,8 +116,8 @@ func (r *topRow) String() string {
 	if r.Latency > 0 {
 		latency = Duration(r.Latency)
 	}
-	if r.Slow > 0 {
-		slow = Duration(r.Slow)
+	if r.P99 > 0 {
+		slow = Duration(r.P99)
 	}
 	return fmt.Sprintf("%8s %7s %9s %9s %8s %8s  %s", each(r.Calls), each(r.Errors), units.Size(int64(r.Read)).Short(), units.Size(int64(r.Written)).Short(), latency, slow, r.name)
 }
@@ -219,7 +219,7 @@ func (v *View) summary(a *api.Activity) []Line {
 	}
 	return []Line{
 		{Text: fmt.Sprintf("files  %s calls/s, %s errors/s, read %s/s, written %s/s, mean %s, 99%% within %s",
-			each(t.Calls), each(t.Errors), units.Size(int64(t.Read)).Short(), units.Size(int64(t.Written)).Short(), Duration(t.Latency), Duration(t.Slow))},
+			each(t.Calls), each(t.Errors), units.Size(int64(t.Read)).Short(), units.Size(int64(t.Written)).Short(), Duration(t.Latency), Duration(t.P99))},
 		{Text: "doors  " + cmp.Or(strings.Join(doors, ", "), "no requests")},
 		{Text: fmt.Sprintf("cache  %s, %s; %s dirty, %s in the journal", units.Size(a.Cache.Bytes).Short(), hits, units.Size(a.Write.DirtyBytes).Short(), units.Size(a.Write.JournalBytes).Short())},
 	}

@@ -58,13 +58,13 @@ func (l *Agent) status() api.Status {
 	out := api.Status{
 		Version: api.Version(), Started: l.started, DataDir: l.Dir.Path, Ready: true, Health: api.HealthOK,
 		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{}, Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
-		Lends: &api.Lending{Node: l.member.Name(), Home: l.member.LeaderAddresses()},
+		StorageNode: &api.Lending{Node: l.member.Name(), Leader: l.member.LeaderAddresses()},
 	}
 	if at := l.heartbeatTime(); !at.IsZero() {
-		out.Lends.Called = &at
+		out.StorageNode.LastHeartbeat = &at
 	}
 	for _, o := range l.lender.Offers() {
-		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Where: o.Path, Tier: o.Tier, Domain: o.Domain, State: "online", Error: o.Error}
+		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.Domain, State: "online", Error: o.Error}
 		switch {
 		case o.ID == 0:
 			d.State = "offline"
@@ -184,9 +184,9 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 	if l.replica != nil && l.replica.leaderName() != "" {
 		name = l.replica.leaderName()
 	}
-	lead := api.ClusterNode{Name: name, Home: true, Address: strings.Join(l.member.LeaderAddresses(), ", "), State: api.NodeOnline}
+	lead := api.ClusterNode{Name: name, Leader: true, Address: strings.Join(l.member.LeaderAddresses(), ", "), State: api.NodeOnline}
 	if at := l.heartbeatTime(); l.Clock.Now().Sub(at) > heartbeatTimeout {
-		lead.State, lead.Error = api.NodeAway, "it sends no heartbeats"
+		lead.State, lead.Error = api.NodeUnreachable, "it sends no heartbeats"
 		if !at.IsZero() {
 			lead.Since = &at
 		}
@@ -197,7 +197,7 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 	}
 	me := api.ClusterNode{
 		Number: uint32(l.member.Number), Name: l.member.Name(), Voter: l.replica != nil, Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
-		Since: &l.started, Version: api.Version(), CertificateEnds: &cert.Leaf.NotAfter, Problems: l.problems(),
+		Since: &l.started, Version: api.Version(), CertificateExpires: &cert.Leaf.NotAfter, Problems: l.problems(),
 	}
 	for _, o := range l.lender.Offers() {
 		if l.lender.Used(o.ID) {

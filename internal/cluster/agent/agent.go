@@ -242,7 +242,7 @@ func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 type Lead func(ctx context.Context, t *Term) (closed bool, err error)
 
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
-	t.Gates, t.server, t.parts, t.leaveOpen = l.proxy.Lead(t.Engine.Over()), l.server, l.parts, &l.leaveOpen
+	t.Gates, t.server, t.parts, t.leaveOpen = l.proxy.Lead(t.Engine.Done()), l.server, l.parts, &l.leaveOpen
 	t.Settings = l.Settings.Node
 	closed, err := lead(ctx, t)
 	l.proxy.StepDown()
@@ -288,12 +288,12 @@ var _ io.Closer = (*leaderCalls)(nil)
 func (c *leaderCalls) Close() error { return c.Handler.(io.Closer).Close() }
 
 // Call implements rpc.Handler.
-func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Answer, error) {
+func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) {
 	switch q.Op {
 	case peer.OpHeartbeat:
 		g, err := peer.DecodeRequest[peer.Heartbeat](q)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
@@ -358,7 +358,7 @@ func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
 		l.Log.Warn("cannot record which network interface this node has", "err", err)
 	}
 	l.mountFiles()
-	if err := l.member.Met(g.Leader); err != nil {
+	if err := l.member.SetLeaderAddresses(g.Leader); err != nil {
 		l.Log.Warn("cannot record the leader's address", "err", err)
 	}
 	if l.replica != nil {

@@ -115,7 +115,7 @@ func (x *directIO) admit(c member.Caller) error {
 // service is where other nodes read and write this one's drives.
 func (x *directIO) service() member.Service {
 	return member.Service{Name: peer.DirectService, For: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
-		return x.lender.Taking(func() error { return x.admit(c) }), x.admit(c)
+		return x.lender.DirectHandler(func() error { return x.admit(c) }), x.admit(c)
 	}}
 }
 

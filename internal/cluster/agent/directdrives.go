@@ -28,7 +28,7 @@ type nodeDrives struct {
 
 // knownDrive is a drive that may be read.
 type knownDrive struct {
-	vfs.DrivePlace
+	vfs.DriveLocation
 	pace *hedge.Pace
 }
 
@@ -48,11 +48,11 @@ func newNodeDrives(x *directIO) *nodeDrives {
 func nodeLabel(n member.Number) string { return strconv.FormatUint(uint64(n), 10) }
 
 // learn notes where drives are.
-func (ds *nodeDrives) learn(places []vfs.DrivePlace) {
+func (ds *nodeDrives) learn(places []vfs.DriveLocation) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	for _, p := range places {
-		if ds.known[p.ID].DrivePlace != p {
+		if ds.known[p.ID].DriveLocation != p {
 			ds.known[p.ID] = knownDrive{p, hedge.NewPace(p.Spindown)}
 		}
 	}
@@ -74,7 +74,7 @@ func (ds *nodeDrives) Drive(id fsapi.DriveID) (d drive.Drive, err error) {
 	node := member.Number(k.Node)
 	info := drive.Info{ID: id, Node: nodeLabel(node), Spindown: k.Spindown}
 	if node == ds.x.member.Number {
-		d, err = ds.x.lender.Reading(id)
+		d, err = ds.x.lender.ReadOnlyDrive(id)
 	} else if link, lerr := ds.link(node); lerr == nil {
 		d = remote.Pull(link, info)
 	} else {
@@ -87,7 +87,7 @@ func (ds *nodeDrives) Drive(id fsapi.DriveID) (d drive.Drive, err error) {
 }
 
 // Place implements blob.Drives.
-func (ds *nodeDrives) Place(context.Context, blob.Wish) ([]drive.Drive, error) {
+func (ds *nodeDrives) Place(context.Context, blob.PlacementRequest) ([]drive.Drive, error) {
 	return nil, fsapi.Errorf(fsapi.ReadOnly, "only the leader chooses drives")
 }
 

@@ -11,15 +11,15 @@ import (
 )
 
 // answer answers the leader's calls about the staged writes of this node's sessions.
-func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	switch c.Op {
 	case peer.OpStagedRead:
 		q, err := peer.DecodeRequest[peer.StagedRead](c)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
 		data, err := x.staged.Fetch(q.ID, q.Off, q.N)
-		return rpc.Answer{Data: data}, err
+		return rpc.Reply{Data: data}, err
 	case peer.OpStagedRelease:
 		ids, err := peer.DecodeRequest[[]uint64](c)
 		x.staged.Done(ids...)
@@ -27,7 +27,7 @@ func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Answer, error) 
 	}
 	q, err := peer.DecodeRequest[peer.FlushRequest](c)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	return peer.EncodeReply(x.flush(ctx, &q))
 }

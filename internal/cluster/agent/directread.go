@@ -12,7 +12,7 @@ import (
 )
 
 // reader is relay.Options.Open.
-func (x *directIO) reader(ctx context.Context, at *vfs.Located) (relay.Reader, error) {
+func (x *directIO) reader(ctx context.Context, at *vfs.Layout) (relay.Reader, error) {
 	s, err := x.store(ctx, at.Keys)
 	if err != nil {
 		return nil, err
@@ -38,8 +38,8 @@ func (s *termStore) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsa
 // maxSuspects bounds the reports of bad copies that are under way. The next read of what is left out reports it.
 const maxSuspects = 4
 
-// suspect is blob.Options.Suspect: the leader verifies the copy, and repairs it.
-func (s *termStore) suspect(bad blob.BadName) {
+// suspect is blob.Options.ReportToLeader: the leader verifies the copy, and repairs it.
+func (s *termStore) suspect(bad blob.PartRef) {
 	select {
 	case s.suspects <- struct{}{}:
 	default:

@@ -87,7 +87,7 @@ func (s *termStore) openBlob(ctx context.Context, keys *keyring.Keyring) (err er
 	cacheBytes := func() int64 { return n.Config.MemorySizes().Chunks / 2 }
 	sizes := n.Config.MemorySizes()
 	s.Store, err = blob.New(blob.Options{
-		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, Suspect: s.suspect,
+		Index: noIndex{}, Keys: keys, Drives: s.drives, Node: nodeLabel(s.x.member.Number), Pending: s.drives.pending, ReportToLeader: s.suspect,
 		CacheBytes: cacheBytes(), Prefetch: sizes.Prefetch / 2, Workers: sizes.Workers, Clock: n.Clock, Log: n.Log,
 		GatherBytes: n.Config.Buffer(blob.DefaultGatherBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 	})

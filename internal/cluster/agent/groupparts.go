@@ -371,23 +371,23 @@ func (ps *groupParts) config(number uint32) (c config.Config, err error) {
 const maxGroupAnswer = 1 << 20
 
 // ask passes a peer.GroupRequest on.
-func (ps *groupParts) ask(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (ps *groupParts) ask(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	q, err := peer.DecodeRequest[peer.GroupRequest](c)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	list, err := ps.read()
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	if _, has := list[q.Number]; !has {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.NotExist, "node %s has no part in group %d", ps.member.Name(), q.Number)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotExist, "node %s has no part in group %d", ps.member.Name(), q.Number)
 	}
 	resp, err := ps.Client(q.Number).Do(ctx, q.Method, q.Path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(q.Body))
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	defer resp.Body.Close()
 	head, err := io.ReadAll(io.LimitReader(resp.Body, maxGroupAnswer))
-	return rpc.Answer{Head: head}, fsapi.Wrap(fsapi.IO, err, "read what the server of a group answers")
+	return rpc.Reply{Head: head}, fsapi.Wrap(fsapi.IO, err, "read what the server of a group answers")
 }

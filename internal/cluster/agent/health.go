@@ -49,7 +49,7 @@ func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error
 		own.Nodes = all
 	} else {
 		lead := &own.Nodes[0]
-		lead.State, lead.Error = api.NodeAway, "it cannot be reached from this node, so the state of the other nodes is not known: "+problem.OneLine(o.err)
+		lead.State, lead.Error = api.NodeUnreachable, "it cannot be reached from this node, so the state of the other nodes is not known: "+problem.OneLine(o.err)
 	}
 	return own, nil
 }

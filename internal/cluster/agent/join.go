@@ -53,7 +53,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	case made:
 		return out, fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have: give another directory with --data, and drives that are not that store's", n.Dir.Path)
 	}
-	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil && !m.Invites(i) {
+	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil && !m.MatchesInvite(i) {
 		return out, fsapi.Errorf(fsapi.Exist, "this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", m.Name())
 	} else if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return out, err
@@ -75,7 +75,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		}
 		address = net.JoinHostPort(host, port)
 	}
-	m, err := joinPatiently(ctx, member.Joining{
+	m, err := joinPatiently(ctx, member.JoinOptions{
 		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: address, Site: c.Site, Rack: c.Rack, Clock: n.Clock,
 		Drives: len(cfg.Drives) > 0,
 	})
@@ -105,7 +105,7 @@ const (
 )
 
 // joinPatiently is member.Join, repeated for joinPatience while no leader answers.
-func joinPatiently(ctx context.Context, o member.Joining) (*member.Membership, error) {
+func joinPatiently(ctx context.Context, o member.JoinOptions) (*member.Membership, error) {
 	for start := time.Now(); ; {
 		m, err := member.Join(ctx, o)
 		away := errors.Is(err, fsapi.NoDevice) || errors.Is(err, rpc.ErrBroken)

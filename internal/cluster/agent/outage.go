@@ -109,10 +109,10 @@ func (o *outage) nodes() (list []api.ClusterNode) {
 		n := &o.survey.Nodes[i]
 		v := api.ClusterNode{
 			Number: uint32(n.Number), Name: n.Name, Voter: n.Voter, Role: n.Role.Name(), Address: cmp.Or(n.At, n.Address), Site: n.Site, Rack: n.Rack,
-			State: api.NodeOnline, Version: n.Greeting.Version, Duty: string(n.AdminState),
+			State: api.NodeOnline, Version: n.Greeting.Version, AdminState: string(n.AdminState),
 		}
 		if n.At == "" || n.Unconfirmed {
-			v.State, v.Address = api.NodeAway, n.Address
+			v.State, v.Address = api.NodeUnreachable, n.Address
 		}
 		if n.Err != nil {
 			v.Error = problem.OneLine(n.Err)

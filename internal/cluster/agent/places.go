@@ -43,7 +43,7 @@ func (l *Agent) termsDir() string { return filepath.Join(l.Dir.Cluster(), "terms
 // to start with one.
 func driveDirsFor(n *datadir.Node, m *member.Membership, lender *remote.Server, votes bool) (*driveDirs, error) {
 	switch {
-	case m.Role().Stores():
+	case m.Role().HasDrives():
 		return newDriveDirs(n, lender, votes)
 	case len(n.Config.Drives) > 0:
 		return nil, member.ErrNoDrives(m.Name(), m.Role())
@@ -181,7 +181,7 @@ func (p *driveDirs) identify(o *remote.Offer) (fsapi.DriveID, error) {
 		}
 	}
 	if err == nil {
-		err = id.Is(identity.Drive, o.Path)
+		err = id.CheckRole(identity.Drive, o.Path)
 	}
 	if err == nil && first == 0 {
 		err = p.remember(o.Name, id.ID)

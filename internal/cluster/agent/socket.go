@@ -58,7 +58,7 @@ func (l *Agent) handler() http.Handler {
 		ErrorLog:      slog.NewLogLogger(l.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if !errors.As(err, new(unsentError)) {
-				rest.Refuse(w, fsapi.Errorf(fsapi.Closed, "the leader changed before it answered: %s", client.UnknownOutcome))
+				rest.WriteError(w, fsapi.Errorf(fsapi.Closed, "the leader changed before it answered: %s", client.UnknownOutcome))
 				return
 			}
 			if l.replica != nil {
@@ -66,7 +66,7 @@ func (l *Agent) handler() http.Handler {
 					err = errors.New(text)
 				}
 			}
-			rest.Refuse(w, fsapi.Errorf(fsapi.NoDevice, "%w", err))
+			rest.WriteError(w, fsapi.Errorf(fsapi.NoDevice, "%w", err))
 		},
 	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,7 +74,7 @@ func (l *Agent) handler() http.Handler {
 		case l.replica != nil && !l.replica.witness || l.Trusted():
 			mux.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, mount.SessionPath(false)):
-			rest.Refuse(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
+			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
 		default:
 			own.ServeHTTP(w, r)
 		}

@@ -44,25 +44,25 @@ func newTasks(l *Agent) (*tasks, error) {
 
 // service is where other nodes redeem tickets for this node's drives.
 func (t *tasks) service() member.Service {
-	return member.Service{Name: peer.TicketService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.Redeeming(), nil }}
+	return member.Service{Name: peer.TicketService, For: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.TicketHandler(), nil }}
 }
 
 // answer answers peer.OpTask.
-func (t *tasks) answer(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (t *tasks) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	q, err := peer.DecodeRequest[peer.TaskRequest](c)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	for _, p := range slices.Concat(q.Task.From.Parts, q.Task.To.Parts) {
 		if q.Nodes[p.Node].Number == 0 {
-			return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "a task does not say where node %q is", p.Node)
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a task does not say where node %q is", p.Node)
 		}
 	}
 	var keys blob.Keys
 	if q.Task.NeedsKeys() {
 		s, err := t.direct.store(ctx, q.Keys)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
 		keys = s.keys
 	}

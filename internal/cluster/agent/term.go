@@ -84,7 +84,7 @@ const transferTimeout = 3 * time.Second
 // Leave ends the term, after transferring leadership to the successor if there is one.
 func (t *Term) Leave() error {
 	select {
-	case <-t.Engine.Over():
+	case <-t.Engine.Done():
 	default:
 		if t.successor == nil {
 			break

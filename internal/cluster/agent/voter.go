@@ -57,7 +57,7 @@ const leastTail = 16 << 20
 func (v *replica) options() raft.Options {
 	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
-		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), Begun: v.book.Begun(),
+		ID: voter.ID(&member.Member{Number: v.member.Number, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
 		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
 		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),
@@ -106,7 +106,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 			return err
 		} else if err != nil && !errors.Is(err, datadir.ErrRestart) {
 			select {
-			case <-e.Over(): // what could not be stored then is with the clients
+			case <-e.Done(): // what could not be stored then is with the clients
 				v.node.Log.Info("this node is no longer the leader", "err", problem.OneLine(err))
 			default:
 				v.node.Log.Error("this node cannot serve as leader: another voter may", "err", problem.OneLine(err))

@@ -68,7 +68,7 @@ func (v *replica) tryOpen() (*raft.Node, error) {
 		}
 	}
 	o := v.options()
-	if v.book.First() && !o.Begun { // the store that this machine had becomes the cluster's
+	if v.book.First() && !o.MustExist { // the store that this machine had becomes the cluster's
 		if err := raft.Bootstrap(o, v.node.Dir.Meta()); err != nil && !errors.Is(err, fsapi.Exist) {
 			return nil, err
 		}

@@ -48,7 +48,7 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 			others = append(others, v.Address)
 		}
 	}
-	leader, merr := m.Visit(ctx, others, 0, member.Visit{Door: SocketPort})
+	leader, merr := m.Forward(ctx, others, 0, member.ForwardedClient{Door: SocketPort})
 	if merr != nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "%w", errors.Join(err, merr))
 	}

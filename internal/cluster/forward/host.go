@@ -67,7 +67,7 @@ func (x *Proxy) passHost(section string, c net.Conn) bool {
 }
 
 // Receive is the member.ServerOptions.Receive of a node that does not lead. It checks its callers itself.
-func (x *Proxy) Receive(from member.Caller, v *member.Visit) (enter func(net.Conn), err error) {
+func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
 	if from.Leader {
 		return ReceiveCallback(from, v)
 	}
@@ -98,7 +98,7 @@ func (x *Proxy) spreadOver() []member.Host {
 
 // dialDoor connects a client to a node that serves its door, or else to the leader. HTTP connections take turns.
 // All other connections of one client go to the same node, which has its mounts and locks.
-func (x *Proxy) dialDoor(ctx context.Context, v member.Visit) (*proxiedConn, error) {
+func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxiedConn, error) {
 	hosts := x.hostsOf(v.Door)
 	if len(hosts) == 0 {
 		return x.dialLeader(ctx, v)
@@ -131,13 +131,13 @@ func hostFor(client string, hosts []member.Host) member.Host {
 }
 
 // dialHost connects a client to a door of a node: fsapi.NoDevice unless the leader lists that door.
-func (x *Proxy) dialHost(ctx context.Context, n member.Number, v member.Visit) (*proxiedConn, error) {
+func (x *Proxy) dialHost(ctx context.Context, n member.Number, v member.ForwardedClient) (*proxiedConn, error) {
 	hosts := x.hostsOf(v.Door)
 	i := slices.IndexFunc(hosts, func(h member.Host) bool { return h.Number == n })
 	if i < 0 {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d does not serve %s now", n, v.Door)
 	}
-	door, err := x.o.Member.Visit(ctx, []string{hosts[i].Address}, n, v)
+	door, err := x.o.Member.Forward(ctx, []string{hosts[i].Address}, n, v)
 	if err != nil {
 		return nil, err
 	}

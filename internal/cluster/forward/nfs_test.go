@@ -45,7 +45,9 @@ func newTestCluster(t *testing.T) *testCluster {
 	r := &Receiver{Gates: gates, Config: config.NewLive(config.Default()), Ready: func() bool { return true }}
 	c.leader = c.listen(member.ServerOptions{
 		Identity: table.Identity(), Admit: table.Admit, Services: []member.Service{table.JoinService(func(member.Number) {}, nil)}, ReceiveFrom: member.Members,
-		Receive: func(from member.Caller, v *member.Visit) (func(net.Conn), error) { return r.Receive(from, true, v) },
+		Receive: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
+			return r.Receive(from, true, v)
+		},
 	})
 	return c
 }
@@ -93,7 +95,7 @@ func (n *testNode) Admit(member.Caller) (bool, error) { return false, nil }
 func (c *testCluster) node(name string, serves bool) *testNode {
 	invite, _, err := c.table.Invite(c.Context(), time.Hour, []string{c.leader}, member.Grant{})
 	must(c.T, err)
-	m, err := member.Join(c.Context(), member.Joining{FS: osfs.OS{}, Dir: c.TempDir() + "/cluster", Invite: invite, Name: name, Address: ":1", Clock: clock.Real})
+	m, err := member.Join(c.Context(), member.JoinOptions{FS: osfs.OS{}, Dir: c.TempDir() + "/cluster", Invite: invite, Name: name, Address: ":1", Clock: clock.Real})
 	must(c.T, err)
 	cfg := config.Default()
 	cfg.NFS.Listen, cfg.NFS.PortMap = "127.0.0.1:0", "off"
@@ -105,7 +107,7 @@ func (c *testCluster) node(name string, serves bool) *testNode {
 	gates, _ := n.Host(n)
 	c.door(gates, name)
 	n.as = member.Host{Number: m.Number, Doors: []string{nfsSection}, Address: c.listen(member.ServerOptions{
-		Identity: m.Identity, ReceiveFrom: member.Anybody, Receive: func(from member.Caller, v *member.Visit) (func(net.Conn), error) {
+		Identity: m.Identity, ReceiveFrom: member.Anybody, Receive: func(from member.Caller, v *member.ForwardedClient) (func(net.Conn), error) {
 			if r := n.term.Load(); r != nil {
 				return r.Receive(from, false, v)
 			}

@@ -297,7 +297,7 @@ func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
 		if near, far := net.Pipe(); x.passLocal(gate, far) {
 			return near, nil
 		}
-		g, err := x.dialLeader(ctx, member.Visit{Door: gate})
+		g, err := x.dialLeader(ctx, member.ForwardedClient{Door: gate})
 		if err == nil {
 			return g, nil
 		}
@@ -321,12 +321,12 @@ func (x *Proxy) logOnce(message, section string, err error) {
 }
 
 // dialLeader connects to a door of the leader: fsapi.NoDevice while there is none, or it is this node.
-func (x *Proxy) dialLeader(ctx context.Context, v member.Visit) (*proxiedConn, error) {
+func (x *Proxy) dialLeader(ctx context.Context, v member.ForwardedClient) (*proxiedConn, error) {
 	at, leader := x.o.Leader()
 	if len(at) == 0 {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "the cluster has no leader now")
 	}
-	door, err := x.o.Member.Visit(ctx, at, 0, v)
+	door, err := x.o.Member.Forward(ctx, at, 0, v)
 	if err != nil {
 		return nil, err
 	}
@@ -390,9 +390,9 @@ func pipe(to, from net.Conn) {
 }
 
 // visitOf describes a client to the leader, with the security that this node's configuration promises it.
-func visitOf(c *config.Config, section string, client net.Conn) member.Visit {
+func visitOf(c *config.Config, section string, client net.Conn) member.ForwardedClient {
 	level, key := c.SecurityOf(section)
-	v := member.Visit{
+	v := member.ForwardedClient{
 		Door: section, Client: client.RemoteAddr().String(), At: client.LocalAddr().String(),
 		Security: uint8(level), OwnTLS: key == "tls.mode" && c.TLS.Mode == "own",
 	}

@@ -22,7 +22,7 @@ type Receiver struct {
 
 // Receive admits a client that the node from forwards, and returns the function that takes its connection.
 // fsapi.NoDevice tells the proxy to try again.
-func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Visit) (enter func(net.Conn), err error) {
+func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.ForwardedClient) (enter func(net.Conn), err error) {
 	who := nfsClientAt(from.Number, v.Client)
 	if err := restrict(from, trusted, v); err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Visit) (e
 
 // restrict limits what a node may claim about a client that it forwards. A node that is not
 // member.Member.Trusted has no keys, and must not reach the files by naming a trusted address.
-func restrict(from member.Caller, trusted bool, v *member.Visit) error {
+func restrict(from member.Caller, trusted bool, v *member.ForwardedClient) error {
 	if v.Door == SocketPort || strings.HasPrefix(v.Door, NodeGate) {
 		if !trusted {
 			return fsapi.Errorf(fsapi.Unauthorized, "only nodes with the keys may administer the store")
@@ -73,7 +73,7 @@ func restrict(from member.Caller, trusted bool, v *member.Visit) error {
 
 // addedTLS returns the TLS that the leader adds for a forwarded client, whose node demands more
 // than the leader's door does; nil: none is needed. It refuses what it cannot provide.
-func (r *Receiver) addedTLS(v *member.Visit) (*tls.Config, error) {
+func (r *Receiver) addedTLS(v *member.ForwardedClient) (*tls.Config, error) {
 	want := config.Security(v.Security)
 	if have, _ := r.Config.Now().SecurityOf(v.Door); have >= want {
 		return nil, nil //nolint:nilnil // the door's own is enough

@@ -12,16 +12,16 @@ func TestRestrict(t *testing.T) {
 	from := member.Caller{Number: 4, Address: "10.0.0.4"}
 	for _, c := range []struct {
 		voter  bool
-		v      member.Visit
+		v      member.ForwardedClient
 		client string // "": refused
 	}{
-		{true, member.Visit{Door: "nfs", Client: "127.0.0.1:700"}, "127.0.0.1:700"},
-		{false, member.Visit{Door: "nfs", Client: "127.0.0.1:700"}, "10.0.0.4:700"},
-		{false, member.Visit{Door: "nfs", Client: "[::1]:700"}, "10.0.0.4:700"},
-		{false, member.Visit{Door: "nfs"}, ""},
-		{false, member.Visit{Door: "nfs", Client: "127.0.0.1:"}, ""},
-		{true, member.Visit{Door: "nfs"}, ""},
-		{false, member.Visit{Door: SocketPort}, ""},
+		{true, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:700"}, "127.0.0.1:700"},
+		{false, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:700"}, "10.0.0.4:700"},
+		{false, member.ForwardedClient{Door: "nfs", Client: "[::1]:700"}, "10.0.0.4:700"},
+		{false, member.ForwardedClient{Door: "nfs"}, ""},
+		{false, member.ForwardedClient{Door: "nfs", Client: "127.0.0.1:"}, ""},
+		{true, member.ForwardedClient{Door: "nfs"}, ""},
+		{false, member.ForwardedClient{Door: SocketPort}, ""},
 	} {
 		v := c.v
 		err := restrict(from, c.voter, &v)
@@ -29,7 +29,7 @@ func TestRestrict(t *testing.T) {
 			t.Errorf("%+v of a voter (%v): %q, %v (%v)", c.v, c.voter, v.Client, err, fsapi.KindOf(err))
 		}
 	}
-	if err := restrict(from, true, &member.Visit{Door: SocketPort}); err != nil {
+	if err := restrict(from, true, &member.ForwardedClient{Door: SocketPort}); err != nil {
 		t.Error(err)
 	}
 }

@@ -49,7 +49,7 @@ func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer
 		return nil, err
 	}
 	r.number = v.ID
-	r.place.Store(&api.VolumePlace{Group: v.Group, There: v.There})
+	r.place.Store(&api.VolumePlace{Group: v.Group, NameInGroup: v.NameInGroup})
 	return r, nil
 }
 
@@ -64,10 +64,10 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 		deleted = errors.Is(answer.Err, fsapi.NotExist)
 	case <-time.After(placeWait):
 	}
-	dir, to := r.dir, remote.Placed{Volume: r.name, Number: fsapi.VolumeID(r.number)}
+	dir, to := r.dir, remote.RoutedConn{Volume: r.name, Number: fsapi.VolumeID(r.number)}
 	if at := r.place.Load(); at.Group != 0 {
 		if made, _ := r.dir.Group(at.Group).Exists(osfs.OS{}); made {
-			dir, to = r.dir.Group(at.Group), remote.Placed{Volume: at.There, Unsure: !deleted}
+			dir, to = r.dir.Group(at.Group), remote.RoutedConn{Volume: at.NameInGroup, Unsure: !deleted}
 		}
 	}
 	var err error

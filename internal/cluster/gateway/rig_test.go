@@ -169,7 +169,7 @@ func (r *rig) start() {
 func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
 	o := relay.Options{
 		Pool: rpc.NewPool(16 << 20), Silence: time.Minute,
-		Open: func(context.Context, *vfs.Located) (relay.Reader, error) { return r.drives, nil },
+		Open: func(context.Context, *vfs.Layout) (relay.Reader, error) { return r.drives, nil },
 		Dial: func(context.Context) (net.Conn, error) {
 			near, far := net.Pipe()
 			go func() { _ = r.sessions.Serve(far, session.Client{}) }()

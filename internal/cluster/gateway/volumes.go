@@ -189,7 +189,7 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 	if err != nil {
 		return err
 	}
-	// Another write may have made the file an old version meanwhile, which only vfs.RoleKeeper may change.
+	// Another write may have made the file an old version meanwhile, which only vfs.RoleVersionOwner may change.
 	return v.served.Setxattr(ctx, &fsapi.Cred{Door: "s3"}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 }
 
@@ -240,7 +240,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	fs, err := remote.Open(ctx, remote.Options{
 		Dial: v.dial, Silence: func() time.Duration { return mount.FailoverTimeout },
 		Volume: v.name(), Host: session.NodeHost + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
-		Yield: n.Guests.Yield, Memory: v.vs.memory, Scale: n.o.Config().Scale(), Timeout: forward.LeaderWait, Patient: n.o.Patient,
+		Yield: n.Guests.Yield, Memory: v.vs.memory, Scale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
 		Awake: host.Uptime, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {
@@ -260,14 +260,14 @@ func (v *nodeVolume) dial(ctx context.Context) (net.Conn, error) {
 			if err != nil {
 				return nil, err
 			}
-			return remote.Placed{Conn: c, Volume: now.There, Unsure: true}, nil
+			return remote.RoutedConn{Conn: c, Volume: now.There, Unsure: true}, nil
 		}
 	}
 	c, err := o.DialSession(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	return remote.Placed{Conn: c, Volume: string(now.Name), Number: now.Numbers[0]}, nil
+	return remote.RoutedConn{Conn: c, Volume: string(now.Name), Number: now.Numbers[0]}, nil
 }
 
 // nodeSession is a session that tries to reach the leader before it ends. One that is left behind delays the next

@@ -31,7 +31,7 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 	list, err := gs.List(ctx)
 	for i := range list {
 		st := &list[i]
-		v := api.ClusterGroup{Number: st.Number, Home: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending}
+		v := api.ClusterGroup{Number: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending}
 		if v.Data, err = filepath.Rel(gs.o.Dir.Path, st.Dir.Path); err != nil {
 			return out, err
 		}
@@ -39,9 +39,9 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 		case st.Removed:
 			v.State = api.GroupRemoving
 		case !st.Settled:
-			v.State = api.GroupMaking
+			v.State = api.GroupCreating
 		case st.Err != nil:
-			v.State = api.GroupAway
+			v.State = api.GroupUnreachable
 			if v.Note == "" {
 				v.Note = problem.OneLine(st.Err)
 			}
@@ -98,7 +98,7 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	}
 	gs.o.Log.Info("creating a group", "group", number, "first_on", founder.Name)
 	gs.Wake()
-	return api.ClusterGroup{Number: number, State: api.GroupMaking, Data: fmt.Sprintf("groups/%d", number)}, nil
+	return api.ClusterGroup{Number: number, State: api.GroupCreating, Data: fmt.Sprintf("groups/%d", number)}, nil
 }
 
 // checkMemory refuses another group that memory.limit has no room for.

@@ -59,7 +59,7 @@ func (gs *Groups) DrainBlocker(ctx context.Context, name string) string {
 	var why []string
 	for number, v := range gs.nodeStates(name) {
 		switch {
-		case v.Duty != string(member.Draining):
+		case v.AdminState != string(member.Draining):
 			why = append(why, fmt.Sprintf("leave it on: group %d was not told yet", number))
 		case !v.Idle:
 			why = append(why, fmt.Sprintf("group %d: %s", number, v.Note))

@@ -100,7 +100,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		return
 	}
 	for i := range c.Nodes {
-		if c.Nodes[i].Home {
+		if c.Nodes[i].Leader {
 			st.Leader = c.Nodes[i].Name
 		}
 	}
@@ -235,7 +235,7 @@ func (gs *Groups) syncMembers(ctx context.Context, r *Record, st *State) error {
 			errs = append(errs, err, fsapi.Errorf(fsapi.Busy, "node %s has no data of this group and must rejoin", m.Name))
 		case st.nodes[i].State != api.NodeOnline:
 			errs = append(errs, fsapi.Errorf(fsapi.NoDevice, "its node %s is unreachable: %s", m.Name, st.nodes[i].Error))
-		case st.nodes[i].Drives == 0 && m.Role.Stores():
+		case st.nodes[i].Drives == 0 && m.Role.HasDrives():
 			errs = append(errs, fsapi.Errorf(fsapi.Busy, "the drives of node %s do not serve it yet%s", m.Name, strings.Join(append([]string{""}, st.nodes[i].Problems...), ": ")))
 		}
 	}
@@ -310,7 +310,7 @@ func (gs *Groups) syncAdminStates(ctx context.Context, r *Record, st *State) err
 	for i := range st.nodes {
 		v := &st.nodes[i]
 		want := gs.o.Nodes.Table.AdminStateOf(v.Name)
-		if string(want) == v.Duty {
+		if string(want) == v.AdminState {
 			continue
 		}
 		path := map[member.AdminState]string{member.InService: "uncordon", member.Cordoned: "cordon", member.Draining: "drain"}[want]
@@ -318,7 +318,7 @@ func (gs *Groups) syncAdminStates(ctx context.Context, r *Record, st *State) err
 			errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, path+" node "+v.Name))
 			continue
 		}
-		v.Duty = string(want)
+		v.AdminState = string(want)
 	}
 	return errors.Join(errs...)
 }

@@ -124,10 +124,10 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
-	if rest.Member(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
+	if rest.IsMember(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "you may not do this")
 	}
-	if rest.Member(ctx) { // their mounts learn the addresses elsewhere
+	if rest.IsMember(ctx) { // their mounts learn the addresses elsewhere
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "only an administrator may see the cluster")
 	}
 	c, err := a.ns.Describe()
@@ -137,8 +137,8 @@ func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
 		m := a.ns.Member(member.Number(v.Number))
-		_, v.Held = a.ns.usage(ctx, m)
-		v.Duty = string(m.AdminState)
+		_, v.StoredBytes = a.ns.usage(ctx, m)
+		v.AdminState = string(m.AdminState)
 		v.Note, v.Idle = a.adminStateNote(ctx, m)
 	}
 	if advice := a.ns.Auto.Advice(); advice != "" {
@@ -314,7 +314,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 // onlyOnNode returns a function that visits the segments which cannot be read without the drives of a node.
 func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(func(meta.SegmentUse) bool) error {
 	mine := func(id fsapi.DriveID) bool { return slices.Contains(drives, id) }
-	there := blob.There(a.drives.Set, 0)
+	there := blob.AvailableDrives(a.drives.Set, 0)
 	without := func(id fsapi.DriveID) (drive.Info, bool) {
 		if mine(id) || a.drives.Set.State(id) == drive.Suspect {
 			return drive.Info{}, false

@@ -154,7 +154,7 @@ func (p *Autopilot) spareLocked() []member.Member {
 		if _, status, _, err := peer.Status(); err != nil || status.Votes { // a former voter has not removed its metadata yet
 			return true
 		}
-		return m.Role.Stores() && !p.ns.takesData(m)
+		return m.Role.HasDrives() && !p.ns.takesData(m)
 	})
 }
 
@@ -213,7 +213,7 @@ func (a *Admin) automate(ctx context.Context, req api.ClusterAuto) (out api.Clus
 	if a.n.Config.Group != 0 {
 		return out, fsapi.Errorf(fsapi.Invalid, "group %d has the voters of the first group: run this command there", a.n.Config.Group)
 	}
-	if err := a.ns.Table.Known(member.LevelRoles, a.ns.Versions()); err != nil {
+	if err := a.ns.Table.CheckUse(member.LevelRoles, a.ns.Versions()); err != nil {
 		return out, err
 	}
 	trust, err := a.namedForTrust(req.Names)

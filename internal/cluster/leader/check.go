@@ -114,7 +114,7 @@ func (a *Admin) policyFindings(ctx context.Context, found []problem.Problem) (ou
 	}
 	for _, w := range v.Weaknesses {
 		told := slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == w.Kind && p.Subject == w.Subject })
-		if w.Of == api.LossNode && w.Kind != api.WeakMetadata && w.Kind != api.WeakData && !told {
+		if w.Failure == api.LossNode && w.Kind != api.WeakMetadata && w.Kind != api.WeakData && !told {
 			out = append(out, WeaknessProblem(w))
 		}
 	}
@@ -183,7 +183,7 @@ func (a *Admin) failureDomains(sum *redundancy.Summary) (list []failureDomain) {
 			loss := sum.Units[of][name]
 			left, need := a.ns.VotesWithout(func(o member.Member) bool { return PlaceOfMember(o)[of] == name })
 			list = append(list, failureDomain{
-				ClusterLoss: api.ClusterLoss{Kind: kind, Name: name, Stops: left < need, Unreadable: api.Amount(loss.Unreadable), Bare: api.Amount(loss.Bare)},
+				ClusterLoss: api.ClusterLoss{Kind: kind, Name: name, Stops: left < need, Unreadable: api.Amount(loss.Unreadable), Unprotected: api.Amount(loss.Unprotected)},
 				of:          redundancy.Unit(of), all: names[name] == len(members),
 			})
 			delete(names, name)
@@ -205,7 +205,7 @@ func (a *Admin) checkRebuild(u *failureDomain, sum *redundancy.Summary, wanted [
 		if lost[tier] == 0 {
 			continue
 		}
-		u.Remake += lost[tier]
+		u.RebuildBytes += lost[tier]
 		left := a.drives.FreeOn(tier, func(id fsapi.DriveID) int64 { return sum.Drives[id].Evictable.Bytes }, gone)
 		for _, copies := range wanted {
 			i := slices.IndexFunc(copies, func(c fsapi.CopySpec) bool { return c.Tier == tier && c.Width() > len(left) })
@@ -233,7 +233,7 @@ func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, c
 			WithAdvice("Choose voters in three places, with 'strake cluster voters'."))
 	}
 	todo := "Ask for another copy, as with 'strake policy set / copies=hot:2' (and --volume NAME). Where the policy asks for two, 'strake job start relayout VOLUME' gives them to older data, the trash and snapshots, and 'strake job start spread' moves them apart."
-	if sum.Classes[redundancy.Last].Segments > 0 {
+	if sum.Classes[redundancy.Critical].Segments > 0 {
 		todo = "Bring back the unreachable drives or nodes, or wait until Strake has rebuilt their copies: 'strake status' shows the progress."
 	}
 	alone := failing(domains, loses, api.LossNode) != ""

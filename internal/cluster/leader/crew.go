@@ -13,25 +13,25 @@ import (
 // crew is the nodes as those that do upkeep.
 type crew struct{ ns *Nodes }
 
-// Crew returns the nodes for blob.Options.Crew.
-func (ns *Nodes) Crew() blob.Crew { return crew{ns} }
+// Crew returns the nodes for blob.Options.WorkerPool.
+func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
 
-// Hands implements blob.Crew: the reachable nodes that serve drives, and know tasks. Who has the keys is what the
+// Workers implements blob.WorkerPool: the reachable nodes that serve drives, and know tasks. Who has the keys is what the
 // member table says, not what a node claims; without voters, no node gets them.
-func (c crew) Hands() (list []blob.Hand) {
+func (c crew) Workers() (list []blob.WorkerNode) {
 	for _, m := range c.ns.Table.Members() {
 		p := c.ns.Peer(m.Number)
 		if p == nil {
 			continue
 		}
 		if offers, status, _, err := p.Status(); err == nil && status.Tasks && len(offers) > 0 {
-			list = append(list, blob.Hand{Node: m.Name, Keys: m.Trusted() && c.ns.o.Term != nil})
+			list = append(list, blob.WorkerNode{Node: m.Name, Keys: m.Trusted() && c.ns.o.Term != nil})
 		}
 	}
 	return list
 }
 
-// NodeOf implements blob.Crew.
+// NodeOf implements blob.WorkerPool.
 func (c crew) NodeOf(d drive.Info) string {
 	if d.Kind != drives.KindNode {
 		return ""
@@ -40,7 +40,7 @@ func (c crew) NodeOf(d drive.Info) string {
 	return name
 }
 
-// Send implements blob.Crew.
+// Send implements blob.WorkerPool.
 func (c crew) Send(ctx context.Context, node string, e *blob.Task) (blob.Report, error) {
 	p, _, err := c.ns.peerByName(node)
 	if err != nil {

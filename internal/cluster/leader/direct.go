@@ -13,19 +13,19 @@ import (
 
 // answerTrusted answers the calls that only nodes with the keys may make. A node may lose that right while
 // its connection lasts, so each call is checked.
-func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Answer, error) {
+func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Reply, error) {
 	if m := ns.Member(from.Number); !m.Trusted() {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys of the store", from.Number)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys of the store", from.Number)
 	}
 	switch c.Op {
 	case peer.OpDuplicates:
 		q, err := peer.DecodeRequest[peer.DuplicatesRequest](c)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
 		return peer.EncodeReply(blob.FindDuplicates(ctx, ns.o.Meta, q.Volume, q.Want, q.IDs))
 	case peer.OpSuspect:
-		bad, err := peer.DecodeRequest[blob.BadName](c)
+		bad, err := peer.DecodeRequest[blob.PartRef](c)
 		if err == nil {
 			ns.o.Blob().Recheck(bad)
 		}

@@ -25,7 +25,7 @@ func (ns *Nodes) Conn(name string) (conn remote.Node, position string, err error
 	if err != nil {
 		return nil, "", err
 	}
-	if !m.Role.Stores() {
+	if !m.Role.HasDrives() {
 		return nil, "", member.ErrNoDrives(m.Name, m.Role)
 	}
 	self, _ := ns.Table.Leader()

@@ -98,7 +98,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	beat.Hosts = ns.Serving.hostsFor(ns.Member(p.Number))
 	status, err := peer.SendHeartbeat(limited, p.Link, beat)
 	if err == nil {
-		err = ns.Table.Allow(status.Level)
+		err = ns.Table.CheckNodeLevel(status.Level)
 	}
 	if err == nil {
 		offers, err = remote.Offers(limited, p.Link)
@@ -108,7 +108,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	}
 	m := ns.Member(p.Number)
 	if err != nil && limited.Err() != nil {
-		err = member.Silent(m.Address)
+		err = member.ErrNoResponse(m.Address)
 	}
 	p.mu.Lock()
 	changed := p.since.IsZero() || (p.err == nil) != (err == nil)
@@ -189,7 +189,7 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 			ns.n.Log.Warn("cannot settle the drives of a replaced node; retrying", "node", m.Name, "err", err)
 		}
 	}
-	if m.Role.Stores() {
+	if m.Role.HasDrives() {
 		ns.adopter.adopt(ctx, p)
 	}
 }

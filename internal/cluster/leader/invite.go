@@ -47,7 +47,7 @@ func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.Clus
 	if err != nil {
 		return out, err
 	}
-	return api.ClusterInvited{Invite: i.String(), Ends: ends, Addresses: req.Addresses, Role: g.Role.Name(), Note: note}, nil
+	return api.ClusterInvited{Invite: i.String(), Expires: ends, Addresses: req.Addresses, Role: g.Role.Name(), Note: note}, nil
 }
 
 // grantRole is the grant for a new node, with a note on what that node is trusted with.

@@ -13,7 +13,7 @@ import (
 )
 
 // Locate implements local.Options.Locate. The reads count for tiering as the leader's own do.
-func (s *Staging) Locate(ctx context.Context, l *vfs.Located) bool {
+func (s *Staging) Locate(ctx context.Context, l *vfs.Layout) bool {
 	heat := s.blob().Options().Heat
 	for i := range l.Extents {
 		if !s.locate(ctx, l, &l.Extents[i]) {
@@ -36,7 +36,7 @@ func (s *Staging) Locate(ctx context.Context, l *vfs.Located) bool {
 }
 
 // locate adds the segment of an extent to l, and reports whether nodes can read it.
-func (s *Staging) locate(ctx context.Context, l *vfs.Located, e *fsapi.Extent) bool {
+func (s *Staging) locate(ctx context.Context, l *vfs.Layout, e *fsapi.Extent) bool {
 	seg, err := s.blob().Locate(ctx, l.Volume, e)
 	if err != nil {
 		return false
@@ -53,13 +53,13 @@ func (s *Staging) locate(ctx context.Context, l *vfs.Located, e *fsapi.Extent) b
 	if fsapi.TierRank(copies[0].Tier) > fsapi.TierRank(seg.Copies[0].Tier) { // the leader may reach a faster copy
 		return false
 	}
-	l.Segments = append(l.Segments, vfs.SegmentPlace{ID: seg.ID, Size: seg.Size, Copies: copies})
+	l.Segments = append(l.Segments, vfs.SegmentLocation{ID: seg.ID, Size: seg.Size, Copies: copies})
 	return true
 }
 
 // addDrive adds a drive to l, and reports whether nodes can read it.
-func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
-	if slices.ContainsFunc(l.Drives, func(d vfs.DrivePlace) bool { return d.ID == id }) {
+func (s *Staging) addDrive(l *vfs.Layout, id fsapi.DriveID) bool {
+	if slices.ContainsFunc(l.Drives, func(d vfs.DriveLocation) bool { return d.ID == id }) {
 		return true
 	}
 	ns := s.nodes()
@@ -70,7 +70,7 @@ func (s *Staging) addDrive(l *vfs.Located, id fsapi.DriveID) bool {
 	if _, status, _, err := on.Status(); err != nil || status.Level < member.LevelRoles { // an earlier release lets only the leader read
 		return false
 	}
-	l.Drives = append(l.Drives, vfs.DrivePlace{ID: id, Node: uint32(on.Number), Spindown: spindown})
+	l.Drives = append(l.Drives, vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown})
 	return true
 }
 

@@ -140,7 +140,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	}
 	n.OnClose(ns.close)
 	if o.Term != nil {
-		err := ns.Table.Move(ctx, o.Term.Number())
+		err := ns.Table.SetLeader(ctx, o.Term.Number())
 		if err == nil {
 			err = recordMoves(ctx, ns)
 		}
@@ -205,7 +205,7 @@ func (ns *Nodes) disconnect(n member.Number) {
 // BeginTerm implements drives.Nodes: it begins a term above both the last one and above.
 func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
 	was := ns.Table.Term()
-	term, err := ns.Table.Raise(ctx, uint64(above))
+	term, err := ns.Table.RaiseTerm(ctx, uint64(above))
 	if err != nil || term == 0 {
 		return err
 	}
@@ -384,7 +384,7 @@ func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context
 			continue
 		}
 		return func(ctx context.Context, address string) (net.Conn, error) {
-			return ns.Table.Identity().Visit(ctx, []string{m.Address}, m.Number, member.Visit{Door: forward.CallbackPort, Client: address, At: m.Address})
+			return ns.Table.Identity().Forward(ctx, []string{m.Address}, m.Number, member.ForwardedClient{Door: forward.CallbackPort, Client: address, At: m.Address})
 		}, m.Name
 	}
 	return virtualDialer(ns, local)

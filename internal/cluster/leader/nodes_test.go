@@ -41,7 +41,7 @@ func TestClocks(t *testing.T) {
 		for i, ahead := range c.ahead {
 			list = append(list, api.ClusterNode{Name: fmt.Sprintf("n%d", i+1), State: api.NodeOnline, ClockAhead: ahead})
 		}
-		list = append(list, api.ClusterNode{Name: "away", State: api.NodeAway, ClockAhead: time.Hour})
+		list = append(list, api.ClusterNode{Name: "away", State: api.NodeUnreachable, ClockAhead: time.Hour})
 		var lines []string
 		for _, p := range clockProblems(list) {
 			if p.Level != problem.Info {

@@ -13,9 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Flush implements local.Options.StoreHeld: the node that staged the pieces writes them to the drives.
+// Flush implements local.Options.StoreStaged: the node that staged the pieces writes them to the drives.
 // fsapi.NotSupported means that the leader must do it.
-func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error) {
+func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
 	q := peer.FlushRequest{Volume: vol, Class: c}
 	size, node := int64(0), uint32(0)
 	for _, p := range pieces {

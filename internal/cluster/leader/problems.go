@@ -32,12 +32,12 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	}
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
-		if v.State == api.NodeAway && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
+		if v.State == api.NodeUnreachable && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
 			out = append(out, problem.New("node_away", problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
 				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. If it was reinstalled, or another machine is to take its place, join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",
 					v.Address, v.Name, removalAdvice(ctx, ns, v.Name)))
 		}
-		if end := v.CertificateEnds; end != nil && end.Sub(ns.n.Clock.Now()) < certs.EndsSoon {
+		if end := v.CertificateExpires; end != nil && end.Sub(ns.n.Clock.Now()) < certs.EndsSoon {
 			out = append(out, problem.New("node_certificate", problem.Warning, v.Name, "the certificate of node %s ends on %s", v.Name, end.Format(time.DateOnly)).
 				WithAdvice("Strake renews it while the node is reachable: start it. After that day, the node must join again with a new invite."))
 		}
@@ -130,7 +130,7 @@ func (ns *Nodes) togetherProblems(ctx context.Context) (out []problem.Problem) {
 		return nil
 	}
 	for _, m := range ns.Table.Members() {
-		if sum := s.Units[redundancy.Machine][m.Name].Together; sum.Segments > 0 {
+		if sum := s.Units[redundancy.Machine][m.Name].Colocated; sum.Segments > 0 {
 			p := problem.New(KindTogether, problem.Warning, m.Name, "all copies of %s are on node %s, and would be lost with it", units.FormatSize(sum.Bytes), m.Name)
 			out = append(out, p.WithAdvice("Strake moves them apart once a day, if other nodes have room on the same tier. 'strake job start spread' does it now."))
 		}

@@ -62,7 +62,7 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 		q.Buckets, next.bucketsAt, next.Buckets = nil, was.bucketsAt, was.Buckets
 	}
 	for _, o := range ns.Peers() {
-		if m := ns.Member(o.Number); o != p && !m.Leader && o.Unreachable() == nil && (m.Voter || m.Role.Stores()) {
+		if m := ns.Member(o.Number); o != p && !m.Leader && o.Unreachable() == nil && (m.Voter || m.Role.HasDrives()) {
 			q.Nodes = append(q.Nodes, m)
 		}
 	}

@@ -69,7 +69,7 @@ func (d *Server) options() member.ServerOptions {
 }
 
 // receive takes a client that another node forwards.
-func (d *Server) receive(from member.Caller, v *member.Visit) (enter func(net.Conn), err error) {
+func (d *Server) receive(from member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
 	m := d.ns.Member(from.Number)
 	return d.receiver.Receive(from, m.Trusted(), v)
 }
@@ -93,9 +93,9 @@ func (d *Server) cut(n member.Number) {
 	defer d.mu.Unlock()
 	switch {
 	case d.server != nil:
-		d.server.Cut(n)
+		d.server.Disconnect(n)
 	case d.end != nil:
-		d.ns.o.Term.Server().Cut(n)
+		d.ns.o.Term.Server().Disconnect(n)
 	}
 }
 
@@ -163,12 +163,12 @@ var _ rpc.Handler = (*memberCalls)(nil)
 func (m *memberCalls) Notice(uint16, []byte) {}
 
 // Call implements rpc.Handler.
-func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	switch c.Op {
 	case peer.OpRegister:
 		q, err := peer.DecodeRequest[peer.Registration](c)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
 		return peer.EncodeReply(api.Empty{}, m.a.ns.register(ctx, m.from, q))
 	case peer.OpKeys, peer.OpDuplicates, peer.OpSuspect:
@@ -179,7 +179,7 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error)
 		return peer.EncodeReply(m.a.ns.settings.fetch(m.from.Number))
 	case peer.OpAuthority:
 		if node := m.a.ns.Member(m.from.Number); !node.Trusted() {
-			return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "only a node that is trusted with the keys may sign certificates")
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "only a node that is trusted with the keys may sign certificates")
 		}
 		return peer.EncodeReply(m.a.o.Authority(ctx))
 	case peer.OpReady:
@@ -187,7 +187,7 @@ func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error)
 	case peer.OpLeave:
 		return peer.EncodeReply(m.a.decommission(ctx, m.a.ns.Member(m.from.Number)))
 	}
-	return rpc.Answer{}, fsapi.Errorf(fsapi.NotSupported, "the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
+	return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 }
 
 // health answers peer.OpHealth.

@@ -107,7 +107,7 @@ func (s *sharedSettings) call(ctx context.Context, p *Peer, op uint16, q peer.Se
 		p.status.Settings = &state
 		p.mu.Unlock()
 	} else if ctx.Err() != nil {
-		err = member.Silent(s.ns.Member(p.Number).Address)
+		err = member.ErrNoResponse(s.ns.Member(p.Number).Address)
 	}
 	return state, err
 }
@@ -186,7 +186,7 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 		return nil, err
 	}
 	if s.ns.Table.Identity() != nil && len(values) > 0 {
-		if err := s.ns.Table.Known(member.LevelRoles, s.ns.Versions()); err != nil {
+		if err := s.ns.Table.CheckUse(member.LevelRoles, s.ns.Versions()); err != nil {
 			return nil, err
 		}
 	}

@@ -41,8 +41,8 @@ func (s *Staging) peer(node uint32) *Peer {
 	return p
 }
 
-// May implements session.StagingBuffers.
-func (s *Staging) May(node uint32) bool { return s.peer(node) != nil }
+// MayStage implements session.StagingBuffers.
+func (s *Staging) MayStage(node uint32) bool { return s.peer(node) != nil }
 
 // Read implements session.StagingBuffers.
 func (s *Staging) Read(ctx context.Context, node uint32, id uint64, p []byte, off int64) error {

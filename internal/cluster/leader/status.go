@@ -23,7 +23,7 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 	rules := ns.Table.Rules()
 	out.Automatic, out.OneCopy = rules.Automatic, string(rules.OneCopy)
 	for _, m := range ns.Table.Members() {
-		v := api.ClusterNode{Number: uint32(m.Number), Name: m.Name, Home: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
+		v := api.ClusterNode{Number: uint32(m.Number), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
 		v.Voter, v.Role = ns.isVoter(m.Number), m.Role.Name()
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
@@ -41,10 +41,10 @@ func (ns *Nodes) Count() *api.NodeCount {
 	if members == nil {
 		return nil
 	}
-	c := &api.NodeCount{Total: len(members), Resting: ns.cordoned()}
+	c := &api.NodeCount{Total: len(members), Cordoned: ns.cordoned()}
 	for _, p := range ns.Peers() {
 		if p.Unreachable() != nil {
-			c.Away++
+			c.Unreachable++
 		}
 	}
 	return c
@@ -61,11 +61,11 @@ func (ns *Nodes) describePeer(v *api.ClusterNode) {
 	if !since.IsZero() {
 		v.Since = &since
 	}
-	if leaf := p.Link.Seen(); leaf != nil {
-		v.CertificateEnds = &leaf.NotAfter
+	if leaf := p.Link.PeerCertificate(); leaf != nil {
+		v.CertificateExpires = &leaf.NotAfter
 	}
 	if err != nil {
-		v.State, v.Error = api.NodeAway, err.Error()
+		v.State, v.Error = api.NodeUnreachable, err.Error()
 		return
 	}
 	v.Voter, v.Strain = v.Voter && status.Trouble == "", status.Strain
@@ -103,10 +103,10 @@ func (ns *Nodes) Samples() (out []telemetry.Sample) {
 		if counted {
 			out = append(out, telemetry.Gauge("node_only_bytes", "Bytes that could not be read without a node.", s.Units[redundancy.Machine][v.Name].Unreadable.Bytes, "node", v.Name))
 		}
-		if v.CertificateEnds != nil {
-			out = append(out, telemetry.Gauge("node_certificate_end_timestamp_seconds", "When the certificate of a node ends. It is renewed 30 days before.", telemetry.UnixSeconds(*v.CertificateEnds), "node", v.Name))
+		if v.CertificateExpires != nil {
+			out = append(out, telemetry.Gauge("node_certificate_end_timestamp_seconds", "When the certificate of a node ends. It is renewed 30 days before.", telemetry.UnixSeconds(*v.CertificateExpires), "node", v.Name))
 		}
-		if v.State == api.NodeOnline && !v.Home {
+		if v.State == api.NodeOnline && !v.Leader {
 			out = append(out, telemetry.Gauge("node_clock_ahead_seconds", "How far the clock of a node is ahead of the leader's.", v.ClockAhead.Seconds(), "node", v.Name))
 		}
 	}

@@ -140,7 +140,7 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 		return fsapi.Errorf(fsapi.Invalid, "node %s is a gateway, and cannot vote: name a node with drives, or a witness", m.Name)
 	case m.Keyless:
 		return fsapi.Errorf(fsapi.Invalid, "node %s was invited as a storage node, which never gets the keys: name another, or first trust it with 'strake cluster auto %[1]s'", m.Name)
-	case m.Role.Stores() && len(ns.drivesOf(m)) == 0:
+	case m.Role.HasDrives() && len(ns.drivesOf(m)) == 0:
 		return fsapi.Errorf(fsapi.Invalid, "node %s has no drive of the store: a voter must store data, too", m.Name)
 	}
 	if m.Number == self.Number || m.Voter && ns.o.Term != nil { // without Raft, m.Voter is left over from before a rebuild

@@ -80,18 +80,18 @@ type calls struct {
 func (*calls) Notice(uint16, []byte) {}
 
 // Call implements rpc.Handler.
-func (c *calls) Call(_ context.Context, q *rpc.Call) (rpc.Answer, error) {
+func (c *calls) Call(_ context.Context, q *rpc.Call) (rpc.Reply, error) {
 	switch {
 	case q.Op == callHosts:
 		return peer.EncodeReply(hostsOf(forward.NodeAddresses(c.config)), nil)
 	case q.Op != callGreet:
-		return rpc.Answer{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
 	case c.from.Number == 0:
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
 	}
 	g, err := peer.DecodeRequest[Greeting](q)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	if port, ok := strings.CutPrefix(g.Address, ":"); ok {
 		g.Address = net.JoinHostPort(c.from.Address, port)
@@ -133,14 +133,14 @@ func greet(ctx context.Context, id *member.Identity, addresses []string, hello *
 func greetOne(ctx context.Context, id *member.Identity, address string, hello *Greeting) answer {
 	a := answer{address: address}
 	var c *rpc.Client
-	if c, a.from, a.err = id.Meet(ctx, address, service); a.err == nil {
+	if c, a.from, a.err = id.DialAny(ctx, address, service); a.err == nil {
 		a.err = call(ctx, c, callGreet, hello, &a.Greeting)
 	}
 	switch {
 	case errors.Is(a.err, fsapi.NotSupported): // by an earlier release, which has proven who it is all the same
 		a.err = nil
 	case a.err != nil && ctx.Err() != nil:
-		a.err = member.Silent(address)
+		a.err = member.ErrNoResponse(address)
 	}
 	a.Leads = a.Leads || a.from.Leader
 	return a

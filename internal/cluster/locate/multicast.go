@@ -45,7 +45,7 @@ func Hosts(ctx context.Context, authority string) ([]string, error) {
 	for i, at := range found {
 		all.Go(func() {
 			var own []string
-			c, err := member.MeetPinned(ctx, at, service, authority)
+			c, err := member.DialPinned(ctx, at, service, authority)
 			if err == nil && call(ctx, c, callHosts, struct{}{}, &own) == nil && slices.Contains(own, hostsOf(found[i : i+1])[0]) {
 				proven[i] = at
 			}

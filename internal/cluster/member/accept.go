@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Grant is what an invite makes of the machine that uses it. The zero Grant is a storage node that may be named as
-// a voter. Role and Keyless need LevelRoles; a leader that does not know Replaces refuses the name as taken.
+// Grant is what an invite gives the joining machine. The zero Grant makes it a storage node that may be named as a
+// voter. Role and Keyless need LevelRoles; a leader that does not support Replaces refuses the name as taken.
 type Grant struct {
 	Role    Role `json:"role,omitempty"`
 	Keyless bool `json:"keyless,omitempty"` // as in Member
@@ -20,84 +20,85 @@ type Grant struct {
 	Replaces Number `json:"replaces,omitempty"`
 }
 
-// ErrRunning refuses to replace a node that answers.
+// ErrRunning returns the error for an attempt to replace a live node.
 func ErrRunning(m *Member) error {
 	return fsapi.Errorf(fsapi.Busy, "node %s is running at %s, and only a dead node can be replaced: stop its server first, or add the new machine with 'strake cluster invite'", m.Name, m.Address)
 }
 
-// inviteFor finds the invite that lets the owner of a key in: fsapi.Unauthorized.
-func (r *record) inviteFor(q *joinRequest, key string, now time.Time) (*invite, error) {
-	i := slices.IndexFunc(r.Invites, func(i invite) bool { return i.ID == hex.EncodeToString(q.Invite[:]) })
-	if i < 0 || subtle.ConstantTimeCompare([]byte(r.Invites[i].Secret), []byte(hashed(q.Secret))) != 1 {
+// checkInvite returns the request's invite, or fsapi.Unauthorized if it is unknown, expired or was used with another key.
+func (r *tableRecord) checkInvite(q *joinRequest, key string, now time.Time) (*inviteRecord, error) {
+	i := slices.IndexFunc(r.Invites, func(i inviteRecord) bool { return i.ID == hex.EncodeToString(q.Invite[:]) })
+	if i < 0 || subtle.ConstantTimeCompare([]byte(r.Invites[i].Secret), []byte(hashSecret(q.Secret))) != 1 {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the cluster does not know this invite: make a new one with 'strake cluster invite'")
 	}
 	in := &r.Invites[i]
 	switch {
-	case now.After(in.Ends):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite expired at %s: create a new one with 'strake cluster invite'", in.Ends.Format(time.RFC3339))
-	case in.By != 0 && in.Key != key:
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", in.By)
+	case now.After(in.Expires):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite expired at %s: create a new one with 'strake cluster invite'", in.Expires.Format(time.RFC3339))
+	case in.UsedBy != 0 && in.Key != key:
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", in.UsedBy)
 	}
 	return in, nil
 }
 
-func (r *record) indexOf(n Number) int {
+func (r *tableRecord) indexOf(n Number) int {
 	return slices.IndexFunc(r.Members, func(m Member) bool { return m.Number == n })
 }
 
-// toReplace is the member that a request would replace; zero: none.
-func (t *Table) toReplace(q *joinRequest, key string) (m Member) {
-	r := t.now.Load()
-	if in, err := r.inviteFor(q, key, t.clock.Now()); err == nil && r.indexOf(in.Replaces) >= 0 {
+// memberToReplace returns the member that a request would replace, or the zero Member.
+func (t *Table) memberToReplace(q *joinRequest, key string) (m Member) {
+	r := t.current.Load()
+	if in, err := r.checkInvite(q, key, t.clock.Now()); err == nil && r.indexOf(in.Replaces) >= 0 {
 		return r.Members[r.indexOf(in.Replaces)]
 	}
 	return m
 }
 
-// accept lets somebody join who has an invite and a key, and makes his certificate.
-func (t *Table) accept(ctx context.Context, q *joinRequest, key string, public any) (*joined, error) {
+// acceptJoin adds a member and binds the invite to its key in one durable update, then issues its certificate.
+// Repeating the request returns the same member.
+func (t *Table) acceptJoin(ctx context.Context, q *joinRequest, key string, public any) (*joinReply, error) {
 	if err := config.CheckNodeName(q.Name); err != nil {
 		return nil, err
 	}
 	now := t.clock.Now()
 	var m Member
-	err := t.change(ctx, func(r *record) error {
-		if err := t.Allow(q.Level); err != nil {
+	err := t.updateRecord(ctx, func(r *tableRecord) error {
+		if err := t.CheckNodeLevel(q.Level); err != nil {
 			return fsapi.Wrap(fsapi.Invalid, err, "this machine cannot join")
 		}
-		in, err := r.inviteFor(q, key, now)
+		in, err := r.checkInvite(q, key, now)
 		if err != nil {
 			return err
 		}
-		if m, err = r.place(in, q, key, now); err != nil {
+		if m, err = r.assignMember(in, q, key, now); err != nil {
 			return err
 		}
-		if q.Drives && !m.Role.Stores() {
+		if q.Drives && !m.Role.HasDrives() {
 			return ErrNoDrives(m.Name, m.Role)
 		}
 		m.Address, m.Site, m.Rack, m.NFS4 = q.Address, q.Site, q.Rack, q.NFS4
-		in.By, in.Key = m.Number, key
-		return r.put(m)
+		in.UsedBy, in.Key = m.Number, key
+		return r.putMember(m)
 	})
 	if err != nil {
 		return nil, err
 	}
-	out := &joined{Cluster: t.Identity().Cluster, Number: m.Number, Name: m.Name, Role: m.Role}
-	out.Certificate, err = t.signs.Load().sign(out.Cluster, m.Number, public, false, now)
+	out := &joinReply{Cluster: t.Identity().Cluster, Number: m.Number, Name: m.Name, Role: m.Role}
+	out.Certificate, err = t.ca.Load().issueCert(out.Cluster, m.Number, public, false, now)
 	return out, err
 }
 
-// place returns the member that a machine becomes, and removes the one that it replaces. The number of a new
-// member is the next one.
-func (r *record) place(in *invite, q *joinRequest, key string, now time.Time) (m Member, err error) {
-	m = Member{Number: r.Last + 1, Name: q.Name, Key: key, Role: in.Role, Keyless: in.Keyless, Joined: now.UTC().Truncate(time.Second)}
+// assignMember returns the member that a joining machine becomes, and removes the one that it replaces. A new key
+// always gets a new number.
+func (r *tableRecord) assignMember(in *inviteRecord, q *joinRequest, key string, now time.Time) (m Member, err error) {
+	m = Member{Number: r.LastNumber + 1, Name: q.Name, Key: key, Role: in.Role, Keyless: in.Keyless, Joined: now.UTC().Truncate(time.Second)}
 	if i := slices.IndexFunc(r.Members, func(o Member) bool { return o.Key == key }); i >= 0 {
-		// It joins again, as its certificate has ended or the answer was lost. An invite changes no node's role.
+		// It rejoins because its certificate expired or the reply was lost. An invite never changes a node's role.
 		m = r.Members[i]
 		switch {
 		case in.Replaces == 0:
 			m.Name = q.Name
-		case in.Replaces != m.Number && in.By != m.Number:
+		case in.Replaces != m.Number && in.UsedBy != m.Number:
 			return m, fsapi.Errorf(fsapi.Exist, "this machine is node %s already, and cannot replace another: give an empty directory with --data", m.Name)
 		}
 		return m, nil
@@ -121,8 +122,8 @@ func (r *record) place(in *invite, q *joinRequest, key string, now time.Time) (m
 	return m, nil
 }
 
-// put adds a member, or changes the one with its number.
-func (r *record) put(m Member) error {
+// putMember adds a member, or changes the one with its number.
+func (r *tableRecord) putMember(m Member) error {
 	if i := slices.IndexFunc(r.Members, func(o Member) bool { return o.Name == m.Name && o.Number != m.Number }); i >= 0 {
 		return fsapi.Errorf(fsapi.Exist, "there is a node named %s already. If this machine is to take its place, as after a reinstallation, join with an invite of 'strake cluster invite --replace %[1]s'. Otherwise give it another name with --name or cluster.name", m.Name)
 	}
@@ -133,6 +134,6 @@ func (r *record) put(m Member) error {
 	if len(r.Members) >= maxMembers {
 		return fsapi.Errorf(fsapi.NoSpace, "the cluster has %d nodes, which is the maximum", len(r.Members))
 	}
-	r.Last, r.Members = m.Number, append(r.Members, m)
+	r.LastNumber, r.Members = m.Number, append(r.Members, m)
 	return nil
 }

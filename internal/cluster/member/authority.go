@@ -18,11 +18,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// early is how long before they are made certificates are valid: a clock that is behind must not keep
-// a machine from being told so.
-const early = 48 * time.Hour
+// certBackdate is how long before issue a certificate is valid, so that a machine with a slow clock can connect and get
+// a clear error.
+const certBackdate = 48 * time.Hour
 
-// ID tells a cluster from any other.
+// ID uniquely identifies a cluster.
 type ID [16]byte
 
 // String is the id in 32 hexadecimal digits.
@@ -41,7 +41,7 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Number is a node's in its cluster. 0 is none.
+// Number identifies a node within its cluster. 0 means none.
 type Number uint32
 
 func nodeName(id ID, n Number) string { return fmt.Sprintf("node-%d.%s.strake", n, id) }
@@ -51,8 +51,8 @@ const leaderPrefix = "home."
 
 func leaderName(id ID) string { return leaderPrefix + id.String() + ".strake" }
 
-// numberOf is the node that a certificate is of; 0: none of the cluster.
-func numberOf(c *x509.Certificate, id ID) Number {
+// certNodeNumber returns the node that a certificate names in this cluster, or 0.
+func certNodeNumber(c *x509.Certificate, id ID) Number {
 	for _, name := range c.DNSNames {
 		if text, ok := strings.CutSuffix(name, "."+id.String()+".strake"); ok {
 			if n, err := strconv.ParseUint(strings.TrimPrefix(text, "node-"), 10, 32); err == nil {
@@ -63,13 +63,13 @@ func numberOf(c *x509.Certificate, id ID) Number {
 	return 0
 }
 
-// authority signs the certificates of nodes.
+// authority is the cluster's CA. It signs the certificates of nodes.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// fingerprint is by what a key is known.
+// fingerprint returns the SHA-256 of a public key, in hexadecimal.
 func fingerprint(public any) (string, error) {
 	der, err := x509.MarshalPKIXPublicKey(public)
 	if err != nil {
@@ -80,13 +80,13 @@ func fingerprint(public any) (string, error) {
 }
 
 func newAuthority(id ID, now time.Time) (*authority, error) {
-	cert, key, err := certificates.NewRoot("Strake cluster "+id.String()[:8], now, early)
+	cert, key, err := certificates.NewRoot("Strake cluster "+id.String()[:8], now, certBackdate)
 	return &authority{cert, key}, err
 }
 
-// sign makes a node's certificate. leader: it is the leader's.
-func (a *authority) sign(id ID, n Number, public crypto.PublicKey, leader bool, now time.Time) ([]byte, error) {
-	t := certificates.Leaf(a.cert, now, early, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+// issueCert returns a node's certificate in DER. If leader is set, it also carries the leader's name.
+func (a *authority) issueCert(id ID, n Number, public crypto.PublicKey, leader bool, now time.Time) ([]byte, error) {
+	t := certificates.Leaf(a.cert, now, certBackdate, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 	t.Subject = pkix.Name{CommonName: fmt.Sprintf("node %d", n), Organization: []string{"Strake"}}
 	t.DNSNames = []string{nodeName(id, n)}
 	if leader {
@@ -96,9 +96,9 @@ func (a *authority) sign(id ID, n Number, public crypto.PublicKey, leader bool, 
 	return raw, fsapi.Wrap(fsapi.Other, err, "make the certificate of a node")
 }
 
-// pair is a certificate with its key, as TLS wants it. The authority's goes along: who joins
-// compares it with the invite.
-func pair(leaf []byte, key *ecdsa.PrivateKey, root *x509.Certificate) (*tls.Certificate, error) {
+// tlsCertificate combines a certificate and its key. The chain includes the CA, which a joining machine checks against
+// its invite.
+func tlsCertificate(leaf []byte, key *ecdsa.PrivateKey, root *x509.Certificate) (*tls.Certificate, error) {
 	cert, err := x509.ParseCertificate(leaf)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the certificate of a node")
@@ -109,8 +109,8 @@ func pair(leaf []byte, key *ecdsa.PrivateKey, root *x509.Certificate) (*tls.Cert
 	return &tls.Certificate{Certificate: [][]byte{leaf, root.Raw}, PrivateKey: key, Leaf: cert}, nil
 }
 
-// authorityOf is an authority that was made before.
-func authorityOf(cert *x509.Certificate, key any) (*authority, error) {
+// loadAuthority returns a stored CA, after checking that its key matches its certificate.
+func loadAuthority(cert *x509.Certificate, key any) (*authority, error) {
 	k, ok := key.(*ecdsa.PrivateKey)
 	if !ok || !k.PublicKey.Equal(cert.PublicKey) {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the key of the cluster's authority does not match its certificate")

@@ -51,8 +51,8 @@ func (w *wrong) After(d time.Duration) <-chan time.Time { return time.After(d) }
 // echo answers with what it is told, and who asked.
 type echo struct{ Caller }
 
-func (e echo) Call(_ context.Context, c *rpc.Call) (rpc.Answer, error) {
-	return rpc.Answer{Head: fmt.Appendf(nil, "%s from %d", c.Head, e.Number)}, nil
+func (e echo) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
+	return rpc.Reply{Head: fmt.Appendf(nil, "%s from %d", c.Head, e.Number)}, nil
 }
 
 func (e echo) Notice(uint16, []byte) {}
@@ -105,8 +105,8 @@ func (h *home) invite() *Invite {
 	return again
 }
 
-func (h *home) joining(name string, i *Invite) Joining {
-	return Joining{FS: osfs.OS{}, Dir: filepath.Join(h.t.TempDir(), "cluster"), Invite: i, Name: name, Address: ":7425", Clock: &wrong{}}
+func (h *home) joining(name string, i *Invite) JoinOptions {
+	return JoinOptions{FS: osfs.OS{}, Dir: filepath.Join(h.t.TempDir(), "cluster"), Invite: i, Name: name, Address: ":7425", Clock: &wrong{}}
 }
 
 // call says hello to an address.
@@ -175,7 +175,7 @@ func TestRefused(t *testing.T) {
 	before := h.table.Members()
 	for _, c := range []struct {
 		name string
-		o    Joining
+		o    JoinOptions
 		kind fsapi.Kind
 		text string
 	}{
@@ -231,7 +231,7 @@ func TestRemove(t *testing.T) {
 	c, err := l.Control(ctx)
 	must(t, err)
 	must(t, h.table.Remove(ctx, 2))
-	h.server.Cut(2)
+	h.server.Disconnect(2)
 	select {
 	case <-c.Done():
 	case <-time.After(5 * time.Second):
@@ -315,7 +315,7 @@ func TestStrangers(t *testing.T) {
 		t.Error("the home speaks TLS 1.2")
 	}
 	conf := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is this test's
-	cl, _, _, err := connect(ctx, h.address, conf, joinService, h.clock)
+	cl, _, _, err := dialService(ctx, h.address, conf, joinService, h.clock)
 	must(t, err)
 	defer cl.Close()
 	if _, _, err := cl.Call(ctx, opJoin, make([]byte, 1<<20), nil, nil); !errors.Is(err, rpc.ErrBroken) {
@@ -331,11 +331,11 @@ func TestTable(t *testing.T) {
 	if err := h.table.Create(ctx, Member{Name: "n1"}); fsapi.KindOf(err) != fsapi.Exist {
 		t.Errorf("made twice: %v", err)
 	}
-	one, err := h.table.Raise(ctx, 0)
+	one, err := h.table.RaiseTerm(ctx, 0)
 	must(t, err)
-	two, err := h.table.Raise(ctx, 0)
+	two, err := h.table.RaiseTerm(ctx, 0)
 	must(t, err)
-	three, err := h.table.Raise(ctx, 100)
+	three, err := h.table.RaiseTerm(ctx, 100)
 	if err != nil || one != 2 || two != 3 || three != 101 {
 		t.Errorf("terms %d, %d, %d, %v", one, two, three, err)
 	}
@@ -344,7 +344,7 @@ func TestTable(t *testing.T) {
 	}
 	none, err := OpenTable(ctx, &membertest.Records{}, nil, h.clock)
 	must(t, err)
-	term, err := none.Raise(ctx, 0)
+	term, err := none.RaiseTerm(ctx, 0)
 	if _, _, ierr := none.Invite(ctx, time.Hour, nil, Grant{}); err != nil || term != 0 || none.Members() != nil || !errors.Is(ierr, fsapi.NotExist) {
 		t.Errorf("without a cluster: term %d, %v; invite: %v", term, err, ierr)
 	}
@@ -378,14 +378,14 @@ func TestLevel(t *testing.T) {
 	if err := use(Newest - 1); fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "on n2") {
 		t.Errorf("while n2 does not know it: %v", err)
 	}
-	if err := h.table.Allow(Newest - 1); err != nil {
+	if err := h.table.CheckNodeLevel(Newest - 1); err != nil {
 		t.Errorf("before it is used: %v", err)
 	}
 	must(t, use(Newest))
 	must(t, use(Newest-1)) // it never falls
 	again, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
 	must(t, err)
-	if err := again.Allow(Newest - 1); again.Level() != Newest || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v9") {
+	if err := again.CheckNodeLevel(Newest - 1); again.Level() != Newest || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "v9") {
 		t.Errorf("after a restart the level is %d, and older nodes hear %v", again.Level(), err)
 	}
 	must(t, h.records.PutSetting(t.Context(), levelSetting, fmt.Appendf(nil, `{"level":%d,"release":"v10"}`, Newest+1)))

@@ -17,52 +17,52 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// dialTime is how long it may take until a machine has answered.
-const dialTime = 5 * time.Second
+// dialTimeout covers the TCP, TLS and RPC handshakes.
+const dialTimeout = 5 * time.Second
 
-// connect opens a connection for a service. now is what the other end's clock says. leaf is set once the other end
-// has proven that it has its key, also with an error.
-func connect(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, now time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+// dialService connects to a service at address. leaf is set once the peer is authenticated, even if it then refuses the
+// service.
+func dialService(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peerTime time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, nil, now, unreachable(address, err)
+		return nil, nil, peerTime, explainDialError(address, err)
 	}
 	t := tls.Client(raw, conf)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return nil, nil, now, unreachable(address, err)
+		return nil, nil, peerTime, explainDialError(address, err)
 	}
 	leaf = t.ConnectionState().PeerCertificates[0]
 	text, err := json.Marshal(hello{Service: service, Now: c.Now().UnixMilli()})
 	if err != nil {
-		return nil, nil, now, err
+		return nil, nil, peerTime, err
 	}
-	cl, answer, err := rpc.Connect(ctx, t, versions, text, nil)
+	cl, reply, err := rpc.Connect(ctx, t, versions, text, nil)
 	if err != nil {
 		if errors.Is(err, rpc.ErrBroken) {
-			err = unreachable(address, err)
+			err = explainDialError(address, err)
 		}
-		return nil, leaf, now, err
+		return nil, leaf, peerTime, err
 	}
 	var h hello
-	if err := json.Unmarshal(answer, &h); err != nil {
+	if err := json.Unmarshal(reply, &h); err != nil {
 		cl.Close()
-		return nil, nil, now, fsapi.Errorf(fsapi.Invalid, "cannot decode the answer of %s: %w", address, err)
+		return nil, nil, peerTime, fsapi.Errorf(fsapi.Invalid, "cannot decode the answer of %s: %w", address, err)
 	}
 	return cl, leaf, time.UnixMilli(h.Now), nil
 }
 
-// unreachable says why there is no connection to an address, and what may help.
-func unreachable(address string, err error) error {
+// explainDialError turns a connection error into a message with a next step.
+func explainDialError(address string, err error) error {
 	var host x509.HostnameError
 	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError
 	var refused *fsapi.Error
-	var late net.Error
+	var netErr net.Error
 	switch {
-	case errors.As(err, &refused): // by who looked at the certificate
+	case errors.As(err, &refused): // from VerifyConnection
 		return err
 	case errors.As(err, &host) && strings.HasPrefix(host.Host, leaderPrefix):
 		return fsapi.Errorf(fsapi.NoDevice, "the node at %s is not the leader, or is still taking over", address)
@@ -76,42 +76,41 @@ func unreachable(address string, err error) error {
 		return fsapi.Wrap(fsapi.Interrupted, err, "connect to "+address)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fsapi.Errorf(fsapi.NoDevice, "nothing listens at %s: check that 'strake serve' is running there", address)
-	case fsapi.KindOf(err) == fsapi.TimedOut, errors.As(err, &late) && late.Timeout():
-		return Silent(address)
+	case fsapi.KindOf(err) == fsapi.TimedOut, errors.As(err, &netErr) && netErr.Timeout():
+		return ErrNoResponse(address)
 	}
 	return fsapi.Errorf(fsapi.NoDevice, "%s cannot be reached: %w", address, err)
 }
 
-// Silent says that a machine does not answer, and what may help.
-func Silent(address string) error {
+// ErrNoResponse returns the error for a machine that timed out.
+func ErrNoResponse(address string) error {
 	return fsapi.Errorf(fsapi.NoDevice, "%s does not answer: check that the machine is running, and that no firewall blocks it", address)
 }
 
-// Link is the connections to another node: one for control, whose messages are small, and one for
-// bulk data. They are made when they are needed, and again when they have ended. Safe for
-// concurrent use.
+// Link holds two authenticated connections to another node, so that bulk data never delays control messages. Each is
+// dialled on demand, and again after it breaks. Safe for concurrent use.
 type Link struct {
 	o       LinkOptions
-	control lane
-	bulk    lane
+	control lazyConn
+	bulk    lazyConn
 
 	mu   sync.Mutex
-	leaf *x509.Certificate // that the node showed last; guarded by mu
+	leaf *x509.Certificate // the peer's latest certificate; guarded by mu
 }
 
-// LinkOptions are those of NewLink.
+// LinkOptions configure NewLink.
 type LinkOptions struct {
 	Identity *Identity
 	Service  string
-	// To is where the node is, and its number; 0 is whichever is the leader.
+	// To returns the peer's addresses and number. Number 0 means the current leader.
 	To func() (addresses []string, n Number)
 	// Key is the fingerprint that the node's key must have; "": any.
 	Key string
 }
 
-// lane is one connection.
-type lane struct {
-	turn   chan struct{} // holds one: the turn to connect, for which callers wait no longer than their ctx
+// lazyConn is one connection of a Link.
+type lazyConn struct {
+	dialMu chan struct{} // capacity 1: a mutex whose waiters can be cancelled
 	mu     sync.Mutex
 	client *rpc.Client // guarded by mu
 	closed bool        // guarded by mu
@@ -120,18 +119,18 @@ type lane struct {
 // NewLink makes a link that has no connection yet.
 func NewLink(o LinkOptions) *Link {
 	l := &Link{o: o}
-	l.control.turn, l.bulk.turn = make(chan struct{}, 1), make(chan struct{}, 1)
+	l.control.dialMu, l.bulk.dialMu = make(chan struct{}, 1), make(chan struct{}, 1)
 	return l
 }
 
-// Control is the connection for small messages: fsapi.NoDevice where the node cannot be reached.
-func (l *Link) Control(ctx context.Context) (*rpc.Client, error) { return l.get(ctx, &l.control) }
+// Control returns the connection for small messages, or fsapi.NoDevice if the node is unreachable.
+func (l *Link) Control(ctx context.Context) (*rpc.Client, error) { return l.getOrDial(ctx, &l.control) }
 
-// Bulk is the connection for data.
-func (l *Link) Bulk(ctx context.Context) (*rpc.Client, error) { return l.get(ctx, &l.bulk) }
+// Bulk is like Control, for data.
+func (l *Link) Bulk(ctx context.Context) (*rpc.Client, error) { return l.getOrDial(ctx, &l.bulk) }
 
-// live is the connection if there is one.
-func (c *lane) live() (*rpc.Client, error) {
+// current returns the open connection, or nil.
+func (c *lazyConn) current() (*rpc.Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -147,17 +146,17 @@ func (c *lane) live() (*rpc.Client, error) {
 	return c.client, nil
 }
 
-func (l *Link) get(ctx context.Context, c *lane) (*rpc.Client, error) {
-	if cl, err := c.live(); cl != nil || err != nil {
+func (l *Link) getOrDial(ctx context.Context, c *lazyConn) (*rpc.Client, error) {
+	if cl, err := c.current(); cl != nil || err != nil {
 		return cl, err
 	}
 	select {
-	case c.turn <- struct{}{}:
+	case c.dialMu <- struct{}{}:
 	case <-ctx.Done():
 		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "connect to the node")
 	}
-	defer func() { <-c.turn }()
-	if cl, err := c.live(); cl != nil || err != nil {
+	defer func() { <-c.dialMu }()
+	if cl, err := c.current(); cl != nil || err != nil {
 		return cl, err
 	}
 	cl, err := l.dial(ctx)
@@ -181,7 +180,7 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	if n == 0 {
 		name = leaderName(i.Cluster)
 	}
-	conf := i.client(name)
+	conf := i.clientTLS(name)
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
 		if l.o.Key == "" {
 			return nil
@@ -193,18 +192,18 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	attempts := make(chan attempt) // unbuffered: a connection that nobody takes is closed
+	attempts := make(chan dialResult) // unbuffered, so that dialAddress closes a connection that comes too late
 	var errs []error
-	for begun := 0; len(errs) < len(addresses); {
+	for started := 0; len(errs) < len(addresses); {
 		var next <-chan time.Time
-		if begun < len(addresses) {
-			go l.attempt(ctx, addresses[begun], conf, attempts)
-			begun, next = begun+1, time.After(dialStagger)
+		if started < len(addresses) {
+			go l.dialAddress(ctx, addresses[started], conf, attempts)
+			started, next = started+1, time.After(dialStagger)
 		}
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return nil, unreachable(strings.Join(addresses[:begun], ", "), ctx.Err())
+			return nil, explainDialError(strings.Join(addresses[:started], ", "), ctx.Err())
 		case a := <-attempts:
 			if a.err != nil {
 				errs = append(errs, a.err)
@@ -226,17 +225,17 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 // search for the leader.
 const dialStagger = 250 * time.Millisecond
 
-// attempt is what came of dialing one address.
-type attempt struct {
+// dialResult is the outcome of dialling one address.
+type dialResult struct {
 	client *rpc.Client
 	leaf   *x509.Certificate
 	err    error
 }
 
-func (l *Link) attempt(ctx context.Context, address string, conf *tls.Config, to chan<- attempt) {
-	cl, leaf, _, err := connect(ctx, address, conf, l.o.Service, l.o.Identity.clock)
+func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config, to chan<- dialResult) {
+	cl, leaf, _, err := dialService(ctx, address, conf, l.o.Service, l.o.Identity.clock)
 	select {
-	case to <- attempt{cl, leaf, err}:
+	case to <- dialResult{cl, leaf, err}:
 	case <-ctx.Done():
 		if err == nil {
 			cl.Close()
@@ -244,25 +243,25 @@ func (l *Link) attempt(ctx context.Context, address string, conf *tls.Config, to
 	}
 }
 
-// Seen is the certificate that the node showed last; nil: none.
-func (l *Link) Seen() *x509.Certificate {
+// PeerCertificate returns the certificate that the node last presented, or nil.
+func (l *Link) PeerCertificate() *x509.Certificate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.leaf
 }
 
-// Drop ends the connections there are, and the calls on them: the node is found silent before a
-// connection notices it. The next call connects again.
-func (l *Link) Drop() { l.end(false) }
+// Drop closes the connections and fails their calls, for a node that is found unresponsive before they time out. The
+// next call reconnects.
+func (l *Link) Drop() { l.disconnect(false) }
 
 // Close ends the connections for good.
-func (l *Link) Close() { l.end(true) }
+func (l *Link) Close() { l.disconnect(true) }
 
-func (l *Link) end(closed bool) {
-	for _, c := range []*lane{&l.control, &l.bulk} {
+func (l *Link) disconnect(permanently bool) {
+	for _, c := range []*lazyConn{&l.control, &l.bulk} {
 		c.mu.Lock()
 		cl := c.client
-		c.client, c.closed = nil, c.closed || closed
+		c.client, c.closed = nil, c.closed || permanently
 		c.mu.Unlock()
 		if cl != nil {
 			cl.Close()

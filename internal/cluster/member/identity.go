@@ -13,25 +13,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Identity is with what a machine proves which member it is. Safe for concurrent use.
+// Identity holds a node's credentials for mutual TLS. It trusts only the cluster's CA. Safe for concurrent use.
 type Identity struct {
 	Cluster ID
 	Number  Number
 
 	root  *x509.Certificate
 	clock clock.Clock
-	mint  func() (*tls.Certificate, error) // makes another; nil: the leader sends one
+	issue func() (*tls.Certificate, error) // renews the leader's certificate; nil on other nodes
 
 	mu   sync.Mutex
 	cert *tls.Certificate // guarded by mu
 }
 
-// Certificate is the one that is shown now.
+// Certificate returns the current certificate. On the leader, it renews one that expires soon.
 func (i *Identity) Certificate() (*tls.Certificate, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.mint != nil && (i.cert == nil || certificates.Renewable(i.cert.Leaf, i.clock.Now())) {
-		cert, err := i.mint()
+	if i.issue != nil && (i.cert == nil || certificates.Renewable(i.cert.Leaf, i.clock.Now())) {
+		cert, err := i.issue()
 		if err != nil {
 			return nil, err
 		}
@@ -40,7 +40,7 @@ func (i *Identity) Certificate() (*tls.Certificate, error) {
 	return i.cert, nil
 }
 
-func (i *Identity) replace(c *tls.Certificate) {
+func (i *Identity) setCertificate(c *tls.Certificate) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.cert = c
@@ -52,37 +52,38 @@ func (i *Identity) roots() *x509.CertPool {
 	return pool
 }
 
-// server is how connections are accepted. What a client shows is looked at by caller, as it can
-// then be told what is wrong with it.
-func (i *Identity) server() *tls.Config {
+// serverTLS returns the configuration for accepting connections. authenticate verifies the client's certificate after
+// the handshake, so that the client can get a precise error.
+func (i *Identity) serverTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: tls.RequestClientCert, Time: i.clock.Now, SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return i.Certificate() },
 	}
 }
 
-// client is how a member is reached that has a name.
-func (i *Identity) client(name string) *tls.Config {
+// clientTLS returns the configuration for dialling the member with that certificate name.
+func (i *Identity) clientTLS(name string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, RootCAs: i.roots(), ServerName: name, Time: i.clock.Now,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return i.Certificate() },
 	}
 }
 
-// Caller is who is at the other end of a connection that was accepted.
+// Caller identifies the peer of a connection.
 type Caller struct {
-	Number  Number // 0: it showed no certificate
+	Number  Number // 0: it presented no certificate
 	Leader  bool
 	Key     string // fingerprint of its key
-	Address string // from where it called, without a port
+	Address string // its IP address, without a port
 }
 
-// caller is who shows certificates: fsapi.Unauthorized where they are not of this cluster.
-func (i *Identity) caller(shown []*x509.Certificate) (c Caller, err error) {
-	if len(shown) == 0 {
+// authenticate identifies a peer by its certificates. It returns fsapi.Unauthorized if they are not valid in this
+// cluster, and the zero Caller if there are none.
+func (i *Identity) authenticate(chain []*x509.Certificate) (c Caller, err error) {
+	if len(chain) == 0 {
 		return c, nil
 	}
-	leaf := shown[0]
+	leaf := chain[0]
 	now := i.clock.Now()
 	_, err = leaf.Verify(x509.VerifyOptions{Roots: i.roots(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	var invalid x509.CertificateInvalidError
@@ -93,7 +94,7 @@ func (i *Identity) caller(shown []*x509.Certificate) (c Caller, err error) {
 	case err != nil:
 		return c, fsapi.Errorf(fsapi.Unauthorized, "this node belongs to another cluster: its certificate was not issued by cluster %s", i.Cluster)
 	}
-	if c.Number = numberOf(leaf, i.Cluster); c.Number == 0 {
+	if c.Number = certNodeNumber(leaf, i.Cluster); c.Number == 0 {
 		return c, fsapi.Errorf(fsapi.Unauthorized, "the certificate does not belong to a node")
 	}
 	c.Leader = slices.Contains(leaf.DNSNames, leaderName(i.Cluster))

@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Invite lets one machine join.
+// Invite is a token that lets one machine join. Secret authenticates the machine, and Pin the cluster. The package
+// comment gives the encoding.
 type Invite struct {
 	ID        [8]byte
 	Secret    [16]byte
@@ -31,8 +32,8 @@ func (i *Invite) String() string {
 	return invitePrefix + base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, checksum(b)))
 }
 
-// ParseInvite reads what String wrote, with line breaks that a terminal or a mail added:
-// fsapi.Invalid.
+// ParseInvite decodes the result of String, ignoring whitespace that a terminal or an email added. It returns
+// fsapi.Invalid for damaged text.
 func ParseInvite(text string) (*Invite, error) {
 	text = strings.Join(strings.Fields(text), "")
 	rest, ok := strings.CutPrefix(text, invitePrefix)

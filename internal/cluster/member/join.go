@@ -20,14 +20,13 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// joinService is what the leader offers to those who have an invite. Its one call has a
-// joinRequest, and is answered with joined.
+// joinService is the leader's service for invited machines. Its only call takes a joinRequest and returns a joinReply.
 const (
 	joinService = "join"
 	opJoin      = 1
 )
 
-// maxSkew is how far the clock of a machine may be off that joins.
+// maxSkew is the largest clock difference with which a machine may join.
 const maxSkew = 5 * time.Minute
 
 // joinRequest asks to be let in, as JSON.
@@ -41,12 +40,12 @@ type joinRequest struct {
 	Rack    string   `json:"rack,omitempty"`
 	Now     int64    `json:"now"` // milliseconds since the Unix epoch
 	Level   Level    `json:"level,omitempty"`
-	Drives  bool     `json:"drives,omitempty"` // its configuration names some
+	Drives  bool     `json:"drives,omitempty"` // its configuration lists drives
 	NFS4    bool     `json:"nfs4,omitempty"`   // as Member.NFS4
 }
 
-// joined is the answer, as JSON.
-type joined struct {
+// joinReply is sent as JSON.
+type joinReply struct {
 	Cluster     ID     `json:"cluster"`
 	Number      Number `json:"number"`
 	Certificate []byte `json:"certificate"`    // DER
@@ -54,29 +53,28 @@ type joined struct {
 	Role        Role   `json:"role,omitempty"`
 }
 
-// Joining is how a machine joins.
-type Joining struct {
+// JoinOptions configure Join.
+type JoinOptions struct {
 	FS     osfs.FS
-	Dir    string // where its Membership is to be
+	Dir    string // where to store the Membership
 	Invite *Invite
 	Name   string
 	// Address is where the leader reaches it: HOST:PORT, or :PORT for the address from which it
 	// calls now.
 	Address    string
 	Site, Rack string
-	Drives     bool // its configuration names some
+	Drives     bool // its configuration lists drives
 	Clock      clock.Clock
 }
 
-// Join makes this machine a node. Where the answer was lost it may be called again: the key is
-// kept from the first time on.
-func Join(ctx context.Context, o Joining) (*Membership, error) {
+// Join makes this machine a node. It stores its key before the first request, so it can be retried after a lost reply.
+func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 	if err := config.CheckNodeName(o.Name); err != nil {
 		return nil, err
 	}
 	rec, key, err := readMember(o.FS, o.Dir)
 	if errors.Is(err, fsapi.NotExist) {
-		rec = memberRecord{Form: recordForm}
+		rec = memberRecord{FormatVersion: recordVersion}
 		if key, err = certificates.NewKey(); err == nil {
 			rec.Key, err = x509.MarshalPKCS8PrivateKey(key)
 		}
@@ -94,8 +92,8 @@ func Join(ctx context.Context, o Joining) (*Membership, error) {
 	q := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, Request: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: Newest, Drives: o.Drives, NFS4: true}
 	var errs []error
 	for _, at := range o.Invite.Addresses {
-		a, root, err := ask(ctx, at, q, o)
-		if (errors.Is(err, fsapi.NoDevice) || errors.Is(err, fsapi.NotSupported)) && ctx.Err() == nil { // it is not there, or not the leader now
+		a, root, err := sendJoinRequest(ctx, at, q, o)
+		if (errors.Is(err, fsapi.NoDevice) || errors.Is(err, fsapi.NotSupported)) && ctx.Err() == nil { // unreachable, or not the leader now
 			errs = append(errs, err)
 			continue
 		}
@@ -104,7 +102,7 @@ func Join(ctx context.Context, o Joining) (*Membership, error) {
 		}
 		rec.Cluster, rec.Number, rec.Name, rec.Authority, rec.Certificate, rec.Leader = a.Cluster, a.Number, cmp.Or(a.Name, o.Name), root.Raw, a.Certificate, o.Invite.Addresses
 		rec.Role = a.Role
-		m, err := membershipOf(o.FS, o.Dir, rec, key, o.Clock)
+		m, err := newMembership(o.FS, o.Dir, rec, key, o.Clock)
 		if err != nil {
 			return nil, err
 		}
@@ -113,45 +111,46 @@ func Join(ctx context.Context, o Joining) (*Membership, error) {
 	return nil, fsapi.Errorf(fsapi.NoDevice, "the cluster cannot be reached from here:\n%w\nIf the leader has another address, make an invite there with 'strake cluster invite --address HOST:%d'", errors.Join(errs...), Port)
 }
 
-// ask sends the request to the leader at an address, if that has the authority of the invite.
-func ask(ctx context.Context, address string, q *joinRequest, o Joining) (a joined, root *x509.Certificate, err error) {
+// sendJoinRequest calls the leader at address. It sends the secret only after verifying the server against the invite's
+// CA hash.
+func sendJoinRequest(ctx context.Context, address string, q *joinRequest, o JoinOptions) (a joinReply, root *x509.Certificate, err error) {
 	conf := &tls.Config{
 		MinVersion: tls.VersionTLS13, Time: o.Clock.Now,
 		InsecureSkipVerify: true, // the authority is not known yet: VerifyConnection finds it by its hash
 		VerifyConnection: func(s tls.ConnectionState) error {
-			root, err = pinned(s.PeerCertificates, o.Invite.Pin, o.Clock.Now())
+			root, err = verifyPinnedCA(s.PeerCertificates, o.Invite.Pin, o.Clock.Now())
 			if err != nil {
 				return fsapi.Errorf(fsapi.Unauthorized, "the server at %s is not in the cluster that the invite is for: nothing was sent to it. Check that the invite is the right one (%w)", address, err)
 			}
 			return nil
 		},
 	}
-	cl, _, now, err := connect(ctx, address, conf, joinService, o.Clock)
+	cl, _, now, err := dialService(ctx, address, conf, joinService, o.Clock)
 	if err != nil {
 		return a, nil, err
 	}
 	defer cl.Close()
-	here := o.Clock.Now()
-	if err := skewed(here.Sub(now)); err != nil {
+	localTime := o.Clock.Now()
+	if err := checkClockSkew(localTime.Sub(now)); err != nil {
 		return a, nil, err
 	}
-	q.Now = here.UnixMilli()
+	q.Now = localTime.UnixMilli()
 	text, err := json.Marshal(q)
 	if err != nil {
 		return a, nil, err
 	}
-	answer, _, err := cl.Call(ctx, opJoin, text, nil, nil)
+	reply, _, err := cl.Call(ctx, opJoin, text, nil, nil)
 	if errors.Is(err, rpc.ErrBroken) {
 		return a, nil, fsapi.Errorf(fsapi.IO, "the connection was lost before the answer came: run the same command again (%w)", err)
 	}
 	if err == nil {
-		err = json.Unmarshal(answer, &a)
+		err = json.Unmarshal(reply, &a)
 	}
 	return a, root, err
 }
 
-// skewed refuses a machine whose clock is so far ahead of the cluster's.
-func skewed(ahead time.Duration) error {
+// checkClockSkew returns fsapi.Invalid if a joining machine's clock is off by more than maxSkew.
+func checkClockSkew(ahead time.Duration) error {
 	if ahead.Abs() <= maxSkew {
 		return nil
 	}
@@ -162,75 +161,77 @@ func skewed(ahead time.Duration) error {
 	return fsapi.Errorf(fsapi.Invalid, "the clock of this machine is %v %s that of the cluster: set it, as with 'timedatectl set-ntp true', and join again with the same invite", ahead.Abs().Round(time.Second), word)
 }
 
-// pinned is the authority with a hash among shown certificates, which must have signed the first.
-func pinned(shown []*x509.Certificate, pin [32]byte, now time.Time) (*x509.Certificate, error) {
-	for _, c := range shown[1:] {
+// verifyPinnedCA returns the certificate in chain whose hash is pin, after verifying the leaf against it.
+func verifyPinnedCA(chain []*x509.Certificate, pin [32]byte, now time.Time) (*x509.Certificate, error) {
+	for _, c := range chain[1:] {
 		if sha256.Sum256(c.Raw) != pin {
 			continue
 		}
 		roots := x509.NewCertPool()
 		roots.AddCert(c)
-		_, err := shown[0].Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+		_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 		return c, err
 	}
 	return nil, errors.New("it shows another authority")
 }
 
-// JoinService lets those in who have an invite. told hears of each. running reports whether a member
-// answers now, and so must not be replaced; nil: none does.
-func (t *Table) JoinService(told func(Number), running func(context.Context, Number) bool) Service {
-	return Service{Name: joinService, For: Anybody, Open: func(c Caller) (rpc.Handler, error) { return &joins{t: t, from: c, told: told, running: running}, nil }}
+// JoinService returns the service that admits invited machines, and calls onJoin for each. running, if set, reports
+// whether a member is alive and so must not be replaced.
+func (t *Table) JoinService(onJoin func(Number), running func(context.Context, Number) bool) Service {
+	return Service{Name: joinService, For: Anybody, Open: func(c Caller) (rpc.Handler, error) {
+		return &joinHandler{t: t, from: c, onJoin: onJoin, running: running}, nil
+	}}
 }
 
-// joins answers one machine.
-type joins struct {
+// joinHandler serves the connection of one joining machine.
+type joinHandler struct {
 	t       *Table
 	from    Caller
-	told    func(Number)
+	onJoin  func(Number)
 	running func(context.Context, Number) bool
 }
 
 // Call implements rpc.Handler.
-func (j *joins) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (j *joinHandler) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q joinRequest
 	if c.Op != opJoin {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", c.Op)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", c.Op)
 	}
 	if err := json.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "the request to join cannot be read: %w", err)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request to join cannot be read: %w", err)
 	}
-	if err := skewed(time.UnixMilli(q.Now).Sub(j.t.clock.Now())); err != nil {
-		return rpc.Answer{}, err
+	if err := checkClockSkew(time.UnixMilli(q.Now).Sub(j.t.clock.Now())); err != nil {
+		return rpc.Reply{}, err
 	}
 	csr, err := x509.ParseCertificateRequest(q.Request)
 	if err == nil {
 		err = csr.CheckSignature()
 	}
 	if err != nil {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "the request for a certificate is damaged: %w", err)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request for a certificate is damaged: %w", err)
 	}
 	host, port, err := net.SplitHostPort(q.Address)
 	if err != nil {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", q.Address)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", q.Address)
 	}
 	if host == "" {
 		q.Address = net.JoinHostPort(j.from.Address, port)
 	}
 	key, err := fingerprint(csr.PublicKey)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	if old := j.t.toReplace(&q, key); old.Number != 0 && j.running != nil && j.running(ctx, old.Number) {
-		return rpc.Answer{}, ErrRunning(&old)
+	if old := j.t.memberToReplace(&q, key); old.Number != 0 && j.running != nil && j.running(ctx, old.Number) {
+		return rpc.Reply{}, ErrRunning(&old)
 	}
-	a, err := j.t.accept(ctx, &q, key, csr.PublicKey)
+	a, err := j.t.acceptJoin(ctx, &q, key, csr.PublicKey)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	j.told(a.Number)
+	j.onJoin(a.Number)
 	text, err := json.Marshal(a)
-	return rpc.Answer{Head: text}, err
+	return rpc.Reply{Head: text}, err
 }
 
 // Notice implements rpc.Handler.
-func (j *joins) Notice(uint16, []byte) {}
+func (j *joinHandler) Notice(uint16, []byte) {}

@@ -10,12 +10,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Level is what a release can do together with other nodes. Each level includes those before it. See
-// the package's comment.
+// Level is a cluster version. It gates features during a rolling upgrade, and each level includes the lower ones. See
+// the package comment.
 type Level uint32
 
-// The levels. Whoever adds a call between nodes, or a kind of record in the metadata, that an older
-// release must not meet, adds a level, makes it the Newest, and calls Table.Use before the first use.
+// The levels. For a new call between nodes, or a new kind of metadata record, that an older release must not see: add a
+// level, make it Newest, and call Table.Use before the first use.
 const (
 	LevelAdminState  Level = 1 // Member.AdminState: a leader that does not know it stores data on nodes that are to have none
 	LevelIncarnation Level = 2 // Member.Incarnation: a node that does not know it cannot talk to one in a later incarnation
@@ -28,19 +28,19 @@ const (
 	Newest = LevelRoles // that this release knows
 )
 
-// levelSetting is the name of the record with a levelRecord. It is apart from the table: an older leader
-// writes that anew, without what it does not know.
+// levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without
+// unknown fields.
 const levelSetting = "cluster.level"
 
 // levelRecord is the level of a cluster, as JSON. It never falls.
 type levelRecord struct {
 	Level   Level  `json:"level"`
-	Release string `json:"release"` // that raised it, to be named to older ones
+	Release string `json:"release"` // the release that raised it, for error messages
 }
 
-// refuse says fsapi.Invalid to a release that knows less than the cluster uses.
-func (r levelRecord) refuse(knows Level) error {
-	if knows >= r.Level {
+// checkSupported returns fsapi.Invalid if supported is below the cluster version.
+func (r levelRecord) checkSupported(supported Level) error {
+	if supported >= r.Level {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.Invalid, "its strake is too old for this cluster, which uses features of %s: install that or a newer one", r.Release)
@@ -58,38 +58,40 @@ func (t *Table) readLevel(ctx context.Context) error {
 	if err := json.Unmarshal(b, &r); err != nil {
 		return fsapi.Wrap(fsapi.Corrupt, err, "read the cluster version")
 	}
-	if err := r.refuse(Newest); err != nil {
+	if err := r.checkSupported(Newest); err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "this machine cannot be the leader")
 	}
 	t.level.Store(&r)
 	return nil
 }
 
-// Level is the cluster's. 0: it has none yet, or there is no cluster.
-func (t *Table) Level() Level { return t.levelNow().Level }
+// Level returns the cluster version, or 0 if none is set or there is no cluster.
+func (t *Table) Level() Level { return t.currentLevel().Level }
 
-func (t *Table) levelNow() levelRecord {
+func (t *Table) currentLevel() levelRecord {
 	if r := t.level.Load(); r != nil {
 		return *r
 	}
 	return levelRecord{}
 }
 
-// Allow says fsapi.Invalid where a node that knows a level is too old to take part.
-func (t *Table) Allow(knows Level) error { return t.levelNow().refuse(knows) }
+// CheckNodeLevel returns fsapi.Invalid if a node that supports only that level is too old for the cluster.
+func (t *Table) CheckNodeLevel(supported Level) error {
+	return t.currentLevel().checkSupported(supported)
+}
 
-// Known is the error that Use would have now. It raises nothing.
-func (t *Table) Known(l Level, known map[Number]Level) error {
-	now := t.now.Load()
+// CheckUse returns the error that Use would return, without raising the cluster version.
+func (t *Table) CheckUse(l Level, supported map[Number]Level) error {
+	now := t.current.Load()
 	if now == nil {
-		return errNone
+		return errNoCluster
 	}
 	if t.Level() >= l {
 		return nil
 	}
 	var old []string
 	for i := range now.Members {
-		if m := &now.Members[i]; known[m.Number] < l {
+		if m := &now.Members[i]; supported[m.Number] < l {
 			old = append(old, m.Name)
 		}
 	}
@@ -99,13 +101,12 @@ func (t *Table) Known(l Level, known map[Number]Level) error {
 	return nil
 }
 
-// Use raises the cluster's level, unless it is as high already: fsapi.NotSupported while a member does not
-// know that much, as the members say themselves. One that is not in known has not said it. release is the
-// version that runs here.
-func (t *Table) Use(ctx context.Context, l Level, known map[Number]Level, release string) error {
-	t.changing.Lock() // nobody joins meanwhile
-	defer t.changing.Unlock()
-	if err := t.Known(l, known); err != nil || t.Level() >= l {
+// Use raises the cluster version to at least l. supported holds the levels that the members reported; it returns
+// fsapi.NotSupported if one is lower or missing. release is this program's version.
+func (t *Table) Use(ctx context.Context, l Level, supported map[Number]Level, release string) error {
+	t.updateMu.Lock() // blocks joins
+	defer t.updateMu.Unlock()
+	if err := t.CheckUse(l, supported); err != nil || t.Level() >= l {
 		return err
 	}
 	r := &levelRecord{Level: l, Release: release}
@@ -120,19 +121,19 @@ func (t *Table) Use(ctx context.Context, l Level, known map[Number]Level, releas
 	return nil
 }
 
-// AdminState is what is asked of a node's drives, besides what is wanted of each. It is stored as text.
+// AdminState applies to all drives of a node, in addition to each drive's own state. It is stored as text.
 type AdminState string
 
 // The admin states.
 const (
 	InService AdminState = ""
 	Cordoned  AdminState = "cordoned" // nothing new is stored on them
-	Draining  AdminState = "draining" // and what they have goes elsewhere
+	Draining  AdminState = "draining" // cordoned, and their data is moved away
 )
 
-// AdminStateOf is what is asked of a node's drives; InService for one that is no member.
+// AdminStateOf returns a node's admin state, or InService for an unknown name.
 func (t *Table) AdminStateOf(name string) AdminState {
-	r := t.now.Load()
+	r := t.current.Load()
 	if r == nil {
 		return InService
 	}

@@ -18,42 +18,42 @@ func (i *Identity) Authority() string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Meet connects to a service of whichever node of the cluster is at an address. who is set whenever a node has proven
-// its identity, also if it then refuses the service.
-func (i *Identity) Meet(ctx context.Context, address, service string) (_ *rpc.Client, who Caller, err error) {
-	conf := i.client("")
+// DialAny connects to a service of whichever node of this cluster is at address. peer is set once the node is
+// authenticated, even if it then refuses the service.
+func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc.Client, peer Caller, err error) {
+	conf := i.clientTLS("")
 	conf.InsecureSkipVerify = true // no name is expected: VerifyConnection checks the rest
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
-		if _, err := i.caller(s.PeerCertificates); err != nil {
+		if _, err := i.authenticate(s.PeerCertificates); err != nil {
 			return fsapi.Errorf(fsapi.NoDevice, "the server at %s has no valid certificate of this cluster", address)
 		}
 		return nil
 	}
-	cl, leaf, _, err := connect(ctx, address, conf, service, i.clock)
+	cl, leaf, _, err := dialService(ctx, address, conf, service, i.clock)
 	if leaf != nil {
-		who, _ = i.caller([]*x509.Certificate{leaf}) // as above
+		peer, _ = i.authenticate([]*x509.Certificate{leaf}) // as above
 	}
-	return cl, who, err
+	return cl, peer, err
 }
 
-// MeetPinned is Meet for a machine that is no node, and knows only the cluster's Authority.
-func MeetPinned(ctx context.Context, address, service, authority string) (*rpc.Client, error) {
+// DialPinned is DialAny for a machine that is not a member, and knows only the hash from Identity.Authority.
+func DialPinned(ctx context.Context, address, service, authority string) (*rpc.Client, error) {
 	pin, err := hex.DecodeString(authority)
 	if err != nil || len(pin) != sha256.Size {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%q is not the hash of an authority", authority)
 	}
-	cl, _, _, err := connect(ctx, address, &tls.Config{
+	cl, _, _, err := dialService(ctx, address, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, // VerifyConnection finds the authority by its hash
 		VerifyConnection: func(s tls.ConnectionState) error {
-			_, err := pinned(s.PeerCertificates, [sha256.Size]byte(pin), clock.Real.Now())
+			_, err := verifyPinnedCA(s.PeerCertificates, [sha256.Size]byte(pin), clock.Real.Now())
 			return err
 		},
 	}, service, clock.Real)
 	return cl, err
 }
 
-// ErrClone is what a machine is told that has a copy of the data directory of a node which runs at an address (D17).
+// ErrClone returns the error for a machine whose data directory is a copy of a running node's (D17).
 func ErrClone(name, address string) error {
 	return fsapi.Errorf(fsapi.Exist, "node %s is running at %s, and this machine has a copy of its data directory. Stop this server. "+
 		"To add this machine as a new node, empty its data directory and run 'strake cluster join'. To replace %[1]s, stop that one and restart this one", name, address)

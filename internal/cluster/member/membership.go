@@ -24,8 +24,8 @@ const memberFile = "member"
 
 // memberRecord is a Membership as it is stored, as JSON.
 type memberRecord struct {
-	Form int    `json:"form"` // 1
-	Key  []byte `json:"key"`  // PKCS #8
+	FormatVersion int    `json:"form"` // 1
+	Key           []byte `json:"key"`  // PKCS #8
 	// The rest is there once the node has joined.
 	Cluster     ID       `json:"cluster"`
 	Number      Number   `json:"number,omitempty"`
@@ -36,7 +36,8 @@ type memberRecord struct {
 	Leader      []string `json:"home,omitempty"`        // where the leader was reached last
 }
 
-// Membership is what a node that is not the leader knows of its cluster. Safe for concurrent use.
+// Membership is a node's stored identity and the leader's last known addresses. Each change replaces the file
+// atomically before it takes effect. Safe for concurrent use.
 type Membership struct {
 	*Identity
 	fs   osfs.FS
@@ -48,7 +49,7 @@ type Membership struct {
 	rec memberRecord // guarded by mu
 }
 
-// OpenMembership reads the membership in a directory: fsapi.NotExist where there is none.
+// OpenMembership reads the membership in dir. It returns fsapi.NotExist if this machine has not joined.
 func OpenMembership(fsys osfs.FS, dir string, c clock.Clock) (*Membership, error) {
 	rec, key, err := readMember(fsys, dir)
 	if err != nil {
@@ -57,15 +58,15 @@ func OpenMembership(fsys osfs.FS, dir string, c clock.Clock) (*Membership, error
 	if rec.Number == 0 {
 		return nil, fsapi.Errorf(fsapi.NotExist, "this machine has not joined a cluster")
 	}
-	return membershipOf(fsys, dir, rec, key, c)
+	return newMembership(fsys, dir, rec, key, c)
 }
 
-func membershipOf(fsys osfs.FS, dir string, rec memberRecord, key *ecdsa.PrivateKey, c clock.Clock) (*Membership, error) {
+func newMembership(fsys osfs.FS, dir string, rec memberRecord, key *ecdsa.PrivateKey, c clock.Clock) (*Membership, error) {
 	root, err := x509.ParseCertificate(rec.Authority)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the cluster's authority in "+dir)
 	}
-	cert, err := pair(rec.Certificate, key, root)
+	cert, err := tlsCertificate(rec.Certificate, key, root)
 	if err != nil {
 		return nil, err
 	}
@@ -91,8 +92,8 @@ func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateK
 	if err := json.Unmarshal(b, &rec); err != nil {
 		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: remove it, and join again with a new invite: %w", name, err)
 	}
-	if rec.Form != recordForm {
-		return rec, nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", name, rec.Form)
+	if rec.FormatVersion != recordVersion {
+		return rec, nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", name, rec.FormatVersion)
 	}
 	k, err := x509.ParsePKCS8PrivateKey(rec.Key)
 	key, ok := k.(*ecdsa.PrivateKey)
@@ -113,51 +114,51 @@ func writeMember(fsys osfs.FS, dir string, rec *memberRecord) error {
 	return fsapi.Wrap(fsapi.IO, err, "write the membership of this node")
 }
 
-// Name is what the node is called in the cluster.
+// Name returns the node's name in the cluster.
 func (m *Membership) Name() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rec.Name
 }
 
-// Role is that with which the node joined. A storage node may have become a full one since; no other role changes.
+// Role returns the role with which the node joined. A storage node may have become a full one since; no other role changes.
 func (m *Membership) Role() Role {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rec.Role
 }
 
-// LeaderAddresses are where the leader was reached last.
+// LeaderAddresses returns the leader's last known addresses.
 func (m *Membership) LeaderAddresses() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rec.Leader
 }
 
-// Invites reports whether an invite is for the cluster that this node is in.
-func (m *Membership) Invites(i *Invite) bool { return sha256.Sum256(m.root.Raw) == i.Pin }
+// MatchesInvite reports whether an invite is for the cluster that this node is in.
+func (m *Membership) MatchesInvite(i *Invite) bool { return sha256.Sum256(m.root.Raw) == i.Pin }
 
-// Met notes where the leader is reached now.
-func (m *Membership) Met(addresses []string) error {
+// SetLeaderAddresses stores the leader's addresses. It ignores an empty list.
+func (m *Membership) SetLeaderAddresses(addresses []string) error {
 	if len(addresses) == 0 || slices.Equal(addresses, m.LeaderAddresses()) {
 		return nil
 	}
-	return m.change(func(r *memberRecord) { r.Leader = addresses }, nil)
+	return m.update(func(r *memberRecord) { r.Leader = addresses }, nil)
 }
 
-// Renew takes another certificate, from now on and after a restart. It must be for the same node.
+// Renew stores and uses a new certificate. It returns fsapi.Invalid unless the CA issued it for this node.
 func (m *Membership) Renew(leaf []byte) error {
-	cert, err := pair(leaf, m.key, m.root)
+	cert, err := tlsCertificate(leaf, m.key, m.root)
 	if err != nil {
 		return err
 	}
-	if numberOf(cert.Leaf, m.Cluster) != m.Number || cert.Leaf.CheckSignatureFrom(m.root) != nil {
+	if certNodeNumber(cert.Leaf, m.Cluster) != m.Number || cert.Leaf.CheckSignatureFrom(m.root) != nil {
 		return fsapi.Errorf(fsapi.Invalid, "the certificate does not belong to this node")
 	}
-	return m.change(func(r *memberRecord) { r.Certificate = leaf }, cert)
+	return m.update(func(r *memberRecord) { r.Certificate = leaf }, cert)
 }
 
-func (m *Membership) change(fn func(r *memberRecord), cert *tls.Certificate) error {
+func (m *Membership) update(fn func(r *memberRecord), cert *tls.Certificate) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	next := m.rec
@@ -167,12 +168,12 @@ func (m *Membership) change(fn func(r *memberRecord), cert *tls.Certificate) err
 	}
 	m.rec = next
 	if cert != nil {
-		m.replace(cert)
+		m.setCertificate(cert)
 	}
 	return nil
 }
 
-// Forget ends the membership on this machine's side.
+// Forget deletes the membership file. It does not notify the cluster.
 func (m *Membership) Forget() error {
 	err := m.fs.Remove(path.Join(m.dir, memberFile))
 	if err == nil {

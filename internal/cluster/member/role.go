@@ -22,7 +22,7 @@ const (
 	RoleWitness Role = "witness"
 )
 
-// ParseRole reads what Role.Name returns: fsapi.Invalid.
+// ParseRole is the inverse of Role.Name. It returns fsapi.Invalid for an unknown name.
 func ParseRole(name string) (Role, error) {
 	for _, r := range []Role{RoleFull, RoleStorage, RoleGateway, RoleWitness} {
 		if r.Name() == name {
@@ -35,8 +35,8 @@ func ParseRole(name string) (Role, error) {
 // Name is the role as people write it.
 func (r Role) Name() string { return cmp.Or(string(r), "storage") }
 
-// Stores reports whether a node with this role has drives.
-func (r Role) Stores() bool { return r == RoleStorage || r == RoleFull }
+// HasDrives reports whether a node with this role has drives.
+func (r Role) HasDrives() bool { return r == RoleStorage || r == RoleFull }
 
 // ErrNoDrives refuses a drive on a node whose role has none.
 func ErrNoDrives(name string, r Role) error {

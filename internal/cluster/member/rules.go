@@ -29,7 +29,7 @@ const (
 	OneCopyRefuse OneCopy = "refuse"
 )
 
-// ParseOneCopy reads a choice: fsapi.Invalid.
+// ParseOneCopy parses "accept" or "refuse", and returns fsapi.Invalid otherwise.
 func ParseOneCopy(text string) (OneCopy, error) {
 	if c := OneCopy(text); c == OneCopyAccept || c == OneCopyRefuse {
 		return c, nil
@@ -37,9 +37,9 @@ func ParseOneCopy(text string) (OneCopy, error) {
 	return "", fsapi.Errorf(fsapi.Invalid, "%q is not a choice for writes with one copy: want accept or refuse", text)
 }
 
-// Rules are the cluster's; zero where there is none.
+// Rules returns the cluster's rules, or the zero Rules if there is no cluster.
 func (t *Table) Rules() (rules Rules) {
-	if r := t.now.Load(); r != nil {
+	if r := t.current.Load(); r != nil {
 		return r.Rules
 	}
 	return rules
@@ -47,7 +47,7 @@ func (t *Table) Rules() (rules Rules) {
 
 // ChangeRules changes the rules. REQUIRES that LevelRoles is in use.
 func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
-	return t.change(ctx, func(r *record) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
 		fn(&r.Rules)
 		return nil
 	})
@@ -56,7 +56,7 @@ func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
 // MakeAutomatic has Strake choose voters and copies, and makes full nodes of the storage nodes that have the keys
 // already or are in trust. REQUIRES that LevelRoles is in use.
 func (t *Table) MakeAutomatic(ctx context.Context, trust []Number) error {
-	return t.change(ctx, func(r *record) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
 		r.Rules.Automatic, r.Rules.NamedVoters = true, false
 		for i := range r.Members {
 			if m := &r.Members[i]; m.Role == RoleStorage && (m.Trusted() || slices.Contains(trust, m.Number)) {

@@ -15,15 +15,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// visitProtocol is what both ends agree on in the TLS handshake (ALPN, RFC 7301) where a client of a door
-// is on the connection, and not a member.
-const visitProtocol = "strake-visit-1"
+// forwardProtocol is the ALPN name (RFC 7301) of a connection between nodes that carries a forwarded client instead of
+// RPC. After one line of JSON each way, it carries the client's bytes unchanged.
+const forwardProtocol = "strake-visit-1"
 
-// Visit is a client of a door who has come to another node than the leader.
-type Visit struct {
-	Door   string `json:"door"`   // the section of the configuration that the port is of
+// ForwardedClient describes a client connection that one node proxies to a door of another.
+type ForwardedClient struct {
+	Door   string `json:"door"`   // the door's section in the configuration
 	Client string `json:"client"` // HOST:PORT
-	At     string `json:"at"`     // HOST:PORT of the node
+	At     string `json:"at"`     // HOST:PORT that the client connected to
 
 	// Security is the TLS that the node's configuration demands at this door, as in config.Security.
 	Security uint8 `json:"security,omitempty"`
@@ -33,28 +33,28 @@ type Visit struct {
 	Proxies []netip.Prefix `json:"proxies,omitempty"`
 }
 
-// Host is a node that serves clients itself, and takes those that nodes without keys bring.
+// Host is a node that serves clients itself, including those forwarded by nodes without keys.
 type Host struct {
 	Number  Number   `json:"number"`
 	Address string   `json:"address"`
-	Doors   []string `json:"doors"` // as Visit.Door
+	Doors   []string `json:"doors"` // as ForwardedClient.Door
 }
 
-// visitTime is how long a machine may take to answer.
-const visitTime = 2 * time.Second
+// forwardTimeout limits the handshake with one address.
+const forwardTimeout = 2 * time.Second
 
-// mostVisitText bounds a line that begins a visit, in bytes.
-const mostVisitText = 4 << 10
+// maxForwardHeader limits a line of the handshake, in bytes.
+const maxForwardHeader = 4 << 10
 
-// visitAnswer is what the leader says to a Visit; then the client's bytes follow.
-type visitAnswer struct {
+// forwardReply accepts or refuses a ForwardedClient.
+type forwardReply struct {
 	Kind  fsapi.Kind `json:"kind,omitempty"` // of the refusal; 0: there is none
 	Error string     `json:"error,omitempty"`
 }
 
-// Visit connects a client to a door of a node, which is at one of the addresses; n is its number, and 0 is
-// whichever is the leader. Its refusal is an error of its kind, and fsapi.NoDevice says that it is not there.
-func (i *Identity) Visit(ctx context.Context, addresses []string, n Number, v Visit) (net.Conn, error) {
+// Forward opens a connection for a client to a door of node n, or of the leader if n is 0, trying addresses in order.
+// It returns the node's refusal, or fsapi.NoDevice if the node is unreachable.
+func (i *Identity) Forward(ctx context.Context, addresses []string, n Number, v ForwardedClient) (net.Conn, error) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return nil, err
@@ -65,8 +65,8 @@ func (i *Identity) Visit(ctx context.Context, addresses []string, n Number, v Vi
 	}
 	errs := make([]error, 0, len(addresses))
 	for _, at := range addresses {
-		ctx, cancel := context.WithTimeout(ctx, visitTime) // another may answer
-		c, err := i.visit(ctx, at, name, append(text, '\n'))
+		ctx, cancel := context.WithTimeout(ctx, forwardTimeout) // another may answer
+		c, err := i.forwardTo(ctx, at, name, append(text, '\n'))
 		cancel()
 		if err == nil || fsapi.KindOf(err) != fsapi.NoDevice {
 			return c, err
@@ -76,32 +76,32 @@ func (i *Identity) Visit(ctx context.Context, addresses []string, n Number, v Vi
 	return nil, fsapi.Errorf(fsapi.NoDevice, "the node cannot be reached: %w", errors.Join(errs...))
 }
 
-func (i *Identity) visit(ctx context.Context, address, name string, text []byte) (net.Conn, error) {
+func (i *Identity) forwardTo(ctx context.Context, address, name string, text []byte) (net.Conn, error) {
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, unreachable(address, err)
+		return nil, explainDialError(address, err)
 	}
-	conf := i.client(name)
-	conf.NextProtos = []string{visitProtocol}
+	conf := i.clientTLS(name)
+	conf.NextProtos = []string{forwardProtocol}
 	c := tls.Client(raw, conf)
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return nil, unreachable(address, err)
+		return nil, explainDialError(address, err)
 	}
-	var answer visitAnswer
-	if c.ConnectionState().NegotiatedProtocol != visitProtocol {
+	var reply forwardReply
+	if c.ConnectionState().NegotiatedProtocol != forwardProtocol {
 		err = fsapi.Errorf(fsapi.NotSupported, "%s has an older version of strake, which does not accept forwarded clients: upgrade it", address)
 	} else if _, err = c.Write(text); err == nil {
-		err = readLine(c, &answer)
+		err = readJSONLine(c, &reply)
 	}
 	switch {
 	case fsapi.KindOf(err) == fsapi.NotSupported:
 	case err != nil:
-		err = unreachable(address, err)
-	case answer.Kind != 0:
-		err = &fsapi.Error{Kind: answer.Kind, Msg: answer.Error}
+		err = explainDialError(address, err)
+	case reply.Kind != 0:
+		err = &fsapi.Error{Kind: reply.Kind, Msg: reply.Error}
 	default:
 		return c, nil
 	}
@@ -109,10 +109,10 @@ func (i *Identity) visit(ctx context.Context, address, name string, text []byte)
 	return nil, err
 }
 
-// readLine reads a line of JSON, and not a byte more.
-func readLine(r io.Reader, v any) error {
+// readJSONLine reads a line of JSON, and not a byte more.
+func readJSONLine(r io.Reader, v any) error {
 	var line bytes.Buffer
-	for b := make([]byte, 1); line.Len() < mostVisitText; line.WriteByte(b[0]) {
+	for b := make([]byte, 1); line.Len() < maxForwardHeader; line.WriteByte(b[0]) {
 		if _, err := io.ReadFull(r, b); err != nil {
 			return err
 		}
@@ -120,22 +120,22 @@ func readLine(r io.Reader, v any) error {
 			return json.Unmarshal(line.Bytes(), v)
 		}
 	}
-	return fsapi.Errorf(fsapi.Invalid, "a line of more than %d bytes", mostVisitText)
+	return fsapi.Errorf(fsapi.Invalid, "a line of more than %d bytes", maxForwardHeader)
 }
 
-// receive takes the client of a door from another node, and returns when the door is done with it.
-func (a *accepted) receive(c *tls.Conn) error {
-	_ = c.SetDeadline(time.Now().Add(handshake))
-	var v Visit
-	if err := readLine(c, &v); err != nil {
+// serveForwarded hands a forwarded client to its door, and returns when the door closes the connection.
+func (a *serverConn) serveForwarded(c *tls.Conn) error {
+	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
+	var v ForwardedClient
+	if err := readJSONLine(c, &v); err != nil {
 		return err
 	}
-	enter, err := a.admit(c.ConnectionState(), &v)
-	answer := visitAnswer{}
+	enter, err := a.authorizeForward(c.ConnectionState(), &v)
+	reply := forwardReply{}
 	if err != nil {
-		answer = visitAnswer{max(fsapi.KindOf(err), 1), err.Error()}
+		reply = forwardReply{max(fsapi.KindOf(err), 1), err.Error()}
 	}
-	text, jerr := json.Marshal(answer)
+	text, jerr := json.Marshal(reply)
 	if jerr != nil {
 		return jerr
 	}
@@ -143,67 +143,67 @@ func (a *accepted) receive(c *tls.Conn) error {
 		return errors.Join(err, werr)
 	}
 	_ = c.SetDeadline(time.Time{})
-	in := &visitor{Conn: c, gone: make(chan struct{}), client: addressOf(v.Client), at: addressOf(v.At), proxies: v.Proxies}
+	in := &forwardedConn{Conn: c, closed: make(chan struct{}), client: parseTCPAddr(v.Client), local: parseTCPAddr(v.At), proxies: v.Proxies}
 	enter(in)
-	<-in.gone
+	<-in.closed
 	return nil
 }
 
-// admit finds out whether a member may bring a client, and who takes it.
-func (a *accepted) admit(state tls.ConnectionState, v *Visit) (enter func(net.Conn), err error) {
+// authorizeForward checks that the peer may forward clients, and returns the door's entry point.
+func (a *serverConn) authorizeForward(state tls.ConnectionState, v *ForwardedClient) (enter func(net.Conn), err error) {
 	s := a.s
-	who, err := s.o.Identity.caller(state.PeerCertificates)
+	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
 	if err != nil {
 		return nil, err
 	}
-	who.Address, _, _ = net.SplitHostPort(a.raw.RemoteAddr().String())
-	as := s.leader.Load()
-	if as == nil {
-		as = &s.o
+	peer.Address, _, _ = net.SplitHostPort(a.raw.RemoteAddr().String())
+	opts := s.leader.Load()
+	if opts == nil {
+		opts = &s.o
 	}
-	if as.Receive == nil {
+	if opts.Receive == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
 	}
-	a.caller.Store(&who)
-	a.as.Store(as)
-	if err := as.allowed(&Service{For: as.ReceiveFrom}, who); err != nil {
+	a.caller.Store(&peer)
+	a.servedBy.Store(opts)
+	if err := opts.authorize(&Service{For: opts.ReceiveFrom}, peer); err != nil {
 		return nil, err
 	}
-	if as != &s.o && s.leader.Load() != as {
+	if opts != &s.o && s.leader.Load() != opts {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is no longer the leader")
 	}
-	return as.Receive(who, v)
+	return opts.Receive(peer, v)
 }
 
-// visitor is the connection of a client that another node has brought. It has the addresses of the
-// client's own connection, and is no TLS to whom it is given: the client may speak plainly to the node.
-type visitor struct {
+// forwardedConn presents a forwarded client to a door, with the addresses of the original connection. It hides the TLS
+// between the nodes, because the client's own connection may be unencrypted.
+type forwardedConn struct {
 	net.Conn
-	client, at net.Addr
-	proxies    []netip.Prefix
-	once       sync.Once
-	gone       chan struct{} // closed when the door is done with it
+	client, local net.Addr
+	proxies       []netip.Prefix
+	once          sync.Once
+	closed        chan struct{}
 }
 
 // RemoteAddr implements net.Conn.
-func (v *visitor) RemoteAddr() net.Addr { return v.client }
+func (v *forwardedConn) RemoteAddr() net.Addr { return v.client }
 
 // LocalAddr implements net.Conn.
-func (v *visitor) LocalAddr() net.Addr { return v.at }
+func (v *forwardedConn) LocalAddr() net.Addr { return v.local }
 
-// Brought says that the client has come to another machine.
-func (v *visitor) Brought() {}
+// Forwarded marks the connection as forwarded.
+func (v *forwardedConn) Forwarded() {}
 
-// Proxies are those of Visit.
-func (v *visitor) Proxies() []netip.Prefix { return v.proxies }
+// Proxies returns ForwardedClient.Proxies.
+func (v *forwardedConn) Proxies() []netip.Prefix { return v.proxies }
 
-// CloseWrite says that no more is sent.
-func (v *visitor) CloseWrite() error { return v.Conn.(*tls.Conn).CloseWrite() }
+// CloseWrite shuts down the sending side.
+func (v *forwardedConn) CloseWrite() error { return v.Conn.(*tls.Conn).CloseWrite() }
 
 // Closed reports whether Close was called.
-func (v *visitor) Closed() bool {
+func (v *forwardedConn) Closed() bool {
 	select {
-	case <-v.gone:
+	case <-v.closed:
 		return true
 	default:
 		return false
@@ -211,14 +211,14 @@ func (v *visitor) Closed() bool {
 }
 
 // Close implements net.Conn.
-func (v *visitor) Close() error {
+func (v *forwardedConn) Close() error {
 	err := v.Conn.Close()
-	v.once.Do(func() { close(v.gone) })
+	v.once.Do(func() { close(v.closed) })
 	return err
 }
 
-// addressOf is an address of TCP; where text is none, nobody has it.
-func addressOf(text string) net.Addr {
+// parseTCPAddr parses IP:PORT. Invalid text gives the zero address.
+func parseTCPAddr(text string) net.Addr {
 	a, _ := netip.ParseAddrPort(text)
 	return net.TCPAddrFromAddrPort(a)
 }

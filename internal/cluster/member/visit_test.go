@@ -14,7 +14,7 @@ import (
 func TestVisit(t *testing.T) {
 	h := newHome(t)
 	var from Caller
-	h.server.o.Receive = func(c Caller, v *Visit) (func(net.Conn), error) {
+	h.server.o.Receive = func(c Caller, v *ForwardedClient) (func(net.Conn), error) {
 		if from = c; v.Door != "echo" {
 			return nil, fsapi.Errorf(fsapi.NotExist, "no door %s", v.Door)
 		}
@@ -33,8 +33,8 @@ func TestVisit(t *testing.T) {
 	m, err := Join(t.Context(), h.joining("n2", h.invite()))
 	must(t, err)
 
-	visit := Visit{Door: "echo", Client: "10.0.0.9:700", At: "10.0.0.2:2049"}
-	c, err := m.Visit(t.Context(), []string{"127.0.0.1:1", h.address}, 0, visit)
+	visit := ForwardedClient{Door: "echo", Client: "10.0.0.9:700", At: "10.0.0.2:2049"}
+	c, err := m.Forward(t.Context(), []string{"127.0.0.1:1", h.address}, 0, visit)
 	must(t, err)
 	defer c.Close()
 	_, err = io.WriteString(c, "hello")
@@ -44,15 +44,15 @@ func TestVisit(t *testing.T) {
 		t.Errorf("%q from %+v: %v", got, from, err)
 	}
 
-	if _, err := m.Visit(t.Context(), []string{h.address}, 0, Visit{Door: "none"}); fsapi.KindOf(err) != fsapi.NotExist || err.Error() != "no door none" {
+	if _, err := m.Forward(t.Context(), []string{h.address}, 0, ForwardedClient{Door: "none"}); fsapi.KindOf(err) != fsapi.NotExist || err.Error() != "no door none" {
 		t.Errorf("a door that is not there: %v", err)
 	}
 	must(t, h.table.Remove(t.Context(), m.Number))
-	if _, err := m.Visit(t.Context(), []string{h.address}, 0, visit); fsapi.KindOf(err) != fsapi.Unauthorized {
+	if _, err := m.Forward(t.Context(), []string{h.address}, 0, visit); fsapi.KindOf(err) != fsapi.Unauthorized {
 		t.Errorf("a removed node: %v", err)
 	}
 	stranger := newHome(t)
-	if _, err := stranger.table.Identity().Visit(t.Context(), []string{h.address}, 0, visit); fsapi.KindOf(err) != fsapi.NoDevice {
+	if _, err := stranger.table.Identity().Forward(t.Context(), []string{h.address}, 0, visit); fsapi.KindOf(err) != fsapi.NoDevice {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }

@@ -152,7 +152,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 		}
 	}
 	if o.Replicated { // first, because older nodes do not understand the requests below
-		if err := o.Nodes.Table.Known(member.LevelMoves, o.Nodes.Versions()); err != nil {
+		if err := o.Nodes.Table.CheckUse(member.LevelMoves, o.Nodes.Versions()); err != nil {
 			return err
 		}
 	}
@@ -185,11 +185,11 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 	if err != nil {
 		return err
 	}
-	if own.Kept != "" {
-		return fsapi.Errorf(fsapi.Immutable, "volume %s cannot move while files in it must be kept: %s", name, own.Kept)
+	if own.Undeletable != "" {
+		return fsapi.Errorf(fsapi.Immutable, "volume %s cannot move while files in it must be kept: %s", name, own.Undeletable)
 	}
 	if rec.From == 0 {
-		tied, err := s3.TiedTo(mv.o.Volumes.BucketSettings(ctx, rec.ID))
+		tied, err := s3.UnmovableFeature(mv.o.Volumes.BucketSettings(ctx, rec.ID))
 		if err != nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (mv *Mover) movesHistory() error {
 	if !mv.o.Replicated {
 		return nil
 	}
-	return mv.o.Nodes.Table.Known(member.LevelRoles, mv.o.Nodes.Versions())
+	return mv.o.Nodes.Table.CheckUse(member.LevelRoles, mv.o.Nodes.Versions())
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.

@@ -256,7 +256,7 @@ func (m *move) status() api.Moving {
 	defer m.mover.mu.Unlock()
 	out := api.Moving{Volume: name, From: m.rec.From, To: m.rec.To, Begun: m.rec.Begun, State: m.rec.State, BytesDone: m.done, BytesTotal: m.total}
 	if m.lastErr != nil {
-		out.Waits = problem.OneLine(m.lastErr)
+		out.BlockedBy = problem.OneLine(m.lastErr)
 	}
 	return out
 }

@@ -182,7 +182,7 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 	if err != nil {
 		return err
 	}
-	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, As: as, Moment: own.Moment})
+	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, As: as, SyncPoint: own.SyncPoint})
 	if err == nil && !is.Same {
 		err = fsapi.Errorf(fsapi.Busy, "the volume has changed since it was copied: copying the difference")
 	}
@@ -206,8 +206,8 @@ func (p place) requireSnapshots(ctx context.Context, from place) error {
 		}
 	}
 	own, err := from.own(ctx, true)
-	if err == nil && own.Kept != "" { // the copy of a snapshot does not get its protection
-		err = fsapi.Errorf(fsapi.Immutable, "the volume cannot move while files in it must be kept: %s", own.Kept)
+	if err == nil && own.Undeletable != "" { // the copy of a snapshot does not get its protection
+		err = fsapi.Errorf(fsapi.Immutable, "the volume cannot move while files in it must be kept: %s", own.Undeletable)
 	}
 	return err
 }

@@ -104,15 +104,15 @@ func (u sessionMover) notes(ctx context.Context, req api.ReplicationSession) (ap
 }
 
 // page reads the next notes of a session, or the next requests of a volume.
-func (u sessionMover) page(ctx context.Context, req *api.ReplicationSession) ([]meta.SessionNote, error) {
+func (u sessionMover) page(ctx context.Context, req *api.ReplicationSession) ([]meta.ReplayRecord, error) {
 	if req.ID != requestsID {
-		return u.o.Meta.SessionNotes(ctx, fsapi.SessionID(req.ID), req.After, notesPerRequest)
+		return u.o.Meta.SessionRecords(ctx, fsapi.SessionID(req.ID), req.After, notesPerRequest)
 	}
 	v, _, err := u.of(req.Volume)
 	if err != nil {
 		return nil, err
 	}
-	return u.o.Meta.RequestNotes(ctx, v.ID, req.After, notesPerRequest)
+	return u.o.Meta.RequestRecords(ctx, v.ID, req.After, notesPerRequest)
 }
 
 func (u sessionMover) expect(ctx context.Context, req api.ReplicationSession) (out api.Empty, err error) {
@@ -121,23 +121,23 @@ func (u sessionMover) expect(ctx context.Context, req api.ReplicationSession) (o
 		return out, err
 	}
 	return out, v.Fenced(ctx, u.o.Meta, req.Fence, func() error {
-		list := make([]meta.SessionNote, len(req.Notes))
+		list := make([]meta.ReplayRecord, len(req.Notes))
 		for i, n := range req.Notes {
-			list[i] = meta.SessionNote(n)
+			list[i] = meta.ReplayRecord(n)
 		}
 		if req.ID == requestsID {
 			return v.ImportRequests(ctx, list)
 		}
 		id := fsapi.SessionID(req.ID)
 		if req.State != nil {
-			if err := srv.Import(ctx, v.ForSession(req.Volume), session.Traveller{ID: id, State: req.State}); err != nil {
+			if err := srv.Import(ctx, v.ForSession(req.Volume), session.MigratingSession{ID: id, State: req.State}); err != nil {
 				return err
 			}
 		}
 		if !srv.Knows(id) {
 			return fsapi.Errorf(fsapi.NotExist, "there is no session %v", id)
 		}
-		return u.o.Meta.PutSessionNotes(ctx, id, v.ID, list)
+		return u.o.Meta.PutSessionRecords(ctx, id, v.ID, list)
 	})
 }
 

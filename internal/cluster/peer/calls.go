@@ -136,12 +136,12 @@ func DecodeRequest[Request any](c *rpc.Call) (q Request, err error) {
 }
 
 // EncodeReply encodes v as the reply to a Call, unless err is set.
-func EncodeReply(v any, err error) (rpc.Answer, error) {
+func EncodeReply(v any, err error) (rpc.Reply, error) {
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	head, err := json.Marshal(v)
-	return rpc.Answer{Head: head}, err
+	return rpc.Reply{Head: head}, err
 }
 
 // SendHeartbeat sends a heartbeat. It assumes that the node read its clock halfway through the round trip.

@@ -7,7 +7,7 @@ import "github.com/strakefs/strake/internal/core/fsapi"
 const (
 	OpKeys       = 35 // answered with Keys
 	OpDuplicates = 36 // DuplicatesRequest, answered with the fsapi.Chunk of each that is stored
-	OpSuspect    = 37 // the blob.BadName of a copy that failed a read
+	OpSuspect    = 37 // the blob.PartRef of a copy that failed a read
 )
 
 // DuplicatesRequest has the arguments of blob.FindDuplicates.

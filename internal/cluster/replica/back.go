@@ -13,34 +13,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// numbersApart is how many numbers of inodes a promoted volume leaves out at least: more than the
-// source can have given out since the last moment.
-const numbersApart = 1 << 30
+// promotionInoGap is how many inode numbers a promoted volume skips at least: more than the source can have allocated
+// since the last sync point.
+const promotionInoGap = 1 << 30
 
-// numbersMoved is the same for a volume that moves: as many as a restart leaves out.
-const numbersMoved = 1 << 16
+// moveInoGap is the same for a volume that moves: as many as a restart skips.
+const moveInoGap = 1 << 16
 
-// maxQuotas is how many quotas surely fit into the setting that keeps the state, with all else in it.
+// maxQuotas is how many quotas are sure to fit into the stored State.
 const maxQuotas = 500
 
-// leave readies a volume that is to follow: it finds what it has in common with its source, and
-// keeps the rest in a snapshot. REQUIRES that the volume is frozen.
-func (f *Follower) leave(ctx context.Context, common []string) error {
+// demote prepares a volume to follow. It finds the sync points that it shares with the source and plans a rollback to
+// the newest. Changes made since then are preserved in a snapshot. REQUIRES that the volume is frozen.
+func (f *Follower) demote(ctx context.Context, common []string) error {
 	s := &f.state
 	all, err := f.o.Meta.Snapshots(ctx, s.Volume)
 	if err != nil {
 		return err
 	}
-	s.Moments = nil
+	s.SyncPoints = nil
 	for _, sn := range all {
 		if slices.Contains(common, sn.Name) && !sn.Deleting {
-			s.Moments = append(s.Moments, Whole{Name: sn.Name, Snapshot: sn.ID, Taken: sn.Created})
+			s.SyncPoints = append(s.SyncPoints, LocalSyncPoint{Name: sn.Name, Snapshot: sn.ID, Taken: sn.Created})
 		}
 	}
 	if err := f.checkRetained(ctx); err != nil {
 		return err
 	}
-	if err := f.release(ctx); err != nil {
+	if err := f.dropSuccessorStandby(ctx); err != nil {
 		return err
 	}
 	empty := false
@@ -64,90 +64,90 @@ func (f *Follower) leave(ctx context.Context, common []string) error {
 		return err
 	}
 	first := meta.Snapshot{Auto: true}
-	if len(s.Moments) == 0 {
+	if len(s.SyncPoints) == 0 {
 		first.Until = until
 	}
-	snap, err := f.keep(ctx, first)
+	snap, err := f.snapshotBeforeFollowing(ctx, first)
 	if err != nil {
 		return err
 	}
 	name := snap.Name
-	if len(s.Moments) == 0 {
+	if len(s.SyncPoints) == 0 {
 		if s.Start, s.StartName = snap.ID, name; !empty {
-			s.Left = name
+			s.Diverged = name
 		}
 		return nil
 	}
-	s.Back = &Back{From: snap.ID, To: s.last().Snapshot}
-	list, next, err := f.o.Meta.Entries(ctx, s.Volume, meta.Between{From: snap.ID, To: s.last().Snapshot}, nil, pageBytes)
+	s.Rollback = &Rollback{From: snap.ID, To: s.lastSyncPoint().Snapshot}
+	list, next, err := f.o.Meta.Entries(ctx, s.Volume, meta.Between{From: snap.ID, To: s.lastSyncPoint().Snapshot}, nil, pageBytes)
 	if err != nil {
 		return err
 	}
 	switch {
 	case next == nil && len(list) == 0:
-		s.Back.Drop = name
+		s.Rollback.Drop = name
 	case until.IsZero():
-		s.Left = name
+		s.Diverged = name
 	default:
-		s.Back.Drop, s.Left = name, name+"-retained"
-		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.Left, Auto: true, Until: until})
+		s.Rollback.Drop, s.Diverged = name, name+"-retained"
+		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.Diverged, Auto: true, Until: until})
 	}
 	return err
 }
 
-// namedRetained is how many files an error names.
-const namedRetained = 20
+// maxListedFiles is how many files an error names.
+const maxListedFiles = 20
 
 // checkRetained refuses to take retained files out of the volume, unless Options.MoveRetained allows it.
 func (f *Follower) checkRetained(ctx context.Context) error {
 	if f.o.MoveRetained {
 		return nil
 	}
-	loss, err := f.o.Meta.RetainedSince(ctx, f.state.Volume, f.state.last().Snapshot)
+	loss, err := f.o.Meta.RetainedSince(ctx, f.state.Volume, f.state.lastSyncPoint().Snapshot)
 	if err != nil || loss.Count == 0 {
 		return err
 	}
 	return fsapi.Errorf(fsapi.Immutable,
 		"these files are under retention, and are not known to be so at the source:%s\nTo follow anyway, add --move-retained: a snapshot keeps them until their retention ends",
-		loss.Lines(namedRetained))
+		loss.Lines(maxListedFiles))
 }
 
-// keepTries is how often a volume may begin to follow within a second.
-const keepTries = 3
+// maxNameAttempts is how often a volume may begin to follow within a second.
+const maxNameAttempts = 3
 
-// keep takes a snapshot of the volume as it is before it follows, with a name of its own.
-func (f *Follower) keep(ctx context.Context, snap meta.Snapshot) (meta.Snapshot, error) {
+// snapshotBeforeFollowing snapshots the volume under a new name.
+func (f *Follower) snapshotBeforeFollowing(ctx context.Context, snap meta.Snapshot) (meta.Snapshot, error) {
 	name := "before-following-" + f.o.Clock.Now().UTC().Format("2006-01-02T15:04:05Z")
 	for try := 1; ; try++ {
 		if snap.Name = name; try > 1 {
 			snap.Name = fmt.Sprintf("%s-%d", name, try)
 		}
 		made, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, snap)
-		if try == keepTries || !errors.Is(err, fsapi.Exist) {
+		if try == maxNameAttempts || !errors.Is(err, fsapi.Exist) {
 			return made, err
 		}
 	}
 }
 
-// release gives up what was kept for the replica that takes this volume's place: it is this one that
-// needs it now.
-func (f *Follower) release(ctx context.Context) error {
+// dropSuccessorStandby deletes the Standby record of the replica that has replaced this volume, and its snapshots
+// except the shared sync points.
+func (f *Follower) dropSuccessorStandby(ctx context.Context) error {
 	all, err := Standbys(ctx, f.o.Meta, f.state.Volume)
 	if err != nil {
 		return err
 	}
-	mine := func(name string) bool {
-		return slices.ContainsFunc(f.state.Moments, func(m Whole) bool { return m.Name == name })
+	isShared := func(name string) bool {
+		return slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Name == name })
 	}
 	for _, sb := range all {
-		if !slices.ContainsFunc(sb.Moments, mine) {
+		if !slices.ContainsFunc(sb.SyncPoints, isShared) {
 			continue
 		}
-		if err := f.o.Meta.DeleteSetting(ctx, standbySetting(sb.Volume, sb.As)); err != nil {
+		if err := f.o.Meta.DeleteSetting(ctx, standbySetting(sb.Volume, sb.Name)); err != nil {
 			return err
 		}
-		for _, name := range sb.Moments {
-			if mine(name) {
+		for _, name := range sb.SyncPoints {
+			if isShared(name) {
 				continue
 			}
 			if err := f.dropSnapshot(ctx, name); err != nil {
@@ -158,9 +158,9 @@ func (f *Follower) release(ctx context.Context) error {
 	return nil
 }
 
-// back makes the volume what it was at a moment, where it is on the way to one. REQUIRES work.
-func (f *Follower) back(ctx context.Context) error {
-	if f.state.Back == nil {
+// runRollback starts or resumes the rollback in the state, if there is one. REQUIRES workMu.
+func (f *Follower) runRollback(ctx context.Context) error {
+	if f.state.Rollback == nil {
 		return nil
 	}
 	f.touched = nil
@@ -168,13 +168,13 @@ func (f *Follower) back(ctx context.Context) error {
 		return err
 	}
 	for {
-		b := *f.state.Back
+		b := *f.state.Rollback
 		list, next, err := f.o.Meta.Entries(ctx, f.state.Volume, meta.Between{From: b.From, To: b.To, Trash: f.state.History}, b.Mark, pageBytes)
 		if err != nil {
 			return err
 		}
-		for part := range slices.Chunk(list, pieceEntries) {
-			if err := f.receive(ctx, nil, part); err != nil {
+		for part := range slices.Chunk(list, batchEntries) {
+			if err := f.commitEntries(ctx, nil, part); err != nil {
 				return err
 			}
 		}
@@ -182,15 +182,15 @@ func (f *Follower) back(ctx context.Context) error {
 			break
 		}
 		b.Mark = next
-		if err := f.change(ctx, func(s *State) { s.Back = &b }); err != nil {
+		if err := f.updateState(ctx, func(s *State) { s.Rollback = &b }); err != nil {
 			return err
 		}
 	}
 	if err := f.o.Meta.EndReceive(ctx, f.state.Volume); err != nil {
 		return err
 	}
-	drop := f.state.Back.Drop
-	if err := f.change(ctx, func(s *State) { s.Back = nil }); err != nil {
+	drop := f.state.Rollback.Drop
+	if err := f.updateState(ctx, func(s *State) { s.Rollback = nil }); err != nil {
 		return err
 	}
 	if drop == "" {
@@ -199,78 +199,78 @@ func (f *Follower) back(ctx context.Context) error {
 	return f.dropSnapshot(ctx, drop)
 }
 
-// giveUp goes back from a round that is on its way to the last whole moment. REQUIRES work.
-func (f *Follower) giveUp(ctx context.Context) error {
-	if err := f.back(ctx); err != nil { // which may lead to an older moment, that the round is compared with
+// abortPass rolls an incomplete pass back to the last sync point. REQUIRES workMu.
+func (f *Follower) abortPass(ctx context.Context) error {
+	if err := f.runRollback(ctx); err != nil { // a pending rollback to the base of the pass
 		return err
 	}
-	if f.state.Round == nil {
+	if f.state.Pass == nil {
 		return nil
 	}
-	last := f.state.last()
+	last := f.state.lastSyncPoint()
 	if last.Snapshot == 0 {
-		return f.change(ctx, func(s *State) { s.Round = nil })
+		return f.updateState(ctx, func(s *State) { s.Pass = nil })
 	}
-	back, err := f.wayTo(ctx, last.Name)
+	rollback, err := f.planRollback(ctx, last.Name)
 	if err != nil {
 		return err
 	}
-	if err := f.change(ctx, func(s *State) { s.Round, s.Back = nil, back }); err != nil {
+	if err := f.updateState(ctx, func(s *State) { s.Pass, s.Rollback = nil, rollback }); err != nil {
 		return err
 	}
-	return f.back(ctx)
+	return f.runRollback(ctx)
 }
 
-// unfinished begins the names of snapshots of what a round had brought that was given up.
-const unfinished = "unfinished-"
+// unfinishedPrefix begins the name of the snapshot from which a rollback starts.
+const unfinishedPrefix = "unfinished-"
 
-// wayTo is the way back to a moment, for the state. REQUIRES work.
-func (f *Follower) wayTo(ctx context.Context, moment string) (*Back, error) {
-	i := slices.IndexFunc(f.state.Moments, func(m Whole) bool { return m.Name == moment })
+// planRollback snapshots the live tree and returns the rollback to the named sync point. REQUIRES workMu.
+func (f *Follower) planRollback(ctx context.Context, name string) (*Rollback, error) {
+	i := slices.IndexFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Name == name })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.NotExist, "this replica does not have the snapshot %s", moment)
+		return nil, fsapi.Errorf(fsapi.NotExist, "this replica does not have the snapshot %s", name)
 	}
 	snap, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, meta.Snapshot{
-		Name: unfinished + f.o.Clock.Now().UTC().Format(time.RFC3339Nano), Auto: true,
+		Name: unfinishedPrefix + f.o.Clock.Now().UTC().Format(time.RFC3339Nano), Auto: true,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &Back{From: snap.ID, To: f.state.Moments[i].Snapshot, Drop: snap.Name}, nil
+	return &Rollback{From: snap.ID, To: f.state.SyncPoints[i].Snapshot, Drop: snap.Name}, nil
 }
 
-// Promote makes the replica a volume of its own, as it was at the last whole moment, and says which
-// that was. The source is not needed. It ends the following. When it fails or is broken off and
-// State.Promoting is set, it is to be called again, and the volume does not follow any more.
-func (f *Follower) Promote(ctx context.Context) (Whole, error) {
+// Promote stops replication and makes the volume writable at its last complete sync point, which it returns. It does
+// not need the source. If it fails or is interrupted with State.Promoting set, the volume no longer follows and Promote
+// must be called again.
+func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 	f.Stop()
-	f.work.Lock()
-	defer f.work.Unlock()
-	last := f.state.last()
-	if r := f.state.Round; r != nil && r.Come {
-		if err := f.whole(ctx); err != nil {
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
+	last := f.state.lastSyncPoint()
+	if r := f.state.Pass; r != nil && r.Received {
+		if err := f.publishPass(ctx); err != nil {
 			return last, err
 		}
-		last = f.state.last()
+		last = f.state.lastSyncPoint()
 	}
 	if last.Snapshot == 0 {
 		return last, fsapi.Errorf(fsapi.Busy, "this replica has no complete snapshot yet: it can be promoted when the first one has arrived")
 	}
-	if err := f.change(ctx, func(s *State) { s.Promoting = true }); err != nil {
+	if err := f.updateState(ctx, func(s *State) { s.Promoting = true }); err != nil {
 		return last, err
 	}
-	if err := f.giveUp(ctx); err != nil {
+	if err := f.abortPass(ctx); err != nil {
 		return last, err
 	}
-	if err := f.skipNumbers(ctx); err != nil {
+	if err := f.skipInodeNumbers(ctx); err != nil {
 		return last, err
 	}
-	// The moment stays: with it the old source can follow without all having to travel.
+	// Keep the last sync point, so that the former source can follow incrementally.
 	var old []string
-	for _, m := range f.state.Moments[:len(f.state.Moments)-1] {
+	for _, m := range f.state.SyncPoints[:len(f.state.SyncPoints)-1] {
 		old = append(old, m.Name)
 	}
-	sb := Standby{Volume: f.state.Volume, As: FormerSource, Moments: []string{last.Name}, Seen: f.o.Clock.Now()}
+	sb := Standby{Volume: f.state.Volume, Name: FormerSource, SyncPoints: []string{last.Name}, LastContact: f.o.Clock.Now()}
 	if err := putStandby(ctx, f.o.Meta, &sb); err != nil {
 		return last, err
 	}
@@ -289,8 +289,8 @@ func (f *Follower) Promote(ctx context.Context) (Whole, error) {
 			f.o.Log.Warn("the quota of a directory could not be set again", "inode", dir, "err", err)
 		}
 	}
-	ctx = context.WithoutCancel(ctx) // who hangs up must not leave half of it
-	for _, name := range []string{handedSetting(f.state.Volume), stateSetting(f.state.Volume)} {
+	ctx = context.WithoutCancel(ctx) // cancellation must not leave it half done
+	for _, name := range []string{handOverSetting(f.state.Volume), stateSetting(f.state.Volume)} {
 		if err := f.o.Meta.DeleteSetting(ctx, name); err != nil {
 			return last, err
 		}
@@ -299,35 +299,35 @@ func (f *Follower) Promote(ctx context.Context) (Whole, error) {
 		return last, err
 	}
 	for _, name := range old {
-		if err := f.dropSnapshot(ctx, name); err != nil { // the volume can be changed all the same
+		if err := f.dropSnapshot(ctx, name); err != nil { // the volume is writable anyway
 			f.o.Log.Warn("cannot delete a snapshot that is no longer needed", "snapshot", name, "err", err)
 		}
 	}
 	return last, nil
 }
 
-// skipNumbers leaves out the numbers of inodes that other sites may have given out. Change counters
-// follow from these numbers, so that they differ from those of other sites, too.
-func (f *Follower) skipNumbers(ctx context.Context) error {
-	next, err := f.o.Meta.NewIno(ctx, f.state.Volume) // above all that the source has told of
+// skipInodeNumbers skips the inode numbers that other sites may have allocated. Change counters derive from them, so
+// they also differ between sites.
+func (f *Follower) skipInodeNumbers(ctx context.Context) error {
+	next, err := f.o.Meta.NewIno(ctx, f.state.Volume) // above all that the source has reported
 	if err != nil {
 		return err
 	}
-	apart := fsapi.Ino(numbersMoved)
+	gap := fsapi.Ino(moveInoGap)
 	if !f.o.Moves {
-		// Another replica may be promoted from the same moment, and cannot be asked.
-		apart = numbersApart + rand.N[fsapi.Ino](numbersApart)
+		// Another replica may be promoted from the same sync point, without coordination.
+		gap = promotionInoGap + rand.N[fsapi.Ino](promotionInoGap)
 	}
-	return f.o.Meta.SkipNumbers(ctx, f.state.Volume, next+apart)
+	return f.o.Meta.SkipNumbers(ctx, f.state.Volume, next+gap)
 }
 
-// FormerSource is what the source of a volume is called that was promoted.
+// FormerSource is the Standby name under which a promoted volume keeps a sync point for its old source.
 const FormerSource = "former source"
 
-// Forget ends the following for a volume that is going to be deleted.
+// Forget stops replication and deletes its state, before the volume is deleted.
 func (f *Follower) Forget(ctx context.Context) error {
-	f.End()
-	f.work.Lock()
-	defer f.work.Unlock()
+	f.Close()
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
 	return f.o.Meta.DeleteSetting(ctx, stateSetting(f.state.Volume))
 }

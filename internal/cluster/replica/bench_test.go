@@ -46,14 +46,14 @@ func BenchmarkRound(b *testing.B) {
 			from.ok(err)
 			follower := to.follows(from.origin)
 			before := processorTime()
-			to.ok(follower.Round(b.Context()))
+			to.ok(follower.Sync(b.Context()))
 			first := processorTime() - before
 			b.ResetTimer()
 			before = processorTime()
 			for i := range b.N {
 				_, err := f.WriteAt(b.Context(), p[i:i+4096], int64(i%1000)<<16)
 				from.ok(err)
-				to.ok(follower.Round(b.Context()))
+				to.ok(follower.Sync(b.Context()))
 			}
 			b.ReportMetric(float64((processorTime()-before).Microseconds())/float64(b.N), "cpu-µs/round")
 			b.ReportMetric(float64(first.Milliseconds()), "cpu-ms/first")

@@ -1,33 +1,26 @@
-// Package replica keeps a volume of this store equal to a volume of another one,
-// which may be far away: moment by moment, and never a mixture of two.
+// Package replica replicates a volume asynchronously from another store, snapshot by snapshot. Readers of a replica
+// always see one complete snapshot of the source.
 //
-// It owns: what a round is, how one is resumed, what is kept at both ends so that
-// the next one is cheap, how a replica becomes a volume of its own and the reverse.
-// It must not know how the two ends reach each other (Source), nor who asks.
+// It owns replication passes and their resumption, the snapshots that both ends keep for incremental transfer,
+// promotion and demotion. It must not know the transport (see Source) or its callers.
 //
-// # Rounds
+// # Passes
 //
-// A moment is a snapshot of the source that has the same name at both ends. A round
-// brings what differs between the last moment and a new one: records of the tree, and
-// the chunks that this store does not have. It goes into the present of the replica,
-// which nobody sees: readers are shown the last whole moment, a snapshot (local.FS.Show).
-// When all has come, a snapshot is taken and shown instead, in one step. So staged data
-// needs no place of its own, garbage collection sees that it is in use, and a round that
-// was broken off goes on behind the last page that was stored. What is stored twice does
-// no harm.
+// A sync point is a snapshot with the same name at both ends. A pass transfers the difference between the last sync
+// point and a new one: metadata records, and the chunks that this store lacks. It writes into the replica's live tree,
+// which is hidden while readers are served the last sync point (local.FS.ServeSnapshot). At the end of the pass, a new
+// snapshot replaces that one atomically. So incoming data needs no staging area and is safe from garbage collection. An
+// interrupted pass resumes after its last stored page; applying a page twice is harmless.
 //
-// # Back
+// # Rollback
 //
-// The present goes back to a moment by the same means: the difference between how it is and
-// the moment, which needs no source. That ends a round that will never be whole, when the
-// replica is promoted; and it is how a volume that was the source begins to follow.
+// The live tree is rolled back to a sync point by applying a local difference in the same way, without the source. That
+// discards an incomplete pass at promotion, and prepares a former source to follow.
 //
-// Inode numbers are the same at both ends. A replica that is promoted skips so many numbers
-// that none is given out twice, whatever the lost source gave out since. Its change counters go
-// on from above those of the source, so that no ETag stands for two contents.
+// Inode numbers are the same at both ends. A promoted replica skips more numbers than the lost source can have
+// allocated. Its change counters continue above the source's, so that no ETag stands for two contents.
 //
 // # Goroutines
 //
-// A Follower has one, and a second for each piece of a round that is on its way while the
-// one before it is stored. Stop waits for both.
+// A Follower has one, from Start until Stop.
 package replica

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Options of a Follower. All but Moves must be set.
+// Options configure a Follower. All fields but the flags must be set.
 type Options struct {
 	// MoveRetained lets Begin move retained files that the source lacks from the volume into a snapshot.
 	MoveRetained bool
@@ -25,50 +25,50 @@ type Options struct {
 	Store string    // names this store, as OriginOptions.Store does
 	Clock clock.Clock
 	Log   *slog.Logger
-	// Moves says that the volume is only ever used in the place of its source, with all that this has.
+	// Moves means that the volume is promoted only after it has received every change of its source.
 	Moves bool
 }
 
-// Follower keeps one volume equal to its source. Safe for concurrent use.
+// Follower runs the replication passes of one volume, and retries after errors. It stores its State after each step, so
+// a restart resumes there. Safe for concurrent use.
 type Follower struct {
 	o      Options
 	source Source
 
-	work sync.Mutex // held by who changes the volume
+	workMu sync.Mutex // held while the volume is changed
 
-	mu     sync.Mutex
-	state  State  // guarded by mu; changed with work held
-	err    error  // why nothing comes; guarded by mu
-	seen   string // of the last moment, for Source.Changed; guarded by mu
-	cancel context.CancelFunc
-	done   chan struct{} // closed when the loop has ended
-	ended  bool          // for good; guarded by mu
+	mu          sync.Mutex
+	state       State  // guarded by mu; changed under workMu
+	err         error  // why replication is stalled; guarded by mu
+	changeToken string // of the last sync point, for Source.Changed; guarded by mu
+	cancel      context.CancelFunc
+	done        chan struct{} // closed when the loop has ended
+	closed      bool          // guarded by mu
 
-	ready   bool          // the volume has no quotas any more; guarded by work
-	missed  bool          // not all readers have been told of the last moment; guarded by work
-	counted int64         // bytes in Round.Done of the page behind Round.Mark; guarded by work
-	touched *meta.Touched // by this round; nil: not known. Guarded by work
+	quotasDropped bool          // guarded by workMu
+	cachesStale   bool          // the invalidation for the last sync point failed; guarded by workMu
+	pageProgress  int64         // bytes of the current page that Pass.Done includes; guarded by workMu
+	touched       *meta.Touched // by this pass; nil: unknown; guarded by workMu
 }
 
 // The pauses of the loop.
 const (
-	gather    = time.Second      // after a change, for more to come
-	retryMin  = time.Second      // after an error, doubled with each
-	retryMax  = 30 * time.Second // then
-	retryHelp = 60 * time.Second // after an error that a person must do something about
+	debounceDelay = time.Second // after a change, for more to come
+	retryMin      = time.Second // after an error, doubled with each
+	retryMax      = 30 * time.Second
+	retryRefused  = 60 * time.Second // after an error that needs an operator
 )
 
-// New makes a follower of a volume, of which state is known. It does nothing until Start.
+// New returns the follower of an existing replica. It does nothing until Start.
 func New(o Options, state State, source Source) *Follower {
 	return &Follower{o: o, state: state, source: source}
 }
 
-// Begin makes a volume follow a source: an empty one, or one that the source replaces. What the
-// volume has that the source has not stays in a snapshot, which the state names. The volume's
-// file system is frozen then, and shows what both have in common. It returns when this is durable. A
-// Follower besides an error is one all the same: the volume is a replica from then on.
+// Begin durably turns a volume into a replica of source. Local changes that the source lacks are preserved in a
+// snapshot, which the state names. The volume is then frozen, and shows the last common sync point. If it returns both
+// a Follower and an error, the volume is a replica nonetheless.
 func Begin(ctx context.Context, o Options, state State, source Source) (*Follower, error) {
-	if err := checkAs(state.As); err != nil {
+	if err := checkReplicaName(state.Name); err != nil {
 		return nil, err
 	}
 	vol := state.Volume
@@ -76,62 +76,62 @@ func Begin(ctx context.Context, o Options, state State, source Source) (*Followe
 	if err != nil {
 		return nil, err
 	}
-	state.Of = d.Of
-	was := o.FS.Frozen()
+	state.SourceID = d.Of
+	wasFrozen := o.FS.Frozen()
 	if err := o.FS.Freeze(ctx); err != nil {
 		return nil, err
 	}
-	ctx = context.WithoutCancel(ctx) // who hangs up must not leave half of it
+	ctx = context.WithoutCancel(ctx) // cancellation must not leave it half done
 	f := New(o, state, source)
-	if err = f.leave(ctx, d.Moments); err == nil {
-		err = o.Meta.SkipNumbers(ctx, vol, d.Next) // it may be promoted before a round has come
+	if err = f.demote(ctx, d.Moments); err == nil {
+		err = o.Meta.SkipNumbers(ctx, vol, d.Next) // it may be promoted before the first pass
 	}
 	if err == nil {
-		err = f.state.put(ctx, o.Meta)
+		err = f.state.save(ctx, o.Meta)
 	}
 	if err != nil {
-		if !was { // else another site has taken its place: there must not be two that can be changed
+		if !wasFrozen { // otherwise another site has taken over, and only one may be writable
 			err = errors.Join(err, o.FS.Thaw(ctx))
 		}
 		return nil, err
 	}
-	if err := o.Meta.DeleteSetting(ctx, handedSetting(vol)); err != nil {
+	if err := o.Meta.DeleteSetting(ctx, handOverSetting(vol)); err != nil {
 		return f, err
 	}
-	return f, o.FS.Show(ctx, f.showing(), nil)
+	return f, o.FS.ServeSnapshot(ctx, f.shownSnapshot(), nil)
 }
 
-// showing is the snapshot that readers are to see; 0: the present, in which there is nothing yet.
-func (f *Follower) showing() fsapi.SnapshotID {
-	if last := f.state.last(); last.Snapshot != 0 {
+// shownSnapshot returns the snapshot that readers see, or 0 for the still empty live tree.
+func (f *Follower) shownSnapshot() fsapi.SnapshotID {
+	if last := f.state.lastSyncPoint(); last.Snapshot != 0 {
 		return last.Snapshot
 	}
-	if f.state.Back != nil {
-		return f.state.Back.From
+	if f.state.Rollback != nil {
+		return f.state.Rollback.From
 	}
 	return f.state.Start
 }
 
-// Shows says how a volume is to be opened that is a replica.
-func (s *State) Shows() fsapi.SnapshotID {
+// ShownSnapshot returns the snapshot that readers of the replica see.
+func (s *State) ShownSnapshot() fsapi.SnapshotID {
 	f := Follower{state: *s}
-	return f.showing()
+	return f.shownSnapshot()
 }
 
-// State is what is known now, and why nothing comes; nil: all is well.
+// State returns the current state, and the error that stalls replication, if any.
 func (f *Follower) State() (State, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state, f.err
 }
 
-// change changes the state, and returns when that is durable. REQUIRES work.
-func (f *Follower) change(ctx context.Context, fn func(s *State)) error {
+// updateState applies fn to a copy of the state, stores it durably and publishes it. REQUIRES workMu.
+func (f *Follower) updateState(ctx context.Context, fn func(s *State)) error {
 	f.mu.Lock()
 	s := f.state
 	f.mu.Unlock()
 	fn(&s)
-	if err := s.put(ctx, f.o.Meta); err != nil {
+	if err := s.save(ctx, f.o.Meta); err != nil {
 		return err
 	}
 	f.mu.Lock()
@@ -140,11 +140,11 @@ func (f *Follower) change(ctx context.Context, fn func(s *State)) error {
 	return nil
 }
 
-// Start begins to follow, but for after End.
+// Start starts replication. It does nothing after Close.
 func (f *Follower) Start() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.cancel != nil || f.ended {
+	if f.cancel != nil || f.closed {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -156,7 +156,7 @@ func (f *Follower) Start() {
 	}()
 }
 
-// Stop ends the loop, and returns when nothing is written any more. What has come stays.
+// Stop stops replication and waits for its writes to end. Progress is kept.
 func (f *Follower) Stop() {
 	f.mu.Lock()
 	cancel, done := f.cancel, f.done
@@ -168,22 +168,22 @@ func (f *Follower) Stop() {
 	}
 }
 
-// End is Stop for good, for a store that is going to be closed: a promotion that fails for that reason must not
-// go on to follow beside the store's next process, which the source takes for the same replica.
-func (f *Follower) End() {
+// Close stops replication permanently, before the store closes. Otherwise a promotion that fails during shutdown would
+// restart it alongside the next process, which the source treats as the same replica.
+func (f *Follower) Close() {
 	f.mu.Lock()
-	f.ended = true
+	f.closed = true
 	f.mu.Unlock()
 	f.Stop()
 }
 
-// Redirect goes on with the same source, which is reached in another way. from and access are those of State.
+// Redirect switches to another connection to the same source, and stores from and access in the State.
 func (f *Follower) Redirect(ctx context.Context, source Source, from string, access []byte) error {
 	f.Stop()
 	defer f.Start()
-	f.work.Lock()
-	defer f.work.Unlock()
-	if err := f.change(ctx, func(s *State) { s.From, s.Access = from, access }); err != nil {
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
+	if err := f.updateState(ctx, func(s *State) { s.From, s.Access = from, access }); err != nil {
 		return err
 	}
 	f.source = source
@@ -192,11 +192,11 @@ func (f *Follower) Redirect(ctx context.Context, source Source, from string, acc
 
 func (f *Follower) run(ctx context.Context) {
 	for fails := 0; ctx.Err() == nil; {
-		err := f.follow(ctx)
+		err := f.syncAndWait(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if f.report(err) { // it has worked since it failed last
+		if f.setError(err) { // it has worked since it failed last
 			fails = 0
 		}
 		if err == nil {
@@ -205,19 +205,19 @@ func (f *Follower) run(ctx context.Context) {
 		fails++
 		pause := min(retryMax, retryMin<<min(fails-1, 10))
 		if Refused(err) {
-			pause = retryHelp
+			pause = retryRefused
 		}
 		_ = clock.Sleep(ctx, f.o.Clock, pause)
 		if errors.Is(err, ErrFull) && ctx.Err() == nil {
-			if err := f.makeRoom(ctx); err != nil && ctx.Err() == nil {
+			if err := f.reclaimSpace(ctx); err != nil && ctx.Err() == nil {
 				f.o.Log.Warn("the replica could not release data that it does not need", "from", f.state.From, "err", err)
 			}
 		}
 	}
 }
 
-// report notes why nothing comes, and reports whether all was well before; nil: all is well.
-func (f *Follower) report(err error) (wasWell bool) {
+// setError records and logs the error that stalls replication, or clears it. It reports whether there was none before.
+func (f *Follower) setError(err error) (wasHealthy bool) {
 	f.mu.Lock()
 	was := f.err
 	f.err = err
@@ -233,8 +233,8 @@ func (f *Follower) report(err error) (wasWell bool) {
 	return was == nil
 }
 
-// Refused reports whether an error is the source's own answer, as for an expired token or a renamed
-// volume. It lasts until a person does something about it.
+// Refused reports whether the source rejected a request, as for an expired token or a renamed volume. Such an error
+// needs an operator.
 func Refused(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Invalid, fsapi.NotSupported, fsapi.Access, fsapi.Unauthorized, fsapi.NotExist:
@@ -243,60 +243,60 @@ func Refused(err error) bool {
 	return false
 }
 
-// follow brings a round, and waits for the next change.
-func (f *Follower) follow(ctx context.Context) error {
-	if err := f.Round(ctx); err != nil {
+// syncAndWait runs a pass, then blocks until the source changes.
+func (f *Follower) syncAndWait(ctx context.Context) error {
+	if err := f.Sync(ctx); err != nil {
 		return err
 	}
-	f.report(nil)
+	f.setError(nil)
 	f.mu.Lock()
-	seen := f.seen
+	token := f.changeToken
 	f.mu.Unlock()
 	for {
-		asked := f.o.Clock.Now()
-		q, err := f.source.Changed(ctx, f.state.As, seen)
+		requested := f.o.Clock.Now()
+		q, err := f.source.Changed(ctx, f.state.Name, token)
 		if err != nil {
 			return err
 		}
 		if q.For > 0 {
 			f.mu.Lock()
-			f.state.AsOf = asked.Add(q.For)
+			f.state.AsOf = requested.Add(q.For)
 			f.mu.Unlock()
 		}
-		if q.Seen != seen {
+		if q.Seen != token {
 			break
 		}
 	}
-	return clock.Sleep(ctx, f.o.Clock, gather)
+	return clock.Sleep(ctx, f.o.Clock, debounceDelay)
 }
 
-// Last brings what changed at the source before the call, which was made read-only, and nothing after it. The
-// loop has ended then.
-func (f *Follower) Last(ctx context.Context) error {
+// FinalSync transfers all remaining changes of a frozen source. On success replication stays stopped; after an error it
+// continues.
+func (f *Follower) FinalSync(ctx context.Context) error {
 	f.Stop()
 	f.mu.Lock()
-	under := f.state.Round != nil
+	inProgress := f.state.Pass != nil
 	f.mu.Unlock()
-	if under { // it began before the source was read-only
-		if err := f.insist(ctx); err != nil {
+	if inProgress { // it began before the source was read-only
+		if err := f.syncWithRetry(ctx); err != nil {
 			f.Start()
 			return err
 		}
 	}
-	if err := f.insist(ctx); err != nil {
+	if err := f.syncWithRetry(ctx); err != nil {
 		f.Start()
 		return err
 	}
 	return nil
 }
 
-// insistFor is how often a round is tried again while somebody waits for it.
-const insistFor = 5
+// finalSyncAttempts limits the attempts of each pass of FinalSync.
+const finalSyncAttempts = 5
 
-func (f *Follower) insist(ctx context.Context) error {
+func (f *Follower) syncWithRetry(ctx context.Context) error {
 	for try := 1; ; try++ {
-		err := f.Round(ctx)
-		if err == nil || try == insistFor || ctx.Err() != nil || Refused(err) {
+		err := f.Sync(ctx)
+		if err == nil || try == finalSyncAttempts || ctx.Err() != nil || Refused(err) {
 			return err
 		}
 		if clock.Sleep(ctx, f.o.Clock, retryMin) != nil {

@@ -7,38 +7,38 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ErrFull is in the error of a round that the drives of the replica have no room for.
+// ErrFull is wrapped in the error of a pass that does not fit on the replica's drives.
 var ErrFull = errors.New("the drives here have no room for the changes from the source")
 
-// ownFull marks an error of storing that says so. The source may be full, too, and says it in other calls.
-func ownFull(err error) error {
+// wrapNoSpace wraps ErrFull around a local fsapi.NoSpace, to distinguish it from a full source.
+func wrapNoSpace(err error) error {
 	if fsapi.KindOf(err) != fsapi.NoSpace {
 		return err
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "%w: %s", ErrFull, err.Error())
 }
 
-// makeRoom gives up what a replica without room can do without. The moment that is shown stays.
-func (f *Follower) makeRoom(ctx context.Context) error {
-	f.work.Lock()
-	defer f.work.Unlock()
-	r := f.state.Round
+// reclaimSpace frees space on a full replica. It never deletes the sync point that readers see, or the base of the pass.
+func (f *Follower) reclaimSpace(ctx context.Context) error {
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
+	r := f.state.Pass
 	if r == nil {
 		return nil
 	}
-	// Older moments hold what the source has deleted, and would stay until this round is whole.
-	for len(f.state.Moments) > 1 && f.state.Moments[0].Name != r.Base {
-		if err := f.dropSnapshot(ctx, f.state.Moments[0].Name); err != nil {
+	// Older sync points pin data that the source has deleted, until this pass completes.
+	for len(f.state.SyncPoints) > 1 && f.state.SyncPoints[0].Name != r.Base {
+		if err := f.dropSnapshot(ctx, f.state.SyncPoints[0].Name); err != nil {
 			return err
 		}
-		if err := f.change(ctx, func(s *State) { s.Moments = s.Moments[1:] }); err != nil {
+		if err := f.updateState(ctx, func(s *State) { s.SyncPoints = s.SyncPoints[1:] }); err != nil {
 			return err
 		}
 	}
-	// A newer moment may fit if the source has become smaller. Else what has come is worth keeping.
+	// If the source has shrunk, a new pass may fit. Otherwise keep the progress.
 	d, err := f.source.Describe(ctx)
 	if err != nil || d.Bytes >= r.Bytes {
 		return err
 	}
-	return f.giveUp(ctx)
+	return f.abortPass(ctx)
 }

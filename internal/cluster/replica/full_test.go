@@ -20,13 +20,13 @@ func TestMakeRoom(t *testing.T) {
 			a.work(w, 200)
 			shown := b.look("")
 			f := New(b.options(), mustState(b), &dying{Source: a.origin, calls: calls})
-			b.fails(fsapi.IO, f.Round(t.Context()))
-			f.state.Round.Bytes = 1 // the source has grown
-			if b.ok(f.makeRoom(t.Context())); f.state.Round == nil {
+			b.fails(fsapi.IO, f.Sync(t.Context()))
+			f.state.Pass.Bytes = 1 // the source has grown
+			if b.ok(f.reclaimSpace(t.Context())); f.state.Pass == nil {
 				t.Fatal("what had come was given up for a larger moment")
 			}
-			f.state.Round.Bytes = 1 << 40
-			if b.ok(f.makeRoom(t.Context())); f.state.Round != nil {
+			f.state.Pass.Bytes = 1 << 40
+			if b.ok(f.reclaimSpace(t.Context())); f.state.Pass != nil {
 				t.Fatal("the round goes on though the source has become smaller")
 			}
 			b.same(shown, b.look(""))
@@ -44,8 +44,8 @@ func TestWaitingEndsWithData(t *testing.T) {
 	a.work(&sites.Worker{FS: a.fs, Rand: rand.New(rand.NewPCG(9, 0))}, 100)
 	f := b.follows(a.origin)
 	f.err = fsapi.NoSpace
-	b.ok(f.begin(t.Context()))
-	b.ok(f.bring(t.Context()))
+	b.ok(f.beginPass(t.Context()))
+	b.ok(f.transferPages(t.Context()))
 	_, err := f.State()
 	b.ok(err)
 }

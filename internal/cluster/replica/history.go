@@ -13,9 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A replica with State.History gets the snapshots of its source as moments, the oldest first, and takes a snapshot of
-// the same name after each. So the copies share chunks as the originals do. Such a moment is named by the snapshot's
-// number, because a user may delete a snapshot and reuse its name during the round.
+// A replica with State.History receives each snapshot of its source in a pass of its own, oldest first, and recreates
+// it under the same name. So the copies share chunks as the originals do. The sync point of such a pass is named after
+// the snapshot's number, because a user may delete the snapshot and reuse its name meanwhile.
 
 // Snapshot is a snapshot of the source that is copied. Name and Created identify it.
 type Snapshot struct {
@@ -28,23 +28,25 @@ type Snapshot struct {
 
 const copyInfix = "-snapshot-"
 
-// copyMoment names the moment that is a snapshot of the source.
-func copyMoment(as string, id fsapi.SnapshotID) string {
-	return fmt.Sprint("replica-", as, copyInfix, uint32(id))
+// historyPointName returns the name of the sync point for an existing snapshot of the source.
+func historyPointName(replica string, id fsapi.SnapshotID) string {
+	return fmt.Sprint("replica-", replica, copyInfix, uint32(id))
 }
 
-func isCopyMoment(name, as string) bool { return strings.HasPrefix(name, "replica-"+as+copyInfix) }
-
-// Temporary reports whether a snapshot exists only for a replica whose name begins with as. It is not copied.
-func Temporary(name string, auto bool, as string) bool {
-	return auto && (strings.HasPrefix(name, "replica-"+as) || strings.HasPrefix(name, unfinished))
+func isHistoryPointName(name, replica string) bool {
+	return strings.HasPrefix(name, "replica-"+replica+copyInfix)
 }
 
-// nextMoment returns the snapshot for a round under the name of its moment: the oldest of have that the replica lacks,
-// or else a new one. It fills in m.Copy and m.Deleted.
-func (s *Origin) nextMoment(ctx context.Context, r *Request, have []vfs.Snapshot, m *Moment) (vfs.Snapshot, error) {
+// Temporary reports whether a snapshot exists only for a replica whose name has that prefix. It is not copied.
+func Temporary(name string, auto bool, replica string) bool {
+	return auto && (strings.HasPrefix(name, "replica-"+replica) || strings.HasPrefix(name, unfinishedPrefix))
+}
+
+// nextSyncPoint returns the target of the next pass, under its sync point's name: the oldest snapshot in have that the
+// replica lacks, or else a new one. It fills in m.Copy and m.Deleted.
+func (s *Origin) nextSyncPoint(ctx context.Context, r *Request, have []vfs.Snapshot, m *SyncPoint) (vfs.Snapshot, error) {
 	if !r.History {
-		return s.take(ctx, r.As)
+		return s.createSyncPoint(ctx, r.As)
 	}
 	copies := make(map[string]time.Time, len(r.Copies))
 	for _, c := range r.Copies {
@@ -64,15 +66,15 @@ func (s *Origin) nextMoment(ctx context.Context, r *Request, have []vfs.Snapshot
 		m.Deleted = append(m.Deleted, name)
 	}
 	if next.ID == 0 {
-		return s.take(ctx, r.As)
+		return s.createSyncPoint(ctx, r.As)
 	}
 	m.Copy = &Snapshot{Name: next.Name, Created: next.Created, Until: next.Until, Auto: next.Auto, Newest: uint32(have[len(have)-1].ID)}
-	next.Name = copyMoment(r.As, next.ID)
+	next.Name = historyPointName(r.As, next.ID)
 	return next, nil
 }
 
-// moment finds the snapshot of a moment: fsapi.NotExist.
-func (s *Origin) moment(ctx context.Context, name string, history bool) (meta.Snapshot, error) {
+// findSyncPoint returns the snapshot of a sync point, or fsapi.NotExist.
+func (s *Origin) findSyncPoint(ctx context.Context, name string, history bool) (meta.Snapshot, error) {
 	_, number, _ := strings.Cut(name, copyInfix)
 	if id, err := strconv.ParseUint(number, 10, 32); err == nil && history {
 		return s.o.Meta.SnapshotByID(ctx, s.o.Volume, fsapi.SnapshotID(id))
@@ -80,27 +82,28 @@ func (s *Origin) moment(ctx context.Context, name string, history bool) (meta.Sn
 	return s.o.Meta.SnapshotByName(ctx, s.o.Volume, name)
 }
 
-// copies lists the snapshots that the replica has of its source. REQUIRES work, and that State.Back is nil.
-func (f *Follower) copies(ctx context.Context) (list []Snapshot, err error) {
+// copiedSnapshots lists the source's snapshots that the replica has. REQUIRES workMu, and no pending rollback.
+func (f *Follower) copiedSnapshots(ctx context.Context) (list []Snapshot, err error) {
 	if !f.state.History {
 		return nil, nil
 	}
 	all, err := f.o.Meta.Snapshots(ctx, f.state.Volume)
 	for _, s := range all {
-		needed := s.ID == f.state.Start || slices.ContainsFunc(f.state.Moments, func(m Whole) bool { return m.Snapshot == s.ID })
-		if !s.Deleting && !needed && !Temporary(s.Name, s.Auto, f.state.As) {
+		needed := s.ID == f.state.Start || slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Snapshot == s.ID })
+		if !s.Deleting && !needed && !Temporary(s.Name, s.Auto, f.state.Name) {
 			list = append(list, Snapshot{Name: s.Name, Created: s.Created})
 		}
 	}
 	return list, err
 }
 
-// snapshotsApart is how far the numbers of copies are above those of the source. The inode numbers of a snapshot's
+// snapshotIDGap is how far the numbers of copies are above those of the source. The inode numbers of a snapshot's
 // files contain its number, and a client's old handle must not lead into another snapshot.
-const snapshotsApart = 1024
+const snapshotIDGap = 1024
 
-// keepCopy takes the snapshot that a whole round has brought; c is nil if it brought the present. REQUIRES work.
-func (f *Follower) keepCopy(ctx context.Context, c *Snapshot) error {
+// importSnapshot recreates the snapshot that a complete pass has transferred. c is nil for a pass of the live tree.
+// REQUIRES workMu.
+func (f *Follower) importSnapshot(ctx context.Context, c *Snapshot) error {
 	if c == nil {
 		return nil
 	}
@@ -112,6 +115,6 @@ func (f *Follower) keepCopy(ctx context.Context, c *Snapshot) error {
 	if c.Until.Before(f.o.Meta.RetentionNow()) {
 		snap.Until = c.Until
 	}
-	_, err := f.o.Meta.ImportSnapshot(ctx, f.state.Volume, snap, fsapi.SnapshotID(c.Newest)+snapshotsApart)
+	_, err := f.o.Meta.ImportSnapshot(ctx, f.state.Volume, snap, fsapi.SnapshotID(c.Newest)+snapshotIDGap)
 	return err
 }

@@ -62,7 +62,7 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	snapshot("first")
 	snapshot("daily")
 	snapshot("again")
-	f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, As: b.name, History: true}, &shaky{a.origin, r})
+	f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, &shaky{a.origin, r})
 	b.ok(err)
 	b.arrive(f)
 	b.sound()
@@ -93,7 +93,7 @@ func moveHistory(t *testing.T, r *rand.Rand) {
 	// The switch has failed, and the replica follows again.
 	snapshot("later")
 	a.work(w, 60)
-	f, err = Begin(t.Context(), b.options(), State{Volume: b.vol, As: b.name, History: true}, &shaky{a.origin, r})
+	f, err = Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, &shaky{a.origin, r})
 	b.ok(err)
 	promote()
 }
@@ -107,7 +107,7 @@ func TestRestoredAfterFailedSwitch(t *testing.T) {
 	a.ok(a.meta.SetVolume(t.Context(), v))
 	a.work(&sites.Worker{FS: a.fs, Rand: rand.New(rand.NewPCG(1, 0))}, 300)
 	move := func() {
-		f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, As: b.name, History: true}, a.origin)
+		f, err := Begin(t.Context(), b.options(), State{Volume: b.vol, Name: b.name, History: true}, a.origin)
 		b.ok(err)
 		b.arrive(f)
 		_, err = f.Promote(t.Context())

@@ -52,7 +52,7 @@ func TestPromoteOnTheWayFromAnOlderMoment(t *testing.T) {
 		a, b, _, _ := common(t)
 		shown := b.look("")
 		f := New(b.options(), mustState(b), &dying{Source: a.origin, calls: calls})
-		if err := f.Round(t.Context()); err == nil {
+		if err := f.Sync(t.Context()); err == nil {
 			t.Fatal("a round came whole from a source that was lost")
 		}
 		f = New(b.options(), mustState(b), a.origin) // as after a restart

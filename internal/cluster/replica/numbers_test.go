@@ -109,7 +109,7 @@ func TestNumbersOnTheWayBack(t *testing.T) {
 	b.promote(f)
 	there := b.make(fsapi.RootIno, "b", fsapi.TypeRegular)
 	a.promote(a.follows(b.origin))
-	if here := a.make(fsapi.RootIno, "a", fsapi.TypeRegular); here < there+numbersApart {
+	if here := a.make(fsapi.RootIno, "a", fsapi.TypeRegular); here < there+promotionInoGap {
 		t.Errorf("numbers go on from %d here, and from %d at the lost site", here, there)
 	}
 	a.sound()
@@ -124,7 +124,7 @@ func TestMoveKeepsNumbers(t *testing.T) {
 	b.arrive(f)
 	b.promote(f)
 	b.same(a.look(""), b.look(""))
-	if next := b.make(fsapi.RootIno, "new", fsapi.TypeRegular); next <= old || next > old+4*numbersMoved {
+	if next := b.make(fsapi.RootIno, "new", fsapi.TypeRegular); next <= old || next > old+4*moveInoGap {
 		t.Errorf("number %d follows %d", next, old)
 	}
 }

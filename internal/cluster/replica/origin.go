@@ -19,20 +19,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Origin is the Source of a volume of this store. Safe for concurrent use.
+// Origin implements Source for a local volume. It keeps the base and target snapshots of each replica's current pass,
+// so that the next pass is incremental. Safe for concurrent use.
 type Origin struct {
 	o OriginOptions
 
-	begin sync.Mutex // held while a moment is taken and others are given up
+	syncPointMu sync.Mutex // held while sync points are created or deleted
 
-	mu    sync.Mutex
-	asked map[string]time.Time // when replicas asked last; guarded by mu
-	count uint64               // of changes; guarded by mu
-	moved chan struct{}        // closed with the next change; nil: nobody waits for that; guarded by mu
-	stop  func()
+	mu       sync.Mutex
+	lastPoll map[string]time.Time // by replica name; guarded by mu
+	changes  uint64               // guarded by mu
+	changed  chan struct{}        // closed at the next change; nil without waiters; guarded by mu
+	stop     func()
 }
 
-// OriginOptions are those of NewOrigin. All must be set.
+// OriginOptions configure NewOrigin. All must be set.
 type OriginOptions struct {
 	Meta     *meta.Store
 	Blob     *blob.Store
@@ -40,7 +41,7 @@ type OriginOptions struct {
 	FS       *local.FS
 	Volume   fsapi.VolumeID
 	Store    string // names this store
-	Instance string // of this process: what it says of changes is good for as long as it runs
+	Instance string // identifies this process, so that a restart invalidates change tokens
 	Clock    clock.Clock
 }
 
@@ -48,17 +49,17 @@ var _ Source = (*Origin)(nil)
 
 // NewOrigin watches a volume until Close.
 func NewOrigin(o OriginOptions) *Origin {
-	s := &Origin{o: o, asked: map[string]time.Time{}}
+	s := &Origin{o: o, lastPoll: map[string]time.Time{}}
 	s.stop = o.FS.Watch(func(c fsapi.Change) {
 		if c.Ino >= fsapi.VirtualIno {
 			return // a snapshot was taken
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.count++
-		if s.moved != nil {
-			close(s.moved)
-			s.moved = nil
+		s.changes++
+		if s.changed != nil {
+			close(s.changed)
+			s.changed = nil
 		}
 	})
 	return s
@@ -67,21 +68,21 @@ func NewOrigin(o OriginOptions) *Origin {
 // Close stops watching.
 func (s *Origin) Close() { s.stop() }
 
-// Standby is a replica of a volume of this store, as this store knows it.
+// Standby is the source's stored record of one replica.
 type Standby struct {
-	Volume fsapi.VolumeID `json:"-"`
-	As     string         `json:"as"`
-	Who    string         `json:"who,omitempty"` // Request.Who
-	// Moments are the snapshots that are kept for it, the oldest first.
-	Moments []string  `json:"moments"`
-	Seen    time.Time `json:"seen"` // when it asked last, but for some minutes
+	Volume    fsapi.VolumeID `json:"-"`
+	Name      string         `json:"as"`
+	ReplicaID string         `json:"who,omitempty"` // Request.Who
+	// SyncPoints are the snapshots that are kept for it, the oldest first.
+	SyncPoints  []string  `json:"moments"`
+	LastContact time.Time `json:"seen"` // may lag by some minutes
 }
 
-func standbySetting(vol fsapi.VolumeID, as string) string {
-	return fmt.Sprintf("standby/%d/%s", vol, as)
+func standbySetting(vol fsapi.VolumeID, replica string) string {
+	return fmt.Sprintf("standby/%d/%s", vol, replica)
 }
 
-// Standbys are the replicas of a volume, by name.
+// Standbys returns the stored replicas of a volume, sorted by name.
 func Standbys(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (list []Standby, err error) {
 	err = m.EachSetting(ctx, standbySetting(vol, ""), func(name string, value []byte) error {
 		var s Standby
@@ -95,36 +96,35 @@ func Standbys(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (list []St
 	return list, err
 }
 
-// Standbys are the replicas of the volume, with when each asked last.
+// Standbys returns the volume's replicas, with current contact times.
 func (s *Origin) Standbys(ctx context.Context) ([]Standby, error) {
 	list, err := Standbys(ctx, s.o.Meta, s.o.Volume)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range list {
-		if at := s.asked[list[i].As]; at.After(list[i].Seen) {
-			list[i].Seen = at
+		if at := s.lastPoll[list[i].Name]; at.After(list[i].LastContact) {
+			list[i].LastContact = at
 		}
 	}
 	return list, err
 }
 
 func putStandby(ctx context.Context, m *meta.Store, s *Standby) error {
-	return m.PutSettingJSON(ctx, standbySetting(s.Volume, s.As), s)
+	return m.PutSettingJSON(ctx, standbySetting(s.Volume, s.Name), s)
 }
 
-// maxName bounds what a replica is called, so that names of snapshots hold it.
+// maxName limits a replica's name in bytes, so that it fits into snapshot names.
 const maxName = 100
 
-func checkAs(as string) error {
-	if as == "" || len(as) > maxName || strings.ContainsAny(as, "/\x00") {
-		return fsapi.Errorf(fsapi.Invalid, "%q is not a valid replica name: want 1 to %d bytes without a slash", as, maxName)
+func checkReplicaName(replica string) error {
+	if replica == "" || len(replica) > maxName || strings.ContainsAny(replica, "/\x00") {
+		return fsapi.Errorf(fsapi.Invalid, "%q is not a valid replica name: want 1 to %d bytes without a slash", replica, maxName)
 	}
 	return nil
 }
 
-// own refuses a volume that is not this store's own.
-func (s *Origin) own() error {
-	if s.o.FS.Shown() != 0 {
+func (s *Origin) checkNotReplica() error {
+	if s.o.FS.ServedSnapshot() != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "this volume is itself a replica: follow its source, or promote it first")
 	}
 	return nil
@@ -132,18 +132,18 @@ func (s *Origin) own() error {
 
 // Describe implements Source.
 func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
-	if err := s.own(); err != nil {
+	if err := s.checkNotReplica(); err != nil {
 		return d, err
 	}
 	v, err := s.o.Meta.Volume(ctx, s.o.Volume)
 	if err != nil {
 		return d, err
 	}
-	d = Description{Name: v.Name, Store: s.o.Store, Of: ofVolume(&v)}
+	d = Description{Name: v.Name, Store: s.o.Store, Of: volumeIdentity(&v)}
 	if _, d.Cipher, err = s.o.Keys.Current(s.o.Volume); err != nil {
 		return d, err
 	}
-	if d.Next, err = s.o.Meta.GivenOut(ctx, s.o.Volume); err != nil {
+	if d.Next, err = s.o.Meta.InoLimit(ctx, s.o.Volume); err != nil {
 		return d, err
 	}
 	if d.IDKey, err = s.o.Keys.IDKey(s.o.Volume); err != nil {
@@ -154,14 +154,13 @@ func (s *Origin) Describe(ctx context.Context) (d Description, err error) {
 		return d, err
 	}
 	for _, sb := range all {
-		d.Moments = append(d.Moments, sb.Moments...)
+		d.Moments = append(d.Moments, sb.SyncPoints...)
 	}
-	d.Bytes, d.Inodes, err = s.used(ctx)
+	d.Bytes, d.Inodes, err = s.usage(ctx)
 	return d, err
 }
 
-// used is how much the volume holds now.
-func (s *Origin) used(ctx context.Context) (bytes, inodes int64, err error) {
+func (s *Origin) usage(ctx context.Context) (bytes, inodes int64, err error) {
 	err = s.o.Meta.View(ctx, s.o.Volume, func(tx *meta.Tx) error {
 		u, err := tx.Usage(fsapi.RootIno)
 		bytes, inodes = u.Bytes, u.Inodes
@@ -170,104 +169,104 @@ func (s *Origin) used(ctx context.Context) (bytes, inodes int64, err error) {
 	return bytes, inodes, err
 }
 
-// ofVolume is Description.Of. It is the same in a store that was restored.
-func ofVolume(v *meta.Volume) string { return fmt.Sprintf("%d-%d", v.ID, v.Created.UnixNano()) }
+// volumeIdentity returns Description.Of. It survives renames and restores.
+func volumeIdentity(v *meta.Volume) string { return fmt.Sprintf("%d-%d", v.ID, v.Created.UnixNano()) }
 
 // Begin implements Source.
-func (s *Origin) Begin(ctx context.Context, r Request) (m Moment, err error) {
-	if err := checkAs(r.As); err != nil {
+func (s *Origin) Begin(ctx context.Context, r Request) (m SyncPoint, err error) {
+	if err := checkReplicaName(r.As); err != nil {
 		return m, err
 	}
-	if err := s.own(); err != nil {
+	if err := s.checkNotReplica(); err != nil {
 		return m, err
 	}
 	v, err := s.o.Meta.Volume(ctx, s.o.Volume)
 	if err != nil {
 		return m, err
 	}
-	if r.Of != "" && r.Of != ofVolume(&v) {
+	if r.Of != "" && r.Of != volumeIdentity(&v) {
 		return m, fsapi.Errorf(fsapi.Invalid, "%s is another volume here than the one that this replica was made of, which was renamed or deleted: make a new replica of it, and promote or delete the old one", v.Name)
 	}
-	s.begin.Lock()
-	defer s.begin.Unlock()
+	s.syncPointMu.Lock()
+	defer s.syncPointMu.Unlock()
 	have, err := s.o.FS.Snapshots(ctx)
 	if err != nil {
 		return m, err
 	}
-	there := func(name string) bool {
+	exists := func(name string) bool {
 		return slices.ContainsFunc(have, func(sn vfs.Snapshot) bool {
-			return (sn.Name == name || r.History && copyMoment(r.As, sn.ID) == name) && !sn.Deleting
+			return (sn.Name == name || r.History && historyPointName(r.As, sn.ID) == name) && !sn.Deleting
 		})
 	}
-	if i := slices.IndexFunc(r.Have, there); i >= 0 {
+	if i := slices.IndexFunc(r.Have, exists); i >= 0 {
 		m.Base = r.Have[i]
 	}
 	all, err := Standbys(ctx, s.o.Meta, s.o.Volume)
 	if err != nil {
 		return m, err
 	}
-	sb := Standby{Volume: s.o.Volume, As: r.As, Who: r.Who, Seen: s.o.Clock.Now()}
+	sb := Standby{Volume: s.o.Volume, Name: r.As, ReplicaID: r.Who, LastContact: s.o.Clock.Now()}
 	var old []string
-	if i := slices.IndexFunc(all, func(o Standby) bool { return o.As == r.As }); i >= 0 {
-		if all[i].Who != "" && all[i].Who != r.Who {
+	if i := slices.IndexFunc(all, func(o Standby) bool { return o.Name == r.As }); i >= 0 {
+		if all[i].ReplicaID != "" && all[i].ReplicaID != r.Who {
 			return m, fsapi.Errorf(fsapi.Invalid, "another replica of this volume is called %s, and last connected at %s: give this one another name with --as, or release that one here with 'strake replica forget %s'",
-				r.As, all[i].Seen.UTC().Format(time.RFC3339), r.As)
+				r.As, all[i].LastContact.UTC().Format(time.RFC3339), r.As)
 		}
-		old = all[i].Moments
+		old = all[i].SyncPoints
 	}
-	for _, sn := range have { // also those that the end of a process left behind
-		if sn.Auto && !sn.Deleting && isMoment(sn.Name, r.As) {
+	for _, sn := range have { // including leftovers of a crash
+		if sn.Auto && !sn.Deleting && isSyncPointName(sn.Name, r.As) {
 			old = append(old, sn.Name)
 		}
 	}
 	if m.Base != "" {
-		sb.Moments = []string{m.Base}
+		sb.SyncPoints = []string{m.Base}
 	}
-	m.Seen, _ = s.seen()
-	snap, err := s.nextMoment(ctx, &r, have, &m)
+	m.Seen, _ = s.changeToken()
+	snap, err := s.nextSyncPoint(ctx, &r, have, &m)
 	if err != nil {
 		return m, err
 	}
 	m.Name, m.Taken = snap.Name, snap.Created
-	sb.Moments = append(sb.Moments, m.Name)
-	if m.Bytes, _, err = s.used(ctx); err != nil {
+	sb.SyncPoints = append(sb.SyncPoints, m.Name)
+	if m.Bytes, _, err = s.usage(ctx); err != nil {
 		return m, err
 	}
-	if m.Next, err = s.o.Meta.NextIno(ctx, s.o.Volume, snap.ID); err != nil {
+	if m.Next, err = s.o.Meta.SnapshotInoLimit(ctx, s.o.Volume, snap.ID); err != nil {
 		return m, err
 	}
 	if err := putStandby(ctx, s.o.Meta, &sb); err != nil {
 		return m, err
 	}
-	// What another replica needs stays, such as what was this volume's own before it was promoted.
+	// Keep the sync points of other replicas, including the one for a former source.
 	for _, o := range all {
 		switch {
-		case o.As == r.As:
-		case o.As == FormerSource && slices.Contains(o.Moments, m.Base):
-			// It is back.
-			if err := s.o.Meta.DeleteSetting(ctx, standbySetting(s.o.Volume, o.As)); err != nil {
+		case o.Name == r.As:
+		case o.Name == FormerSource && slices.Contains(o.SyncPoints, m.Base):
+			// The caller is the former source.
+			if err := s.o.Meta.DeleteSetting(ctx, standbySetting(s.o.Volume, o.Name)); err != nil {
 				return m, err
 			}
 		default:
-			sb.Moments = append(sb.Moments, o.Moments...)
+			sb.SyncPoints = append(sb.SyncPoints, o.SyncPoints...)
 		}
 	}
-	return m, s.drop(ctx, old, sb.Moments)
+	return m, s.deleteSnapshots(ctx, old, sb.SyncPoints)
 }
 
-const momentTime = "2006-01-02T15:04:05.000Z"
+const syncPointTimeLayout = "2006-01-02T15:04:05.000Z"
 
-// isMoment reports whether a snapshot has the name of one that was taken for a replica.
-func isMoment(name, as string) bool {
-	at, ok := strings.CutPrefix(name, "replica-"+as+"-")
-	_, err := time.Parse(momentTime, at)
+// isSyncPointName reports whether createSyncPoint could have chosen name for the replica.
+func isSyncPointName(name, replica string) bool {
+	at, ok := strings.CutPrefix(name, "replica-"+replica+"-")
+	_, err := time.Parse(syncPointTimeLayout, at)
 	return ok && err == nil
 }
 
-// take takes a snapshot with a name that is in no other store.
-func (s *Origin) take(ctx context.Context, as string) (snap vfs.Snapshot, err error) {
+// createSyncPoint takes a snapshot named after the replica and the time.
+func (s *Origin) createSyncPoint(ctx context.Context, replica string) (snap vfs.Snapshot, err error) {
 	for {
-		name := fmt.Sprintf("replica-%s-%s", as, s.o.Clock.Now().UTC().Format(momentTime))
+		name := fmt.Sprintf("replica-%s-%s", replica, s.o.Clock.Now().UTC().Format(syncPointTimeLayout))
 		snap, err = s.o.FS.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: name, Auto: true})
 		if !errors.Is(err, fsapi.Exist) {
 			return snap, err
@@ -278,8 +277,8 @@ func (s *Origin) take(ctx context.Context, as string) (snap vfs.Snapshot, err er
 	}
 }
 
-// drop gives up snapshots but for those in keep.
-func (s *Origin) drop(ctx context.Context, names, keep []string) error {
+// deleteSnapshots deletes the named snapshots, except those in keep.
+func (s *Origin) deleteSnapshots(ctx context.Context, names, keep []string) error {
 	for _, name := range names {
 		if slices.Contains(keep, name) {
 			continue
@@ -292,9 +291,9 @@ func (s *Origin) drop(ctx context.Context, names, keep []string) error {
 }
 
 // Forget implements Source.
-func (s *Origin) Forget(ctx context.Context, as string) error {
-	s.begin.Lock()
-	defer s.begin.Unlock()
+func (s *Origin) Forget(ctx context.Context, replica string) error {
+	s.syncPointMu.Lock()
+	defer s.syncPointMu.Unlock()
 	all, err := Standbys(ctx, s.o.Meta, s.o.Volume)
 	if err != nil {
 		return err
@@ -302,42 +301,42 @@ func (s *Origin) Forget(ctx context.Context, as string) error {
 	var gone Standby
 	var keep []string
 	for _, o := range all {
-		if o.As == as {
+		if o.Name == replica {
 			gone = o
 		} else {
-			keep = append(keep, o.Moments...)
+			keep = append(keep, o.SyncPoints...)
 		}
 	}
-	if gone.As == "" {
-		return fsapi.Errorf(fsapi.NotExist, "this volume has no replica %q", as)
+	if gone.Name == "" {
+		return fsapi.Errorf(fsapi.NotExist, "this volume has no replica %q", replica)
 	}
-	if err := s.drop(ctx, gone.Moments, keep); err != nil {
+	if err := s.deleteSnapshots(ctx, gone.SyncPoints, keep); err != nil {
 		return err
 	}
-	return s.o.Meta.DeleteSetting(ctx, standbySetting(s.o.Volume, as))
+	return s.o.Meta.DeleteSetting(ctx, standbySetting(s.o.Volume, replica))
 }
 
-// between is a span by the numbers of its snapshots.
-func (s *Origin) between(ctx context.Context, round Span) (b meta.Between, err error) {
-	if round.From != "" {
-		from, err := s.moment(ctx, round.From, round.History)
+// resolveSpan converts the names in a span to snapshot ids.
+func (s *Origin) resolveSpan(ctx context.Context, span Span) (b meta.Between, err error) {
+	if span.From != "" {
+		from, err := s.findSyncPoint(ctx, span.From, span.History)
 		if err != nil {
 			return b, err
 		}
 		b.From = from.ID
 	}
-	to, err := s.moment(ctx, round.To, round.History)
-	b.To, b.Trash = to.ID, round.History
+	to, err := s.findSyncPoint(ctx, span.To, span.History)
+	b.To, b.Trash = to.ID, span.History
 	return b, err
 }
 
 // Entries implements Source.
-func (s *Origin) Entries(ctx context.Context, round Span, from meta.Mark, most int) ([]meta.Entry, meta.Mark, error) {
-	b, err := s.between(ctx, round)
+func (s *Origin) Entries(ctx context.Context, span Span, from meta.Mark, maxBytes int) ([]meta.Entry, meta.Mark, error) {
+	b, err := s.resolveSpan(ctx, span)
 	if err != nil {
 		return nil, nil, err
 	}
-	list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, b, from, most)
+	list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, b, from, maxBytes)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -364,12 +363,12 @@ const (
 )
 
 // Size implements Source.
-func (s *Origin) Size(ctx context.Context, round Span) (a Amount, err error) {
-	if round.From == "" {
+func (s *Origin) Size(ctx context.Context, span Span) (a Amount, err error) {
+	if span.From == "" {
 		d, err := s.Describe(ctx)
 		return Amount{Bytes: d.Bytes, Entries: d.Inodes}, err
 	}
-	b, err := s.between(ctx, round)
+	b, err := s.resolveSpan(ctx, span)
 	if err != nil {
 		return a, err
 	}
@@ -398,7 +397,7 @@ func (s *Origin) Size(ctx context.Context, round Span) (a Amount, err error) {
 // Chunks implements Source.
 func (s *Origin) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data []byte) error) error {
 	chunks := make([]fsapi.Chunk, 0, len(ids))
-	var missing error // ends the answer, after the chunks before it
+	var missing error // returned after the chunks before it
 	for _, id := range ids {
 		c, err := s.o.Meta.Chunk(ctx, s.o.Volume, id)
 		if missing = err; err != nil {
@@ -408,7 +407,7 @@ func (s *Origin) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 	}
 	err := s.o.Blob.ReadChunks(ctx, s.o.Volume, chunks, func(i int, data []byte, err error) error {
 		if err != nil {
-			data, err = s.chunkAgain(ctx, ids[i])
+			data, err = s.rereadChunk(ctx, ids[i])
 		}
 		if err != nil {
 			return err
@@ -418,8 +417,8 @@ func (s *Origin) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 	return cmp.Or(err, missing, ctx.Err())
 }
 
-// chunkAgain reads a chunk that could not be read: it may have been moved meanwhile, or be in the cache.
-func (s *Origin) chunkAgain(ctx context.Context, id fsapi.ChunkID) ([]byte, error) {
+// rereadChunk retries a failed read: the chunk may have moved meanwhile, or be cached.
+func (s *Origin) rereadChunk(ctx context.Context, id fsapi.ChunkID) ([]byte, error) {
 	c, err := s.o.Meta.Chunk(ctx, s.o.Volume, id)
 	if err != nil {
 		return nil, err
@@ -429,105 +428,104 @@ func (s *Origin) chunkAgain(ctx context.Context, id fsapi.ChunkID) ([]byte, erro
 	return data, s.o.Blob.ReadExtent(ctx, s.o.Volume, &e, 0, data)
 }
 
-// seen is what Changed says of the volume as it is now.
-func (s *Origin) seen() (text string, moved <-chan struct{}) {
+// changeToken returns a token for the volume's current state, and a channel that the next change closes.
+func (s *Origin) changeToken() (text string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.moved == nil {
-		s.moved = make(chan struct{})
+	if s.changed == nil {
+		s.changed = make(chan struct{})
 	}
-	return fmt.Sprintf("%s-%d", s.o.Instance, s.count), s.moved
+	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes), s.changed
 }
 
-// quietFor is how long Changed waits. The replica shows as its lag that much at most, when
-// nothing changes.
-const quietFor = 5 * time.Second
+// pollTimeout is how long Changed waits. It is also the largest lag that an idle replica reports.
+const pollTimeout = 5 * time.Second
 
 // Changed implements Source.
-func (s *Origin) Changed(ctx context.Context, as, seen string) (Quiet, error) {
+func (s *Origin) Changed(ctx context.Context, replica, token string) (PollResult, error) {
 	start := s.o.Clock.Now()
 	s.mu.Lock()
-	s.asked[as] = start
+	s.lastPoll[replica] = start
 	s.mu.Unlock()
-	now, moved := s.seen()
-	if now != seen {
-		return Quiet{Seen: now}, nil
+	now, changed := s.changeToken()
+	if now != token {
+		return PollResult{Seen: now}, nil
 	}
 	select {
 	case <-ctx.Done():
-		return Quiet{}, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for a change")
-	case <-moved:
-		now, _ = s.seen()
-		return Quiet{Seen: now}, nil
-	case <-s.o.Clock.After(quietFor):
-		return Quiet{Seen: now, For: s.o.Clock.Now().Sub(start)}, nil
+		return PollResult{}, fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for a change")
+	case <-changed:
+		now, _ = s.changeToken()
+		return PollResult{Seen: now}, nil
+	case <-s.o.Clock.After(pollTimeout):
+		return PollResult{Seen: now, For: s.o.Clock.Now().Sub(start)}, nil
 	}
 }
 
-// HandedOver names the replica that a frozen volume was frozen for; "" where it is none.
-func HandedOver(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (as string, err error) {
-	b, err := m.Setting(ctx, handedSetting(vol))
+// HandedOver returns the name of the replica for which a volume was frozen, or "".
+func HandedOver(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (replica string, err error) {
+	b, err := m.Setting(ctx, handOverSetting(vol))
 	if errors.Is(err, fsapi.NotExist) {
 		return "", nil
 	}
 	return string(b), err
 }
 
-// Same reports whether the volume is frozen for a replica, and is as it was at a moment.
-func (s *Origin) Same(ctx context.Context, as, moment string) (bool, error) {
-	s.begin.Lock()
-	defer s.begin.Unlock()
+// FrozenAt reports whether the volume is frozen for the replica and is identical to the sync point.
+func (s *Origin) FrozenAt(ctx context.Context, replica, syncPoint string) (bool, error) {
+	s.syncPointMu.Lock()
+	defer s.syncPointMu.Unlock()
 	frozenFor, err := HandedOver(ctx, s.o.Meta, s.o.Volume)
-	if err != nil || frozenFor != as || !s.o.FS.Frozen() {
+	if err != nil || frozenFor != replica || !s.o.FS.Frozen() {
 		return false, err
 	}
-	then, err := s.o.Meta.SnapshotByName(ctx, s.o.Volume, moment)
+	then, err := s.o.Meta.SnapshotByName(ctx, s.o.Volume, syncPoint)
 	if errors.Is(err, fsapi.NotExist) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
-	now, err := s.take(ctx, as)
+	now, err := s.createSyncPoint(ctx, replica)
 	if err != nil {
 		return false, err
 	}
 	list, next, err := s.o.Meta.Entries(ctx, s.o.Volume, meta.Between{From: then.ID, To: now.ID}, nil, sizePage)
-	return len(list) == 0 && next == nil, errors.Join(err, s.drop(ctx, []string{now.Name}, nil))
+	return len(list) == 0 && next == nil, errors.Join(err, s.deleteSnapshots(ctx, []string{now.Name}, nil))
 }
 
-func handedSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("handed-over/%d", vol) }
+func handOverSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("handed-over/%d", vol) }
 
 // Freeze implements Source.
-func (s *Origin) Freeze(ctx context.Context, as string, undo bool) error {
-	if err := checkAs(as); err != nil {
+func (s *Origin) Freeze(ctx context.Context, replica string, undo bool) error {
+	if err := checkReplicaName(replica); err != nil {
 		return err
 	}
-	if err := s.own(); err != nil {
+	if err := s.checkNotReplica(); err != nil {
 		return err
 	}
-	s.begin.Lock()
-	defer s.begin.Unlock()
-	ctx = context.WithoutCancel(ctx) // a replica that hangs up must not leave half of it
+	s.syncPointMu.Lock()
+	defer s.syncPointMu.Unlock()
+	ctx = context.WithoutCancel(ctx) // a replica that disconnects must not leave it half done
 	to, err := HandedOver(ctx, s.o.Meta, s.o.Volume)
 	if err != nil {
 		return err
 	}
-	if to != "" && to != as {
+	if to != "" && to != replica {
 		return fsapi.Errorf(fsapi.Invalid, "this volume was made read-only for another replica, %s, which may have taken its place: follow that one. 'strake replica promote' here lets this volume be changed again", to)
 	}
 	if undo {
-		if err := s.o.Meta.DeleteSetting(ctx, handedSetting(s.o.Volume)); err != nil {
+		if err := s.o.Meta.DeleteSetting(ctx, handOverSetting(s.o.Volume)); err != nil {
 			return err
 		}
 		return s.o.FS.Thaw(ctx)
 	}
-	was := s.o.FS.Frozen()
+	wasFrozen := s.o.FS.Frozen()
 	if err := s.o.FS.Freeze(ctx); err != nil {
 		return err
 	}
-	err = s.o.Meta.PutSetting(ctx, handedSetting(s.o.Volume), []byte(as))
-	if err != nil && !was {
+	err = s.o.Meta.PutSetting(ctx, handOverSetting(s.o.Volume), []byte(replica))
+	if err != nil && !wasFrozen {
 		err = errors.Join(err, s.o.FS.Thaw(ctx))
 	}
 	return err
@@ -537,7 +535,7 @@ func (s *Origin) Freeze(ctx context.Context, as string, undo bool) error {
 func ForgetAll(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) error {
 	all, err := Standbys(ctx, m, vol)
 	for _, sb := range all {
-		err = errors.Join(err, m.DeleteSetting(ctx, standbySetting(vol, sb.As)))
+		err = errors.Join(err, m.DeleteSetting(ctx, standbySetting(vol, sb.Name)))
 	}
-	return errors.Join(err, m.DeleteSetting(ctx, handedSetting(vol)))
+	return errors.Join(err, m.DeleteSetting(ctx, handOverSetting(vol)))
 }

@@ -48,7 +48,7 @@ func TestFollowFailsAfterSwitch(t *testing.T) {
 			a.ok(err)
 		}
 	}
-	_, err := Begin(t.Context(), a.options(), State{Volume: a.vol, As: "a"}, b.origin)
+	_, err := Begin(t.Context(), a.options(), State{Volume: a.vol, Name: "a"}, b.origin)
 	a.fails(fsapi.Exist, err)
 	if !a.fs.Frozen() {
 		t.Error("the volume can be changed beside the one that took its place")
@@ -63,7 +63,7 @@ func TestAnotherVolumeHasTheName(t *testing.T) {
 	moment := b.arrive(f)
 	f = New(b.options(), mustState(b), c.origin)
 	for range 2 {
-		b.fails(fsapi.Invalid, f.Round(t.Context()))
+		b.fails(fsapi.Invalid, f.Sync(t.Context()))
 	}
 	b.same(a.look(moment.Name), b.look(""))
 }
@@ -129,5 +129,5 @@ func TestStateFitsIntoSetting(t *testing.T) {
 	for i := range maxQuotas {
 		s.Quotas[fsapi.MaxIno-fsapi.Ino(i)] = meta.Quota{Bytes: math.MaxInt64, Inodes: math.MaxInt64}
 	}
-	a.ok(s.put(t.Context(), a.meta))
+	a.ok(s.save(t.Context(), a.meta))
 }

@@ -13,63 +13,63 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What one step of a round takes, at most.
+// Limits on one step of a pass.
 const (
-	pageBytes    = 1 << 20  // records of the tree that are asked for at a time
-	pieceBytes   = 32 << 20 // chunks that are stored, and recorded with the records that need them, at a time
-	pieceEntries = 4096     // such records
-	surplusStep  = 1024     // records that one transaction takes away
-	touchedMax   = 50_000   // inodes and names above which all that is in memory is read again
+	pageBytes    = 1 << 20  // of metadata records per request
+	batchBytes   = 32 << 20 // of chunk data per transaction
+	batchEntries = 4096     // records per transaction
+	surplusStep  = 1024     // records deleted per transaction
+	touchedMax   = 50_000   // changed inodes and names above which all caches are invalidated
 )
 
-// Round brings the next moment, or goes on with the one that is on its way. With State.History, all snapshots
-// that the replica lacks come first.
-func (f *Follower) Round(ctx context.Context) error {
-	f.work.Lock()
-	defer f.work.Unlock()
-	if !f.ready {
+// Sync runs or resumes one replication pass. With State.History, passes for all missing snapshots come first. Chunks
+// are durable before the records that refer to them, and readers see a pass only once it is complete.
+func (f *Follower) Sync(ctx context.Context) error {
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
+	if !f.quotasDropped {
 		if err := f.o.Meta.DropQuotas(ctx, f.state.Volume); err != nil {
 			return err
 		}
-		f.ready = true
+		f.quotasDropped = true
 	}
 	for {
-		if err := f.arrive(ctx); err != nil {
+		if err := f.runPass(ctx); err != nil {
 			return err
 		}
-		present := f.state.Round.Copy == nil
-		if err := f.whole(ctx); err != nil || present {
+		isLive := f.state.Pass.Copy == nil
+		if err := f.publishPass(ctx); err != nil || isLive {
 			return err
 		}
 	}
 }
 
-// arrive brings all of one moment.
-func (f *Follower) arrive(ctx context.Context) error {
-	if err := f.back(ctx); err != nil {
+// runPass brings the live tree to the next sync point.
+func (f *Follower) runPass(ctx context.Context) error {
+	if err := f.runRollback(ctx); err != nil {
 		return err
 	}
-	if f.state.Round == nil {
-		if err := f.begin(ctx); err != nil {
+	if f.state.Pass == nil {
+		if err := f.beginPass(ctx); err != nil {
 			return err
 		}
-		if err := f.back(ctx); err != nil {
+		if err := f.runRollback(ctx); err != nil {
 			return err
 		}
 	}
-	if f.state.Round.Come {
+	if f.state.Pass.Received {
 		return nil
 	}
-	return f.bring(ctx)
+	return f.transferPages(ctx)
 }
 
-// begin asks for a moment.
-func (f *Follower) begin(ctx context.Context) error {
-	r := Round{Asked: f.o.Clock.Now()}
+// beginPass requests a sync point from the source and stores the new pass.
+func (f *Follower) beginPass(ctx context.Context) error {
+	r := Pass{Started: f.o.Clock.Now()}
 	var have []string
-	for _, m := range slices.Backward(f.state.Moments) {
+	for _, m := range slices.Backward(f.state.SyncPoints) {
 		_, err := f.o.Meta.SnapshotByID(ctx, f.state.Volume, m.Snapshot)
-		if errors.Is(err, fsapi.NotExist) { // somebody deleted it
+		if errors.Is(err, fsapi.NotExist) { // a user deleted it
 			continue
 		}
 		if err != nil {
@@ -77,13 +77,13 @@ func (f *Follower) begin(ctx context.Context) error {
 		}
 		have = append(have, m.Name)
 	}
-	copies, err := f.copies(ctx)
+	copies, err := f.copiedSnapshots(ctx)
 	if err != nil {
 		return err
 	}
-	// Two replicas in one store would take each other's moments away under one name.
-	who := fmt.Sprintf("%s/%d", f.o.Store, f.state.Volume)
-	if r.Moment, err = f.source.Begin(ctx, Request{As: f.state.As, Who: who, Of: f.state.Of, Have: have, History: f.state.History, Copies: copies}); err != nil {
+	// Two replicas with one name would delete each other's sync points, even within one store.
+	replicaID := fmt.Sprintf("%s/%d", f.o.Store, f.state.Volume)
+	if r.SyncPoint, err = f.source.Begin(ctx, Request{As: f.state.Name, Who: replicaID, Of: f.state.SourceID, Have: have, History: f.state.History, Copies: copies}); err != nil {
 		return err
 	}
 	for _, name := range r.Deleted {
@@ -91,99 +91,99 @@ func (f *Follower) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.All, err = f.source.Size(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}); err != nil {
+	if r.Total, err = f.source.Size(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}); err != nil {
 		return err
 	}
-	var back *Back
-	if r.Base != "" && r.Base != f.state.last().Name {
-		// The newest is lost at the source. The difference is to an older one, which the volume has to be
-		// before any of it is stored: the state says both at once.
-		if back, err = f.wayTo(ctx, r.Base); err != nil {
+	var rollback *Rollback
+	if r.Base != "" && r.Base != f.state.lastSyncPoint().Name {
+		// The source has lost the newest sync point, so the pass is based on an older one. The volume must roll back to
+		// that first. One state update records both.
+		if rollback, err = f.planRollback(ctx, r.Base); err != nil {
 			return err
 		}
 	}
-	f.touched, f.counted = meta.NewTouched(f.state.Volume), 0
-	return f.change(ctx, func(s *State) { s.Round, s.Back = &r, back })
+	f.touched, f.pageProgress = meta.NewTouched(f.state.Volume), 0
+	return f.updateState(ctx, func(s *State) { s.Pass, s.Rollback = &r, rollback })
 }
 
-// bring brings what has not come yet.
-func (f *Follower) bring(ctx context.Context) error {
-	if err := f.o.Meta.BeginReceive(ctx, f.state.Volume, f.state.Round.Next); err != nil {
+// transferPages fetches and applies the remaining pages of records, and stores its position after each.
+func (f *Follower) transferPages(ctx context.Context) error {
+	if err := f.o.Meta.BeginReceive(ctx, f.state.Volume, f.state.Pass.Next); err != nil {
 		return err
 	}
-	for !f.state.Round.Come {
-		r := *f.state.Round
+	for !f.state.Pass.Received {
+		r := *f.state.Pass
 		list, next, err := f.source.Entries(ctx, Span{From: r.Base, To: r.Name, History: f.state.History}, r.Mark, pageBytes)
 		if errors.Is(err, fsapi.NotExist) {
-			return f.lost(ctx, err)
+			return f.abortLostPass(ctx, err)
 		}
 		if err != nil {
 			return err
 		}
 		if r.Base == "" {
-			if err := f.clear(ctx, r.Mark, next, list); err != nil {
+			if err := f.deleteSurplus(ctx, r.Mark, next, list); err != nil {
 				return err
 			}
 		}
-		f.count(-f.counted) // of an attempt at this page that failed
-		if err := f.store(ctx, list); err != nil {
-			return ownFull(err)
+		f.addProgress(-f.pageProgress) // of an attempt at this page that failed
+		if err := f.storePage(ctx, list); err != nil {
+			return wrapNoSpace(err)
 		}
 		if f.touched != nil && len(f.touched.Inodes)+len(f.touched.Names) > touchedMax {
 			f.touched = nil
 		}
-		err = f.change(ctx, func(s *State) {
-			now := *f.state.Round // with what store has counted
-			now.Mark, now.Come = next, next == nil
+		err = f.updateState(ctx, func(s *State) {
+			now := *f.state.Pass // includes the progress from storePage
+			now.Mark, now.Received = next, next == nil
 			now.Done.Entries += int64(len(list))
-			s.Round = &now
+			s.Pass = &now
 		})
 		if err != nil {
 			return err
 		}
-		f.counted = 0
+		f.pageProgress = 0
 	}
 	return nil
 }
 
-// lost gives up a round whose moment the source does not have any more.
-func (f *Follower) lost(ctx context.Context, err error) error {
-	name := f.state.Round.Name // giveUp forgets it
+// abortLostPass aborts a pass whose snapshot the source has deleted.
+func (f *Follower) abortLostPass(ctx context.Context, err error) error {
+	name := f.state.Pass.Name // abortPass forgets it
 	f.o.Log.Warn("the source deleted the snapshot that was being transferred: another takes its place", "snapshot", name, "err", err)
-	if err := f.giveUp(ctx); err != nil {
+	if err := f.abortPass(ctx); err != nil {
 		return err
 	}
 	return fsapi.Errorf(fsapi.Busy, "the source deleted snapshot %s while it was being transferred", name)
 }
 
-// clear takes away what the volume has in the range of a page, and the source has not.
-func (f *Follower) clear(ctx context.Context, from, to meta.Mark, page []meta.Entry) error {
+// deleteSurplus deletes the local records in a page's key range that the source does not have.
+func (f *Follower) deleteSurplus(ctx context.Context, from, to meta.Mark, page []meta.Entry) error {
 	for {
 		list, err := f.o.Meta.Surplus(ctx, f.state.Volume, from, to, page, surplusStep, f.state.History)
 		if err != nil || len(list) == 0 {
 			return err
 		}
-		if err := f.receive(ctx, nil, list); err != nil {
+		if err := f.commitEntries(ctx, nil, list); err != nil {
 			return err
 		}
 	}
 }
 
-// store makes entries hold here, with the chunks that they need.
-func (f *Follower) store(ctx context.Context, list []meta.Entry) error {
+// storePage applies entries and fetches the chunks that they need.
+func (f *Follower) storePage(ctx context.Context, list []meta.Entry) error {
 	for len(list) > 0 {
 		var err error
 		tries := 0
 		for {
-			var p *piece
-			if p, err = f.cut(ctx, list); err != nil {
+			var p *entryBatch
+			if p, err = f.planBatch(ctx, list); err != nil {
 				return err
 			}
-			if err = f.storePiece(ctx, p); err == nil {
+			if err = f.storeBatch(ctx, p); err == nil {
 				list = list[len(p.entries):]
 				break
 			}
-			// A chunk that was here has been swept since it was looked for.
+			// fsapi.Conflict: garbage collection removed a chunk that planBatch had found here.
 			if tries++; !errors.Is(err, fsapi.Conflict) || tries == 5 {
 				return err
 			}
@@ -192,39 +192,39 @@ func (f *Follower) store(ctx context.Context, list []meta.Entry) error {
 	return nil
 }
 
-// piece is as many entries as are stored in one transaction.
-type piece struct {
+// entryBatch holds the entries of one transaction.
+type entryBatch struct {
 	entries []meta.Entry
 	class   blob.Class
-	chunks  []wanted // that are not here, or not reusable
-	small   []small
-	bytes   int64 // of the extents, whether they had to come or not
+	chunks  []missingChunk // that are not here, or not reusable
+	inline  []inlineEntry
+	bytes   int64 // of all extents, including deduplicated ones
 }
 
-// wanted is a chunk that is to come, with where it is first needed.
-type wanted struct {
+// missingChunk is a chunk to fetch, with its first reference.
+type missingChunk struct {
 	id  fsapi.ChunkID
 	ino fsapi.Ino
 	off int64
 }
 
-// small is an entry with the bytes of a small file.
-type small struct {
-	at int // in piece.entries
+// inlineEntry is an entry that contains the data of a small file.
+type inlineEntry struct {
+	index int // in entryBatch.entries
 	fsapi.Extent
 }
 
-func (f *Follower) cut(ctx context.Context, list []meta.Entry) (*piece, error) {
-	class, err := f.class(ctx)
+func (f *Follower) planBatch(ctx context.Context, list []meta.Entry) (*entryBatch, error) {
+	class, err := f.storageClass(ctx)
 	if err != nil {
 		return nil, err
 	}
-	p := &piece{entries: list, class: class}
+	p := &entryBatch{entries: list, class: class}
 	dedup := f.o.Blob.NewDedup(f.state.Volume, class)
-	asked := map[fsapi.ChunkID]bool{}
+	seen := map[fsapi.ChunkID]bool{}
 	size := int64(0)
 	for i := range list {
-		if i == pieceEntries || size >= pieceBytes {
+		if i == batchEntries || size >= batchBytes {
 			p.entries = list[:i]
 			break
 		}
@@ -238,13 +238,13 @@ func (f *Follower) cut(ctx context.Context, list []meta.Entry) (*piece, error) {
 		p.bytes += e.Len
 		switch e.Kind {
 		case fsapi.ExtentInline:
-			p.small = append(p.small, small{i, e})
+			p.inline = append(p.inline, inlineEntry{i, e})
 			size += int64(len(e.Inline))
 		case fsapi.ExtentData:
-			if asked[e.Chunk] {
+			if seen[e.Chunk] {
 				continue
 			}
-			asked[e.Chunk] = true
+			seen[e.Chunk] = true
 			dup, _, err := dedup.Find(ctx, e.Chunk)
 			if err != nil {
 				return nil, err
@@ -252,48 +252,48 @@ func (f *Follower) cut(ctx context.Context, list []meta.Entry) (*piece, error) {
 			if dup.Reusable {
 				continue
 			}
-			p.chunks = append(p.chunks, wanted{e.Chunk, list[i].Ino(), e.Off})
+			p.chunks = append(p.chunks, missingChunk{e.Chunk, list[i].Ino(), e.Off})
 			size += int64(e.ChunkLen)
 		}
 	}
 	return p, nil
 }
 
-func (f *Follower) storePiece(ctx context.Context, p *piece) error {
+func (f *Follower) storeBatch(ctx context.Context, p *entryBatch) error {
 	entries := p.entries
 	var stored *fsapi.Stored
-	if len(p.chunks)+len(p.small) > 0 {
+	if len(p.chunks)+len(p.inline) > 0 {
 		var err error
-		if stored, err = f.fetch(ctx, p); err != nil {
+		if stored, err = f.fetchChunks(ctx, p); err != nil {
 			return err
 		}
 		entries = slices.Clone(entries)
-		inlined(entries, p.small, stored)
+		setInlineFrames(entries, p.inline, stored)
 	}
-	if err := f.receive(ctx, stored, entries); err != nil {
+	if err := f.commitEntries(ctx, stored, entries); err != nil {
 		return err
 	}
-	f.count(p.bytes)
-	if len(p.chunks) > 0 { // the rest of the round may take hours
-		f.report(nil)
+	f.addProgress(p.bytes)
+	if len(p.chunks) > 0 { // clear an earlier error now: the pass may take hours
+		f.setError(nil)
 	}
 	return nil
 }
 
-// count adds to the bytes that have come of the page that is being stored.
-func (f *Follower) count(bytes int64) {
-	f.counted += bytes
+// addProgress counts received bytes of the current page.
+func (f *Follower) addProgress(bytes int64) {
+	f.pageProgress += bytes
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.state.Round != nil {
-		r := *f.state.Round
+	if f.state.Pass != nil {
+		r := *f.state.Pass
 		r.Done.Bytes += bytes
-		f.state.Round = &r
+		f.state.Pass = &r
 	}
 }
 
-// class is how this store keeps the data of the volume.
-func (f *Follower) class(ctx context.Context) (blob.Class, error) {
+// storageClass returns the class with which this store writes the volume's data.
+func (f *Follower) storageClass(ctx context.Context) (blob.Class, error) {
 	pol, err := f.o.Meta.VolumePolicy(ctx, f.state.Volume)
 	if err != nil {
 		return blob.Class{}, err
@@ -307,12 +307,12 @@ func (f *Follower) class(ctx context.Context) (blob.Class, error) {
 	return blob.ClassOf(pol), err
 }
 
-// fetch brings the chunks of a piece, and makes them durable here.
-func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
+// fetchChunks downloads and stores the missing chunks of a batch.
+func (f *Follower) fetchChunks(ctx context.Context, p *entryBatch) (*fsapi.Stored, error) {
 	b := f.o.Blob.NewBatch(ctx, f.state.Volume, p.class)
 	defer b.Abort()
-	for _, s := range p.small {
-		if err := b.AddInlineChunk(ctx, s.Chunk, p.entries[s.at].Ino(), s.Inline); err != nil {
+	for _, s := range p.inline {
+		if err := b.AddInlineChunk(ctx, s.Chunk, p.entries[s.index].Ino(), s.Inline); err != nil {
 			return nil, err
 		}
 	}
@@ -337,8 +337,8 @@ func (f *Follower) fetch(ctx context.Context, p *piece) (*fsapi.Stored, error) {
 	return b.Finish(ctx, blob.Auto)
 }
 
-// inlined puts small files as they are stored here into their entries.
-func inlined(entries []meta.Entry, list []small, stored *fsapi.Stored) {
+// setInlineFrames replaces the plain data of inline entries with this store's frames.
+func setInlineFrames(entries []meta.Entry, list []inlineEntry, stored *fsapi.Stored) {
 	frames := map[fsapi.ChunkID][]byte{}
 	for i := range stored.Extents {
 		frames[stored.Extents[i].Chunk] = stored.Extents[i].Inline
@@ -348,12 +348,12 @@ func inlined(entries []meta.Entry, list []small, stored *fsapi.Stored) {
 		if e.Inline = frames[e.Chunk]; e.Inline == nil {
 			e.Kind = fsapi.ExtentData // this store keeps it as a chunk
 		}
-		entries[s.at].SetExtent(&e)
+		entries[s.index].SetExtent(&e)
 	}
 }
 
-// receive commits entries, with what was stored for them.
-func (f *Follower) receive(ctx context.Context, stored *fsapi.Stored, list []meta.Entry) error {
+// commitEntries commits entries and their new chunks in one transaction.
+func (f *Follower) commitEntries(ctx context.Context, stored *fsapi.Stored, list []meta.Entry) error {
 	_, err := f.o.Meta.Update(ctx, f.state.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
 		if stored != nil {
 			if err := tx.Record(stored); err != nil {
@@ -372,66 +372,66 @@ func (f *Follower) receive(ctx context.Context, stored *fsapi.Stored, list []met
 		if list[i].IsRemoval() {
 			continue
 		}
-		if err := f.touched.Received(&list[i]); err != nil {
+		if err := f.touched.AddEntry(&list[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// whole shows a moment that has come, in the place of the last one.
-func (f *Follower) whole(ctx context.Context) error {
-	r := f.state.Round
+// publishPass snapshots a complete pass, switches readers to it and deletes obsolete sync points.
+func (f *Follower) publishPass(ctx context.Context) error {
+	r := f.state.Pass
 	if err := f.o.Meta.EndReceive(ctx, f.state.Volume); err != nil {
 		return err
 	}
-	if err := f.keepCopy(ctx, r.Copy); err != nil {
+	if err := f.importSnapshot(ctx, r.Copy); err != nil {
 		return err
 	}
 	snap, err := f.o.Meta.CreateSnapshot(ctx, f.state.Volume, meta.Snapshot{Name: r.Name, Auto: true})
-	if errors.Is(err, fsapi.Exist) { // by an attempt whose end was not written down
+	if errors.Is(err, fsapi.Exist) { // from an interrupted attempt
 		snap, err = f.o.Meta.SnapshotByName(ctx, f.state.Volume, r.Name)
 	}
 	if err != nil {
 		return err
 	}
-	var old []Whole
-	if f.state.Start != 0 && f.state.Left == "" {
-		old = append(old, Whole{Name: f.state.StartName})
+	var old []LocalSyncPoint
+	if f.state.Start != 0 && f.state.Diverged == "" {
+		old = append(old, LocalSyncPoint{Name: f.state.StartName})
 	}
-	err = f.change(ctx, func(s *State) {
-		// Who began to read of the one before may still do so.
-		keep := s.Moments[max(0, len(s.Moments)-1):]
-		old = append(old, s.Moments[:len(s.Moments)-len(keep)]...)
-		s.Moments = append(slices.Clone(keep), Whole{Name: r.Name, Snapshot: snap.ID, Taken: r.Taken})
-		if s.Round, s.Start, s.StartName = nil, 0, ""; r.Copy == nil {
-			s.AsOf = r.Asked
+	err = f.updateState(ctx, func(s *State) {
+		// Keep the previous sync point for reads in progress.
+		keep := s.SyncPoints[max(0, len(s.SyncPoints)-1):]
+		old = append(old, s.SyncPoints[:len(s.SyncPoints)-len(keep)]...)
+		s.SyncPoints = append(slices.Clone(keep), LocalSyncPoint{Name: r.Name, Snapshot: snap.ID, Taken: r.Taken})
+		if s.Pass, s.Start, s.StartName = nil, 0, ""; r.Copy == nil {
+			s.AsOf = r.Started
 		}
 	})
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
-	f.seen = r.Seen
+	f.changeToken = r.Seen
 	f.mu.Unlock()
 	touched := f.touched
 	f.touched = nil
-	if f.missed { // what the last one changed may still be in memory
+	if f.cachesStale { // caches may predate the previous pass too
 		touched = nil
 	}
-	f.missed = true
-	if err := f.o.FS.Show(ctx, snap.ID, touched); err != nil {
+	f.cachesStale = true
+	if err := f.o.FS.ServeSnapshot(ctx, snap.ID, touched); err != nil {
 		return err
 	}
-	f.missed = false
+	f.cachesStale = false
 	all, err := f.o.Meta.Snapshots(ctx, f.state.Volume)
 	if err != nil {
 		return err
 	}
-	for _, s := range all { // the end of a process may have left some behind
-		mine := s.Auto && !s.Deleting && (isMoment(s.Name, f.state.As) || isCopyMoment(s.Name, f.state.As) || strings.HasPrefix(s.Name, unfinished))
-		if mine && !slices.ContainsFunc(f.state.Moments, func(m Whole) bool { return m.Name == s.Name }) {
-			old = append(old, Whole{Name: s.Name})
+	for _, s := range all { // including leftovers of a crash
+		internal := s.Auto && !s.Deleting && (isSyncPointName(s.Name, f.state.Name) || isHistoryPointName(s.Name, f.state.Name) || strings.HasPrefix(s.Name, unfinishedPrefix))
+		if internal && !slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Name == s.Name }) {
+			old = append(old, LocalSyncPoint{Name: s.Name})
 		}
 	}
 	for _, m := range old {

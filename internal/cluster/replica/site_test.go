@@ -70,7 +70,7 @@ func (s *site) options() Options {
 // follows makes this site's volume one that follows another's.
 func (s *site) follows(src Source) *Follower {
 	s.Helper()
-	f, err := Begin(s.Context(), s.options(), State{Volume: s.vol, As: s.name, From: "the test"}, src)
+	f, err := Begin(s.Context(), s.options(), State{Volume: s.vol, Name: s.name, From: "the test"}, src)
 	s.ok(err)
 	return f
 }
@@ -122,7 +122,7 @@ func (s *shaky) cut(err error) error {
 	return err
 }
 
-func (s *shaky) Begin(ctx context.Context, r Request) (Moment, error) {
+func (s *shaky) Begin(ctx context.Context, r Request) (SyncPoint, error) {
 	m, err := s.Source.Begin(ctx, r)
 	return m, s.cut(err)
 }
@@ -137,20 +137,20 @@ func (s *shaky) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func([]byte)
 }
 
 // arrive makes rounds until one has come whole.
-func (s *site) arrive(f *Follower) Whole {
+func (s *site) arrive(f *Follower) LocalSyncPoint {
 	s.Helper()
 	for range 10_000 {
-		err := f.Round(s.Context())
+		err := f.Sync(s.Context())
 		if err == nil {
 			st, _ := f.State()
-			return st.last()
+			return st.lastSyncPoint()
 		}
 		if k := fsapi.KindOf(err); k != fsapi.IO && k != fsapi.Busy {
 			s.Fatal(err)
 		}
 	}
 	s.Fatal("no round comes whole")
-	return Whole{}
+	return LocalSyncPoint{}
 }
 
 func TestSitesStayEqual(t *testing.T) {
@@ -173,7 +173,7 @@ func TestSitesStayEqual(t *testing.T) {
 		}
 		// Something is on its way when the source is lost.
 		a.work(w, 150)
-		_ = f.Round(t.Context())
+		_ = f.Sync(t.Context())
 		f = New(b.options(), mustState(b), a.origin) // as after a restart
 		moment, err := f.Promote(t.Context())
 		b.ok(err)
@@ -184,8 +184,8 @@ func TestSitesStayEqual(t *testing.T) {
 		w = &sites.Worker{FS: b.fs, Rand: r}
 		b.work(w, 50)
 		f = a.follows(&shaky{b.origin, r})
-		if st, _ := f.State(); st.Left != "" {
-			a.same(left, a.look(st.Left))
+		if st, _ := f.State(); st.Diverged != "" {
+			a.same(left, a.look(st.Diverged))
 		}
 		moment = a.arrive(f)
 		a.same(b.look(moment.Name), a.look(""))
@@ -216,7 +216,7 @@ func TestMomentsAreDeletedAtTheSource(t *testing.T) {
 		a.work(w, 100)
 		b.arrive(f)
 		a.work(w, 100)
-		_ = f.Round(t.Context())
+		_ = f.Sync(t.Context())
 		all, err := a.fs.Snapshots(t.Context())
 		a.ok(err)
 		for _, s := range all {

@@ -8,92 +8,90 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Source is a volume of another store. An error of kind fsapi.Invalid, NotExist, NotSupported,
-// Access or Unauthorized stays until a person does something.
+// Source is the volume that a replica follows, in another store. An error of kind fsapi.Invalid, NotExist,
+// NotSupported, Access or Unauthorized needs an operator; retrying does not help.
 type Source interface {
-	// Describe says what the volume is.
+	// Describe returns the volume's identity, keys and size.
 	Describe(ctx context.Context) (Description, error)
-	// Begin takes a new moment for a replica, or finds the one that an earlier call took and
-	// whose answer was lost, and gives up those that the replica does not need any more.
-	Begin(ctx context.Context, r Request) (Moment, error)
-	// Size is about how much a round has to bring.
-	Size(ctx context.Context, round Span) (Amount, error)
+	// Begin creates the sync point for a replica's next pass, and deletes those that the replica no longer needs.
+	Begin(ctx context.Context, r Request) (SyncPoint, error)
+	// Size estimates how much a pass transfers.
+	Size(ctx context.Context, span Span) (Amount, error)
 	// Entries is meta.Store.Entries, with small files as plain bytes.
-	Entries(ctx context.Context, round Span, from meta.Mark, most int) ([]meta.Entry, meta.Mark, error)
-	// Chunks calls fn with the bytes of each chunk, in order; they are fn's. A chunk is there for
-	// as long as a moment refers to it.
+	Entries(ctx context.Context, span Span, from meta.Mark, maxBytes int) ([]meta.Entry, meta.Mark, error)
+	// Chunks calls fn with the data of each chunk, in order; fn may keep it. A chunk exists as long as a sync point
+	// refers to it.
 	Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data []byte) error) error
-	// Changed waits, for a bounded time, until the volume is not as it was when the answer that
-	// seen is from was made. How long it has surely not changed is in the answer. as is who asks.
-	Changed(ctx context.Context, as, seen string) (Quiet, error)
-	// Freeze makes the volume read-only, with all that was written stored, since the replica as is
-	// going to take its place; with undo the volume can be changed again.
-	Freeze(ctx context.Context, as string, undo bool) error
-	// Forget gives up what is kept for a replica.
-	Forget(ctx context.Context, as string) error
+	// Changed is a long poll: it blocks until the volume has changed since token was issued, or until a timeout.
+	Changed(ctx context.Context, replica, token string) (PollResult, error)
+	// Freeze flushes the volume and makes it read-only, so that the replica can take over. With undo it makes the
+	// volume writable again.
+	Freeze(ctx context.Context, replica string, undo bool) error
+	// Forget deletes a replica's record and sync points.
+	Forget(ctx context.Context, replica string) error
 }
 
-// Description is what a volume is.
+// Description describes a source volume.
 type Description struct {
 	Name   string
-	Store  string // the store that it is in; no other has this text
-	Of     string // the volume, whatever it is called; no other of the store has this text
+	Store  string // unique id of its store
+	Of     string // unique id of the volume in that store; survives a rename
 	Cipher fsapi.Cipher
-	// IDKey is what chunk ids are made with; nil where the volume is not encrypted.
+	// IDKey is the key of the chunk id hash, or nil if the volume is not encrypted.
 	IDKey  []byte
 	Bytes  int64
 	Inodes int64
-	Next   fsapi.Ino // above all numbers of inodes so far; 0: the source does not say
-	// Moments are the snapshots that replicas have, or had, in common with the volume.
+	Next   fsapi.Ino // above all inode numbers so far; 0: not reported
+	// Moments names the sync points that the source keeps for its replicas.
 	Moments []string
 }
 
-// Request is what a replica asks for when it begins a round.
+// Request is the argument of Source.Begin.
 type Request struct {
-	As  string // what the replica is called; no other of the volume has this name
-	Who string // the store that it is in, and which volume it is there
-	// Of is the Description.Of of the volume that it was made of: another one may have its name since.
+	As  string // the replica's name, unique for the volume
+	Who string // identifies the replica's store and volume
+	// Of is the expected Description.Of, in case another volume has taken the name.
 	Of string
-	// Have are the moments that the replica has whole, the newest first. What comes is the
-	// difference to the first of them that the source has, too.
+	// Have lists the replica's complete sync points, newest first. The first that the source also has becomes the base
+	// of the pass.
 	Have []string
-	// History asks for the volume's own snapshots before its present. Copies are those that the replica has.
+	// History requests the volume's snapshots before its live tree. Copies lists those that the replica has.
 	History bool
 	Copies  []Snapshot
 }
 
-// Moment is the volume as it was once.
-type Moment struct {
+// SyncPoint describes the source snapshot that a pass transfers.
+type SyncPoint struct {
 	Name  string
 	Taken time.Time // by the clock of the source
-	Base  string    // of Request.Have; "": none, and all there is comes
-	Next  fsapi.Ino // above all numbers of inodes in it
-	Seen  string    // for Changed
-	Bytes int64     // Description.Bytes of about then; 0: the source does not say
+	Base  string    // one of Request.Have; "" for a full transfer
+	Next  fsapi.Ino // above all its inode numbers
+	Seen  string    // token for Changed
+	Bytes int64     // approximate size; 0: not reported
 
 	// With Request.History:
-	Copy    *Snapshot `json:",omitempty"` // the snapshot that the moment is; nil: it is the present
+	Copy    *Snapshot `json:",omitempty"` // the snapshot being copied; nil for the live tree
 	Deleted []string  `json:"-"`          // names of those of Request.Copies that the source does not have
 }
 
-// Span is what a round brings: what differs between two moments.
+// Span names the two sync points whose difference a pass transfers.
 type Span struct {
 	From string // "": everything
 	To   string
-	// History includes the trash, and lets From and To be moments that have a Moment.Copy.
+	// History includes the trash, and lets From and To be sync points that have a Copy.
 	History bool
 }
 
-// Amount is how much a round has to bring, at most: chunks that the replica has already count, too.
+// Amount is an upper bound on the size of a pass: it includes chunks that the replica already has.
 type Amount struct {
 	Bytes   int64
 	Entries int64
-	// More says that it was not counted to the end.
+	// More means that counting stopped early.
 	More bool
 }
 
-// Quiet is the answer of Source.Changed.
-type Quiet struct {
+// PollResult is the result of Source.Changed. Seen is the volume's current token.
+type PollResult struct {
 	Seen string
-	For  time.Duration // since the call came, without a change
+	For  time.Duration // how long after the call arrived the volume was still unchanged
 }

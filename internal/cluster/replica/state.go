@@ -12,74 +12,75 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// State is what a replica remembers: a setting of the store, in JSON.
+// State is a replica's durable progress, stored as one JSON setting. It suffices to resume a pass, rollback or
+// promotion after a crash.
 type State struct {
-	Volume fsapi.VolumeID `json:"-"`
-	As     string         `json:"as"`   // what the source calls it
-	From   string         `json:"from"` // for people: which volume of which server
-	Of     string         `json:"of"`   // Description.Of of that volume
-	// Access is how the source is reached. It belongs to who makes Sources.
+	Volume   fsapi.VolumeID `json:"-"`
+	Name     string         `json:"as"`   // of the replica, at the source
+	From     string         `json:"from"` // the source volume and server, for display
+	SourceID string         `json:"of"`   // Description.Of of that volume
+	// Access holds the source's address and credentials. It is opaque to this package.
 	Access json.RawMessage `json:"access"`
 
-	// Moments are those that are whole here, the oldest first. The last one is shown.
-	Moments []Whole `json:"moments,omitempty"`
-	// AsOf is until when all that happened at the source is in the last moment, by the clock here.
-	AsOf  time.Time `json:"as_of"`
-	Round *Round    `json:"round,omitempty"`
-	Back  *Back     `json:"back,omitempty"`
-	// Start is a snapshot that is shown until the first moment has come, and StartName its name.
+	// SyncPoints lists the complete sync points, oldest first. Readers see the last.
+	SyncPoints []LocalSyncPoint `json:"moments,omitempty"`
+	// AsOf is the local time up to which the replica has all changes of the source.
+	AsOf     time.Time `json:"as_of"`
+	Pass     *Pass     `json:"round,omitempty"`
+	Rollback *Rollback `json:"back,omitempty"`
+	// Start is the snapshot that readers see until the first pass completes, and StartName its name.
 	Start     fsapi.SnapshotID `json:"start,omitempty"`
 	StartName string           `json:"start_name,omitempty"`
-	// Left is the snapshot of what this volume had, when it began to follow, that the source has
-	// not; "": there was nothing.
-	Left string `json:"left,omitempty"`
+	// Diverged names the snapshot that preserves the local changes from before the volume followed, or is empty if
+	// there were none.
+	Diverged string `json:"left,omitempty"`
 	// Quotas are those of directories that the volume had when it began to follow. They come back when
 	// it is promoted.
 	Quotas map[fsapi.Ino]meta.Quota `json:"quotas,omitempty"`
 	// History says that the replica gets the snapshots and the trash of its source, too.
 	History bool `json:"history,omitempty"`
-	// Promoting says that the volume is to become one of its own.
+	// Promoting is set while a promotion is incomplete.
 	Promoting bool `json:"promoting,omitempty"`
 }
 
-// Whole is a moment of the source that is whole here.
-type Whole struct {
+// LocalSyncPoint is a sync point that the replica has received completely.
+type LocalSyncPoint struct {
 	Name     string           `json:"name"`
 	Snapshot fsapi.SnapshotID `json:"snapshot"`
 	Taken    time.Time        `json:"taken"` // by the clock of the source
 }
 
-// Round is a moment that is on its way.
-type Round struct {
-	Moment
-	Asked time.Time `json:"asked"`          // when it was asked for, by the clock here
-	Mark  meta.Mark `json:"mark,omitempty"` // how far it is
-	Come  bool      `json:"come,omitempty"` // all of it has come
-	Done  Amount    `json:"done"`
-	All   Amount    `json:"all"`
+// Pass is the progress of the transfer of one sync point.
+type Pass struct {
+	SyncPoint
+	Started  time.Time `json:"asked"`          // by the local clock
+	Mark     meta.Mark `json:"mark,omitempty"` // where to resume
+	Received bool      `json:"come,omitempty"` // all pages are stored
+	Done     Amount    `json:"done"`
+	Total    Amount    `json:"all"`
 }
 
-// Back is the way from how the volume was to a moment.
-type Back struct {
-	From fsapi.SnapshotID `json:"from"` // of how it was
+// Rollback is the progress of reverting the live tree to a sync point.
+type Rollback struct {
+	From fsapi.SnapshotID `json:"from"` // snapshot of the live tree at the start
 	To   fsapi.SnapshotID `json:"to"`
-	Drop string           `json:"drop,omitempty"` // the name of From, where nobody needs it afterwards
+	Drop string           `json:"drop,omitempty"` // the name of From, if it is to be deleted afterwards
 	Mark meta.Mark        `json:"mark,omitempty"`
 }
 
-// last is the moment that is shown; zero where none has come yet.
-func (s *State) last() Whole {
-	if len(s.Moments) == 0 {
-		return Whole{}
+// lastSyncPoint returns the newest complete sync point, or the zero value.
+func (s *State) lastSyncPoint() LocalSyncPoint {
+	if len(s.SyncPoints) == 0 {
+		return LocalSyncPoint{}
 	}
-	return s.Moments[len(s.Moments)-1]
+	return s.SyncPoints[len(s.SyncPoints)-1]
 }
 
 const stateSettings = "replica/"
 
 func stateSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("%s%d", stateSettings, vol) }
 
-// States are those of all replicas in a store.
+// States returns the state of every replica in a store.
 func States(ctx context.Context, m *meta.Store) (list []State, err error) {
 	err = m.EachSetting(ctx, stateSettings, func(name string, value []byte) error {
 		n, err := strconv.ParseUint(strings.TrimPrefix(name, stateSettings), 10, 32)
@@ -96,7 +97,7 @@ func States(ctx context.Context, m *meta.Store) (list []State, err error) {
 	return list, err
 }
 
-// StateOf is that of one volume; ok is false where it is no replica.
+// StateOf returns a volume's state. ok is false if it is not a replica.
 func StateOf(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (s State, ok bool, err error) {
 	if ok, err = m.SettingJSON(ctx, stateSetting(vol), "setting "+stateSetting(vol), &s); ok {
 		s.Volume = vol
@@ -104,7 +105,7 @@ func StateOf(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (s State, o
 	return s, ok, err
 }
 
-// put stores the state, and returns when it is durable.
-func (s *State) put(ctx context.Context, m *meta.Store) error {
+// save stores the state durably.
+func (s *State) save(ctx context.Context, m *meta.Store) error {
 	return m.PutSettingJSON(ctx, stateSetting(s.Volume), s)
 }

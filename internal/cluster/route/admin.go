@@ -33,7 +33,7 @@ func (t *Table) store(ctx context.Context, from string, rec Record) error {
 	if err != nil {
 		return err
 	}
-	if err := t.o.Meta.RenameVolume(ctx, rec.ID, from, rec.Name, setting, b); err != nil {
+	if err := t.o.Meta.RenameRemoteVolume(ctx, rec.ID, from, rec.Name, setting, b); err != nil {
 		return err
 	}
 	t.put(rec)
@@ -43,7 +43,7 @@ func (t *Table) store(ctx context.Context, from string, rec Record) error {
 // forget removes a route and its record. REQUIRES groupClient.changing.
 func (t *Table) forget(ctx context.Context, rt *Route) error {
 	rec := rt.Record()
-	if err := t.o.Meta.FreeVolumeName(ctx, rec.Name, settingOf(rec.ID)); err != nil {
+	if err := t.o.Meta.RemoveRemoteVolume(ctx, rec.Name, settingOf(rec.ID)); err != nil {
 		return err
 	}
 	t.drop(rt)
@@ -91,7 +91,7 @@ func (t *Table) Create(ctx context.Context, number uint32, req api.VolumeCreate)
 	g.changing.Lock()
 	defer g.changing.Unlock()
 	var rec Record
-	_, err = t.o.Meta.NameVolume(ctx, req.Name, func(id fsapi.VolumeID) (string, []byte, error) {
+	_, err = t.o.Meta.AddRemoteVolume(ctx, req.Name, func(id fsapi.VolumeID) (string, []byte, error) {
 		rec = Record{ID: id, Name: req.Name, Group: number, There: remoteName(req.Name, id), Created: t.o.Clock.Now(), Encrypted: req.Cipher != "none", State: stateCreating}
 		return rec.encode()
 	})
@@ -151,7 +151,7 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 
 // localize gives a group's description of a volume the name and number that it has here.
 func (rec *Record) localize(v api.Volume) api.Volume {
-	v.ID, v.Name, v.Group, v.There = uint32(rec.ID), rec.Name, rec.Group, rec.There
+	v.ID, v.Name, v.Group, v.NameInGroup = uint32(rec.ID), rec.Name, rec.Group, rec.There
 	return v
 }
 

@@ -100,7 +100,7 @@ func (g *groupClient) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 }
 
 // Elsewhere implements rest.Options.Elsewhere. It waits while a move switches the volume.
-func (t *Table) Elsewhere(volume string) *rest.Other {
+func (t *Table) Elsewhere(volume string) *rest.Upstream {
 	if rt := t.Named(volume); rt != nil {
 		t.o.Await(rt.id)
 	}
@@ -109,7 +109,7 @@ func (t *Table) Elsewhere(volume string) *rest.Other {
 		return nil
 	}
 	rec := rt.Record()
-	return &rest.Other{Volume: rec.There, Transport: t.group(rec.Group).http}
+	return &rest.Upstream{Volume: rec.There, Transport: t.group(rec.Group).http}
 }
 
 // Client returns a client of a further group's leader.
@@ -149,7 +149,7 @@ func (rt *Route) dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return remote.Placed{Conn: c, Volume: rec.There}, nil
+	return remote.RoutedConn{Conn: c, Volume: rec.There}, nil
 }
 
 // session opens a connection for the mount protocol to the group's leader.

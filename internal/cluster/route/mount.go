@@ -64,19 +64,19 @@ func (t *Table) ForwardMount(conn net.Conn, c session.Client) (own net.Conn) {
 	if t.Empty() {
 		return conn
 	}
-	g, err := rpc.ReadGreeting(conn)
+	g, err := rpc.ReadHello(conn)
 	if err != nil {
 		_ = conn.Close()
 		return nil
 	}
 	m := forwardedMount{conn: conn, greeting: g, client: c}
 	if message.Unmarshal(g.Message, &m.hello) != nil {
-		return g.Again()
+		return g.Replay()
 	}
 	ctx, cancel := context.WithTimeout(t.o.Background(), connectTimeout)
 	defer cancel()
 	if m.route = t.routeOfMount(ctx, &m.hello); m.route == nil {
-		return g.Again()
+		return g.Replay()
 	}
 	m.rec = m.route.Record()
 	if err := m.forward(); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -89,7 +89,7 @@ func (t *Table) ForwardMount(conn net.Conn, c session.Client) (own net.Conn) {
 // client's rights, and the connection is cut when they change.
 type forwardedMount struct {
 	conn     net.Conn
-	greeting *rpc.Greeting
+	greeting *rpc.Hello
 	hello    message.Hello
 	client   session.Client
 	route    *Route
@@ -119,7 +119,7 @@ func (m *forwardedMount) forward() (err error) {
 	if why == nil || m.session == 0 {
 		return err
 	}
-	leases := o.Clock.After(session.Term)
+	leases := o.Clock.After(session.CacheLeaseTerm)
 	if errors.Is(why, fsapi.Unauthorized) {
 		ctx, cancel := context.WithTimeout(o.Background(), connectTimeout)
 		defer cancel()
@@ -145,7 +145,7 @@ func (m *forwardedMount) introduce(until context.Context) error {
 	m.hello.Volume, m.hello.Number = m.rec.There, 0
 	m.greeting.Message = message.Marshal(&m.hello)
 	var refused error
-	err = m.greeting.Introduce(upstream, func(welcome []byte) []byte {
+	err = m.greeting.Forward(upstream, func(welcome []byte) []byte {
 		var w message.Welcome
 		if refused = message.Unmarshal(welcome, &w); refused == nil {
 			refused = m.translateWelcome(&w)
@@ -179,7 +179,7 @@ func (m *forwardedMount) translateWelcome(w *message.Welcome) error {
 			}
 		}
 	}
-	m.session, w.Volume, w.Number, w.Passed = w.Session, name, m.rec.ID, true
+	m.session, w.Volume, w.Number, w.Forwarded = w.Session, name, m.rec.ID, true
 	return nil
 }
 

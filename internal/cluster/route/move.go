@@ -65,7 +65,7 @@ func (t *Table) replaceVolume(ctx context.Context, m Move) error {
 	if v.Deleting { // an earlier attempt committed, but saw an error
 		err = t.o.Meta.Sync(ctx)
 	} else {
-		err = t.o.Meta.GiveVolume(ctx, m.ID, setting, b)
+		err = t.o.Meta.MakeVolumeRemote(ctx, m.ID, setting, b)
 	}
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (t *Table) replaceRoute(ctx context.Context, m Move, rt *Route) error {
 		return err
 	}
 	settings := map[string][]byte{settingOf(m.ID): nil, fmt.Sprint(volumes.RenumberedSetting, m.ID): fmt.Append(nil, v.ID)}
-	if err := t.o.Meta.TakeVolume(ctx, v.ID, name, settings); err != nil {
+	if err := t.o.Meta.MakeVolumeLocal(ctx, v.ID, name, settings); err != nil {
 		return err
 	}
 	vs.Rename(m.Target, name)

@@ -143,7 +143,7 @@ func (t *Table) adopt(ctx context.Context, g *groupClient, v api.Volume) error {
 	}
 	for _, name := range []string{first, v.Name, fmt.Sprintf("%s-%d", v.Name, g.number)} {
 		rec := Record{Name: name, Group: g.number, There: v.Name, Created: v.Created, Encrypted: v.Encrypted, Found: true}
-		_, err := t.o.Meta.NameVolume(ctx, name, func(id fsapi.VolumeID) (string, []byte, error) {
+		_, err := t.o.Meta.AddRemoteVolume(ctx, name, func(id fsapi.VolumeID) (string, []byte, error) {
 			rec.ID = id
 			return rec.encode()
 		})

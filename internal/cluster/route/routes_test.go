@@ -94,7 +94,7 @@ func TestVolumeOfGroupThatIsGone(t *testing.T) {
 	table := newTable(t, group.Record{Number: 1, Removed: true, Ended: true})
 	for name, state := range map[string]state{"lost": stateReady, "half": stateCreating} {
 		rec := Record{Name: name, Group: 1, There: name + ".1", State: state}
-		if _, err := table.o.Meta.NameVolume(t.Context(), name, func(id fsapi.VolumeID) (string, []byte, error) {
+		if _, err := table.o.Meta.AddRemoteVolume(t.Context(), name, func(id fsapi.VolumeID) (string, []byte, error) {
 			rec.ID = id
 			return rec.encode()
 		}); err != nil {

@@ -176,7 +176,7 @@ func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {
 		if slices.Contains(live, s.Key) {
 			one.Live, one.Secret, one.FixedBy = true, config.IsSecret(s.Key), own.Overrides(shared, s.Key)
 			if text := usual.Text(s.Key); text != "[]" {
-				one.Usual = text
+				one.DefaultValue = text
 			}
 		}
 		out.Settings = append(out.Settings, one)

@@ -30,7 +30,7 @@ func (r *Replicas) adminEndpoints() []rest.Endpoint {
 	const read, admin = rest.RoleRead, rest.RoleAdmin
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/admin/replicas", read, "List volumes that follow those of other servers, and replicas elsewhere of volumes here.", r.list),
-		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create).Here(),
+		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create).NeverForward(),
 		rest.JSON("POST", "/v1/admin/replicas/promote", admin, "Make a replica a volume that can be changed.", r.promote),
 		rest.JSON("POST", "/v1/admin/replicas/forget", admin, "Give up what is kept here for a replica elsewhere.", r.forgetStandby),
 	}
@@ -101,7 +101,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if a.Group != nil {
 		from = fmt.Sprint("group ", *a.Group)
 	}
-	s := replica.State{Volume: v.ID, As: cmp.Or(req.As, datadir.Hostname()), From: a.Volume + " at " + from, History: req.History}
+	s := replica.State{Volume: v.ID, Name: cmp.Or(req.As, datadir.Hostname()), From: a.Volume + " at " + from, History: req.History}
 	f := r.follower(v.ID)
 	if f != nil && req.MaxLag == 0 {
 		a.MaxLag = r.show(v, f).MaxLag
@@ -138,7 +138,7 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, 'strake replica follow %s' keeps what it has in a snapshot", req.Volume, req.Volume)
 	}
 	if f := r.follower(v.ID); f != nil {
-		if s, _ := f.State(); s.Of != d.Of || s.Promoting || req.Group != nil {
+		if s, _ := f.State(); s.SourceID != d.Of || s.Promoting || req.Group != nil {
 			return nil, false, fsapi.Errorf(fsapi.Exist, "volume %s is a replica already: promote it first", req.Volume)
 		}
 	}
@@ -200,7 +200,7 @@ func (r *Replicas) promote(ctx context.Context, req api.ReplicaPromote) (out api
 		}
 		return out, err
 	}
-	out.Moment, out.Snapshot = moment.Taken, moment.Name
+	out.SyncPoint, out.Snapshot = moment.Taken, moment.Name
 	r.promoted(ctx, v.ID)
 	r.o.Log.Info("a replica was promoted", "volume", out.Volume, "moment", moment.Taken)
 	return out, nil
@@ -219,7 +219,7 @@ func (r *Replicas) unfreeze(ctx context.Context, v *volumes.Volume, out *api.Rep
 	if err != nil {
 		return err
 	}
-	out.Moment = r.o.Clock.Now()
+	out.SyncPoint = r.o.Clock.Now()
 	return o.Freeze(ctx, as, true)
 }
 
@@ -243,14 +243,14 @@ func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *re
 	case !req.Switch:
 		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. 'strake replica promote %s --switch' makes it read-only and brings its last changes; --anyway leaves it as it is", s.From, req.Volume)
 	}
-	if err := src.Freeze(ctx, s.As, false); err != nil {
+	if err := src.Freeze(ctx, s.Name, false); err != nil {
 		if !replica.Refused(err) { // the freeze may have happened anyway
-			_ = src.Freeze(context.WithoutCancel(ctx), s.As, true)
+			_ = src.Freeze(context.WithoutCancel(ctx), s.Name, true)
 		}
 		return err
 	}
-	if err := f.Last(ctx); err != nil {
-		return errors.Join(err, src.Freeze(context.WithoutCancel(ctx), s.As, true))
+	if err := f.FinalSync(ctx); err != nil {
+		return errors.Join(err, src.Freeze(context.WithoutCancel(ctx), s.Name, true))
 	}
 	return nil
 }
@@ -298,17 +298,17 @@ func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, e
 func (r *Replicas) show(v *volumes.Volume, f *replica.Follower) api.VolumeReplica {
 	s, err := f.State()
 	a, _ := accessOf(&s)
-	out := api.VolumeReplica{Volume: v.Name(), From: s.From, As: s.As, State: api.ReplicaFollowing, MaxLag: a.MaxLag, Left: s.Left, History: s.History}
-	if len(s.Moments) > 0 {
-		last := s.Moments[len(s.Moments)-1]
-		out.Moment = &last.Taken
+	out := api.VolumeReplica{Volume: v.Name(), From: s.From, As: s.Name, State: api.ReplicaFollowing, MaxLag: a.MaxLag, Diverged: s.Diverged, History: s.History}
+	if len(s.SyncPoints) > 0 {
+		last := s.SyncPoints[len(s.SyncPoints)-1]
+		out.SyncPoint = &last.Taken
 	}
 	if !s.AsOf.IsZero() {
 		lag := max(0, int64(r.o.Clock.Now().Sub(s.AsOf)/time.Second))
 		out.Lag = &lag
 	}
-	if s.Round != nil {
-		out.BytesDone, out.BytesTotal, out.More = s.Round.Done.Bytes, max(s.Round.All.Bytes, s.Round.Done.Bytes), s.Round.All.More
+	if s.Pass != nil {
+		out.BytesDone, out.BytesTotal, out.More = s.Pass.Done.Bytes, max(s.Pass.Total.Bytes, s.Pass.Done.Bytes), s.Pass.Total.More
 	}
 	switch {
 	case s.Promoting:
@@ -347,9 +347,9 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 	}
 	out := make([]api.Standby, len(list))
 	for i, s := range list {
-		out[i] = api.Standby{Volume: v.Name(), As: s.As, Seen: s.Seen, Frozen: frozen == s.As}
-		for _, name := range s.Moments {
-			out[i].Held += held[name]
+		out[i] = api.Standby{Volume: v.Name(), As: s.Name, Seen: s.LastContact, Frozen: frozen == s.Name}
+		for _, name := range s.SyncPoints {
+			out[i].Retained += held[name]
 		}
 	}
 	return out, nil

@@ -66,12 +66,12 @@ func (r *Replicas) own(ctx context.Context, req api.ReplicationOwn) (out api.Rep
 		return out, err
 	}
 	for _, s := range standbys {
-		if s.As == replica.FormerSource && len(s.Moments) > 0 {
-			out.Moment = s.Moments[len(s.Moments)-1]
+		if s.Name == replica.FormerSource && len(s.SyncPoints) > 0 {
+			out.SyncPoint = s.SyncPoints[len(s.SyncPoints)-1]
 		}
 	}
 	if err := r.o.Meta.MayDeleteVolume(ctx, v.ID); err != nil {
-		out.Kept = err.Error()
+		out.Undeletable = err.Error()
 	}
 	quotas, err := v.Local.Quotas(ctx)
 	if err != nil {
@@ -179,6 +179,6 @@ func (r *Replicas) same(ctx context.Context, req api.ReplicationSame) (api.Repli
 	if err != nil {
 		return api.ReplicationEqual{}, err
 	}
-	same, err := o.Same(ctx, req.As, req.Moment)
+	same, err := o.FrozenAt(ctx, req.As, req.SyncPoint)
 	return api.ReplicationEqual{Same: same}, err
 }

@@ -35,7 +35,7 @@ func (r *Replicas) describe(ctx context.Context, req api.VolumeReq) (api.Replica
 		return api.ReplicationVolume{}, err
 	}
 	d, err := o.Describe(ctx)
-	return api.ReplicationVolume{Name: d.Name, Store: d.Store, Of: d.Of, Cipher: d.Cipher.String(), IDKey: d.IDKey, Bytes: d.Bytes, Inodes: d.Inodes, Next: uint64(d.Next), Moments: d.Moments}, err
+	return api.ReplicationVolume{Name: d.Name, Store: d.Store, SourceID: d.Of, Cipher: d.Cipher.String(), IDKey: d.IDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.Next), SyncPoints: d.Moments}, err
 }
 
 func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.ReplicationMoment, error) {
@@ -43,13 +43,13 @@ func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 	if err != nil {
 		return api.ReplicationMoment{}, err
 	}
-	q := replica.Request{As: req.As, Who: req.Who, Of: req.Of, Have: req.Have, History: req.History}
+	q := replica.Request{As: req.As, Who: req.ReplicaID, Of: req.SourceID, Have: req.Have, History: req.History}
 	for _, s := range req.Copies {
 		q.Copies = append(q.Copies, replica.Snapshot(s))
 	}
 	m, err := o.Begin(ctx, q)
 	return api.ReplicationMoment{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*api.ReplicationSnapshot)(m.Copy), Deleted: m.Deleted,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*api.ReplicationSnapshot)(m.Copy), Deleted: m.Deleted,
 	}, err
 }
 
@@ -67,7 +67,7 @@ func (r *Replicas) entries(ctx context.Context, req api.ReplicationEntries, w io
 	if err != nil {
 		return err
 	}
-	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To, History: req.History}, req.Mark, min(max(req.Most, 1), 8<<20))
+	list, next, err := o.Entries(ctx, replica.Span{From: req.From, To: req.To, History: req.History}, req.Cursor, min(max(req.MaxBytes, 1), 8<<20))
 	if err != nil {
 		return err
 	}
@@ -124,11 +124,11 @@ func (r *Replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.E
 	}
 	return api.Empty{}, v.Halt(ctx, r.o.Sessions(), to, func() error {
 		if !v.Local.Frozen() {
-			v.Local.FrozenWith(volumes.ErrMoving)
+			v.Local.SetFrozenError(volumes.ErrMoving)
 		}
 		err := o.Freeze(ctx, req.As, false)
 		if !v.Local.Frozen() {
-			v.Local.FrozenWith(nil)
+			v.Local.SetFrozenError(nil)
 		}
 		return err
 	})

@@ -92,10 +92,10 @@ func ConfigureVolume(ctx context.Context, m *meta.Store, o *local.Options) error
 	if err != nil {
 		return err
 	}
-	o.Frozen, o.FrozenWhy = as != "", frozenWith(as)
+	o.Frozen, o.FrozenErr = as != "", frozenWith(as)
 	s, follows, err := replica.StateOf(ctx, m, o.Volume)
 	if follows {
-		o.Frozen, o.Shows = true, s.Shows()
+		o.Frozen, o.ShownSnapshot = true, s.ShownSnapshot()
 	}
 	return err
 }
@@ -153,7 +153,7 @@ func (r *Replicas) Stop() {
 	r.running = false
 	r.mu.Unlock()
 	for _, f := range r.allFollowers() {
-		f.End()
+		f.Close()
 	}
 }
 
@@ -192,7 +192,7 @@ func (r *Replicas) promoted(ctx context.Context, id fsapi.VolumeID) {
 func (r *Replicas) options(v *volumes.Volume, s *replica.State) replica.Options {
 	return replica.Options{
 		Meta: r.o.Meta, Blob: r.o.Blob, FS: v.Local, Store: r.o.StoreID, Clock: r.o.Clock, Log: r.o.Log.With("volume", v.Name()),
-		Moves: strings.HasPrefix(s.As, MovingAs),
+		Moves: strings.HasPrefix(s.Name, MovingAs),
 	}
 }
 
@@ -272,10 +272,10 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 	if err == nil {
 		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		err = src.Forget(asking, s.As)
+		err = src.Forget(asking, s.Name)
 	}
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
-		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up", "volume", v.Name(), "from", s.From, "as", s.As, "err", err)
+		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up", "volume", v.Name(), "from", s.From, "as", s.Name, "err", err)
 	}
 }
 

@@ -64,20 +64,20 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 	if err != nil {
 		return d, err
 	}
-	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.Of, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Next: fsapi.Ino(v.Next), Moments: v.Moments}
+	d = replica.Description{Name: v.Name, Store: v.Store, Of: v.SourceID, IDKey: v.IDKey, Bytes: v.Bytes, Inodes: v.Inodes, Next: fsapi.Ino(v.NextIno), Moments: v.SyncPoints}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
 	return d, err
 }
 
 // Begin implements replica.Source.
-func (s *source) Begin(ctx context.Context, r replica.Request) (replica.Moment, error) {
-	q := api.ReplicationBegin{Volume: s.volume, As: r.As, Who: r.Who, Of: r.Of, Have: r.Have, History: r.History}
+func (s *source) Begin(ctx context.Context, r replica.Request) (replica.SyncPoint, error) {
+	q := api.ReplicationBegin{Volume: s.volume, As: r.As, ReplicaID: r.Who, SourceID: r.Of, Have: r.Have, History: r.History}
 	for _, c := range r.Copies {
 		q.Copies = append(q.Copies, api.ReplicationSnapshot(c))
 	}
 	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, q)
-	return replica.Moment{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.Next), Seen: m.Seen, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.Copy), Deleted: m.Deleted,
+	return replica.SyncPoint{
+		Name: m.Name, Taken: m.Taken, Base: m.Base, Next: fsapi.Ino(m.NextIno), Seen: m.Seen, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.Copy), Deleted: m.Deleted,
 	}, err
 }
 
@@ -89,7 +89,7 @@ func (s *source) Size(ctx context.Context, round replica.Span) (replica.Amount, 
 
 // Entries implements replica.Source.
 func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Mark, most int) (list []meta.Entry, next meta.Mark, err error) {
-	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Mark: from, Most: most, History: round.History}, func(r *bufio.Reader) error {
+	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, History: round.History}, func(r *bufio.Reader) error {
 		if next, err = readPart(r); err != nil {
 			return err
 		}
@@ -127,9 +127,9 @@ func (s *source) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 }
 
 // Changed implements replica.Source.
-func (s *source) Changed(ctx context.Context, as, seen string) (replica.Quiet, error) {
+func (s *source) Changed(ctx context.Context, as, seen string) (replica.PollResult, error) {
 	q, err := call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, As: as, Seen: seen})
-	return replica.Quiet{Seen: q.Seen, For: time.Duration(q.Millis) * time.Millisecond}, err
+	return replica.PollResult{Seen: q.Seen, For: time.Duration(q.Millis) * time.Millisecond}, err
 }
 
 // Freeze implements replica.Source.

@@ -71,7 +71,7 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 				what = "the former source of volume " + s.Volume
 			}
 			out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.As, "%s has not asked since %s, and %s are kept for it",
-				what, s.Seen.UTC().Format(time.RFC3339), units.FormatSize(s.Held)).
+				what, s.Seen.UTC().Format(time.RFC3339), units.FormatSize(s.Retained)).
 				WithAdvice("See that it runs and reaches this server. If it is gone for good, 'strake replica forget --volume %s \"%s\"' releases the space.", s.Volume, s.As))
 		}
 	}

@@ -276,23 +276,23 @@ func (r *received) Notice(op uint16, head []byte) {
 }
 
 // Call implements rpc.Handler.
-func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q fileRequest
 	if c.Op != callFile {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.NotSupported, "this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 	}
 	if err := json.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
+		return rpc.Reply{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
 	}
 	f, err := r.t.node.Load().ReadFile(raft.File{Checkpoint: q.Checkpoint, Name: q.Name}, q.Offset)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	defer f.Close()
-	b := c.Room(filePart)
+	b := c.ReplyBuffer(filePart)
 	n, err := io.ReadFull(f, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = nil
 	}
-	return rpc.Answer{Data: b[:n]}, fsapi.Wrap(fsapi.IO, err, "read a checkpoint")
+	return rpc.Reply{Data: b[:n]}, fsapi.Wrap(fsapi.IO, err, "read a checkpoint")
 }

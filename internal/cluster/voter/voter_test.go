@@ -64,7 +64,7 @@ func members(t *testing.T) []*node {
 		} else {
 			invite, _, err := table.Invite(t.Context(), time.Minute, []string{at0}, member.Grant{})
 			must(t, err)
-			_, err = member.Join(t.Context(), member.Joining{
+			_, err = member.Join(t.Context(), member.JoinOptions{
 				FS: osfs.OS{}, Dir: at, Invite: invite, Name: fmt.Sprintf("n%d", i+1), Address: l.Addr().String(), Clock: clock.Real,
 			})
 			must(t, err)

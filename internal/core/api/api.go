@@ -1,8 +1,7 @@
-// Package api is what the REST door's administration says on the wire: request
-// and response bodies as types, shared by daemon, client and command line.
+// Package api defines the request and response bodies of the REST API, shared by the server, the client and the command line.
 //
-// It owns: the JSON shapes, which are stable within /v1. It must not know how
-// any request is carried out.
+// It owns: the JSON shapes, which are stable within /v1. So are the type names, which are the schema names of the
+// OpenAPI document. It must not know how any request is executed.
 package api
 
 import (
@@ -10,26 +9,24 @@ import (
 	"time"
 )
 
-// Empty is the body of requests and responses that say nothing.
+// Empty is a request or response without fields.
 type Empty struct{}
 
-// MetaBackup asks for a backup of all metadata in a place: the absolute path of a
-// directory or the URL of a bucket, which holds nothing else.
+// MetaBackup requests a backup of all metadata. To is an absolute directory path or a bucket URL that holds nothing else.
 type MetaBackup struct {
 	To string `json:"to"`
 }
 
-// MetaBackedUp says what a backup holds, as it was read back.
+// MetaBackedUp describes a finished backup, as verified by reading it back.
 type MetaBackedUp struct {
-	Place string    `json:"place"`
-	AsOf  time.Time `json:"as_of"` // of the newest change in it
-	Seq   uint64    `json:"seq"`   // its batch
-	// Groups are the further metadata groups, each of which has a backup below Place, written by its leader.
+	Location string    `json:"place"`
+	AsOf     time.Time `json:"as_of"` // of the newest change in it
+	Seq      uint64    `json:"seq"`   // its batch
+	// Groups lists the further metadata groups. The leader of each wrote a backup below Location.
 	Groups []uint32 `json:"groups,omitempty"`
 }
 
-// MetaBackupEvent is a line of a backup: how many bytes a phase has moved until
-// then. The last line has End, with Backup where it succeeded.
+// MetaBackupEvent is one line of a backup's progress stream. The last line has End, and Backup on success.
 type MetaBackupEvent struct {
 	Phase  string        `json:"phase,omitempty"`
 	Done   int64         `json:"done_bytes,omitempty"`
@@ -38,12 +35,12 @@ type MetaBackupEvent struct {
 	Error  string        `json:"error,omitempty"`
 }
 
-// MetaDump asks for all metadata. Encrypt seals it with the key of the store.
+// MetaDump requests a dump of all metadata. Encrypt seals it with the store's key.
 type MetaDump struct {
 	Encrypt bool `json:"encrypt,omitempty"`
 }
 
-// Volume is a volume as listed and shown.
+// Volume describes a volume and its usage.
 type Volume struct {
 	ID          uint32    `json:"id"`
 	Name        string    `json:"name"`
@@ -57,31 +54,29 @@ type Volume struct {
 	QuotaBytes  int64     `json:"quota_bytes"` // 0: none
 	QuotaInodes int64     `json:"quota_inodes"`
 	Deleting    bool      `json:"deleting,omitempty"`
-	// Normalization is "nfc" if WebDAV and NFS take the Unicode spellings of a name for one name, else "none".
+	// Normalization is "nfc" if WebDAV and NFS treat canonically equivalent Unicode names as equal, else "none".
 	Normalization string `json:"normalization,omitempty"`
-	// Group is the group of the cluster that keeps the volume; 0: the first one. There is its name in that group.
-	Group uint32 `json:"group,omitempty"`
-	There string `json:"there,omitempty"`
-	// Error is why nothing is known of what the volume holds: its group is away, say.
+	// Group is the metadata group that owns the volume; 0 is the first.
+	Group       uint32 `json:"group,omitempty"`
+	NameInGroup string `json:"there,omitempty"`
+	// Error explains why the usage is unknown, for example because the group is unreachable.
 	Error string `json:"error,omitempty"`
-	// Moving is there while the volume is on its way to another group.
+	// Moving is set while the volume moves to another group.
 	Moving *Moving `json:"moving,omitempty"`
-	// Hidden says that S3 serves a directory of the default volume under this name, and not the volume. Lists leave it out.
+	// Hidden means that S3 serves a directory of the default volume under this name instead. Lists do not set it.
 	Hidden bool `json:"hidden,omitempty"`
-	// Bucket is the settings of the volume as a bucket of S3, where they were asked for and it has any.
+	// Bucket holds the volume's S3 bucket settings, if VolumesReq.Buckets requested them.
 	Bucket json.RawMessage `json:"bucket,omitempty"`
 }
 
-// VolumesReq says what to tell of volumes.
+// VolumesReq selects the details in a list of volumes.
 type VolumesReq struct {
-	Brief   bool `json:"brief,omitempty"` // which there are, and not what they hold
+	Brief   bool `json:"brief,omitempty"` // omit the usage
 	Buckets bool `json:"buckets,omitempty"`
 }
 
-// VolumeCreate asks for a new volume. Cipher is aes-256-gcm (the default),
-// xchacha20-poly1305 or none; Policy is text as in `strake policy`. Group is the
-// group of the cluster that is to keep it, 0 the first one; where it is not given, the
-// one with the fewest volumes that answers.
+// VolumeCreate creates a volume. Cipher is aes-256-gcm (the default), xchacha20-poly1305 or none. Policy is a storage
+// policy as in `strake policy`. Group is the metadata group, by default the reachable one with the fewest volumes.
 type VolumeCreate struct {
 	Group       *uint32 `json:"group,omitempty"`
 	Name        string  `json:"name"`
@@ -93,7 +88,7 @@ type VolumeCreate struct {
 	Normalization string `json:"normalization,omitempty"`
 }
 
-// VolumeSet changes a volume; nil fields stay.
+// VolumeSet changes a volume. Nil fields are unchanged.
 type VolumeSet struct {
 	Name        string  `json:"name"`
 	Rename      *string `json:"rename,omitempty"`
@@ -120,24 +115,24 @@ type Volumes struct {
 	Volumes []Volume `json:"volumes"`
 }
 
-// Drive is a drive as listed and shown. Bytes.
+// Drive describes a drive and its usage. Sizes are in bytes.
 type Drive struct {
-	ID     string `json:"id"`
-	Name   string `json:"name"`
-	Kind   string `json:"kind"`
-	Where  string `json:"where"`
-	Tier   string `json:"tier"`
-	Domain string `json:"domain"`
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	Kind     string `json:"kind"`
+	Location string `json:"where"`
+	Tier     string `json:"tier"`
+	Domain   string `json:"domain"`
 	// State is online, suspect, offline, draining, retired or readonly.
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
-	Note  string `json:"note,omitempty"` // what else is to be done or known
-	// StoredKeys says that the server opens this bucket with keys of its own, not with those of its environment.
+	Note  string `json:"note,omitempty"` // advice for the operator
+	// StoredKeys means that the bucket is opened with stored credentials, not those of the server's environment.
 	StoredKeys bool `json:"stored_keys,omitempty"`
 	// Restarting says that the server is about to restart, to take its drives over.
 	Restarting bool `json:"restarting,omitempty"`
 	DriveLimits
-	// RateNow is for people, if there is a schedule: the rate that holds now, and the server's time and zone.
+	// RateNow is display text for a RateSchedule: the current rate, and the server's time and zone.
 	RateNow string `json:"rate_now,omitempty"`
 
 	Total    int64 `json:"total"`
@@ -147,26 +142,24 @@ type Drive struct {
 	Segments int64 `json:"segments"`
 	Bytes    int64 `json:"bytes"`            // of segments on it
 	Cached   int64 `json:"cached,omitempty"` // bytes of it in the disk cache
-	// Latency is what calls of a class (read, write, commit, …) took lately, in
-	// nanoseconds: the moving average since the drive was opened.
+	// Latency is the moving average for each class of call (read, write, commit, …) since the drive was opened.
 	Latency map[string]time.Duration `json:"latency_ns,omitempty"`
-	// Errors is how many calls failed since the drive was opened, in a way that
-	// calls of a drive are not to; LastError is the newest.
+	// Errors counts unexpected failures since the drive was opened. LastError is the newest.
 	Errors    int64  `json:"errors"`
 	LastError string `json:"last_error,omitempty"`
-	// Group is set for a drive that only this further metadata group has. Otherwise the figures are of all groups.
+	// Group is set if only that metadata group has the drive. Otherwise the values are totals over all groups.
 	Group uint32 `json:"group,omitempty"`
 }
 
-// DriveLimits bound how a drive is used; 0 is no bound, or the default.
+// DriveLimits limits the use of a drive. Zero means no limit, or the default.
 type DriveLimits struct {
 	Quota    int64         `json:"quota,omitempty" unit:"bytes"` // bytes that may be used
 	Rate     int64         `json:"rate,omitempty" unit:"bytes"`  // bytes per second
-	Calls    int           `json:"calls,omitempty"`              // at a time
+	Calls    int           `json:"calls,omitempty"`              // concurrent calls
 	Deadline time.Duration `json:"deadline_ns,omitempty"`        // of one call, nanoseconds
 	Spindown bool          `json:"spindown,omitempty"`           // upkeep touches it in batches only
 	Cache    int64         `json:"cache,omitempty" unit:"bytes"` // bytes of it to keep on a local disk
-	// RateSchedule gives rates by the server's time of day, as in "08:00,512KiB 23:00,off". Where Rate is lower, it holds.
+	// RateSchedule sets rates by the server's time of day, as in "08:00,512KiB 23:00,off". A lower Rate takes precedence.
 	RateSchedule string `json:"rate_schedule,omitempty"`
 }
 
@@ -180,26 +173,25 @@ type DriveAdd struct {
 	Reserve int64  `json:"reserve,omitempty" unit:"bytes"`
 	// Keys of a bucket are tested, and stored. Without them the server looks in its environment.
 	Keys *BucketKeys `json:"keys,omitempty"`
-	// TakeOver claims a place that belongs to another store, or to a copy of this one.
+	// TakeOver claims a location that belongs to another store, or to a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
 	DriveLimits
 }
 
-// DriveRemove asks to forget a drive. Lose allows that data is lost with it.
+// DriveRemove removes a drive from the store. Lose accepts the loss of data that only it has.
 type DriveRemove struct {
 	Name string `json:"name"`
 	Lose bool   `json:"lose,omitempty"`
 }
 
-// ReplicasReq asks for what a drive holds: at most Limit entries after a
-// segment.
+// ReplicasReq lists at most Limit replicas on a drive, starting after the segment After.
 type ReplicasReq struct {
 	Name  string `json:"name"`
 	After string `json:"after,omitempty"`
 	Limit int    `json:"limit,omitempty"` // 0: 1000
 }
 
-// Replicas is a page of what a drive holds, oldest segment first.
+// Replicas is a page of the replicas on a drive, oldest segment first.
 type Replicas struct {
 	Replicas []Replica `json:"replicas"`
 	More     bool      `json:"more,omitempty"`
@@ -216,8 +208,7 @@ type Replica struct {
 	Survives int `json:"survives"`
 }
 
-// DriveSettings are what people change of a drive; nil fields stay. They mean what those of DriveAdd do, and 0
-// takes a bound away.
+// DriveSettings holds changes to the settings of DriveAdd. Nil fields are unchanged, and 0 removes a limit.
 type DriveSettings struct {
 	Tier     *string        `json:"tier,omitempty"`
 	Domain   *string        `json:"domain,omitempty"`
@@ -232,16 +223,16 @@ type DriveSettings struct {
 	RateSchedule *string `json:"rate_schedule,omitempty"`
 }
 
-// DriveSet changes a drive; nil fields stay. State is online or readonly.
+// DriveSet changes a drive. Nil fields are unchanged. State is online or readonly.
 type DriveSet struct {
 	Name   string  `json:"name"`
 	Rename *string `json:"rename,omitempty"`
-	Path   *string `json:"path,omitempty"` // where it is now, as after a disk was mounted elsewhere
+	Path   *string `json:"path,omitempty"` // new location, as after a disk was mounted elsewhere
 	State  *string `json:"state,omitempty"`
 	DriveSettings
 	// Keys of a bucket are tested, and replace the stored ones. Empty keys remove those.
 	Keys *BucketKeys `json:"keys,omitempty"`
-	// TakeOver claims its place back from another store, or a copy of this one.
+	// TakeOver reclaims the location from another store, or from a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
 }
 
@@ -256,26 +247,25 @@ type PathReq struct {
 	Path   string `json:"path"`
 }
 
-// PolicySet changes the policy of a path. Policy has KEY=VALUE for what is set, and
-// KEY=inherit for what is taken away; other keys stay as they are. all=inherit takes
-// away all that the text does not set, and "" the whole policy.
+// PolicySet changes the storage policy of a path. In Policy, KEY=VALUE sets a key and KEY=inherit removes it; other
+// keys are unchanged. all=inherit removes every key that the text does not set, and "" the whole policy.
 type PolicySet struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path"`
 	Policy string `json:"policy"`
 }
 
-// Policy is what a path asked for itself and what holds for it.
+// Policy is the storage policy set on a path, and the effective one after inheritance.
 type Policy struct {
 	Path      string `json:"path"`
 	Own       string `json:"own"`
 	Effective string `json:"effective"`
-	// Relayouts give what is there the copies that a policy asks for now: those of
-	// the path, of what it is in and of what is in it that have not, the newest first.
+	// Relayouts lists the unfinished jobs that apply a changed policy to the path, its ancestors or its descendants,
+	// newest first.
 	Relayouts []Job `json:"relayouts"`
-	// Backlog is the copies that are pending, of the whole store.
+	// Backlog summarizes the pending copies of the whole store.
 	Backlog Backlog `json:"backlog"`
-	// Note says where the copies are less safe than they look, as on drives of one disk.
+	// Note warns if the copies are less safe than they look, as on drives that share a disk.
 	Note string `json:"note,omitempty"`
 }
 
@@ -296,8 +286,7 @@ type Quota struct {
 	UsedInodes int64  `json:"used_inodes"`
 }
 
-// Du is what a subtree holds: Bytes as stat's st_blocks count them, Apparent
-// as sizes.
+// Du is the usage of a subtree. Bytes counts allocated space, like st_blocks, and Apparent sums the file sizes.
 type Du struct {
 	Path     string `json:"path"`
 	Bytes    int64  `json:"bytes"`
@@ -315,8 +304,7 @@ type Key struct {
 	Current bool      `json:"current"`
 }
 
-// Keys is a list of keys, of what opens the keyring that holds them, and of the
-// volumes whose data is being encrypted anew.
+// Keys lists the data keys, the keys that unlock the keyring, and the volumes being re-encrypted.
 type Keys struct {
 	Keys      []Key      `json:"keys"`
 	Wrappings []Wrapping `json:"wrappings"`
@@ -333,16 +321,15 @@ type Wrapping struct {
 	Created  time.Time `json:"created"`
 }
 
-// Rekeying is how far a volume's data is from needing its current key only.
-// Bytes are as stored.
+// Rekeying is the progress of re-encrypting a volume with its current key, in stored bytes.
 type Rekeying struct {
 	Volume string `json:"volume"`
 	To     uint32 `json:"to"`    // the version that is current
 	Phase  string `json:"phase"` // journal, segments, inline, waiting
 	Done   int64  `json:"done"`
 	Total  int64  `json:"total"`
-	Moved  int64  `json:"moved"`            // of Done, what was encrypted anew
-	Needed string `json:"needed,omitempty"` // why old versions are kept, when last looked at
+	Moved  int64  `json:"moved"`            // the part of Done that was re-encrypted
+	Needed string `json:"needed,omitempty"` // why old key versions were still needed at the last check
 }
 
 // KeyWrap adds a key that opens the keyring: password, file, or the name of a
@@ -353,8 +340,8 @@ type KeyWrap struct {
 	Password string `json:"password,omitempty"`
 }
 
-// KeyRotate makes a new data key for a volume. Prune instead drops the versions
-// that nothing needs any more; Now does not wait out the delay before that.
+// KeyRotate creates a new data key for a volume. Prune instead drops unused key versions, and Now skips the safety
+// delay for that.
 type KeyRotate struct {
 	Volume string `json:"volume"`
 	Prune  bool   `json:"prune,omitempty"`
@@ -374,35 +361,33 @@ type Passwd struct {
 	New string `json:"new"`
 }
 
-// Count is how many things were done.
+// Count is the number of items that a request affected.
 type Count struct {
 	Count int64 `json:"count"`
 }
 
-// GC asks for one pass of upkeep. Now takes the delays off, which is right
-// only when no reader can hold an old location. Unreadable deletes also what is dead
-// or has no record and is too damaged to say what is in it, once all metadata was
-// searched and refers to none of it.
+// GC runs one pass of garbage collection. Now skips the deletion delays, which is safe only if no reader can hold an
+// old location. Unreadable also deletes dead or orphaned segments that are too damaged to list their content, after a
+// scan of all metadata has found no reference to them.
 type GC struct {
 	Now        bool `json:"now,omitempty"`
 	Unreadable bool `json:"unreadable,omitempty"`
 }
 
-// Evict is POST /v1/admin/evict: which copies go from their tier. Tier "": from
-// any; Path "": of everything; both empty: what is cached in memory goes.
+// Evict is POST /v1/admin/evict: it drops evictable copies. An empty Tier means any tier, and an empty Path all files.
+// If both are empty it drops the memory cache.
 type Evict struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Tier   string `json:"tier,omitempty"`
 }
 
-// EvictReport is what went. Kept says why evictable copies stayed, at most 100
-// of them.
+// EvictReport counts the evicted copies. Kept has up to 100 reasons why evictable copies stayed.
 type EvictReport struct {
 	Copies int64    `json:"copies"`
 	Bytes  int64    `json:"bytes"` // of their segments
 	Kept   []string `json:"kept"`
-	// Evictable says that a policy at the path lets copies of its files go.
+	// Evictable means that a storage policy at the path allows eviction.
 	Evictable bool `json:"evictable,omitempty"`
 }
 
@@ -413,7 +398,7 @@ type Warmup struct {
 	Tier   string `json:"tier,omitempty"`
 }
 
-// WarmupEvent is a line of a warmup: what was done until then.
+// WarmupEvent is one line of a warmup's progress stream. Counts are cumulative.
 type WarmupEvent struct {
 	Files    int64  `json:"files"`
 	Segments int64  `json:"segments"`
@@ -425,7 +410,7 @@ type WarmupEvent struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// GCReport is what a pass did. Bytes.
+// GCReport is the result of a GC pass.
 type GCReport struct {
 	Packed    int64 `json:"packed_frames"`
 	Swept     int64 `json:"swept_chunks"`
@@ -434,12 +419,12 @@ type GCReport struct {
 	Deleted   int64 `json:"deleted_segments"`
 	Freed     int64 `json:"freed_bytes"`
 	Orphans   int64 `json:"orphan_files"`
-	// Unreadable is how many of them did not say what is in them.
+	// Unreadable counts the deleted files whose content could not be listed.
 	Unreadable int64    `json:"unreadable_files"`
-	Kept       []string `json:"kept"` // what was kept, because of a doubt or for now, and why
+	Kept       []string `json:"kept"` // skipped or postponed deletions, with reasons
 }
 
-// Fsck asks for a check. Deep reads every byte; Repair mends what can be.
+// Fsck runs a consistency check. Deep reads every byte; Repair fixes what it can.
 type Fsck struct {
 	Deep   bool `json:"deep,omitempty"`
 	Repair bool `json:"repair,omitempty"`
@@ -450,26 +435,23 @@ const UnitBytes = "bytes"
 
 // FsckEvent is a line of a running check: progress, a problem, or the end.
 type FsckEvent struct {
-	Phase   string `json:"phase,omitempty"`
-	Done    int64  `json:"done,omitempty"`
-	Total   int64  `json:"total,omitempty"` // 0: not known
-	Unit    string `json:"unit,omitempty"`  // of Done and Total: UnitBytes, or "", things of the phase
-	Problem string `json:"problem,omitempty"`
-	Mended  bool   `json:"mended,omitempty"`
-	// AsOf is, in one line of a rebuild, when the last change of the metadata
-	// was made that the drives had.
+	Phase    string `json:"phase,omitempty"`
+	Done     int64  `json:"done,omitempty"`
+	Total    int64  `json:"total,omitempty"` // 0: not known
+	Unit     string `json:"unit,omitempty"`  // of Done and Total: UnitBytes, or "" for items
+	Problem  string `json:"problem,omitempty"`
+	Repaired bool   `json:"mended,omitempty"`
+	// AsOf, in one line of a rebuild, is the time of the newest metadata change found on the drives.
 	AsOf *time.Time `json:"as_of,omitempty"`
-	// Clean is set in the last line of a check that found nothing, or mended
-	// all it found.
+	// Clean is set in the last line if no problem was found or all were repaired.
 	Clean    bool   `json:"clean,omitempty"`
 	Problems int64  `json:"problems,omitempty"`
 	End      bool   `json:"end,omitempty"`
 	Error    string `json:"error,omitempty"`
 }
 
-// DurabilityReq asks how likely a loss is. Copies, where given, is a policy's
-// value to ask about instead of those in use. Rates are a year; what is not given
-// is measured, stated or assumed, and 0 is given.
+// DurabilityReq requests an estimate of the probability of data loss. Copies evaluates a hypothetical policy instead of
+// those in use. Rates are per year. A nil parameter is measured, taken from the provider, or assumed.
 type DurabilityReq struct {
 	Copies      string   `json:"copies,omitempty"`
 	AFR         *float64 `json:"afr,omitempty"`          // probability that a drive fails
@@ -484,23 +466,22 @@ type DurabilityReq struct {
 // Durability is how likely data is to be lost within a year.
 type Durability struct {
 	Policies []DurabilityOf `json:"policies"`
-	// Redundancy is how things are now; the policies tell of data that has all its
-	// copies.
+	// Redundancy is the current state. Policies assumes that all copies exist.
 	Redundancy Redundancy `json:"redundancy"`
 }
 
-// DurabilityOf is that of data that should have the same copies.
+// DurabilityOf is the estimate for all data with the same copies setting.
 type DurabilityOf struct {
-	Copies    string            `json:"copies"`
-	Bytes     int64             `json:"bytes"`
-	Supposed  bool              `json:"supposed,omitempty"` // nothing lies so yet
-	Loss      float64           `json:"loss"`               // probability that anything is lost
-	Nines     *float64          `json:"nines,omitempty"`    // -log10 of loss; absent where nothing can be lost
-	BytesLost float64           `json:"bytes_lost"`         // on average
-	Error     string            `json:"error,omitempty"`    // why it cannot be computed: then there is nothing else
-	Needs     string            `json:"needs,omitempty"`    // with Error: the field of the request that must be given
-	Terms     []DurabilityTerm  `json:"terms"`              // the ways to lose data, the likeliest first
-	Inputs    []DurabilityInput `json:"inputs"`
+	Copies       string            `json:"copies"`
+	Bytes        int64             `json:"bytes"`
+	Hypothetical bool              `json:"supposed,omitempty"` // no data is stored this way yet
+	Loss         float64           `json:"loss"`               // probability that anything is lost
+	Nines        *float64          `json:"nines,omitempty"`    // -log10 of loss; absent where nothing can be lost
+	BytesLost    float64           `json:"bytes_lost"`         // on average
+	Error        string            `json:"error,omitempty"`    // why there is no estimate
+	Needs        string            `json:"needs,omitempty"`    // with Error: the field of the request that must be given
+	Terms        []DurabilityTerm  `json:"terms"`              // the ways to lose data, the likeliest first
+	Inputs       []DurabilityInput `json:"inputs"`
 }
 
 // DurabilityTerm is one way to lose data.
@@ -510,18 +491,17 @@ type DurabilityTerm struct {
 	Text  string  `json:"text"`
 }
 
-// DurabilityInput is a figure the result rests on. Source is assumed, given,
-// stated or measured.
+// DurabilityInput is a parameter of the estimate. Source is assumed, given, stated or measured.
 type DurabilityInput struct {
 	Copy   string  `json:"copy,omitempty"`
 	Name   string  `json:"name"`
-	Value  string  `json:"value"` // for people
-	Figure float64 `json:"figure"`
-	Unit   string  `json:"unit"` // of Figure
+	Value  string  `json:"value"` // for display
+	Number float64 `json:"figure"`
+	Unit   string  `json:"unit"` // of Number
 	Source string  `json:"source"`
 }
 
-// Explain is where every byte of a file lies.
+// Explain shows where each byte of a file is stored.
 type Explain struct {
 	Path     string           `json:"path"`
 	Ino      uint64           `json:"ino"`
@@ -531,7 +511,7 @@ type Explain struct {
 	Dirty    int64            `json:"dirty_bytes"` // written, not yet stored
 	Extents  []ExplainExtent  `json:"extents"`
 	Segments []ExplainSegment `json:"segments"`
-	// Recheck says that the file came under another policy, and may lack its copies for now.
+	// Recheck means that the file's storage policy changed and its copies may not match yet.
 	Recheck bool `json:"recheck,omitempty"`
 }
 
@@ -559,7 +539,7 @@ type ExplainSegment struct {
 	// Survives is how many of its drives may fail, whichever they are, without
 	// loss: -1 where it cannot be read now.
 	Survives int      `json:"survives"`
-	Pending  *Pending `json:"pending,omitempty"` // where copies are owed or to go
+	Pending  *Pending `json:"pending,omitempty"` // set if copies must be written or removed
 }
 
 // ExplainCopy is one copy of a segment.
@@ -570,64 +550,61 @@ type ExplainCopy struct {
 	Verified *time.Time `json:"verified,omitempty"`
 }
 
-// Pending is a segment whose copies are not those it should have. Times are
-// when it came to be so and when it is tried next.
+// Pending is a segment whose copies do not match its policy. Since is when that began, and Next is the next attempt.
 type Pending struct {
-	Segment  string    `json:"segment"`
-	Size     int64     `json:"size"`
-	Owed     []string  `json:"owed"` // copies to be written
-	Surplus  []string  `json:"surplus,omitempty"`
-	Since    time.Time `json:"since"`
-	Attempts int       `json:"attempts"` // that failed
-	Next     time.Time `json:"next"`
-	Error    string    `json:"error,omitempty"` // of the last attempt
-	Waits    string    `json:"waits,omitempty"` // what it waits for at this moment
-	Job      uint64    `json:"job,omitempty"`   // that writes again what is on a drive that is away; 0: there is none
+	Segment   string    `json:"segment"`
+	Size      int64     `json:"size"`
+	Missing   []string  `json:"owed"` // copies to be written
+	Surplus   []string  `json:"surplus,omitempty"`
+	Since     time.Time `json:"since"`
+	Attempts  int       `json:"attempts"` // that failed
+	Next      time.Time `json:"next"`
+	Error     string    `json:"error,omitempty"` // of the last attempt
+	BlockedBy string    `json:"waits,omitempty"` // current reason for waiting
+	Job       uint64    `json:"job,omitempty"`   // the job that rebuilds an unreachable drive's copy; 0: none
 }
 
-// PendingReq asks for what is pending: at most Limit entries after a segment.
+// PendingReq lists at most Limit pending segments, starting after the segment After.
 type PendingReq struct {
 	After string `json:"after,omitempty"`
 	Limit int    `json:"limit,omitempty"` // 0: 1000
 }
 
-// PendingList is a page of what is pending, oldest segment first, and the whole
-// of it in figures.
+// PendingList is a page of pending segments, oldest first, with totals.
 type PendingList struct {
 	Backlog Backlog   `json:"backlog"`
 	Pending []Pending `json:"pending"`
 	More    bool      `json:"more,omitempty"`
-	// Drives are those that cannot take what is owed to their tier.
+	// Drives lists the drives that cannot accept their tier's pending copies.
 	Drives []DriveTrouble `json:"drives,omitempty"`
-	// Redundancy is of all data: copies on a drive that is away are not pending
-	// until a job is to make them anew.
+	// Redundancy covers all data. Copies on an unreachable drive are not pending until a job rebuilds them.
 	Redundancy Redundancy `json:"redundancy"`
 }
 
-// DriveTrouble is a drive that takes no copies, and why.
+// DriveTrouble explains why a drive accepts no copies.
 type DriveTrouble struct {
 	Name  string     `json:"name"`
 	Tier  string     `json:"tier"`
 	State string     `json:"state"`           // as in Drive
 	Since *time.Time `json:"since,omitempty"` // of a state that was observed
 	Error string     `json:"error,omitempty"` // the last one
-	Next  *time.Time `json:"next,omitempty"`  // when it is tried next; none: an administrator wants it so
+	Next  *time.Time `json:"next,omitempty"`  // next probe; nil if an administrator set the state
 }
 
-// Backlog is the copies that are pending, as of a moment ago.
+// Backlog is a recent summary of the pending copies.
 type Backlog struct {
 	Segments int64      `json:"segments"`
 	Bytes    int64      `json:"bytes"`
 	Failing  int64      `json:"failing"` // whose last attempt failed
 	Oldest   *time.Time `json:"oldest,omitempty"`
 	Error    string     `json:"error,omitempty"` // of one that is failing
-	// Paths are files and directories that came under another policy and whose data is not among
-	// Segments yet, counted up to 10,000. PathError says why one of them waits.
+	// Paths counts, up to 10,000, the files and directories whose storage policy changed and whose data is not in
+	// Segments yet. PathError explains why one of them is blocked.
 	Paths     int64  `json:"paths,omitempty"`
 	PathError string `json:"path_error,omitempty"`
 }
 
-// Info is GET /v1/admin/info: what a path is, for people.
+// Info is GET /v1/admin/info: a summary of a path.
 type Info struct {
 	Path   string `json:"path"`
 	Ino    uint64 `json:"ino"`
@@ -648,7 +625,7 @@ type Wal struct {
 	BackupSeq    uint64 `json:"backup_seq"`
 	JournalBytes int64  `json:"journal_bytes"`
 	DirtyBytes   int64  `json:"dirty_bytes"`
-	// Backlog is the copies that follow what was acknowledged.
+	// Backlog summarizes the copies that are written after the acknowledgement.
 	Backlog Backlog `json:"backlog"`
 }
 
@@ -656,7 +633,7 @@ type Wal struct {
 type TokenCreate struct {
 	Name string `json:"name"`
 	Role string `json:"role"`
-	// Volumes are those that it is for; none: all, and the server itself.
+	// Volumes limits the token to these volumes. If empty, it covers all of them and the server itself.
 	Volumes []string `json:"volumes,omitempty"`
 	// Path limits it to a directory of its one volume, or of the default volume.
 	Path string `json:"path,omitempty"`
@@ -666,10 +643,10 @@ type TokenCreate struct {
 type Token struct {
 	Name    string    `json:"name"`
 	Role    string    `json:"role"`
-	Volumes []string  `json:"volumes,omitempty"` // that it is for, as they are called now; none: all
+	Volumes []string  `json:"volumes,omitempty"` // by their current names; empty: all
 	Created time.Time `json:"created"`
 	Secret  string    `json:"secret,omitempty"`
-	// Path is the directory that it is limited to, where that is now; with PathDeleted, where it was at first.
+	// Path is the current path of the directory that the token is limited to or, with PathDeleted, its original path.
 	Path        string `json:"path,omitempty"`
 	PathDeleted bool   `json:"path_deleted,omitempty"`
 }
@@ -696,7 +673,7 @@ type Event struct {
 	Name    string `json:"name,omitempty"`
 	FromDir uint64 `json:"from_dir,omitempty"`
 	From    string `json:"from,omitempty"`
-	Path    string `json:"path,omitempty"` // where it is known
+	Path    string `json:"path,omitempty"` // if known
 	Door    string `json:"door,omitempty"`
 	Type    string `json:"type,omitempty"`
 	Volume  string `json:"volume,omitempty"`
@@ -704,25 +681,24 @@ type Event struct {
 	RawFrom []byte `json:"raw_from,omitempty"`
 }
 
-// MountReq asks for a mount of a volume at Dir, or for its end.
+// MountReq mounts a volume at Dir, or unmounts it.
 type MountReq struct {
 	Volume     string `json:"volume,omitempty"`
 	Dir        string `json:"dir"`
 	AllowOther bool   `json:"allow_other,omitempty"`
 	Options    string `json:"options,omitempty"` // as of mount(8): "ro,suid"
-	Force      bool   `json:"force,omitempty"`   // of unmounting: cut off who has files open
+	Force      bool   `json:"force,omitempty"`   // unmount even if files are open
 }
 
-// Mounted is what came of a MountReq.
+// Mounted is the response to a MountReq.
 type Mounted struct {
 	// Hides says that the directory had files, which are hidden until it is
 	// unmounted.
 	Hides bool `json:"hides,omitempty"`
 }
 
-// Snapshot is a volume as it was at one moment. Held is the bytes that are kept
-// for it, and perhaps for older ones, though the volume does not have them any
-// more.
+// Snapshot is a point-in-time image of a volume. Retained counts the bytes that it, and possibly older snapshots,
+// retain after the volume dropped them.
 type Snapshot struct {
 	ID       uint32    `json:"id"`
 	Name     string    `json:"name"`
@@ -730,7 +706,7 @@ type Snapshot struct {
 	Until    time.Time `json:"until,omitzero"` // not deleted before
 	Auto     bool      `json:"auto,omitempty"`
 	Deleting bool      `json:"deleting,omitempty"`
-	Held     int64     `json:"held_bytes"`
+	Retained int64     `json:"held_bytes"`
 }
 
 // Snapshots is a list of snapshots, the oldest first.
@@ -744,7 +720,7 @@ type SnapshotReq struct {
 	Name   string `json:"name"`
 }
 
-// SnapshotCreate takes a snapshot. Before Until, where given, nobody deletes it.
+// SnapshotCreate takes a snapshot. It cannot be deleted before Until, if that is set.
 type SnapshotCreate struct {
 	Volume string    `json:"volume,omitempty"`
 	Name   string    `json:"name"`
@@ -756,8 +732,7 @@ type VolumeReq struct {
 	Volume string `json:"volume,omitempty"`
 }
 
-// SnapshotDiff asks what differs between a snapshot and a newer one or, with To
-// "", the present.
+// SnapshotDiff compares a snapshot with a newer one or, if To is "", with the live volume.
 type SnapshotDiff struct {
 	Volume string `json:"volume,omitempty"`
 	From   string `json:"from"`
@@ -779,8 +754,7 @@ type Difference struct {
 	RawFrom []byte `json:"raw_from,omitempty"`
 }
 
-// SnapshotRestore makes Path ("" for everything) what it was, or makes a copy of
-// it at To.
+// SnapshotRestore rolls Path ("" for everything) back to a snapshot, or copies it from there to To.
 type SnapshotRestore struct {
 	Volume string `json:"volume,omitempty"`
 	Name   string `json:"name"`
@@ -794,24 +768,23 @@ type Clone struct {
 	Volume string `json:"volume,omitempty"`
 	From   string `json:"from"`
 	To     string `json:"to"`
-	// RawFrom and RawTo take the place of From and To that are no UTF-8.
+	// RawFrom and RawTo replace From and To if those are not valid UTF-8.
 	RawFrom []byte `json:"raw_from,omitempty"`
 	RawTo   []byte `json:"raw_to,omitempty"`
 }
 
 // CopyEvent is a line of a running restore or clone: progress, or the end.
 type CopyEvent struct {
-	Seen    int64    `json:"seen"`             // inodes looked at
-	Changed int64    `json:"changed"`          // made, moved or made equal
-	Removed int64    `json:"removed"`          // names taken away
-	Kept    []string `json:"kept,omitempty"`   // under retention: as they are
-	Before  string   `json:"before,omitempty"` // the snapshot of how it was before
+	Seen    int64    `json:"seen"`             // inodes examined
+	Changed int64    `json:"changed"`          // created, moved or updated
+	Removed int64    `json:"removed"`          // names removed
+	Kept    []string `json:"kept,omitempty"`   // left unchanged because of retention
+	Before  string   `json:"before,omitempty"` // snapshot of the state before the restore
 	End     bool     `json:"end,omitempty"`
 	Error   string   `json:"error,omitempty"`
 }
 
-// Schedule is how many snapshots of each period are kept of a volume; zeros:
-// none is taken.
+// Schedule is the number of automatic snapshots to keep for each period. Zero takes none.
 type Schedule struct {
 	Volume  string `json:"volume"`
 	Hourly  int    `json:"hourly"`
@@ -820,7 +793,7 @@ type Schedule struct {
 	Monthly int    `json:"monthly"`
 }
 
-// ScheduleSet changes the schedule of a volume; what is not given stays. Zeros for all end it.
+// ScheduleSet changes a volume's Schedule. Nil fields are unchanged; all zeros disable it.
 type ScheduleSet struct {
 	Volume  string `json:"volume"`
 	Hourly  *int   `json:"hourly,omitempty"`
@@ -834,9 +807,8 @@ type Schedules struct {
 	Schedules []Schedule `json:"schedules"`
 }
 
-// RetentionSet changes what holds a file; what is not given stays. Mode is
-// governance, compliance, or none. Override, for governance only, ends it
-// sooner.
+// RetentionSet changes the retention or legal hold of a file. Unset fields are unchanged. Mode is governance,
+// compliance or none. Override allows shortening governance retention.
 type RetentionSet struct {
 	Volume   string    `json:"volume,omitempty"`
 	Path     string    `json:"path"`
@@ -846,7 +818,7 @@ type RetentionSet struct {
 	Override bool      `json:"override,omitempty"`
 }
 
-// Retention is what holds a file.
+// Retention is the retention and legal hold of a file.
 type Retention struct {
 	Path   string    `json:"path"`
 	Mode   string    `json:"mode,omitempty"`
@@ -855,7 +827,7 @@ type Retention struct {
 	Active bool      `json:"active"`
 }
 
-// Job is long work of upkeep. Arguments are as on the command line.
+// Job is a long-running maintenance task. Args are as on the command line.
 type Job struct {
 	ID         uint64     `json:"id"`
 	Kind       string     `json:"kind"`
@@ -878,11 +850,11 @@ type Job struct {
 	Others []uint64 `json:"others,omitempty"`
 }
 
-// Jobs is a list of jobs, the newest first, and what kinds there are.
+// Jobs lists the jobs, newest first, and the available kinds.
 type Jobs struct {
 	Jobs  []Job     `json:"jobs"`
 	Kinds []JobKind `json:"kinds"`
-	Rate  int64     `json:"rate"` // bytes per second that all may read; negative: no bound
+	Rate  int64     `json:"rate"` // read limit of all jobs in bytes per second; negative: none
 	// Missing says which metadata groups did not list their jobs, and why.
 	Missing string `json:"missing,omitempty"`
 }
@@ -911,15 +883,14 @@ type JobRate struct {
 	Rate int64 `json:"rate" unit:"bytes"`
 }
 
-// OnlyHere is what on a drive has no other readable copy.
+// OnlyHere is the data on a drive that has no other readable copy.
 type OnlyHere struct {
 	Segments int64         `json:"segments"`
 	Bytes    int64         `json:"bytes"`
 	Listed   []OnlySegment `json:"listed"` // the first of them
 }
 
-// OnlySegment is a segment that only one drive has, with files whose data lies in
-// it.
+// OnlySegment is a segment that only one drive has, with files that use it.
 type OnlySegment struct {
 	Segment string   `json:"segment"`
 	Volume  string   `json:"volume"`

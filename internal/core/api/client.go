@@ -2,26 +2,26 @@ package api
 
 import "time"
 
-// SessionProtocol is what the connections of /v1/remote go on in.
+// SessionProtocol is the protocol that connections to /v1/remote upgrade to.
 const SessionProtocol = "strake-session"
 
-// Client is somebody who is connected to the server from another machine, or a mount on its own.
+// Client is a connected remote client, or a mount on the server's machine.
 type Client struct {
-	Door    string `json:"door"`              // by which: remote (strake mount --server), nfs, 9p, nbd, fuse
-	Host    string `json:"host,omitempty"`    // as it calls itself
+	Door    string `json:"door"`              // remote (strake mount --server), nfs, 9p, nbd or fuse
+	Host    string `json:"host,omitempty"`    // as reported by the client
 	Address string `json:"address,omitempty"` // empty: the server's machine
 	Volume  string `json:"volume,omitempty"`
-	Path    string `json:"path,omitempty"` // what it asked for
-	Dir     string `json:"dir,omitempty"`  // where it is mounted, where the server knows that
-	// What follows is of remote clients alone.
+	Path    string `json:"path,omitempty"` // the export that it requested
+	Dir     string `json:"dir,omitempty"`  // its mount point, if known
+	// The remaining fields are set only for the remote door.
 	ID        string     `json:"id,omitempty"`
 	Since     *time.Time `json:"since,omitempty"`
 	ReadOnly  bool       `json:"read_only,omitempty"`
 	Open      int        `json:"open,omitempty"`           // files and directories
-	SilentFor int64      `json:"silent_seconds,omitempty"` // 0: it is there
+	SilentFor int64      `json:"silent_seconds,omitempty"` // 0 while the client responds
 }
 
-// Clients is a list of them.
+// Clients is a list of clients.
 type Clients struct {
 	Clients []Client `json:"clients"`
 }

@@ -2,26 +2,26 @@ package api
 
 import "time"
 
-// StoreHeader is the header with which the REST door names its store. By it a mount tells a revoked credential from
-// a server that has another store.
+// StoreHeader is the response header that identifies the store. A mount uses it to distinguish a revoked credential
+// from a server with a different store.
 const StoreHeader = "Strake-Store"
 
-// Cluster is a cluster as one of its nodes knows it.
+// Cluster is one node's view of its cluster.
 type Cluster struct {
 	ID    string        `json:"id"`
-	Self  string        `json:"self"` // the node that answers
+	Self  string        `json:"self"` // the responding node
 	Nodes []ClusterNode `json:"nodes"`
 	// Authority is the SHA-256 of the certificate of the cluster's authority, in hexadecimal. Mounts recognize the nodes
 	// by it at new addresses.
 	Authority string `json:"authority,omitempty"`
-	// Automatic says that the third node brings voters and a second copy by itself.
+	// Automatic means that voters and a second copy are configured automatically when the third node joins.
 	Automatic bool `json:"automatic,omitempty"`
 	// OneCopy is the last ClusterOneCopy.Choice; empty: none was made.
 	OneCopy string   `json:"one_copy,omitempty"`
 	Notes   []string `json:"notes,omitempty"` // about the cluster as a whole
-	// Settings says, in the answer to init, which settings further nodes get, and which they do not.
+	// Settings, in the response to init, describes which settings joining nodes inherit.
 	Settings []string `json:"settings,omitempty"`
-	// Outage is set while no leader answers. Nodes then has only what the answering node could find out itself.
+	// Outage is set while there is no reachable leader. Nodes then has only the responding node's own findings.
 	Outage *ClusterFinding `json:"outage,omitempty"`
 }
 
@@ -30,7 +30,7 @@ type ClusterFind struct {
 	Addresses []string `json:"addresses"`
 }
 
-// ClusterFound says what answered at each address of a ClusterFind.
+// ClusterFound reports the node found at each address of a ClusterFind.
 type ClusterFound struct {
 	Nodes []FoundNode `json:"nodes"`
 }
@@ -54,7 +54,7 @@ type ClusterAuto struct {
 	DryRun bool     `json:"dry_run,omitempty"`
 }
 
-// ClusterAutomatic says what comes of a ClusterAuto.
+// ClusterAutomatic is the response to a ClusterAuto.
 type ClusterAutomatic struct {
 	Trusted []string `json:"trusted"` // nodes that had no keys, and get them
 	Note    string   `json:"note"`
@@ -67,49 +67,48 @@ type ClusterOneCopy struct {
 
 // States of a ClusterNode.
 const (
-	NodeOnline = "online"
-	NodeAway   = "away"
+	NodeOnline      = "online"
+	NodeUnreachable = "away"
 )
 
 // ClusterNode is a node of a cluster.
 type ClusterNode struct {
 	Number  uint32 `json:"number"`
 	Name    string `json:"name"`
-	Home    bool   `json:"home,omitempty"`  // it is the leader
-	Voter   bool   `json:"voter,omitempty"` // it keeps the metadata with others, and can be the home
+	Leader  bool   `json:"home,omitempty"`
+	Voter   bool   `json:"voter,omitempty"` // it replicates the metadata and votes in elections
 	Role    string `json:"role,omitempty"`  // full, storage, gateway or witness
 	Address string `json:"address"`
-	HTTP    string `json:"http,omitempty"` // URL of its server while it is the home; empty: other machines do not reach it, or it cannot be the home
+	HTTP    string `json:"http,omitempty"` // its URL while it leads; empty if other machines cannot reach it or it cannot lead
 	Site    string `json:"site,omitempty"`
 	Rack    string `json:"rack,omitempty"`
 	State   string `json:"state"`
-	// Since is when it came to be in this state, as far as the node that answers knows.
+	// Since is when State began, as far as the responding node knows.
 	Since   *time.Time `json:"since,omitempty"`
-	Error   string     `json:"error,omitempty"` // why it is away
+	Error   string     `json:"error,omitempty"` // why it is unreachable
 	Version string     `json:"version,omitempty"`
-	Drives  int        `json:"drives"` // of it that serve the store
-	// ClockAhead is how far its clock is ahead of the home's, in nanoseconds.
+	Drives  int        `json:"drives"` // number of its drives in the store
+	// ClockAhead is how far its clock is ahead of the leader's.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
-	// CertificateEnds is when the certificate ends that it shows now. It is renewed before.
-	CertificateEnds *time.Time `json:"certificate_ends,omitempty"`
-	Problems        []string   `json:"problems,omitempty"` // of the drives that it should lend
-	// Duty is "cordoned" where nothing new is stored on its drives, and "draining" where what they have
-	// goes elsewhere; empty: neither.
-	Duty string `json:"duty,omitempty"`
-	// Held are the bytes on its drives, as far as the home has counted them.
-	Held int64 `json:"held_bytes"`
-	// Idle is set where it is drained, and may be switched off.
+	// CertificateExpires is the expiry of its current certificate, which is renewed automatically.
+	CertificateExpires *time.Time `json:"certificate_ends,omitempty"`
+	Problems           []string   `json:"problems,omitempty"` // with the drives that it should serve
+	// AdminState is "cordoned" if its drives get no new data, "draining" if they are being emptied, or "".
+	AdminState string `json:"duty,omitempty"`
+	// StoredBytes is the data on its drives, as far as the leader has counted it.
+	StoredBytes int64 `json:"held_bytes"`
+	// Idle means that it is drained and may be switched off.
 	Idle bool `json:"idle,omitempty"`
 	// Strain says why a voter's election timeout is longer than usual.
 	Strain string `json:"strain,omitempty"`
-	// Note says what comes of its duty.
+	// Note describes the progress or effect of AdminState.
 	Note string `json:"note,omitempty"`
 }
 
 // ClusterInvite asks for an invite. Zero fields have defaults.
 type ClusterInvite struct {
 	For       time.Duration `json:"for_ns,omitempty"`
-	Addresses []string      `json:"addresses,omitempty"` // HOST:PORT of the home
+	Addresses []string      `json:"addresses,omitempty"` // HOST:PORT of the leader
 	// Role is that of the new node: full, storage, gateway or witness. The default is full in an automatic cluster.
 	Role string `json:"role,omitempty"`
 	// Replace names a dead node, whose name, role and vote the new one takes.
@@ -121,7 +120,7 @@ type ClusterInvite struct {
 // ClusterInvited is an invite, which is shown once.
 type ClusterInvited struct {
 	Invite    string    `json:"invite"`
-	Ends      time.Time `json:"ends"`
+	Expires   time.Time `json:"ends"`
 	Addresses []string  `json:"addresses"`
 	Role      string    `json:"role,omitempty"`
 	Note      string    `json:"note,omitempty"` // what the new node is trusted with
@@ -133,17 +132,17 @@ type ClusterRemove struct {
 	Lose bool   `json:"lose,omitempty"`
 }
 
-// ClusterVoters names the nodes that are to keep the metadata together.
+// ClusterVoters sets the nodes that replicate the metadata.
 type ClusterVoters struct {
 	Names []string `json:"names"`
 }
 
-// ClusterChanged says what comes of a change.
+// ClusterChanged describes the effect of a change.
 type ClusterChanged struct {
 	Note string `json:"note"`
 }
 
-// ClusterLeft says whether a node has left, or what is done until it can.
+// ClusterLeft reports whether a node has left, or what must finish first.
 type ClusterLeft struct {
 	Name string `json:"name"`
 	Left bool   `json:"left"`
@@ -152,8 +151,8 @@ type ClusterLeft struct {
 
 // ClusterCheck says what the next failure would cost a cluster.
 type ClusterCheck struct {
-	// Health is HealthOK where any one machine may fail: the files go on, nothing is lost, and all
-	// copies can be made again. HealthLost: something cannot be read now.
+	// Health is HealthOK if any one machine can fail without outage or loss, and all copies could be rebuilt. It is
+	// HealthLost if some data is unreadable now.
 	Health   string           `json:"health"`
 	Losses   []ClusterLoss    `json:"losses"`
 	Findings []ClusterFinding `json:"findings"` // the worst first
@@ -170,18 +169,17 @@ const (
 type ClusterLoss struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
-	// Stops is set where all files would be away until it is back.
+	// Stops means that all files would be unavailable until it returns.
 	Stops      bool   `json:"stops"`
 	Unreadable Amount `json:"unreadable"`
-	// Bare would be left without redundancy until its copies are made again.
-	Bare Amount `json:"without_redundancy"`
-	// Remake are the bytes that would have to be written again on other drives, and Obstacle is why they
-	// cannot all be; empty: they can.
-	Remake   int64  `json:"remake_bytes"`
-	Obstacle string `json:"obstacle,omitempty"`
+	// Unprotected would have no redundancy until its copies are rebuilt.
+	Unprotected Amount `json:"without_redundancy"`
+	// RebuildBytes would have to be written to other drives. Obstacle, if set, explains why that would not be possible.
+	RebuildBytes int64  `json:"remake_bytes"`
+	Obstacle     string `json:"obstacle,omitempty"`
 }
 
-// ClusterFinding is something that keeps a cluster from surviving the next failure, or will.
+// ClusterFinding is a current or upcoming reason why a cluster would not survive the next failure.
 type ClusterFinding struct {
 	Kind    string `json:"kind"`
 	Level   string `json:"level"`             // info, warning, critical
@@ -192,21 +190,21 @@ type ClusterFinding struct {
 
 // States of a ClusterGroup.
 const (
-	GroupOnline   = "online"
-	GroupAway     = "away"
-	GroupMaking   = "making"
-	GroupRemoving = "removing"
+	GroupOnline      = "online"
+	GroupUnreachable = "away"
+	GroupCreating    = "making"
+	GroupRemoving    = "removing"
 )
 
-// ClusterGroup is a further group of a cluster: a store of its own on the same nodes, for some of the volumes.
+// ClusterGroup is a further metadata group: a separate store on the same nodes that owns some of the volumes.
 type ClusterGroup struct {
 	Number  uint32 `json:"number"`
-	Home    string `json:"home,omitempty"` // name of the node that serves it now
+	Leader  string `json:"home,omitempty"` // node name
 	State   string `json:"state"`
 	Volumes int    `json:"volumes"`
-	// Data is the group's data directory on each node that has a part in it, relative to that of the node.
+	// Data is the group's data directory on each of its nodes, relative to the node's own.
 	Data string `json:"data"`
-	// Note says what Strake does with it, or what that waits for.
+	// Note describes the operation in progress, or what blocks it.
 	Note string `json:"note,omitempty"`
 }
 

@@ -2,8 +2,7 @@ package api
 
 import "time"
 
-// ShareCreate asks for a link with which everybody who has it can read a file, or a directory
-// with all in it, until Expires.
+// ShareCreate creates a public link that gives read access to a file or directory tree until Expires.
 type ShareCreate struct {
 	Volume  string    `json:"volume,omitempty"`
 	Path    string    `json:"path"`
@@ -18,7 +17,7 @@ type ShareCreate struct {
 	MaxFiles int64 `json:"max_files,omitempty"`
 }
 
-// ShareUploads is what a link accepts, and what it has received.
+// ShareUploads holds the upload limits and usage of a link.
 type ShareUploads struct {
 	Only     bool  `json:"only,omitempty"` // visitors see nothing
 	MaxBytes int64 `json:"max_bytes"`
@@ -54,19 +53,19 @@ type ShareID struct {
 	ID string `json:"id"`
 }
 
-// AuditReq asks for what people did last.
+// AuditReq queries the newest entries of the audit log.
 type AuditReq struct {
 	Limit  int       `json:"limit,omitempty"` // 0: 100; at most 1000
 	Before time.Time `json:"before,omitzero"` // zero: now
-	User   string    `json:"user,omitempty"`  // part of the name
-	Text   string    `json:"text,omitempty"`  // part of what was done, or to what
+	User   string    `json:"user,omitempty"`  // substring of the user name
+	Text   string    `json:"text,omitempty"`  // substring of the action or resource
 }
 
-// Audited is something that somebody did, or was not let do.
+// Audited is an audit log entry for an allowed or denied request.
 type Audited struct {
 	Time     time.Time `json:"time"`
 	Door     string    `json:"door"`
-	User     string    `json:"user,omitempty"` // empty: did not sign in
+	User     string    `json:"user,omitempty"` // empty: anonymous
 	Key      string    `json:"access_key,omitempty"`
 	Address  string    `json:"address,omitempty"`
 	Action   string    `json:"action"`
@@ -78,25 +77,25 @@ type Audited struct {
 // AuditLog is a page of the audit log, the newest first.
 type AuditLog struct {
 	Events []Audited `json:"events"`
-	Off    bool      `json:"off,omitempty"` // nothing is kept: see users.audit
+	Off    bool      `json:"off,omitempty"` // auditing is disabled: see users.audit
 }
 
-// Setting is a key of the server's configuration as it holds.
+// Setting is a configuration key with its effective value.
 type Setting struct {
 	Key     string `json:"key"`
 	Value   string `json:"value"`
-	Default bool   `json:"default"` // it is what holds without a file
+	Default bool   `json:"default"` // Value is the default
 	Doc     string `json:"doc"`
 	Origin  string `json:"origin,omitempty"` // default, shared, file or flag; of memory also machine, cgroup or derived
-	// Overrides says that there is a shared setting for the key, which does not hold on this node.
+	// Overrides means that this node overrides a shared setting for the key.
 	Overrides bool `json:"overrides,omitempty"`
 	// Live says that the key is one of the shared settings, which change without a restart. Only such keys have
 	// the fields below.
 	Live bool `json:"live,omitempty"`
-	// FixedBy is the key in this node's file or flags that keeps a shared value from holding: often Key itself.
-	FixedBy string `json:"fixed_by,omitempty"`
-	Usual   string `json:"usual,omitempty"`  // the default
-	Secret  bool   `json:"secret,omitempty"` // Value only says whether there is one
+	// FixedBy is the key in this node's file or flags that prevents a shared value from applying, often Key itself.
+	FixedBy      string `json:"fixed_by,omitempty"`
+	DefaultValue string `json:"usual,omitempty"`
+	Secret       bool   `json:"secret,omitempty"` // Value only says whether there is one
 }
 
 // SettingsChange changes the shared settings, in one step.
@@ -107,9 +106,9 @@ type SettingsChange struct {
 
 // SettingsChanged is the result of a SettingsChange.
 type SettingsChanged struct {
-	Changed []string `json:"changed"`         // the keys whose shared value is another now
+	Changed []string `json:"changed"`         // keys whose shared value changed
 	Nodes   []string `json:"nodes,omitempty"` // that have taken the change; empty without a cluster
-	Notes   []string `json:"notes,omitempty"` // where it does not hold, and what clients must do
+	Notes   []string `json:"notes,omitempty"` // where the change does not apply, and what clients must do
 }
 
 // Settings are all keys, in the order of the reference.

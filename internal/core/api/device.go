@@ -1,25 +1,22 @@
 package api
 
-// Device is a disk that the NBD door serves: a file of a volume. Export is the name by
-// which clients ask for it.
+// Device is a file that the NBD door serves as a block device. Export is its NBD export name.
 type Device struct {
 	Volume string `json:"volume"`
 	Name   string `json:"name"`
 	Export string `json:"export"`
 	Size   int64  `json:"size"`
-	Used   int64  `json:"used"`          // bytes that were written and not given back
+	Used   int64  `json:"used"`          // bytes written and not discarded
 	Use    string `json:"use,omitempty"` // shared or exclusive, while it is in use
 }
 
-// Devices is a list of devices. Socket is where the server serves them on its machine;
-// "": nowhere.
+// Devices is a list of devices. Socket is the local NBD socket, if there is one.
 type Devices struct {
 	Devices []Device `json:"devices"`
 	Socket  string   `json:"socket,omitempty"`
 }
 
-// DeviceChange asks for a new device, or another size or the end of one. Force does it
-// though the device is in use.
+// DeviceChange creates, resizes or deletes a device. Force does so even if it is in use.
 type DeviceChange struct {
 	Volume string `json:"volume,omitempty"`
 	Name   string `json:"name"`

@@ -8,16 +8,16 @@ const DrillMachine = "machine"
 
 // DrillLoss is the failure that a drill assumes.
 type DrillLoss struct {
-	// Without are names of drives, backup places and nodes, or DrillMachine.
+	// Without names the failed drives, backup locations and nodes, or DrillMachine.
 	Without []string `json:"without"`
-	// Keep are drives and backup places that survive although they would fail with those.
+	// Keep names drives and backup locations to treat as surviving, although they would fail too.
 	Keep []string `json:"keep,omitempty"`
-	// Alone leaves everything that only shares a disk, a failure domain or the machine with them.
+	// Alone spares everything that merely shares a disk, failure domain or machine with Without.
 	Alone bool `json:"alone,omitempty"`
 }
 
-// Drill asks what would be lost in a failure. With Password or Key, nothing else is tried on
-// the keyring; without, the keys of the server that would survive.
+// Drill simulates a failure and reports what would be lost. It unlocks the keyring with Password or Key if one is set,
+// and otherwise with the server's surviving keys.
 type Drill struct {
 	DrillLoss
 	All      bool   `json:"all,omitempty"`    // read every file, not a sample
@@ -42,18 +42,18 @@ type DrillEvent struct {
 	NeedsKey bool `json:"needs_key,omitempty"`
 }
 
-// DrillPlan is what a drill takes as lost, and what as left.
+// DrillPlan lists the locations that a drill treats as lost and as surviving.
 type DrillPlan struct {
 	Lost []DrillPlace `json:"lost"`
 	Left []DrillPlace `json:"left"`
 }
 
-// DrillPlace is a drive, a backup place, a data directory or the bucket of the metadata.
+// DrillPlace is a storage location: a drive, a backup, a data directory or the metadata bucket.
 type DrillPlace struct {
-	Kind  string `json:"kind"` // drive, backup, data, metadata
-	Name  string `json:"name,omitempty"`
-	Where string `json:"where,omitempty"`
-	Why   string `json:"why,omitempty"` // it is on this side, for people
+	Kind     string `json:"kind"` // drive, backup, data, metadata
+	Name     string `json:"name,omitempty"`
+	Location string `json:"where,omitempty"`
+	Why      string `json:"why,omitempty"` // display text: why it is lost or survives
 }
 
 // Reasons why a DrillFile would be lost.
@@ -80,7 +80,7 @@ type DrillSummary struct {
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended"`
 	Scheduled bool      `json:"scheduled,omitempty"`
-	// OK says that the drill came to its end, and found no loss and no Fault.
+	// OK means that the drill finished and found no loss and no Fault.
 	OK        bool  `json:"ok"`
 	Files     int64 `json:"files"`      // whose records were checked, directories not counted
 	Bytes     int64 `json:"bytes"`      // of their content
@@ -90,9 +90,9 @@ type DrillSummary struct {
 	LostFiles    int64 `json:"lost_files"`
 	LostBytes    int64 `json:"lost_bytes"`  // sizes of the lost files
 	NewerFiles   int64 `json:"newer_files"` // of LostFiles, those of reason DrillNewer
-	// Fault says what is recorded as stored, and so counted by status, but could not be read.
+	// Fault describes data that is recorded as stored, and so counted by status, but could not be read.
 	Fault string `json:"fault,omitempty"`
-	// Error is why a scheduled drill did not come to its end.
+	// Error explains why a scheduled drill did not finish.
 	Error string `json:"error,omitempty"`
 }
 
@@ -103,7 +103,7 @@ type DrillResult struct {
 	Keyring  string     `json:"keyring,omitempty"` // which keyring was opened with what, for people
 	Metadata string     `json:"metadata"`          // which metadata was used, for people
 	AsOf     *time.Time `json:"as_of,omitempty"`   // of the last change in it, where it is a copy
-	Notes    []string   `json:"notes"`             // what the drill does not prove, and what else it met
+	Notes    []string   `json:"notes"`             // limits of the drill, and other findings
 	// Losses are the first 100 lost files. 'strake drill --json' lists all.
 	Losses []DrillFile `json:"losses"`
 }

@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// Meta is GET /v1/meta/PATH and an entry of a listing: what stat(2) says.
-// Type is file, directory, symlink, chardev, blockdev, fifo or socket.
+// Meta holds the stat(2) attributes of a file, for GET /v1/meta/PATH and listings. Type is file, directory, symlink,
+// chardev, blockdev, fifo or socket.
 type Meta struct {
 	Name   string            `json:"name"`
 	Path   string            `json:"path,omitempty"`
@@ -23,13 +23,11 @@ type Meta struct {
 	ETag   string            `json:"etag"`
 	Target string            `json:"target,omitempty"`
 	Xattrs map[string][]byte `json:"xattrs,omitempty"` // base64 in JSON; of /v1/meta, and of /v1/ls where asked for
-	// FarTimes and RawXattrs are in JSON only: Meta itself has all in the fields
-	// above.
+	// FarTimes and RawXattrs are used only on the wire. Decoding merges them into the fields above.
 	FarTimes  FarTimes   `json:"far_times,omitempty"`
 	RawXattrs []RawXattr `json:"raw_xattrs,omitempty"`
-	// RawName, RawPath and RawTarget are the bytes of Name, Path and Target where
-	// these are no UTF-8, which JSON cannot say; base64 in JSON. So are those of other
-	// types.
+	// RawName, RawPath and RawTarget hold Name, Path and Target in base64 if those are not valid UTF-8, which JSON
+	// cannot represent. The Raw fields of other types work the same way.
 	RawName   []byte `json:"raw_name,omitempty"`
 	RawPath   []byte `json:"raw_path,omitempty"`
 	RawTarget []byte `json:"raw_target,omitempty"`
@@ -50,7 +48,7 @@ type Listing struct {
 	Total int    `json:"total,omitempty"`
 }
 
-// Batch is POST /v1/batch: all of Ops happen, in order, or none.
+// Batch is POST /v1/batch. It applies Ops in order and atomically.
 type Batch struct {
 	Volume string    `json:"volume,omitempty"`
 	Ops    []BatchOp `json:"ops"`
@@ -60,10 +58,9 @@ type Batch struct {
 // changed, in RFC 3339.
 const MtimeHeader = "Strake-Mtime"
 
-// BatchOp is one operation. Op is mkdir, put, remove, rename, link, setattr,
-// symlink or mknod. Data is base64 in JSON, at most 1 MiB each and 8 MiB a batch.
-// RawPath, RawTo and RawTarget, base64 in JSON, take the place of Path, To and
-// Target that are no UTF-8.
+// BatchOp is one operation. Op is mkdir, put, remove, rename, link, setattr, symlink or mknod. Data is base64 in JSON,
+// at most 1 MiB per operation and 8 MiB per batch. RawPath, RawTo and RawTarget replace Path, To and Target if those
+// are not valid UTF-8.
 type BatchOp struct {
 	Op        string     `json:"op"`
 	Path      string     `json:"path"`
@@ -87,14 +84,13 @@ type BatchOp struct {
 	IfAbsent  bool       `json:"if_absent,omitempty"`
 }
 
-// BatchResult has what each operation's path is afterwards.
+// BatchResult holds the resulting attributes for each operation.
 type BatchResult struct {
 	Results []Meta `json:"results"`
 }
 
-// Ranges is GET /v1/ranges/PATH: where a file holds data. What is between, and
-// up to its size, is holes, which read as zeros. Next, where not 0, is the
-// offset to ask from for more.
+// Ranges is GET /v1/ranges/PATH: the data ranges of a sparse file. The rest, up to Size, reads as zeros. Next, unless
+// 0, is the offset of the next page.
 type Ranges struct {
 	Size   int64   `json:"size"`
 	Ranges []Range `json:"ranges"`

@@ -2,14 +2,13 @@ package api
 
 import "time"
 
-// HistoryReq asks for the figures since a time; none: of the last hour.
+// HistoryReq requests the metrics since a time, by default for the last hour.
 type HistoryReq struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// History is figures at equal distances from Start on, by name, as the server keeps them for a
-// month: the further back, the coarser. null is a time of which nothing is known, as while the
-// server was stopped.
+// History holds named series of evenly spaced metric samples, beginning at Start. The server keeps a month, at lower
+// resolution for older data. null is a gap, as while the server was stopped.
 type History struct {
 	Start  time.Time             `json:"start"`
 	Every  float64               `json:"every_seconds"`

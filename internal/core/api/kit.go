@@ -5,7 +5,7 @@ import "time"
 // States of the recovery kits of a store.
 const (
 	KitNone     = "none"     // no kit opens the keyring
-	KitUnsaved  = "unsaved"  // one does, but nobody has said that it is saved
+	KitUnsaved  = "unsaved"  // a kit exists, but has not been confirmed as saved
 	KitOutdated = "outdated" // each saved one lacks something that a recovery needs now
 	KitSaved    = "saved"
 )
@@ -20,11 +20,11 @@ type KitReminder struct {
 type Kits struct {
 	State    string `json:"state"`
 	Reminder string `json:"reminder,omitempty"`
-	// Outlook says what a kit would bring back now if the machine and its disks were gone. Whole says that this
-	// is everything but the last changes.
-	Outlook string    `json:"outlook"`
-	Whole   bool      `json:"whole"`
-	Kits    []KitInfo `json:"kits"` // the oldest first
+	// Outlook describes what a kit would recover if the machine and its disks were lost now. Complete means everything
+	// but the latest changes.
+	Outlook  string    `json:"outlook"`
+	Complete bool      `json:"whole"`
+	Kits     []KitInfo `json:"kits"` // the oldest first
 }
 
 // KitInfo describes one recovery kit.
@@ -35,13 +35,13 @@ type KitInfo struct {
 	Lacks   string     `json:"lacks,omitempty"` // what has changed since it was made
 }
 
-// Kit is a new recovery kit. Text is secret, and cannot be had a second time.
+// Kit is a new recovery kit. Text is secret and is returned only once.
 type Kit struct {
 	ID       string `json:"id"`
 	Text     string `json:"text"`
 	FileName string `json:"file_name"`
 	Outlook  string `json:"outlook"`
-	Whole    bool   `json:"whole"`
+	Complete bool   `json:"whole"`
 	// Notes are sentences on what the kit lacks, and on a kit that was revoked to make room.
 	Notes []string `json:"notes,omitempty"`
 }
@@ -51,7 +51,7 @@ type KitID struct {
 	ID string `json:"id"`
 }
 
-// KitKey tells a further metadata group the recovery key of a kit. Without Key, it revokes the kit there.
+// KitKey sends a kit's recovery key to a further metadata group. Without Key, it revokes the kit there.
 type KitKey struct {
 	ID  string `json:"id"`
 	Key []byte `json:"key,omitempty"`

@@ -2,26 +2,24 @@ package api
 
 import "time"
 
-// ActivityReq asks what happened within the last Seconds, of which there are at most 30;
-// 0: 5.
+// ActivityReq requests the activity of the last Seconds: at most 30, by default 5.
 type ActivityReq struct {
 	Seconds int `json:"seconds,omitempty"`
 }
 
-// Activity is what happened within some seconds. Lists have the busiest first. The server
-// counts calls only while somebody asks, and for a minute after that: the first answer comes
-// after a second, and tells of that.
+// Activity holds recent call rates, each list with the busiest first. The server collects them only for a minute after
+// each request, so the first request waits a second and covers only that.
 type Activity struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	// Total is all calls of files.
+	// Total covers all file system calls.
 	Total      Rate            `json:"total"`
 	Operations []OperationRate `json:"operations"`
 	Doors      []DoorRate      `json:"doors"`
 	// Clients are the 100 busiest. Unlisted are the others.
 	Clients  []ClientRate `json:"clients"`
 	Unlisted Rate         `json:"unlisted_clients"`
-	// Files are the 50 busiest; which these are is an estimate where there are thousands.
+	// Files lists the 50 busiest. With thousands of active files the selection is approximate.
 	Files   []FileRate   `json:"files"`
 	Drives  []DriveRate  `json:"drives"`
 	Buckets []BucketRate `json:"buckets"`
@@ -30,31 +28,30 @@ type Activity struct {
 	Jobs    []Job        `json:"jobs"` // those that have not ended
 }
 
-// Rate is what calls come to, each second. Bytes and times are those of the calls: what a
-// client has in its own cache it does not ask for.
+// Rate holds per-second values of the calls that reach the server, which excludes hits in client caches.
 type Rate struct {
 	Calls   float64       `json:"calls"`
-	Errors  float64       `json:"errors"`  // of Calls; that a name or attribute is not there is none
+	Errors  float64       `json:"errors"`  // a missing name or attribute does not count
 	Read    float64       `json:"read"`    // bytes
 	Written float64       `json:"written"` // bytes
 	Latency time.Duration `json:"latency_ns"`
-	// Slow is what 99 of 100 calls took at most, up to a factor of two; 0: not known.
-	Slow time.Duration `json:"p99_ns,omitempty"`
+	// P99 is the 99th percentile of latency, within a factor of two; 0 if unknown.
+	P99 time.Duration `json:"p99_ns,omitempty"`
 }
 
-// OperationRate is an operation of files: lookup, read, …
+// OperationRate is the rate of one operation: lookup, read, …
 type OperationRate struct {
 	Operation string `json:"operation"`
 	Rate
 }
 
-// DoorRate is a door: fuse, nfs, s3, …
+// DoorRate is the rate of one door: fuse, nfs, s3, …
 type DoorRate struct {
 	Door string `json:"door"`
 	Rate
 }
 
-// ClientRate is a client, as far as its door knows it.
+// ClientRate is the rate of one client, identified as well as its door can.
 type ClientRate struct {
 	Door    string  `json:"door,omitempty"`    // of fuse with the directory, fuse:DIR
 	Address string  `json:"address,omitempty"` // empty: the server's machine
@@ -63,7 +60,7 @@ type ClientRate struct {
 	Rate
 }
 
-// FileRate is a file or directory.
+// FileRate is the rate of one file or directory.
 type FileRate struct {
 	Volume string `json:"volume"`
 	Path   string `json:"path"` // empty: it was deleted
@@ -71,7 +68,7 @@ type FileRate struct {
 	Rate
 }
 
-// DriveRate is what Strake asks of a drive.
+// DriveRate is the rate of calls to one drive.
 type DriveRate struct {
 	Drive string `json:"drive"`
 	Tier  string `json:"tier"`
@@ -83,7 +80,7 @@ type DriveRate struct {
 	WriteLatency time.Duration `json:"write_latency_ns,omitempty"`
 }
 
-// BucketRate is requests to a drive's provider, as it bills them, each second.
+// BucketRate counts the billable requests per second to a bucket drive.
 type BucketRate struct {
 	Drive   string  `json:"drive"`
 	Puts    float64 `json:"puts"`
@@ -96,15 +93,14 @@ type BucketRate struct {
 	Read    float64 `json:"read"` // bytes
 }
 
-// CacheRate is the cache of chunks: bytes it has now, and how often it had what was wanted,
-// or had not, each second.
+// CacheRate holds the chunk cache's size, and its hits and misses per second.
 type CacheRate struct {
 	Bytes  int64   `json:"bytes"`
 	Hits   float64 `json:"hits"`
 	Misses float64 `json:"misses"`
 }
 
-// TraceReq asks for calls as they happen: those for which all holds that is set.
+// TraceReq streams the calls that match all filters that are set.
 type TraceReq struct {
 	Layers     string `json:"layers,omitempty"`     // of file, drive and bucket, separated by commas; empty: all
 	Operations string `json:"operations,omitempty"` // separated by commas; empty: all
@@ -112,7 +108,7 @@ type TraceReq struct {
 	// path or, without a slash, for the last name.
 	Path   string `json:"path,omitempty"`
 	Volume string `json:"volume,omitempty"`
-	User   string `json:"user,omitempty"`      // uid, or who signed in
+	User   string `json:"user,omitempty"`      // uid or user name
 	Client string `json:"client,omitempty"`    // address, or program
 	Door   string `json:"door,omitempty"`      // fuse, nfs, s3, …
 	Drive  string `json:"drive,omitempty"`     // calls of this drive, and requests to its bucket
@@ -120,8 +116,7 @@ type TraceReq struct {
 	Errors bool   `json:"errors,omitempty"`    // only calls that failed
 }
 
-// TraceEvent is a call that has ended. The first line of a trace has Began, and nothing else;
-// one that only says how many were missed has no Operation.
+// TraceEvent is a completed call. The first line of a trace has only Began. A line that only reports Missed has no Operation.
 type TraceEvent struct {
 	Began     bool          `json:"began,omitempty"`
 	Time      time.Time     `json:"time"` // when the call began
@@ -144,10 +139,10 @@ type TraceEvent struct {
 	Offset    int64         `json:"offset,omitempty"`
 	Bytes     int64         `json:"bytes,omitempty"`
 	Error     string        `json:"error,omitempty"`
-	// Failed says that Error is none that programs expect, as of a name that is not there.
+	// Failed means that Error is unexpected, unlike a lookup of a missing name.
 	Failed bool `json:"failed,omitempty"`
-	// Missed is how many were lost before this one, as the reader was too slow.
+	// Missed counts the events dropped before this one because the reader was too slow.
 	Missed int64 `json:"missed,omitempty"`
-	// End is the last line, with Error, where the trace broke off.
+	// End marks the last line, with Error, of a trace that was aborted.
 	End bool `json:"end,omitempty"`
 }

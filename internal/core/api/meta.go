@@ -11,10 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// FarTimes has the times that RFC 3339 cannot say, which ends with the year 9999, by
-// the names of their fields. These have the nearest time that it can. A value is
-// SECONDS.NANOSECONDS since 1970 in UTC, as `date +%s.%N` prints it and `touch -d @`
-// takes it.
+// FarTimes holds, by JSON field name, the times outside the range of RFC 3339 (years 0 to 9999). The fields themselves are clamped
+// to that range. A value is Unix time as SECONDS.NANOSECONDS, as `date +%s.%N` prints it and `touch -d @` accepts it.
 type FarTimes map[string]string
 
 // The first and the last second of RFC 3339.
@@ -23,9 +21,8 @@ const (
 	lastSecond  = 253402300799
 )
 
-// NearTime is the time nearest to t that RFC 3339 can say, and so JSON and HTTP, in
-// UTC where it is not t.
-func NearTime(t time.Time) time.Time {
+// ClampTime limits t to the range that RFC 3339, and so JSON and HTTP, can represent. A changed result is in UTC.
+func ClampTime(t time.Time) time.Time {
 	switch s := t.Unix(); {
 	case s < firstSecond:
 		return time.Unix(firstSecond, 0).UTC()
@@ -38,22 +35,20 @@ func NearTime(t time.Time) time.Time {
 	return t
 }
 
-// put makes t one that can be said, and keeps what it was under the name of its
-// field.
-func (f *FarTimes) put(name string, t *time.Time) {
-	near := NearTime(*t)
+// clamp limits *t with ClampTime and, if that changes it, stores the exact value under name.
+func (f *FarTimes) clamp(name string, t *time.Time) {
+	near := ClampTime(*t)
 	if !near.Equal(*t) {
 		if *f == nil {
 			*f = FarTimes{}
 		}
-		(*f)[name] = farText(*t)
+		(*f)[name] = formatFar(*t)
 	}
 	*t = near
 }
 
-// farText is floor(t) as seconds and what is left as nanoseconds, as Linux counts
-// before 1970 too.
-func farText(t time.Time) string { return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond()) }
+// formatFar rounds the seconds down and keeps the nanoseconds positive, as Linux does before 1970.
+func formatFar(t time.Time) string { return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond()) }
 
 func parseFar(text string) (time.Time, error) {
 	sec, nsec, _ := strings.Cut(text, ".")
@@ -65,8 +60,8 @@ func parseFar(text string) (time.Time, error) {
 	return time.Unix(s, int64(n)).UTC(), nil
 }
 
-// take gives a field the time that it could not say.
-func (f FarTimes) take(name string, t *time.Time) error {
+// restore sets *t to the exact value stored under name, if there is one.
+func (f FarTimes) restore(name string, t *time.Time) error {
 	text, ok := f[name]
 	if !ok {
 		return nil
@@ -79,11 +74,10 @@ func (f FarTimes) take(name string, t *time.Time) error {
 	return nil
 }
 
-// TimeText is a time as a header has it: in RFC 3339, or as a value of FarTimes where that
-// cannot say it.
+// TimeText formats t for a header: as RFC 3339 if possible, otherwise like a value of FarTimes.
 func TimeText(t time.Time) string {
-	if !NearTime(t).Equal(t) {
-		return farText(t)
+	if !ClampTime(t).Equal(t) {
+		return formatFar(t)
 	}
 	return t.UTC().Format(time.RFC3339Nano)
 }
@@ -96,7 +90,7 @@ func ParseTime(text string) (time.Time, error) {
 	return parseFar(text)
 }
 
-// Raw is the bytes of a text that JSON cannot say, else nil.
+// Raw returns the bytes of s if it is not valid UTF-8, and nil otherwise.
 func Raw(s string) []byte {
 	if utf8.ValidString(s) {
 		return nil
@@ -104,7 +98,7 @@ func Raw(s string) []byte {
 	return []byte(s)
 }
 
-// Text is what Raw was made of: raw where there is any, else s.
+// Text is the inverse of Raw: it returns raw if that is set, and s otherwise.
 func Text(s string, raw []byte) string {
 	if raw != nil {
 		return string(raw)
@@ -112,33 +106,31 @@ func Text(s string, raw []byte) string {
 	return s
 }
 
-// RawXattr is an extended attribute whose name is no UTF-8. Both are base64 in JSON.
+// RawXattr is an extended attribute whose name is not valid UTF-8. Both fields are base64 in JSON.
 type RawXattr struct {
 	Name  []byte `json:"name"`
 	Value []byte `json:"value"`
 }
 
-// plainMeta is Meta with the JSON of its fields.
+// plainMeta is Meta without its JSON methods.
 type plainMeta Meta
 
-// field is a time under its name in JSON.
-type field struct {
+type timeField struct {
 	name string
 	t    *time.Time
 }
 
-// times are the fields that FarTimes may stand for.
-func (m *plainMeta) times() [4]field {
-	return [4]field{{"atime", &m.Atime}, {"mtime", &m.Mtime}, {"ctime", &m.Ctime}, {"btime", &m.Btime}}
+// times returns the fields that FarTimes can hold.
+func (m *plainMeta) times() [4]timeField {
+	return [4]timeField{{"atime", &m.Atime}, {"mtime", &m.Mtime}, {"ctime", &m.Ctime}, {"btime", &m.Btime}}
 }
 
-// MarshalJSON implements json.Marshaler: what JSON cannot say goes into FarTimes and
-// RawXattrs.
+// MarshalJSON implements json.Marshaler. It moves values that JSON cannot represent to FarTimes and RawXattrs.
 func (m Meta) MarshalJSON() ([]byte, error) {
 	p := plainMeta(m)
 	p.FarTimes, p.RawXattrs = nil, nil
 	for _, f := range p.times() {
-		p.FarTimes.put(f.name, f.t)
+		p.FarTimes.clamp(f.name, f.t)
 	}
 	for name := range m.Xattrs {
 		if !utf8.ValidString(name) {
@@ -161,15 +153,14 @@ func (m *plainMeta) splitXattrs() {
 	}
 }
 
-// UnmarshalJSON implements json.Unmarshaler: every field has what was meant, and
-// FarTimes and RawXattrs are empty.
+// UnmarshalJSON implements json.Unmarshaler. It merges FarTimes and RawXattrs into the other fields.
 func (m *Meta) UnmarshalJSON(b []byte) error {
 	p := (*plainMeta)(m)
 	if err := json.Unmarshal(b, p); err != nil {
 		return err
 	}
 	for _, f := range p.times() {
-		if err := p.FarTimes.take(f.name, f.t); err != nil {
+		if err := p.FarTimes.restore(f.name, f.t); err != nil {
 			return err
 		}
 	}
@@ -183,22 +174,22 @@ func (m *Meta) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// SetTimes asks for times, whatever they are.
+// SetTimes sets both times, which may be outside the range of RFC 3339.
 func (b *BatchOp) SetTimes(atime, mtime time.Time) {
 	b.FarTimes = nil
-	b.FarTimes.put("atime", &atime)
-	b.FarTimes.put("mtime", &mtime)
+	b.FarTimes.clamp("atime", &atime)
+	b.FarTimes.clamp("mtime", &mtime)
 	b.Atime, b.Mtime = &atime, &mtime
 }
 
-// SetMtime asks for the time of the last change, whatever it is, and leaves the other.
+// SetMtime is SetTimes for the modification time only.
 func (b *BatchOp) SetMtime(t time.Time) {
 	b.FarTimes = nil
-	b.FarTimes.put("mtime", &t)
+	b.FarTimes.clamp("mtime", &t)
 	b.Mtime = &t
 }
 
-// Times are those asked for; nil where one is to stay.
+// Times returns the exact times to set. Nil means unchanged.
 func (b *BatchOp) Times() (atime, mtime *time.Time, err error) {
 	for _, t := range []struct {
 		name string
@@ -210,7 +201,7 @@ func (b *BatchOp) Times() (atime, mtime *time.Time, err error) {
 			continue
 		}
 		*t.to = new(time.Time)
-		if err := b.FarTimes.take(t.name, *t.to); err != nil {
+		if err := b.FarTimes.restore(t.name, *t.to); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -44,7 +44,7 @@ func TestMetaCarriesAll(t *testing.T) {
 			Mtime  time.Time         `json:"mtime"`
 			Xattrs map[string][]byte `json:"xattrs"`
 		}
-		if err := json.Unmarshal(b, &old); err != nil || !old.Mtime.Equal(NearTime(at)) || len(old.Xattrs) != 1 {
+		if err := json.Unmarshal(b, &old); err != nil || !old.Mtime.Equal(ClampTime(at)) || len(old.Xattrs) != 1 {
 			t.Errorf("an older program reads %v, %v", old, err)
 		}
 	}

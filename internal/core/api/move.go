@@ -2,8 +2,7 @@ package api
 
 import "time"
 
-// VolumeMove asks for a volume to be brought to another group of the cluster. The same request again goes on with the move
-// that is under way, and may allow more.
+// VolumeMove moves a volume to another metadata group. Repeating the request resumes the move, and may add WithoutHistory.
 type VolumeMove struct {
 	Name  string `json:"name"`
 	Group uint32 `json:"group"`
@@ -14,43 +13,43 @@ type VolumeMove struct {
 // The states of a move.
 const (
 	MoveCopying    = "copying"
-	MoveSwitching  = "switching" // changes wait
-	MoveLeaving    = "leaving"   // the new place is used, and the old one is being removed
+	MoveSwitching  = "switching" // writes are blocked
+	MoveLeaving    = "leaving"   // the destination serves the volume, and the source is being removed
 	MoveCancelling = "cancelling"
 )
 
-// Moving is a volume on its way to another group.
+// Moving is the progress of a volume's move to another group.
 type Moving struct {
 	Volume string    `json:"volume"`
 	From   uint32    `json:"from"`
 	To     uint32    `json:"to"`
 	Begun  time.Time `json:"begun"`
 	State  string    `json:"state"`
-	// BytesDone of BytesTotal have come of what is on its way now; both are 0 while that is not known.
+	// BytesDone and BytesTotal describe the current replication pass. Both are 0 while unknown.
 	BytesDone  int64 `json:"bytes_done,omitempty"`
 	BytesTotal int64 `json:"bytes_total,omitempty"`
-	// Waits is what holds the move up; empty: nothing does.
-	Waits string `json:"waits,omitempty"`
+	// BlockedBy explains why the move is stalled, if it is.
+	BlockedBy string `json:"waits,omitempty"`
 }
 
-// Movings are all moves that are under way.
+// Movings lists the moves in progress.
 type Movings struct {
 	Moves []Moving `json:"moves"`
 }
 
-// ReplicationOwn asks for what a volume has that replicas do not get. Brief leaves out the rules.
+// ReplicationOwn requests the state of a volume that is not replicated. Brief omits the rules.
 type ReplicationOwn struct {
 	Volume string `json:"volume"`
 	Brief  bool   `json:"brief,omitempty"`
 }
 
-// ReplicationOwned is the answer.
+// ReplicationOwned is the response to a ReplicationOwn.
 type ReplicationOwned struct {
-	FrozenFor string            `json:"frozen_for,omitempty"` // the replica that is taking its place
-	Moment    string            `json:"moment,omitempty"`     // that it was promoted at, and has kept since
-	Kept      string            `json:"kept,omitempty"`       // why it may not be deleted; empty: it may
-	Rules     []ReplicationRule `json:"rules,omitempty"`
-	Owners    []OwnerQuota      `json:"owners,omitempty"` // quotas of users and groups; also where Brief
+	FrozenFor   string            `json:"frozen_for,omitempty"` // the replica that is taking over
+	SyncPoint   string            `json:"moment,omitempty"`     // at which it was promoted, if it still has that snapshot
+	Undeletable string            `json:"kept,omitempty"`       // why the volume cannot be deleted, if so
+	Rules       []ReplicationRule `json:"rules,omitempty"`
+	Owners      []OwnerQuota      `json:"owners,omitempty"` // quotas of users and groups; also where Brief
 }
 
 // ReplicationRule is the policy and the quota of an inode.
@@ -61,8 +60,8 @@ type ReplicationRule struct {
 	QuotaInodes int64  `json:"quota_inodes,omitempty"`
 }
 
-// ReplicationRules sets rules of a volume; what a rule leaves out, its inode does not have afterwards. Check only finds out
-// whether the rules are possible. Set and Schedule follow the rules, with Check too, and hold for Volume whatever they name.
+// ReplicationRules replaces the storage policies and quotas of the listed inodes. Check only validates Rules. Set and
+// Schedule are applied afterwards, even with Check, and always to Volume.
 type ReplicationRules struct {
 	Volume   string            `json:"volume"`
 	Rules    []ReplicationRule `json:"rules"`
@@ -73,14 +72,14 @@ type ReplicationRules struct {
 	Fence    uint64            `json:"fence,omitempty"`  // fence token of a move between groups
 }
 
-// ReplicationSame asks whether a volume that is frozen for a replica is as it was at a moment.
+// ReplicationSame asks whether a volume that is frozen for the replica As is unchanged since a sync point.
 type ReplicationSame struct {
-	Volume string `json:"volume"`
-	As     string `json:"as"`
-	Moment string `json:"moment"`
+	Volume    string `json:"volume"`
+	As        string `json:"as"`
+	SyncPoint string `json:"moment"`
 }
 
-// ReplicationEqual is the answer.
+// ReplicationEqual is the response to a ReplicationSame.
 type ReplicationEqual struct {
 	Same bool `json:"same"`
 }
@@ -90,13 +89,13 @@ type VolumeNumber struct {
 	ID uint32 `json:"id"`
 }
 
-// VolumePlace is the group that keeps a volume, and the volume's name there.
+// VolumePlace locates a volume: its metadata group and its name there.
 type VolumePlace struct {
-	Group uint32 `json:"group"`
-	There string `json:"there"`
+	Group       uint32 `json:"group"`
+	NameInGroup string `json:"there"`
 }
 
-// ReplicationUsers asks about those who use a volume that is to move to a group.
+// ReplicationUsers queries the clients of a volume that is about to move to the group To.
 type ReplicationUsers struct {
 	Volume string `json:"volume"`
 	To     uint32 `json:"to"`
@@ -108,17 +107,17 @@ type ReplicationSessions struct {
 	Sessions []ReplicationSession `json:"sessions"`
 }
 
-// ReplicationSession is one of them, or a part of one. Only servers understand its bytes.
+// ReplicationSession is the state of a migrating session, or one page of it. Only servers interpret the bytes.
 type ReplicationSession struct {
 	Volume string            `json:"volume,omitempty"`
 	ID     uint64            `json:"id,string"`
 	State  []byte            `json:"state,omitempty"`
-	After  []byte            `json:"after,omitempty"` // the key of the note before those that are asked for
+	After  []byte            `json:"after,omitempty"` // requests the Notes after this key
 	Notes  []ReplicationNote `json:"notes,omitempty"`
 	Fence  uint64            `json:"fence,omitempty"` // fence token of a move between groups
 }
 
-// ReplicationNote says of calls of a session that they were carried out.
+// ReplicationNote records which calls of a session were executed, for replay detection.
 type ReplicationNote struct {
 	Key   []byte `json:"key"`
 	Value []byte `json:"value"`

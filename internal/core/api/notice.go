@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// Notice is a sentence with a time: something that happened, or that is so until it ends.
+// Notice is an alert: a single event, or a condition that lasts until Ended.
 type Notice struct {
 	ID      uint64     `json:"id"`
 	Time    time.Time  `json:"time"`
@@ -11,28 +11,28 @@ type Notice struct {
 	Subject string     `json:"subject,omitempty"` // name of the drive, volume or job
 	Text    string     `json:"text"`              // a whole sentence, for people
 	Todo    string     `json:"todo,omitempty"`    // what to do, with the command
-	Ended   *time.Time `json:"ended,omitempty"`   // of what lasts: when it was over
+	Ended   *time.Time `json:"ended,omitempty"`   // when a lasting condition ended
 	Lasts   bool       `json:"lasts,omitempty"`
 }
 
-// Notices are the newest first.
+// Notices lists notices, newest first.
 type Notices struct {
 	Notices []Notice `json:"notices"`
 }
 
-// NoticesReq chooses notices.
+// NoticesReq filters notices.
 type NoticesReq struct {
-	Since string `json:"since"` // a moment: only what began or ended after it
-	Limit int    `json:"limit"` // most; 0: 100
-	Open  bool   `json:"open"`  // only what is so now
+	Since string `json:"since"` // only those that began or ended after this time
+	Limit int    `json:"limit"` // 0: 100
+	Open  bool   `json:"open"`  // only conditions that still hold
 }
 
-// NoticeTest is how a message went that was sent to all who are to be told.
+// NoticeTest is the result of sending a test message to every receiver.
 type NoticeTest struct {
 	Receivers []NoticeReceiver `json:"receivers"`
 }
 
-// NoticeReceiver is somebody who is told.
+// NoticeReceiver is the delivery result for one receiver.
 type NoticeReceiver struct {
 	Name  string `json:"name"`            // e-mail, or the name of a webhook
 	Error string `json:"error,omitempty"` // why the message did not arrive

@@ -1,6 +1,6 @@
 package api
 
-// Overhead is space that Strake takes for itself, beside the data of files.
+// Overhead is space that Strake uses for purposes other than file data.
 type Overhead struct {
 	Kind  string `json:"kind"`            // one of the Overhead constants
 	Drive string `json:"drive,omitempty"` // that it is on, or of; empty: the data directory
@@ -10,14 +10,14 @@ type Overhead struct {
 
 // Kinds of Overhead.
 const (
-	OverheadLogs     = "metadata_logs"     // write-ahead and Raft logs
-	OverheadJournal  = "journal"           // data of small fsyncs in the metadata
-	OverheadReserve  = "reserve"           // released when the disk is full
-	OverheadAudit    = "audit_log"         // all its files
-	OverheadHistory  = "history"           // of metrics
-	OverheadNotices  = "notices"           // their log
-	OverheadReplaced = "replaced_metadata" // moved aside by a restore
-	OverheadCache    = "disk_cache"        // of a drive
-	OverheadCopy     = "metadata_copy"     // the current one on a drive
-	OverheadPast     = "past_metadata"     // older ones on a drive
+	OverheadLogs      = "metadata_logs"     // write-ahead and Raft logs
+	OverheadJournal   = "journal"           // data of small fsyncs in the metadata
+	OverheadReserve   = "reserve"           // released when the disk is full
+	OverheadAudit     = "audit_log"         // all its files
+	OverheadHistory   = "history"           // of metrics
+	OverheadNotices   = "notices"           // their log
+	OverheadReplaced  = "replaced_metadata" // moved aside by a restore
+	OverheadCache     = "disk_cache"        // of a drive
+	OverheadCopy      = "metadata_copy"     // the current one on a drive
+	OverheadOldCopies = "past_metadata"     // older ones on a drive
 )

@@ -26,18 +26,18 @@ type PairingCode struct {
 	User    string    `json:"user"`
 	Expires time.Time `json:"expires"`
 	Command string    `json:"command"` // to type on the device
-	// Address may follow the code, where multicast does not pass. Command has it if the server is not announced.
+	// Address can be given after the code if multicast does not work. Command includes it if the server is not announced.
 	Address string `json:"address"`
 	Warning string `json:"warning,omitempty"` // why other machines cannot use the code
 }
 
-// ServerIdentity says how a client recognises a server. Anybody can claim one: a pairing code proves it.
+// ServerIdentity tells a client how to authenticate a server. It is untrusted until a pairing code confirms it.
 type ServerIdentity struct {
 	Store string `json:"store"` // as in StoreHeader
 	// Authority is a certificate in PEM that the server's chain leads to. Without Names it signs for this server alone.
 	Authority string `json:"authority,omitempty"`
-	// Names, if there are any, are those of which the server's certificate has one. Then the authorities that the
-	// client's system trusts count, too. With neither Authority nor Names the server has no TLS.
+	// Names, if set, requires the server's certificate to have one of them, and also admits the client's system CAs.
+	// Without Authority and Names the server has no TLS.
 	Names []string `json:"names,omitempty"`
 }
 
@@ -47,7 +47,7 @@ type PairingRedeem struct {
 	Name   string `json:"name"` // of the device
 }
 
-// Pairing is what a device gets for a code.
+// Pairing is the response to a PairingRedeem.
 type Pairing struct {
 	Device PairedDevice `json:"device"`
 	Secret string       `json:"secret"`
@@ -65,7 +65,7 @@ type PairedDevice struct {
 	Mounted  bool      `json:"mounted,omitempty"` // it has a session of strake mount now, in metadata group 0
 }
 
-// PairedDevices is a list of them, by user and name.
+// PairedDevices lists devices, sorted by user and name.
 type PairedDevices struct {
 	Devices []PairedDevice `json:"devices"`
 }

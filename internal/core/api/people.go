@@ -25,7 +25,7 @@ type PasswordChange struct {
 	Password string `json:"password"`
 }
 
-// Me is what the caller of a request is and has. User is empty for a token.
+// Me describes the caller. User is empty for a token.
 type Me struct {
 	User        string        `json:"user,omitempty"`
 	Admin       bool          `json:"admin"`
@@ -36,7 +36,7 @@ type Me struct {
 	Shared      []FolderShare `json:"shared"`          // with the caller
 }
 
-// Rights are what the caller may do with a file, or with the things in a folder.
+// Rights lists the caller's permissions on a file, or on the content of a folder.
 type Rights struct {
 	List   bool `json:"list"`
 	Read   bool `json:"read"`
@@ -51,7 +51,7 @@ type FolderAccess string
 const (
 	FolderRead  FolderAccess = "read"
 	FolderWrite FolderAccess = "write" // also read, rename and delete
-	FolderNone  FolderAccess = "none"  // in a request: take the share back
+	FolderNone  FolderAccess = "none"  // in a request: revoke the share
 )
 
 // FolderShare gives a user, a group or everybody who signs in access to a folder.
@@ -66,7 +66,7 @@ type FolderShare struct {
 	Missing   bool         `json:"missing,omitempty"` // no folder has the path now; a new one there would be shared
 }
 
-// FolderShareSet shares a folder with one of User, Group and Everybody, or takes that back.
+// FolderShareSet grants or revokes access to a folder for one of User, Group and Everybody.
 type FolderShareSet struct {
 	Volume    string       `json:"volume,omitempty"`
 	Path      string       `json:"path"`
@@ -76,7 +76,7 @@ type FolderShareSet struct {
 	Access    FolderAccess `json:"access" doc:"read, write, or none to take it back."`
 }
 
-// FolderShares are the shares that the caller may take back, by path, and whom they may share with.
+// FolderShares lists the shares that the caller may revoke, by path, and the users and groups that it may share with.
 type FolderShares struct {
 	Shares []FolderShare `json:"shares"`
 	Users  []string      `json:"users"`
@@ -103,7 +103,7 @@ type FileVersionReq struct {
 	ID     string `json:"id" need:"true"`
 }
 
-// FileVersionRestored says where a version came back: beside the file, which stays as it is.
+// FileVersionRestored is the path of a restored version, next to the unchanged file.
 type FileVersionRestored struct {
 	Path string `json:"path"`
 }

@@ -7,7 +7,7 @@ type OwnerQuotaReq struct {
 	Group  string `json:"group,omitempty"`
 }
 
-// OwnerQuotaSet changes the quota of a user or a group. What is not given stays; 0 is no bound.
+// OwnerQuotaSet changes the quota of a user or group. Nil fields are unchanged; 0 means no limit.
 type OwnerQuotaSet struct {
 	Volume string `json:"volume,omitempty"`
 	User   string `json:"user,omitempty"`

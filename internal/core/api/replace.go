@@ -1,21 +1,20 @@
 package api
 
-// DriveReplace puts the new disk or bucket at Path in the place of the drive Name.
-// What is not given stays as it was of that drive.
+// DriveReplace replaces the drive Name with the disk or bucket at Path. Unset settings are inherited.
 type DriveReplace struct {
 	Name string `json:"name"`
 	Path string `json:"path"` // absolute path, which may be the old one, or URL of a bucket
 	DriveSettings
 	// Keys are those of the new bucket. Without them, stored keys are kept if the bucket is the same.
 	Keys *BucketKeys `json:"keys,omitempty"`
-	// TakeOver claims a place that belongs to another store, or to a copy of this one.
+	// TakeOver claims a location that belongs to another store, or to a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
-	// SameDisk allows that the place is on the disk that the drive is on.
+	// SameDisk allows Path to be on the same disk as the old drive.
 	SameDisk bool `json:"same_disk,omitempty"`
 }
 
-// DriveReplaced is what a replacement has begun: Drive is the new one, with the name of
-// the old, which is Old until Job has ended.
+// DriveReplaced describes a replacement in progress. Drive is the new drive, which has taken the name. Old exists until
+// Job ends.
 type DriveReplaced struct {
 	Drive Drive `json:"drive"`
 	Old   Drive `json:"old"`

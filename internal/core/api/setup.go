@@ -1,7 +1,7 @@
 package api
 
-// BucketKeys are the credentials of a bucket drive: an S3 access key, or the name and key of an Azure
-// storage account. The server stores them encrypted, and no answer but a recovery kit has them.
+// BucketKeys holds the credentials of a bucket drive: an S3 access key, or the name and key of an Azure storage
+// account. The server stores them encrypted and returns them only in a recovery kit.
 type BucketKeys struct {
 	AccessKey string `json:"access_key"`
 	SecretKey string `json:"secret_key"`
@@ -21,7 +21,7 @@ const (
 	StepKit     = "kit"
 )
 
-// Setup is how far a store has been set up.
+// Setup is the progress of the set-up guide.
 type Setup struct {
 	// Show says that the guide should open by itself: the store is new, and the guide is not finished.
 	Show     bool     `json:"show"`
@@ -53,7 +53,7 @@ const (
 // SetupDrive is a drive as the guide shows it.
 type SetupDrive struct {
 	Name       string `json:"name"`
-	Where      string `json:"where"`
+	Location   string `json:"where"`
 	Kind       string `json:"kind"` // disk, nas, bucket or node
 	State      string `json:"state"`
 	Avail      int64  `json:"avail"`  // bytes; 0 for a bucket without a quota
@@ -137,14 +137,14 @@ type ProposalsReq struct {
 	KeepSystemDisk bool `json:"keep_system_disk,omitempty"`
 }
 
-// Survives says which losses leave all files and the metadata, once the copies have been written.
+// Survives reports which failures would lose neither files nor metadata, once all copies are written.
 type Survives struct {
 	Disk    bool `json:"disk"` // any one disk or NAS
 	Machine bool `json:"machine"`
 	House   bool `json:"house"`
 }
 
-// Proposal is one way to keep copies, in plain words.
+// Proposal is a suggested redundancy scheme, described for non-experts.
 type Proposal struct {
 	ID           string   `json:"id"` // the value of a storage policy's copies
 	Title        string   `json:"title"`
@@ -158,7 +158,7 @@ type Proposal struct {
 	Current      bool     `json:"current"`
 }
 
-// Proposals are the ways to keep copies, the recommended one first.
+// Proposals lists the suggestions, the recommended one first.
 type Proposals struct {
 	Proposals []Proposal `json:"proposals"`
 	// LeaveSystemDisk is the offer to take the files off the system disk, if there is one.
@@ -175,7 +175,7 @@ type ProposalChoice struct {
 	KeepSystemDisk bool   `json:"keep_system_disk,omitempty"`
 }
 
-// ProposalApplied is the proposal that holds now.
+// ProposalApplied is the response to a ProposalChoice.
 type ProposalApplied struct {
 	Proposal Proposal `json:"proposal"`
 	Note     string   `json:"note,omitempty"`

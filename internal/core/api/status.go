@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// Status is what GET /v1/status says.
+// Status is the response of GET /v1/status.
 type Status struct {
 	Version  string    `json:"version"`
 	Started  time.Time `json:"started"`
@@ -18,7 +18,7 @@ type Status struct {
 	Volumes  []Volume `json:"volumes"`
 	Drives   []Drive  `json:"drives"`
 	Metadata Metadata `json:"metadata"`
-	// Following is set where the server only follows another one.
+	// Following is set if the server is a read-only follower.
 	Following  *Following `json:"following,omitempty"`
 	Write      WriteState `json:"write"`
 	Backlog    Backlog    `json:"backlog"`
@@ -26,14 +26,13 @@ type Status struct {
 	// Survival is nil from a server of an earlier release, and from a node that cannot reach
 	// its leader.
 	Survival *Survival `json:"survival,omitempty"`
-	// Scrubs are the last one of each kind that looked at all drives.
+	// Scrubs holds the last scrub of each kind that covered all drives.
 	Scrubs []Scrub `json:"scrubs"`
 	// Kit is nil from a server of an earlier release, and from one that is read-only.
 	Kit *KitReminder `json:"kit,omitempty"`
 	// Drill is the last drill, where there was one.
 	Drill *DrillSummary `json:"drill,omitempty"`
-	// Trash and Snapshots are what deleted files, and ranges that only snapshots
-	// have, hold back.
+	// Trash and Snapshots count the space retained by deleted files and by snapshots.
 	Trash     Kept  `json:"trash"`
 	Snapshots Kept  `json:"snapshots"`
 	Cache     Cache `json:"cache"`
@@ -47,31 +46,31 @@ type Status struct {
 	Replicas []VolumeReplica `json:"replicas,omitempty"`
 	// Nodes is set in a cluster.
 	Nodes *NodeCount `json:"nodes,omitempty"`
-	// Lends is set where the server has no store, and lends its drives to a cluster.
-	Lends *Lending `json:"lends,omitempty"`
+	// StorageNode is set if the server has no store and only serves its drives to a cluster.
+	StorageNode *Lending `json:"lends,omitempty"`
 }
 
-// NodeCount is how many nodes a cluster has, the home included, and how many of them are away.
+// NodeCount counts the nodes of a cluster, including the leader.
 type NodeCount struct {
-	Total int `json:"total"`
-	Away  int `json:"away"`
-	// Resting are the names of those that are not to have new data: see 'strake cluster cordon'.
-	Resting []string `json:"resting,omitempty"`
+	Total       int `json:"total"`
+	Unreachable int `json:"away"`
+	// Cordoned names the nodes that get no new data: see 'strake cluster cordon'.
+	Cordoned []string `json:"resting,omitempty"`
 }
 
-// Lending is how a node fares that lends its drives to the home of its cluster.
+// Lending is the status of a node that serves its drives to the leader.
 type Lending struct {
-	Node   string     `json:"node"`
-	Home   []string   `json:"home"`             // where the home is reached
-	Called *time.Time `json:"called,omitempty"` // when the home called last
+	Node          string     `json:"node"`
+	Leader        []string   `json:"home"`             // addresses
+	LastHeartbeat *time.Time `json:"called,omitempty"` // from the leader
 }
 
-// Doors are those that clients mount.
+// Doors lists the protocol frontends.
 type Doors struct {
 	Doors []Door `json:"doors"`
 }
 
-// Door is a door that clients mount, as it is now.
+// Door is the status of one protocol frontend.
 type Door struct {
 	Name    string `json:"name"`              // fuse, nfs, 9p, …
 	Listen  string `json:"listen,omitempty"`  // HOST:PORT; empty: not on the network
@@ -84,14 +83,14 @@ type Door struct {
 	Locks       int         `json:"locks"` // held now through this door
 }
 
-// DoorMount is what a client has mounted.
+// DoorMount is a client's mount.
 type DoorMount struct {
 	Client string `json:"client,omitempty"` // its address; empty: the server's machine
-	Path   string `json:"path"`             // what it asked for; for fuse: VOLUME
-	Dir    string `json:"dir,omitempty"`    // where it is mounted, where the server knows that
+	Path   string `json:"path"`             // the requested export; for fuse, the volume
+	Dir    string `json:"dir,omitempty"`    // the mount point, if known
 }
 
-// Following is how a server fares that shows, read-only, what another one writes.
+// Following is the status of a server that gives read-only access to another server's store.
 type Following struct {
 	URL   string `json:"url"`
 	Seq   uint64 `json:"seq"`             // newest batch that is shown
@@ -112,7 +111,7 @@ type Metadata struct {
 	BackupSeq uint64 `json:"backup_seq"`
 }
 
-// WriteState is what has been written but not yet reached a segment. Bytes.
+// WriteState counts the bytes that are written but not yet in a segment.
 type WriteState struct {
 	DirtyBytes   int64 `json:"dirty_bytes"`
 	JournalBytes int64 `json:"journal_bytes"`
@@ -142,8 +141,7 @@ const (
 	HealthLost      = "lost"
 )
 
-// Amount is so many segments and their bytes, each counted once however many copies
-// it has.
+// Amount counts segments and their bytes, regardless of the number of copies.
 type Amount struct {
 	Segments int64 `json:"segments"`
 	Bytes    int64 `json:"bytes"`
@@ -152,61 +150,60 @@ type Amount struct {
 // States of Redundancy.
 const (
 	RedundancyFull     = "complete" // all data has all copies it should have
-	RedundancyWriting  = "writing"  // but for new data, whose copies are being written
+	RedundancyWriting  = "writing"  // complete, except for new data whose copies are being written
 	RedundancyReduced  = "reduced"  // some data has fewer copies than it should
 	RedundancyLost     = "lost"     // some data cannot be read now
 	RedundancyCounting = "counting" // the server has started and has not counted yet
 )
 
-// Redundancy is how many bytes have fewer copies than they should, as the drives are
-// now. No segment is in two of the amounts, but all are in Stored.
+// Redundancy classifies the stored data by its available copies. Stored is the total; the classes of missing redundancy
+// are disjoint.
 type Redundancy struct {
 	// Paths is Backlog.Paths. While there are some, State is not "complete".
 	Paths int64 `json:"pending_paths,omitempty"`
 
 	State string `json:"state"`
-	// Behind says that a drive has just come or gone and the rest is as it was before.
-	Behind  bool   `json:"behind,omitempty"`
-	Stored  Amount `json:"stored"`
-	Lost    Amount `json:"lost"`                  // cannot be read now
-	Last    Amount `json:"one_failure_from_loss"` // though it should outlive one
-	Fewer   Amount `json:"fewer_copies"`          // than it should have; it outlives one more failure
-	Writing Amount `json:"being_written"`         // new: the rest of its copies is being written
+	// Stale means that a drive has just come or gone and the amounts do not reflect that yet.
+	Stale    bool   `json:"behind,omitempty"`
+	Stored   Amount `json:"stored"`
+	Lost     Amount `json:"lost"`                  // cannot be read now
+	Critical Amount `json:"one_failure_from_loss"` // one more failure loses it, contrary to its policy
+	Degraded Amount `json:"fewer_copies"`          // lacks copies, but survives one more failure
+	Writing  Amount `json:"being_written"`         // new: the rest of its copies is being written
 	// Unverified is only on drives that do not count until they are reconciled, as after they were
 	// restored from an older image. What is found missing there is in Lost.
 	Unverified Amount `json:"unverified,omitzero"`
-	// Here is what no bucket has, as far as it can be read now: it is lost with this machine
-	// and its drives.
-	Here Amount `json:"only_on_this_machine"`
-	// Failures are the failure domains whose loss would lose data, the costliest
-	// first: that of the policy copies=hot:1, too.
+	// LocalOnly is readable data without a copy in a bucket. It would be lost with this machine and its drives.
+	LocalOnly Amount `json:"only_on_this_machine"`
+	// Failures lists the failure domains whose loss would lose data, worst first. It includes data whose policy asks
+	// for only one copy.
 	Failures []Failure `json:"next_failure"`
 }
 
-// Failure is what the loss of a failure domain, with all its drives, would lose.
+// Failure is the data that would be lost with a failure domain.
 type Failure struct {
 	Domain string   `json:"domain"`
 	Drives []string `json:"drives"`
 	Amount
 }
 
-// Scrub is what a scrub of all drives did.
+// Scrub is the result of a scrub of all drives.
 type Scrub struct {
-	Kind     string    `json:"kind"` // shallow: everything is there; deep: every byte is right
+	Kind     string    `json:"kind"` // shallow checks existence; deep verifies every byte
 	Started  time.Time `json:"started"`
 	Ended    time.Time `json:"ended"`
-	Bytes    int64     `json:"bytes"`    // of segments looked at
+	Bytes    int64     `json:"bytes"`    // of the segments checked
 	Bad      int64     `json:"bad"`      // replicas and shards missing or damaged
 	Repaired int64     `json:"repaired"` // of these
 }
 
-// Kept is what something holds back that was deleted or changed.
+// Kept counts deleted or overwritten data that is still retained.
 type Kept struct {
 	Count int64 `json:"count"`
 	Bytes int64 `json:"bytes"`
 }
 
-// Survival is which single failures the store would survive at this moment.
+// Survival reports which single failures the store would survive now.
 type Survival struct {
 	// Known is false while the copies are being counted, or a metadata group does not answer.
 	// Nothing is called survivable then.
@@ -218,7 +215,7 @@ type Survival struct {
 	AnyNode    bool              `json:"any_node"`
 	Failures   []SurvivalFailure `json:"failures"`
 	Weaknesses []Weakness        `json:"weaknesses"`
-	// Assumptions are what the judgement takes for granted although it is not so.
+	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
 }
 
@@ -232,14 +229,14 @@ const (
 type SurvivalFailure struct {
 	Kind    string   `json:"kind"`
 	Name    string   `json:"name"`
-	Drives  []string `json:"drives"`   // that go with it
+	Drives  []string `json:"drives"`   // that fail with it
 	DataDir bool     `json:"data_dir"` // the data directory of the server, or of the leader, goes with it
-	// Survives says that it can be destroyed now, and everything that was synced is left.
+	// Survives means that no synced data would be lost.
 	Survives bool `json:"survives"`
 	// Stops says that no file could be reached until it is back, or the store is recovered.
 	Stops      bool   `json:"stops"`
 	Unreadable Amount `json:"unreadable"`
-	Why        string `json:"why,omitempty"` // it is not survived, or what surviving it takes
+	Why        string `json:"why,omitempty"` // why it is not survived, or what recovery takes
 }
 
 // Kinds of Weakness. They are also the kinds of its notice and its ClusterFinding.
@@ -256,7 +253,7 @@ const (
 // Weakness is a lasting reason why some failure would not be survived.
 type Weakness struct {
 	Kind    string `json:"kind"`
-	Of      string `json:"failure"`           // LossDisk or LossNode
+	Failure string `json:"failure"`           // LossDisk or LossNode
 	Subject string `json:"subject,omitempty"` // the copies of the policy
 	Text    string `json:"text"`
 	Todo    string `json:"todo"`

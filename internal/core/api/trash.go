@@ -2,22 +2,18 @@ package api
 
 import "time"
 
-// TrashList asks for entries of the trash: each by itself, the oldest first, or
-// with Thrown as they were thrown away, the newest first and a directory as one.
-// With Path or Ino, which imply Thrown, only what was deleted from that directory,
-// itself deleted or not.
+// TrashList lists the trash: every entry, oldest first, or with Trees one entry per deleted tree, newest first. Path or
+// Ino implies Trees and selects the entries deleted from that directory, which may itself be deleted.
 type TrashList struct {
 	Volume string `json:"volume,omitempty"`
 	Limit  int    `json:"limit,omitempty"`
-	Thrown bool   `json:"thrown,omitempty"`
+	Trees  bool   `json:"thrown,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Ino    uint64 `json:"ino,omitempty"`
 }
 
-// TrashEntry is one deleted thing. User is the uid that deleted it, through Door,
-// where that is known. Entries and Bytes count what a directory comes back with,
-// where the list is of things as they were thrown away. Link says that only a
-// name was deleted, of a file that had others.
+// TrashEntry is a deleted file or directory. User and Door identify the deleter, if known. With TrashList.Trees,
+// Entries and Bytes count what a restore would bring back. Link means that only one of several hard links was deleted.
 type TrashEntry struct {
 	Ino     uint64    `json:"ino"`
 	Path    string    `json:"path"`
@@ -32,17 +28,15 @@ type TrashEntry struct {
 	Link    bool      `json:"link,omitempty"`
 }
 
-// Trash is a list of deleted things.
+// Trash is a page of trash entries.
 type Trash struct {
 	Entries []TrashEntry `json:"entries"`
 	More    bool         `json:"more"`
 }
 
-// TrashRestore restores to To, or where it was, an entry by its ino, or what was
-// at Path last, and before Before where that is set. A directory comes back with
-// what was deleted with it; with All also what had been deleted from it long
-// before. Where Path is a directory that is there, it gets back what was deleted
-// from it.
+// TrashRestore restores the entry Ino, or the last one deleted from Path (before Before, if set), to To or its original
+// path. A directory returns with the entries deleted along with it; All adds those deleted earlier. If Path is an
+// existing directory, the entries deleted from it are restored.
 type TrashRestore struct {
 	Volume string    `json:"volume,omitempty"`
 	Ino    uint64    `json:"ino"`
@@ -52,8 +46,7 @@ type TrashRestore struct {
 	All    bool      `json:"all,omitempty"`
 }
 
-// TrashRestored is what came back, and where. Left stay in the trash, since
-// something else has their names.
+// TrashRestored is the result of a restore. Left counts entries that stay in the trash because their names are taken.
 type TrashRestored struct {
 	Volume  string `json:"volume,omitempty"`
 	Path    string `json:"path"`
@@ -61,8 +54,7 @@ type TrashRestored struct {
 	Left    int64  `json:"left"`
 }
 
-// TrashEmpty empties the trash of entries deleted before Before (zero: all),
-// or only Ino, or only what was at Path last, with all in it.
+// TrashEmpty purges the entries deleted before Before (zero: all), or only the tree Ino, or the last one deleted from Path.
 type TrashEmpty struct {
 	Volume string    `json:"volume,omitempty"`
 	Ino    uint64    `json:"ino,omitempty"`

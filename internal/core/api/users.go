@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// User is somebody who signs in at the doors. Groups and Policies are names.
+// User is an account that can sign in at the doors. Groups and Policies are names.
 type User struct {
 	Name     string    `json:"name"`
 	UID      uint32    `json:"uid"`
@@ -39,7 +39,7 @@ type UserCreated struct {
 	Key  *AccessKey `json:"access_key,omitempty"`
 }
 
-// UserSet changes a user. What is left out stays as it is.
+// UserSet changes a user. Unset fields are unchanged.
 type UserSet struct {
 	Name        string   `json:"name"`
 	UID         *uint32  `json:"uid,omitempty"`
@@ -47,12 +47,11 @@ type UserSet struct {
 	Groups      []string `json:"groups,omitempty"`       // to join
 	LeaveGroups []string `json:"leave_groups,omitempty"` // to leave
 	Policies    []string `json:"policies,omitempty"`     // to add
-	NoPolicies  []string `json:"no_policies,omitempty"`  // to take away
+	NoPolicies  []string `json:"no_policies,omitempty"`  // to remove
 	Disabled    *bool    `json:"disabled,omitempty"`
 }
 
-// Group gives its members policies, and on files a number. GID is left out where it has
-// none. Members are there in answers only.
+// Group is a user group. It gives its members access policies and, optionally, a GID. Members is set only in responses.
 type Group struct {
 	Name     string    `json:"name"`
 	GID      *uint32   `json:"gid,omitempty"`
@@ -73,13 +72,13 @@ type GroupCreate struct {
 	Policies []string `json:"policies,omitempty"`
 }
 
-// GroupSet changes a group. What is left out stays as it is.
+// GroupSet changes a user group. Unset fields are unchanged.
 type GroupSet struct {
 	Name       string   `json:"name"`
 	GID        *uint32  `json:"gid,omitempty"`
-	NoGID      bool     `json:"no_gid,omitempty"`      // take the number away
+	NoGID      bool     `json:"no_gid,omitempty"`      // remove the GID
 	Policies   []string `json:"policies,omitempty"`    // to add
-	NoPolicies []string `json:"no_policies,omitempty"` // to take away
+	NoPolicies []string `json:"no_policies,omitempty"` // to remove
 }
 
 // AccessKey is a name and a secret with which a user signs in. Secret is shown once, when
@@ -90,8 +89,8 @@ type AccessKey struct {
 	Secret   string    `json:"secret,omitempty"`
 	Note     string    `json:"note,omitempty"`
 	Device   string    `json:"device,omitempty"` // PairedDevice.Kind; then Note is the device's name
-	Policy   string    `json:"policy,omitempty"` // of an imported key: it must allow, too
-	Expires  time.Time `json:"expires,omitzero"` // zero: it works for ever
+	Policy   string    `json:"policy,omitempty"` // further restricts an imported key
+	Expires  time.Time `json:"expires,omitzero"` // zero: never
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
 }
@@ -106,17 +105,16 @@ type AccessKeysReq struct {
 	User string `json:"user,omitempty"`
 }
 
-// AccessKeyCreate asks for another access key of a user. ID and Secret are drawn where they
-// are left out.
+// AccessKeyCreate adds an access key to a user. An empty ID or Secret is generated.
 type AccessKeyCreate struct {
 	User    string    `json:"user"`
 	ID      string    `json:"id,omitempty"`
 	Secret  string    `json:"secret,omitempty"`
 	Note    string    `json:"note,omitempty"`
-	Expires time.Time `json:"expires,omitzero"` // zero: it works for ever
+	Expires time.Time `json:"expires,omitzero"` // zero: never
 }
 
-// AccessKeySet disables an access key, or has it work again.
+// AccessKeySet disables or enables an access key.
 type AccessKeySet struct {
 	ID       string `json:"id"`
 	Disabled bool   `json:"disabled"`
@@ -127,7 +125,7 @@ type AccessPolicy struct {
 	Name    string   `json:"name"`
 	Builtin bool     `json:"builtin,omitempty"`
 	Text    string   `json:"text,omitempty"`
-	Users   []string `json:"users"`  // who have it themselves
+	Users   []string `json:"users"`  // attached directly
 	Groups  []string `json:"groups"` // that have it
 }
 
@@ -142,16 +140,14 @@ type AccessPolicyPut struct {
 	Text string `json:"text"`
 }
 
-// SessionCreate asks for temporary credentials for whom a token of the issuer in the
-// server's configuration is about. Policy takes rights away from them; it may be empty.
+// SessionCreate requests temporary credentials for the subject of an OpenID Connect token. The optional Policy restricts them.
 type SessionCreate struct {
-	Token  string        `json:"token"`
-	Policy string        `json:"policy,omitempty"`
-	Life   time.Duration `json:"life_ns,omitempty"` // 15 minutes to 12 hours; 0: one hour
+	Token    string        `json:"token"`
+	Policy   string        `json:"policy,omitempty"`
+	Lifetime time.Duration `json:"life_ns,omitempty"` // 15 minutes to 12 hours; 0: one hour
 }
 
-// Session is an access key that ends by itself. Clients send Token with each request, as
-// AWS_SESSION_TOKEN.
+// Session is a temporary access key. Clients send Token with each request, as AWS_SESSION_TOKEN.
 type Session struct {
 	User      string    `json:"user"`
 	AccessKey string    `json:"access_key"`
@@ -160,10 +156,10 @@ type Session struct {
 	Expires   time.Time `json:"expires"`
 }
 
-// AccessPolicyStored answers AccessPolicyPut.
+// AccessPolicyStored is the response to an AccessPolicyPut.
 type AccessPolicyStored struct {
 	Name  string   `json:"name"`
-	Notes []string `json:"notes,omitempty"` // what became of MinIO's own actions
+	Notes []string `json:"notes,omitempty"` // how MinIO-specific actions were translated
 }
 
 // UsersImport brings in the users, groups, access keys and policies of a MinIO.
@@ -177,7 +173,7 @@ type UsersImport struct {
 	RootSecret string `json:"root_secret,omitempty"`
 }
 
-// UsersImported is what an import did, or would do. It has no secrets.
+// UsersImported reports the result of an import or dry run. It contains no secrets.
 type UsersImported struct {
 	Items   []ImportedItem `json:"items"`
 	LeftOut int            `json:"left_out"` // how many of them

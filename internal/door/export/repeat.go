@@ -13,7 +13,7 @@ import (
 
 // unlessRepeat is the result of a call of the view, or that of the same request before.
 func (c *confined) unlessRepeat(ctx context.Context, a fsapi.Attr, err error) (fsapi.Attr, error) {
-	if err == nil || errors.Is(err, vfs.ErrNotCarried) {
+	if err == nil || errors.Is(err, vfs.ErrNotExecuted) {
 		return a, err
 	}
 	r := vfs.RequestOf(ctx)

@@ -16,5 +16,5 @@ func mount(o *Options) (Server, error) {
 // Suit sets the options of a session that depend on how it is mounted.
 func Suit(r *remote.Options, o *Options) {
 	r.Door, r.Selective, r.DirLeases = "fuse", true, !o.NoDirLeases
-	r.Dying, r.Rests = fuse.Dying, fuse.Descends
+	r.Dying, r.DependsOnLock = fuse.Dying, fuse.Descends
 }

@@ -58,7 +58,7 @@ func TestReplacedFile(t *testing.T) {
 			f, err := c.Open(target, vfs.OpenRead)
 			ok(t, err)
 			read("while it lingers", busy, nfs3.OK)
-			st.Local.Release() // ends the lingering
+			st.Local.ReclaimNow() // ends the lingering
 			read("without a pause", busy, nfs3.OK)
 			read("too late", idle, nfs3.Stale)
 			f.Put()

@@ -238,7 +238,7 @@ func TestTwice(t *testing.T) {
 func TestVolumeMoves(t *testing.T) {
 	r := newRig(t)
 	f := r.file("f")
-	r.fs.FrozenWith(fsapi.Errorf(fsapi.Closed, "it moves"))
+	r.fs.SetFrozenError(fsapi.Errorf(fsapi.Closed, "it moves"))
 	must(t, r.fs.Freeze(t.Context()))
 	r.want("a lock meanwhile", r.lock(nlm.LockArgs{Lock: of(f, 1)}), nlm.GracePeriod)
 	must(t, r.fs.Thaw(t.Context()))

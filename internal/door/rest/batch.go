@@ -16,10 +16,10 @@ var opKinds = map[string]vfs.OpKind{
 	"mknod": vfs.OpMknod,
 }
 
-// batch does all operations in one transaction and answers when it is durable.
-func (d *Door) batch(ctx context.Context, req api.Batch) (api.BatchResult, error) {
+// serveBatch applies all operations in one transaction and replies when it is durable.
+func (d *Door) serveBatch(ctx context.Context, req api.Batch) (api.BatchResult, error) {
 	var res api.BatchResult
-	fs, err := d.view(ctx, req.Volume)
+	fs, err := d.openView(ctx, req.Volume)
 	if err != nil {
 		return res, err
 	}
@@ -28,7 +28,7 @@ func (d *Door) batch(ctx context.Context, req api.Batch) (api.BatchResult, error
 	}
 	ops := make([]vfs.Op, len(req.Ops))
 	for i := range req.Ops {
-		if ops[i], err = opOf(&req.Ops[i]); err != nil {
+		if ops[i], err = parseBatchOp(&req.Ops[i]); err != nil {
 			return res, fsapi.Errorf(fsapi.KindOf(err), "ops[%d]: %w", i, err)
 		}
 	}
@@ -48,7 +48,7 @@ func (d *Door) batch(ctx context.Context, req api.Batch) (api.BatchResult, error
 		return res, err
 	}
 	for i := range attrs {
-		m := metaOf(lastName(ops[i].Path), &attrs[i])
+		m := metaOf(baseName(ops[i].Path), &attrs[i])
 		m.Path = req.Ops[i].Path
 		res.Results = append(res.Results, m)
 	}
@@ -61,7 +61,7 @@ func syncRoot(ctx context.Context, fs vfs.FS) error {
 	return vfs.SyncDir(ctx, fs, cred, fsapi.RootIno)
 }
 
-func opOf(b *api.BatchOp) (vfs.Op, error) {
+func parseBatchOp(b *api.BatchOp) (vfs.Op, error) {
 	kind, ok := opKinds[b.Op]
 	if !ok {
 		return vfs.Op{}, fsapi.Errorf(fsapi.Invalid, "op %q is not one of mkdir put remove rename link setattr symlink mknod", b.Op)
@@ -83,7 +83,7 @@ func opOf(b *api.BatchOp) (vfs.Op, error) {
 		}
 	}
 	if kind == vfs.OpMknod {
-		if op.Type, op.Rdev = typeNamed(b.Type), b.Rdev; op.Type == 0 {
+		if op.Type, op.Rdev = parseSpecialType(b.Type), b.Rdev; op.Type == 0 {
 			return op, fsapi.Errorf(fsapi.Invalid, "type %q is not one of chardev blockdev fifo socket", b.Type)
 		}
 	}

@@ -10,30 +10,29 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// conditions are the preconditions of a request that writes (RFC 9110, 13.1). Those of
-// a GET are http.ServeContent's.
-type conditions struct {
-	match      *tags     // If-Match; nil: none
-	noneMatch  *tags     // If-None-Match; nil: none
+// preconditions holds the conditional headers of a write request (RFC 9110, 13.1). http.ServeContent evaluates those of a GET.
+type preconditions struct {
+	match      *etagList // If-Match; nil: none
+	noneMatch  *etagList // If-None-Match; nil: none
 	unmodified time.Time // If-Unmodified-Since; zero: none
 }
 
-// tags is a list of entity tags, or * for any.
-type tags struct {
+// etagList is a list of entity tags, or * for any.
+type etagList struct {
 	any  bool
-	list []string // opaque tags with their quotes, those that are weak with W/ before them
+	list []string // quoted; weak tags keep their W/ prefix
 }
 
-// conditionsOf reads the headers. A date that is none is ignored, as the RFC wants it
-// (13.1.4); a list of tags that is none is fsapi.Invalid.
-func conditionsOf(h http.Header) (c conditions, err error) {
-	if c.match, err = tagsOf(h, "If-Match"); err != nil {
+// parsePreconditions parses the headers. It ignores an invalid date (13.1.4), and returns fsapi.Invalid for a malformed
+// list of tags.
+func parsePreconditions(h http.Header) (c preconditions, err error) {
+	if c.match, err = parseETagList(h, "If-Match"); err != nil {
 		return c, err
 	}
-	if c.noneMatch, err = tagsOf(h, "If-None-Match"); err != nil {
+	if c.noneMatch, err = parseETagList(h, "If-None-Match"); err != nil {
 		return c, err
 	}
-	if c.match == nil { // else it does not count (13.2.2)
+	if c.match == nil { // If-Match takes precedence (13.2.2)
 		if at, err := http.ParseTime(h.Get("If-Unmodified-Since")); err == nil {
 			c.unmodified = at
 		}
@@ -41,16 +40,16 @@ func conditionsOf(h http.Header) (c conditions, err error) {
 	return c, nil
 }
 
-func tagsOf(h http.Header, name string) (*tags, error) {
+func parseETagList(h http.Header, name string) (*etagList, error) {
 	values := h.Values(name)
 	if len(values) == 0 {
 		return nil, nil
 	}
 	rest := strings.Trim(strings.Join(values, ","), " \t,")
 	if rest == "*" {
-		return &tags{any: true}, nil
+		return &etagList{any: true}, nil
 	}
-	t := &tags{}
+	t := &etagList{}
 	for rest != "" {
 		weak := ""
 		if strings.HasPrefix(rest, "W/") {
@@ -76,9 +75,9 @@ func tagsOf(h http.Header, name string) (*tags, error) {
 	return t, nil
 }
 
-// has compares with the tag of a file, which is a strong one. weakly is the weak
-// comparison of If-None-Match (8.8.3.2), otherwise a weak tag matches nothing.
-func (t *tags) has(tag string, weakly bool) bool {
+// matches reports whether the list matches a file's strong tag. Weak tags match only if weakly is set, as for
+// If-None-Match (8.8.3.2).
+func (t *etagList) matches(tag string, weakly bool) bool {
 	for _, o := range t.list {
 		if o == tag || weakly && o == "W/"+tag {
 			return true
@@ -87,32 +86,32 @@ func (t *tags) has(tag string, weakly bool) bool {
 	return t.any
 }
 
-// check evaluates the conditions in their order (13.2.2) for what is at a path now, nil
-// for nothing: fsapi.Precondition where one does not hold.
-func (c *conditions) check(path string, now *fsapi.Attr) error {
+// check evaluates the preconditions in the order of 13.2.2, and returns fsapi.Precondition if one fails. current is nil
+// if the path does not exist.
+func (c *preconditions) check(path string, current *fsapi.Attr) error {
 	switch {
-	case c.match != nil && now == nil:
-		return fsapi.Errorf(fsapi.Precondition, "%s is not there, and If-Match wants it to be", path)
-	case c.match != nil && !c.match.has(httpdoor.ETag(now), false):
-		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that If-Match names: it has the tag %s now", path, httpdoor.ETag(now))
-	case !c.unmodified.IsZero() && now != nil && now.Mtime.Truncate(time.Second).After(c.unmodified):
-		return fsapi.Errorf(fsapi.Precondition, "%s was modified at %s, after If-Unmodified-Since", path, now.Mtime.UTC().Format(http.TimeFormat))
-	case c.noneMatch != nil && now != nil && c.noneMatch.has(httpdoor.ETag(now), true):
+	case c.match != nil && current == nil:
+		return fsapi.Errorf(fsapi.Precondition, "%s does not exist, but If-Match requires it", path)
+	case c.match != nil && !c.match.matches(httpdoor.ETag(current), false):
+		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that If-Match names: it has the tag %s now", path, httpdoor.ETag(current))
+	case !c.unmodified.IsZero() && current != nil && current.Mtime.Truncate(time.Second).After(c.unmodified):
+		return fsapi.Errorf(fsapi.Precondition, "%s was modified at %s, after If-Unmodified-Since", path, current.Mtime.UTC().Format(http.TimeFormat))
+	case c.noneMatch != nil && current != nil && c.noneMatch.matches(httpdoor.ETag(current), true):
 		return fsapi.Errorf(fsapi.Precondition, "%s exists already, in a state that If-None-Match excludes", path)
 	}
 	return nil
 }
 
-// none reports whether the request has no condition.
-func (c *conditions) none() bool {
+// isEmpty reports whether the request has no condition.
+func (c *preconditions) isEmpty() bool {
 	return c.match == nil && c.noneMatch == nil && c.unmodified.IsZero()
 }
 
-// pin puts into op what makes it fail with fsapi.Precondition when something else is at
-// its path than what was checked.
-func (c *conditions) pin(op *vfs.Op, checked *fsapi.Attr) {
+// guardOp makes op fail with fsapi.Precondition if the file has changed since it was checked, so that the check and the
+// write are atomic.
+func (c *preconditions) guardOp(op *vfs.Op, checked *fsapi.Attr) {
 	switch {
-	case c.none():
+	case c.isEmpty():
 	case checked == nil:
 		op.IfAbsent = c.noneMatch != nil
 	case c.match != nil && c.match.any && c.noneMatch == nil: // any state will do

@@ -15,10 +15,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// digested is a body that ends with an error unless it is what the request says of it.
-type digested struct {
+// verifyingBody is a request body that returns an error instead of io.EOF if it does not match its checksum headers.
+type verifyingBody struct {
 	io.ReadCloser
-	wants []digest
+	digests []digest
 }
 
 // digest is one checksum of a body.
@@ -31,30 +31,29 @@ type digest struct {
 var algorithms = map[string]func() hash.Hash{"md5": md5.New, "sha-256": sha256.New, "sha-512": sha512.New}
 
 // Read implements io.Reader.
-func (d *digested) Read(p []byte) (int, error) {
+func (d *verifyingBody) Read(p []byte) (int, error) {
 	n, err := d.ReadCloser.Read(p)
-	for _, w := range d.wants {
+	for _, w := range d.digests {
 		w.sum.Write(p[:n])
 		if errors.Is(err, io.EOF) && !bytes.Equal(w.sum.Sum(nil), w.want) {
-			return n, fsapi.Errorf(fsapi.Invalid, "the body is not the one that %s describes: it was changed on its way, or the header is of something else", w.header)
+			return n, fsapi.Errorf(fsapi.Invalid, "the body does not match %s: it was corrupted in transit, or the header is wrong", w.header)
 		}
 	}
 	return n, err
 }
 
-// checkDigests has the body of a request compared with Content-MD5 (RFC 1864) and
-// Content-Digest, and that of a whole file with Repr-Digest (RFC 9530, sections 2 and 3).
-// Algorithms that are not known are passed over, as the RFC wants it.
-func checkDigests(r *http.Request, whole bool) error {
-	d := &digested{ReadCloser: r.Body}
+// checkDigests wraps the request body to verify Content-MD5 (RFC 1864), Content-Digest and, for a whole file,
+// Repr-Digest (RFC 9530, sections 2 and 3). It ignores unknown algorithms, as the RFC allows.
+func checkDigests(r *http.Request, wholeFile bool) error {
+	d := &verifyingBody{ReadCloser: r.Body}
 	add := func(header, algorithm, text string) error {
-		begin := algorithms[algorithm]
-		if begin == nil {
+		newHash := algorithms[algorithm]
+		if newHash == nil {
 			return nil
 		}
 		want, err := base64.StdEncoding.DecodeString(text)
-		if sum := begin(); err == nil && len(want) == sum.Size() {
-			d.wants = append(d.wants, digest{header, sum, want})
+		if sum := newHash(); err == nil && len(want) == sum.Size() {
+			d.digests = append(d.digests, digest{header, sum, want})
 			return nil
 		}
 		return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a valid %s in base64", header, text, algorithm)
@@ -65,7 +64,7 @@ func checkDigests(r *http.Request, whole bool) error {
 		}
 	}
 	for _, header := range []string{"Content-Digest", "Repr-Digest"} {
-		if header == "Repr-Digest" && !whole {
+		if header == "Repr-Digest" && !wholeFile {
 			continue
 		}
 		for member := range strings.SplitSeq(strings.Join(r.Header.Values(header), ","), ",") {
@@ -75,7 +74,7 @@ func checkDigests(r *http.Request, whole bool) error {
 			}
 		}
 	}
-	if len(d.wants) > 0 {
+	if len(d.digests) > 0 {
 		r.Body = d
 	}
 	return nil

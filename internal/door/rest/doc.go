@@ -1,9 +1,6 @@
-// Package rest is the HTTP door: files, metadata, listings, batches, the feed
-// of changes and administration under /v1, with an OpenAPI document made from
-// the same table as the handlers.
+// Package rest serves the HTTP API under /v1: files, metadata, listings, batches, the change feed and administration.
+// One table of endpoints yields both the handlers and the OpenAPI document.
 //
-// It owns: the mapping of HTTP to vfs, and the table of endpoints with the role
-// that each needs. Package access decides about files. It must not know how
-// administration is carried out (the daemon gives it endpoints), nor meta, blob
-// or drives.
+// It owns the mapping of HTTP to vfs, and the role that each endpoint requires. Package access authorizes file operations. It must
+// not know how administration is implemented (the daemon supplies those endpoints), nor meta, blob or drives.
 package rest

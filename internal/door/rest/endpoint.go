@@ -26,8 +26,8 @@ import (
 // maxBody bounds a JSON request body, in bytes.
 const maxBody = 16 << 20
 
-// maxOpenBody is maxBody for endpoints that need no token.
-const maxOpenBody = 64 << 10
+// maxAnonymousBody is maxBody for endpoints that need no token.
+const maxAnonymousBody = 64 << 10
 
 // Role is what a token may do. Each includes those below it.
 type Role = access.Role
@@ -40,43 +40,42 @@ const (
 	RoleAdmin = access.RoleAdmin
 )
 
-// An Endpoint is one operation of the API with its types, from which the
-// handler, the OpenAPI document and the client's expectations all come.
+// An Endpoint is one operation of the API. Its request and response types drive both the handler and the OpenAPI
+// document, so the two cannot diverge.
 type Endpoint struct {
-	Method  string
-	Path    string // as http.ServeMux patterns have it
-	Summary string
-	Role    Role
-	Req     reflect.Type // struct; from the query for GET and DELETE, else a JSON body
-	Resp    reflect.Type
-	Stream  bool // the response is one JSON value a line
-	Raw     bool // the response is bytes
-	http    exchange
-	reach   reach
-	viewed  bool // see ThroughView
-	members bool // see ForMembers
-	here    bool // this server answers, whoever keeps the volume
-	serve   func(w http.ResponseWriter, r *http.Request) error
+	Method       string
+	Path         string // an http.ServeMux pattern
+	Summary      string
+	Role         Role
+	Req          reflect.Type // struct; from the query for GET and DELETE, else a JSON body
+	Resp         reflect.Type
+	Stream       bool // the response is one JSON value a line
+	Raw          bool // the response is bytes
+	http         httpSpec
+	scope        endpointScope
+	throughView  bool // see ThroughView
+	forMembers   bool // see ForMembers
+	neverForward bool // see NeverForward
+	serve        func(w http.ResponseWriter, r *http.Request) error
 }
 
-// exchange is what the document says of an endpoint that reads and writes HTTP itself.
-type exchange struct {
-	own      bool     // it does: the request is in the query, and the body is bytes
-	headers  []string // of requests, besides those that all have
+// httpSpec describes, for the OpenAPI document, an endpoint whose handler reads and writes HTTP directly.
+type httpSpec struct {
+	custom   bool     // set for such endpoints: parameters are in the query, and the body is raw bytes
+	headers  []string // request headers specific to the endpoint
 	body     string   // media type of the request's body; empty: it has none
-	answer   string   // media type; empty: JSON of Resp, or nothing where that is api.Empty
+	response string   // media type; empty: Resp as JSON, or no body for api.Empty
 	statuses []int    // of success; nil: 200
 }
 
-// Refused is the endpoint where every request is answered with err.
+// Refused returns a copy of e that fails every request with err.
 func (e Endpoint) Refused(err error) Endpoint {
 	e.serve = func(http.ResponseWriter, *http.Request) error { return err }
 	return e
 }
 
-// noteSubject tells the audit log what a request is about: the names in it, and no other
-// field, as some are secrets.
-func noteSubject(ctx context.Context, req any) {
+// auditResource records the names in a request in the audit log. It omits all other fields, because some are secrets.
+func auditResource(ctx context.Context, req any) {
 	audit.Note(ctx, func(e *audit.Event) {
 		v, list := reflect.ValueOf(req), []string{}
 		for _, name := range []string{"Volume", "User", "Name", "ID", "Kind", "Path", "From", "To"} {
@@ -88,30 +87,29 @@ func noteSubject(ctx context.Context, req any) {
 	})
 }
 
-// JSON makes an endpoint that answers one JSON value.
+// JSON returns an endpoint that responds with one JSON value.
 func JSON[Req, Resp any](method, path string, role Role, summary string, fn func(ctx context.Context, req Req) (Resp, error)) Endpoint {
 	e := newEndpoint[Req, Resp](method, path, role, summary)
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		if role == RoleNone {
-			r.Body = http.MaxBytesReader(nil, r.Body, maxOpenBody)
+			r.Body = http.MaxBytesReader(nil, r.Body, maxAnonymousBody)
 		}
 		var req Req
 		if err := readRequest(r, &req); err != nil {
 			return err
 		}
-		noteSubject(r.Context(), req)
+		auditResource(r.Context(), req)
 		resp, err := fn(r.Context(), req)
-		if err = published(r.Context(), err); err != nil {
-			return ofVolume(req, err)
+		if err = awaitPublish(r.Context(), err); err != nil {
+			return withVolume(req, err)
 		}
 		return writeJSON(w, http.StatusOK, resp)
 	}
 	return e
 }
 
-// Stream makes an endpoint that answers one JSON value a line while it works;
-// an error after the first line ends the stream with a line of type Event that
-// fail makes of it.
+// Stream returns an endpoint that streams newline-delimited JSON. An error after the first line is converted by fail
+// and sent as the last line.
 func Stream[Req, Event any](method, path string, role Role, summary string, fail func(error) Event, fn func(ctx context.Context, req Req, emit func(Event) error) error) Endpoint {
 	e := newEndpoint[Req, Event](method, path, role, summary)
 	e.Stream = true
@@ -120,7 +118,7 @@ func Stream[Req, Event any](method, path string, role Role, summary string, fail
 		if err := readRequest(r, &req); err != nil {
 			return err
 		}
-		noteSubject(r.Context(), req)
+		auditResource(r.Context(), req)
 		flush := http.NewResponseController(w)
 		started := false
 		emit := func(ev Event) error {
@@ -133,17 +131,17 @@ func Stream[Req, Event any](method, path string, role Role, summary string, fail
 			}
 			return flush.Flush()
 		}
-		err := published(r.Context(), fn(r.Context(), req, emit))
+		err := awaitPublish(r.Context(), fn(r.Context(), req, emit))
 		if err != nil && started {
 			return emit(fail(err))
 		}
-		return ofVolume(req, err)
+		return withVolume(req, err)
 	}
 	return e
 }
 
-// Raw makes an endpoint that answers bytes. An error after the first of them breaks
-// the connection, so that nobody takes a part for the whole.
+// Raw returns an endpoint that responds with bytes. An error after the first byte aborts the connection, so that a
+// truncated response never looks complete.
 func Raw[Req any](method, path string, role Role, summary string, fn func(ctx context.Context, req Req, w io.Writer) error) Endpoint {
 	e := newEndpoint[Req, struct{}](method, path, role, summary)
 	e.Raw = true
@@ -152,18 +150,18 @@ func Raw[Req any](method, path string, role Role, summary string, fn func(ctx co
 		if err := readRequest(r, &req); err != nil {
 			return err
 		}
-		noteSubject(r.Context(), req)
+		auditResource(r.Context(), req)
 		out := &rawBody{w: w}
 		err := fn(r.Context(), req, out)
 		if err != nil && out.started {
-			return &cutError{err}
+			return &abortError{err}
 		}
 		return err
 	}
 	return e
 }
 
-// rawBody is the body of a Raw endpoint's answer.
+// rawBody is the response body of a Raw endpoint.
 type rawBody struct {
 	w       http.ResponseWriter
 	started bool
@@ -185,12 +183,12 @@ func newEndpoint[Req, Resp any](method, path string, role Role, summary string) 
 	}
 }
 
-// readRequest is decodeRequest of what the request's token may ask.
+// readRequest decodes a request, and checks that the caller may use its volume here.
 func readRequest(r *http.Request, req any) error {
 	if err := decodeRequest(r, req); err != nil {
 		return err
 	}
-	return mayAsk(r.Context(), req)
+	return checkRequestVolume(r.Context(), req)
 }
 
 // decodeRequest fills req from the query (GET, DELETE) or the body.
@@ -204,13 +202,13 @@ func decodeRequest(r *http.Request, req any) error {
 	}
 	if err == nil {
 		err = httpdoor.ParseJSON(r.Context(), body, func() error {
-			plain, err := numbers(body, reflect.TypeOf(req).Elem())
+			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem())
 			if err != nil {
 				return err
 			}
 			d := json.NewDecoder(bytes.NewReader(plain))
 			d.DisallowUnknownFields()
-			if err = d.Decode(req); err == nil || errors.Is(err, io.EOF) || !bytes.Equal(plain, body) { // then its lines are not the sender's
+			if err = d.Decode(req); err == nil || errors.Is(err, io.EOF) || !bytes.Equal(plain, body) { // line numbers in a rewritten body would mislead
 				return err
 			}
 			return textfile.JSONError(body, 0, err)
@@ -219,12 +217,12 @@ func decodeRequest(r *http.Request, req any) error {
 	if err != nil && !errors.Is(err, io.EOF) { // no body: all defaults
 		return fsapi.InField(fsapi.FieldOf(err), fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err))
 	}
-	return heedQuery(r, reflect.ValueOf(req).Elem())
+	return mergeQuery(r, reflect.ValueOf(req).Elem())
 }
 
-// heedQuery lets the query name the volume of a request that has a body, as it does for all others. It refuses a query that
-// says anything else than the body, req: to ignore that would change what the sender did not mean.
-func heedQuery(r *http.Request, req reflect.Value) error {
+// mergeQuery takes the volume from the query if the body req names none. It rejects any query parameter that
+// contradicts the body, because ignoring it could change the wrong thing.
+func mergeQuery(r *http.Request, req reflect.Value) error {
 	q, err := parseQuery(r)
 	if err != nil || len(q) == 0 {
 		return err
@@ -234,22 +232,22 @@ func heedQuery(r *http.Request, req reflect.Value) error {
 		if !q.Has(name) {
 			continue
 		}
-		asked := reflect.New(req.Type()).Elem()
-		asked.Field(i).Set(f)
-		if err := decodeQuery(url.Values{name: q[name]}, asked); err != nil {
+		fromQuery := reflect.New(req.Type()).Elem()
+		fromQuery.Field(i).Set(f)
+		if err := decodeQuery(url.Values{name: q[name]}, fromQuery); err != nil {
 			return err
 		}
 		if name == "volume" && f.IsZero() {
-			f.Set(asked.Field(i))
+			f.Set(fromQuery.Field(i))
 		}
-		if !reflect.DeepEqual(f.Interface(), asked.Field(i).Interface()) {
+		if !reflect.DeepEqual(f.Interface(), fromQuery.Field(i).Interface()) {
 			return fsapi.Errorf(fsapi.Invalid, "the query and the body do not say the same of %q: %s %s takes it in the body", name, r.Method, r.URL.Path)
 		}
 	}
 	return nil
 }
 
-// takesQuery reports whether requests say what they want in the query.
+// takesQuery reports whether a method carries its parameters in the query.
 func takesQuery(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodDelete
 }
@@ -263,7 +261,7 @@ func readQuery(r *http.Request, req any) error {
 	return decodeQuery(q, reflect.ValueOf(req).Elem())
 }
 
-// parseQuery refuses a query that is not understood: what would be left out of it may name another volume.
+// parseQuery rejects a malformed query instead of dropping parts of it, which might name another volume.
 func parseQuery(r *http.Request) (url.Values, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -272,8 +270,7 @@ func parseQuery(r *http.Request) (url.Values, error) {
 	return q, nil
 }
 
-// decodeQuery sets the fields of v, named by their json tags. An empty value is none,
-// but for a flag, which need not have one.
+// decodeQuery sets the fields of v, named by their json tags. It ignores empty values, except that an empty boolean is true.
 func decodeQuery(q url.Values, v reflect.Value) error {
 	fields := map[string]reflect.StructField{}
 	for i := range v.NumField() {
@@ -288,7 +285,7 @@ func decodeQuery(q url.Values, v reflect.Value) error {
 		if text == "" && f.Type.Kind() != reflect.Bool {
 			continue
 		}
-		if n, ok, err := quantity(f, text); ok && err == nil {
+		if n, ok, err := parseQuantity(f, text); ok && err == nil {
 			text = strconv.FormatInt(n, 10)
 		}
 		if err := setField(v.FieldByIndex(f.Index), text); err != nil {
@@ -355,12 +352,12 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 	return err
 }
 
-// Behind is the endpoint for requests that admit lets in, with the context that it returns. It is for
-// an endpoint of RoleNone whose clients show something else than a token.
-func (e Endpoint) Behind(admit func(r *http.Request) (context.Context, error)) Endpoint {
+// WithAuth returns a copy of e that first calls authenticate, and serves the request with the context that it returns.
+// It is for RoleNone endpoints with credentials other than tokens.
+func (e Endpoint) WithAuth(authenticate func(r *http.Request) (context.Context, error)) Endpoint {
 	serve := e.serve
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
-		ctx, err := admit(r)
+		ctx, err := authenticate(r)
 		if err != nil {
 			return err
 		}

@@ -19,26 +19,24 @@ var changeNames = map[fsapi.ChangeKind]string{
 	fsapi.ChangeContent: "content", fsapi.ChangeAttr: "attr",
 }
 
-// keepAlive is how often an idle feed says that it lives, so that proxies and
-// clients notice a dead connection.
+// keepAlive is the interval of heartbeats on the feed, by which proxies and clients detect a dead connection.
 const keepAlive = 15 * time.Second
 
-// events streams changes as server-sent events (WHATWG HTML, 9.2). The id of
-// an event is its batch's number: a client that resumes may see the last
-// batch's events again, never miss one.
-func (d *Door) events(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
-	if Member(r.Context()) { // an event is not checked against the modes of directories
+// serveEvents streams changes as server-sent events (WHATWG HTML, 9.2). An event's id is its transaction's sequence
+// number. Delivery is at least once: a client that resumes may see the last transaction again.
+func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
+	if IsMember(r.Context()) { // an event is not checked against the modes of directories
 		return fsapi.Errorf(fsapi.Access, "the feed of changes is for tokens and administrators")
 	}
-	from, err := d.eventsFrom(r, q)
+	from, err := d.firstEventSeq(r, q)
 	if err != nil {
 		return err
 	}
-	shown, err := d.eventFilter(r.Context(), q.Volume)
+	filter, err := d.eventFilter(r.Context(), q.Volume)
 	if err != nil {
 		return err
 	}
-	s := &sse{w: w, ctl: http.NewResponseController(w)}
+	s := &sseWriter{w: w, ctl: http.NewResponseController(w)}
 	type item struct {
 		seq     uint64
 		changes []fsapi.Change
@@ -58,24 +56,24 @@ func (d *Door) events(w http.ResponseWriter, r *http.Request, q eventsQuery) err
 	}()
 	tick := time.NewTicker(keepAlive)
 	defer tick.Stop()
-	opened := time.NewTimer(10 * time.Millisecond) // an answer at once, unless Follow refuses at once
+	opened := time.NewTimer(10 * time.Millisecond) // send the headers soon, but let Follow fail first
 	defer opened.Stop()
 	for {
 		select {
 		case it := <-items:
 			for i := range it.changes {
-				c, ok := shown(it.changes[i])
+				c, ok := filter(it.changes[i])
 				if !ok {
 					continue
 				}
 				if err := s.send(d.eventOf(it.seq, &c)); err != nil {
-					return drain(ctx.Done(), done)
+					return awaitFollower(ctx.Done(), done)
 				}
 			}
 		case <-tick.C:
-			s.comment()
+			s.sendKeepAlive()
 		case <-opened.C:
-			s.comment()
+			s.sendKeepAlive()
 		case err := <-done:
 			if ctx.Err() != nil || s.started {
 				return nil
@@ -85,21 +83,22 @@ func (d *Door) events(w http.ResponseWriter, r *http.Request, q eventsQuery) err
 	}
 }
 
-// eventFilter returns what gives each change as the caller may see it. only is the volume asked for; "": all.
+// eventFilter returns a function that drops or redacts the changes that the caller may not see. only selects a volume;
+// "" selects all.
 func (d *Door) eventFilter(ctx context.Context, only string) (func(fsapi.Change) (fsapi.Change, bool), error) {
 	confined := callerOf(ctx).grant.Confined()
-	if confined && d.keptElsewhere(only) {
+	if confined && d.inOtherGroup(only) {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "another group keeps volume %s, and its events cannot be limited to a directory: use a token that was made without --path", only)
 	}
 	return func(c fsapi.Change) (fsapi.Change, bool) {
 		volume := d.o.Feed.VolumeName(c.Volume)
-		if only != "" && volume != only || Within(ctx, volume) != nil {
+		if only != "" && volume != only || CheckVolume(ctx, volume) != nil {
 			return c, false
 		}
 		if !confined {
 			return c, true
 		}
-		view, err := d.view(ctx, volume)
+		view, err := d.openView(ctx, volume)
 		if err != nil || volume == "" { // a deleted volume has no name, and is not the default one
 			return c, false
 		}
@@ -107,14 +106,14 @@ func (d *Door) eventFilter(ctx context.Context, only string) (func(fsapi.Change)
 	}, nil
 }
 
-// drain waits for the follower, which ends with the request's context.
-func drain(ctxDone <-chan struct{}, done <-chan error) error {
+// awaitFollower waits for the follower, which ends with the request's context.
+func awaitFollower(ctxDone <-chan struct{}, done <-chan error) error {
 	<-ctxDone
 	<-done
 	return nil
 }
 
-func (d *Door) eventsFrom(r *http.Request, q eventsQuery) (uint64, error) {
+func (d *Door) firstEventSeq(r *http.Request, q eventsQuery) (uint64, error) {
 	s := cmp.Or(r.Header.Get("Last-Event-ID"), q.From)
 	if s == "" {
 		return d.o.Feed.Last() + 1, nil
@@ -133,14 +132,14 @@ func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	}
 }
 
-// sse writes server-sent events.
-type sse struct {
+// sseWriter writes server-sent events.
+type sseWriter struct {
 	w       http.ResponseWriter
 	ctl     *http.ResponseController
 	started bool
 }
 
-func (s *sse) start() {
+func (s *sseWriter) start() {
 	if !s.started {
 		s.started = true
 		s.w.Header().Set("Content-Type", "text/event-stream")
@@ -148,7 +147,7 @@ func (s *sse) start() {
 	}
 }
 
-func (s *sse) send(e api.Event) error {
+func (s *sseWriter) send(e api.Event) error {
 	s.start()
 	b, err := json.Marshal(e)
 	if err != nil {
@@ -160,8 +159,8 @@ func (s *sse) send(e api.Event) error {
 	return s.ctl.Flush()
 }
 
-// comment is a line that clients ignore; a failed write shows in the context.
-func (s *sse) comment() {
+// sendKeepAlive writes a comment line, which clients ignore. A failed write cancels the request's context.
+func (s *sseWriter) sendKeepAlive() {
 	s.start()
 	_, _ = fmt.Fprint(s.w, ":\n\n")
 	_ = s.ctl.Flush()

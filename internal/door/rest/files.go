@@ -17,17 +17,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// raw makes an endpoint whose handler reads and writes HTTP itself. Query is a struct of
-// what its URL may ask for; Resp is the type of its JSON answer, if it has one.
-func raw[Query, Resp any](method, path string, role Role, summary string, x exchange, fn func(w http.ResponseWriter, r *http.Request, q Query) error) Endpoint {
+// httpEndpoint returns an endpoint whose handler reads and writes HTTP directly. Query is the struct of its query
+// parameters, and Resp the type of its JSON response, if any.
+func httpEndpoint[Query, Resp any](method, path string, role Role, summary string, x httpSpec, fn func(w http.ResponseWriter, r *http.Request, q Query) error) Endpoint {
 	e := newEndpoint[Query, Resp](method, path, role, summary)
-	e.http, e.http.own = x, true
+	e.http, e.http.custom = x, true
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var q Query
 		if err := readQuery(r, &q); err != nil {
 			return err
 		}
-		if err := mayAsk(r.Context(), &q); err != nil {
+		if err := checkRequestVolume(r.Context(), &q); err != nil {
 			return err
 		}
 		return fn(w, r, q)
@@ -35,7 +35,7 @@ func raw[Query, Resp any](method, path string, role Role, summary string, x exch
 	return e
 }
 
-// What the URLs of this door's own requests may ask for.
+// The query parameters of this package's endpoints.
 type (
 	noQuery struct{}
 
@@ -83,43 +83,43 @@ const (
 	jsonType  = "application/json"
 )
 
-// gone is the success of what has nothing to answer. 200 is in the documents of earlier
-// versions, from which clients were made.
-var gone = []int{http.StatusOK, http.StatusNoContent}
+// noContentStatuses are the documented statuses of a response without a body. 200 stays for clients generated from
+// earlier OpenAPI documents.
+var noContentStatuses = []int{http.StatusOK, http.StatusNoContent}
 
 var (
-	conditional = []string{"If-Match", "If-None-Match", "If-Unmodified-Since"}
-	reading     = append([]string{"Range", "If-Range", "If-Modified-Since"}, conditional...)
-	writing     = append([]string{"Content-Range", "Content-MD5", "Content-Digest"}, conditional...)
+	conditionalHeaders = []string{"If-Match", "If-None-Match", "If-Unmodified-Since"}
+	readHeaders        = append([]string{"Range", "If-Range", "If-Modified-Since"}, conditionalHeaders...)
+	writeHeaders       = append([]string{"Content-Range", "Content-MD5", "Content-Digest"}, conditionalHeaders...)
 )
 
-// endpoints is the table of what this door does itself.
+// endpoints returns the file, event and health endpoints.
 func (d *Door) endpoints() []Endpoint {
 	return []Endpoint{
-		raw[volumeQuery, api.Empty]("GET", "/v1/files/{path...}", RoleRead, "Read a file, or parts of it. HEAD likewise.",
-			exchange{headers: reading, answer: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.get).InVolume().ThroughView(),
-		raw[putQuery, api.Meta]("PUT", "/v1/files/{path...}", RoleWrite, "Write a file whole; it is replaced at once when all of the body has arrived and is durable. Missing directories are made. With Content-Range only that part of it, which must begin where the file has bytes or ends. Strake-Mtime is the time of its last change in RFC 3339, or as SECONDS.NANOSECONDS since 1970 (nine digits after the point).",
-			exchange{headers: append([]string{api.MtimeHeader}, writing...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.put).InVolume().ThroughView(),
-		raw[patchQuery, api.Meta]("PATCH", "/v1/files/{path...}", RoleWrite, "Write the body into an existing file, which then may have gaps. With a condition, all of the body is written or nothing.",
-			exchange{headers: writing, body: "*/*"}, d.patch).InVolume().ThroughView(),
-		raw[deleteQuery, api.Empty]("DELETE", "/v1/files/{path...}", RoleWrite, "Remove a file, symlink or empty directory (to the trash where the policy keeps one).",
-			exchange{headers: conditional, statuses: gone}, d.delete).InVolume().ThroughView(),
-		raw[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", exchange{}, d.meta).InVolume().ThroughView(),
-		raw[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", exchange{}, d.rights).InVolume().ThroughView(),
-		raw[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", exchange{}, d.ranges).InVolume().ThroughView(),
-		raw[xattrQuery, api.Empty]("PUT", "/v1/xattr/{path...}", RoleWrite, "Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.",
-			exchange{headers: conditional, body: bytesType, statuses: gone}, d.setXattr).InVolume().ThroughView(),
-		raw[xattrQuery, api.Empty]("DELETE", "/v1/xattr/{path...}", RoleWrite, "Remove an extended attribute.",
-			exchange{headers: conditional, statuses: gone}, d.removeXattr).InVolume().ThroughView(),
-		raw[listQuery, api.Listing]("GET", "/v1/ls/{path...}", RoleRead, "A page of a directory in order of name.", exchange{}, d.list).InVolume().ThroughView(),
-		raw[volumeQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", exchange{answer: "application/zip"}, d.archive).InVolume().ThroughView(),
-		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.batch).InVolume().ThroughView(),
-		raw[eventsQuery, api.Event]("GET", "/v1/events", RoleRead, "The feed of changes as server-sent events, whose data this is in JSON. 404 says that what was asked for is no longer retained.",
-			exchange{headers: []string{"Last-Event-ID"}, answer: "text/event-stream"}, d.events).AsGranted().ThroughView(),
-		raw[noQuery, api.Empty]("GET", "/v1/openapi.json", RoleNone, "This document.", exchange{answer: jsonType}, d.openapi),
-		raw[noQuery, api.Empty]("GET", "/healthz", RoleNone, "200 while the process lives.", exchange{answer: textType}, d.health),
-		raw[noQuery, api.Empty]("GET", "/readyz", RoleNone, "200 while every door answers.", exchange{answer: textType}, d.ready),
-		raw[noQuery, api.Empty]("GET", "/metrics", RoleNone, "Metrics in Prometheus' text format.", exchange{answer: textType}, func(w http.ResponseWriter, r *http.Request, _ noQuery) error {
+		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/files/{path...}", RoleRead, "Read a file, or parts of it. HEAD likewise.",
+			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.serveGet).InVolume().ThroughView(),
+		httpEndpoint[putQuery, api.Meta]("PUT", "/v1/files/{path...}", RoleWrite, "Write a file whole; it is replaced at once when all of the body has arrived and is durable. Missing directories are made. With Content-Range only that part of it, which must begin where the file has bytes or ends. Strake-Mtime is the time of its last change in RFC 3339, or as SECONDS.NANOSECONDS since 1970 (nine digits after the point).",
+			httpSpec{headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.servePut).InVolume().ThroughView(),
+		httpEndpoint[patchQuery, api.Meta]("PATCH", "/v1/files/{path...}", RoleWrite, "Write the body into an existing file, which then may have gaps. With a condition, all of the body is written or nothing.",
+			httpSpec{headers: writeHeaders, body: "*/*"}, d.servePatch).InVolume().ThroughView(),
+		httpEndpoint[deleteQuery, api.Empty]("DELETE", "/v1/files/{path...}", RoleWrite, "Remove a file, symlink or empty directory (to the trash where the policy keeps one).",
+			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.serveDelete).InVolume().ThroughView(),
+		httpEndpoint[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", httpSpec{}, d.serveMeta).InVolume().ThroughView(),
+		httpEndpoint[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", httpSpec{}, d.serveRights).InVolume().ThroughView(),
+		httpEndpoint[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", httpSpec{}, d.serveRanges).InVolume().ThroughView(),
+		httpEndpoint[xattrQuery, api.Empty]("PUT", "/v1/xattr/{path...}", RoleWrite, "Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.",
+			httpSpec{headers: conditionalHeaders, body: bytesType, statuses: noContentStatuses}, d.setXattr).InVolume().ThroughView(),
+		httpEndpoint[xattrQuery, api.Empty]("DELETE", "/v1/xattr/{path...}", RoleWrite, "Remove an extended attribute.",
+			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.removeXattr).InVolume().ThroughView(),
+		httpEndpoint[listQuery, api.Listing]("GET", "/v1/ls/{path...}", RoleRead, "A page of a directory in order of name.", httpSpec{}, d.serveList).InVolume().ThroughView(),
+		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", httpSpec{response: "application/zip"}, d.serveArchive).InVolume().ThroughView(),
+		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.serveBatch).InVolume().ThroughView(),
+		httpEndpoint[eventsQuery, api.Event]("GET", "/v1/events", RoleRead, "The feed of changes as server-sent events, whose data this is in JSON. 404 says that what was asked for is no longer retained.",
+			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).AsGranted().ThroughView(),
+		httpEndpoint[noQuery, api.Empty]("GET", "/v1/openapi.json", RoleNone, "This document.", httpSpec{response: jsonType}, d.serveOpenAPI),
+		httpEndpoint[noQuery, api.Empty]("GET", "/healthz", RoleNone, "200 while the process lives.", httpSpec{response: textType}, d.serveHealth),
+		httpEndpoint[noQuery, api.Empty]("GET", "/readyz", RoleNone, "200 while every door answers.", httpSpec{response: textType}, d.serveReady),
+		httpEndpoint[noQuery, api.Empty]("GET", "/metrics", RoleNone, "Metrics in Prometheus' text format.", httpSpec{response: textType}, func(w http.ResponseWriter, r *http.Request, _ noQuery) error {
 			if !httpdoor.KnownHost(r) {
 				return fsapi.Errorf(fsapi.Access, "%q is not a name of this server: use its address, or add the name to http.hosts in its configuration", r.Host)
 			}
@@ -136,9 +136,9 @@ type target struct {
 	path   string
 }
 
-// target finds what a request names.
-func (d *Door) target(r *http.Request, volume string) (target, error) {
-	fs, err := d.view(r.Context(), volume)
+// resolveTarget opens the request's volume with the caller's permissions.
+func (d *Door) resolveTarget(r *http.Request, volume string) (target, error) {
+	fs, err := d.openView(r.Context(), volume)
 	if err != nil {
 		return target{}, err
 	}
@@ -152,45 +152,46 @@ func parseETag(s string) (ino fsapi.Ino, change uint64, ok bool) {
 	return fsapi.Ino(i), c, found && err1 == nil && err2 == nil
 }
 
-// get serves GET and HEAD; http.ServeContent does ranges and conditions.
-func (d *Door) get(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
-	t, err := d.target(r, q.Volume)
+// serveGet serves GET and HEAD; http.ServeContent does ranges and conditions.
+func (d *Door) serveGet(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	return t.read(r.Context(), vfs.OpenRead, func(f vfs.File, a *fsapi.Attr) error { return send(w, r, &t, f, a) })
+	return t.withOpenFile(r.Context(), vfs.OpenRead, func(f vfs.File, a *fsapi.Attr) error { return sendFile(w, r, &t, f, a) })
 }
 
-// send answers a GET or HEAD with an open file, whose attributes a is.
-func send(w http.ResponseWriter, r *http.Request, t *target, f vfs.File, a *fsapi.Attr) error {
+// sendFile responds to a GET or HEAD with the open file f, whose attributes are a.
+func sendFile(w http.ResponseWriter, r *http.Request, t *target, f vfs.File, a *fsapi.Attr) error {
 	c := httpdoor.NewContent(r.Context(), f, a.Size)
-	if err := describe(w.Header(), r.Method, lastName(t.path), c); err != nil {
+	if err := setContentType(w.Header(), r.Method, baseName(t.path), c); err != nil {
 		return readError(t.path, err)
 	}
 	w.Header().Set("ETag", httpdoor.ETag(a))
 	w.Header().Set(api.MtimeHeader, api.TimeText(a.Mtime))
-	if r.Method == http.MethodHead { // which has no parts (RFC 9110, 14.2)
+	if r.Method == http.MethodHead { // HEAD ignores Range (RFC 9110, 14.2)
 		r.Header.Del("Range")
 	}
-	out := &answer{ResponseWriter: w}
-	switch sent, err := c.Serve(out, r, lastName(t.path), api.NearTime(a.Mtime)); {
+	out := &errorInterceptor{ResponseWriter: w}
+	switch sent, err := c.Serve(out, r, baseName(t.path), api.ClampTime(a.Mtime)); {
 	case err != nil && sent:
-		return &cutError{err}
+		return &abortError{err}
 	case err != nil:
 		return readError(t.path, err)
 	}
-	return out.refusal(r, t, a)
+	return out.interceptedError(r, t, a)
 }
 
-// current is vfs.ReadCurrent for the path. follow is as in vfs.Walk.
-func (t *target) current(ctx context.Context, follow bool, read func(*fsapi.Attr) error) error {
+// withCurrentAttr is vfs.ReadCurrent for the path. follow is as in vfs.Walk.
+func (t *target) withCurrentAttr(ctx context.Context, follow bool, read func(*fsapi.Attr) error) error {
 	return vfs.ReadCurrent(ctx, func() (fsapi.Attr, error) { return vfs.Walk(ctx, t.fs, cred, t.path, follow) }, read)
 }
 
-// read calls use with one version of the file, and with a later one if that was lost before anything was sent.
-func (t *target) read(ctx context.Context, flags vfs.OpenFlags, use func(vfs.File, *fsapi.Attr) error) error {
-	var cut error
-	err := t.current(ctx, true, func(found *fsapi.Attr) error {
+// withOpenFile calls use with one consistent version of the file. It retries with a newer version if that one
+// disappears before anything was sent.
+func (t *target) withOpenFile(ctx context.Context, flags vfs.OpenFlags, use func(vfs.File, *fsapi.Attr) error) error {
+	var aborted error
+	err := t.withCurrentAttr(ctx, true, func(found *fsapi.Attr) error {
 		switch {
 		case found.Type == fsapi.TypeDirectory:
 			return fsapi.Errorf(fsapi.IsDir, "%s is a directory: 'strake ls' lists it, and so does GET /v1/ls/%s", t.path, t.path)
@@ -201,20 +202,20 @@ func (t *target) read(ctx context.Context, flags vfs.OpenFlags, use func(vfs.Fil
 		if err != nil {
 			return err
 		}
-		defer release(f)
+		defer closeFile(f)
 		err = use(f, &a)
-		if _, sent := errors.AsType[*cutError](err); sent {
-			cut, err = err, nil
+		if _, sent := errors.AsType[*abortError](err); sent {
+			aborted, err = err, nil
 		}
 		return err
 	})
-	return cmp.Or(err, cut)
+	return cmp.Or(err, aborted)
 }
 
-func lastName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
+func baseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
-func (d *Door) delete(w http.ResponseWriter, r *http.Request, q deleteQuery) error {
-	t, err := d.target(r, q.Volume)
+func (d *Door) serveDelete(w http.ResponseWriter, r *http.Request, q deleteQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
@@ -223,11 +224,11 @@ func (d *Door) delete(w http.ResponseWriter, r *http.Request, q deleteQuery) err
 	if err != nil {
 		return err
 	}
-	cond, err := conditionsOf(r.Header)
+	cond, err := parsePreconditions(r.Header)
 	if err != nil {
 		return err
 	}
-	if err := t.remove(ctx, dir.Ino, name, &cond, q.Recursive); err != nil {
+	if err := t.removeIf(ctx, dir.Ino, name, &cond, q.Recursive); err != nil {
 		return err
 	}
 	if err := vfs.SyncDir(ctx, t.fs, cred, dir.Ino); err != nil {
@@ -237,9 +238,8 @@ func (d *Door) delete(w http.ResponseWriter, r *http.Request, q deleteQuery) err
 	return nil
 }
 
-// remove takes a name away if the conditions hold at that moment; of a directory with
-// what it holds, if they hold at the beginning.
-func (t *target) remove(ctx context.Context, dir fsapi.Ino, name string, cond *conditions, recursive bool) error {
+// removeIf removes an entry atomically with the check of its preconditions. A recursive removal checks them only at the start.
+func (t *target) removeIf(ctx context.Context, dir fsapi.Ino, name string, cond *preconditions, recursive bool) error {
 	for {
 		a, err := t.fs.Lookup(ctx, cred, dir, name)
 		if err != nil {
@@ -256,21 +256,21 @@ func (t *target) remove(ctx context.Context, dir fsapi.Ino, name string, cond *c
 				return err
 			}
 		}
-		if cond.none() || recursive && a.Type == fsapi.TypeDirectory {
-			return remove(ctx, t.fs, dir, name, &a, recursive)
+		if cond.isEmpty() || recursive && a.Type == fsapi.TypeDirectory {
+			return removeEntry(ctx, t.fs, dir, name, &a, recursive)
 		}
 		op := vfs.Op{Kind: vfs.OpRemove, Path: t.path}
-		cond.pin(&op, &a)
+		cond.guardOp(&op, &a)
 		if _, err = t.fs.Batch(ctx, cred, []vfs.Op{op}); !errors.Is(err, fsapi.Precondition) {
 			return err
 		}
-		// It changed since it was looked at: the conditions may hold for what it is now.
+		// The file has changed since the check: evaluate the preconditions again.
 	}
 }
 
 // mayRemove checks that policies let the caller remove a directory itself.
 func (t *target) mayRemove(ctx context.Context, dir fsapi.Ino) error {
-	if !Member(ctx) {
+	if !IsMember(ctx) {
 		return nil
 	}
 	path, err := vfs.PathOf(ctx, t.fs, dir)
@@ -280,8 +280,8 @@ func (t *target) mayRemove(ctx context.Context, dir fsapi.Ino) error {
 	return t.fs.May(ctx, path, true, access.DeleteObject)
 }
 
-// remove takes a name away, with recursive everything below it first.
-func remove(ctx context.Context, fs vfs.FS, dir fsapi.Ino, name string, a *fsapi.Attr, recursive bool) error {
+// removeEntry removes an entry and, if recursive is set, its descendants.
+func removeEntry(ctx context.Context, fs vfs.FS, dir fsapi.Ino, name string, a *fsapi.Attr, recursive bool) error {
 	if a.Type != fsapi.TypeDirectory {
 		return fs.Unlink(ctx, cred, dir, name)
 	}
@@ -296,20 +296,20 @@ func remove(ctx context.Context, fs vfs.FS, dir fsapi.Ino, name string, a *fsapi
 func removeBelow(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
 	const page = 256
 	for {
-		entries, err := page1(ctx, fs, dir, page)
+		entries, err := firstPage(ctx, fs, dir, page)
 		if err != nil || len(entries) == 0 {
 			return err
 		}
 		for i := range entries {
-			if err := remove(ctx, fs, dir, entries[i].Name, &entries[i].Attr, true); err != nil {
+			if err := removeEntry(ctx, fs, dir, entries[i].Name, &entries[i].Attr, true); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// page1 is the first entries of a directory, without "." and "..".
-func page1(ctx context.Context, fs vfs.FS, dir fsapi.Ino, limit int) ([]fsapi.Dirent, error) {
+// firstPage returns the first entries of a directory, without "." and "..".
+func firstPage(ctx context.Context, fs vfs.FS, dir fsapi.Ino, limit int) ([]fsapi.Dirent, error) {
 	dh, err := fs.OpenDir(ctx, cred, dir)
 	if err != nil {
 		return nil, err
@@ -325,18 +325,17 @@ func page1(ctx context.Context, fs vfs.FS, dir fsapi.Ino, limit int) ([]fsapi.Di
 	return out, err
 }
 
-func (d *Door) health(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
+func (d *Door) serveHealth(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
 	_, err := io.WriteString(w, "ok\n")
 	return err
 }
 
-func (d *Door) ready(w http.ResponseWriter, r *http.Request, _ noQuery) error {
+func (d *Door) serveReady(w http.ResponseWriter, r *http.Request, _ noQuery) error {
 	if err := d.o.Ready(); err != nil {
 		if !httpdoor.KnownHost(r) { // the cause may name volumes
 			err = fsapi.Errorf(fsapi.Closed, "not ready")
 		}
-		// An answer as good as the other: who asks, asks every few seconds, and the
-		// log would say it as often.
+		// Write the response here: a returned error would be logged at every probe.
 		return writeJSON(w, http.StatusServiceUnavailable, api.Error{
 			Kind: fsapi.Closed.Error(), Code: int(fsapi.Closed), Message: "not ready: " + err.Error(),
 		})
@@ -345,8 +344,8 @@ func (d *Door) ready(w http.ResponseWriter, r *http.Request, _ noQuery) error {
 	return err
 }
 
-// typeNamed is the special file type of a name, or 0.
-func typeNamed(name string) fsapi.FileType {
+// parseSpecialType returns the device, FIFO or socket type with a name, or 0.
+func parseSpecialType(name string) fsapi.FileType {
 	if t := api.TypeNamed(name); t != fsapi.TypeRegular && t != fsapi.TypeDirectory && t != fsapi.TypeSymlink {
 		return t
 	}
@@ -361,17 +360,17 @@ func metaOf(name string, a *fsapi.Attr) api.Meta {
 	}
 }
 
-// meta does not follow a symlink at the end, as lstat(2).
-func (d *Door) meta(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
-	t, err := d.target(r, q.Volume)
+// serveMeta responds with a file's attributes. Like lstat(2), it does not follow a final symlink.
+func (d *Door) serveMeta(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	return t.current(r.Context(), false, func(a *fsapi.Attr) error { return d.sendMeta(r.Context(), w, &t, a) })
+	return t.withCurrentAttr(r.Context(), false, func(a *fsapi.Attr) error { return d.sendMeta(r.Context(), w, &t, a) })
 }
 
 func (d *Door) sendMeta(ctx context.Context, w http.ResponseWriter, t *target, a *fsapi.Attr) (err error) {
-	m := metaOf(lastName(strings.TrimRight(t.path, "/")), a)
+	m := metaOf(baseName(strings.TrimRight(t.path, "/")), a)
 	if m.Path, err = vfs.PathOf(ctx, t.fs, a.Ino); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
@@ -382,10 +381,10 @@ func (d *Door) sendMeta(ctx context.Context, w http.ResponseWriter, t *target, a
 		}
 		m.RawTarget = api.Raw(m.Target)
 	}
-	if m.Xattrs, err = xattrs(ctx, t.fs, a.Ino); err != nil {
+	if m.Xattrs, err = readXattrs(ctx, t.fs, a.Ino); err != nil {
 		return err
 	}
-	if a.Type == fsapi.TypeRegular && d.o.Tiers != nil && a.Ino < fsapi.VirtualIno && !d.keptElsewhere(t.volume) { // of the past nobody asks
+	if a.Type == fsapi.TypeRegular && d.o.Tiers != nil && a.Ino < fsapi.VirtualIno && !d.inOtherGroup(t.volume) { // not for snapshots
 		tiers, err := d.o.Tiers(ctx, t.volume, a.Ino)
 		if err != nil {
 			return err
@@ -393,11 +392,11 @@ func (d *Door) sendMeta(ctx context.Context, w http.ResponseWriter, t *target, a
 		m.Tiers = &tiers
 	}
 	w.Header().Set("ETag", m.ETag)
-	w.Header().Set("Last-Modified", api.NearTime(a.Mtime).UTC().Format(http.TimeFormat))
+	w.Header().Set("Last-Modified", api.ClampTime(a.Mtime).UTC().Format(http.TimeFormat))
 	return writeJSON(w, http.StatusOK, m)
 }
 
-func xattrs(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (map[string][]byte, error) {
+func readXattrs(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (map[string][]byte, error) {
 	names, err := fs.Listxattr(ctx, cred, ino)
 	if err != nil || len(names) == 0 {
 		return nil, err
@@ -416,5 +415,5 @@ func xattrs(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (map[string][]byte, e
 	return out, nil
 }
 
-// emptyType marks endpoints whose answer is not JSON.
+// emptyType marks endpoints whose response is not JSON.
 var emptyType = reflect.TypeFor[api.Empty]()

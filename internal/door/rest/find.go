@@ -15,10 +15,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Limits of one request of a search, which then answers with what it has and a token.
+// Limits of one search request. At either, it returns the matches so far and a continuation token.
 const (
 	findTime  = time.Second
-	findBytes = 4 << 20 // of the paths in an answer
+	findBytes = 4 << 20 // total length of the paths in a response
 )
 
 const (
@@ -28,49 +28,48 @@ const (
 	maxFinds = 4
 	// findBatch is how many entries of a directory are read at a time.
 	findBatch = 256
-	// findKept is how many levels keep their batch while the search is below them. Deeper ones read it again.
-	findKept = 32
+	// findBufferedLevels is how many ancestor directories keep their batch in memory. Deeper ones read it again.
+	findBufferedLevels = 32
 )
 
-// findEndpoints are the routes of the search.
 func (d *Door) findEndpoints() []Endpoint {
 	const route = "/v1/find/{path...}"
-	get := raw[api.Find, api.Found]("GET", route, RoleRead, "A page of the names below a directory that match. It may be empty and still have a next.", exchange{}, d.find)
+	get := httpEndpoint[api.Find, api.Found]("GET", route, RoleRead, "A page of the names below a directory that match. It may be empty and still have a next.", httpSpec{}, d.serveFind)
 	post := newEndpoint[api.Find, api.Found]("POST", route, RoleRead, "The same as GET, for deep trees, where after can be too long for a URL.")
 	post.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var q api.Find
 		if err := readRequest(r, &q); err != nil {
 			return err
 		}
-		return d.find(w, r, q)
+		return d.serveFind(w, r, q)
 	}
 	return []Endpoint{get.InVolume().ThroughView(), post.InVolume().ThroughView()}
 }
 
-// find answers a page of a search. The token is the path of the last entry that was looked at, so the server keeps
-// nothing between pages, and a search goes on rightly while names come and go.
-func (d *Door) find(w http.ResponseWriter, r *http.Request, q api.Find) error {
-	t, err := d.target(r, q.Volume)
+// serveFind returns one page of a search. The continuation token is the path of the last entry visited, so the server
+// keeps no state, and concurrent changes do not make the search skip or repeat other entries.
+func (d *Door) serveFind(w http.ResponseWriter, r *http.Request, q api.Find) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	top, err := t.directory(r.Context())
+	top, err := t.resolveDir(r.Context())
 	if err != nil {
 		return err
 	}
-	s := search{target: t, levels: []level{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: door, NoTime: true}}
-	if s.pattern, err = patternOf(q.Name); err != nil {
+	s := search{target: t, levels: []dirCursor{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: door, NoTime: true}}
+	if s.pattern, err = parsePattern(q.Name); err != nil {
 		return fsapi.InField("name", err)
 	}
-	limit, err := limitOf(q.Limit)
+	limit, err := pageLimit(q.Limit)
 	if err != nil {
 		return err
 	}
-	found, err := d.inTurn(r.Context(), func(ctx context.Context) (api.Found, error) {
+	found, err := d.withSearchSlot(r.Context(), func(ctx context.Context) (api.Found, error) {
 		if err := s.resume(ctx, q.After); err != nil {
 			return api.Found{}, err
 		}
-		return s.page(ctx, limit)
+		return s.nextPage(ctx, limit)
 	})
 	if err != nil {
 		return err
@@ -78,8 +77,9 @@ func (d *Door) find(w http.ResponseWriter, r *http.Request, q api.Find) error {
 	return writeJSON(w, http.StatusOK, found)
 }
 
-// inTurn runs a search when fewer than maxFinds do. A client that is slow to take its answer holds no turn.
-func (d *Door) inTurn(ctx context.Context, fn func(context.Context) (api.Found, error)) (api.Found, error) {
+// withSearchSlot runs fn in one of maxFinds slots. The slot is free before the response is written, so a slow client
+// holds none.
+func (d *Door) withSearchSlot(ctx context.Context, fn func(context.Context) (api.Found, error)) (api.Found, error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	select {
@@ -95,17 +95,17 @@ func (d *Door) inTurn(ctx context.Context, fn func(context.Context) (api.Found, 
 type search struct {
 	target
 	cred     *fsapi.Cred
-	pattern  pattern
+	pattern  namePattern
 	internal bool
-	levels   []level // from the top directory to the one that is being read
+	levels   []dirCursor // from the top directory to the one that is being read
 }
 
-// level is the position in one directory.
-type level struct {
+// dirCursor is the position in one directory.
+type dirCursor struct {
 	dir   fsapi.Ino
-	last  string         // the name that was looked at last
-	batch []fsapi.Dirent // those after it
-	ended bool           // none follows the batch
+	last  string         // the name visited last
+	batch []fsapi.Dirent // buffered entries after it
+	ended bool           // the batch reaches the end of the directory
 }
 
 // resume goes to the position of a token, as far as its directories still exist.
@@ -124,39 +124,39 @@ func (s *search) resume(ctx context.Context, token string) error {
 		at := &s.levels[len(s.levels)-1]
 		at.last = name
 		a, err := s.fs.Lookup(ctx, s.cred, at.dir, name)
-		if err != nil && !passedOver(err) {
+		if err != nil && !isSkippable(err) {
 			return err
 		}
-		if err != nil || a.Type != fsapi.TypeDirectory || s.skips(name) {
+		if err != nil || a.Type != fsapi.TypeDirectory || s.isHidden(name) {
 			break
 		}
 		if err := vfs.Interrupted(ctx); err != nil {
 			return err
 		}
-		s.levels = append(s.levels, level{dir: a.Ino})
+		s.levels = append(s.levels, dirCursor{dir: a.Ino})
 	}
 	return nil
 }
 
-// passedOver reports whether an error says that something is gone, or not for this caller.
-func passedOver(err error) bool {
+// isSkippable reports whether err means that an entry was removed or is not accessible to the caller.
+func isSkippable(err error) bool {
 	return errors.Is(err, fsapi.Access) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale)
 }
 
-func (s *search) skips(name string) bool {
+func (s *search) isHidden(name string) bool {
 	return !s.internal && (strings.HasPrefix(name, vfs.S3Prefix) || httpdoor.Temporary(name))
 }
 
-func (s *search) page(ctx context.Context, limit int) (api.Found, error) {
+func (s *search) nextPage(ctx context.Context, limit int) (api.Found, error) {
 	found, size, end := api.Found{Entries: []api.Meta{}}, 0, time.Now().Add(findTime)
 	for {
 		e, err := s.next(ctx)
 		if e == nil || err != nil {
 			return found, err
 		}
-		if found.Searched++; !s.skips(e.Name) && s.pattern.matches(e.Name) {
-			m, err := s.describe(ctx, e)
-			if err != nil && !passedOver(err) {
+		if found.Searched++; !s.isHidden(e.Name) && s.pattern.matches(e.Name) {
+			m, err := s.entryMeta(ctx, e)
+			if err != nil && !isSkippable(err) {
 				return found, err
 			}
 			m.Path = path.Join("/", s.path, s.position())
@@ -167,16 +167,16 @@ func (s *search) page(ctx context.Context, limit int) (api.Found, error) {
 			found.Next = base64.RawURLEncoding.EncodeToString([]byte(s.position()))
 			return found, nil
 		}
-		if e.Attr.Type == fsapi.TypeDirectory && !s.skips(e.Name) {
-			if at := &s.levels[len(s.levels)-1]; len(s.levels) > findKept {
+		if e.Attr.Type == fsapi.TypeDirectory && !s.isHidden(e.Name) {
+			if at := &s.levels[len(s.levels)-1]; len(s.levels) > findBufferedLevels {
 				at.ended, at.batch = at.ended && len(at.batch) == 0, nil
 			}
-			s.levels = append(s.levels, level{dir: e.Attr.Ino})
+			s.levels = append(s.levels, dirCursor{dir: e.Attr.Ino})
 		}
 	}
 }
 
-// position is the path of the last entry from the top directory.
+// position returns the path of the last entry, relative to the top directory.
 func (s *search) position() string {
 	names := make([]string, len(s.levels))
 	for i := range s.levels {
@@ -190,7 +190,7 @@ func (s *search) next(ctx context.Context) (*fsapi.Dirent, error) {
 	for ; len(s.levels) > 0; s.levels = s.levels[:len(s.levels)-1] {
 		at := &s.levels[len(s.levels)-1]
 		if len(at.batch) == 0 && !at.ended {
-			if err := s.read(ctx, at); err != nil && (len(s.levels) == 1 || !passedOver(err)) {
+			if err := s.readBatch(ctx, at); err != nil && (len(s.levels) == 1 || !isSkippable(err)) {
 				return nil, err
 			}
 		}
@@ -203,7 +203,7 @@ func (s *search) next(ctx context.Context) (*fsapi.Dirent, error) {
 	return nil, nil //nolint:nilnil // the end
 }
 
-func (s *search) read(ctx context.Context, at *level) error {
+func (s *search) readBatch(ctx context.Context, at *dirCursor) error {
 	if err := vfs.Interrupted(ctx); err != nil {
 		return err
 	}

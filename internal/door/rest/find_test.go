@@ -99,7 +99,7 @@ func TestFindGoesOnAfterARemoval(t *testing.T) {
 func TestFindInDeepAndWideTrees(t *testing.T) {
 	r := newRig(t)
 	var want []string
-	for depth := 2 * findKept; depth > 0; depth-- {
+	for depth := 2 * findBufferedLevels; depth > 0; depth-- {
 		want = append(want, strings.Repeat("/"+strings.Repeat("d", 255), depth)+"/x")
 	}
 	for i := range 2 * findBatch {

@@ -17,43 +17,43 @@ import (
 // Grant is what a token may do.
 type Grant = access.Grant
 
-// reach is what an endpoint concerns. One that says nothing concerns the whole server: tokens for single volumes may
-// not use it.
-type reach uint8
+// endpointScope is what an endpoint can affect. The default is the whole server, which refuses tokens that are limited
+// to some volumes.
+type endpointScope uint8
 
 const (
-	reachServer reach = iota
-	reachVolume       // the volume that a request names, and nothing else
-	reachGrant        // what Within lets it, which the endpoint asks itself
+	scopeServer endpointScope = iota
+	scopeVolume               // the volume that a request names, and nothing else
+	scopeGrant                // the handler calls CheckVolume itself
 )
 
-// InVolume is the endpoint for tokens of single volumes, too: a request concerns nothing but the volume that its field
-// Volume names.
+// InVolume opens the endpoint to volume-limited tokens. Its requests must affect only the volume in their Volume field.
 func (e Endpoint) InVolume() Endpoint {
 	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
 		panic(fmt.Sprintf("requests of %s %s name no volume", e.Method, e.Path))
 	}
-	e.reach = reachVolume
+	e.scope = scopeVolume
 	return e
 }
 
-// AsGranted is the endpoint for tokens of single volumes, too: it does and tells nothing that Within(ctx) refuses.
+// AsGranted opens the endpoint to volume-limited tokens. Its handler must call CheckVolume for every volume that it
+// changes or reveals.
 func (e Endpoint) AsGranted() Endpoint {
-	e.reach = reachGrant
+	e.scope = scopeGrant
 	return e
 }
 
-// ThroughView is the endpoint for confined grants, too, such as a token for one directory: it reaches files only through
-// an access.View of PrincipalOf(ctx). Every other endpoint refuses them.
+// ThroughView opens the endpoint to confined grants, such as a token for one directory. Its handler must reach files
+// only through an access.View of PrincipalOf(ctx).
 func (e Endpoint) ThroughView() Endpoint {
-	e.viewed = true
+	e.throughView = true
 	return e
 }
 
-// admits refuses a grant that may not use the endpoint at all, with fsapi.Access.
-func (e *Endpoint) admits(g *Grant) error {
+// checkGrant returns fsapi.Access if a grant may not use the endpoint at all.
+func (e *Endpoint) checkGrant(g *Grant) error {
 	switch {
-	case g.User != nil && (g.Administers() || e.members || e.viewed && e.Role < RoleAdmin): // the handler or the view asks the policies
+	case g.User != nil && (g.Administers() || e.forMembers || e.throughView && e.Role < RoleAdmin): // the handler or the view checks the access policies
 	case g.User != nil:
 		return fsapi.Errorf(fsapi.Access, "you may not do this: it is for administrators")
 	case g.Role == RoleNone:
@@ -63,30 +63,30 @@ func (e *Endpoint) admits(g *Grant) error {
 	case g.Role < e.Role:
 		return fsapi.Errorf(fsapi.Access, "this token may not do this: use one that was made with --role write")
 	}
-	if g.Dir != 0 && !e.viewed {
+	if g.Dir != 0 && !e.throughView {
 		return fsapi.Errorf(fsapi.Access, "this token is for one directory, and %s %s is not limited to it: use a token that was made without --path", e.Method, e.Path)
 	}
-	if g.Within != nil && e.reach == reachServer {
+	if g.Within != nil && e.scope == scopeServer {
 		return fsapi.Errorf(fsapi.Access, "this token is for single volumes, and %s %s concerns the whole server: use a token that was made without --volume", e.Method, e.Path)
 	}
 	return nil
 }
 
-// caller is who makes a request.
+// caller is the authenticated sender of a request.
 type caller struct {
-	who    *access.Principal
-	grant  *Grant        // at its start
-	user   *iam.Identity // nil: a token
-	reach  reach
-	socket bool // see OnSocket
+	principal *access.Principal
+	grant     *Grant        // as of the start of the request
+	user      *iam.Identity // nil: a token
+	scope     endpointScope
+	socket    bool // see OnSocket
 }
 
 type callerKey struct{}
 
-// roleHeader has the caller's role in a request that another group's server answers. It can only lower a role.
+// roleHeader carries the caller's role in a request that is forwarded to another metadata group. It can only lower a role.
 const roleHeader = "Strake-Role"
 
-// authorize says who makes a request, if they may use the endpoint.
+// authorize authenticates a request and checks that the caller may use the endpoint.
 func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, error) {
 	credential, err := d.authenticate(r, trusted)
 	if err != nil {
@@ -99,9 +99,9 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 	if first.User != nil {
 		credential = mapGrant(credential, asAdministrator)
 	}
-	if most, err := strconv.ParseUint(r.Header.Get(roleHeader), 10, 8); err == nil {
+	if maxRole, err := strconv.ParseUint(r.Header.Get(roleHeader), 10, 8); err == nil {
 		credential = mapGrant(credential, func(g Grant) Grant {
-			g.Role = min(g.Role, Role(most))
+			g.Role = min(g.Role, Role(maxRole))
 			return g
 		})
 	}
@@ -109,11 +109,11 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, trusted bool) (*caller, e
 	if err != nil {
 		return nil, err
 	}
-	who := &access.Principal{Credential: credential}
+	principal := &access.Principal{Credential: credential}
 	if first.User != nil {
-		who.Conditions = httpdoor.Conditions(r)
+		principal.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{who, g, first.User, e.reach, trusted}, e.admits(g)
+	return &caller{principal, g, first.User, e.scope, trusted}, e.checkGrant(g)
 }
 
 func (d *Door) authenticate(r *http.Request, trusted bool) (access.Credential, error) {
@@ -148,44 +148,44 @@ func mapGrant(c access.Credential, change func(Grant) Grant) access.Credential {
 	}
 }
 
-// callerOf is who makes a request. Outside an endpoint with a role it is somebody without rights.
+// callerOf returns the request's caller. In a RoleNone endpoint that is a caller without rights.
 func callerOf(ctx context.Context) *caller {
 	if c, ok := ctx.Value(callerKey{}).(*caller); ok {
 		return c
 	}
-	return &caller{who: &access.Principal{Credential: access.Fixed(Grant{})}, grant: &Grant{}}
+	return &caller{principal: &access.Principal{Credential: access.Fixed(Grant{})}, grant: &Grant{}}
 }
 
 // OnSocket reports whether the request of a context came through the socket in the data directory, and so from
 // the administrator of a machine of the store.
 func OnSocket(ctx context.Context) bool { return callerOf(ctx).socket }
 
-// PrincipalOf is who makes the request of a context; never nil. On the socket it is an administrator.
-func PrincipalOf(ctx context.Context) *access.Principal { return callerOf(ctx).who }
+// PrincipalOf returns the request's principal, never nil. On the socket it is an administrator.
+func PrincipalOf(ctx context.Context) *access.Principal { return callerOf(ctx).principal }
 
-// view is a volume as the caller of a request may use it.
-func (d *Door) view(ctx context.Context, volume string) (*access.View, error) {
+// openView opens a volume with the permissions of the request's caller.
+func (d *Door) openView(ctx context.Context, volume string) (*access.View, error) {
 	return d.o.Access.Open(PrincipalOf(ctx), volume)
 }
 
-// Within refuses volumes that the token of a request is not for, as Grant has it. Who came without a token may use all.
-func Within(ctx context.Context, volume string) error {
+// CheckVolume returns an error if the request's token is limited to other volumes.
+func CheckVolume(ctx context.Context, volume string) error {
 	if g := callerOf(ctx).grant; g.Within != nil {
 		return g.Within(volume)
 	}
 	return nil
 }
 
-// Bounded reports whether the token of a request is for single volumes.
-func Bounded(ctx context.Context) bool { return callerOf(ctx).grant.Within != nil }
+// VolumeLimited reports whether the request's token is limited to some volumes.
+func VolumeLimited(ctx context.Context) bool { return callerOf(ctx).grant.Within != nil }
 
-// mayAsk refuses a request, a pointer to a struct, about a volume that its token is not for, or that another server
-// keeps (goesOn).
-func mayAsk(ctx context.Context, req any) error {
-	if callerOf(ctx).reach == reachVolume {
-		if err := Within(ctx, reflect.ValueOf(req).Elem().FieldByName("Volume").String()); err != nil {
+// checkRequestVolume checks that the token covers the volume in req, a pointer to a struct. It returns a forwardError
+// if another metadata group owns the volume.
+func checkRequestVolume(ctx context.Context, req any) error {
+	if callerOf(ctx).scope == scopeVolume {
+		if err := CheckVolume(ctx, reflect.ValueOf(req).Elem().FieldByName("Volume").String()); err != nil {
 			return err
 		}
 	}
-	return elsewhere(ctx, req)
+	return checkForward(ctx, req)
 }

@@ -16,18 +16,19 @@ const (
 	pageMax     = 10000
 )
 
-// list answers a page. The token between pages is a position, so a page goes on rightly while names come and go.
-func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
-	t, err := d.target(r, q.Volume)
+// serveList returns one page of a directory. The continuation token is a position, so concurrent changes do not make
+// the listing skip or repeat other entries.
+func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	limit, err := limitOf(q.Limit)
+	limit, err := pageLimit(q.Limit)
 	if err != nil {
 		return err
 	}
 	ctx := r.Context()
-	dir, err := t.directory(ctx)
+	dir, err := t.resolveDir(ctx)
 	if err != nil {
 		return err
 	}
@@ -44,8 +45,8 @@ func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
 	for i := range p.entries {
 		e, m := &p.entries[i], &page.Entries[i]
 		removed, err := vfs.ReadEntry(ctx, t.fs, cred, dir, e, func(a *fsapi.Attr) (err error) {
-			if *m, err = t.describe(ctx, &fsapi.Dirent{Name: e.Name, Attr: *a}); err == nil && q.Xattrs {
-				m.Xattrs, err = xattrs(ctx, t.fs, a.Ino)
+			if *m, err = t.entryMeta(ctx, &fsapi.Dirent{Name: e.Name, Attr: *a}); err == nil && q.Xattrs {
+				m.Xattrs, err = readXattrs(ctx, t.fs, a.Ino)
 			}
 			return err
 		})
@@ -56,8 +57,8 @@ func (d *Door) list(w http.ResponseWriter, r *http.Request, q listQuery) error {
 	return writeJSON(w, http.StatusOK, page)
 }
 
-// directory is the directory that the target names.
-func (t *target) directory(ctx context.Context) (fsapi.Ino, error) {
+// resolveDir returns the target's inode number, or fsapi.NotDir.
+func (t *target) resolveDir(ctx context.Context) (fsapi.Ino, error) {
 	a, err := vfs.Walk(ctx, t.fs, cred, t.path, true)
 	if err == nil && a.Type != fsapi.TypeDirectory {
 		err = fsapi.Errorf(fsapi.NotDir, "%s is not a directory", t.path)
@@ -65,8 +66,8 @@ func (t *target) directory(ctx context.Context) (fsapi.Ino, error) {
 	return a.Ino, err
 }
 
-// describe is an entry with the target of a symlink.
-func (t *target) describe(ctx context.Context, e *fsapi.Dirent) (m api.Meta, err error) {
+// entryMeta converts an entry for the API, including the target of a symlink.
+func (t *target) entryMeta(ctx context.Context, e *fsapi.Dirent) (m api.Meta, err error) {
 	if m = metaOf(e.Name, &e.Attr); e.Attr.Type == fsapi.TypeSymlink {
 		m.Target, err = t.fs.Readlink(ctx, e.Attr.Ino)
 		m.RawTarget = api.Raw(m.Target)
@@ -116,7 +117,7 @@ func badToken(token string) error {
 	return fsapi.Errorf(fsapi.Invalid, "after=%.100s is not a token that a page gave as next", token)
 }
 
-func limitOf(given *int) (int, error) {
+func pageLimit(given *int) (int, error) {
 	if given == nil {
 		return pageDefault, nil
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// folded is a name without case, in a normal form. Bytes that are not UTF-8 stay.
-func folded(name string, form norm.Form) string {
+// foldCase returns name case-folded and normalized. It preserves bytes that are not UTF-8.
+func foldCase(name string, form norm.Form) string {
 	if !strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return strings.ToLower(name)
 	}
@@ -33,8 +33,8 @@ func folded(name string, form norm.Form) string {
 	return form.String(string(b))
 }
 
-// pattern is what a search looks for.
-type pattern struct {
+// namePattern is a case-insensitive substring or glob to search for.
+type namePattern struct {
 	text string // folded
 	glob bool
 }
@@ -42,16 +42,16 @@ type pattern struct {
 // maxPattern is the length of a pattern in bytes: the longest name, decomposed.
 const maxPattern = 3 * 255
 
-func patternOf(text string) (pattern, error) {
+func parsePattern(text string) (namePattern, error) {
 	switch {
 	case text == "":
-		return pattern{}, fsapi.Errorf(fsapi.Invalid, "give a part of a name to look for, or a pattern such as *.jpg")
+		return namePattern{}, fsapi.Errorf(fsapi.Invalid, "give a part of a name to look for, or a pattern such as *.jpg")
 	case len(text) > maxPattern:
-		return pattern{}, fsapi.Errorf(fsapi.Invalid, "no name is that long: give a part of it")
+		return namePattern{}, fsapi.Errorf(fsapi.Invalid, "no name is that long: give a part of it")
 	case strings.Contains(text, "/"):
-		return pattern{}, fsapi.Errorf(fsapi.Invalid, "a name cannot contain a slash: give the directory to search separately")
+		return namePattern{}, fsapi.Errorf(fsapi.Invalid, "a name cannot contain a slash: give the directory to search separately")
 	}
-	p := pattern{text: folded(text, norm.NFC)}
+	p := namePattern{text: foldCase(text, norm.NFC)}
 	_, err := path.Match(p.text, "")
 	if err != nil && strings.ContainsAny(text, "*?") {
 		return p, fsapi.Errorf(fsapi.Invalid, `%q is not a valid pattern: close the bracket, or write \[ for the character`, text)
@@ -61,25 +61,25 @@ func patternOf(text string) (pattern, error) {
 }
 
 // matches also tries a glob as plain text, because names such as "[2024] Rome" are common.
-func (p pattern) matches(name string) bool {
-	if name = folded(name, norm.NFC); strings.Contains(name, p.text) {
+func (p namePattern) matches(name string) bool {
+	if name = foldCase(name, norm.NFC); strings.Contains(name, p.text) {
 		return true
 	}
 	if !p.glob {
 		return false
 	}
-	ok, _ := path.Match(p.text, name) // patternOf has checked it
+	ok, _ := path.Match(p.text, name) // parsePattern has checked it
 	return ok
 }
 
 // baseLetters are Latin letters that Unicode does not decompose, as they are sorted.
 var baseLetters = strings.NewReplacer("æ", "ae", "œ", "oe", "ø", "o", "ł", "l", "đ", "d", "ð", "d", "ħ", "h", "þ", "th")
 
-// appendNaturalKey appends bytes that sort as people expect of names: punctuation, then numbers by their value, then
-// letters without case and accents. The name itself decides between those that are equal so.
+// appendNaturalKey appends a name's sort key for natural order: punctuation, then numbers by value, then letters
+// without case and accents. The raw name breaks ties, so keys are unique.
 func appendNaturalKey(key []byte, name string) []byte {
 	const end, dot, punctuation, number = 0, 1, 2, 3
-	for s := baseLetters.Replace(folded(name, norm.NFD)); s != ""; {
+	for s := baseLetters.Replace(foldCase(name, norm.NFD)); s != ""; {
 		r, n := utf8.DecodeRuneInString(s)
 		switch {
 		case r >= '0' && r <= '9':

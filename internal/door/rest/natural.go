@@ -12,14 +12,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// maxNatural is the most names of a directory that is listed in natural order. Each page reads all of them.
+// maxNatural is the size limit of a directory that is listed in natural order, because each page reads all its entries.
 const maxNatural = 200_000
 
-// naturalToken begins the token between such pages. The rest is the key of the last entry, in base64.
+// naturalToken is the prefix of continuation tokens in natural order. The rest is the last entry's sort key in base64.
 const naturalToken = "n"
 
-// naturalPage returns the first limit entries after a token, directories first. It holds at most twice as many. ok is
-// false if the directory is too large, or was at the first page.
+// naturalPage returns the first limit entries after a token, directories first, and buffers at most twice as many. ok
+// is false if the directory is too large, or was for the first page.
 func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p dirPage, ok bool, err error) {
 	text, natural := strings.CutPrefix(token, naturalToken)
 	if token != "" && !natural {
@@ -29,12 +29,12 @@ func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p di
 	if err != nil {
 		return p, false, badToken(token)
 	}
-	most := maxNatural
+	maxEntries := maxNatural
 	if natural { // a listing that has begun survives some growth
-		most *= 2
+		maxEntries *= 2
 	}
-	first, key := firstEntries{limit: limit}, []byte(nil)
-	err = dh.ReadNames(vfs.WithNamesWanted(ctx, most), "", "", func(e fsapi.Dirent, _ []byte) bool {
+	first, key := lowestEntries{limit: limit}, []byte(nil)
+	err = dh.ReadNames(vfs.WithNamesWanted(ctx, maxEntries), "", "", func(e fsapi.Dirent, _ []byte) bool {
 		if key = append(key[:0], 1); e.Type == fsapi.TypeDirectory {
 			key[0] = 0
 		}
@@ -42,12 +42,12 @@ func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p di
 			first.add(key, &e)
 		}
 		p.total++
-		return p.total <= most && ctx.Err() == nil
+		return p.total <= maxEntries && ctx.Err() == nil
 	})
 	if err == nil {
 		err = vfs.Interrupted(ctx)
 	}
-	if err != nil || p.total > most {
+	if err != nil || p.total > maxEntries {
 		return dirPage{}, false, err
 	}
 	first.trim()
@@ -61,8 +61,8 @@ func naturalPage(ctx context.Context, dh vfs.Dir, token string, limit int) (p di
 	return p, true, nil
 }
 
-// firstEntries selects the entries with the lowest keys.
-type firstEntries struct {
+// lowestEntries selects the entries with the lowest keys.
+type lowestEntries struct {
 	limit int
 	list  []*keyedEntry
 	bound []byte // the highest key that can be among them; nil until one was left out
@@ -73,7 +73,7 @@ type keyedEntry struct {
 	entry fsapi.Dirent
 }
 
-func (f *firstEntries) add(key []byte, e *fsapi.Dirent) {
+func (f *lowestEntries) add(key []byte, e *fsapi.Dirent) {
 	if f.bound != nil && bytes.Compare(key, f.bound) > 0 {
 		return
 	}
@@ -82,7 +82,7 @@ func (f *firstEntries) add(key []byte, e *fsapi.Dirent) {
 	}
 }
 
-func (f *firstEntries) trim() {
+func (f *lowestEntries) trim() {
 	slices.SortFunc(f.list, func(a, b *keyedEntry) int { return bytes.Compare(a.key, b.key) })
 	if len(f.list) > f.limit {
 		f.list, f.bound = f.list[:f.limit], f.list[f.limit-1].key

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// openapi serves an OpenAPI 3.1 document made from the table of endpoints.
-func (d *Door) openapi(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
+// serveOpenAPI serves an OpenAPI 3.1 document made from the table of endpoints.
+func (d *Door) serveOpenAPI(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
 	return writeJSON(w, http.StatusOK, Document(d.table, d.o.Version))
 }
 
@@ -21,9 +21,9 @@ type object = map[string]any
 
 var pathParam = regexp.MustCompile(`\{([a-z]+)(\.\.\.)?\}`)
 
-// Document is the OpenAPI document of a table of endpoints.
+// Document returns the OpenAPI document for a table of endpoints.
 func Document(table []Endpoint, version string) map[string]any {
-	s := schemas{defs: object{}}
+	s := schemaSet{defs: object{}}
 	paths := map[string]object{}
 	for i := range table {
 		e := &table[i]
@@ -31,7 +31,7 @@ func Document(table []Endpoint, version string) map[string]any {
 		if paths[p] == nil {
 			paths[p] = object{}
 		}
-		paths[p][strings.ToLower(e.Method)] = operation(e, &s)
+		paths[p][strings.ToLower(e.Method)] = operationObject(e, &s)
 	}
 	return object{
 		"openapi": "3.1.0",
@@ -44,19 +44,19 @@ func Document(table []Endpoint, version string) map[string]any {
 	}
 }
 
-func operation(e *Endpoint, s *schemas) object {
+func operationObject(e *Endpoint, s *schemaSet) object {
 	op := object{
 		"summary":     e.Summary,
 		"operationId": operationID(e),
 	}
-	answers := object{"default": object{"description": "An error.", "content": jsonContent(s.ref(reflect.TypeFor[api.Error]()), false)}}
-	op["responses"] = answers
+	responses := object{"default": object{"description": "An error.", "content": jsonContent(s.ref(reflect.TypeFor[api.Error]()), false)}}
+	op["responses"] = responses
 	statuses := e.http.statuses
 	if statuses == nil {
 		statuses = []int{http.StatusOK}
 	}
 	for _, status := range statuses {
-		answers[strconv.Itoa(status)] = response(e, status, s)
+		responses[strconv.Itoa(status)] = responseObject(e, status, s)
 	}
 	if e.Role > RoleNone {
 		op["security"] = []object{{"bearer": []string{}}}
@@ -65,10 +65,10 @@ func operation(e *Endpoint, s *schemas) object {
 	for _, m := range pathParam.FindAllStringSubmatch(e.Path, -1) {
 		params = append(params, object{"name": m[1], "in": "path", "required": true, "schema": object{"type": "string"}})
 	}
-	inQuery := e.http.own || takesQuery(e.Method)
+	inQuery := e.http.custom || takesQuery(e.Method)
 	for i := range e.Req.NumField() {
 		if f := e.Req.Field(i); inQuery {
-			p := object{"name": jsonName(f), "in": "query", "schema": s.of(f.Type)}
+			p := object{"name": jsonName(f), "in": "query", "schema": s.schemaOf(f.Type)}
 			if text := f.Tag.Get("doc"); text != "" {
 				p["description"] = text
 			}
@@ -103,34 +103,34 @@ func operationID(e *Endpoint) string {
 	return id
 }
 
-// descriptions are those of the successes that are not just done.
-var descriptions = map[int]string{
+// statusDescriptions describes the success statuses other than 200.
+var statusDescriptions = map[int]string{
 	http.StatusCreated:        "There was none, and it was made.",
 	http.StatusNoContent:      "Done. There is no body.",
 	http.StatusPartialContent: "The parts that Range names.",
 	http.StatusNotModified:    "It is as the condition says. There is no body.",
 }
 
-func response(e *Endpoint, status int, s *schemas) object {
-	r := object{"description": cmp.Or(descriptions[status], "Done.")}
+func responseObject(e *Endpoint, status int, s *schemaSet) object {
+	r := object{"description": cmp.Or(statusDescriptions[status], "Done.")}
 	switch {
 	case status == http.StatusNoContent || status == http.StatusNotModified:
 	case e.Raw:
 		r["content"] = bytesContent(bytesType)
-	case e.http.answer != "" && e.Resp != emptyType:
+	case e.http.response != "" && e.Resp != emptyType:
 		// Clients made from the documents of earlier versions know the data as JSON only.
-		r["content"] = object{e.http.answer: object{"schema": s.ref(e.Resp)}, jsonType: object{"schema": s.ref(e.Resp)}}
-	case e.http.answer == jsonType:
+		r["content"] = object{e.http.response: object{"schema": s.ref(e.Resp)}, jsonType: object{"schema": s.ref(e.Resp)}}
+	case e.http.response == jsonType:
 		r["content"] = jsonContent(object{"type": "object"}, false)
-	case e.http.answer != "":
-		r["content"] = bytesContent(e.http.answer)
+	case e.http.response != "":
+		r["content"] = bytesContent(e.http.response)
 	case e.Resp != emptyType:
 		r["content"] = jsonContent(s.ref(e.Resp), e.Stream)
 	}
 	return r
 }
 
-// bytesContent is a body of a media type that says nothing of its structure.
+// bytesContent describes an unstructured body of a media type.
 func bytesContent(media string) object {
 	schema := object{"type": "string"}
 	if media != textType {
@@ -146,24 +146,24 @@ func jsonContent(schema object, stream bool) object {
 	return object{jsonType: object{"schema": schema}}
 }
 
-// schemas collects JSON Schemas of Go types by name.
-type schemas struct{ defs object }
+// schemaSet collects JSON Schemas of Go types by name.
+type schemaSet struct{ defs object }
 
-func (s *schemas) ref(t reflect.Type) object {
+func (s *schemaSet) ref(t reflect.Type) object {
 	if _, ok := s.defs[t.Name()]; !ok {
-		s.defs[t.Name()] = nil // a type may hold itself
-		s.defs[t.Name()] = s.structure(t)
+		s.defs[t.Name()] = nil // ends the recursion of a recursive type
+		s.defs[t.Name()] = s.structSchema(t)
 	}
 	return object{"$ref": "#/components/schemas/" + t.Name()}
 }
 
-func (s *schemas) structure(t reflect.Type) object {
+func (s *schemaSet) structSchema(t reflect.Type) object {
 	props, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
-		if f.Anonymous { // its fields come themselves, as in JSON
+		if f.Anonymous { // its promoted fields are listed separately, as in JSON
 			continue
 		}
-		props[jsonName(f)] = s.of(f.Type)
+		props[jsonName(f)] = s.schemaOf(f.Type)
 		if !strings.Contains(f.Tag.Get("json"), ",omit") {
 			required = append(required, jsonName(f))
 		}
@@ -171,7 +171,7 @@ func (s *schemas) structure(t reflect.Type) object {
 	return object{"type": "object", "properties": props, "required": required}
 }
 
-func (s *schemas) of(t reflect.Type) object {
+func (s *schemaSet) schemaOf(t reflect.Type) object {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
@@ -180,13 +180,13 @@ func (s *schemas) of(t reflect.Type) object {
 	}
 	switch t.Kind() {
 	case reflect.Pointer:
-		return s.of(t.Elem())
+		return s.schemaOf(t.Elem())
 	case reflect.Struct:
 		return s.ref(t)
 	case reflect.Slice:
-		return object{"type": "array", "items": s.of(t.Elem())}
+		return object{"type": "array", "items": s.schemaOf(t.Elem())}
 	case reflect.Map:
-		return object{"type": "object", "additionalProperties": s.of(t.Elem())}
+		return object{"type": "object", "additionalProperties": s.schemaOf(t.Elem())}
 	case reflect.Bool:
 		return object{"type": "boolean"}
 	case reflect.Float64:

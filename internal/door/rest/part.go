@@ -12,17 +12,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// part is the part of a file that a body is (RFC 9110, 14.4 and 14.5).
-type part struct {
-	first int64 // offset of its first byte
-	bytes int64 // its length; -1: that of the body
-	all   int64 // bytes of the whole file; -1: not known
+// bodyRange is the range of a file that the body of a partial PUT or a PATCH replaces (RFC 9110, 14.4 and 14.5).
+type bodyRange struct {
+	first    int64 // offset of its first byte
+	length   int64 // -1: the length of the body
+	fileSize int64 // the complete length; -1: unknown
 }
 
 var contentRange = regexp.MustCompile(`^(?i:bytes) +([0-9]+)-([0-9]+)/([0-9]+|\*)$`)
 
-// partOf reads Content-Range; nil where there is none.
-func partOf(r *http.Request) (*part, error) {
+// parseContentRange returns nil if the request has no Content-Range.
+func parseContentRange(r *http.Request) (*bodyRange, error) {
 	text := strings.TrimSpace(strings.Join(r.Header.Values("Content-Range"), ", "))
 	if text == "" {
 		return nil, nil
@@ -34,7 +34,7 @@ func partOf(r *http.Request) (*part, error) {
 	}
 	first, err1 := strconv.ParseInt(m[1], 10, 64)
 	last, err2 := strconv.ParseInt(m[2], 10, 64)
-	p := &part{first: first, bytes: last - first + 1, all: -1}
+	p := &bodyRange{first: first, length: last - first + 1, fileSize: -1}
 	if err1 != nil || err2 != nil || last < first || last >= fsapi.MaxFileSize {
 		return nil, bad
 	}
@@ -43,18 +43,17 @@ func partOf(r *http.Request) (*part, error) {
 		if err != nil || all <= last {
 			return nil, bad
 		}
-		p.all = all
+		p.fileSize = all
 	}
-	if r.ContentLength >= 0 && r.ContentLength != p.bytes {
+	if r.ContentLength >= 0 && r.ContentLength != p.length {
 		return nil, bad
 	}
 	return p, nil
 }
 
-// isWhole reports whether Content-Range says that the body is the whole file. curl sends
-// that with -C -, where it does not know what the server has: "bytes 0--1/0" of an empty
-// file, and "bytes 0--2/-1" of one whose size it does not know.
-func isWhole(r *http.Request) bool {
+// coversWholeFile reports whether Content-Range spans the whole file. curl -C - sends such ranges, including "bytes
+// 0--1/0" for an empty file and "bytes 0--2/-1" for an unknown size.
+func coversWholeFile(r *http.Request) bool {
 	text, n := r.Header.Get("Content-Range"), r.ContentLength
 	if n < 0 {
 		return text == "bytes 0--2/-1"
@@ -62,53 +61,53 @@ func isWhole(r *http.Request) bool {
 	return text == fmt.Sprintf("bytes 0-%d/%d", n-1, n)
 }
 
-// fits refuses a part that cannot be meant for a file of a size: fsapi.Range where
-// bytes before it are missing.
-func (p *part) fits(path string, size int64) error {
+// checkFileSize returns fsapi.Range if the range would leave a gap after a file of this size, and fsapi.Conflict if the
+// file exceeds the complete length.
+func (p *bodyRange) checkFileSize(path string, size int64) error {
 	switch {
 	case p.first > size:
 		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and a part that begins at %d would leave a gap: continue from %d. PATCH with ?offset=%d writes there anyway", path, size, p.first, size, p.first)
-	case p.all >= 0 && size > p.all:
-		return fsapi.Errorf(fsapi.Conflict, "%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. Send the whole without Content-Range to replace it", path, size, p.all)
+	case p.fileSize >= 0 && size > p.fileSize:
+		return fsapi.Errorf(fsapi.Conflict, "%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. Send the whole without Content-Range to replace it", path, size, p.fileSize)
 	}
 	return nil
 }
 
-// whole refuses a body that had fewer or more bytes than the part. p may be nil.
-func (p *part) whole(bytes int64) error {
-	if p == nil || p.bytes < 0 || p.bytes == bytes {
+// checkBodyLength returns fsapi.Invalid if the body's length differs from the range's. p may be nil.
+func (p *bodyRange) checkBodyLength(bytes int64) error {
+	if p == nil || p.length < 0 || p.length == bytes {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Invalid, "the body had %d bytes, and Content-Range names %d", bytes, p.bytes)
+	return fsapi.Errorf(fsapi.Invalid, "the body had %d bytes, and Content-Range names %d", bytes, p.length)
 }
 
-// seed makes f, which is new, what the file is now. Content is shared. Where another file
-// takes its place meanwhile, it begins anew with that, if the conditions still hold.
-func (p *upload) seed(f vfs.File) error {
+// cloneCurrent clones the current content of the target into the new file f. If the target is replaced meanwhile, it
+// checks the preconditions again and starts over.
+func (p *upload) cloneCurrent(f vfs.File) error {
 	for {
-		err := p.share(f)
+		err := p.cloneOld(f)
 		if !errors.Is(err, fsapi.Stale) {
 			return err
 		}
-		if err := errors.Join(p.look(), f.Truncate(p.ctx, 0)); err != nil {
+		if err := errors.Join(p.checkExisting(), f.Truncate(p.ctx, 0)); err != nil {
 			return err
 		}
 		if !p.replaces {
 			return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", p.path)
 		}
-		if err := p.part.fits(p.path, p.old.Size); err != nil {
+		if err := p.part.checkFileSize(p.path, p.old.Size); err != nil {
 			return err
 		}
 	}
 }
 
-// share copies the file as it was looked at: fsapi.Stale where it is gone or shorter.
-func (p *upload) share(f vfs.File) error {
+// cloneOld clones p.old into f. It returns fsapi.Stale if that file was deleted or truncated.
+func (p *upload) cloneOld(f vfs.File) error {
 	old, err := p.fs.Open(p.ctx, cred, p.old.Ino, vfs.OpenRead)
 	if err != nil {
 		return err
 	}
-	defer release(old)
+	defer closeFile(old)
 	for off := int64(0); off < p.old.Size; {
 		n, err := old.CopyRange(p.ctx, off, f, off, p.old.Size-off)
 		if err != nil {
@@ -122,8 +121,8 @@ func (p *upload) share(f vfs.File) error {
 	return nil
 }
 
-// refuseEncoded refuses a body that is not what is to be stored (RFC 9110, 8.4), or has
-// more around it: the file would hold all of that, and nobody would be told.
+// refuseEncoded rejects a body with a content coding (RFC 9110, 8.4) or in a multipart form, which would silently be
+// stored undecoded.
 func refuseEncoded(r *http.Request) error {
 	for _, e := range strings.Split(strings.Join(r.Header.Values("Content-Encoding"), ","), ",") {
 		if e = strings.TrimSpace(e); e != "" && !strings.EqualFold(e, "identity") {

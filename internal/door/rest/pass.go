@@ -18,49 +18,50 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Other is the server of another group, which keeps a volume. Whoever reaches it so is an administrator there.
-type Other struct {
-	Volume    string // its name there
+// Upstream is the server of the metadata group that owns a volume. Requests over Transport have administrator rights
+// there, so they are authorized before they are forwarded.
+type Upstream struct {
+	Volume    string // the volume's name in that group
 	Transport http.RoundTripper
 }
 
-// Here is the endpoint where requests about a volume are answered by this server, whoever keeps the volume.
-func (e Endpoint) Here() Endpoint {
-	e.here = true
+// NeverForward makes this server handle the endpoint even for volumes of other metadata groups.
+func (e Endpoint) NeverForward() Endpoint {
+	e.neverForward = true
 	return e
 }
 
-// otherKey is of the context of a request that may have to go on to another server. Its value finds that.
-type otherKey struct{}
+// upstreamKey is the context key of Options.UpstreamOf in a request that may be forwarded.
+type upstreamKey struct{}
 
-// mayGoOn is the request where another server may have to answer it.
-func (d *Door) mayGoOn(r *http.Request, e *Endpoint) *http.Request {
-	// That server could not check a confined grant: the view reaches the volume through this one.
-	if d.o.Elsewhere == nil || e.here || callerOf(r.Context()).grant.Confined() {
+// allowForwarding marks r as forwardable if the endpoint and the caller's grant permit that.
+func (d *Door) allowForwarding(r *http.Request, e *Endpoint) *http.Request {
+	// The upstream cannot check a confined grant, so this server's view accesses the volume remotely.
+	if d.o.UpstreamOf == nil || e.neverForward || callerOf(r.Context()).grant.Confined() {
 		return r
 	}
 	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
 		return r
 	}
-	return r.WithContext(context.WithValue(r.Context(), otherKey{}, d.o.Elsewhere))
+	return r.WithContext(context.WithValue(r.Context(), upstreamKey{}, d.o.UpstreamOf))
 }
 
-func (d *Door) keptElsewhere(volume string) bool {
-	return d.o.Elsewhere != nil && d.o.Elsewhere(volume) != nil
+func (d *Door) inOtherGroup(volume string) bool {
+	return d.o.UpstreamOf != nil && d.o.UpstreamOf(volume) != nil
 }
 
-// goesOn is an error that says who answers a request.
-type goesOn struct {
-	to     *Other
+// forwardError tells the handler to proxy the request to the metadata group that owns the volume.
+type forwardError struct {
+	to     *Upstream
 	volume string // its name here
 	req    any    // pointer to the request
 }
 
-func (g *goesOn) Error() string { return "another server keeps volume " + g.volume }
+func (g *forwardError) Error() string { return "another server keeps volume " + g.volume }
 
-// elsewhere is a goesOn where another server keeps the volume that a request, a pointer to a struct, is about.
-func elsewhere(ctx context.Context, req any) error {
-	find, ok := ctx.Value(otherKey{}).(func(string) *Other)
+// checkForward returns a forwardError if another metadata group owns the volume in req, a pointer to a struct.
+func checkForward(ctx context.Context, req any) error {
+	find, ok := ctx.Value(upstreamKey{}).(func(string) *Upstream)
 	if !ok {
 		return nil
 	}
@@ -69,15 +70,15 @@ func elsewhere(ctx context.Context, req any) error {
 	if to == nil {
 		return nil
 	}
-	if err := Within(ctx, name); err != nil {
+	if err := CheckVolume(ctx, name); err != nil {
 		return err
 	}
-	return &goesOn{to, name, req}
+	return &forwardError{to, name, req}
 }
 
-// pass has another server answer a request, whose sender may ask for that.
-func (d *Door) pass(w http.ResponseWriter, r *http.Request, e *Endpoint, on *goesOn) error {
-	out, err := on.request(r, e)
+// proxyRequest forwards an authorized request, with the caller's role in place of its credentials.
+func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint, fwd *forwardError) error {
+	out, err := fwd.upstreamRequest(r, e)
 	if err != nil {
 		return err
 	}
@@ -90,23 +91,23 @@ func (d *Door) pass(w http.ResponseWriter, r *http.Request, e *Endpoint, on *goe
 				p.Out.Header.Set(roleHeader, strconv.Itoa(int(g.Role)))
 			}
 		},
-		Transport: on.to.Transport, FlushInterval: -1, ErrorLog: nil,
-		ModifyResponse: func(resp *http.Response) error { return on.named(resp, e) },
+		Transport: fwd.to.Transport, FlushInterval: -1, ErrorLog: nil,
+		ModifyResponse: func(resp *http.Response) error { return fwd.rewriteResponse(resp, e) },
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if r.Context().Err() == nil {
-				d.o.Log.Warn("rest: the group that keeps a volume did not answer", "volume", on.volume, "err", err)
+				d.o.Log.Warn("rest: the group that keeps a volume did not answer", "volume", fwd.volume, "err", err)
 			}
-			Refuse(w, fsapi.Errorf(fsapi.TimedOut, "the group that keeps volume %s does not answer now: %w", on.volume, err))
+			WriteError(w, fsapi.Errorf(fsapi.TimedOut, "the group that keeps volume %s does not answer now: %w", fwd.volume, err))
 		},
 	}
 	p.ServeHTTP(w, out)
 	return nil
 }
 
-// request is what the other server is asked, which has another name for the volume.
-func (g *goesOn) request(r *http.Request, e *Endpoint) (*http.Request, error) {
+// upstreamRequest returns a copy of r that uses the upstream's name for the volume.
+func (g *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Request, error) {
 	out := r.Clone(r.Context())
-	if e.http.own || takesQuery(r.Method) {
+	if e.http.custom || takesQuery(r.Method) {
 		q, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil {
 			return nil, fsapi.Wrap(fsapi.Invalid, err, "read the query")
@@ -115,10 +116,10 @@ func (g *goesOn) request(r *http.Request, e *Endpoint) (*http.Request, error) {
 		out.URL.RawQuery = q.Encode()
 		return out, nil
 	}
-	there := reflect.New(e.Req)
-	there.Elem().Set(reflect.ValueOf(g.req).Elem())
-	there.Elem().FieldByName("Volume").SetString(g.to.Volume)
-	b, err := json.Marshal(there.Interface())
+	upstreamReq := reflect.New(e.Req)
+	upstreamReq.Elem().Set(reflect.ValueOf(g.req).Elem())
+	upstreamReq.Elem().FieldByName("Volume").SetString(g.to.Volume)
+	b, err := json.Marshal(upstreamReq.Interface())
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "encode the request")
 	}
@@ -129,13 +130,13 @@ func (g *goesOn) request(r *http.Request, e *Endpoint) (*http.Request, error) {
 	return out, nil
 }
 
-// mostRefusal is the most bytes that an error has.
-const mostRefusal = 64 << 10
+// maxErrorBody bounds an error response, in bytes.
+const maxErrorBody = 64 << 10
 
-// named has an answer call the volume what it is called here.
-func (g *goesOn) named(resp *http.Response, e *Endpoint) error {
+// rewriteResponse replaces the upstream's name for the volume with the local one.
+func (g *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
 	if resp.StatusCode >= 400 && strings.HasPrefix(resp.Header.Get("Content-Type"), jsonType) {
-		b, err := io.ReadAll(io.LimitReader(resp.Body, mostRefusal))
+		b, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 		if err != nil {
 			return err
 		}
@@ -152,68 +153,68 @@ func (g *goesOn) named(resp *http.Response, e *Endpoint) error {
 		resp.Header.Set("Content-Length", strconv.Itoa(len(b)))
 		return nil
 	}
-	if e.Raw || e.http.answer != "" && e.http.answer != "text/event-stream" || !namesVolume(e.Resp) {
-		return nil // the bytes of a file may say anything
+	if e.Raw || e.http.response != "" && e.http.response != "text/event-stream" || !hasVolumeField(e.Resp) {
+		return nil // never rewrite file content
 	}
-	resp.Body = &renamed{in: resp.Body, from: inJSON(g.to.Volume), to: inJSON(g.volume)}
+	resp.Body = &replacingReader{in: resp.Body, from: volumeJSON(g.to.Volume), to: volumeJSON(g.volume)}
 	resp.ContentLength = -1
 	resp.Header.Del("Content-Length")
 	return nil
 }
 
-// namesVolume reports whether values of a type say what a volume is called.
-func namesVolume(t reflect.Type) bool {
+// hasVolumeField reports whether t or the elements of its lists have a Volume field.
+func hasVolumeField(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
-		return namesVolume(t.Elem())
+		return hasVolumeField(t.Elem())
 	case reflect.Struct:
 		return slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
-			return f.Name == "Volume" || f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct && f.Type.Elem() != t && namesVolume(f.Type.Elem())
+			return f.Name == "Volume" || f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct && f.Type.Elem() != t && hasVolumeField(f.Type.Elem())
 		})
 	}
 	return false
 }
 
-// inJSON is a volume's name as answers have it. No text in them looks the same, as quotes within one are escaped.
-func inJSON(volume string) []byte {
+// volumeJSON returns the encoded "volume" member. It cannot occur inside a JSON string, where quotes are escaped.
+func volumeJSON(volume string) []byte {
 	b, _ := json.Marshal(volume) // a string can always be encoded
 	return append([]byte(`"volume":`), b...)
 }
 
-// renamed replaces one text by another on the way.
-type renamed struct {
+// replacingReader replaces every occurrence of from in a stream with to.
+type replacingReader struct {
 	in       io.ReadCloser
 	from, to []byte
-	held     []byte // read, and not looked at
-	out      []byte // to be given out
+	pending  []byte // input that may be the start of from
+	out      []byte // output not returned yet
 	err      error  // of in
 }
 
 // Close implements io.Closer.
-func (r *renamed) Close() error { return r.in.Close() }
+func (r *replacingReader) Close() error { return r.in.Close() }
 
 // Read implements io.Reader. It holds back only what may be the beginning of from.
-func (r *renamed) Read(p []byte) (int, error) {
+func (r *replacingReader) Read(p []byte) (int, error) {
 	for len(r.out) == 0 {
 		if r.err != nil {
 			return 0, r.err
 		}
 		n, err := r.in.Read(p)
-		r.held, r.err = append(r.held, p[:n]...), err
-		done := bytes.ReplaceAll(r.held, r.from, r.to)
+		r.pending, r.err = append(r.pending, p[:n]...), err
+		done := bytes.ReplaceAll(r.pending, r.from, r.to)
 		keep := 0
 		if err == nil {
-			keep = beginning(done, r.from)
+			keep = partialMatchLen(done, r.from)
 		}
-		r.out, r.held = done[:len(done)-keep], bytes.Clone(done[len(done)-keep:])
+		r.out, r.pending = done[:len(done)-keep], bytes.Clone(done[len(done)-keep:])
 	}
 	n := copy(p, r.out)
 	r.out = r.out[n:]
 	return n, nil
 }
 
-// beginning is how many bytes at the end of b begin text.
-func beginning(b, text []byte) int {
+// partialMatchLen returns the length of the longest suffix of b that is a proper prefix of text.
+func partialMatchLen(b, text []byte) int {
 	for n := min(len(b), len(text)-1); n > 0; n-- {
 		if bytes.HasSuffix(b, text[:n]) {
 			return n
@@ -222,15 +223,15 @@ func beginning(b, text []byte) int {
 	return 0
 }
 
-// answered reports whether another server has answered a request.
-func (d *Door) answered(w http.ResponseWriter, r *http.Request, e *Endpoint, err error) (error, bool) {
-	var on *goesOn
-	if !errors.As(err, &on) {
+// forwardIfNeeded proxies the request if err is a forwardError, and reports whether a response was sent.
+func (d *Door) forwardIfNeeded(w http.ResponseWriter, r *http.Request, e *Endpoint, err error) (error, bool) {
+	var fwd *forwardError
+	if !errors.As(err, &fwd) {
 		return err, false
 	}
-	if !e.http.own {
-		noteSubject(r.Context(), reflect.ValueOf(on.req).Elem().Interface())
+	if !e.http.custom {
+		auditResource(r.Context(), reflect.ValueOf(fwd.req).Elem().Interface())
 	}
-	err = d.pass(w, r, e, on)
+	err = d.proxyRequest(w, r, e, fwd)
 	return err, err == nil
 }

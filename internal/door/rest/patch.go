@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// checkOffset refuses what is no offset in a file.
+// checkOffset returns fsapi.Invalid unless n is a valid file offset.
 func checkOffset(n int64) error {
 	if n < 0 || n > fsapi.MaxFileSize {
 		return fsapi.Errorf(fsapi.Invalid, "%d is not an offset in a file", n)
@@ -20,16 +20,17 @@ func checkOffset(n int64) error {
 	return nil
 }
 
-// release closes a handle: what went wrong was said by the calls before.
-func release(f vfs.File) { _ = f.Close() }
+// closeFile closes a handle whose errors the earlier calls have already reported.
+func closeFile(f vfs.File) { _ = f.Close() }
 
-// patch writes into a file, which others see change as it does.
-func (d *Door) patch(w http.ResponseWriter, r *http.Request, q patchQuery) error {
-	t, err := d.target(r, q.Volume)
+// servePatch writes the body into a file in place, so readers may see a partial write. A conditional request is atomic
+// if possible: see patchAtomically.
+func (d *Door) servePatch(w http.ResponseWriter, r *http.Request, q patchQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	into, err := partOfPatch(r, q.Offset)
+	into, err := patchRange(r, q.Offset)
 	if err != nil {
 		return err
 	}
@@ -42,20 +43,20 @@ func (d *Door) patch(w http.ResponseWriter, r *http.Request, q patchQuery) error
 		return err
 	}
 	p := &upload{target: t, ctx: ctx, r: r, part: into}
-	if p.cond, err = conditionsOf(r.Header); err != nil {
+	if p.cond, err = parsePreconditions(r.Header); err != nil {
 		return err
 	}
 	if err := p.cond.check(t.path, &a); err != nil {
 		return err
 	}
-	if !p.cond.none() && p.single() {
-		return p.patchWhole(w)
+	if !p.cond.isEmpty() && p.isSoleLink() {
+		return p.patchAtomically(w)
 	}
 	f, err := t.fs.Open(ctx, cred, a.Ino, vfs.OpenWrite)
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeFile(f)
 	if err := p.copyBody(f, into.first); err != nil {
 		return err
 	}
@@ -68,15 +69,15 @@ func (d *Door) patch(w http.ResponseWriter, r *http.Request, q patchQuery) error
 		return err
 	}
 	w.Header().Set("ETag", httpdoor.ETag(&a))
-	return writeJSON(w, http.StatusOK, metaOf(lastName(t.path), &a))
+	return writeJSON(w, http.StatusOK, metaOf(baseName(t.path), &a))
 }
 
-// partOfPatch is where the body goes, by offset or by Content-Range.
-func partOfPatch(r *http.Request, offset *int64) (*part, error) {
+// patchRange returns the range to write, from the offset parameter or Content-Range.
+func patchRange(r *http.Request, offset *int64) (*bodyRange, error) {
 	if err := refuseEncoded(r); err != nil {
 		return nil, err
 	}
-	named, err := partOf(r)
+	named, err := parseContentRange(r)
 	if err != nil || offset == nil && named != nil {
 		return named, err
 	}
@@ -85,7 +86,7 @@ func partOfPatch(r *http.Request, offset *int64) (*part, error) {
 		off = *offset
 	}
 	if named == nil {
-		return &part{first: off, bytes: -1, all: -1}, checkOffset(off)
+		return &bodyRange{first: off, length: -1, fileSize: -1}, checkOffset(off)
 	}
 	if off != named.first {
 		return nil, fsapi.Errorf(fsapi.Invalid, "offset=%d and Content-Range name different places", off)
@@ -93,9 +94,8 @@ func partOfPatch(r *http.Request, offset *int64) (*part, error) {
 	return named, nil
 }
 
-// single finds what the path ends in, and reports whether it is a file with one name:
-// neither a symlink to it nor one of several links.
-func (p *upload) single() bool {
+// isSoleLink resolves the path's parent, and reports whether the path is the only hard link of a regular file.
+func (p *upload) isSoleLink() bool {
 	var err error
 	if p.dir, p.name, err = vfs.WalkParent(p.ctx, p.fs, cred, p.path); err != nil {
 		return false
@@ -104,17 +104,16 @@ func (p *upload) single() bool {
 	return err == nil && a.Type == fsapi.TypeRegular && a.Nlink == 1
 }
 
-// patchWhole writes into a copy of the file, which takes its place if the conditions
-// still hold then. A file with other
-// names is written in place instead, for these to see it, after they were checked.
-func (p *upload) patchWhole(w http.ResponseWriter) error {
-	if err := p.look(); err != nil {
+// patchAtomically writes into a clone of the file, and renames it into place if the preconditions still hold. It is not
+// used for a file with other names, which would not see the change.
+func (p *upload) patchAtomically(w http.ResponseWriter) error {
+	if err := p.checkExisting(); err != nil {
 		return err
 	}
 	if !p.replaces {
 		return fsapi.Errorf(fsapi.NotExist, "%s was removed meanwhile", p.path)
 	}
-	a, err := p.large()
+	a, err := p.storeLarge()
 	if err != nil {
 		return err
 	}
@@ -122,11 +121,11 @@ func (p *upload) patchWhole(w http.ResponseWriter) error {
 	return writeJSON(w, http.StatusOK, metaOf(p.name, &a))
 }
 
-// rangesMax is how many ranges one answer holds.
+// rangesMax bounds the ranges in one response.
 const rangesMax = 4096
 
-func (d *Door) ranges(w http.ResponseWriter, r *http.Request, q rangesQuery) error {
-	t, err := d.target(r, q.Volume)
+func (d *Door) serveRanges(w http.ResponseWriter, r *http.Request, q rangesQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
@@ -134,7 +133,7 @@ func (d *Door) ranges(w http.ResponseWriter, r *http.Request, q rangesQuery) err
 	if err := checkOffset(from); err != nil {
 		return err
 	}
-	return t.current(r.Context(), true, func(a *fsapi.Attr) error { return t.sendRanges(r.Context(), w, a.Ino, from) })
+	return t.withCurrentAttr(r.Context(), true, func(a *fsapi.Attr) error { return t.sendRanges(r.Context(), w, a.Ino, from) })
 }
 
 func (t *target) sendRanges(ctx context.Context, w http.ResponseWriter, ino fsapi.Ino, from int64) error {
@@ -142,7 +141,7 @@ func (t *target) sendRanges(ctx context.Context, w http.ResponseWriter, ino fsap
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeFile(f)
 	out := api.Ranges{Size: a.Size, Ranges: []api.Range{}}
 	for len(out.Ranges) < rangesMax {
 		off, err := f.Seek(ctx, from, false)
@@ -172,20 +171,20 @@ func (d *Door) setXattr(w http.ResponseWriter, r *http.Request, q xattrQuery) er
 	if err != nil {
 		return fsapi.Wrap(fsapi.TooBig, err, "the value of an extended attribute")
 	}
-	return d.xattr(w, r, q, func(t target, ino fsapi.Ino) error {
+	return d.changeXattr(w, r, q, func(t target, ino fsapi.Ino) error {
 		return t.fs.Setxattr(r.Context(), cred, ino, q.Name, value, 0)
 	})
 }
 
 func (d *Door) removeXattr(w http.ResponseWriter, r *http.Request, q xattrQuery) error {
-	return d.xattr(w, r, q, func(t target, ino fsapi.Ino) error {
+	return d.changeXattr(w, r, q, func(t target, ino fsapi.Ino) error {
 		return t.fs.Removexattr(r.Context(), cred, ino, q.Name)
 	})
 }
 
-// xattr finds what a request names and makes the change durable.
-func (d *Door) xattr(w http.ResponseWriter, r *http.Request, q xattrQuery, change func(t target, ino fsapi.Ino) error) error {
-	t, err := d.target(r, q.Volume)
+// changeXattr resolves the path, checks the preconditions, calls change and makes it durable.
+func (d *Door) changeXattr(w http.ResponseWriter, r *http.Request, q xattrQuery, change func(t target, ino fsapi.Ino) error) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
@@ -196,7 +195,7 @@ func (d *Door) xattr(w http.ResponseWriter, r *http.Request, q xattrQuery, chang
 	if err != nil {
 		return err
 	}
-	cond, err := conditionsOf(r.Header)
+	cond, err := parsePreconditions(r.Header)
 	if err != nil {
 		return err
 	}

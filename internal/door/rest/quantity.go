@@ -10,9 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// quantity reads a size or time that was written with a unit, for a field that has
-// one: a time.Duration, or one with the tag unit:"bytes". ok is false for others.
-func quantity(f reflect.StructField, text string) (n int64, ok bool, err error) {
+// parseQuantity parses a value with a unit, such as "10GiB" or "5m", for a time.Duration field or one tagged
+// unit:"bytes". ok is false for other fields.
+func parseQuantity(f reflect.StructField, text string) (n int64, ok bool, err error) {
 	t := f.Type
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -32,10 +32,9 @@ func quantity(f reflect.StructField, text string) (n int64, ok bool, err error) 
 	return int64(s), true, err
 }
 
-// numbers replaces strings in a JSON object by the numbers that they stand for,
-// where the field of t with that name is a size or a time. What is no object, or
-// wrong in another way, stays for the decoder to refuse.
-func numbers(body []byte, t reflect.Type) ([]byte, error) {
+// expandQuantities rewrites the strings with units in a JSON object as numbers, for the size and duration fields of t.
+// It leaves malformed JSON for the decoder to reject.
+func expandQuantities(body []byte, t reflect.Type) ([]byte, error) {
 	if t.Kind() != reflect.Struct {
 		return body, nil
 	}
@@ -45,7 +44,7 @@ func numbers(body []byte, t reflect.Type) ([]byte, error) {
 		if f.Anonymous {
 			continue
 		}
-		if _, ok, _ := quantity(f, "0"); !ok {
+		if _, ok, _ := parseQuantity(f, "0"); !ok {
 			continue
 		}
 		if doc == nil && json.Unmarshal(body, &doc) != nil {
@@ -55,7 +54,7 @@ func numbers(body []byte, t reflect.Type) ([]byte, error) {
 		if !strings.HasPrefix(string(raw), `"`) || json.Unmarshal(raw, &text) != nil {
 			continue
 		}
-		n, _, err := quantity(f, text)
+		n, _, err := parseQuantity(f, text)
 		if err != nil {
 			return nil, fsapi.InField(jsonName(f), err)
 		}

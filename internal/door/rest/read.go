@@ -9,22 +9,21 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// sniffed is how many bytes http.DetectContentType looks at.
-const sniffed = 512
+// sniffLen is how many bytes http.DetectContentType looks at.
+const sniffLen = 512
 
-// describe sets the headers that say what a file is, so that browsers show what users
-// have written and never run it. Bytes whose name says nothing are no page, whatever they
-// look like. A HEAD does not read them, and may leave out what only they say (RFC 9110,
-// 9.3.2).
-func describe(h http.Header, method, name string, c *httpdoor.Content) error {
+// setContentType sets headers with which browsers display user content but never execute it. Without a known extension
+// it sniffs the content, and serves active types such as HTML as plain text. A HEAD reads no content and omits the type
+// instead (RFC 9110, 9.3.2).
+func setContentType(h http.Header, method, name string, c *httpdoor.Content) error {
 	kind := httpdoor.MediaType(name)
 	switch {
 	case kind != "":
 	case method == http.MethodHead:
-		h["Content-Type"] = nil // else http.ServeContent reads them
+		h["Content-Type"] = nil // keeps http.ServeContent from sniffing
 		return nil
 	default:
-		head := make([]byte, min(sniffed, c.Size()))
+		head := make([]byte, min(sniffLen, c.Size()))
 		if _, err := io.ReadFull(c, head); err != nil {
 			return err
 		}
@@ -39,33 +38,33 @@ func describe(h http.Header, method, name string, c *httpdoor.Content) error {
 	return nil
 }
 
-// answer is the answer of a GET, without the errors that http.ServeContent writes as text.
-type answer struct {
+// errorInterceptor suppresses the plain-text error responses of http.ServeContent, so that they can be sent as JSON.
+type errorInterceptor struct {
 	http.ResponseWriter
-	refused int // status of an error; 0: none
+	errorStatus int // 0: no error
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *answer) WriteHeader(status int) {
+func (a *errorInterceptor) WriteHeader(status int) {
 	if status >= http.StatusBadRequest {
-		a.refused = status
+		a.errorStatus = status
 		return
 	}
 	a.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (a *answer) Write(p []byte) (int, error) {
-	if a.refused != 0 {
+func (a *errorInterceptor) Write(p []byte) (int, error) {
+	if a.errorStatus != 0 {
 		return len(p), nil
 	}
 	return a.ResponseWriter.Write(p)
 }
 
 // Unwrap is for http.ResponseController.
-func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *errorInterceptor) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// readError names a file that could not be read below .strake, where withPaths finds no path.
+// readError adds the path to an error for a file below .strake, which withPaths cannot resolve.
 func readError(path string, err error) error {
 	if !strings.HasPrefix(path, ".strake/") {
 		return err
@@ -73,9 +72,9 @@ func readError(path string, err error) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, "/"+path)
 }
 
-// refusal is the error that was left out.
-func (a *answer) refusal(r *http.Request, t *target, now *fsapi.Attr) error {
-	switch a.refused {
+// interceptedError returns the suppressed response as an error, or nil.
+func (a *errorInterceptor) interceptedError(r *http.Request, t *target, now *fsapi.Attr) error {
+	switch a.errorStatus {
 	case 0:
 		return nil
 	case http.StatusPreconditionFailed:
@@ -83,5 +82,5 @@ func (a *answer) refusal(r *http.Request, t *target, now *fsapi.Attr) error {
 	case http.StatusRequestedRangeNotSatisfiable:
 		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and nothing of Range: %s", t.path, now.Size, r.Header.Get("Range"))
 	}
-	return &statusError{a.refused, fsapi.Errorf(fsapi.IO, "%s cannot be sent: %s", t.path, http.StatusText(a.refused))}
+	return &statusError{a.errorStatus, fsapi.Errorf(fsapi.IO, "%s cannot be sent: %s", t.path, http.StatusText(a.errorStatus))}
 }

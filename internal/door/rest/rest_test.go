@@ -510,7 +510,7 @@ func TestQuantities(t *testing.T) {
 		`{"bytes":"16 MB","rate":"64K/s","deadline_ns":"1m"}`:      {16 << 20, 64 << 10, int64(time.Minute)},
 		`{"bytes":"1.5GiB","quota":"1G","deadline_ns":1000000000}`: {3 << 29, 0, int64(time.Second)},
 	} {
-		b, err := numbers([]byte(body), reflect.TypeFor[request]())
+		b, err := expandQuantities([]byte(body), reflect.TypeFor[request]())
 		if err != nil {
 			t.Errorf("%s: %v", body, err)
 			continue
@@ -523,10 +523,10 @@ func TestQuantities(t *testing.T) {
 			t.Errorf("%s became %s: %v", body, b, err)
 		}
 	}
-	if _, err := numbers([]byte(`{"bytes":"many"}`), reflect.TypeFor[request]()); !errors.Is(err, fsapi.Invalid) {
+	if _, err := expandQuantities([]byte(`{"bytes":"many"}`), reflect.TypeFor[request]()); !errors.Is(err, fsapi.Invalid) {
 		t.Errorf("%v", err)
 	}
-	if b, err := numbers([]byte(`{"files":"1K"}`), reflect.TypeFor[request]()); err != nil || string(b) != `{"files":"1K"}` {
+	if b, err := expandQuantities([]byte(`{"files":"1K"}`), reflect.TypeFor[request]()); err != nil || string(b) != `{"files":"1K"}` {
 		t.Errorf("%s, %v", b, err)
 	}
 	var r request
@@ -547,7 +547,7 @@ func TestErrorsNamePaths(t *testing.T) {
 		t.Fatal(err)
 	}
 	was := fsapi.Errorf(fsapi.NotEmpty, `"inode %d" in directory %d: inode %d is not empty, inode 99999 is gone`, a.Ino, a.Ino, a.Ino)
-	got := withPaths(ctx, fs, ofVolume(api.PathReq{Volume: "main"}, was))
+	got := withPaths(ctx, fs, withVolume(api.PathReq{Volume: "main"}, was))
 	want := fmt.Sprintf(`"inode %d" in /album: /album is not empty, inode 99999 is gone`, a.Ino)
 	if got.Error() != want || fsapi.KindOf(got) != fsapi.NotEmpty {
 		t.Errorf("%v; want %s", got, want)

@@ -10,8 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// anyName stands for a thing in a folder when policies are asked about all of them.
-const anyName = "/new"
+// probeName stands for an arbitrary entry of a directory when access policies are evaluated.
+const probeName = "/new"
 
 // The permissions of vfs.FS.Access.
 const (
@@ -19,9 +19,10 @@ const (
 	modeWrite = 2
 )
 
-// rights tells a page what to offer. Each operation is still checked when it is done.
-func (d *Door) rights(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
-	t, err := d.target(r, q.Volume)
+// serveRights reports what the caller may do with a path, so that the console can hide other actions. It is advisory:
+// each operation is still checked.
+func (d *Door) serveRights(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
@@ -44,7 +45,7 @@ func (d *Door) rights(w http.ResponseWriter, r *http.Request, q volumeQuery) err
 	out, dir := api.Rights{}, a.Type == fsapi.TypeDirectory
 	if dir {
 		out.List = t.fs.May(ctx, path, true, access.ListBucket) == nil
-		path += anyName
+		path += probeName
 	}
 	may := func(action string) bool { return t.fs.May(ctx, path, false, action) == nil }
 	out.Read = may(access.GetObject) && modes(modeRead)

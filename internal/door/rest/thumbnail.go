@@ -20,12 +20,13 @@ type thumbnailQuery struct {
 }
 
 func (d *Door) thumbnailEndpoint() Endpoint {
-	return raw[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP or TIFF picture. 422 says why the file has none.",
-		exchange{headers: []string{"If-None-Match"}, answer: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.thumbnail).InVolume().ThroughView()
+	return httpEndpoint[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP or TIFF picture. 422 says why the file has none.",
+		httpSpec{headers: []string{"If-None-Match"}, response: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.serveThumbnail).InVolume().ThroughView()
 }
 
-// thumbnail opens the original for every request: that is the check of the caller's right, and reads no content.
-func (d *Door) thumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuery) error {
+// serveThumbnail sends a preview of a picture. It opens the original even on a cache hit, which checks the caller's
+// permission without reading content.
+func (d *Door) serveThumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuery) error {
 	size := cmp.Or(thumbnail.Size(q.Size), thumbnail.Small)
 	if size != thumbnail.Small && size != thumbnail.Screen {
 		return fsapi.Errorf(fsapi.Invalid, "size=%s is not known: there are %s and %s", size, thumbnail.Small, thumbnail.Screen)
@@ -33,24 +34,24 @@ func (d *Door) thumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuer
 	if d.o.Thumbnails == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "this server makes no thumbnails")
 	}
-	t, err := d.target(r, q.Volume)
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
-	known, err := tagsOf(r.Header, "If-None-Match")
+	known, err := parseETagList(r.Header, "If-None-Match")
 	if err != nil {
 		return err
 	}
-	return t.read(r.Context(), thumbnail.OpenFlags, func(f vfs.File, a *fsapi.Attr) error {
+	return t.withOpenFile(r.Context(), thumbnail.OpenFlags, func(f vfs.File, a *fsapi.Attr) error {
 		return d.sendThumbnail(r.Context(), w, t.path, &thumbnail.Original{Volume: t.volume, File: f, Attr: *a}, size, known)
 	})
 }
 
-// sendThumbnail answers with a rendition, or with 304 if its tag is among known.
-func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path string, o *thumbnail.Original, size thumbnail.Size, known *tags) error {
+// sendThumbnail sends the preview, or 304 if its tag is in known.
+func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path string, o *thumbnail.Original, size thumbnail.Size, known *etagList) error {
 	h, tag := w.Header(), `W/"`+d.o.Thumbnails.Tag(o, size)+`"` // weak: with more memory the same picture may get more detail
 	h.Set("Cache-Control", "private, no-cache")
-	if known != nil && known.has(tag[2:], true) {
+	if known != nil && known.matches(tag[2:], true) {
 		h.Set("ETag", tag)
 		w.WriteHeader(http.StatusNotModified)
 		return nil
@@ -68,7 +69,7 @@ func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path st
 	h.Set("ETag", tag)
 	h.Set("Content-Length", strconv.Itoa(len(image)))
 	if _, err := w.Write(image); err != nil {
-		return &cutError{err}
+		return &abortError{err}
 	}
 	return nil
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// Upgrade makes an endpoint whose connection goes on in another protocol (RFC 9110, 7.8). fn gets the connection,
-// which it owns, and must return soon.
+// Upgrade returns an endpoint that switches the connection to another protocol (RFC 9110, 7.8). fn takes ownership of
+// the connection and must not block.
 func Upgrade(path string, role Role, summary, protocol string, fn func(ctx context.Context, conn net.Conn) error) Endpoint {
-	return raw[noQuery, struct{}](http.MethodGet, path, role, summary, exchange{headers: []string{"Upgrade"}, statuses: []int{http.StatusSwitchingProtocols}},
+	return httpEndpoint[noQuery, struct{}](http.MethodGet, path, role, summary, httpSpec{headers: []string{"Upgrade"}, statuses: []int{http.StatusSwitchingProtocols}},
 		func(w http.ResponseWriter, r *http.Request, _ noQuery) error {
 			if !strings.EqualFold(r.Header.Get("Upgrade"), protocol) || r.ProtoMajor != 1 {
 				w.Header().Set("Upgrade", protocol)
@@ -27,36 +27,36 @@ func Upgrade(path string, role Role, summary, protocol string, fn func(ctx conte
 			if err != nil {
 				return fsapi.Wrap(fsapi.NotSupported, err, "take over the connection")
 			}
-			_ = conn.SetDeadline(time.Time{}) // the server's
-			more := ""
-			if brought(conn) {
-				more = "Via: 1.1 strake\r\n"
+			_ = conn.SetDeadline(time.Time{}) // clears the HTTP server's deadline
+			extraHeaders := ""
+			if isForwarded(conn) {
+				extraHeaders = "Via: 1.1 strake\r\n"
 			}
 			if id := w.Header().Get(api.StoreHeader); id != "" {
-				more += api.StoreHeader + ": " + id + "\r\n"
+				extraHeaders += api.StoreHeader + ": " + id + "\r\n"
 			}
-			if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n", protocol, more); err != nil {
+			if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n", protocol, extraHeaders); err != nil {
 				_ = conn.Close()
-				return nil //nolint:nilerr // nobody is there to hear of it
+				return nil //nolint:nilerr // the client has disconnected
 			}
-			return fn(r.Context(), &taken{conn, buf.Reader})
+			return fn(r.Context(), &hijackedConn{conn, buf.Reader})
 		})
 }
 
-// Brought is a connection of a client who has come to another machine first.
-type Brought interface{ Brought() }
+// ForwardedConn marks a connection that another node has forwarded.
+type ForwardedConn interface{ Forwarded() }
 
-// brought reports whether a connection is of that kind: the client may rather come directly.
-func brought(c net.Conn) bool {
-	_, ok := httpdoor.Accepted(c).(Brought)
+// isForwarded reports whether c is a ForwardedConn. Its client may then prefer to reconnect directly.
+func isForwarded(c net.Conn) bool {
+	_, ok := httpdoor.Accepted(c).(ForwardedConn)
 	return ok
 }
 
-// taken is a connection of which a reader has read ahead.
-type taken struct {
+// hijackedConn reads through the HTTP server's buffer, which may hold bytes already.
+type hijackedConn struct {
 	net.Conn
 	in *bufio.Reader
 }
 
 // Read implements net.Conn.
-func (t *taken) Read(p []byte) (int, error) { return t.in.Read(p) }
+func (t *hijackedConn) Read(p []byte) (int, error) { return t.in.Read(p) }

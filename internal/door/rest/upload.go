@@ -15,19 +15,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// put replaces a file. A small body goes with its name in one transaction; a
-// large one is written beside the name and renamed over it when durable.
-func (d *Door) put(w http.ResponseWriter, r *http.Request, q putQuery) error {
-	t, err := d.target(r, q.Volume)
+// servePut creates or replaces a file atomically. A small body is committed in one transaction. A large one is written
+// to a temporary file, which is renamed into place once it is durable.
+func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q putQuery) error {
+	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
 	}
 	if strings.HasSuffix(t.path, "/") {
 		return fsapi.Errorf(fsapi.Invalid, "%s ends in a slash, as directories do: leave it out to write a file", t.path)
 	}
-	p := &upload{target: t, ctx: r.Context(), r: r, wanted: q.Mode, mode: d.o.Access.FileMode()}
+	p := &upload{target: t, ctx: r.Context(), r: r, modeParam: q.Mode, mode: d.o.Access.FileMode()}
 	if err := p.prepare(); err != nil {
-		if p.part != nil && errors.Is(err, fsapi.Range) { // who goes on learns from where
+		if p.part != nil && errors.Is(err, fsapi.Range) { // tell the client where to resume
 			w.Header().Set("Content-Range", "bytes */"+strconv.FormatInt(p.old.Size, 10))
 		}
 		return err
@@ -41,69 +41,69 @@ func (d *Door) put(w http.ResponseWriter, r *http.Request, q putQuery) error {
 	if !p.replaces {
 		status = http.StatusCreated
 	}
-	return writeJSON(w, status, metaOf(lastName(t.path), &a))
+	return writeJSON(w, status, metaOf(baseName(t.path), &a))
 }
 
 // upload is one PUT, or a PATCH that has conditions.
 type upload struct {
 	target
-	ctx      context.Context
-	r        *http.Request
-	cond     conditions
-	part     *part // of the file that the body is; nil: all of it
-	dir      fsapi.Attr
-	name     string
-	wanted   string // mode that the request names; empty: none
-	mode     uint32 // of the new file
-	old      fsapi.Attr
-	replaces bool
-	mtime    *time.Time // nil: now
+	ctx       context.Context
+	r         *http.Request
+	cond      preconditions
+	part      *bodyRange // nil: the body is the whole file
+	dir       fsapi.Attr
+	name      string
+	modeParam string // the mode query parameter; may be empty
+	mode      uint32 // of the new file
+	old       fsapi.Attr
+	replaces  bool
+	mtime     *time.Time // nil: now
 }
 
 // smallPut is the size up to which a PUT is one transaction, in bytes.
 const smallPut = 256 << 10
 
-// prepare reads what the request asks for, finds or makes the directory, and checks the
-// conditions before any byte is taken; the transaction checks them again.
+// prepare parses the request, creates missing parents, and checks the preconditions before the body is read. The
+// transaction checks them again.
 func (p *upload) prepare() (err error) {
 	if err := refuseEncoded(p.r); err != nil {
 		return err
 	}
-	if !isWhole(p.r) {
-		if p.part, err = partOf(p.r); err != nil {
+	if !coversWholeFile(p.r) {
+		if p.part, err = parseContentRange(p.r); err != nil {
 			return err
 		}
 	}
 	if err := checkDigests(p.r, p.part == nil); err != nil {
 		return err
 	}
-	if p.cond, err = conditionsOf(p.r.Header); err != nil {
+	if p.cond, err = parsePreconditions(p.r.Header); err != nil {
 		return err
 	}
-	if p.wanted != "" {
-		v, err := strconv.ParseUint(p.wanted, 8, 32)
+	if p.modeParam != "" {
+		v, err := strconv.ParseUint(p.modeParam, 8, 32)
 		if err != nil || v > 0o7777 {
-			return fsapi.Errorf(fsapi.Invalid, "mode=%s is not an octal mode", p.wanted)
+			return fsapi.Errorf(fsapi.Invalid, "mode=%s is not an octal mode", p.modeParam)
 		}
 		p.mode = uint32(v)
 	}
-	if err := p.times(); err != nil {
+	if err := p.parseMtime(); err != nil {
 		return err
 	}
 	if err := p.makeParents(); err != nil {
 		return err
 	}
-	if err := p.look(); err != nil {
+	if err := p.checkExisting(); err != nil {
 		return err
 	}
 	if p.part != nil {
-		return p.part.fits(p.path, p.old.Size)
+		return p.part.checkFileSize(p.path, p.old.Size)
 	}
 	return nil
 }
 
-// look finds what has the name now, and checks the conditions.
-func (p *upload) look() error {
+// checkExisting looks up the file to replace and checks the preconditions against it.
+func (p *upload) checkExisting() error {
 	p.old, p.replaces = fsapi.Attr{}, false
 	old, err := p.fs.Lookup(p.ctx, cred, p.dir.Ino, p.name)
 	switch {
@@ -114,24 +114,23 @@ func (p *upload) look() error {
 		return fsapi.Errorf(fsapi.IsDir, "%s is a directory", p.path)
 	default:
 		p.old, p.replaces = old, true
-		if p.wanted == "" && old.Type == fsapi.TypeRegular {
+		if p.modeParam == "" && old.Type == fsapi.TypeRegular {
 			p.mode = old.Mode & 0o777 // Inherit decides about the other bits
 		}
 	}
-	return p.cond.check(p.path, p.now())
+	return p.cond.check(p.path, p.existing())
 }
 
-// now is what has the name, or nil.
-func (p *upload) now() *fsapi.Attr {
+// existing returns the file to replace, or nil.
+func (p *upload) existing() *fsapi.Attr {
 	if !p.replaces {
 		return nil
 	}
 	return &p.old
 }
 
-// times reads the header with the time of the file's last change. It is no query
-// parameter, as servers that do not know it refuse those.
-func (p *upload) times() error {
+// parseMtime reads the modification time. It is a header because older servers reject unknown query parameters.
+func (p *upload) parseMtime() error {
 	text := p.r.Header.Get(api.MtimeHeader)
 	if text == "" {
 		return nil
@@ -158,39 +157,39 @@ func (p *upload) makeParents() error {
 	return err
 }
 
-// absent reports whether the request wants to make the file, not replace one that
-// somebody else makes meanwhile.
-func (p *upload) absent() bool { return !p.replaces && (p.cond.noneMatch != nil || p.part != nil) }
+// isExclusiveCreate reports whether the upload must fail if another client creates the file meanwhile.
+func (p *upload) isExclusiveCreate() bool {
+	return !p.replaces && (p.cond.noneMatch != nil || p.part != nil)
+}
 
 func (p *upload) store() (fsapi.Attr, error) {
-	// small writes into the file that is there, which would change it under its other names, too.
+	// storeSmall overwrites the existing inode, which would change its other hard links too.
 	if n := p.r.ContentLength; n >= 0 && n <= smallPut && p.part == nil && p.old.Nlink <= 1 {
 		// Whether a file keeps its inode must not depend on the load.
 		if release, ok := httpdoor.Reserve(p.r.Context(), n); ok || p.old.Ino != 0 {
 			defer release()
-			return p.small(n)
+			return p.storeSmall(n)
 		}
 	}
-	return p.large()
+	return p.storeLarge()
 }
 
-func (p *upload) small(n int64) (fsapi.Attr, error) {
-	data := make([]byte, n+1) // so that the end is seen
+func (p *upload) storeSmall(n int64) (fsapi.Attr, error) {
+	data := make([]byte, n+1) // one more byte, to read up to io.EOF
 	if _, err := httpdoor.Fill(p.r.Body, data); !errors.Is(err, io.EOF) {
 		return fsapi.Attr{}, httpdoor.Unfinished(err)
 	}
-	return p.commit(vfs.Op{Kind: vfs.OpPut, Path: p.path, Data: data[:n], Mode: p.mode, IfAbsent: p.absent()})
+	return p.commit(vfs.Op{Kind: vfs.OpPut, Path: p.path, Data: data[:n], Mode: p.mode, IfAbsent: p.isExclusiveCreate()})
 }
 
-// commit runs the last operation, if the conditions hold in its transaction, and makes
-// it durable.
+// commit applies op in one transaction with the check of the preconditions, and makes it durable.
 func (p *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	for {
 		ops := []vfs.Op{op}
-		if p.replaces && (p.part != nil || !p.cond.none()) {
+		if p.replaces && (p.part != nil || !p.cond.isEmpty()) {
 			guard := vfs.Op{Kind: vfs.OpSetattr, Path: p.path}
-			p.cond.pin(&guard, &p.old)
-			if p.part != nil { // the rest of the file is from that state
+			p.cond.guardOp(&guard, &p.old)
+			if p.part != nil { // the rest of the file was cloned from this version
 				guard.IfIno, guard.IfChange = p.old.Ino, p.old.Change
 			}
 			ops = []vfs.Op{guard, op}
@@ -205,7 +204,7 @@ func (p *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 		if !errors.Is(err, fsapi.Precondition) {
 			return fsapi.Attr{}, err
 		}
-		if err := p.overtaken(); err != nil {
+		if err := p.recheckAfterRace(); err != nil {
 			return fsapi.Attr{}, err
 		}
 		if op.IfAbsent && p.replaces {
@@ -214,10 +213,10 @@ func (p *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	}
 }
 
-// overtaken looks at what others have made of the file since it was looked at: the
-// conditions may hold for that, too. A part belongs to what the file was.
-func (p *upload) overtaken() error {
-	if err := p.look(); err != nil {
+// recheckAfterRace evaluates the preconditions again after a concurrent change. A partial upload fails with
+// fsapi.Conflict, because it was based on the old content.
+func (p *upload) recheckAfterRace() error {
+	if err := p.checkExisting(); err != nil {
 		return err
 	}
 	if p.part != nil {
@@ -226,26 +225,26 @@ func (p *upload) overtaken() error {
 	return nil
 }
 
-func (p *upload) large() (fsapi.Attr, error) {
+func (p *upload) storeLarge() (fsapi.Attr, error) {
 	tmp := p.fs.RewriteName(p.name)
 	tmpPath := p.path[:len(p.path)-len(p.name)] + tmp
 	_, f, err := p.fs.Create(p.ctx, cred, p.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: p.mode}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	a, err := p.fill(f, tmpPath)
+	a, err := p.writeAndRename(f, tmpPath)
 	if err != nil {
 		return a, errors.Join(err, p.fs.Discard(p.ctx, cred, p.dir.Ino, tmp))
 	}
 	return a, nil
 }
 
-func (p *upload) fill(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
+func (p *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	start := int64(0)
 	if p.part != nil {
 		if start = p.part.first; p.replaces {
-			if err := p.seed(f); err != nil {
+			if err := p.cloneCurrent(f); err != nil {
 				return fsapi.Attr{}, err
 			}
 		}
@@ -258,33 +257,33 @@ func (p *upload) fill(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
 	}
 	for p.replaces && p.old.Type == fsapi.TypeRegular {
 		var mode *uint32
-		if p.wanted != "" {
+		if p.modeParam != "" {
 			mode = &p.mode
 		}
-		err := p.fs.Inherit(p.ctx, cred, &p.old, p.dir.Ino, lastName(tmpPath), mode)
+		err := p.fs.Inherit(p.ctx, cred, &p.old, p.dir.Ino, baseName(tmpPath), mode)
 		if err == nil {
 			break
 		}
 		if errors.Is(err, fsapi.Stale) { // another file has taken its place
-			err = p.overtaken()
+			err = p.recheckAfterRace()
 		}
 		if err != nil {
 			return fsapi.Attr{}, err
 		}
 	}
-	if p.absent() {
+	if p.isExclusiveCreate() {
 		if p.mtime != nil {
 			if _, err := p.fs.Setattr(p.ctx, cred, f.Ino(), vfs.SetAttr{Mtime: p.mtime}); err != nil {
 				return fsapi.Attr{}, err
 			}
 		}
-		return p.claim(lastName(tmpPath))
+		return p.renameNoReplace(baseName(tmpPath))
 	}
 	return p.commit(vfs.Op{Kind: vfs.OpRename, Path: tmpPath, To: p.path})
 }
 
-// claim gives the file its name if nobody else has it.
-func (p *upload) claim(tmp string) (fsapi.Attr, error) {
+// renameNoReplace durably renames the temporary file, or returns fsapi.Precondition if the name is taken.
+func (p *upload) renameNoReplace(tmp string) (fsapi.Attr, error) {
 	err := p.fs.Rename(p.ctx, cred, p.dir.Ino, tmp, p.dir.Ino, p.name, vfs.RenameNoReplace)
 	if errors.Is(err, fsapi.Exist) {
 		err = fsapi.Errorf(fsapi.Precondition, "%s exists already", p.path)
@@ -298,12 +297,11 @@ func (p *upload) claim(tmp string) (fsapi.Attr, error) {
 	return p.fs.Lookup(p.ctx, cred, p.dir.Ino, p.name)
 }
 
-// copyBody writes the request's body from an offset on. It fails unless all of the body
-// came.
+// copyBody writes the request body to f at offset start. It fails if the body is incomplete.
 func (p *upload) copyBody(f vfs.File, start int64) error {
 	n, err := httpdoor.Receive(p.ctx, f, start, p.r.Body)
 	if err != nil {
 		return err
 	}
-	return p.part.whole(n)
+	return p.part.checkBodyLength(n)
 }

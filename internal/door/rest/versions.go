@@ -11,46 +11,46 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// versionEndpoints are those for the earlier versions of a file.
+// versionEndpoints returns the endpoints that list, read and restore earlier versions of a file.
 func (d *Door) versionEndpoints() []Endpoint {
 	return []Endpoint{
-		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, the newest first.", d.versions).InVolume().ThroughView(),
-		raw[api.FileVersionReq, api.Empty]("GET", "/v1/versions/content", RoleRead, "Read an earlier version of a file, or parts of it.",
-			exchange{headers: reading, answer: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).InVolume().ThroughView(),
+		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, the newest first.", d.listVersions).InVolume().ThroughView(),
+		httpEndpoint[api.FileVersionReq, api.Empty]("GET", "/v1/versions/content", RoleRead, "Read an earlier version of a file, or parts of it.",
+			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).InVolume().ThroughView(),
 		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).InVolume().ThroughView(),
 	}
 }
 
-// past is a volume as the caller may use it, with its snapshots.
-func (d *Door) past(ctx context.Context, volume string) (*access.View, []vfs.Snapshot, error) {
-	fs, err := d.view(ctx, volume)
+// viewWithSnapshots opens a volume with the caller's permissions and lists its snapshots.
+func (d *Door) viewWithSnapshots(ctx context.Context, volume string) (*access.View, []vfs.Snapshot, error) {
+	fs, err := d.openView(ctx, volume)
 	if err != nil || d.o.Snapshots == nil {
 		return fs, nil, err
 	}
-	if d.keptElsewhere(fs.Volume()) {
+	if d.inOtherGroup(fs.Volume()) {
 		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "another metadata group keeps volume %s: ask an administrator for earlier versions of its files", fs.Volume())
 	}
 	snapshots, err := d.o.Snapshots(ctx, fs.Volume())
 	return fs, snapshots, err
 }
 
-func (d *Door) versions(ctx context.Context, req api.PathReq) (api.FileVersions, error) {
+func (d *Door) listVersions(ctx context.Context, req api.PathReq) (api.FileVersions, error) {
 	out := api.FileVersions{Versions: []api.FileVersion{}}
-	fs, snapshots, err := d.past(ctx, req.Volume)
+	fs, snapshots, err := d.viewWithSnapshots(ctx, req.Volume)
 	if err != nil {
 		return out, err
 	}
 	list, err := fs.Versions(ctx, cred, req.Path, snapshots)
 	for i := range list {
 		v := &list[i]
-		out.Versions = append(out.Versions, api.FileVersion{ID: v.ID, Snapshot: v.Snapshot, Size: v.Attr.Size, Mtime: api.NearTime(v.Attr.Mtime)})
+		out.Versions = append(out.Versions, api.FileVersion{ID: v.ID, Snapshot: v.Snapshot, Size: v.Attr.Size, Mtime: api.ClampTime(v.Attr.Mtime)})
 	}
 	return out, err
 }
 
 func (d *Door) getVersion(w http.ResponseWriter, r *http.Request, q api.FileVersionReq) error {
 	ctx := r.Context()
-	fs, snapshots, err := d.past(ctx, q.Volume)
+	fs, snapshots, err := d.viewWithSnapshots(ctx, q.Volume)
 	if err != nil {
 		return err
 	}
@@ -63,16 +63,16 @@ func (d *Door) getVersion(w http.ResponseWriter, r *http.Request, q api.FileVers
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeFile(f)
 	a, err := f.Attr(ctx)
 	if err != nil {
 		return err
 	}
-	return send(w, r.WithContext(ctx), &target{fs, fs.Volume(), q.Path}, f, &a)
+	return sendFile(w, r.WithContext(ctx), &target{fs, fs.Volume(), q.Path}, f, &a)
 }
 
 func (d *Door) restoreVersion(ctx context.Context, req api.FileVersionReq) (api.FileVersionRestored, error) {
-	fs, snapshots, err := d.past(ctx, req.Volume)
+	fs, snapshots, err := d.viewWithSnapshots(ctx, req.Volume)
 	if err != nil {
 		return api.FileVersionRestored{}, err
 	}

@@ -11,33 +11,32 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 )
 
-// Groups that may be granted something, by their URIs.
+// URIs of the groups that an ACL can name.
 const (
-	everybody = access.Everybody
-	signedIn  = access.SignedIn
+	allUsers           = access.Everybody
+	authenticatedUsers = access.SignedIn
 )
 
-// grant lets somebody do something with a bucket or an object. A list that is nil is that
-// of what is private: the owner may do everything, and nobody else anything.
+// grant is one entry of a bucket or object ACL. A nil ACL means private: only the owner has access.
 type grant = access.ACLEntry
 
-// grantTo is a grant to the user of an account.
-func grantTo(account, may string) grant {
-	return grant{To: iam.CanonicalID(account), Name: iam.AccountName(account), May: may}
+// grantTo returns a grant of permission to an account.
+func grantTo(account, permission string) grant {
+	return grant{To: iam.CanonicalID(account), Name: iam.AccountName(account), May: permission}
 }
 
-// canned are the lists that have a name.
-func canned(name, owner, bucketOwner string) ([]grant, bool) {
+// cannedACL expands the name of a canned ACL. It reports false for an unknown name.
+func cannedACL(name, owner, bucketOwner string) ([]grant, bool) {
 	own := grantTo(owner, "FULL_CONTROL")
 	switch name {
 	case "private":
 		return nil, true
 	case "public-read":
-		return []grant{{To: everybody, May: "READ"}, own}, true
+		return []grant{{To: allUsers, May: "READ"}, own}, true
 	case "public-read-write":
-		return []grant{{To: everybody, May: "READ"}, {To: everybody, May: "WRITE"}, own}, true
+		return []grant{{To: allUsers, May: "READ"}, {To: allUsers, May: "WRITE"}, own}, true
 	case "authenticated-read":
-		return []grant{{To: signedIn, May: "READ"}, own}, true
+		return []grant{{To: authenticatedUsers, May: "READ"}, own}, true
 	case "bucket-owner-read":
 		return []grant{own, grantTo(bucketOwner, "READ")}, true
 	case "bucket-owner-full-control":
@@ -46,19 +45,19 @@ func canned(name, owner, bucketOwner string) ([]grant, bool) {
 	return nil, false
 }
 
-// grantsOf reads the access control list of a request's headers; nil where there is none.
-func (q *request) grantsOf(owner, bucketOwner string) ([]grant, error) {
+// parseACLHeaders returns the ACL in the request's headers, or nil if there is none.
+func (q *request) parseACLHeaders(owner, bucketOwner string) ([]grant, error) {
 	name := q.r.Header.Get("X-Amz-Acl")
 	var list []grant
-	for _, may := range []string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"} {
-		header := "X-Amz-Grant-" + strings.ReplaceAll(may, "_", "-")
-		for who := range strings.SplitSeq(strings.Join(q.r.Header.Values(header), ","), ",") {
-			kind, value, ok := strings.Cut(strings.TrimSpace(who), "=")
+	for _, permission := range []string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"} {
+		header := "X-Amz-Grant-" + strings.ReplaceAll(permission, "_", "-")
+		for grantee := range strings.SplitSeq(strings.Join(q.r.Header.Values(header), ","), ",") {
+			kind, value, ok := strings.Cut(strings.TrimSpace(grantee), "=")
 			if !ok {
 				continue
 			}
-			g := grant{To: strings.Trim(value, `"`), May: may}
-			if err := q.known(&g, kind); err != nil {
+			g := grant{To: strings.Trim(value, `"`), May: permission}
+			if err := q.resolveGrantee(&g, kind); err != nil {
 				return nil, err
 			}
 			list = append(list, g)
@@ -68,17 +67,17 @@ func (q *request) grantsOf(owner, bucketOwner string) ([]grant, error) {
 		return list, nil
 	}
 	if len(list) > 0 {
-		return nil, refuse("InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed")
+		return nil, apiErrorf("InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed")
 	}
-	list, ok := canned(name, owner, bucketOwner)
+	list, ok := cannedACL(name, owner, bucketOwner)
 	if !ok {
-		return nil, refuse("InvalidArgument", "There is no canned ACL %q", name)
+		return nil, apiErrorf("InvalidArgument", "There is no canned ACL %q", name)
 	}
 	return list, nil
 }
 
-// known refuses grants to users and groups that there are not, and names the user.
-func (q *request) known(g *grant, kind string) error {
+// resolveGrantee rejects a grant to an unknown user or group, and fills in the user's name.
+func (q *request) resolveGrantee(g *grant, kind string) error {
 	switch kind {
 	case "id", "CanonicalUser":
 		for _, u := range q.o.Users.Users() {
@@ -87,19 +86,19 @@ func (q *request) known(g *grant, kind string) error {
 				return nil
 			}
 		}
-		return refuse("InvalidArgument", "Invalid id: no user has the canonical id %s", g.To)
+		return apiErrorf("InvalidArgument", "Invalid id: no user has the canonical id %s", g.To)
 	case "uri", "Group":
-		if g.To == everybody || g.To == signedIn {
+		if g.To == allUsers || g.To == authenticatedUsers {
 			return nil
 		}
-		return refuse("InvalidArgument", "Invalid group uri: %s", g.To)
+		return apiErrorf("InvalidArgument", "Invalid group uri: %s", g.To)
 	case "emailAddress", "AmazonCustomerByEmail":
-		return refuse("UnresolvableGrantByEmailAddress", "The email address you provided does not match any account on record.")
+		return apiErrorf("UnresolvableGrantByEmailAddress", "The email address you provided does not match any account on record.")
 	}
-	return refuse("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema: a grantee of type %q", kind)
+	return apiErrorf("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema: a grantee of type %q", kind)
 }
 
-// The document of an access control list.
+// The XML form of an ACL.
 type (
 	aclXML struct {
 		XMLName xml.Name   `xml:"AccessControlPolicy"`
@@ -118,7 +117,7 @@ type (
 		DisplayName string `xml:",omitempty"`
 		URI         string `xml:",omitempty"`
 	}
-	// granteeIn is a grantee as it is read: encoding/xml drops the prefix of attributes.
+	// granteeIn decodes a grantee. It differs from granteeXML because encoding/xml drops attribute prefixes.
 	granteeIn struct {
 		Type string `xml:"type,attr"`
 		ID   string
@@ -126,27 +125,27 @@ type (
 	}
 )
 
-func (q *request) showACL(owner string, list []grant) error {
+func (q *request) replyACL(owner string, list []grant) error {
 	if list == nil {
 		list = []grant{grantTo(owner, "FULL_CONTROL")}
 	}
 	out := aclXML{NS: namespace, Owner: ownerOf(owner)}
 	for _, g := range list {
 		x := grantXML{Permission: g.May, Grantee: granteeXML{XSI: "http://www.w3.org/2001/XMLSchema-instance", Type: "CanonicalUser", ID: g.To, DisplayName: g.Name}}
-		if g.To == everybody || g.To == signedIn {
+		if g.To == allUsers || g.To == authenticatedUsers {
 			x.Grantee.Type, x.Grantee.ID, x.Grantee.URI = "Group", "", g.To
 		}
 		out.Grants = append(out.Grants, x)
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
-// readACL reads a list from the headers or the body.
+// readACL parses and validates the ACL in the headers or, failing that, in the body.
 func (q *request) readACL(owner string) ([]grant, error) {
 	if q.b.settings.ACLsOff() {
-		return nil, noACLs()
+		return nil, errACLsDisabled()
 	}
-	list, err := q.grantsOf(owner, q.ownerOf(q.b))
+	list, err := q.parseACLHeaders(owner, q.bucketOwner(q.b))
 	if err != nil || list != nil || q.r.Header.Get("X-Amz-Acl") != "" {
 		return list, errors.Join(err, q.mayGrant(list))
 	}
@@ -160,37 +159,37 @@ func (q *request) readACL(owner string) ([]grant, error) {
 			}
 		} `xml:"AccessControlList"`
 	}
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return nil, err
 	}
 	if in.List == nil {
-		return nil, refuse("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema")
+		return nil, apiErrorf("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema")
 	}
 	if in.Owner.ID != "" && in.Owner.ID != iam.CanonicalID(owner) {
-		return nil, refuse("AccessDenied", "The owner cannot be changed")
+		return nil, apiErrorf("AccessDenied", "The owner cannot be changed")
 	}
 	list = []grant{}
 	for _, g := range in.List.Grant {
 		if !slices.Contains([]string{"READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"}, g.Permission) {
-			return nil, refuse("MalformedACLError", "There is no permission %q", g.Permission)
+			return nil, apiErrorf("MalformedACLError", "There is no permission %q", g.Permission)
 		}
-		one := grant{To: g.Grantee.ID + g.Grantee.URI, May: g.Permission}
-		if err := q.known(&one, g.Grantee.Type); err != nil {
+		entry := grant{To: g.Grantee.ID + g.Grantee.URI, May: g.Permission}
+		if err := q.resolveGrantee(&entry, g.Grantee.Type); err != nil {
 			return nil, err
 		}
-		list = append(list, one)
+		list = append(list, entry)
 	}
 	return list, q.mayGrant(list)
 }
 
-func (q *request) getBucketACL() error { return q.showACL(q.ownerOf(q.b), q.b.settings.ACL()) }
+func (q *request) getBucketACL() error { return q.replyACL(q.bucketOwner(q.b), q.b.settings.ACL()) }
 
 func (q *request) putBucketACL() error {
-	list, err := q.readACL(q.ownerOf(q.b))
+	list, err := q.readACL(q.bucketOwner(q.b))
 	if err != nil {
 		return err
 	}
-	err = q.setRules(func(s *settings) {
+	err = q.updateAccessRules(func(s *bucketSettings) {
 		if !s.ACLsOff() { // they may have been turned off meanwhile
 			s.Grants = list
 		}
@@ -199,24 +198,24 @@ func (q *request) putBucketACL() error {
 		return err
 	}
 	if q.b.settings.ACLsOff() {
-		return noACLs()
+		return errACLsDisabled()
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
 func (q *request) getObjectACL() error {
-	o, err := q.wanted("s3:GetObjectAcl")
+	o, err := q.findAuthorized("s3:GetObjectAcl")
 	if err != nil {
 		return err
 	}
 	if q.b.settings.ACLsOff() {
-		return q.showACL(q.ownerOf(q.b), nil)
+		return q.replyACL(q.bucketOwner(q.b), nil)
 	}
-	return q.showACL(q.objectOwner(&o.rec), o.rec.Grants)
+	return q.replyACL(q.objectOwner(&o.rec), o.rec.Grants)
 }
 
 func (q *request) putObjectACL() error {
-	o, err := q.wanted("s3:PutObjectAcl")
+	o, err := q.findAuthorized("s3:PutObjectAcl")
 	if err != nil {
 		return err
 	}
@@ -224,8 +223,8 @@ func (q *request) putObjectACL() error {
 	if err != nil {
 		return err
 	}
-	if err := q.rewrite(o, "s3:PutObjectAcl", func(r *record) { r.setACL(list) }); err != nil {
+	if err := q.updateRecord(o, "s3:PutObjectAcl", func(r *record) { r.setACL(list) }); err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }

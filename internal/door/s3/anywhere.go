@@ -7,17 +7,16 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// anywhere reports whether any node of a cluster can answer a request. The leader answers those that need
-// Door.locks, change the rules of a bucket, end a retention, list buckets, issue credentials, follow the feed
-// or judge the cluster's health. All other changes state their preconditions in one batch, and so exclude each other
-// below the doors.
-func (d *Door) anywhere(r *http.Request) bool {
+// servableByAnyNode reports whether a node other than the leader may serve r. The leader serves the requests that need
+// Door.locks, change bucket settings, bypass retention, list buckets, issue credentials, follow the change feed or
+// probe the cluster's health. Every other mutation is one batch with preconditions, so the file system serializes it.
+func (d *Door) servableByAnyNode(r *http.Request) bool {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return true // it is refused
+		return true // any node can reject it
 	}
 	q := &request{Door: d, r: r, query: query}
-	if q.locate(); q.site {
+	if q.parseAddress(); q.site {
 		return true
 	}
 	const bypass = "x-amz-bypass-governance-retention"
@@ -30,6 +29,6 @@ func (d *Door) anywhere(r *http.Request) bool {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions || q.isForm() {
 		return true
 	}
-	op, err := q.operation()
-	return err != nil || op.anywhere
+	op, err := q.selectOperation()
+	return err != nil || op.anyNode
 }

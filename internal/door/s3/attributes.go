@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// getAttributes answers what is known of an object.
+// getAttributes implements GetObjectAttributes.
 func (q *request) getAttributes() error {
 	var o *object
 	err := readObject(q, "s3:GetObjectAttributes", func(found *object) error {
 		o = found
-		return o.unlockNamed(q)
+		return o.unlockRequested(q)
 	})
 	if err != nil {
 		return err
 	}
-	asked := map[string]bool{}
+	requested := map[string]bool{}
 	for name := range strings.SplitSeq(strings.Join(q.r.Header.Values("X-Amz-Object-Attributes"), ","), ",") {
 		switch name = strings.TrimSpace(name); name {
 		case "ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize":
-			asked[name] = true
+			requested[name] = true
 		default:
-			return refuse("InvalidArgument", "Invalid attribute name specified: %q", name)
+			return apiErrorf("InvalidArgument", "Invalid attribute name specified: %q", name)
 		}
 	}
 	type checksum struct {
@@ -38,27 +38,27 @@ func (q *request) getAttributes() error {
 		StorageClass string `xml:",omitempty"`
 		ObjectSize   *int64
 	}
-	if asked["ETag"] {
+	if requested["ETag"] {
 		out.ETag = o.rec.etag(&o.attr)
 	}
-	fresh := o.rec.speaksOf(&o.attr)
-	if s := o.rec.Sum; asked["Checksum"] && s != nil && fresh {
-		out.Checksum = &checksum{s, s.kindOf(len(o.rec.Parts) > 0)}
+	fresh := o.rec.describes(&o.attr)
+	if s := o.rec.Sum; requested["Checksum"] && s != nil && fresh {
+		out.Checksum = &checksum{s, s.checksumType(len(o.rec.Parts) > 0)}
 	}
-	if asked["ObjectParts"] && len(o.rec.Parts) > 0 && fresh {
-		if out.ObjectParts, err = q.partsOf(o); err != nil {
+	if requested["ObjectParts"] && len(o.rec.Parts) > 0 && fresh {
+		if out.ObjectParts, err = q.pageOfParts(o); err != nil {
 			return err
 		}
 	}
-	if asked["StorageClass"] {
-		out.StorageClass = o.rec.class()
+	if requested["StorageClass"] {
+		out.StorageClass = o.rec.storageClass()
 	}
-	if asked["ObjectSize"] {
+	if requested["ObjectSize"] {
 		out.ObjectSize = new(o.size())
 	}
 	q.w.Header().Set("Last-Modified", httpTime(o.attr.Mtime))
-	q.showVersion(o.version())
-	return q.xml(http.StatusOK, out)
+	q.setVersionHeader(o.versionID())
+	return q.replyXML(http.StatusOK, out)
 }
 
 // partsXML is a page of the parts of an object.
@@ -68,17 +68,17 @@ type partsXML struct {
 	NextPartNumberMarker int `xml:",omitempty"`
 	MaxParts             int
 	IsTruncated          bool
-	Part                 []onePartXML
+	Part                 []partXML
 }
 
-type onePartXML struct {
+type partXML struct {
 	PartNumber int
 	Size       int64
 	Sum        *sumRecord
 }
 
-func (q *request) partsOf(o *object) (*partsXML, error) {
-	parts := o.rec.parts()
+func (q *request) pageOfParts(o *object) (*partsXML, error) {
+	parts := o.rec.expandParts()
 	out := &partsXML{PartsCount: len(parts), MaxParts: maxKeys}
 	for name, n := range map[string]*int{"X-Amz-Part-Number-Marker": &out.PartNumberMarker, "X-Amz-Max-Parts": &out.MaxParts} {
 		text := q.r.Header.Get(name)
@@ -87,7 +87,7 @@ func (q *request) partsOf(o *object) (*partsXML, error) {
 		}
 		v, err := strconv.Atoi(text)
 		if err != nil || v < 0 {
-			return nil, refuse("InvalidArgument", "%s must be an integer that is not negative", name)
+			return nil, apiErrorf("InvalidArgument", "%s must be an integer that is not negative", name)
 		}
 		*n = v
 	}
@@ -99,7 +99,7 @@ func (q *request) partsOf(o *object) (*partsXML, error) {
 			out.IsTruncated = true
 			break
 		}
-		out.Part = append(out.Part, onePartXML{PartNumber: p.Number, Size: p.Size, Sum: p.Sum})
+		out.Part = append(out.Part, partXML{PartNumber: p.Number, Size: p.Size, Sum: p.Sum})
 		out.NextPartNumberMarker = p.Number
 	}
 	return out, nil

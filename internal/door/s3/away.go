@@ -8,19 +8,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// SettingsXattr is the extended attribute of a directory that has its settings as a bucket.
+// SettingsXattr is the extended attribute that holds the bucket settings of a directory.
 const SettingsXattr = bucketXattr
 
-// Away is a bucket that another server keeps, as lists need it: there may be thousands, of which nobody uses most, and none
-// is opened for a list.
-type Away struct {
+// RemoteBucket describes a bucket in another metadata group. There may be thousands of them, mostly idle, so
+// ListBuckets and the lifecycle scan use this summary and do not open them.
+type RemoteBucket struct {
 	Name     string
 	Created  time.Time
-	Settings []byte // the value of SettingsXattr; empty: it has none
+	Settings []byte // the value of SettingsXattr; may be empty
 }
 
-// bucket is what is known of it without opening it.
-func (a *Away) bucket() (*bucket, error) {
+// unopened returns a bucket that has settings and access rules, but no file system.
+func (a *RemoteBucket) unopened() (*bucket, error) {
 	b := &bucket{name: a.Name, volume: a.Name, root: fsapi.Attr{Btime: a.Created}}
 	var err error
 	if len(a.Settings) > 0 {
@@ -30,49 +30,48 @@ func (a *Away) bucket() (*bucket, error) {
 	return b, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+a.Name)
 }
 
-// lives reports whether it has a lifecycle.
-func (a *Away) lives() bool {
-	b, err := a.bucket()
-	return err != nil || len(b.settings.Life) > 0
+// mayHaveLifecycle reports whether the settings have lifecycle rules or cannot be parsed.
+func (a *RemoteBucket) mayHaveLifecycle() bool {
+	b, err := a.unopened()
+	return err != nil || len(b.settings.Lifecycle) > 0
 }
 
-// awayNow are the buckets that other servers keep, by name. A directory of the default volume wins over one of the same
-// name.
-func (q *request) awayNow(names []string) map[string]*Away {
-	if q.o.Away == nil {
+// remoteBuckets returns the buckets of other metadata groups by name, except those that a local bucket in names hides.
+func (q *request) remoteBuckets(names []string) map[string]*RemoteBucket {
+	if q.o.RemoteBuckets == nil {
 		return nil
 	}
-	list := q.o.Away(q.ctx)
-	away := make(map[string]*Away, len(list))
+	list := q.o.RemoteBuckets(q.ctx)
+	remote := make(map[string]*RemoteBucket, len(list))
 	for i := range list {
-		away[list[i].Name] = &list[i]
+		remote[list[i].Name] = &list[i]
 	}
 	for _, name := range names {
-		delete(away, name)
+		delete(remote, name)
 	}
-	return away
+	return remote
 }
 
-// listed is a bucket for a list: one that another server keeps is not opened.
-func (q *request) listed(name string, away map[string]*Away) (*bucket, error) {
-	if a := away[name]; a != nil {
-		return a.bucket()
+// bucketForListing opens a local bucket, or returns the summary of a remote one.
+func (q *request) bucketForListing(name string, remote map[string]*RemoteBucket) (*bucket, error) {
+	if a := remote[name]; a != nil {
+		return a.unopened()
 	}
 	return q.openBucket(name)
 }
 
-// TiedTo is what of the settings of a bucket needs the server itself to keep it; "": nothing does. settings is the value of
-// SettingsXattr, and may be empty.
-func TiedTo(settings []byte) (string, error) {
-	b, err := (&Away{Settings: settings}).bucket()
+// UnmovableFeature names a bucket feature that works only in the first metadata group, or returns "" if the bucket uses
+// none. settings is the value of SettingsXattr and may be empty.
+func UnmovableFeature(settings []byte) (string, error) {
+	b, err := (&RemoteBucket{Settings: settings}).unopened()
 	if err != nil {
 		return "", err
 	}
 	if len(b.settings.Hooks) > 0 {
 		return "webhooks", nil
 	}
-	for _, r := range b.settings.Life {
-		if len(r.Moves)+len(r.OldMoves) > 0 {
+	for _, r := range b.settings.Lifecycle {
+		if len(r.Transitions)+len(r.NoncurrentTransitions) > 0 {
 			return "a lifecycle that moves objects to slower tiers", nil
 		}
 	}

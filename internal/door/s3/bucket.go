@@ -21,63 +21,62 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// bucketXattr has the settings of a bucket.
+// bucketXattr holds the JSON of bucketSettings.
 const bucketXattr = access.BucketXattr
 
-// bucket is an open bucket.
+// bucket is a directory or volume opened as a bucket, with its settings as of the start of the request.
 type bucket struct {
 	name     string
 	volume   string
 	fs       vfs.FS
 	root     fsapi.Attr // its directory
 	path     string     // from the volume's root; "" for a whole volume
-	settings settings
-	rules    *access.Bucket // which decide about requests
+	settings bucketSettings
+	rules    *access.Bucket // authorizes requests
 }
 
-// settings are what S3 knows of a bucket.
-type settings struct {
+// bucketSettings is the stored configuration of a bucket.
+type bucketSettings struct {
 	access.Rules
-	Created    time.Time      `json:"created,omitzero"`
-	Versioning string         `json:"versioning,omitempty"` // Enabled or Suspended; "": never
-	Lock       *lockRule      `json:"lock,omitempty"`       // nil: objects cannot be locked
-	Tags       []tag          `json:"tags,omitempty"`
-	CORS       []corsRule     `json:"cors,omitempty"`
-	SSE        string         `json:"sse,omitempty"` // what new objects are said to be encrypted with
-	SSERule    encryptionRule `json:"sse_rule,omitzero"`
-	Life       []lifeRule     `json:"life,omitempty"`
-	MoveSmall  bool           `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
-	MFADelete  string         `json:"mfa_delete,omitempty"` // Disabled, once a client has said so
-	Hooks      []hookRule     `json:"hooks,omitempty"`
-	Website    *website       `json:"website,omitempty"`
-	Region     string         `json:"region,omitempty"` // that it was created in; "": the server's
+	Created    time.Time       `json:"created,omitzero"`
+	Versioning string          `json:"versioning,omitempty"` // Enabled or Suspended; "" if never enabled
+	Lock       *lockRule       `json:"lock,omitempty"`       // nil: objects cannot be locked
+	Tags       []tag           `json:"tags,omitempty"`
+	CORS       []corsRule      `json:"cors,omitempty"`
+	SSE        string          `json:"sse,omitempty"` // default encryption algorithm reported for new objects
+	SSERule    encryptionRule  `json:"sse_rule,omitzero"`
+	Lifecycle  []lifecycleRule `json:"life,omitempty"`
+	MoveSmall  bool            `json:"move_small,omitempty"` // lifecycles move small objects to the cold tier
+	MFADelete  string          `json:"mfa_delete,omitempty"` // Disabled, once a client has set it
+	Hooks      []hookRule      `json:"hooks,omitempty"`
+	Website    *website        `json:"website,omitempty"`
+	Region     string          `json:"region,omitempty"` // location constraint; "" for the server's region
 
 	Import s3import.State `json:"import,omitzero"`
 }
 
-// lockRule is the retention that new objects get.
+// lockRule is the default retention of new objects.
 type lockRule struct {
 	Mode  string `json:"mode,omitempty"` // GOVERNANCE or COMPLIANCE; "": none
 	Days  int    `json:"days,omitempty"`
 	Years int    `json:"years,omitempty"`
 }
 
-// keeps reports whether the bucket keeps versions that are replaced.
-func (s *settings) keeps() bool { return s.Versioning == "Enabled" }
+func (s *bucketSettings) versioningEnabled() bool { return s.Versioning == "Enabled" }
 
-// noBucket has the words of S3 alone, which programs compare; the answer names the bucket.
-func noBucket() error {
-	return refuse("NoSuchBucket", "The specified bucket does not exist")
+// errNoSuchBucket uses the exact message of AWS, which clients compare. The response names the bucket separately.
+func errNoSuchBucket() error {
+	return apiErrorf("NoSuchBucket", "The specified bucket does not exist")
 }
 
-// openBucket finds a bucket.
+// openBucket looks up a bucket and parses its settings. It returns NoSuchBucket if there is none.
 func (q *request) openBucket(name string) (*bucket, error) {
 	if strings.HasPrefix(name, ".") {
-		return nil, noBucket()
+		return nil, errNoSuchBucket()
 	}
 	found, err := q.o.Access.Bucket(q.ctx, name)
 	if errors.Is(err, fsapi.NotExist) {
-		return nil, noBucket()
+		return nil, errNoSuchBucket()
 	}
 	if err != nil {
 		return nil, err
@@ -89,58 +88,58 @@ func (q *request) openBucket(name string) (*bucket, error) {
 	if len(found.Settings) == 0 {
 		return b, nil
 	}
-	if err := q.parsed.read(name, found.Settings, &b.settings); err != nil {
+	if err := q.settingsCache.parse(name, found.Settings, &b.settings); err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the settings of bucket "+name)
 	}
 	return b, nil
 }
 
-// parsedSettings remembers what the JSON of some buckets' settings means. A request still gets the
-// JSON anew, so nothing here can be out of date. Safe for concurrent use.
-type parsedSettings [64]atomic.Pointer[settingsOfText]
+// settingsCache caches parsed bucket settings. Every request still fetches the JSON and compares it with the cached
+// text, so an entry is never stale. Safe for concurrent use.
+type settingsCache [64]atomic.Pointer[cachedSettings]
 
-type settingsOfText struct {
+type cachedSettings struct {
 	text     []byte
-	settings settings
+	settings bucketSettings
 }
 
-// read is json.Unmarshal. What s points to is shared: a change replaces a field whole.
-func (p *parsedSettings) read(bucket string, text []byte, s *settings) error {
+// parse unmarshals text into s. The slices and pointers in s are shared: replace them, never modify them.
+func (p *settingsCache) parse(bucket string, text []byte, s *bucketSettings) error {
 	slot := &p[crc32.ChecksumIEEE([]byte(bucket))%uint32(len(p))]
-	known := slot.Load()
-	if known == nil || !bytes.Equal(known.text, text) {
-		known = &settingsOfText{text: text}
-		if err := json.Unmarshal(text, &known.settings); err != nil {
+	cached := slot.Load()
+	if cached == nil || !bytes.Equal(cached.text, text) {
+		cached = &cachedSettings{text: text}
+		if err := json.Unmarshal(text, &cached.settings); err != nil {
 			return err
 		}
-		slot.Store(known)
+		slot.Store(cached)
 	}
-	*s = known.settings
+	*s = cached.settings
 	return nil
 }
 
-// lookAgain reads the settings of the bucket anew, which others may have changed since the
-// request began: it may keep versions by now, or be another bucket.
-func (q *request) lookAgain() error {
-	now, err := q.openBucket(q.b.name)
-	if err == nil && (now.root.Ino != q.b.root.Ino || now.volume != q.b.volume) {
-		err = noBucket()
+// reloadBucket rereads the settings, since versioning may have been enabled during the request. It returns NoSuchBucket
+// if the bucket was deleted or recreated.
+func (q *request) reloadBucket() error {
+	current, err := q.openBucket(q.b.name)
+	if err == nil && (current.root.Ino != q.b.root.Ino || current.volume != q.b.volume) {
+		err = errNoSuchBucket()
 	}
 	if err == nil {
-		q.b.settings, q.b.rules = now.settings, now.rules
+		q.b.settings, q.b.rules = current.settings, current.rules
 	}
 	return err
 }
 
-// set changes the bucket's settings, durably. Others may change some of them at the same time:
-// tools that set up a bucket send all at once.
-func (q *request) set(change func(*settings)) error {
+// updateSettings applies change to the stored settings and syncs them. It holds a lock because provisioning tools send
+// all their settings concurrently.
+func (q *request) updateSettings(change func(*bucketSettings)) error {
 	done, err := q.locks.LockContext(q.ctx, "bucket/"+q.b.name)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := q.lookAgain(); err != nil {
+	if err := q.reloadBucket(); err != nil {
 		return err
 	}
 	s := q.b.settings
@@ -153,20 +152,21 @@ func (q *request) set(change func(*settings)) error {
 		return err
 	}
 	q.b.settings = s
-	return q.durable()
+	return q.syncBucket()
 }
 
-// configure changes the bucket's settings, and answers with status and no body.
-func (q *request) configure(status int, change func(*settings)) error {
-	if err := q.set(change); err != nil {
+// configure updates the settings and sends an empty response with status.
+func (q *request) configure(status int, change func(*bucketSettings)) error {
+	if err := q.updateSettings(change); err != nil {
 		return err
 	}
-	return q.empty(status)
+	return q.replyEmpty(status)
 }
 
-// setRules is set for a change that may take a right away: requests that used it have ended at the return.
-func (q *request) setRules(change func(*settings)) error {
-	return q.o.Access.Revoke(q.ctx, func() error { return q.set(change) })
+// updateAccessRules is updateSettings for a change that may revoke a permission. It returns after the requests that
+// relied on that permission have ended.
+func (q *request) updateAccessRules(change func(*bucketSettings)) error {
+	return q.o.Access.Revoke(q.ctx, func() error { return q.updateSettings(change) })
 }
 
 // checkBucketName applies the rules of AWS for names of new buckets.
@@ -179,14 +179,13 @@ func checkBucketName(name string) error {
 	for _, pair := range []string{"..", ".-", "-."} {
 		ok = ok && !strings.Contains(name, pair)
 	}
-	if !ok || isAddress(name) {
-		return refuse("InvalidBucketName", "The specified bucket is not valid: give 3 to 63 small letters, digits, dots and hyphens, beginning and ending with a letter or digit.")
+	if !ok || looksLikeIPv4(name) {
+		return apiErrorf("InvalidBucketName", "The specified bucket is not valid: give 3 to 63 small letters, digits, dots and hyphens, beginning and ending with a letter or digit.")
 	}
 	return nil
 }
 
-// isAddress reports whether a name looks like an IPv4 address.
-func isAddress(name string) bool {
+func looksLikeIPv4(name string) bool {
 	parts := strings.Split(name, ".")
 	for _, p := range parts {
 		if p == "" || strings.Trim(p, "0123456789") != "" {
@@ -196,12 +195,12 @@ func isAddress(name string) bool {
 	return len(parts) == 4
 }
 
-// mayCreateAgain reports whether the owner's request for a bucket that exists succeeds, as in the first region of AWS.
-// It must ask for nothing that the bucket lacks. MinIO's clients take success to mean that the bucket is new.
-func mayCreateAgain(q *request, s *settings) bool {
+// mayCreateAgain reports whether the owner's CreateBucket succeeds on an existing bucket, as it does in us-east-1. The request must
+// not ask for settings that the bucket lacks. MinIO's clients are excluded: they assume that success means a new bucket.
+func mayCreateAgain(q *request, s *bucketSettings) bool {
 	old := &q.b.settings
 	more := s.Tags != nil || s.Lock != nil && old.Lock == nil || s.Ownership() != "" && s.Ownership() != old.Ownership()
-	return !more && q.o.regionOf(s) == firstRegion && q.o.regionOf(old) == firstRegion && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
+	return !more && q.o.regionOf(s) == usEast1 && q.o.regionOf(old) == usEast1 && !strings.HasPrefix(q.r.UserAgent(), "MinIO (")
 }
 
 func (q *request) createBucket() error {
@@ -215,27 +214,27 @@ func (q *request) createBucket() error {
 	if strings.EqualFold(q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"), "true") {
 		s.Versioning, s.Lock = "Enabled", &lockRule{}
 	}
-	grants, err := q.grantsOf(q.who.Account(), q.who.Account())
+	grants, err := q.parseACLHeaders(q.user.Account(), q.user.Account())
 	if err != nil {
 		return err
 	}
-	s.Owner, s.Grants, s.Created = q.who.Account(), grants, q.o.Clock.Now().UTC()
-	if err := s.ownAsAsked(q.r.Header); err != nil {
+	s.Owner, s.Grants, s.Created = q.user.Account(), grants, q.o.Clock.Now().UTC()
+	if err := s.initOwnership(q.r.Header); err != nil {
 		return err
 	}
 	if b, err := q.openBucket(q.bucketName); err == nil {
-		if q.b = b; q.ownerOf(b) == q.who.Account() {
+		if q.b = b; q.bucketOwner(b) == q.user.Account() {
 			if !mayCreateAgain(q, &s) {
-				return refuse("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
+				return apiErrorf("BucketAlreadyOwnedByYou", "Your previous request to create the named bucket succeeded and you already own it.")
 			}
 			if grants == nil && b.settings.ACL() == nil {
 				q.w.Header().Set("Location", "/"+q.bucketName)
-				return q.empty(http.StatusOK)
+				return q.replyEmpty(http.StatusOK)
 			}
-			return refuse("BucketAlreadyExists", "You have made this bucket already, with another access control list.")
+			return apiErrorf("BucketAlreadyExists", "You have made this bucket already, with another access control list.")
 		}
-		return refuse("BucketAlreadyExists", "The requested bucket name is not available.")
-	} else if asAPI(err).Code != "NoSuchBucket" {
+		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")
+	} else if toAPIError(err).Code != "NoSuchBucket" {
 		return err
 	}
 	fs, _, err := q.o.Volumes.Volume("")
@@ -253,7 +252,7 @@ func (q *request) createBucket() error {
 		{Kind: vfs.OpXattr, Path: path, To: bucketXattr, Data: text},
 	})
 	if errors.Is(err, fsapi.Precondition) {
-		return refuse("BucketAlreadyExists", "The requested bucket name is not available.")
+		return apiErrorf("BucketAlreadyExists", "The requested bucket name is not available.")
 	}
 	if err != nil {
 		return err
@@ -262,12 +261,12 @@ func (q *request) createBucket() error {
 		return err
 	}
 	q.w.Header().Set("Location", "/"+q.bucketName)
-	return q.empty(200)
+	return q.replyEmpty(200)
 }
 
-// ownerOf is the account that is shown as the owner of a bucket: who made it, or who has its directory's
-// uid. access.Bucket.OwnedBy decides who has an owner's rights.
-func (q *request) ownerOf(b *bucket) string {
+// bucketOwner returns the account displayed as the owner: the creator, or else the user with the directory's uid.
+// access.Bucket.OwnedBy decides who has the owner's permissions.
+func (q *request) bucketOwner(b *bucket) string {
 	if b.settings.Owner != "" {
 		return b.settings.Owner
 	}
@@ -276,57 +275,56 @@ func (q *request) ownerOf(b *bucket) string {
 
 func (q *request) headBucket() error {
 	q.w.Header().Set("X-Amz-Bucket-Region", q.o.regionOf(&q.b.settings))
-	return q.empty(200)
+	return q.replyEmpty(200)
 }
 
 func (q *request) deleteBucket() error {
 	if q.b.path == "" {
-		return refuse("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.b.name)
+		return apiErrorf("AccessDenied", "The bucket %s is a volume: strake volume delete removes it", q.b.name)
 	}
-	q.cred = q.root // what the user cannot list keeps the bucket, too
-	w := q.newWalk(&walk{versions: true})
+	q.cred = q.root // keys that the user cannot list also block the deletion
+	w := q.newKeyIterator(&keyIterator{versions: true})
 	if _, ok, err := w.next(); err != nil || ok {
 		if err == nil {
-			err = refuse("BucketNotEmpty", "The bucket you tried to delete is not empty")
+			err = apiErrorf("BucketNotEmpty", "The bucket you tried to delete is not empty")
 		}
 		return err
 	}
-	if err := q.clear(q.b.root.Ino, false); err != nil {
+	if err := q.removeLeftovers(q.b.root.Ino, false); err != nil {
 		return err
 	}
 	if err := q.b.fs.Rmdir(q.ctx, q.root, fsapi.RootIno, q.b.name); err != nil {
 		if errors.Is(err, fsapi.NotEmpty) {
-			return refuse("BucketNotEmpty", "The bucket you tried to delete has files that are not objects, such as symbolic links")
+			return apiErrorf("BucketNotEmpty", "The bucket you tried to delete has files that are not objects, such as symbolic links")
 		}
 		return err
 	}
 	if err := vfs.SyncDir(q.ctx, q.b.fs, fsapi.Root, fsapi.RootIno); err != nil {
 		return err
 	}
-	return q.empty(204)
+	return q.replyEmpty(204)
 }
 
-// clear removes directories that hold nothing, and what was being received, below a directory
-// of a bucket without keys. own: it removes all files. An object that came meanwhile stays, and
-// its directories with it.
-func (q *request) clear(dir fsapi.Ino, own bool) error {
+// removeLeftovers removes empty directories and unfinished uploads below dir, or every file if all is set. Otherwise an
+// object that was written concurrently stays, along with its parents.
+func (q *request) removeLeftovers(dir fsapi.Ino, all bool) error {
 	h, err := q.b.fs.OpenDir(q.ctx, q.root, dir)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	var below []fsapi.Dirent
-	if err := h.ReadNames(q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { below = append(below, e); return true }); err != nil {
+	var entries []fsapi.Dirent
+	if err := h.ReadNames(q.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool { entries = append(entries, e); return true }); err != nil {
 		return err
 	}
-	for _, e := range below {
-		ours := own || e.Name == uploadsName || strings.HasPrefix(e.Name, tmpPrefix)
+	for _, e := range entries {
+		internal := all || e.Name == uploadsName || strings.HasPrefix(e.Name, tmpPrefix)
 		switch {
 		case e.Type == fsapi.TypeDirectory:
-			if err = q.clear(e.Ino, ours); err == nil {
+			if err = q.removeLeftovers(e.Ino, internal); err == nil {
 				err = q.b.fs.Rmdir(q.ctx, q.root, dir, e.Name)
 			}
-		case ours:
+		case internal:
 			err = q.b.fs.Unlink(q.ctx, q.root, dir, e.Name)
 		}
 		if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.NotEmpty) {
@@ -336,7 +334,7 @@ func (q *request) clear(dir fsapi.Ino, own bool) error {
 	return nil
 }
 
-// listBuckets answers one's own buckets, and those that a policy of one's own lets one list.
+// listBuckets implements ListBuckets. It lists the buckets that the user owns, may list or has a shared folder in.
 func (q *request) listBuckets() error {
 	type entry struct {
 		Name         string
@@ -348,22 +346,22 @@ func (q *request) listBuckets() error {
 		Buckets           struct{ Bucket []entry }
 		Prefix            string `xml:",omitempty"`
 		ContinuationToken string `xml:",omitempty"`
-	}{Owner: ownerOf(q.who.Account()), Prefix: q.query.Get("prefix")}
-	if q.who.Name == "" {
-		return q.xml(http.StatusOK, out) // nobody has none
+	}{Owner: ownerOf(q.user.Account()), Prefix: q.query.Get("prefix")}
+	if q.user.Name == "" {
+		return q.replyXML(http.StatusOK, out) // anonymous users own no buckets
 	}
-	if err := q.allow("s3:ListAllMyBuckets", ""); err != nil {
+	if err := q.authorize("s3:ListAllMyBuckets", ""); err != nil {
 		return err
 	}
-	most := maxBuckets
+	limit := maxBuckets
 	if text := q.query.Get("max-buckets"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > maxBuckets {
-			return refuse("InvalidArgument", "max-buckets must be an integer between 1 and %d", maxBuckets)
+			return apiErrorf("InvalidArgument", "max-buckets must be an integer between 1 and %d", maxBuckets)
 		}
-		most = n
+		limit = n
 	}
-	names, away, err := q.bucketNames()
+	names, remote, err := q.bucketNames()
 	if err != nil {
 		return err
 	}
@@ -371,39 +369,39 @@ func (q *request) listBuckets() error {
 		if name <= q.query.Get("continuation-token") || !strings.HasPrefix(name, out.Prefix) {
 			continue
 		}
-		b, err := q.listed(name, away)
+		b, err := q.bucketForListing(name, remote)
 		if err != nil {
-			if asAPI(err).Code == "NoSuchBucket" {
+			if toAPIError(err).Code == "NoSuchBucket" {
 				continue // removed meanwhile
 			}
 			return err
 		}
-		if !b.rules.OwnedBy(q.who) && q.who.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditions()}, nil, false) != nil &&
-			len(b.rules.Way(q.who, "", q.conditions())) == 0 {
+		if !b.rules.OwnedBy(q.user) && q.user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
+			len(b.rules.Way(q.user, "", q.conditionKeys())) == 0 {
 			continue
 		}
 		if region := q.query.Get("bucket-region"); region != "" && region != q.o.regionOf(&b.settings) {
 			continue
 		}
-		if n := len(out.Buckets.Bucket); n == most {
+		if n := len(out.Buckets.Bucket); n == limit {
 			out.ContinuationToken = out.Buckets.Bucket[n-1].Name
 			break
 		}
-		made := b.settings.Created
-		if made.IsZero() {
-			made = b.root.Btime
+		created := b.settings.Created
+		if created.IsZero() {
+			created = b.root.Btime
 		}
-		out.Buckets.Bucket = append(out.Buckets.Bucket, entry{name, stamp(made)})
+		out.Buckets.Bucket = append(out.Buckets.Bucket, entry{name, xmlTime(created)})
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
-// maxBuckets is the most buckets of one answer, as AWS has it.
+// maxBuckets is the largest page of ListBuckets, as at AWS.
 const maxBuckets = 10_000
 
-// bucketNames are the names of all buckets: directories of the default volume, then other
-// volumes. away are those among them that other servers keep.
-func (q *request) bucketNames() (names []string, away map[string]*Away, err error) {
+// bucketNames returns the sorted names of all buckets: the top directories of the default volume, and the other
+// volumes. remote describes those in other metadata groups.
+func (q *request) bucketNames() (names []string, remote map[string]*RemoteBucket, err error) {
 	fs, _, err := q.o.Volumes.Volume("")
 	if err != nil {
 		return nil, nil, err
@@ -420,8 +418,8 @@ func (q *request) bucketNames() (names []string, away map[string]*Away, err erro
 		return true
 	})
 	names = append(names, q.o.Names()...)
-	away = q.awayNow(names)
-	names = slices.AppendSeq(names, maps.Keys(away))
+	remote = q.remoteBuckets(names)
+	names = slices.AppendSeq(names, maps.Keys(remote))
 	slices.Sort(names)
-	return slices.Compact(names), away, err
+	return slices.Compact(names), remote, err
 }

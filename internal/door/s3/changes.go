@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The events that there are, named without "s3:".
+// The supported event names, without the "s3:" prefix.
 const (
 	objectCreated = "ObjectCreated:Put"
 	objectRemoved = "ObjectRemoved:Delete"
@@ -26,62 +26,62 @@ const (
 	bucketRemoved = "BucketRemoved:*"
 )
 
-// happening is a change of a file, as S3 sees it.
-type happening struct {
-	name string // of the event
-	b    *bucket
-	tree []string  // the names of a directory that was moved, in place of name and o
-	o    *object   // its key is "" in an event of a bucket
-	dir  fsapi.Ino // the innermost directory above it that still exists; 0: none
-	dark bool      // another door removed it from a directory that is gone, whose mode is not known
+// objectEvent is a file system change expressed as an S3 event.
+type objectEvent struct {
+	name        string // of the event
+	b           *bucket
+	tree        []string  // path of a moved directory; replaces name and o
+	o           *object   // has an empty key in a bucket event
+	dir         fsapi.Ino // nearest ancestor that still exists; 0 if none
+	modeUnknown bool      // another door removed the object and its directory, so access cannot be checked
 }
 
-// trail is a change with the way to its file from a directory.
-type trail struct {
+// pathChange is a change with the file's path, as names relative to dir.
+type pathChange struct {
 	fsapi.Change
-	dir   fsapi.Ino
-	names []string
-	gone  int    // so many of the first names are those of directories that were removed since
-	until uint64 // of one that waits: the batch by which dir was removed
+	dir         fsapi.Ino
+	names       []string
+	removedDirs int    // number of leading names whose directories were removed since
+	until       uint64 // if deferred: a feed batch by which dir had been removed
 }
 
-// inode is a file of any volume.
-type inode struct {
+type volumeInode struct {
 	volume fsapi.VolumeID
 	ino    fsapi.Ino
 }
 
-// Bounds of the removals that a translator remembers.
+// Limits on the removals that an eventTranslator defers.
 const (
 	maxHookWaiting     = 500_000
 	maxListenerWaiting = 10_000
 )
 
-// translator turns the batches of the feed into happenings, for webhooks and listeners alike. It looks at files as
-// they are now, so it leaves out a write whose object is gone already: the removal follows.
+// eventTranslator turns change feed batches into object events for webhooks and listeners. It reads the current state
+// of files, so it skips a write whose object is already gone; the removal event follows.
 //
-// The last object of a directory takes it along, often before its own removal is read. That removal then waits for the
-// change that tells the directory's name.
-type translator struct {
-	d       *Door
-	wanted  func(b *bucket) bool
-	most    int               // trails in waiting
-	trees   bool              // it tells of each file in a directory that is moved, up to most
-	waiting map[inode][]trail // by directory
-	count   int               // of the trails in waiting
-	swept   uint64            // the last batch of the feed when waiting was last swept
+// Deleting the last object also removes its directory, often before the translator sees the object's removal. That
+// removal is deferred until the directory's own removal supplies the missing name.
+type eventTranslator struct {
+	d           *Door
+	wanted      func(b *bucket) bool
+	limit       int                          // on count, and on the entries of a moved tree
+	expandTrees bool                         // emit an event for each file of a moved directory
+	deferred    map[volumeInode][]pathChange // by directory
+	count       int                          // of deferred changes
+	swept       uint64                       // the feed's last batch at the previous sweep
 }
 
-// errBehind ends a reader of the feed that would miss events. Its kind is the feed's for that.
+// errBehind stops a feed reader that would miss events. It has the same kind as the feed's own overrun error.
 var errBehind = fsapi.Errorf(fsapi.NotExist, "too many files were removed or moved at once")
 
-// translate takes each batch in order. After an error, which passes unless it is errBehind, it must be replaced.
-func (t *translator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) (list []happening, err error) {
+// translate returns the events of one batch. Call it for every batch in order. After an error, discard the translator;
+// every error except errBehind is transient.
+func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) (list []objectEvent, err error) {
 	seen := map[[3]string]bool{}
 	for i := range changes {
-		for _, tr := range t.trails(&changes[i]) {
-			q := &request{Door: t.d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, who: iam.Nobody(), cred: t.d.root}
-			found, err := t.all(q, &tr)
+		for _, tr := range t.affectedPaths(&changes[i]) {
+			q := &request{Door: t.d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: t.d.root}
+			found, err := t.eventsOf(q, &tr)
 			if err != nil {
 				return nil, err
 			}
@@ -92,20 +92,19 @@ func (t *translator) translate(ctx context.Context, seq uint64, changes []fsapi.
 			}
 		}
 	}
-	if t.sweep(seq); t.count > t.most {
+	if t.sweep(seq); t.count > t.limit {
 		return nil, errBehind
 	}
 	return list, ctx.Err()
 }
 
-// all are the happenings of a trail.
-func (t *translator) all(q *request, tr *trail) (list []happening, err error) {
-	h, err := t.follow(q, tr)
+func (t *eventTranslator) eventsOf(q *request, tr *pathChange) (list []objectEvent, err error) {
+	h, err := t.resolveEvent(q, tr)
 	switch {
 	case err != nil:
 		return nil, ifTransient(err)
 	case h.tree != nil:
-		w := movedTree{q: q, kind: tr.Kind, left: t.most, base: h}
+		w := movedTree{q: q, kind: tr.Kind, left: t.limit, base: h}
 		err = w.walk(tr.Ino, h.tree)
 		return w.found, err
 	case h.o != nil:
@@ -114,7 +113,7 @@ func (t *translator) all(q *request, tr *trail) (list []happening, err error) {
 	return list, nil
 }
 
-// ifTransient drops an error that means that a file is no object, or has gone since: another event tells of that.
+// ifTransient drops permanent errors. They mean that the file is not an object or is gone, which another event reports.
 func ifTransient(err error) error {
 	if fsapi.Transient(err) {
 		return err
@@ -122,17 +121,17 @@ func ifTransient(err error) error {
 	return nil
 }
 
-// movedTree finds the objects that came or went with a directory.
+// movedTree collects the events for the objects below a renamed directory.
 type movedTree struct {
 	q     *request
 	kind  fsapi.ChangeKind
-	base  happening
-	left  int // names that may still be looked at
-	found []happening
+	base  objectEvent
+	left  int // entries that may still be read
+	found []objectEvent
 }
 
 func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
-	entries, err := w.read(dir)
+	entries, err := w.readDir(dir)
 	if err != nil {
 		return ifTransient(err)
 	}
@@ -153,7 +152,7 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 	return nil
 }
 
-func (w *movedTree) read(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
+func (w *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
 	h, err := w.q.b.fs.OpenDir(w.q.ctx, &fsapi.Cred{Door: door, NoTime: true}, dir)
 	if err != nil {
 		return nil, err
@@ -170,35 +169,35 @@ func (w *movedTree) read(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
 func (w *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
 	h := w.base
 	if w.kind == fsapi.ChangeRemove {
-		h.dark = true
+		h.modeUnknown = true
 	} else {
 		h.dir = dir
 	}
-	if h.name, h.o, err = happened(w.q, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
+	if h.name, h.o, err = classifyChange(w.q, &fsapi.Change{Kind: w.kind, Ino: file}, names); err == nil && h.o != nil {
 		w.found = append(w.found, h)
 	}
 	return ifTransient(err)
 }
 
-// trails are the files that a change tells of.
-func (t *translator) trails(c *fsapi.Change) (list []trail) {
-	own := trail{Change: *c, dir: c.Dir, names: []string{c.Name}}
+// affectedPaths returns the paths that c changes, including deferred removals that it resolves.
+func (t *eventTranslator) affectedPaths(c *fsapi.Change) (list []pathChange) {
+	own := pathChange{Change: *c, dir: c.Dir, names: []string{c.Name}}
 	switch {
 	case c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeRemove:
-		list = t.take(inode{c.Volume, c.Ino})
+		list = t.takeDeferred(volumeInode{c.Volume, c.Ino})
 		for i := range list {
 			list[i].dir, list[i].names = c.Dir, append([]string{c.Name}, list[i].names...)
-			list[i].gone++
+			list[i].removedDirs++
 		}
 		if c.Dir == fsapi.RootIno {
 			list = append(list, own)
 		}
 	case c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeCreate && c.Dir == fsapi.RootIno:
 		list = append(list, own)
-	case c.Kind == fsapi.ChangeRename && (c.Type == fsapi.TypeRegular || c.Type == fsapi.TypeDirectory && t.trees):
-		from := trail{Change: *c, dir: c.FromDir, names: []string{c.From}}
+	case c.Kind == fsapi.ChangeRename && (c.Type == fsapi.TypeRegular || c.Type == fsapi.TypeDirectory && t.expandTrees):
+		from := pathChange{Change: *c, dir: c.FromDir, names: []string{c.From}}
 		from.Kind = fsapi.ChangeRemove
-		if list = append(list, own); !madeByS3(c) { // S3 renames only what it receives, and versions
+		if list = append(list, own); !madeByS3(c) { // S3 renames only temporary files and versions
 			list = append(list, from)
 		}
 	case c.Type == fsapi.TypeRegular && c.Kind != fsapi.ChangeAttr:
@@ -212,38 +211,38 @@ func madeByS3(c *fsapi.Change) bool {
 	return name == door
 }
 
-func (t *translator) take(dir inode) []trail {
-	list := t.waiting[dir]
-	delete(t.waiting, dir)
+func (t *eventTranslator) takeDeferred(dir volumeInode) []pathChange {
+	list := t.deferred[dir]
+	delete(t.deferred, dir)
 	t.count -= len(list)
 	return list
 }
 
-func (t *translator) wait(tr *trail) {
-	if t.waiting == nil {
-		t.waiting = map[inode][]trail{}
+func (t *eventTranslator) deferRemoval(tr *pathChange) {
+	if t.deferred == nil {
+		t.deferred = map[volumeInode][]pathChange{}
 	}
 	tr.until = t.d.o.Feed.Last()
-	dir := inode{tr.Volume, tr.dir}
-	t.waiting[dir] = append(t.waiting[dir], *tr)
+	dir := volumeInode{tr.Volume, tr.dir}
+	t.deferred[dir] = append(t.deferred[dir], *tr)
 	t.count++
 }
 
-// sweep forgets the removals whose directories went without a change of their own, as in a tree that is removed whole.
-func (t *translator) sweep(seq uint64) {
+// sweep drops deferred removals whose directories vanished without a change of their own, as when a whole tree is removed.
+func (t *eventTranslator) sweep(seq uint64) {
 	if t.count == 0 || seq <= t.swept {
 		return
 	}
 	t.swept = t.d.o.Feed.Last()
-	for dir, list := range t.waiting {
+	for dir, list := range t.deferred {
 		if list[len(list)-1].until < seq {
-			t.take(dir)
+			t.takeDeferred(dir)
 		}
 	}
 }
 
-// follow says what a trail is for S3; h.o is nil where it is nothing, or must wait. It sets q.b.
-func (t *translator) follow(q *request, tr *trail) (h happening, err error) {
+// resolveEvent maps tr to an event and sets q.b. h.o is nil if there is no event or tr was deferred.
+func (t *eventTranslator) resolveEvent(q *request, tr *pathChange) (h objectEvent, err error) {
 	fs, volume, err := q.o.Volumes.Volume(q.o.Feed.VolumeName(tr.Volume))
 	if err != nil || q.o.Feed.VolumeName(tr.Volume) == "" { // a deleted volume has no name, and is not the default one
 		return h, err
@@ -254,8 +253,8 @@ func (t *translator) follow(q *request, tr *trail) (h happening, err error) {
 		}
 	}
 	path, err := vfs.PathOf(q.ctx, fs, tr.dir)
-	if tr.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isGone(err)) {
-		t.wait(tr)
+	if tr.Kind == fsapi.ChangeRemove && (errors.Is(err, fsapi.NotExist) || isStale(err)) {
+		t.deferRemoval(tr)
 		return h, nil
 	}
 	if err != nil {
@@ -265,7 +264,7 @@ func (t *translator) follow(q *request, tr *trail) (h happening, err error) {
 	name := volume
 	if _, first, err := q.o.Volumes.Volume(""); err == nil && first == volume {
 		if name, names = names[0], names[1:]; len(names) == 0 && tr.Type == fsapi.TypeDirectory {
-			return t.ofBucket(q, tr, name)
+			return t.bucketEvent(q, tr, name)
 		}
 	}
 	moved := tr.Type == fsapi.TypeDirectory && tr.From != ""
@@ -275,21 +274,21 @@ func (t *translator) follow(q *request, tr *trail) (h happening, err error) {
 	if q.b, err = q.openBucket(name); err != nil || q.b.volume != volume || !t.wanted(q.b) {
 		return h, err
 	}
-	h = happening{b: q.b, dir: tr.dir, dark: tr.gone > 0 && !madeByS3(&tr.Change)}
+	h = objectEvent{b: q.b, dir: tr.dir, modeUnknown: tr.removedDirs > 0 && !madeByS3(&tr.Change)}
 	if moved {
 		h.tree = names
 		return h, nil
 	}
-	h.name, h.o, err = happened(q, &tr.Change, names)
+	h.name, h.o, err = classifyChange(q, &tr.Change, names)
 	return h, err
 }
 
-// ofBucket is follow for a directory at the root of the default volume.
-func (t *translator) ofBucket(q *request, tr *trail, name string) (h happening, err error) {
+// bucketEvent is resolveEvent for a top directory of the default volume.
+func (t *eventTranslator) bucketEvent(q *request, tr *pathChange, name string) (h objectEvent, err error) {
 	h.name = bucketCreated
 	h.b, err = q.openBucket(name)
 	if tr.Kind == fsapi.ChangeRemove {
-		if err == nil || asAPI(err).Code != "NoSuchBucket" || strings.HasPrefix(name, ".") {
+		if err == nil || toAPIError(err).Code != "NoSuchBucket" || strings.HasPrefix(name, ".") {
 			return h, err
 		}
 		h.name, h.b, err = bucketRemoved, &bucket{name: name, rules: &access.Bucket{Name: name}}, nil
@@ -300,15 +299,16 @@ func (t *translator) ofBucket(q *request, tr *trail, name string) (h happening, 
 	return h, err
 }
 
-// happened says what a change of the file with some names in the bucket is.
-func happened(q *request, c *fsapi.Change, names []string) (string, *object, error) {
-	if n := len(names); n > 2 && names[n-3] == versionsName { // only a marker tells of something new
+// classifyChange returns the event name and object for a change of the file at names in the bucket. The object is nil
+// if there is no event.
+func classifyChange(q *request, c *fsapi.Change, names []string) (string, *object, error) {
+	if n := len(names); n > 2 && names[n-3] == versionsName { // in history, only a new delete marker is an event
 		attr, err := q.b.fs.Getattr(q.ctx, c.Ino)
 		if err != nil || c.Kind == fsapi.ChangeRemove {
 			return "", nil, err
 		}
-		o := &object{attr: attr, old: names[n-1]}
-		if err := q.load(o); err != nil || !o.rec.Deleted {
+		o := &object{attr: attr, historyName: names[n-1]}
+		if err := q.loadRecord(o); err != nil || !o.rec.Deleted {
 			return "", nil, err
 		}
 		if o.key, err = keyOf(q, append(names[:n-3:n-3], names[n-2])); o.key == "" {
@@ -316,32 +316,32 @@ func happened(q *request, c *fsapi.Change, names []string) (string, *object, err
 		}
 		return markerCreated, o, err
 	}
-	if strings.HasPrefix(names[len(names)-1], fsapi.TempPrefix) { // another door still receives it
+	if strings.HasPrefix(names[len(names)-1], fsapi.TempPrefix) { // an unfinished upload of another door
 		return "", nil, nil
 	}
 	key, err := keyOf(q, names)
 	if err != nil || key == "" {
 		return "", nil, err
 	}
-	o, err := q.find(key)
+	o, err := q.findCurrent(key)
 	switch {
 	case c.Kind != fsapi.ChangeRemove:
 		return objectCreated, o, err
 	case isMissing(err):
-		return objectRemoved, &object{place: place{key: key}}, nil
+		return objectRemoved, &object{keyLocation: keyLocation{key: key}}, nil
 	}
-	return "", nil, err // another file took its place, of which another event tells
+	return "", nil, err // replaced since; another event reports that
 }
 
-// keyOf is the key that some names stand for; "" where they stand for none. It looks files up only for names that are
-// hashes, since those of a removed key may be gone.
+// keyOf decodes a path into a key, or returns "" if it is not a key. It looks up only hashed names, because the files
+// of a removed key may be gone.
 func keyOf(q *request, names []string) (string, error) {
 	if names[len(names)-1] == selfName {
 		names = names[:len(names)-1]
 	}
 	parts := make([]string, len(names))
 	for i, name := range names {
-		part, ok := partOf(name)
+		part, ok := decodeName(name)
 		if isHash(name) {
 			a, err := vfs.Walk(q.ctx, q.b.fs, q.root, q.b.path+"/"+strings.Join(names[:i+1], "/"), false)
 			if err != nil {
@@ -361,8 +361,8 @@ func keyOf(q *request, names []string) (string, error) {
 	return strings.Join(parts, "/"), nil
 }
 
-// event is a record as S3 has it.
-type event struct {
+// eventRecord is the JSON of an S3 event notification.
+type eventRecord struct {
 	Version string    `json:"eventVersion"`
 	Source  string    `json:"eventSource"`
 	Region  string    `json:"awsRegion"`
@@ -387,9 +387,9 @@ type event struct {
 	} `json:"s3"`
 }
 
-func (h *happening) event(with *Options) event {
+func (h *objectEvent) toRecord(opts *Options) eventRecord {
 	b, o := h.b, h.o
-	e := event{Version: "2.1", Source: "strake:s3", Region: with.regionOf(&b.settings), Time: with.Clock.Now().UTC(), Name: h.name}
+	e := eventRecord{Version: "2.1", Source: "strake:s3", Region: opts.regionOf(&b.settings), Time: opts.Clock.Now().UTC(), Name: h.name}
 	e.S3.Schema = "1.0"
 	e.S3.Bucket.Name, e.S3.Bucket.ARN = b.name, "arn:aws:s3:::"+b.name
 	e.S3.Object.Key, e.S3.Object.Sequencer = sigv4.Escape(o.key, true), fmt.Sprintf("%016X", o.attr.Change)
@@ -397,7 +397,7 @@ func (h *happening) event(with *Options) event {
 		e.S3.Object.Size, e.S3.Object.ETag = o.size(), o.rec.etag(&o.attr)
 	}
 	if b.settings.Versioning != "" && o.key != "" {
-		e.S3.Object.Version = o.version()
+		e.S3.Object.Version = o.versionID()
 	}
 	return e
 }

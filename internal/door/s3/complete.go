@@ -17,18 +17,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// storedPart is a part that has arrived.
+// storedPart is an uploaded part.
 type storedPart struct {
 	number int
 	attr   fsapi.Attr
 	rec    record
 }
 
-// size is that of the part as it was sent, in bytes.
+// size returns the part's plaintext size in bytes.
 func (p *storedPart) size() int64 { return p.rec.size(&p.attr) }
 
-// parts are those of an upload that have arrived, after a number.
-func (q *request) parts(u *upload, after int) (list []storedPart, err error) {
+// storedParts lists the parts of u whose numbers are greater than after.
+func (q *request) storedParts(u *upload, after int) (list []storedPart, err error) {
 	h, err := q.b.fs.OpenDir(q.ctx, q.root, u.dir.Ino)
 	if err != nil {
 		return nil, err
@@ -36,9 +36,9 @@ func (q *request) parts(u *upload, after int) (list []storedPart, err error) {
 	defer h.Close()
 	err = h.ReadNames(q.ctx, partName(after), objectXattr, func(e fsapi.Dirent, v []byte) bool {
 		n, err := strconv.Atoi(e.Name)
-		if rec := readRecord(v); err == nil && rec.speaksOf(&e.Attr) { // one that another door changed must be sent again
-			if rec.marked() {
-				rec.reveal(u.Record.key)
+		if rec := readRecord(v); err == nil && rec.describes(&e.Attr) { // a part modified through another door must be uploaded again
+			if rec.isSSEC() {
+				rec.decryptSums(u.Record.key)
 			}
 			list = append(list, storedPart{n, e.Attr, rec})
 		}
@@ -47,8 +47,8 @@ func (q *request) parts(u *upload, after int) (list []storedPart, err error) {
 	return list, err
 }
 
-// chosenPart is a part as the client names it at the end.
-type chosenPart struct {
+// completedPart is an entry of a CompleteMultipartUpload request.
+type completedPart struct {
 	PartNumber int
 	ETag       string
 	Sums       []anyElement `xml:",any"`
@@ -59,85 +59,86 @@ type anyElement struct {
 	Text    string `xml:",chardata"`
 }
 
-// completeUpload makes the object of its parts, whose bytes it shares.
+// completeUpload implements CompleteMultipartUpload. The object shares the extents of its parts and is durable before
+// they are removed.
 func (q *request) completeUpload() error {
 	var in struct {
-		XMLName xml.Name            `xml:"CompleteMultipartUpload"`
-		Part    several[chosenPart] `xml:"Part"`
+		XMLName xml.Name                   `xml:"CompleteMultipartUpload"`
+		Part    boundedList[completedPart] `xml:"Part"`
 	}
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
-	done, err := q.endOf(q.query.Get("uploadId"))
+	done, err := q.lockUpload(q.query.Get("uploadId"))
 	if err != nil {
 		return err
 	}
 	defer done()
 	u, err := q.openUpload()
 	if err != nil {
-		return q.again(in.Part, err)
+		return q.replyIfCompleted(in.Part, err)
 	}
-	chosen, err := q.choose(u, in.Part)
+	chosen, err := q.selectParts(u, in.Part)
 	if err != nil {
-		return q.again(in.Part, err)
+		return q.replyIfCompleted(in.Part, err)
 	}
 	rec := u.Record
-	header, err := u.header(q.r.Header, &rec, chosen)
+	header, err := u.encryptionHeader(q.r.Header, &rec, chosen)
 	if err != nil {
 		return err
 	}
-	if err := join(&rec, u, chosen); err != nil {
+	if err := combineRecords(&rec, u, chosen); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get(u.Sum.Header()); rec.Sum != nil && want != "" && !rec.Sum.is(want) {
-		return refuse("BadDigest", "The %s you specified did not match the calculated checksum.", u.Sum)
+	if want := q.r.Header.Get(u.Sum.Header()); rec.Sum != nil && want != "" && !rec.Sum.matches(want) {
+		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", u.Sum)
 	}
-	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(asOne(rec.Parts)[0].Size) {
-		return refuse("InvalidRequest", "The provided 'x-amz-mp-object-size' header value does not match what was computed.")
+	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(mergeParts(rec.Parts)[0].Size) {
+		return apiErrorf("InvalidRequest", "The provided 'x-amz-mp-object-size' header value does not match what was computed.")
 	}
-	t, err := q.aim(q.key)
+	t, err := q.resolveTarget(q.key)
 	if err == nil {
-		err = checkWrite(q.r.Header, t.now)
+		err = checkWrite(q.r.Header, t.current)
 	}
 	if err != nil {
 		return err
 	}
-	if q.locked, err = u.retained(); err != nil {
+	if q.retention, err = u.retention(); err != nil {
 		return err
 	}
-	_, err = q.aside(t, &rec, func(f vfs.File) error {
+	_, err = q.putViaTempFile(t, &rec, func(f vfs.File) error {
 		if err := q.reserveRecord(f, &rec); err != nil {
 			return err
 		}
-		return q.joinBytes(f, header, chosen)
+		return q.concatParts(f, header, chosen)
 	}, nil)
 	if err == nil {
-		on := *q
-		on.ctx = q.kept() // half of the parts would be of no use to a client that tries again
-		err = on.dropUpload(u)
+		detached := *q
+		detached.ctx = q.detachedCtx() // a half-removed upload is useless to a client that retries
+		err = detached.dropUpload(u)
 	}
 	if err != nil {
 		return err
 	}
-	return q.completed(&rec)
+	return q.replyCompleted(&rec)
 }
 
-// is compares with a checksum that a client sends. Some leave out the number of parts.
-func (s *sumRecord) is(sent string) bool {
-	digest, _, _ := strings.Cut(s.Value, "-") // Base64 has none
+// matches compares s with a client's checksum, which may omit the part count.
+func (s *sumRecord) matches(sent string) bool {
+	digest, _, _ := strings.Cut(s.Value, "-") // Base64 has no hyphen
 	return sent == s.Value || sent == digest
 }
 
-// endOf waits until nobody else completes or aborts an upload: the slower one would put the
-// object back over what was written since.
-func (q *request) endOf(id string) (done func(), err error) {
+// lockUpload serializes the completion and abortion of an upload. Otherwise a slow duplicate completion could overwrite
+// a newer object.
+func (q *request) lockUpload(id string) (done func(), err error) {
 	return q.locks.LockContext(q.ctx, "upload/"+id)
 }
 
-// again answers a client that did not hear that its upload came to its end: the object is
-// there, made of the same parts, of which some may be left.
-func (q *request) again(parts []chosenPart, missing error) error {
-	if code := asAPI(missing).Code; code != "NoSuchUpload" && code != "InvalidPart" || len(parts) == 0 {
+// replyIfCompleted handles a retry after a lost response. It succeeds if the current object consists of the same parts,
+// and returns missing otherwise.
+func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
+	if code := toAPIError(missing).Code; code != "NoSuchUpload" && code != "InvalidPart" || len(parts) == 0 {
 		return missing
 	}
 	tags := md5.New() //nolint:gosec // as above
@@ -148,19 +149,19 @@ func (q *request) again(parts []chosenPart, missing error) error {
 		}
 		tags.Write(raw)
 	}
-	o, err := q.find(q.key)
+	o, err := q.findCurrent(q.key)
 	if err != nil || o.rec.etag(&o.attr) != hex.EncodeToString(tags.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
 		return missing
 	}
-	if o.rec.marked() {
-		o.rec.reveal(nil)
+	if o.rec.isSSEC() {
+		o.rec.decryptSums(nil)
 	}
-	return q.completed(&o.rec)
+	return q.replyCompleted(&o.rec)
 }
 
-func (q *request) completed(rec *record) error {
-	rec.showEncryption(q.w.Header())
-	q.showWritten(rec)
+func (q *request) replyCompleted(rec *record) error {
+	rec.setEncryptionHeaders(q.w.Header())
+	q.setNewVersionHeader(rec)
 	out := struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ CompleteMultipartUploadResult"`
 		Location string
@@ -169,56 +170,56 @@ func (q *request) completed(rec *record) error {
 		ETag     string
 		Sum      *sumRecord
 		Kind     string `xml:"ChecksumType,omitempty"`
-	}{Location: q.address(q.r.URL.EscapedPath()), Bucket: q.b.name, Key: q.key, ETag: `"` + rec.ETag + `"`, Sum: rec.Sum}
+	}{Location: q.absoluteURL(q.r.URL.EscapedPath()), Bucket: q.b.name, Key: q.key, ETag: `"` + rec.ETag + `"`, Sum: rec.Sum}
 	if rec.Sum != nil {
-		out.Kind = rec.Sum.kindOf(true)
+		out.Kind = rec.Sum.checksumType(true)
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
-// choose finds the parts that the client names, which must be there as it knows them.
-func (q *request) choose(u *upload, wanted []chosenPart) ([]storedPart, error) {
+// selectParts returns the stored parts that the client lists, after checking their order, ETags, checksums and sizes.
+func (q *request) selectParts(u *upload, wanted []completedPart) ([]storedPart, error) {
 	if len(wanted) == 0 {
-		return nil, refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: it names no part")
+		return nil, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: it names no part")
 	}
-	there, err := q.parts(u, 0)
+	stored, err := q.storedParts(u, 0)
 	if err != nil {
 		return nil, err
 	}
 	byNumber := map[int]storedPart{}
-	for _, p := range there {
+	for _, p := range stored {
 		byNumber[p.number] = p
 	}
 	var chosen []storedPart
 	for i, w := range wanted {
 		if i > 0 && w.PartNumber <= wanted[i-1].PartNumber {
-			return nil, refuse("InvalidPartOrder", "The list of parts was not in ascending order. The parts list must be specified in order by part number.")
+			return nil, apiErrorf("InvalidPartOrder", "The list of parts was not in ascending order. The parts list must be specified in order by part number.")
 		}
 		p, ok := byNumber[w.PartNumber]
 		if !ok || strings.Trim(w.ETag, `"`) != p.rec.ETag || !w.hasSum(&p.rec) {
-			return nil, refuse("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
+			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
 		if i < len(wanted)-1 && p.size() < minPart {
-			return nil, refuse("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.size(), minPart)
+			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.size(), minPart)
 		}
 		chosen = append(chosen, p)
 	}
 	return chosen, nil
 }
 
-// hasSum reports whether a part has the checksum that the client names, if it does.
-func (w *chosenPart) hasSum(rec *record) bool {
+// hasSum reports whether rec agrees with the checksums that the client listed.
+func (w *completedPart) hasSum(rec *record) bool {
 	for _, s := range w.Sums {
 		name, ok := strings.CutPrefix(s.XMLName.Local, "Checksum")
-		if there := rec.sum(checksum.Parse(name)); ok && there != nil && strings.TrimSpace(s.Text) != there.Value {
+		if stored := rec.sum(checksum.Parse(name)); ok && stored != nil && strings.TrimSpace(s.Text) != stored.Value {
 			return false
 		}
 	}
 	return true
 }
 
-// join makes the record of an object of those of its parts.
-func join(rec *record, u *upload, parts []storedPart) (err error) {
+// combineRecords sets the ETag, checksum and part list of rec from the parts.
+func combineRecords(rec *record, u *upload, parts []storedPart) (err error) {
 	tags := md5.New() //nolint:gosec // as above
 	for i, p := range parts {
 		raw, err := hex.DecodeString(p.rec.ETag)
@@ -233,13 +234,13 @@ func join(rec *record, u *upload, parts []storedPart) (err error) {
 		rec.Parts = append(rec.Parts, part)
 	}
 	rec.ETag = hex.EncodeToString(tags.Sum(nil)) + "-" + strconv.Itoa(len(parts))
-	rec.Sum, err = u.sumOf(rec.Parts)
-	rec.Parts = packed(rec.Parts)
+	rec.Sum, err = u.combineChecksums(rec.Parts)
+	rec.Parts = packParts(rec.Parts)
 	return err
 }
 
-// sumOf makes the checksum of an object of those of its parts; nil: not each part has one.
-func (u *upload) sumOf(parts []partRecord) (*sumRecord, error) {
+// combineChecksums computes the object's checksum. It returns nil if any part lacks one.
+func (u *upload) combineChecksums(parts []partRecord) (*sumRecord, error) {
 	var all, whole []byte
 	for i, p := range parts {
 		if p.Sum == nil {
@@ -250,7 +251,7 @@ func (u *upload) sumOf(parts []partRecord) (*sumRecord, error) {
 			return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the checksum of a part")
 		}
 		switch {
-		case !u.Whole:
+		case !u.FullObject:
 			all = append(all, sum...)
 		case i == 0:
 			whole = sum
@@ -258,7 +259,7 @@ func (u *upload) sumOf(parts []partRecord) (*sumRecord, error) {
 			whole = u.Sum.Combine(whole, sum, p.Size)
 		}
 	}
-	if u.Whole {
+	if u.FullObject {
 		return &sumRecord{Kind: u.Sum, Whole: true, Value: checksum.Text(whole)}, nil
 	}
 	h := u.Sum.New()
@@ -266,23 +267,22 @@ func (u *upload) sumOf(parts []partRecord) (*sumRecord, error) {
 	return &sumRecord{Kind: u.Sum, Value: checksum.Text(h.Sum(nil)) + "-" + strconv.Itoa(len(parts))}, nil
 }
 
-// recordSlack is more than a record grows by when it is stored: its name, stamp and version.
+// recordSlack bounds the bytes that the attribute name, stamp and version add to a stored record.
 const recordSlack = 128
 
-// reserveRecord takes the room that quotas ask for the record of an object, if any. Once the parts
-// are joined their bytes count twice for a moment, and a quota might refuse it.
+// reserveRecord charges a large record to the quotas in advance. After concatParts the data briefly counts twice, and a
+// quota might reject the record.
 func (q *request) reserveRecord(f vfs.File, rec *record) error {
-	text, err := rec.text()
+	text, err := rec.encode()
 	n := len(text) + recordSlack
-	if err != nil || int64(n) <= fsapi.FreeAttrBytes(asOne(rec.Parts)[0].Size) {
+	if err != nil || int64(n) <= fsapi.FreeAttrBytes(mergeParts(rec.Parts)[0].Size) {
 		return err
 	}
 	return q.b.fs.Setxattr(q.ctx, q.root, f.Ino(), objectXattr, make([]byte, min(n, fsapi.MaxXattr)), 0)
 }
 
-// joinBytes brings the parts into a file, one after the other, behind a header that may be empty. Only
-// the header needs room in the quotas that the parts count to.
-func (q *request) joinBytes(f vfs.File, header []byte, parts []storedPart) error {
+// concatParts writes header, which may be empty, and then clones the parts into f. Only the header needs free quota.
+func (q *request) concatParts(f vfs.File, header []byte, parts []storedPart) error {
 	at := int64(len(header))
 	if at > 0 {
 		if _, err := f.WriteAt(q.ctx, header, 0); err != nil {
@@ -291,8 +291,8 @@ func (q *request) joinBytes(f vfs.File, header []byte, parts []storedPart) error
 	}
 	for _, p := range parts {
 		from, err := q.b.fs.Open(q.ctx, q.root, p.attr.Ino, vfs.OpenRead|vfs.OpenSuperseded)
-		if isGone(err) {
-			return refuse("InvalidPart", "Part %d was uploaded again while the upload was completed", p.number)
+		if isStale(err) {
+			return apiErrorf("InvalidPart", "Part %d was uploaded again while the upload was completed", p.number)
 		}
 		if err != nil {
 			return err
@@ -306,8 +306,8 @@ func (q *request) joinBytes(f vfs.File, header []byte, parts []storedPart) error
 	return nil
 }
 
-// hash reads a part of a source for its tag and checksum, and passes the plaintext on to also.
-func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *record, also io.Writer) error {
+// hashRange reads a range of the source, sets the ETag and checksum of rec, and copies the plaintext to also.
+func (s *copySource) hashRange(q *request, part byteRange, kind checksum.Algorithm, rec *record, also io.Writer) error {
 	tag := md5.New() //nolint:gosec // as above
 	to := io.MultiWriter(tag, also)
 	var sum hash.Hash
@@ -316,7 +316,7 @@ func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *recor
 		to = io.MultiWriter(tag, sum, also)
 	}
 	if !s.o.rec.Folder { // which has no file
-		if err := s.read(q, part, to); err != nil {
+		if err := s.copyPlaintext(q, part, to); err != nil {
 			return err
 		}
 	}
@@ -327,10 +327,9 @@ func (s *source) hash(q *request, part span, kind checksum.Algorithm, rec *recor
 	return nil
 }
 
-// read gives the plaintext of a part of a source to a writer.
-func (s *source) read(q *request, part span, to io.Writer) error {
+func (s *copySource) copyPlaintext(q *request, part byteRange, to io.Writer) error {
 	f := s.o.plaintext(part)
-	buf := make([]byte, min(readPiece, max(part.n, 1)))
+	buf := make([]byte, min(readSize, max(part.n, 1)))
 	for part.n > 0 {
 		n, err := f.ReadAt(q.ctx, buf[:min(int64(len(buf)), part.n)], part.off)
 		if err != nil {

@@ -9,115 +9,113 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// conditions are the preconditions of a request.
-type conditions struct {
+// preconditions holds the conditional headers of a read.
+type preconditions struct {
 	match, noneMatch  string
 	since, unmodified time.Time // zero: none
 }
 
-// conditionsOf reads the conditional headers whose names begin with prefix.
-func conditionsOf(h http.Header, prefix string) conditions {
-	c := conditions{match: h.Get(prefix + "If-Match"), noneMatch: h.Get(prefix + "If-None-Match")}
-	c.since, c.unmodified = timeIn(h, prefix+"If-Modified-Since"), timeIn(h, prefix+"If-Unmodified-Since")
+// parsePreconditions reads the conditional headers whose names begin with prefix.
+func parsePreconditions(h http.Header, prefix string) preconditions {
+	c := preconditions{match: h.Get(prefix + "If-Match"), noneMatch: h.Get(prefix + "If-None-Match")}
+	c.since, c.unmodified = headerTime(h, prefix+"If-Modified-Since"), headerTime(h, prefix+"If-Unmodified-Since")
 	return c
 }
 
-// timeIn is the time in a header; zero where there is none, or it is not understood.
-func timeIn(h http.Header, name string) (t time.Time) {
+// headerTime returns the time in a header, or zero if it is missing or invalid.
+func headerTime(h http.Header, name string) (t time.Time) {
 	if text := h.Get(name); text != "" { // failing to parse is slow
 		t, _ = http.ParseTime(text)
 	}
 	return t
 }
 
-func failed(which string) error {
-	return refuse("PreconditionFailed", "At least one of the pre-conditions you specified did not hold: %s", which)
+func errPrecondition(which string) error {
+	return apiErrorf("PreconditionFailed", "At least one of the pre-conditions you specified did not hold: %s", which)
 }
 
-// check evaluates them in their order (RFC 9110, 13.2.2) for an object that is read.
-func (c *conditions) check(o *object) error {
-	if *c == (conditions{}) {
+// check evaluates the preconditions of a read in the order of RFC 9110, 13.2.2.
+func (c *preconditions) check(o *object) error {
+	if *c == (preconditions{}) {
 		return nil
 	}
 	tag := `"` + o.rec.etag(&o.attr) + `"`
-	changed := o.changed()
-	if c.match != "" && !matches(c.match, tag) {
-		return failed("If-Match")
+	changed := o.lastModified()
+	if c.match != "" && !etagMatches(c.match, tag) {
+		return errPrecondition("If-Match")
 	}
 	if c.match == "" && !c.unmodified.IsZero() && changed.After(c.unmodified) {
-		return failed("If-Unmodified-Since")
+		return errPrecondition("If-Unmodified-Since")
 	}
-	same := c.noneMatch != "" && matches(c.noneMatch, tag)
+	same := c.noneMatch != "" && etagMatches(c.noneMatch, tag)
 	if same || c.noneMatch == "" && !c.since.IsZero() && !changed.After(c.since) {
 		h := http.Header{}
-		o.show(h)
+		o.setHeaders(h)
 		return &apiError{Code: "NotModified", Message: "Not Modified", header: h}
 	}
 	return nil
 }
 
-// checkWrite evaluates those of a request that writes or deletes; o is nil where nothing is
-// there.
+// checkWrite evaluates the preconditions of a write. o is nil if the key does not exist.
 func checkWrite(h http.Header, o *object) error {
 	match, none := h.Get("If-Match"), h.Get("If-None-Match")
 	switch {
 	case match != "" && o == nil:
-		return refuse("NoSuchKey", "The specified key does not exist, and If-Match wants it to")
-	case match != "" && !matches(match, `"`+o.rec.etag(&o.attr)+`"`):
-		return failed("If-Match")
-	case none != "" && o != nil && matches(none, `"`+o.rec.etag(&o.attr)+`"`):
-		return failed("If-None-Match")
+		return apiErrorf("NoSuchKey", "The specified key does not exist, and If-Match wants it to")
+	case match != "" && !etagMatches(match, `"`+o.rec.etag(&o.attr)+`"`):
+		return errPrecondition("If-Match")
+	case none != "" && o != nil && etagMatches(none, `"`+o.rec.etag(&o.attr)+`"`):
+		return errPrecondition("If-None-Match")
 	}
 	return checkUnmodified(h, o)
 }
 
-// conditional reports whether a request that writes or deletes asks for what must be there.
-func conditional(h http.Header) bool {
+// isConditional reports whether a write or deletion has preconditions.
+func isConditional(h http.Header) bool {
 	return h.Get("If-Match")+h.Get("If-None-Match")+h.Get("If-Unmodified-Since")+
 		h.Get("X-Amz-If-Match-Size")+h.Get("X-Amz-If-Match-Last-Modified-Time") != ""
 }
 
-// changed is when an object was changed, as clients are told it: to a second, and within what
-// HTTP can say.
-func (o *object) changed() time.Time { return api.NearTime(o.attr.Mtime).Truncate(time.Second) }
+// lastModified returns the modification time that clients see: whole seconds, clamped to the range of HTTP dates.
+func (o *object) lastModified() time.Time { return api.ClampTime(o.attr.Mtime).Truncate(time.Second) }
 
-// checkUnmodified evaluates If-Unmodified-Since, which counts where If-Match is not there
-// (RFC 9110, 13.2.2) and where there is an object.
+// checkUnmodified evaluates If-Unmodified-Since, which applies only to an existing object and without If-Match (RFC
+// 9110, 13.2.2).
 func checkUnmodified(h http.Header, o *object) error {
 	at, err := http.ParseTime(h.Get("If-Unmodified-Since"))
-	if err == nil && o != nil && h.Get("If-Match") == "" && o.changed().After(at) {
-		return failed("If-Unmodified-Since")
+	if err == nil && o != nil && h.Get("If-Match") == "" && o.lastModified().After(at) {
+		return errPrecondition("If-Unmodified-Since")
 	}
 	return nil
 }
 
-// checkDelete evaluates those of a request that deletes. What is not there is deleted already.
+// checkDelete evaluates the preconditions of a deletion. A missing object (nil) passes.
 func checkDelete(h http.Header, o *object) error {
 	if o == nil {
 		return nil
 	}
-	if v := h.Get("If-Match"); v != "" && !matches(v, `"`+o.rec.etag(&o.attr)+`"`) {
-		return failed("If-Match")
+	if v := h.Get("If-Match"); v != "" && !etagMatches(v, `"`+o.rec.etag(&o.attr)+`"`) {
+		return errPrecondition("If-Match")
 	}
 	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.size()) {
-		return failed("x-amz-if-match-size")
+		return errPrecondition("x-amz-if-match-size")
 	}
 	if v := h.Get("X-Amz-If-Match-Last-Modified-Time"); v != "" {
 		at, err := http.ParseTime(v)
 		if err != nil {
 			if at, err = time.Parse(time.RFC3339, v); err != nil {
-				return refuse("InvalidArgument", "x-amz-if-match-last-modified-time is not a valid time: %q", v)
+				return apiErrorf("InvalidArgument", "x-amz-if-match-last-modified-time is not a valid time: %q", v)
 			}
 		}
-		if !at.Truncate(time.Second).Equal(o.changed()) {
-			return failed("x-amz-if-match-last-modified-time")
+		if !at.Truncate(time.Second).Equal(o.lastModified()) {
+			return errPrecondition("x-amz-if-match-last-modified-time")
 		}
 	}
 	return checkUnmodified(h, o)
 }
 
-// matches compares an entity tag with a list of them, or with *. Clients leave out quotes.
-func matches(list, tag string) bool {
+// etagMatches reports whether list contains tag or *. It ignores quotes, which some clients omit.
+func etagMatches(list, tag string) bool {
 	for one := range strings.SplitSeq(list, ",") {
 		one = strings.TrimPrefix(strings.TrimSpace(one), "W/")
 		if one == "*" || strings.Trim(one, `"`) == strings.Trim(tag, `"`) {

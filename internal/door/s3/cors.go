@@ -28,38 +28,38 @@ type corsXML struct {
 
 func (q *request) getCORS() error {
 	if len(q.b.settings.CORS) == 0 {
-		return refuse("NoSuchCORSConfiguration", "The CORS configuration does not exist")
+		return apiErrorf("NoSuchCORSConfiguration", "The CORS configuration does not exist")
 	}
-	return q.xml(http.StatusOK, corsXML{NS: namespace, Rules: q.b.settings.CORS})
+	return q.replyXML(http.StatusOK, corsXML{NS: namespace, Rules: q.b.settings.CORS})
 }
 
 func (q *request) putCORS() error {
 	var in corsXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if len(in.Rules) == 0 || len(in.Rules) > 100 {
-		return refuse("MalformedXML", "Give 1 to 100 CORS rules")
+		return apiErrorf("MalformedXML", "Give 1 to 100 CORS rules")
 	}
 	for _, r := range in.Rules {
 		if len(r.Origins) == 0 || len(r.Methods) == 0 {
-			return refuse("MalformedXML", "A CORS rule needs AllowedOrigin and AllowedMethod")
+			return apiErrorf("MalformedXML", "A CORS rule needs AllowedOrigin and AllowedMethod")
 		}
 		for _, m := range r.Methods {
 			if !slices.Contains([]string{"GET", "PUT", "POST", "DELETE", "HEAD"}, m) {
-				return refuse("InvalidRequest", "Found unsupported HTTP method in CORS config. Unsupported method is %s", m)
+				return apiErrorf("InvalidRequest", "Found unsupported HTTP method in CORS config. Unsupported method is %s", m)
 			}
 		}
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.CORS = in.Rules })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.CORS = in.Rules })
 }
 
 func (q *request) deleteCORS() error {
-	return q.configure(http.StatusNoContent, func(s *settings) { s.CORS = nil })
+	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.CORS = nil })
 }
 
-// fits compares with a pattern that has one * at most.
-func fits(pattern, text string) bool {
+// matchWildcard matches text against a pattern with at most one *.
+func matchWildcard(pattern, text string) bool {
 	before, after, star := strings.Cut(pattern, "*")
 	if !star {
 		return strings.EqualFold(pattern, text)
@@ -84,15 +84,15 @@ func (o *Options) corsOf(b *bucket) []corsRule {
 	}}
 }
 
-// firstRule is the first that lets an origin use a method with some headers; nil: none does.
-func firstRule(rules []corsRule, origin, method string, headers []string) *corsRule {
+// matchCORSRule returns the first rule that allows the origin, method and headers, or nil.
+func matchCORSRule(rules []corsRule, origin, method string, headers []string) *corsRule {
 	for i := range rules {
 		r := &rules[i]
-		if !slices.ContainsFunc(r.Origins, func(p string) bool { return fits(p, origin) }) || !slices.Contains(r.Methods, method) {
+		if !slices.ContainsFunc(r.Origins, func(p string) bool { return matchWildcard(p, origin) }) || !slices.Contains(r.Methods, method) {
 			continue
 		}
 		if !slices.ContainsFunc(headers, func(h string) bool {
-			return !slices.ContainsFunc(r.Headers, func(p string) bool { return fits(strings.ToLower(p), strings.ToLower(h)) })
+			return !slices.ContainsFunc(r.Headers, func(p string) bool { return matchWildcard(strings.ToLower(p), strings.ToLower(h)) })
 		}) {
 			return r
 		}
@@ -100,7 +100,7 @@ func firstRule(rules []corsRule, origin, method string, headers []string) *corsR
 	return nil
 }
 
-func (r *corsRule) show(h http.Header, origin string) {
+func (r *corsRule) setHeaders(h http.Header, origin string) {
 	h.Set("Vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method")
 	if slices.Contains(r.Origins, "*") {
 		origin = "*"
@@ -117,27 +117,27 @@ func (r *corsRule) show(h http.Header, origin string) {
 	}
 }
 
-// allowOrigin lets a script see the answer, if the rules say so: the server's until the bucket is open, and then the
-// bucket's. As in S3, a request that names a method and headers as a preflight does is judged by those.
-func (q *request) allowOrigin() {
+// setCORSHeaders applies the server's CORS rules or, once q.b is set, the bucket's. As at AWS, preflight headers on an
+// ordinary request take precedence over its own method.
+func (q *request) setCORSHeaders() {
 	rules := q.o.corsOf(q.b)
 	if len(rules) == 0 {
 		return
 	}
 	h := q.w.Header()
-	h.Set("Vary", "Origin") // or a cache gives scripts the answer to a request without one
+	h.Set("Vary", "Origin") // or a cache could serve scripts a response without CORS headers
 	origin := q.r.Header.Get("Origin")
 	if origin == "" {
 		return
 	}
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Access-Control-") })
 	method := cmp.Or(q.r.Header.Get("Access-Control-Request-Method"), q.r.Method)
-	if r := firstRule(rules, origin, method, q.requestedHeaders()); r != nil {
-		r.show(h, origin)
+	if r := matchCORSRule(rules, origin, method, q.requestedHeaders()); r != nil {
+		r.setHeaders(h, origin)
 	}
 }
 
-// requestedHeaders are those that a script wants to send.
+// requestedHeaders parses Access-Control-Request-Headers.
 func (q *request) requestedHeaders() (headers []string) {
 	for h := range strings.SplitSeq(q.r.Header.Get("Access-Control-Request-Headers"), ",") {
 		if h = strings.TrimSpace(h); h != "" {
@@ -147,11 +147,10 @@ func (q *request) requestedHeaders() (headers []string) {
 	return headers
 }
 
-// preflight answers a browser that asks before it sends a request.
-func (q *request) preflight() error {
+func (q *request) servePreflight() error {
 	origin, method := q.r.Header.Get("Origin"), q.r.Header.Get("Access-Control-Request-Method")
 	if origin == "" || method == "" {
-		return refuse("BadRequest", "Insufficient information. Origin request header needed.")
+		return apiErrorf("BadRequest", "Insufficient information. Origin request header needed.")
 	}
 	var b *bucket
 	var err error
@@ -159,17 +158,17 @@ func (q *request) preflight() error {
 		b, err = q.openBucket(q.bucketName)
 	}
 	rules := q.o.corsOf(b)
-	if err != nil && (rules == nil || asAPI(err).Code != "NoSuchBucket") { // a script may be about to create it
+	if err != nil && (rules == nil || toAPIError(err).Code != "NoSuchBucket") { // a script may be about to create it
 		return err
 	}
 	headers := q.requestedHeaders()
-	r := firstRule(rules, origin, method, headers)
+	r := matchCORSRule(rules, origin, method, headers)
 	if r == nil {
-		return refuse("AccessForbidden", "CORSResponse: This CORS request is not allowed.")
+		return apiErrorf("AccessForbidden", "CORSResponse: This CORS request is not allowed.")
 	}
-	r.show(q.w.Header(), origin)
+	r.setHeaders(q.w.Header(), origin)
 	if len(headers) > 0 {
-		q.w.Header().Set("Access-Control-Allow-Headers", strings.ToLower(strings.Join(headers, ", "))) // as S3 answers
+		q.w.Header().Set("Access-Control-Allow-Headers", strings.ToLower(strings.Join(headers, ", "))) // as at AWS
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }

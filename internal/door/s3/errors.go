@@ -16,21 +16,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// apiError is an error as S3 has it.
+// apiError is an S3 error code with its message.
 type apiError struct {
 	Code    string
 	Message string
-	header  http.Header // besides the usual ones
+	header  http.Header // additional response headers
 }
 
 // Error implements error.
 func (e *apiError) Error() string { return e.Message }
 
-func refuse(code, format string, args ...any) error {
+func apiErrorf(code, format string, args ...any) error {
 	return &apiError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// statusOf is the HTTP status of an error code.
+// statusOf returns the HTTP status of an S3 error code.
 func statusOf(code string) int {
 	switch code {
 	case "NotModified":
@@ -63,8 +63,8 @@ func statusOf(code string) int {
 	return http.StatusBadRequest
 }
 
-// asAPI makes an error what S3 clients understand.
-func asAPI(err error) *apiError {
+// toAPIError maps any error to an S3 error.
+func toAPIError(err error) *apiError {
 	if own, ok := errors.AsType[*apiError](err); ok {
 		return own
 	}
@@ -74,7 +74,7 @@ func asAPI(err error) *apiError {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return &apiError{Code: "RequestTimeout", Message: "Your socket connection to the server was not read from or written to within the timeout period."}
 	}
-	if errors.Is(err, context.Canceled) { // where the client is still there, the server is ending
+	if errors.Is(err, context.Canceled) { // a client sees this only during shutdown
 		return &apiError{Code: "SlowDown", Message: "The server is being stopped: try again"}
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -107,12 +107,12 @@ func asAPI(err error) *apiError {
 		code = "InvalidArgument"
 	case fsapi.NotSupported:
 		code = "NotImplemented"
-	default: // what is wrong on the server
+	default: // a server fault
 	}
 	return &apiError{Code: code, Message: err.Error()}
 }
 
-// errorBody is an error as it is sent.
+// errorBody is the XML of an error response.
 type errorBody struct {
 	XMLName   xml.Name `xml:"Error"`
 	Code      string
@@ -124,10 +124,10 @@ type errorBody struct {
 	HostID    string `xml:"HostId"`
 }
 
-// fail answers an error. Once a part of the answer was sent, the connection is cut, so that
-// nobody takes it for the whole.
-func (q *request) fail(err error) {
-	e := asAPI(err)
+// replyError sends err. If the response has begun it aborts the connection instead, so that the client cannot mistake a
+// partial response for a complete one.
+func (q *request) replyError(err error) {
+	e := toAPIError(err)
 	status := statusOf(e.Code)
 	if status == http.StatusInternalServerError || e.Code == "ServiceUnavailable" {
 		q.o.Log.Warn("s3: request failed", "method", q.r.Method, "bucket", q.bucketName, "key", q.key, "request", q.id, "err", err)
@@ -144,8 +144,8 @@ func (q *request) fail(err error) {
 		q.w.WriteHeader(status)
 		return
 	}
-	_ = q.xml(status, errorBody{Code: e.Code, Message: e.Message, Key: q.key, Bucket: q.bucketName, Resource: q.r.URL.Path, RequestID: q.id, HostID: hostID})
+	_ = q.replyXML(status, errorBody{Code: e.Code, Message: e.Message, Key: q.key, Bucket: q.bucketName, Resource: q.r.URL.Path, RequestID: q.id, HostID: hostID})
 }
 
-// hostID is what AWS calls an extended request id; it is the same for all.
+// hostID is the constant value of the extended request id (x-amz-id-2).
 const hostID = "strake"

@@ -13,32 +13,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// tendEvery is between two looks for what the lifecycles of buckets delete.
-const tendEvery = time.Hour
+const lifecycleInterval = time.Hour
 
-// Tend carries out the lifecycles of all buckets, now and then, until ctx ends.
-func (d *Door) Tend(ctx context.Context) {
+// RunLifecycles calls Expire every hour until ctx ends.
+func (d *Door) RunLifecycles(ctx context.Context) {
 	for {
 		d.Expire(ctx)
-		if clock.Sleep(ctx, d.o.Clock, tendEvery) != nil {
+		if clock.Sleep(ctx, d.o.Clock, lifecycleInterval) != nil {
 			return
 		}
 	}
 }
 
-// Expire carries out the lifecycles of all buckets once. What fails is logged, and tried again
-// the next time.
+// Expire applies the lifecycle rules of all buckets once. It logs failures; the next pass retries them.
 func (d *Door) Expire(ctx context.Context) {
-	q := &request{Door: d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, who: iam.Nobody(), cred: d.root}
-	names, away, err := q.bucketNames()
+	q := &request{Door: d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: d.root}
+	names, remote, err := q.bucketNames()
 	for _, name := range names {
 		if err != nil {
 			break
 		}
-		if a := away[name]; a != nil && !a.lives() {
+		if a := remote[name]; a != nil && !a.mayHaveLifecycle() {
 			continue
 		}
-		if q.b, err = q.openBucket(name); err != nil || len(q.b.settings.Life) == 0 {
+		if q.b, err = q.openBucket(name); err != nil || len(q.b.settings.Lifecycle) == 0 {
 			err = nil // removed meanwhile, or without a lifecycle
 			continue
 		}
@@ -47,30 +45,31 @@ func (d *Door) Expire(ctx context.Context) {
 			continue
 		}
 		q.bucketName = name
-		for i := range q.b.settings.Life {
-			if r := &q.b.settings.Life[i]; !r.Off && r.invalidDate() {
+		for i := range q.b.settings.Lifecycle {
+			if r := &q.b.settings.Lifecycle[i]; !r.Disabled && r.hasInvalidDate() {
 				d.o.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
 			}
 		}
-		e := &expiry{q: q, rules: q.b.settings.Life, now: d.o.Clock.Now()}
-		if xerr := errors.Join(e.keys(), e.uploads()); xerr != nil && ctx.Err() == nil {
-			d.o.Log.Warn("s3: the lifecycle of a bucket was not carried out whole", "bucket", name, "err", xerr)
+		e := &lifecyclePass{q: q, rules: q.b.settings.Lifecycle, now: d.o.Clock.Now()}
+		if xerr := errors.Join(e.applyToKeys(), e.abortOldUploads()); xerr != nil && ctx.Err() == nil {
+			d.o.Log.Warn("s3: the lifecycle of a bucket was applied only in part", "bucket", name, "err", xerr)
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		d.o.Log.Warn("s3: the lifecycles of buckets were not carried out", "err", err)
+		d.o.Log.Warn("s3: cannot apply bucket lifecycles", "err", err)
 	}
 }
 
-// expiry is one pass through a bucket.
-type expiry struct {
+// lifecyclePass applies a bucket's lifecycle rules once. It never deletes a version that is locked or was rewritten
+// after the rules were evaluated.
+type lifecyclePass struct {
 	q     *request
-	rules []lifeRule
+	rules []lifecycleRule
 	now   time.Time
 }
 
-func (e *expiry) keys() error {
-	w := e.q.newWalk(&walk{versions: e.q.b.settings.Versioning != ""})
+func (e *lifecyclePass) applyToKeys() error {
+	w := e.q.newKeyIterator(&keyIterator{versions: e.q.b.settings.Versioning != ""})
 	defer w.close()
 	last := ""
 	for e.q.ctx.Err() == nil {
@@ -78,13 +77,13 @@ func (e *expiry) keys() error {
 		if err != nil || !ok {
 			return err
 		}
-		if !k.past {
-			if err := e.present(&k); err != nil {
+		if !k.noncurrent {
+			if err := e.applyToCurrent(&k); err != nil {
 				return err
 			}
 		}
 		if w.versions && k.key != last && !k.rec.Folder {
-			if err := e.versions(k.key); err != nil {
+			if err := e.applyToNoncurrent(k.key); err != nil {
 				return err
 			}
 		}
@@ -93,109 +92,107 @@ func (e *expiry) keys() error {
 	return nil
 }
 
-// present deletes or moves the present version of a key, if a rule says so.
-func (e *expiry) present(k *entry) error {
+// applyToCurrent expires or transitions the current version of a key if a rule is due.
+func (e *lifecyclePass) applyToCurrent(k *keyEntry) error {
 	for i := range e.rules {
 		r := &e.rules[i]
-		old := r.Days != 0 && !e.now.Before(day(k.attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
-		if !old || !r.about(k.key, &k.attr, &k.rec) {
+		old := r.Days != 0 && !e.now.Before(dueDate(k.attr.Mtime, r.Days)) || validDate(r.Date) && !e.now.Before(r.Date)
+		if !old || !r.appliesTo(k.key, &k.attr, &k.rec) {
 			continue
 		}
-		return e.end(k.key, "", &k.attr, &k.rec)
+		return e.deleteIfUnchanged(k.key, "", &k.attr, &k.rec)
 	}
-	return e.movePresent(k)
+	return e.transitionCurrent(k)
 }
 
-// end deletes what a rule is about, unless it was written anew since it was looked at, or is
-// locked.
-func (e *expiry) end(key, id string, a *fsapi.Attr, rec *record) error {
+// deleteIfUnchanged deletes a key or version, unless it no longer matches a and rec or is locked.
+func (e *lifecyclePass) deleteIfUnchanged(key, id string, a *fsapi.Attr, rec *record) error {
 	h := http.Header{"If-Match": {rec.etag(a)}}
-	if !rec.Folder { // its time is that of a directory
+	if !rec.Folder { // a directory's mtime changes with its entries
 		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(a.Mtime))
 	}
-	_, err := e.q.erase(key, id, id != "", h)
-	if err == nil || errors.Is(err, fsapi.Immutable) || asAPI(err).Code == "PreconditionFailed" {
+	_, err := e.q.deleteKey(key, id, id != "", h)
+	if err == nil || errors.Is(err, fsapi.Immutable) || toAPIError(err).Code == "PreconditionFailed" {
 		return nil
 	}
 	return err
 }
 
-// versions deletes or moves versions that are not the present one, and deletes a marker that is alone.
-func (e *expiry) versions(key string) error {
-	p, err := placeOf(key)
+// applyToNoncurrent expires or transitions the noncurrent versions of a key, and removes a delete marker that is its
+// only version.
+func (e *lifecyclePass) applyToNoncurrent(key string) error {
+	p, err := locateKey(key)
 	if err != nil {
 		return err
 	}
 	var list []*object
-	since := time.Time{} // when the version that is looked at was replaced
-	now, err := e.q.find(key)
+	since := time.Time{} // when the next version in list became noncurrent
+	current, err := e.q.findCurrent(key)
 	if err == nil {
-		since = now.arrived()
+		since = current.becameCurrent()
 	} else if !isMissing(err) {
 		return err
 	}
-	if err := e.q.noncurrent(&p, now == nil, func(o *object) bool { list = append(list, o); return true }); err != nil {
+	if err := e.q.noncurrent(&p, current == nil, func(o *object) bool { list = append(list, o); return true }); err != nil {
 		return err
 	}
-	newer := 0 // of those that are not the present version
-	if now == nil {
-		newer = -1 // the marker is
+	newer := 0 // number of newer noncurrent versions
+	if current == nil {
+		newer = -1 // the first entry is the current delete marker
 	}
 	for _, o := range list {
-		if e.goes(o, newer, since, now == nil && len(list) == 1) {
-			err = e.end(key, o.version(), &o.attr, &o.rec)
+		if e.isExpired(o, newer, since, current == nil && len(list) == 1) {
+			err = e.deleteIfUnchanged(key, o.versionID(), &o.attr, &o.rec)
 		} else {
-			err = e.movePast(o, newer, since)
+			err = e.transitionNoncurrent(o, newer, since)
 		}
 		if err != nil {
 			return err
 		}
-		since = o.arrived()
+		since = o.becameCurrent()
 		newer++
 	}
 	return nil
 }
 
-// arrived is when a version replaced the one before it, or later. The modification time
-// alone does not say so: programs on a mount set it back.
-func (o *object) arrived() time.Time {
+// becameCurrent returns a time no earlier than when o replaced its predecessor. The mtime is not enough, because
+// programs on a mount can set it back.
+func (o *object) becameCurrent() time.Time {
 	times := []time.Time{o.attr.Mtime, o.attr.Btime, o.rec.Arrived}
-	if !o.rec.Deleted && !o.rec.speaksOf(&o.attr) { // it may be an old file that was renamed to the key
+	if !o.rec.Deleted && !o.rec.describes(&o.attr) { // it may be an old file that was renamed to the key
 		times = append(times, o.attr.Ctime)
 	}
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
-// goes reports whether a rule deletes a version. newer is how many there are that were
-// replaced after it; since is when it was replaced, zero for the newest of a deleted key;
-// alone: there is no other version.
-func (e *expiry) goes(o *object, newer int, since time.Time, alone bool) bool {
+// isExpired reports whether a rule deletes o. newer counts the newer noncurrent versions. since is when o became
+// noncurrent, or zero for a current delete marker. alone means that the key has no other version.
+func (e *lifecyclePass) isExpired(o *object, newer int, since time.Time, alone bool) bool {
 	for i := range e.rules {
 		r := &e.rules[i]
-		if !r.about(o.key, &o.attr, &o.rec) {
+		if !r.appliesTo(o.key, &o.attr, &o.rec) {
 			continue
 		}
-		if o.rec.Deleted && alone && (r.Markers || r.Days != 0 && !e.now.Before(day(o.attr.Mtime, r.Days))) {
+		if o.rec.Deleted && alone && (r.Markers || r.Days != 0 && !e.now.Before(dueDate(o.attr.Mtime, r.Days))) {
 			return true
 		}
-		if r.OldDays != 0 && !since.IsZero() && newer >= r.OldKeep && !e.now.Before(day(since, r.OldDays)) {
+		if r.NoncurrentDays != 0 && !since.IsZero() && newer >= r.NoncurrentKeep && !e.now.Before(dueDate(since, r.NoncurrentDays)) {
 			return true
 		}
 	}
 	return false
 }
 
-// uploads ends those that began long ago.
-func (e *expiry) uploads() error {
-	list, err := e.q.uploads()
+func (e *lifecyclePass) abortOldUploads() error {
+	list, err := e.q.activeUploads()
 	if err != nil {
 		return err
 	}
 	for _, u := range list {
 		for i := range e.rules {
 			r := &e.rules[i]
-			if r.Uploads != 0 && !e.now.Before(day(u.dir.Btime, r.Uploads)) && r.about(u.Key, &fsapi.Attr{}, &u.Record) {
-				done, terr := e.q.endOf(u.id)
+			if r.AbortDays != 0 && !e.now.Before(dueDate(u.dir.Btime, r.AbortDays)) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record) {
+				done, terr := e.q.lockUpload(u.id)
 				if terr != nil {
 					return terr
 				}

@@ -23,19 +23,18 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// maxFields is the most fields of a form before the file; all together have maxForm bytes at most.
+// maxFields limits the form fields before the file. maxForm limits their total size.
 const maxFields = 200
 
-// maxFormHead bounds all that comes before the file, with names and headers, in bytes.
+// maxFormHead limits the bytes before the file, including field names and part headers.
 const maxFormHead = 4 * maxForm
 
-// isForm reports whether a browser sends an object in a form.
+// isForm reports whether the request is a browser upload (POST Object).
 func (q *request) isForm() bool {
-	return q.bucketName != "" && q.key == "" && q.posts("multipart/form-data")
+	return q.bucketName != "" && q.key == "" && q.isPostOf("multipart/form-data")
 }
 
-// posts reports whether the request is a POST of a media type.
-func (q *request) posts(mediaType string) bool {
+func (q *request) isPostOf(mediaType string) bool {
 	if q.r.Method != http.MethodPost {
 		return false
 	}
@@ -43,34 +42,34 @@ func (q *request) posts(mediaType string) bool {
 	return kind == mediaType
 }
 
-// form is what a browser sends before the file.
-type form struct {
+// uploadForm is a POST Object form, read up to the start of its file.
+type uploadForm struct {
 	fields map[string]string // by names in lower case
 	file   *multipart.Part
 }
 
-func (q *request) readForm() (*form, error) {
-	// Nobody has signed yet, and package multipart takes 10 MB of headers for each part.
+func (q *request) readForm() (*uploadForm, error) {
+	// The client is not authenticated yet, and package multipart would accept 10 MB of headers per part.
 	head := &io.LimitedReader{R: q.r.Body, N: maxFormHead}
 	defer func() { head.N = math.MaxInt64 }()
 	r := *q.r
 	r.Body = io.NopCloser(head)
 	in, err := r.MultipartReader()
 	if err != nil {
-		return nil, refuse("MalformedPOSTRequest", "The body of your POST request is not well-formed multipart/form-data.")
+		return nil, apiErrorf("MalformedPOSTRequest", "The body of your POST request is not well-formed multipart/form-data.")
 	}
-	defer hurry(http.NewResponseController(q.w))()
-	f, left := &form{fields: map[string]string{}}, int64(maxForm)
+	defer limitReadTime(http.NewResponseController(q.w))()
+	f, left := &uploadForm{fields: map[string]string{}}, int64(maxForm)
 	for range maxFields {
 		p, err := in.NextPart()
 		if head.N == 0 {
-			return nil, refuse("MaxPostPreDataLengthExceeded", "Your POST request fields preceding the upload file were too large.")
+			return nil, apiErrorf("MaxPostPreDataLengthExceeded", "Your POST request fields preceding the upload file were too large.")
 		}
 		if errors.Is(err, io.EOF) {
-			return nil, refuse("InvalidArgument", "POST requires exactly one file upload per request.")
+			return nil, apiErrorf("InvalidArgument", "POST requires exactly one file upload per request.")
 		}
 		if err != nil {
-			return nil, refuse("MalformedPOSTRequest", "The body of your POST request is not well-formed multipart/form-data.")
+			return nil, apiErrorf("MalformedPOSTRequest", "The body of your POST request is not well-formed multipart/form-data.")
 		}
 		name := strings.ToLower(p.FormName())
 		if name == "file" {
@@ -82,71 +81,71 @@ func (q *request) readForm() (*form, error) {
 			return nil, err
 		}
 		if left -= int64(len(b)); left < 0 {
-			return nil, refuse("MaxPostPreDataLengthExceeded", "Your POST request fields preceding the upload file were too large.")
+			return nil, apiErrorf("MaxPostPreDataLengthExceeded", "Your POST request fields preceding the upload file were too large.")
 		}
 		f.fields[name] = string(b)
 	}
-	return nil, refuse("MaxPostPreDataLengthExceeded", "Your POST request has more than %d fields before the file.", maxFields)
+	return nil, apiErrorf("MaxPostPreDataLengthExceeded", "Your POST request has more than %d fields before the file.", maxFields)
 }
 
-// postForm stores what a browser sends.
+// postForm implements POST Object. It verifies the signature and the form's policy before it reads the file.
 func (q *request) postForm() error {
 	f, err := q.readForm()
 	if err != nil {
 		return err
 	}
 	if q.key = strings.ReplaceAll(f.fields["key"], "${filename}", f.file.FileName()); q.key == "" {
-		return refuse("InvalidArgument", "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
+		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
 	}
-	if err := q.words.checkForm(f.fields); err != nil {
+	if err := q.extensions.checkForm(f.fields); err != nil {
 		return err
 	}
-	if err := q.signForm(f); err != nil {
+	if err := q.authenticateForm(f); err != nil {
 		return err
 	}
 	if q.b, err = q.openBucket(q.bucketName); err != nil {
 		return err
 	}
-	q.allowOrigin()
-	least, most := int64(0), int64(-1)
+	q.setCORSHeaders()
+	minSize, maxSize := int64(0), int64(-1)
 	if f.fields["policy"] != "" {
-		if least, most, err = q.checkForm(f); err != nil {
+		if minSize, maxSize, err = q.checkFormPolicy(f); err != nil {
 			return err
 		}
 	}
-	return q.storeForm(f, least, most)
+	return q.storeForm(f, minSize, maxSize)
 }
 
-// signForm finds out who made the form's policy.
-func (q *request) signForm(f *form) error {
+// authenticateForm verifies the signature of the form's policy and sets the request's user.
+func (q *request) authenticateForm(f *uploadForm) error {
 	policy, credential := f.fields["policy"], f.fields["x-amz-credential"]
 	if policy == "" && credential == "" && f.fields["awsaccesskeyid"] == "" {
-		q.be(iam.Nobody())
+		q.setUser(iam.Nobody())
 		return nil
 	}
-	id, old := f.fields["awsaccesskeyid"], f.fields["x-amz-algorithm"] == ""
-	if !old {
+	id, sigV2 := f.fields["awsaccesskeyid"], f.fields["x-amz-algorithm"] == ""
+	if !sigV2 {
 		var err error
 		if id, err = sigv4.KeyOf(credential); err != nil {
 			return err
 		}
 	}
 	if policy == "" || id == "" || f.fields["signature"]+f.fields["x-amz-signature"] == "" {
-		return refuse("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
+		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
 	}
 	if err := q.o.Users.Admit(audit.ClientAddress(q.r)); err != nil {
 		return err
 	}
-	secret, who, err := q.o.Users.Key(id)
+	secret, user, err := q.o.Users.Key(id)
 	if token := f.fields["x-amz-security-token"]; token != "" {
-		secret, who, err = q.o.Users.Session(token, id)
+		secret, user, err = q.o.Users.Session(token, id)
 	}
 	if err != nil {
 		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return refuse("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
+		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
 	}
 	want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
-	if !old {
+	if !sigV2 {
 		if want, err = sigv4.PolicySignature(secret, credential, policy); err != nil {
 			return err
 		}
@@ -154,45 +153,45 @@ func (q *request) signForm(f *form) error {
 	}
 	if !hmac.Equal([]byte(want), []byte(got)) {
 		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+		return apiErrorf("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
 	q.o.Users.Passed(audit.ClientAddress(q.r))
-	q.be(who)
+	q.setUser(user)
 	return nil
 }
 
-// checkForm holds the fields against the policy that was signed. least and most bound the
-// file; most is -1 where the policy has no bound.
-func (q *request) checkForm(f *form) (least, most int64, err error) {
+// checkFormPolicy checks the fields against the signed policy and returns its limits on the file size. maxSize is -1 if
+// there is no limit.
+func (q *request) checkFormPolicy(f *uploadForm) (minSize, maxSize int64, err error) {
 	invalid := func(format string, args ...any) error {
-		return refuse("AccessDenied", "Invalid according to Policy: "+format, args...)
+		return apiErrorf("AccessDenied", "Invalid according to Policy: "+format, args...)
 	}
 	text, err := base64.StdEncoding.DecodeString(f.fields["policy"])
-	var names map[string]json.RawMessage // a struct would take names in any case
+	var names map[string]json.RawMessage // a struct would match names case-insensitively
 	var p struct {
 		Expiration string
 		Conditions []json.RawMessage
 	}
 	if err != nil || json.Unmarshal(text, &names) != nil || json.Unmarshal(names["expiration"], &p.Expiration) != nil || json.Unmarshal(names["conditions"], &p.Conditions) != nil {
-		return 0, 0, refuse("InvalidPolicyDocument", "The content of the form does not meet the conditions specified in the policy document: it is not understood.")
+		return 0, 0, apiErrorf("InvalidPolicyDocument", "The content of the form does not meet the conditions specified in the policy document: it is not understood.")
 	}
 	end, err := time.Parse(time.RFC3339, p.Expiration)
 	if err != nil {
-		return 0, 0, refuse("InvalidPolicyDocument", "Invalid Policy: Invalid 'expiration' value: %q", p.Expiration)
+		return 0, 0, apiErrorf("InvalidPolicyDocument", "Invalid Policy: Invalid 'expiration' value: %q", p.Expiration)
 	}
 	if !q.o.Clock.Now().Before(end) {
 		return 0, 0, invalid("Policy expired.")
 	}
 	f.fields["bucket"], f.fields["key"] = q.bucketName, q.key
 	covered := map[string]bool{"policy": true, "x-amz-signature": true, "awsaccesskeyid": true, "signature": true, "bucket": true}
-	most = -1
+	maxSize = -1
 	for _, raw := range p.Conditions {
 		op, name, value, numbers, err := readCondition(raw)
 		if err != nil {
 			return 0, 0, err
 		}
 		if op == "content-length-range" {
-			least, most = numbers[0], numbers[1]
+			minSize, maxSize = numbers[0], numbers[1]
 			continue
 		}
 		covered[name] = true
@@ -206,13 +205,12 @@ func (q *request) checkForm(f *form) (least, most int64, err error) {
 			return 0, 0, invalid("Extra input fields: %s", name)
 		}
 	}
-	return least, most, nil
+	return minSize, maxSize, nil
 }
 
-// readCondition reads {"name": "value"}, ["eq", "$name", "value"] and ["content-length-range",
-// least, most].
+// readCondition parses {"name": "value"}, ["eq", "$name", "value"] or ["content-length-range", min, max].
 func readCondition(raw json.RawMessage) (op, name, value string, numbers [2]int64, err error) {
-	bad := refuse("InvalidPolicyDocument", "Invalid Policy: a condition is not understood: %s", raw)
+	bad := apiErrorf("InvalidPolicyDocument", "Invalid Policy: a condition is not understood: %s", raw)
 	var one map[string]string
 	if json.Unmarshal(raw, &one) == nil && len(one) == 1 {
 		for n, v := range one {
@@ -247,23 +245,23 @@ func readCondition(raw json.RawMessage) (op, name, value string, numbers [2]int6
 	return op, strings.ToLower(field[1:]), value, numbers, nil
 }
 
-// bounded refuses a file that is longer than the policy allows.
-type bounded struct {
+// sizeLimitReader fails with EntityTooLarge after left bytes.
+type sizeLimitReader struct {
 	in   io.Reader
 	left int64
 }
 
 // Read implements io.Reader.
-func (b *bounded) Read(p []byte) (int, error) {
+func (b *sizeLimitReader) Read(p []byte) (int, error) {
 	n, err := b.in.Read(p)
 	if b.left -= int64(n); b.left < 0 {
-		return n, refuse("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
+		return n, apiErrorf("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
 	}
 	return n, err
 }
 
-// storeForm stores the file as a PUT with the form's fields as headers would.
-func (q *request) storeForm(f *form, least, most int64) error {
+// storeForm stores the file like a PUT whose headers are the form's fields.
+func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 	h := http.Header{}
 	for name, v := range f.fields {
 		if strings.HasPrefix(name, "x-amz-meta-") || strings.HasPrefix(name, "x-amz-checksum-") || strings.HasPrefix(name, "x-amz-server-side-encryption") ||
@@ -278,40 +276,40 @@ func (q *request) storeForm(f *form, least, most int64) error {
 	r := *q.r
 	r.Header, r.ContentLength = h, -1
 	r.Body = io.NopCloser(f.file)
-	if most >= 0 {
-		r.Body = io.NopCloser(&bounded{f.file, most})
+	if maxSize >= 0 {
+		r.Body = io.NopCloser(&sizeLimitReader{f.file, maxSize})
 	}
 	q.r = &r
-	rec, err := q.recordOf()
+	rec, err := q.recordFromHeaders()
 	if err != nil {
 		return err
 	}
 	if text := f.fields["tagging"]; text != "" {
 		var in taggingXML
 		if httpdoor.ParseXML(q.ctx, []byte(text), maxNodes, func() error { return xml.Unmarshal([]byte(text), &in) }) != nil {
-			return refuse("MalformedXML", "The field tagging is not understood")
+			return apiErrorf("MalformedXML", "The field tagging is not understood")
 		}
 		rec.Tags = in.TagSet.Tag
-		if err := errors.Join(checkTags(rec.Tags, maxTags), q.allow("s3:PutObjectTagging", q.key)); err != nil {
+		if err := errors.Join(checkTags(rec.Tags, maxTags), q.authorize("s3:PutObjectTagging", q.key)); err != nil {
 			return err
 		}
 	}
-	in, t, err := q.accept(&rec)
+	in, t, err := q.beginPut(&rec)
 	if err != nil {
 		return err
 	}
-	if err := q.putLarge(t, in, &rec, least); err != nil {
+	if err := q.putLarge(t, in, &rec, minSize); err != nil {
 		return err
 	}
-	return q.answerForm(f, &rec)
+	return q.replyToForm(f, &rec)
 }
 
-func (q *request) answerForm(f *form, rec *record) error {
+func (q *request) replyToForm(f *uploadForm, rec *record) error {
 	etag := `"` + rec.ETag + `"`
 	q.w.Header().Set("ETag", etag)
-	rec.showStored(q.w.Header())
-	q.showWritten(rec)
-	location := q.address(strings.TrimSuffix(q.r.URL.Path, "/") + "/" + sigv4.Escape(q.key, true))
+	rec.setUploadHeaders(q.w.Header())
+	q.setNewVersionHeader(rec)
+	location := q.absoluteURL(strings.TrimSuffix(q.r.URL.Path, "/") + "/" + sigv4.Escape(q.key, true))
 	to := cmp.Or(f.fields["success_action_redirect"], f.fields["redirect"])
 	if u, err := url.Parse(to); err == nil && to != "" && (u.Scheme == "http" || u.Scheme == "https") {
 		if u.RawQuery != "" {
@@ -319,14 +317,14 @@ func (q *request) answerForm(f *form, rec *record) error {
 		}
 		u.RawQuery += "bucket=" + url.QueryEscape(q.bucketName) + "&key=" + url.QueryEscape(q.key) + "&etag=" + url.QueryEscape(etag)
 		q.w.Header().Set("Location", u.String())
-		return q.empty(http.StatusSeeOther)
+		return q.replyEmpty(http.StatusSeeOther)
 	}
 	q.w.Header().Set("Location", location)
 	switch f.fields["success_action_status"] {
 	case "200":
-		return q.empty(http.StatusOK)
+		return q.replyEmpty(http.StatusOK)
 	case "201":
-		return q.xml(http.StatusCreated, struct {
+		return q.replyXML(http.StatusCreated, struct {
 			XMLName  xml.Name `xml:"PostResponse"`
 			Location string
 			Bucket   string
@@ -334,5 +332,5 @@ func (q *request) answerForm(f *form, rec *record) error {
 			ETag     string
 		}{Location: location, Bucket: q.bucketName, Key: q.key, ETag: etag})
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }

@@ -12,52 +12,50 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// readPiece is how much is read at a time, in bytes.
-const readPiece = 1 << 20
+// readSize is the size of one read from an object, in bytes.
+const readSize = 1 << 20
 
-// getObject answers GET and HEAD.
+// getObject implements GetObject and HeadObject. The headers and all bytes of a response come from one version (D23).
 func (q *request) getObject() error {
 	h := q.w.Header()
 	before := h.Clone()
 	var failed error // after the header was sent
 	err := readObject(q, "s3:GetObject", func(o *object) error {
-		err := q.send(o)
+		err := q.sendObject(o)
 		if q.sent {
 			failed = err
 			return nil
 		}
-		clear(h) // what was said of the object is not true of what is answered
+		clear(h) // the object's headers do not apply to a retry or an error
 		maps.Copy(h, before)
 		return err
 	})
 	return cmp.Or(err, failed)
 }
 
-// span is a part of an object, in bytes.
-type span struct{ off, n int64 }
+type byteRange struct{ off, n int64 }
 
-// send answers with an object.
-func (q *request) send(o *object) error {
-	if err := o.unlockNamed(q); err != nil {
+func (q *request) sendObject(o *object) error {
+	if err := o.unlockRequested(q); err != nil {
 		return err
 	}
-	c := conditionsOf(q.r.Header, "")
+	c := parsePreconditions(q.r.Header, "")
 	if err := c.check(o); err != nil {
 		return err
 	}
-	part, status, err := q.part(o)
+	part, status, err := q.requestedRange(o)
 	if err != nil {
 		return err
 	}
 	h := q.w.Header()
-	o.show(h)
+	o.setHeaders(h)
 	h.Set("Accept-Ranges", "bytes")
-	q.showVersion(o.version())
-	q.showLock(o)
+	q.setVersionHeader(o.versionID())
+	q.setLockHeaders(o)
 	if strings.EqualFold(q.r.Header.Get("X-Amz-Checksum-Mode"), "ENABLED") {
-		o.showSum(h, part)
+		o.setChecksumHeaders(h, part)
 	}
-	if err := q.overrides(h); err != nil {
+	if err := q.applyHeaderOverrides(h); err != nil {
 		return err
 	}
 	httpdoor.SetType(h, h.Get("Content-Type"))
@@ -65,18 +63,19 @@ func (q *request) send(o *object) error {
 		h.Set("Content-Range", "bytes "+itoa(part.off)+"-"+itoa(part.off+part.n-1)+"/"+itoa(o.size()))
 	}
 	if q.r.Method == http.MethodHead || part.n == 0 {
-		contentLength(h, part.n)
-		return q.empty(status)
+		setContentLength(h, part.n)
+		return q.replyEmpty(status)
 	}
-	return q.stream(o, part, status)
+	return q.sendContent(o, part, status)
 }
 
-// stream sends the bytes. The header waits for the first of them, so that an error can still be answered.
-func (q *request) stream(o *object, part span, status int) error {
-	buf, release := httpdoor.Borrow(q.ctx, int(min(readPiece, part.n)))
+// sendContent sends a range of o. It writes the header after the first read, so that an early failure still gets an
+// error response.
+func (q *request) sendContent(o *object, part byteRange, status int) error {
+	buf, release := httpdoor.Borrow(q.ctx, int(min(readSize, part.n)))
 	defer release()
 	reading := q.ctx
-	if part.n > readPiece {
+	if part.n > readSize {
 		reading = vfs.WithShortReads(reading)
 	}
 	ctx := reading
@@ -88,7 +87,7 @@ func (q *request) stream(o *object, part span, status int) error {
 	}
 	f := o.plaintext(part)
 	conn := http.NewResponseController(q.w)
-	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
+	defer func() { _ = conn.SetWriteDeadline(ioDeadline(false)) }()
 	for off, left := part.off, part.n; left > 0; ctx = reading {
 		n, err := f.ReadAt(vfs.WithReadEnd(ctx, part.off+part.n), buf[:min(int64(len(buf)), left)], off)
 		if err == nil && n == 0 {
@@ -98,24 +97,24 @@ func (q *request) stream(o *object, part span, status int) error {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "read "+q.key)
 		}
 		if !q.sent {
-			contentLength(q.w.Header(), part.n)
+			setContentLength(q.w.Header(), part.n)
 			q.w.WriteHeader(status)
 			q.sent = true
 		}
-		_ = conn.SetWriteDeadline(deadline(true))
+		_ = conn.SetWriteDeadline(ioDeadline(true))
 		if _, err := q.w.Write(buf[:n]); err != nil {
-			return nil // the client went away
+			return nil // the client disconnected
 		}
 		off, left = off+int64(n), left-int64(n)
 	}
 	return nil
 }
 
-func isGone(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }
+func isStale(err error) bool { return fsapi.KindOf(err) == fsapi.Stale }
 
-// part is what a request wants of an object, and the status for it.
-func (q *request) part(o *object) (span, int, error) {
-	whole := span{0, o.size()}
+// requestedRange evaluates Range, If-Range and partNumber, and returns the bytes to send and the HTTP status.
+func (q *request) requestedRange(o *object) (byteRange, int, error) {
+	whole := byteRange{0, o.size()}
 	wanted, ranged := q.r.Header.Get("Range"), q.r.Header.Get("Range") != ""
 	if q.query.Get("partNumber") != "" {
 		n, err := q.partNumber()
@@ -123,19 +122,19 @@ func (q *request) part(o *object) (span, int, error) {
 			return whole, 0, err
 		}
 		if ranged {
-			return whole, 0, refuse("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")
+			return whole, 0, apiErrorf("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")
 		}
-		return q.numbered(o, n)
+		return q.partRange(o, n)
 	}
 	if !ranged {
 		return whole, http.StatusOK, nil
 	}
-	if v := q.r.Header.Get("If-Range"); v != "" && !matches(v, `"`+o.rec.etag(&o.attr)+`"`) {
+	if v := q.r.Header.Get("If-Range"); v != "" && !etagMatches(v, `"`+o.rec.etag(&o.attr)+`"`) {
 		return whole, http.StatusOK, nil
 	}
 	s, ok := parseRange(wanted, o.size())
 	switch {
-	case !ok: // as if there were none (RFC 9110, 14.2)
+	case !ok: // an invalid Range is ignored (RFC 9110, 14.2)
 		return whole, http.StatusOK, nil
 	case s.n <= 0:
 		return whole, 0, &apiError{
@@ -146,57 +145,56 @@ func (q *request) part(o *object) (span, int, error) {
 	return s, http.StatusPartialContent, nil
 }
 
-// parseRange reads a range of bytes; n is 0 where the object has nothing of it. Several
-// ranges at a time are none, as in S3.
-func parseRange(text string, size int64) (span, bool) {
+// parseRange parses a Range header. An unsatisfiable range has length 0. Multiple ranges are invalid, as at AWS.
+func parseRange(text string, size int64) (byteRange, bool) {
 	text, ok := strings.CutPrefix(text, "bytes=")
 	from, to, dash := strings.Cut(strings.TrimSpace(text), "-")
 	if !ok || !dash || strings.Contains(to, ",") {
-		return span{}, false
+		return byteRange{}, false
 	}
 	if from == "" {
 		n, err := strconv.ParseInt(to, 10, 64)
 		n = min(n, size)
-		return span{size - n, n}, err == nil && n >= 0
+		return byteRange{size - n, n}, err == nil && n >= 0
 	}
 	first, err := strconv.ParseInt(from, 10, 64)
 	if err != nil || first < 0 {
-		return span{}, false
+		return byteRange{}, false
 	}
 	last := size - 1
 	if to != "" {
 		end, err := strconv.ParseInt(to, 10, 64)
 		if err != nil || end < first {
-			return span{}, false
+			return byteRange{}, false
 		}
 		last = min(last, end)
 	}
-	return span{first, max(last-first+1, 0)}, true
+	return byteRange{first, max(last-first+1, 0)}, true
 }
 
-// numbered is a part as it was uploaded.
-func (q *request) numbered(o *object, n int) (span, int, error) {
-	parts := o.rec.parts()
-	if len(parts) == 0 || !o.rec.speaksOf(&o.attr) {
+// partRange returns the range of part n of a multipart object.
+func (q *request) partRange(o *object, n int) (byteRange, int, error) {
+	parts := o.rec.expandParts()
+	if len(parts) == 0 || !o.rec.describes(&o.attr) {
 		if n == 1 {
-			return span{0, o.size()}, http.StatusOK, nil
+			return byteRange{0, o.size()}, http.StatusOK, nil
 		}
-		return span{}, 0, refuse("InvalidPartNumber", "The requested partnumber is not satisfiable")
+		return byteRange{}, 0, apiErrorf("InvalidPartNumber", "The requested partnumber is not satisfiable")
 	}
 	q.w.Header().Set("X-Amz-Mp-Parts-Count", strconv.Itoa(len(parts)))
 	at := int64(0)
 	for i := range parts {
 		number := parts[i].Number
 		if number == n || i == n-1 && len(parts) == number {
-			return span{at, parts[i].Size}, http.StatusPartialContent, nil
+			return byteRange{at, parts[i].Size}, http.StatusPartialContent, nil
 		}
 		at += parts[i].Size
 	}
-	return span{}, 0, refuse("InvalidPartNumber", "The requested partnumber is not satisfiable")
+	return byteRange{}, 0, apiErrorf("InvalidPartNumber", "The requested partnumber is not satisfiable")
 }
 
-// overrides sets the headers that the URL of a signed request asks for.
-func (q *request) overrides(h http.Header) error {
+// applyHeaderOverrides applies the response-* parameters of a signed request.
+func (q *request) applyHeaderOverrides(h http.Header) error {
 	if len(q.query) == 0 {
 		return nil
 	}
@@ -206,35 +204,35 @@ func (q *request) overrides(h http.Header) error {
 			continue
 		}
 		if q.sig == nil {
-			return refuse("InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests.")
+			return apiErrorf("InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests.")
 		}
 		h.Set(name, q.query.Get(param))
 	}
 	return nil
 }
 
-// showSum sets the header with the checksum that was sent with the object, or with the part
-// that is answered. Clients compare it with the bytes they get: other ranges have none.
-func (o *object) showSum(h http.Header, answered span) {
+// setChecksumHeaders reports the checksum if sent is the whole object or exactly one part. Clients verify it against
+// the bytes they receive, so other ranges get none.
+func (o *object) setChecksumHeaders(h http.Header, sent byteRange) {
 	s := o.rec.Sum
-	if s == nil || !o.rec.speaksOf(&o.attr) {
+	if s == nil || !o.rec.describes(&o.attr) {
 		return
 	}
 	value := s.Value
-	if answered.n != o.size() {
-		if value = o.rec.partSum(answered); value == "" {
+	if sent.n != o.size() {
+		if value = o.rec.partSum(sent); value == "" {
 			return
 		}
 	}
 	h.Set(s.Kind.Header(), value)
-	h.Set("X-Amz-Checksum-Type", s.kindOf(len(o.rec.Parts) > 0))
+	h.Set("X-Amz-Checksum-Type", s.checksumType(len(o.rec.Parts) > 0))
 }
 
-// partSum is the checksum of the part that covers exactly a range; "" where there is none.
-func (r *record) partSum(answered span) string {
+// partSum returns the checksum of the part that covers exactly sent, or "".
+func (r *record) partSum(sent byteRange) string {
 	at := int64(0)
-	for _, p := range r.parts() {
-		if at == answered.off && p.Size == answered.n && p.Sum != nil && p.Sum.Kind == r.Sum.Kind {
+	for _, p := range r.expandParts() {
+		if at == sent.off && p.Size == sent.n && p.Sum != nil && p.Sum.Kind == r.Sum.Kind {
 			return p.Sum.Value
 		}
 		at += p.Size
@@ -242,9 +240,9 @@ func (r *record) partSum(answered span) string {
 	return ""
 }
 
-// kindOf says whether a checksum is of all bytes or of the parts' checksums.
-func (s *sumRecord) kindOf(parts bool) string {
-	if parts && !s.Whole {
+// checksumType returns the value of x-amz-checksum-type.
+func (s *sumRecord) checksumType(multipart bool) string {
+	if multipart && !s.Whole {
 		return "COMPOSITE"
 	}
 	return "FULL_OBJECT"

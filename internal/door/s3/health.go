@@ -10,8 +10,8 @@ import (
 
 // Timing of health checks.
 const (
-	probeTimeout = 5 * time.Second
-	probeAge     = time.Second // for how long a result is given again: anybody may ask, and some checks ask every node
+	probeTimeout  = 5 * time.Second
+	probeCacheTTL = time.Second // probes are unauthenticated, and some contact every node
 )
 
 // probeResult is the last result of one probe.
@@ -21,10 +21,10 @@ type probeResult struct {
 	passed bool       // guarded by mu
 }
 
-// prober answers health checks. Safe for concurrent use.
+// prober runs health checks and briefly caches their results. Safe for concurrent use.
 type prober struct{ ready, read, write, maintenance probeResult }
 
-// passes runs a probe, unless it has just run.
+// passes reports whether probe p succeeds. Concurrent callers share one check.
 func (h *prober) passes(ctx context.Context, o *Options, p httpdoor.Probe) bool {
 	last := map[httpdoor.Probe]*probeResult{
 		httpdoor.ProbeReady: &h.ready, httpdoor.ProbeRead: &h.read, httpdoor.ProbeWrite: &h.write, httpdoor.ProbeMaintenance: &h.maintenance,
@@ -34,7 +34,7 @@ func (h *prober) passes(ctx context.Context, o *Options, p httpdoor.Probe) bool 
 	}
 	last.mu.Lock()
 	defer last.mu.Unlock()
-	if time.Since(last.at) < probeAge {
+	if time.Since(last.at) < probeCacheTTL {
 		return last.passed
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeTimeout) // others wait for the result

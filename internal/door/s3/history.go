@@ -13,13 +13,13 @@ import (
 // version has: see "Versions" in the package comment.
 type history struct {
 	q   *request
-	p   *place
+	p   *keyLocation
 	dir vfs.Dir // nil: the key has none
 	ino fsapi.Ino
 }
 
 // openHistory opens the noncurrent versions of a key. The caller closes them.
-func (q *request) openHistory(p *place) (*history, error) {
+func (q *request) openHistory(p *keyLocation) (*history, error) {
 	h := &history{q: q, p: p}
 	at, err := q.walkTo(p)
 	for _, name := range []string{versionsName, p.name} {
@@ -33,7 +33,7 @@ func (q *request) openHistory(p *place) (*history, error) {
 			h.dir, h.ino = dir, at.Ino
 		}
 	}
-	if isMissing(err) || errors.Is(err, fsapi.NotExist) || isGone(err) { // it goes with its last version
+	if isMissing(err) || errors.Is(err, fsapi.NotExist) || isStale(err) { // it goes with its last version
 		err = nil
 	}
 	return h, err
@@ -46,7 +46,7 @@ func (h *history) close() {
 }
 
 // noncurrent is history.each of a key.
-func (q *request) noncurrent(p *place, deleted bool, fn func(*object) bool) error {
+func (q *request) noncurrent(p *keyLocation, deleted bool, fn func(*object) bool) error {
 	h, err := q.openHistory(p)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (q *request) noncurrent(p *place, deleted bool, fn func(*object) bool) erro
 // hasNoncurrent reports whether a key may have noncurrent versions. In a bucket without versioning
 // it has some if its directory was moved there from another bucket.
 func (q *request) hasNoncurrent(key string) (has bool) {
-	p, err := placeOf(key)
+	p, err := locateKey(key)
 	return err == nil && (q.noncurrent(&p, false, func(*object) bool { has = true; return false }) != nil || has)
 }
 
@@ -80,26 +80,26 @@ func (h *history) read(xattr string, fn func(*object) bool) error {
 		return nil
 	}
 	var ids vfs.VersionIDs
-	dir := h.q.b.versions(h.p) + "/"
+	dir := h.q.b.historyPath(h.p) + "/"
 	return h.dir.ReadNames(h.q.ctx, "", xattr, func(e fsapi.Dirent, value []byte) bool {
-		return fn(&object{place: *h.p, attr: e.Attr, rec: readRecord(value), dir: h.ino, file: e.Name, path: dir + e.Name, old: e.Name, id: ids.Next(e.Name)})
+		return fn(&object{keyLocation: *h.p, attr: e.Attr, rec: readRecord(value), dir: h.ino, file: e.Name, path: dir + e.Name, historyName: e.Name, id: ids.Next(e.Name)})
 	})
 }
 
 // implicitMarker is the delete marker above the newest version of a key whose file was removed through
 // another door. When that happened is not known; its time is when that version became noncurrent.
 func (h *history) implicitMarker(newest *object) *object {
-	name := vfs.ImplicitMarkerName(newest.old, newest.attr.Btime)
+	name := vfs.ImplicitMarkerName(newest.historyName, newest.attr.Btime)
 	return &object{
-		place: *h.p, attr: fsapi.Attr{Type: fsapi.TypeRegular, Mtime: newest.attr.Ctime}, rec: record{Deleted: true, Version: name},
-		dir: h.ino, file: name, path: h.q.b.versions(h.p) + "/" + name, old: name, implicit: true, hides: newest,
+		keyLocation: *h.p, attr: fsapi.Attr{Type: fsapi.TypeRegular, Mtime: newest.attr.Ctime}, rec: record{Deleted: true, Version: name},
+		dir: h.ino, file: name, path: h.q.b.historyPath(h.p) + "/" + name, historyName: name, implicit: true, hides: newest,
 	}
 }
 
 // identify is history.identify for an object that was found by its key: fsapi.Stale if it has been
 // replaced since.
 func (q *request) identify(o *object) error {
-	h, err := q.openHistory(&o.place)
+	h, err := q.openHistory(&o.keyLocation)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (q *request) identify(o *object) error {
 	}
 	a, err := q.b.fs.Lookup(q.ctx, q.root, o.dir, o.file) // the version with its id may be the one that replaced it
 	if errors.Is(err, fsapi.NotExist) || err == nil && a.Ino != o.attr.Ino {
-		return o.replaced()
+		return o.errReplaced()
 	}
 	return err
 }
@@ -117,10 +117,10 @@ func (q *request) identify(o *object) error {
 // identify gives the present version an id that no other version has, and the name under which it
 // would be kept.
 func (h *history) identify(o *object) error {
-	id, keepAs, err := vfs.IdentifyVersion(&o.attr, cmp.Or(o.id, o.old, o.rec.Version), func(fn func(id, name string, a *fsapi.Attr) bool) error {
-		return h.read("", func(old *object) bool { return fn(old.id, old.old, &old.attr) })
+	id, keepAs, err := vfs.IdentifyVersion(&o.attr, cmp.Or(o.id, o.historyName, o.rec.Version), func(fn func(id, name string, a *fsapi.Attr) bool) error {
+		return h.read("", func(old *object) bool { return fn(old.id, old.historyName, &old.attr) })
 	})
-	if o.keepAs = keepAs; id != o.version() && !o.rec.Folder {
+	if o.retiredName = keepAs; id != o.versionID() && !o.rec.Folder {
 		o.id = id
 	}
 	return err
@@ -129,12 +129,12 @@ func (h *history) identify(o *object) error {
 // keepIDs stores the ids that are derived from a version which is about to be deleted. Otherwise
 // another version would get its id, and a client that repeats the request would delete that.
 func (q *request) keepIDs(gone *object) error {
-	if gone.old == "" {
+	if gone.historyName == "" {
 		return nil
 	}
-	now, err := q.find(gone.key)
+	now, err := q.findCurrent(gone.key)
 	deleted := isMissing(err)
-	if err == nil && now.keepAs == "" {
+	if err == nil && now.retiredName == "" {
 		err = q.identify(now)
 	}
 	if err == nil {
@@ -145,12 +145,12 @@ func (q *request) keepIDs(gone *object) error {
 	}
 	var marker *object
 	var renames []vfs.Op
-	null := gone.version() == nullVersion
-	err = q.noncurrent(&gone.place, deleted, func(o *object) bool {
+	null := gone.versionID() == nullVersion
+	err = q.noncurrent(&gone.keyLocation, deleted, func(o *object) bool {
 		switch {
 		case o.implicit && !gone.implicit:
 			marker = o
-		case null && o.version() != vfs.VersionID(o.old):
+		case null && o.versionID() != vfs.VersionID(o.historyName):
 			renames = append(renames, o.renaming())
 		}
 		return null
@@ -166,19 +166,19 @@ func (q *request) keepIDs(gone *object) error {
 
 // renaming gives a noncurrent version its id as its name.
 func (o *object) renaming() vfs.Op {
-	return vfs.Op{Kind: vfs.OpRename, Path: o.path, To: strings.TrimSuffix(o.path, o.old) + o.version(), IfIno: o.attr.Ino, Retained: true}
+	return vfs.Op{Kind: vfs.OpRename, Path: o.path, To: strings.TrimSuffix(o.path, o.historyName) + o.versionID(), IfIno: o.attr.Ino, Retained: true}
 }
 
 // recordID puts the id of a version into its record, from which the present version has it.
 func (q *request) recordID(o *object) error {
-	id := o.version()
+	id := o.versionID()
 	if vfs.VersionID(o.rec.Version) == id {
 		return nil
 	}
 	if o.rec.Version = id; id == nullVersion {
 		o.rec.Version = ""
-	} else if vfs.VersionID(o.old) == id { // an imported id counts only with its order
-		o.rec.Version = o.old
+	} else if vfs.VersionID(o.historyName) == id { // an imported id counts only with its order
+		o.rec.Version = o.historyName
 	}
 	return unlessRefused(q.saveRecord(q.root, o))
 }
@@ -189,7 +189,7 @@ func (q *request) storeMarker(o *object) error {
 	if o == nil {
 		return nil
 	}
-	text, err := o.rec.text()
+	text, err := o.rec.encode()
 	if err != nil {
 		return err
 	}

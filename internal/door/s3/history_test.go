@@ -238,7 +238,7 @@ func (r *rig) lifecycle(rule types.LifecycleRule) error {
 
 func TestLifecycleDates(t *testing.T) {
 	r := newRig(t)
-	r.put("doc", strings.Repeat("x", smallestMoved))
+	r.put("doc", strings.Repeat("x", minTransitionSize))
 	store := func(rule string) { // as an earlier release did
 		r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: bucketXattr, Data: []byte(`{"life":[` + rule + `]}`)})
 		r.door.Expire(t.Context())

@@ -10,54 +10,54 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// hold ends a request in progress when its credential ends, or a right that it used is taken away.
-type hold struct {
+// revocationGuard aborts a running request when its credential expires or a permission that it used is revoked.
+type revocationGuard struct {
 	done, finish func()
-	who          *access.Principal
+	principal    *access.Principal
 
 	mu   sync.Mutex
-	used []allowed // guarded by mu
+	used []usedPermission // guarded by mu
 }
 
-// allowed is a decision in a request's favour.
-type allowed struct {
+// usedPermission records an access check that the request passed.
+type usedPermission struct {
 	request  *iam.Request
-	inBucket bool // one that exists
+	inBucket bool // the bucket existed
 	bucket   string
-	granted  bool // by the ACL of an object, or because the action needs only not to be denied
+	granted  bool // by an object ACL, or because the action is allowed unless denied
 }
 
-// stillGranted is granted in a bucket as it is now. Turning its ACLs off ends only what an ACL gave.
-func (a allowed) stillGranted(b *access.Bucket) bool {
+// stillGranted returns a.granted for the bucket's current settings. Disabling ACLs revokes only what an ACL granted.
+func (a usedPermission) stillGranted(b *access.Bucket) bool {
 	return a.granted && (!b.ACLsOff() || a.request.Action == listenToBucket)
 }
 
-// mostUsed bounds the decisions that are made again. Only a bulk delete has more, and it is short.
-const mostUsed = 8
+// maxUsedPermissions limits the checks that are repeated. Only DeleteObjects makes more, and it is short.
+const maxUsedPermissions = 8
 
-// note remembers a decision. h may be nil, as for work of the door itself.
-func (h *hold) note(a allowed) {
+// track records a passed check. h is nil for the door's background work.
+func (h *revocationGuard) track(a usedPermission) {
 	if h == nil {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.used) < mostUsed {
+	if len(h.used) < maxUsedPermissions {
 		h.used = append(h.used, a)
 	}
 }
 
-// user is the request's user with the policies that hold now.
-func (h *hold) user() (*iam.Identity, error) {
-	g, err := h.who.Credential()
+// user returns the request's user with their current policies.
+func (h *revocationGuard) user() (*iam.Identity, error) {
+	g, err := h.principal.Credential()
 	if err != nil {
 		return nil, err
 	}
 	return g.User, nil
 }
 
-// recheck makes the decisions again, with the user and the buckets as they are now.
-func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Identity) error {
+// recheck repeats the recorded checks against the current user and bucket settings.
+func (h *revocationGuard) recheck(ctx context.Context, checker *access.Checker, user *iam.Identity) error {
 	h.mu.Lock()
 	used := slices.Clone(h.used)
 	h.mu.Unlock()
@@ -68,7 +68,7 @@ func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Id
 			b, err = checker.Bucket(ctx, a.bucket)
 		}
 		if err == nil {
-			err = b.May(who, a.request, a.stillGranted(b))
+			err = b.May(user, a.request, a.stillGranted(b))
 		}
 		if err != nil {
 			return err
@@ -77,21 +77,21 @@ func (h *hold) recheck(ctx context.Context, checker *access.Checker, who *iam.Id
 	return nil
 }
 
-// hold registers the request of q.who, until release.
-func (q *request) hold() {
-	if q.held != nil {
+// watchRevocation installs the guard for q.user, until unwatchRevocation.
+func (q *request) watchRevocation() {
+	if q.guard != nil {
 		return
 	}
-	who := &access.Principal{Credential: access.UserCredential(q.o.Users, q.who)}
-	h, checker := &hold{who: who}, q.o.Access
-	q.ctx, h.done = checker.HoldWhile(q.ctx, who, func(ctx context.Context, g *access.Grant) error { return h.recheck(ctx, checker, g.User) })
-	q.held, h.finish = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
+	principal := &access.Principal{Credential: access.UserCredential(q.o.Users, q.user)}
+	h, checker := &revocationGuard{principal: principal}, q.o.Access
+	q.ctx, h.done = checker.HoldWhile(q.ctx, principal, func(ctx context.Context, g *access.Grant) error { return h.recheck(ctx, checker, g.User) })
+	q.guard, h.finish = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
 }
 
-// release ends the hold. It panics with http.ErrAbortHandler if that was revoked.
-func (q *request) release() {
-	if q.held != nil {
-		defer q.held.done()
-		q.held.finish()
+// unwatchRevocation removes the guard. It panics with http.ErrAbortHandler if access was revoked.
+func (q *request) unwatchRevocation() {
+	if q.guard != nil {
+		defer q.guard.done()
+		q.guard.finish()
 	}
 }

@@ -18,35 +18,35 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// importer makes one change of package s3import. A version is added by putObject or mark, which ask
-// the importer for its id, date, entity tag and lock.
+// importer applies one s3import.Change for strake migrate. New versions go through putObject or putDeleteMarker, which take their
+// id, date, ETag and lock from the importer. Without Overwrite, an import never replaces what a client wrote.
 type importer struct {
 	*s3import.Change
 	lock    policy.Retained
-	content *importedContent // nil: it adds no object
+	content *importedContent // nil unless the change adds an object
 }
 
 // mayImport admits administrators only: an import sets dates and ids, and skips default retention.
 func mayImport(q *request) error {
-	if !(&access.Grant{User: q.who}).Administers() {
-		return refuse("AccessDenied", "Only an administrator imports objects, as that sets their dates and version ids")
+	if !(&access.Grant{User: q.user}).Administers() {
+		return apiErrorf("AccessDenied", "Only an administrator imports objects, as that sets their dates and version ids")
 	}
 	return nil
 }
 
-// importChange answers a POST of a s3import.Change.
+// importChange serves a POST of an s3import.Change.
 func importChange(q *request) error {
 	if err := mayImport(q); err != nil {
 		return err
 	}
 	if q.sig == nil || q.sig.Payload != sigv4.UnsignedPayload {
-		return refuse("InvalidArgument", "An import is signed with %s", sigv4.UnsignedPayload)
+		return apiErrorf("InvalidArgument", "An import is signed with %s", sigv4.UnsignedPayload)
 	}
-	done := hurry(http.NewResponseController(q.w))
+	done := limitReadTime(http.NewResponseController(q.w))
 	c, err := s3import.ReadChange(q.r.Body, q.r.Header.Get(s3import.Header))
 	done()
 	if err != nil {
-		return refuse("InvalidArgument", "The import is not understood: %v", err)
+		return apiErrorf("InvalidArgument", "The import is not understood: %v", err)
 	}
 	m := &importer{Change: c}
 	if m.lock, err = importedLock(q, c.Version.Lock); err != nil {
@@ -68,35 +68,35 @@ func importChange(q *request) error {
 		err = m.remove(q)
 	}
 	if err == nil {
-		err = q.durable()
+		err = q.syncBucket()
 	}
 	if err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
-// importedLock checks a lock. Its date may have passed.
+// importedLock validates an imported object lock. Its date may be in the past.
 func importedLock(q *request, l s3import.Lock) (policy.Retained, error) {
 	r := policy.Retained{Mode: policy.RetentionMode(strings.ToLower(l.Mode)), Until: l.Until, Hold: l.Hold}
 	if l.Mode == "" && !l.Hold {
 		return policy.Retained{}, nil
 	}
 	if q.b.settings.Lock == nil {
-		return r, refuse("InvalidRequest", "Bucket is missing Object Lock Configuration")
+		return r, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 	}
 	return policy.ParseRetained(r.String())
 }
 
 func (m *importer) addObject(q *request) (err error) {
 	if tag := m.Version.ETag; tag == "" || len(tag) > 128 || sigv4.Escape(tag, false) != tag { // listings do not escape it
-		return refuse("InvalidArgument", "The entity tag %q cannot be stored", tag)
+		return apiErrorf("InvalidArgument", "The entity tag %q cannot be stored", tag)
 	}
-	t, err := m.aim(q)
+	t, err := m.resolveTarget(q)
 	if err != nil {
 		return err
 	}
-	if t.now == nil { // with a condition, the transaction fails if a client has written the key since admit
+	if t.current == nil { // the precondition fails the commit if a client writes the key after checkOrder
 		q.r.Header.Set("If-None-Match", "*")
 	} else {
 		q.r.Header.Set("If-Match", "*")
@@ -109,92 +109,92 @@ func (m *importer) addObject(q *request) (err error) {
 
 func (m *importer) addMarker(q *request) error {
 	if q.b.settings.Versioning == "" {
-		return refuse("InvalidBucketState", "The bucket has no versioning, and so no delete markers")
+		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no delete markers")
 	}
-	t, err := m.aim(q)
+	t, err := m.resolveTarget(q)
 	if err != nil {
 		return err
 	}
 	q.r.Header.Set("If-Match", "*") // as in addObject
-	_, err = q.mark(t, q.r.Header)
+	_, err = q.putDeleteMarker(t, q.r.Header)
 	return err
 }
 
-// aim finds the target of a new version, and makes the request an import.
-func (m *importer) aim(q *request) (*target, error) {
-	if err := q.allow("s3:PutObject", q.key); err != nil {
+// resolveTarget validates the new version, finds its target and marks the request as an import.
+func (m *importer) resolveTarget(q *request) (*writeTarget, error) {
+	if err := q.authorize("s3:PutObject", q.key); err != nil {
 		return nil, err
 	}
 	if id := m.Version.ID; !vfs.ImportableID(id) {
-		return nil, refuse("InvalidArgument", "The version id %q cannot be stored", id)
+		return nil, apiErrorf("InvalidArgument", "The version id %q cannot be stored", id)
 	}
 	if year := m.Version.Modified.Year(); year < 1970 || year > 2200 {
-		return nil, refuse("InvalidArgument", "The date %s cannot be stored", m.Version.Modified)
+		return nil, apiErrorf("InvalidArgument", "The date %s cannot be stored", m.Version.Modified)
 	}
-	t, err := q.aim(q.key)
+	t, err := q.resolveTarget(q.key)
 	if err != nil {
 		return nil, err
 	}
 	q.imported = m
-	return t, m.admit(q, t)
+	return t, m.checkOrder(q, t)
 }
 
-// admit checks that the version may become the newest of a target. It has the request see the state of
-// versioning in which the source wrote it: suspended for a null version, otherwise enabled.
-func (m *importer) admit(q *request, t *target) error {
+// checkOrder checks that the version may become the newest of t. It also sets the request's view of versioning to the
+// state in which the source wrote it: suspended for a null version, otherwise enabled.
+func (m *importer) checkOrder(q *request, t *writeTarget) error {
 	id, s := m.Version.ID, &q.b.settings
 	switch {
 	case s.Versioning == "" && id != nullVersion:
-		return refuse("InvalidBucketState", "The bucket has no versioning, and so no version ids")
+		return apiErrorf("InvalidBucketState", "The bucket has no versioning, and so no version ids")
 	case s.Versioning == "":
 	case id == nullVersion:
 		s.Versioning = "Suspended"
 	default:
 		s.Versioning = "Enabled"
 	}
-	newest, twin, err := newestAndNamed(q, t, id)
+	newest, existing, err := newestAndNamed(q, t, id)
 	switch {
 	case err != nil:
 		return err
 	case newest != m.After:
-		return failed(fmt.Sprintf("the newest version is %q, not %q", newest, m.After))
-	case t.now != nil && t.now.rec.Folder && (id != nullVersion || m.Version.Marker):
-		return failed("the key is a folder, which keeps no versions")
-	case twin == nil:
+		return errPrecondition(fmt.Sprintf("the newest version is %q, not %q", newest, m.After))
+	case t.current != nil && t.current.rec.Folder && (id != nullVersion || m.Version.Marker):
+		return errPrecondition("the key is a folder, which keeps no versions")
+	case existing == nil:
 		return nil
 	case id != nullVersion:
-		return failed("the key has version " + id + " already")
+		return errPrecondition("the key has version " + id + " already")
 	}
-	return m.mayReplace(twin)
+	return m.mayReplace(existing)
 }
 
-// newestAndNamed returns the id of a target's newest version, and its version with an id, if it has them.
-func newestAndNamed(q *request, t *target, id string) (newest string, named *object, err error) {
-	look := func(o *object) bool {
-		if newest = cmp.Or(newest, o.version()); o.version() == id {
+// newestAndNamed returns the id of t's newest version and the version with the given id. Either may be zero.
+func newestAndNamed(q *request, t *writeTarget, id string) (newest string, named *object, err error) {
+	visit := func(o *object) bool {
+		if newest = cmp.Or(newest, o.versionID()); o.versionID() == id {
 			named = o
 		}
 		return named == nil
 	}
-	if (t.now == nil || look(t.now)) && q.b.settings.Versioning != "" {
-		err = q.noncurrent(&t.place, t.now == nil, look)
+	if (t.current == nil || visit(t.current)) && q.b.settings.Versioning != "" {
+		err = q.noncurrent(&t.keyLocation, t.current == nil, visit)
 	}
 	return newest, named, err
 }
 
-// mayReplace keeps what clients have written.
+// mayReplace protects versions that clients wrote.
 func (m *importer) mayReplace(o *object) error {
 	if m.Overwrite || o.importedFrom(m.Source) {
 		return nil
 	}
-	return failed("version " + o.version() + " was not imported from this source")
+	return errPrecondition("version " + o.versionID() + " was not imported from this source")
 }
 
-// store is request.store of an import.
-func (m *importer) store(q *request, t *target, rec *record, data []byte) (fsapi.Attr, error) {
+// store is request.storeBytes for an import.
+func (m *importer) store(q *request, t *writeTarget, rec *record, data []byte) (fsapi.Attr, error) {
 	plain := len(data) == 0 && m.Version.ID == nullVersion && m.lock == policy.Retained{}
-	if !m.Version.Folder || !plain || !t.isFolder() || t.now != nil && !t.now.rec.Folder {
-		return q.commit(t, rec, content{data: data})
+	if !m.Version.Folder || !plain || !t.isFolder() || t.current != nil && !t.current.rec.Folder {
+		return q.commit(t, rec, newContent{data: data})
 	}
 	rec.Folder = true
 	if err := m.prepare(q, t, rec); err != nil {
@@ -204,34 +204,34 @@ func (m *importer) store(q *request, t *target, rec *record, data []byte) (fsapi
 }
 
 // prepare completes the record of an object that is about to be committed. m may be nil.
-func (m *importer) prepare(q *request, t *target, rec *record) error {
+func (m *importer) prepare(q *request, t *writeTarget, rec *record) error {
 	if m == nil {
 		return nil
 	}
 	if rec.key != nil {
-		return refuse("InvalidRequest", "An import takes no customer-provided key")
+		return apiErrorf("InvalidRequest", "An import takes no customer-provided key")
 	}
-	if err := m.admit(q, t); err != nil {
+	if err := m.checkOrder(q, t); err != nil {
 		return err
 	}
-	m.content.describe(rec)
-	m.label(t, rec)
+	m.content.fillRecord(rec)
+	m.assignVersion(t, rec)
 	return nil
 }
 
-// label gives a record its id and origin, and returns the name of its version.
-func (m *importer) label(t *target, rec *record) string {
+// assignVersion sets the id and origin in rec, and returns the version's file name.
+func (m *importer) assignVersion(t *writeTarget, rec *record) string {
 	v := &m.Version
 	name := vfs.ImportedVersionName(v.Modified, t.newest, v.ID)
 	if rec.Version = name; v.ID == nullVersion {
 		rec.Version = ""
 	}
-	rec.Origin, rec.OriginTags = originOf(m.Source, t.key, v.ID, v.Modified, rec), tagsMark(rec.Tags)
+	rec.Origin, rec.OriginTags = originOf(m.Source, t.key, v.ID, v.Modified, rec), hashTags(rec.Tags)
 	return name
 }
 
-// dated sets the time of the new version, before its record is stamped. m may be nil.
-func (m *importer) dated(ops []vfs.Op) []vfs.Op {
+// withMtime inserts an operation that sets the version's mtime before its record is stamped. m may be nil.
+func (m *importer) withMtime(ops []vfs.Op) []vfs.Op {
 	if m == nil {
 		return ops
 	}
@@ -239,11 +239,11 @@ func (m *importer) dated(ops []vfs.Op) []vfs.Op {
 	return slices.Insert(ops, i, vfs.Op{Kind: vfs.OpSetattr, Path: ops[i].Path, Set: vfs.SetAttr{Mtime: &m.Version.Modified}})
 }
 
-// find returns the version that the change is about, if it still has the content that the client saw.
-func (m *importer) find(q *request) (*object, error) {
+// findVersion returns the version to change, provided that it still has the expected ETag.
+func (m *importer) findVersion(q *request) (*object, error) {
 	o, err := q.anyVersion(q.key, m.Version.ID)
 	if err == nil && !o.rec.Deleted && o.rec.etag(&o.attr) != m.Version.ETag {
-		err = failed("the version has other content")
+		err = errPrecondition("the version has other content")
 	}
 	return o, err
 }
@@ -259,7 +259,7 @@ func (m *importer) update(q *request) error {
 		return err
 	}
 	defer done()
-	o, err := m.find(q)
+	o, err := m.findVersion(q)
 	if err == nil && encodeTags(tags) != encodeTags(o.rec.Tags) {
 		err = m.retag(q, o, tags)
 	}
@@ -270,35 +270,35 @@ func (m *importer) update(q *request) error {
 }
 
 func (m *importer) retag(q *request, o *object, tags []tag) error {
-	if err := q.allow("s3:PutObjectVersionTagging", q.key); err != nil {
+	if err := q.authorize("s3:PutObjectVersionTagging", q.key); err != nil {
 		return err
 	}
 	if !m.Overwrite && (!o.importedFrom(m.Source) || o.retagged()) {
-		return failed("the tags were set by a client")
+		return errPrecondition("the tags were set by a client")
 	}
-	return q.rewriteOnce(o, func(r *record) { r.Tags, r.OriginTags = tags, tagsMark(tags) })
+	return q.updateRecordOnce(o, func(r *record) { r.Tags, r.OriginTags = tags, hashTags(tags) })
 }
 
 // extendLock never releases a hold, and leaves it to Retain to refuse a shorter retention (D19).
 func (m *importer) extendLock(q *request, o *object) error {
-	was, err := q.retentionOf(o)
+	old, err := q.retentionOf(o)
 	if err != nil {
 		return err
 	}
-	if err := q.allow("s3:PutObjectRetention", q.key); err != nil {
+	if err := q.authorize("s3:PutObjectRetention", q.key); err != nil {
 		return err
 	}
 	r := m.lock
 	if r.Mode == "" {
-		r = was
+		r = old
 	}
-	r.Hold = was.Hold || m.lock.Hold
+	r.Hold = old.Hold || m.lock.Hold
 	return q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, false)
 }
 
 // remove deletes a version, unless it is locked.
 func (m *importer) remove(q *request) error {
-	o, err := m.find(q)
+	o, err := m.findVersion(q)
 	if isMissing(err) {
 		return nil
 	}
@@ -313,12 +313,12 @@ func (m *importer) remove(q *request) error {
 	if !o.rec.Folder {
 		h.Set("X-Amz-If-Match-Last-Modified-Time", httpTime(o.attr.Mtime))
 	}
-	_, err = q.remove(q.key, m.Version.ID, !o.rec.Folder, h)
+	_, err = q.authorizeAndDelete(q.key, m.Version.ID, !o.rec.Folder, h)
 	return err
 }
 
-// originOf marks a version as imported. Records travel with copies and renames, and stay when another
-// door changes the file: so the mark holds only for this key, id and date.
+// originOf returns the hash that marks a version as imported. Records survive copies, renames and writes through other
+// doors, so the hash covers the key, id and date.
 func originOf(source, key, id string, modified time.Time, rec *record) string {
 	if rec.Folder {
 		modified = time.Unix(0, 0)
@@ -327,7 +327,7 @@ func originOf(source, key, id string, modified time.Time, rec *record) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-func tagsMark(list []tag) string {
+func hashTags(list []tag) string {
 	if len(list) == 0 {
 		return ""
 	}
@@ -345,8 +345,8 @@ func encodeTags(list []tag) string {
 
 // importedFrom reports whether a version is still what an import from a source stored.
 func (o *object) importedFrom(source string) bool {
-	return o.rec.Origin != "" && o.rec.speaksOf(&o.attr) && o.rec.Origin == originOf(source, o.key, o.version(), o.attr.Mtime, &o.rec)
+	return o.rec.Origin != "" && o.rec.describes(&o.attr) && o.rec.Origin == originOf(source, o.key, o.versionID(), o.attr.Mtime, &o.rec)
 }
 
 // retagged reports whether the tags of an imported version were changed by a client.
-func (o *object) retagged() bool { return o.rec.OriginTags != tagsMark(o.rec.Tags) }
+func (o *object) retagged() bool { return o.rec.OriginTags != hashTags(o.rec.Tags) }

@@ -132,7 +132,7 @@ func TestImportCatchesUp(t *testing.T) {
 	m := newMigration(t)
 	from := m.from
 	for _, key := range []string{"a", "a/b", "a-b", "dir/", "odd //../+ %ü", strings.Repeat("long", 100), "nulls", "tagged"} {
-		from.put(key, strings.Repeat("x", len(key)-len("dir/")*count(key == "dir/")))
+		from.put(key, strings.Repeat("x", len(key)-len("dir/")*countTrue(key == "dir/")))
 	}
 	if run := m.run(s3migrate.Options{DryRun: true}, 0); run.Versions.Load() != 8 || len(m.to.everything()) != 0 {
 		t.Fatalf("a dry run counts %d versions, and leaves %q", run.Versions.Load(), m.to.everything())

@@ -12,27 +12,27 @@ import (
 // maxImportState bounds the JSON of a s3import.State, in bytes.
 const maxImportState = 4 << 10
 
-// putImportState answers a POST of a s3import.State.
+// putImportState stores the posted s3import.State in the bucket's settings.
 func putImportState(q *request) error {
 	if err := mayImport(q); err != nil {
 		return err
 	}
-	text, err := q.text(maxImportState)
+	text, err := q.readBody(maxImportState)
 	if err != nil {
 		return err
 	}
 	var state s3import.State
 	if err := json.Unmarshal(text, &state); err != nil {
-		return refuse("InvalidArgument", "The state of the import is not understood: %v", err)
+		return apiErrorf("InvalidArgument", "The state of the import is not understood: %v", err)
 	}
-	return q.configure(http.StatusOK, func(s *settings) {
+	return q.configure(http.StatusOK, func(s *bucketSettings) {
 		if s.Import = state; state.Created.Year() > 1970 && state.Created.Before(s.Created) {
 			s.Created = state.Created
 		}
 	})
 }
 
-// listImported answers a s3import.Page. A page has whole keys.
+// listImported replies with an s3import.Page. The versions of a key are never split across pages.
 func listImported(q *request) error {
 	if err := mayImport(q); err != nil {
 		return err
@@ -57,14 +57,14 @@ func listImported(q *request) error {
 
 func fillImported(q *request, page *s3import.Page) error {
 	last := q.query.Get("after")
-	w := q.newWalk(&walk{after: last, versions: true})
+	w := q.newKeyIterator(&keyIterator{after: last, versions: true})
 	defer w.close()
 	for count := 0; ; {
 		e, ok, err := w.next()
 		if err != nil || !ok {
 			return err
 		}
-		if e.key == last { // it has a present version, and others
+		if e.key == last { // the iterator repeats a key that also has noncurrent versions
 			continue
 		}
 		if page.More = count >= maxKeys; page.More {
@@ -80,13 +80,13 @@ func fillImported(q *request, page *s3import.Page) error {
 
 // appendImported adds a key to a page, if it has versions, and returns their number.
 func appendImported(q *request, page *s3import.Page, key string) (int, error) {
-	p, err := placeOf(key)
+	p, err := locateKey(key)
 	if err != nil {
 		return 0, err
 	}
 	var all []*object
-	if now, err := q.find(key); err == nil {
-		all = append(all, now)
+	if current, err := q.findCurrent(key); err == nil {
+		all = append(all, current)
 	} else if !isMissing(err) {
 		return 0, err
 	}
@@ -104,7 +104,7 @@ func appendImported(q *request, page *s3import.Page, key string) (int, error) {
 }
 
 func importedVersion(q *request, o *object) (s3import.Version, error) {
-	v := s3import.Version{ID: o.version(), Modified: o.attr.Mtime.UTC(), Marker: o.rec.Deleted, Folder: o.rec.Folder, Imported: o.importedFrom(q.query.Get("source"))}
+	v := s3import.Version{ID: o.versionID(), Modified: o.attr.Mtime.UTC(), Marker: o.rec.Deleted, Folder: o.rec.Folder, Imported: o.importedFrom(q.query.Get("source"))}
 	if v.Marker {
 		return v, nil
 	}

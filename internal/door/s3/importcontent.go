@@ -15,39 +15,38 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
-// importedContent is the body of an import as putObject reads it. It ends with an error instead of io.EOF
-// if the bytes are not those that the source describes, so that nothing wrong is committed, or locked.
+// importedContent is the request body of an imported object. It returns an error instead of io.EOF if the bytes do not
+// match the source's description, so that corrupt data is never committed or locked.
 type importedContent struct {
 	io.Closer
 	in   io.Reader
 	want *s3import.Change
 	left int64 // bytes
-	end  error // nil: not reached yet
+	end  error // result of finish; nil until then
 	crc  hash.Hash
 
-	// Of an object in parts.
+	// For multipart objects only.
 	upload   upload
-	parts    []storedPart // that were read
-	inPart   int64        // bytes that were read of the next
-	md5, sum hash.Hash    // of these
+	parts    []storedPart // read completely
+	inPart   int64        // bytes read of the current part
+	md5, sum hash.Hash    // of the current part
 	joined   record
 }
 
-// newImportedContent makes r the request of an ordinary PutObject. That checks the entity tag and the
-// checksum of an object in one piece.
+// newImportedContent rewrites r as an ordinary PutObject, which verifies the ETag and checksum of a single-part object.
 func newImportedContent(r *http.Request, want *s3import.Change) (*importedContent, error) {
 	c := &importedContent{Closer: r.Body, in: r.Body, want: want, left: want.Version.Size, crc: defaultSum.New()}
 	r.Body, r.ContentLength = c, want.Version.Size
 	kind := checksum.Parse(want.SumKind)
 	if want.SumKind != "" && kind == "" {
-		return nil, noAlgorithm()
+		return nil, errUnknownChecksum()
 	}
 	if len(want.Parts) > 0 {
-		if c.upload.Sum, c.upload.Whole = kind, !want.Composite; kind == "" {
-			c.upload.Sum, c.upload.Whole = defaultSum, true
+		if c.upload.Sum, c.upload.FullObject = kind, !want.Composite; kind == "" {
+			c.upload.Sum, c.upload.FullObject = defaultSum, true
 		}
-		if c.upload.Whole && !c.upload.Sum.Linear() {
-			return nil, refuse("InvalidRequest", "The FULL_OBJECT checksum type cannot be used with the %s checksum algorithm.", kind)
+		if c.upload.FullObject && !c.upload.Sum.Linear() {
+			return nil, apiErrorf("InvalidRequest", "The FULL_OBJECT checksum type cannot be used with the %s checksum algorithm.", kind)
 		}
 		c.md5, c.sum = md5.New(), c.upload.Sum.New() //nolint:gosec // as above
 		return c, nil
@@ -58,7 +57,7 @@ func newImportedContent(r *http.Request, want *s3import.Change) (*importedConten
 	if !want.OpaqueETag {
 		raw, err := hex.DecodeString(want.Version.ETag)
 		if err != nil {
-			return nil, refuse("InvalidDigest", "The entity tag %s is no MD5", want.Version.ETag)
+			return nil, apiErrorf("InvalidDigest", "The entity tag %s is no MD5", want.Version.ETag)
 		}
 		r.Header.Set("Content-Md5", base64.StdEncoding.EncodeToString(raw))
 	}
@@ -100,33 +99,33 @@ func (c *importedContent) hashParts(p []byte) {
 	}
 }
 
-// finish returns io.EOF if the content is right.
+// finish reads the trailer and verifies the content. It returns io.EOF on success.
 func (c *importedContent) finish() error {
 	var sent [s3import.TrailerSize]byte
 	if _, err := io.ReadFull(c.in, sent[:]); err != nil {
 		return io.ErrUnexpectedEOF
 	}
 	if !bytes.Equal(sent[:], c.crc.Sum(nil)) {
-		return refuse("IncompleteBody", "The content was changed on its way: it does not match the CRC behind it")
+		return apiErrorf("IncompleteBody", "The content was changed on its way: it does not match the CRC behind it")
 	}
 	if len(c.want.Parts) == 0 {
 		return io.EOF
 	}
 	c.hashParts(nil)
-	if err := join(&c.joined, &c.upload, c.parts); err != nil {
+	if err := combineRecords(&c.joined, &c.upload, c.parts); err != nil {
 		return err
 	}
 	switch {
 	case !c.want.OpaqueETag && c.joined.ETag != c.want.Version.ETag:
-		return refuse("BadDigest", "The parts have the entity tag %s, not %s", c.joined.ETag, c.want.Version.ETag)
-	case c.want.SumKind != "" && !c.joined.Sum.is(c.want.Sum):
-		return refuse("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Sum)
+		return apiErrorf("BadDigest", "The parts have the entity tag %s, not %s", c.joined.ETag, c.want.Version.ETag)
+	case c.want.SumKind != "" && !c.joined.Sum.matches(c.want.Sum):
+		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", c.upload.Sum)
 	}
 	return io.EOF
 }
 
-// describe puts into a record what the source says of the content, which has been read.
-func (c *importedContent) describe(rec *record) {
+// fillRecord copies the source's ETag and the part list into rec, once the content has been read.
+func (c *importedContent) fillRecord(rec *record) {
 	rec.ETag = c.want.Version.ETag
 	if len(c.parts) > 0 {
 		rec.Parts, rec.Sum = c.joined.Parts, c.joined.Sum

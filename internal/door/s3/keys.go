@@ -9,36 +9,36 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Names that no key has: see the package comment.
+// Reserved file names: see the package comment.
 const (
-	ownPrefix    = vfs.S3Prefix
-	selfName     = vfs.SelfName
-	versionsName = vfs.VersionsName
-	uploadsName  = vfs.UploadsName
-	tmpPrefix    = vfs.S3TempPrefix
-	emptyName    = ownPrefix + "0"
-	quotePrefix  = ownPrefix + "q"
-	hashPrefix   = ownPrefix + "l"
+	reservedPrefix = vfs.S3Prefix
+	selfName       = vfs.SelfName
+	versionsName   = vfs.VersionsName
+	uploadsName    = vfs.UploadsName
+	tmpPrefix      = vfs.S3TempPrefix
+	emptyName      = reservedPrefix + "0"
+	quotePrefix    = reservedPrefix + "q"
+	hashPrefix     = reservedPrefix + "l"
 )
 
-// nameXattr has a part of a key that is no name.
+// nameXattr holds the key component of a file with a hashed name.
 const nameXattr = vfs.KeyXattr
 
-// maxKey is the most bytes of a key.
+// maxKey is the maximum length of a key in bytes.
 const maxKey = 1024
 
-// fileName is the name under which a part of a key is stored.
+// fileName encodes a key component as a file name.
 func fileName(part string) string {
 	switch {
 	case part == "":
 		return emptyName
 	case part == ".":
-		return ownPrefix + "1"
+		return reservedPrefix + "1"
 	case part == "..":
-		return ownPrefix + "2"
+		return reservedPrefix + "2"
 	case len(part)+len(quotePrefix) > fsapi.MaxName && len(part) > fsapi.MaxName, strings.Contains(part, "\x00"):
 		return hashName(part)
-	case part == ".strake" || strings.HasPrefix(part, ownPrefix):
+	case part == ".strake" || strings.HasPrefix(part, reservedPrefix):
 		if len(part)+len(quotePrefix) > fsapi.MaxName {
 			return hashName(part)
 		}
@@ -52,17 +52,16 @@ func hashName(part string) string {
 	return hashPrefix + hex.EncodeToString(h[:20])
 }
 
-// isHash reports whether a name is made of a hash, and the part is in an attribute.
+// isHash reports whether name is hashed, so that its key component is in nameXattr.
 func isHash(name string) bool {
 	return strings.HasPrefix(name, hashPrefix) && len(name) == len(hashPrefix)+40
 }
 
-// partOf is the part of a key that a name stands for; false where it stands for none, or
-// only an attribute has it.
-func partOf(name string) (string, bool) {
-	rest, own := strings.CutPrefix(name, ownPrefix)
+// decodeName is the inverse of fileName. It reports false for hashed and internal names.
+func decodeName(name string) (string, bool) {
+	rest, reserved := strings.CutPrefix(name, reservedPrefix)
 	switch {
-	case !own:
+	case !reserved:
 		return name, true
 	case rest == "0":
 		return "", true
@@ -76,41 +75,43 @@ func partOf(name string) (string, bool) {
 	return "", false
 }
 
-// place is where a key belongs in a bucket.
-type place struct {
+// keyLocation is the path of a key within its bucket.
+type keyLocation struct {
 	key  string
 	dirs []string // names from the bucket's directory down
 	name string
-	// parts are the key's, for those names that are hashes.
+	// parts holds the unencoded key components.
 	parts []string
 }
 
-// placeOf is the place of a key, as if no other key were in its way.
-func placeOf(key string) (place, error) {
+// locateKey encodes a key as a path, ignoring conflicts with other keys.
+func locateKey(key string) (keyLocation, error) {
 	if len(key) > maxKey {
-		return place{}, refuse("KeyTooLongError", "Your key is too long: it has %d bytes, and %d are the most", len(key), maxKey)
+		return keyLocation{}, apiErrorf("KeyTooLongError", "Your key is too long: it has %d bytes, and the limit is %d", len(key), maxKey)
 	}
 	parts := strings.Split(key, "/")
 	names := make([]string, len(parts))
 	for i, p := range parts {
 		names[i] = fileName(p)
 	}
-	return place{key: key, dirs: names[:len(names)-1], name: names[len(names)-1], parts: parts}, nil
+	return keyLocation{key: key, dirs: names[:len(names)-1], name: names[len(names)-1], parts: parts}, nil
 }
 
-// dir is the path of the directory from the volume's root.
-func (b *bucket) dir(p *place) string {
+// dirPath is the path of the directory from the volume's root.
+func (b *bucket) dirPath(p *keyLocation) string {
 	if len(p.dirs) == 0 {
 		return b.path
 	}
 	return b.path + "/" + strings.Join(p.dirs, "/")
 }
 
-// file is the path of the place from the volume's root.
-func (b *bucket) file(p *place) string { return b.dir(p) + "/" + p.name }
+// filePath is the path of the place from the volume's root.
+func (b *bucket) filePath(p *keyLocation) string { return b.dirPath(p) + "/" + p.name }
 
-// versions is the path of the directory that keeps other versions of a key.
-func (b *bucket) versions(p *place) string { return b.dir(p) + "/" + versionsName + "/" + p.name }
+// historyPath is the path of the directory that keeps other versions of a key.
+func (b *bucket) historyPath(p *keyLocation) string {
+	return b.dirPath(p) + "/" + versionsName + "/" + p.name
+}
 
-// isFolder reports whether a key is that of a folder, when it has no content.
-func (p *place) isFolder() bool { return p.name == emptyName && len(p.dirs) > 0 }
+// isFolder reports whether the key ends in a slash, so that an empty object is stored as a directory.
+func (p *keyLocation) isFolder() bool { return p.name == emptyName && len(p.dirs) > 0 }

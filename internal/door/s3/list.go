@@ -12,44 +12,44 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// maxKeys is the most keys of one answer.
+// maxKeys is the largest page of a listing.
 const maxKeys = 1000
 
-// listing is what a request wants of the keys of a bucket.
-type listing struct {
+// listPage holds the parameters of a list request and accumulates one page of results.
+type listPage struct {
 	prefix, delimiter string
-	after             string // what comes after it is wanted
+	after             string // exclusive start
 	max               int
-	escaped           bool // names are sent as in URLs
+	escaped           bool // URL-encode the keys
 	owners            bool
 	metadata          bool // MinIO's extension: each key has its metadata and tags
 
 	contents  []byte  // XML of the keys
-	buffer    *[]byte // of Door.texts, in which contents begins
+	buffer    *[]byte // backs contents; from Door.xmlBuffers
 	prefixes  []string
 	count     int
 	last      string // the last key or prefix
 	truncated bool
 }
 
-func (q *request) newListing() (*listing, error) {
-	l := &listing{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
+func (q *request) newListPage() (*listPage, error) {
+	l := &listPage{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
 	if text := q.query.Get("max-keys"); q.query.Has("max-keys") && text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
-			return nil, refuse("InvalidArgument", "Argument max-keys must be an integer between 0 and 2147483647: %q", text)
+			return nil, apiErrorf("InvalidArgument", "Argument max-keys must be an integer between 0 and 2147483647: %q", text)
 		}
 		l.max = min(n, maxKeys)
 	}
 	l.metadata = q.query.Get("metadata") == "true"
-	l.buffer = q.texts.Get().(*[]byte)
+	l.buffer = q.xmlBuffers.Get().(*[]byte)
 	l.contents = (*l.buffer)[:0]
 	var err error
 	l.escaped, err = q.wantsEscaped()
 	return l, err
 }
 
-// wantsEscaped reports whether names are to be sent as in URLs: XML has no way to write some.
+// wantsEscaped reports whether the client wants URL-encoded keys. XML cannot represent some characters.
 func (q *request) wantsEscaped() (bool, error) {
 	switch text := q.query.Get("encoding-type"); text {
 	case "":
@@ -57,36 +57,35 @@ func (q *request) wantsEscaped() (bool, error) {
 	case "url":
 		return true, nil
 	default:
-		return false, refuse("InvalidArgument", "Invalid Encoding Method specified in Request: %q", text)
+		return false, apiErrorf("InvalidArgument", "Invalid Encoding Method specified in Request: %q", text)
 	}
 }
 
-// name is a key as the answer has it.
-func (l *listing) name(key string) string {
+func (l *listPage) encodeKey(key string) string {
 	if l.escaped {
 		return sigv4.Escape(key, true)
 	}
 	return key
 }
 
-// fill goes through the keys until the page is full. more answers one key, and says how many
-// places of the page it took.
-func (l *listing) fill(w *walk, more func(e *entry) (int, error)) error {
+// fill reads keys until the page is full, grouping them into common prefixes, and closes w. add appends one key and
+// returns how many entries it used.
+func (l *listPage) fill(w *keyIterator, add func(e *keyEntry) (int, error)) error {
 	defer w.close()
 	if l.max == 0 {
 		return nil
 	}
 	if l.delimiter != "" && strings.HasPrefix(l.after, l.prefix) {
 		if rest := l.after[len(l.prefix):]; strings.Index(rest, l.delimiter) == len(rest)-len(l.delimiter) && strings.Contains(rest, l.delimiter) {
-			w.skipped = l.after // it was a common prefix of the page before
+			w.skipped = l.after // a common prefix of the previous page
 		}
 	}
 	w.delimiter = l.delimiter
-	e := new(entry) // one for all keys
+	e := new(keyEntry) // reused for every key
 	for {
 		var ok bool
 		var err error
-		w.left = l.max - l.count + 1 // one more shows whether the page is the last
+		w.remaining = l.max - l.count + 1 // one more shows whether the page is the last
 		if *e, ok, err = w.next(); err != nil || !ok {
 			return err
 		}
@@ -96,13 +95,13 @@ func (l *listing) fill(w *walk, more func(e *entry) (int, error)) error {
 		}
 		if i := strings.Index(e.key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
 			l.last = e.key[:len(l.prefix)+i+len(l.delimiter)]
-			l.prefixes = append(l.prefixes, l.name(l.last))
+			l.prefixes = append(l.prefixes, l.encodeKey(l.last))
 			l.count++
 			w.skip(l.last)
 			continue
 		}
 		l.last = e.key
-		n, err := more(e)
+		n, err := add(e)
 		if err != nil {
 			return err
 		}
@@ -110,29 +109,28 @@ func (l *listing) fill(w *walk, more func(e *entry) (int, error)) error {
 	}
 }
 
-// content adds a key.
-func (l *listing) content(q *request, e *entry) {
+func (l *listPage) appendObject(q *request, e *keyEntry) {
 	b := append(l.contents, "<Contents><Key>"...)
-	b = appendText(b, l.name(e.key))
+	b = appendText(b, l.encodeKey(e.key))
 	b = append(b, "</Key><LastModified>"...)
-	b = appendStamp(b, e.attr.Mtime)
+	b = appendXMLTime(b, e.attr.Mtime)
 	b = append(b, "</LastModified><ETag>&#34;"...)
 	b = append(b, e.rec.etag(&e.attr)...)
 	b = append(b, "&#34;</ETag>"...)
-	if s := e.rec.Sum; s != nil && e.rec.speaksOf(&e.attr) {
+	if s := e.rec.Sum; s != nil && e.rec.describes(&e.attr) {
 		b = append(append(append(b, "<ChecksumAlgorithm>"...), s.Kind...), "</ChecksumAlgorithm><ChecksumType>"...)
-		b = append(append(b, s.kindOf(len(e.rec.Parts) > 0)...), "</ChecksumType>"...)
+		b = append(append(b, s.checksumType(len(e.rec.Parts) > 0)...), "</ChecksumType>"...)
 	}
 	b = append(b, "<Size>"...)
 	b = strconv.AppendInt(b, e.rec.size(&e.attr), 10)
 	b = append(b, "</Size>"...)
 	if l.metadata {
-		b = appendMetadata(b, q, &object{place: place{key: e.key}, attr: e.attr, rec: e.rec})
+		b = appendMetadata(b, q, &object{keyLocation: keyLocation{key: e.key}, attr: e.attr, rec: e.rec})
 	}
 	if l.owners {
 		b = appendOwner(b, q.objectOwner(&e.rec))
 	}
-	b = append(append(b, "<StorageClass>"...), e.rec.class()...)
+	b = append(append(b, "<StorageClass>"...), e.rec.storageClass()...)
 	l.contents = append(b, "</StorageClass></Contents>"...)
 }
 
@@ -142,7 +140,7 @@ func appendOwner(b []byte, name string) []byte {
 	return append(appendText(b, o.DisplayName), "</DisplayName></Owner>"...)
 }
 
-// appendText adds text as XML has it.
+// appendText appends s with XML escaping.
 func appendText(b []byte, s string) []byte {
 	plain := true
 	for i := range len(s) {
@@ -155,12 +153,11 @@ func appendText(b []byte, s string) []byte {
 		return append(b, s...)
 	}
 	var t strings.Builder
-	_ = xml.EscapeText(&t, []byte(s)) // a Builder takes everything
+	_ = xml.EscapeText(&t, []byte(s)) // a Builder never fails
 	return append(b, t.String()...)
 }
 
-// inner is XML that was made already.
-type inner struct {
+type rawXML struct {
 	XML []byte `xml:",innerxml"`
 }
 
@@ -175,7 +172,7 @@ func prefixesOf(list []string) []commonPrefix {
 }
 
 func (q *request) listV1() error {
-	l, err := q.newListing()
+	l, err := q.newListPage()
 	if err != nil {
 		return err
 	}
@@ -193,22 +190,22 @@ func (q *request) listV1() error {
 		Delimiter      string `xml:",omitempty"`
 		EncodingType   string `xml:",omitempty"`
 		IsTruncated    bool
-		Contents       inner `xml:"Contents"`
+		Contents       rawXML `xml:"Contents"`
 		CommonPrefixes []commonPrefix
 	}
-	out.Name, out.Prefix, out.Marker, out.Delimiter = q.b.name, l.name(l.prefix), l.name(l.after), l.name(l.delimiter)
+	out.Name, out.Prefix, out.Marker, out.Delimiter = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), l.encodeKey(l.delimiter)
 	out.MaxKeys, out.EncodingType, out.IsTruncated, out.CommonPrefixes = l.max, q.query.Get("encoding-type"), l.truncated, prefixesOf(l.prefixes)
 	if l.truncated && l.delimiter != "" {
-		out.NextMarker = l.name(l.last)
+		out.NextMarker = l.encodeKey(l.last)
 	}
-	return q.spliced(out, l)
+	return q.replyListing(out, l)
 }
 
 func (q *request) listV2() error {
 	if q.query.Get("list-type") != "2" {
-		return refuse("InvalidArgument", "Invalid List Type specified in Request")
+		return apiErrorf("InvalidArgument", "Invalid List Type specified in Request")
 	}
-	l, err := q.newListing()
+	l, err := q.newListPage()
 	if err != nil {
 		return err
 	}
@@ -217,7 +214,7 @@ func (q *request) listV2() error {
 	if q.query.Has("continuation-token") {
 		b, err := base64.RawURLEncoding.DecodeString(token)
 		if err != nil {
-			return refuse("InvalidArgument", "The continuation token provided is incorrect")
+			return apiErrorf("InvalidArgument", "The continuation token provided is incorrect")
 		}
 		if token != "" {
 			l.after = string(b)
@@ -238,10 +235,10 @@ func (q *request) listV2() error {
 		Delimiter             string `xml:",omitempty"`
 		EncodingType          string `xml:",omitempty"`
 		IsTruncated           bool
-		Contents              inner `xml:"Contents"`
+		Contents              rawXML `xml:"Contents"`
 		CommonPrefixes        []commonPrefix
 	}
-	out.Name, out.Prefix, out.StartAfter, out.Delimiter = q.b.name, l.name(l.prefix), l.name(q.query.Get("start-after")), l.name(l.delimiter)
+	out.Name, out.Prefix, out.StartAfter, out.Delimiter = q.b.name, l.encodeKey(l.prefix), l.encodeKey(q.query.Get("start-after")), l.encodeKey(l.delimiter)
 	out.KeyCount, out.MaxKeys = l.count, l.max
 	if q.query.Has("continuation-token") {
 		out.ContinuationToken = &token
@@ -250,26 +247,26 @@ func (q *request) listV2() error {
 	if l.truncated {
 		out.NextContinuationToken = base64.RawURLEncoding.EncodeToString([]byte(l.last))
 	}
-	return q.spliced(out, l)
+	return q.replyListing(out, l)
 }
 
-func (q *request) listKeys(l *listing) error {
-	if len(q.way) > 0 {
-		l.fillWay(q.way)
+func (q *request) listKeys(l *listPage) error {
+	if len(q.visiblePrefixes) > 0 {
+		l.fillPrefixes(q.visiblePrefixes)
 		return nil
 	}
-	w := q.newWalk(&walk{prefix: l.prefix, after: l.after})
-	return l.fill(w, func(e *entry) (int, error) {
-		l.content(q, e)
+	w := q.newKeyIterator(&keyIterator{prefix: l.prefix, after: l.after})
+	return l.fill(w, func(e *keyEntry) (int, error) {
+		l.appendObject(q, e)
 		return 1, nil
 	})
 }
 
-// keptText bounds the buffer of a listing that is used again, in bytes.
-const keptText = 512 << 10
+// maxPooledBuffer is the capacity in bytes above which a listing buffer is not reused.
+const maxPooledBuffer = 512 << 10
 
-// spliced answers a document whose element Contents stands for the contents of l, which it uses up.
-func (q *request) spliced(v any, l *listing) error {
+// replyListing sends v with its empty Contents element replaced by l.contents. l must not be used afterwards.
+func (q *request) replyListing(v any, l *listPage) error {
 	b, err := xml.Marshal(v)
 	if err != nil {
 		return err
@@ -278,14 +275,14 @@ func (q *request) spliced(v any, l *listing) error {
 	text := append(slices.Insert(l.contents, 0, head...), tail...)
 	h := q.w.Header()
 	h.Set("Content-Type", "application/xml")
-	contentLength(h, int64(len(text)))
+	setContentLength(h, int64(len(text)))
 	q.w.WriteHeader(http.StatusOK)
 	if err := q.writeBytes(text); err != nil {
 		return err
 	}
-	if cap(text) <= keptText {
+	if cap(text) <= maxPooledBuffer {
 		*l.buffer = text
-		q.texts.Put(l.buffer)
+		q.xmlBuffers.Put(l.buffer)
 	}
 	return nil
 }

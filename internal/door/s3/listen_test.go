@@ -68,7 +68,7 @@ func (r *rig) listen(k iam.AccessKey, path string) stream {
 func (s stream) until(last string) (lines string) {
 	s.t.Helper()
 	for !strings.HasSuffix(lines, last+"\n") {
-		var in struct{ Records []event }
+		var in struct{ Records []eventRecord }
 		if err := s.in.Decode(&in); err != nil {
 			s.t.Fatalf("%v before %s, after:\n%s", err, last, lines)
 		}

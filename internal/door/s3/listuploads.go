@@ -12,22 +12,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// listParts answers the parts of an upload that have arrived.
+// listParts implements ListParts.
 func (q *request) listParts() error {
 	u, err := q.openUpload()
 	if err != nil {
 		return err
 	}
-	after, most := 0, maxKeys
-	for name, n := range map[string]*int{"part-number-marker": &after, "max-parts": &most} {
+	after, limit := 0, maxKeys
+	for name, n := range map[string]*int{"part-number-marker": &after, "max-parts": &limit} {
 		if text := q.query.Get(name); text != "" {
 			if *n, err = strconv.Atoi(text); err != nil || *n < 0 {
-				return refuse("InvalidArgument", "Argument %s must be an integer between 0 and 2147483647", name)
+				return apiErrorf("InvalidArgument", "Argument %s must be an integer between 0 and 2147483647", name)
 			}
 		}
 	}
-	most = min(most, maxKeys)
-	list, err := q.parts(u, after)
+	limit = min(limit, maxKeys)
+	list, err := q.storedParts(u, after)
 	if err != nil {
 		return err
 	}
@@ -52,19 +52,19 @@ func (q *request) listParts() error {
 		IsTruncated          bool
 		Part                 []part
 	}{
-		Bucket: q.b.name, Key: u.Key, UploadID: u.id, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record)), StorageClass: u.Record.class(),
-		PartNumberMarker: after, MaxParts: most, IsTruncated: len(list) > most,
+		Bucket: q.b.name, Key: u.Key, UploadID: u.id, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record)), StorageClass: u.Record.storageClass(),
+		PartNumberMarker: after, MaxParts: limit, IsTruncated: len(list) > limit,
 	}
-	for _, p := range list[:min(most, len(list))] {
-		one := part{PartNumber: p.number, LastModified: stamp(p.attr.Mtime), ETag: `"` + p.rec.ETag + `"`, Size: p.size(), Sum: p.rec.Sum}
+	for _, p := range list[:min(limit, len(list))] {
+		one := part{PartNumber: p.number, LastModified: xmlTime(p.attr.Mtime), ETag: `"` + p.rec.ETag + `"`, Size: p.size(), Sum: p.rec.Sum}
 		out.Part = append(out.Part, one)
 		out.NextPartNumberMarker = p.number
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
-// uploads are all that are not at their end, by key and then by age.
-func (q *request) uploads() (list []*upload, err error) {
+// activeUploads returns the bucket's incomplete uploads, sorted by key and then by age.
+func (q *request) activeUploads() (list []*upload, err error) {
 	at, err := q.b.fs.Lookup(q.ctx, q.root, q.b.root.Ino, uploadsName)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, nil
@@ -83,8 +83,8 @@ func (q *request) uploads() (list []*upload, err error) {
 	}
 	for _, e := range dirs {
 		u, err := q.readUpload(e.Name, e.Attr)
-		if isMissing(err) || err != nil && asAPI(err).Code == "NoSuchUpload" {
-			continue // it came to its end meanwhile
+		if isMissing(err) || err != nil && toAPIError(err).Code == "NoSuchUpload" {
+			continue // completed or aborted concurrently
 		}
 		if err != nil {
 			return nil, err
@@ -97,9 +97,9 @@ func (q *request) uploads() (list []*upload, err error) {
 	return list, nil
 }
 
-// after leaves out the uploads up to the last one of a page. Where that has ended, those of its
-// key come again; without an id, none of them does.
-func after(all []*upload, key, id string) []*upload {
+// uploadsAfter returns the uploads that follow a page marker. If the marked upload has ended, all uploads of its key
+// are repeated. Without an id, all of them are skipped.
+func uploadsAfter(all []*upload, key, id string) []*upload {
 	if key == "" {
 		return all
 	}
@@ -114,21 +114,21 @@ func after(all []*upload, key, id string) []*upload {
 }
 
 func (q *request) listUploads() error {
-	all, err := q.uploads()
+	all, err := q.activeUploads()
 	if err != nil {
 		return err
 	}
-	l := &listing{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
+	l := &listPage{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), max: maxKeys}
 	if text := q.query.Get("max-uploads"); text != "" {
 		if l.max, err = strconv.Atoi(text); err != nil || l.max < 0 {
-			return refuse("InvalidArgument", "Argument max-uploads must be an integer between 0 and 2147483647")
+			return apiErrorf("InvalidArgument", "Argument max-uploads must be an integer between 0 and 2147483647")
 		}
 		l.max = min(l.max, maxKeys)
 	}
 	if l.escaped, err = q.wantsEscaped(); err != nil {
 		return err
 	}
-	type one struct {
+	type uploadXML struct {
 		Key          string
 		UploadID     string `xml:"UploadId"`
 		Initiator    ownerXML
@@ -148,32 +148,32 @@ func (q *request) listUploads() error {
 		EncodingType       string `xml:",omitempty"`
 		MaxUploads         int
 		IsTruncated        bool
-		Upload             []one
+		Upload             []uploadXML
 		CommonPrefixes     []commonPrefix
 	}{Bucket: q.b.name, UploadIDMarker: q.query.Get("upload-id-marker"), EncodingType: q.query.Get("encoding-type"), MaxUploads: l.max}
 	marker := q.query.Get("key-marker")
-	out.KeyMarker, out.Prefix, out.Delimiter = l.name(marker), l.name(l.prefix), l.name(l.delimiter)
-	for _, u := range after(all, marker, out.UploadIDMarker) {
+	out.KeyMarker, out.Prefix, out.Delimiter = l.encodeKey(marker), l.encodeKey(l.prefix), l.encodeKey(l.delimiter)
+	for _, u := range uploadsAfter(all, marker, out.UploadIDMarker) {
 		if !strings.HasPrefix(u.Key, l.prefix) {
 			continue
 		}
 		if i := strings.Index(u.Key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
-			p := l.name(u.Key[:len(l.prefix)+i+len(l.delimiter)])
+			p := l.encodeKey(u.Key[:len(l.prefix)+i+len(l.delimiter)])
 			if n := len(out.CommonPrefixes); n == 0 || out.CommonPrefixes[n-1].Prefix != p {
 				out.CommonPrefixes = append(out.CommonPrefixes, commonPrefix{p})
 			}
-			out.NextKeyMarker, out.NextUploadIDMarker = l.name(u.Key), u.id
+			out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.id
 			continue
 		}
 		if len(out.Upload) == l.max {
 			out.IsTruncated = true
 			break
 		}
-		out.Upload = append(out.Upload, one{l.name(u.Key), u.id, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.class(), stamp(u.dir.Btime)})
-		out.NextKeyMarker, out.NextUploadIDMarker = l.name(u.Key), u.id
+		out.Upload = append(out.Upload, uploadXML{l.encodeKey(u.Key), u.id, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.storageClass(), xmlTime(u.dir.Btime)})
+		out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.id
 	}
 	if !out.IsTruncated {
 		out.NextKeyMarker, out.NextUploadIDMarker = "", ""
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }

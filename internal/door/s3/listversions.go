@@ -8,20 +8,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// listVersions answers all versions of the keys, the newest of each first.
+// listVersions implements ListObjectVersions. It lists each key's versions newest first.
 func (q *request) listVersions() error {
-	l, err := q.newListing()
+	l, err := q.newListPage()
 	if err != nil {
 		return err
 	}
 	l.after, l.owners = q.query.Get("key-marker"), true
-	v := &versionList{listing: l, q: q, from: q.query.Get("version-id-marker")}
-	if v.from != "" && l.after == "" {
-		return refuse("InvalidArgument", "A version-id marker cannot be specified without a key marker.")
+	v := &versionPage{listPage: l, q: q, marker: q.query.Get("version-id-marker")}
+	if v.marker != "" && l.after == "" {
+		return apiErrorf("InvalidArgument", "A version-id marker cannot be specified without a key marker.")
 	}
-	v.seen = v.from == ""
-	w := q.newWalk(&walk{prefix: l.prefix, after: l.after, from: v.from != "", versions: true})
-	if err := l.fill(w, v.key); err != nil {
+	v.pastMarker = v.marker == ""
+	w := q.newKeyIterator(&keyIterator{prefix: l.prefix, after: l.after, inclusive: v.marker != "", versions: true})
+	if err := l.fill(w, v.appendKey); err != nil {
 		return err
 	}
 	var out struct {
@@ -36,60 +36,60 @@ func (q *request) listVersions() error {
 		Delimiter           string `xml:",omitempty"`
 		EncodingType        string `xml:",omitempty"`
 		IsTruncated         bool
-		Contents            inner `xml:"Contents"`
+		Contents            rawXML `xml:"Contents"`
 		CommonPrefixes      []commonPrefix
 	}
-	out.Name, out.Prefix, out.KeyMarker, out.VersionIDMarker = q.b.name, l.name(l.prefix), l.name(l.after), v.from
-	out.MaxKeys, out.Delimiter, out.EncodingType = l.max, l.name(l.delimiter), q.query.Get("encoding-type")
+	out.Name, out.Prefix, out.KeyMarker, out.VersionIDMarker = q.b.name, l.encodeKey(l.prefix), l.encodeKey(l.after), v.marker
+	out.MaxKeys, out.Delimiter, out.EncodingType = l.max, l.encodeKey(l.delimiter), q.query.Get("encoding-type")
 	out.IsTruncated, out.CommonPrefixes = l.truncated, prefixesOf(l.prefixes)
 	if l.truncated {
-		out.NextKeyMarker = l.name(l.last)
-		if len(l.prefixes) == 0 || l.name(l.last) != l.prefixes[len(l.prefixes)-1] {
-			out.NextVersionIDMarker = v.last
+		out.NextKeyMarker = l.encodeKey(l.last)
+		if len(l.prefixes) == 0 || l.encodeKey(l.last) != l.prefixes[len(l.prefixes)-1] {
+			out.NextVersionIDMarker = v.nextMarker
 		}
 	}
-	return q.spliced(out, l)
+	return q.replyListing(out, l)
 }
 
-// versionList answers versions.
-type versionList struct {
-	*listing
-	q    *request
-	from string // the last version of the page before: its id or its position; "": none
-	seen bool   // it was come by
-	last string
-	done string // the key that was answered last
+// versionPage builds one page of versions. It resumes correctly even if the marker's version has been deleted.
+type versionPage struct {
+	*listPage
+	q          *request
+	marker     string // id or position of the previous page's last version; may be ""
+	pastMarker bool
+	nextMarker string
+	lastKey    string
 }
 
-// key answers the versions of a key that have room on the page.
-func (v *versionList) key(e *entry) (int, error) {
-	if v.done == e.key && v.done != "" { // it has a present version, and others
+// appendKey appends as many versions of a key as fit, and returns their number.
+func (v *versionPage) appendKey(e *keyEntry) (int, error) {
+	if v.lastKey == e.key && v.lastKey != "" { // the iterator repeats a key that also has noncurrent versions
 		return 0, nil
 	}
-	v.done = e.key
-	if v.from != "" && e.key != v.after { // the marker's key has gone
-		v.seen = true
+	v.lastKey = e.key
+	if v.marker != "" && e.key != v.after { // the marker's key has gone
+		v.pastMarker = true
 	}
 	n, first, position := 0, true, ""
-	one := func(o *object) bool {
-		id := o.version()
-		if !v.seen {
-			if v.seen = o.position() > v.from && !v.endedAt(o); !v.seen { // the marker's version may be deleted by now
-				v.seen, first = v.endedAt(o), false
+	visit := func(o *object) bool {
+		id := o.versionID()
+		if !v.pastMarker {
+			if v.pastMarker = o.position() > v.marker && !v.isMarker(o); !v.pastMarker { // the marker's version may be deleted by now
+				v.pastMarker, first = v.isMarker(o), false
 				return true
 			}
 		}
 		if v.count+n >= v.max {
-			v.truncated, v.last = true, position
+			v.truncated, v.nextMarker = true, position
 			return false
 		}
-		v.add(o, id, first)
-		v.last, position, first = id, o.position(), false
+		v.appendVersion(o, id, first)
+		v.nextMarker, position, first = id, o.position(), false
 		n++
 		return true
 	}
-	now := &object{attr: e.attr, rec: e.rec, place: place{key: e.key}}
-	p, err := placeOf(e.key)
+	current := &object{attr: e.attr, rec: e.rec, keyLocation: keyLocation{key: e.key}}
+	p, err := locateKey(e.key)
 	if err != nil {
 		return n, err
 	}
@@ -98,39 +98,39 @@ func (v *versionList) key(e *entry) (int, error) {
 		return n, err
 	}
 	defer h.close()
-	if e.past {
-		err = h.each(true, one)
-	} else if err = h.identify(now); err == nil && one(now) {
-		err = h.each(false, func(o *object) bool { return o.version() == now.version() || one(o) }) // it may have been replaced meanwhile
+	if e.noncurrent {
+		err = h.each(true, visit)
+	} else if err = h.identify(current); err == nil && visit(current) {
+		err = h.each(false, func(o *object) bool { return o.versionID() == current.versionID() || visit(o) }) // it may have been replaced meanwhile
 	}
 	return n, err
 }
 
-// endedAt reports whether the page before ended with a version.
-func (v *versionList) endedAt(o *object) bool {
-	return o.version() == v.from || o.position() == v.from || o.old == "" && o.version() == vfs.VersionID(v.from)
+// isMarker reports whether o was the last version of the previous page.
+func (v *versionPage) isMarker(o *object) bool {
+	return o.versionID() == v.marker || o.position() == v.marker || o.historyName == "" && o.versionID() == vfs.VersionID(v.marker)
 }
 
-// position sorts a version among those of its key, the newest first. It is the id of most; that of the
-// null version says nothing about where to go on once it is deleted.
-func (o *object) position() string { return cmp.Or(o.old, o.keepAs) }
+// position returns a sort key for the versions of a key, newest first. It usually equals the id. Page markers use it
+// because the id "null" does not say where to resume once that version is deleted.
+func (o *object) position() string { return cmp.Or(o.historyName, o.retiredName) }
 
-func (v *versionList) add(o *object, id string, latest bool) {
+func (v *versionPage) appendVersion(o *object, id string, latest bool) {
 	b, name := v.contents, "Version"
 	if o.rec.Deleted {
 		name = "DeleteMarker"
 	}
 	b = append(append(append(b, '<'), name...), "><Key>"...)
-	b = appendText(b, v.name(o.key))
+	b = appendText(b, v.encodeKey(o.key))
 	b = append(append(append(b, "</Key><VersionId>"...), id...), "</VersionId><IsLatest>"...)
 	b = strconv.AppendBool(b, latest)
 	b = append(b, "</IsLatest><LastModified>"...)
-	b = appendStamp(b, o.attr.Mtime)
+	b = appendXMLTime(b, o.attr.Mtime)
 	b = append(b, "</LastModified>"...)
 	if !o.rec.Deleted {
 		b = append(append(append(b, "<ETag>&#34;"...), o.rec.etag(&o.attr)...), "&#34;</ETag><Size>"...)
 		b = strconv.AppendInt(b, o.size(), 10)
-		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.class()...), "</StorageClass>"...)
+		b = append(append(append(b, "</Size><StorageClass>"...), o.rec.storageClass()...), "</StorageClass>"...)
 	}
 	if v.metadata && !o.rec.Deleted {
 		b = appendMetadata(b, v.q, o)

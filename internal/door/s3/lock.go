@@ -31,7 +31,7 @@ type lockRuleXML struct {
 func (q *request) getLock() error {
 	l := q.b.settings.Lock
 	if l == nil {
-		return refuse("ObjectLockConfigurationNotFoundError", "Object Lock configuration does not exist for this bucket")
+		return apiErrorf("ObjectLockConfigurationNotFoundError", "Object Lock configuration does not exist for this bucket")
 	}
 	out := lockXML{NS: namespace, Enabled: "Enabled"}
 	if l.Mode != "" {
@@ -43,24 +43,24 @@ func (q *request) getLock() error {
 			out.Rule.Default.Years = &l.Years
 		}
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
 func (q *request) putLock() error {
 	var in lockXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	rule := &lockRule{}
 	switch {
-	case !q.b.settings.keeps():
-		return refuse("InvalidBucketState", "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration")
+	case !q.b.settings.versioningEnabled():
+		return apiErrorf("InvalidBucketState", "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration")
 	case in.Enabled != "Enabled":
-		return refuse("MalformedXML", "ObjectLockEnabled must be Enabled")
+		return apiErrorf("MalformedXML", "ObjectLockEnabled must be Enabled")
 	case in.Rule != nil:
 		d := &in.Rule.Default
 		if d.Mode != "GOVERNANCE" && d.Mode != "COMPLIANCE" || (d.Days == nil) == (d.Years == nil) {
-			return refuse("MalformedXML", "DefaultRetention needs a Mode, GOVERNANCE or COMPLIANCE, and either Days or Years")
+			return apiErrorf("MalformedXML", "DefaultRetention needs a Mode, GOVERNANCE or COMPLIANCE, and either Days or Years")
 		}
 		rule = &lockRule{Mode: d.Mode}
 		if d.Days != nil {
@@ -69,15 +69,14 @@ func (q *request) putLock() error {
 			rule.Years = *d.Years
 		}
 		if n := rule.Days + rule.Years; n < 1 || rule.Days > 36500 || rule.Years > 100 {
-			return refuse("InvalidRetentionPeriod", "Default retention period must be a positive integer value of 100 years at most")
+			return apiErrorf("InvalidRetentionPeriod", "Default retention period must be a positive integer value of 100 years at most")
 		}
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.Lock = rule })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Lock = rule })
 }
 
-// lockAsked is the retention that a new object gets: what the headers ask for, or the rule of
-// the bucket.
-func (q *request) lockAsked() (r policy.Retained, err error) {
+// requestedRetention returns the retention of a new object: from the headers, or else the bucket's default.
+func (q *request) requestedRetention() (r policy.Retained, err error) {
 	if q.imported != nil {
 		return q.imported.lock, nil
 	}
@@ -85,18 +84,18 @@ func (q *request) lockAsked() (r policy.Retained, err error) {
 	mode, until, hold := h.Get("X-Amz-Object-Lock-Mode"), h.Get("X-Amz-Object-Lock-Retain-Until-Date"), h.Get("X-Amz-Object-Lock-Legal-Hold")
 	if l == nil {
 		if mode != "" || until != "" || hold != "" {
-			return r, refuse("InvalidRequest", "Bucket is missing Object Lock Configuration")
+			return r, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 		}
 		return r, nil
 	}
 	switch {
 	case (mode == "") != (until == ""):
-		return r, refuse("InvalidArgument", "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied")
+		return r, apiErrorf("InvalidArgument", "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied")
 	case mode != "":
-		if r, err = q.retained(mode, until); err != nil {
+		if r, err = q.parseRetention(mode, until); err != nil {
 			return r, err
 		}
-		if err := q.allow("s3:PutObjectRetention", q.key); err != nil {
+		if err := q.authorize("s3:PutObjectRetention", q.key); err != nil {
 			return r, err
 		}
 	case l.Mode != "":
@@ -106,42 +105,40 @@ func (q *request) lockAsked() (r policy.Retained, err error) {
 	case "", "OFF":
 	case "ON":
 		r.Hold = true
-		err = q.allow("s3:PutObjectLegalHold", q.key)
+		err = q.authorize("s3:PutObjectLegalHold", q.key)
 	default:
-		err = refuse("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
+		err = apiErrorf("InvalidArgument", "Legal Hold must be either of 'ON' or 'OFF'")
 	}
 	return r, err
 }
 
-// lockWanted reports whether the headers ask to lock the new object. A directory cannot be locked,
+// requestsLock reports whether the headers ask to lock the new object. A directory cannot be locked,
 // so a folder object is stored as a file then.
-func lockWanted(h http.Header) bool {
+func requestsLock(h http.Header) bool {
 	return h.Get("X-Amz-Object-Lock-Mode") != "" || h.Get("X-Amz-Object-Lock-Legal-Hold") == "ON"
 }
 
-// retained reads a mode and a date.
-func (q *request) retained(mode, until string) (r policy.Retained, err error) {
+func (q *request) parseRetention(mode, until string) (r policy.Retained, err error) {
 	if mode != "GOVERNANCE" && mode != "COMPLIANCE" {
-		return r, refuse("InvalidArgument", "Unknown wormMode directive: %q; give GOVERNANCE or COMPLIANCE", mode)
+		return r, apiErrorf("InvalidArgument", "Unknown wormMode directive: %q; give GOVERNANCE or COMPLIANCE", mode)
 	}
 	r.Mode = policy.RetentionMode(strings.ToLower(mode))
 	if r.Until, err = time.Parse(time.RFC3339, until); err != nil {
-		return r, refuse("InvalidArgument", "The retain until date must be provided in ISO 8601 format")
+		return r, apiErrorf("InvalidArgument", "The retain until date must be provided in ISO 8601 format")
 	}
 	if !r.Until.After(q.o.Clock.Now()) {
-		return r, refuse("InvalidArgument", "The retain until date must be in the future!")
+		return r, apiErrorf("InvalidArgument", "The retain until date must be in the future!")
 	}
 	return r, nil
 }
 
-// batchLocked runs the batch that writes the object at path, and puts that under q.locked in the same
-// transaction: no crash leaves it without. A leader of an earlier release refuses that, and is asked in two
-// steps, of which the second must be made also if the client has gone.
-func (q *request) batchLocked(durable *vfs.DirSync, ops []vfs.Op, path string) ([]fsapi.Attr, error) {
-	if q.locked == (policy.Retained{}) {
+// batchWithRetention runs ops and sets q.retention on path in the same transaction, so that no crash leaves the object unlocked. A
+// leader of an earlier release rejects that and needs two calls; the second is made even if the client has disconnected.
+func (q *request) batchWithRetention(durable *vfs.DirSync, ops []vfs.Op, path string) ([]fsapi.Attr, error) {
+	if q.retention == (policy.Retained{}) {
 		return durable.Batch(q.ctx, q.b.fs, q.cred, ops)
 	}
-	lock := vfs.Op{Kind: vfs.OpXattr, Path: path, To: vfs.RetentionXattr, Data: []byte(q.locked.String())}
+	lock := vfs.Op{Kind: vfs.OpXattr, Path: path, To: vfs.RetentionXattr, Data: []byte(q.retention.String())}
 	attrs, err := durable.Batch(q.ctx, q.b.fs, q.cred, append(slices.Clip(ops), lock))
 	if !errors.Is(err, fsapi.Invalid) {
 		return attrs, err
@@ -149,10 +146,9 @@ func (q *request) batchLocked(durable *vfs.DirSync, ops []vfs.Op, path string) (
 	if attrs, err = q.b.fs.Batch(q.ctx, q.cred, ops); err != nil {
 		return nil, err
 	}
-	return attrs, q.o.Retain(q.kept(), q.b.volume, attrs[len(attrs)-1].Ino, q.locked, false)
+	return attrs, q.o.Retain(q.detachedCtx(), q.b.volume, attrs[len(attrs)-1].Ino, q.retention, false)
 }
 
-// retentionOf is the retention of an object.
 func (q *request) retentionOf(o *object) (r policy.Retained, err error) {
 	v, err := q.b.fs.Getxattr(q.ctx, q.root, o.attr.Ino, vfs.RetentionXattr)
 	if errors.Is(err, fsapi.NoAttr) {
@@ -164,8 +160,7 @@ func (q *request) retentionOf(o *object) (r policy.Retained, err error) {
 	return policy.ParseRetained(string(v))
 }
 
-// showLock sets the headers with the retention of an object.
-func (q *request) showLock(o *object) {
+func (q *request) setLockHeaders(o *object) {
 	if q.b.settings.Lock == nil {
 		return
 	}
@@ -176,7 +171,7 @@ func (q *request) showLock(o *object) {
 	h := q.w.Header()
 	if r.Mode != "" {
 		h.Set("X-Amz-Object-Lock-Mode", strings.ToUpper(string(r.Mode)))
-		h.Set("X-Amz-Object-Lock-Retain-Until-Date", stamp(r.Until))
+		h.Set("X-Amz-Object-Lock-Retain-Until-Date", xmlTime(r.Until))
 	}
 	if r.Hold {
 		h.Set("X-Amz-Object-Lock-Legal-Hold", "ON")
@@ -190,12 +185,12 @@ type retentionXML struct {
 	Until   string `xml:"RetainUntilDate"`
 }
 
-// lockable is the object whose retention a request is about.
-func (q *request) lockable() (*object, policy.Retained, error) {
+// findWithRetention returns the requested version and its retention. The bucket must have Object Lock.
+func (q *request) findWithRetention() (*object, policy.Retained, error) {
 	if q.b.settings.Lock == nil {
-		return nil, policy.Retained{}, refuse("InvalidRequest", "Bucket is missing Object Lock Configuration")
+		return nil, policy.Retained{}, apiErrorf("InvalidRequest", "Bucket is missing Object Lock Configuration")
 	}
-	o, err := q.named()
+	o, err := q.findRequested()
 	if err != nil {
 		return nil, policy.Retained{}, err
 	}
@@ -204,19 +199,19 @@ func (q *request) lockable() (*object, policy.Retained, error) {
 }
 
 func (q *request) getRetention() error {
-	_, r, err := q.lockable()
+	_, r, err := q.findWithRetention()
 	if err != nil {
 		return err
 	}
 	if r.Mode == "" {
-		return refuse("NoSuchObjectLockConfiguration", "The specified object does not have a ObjectLock configuration")
+		return apiErrorf("NoSuchObjectLockConfiguration", "The specified object does not have a ObjectLock configuration")
 	}
-	return q.xml(http.StatusOK, retentionXML{NS: namespace, Mode: strings.ToUpper(string(r.Mode)), Until: stamp(r.Until)})
+	return q.replyXML(http.StatusOK, retentionXML{NS: namespace, Mode: strings.ToUpper(string(r.Mode)), Until: xmlTime(r.Until)})
 }
 
 func (q *request) putRetention() error {
 	var in retentionXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key)
@@ -224,39 +219,38 @@ func (q *request) putRetention() error {
 		return err
 	}
 	defer done()
-	o, was, err := q.lockable()
+	o, old, err := q.findWithRetention()
 	if err != nil {
 		return err
 	}
 	r := policy.Retained{}
 	if in.Mode != "" || in.Until != "" {
 		if in.Mode != "GOVERNANCE" && in.Mode != "COMPLIANCE" || in.Until == "" {
-			return refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
+			return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
 		}
-		if r, err = q.retained(in.Mode, in.Until); err != nil {
+		if r, err = q.parseRetention(in.Mode, in.Until); err != nil {
 			return err
 		}
 	}
-	if was.Mode == policy.Governance && was.Timed(q.o.Clock.Now()) && r.Mode != was.Mode && !q.mayBypass(o.key) {
-		return refuse("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
+	if old.Mode == policy.Governance && old.Timed(q.o.Clock.Now()) && r.Mode != old.Mode && !q.mayBypass(o.key) {
+		return apiErrorf("AccessDenied", "The object is under governance retention: changing its mode needs x-amz-bypass-governance-retention")
 	}
-	r.Hold = was.Hold
+	r.Hold = old.Hold
 	if err := q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, q.mayBypass(o.key)); err != nil {
 		return err
 	}
-	if err := q.durable(); err != nil {
+	if err := q.syncBucket(); err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
-// mayBypass reports whether a request asks to end governance retention, and may.
+// mayBypass reports whether the request asks to bypass governance retention and is authorized to.
 func (q *request) mayBypass(key string) bool {
-	return strings.EqualFold(q.r.Header.Get("X-Amz-Bypass-Governance-Retention"), "true") && q.allow("s3:BypassGovernanceRetention", key) == nil
+	return strings.EqualFold(q.r.Header.Get("X-Amz-Bypass-Governance-Retention"), "true") && q.authorize("s3:BypassGovernanceRetention", key) == nil
 }
 
-// releaseGovernance ends the governance retention of a version that is about to be deleted, if
-// the request asks for it and may.
+// releaseGovernance clears the governance retention of a version before its deletion, if mayBypass allows it.
 func (q *request) releaseGovernance(o *object) error {
 	if q.b.settings.Lock == nil || o.implicit || !q.mayBypass(o.key) {
 		return nil
@@ -268,34 +262,34 @@ func (q *request) releaseGovernance(o *object) error {
 	return q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, policy.Retained{}, true)
 }
 
-type holdXML struct {
+type legalHoldXML struct {
 	XMLName xml.Name `xml:"LegalHold"`
 	NS      string   `xml:"xmlns,attr,omitempty"`
 	Status  string
 }
 
-func (q *request) getHold() error {
-	_, r, err := q.lockable()
+func (q *request) getLegalHold() error {
+	_, r, err := q.findWithRetention()
 	if err != nil {
 		return err
 	}
-	return q.xml(http.StatusOK, holdXML{NS: namespace, Status: map[bool]string{true: "ON", false: "OFF"}[r.Hold]})
+	return q.replyXML(http.StatusOK, legalHoldXML{NS: namespace, Status: map[bool]string{true: "ON", false: "OFF"}[r.Hold]})
 }
 
-func (q *request) putHold() error {
-	var in holdXML
-	if err := q.document(&in); err != nil {
+func (q *request) putLegalHold() error {
+	var in legalHoldXML
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if in.Status != "ON" && in.Status != "OFF" {
-		return refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: Status is ON or OFF")
+		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: Status is ON or OFF")
 	}
 	done, err := q.locks.LockContext(q.ctx, "lock/"+q.b.name+"/"+q.key) // a new date and a hold must not undo each other
 	if err != nil {
 		return err
 	}
 	defer done()
-	o, r, err := q.lockable()
+	o, r, err := q.findWithRetention()
 	if err != nil {
 		return err
 	}
@@ -303,8 +297,8 @@ func (q *request) putHold() error {
 	if err := q.o.Retain(q.ctx, q.b.volume, o.attr.Ino, r, false); err != nil {
 		return err
 	}
-	if err := q.durable(); err != nil {
+	if err := q.syncBucket(); err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 )
 
-// userMetadata is what MinIO's listings and events show of an object.
+// userMetadata returns the metadata that MinIO's listings and events include.
 func (r *record) userMetadata() map[string]string {
 	m := map[string]string{}
 	if r.Type != "" {
@@ -23,29 +23,29 @@ func (r *record) userMetadata() map[string]string {
 	return m
 }
 
-// mayUse asks the policies about an object other than the request's own.
-func mayUse(q *request, who *iam.Identity, b *bucket, action string, o *object) bool {
+// isAllowedOn evaluates the access policies for an object other than the request's own.
+func isAllowedOn(q *request, user *iam.Identity, b *bucket, action string, o *object) bool {
 	key, rec := o.key, &o.rec
-	if o.old != "" {
-		action = versioned(action)
+	if o.historyName != "" {
+		action = versionAction(action)
 	}
-	r := &iam.Request{Action: action, Resource: b.name + "/" + key, Context: q.conditions()}
+	r := &iam.Request{Action: action, Resource: b.name + "/" + key, Context: q.conditionKeys()}
 	maps.Copy(r.Context, existingTags(rec.Tags))
-	return b.rules.May(who, r, b.rules.ObjectGrants(who, action, rec.Grants)) == nil
+	return b.rules.May(user, r, b.rules.ObjectGrants(user, action, rec.Grants)) == nil
 }
 
 // mayReadMetadata reports whether a user could read an object, and so its metadata.
-func mayReadMetadata(q *request, who *iam.Identity, b *bucket, o *object) bool {
+func mayReadMetadata(q *request, user *iam.Identity, b *bucket, o *object) bool {
 	const read = 4
-	return mayUse(q, who, b, access.GetObject, o) && b.fs.Access(q.ctx, b.rules.Cred(who, who.As(door)), o.attr.Ino, read) == nil
+	return isAllowedOn(q, user, b, access.GetObject, o) && b.fs.Access(q.ctx, b.rules.Cred(user, user.As(door)), o.attr.Ino, read) == nil
 }
 
-// elementName matches the names of metadata that XML can have as an element.
+// elementName matches metadata names that are valid XML element names.
 var elementName = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 
 // appendMetadata adds the elements that a listing with ?metadata=true has for a key, as far as the user may read them.
 func appendMetadata(b []byte, q *request, o *object) []byte {
-	if !mayReadMetadata(q, q.who, q.b, o) {
+	if !mayReadMetadata(q, q.user, q.b, o) {
 		return b
 	}
 	b = append(b, "<UserMetadata>"...)
@@ -56,7 +56,7 @@ func appendMetadata(b []byte, q *request, o *object) []byte {
 		}
 	}
 	b = append(b, "</UserMetadata>"...)
-	if len(o.rec.Tags) == 0 || !mayUse(q, q.who, q.b, "s3:GetObjectTagging", o) {
+	if len(o.rec.Tags) == 0 || !isAllowedOn(q, q.user, q.b, "s3:GetObjectTagging", o) {
 		return b
 	}
 	tags := url.Values{}

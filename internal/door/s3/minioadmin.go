@@ -13,10 +13,10 @@ const minioBucket = "minio"
 // minioAPI matches the rest of those paths. Its groups are the API and the call.
 var minioAPI = regexp.MustCompile(`^(admin|kms)/v[0-9]+/(.+)$|^(?:v2/metrics/|metrics/v3|prometheus/metrics)`)
 
-// counterpart is what Strake has for the calls of MinIO's admin API whose names contain one of some words.
+// counterpart names the Strake command that replaces the MinIO admin calls containing any of words.
 type counterpart struct{ words, use string }
 
-// counterparts are tried in order.
+// counterparts returns the replacements in matching order.
 func counterparts() []counterpart {
 	return []counterpart{
 		{"import-iam", "'strake user import'"},
@@ -60,8 +60,8 @@ func counterpartOf(call string) string {
 	return "the strake command: 'strake help' lists what it does"
 }
 
-// minioCall is the call of MinIO's admin, KMS or metrics API that a request makes; "": none. A bucket named minio has
-// the same paths: where it exists, only MinIO's admin library is taken to mean the API.
+// minioCall returns the name of the MinIO admin, KMS or metrics call that q makes, or "". A bucket named minio has the
+// same paths; if it exists, only requests from MinIO's admin library count as calls.
 func minioCall(q *request) string {
 	if q.bucketName != minioBucket || q.hosted {
 		return ""
@@ -71,7 +71,7 @@ func minioCall(q *request) string {
 		return ""
 	}
 	if !strings.Contains(q.r.UserAgent(), "madmin") {
-		if _, err := q.openBucket(minioBucket); err == nil || asAPI(err).Code != "NoSuchBucket" {
+		if _, err := q.openBucket(minioBucket); err == nil || toAPIError(err).Code != "NoSuchBucket" {
 			return ""
 		}
 	}
@@ -84,7 +84,7 @@ func minioCall(q *request) string {
 	return "metrics"
 }
 
-// refuseMinioCall answers in JSON, which is all that mc prints of an answer of that API.
+// refuseMinioCall replies with 501 and the command to use instead. It sends JSON, because mc prints nothing else for this API.
 func refuseMinioCall(q *request, call string) error {
 	text, err := json.Marshal(struct{ Code, Message, Resource string }{
 		"NotImplemented", "This server is Strake, which does not have MinIO's admin API: use " + counterpartOf(call), q.r.URL.Path,

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// hookRule has a webhook hear of what happens to keys.
+// hookRule subscribes a webhook to the events of some keys.
 type hookRule struct {
 	ID     string   `json:"id,omitempty"`
 	Hook   string   `json:"hook"`          // its name in the configuration
@@ -20,8 +20,7 @@ type hookRule struct {
 	Kind   string   `json:"kind,omitempty"` // what the client called the target: topic or function; "": queue
 }
 
-// The document of notifications. Clients call a target a topic, a queue or a function: all
-// are webhooks here.
+// The XML of a notification configuration. Topics, queues and functions all map to webhooks.
 type (
 	notificationXML struct {
 		XMLName   xml.Name      `xml:"NotificationConfiguration"`
@@ -40,15 +39,15 @@ type (
 		Filter   *hookFilterXML
 	}
 	hookFilterXML struct {
-		Rules []hookRange `xml:"S3Key>FilterRule"`
+		Rules []filterRuleXML `xml:"S3Key>FilterRule"`
 	}
-	hookRange struct{ Name, Value string }
+	filterRuleXML struct{ Name, Value string }
 )
 
-// hookARN begins the name of a webhook as clients write it.
+// hookARN is the prefix of a webhook's ARN.
 const hookARN = "arn:strake:webhook:::"
 
-// minioARN is the other form, and the only one that mc sends. Its group is the name.
+// minioARN matches MinIO's ARN format, the only one that mc sends, and captures the webhook's name.
 var minioARN = regexp.MustCompile(`^arn:minio:sqs:[^:]{0,63}:([^:]+):webhook$`)
 
 func knownEvents() []string {
@@ -65,7 +64,7 @@ func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 		name, ok, r.ARN = m[1], true, arn
 	}
 	if !ok || q.o.Hooks[name].URL == "" {
-		return r, refuse("InvalidArgument", "Unable to validate the destination %q: give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
+		return r, apiErrorf("InvalidArgument", "Unable to validate the destination %q: give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
 	}
 	r.ID, r.Hook, r.Events = x.ID, name, x.Event
 	if x.Topic != "" {
@@ -83,23 +82,23 @@ func (q *request) readHook(x *hookRuleXML) (r hookRule, err error) {
 		case "suffix":
 			r.Suffix = f.Value
 		default:
-			return r, refuse("InvalidArgument", "filter rule name must be either prefix or suffix")
+			return r, apiErrorf("InvalidArgument", "filter rule name must be either prefix or suffix")
 		}
 	}
 	if len(r.Events) == 0 {
-		return r, refuse("MalformedXML", "A notification needs an Event")
+		return r, apiErrorf("MalformedXML", "A notification needs an Event")
 	}
 	return r, nil
 }
 
-// checkEvents refuses events of which a webhook would never hear.
+// checkEvents rejects event names that would never be delivered.
 func checkEvents(events []string) error {
 	for _, e := range events {
 		if !slices.Contains(knownEvents(), e) {
-			return refuse("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
+			return apiErrorf("InvalidArgument", "There is no event %q: there are %s", e, strings.Join(knownEvents(), ", "))
 		}
-		if strings.HasPrefix(e, "s3:ObjectCreated:") && !(&hookRule{Events: events}).hears(objectCreated, "") {
-			return refuse("NotImplemented", "Strake reports every new object as s3:%s: ask for that instead of %s", objectCreated, e)
+		if strings.HasPrefix(e, "s3:ObjectCreated:") && !(&hookRule{Events: events}).matches(objectCreated, "") {
+			return apiErrorf("NotImplemented", "Strake reports every new object as s3:%s: ask for that instead of %s", objectCreated, e)
 		}
 	}
 	return nil
@@ -109,7 +108,7 @@ func (q *request) getNotification() error {
 	out := notificationXML{NS: namespace}
 	for _, r := range q.b.settings.Hooks {
 		x := hookRuleXML{ID: r.ID, Event: r.Events}
-		for _, f := range []hookRange{{"prefix", r.Prefix}, {"suffix", r.Suffix}} {
+		for _, f := range []filterRuleXML{{"prefix", r.Prefix}, {"suffix", r.Suffix}} {
 			if f.Value != "" {
 				x.Filter = cmp.Or(x.Filter, &hookFilterXML{})
 				x.Filter.Rules = append(x.Filter.Rules, f)
@@ -125,16 +124,16 @@ func (q *request) getNotification() error {
 		*target = cmp.Or(r.ARN, hookARN+r.Hook)
 		*list = append(*list, x)
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
 func (q *request) putNotification() error {
 	var in notificationXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if in.Bridge != nil {
-		return refuse("NotImplemented", "Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
+		return apiErrorf("NotImplemented", "Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
 	}
 	var rules []hookRule
 	for _, x := range slices.Concat(in.Topics, in.Queues, in.Functions) {
@@ -144,16 +143,16 @@ func (q *request) putNotification() error {
 		}
 		rules = append(rules, r)
 	}
-	if len(rules) > 0 && q.o.Silent != nil {
-		if err := q.o.Silent(q.b.volume); err != nil {
+	if len(rules) > 0 && q.o.CheckFeed != nil {
+		if err := q.o.CheckFeed(q.b.volume); err != nil {
 			return err
 		}
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.Hooks = rules })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Hooks = rules })
 }
 
-// hears reports whether a rule is about an event, named without "s3:".
-func (r *hookRule) hears(event, key string) bool {
+// matches reports whether the rule selects an event, named without "s3:", on key.
+func (r *hookRule) matches(event, key string) bool {
 	if !strings.HasPrefix(key, r.Prefix) || !strings.HasSuffix(key, r.Suffix) {
 		return false
 	}

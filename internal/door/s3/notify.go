@@ -23,34 +23,33 @@ type Feed interface {
 	VolumeName(id fsapi.VolumeID) string
 }
 
-// Marks keep how far each webhook has heard.
-type Marks interface {
+// CursorStore persists each webhook's position in the change feed.
+type CursorStore interface {
 	Setting(ctx context.Context, name string) ([]byte, error) // fsapi.NotExist
 	PutSetting(ctx context.Context, name string, value []byte) error
 }
 
-// Hook is where a webhook listens.
+// Hook is a webhook endpoint.
 type Hook struct {
 	URL   string
 	Token string // sent as a bearer token; "": none
 }
 
-// Pauses between attempts to reach a webhook, which double from the first to the last.
+// Timing of webhook deliveries. The backoff doubles after each failure.
 const (
-	firstPause = time.Second
-	lastPause  = time.Minute
-	hookTime   = 30 * time.Second // for one attempt
-	markEvery  = time.Second
+	minBackoff     = time.Second
+	maxBackoff     = time.Minute
+	hookTimeout    = 30 * time.Second // for one attempt
+	cursorInterval = time.Second
 )
 
-// Notify tells a webhook of what happens to objects, through whatever door, until ctx ends. It
-// goes on where it was when the server ended: what it was not sure of comes again. A webhook
-// that does not answer is tried until it does; what the feed forgets meanwhile is lost, which
-// the log says.
+// Notify delivers the object events of all doors to the named webhook until ctx ends. Delivery is in order and at least
+// once: it retries without limit, and resumes from a stored cursor after a restart. Events that the feed drops in the
+// meantime are lost, which it logs.
 func (d *Door) Notify(ctx context.Context, name string) {
-	n := &notifier{d: d, name: name, hook: d.o.Hooks[name], client: &http.Client{Timeout: hookTime}}
+	n := &notifier{d: d, name: name, hook: d.o.Hooks[name], client: &http.Client{Timeout: hookTimeout}}
 	for ctx.Err() == nil {
-		err := n.follow(ctx)
+		err := n.followFeed(ctx)
 		if errors.Is(err, fsapi.NotExist) {
 			d.o.Log.Warn("s3: a webhook was unreachable for so long that it misses events", "webhook", name)
 			n.next = d.o.Feed.Last() + 1
@@ -58,26 +57,26 @@ func (d *Door) Notify(ctx context.Context, name string) {
 		}
 		if ctx.Err() == nil {
 			d.o.Log.Warn("s3: following changes for a webhook failed", "webhook", name, "err", err)
-			_ = clock.Sleep(ctx, d.o.Clock, firstPause) // the loop ends with ctx
+			_ = clock.Sleep(ctx, d.o.Clock, minBackoff) // the loop ends with ctx
 		}
 	}
 }
 
-// notifier tells one webhook.
+// notifier delivers events to one webhook.
 type notifier struct {
-	d      *Door
-	name   string
-	hook   Hook
-	client *http.Client
-	next   uint64    // batch of the feed; 0: not known yet
-	marked time.Time // when next was recorded last
+	d       *Door
+	name    string
+	hook    Hook
+	client  *http.Client
+	next    uint64    // feed batch to resume from; 0 until loaded
+	savedAt time.Time // when next was last stored
 }
 
-func (n *notifier) mark() string { return "s3/webhook/" + n.name }
+func (n *notifier) cursorKey() string { return "s3/webhook/" + n.name }
 
-func (n *notifier) follow(ctx context.Context) error {
+func (n *notifier) followFeed(ctx context.Context) error {
 	if n.next == 0 {
-		text, err := n.d.o.Marks.Setting(ctx, n.mark())
+		text, err := n.d.o.Cursors.Setting(ctx, n.cursorKey())
 		switch {
 		case errors.Is(err, fsapi.NotExist):
 			n.next = n.d.o.Feed.Last() + 1
@@ -85,52 +84,52 @@ func (n *notifier) follow(ctx context.Context) error {
 			return err
 		default:
 			if n.next, err = strconv.ParseUint(string(text), 10, 64); err != nil {
-				return fsapi.Wrap(fsapi.Corrupt, err, "read "+n.mark())
+				return fsapi.Wrap(fsapi.Corrupt, err, "read "+n.cursorKey())
 			}
 		}
 	}
-	t := &translator{d: n.d, most: maxHookWaiting, wanted: func(b *bucket) bool { return len(b.settings.Hooks) > 0 }}
+	t := &eventTranslator{d: n.d, limit: maxHookWaiting, wanted: func(b *bucket) bool { return len(b.settings.Hooks) > 0 }}
 	return n.d.o.Feed.Follow(ctx, n.next, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil {
 			return err
 		}
-		if events := n.events(list); len(events) > 0 {
-			if err := n.tell(ctx, events); err != nil {
+		if events := n.matchingRecords(list); len(events) > 0 {
+			if err := n.deliver(ctx, events); err != nil {
 				return err
 			}
 		}
-		if t.count > 0 { // after an error or a restart, the removals that wait must be read again
+		if t.count > 0 { // deferred removals must be read again after an error or restart
 			return nil
 		}
 		n.next = seq + 1
-		if now := n.d.o.Clock.Now(); len(changes) > 0 && now.Sub(n.marked) >= markEvery { // a mark is a batch without changes
-			n.marked = now
-			return n.d.o.Marks.PutSetting(ctx, n.mark(), strconv.AppendUint(nil, n.next, 10))
+		if now := n.d.o.Clock.Now(); len(changes) > 0 && now.Sub(n.savedAt) >= cursorInterval { // storing the cursor is itself a batch, without changes
+			n.savedAt = now
+			return n.d.o.Cursors.PutSetting(ctx, n.cursorKey(), strconv.AppendUint(nil, n.next, 10))
 		}
 		return nil
 	})
 }
 
-// tell sends events until the webhook has taken them.
-func (n *notifier) tell(ctx context.Context, events []event) error {
+// deliver posts events until the webhook accepts them or ctx ends.
+func (n *notifier) deliver(ctx context.Context, events []eventRecord) error {
 	body, err := json.Marshal(map[string]any{"Records": events})
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode events")
 	}
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
-		err := n.send(ctx, body)
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
+		err := n.post(ctx, body)
 		if err == nil || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
 		}
-		if pause == firstPause {
+		if pause == minBackoff {
 			n.d.o.Log.Warn("s3: a webhook does not take events; trying again until it does", "webhook", n.name, "err", err)
 		}
 		_ = clock.Sleep(ctx, n.d.o.Clock, pause) // the next attempt ends with ctx
 	}
 }
 
-func (n *notifier) send(ctx context.Context, body []byte) error {
+func (n *notifier) post(ctx context.Context, body []byte) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, n.hook.URL, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -151,13 +150,13 @@ func (n *notifier) send(ctx context.Context, body []byte) error {
 	return nil
 }
 
-// events are what the webhook is to hear of some happenings.
-func (n *notifier) events(list []happening) (events []event) {
+// matchingRecords returns one record for each event and each of this webhook's rules that selects it.
+func (n *notifier) matchingRecords(list []objectEvent) (events []eventRecord) {
 	for i := range list {
 		h := &list[i]
 		for j := range h.b.settings.Hooks {
-			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.hears(h.name, h.o.key) {
-				e := h.event(&n.d.o)
+			if r := &h.b.settings.Hooks[j]; r.Hook == n.name && r.matches(h.name, h.o.key) {
+				e := h.toRecord(&n.d.o)
 				e.S3.Rule = r.ID
 				events = append(events, e)
 			}

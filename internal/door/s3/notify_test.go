@@ -90,7 +90,7 @@ func TestNotifications(t *testing.T) {
 			w.WriteHeader(http.StatusBadGateway)
 			return
 		}
-		var in struct{ Records []event }
+		var in struct{ Records []eventRecord }
 		if err := json.NewDecoder(req.Body).Decode(&in); err != nil || req.Header.Get("Authorization") != "Bearer secret" {
 			t.Errorf("%v, %q", err, req.Header.Get("Authorization"))
 		}
@@ -102,7 +102,7 @@ func TestNotifications(t *testing.T) {
 	r.door.o.Hooks = map[string]Hook{"index": {URL: hook.URL, Token: "secret"}}
 	feed := newChanges(r.fs)
 	marks := &records{m: map[string][]byte{}}
-	r.door.o.Feed, r.door.o.Marks = feed, marks
+	r.door.o.Feed, r.door.o.Cursors = feed, marks
 	configure := func(target string) error {
 		_, err := r.PutBucketNotificationConfiguration(t.Context(), &s3.PutBucketNotificationConfigurationInput{
 			Bucket: box(), NotificationConfiguration: &types.NotificationConfiguration{QueueConfigurations: []types.QueueConfiguration{{

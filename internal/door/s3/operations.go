@@ -6,26 +6,26 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
-// operation is one thing that S3 does.
+// operation maps a kind of S3 request to its handler and required permission.
 type operation struct {
-	method string
-	object bool   // it is about a key, not a bucket
-	sub    string // query parameter that picks it; "": the plain one
-	header string // header that picks it among those
-	action string // which policies must allow; "": the operation asks itself
-	makes  bool   // the bucket need not be there
-	// service says that it is about no bucket.
+	method        string
+	object        bool   // addresses a key, not a bucket
+	sub           string // subresource (query parameter) that selects it; may be ""
+	header        string // header that selects it; may be ""
+	action        string // policy action to authorize; "" if the handler does that
+	createsBucket bool
+	// service marks an operation that addresses no bucket.
 	service bool
-	// anywhere says of a change that any node may make it: see Door.anywhere.
-	anywhere bool
-	run      func(*request) error
+	// anyNode marks a mutation that need not run on the leader: see Door.servableByAnyNode.
+	anyNode bool
+	run     func(*request) error
 }
 
-// operations are all there are. Of those that fit, the first is taken.
+// operations returns the dispatch table. The first match wins.
 func operations() []operation {
 	const get, put, post, del, head = http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead
 	return []operation{
-		{method: get, service: true, sub: "events", run: listen},
+		{method: get, service: true, sub: "events", run: serveEvents},
 		{method: get, service: true, run: (*request).listBuckets},
 
 		{method: get, sub: s3import.Query, action: "s3:ListBucketVersions", run: listImported},
@@ -63,7 +63,7 @@ func operations() []operation {
 		{method: get, sub: "website", action: "s3:GetBucketWebsite", run: (*request).getWebsite},
 		{method: put, sub: "website", action: "s3:PutBucketWebsite", run: (*request).putWebsite},
 		{method: del, sub: "website", action: "s3:DeleteBucketWebsite", run: (*request).deleteWebsite},
-		{method: get, sub: "replication", action: "s3:GetReplicationConfiguration", run: none("ReplicationConfigurationNotFoundError", "The replication configuration was not found")},
+		{method: get, sub: "replication", action: "s3:GetReplicationConfiguration", run: notConfigured("ReplicationConfigurationNotFoundError", "The replication configuration was not found")},
 		{method: get, sub: "ownershipControls", action: "s3:GetBucketOwnershipControls", run: (*request).getOwnership},
 		{method: put, sub: "ownershipControls", action: "s3:PutBucketOwnershipControls", run: (*request).putOwnership},
 		{method: del, sub: "ownershipControls", action: "s3:PutBucketOwnershipControls", run: (*request).deleteOwnership},
@@ -71,49 +71,49 @@ func operations() []operation {
 		{method: get, sub: "accelerate", action: "s3:GetAccelerateConfiguration", run: (*request).getAcceleration},
 		{method: get, sub: "requestPayment", action: "s3:GetBucketRequestPayment", run: (*request).getPayer},
 		{method: get, sub: "uploads", action: "s3:ListBucketMultipartUploads", run: (*request).listUploads},
-		{method: get, sub: "events", run: listen},
+		{method: get, sub: "events", run: serveEvents},
 		{method: get, sub: "versions", action: "s3:ListBucketVersions", run: (*request).listVersions},
 		{method: get, sub: "list-type", action: "s3:ListBucket", run: (*request).listV2},
 		{method: get, action: "s3:ListBucket", run: (*request).listV1},
 		{method: head, action: "s3:ListBucket", run: (*request).headBucket},
-		{method: put, makes: true, action: "s3:CreateBucket", run: (*request).createBucket},
+		{method: put, createsBucket: true, action: "s3:CreateBucket", run: (*request).createBucket},
 		{method: del, header: "X-Minio-Force-Delete", action: "s3:DeleteBucket", run: forceDeleteBucket},
 		{method: del, action: "s3:DeleteBucket", run: (*request).deleteBucket},
-		{method: post, sub: "delete", anywhere: true, run: (*request).deleteObjects},
+		{method: post, sub: "delete", anyNode: true, run: (*request).deleteObjects},
 
 		{method: get, object: true, sub: "acl", run: (*request).getObjectACL},
-		{method: put, object: true, sub: "acl", anywhere: true, run: (*request).putObjectACL},
+		{method: put, object: true, sub: "acl", anyNode: true, run: (*request).putObjectACL},
 		{method: get, object: true, sub: "tagging", run: (*request).getTags},
-		{method: put, object: true, sub: "tagging", anywhere: true, run: (*request).putTags},
-		{method: del, object: true, sub: "tagging", anywhere: true, run: (*request).deleteTags},
+		{method: put, object: true, sub: "tagging", anyNode: true, run: (*request).putTags},
+		{method: del, object: true, sub: "tagging", anyNode: true, run: (*request).deleteTags},
 		{method: get, object: true, sub: "retention", action: "s3:GetObjectRetention", run: (*request).getRetention},
 		{method: put, object: true, sub: "retention", action: "s3:PutObjectRetention", run: (*request).putRetention},
-		{method: get, object: true, sub: "legal-hold", action: "s3:GetObjectLegalHold", run: (*request).getHold},
-		{method: put, object: true, sub: "legal-hold", action: "s3:PutObjectLegalHold", run: (*request).putHold},
+		{method: get, object: true, sub: "legal-hold", action: "s3:GetObjectLegalHold", run: (*request).getLegalHold},
+		{method: put, object: true, sub: "legal-hold", action: "s3:PutObjectLegalHold", run: (*request).putLegalHold},
 		{method: get, object: true, sub: "attributes", run: (*request).getAttributes},
 		{method: get, object: true, sub: "uploadId", action: "s3:ListMultipartUploadParts", run: (*request).listParts},
-		{method: put, object: true, sub: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anywhere: true, run: (*request).copyPart},
-		{method: put, object: true, sub: "uploadId", action: "s3:PutObject", anywhere: true, run: (*request).putPart},
-		{method: post, object: true, sub: "uploads", action: "s3:PutObject", anywhere: true, run: (*request).createUpload},
+		{method: put, object: true, sub: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anyNode: true, run: (*request).copyPart},
+		{method: put, object: true, sub: "uploadId", action: "s3:PutObject", anyNode: true, run: (*request).putPart},
+		{method: post, object: true, sub: "uploads", action: "s3:PutObject", anyNode: true, run: (*request).createUpload},
 		{method: post, object: true, sub: "uploadId", action: "s3:PutObject", run: (*request).completeUpload},
 		{method: del, object: true, sub: "uploadId", action: "s3:AbortMultipartUpload", run: (*request).abortUpload},
 		{method: get, object: true, run: (*request).getObject},
 		{method: head, object: true, run: (*request).getObject},
-		{method: put, object: true, header: "X-Amz-Copy-Source", anywhere: true, run: (*request).copyObject},
-		{method: put, object: true, anywhere: true, run: (*request).putObject},
-		{method: del, object: true, anywhere: true, run: (*request).deleteObject},
+		{method: put, object: true, header: "X-Amz-Copy-Source", anyNode: true, run: (*request).copyObject},
+		{method: put, object: true, anyNode: true, run: (*request).putObject},
+		{method: del, object: true, anyNode: true, run: (*request).deleteObject},
 	}
 }
 
-// none answers that a bucket does not have what no bucket has: tools ask for all settings.
-func none(code, message string) func(*request) error {
-	return func(*request) error { return refuse(code, "%s", message) }
+// notConfigured returns a handler that reports an unsupported setting as unset, because tools query every setting.
+func notConfigured(code, message string) func(*request) error {
+	return func(*request) error { return apiErrorf(code, "%s", message) }
 }
 
-// operation picks what is asked for, and refuses a request that asks for more.
-func (q *request) operation() (*operation, error) {
-	op := pick(q)
-	if err := q.words.check(op, q.r.Header, q.query); err != nil {
+// selectOperation returns the request's operation. It rejects unsupported headers and parameters.
+func (q *request) selectOperation() (*operation, error) {
+	op := matchOperation(q)
+	if err := q.extensions.check(op, q.r.Header, q.query); err != nil {
 		return nil, err
 	}
 	if op.run == nil {
@@ -125,8 +125,8 @@ func (q *request) operation() (*operation, error) {
 	return op, nil
 }
 
-// pick finds the operation of a request. Its run is nil if there is none.
-func pick(q *request) *operation {
+// matchOperation finds the operation of a request. Its run is nil if there is none.
+func matchOperation(q *request) *operation {
 	for i := range q.ops {
 		op := &q.ops[i]
 		if op.method == q.r.Method && op.service == (q.bucketName == "") && op.object == (q.key != "" && !op.service) &&

@@ -10,8 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 )
 
-// Ownership controls say who owns new objects, and whether ACLs count. An owner other than the bucket's is a name in
-// the record and a grant in the ACL, so that every door decides by the ACL alone. The bucket's owner never loses a right.
+// Ownership controls decide who owns new objects and whether ACLs apply. An owner other than the bucket's is stored both in the
+// record and as a grant, so that every door can authorize by the ACL alone. The bucket owner always keeps full access.
 
 type ownershipXML struct {
 	XMLName xml.Name           `xml:"OwnershipControls"`
@@ -23,59 +23,59 @@ type ownershipRuleXML struct{ ObjectOwnership access.Ownership }
 
 const ownershipChoices = "give BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter"
 
-func noACLs() error {
-	return refuse("AccessControlListNotSupported", "The bucket does not allow ACLs: its object ownership is BucketOwnerEnforced. Use a policy")
+func errACLsDisabled() error {
+	return apiErrorf("AccessControlListNotSupported", "The bucket does not allow ACLs: its object ownership is BucketOwnerEnforced. Use a policy")
 }
 
 func (q *request) getOwnership() error {
 	o := q.b.settings.Ownership()
 	if o == "" {
-		return refuse("OwnershipControlsNotFoundError", "The bucket ownership controls were not found")
+		return apiErrorf("OwnershipControlsNotFoundError", "The bucket ownership controls were not found")
 	}
-	return q.xml(http.StatusOK, ownershipXML{NS: namespace, Rules: []ownershipRuleXML{{o}}})
+	return q.replyXML(http.StatusOK, ownershipXML{NS: namespace, Rules: []ownershipRuleXML{{o}}})
 }
 
 func (q *request) putOwnership() error {
 	var in ownershipXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if len(in.Rules) != 1 || !in.Rules[0].ObjectOwnership.Valid() {
-		return refuse("MalformedXML", "OwnershipControls needs one Rule with an ObjectOwnership: %s", ownershipChoices)
+		return apiErrorf("MalformedXML", "OwnershipControls needs one Rule with an ObjectOwnership: %s", ownershipChoices)
 	}
 	var conflict error
-	err := q.setRules(func(s *settings) { conflict = s.own(in.Rules[0].ObjectOwnership, q.ownerOf(q.b)) })
+	err := q.updateAccessRules(func(s *bucketSettings) { conflict = s.changeOwnership(in.Rules[0].ObjectOwnership, q.bucketOwner(q.b)) })
 	if err := cmp.Or(err, conflict); err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
 func (q *request) deleteOwnership() error {
-	if err := q.setRules(func(s *settings) { s.SetOwnership("") }); err != nil {
+	if err := q.updateAccessRules(func(s *bucketSettings) { s.SetOwnership("") }); err != nil {
 		return err
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }
 
-// own sets the ownership of a bucket, unless that would turn off an ACL which lets in others than its owner.
-func (s *settings) own(o access.Ownership, owner string) error {
+// changeOwnership sets the object ownership, unless that would disable a bucket ACL with grants to other users.
+func (s *bucketSettings) changeOwnership(o access.Ownership, owner string) error {
 	if o == access.OwnerEnforced && grantsOthers(s.ACL(), owner, owner) {
-		return refuse("InvalidBucketAclWithObjectOwnership", "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: make its ACL private first")
+		return apiErrorf("InvalidBucketAclWithObjectOwnership", "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: make its ACL private first")
 	}
 	s.SetOwnership(o)
 	return nil
 }
 
-// ownAsAsked gives a new bucket the ownership that the request names.
-func (s *settings) ownAsAsked(h http.Header) error {
+// initOwnership gives a new bucket the ownership that the request names.
+func (s *bucketSettings) initOwnership(h http.Header) error {
 	switch o := access.Ownership(h.Get("X-Amz-Object-Ownership")); {
 	case o == "":
 		return nil
 	case o.Valid():
-		return s.own(o, s.Owner)
+		return s.changeOwnership(o, s.Owner)
 	default:
-		return refuse("InvalidArgument", "Invalid x-amz-object-ownership header: %q; %s", o, ownershipChoices)
+		return apiErrorf("InvalidArgument", "Invalid x-amz-object-ownership header: %q; %s", o, ownershipChoices)
 	}
 }
 
@@ -84,15 +84,15 @@ func grantsOthers(list []grant, owner, bucketOwner string) bool {
 	return slices.ContainsFunc(list, func(g grant) bool { return g.To != iam.CanonicalID(bucketOwner) && g.To != iam.CanonicalID(owner) })
 }
 
-// objectOwner is the account that owns an object.
+// objectOwner returns the account that owns an object.
 func (q *request) objectOwner(r *record) string {
 	if r.Owner == "" || q.b.settings.ACLsOff() {
-		return q.ownerOf(q.b)
+		return q.bucketOwner(q.b)
 	}
 	return r.Owner
 }
 
-// setACL gives an object a list. The private one is nil only for objects of the bucket's owner.
+// setACL sets the object's ACL. A private ACL is stored as nil only if the bucket owner owns the object.
 func (r *record) setACL(list []grant) {
 	if r.Grants = list; list == nil && r.Owner != "" {
 		r.Grants = []grant{grantTo(r.Owner, "FULL_CONTROL")}
@@ -101,20 +101,20 @@ func (r *record) setACL(list []grant) {
 
 // assignOwner gives a new object its owner, and the ACL of the request's headers.
 func (q *request) assignOwner(r *record) error {
-	bucketOwner, name := q.ownerOf(q.b), q.r.Header.Get("X-Amz-Acl")
-	given := name == "bucket-owner-full-control"
+	bucketOwner, name := q.bucketOwner(q.b), q.r.Header.Get("X-Amz-Acl")
+	fullControl := name == "bucket-owner-full-control"
 	o := q.b.settings.Ownership()
-	if (o == access.ObjectWriter || o == access.OwnerPreferred && !given) && q.who.Name != "" && q.who.Account() != bucketOwner {
-		r.Owner = q.who.Account()
+	if (o == access.ObjectWriter || o == access.OwnerPreferred && !fullControl) && q.user.Name != "" && q.user.Account() != bucketOwner {
+		r.Owner = q.user.Account()
 	}
 	owner := cmp.Or(r.Owner, bucketOwner)
-	list, err := q.grantsOf(owner, bucketOwner)
+	list, err := q.parseACLHeaders(owner, bucketOwner)
 	if err != nil {
 		return err
 	}
-	if o == access.OwnerEnforced { // a list is accepted if it says what holds anyway
-		if grantsOthers(list, owner, bucketOwner) || name != "" && !given && q.who.Account() != bucketOwner {
-			return noACLs()
+	if o == access.OwnerEnforced { // only an ACL that changes nothing is accepted
+		if grantsOthers(list, owner, bucketOwner) || name != "" && !fullControl && q.user.Account() != bucketOwner {
+			return errACLsDisabled()
 		}
 		return nil
 	}
@@ -122,5 +122,5 @@ func (q *request) assignOwner(r *record) error {
 	if err := q.mayGrant(list); err != nil || !grantsOthers(list, owner, bucketOwner) {
 		return err
 	}
-	return q.allow("s3:PutObjectAcl", q.key) // who may write may not thereby let others in
+	return q.authorize("s3:PutObjectAcl", q.key) // permission to write does not include granting access
 }

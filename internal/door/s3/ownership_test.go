@@ -46,7 +46,7 @@ func (r *rig) reads(k iam.AccessKey, key string, want bool) {
 func TestOwnerEnforced(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	ann := r.user("ann")
-	for key, to := range map[string]string{"hers": "id=" + iam.CanonicalID(r.users.Account("ann")), "public": "uri=" + everybody} {
+	for key, to := range map[string]string{"hers": "id=" + iam.CanonicalID(r.users.Account("ann")), "public": "uri=" + allUsers} {
 		_, err := r.PutObject(ctx, &s3.PutObjectInput{Bucket: box(), Key: &key, GrantRead: &to})
 		must(t, err)
 	}

@@ -31,14 +31,14 @@ func TestManyParts(t *testing.T) {
 			parts, total = append(parts, p), total+p.attr.Size
 		}
 		rec := record{}
-		must(t, join(&rec, u, parts))
-		text, err := rec.text()
+		must(t, combineRecords(&rec, u, parts))
+		text, err := rec.encode()
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
 		back := readRecord(append([]byte("1 "), text...))
-		got, size := back.parts(), int64(0)
+		got, size := back.expandParts(), int64(0)
 		for _, p := range got {
 			size += p.Size
 		}

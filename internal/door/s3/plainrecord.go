@@ -6,31 +6,30 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/checksum"
 )
 
-// readPlain reads the JSON of a record as most objects have it, several times faster than
-// encoding/json: a listing reads one for each key. It knows the usual fields, in the order and spelling
-// in which they are written, with ASCII strings that have no escapes. For all else it returns false,
-// and r is to be discarded.
+// readPlain is a fast path for parsing typical records, several times faster than encoding/json: a listing parses one
+// per key. It accepts only the common fields, in their written order, with unescaped ASCII strings. For anything else
+// it returns false, and r must be discarded.
 func (r *record) readPlain(text string) bool {
 	p := plainJSON(text)
-	if !p.text(`{"etag":`, &r.ETag) {
+	if !p.readString(`{"etag":`, &r.ETag) {
 		return false
 	}
-	p.text(`,"type":`, &r.Type)
+	p.readString(`,"type":`, &r.Type)
 	if p.skip(`,"meta":`) {
 		r.Meta = map[string]string{}
 		for before := "{"; before == "{" || !p.skip("}"); before = "," {
 			var name, value string
-			if !p.text(before, &name) || !p.text(":", &value) {
+			if !p.readString(before, &name) || !p.readString(":", &value) {
 				return false
 			}
 			r.Meta[name] = value
 		}
 	}
-	p.text(`,"class":`, &r.Class)
-	p.text(`,"sse":`, &r.SSE)
-	p.text(`,"kms_key":`, &r.KMSKey)
-	if kind, value := "", ""; p.text(`,"sum":{"kind":`, &kind) {
-		if !p.text(`,"value":`, &value) {
+	p.readString(`,"class":`, &r.Class)
+	p.readString(`,"sse":`, &r.SSE)
+	p.readString(`,"kms_key":`, &r.KMSKey)
+	if kind, value := "", ""; p.readString(`,"sum":{"kind":`, &kind) {
+		if !p.readString(`,"value":`, &value) {
 			return false
 		}
 		r.Sum = &sumRecord{Kind: checksum.Algorithm(kind), Value: value, Whole: p.skip(`,"whole":true`)}
@@ -38,23 +37,23 @@ func (r *record) readPlain(text string) bool {
 			return false
 		}
 	}
-	p.text(`,"version":`, &r.Version)
-	p.text(`,"origin":`, &r.Origin)
+	p.readString(`,"version":`, &r.Version)
+	p.readString(`,"origin":`, &r.Origin)
 	return p == "}"
 }
 
-// plainJSON is what is left to read.
+// plainJSON is the unread rest of the input.
 type plainJSON string
 
-// skip reads a literal, if that comes next.
+// skip consumes literal if it comes next.
 func (p *plainJSON) skip(literal string) bool {
 	rest, ok := strings.CutPrefix(string(*p), literal)
 	*p = plainJSON(rest)
 	return ok
 }
 
-// text reads a literal and a string that follows it; or else nothing.
-func (p *plainJSON) text(literal string, into *string) bool {
+// readString consumes literal and the string that follows it, or else nothing.
+func (p *plainJSON) readString(literal string, into *string) bool {
 	rest, ok := strings.CutPrefix(string(*p), literal)
 	if !ok || !strings.HasPrefix(rest, `"`) {
 		return false

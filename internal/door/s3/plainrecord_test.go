@@ -13,7 +13,7 @@ func FuzzPlainRecord(f *testing.F) {
 		{ETag: "e"},
 		{ETag: "e", Type: "text/plain", Meta: map[string]string{"a": "1", "b": ""}, Class: "C", SSE: "AES256", Sum: &sumRecord{"CRC32", "AA==", true}, Version: "v"},
 	} {
-		text, err := r.text()
+		text, err := r.encode()
 		if err != nil || !new(record).readPlain(string(text)) {
 			f.Fatalf("%s is not read as a plain record: %v", text, err)
 		}
@@ -38,7 +38,7 @@ func FuzzPlainRecord(f *testing.F) {
 
 func TestStamp(t *testing.T) {
 	for _, at := range []time.Time{{}, time.Unix(1e9, 7e6), time.Unix(-1, 999999999), time.Unix(2e9, 120e6).In(time.FixedZone("", 3600))} {
-		if got, want := stamp(at), at.UTC().Format("2006-01-02T15:04:05.000Z"); got != want {
+		if got, want := xmlTime(at), at.UTC().Format("2006-01-02T15:04:05.000Z"); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}

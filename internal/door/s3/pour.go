@@ -8,16 +8,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// mostBehind is how many pieces of one upload may wait for their MD5.
-const mostBehind = 8
+// maxUnhashedBuffers limits the buffers of one upload that wait for MD5.
+const maxUnhashedBuffers = 8
 
-// pour writes a body to a file, and verifies it. Its MD5 is computed beside that, together with
-// those of other uploads, and may go on while the caller syncs the file. The caller must call
-// in.digest, which waits for it, also after an error.
-func (q *request) pour(in *body, f vfs.File) error {
-	in.behind = q.md5.Open()
+// streamToFile writes a request body to f and verifies it. The MD5 is computed asynchronously, together with those of other
+// uploads, and may continue while the caller syncs f. The caller must call in.digest to wait for it, even after an error.
+func (q *request) streamToFile(in *requestBody, f vfs.File) error {
+	in.asyncMD5 = q.md5.Open()
 	for off := int64(0); ; {
-		buf, release := httpdoor.Borrow(q.ctx, int(in.buffer()))
+		buf, release := httpdoor.Borrow(q.ctx, int(in.bufferSize()))
 		n, err := in.fill(buf)
 		if n > 0 {
 			if _, werr := f.WriteAt(q.ctx, buf[:n], off); werr != nil {
@@ -26,16 +25,16 @@ func (q *request) pour(in *body, f vfs.File) error {
 			}
 			off += int64(n)
 		}
-		in.behind.Add(buf[:n], release)
+		in.asyncMD5.Add(buf[:n], release)
 		switch {
 		case errors.Is(err, io.EOF):
 			return in.verify()
 		case err != nil:
 			return err
 		case len(buf) < smallPut: // memory is short
-			in.behind.Wait(0)
+			in.asyncMD5.Wait(0)
 		default:
-			in.behind.Wait(mostBehind)
+			in.asyncMD5.Wait(maxUnhashedBuffers)
 		}
 	}
 }

@@ -18,46 +18,46 @@ type publicXML struct {
 func (q *request) getPublicBlock() error {
 	block := q.b.settings.PublicBlock()
 	if block == nil {
-		return refuse("NoSuchPublicAccessBlockConfiguration", "The public access block configuration was not found")
+		return apiErrorf("NoSuchPublicAccessBlockConfiguration", "The public access block configuration was not found")
 	}
-	return q.xml(http.StatusOK, publicXML{NS: namespace, PublicBlock: *block})
+	return q.replyXML(http.StatusOK, publicXML{NS: namespace, PublicBlock: *block})
 }
 
 func (q *request) putPublicBlock() error {
 	var in publicXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
-	if err := q.setRules(func(s *settings) { s.SetPublicBlock(&in.PublicBlock) }); err != nil {
+	if err := q.updateAccessRules(func(s *bucketSettings) { s.SetPublicBlock(&in.PublicBlock) }); err != nil {
 		return err
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
 func (q *request) deletePublicBlock() error {
-	if err := q.setRules(func(s *settings) { s.SetPublicBlock(nil) }); err != nil {
+	if err := q.updateAccessRules(func(s *bucketSettings) { s.SetPublicBlock(nil) }); err != nil {
 		return err
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }
 
-// block is what holds for the bucket.
-func (b *bucket) block() access.PublicBlock {
+// publicBlock returns the effective public access block. b may be nil.
+func (b *bucket) publicBlock() access.PublicBlock {
 	if b == nil {
 		return access.PublicBlock{}
 	}
 	return b.settings.Block()
 }
 
-// mayGrant refuses lists that let everybody in where the bucket blocks them.
+// mayGrant rejects a public ACL if the bucket blocks those.
 func (q *request) mayGrant(list []grant) error {
-	if q.b.block().BlockACLs && slices.ContainsFunc(list, grant.Public) {
-		return refuse("AccessDenied", "The bucket blocks public access control lists")
+	if q.b.publicBlock().BlockACLs && slices.ContainsFunc(list, grant.Public) {
+		return apiErrorf("AccessDenied", "The bucket blocks public access control lists")
 	}
 	return nil
 }
 
-// isPublic reports whether a policy lets everybody do something usual.
+// isPublic reports whether a policy lets anonymous users read, write or list.
 func isPublic(policy *iam.Document, bucket string) bool {
 	for _, action := range []string{"s3:GetObject", "s3:PutObject", "s3:ListBucket"} {
 		for _, resource := range []string{bucket, bucket + "/*"} {

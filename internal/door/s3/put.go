@@ -16,30 +16,30 @@ import (
 // smallPut is the size up to which an object is written in one transaction, in bytes.
 const smallPut = 1 << 20
 
-// smallRemotePut is the same with Options.Remote.
+// smallRemotePut replaces smallPut if Options.Remote is set.
 const smallRemotePut = 256 << 10
 
-// putObject stores an object. It is replaced at once, when all of the body has arrived, is
-// what the client meant, and is durable.
+// putObject implements PutObject. The key changes atomically, after the whole body has been verified, and the object is
+// durable before the reply.
 func (q *request) putObject() error {
-	rec, err := q.recordOf()
+	rec, err := q.recordFromHeaders()
 	if err != nil {
 		return err
 	}
-	in, t, err := q.accept(&rec)
+	in, t, err := q.beginPut(&rec)
 	if err != nil {
 		return err
 	}
-	if err := checkWrite(q.r.Header, t.now); err != nil {
+	if err := checkWrite(q.r.Header, t.current); err != nil {
 		return err
 	}
-	whole := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) && (rec.key == nil || in.size <= smallEncryptedPut)
-	if whole {
+	buffered := in.size >= 0 && in.size <= smallPut && (!q.o.Remote || in.size <= smallRemotePut) && (rec.key == nil || in.size <= smallEncryptedPut)
+	if buffered {
 		var release func()
-		release, whole = httpdoor.Reserve(q.ctx, in.size)
+		release, buffered = httpdoor.Reserve(q.ctx, in.size)
 		defer release()
 	}
-	if whole {
+	if buffered {
 		err = q.putSmall(t, in, &rec)
 	} else {
 		err = q.putLarge(t, in, &rec, 0)
@@ -49,39 +49,38 @@ func (q *request) putObject() error {
 	}
 	h := q.w.Header()
 	h.Set("ETag", `"`+rec.ETag+`"`)
-	rec.showStored(h)
-	q.showWritten(&rec)
-	return q.empty(http.StatusOK)
+	rec.setUploadHeaders(h)
+	q.setNewVersionHeader(&rec)
+	return q.replyEmpty(http.StatusOK)
 }
 
-// accept says whether the client may store an object with this record, what comes and where
-// it goes. It sets q.locked.
-func (q *request) accept(rec *record) (in *body, t *target, err error) {
-	if err = q.allowGranted("s3:PutObject", q.key, requestTags(rec.Tags), false); err != nil {
+// beginPut authorizes an upload, sets q.retention, and returns the body and the target.
+func (q *request) beginPut(rec *record) (in *requestBody, t *writeTarget, err error) {
+	if err = q.authorizeWith("s3:PutObject", q.key, requestTags(rec.Tags), false); err != nil {
 		return in, t, err
 	}
-	if q.locked, err = q.lockAsked(); err != nil {
+	if q.retention, err = q.requestedRetention(); err != nil {
 		return in, t, err
 	}
 	if in, err = q.newBody(); err != nil {
 		return in, t, err
 	}
-	in.need(defaultSum)
-	t, err = q.aim(q.key)
+	in.requireChecksum(defaultSum)
+	t, err = q.resolveTarget(q.key)
 	return in, t, err
 }
 
-// showStored sets the headers that say how an object that came in one piece is kept.
-func (r *record) showStored(h http.Header) {
+// setUploadHeaders reports the checksum and encryption of a single-part upload.
+func (r *record) setUploadHeaders(h http.Header) {
 	if r.Sum != nil {
 		h.Set(r.Sum.Kind.Header(), r.Sum.Value)
 		h.Set("X-Amz-Checksum-Type", "FULL_OBJECT")
 	}
-	r.showEncryption(h)
+	r.setEncryptionHeaders(h)
 }
 
-// sealed completes a record with what is known of a body that was read.
-func (rec *record) sealed(in *body) {
+// setDigests sets the ETag and checksums from a body that has been read completely.
+func (rec *record) setDigests(in *requestBody) {
 	rec.setETag(in.digest())
 	if in.sum != nil {
 		rec.Sum = &sumRecord{Kind: in.kind, Value: checksum.Text(in.sum.Sum(nil))}
@@ -91,22 +90,22 @@ func (rec *record) sealed(in *body) {
 	}
 }
 
-func (q *request) putSmall(t *target, in *body, rec *record) error {
-	data, err := in.whole(make([]byte, in.size+1))
+func (q *request) putSmall(t *writeTarget, in *requestBody, rec *record) error {
+	data, err := in.readAll(make([]byte, in.size+1))
 	if err != nil {
 		return err
 	}
-	rec.sealed(in)
-	_, err = q.store(t, rec, data)
+	rec.setDigests(in)
+	_, err = q.storeBytes(t, rec, data)
 	return err
 }
 
-// store writes an object of a few bytes. One without any whose key ends in a slash is a folder.
-func (q *request) store(t *target, rec *record, data []byte) (fsapi.Attr, error) {
+// storeBytes commits a small object. An empty one whose key ends in a slash becomes a directory.
+func (q *request) storeBytes(t *writeTarget, rec *record, data []byte) (fsapi.Attr, error) {
 	if q.imported != nil {
 		return q.imported.store(q, t, rec, data)
 	}
-	if len(data) == 0 && t.isFolder() && !lockWanted(q.r.Header) && (t.now == nil || t.now.rec.Folder) {
+	if len(data) == 0 && t.isFolder() && !requestsLock(q.r.Header) && (t.current == nil || t.current.rec.Folder) {
 		rec.key = nil // a directory has nothing to encrypt
 		return q.putFolder(t, rec)
 	}
@@ -114,70 +113,70 @@ func (q *request) store(t *target, rec *record, data []byte) (fsapi.Attr, error)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	return q.commit(t, rec, content{data: data})
+	return q.commit(t, rec, newContent{data: data})
 }
 
-// content is what an object gets: bytes, or the file that has them under another name.
-type content struct {
+// newContent is the content of a new object: bytes, or a temporary file.
+type newContent struct {
 	data []byte
-	from string // path from the volume's root; "": data counts
+	from string // the file's path in the volume; "" to use data
 }
 
-// commit gives an object its name, its content, its record and its retention in one transaction,
-// and makes it durable.
-func (q *request) commit(t *target, rec *record, c content) (fsapi.Attr, error) {
-	if q.b.settings.Lock != nil { // a cancelled batch may be carried out, and see batchLocked
-		on := *q
-		on.ctx = q.kept()
-		q = &on
+// commit sets an object's name, content, record and retention in one transaction and syncs it. It retries if the key
+// changed concurrently.
+func (q *request) commit(t *writeTarget, rec *record, c newContent) (fsapi.Attr, error) {
+	if q.b.settings.Lock != nil { // a cancelled batch may still commit; see also batchWithRetention
+		detached := *q
+		detached.ctx = q.detachedCtx()
+		q = &detached
 	}
 	durable := &vfs.DirSync{Dir: q.b.root.Ino}
 	for try := 0; ; try++ {
 		attrs, err := q.commitOnce(t, rec, c, durable)
-		if err == nil && t.now != nil && t.now.rec.Folder { // it has content now, in a file
-			durable.Done, err = false, q.b.fs.Removexattr(q.ctx, q.cred, t.now.attr.Ino, objectXattr)
+		if err == nil && t.current != nil && t.current.rec.Folder { // a file has replaced the folder object
+			durable.Done, err = false, q.b.fs.Removexattr(q.ctx, q.cred, t.current.attr.Ino, objectXattr)
 		}
 		if err == nil {
 			return attrs[len(attrs)-1], durable.Wait(q.ctx, q.b.fs)
 		}
-		if !overtaken(err) || try == maxTries {
+		if !lostRace(err) || try == maxTries {
 			return fsapi.Attr{}, err
 		}
-		if t, err = q.aim(t.key); err != nil {
+		if t, err = q.resolveTarget(t.key); err != nil {
 			return fsapi.Attr{}, err
 		}
-		if err := checkWrite(q.r.Header, t.now); err != nil {
+		if err := checkWrite(q.r.Header, t.current); err != nil {
 			return fsapi.Attr{}, err
 		}
 	}
 }
 
-// commitOnce is the transaction of commit. It fails if the target is not what was looked at.
-func (q *request) commitOnce(t *target, rec *record, c content, durable *vfs.DirSync) ([]fsapi.Attr, error) {
-	if q.b.settings.keeps() {
+// commitOnce is one attempt of commit. It fails if the target changed after its lookup.
+func (q *request) commitOnce(t *writeTarget, rec *record, c newContent, durable *vfs.DirSync) ([]fsapi.Attr, error) {
+	if q.b.settings.versioningEnabled() {
 		rec.Version = vfs.NewVersionName(q.o.Clock.Now(), t.newest, false)
 	}
 	if err := q.imported.prepare(q, t, rec); err != nil {
 		return nil, err
 	}
-	text, err := rec.text()
+	text, err := rec.encode()
 	if err != nil {
 		return nil, err
 	}
 	if err := q.storeMarker(t.marker); err != nil {
 		return nil, err
 	}
-	ops, err := q.steps(t, c)
+	ops, err := q.contentOps(t, c)
 	if err != nil {
 		return nil, err
 	}
-	return q.batchLocked(durable, q.imported.dated(append(ops, t.labelled(t.path, text)...)), t.path)
+	return q.batchWithRetention(durable, q.imported.withMtime(append(ops, t.labelled(t.path, text)...)), t.path)
 }
 
-// steps bring the content to the target's path. Where it matters what is there, they fail if
+// contentOps bring the content to the target's path. Where it matters what is there, they fail if
 // that is not what was looked at.
-func (q *request) steps(t *target, c content) ([]vfs.Op, error) {
-	ops := append([]vfs.Op{}, t.make...)
+func (q *request) contentOps(t *writeTarget, c newContent) ([]vfs.Op, error) {
+	ops := append([]vfs.Op{}, t.mkdirOps...)
 	kept := q.keep(t)
 	ops = append(ops, kept...)
 	if q.b.settings.Versioning == "Suspended" {
@@ -187,21 +186,21 @@ func (q *request) steps(t *target, c content) ([]vfs.Op, error) {
 		}
 		ops = append(ops, old...)
 	}
-	pin := kept == nil && (conditional(q.r.Header) || q.b.settings.Versioning != "")
+	pin := kept == nil && (isConditional(q.r.Header) || q.b.settings.Versioning != "")
 	put := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: c.data}
 	if c.from != "" {
 		put = vfs.Op{Kind: vfs.OpRename, Path: c.from, To: t.path}
 	}
 	switch {
-	case c.from == "" && kept == nil && t.now != nil && !t.now.rec.Folder && (t.now.attr.Size > readPiece || t.now.attr.Nlink > 1):
-		gone := vfs.Op{Kind: vfs.OpRemove, Path: t.path, IfIno: t.now.attr.Ino} // who reads it now goes on doing so, and its other names keep it
+	case c.from == "" && kept == nil && t.current != nil && !t.current.rec.Folder && (t.current.attr.Size > readSize || t.current.attr.Nlink > 1):
+		gone := vfs.Op{Kind: vfs.OpRemove, Path: t.path, IfIno: t.current.attr.Ino} // who reads it now goes on doing so, and its other names keep it
 		if pin {
 			t.pin(&gone)
 		}
 		ops = append(ops, gone)
 	case pin && c.from == "":
 		t.pin(&put)
-	case pin && t.now != nil && !t.now.rec.Folder:
+	case pin && t.current != nil && !t.current.rec.Folder:
 		guard := vfs.Op{Kind: vfs.OpSetattr, Path: t.path}
 		t.pin(&guard)
 		ops = append(ops, guard)
@@ -213,12 +212,12 @@ func (q *request) steps(t *target, c content) ([]vfs.Op, error) {
 
 // nullVersion removes the null version that is kept beside the present one: there is one at
 // most.
-func (q *request) nullVersion(t *target) (ops []vfs.Op, err error) {
-	err = q.noncurrent(&t.place, false, func(o *object) bool {
-		if o.version() != vfs.VersionID(o.old) {
+func (q *request) nullVersion(t *writeTarget) (ops []vfs.Op, err error) {
+	err = q.noncurrent(&t.keyLocation, false, func(o *object) bool {
+		if o.versionID() != vfs.VersionID(o.historyName) {
 			ops = append(ops, o.renaming())
 		}
-		if o.version() == nullVersion {
+		if o.versionID() == nullVersion {
 			ops = append(ops, vfs.Op{Kind: vfs.OpRemove, Path: o.path, IfIno: o.attr.Ino})
 		}
 		return true
@@ -226,70 +225,69 @@ func (q *request) nullVersion(t *target) (ops []vfs.Op, err error) {
 	return ops, err
 }
 
-// kept is a context for what must be done though the client has gone.
-func (q *request) kept() context.Context { return context.WithoutCancel(q.ctx) }
+// detachedCtx returns a context for work that must finish even if the client disconnects.
+func (q *request) detachedCtx() context.Context { return context.WithoutCancel(q.ctx) }
 
-// durable returns when everything that was committed before is on disk.
-func (q *request) durable() error { return vfs.SyncDir(q.ctx, q.b.fs, fsapi.Root, q.b.root.Ino) }
+// syncBucket waits until all earlier commits are durable.
+func (q *request) syncBucket() error { return vfs.SyncDir(q.ctx, q.b.fs, fsapi.Root, q.b.root.Ino) }
 
-// putFolder makes the directory that an empty object whose key ends in a slash is.
-func (q *request) putFolder(t *target, rec *record) (fsapi.Attr, error) {
+// putFolder stores an empty object whose key ends in a slash as a directory with a record.
+func (q *request) putFolder(t *writeTarget, rec *record) (fsapi.Attr, error) {
 	rec.Folder, rec.Version = true, ""
-	text, err := rec.text()
+	text, err := rec.encode()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	dir := q.b.dir(&t.place)
+	dir := q.b.dirPath(&t.keyLocation)
 	for try := 0; ; try++ {
-		ops := append(append([]vfs.Op{}, t.make...),
+		ops := append(append([]vfs.Op{}, t.mkdirOps...),
 			vfs.Op{Kind: vfs.OpMkdir, Path: dir, Parents: true},
 			vfs.Op{Kind: vfs.OpXattr, Path: dir, To: objectXattr, Data: text, Stamped: true})
 		attrs, err := q.b.fs.Batch(q.ctx, q.cred, ops)
 		if err == nil {
-			return attrs[len(attrs)-1], q.durable()
+			return attrs[len(attrs)-1], q.syncBucket()
 		}
-		if !overtaken(err) || try == maxTries {
+		if !lostRace(err) || try == maxTries {
 			return fsapi.Attr{}, err
 		}
-		if t, err = q.aim(t.key); err != nil {
+		if t, err = q.resolveTarget(t.key); err != nil {
 			return fsapi.Attr{}, err
 		}
 	}
 }
 
-// putLarge writes an object beside its name, as it comes. least is the fewest bytes that it
-// may have.
-func (q *request) putLarge(t *target, in *body, rec *record, least int64) error {
+// putLarge streams the body into a temporary file and commits that. It fails if the body is shorter than minSize bytes.
+func (q *request) putLarge(t *writeTarget, in *requestBody, rec *record, minSize int64) error {
 	defer in.digest()
-	_, err := q.aside(t, rec, func(f vfs.File) error {
-		if err := rec.encryptObject(q.ctx, f, func(f vfs.File) error { return q.pour(in, f) }); err != nil {
+	_, err := q.putViaTempFile(t, rec, func(f vfs.File) error {
+		if err := rec.encryptObject(q.ctx, f, func(f vfs.File) error { return q.streamToFile(in, f) }); err != nil {
 			return err
 		}
-		if in.read < least {
-			return refuse("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
+		if in.read < minSize {
+			return apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
 		}
 		return nil
-	}, func() { rec.sealed(in) })
+	}, func() { rec.setDigests(in) })
 	return err
 }
 
-// aside makes an object of what fill writes to a file without a key, and then gives it its
-// key. fill completes the record, or synced does, if it is not nil, when the file is durable.
-func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error, synced func()) (a fsapi.Attr, err error) {
-	f, dir, tmp, err := q.beside(t)
+// putViaTempFile has fill write a temporary file, syncs it and renames it to the key. rec is completed by fill, or by
+// the optional synced, which runs after the sync.
+func (q *request) putViaTempFile(t *writeTarget, rec *record, fill func(f vfs.File) error, synced func()) (a fsapi.Attr, err error) {
+	f, dir, tmp, err := q.createTempFile(t)
 	if err != nil {
 		return a, err
 	}
-	at := t.place
+	at := t.keyLocation
 	defer func() {
 		err = errors.Join(err, f.Close())
-		if err != nil { // the client's context may be over; the name must still go
-			if uerr := q.b.fs.Unlink(q.kept(), q.root, dir, tmp); !errors.Is(uerr, fsapi.NotExist) {
+		if err != nil { // remove the file even if the request was cancelled
+			if uerr := q.b.fs.Unlink(q.detachedCtx(), q.root, dir, tmp); !errors.Is(uerr, fsapi.NotExist) {
 				err = errors.Join(err, uerr)
 			}
-			on := *q
-			on.ctx = q.kept()
-			_ = on.prune(at.dirs) // it fails for nothing
+			detached := *q
+			detached.ctx = q.detachedCtx()
+			_ = detached.pruneEmptyDirs(at.dirs) // it fails for nothing
 		}
 	}()
 	if err := fill(f); err != nil {
@@ -302,30 +300,30 @@ func (q *request) aside(t *target, rec *record, fill func(f vfs.File) error, syn
 		synced()
 	}
 	q.lookAhead(t.key)
-	if err := q.lookAgain(); err != nil {
+	if err := q.reloadBucket(); err != nil {
 		return a, err
 	}
-	if t, err = q.aim(t.key); err != nil {
+	if t, err = q.resolveTarget(t.key); err != nil {
 		return a, err
 	}
-	if err := checkWrite(q.r.Header, t.now); err != nil { // another writer may have come while the body did
+	if err := checkWrite(q.r.Header, t.current); err != nil { // the key may have changed during the upload
 		return a, err
 	}
-	return q.commit(t, rec, content{from: q.b.dir(&t.place) + "/" + tmp})
+	return q.commit(t, rec, newContent{from: q.b.dirPath(&t.keyLocation) + "/" + tmp})
 }
 
-// beside makes an empty file in the directory of a target, which is made where it is missing.
-func (q *request) beside(t *target) (f vfs.File, dir fsapi.Ino, tmp string, err error) {
+// createTempFile creates an empty file in the target's directory, and that directory if needed.
+func (q *request) createTempFile(t *writeTarget) (f vfs.File, dir fsapi.Ino, tmp string, err error) {
 	tmp = tmpPrefix + rand.Text()
 	for try := 0; ; try++ {
-		if len(t.make) > 0 {
-			if _, err = q.b.fs.Batch(q.ctx, q.cred, t.make); err != nil && !overtaken(err) {
+		if len(t.mkdirOps) > 0 {
+			if _, err = q.b.fs.Batch(q.ctx, q.cred, t.mkdirOps); err != nil && !lostRace(err) {
 				return nil, 0, "", err
 			}
 		}
 		at, err := fsapi.Attr{Ino: t.dir}, error(nil)
 		if at.Ino == 0 {
-			at, err = q.walkTo(&t.place)
+			at, err = q.walkTo(&t.keyLocation)
 		}
 		if err == nil {
 			_, f, err = q.b.fs.Create(q.ctx, q.cred, at.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: q.o.Access.FileMode()}, vfs.OpenWrite|vfs.OpenExcl)
@@ -333,14 +331,13 @@ func (q *request) beside(t *target) (f vfs.File, dir fsapi.Ino, tmp string, err 
 		if err == nil {
 			return f, at.Ino, tmp, nil
 		}
-		if !isMissing(err) && !overtaken(err) || try == maxTries {
+		if !isMissing(err) && !lostRace(err) || try == maxTries {
 			return nil, 0, "", err
 		}
-		if t, err = q.aim(t.key); err != nil { // the directory went with its last object
+		if t, err = q.resolveTarget(t.key); err != nil { // the directory was pruned with its last object
 			return nil, 0, "", err
 		}
 	}
 }
 
-// contentLength sets the header.
-func contentLength(h http.Header, n int64) { h.Set("Content-Length", strconv.FormatInt(n, 10)) }
+func setContentLength(h http.Header, n int64) { h.Set("Content-Length", strconv.FormatInt(n, 10)) }

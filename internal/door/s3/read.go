@@ -8,11 +8,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// readObject is vfs.ReadCurrent for the object that a request names, if action is allowed on it. read may open it.
+// readObject looks up and authorizes the requested object and calls read, which may open it. It starts over if the
+// object is replaced during the call (vfs.ReadCurrent).
 func readObject(q *request, action string, read func(*object) error) error {
 	var o *object
 	return vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
-		if o, err = q.wanted(action); err != nil {
+		if o, err = q.findAuthorized(action); err != nil {
 			return fsapi.Attr{}, err
 		}
 		return o.attr, nil
@@ -34,7 +35,7 @@ func (o *object) open(ctx context.Context, q *request) error {
 	}
 	if o.content = f; !vfs.SameContent(&a, &o.attr) {
 		o.close()
-		return o.replaced()
+		return o.errReplaced()
 	}
 	return nil
 }
@@ -46,6 +47,6 @@ func (o *object) close() {
 	}
 }
 
-func (o *object) replaced() error {
+func (o *object) errReplaced() error {
 	return fsapi.Errorf(fsapi.Stale, "%s was replaced meanwhile", o.path)
 }

@@ -26,7 +26,7 @@ const noContent = vfs.NoContent
 
 // record is what S3 knows of an object besides its file.
 type record struct {
-	at int64 // fsapi.Attr.ContentStamp of the content it speaks of
+	stamp int64 // fsapi.Attr.ContentStamp of the content it speaks of
 	// key is set while a request has the client's key of the object. The checksums are then decrypted.
 	key *objectKey
 
@@ -39,7 +39,7 @@ type record struct {
 	Owner      string            `json:"owner,omitempty"` // an account; "": the bucket's owner
 	Class      string            `json:"class,omitempty"`
 	Moved      *movedRecord      `json:"moved,omitempty"` // by a lifecycle; nil: never
-	SSE        string            `json:"sse,omitempty"`   // AES256, aws:kms, or see markPrefix
+	SSE        string            `json:"sse,omitempty"`   // AES256, aws:kms, or see ssecPrefix
 	KMSKey     string            `json:"kms_key,omitempty"`
 	Cipher     *encryptedPart    `json:"cipher,omitempty"` // of a part with a client's key
 	Sum        *sumRecord        `json:"sum,omitempty"`
@@ -47,7 +47,7 @@ type record struct {
 	Parts      []partRecord      `json:"parts,omitempty"`
 	Version    string            `json:"version,omitempty"`     // empty: null
 	Origin     string            `json:"origin,omitempty"`      // of an imported version: see originOf
-	OriginTags string            `json:"origin_tags,omitempty"` // tagsMark of the tags that were imported
+	OriginTags string            `json:"origin_tags,omitempty"` // hashTags of the tags that were imported
 	Arrived    time.Time         `json:"arrived,omitzero"`      // at its key, through another door
 	Deleted    bool              `json:"deleted,omitempty"`     // it is a delete marker
 	Folder     bool              `json:"folder,omitempty"`      // it is an object whose key ends in a slash
@@ -90,36 +90,36 @@ func readRecord(value []byte) (r record) {
 		}
 		r = other
 	}
-	r.at = n
+	r.stamp = n
 	return r
 }
 
-// text is the record without the stamp. What it says of parts is cut until it fits.
-func (r *record) text() ([]byte, error) {
+// encode is the record without the stamp. What it says of parts is cut until it fits.
+func (r *record) encode() ([]byte, error) {
 	if r.key != nil {
-		return r.concealedText()
+		return r.encodeConcealed()
 	}
 	b, err := json.Marshal(r)
 	short := *r
-	for _, shorter := range []func([]partRecord) []partRecord{withoutSums, asOne} {
+	for _, shorter := range []func([]partRecord) []partRecord{withoutSums, mergeParts} {
 		if err == nil && len(b) > maxRecord && len(r.Parts) > 0 {
 			short.Parts = shorter(r.Parts)
 			b, err = json.Marshal(&short)
 		}
 	}
 	if err == nil && len(b) > maxRecord {
-		return nil, refuse("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
+		return nil, apiErrorf("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
 	}
 	return b, err
 }
 
-// class is the storage class of an object.
-func (r *record) class() string { return cmp.Or(r.Class, "STANDARD") }
+// storageClass is the storage class of an object.
+func (r *record) storageClass() string { return cmp.Or(r.Class, "STANDARD") }
 
-// speaksOf reports whether the content is what the record was made for. A folder has none, and
+// describes reports whether the content is what the record was made for. A folder has none, and
 // another time whenever a name in it changes.
-func (r *record) speaksOf(a *fsapi.Attr) bool {
-	return r.at != 0 && r.at != noContent && a.HasContent(r.at) || r.Folder && a.Type == fsapi.TypeDirectory
+func (r *record) describes(a *fsapi.Attr) bool {
+	return r.stamp != 0 && r.stamp != noContent && a.HasContent(r.stamp) || r.Folder && a.Type == fsapi.TypeDirectory
 }
 
 // sum is the checksum of a kind; nil: there is none.
@@ -135,22 +135,22 @@ func (r *record) sum(kind checksum.Algorithm) *sumRecord {
 
 // etag is the entity tag of an object, without quotes.
 func (r *record) etag(a *fsapi.Attr) string {
-	if r.ETag != "" && r.speaksOf(a) {
+	if r.ETag != "" && r.describes(a) {
 		return r.ETag
 	}
 	return vfs.DerivedETag(a)
 }
 
-// kept are the headers that come back as they were sent.
-func kept() []string {
+// storedHeaders lists the request headers that are stored and returned with the object.
+func storedHeaders() []string {
 	return []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location"}
 }
 
-// maxMeta is the most bytes of a user's metadata, names and values, as AWS has it.
+// maxMeta limits the names and values of user metadata, in bytes, as at AWS.
 const maxMeta = 2 << 10
 
-// recordOf makes a record of the headers of a request that writes an object.
-func (q *request) recordOf() (r record, err error) {
+// recordFromHeaders builds and authorizes the record of a new object.
+func (q *request) recordFromHeaders() (r record, err error) {
 	h := q.r.Header
 	r.Type = h.Get("Content-Type")
 	size := 0
@@ -165,11 +165,11 @@ func (q *request) recordOf() (r record, err error) {
 		}
 	}
 	if size > maxMeta {
-		return r, refuse("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size of %d bytes", maxMeta)
+		return r, apiErrorf("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size of %d bytes", maxMeta)
 	}
-	for _, name := range kept() {
+	for _, name := range storedHeaders() {
 		v := h.Get(name)
-		if name == "Content-Encoding" { // how it was sent is no property of the object
+		if name == "Content-Encoding" { // aws-chunked describes the transfer, not the object
 			v = strings.Trim(strings.ReplaceAll(strings.ReplaceAll(v, "aws-chunked,", ""), "aws-chunked", ""), ", ")
 		}
 		if v != "" {
@@ -179,7 +179,7 @@ func (q *request) recordOf() (r record, err error) {
 			r.Headers[name] = v
 		}
 	}
-	if r.Class, err = storageClass(h.Get("X-Amz-Storage-Class")); err != nil {
+	if r.Class, err = parseStorageClass(h.Get("X-Amz-Storage-Class")); err != nil {
 		return r, err
 	}
 	if r.Tags, err = tagsOfHeader(h.Get("X-Amz-Tagging")); err != nil {
@@ -191,26 +191,25 @@ func (q *request) recordOf() (r record, err error) {
 	if err = checkRedirect(r.Headers[redirectHeader]); err == nil {
 		err = q.assignOwner(&r)
 	}
-	if err == nil && len(r.Tags) > 0 { // who may write may not thereby give it what policies ask for
-		err = q.allow("s3:PutObjectTagging", q.key)
+	if err == nil && len(r.Tags) > 0 { // policies can depend on tags, so tagging needs its own permission
+		err = q.authorize("s3:PutObjectTagging", q.key)
 	}
 	return r, err
 }
 
-// storageClass checks the class that a client asks for, which comes back as it is: where
-// bytes lie is for the policies of Strake.
-func storageClass(name string) (string, error) {
+// parseStorageClass validates a storage class. The class is only a label: storage policies decide placement.
+func parseStorageClass(name string) (string, error) {
 	switch name {
 	case "", "STANDARD":
 		return "", nil
 	case "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR":
 		return name, nil
 	}
-	return "", refuse("InvalidStorageClass", "The storage class you specified is not valid: %s", name)
+	return "", apiErrorf("InvalidStorageClass", "The storage class you specified is not valid: %s", name)
 }
 
-// show sets the headers that describe an object.
-func (o *object) show(h http.Header) {
+// setHeaders sets the headers that describe an object.
+func (o *object) setHeaders(h http.Header) {
 	r := &o.rec
 	h.Set("ETag", `"`+r.etag(&o.attr)+`"`)
 	h.Set("Last-Modified", httpTime(o.attr.Mtime))
@@ -224,7 +223,7 @@ func (o *object) show(h http.Header) {
 	if r.Class != "" {
 		h.Set("X-Amz-Storage-Class", r.Class)
 	}
-	r.showEncryption(h)
+	r.setEncryptionHeaders(h)
 	if len(r.Tags) > 0 {
 		h.Set("X-Amz-Tagging-Count", strconv.Itoa(len(r.Tags)))
 	}

@@ -6,15 +6,15 @@ import (
 	"regexp"
 )
 
-// firstRegion is the one where AWS lets an owner create a bucket again.
-const firstRegion = "us-east-1"
+// usEast1 is the region in which AWS lets an owner create an existing bucket again.
+const usEast1 = "us-east-1"
 
 var regionName = regexp.MustCompile(`^[A-Za-z0-9._:-]{0,63}$`)
 
-// regionOf is the region that a bucket is said to be in. It is only a name: requests may be signed for any.
-func (o *Options) regionOf(s *settings) string { return cmp.Or(s.Region, o.Region) }
+// regionOf returns the region reported for a bucket. It is only a label: requests may be signed for any region.
+func (o *Options) regionOf(s *bucketSettings) string { return cmp.Or(s.Region, o.Region) }
 
-// creationXML is the body of a request for a new bucket.
+// creationXML is the body of CreateBucket.
 type creationXML struct {
 	LocationConstraint string
 	Tags               []tag `xml:"Tags>Tag"`
@@ -23,18 +23,18 @@ type creationXML struct {
 }
 
 // readCreation returns the settings that the body of a request gives a new bucket.
-func readCreation(q *request) (s settings, err error) {
+func readCreation(q *request) (s bucketSettings, err error) {
 	var c creationXML
 	if q.r.ContentLength != 0 {
-		if err := q.document(&c); err != nil {
+		if err := q.readXML(&c); err != nil {
 			return s, err
 		}
 	}
 	if ns := q.r.Header.Get("X-Amz-Bucket-Namespace"); c.Location != nil || c.Bucket != nil || ns != "" && ns != "global" {
-		return s, refuse("NotImplemented", "Strake has only general purpose buckets, in one namespace.")
+		return s, apiErrorf("NotImplemented", "Strake has only general purpose buckets, in one namespace.")
 	}
 	if !regionName.MatchString(c.LocationConstraint) {
-		return s, refuse("InvalidLocationConstraint", "The specified location-constraint is not valid: give a name such as %s", q.o.Region)
+		return s, apiErrorf("InvalidLocationConstraint", "The specified location-constraint is not valid: give a name such as %s", q.o.Region)
 	}
 	if c.LocationConstraint != q.o.Region {
 		s.Region = c.LocationConstraint
@@ -45,5 +45,5 @@ func readCreation(q *request) (s settings, err error) {
 	if err := checkTags(s.Tags, maxBucketTags); err != nil {
 		return s, err
 	}
-	return s, q.allow("s3:PutBucketTagging", "")
+	return s, q.authorize("s3:PutBucketTagging", "")
 }

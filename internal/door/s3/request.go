@@ -25,7 +25,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// request is one request from its arrival to its answer.
+// request holds the state of one S3 request. serve authenticates it, selects the operation and authorizes it before the
+// handler runs.
 type request struct {
 	*Door
 	w     http.ResponseWriter
@@ -33,26 +34,26 @@ type request struct {
 	ctx   context.Context
 	id    string
 	query url.Values
-	sent  bool // a part of the answer was sent
+	sent  bool // the response has begun
 
 	bucketName, key string
-	hosted          bool   // the bucket is in the host's name
-	site            bool   // that name is its website's
-	digest          string // of the body, where it was read before the signature was checked
+	hosted          bool   // virtual-hosted style: the host name has the bucket
+	site            bool   // the host name is a website endpoint
+	digest          string // SHA-256 of the body, if that was read before authentication
 
-	sig  *sigv4.Signature // nil: nobody signed
-	who  *iam.Identity
-	cred *fsapi.Cred // with which files are reached
-	b    *bucket     // nil: the request is about none that is there
+	sig  *sigv4.Signature // nil for an anonymous request
+	user *iam.Identity
+	cred *fsapi.Cred // for file system calls
+	b    *bucket     // nil unless the request addresses an existing bucket
 
-	way []string // the only prefixes that a listing shows; empty: policies allow it
+	visiblePrefixes []string // if set, a listing shows only these
 
-	locked policy.Retained // of the object that it writes; zero: none
+	retention policy.Retained // of the object being written
 
-	imported *importer // of the version that it writes; nil: it is no import
+	imported *importer // nil unless the request imports a version
 
-	held  *hold          // nil: nobody has signed in yet
-	ahead *vfs.Lookahead // of ctx; nil: lookups are no round trips, or the request is not for an object as such
+	guard *revocationGuard // nil before authentication
+	ahead *vfs.Lookahead   // attached to ctx; nil unless this is a plain object request on a remote volume
 }
 
 // ServeHTTP implements http.Handler.
@@ -63,42 +64,42 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Amz-Request-Id", q.id)
 	w.Header().Set("X-Amz-Id-2", hostID)
 	w.Header().Set("Server", "Strake")
-	defer q.release()
+	defer q.unwatchRevocation()
 	if err := q.serve(); err != nil {
-		q.fail(err)
+		q.replyError(err)
 	}
 }
 
 func (q *request) serve() error {
-	if q.locate(); q.site {
+	if q.parseAddress(); q.site {
 		return q.serveSite()
 	}
 	query, err := url.ParseQuery(q.r.URL.RawQuery)
 	if err != nil {
-		return refuse("InvalidURI", "The query of the URL is not understood: %v", err)
+		return apiErrorf("InvalidURI", "The query of the URL is not understood: %v", err)
 	}
 	q.query = query
 	if q.r.Method == http.MethodOptions {
-		return q.preflight()
+		return q.servePreflight()
 	}
 	if call := minioCall(q); call != "" {
 		return refuseMinioCall(q, call)
 	}
-	q.allowOrigin()
+	q.setCORSHeaders()
 	if p := httpdoor.ProbeOf(q.r, q.o.Domains, q.o.WebsiteDomains); p != httpdoor.NoProbe {
 		p.Answer(q.w, q.probes.passes(q.ctx, &q.o, p))
 		return nil
 	}
 	if q.isSTS() {
-		return q.sts()
+		return q.serveSTS()
 	}
 	if q.isForm() {
 		return q.postForm()
 	}
-	if err := q.signIn(); err != nil {
+	if err := q.authenticate(); err != nil {
 		return err
 	}
-	op, err := q.operation()
+	op, err := q.selectOperation()
 	if err != nil {
 		return err
 	}
@@ -107,13 +108,13 @@ func (q *request) serve() error {
 		q.ctx = vfs.WithLookahead(q.ctx, q.ahead)
 		q.lookAhead(q.key)
 	}
-	if q.bucketName != "" && !op.makes {
+	if q.bucketName != "" && !op.createsBucket {
 		if q.b, err = q.openBucket(q.bucketName); err != nil {
 			return err
 		}
-		q.allowOrigin()
-		if want := q.r.Header.Get("X-Amz-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.ownerOf(q.b)).ID {
-			return refuse("AccessDenied", "The bucket %s is not owned by %s", q.b.name, want)
+		q.setCORSHeaders()
+		if want := q.r.Header.Get("X-Amz-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(q.b)).ID {
+			return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", q.b.name, want)
 		}
 	}
 	audit.Note(q.ctx, func(e *audit.Event) {
@@ -123,25 +124,26 @@ func (q *request) serve() error {
 		}
 	})
 	if op.action != "" {
-		if err := q.allow(op.action, q.key); err != nil && !q.findsWay(op, err) && !allowedAsUpload(q, op) {
+		if err := q.authorize(op.action, q.key); err != nil && !q.limitToSharedFolders(op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}
 	return op.run(q)
 }
 
-// lookAhead announces that the bucket and then a key will be looked up. That holds until aim or find has done so.
+// lookAhead lets a remote volume fetch the bucket and the key's path in one round trip. The hint lasts until the key
+// has been looked up.
 func (q *request) lookAhead(key string) {
 	if q.ahead == nil {
 		return
 	}
-	if p, err := placeOf(key); err == nil {
+	if p, err := locateKey(key); err == nil {
 		q.ahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.dirs, []string{p.name}), Xattrs: []string{objectXattr}})
 	}
 }
 
-// locate finds the bucket and the key in the host's name and the path.
-func (q *request) locate() {
+// parseAddress extracts the bucket and key from the host name and path.
+func (q *request) parseAddress() {
 	host := q.r.Host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -160,14 +162,14 @@ func (q *request) locate() {
 	q.bucketName, q.key, _ = strings.Cut(path, "/")
 }
 
-// signIn finds out who asks.
-func (q *request) signIn() error {
+// authenticate verifies the signature, if there is one, and sets the request's user.
+func (q *request) authenticate() error {
 	sig, err := sigv4.Parse(q.r)
 	if err != nil {
 		return err
 	}
 	if sig == nil {
-		q.be(iam.Nobody())
+		q.setUser(iam.Nobody())
 		return nil
 	}
 	sig.Keys = &q.keys
@@ -180,41 +182,41 @@ func (q *request) signIn() error {
 	if err := q.o.Users.Admit(audit.ClientAddress(q.r)); err != nil {
 		return err
 	}
-	secret, who, err := q.o.Users.Key(sig.AccessKey)
-	if errors.Is(err, fsapi.TimedOut) { // this server cannot tell now
+	secret, user, err := q.o.Users.Key(sig.AccessKey)
+	if errors.Is(err, fsapi.TimedOut) { // this node's copy of the users is not current
 		return err
 	}
 	if sig.Token != "" {
-		if secret, who, err = q.o.Users.Session(sig.Token, sig.AccessKey); err != nil {
+		if secret, user, err = q.o.Users.Session(sig.Token, sig.AccessKey); err != nil {
 			q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-			return refuse("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err)
+			return apiErrorf("InvalidToken", "The provided token is malformed or otherwise invalid: %v", err)
 		}
 	}
 	if err != nil {
 		q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
-		return refuse("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
+		return apiErrorf("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
 	}
 	if err := sig.Verify(q.r, secret, q.o.Clock.Now()); err != nil {
-		if asAPI(err).Code == "SignatureDoesNotMatch" {
+		if toAPIError(err).Code == "SignatureDoesNotMatch" {
 			q.o.Users.Failed(q.ctx, audit.ClientAddress(q.r))
 		}
 		return err
 	}
-	if sig.Presigned && !who.SignedAfterDeletion(sig.Time) {
-		return refuse("AccessDenied", "This URL was signed with an access key that has been deleted since: sign it again")
+	if sig.Presigned && !user.SignedAfterDeletion(sig.Time) {
+		return apiErrorf("AccessDenied", "This URL was signed with an access key that has been deleted since: sign it again")
 	}
 	q.o.Users.Passed(audit.ClientAddress(q.r))
 	q.sig = sig
-	q.be(who)
+	q.setUser(user)
 	if sig.Presigned {
-		q.unfold()
+		q.copyQueryToHeaders()
 	}
 	return nil
 }
 
-// unfold makes headers of those that a presigned URL has in its query: the client that gets it
-// sends none. Checksums are left out: libraries put there that of no bytes.
-func (q *request) unfold() {
+// copyQueryToHeaders turns the x-amz-* parameters of a presigned URL into headers. It skips checksums, because SDKs
+// presign the checksum of an empty body.
+func (q *request) copyQueryToHeaders() {
 	for name, values := range q.query {
 		if strings.HasPrefix(name, "x-amz-") && !strings.Contains(name, "checksum") && q.r.Header.Get(name) == "" {
 			q.r.Header.Set(name, values[0])
@@ -222,22 +224,21 @@ func (q *request) unfold() {
 	}
 }
 
-func (q *request) be(who *iam.Identity) {
-	q.who, q.cred = who, who.As(door)
-	q.cred.Unprivileged = !(&access.Grant{User: who}).Administers()
-	q.hold()
-	audit.Note(q.ctx, func(e *audit.Event) { e.User, e.Key = who.Name, who.Key })
+func (q *request) setUser(user *iam.Identity) {
+	q.user, q.cred = user, user.As(door)
+	q.cred.Unprivileged = !(&access.Grant{User: user}).Administers()
+	q.watchRevocation()
+	audit.Note(q.ctx, func(e *audit.Event) { e.User, e.Key = user.Name, user.Key })
 }
 
-// allow asks the policies whether a key, or the bucket where it is empty, may be used so.
-func (q *request) allow(action, key string) error {
-	return q.allowGranted(action, key, nil, false)
+// authorize checks that the access policies allow action on key, or on the bucket if key is empty.
+func (q *request) authorize(action, key string) error {
+	return q.authorizeWith(action, key, nil, false)
 }
 
-// allowGranted is allow with more that conditions may ask for. granted: the access control
-// list of the object allows it.
-func (q *request) allowGranted(action, key string, more map[string][]string, granted bool) error {
-	r := &iam.Request{Action: action, Resource: q.bucketName, Context: q.conditions()}
+// authorizeWith is authorize with additional condition keys. granted means that the object's ACL allows the action.
+func (q *request) authorizeWith(action, key string, more map[string][]string, granted bool) error {
+	r := &iam.Request{Action: action, Resource: q.bucketName, Context: q.conditionKeys()}
 	if key != "" {
 		r.Resource += "/" + key
 	}
@@ -246,16 +247,16 @@ func (q *request) allowGranted(action, key string, more map[string][]string, gra
 	if q.b != nil {
 		b = q.b.rules
 	}
-	if err := b.May(q.who, r, granted); err != nil {
+	if err := b.May(q.user, r, granted); err != nil {
 		return err
 	}
-	q.cred = b.Cred(q.who, q.cred)
-	q.held.note(allowed{r, q.b != nil, b.Name, granted})
+	q.cred = b.Cred(q.user, q.cred)
+	q.guard.track(usedPermission{r, q.b != nil, b.Name, granted})
 	return nil
 }
 
-// conditions is what policies may ask for of a request.
-func (q *request) conditions() map[string][]string {
+// conditionKeys returns the values that policy conditions can test.
+func (q *request) conditionKeys() map[string][]string {
 	now := q.o.Clock.Now().UTC()
 	c, values := map[string][]string{}, make([]string, 0, 8)
 	put := func(key, value string) {
@@ -303,69 +304,65 @@ func (q *request) conditions() map[string][]string {
 	return c
 }
 
-// xml answers a document.
-func (q *request) xml(status int, v any) error {
+func (q *request) replyXML(status int, v any) error {
 	b, err := xml.Marshal(v)
 	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "encode an answer")
+		return fsapi.Wrap(fsapi.Other, err, "encode a response")
 	}
 	q.w.Header().Set("Content-Type", "application/xml")
 	q.w.WriteHeader(status)
-	return q.write(xml.Header + string(b))
+	return q.writeString(xml.Header + string(b))
 }
 
-// write sends a document, or a part of it, to a client that takes it within pieceTime.
-func (q *request) write(text string) error { return q.writeBytes([]byte(text)) }
+// writeString sends part of the response body, within ioTimeout.
+func (q *request) writeString(text string) error { return q.writeBytes([]byte(text)) }
 
 func (q *request) writeBytes(text []byte) error {
 	q.sent = true
 	conn := http.NewResponseController(q.w)
-	_ = conn.SetWriteDeadline(deadline(true)) // a connection that cannot has none
-	defer func() { _ = conn.SetWriteDeadline(deadline(false)) }()
+	_ = conn.SetWriteDeadline(ioDeadline(true)) // not every connection supports deadlines
+	defer func() { _ = conn.SetWriteDeadline(ioDeadline(false)) }()
 	_, err := q.w.Write(text)
 	return err
 }
 
-// address is the URL of an object, as the client reaches the server.
-func (q *request) address(path string) string {
+// absoluteURL returns path with the scheme and host that the client used.
+func (q *request) absoluteURL(path string) string {
 	if httpdoor.Client(q.r).TLS {
 		return "https://" + q.r.Host + path
 	}
 	return "http://" + q.r.Host + path
 }
 
-// empty answers nothing but a status.
-func (q *request) empty(status int) error {
+func (q *request) replyEmpty(status int) error {
 	q.w.WriteHeader(status)
 	q.sent = true
 	return nil
 }
 
-// maxDocument bounds the XML of a request, in bytes: a list of 1,000 keys, each of the
-// longest and escaped, has less.
+// maxDocument limits an XML request body, in bytes. It fits 1,000 escaped keys of maximum length.
 const maxDocument = 8 << 20
 
-// document reads the request's body as XML.
-func (q *request) document(v any) error {
-	b, err := q.text(maxDocument)
+func (q *request) readXML(v any) error {
+	b, err := q.readBody(maxDocument)
 	if err != nil {
 		return err
 	}
 	if err := httpdoor.ParseXML(q.ctx, b, maxNodes, func() error { return xml.Unmarshal(b, v) }); err != nil {
-		return refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: %v", err)
+		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: %v", err)
 	}
 	return nil
 }
 
-// text reads the request's body, which is small.
-func (q *request) text(most int) ([]byte, error) {
+// readBody reads and verifies a request body of at most limit bytes.
+func (q *request) readBody(limit int) ([]byte, error) {
 	body, err := q.newBody()
 	if err != nil {
 		return nil, err
 	}
-	b, err := httpdoor.ReadDocument(q.r, body, most)
+	b, err := httpdoor.ReadDocument(q.r, body, limit)
 	if errors.Is(err, fsapi.TooBig) {
-		return nil, refuse("EntityTooLarge", "The body has more than %d bytes", most)
+		return nil, apiErrorf("EntityTooLarge", "The body has more than %d bytes", limit)
 	}
 	if err != nil {
 		return nil, err

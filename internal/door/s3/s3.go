@@ -21,84 +21,84 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// door is this door's name in changes.
+// door identifies this door in credentials and in the change feed.
 const door = "s3"
 
-// Options of New. All must be set but Domains. A node that does not lead needs none of Names, Hooks, Feed, Marks,
-// WebIdentity and Tiers.
+// Options configures a Door. Fields are required unless noted; Domains is optional. Only the leader needs Names, Hooks,
+// Feed, Cursors, WebIdentity and Tiers.
 type Options struct {
 	Volumes access.Volumes
-	Names   func() []string // of the volumes that are buckets, all but the default one
-	// Away are the buckets that other servers keep, which Names leaves out; nil: there are none.
-	Away   func(ctx context.Context) []Away
-	Access *access.Checker
-	Users  *iam.Table
-	Hooks  map[string]Hook // by the names that buckets call them by
-	Feed   Feed            // for Notify
-	// Silent is why Feed does not tell of a volume's changes; nil, as the field itself may be: it does.
-	Silent func(volume string) error
-	Marks  Marks // for Notify
-	// WebIdentity makes temporary credentials for whom a token of another service is about;
-	// from is the client's address. fsapi.Unauthorized.
+	Names   func() []string // lists the volumes that are buckets: all but the default one
+	// RemoteBuckets lists the buckets of other metadata groups, which Names omits. It may be nil.
+	RemoteBuckets func(ctx context.Context) []RemoteBucket
+	Access        *access.Checker
+	Users         *iam.Table
+	Hooks         map[string]Hook // webhooks by name
+	Feed          Feed            // for Notify
+	// CheckFeed returns an error if Feed does not carry a volume's changes. It may be nil.
+	CheckFeed func(volume string) error
+	Cursors   CursorStore // for Notify
+	// WebIdentity issues temporary credentials for the subject of an OpenID Connect token. from is the client's
+	// address. It returns fsapi.Unauthorized if the token is invalid.
 	WebIdentity func(ctx context.Context, from, token string, policy []byte, life time.Duration) (k iam.Temporary, user string, err error)
-	// Retain sets what holds a file of a volume, as the superuser; override ends governance
-	// retention.
+	// Retain sets a file's retention as the superuser. override bypasses governance retention.
 	Retain    func(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override bool) error
 	Tiers     Tiers
-	Encrypted func(volume string) bool // whether what it stores is encrypted
-	KMSKeyIDs []string                 // names of the key of each encrypted volume, the first by default; may be empty
-	Region    string                   // that buckets are said to be in
-	Domains   []string                 // of which BUCKET.DOMAIN names a bucket
-	// WebsiteDomains are those of which BUCKET.DOMAIN is the website of a bucket.
+	Encrypted func(volume string) bool // reports whether a volume is encrypted
+	KMSKeyIDs []string                 // accepted aliases of a volume's key, the default first; may be empty
+	Region    string                   // reported for buckets without their own
+	Domains   []string                 // for virtual-hosted requests to BUCKET.DOMAIN
+	// WebsiteDomains lists the domains under which BUCKET.DOMAIN serves a bucket's website.
 	WebsiteDomains []string
 	// Health returns why a probe other than httpdoor.ProbeLive fails. A node that does not lead needs none.
 	Health func(context.Context, httpdoor.Probe) error
-	// Origins may use the buckets that have no CORS rules, from now on; nil, as the field itself may be: none may.
+	// Origins returns the origins currently allowed on buckets without CORS rules. It may be nil.
 	Origins func() []string
 	Clock   clock.Clock
 	Log     *slog.Logger
 	Audit   *audit.Log // nil: none
-	// Remote says that the volumes are sessions. The bytes of a batch then pass the leader, so fewer go in one.
+	// Remote means that the volumes are sessions. Data in a batch then passes through the leader, so fewer bytes are
+	// sent that way.
 	Remote bool
 }
 
-// Door answers requests. Between them it holds only what saves work.
+// Door is the S3 server. All durable state is in the volumes; it holds only caches and locks. Safe for concurrent use.
 type Door struct {
-	o     Options
-	ops   []operation
-	words *vocabulary
-	root  *fsapi.Cred // for what the door keeps for itself
-	// locks serializes changes that take several steps: of bucket settings, the ends of uploads
-	// and object locks. In a cluster the leader makes all of these, so memory is enough.
+	o          Options
+	ops        []operation
+	extensions *extensionFilter
+	root       *fsapi.Cred // for the door's internal files and attributes
+	// locks serializes multi-step changes: bucket settings, the completion of uploads, imports and object locks. In a
+	// cluster only the leader makes these, so a local mutex suffices.
 	locks keymutex.Mutex
 
 	probes    prober
-	listening listeners
+	listeners listenerLimiter
 
-	md5    *md5lanes.Hasher
-	keys   sigv4.Keys
-	parsed parsedSettings
-	texts  sync.Pool // *[]byte: the XML of listings
-	pages  sync.Pool // *[]named: see names.page
+	md5           *md5lanes.Hasher
+	keys          sigv4.Keys
+	settingsCache settingsCache
+	xmlBuffers    sync.Pool // *[]byte: the XML of listings
+	pages         sync.Pool // *[]named: see dirReader.page
 }
 
-// New makes the door.
+// New returns a Door that serves o.Volumes.
 func New(o Options) *Door {
 	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
-	d.words = newVocabulary(d.ops)
-	d.texts.New = func() any { return new([]byte) }
-	d.pages.New = func() any { return new([]named) }
+	d.extensions = newExtensionFilter(d.ops)
+	d.xmlBuffers.New = func() any { return new([]byte) }
+	d.pages.New = func() any { return new([]dirEntry) }
 	return d
 }
 
 // Server runs the door on a listener and ends with Shutdown.
 type Server = httpdoor.Server
 
-// Serve answers on l until Shutdown: over TLS where secure, which it owns from then on, is
-// not nil. It owns one goroutine and the connections' ones.
+// Serve accepts connections on l in the background until Shutdown. If secure is not nil, it takes ownership of it and
+// serves TLS.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "S3", Door: door, Handler: d.o.Audit.Handler(door, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelDebug),
-		MaxHeader: 64 << 10, Anywhere: d.anywhere,
+		MaxHeader: 64 << 10, Anywhere: d.servableByAnyNode,
 	})
 }

@@ -372,7 +372,7 @@ func FuzzName(f *testing.F) {
 		if name == "" || name == "." || name == ".." || len(name) > fsapi.MaxName || strings.ContainsAny(name, "/\x00") || name == selfName || name == versionsName || name == uploadsName {
 			t.Fatalf("%q is stored as %q", part, name)
 		}
-		if back, ok := partOf(name); ok && back != part || !ok && !isHash(name) {
+		if back, ok := decodeName(name); ok && back != part || !ok && !isHash(name) {
 			t.Fatalf("%q is stored as %q, which is read as %q", part, name, back)
 		}
 	})

@@ -17,10 +17,10 @@ func (q *request) getLocation() error {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ LocationConstraint"`
 		Region  string   `xml:",chardata"`
 	}{Region: q.o.regionOf(&q.b.settings)}
-	if out.Region == "us-east-1" { // which has no name here
+	if out.Region == "us-east-1" { // AWS reports it as empty
 		out.Region = ""
 	}
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
 type versioningXML struct {
@@ -32,32 +32,32 @@ type versioningXML struct {
 }
 
 func (q *request) getVersioning() error {
-	return q.xml(http.StatusOK, versioningXML{NS: namespace, Status: q.b.settings.Versioning, MFADelete: q.b.settings.MFADelete})
+	return q.replyXML(http.StatusOK, versioningXML{NS: namespace, Status: q.b.settings.Versioning, MFADelete: q.b.settings.MFADelete})
 }
 
 func (q *request) putVersioning() error {
 	var in versioningXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
-	if err := in.Others.refuse("the versioning of a bucket"); err != nil {
+	if err := in.Others.rejectIfSet("the versioning of a bucket"); err != nil {
 		return err
 	}
 	switch {
 	case in.MFADelete != "" && in.MFADelete != "Disabled":
-		return refuse("NotImplemented", "Strake has no MFA Delete; object lock keeps versions from being deleted")
+		return apiErrorf("NotImplemented", "Strake has no MFA Delete; object lock keeps versions from being deleted")
 	case in.Status != "Enabled" && in.Status != "Suspended":
-		return refuse("IllegalVersioningConfigurationException", "The Versioning element must be specified: Enabled or Suspended")
+		return apiErrorf("IllegalVersioningConfigurationException", "The Versioning element must be specified: Enabled or Suspended")
 	case in.Status == "Suspended" && q.b.settings.Lock != nil:
-		return refuse("InvalidBucketState", "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
+		return apiErrorf("InvalidBucketState", "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
 }
 
 func (q *request) getPolicy() error {
 	text, err := q.b.fs.Getxattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr)
 	if errors.Is(err, fsapi.NoAttr) {
-		return refuse("NoSuchBucketPolicy", "The bucket policy does not exist")
+		return apiErrorf("NoSuchBucketPolicy", "The bucket policy does not exist")
 	}
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (q *request) getPolicy() error {
 }
 
 func (q *request) putPolicy() error {
-	text, err := q.text(iam.MaxDocument)
+	text, err := q.readBody(iam.MaxDocument)
 	if err != nil {
 		return err
 	}
@@ -79,22 +79,22 @@ func (q *request) putPolicy() error {
 		err = policy.KnownActions()
 	}
 	if err != nil {
-		return refuse("MalformedPolicy", "%v", err)
+		return apiErrorf("MalformedPolicy", "%v", err)
 	}
-	if q.b.block().BlockPolicy && isPublic(policy, q.b.name) {
-		return refuse("AccessDenied", "The bucket blocks public policies")
+	if q.b.publicBlock().BlockPolicy && isPublic(policy, q.b.name) {
+		return apiErrorf("AccessDenied", "The bucket blocks public policies")
 	}
 	err = q.o.Access.Revoke(q.ctx, func() error {
 		now := q.o.Clock.Now()
 		if err := q.b.fs.Setxattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr, text, 0); err != nil {
 			return err
 		}
-		return q.set(func(s *settings) { s.PolicyWritten = now }) // second: the policy before must not get this time
+		return q.updateSettings(func(s *bucketSettings) { s.PolicyWritten = now }) // last, so that the old policy never gets the new time
 	})
 	if err != nil {
 		return err
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }
 
 func (q *request) deletePolicy() error {
@@ -102,12 +102,12 @@ func (q *request) deletePolicy() error {
 		if err := q.b.fs.Removexattr(q.ctx, q.root, q.b.root.Ino, access.PolicyXattr); err != nil && !errors.Is(err, fsapi.NoAttr) {
 			return err
 		}
-		return q.durable()
+		return q.syncBucket()
 	})
 	if err != nil {
 		return err
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }
 
 func (q *request) getPolicyStatus() error {
@@ -116,27 +116,27 @@ func (q *request) getPolicyStatus() error {
 		return err
 	}
 	public := isPublic(policy, q.b.name) || slices.ContainsFunc(q.b.settings.Grants, grant.Public)
-	return q.xml(http.StatusOK, struct {
+	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ PolicyStatus"`
 		IsPublic bool
 	}{IsPublic: public})
 }
 
-// getLogging, getAcceleration and getPayer answer what holds for all buckets.
+// getLogging, getAcceleration and getPayer return constants, because these settings cannot be changed.
 func (q *request) getLogging() error {
-	return q.xml(http.StatusOK, struct {
+	return q.replyXML(http.StatusOK, struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ BucketLoggingStatus"`
 	}{})
 }
 
 func (q *request) getAcceleration() error {
-	return q.xml(http.StatusOK, struct {
+	return q.replyXML(http.StatusOK, struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ AccelerateConfiguration"`
 	}{})
 }
 
 func (q *request) getPayer() error {
-	return q.xml(http.StatusOK, struct {
+	return q.replyXML(http.StatusOK, struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ RequestPaymentConfiguration"`
 		Payer   string
 	}{Payer: "BucketOwner"})

@@ -21,7 +21,7 @@ func TestSmallSuccessorIsReadAtOnce(t *testing.T) {
 			t.Error("the small object may be read in pieces")
 		}
 	}
-	r.do("PUT", "/box/f", strings.Repeat("x", readPiece+1))
+	r.do("PUT", "/box/f", strings.Repeat("x", readSize+1))
 	if got := r.get("f"); got != "small" {
 		t.Errorf("got %d bytes, want the small object", len(got))
 	}

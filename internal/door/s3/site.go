@@ -17,9 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// siteBucket is the bucket whose website a host name stands for; "": the name is one of the API. Where a name is below
-// domains of both kinds, the longest decides. Only configured names are websites: otherwise the creator of a bucket
-// could take over a name at which clients reach the API.
+// siteBucket returns the bucket whose website host names, or "" for an API endpoint. If domains of both kinds match,
+// the longer wins. Only configured domains serve websites; otherwise creating a bucket could hijack an API host name.
 func (o *Options) siteBucket(host string) (bucket string) {
 	if len(o.WebsiteDomains) == 0 {
 		return ""
@@ -35,7 +34,7 @@ func (o *Options) siteBucket(host string) (bucket string) {
 	return host[:len(host)-site-1]
 }
 
-// longestDomain is the length of the longest domain that is host, or above it; 0: none is.
+// longestDomain returns the length of the longest domain that equals or contains host, or 0.
 func longestDomain(host string, domains []string) (n int) {
 	for _, d := range domains {
 		if rest, ok := strings.CutSuffix(host, strings.ToLower(d)); ok && (rest == "" || strings.HasSuffix(rest, ".")) {
@@ -45,20 +44,20 @@ func longestDomain(host string, domains []string) (n int) {
 	return n
 }
 
-// visit is a request to a bucket's website. It is anonymous whatever it carries, and reaches no operation of the API:
-// scripts of the site run on this origin.
-type visit struct {
-	q      *request
-	w      *siteWriter
-	path   string      // without the first slash
-	query  string      // with its question mark; it only goes into redirects
-	nobody *fsapi.Cred // before the bucket has lent its ids
+// siteRequest is a request to a bucket's static website. It is always anonymous and cannot reach the S3 API, because
+// the site's scripts run on this origin.
+type siteRequest struct {
+	q         *request
+	w         *siteWriter
+	path      string      // without the first slash
+	query     string      // with its question mark; it only goes into redirects
+	anonymous *fsapi.Cred // before authorization substitutes the bucket's uid and gid
 }
 
-// siteWriter sends objects as pages.
+// siteWriter adapts an object response for use as a web page.
 type siteWriter struct {
 	http.ResponseWriter
-	status int // in place of the object's; 0: none
+	status int // overrides the object's status unless 0
 }
 
 // WriteHeader implements http.ResponseWriter.
@@ -70,30 +69,30 @@ func (w *siteWriter) WriteHeader(status int) {
 // Unwrap is for http.ResponseController.
 func (w *siteWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// serveSite answers a request whose host name is a website's.
+// serveSite serves a request to a website endpoint.
 func (q *request) serveSite() error {
-	v := &visit{q: q, w: &siteWriter{ResponseWriter: q.w}, path: q.key}
+	v := &siteRequest{q: q, w: &siteWriter{ResponseWriter: q.w}, path: q.key}
 	if q.r.URL.RawQuery != "" {
 		v.query = "?" + q.r.URL.RawQuery
 	}
 	q.w, q.query, q.r = v.w, nil, q.r.Clone(q.ctx)
 	maps.DeleteFunc(q.r.Header, func(name string, _ []string) bool { return strings.HasPrefix(name, "X-Amz-") })
-	q.be(iam.Nobody())
-	v.nobody = q.cred
+	q.setUser(iam.Nobody())
+	v.anonymous = q.cred
 	audit.Note(q.ctx, func(e *audit.Event) { e.Action, e.Resource, e.Request = "s3:GetObject", q.bucketName+"/"+q.key, q.id })
 	err := v.serve()
 	if err == nil || q.sent || statusFor(err) == http.StatusNotModified || statusFor(err) >= http.StatusInternalServerError {
 		return err
 	}
-	return v.errorPage(asAPI(err))
+	return v.serveErrorPage(toAPIError(err))
 }
 
-func statusFor(err error) int { return statusOf(asAPI(err).Code) }
+func statusFor(err error) int { return statusOf(toAPIError(err).Code) }
 
-func (v *visit) serve() (err error) {
+func (v *siteRequest) serve() (err error) {
 	q := v.q
 	if q.r.Method == http.MethodOptions {
-		return q.preflight()
+		return q.servePreflight()
 	}
 	if q.r.Method != http.MethodGet && q.r.Method != http.MethodHead {
 		return &apiError{Code: "MethodNotAllowed", header: http.Header{"Allow": {"GET, HEAD, OPTIONS"}}}
@@ -103,45 +102,45 @@ func (v *visit) serve() (err error) {
 	}
 	site := q.b.settings.Website
 	if site == nil {
-		return noWebsite()
+		return errNoWebsite()
 	}
-	q.allowOrigin()
+	q.setCORSHeaders()
 	if site.All != nil {
-		return v.follow(&routingRedirect{Host: site.All.Host, Protocol: site.All.Protocol}, v.path)
+		return v.redirectToKey(&routingRedirect{Host: site.All.Host, Protocol: site.All.Protocol}, v.path)
 	}
-	if routed, err := v.route(site, ""); routed {
+	if routed, err := v.applyRoutingRules(site, ""); routed {
 		return err
 	}
-	if err = v.page(site); err == nil || q.sent {
+	if err = v.servePage(site); err == nil || q.sent {
 		return err
 	}
 	status := statusFor(err)
-	if routed, err := v.route(site, strconv.Itoa(status)); routed {
+	if routed, err := v.applyRoutingRules(site, strconv.Itoa(status)); routed {
 		return err
 	}
 	if site.Error != nil && (status == http.StatusForbidden || status == http.StatusNotFound) {
-		if failed := v.errorDocument(site.Error.Key, status); failed == nil || q.sent {
+		if failed := v.serveErrorDocument(site.Error.Key, status); failed == nil || q.sent {
 			return failed
 		}
 	}
 	return err
 }
 
-// page answers with the object at the path, the index document of a folder, or a redirect.
-func (v *visit) page(site *website) error {
+// servePage sends the object at the path, a folder's index document, or a redirect.
+func (v *siteRequest) servePage(site *website) error {
 	if site.Index == nil { // the settings were written by hand
-		return noWebsite()
+		return errNoWebsite()
 	}
 	key, folder := v.path, v.path == "" || strings.HasSuffix(v.path, "/")
 	if folder {
 		key += site.Index.Suffix
 	}
-	o, err := v.find(key)
+	o, err := v.findPublic(key)
 	if err != nil {
 		if status := statusFor(err); folder || status != http.StatusForbidden && status != http.StatusNotFound {
 			return err
 		}
-		if _, missing := v.find(key + "/" + site.Index.Suffix); missing != nil {
+		if _, missing := v.findPublic(key + "/" + site.Index.Suffix); missing != nil {
 			return err
 		}
 		return v.redirect(http.StatusFound, sitePath(key+"/")+v.query)
@@ -152,24 +151,24 @@ func (v *visit) page(site *website) error {
 	return v.q.getObject()
 }
 
-// find makes a key that of the request, and finds its object if that is public. A missing key that would be
-// public is NoSuchKey even if the bucket cannot be listed.
-func (v *visit) find(key string) (*object, error) {
+// findPublic sets the request's key and returns its object if that is public. A missing key that would be public gives
+// NoSuchKey even if the bucket cannot be listed.
+func (v *siteRequest) findPublic(key string) (*object, error) {
 	q := v.q
-	q.key, q.cred = key, v.nobody
-	o, err := q.find(key)
+	q.key, q.cred = key, v.anonymous
+	o, err := q.findCurrent(key)
 	if err == nil {
-		return o, q.allowGranted("s3:GetObject", key, existingTags(o.rec.Tags), q.b.rules.ObjectGrants(q.who, "s3:GetObject", o.rec.Grants))
+		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.rec.Tags), q.b.rules.ObjectGrants(q.user, "s3:GetObject", o.rec.Grants))
 	}
-	if isMissing(err) && q.allow("s3:GetObject", key) != nil && q.allowGranted("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
-		err = refuse("AccessDenied", "Access Denied")
+	if isMissing(err) && q.authorize("s3:GetObject", key) != nil && q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
+		err = apiErrorf("AccessDenied", "Access Denied")
 	}
 	return nil, err
 }
 
-// errorDocument sends an object, whole, with the status of an error.
-func (v *visit) errorDocument(key string, status int) error {
-	if _, err := v.find(key); err != nil {
+// serveErrorDocument sends an object, whole, with the status of an error.
+func (v *siteRequest) serveErrorDocument(key string, status int) error {
+	if _, err := v.findPublic(key); err != nil {
 		return err
 	}
 	maps.DeleteFunc(v.q.r.Header, func(name string, _ []string) bool { return name == "Range" || strings.HasPrefix(name, "If-") })
@@ -177,19 +176,19 @@ func (v *visit) errorDocument(key string, status int) error {
 	return v.q.getObject()
 }
 
-// errorPage answers an error for a browser. It leaves out the message, which is for the bucket's users.
-func (v *visit) errorPage(e *apiError) error {
+// serveErrorPage sends an error as HTML. It omits the message, which is not meant for anonymous visitors.
+func (v *siteRequest) serveErrorPage(e *apiError) error {
 	status, h := statusOf(e.Code), v.w.Header()
 	maps.Copy(h, e.header)
 	h.Set("X-Amz-Error-Code", e.Code)
 	httpdoor.SetType(h, "text/html; charset=utf-8")
 	v.w.WriteHeader(status)
-	return v.q.write(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
+	return v.q.writeString(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
 		status, http.StatusText(status), html.EscapeString(e.Code), v.q.id))
 }
 
-// route follows the first routing rule for the path and an error's status, which is "" before the lookup.
-func (v *visit) route(site *website, status string) (routed bool, err error) {
+// applyRoutingRules follows the first routing rule for the path and an error's status, which is "" before the lookup.
+func (v *siteRequest) applyRoutingRules(site *website, status string) (routed bool, err error) {
 	for _, r := range site.rules() {
 		when, prefix := routingCondition{}, ""
 		if r.If != nil {
@@ -202,18 +201,18 @@ func (v *visit) route(site *website, status string) (routed bool, err error) {
 		switch {
 		case !below || when.Status != status || r.To == nil:
 		case r.To.Key != nil:
-			return true, v.follow(r.To, *r.To.Key)
+			return true, v.redirectToKey(r.To, *r.To.Key)
 		case r.To.Prefix != nil:
-			return true, v.follow(r.To, *r.To.Prefix+rest)
+			return true, v.redirectToKey(r.To, *r.To.Prefix+rest)
 		default:
-			return true, v.follow(r.To, v.path)
+			return true, v.redirectToKey(r.To, v.path)
 		}
 	}
 	return false, nil
 }
 
-// follow redirects to a key, at the host and with the protocol of the request where a rule names none.
-func (v *visit) follow(to *routingRedirect, key string) error {
+// redirectToKey sends the redirect of a rule. The host and protocol default to the request's.
+func (v *siteRequest) redirectToKey(to *routingRedirect, key string) error {
 	status, err := strconv.Atoi(to.Status)
 	if err != nil || status/100 != 3 {
 		status = http.StatusMovedPermanently
@@ -238,7 +237,7 @@ func sitePath(key string) string {
 	return "/" + path
 }
 
-func (v *visit) redirect(status int, to string) error {
+func (v *siteRequest) redirect(status int, to string) error {
 	v.w.Header().Set("Location", to)
-	return v.q.empty(status)
+	return v.q.replyEmpty(status)
 }

@@ -31,20 +31,20 @@ const (
 	sseKMS = "aws:kms"
 )
 
-// clientKey is the key that a request brings. It is never stored, logged or put into a message.
-type clientKey []byte
+// customerKey is an SSE-C key from a request. It is never stored, logged or included in a message.
+type customerKey []byte
 
-// objectKeyOf reads the key for the object that a request names; nil: it brings none.
-func objectKeyOf(r *http.Request) (clientKey, error) {
-	return readClientKey(r, customerAlgorithmHeader, customerKeyHeader, customerDigestHeader)
+// objectKeyOf returns the SSE-C key for the requested object, or nil if r has none.
+func objectKeyOf(r *http.Request) (customerKey, error) {
+	return readCustomerKey(r, customerAlgorithmHeader, customerKeyHeader, customerDigestHeader)
 }
 
-// sourceKeyOf reads the key for the source of a copy; nil: the request brings none.
-func sourceKeyOf(r *http.Request) (clientKey, error) {
-	return readClientKey(r, sourceKeyPrefix+"Algorithm", sourceKeyPrefix+"Key", sourceKeyPrefix+"Key-Md5")
+// sourceKeyOf returns the SSE-C key for the source of a copy, or nil if r has none.
+func sourceKeyOf(r *http.Request) (customerKey, error) {
+	return readCustomerKey(r, sourceKeyPrefix+"Algorithm", sourceKeyPrefix+"Key", sourceKeyPrefix+"Key-Md5")
 }
 
-func readClientKey(r *http.Request, algorithm, key, digest string) (clientKey, error) {
+func readCustomerKey(r *http.Request, algorithm, key, digest string) (customerKey, error) {
 	h := r.Header
 	if h[algorithm] == nil && h[key] == nil && h[digest] == nil {
 		return nil, nil
@@ -52,49 +52,49 @@ func readClientKey(r *http.Request, algorithm, key, digest string) (clientKey, e
 	raw, err := base64.StdEncoding.DecodeString(h.Get(key))
 	switch {
 	case !httpdoor.Private(r):
-		return nil, refuse("InvalidRequest", "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection. Use HTTPS, and consider this key exposed")
+		return nil, apiErrorf("InvalidRequest", "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection. Use HTTPS, and consider this key exposed")
 	case h.Get(algorithm) == "":
-		return nil, refuse("InvalidArgument", "A request with a customer-provided key needs the header %s: AES256", algorithm)
+		return nil, apiErrorf("InvalidArgument", "A request with a customer-provided key needs the header %s: AES256", algorithm)
 	case h.Get(algorithm) != sseS3:
-		return nil, refuse("InvalidEncryptionAlgorithmError", "The header %s must be AES256", algorithm)
+		return nil, apiErrorf("InvalidEncryptionAlgorithmError", "The header %s must be AES256", algorithm)
 	case err != nil || len(raw) != ssec.KeySize:
-		return nil, refuse("InvalidArgument", "The header %s must be a key of 256 bits in Base64", key)
-	case h.Get(digest) != clientKey(raw).digest():
-		return nil, refuse("InvalidArgument", "The header %s must be the MD5 of the key in Base64", digest)
+		return nil, apiErrorf("InvalidArgument", "The header %s must be a key of 256 bits in Base64", key)
+	case h.Get(digest) != customerKey(raw).digest():
+		return nil, apiErrorf("InvalidArgument", "The header %s must be the MD5 of the key in Base64", digest)
 	}
 	return raw, nil
 }
 
-// digest is what answers name the key by.
-func (k clientKey) digest() string {
+// digest returns the Base64 MD5 that identifies the key in responses.
+func (k customerKey) digest() string {
 	sum := md5.Sum(k) //nolint:gosec // as above
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// chooseEncryption notes in the record of a new object how it is encrypted. A policy's refusal comes before
-// a complaint about the headers.
+// chooseEncryption sets the encryption of a new object in its record. AccessDenied takes precedence over an error in
+// the headers.
 func chooseEncryption(q *request, r *record) error {
 	err := readEncryption(q, r)
 	if err == nil {
 		return nil
 	}
-	return cmp.Or(q.allowGranted("s3:PutObject", q.key, requestTags(r.Tags), false), err)
+	return cmp.Or(q.authorizeWith("s3:PutObject", q.key, requestTags(r.Tags), false), err)
 }
 
 func readEncryption(q *request, r *record) error {
-	asked, id, bucket := q.r.Header.Get(sseHeader), q.r.Header.Get(kmsKeyHeader), &q.b.settings
+	requested, id, bucket := q.r.Header.Get(sseHeader), q.r.Header.Get(kmsKeyHeader), &q.b.settings
 	key, err := objectKeyOf(q.r)
 	switch {
 	case err != nil:
 		return err
-	case key == nil && asked == "" && id == "":
+	case key == nil && requested == "" && id == "":
 		r.SSE = bucket.SSE
 	case key == nil:
-		r.SSE, err = asked, mayClaim(q, asked, id)
-	case asked != "" || id != "":
-		return refuse("InvalidArgument", "Server Side Encryption with a customer-provided key cannot be combined with %s", sseHeader)
+		r.SSE, err = requested, checkEncryptionAvailable(q, requested, id)
+	case requested != "" || id != "":
+		return apiErrorf("InvalidArgument", "Server Side Encryption with a customer-provided key cannot be combined with %s", sseHeader)
 	case slices.Contains(bucket.SSERule.Blocked, "SSE-C"):
-		return refuse("AccessDenied", "The encryption settings of this bucket block uploads with customer-provided keys (SSE-C)")
+		return apiErrorf("AccessDenied", "The encryption settings of this bucket block uploads with customer-provided keys (SSE-C)")
 	default:
 		r.key = &objectKey{ssec.NewKey(key), key}
 	}
@@ -107,35 +107,33 @@ func readEncryption(q *request, r *record) error {
 	return err
 }
 
-// mayClaim refuses encryption that there would not be. A volume with a cipher encrypts all that it stores
-// with a key of the server, which is what AES256 asks for. A KMS key id is true only as a name that the
-// administrator has given that key.
-func mayClaim(q *request, algorithm, id string) error {
+// checkEncryptionAvailable rejects a request for encryption that would not take place. An encrypted volume satisfies
+// AES256. A KMS key id is accepted only if the administrator configured it as an alias of the volume's key.
+func checkEncryptionAvailable(q *request, algorithm, id string) error {
 	ids := q.o.KMSKeyIDs
 	switch {
 	case algorithm == "aws:kms:dsse":
-		return refuse("NotImplemented", "Strake does not encrypt twice: ask for AES256 or aws:kms")
+		return apiErrorf("NotImplemented", "Strake does not encrypt twice: ask for AES256 or aws:kms")
 	case id != "" && algorithm != sseKMS:
-		return refuse("InvalidArgument", "A KMS key id needs the encryption method aws:kms")
+		return apiErrorf("InvalidArgument", "A KMS key id needs the encryption method aws:kms")
 	case algorithm != sseS3 && algorithm != sseKMS:
-		return refuse("InvalidArgument", "The encryption method %q is not supported: ask for AES256 or aws:kms", algorithm)
+		return apiErrorf("InvalidArgument", "The encryption method %q is not supported: ask for AES256 or aws:kms", algorithm)
 	case !q.o.Encrypted(q.b.volume):
-		return refuse("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none. Use a bucket on an encrypted volume, or a key of your own (SSE-C)")
+		return apiErrorf("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none. Use a bucket on an encrypted volume, or a key of your own (SSE-C)")
 	case algorithm == sseKMS && id == "" && len(ids) == 0:
-		return refuse("KMS.NotFoundException", "This server has no KMS key ids. Ask for AES256, or have the administrator name the volume's key in the setting s3.kms_key_ids")
+		return apiErrorf("KMS.NotFoundException", "This server has no KMS key ids. Ask for AES256, or have the administrator name the volume's key in the setting s3.kms_key_ids")
 	case id != "" && !slices.Contains(ids, id) && !slices.Contains(ids, strings.TrimPrefix(id, "arn:aws:kms:")):
-		return refuse("KMS.NotFoundException", "The KMS key id %q is not known. Ask for AES256, or have the administrator add it to the setting s3.kms_key_ids, as a name of the volume's key", id)
+		return apiErrorf("KMS.NotFoundException", "The KMS key id %q is not known. Ask for AES256, or have the administrator add it to the setting s3.kms_key_ids, as a name of the volume's key", id)
 	}
 	return nil
 }
 
-// showEncryption sets the headers that say how an object is encrypted.
-func (r *record) showEncryption(h http.Header) {
+func (r *record) setEncryptionHeaders(h http.Header) {
 	switch {
 	case r.key != nil:
 		h.Set(customerAlgorithmHeader, sseS3)
 		h.Set(customerDigestHeader, r.key.client.digest())
-	case r.SSE != "" && !r.marked():
+	case r.SSE != "" && !r.isSSEC():
 		h.Set(sseHeader, r.SSE)
 		if r.KMSKey != "" {
 			h.Set(kmsKeyHeader, r.KMSKey)
@@ -143,10 +141,10 @@ func (r *record) showEncryption(h http.Header) {
 	}
 }
 
-// encryptionRule is what the encryption settings of a bucket have besides their method.
+// encryptionRule holds a bucket's encryption settings other than the algorithm.
 type encryptionRule struct {
 	KMSKey    string   `json:"kms_key,omitempty"`
-	BucketKey *bool    `json:"bucket_key,omitempty"` // only kept: no object ever causes a call to a KMS
+	BucketKey *bool    `json:"bucket_key,omitempty"` // stored but unused: no object causes a KMS call
 	Blocked   []string `json:"blocked,omitempty"`    // SSE-C or NONE
 }
 
@@ -171,8 +169,8 @@ type blockedEncryptionXML struct {
 	Types []string `xml:"EncryptionType"`
 }
 
-// getEncryption answers what new objects are said to be encrypted with. What a volume holds is
-// encrypted with keys of the server, or not, whatever it is.
+// getEncryption implements GetBucketEncryption. The setting only labels new objects: the volume's cipher decides
+// whether data is encrypted.
 func (q *request) getEncryption() error {
 	s := &q.b.settings
 	rule := encryptionRuleXML{BucketKey: s.SSERule.BucketKey}
@@ -183,41 +181,41 @@ func (q *request) getEncryption() error {
 		rule.Blocked = &blockedEncryptionXML{s.SSERule.Blocked}
 	}
 	if rule == (encryptionRuleXML{}) {
-		return refuse("ServerSideEncryptionConfigurationNotFoundError", "The server side encryption configuration was not found")
+		return apiErrorf("ServerSideEncryptionConfigurationNotFoundError", "The server side encryption configuration was not found")
 	}
-	return q.xml(http.StatusOK, encryptionXML{NS: namespace, Rules: []encryptionRuleXML{rule}})
+	return q.replyXML(http.StatusOK, encryptionXML{NS: namespace, Rules: []encryptionRuleXML{rule}})
 }
 
 func (q *request) putEncryption() error {
 	var in encryptionXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if len(in.Rules) != 1 {
-		return refuse("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give one Rule")
+		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give one Rule")
 	}
 	algorithm, rule := "", encryptionRule{BucketKey: in.Rules[0].BucketKey}
 	if d := in.Rules[0].Default; d != nil {
-		if err := mayClaim(q, d.Algorithm, d.KMSKey); err != nil {
+		if err := checkEncryptionAvailable(q, d.Algorithm, d.KMSKey); err != nil {
 			return err
 		}
 		algorithm, rule.KMSKey = d.Algorithm, d.KMSKey
 	}
 	if b := in.Rules[0].Blocked; b != nil {
 		if len(b.Types) > 2 || slices.ContainsFunc(b.Types, func(t string) bool { return t != "SSE-C" && t != "NONE" }) {
-			return refuse("InvalidArgument", "BlockedEncryptionTypes takes SSE-C or NONE")
+			return apiErrorf("InvalidArgument", "BlockedEncryptionTypes takes SSE-C or NONE")
 		}
 		rule.Blocked = b.Types
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.SSE, s.SSERule = algorithm, rule })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.SSE, s.SSERule = algorithm, rule })
 }
 
 func (q *request) deleteEncryption() error {
-	return q.configure(http.StatusNoContent, func(s *settings) { s.SSE, s.SSERule = "", encryptionRule{} })
+	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
 }
 
-// allowedAsUpload reports whether policies that have refused a part or the completion of an upload allow it
-// with the encryption of that upload. Clients send those headers only when they begin it.
+// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's encryption as
+// condition keys. Clients send those headers only when they create the upload.
 func allowedAsUpload(q *request, op *operation) bool {
 	if op.sub != "uploadId" || op.action != "s3:PutObject" {
 		return false
@@ -226,9 +224,9 @@ func allowedAsUpload(q *request, op *operation) bool {
 	if err != nil || u.Record.SSE == "" {
 		return false
 	}
-	begun := map[string][]string{"s3:x-amz-server-side-encryption": {u.Record.SSE}}
+	initial := map[string][]string{"s3:x-amz-server-side-encryption": {u.Record.SSE}}
 	if u.Record.KMSKey != "" {
-		begun["s3:x-amz-server-side-encryption-aws-kms-key-id"] = []string{u.Record.KMSKey}
+		initial["s3:x-amz-server-side-encryption-aws-kms-key-id"] = []string{u.Record.KMSKey}
 	}
-	return q.allowGranted(op.action, q.key, begun, false) == nil
+	return q.authorizeWith(op.action, q.key, initial, false) == nil
 }

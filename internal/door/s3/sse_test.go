@@ -41,7 +41,7 @@ func withKey(letter string, more ...string) []string {
 	if letter == "" {
 		return more
 	}
-	key := clientKey(strings.Repeat(letter, 32))
+	key := customerKey(strings.Repeat(letter, 32))
 	return append([]string{customerAlgorithmHeader, "AES256", customerKeyHeader, base64.StdEncoding.EncodeToString(key), customerDigestHeader, key.digest()}, more...)
 }
 
@@ -151,7 +151,7 @@ func completion(tags ...string) string {
 
 func TestClientKeys(t *testing.T) {
 	r := newSSERig(t)
-	for _, n := range []int{0, 13, 64 << 10, readPiece + 70_001} {
+	for _, n := range []int{0, 13, 64 << 10, readSize + 70_001} {
 		name, text := fmt.Sprint("f", n), secretText(n)
 		h, _ := r.ok("PUT", name, text, withKey("a")...)
 		if h.Get(defaultSum.Header()) != sumOf(defaultSum, text) || h.Get(customerDigestHeader) == "" {
@@ -313,7 +313,7 @@ func TestClientKeysThroughOtherDoors(t *testing.T) {
 // Damage that is found after the answer has begun cuts the connection.
 func TestLateDamageIsAnError(t *testing.T) {
 	r := newSSERig(t)
-	r.ok("PUT", "f", secretText(readPiece+100_000), withKey("a")...)
+	r.ok("PUT", "f", secretText(readSize+100_000), withKey("a")...)
 	content, _ := r.stored("f")
 	f, err := r.local.Open(t.Context(), fsapi.Root, r.mount.ino("f"), vfs.OpenWrite)
 	must(t, err)

@@ -10,22 +10,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-func needsKey(what string) error {
-	return refuse("InvalidRequest", "The %s is encrypted with a customer-provided key (SSE-C): send that key with the request", what)
+func errKeyRequired(what string) error {
+	return apiErrorf("InvalidRequest", "The %s is encrypted with a customer-provided key (SSE-C): send that key with the request", what)
 }
 
-func needsNoKey(what string) error {
-	return refuse("InvalidRequest", "The encryption parameters are not applicable to this %s: it is not encrypted with a customer-provided key", what)
+func errKeyNotApplicable(what string) error {
+	return apiErrorf("InvalidRequest", "The encryption parameters are not applicable to this %s: it is not encrypted with a customer-provided key", what)
 }
 
-func wrongKey(what string) error {
-	return refuse("InvalidArgument", "The customer-provided key is not the one that the %s is encrypted with", what)
+func errWrongKey(what string) error {
+	return apiErrorf("InvalidArgument", "The customer-provided key is not the one that the %s is encrypted with", what)
 }
 
-// unlockNamed is unlock for the object that a request reads.
-func (o *object) unlockNamed(q *request) error {
+// unlockRequested calls unlock with the SSE-C key in the request's headers.
+func (o *object) unlockRequested(q *request) error {
 	if q.r.Header[sseHeader] != nil {
-		return refuse("InvalidArgument", "The header %s is for requests that write an object: leave it out", sseHeader)
+		return apiErrorf("InvalidArgument", "The header %s is for requests that write an object: leave it out", sseHeader)
 	}
 	key, err := objectKeyOf(q.r)
 	if err != nil {
@@ -34,38 +34,38 @@ func (o *object) unlockNamed(q *request) error {
 	return o.unlock(q, key)
 }
 
-// unlock checks the key that a request brings for an object, or that it needs none. The object then describes
-// its plaintext, and its record must not be saved. With a key the file decides, whatever the record says: so
-// a request with a key gets authenticated bytes or an error. It may open the object.
-func (o *object) unlock(q *request, key clientKey) error {
+// unlock verifies the SSE-C key for o or, if key is nil, that o needs none. Afterwards o describes the plaintext, and
+// its record must not be saved. With a key it trusts the file's header rather than the record, so the client gets
+// authenticated bytes or an error. It may open o.
+func (o *object) unlock(q *request, key customerKey) error {
 	if key == nil {
 		if _, encrypted := o.rec.plainSize(&o.attr); encrypted {
-			return needsKey("object")
+			return errKeyRequired("object")
 		}
 		return nil
 	}
-	if o.rec.Folder { // which has no content, and which clients ask for with the key of their files
+	if o.rec.Folder { // a folder has no content, but clients send their key for it too
 		return nil
 	}
 	opened, err := o.readHeader(q, key)
 	switch {
 	case errors.Is(err, ssec.ErrWrongKey):
-		return wrongKey("object")
+		return errWrongKey("object")
 	case errors.Is(err, ssec.ErrNotEncrypted):
-		return needsNoKey("object")
+		return errKeyNotApplicable("object")
 	case err != nil:
 		return asCorrupt(err)
 	}
 	o.encrypted = opened
-	o.rec.mark(o.attr.Size, opened.Size)
-	o.rec.reveal(&objectKey{opened.Key, key})
-	if asOne(o.rec.Parts)[0].Size != opened.Size { // the ciphertext was uploaded as an ordinary object
+	o.rec.markSSEC(o.attr.Size, opened.Size)
+	o.rec.decryptSums(&objectKey{opened.Key, key})
+	if mergeParts(o.rec.Parts)[0].Size != opened.Size { // the ciphertext was uploaded as an ordinary object
 		o.rec.Parts = nil
 	}
 	return nil
 }
 
-func (o *object) readHeader(q *request, key clientKey) (*ssec.Object, error) {
+func (o *object) readHeader(q *request, key customerKey) (*ssec.Object, error) {
 	if err := o.open(q.ctx, q); err != nil {
 		return nil, err
 	}
@@ -79,15 +79,15 @@ func asCorrupt(err error) error {
 	return err
 }
 
-// plaintext returns the open file of an object as its client sees it, for reading a span.
-func (o *object) plaintext(wanted span) vfs.File {
+// plaintext returns a view of the open object that decrypts if needed. wanted is the range that will be read.
+func (o *object) plaintext(wanted byteRange) vfs.File {
 	if o.encrypted == nil {
 		return o.content
 	}
 	return &decryptedFile{File: o.content, reader: o.encrypted.NewReader(), end: o.encrypted.StoredEnd(wanted.off + wanted.n)}
 }
 
-// decryptedFile is a file whose ReadAt, alone, is about the plaintext. It is for one goroutine.
+// decryptedFile decrypts in ReadAt; its other methods see the ciphertext. Not safe for concurrent use.
 type decryptedFile struct {
 	vfs.File
 	reader *ssec.Reader

@@ -10,35 +10,34 @@ import (
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 )
 
-// markPrefix begins record.SSE of a file that is encrypted with a client's key: SSE-C/STORED/PLAIN, with
-// the sizes of the file and of its plaintext. Earlier releases keep that field when they rewrite a record.
-// The mark serves listings, and refuses readers without a key. Decryption does not need it.
-const markPrefix = "SSE-C/"
+// ssecPrefix starts the SSE field of an SSE-C object: SSE-C/STORED/PLAIN, with the sizes of the file and the plaintext. Earlier
+// releases preserve that field. It gives listings the size and rejects readers without a key; decryption does not need it.
+const ssecPrefix = "SSE-C/"
 
-// objectKey is the key of an object, for as long as a request that has brought the client's key.
+// objectKey is the data key of an SSE-C object. It lives only as long as the request that supplied the customer key.
 type objectKey struct {
 	*ssec.Key
-	client clientKey
+	client customerKey
 }
 
-func (r *record) mark(stored, plain int64) { r.SSE = markPrefix + itoa(stored) + "/" + itoa(plain) }
+func (r *record) markSSEC(stored, plain int64) { r.SSE = ssecPrefix + itoa(stored) + "/" + itoa(plain) }
 
-// marked reports whether the file was encrypted with a client's key when S3 wrote it.
-func (r *record) marked() bool { return strings.HasPrefix(r.SSE, markPrefix) }
+// isSSEC reports whether S3 wrote the file with a customer key.
+func (r *record) isSSEC() bool { return strings.HasPrefix(r.SSE, ssecPrefix) }
 
-// size is that of the object in a file, in bytes.
+// size returns the object's plaintext size in bytes.
 func (r *record) size(a *fsapi.Attr) int64 {
 	n, _ := r.plainSize(a)
 	return n
 }
 
-// plainSize is size, and reports whether the file is taken for encrypted. It goes by the file's size, not
-// by its stamp, so that a copy with attributes stays an encrypted object.
+// plainSize returns size and whether the file counts as encrypted. It compares the file's size rather than its stamp,
+// so that a copy with extended attributes is still an encrypted object.
 func (r *record) plainSize(a *fsapi.Attr) (n int64, encrypted bool) {
-	if !r.marked() {
+	if !r.isSSEC() {
 		return a.Size, false
 	}
-	stored, plain, _ := strings.Cut(r.SSE[len(markPrefix):], "/")
+	stored, plain, _ := strings.Cut(r.SSE[len(ssecPrefix):], "/")
 	n, err := strconv.ParseInt(plain, 10, 64)
 	if err != nil || n < 0 || n > a.Size || stored != itoa(a.Size) {
 		return a.Size, false
@@ -55,7 +54,7 @@ func ClientEncrypted(a *fsapi.Attr, xattr []byte) bool {
 
 func (o *object) size() int64 { return o.rec.size(&o.attr) }
 
-// setETag gives the record the entity tag for plaintext with an MD5.
+// setETag sets the ETag from the MD5 of the plaintext.
 func (r *record) setETag(md5 []byte) {
 	if r.key != nil {
 		r.ETag = r.key.ETag(md5)
@@ -64,19 +63,19 @@ func (r *record) setETag(md5 []byte) {
 	r.ETag = hex.EncodeToString(md5)
 }
 
-// concealedText is text for a record with a key. Checksums would give away short or guessable content.
-func (r *record) concealedText() ([]byte, error) {
-	if !r.marked() {
+// encodeConcealed encodes an SSE-C record with encrypted checksums, which would otherwise reveal guessable content.
+func (r *record) encodeConcealed() ([]byte, error) {
+	if !r.isSSEC() {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "this request cannot encrypt with a customer-provided key")
 	}
 	stored := *r
 	stored.key = nil
 	stored.mapSums(r.key.Conceal)
-	return stored.text()
+	return stored.encode()
 }
 
-// reveal decrypts the checksums of a record as it was stored. Without a key it drops them.
-func (r *record) reveal(key *objectKey) {
+// decryptSums decrypts the stored checksums, or drops them if key is nil.
+func (r *record) decryptSums(key *objectKey) {
 	if r.key = key; key == nil {
 		r.mapSums(func(string) string { return "" })
 		return

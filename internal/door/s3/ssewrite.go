@@ -13,24 +13,24 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// smallEncryptedPut is smallPut with a client's key: the ciphertext is longer, and needs a second buffer.
+// smallEncryptedPut replaces smallPut for SSE-C, whose ciphertext is longer and needs a second buffer.
 const smallEncryptedPut = smallRemotePut / 2
 
-// encryptBytes returns the file for an object's content, which is the content where the record has no key.
+// encryptBytes returns the file content for data: the ciphertext, or data itself if the record has no key.
 func (r *record) encryptBytes(data []byte) ([]byte, error) {
 	if r.key == nil {
 		return data, nil
 	}
 	file := bytes.NewBuffer(make([]byte, ssec.HeaderSize(1)))
 	w := r.key.NewWriter(file)
-	_, _ = w.Write(data) // a Buffer takes everything
+	_, _ = w.Write(data) // a Buffer never fails
 	part, err := w.Finish()
 	copy(file.Bytes(), r.key.Signer().Header(part))
-	r.mark(int64(file.Len()), part.Size)
+	r.markSSEC(int64(file.Len()), part.Size)
 	return file.Bytes(), err
 }
 
-// encryptObject has fill write an object, from its start to its end, and encrypts that if the record has a key.
+// encryptObject calls fill, which must write sequentially, and encrypts its output if the record has a key.
 func (r *record) encryptObject(ctx context.Context, f vfs.File, fill func(vfs.File) error) error {
 	if r.key == nil {
 		return fill(f)
@@ -58,17 +58,17 @@ func (r *record) encryptAt(ctx context.Context, f vfs.File, at int64, fill func(
 		return ssec.Part{}, err
 	}
 	part, err := w.Finish()
-	r.mark(at+part.Stored(), part.Size)
+	r.markSSEC(at+part.Stored(), part.Size)
 	return part, err
 }
 
-// encryptedFile is a file whose WriteAt, alone, takes plaintext. It must not be the target of CopyRange.
+// encryptedFile encrypts in WriteAt only, so it must not be the target of CopyRange.
 type encryptedFile struct {
 	vfs.File
 	writer *ssec.Writer
 }
 
-// WriteAt implements vfs.File for writes that follow each other.
+// WriteAt implements vfs.File for sequential writes.
 func (f encryptedFile) WriteAt(_ context.Context, p []byte, _ int64) (int, error) {
 	return f.writer.Write(p)
 }
@@ -87,7 +87,7 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 }
 
 // sameKey reports whether a copy can share the file of its source: both have the same client's key, or none.
-func (s *source) sameKey(rec *record) bool {
+func (s *copySource) sameKey(rec *record) bool {
 	from := s.o.rec.key
 	if from == nil || rec.key == nil {
 		return from == rec.key
@@ -95,24 +95,24 @@ func (s *source) sameKey(rec *record) bool {
 	return subtle.ConstantTimeCompare(from.client, rec.key.client) == 1
 }
 
-// recrypt writes a copy that has another key than its source, of which one may be none. The copy has one
-// part, and a tag and a checksum of its own.
-func (s *source) recrypt(q *request, f vfs.File, rec *record) error {
+// reencrypt writes a copy whose SSE-C key differs from the source's; either may have none. The copy has one part and a
+// new ETag and checksum.
+func (s *copySource) reencrypt(q *request, f vfs.File, rec *record) error {
 	kind := defaultSum
 	if rec.Sum != nil {
 		kind = rec.Sum.Kind
 	}
 	if kind = checksum.Parse(cmp.Or(q.r.Header.Get("X-Amz-Checksum-Algorithm"), string(kind))); kind == "" {
-		return noAlgorithm()
+		return errUnknownChecksum()
 	}
 	rec.Parts = nil
 	return rec.encryptObject(q.ctx, f, func(f vfs.File) error {
-		return s.hash(q, span{0, s.o.size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
+		return s.hashRange(q, byteRange{0, s.o.size()}, kind, rec, &fileWriter{ctx: q.ctx, file: f})
 	})
 }
 
-// encryptedUpload is what an upload with a client's key stores. Its upload.Key is stored empty, so that
-// earlier releases do not find the upload: they would store its parts as plaintext.
+// encryptedUpload is the stored state of an SSE-C multipart upload. upload.Key is stored empty to hide the upload from
+// earlier releases, which would store its parts as plaintext.
 type encryptedUpload struct {
 	Key    string       `json:"key"`
 	Signer *ssec.Signer `json:"signer"`
@@ -124,8 +124,8 @@ type encryptedPart struct {
 	Summed bool `json:"summed,omitempty"` // it came with a checksum
 }
 
-// stored is the upload as it is stored.
-func (u *upload) stored() *upload {
+// forStorage returns u in the form described at encryptedUpload.
+func (u *upload) forStorage() *upload {
 	if u.Record.key == nil {
 		return u
 	}
@@ -134,30 +134,30 @@ func (u *upload) stored() *upload {
 	return &hidden
 }
 
-// unlock checks the client's key that a request brings for an upload, if any, and puts it into u.Record.
+// unlock verifies the request's SSE-C key, if there is one, and sets it in u.Record.
 func (u *upload) unlock(r *http.Request) error {
 	client, err := objectKeyOf(r)
 	if err != nil || client == nil {
 		return err
 	}
 	if u.Encrypted.Signer == nil {
-		return needsNoKey("upload")
+		return errKeyNotApplicable("upload")
 	}
 	key, err := u.Encrypted.Signer.Key(client)
 	if err != nil {
-		return wrongKey("upload")
+		return errWrongKey("upload")
 	}
 	u.Record.key = &objectKey{key, client}
 	return nil
 }
 
-// locked reports whether the upload has a client's key that the request has not brought.
-func (u *upload) locked() bool { return u.Encrypted.Signer != nil && u.Record.key == nil }
+// lacksKey reports whether the upload uses SSE-C and the request did not supply the key.
+func (u *upload) lacksKey() bool { return u.Encrypted.Signer != nil && u.Record.key == nil }
 
-// newPart begins the record of a part. summed says that it comes with a checksum.
+// newPart returns the initial record of a part. summed means that the client sends a checksum.
 func (u *upload) newPart(summed bool) (record, error) {
-	if u.locked() {
-		return record{}, needsKey("upload")
+	if u.lacksKey() {
+		return record{}, errKeyRequired("upload")
 	}
 	if u.Record.key == nil {
 		return record{}, nil
@@ -165,9 +165,9 @@ func (u *upload) newPart(summed bool) (record, error) {
 	return record{key: u.Record.key, Cipher: &encryptedPart{Summed: summed}}, nil
 }
 
-// header returns what the file of an upload has before its parts, and marks its record. As at AWS, only
-// checksums need the client's key here: without it the object gets none.
-func (u *upload) header(h http.Header, rec *record, chosen []storedPart) ([]byte, error) {
+// encryptionHeader returns the SSE-C header that precedes the parts, or nil, and marks rec. As at AWS, only checksums
+// need the customer key here: without it the object gets none.
+func (u *upload) encryptionHeader(h http.Header, rec *record, chosen []storedPart) ([]byte, error) {
 	if u.Encrypted.Signer == nil {
 		return nil, nil
 	}
@@ -175,15 +175,15 @@ func (u *upload) header(h http.Header, rec *record, chosen []storedPart) ([]byte
 	stored, plain := ssec.HeaderSize(len(chosen)), int64(0)
 	for _, p := range chosen {
 		if p.rec.Cipher == nil || !p.rec.Cipher.Fits(p.attr.Size) {
-			return nil, refuse("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.number)
+			return nil, apiErrorf("InvalidPart", "Part %d is not encrypted with the key of the upload: send it again", p.number)
 		}
 		parts = append(parts, p.rec.Cipher.Part)
 		stored, plain = stored+p.attr.Size, plain+p.rec.Cipher.Size
 	}
 	summed := slices.ContainsFunc(chosen, func(p storedPart) bool { return p.rec.Cipher.Summed })
-	if u.locked() && (summed || !u.Free || h.Get(u.Sum.Header()) != "") {
-		return nil, needsKey("upload has checksums, and")
+	if u.lacksKey() && (summed || !u.AnyChecksum || h.Get(u.Sum.Header()) != "") {
+		return nil, errKeyRequired("upload has checksums, and")
 	}
-	rec.mark(stored, plain)
+	rec.markSSEC(stored, plain)
 	return u.Encrypted.Signer.Header(parts...), nil
 }

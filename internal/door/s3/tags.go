@@ -18,7 +18,7 @@ type taggingXML struct {
 	}
 }
 
-// Bounds of tags, as AWS has them.
+// Limits on tags, as at AWS.
 const (
 	maxTags       = 10 // of an object
 	maxBucketTags = 50
@@ -26,19 +26,19 @@ const (
 	maxTagValue   = 256
 )
 
-func checkTags(list []tag, most int) error {
-	if len(list) > most {
-		return refuse("InvalidTag", "Object tags cannot be greater than %d", most)
+func checkTags(list []tag, limit int) error {
+	if len(list) > limit {
+		return apiErrorf("InvalidTag", "Object tags cannot be greater than %d", limit)
 	}
 	seen := map[string]bool{}
 	for _, t := range list {
 		switch {
 		case t.Key == "" || utf8.RuneCountInString(t.Key) > maxTagKey:
-			return refuse("InvalidTag", "The TagKey you have provided is invalid: %q", t.Key)
+			return apiErrorf("InvalidTag", "The TagKey you have provided is invalid: %q", t.Key)
 		case utf8.RuneCountInString(t.Value) > maxTagValue:
-			return refuse("InvalidTag", "The TagValue you have provided is invalid: it has more than %d characters", maxTagValue)
+			return apiErrorf("InvalidTag", "The TagValue you have provided is invalid: it has more than %d characters", maxTagValue)
 		case seen[t.Key]:
-			return refuse("InvalidTag", "Cannot provide multiple Tags with the same key: %q", t.Key)
+			return apiErrorf("InvalidTag", "Cannot provide multiple Tags with the same key: %q", t.Key)
 		}
 		seen[t.Key] = true
 	}
@@ -56,7 +56,7 @@ func tagsOfHeader(text string) ([]tag, error) {
 		k, err := url.QueryUnescape(key)
 		v, err2 := url.QueryUnescape(value)
 		if err != nil || err2 != nil {
-			return nil, refuse("InvalidArgument", "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
+			return nil, apiErrorf("InvalidArgument", "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
 		}
 		list = append(list, tag{k, v})
 	}
@@ -64,10 +64,10 @@ func tagsOfHeader(text string) ([]tag, error) {
 	return list, checkTags(list, maxTags)
 }
 
-// existingTags is what conditions may ask for of an object that is there.
+// existingTags returns the policy condition keys for the tags of a stored object.
 func existingTags(list []tag) map[string][]string { return tagContext("s3:existingobjecttag/", list) }
 
-// requestTags is what they may ask for of one that is sent.
+// requestTags returns the policy condition keys for the tags in a request.
 func requestTags(list []tag) map[string][]string {
 	c := tagContext("s3:requestobjecttag/", list)
 	for _, t := range list {
@@ -84,27 +84,27 @@ func tagContext(prefix string, list []tag) map[string][]string {
 	return c
 }
 
-func (q *request) showTags(list []tag) error {
+func (q *request) replyTags(list []tag) error {
 	out := taggingXML{NS: namespace}
 	out.TagSet.Tag = list
-	return q.xml(http.StatusOK, out)
+	return q.replyXML(http.StatusOK, out)
 }
 
-func (q *request) readTags(most int) ([]tag, error) {
+func (q *request) readTags(limit int) ([]tag, error) {
 	var in taggingXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return nil, err
 	}
-	return in.TagSet.Tag, checkTags(in.TagSet.Tag, most)
+	return in.TagSet.Tag, checkTags(in.TagSet.Tag, limit)
 }
 
 func (q *request) getTags() error {
-	o, err := q.wanted("s3:GetObjectTagging")
+	o, err := q.findAuthorized("s3:GetObjectTagging")
 	if err != nil {
 		return err
 	}
-	q.showVersion(o.version())
-	return q.showTags(o.rec.Tags)
+	q.setVersionHeader(o.versionID())
+	return q.replyTags(o.rec.Tags)
 }
 
 func (q *request) putTags() error { return q.changeTags("s3:PutObjectTagging", http.StatusOK) }
@@ -114,7 +114,7 @@ func (q *request) deleteTags() error {
 }
 
 func (q *request) changeTags(action string, status int) error {
-	o, err := q.wanted(action)
+	o, err := q.findAuthorized(action)
 	if err != nil {
 		return err
 	}
@@ -124,18 +124,18 @@ func (q *request) changeTags(action string, status int) error {
 			return err
 		}
 	}
-	if err := q.rewrite(o, action, func(r *record) { r.Tags = list }); err != nil {
+	if err := q.updateRecord(o, action, func(r *record) { r.Tags = list }); err != nil {
 		return err
 	}
-	q.showVersion(o.version())
-	return q.empty(status)
+	q.setVersionHeader(o.versionID())
+	return q.replyEmpty(status)
 }
 
 func (q *request) getBucketTags() error {
 	if len(q.b.settings.Tags) == 0 {
-		return refuse("NoSuchTagSet", "The TagSet does not exist")
+		return apiErrorf("NoSuchTagSet", "The TagSet does not exist")
 	}
-	return q.showTags(q.b.settings.Tags)
+	return q.replyTags(q.b.settings.Tags)
 }
 
 func (q *request) putBucketTags() error {
@@ -143,9 +143,9 @@ func (q *request) putBucketTags() error {
 	if err != nil {
 		return err
 	}
-	return q.configure(http.StatusNoContent, func(s *settings) { s.Tags = list })
+	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Tags = list })
 }
 
 func (q *request) deleteBucketTags() error {
-	return q.configure(http.StatusNoContent, func(s *settings) { s.Tags = nil })
+	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Tags = nil })
 }

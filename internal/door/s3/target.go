@@ -9,33 +9,33 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// target is where an object is about to be written.
-type target struct {
-	place
-	path string    // from the volume's root
-	make []vfs.Op  // that make room for it: directories, and objects that become some
-	now  *object   // what is there; nil: nothing
-	dir  fsapi.Ino // of the place; 0: it is to be made
+// writeTarget is where an object is about to be written.
+type writeTarget struct {
+	keyLocation
+	path     string    // from the volume's root
+	mkdirOps []vfs.Op  // that make room for it: directories, and objects that become some
+	current  *object   // what is there; nil: nothing
+	dir      fsapi.Ino // of the place; 0: it is to be made
 
 	newest string  // in a bucket with versions: the name of the key's newest one; "": it has none
 	marker *object // the implicit delete marker of a key that was removed through another door
 }
 
-// aim finds out where a key is written to, and what is there. It looks again where a directory
+// resolveTarget finds out where a key is written to, and what is there. It looks again where a directory
 // on the way goes meanwhile.
-func (q *request) aim(key string) (t *target, err error) {
+func (q *request) resolveTarget(key string) (t *writeTarget, err error) {
 	for range maxTries {
-		if t, err = q.aimOnce(key); !isGone(err) {
+		if t, err = q.resolveTargetOnce(key); !isStale(err) {
 			break
 		}
 	}
 	switch {
 	case err != nil || q.b.settings.Versioning == "":
-	case t.now != nil:
-		t.newest = t.now.keepAs
+	case t.current != nil:
+		t.newest = t.current.retiredName
 	default:
-		err = q.noncurrent(&t.place, true, func(o *object) bool {
-			if t.newest = o.old; o.implicit {
+		err = q.noncurrent(&t.keyLocation, true, func(o *object) bool {
+			if t.newest = o.historyName; o.implicit {
 				t.marker = o
 			}
 			return false
@@ -44,13 +44,13 @@ func (q *request) aim(key string) (t *target, err error) {
 	return t, err
 }
 
-func (q *request) aimOnce(key string) (*target, error) {
+func (q *request) resolveTargetOnce(key string) (*writeTarget, error) {
 	defer q.ahead.End()
-	p, err := placeOf(key)
+	p, err := locateKey(key)
 	if err != nil {
 		return nil, err
 	}
-	t := &target{place: p, path: q.b.file(&p)}
+	t := &writeTarget{keyLocation: p, path: q.b.filePath(&p)}
 	at, path := q.b.root, q.b.path
 	for i, name := range p.dirs {
 		next, err := q.b.fs.Lookup(q.ctx, q.cred, at.Ino, name)
@@ -66,17 +66,17 @@ func (q *request) aimOnce(key string) (*target, error) {
 			t.missing(q.b.path, i+1)
 			return t, nil
 		case next.Type != fsapi.TypeDirectory:
-			return nil, refuse("InvalidArgument", "%s is a symbolic link or a special file, which no key leads through", path)
+			return nil, apiErrorf("InvalidArgument", "%s is a symbolic link or a special file, which no key leads through", path)
 		}
 		at = next
 	}
 	t.dir = at.Ino
 	var free bool
-	if t.now, free, err = q.findIn(at, p); err != nil && !isMissing(err) {
+	if t.current, free, err = q.findIn(at, p); err != nil && !isMissing(err) {
 		return nil, err
 	}
-	if t.now != nil && !t.now.rec.Folder {
-		t.path = t.now.path
+	if t.current != nil && !t.current.rec.Folder {
+		t.path = t.current.path
 		return t, nil
 	}
 	if free {
@@ -86,7 +86,7 @@ func (q *request) aimOnce(key string) (*target, error) {
 }
 
 // inTheWay looks at what has the name of a key that is not there.
-func (q *request) inTheWay(t *target, dir fsapi.Ino) error {
+func (q *request) inTheWay(t *writeTarget, dir fsapi.Ino) error {
 	a, err := q.b.fs.Lookup(q.ctx, q.cred, dir, t.name)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
@@ -96,42 +96,42 @@ func (q *request) inTheWay(t *target, dir fsapi.Ino) error {
 	case a.Type == fsapi.TypeRegular: // it was not there a moment ago
 		return fsapi.Errorf(fsapi.Stale, "%s was written meanwhile", t.path)
 	case a.Type != fsapi.TypeDirectory:
-		return refuse("InvalidArgument", "%s is a symbolic link or a special file, which is not replaced by an object", t.path)
+		return apiErrorf("InvalidArgument", "%s is a symbolic link or a special file, which is not replaced by an object", t.path)
 	}
 	t.path += "/" + selfName // there are keys below, or an empty directory
 	return nil
 }
 
 // missing makes the directories of a target from one on.
-func (t *target) missing(path string, from int) {
+func (t *writeTarget) missing(path string, from int) {
 	for i, name := range t.dirs {
 		path += "/" + name
 		if i < from {
 			continue
 		}
-		t.make = append(t.make, vfs.Op{Kind: vfs.OpMkdir, Path: path, Parents: true})
+		t.mkdirOps = append(t.mkdirOps, vfs.Op{Kind: vfs.OpMkdir, Path: path, Parents: true})
 		if isHash(name) {
-			t.make = append(t.make, vfs.Op{Kind: vfs.OpXattr, Path: path, To: nameXattr, Data: []byte(t.parts[i])})
+			t.mkdirOps = append(t.mkdirOps, vfs.Op{Kind: vfs.OpXattr, Path: path, To: nameXattr, Data: []byte(t.parts[i])})
 		}
 	}
 }
 
 // displace makes a directory of an object that has the name of one: it becomes the object
 // in it that has the directory's own key. A retained file refuses that, as its path would change.
-func (t *target) displace(path string, ino fsapi.Ino) {
+func (t *writeTarget) displace(path string, ino fsapi.Ino) {
 	aside := path[:strings.LastIndexByte(path, '/')+1] + tmpPrefix + rand.Text()
-	t.make = append(t.make,
+	t.mkdirOps = append(t.mkdirOps,
 		vfs.Op{Kind: vfs.OpRename, Path: path, To: aside, IfIno: ino},
 		vfs.Op{Kind: vfs.OpMkdir, Path: path, IfAbsent: true},
 		vfs.Op{Kind: vfs.OpRename, Path: aside, To: path + "/" + selfName},
 	)
 }
 
-// prune removes directories that the last object has left, from the innermost on, unless they
+// pruneEmptyDirs removes directories that the last object has left, from the innermost on, unless they
 // have something of their own: a record, a policy, any attribute.
-func (q *request) prune(dirs []string) error {
+func (q *request) pruneEmptyDirs(dirs []string) error {
 	for n := len(dirs); n > 0; n-- {
-		dir, err := q.below(dirs[:n])
+		dir, err := q.lookupPath(dirs[:n])
 		if err != nil {
 			return nil //nolint:nilerr // somebody else was faster
 		}
@@ -148,20 +148,20 @@ func (q *request) prune(dirs []string) error {
 
 // keep moves what is there to the other versions, if the bucket keeps it. The operations
 // fail if it is not there any more.
-func (q *request) keep(t *target) []vfs.Op {
-	if t.now == nil || t.now.rec.Folder || !q.b.settings.keeps() && (q.b.settings.Versioning == "" || t.now.version() == nullVersion) {
+func (q *request) keep(t *writeTarget) []vfs.Op {
+	if t.current == nil || t.current.rec.Folder || !q.b.settings.versioningEnabled() && (q.b.settings.Versioning == "" || t.current.versionID() == nullVersion) {
 		return nil
 	}
-	move := vfs.Op{Kind: vfs.OpRename, Path: t.now.path, To: q.b.versions(&t.place) + "/" + t.now.keepAs, IfIno: t.now.attr.Ino, Retained: true}
-	if conditional(q.r.Header) {
-		move.IfChange = t.now.attr.Change
+	move := vfs.Op{Kind: vfs.OpRename, Path: t.current.path, To: q.b.historyPath(&t.keyLocation) + "/" + t.current.retiredName, IfIno: t.current.attr.Ino, Retained: true}
+	if isConditional(q.r.Header) {
+		move.IfChange = t.current.attr.Change
 	}
 	return append(q.shelf(t), move)
 }
 
 // shelf makes the directory for the versions of a key that are not the present one.
-func (q *request) shelf(t *target) []vfs.Op {
-	dir := q.b.versions(&t.place)
+func (q *request) shelf(t *writeTarget) []vfs.Op {
+	dir := q.b.historyPath(&t.keyLocation)
 	ops := []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}
 	if isHash(t.name) {
 		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: dir, To: nameXattr, Data: []byte(t.parts[len(t.parts)-1])})
@@ -170,16 +170,16 @@ func (q *request) shelf(t *target) []vfs.Op {
 }
 
 // pin has an operation fail where something else is there than what was looked at.
-func (t *target) pin(op *vfs.Op) {
-	if t.now == nil || t.now.rec.Folder {
+func (t *writeTarget) pin(op *vfs.Op) {
+	if t.current == nil || t.current.rec.Folder {
 		op.IfAbsent = true
 		return
 	}
-	op.IfIno, op.IfChange = t.now.attr.Ino, t.now.attr.Change
+	op.IfIno, op.IfChange = t.current.attr.Ino, t.current.attr.Change
 }
 
 // labelled sets what a file needs besides its content.
-func (t *target) labelled(path string, text []byte) []vfs.Op {
+func (t *writeTarget) labelled(path string, text []byte) []vfs.Op {
 	ops := []vfs.Op{{Kind: vfs.OpXattr, Path: path, To: objectXattr, Data: text, Stamped: true}}
 	if isHash(t.name) {
 		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: path, To: nameXattr, Data: []byte(t.parts[len(t.parts)-1])})
@@ -187,8 +187,8 @@ func (t *target) labelled(path string, text []byte) []vfs.Op {
 	return ops
 }
 
-// overtaken reports whether a batch failed because others changed what was looked at.
-func overtaken(err error) bool {
+// lostRace reports whether a batch failed because of a concurrent change after the lookup.
+func lostRace(err error) bool {
 	for _, k := range []fsapi.Kind{fsapi.Precondition, fsapi.Exist, fsapi.NotExist, fsapi.IsDir, fsapi.NotDir, fsapi.Stale, fsapi.Conflict} {
 		if errors.Is(err, k) {
 			return true
@@ -197,5 +197,5 @@ func overtaken(err error) bool {
 	return false
 }
 
-// maxTries is how often a write begins anew because others were faster.
+// maxTries limits the retries after lost races.
 const maxTries = 50

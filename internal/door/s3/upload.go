@@ -19,70 +19,71 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// uploadXattr says, on the directory of an upload, what is to become of it, as JSON.
+// uploadXattr holds the JSON of an upload, on its directory.
 const uploadXattr = "user.s3.upload"
 
-// Bounds of uploads in parts, as AWS has them.
+// Limits on multipart uploads, as at AWS.
 const (
 	maxParts = 10_000
 	minPart  = 5 << 20 // bytes, of all but the last
 )
 
-// upload is an object that comes in parts.
+// upload is a multipart upload in progress: a hidden directory with one file per part. Each part is durable before it
+// is acknowledged.
 type upload struct {
-	id   string
-	dir  fsapi.Attr
-	path string   // from the volume's root
-	in   []string // the directory that it is kept in, from the bucket's down
+	id     string
+	dir    fsapi.Attr
+	path   string   // from the volume's root
+	parent []string // the directory that contains its uploadsName, relative to the bucket
 
-	Key    string             `json:"key"`
-	Owner  string             `json:"owner"`
-	Record record             `json:"record"`
-	Sum    checksum.Algorithm `json:"sum,omitempty"`   // empty: an earlier version began it, and it gets none
-	Whole  bool               `json:"whole,omitempty"` // its checksum is of all bytes
-	Free   bool               `json:"free,omitempty"`  // the client chose no checksum: parts may come with any
-	Retain string             `json:"retain,omitempty"`
+	Key         string             `json:"key"`
+	Owner       string             `json:"owner"`
+	Record      record             `json:"record"`
+	Sum         checksum.Algorithm `json:"sum,omitempty"`   // empty if an earlier release began it: the object gets none
+	FullObject  bool               `json:"whole,omitempty"` // the checksum covers the bytes, not the parts' checksums
+	AnyChecksum bool               `json:"free,omitempty"`  // the client chose no algorithm, so parts may use any
+	Retain      string             `json:"retain,omitempty"`
 
 	Encrypted encryptedUpload `json:"encrypted,omitzero"`
 }
 
 func (q *request) createUpload() error {
-	p, err := placeOf(q.key)
+	p, err := locateKey(q.key)
 	if err != nil {
 		return err
 	}
-	u := upload{id: rand.Text(), Key: q.key, Owner: q.who.Account()}
-	if u.Record, err = q.recordOf(); err != nil {
+	u := upload{id: rand.Text(), Key: q.key, Owner: q.user.Account()}
+	if u.Record, err = q.recordFromHeaders(); err != nil {
 		return err
 	}
-	if err := u.checksums(q.r.Header); err != nil {
+	if err := u.parseChecksumHeaders(q.r.Header); err != nil {
 		return err
 	}
-	locked, err := q.lockAsked()
+	retention, err := q.requestedRetention()
 	if err != nil {
 		return err
 	}
-	u.Retain = locked.String()
-	text, err := json.Marshal(u.stored())
+	u.Retain = retention.String()
+	text, err := json.Marshal(u.forStorage())
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode an upload")
 	}
-	ops, err := q.placeUpload(u.id, &p, text)
+	ops, err := q.createUploadOps(u.id, &p, text)
 	if err == nil {
 		_, err = q.b.fs.Batch(q.ctx, q.root, ops)
 	}
 	if err == nil {
-		err = q.durable()
+		err = q.syncBucket()
 	}
 	if err != nil {
 		return err
 	}
-	u.Record.showEncryption(q.w.Header())
-	if !u.Free {
+	u.Record.setEncryptionHeaders(q.w.Header())
+	if !u.AnyChecksum {
 		q.w.Header().Set("X-Amz-Checksum-Algorithm", string(u.Sum))
-		q.w.Header().Set("X-Amz-Checksum-Type", (&sumRecord{Whole: u.Whole}).kindOf(true))
+		q.w.Header().Set("X-Amz-Checksum-Type", (&sumRecord{Whole: u.FullObject}).checksumType(true))
 	}
-	return q.xml(http.StatusOK, struct {
+	return q.replyXML(http.StatusOK, struct {
 		XMLName  xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ InitiateMultipartUploadResult"`
 		Bucket   string
 		Key      string
@@ -90,47 +91,47 @@ func (q *request) createUpload() error {
 	}{Bucket: q.b.name, Key: q.key, UploadID: u.id})
 }
 
-// checksums reads which checksum the parts will have, and what is made of them.
-func (u *upload) checksums(h http.Header) error {
+// parseChecksumHeaders sets the upload's checksum algorithm and type.
+func (u *upload) parseChecksumHeaders(h http.Header) error {
 	name, kind := h.Get("X-Amz-Checksum-Algorithm"), h.Get("X-Amz-Checksum-Type")
 	if name == "" {
 		if kind != "" {
-			return refuse("InvalidRequest", "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.")
+			return apiErrorf("InvalidRequest", "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.")
 		}
-		u.Sum, u.Whole, u.Free = defaultSum, true, true
+		u.Sum, u.FullObject, u.AnyChecksum = defaultSum, true, true
 		return nil
 	}
 	if u.Sum = checksum.Parse(name); u.Sum == "" {
-		return noAlgorithm()
+		return errUnknownChecksum()
 	}
-	u.Whole = kind == "FULL_OBJECT" || kind == "" && u.Sum == checksum.CRC64NVME
-	if u.Whole && !u.Sum.Linear() || kind == "COMPOSITE" && u.Sum == checksum.CRC64NVME || kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT" {
-		return refuse("InvalidRequest", "The %s checksum type cannot be used with the %s checksum algorithm.", kind, strings.ToLower(name))
+	u.FullObject = kind == "FULL_OBJECT" || kind == "" && u.Sum == checksum.CRC64NVME
+	if u.FullObject && !u.Sum.Linear() || kind == "COMPOSITE" && u.Sum == checksum.CRC64NVME || kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT" {
+		return apiErrorf("InvalidRequest", "The %s checksum type cannot be used with the %s checksum algorithm.", kind, strings.ToLower(name))
 	}
 	return nil
 }
 
-func noAlgorithm() error {
-	return refuse("InvalidRequest", "Checksum algorithm provided is unsupported. Please try again with any of the valid types: %s", checksum.All())
+func errUnknownChecksum() error {
+	return apiErrorf("InvalidRequest", "Checksum algorithm provided is unsupported. Please try again with any of the valid types: %s", checksum.All())
 }
 
-func noUpload() error {
-	return refuse("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
+func errNoSuchUpload() error {
+	return apiErrorf("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
 }
 
-// openUpload finds the upload that a request names, and checks the client's key if it brings one.
+// openUpload finds the requested upload and verifies the SSE-C key, if the request has one.
 func (q *request) openUpload() (*upload, error) {
 	id := q.query.Get("uploadId")
 	if id == "" || strings.ContainsAny(id, "/.\x00") {
-		return nil, noUpload()
+		return nil, errNoSuchUpload()
 	}
-	at, err := q.below([]string{uploadsName, id})
+	at, err := q.lookupPath([]string{uploadsName, id})
 	if err != nil {
 		return nil, asNoUpload(err)
 	}
 	u, err := q.readUpload(id, at)
 	if err == nil && u.Key != q.key {
-		err = noUpload()
+		err = errNoSuchUpload()
 	}
 	if err == nil {
 		err = u.unlock(q.r)
@@ -150,24 +151,23 @@ func (q *request) readUpload(id string, dir fsapi.Attr) (*upload, error) {
 	if err != nil {
 		return nil, asNoUpload(err)
 	}
-	u := &upload{id: id, dir: dir, in: in, path: q.uploadsPath(in) + "/" + id}
+	u := &upload{id: id, dir: dir, parent: in, path: q.uploadsPath(in) + "/" + id}
 	err = json.Unmarshal(text, u)
 	u.Key = cmp.Or(u.Key, u.Encrypted.Key)
 	return u, fsapi.Wrap(fsapi.Corrupt, err, "read the upload "+id)
 }
 
-// partNumber reads the number of a part.
 func (q *request) partNumber() (int, error) {
 	n, err := strconv.Atoi(q.query.Get("partNumber"))
 	if err != nil || n < 1 || n > maxParts {
-		return 0, refuse("InvalidArgument", "Part number must be an integer between 1 and %d, inclusive", maxParts)
+		return 0, apiErrorf("InvalidArgument", "Part number must be an integer between 1 and %d, inclusive", maxParts)
 	}
 	return n, nil
 }
 
 func partName(n int) string { return fmt.Sprintf("%05d", n) }
 
-// putPart stores a part, which takes the place of one with its number.
+// putPart implements UploadPart. It replaces any part with the same number.
 func (q *request) putPart() error {
 	n, err := q.partNumber()
 	if err != nil {
@@ -181,37 +181,37 @@ func (q *request) putPart() error {
 	if err != nil {
 		return err
 	}
-	if u.Sum != "" && !u.Free && in.kind != "" && in.kind != u.Sum {
-		return refuse("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Sum)), strings.ToLower(string(in.kind)))
+	if u.Sum != "" && !u.AnyChecksum && in.kind != "" && in.kind != u.Sum {
+		return apiErrorf("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Sum)), strings.ToLower(string(in.kind)))
 	}
 	rec, err := u.newPart(in.kind != "")
 	if err != nil {
 		return err
 	}
 	if u.Sum != "" {
-		in.need(u.Sum)
+		in.requireChecksum(u.Sum)
 	}
 	defer in.digest()
-	err = q.storePart(u, n, &rec, func(f vfs.File) error { return q.pour(in, f) }, func() { rec.sealed(in) })
+	err = q.storePart(u, n, &rec, func(f vfs.File) error { return q.streamToFile(in, f) }, func() { rec.setDigests(in) })
 	if err != nil {
 		return err
 	}
-	u.Record.showEncryption(q.w.Header())
+	u.Record.setEncryptionHeaders(q.w.Header())
 	q.w.Header().Set("ETag", `"`+rec.ETag+`"`)
 	if rec.Sum != nil {
 		q.w.Header().Set(rec.Sum.Kind.Header(), rec.Sum.Value)
 	}
-	return q.empty(http.StatusOK)
+	return q.replyEmpty(http.StatusOK)
 }
 
-// storePart makes a part of what fill writes. fill and synced are as for aside.
+// storePart atomically stores the output of fill as part n. See putViaTempFile for fill and synced.
 func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File) error, synced func()) error {
 	tmp := tmpPrefix + rand.Text()
 	sender := &fsapi.Cred{Uid: q.cred.Uid, Gid: q.cred.Gid, Checked: true, Door: door} // the part counts to the sender's quotas
 	_, f, err := q.b.fs.Create(q.ctx, sender, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {
-			err = noUpload()
+			err = errNoSuchUpload()
 		}
 		return err
 	}
@@ -224,22 +224,22 @@ func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File)
 			synced()
 		}
 		var text []byte
-		if text, err = rec.text(); err == nil {
+		if text, err = rec.encode(); err == nil {
 			path := u.path + "/" + partName(n)
 			_, err = q.b.fs.Batch(q.ctx, q.root, []vfs.Op{{Kind: vfs.OpRename, Path: u.path + "/" + tmp, To: path}, {Kind: vfs.OpXattr, Path: path, To: objectXattr, Data: text, Stamped: true}})
 		}
 	}
 	if err != nil {
-		_ = q.b.fs.Unlink(q.kept(), q.root, u.dir.Ino, tmp)
-		if overtaken(err) { // it was aborted or completed, with all parts
-			err = noUpload()
+		_ = q.b.fs.Unlink(q.detachedCtx(), q.root, u.dir.Ino, tmp)
+		if lostRace(err) { // the upload was aborted or completed
+			err = errNoSuchUpload()
 		}
 		return err
 	}
-	return q.durable()
+	return q.syncBucket()
 }
 
-// copyPart makes a part of another object.
+// copyPart implements UploadPartCopy.
 func (q *request) copyPart() error {
 	n, err := q.partNumber()
 	if err != nil {
@@ -249,14 +249,14 @@ func (q *request) copyPart() error {
 	if err != nil {
 		return err
 	}
-	return q.copySource(func(s *source) error { return q.copyPartOnce(u, n, s) })
+	return q.withCopySource(func(s *copySource) error { return q.copyPartOnce(u, n, s) })
 }
 
-func (q *request) copyPartOnce(u *upload, n int, s *source) error {
+func (q *request) copyPartOnce(u *upload, n int, s *copySource) error {
 	if err := s.o.open(q.ctx, s.from); err != nil { // not in storePart, which takes fsapi.Stale for an aborted upload
 		return err
 	}
-	part, err := q.copiedSpan(s)
+	part, err := q.copySourceRange(s)
 	if err != nil {
 		return err
 	}
@@ -266,25 +266,25 @@ func (q *request) copyPartOnce(u *upload, n int, s *source) error {
 	}
 	err = q.storePart(u, n, &rec, func(f vfs.File) error {
 		if rec.key != nil || s.o.encrypted != nil {
-			return s.hash(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
+			return s.hashRange(q, part, u.Sum, &rec, &fileWriter{ctx: q.ctx, file: f})
 		}
 		if err := vfs.CopyContent(q.ctx, s.o.content, part.off, f, 0, part.n); err != nil {
 			return err
 		}
-		return s.hash(q, part, u.Sum, &rec, io.Discard)
+		return s.hashRange(q, part, u.Sum, &rec, io.Discard)
 	}, nil)
 	if err != nil {
 		return err
 	}
 	if s.from.b.settings.Versioning != "" {
-		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.version())
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", s.o.versionID())
 	}
-	u.Record.showEncryption(q.w.Header())
-	return q.xml(http.StatusOK, copied("CopyPartResult", &rec, q.o.Clock.Now()))
+	u.Record.setEncryptionHeaders(q.w.Header())
+	return q.replyXML(http.StatusOK, newCopyResult("CopyPartResult", &rec, q.o.Clock.Now()))
 }
 
-// retained is what the object of an upload is put under.
-func (u *upload) retained() (policy.Retained, error) {
+// retention returns the retention for the completed object.
+func (u *upload) retention() (policy.Retained, error) {
 	if u.Retain == "" {
 		return policy.Retained{}, nil
 	}
@@ -292,7 +292,7 @@ func (u *upload) retained() (policy.Retained, error) {
 }
 
 func (q *request) abortUpload() error {
-	done, err := q.endOf(q.query.Get("uploadId"))
+	done, err := q.lockUpload(q.query.Get("uploadId"))
 	if err != nil {
 		return err
 	}
@@ -304,26 +304,26 @@ func (q *request) abortUpload() error {
 	if err := q.dropUpload(u); err != nil {
 		return err
 	}
-	return q.empty(http.StatusNoContent)
+	return q.replyEmpty(http.StatusNoContent)
 }
 
 // dropUpload removes an upload with its parts.
 func (q *request) dropUpload(u *upload) error {
 	for {
-		if err := q.clear(u.dir.Ino, true); err != nil && !errors.Is(err, fsapi.Stale) {
+		if err := q.removeLeftovers(u.dir.Ino, true); err != nil && !errors.Is(err, fsapi.Stale) {
 			return err
 		}
-		err := q.removeBelow(slices.Concat(u.in, []string{uploadsName, u.id})...)
-		if errors.Is(err, fsapi.NotEmpty) { // a part was on its way
+		err := q.removeEmptyDir(slices.Concat(u.parent, []string{uploadsName, u.id})...)
+		if errors.Is(err, fsapi.NotEmpty) { // a part arrived concurrently
 			continue
 		}
-		if err == nil && len(u.in) > 0 {
-			_ = q.removeBelow(slices.Concat(u.in, []string{uploadsName})...) // it stays while it holds other uploads
-			err = q.removeBelow(uploadsName, u.id)
+		if err == nil && len(u.parent) > 0 {
+			_ = q.removeEmptyDir(slices.Concat(u.parent, []string{uploadsName})...) // it stays while it holds other uploads
+			err = q.removeEmptyDir(uploadsName, u.id)
 		}
 		if err != nil {
 			return err
 		}
-		return q.durable()
+		return q.syncBucket()
 	}
 }

@@ -11,30 +11,30 @@ import (
 
 const nullVersion = vfs.NullVersion
 
-// version is that of an object, as clients know it. It stays when the file is changed through
+// versionID is that of an object, as clients know it. It stays when the file is changed through
 // another door.
-func (o *object) version() string { return cmp.Or(o.id, vfs.VersionID(cmp.Or(o.old, o.rec.Version))) }
+func (o *object) versionID() string {
+	return cmp.Or(o.id, vfs.VersionID(cmp.Or(o.historyName, o.rec.Version)))
+}
 
-// showVersion sets the header with the version, in buckets that ever had any.
-func (q *request) showVersion(id string) {
+// setVersionHeader sets x-amz-version-id if versioning was ever enabled.
+func (q *request) setVersionHeader(id string) {
 	if q.b.settings.Versioning != "" {
 		q.w.Header().Set("X-Amz-Version-Id", id)
 	}
 }
 
-// showWritten is showVersion of an object that was just written: one without a version of its
-// own is not spoken of.
-func (q *request) showWritten(rec *record) {
+// setNewVersionHeader reports the id of a new object, unless it is the null version.
+func (q *request) setNewVersionHeader(rec *record) {
 	if rec.Version != "" {
-		q.showVersion(vfs.VersionID(rec.Version))
+		q.setVersionHeader(vfs.VersionID(rec.Version))
 	}
 }
 
-// findVersion looks for a version of a key: NoSuchVersion; MethodNotAllowed for a delete
-// marker.
+// findVersion looks up a version. It returns NoSuchVersion if there is none, and MethodNotAllowed for a delete marker.
 func (q *request) findVersion(key, id string) (*object, error) {
 	if id == "" {
-		return nil, refuse("InvalidArgument", "Version id cannot be the empty string")
+		return nil, apiErrorf("InvalidArgument", "Version id cannot be the empty string")
 	}
 	found, err := q.anyVersion(key, id)
 	if err != nil {
@@ -59,21 +59,21 @@ func (q *request) anyVersion(key, id string) (*object, error) {
 			return found, err
 		}
 		if try > 0 && present == before {
-			return nil, refuse("NoSuchVersion", "The specified version does not exist: %s of %s", id, key)
+			return nil, apiErrorf("NoSuchVersion", "The specified version does not exist: %s of %s", id, key)
 		}
 		before = present
 	}
-	return nil, refuse("SlowDown", "Please reduce your request rate: %s is replaced too often", key)
+	return nil, apiErrorf("SlowDown", "Please reduce your request rate: %s is replaced too often", key)
 }
 
 // searchVersion looks at the present version of a key, and then at the others. found is nil if none has the id; present
 // is 0 if the key has no file.
 func (q *request) searchVersion(key, id string) (found *object, present fsapi.Ino, err error) {
-	o, err := q.find(key)
+	o, err := q.findCurrent(key)
 	if err == nil && q.b.settings.Versioning == "" { // it may have come with versions, from another bucket
 		err = q.identify(o)
 	}
-	if err == nil && o.version() == id {
+	if err == nil && o.versionID() == id {
 		return o, o.attr.Ino, nil
 	}
 	if err != nil && !isMissing(err) {
@@ -83,12 +83,12 @@ func (q *request) searchVersion(key, id string) (found *object, present fsapi.In
 	if !deleted {
 		present = o.attr.Ino
 	}
-	p, err := placeOf(key)
+	p, err := locateKey(key)
 	if err != nil {
 		return nil, 0, err
 	}
 	err = q.noncurrent(&p, deleted, func(o *object) bool {
-		if o.version() == id {
+		if o.versionID() == id {
 			found = o
 		}
 		return found == nil
@@ -96,18 +96,17 @@ func (q *request) searchVersion(key, id string) (found *object, present fsapi.In
 	return found, present, err
 }
 
-// afterMarker is an error about a key that is not there, with what says that it was deleted
-// where that is so.
-func (q *request) afterMarker(missing error) error {
-	p, err := placeOf(q.key)
+// withDeleteMarker adds the headers of the key's current delete marker, if any, to a NoSuchKey error.
+func (q *request) withDeleteMarker(missing error) error {
+	p, err := locateKey(q.key)
 	if err != nil {
 		return err
 	}
 	out := missing
 	err = q.noncurrent(&p, true, func(o *object) bool {
 		if o.rec.Deleted {
-			e := *asAPI(missing)
-			e.header = http.Header{"X-Amz-Delete-Marker": {"true"}, "X-Amz-Version-Id": {o.version()}}
+			e := *toAPIError(missing)
+			e.header = http.Header{"X-Amz-Delete-Marker": {"true"}, "X-Amz-Version-Id": {o.versionID()}}
 			out = &e
 		}
 		return false

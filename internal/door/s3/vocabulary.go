@@ -7,40 +7,41 @@ import (
 	"unicode"
 )
 
-// extension is a header or a query parameter that changes what a request means, and that Strake does not have.
-// Ignoring it would report success for something else than what was asked.
+// extension is an unsupported header or query parameter that changes the meaning of a request. Ignoring it would report
+// success for something that the client did not ask for.
 type extension struct {
 	name    string                // of a header in canonical form; one that ends in "-" is a prefix
-	on      func(*operation) bool // where it has that meaning; nil: everywhere
-	instead string                // what to do; may be empty
+	on      func(*operation) bool // selects the affected operations; nil: all
+	instead string                // advice for the error message; may be empty
 }
 
-// vocabulary decides which parameters and headers a request may have besides those that pick its operation.
-// It is not changed once it is made.
-type vocabulary struct {
+// extensionFilter rejects requests that use an extension. It is immutable.
+type extensionFilter struct {
 	headers    []extension
 	parameters map[string]extension
-	ordinary   map[string]bool // parameters that may be empty, and pick no operation
+	ordinary   map[string]bool // parameters that may be empty and select no operation
 }
 
 func (op *operation) reads() bool { return op.method == http.MethodGet || op.method == http.MethodHead }
 
-// readsObject reports whether browsers ask for it, with whatever parameters a page adds.
+// readsObject reports whether op reads an object. Web pages add arbitrary parameters to such requests.
 func (op *operation) readsObject() bool { return op.object && op.reads() }
 
-// changesWhole reports whether it makes, replaces or deletes a bucket or an object.
-func (op *operation) changesWhole() bool { return !op.reads() && (op.sub == "" || op.sub == "uploads") }
+// createsOrDeletes reports whether it makes, replaces or deletes a bucket or an object.
+func (op *operation) createsOrDeletes() bool {
+	return !op.reads() && (op.sub == "" || op.sub == "uploads")
+}
 
-// refusedHeaders are tried in order. Other headers are ignored, as by AWS: proxies and SDKs add many.
+// refusedHeaders returns the rejected headers in matching order. Others are ignored, as at AWS: proxies and SDKs add many.
 func refusedHeaders() []extension {
 	const whole, migrate = "Send the whole object, or its parts as a multipart upload.", "'strake migrate s3://' copies objects with their versions, dates and ETags."
 	uploads := func(op *operation) bool {
-		return op.object && op.changesWhole() && op.method != http.MethodDelete && op.header == ""
+		return op.object && op.createsOrDeletes() && op.method != http.MethodDelete && op.header == ""
 	}
 	return []extension{
 		{name: "Content-Range", on: uploads, instead: whole}, // curl -C sends it (RFC 9110, 14.5)
 		{name: "X-Amz-Write-Offset-Bytes", instead: whole},
-		{name: "X-Amz-Copy-Source-Range", on: (*operation).changesWhole, instead: "Copy a range as a part of a multipart upload."},
+		{name: "X-Amz-Copy-Source-Range", on: (*operation).createsOrDeletes, instead: "Copy a range as a part of a multipart upload."},
 		{name: "X-Amz-Rename-", instead: "Copy the object, which shares its data, and delete the source."},
 		{name: "X-Amz-If-Match-Initiated-Time"},
 		{name: "X-Amz-Meta-Snowball-Auto-Extract", on: uploads, instead: "Upload the files one by one, or unpack the archive on a mount."},
@@ -53,16 +54,16 @@ func refusedHeaders() []extension {
 	}
 }
 
-// refusedParameters are those of operations that there are not. Each subresource of operations is refused as well,
-// wherever it picks none.
+// refusedParameters returns the parameters of unsupported operations. A supported subresource is also rejected on
+// requests for which it selects no operation.
 func refusedParameters() []extension {
 	const replica = "'strake replica create' replicates a volume to another server."
 	notInBrowsers := func(op *operation) bool { return !op.readsObject() }
 	list := []extension{
 		{name: "versionId", on: func(op *operation) bool {
-			return op.changesWhole() && (!op.object || op.method != http.MethodDelete)
+			return op.createsOrDeletes() && (!op.object || op.method != http.MethodDelete)
 		}, instead: "The server chooses the ids of new versions."},
-		{name: "partNumber", on: (*operation).changesWhole, instead: "A part needs an uploadId."},
+		{name: "partNumber", on: (*operation).createsOrDeletes, instead: "A part needs an uploadId."},
 		{name: "restore", instead: "Every object can be read at once, whatever its storage class."},
 		{name: "select", instead: "Query the objects with a client such as DuckDB."},
 		{name: "renameObject", instead: "Copy the object, which shares its data, and delete the source."},
@@ -80,12 +81,12 @@ func refusedParameters() []extension {
 	return list
 }
 
-// ordinaryParameters are those that clients send even where they have no value for them.
+// ordinaryParameters lists the parameters that clients send even with an empty value.
 const ordinaryParameters = `allow-unordered bucket-region continuation-token delimiter encoding-type fetch-owner key-marker marker max-buckets
 	max-keys max-parts max-uploads metadata part-number-marker partNumber ping prefix start-after suffix upload-id-marker version-id-marker versionId`
 
-func newVocabulary(ops []operation) *vocabulary {
-	v := &vocabulary{headers: refusedHeaders(), parameters: map[string]extension{}, ordinary: map[string]bool{}}
+func newExtensionFilter(ops []operation) *extensionFilter {
+	v := &extensionFilter{headers: refusedHeaders(), parameters: map[string]extension{}, ordinary: map[string]bool{}}
 	for i := range ops {
 		switch sub := ops[i].sub; {
 		case sub == "":
@@ -106,12 +107,12 @@ func newVocabulary(ops []operation) *vocabulary {
 
 func (e *extension) applies(op *operation) bool { return e.on == nil || e.on(op) }
 
-func (e *extension) refusal(what string) error {
-	return refuse("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.instead))
+func (e *extension) notImplemented(what string) error {
+	return apiErrorf("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.instead))
 }
 
 // check refuses a request that asks for more than op does.
-func (v *vocabulary) check(op *operation, h http.Header, query url.Values) error {
+func (v *extensionFilter) check(op *operation, h http.Header, query url.Values) error {
 	for name, values := range h {
 		if err := v.checkHeader(op, name, values[0]); err != nil {
 			return err
@@ -127,7 +128,7 @@ func (v *vocabulary) check(op *operation, h http.Header, query url.Values) error
 }
 
 // checkHeader takes a name in canonical form.
-func (v *vocabulary) checkHeader(op *operation, name, value string) error {
+func (v *extensionFilter) checkHeader(op *operation, name, value string) error {
 	for i := range v.headers {
 		e := &v.headers[i]
 		if !strings.HasPrefix(name, e.name) || name != e.name && !strings.HasSuffix(e.name, "-") {
@@ -136,13 +137,13 @@ func (v *vocabulary) checkHeader(op *operation, name, value string) error {
 		if name == op.header || value == "" || strings.EqualFold(value, "false") || !e.applies(op) {
 			return nil
 		}
-		return e.refusal("the header " + name)
+		return e.notImplemented("the header " + name)
 	}
 	return nil
 }
 
-// checkParameter takes an unknown parameter without a value for a subresource. One with a value is ignored, as by AWS.
-func (v *vocabulary) checkParameter(op *operation, name, value string, fromBrowser bool) error {
+// checkParameter treats an unknown parameter without a value as a subresource. One with a value is ignored, as at AWS.
+func (v *extensionFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
 	if name == op.sub || name == "" || value == "" && v.ordinary[name] {
 		return nil
 	}
@@ -154,7 +155,7 @@ func (v *vocabulary) checkParameter(op *operation, name, value string, fromBrows
 	case value != "" || fromBrowser || !unicode.IsLetter(rune(name[0])):
 		return nil
 	}
-	return e.refusal("?" + name + " for this request")
+	return e.notImplemented("?" + name + " for this request")
 }
 
 // isHeader reports whether a parameter stands for a header, as in a presigned URL.
@@ -164,7 +165,7 @@ func isHeader(parameter string) bool {
 }
 
 // checkForm refuses the fields of a form that would be refused as headers of an upload.
-func (v *vocabulary) checkForm(fields map[string]string) error {
+func (v *extensionFilter) checkForm(fields map[string]string) error {
 	put := &operation{method: http.MethodPut, object: true}
 	for name, value := range fields {
 		if err := v.checkHeader(put, http.CanonicalHeaderKey(name), value); err != nil {
@@ -174,11 +175,11 @@ func (v *vocabulary) checkForm(fields map[string]string) error {
 	return nil
 }
 
-// forceDeleteBucket deletes an empty bucket, for which MinIO's clients ask in the same way as for a full one.
+// forceDeleteBucket serves X-Minio-Force-Delete for empty buckets only. MinIO's clients send it for those too.
 func forceDeleteBucket(q *request) error {
 	err := q.deleteBucket()
-	if err != nil && asAPI(err).Code == "BucketNotEmpty" && !strings.EqualFold(q.r.Header.Get("X-Minio-Force-Delete"), "false") {
-		return refuse("NotImplemented", "Strake does not delete a bucket with its content: %v. Delete its objects and their versions first.", err)
+	if err != nil && toAPIError(err).Code == "BucketNotEmpty" && !strings.EqualFold(q.r.Header.Get("X-Minio-Force-Delete"), "false") {
+		return apiErrorf("NotImplemented", "Strake does not delete a bucket with its content: %v. Delete its objects and their versions first.", err)
 	}
 	return err
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// findsWay reports whether a listing that policies refused is answered with the way to the user's own and shared
-// folders instead, as other doors do. It sets q.way.
-func (q *request) findsWay(op *operation, refusal error) bool {
+// limitToSharedFolders reports whether a denied listing can instead show the prefixes that lead to the user's own and
+// shared folders, as other doors do. It sets q.visiblePrefixes.
+func (q *request) limitToSharedFolders(op *operation, refusal error) bool {
 	if op.action != access.ListBucket || q.b == nil || !errors.Is(refusal, fsapi.Access) {
 		return false
 	}
 	prefix := q.query.Get("prefix")
 	if q.r.Method == http.MethodHead || q.query.Get("delimiter") == "/" && (prefix == "" || strings.HasSuffix(prefix, "/")) {
-		q.way = q.b.rules.Way(q.who, prefix, q.conditions())
+		q.visiblePrefixes = q.b.rules.Way(q.user, prefix, q.conditionKeys())
 	}
-	return len(q.way) > 0
+	return len(q.visiblePrefixes) > 0
 }
 
-// fillWay makes the page of a listing that has nothing but the prefixes of a way.
-func (l *listing) fillWay(way []string) {
-	for _, prefix := range way {
+// fillPrefixes fills the page with only the given sorted common prefixes.
+func (l *listPage) fillPrefixes(prefixes []string) {
+	for _, prefix := range prefixes {
 		if prefix <= l.after {
 			continue
 		}
@@ -32,7 +32,7 @@ func (l *listing) fillWay(way []string) {
 			l.truncated = l.max > 0
 			return
 		}
-		l.last, l.prefixes = prefix, append(l.prefixes, l.name(prefix))
+		l.last, l.prefixes = prefix, append(l.prefixes, l.encodeKey(prefix))
 		l.count++
 	}
 }

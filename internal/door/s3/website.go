@@ -57,7 +57,7 @@ type websiteXML struct {
 	website
 }
 
-// Bounds, as AWS has them.
+// Limits, as at AWS.
 const (
 	maxRoutingRules = 50
 	maxRedirect     = 2 << 10 // bytes
@@ -66,30 +66,30 @@ const (
 // redirectHeader makes an object a redirect of its website.
 const redirectHeader = "X-Amz-Website-Redirect-Location"
 
-func noWebsite() error {
-	return refuse("NoSuchWebsiteConfiguration", "The specified bucket does not have a website configuration")
+func errNoWebsite() error {
+	return apiErrorf("NoSuchWebsiteConfiguration", "The specified bucket does not have a website configuration")
 }
 
 func (q *request) getWebsite() error {
 	if q.b.settings.Website == nil {
-		return noWebsite()
+		return errNoWebsite()
 	}
-	return q.xml(http.StatusOK, websiteXML{NS: namespace, website: *q.b.settings.Website})
+	return q.replyXML(http.StatusOK, websiteXML{NS: namespace, website: *q.b.settings.Website})
 }
 
 func (q *request) putWebsite() error {
 	var in websiteXML
-	if err := q.document(&in); err != nil {
+	if err := q.readXML(&in); err != nil {
 		return err
 	}
 	if err := in.check(); err != nil {
 		return err
 	}
-	return q.configure(http.StatusOK, func(s *settings) { s.Website = &in.website })
+	return q.configure(http.StatusOK, func(s *bucketSettings) { s.Website = &in.website })
 }
 
 func (q *request) deleteWebsite() error {
-	return q.configure(http.StatusNoContent, func(s *settings) { s.Website = nil })
+	return q.configure(http.StatusNoContent, func(s *bucketSettings) { s.Website = nil })
 }
 
 func (w *website) rules() []routingRule {
@@ -102,19 +102,19 @@ func (w *website) rules() []routingRule {
 func (w *website) check() error {
 	switch {
 	case w.All != nil && (w.Index != nil || w.Error != nil || w.Routing != nil):
-		return refuse("InvalidArgument", "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.")
+		return apiErrorf("InvalidArgument", "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.")
 	case w.All != nil && w.All.Host == "":
-		return refuse("InvalidArgument", "RedirectAllRequestsTo needs a HostName")
+		return apiErrorf("InvalidArgument", "RedirectAllRequestsTo needs a HostName")
 	case w.All != nil:
 		return checkOrigin(w.All.Protocol, w.All.Host)
 	case w.Index == nil:
-		return refuse("InvalidArgument", "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty")
+		return apiErrorf("InvalidArgument", "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty")
 	case w.Index.Suffix == "" || strings.Contains(w.Index.Suffix, "/") || len(w.Index.Suffix) > maxKey:
-		return refuse("InvalidArgument", "The IndexDocument Suffix is not well formed: give a name without a slash, such as index.html")
+		return apiErrorf("InvalidArgument", "The IndexDocument Suffix is not well formed: give a name without a slash, such as index.html")
 	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > maxKey):
-		return refuse("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
+		return apiErrorf("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
 	case len(w.rules()) > maxRoutingRules:
-		return refuse("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
+		return apiErrorf("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
 	}
 	for _, r := range w.rules() {
 		if err := r.check(); err != nil {
@@ -127,14 +127,14 @@ func (w *website) check() error {
 func (r routingRule) check() error {
 	switch {
 	case r.To == nil || *r.To == routingRedirect{}:
-		return refuse("InvalidArgument", "A RoutingRule needs a Redirect that is not empty")
+		return apiErrorf("InvalidArgument", "A RoutingRule needs a Redirect that is not empty")
 	case r.To.Key != nil && r.To.Prefix != nil:
-		return refuse("InvalidRequest", "You can only define ReplaceKeyPrefix or ReplaceKey but not both.")
+		return apiErrorf("InvalidRequest", "You can only define ReplaceKeyPrefix or ReplaceKey but not both.")
 	case !slices.Contains([]string{"", "301", "302", "303", "307", "308"}, r.To.Status):
-		return refuse("InvalidRequest", "The provided HTTP redirect code (%s) is not valid: give 301, 302, 303, 307 or 308", r.To.Status)
+		return apiErrorf("InvalidRequest", "The provided HTTP redirect code (%s) is not valid: give 301, 302, 303, 307 or 308", r.To.Status)
 	case r.If != nil && r.If.Status != "":
 		if n, err := strconv.Atoi(r.If.Status); err != nil || len(r.If.Status) != 3 || n < 400 || n > 599 {
-			return refuse("InvalidRequest", "The provided HTTP error code (%s) is not valid. Valid codes are 4XX or 5XX.", r.If.Status)
+			return apiErrorf("InvalidRequest", "The provided HTTP error code (%s) is not valid. Valid codes are 4XX or 5XX.", r.If.Status)
 		}
 	}
 	return checkOrigin(r.To.Protocol, r.To.Host)
@@ -143,10 +143,10 @@ func (r routingRule) check() error {
 // checkOrigin checks the start of a redirect's URL. Either part may be empty. As at AWS, a path may follow the host.
 func checkOrigin(protocol, host string) error {
 	if protocol != "" && protocol != "http" && protocol != "https" {
-		return refuse("InvalidRequest", "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.")
+		return apiErrorf("InvalidRequest", "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.")
 	}
 	if u, err := url.Parse("//" + host); host != "" && (err != nil || u.Hostname() == "" || strings.Contains(host, "://") || len(host) > maxRedirect) {
-		return refuse("InvalidRequest", "The HostName %q is not valid: give a name such as www.example.org, without a protocol", host)
+		return apiErrorf("InvalidRequest", "The HostName %q is not valid: give a name such as www.example.org, without a protocol", host)
 	}
 	return nil
 }
@@ -155,12 +155,12 @@ func checkOrigin(protocol, host string) error {
 func checkRedirect(to string) error {
 	known := strings.HasPrefix(to, "/") || strings.HasPrefix(to, "http://") || strings.HasPrefix(to, "https://")
 	if to != "" && (!known || len(to) > maxRedirect || strings.ContainsFunc(to, unicode.IsControl)) {
-		return refuse("InvalidRedirectLocation", "The website redirect location must have a prefix of 'http://' or 'https://' or '/', and at most %d bytes.", maxRedirect)
+		return apiErrorf("InvalidRedirectLocation", "The website redirect location must have a prefix of 'http://' or 'https://' or '/', and at most %d bytes.", maxRedirect)
 	}
 	return nil
 }
 
-// withRedirect is the headers of a copy that keeps its source's metadata, with the redirect that its request names.
+// withRedirect returns headers with redirectHeader set to to, unless that is empty. It does not modify headers.
 func withRedirect(headers map[string]string, to string) map[string]string {
 	if to == "" {
 		return headers

@@ -14,19 +14,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// The doors of other nodes are clients here. Before one of their own clients changes a volume, every other node yields to
-// it, or loses its session (D13). Package door/roam has the nodes' part.
+// A client of a node's door may switch to another node. Before it changes the volume there, every other node must finish the
+// changes that it was making for the client (yield), or lose its session (D13). Package door/roam has the nodes' part.
 
-// hosting is the state of a session through which clients of a node's doors change the volume.
-type hosting struct {
-	on atomic.Bool // the session is such a one
+// nodeNotices tracks the notices that a node has not acknowledged yet.
+type nodeNotices struct {
+	roaming atomic.Bool // the node serves clients that may switch nodes
 
 	mu      sync.Mutex
 	waiting map[uint64]chan bool // for message.Yielded.Shared, by number; guarded by mu
 }
 
-// expect registers a notice. Numbers are random, as the node may answer one of an earlier server.
-func (h *hosting) expect() (number uint64, answer <-chan bool) {
+// expect registers a notice. Numbers are random, because the node may acknowledge a notice of an earlier server.
+func (h *nodeNotices) expect() (number uint64, ack <-chan bool) {
 	number, c := uint64(newID()), make(chan bool, 1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -37,8 +37,8 @@ func (h *hosting) expect() (number uint64, answer <-chan bool) {
 	return number, c
 }
 
-// answer ends the wait for a notice, unless it has ended.
-func (h *hosting) answer(m message.Yielded) {
+// acknowledge ends the wait for a notice. It ignores unknown numbers.
+func (h *nodeNotices) acknowledge(m message.Yielded) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if c := h.waiting[m.Number]; c != nil {
@@ -47,49 +47,48 @@ func (h *hosting) answer(m message.Yielded) {
 	}
 }
 
-// awaited reports whether somebody waits for the node to answer a notice.
-func (h *hosting) awaited() bool {
+func (h *nodeNotices) anyPending() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.waiting) > 0
 }
 
-// ofNode reports whether a session has the rights of a node. Others must not make anybody wait, or answer for them.
-func ofNode(s *session) bool { return s.rights.Load().who == nil && !s.rec.ReadOnly }
+// isNode reports whether a session has the rights of a cluster node. Only nodes may block others or act for their own clients.
+func isNode(s *session) bool { return s.rights.Load().principal == nil && !s.rec.ReadOnly }
 
-var errNoNode = fsapi.Errorf(fsapi.NotPermitted, "only nodes of the cluster may make this call")
+var errNotNode = fsapi.Errorf(fsapi.NotPermitted, "only nodes of the cluster may make this call")
 
-// Arrive is vfs.Arriver.Arrive of a volume, for the doors of this server.
+// Arrive implements vfs.Arriver for this server's own doors.
 func (srv *Server) Arrive(ctx context.Context, id fsapi.VolumeID, a vfs.Arrival) (vfs.Admission, error) {
-	shared, err := srv.allYield(ctx, id, a, nil)
+	shared, err := srv.awaitYields(ctx, id, a, nil)
 	return vfs.Admission{Shared: shared}, err
 }
 
 func arrive(ctx context.Context, s *session, q *message.Arrive) (message.Message, error) {
-	if !ofNode(s) {
-		return nil, errNoNode
+	if !isNode(s) {
+		return nil, errNotNode
 	}
-	s.hosting.on.Store(true) // first: of two that arrive at once, at least one finds the other
-	shared, err := s.srv.allYield(ctx, s.vol.ID, q.Arrival, s)
+	s.notices.roaming.Store(true) // set first: of two concurrent arrivals, at least one sees the other
+	shared, err := s.srv.awaitYields(ctx, s.vol.ID, q.Arrival, s)
 	if err == nil && s.srv.o.Yield != nil {
-		var here bool
-		here, err = s.srv.o.Yield(ctx, q.Arrival)
-		shared = shared || here
+		var localShares bool
+		localShares, err = s.srv.o.Yield(ctx, q.Arrival)
+		shared = shared || localShares
 	}
 	return &message.Admitted{Admission: vfs.Admission{Session: s.id, Shared: shared}}, err
 }
 
-// allYield returns when all sessions of a volume but one have yielded, or ended.
-func (srv *Server) allYield(ctx context.Context, id fsapi.VolumeID, a vfs.Arrival, but *session) (bool, error) {
+// awaitYields blocks until all other roaming sessions of a volume have yielded or ended. It returns vfs.Admission.Shared.
+func (srv *Server) awaitYields(ctx context.Context, id fsapi.VolumeID, a vfs.Arrival, except *session) (bool, error) {
 	var all errgroup.Group
 	var shared atomic.Bool
-	for _, s := range srv.of(id) {
-		if s != but && s.hosting.on.Load() {
+	for _, s := range srv.sessionsOf(id) {
+		if s != except && s.notices.roaming.Load() {
 			all.Go(func() error {
-				there, err := askNode(ctx, s, message.NoticeArrived, func(number uint64) message.Message {
+				nodeShares, err := notifyAndWait(ctx, s, message.NoticeArrived, func(number uint64) message.Message {
 					return &message.Arrive{Arrival: a, Number: number}
 				})
-				if there {
+				if nodeShares {
 					shared.Store(true)
 				}
 				return err
@@ -100,26 +99,26 @@ func (srv *Server) allYield(ctx context.Context, id fsapi.VolumeID, a vfs.Arriva
 	return shared.Load(), err
 }
 
-// yieldPoll is how often askNode looks whether the node has connected again.
+// yieldPoll is how often notifyAndWait checks whether the node has reconnected.
 const yieldPoll = 100 * time.Millisecond
 
-// askNode sends a notice on each connection until the node has answered it with message.Yielded. If it is silent for a lease
-// meanwhile, Server.mind ends its session.
-func askNode(ctx context.Context, s *session, op uint16, notice func(number uint64) message.Message) (shared bool, err error) {
-	number, answer := s.hosting.expect()
-	defer s.hosting.answer(message.Yielded{Number: number})
-	for asked := (*rpc.Server)(nil); ; {
+// notifyAndWait sends a notice, again on each new connection, until the node acknowledges it with message.Yielded or
+// its session ends. Server.expireSessions ends the session of a node that stays silent for Lease.
+func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(number uint64) message.Message) (shared bool, err error) {
+	number, ack := s.notices.expect()
+	defer s.notices.acknowledge(message.Yielded{Number: number})
+	for notified := (*rpc.Server)(nil); ; {
 		s.mu.Lock()
 		c := s.conns[0]
 		s.mu.Unlock()
-		if c != nil && c != asked {
-			asked = c
+		if c != nil && c != notified {
+			notified = c
 			_ = c.Notify(op, message.Marshal(notice(number))) // an error ends the connection
 		}
 		select {
-		case shared = <-answer:
+		case shared = <-ack:
 			return shared, nil
-		case <-s.gone:
+		case <-s.endStored:
 			return false, nil
 		case <-s.srv.ctx.Done():
 			return false, fsapi.Errorf(fsapi.Closed, "the server is stopping")
@@ -130,11 +129,11 @@ func askNode(ctx context.Context, s *session, op uint16, notice func(number uint
 	}
 }
 
-// hardLinks is for exports of a directory, which a node confines itself.
+// hardLinks lists the names of a file. A node needs them to confine a client to an exported directory.
 func hardLinks(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
 	l, ok := s.vol.FS.(vfs.LinkLister)
-	if !ok || !ofNode(s) {
-		return nil, errNoNode
+	if !ok || !isNode(s) {
+		return nil, errNotNode
 	}
 	list, err := l.HardLinks(ctx, q.Ino)
 	return &message.HardLinks{List: list[:min(len(list), pageEntries)]}, err

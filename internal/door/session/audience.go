@@ -11,90 +11,92 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// A selective client (message.Hello.Selective) hears its own changes, and of the others those about inodes that it
-// holds. It holds every inode that was in one of its calls or answers, so whatever it may have cached. It hears
-// everything, as other clients always do,
+// This file decides which sessions are notified of a change. Invariant: a client is notified of every change to an
+// inode that it may have cached.
 //
-//   - while a call runs whose answer may name an inode that it does not hold yet;
-//   - for catchUp after it has come from another server or session, or has held too much and was told to forget all.
-//     Its kernel believes what it knew for a little longer.
+// A selective client (message.Hello.Selective) gets its own changes, and other changes only for the inodes that it
+// tracks: those named in any of its calls or replies. It gets all changes, as other clients always do,
+//
+//   - while a call runs whose reply may name an untracked inode;
+//   - for catchUpPeriod after it has come from another server or session, or after its tracking was reset, because its
+//     kernel keeps cached entries a little longer.
 
-// catchUp is far longer than a selective client believes anything after a ChangeUnknown.
-const catchUp = 10 * time.Second
+// catchUpPeriod is far longer than a selective client keeps cached entries after a ChangeUnknown.
+const catchUpPeriod = 10 * time.Second
 
-// Inodes are held in runs of consecutive numbers, as a directory's often are. One run of one session takes up to
-// about 100 bytes.
+// Inodes are tracked as bitmaps over runs of consecutive numbers, as a directory's inodes often are. One run of one
+// session takes up to about 100 bytes.
 const (
 	runBits     = 6
-	sessionRuns = 1 << 14 // that a session may add before it starts again
-	serverRuns  = 1 << 19 // of all sessions, beyond which each may add only its share
+	sessionRuns = 1 << 14 // runs that a session may add before its tracking is reset
+	serverRuns  = 1 << 19 // runs of all sessions; beyond it each may add only its share
 )
 
-// run is the inodes whose numbers differ only in their lowest runBits.
-type run uint64
+// inodeRun identifies the inodes whose numbers differ only in their lowest runBits.
+type inodeRun uint64
 
-func runOf(ino fsapi.Ino) (r run, bit uint64) {
-	return run(ino >> runBits), 1 << (ino % (1 << runBits))
+func runOf(ino fsapi.Ino) (r inodeRun, bit uint64) {
+	return inodeRun(ino >> runBits), 1 << (ino % (1 << runBits))
 }
 
-// holding is what one session holds of a run.
-type holding struct {
-	by   *listener
+// runBitmap has a bit for each inode of a run that a subscriber tracks.
+type runBitmap struct {
+	sub  *subscriber
 	bits uint64
 }
 
-// audience is the sessions of an open volume. It tells each change to those that must hear it. Safe for concurrent use.
-type audience struct {
+// subscribers distributes the changes of an open volume to its sessions. Safe for concurrent use.
+type subscribers struct {
 	fs   vfs.FS
-	stop func() // ends the watching; guarded by place.joining
+	stop func() // cancels fs.Watch; guarded by volumeSessions.joining
 
-	mu       sync.Mutex
-	all      map[fsapi.SessionID]*listener // guarded by mu
-	wide     map[*listener]struct{}        // those that may have to hear everything; guarded by mu
-	confined map[*listener]struct{}        // guarded by mu
-	runs     map[run][]holding             // by listener.number; guarded by mu
-	members  int                           // guarded by mu
-	joined   uint64                        // counts listeners; guarded by mu
-	told     uint64                        // counts changes; guarded by mu
+	mu         sync.Mutex
+	all        map[fsapi.SessionID]*subscriber // guarded by mu
+	unfiltered map[*subscriber]struct{}        // may currently need all changes; guarded by mu
+	confined   map[*subscriber]struct{}        // guarded by mu
+	runs       map[inodeRun][]runBitmap        // sorted by subscriber.number; guarded by mu
+	members    int                             // guarded by mu
+	lastNumber uint64                          // guarded by mu
+	changeSeq  uint64                          // counts changes; guarded by mu
 }
 
-// listener is a session in its audience.
-type listener struct {
+// subscriber is one session's subscription.
+type subscriber struct {
 	s         *session
-	of        *audience
+	set       *subscribers
 	number    uint64
 	selective bool
 
-	// All below is guarded by audience.mu.
-	runs      []run     // in which it holds something
-	kept      int       // of runs: those of what it had open when it started again
-	revealing int       // calls under way
-	until     time.Time // when it has caught up
-	told      uint64    // the last change that it got
-	left      bool
+	// The fields below are guarded by subscribers.mu.
+	runs       []inodeRun // in which it tracks an inode
+	baseRuns   int        // len(runs) after the last reset, which keeps open files
+	revealing  int        // in-flight calls that may reveal inodes
+	catchUpEnd time.Time
+	lastSeq    uint64 // changeSeq of the last change delivered
+	left       bool
 }
 
-// join has the session hear changes until leave. returns says that its client knows inodes from elsewhere.
-func (l *listener) join(s *session, selective, returns bool) {
-	p := s.place
+// subscribe delivers changes to the session until unsubscribe. A reconnected client may have cached any inode.
+func (l *subscriber) subscribe(s *session, selective, reconnected bool) {
+	p := s.volState
 	p.joining.Lock()
 	defer p.joining.Unlock()
-	if p.audience == nil || p.audience.fs != s.vol.FS { // the volume may have been opened again
-		p.audience = &audience{
-			fs: s.vol.FS, all: map[fsapi.SessionID]*listener{}, wide: map[*listener]struct{}{}, confined: map[*listener]struct{}{}, runs: map[run][]holding{},
+	if p.subscribers == nil || p.subscribers.fs != s.vol.FS { // the volume may have been opened again
+		p.subscribers = &subscribers{
+			fs: s.vol.FS, all: map[fsapi.SessionID]*subscriber{}, unfiltered: map[*subscriber]struct{}{}, confined: map[*subscriber]struct{}{}, runs: map[inodeRun][]runBitmap{},
 		}
 	}
-	a := p.audience
+	a := p.subscribers
 	if a.stop == nil {
-		a.stop = a.fs.Watch(a.changed)
+		a.stop = a.fs.Watch(a.onChange)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.joined++
-	l.s, l.of, l.number, l.selective = s, a, a.joined, selective
-	a.wide[l] = struct{}{}
-	if returns {
-		l.until = s.srv.o.Clock.Now().Add(catchUp)
+	a.lastNumber++
+	l.s, l.set, l.number, l.selective = s, a, a.lastNumber, selective
+	a.unfiltered[l] = struct{}{}
+	if reconnected {
+		l.catchUpEnd = s.srv.o.Clock.Now().Add(catchUpPeriod)
 	}
 	if s.rec.Confined {
 		a.confined[l] = struct{}{}
@@ -102,16 +104,16 @@ func (l *listener) join(s *session, selective, returns bool) {
 	a.members++
 }
 
-// begin says that the session is the one of its id: two connections may each have made one.
-func (l *listener) begin() {
-	l.of.mu.Lock()
-	defer l.of.mu.Unlock()
-	l.of.all[l.s.id] = l
+// register makes this the subscriber of its session id. Two racing connections may each have created one.
+func (l *subscriber) register() {
+	l.set.mu.Lock()
+	defer l.set.mu.Unlock()
+	l.set.all[l.s.id] = l
 }
 
-// leave may be called again.
-func (l *listener) leave() {
-	p, a := l.s.place, l.of
+// unsubscribe is idempotent. The last subscriber stops watching the volume.
+func (l *subscriber) unsubscribe() {
+	p, a := l.s.volState, l.set
 	p.joining.Lock()
 	defer p.joining.Unlock()
 	a.mu.Lock()
@@ -124,7 +126,7 @@ func (l *listener) leave() {
 	if a.all[l.s.id] == l {
 		delete(a.all, l.s.id)
 	}
-	delete(a.wide, l)
+	delete(a.unfiltered, l)
 	delete(a.confined, l)
 	a.members--
 	empty := a.members == 0
@@ -133,179 +135,178 @@ func (l *listener) leave() {
 		return
 	}
 	a.stop()
-	if a.stop = nil; p.audience == a {
-		p.audience = nil
+	if a.stop = nil; p.subscribers == a {
+		p.subscribers = nil
 	}
 }
 
-// changed is called for every change of the volume.
-func (a *audience) changed(c fsapi.Change) {
+// onChange is the volume's Watch callback.
+func (a *subscribers) onChange(c fsapi.Change) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.told++
+	a.changeSeq++
 	if id, ok := sessionOf(c.Door); ok && a.all[id] != nil {
 		own := a.all[id]
-		own.holdLocked(c.Ino, c.Dir, c.FromDir) // before anybody else can change what it has made
-		own.tellLocked(&c)
+		own.trackLocked(c.Ino, c.Dir, c.FromDir) // before another client can change the new inode
+		own.notifyLocked(&c)
 	}
-	if c.Kind == fsapi.ChangeUnknown || max(c.Ino, c.Dir, c.FromDir) >= fsapi.VirtualIno { // a snapshot goes with all that is in it
+	if c.Kind == fsapi.ChangeUnknown || max(c.Ino, c.Dir, c.FromDir) >= fsapi.VirtualIno { // one change stands for a whole snapshot
 		for _, l := range a.all {
-			l.tellLocked(&c)
+			l.notifyLocked(&c)
 		}
 	}
-	for l := range a.wide {
-		if l.hearsAllLocked() {
-			l.tellLocked(&c)
+	for l := range a.unfiltered {
+		if l.needsAllLocked() {
+			l.notifyLocked(&c)
 		} else {
-			delete(a.wide, l)
+			delete(a.unfiltered, l)
 		}
 	}
 	if c.Type == fsapi.TypeDirectory && (c.Kind == fsapi.ChangeRename || c.Kind == fsapi.ChangeAttr) {
-		for l := range a.confined { // it may be above what they hold, and decide what they may see
-			l.tellLocked(&c)
+		for l := range a.confined { // it may be an ancestor that decides what they may see
+			l.notifyLocked(&c)
 		}
 	}
 	for _, ino := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
 		if ino != 0 {
-			a.tellHoldersLocked(ino, &c)
+			a.notifyTrackersLocked(ino, &c)
 		}
 	}
 }
 
-func (a *audience) tellHoldersLocked(ino fsapi.Ino, c *fsapi.Change) {
+func (a *subscribers) notifyTrackersLocked(ino fsapi.Ino, c *fsapi.Change) {
 	r, bit := runOf(ino)
 	for _, h := range a.runs[r] {
 		if h.bits&bit != 0 {
-			h.by.tellLocked(c)
+			h.sub.notifyLocked(c)
 		}
 	}
 }
 
-func (l *listener) hearsAllLocked() bool {
-	return !l.selective || l.revealing > 0 || !l.until.IsZero() && l.s.srv.o.Clock.Now().Before(l.until)
+func (l *subscriber) needsAllLocked() bool {
+	return !l.selective || l.revealing > 0 || !l.catchUpEnd.IsZero() && l.s.srv.o.Clock.Now().Before(l.catchUpEnd)
 }
 
-// tellLocked tells the current change once.
-func (l *listener) tellLocked(c *fsapi.Change) {
-	if l.told != l.of.told {
-		l.told = l.of.told
-		l.s.events.changed(*c)
+// notifyLocked queues the current change for the client, at most once.
+func (l *subscriber) notifyLocked(c *fsapi.Change) {
+	if l.lastSeq != l.set.changeSeq {
+		l.lastSeq = l.set.changeSeq
+		l.s.changes.enqueue(*c)
 	}
 }
 
-// reveals reports whether the answer to a call may name an inode that the call did not. Those that cannot may take
-// long, and must not make their client hear everything meanwhile.
-func reveals(op uint16, row *call) bool {
+// revealsInodes reports whether the reply to a call may name an inode that the request did not. The other calls may
+// take long, and must not disable the filter meanwhile.
+func revealsInodes(op uint16, spec *callSpec) bool {
 	switch op {
-	case message.OpRead, message.OpLocate, message.OpWrite, message.OpHold, message.OpTruncate, message.OpAllocate, message.OpCopyRange,
+	case message.OpRead, message.OpLocate, message.OpWrite, message.OpStageWrite, message.OpTruncate, message.OpAllocate, message.OpCopyRange,
 		message.OpFlush, message.OpSync, message.OpSyncDir, message.OpSyncfs, message.OpCommit, message.OpCommits, message.OpClose,
-		message.OpGetattr, message.OpRenew, message.OpNumbers, message.OpDeferred:
+		message.OpGetattr, message.OpRenew, message.OpGrantInos, message.OpDeferred:
 		return false
 	}
-	return !row.aside
+	return !spec.ignoresHalt
 }
 
-// around runs a call. Where that reveals inodes, the client hears everything until it holds them.
-func (l *listener) around(reveals bool, call func()) {
+// runCall runs call. If it reveals inodes, the client gets all changes until it tracks them.
+func (l *subscriber) runCall(reveals bool, call func()) {
 	if !reveals || !l.selective {
 		call()
 		return
 	}
-	l.reveal(1)
-	defer l.reveal(-1)
+	l.addRevealing(1)
+	defer l.addRevealing(-1)
 	call()
 }
 
-func (l *listener) reveal(n int) {
-	a := l.of
+func (l *subscriber) addRevealing(n int) {
+	a := l.set
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if l.revealing += n; l.hearsAllLocked() && !l.left {
-		a.wide[l] = struct{}{}
+	if l.revealing += n; l.needsAllLocked() && !l.left {
+		a.unfiltered[l] = struct{}{}
 	} else {
-		delete(a.wide, l)
+		delete(a.unfiltered, l)
 	}
 }
 
-// holdAll has the session hold the inodes that a message names.
-func (l *listener) holdAll(m message.Message) {
+// trackMessage tracks every inode that a message names.
+func (l *subscriber) trackMessage(m message.Message) {
 	if l.selective {
-		l.hold(message.Inos(m)...)
+		l.track(message.Inos(m)...)
 	}
 }
 
-// hold has the session hear of inodes from now on. The caller holds no lock of the session.
-func (l *listener) hold(inos ...fsapi.Ino) {
+// track subscribes to changes of the inodes, after a reset if too many are tracked. The caller must not hold s.mu.
+func (l *subscriber) track(inos ...fsapi.Ino) {
 	if !l.selective || len(inos) == 0 {
 		return
 	}
-	a := l.of
+	a := l.set
 	a.mu.Lock()
 	full := l.fullLocked()
 	if full {
 		l.clearLocked()
-		l.until, a.wide[l] = l.s.srv.o.Clock.Now().Add(catchUp), struct{}{}
+		l.catchUpEnd, a.unfiltered[l] = l.s.srv.o.Clock.Now().Add(catchUpPeriod), struct{}{}
 	}
-	l.holdLocked(inos...)
+	l.trackLocked(inos...)
 	a.mu.Unlock()
 	if full {
-		l.startAgain()
+		l.finishReset()
 	}
 }
 
-// startAgain has the client forget all but what it has open.
-func (l *listener) startAgain() {
+// finishReset tracks the open files again, and makes the client drop its caches.
+func (l *subscriber) finishReset() {
 	open := l.s.openInodes()
-	a := l.of
+	a := l.set
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	l.holdLocked(open...)
-	l.kept = len(l.runs)
-	l.s.events.changed(fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: l.s.vol.ID})
+	l.trackLocked(open...)
+	l.baseRuns = len(l.runs)
+	l.s.changes.enqueue(fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: l.s.vol.ID})
 }
 
-func (l *listener) fullLocked() bool {
-	added := len(l.runs) - l.kept
-	return added >= sessionRuns || added >= serverRuns/maxSessions && l.s.srv.runs.Load() >= serverRuns
+func (l *subscriber) fullLocked() bool {
+	added := len(l.runs) - l.baseRuns
+	return added >= sessionRuns || added >= serverRuns/maxSessions && l.s.srv.trackedRuns.Load() >= serverRuns
 }
 
-// findLocked is where the listener is among those that hold something of a run, or belongs.
-func (l *listener) findLocked(r run) (at int, there bool) {
-	return slices.BinarySearchFunc(l.of.runs[r], l.number, func(h holding, n uint64) int { return cmp.Compare(h.by.number, n) })
+// findLocked returns the subscriber's index among the bitmaps of a run, or the insertion point.
+func (l *subscriber) findLocked(r inodeRun) (at int, found bool) {
+	return slices.BinarySearchFunc(l.set.runs[r], l.number, func(h runBitmap, n uint64) int { return cmp.Compare(h.sub.number, n) })
 }
 
-func (l *listener) holdLocked(inos ...fsapi.Ino) {
+func (l *subscriber) trackLocked(inos ...fsapi.Ino) {
 	if !l.selective || l.left {
 		return
 	}
-	runs := l.of.runs
+	runs := l.set.runs
 	for _, ino := range inos {
 		if ino == 0 || ino >= fsapi.VirtualIno {
 			continue
 		}
 		r, bit := runOf(ino)
-		at, there := l.findLocked(r)
-		if !there {
-			runs[r], l.runs = slices.Insert(runs[r], at, holding{by: l}), append(l.runs, r)
-			l.s.srv.runs.Add(1)
+		at, found := l.findLocked(r)
+		if !found {
+			runs[r], l.runs = slices.Insert(runs[r], at, runBitmap{sub: l}), append(l.runs, r)
+			l.s.srv.trackedRuns.Add(1)
 		}
 		runs[r][at].bits |= bit
 	}
 }
 
-func (l *listener) clearLocked() {
-	runs := l.of.runs
+func (l *subscriber) clearLocked() {
+	runs := l.set.runs
 	for _, r := range l.runs {
 		at, _ := l.findLocked(r)
 		if runs[r] = slices.Delete(runs[r], at, at+1); len(runs[r]) == 0 {
 			delete(runs, r)
 		}
 	}
-	l.s.srv.runs.Add(-int64(len(l.runs)))
-	l.runs, l.kept = nil, 0
+	l.s.srv.trackedRuns.Add(-int64(len(l.runs)))
+	l.runs, l.baseRuns = nil, 0
 }
 
-// openInodes are the files and directories that the session has open.
 func (s *session) openInodes() (inos []fsapi.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

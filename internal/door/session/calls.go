@@ -5,91 +5,91 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// calls is what clients may ask for.
-var calls = map[uint16]call{
-	message.OpLookup:      ask(lookup),
-	message.OpGetattr:     ask(getattr),
-	message.OpSetattr:     change(setattr).when(again(func(q *message.Setattr) *vfs.DataCall { return &q.Data })),
-	message.OpAccess:      ask(mayAccess),
-	message.OpReadlink:    ask(readlink),
-	message.OpMknod:       change(mknod),
-	message.OpCreate:      change(create),
-	message.OpLink:        change(link),
-	message.OpUnlink:      change(unlink),
-	message.OpRmdir:       change(rmdir),
-	message.OpRename:      change(rename),
-	message.OpOpen:        once(openFile),
-	message.OpOpenDir:     once(openDir),
-	message.OpGetxattr:    ask(getxattr),
-	message.OpSetxattr:    change(setxattr),
-	message.OpListxattr:   ask(listxattr),
-	message.OpRemovexattr: change(removexattr),
-	message.OpStatfs:      ask(statfs),
-	message.OpBatch:       change(batch),
-	message.OpSyncfs:      ask(syncfs),
-	message.OpParent:      ask(parent),
-	message.OpGlance:      {run: glance, noWait: noWait[message.Glance]},
+// callTable gives each operation its handler, and says whether it may run twice or during a grace period.
+var callTable = map[uint16]callSpec{
+	message.OpLookup:      idempotent(lookup),
+	message.OpGetattr:     idempotent(getattr),
+	message.OpSetattr:     mutation(setattr).inGraceIf(isReplayedWrite(func(q *message.Setattr) *vfs.DataCall { return &q.Data })),
+	message.OpAccess:      idempotent(mayAccess),
+	message.OpReadlink:    idempotent(readlink),
+	message.OpMknod:       mutation(mknod),
+	message.OpCreate:      mutation(create),
+	message.OpLink:        mutation(link),
+	message.OpUnlink:      mutation(unlink),
+	message.OpRmdir:       mutation(rmdir),
+	message.OpRename:      mutation(rename),
+	message.OpOpen:        atMostOnce(openFile),
+	message.OpOpenDir:     atMostOnce(openDir),
+	message.OpGetxattr:    idempotent(getxattr),
+	message.OpSetxattr:    mutation(setxattr),
+	message.OpListxattr:   idempotent(listxattr),
+	message.OpRemovexattr: mutation(removexattr),
+	message.OpStatfs:      idempotent(statfs),
+	message.OpBatch:       mutation(batch),
+	message.OpSyncfs:      idempotent(syncfs),
+	message.OpParent:      idempotent(parent),
+	message.OpReadSmall:   {run: readSmallFile, noWait: noWait[message.ReadSmall]},
 
-	message.OpFileAttr:  ask(fileAttr),
-	message.OpRead:      {run: read},
-	message.OpLocate:    {run: locate},
-	message.OpWrite:     change(write).when(again(func(q *message.Write) *vfs.DataCall { return &q.Data })),
-	message.OpHold:      {changes: true, run: hold},
-	message.OpSupply:    {run: supply, early: always, aside: true},
-	message.OpTruncate:  change(truncate).when(again(func(q *message.Range) *vfs.DataCall { return &q.Data })),
-	message.OpFlush:     once(flush),
-	message.OpSync:      once(syncFile),
-	message.OpAllocate:  change(allocate),
-	message.OpSeek:      ask(seek),
-	message.OpCopyRange: change(copyRange),
-	message.OpGetLock:   ask(getLock),
-	message.OpSetLock:   {run: once(setLock).run, early: reclaims, aside: true, noWait: noWait[message.Lock]},
-	message.OpClose:     once(closeHandle).when(always),
+	message.OpFileAttr:   idempotent(fileAttr),
+	message.OpRead:       {run: read},
+	message.OpLocate:     {run: locate},
+	message.OpWrite:      mutation(write).inGraceIf(isReplayedWrite(func(q *message.Write) *vfs.DataCall { return &q.Data })),
+	message.OpStageWrite: {mutates: true, run: stageWrite},
+	message.OpResend:     {run: receiveResend, isReclaim: always, ignoresHalt: true},
+	message.OpTruncate:   mutation(truncate).inGraceIf(isReplayedWrite(func(q *message.Range) *vfs.DataCall { return &q.Data })),
+	message.OpFlush:      atMostOnce(flush),
+	message.OpSync:       atMostOnce(syncFile),
+	message.OpAllocate:   mutation(allocate),
+	message.OpSeek:       idempotent(seek),
+	message.OpCopyRange:  mutation(copyRange),
+	message.OpGetLock:    idempotent(getLock),
+	message.OpSetLock:    {run: atMostOnce(setLock).run, isReclaim: isLockReclaim, ignoresHalt: true, noWait: noWait[message.Lock]},
+	message.OpClose:      atMostOnce(closeHandle).inGraceIf(always),
 
-	message.OpReadDir:   ask(readDir),
-	message.OpReadNames: ask(readNames),
-	message.OpSyncDir:   once(syncDir),
-	message.OpArrive:    {run: ask(arrive).run, aside: true},
-	message.OpHardLinks: ask(hardLinks),
-	message.OpCarried:   ask(carriedRequest),
+	message.OpReadDir:   idempotent(readDir),
+	message.OpReadNames: idempotent(readNames),
+	message.OpSyncDir:   atMostOnce(syncDir),
+	message.OpArrive:    {run: idempotent(arrive).run, ignoresHalt: true},
+	message.OpHardLinks: idempotent(hardLinks),
+	message.OpReplay:    idempotent(replayRequest),
 
-	message.OpReopen:    ask(reopen).when(always),
-	message.OpCommit:    ask(commit).when(always),
-	message.OpReclaimed: ask(reclaimed).when(always),
-	message.OpBye:       ask(bye).when(always),
-	message.OpRenew:     ask(renew),
-	message.OpCommits:   ask(commits),
-	message.OpTidy:      ask(tidy),
+	message.OpReopen:      idempotent(reopen).inGraceIf(always),
+	message.OpCommit:      idempotent(commit).inGraceIf(always),
+	message.OpReclaimed:   idempotent(finishReclaim).inGraceIf(always),
+	message.OpBye:         idempotent(bye).inGraceIf(always),
+	message.OpRenew:       idempotent(renew),
+	message.OpCommits:     idempotent(commitFiles),
+	message.OpTrimRecords: idempotent(trimWriteRecords),
 
-	message.OpEnroll:          {run: once(enroll).run, aside: true},
-	message.OpResume:          ask(resumeHolder).when(always),
-	message.OpReclaimComplete: {run: ask(reclaimComplete).run, aside: true},
-	message.OpClaim:           {run: once(claim).run, early: resumed, noWait: always},
-	message.OpWithdraw:        once(withdraw).when(always),
-	message.OpAbandon:         ask(abandon).when(always),
-	message.OpReclaiming:      ask(reclaiming),
+	message.OpEnroll:          {run: atMostOnce(enroll).run, ignoresHalt: true},
+	message.OpResume:          idempotent(resumeNFSClient).inGraceIf(always),
+	message.OpReclaimComplete: {run: idempotent(reclaimComplete).run, ignoresHalt: true},
+	message.OpClaim:           {run: atMostOnce(setClaim).run, isReclaim: isResumedClaim, noWait: always},
+	message.OpWithdraw:        atMostOnce(withdraw).inGraceIf(always),
+	message.OpAbandon:         idempotent(abandon).inGraceIf(always),
+	message.OpReclaiming:      idempotent(reclaiming),
 
-	message.OpNumbers:  ask(numbers),
-	message.OpDeferred: once(deferred).when(always),
+	message.OpGrantInos: idempotent(grantInos),
+	message.OpDeferred:  atMostOnce(applyDeferred).inGraceIf(always),
 }
 
-// when adds what makes a call bring back something after a restart.
-func (c call) when(early func(head []byte) bool) call {
-	c.early = early
+// inGraceIf lets a call run during a grace period if isReclaim accepts its message.
+func (c callSpec) inGraceIf(isReclaim func(head []byte) bool) callSpec {
+	c.isReclaim = isReclaim
 	return c
 }
 
 func always([]byte) bool { return true }
 
-// again reports whether a change of data was first made before the restart.
-func again[M any, P body[M]](data func(P) *vfs.DataCall) func([]byte) bool {
+// isReplayedWrite returns a test for data changes that were first made before the restart.
+func isReplayedWrite[M any, P messagePtr[M]](data func(P) *vfs.DataCall) func([]byte) bool {
 	return func(head []byte) bool {
 		q := P(new(M))
 		return message.Unmarshal(head, q) == nil && !data(q).At.IsZero()
 	}
 }
 
-func reclaims(head []byte) bool {
+func isLockReclaim(head []byte) bool {
 	var q message.Lock
 	return message.Unmarshal(head, &q) == nil && q.Lock.Reclaim
 }

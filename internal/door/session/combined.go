@@ -10,14 +10,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// maxLookupXattrs is how many extended attributes one lookup brings.
+// This file has the optional second steps that a call can request to save a round trip. A failed step is left out of
+// the reply; the client then makes that call itself and gets the error.
+//
+// maxLookupXattrs limits the extended attributes that one lookup returns.
 const maxLookupXattrs = 4
 
-// xattrsOf reads the extended attributes that a lookup wants, up to the first that fails: the client asks for that
-// one itself, and hears why.
-func xattrsOf(ctx context.Context, s *session, ino fsapi.Ino, names []string) (values []*[]byte) {
+// prefetchXattrs reads extended attributes, up to the first error. A missing attribute is nil.
+func prefetchXattrs(ctx context.Context, s *session, ino fsapi.Ino, names []string) (values []*[]byte) {
 	for _, name := range names[:min(len(names), maxLookupXattrs)] {
-		switch v, err := s.fs().Getxattr(ctx, s.by(*fsapi.Root, fsapi.Call{}), ino, name); {
+		switch v, err := s.fs().Getxattr(ctx, s.localCred(*fsapi.Root, fsapi.Call{}), ino, name); {
 		case err == nil:
 			values = append(values, &v)
 		case errors.Is(err, fsapi.NoAttr):
@@ -29,15 +31,14 @@ func xattrsOf(ctx context.Context, s *session, ino fsapi.Ino, names []string) (v
 	return values
 }
 
-// synced syncs a directory after a batch, if one is named. After a failure the client asks for it alone.
-func synced(ctx context.Context, s *session, dir fsapi.Ino) bool {
-	return dir != 0 && vfs.SyncDir(ctx, s.fs(), s.by(*fsapi.Root, fsapi.Call{}), dir) == nil
+// syncAfterBatch syncs dir unless it is 0, and reports whether it did.
+func syncAfterBatch(ctx context.Context, s *session, dir fsapi.Ino) bool {
+	return dir != 0 && vfs.SyncDir(ctx, s.fs(), s.localCred(*fsapi.Root, fsapi.Call{}), dir) == nil
 }
 
-// lookBelow resolves the names that a client will look up below a directory, without leases. It stops at the first
-// error: the client asks for that name itself, and hears why.
-func lookBelow(ctx context.Context, s *session, at fsapi.Attr, p *message.PathAhead) (below []message.Resolved) {
-	c := s.by(p.Cred, fsapi.Call{})
+// resolveAhead resolves the rest of a path below a directory, up to the first error. It grants no cache leases.
+func resolveAhead(ctx context.Context, s *session, at fsapi.Attr, p *message.PathAhead) (below []message.Resolved) {
+	c := s.localCred(p.Cred, fsapi.Call{})
 	for i, name := range p.Names[:min(len(p.Names), vfs.MaxLookahead)] {
 		if at.Type != fsapi.TypeDirectory {
 			break
@@ -50,9 +51,9 @@ func lookBelow(ctx context.Context, s *session, at fsapi.Attr, p *message.PathAh
 			break
 		}
 		if err == nil && i == len(p.Names)-1 {
-			found.Values = xattrsOf(ctx, s, next.Ino, p.Xattrs)
+			found.Values = prefetchXattrs(ctx, s, next.Ino, p.Xattrs)
 		}
-		if s.confirm(ctx, at.Ino, found.Attr.Ino) != nil {
+		if s.awaitDurable(ctx, at.Ino, found.Attr.Ino) != nil {
 			break
 		}
 		below, at = append(below, found), found.Attr
@@ -60,17 +61,17 @@ func lookBelow(ctx context.Context, s *session, at fsapi.Attr, p *message.PathAh
 	return below
 }
 
-// maxFirstExtents bounds the answer to an open, which travels over the control connection.
+// maxFirstExtents bounds the reply to an open, which uses the control connection.
 const maxFirstExtents = 256
 
-// locateFirst says where the bytes are that a client will read first of a file that it opens; nil: it must ask.
-func locateFirst(ctx context.Context, s *session, q *message.Open, f vfs.File) *message.Located {
-	if q.ReadN <= 0 || q.ReadN > rpc.MaxData || q.Flags&^vfs.OpenStable != vfs.OpenRead || !s.rights.Load().direct() {
+// locateFirstRead returns the location of the range that the client will read first, or nil if it must make that call itself.
+func locateFirstRead(ctx context.Context, s *session, q *message.Open, f vfs.File) *message.Located {
+	if q.ReadN <= 0 || q.ReadN > rpc.MaxData || q.Flags&^vfs.OpenStable != vfs.OpenRead || !s.rights.Load().allowsDirectIO() {
 		return nil
 	}
-	l, ok, err := s.vol.Local.Locate(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino, q.Flags, vfs.Locating{Off: q.ReadOff, N: q.ReadN})
-	if err != nil || !ok || len(l.Extents) > maxFirstExtents || !locatable(ctx, s, f, q.Flags) {
+	l, ok, err := s.vol.Local.Locate(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Flags, vfs.LocateRequest{Off: q.ReadOff, N: q.ReadN})
+	if err != nil || !ok || len(l.Extents) > maxFirstExtents || !handleIsCurrent(ctx, s, f, q.Flags) {
 		return nil
 	}
-	return &message.Located{Located: l}
+	return &message.Located{Layout: l}
 }

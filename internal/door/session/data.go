@@ -12,22 +12,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Those below are the calls of vfs.File, and those that bring files back after a restart.
+// This file has the handlers for vfs.File and for reopening files after a restart. Invariant: a numbered data change
+// takes effect once, however often the client resends it (D12).
 
-// numberedBy is a context in which a change of data has its number.
-func numberedBy(ctx context.Context, d *vfs.DataCall) context.Context {
+func withDataCall(ctx context.Context, d *vfs.DataCall) context.Context {
 	if d.Number == 0 {
 		return ctx
 	}
 	return vfs.WithDataCall(ctx, d)
 }
 
-// landed reports whether a change of data is in the file already that a client asks for again.
-func (s *session) landed(ctx context.Context, ino fsapi.Ino, repeat bool, d *vfs.DataCall) (bool, error) {
+// alreadyApplied reports whether a resent data change is already in the file.
+func (s *session) alreadyApplied(ctx context.Context, ino fsapi.Ino, repeat bool, d *vfs.DataCall) (bool, error) {
 	if d.Number == 0 || !repeat && d.At.IsZero() {
 		return false, nil
 	}
-	l, err := s.vol.Local.Landed(ctx, s.id, ino)
+	l, err := s.vol.Local.AppliedWrites(ctx, s.id, ino)
 	return l.Has(d.Number), err
 }
 
@@ -36,27 +36,27 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 		return nil, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
 	}
 	flags := q.Flags
-	done, err := s.landed(ctx, q.Ino, q.Repeat, &q.Data)
+	done, err := s.alreadyApplied(ctx, q.Ino, q.Repeat, &q.Data)
 	if err != nil {
 		return nil, err
 	}
 	if done {
 		flags &^= vfs.OpenTrunc
 	}
-	f, err := s.fs().Open(numberedBy(ctx, &q.Data), s.by(q.Cred, fsapi.Call{}), q.Ino, flags)
+	f, err := s.fs().Open(withDataCall(ctx, &q.Data), s.localCred(q.Cred, fsapi.Call{}), q.Ino, flags)
 	if err != nil {
 		return nil, err
 	}
 	if flags&vfs.OpenTrunc != 0 {
-		s.srv.Settle(ctx)
+		s.srv.AwaitInvalidations(ctx)
 	}
-	first := locateFirst(ctx, s, q, f)
+	first := locateFirstRead(ctx, s, q, f)
 	a, err := f.Attr(ctx)
 	if err != nil {
 		_ = f.Close()
 		return nil, err
 	}
-	o, err := s.openedAs(ctx, q.Handle, f, a, q.Flags, q.Cred)
+	o, err := s.openReply(ctx, q.Handle, f, a, q.Flags, q.Cred)
 	if err == nil {
 		o.First, o.Stable = first, flags&vfs.OpenStable != 0
 	}
@@ -64,43 +64,43 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 }
 
 func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message, error) {
-	t, err := s.tickets.open(q.Ticket)
+	t, err := s.tokens.verify(q.Token)
 	if err != nil {
 		return nil, err
 	}
 	if t.Flags&vfs.OpenWrite != 0 && s.rec.ReadOnly {
 		return nil, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
 	}
-	c := s.by(t.Cred, fsapi.Call{})
-	if q.Again && t.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
-		c, t.Flags = s.repeating(&t.Cred), vfs.OpenWrite
+	c := s.localCred(t.Cred, fsapi.Call{})
+	if q.ForReplay && t.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
+		c, t.Flags = s.replayCred(&t.Cred), vfs.OpenWrite
 	}
 	if !t.Dir {
-		if f, err := s.file(q.Handle); err == nil && f.Ino() == t.Ino { // the client asks again: to close it would end its flock
+		if f, err := s.file(q.Handle); err == nil && f.Ino() == t.Ino { // a retransmission: replacing the handle would release its flock
 			return &message.Empty{}, nil
 		}
 		f, err := s.reopen(ctx, c, t.Ino, t.Flags, t.Path)
 		if err != nil {
 			return nil, err
 		}
-		s.opened(q.Handle, f, t.Flags, c)
+		s.addFile(q.Handle, f, t.Flags, c)
 		return &message.Empty{}, nil
 	}
-	c.Checked = true // when it was opened first
+	c.Checked = true // permissions were checked at the first open
 	d, err := s.fs().OpenDir(ctx, c, t.Ino)
 	if err != nil {
 		return nil, err
 	}
-	s.openedDir(q.Handle, d, t.Ino)
+	s.addDir(q.Handle, d, t.Ino)
 	return &message.Empty{}, nil
 }
 
-// repeating is who makes a change again that somebody made before: what it did to setuid bits, say, was done
-// then, and may have been undone since.
-func (s *session) repeating(c *fsapi.Cred) *fsapi.Cred {
-	again := s.by(fsapi.Cred{Checked: true, Door: c.Door, Client: c.Client}, fsapi.Call{})
-	again.Unprivileged = false // a view puts a user in its place
-	return again
+// replayCred returns a privileged credential for replaying a change. Side effects such as clearing set-ID bits happened
+// the first time, and may have been undone since.
+func (s *session) replayCred(c *fsapi.Cred) *fsapi.Cred {
+	root := s.localCred(fsapi.Cred{Checked: true, Door: c.Door, Client: c.Client}, fsapi.Call{})
+	root.Unprivileged = false // an access.View substitutes its user
+	return root
 }
 
 func fileAttr(ctx context.Context, s *session, q *message.Range) (message.Message, error) {
@@ -110,22 +110,21 @@ func fileAttr(ctx context.Context, s *session, q *message.Range) (message.Messag
 	}
 	a, err := f.Attr(ctx)
 	if err == nil {
-		err = s.confirm(ctx, f.Ino())
+		err = s.awaitDurable(ctx, f.Ino())
 	}
 	return &message.Attr{Attr: a}, err
 }
 
-// read answers with the bytes as data.
-func read(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
+func read(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Range
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	f, err := s.file(q.Handle)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	return s.read(ctx, c, f, q.Off, q.N)
+	return s.readReply(ctx, c, f, q.Off, q.N)
 }
 
 func write(ctx context.Context, s *session, q *message.Write, data []byte) (message.Message, error) {
@@ -134,8 +133,8 @@ func write(ctx context.Context, s *session, q *message.Write, data []byte) (mess
 		return nil, err
 	}
 	var m message.Message
-	err = s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		on(f.Ino())
+	err = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(f.Ino())
 		m, err = s.writeTo(ctx, f, q, data)
 		return err
 	})
@@ -145,37 +144,36 @@ func write(ctx context.Context, s *session, q *message.Write, data []byte) (mess
 func (s *session) writeTo(ctx context.Context, f *file, q *message.Write, data []byte) (_ message.Message, err error) {
 	to, off := f.File, q.Off
 	if !q.Append {
-		if to, err = f.at(ctx, s); err != nil {
+		if to, err = f.withoutAppend(ctx, s); err != nil {
 			return nil, err
 		}
 	}
 	if q.Data.Number != 0 && (q.Repeat || !q.Data.At.IsZero()) {
-		l, err := s.vol.Local.Landed(ctx, s.id, f.Ino())
+		l, err := s.vol.Local.AppliedWrites(ctx, s.id, f.Ino())
 		if err != nil {
 			return nil, err
 		}
 		if l.Has(q.Data.Number) {
-			return s.written(ctx, f, len(data), off)
+			return s.writeReply(ctx, f, len(data), off)
 		}
 		if q.Append && l.Append == q.Data.Number { // some of it was stored
-			if to, err = f.at(ctx, s); err != nil {
+			if to, err = f.withoutAppend(ctx, s); err != nil {
 				return nil, err
 			}
 			off = l.At
 		}
 	}
-	n, err := to.WriteAt(numberedBy(ctx, &q.Data), data, off)
+	n, err := to.WriteAt(withDataCall(ctx, &q.Data), data, off)
 	if err != nil && n == 0 {
 		return nil, err
 	}
 	if q.Data.Number != 0 {
 		off = q.Data.Offset
 	}
-	return s.written(ctx, f, n, off)
+	return s.writeReply(ctx, f, n, off)
 }
 
-// written answers a write.
-func (s *session) written(ctx context.Context, f *file, n int, off int64) (message.Message, error) {
+func (s *session) writeReply(ctx context.Context, f *file, n int, off int64) (message.Message, error) {
 	a, err := f.Attr(ctx)
 	return &message.Written{N: int64(n), Off: off, Mtime: a.Mtime, Attr: a}, err
 }
@@ -185,14 +183,14 @@ func truncate(ctx context.Context, s *session, q *message.Range, _ []byte) (mess
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.landed(ctx, f.Ino(), q.Repeat, &q.Data)
+	done, err := s.alreadyApplied(ctx, f.Ino(), q.Repeat, &q.Data)
 	if err == nil && !done {
-		err = f.Truncate(numberedBy(ctx, &q.Data), q.Off)
+		err = f.Truncate(withDataCall(ctx, &q.Data), q.Off)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.written(ctx, f, 0, q.Off)
+	return s.writeReply(ctx, f, 0, q.Off)
 }
 
 func flush(ctx context.Context, s *session, q *message.Flush, _ []byte) (message.Message, error) {
@@ -200,9 +198,9 @@ func flush(ctx context.Context, s *session, q *message.Flush, _ []byte) (message
 	if err != nil {
 		return nil, err
 	}
-	o := s.owner(q.Owner)
+	o := s.localOwner(q.Owner)
 	s.mu.Lock()
-	delete(s.owned, owned{f.Ino(), o})
+	delete(s.lockOwners, inodeLockOwner{f.Ino(), o})
 	s.mu.Unlock()
 	return &message.Empty{}, f.Flush(ctx, o)
 }
@@ -210,32 +208,32 @@ func flush(ctx context.Context, s *session, q *message.Flush, _ []byte) (message
 func syncFile(ctx context.Context, s *session, q *message.Sync, _ []byte) (message.Message, error) {
 	f, err := s.file(q.Handle)
 	if err == nil {
-		err = s.store(ctx, func() error { return f.Sync(ctx, q.DataOnly) })
+		err = s.retrySync(ctx, func() error { return f.Sync(ctx, q.DataOnly) })
 	}
 	return &message.Empty{}, err
 }
 
-// commit answers with how the file is then, if it is there.
+// commit makes a file's writes durable, and returns its attributes if it still exists.
 func commit(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
-	if err := s.store(ctx, func() error { return s.vol.Local.Commit(ctx, q.Ino) }); err != nil {
+	if err := s.retrySync(ctx, func() error { return s.vol.Local.Commit(ctx, q.Ino) }); err != nil {
 		return nil, err
 	}
 	var m message.Attr
-	_ = s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		on(q.Ino)
+	_ = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(q.Ino)
 		m.Attr, err = s.fs().Getattr(ctx, q.Ino)
 		return err
 	})
 	return &m, nil
 }
 
-// allocate makes durable what it did: the client keeps nothing that could be repeated.
+// allocate commits at once, because the client keeps nothing from which to replay it.
 func allocate(ctx context.Context, s *session, q *message.Allocate, _ []byte) (message.Message, error) {
 	f, err := s.file(q.Handle)
 	if err != nil {
 		return nil, err
 	}
-	_, done, err := s.carried(ctx, &q.Head)
+	_, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err == nil && !done {
 		err = f.Allocate(vfs.WithCall(ctx, fsapi.Call{Session: s.id, Slot: q.Slot, Number: q.Number}), q.Mode, q.Off, q.N)
 	}
@@ -254,7 +252,7 @@ func seek(ctx context.Context, s *session, q *message.Range) (message.Message, e
 	return &message.Number{N: off}, err
 }
 
-// copyRange makes durable what it copied, as allocate does. One that comes again after a restart copies again.
+// copyRange commits at once, as allocate does. A retransmission after a restart copies again.
 func copyRange(ctx context.Context, s *session, q *message.CopyRange, _ []byte) (message.Message, error) {
 	from, err := s.file(q.From)
 	if err != nil {
@@ -276,7 +274,7 @@ func getLock(ctx context.Context, s *session, q *message.Lock) (message.Message,
 	if err != nil {
 		return nil, err
 	}
-	q.Lock.Owner = s.owner(q.Lock.Owner)
+	q.Lock.Owner = s.localOwner(q.Lock.Owner)
 	l, err := f.GetLock(ctx, q.Lock)
 	l.Owner.Door = strings.TrimPrefix(l.Owner.Door, s.door)
 	return &message.Lock{Lock: l}, err
@@ -287,18 +285,18 @@ func setLock(ctx context.Context, s *session, q *message.Lock, _ []byte) (messag
 	if err != nil {
 		return nil, err
 	}
-	q.Lock.Owner = s.owner(q.Lock.Owner)
+	q.Lock.Owner = s.localOwner(q.Lock.Owner)
 	for {
 		before := s.locks.revocations()
 		if !q.Lock.Flock && q.Lock.Type != vfs.LockNone {
 			s.mu.Lock()
-			s.owned[owned{f.Ino(), q.Lock.Owner}] = true
+			s.lockOwners[inodeLockOwner{f.Ino(), q.Lock.Owner}] = true
 			s.mu.Unlock()
 		}
 		if err := f.SetLock(ctx, q.Lock, q.Wait); err != nil || q.Lock.Type == vfs.LockNone {
 			return &message.Empty{}, err
 		}
-		if s.took(q.Slot, f.Ino(), before) {
+		if s.recordLock(q.Slot, f.Ino(), before) {
 			return &message.Empty{}, nil
 		}
 	}
@@ -319,18 +317,18 @@ func closeHandle(_ context.Context, s *session, q *message.Range, _ []byte) (mes
 	return &message.Empty{}, nil
 }
 
-// commitAtOnce is how many files are made durable at a time: they share flushes of the log.
-const commitAtOnce = 16
+// commitConcurrency is how many files are committed in parallel, so that they share log syncs.
+const commitConcurrency = 16
 
-// commits leaves out of its answer what could not be made durable: the client asks for it alone, and hears why.
-func commits(ctx context.Context, s *session, q *message.Nodes) (message.Message, error) {
+// commitFiles omits failed files from its reply. The client commits those singly to get the error.
+func commitFiles(ctx context.Context, s *session, q *message.Nodes) (message.Message, error) {
 	attrs := make([]fsapi.Attr, len(q.Inos))
 	var wg sync.WaitGroup
-	room := make(chan struct{}, commitAtOnce)
+	sem := make(chan struct{}, commitConcurrency)
 	for i, ino := range q.Inos {
-		room <- struct{}{}
+		sem <- struct{}{}
 		wg.Go(func() {
-			defer func() { <-room }()
+			defer func() { <-sem }()
 			if m, err := commit(ctx, s, &message.Node{Ino: ino, Lease: true}); err == nil {
 				attrs[i] = m.(*message.Attr).Attr
 			}
@@ -340,26 +338,27 @@ func commits(ctx context.Context, s *session, q *message.Nodes) (message.Message
 	return &message.Attrs{List: slices.DeleteFunc(attrs, func(a fsapi.Attr) bool { return a.Ino == 0 })}, nil
 }
 
-// tidy keeps what is stored of the session small. All of it must travel while a volume is frozen for a move.
-func tidy(ctx context.Context, s *session, q *message.Number) (message.Message, error) {
+// trimWriteRecords deletes the records of writes that the client will not replay. A move copies the rest while the
+// volume is frozen.
+func trimWriteRecords(ctx context.Context, s *session, q *message.Number) (message.Message, error) {
 	if s.rec.ReadOnly || q.N <= 0 {
 		return &message.Empty{}, nil
 	}
-	return &message.Empty{}, s.srv.o.Records.TidySession(ctx, s.id, uint64(q.N))
+	return &message.Empty{}, s.srv.o.Records.TrimSession(ctx, s.id, uint64(q.N))
 }
 
-// renew lets the client go on believing what it knows, by its answer.
+// renew does nothing: any reply on the control connection renews the cache leases.
 func renew(context.Context, *session, *message.Empty) (message.Message, error) {
 	return &message.Empty{}, nil
 }
 
-func reclaimed(_ context.Context, s *session, _ *message.Empty) (message.Message, error) {
-	s.setBack()
+func finishReclaim(_ context.Context, s *session, _ *message.Empty) (message.Message, error) {
+	s.setReclaimed()
 	return &message.Empty{}, nil
 }
 
-// bye ends the session, after the answer.
+// bye ends the session in the background, since that waits for this call.
 func bye(_ context.Context, s *session, _ *message.Empty) (message.Message, error) {
-	s.srv.running.Go(func() { s.srv.end(s, 0) })
+	s.srv.running.Go(func() { s.srv.endSession(s, 0) })
 	return &message.Empty{}, nil
 }

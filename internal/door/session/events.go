@@ -10,40 +10,41 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// maxEvents is how many changes wait for a client. One that takes them too slowly hears that it missed some.
-const maxEvents = 4096
+// maxQueuedChanges bounds a changeQueue. On overflow its content is replaced by a ChangeUnknown.
+const maxQueuedChanges = 4096
 
-// events tells a client what changes. What a call changes, its client hears before the answer on the same connection.
-type events struct {
-	s     *session
-	quiet string        // the door here whose changes the client need not hear; "": it wants all
-	more  chan struct{} // of one: something waits
-	idle  chan struct{} // of one: something waits that the client does not miss
+// changeQueue sends change notices to one client, in order. On the control connection, the notices of a call's changes
+// precede its reply.
+type changeQueue struct {
+	s         *session
+	quietDoor string        // message.Hello.Quiet with the session's prefix; "": none
+	urgent    chan struct{} // capacity 1; send now
+	lazy      chan struct{} // capacity 1; send after batchDelay
 
 	sending sync.Mutex // held while changes are sent, so that they come in order
 
-	mu      sync.Mutex
-	list    []fsapi.Change // guarded by mu
-	own     []bool         // of list: the client did it; guarded by mu
-	lost    bool           // more came than may wait; guarded by mu
-	count   uint64         // of all that came; guarded by mu
-	recall  *recall        // who made a change in list waits until the client has heard of it; nil: nobody does; guarded by mu
-	forgets bool           // the client is to forget what it has leases for; guarded by mu
-	revoked string         // message.Changes.Revoked; guarded by mu
+	mu           sync.Mutex
+	list         []fsapi.Change // guarded by mu
+	own          []bool         // parallel to list: this client made the change; guarded by mu
+	overflowed   bool           // guarded by mu
+	count        uint64         // changes ever queued; guarded by mu
+	invalidation *invalidation  // the client must acknowledge list; nil: it need not; guarded by mu
+	dropLeases   bool           // message.Changes.Forget; guarded by mu
+	revoked      string         // message.Changes.Revoked; guarded by mu
 }
 
-func (e *events) init(s *session, quiet string) {
-	e.s, e.more, e.idle = s, make(chan struct{}, 1), make(chan struct{}, 1)
+func (e *changeQueue) init(s *session, quiet string) {
+	e.s, e.urgent, e.lazy = s, make(chan struct{}, 1), make(chan struct{}, 1)
 	if quiet != "" {
-		e.quiet = s.door + quiet
+		e.quietDoor = s.door + quiet
 	}
 }
 
-// changed is called for every change that the client is to hear: see audience.go.
-func (e *events) changed(c fsapi.Change) {
+// enqueue queues a change. If it breaks one of the client's cache leases, the client must acknowledge it.
+func (e *changeQueue) enqueue(c fsapi.Change) {
 	own := strings.HasPrefix(c.Door, e.s.door)
-	quiet := c.Door == e.quiet && e.quiet != ""
-	if quiet && (c.Dir == 0 || !e.s.leases.given()) { // it keeps names in mind
+	quiet := c.Door == e.quietDoor && e.quietDoor != ""
+	if quiet && (c.Dir == 0 || !e.s.leases.isEnabled()) { // a caching client needs its own changes of names
 		return
 	}
 	c.Door = strings.TrimPrefix(c.Door, e.s.door)
@@ -52,65 +53,65 @@ func (e *events) changed(c fsapi.Change) {
 	breaks := false
 	if !own {
 		var until time.Time
-		if until, breaks = e.s.leases.breaks(&c, e.s.srv.o.Clock.Now()); breaks {
-			e.recallLocked(until)
+		if until, breaks = e.s.leases.breakLeases(&c, e.s.srv.o.Clock.Now()); breaks {
+			e.requireAckLocked(until)
 		}
 	}
 	e.count++
 	switch {
-	case len(e.list) < maxEvents:
+	case len(e.list) < maxQueuedChanges:
 		e.list, e.own = append(e.list, c), append(e.own, own)
-	case !e.lost:
-		e.lost = true
+	case !e.overflowed:
+		e.overflowed = true
 		e.list, e.own = append(e.list[:0], fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: c.Volume}), append(e.own[:0], false)
 	}
 	switch {
-	case quiet: // the answer to its call tells it
-	case own || breaks || !e.s.leases.given():
+	case quiet: // sent with the reply to the call
+	case own || breaks || !e.s.leases.isEnabled():
 		e.wake()
 	default:
-		signal(e.idle)
+		signal(e.lazy)
 	}
 }
 
-// recallLocked lets Server.Settle wait for the client. REQUIRES e.mu.
-func (e *events) recallLocked(until time.Time) {
-	if r := &e.s.srv.recalls; e.recall == nil {
-		e.recall = r.begin(e.s.id, until)
+// requireAckLocked makes Server.AwaitInvalidations wait for the client, at most until the given time. REQUIRES e.mu.
+func (e *changeQueue) requireAckLocked(until time.Time) {
+	if r := &e.s.srv.invalidations; e.invalidation == nil {
+		e.invalidation = r.begin(e.s.id, until)
 	} else {
-		r.extend(e.recall, until)
+		r.extend(e.invalidation, until)
 	}
 }
 
-// forget tells the client to forget what it has leases for.
-func (e *events) forget() {
+// revokeLeases makes the client drop everything that it caches under leases.
+func (e *changeQueue) revokeLeases() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l := &e.s.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.recallLocked(l.until)
-	e.forgets, l.forgets = true, e.recall
+	e.requireAckLocked(l.expiry)
+	e.dropLeases, l.revocation = true, e.invalidation
 	e.wake()
 }
 
-// dropAll tells the client that anything may have changed. Server.Settle waits for it until its leases have expired, and
-// at least until a time.
-func (e *events) dropAll(revoked string, until time.Time) {
+// invalidateAll queues a ChangeUnknown. Server.AwaitInvalidations waits for the acknowledgement until both the client's
+// leases and until have passed.
+func (e *changeQueue) invalidateAll(revoked string, until time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l := &e.s.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.recallLocked(l.until)
-	e.recallLocked(until)
+	e.requireAckLocked(l.expiry)
+	e.requireAckLocked(until)
 	e.list, e.own = append(e.list, fsapi.Change{Kind: fsapi.ChangeUnknown, Volume: e.s.vol.ID}), append(e.own, false)
 	e.count++
 	e.revoked = revoked
 	e.wake()
 }
 
-func (e *events) wake() { signal(e.more) }
+func (e *changeQueue) wake() { signal(e.urgent) }
 
 func signal(c chan struct{}) {
 	select {
@@ -119,47 +120,47 @@ func signal(c chan struct{}) {
 	}
 }
 
-// flush sends what waits. While the client is not connected it waits on: who connects again takes it that
-// anything may have happened. later says that an answer follows.
-func (e *events) flush(later bool, d dirs) {
+// flush sends the queued changes, or discards them if the client is disconnected: it drops its caches when it
+// reconnects. With replyFollows the notice is buffered until the reply is written.
+func (e *changeQueue) flush(replyFollows bool, d dirAttrs) {
 	e.sending.Lock()
 	defer e.sending.Unlock()
 	e.s.mu.Lock()
 	c := e.s.conns[0]
 	e.s.mu.Unlock()
 	e.mu.Lock()
-	m := message.Changes{List: e.list, Own: e.own, Forget: e.forgets, Revoked: e.revoked}
-	if e.recall != nil {
-		m.Number = e.recall.number
+	m := message.Changes{List: e.list, Own: e.own, Forget: e.dropLeases, Revoked: e.revoked}
+	if e.invalidation != nil {
+		m.Number = e.invalidation.number
 	}
 	if d.count == e.count {
 		m.Dirs = d.list
 	}
-	e.list, e.own, e.lost, e.recall, e.forgets = nil, nil, false, nil, false
+	e.list, e.own, e.overflowed, e.invalidation, e.dropLeases = nil, nil, false, nil, false
 	e.mu.Unlock()
 	if len(m.List) == 0 && !m.Forget || c == nil {
 		return
 	}
 	if r := e.s.rights.Load(); r.confined {
-		e.s.censor(r, &m)
+		e.s.redactChanges(r, &m)
 	}
 	send := c.Notify
-	if later {
+	if replyFollows {
 		send = c.NotifyLater
 	}
 	_ = send(message.NoticeChanges, message.Marshal(&m)) // else the connection has ended
 }
 
-// dirs is how directories are.
-type dirs struct {
+// dirAttrs are attributes of directories, valid as long as no further change was queued.
+type dirAttrs struct {
 	list  []fsapi.Attr
-	count uint64 // of events before that
+	count uint64 // changeQueue.count before they were read
 }
 
-// dirs is how the directories are in which the client did something that it has not heard of, if it takes leases: the kernel asks for
-// that next.
-func (e *events) dirs() (d dirs) {
-	if !e.s.leases.given() {
+// changedDirAttrs reads the attributes of the directories that a caching client has just changed. Its kernel asks for
+// them next.
+func (e *changeQueue) changedDirAttrs() (d dirAttrs) {
+	if !e.s.leases.isEnabled() {
 		return d
 	}
 	var inos []fsapi.Ino
@@ -174,10 +175,10 @@ func (e *events) dirs() (d dirs) {
 	if len(inos) == 0 {
 		return d
 	}
-	_ = e.s.lease(true, func(on func(...fsapi.Ino)) error {
+	_ = e.s.withLease(true, func(grant func(...fsapi.Ino)) error {
 		for _, ino := range inos {
 			if a, err := e.s.fs().Getattr(e.s.ctx, ino); err == nil && (e.s.srv.o.Confirm != nil || e.s.vol.Local.Durable(ino)) {
-				on(ino)
+				grant(ino)
 				d.list = append(d.list, a)
 			}
 		}
@@ -186,29 +187,27 @@ func (e *events) dirs() (d dirs) {
 	return d
 }
 
-// gathering is for how long changes wait for others that the client knows nothing of. A change may be told to all clients of its
-// volume: with thousands of them a message for each would be most of what the server does. So they get about a thousand messages a
-// second together, and none waits for longer than its kernel believes what it knows. What the client asks for meanwhile is answered
-// after them.
-func (e *events) gathering() time.Duration {
-	return min(max(time.Duration(e.s.place.sessions.Load())*time.Millisecond, 50*time.Millisecond), time.Second)
+// batchDelay returns how long changes that break no lease are batched. It grows with the volume's sessions, so that
+// they get about a thousand notices a second in total, but never exceeds the kernel's cache timeout.
+func (e *changeQueue) batchDelay() time.Duration {
+	return min(max(time.Duration(e.s.volState.sessions.Load())*time.Millisecond, 50*time.Millisecond), time.Second)
 }
 
 // run sends changes until the session ends.
-func (e *events) run() {
+func (e *changeQueue) run() {
 	for {
 		select {
 		case <-e.s.ctx.Done():
 			return
-		case <-e.more:
-		case <-e.idle:
+		case <-e.urgent:
+		case <-e.lazy:
 			select {
 			case <-e.s.ctx.Done():
 				return
-			case <-e.more:
-			case <-e.s.srv.o.Clock.After(e.gathering()):
+			case <-e.urgent:
+			case <-e.s.srv.o.Clock.After(e.batchDelay()):
 			}
 		}
-		e.flush(false, dirs{})
+		e.flush(false, dirAttrs{})
 	}
 }

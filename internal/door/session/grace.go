@@ -9,33 +9,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// grace is a time in which clients bring back what they had, and nobody else is served. There is one for all volumes after a
-// restart, and one for each volume that comes from another store. Its fields are guarded by Server.mu.
-type grace struct {
-	since   time.Time                  // when the last client came; zero: it has not begun
-	expired bool                       // nobody is waited for
-	came    []*session                 // may still bring back something
-	late    map[fsapi.SessionID]record // given up, which is not stored yet; only await uses it
-	over    chan struct{}              // closed when all are back, or have ended
+// gracePeriod is the time in which clients reclaim files, locks and writes, and no other call is served. It ends when
+// every stored session has reclaimed or is durably ended (D13). There is one for all volumes after a restart, and one
+// for each volume that moves in from another store. Its fields are guarded by Server.mu.
+type gracePeriod struct {
+	since       time.Time                  // its start, or the last reconnection; zero: not started
+	expired     bool                       // stop waiting for missing clients
+	reconnected []*session                 // may still be reclaiming
+	timedOut    map[fsapi.SessionID]record // their end is not stored yet; used only by runGrace
+	done        chan struct{}              // closed at the end
 }
 
-// reclaimLimit is how long a confined client may take to bring back what it had: everybody else waits meanwhile.
+// reclaimLimit is how long a confined client may take to reclaim, since it blocks all others.
 const reclaimLimit = 5 * time.Minute
 
-func newGrace() *grace {
-	return &grace{late: map[fsapi.SessionID]record{}, over: make(chan struct{})}
+func newGrace() *gracePeriod {
+	return &gracePeriod{timedOut: map[fsapi.SessionID]record{}, done: make(chan struct{})}
 }
 
-// ended reports whether everybody is served. g may be nil.
-func (g *grace) ended() bool { return g == nil || closed(g.over) }
+// ended is true for a nil g.
+func (g *gracePeriod) ended() bool { return g == nil || isClosed(g.done) }
 
-// outlast returns when a grace has ended. g may be nil.
-func (srv *Server) outlast(ctx context.Context, g *grace) error {
+// awaitGraceEnd blocks until g has ended. g may be nil.
+func (srv *Server) awaitGraceEnd(ctx context.Context, g *gracePeriod) error {
 	if g.ended() {
 		return nil
 	}
 	select {
-	case <-g.over:
+	case <-g.done:
 		return nil
 	case <-srv.ctx.Done():
 		return fsapi.Errorf(fsapi.Closed, "the server is stopping")
@@ -44,73 +45,74 @@ func (srv *Server) outlast(ctx context.Context, g *grace) error {
 	}
 }
 
-// absent is a stored session whose client is expected.
-type absent struct {
+// missingSession is a stored session whose client has not reconnected yet.
+type missingSession struct {
 	record
-	in   *grace
-	dead bool // its client is known to have ended
+	grace *gracePeriod
+	dead  bool // its client is known to have ended
 }
 
-// expectLocked waits for the client of a stored session. REQUIRES srv.mu.
+// expectLocked adds a stored session to the grace period that must wait for it. REQUIRES srv.mu.
 func (srv *Server) expectLocked(id fsapi.SessionID, r record) {
-	in := srv.restart
-	if vol, err := srv.find(r.Volume, r.Number); err == nil && (r.Arrived || vol.Local.Moving()) {
-		p := srv.placeLocked(vol.ID)
+	g := srv.restartGrace
+	if vol, err := srv.findVolume(r.Volume, r.Number); err == nil && (r.Arrived || vol.Local.Moving()) {
+		p := srv.volumeStateLocked(vol.ID)
 		p.grace.CompareAndSwap(nil, newGrace())
-		in, r.Number = p.grace.Load(), vol.ID
+		g, r.Number = p.grace.Load(), vol.ID
 	}
-	srv.missing[id] = absent{record: r, in: in}
+	srv.missing[id] = missingSession{record: r, grace: g}
 }
 
-// await returns when all clients of a grace are back, or have lost their sessions. false: the server is closed.
-func (srv *Server) await(g *grace) bool {
-	for !srv.returned(g) {
+// runGrace blocks until all clients of g have reclaimed or lost their sessions. It returns false if the server is
+// closed first.
+func (srv *Server) runGrace(g *gracePeriod) bool {
+	for !srv.pollGrace(g) {
 		if clock.Sleep(srv.ctx, srv.o.Clock, ReclaimTimeout/30) != nil {
 			return false
 		}
 	}
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	g.came = nil
+	g.reconnected = nil
 	return true
 }
 
-// returned ends sessions that clients do not come back for, and reports whether none is missing.
-func (srv *Server) returned(g *grace) bool {
-	came, all := srv.sift(g)
-	for id, r := range g.late {
+// pollGrace ends the sessions that have timed out, and reports whether g can end.
+func (srv *Server) pollGrace(g *gracePeriod) bool {
+	reconnected, complete := srv.timeOutMissing(g)
+	for id, r := range g.timedOut {
 		if err := srv.o.Records.EndSession(srv.ctx, id); err != nil {
 			srv.o.Log.Warn("cannot store the end of a client's session; no client is served until that succeeds", "err", err)
 			return false
 		}
-		delete(g.late, id)
+		delete(g.timedOut, id)
 		srv.o.Log.Info("a client did not reconnect in time: any data that it had not saved is lost", "host", r.Host, "dir", r.Dir)
 	}
-	for _, s := range came {
-		// A client that stalls half way must not bring back locks and writes after others have used the files.
-		if silent := s.silent(); !s.isBack() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit) {
-			srv.end(s, silent)
+	for _, s := range reconnected {
+		// A client that stalls half way must not reclaim locks and writes after others have used the files.
+		if silent := s.silentFor(); !s.hasReclaimed() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit) {
+			srv.endSession(s, silent)
 		}
-		all = all && (s.isBack() || closed(s.gone))
+		complete = complete && (s.hasReclaimed() || isClosed(s.endStored))
 	}
-	return all && srv.settleIn(came)
+	return complete && srv.finishMigration(reconnected)
 }
 
-// sift gives up those who were waited for long enough. all reports that nobody else can come.
-func (srv *Server) sift(g *grace) (came []*session, all bool) {
+// timeOutMissing moves overdue sessions to g.timedOut. complete reports that no session is missing any more.
+func (srv *Server) timeOutMissing(g *gracePeriod) (reconnected []*session, complete bool) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	due := g.expired || srv.o.Clock.Now().Sub(g.since) >= srv.o.ReclaimTimeout
-	all = true
+	complete = true
 	for id, a := range srv.missing {
 		switch {
-		case a.in != g:
-		case due || srv.hopelessLocked(&a):
-			g.late[id] = a.record
+		case a.grace != g:
+		case due || srv.canSkipLocked(&a):
+			g.timedOut[id] = a.record
 			delete(srv.missing, id)
 		default:
-			all = false
+			complete = false
 		}
 	}
-	return slices.Clone(g.came), all
+	return slices.Clone(g.reconnected), complete
 }

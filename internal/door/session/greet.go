@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Serve talks to a client over a connection, which it owns, until that ends.
+// Serve performs the handshake, which creates or resumes a session, and serves calls until the connection ends. It
+// closes conn. Only the credential that created a session can resume it.
 func (srv *Server) Serve(conn net.Conn, client Client) error {
 	srv.mu.Lock()
 	if srv.closed {
@@ -31,23 +32,23 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		if err != nil {
 			return nil, nil, err
 		}
-		if s, err = srv.greet(&hello, client); err != nil {
+		if s, err = srv.resolveSession(&hello, client); err != nil {
 			return nil, nil, err
 		}
-		welcome := s.welcome(&hello)
+		welcome := s.buildWelcome(&hello)
 		h.s, h.c, h.bulk = s, c, hello.Bulk
-		s.supplies.Store(hello.Supplies)
+		s.canResend.Store(hello.CanResend)
 		s.follows.Store(hello.Follows)
-		if hello.Hosts && ofNode(s) {
-			s.hosting.on.Store(true)
+		if hello.Hosts && isNode(s) {
+			s.notices.roaming.Store(true)
 		}
 		if welcome.State == message.StateNew {
-			hello.Heard = 0 // of the session before
+			hello.AckedLoss = 0 // it refers to the previous session
 		}
-		if welcome.Losses, h.heard, err = s.locks.greet(&hello); err != nil {
+		if welcome.Losses, h.ackedLoss, err = s.locks.exchangeLosses(&hello); err != nil {
 			return nil, nil, err
 		}
-		welcome.Lease = s.leases.greet(hello.Leases, srv.o.Clock.Now())
+		welcome.Lease = s.leases.negotiate(hello.Leases, srv.o.Clock.Now())
 		return &h, message.Marshal(&welcome), nil
 	})
 	if err != nil {
@@ -59,9 +60,8 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 	return c.Serve(&h)
 }
 
-// welcome answers a client that has got this session.
-func (s *session) welcome(hello *message.Hello) message.Welcome {
-	w := message.Welcome{Session: s.id, State: message.StateThere, Volume: s.vol.Name, Number: s.vol.ID, Born: s.srv.born(&s.vol), ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
+func (s *session) buildWelcome(hello *message.Hello) message.Welcome {
+	w := message.Welcome{Session: s.id, State: message.StateLive, Volume: s.vol.Name, Number: s.vol.ID, Born: s.srv.volumeBirthTime(&s.vol), ReadOnly: s.rec.ReadOnly, Version: s.srv.o.Version}
 	if r := s.rights.Load(); r.confined {
 		if w.Confined = true; r.grant.User != nil {
 			w.User = r.grant.User.Cred
@@ -70,88 +70,87 @@ func (s *session) welcome(hello *message.Hello) message.Welcome {
 	switch {
 	case s.id != hello.Session:
 		w.State = message.StateNew
-	case !s.isBack():
+	case !s.hasReclaimed():
 		w.State = message.StateRestored
 	}
 	return w
 }
 
-// greet finds or makes the session that a client wants.
-func (srv *Server) greet(hello *message.Hello, client Client) (*session, error) {
-	who, err := identify(hello, client)
+// resolveSession returns the live session that hello names, restores it from its record, or creates and stores a new one.
+func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session, error) {
+	caller, err := identifyClient(hello, client)
 	if err != nil {
 		return nil, err
 	}
 	srv.mu.Lock()
 	s := srv.sessions[hello.Session]
-	was, missed := srv.missing[hello.Session]
+	stored, isMissing := srv.missing[hello.Session]
 	full := len(srv.sessions) >= maxSessions
 	srv.mu.Unlock()
 	switch {
 	case s != nil:
-		return s, s.resume(who)
+		return s, s.resume(caller)
 	case hello.Bulk:
 		return nil, fsapi.Errorf(fsapi.Fenced, "there is no session %v", hello.Session)
-	case full && !missed:
+	case full && !isMissing:
 		return nil, fsapi.Errorf(fsapi.Busy, "%d clients are connected, which is the maximum", maxSessions)
-	case missed:
-		err = who.mayResume(was.Owner, was.Confined, was.ReadOnly)
-	case who.confined && srv.ownedBy(who.owner) >= maxConfined:
+	case isMissing:
+		err = caller.mayResume(stored.Owner, stored.Confined, stored.ReadOnly)
+	case caller.confined && srv.countOwnedBy(caller.owner) >= maxConfined:
 		err = fsapi.Errorf(fsapi.Busy, "this credential has %d mounts, which is the limit: unmount some; 'strake lock free HOST' ends those of a machine that is gone", maxConfined)
 	}
 	if err != nil {
 		return nil, err
 	}
-	vol, err := srv.find(hello.Volume, cmp.Or(was.Number, hello.Number))
-	if !missed && hello.Number != 0 && !hello.Born.IsZero() && (err != nil || !srv.born(&vol).Equal(hello.Born)) {
-		vol, err = srv.findAgain(hello, err)
+	vol, err := srv.findVolume(hello.Volume, cmp.Or(stored.Number, hello.Number))
+	if !isMissing && hello.Number != 0 && !hello.Born.IsZero() && (err != nil || !srv.volumeBirthTime(&vol).Equal(hello.Born)) {
+		vol, err = srv.findRenumberedVolume(hello, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	p := srv.place(vol.ID)
-	if err := p.enter(srv.ctx); err != nil {
+	p := srv.volumeState(vol.ID)
+	if err := p.beginCall(srv.ctx); err != nil {
 		return nil, err
 	}
-	defer p.leave()
+	defer p.endCall()
 	if vol.Local.Moving() {
 		return nil, errMoving
 	}
-	granted, err := srv.grantTo(who, &vol)
+	granted, err := srv.rightsForVolume(caller, &vol)
 	if err != nil {
 		return nil, err
 	}
-	srv.arrivals(p)
-	if missed {
-		was.Number = vol.ID
-		return srv.begin(newSession(srv, hello.Session, vol, was.record, granted, hello, false))
+	srv.startMoveGrace(p)
+	if isMissing {
+		stored.Number = vol.ID
+		return srv.addSession(newSession(srv, hello.Session, vol, stored.record, granted, hello, false))
 	}
 	id, r := newID(), record{Volume: vol.Name, Number: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
-	r.Owner, r.Confined = who.owner, who.confined
-	if err := srv.save(srv.ctx, id, &r); err != nil {
+	r.Owner, r.Confined = caller.owner, caller.confined
+	if err := srv.saveRecord(srv.ctx, id, &r); err != nil {
 		return nil, err
 	}
-	return srv.begin(newSession(srv, id, vol, r, granted, hello, true))
+	return srv.addSession(newSession(srv, id, vol, r, granted, hello, true))
 }
 
-// resume gives a session of this server to a new connection.
-func (s *session) resume(who rights) error {
-	if err := who.mayResume(s.rights.Load().owner, s.rec.Confined, s.rec.ReadOnly); err != nil {
+// resume checks the credential of a new connection, and gives the session its rights.
+func (s *session) resume(caller rights) error {
+	if err := caller.mayResume(s.rights.Load().owner, s.rec.Confined, s.rec.ReadOnly); err != nil {
 		return err
 	}
 	if s.vol.Local.Moving() {
 		return errMoving
 	}
-	granted, err := s.srv.grantTo(who, &s.vol)
+	granted, err := s.srv.rightsForVolume(caller, &s.vol)
 	if err == nil {
-		s.bind(granted, nil)
+		s.setRights(granted, nil)
 	}
 	return err
 }
 
-// ownedBy is how many sessions a credential has begun.
-func (srv *Server) ownedBy(owner string) (n int) {
-	for _, s := range srv.all() {
+func (srv *Server) countOwnedBy(owner string) (n int) {
+	for _, s := range srv.allSessions() {
 		if s.rec.Owner == owner {
 			n++
 		}
@@ -159,50 +158,50 @@ func (srv *Server) ownedBy(owner string) (n int) {
 	return n
 }
 
-// find is a volume by its number, where that is known, and else by its name.
-func (srv *Server) find(name string, number fsapi.VolumeID) (Volume, error) {
-	if number != 0 && srv.o.Numbered != nil {
-		return srv.o.Numbered(number)
+// findVolume finds a volume by number if that is known, and otherwise by name.
+func (srv *Server) findVolume(name string, number fsapi.VolumeID) (Volume, error) {
+	if number != 0 && srv.o.VolumeByID != nil {
+		return srv.o.VolumeByID(number)
 	}
 	return srv.o.Volume(name)
 }
 
-// findAgain is the volume of a client whose number leads to another one, or fails with an error. Numbers differ at another site,
-// and may after a restore.
-func (srv *Server) findAgain(hello *message.Hello, failed error) (Volume, error) {
+// findRenumberedVolume finds a volume by name and creation time. Volume numbers differ at another site, and may after a
+// restore.
+func (srv *Server) findRenumberedVolume(hello *message.Hello, findErr error) (Volume, error) {
 	vol, err := srv.o.Volume(hello.Volume)
-	if err != nil || !srv.born(&vol).Equal(hello.Born) {
-		return vol, cmp.Or(failed, fsapi.Errorf(fsapi.NotExist, "this server does not have the volume that was mounted: unmount, and mount again"))
+	if err != nil || !srv.volumeBirthTime(&vol).Equal(hello.Born) {
+		return vol, cmp.Or(findErr, fsapi.Errorf(fsapi.NotExist, "this server does not have the volume that was mounted: unmount, and mount again"))
 	}
 	return vol, nil
 }
 
-// born is message.Welcome.Born; zero: it cannot be read.
-func (srv *Server) born(vol *Volume) time.Time {
+// volumeBirthTime returns the creation time of the root directory, or zero if it cannot be read.
+func (srv *Server) volumeBirthTime(vol *Volume) time.Time {
 	a, _ := vol.FS.Getattr(srv.ctx, fsapi.RootIno)
 	return a.Btime
 }
 
-// begin puts a session into the table. fsapi.Busy for one that is missing no more: it was given up meanwhile, or another
-// connection of its client was faster.
-func (srv *Server) begin(s *session) (*session, error) {
+// addSession adds a session to the table. It returns fsapi.Busy if a restored session has timed out meanwhile, or
+// another connection has restored it first.
+func (srv *Server) addSession(s *session) (*session, error) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	if s.brings {
-		was, missed := srv.missing[s.id]
-		if !missed {
-			s.drop()
+	if s.restored {
+		stored, isMissing := srv.missing[s.id]
+		if !isMissing {
+			s.stopNotices()
 			return nil, fsapi.Errorf(fsapi.Busy, "session %v has changed while its client connected", s.id)
 		}
 		delete(srv.missing, s.id)
-		was.in.came, was.in.since = append(was.in.came, s), srv.o.Clock.Now()
+		stored.grace.reconnected, stored.grace.since = append(stored.grace.reconnected, s), srv.o.Clock.Now()
 	}
 	srv.sessions[s.id] = s
-	s.listener.begin()
-	s.place.sessions.Add(1)
-	srv.running.Go(s.events.run)
+	s.subscriber.register()
+	s.volState.sessions.Add(1)
+	srv.running.Go(s.changes.run)
 	first := *s.rights.Load()
-	s.bind(&first, nil) // only now: a revocation ends sessions that are in the table
+	s.setRights(&first, nil) // only now: a revocation ends sessions that are in the table
 	return s, nil
 }
 

@@ -14,112 +14,111 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// handler answers the calls of one connection.
+// handler serves the calls of one connection. It replies only when the state that the reply depends on is durable (D9),
+// and after a mutation only when other clients have invalidated their caches.
 type handler struct {
-	s     *session
-	c     *rpc.Server
-	bulk  bool
-	heard uint64 // number of the newest loss that the client knows of
+	s         *session
+	c         *rpc.Server
+	bulk      bool
+	ackedLoss uint64 // number of the newest lock loss that the client knows of
 }
 
 var (
-	_ rpc.Handler = (*handler)(nil)
-	_ rpc.Ender   = (*handler)(nil)
+	_ rpc.Handler           = (*handler)(nil)
+	_ rpc.DisconnectHandler = (*handler)(nil)
 )
 
-// call is a row of the table of calls.
-type call struct {
-	// changes says that a client which may only read must not make it.
-	changes bool
-	// aside says that it goes on while the volume is halted: it may wait without end, or others wait for it.
-	aside bool
-	// early says that it brings back something after a restart.
-	early func(head []byte) bool
-	// noWait says that it has fsapi.Cred.NoWait; nil: it has not.
+// callSpec is an entry of callTable.
+type callSpec struct {
+	// mutates refuses the call to read-only clients, and makes it await invalidations.
+	mutates bool
+	// ignoresHalt lets the call run while the volume is halted: it may block indefinitely, or other calls wait for it.
+	ignoresHalt bool
+	// isReclaim reports whether the call may run during a grace period; nil: never.
+	isReclaim func(head []byte) bool
+	// noWait reports whether the call has fsapi.Cred.NoWait; nil: never.
 	noWait func(head []byte) bool
-	run    func(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error)
+	run    func(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error)
 }
 
-// body is a pointer to a message.
-type body[M any] interface {
+type messagePtr[M any] interface {
 	*M
 	message.Message
 }
 
-// numbered is a pointer to a message that begins with a head.
-type numbered[M any] interface {
-	body[M]
-	Of() *message.Head
+// slottedPtr is a pointer to a message that begins with a message.Head.
+type slottedPtr[M any] interface {
+	messagePtr[M]
+	Header() *message.Head
 }
 
-func noWait[M any, P body[M]](head []byte) bool { return message.NoWait(head, P(new(M))) }
+func noWait[M any, P messagePtr[M]](head []byte) bool { return message.NoWait(head, P(new(M))) }
 
-// ask is a call that may be carried out twice.
-func ask[M any, P body[M]](fn func(ctx context.Context, s *session, q P) (message.Message, error)) call {
-	return call{run: func(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
+// idempotent describes a call that may be executed twice.
+func idempotent[M any, P messagePtr[M]](fn func(ctx context.Context, s *session, q P) (message.Message, error)) callSpec {
+	return callSpec{run: func(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
 		q := P(new(M))
 		if err := message.Unmarshal(c.Head, q); err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
-		s.listener.holdAll(q)
+		s.subscriber.trackMessage(q)
 		m, err := fn(ctx, s, q)
 		if err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
-		s.listener.holdAll(m)
-		return rpc.Answer{Head: message.Marshal(m)}, nil
+		s.subscriber.trackMessage(m)
+		return rpc.Reply{Head: message.Marshal(m)}, nil
 	}}
 }
 
-// once is a call that must not be carried out twice.
-func once[M any, P numbered[M]](fn func(ctx context.Context, s *session, q P, data []byte) (message.Message, error)) call {
-	return call{noWait: noWait[M, P], run: func(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
+// atMostOnce describes a call whose retransmission gets the cached reply.
+func atMostOnce[M any, P slottedPtr[M]](fn func(ctx context.Context, s *session, q P, data []byte) (message.Message, error)) callSpec {
+	return callSpec{noWait: noWait[M, P], run: func(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
 		q := P(new(M))
 		if err := message.Unmarshal(c.Head, q); err != nil {
-			return rpc.Answer{}, err
+			return rpc.Reply{}, err
 		}
-		b, err := s.once(ctx, q.Of(), func(ctx context.Context) (message.Message, error) {
-			s.listener.holdAll(q)
+		b, err := s.runOnce(ctx, q.Header(), func(ctx context.Context) (message.Message, error) {
+			s.subscriber.trackMessage(q)
 			m, err := fn(ctx, s, q, c.Data)
 			if err == nil {
-				s.listener.holdAll(m)
+				s.subscriber.trackMessage(m)
 			}
 			return m, err
 		})
-		return rpc.Answer{Head: b}, err
+		return rpc.Reply{Head: b}, err
 	}}
 }
 
-// change is a call that must not be carried out twice, and changes something.
-func change[M any, P numbered[M]](fn func(ctx context.Context, s *session, q P, data []byte) (message.Message, error)) call {
-	c := once(fn)
-	c.changes = true
+// mutation describes an atMostOnce call that changes the volume.
+func mutation[M any, P slottedPtr[M]](fn func(ctx context.Context, s *session, q P, data []byte) (message.Message, error)) callSpec {
+	c := atMostOnce(fn)
+	c.mutates = true
 	return c
 }
 
 // recallPause is between two attempts of a call that waits for a delegation.
 const recallPause = 10 * time.Millisecond
 
-// Call implements rpc.Handler. A call that waits for the recall of a delegation gives up all that it holds about once a second
-// (session.by), and begins anew: the holder's calls, a halt and the end of a session must not wait for it.
-func (h *handler) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+// Call implements rpc.Handler. A call that waits for the recall of a delegation fails with vfs.ErrRecalling about once a second and
+// is retried here. That releases its locks, so it cannot block the delegation's holder, a halt or the end of a session.
+func (h *handler) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	for {
-		a, err := h.attempt(ctx, c)
+		a, err := h.tryCall(ctx, c)
 		if !errors.Is(err, vfs.ErrRecalling) {
 			return a, err
 		}
-		if row := calls[c.Op]; row.noWait != nil && ofNode(h.s) && row.noWait(c.Head) {
+		if spec := callTable[c.Op]; spec.noWait != nil && isNode(h.s) && spec.noWait(c.Head) {
 			return a, err
 		}
 		if err := ctx.Err(); err != nil {
-			return rpc.Answer{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for a delegation")
+			return rpc.Reply{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for a delegation")
 		}
 		_ = clock.Sleep(ctx, h.s.srv.o.Clock, recallPause) // the next attempt notes in the slot that the call was cancelled
 	}
 }
 
-// attempt carries out a call once.
-func (h *handler) attempt(ctx context.Context, c *rpc.Call) (a rpc.Answer, err error) {
+func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err error) {
 	s := h.s
 	defer func() {
 		if v := recover(); v != nil {
@@ -127,37 +126,37 @@ func (h *handler) attempt(ctx context.Context, c *rpc.Call) (a rpc.Answer, err e
 			err = fsapi.Errorf(fsapi.Other, "the server failed to answer: its log says why")
 		}
 	}()
-	row, ok := calls[c.Op]
+	spec, ok := callTable[c.Op]
 	if !ok {
 		return a, fsapi.Errorf(fsapi.NotSupported, "the server does not know call %d: it may be older than the client", c.Op)
 	}
-	if row.changes && s.rec.ReadOnly {
+	if spec.mutates && s.rec.ReadOnly {
 		return a, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
 	}
-	if err := s.ready(ctx, &row, c); err != nil {
+	if err := s.awaitGrace(ctx, &spec, c); err != nil {
 		return a, err
 	}
-	if err := s.admit(); err != nil {
+	if err := s.checkCredential(); err != nil {
 		return a, err
 	}
-	if !row.aside {
-		if err := s.place.enter(ctx); err != nil {
+	if !spec.ignoresHalt {
+		if err := s.volState.beginCall(ctx); err != nil {
 			return a, err
 		}
-		defer s.place.leave()
+		defer s.volState.endCall()
 	}
 	s.gate.RLock()
 	defer s.gate.RUnlock()
 	if s.ctx.Err() != nil {
-		return a, s.over()
+		return a, s.errEnded()
 	}
-	if row.changes {
+	if spec.mutates {
 		s.changing.RLock()
 		defer s.changing.RUnlock()
 	}
-	if !s.locks.known(h.heard) || s.vol.Local.Moving() { // the call was under way for longer than its connection lasted
+	if !s.locks.upToDate(h.ackedLoss) || s.vol.Local.Moving() { // the call has outlived its connection
 		h.c.Close()
-		return a, s.over()
+		return a, s.errEnded()
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address()})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
@@ -165,64 +164,64 @@ func (h *handler) attempt(ctx context.Context, c *rpc.Call) (a rpc.Answer, err e
 	if s.srv.o.Confirm != nil {
 		confirm = s.srv.o.Confirm()
 	}
-	s.listener.around(reveals(c.Op, &row), func() { a, err = row.run(ctx, s, c) })
-	changed := s.events.dirs()
-	// A write that was made says nothing, and its client keeps it until it is durable.
-	if err != nil || c.Op != message.OpWrite && c.Op != message.OpHold {
-		if cerr := confirm(ctx); cerr != nil { // an error may rest on what is no more, too
+	s.subscriber.runCall(revealsInodes(c.Op, &spec), func() { a, err = spec.run(ctx, s, c) })
+	changed := s.changes.changedDirAttrs()
+	// A successful write reveals no state, and the client can replay it until it is durable.
+	if err != nil || c.Op != message.OpWrite && c.Op != message.OpStageWrite {
+		if cerr := confirm(ctx); cerr != nil { // an error may depend on uncommitted state, too
 			if ctx.Err() == nil {
-				s.cut() // the client is to ask the next server, and to hear nothing from this one
+				s.fence() // send no reply: the client must retry at the next server
 			}
-			return rpc.Answer{}, cerr
+			return rpc.Reply{}, cerr
 		}
 	}
-	if row.changes {
-		s.srv.Settle(ctx)
+	if spec.mutates {
+		s.srv.AwaitInvalidations(ctx)
 	}
 	if !h.bulk {
 		s.leases.renew(s.srv.o.Clock.Now())
 	}
-	s.events.flush(!h.bulk, changed) // what the call changed, before its answer
+	s.changes.flush(!h.bulk, changed) // notices precede the reply
 	return a, err
 }
 
-// ready waits until clients have brought back what they had, unless the call does that.
-func (s *session) ready(ctx context.Context, row *call, c *rpc.Call) error {
-	restart, arrival := s.srv.restart, s.place.grace.Load()
-	if restart.ended() && arrival.ended() || row.early != nil && row.early(c.Head) {
+// awaitGrace blocks during a grace period, unless the call reclaims state.
+func (s *session) awaitGrace(ctx context.Context, spec *callSpec, c *rpc.Call) error {
+	restart, arrival := s.srv.restartGrace, s.volState.grace.Load()
+	if restart.ended() && arrival.ended() || spec.isReclaim != nil && spec.isReclaim(c.Head) {
 		return nil
 	}
-	return cmp.Or(s.srv.outlast(ctx, restart), s.srv.outlast(ctx, s.srv.arrivals(s.place)))
+	return cmp.Or(s.srv.awaitGraceEnd(ctx, restart), s.srv.awaitGraceEnd(ctx, s.srv.startMoveGrace(s.volState)))
 }
 
-func (s *session) over() error {
+func (s *session) errEnded() error {
 	return fsapi.Errorf(fsapi.Fenced, "the server has ended this client's session")
 }
 
 // Notice implements rpc.Handler.
 func (h *handler) Notice(op uint16, head []byte) {
 	switch op {
-	case message.NoticeSettled:
-		var m message.Settled
+	case message.NoticeCommitted:
+		var m message.Committed
 		if message.Unmarshal(head, &m) == nil {
 			for _, f := range m.Files {
-				h.s.vol.Local.Forget(h.s.id, f.Ino, f.Below)
+				h.s.vol.Local.ForgetWrites(h.s.id, f.Ino, f.Below)
 			}
 		}
 	case message.NoticeRead:
 		var m message.Node
 		if message.Unmarshal(head, &m) == nil && (!h.s.rec.Confined || h.s.fs().Access(h.s.ctx, fsapi.Root, m.Ino, 4) == nil) {
-			h.s.vol.Local.WasRead(m.Ino)
+			h.s.vol.Local.NoteRead(m.Ino)
 		}
 	case message.NoticeYielded:
 		var m message.Yielded
 		if message.Unmarshal(head, &m) == nil {
-			h.s.hosting.answer(m)
+			h.s.notices.acknowledge(m)
 		}
-	case message.NoticeHeard:
-		var m message.Heard
+	case message.NoticeInvalidated:
+		var m message.Invalidated
 		if message.Unmarshal(head, &m) == nil {
-			h.s.srv.recalls.end(h.s.id, m.Number)
+			h.s.srv.invalidations.end(h.s.id, m.Number)
 		}
 	}
 }

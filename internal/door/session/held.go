@@ -13,208 +13,209 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Who writes much on a node keeps the bytes there until they are stored (package vfs/relay). Where that machine loses them,
-// the client has them yet, as it has everything that is not durable.
+// The bytes of a large write may stay in the staging buffer of the client's node until they are stored (package
+// vfs/relay). If the node loses them, the server asks the client, which keeps every write until it is durable. They
+// count as lost only when the client no longer has them, or the end of its session is stored.
 
 // StagingBuffers reaches the buffers in which nodes keep data that their mounts wrote. Safe for concurrent use.
 type StagingBuffers interface {
-	// May reports whether bytes may stay with a node.
-	May(node uint32) bool
-	// Read fills p from off with what a node has by an id.
+	// MayStage reports whether a node may stage writes.
+	MayStage(node uint32) bool
+	// Read fills p from offset off of a staged write.
 	Read(ctx context.Context, node uint32, id uint64, p []byte, off int64) error
-	// Done says that it is needed no more. It returns at once.
+	// Done releases a staged write. It does not block.
 	Done(node uint32, id uint64)
 }
 
-// held is what a client wrote that is with its machine. Safe for concurrent use.
-type held struct {
+// stagedWrites indexes the staged writes of a session. Safe for concurrent use.
+type stagedWrites struct {
 	mu  sync.Mutex
-	all map[message.Wanted]*heldBytes // guarded by mu
+	all map[message.WriteID]*stagedWrite // guarded by mu
 }
 
-func (h *held) add(b *heldBytes) {
+func (h *stagedWrites) add(b *stagedWrite) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.all == nil {
-		h.all = map[message.Wanted]*heldBytes{}
+		h.all = map[message.WriteID]*stagedWrite{}
 	}
-	h.all[b.name] = b
+	h.all[b.key] = b
 }
 
-func (h *held) get(name message.Wanted) *heldBytes {
+func (h *stagedWrites) get(key message.WriteID) *stagedWrite {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.all[name]
+	return h.all[key]
 }
 
-func (h *held) remove(b *heldBytes) {
+func (h *stagedWrites) remove(b *stagedWrite) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.all[b.name] == b {
-		delete(h.all, b.name)
+	if h.all[b.key] == b {
+		delete(h.all, b.key)
 	}
 }
 
-// heldBytes is what one call wrote.
-type heldBytes struct {
+// stagedWrite refers to the n bytes of one write call, which node has under id.
+type stagedWrite struct {
 	s    *session
-	name message.Wanted
+	key  message.WriteID
 	node uint32
 	id   uint64
 	n    int64
 
-	over chan struct{} // closed when it is needed no more
-	came chan struct{} // closed when the client has answered Wanted; data is valid then
-	once sync.Once
-	data []byte // nil: the client does not have it
+	released chan struct{} // closed by Done
+	resent   chan struct{} // closed when the client has replied to a resend request; data is valid then
+	once     sync.Once
+	data     []byte // nil: the client does not have it
 }
 
-var _ vfs.Held = (*heldBytes)(nil)
+var _ vfs.StagedData = (*stagedWrite)(nil)
 
-// StagedAt is where bytes are that a session holds; ok is false where they are in this machine's memory.
-func StagedAt(h vfs.Held) (node uint32, id uint64, ok bool) {
-	b, is := h.(*heldBytes)
-	if !is || b.here() {
+// StagedAt returns the node and id of a staged write. ok is false if the bytes are in this server's memory.
+func StagedAt(h vfs.StagedData) (node uint32, id uint64, ok bool) {
+	b, is := h.(*stagedWrite)
+	if !is || b.wasResent() {
 		return 0, 0, false
 	}
 	return b.node, b.id, true
 }
 
-func (b *heldBytes) here() bool { return closed(b.came) }
+func (b *stagedWrite) wasResent() bool { return isClosed(b.resent) }
 
-// ReadAt implements vfs.Held.
-func (b *heldBytes) ReadAt(ctx context.Context, p []byte, off int64) error {
-	if !b.here() {
+// ReadAt implements vfs.StagedData.
+func (b *stagedWrite) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if !b.wasResent() {
 		err := b.s.srv.o.Staging.Read(ctx, b.node, b.id, p, off)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err := b.ask(ctx, err); err != nil {
+		if err := b.requestResend(ctx, err); err != nil {
 			return err
 		}
 	}
 	if b.data == nil {
-		return b.lost(errors.New("the client does not have it"))
+		return b.lostError(errors.New("the client does not have it"))
 	}
 	copy(p, b.data[off:])
 	return nil
 }
 
-func (b *heldBytes) lost(err error) error {
-	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync is lost: %w", b.s.rec.Host, b.name.Ino, err)
+func (b *stagedWrite) lostError(err error) error {
+	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync is lost: %w", b.s.rec.Host, b.key.Ino, err)
 }
 
-// askAgain is how often the client is asked: it may be connecting.
-const askAgain = 500 * time.Millisecond
+// noticeRetryInterval is how often a notice is repeated, since the client may be reconnecting.
+const noticeRetryInterval = 500 * time.Millisecond
 
-// ask returns when the client has answered. One that is silent for too long loses its session. What it wrote is lost when that is stored, and
-// not before: until then it may come back, to this server or the next, and write it again.
-func (b *heldBytes) ask(ctx context.Context, cause error) error {
+// requestResend asks the client for the bytes and waits for its reply. A client that is silent for Lease loses its
+// session. Until that is stored, it may still reconnect and replay the write, so the error is not yet fsapi.Lost.
+func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 	s := b.s
 	for {
 		s.mu.Lock()
 		c := s.conns[0]
 		s.mu.Unlock()
 		if c != nil {
-			_ = c.Notify(message.NoticeWanted, message.Marshal(&b.name)) // an error ends the connection
+			_ = c.Notify(message.NoticeResend, message.Marshal(&b.key)) // an error ends the connection
 		}
 		select {
-		case <-b.came:
+		case <-b.resent:
 			return nil
-		case <-b.over: // that is why the machine does not have it
+		case <-b.released: // which is why the node no longer has it
 			return cause
 		case <-s.ctx.Done():
 			select {
-			case <-s.gone:
-				return b.lost(cause)
+			case <-s.endStored:
+				return b.lostError(cause)
 			default:
 			}
 			if s.srv.ctx.Err() != nil {
-				return vfs.ErrServerEnds
+				return vfs.ErrServerStopping
 			}
-			return vfs.ErrHolderEnds
+			return vfs.ErrSessionEnding
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for what a client wrote")
-		case <-s.srv.o.Clock.After(askAgain):
+		case <-s.srv.o.Clock.After(noticeRetryInterval):
 		}
-		if silent := s.silent(); silent >= Lease {
-			s.srv.running.Go(func() { s.srv.end(s, silent) }) // calls that wait here end first
-			return vfs.ErrHolderEnds
+		if silent := s.silentFor(); silent >= Lease {
+			s.srv.running.Go(func() { s.srv.endSession(s, silent) }) // in the background: it waits for this call
+			return vfs.ErrSessionEnding
 		}
 	}
 }
 
-// Done implements vfs.Held.
-func (b *heldBytes) Done() {
-	close(b.over)
-	b.s.held.remove(b)
+// Done implements vfs.StagedData.
+func (b *stagedWrite) Done() {
+	close(b.released)
+	b.s.staged.remove(b)
 	b.s.srv.o.Staging.Done(b.node, b.id)
 }
 
-// errSend says that a client must send what it wrote. The call counts as not made.
-var errSend = fsapi.Errorf(fsapi.Busy, "the bytes must be sent")
+// errNotStaged makes the client send an ordinary write instead. The call counts as not executed.
+var errNotStaged = fsapi.Errorf(fsapi.Busy, "the bytes must be sent")
 
-// errSendAlways is errSend for all writes through a handle.
-var errSendAlways = fmt.Errorf("%w, as all of this file", errSend)
+// errNeverStaged is errNotStaged for all writes through a handle.
+var errNeverStaged = fmt.Errorf("%w, as all of this file", errNotStaged)
 
-// hold is write for bytes that stay where they are.
-func hold(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
-	var q message.Hold
+// stageWrite handles a write whose bytes stay on the client's node.
+func stageWrite(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
+	var q message.StageWrite
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	b, err := s.once(ctx, q.Of(), func(ctx context.Context) (m message.Message, err error) {
-		err = s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-			m, err = s.hold(ctx, &q, on)
+	b, err := s.runOnce(ctx, q.Header(), func(ctx context.Context) (m message.Message, err error) {
+		err = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+			m, err = s.recordStagedWrite(ctx, &q, grant)
 			return err
 		})
 		return m, err
 	})
-	if errors.Is(err, errSend) {
-		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true, Always: errors.Is(err, errSendAlways)})}, nil
+	if errors.Is(err, errNotStaged) {
+		return rpc.Reply{Head: message.Marshal(&message.Written{Send: true, Always: errors.Is(err, errNeverStaged)})}, nil
 	}
-	return rpc.Answer{Head: b}, err
+	return rpc.Reply{Head: b}, err
 }
 
-func (s *session) hold(ctx context.Context, q *message.Hold, on func(...fsapi.Ino)) (message.Message, error) {
+func (s *session) recordStagedWrite(ctx context.Context, q *message.StageWrite, grant func(...fsapi.Ino)) (message.Message, error) {
 	f, err := s.file(q.Handle)
 	if err != nil {
 		return nil, err
 	}
-	shelves := s.srv.o.Staging
-	if !s.rights.Load().direct() || !s.supplies.Load() || shelves == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
-		return nil, errSendAlways
+	staging := s.srv.o.Staging
+	if !s.rights.Load().allowsDirectIO() || !s.canResend.Load() || staging == nil || f.flags&(vfs.OpenWrite|vfs.OpenSync|vfs.OpenDsync) != vfs.OpenWrite {
+		return nil, errNeverStaged
 	}
-	if !shelves.May(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() {
-		return nil, errSend
+	if !staging.MayStage(q.Node) || q.N <= 0 || q.N > rpc.MaxData || q.Data.Number == 0 || q.Repeat || !q.Data.At.IsZero() {
+		return nil, errNotStaged
 	}
-	on(f.Ino())
-	b := &heldBytes{s: s, name: message.Wanted{Ino: f.Ino(), Number: q.Data.Number}, node: q.Node, id: q.ID, n: q.N, over: make(chan struct{}), came: make(chan struct{})}
-	s.held.add(b)
-	ok, err := s.vol.Local.Hold(numberedBy(ctx, &q.Data), f.cred, f.Ino(), q.Append, vfs.HeldPart{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
+	grant(f.Ino())
+	b := &stagedWrite{s: s, key: message.WriteID{Ino: f.Ino(), Number: q.Data.Number}, node: q.Node, id: q.ID, n: q.N, released: make(chan struct{}), resent: make(chan struct{})}
+	s.staged.add(b)
+	ok, err := s.vol.Local.StageWrite(withDataCall(ctx, &q.Data), f.cred, f.Ino(), q.Append, vfs.StagedWrite{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
 	if err != nil || !ok {
-		s.held.remove(b)
+		s.staged.remove(b)
 		if err == nil {
-			err = errSend
+			err = errNotStaged
 		}
 		return nil, err
 	}
-	return s.written(ctx, f, int(q.N), q.Data.Offset)
+	return s.writeReply(ctx, f, int(q.N), q.Data.Offset)
 }
 
-// supply takes what a client wrote, and its machine has lost.
-func supply(_ context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
-	var q message.Supply
+// receiveResend handles the client's reply to requestResend.
+func receiveResend(_ context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
+	var q message.Resend
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	if b := s.held.get(q.Wanted); b != nil && (q.None || int64(len(c.Data)) == b.n) {
+	if b := s.staged.get(q.WriteID); b != nil && (q.None || int64(len(c.Data)) == b.n) {
 		b.once.Do(func() {
 			if !q.None {
 				b.data = append([]byte(nil), c.Data...)
 			}
-			close(b.came)
+			close(b.resent)
 		})
 	}
-	return rpc.Answer{Head: message.Marshal(&message.Empty{})}, nil
+	return rpc.Reply{Head: message.Marshal(&message.Empty{})}, nil
 }

@@ -9,200 +9,202 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// The NFSv4 clients of a node's door are enrolled through the node's session (vfs.Holder). They cannot lose single locks, as
-// nobody could tell them: a silent session that has any ends, and then they reclaim at another door.
+// A node enrolls the NFSv4 clients of its door through its session (vfs.NFSClient). The server cannot tell them that a
+// single lock was revoked, so it ends a silent session that has any as a whole. They then reclaim at another node.
 
-// holders are those of a session, by the numbers that the node gave them. Safe for concurrent use.
-type holders struct {
-	mu   sync.Mutex
-	all  map[uint64]*holder // guarded by mu
-	over bool               // the session has ended; guarded by mu
+// nfsClients are the NFSv4 clients of a session, by the numbers that the node gave them. Safe for concurrent use.
+type nfsClients struct {
+	mu    sync.Mutex
+	all   map[uint64]*nfsClient // guarded by mu
+	ended bool                  // the session has ended; guarded by mu
 }
 
-// holder is one of them, from the beginning of its enrollment.
-type holder struct {
-	s      *session
-	number uint64
-	ready  chan struct{} // closed when held and err are valid
-	held   vfs.Holder    // set under holders.mu
-	err    error
-	wanted sync.Map // the inodes whose notices the node has not answered yet
+// nfsClient is an NFSv4 client that is enrolled, or is being enrolled.
+type nfsClient struct {
+	s        *session
+	number   uint64
+	ready    chan struct{} // closed when enrolled and err are valid
+	enrolled vfs.NFSClient // set under nfsClients.mu
+	err      error
+	wanted   sync.Map // inodes whose conflict notices the node has not acknowledged
 }
 
-func (hs *holders) any() bool {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	return len(hs.all) > 0
+func (cs *nfsClients) any() bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return len(cs.all) > 0
 }
 
-// get is the holder of a number; nil if there is none, or it is not enrolled yet.
-func (hs *holders) get(number uint64) vfs.Holder {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	if h := hs.all[number]; h != nil {
-		return h.held
+// get returns nil if the client is unknown or not enrolled yet.
+func (cs *nfsClients) get(number uint64) vfs.NFSClient {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if h := cs.all[number]; h != nil {
+		return h.enrolled
 	}
 	return nil
 }
 
-func (hs *holders) remove(number uint64) {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	delete(hs.all, number)
+func (cs *nfsClients) remove(number uint64) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.all, number)
 }
 
-// abandon starts the grace periods of all, when the session has ended.
-func (hs *holders) abandon() {
-	hs.mu.Lock()
-	var list []vfs.Holder
-	for _, h := range hs.all {
-		if h.held != nil {
-			list = append(list, h.held)
+// abandonAll starts each client's grace period when the session has ended.
+func (cs *nfsClients) abandonAll() {
+	cs.mu.Lock()
+	var list []vfs.NFSClient
+	for _, h := range cs.all {
+		if h.enrolled != nil {
+			list = append(list, h.enrolled)
 		}
 	}
-	hs.all, hs.over = nil, true
-	hs.mu.Unlock()
-	for _, held := range list {
-		held.Abandon()
+	cs.all, cs.ended = nil, true
+	cs.mu.Unlock()
+	for _, enrolled := range list {
+		enrolled.Abandon()
 	}
 }
 
-// enrolling is vfs.Enroller.Enroll, or Volume.Resume.
-type enrolling func(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error)
+// enrollFunc is vfs.Enroller.Enroll, or Volume.Resume.
+type enrollFunc func(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error)
 
-// add makes a holder, unless its call came before. That runs apart from the call: it may wait for an eviction, and that for the
-// end of this very session, which waits for its calls.
-func (hs *holders) add(ctx context.Context, s *session, q *message.Enroll, enroll enrolling) (message.Message, error) {
-	hs.mu.Lock()
-	h := hs.all[q.Holder]
+// add enrolls a client once per number. Enrollment runs on its own goroutine to avoid a deadlock: it may wait for an
+// eviction, which may wait for the end of this session, which waits for its calls.
+func (cs *nfsClients) add(ctx context.Context, s *session, q *message.Enroll, enroll enrollFunc) (message.Message, error) {
+	cs.mu.Lock()
+	h := cs.all[q.Handle]
 	if h == nil {
-		h = &holder{s: s, number: q.Holder, ready: make(chan struct{})}
-		if hs.all == nil {
-			hs.all = map[uint64]*holder{}
+		h = &nfsClient{s: s, number: q.Handle, ready: make(chan struct{})}
+		if cs.all == nil {
+			cs.all = map[uint64]*nfsClient{}
 		}
-		hs.all[h.number] = h
+		cs.all[h.number] = h
 		s.srv.running.Go(func() { h.enroll(q.Enrollment, enroll) })
 	}
-	hs.mu.Unlock()
-	if err := wait(ctx, h.ready); err != nil {
+	cs.mu.Unlock()
+	if err := awaitClosed(ctx, h.ready); err != nil {
 		return nil, err
 	}
 	if h.err != nil {
 		return nil, h.err
 	}
-	return &message.Enrolled{Reclaiming: h.held.Reclaiming()}, nil
+	return &message.Enrolled{Reclaiming: h.enrolled.Reclaiming()}, nil
 }
 
-func (h *holder) enroll(e vfs.Enrollment, enroll enrolling) {
+func (h *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
 	defer close(h.ready)
-	hs := &h.s.holders
-	e.Session, e.Wanted, e.Evict = h.s.id, h.want, h.evict
-	held, err := enroll(h.s.ctx, e)
+	cs := &h.s.nfsClients
+	e.Session, e.OnConflict, e.Evict = h.s.id, h.onConflict, h.evict
+	enrolled, err := enroll(h.s.ctx, e)
 	if h.err = err; err != nil {
-		hs.remove(h.number)
+		cs.remove(h.number)
 		return
 	}
-	hs.mu.Lock()
-	h.held = held
-	over := hs.over
-	hs.mu.Unlock()
-	if over {
-		held.Abandon()
+	cs.mu.Lock()
+	h.enrolled = enrolled
+	ended := cs.ended
+	cs.mu.Unlock()
+	if ended {
+		enrolled.Abandon()
 	}
 }
 
-// tell returns when the node has acted on a notice, its session has ended, or the server stops.
-func (h *holder) tell(op uint16, ino fsapi.Ino) {
-	_, _ = askNode(h.s.srv.ctx, h.s, op, func(number uint64) message.Message { // it fails only when the server stops
-		return &message.HolderNotice{Number: number, Holder: h.number, Ino: ino}
+// notifyNode returns when the node has acted on a notice, its session has ended, or the server stops.
+func (h *nfsClient) notifyNode(op uint16, ino fsapi.Ino) {
+	_, _ = notifyAndWait(h.s.srv.ctx, h.s, op, func(number uint64) message.Message { // it fails only when the server stops
+		return &message.NFSClientNotice{Number: number, Handle: h.number, Ino: ino}
 	})
 }
 
-// want is vfs.Enrollment.Wanted.
-func (h *holder) want(ino fsapi.Ino) {
-	if _, asked := h.wanted.LoadOrStore(ino, true); !asked {
+// onConflict implements vfs.Enrollment.OnConflict.
+func (h *nfsClient) onConflict(ino fsapi.Ino) {
+	if _, pending := h.wanted.LoadOrStore(ino, true); !pending {
 		go func() {
 			defer h.wanted.Delete(ino)
-			h.tell(message.NoticeHolderWanted, ino)
+			h.notifyNode(message.NoticeConflict, ino)
 		}()
 	}
 }
 
-// evict is vfs.Enrollment.Evict.
-func (h *holder) evict() {
-	h.tell(message.NoticeEvict, 0)
-	if closed(h.s.gone) {
-		_ = wait(h.s.srv.ctx, h.s.released) // or the server stops, and grants no lock any more
+// evict implements vfs.Enrollment.Evict.
+func (h *nfsClient) evict() {
+	h.notifyNode(message.NoticeEvict, 0)
+	if isClosed(h.s.endStored) {
+		_ = awaitClosed(h.s.srv.ctx, h.s.released) // or the server stops, and grants no lock any more
 	}
-	h.s.holders.remove(h.number)
+	h.s.nfsClients.remove(h.number)
 }
 
 func enroll(ctx context.Context, s *session, q *message.Enroll, _ []byte) (message.Message, error) {
-	if !ofNode(s) {
-		return nil, errNoNode
+	if !isNode(s) {
+		return nil, errNotNode
 	}
-	return s.holders.add(ctx, s, q, func(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) { return vfs.Enroll(ctx, s.vol.FS, e) })
+	return s.nfsClients.add(ctx, s, q, func(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
+		return vfs.Enroll(ctx, s.vol.FS, e)
+	})
 }
 
-// resumeHolder brings back a holder after a restart of the server, or in another store.
-func resumeHolder(ctx context.Context, s *session, q *message.Enroll) (message.Message, error) {
+// resumeNFSClient restores an enrollment during the grace period after a restart or a move.
+func resumeNFSClient(ctx context.Context, s *session, q *message.Enroll) (message.Message, error) {
 	switch {
-	case !ofNode(s):
-		return nil, errNoNode
-	case s.isBack() || s.vol.Resume == nil:
-		return nil, errNoHolder
+	case !isNode(s):
+		return nil, errNotNode
+	case s.hasReclaimed() || s.vol.Resume == nil:
+		return nil, errNotEnrolled
 	}
-	return s.holders.add(ctx, s, q, func(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) {
+	return s.nfsClients.add(ctx, s, q, func(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
 		return s.vol.Resume(ctx, e, s.rec.Arrived)
 	})
 }
 
-var errNoHolder = fsapi.Errorf(fsapi.Stale, "the client is not enrolled any more")
+var errNotEnrolled = fsapi.Errorf(fsapi.Stale, "the client is not enrolled any more")
 
 func reclaimComplete(ctx context.Context, s *session, q *message.Enroll) (message.Message, error) {
-	if !ofNode(s) {
-		return nil, errNoNode
+	if !isNode(s) {
+		return nil, errNotNode
 	}
 	return &message.Empty{}, vfs.ReclaimComplete(ctx, s.vol.FS, q.Enrollment)
 }
 
-func claim(ctx context.Context, s *session, q *message.Claim, _ []byte) (message.Message, error) {
-	h := s.holders.get(q.Holder)
+func setClaim(ctx context.Context, s *session, q *message.Claim, _ []byte) (message.Message, error) {
+	h := s.nfsClients.get(q.Handle)
 	if h == nil {
-		return nil, errNoHolder
+		return nil, errNotEnrolled
 	}
 	err := h.Claim(ctx, q.Ino, q.Claim, q.Reclaim)
 	if err == nil && !q.Resumed && q.Claim.Deny&vfs.OpenRead != 0 {
-		s.srv.Settle(ctx) // mounts must not open the file from memory any more
+		s.srv.AwaitInvalidations(ctx) // mounts must stop opening the file from their caches
 	}
 	return &message.Empty{}, err
 }
 
-// resumed reports whether a claim was granted before the restart.
-func resumed(head []byte) bool {
+// isResumedClaim reports whether a claim was granted before the restart.
+func isResumedClaim(head []byte) bool {
 	var q message.Claim
 	return message.Unmarshal(head, &q) == nil && q.Resumed
 }
 
-func withdraw(ctx context.Context, s *session, q *message.Holder, _ []byte) (message.Message, error) {
-	if h := s.holders.get(q.Holder); h != nil {
+func withdraw(ctx context.Context, s *session, q *message.NFSClient, _ []byte) (message.Message, error) {
+	if h := s.nfsClients.get(q.Handle); h != nil {
 		if err := h.Withdraw(ctx); err != nil {
 			return nil, err
 		}
-		s.holders.remove(q.Holder)
+		s.nfsClients.remove(q.Handle)
 	}
 	return &message.Empty{}, nil
 }
 
-func abandon(_ context.Context, s *session, q *message.Holder) (message.Message, error) {
-	if h := s.holders.get(q.Holder); h != nil {
+func abandon(_ context.Context, s *session, q *message.NFSClient) (message.Message, error) {
+	if h := s.nfsClients.get(q.Handle); h != nil {
 		h.Abandon()
-		s.holders.remove(q.Holder)
+		s.nfsClients.remove(q.Handle)
 	}
 	return &message.Empty{}, nil
 }
 
-func reclaiming(_ context.Context, s *session, q *message.Holder) (message.Message, error) {
-	h := s.holders.get(q.Holder)
+func reclaiming(_ context.Context, s *session, q *message.NFSClient) (message.Message, error) {
+	h := s.nfsClients.get(q.Handle)
 	return &message.Enrolled{Reclaiming: h != nil && h.Reclaiming()}, nil
 }

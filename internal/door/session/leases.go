@@ -10,87 +10,87 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Clients answer from memory what they asked for with a lease. A change by somebody else is answered only when they have
-// heard of it, or can believe nothing any more: their leases end by time.
+// A cache lease lets a client serve an inode from its cache. Invariant: a mutation returns only after every other
+// client with a lease on the inode has acknowledged the invalidation, or its lease has expired.
 //
-//   - Each change is told to all clients that may know of what changed (audience.go). One that has a lease on what changed answers that it has heard of it.
-//   - A client believes what it knows for Term, from when it made the last call that was answered over the connection
-//     that brings changes. So all changes that were told before such an answer are known then.
-//   - Term is shorter than ReclaimTimeout: when a new server answers its first change, no lease of an earlier one is left.
+//   - Each change is sent to all clients that may have cached the inode (subscribers.go).
+//   - Leases last for CacheLeaseTerm from the start of the client's last call that got a reply on the control
+//     connection. Notices use that connection too, so the client has then received all earlier ones.
+//   - CacheLeaseTerm is shorter than ReclaimTimeout, so an earlier server's leases expire before a new one makes a change.
 
-// Term is for how long a client believes what it has a lease for.
-const Term = 2 * time.Second
+// CacheLeaseTerm is how long a client may use its cache without a reply from the server.
+const CacheLeaseTerm = 2 * time.Second
 
-// slack is for clocks that do not run equally fast.
-const slack = Term / 20
+// driftMargin allows for clocks that run at different rates.
+const driftMargin = CacheLeaseTerm / 20
 
-// maxLeases is how many inodes a client may have leases for. Then it must forget them all.
+// maxLeases is the number of leased inodes at which all of a client's leases are revoked.
 const maxLeases = 1 << 16
 
-// recalls are the changes that clients have not heard of yet. Safe for concurrent use.
-type recalls struct {
-	count atomic.Int32 // of open
+// invalidations are the unacknowledged invalidations of all sessions. Safe for concurrent use.
+type invalidations struct {
+	count atomic.Int32 // len(pending)
 
-	mu   sync.Mutex
-	last uint64             // guarded by mu
-	open map[uint64]*recall // guarded by mu
+	mu      sync.Mutex
+	last    uint64                   // guarded by mu
+	pending map[uint64]*invalidation // guarded by mu
 }
 
-// recall is one of them.
-type recall struct {
-	number uint64
-	of     fsapi.SessionID
-	until  time.Time     // when the client believes nothing any more; guarded by recalls.mu
-	heard  chan struct{} // closed when the client has heard of it, or until is over
+// invalidation is a change notice that one client must acknowledge.
+type invalidation struct {
+	number  uint64
+	session fsapi.SessionID
+	expiry  time.Time     // of the client's leases; guarded by invalidations.mu
+	done    chan struct{} // closed on acknowledgement or expiry
 }
 
-// begin makes a recall of a session. The numbers of two servers differ: a client may answer the last one late.
-func (r *recalls) begin(of fsapi.SessionID, until time.Time) *recall {
+// begin registers an invalidation. Numbers start at random, since a client may acknowledge one of an earlier server.
+func (r *invalidations) begin(id fsapi.SessionID, until time.Time) *invalidation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open == nil {
-		r.open, r.last = map[uint64]*recall{}, rand.Uint64()>>1
+	if r.pending == nil {
+		r.pending, r.last = map[uint64]*invalidation{}, rand.Uint64()>>1
 	}
 	r.last++
-	c := &recall{number: r.last, of: of, until: until, heard: make(chan struct{})}
-	r.open[c.number] = c
+	c := &invalidation{number: r.last, session: id, expiry: until, done: make(chan struct{})}
+	r.pending[c.number] = c
 	r.count.Add(1)
 	return c
 }
 
-// end ends a recall of a session, unless it has ended.
-func (r *recalls) end(of fsapi.SessionID, number uint64) {
+// end completes an invalidation of a session. It is idempotent.
+func (r *invalidations) end(id fsapi.SessionID, number uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c := r.open[number]; c != nil && c.of == of {
-		delete(r.open, number)
+	if c := r.pending[number]; c != nil && c.session == id {
+		delete(r.pending, number)
 		r.count.Add(-1)
-		close(c.heard)
+		close(c.done)
 	}
 }
 
-// Settle returns when all clients have heard of the changes that happened before the call, or believe nothing any more. Who
-// changed something answers after it.
-func (srv *Server) Settle(ctx context.Context) {
-	r := &srv.recalls
+// AwaitInvalidations blocks until every client has acknowledged all earlier invalidations or its lease has expired, or
+// until ctx ends. Call it before replying to a mutation.
+func (srv *Server) AwaitInvalidations(ctx context.Context) {
+	r := &srv.invalidations
 	if r.count.Load() == 0 {
 		return
 	}
 	r.mu.Lock()
-	open := make([]*recall, 0, len(r.open))
-	for _, c := range r.open {
-		open = append(open, c)
+	pending := make([]*invalidation, 0, len(r.pending))
+	for _, c := range r.pending {
+		pending = append(pending, c)
 	}
 	r.mu.Unlock()
-	for _, c := range open {
-		for !c.over() {
-			left := r.left(c, srv.o.Clock.Now())
+	for _, c := range pending {
+		for !c.isDone() {
+			left := r.timeLeft(c, srv.o.Clock.Now())
 			if left <= 0 {
-				r.end(c.of, c.number)
+				r.end(c.session, c.number)
 				break
 			}
 			select {
-			case <-c.heard:
+			case <-c.done:
 			case <-srv.o.Clock.After(left):
 			case <-ctx.Done():
 				return
@@ -99,128 +99,125 @@ func (srv *Server) Settle(ctx context.Context) {
 	}
 }
 
-func (c *recall) over() bool { return closed(c.heard) }
+func (c *invalidation) isDone() bool { return isClosed(c.done) }
 
-// left is how long the client may yet believe what it knows.
-func (r *recalls) left(c *recall, now time.Time) time.Duration {
+func (r *invalidations) timeLeft(c *invalidation, now time.Time) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return c.until.Sub(now)
+	return c.expiry.Sub(now)
 }
 
-// extend adds a change to a recall that was not sent yet.
-func (r *recalls) extend(c *recall, until time.Time) {
+// extend postpones the expiry of an invalidation that was not sent yet.
+func (r *invalidations) extend(c *invalidation, until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if until.After(c.until) {
-		c.until = until
+	if until.After(c.expiry) {
+		c.expiry = until
 	}
 }
 
-// leases are those of one client.
-type leases struct {
-	mu     sync.Mutex
-	on     bool                   // the client takes leases; guarded by mu
-	until  time.Time              // when it believes nothing any more; guarded by mu
-	asking int                    // answers under way that may give a lease on anything; guarded by mu
-	of     map[fsapi.Ino]struct{} // guarded by mu
-	old    map[fsapi.Ino]struct{} // what it is to forget; guarded by mu
-	// named had leases that a change of content or attributes ended. The client's kernel may still have their names, so
-	// their removal or renaming is waited for, too. Guarded by mu.
-	named   map[fsapi.Ino]struct{}
-	forgets *recall // it has heard of that; guarded by mu
+// cacheLeases are the cache leases of one client.
+type cacheLeases struct {
+	mu       sync.Mutex
+	enabled  bool                   // the client takes leases; guarded by mu
+	expiry   time.Time              // guarded by mu
+	granting int                    // in-flight calls that may grant a lease on any inode; guarded by mu
+	inodes   map[fsapi.Ino]struct{} // guarded by mu
+	revoked  map[fsapi.Ino]struct{} // the inodes before the last overflow; guarded by mu
+	// namesCached lost their leases by a change of content or attributes. The client's kernel may still cache their
+	// names, so their removal or renaming needs an acknowledgement too. Guarded by mu.
+	namesCached map[fsapi.Ino]struct{}
+	revocation  *invalidation // done when the client has dropped revoked; guarded by mu
 }
 
-// renew notes that an answer goes out over the connection that brings changes. Changes that are to be sent before it come
-// after this call.
-func (l *leases) renew(now time.Time) {
+// renew extends the leases. Call it before flushing the notices that precede a reply on the control connection.
+func (l *cacheLeases) renew(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.until = now.Add(Term + slack)
+	l.expiry = now.Add(CacheLeaseTerm + driftMargin)
 }
 
-// lease has run tell something that the client will believe. It gets a function that says about which inodes.
-func (s *session) lease(wanted bool, run func(on func(...fsapi.Ino)) error) error {
+// withLease calls fn and, if wanted, grants the client a cache lease on each inode that fn reports.
+func (s *session) withLease(wanted bool, fn func(grant func(...fsapi.Ino)) error) error {
 	l := &s.leases
 	l.mu.Lock()
-	on := l.on && wanted
-	if on {
-		l.asking++
+	leasing := l.enabled && wanted
+	if leasing {
+		l.granting++
 	}
 	l.mu.Unlock()
 	var inos []fsapi.Ino
-	err := run(func(i ...fsapi.Ino) {
-		s.listener.hold(i...)
+	err := fn(func(i ...fsapi.Ino) {
+		s.subscriber.track(i...)
 		inos = append(inos, i...)
 	})
-	if !on {
+	if !leasing {
 		return err
 	}
 	l.mu.Lock()
-	l.asking--
+	l.granting--
 	for _, ino := range inos {
-		l.of[ino] = struct{}{}
+		l.inodes[ino] = struct{}{}
 	}
 	l.mu.Unlock()
-	if l.full() {
-		s.events.forget()
+	if l.revokeIfFull() {
+		s.changes.revokeLeases()
 	}
 	return err
 }
 
-// breaks reports whether the client may believe something of the inodes that somebody else's change is about, and until when.
-// Once it has heard of the change it does not.
-func (l *leases) breaks(c *fsapi.Change, now time.Time) (until time.Time, breaks bool) {
+// breakLeases ends the leases that another client's change affects. It reports whether the client must acknowledge the
+// change, and when its leases expire.
+func (l *cacheLeases) breakLeases(c *fsapi.Change, now time.Time) (until time.Time, breaks bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	breaks = l.asking > 0 || c.Kind == fsapi.ChangeUnknown
-	if _, is := l.of[c.Ino]; is && c.Dir == 0 {
-		if l.named == nil || len(l.named) >= maxLeases {
-			l.named = map[fsapi.Ino]struct{}{}
+	breaks = l.granting > 0 || c.Kind == fsapi.ChangeUnknown
+	if _, is := l.inodes[c.Ino]; is && c.Dir == 0 {
+		if l.namesCached == nil || len(l.namesCached) >= maxLeases {
+			l.namesCached = map[fsapi.Ino]struct{}{}
 		}
-		l.named[c.Ino] = struct{}{}
-	} else if _, was := l.named[c.Ino]; was && c.Dir != 0 {
-		delete(l.named, c.Ino)
+		l.namesCached[c.Ino] = struct{}{}
+	} else if _, was := l.namesCached[c.Ino]; was && c.Dir != 0 {
+		delete(l.namesCached, c.Ino)
 		breaks = true
 	}
 	for _, ino := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
-		_, is := l.of[ino]
-		_, was := l.old[ino]
+		_, is := l.inodes[ino]
+		_, was := l.revoked[ino]
 		breaks = breaks || is || was
-		delete(l.of, ino)
+		delete(l.inodes, ino)
 	}
-	return l.until, breaks && l.on && l.until.After(now)
+	return l.expiry, breaks && l.enabled && l.expiry.After(now)
 }
 
-// full reports whether the client has leases for so much that it must forget everything. It may believe the old ones until it has heard
-// of that.
-func (l *leases) full() bool {
+// revokeIfFull moves all leases to l.revoked if there are too many, and reports whether it did. They stay valid until
+// the client acknowledges that.
+func (l *cacheLeases) revokeIfFull() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.of) < maxLeases || l.forgets != nil && !l.forgets.over() {
+	if len(l.inodes) < maxLeases || l.revocation != nil && !l.revocation.isDone() {
 		return false
 	}
-	l.old, l.of = l.of, map[fsapi.Ino]struct{}{}
+	l.revoked, l.inodes = l.inodes, map[fsapi.Ino]struct{}{}
 	return true
 }
 
-// given reports whether the client takes leases.
-func (l *leases) given() bool {
+func (l *cacheLeases) isEnabled() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.on
+	return l.enabled
 }
 
-// greet takes what a client says of leases.
-func (l *leases) greet(on bool, now time.Time) (term uint32) {
+// negotiate records whether the client takes leases, and returns their term in milliseconds, or 0.
+func (l *cacheLeases) negotiate(on bool, now time.Time) (term uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.on, l.until = on, now.Add(Term+slack)
-	if l.of == nil {
-		l.of = map[fsapi.Ino]struct{}{}
+	l.enabled, l.expiry = on, now.Add(CacheLeaseTerm+driftMargin)
+	if l.inodes == nil {
+		l.inodes = map[fsapi.Ino]struct{}{}
 	}
 	if !on {
 		return 0
 	}
-	return uint32(Term / time.Millisecond)
+	return uint32(CacheLeaseTerm / time.Millisecond)
 }

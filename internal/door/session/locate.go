@@ -9,32 +9,33 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// direct reports whether the session's bytes may bypass this server. Those of a token or a user do not: only a view checks its
-// rights, and no node's relay is on its way.
-func (r *rights) direct() bool { return r.who == nil }
+// allowsDirectIO reports whether the session's data may bypass this server. That of a token or a user may not: only the
+// access.View here checks its rights.
+func (r *rights) allowsDirectIO() bool { return r.principal == nil }
 
-// locate answers with where bytes are, for a node that reads them from the drives, or with the bytes.
-func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
+// locate serves a read for a node that can reach the drives. It replies with the extents and their drives, and falls
+// back to sending the bytes.
+func locate(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Locate
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	f, err := s.file(q.Handle)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	if !s.rights.Load().direct() || f.flags&(vfs.OpenRead|vfs.OpenExec) == 0 || q.N > rpc.MaxData {
-		return s.read(ctx, c, f, q.Off, q.N)
+	if !s.rights.Load().allowsDirectIO() || f.flags&(vfs.OpenRead|vfs.OpenExec) == 0 || q.N > rpc.MaxData {
+		return s.readReply(ctx, c, f, q.Off, q.N)
 	}
-	l, ok, err := s.vol.Local.Locate(ctx, f.cred, f.Ino(), f.flags, q.Locating)
-	if err != nil || !ok || !locatable(ctx, s, f, f.flags) {
-		return s.read(ctx, c, f, q.Off, q.N)
+	l, ok, err := s.vol.Local.Locate(ctx, f.cred, f.Ino(), f.flags, q.LocateRequest)
+	if err != nil || !ok || !handleIsCurrent(ctx, s, f, f.flags) {
+		return s.readReply(ctx, c, f, q.Off, q.N)
 	}
-	return rpc.Answer{Head: message.Marshal(&message.Located{Located: l})}, nil
+	return rpc.Reply{Head: message.Marshal(&message.Located{Layout: l})}, nil
 }
 
-// locatable reports whether extents that were just located in an inode are those that its handle f reads.
-func locatable(ctx context.Context, s *session, f vfs.File, flags vfs.OpenFlags) bool {
+// handleIsCurrent reports whether f reads the inode's current content. A vfs.OpenStable handle may read an older one.
+func handleIsCurrent(ctx context.Context, s *session, f vfs.File, flags vfs.OpenFlags) bool {
 	if flags&vfs.OpenStable == 0 {
 		return true
 	}
@@ -46,12 +47,11 @@ func locatable(ctx context.Context, s *session, f vfs.File, flags vfs.OpenFlags)
 	return err == nil && vfs.SameContent(&opened, &now)
 }
 
-// read answers with bytes of a file.
-func (s *session) read(ctx context.Context, c *rpc.Call, f *file, off, n int64) (rpc.Answer, error) {
+func (s *session) readReply(ctx context.Context, c *rpc.Call, f *file, off, n int64) (rpc.Reply, error) {
 	if n < 0 || n > rpc.MaxData {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "a read of %d bytes: the maximum is %d", n, rpc.MaxData)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a read of %d bytes: the maximum is %d", n, rpc.MaxData)
 	}
-	p := c.Room(int(n))
+	p := c.ReplyBuffer(int(n))
 	got, err := f.ReadAt(ctx, p, off)
-	return rpc.Answer{Data: p[:got]}, err
+	return rpc.Reply{Data: p[:got]}, err
 }

@@ -10,96 +10,96 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// locks is what becomes of a session's locks while its client is silent. Others get those that they want. Each
-// loss has a number. Before the client can make a call again it knows of all losses (session.attach), and has
-// given up what rested on them.
-type locks struct {
-	mu     sync.Mutex
-	yields bool                    // the client can lose single locks; guarded by mu
-	wanted map[fsapi.Ino]time.Time // files whose locks somebody else wanted, and when last; guarded by mu
-	losses []message.Loss          // those that the client has not heard of, by number; guarded by mu
-	last   uint64                  // number of the newest loss; guarded by mu
-	due    []fsapi.Ino             // lost, and not free yet; guarded by mu
-	freed  uint64                  // counts the times that locks became free; guarded by mu
+// lockState tracks the revocation of a silent client's file locks. Only contended files lose their locks, and each loss
+// has a number. Invariant (D13): a loss is durable before others get the locks, and the client learns of it before it
+// can make another call (session.attach).
+type lockState struct {
+	mu         sync.Mutex
+	revocable  bool                    // the client can lose single locks; guarded by mu
+	contended  map[fsapi.Ino]time.Time // when another client last wanted a lock of each file; guarded by mu
+	losses     []message.Loss          // not yet acknowledged, by number; guarded by mu
+	last       uint64                  // number of the newest loss; guarded by mu
+	unreleased []fsapi.Ino             // lost, but still locked in the volume; guarded by mu
+	releases   uint64                  // counts completed revocations; guarded by mu
 }
 
-// maxLosses is how many files a session may lose the locks of before its client hears of it. Beyond that it ends.
+// maxLosses bounds the unacknowledged losses. Beyond it the session ends.
 const maxLosses = 1024
 
-func (l *locks) init(losses []message.Loss) {
-	l.losses, l.wanted = losses, map[fsapi.Ino]time.Time{}
+func (l *lockState) init(losses []message.Loss) {
+	l.losses, l.contended = losses, map[fsapi.Ino]time.Time{}
 	if n := len(losses); n > 0 {
 		l.last = losses[n-1].Number
 	}
 }
 
-// want notes that somebody else waits for a lock, or did not get it.
-func (l *locks) want(ino fsapi.Ino, now time.Time) {
+// noteContention records that another client waits for a lock or was refused one.
+func (l *lockState) noteContention(ino fsapi.Ino, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.wanted[ino] = now
+	l.contended[ino] = now
 }
 
-// greet takes what a client says of losses. It gives those that the client has not heard of, and the number of the
-// newest. A client hears of them over its control connection only: fsapi.Busy for the other one until then.
-func (l *locks) greet(hello *message.Hello) ([]message.Loss, uint64, error) {
+// exchangeLosses drops the losses that hello acknowledges, and returns the rest and the newest number. Only the control
+// connection delivers losses, so it returns fsapi.Busy for a bulk connection while any is outstanding.
+func (l *lockState) exchangeLosses(hello *message.Hello) ([]message.Loss, uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.yields = hello.Yields
-	l.last = max(l.last, hello.Heard) // an earlier server may have told of a loss that it never stored
-	l.losses = slices.DeleteFunc(l.losses, func(x message.Loss) bool { return x.Number <= hello.Heard })
+	l.revocable = hello.RevocableLocks
+	l.last = max(l.last, hello.AckedLoss) // an earlier server may have reported a loss that it never stored
+	l.losses = slices.DeleteFunc(l.losses, func(x message.Loss) bool { return x.Number <= hello.AckedLoss })
 	if hello.Bulk && len(l.losses) > 0 {
 		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client lost a lock while it connected")
 	}
-	if hello.Bulk && len(l.due) > 0 {
+	if hello.Bulk && len(l.unreleased) > 0 {
 		return nil, 0, fsapi.Errorf(fsapi.Busy, "the client has lost a lock, and that is not stored yet")
 	}
 	return slices.Clone(l.losses), l.last, nil
 }
 
-// known reports whether a client may make calls that has heard of the losses up to a number. Lost locks must be free
-// before: else it is told that it has one that is taken from it next.
-func (l *locks) known(heard uint64) bool {
+// upToDate reports whether a client that knows of the losses up to acked may make calls. Lost locks must be released
+// first, or the client could take one again just before it is revoked.
+func (l *lockState) upToDate(acked uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.last == heard && len(l.due) == 0
+	return l.last == acked && len(l.unreleased) == 0
 }
 
-func (l *locks) revocations() uint64 {
+func (l *lockState) revocations() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.freed
+	return l.releases
 }
 
-// canYield reports whether the session may go on without some of its locks.
-func (s *session) canYield() bool {
-	if s.holders.any() {
+// canLoseLocks reports whether the session may go on without some of its locks.
+func (s *session) canLoseLocks() bool {
+	if s.nfsClients.any() {
 		return false
 	}
 	l := &s.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.yields && len(l.losses) < maxLosses
+	return l.revocable && len(l.losses) < maxLosses
 }
 
-// wanted are the files whose locks somebody waits for, or did not get since the client was heard last.
-func (s *session) wanted() (inos []fsapi.Ino) {
+// contendedFiles returns the files whose locks others wait for, or were refused since the client fell silent.
+func (s *session) contendedFiles() (inos []fsapi.Ino) {
 	s.mu.Lock()
-	heard := s.heard
+	lastSeen := s.lastSeen
 	s.mu.Unlock()
 	s.locks.mu.Lock()
-	all := maps.Clone(s.locks.wanted)
+	all := maps.Clone(s.locks.contended)
 	s.locks.mu.Unlock()
 	for ino, at := range all {
-		if at.After(heard) || s.vol.Local.LockAwaited(ino) {
+		if at.After(lastSeen) || s.vol.Local.LockAwaited(ino) {
 			inos = append(inos, ino)
 		}
 	}
 	return inos
 }
 
-// lose notes the loss of the locks of some files, unless the client is connected again.
-func (s *session) lose(inos []fsapi.Ino) {
+// recordLockLosses marks the locks of the files as lost, unless the client has reconnected.
+func (s *session) recordLockLosses(inos []fsapi.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns[0] != nil || s.conns[1] != nil {
@@ -111,22 +111,22 @@ func (s *session) lose(inos []fsapi.Ino) {
 	for _, ino := range inos {
 		l.last++
 		l.losses = append(l.losses, message.Loss{Number: l.last, Ino: ino})
-		delete(l.wanted, ino)
+		delete(l.contended, ino)
 	}
-	l.due = append(l.due, inos...)
+	l.unreleased = append(l.unreleased, inos...)
 }
 
-// yield lets others have the locks that they want, once the client was silent for a lease. That it lost them is durable
-// before (D13), and no change that it asked for is under way.
-func (s *session) yield(silent time.Duration) {
-	if silent >= Lease && !s.holders.any() {
-		if inos := s.wanted(); len(inos) > 0 {
-			s.lose(inos)
+// revokeContendedLocks revokes the contended locks of a client that was silent for Lease. It first stores the loss
+// (D13) and waits for the client's in-flight mutations. After a failure the next call continues.
+func (s *session) revokeContendedLocks(silent time.Duration) {
+	if silent >= Lease && !s.nfsClients.any() {
+		if inos := s.contendedFiles(); len(inos) > 0 {
+			s.recordLockLosses(inos)
 		}
 	}
 	l := &s.locks
 	l.mu.Lock()
-	due := slices.Clone(l.due)
+	due := slices.Clone(l.unreleased)
 	l.mu.Unlock()
 	if len(due) == 0 {
 		return
@@ -140,29 +140,29 @@ func (s *session) yield(silent time.Duration) {
 		s.vol.Local.RevokeLocks(ino, s.door)
 	}
 	s.changing.Unlock()
-	s.freed(due)
+	s.forgetRevokedLocks(due)
 	s.srv.o.Log.Warn("an unresponsive client lost locks that other clients were waiting for", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "files", len(due))
 }
 
-// freed forgets the locks of some files, which are free. A call that took one, and whose answer was lost, is carried out anew
-// if it comes again.
-func (s *session) freed(inos []fsapi.Ino) {
+// forgetRevokedLocks completes a revocation. It drops the cached replies that granted the locks, so a retransmission
+// runs again.
+func (s *session) forgetRevokedLocks(inos []fsapi.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.locks.mu.Lock()
-	s.locks.due = s.locks.due[len(inos):]
-	s.locks.freed++
+	s.locks.unreleased = s.locks.unreleased[len(inos):]
+	s.locks.releases++
 	s.locks.mu.Unlock()
 	for id, sl := range s.slots {
 		if slices.Contains(inos, sl.locked) {
 			delete(s.slots, id)
 		}
 	}
-	maps.DeleteFunc(s.owned, func(o owned, _ bool) bool { return slices.Contains(inos, o.ino) })
+	maps.DeleteFunc(s.lockOwners, func(o inodeLockOwner, _ bool) bool { return slices.Contains(inos, o.ino) })
 }
 
-// took notes that a call took a lock. false: locks became free after before, and this may be one of them.
-func (s *session) took(slot uint32, ino fsapi.Ino, before uint64) bool {
+// recordLock records that the call in a slot took a lock. It returns false if a revocation since before may have released it.
+func (s *session) recordLock(slot uint32, ino fsapi.Ino, before uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.locks.revocations() != before {

@@ -13,24 +13,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Sessions go along when their volume moves to another store. For a client that is a restart of its server.
+// Sessions migrate with their volume when it moves to another store. To a client that looks like a server restart.
 //
-//  1. Halt: the volume is frozen between two calls, and its clients lose their connections. They keep their sessions, so that
-//     nothing is lost if the volume stays after all.
-//  2. Export here and Import there, with what Records has of each session.
-//  3. The first who wants the volume there begins a grace for it.
-//  4. Forget here.
+//  1. Halt freezes the volume between calls and disconnects its clients. Their sessions stay, in case the move is aborted.
+//  2. Export at the source and Import at the target copy the sessions.
+//  3. The first use of the volume at the target starts its grace period.
+//  4. Forget ends the sessions at the source.
 
 // errMoving refuses a connection. The client tries again.
 var errMoving = fsapi.Errorf(fsapi.Busy, "the volume is moving to another group: try again in a few seconds")
 
 var errUsed = fsapi.Errorf(fsapi.Busy, "the volume was used before all its sessions had arrived")
 
-// recordsAtOnce is how many sessions are stored or ended at a time: they share flushes of the log.
-const recordsAtOnce = 32
+// recordConcurrency is how many sessions are stored or ended in parallel, so that they share log syncs.
+const recordConcurrency = 32
 
-// Halt calls freeze while no client of a volume has a call under way, and all that they wrote is durable. From then on
-// they wait for as long as Keeper.Moving says so.
+// Halt calls freeze while no client of a volume has a call in flight and all their writes are durable. It then
+// disconnects them. They cannot reconnect while Backend.Moving is true.
 func (srv *Server) Halt(ctx context.Context, vol Volume, freeze func() error) error {
 	if err := srv.Admit(ctx, vol.ID); err != nil {
 		return err
@@ -40,41 +39,40 @@ func (srv *Server) Halt(ctx context.Context, vol Volume, freeze func() error) er
 		return err
 	}
 	defer resume()
-	return srv.place(vol.ID).alone(ctx, func() error {
+	return srv.volumeState(vol.ID).whileHalted(ctx, func() error {
 		if err := vol.Local.HandOverAll(ctx); err != nil {
 			return err
 		}
 		if err := freeze(); err != nil {
 			return err
 		}
-		for _, s := range srv.of(vol.ID) {
-			s.hangUp()
+		for _, s := range srv.sessionsOf(vol.ID) {
+			s.disconnect()
 		}
 		return nil
 	})
 }
 
-// of are the sessions of a volume.
-func (srv *Server) of(id fsapi.VolumeID) []*session {
-	return slices.DeleteFunc(srv.all(), func(s *session) bool { return s.vol.ID != id })
+func (srv *Server) sessionsOf(id fsapi.VolumeID) []*session {
+	return slices.DeleteFunc(srv.allSessions(), func(s *session) bool { return s.vol.ID != id })
 }
 
 // User is a session of a volume that is to move.
 type User struct {
 	Info
-	Nameless []string // the doors of the client by which it has files open that were deleted
+	UnlinkedOpenBy []string // the client's door for each deleted file that it has open
 }
 
-// Users are the sessions of a volume.
+// Users returns the sessions of a volume.
 func (srv *Server) Users(ctx context.Context, id fsapi.VolumeID) (list []User) {
-	for _, s := range srv.of(id) {
+	for _, s := range srv.sessionsOf(id) {
 		s.mu.Lock()
 		files := slices.Collect(maps.Values(s.files))
 		s.mu.Unlock()
 		u := User{Info: s.info()}
 		for _, f := range files {
 			if a, err := f.Attr(ctx); err == nil && a.Nlink == 0 { // an error: it was closed meanwhile
-				u.Nameless = append(u.Nameless, strings.TrimPrefix(f.cred.Door, s.door))
+				u.UnlinkedOpenBy = append(u.UnlinkedOpenBy, strings.TrimPrefix(f.cred.Door, s.door))
 			}
 		}
 		list = append(list, u)
@@ -82,15 +80,15 @@ func (srv *Server) Users(ctx context.Context, id fsapi.VolumeID) (list []User) {
 	return list
 }
 
-// Traveller is a session on its way to another store.
-type Traveller struct {
+// MigratingSession is a session on its way to another store.
+type MigratingSession struct {
 	ID    fsapi.SessionID
 	Host  string // as the client calls itself
 	State []byte // holds keys: it must not be stored or logged
 }
 
-// travelling is Traveller.State, in JSON.
-type travelling struct {
+// migrationState is MigratingSession.State, in JSON.
+type migrationState struct {
 	Record  record   `json:"record"`
 	Signers []signer `json:"signers"`
 }
@@ -98,8 +96,8 @@ type travelling struct {
 // maxSigners is how many moves a file stays open through.
 const maxSigners = 256
 
-// Export gives the sessions of a volume after Halt, also if the server was restarted since.
-func (srv *Server) Export(id fsapi.VolumeID) ([]Traveller, error) {
+// Export returns the sessions of a volume after Halt, even if the server has restarted since.
+func (srv *Server) Export(id fsapi.VolumeID) ([]MigratingSession, error) {
 	all := map[fsapi.SessionID]record{}
 	srv.mu.Lock()
 	for session, a := range srv.missing {
@@ -108,30 +106,30 @@ func (srv *Server) Export(id fsapi.VolumeID) ([]Traveller, error) {
 		}
 	}
 	srv.mu.Unlock()
-	for _, s := range srv.of(id) {
+	for _, s := range srv.sessionsOf(id) {
 		if s.ctx.Err() == nil {
-			all[s.id] = s.record()
+			all[s.id] = s.currentRecord()
 		}
 	}
 	if srv.ctx.Err() != nil {
 		return nil, fsapi.Errorf(fsapi.Closed, "the server is stopping")
 	}
-	list := make([]Traveller, 0, len(all))
+	list := make([]MigratingSession, 0, len(all))
 	for session, r := range all {
 		signers := srv.signers(&r)
-		state, err := json.Marshal(travelling{r, signers[:min(len(signers), maxSigners)]})
+		state, err := json.Marshal(migrationState{r, signers[:min(len(signers), maxSigners)]})
 		if err != nil {
 			return nil, fsapi.Wrap(fsapi.Other, err, "encode a session")
 		}
-		list = append(list, Traveller{session, r.Host, state})
+		list = append(list, MigratingSession{session, r.Host, state})
 	}
 	return list, nil
 }
 
-// Import stores a session of a volume that nobody has used here yet, and expects its client. fsapi.Invalid where the state is
-// not of Export.
-func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
-	var state travelling
+// Import stores a migrating session and expects its client. It returns fsapi.Busy if the volume was already used here,
+// fsapi.Exist if the session is known, and fsapi.Invalid if the state is not from Export.
+func (srv *Server) Import(ctx context.Context, vol Volume, t MigratingSession) error {
+	var state migrationState
 	err := json.Unmarshal(t.State, &state)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "read the session of another store")
@@ -139,7 +137,7 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
 	if srv.Knows(t.ID) {
 		return fsapi.Errorf(fsapi.Exist, "there is a session %v already", t.ID)
 	}
-	if srv.place(vol.ID).sessions.Load() > 0 {
+	if srv.volumeState(vol.ID).sessions.Load() > 0 {
 		return errUsed
 	}
 	r := state.Record
@@ -147,11 +145,11 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
 	if r.Signers, err = srv.sealSigners(state.Signers); err != nil {
 		return err
 	}
-	if err := srv.save(ctx, t.ID, &r); err != nil {
+	if err := srv.saveRecord(ctx, t.ID, &r); err != nil {
 		return err
 	}
 	srv.mu.Lock()
-	if g := srv.placeLocked(vol.ID).grace.Load(); g != nil && !g.since.IsZero() {
+	if g := srv.volumeStateLocked(vol.ID).grace.Load(); g != nil && !g.since.IsZero() {
 		srv.mu.Unlock()
 		return errors.Join(errUsed, srv.o.Records.EndSession(ctx, t.ID))
 	}
@@ -160,45 +158,45 @@ func (srv *Server) Import(ctx context.Context, vol Volume, t Traveller) error {
 	return nil
 }
 
-// Admit returns when others than its clients may use a volume: these have brought back what they had, before a restart or in
-// another store.
+// Admit blocks until the grace periods that cover a volume have ended. Other doors call it before they use the volume.
 func (srv *Server) Admit(ctx context.Context, id fsapi.VolumeID) error {
-	if err := srv.outlast(ctx, srv.restart); err != nil {
+	if err := srv.awaitGraceEnd(ctx, srv.restartGrace); err != nil {
 		return err
 	}
 	srv.mu.Lock()
-	p := srv.places[id]
+	p := srv.volumes[id]
 	srv.mu.Unlock()
 	if p == nil || p.grace.Load().ended() {
 		return nil
 	}
-	if vol, err := srv.find("", id); err == nil && vol.Local.Moving() { // its clients cannot come, and nobody can change it
+	if vol, err := srv.findVolume("", id); err == nil && vol.Local.Moving() { // its clients cannot come, and nobody can change it
 		return nil
 	}
-	return srv.outlast(ctx, srv.arrivals(p))
+	return srv.awaitGraceEnd(ctx, srv.startMoveGrace(p))
 }
 
-// arrivals is the grace of a volume, which begins now at the latest; nil: it has none.
-func (srv *Server) arrivals(p *place) *grace {
+// startMoveGrace starts the grace period of a volume that has moved here, once, and returns it. It returns nil if there
+// is none.
+func (srv *Server) startMoveGrace(p *volumeSessions) *gracePeriod {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	g := p.grace.Load()
 	if g != nil && g.since.IsZero() && !srv.closed {
 		g.since = srv.o.Clock.Now()
 		srv.running.Go(func() {
-			if srv.await(g) {
-				close(g.over)
+			if srv.runGrace(g) {
+				close(g.done)
 			}
 		})
 	}
 	return g
 }
 
-// settleIn stores that sessions from another store are as all others, before they make a new call.
-func (srv *Server) settleIn(came []*session) bool {
+// finishMigration durably clears record.Arrived before the sessions make new calls. It reports whether that succeeded.
+func (srv *Server) finishMigration(sessions []*session) bool {
 	var all errgroup.Group
-	all.SetLimit(recordsAtOnce)
-	for _, s := range came {
+	all.SetLimit(recordConcurrency)
+	for _, s := range sessions {
 		if s.rec.Arrived {
 			all.Go(s.save)
 		}
@@ -210,20 +208,20 @@ func (srv *Server) settleIn(came []*session) bool {
 	return err == nil
 }
 
-// Forget ends all sessions of a volume, also those that are expected.
+// Forget ends all sessions of a volume, including those whose clients have not reconnected.
 func (srv *Server) Forget(ctx context.Context, id fsapi.VolumeID) error {
-	p := srv.place(id)
+	p := srv.volumeState(id)
 	srv.mu.Lock()
 	if g := p.grace.Load(); g != nil {
 		g.expired = true
 	}
 	srv.mu.Unlock()
 	var all errgroup.Group
-	all.SetLimit(recordsAtOnce)
-	all.Go(func() error { return srv.outlast(ctx, srv.arrivals(p)) })
-	for _, s := range srv.of(id) {
+	all.SetLimit(recordConcurrency)
+	all.Go(func() error { return srv.awaitGraceEnd(ctx, srv.startMoveGrace(p)) })
+	for _, s := range srv.sessionsOf(id) {
 		all.Go(func() error {
-			if srv.end(s, 0); !closed(s.gone) {
+			if srv.endSession(s, 0); !isClosed(s.endStored) {
 				return fsapi.Errorf(fsapi.IO, "the end of the session of %s cannot be stored", s.rec.Host)
 			}
 			return nil
@@ -234,6 +232,6 @@ func (srv *Server) Forget(ctx context.Context, id fsapi.VolumeID) error {
 	}
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	delete(srv.places, id)
+	delete(srv.volumes, id)
 	return nil
 }

@@ -10,40 +10,39 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Those below are the calls of vfs.FS. Each waits until what its answer rests on is durable (D9).
+// This file has the handlers for vfs.FS and vfs.Dir. Each waits until the state that its reply depends on is durable
+// (D9). A mutation that an earlier server executed is not executed again.
 
-func (s *session) confirm(ctx context.Context, inos ...fsapi.Ino) error {
+func (s *session) awaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	if s.srv.o.Confirm != nil {
-		return nil // Call does it, for everything
+		return nil // handler.tryCall waits for all state
 	}
-	return s.vol.Local.Confirm(ctx, inos...)
+	return s.vol.Local.AwaitDurable(ctx, inos...)
 }
 
-// carried reports whether a call that comes again was carried out by a server that has ended since, and
-// which inode it made.
-func (s *session) carried(ctx context.Context, h *message.Head) (made fsapi.Ino, ok bool, err error) {
+// alreadyExecuted reports whether an earlier server executed a retransmitted call, and which inode it created.
+func (s *session) alreadyExecuted(ctx context.Context, h *message.Head) (created fsapi.Ino, ok bool, err error) {
 	if !h.Repeat {
 		return 0, false, nil
 	}
-	return s.srv.o.Records.Carried(ctx, fsapi.Call{Session: s.id, Slot: h.Slot, Number: h.Number})
+	return s.srv.o.Records.Executed(ctx, fsapi.Call{Session: s.id, Slot: h.Slot, Number: h.Number})
 }
 
 func callOf(h *message.Head) fsapi.Call { return fsapi.Call{Slot: h.Slot, Number: h.Number} }
 
-// attrOf answers with an inode's attributes.
-func (s *session) attrOf(ctx context.Context, ino fsapi.Ino) (message.Message, error) {
+func (s *session) attrReply(ctx context.Context, ino fsapi.Ino) (message.Message, error) {
 	a, err := s.fs().Getattr(ctx, ino)
 	if err == nil {
-		err = s.confirm(ctx, ino)
+		err = s.awaitDurable(ctx, ino)
 	}
 	return &message.Attr{Attr: a}, err
 }
 
 func lookup(ctx context.Context, s *session, q *message.Named) (message.Message, error) {
 	var a fsapi.Attr
-	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		a, err = s.fs().Lookup(ctx, s.by(q.Cred, fsapi.Call{}), q.Dir, q.Name)
-		on(q.Dir, a.Ino)
+	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		a, err = s.fs().Lookup(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Dir, q.Name)
+		grant(q.Dir, a.Ino)
 		return err
 	})
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
@@ -51,12 +50,12 @@ func lookup(ctx context.Context, s *session, q *message.Named) (message.Message,
 	}
 	found := &message.Found{Attr: a}
 	if err == nil {
-		found.Values = xattrsOf(ctx, s, a.Ino, q.Xattrs)
+		found.Values = prefetchXattrs(ctx, s, a.Ino, q.Xattrs)
 	}
 	if err == nil && q.Ahead != nil {
-		found.Below = lookBelow(ctx, s, a, q.Ahead)
+		found.Below = resolveAhead(ctx, s, a, q.Ahead)
 	}
-	if cerr := s.confirm(ctx, q.Dir, a.Ino); cerr != nil {
+	if cerr := s.awaitDurable(ctx, q.Dir, a.Ino); cerr != nil {
 		return nil, cerr
 	}
 	return found, err
@@ -64,89 +63,90 @@ func lookup(ctx context.Context, s *session, q *message.Named) (message.Message,
 
 func getattr(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
 	var a message.Message
-	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		on(q.Ino)
-		a, err = s.attrOf(ctx, q.Ino)
+	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(q.Ino)
+		a, err = s.attrReply(ctx, q.Ino)
 		return err
 	})
 	return a, err
 }
 
-// glance answers with the bytes as data, where there are few. The client says when somebody reads them.
-func glance(ctx context.Context, s *session, c *rpc.Call) (rpc.Answer, error) {
-	var q message.Glance
+// readSmallFile returns a file's attributes and, if it is small, its content, under a cache lease and without leaving
+// it open. The client reports actual reads with message.NoticeRead.
+func readSmallFile(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error) {
+	var q message.ReadSmall
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	if q.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || q.Most > rpc.MaxData {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "a glance at a file changes nothing, and reads at most %d bytes", rpc.MaxData)
+	if q.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || q.MaxSize > rpc.MaxData {
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a read without open must be read-only and at most %d bytes", rpc.MaxData)
 	}
-	var m message.Glanced
+	var m message.SmallFile
 	var p []byte
-	err := s.lease(true, func(on func(...fsapi.Ino)) error {
-		on(q.Ino)
-		f, err := s.fs().Open(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino, q.Flags|vfs.OpenNoTime)
+	err := s.withLease(true, func(grant func(...fsapi.Ino)) error {
+		grant(q.Ino)
+		f, err := s.fs().Open(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Flags|vfs.OpenNoTime)
 		if err != nil {
 			return err
 		}
 		defer func() { _ = f.Close() }()
-		if m.Attr, err = f.Attr(ctx); err != nil || m.Attr.Size > int64(q.Most) {
+		if m.Attr, err = f.Attr(ctx); err != nil || m.Attr.Size > int64(q.MaxSize) {
 			return err
 		}
-		p = c.Room(int(m.Attr.Size) + 1)
+		p = c.ReplyBuffer(int(m.Attr.Size) + 1)
 		n, err := f.ReadAt(ctx, p, 0)
 		if err != nil {
 			return err
 		}
 		was := m.Attr.Change
 		m.Attr, err = f.Attr(ctx)
-		p, m.Whole = p[:n], m.Attr.Change == was && m.Attr.Size == int64(n)
+		p, m.HasData = p[:n], m.Attr.Change == was && m.Attr.Size == int64(n)
 		return err
 	})
 	if err == nil {
-		err = s.confirm(ctx, q.Ino)
+		err = s.awaitDurable(ctx, q.Ino)
 	}
-	if err != nil || !m.Whole {
+	if err != nil || !m.HasData {
 		p = nil
 	}
-	return rpc.Answer{Head: message.Marshal(&m), Data: p}, err
+	return rpc.Reply{Head: message.Marshal(&m), Data: p}, err
 }
 
 func setattr(ctx context.Context, s *session, q *message.Setattr, _ []byte) (message.Message, error) {
-	if done, err := s.landed(ctx, q.Ino, q.Repeat, &q.Data); err != nil || done {
-		return s.answered(ctx, q.Ino, err)
+	if done, err := s.alreadyApplied(ctx, q.Ino, q.Repeat, &q.Data); err != nil || done {
+		return s.duplicateReply(ctx, q.Ino, err)
 	}
-	c, set := s.by(q.Cred, callOf(&q.Head)), s.fs().Setattr
+	c, set := s.localCred(q.Cred, callOf(&q.Head)), s.fs().Setattr
 	switch {
 	case !q.Data.At.IsZero():
-		c = s.repeating(&q.Cred)
+		c = s.replayCred(&q.Cred)
 		if v := s.rights.Load().view; v != nil {
 			set = v.SetattrAgain
 		}
-	case q.Data.Number != 0: // what is stored at once of it is not all
+	case q.Data.Number != 0: // size and times are buffered, so the call must not be recorded as executed
 		c.Call.Number = 0
 	default:
-		if _, done, err := s.carried(ctx, &q.Head); err != nil || done {
-			return s.answered(ctx, q.Ino, err)
+		if _, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
+			return s.duplicateReply(ctx, q.Ino, err)
 		}
 	}
-	a, err := set(numberedBy(requesting(ctx, s, q.Request), &q.Data), c, q.Ino, q.Set)
+	a, err := set(withDataCall(withRequest(ctx, s, q.Request), &q.Data), c, q.Ino, q.Set)
 	if err == nil {
-		err = s.confirm(ctx, q.Ino)
+		err = s.awaitDurable(ctx, q.Ino)
 	}
 	return &message.Attr{Attr: a}, err
 }
 
-// answered answers a change that was made before with what there is now.
-func (s *session) answered(ctx context.Context, ino fsapi.Ino, err error) (message.Message, error) {
+// duplicateReply replies to an already executed change with the current attributes.
+func (s *session) duplicateReply(ctx context.Context, ino fsapi.Ino, err error) (message.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.attrOf(ctx, ino)
+	return s.attrReply(ctx, ino)
 }
 
 func mayAccess(ctx context.Context, s *session, q *message.Access) (message.Message, error) {
-	return &message.Empty{}, s.fs().Access(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino, q.Want)
+	return &message.Empty{}, s.fs().Access(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Want)
 }
 
 func readlink(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
@@ -155,60 +155,60 @@ func readlink(ctx context.Context, s *session, q *message.Node) (message.Message
 }
 
 func mknod(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {
-	if made, done, err := s.carried(ctx, &q.Head); err != nil || done {
-		return s.answered(ctx, made, err)
+	if created, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
+		return s.duplicateReply(ctx, created, err)
 	}
 	var m message.Made
-	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
+	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
 		m, err = s.dirLease.mknod(ctx, q)
-		on(m.Attr.Ino)
+		grant(m.Attr.Ino)
 		return err
 	})
 	if err == nil {
-		err = s.confirm(ctx, q.Dir, m.Attr.Ino)
+		err = s.awaitDurable(ctx, q.Dir, m.Attr.Ino)
 	}
 	return &m, err
 }
 
 func create(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {
-	c := s.by(q.Cred, callOf(&q.Head))
-	made, done, err := s.carried(ctx, &q.Head)
+	c := s.localCred(q.Cred, callOf(&q.Head))
+	created, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err != nil {
 		return nil, err
 	}
 	var a fsapi.Attr
 	var f vfs.File
-	there := false
+	existed := false
 	if done {
-		if f, err = s.reopenMade(ctx, c, made, q.Flags); err == nil {
+		if f, err = s.reopenCreated(ctx, c, created, q.Flags); err == nil {
 			a, err = f.Attr(ctx)
 		}
 	} else {
-		a, f, there, err = s.createOrOpen(ctx, c, q)
+		a, f, existed, err = s.createOrOpen(ctx, c, q)
 	}
 	if err != nil {
 		return nil, err
 	}
-	o, err := s.openedAs(ctx, q.Handle, f, a, q.Flags, q.Cred, q.Dir)
+	o, err := s.openReply(ctx, q.Handle, f, a, q.Flags, q.Cred, q.Dir)
 	if err == nil {
-		o.There = there
+		o.Existed = existed
 	}
 	return o, err
 }
 
-// reopenMade opens the file that a repeated Create made on the server before.
-func (s *session) reopenMade(ctx context.Context, c *fsapi.Cred, made fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+// reopenCreated opens the file that an earlier server created for a retransmitted Create.
+func (s *session) reopenCreated(ctx context.Context, c *fsapi.Cred, created fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	// The call need not be the one that it claims to repeat: a confined client must own the file, or may open it anyway.
 	if r := s.rights.Load(); r.confined {
-		if a, err := r.fs.Getattr(ctx, made); err != nil || a.Nlink == 0 || r.grant.User != nil && a.Uid != r.grant.User.Cred.Uid {
-			return r.fs.Open(ctx, c, made, flags&^(vfs.OpenTrunc|vfs.OpenExcl))
+		if a, err := r.fs.Getattr(ctx, created); err != nil || a.Nlink == 0 || r.grant.User != nil && a.Uid != r.grant.User.Cred.Uid {
+			return r.fs.Open(ctx, c, created, flags&^(vfs.OpenTrunc|vfs.OpenExcl))
 		}
 	}
-	return s.reopen(ctx, c, made, flags, "")
+	return s.reopen(ctx, c, created, flags, "")
 }
 
-// createOrOpen is vfs.FS.Create, which tells whether the file was there.
-func (s *session) createOrOpen(ctx context.Context, c *fsapi.Cred, q *message.Make) (a fsapi.Attr, f vfs.File, there bool, err error) {
+// createOrOpen is vfs.FS.Create that also reports whether the file existed.
+func (s *session) createOrOpen(ctx context.Context, c *fsapi.Cred, q *message.Make) (a fsapi.Attr, f vfs.File, existed bool, err error) {
 	for {
 		a, f, err = s.fs().Create(ctx, c, q.Dir, q.Name, q.Node, q.Flags|vfs.OpenExcl)
 		if q.Flags&vfs.OpenExcl != 0 || err == nil || fsapi.KindOf(err) != fsapi.Exist {
@@ -225,89 +225,89 @@ func (s *session) createOrOpen(ctx context.Context, c *fsapi.Cred, q *message.Ma
 		}
 		if k := fsapi.KindOf(err); k != fsapi.NotExist && k != fsapi.Stale {
 			return a, nil, true, err
-		} // else it went meanwhile
+		} // else it was removed meanwhile
 	}
 }
 
-// openedAs answers with an open file.
-func (s *session) openedAs(ctx context.Context, handle uint64, f vfs.File, a fsapi.Attr, flags vfs.OpenFlags, c fsapi.Cred, rests ...fsapi.Ino) (*message.Opened, error) {
-	if err := s.confirm(ctx, append(rests, a.Ino)...); err != nil {
+// openReply registers an open file and builds the reply with its reopen token. It closes f on error.
+func (s *session) openReply(ctx context.Context, handle uint64, f vfs.File, a fsapi.Attr, flags vfs.OpenFlags, c fsapi.Cred, dependsOn ...fsapi.Ino) (*message.Opened, error) {
+	if err := s.awaitDurable(ctx, append(dependsOn, a.Ino)...); err != nil {
 		_ = f.Close()
 		return nil, err
 	}
-	s.opened(handle, f, flags, s.by(c, fsapi.Call{}))
+	s.addFile(handle, f, flags, s.localCred(c, fsapi.Call{}))
 	list, err := s.fs().Listxattr(ctx, fsapi.Root, a.Ino)
 	return &message.Opened{
-		Attr: a, Keep: s.vol.Local.Keeps(ctx, a.Ino), Plain: err == nil && len(list) == 0,
-		Ticket: s.tickets.seal(&message.Ticket{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
+		Attr: a, Keep: s.vol.Local.NeedsReplay(ctx, a.Ino), NoXattrs: err == nil && len(list) == 0,
+		Token: s.tokens.sign(&message.ReopenToken{Ino: a.Ino, Flags: flags, Cred: c, Path: access.LastPath(f)}),
 	}, nil
 }
 
 func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.Message, error) {
-	if _, done, err := s.carried(ctx, &q.Head); err != nil || done {
-		return s.answered(ctx, q.Ino, err)
+	if _, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
+		return s.duplicateReply(ctx, q.Ino, err)
 	}
-	a, err := s.fs().Link(requesting(ctx, s, q.Request), s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Dir, q.Name)
+	a, err := s.fs().Link(withRequest(ctx, s, q.Request), s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Dir, q.Name)
 	if err == nil {
-		err = s.confirm(ctx, q.Dir, q.Ino)
+		err = s.awaitDurable(ctx, q.Dir, q.Ino)
 	}
 	return &message.Attr{Attr: a}, err
 }
 
-// named carries out a change of names that answers nothing, unless that was done before.
-func (s *session) named(ctx context.Context, h *message.Head, request message.Request, do func(context.Context) error, dirs ...fsapi.Ino) (message.Message, error) {
-	_, done, err := s.carried(ctx, h)
+// mutateOnce runs a mutation that has no result, unless an earlier server executed it.
+func (s *session) mutateOnce(ctx context.Context, h *message.Head, request message.Request, do func(context.Context) error, dirs ...fsapi.Ino) (message.Message, error) {
+	_, done, err := s.alreadyExecuted(ctx, h)
 	if err == nil && !done {
-		err = do(requesting(ctx, s, request))
+		err = do(withRequest(ctx, s, request))
 	}
 	if err == nil {
-		err = s.confirm(ctx, dirs...)
+		err = s.awaitDurable(ctx, dirs...)
 	}
 	return &message.Empty{}, err
 }
 
 func unlink(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Unlink(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
+	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
+		return s.fs().Unlink(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rmdir(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Rmdir(ctx, s.by(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
+	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
+		return s.fs().Rmdir(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rename(ctx context.Context, s *session, q *message.Rename, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Rename(ctx, s.by(q.Cred, callOf(&q.Head)), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
+	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
+		return s.fs().Rename(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
 	}, q.FromDir, q.ToDir)
 }
 
 func setxattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Setxattr(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Name, q.Value, q.Flags)
+	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
+		return s.fs().Setxattr(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Name, q.Value, q.Flags)
 	}, q.Ino)
 }
 
 func removexattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.named(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Removexattr(ctx, s.by(q.Cred, callOf(&q.Head)), q.Ino, q.Name)
+	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
+		return s.fs().Removexattr(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Name)
 	}, q.Ino)
 }
 
 func getxattr(ctx context.Context, s *session, q *message.Xattr) (message.Message, error) {
-	v, err := s.fs().Getxattr(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino, q.Name)
+	v, err := s.fs().Getxattr(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino, q.Name)
 	if err == nil {
-		err = s.confirm(ctx, q.Ino)
+		err = s.awaitDurable(ctx, q.Ino)
 	}
 	return &message.Octets{Value: v}, err
 }
 
 func listxattr(ctx context.Context, s *session, q *message.Xattr) (message.Message, error) {
-	list, err := s.fs().Listxattr(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino)
+	list, err := s.fs().Listxattr(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino)
 	if err == nil {
-		err = s.confirm(ctx, q.Ino)
+		err = s.awaitDurable(ctx, q.Ino)
 	}
 	return &message.Texts{List: list}, err
 }
@@ -317,10 +317,10 @@ func statfs(ctx context.Context, s *session, q *message.Node) (message.Message, 
 	return &message.StatFS{StatFS: st}, err
 }
 
-// batch answers one that was carried out by an earlier server with what is at its paths now.
+// batch runs a batch. If an earlier server executed it, the reply has the current attributes at its paths.
 func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message.Message, error) {
-	c := s.by(q.Cred, callOf(&q.Head))
-	_, done, err := s.carried(ctx, &q.Head)
+	c := s.localCred(q.Cred, callOf(&q.Head))
+	_, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err != nil {
 		return nil, err
 	}
@@ -340,41 +340,41 @@ func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message
 		return nil, err
 	}
 	for _, a := range attrs {
-		if err := s.confirm(ctx, a.Ino); err != nil {
+		if err := s.awaitDurable(ctx, a.Ino); err != nil {
 			return nil, err
 		}
 	}
-	return &message.Batched{List: attrs, Synced: synced(ctx, s, q.Sync)}, nil
+	return &message.Batched{List: attrs, Synced: syncAfterBatch(ctx, s, q.Sync)}, nil
 }
 
 func syncfs(ctx context.Context, s *session, _ *message.Empty) (message.Message, error) {
-	return &message.Empty{}, s.store(ctx, func() error { return s.fs().Syncfs(ctx) })
+	return &message.Empty{}, s.retrySync(ctx, func() error { return s.fs().Syncfs(ctx) })
 }
 
 func parent(ctx context.Context, s *session, q *message.Node) (message.Message, error) {
 	var dir fsapi.Ino
 	var name string
-	err := s.lease(q.Lease, func(on func(...fsapi.Ino)) (err error) {
-		on(q.Ino)
+	err := s.withLease(q.Lease, func(grant func(...fsapi.Ino)) (err error) {
+		grant(q.Ino)
 		dir, name, err = s.fs().Parent(ctx, q.Ino)
 		return err
 	})
 	if err == nil {
-		err = s.confirm(ctx, q.Ino)
+		err = s.awaitDurable(ctx, q.Ino)
 	}
-	return &message.Place{Dir: dir, Name: name}, err
+	return &message.DirName{Dir: dir, Name: name}, err
 }
 
 func openDir(ctx context.Context, s *session, q *message.Open, _ []byte) (message.Message, error) {
-	d, err := s.fs().OpenDir(ctx, s.by(q.Cred, fsapi.Call{}), q.Ino)
+	d, err := s.fs().OpenDir(ctx, s.localCred(q.Cred, fsapi.Call{}), q.Ino)
 	if err != nil {
 		return nil, err
 	}
-	s.openedDir(q.Handle, d, q.Ino)
-	return &message.Opened{Ticket: s.tickets.seal(&message.Ticket{Ino: q.Ino, Dir: true, Cred: q.Cred})}, nil
+	s.addDir(q.Handle, d, q.Ino)
+	return &message.Opened{Token: s.tokens.sign(&message.ReopenToken{Ino: q.Ino, Dir: true, Cred: q.Cred})}, nil
 }
 
-// A page of a directory has at most so many entries, and about so many bytes.
+// Limits of one page of a directory listing.
 const (
 	pageEntries = 4096
 	pageBytes   = 512 << 10
@@ -387,13 +387,13 @@ func readDir(ctx context.Context, s *session, q *message.ReadDir) (message.Messa
 		return nil, err
 	}
 	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	err = s.lease(q.Lease, func(on func(...fsapi.Ino)) error {
+	err = s.withLease(q.Lease, func(grant func(...fsapi.Ino)) error {
 		err := d.Read(ctx, q.Cookie, q.Attrs, func(e fsapi.Dirent) bool {
-			if len(out.List) >= min(int(q.Most), pageEntries) || size >= pageBytes {
+			if len(out.List) >= min(int(q.Limit), pageEntries) || size >= pageBytes {
 				out.End = false
 				return false
 			}
-			if !q.Attrs { // they may be of an earlier look, and the client would believe them
+			if !q.Attrs { // they may be stale, and the client would cache them
 				e.Attr = fsapi.Attr{}
 			}
 			size += len(e.Name) + entryBytes
@@ -401,11 +401,11 @@ func readDir(ctx context.Context, s *session, q *message.ReadDir) (message.Messa
 			inos = append(inos, e.Ino)
 			return true
 		})
-		on(inos...) // "." is the directory
+		grant(inos...) // "." is the directory
 		return err
 	})
 	if err == nil {
-		err = s.confirm(ctx, inos...)
+		err = s.awaitDurable(ctx, inos...)
 	}
 	return out, err
 }
@@ -416,9 +416,9 @@ func readNames(ctx context.Context, s *session, q *message.ReadDir) (message.Mes
 		return nil, err
 	}
 	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	most := min(int(q.Most), pageEntries)
-	err = d.ReadNames(vfs.WithNamesWanted(ctx, most+1), q.After, q.Xattr, func(e fsapi.Dirent, value []byte) bool {
-		if len(out.List) >= most || size >= pageBytes {
+	limit := min(int(q.Limit), pageEntries)
+	err = d.ReadNames(vfs.WithNamesWanted(ctx, limit+1), q.After, q.Xattr, func(e fsapi.Dirent, value []byte) bool {
+		if len(out.List) >= limit || size >= pageBytes {
 			out.End = false
 			return false
 		}
@@ -433,7 +433,7 @@ func readNames(ctx context.Context, s *session, q *message.ReadDir) (message.Mes
 		return true
 	})
 	if err == nil {
-		err = s.confirm(ctx, inos...)
+		err = s.awaitDurable(ctx, inos...)
 	}
 	return out, err
 }

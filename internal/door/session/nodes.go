@@ -10,12 +10,11 @@ import (
 // clients. Such a session is no mount: it keeps no volume from being deleted, and is not waited for long.
 const NodeHost = "doors on "
 
-// nodeAbandoned is after how long of silence the session of a node ends. Its clients have gone to other nodes.
-const nodeAbandoned = 30 * time.Second
+// nodeSessionTimeout is the silence after which a node's session ends. Its clients have moved to other nodes by then.
+const nodeSessionTimeout = 30 * time.Second
 
-// node is the name of the node whose doors have the session; "": it is a mount's. Only a node, which shows no
-// credential, can claim that.
-func (r *record) node() string {
+// nodeName returns the node whose doors use the session, or "" for a mount. A client with a credential cannot pose as a node.
+func (r *record) nodeName() string {
 	name, ok := strings.CutPrefix(r.Host, NodeHost)
 	if !ok || r.Owner != localOwner {
 		return ""
@@ -28,34 +27,34 @@ func (srv *Server) Mounts() []Info {
 	return slices.DeleteFunc(srv.List(), func(s Info) bool { return s.Node })
 }
 
-// abandonedAfter is after how long of silence the session ends though nobody wants anything of it.
-func (r *record) abandonedAfter() time.Duration {
-	if r.node() != "" {
-		return nodeAbandoned
+// silenceTimeout returns the silence after which the session ends even if it blocks nobody.
+func (r *record) silenceTimeout() time.Duration {
+	if r.nodeName() != "" {
+		return nodeSessionTimeout
 	}
-	return abandoned
+	return sessionTimeout
 }
 
-// hopelessLocked reports whether a grace need not wait for a session any more: its node was restarted, or is
-// unreachable and believes nothing that the last server told it. REQUIRES srv.mu.
-func (srv *Server) hopelessLocked(a *absent) bool {
-	name := a.node()
-	return a.dead || name != "" && srv.o.Away != nil && srv.o.Clock.Now().Sub(a.in.since) >= Term+slack && srv.o.Away(name)
+// canSkipLocked reports whether a grace period can stop waiting for a session: its node has restarted, or is
+// unreachable and its cache leases have expired. REQUIRES srv.mu.
+func (srv *Server) canSkipLocked(a *missingSession) bool {
+	name := a.nodeName()
+	return a.dead || name != "" && srv.o.Unreachable != nil && srv.o.Clock.Now().Sub(a.grace.since) >= CacheLeaseTerm+driftMargin && srv.o.Unreachable(name)
 }
 
 // NodeStarted ends the sessions that earlier processes of a node have left. host and dir are those of the
 // sessions that it opens now.
 func (srv *Server) NodeStarted(host, dir string) {
-	left := func(r *record) bool { return r.node() != "" && r.Host == host && r.Dir != dir }
+	isStale := func(r *record) bool { return r.nodeName() != "" && r.Host == host && r.Dir != dir }
 	srv.mu.Lock()
 	for id, a := range srv.missing {
-		a.dead = a.dead || left(&a.record)
+		a.dead = a.dead || isStale(&a.record)
 		srv.missing[id] = a
 	}
 	srv.mu.Unlock()
-	for _, s := range srv.all() {
-		if left(&s.rec) {
-			srv.end(s, 0)
+	for _, s := range srv.allSessions() {
+		if isStale(&s.rec) {
+			srv.endSession(s, 0)
 		}
 	}
 }

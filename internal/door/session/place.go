@@ -8,49 +8,49 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// place is what the sessions of one volume share. Safe for concurrent use.
-type place struct {
+// volumeSessions is the state that the sessions of one volume share. It counts their calls, so that a move can halt the
+// volume while none is in flight. Safe for concurrent use.
+type volumeSessions struct {
 	sessions atomic.Int32
-	grace    atomic.Pointer[grace] // for sessions that moved with the volume; nil: there were none
+	grace    atomic.Pointer[gracePeriod] // for sessions that moved with the volume; nil: there were none
 
-	joining  sync.Mutex // held while a session joins or leaves an audience
-	audience *audience  // nil: there are no sessions; guarded by joining
+	joining     sync.Mutex   // held while a session subscribes or unsubscribes
+	subscribers *subscribers // nil: there are no sessions; guarded by joining
 
 	mu      sync.Mutex
-	calls   int           // under way; guarded by mu
+	calls   int           // in flight; guarded by mu
 	halted  chan struct{} // closed when calls may begin again; nil: they may; guarded by mu
 	drained chan struct{} // closed when calls is 0; nil: nobody waits for that; guarded by mu
 }
 
-func (srv *Server) place(id fsapi.VolumeID) *place {
+func (srv *Server) volumeState(id fsapi.VolumeID) *volumeSessions {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	return srv.placeLocked(id)
+	return srv.volumeStateLocked(id)
 }
 
-// placeLocked is place. REQUIRES srv.mu.
-func (srv *Server) placeLocked(id fsapi.VolumeID) *place {
-	if srv.places[id] == nil {
-		srv.places[id] = &place{}
+// volumeStateLocked returns the state of a volume, creating it if needed. REQUIRES srv.mu.
+func (srv *Server) volumeStateLocked(id fsapi.VolumeID) *volumeSessions {
+	if srv.volumes[id] == nil {
+		srv.volumes[id] = &volumeSessions{}
 	}
-	return srv.places[id]
+	return srv.volumes[id]
 }
 
-// lockOpen takes p.mu at a moment when calls may begin. After an error it is not held.
-func (p *place) lockOpen(ctx context.Context) error {
+// lockUnhalted waits until the volume is not halted, and returns with p.mu held unless it fails.
+func (p *volumeSessions) lockUnhalted(ctx context.Context) error {
 	for p.mu.Lock(); p.halted != nil; p.mu.Lock() {
 		halted := p.halted
 		p.mu.Unlock()
-		if err := wait(ctx, halted); err != nil {
+		if err := awaitClosed(ctx, halted); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// enter begins a call, which leave ends.
-func (p *place) enter(ctx context.Context) error {
-	if err := p.lockOpen(ctx); err != nil {
+func (p *volumeSessions) beginCall(ctx context.Context) error {
+	if err := p.lockUnhalted(ctx); err != nil {
 		return err
 	}
 	defer p.mu.Unlock()
@@ -58,7 +58,7 @@ func (p *place) enter(ctx context.Context) error {
 	return nil
 }
 
-func (p *place) leave() {
+func (p *volumeSessions) endCall() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.calls--; p.calls == 0 && p.drained != nil {
@@ -67,31 +67,31 @@ func (p *place) leave() {
 	}
 }
 
-// alone calls fn while no call is under way.
-func (p *place) alone(ctx context.Context, fn func() error) error {
-	if err := p.lockOpen(ctx); err != nil {
+// whileHalted blocks new calls, waits for those in flight, and calls fn.
+func (p *volumeSessions) whileHalted(ctx context.Context, fn func() error) error {
+	if err := p.lockUnhalted(ctx); err != nil {
 		return err
 	}
 	drained := make(chan struct{})
 	p.halted, p.drained = make(chan struct{}), drained
 	p.calls++
 	p.mu.Unlock()
-	p.leave()
+	p.endCall()
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		close(p.halted)
 		p.halted, p.drained = nil, nil
 	}()
-	if err := wait(ctx, drained); err != nil {
+	if err := awaitClosed(ctx, drained); err != nil {
 		return err
 	}
 	return fn()
 }
 
-// wait returns when c is closed, or ctx ends.
-func wait(ctx context.Context, c <-chan struct{}) error {
-	if closed(c) {
+// awaitClosed returns when c is closed, or ctx ends.
+func awaitClosed(ctx context.Context, c <-chan struct{}) error {
+	if isClosed(c) {
 		return nil
 	}
 	select {

@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// record is a session as stored.
+// record is the stored form of a session, from which the next server knows which clients to wait for.
 type record struct {
 	Volume   string         `json:"volume"`
 	Number   fsapi.VolumeID `json:"number,omitempty"` // of the volume; 0: an earlier version wrote this
@@ -26,11 +26,11 @@ type record struct {
 	Losses []message.Loss `json:"losses,omitempty"`
 	// Arrived says that the session came from another store, and its client has not followed yet.
 	Arrived bool `json:"arrived,omitempty"`
-	// Signers are those of the stores that it came from, sealed: the client has their tickets.
+	// Signers are the encrypted token keys of the stores that it came from, whose reopen tokens the client still has.
 	Signers []byte `json:"signers,omitempty"`
 }
 
-func (srv *Server) save(ctx context.Context, id fsapi.SessionID, r *record) error {
+func (srv *Server) saveRecord(ctx context.Context, id fsapi.SessionID, r *record) error {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode a session")
@@ -38,8 +38,7 @@ func (srv *Server) save(ctx context.Context, id fsapi.SessionID, r *record) erro
 	return srv.o.Records.SaveSession(ctx, id, b)
 }
 
-// record is how the session is to be stored now.
-func (s *session) record() record {
+func (s *session) currentRecord() record {
 	r := s.rec
 	r.Owner = s.rights.Load().owner
 	s.locks.mu.Lock()
@@ -48,18 +47,18 @@ func (s *session) record() record {
 	return r
 }
 
-// save stores the session, unless it has ended: it must not come back to life (D13). No call of the session may do that, as
-// its end waits for calls.
+// save stores the session, unless it has ended: it must not be revived (D13). Calling it from one of the session's
+// calls would deadlock with Server.endSession.
 func (s *session) save() error {
 	s.ending.Lock()
 	defer s.ending.Unlock()
-	if closed(s.gone) {
+	if isClosed(s.endStored) {
 		return nil
 	}
-	return s.srv.save(s.srv.ctx, s.id, new(s.record()))
+	return s.srv.saveRecord(s.srv.ctx, s.id, new(s.currentRecord()))
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true

@@ -14,32 +14,33 @@ import (
 // localOwner is record.Owner of a session that the administrator began on the local socket.
 const localOwner = "local"
 
-// rights are those of a session, as its newest connection brought them. They are not changed.
+// rights are a session's permissions, from the credential of its newest connection. They are immutable, and are
+// replaced as a whole. All access with a credential, also through open handles, goes through view.
 type rights struct {
 	client    Client
 	owner     string            // see record.Owner
-	who       *access.Principal // nil: the administrator, or another node
-	grant     *access.Grant     // of who, when the rights were made
-	delegated bool              // who is of message.Hello.Delegation
+	principal *access.Principal // nil: the administrator, or another node
+	grant     *access.Grant     // of principal, when the rights were made
+	delegated bool              // principal is from message.Hello.Delegation
 	confined  bool              // access.Grant.Confined
 	limited   bool              // it does not administer the server
 	volume    string            // as policies name it
 
-	view   *access.View       // nil without who
-	fs     vfs.FS             // view, or else the volume
-	unhold context.CancelFunc // ends the hold; nil: there is none
+	view      *access.View       // nil without a principal
+	fs        vfs.FS             // view, or else the volume
+	stopWatch context.CancelFunc // stops watching for revocation; nil: not watched
 }
 
-// identify finds out who has connected. The rights are for no volume yet.
-func identify(hello *message.Hello, client Client) (r rights, err error) {
-	r = rights{client: client, who: client.Principal}
-	if r.who == nil && hello.Delegation != nil {
-		if r.who, r.volume, err = access.Delegated(hello.Delegation); err != nil {
+// identifyClient returns the rights of a connection, not yet bound to a volume.
+func identifyClient(hello *message.Hello, client Client) (r rights, err error) {
+	r = rights{client: client, principal: client.Principal}
+	if r.principal == nil && hello.Delegation != nil {
+		if r.principal, r.volume, err = access.Delegated(hello.Delegation); err != nil {
 			return r, err
 		}
 		r.delegated = true
 	}
-	if r.who != nil {
+	if r.principal != nil {
 		err = r.refresh()
 		return r, err
 	}
@@ -49,9 +50,9 @@ func identify(hello *message.Hello, client Client) (r rights, err error) {
 	return r, nil
 }
 
-// refresh asks the credential again.
+// refresh reloads the credential's grant.
 func (r *rights) refresh() (err error) {
-	if r.grant, err = r.who.Credential(); err != nil {
+	if r.grant, err = r.principal.Credential(); err != nil {
 		return err
 	}
 	r.owner, r.confined, r.limited = r.grant.Origin, r.grant.Confined(), !r.grant.Administers()
@@ -61,8 +62,7 @@ func (r *rights) refresh() (err error) {
 	return nil
 }
 
-// key is Info.Key.
-func (r *rights) key() string {
+func (r *rights) accessKeyID() string {
 	if r.grant == nil || r.grant.User == nil {
 		return ""
 	}
@@ -79,42 +79,41 @@ func (r *rights) mayResume(owner string, confined, readOnly bool) error {
 	return nil
 }
 
-// nameOf is what a volume is called now.
-func (srv *Server) nameOf(vol *Volume) string {
-	if srv.o.Called != nil {
-		if name := srv.o.Called(vol.ID); name != "" {
+func (srv *Server) currentName(vol *Volume) string {
+	if srv.o.VolumeName != nil {
+		if name := srv.o.VolumeName(vol.ID); name != "" {
 			return name
 		}
 	}
 	return vol.Name
 }
 
-// grantTo completes rights for a volume: fsapi.Access if they are not for it.
-func (srv *Server) grantTo(r rights, vol *Volume) (*rights, error) {
-	r.fs, r.unhold = vol.FS, nil
+// rightsForVolume binds rights to a volume. It returns fsapi.Access if they exclude it.
+func (srv *Server) rightsForVolume(r rights, vol *Volume) (*rights, error) {
+	r.fs, r.stopWatch = vol.FS, nil
 	switch {
-	case r.who == nil:
+	case r.principal == nil:
 		return &r, nil
 	case r.delegated:
-		r.view = access.Alone(r.who, vol.FS, r.volume)
+		r.view = access.Alone(r.principal, vol.FS, r.volume)
 	case r.grant.Within != nil:
-		if err := r.grant.Within(srv.nameOf(vol)); err != nil {
+		if err := r.grant.Within(srv.currentName(vol)); err != nil {
 			return nil, err
 		}
-		r.view = srv.o.Access.SessionView(anyName(r.who), vol.FS, srv.nameOf(vol))
+		r.view = srv.o.Access.SessionView(withoutVolumeList(r.principal), vol.FS, srv.currentName(vol))
 	default:
-		r.volume = srv.nameOf(vol)
-		r.view = srv.o.Access.SessionView(r.who, vol.FS, r.volume)
+		r.volume = srv.currentName(vol)
+		r.view = srv.o.Access.SessionView(r.principal, vol.FS, r.volume)
 	}
 	r.fs = r.view
 	return &r, nil
 }
 
-// anyName is a token without its list of volumes. That list never changes, but the name of a volume
-// may while it is mounted.
-func anyName(who *access.Principal) *access.Principal {
-	return &access.Principal{Conditions: who.Conditions, Credential: func() (*access.Grant, error) {
-		g, err := who.Credential()
+// withoutVolumeList removes a token's list of volumes, once that is checked. The list never changes, but a mounted
+// volume may be renamed.
+func withoutVolumeList(principal *access.Principal) *access.Principal {
+	return &access.Principal{Conditions: principal.Conditions, Credential: func() (*access.Grant, error) {
+		g, err := principal.Credential()
 		if err != nil {
 			return nil, err
 		}
@@ -124,23 +123,23 @@ func anyName(who *access.Principal) *access.Principal {
 	}}
 }
 
-// fs is the volume as the client may use it.
+// fs returns the volume, restricted to the client's rights.
 func (s *session) fs() vfs.FS { return s.rights.Load().fs }
 
-// bind gives the session new rights, also over what it has open, and holds it under their
-// credential. Unless old is nil, it does so only while those are the session's rights.
-func (s *session) bind(r, old *rights) {
-	var held context.Context
+// setRights applies r to the session and its open handles, and watches the credential for revocation. If old is not
+// nil, it is a compare-and-swap.
+func (s *session) setRights(r, old *rights) {
+	var watch context.Context
 	var done func()
-	if r.who != nil && !r.delegated {
-		held, r.unhold = context.WithCancel(s.ctx)
-		held, done = s.srv.o.Access.HoldAsIs(held, r.who, r.grant, r.volume, func() string { return s.srv.nameOf(&s.vol) })
+	if r.principal != nil && !r.delegated {
+		watch, r.stopWatch = context.WithCancel(s.ctx)
+		watch, done = s.srv.o.Access.HoldAsIs(watch, r.principal, r.grant, r.volume, func() string { return s.srv.currentName(&s.vol) })
 	}
 	s.mu.Lock()
 	if old == nil || s.rights.Load() == old {
 		old = s.rights.Swap(r)
 		for handle, f := range s.files {
-			s.files[handle] = f.checkedBy(r.view)
+			s.files[handle] = f.withView(r.view)
 		}
 		for handle, d := range s.dirs {
 			s.dirs[handle] = dir{access.AdoptDir(r.view, d.Dir, d.ino), d.ino}
@@ -149,78 +148,78 @@ func (s *session) bind(r, old *rights) {
 		old = r
 	}
 	s.mu.Unlock()
-	if held != nil {
-		context.AfterFunc(held, func() {
+	if watch != nil {
+		context.AfterFunc(watch, func() {
 			defer done()
-			s.lost(r, access.Revoked(held))
+			s.onCredentialChange(r, access.Revoked(watch))
 		})
 	}
-	if old.unhold != nil {
-		old.unhold()
+	if old.stopWatch != nil {
+		old.stopWatch()
 	}
 }
 
 // renewRights makes the session's rights again, after the credential or the volume's name changed.
 func (s *session) renewRights(old *rights) error {
-	again := *old
-	if err := again.refresh(); err != nil {
+	renewed := *old
+	if err := renewed.refresh(); err != nil {
 		return err
 	}
-	r, err := s.srv.grantTo(again, &s.vol)
+	r, err := s.srv.rightsForVolume(renewed, &s.vol)
 	if err == nil {
-		s.bind(r, old)
+		s.setRights(r, old)
 	}
 	return err
 }
 
-// admit refuses every call once the credential has ended, also those that no view sees.
-func (s *session) admit() error {
+// checkCredential fails once the credential is revoked or expired. It covers the calls that bypass the view, too.
+func (s *session) checkCredential() error {
 	r := s.rights.Load()
-	if r.who == nil || r.delegated {
+	if r.principal == nil || r.delegated {
 		return nil
 	}
-	g, err := r.who.Credential()
-	if err == nil && g.User != nil && s.srv.nameOf(&s.vol) != r.volume {
+	g, err := r.principal.Credential()
+	if err == nil && g.User != nil && s.srv.currentName(&s.vol) != r.volume {
 		return s.renewRights(r)
 	}
 	return err
 }
 
-// lost acts on the end of a hold. why is nil if the session or a newer connection ended it.
-func (s *session) lost(r *rights, why error) {
-	if errors.Is(why, access.ErrChanged) {
-		if why = s.renewRights(r); why == nil {
-			s.recall("")
-			s.hangUp() // the next Welcome says who the user is now
+// onCredentialChange renews the rights or ends the session. cause is nil if the watch was only cancelled.
+func (s *session) onCredentialChange(r *rights, cause error) {
+	if errors.Is(cause, access.ErrChanged) {
+		if cause = s.renewRights(r); cause == nil {
+			s.invalidateCaches("")
+			s.disconnect() // the next Welcome says who the user is now
 			return
 		}
 	}
 	switch {
-	case why == nil:
-	case errors.Is(why, fsapi.Unauthorized):
-		s.recall(why.Error())
-		s.srv.end(s, 0)
-		s.srv.o.Log.Info("a mount was ended: its credential was revoked", "host", s.rec.Host, "dir", s.rec.Dir, "err", why)
+	case cause == nil:
+	case errors.Is(cause, fsapi.Unauthorized):
+		s.invalidateCaches(cause.Error())
+		s.srv.endSession(s, 0)
+		s.srv.o.Log.Info("a mount was ended: its credential was revoked", "host", s.rec.Host, "dir", s.rec.Dir, "err", cause)
 	default: // this server cannot tell: the client asks again, perhaps another one
-		s.hangUp()
+		s.disconnect()
 	}
 }
 
-// noticeWait is how long a client without leases has to confirm a recall.
-const noticeWait = time.Second
+// ackTimeout is how long a client without leases has to acknowledge an invalidation.
+const ackTimeout = time.Second
 
-// recall returns when the client has dropped its caches, or its leases have expired. revoked is
+// invalidateCaches returns when the client has dropped its caches, or its leases have expired. revoked is
 // message.Changes.Revoked.
-func (s *session) recall(revoked string) {
+func (s *session) invalidateCaches(revoked string) {
 	var until time.Time
-	if s.silent() == 0 {
-		until = s.srv.o.Clock.Now().Add(noticeWait)
+	if s.silentFor() == 0 {
+		until = s.srv.o.Clock.Now().Add(ackTimeout)
 	}
-	s.events.dropAll(revoked, until)
-	s.srv.Settle(s.ctx)
+	s.changes.invalidateAll(revoked, until)
+	s.srv.AwaitInvalidations(s.ctx)
 }
 
-// reopen is Keeper.Reopen within the session's rights. path is access.LastPath of the file.
+// reopen is Backend.Reopen within the session's rights. path is access.LastPath of the file.
 func (s *session) reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, path string) (vfs.File, error) {
 	if v := s.rights.Load().view; v != nil {
 		return v.Reopen(ctx, s.vol.Local.Reopen, c, ino, flags, path)
@@ -228,24 +227,24 @@ func (s *session) reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flag
 	return s.vol.Local.Reopen(ctx, c, ino, flags)
 }
 
-// censor takes the names out of changes that a confined client may not know of. It still hears which
-// inodes changed, since it may have cached them.
-func (s *session) censor(r *rights, m *message.Changes) {
+// redactChanges removes the names that a confined client may not see. It keeps the inode numbers, which the client may
+// have cached.
+func (s *session) redactChanges(r *rights, m *message.Changes) {
 	list, own := m.List, m.Own
 	m.List, m.Own = nil, nil
 	for n, c := range list {
-		told := []fsapi.Change{c}
+		visible := []fsapi.Change{c}
 		if !own[n] {
-			told = s.visible(r, c)
+			visible = s.redactChange(r, c)
 		}
-		for _, c := range told {
+		for _, c := range visible {
 			m.List, m.Own = append(m.List, c), append(m.Own, own[n])
 		}
 	}
 }
 
-// visible is what a confined client is told of somebody else's change.
-func (s *session) visible(r *rights, c fsapi.Change) (told []fsapi.Change) {
+// redactChange returns the notices that a confined client gets for another client's change.
+func (s *session) redactChange(r *rights, c fsapi.Change) (visible []fsapi.Change) {
 	everything := []fsapi.Change{{Kind: fsapi.ChangeUnknown, Volume: c.Volume}}
 	if c.Dir == 0 {
 		if c.Type == fsapi.TypeDirectory && r.grant.User != nil && s.nearRoot(c.Ino) { // perhaps a bucket's policy
@@ -261,16 +260,16 @@ func (s *session) visible(r *rights, c fsapi.Change) (told []fsapi.Change) {
 	case from && c.Type == fsapi.TypeDirectory: // with all that the client knows below it
 		return everything
 	case from:
-		told = append(told, fsapi.Change{Kind: fsapi.ChangeRemove, Volume: c.Volume, Ino: c.Ino, Dir: c.FromDir, Name: c.From, Type: c.Type, Door: c.Door})
+		visible = append(visible, fsapi.Change{Kind: fsapi.ChangeRemove, Volume: c.Volume, Ino: c.Ino, Dir: c.FromDir, Name: c.From, Type: c.Type, Door: c.Door})
 	case to:
-		told = append(told, fsapi.Change{Kind: fsapi.ChangeCreate, Volume: c.Volume, Ino: c.Ino, Dir: c.Dir, Name: c.Name, Type: c.Type, Door: c.Door})
+		visible = append(visible, fsapi.Change{Kind: fsapi.ChangeCreate, Volume: c.Volume, Ino: c.Ino, Dir: c.Dir, Name: c.Name, Type: c.Type, Door: c.Door})
 	}
 	for _, ino := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
 		if ino != 0 {
-			told = append(told, fsapi.Change{Kind: fsapi.ChangeAttr, Volume: c.Volume, Ino: ino, Door: c.Door})
+			visible = append(visible, fsapi.Change{Kind: fsapi.ChangeAttr, Volume: c.Volume, Ino: ino, Door: c.Door})
 		}
 	}
-	return told
+	return visible
 }
 
 // nearRoot reports whether a directory is the root or in it, where buckets are.

@@ -21,23 +21,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// How long things may take.
+// Timeouts.
 const (
 	// Lease is for how long a client may be silent before others get locks that they wait for.
 	Lease = 10 * time.Second
-	// ReclaimTimeout is how long the server waits for the next client to bring back what it had.
+	// ReclaimTimeout is how long a grace period waits for the next client to reconnect.
 	ReclaimTimeout = 3 * time.Second
-	// abandoned is after how long of silence a session ends though nobody wants anything of it.
-	abandoned = 24 * time.Hour
+	// sessionTimeout is the silence after which a session ends even if it blocks nobody.
+	sessionTimeout = 24 * time.Hour
 )
 
-// poolBytes is the usual memory for data on its way, of all clients together.
+// poolBytes is the default memory for the in-flight data of all clients.
 const poolBytes = 256 << 20
 
-// maxSessions is how many there may be.
 const maxSessions = 4096
 
-// maxConfined is how many of them one confined credential may have.
+// maxConfined limits the sessions of one confined credential.
 const maxConfined = 256
 
 // Volume is a volume as sessions need it.
@@ -45,27 +44,27 @@ type Volume struct {
 	ID    fsapi.VolumeID
 	Name  string
 	FS    vfs.FS
-	Local Keeper
-	// Resume brings back a holder that an earlier server had; arrived says that it was of another store. nil: FS has no holders.
-	Resume func(ctx context.Context, e vfs.Enrollment, arrived bool) (vfs.Holder, error)
+	Local Backend
+	// Resume restores an NFSv4 client of an earlier server; arrived means that it was of another store. nil: not supported.
+	Resume func(ctx context.Context, e vfs.Enrollment, arrived bool) (vfs.NFSClient, error)
 }
 
-// Keeper is what a volume must do for sessions besides vfs.FS: see local.FS.
-type Keeper interface {
-	Landed(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (fsapi.Landed, error)
-	Forget(s fsapi.SessionID, ino fsapi.Ino, below uint64)
-	Keeps(ctx context.Context, ino fsapi.Ino) bool
+// Backend is what sessions need of a volume besides vfs.FS. local.FS implements and documents it.
+type Backend interface {
+	AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (fsapi.Landed, error)
+	ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64)
+	NeedsReplay(ctx context.Context, ino fsapi.Ino) bool
 	Commit(ctx context.Context, ino fsapi.Ino) error
-	Confirm(ctx context.Context, inos ...fsapi.Ino) error
+	AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error
 	Durable(ino fsapi.Ino) bool
 	Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 	RevokeLocks(ino fsapi.Ino, doors string)
 	LockAwaited(ino fsapi.Ino) bool
-	WasRead(ino fsapi.Ino)
+	NoteRead(ino fsapi.Ino)
 	HandOverAll(ctx context.Context) error
 	Moving() bool
-	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.Locating) (l vfs.Located, ok bool, err error)
-	Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error)
+	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error)
+	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (ok bool, err error)
 
 	GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino, n int) (first fsapi.Ino)
 	EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino)
@@ -75,57 +74,56 @@ type Keeper interface {
 	SuspendLeases(ctx context.Context) (resume func(), err error)
 }
 
-// Records is where sessions are stored. What returns without an error is durable.
+// Records stores sessions. A change is durable when its method returns nil.
 type Records interface {
 	SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error
 	Sessions(ctx context.Context) (map[fsapi.SessionID][]byte, error)
 	EndSession(ctx context.Context, id fsapi.SessionID) error
-	// TidySession forgets a session's writes with numbers below one. That need not be durable.
-	TidySession(ctx context.Context, id fsapi.SessionID, below uint64) error
-	// Carried reports whether a call was carried out, and the inode that it made.
-	Carried(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
-	// LastCall is the number of the last call of a slot that was carried out; 0: there was none.
+	// TrimSession forgets a session's writes with numbers below one. That need not be durable.
+	TrimSession(ctx context.Context, id fsapi.SessionID, below uint64) error
+	// Executed reports whether a call was executed, and the inode that it created.
+	Executed(ctx context.Context, c fsapi.Call) (made fsapi.Ino, ok bool, err error)
+	// LastCall returns the number of the last executed call of a slot, or 0.
 	LastCall(ctx context.Context, id fsapi.SessionID, slot uint32) (uint64, error)
 }
 
-// Options of New. All but Clock and Log must be set.
+// Options configures New. Volume, Records, Key and Reclaimed are required.
 type Options struct {
 	// Volume finds a volume; "" is the default one. It does not wait for Admit.
 	Volume func(name string) (Volume, error)
-	// Numbered is the same by Volume.ID, for clients that come back: another volume may have the name by now. nil: none has.
-	Numbered func(id fsapi.VolumeID) (Volume, error)
-	// Called is the name that a volume has now; "" or nil: Volume.Name.
-	Called func(id fsapi.VolumeID) string
+	// VolumeByID finds the volume of a client that reconnects, since it may have been renamed. nil: use the name.
+	VolumeByID func(id fsapi.VolumeID) (Volume, error)
+	// VolumeName returns the current name of a volume; "" or nil: Volume.Name.
+	VolumeName func(id fsapi.VolumeID) string
 	// Access decides for clients that have a Principal; nil: none has.
 	Access  *access.Checker
 	Records Records
-	// Confirm, where set, is called when a call comes. What it returns is called before the answer, and
-	// returns when no other server can have changed anything that the answer rests on, and what it shows
-	// cannot be taken back (D9). Without it Volume's Keeper is asked.
+	// Confirm, if set, is called at the start of each call. The function that it returns is called before the reply,
+	// and blocks until this server is known to still lead and all state that the call saw is committed (D9). nil: the
+	// Backend is asked per inode.
 	Confirm func() func(ctx context.Context) error
-	// Away reports whether a node is unreachable; nil: none is known to be. It must not block.
-	Away func(node string) bool
-	// MayLease reports whether every server that can take this one's place takes the changes that clients defer under directory
-	// leases; nil: it does.
+	// Unreachable reports whether a node is unreachable; nil: none is known to be. It must not block.
+	Unreachable func(node string) bool
+	// MayLease reports whether every possible successor of this server supports directory leases; nil: yes.
 	MayLease func() bool
-	// Staging is where clients may leave what they write; nil: they send it.
+	// Staging reaches the nodes' staging buffers; nil: clients send all data.
 	Staging StagingBuffers
 	// Scale applies to the memory for data in flight; 0: 1.
 	Scale memory.Scale
-	// ReclaimTimeout is how long the server waits for the next client to bring back what it had; 0: ReclaimTimeout.
+	// ReclaimTimeout replaces the constant of that name, unless it is 0.
 	ReclaimTimeout time.Duration
-	Key            []byte // signs tickets; the same after a restart
+	Key            []byte // signs reopen tokens; the same after a restart
 	Version        string // of the program, for people
 	// Yield is roam.Table.Yield of this server's own doors; nil: it has none.
 	Yield func(ctx context.Context, a vfs.Arrival) (shared bool, err error)
-	// Reclaimed is called once, when no client has anything to bring back any more.
+	// Reclaimed is called once, at the end of the grace period after the restart.
 	Reclaimed func() error
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
 }
 
-// Client is who has connected, as far as the way tells.
+// Client describes the peer of a connection, as the transport has authenticated it.
 type Client struct {
 	Address  string // without port; empty: on this machine
 	ReadOnly bool   // it may change nothing
@@ -133,25 +131,26 @@ type Client struct {
 	Principal *access.Principal
 }
 
-// Server has the sessions of a store. Safe for concurrent use.
+// Server serves the sessions of a store. A session's locks and files are released only after its end is stored (D13).
+// Safe for concurrent use.
 type Server struct {
-	o       Options
-	pool    *rpc.Pool
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup // connections, and goroutines of sessions
-	restart *grace         // for the sessions of the server before
-	recalls recalls
-	runs    atomic.Int64 // that all sessions hold: see audience.go
+	o             Options
+	pool          *rpc.Pool
+	ctx           context.Context
+	cancel        context.CancelFunc
+	running       sync.WaitGroup // connections, and goroutines of sessions
+	restartGrace  *gracePeriod
+	invalidations invalidations
+	trackedRuns   atomic.Int64 // of all sessions: see subscribers.go
 
 	mu       sync.Mutex
 	sessions map[fsapi.SessionID]*session
-	missing  map[fsapi.SessionID]absent // those that are stored, and have not come back
-	places   map[fsapi.VolumeID]*place  // of the volumes that have sessions, or had
+	missing  map[fsapi.SessionID]missingSession // stored, and not reconnected yet
+	volumes  map[fsapi.VolumeID]*volumeSessions // of the volumes that have sessions, or had
 	closed   bool
 }
 
-// New makes the server of a store's sessions, which still has those of before a restart.
+// New loads the stored sessions and returns a server that expects their clients. Call Begin next.
 func New(ctx context.Context, o Options) (*Server, error) {
 	if o.Clock == nil {
 		o.Clock = clock.Real
@@ -163,8 +162,8 @@ func New(ctx context.Context, o Options) (*Server, error) {
 		o.ReclaimTimeout = ReclaimTimeout
 	}
 	srv := &Server{
-		o: o, pool: rpc.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 16<<20))), restart: newGrace(),
-		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]absent{}, places: map[fsapi.VolumeID]*place{},
+		o: o, pool: rpc.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 16<<20))), restartGrace: newGrace(),
+		sessions: map[fsapi.SessionID]*session{}, missing: map[fsapi.SessionID]missingSession{}, volumes: map[fsapi.VolumeID]*volumeSessions{},
 	}
 	list, err := o.Records.Sessions(ctx)
 	if err != nil {
@@ -181,47 +180,46 @@ func New(ctx context.Context, o Options) (*Server, error) {
 	return srv, nil
 }
 
-// Begin says that clients can connect from now on: those that have something to bring back must
-// come soon.
+// Begin starts the clock of the grace period. Call it when clients can connect.
 func (srv *Server) Begin() {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	srv.restart.since = srv.o.Clock.Now()
-	srv.running.Go(srv.mind)
+	srv.restartGrace.since = srv.o.Clock.Now()
+	srv.running.Go(srv.expireSessions)
 }
 
-// mind ends what is due, until Close.
-func (srv *Server) mind() {
-	if !srv.await(srv.restart) {
+// expireSessions runs the grace period, and then takes locks and sessions from silent clients until Close.
+func (srv *Server) expireSessions() {
+	if !srv.runGrace(srv.restartGrace) {
 		return
 	}
 	if err := srv.o.Reclaimed(); err != nil {
 		srv.o.Log.Warn("files that were removed while clients had them open stay until the next start", "err", err)
 	}
-	close(srv.restart.over)
+	close(srv.restartGrace.done)
 	for clock.Sleep(srv.ctx, srv.o.Clock, Lease/10) == nil {
-		for _, s := range srv.all() {
-			silent := s.silent()
+		for _, s := range srv.allSessions() {
+			silent := s.silentFor()
 			switch {
 			case s.vol.Local.Moving():
-				s.excuse()
-			case silent >= s.rec.abandonedAfter(), silent >= Lease && s.hosting.awaited(), silent >= Lease && !s.canYield() && len(s.wanted()) > 0:
-				srv.end(s, silent)
+				s.resetSilence()
+			case silent >= s.rec.silenceTimeout(), silent >= Lease && s.notices.anyPending(), silent >= Lease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
+				srv.endSession(s, silent)
 			default:
-				s.yield(silent)
+				s.revokeContendedLocks(silent)
 			}
 		}
 	}
 }
 
-func (srv *Server) all() []*session {
+func (srv *Server) allSessions() []*session {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	return slices.Collect(maps.Values(srv.sessions))
 }
 
-// Wanted is local.Options.Wanted.
-func (srv *Server) Wanted(holder vfs.LockOwner, ino fsapi.Ino) {
+// NoteLockContention records that another client wants a lock that holder has on ino.
+func (srv *Server) NoteLockContention(holder vfs.LockOwner, ino fsapi.Ino) {
 	id, ok := sessionOf(holder.Door)
 	if !ok {
 		return
@@ -229,55 +227,56 @@ func (srv *Server) Wanted(holder vfs.LockOwner, ino fsapi.Ino) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	if s := srv.sessions[id]; s != nil {
-		s.locks.want(ino, srv.o.Clock.Now())
+		s.locks.noteContention(ino, srv.o.Clock.Now())
 	}
 }
 
-// end ends a session (D13), unless somebody has ended it meanwhile.
-func (srv *Server) end(s *session, silent time.Duration) {
+// endSession stops a session's calls, stores its end, and only then releases its state (D13). It is idempotent. A
+// silent above 0 is logged as a timeout.
+func (srv *Server) endSession(s *session, silent time.Duration) {
 	s.ending.Lock()
 	defer s.ending.Unlock()
 	srv.mu.Lock()
-	there := srv.sessions[s.id] == s
+	live := srv.sessions[s.id] == s
 	srv.mu.Unlock()
-	if !there {
+	if !live {
 		return
 	}
-	s.stop()
+	s.stopCalls()
 	if err := srv.o.Records.EndSession(srv.ctx, s.id); err != nil {
 		srv.o.Log.Warn("cannot store the end of a client's session: its locks stay until that succeeds", "host", s.rec.Host, "err", err)
 		return
 	}
-	close(s.gone)
+	close(s.endStored)
 	srv.mu.Lock()
 	delete(srv.sessions, s.id)
 	srv.mu.Unlock()
-	s.place.sessions.Add(-1)
-	s.release()
+	s.volState.sessions.Add(-1)
+	s.releaseState()
 	if silent > 0 {
 		srv.o.Log.Warn("a client timed out, and lost its locks and unsaved data", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "silent", silent.Round(time.Second))
 	}
 }
 
-// Close cuts all connections, and returns when nothing is under way. Sessions stay stored, and go on when
-// their clients find the next server. What they have open stays so in the volumes.
+// Close disconnects all clients and waits for their calls. Sessions stay stored, to be resumed at the next server.
+// Their files stay open in the volumes.
 func (srv *Server) Close() {
 	srv.mu.Lock()
 	srv.closed = true
 	srv.mu.Unlock()
-	all := srv.all()
+	all := srv.allSessions()
 	for _, s := range all {
-		s.cut() // before the calls are ended: nobody is to hear of that
+		s.fence() // first, so that no client gets a cancellation error
 	}
 	srv.cancel()
 	for _, s := range all {
-		s.stop()
-		s.drop()
+		s.stopCalls()
+		s.stopNotices()
 	}
 	srv.running.Wait()
 }
 
-// Info is a session, for people.
+// Info describes a session for display.
 type Info struct {
 	ID        fsapi.SessionID
 	Host      string // as the client calls itself
@@ -289,15 +288,15 @@ type Info struct {
 	Since     time.Time
 	Silent    time.Duration // 0: it is connected
 	Files     int           // and directories that are open
-	Recovered bool          // it brought back what it had before a restart
+	Recovered bool          // it was restored after a restart
 	Follows   bool          // it finds its volume again in another store
 	Node      bool          // it is that of a node's doors: see NodeHost
 }
 
-// List are all sessions, by host and directory.
+// List returns all sessions, sorted by host and directory.
 func (srv *Server) List() []Info {
 	var list []Info
-	for _, s := range srv.all() {
+	for _, s := range srv.allSessions() {
 		list = append(list, s.info())
 	}
 	slices.SortFunc(list, func(a, b Info) int {
@@ -306,7 +305,7 @@ func (srv *Server) List() []Info {
 	return list
 }
 
-// Knows reports whether there is a session, or was before a restart and may come back.
+// Knows reports whether a session is live, or stored and still expected.
 func (srv *Server) Knows(id fsapi.SessionID) bool {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
@@ -314,7 +313,7 @@ func (srv *Server) Knows(id fsapi.SessionID) bool {
 	return missing || srv.sessions[id] != nil
 }
 
-// Holder names the client whose lock it is; "" where it is none of a session's.
+// Holder returns "host:dir" of the client that owns a lock, or "" if no session owns it.
 func (srv *Server) Holder(o vfs.LockOwner) string {
 	id, ok := sessionOf(o.Door)
 	if !ok {
@@ -331,19 +330,19 @@ func (srv *Server) Holder(o vfs.LockOwner) string {
 // Disconnect ends the sessions of a host, or the one of an id, whatever it has open. It returns how many there
 // were.
 func (srv *Server) Disconnect(name string) (n int) {
-	for _, s := range srv.all() {
+	for _, s := range srv.allSessions() {
 		if s.rec.Host == name || s.id.String() == name {
-			srv.end(s, 0)
+			srv.endSession(s, 0)
 			n++
 		}
 	}
 	return n
 }
 
-// AnnounceServers tells the connected clients that the servers have changed which can take this one's place. They must ask for
-// the addresses while a server that they know still runs. It does not wait for them.
+// AnnounceServers notifies the connected clients that the set of failover servers has changed, so that they fetch the
+// addresses while a known server still runs. It does not block.
 func (srv *Server) AnnounceServers() {
-	for _, s := range srv.all() {
+	for _, s := range srv.allSessions() {
 		s.mu.Lock()
 		if c := s.conns[0]; c != nil {
 			// A client that does not read holds this up until its connection ends, and asks anyway when it connects again.

@@ -16,75 +16,75 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// session is one client's.
+// session is the server's state for one client: its handles, locks, leases and cached replies. It outlives the client's
+// connections.
 type session struct {
-	srv      *Server
-	id       fsapi.SessionID
-	rec      record
-	vol      Volume
-	place    *place
-	rights   atomic.Pointer[rights] // replaced under mu
-	door     string                 // begins the names of the client's doors here
-	ctx      context.Context
-	cancel   context.CancelFunc
-	events   events
-	locks    locks
-	leases   leases
-	held     held
-	dirLease dirLease
-	hosting  hosting
-	holders  holders
-	tickets  tickets
-	began    time.Time // on this server
-	brings   bool      // it was there before a restart
+	srv        *Server
+	id         fsapi.SessionID
+	rec        record
+	vol        Volume
+	volState   *volumeSessions
+	rights     atomic.Pointer[rights] // replaced under mu
+	door       string                 // prefix of the names of the client's doors
+	ctx        context.Context
+	cancel     context.CancelFunc
+	changes    changeQueue
+	locks      lockState
+	leases     cacheLeases
+	staged     stagedWrites
+	dirLease   dirLease
+	notices    nodeNotices
+	nfsClients nfsClients
+	tokens     reopenTokens
+	began      time.Time // on this server
+	restored   bool      // from an earlier server's record
 
-	supplies atomic.Bool // the client sends again what it wrote, if it is asked to
-	follows  atomic.Bool // message.Hello.Follows
+	canResend atomic.Bool // the client resends staged writes on request
+	follows   atomic.Bool // message.Hello.Follows
 
-	ending   sync.Mutex    // held by who ends it
-	gone     chan struct{} // closed when it is stored that it has ended
-	released chan struct{} // closed after that, when its locks are free
-	gate     sync.RWMutex  // see doc.go
-	changing sync.RWMutex  // held shared by calls that change something
+	ending    sync.Mutex    // held while the session is ended or saved
+	endStored chan struct{} // closed when the session's end is durable
+	released  chan struct{} // closed after that, when its locks are free
+	gate      sync.RWMutex  // see doc.go
+	changing  sync.RWMutex  // held shared by calls that change something
 
-	listener listener
+	subscriber subscriber
 
-	mu    sync.Mutex
-	ended bool
-	back  bool           // it has brought back what it had
-	conns [2]*rpc.Server // control and bulk; nil: lost
-	heard time.Time      // when the last connection was lost, less the silence before it
-	slots map[uint32]*slot
-	files map[uint64]*file
-	dirs  map[uint64]dir
-	owned map[owned]bool // who may have POSIX locks
+	mu         sync.Mutex
+	ended      bool
+	reclaimed  bool           // the client has nothing left to reclaim
+	conns      [2]*rpc.Server // control and bulk; nil: lost
+	lastSeen   time.Time      // valid while both connections are lost
+	slots      map[uint32]*slot
+	files      map[uint64]*file
+	dirs       map[uint64]dir
+	lockOwners map[inodeLockOwner]bool // may have POSIX locks
 }
 
-// owned is an owner of POSIX locks of an inode.
-type owned struct {
+type inodeLockOwner struct {
 	ino   fsapi.Ino
 	owner vfs.LockOwner
 }
 
 const doorPrefix = "remote:"
 
-func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *rights, hello *message.Hello, back bool) *session {
+func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *rights, hello *message.Hello, isNew bool) *session {
 	s := &session{
-		srv: srv, id: id, rec: r, vol: vol, door: doorPrefix + id.String() + ":", back: back, brings: !back, heard: srv.o.Clock.Now(),
-		began: srv.o.Clock.Now(), gone: make(chan struct{}), released: make(chan struct{}),
-		slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, owned: map[owned]bool{},
+		srv: srv, id: id, rec: r, vol: vol, door: doorPrefix + id.String() + ":", reclaimed: isNew, restored: !isNew, lastSeen: srv.o.Clock.Now(),
+		began: srv.o.Clock.Now(), endStored: make(chan struct{}), released: make(chan struct{}),
+		slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, lockOwners: map[inodeLockOwner]bool{},
 	}
 	s.dirLease.init(s)
 	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
-	s.place, s.tickets = srv.place(vol.ID), newTickets(srv, vol.ID, &r)
+	s.volState, s.tokens = srv.volumeState(vol.ID), newReopenTokens(srv, vol.ID, &r)
 	s.rights.Store(rights)
-	s.events.init(s, hello.Quiet)
-	s.listener.join(s, hello.Selective, hello.Session != 0)
+	s.changes.init(s, hello.Quiet)
+	s.subscriber.subscribe(s, hello.Selective, hello.Session != 0)
 	s.locks.init(r.Losses)
 	return s
 }
 
-// sessionOf is the session whose door a name is of.
+// sessionOf extracts the session id from a door's name.
 func sessionOf(door string) (fsapi.SessionID, bool) {
 	rest, ok := strings.CutPrefix(door, doorPrefix)
 	if !ok || len(rest) < 16 {
@@ -94,8 +94,9 @@ func sessionOf(door string) (fsapi.SessionID, bool) {
 	return id, err == nil
 }
 
-// Behind returns a vfs.LockOwner.Door as the NFSv4, 9P or NBD door of another node gave it, and any other unchanged.
-func Behind(owner string) string {
+// InnerDoor removes the session prefix from a vfs.LockOwner.Door of another node's NFSv4, 9P or NBD door. It returns
+// others unchanged.
+func InnerDoor(owner string) string {
 	if id, ok := sessionOf(owner); ok {
 		if inner := strings.TrimPrefix(owner, doorPrefix+id.String()+":"); inner == "nfs4" || inner == "nbd" || strings.HasPrefix(inner, "9p:") {
 			return inner
@@ -107,86 +108,85 @@ func Behind(owner string) string {
 // address is Client.Address of the newest connection.
 func (s *session) address() string { return s.rights.Load().client.Address }
 
-func (s *session) isBack() bool {
+func (s *session) hasReclaimed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.back
+	return s.reclaimed
 }
 
-func (s *session) setBack() {
+func (s *session) setReclaimed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.back = true
+	s.reclaimed = true
 }
 
-// attach makes a connection the session's, in place of the one it had. false: the session has ended.
-// Or its volume moves, or the client does not know of a lock that it lost meanwhile.
+// attach replaces one of the session's connections. It returns false if the session has ended, its volume is moving, or
+// the client has lost a lock since the handshake.
 func (s *session) attach(h *handler) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended || s.vol.Local.Moving() || !s.locks.known(h.heard) {
+	if s.ended || s.vol.Local.Moving() || !s.locks.upToDate(h.ackedLoss) {
 		return false
 	}
-	i := index(h.bulk)
+	i := connIndex(h.bulk)
 	if old := s.conns[i]; old != nil {
 		old.Close()
 	}
 	s.conns[i] = h.c
-	s.events.wake()
+	s.changes.wake()
 	return true
 }
 
-func index(bulk bool) int {
+func connIndex(bulk bool) int {
 	if bulk {
 		return 1
 	}
 	return 0
 }
 
-// Ended implements rpc.Ender.
-func (h *handler) Ended(err error) {
+// Disconnected implements rpc.DisconnectHandler.
+func (h *handler) Disconnected(err error) {
 	s := h.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conns[index(h.bulk)] != h.c {
+	if s.conns[connIndex(h.bulk)] != h.c {
 		return
 	}
-	s.conns[index(h.bulk)] = nil
+	s.conns[connIndex(h.bulk)] = nil
 	if s.conns[0] == nil && s.conns[1] == nil {
-		s.heard = s.srv.o.Clock.Now()
+		s.lastSeen = s.srv.o.Clock.Now()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			s.heard = s.heard.Add(-rpc.Silence)
+			s.lastSeen = s.lastSeen.Add(-rpc.IdleTimeout)
 		}
 	}
 }
 
-// silent is for how long the client was not heard of; 0: it is connected.
-func (s *session) silent() time.Duration {
+// silentFor returns the time since the last contact with the client, or 0 while it is connected.
+func (s *session) silentFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns[0] != nil || s.conns[1] != nil {
 		return 0
 	}
-	return max(s.srv.o.Clock.Now().Sub(s.heard), 1)
+	return max(s.srv.o.Clock.Now().Sub(s.lastSeen), 1)
 }
 
-// excuse counts no silence until now: the client could not connect.
-func (s *session) excuse() {
+// resetSilence restarts the timeouts of a client that is not allowed to connect.
+func (s *session) resetSilence() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.heard = s.srv.o.Clock.Now()
+	s.lastSeen = s.srv.o.Clock.Now()
 }
 
-// cut closes the connections, and takes no others.
-func (s *session) cut() {
+// fence closes the connections and refuses new ones.
+func (s *session) fence() {
 	s.mu.Lock()
 	s.ended = true
 	s.mu.Unlock()
-	s.hangUp()
+	s.disconnect()
 }
 
-// hangUp closes the connections.
-func (s *session) hangUp() {
+func (s *session) disconnect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
@@ -196,30 +196,29 @@ func (s *session) hangUp() {
 	}
 }
 
-// stop lets the session change nothing any more: when it returns, no call is under way.
-func (s *session) stop() {
-	s.cut()
+// stopCalls fences the session, cancels its calls and waits for them.
+func (s *session) stopCalls() {
+	s.fence()
 	s.cancel()
 	s.gate.Lock()
 	defer s.gate.Unlock()
 }
 
-// drop ends the watching of changes.
-func (s *session) drop() {
+func (s *session) stopNotices() {
 	s.cancel()
-	s.listener.leave()
+	s.subscriber.unsubscribe()
 }
 
-// release gives back everything the session had open or locked, after stop.
-func (s *session) release() {
+// releaseState releases the session's leases, locks and handles. Call stopCalls first.
+func (s *session) releaseState() {
 	defer close(s.released)
-	s.holders.abandon() // first: their locks are to be free only in a grace period
-	s.drop()
+	s.nfsClients.abandonAll() // first: their grace period must begin before their locks are released
+	s.stopNotices()
 	s.dirLease.end()
 	ctx := context.Background()
 	s.mu.Lock()
-	locks, files, dirs := s.owned, s.files, s.dirs
-	s.owned, s.files, s.dirs = nil, nil, nil
+	locks, files, dirs := s.lockOwners, s.files, s.dirs
+	s.lockOwners, s.files, s.dirs = nil, nil, nil
 	s.mu.Unlock()
 	for o := range locks {
 		f, err := s.vol.Local.Reopen(ctx, fsapi.Root, o.ino, vfs.OpenRead|vfs.OpenScan)
@@ -237,15 +236,16 @@ func (s *session) release() {
 	}
 }
 
-// by is who asks, in the words of this machine.
-func (s *session) by(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
+// localCred turns a credential from the wire into one for the volume: it removes privileges that the session lacks, and
+// marks it as the session's.
+func (s *session) localCred(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
 	if r := s.rights.Load(); r.limited {
 		c.Unprivileged = true
 	} else if !r.confined {
 		c.Relayed = strings.TrimPrefix(c.Door, s.door)
 		c.FSetID = c.Relayed == "nfs" || c.Relayed == "9p" // as export.Rule.As has set it on the client's side
 	}
-	if c.Client != 0 && !ofNode(s) {
+	if c.Client != 0 && !isNode(s) {
 		c.Client = 0
 	}
 	c.NoWait = true // see handler.Call
@@ -255,19 +255,19 @@ func (s *session) by(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
 	return &c
 }
 
-func (s *session) owner(o vfs.LockOwner) vfs.LockOwner {
+func (s *session) localOwner(o vfs.LockOwner) vfs.LockOwner {
 	o.Door = s.door + o.Door
 	return o
 }
 
 func (s *session) info() Info {
-	silent := s.silent()
+	silent := s.silentFor()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
-		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.brings, Follows: s.follows.Load(),
-		Node: s.rec.node() != "", Key: s.rights.Load().key(),
+		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.restored, Follows: s.follows.Load(),
+		Node: s.rec.nodeName() != "", Key: s.rights.Load().accessKeyID(),
 	}
 }
 
@@ -276,18 +276,17 @@ type file struct {
 	vfs.File
 	flags vfs.OpenFlags
 	cred  *fsapi.Cred
-	*twin
+	*positionalHandle
 }
 
-// twin is a file once more, without OpenAppend: for appends that are repeated where they were.
-type twin struct {
+// positionalHandle is a second handle without OpenAppend, for replaying appends at their original offsets.
+type positionalHandle struct {
 	mu    sync.Mutex
 	plain vfs.File // nil: not needed yet
 }
 
-// checkedBy is the file under other rights.
-func (f *file) checkedBy(v *access.View) *file {
-	return &file{access.Adopt(v, f.File), f.flags, f.cred, f.twin}
+func (f *file) withView(v *access.View) *file {
+	return &file{access.Adopt(v, f.File), f.flags, f.cred, f.positionalHandle}
 }
 
 // dir is an open directory of the client.
@@ -305,8 +304,8 @@ func (f *file) close() {
 	}
 }
 
-// at is the file for a write at a place.
-func (f *file) at(ctx context.Context, s *session) (vfs.File, error) {
+// withoutAppend returns a handle whose writes honour their offset.
+func (f *file) withoutAppend(ctx context.Context, s *session) (vfs.File, error) {
 	if f.flags&vfs.OpenAppend == 0 {
 		return f.File, nil
 	}
@@ -340,23 +339,22 @@ func (s *session) dir(handle uint64) (vfs.Dir, error) {
 	return nil, fsapi.Errorf(fsapi.BadHandle, "the session has no open directory %d", handle)
 }
 
-// opened gives an open file its number.
-func (s *session) opened(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsapi.Cred) {
+// addFile registers an open file under the handle that the client chose.
+func (s *session) addFile(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsapi.Cred) {
 	own := *c
 	own.Call = fsapi.Call{Session: s.id}
 	s.mu.Lock()
 	old := s.files[handle]
-	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &twin{}} // the rights may be newer than f
+	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &positionalHandle{}} // the rights may be newer than f
 	s.mu.Unlock()
-	s.listener.hold(f.Ino()) // after it is among the open ones, which a session that starts again holds
-	if old != nil {          // two connections opened it at once
+	s.subscriber.track(f.Ino()) // after it is in s.files, so that a concurrent reset keeps it
+	if old != nil {             // two connections opened it at once
 		old.close()
 	}
 }
 
-// openedDir gives an open directory its number.
-func (s *session) openedDir(handle uint64, d vfs.Dir, ino fsapi.Ino) {
-	defer s.listener.hold(ino)
+func (s *session) addDir(handle uint64, d vfs.Dir, ino fsapi.Ino) {
+	defer s.subscriber.track(ino)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old, ok := s.dirs[handle]; ok {

@@ -10,19 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// slot has the last call of those that the client makes one after the other.
+// slot caches the reply to the last call of a sequence, like a slot of NFSv4.1. A client has one call in flight per slot.
 type slot struct {
 	number uint64
 	cancel context.CancelFunc
-	done   chan struct{} // closed when what follows is valid
-	answer []byte
+	done   chan struct{} // closed when reply and err are valid
+	reply  []byte
 	err    error
-	locked fsapi.Ino // what the call took a lock of; 0: nothing; guarded by session.mu
+	locked fsapi.Ino // the inode that the call locked, or 0; guarded by session.mu
 }
 
-// once carries out a call that must not be carried out twice. One that comes again waits for the
-// first, and gets its answer: the first goes on when its connection is lost.
-func (s *session) once(ctx context.Context, h *message.Head, run func(ctx context.Context) (message.Message, error)) ([]byte, error) {
+// runOnce executes a call at most once per slot and number. The call continues if its connection is lost; a
+// retransmission waits for it and gets the same reply.
+func (s *session) runOnce(ctx context.Context, h *message.Head, run func(ctx context.Context) (message.Message, error)) ([]byte, error) {
 	if h.Number == 0 {
 		m, err := run(ctx)
 		if err != nil {
@@ -36,11 +36,11 @@ func (s *session) once(ctx context.Context, h *message.Head, run func(ctx contex
 		if sl.number > h.Number {
 			return nil, fsapi.Errorf(fsapi.Invalid, "call %d of slot %d comes after call %d", h.Number, h.Slot, sl.number)
 		}
-		if answer, err := sl.wait(ctx); !errors.Is(err, errSend) && !errors.Is(err, vfs.ErrRecalling) {
-			return answer, err
+		if reply, err := sl.awaitReply(ctx); !errors.Is(err, errNotStaged) && !errors.Is(err, vfs.ErrRecalling) {
+			return reply, err
 		}
 		s.mu.Lock()
-		if s.slots[h.Slot] == sl { // it was not made, and nobody else makes it
+		if s.slots[h.Slot] == sl { // the call had no effect, and no other retransmission has taken over
 			break
 		}
 	}
@@ -57,14 +57,14 @@ func (s *session) once(ctx context.Context, h *message.Head, run func(ctx contex
 	})()
 	m, err := run(inner)
 	if sl.err = err; err == nil {
-		sl.answer = message.Marshal(m)
+		sl.reply = message.Marshal(m)
 	}
 	close(sl.done)
-	return sl.answer, sl.err
+	return sl.reply, sl.err
 }
 
-// wait is for the answer of the first. A client that cancels the call means that one.
-func (sl *slot) wait(ctx context.Context) ([]byte, error) {
+// awaitReply waits for the original call. Cancelling the retransmission cancels the original.
+func (sl *slot) awaitReply(ctx context.Context) ([]byte, error) {
 	select {
 	case <-sl.done:
 	case <-ctx.Done():
@@ -74,5 +74,5 @@ func (sl *slot) wait(ctx context.Context) ([]byte, error) {
 		sl.cancel()
 		<-sl.done
 	}
-	return sl.answer, sl.err
+	return sl.reply, sl.err
 }

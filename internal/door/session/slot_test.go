@@ -14,7 +14,7 @@ func TestLateCall(t *testing.T) {
 	s := &session{ctx: t.Context(), slots: map[uint32]*slot{}}
 	made := map[uint64]int{}
 	call := func(number uint64, answer error) error {
-		_, err := s.once(t.Context(), &message.Head{Slot: 1, Number: number}, func(context.Context) (message.Message, error) {
+		_, err := s.runOnce(t.Context(), &message.Head{Slot: 1, Number: number}, func(context.Context) (message.Message, error) {
 			made[number]++
 			return &message.Empty{}, answer
 		})
@@ -23,7 +23,7 @@ func TestLateCall(t *testing.T) {
 	if err := call(1, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := call(2, errSend); err != errSend { //nolint:errorlint // it is never wrapped
+	if err := call(2, errNotStaged); err != errNotStaged { //nolint:errorlint // it is never wrapped
 		t.Fatal(err)
 	}
 	if err := call(1, nil); fsapi.KindOf(err) != fsapi.Invalid || made[1] != 1 {

@@ -7,19 +7,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// storePause is between two attempts to store what needs nodes that are away.
-const storePause = 250 * time.Millisecond
+const syncRetryInterval = 250 * time.Millisecond
 
-// store makes something durable. In a cluster it waits while nodes are away that this needs: the data is kept
-// meanwhile, and a program would take an error for a loss.
-func (s *session) store(ctx context.Context, do func() error) error {
+// retrySync calls do, which makes data durable. In a cluster it retries while the needed nodes are unreachable: the
+// data is still buffered, and a program would take an error from fsync for a loss.
+func (s *session) retrySync(ctx context.Context, do func() error) error {
 	for {
 		err := do()
 		if s.srv.o.Confirm == nil || fsapi.KindOf(err) != fsapi.NoDevice {
 			return err
 		}
 		select {
-		case <-s.srv.o.Clock.After(storePause):
+		case <-s.srv.o.Clock.After(syncRetryInterval):
 		case <-ctx.Done():
 			return err
 		case <-s.ctx.Done():

@@ -13,24 +13,25 @@ import (
 
 const macLen = sha256.Size
 
-// tickets makes and reads the tickets of a session. It does not change.
-type tickets struct {
-	owner   string // message.Ticket.Owner
+// reopenTokens signs and verifies a session's reopen tokens. A token proves that a server opened a file for the client,
+// so the next server can reopen it without a permission check. Immutable.
+type reopenTokens struct {
+	owner   string // message.ReopenToken.Owner
 	volume  fsapi.VolumeID
 	key     []byte   // of this store
-	signers []signer // whose tickets count
+	signers []signer // whose tokens are accepted
 }
 
-func newTickets(srv *Server, volume fsapi.VolumeID, r *record) tickets {
-	ts := tickets{volume: volume, key: srv.o.Key, signers: srv.signers(r)}
+func newReopenTokens(srv *Server, volume fsapi.VolumeID, r *record) reopenTokens {
+	ts := reopenTokens{volume: volume, key: srv.o.Key, signers: srv.signers(r)}
 	if r.Confined {
 		ts.owner = r.Owner
 	}
 	return ts
 }
 
-// seal makes a ticket that only a server of this store can have made.
-func (ts *tickets) seal(t *message.Ticket) []byte {
+// sign returns the encoded token, preceded by its HMAC.
+func (ts *reopenTokens) sign(t *message.ReopenToken) []byte {
 	t.Volume, t.Owner, t.Cred.Call = ts.volume, ts.owner, fsapi.Call{}
 	b := message.Marshal(t)
 	return append(mac(ts.key, b), b...)
@@ -42,9 +43,9 @@ func mac(key, b []byte) []byte {
 	return h.Sum(make([]byte, 0, macLen+len(b)))
 }
 
-// open reads a ticket: fsapi.Unauthorized where no store made it for the session's volume.
-func (ts *tickets) open(b []byte) (*message.Ticket, error) {
-	t := &message.Ticket{}
+// verify decodes a token. It returns fsapi.Unauthorized unless a known store signed it for this volume and owner.
+func (ts *reopenTokens) verify(b []byte) (*message.ReopenToken, error) {
+	t := &message.ReopenToken{}
 	if len(b) >= macLen && message.Unmarshal(b[macLen:], t) == nil && t.Owner == ts.owner {
 		for _, by := range ts.signers {
 			if t.Volume == by.Volume && hmac.Equal(b[:macLen], mac(by.Key, b[macLen:])) {
@@ -52,16 +53,16 @@ func (ts *tickets) open(b []byte) (*message.Ticket, error) {
 			}
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "a file is to be opened again that no server of this volume opened")
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "cannot reopen a file: no server of this volume issued its token")
 }
 
-// signer is a store that made tickets for a volume.
+// signer is a store that has issued tokens for a volume.
 type signer struct {
 	Volume fsapi.VolumeID `json:"volume"` // its number there
 	Key    []byte         `json:"key"`
 }
 
-// signers are the stores whose tickets the client of a session may have, the newest first.
+// signers returns this store and those that the session migrated from, newest first.
 func (srv *Server) signers(r *record) []signer {
 	list := []signer{{r.Number, srv.o.Key}}
 	if len(r.Signers) == 0 {
@@ -78,7 +79,7 @@ func (srv *Server) signers(r *record) []signer {
 	return append(list, former...)
 }
 
-// sealSigners makes record.Signers. The metadata is not encrypted.
+// sealSigners encrypts keys for record.Signers, since the metadata is not encrypted.
 func (srv *Server) sealSigners(list []signer) ([]byte, error) {
 	b, err := json.Marshal(list)
 	return srv.aead().Seal(nil, nil, b, nil), fsapi.Wrap(fsapi.Other, err, "encode a session")

@@ -50,7 +50,7 @@ func sendFile(q *request, p *place) (sent bool, err error) {
 	if q.r.Method == http.MethodHead { // which has no parts (RFC 9110, 14.2)
 		q.r.Header.Del("Range")
 	}
-	return httpdoor.NewContent(q.ctx, f, a.Size).Serve(q.w, q.r, p.name, api.NearTime(a.Mtime))
+	return httpdoor.NewContent(q.ctx, f, a.Size).Serve(q.w, q.r, p.name, api.ClampTime(a.Mtime))
 }
 
 // cut is an error after part of an answer was sent.

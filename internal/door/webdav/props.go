@@ -54,7 +54,7 @@ func lives() []live {
 			return true, nil
 		}},
 		{name: name{davNS, "creationdate"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
-			x.raw(api.NearTime(p.attr.Btime).UTC().Format("2006-01-02T15:04:05Z"))
+			x.raw(api.ClampTime(p.attr.Btime).UTC().Format("2006-01-02T15:04:05Z"))
 			return true, nil
 		}},
 		{name: name{davNS, "getlastmodified"}, all: true, write: modified, set: setModified},
@@ -126,7 +126,7 @@ func setModified(value string) (vfs.SetAttr, error) {
 	return vfs.SetAttr{Mtime: &t}, err
 }
 
-func httpTime(t time.Time) string { return api.NearTime(t).UTC().Format(http.TimeFormat) }
+func httpTime(t time.Time) string { return api.ClampTime(t).UTC().Format(http.TimeFormat) }
 
 // parseTime reads a time as HTTP and as RFC 3339 have it, or as seconds since 1970, which
 // clients send, too.

@@ -139,7 +139,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), []rest.Endpoint{
 		rest.JSON("POST", "/v1/session", rest.RoleNone, "Exchange a token of the configured OIDC issuer for temporary credentials.", a.SignIn.create),
 		rest.JSON("GET", "/v1/admin/shares", read, "List links to files, the newest first; a member gets their own.", server.shares.List).ForMembers(),
-		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).InVolume().Here().ForMembers(),
+		rest.JSON("POST", "/v1/admin/shares", write, "Create an expiring link that lets anyone read a file or directory, or add files; it is shown once.", server.createShare).InVolume().NeverForward().ForMembers(),
 		rest.JSON("POST", "/v1/admin/shares/delete", write, "End a link; a member ends their own.", server.shares.Delete).ForMembers(),
 		rest.JSON("GET", "/v1/admin/audit", admin, "List the audit log, newest first.", server.listAudit),
 		rest.JSON("GET", "/v1/admin/volumes", read, "List volumes.", a.Volumes.List).AsGranted(),
@@ -170,9 +170,9 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/locks/free", admin, "Free the locks of a client that does not come back: of NFS, or of strake mount --server.", locks.freeLocks),
 
 		rest.JSON("GET", "/v1/admin/devices", read, "List the disks that the NBD door serves.", a.Devices.listDevices),
-		rest.JSON("POST", "/v1/admin/devices", admin, "Make a disk.", a.Devices.createDevice).InVolume().Here(),
-		rest.JSON("POST", "/v1/admin/devices/resize", admin, "Change the size of a disk.", a.Devices.resizeDevice).InVolume().Here(),
-		rest.JSON("POST", "/v1/admin/devices/remove", admin, "Delete a disk; refused while it is in use.", a.Devices.removeDevice).InVolume().Here(),
+		rest.JSON("POST", "/v1/admin/devices", admin, "Make a disk.", a.Devices.createDevice).InVolume().NeverForward(),
+		rest.JSON("POST", "/v1/admin/devices/resize", admin, "Change the size of a disk.", a.Devices.resizeDevice).InVolume().NeverForward(),
+		rest.JSON("POST", "/v1/admin/devices/remove", admin, "Delete a disk; refused while it is in use.", a.Devices.removeDevice).InVolume().NeverForward(),
 
 		rest.JSON("GET", "/v1/admin/snapshots", read, "List snapshots, the oldest first.", a.snapshots.listSnapshots).InVolume(),
 		rest.JSON("GET", "/v1/admin/snapshots/show", read, "Show one snapshot.", a.snapshots.showSnapshot).InVolume(),

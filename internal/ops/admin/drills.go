@@ -144,7 +144,7 @@ func (d *Drills) layout() *drill.Layout {
 		}
 		stores = append(stores, at)
 	}
-	if st := n.Backups.Status(); st.Based {
+	if st := n.Backups.Status(); st.HasBase {
 		has := map[fsapi.DriveID]kv.Seq{}
 		for _, c := range st.Drives {
 			if c.Err == nil && !c.Behind {

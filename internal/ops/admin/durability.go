@@ -215,7 +215,7 @@ const maxTerms = 5
 
 func durabilityText(use heldCopies, sys *durability.System, r *durability.Result) api.DurabilityOf {
 	out := api.DurabilityOf{
-		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Supposed: use.supposed,
+		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Hypothetical: use.supposed,
 		Loss: r.Loss, BytesLost: r.Bytes, Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 	}
 	if !math.IsInf(r.Nines, 1) {
@@ -233,7 +233,7 @@ func durabilityText(use heldCopies, sys *durability.System, r *durability.Result
 	}
 	for _, in := range r.Inputs {
 		out.Inputs = append(out.Inputs, api.DurabilityInput{
-			Copy: in.Copy, Name: in.Name, Value: in.Text(), Figure: in.Figure.Value, Unit: in.Unit, Source: in.Figure.Source.String(),
+			Copy: in.Copy, Name: in.Name, Value: in.Text(), Number: in.Figure.Value, Unit: in.Unit, Source: in.Figure.Source.String(),
 		})
 	}
 	return out

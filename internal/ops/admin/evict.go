@@ -141,7 +141,7 @@ func (e *eviction) segment(ctx context.Context, s *fsapi.Segment) {
 		}
 		var err error
 		if len(s.Owed()) > 0 { // the copy that stays may be among them
-			err = e.upkeep.Fulfil(ctx, s.ID)
+			err = e.upkeep.CompleteCopies(ctx, s.ID)
 		}
 		if refused := e.upkeep.Evict(ctx, s.ID, w.Tier); refused != nil {
 			e.keep(errors.Join(refused, err).Error())

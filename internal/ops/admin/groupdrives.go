@@ -33,12 +33,12 @@ func (h *AllGroups) partOf(name, where string, group uint32, list []api.Drive) i
 	if err != nil {
 		return -1
 	}
-	if i := slices.IndexFunc(list, func(p api.Drive) bool { return p.Where == at && p.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(list, func(p api.Drive) bool { return p.Location == at && p.Name == name }); i >= 0 {
 		return i
 	}
 	return slices.IndexFunc(list, func(p api.Drive) bool {
 		other, known := h.drives.drives.Record(h.drives.drives.ByName(p.Name))
-		return p.Where == at && (!known || other.Where != where)
+		return p.Location == at && (!known || other.Where != where)
 	})
 }
 
@@ -95,7 +95,7 @@ func (h *AllGroups) AddParts(ctx context.Context, own []api.Drive, lists []route
 		var ps parts
 		for _, l := range lists {
 			p := route.Answer[*api.Drive]{Group: l.Group, Err: l.Err}
-			if j := h.partOf(own[i].Name, own[i].Where, l.Group, l.Value.Drives); j >= 0 {
+			if j := h.partOf(own[i].Name, own[i].Location, l.Group, l.Value.Drives); j >= 0 {
 				p.Value = &l.Value.Drives[j]
 			}
 			ps, matched[p.Value] = append(ps, p), true

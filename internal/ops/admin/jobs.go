@@ -255,7 +255,7 @@ func (h *Jobs) latest() (last []job.Job, err error) {
 func (h *Jobs) stillMatters(j job.Job) bool {
 	if j.Kind == upkeep.JobRescue {
 		at := h.drives.Places()
-		return slices.ContainsFunc(slices.Collect(maps.Values(at)), func(p redundancy.Place) bool { return !p.There })
+		return slices.ContainsFunc(slices.Collect(maps.Values(at)), func(p redundancy.DriveStatus) bool { return !p.Available })
 	}
 	if j.Kind == upkeep.JobReencrypt && len(j.Args) == 2 {
 		return h.reencryptPending(j.Args[0], j.Args[1])

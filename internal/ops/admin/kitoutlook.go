@@ -20,7 +20,7 @@ import (
 func (h *Kits) withMetadata() (list []fsapi.DriveID) {
 	st := h.keys.backups.Status()
 	for _, d := range st.Drives {
-		if st.Based && d.Err == nil && d.Seq > 0 {
+		if st.HasBase && d.Err == nil && d.Seq > 0 {
 			list = append(list, d.ID)
 		}
 	}
@@ -76,7 +76,7 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	engine := &h.node.Config.Engine
 	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:")
 	for i := range list {
-		if d := &list[i]; elsewhere(d) && places[d.ID].There {
+		if d := &list[i]; elsewhere(d) && places[d.ID].Available {
 			left[d.ID], names = true, append(names, d.Name)
 			hasMetadata = hasMetadata || !engine.Shared() && slices.Contains(holders, d.ID)
 		}

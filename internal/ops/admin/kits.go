@@ -207,7 +207,7 @@ func (h *Kits) show(ctx context.Context, _ api.Empty) (out api.Kits, err error) 
 	}
 	r := remind(out.Kits)
 	out.State, out.Reminder = r.State, r.Reminder
-	out.Outlook, out.Whole, err = h.outlook(ctx, h.withMetadata())
+	out.Outlook, out.Complete, err = h.outlook(ctx, h.withMetadata())
 	return out, err
 }
 
@@ -266,7 +266,7 @@ func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit,
 		return out, err
 	}
 	out = api.Kit{ID: key.ID(), FileName: k.FileName(), Notes: notes}
-	if out.Outlook, out.Whole, err = h.outlook(ctx, holders); err != nil {
+	if out.Outlook, out.Complete, err = h.outlook(ctx, holders); err != nil {
 		return out, err
 	}
 	out.Text, err = k.Page(kit.About{Host: datadir.Hostname(), Created: h.node.Clock.Now(), Outlook: out.Outlook, Notes: notes})

@@ -46,10 +46,10 @@ func (h *lockAdmin) listLocks(ctx context.Context, req api.Named) (api.Locks, er
 		out.Locks = append(out.Locks, locksOf(ctx, v, name, lockers)...)
 	}
 	for _, l := range h.routes.Locks(ctx, req.Name) {
-		if l.Behind != nil && strings.HasPrefix(l.Client, h.routes.Host()+":") { // an earlier leader used other numbers
-			l.Door, l.Client = describeOwner(vfs.LockOwner{Door: l.Behind.Door, Owner: l.Behind.Owner}, lockers)
+		if l.ProxiedOwner != nil && strings.HasPrefix(l.Client, h.routes.Host()+":") { // an earlier leader used other numbers
+			l.Door, l.Client = describeOwner(vfs.LockOwner{Door: l.ProxiedOwner.Door, Owner: l.ProxiedOwner.Owner}, lockers)
 		}
-		l.Behind = nil
+		l.ProxiedOwner = nil
 		out.Locks = append(out.Locks, l)
 	}
 	slices.SortFunc(out.Locks, func(a, b api.Lock) int {
@@ -71,13 +71,13 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		}
 		return path
 	}
-	holders := v.Local.Holders()
+	holders := v.Local.NFSClients()
 	for ino, locks := range v.Local.HeldLocks() {
 		path := pathOf(ino)
 		for _, l := range locks {
 			x := describeLock(name, path, &l, lockers)
 			if client := holders.NameOf(ino, l.Owner); client != "" {
-				x.Door, x.Client, x.Behind = nfs4Door, client, nil
+				x.Door, x.Client, x.ProxiedOwner = nfs4Door, client, nil
 			}
 			list = append(list, x)
 		}
@@ -94,7 +94,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 		add(c.Deny&vfs.OpenRead != 0, api.LockShare, "read")
 		add(c.Deny&vfs.OpenWrite != 0, api.LockShare, "write")
 	}
-	for _, client := range holders.Awaited() {
+	for _, client := range holders.InGrace() {
 		list = append(list, api.Lock{Volume: name, Path: "/", Kind: api.LockGrace, Type: "write", End: -1, Door: nfs4Door, Client: client})
 	}
 	return list
@@ -102,7 +102,7 @@ func locksOf(ctx context.Context, v *volumes.Volume, name string, lockers []Lock
 
 func describeLock(volume, path string, l *vfs.Lock, lockers []Locker) api.Lock {
 	door, client := describeOwner(l.Owner, lockers)
-	x := api.Lock{Volume: volume, Path: path, Type: "read", Whole: l.Flock, Start: l.Start, End: l.End, Door: door, Client: client, Pid: l.Pid}
+	x := api.Lock{Volume: volume, Path: path, Type: "read", Flock: l.Flock, Start: l.Start, End: l.End, Door: door, Client: client, Pid: l.Pid}
 	if l.Type == vfs.LockWrite {
 		x.Type = "write"
 	}
@@ -110,7 +110,7 @@ func describeLock(volume, path string, l *vfs.Lock, lockers []Locker) api.Lock {
 		x.End = -1
 	}
 	if words := strings.SplitN(l.Owner.Door, ":", 3); len(words) == 3 && strings.HasPrefix(client, volumes.DoorsHost) { // remote:SESSION:DOOR
-		x.Behind = &api.LockOwner{Door: words[2], Owner: l.Owner.Owner}
+		x.ProxiedOwner = &api.LockOwner{Door: words[2], Owner: l.Owner.Owner}
 	}
 	return x
 }
@@ -121,7 +121,7 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 		client = cmp.Or(k.Holder(o), client)
 	}
 	if strings.HasPrefix(client, session.NodeHost) {
-		door, client, _ = strings.Cut(session.Behind(o.Door), ":")
+		door, client, _ = strings.Cut(session.InnerDoor(o.Door), ":")
 	}
 	return door, client
 }
@@ -134,7 +134,7 @@ func (h *lockAdmin) freeLocks(ctx context.Context, req api.Named) (out api.Locks
 		known = known || ok
 	}
 	for _, v := range h.volumes.All() {
-		n, ok, err := v.Local.Holders().Free(ctx, req.Name)
+		n, ok, err := v.Local.NFSClients().Free(ctx, req.Name)
 		if err != nil {
 			return out, err
 		}

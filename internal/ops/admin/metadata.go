@@ -77,7 +77,7 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	out.Condemned, out.Deleted = int64(r.Collect.Condemned), int64(r.Collect.Deleted)
 	out.Freed, out.Orphans = r.Collect.Bytes+r.Orphans.Bytes, int64(r.Orphans.Deleted)
 	out.Unreadable = int64(r.Orphans.Unreadable)
-	for _, d := range append(packed.Bad, r.Doubts()...) {
+	for _, d := range append(packed.Bad, r.Skipped()...) {
 		out.Kept = append(out.Kept, d.String())
 	}
 	if packed.Waiting > 0 {
@@ -93,8 +93,8 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 func (h *Metadata) pack(ctx context.Context) (upkeep.PackReport, error) {
 	var errs []error
 	for _, v := range h.volumes.All() {
-		errs = append(errs, v.Local.Settle())
-		v.Local.Release()
+		errs = append(errs, v.Local.FlushAll())
+		v.Local.ReclaimNow()
 	}
 	r, err := h.upkeep.Pack(ctx)
 	return r, errors.Join(append(errs, err)...)

@@ -286,7 +286,7 @@ func (h *pathAdmin) explainCopy(c *fsapi.CopyPlace) api.ExplainCopy {
 
 // survives returns how many disk failures a segment tolerates now, or -1 if it is unreadable.
 func survives(table *drives.Table, seg *fsapi.Segment) int {
-	return blob.Survives(seg, blob.There(table.Set, 0))
+	return blob.Survives(seg, blob.AvailableDrives(table.Set, 0))
 }
 
 // segmentUse returns a segment's record with its live bytes, by scanning from the ID just below.

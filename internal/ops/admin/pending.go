@@ -46,9 +46,9 @@ func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 		}
 		q := &list[at]
 		q.Job = p.Job
-		for _, owed := range p.Owed {
-			if !slices.Contains(q.Owed, owed) {
-				q.Owed = append(q.Owed, owed)
+		for _, owed := range p.Missing {
+			if !slices.Contains(q.Missing, owed) {
+				q.Missing = append(q.Missing, owed)
 			}
 		}
 	}
@@ -57,11 +57,11 @@ func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 
 func pendingText(u *upkeep.Upkeep, p meta.Pending, seg *fsapi.Segment) api.Pending {
 	out := api.Pending{
-		Segment: p.Segment.String(), Size: p.Size, Since: p.Since, Attempts: p.Attempts, Next: p.Next, Error: p.Err, Owed: []string{},
-		Waits: u.Waits(p),
+		Segment: p.Segment.String(), Size: p.Size, Since: p.Since, Attempts: p.Attempts, Next: p.Next, Error: p.Err, Missing: []string{},
+		BlockedBy: u.WaitReason(p),
 	}
 	for _, c := range seg.Owed() {
-		out.Owed = append(out.Owed, c.Tier+":"+policy.Layout(c))
+		out.Missing = append(out.Missing, c.Tier+":"+policy.Layout(c))
 	}
 	for _, c := range seg.Surplus() {
 		out.Surplus = append(out.Surplus, c.Tier+":"+policy.Layout(fsapi.CopySpec{Replicas: len(c.Drives), K: c.K, M: c.M}))
@@ -146,14 +146,14 @@ func (h *Copies) rebuilding(ctx context.Context, after fsapi.SegmentID, most int
 	if err != nil {
 		return nil, err
 	}
-	jobs = slices.DeleteFunc(jobs, func(j job.Job) bool { return !upkeep.Remakes(j) || j.State == job.Done || j.State == job.Cancelled })
-	err = h.upkeep.Remade(ctx, jobs, after, func(s *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
+	jobs = slices.DeleteFunc(jobs, func(j job.Job) bool { return !upkeep.IsRebuild(j) || j.State == job.Done || j.State == job.Cancelled })
+	err = h.upkeep.EachRebuilding(ctx, jobs, after, func(s *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
 		p := api.Pending{
 			Segment: s.ID.String(), Size: s.Size, Since: by.Created, Next: by.Created, Error: problem.FirstLine(by.Err),
-			Waits: fmt.Sprintf("job %d (%s), %v", by.ID, h.jobs.Name(by), by.State), Job: by.ID,
+			BlockedBy: fmt.Sprintf("job %d (%s), %v", by.ID, h.jobs.Name(by), by.State), Job: by.ID,
 		}
 		for _, c := range owed {
-			p.Owed = append(p.Owed, c.Tier+":"+policy.Layout(c))
+			p.Missing = append(p.Missing, c.Tier+":"+policy.Layout(c))
 			tiers[c.Tier] = true
 		}
 		out = append(out, p)

@@ -37,7 +37,7 @@ func (h *peopleAdmin) endpoints() []rest.Endpoint {
 		rest.JSON("GET", "/v1/me", rest.RoleRead, "Who the caller is, with their private folder and the folders shared with them.", h.me).ForMembers(),
 		rest.JSON("POST", "/v1/password", admin, "Change a password: a user their own, with the old one; an administrator anybody's. Access keys stay.", h.setPassword).ForMembers(),
 		rest.JSON("GET", "/v1/folders", admin, "List shared folders: for a member those in their private folder.", h.listShares).ForMembers(),
-		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).ForMembers().Here(),
+		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).ForMembers().NeverForward(),
 	}
 }
 
@@ -202,14 +202,14 @@ func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.Person
 }
 
 func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (api.Empty, error) {
-	name, err := rest.Whose(ctx, h.users.Meant(req.User))
+	name, err := rest.TargetUser(ctx, h.users.Meant(req.User))
 	if err != nil {
 		return api.Empty{}, fsapi.InField("user", err)
 	}
 	if err := iam.CheckPassword(name, req.Password); err != nil {
 		return api.Empty{}, fsapi.InField("password", err)
 	}
-	if rest.Member(ctx) || req.Old != "" {
+	if rest.IsMember(ctx) || req.Old != "" {
 		if err := h.checkOld(ctx, name, req.Old); err != nil {
 			return api.Empty{}, fsapi.InField("old", err)
 		}
@@ -235,7 +235,7 @@ func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 const volumeTimeout = 2 * time.Second
 
 func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
-	out := api.Me{Admin: rest.Administers(ctx), Volumes: h.volumeNames(), Shared: []api.FolderShare{}}
+	out := api.Me{Admin: rest.IsAdmin(ctx), Volumes: h.volumeNames(), Shared: []api.FolderShare{}}
 	who := rest.UserOf(ctx)
 	if who == nil {
 		return out, nil
@@ -250,7 +250,7 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 			out.Shared = append(out.Shared, one)
 		}
 	}
-	if rest.Member(ctx) {
+	if rest.IsMember(ctx) {
 		def := out.Volumes[0]
 		out.Volumes = slices.DeleteFunc(out.Volumes, func(name string) bool {
 			ctx, cancel := context.WithTimeout(ctx, volumeTimeout)

@@ -44,7 +44,7 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 		out.State = api.RedundancyWriting
 	}
 	self, _ := h.nodes.Table.Leader()
-	out.Here = api.Amount(s.Units[redundancy.Machine][cmp.Or(self.Name, drives.ThisMachine)].Unreadable)
+	out.LocalOnly = api.Amount(s.Units[redundancy.Machine][cmp.Or(self.Name, drives.ThisMachine)].Unreadable)
 	return out, nil
 }
 
@@ -52,7 +52,7 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 func RedundancyOf(s *redundancy.Summary, names map[string][]string) api.Redundancy {
 	amount := func(c redundancy.Class) api.Amount { return api.Amount(s.Classes[c]) }
 	out := api.Redundancy{
-		Behind: s.Behind, Lost: amount(redundancy.Lost), Last: amount(redundancy.Last), Fewer: amount(redundancy.Fewer), Writing: amount(redundancy.Writing),
+		Stale: s.Behind, Lost: amount(redundancy.Lost), Critical: amount(redundancy.Critical), Degraded: amount(redundancy.Degraded), Writing: amount(redundancy.Writing),
 		Unverified: amount(redundancy.Unverified), Failures: []api.Failure{},
 	}
 	for _, c := range s.Classes {
@@ -64,7 +64,7 @@ func RedundancyOf(s *redundancy.Summary, names map[string][]string) api.Redundan
 		out.State = api.RedundancyCounting
 	case out.Lost.Segments > 0:
 		out.State = api.RedundancyLost
-	case out.Unverified.Segments+out.Last.Segments+out.Fewer.Segments > 0:
+	case out.Unverified.Segments+out.Critical.Segments+out.Degraded.Segments > 0:
 		out.State = api.RedundancyReduced
 	case out.Writing.Segments > 0:
 		out.State = api.RedundancyWriting

@@ -28,9 +28,9 @@ func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.C
 		return nil
 	}
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/samba", rest.RoleAdmin, "For strake samba, on the local socket only: the users, with the NT hashes of their passwords.", h.list).Behind(socketOnly),
-		rest.JSON("POST", "/v1/admin/samba", rest.RoleAdmin, "The same, after beginning or ending to keep NT hashes.", h.set).Behind(socketOnly),
-		rest.Upgrade(api.SambaSessionPath+"/{path...}", rest.RoleAdmin, "For strake samba, on the local socket only: the connections of a mount with the rights of the user with this id.", api.SessionProtocol, mount).Behind(h.asUser).Behind(socketOnly),
+		rest.JSON("GET", "/v1/admin/samba", rest.RoleAdmin, "For strake samba, on the local socket only: the users, with the NT hashes of their passwords.", h.list).WithAuth(socketOnly),
+		rest.JSON("POST", "/v1/admin/samba", rest.RoleAdmin, "The same, after beginning or ending to keep NT hashes.", h.set).WithAuth(socketOnly),
+		rest.Upgrade(api.SambaSessionPath+"/{path...}", rest.RoleAdmin, "For strake samba, on the local socket only: the connections of a mount with the rights of the user with this id.", api.SessionProtocol, mount).WithAuth(h.asUser).WithAuth(socketOnly),
 	}
 }
 

@@ -22,7 +22,7 @@ type snapshotAdmin struct {
 }
 
 func apiSnapshot(s *vfs.Snapshot) api.Snapshot {
-	return api.Snapshot{ID: uint32(s.ID), Name: s.Name, Created: s.Created, Until: s.Until, Auto: s.Auto, Deleting: s.Deleting, Held: s.Held}
+	return api.Snapshot{ID: uint32(s.ID), Name: s.Name, Created: s.Created, Until: s.Until, Auto: s.Auto, Deleting: s.Deleting, Retained: s.Held}
 }
 
 func (h *snapshotAdmin) listSnapshots(ctx context.Context, req api.VolumeReq) (api.Snapshots, error) {

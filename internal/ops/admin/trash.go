@@ -24,7 +24,7 @@ type trashAdmin struct {
 }
 
 func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Trash, error) {
-	if rest.Member(ctx) {
+	if rest.IsMember(ctx) {
 		return h.listOwn(ctx, req)
 	}
 	out := api.Trash{Entries: []api.TrashEntry{}}
@@ -36,8 +36,8 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 	if limit <= 0 {
 		limit = 1000
 	}
-	if req.Thrown || req.Path != "" || req.Ino != 0 {
-		return listThrown(ctx, v, local.ThrownQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
+	if req.Trees || req.Path != "" || req.Ino != 0 {
+		return listThrown(ctx, v, local.TrashQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
 	}
 	entries, more, err := v.Local.Trash(ctx, limit)
 	if err != nil {
@@ -50,8 +50,8 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 	return out, nil
 }
 
-func listThrown(ctx context.Context, v *volumes.Volume, q local.ThrownQuery) (api.Trash, error) {
-	list, more, err := v.Local.Thrown(ctx, q)
+func listThrown(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api.Trash, error) {
+	list, more, err := v.Local.TrashedTrees(ctx, q)
 	out := api.Trash{Entries: []api.TrashEntry{}, More: more}
 	for i := range list {
 		e := trashEntry(&list[i].TrashEntry)
@@ -87,7 +87,7 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 		return api.Trash{}, fsapi.Errorf(fsapi.Invalid, "name the directory by its path")
 	}
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
-	return listThrown(ctx, v, local.ThrownQuery{Limit: min(req.Limit, mostOwn), Keep: func(e *local.TrashEntry) bool {
+	return listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Keep: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
 		return strings.HasPrefix(at, within) && view.MayRestore(ctx, at, &e.Attr, e.Deleted) == nil
 	}})
@@ -142,7 +142,7 @@ func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (ap
 		return api.TrashRestored{}, fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
 	}
 	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, Before: req.Before, To: req.To, All: req.All}
-	if rest.Member(ctx) {
+	if rest.IsMember(ctx) {
 		return h.restoreOwn(ctx, req, q)
 	}
 	v, err := h.volumes.Get(req.Volume)
@@ -168,7 +168,7 @@ func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Co
 	}
 	var count int
 	if req.Path != "" {
-		count, err = v.Local.EmptyThrown(ctx, req.Path)
+		count, err = v.Local.PurgeTrashedTree(ctx, req.Path)
 	} else {
 		count, err = v.Local.EmptyTrash(ctx, fsapi.Ino(req.Ino), req.Before)
 	}

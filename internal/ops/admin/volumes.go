@@ -50,7 +50,7 @@ func (h *Volumes) List(ctx context.Context, req api.VolumesReq) (api.Volumes, er
 	}
 	for _, rec := range recs {
 		moved := rec.Deleting && h.volumes.NameOf(rec.ID) != ""
-		if moved || h.moves.Incoming(rec.Name) || rest.Within(ctx, rec.Name) != nil {
+		if moved || h.moves.Incoming(rec.Name) || rest.CheckVolume(ctx, rec.Name) != nil {
 			continue
 		}
 		v := api.Volume{ID: uint32(rec.ID), Name: rec.Name, Created: rec.Created, Encrypted: rec.Encrypted, Deleting: rec.Deleting}
@@ -64,7 +64,7 @@ func (h *Volumes) List(ctx context.Context, req api.VolumesReq) (api.Volumes, er
 		}
 		out.Volumes = append(out.Volumes, v)
 	}
-	out.Volumes = append(out.Volumes, h.routes.List(ctx, req, func(volume string) error { return rest.Within(ctx, volume) })...)
+	out.Volumes = append(out.Volumes, h.routes.List(ctx, req, func(volume string) error { return rest.CheckVolume(ctx, volume) })...)
 	for i := range out.Volumes {
 		out.Volumes[i].Moving = h.moves.Status(fsapi.VolumeID(out.Volumes[i].ID))
 	}
@@ -97,7 +97,7 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 }
 
 func (h *Volumes) showVolume(ctx context.Context, req api.Named) (v api.Volume, err error) {
-	if err := rest.Within(ctx, req.Name); err != nil {
+	if err := rest.CheckVolume(ctx, req.Name); err != nil {
 		return v, err
 	}
 	if l := h.routes.Named(req.Name); l != nil {

@@ -138,10 +138,10 @@ func (w *WebSignIn) create(ctx context.Context, req api.SessionCreate) (api.Sess
 	if req.Policy != "" {
 		policy = []byte(req.Policy)
 	}
-	if req.Life == 0 {
-		req.Life = defaultSession
+	if req.Lifetime == 0 {
+		req.Lifetime = defaultSession
 	}
-	k, name, err := w.Session(ctx, from, req.Token, policy, req.Life)
+	k, name, err := w.Session(ctx, from, req.Token, policy, req.Lifetime)
 	if err != nil {
 		return api.Session{}, err
 	}

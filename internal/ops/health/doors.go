@@ -40,7 +40,7 @@ func (n *Doors) States() []api.Door {
 	locks := map[string]int{}
 	for _, v := range n.Volumes.All() {
 		for owner, n := range v.Local.LocksBy() {
-			name, _, _ := strings.Cut(session.Behind(owner), ":")
+			name, _, _ := strings.Cut(session.InnerDoor(owner), ":")
 			if name == "nfs4" { // one door serves all versions
 				name = "nfs"
 			}
@@ -76,7 +76,7 @@ func (n *Doors) States() []api.Door {
 func (n *Doors) List(ctx context.Context, _ api.Empty) (api.Doors, error) {
 	out := api.Doors{Doors: n.States()}
 	for i := range out.Doors {
-		if rest.Bounded(ctx) {
+		if rest.VolumeLimited(ctx) {
 			out.Doors[i].Mounts = []api.DoorMount{}
 		}
 	}

@@ -47,11 +47,11 @@ func addFigures(out, g *api.Status) {
 	out.Backlog = route.SumBacklogs(out.Backlog, g.Backlog)
 	r, o := &out.Redundancy, &g.Redundancy
 	for sum, more := range map[*api.Amount]api.Amount{
-		&r.Stored: o.Stored, &r.Lost: o.Lost, &r.Last: o.Last, &r.Fewer: o.Fewer, &r.Writing: o.Writing, &r.Unverified: o.Unverified, &r.Here: o.Here,
+		&r.Stored: o.Stored, &r.Lost: o.Lost, &r.Critical: o.Critical, &r.Degraded: o.Degraded, &r.Writing: o.Writing, &r.Unverified: o.Unverified, &r.LocalOnly: o.LocalOnly,
 	} {
 		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
 	}
-	r.Paths, r.Behind = r.Paths+o.Paths, r.Behind || o.Behind
+	r.Paths, r.Stale = r.Paths+o.Paths, r.Stale || o.Stale
 	worse := []string{api.RedundancyFull, api.RedundancyWriting, api.RedundancyCounting, api.RedundancyReduced, api.RedundancyLost}
 	if slices.Index(worse, o.State) > slices.Index(worse, r.State) {
 		r.State = o.State

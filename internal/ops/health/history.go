@@ -110,7 +110,7 @@ func (r *Recorder) now(ctx context.Context) map[string]float64 {
 	}
 	if s, err := r.o.Tally.Summary(ctx); err == nil && s.Ready {
 		all := admin.RedundancyOf(&s, nil)
-		figures["stored_bytes"], figures["endangered_bytes"] = float64(all.Stored.Bytes), float64(all.Lost.Bytes+all.Unverified.Bytes+all.Last.Bytes+all.Fewer.Bytes)
+		figures["stored_bytes"], figures["endangered_bytes"] = float64(all.Stored.Bytes), float64(all.Lost.Bytes+all.Unverified.Bytes+all.Critical.Bytes+all.Degraded.Bytes)
 	}
 	return figures
 }

@@ -185,7 +185,7 @@ func (n *Metrics) upkeepSamples() []telemetry.Sample {
 		telemetry.Counter("upkeep_copied_bytes_total", "Bytes of these.", u.BytesCopied),
 		telemetry.Counter("upkeep_orphans_total", "Replicas and shards deleted that no record knew.", u.Orphans),
 		telemetry.Counter("upkeep_adopted_total", "Replicas and shards found on drives and put on record, since they were owed.", u.Adopted),
-		telemetry.Counter("upkeep_doubts_total", "Things kept because of a doubt.", u.Doubts),
+		telemetry.Counter("upkeep_doubts_total", "Things kept because of a doubt.", u.Skipped),
 		telemetry.Counter("upkeep_evicted_copies_total", "Copies taken from their tier while a colder one stays.", u.Evicted),
 		telemetry.Counter("upkeep_evicted_bytes_total", "Bytes of their segments.", u.BytesEvicted),
 		telemetry.Counter("upkeep_promoted_segments_total", "Segments written to a hotter tier again.", u.Promoted),
@@ -281,8 +281,8 @@ func (n *Metrics) volumeSamples(ctx context.Context) (list []telemetry.Sample) {
 			telemetry.Gauge("volume_used_bytes", "Bytes of a volume's files, as they are read.", use.Bytes, "volume", name),
 			telemetry.Gauge("volume_inodes", "Files, directories and links of a volume.", use.Inodes, "volume", name))
 		list = append(list, quotaSamples(ctx, r.v)...)
-		if r.err == nil && r.room.Whole < drives.UnknownCapacity {
-			list = append(list, telemetry.Gauge("volume_available_bytes", "Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: do not add them up.", r.room.Whole, "volume", name))
+		if r.err == nil && r.room.AllCopies < drives.UnknownCapacity {
+			list = append(list, telemetry.Gauge("volume_available_bytes", "Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: do not add them up.", r.room.AllCopies, "volume", name))
 		}
 	}
 	return list

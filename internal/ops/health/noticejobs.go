@@ -104,7 +104,7 @@ func (w *watcher) scrubbed(ctx context.Context, x *job.Job) {
 	w.book.Add(f, nil)
 }
 
-func scrubFact(s *upkeep.Scrubbed) problem.Fact {
+func scrubFact(s *upkeep.ScrubResult) problem.Fact {
 	f := problem.Fact{Kind: "scrub_ended", Level: problem.Info, Subject: s.Kind}
 	f.Text = fmt.Sprintf("A %s scrub has checked %s on all drives: everything is right.", s.Kind, units.FormatSize(s.Bytes))
 	if s.Bad > 0 {

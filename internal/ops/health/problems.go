@@ -111,15 +111,15 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		return out, err
 	}
 	away, given := n.missing(ctx)
-	stuck := slices.ContainsFunc(failed, upkeep.Remakes) || len(n.Damage.Segments(ctx)) > 0
+	stuck := slices.ContainsFunc(failed, upkeep.IsRebuild) || len(n.Damage.Segments(ctx)) > 0
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {
 		d := &st.Drives[i]
-		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Where) {
+		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Location) {
 			why := strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
 			out = append(out, problem.New("drive_away", problem.Warning, d.Name, "drive %s: %s", d.Name, why).
-				WithText("Drive %s (%s) is unreachable: %s", d.Name, d.Where, why).
+				WithText("Drive %s (%s) is unreachable: %s", d.Name, d.Location, why).
 				WithAdvice("%s", unreachableAdvice(d)))
 		}
 	}

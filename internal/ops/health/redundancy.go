@@ -21,7 +21,7 @@ func (n *Checker) missing(ctx context.Context) (names, given []string) {
 		return nil, nil
 	}
 	for id, p := range n.Drives.Table.Places() {
-		if p.There || p.Unverified || s.Drives[id].Segments == 0 { // to be unverified is a problem of its own
+		if p.Available || p.Unverified || s.Drives[id].Segments == 0 { // to be unverified is a problem of its own
 			continue
 		}
 		rec, _ := n.Drives.Table.Record(id)
@@ -73,7 +73,7 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead string, st
 		add(kindUnverified, problem.Warning, fmt.Sprintf("%s are only on drives that do not count yet, and are not known to be lost.", units.FormatSize(r.Unverified.Bytes)),
 			"They count again when those drives are reconciled: 'strake status' shows which.")
 	}
-	if fewer := r.Last.Bytes + r.Fewer.Bytes; r.Last.Segments+r.Fewer.Segments > 0 {
+	if fewer := r.Critical.Bytes + r.Degraded.Bytes; r.Critical.Segments+r.Degraded.Segments > 0 {
 		todo := "Strake is rebuilding them: 'strake pending' and 'strake job list' show how far it is."
 		if stuck {
 			todo = "They could not be rebuilt yet: another problem here says why."
@@ -82,8 +82,8 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead string, st
 			todo = fmt.Sprintf("Bring back %s; %s.", theDrives(away), dead)
 		}
 		text := fmt.Sprintf("%s have fewer copies than they should.", units.FormatSize(fewer))
-		if r.Last.Segments > 0 {
-			worst := r.Last.Bytes // of all drives together
+		if r.Critical.Segments > 0 {
+			worst := r.Critical.Bytes // of all drives together
 			if len(r.Failures) > 0 {
 				worst = r.Failures[0].Bytes // also new data that has one copy so far
 			}
@@ -104,7 +104,7 @@ func (n *Metrics) redundancySamples(ctx context.Context) []telemetry.Sample {
 	for _, x := range []struct {
 		class string
 		api.Amount
-	}{{"lost", r.Lost}, {"unverified", r.Unverified}, {"one_failure_from_loss", r.Last}, {"fewer_copies", r.Fewer}, {"being_written", r.Writing}} {
+	}{{"lost", r.Lost}, {"unverified", r.Unverified}, {"one_failure_from_loss", r.Critical}, {"fewer_copies", r.Degraded}, {"being_written", r.Writing}} {
 		labels := map[string]string{"state": x.class}
 		out = append(out,
 			telemetry.Sample{Name: "redundancy_missing_bytes", Help: "Bytes with fewer copies than they should have, by how bad that is.", Gauge: true, Value: float64(x.Bytes), Labels: labels},
@@ -122,10 +122,10 @@ func (n *Metrics) redundancySamples(ctx context.Context) []telemetry.Sample {
 // unreachableAdvice is the advice for an unreachable drive. No command replaces the disk of a node: the node
 // serves the new disk, which then becomes a drive by itself.
 func unreachableAdvice(d *api.Drive) string {
-	if node, _, lent := drives.SplitNodePath(d.Where); lent {
+	if node, _, lent := drives.SplitNodePath(d.Location); lent {
 		return fmt.Sprintf("Mount its disk on node %s. %s.", node, drives.NewDiskAdvice(d.Name, node))
 	}
-	if strings.HasPrefix(d.Where, "s3:") || strings.HasPrefix(d.Where, "az:") {
+	if strings.HasPrefix(d.Location, "s3:") || strings.HasPrefix(d.Location, "az:") {
 		return fmt.Sprintf("See that this machine reaches the bucket. If its keys were changed, run 'strake drive set %s --access-key ID'. If it is gone, run 'strake drive replace %[1]s URL'.", d.Name)
 	}
 	return fmt.Sprintf("Bring it back: mount it, or see that this machine reaches it. If it is dead, put in another and run 'strake drive replace %s PATH'.", d.Name)

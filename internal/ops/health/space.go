@@ -60,18 +60,18 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 			out = append(out, problem.New("copies_impossible", problem.Warning, name, "volume %s: %v, or choose other copies with 'strake policy set'", name, r.err))
 			continue
 		}
-		if r.room.Whole >= segment {
+		if r.room.AllCopies >= segment {
 			continue
 		}
 		total, disks := ds.DisksFor(r.copies)
-		if r.room.Whole >= drive.LowSpace(segment, total) {
+		if r.room.AllCopies >= drive.LowSpace(segment, total) {
 			continue
 		}
 		what := "delete something and run 'strake gc --now'"
 		if trash := table.Trash.Current(ctx).Bytes; trash > 0 {
 			what = fmt.Sprintf("empty the trash (%s) with 'strake trash empty' and run 'strake gc --now'", units.FormatSize(trash))
 		}
-		full := fmt.Sprintf("volume %s is nearly full: its drives have room for %s with copies=%s.", name, units.FormatSize(r.room.Whole), policy.Copies(r.copies))
+		full := fmt.Sprintf("volume %s is nearly full: its drives have room for %s with copies=%s.", name, units.FormatSize(r.room.AllCopies), policy.Copies(r.copies))
 		todo := fmt.Sprintf("Add a drive, or %s.", what)
 		for _, d := range disks {
 			if cause, command := space.ReserveAdvice(d); cause != "" {

@@ -126,7 +126,7 @@ func (n *Status) overhead(journal int64) []api.Overhead {
 	for _, d := range st.Drives {
 		list = append(list,
 			api.Overhead{Kind: api.OverheadCopy, Drive: d.Name, Bytes: st.Size + st.Since},
-			api.Overhead{Kind: api.OverheadPast, Drive: d.Name, Bytes: d.Past, Limit: d.PastLimit})
+			api.Overhead{Kind: api.OverheadOldCopies, Drive: d.Name, Bytes: d.HistoryBytes, Limit: d.HistoryLimit})
 	}
 	return list
 }

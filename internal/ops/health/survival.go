@@ -120,7 +120,7 @@ func (in *survivalInput) addDrives() {
 	places := in.Drives.Places()
 	for _, d := range in.Drives.List() { // by name
 		p := places[d.ID]
-		if !p.There || d.Watch == nil {
+		if !p.Available || d.Watch == nil {
 			continue
 		}
 		at := survivalPlace(p.Domain, p.Within)
@@ -177,7 +177,7 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 			at, there = in.onDisk(b.Info().Disk), true
 		}
 		if there && d.Err == nil {
-			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.Based && !d.Behind && d.Seq >= max(durable, counted)})
+			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
 		}
 	}
 }
@@ -221,7 +221,7 @@ func survivalProblems(v *api.Survival, nodes int, found []problem.Problem) (out 
 	for _, w := range v.Weaknesses {
 		switch {
 		case w.Kind == api.WeakSharedDisk:
-		case w.Of != api.LossNode || nodes < faultTolerantNodes:
+		case w.Failure != api.LossNode || nodes < faultTolerantNodes:
 			continue
 		case w.Kind == api.WeakMetadata && reported(leader.KindVoters, leader.KindVotersMissing), w.Kind == api.WeakData && reported(kindMissing, leader.KindTogether):
 			continue

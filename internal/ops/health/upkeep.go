@@ -35,7 +35,7 @@ type Maintenance struct {
 // copies and schedules.
 func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 	out = append(n.damagedCopies(ctx), recovery.FsckProblems(ctx, n.Meta)...)
-	if doubts := n.Upkeep.Doubts(ctx); len(doubts) > 0 {
+	if doubts := n.Upkeep.Skipped(ctx); len(doubts) > 0 {
 		out = append(out, problem.New("upkeep_doubts", problem.Warning, "", "upkeep keeps %d things because of a doubt: 'strake gc' names them. The first: %s", len(doubts), doubts[0]).
 			WithText("Strake keeps %d things that it would delete, because it is not sure that nothing needs them. The first: %s", len(doubts), doubts[0]).
 			WithAdvice("'strake gc' names them."))

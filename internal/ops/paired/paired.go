@@ -54,7 +54,7 @@ func (a *API) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON("POST", "/v1/pairing/codes", admin, "Make a code with which one computer joins within ten minutes. A member may, for themselves.", a.createCode).ForMembers(),
 		rest.JSON("GET", api.PairingIdentityPath, open, "How to verify this server. A pairing code proves the answer.", a.identity),
-		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).Behind(a.admit),
+		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).WithAuth(a.admit),
 		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).ForMembers(),
 		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).ForMembers(),
 		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections. A member may revoke their own.", a.revoke).ForMembers(),
@@ -69,10 +69,10 @@ const (
 
 // whose is the user whose devices a request may see and revoke; "" is every user.
 func (a *API) whose(ctx context.Context, named string) (string, error) {
-	if rest.Administers(ctx) {
+	if rest.IsAdmin(ctx) {
 		return named, nil
 	}
-	user, err := rest.Whose(ctx, named)
+	user, err := rest.TargetUser(ctx, named)
 	if err != nil {
 		return "", err
 	}
@@ -89,10 +89,10 @@ func (a *API) owner(ctx context.Context, named string) (string, error) {
 		return "", err
 	}
 	if own := rest.UserOf(ctx); own != nil {
-		if !own.Expires.IsZero() && !rest.Administers(ctx) {
+		if !own.Expires.IsZero() && !rest.IsAdmin(ctx) {
 			return "", fsapi.Errorf(fsapi.Access, "you signed in with credentials that expire, and a device does not: ask an administrator to add it")
 		}
-		if own.Key != "" && !rest.Administers(ctx) && !a.isComputer(own) { // else the new key would outlive that of a program
+		if own.Key != "" && !rest.IsAdmin(ctx) && !a.isComputer(own) { // else the new key would outlive that of a program
 			return "", fsapi.Errorf(fsapi.Access, "an access key or app password cannot add devices: sign in with your password, use a connected computer, or ask an administrator")
 		}
 		user = cmp.Or(user, own.Name)

@@ -32,7 +32,7 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 	g.changing.Lock()
 	defer g.changing.Unlock()
 	if req.TestOnly {
-		return api.Drive{Kind: drives.KindBucket, Where: where}, s.blame(drives.TryBucket(ctx, where, keys))
+		return api.Drive{Kind: drives.KindBucket, Location: where}, s.blame(drives.TryBucket(ctx, where, keys))
 	}
 	d, err := g.putBucket(ctx, req.Name, where, keys)
 	if err != nil {

@@ -164,7 +164,7 @@ func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
 			continue
 		}
 		out.Drives = append(out.Drives, api.SetupDrive{
-			Name: d.name, Where: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), Avail: max(d.avail, 0), System: d.system, StoredKeys: d.storedKeys,
+			Name: d.name, Location: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), Avail: max(d.avail, 0), System: d.system, StoredKeys: d.storedKeys,
 		})
 		if d.system && d.writable {
 			onSystem = append(onSystem, fmt.Sprintf("%s (drive %s)", d.where, d.name))

@@ -103,7 +103,7 @@ func driveRate(was, now *drives.Counters, took time.Duration) api.DriveRate {
 	left := sum.Calls - sum.Calls/100
 	for i, n := range buckets {
 		if left -= n; left <= 0 && sum.Calls > 0 {
-			d.Slow = watch.FirstBucket << i
+			d.P99 = watch.FirstBucket << i
 			break
 		}
 	}

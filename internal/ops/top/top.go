@@ -185,7 +185,7 @@ func rate(s *live.Sum, took time.Duration) api.Rate {
 
 func spreadRate(s *live.Spread, took time.Duration) api.Rate {
 	r := rate(&s.Sum, took)
-	r.Slow = s.Quantile(0.99)
+	r.P99 = s.Quantile(0.99)
 	return r
 }
 

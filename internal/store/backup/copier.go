@@ -46,7 +46,7 @@ func (sharedCopies) NewEpoch(string)                   {}
 func (sharedCopies) Close()                            {}
 
 func (s sharedCopies) Status() checkpoint.Status {
-	return checkpoint.Status{Seq: s.engine.DurableSeq(), Based: true, Err: s.engine.Outage()}
+	return checkpoint.Status{Seq: s.engine.DurableSeq(), HasBase: true, Err: s.engine.Outage()}
 }
 
 // bucketAndPlaces is the copier of a shared engine that has backup places as well.

@@ -66,7 +66,7 @@ func (b *Manager) Start(restored bool) (err error) {
 func (b *Manager) newCopier(restored bool) (copier, error) {
 	switch {
 	case b.o.Follower:
-		return noCopies{func() checkpoint.Status { return checkpoint.Status{Seq: b.o.Engine.LastSeq(), Based: true} }}, nil
+		return noCopies{func() checkpoint.Status { return checkpoint.Status{Seq: b.o.Engine.LastSeq(), HasBase: true} }}, nil
 	case b.o.Drives.Guard.Hold() != nil:
 		return noCopies{func() checkpoint.Status { return checkpoint.Status{} }}, nil
 	case b.o.Shared != nil && len(b.o.Node.Config.Backup.To) == 0:
@@ -183,7 +183,7 @@ func (b *Manager) unusedBucket(d drive.Drive) bool {
 	if held, err := b.o.Tally.Summary(ctx); err == nil && held.Drives[in.ID].Parts.Segments > 0 {
 		return false
 	}
-	named, err := b.o.Meta.NamesTier(context.WithoutCancel(ctx), in.Tier)
+	named, err := b.o.Meta.UsesTier(context.WithoutCancel(ctx), in.Tier)
 	return err == nil && !named
 }
 

@@ -86,7 +86,7 @@ func (b *Manager) verifyBackup(ctx context.Context, d drive.Drive) (out *api.Met
 	for range verifyAttempts {
 		r, rerr := checkpoint.Restore(ctx, []drive.Drive{d}, b.o.Node.Keys.StoreKey(), nil)
 		if rerr == nil && len(r.Problems) == 0 {
-			return &api.MetaBackedUp{Place: d.Info().Where, AsOf: r.Stamp.Time().UTC(), Seq: uint64(r.Seq)}, nil
+			return &api.MetaBackedUp{Location: d.Info().Where, AsOf: r.Stamp.Time().UTC(), Seq: uint64(r.Seq)}, nil
 		}
 		if err = rerr; err == nil {
 			err = fsapi.Errorf(fsapi.Corrupt, "the backup in %s failed verification: %v", d.Info().Where, r.Problems)

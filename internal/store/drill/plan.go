@@ -240,7 +240,7 @@ func (p *plan) describe() api.DrillPlan {
 		if lost {
 			side = &out.Lost
 		}
-		*side = append(*side, api.DrillPlace{Kind: string(at.Kind), Name: at.Name, Where: at.Where, Why: why})
+		*side = append(*side, api.DrillPlace{Kind: string(at.Kind), Name: at.Name, Location: at.Where, Why: why})
 	}
 	return out
 }

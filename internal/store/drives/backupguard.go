@@ -12,7 +12,7 @@ import (
 // checked. Writes of another store in the seconds after a takeover are harmless, as they have their
 // own names and keys. A copy of this store uses the same ones, and the same batch numbers.
 func guardBackups(d drive.Drive) drive.Drive {
-	if c, ok := d.(drive.Claimed); ok {
+	if c, ok := d.(drive.OwnerChecker); ok {
 		return backupGuard{d, c}
 	}
 	return d
@@ -20,14 +20,14 @@ func guardBackups(d drive.Drive) drive.Drive {
 
 type backupGuard struct {
 	drive.Drive
-	claim drive.Claimed
+	claim drive.OwnerChecker
 }
 
 var (
 	_ drive.Drive        = backupGuard{}
 	_ drive.BatchDeleter = backupGuard{}
 	_ drive.Streamer     = backupGuard{}
-	_ drive.Claimed      = backupGuard{}
+	_ drive.OwnerChecker = backupGuard{}
 	_ drive.Ticketer     = backupGuard{}
 )
 
@@ -37,7 +37,7 @@ func (d backupGuard) Unwrap() drive.Drive { return d.Drive }
 // Create implements drive.Drive.
 func (d backupGuard) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	if strings.HasPrefix(name, checkpoint.Prefix) {
-		if err := d.claim.Claimed(ctx); err != nil {
+		if err := d.claim.CheckOwner(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -49,8 +49,8 @@ func (d backupGuard) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, 
 	return drive.IssueTicket(ctx, d.Drive, a)
 }
 
-// Claimed implements drive.Claimed.
-func (d backupGuard) Claimed(ctx context.Context) error { return d.claim.Claimed(ctx) }
+// CheckOwner implements drive.OwnerChecker.
+func (d backupGuard) CheckOwner(ctx context.Context) error { return d.claim.CheckOwner(ctx) }
 
 // DeleteMany implements drive.BatchDeleter.
 func (d backupGuard) DeleteMany(ctx context.Context, names []string) error {

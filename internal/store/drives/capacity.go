@@ -164,8 +164,8 @@ func (t *Table) Available(ctx context.Context, copies []policy.Copy) (local.Free
 	t.o.Space.SetSmallestDrive(smallest)
 	r, err := t.LastAvailable(ctx, copies)
 	// The journal has yet to reach the drives twice: in a checkpoint, and in segments.
-	r.Least = max(r.Least-2*t.o.Space.JournalBytes(ctx), 0)
-	r.Whole = min(r.Whole, r.Least)
+	r.MinCopies = max(r.MinCopies-2*t.o.Space.JournalBytes(ctx), 0)
+	r.AllCopies = min(r.AllCopies, r.MinCopies)
 	return r, err
 }
 
@@ -176,19 +176,19 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 		return local.FreeSpace{}, err
 	}
 	pinned := slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable })
-	r := local.FreeSpace{Whole: UnknownCapacity}
+	r := local.FreeSpace{AllCopies: UnknownCapacity}
 	for _, c := range copies {
 		on := t.FreeOn(c.Tier, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }, nil)
 		if len(on) == 0 && t.onTier(c.Tier) >= c.Need() {
-			r.Least = UnknownCapacity // a write fails at the drives, once they respond
+			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
-		r.Least = max(r.Least, writable(c, c.Need(), on))
+		r.MinCopies = max(r.MinCopies, writable(c, c.Need(), on))
 		if here := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable }); len(here) > 0 {
 			on = here
 		}
 		if !c.Evictable || !pinned {
-			r.Whole = min(r.Whole, writable(c, c.Width(), on))
+			r.AllCopies = min(r.AllCopies, writable(c, c.Width(), on))
 		}
 	}
 	return r, nil

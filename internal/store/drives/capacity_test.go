@@ -24,8 +24,8 @@ func TestUnreachableDriveHasNoFreeSpace(t *testing.T) {
 		t.Helper()
 		_, _ = n.Table.Available(t.Context(), []policy.Copy{{Tier: "warm", Replicas: 1}}) // this detects the outage
 		r, err := n.Table.Available(t.Context(), []policy.Copy{{Tier: "warm", Replicas: 1}})
-		if err != nil || (r.Whole+marks)>>20 != whole || (r.Least+marks)>>20 != least {
-			t.Errorf("%d and %d bytes are free, want %d and %d MiB; %v", r.Whole, r.Least, whole, least, err)
+		if err != nil || (r.AllCopies+marks)>>20 != whole || (r.MinCopies+marks)>>20 != least {
+			t.Errorf("%d and %d bytes are free, want %d and %d MiB; %v", r.AllCopies, r.MinCopies, whole, least, err)
 		}
 	}
 	look(150, 150)

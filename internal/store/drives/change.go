@@ -16,7 +16,7 @@ import (
 func (m *Manager) Changed() {
 	m.wake(0)
 	if m.upkeep != nil {
-		m.upkeep.Hurry()
+		m.upkeep.RetryNow()
 	}
 }
 
@@ -54,7 +54,7 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 	}
 	return api.Drive{
 		Note: note,
-		ID:   id.String(), Name: rec.Name, Kind: rec.Kind, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: "removed",
+		ID:   id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: "removed",
 	}, nil
 }
 
@@ -123,11 +123,11 @@ func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 	w := m.Table.watched[rec.ID]
 	m.Table.mu.Unlock()
 	if w != nil {
-		c, ok := undecorated(w).(drive.Claimed)
+		c, ok := undecorated(w).(drive.OwnerChecker)
 		if !ok {
 			return nil
 		}
-		if err := c.Claimed(ctx); !errors.Is(err, fsapi.NoDevice) {
+		if err := c.CheckOwner(ctx); !errors.Is(err, fsapi.NoDevice) {
 			return err
 		}
 		if err := m.drop(rec.ID); err != nil {

@@ -180,7 +180,7 @@ func (m *Manager) checkUnused(path string, old meta.DriveRecord, takeOver bool) 
 	case err == nil:
 		found, err := dir.ReadOwner(m.n.FS, path)
 		if err == nil && !takeOver {
-			err = m.n.Owner().Refuse(found, identity.Drive, path)
+			err = m.n.Owner().CheckSameStore(found, identity.Drive, path)
 		}
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err

@@ -133,7 +133,7 @@ func (c *claims) noticeOlderRelease(ctx context.Context) error {
 
 // forgetHolders takes the right to reclaim their locks from all clients of NFSv4.
 func forgetHolders(ctx context.Context, m *meta.Store) error {
-	return local.ForgetHolders(ctx, m, func(fsapi.VolumeID) bool { return true })
+	return local.DeleteNFSClients(ctx, m, func(fsapi.VolumeID) bool { return true })
 }
 
 // get returns the record of a drive, or fsapi.NotExist.

@@ -168,7 +168,7 @@ func (p *CloseProbe) flush(ctx context.Context, ships Shipper, places func() []d
 // Copied reports whether at least one place has a complete metadata backup. Ask it after a Flush,
 // whose error may concern other places.
 func Copied(st checkpoint.Status) bool {
-	return st.Based && st.Err == nil && slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return d.Err == nil && !d.Behind })
+	return st.HasBase && st.Err == nil && slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return d.Err == nil && !d.Behind })
 }
 
 // watch ends a round when a drive stops responding.

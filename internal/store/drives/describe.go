@@ -15,11 +15,11 @@ import (
 
 // Describe returns a drive as the API shows it. h is the data recorded on it. It queries the
 // drive's capacity.
-func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Held) api.Drive {
+func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.DriveUsage) api.Drive {
 	e := t.Get(id)
 	rec, openErr, watched := e.DriveRecord, e.Err, e.Watch
 	out := api.Drive{
-		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
+		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
 		Reserve: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
 	out.Restarting, out.StoredKeys = t.Guard.Restarting(), rec.Keys != ""

@@ -153,7 +153,7 @@ func (m *Manager) verifyUnclean(ctx context.Context) {
 			continue
 		}
 		m.n.Log.Info("a drive was not detached cleanly: verifying the last writes to it", "drive", m.Table.Label(id), "since", since)
-		d.Settled()
+		d.AcknowledgeRisk()
 		m.Table.mu.Lock()
 		if m.Table.unclean[id] == d {
 			delete(m.Table.unclean, id)
@@ -264,9 +264,9 @@ func (m *Manager) publishStates(last map[fsapi.DriveID]drive.State) {
 			m.logState(rec, was, now)
 		}
 		m.upkeep.DriveChanged(rec.ID, now)
-		m.Table.tally.Look()
+		m.Table.tally.Refresh()
 		if now == drive.Online {
-			m.upkeep.Hurry()
+			m.upkeep.RetryNow()
 		}
 	}
 }
@@ -312,7 +312,7 @@ func (t *Table) Failing() (list []api.Drive) {
 			err = errUnresponsive
 		}
 		if err != nil {
-			list = append(list, api.Drive{Name: rec.Name, Where: rec.Where, Error: watch.Cause(err).Error()})
+			list = append(list, api.Drive{Name: rec.Name, Location: rec.Where, Error: watch.Cause(err).Error()})
 		}
 	}
 	slices.SortFunc(list, func(a, b api.Drive) int { return strings.Compare(a.Name, b.Name) })

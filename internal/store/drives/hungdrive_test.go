@@ -88,14 +88,14 @@ func TestHungDriveBlocksNoCaller(t *testing.T) {
 		}
 	}
 	copies := []policy.Copy{{Tier: "hot", Replicas: 1}, {Tier: "cold", Replicas: 2}}
-	if avail, err := n.Table.Available(ctx, copies); err != nil || avail.Whole <= 0 || avail.Least <= 0 {
+	if avail, err := n.Table.Available(ctx, copies); err != nil || avail.AllCopies <= 0 || avail.MinCopies <= 0 {
 		t.Fatalf("%+v bytes available, %v", avail, err)
 	}
 
 	m.hang(filepath.Join(root, "nas"))
 	m.clock.on.Store(true)
 	for range 3 {
-		if avail, err := n.Table.Available(ctx, copies); err != nil || avail.Whole <= 0 || avail.Least <= 0 {
+		if avail, err := n.Table.Available(ctx, copies); err != nil || avail.AllCopies <= 0 || avail.MinCopies <= 0 {
 			t.Errorf("beside a drive that hangs %+v bytes are available, %v", avail, err)
 		}
 	}
@@ -161,7 +161,7 @@ func TestChangeToWrongPath(t *testing.T) {
 			t.Errorf("drive a is at %s now", path)
 		}
 		d, err := n.show(ctx, "a")
-		if err != nil || d.State != "online" || d.Where != a || d.Error != "" {
+		if err != nil || d.State != "online" || d.Location != a || d.Error != "" {
 			t.Errorf("after it was looked for at %s drive a is %+v, %v", path, d, err)
 		}
 		recs, err := n.o.Meta.Drives(ctx)
@@ -179,7 +179,7 @@ func TestChangeToWrongPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	d, err := n.set(ctx, api.DriveSet{Name: "a", Path: &moved})
-	if err != nil || d.State != "online" || d.Where != moved {
+	if err != nil || d.State != "online" || d.Location != moved {
 		t.Errorf("where it is: %+v, %v", d, err)
 	}
 	if _, err := os.Stat(none); !errors.Is(err, os.ErrNotExist) {
@@ -195,7 +195,7 @@ func TestUnresponsiveDriveIsUnreachable(t *testing.T) {
 	}
 	id := n.Table.ByName("mute")
 	look := func() (failing int, readable, up bool) {
-		return len(n.Table.Failing()), n.Table.Places()[id].There, strings.Contains(n.metrics(t.Context()), `drive_up{drive="mute"} 1`)
+		return len(n.Table.Failing()), n.Table.Places()[id].Available, strings.Contains(n.metrics(t.Context()), `drive_up{drive="mute"} 1`)
 	}
 	if failing, readable, up := look(); failing != 0 || !readable || !up {
 		t.Fatalf("%d are failing, readable %v, up %v", failing, readable, up)

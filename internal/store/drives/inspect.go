@@ -31,7 +31,7 @@ func (g *Guard) inspect(ctx context.Context, rec meta.DriveRecord) (d drive.Driv
 		if err != nil {
 			return nil, nil, err
 		}
-		owner = func() (identity.Owner, error) { o, _, err := remote.Holder(ctx, node, rec.ID); return o, err }
+		owner = func() (identity.Owner, error) { o, _, err := remote.ReadOwner(ctx, node, rec.ID); return o, err }
 		return remote.Inspect(node, drive.Info{ID: rec.ID, Name: rec.Name, Kind: KindNode, Where: rec.Where, Tier: rec.Tier}), owner, nil
 	case KindBucket:
 		store, err := g.m.bucket(ctx, &rec)
@@ -161,7 +161,7 @@ func (g *Guard) usedOnNode(ctx context.Context, rec meta.DriveRecord) (bool, err
 		return false, err
 	}
 	for last := time.Duration(0); ; {
-		_, idle, err := remote.Holder(ctx, node, rec.ID)
+		_, idle, err := remote.ReadOwner(ctx, node, rec.ID)
 		if err != nil || idle < 0 || idle > 3*dirPoll {
 			return false, err
 		}

@@ -90,8 +90,8 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 		return nil, err
 	}
 	t.Guard = guard
-	t.Set.SetAway(t.notOpen)
-	t.Set.SetCounts(guard.counts)
+	t.Set.SetUnreachable(t.notOpen)
+	t.Set.SetReconciled(guard.counts)
 	m.entries = newConfigured(m, &m.n.Config)
 	t.queries, t.cancelQueries = context.WithCancel(context.WithoutCancel(ctx))
 	m.n.OnClose(m.close)

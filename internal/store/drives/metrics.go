@@ -27,7 +27,7 @@ func (t *Table) Samples(ctx context.Context) (out []telemetry.Sample) {
 		})
 		if !t.Wanted(d.DriveRecord).Leaving() {
 			up := 0
-			if at[id].There {
+			if at[id].Available {
 				up = 1
 			}
 			out = append(out, telemetry.Gauge("drive_up", "1 while a drive answers. Absent for one that is to go.", up, "drive", name))

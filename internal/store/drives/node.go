@@ -105,13 +105,13 @@ func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *i
 			ID: rec.ID, Name: rec.Name, Kind: KindNode, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk,
 			Node: position, Spindown: rec.Spindown,
 		},
-		Returned: func(d *remote.Drive) {
+		OnUncleanRestart: func(d *remote.Drive) {
 			m.Table.mu.Lock()
 			m.Table.unclean[rec.ID] = d
 			m.Table.mu.Unlock()
 			m.wake(rec.ID)
 		},
-		Reopened: func() { m.Table.Guard.tracker.Returned(rec.ID) },
+		OnReopen: func() { m.Table.Guard.tracker.Returned(rec.ID) },
 	}
 	if m.Table.Guard.hold != nil || m.Table.Guard.Preserved(rec.ID) {
 		return remote.Inspect(o.Node, o.Info), nil
@@ -120,7 +120,7 @@ func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *i
 	d, err := remote.Open(ctx, o)
 	if errors.Is(err, fsapi.Fenced) && mine {
 		var seen fsapi.Fence
-		if seen, err = remote.Highest(ctx, conn, rec.ID); err == nil {
+		if seen, err = remote.HighestTerm(ctx, conn, rec.ID); err == nil {
 			err = ns.BeginTerm(ctx, seen)
 		}
 		if err == nil {

@@ -344,7 +344,7 @@ type opened struct {
 	top     drive.Drive
 	watch   *watch.Drive
 	line    *limit.Line
-	unclean drive.Attached
+	unclean drive.CrashTracker
 	tracked *rollback.Tracked // nil: it has no generations
 }
 
@@ -363,13 +363,13 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error
 	}
 	id := rec.ID
 	watching := WatchOptions(rec, func(watch.Change) { m.wake(id) })
-	watching.Tell = traceCalls(m.o.Trace, rec.Name)
+	watching.OnCall = traceCalls(m.o.Trace, rec.Name)
 	paced := rec.Kind == KindBucket
 	if paced {
 		watching.ReadWaits, watching.WriteWaits = line.Read.Waits, line.Write.Waits
 	}
 	o := opened{watch: watch.New(guardBackups(base), watching), line: line}
-	if a, ok := base.(drive.Attached); ok {
+	if a, ok := base.(drive.CrashTracker); ok {
 		if _, risk := a.AtRisk(); risk {
 			o.unclean = a
 		}
@@ -418,7 +418,7 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 	own := rec.Kind == KindBucket && strings.HasPrefix(rec.Where, "file:")
 	// A suspect bucket is not read: its store may report an outage as an error of its own. For a
 	// node, an outage can be told from errors of its disk.
-	o := watch.Options{OnChange: changed, ReadOn: own || rec.Kind != KindBucket}
+	o := watch.Options{OnChange: changed, ReadWhileSuspect: own || rec.Kind != KindBucket}
 	switch {
 	case rec.Deadline > 0:
 		o.Read, o.Write, o.Commit, o.Other = rec.Deadline, rec.Deadline, 2*rec.Deadline, rec.Deadline
@@ -510,7 +510,7 @@ func (m *Manager) releasePlace(ctx context.Context, rec meta.DriveRecord) error 
 	if rec.Kind != KindBucket {
 		found, err := dir.ReadOwner(m.n.FS, rec.Where)
 		if err == nil {
-			err = mine.Refuse(found, identity.Drive, rec.Where)
+			err = mine.CheckSameStore(found, identity.Drive, rec.Where)
 		}
 		if err != nil {
 			return err
@@ -523,7 +523,7 @@ func (m *Manager) releasePlace(ctx context.Context, rec meta.DriveRecord) error 
 	}
 	found, err := bucket.ReadOwner(ctx, store)
 	if err == nil {
-		err = mine.Refuse(found, identity.Drive, rec.Where)
+		err = mine.CheckSameStore(found, identity.Drive, rec.Where)
 	}
 	if err == nil {
 		err = bucket.Release(ctx, store, rec.ID)

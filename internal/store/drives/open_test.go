@@ -26,8 +26,8 @@ func TestWatchOptions(t *testing.T) {
 		if o.Upload >= segment/line*time.Second != c.slow {
 			t.Errorf("%s %s: uploads have %v", c.rec.Kind, c.rec.Where, o.Upload)
 		}
-		if remote := strings.HasPrefix(c.rec.Where, "s3:"); o.ReadOn == remote {
-			t.Errorf("%s %s: while it is suspect it is read: %v", c.rec.Kind, c.rec.Where, o.ReadOn)
+		if remote := strings.HasPrefix(c.rec.Where, "s3:"); o.ReadWhileSuspect == remote {
+			t.Errorf("%s %s: while it is suspect it is read: %v", c.rec.Kind, c.rec.Where, o.ReadWhileSuspect)
 		}
 		if max(o.Read, o.Write, o.Commit, o.Other) > 10*time.Minute {
 			t.Errorf("%s %s: other calls have up to %v", c.rec.Kind, c.rec.Where, max(o.Read, o.Write, o.Commit, o.Other))

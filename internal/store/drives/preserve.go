@@ -81,7 +81,7 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 		return nil
 	case last.Form != 0 && !last.Forked(r, rollback.Arrival{Mark: m, Head: head, Claimed: owner.Since, TakesAny: known}):
 		return nil
-	case checkpoint.Unchanged(ctx, d, key, r.Fork, head, meta.OfFiles):
+	case checkpoint.Unchanged(ctx, d, key, r.Fork, head, meta.IsFileKey):
 		return nil
 	}
 	// This stops the orphan sweep, which would delete that history's shards on other drives.

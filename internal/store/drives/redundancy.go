@@ -16,13 +16,13 @@ func (t *Table) readableLocked(id fsapi.DriveID) bool {
 }
 
 // Places returns, for each recorded drive, whether it is readable and its failure domains.
-func (t *Table) Places() map[fsapi.DriveID]redundancy.Place {
+func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := make(map[fsapi.DriveID]redundancy.Place, len(t.recs))
+	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
 		readable, counts := t.readableLocked(id), t.Guard.counts(id)
-		at[id] = redundancy.Place{There: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), Within: t.o.Nodes.Within(&rec)}
+		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), Within: t.o.Nodes.Within(&rec)}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a
 	// third drive. The lowest name stands for all.
@@ -62,7 +62,7 @@ func (t *Table) InDomains() map[string][]string {
 	by := map[string][]string{}
 	at := t.Places()
 	for id, p := range at {
-		if p.There || p.Unverified {
+		if p.Available || p.Unverified {
 			by[p.Domain] = append(by[p.Domain], t.Label(id))
 		}
 	}

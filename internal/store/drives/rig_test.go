@@ -62,7 +62,7 @@ func openRig(ctx context.Context, cfg config.Config) (_ *rig, err error) {
 	if err != nil {
 		return nil, err
 	}
-	m.Attach(u, redundancy.New(redundancy.Options{Meta: o.Meta, Places: m.Table.Places, BadParts: u.EachBad, Clock: n.Clock, Log: n.Log}))
+	m.Attach(u, redundancy.New(redundancy.Options{Meta: o.Meta, Drives: m.Table.Places, BadParts: u.EachBad, Clock: n.Clock, Log: n.Log}))
 	return &rig{m}, m.Table.Guard.Adopt(ctx, func(context.Context) error { return nil }) // the tests write no segments
 }
 
@@ -100,13 +100,13 @@ func (r *rig) Close(ctx context.Context) error {
 func (r *rig) show(ctx context.Context, name string) (api.Drive, error) {
 	id := r.Table.ByName(name)
 	r.Retry(ctx, id)
-	return r.Table.Describe(ctx, id, redundancy.Held{}), ctx.Err()
+	return r.Table.Describe(ctx, id, redundancy.DriveUsage{}), ctx.Err()
 }
 
 // list makes the calls of 'strake drive list'.
 func (r *rig) list(ctx context.Context) (l api.Drives, err error) {
 	for _, e := range r.Table.List() {
-		l.Drives = append(l.Drives, r.Table.Describe(ctx, e.ID, redundancy.Held{}))
+		l.Drives = append(l.Drives, r.Table.Describe(ctx, e.ID, redundancy.DriveUsage{}))
 	}
 	return l, ctx.Err()
 }
@@ -120,7 +120,7 @@ func (r *rig) set(ctx context.Context, req api.DriveSet) (api.Drive, error) {
 	if err := change(ctx, id, req); err != nil {
 		return api.Drive{}, err
 	}
-	return r.Table.Describe(ctx, id, redundancy.Held{}), nil
+	return r.Table.Describe(ctx, id, redundancy.DriveUsage{}), nil
 }
 
 // metrics returns the samples in the text format of Prometheus.

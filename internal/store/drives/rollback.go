@@ -61,7 +61,7 @@ func newGuard(ctx context.Context, m *Manager) (*Guard, error) {
 		Reopen: g.reopen, Verify: g.verify, Missing: func(ctx context.Context, id fsapi.DriveID) int { return m.upkeep.BadPartsOn(ctx, id) },
 		Changed: func() {
 			if g.t.tally != nil {
-				g.t.tally.Look()
+				g.t.tally.Refresh()
 			}
 		},
 		Clock: n.Clock, Log: n.Log,
@@ -94,7 +94,7 @@ func (g *Guard) counts(id fsapi.DriveID) bool {
 	if g.hold != nil && slices.Contains(g.hold.Older, id) {
 		return false
 	}
-	return g.o.Follower || g.tracker.Counts(id) // a follower's ledger is that of its start
+	return g.o.Follower || g.tracker.Reconciled(id) // a follower's ledger is that of its start
 }
 
 // How often a drive's generation grows under load, and how often it is read while nothing changes.

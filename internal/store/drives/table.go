@@ -43,7 +43,7 @@ type Table struct {
 	capacities    map[fsapi.DriveID]*capacity            // the capacity of open drives
 	opening       map[fsapi.DriveID]meta.DriveRecord     // attempts to open that have not returned
 	next          time.Time                              // of the next health check
-	unclean       map[fsapi.DriveID]drive.Attached       // not detached cleanly, and no verify job yet
+	unclean       map[fsapi.DriveID]drive.CrashTracker   // not detached cleanly, and no verify job yet
 	retaken       map[fsapi.DriveID]identity.Incarnation // the marks of drives that were taken over
 	creationNotes map[fsapi.DriveID]string               // see Entry.CreationNote
 	closing       bool                                   // the store is closing: no drive may be opened
@@ -59,7 +59,7 @@ func newTable(o *Options) *Table {
 		n: o.Node, o: o, Set: blob.NewDriveSet(),
 		recs: map[fsapi.DriveID]meta.DriveRecord{}, errs: map[fsapi.DriveID]error{}, refused: map[fsapi.DriveID]Refusal{},
 		watched: map[fsapi.DriveID]*watch.Drive{}, capacities: map[fsapi.DriveID]*capacity{}, opening: map[fsapi.DriveID]meta.DriveRecord{},
-		unclean: map[fsapi.DriveID]drive.Attached{}, retaken: map[fsapi.DriveID]identity.Incarnation{}, creationNotes: map[fsapi.DriveID]string{},
+		unclean: map[fsapi.DriveID]drive.CrashTracker{}, retaken: map[fsapi.DriveID]identity.Incarnation{}, creationNotes: map[fsapi.DriveID]string{},
 		lines: map[fsapi.DriveID]*limit.Line{},
 	}
 	t.Versioning = &Versioning{t: t, answers: map[fsapi.DriveID]versioningAnswer{}}

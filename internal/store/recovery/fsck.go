@@ -125,7 +125,7 @@ func (c *checkRun) problem(repaired bool, format string, args ...any) {
 	if repaired {
 		c.repaired++
 	}
-	c.sendLocked(api.FsckEvent{Problem: fmt.Sprintf(format, args...), Mended: repaired})
+	c.sendLocked(api.FsckEvent{Problem: fmt.Sprintf(format, args...), Repaired: repaired})
 }
 
 // drives checks that every recorded drive is open.
@@ -158,7 +158,7 @@ func (c *checkRun) metadata(ctx context.Context) error {
 		found := 0
 		report := func(p meta.Problem) {
 			found++
-			c.finding(&c.found.Present, c.req.Repair && p.Mendable, "volume %s: %s: %s", rec.Name, p.Kind, p.Text)
+			c.finding(&c.found.Present, c.req.Repair && p.Repairable, "volume %s: %s: %s", rec.Name, p.Kind, p.Text)
 		}
 		if !c.req.Repair {
 			if err := check.Check(ctx, rec.ID, progress, report); err != nil {
@@ -319,7 +319,7 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				if good++; deep {
 					known.Clear(ctx, seg.ID, id)
 				}
-			case !blob.Silent(err) && c.layers.Drives.Get(id).Readable:
+			case !blob.IsUnavailable(err) && c.layers.Drives.Get(id).Readable:
 				known.Add(ctx, seg.ID, id, damage.ByFsck, err)
 			}
 		}
@@ -443,7 +443,7 @@ func (c *checkRun) part(ctx context.Context, seg *fsapi.Segment, cp *fsapi.CopyP
 func (c *checkRun) orphans(ctx context.Context) error {
 	err := c.layers.Upkeep.UnreadableOrphans(ctx,
 		func(blobs int) { c.progress("orphans", int64(blobs), 0) },
-		func(d upkeep.Doubt) {
+		func(d upkeep.SkippedItem) {
 			c.problem(false, "segment %v on drive %s, which no record knows: %v", d.Segment, c.layers.Drives.Label(d.Drive), d.Err)
 		})
 	if err != nil && ctx.Err() == nil {

@@ -40,7 +40,7 @@ func peek(ctx context.Context, store identity.StoreID, where string, keys *api.B
 		if owner != store {
 			return fsapi.Errorf(fsapi.NotExist, "the drive there belongs to another store")
 		}
-		return id.Is(identity.Drive, where)
+		return id.CheckRole(identity.Drive, where)
 	})
 }
 

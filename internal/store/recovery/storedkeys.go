@@ -67,7 +67,7 @@ func recordsOn(ctx context.Context, from []drive.Drive, storeKey []byte) (recs [
 	defer func() { _ = e.Close() }() // it is only in memory
 	replay := replayInto(ctx, e)
 	_, err = checkpoint.Restore(ctx, from, storeKey, func(b kv.Batch) error {
-		if b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.OfDrives(op.Key) }); len(b.Ops) == 0 {
+		if b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) }); len(b.Ops) == 0 {
 			return nil
 		}
 		return replay(b)

@@ -32,7 +32,7 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		if more := len(same[name]) - 1; more > 0 {
 			where += fmt.Sprintf(" and in %d more", more)
 		}
-		w := api.Weakness{Kind: api.WeakCopiesTogether, Of: kind, Subject: name}
+		w := api.Weakness{Kind: api.WeakCopiesTogether, Failure: kind, Subject: name}
 		lasting := slices.DeleteFunc(slices.Clone(p.Copies), func(c fsapi.CopySpec) bool { return c.Evictable })
 		if len(lasting) == 1 && lasting[0].Tolerates() == 0 {
 			w.Kind, w.Todo = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)

@@ -142,7 +142,7 @@ func conclude(v *api.Survival) {
 		return some && v.Known
 	}
 	v.AnyDisk = all(api.LossDisk) && len(v.Weaknesses) == 0
-	v.AnyNode = all(api.LossNode) && !slices.ContainsFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Of == api.LossNode })
+	v.AnyNode = all(api.LossNode) && !slices.ContainsFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Failure == api.LossNode })
 }
 
 // cost judges one failure, for the data that is stored now.
@@ -244,7 +244,7 @@ func (s *Store) name(kind string, holds func(*Failure) bool) string {
 
 // metadataWeakness is that the metadata, or in a cluster the service, depends on one thing.
 func (s *Store) metadataWeakness(kind string) []api.Weakness {
-	w := api.Weakness{Kind: api.WeakMetadata, Of: kind}
+	w := api.Weakness{Kind: api.WeakMetadata, Failure: kind}
 	which := s.name(kind, func(f *Failure) bool {
 		left, _ := s.metadataWithout(f)
 		return !left || f.NoQuorum
@@ -274,7 +274,7 @@ func (s *Store) takeoverWeakness() (out []api.Weakness) {
 	for i := range s.Failures {
 		if f := &s.Failures[i]; f.Kind == api.LossNode && f.Obstacle != nil {
 			text := fmt.Sprintf("if node %s fails, files may be unavailable: %s", f.Key, f.Obstacle.Text)
-			out = append(out, api.Weakness{Kind: api.WeakTakeover, Of: f.Kind, Text: text, Todo: f.Obstacle.Todo})
+			out = append(out, api.Weakness{Kind: api.WeakTakeover, Failure: f.Kind, Text: text, Todo: f.Obstacle.Todo})
 		}
 	}
 	return out
@@ -294,7 +294,7 @@ func (s *Store) dataWeakness(kind string) []api.Weakness {
 		return nil
 	}
 	return []api.Weakness{{
-		Kind: api.WeakData, Of: kind, Text: fmt.Sprintf("if %s fails, up to %s are lost", which, size(worst)),
+		Kind: api.WeakData, Failure: kind, Text: fmt.Sprintf("if %s fails, up to %s are lost", which, size(worst)),
 		Todo: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. 'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
 	}}
 }

@@ -47,7 +47,7 @@ func store(t *testing.T, copies string, drives ...string) *survival.Store {
 func kinds(v api.Survival) string {
 	var list []string
 	for _, w := range v.Weaknesses {
-		list = append(list, w.Kind+"/"+w.Of)
+		list = append(list, w.Kind+"/"+w.Failure)
 	}
 	return strings.Join(list, " ")
 }

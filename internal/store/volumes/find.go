@@ -110,9 +110,9 @@ const PlacePath = "/v1/admin/volumes/place"
 func (vs *Table) Place(_ context.Context, req api.VolumeNumber) (api.VolumePlace, error) {
 	switch r, routed, v := vs.locate(fsapi.VolumeID(req.ID)); {
 	case routed:
-		return api.VolumePlace{Group: r.Group, There: r.RemoteName}, nil
+		return api.VolumePlace{Group: r.Group, NameInGroup: r.RemoteName}, nil
 	case v != nil:
-		return api.VolumePlace{There: v.Name()}, nil
+		return api.VolumePlace{NameInGroup: v.Name()}, nil
 	}
 	return api.VolumePlace{}, fsapi.Errorf(fsapi.NotExist, "there is no volume %d", req.ID)
 }

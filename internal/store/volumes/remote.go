@@ -99,7 +99,7 @@ func (r *remoteAck) inBucket(seq kv.Seq) bool {
 	}
 	st := r.o.Backups.Status()
 	for _, d := range st.Drives {
-		if st.Based && !d.Behind && d.Seq >= seq && r.o.Drives.Kind(d.ID) == drives.KindBucket {
+		if st.HasBase && !d.Behind && d.Seq >= seq && r.o.Drives.Kind(d.ID) == drives.KindBucket {
 			return true
 		}
 	}

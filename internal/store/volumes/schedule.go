@@ -61,7 +61,7 @@ func (vs *Table) RunSchedules(ctx context.Context) error {
 // applySchedule creates the snapshot that is due, and deletes surplus ones.
 func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 	s, err := vs.Schedule(ctx, v.ID)
-	if err != nil || s.IsZero() || v.Local.Shown() != 0 { // a site replica gets its snapshots from the source
+	if err != nil || s.IsZero() || v.Local.ServedSnapshot() != 0 { // a site replica gets its snapshots from the source
 		return err
 	}
 	list, err := v.Local.Snapshots(ctx)

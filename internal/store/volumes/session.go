@@ -14,41 +14,41 @@ import (
 
 // sessionKeeper traces the I/O of remote mounts on reopened files, staged writes, located reads and batches of new files.
 type sessionKeeper struct {
-	session.Keeper
+	session.Backend
 	traced *trace.FS
 }
 
-// Reopen implements session.Keeper.
+// Reopen implements session.Backend.
 func (k *sessionKeeper) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	f, err := k.Keeper.Reopen(ctx, c, ino, flags)
+	f, err := k.Backend.Reopen(ctx, c, ino, flags)
 	if err != nil {
 		return nil, err
 	}
 	return k.traced.Opened(f, c), nil
 }
 
-// Hold implements session.Keeper.
-func (k *sessionKeeper) Hold(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.HeldPart) (ok bool, err error) {
+// StageWrite implements session.Backend.
+func (k *sessionKeeper) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (ok bool, err error) {
 	start := time.Now()
-	if ok, err = k.Keeper.Hold(ctx, c, ino, appends, p); ok || err != nil {
+	if ok, err = k.Backend.StageWrite(ctx, c, ino, appends, p); ok || err != nil {
 		err = k.traced.Wrote(ctx, start, c, ino, p.Off, p.N, err)
 	}
 	return ok, err
 }
 
-// Locate implements session.Keeper.
-func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.Locating) (l vfs.Located, ok bool, err error) {
+// Locate implements session.Backend.
+func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
 	start := time.Now()
-	if l, ok, err = k.Keeper.Locate(ctx, c, ino, flags, q); ok {
+	if l, ok, err = k.Backend.Locate(ctx, c, ino, flags, q); ok {
 		k.traced.Located(ctx, start, c, ino, q.Off, l.N)
 	}
 	return l, ok, err
 }
 
-// MakeAll implements session.Keeper.
+// MakeAll implements session.Backend.
 func (k *sessionKeeper) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
 	start := time.Now()
-	ok := k.Keeper.MakeAll(ctx, call, list)
+	ok := k.Backend.MakeAll(ctx, call, list)
 	if ok {
 		k.traced.Made(ctx, start, list)
 	}
@@ -81,25 +81,25 @@ func (vs *Table) ForSessionOf(id fsapi.VolumeID) (session.Volume, error) {
 
 // ForSession returns the volume for a remote mount, under a name.
 func (v *Volume) ForSession(name string) session.Volume {
-	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced}, Resume: v.Local.Holders().Resume}
+	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced}, Resume: v.Local.NFSClients().Resume}
 }
 
 // ImportRequests is local.ImportRequests.
-func (v *Volume) ImportRequests(ctx context.Context, notes []meta.SessionNote) error {
+func (v *Volume) ImportRequests(ctx context.Context, notes []meta.ReplayRecord) error {
 	return local.ImportRequests(ctx, v.Local, notes)
 }
 
-// lockWanted is local.Options.Wanted.
+// lockWanted is local.Options.OnLockConflict.
 func (vs *Table) lockWanted(holder vfs.LockOwner, ino fsapi.Ino) {
 	if srv := vs.o.Sessions(); srv != nil {
-		srv.Wanted(holder, ino)
+		srv.NoteLockContention(holder, ino)
 	}
 }
 
 // awaitInvalidation waits until remote mounts have invalidated what was changed here.
 func (vs *Table) awaitInvalidation(ctx context.Context) {
 	if srv := vs.o.Sessions(); srv != nil {
-		srv.Settle(ctx)
+		srv.AwaitInvalidations(ctx)
 	}
 }
 

@@ -17,12 +17,12 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 	for _, c := range srv.Users(ctx, v.ID) {
 		switch {
 		case c.Node || strings.HasPrefix(c.Host, DoorsHost):
-			if slices.Contains(c.Nameless, "9p") { // NFS keeps deleted files open for a while without a user
+			if slices.Contains(c.UnlinkedOpenBy, "9p") { // NFS keeps deleted files open for a while without a user
 				return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
 			}
 		case !c.Follows:
 			return fsapi.Errorf(fsapi.Busy, "the volume is mounted at %s of %s by an older version, which cannot follow it: unmount it until it has moved", c.Dir, c.Host)
-		case len(c.Nameless) > 0:
+		case len(c.UnlinkedOpenBy) > 0:
 			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
 		}
 	}
@@ -43,7 +43,7 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 // refuseClaims is RefuseUsers for the share reservations and delegations of the leader's own NFS door, which has no session
 // that could take them along. It recalls the delegations.
 func (v *Volume) refuseClaims(ctx context.Context) (err error) {
-	for _, c := range v.Local.Holders().Claims() {
+	for _, c := range v.Local.NFSClients().Claims() {
 		switch {
 		case c.Host != 0:
 		case c.Deny != 0:

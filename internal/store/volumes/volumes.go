@@ -312,11 +312,11 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	v := &Volume{ID: rec.ID}
 	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
-		Reclaim: vs.expectClients && vs.o.Sessions() == nil, Wanted: vs.lockWanted, Siblings: vs.locals, Linger: local.DefaultLinger,
+		Reclaim: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, Siblings: vs.locals, Linger: local.DefaultLinger,
 		CopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:          vs.o.Meta, Blob: local.FromStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
 		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAhead: readAhead(sizes.Ahead), Nodes: sizes.Inodes, InlineMax: int(vs.o.Config.Write.Inline),
-		Segment: sizes.Segment, Available: vs.o.Drives.Available, Remote: vs.remote.wait, Possible: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
+		Segment: sizes.Segment, Available: vs.o.Drives.Available, AwaitBucket: vs.remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
 		return nil, err
@@ -348,7 +348,7 @@ func (vs *Table) forgetHolders(ctx context.Context, recs []meta.Volume) error {
 	if vs.o.Follower {
 		return nil
 	}
-	return local.ForgetHolders(ctx, vs.o.Meta, func(id fsapi.VolumeID) bool {
+	return local.DeleteNFSClients(ctx, vs.o.Meta, func(id fsapi.VolumeID) bool {
 		return !slices.ContainsFunc(recs, func(rec meta.Volume) bool { return rec.ID == id })
 	})
 }
@@ -390,7 +390,7 @@ func (vs *Table) Delete(ctx context.Context, name string) error {
 		return err
 	}
 	vs.remove(name)
-	v.Local.Holders().EvictAll()
+	v.Local.NFSClients().EvictAll()
 	if err := v.Local.Close(ctx); err != nil {
 		return err
 	}
@@ -404,7 +404,7 @@ func (vs *Table) CloseMoved(ctx context.Context, v *Volume) error {
 	}
 	name := v.Name()
 	vs.remove(name)
-	v.Local.Holders().EvictAll()
+	v.Local.NFSClients().EvictAll()
 	if err := v.Local.Close(ctx); err != nil {
 		vs.o.Log.Warn("the source of a moved volume did not close cleanly; the destination has all data", "volume", name, "err", err)
 	}
@@ -417,7 +417,7 @@ const reclaimInterval = 10 * time.Second
 // RunReclaim removes the records of deleted volumes in small batches, until ctx ends.
 func (vs *Table) RunReclaim(ctx context.Context) error {
 	for _, v := range vs.All() {
-		if err := v.Local.ForgetClones(ctx); err != nil && ctx.Err() == nil {
+		if err := v.Local.DeleteCloneSnapshots(ctx); err != nil && ctx.Err() == nil {
 			vs.o.Log.Warn("cannot delete the temporary snapshot of a clone", "volume", v.Name(), "err", err)
 		}
 	}
@@ -456,7 +456,7 @@ func (vs *Table) ReclaimDeleted(ctx context.Context) error {
 
 func (vs *Table) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {
 	own := map[string][]byte{scheduleSetting(id): nil, fenceOf(id): nil}
-	holders := local.ForgetHolders(ctx, vs.o.Meta, func(of fsapi.VolumeID) bool { return of == id })
+	holders := local.DeleteNFSClients(ctx, vs.o.Meta, func(of fsapi.VolumeID) bool { return of == id })
 	if err := errors.Join(holders, vs.noteDeleted(ctx, id), vs.o.Meta.ChangeSettings(ctx, own), vs.o.OnReclaim(ctx, id)); err != nil {
 		return err
 	}

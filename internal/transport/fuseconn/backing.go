@@ -9,39 +9,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These are of linux/fuse.h.
+// The ioctls for FUSE passthrough, from linux/fuse.h.
 const (
 	backingOpen  = 0x4010E501 // FUSE_DEV_IOC_BACKING_OPEN
 	backingClose = 0x4004E502 // FUSE_DEV_IOC_BACKING_CLOSE
 )
 
-// backing is struct fuse_backing_map.
-type backing struct {
+// backingMap is struct fuse_backing_map.
+type backingMap struct {
 	fd    int32
 	flags uint32
 	_     uint64
 }
 
-// Back gives the kernel a file that it reads by itself, where the answer to OPEN has the flag fuse.FOPEN_PASSTHROUGH and
-// this number. The kernel has the file open until Unback, and longer where programs have. It needs fuse.CAP_PASSTHROUGH, and
-// a process of root.
+// Back registers f as a passthrough backing file. The kernel reads it directly if a reply to OPEN has
+// fuse.FOPEN_PASSTHROUGH and the returned id. It keeps f open until Unback, or longer while applications use it. It
+// needs fuse.CAP_PASSTHROUGH and root.
 func (c *Conn) Back(f *os.File) (id int32, err error) {
-	m := backing{fd: int32(f.Fd())}
+	m := backingMap{fd: int32(f.Fd())}
 	n, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(c.fd), backingOpen, uintptr(unsafe.Pointer(&m)))
 	if errno != 0 {
-		return 0, fmt.Errorf("the kernel does not take files to read itself: %w", errno)
+		return 0, fmt.Errorf("register a FUSE passthrough file: %w", errno)
 	}
 	return int32(n), nil
 }
 
-// Unback ends what Back began.
+// Unback unregisters a backing file.
 func (c *Conn) Unback(id int32) {
 	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(c.fd), backingClose, uintptr(unsafe.Pointer(&id)))
 }
 
-// Reads reports whether programs have a file open or mapped that was given to Back. For a mapping, the kernel keeps that file
-// open, and not the one that was mapped (backing_file_mmap in fs/backing-file.c), of which it has sent RELEASE. It gives a lease
-// for writing only on what nobody else has open (fcntl(2)).
+// Reads reports whether applications still have a backing file open or mapped. A mapping outlives RELEASE, because it
+// pins only the backing file (backing_file_mmap in fs/backing-file.c). The test is a write lease, which the kernel
+// grants only on a file with no other opens (fcntl(2)).
 func (c *Conn) Reads(f *os.File) bool {
 	_, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
 	if err == nil {

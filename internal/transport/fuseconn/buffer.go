@@ -8,68 +8,65 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// room is memory for one request of any size, and for the answer.
-type room []byte
+// requestBuffer holds one request of any size, and then its reply.
+type requestBuffer []byte
 
-// The data of the request and that of the answer begin at a page: copying is fastest so. The headers and structs come
-// before it.
+// The data of a WRITE and of a reply starts at a page boundary, where copying is fastest. Headers and structs precede it.
 const (
-	lead     = 4096
-	begin    = lead - (inHeader + 40) // where a request is read to; struct fuse_write_in has 40 bytes
-	maxXattr = 64 << 10
+	dataOffset    = 4096
+	requestOffset = dataOffset - (inHeader + 40) // struct fuse_write_in has 40 bytes
+	maxXattr      = 64 << 10
 )
 
-// unread is where a request is read to.
-func (b room) unread() []byte { return b[begin:] }
+func (b requestBuffer) requestSpace() []byte { return b[requestOffset:] }
 
-// message is a request of n bytes that was read.
-func (b room) message(n int) []byte { return b[begin : begin+n] }
+// message returns the request after n bytes were read.
+func (b requestBuffer) message(n int) []byte { return b[requestOffset : requestOffset+n] }
 
-// answer is where the data of an answer goes.
-func (b room) answer() []byte { return b[lead:] }
+func (b requestBuffer) replySpace() []byte { return b[dataOffset:] }
 
-// buffers are rooms that are used again and again. There is a bound to how many are in use. Safe for concurrent use.
-type buffers struct {
-	inUse  chan struct{} // one element for each, up to the bound
-	beyond atomic.Int32  // those beyond it
-	free   *sync.Pool
+// bufferPool recycles request buffers, with a soft limit on how many are in use. Safe for concurrent use.
+type bufferPool struct {
+	inUse     chan struct{} // semaphore
+	overLimit atomic.Int32  // buffers in use without a slot in inUse
+	free      *sync.Pool
 }
 
-// patience is how long the bound holds up the next request.
-const patience = time.Second
+// maxBufferWait is how long the limit delays the next request.
+const maxBufferWait = time.Second
 
-func newBuffers(maxWrite int, maxMemory int64) buffers {
+func newBufferPool(maxWrite int, maxMemory int64) bufferPool {
 	page := unix.Getpagesize()
-	size := lead + max((maxWrite+page-1)/page*page, maxXattr+page)
-	return buffers{
+	size := dataOffset + max((maxWrite+page-1)/page*page, maxXattr+page)
+	return bufferPool{
 		inUse: make(chan struct{}, max(1, maxMemory/int64(size))),
-		free:  &sync.Pool{New: func() any { b := make(room, size); return &b }},
+		free:  &sync.Pool{New: func() any { b := make(requestBuffer, size); return &b }},
 	}
 }
 
-// get waits where too many are in use, but not forever: all may be of requests that wait for something, and the next request
-// is what they wait for, or the news that their callers are gone.
-func (b *buffers) get() *room {
+// get returns a buffer. At the limit it waits, but then exceeds the limit to avoid a deadlock: all running requests may
+// be waiting for the next one, such as an unlock or an interrupt.
+func (b *bufferPool) get() *requestBuffer {
 	select {
 	case b.inUse <- struct{}{}:
 	default:
-		b.wait()
+		b.awaitSlot()
 	}
-	return b.free.Get().(*room)
+	return b.free.Get().(*requestBuffer)
 }
 
-func (b *buffers) wait() {
+func (b *bufferPool) awaitSlot() {
 	select {
 	case b.inUse <- struct{}{}:
-	case <-time.After(patience):
-		b.beyond.Add(1)
+	case <-time.After(maxBufferWait):
+		b.overLimit.Add(1)
 	}
 }
 
-func (b *buffers) put(r *room) {
+func (b *bufferPool) put(r *requestBuffer) {
 	b.free.Put(r)
-	for n := b.beyond.Load(); n > 0; n = b.beyond.Load() {
-		if b.beyond.CompareAndSwap(n, n-1) {
+	for n := b.overLimit.Load(); n > 0; n = b.overLimit.Load() {
+		if b.overLimit.CompareAndSwap(n, n-1) {
 			return
 		}
 	}

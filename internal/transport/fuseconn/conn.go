@@ -14,109 +14,107 @@ import (
 
 // Options of a connection.
 type Options struct {
-	// Capabilities are wanted of the kernel: fuse.CAP_….
+	// Capabilities are the fuse.CAP_… flags to request from the kernel.
 	Capabilities uint64
 	MaxWrite     int // bytes of data in a request; at least 4 KiB
 	MaxReadAhead int // bytes
 	// MaxBackground is how many asynchronous requests the kernel may have under way.
 	MaxBackground int
-	// MaxMemory bounds the buffers of requests, in bytes. It is enough for one at least.
+	// MaxMemory limits the request buffers, in bytes. One buffer is always allowed.
 	MaxMemory int64
 
-	// Panicked is told of a panic of the file system, and says what the request is answered with.
-	Panicked func(any) fuse.Status
-	Log      *slog.Logger
-	Trace    bool // log every request at debug level
+	// OnPanic receives a panic of the file system and returns the status for the reply.
+	OnPanic func(any) fuse.Status
+	Log     *slog.Logger
+	Trace   bool // log every request at debug level
 }
 
-// Conn is a connection with the kernel: a mounted /dev/fuse. Safe for concurrent use.
+// Conn serves a mounted /dev/fuse. Every request that expects a reply gets exactly one, even if the file system panics.
+// Safe for concurrent use.
 type Conn struct {
-	fs     fuse.RawFileSystem
-	o      Options
-	fd     int
-	agreed uint64 // capabilities
+	fs           fuse.RawFileSystem
+	o            Options
+	fd           int
+	capabilities uint64 // as negotiated
 
-	inflight   interrupts
-	buffers    buffers
-	crew       crew
-	over       chan struct{} // closed when the kernel has ended the connection
-	goroutines sync.WaitGroup
-	used       atomic.Bool // a request has come since the last call of Used
+	inflight     interruptTable
+	buffers      bufferPool
+	workers      workerPool
+	disconnected chan struct{} // closed when the kernel has ended the connection
+	goroutines   sync.WaitGroup
+	used         atomic.Bool // a request has come since the last call of Used
 }
 
-// Open takes over the descriptor of a /dev/fuse that is mounted, and agrees with the kernel on how to talk. The descriptor
-// is closed if that fails.
+// Open takes ownership of a mounted /dev/fuse descriptor and performs the FUSE_INIT handshake. It closes fd on failure.
 func Open(fd int, fs fuse.RawFileSystem, o Options) (*Conn, error) {
-	c := &Conn{fs: fs, o: o, fd: fd, over: make(chan struct{})}
-	c.crew.pressed = make(chan struct{}, 1)
-	c.buffers = newBuffers(o.MaxWrite, o.MaxMemory)
+	c := &Conn{fs: fs, o: o, fd: fd, disconnected: make(chan struct{})}
+	c.workers.saturated = make(chan struct{}, 1)
+	c.buffers = newBufferPool(o.MaxWrite, o.MaxMemory)
 	if err := c.handshake(); err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	return c, nil
 }
 
-// Capabilities are those that the kernel has and Options wants.
-func (c *Conn) Capabilities() uint64 { return c.agreed }
+// Capabilities returns the requested capabilities that the kernel supports.
+func (c *Conn) Capabilities() uint64 { return c.capabilities }
 
 // Used reports whether a request has come since the last call.
 func (c *Conn) Used() bool { return c.used.Swap(false) }
 
 // Serve answers requests until the mount has ended, and returns when none is being served any more.
 func (c *Conn) Serve() {
-	c.crew.spare.Store(1)
-	c.crew.steady.Store(1)
-	c.hire(1)
-	c.goroutines.Go(c.watch)
+	c.workers.maxIdle.Store(1)
+	c.workers.minSize.Store(1)
+	c.startWorkers(1)
+	c.goroutines.Go(c.runMonitor)
 	c.goroutines.Wait()
 	c.fs.OnUnmount()
 }
 
-// Close lets go of the descriptor. Serve must have returned, and nobody may notify the kernel any more.
+// Close closes the descriptor. Serve must have returned, and no notification may follow.
 func (c *Conn) Close() error { return unix.Close(c.fd) }
 
-// ended notes that the kernel has ended the connection. Nobody waits for what is under way.
-func (c *Conn) ended() {
+// onDisconnect cancels all running requests after the kernel has ended the connection.
+func (c *Conn) onDisconnect() {
 	if !c.inflight.dead.Swap(true) {
-		close(c.over)
+		close(c.disconnected)
 		c.inflight.cancelAll()
 	}
 }
 
-// decode takes in a request whose header and struct are contiguous, and what follows them.
+// decode parses msg into r and returns its operation.
 func (c *Conn) decode(r *request, msg []byte) (*operation, error) {
-	r.take(msg[:min(len(msg), inHeader)], nil)
-	op := c.operation(r.header().Opcode)
+	r.load(msg[:min(len(msg), inHeader)], nil)
+	op := c.lookupOperation(r.header().Opcode)
 	n := c.sizeOfIn(r.header().Opcode, op)
 	if len(msg) < n {
 		return nil, fmt.Errorf("%s of %d bytes", op.name, len(msg))
 	}
-	r.take(msg[:n], msg[n:])
-	if !r.trim() {
+	r.load(msg[:n], msg[n:])
+	if !r.trimExtensions() {
 		return nil, fmt.Errorf("%s with extensions of %d bytes", op.name, int(r.header().TotalExtlen)*8)
 	}
 	return op, nil
 }
 
-// operation is the row of a number.
-func (c *Conn) operation(code uint32) *operation {
+func (c *Conn) lookupOperation(code uint32) *operation {
 	if code >= opEnd || operations[code].name == "" {
 		code = opUnknown
 	}
 	return &operations[code]
 }
 
-// sizeOfIn is the size of an operation's struct, which had fewer fields before fuse.CAP_SETXATTR_EXT.
+// sizeOfIn returns the size of a request's header and struct. That of SETXATTR is shorter without fuse.CAP_SETXATTR_EXT.
 func (c *Conn) sizeOfIn(code uint32, op *operation) int {
-	if code == opSetxattr && c.agreed&fuse.CAP_SETXATTR_EXT == 0 {
+	if code == opSetxattr && c.capabilities&fuse.CAP_SETXATTR_EXT == 0 {
 		return inHeader + 8
 	}
-	return op.in
+	return op.inSize
 }
 
-// serve has the file system answer a request. It returns the answer's size without the payload, or 0 if the kernel is not
-// to get any.
-func (c *Conn) serve(s *station, op *operation) int {
+// serve runs a request and builds its reply. It returns the reply's size without the payload, or 0 if none is to be sent.
+func (c *Conn) serve(s *requestSlot, op *operation) int {
 	r := &s.request
 	h := r.header()
 	if !c.used.Load() { // a store for each request would have the processors contend
@@ -128,27 +126,27 @@ func (c *Conn) serve(s *station, op *operation) int {
 	if c.o.Trace {
 		begin = time.Now()
 	}
-	st := c.call(r, op)
+	st := c.dispatch(r, op)
 	c.inflight.end(s)
 	if c.o.Trace {
 		c.o.Log.Debug("request", "op", op.name, "id", h.Unique, "inode", h.NodeId, "pid", h.Pid, "data", len(r.data),
 			"status", st, "answer", len(r.payload), "took", time.Since(begin))
 	}
-	if silent(h.Opcode) || st == fuse.EINTR && c.inflight.dead.Load() {
+	if needsNoReply(h.Opcode) || st == fuse.EINTR && c.inflight.dead.Load() {
 		return 0
 	}
 	if st.Ok() {
-		return r.head(outHeader+op.out, st)
+		return r.setReplyHeader(outHeader+op.outSize, st)
 	}
 	r.payload = nil
-	return r.head(outHeader, st)
+	return r.setReplyHeader(outHeader, st)
 }
 
-// call calls the file system, which may panic.
-func (c *Conn) call(r *request, op *operation) (st fuse.Status) {
+// dispatch calls the file system, and turns a panic into an error status.
+func (c *Conn) dispatch(r *request, op *operation) (st fuse.Status) {
 	defer func() {
 		if v := recover(); v != nil {
-			if st = c.o.Panicked(v); st.Ok() {
+			if st = c.o.OnPanic(v); st.Ok() {
 				st = fuse.EIO
 			}
 		}
@@ -156,8 +154,8 @@ func (c *Conn) call(r *request, op *operation) (st fuse.Status) {
 	switch {
 	case op.serve == nil:
 		return fuse.ENOSYS
-	case r.probes():
-		return probe(r)
+	case r.isProbe():
+		return serveProbe(r)
 	}
 	return op.serve(c.fs, r)
 }

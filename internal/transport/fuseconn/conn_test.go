@@ -226,7 +226,7 @@ func TestWaitingStopsNobody(t *testing.T) {
 				t.Errorf("one that waited: %v", unix.Errno(-h.Status))
 			}
 		}
-		for c.crew.size.Load() > 3 {
+		for c.workers.size.Load() > 3 {
 			k.ask(opLookup, 1, []byte("name\x00"))
 		}
 	}
@@ -246,7 +246,7 @@ func TestSlowRequestsAreServedTogether(t *testing.T) {
 	for range 20 {
 		k.send(opGetattr, 5, rest(fuse.GetAttrIn{}))
 	}
-	for c.crew.size.Load() < 16 {
+	for c.workers.size.Load() < 16 {
 		k.answer()
 		k.send(opGetattr, 5, rest(fuse.GetAttrIn{}))
 	}
@@ -271,8 +271,8 @@ func (free) SetLk(<-chan struct{}, *fuse.LkIn) fuse.Status { return fuse.OK }
 func TestNamesStay(t *testing.T) {
 	k, c := serve(t, parsing{newFiles()}, testOptions())
 	k.ask(opLookup, 1, []byte("1\x00")) // Serve has set up its crew once it answers
-	c.crew.steady.Store(8)
-	c.hire(7)
+	c.workers.minSize.Store(8)
+	c.startWorkers(7)
 	ask := func() {
 		id := k.id + 2
 		k.send(opLookup, 1, []byte(strconv.FormatUint(id, 10)+"\x00"))
@@ -304,7 +304,7 @@ func (parsing) Lookup(_ <-chan struct{}, _ *fuse.InHeader, name string, out *fus
 func TestMemoryIsBounded(t *testing.T) {
 	w := newWaiting()
 	o := testOptions()
-	o.MaxMemory = 3 * int64(len(*newBuffers(o.MaxWrite, 1).free.Get().(*room)))
+	o.MaxMemory = 3 * int64(len(*newBufferPool(o.MaxWrite, 1).free.Get().(*requestBuffer)))
 	k, _ := serve(t, w, o)
 	var sent sync.WaitGroup
 	sent.Go(func() {
@@ -418,14 +418,14 @@ func served(t testing.TB) func() {
 	}
 	k.answer()
 	t.Cleanup(func() { k.end(); c.Close() })
-	s := c.station()
+	s := c.newSlot()
 	msg := make([]byte, sizeOf[fuse.GetAttrIn]())
 	in := (*fuse.GetAttrIn)(unsafe.Pointer(&msg[0]))
 	in.Opcode, in.Unique, in.NodeId = opGetattr, 2, 5
 	answer := make([]byte, 1000)
 	return func() {
 		_, err := unix.Write(k.fd, msg)
-		if err != nil || !c.next(s) {
+		if err != nil || !c.serveNext(s) {
 			t.Fatal(err)
 		}
 		if _, err := unix.Read(k.fd, answer); err != nil {

@@ -6,59 +6,59 @@ import (
 	"time"
 )
 
-// crew are the goroutines that read requests from /dev/fuse and serve them.
+// workerPool sizes the set of goroutines that read and serve requests, so that a blocked request never stalls the
+// others for long.
 //
-// One is best while requests are answered from memory: the kernel wakes those who wait in turn, and waking another costs
-// more than such an answer. But a request may wait for a disk, or for other requests, which must not wait for it. So
-// another comes before a request that usually takes long is served, and before any if requests took long lately. Where
-// that is not foreseen, the watch finds that all wait, and brings others. Those who are not needed end after a request.
-type crew struct {
-	size  atomic.Int32
-	free  atomic.Int32  // those who serve no request
-	taken atomic.Uint64 // requests, ever
-	long  atomic.Uint64 // those of them that were expected to take long
+// One worker is fastest while requests are served from memory: the kernel wakes readers in rotation, and a wake-up
+// costs more than such a request. But a request may block on a disk or on a later request. So the last idle worker
+// starts another before it serves a request that is expected to be slow. If all workers block unexpectedly, the monitor
+// adds more. Surplus workers exit after a request.
+type workerPool struct {
+	size         atomic.Int32
+	idle         atomic.Int32
+	requests     atomic.Uint64 // total received
+	slowRequests atomic.Uint64 // of these, expected to be slow
 
-	calm    int           // windows since one took long; the watch's own
-	slow    atomic.Bool   // requests take long
-	spare   atomic.Int32  // how many may be free
-	steady  atomic.Int32  // how many stay anyway: they share the computing
-	pressed chan struct{} // capacity 1: none is free, and the watch is to look at that
+	fastWindows int         // windows since the last slow request; used by the monitor only
+	slow        atomic.Bool // requests were slow on average in the last window
+	maxIdle     atomic.Int32
+	minSize     atomic.Int32  // grows under CPU-bound load
+	saturated   chan struct{} // capacity 1: wakes the monitor when no worker is idle
 }
 
-// hire starts more.
-func (c *Conn) hire(n int) {
-	c.crew.size.Add(int32(n))
-	c.crew.free.Add(int32(n))
+func (c *Conn) startWorkers(n int) {
+	c.workers.size.Add(int32(n))
+	c.workers.idle.Add(int32(n))
 	for range n {
-		c.goroutines.Go(c.read)
+		c.goroutines.Go(c.runWorker)
 	}
 }
 
-// took notes that one took a request, and sees to it that another is free if it takes long.
-func (c *Conn) took(long bool) {
-	w := &c.crew
-	w.taken.Add(1)
-	free := w.free.Add(-1)
-	if long = long || w.slow.Load(); long {
-		w.long.Add(1)
+// markBusy records that a worker has received a request. If that may be slow, it makes sure that another worker is idle.
+func (c *Conn) markBusy(slow bool) {
+	w := &c.workers
+	w.requests.Add(1)
+	idle := w.idle.Add(-1)
+	if slow = slow || w.slow.Load(); slow {
+		w.slowRequests.Add(1)
 	}
-	if free > 0 {
+	if idle > 0 {
 		return
 	}
-	if long {
-		w.spare.Store(2)
-		c.hire(1)
+	if slow {
+		w.maxIdle.Store(2)
+		c.startWorkers(1)
 	}
 	select {
-	case w.pressed <- struct{}{}:
+	case w.saturated <- struct{}{}:
 	default:
 	}
 }
 
-// leave reports whether one who has served a request is to end.
-func (w *crew) leave() bool {
-	for free := w.free.Load(); free > w.spare.Load() && w.size.Load() > w.steady.Load(); free = w.free.Load() {
-		if w.free.CompareAndSwap(free, free-1) {
+// tryRetire removes the calling worker from the pool if it is surplus, and reports whether it did.
+func (w *workerPool) tryRetire() bool {
+	for idle := w.idle.Load(); idle > w.maxIdle.Load() && w.size.Load() > w.minSize.Load(); idle = w.idle.Load() {
+		if w.idle.CompareAndSwap(idle, idle-1) {
 			w.size.Add(-1)
 			return true
 		}
@@ -66,102 +66,102 @@ func (w *crew) leave() bool {
 	return false
 }
 
-// The watch looks at the crew after these times. A look costs as much as several requests, so the times grow while it
-// finds that all is well.
+// Sampling intervals of the monitor. A sample costs as much as several requests, so the interval grows while the
+// workers make progress.
 const (
-	minPulse  = 500 * time.Microsecond
-	maxPulse  = 4 * time.Millisecond
-	slowPulse = 8 * time.Millisecond // while requests take long, and another is always there
-	// window is how many looks decide how many are enough.
-	window = 16
-	// settled is after how many windows without a request that took long none is expected.
-	settled = 8
-	// waits is how long a request takes on average if it does not only compute.
-	waits = 100 * time.Microsecond
+	minSampleInterval  = 500 * time.Microsecond
+	maxSampleInterval  = 4 * time.Millisecond
+	slowSampleInterval = 8 * time.Millisecond // while requests are slow, when a worker is always idle anyway
+	// samplesPerWindow is how many samples precede a decision on the pool's size.
+	samplesPerWindow = 16
+	// fastWindowsToShrink is how many windows without a slow request reset maxIdle.
+	fastWindowsToShrink = 8
+	// slowLatency is the mean latency above which requests count as blocking rather than CPU-bound.
+	slowLatency = 100 * time.Microsecond
 )
 
-// watch looks after the crew. It sleeps while one is free all the time.
-func (c *Conn) watch() {
+// runMonitor resizes the pool. It sleeps as long as some worker is always idle.
+func (c *Conn) runMonitor() {
 	for {
 		select {
-		case <-c.over:
+		case <-c.disconnected:
 			return
-		case <-c.crew.pressed:
+		case <-c.workers.saturated:
 		}
-		for c.attend() {
+		for c.monitorWindow() {
 		}
 	}
 }
 
-// attend looks at the crew for one window. It reports whether to go on.
-func (c *Conn) attend() bool {
-	w := &c.crew
-	s := sight{begin: time.Now(), first: w.taken.Load(), long: w.long.Load(), least: w.free.Load()}
-	pulse, taken := minPulse, s.first
-	for range window {
+// monitorWindow samples the pool for one window, and reports whether it was ever saturated.
+func (c *Conn) monitorWindow() bool {
+	w := &c.workers
+	s := windowStats{begin: time.Now(), requestsAtStart: w.requests.Load(), slowAtStart: w.slowRequests.Load(), minIdle: w.idle.Load()}
+	interval, requests := minSampleInterval, s.requestsAtStart
+	for range samplesPerWindow {
 		if w.slow.Load() {
-			pulse = slowPulse
+			interval = slowSampleInterval
 		}
 		select {
-		case <-c.over:
+		case <-c.disconnected:
 			return false
-		case <-time.After(pulse):
+		case <-time.After(interval):
 		}
-		pulse = min(2*pulse, maxPulse)
-		before := taken
-		taken = w.taken.Load()
-		if s.look(w) == 0 && taken == before { // all wait
-			s.waited = true
-			w.spare.Store(2)
-			c.hire(int(w.size.Load()))
-			pulse = minPulse
+		interval = min(2*interval, maxSampleInterval)
+		before := requests
+		requests = w.requests.Load()
+		if s.sample(w) == 0 && requests == before { // all workers are blocked
+			s.stalled = true
+			w.maxIdle.Store(2)
+			c.startWorkers(int(w.size.Load()))
+			interval = minSampleInterval
 		}
 	}
-	if s.conclude(w) {
-		c.hire(1)
+	if s.adjustPool(w) {
+		c.startWorkers(1)
 	}
-	return s.least == 0
+	return s.minIdle == 0
 }
 
-// sight is what the watch saw in a window.
-type sight struct {
-	begin time.Time
-	first uint64 // requests until then
-	long  uint64 // those of them that were expected to take long
-	least int32  // how many were free, at least
-	free  int32  // how many were free, at all looks together
-	busy  int32  // how many served a request, likewise
-	// waited: all waited at a look.
-	waited bool
+// windowStats accumulates the samples of one window.
+type windowStats struct {
+	begin           time.Time
+	requestsAtStart uint64
+	slowAtStart     uint64
+	minIdle         int32
+	idleSum         int32 // idle workers, summed over the samples
+	busySum         int32 // busy workers, likewise
+	// stalled is set if a sample found all workers blocked.
+	stalled bool
 }
 
-// look looks once, and returns how many are free.
-func (s *sight) look(w *crew) int32 {
-	free := w.free.Load()
-	s.least = min(s.least, free)
-	s.free += free
-	s.busy += w.size.Load() - free
-	return free
+// sample records the pool's state and returns the number of idle workers.
+func (s *windowStats) sample(w *workerPool) int32 {
+	idle := w.idle.Load()
+	s.minIdle = min(s.minIdle, idle)
+	s.idleSum += idle
+	s.busySum += w.size.Load() - idle
+	return idle
 }
 
-// conclude decides how large the crew is to be. It reports whether another is to come.
-func (s *sight) conclude(w *crew) bool {
-	served := w.taken.Load() - s.first
-	slow := time.Since(s.begin)*time.Duration(s.busy) > waits*window*time.Duration(served)
+// adjustPool sets the pool's limits from the window's load, and reports whether to start another worker.
+func (s *windowStats) adjustPool(w *workerPool) bool {
+	served := w.requests.Load() - s.requestsAtStart
+	slow := time.Since(s.begin)*time.Duration(s.busySum) > slowLatency*samplesPerWindow*time.Duration(served)
 	w.slow.Store(slow)
-	if w.calm++; slow || s.waited || w.long.Load() != s.long {
-		w.calm = 0
+	if w.fastWindows++; slow || s.stalled || w.slowRequests.Load() != s.slowAtStart {
+		w.fastWindows = 0
 	}
-	if w.calm >= settled {
-		w.spare.Store(1)
+	if w.fastWindows >= fastWindowsToShrink {
+		w.maxIdle.Store(1)
 	}
-	steady := w.steady.Load()
+	minSize := w.minSize.Load()
 	switch {
-	case slow || s.least > 0:
-		w.steady.Store(max(1, steady-1))
-	case 8*s.free < s.busy && int(steady) < runtime.GOMAXPROCS(0):
-		w.steady.Store(steady + 1)
-		return w.size.Load() <= steady
+	case slow || s.minIdle > 0:
+		w.minSize.Store(max(1, minSize-1))
+	case 8*s.idleSum < s.busySum && int(minSize) < runtime.GOMAXPROCS(0):
+		w.minSize.Store(minSize + 1)
+		return w.size.Load() <= minSize
 	}
 	return false
 }

@@ -8,105 +8,103 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// read is what each of the crew does.
-func (c *Conn) read() {
-	s := c.station()
+// runWorker serves requests until the mount ends or the worker is surplus.
+func (c *Conn) runWorker() {
+	s := c.newSlot()
 	defer c.inflight.remove(s)
-	for c.next(s) && !c.crew.leave() {
+	for c.serveNext(s) && !c.workers.tryRetire() {
 	}
 }
 
-// next reads a request from /dev/fuse and serves it. It reports whether there may be more.
-func (c *Conn) next(s *station) bool {
+// serveNext reads a request from /dev/fuse and serves it. It reports whether there may be more.
+func (c *Conn) serveNext(s *requestSlot) bool {
 	b := c.buffers.get()
 	defer func() {
 		if b != nil {
 			c.buffers.put(b)
 		}
 	}()
-	n, err := c.receive(*b)
+	n, err := c.readRequest(*b)
 	if err != nil {
-		return c.goesOn(err)
+		return c.handleReadError(err)
 	}
 	op, err := c.decode(&s.request, b.message(n))
 	if err != nil {
-		c.o.Log.Error("the kernel's request makes no sense", "err", err)
-		c.answer(s, s.refuse(), nil)
+		c.o.Log.Error("invalid FUSE request from the kernel", "err", err)
+		c.sendReply(s, s.rejectInvalid(), nil)
 		return true
 	}
-	c.took(op.long(&s.request))
-	defer c.crew.free.Add(1)
+	c.markBusy(op.isSlow(&s.request))
+	defer c.workers.idle.Add(1)
 	switch {
 	case s.header().Opcode == opInterrupt:
 		c.inflight.interrupt(in[fuse.InterruptIn](&s.request).Unique)
 		return true
-	case op.uses == 0 && s.keep(): // others may use it while this request waits
+	case op.uses == 0 && s.detachData(): // frees the buffer for others while this request blocks
 		c.buffers.put(b)
 		b = nil
 	default:
-		s.room = b.answer()
+		s.replySpace = b.replySpace()
 	}
 	if s.header().Opcode == opSetlkw {
-		c.lock(s)
+		c.serveBlockingLock(s)
 		return true
 	}
-	c.answer(s, c.serve(s, op), b)
+	c.sendReply(s, c.serve(s, op), b)
 	return true
 }
 
-// pause is how long to wait before another request is read, if one could not be.
-const pause = 100 * time.Millisecond
+// readRetryDelay follows an unexpected error from /dev/fuse.
+const readRetryDelay = 100 * time.Millisecond
 
-// goesOn reports whether there may be more requests after an error of reading one.
-func (c *Conn) goesOn(err error) bool {
+// handleReadError reports whether the connection is still usable after a read error.
+func (c *Conn) handleReadError(err error) bool {
 	switch {
 	case errors.Is(err, unix.ENODEV):
-		c.ended()
+		c.onDisconnect()
 		return false
-	case !errors.Is(err, unix.ENOENT): // that is: the caller was killed before anybody had read its request
+	case !errors.Is(err, unix.ENOENT): // ENOENT: the caller was killed before its request was read
 		c.o.Log.Error("reading from the kernel failed", "err", err)
-		time.Sleep(pause)
+		time.Sleep(readRetryDelay)
 	}
 	return true
 }
 
-// lock serves a request for a lock, for which it may wait as long as it likes. It does so without a reader, and only if
-// the lock is not to be had at once.
-func (c *Conn) lock(s *station) {
+// serveBlockingLock serves SETLKW. It first tries without blocking. On a conflict it waits in a new goroutine, so that
+// lock waiters occupy no worker.
+func (c *Conn) serveBlockingLock(s *requestSlot) {
 	n := c.serve(s, &operations[opSetlk])
-	if st := s.status(); st != fuse.EAGAIN && st != fuse.EACCES {
-		c.answer(s, n, nil)
+	if st := s.replyStatus(); st != fuse.EAGAIN && st != fuse.EACCES {
+		c.sendReply(s, n, nil)
 		return
 	}
-	own := c.station()
+	own := c.newSlot()
 	own.in = s.in
 	c.goroutines.Go(func() {
 		defer c.inflight.remove(own)
-		c.answer(own, c.serve(own, &operations[opSetlkw]), nil)
+		c.sendReply(own, c.serve(own, &operations[opSetlkw]), nil)
 	})
 }
 
-// answer sends the answer to a request, whose first n bytes are those of the header and the struct. b is where its data
-// is, or nil.
-func (c *Conn) answer(s *station, n int, b *room) {
+// sendReply sends the n bytes of the reply's header and struct, followed by any payload, which is in b.
+func (c *Conn) sendReply(s *requestSlot, n int, b *requestBuffer) {
 	if n == 0 {
 		return
 	}
 	msg := s.outBytes()[:n]
 	if len(s.payload) > 0 {
-		copy((*b)[lead-n:], msg)
-		msg = (*b)[lead-n : lead+len(s.payload)]
+		copy((*b)[dataOffset-n:], msg)
+		msg = (*b)[dataOffset-n : dataOffset+len(s.payload)]
 	}
 	// The kernel forgets a request whose caller was killed.
 	if err := c.send(msg); err != nil && !errors.Is(err, unix.ENOENT) && !c.inflight.dead.Load() {
-		c.o.Log.Error("answering the kernel failed", "request", c.operation(s.header().Opcode).name, "err", err)
+		c.o.Log.Error("cannot send a FUSE reply to the kernel", "request", c.lookupOperation(s.header().Opcode).name, "err", err)
 	}
 }
 
-// receive reads a request.
-func (c *Conn) receive(b room) (int, error) {
+func (c *Conn) readRequest(b requestBuffer) (int, error) {
 	for {
-		n, err := unix.Read(c.fd, b.unread())
+		n, err := unix.Read(c.fd, b.requestSpace())
 		switch {
 		case err == nil && n == 0:
 			return 0, unix.ENODEV
@@ -116,7 +114,7 @@ func (c *Conn) receive(b room) (int, error) {
 	}
 }
 
-// send writes an answer or a notification.
+// send writes a reply or a notification.
 func (c *Conn) send(msg []byte) error {
 	_, err := unix.Write(c.fd, msg)
 	return err

@@ -1,36 +1,35 @@
-// Package fuseconn is a connection with the Linux kernel's FUSE: it reads requests from a mounted /dev/fuse, has a
-// fuse.RawFileSystem of go-fuse answer them, and sends the answers.
+// Package fuseconn serves a mounted /dev/fuse on Linux: it reads the kernel's requests, dispatches them to a go-fuse
+// fuse.RawFileSystem, and writes the replies.
 //
-// It owns: the requests under way, the memory and the goroutines for them, and notifications. It must not know what
-// file system it is, nor how it is mounted. It uses go-fuse for the structs of the protocol (linux/fuse.h) and for the
-// interface of file systems. It does what go-fuse's Server does, at about half the cost for a request that is answered from
-// memory.
+// It owns the requests in flight, their buffers and goroutines, and notifications. It must not know the file system or
+// how it is mounted. From go-fuse it uses only the protocol structs (linux/fuse.h) and the file system interface. It
+// replaces go-fuse's Server, at about half the cost for a request that is served from memory.
 //
 // # Differences from go-fuse's Server
 //
-// Init is not called, as it takes a Server: see Conn.Capabilities. Neither is Writev, as data is in one piece. Files cannot
-// be spliced.
+// Init is not called, because it takes a Server: see Conn.Capabilities. Writev is not called, because data is
+// contiguous. Files cannot be spliced.
 //
 // # Goroutines
 //
-// Those that read /dev/fuse serve what they read. There is one while that is enough: see crew. Another watches that,
-// and sleeps while the mount is not used. Each request that waits for a lock has one of its own. All end with the mount, and
-// Conn.Serve waits for them.
+// Each worker reads a request and serves it. There is one worker as long as that suffices: see workerPool. A monitor
+// sizes the pool, and sleeps while the mount is idle. Each request that blocks on a lock has its own goroutine. All end
+// with the mount, and Conn.Serve waits for them.
 //
 // # Memory
 //
-// A reader, and each request that reads or writes data, has a buffer for Options.MaxWrite bytes. Options.MaxMemory bounds
-// them. Beyond it, requests wait in the kernel, for up to a second each: those under way may wait for them. Others take a few
-// KiB, without a bound: each has a program that waits.
+// Each idle worker, and each request that transfers data, has a buffer for Options.MaxWrite bytes. At
+// Options.MaxMemory, new requests wait in the kernel, but for at most a second each, because running requests may
+// depend on them. Other requests take a few KiB and are not limited: each has a blocked process behind it.
 //
 // # FUSE over io_uring
 //
-// Linux 6.14 and later offer it where the module parameter enable_uring is on. It is not used, as locks can hang the mount.
-// The kernel has a queue of requests for each processor, and looks into it when it gets an answer to one of them
-// (fs/fuse/dev_uring.c in Linux 6.18). If all that were taken from a queue wait for a lock, and the request that gives it
-// back is still there, nobody takes it.
+// Linux 6.14 and later offer it with the module parameter enable_uring. It is not used, because locks can hang the
+// mount. The kernel has a request queue per processor, and dispatches from it when it gets a reply on that queue
+// (fs/fuse/dev_uring.c in Linux 6.18). If all dispatched requests wait for a lock, the queued unlock is never
+// delivered.
 //
 // # Locks
 //
-// interrupts.mu, then station.mu. None is held while the file system or the kernel is called.
+// interruptTable.mu, then requestSlot.mu. Neither is held while the file system or the kernel is called.
 package fuseconn

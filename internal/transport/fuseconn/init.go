@@ -18,12 +18,12 @@ const (
 func (c *Conn) handshake() error {
 	b := c.buffers.get()
 	defer c.buffers.put(b)
-	n, err := c.receive(*b)
+	n, err := c.readRequest(*b)
 	if err != nil {
 		return fmt.Errorf("waiting for the kernel's first request: %w", err)
 	}
 	var r request
-	r.take(b.message(n), nil)
+	r.load(b.message(n), nil)
 	q := in[fuse.InitIn](&r)
 	switch {
 	case q.Opcode != opInit:
@@ -31,21 +31,21 @@ func (c *Conn) handshake() error {
 	case q.Major != major || q.Minor < minMinor:
 		return fmt.Errorf("the kernel speaks FUSE %d.%d: %d.%d or newer is needed", q.Major, q.Minor, major, minMinor)
 	}
-	return c.agree(q)
+	return c.replyToInit(q)
 }
 
-// agree tells the kernel what to do of what it can.
-func (c *Conn) agree(q *fuse.InitIn) error {
-	c.agreed = q.Flags64() & c.o.Capabilities
+// replyToInit negotiates the protocol version, capabilities and limits.
+func (c *Conn) replyToInit(q *fuse.InitIn) error {
+	c.capabilities = q.Flags64() & c.o.Capabilities
 	var r request
 	a := out[fuse.InitOut](&r)
 	*a = fuse.InitOut{
 		Major: major, Minor: min(q.Minor, maxMinor),
-		Flags: uint32(c.agreed) | fuse.CAP_INIT_EXT, Flags2: uint32(c.agreed >> 32),
+		Flags: uint32(c.capabilities) | fuse.CAP_INIT_EXT, Flags2: uint32(c.capabilities >> 32),
 		MaxReadAhead: min(q.MaxReadAhead, uint32(c.o.MaxReadAhead)), MaxWrite: uint32(c.o.MaxWrite),
 		MaxPages:      uint16((c.o.MaxWrite-1)/unix.Getpagesize() + 1),
 		MaxBackground: uint16(c.o.MaxBackground), CongestionThreshold: uint16(c.o.MaxBackground * 3 / 4),
-		MaxStackDepth: 1, // the kernel reads files by itself, if at all, of a file system that is not stacked itself
+		MaxStackDepth: 1, // passthrough files must be on a file system that is not stacked
 	}
 	n := outHeader + sizeOf[fuse.InitOut]()
 	if a.Minor <= 22 { // the struct was shorter

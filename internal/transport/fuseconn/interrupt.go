@@ -6,93 +6,95 @@ import (
 	"sync/atomic"
 )
 
-// station is where one request at a time is served.
-type station struct {
+// requestSlot holds the request that one goroutine is serving, and its cancellation state.
+type requestSlot struct {
 	request
 
-	mu     sync.Mutex
-	serves uint64        // the id of the request; 0: none. Guarded by mu.
-	signal chan struct{} // closed when the request is interrupted; guarded by mu
-	closed bool          // signal is; guarded by mu
+	mu          sync.Mutex
+	currentID   uint64        // 0 while idle; guarded by mu
+	interrupted chan struct{} // closed when the request is interrupted; guarded by mu
+	closed      bool          // interrupted is closed; guarded by mu
 }
 
-// interrupts knows the requests that are being served, as callers get signals meanwhile (FUSE_INTERRUPT). Safe for
+// interruptTable delivers FUSE_INTERRUPT to the request that it names, even if that has not started yet. Safe for
 // concurrent use.
-type interrupts struct {
-	mu       sync.Mutex
-	stations []*station  // guarded by mu
-	dead     atomic.Bool // nobody waits for answers any more
+type interruptTable struct {
+	mu    sync.Mutex
+	slots []*requestSlot // guarded by mu
+	dead  atomic.Bool    // the connection has ended
 
-	// early are interrupts of requests that nobody served, by their ids. The kernel does not say where the request is that
-	// it is interrupted, so that may be heard first. Most come too late, and their ids never return.
+	// early holds recently interrupted ids, because one worker may handle an interrupt before another has registered
+	// the request. Ids are not reused, so stale entries are harmless.
 	early [1 << 10]atomic.Uint64
 }
 
-// slot is where in early an id is. The ids of requests are even.
-func (i *interrupts) slot(id uint64) *atomic.Uint64 { return &i.early[id/2%uint64(len(i.early))] }
+// earlyEntry returns the entry of early for an id. Request ids are even.
+func (i *interruptTable) earlyEntry(id uint64) *atomic.Uint64 {
+	return &i.early[id/2%uint64(len(i.early))]
+}
 
-// station makes one, which is known until it is removed.
-func (c *Conn) station() *station {
-	s := &station{signal: make(chan struct{})}
+// newSlot registers a slot. The caller must remove it.
+func (c *Conn) newSlot() *requestSlot {
+	s := &requestSlot{interrupted: make(chan struct{})}
 	c.inflight.mu.Lock()
 	defer c.inflight.mu.Unlock()
-	c.inflight.stations = append(c.inflight.stations, s)
+	c.inflight.slots = append(c.inflight.slots, s)
 	return s
 }
 
-// remove takes one out that serves nothing.
-func (i *interrupts) remove(s *station) {
+// remove unregisters an idle slot.
+func (i *interruptTable) remove(s *requestSlot) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if at := slices.Index(i.stations, s); at >= 0 {
-		i.stations = slices.Delete(i.stations, at, at+1)
+	if at := slices.Index(i.slots, s); at >= 0 {
+		i.slots = slices.Delete(i.slots, at, at+1)
 	}
 }
 
-// begin notes the request of a station, and returns what is closed when it is interrupted.
-func (i *interrupts) begin(s *station) <-chan struct{} {
+// begin registers the slot's request and returns its cancellation channel.
+func (i *interruptTable) begin(s *requestSlot) <-chan struct{} {
 	id := s.header().Unique
 	s.mu.Lock()
-	s.serves = id
-	signal := s.signal
+	s.currentID = id
+	signal := s.interrupted
 	s.mu.Unlock()
-	if i.dead.Load() || i.slot(id).Load() == id {
+	if i.dead.Load() || i.earlyEntry(id).Load() == id {
 		s.interrupt(id)
 	}
 	return signal
 }
 
-// end notes that the request of a station is done.
-func (i *interrupts) end(s *station) {
+// end marks the slot as idle.
+func (i *interruptTable) end(s *requestSlot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.serves = 0
+	s.currentID = 0
 	if s.closed {
-		s.signal, s.closed = make(chan struct{}), false
+		s.interrupted, s.closed = make(chan struct{}), false
 	}
 }
 
 // interrupt interrupts a request if it is the one being served. It reports whether it is.
-func (s *station) interrupt(id uint64) bool {
+func (s *requestSlot) interrupt(id uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.serves != id || id == 0 {
+	if s.currentID != id || id == 0 {
 		return false
 	}
 	if !s.closed {
-		close(s.signal)
+		close(s.interrupted)
 		s.closed = true
 	}
 	return true
 }
 
 // interrupt interrupts a request, now or when it begins.
-func (i *interrupts) interrupt(id uint64) {
-	// First of all, or one that begins now could miss it.
-	i.slot(id).Store(id)
+func (i *interruptTable) interrupt(id uint64) {
+	// Store first, or a request that begins now could miss it.
+	i.earlyEntry(id).Store(id)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, s := range i.stations {
+	for _, s := range i.slots {
 		if s.interrupt(id) {
 			return
 		}
@@ -100,12 +102,12 @@ func (i *interrupts) interrupt(id uint64) {
 }
 
 // cancelAll interrupts everything that is being served.
-func (i *interrupts) cancelAll() {
+func (i *interruptTable) cancelAll() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, s := range i.stations {
+	for _, s := range i.slots {
 		s.mu.Lock()
-		id := s.serves
+		id := s.currentID
 		s.mu.Unlock()
 		s.interrupt(id)
 	}

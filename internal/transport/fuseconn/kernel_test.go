@@ -31,8 +31,8 @@ func testOptions() Options {
 	return Options{
 		Capabilities: fuse.CAP_ASYNC_READ | fuse.CAP_SETXATTR_EXT | fuse.CAP_DIRECT_IO_ALLOW_MMAP,
 		MaxWrite:     64 << 10, MaxReadAhead: 64 << 10, MaxBackground: 8, MaxMemory: 64 << 20,
-		Panicked: func(any) fuse.Status { return fuse.OK },
-		Log:      slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		OnPanic: func(any) fuse.Status { return fuse.OK },
+		Log:     slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Notifications tell the kernel, of its own accord, what changed (enum fuse_notify_code in linux/fuse.h). The file
-// system must not hold a lock that a request needs: the kernel may wait for one to be answered.
+// Notifications update or invalidate the kernel's caches (enum fuse_notify_code in linux/fuse.h). The caller must hold
+// no lock that a request needs, because the kernel may wait for a reply first.
 
 // notify sends a notification: a struct, and a name if there is one.
 func (c *Conn) notify(code int32, body []byte, name string) fuse.Status {
@@ -37,25 +37,25 @@ func bytesOf[T any](v *T) []byte {
 	return unsafe.Slice((*byte)(unsafe.Pointer(v)), unsafe.Sizeof(*v))
 }
 
-// InodeNotify drops the attributes that the kernel has of an inode. With off ≥ 0 it also drops the pages of a range;
-// a length ≤ 0 is to the end. fuse.ENOENT: the kernel does not know the inode.
+// InodeNotify invalidates an inode's cached attributes. With off ≥ 0 it also drops the pages of a range; a length ≤
+// 0 means to the end. It returns fuse.ENOENT if the kernel does not know the inode.
 func (c *Conn) InodeNotify(node uint64, off, length int64) fuse.Status {
 	return c.notify(fuse.NOTIFY_INVAL_INODE, bytesOf(&fuse.NotifyInvalInodeOut{Ino: node, Off: off, Length: length}), "")
 }
 
-// StoreNotify puts bytes of a file into the kernel's pages, and raises the size that the kernel has to their end.
-// fuse.ENOENT: the kernel does not know the inode.
+// StoreNotify writes data into the page cache, and extends the cached file size to cover it. It returns fuse.ENOENT if
+// the kernel does not know the inode.
 func (c *Conn) StoreNotify(node uint64, off int64, data []byte) fuse.Status {
 	head := bytesOf(&fuse.NotifyStoreOut{Nodeid: node, Offset: uint64(off), Size: uint32(len(data))})
 	return c.notify(fuse.NOTIFY_STORE_CACHE, slices.Concat(head, data), "")
 }
 
-// EntryNotify drops a name, be it known to exist or not to exist.
+// EntryNotify invalidates a positive or negative directory entry.
 func (c *Conn) EntryNotify(parent uint64, name string) fuse.Status {
 	return c.notify(fuse.NOTIFY_INVAL_ENTRY, bytesOf(&fuse.NotifyInvalEntryOut{Parent: parent, NameLen: uint32(len(name))}), name)
 }
 
-// DeleteNotify says that a name was removed, even if what had it is in use.
+// DeleteNotify reports that a name was removed, even if its inode is in use.
 func (c *Conn) DeleteNotify(parent, child uint64, name string) fuse.Status {
 	return c.notify(fuse.NOTIFY_DELETE, bytesOf(&fuse.NotifyInvalDeleteOut{Parent: parent, Child: child, NameLen: uint32(len(name))}), name)
 }

@@ -56,165 +56,164 @@ const (
 	opEnd           = 53
 )
 
-// buffer says what a request needs the large buffer for that it was read into.
-type buffer uint8
+// bufferUse says why an operation must keep its request buffer while it runs.
+type bufferUse uint8
 
 const (
-	reads  buffer = 1 << iota // the data
-	writes                    // the answer
+	requestData bufferUse = 1 << iota
+	replyData
 )
 
-// operation is how one is served.
+// operation describes how to decode and serve one opcode.
 type operation struct {
-	name string
-	in   int // bytes of its struct with the header
-	out  int // bytes of the answer's struct
-	uses buffer
-	// serve answers a request; nil: with fuse.ENOSYS.
+	name    string
+	inSize  int // bytes of its struct with the header
+	outSize int // bytes of the reply's struct
+	uses    bufferUse
+	// serve handles the request. If it is nil, the reply is fuse.ENOSYS.
 	serve func(fs fuse.RawFileSystem, r *request) fuse.Status
 }
 
-// large is how many bytes are read or written in one request that takes long.
-const large = 64 << 10
+// slowTransfer is the size in bytes from which a read or write is expected to be slow.
+const slowTransfer = 64 << 10
 
-// long reports whether a request usually takes longer than it takes to start a goroutine for others.
-func (op *operation) long(r *request) bool {
+// isSlow reports whether a request usually takes longer than it takes to start a goroutine for others.
+func (op *operation) isSlow(r *request) bool {
 	switch r.header().Opcode {
 	case opFsync, opFsyncdir, opFallocate, opCopyFileRange:
 		return true
 	case opRead:
-		return in[fuse.ReadIn](r).Size >= large
+		return in[fuse.ReadIn](r).Size >= slowTransfer
 	}
-	return len(r.data) >= large
+	return len(r.data) >= slowTransfer
 }
 
-// operations are by their numbers. Those that are not here are answered with fuse.ENOSYS.
+// operations is the dispatch table, indexed by opcode. Missing opcodes get fuse.ENOSYS.
 var operations = [opEnd]operation{
-	opUnknown: {name: "unknown", in: inHeader},
-	opLookup: {name: "LOOKUP", in: inHeader, out: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opUnknown: {name: "unknown", inSize: inHeader},
+	opLookup: {name: "LOOKUP", inSize: inHeader, outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Lookup(r.cancel, r.header(), r.name(), out[fuse.EntryOut](r))
 	}},
-	opGetattr: {name: "GETATTR", in: sizeOf[fuse.GetAttrIn](), out: sizeOf[fuse.AttrOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opGetattr: {name: "GETATTR", inSize: sizeOf[fuse.GetAttrIn](), outSize: sizeOf[fuse.AttrOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.GetAttr(r.cancel, in[fuse.GetAttrIn](r), out[fuse.AttrOut](r))
 	}},
-	opStatx: {name: "STATX", in: sizeOf[fuse.StatxIn](), out: sizeOf[fuse.StatxOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opStatx: {name: "STATX", inSize: sizeOf[fuse.StatxIn](), outSize: sizeOf[fuse.StatxOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Statx(r.cancel, in[fuse.StatxIn](r), out[fuse.StatxOut](r))
 	}},
-	opSetattr: {name: "SETATTR", in: sizeOf[fuse.SetAttrIn](), out: sizeOf[fuse.AttrOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opSetattr: {name: "SETATTR", inSize: sizeOf[fuse.SetAttrIn](), outSize: sizeOf[fuse.AttrOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.SetAttr(r.cancel, in[fuse.SetAttrIn](r), out[fuse.AttrOut](r))
 	}},
-	opAccess: {name: "ACCESS", in: sizeOf[fuse.AccessIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opAccess: {name: "ACCESS", inSize: sizeOf[fuse.AccessIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Access(r.cancel, in[fuse.AccessIn](r))
 	}},
-	opStatfs: {name: "STATFS", in: inHeader, out: sizeOf[fuse.StatfsOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opStatfs: {name: "STATFS", inSize: inHeader, outSize: sizeOf[fuse.StatfsOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.StatFs(r.cancel, r.header(), out[fuse.StatfsOut](r))
 	}},
 
-	opReadlink: {name: "READLINK", in: inHeader, uses: writes, serve: readlink},
-	opSymlink:  {name: "SYMLINK", in: inHeader, out: sizeOf[fuse.EntryOut](), serve: symlink},
-	opMknod: {name: "MKNOD", in: sizeOf[fuse.MknodIn](), out: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opReadlink: {name: "READLINK", inSize: inHeader, uses: replyData, serve: readlink},
+	opSymlink:  {name: "SYMLINK", inSize: inHeader, outSize: sizeOf[fuse.EntryOut](), serve: symlink},
+	opMknod: {name: "MKNOD", inSize: sizeOf[fuse.MknodIn](), outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Mknod(r.cancel, in[fuse.MknodIn](r), r.name(), out[fuse.EntryOut](r))
 	}},
-	opMkdir: {name: "MKDIR", in: sizeOf[fuse.MkdirIn](), out: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opMkdir: {name: "MKDIR", inSize: sizeOf[fuse.MkdirIn](), outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Mkdir(r.cancel, in[fuse.MkdirIn](r), r.name(), out[fuse.EntryOut](r))
 	}},
-	opLink: {name: "LINK", in: sizeOf[fuse.LinkIn](), out: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opLink: {name: "LINK", inSize: sizeOf[fuse.LinkIn](), outSize: sizeOf[fuse.EntryOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Link(r.cancel, in[fuse.LinkIn](r), r.name(), out[fuse.EntryOut](r))
 	}},
-	opUnlink: {name: "UNLINK", in: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opUnlink: {name: "UNLINK", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Unlink(r.cancel, r.header(), r.name())
 	}},
-	opRmdir: {name: "RMDIR", in: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opRmdir: {name: "RMDIR", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Rmdir(r.cancel, r.header(), r.name())
 	}},
-	opRename:  {name: "RENAME", in: inHeader + 8, serve: rename}, // without flags
-	opRename2: {name: "RENAME2", in: sizeOf[fuse.RenameIn](), serve: rename},
+	opRename:  {name: "RENAME", inSize: inHeader + 8, serve: rename}, // without flags
+	opRename2: {name: "RENAME2", inSize: sizeOf[fuse.RenameIn](), serve: rename},
 
-	opCreate: {name: "CREATE", in: sizeOf[fuse.CreateIn](), out: sizeOf[fuse.CreateOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opCreate: {name: "CREATE", inSize: sizeOf[fuse.CreateIn](), outSize: sizeOf[fuse.CreateOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Create(r.cancel, in[fuse.CreateIn](r), r.name(), out[fuse.CreateOut](r))
 	}},
-	opTmpfile: {name: "TMPFILE", in: sizeOf[fuse.CreateIn](), out: sizeOf[fuse.CreateOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opTmpfile: {name: "TMPFILE", inSize: sizeOf[fuse.CreateIn](), outSize: sizeOf[fuse.CreateOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Tmpfile(r.cancel, in[fuse.CreateIn](r), out[fuse.CreateOut](r))
 	}},
-	opOpen: {name: "OPEN", in: sizeOf[fuse.OpenIn](), out: sizeOf[fuse.OpenOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opOpen: {name: "OPEN", inSize: sizeOf[fuse.OpenIn](), outSize: sizeOf[fuse.OpenOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Open(r.cancel, in[fuse.OpenIn](r), out[fuse.OpenOut](r))
 	}},
-	opRelease: {name: "RELEASE", in: sizeOf[fuse.ReleaseIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opRelease: {name: "RELEASE", inSize: sizeOf[fuse.ReleaseIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		fs.Release(r.cancel, in[fuse.ReleaseIn](r))
 		return fuse.OK
 	}},
-	opFlush: {name: "FLUSH", in: sizeOf[fuse.FlushIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opFlush: {name: "FLUSH", inSize: sizeOf[fuse.FlushIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Flush(r.cancel, in[fuse.FlushIn](r))
 	}},
-	opFsync: {name: "FSYNC", in: sizeOf[fuse.FsyncIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opFsync: {name: "FSYNC", inSize: sizeOf[fuse.FsyncIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Fsync(r.cancel, in[fuse.FsyncIn](r))
 	}},
-	opRead:  {name: "READ", in: sizeOf[fuse.ReadIn](), uses: writes, serve: read},
-	opWrite: {name: "WRITE", in: sizeOf[fuse.WriteIn](), out: sizeOf[fuse.WriteOut](), uses: reads, serve: write},
-	opFallocate: {name: "FALLOCATE", in: sizeOf[fuse.FallocateIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opRead:  {name: "READ", inSize: sizeOf[fuse.ReadIn](), uses: replyData, serve: read},
+	opWrite: {name: "WRITE", inSize: sizeOf[fuse.WriteIn](), outSize: sizeOf[fuse.WriteOut](), uses: requestData, serve: write},
+	opFallocate: {name: "FALLOCATE", inSize: sizeOf[fuse.FallocateIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Fallocate(r.cancel, in[fuse.FallocateIn](r))
 	}},
-	opLseek: {name: "LSEEK", in: sizeOf[fuse.LseekIn](), out: sizeOf[fuse.LseekOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opLseek: {name: "LSEEK", inSize: sizeOf[fuse.LseekIn](), outSize: sizeOf[fuse.LseekOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.Lseek(r.cancel, in[fuse.LseekIn](r), out[fuse.LseekOut](r))
 	}},
-	opCopyFileRange: {name: "COPY_FILE_RANGE", in: sizeOf[fuse.CopyFileRangeIn](), out: sizeOf[fuse.WriteOut](), serve: copyFileRange},
-	opIoctl:         {name: "IOCTL", in: sizeOf[fuse.IoctlIn](), out: sizeOf[fuse.IoctlOut](), uses: reads | writes, serve: ioctl},
+	opCopyFileRange: {name: "COPY_FILE_RANGE", inSize: sizeOf[fuse.CopyFileRangeIn](), outSize: sizeOf[fuse.WriteOut](), serve: copyFileRange},
+	opIoctl:         {name: "IOCTL", inSize: sizeOf[fuse.IoctlIn](), outSize: sizeOf[fuse.IoctlOut](), uses: requestData | replyData, serve: ioctl},
 
-	opOpendir: {name: "OPENDIR", in: sizeOf[fuse.OpenIn](), out: sizeOf[fuse.OpenOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opOpendir: {name: "OPENDIR", inSize: sizeOf[fuse.OpenIn](), outSize: sizeOf[fuse.OpenOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.OpenDir(r.cancel, in[fuse.OpenIn](r), out[fuse.OpenOut](r))
 	}},
-	opReaddir: {name: "READDIR", in: sizeOf[fuse.ReadIn](), uses: writes, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
-		return list(r, fs.ReadDir)
+	opReaddir: {name: "READDIR", inSize: sizeOf[fuse.ReadIn](), uses: replyData, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+		return readdir(r, fs.ReadDir)
 	}},
-	opReaddirplus: {name: "READDIRPLUS", in: sizeOf[fuse.ReadIn](), uses: writes, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
-		return list(r, fs.ReadDirPlus)
+	opReaddirplus: {name: "READDIRPLUS", inSize: sizeOf[fuse.ReadIn](), uses: replyData, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+		return readdir(r, fs.ReadDirPlus)
 	}},
-	opReleasedir: {name: "RELEASEDIR", in: sizeOf[fuse.ReleaseIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opReleasedir: {name: "RELEASEDIR", inSize: sizeOf[fuse.ReleaseIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		fs.ReleaseDir(in[fuse.ReleaseIn](r))
 		return fuse.OK
 	}},
-	opFsyncdir: {name: "FSYNCDIR", in: sizeOf[fuse.FsyncIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opFsyncdir: {name: "FSYNCDIR", inSize: sizeOf[fuse.FsyncIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.FsyncDir(r.cancel, in[fuse.FsyncIn](r))
 	}},
 
-	opGetxattr: {name: "GETXATTR", in: getxattrIn, uses: writes, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opGetxattr: {name: "GETXATTR", inSize: getxattrIn, uses: replyData, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		name := r.name()
-		return xattr(r, func(dest []byte) (uint32, fuse.Status) { return fs.GetXAttr(r.cancel, r.header(), name, dest) })
+		return replyXattr(r, func(dest []byte) (uint32, fuse.Status) { return fs.GetXAttr(r.cancel, r.header(), name, dest) })
 	}},
-	opListxattr: {name: "LISTXATTR", in: getxattrIn, uses: writes, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
-		return xattr(r, func(dest []byte) (uint32, fuse.Status) { return fs.ListXAttr(r.cancel, r.header(), dest) })
+	opListxattr: {name: "LISTXATTR", inSize: getxattrIn, uses: replyData, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+		return replyXattr(r, func(dest []byte) (uint32, fuse.Status) { return fs.ListXAttr(r.cancel, r.header(), dest) })
 	}},
-	opSetxattr: {name: "SETXATTR", in: sizeOf[fuse.SetXAttrIn](), uses: reads, serve: setxattr},
-	opRemovexattr: {name: "REMOVEXATTR", in: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opSetxattr: {name: "SETXATTR", inSize: sizeOf[fuse.SetXAttrIn](), uses: requestData, serve: setxattr},
+	opRemovexattr: {name: "REMOVEXATTR", inSize: inHeader, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.RemoveXAttr(r.cancel, r.header(), r.name())
 	}},
 
-	opGetlk: {name: "GETLK", in: sizeOf[fuse.LkIn](), out: sizeOf[fuse.LkOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opGetlk: {name: "GETLK", inSize: sizeOf[fuse.LkIn](), outSize: sizeOf[fuse.LkOut](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.GetLk(r.cancel, in[fuse.LkIn](r), out[fuse.LkOut](r))
 	}},
-	opSetlk: {name: "SETLK", in: sizeOf[fuse.LkIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opSetlk: {name: "SETLK", inSize: sizeOf[fuse.LkIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.SetLk(r.cancel, in[fuse.LkIn](r))
 	}},
-	opSetlkw: {name: "SETLKW", in: sizeOf[fuse.LkIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
+	opSetlkw: {name: "SETLKW", inSize: sizeOf[fuse.LkIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.SetLkw(r.cancel, in[fuse.LkIn](r))
 	}},
 
-	opForget:      {name: "FORGET", in: sizeOf[fuse.ForgetIn](), serve: forget},
-	opBatchForget: {name: "BATCH_FORGET", in: inHeader + 8, uses: reads, serve: batchForget},
-	opDestroy:     {name: "DESTROY", in: inHeader, serve: func(fuse.RawFileSystem, *request) fuse.Status { return fuse.OK }},
-	opInterrupt:   {name: "INTERRUPT", in: sizeOf[fuse.InterruptIn]()}, // see interrupts
-	opInit:        {name: "INIT", in: sizeOf[fuse.InitIn]()},           // see handshake
+	opForget:      {name: "FORGET", inSize: sizeOf[fuse.ForgetIn](), serve: forget},
+	opBatchForget: {name: "BATCH_FORGET", inSize: inHeader + 8, uses: requestData, serve: batchForget},
+	opDestroy:     {name: "DESTROY", inSize: inHeader, serve: func(fuse.RawFileSystem, *request) fuse.Status { return fuse.OK }},
+	opInterrupt:   {name: "INTERRUPT", inSize: sizeOf[fuse.InterruptIn]()}, // see interruptTable
+	opInit:        {name: "INIT", inSize: sizeOf[fuse.InitIn]()},           // see handshake
 }
 
-// silent reports whether the kernel expects no answer.
-func silent(op uint32) bool { return op == opForget || op == opBatchForget || op == opInterrupt }
+func needsNoReply(op uint32) bool { return op == opForget || op == opBatchForget || op == opInterrupt }
 
 func readlink(fs fuse.RawFileSystem, r *request) fuse.Status {
 	target, st := fs.Readlink(r.cancel, r.header())
 	if !st.Ok() {
 		return st
 	}
-	return r.answer(target)
+	return r.setPayload(target)
 }
 
 func symlink(fs fuse.RawFileSystem, r *request) fuse.Status {
@@ -235,11 +234,11 @@ func rename(fs fuse.RawFileSystem, r *request) fuse.Status {
 
 func read(fs fuse.RawFileSystem, r *request) fuse.Status {
 	q := in[fuse.ReadIn](r)
-	room := r.wants(q.Size)
-	if room == nil {
+	buf := r.replyBuffer(q.Size)
+	if buf == nil {
 		return fuse.EIO
 	}
-	res, st := fs.Read(r.cancel, q, room)
+	res, st := fs.Read(r.cancel, q, buf)
 	if res == nil {
 		return st
 	}
@@ -247,11 +246,11 @@ func read(fs fuse.RawFileSystem, r *request) fuse.Status {
 	if !st.Ok() {
 		return st
 	}
-	b, st := res.Bytes(room)
+	b, st := res.Bytes(buf)
 	if !st.Ok() {
 		return st
 	}
-	return r.answer(b)
+	return r.setPayload(b)
 }
 
 func write(fs fuse.RawFileSystem, r *request) (st fuse.Status) {
@@ -266,36 +265,35 @@ func copyFileRange(fs fuse.RawFileSystem, r *request) (st fuse.Status) {
 
 func ioctl(fs fuse.RawFileSystem, r *request) fuse.Status {
 	q := in[fuse.IoctlIn](r)
-	if uint64(q.OutSize) > uint64(len(r.room)) {
+	if uint64(q.OutSize) > uint64(len(r.replySpace)) {
 		return fuse.EIO
 	}
-	answer := make([]byte, q.OutSize) // the data may lie where the answer goes
-	if st := fs.Ioctl(r.cancel, q, r.data, out[fuse.IoctlOut](r), answer); !st.Ok() {
+	reply := make([]byte, q.OutSize) // the data may lie where the answer goes
+	if st := fs.Ioctl(r.cancel, q, r.data, out[fuse.IoctlOut](r), reply); !st.Ok() {
 		return st
 	}
-	return r.answer(answer)
+	return r.setPayload(reply)
 }
 
-// list answers with the entries of a directory that fit.
-func list(r *request, from func(<-chan struct{}, *fuse.ReadIn, *fuse.DirEntryList) fuse.Status) fuse.Status {
+// readdir replies with as many directory entries as fit.
+func readdir(r *request, from func(<-chan struct{}, *fuse.ReadIn, *fuse.DirEntryList) fuse.Status) fuse.Status {
 	q := in[fuse.ReadIn](r)
-	room := r.wants(q.Size)
-	if room == nil {
+	buf := r.replyBuffer(q.Size)
+	if buf == nil {
 		return fuse.EIO
 	}
-	l := fuse.NewDirEntryList(room, q.Offset)
+	l := fuse.NewDirEntryList(buf, q.Offset)
 	if st := from(r.cancel, q, l); !st.Ok() {
 		return st
 	}
-	return r.answer(l.Bytes())
+	return r.setPayload(l.Bytes())
 }
 
 // getxattrIn is the size of struct fuse_getxattr_in with the header. It has the size of the caller's buffer.
 const getxattrIn = inHeader + 8
 
-// xattr answers with what get puts into a buffer of the caller's size, or with the size that it needs if the caller
-// has none.
-func xattr(r *request, get func(dest []byte) (uint32, fuse.Status)) fuse.Status {
+// replyXattr replies with the bytes from get, or with only their size if the caller passed no buffer.
+func replyXattr(r *request, get func(dest []byte) (uint32, fuse.Status)) fuse.Status {
 	size := binary.NativeEndian.Uint32(r.inBytes()[inHeader:])
 	if size == 0 {
 		n, st := get(nil)
@@ -304,17 +302,17 @@ func xattr(r *request, get func(dest []byte) (uint32, fuse.Status)) fuse.Status 
 		}
 		var sized [8]byte
 		binary.NativeEndian.PutUint32(sized[:], n)
-		return r.answer(sized[:])
+		return r.setPayload(sized[:])
 	}
-	room := r.wants(size)
-	if room == nil {
+	buf := r.replyBuffer(size)
+	if buf == nil {
 		return fuse.EIO
 	}
-	n, st := get(room)
+	n, st := get(buf)
 	if !st.Ok() {
 		return st
 	}
-	return r.answer(room[:n])
+	return r.setPayload(buf[:n])
 }
 
 func setxattr(fs fuse.RawFileSystem, r *request) fuse.Status {

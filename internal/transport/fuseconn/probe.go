@@ -7,15 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel asks once for each connection whether files can be polled. A Go program polls every file that it opens, and its
-// scheduler cannot do anything else meanwhile. If the first were this process itself, it would wait for its own answer. So
-// Probe asks first, on a file that only this package knows.
+// The kernel sends FUSE_POLL once per connection, to learn that it is unsupported. The Go runtime polls every file that
+// it opens, in a call that blocks its scheduler. If this process caused that first request, it could deadlock waiting
+// for its own reply. So Probe triggers the request safely, on a hidden file.
 const (
 	probeName = ".fuse-probe"
 	probeNode = 1<<64 - 1
 )
 
-// Probe must be called when requests are being served, and before the process uses the mount. dir is where it is.
+// Probe polls the hidden file of the mount at dir. Call it once Serve is running, before this process uses the mount.
 func Probe(dir string) error {
 	fd, err := unix.Open(filepath.Join(dir, probeName), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -26,15 +26,14 @@ func Probe(dir string) error {
 	return err
 }
 
-// probes reports whether a request is for that file.
-func (r *request) probes() bool {
+// isProbe reports whether the request is for the hidden file.
+func (r *request) isProbe() bool {
 	h := r.header()
 	return h.NodeId == probeNode || h.Opcode == opLookup && h.NodeId == fuse.FUSE_ROOT_ID && string(r.data) == probeName+"\x00"
 }
 
-// probe answers a request for that file. What it does not know fails with an error from which the kernel concludes
-// nothing about other files, as it would from fuse.ENOSYS.
-func probe(r *request) fuse.Status {
+// serveProbe serves the hidden file. Unknown operations do not get fuse.ENOSYS, which would disable them for all files.
+func serveProbe(r *request) fuse.Status {
 	attr := fuse.Attr{Ino: probeNode, Mode: unix.S_IFREG | 0o444, Nlink: 1}
 	switch r.header().Opcode {
 	case opLookup:

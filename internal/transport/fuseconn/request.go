@@ -7,23 +7,24 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// request is one of the kernel's, and the room for its answer. Who serves has one, which is used again and again.
+// request holds a decoded FUSE request and its reply. Each worker reuses one, so nothing may refer to it after the
+// reply is sent.
 type request struct {
 	// in is the header and the struct of the operation. It ends with zeros where the kernel's struct is shorter.
 	in [maxIn / 8]uint64
-	// out is the header of the answer and the struct of the operation.
+	// out is the header and the struct of the reply.
 	out [(outHeader + maxOut) / 8]uint64
 	// data follows the struct: names, or bytes to write.
 	data []byte
-	// own is for data that outlives the buffer that it was read into: see keep.
-	own [1 << 10]byte
-	// room is for an answer that is no struct, and payload the part of it that is the answer.
-	room, payload []byte
+	// dataCopy backs data after detachData.
+	dataCopy [1 << 10]byte
+	// replySpace is available for variable-length reply data, and payload is the part in use.
+	replySpace, payload []byte
 	// cancel is closed when the caller got a signal.
 	cancel <-chan struct{}
 }
 
-// These are bytes: of the headers, and of the largest structs that follow them.
+// Sizes in bytes of the headers and of the largest structs.
 const (
 	inHeader  = int(unsafe.Sizeof(fuse.InHeader{}))
 	outHeader = int(unsafe.Sizeof(fuse.OutHeader{}))
@@ -36,7 +37,7 @@ func (r *request) header() *fuse.InHeader { return in[fuse.InHeader](r) }
 // in is a request's struct, which begins with the header.
 func in[T any](r *request) *T { return (*T)(unsafe.Pointer(&r.in)) }
 
-// out is the struct of the answer.
+// out returns the struct of the reply.
 func out[T any](r *request) *T { return (*T)(unsafe.Pointer(&r.out[outHeader/8])) }
 
 // sizeOf is how many bytes a struct has.
@@ -45,15 +46,15 @@ func sizeOf[T any]() int {
 	return int(unsafe.Sizeof(v))
 }
 
-// refuse makes the answer to a request that is not to be understood, and returns its size.
-func (r *request) refuse() int {
+// rejectInvalid builds an EIO reply to a malformed request, and returns its size.
+func (r *request) rejectInvalid() int {
 	r.payload = nil
-	return r.head(outHeader, fuse.EIO)
+	return r.setReplyHeader(outHeader, fuse.EIO)
 }
 
-// head makes the header of an answer, whose first n bytes are those of the header and the struct, and returns n. There is
-// none to a request without an id.
-func (r *request) head(n int, st fuse.Status) int {
+// setReplyHeader fills in the reply header and returns n, the size of header and struct. It returns 0 for a request
+// without an id, which gets no reply.
+func (r *request) setReplyHeader(n int, st fuse.Status) int {
 	id := r.header().Unique
 	if id == 0 {
 		return 0
@@ -62,8 +63,9 @@ func (r *request) head(n int, st fuse.Status) int {
 	return n
 }
 
-// status is that of the answer.
-func (r *request) status() fuse.Status { return fuse.Status(-(*fuse.OutHeader)(r.outPointer()).Status) }
+func (r *request) replyStatus() fuse.Status {
+	return fuse.Status(-(*fuse.OutHeader)(r.outPointer()).Status)
+}
 
 func (r *request) outPointer() unsafe.Pointer { return unsafe.Pointer(&r.out) }
 
@@ -75,16 +77,16 @@ func (r *request) outBytes() []byte {
 	return unsafe.Slice((*byte)(unsafe.Pointer(&r.out)), outHeader+maxOut)
 }
 
-// take takes in the struct of a request, and what follows it.
-func (r *request) take(fixed, data []byte) {
+// load copies the fixed part of a request, and refers to the data after it.
+func (r *request) load(fixed, data []byte) {
 	b := r.inBytes()
 	clear(b[copy(b, fixed):])
 	r.data, r.payload = data, nil
 }
 
-// trim takes the extensions off that may follow the data (struct fuse_ext_header). It reports whether they are
-// there.
-func (r *request) trim() bool {
+// trimExtensions removes trailing extensions (struct fuse_ext_header) from the data. It returns false if their length
+// is invalid.
+func (r *request) trimExtensions() bool {
 	n := int(r.header().TotalExtlen) * 8
 	if n > len(r.data) {
 		return false
@@ -93,13 +95,13 @@ func (r *request) trim() bool {
 	return true
 }
 
-// keep copies the data, so that the buffer that it is in can be used for another request. It reports whether there is
-// room for it: there is for all but the targets of some symlinks.
-func (r *request) keep() bool {
-	if len(r.data) > len(r.own) {
+// detachData copies the data out of the request buffer, so that the buffer can be reused. It returns false if the data
+// is too long, as some symlink targets are.
+func (r *request) detachData() bool {
+	if len(r.data) > len(r.dataCopy) {
 		return false
 	}
-	r.data = r.own[:copy(r.own[:], r.data)]
+	r.data = r.dataCopy[:copy(r.dataCopy[:], r.data)]
 	return true
 }
 
@@ -109,7 +111,7 @@ func (r *request) name() string {
 	return string(b)
 }
 
-// names are two names; false: there are fewer.
+// names returns the first two names in the data, and whether both exist.
 func (r *request) names() (first, second string, ok bool) {
 	a, rest, ok := bytes.Cut(r.data, nul)
 	b, _, also := bytes.Cut(rest, nul)
@@ -119,22 +121,22 @@ func (r *request) names() (first, second string, ok bool) {
 // nul ends a name.
 var nul = []byte{0}
 
-// answer makes b the answer, and copies it to the room if it is not there.
-func (r *request) answer(b []byte) fuse.Status {
+// setPayload makes b the reply data, copying it to replySpace unless it is already there.
+func (r *request) setPayload(b []byte) fuse.Status {
 	switch {
-	case len(b) > len(r.room):
+	case len(b) > len(r.replySpace):
 		return fuse.EIO
-	case len(b) > 0 && &b[0] != &r.room[0]:
-		copy(r.room, b)
+	case len(b) > 0 && &b[0] != &r.replySpace[0]:
+		copy(r.replySpace, b)
 	}
-	r.payload = r.room[:len(b)]
+	r.payload = r.replySpace[:len(b)]
 	return fuse.OK
 }
 
-// wants is the part of the room for an answer of n bytes; nil if it is too small.
-func (r *request) wants(n uint32) []byte {
-	if uint64(n) > uint64(len(r.room)) {
+// replyBuffer returns the first n bytes of replySpace, or nil if it is too small.
+func (r *request) replyBuffer(n uint32) []byte {
+	if uint64(n) > uint64(len(r.replySpace)) {
 		return nil
 	}
-	return r.room[:n:n]
+	return r.replySpace[:n:n]
 }

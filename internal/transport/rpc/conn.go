@@ -8,83 +8,82 @@ import (
 	"time"
 )
 
-// How long the other end may be silent.
+// Timeouts of a connection.
 const (
-	// Silence is after how long without a byte a connection counts as lost. A client sends
-	// pings more often.
-	Silence = 10 * time.Second
-	// stalled is how long a write may take: a slow network needs seconds for a large frame.
-	stalled = 30 * time.Second
-	// handshake is how long it may take.
-	handshake = 10 * time.Second
+	// IdleTimeout is how long a connection may receive nothing before it counts as lost. Clients ping more often.
+	IdleTimeout = 10 * time.Second
+	// writeTimeout allows for a large frame on a slow network.
+	writeTimeout     = 30 * time.Second
+	handshakeTimeout = 10 * time.Second
 )
 
 const bufferSize = 64 << 10
 
-// wire is a connection with buffers. Its methods but read's are safe for concurrent use.
-type wire struct {
-	conn    net.Conn
-	in      *bufio.Reader
-	silence atomic.Int64 // after how long without a byte the connection counts as lost
+// frameConn is a buffered connection. Concurrent senders never interleave their frames, and a failed write closes it.
+// Only one goroutine may read.
+type frameConn struct {
+	conn        net.Conn
+	in          *bufio.Reader
+	idleTimeout atomic.Int64 // a time.Duration
 
-	senders atomic.Int32 // who sends, or waits to: the last one flushes
-	mu      sync.Mutex
-	out     *bufio.Writer // guarded by mu
-	bounded time.Time     // when it was last said how long writes may take; guarded by mu
+	senders       atomic.Int32 // active and waiting senders; the last one flushes
+	mu            sync.Mutex
+	out           *bufio.Writer // guarded by mu
+	deadlineSetAt time.Time     // when the write deadline was last extended; guarded by mu
 }
 
-func newWire(c net.Conn) *wire {
-	w := &wire{conn: c, out: bufio.NewWriterSize(c, bufferSize)}
-	w.silence.Store(int64(Silence))
-	w.in = bufio.NewReaderSize(&watched{conn: c, silence: &w.silence}, bufferSize)
+func newFrameConn(c net.Conn) *frameConn {
+	w := &frameConn{conn: c, out: bufio.NewWriterSize(c, bufferSize)}
+	w.idleTimeout.Store(int64(IdleTimeout))
+	w.in = bufio.NewReaderSize(&idleReader{conn: c, timeout: &w.idleTimeout}, bufferSize)
 	return w
 }
 
-// watched reads from a connection, which fails when nothing comes for as long as silence.
-type watched struct {
-	conn    net.Conn
-	silence *atomic.Int64
-	set     time.Time
+// idleReader fails a read if nothing arrives within timeout.
+type idleReader struct {
+	conn          net.Conn
+	timeout       *atomic.Int64
+	deadlineSetAt time.Time
 }
 
 // Read implements io.Reader.
-func (w *watched) Read(p []byte) (int, error) {
-	silence := time.Duration(w.silence.Load())
-	if now := time.Now(); now.Sub(w.set) > silence/10 {
-		if err := w.conn.SetReadDeadline(now.Add(silence)); err != nil {
+func (w *idleReader) Read(p []byte) (int, error) {
+	timeout := time.Duration(w.timeout.Load())
+	if now := time.Now(); now.Sub(w.deadlineSetAt) > timeout/10 {
+		if err := w.conn.SetReadDeadline(now.Add(timeout)); err != nil {
 			return 0, err
 		}
-		w.set = now
+		w.deadlineSetAt = now
 	}
 	return w.conn.Read(p)
 }
 
-// send sends a frame. Head and data belong to the caller again when it returns.
-func (w *wire) send(f frame, head, data []byte) error {
+// send sends a frame. It does not retain head or data.
+func (w *frameConn) send(f frameHeader, head, data []byte) error {
 	w.senders.Add(1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.sendLocked(f, head, data)
 }
 
-// ping says that this end is there, unless it is saying something already.
-func (w *wire) ping() {
+// ping sends a ping, unless another frame is being sent.
+func (w *frameConn) ping() {
 	if w.mu.TryLock() {
 		defer w.mu.Unlock()
 		w.senders.Add(1)
-		_ = w.sendLocked(frame{kind: kindPing}, nil, nil) // an error ends the reader, too
+		_ = w.sendLocked(frameHeader{kind: kindPing}, nil, nil) // an error ends the reader, too
 	}
 }
 
-// sendLocked sends a frame, of whose sender w.senders knows. REQUIRES w.mu.
-func (w *wire) sendLocked(f frame, head, data []byte) error {
+// sendLocked sends a frame. REQUIRES w.mu, and that the caller has incremented w.senders.
+func (w *frameConn) sendLocked(f frameHeader, head, data []byte) error {
 	var b [headerLen]byte
 	f.head, f.data = len(head), len(data)
 	f.put(&b)
 	now := time.Now()
-	if now.Sub(w.bounded) > time.Second {
-		_ = w.conn.SetWriteDeadline(now.Add(stalled)) // an error comes with the write
-		w.bounded = now
+	if now.Sub(w.deadlineSetAt) > time.Second {
+		_ = w.conn.SetWriteDeadline(now.Add(writeTimeout)) // an error comes with the write
+		w.deadlineSetAt = now
 	}
 	_, err := w.out.Write(b[:])
 	if err == nil {
@@ -97,7 +96,7 @@ func (w *wire) sendLocked(f frame, head, data []byte) error {
 		err = w.out.Flush()
 	}
 	if err != nil {
-		_ = w.conn.Close() // what was sent in part would be taken for something else
+		_ = w.conn.Close() // a partial frame would desynchronize the stream
 	}
 	return err
 }

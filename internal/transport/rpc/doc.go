@@ -1,11 +1,11 @@
-// Package rpc carries calls between two programs over a connection that somebody else has
-// opened and secured: many calls at a time, each with its deadline, their answers in any order.
+// Package rpc carries calls between two programs over a connection that the caller has
+// opened and secured: many calls at a time, each with its deadline, with replies in any order.
 //
 // It owns: frames, the handshake with its versions, deadlines, back-pressure, and the discovery
 // that the other end is silent. It must not know what is called, or who may call.
 //
 // A program opens two connections to another: one for control, whose messages are small, and one
-// for bulk data, so that nobody waits for a lock behind a megabyte.
+// for bulk data, so that a lock request never queues behind a megabyte.
 //
 // # Frames
 //
@@ -15,18 +15,18 @@
 //	4   4  length of the data
 //	8   8  number of the call, chosen by the client; 0 where there is none
 //	16  4  call: milliseconds until its deadline, 0 for none
-//	20  2  call, notice: what is called; welcome: the version; failure: fsapi.Kind
+//	20  2  call, notice: the operation; welcome: the version; failure: fsapi.Kind
 //	22  1  kind of the frame
 //	23  1  0
 //
 // Head and data follow. The head is a message of the layer above; data is bytes that are not
-// looked at and not copied.
+// interpreted or copied.
 //
 // The client sends hello, whose head is the lowest and the highest version it speaks, 2 bytes
 // each, and a message. The server answers with welcome and the version that both use from then
-// on, or with failure. Then the client sends calls, which end with an answer or a failure, unless
-// the client cancels them; both send notices, which have no answer. A client that has nothing to
-// say sends ping, and the server answers it.
+// on, or with failure. Then the client sends calls, which end with a reply or a failure, unless
+// the client cancels them; both send notices, which have no reply. An idle client
+// sends ping, and the server replies with pong.
 //
 // # Goroutines
 //

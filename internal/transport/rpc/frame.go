@@ -14,7 +14,7 @@ const (
 	kindHello   = 1
 	kindWelcome = 2
 	kindCall    = 3
-	kindAnswer  = 4
+	kindReply   = 4
 	kindFailure = 5
 	kindCancel  = 6
 	kindNotice  = 7
@@ -30,8 +30,8 @@ const (
 	MaxData = 16 << 20
 )
 
-// frame is the first bytes of a frame.
-type frame struct {
+// frameHeader is the fixed part of a frame; the package comment has its layout. head and data are lengths.
+type frameHeader struct {
 	head, data int
 	id         uint64
 	timeout    uint32 // milliseconds
@@ -39,7 +39,7 @@ type frame struct {
 	kind       uint8
 }
 
-func (f *frame) put(b *[headerLen]byte) {
+func (f *frameHeader) put(b *[headerLen]byte) {
 	binary.BigEndian.PutUint32(b[0:], uint32(f.head))
 	binary.BigEndian.PutUint32(b[4:], uint32(f.data))
 	binary.BigEndian.PutUint64(b[8:], f.id)
@@ -48,14 +48,14 @@ func (f *frame) put(b *[headerLen]byte) {
 	b[22], b[23] = f.kind, 0
 }
 
-// readFrame reads the beginning of a frame: fsapi.Invalid for what is none.
-func readFrame(r io.Reader) (f frame, err error) {
+// readFrame reads a frame's header. It returns fsapi.Invalid for an unknown kind or excessive lengths.
+func readFrame(r io.Reader) (f frameHeader, err error) {
 	var b [headerLen]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
 		return f, err
 	}
 	head, data := binary.BigEndian.Uint32(b[0:]), binary.BigEndian.Uint32(b[4:])
-	f = frame{int(head), int(data), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint16(b[20:]), b[22]}
+	f = frameHeader{int(head), int(data), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint16(b[20:]), b[22]}
 	if head > MaxHead || data > MaxData || f.kind < kindHello || f.kind > kindPong || b[23] != 0 {
 		return f, fsapi.Errorf(fsapi.Invalid, "the other end does not speak Strake's protocol")
 	}
@@ -63,7 +63,7 @@ func readFrame(r io.Reader) (f frame, err error) {
 }
 
 // readHead reads the head of a frame.
-func readHead(r io.Reader, f *frame) ([]byte, error) {
+func readHead(r io.Reader, f *frameHeader) ([]byte, error) {
 	if f.head == 0 {
 		return nil, nil
 	}
@@ -72,22 +72,21 @@ func readHead(r io.Reader, f *frame) ([]byte, error) {
 	return b, err
 }
 
-// failure is the error of a failure frame.
-func (f *frame) failure(head []byte) error {
+// decodeFailure returns the error in a failure frame.
+func (f *frameHeader) decodeFailure(head []byte) error {
 	return &fsapi.Error{Kind: fsapi.Kind(f.op), Msg: string(head)}
 }
 
-// failureOf makes a failure frame's parts of an error.
-func failureOf(err error) (op uint16, head []byte) {
+// encodeFailure returns the fields of a failure frame for err.
+func encodeFailure(err error) (op uint16, head []byte) {
 	text := err.Error()
 	return uint16(fsapi.KindOf(err)), []byte(text[:min(len(text), MaxHead)])
 }
 
-// millis is a deadline as a call carries it: rounded up, and 0 only where there is none.
-func millis(d time.Duration) uint32 {
+// timeoutMillis rounds a timeout up to at least 1 ms, since 0 means none.
+func timeoutMillis(d time.Duration) uint32 {
 	return uint32(min(max((d+time.Millisecond-1)/time.Millisecond, 1), 1<<32-1))
 }
 
-// ErrBroken says that the connection ended before the answer came: whether the call was carried
-// out is not known.
+// ErrBroken means that the connection ended before the reply arrived. The call may or may not have been executed.
 var ErrBroken = errors.New("the connection was lost")

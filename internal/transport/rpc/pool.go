@@ -6,47 +6,46 @@ import (
 	"sync/atomic"
 )
 
-// Pool is the memory for data on its way that the connections of a server share. Safe for
-// concurrent use.
+// Pool bounds the memory for call and reply data across a server's connections. Safe for concurrent use.
 type Pool struct {
 	mu      sync.Mutex
-	less    sync.Cond
+	freed   sync.Cond
 	used    int // bytes; guarded by mu
 	max     int
 	buffers [32]sync.Pool // of *[]byte, by the logarithm of their size
 }
 
-// share is what one connection has of a pool. It is at most a quarter, so that clients which take
-// no answers do not stop the others.
-type share struct {
+// poolShare is one connection's use of a pool. It is limited to a quarter, so that a client that reads no replies
+// cannot starve the others.
+type poolShare struct {
 	p    *Pool
 	used int // bytes; guarded by p.mu
 
-	sending atomic.Int32 // pieces that only wait for the client to take them; lowered before put
+	sending atomic.Int32 // buffers that only wait for the client to read them; decremented before put
 }
 
 // NewPool makes a pool of max bytes.
 func NewPool(max int) *Pool {
 	p := &Pool{max: max}
-	p.less.L = &p.mu
+	p.freed.L = &p.mu
 	return p
 }
 
-func class(n int) int { return bits.Len(uint(max(n, 4<<10) - 1)) }
+func sizeClass(n int) int { return bits.Len(uint(max(n, 4<<10) - 1)) }
 
-// take gives n bytes that may hold anything, when there is room: who reads a connection waits
-// here, and the other end with it. A connection may always have one piece.
-func (s *share) take(n int) []byte { return s.takeAfter(n, false) }
+// take returns n bytes of undefined content. It blocks while the limits are reached, which applies back-pressure to the
+// client. A connection may always have one buffer.
+func (s *poolShare) take(n int) []byte { return s.takeAfter(n, false) }
 
-// takeAfter is take. With sentOnly it waits only for pieces that are being sent, and otherwise exceeds the bounds.
-func (s *share) takeAfter(n int, sentOnly bool) []byte {
+// takeAfter implements take. With sentOnly it waits only while buffers are being sent, and otherwise exceeds the limits.
+func (s *poolShare) takeAfter(n int, sentOnly bool) []byte {
 	if n == 0 {
 		return nil
 	}
-	k, p := class(n), s.p
+	k, p := sizeClass(n), s.p
 	p.mu.Lock()
 	for s.used > 0 && (!sentOnly || s.sending.Load() > 0) && (p.used+1<<k > p.max || s.used+1<<k > p.max/4) {
-		p.less.Wait()
+		p.freed.Wait()
 	}
 	s.used += 1 << k
 	p.used += 1 << k
@@ -57,17 +56,17 @@ func (s *share) takeAfter(n int, sentOnly bool) []byte {
 	return make([]byte, n, 1<<k)
 }
 
-// put gives back what take gave; nil is nothing.
-func (s *share) put(b []byte) {
+// put returns a buffer from take to the pool. It ignores nil.
+func (s *poolShare) put(b []byte) {
 	if cap(b) == 0 {
 		return
 	}
 	b = b[:0]
-	k, p := class(cap(b)), s.p
+	k, p := sizeClass(cap(b)), s.p
 	p.buffers[k].Put(&b)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.used -= 1 << k
 	s.used -= 1 << k
-	p.less.Broadcast()
+	p.freed.Broadcast()
 }

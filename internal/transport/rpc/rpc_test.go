@@ -29,22 +29,22 @@ const (
 	opData = 4 // as many bytes as the head has
 )
 
-func (e *echo) Call(ctx context.Context, c *Call) (Answer, error) {
+func (e *echo) Call(ctx context.Context, c *Call) (Reply, error) {
 	switch c.Op {
 	case opFail:
-		return Answer{}, fsapi.Errorf(fsapi.NoSpace, "no room for %s", c.Head)
+		return Reply{}, fsapi.Errorf(fsapi.NoSpace, "no room for %s", c.Head)
 	case opWait:
 		<-ctx.Done()
 		e.ended <- ctx.Err()
-		return Answer{}, ctx.Err()
+		return Reply{}, ctx.Err()
 	case opData:
-		b := c.Room(len(c.Head))
+		b := c.ReplyBuffer(len(c.Head))
 		copy(b, c.Head)
-		return Answer{Data: b}, nil
+		return Reply{Data: b}, nil
 	}
-	b := c.Room(len(c.Data))
+	b := c.ReplyBuffer(len(c.Data))
 	copy(b, c.Data)
-	return Answer{bytes.Clone(c.Head), b}, nil
+	return Reply{bytes.Clone(c.Head), b}, nil
 }
 
 func (e *echo) Notice(op uint16, head []byte) {
@@ -121,19 +121,19 @@ func TestCalls(t *testing.T) {
 }
 
 // handlerFunc is a Handler without notices.
-type handlerFunc func(ctx context.Context, c *Call) (Answer, error)
+type handlerFunc func(ctx context.Context, c *Call) (Reply, error)
 
-func (h handlerFunc) Call(ctx context.Context, c *Call) (Answer, error) { return h(ctx, c) }
-func (handlerFunc) Notice(uint16, []byte)                               {}
+func (h handlerFunc) Call(ctx context.Context, c *Call) (Reply, error) { return h(ctx, c) }
+func (handlerFunc) Notice(uint16, []byte)                              {}
 
 // A call that is passed on holds its data until it is answered. That must not stop the answers before its own.
 func TestPassWithFullPool(t *testing.T) {
 	far := connect(t, nil)
 	defer far.close()
 	entered := make(chan struct{}, 2)
-	relay := handlerFunc(func(ctx context.Context, c *Call) (Answer, error) {
+	relay := handlerFunc(func(ctx context.Context, c *Call) (Reply, error) {
 		entered <- struct{}{}
-		return far.client.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+		return far.client.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 	})
 	a, b := net.Pipe()
 	var wg sync.WaitGroup
@@ -258,7 +258,7 @@ func TestSilence(t *testing.T) {
 				time.Sleep(time.Minute)
 				s.Close()
 				s.cancel(ErrBroken)
-				s.crew.End()
+				s.workers.End()
 			}
 		}()
 		c, _, err := Connect(t.Context(), a, Versions{1, 1}, nil, nil)
@@ -269,7 +269,7 @@ func TestSilence(t *testing.T) {
 		if _, _, err := c.Call(t.Context(), opEcho, nil, nil, nil); !errors.Is(err, ErrBroken) {
 			t.Errorf("a call of a frozen server: %v", err)
 		}
-		if took := time.Since(start); took > 2*Silence {
+		if took := time.Since(start); took > 2*IdleTimeout {
 			t.Errorf("noticed after %v", took)
 		}
 		time.Sleep(time.Minute)
@@ -311,7 +311,7 @@ func TestOthers(t *testing.T) {
 
 func FuzzFrame(f *testing.F) {
 	var b [headerLen]byte
-	(&frame{head: 3, data: 5, id: 7, timeout: 9, op: 11, kind: kindCall}).put(&b)
+	(&frameHeader{head: 3, data: 5, id: 7, timeout: 9, op: 11, kind: kindCall}).put(&b)
 	f.Add(b[:])
 	f.Fuzz(func(t *testing.T, in []byte) {
 		got, err := readFrame(bytes.NewReader(in))

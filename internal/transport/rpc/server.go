@@ -13,67 +13,66 @@ import (
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// maxCalls is how many calls of one connection may be under way. Most of that many wait for locks.
+// maxCalls bounds a connection's calls in flight. It is high because calls may wait for file locks.
 const maxCalls = 1 << 14
 
-// Call is a call as a server gets it. Its slices are valid until Handler.Call returns.
+// Call is an incoming call. Its slices are valid until Handler.Call returns.
 type Call struct {
 	Op   uint16
 	Head []byte
 	Data []byte
-	// Room gives memory for the answer's data, which stays the connection's.
-	Room func(n int) []byte
+	// ReplyBuffer returns a pooled buffer for the reply's data. The connection owns it.
+	ReplyBuffer func(n int) []byte
 
-	pool *share
-	room []byte // what Room or PassRoom gave last
+	pool     *poolShare
+	replyBuf []byte // the last result of ReplyBuffer or ForwardBuffer
 }
 
-// PassRoom is Room for Client.Pass. It does not wait for the memory of other calls that are under way: their
-// answers come after this one, so they would never end. It does wait for a client that takes no answers.
-func (c *Call) PassRoom(n int) []byte {
-	c.pool.put(c.room)
-	c.room = c.pool.takeAfter(n, true)
-	return c.room
+// ForwardBuffer is ReplyBuffer for Client.Forward. It does not wait for the buffers of other calls in flight, whose
+// replies are queued behind this one: that would deadlock. It does wait for a client that reads no replies.
+func (c *Call) ForwardBuffer(n int) []byte {
+	c.pool.put(c.replyBuf)
+	c.replyBuf = c.pool.takeAfter(n, true)
+	return c.replyBuf
 }
 
-// Answer is what a call led to. Its slices are read before the next call of Room.
-type Answer struct{ Head, Data []byte }
+// Reply is a call's result. Its slices must stay valid until it has been sent.
+type Reply struct{ Head, Data []byte }
 
-// Handler is what a client talks to. Its methods are called concurrently.
+// Handler serves one client. Its methods are called concurrently.
 type Handler interface {
-	// Call carries out a call. ctx ends with its deadline, when the client cancels it, and with
-	// the connection: then its cause is ErrBroken.
-	Call(ctx context.Context, c *Call) (Answer, error)
-	// Notice takes a notice. They come in order, and none is read meanwhile.
+	// Call executes a call. ctx ends at the call's deadline, when the client cancels it, or with cause ErrBroken when
+	// the connection ends.
+	Call(ctx context.Context, c *Call) (Reply, error)
+	// Notice handles a one-way message. Notices arrive in order, and the connection is not read meanwhile.
 	Notice(op uint16, head []byte)
 }
 
-// Ender is a Handler that is told at once why the connection has ended; nil: the client has closed it. Calls may
-// still be under way then.
-type Ender interface{ Ended(err error) }
+// DisconnectHandler is a Handler that is notified as soon as the connection ends, while calls may still be running. err
+// is nil if the client closed it.
+type DisconnectHandler interface{ Disconnected(err error) }
 
-// Server is the answering end of a connection.
+// Server serves one connection. It runs calls concurrently and sends one reply or failure for each.
 type Server struct {
-	w      *wire
-	pool   share
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	crew   *stream.Crew
+	w       *frameConn
+	pool    poolShare
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	workers *stream.Crew
 
 	mu    sync.Mutex
 	calls map[uint64]context.CancelFunc // guarded by mu
 }
 
-// Accept shakes hands over a connection, which the Server owns from then on, also where there is
-// an error. greet gets the client's message, and gives the handler and the answer, or the error that the client
-// gets. Data of calls is put into memory of pool.
-func Accept(c net.Conn, v Versions, pool *Pool, greet func(s *Server, hello []byte) (Handler, []byte, error)) (*Server, Handler, error) {
-	w := newWire(c)
-	limit := time.AfterFunc(handshake, func() { _ = c.Close() })
+// Accept performs the handshake. It takes ownership of c, even on error. onHello receives the client's message, and
+// returns the handler and the welcome, or an error for the client. Call data is allocated from pool.
+func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []byte) (Handler, []byte, error)) (*Server, Handler, error) {
+	w := newFrameConn(c)
+	limit := time.AfterFunc(handshakeTimeout, func() { _ = c.Close() })
 	defer limit.Stop()
 	refuse := func(err error) error {
-		op, head := failureOf(err)
-		_ = w.send(frame{kind: kindFailure, op: op}, head, nil)
+		op, head := encodeFailure(err)
+		_ = w.send(frameHeader{kind: kindFailure, op: op}, head, nil)
 		_ = c.Close()
 		return err
 	}
@@ -82,14 +81,14 @@ func Accept(c net.Conn, v Versions, pool *Pool, greet func(s *Server, hello []by
 	if err == nil && f.kind == kindHello && f.data == 0 && f.head >= 4 {
 		head, err = readHead(w.in, &f)
 	} else if err == nil {
-		return nil, nil, refuse(fsapi.Errorf(fsapi.Invalid, "the client does not begin as it should"))
+		return nil, nil, refuse(fsapi.Errorf(fsapi.Invalid, "invalid RPC handshake from the client"))
 	}
 	if err != nil {
 		_ = c.Close()
-		return nil, nil, lost(err)
+		return nil, nil, brokenError(err)
 	}
 	theirs := Versions{binary.BigEndian.Uint16(head), binary.BigEndian.Uint16(head[2:])}
-	version, ok := v.common(theirs)
+	version, ok := v.negotiate(theirs)
 	if !ok {
 		older := "client"
 		if theirs.Min > v.Max {
@@ -97,11 +96,11 @@ func Accept(c net.Conn, v Versions, pool *Pool, greet func(s *Server, hello []by
 		}
 		return nil, nil, refuse(fsapi.Errorf(fsapi.NotSupported, "the %s is too old for the other end: install the same version of strake on both (the client speaks versions %d to %d, the server %d to %d)", older, theirs.Min, theirs.Max, v.Min, v.Max))
 	}
-	s := &Server{w: w, pool: share{p: pool}, crew: stream.NewCrew(), calls: map[uint64]context.CancelFunc{}}
+	s := &Server{w: w, pool: poolShare{p: pool}, workers: stream.NewCrew(), calls: map[uint64]context.CancelFunc{}}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
-	h, welcome, err := greet(s, head[4:])
+	h, welcome, err := onHello(s, head[4:])
 	if err == nil {
-		err = w.send(frame{kind: kindWelcome, op: version}, welcome, nil)
+		err = w.send(frameHeader{kind: kindWelcome, op: version}, welcome, nil)
 	}
 	if err != nil {
 		s.cancel(ErrBroken)
@@ -110,15 +109,15 @@ func Accept(c net.Conn, v Versions, pool *Pool, greet func(s *Server, hello []by
 	return s, h, nil
 }
 
-// Notify sends a notice. Concurrent calls take turns.
+// Notify sends a notice. Safe for concurrent use.
 func (s *Server) Notify(op uint16, head []byte) error {
-	if err := s.w.send(frame{kind: kindNotice, op: op}, head, nil); err != nil {
-		return lost(err)
+	if err := s.w.send(frameHeader{kind: kindNotice, op: op}, head, nil); err != nil {
+		return brokenError(err)
 	}
 	return nil
 }
 
-// NotifyLater is Notify for a notice that may wait for the next answer, which must come soon.
+// NotifyLater is like Notify, but does not flush. The caller must send a reply soon.
 func (s *Server) NotifyLater(op uint16, head []byte) error {
 	s.w.senders.Add(1)
 	defer s.w.senders.Add(-1)
@@ -128,22 +127,22 @@ func (s *Server) NotifyLater(op uint16, head []byte) error {
 // Close cuts the connection. Serve then returns.
 func (s *Server) Close() { _ = s.w.conn.Close() }
 
-// Serve answers until the connection ends, and returns when no call is under way any more.
+// Serve handles calls until the connection ends, and then waits for those in flight.
 func (s *Server) Serve(h Handler) error {
-	err := s.read(h)
+	err := s.readLoop(h)
 	_ = s.w.conn.Close()
 	s.cancel(ErrBroken)
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
-	if e, ok := h.(Ender); ok {
-		e.Ended(err)
+	if e, ok := h.(DisconnectHandler); ok {
+		e.Disconnected(err)
 	}
-	s.crew.End()
+	s.workers.End()
 	return err
 }
 
-func (s *Server) read(h Handler) error {
+func (s *Server) readLoop(h Handler) error {
 	for {
 		f, err := readFrame(s.w.in)
 		if err != nil {
@@ -155,15 +154,15 @@ func (s *Server) read(h Handler) error {
 		}
 		switch f.kind {
 		case kindCall:
-			err = s.call(h, &f, head)
+			err = s.startCall(h, &f, head)
 		case kindCancel:
-			s.end(f.id)
+			s.cancelCall(f.id)
 		case kindNotice:
 			h.Notice(f.op, head)
 		case kindPing:
-			err = s.w.send(frame{kind: kindPong}, nil, nil)
+			err = s.w.send(frameHeader{kind: kindPong}, nil, nil)
 		default:
-			err = fsapi.Errorf(fsapi.Invalid, "a frame that no client sends")
+			err = fsapi.Errorf(fsapi.Invalid, "unexpected frame type from the client")
 		}
 		if err != nil {
 			return err
@@ -171,8 +170,8 @@ func (s *Server) read(h Handler) error {
 	}
 }
 
-// call reads the data of a call and starts it.
-func (s *Server) call(h Handler, f *frame, head []byte) error {
+// startCall reads the data of a call and starts it.
+func (s *Server) startCall(h Handler, f *frameHeader, head []byte) error {
 	var data []byte
 	if f.data > 0 {
 		data = s.pool.take(f.data)
@@ -181,18 +180,18 @@ func (s *Server) call(h Handler, f *frame, head []byte) error {
 			return err
 		}
 	}
-	ctx, err := s.begin(f)
+	ctx, err := s.registerCall(f)
 	if err != nil {
 		s.pool.put(data)
-		op, text := failureOf(err)
-		return s.w.send(frame{kind: kindFailure, id: f.id, op: op}, text, nil)
+		op, text := encodeFailure(err)
+		return s.w.send(frameHeader{kind: kindFailure, id: f.id, op: op}, text, nil)
 	}
 	id, op := f.id, f.op
-	s.crew.Do(func() { s.run(ctx, h, id, &Call{Op: op, Head: head, Data: data, pool: &s.pool}) })
+	s.workers.Do(func() { s.runCall(ctx, h, id, &Call{Op: op, Head: head, Data: data, pool: &s.pool}) })
 	return nil
 }
 
-func (s *Server) begin(f *frame) (context.Context, error) {
+func (s *Server) registerCall(f *frameHeader) (context.Context, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.calls) >= maxCalls {
@@ -212,7 +211,7 @@ func (s *Server) begin(f *frame) (context.Context, error) {
 	return ctx, nil
 }
 
-func (s *Server) end(id uint64) {
+func (s *Server) cancelCall(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if cancel := s.calls[id]; cancel != nil {
@@ -220,21 +219,21 @@ func (s *Server) end(id uint64) {
 	}
 }
 
-// run carries out a call and answers it.
-func (s *Server) run(ctx context.Context, h Handler, id uint64, c *Call) {
-	c.Room = func(n int) []byte {
-		s.pool.put(c.room)
-		c.room = s.pool.take(n)
-		return c.room
+// runCall executes a call and sends its reply.
+func (s *Server) runCall(ctx context.Context, h Handler, id uint64, c *Call) {
+	c.ReplyBuffer = func(n int) []byte {
+		s.pool.put(c.replyBuf)
+		c.replyBuf = s.pool.take(n)
+		return c.replyBuf
 	}
 	a, err := h.Call(ctx, c)
-	f := frame{kind: kindAnswer, id: id}
+	f := frameHeader{kind: kindReply, id: id}
 	if err == nil && (len(a.Head) > MaxHead || len(a.Data) > MaxData) {
 		err = fsapi.Errorf(fsapi.TooBig, "an answer of %d and %d bytes", len(a.Head), len(a.Data))
 	}
 	if err != nil {
 		f.kind = kindFailure
-		f.op, a.Head = failureOf(err)
+		f.op, a.Head = encodeFailure(err)
 		a.Data = nil
 	}
 	s.pool.put(c.Data)
@@ -242,10 +241,10 @@ func (s *Server) run(ctx context.Context, h Handler, id uint64, c *Call) {
 	s.calls[id]()
 	delete(s.calls, id)
 	s.mu.Unlock()
-	if c.room != nil {
+	if c.replyBuf != nil {
 		s.pool.sending.Add(1)
-		defer s.pool.put(c.room)
+		defer s.pool.put(c.replyBuf)
 		defer s.pool.sending.Add(-1)
 	}
-	_ = s.w.send(f, a.Head, a.Data) // else the connection has ended, which its reader finds
+	_ = s.w.send(f, a.Head, a.Data) // on failure, readLoop sees the closed connection
 }

@@ -14,10 +14,10 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// aclPair is what is known of a node's ACLs; nil where there is none.
+// aclPair holds an inode's access ACL and default ACL. Either may be nil.
 type aclPair struct{ access, def vfs.ACL }
 
-// loadACL reads n's ACLs.
+// loadACL reads n's ACLs from the metadata, and caches them unless n has changed meanwhile.
 func (fs *volume) loadACL(ctx context.Context, n *node) (*aclPair, error) {
 	var p *aclPair
 	n.mu.RLock()
@@ -52,7 +52,7 @@ func readACLs(tx *meta.Tx, ino fsapi.Ino) (*aclPair, error) {
 	return p, nil
 }
 
-// aclsOf is n's ACLs, read only where it has any.
+// aclsOf returns n's ACLs, from the cache if possible.
 func (fs *volume) aclsOf(ctx context.Context, n *node) (*aclPair, error) {
 	n.mu.RLock()
 	flags, p := n.in.Flags, n.acl

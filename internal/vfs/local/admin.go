@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Explanation is where a file's bytes lie.
+// Explanation describes where a file's data is stored.
 type Explanation struct {
 	Attr      fsapi.Attr
 	Effective policy.Policy
@@ -16,27 +16,27 @@ type Explanation struct {
 	Extents   []fsapi.Extent // ascending, without the bytes of inline ones
 }
 
-// Explain says where a file's bytes lie.
+// Explain returns a file's extents, effective storage policy and amount of dirty data.
 func (fs *FS) Explain(ctx context.Context, ino fsapi.Ino) (x Explanation, err error) {
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return x, err
 	}
-	defer n.release()
-	class, err := fs.inherited.effective(ctx, n)
+	defer n.unpin()
+	class, err := fs.inherited.policyOf(ctx, n)
 	if err != nil {
 		return x, err
 	}
 	x.Effective = class.Policy
 	n.mu.RLock()
 	x.Attr = n.attrLocked()
-	x.Dirty = n.unstoredLocked()
+	x.Dirty = n.dirtyBytesLocked()
 	n.mu.RUnlock()
 	if n.typ != fsapi.TypeRegular {
 		return x, nil
 	}
 	for at := int64(0); ; {
-		exts, err := fs.lookExtents(ctx, n, at, fsapi.MaxFileSize, allocStep)
+		exts, err := fs.loadExtents(ctx, n, at, fsapi.MaxFileSize, extentsPerTx)
 		if err != nil {
 			return x, err
 		}
@@ -44,17 +44,17 @@ func (fs *FS) Explain(ctx context.Context, ino fsapi.Ino) (x Explanation, err er
 			e.Inline = nil
 			x.Extents = append(x.Extents, e)
 		}
-		if len(exts) < allocStep {
+		if len(exts) < extentsPerTx {
 			return x, nil
 		}
 		at = exts[len(exts)-1].End()
 	}
 }
 
-// DropCaches forgets everything that can be read again.
+// DropCaches evicts unpinned inodes, cached extents and cached data. Dirty data stays.
 func (fs *FS) DropCaches(context.Context) error {
-	fs.names.nodes.dropClean()
-	fs.names.nodes.each(func(n *node) {
+	fs.names.nodes.evictUnpinned()
+	fs.names.nodes.forEach(func(n *node) {
 		n.mu.Lock()
 		n.extents.clear()
 		n.mu.Unlock()
@@ -63,15 +63,15 @@ func (fs *FS) DropCaches(context.Context) error {
 	return nil
 }
 
-// VolumeChanged says that the volume's own policy or quota was changed in
+// VolumeChanged invalidates the cached policies and quotas. Call it after changing the volume's own policy or quota in
 // the metadata.
 func (fs *FS) VolumeChanged() {
 	fs.inherited.policies.gen.Add(1)
-	fs.limits.quotas.gen.Add(1)
+	fs.admission.quotas.gen.Add(1)
 }
 
-// usage is what the volume holds.
-func (fs *limits) usage(ctx context.Context) (u fsapi.Usage, err error) {
+// volumeUsage returns the stored usage of the whole volume.
+func (fs *admission) volumeUsage(ctx context.Context) (u fsapi.Usage, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 		u, err = tx.Usage(fsapi.RootIno)
 		return err

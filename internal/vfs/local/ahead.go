@@ -8,102 +8,100 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// readAhead watches a handle for reading from one end to the other.
+// readAhead detects sequential reads on one handle and sizes its prefetch window. It affects only speed, never the
+// bytes that a read returns.
 type readAhead struct {
-	mu     sync.Mutex
-	next   int64 // where a sequential read would go on
-	runs   int   // sequential reads up to here
-	read   int64 // bytes of them
-	before int64 // the same, without the last one
-	upto   int64 // prefetched up to here
-	cold   bool  // the last of them read stored data
+	mu           sync.Mutex
+	next         int64 // offset of the next sequential read
+	seqReads     int   // length of the current run of sequential reads
+	seqBytes     int64 // bytes read in that run
+	prevSeqBytes int64 // seqBytes before the last read
+	prefetchEnd  int64 // offset up to which data has been prefetched
+	cold         bool  // the last read needed stored data, not only dirty data
 }
 
-// sequential notes a read and says whether it goes on where another ended, and
-// whether that one read stored data.
-func (f *file) sequential(off int64, n int) (seq, cold bool) {
+// recordRead records a read. It reports whether the read is sequential, and whether the previous one needed stored data.
+func (f *file) recordRead(off int64, n int) (seq, cold bool) {
 	a := &f.ahead
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The kernel's own read-ahead may arrive a little out of order.
-	if off >= a.next-1<<20 && off <= a.next+1<<20 && (a.runs > 0 || off == a.next) {
-		a.runs++
+	if off >= a.next-1<<20 && off <= a.next+1<<20 && (a.seqReads > 0 || off == a.next) {
+		a.seqReads++
 	} else {
-		a.runs, a.read, a.upto, a.cold = 0, 0, 0, false
+		a.seqReads, a.seqBytes, a.prefetchEnd, a.cold = 0, 0, 0, false
 	}
-	a.before = a.read
-	a.read += int64(n)
+	a.prevSeqBytes = a.seqBytes
+	a.seqBytes += int64(n)
 	a.next = off + int64(n)
-	return a.runs > 0, a.cold
+	return a.seqReads > 0, a.cold
 }
 
-// found notes whether a sequential read read stored data, and returns it.
-func (a *readAhead) found(stored bool) bool {
+// setCold records whether a sequential read needed stored data, and returns its argument.
+func (a *readAhead) setCold(stored bool) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.cold = stored
 	return stored
 }
 
-// The window grows in few steps, since each costs a request of a bucket. All are bytes.
+// Window sizes, in bytes. The window grows in few steps, because each step costs a request to a bucket.
 const (
-	// streamFrom is how much a reader must have read and come back for more, to have anything read ahead.
-	// The last read proves nothing: the kernel makes it up to four times as large as a program asked for.
-	streamFrom = 256 << 10
-	// firstAhead is the window until the reader has read as much.
-	firstAhead = 1 << 20
-	// fullAhead is the least window from then on, which keeps several requests under way.
-	fullAhead = 4 << 20
+	// readAheadThreshold is how much must have been read sequentially before read-ahead starts. The last read does not
+	// count: the kernel makes it up to four times as large as the application asked for.
+	readAheadThreshold = 256 << 10
+	// initialReadAhead is the window until the reader has read as much.
+	initialReadAhead = 1 << 20
+	// steadyReadAhead is the minimum window from then on. It keeps several requests in flight.
+	steadyReadAhead = 4 << 20
 )
 
-// window is how far to read ahead, before Options.ReadAhead bounds it. told: the reader has said
-// that it goes on. REQUIRES a.mu.
-func (a *readAhead) window(told bool) int64 {
+// windowSize returns how many bytes to read ahead, before Options.ReadAhead caps it. hinted means that the reader has
+// announced a longer read. REQUIRES a.mu.
+func (a *readAhead) windowSize(hinted bool) int64 {
 	switch {
-	case told || a.before >= firstAhead:
-		return max(fullAhead, 2*a.read)
-	case a.before >= streamFrom:
-		return firstAhead
+	case hinted || a.prevSeqBytes >= initialReadAhead:
+		return max(steadyReadAhead, 2*a.seqBytes)
+	case a.prevSeqBytes >= readAheadThreshold:
+		return initialReadAhead
 	}
 	return 0
 }
 
-// readAhead asks blob for the chunks of a read of [at, end) and for those that
-// follow, when half of what was asked for before has been read. It comes before
-// the read: several reads of one reader are under way at a time, and each would
-// ask for its own few chunks.
+// readAhead prefetches [at, end) and the window after it, once half of the previous window is consumed. It runs before
+// the read: one reader has several reads in flight, and each would otherwise fetch its few chunks separately.
 func (f *file) readAhead(ctx context.Context, at, end int64) {
 	if f.fs.o.ReadAhead <= 0 || f.flags&vfs.OpenDirect != 0 {
 		return
 	}
-	last, told := vfs.ReadEnd(ctx)
+	hintedEnd, hinted := vfs.ReadEnd(ctx)
 	a := &f.ahead
 	a.mu.Lock()
-	window := min(f.fs.o.ReadAhead, a.window(told))
-	from, upto := max(a.upto, at), end+window
-	if told {
-		upto = min(upto, last)
+	window := min(f.fs.o.ReadAhead, a.windowSize(hinted))
+	from, upto := max(a.prefetchEnd, at), end+window
+	if hinted {
+		upto = min(upto, hintedEnd)
 	}
 	if window == 0 || from-end > window/2 || from >= upto {
 		a.mu.Unlock()
 		return
 	}
-	a.upto = upto
+	a.prefetchEnd = upto
 	a.mu.Unlock()
 	if got := f.prefetch(ctx, from, upto); got < upto {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.upto == upto { // the next read asks for the rest
-			a.upto = got
+		if a.prefetchEnd == upto { // the next read asks for the rest
+			a.prefetchEnd = got
 		}
 	}
 }
 
-// maxAheadExtents bounds the extents of one step of read-ahead, about.
+// maxAheadExtents roughly limits the extents of one prefetch.
 const maxAheadExtents = 8192
 
-// prefetch asks blob for the chunks of [at, end) and says how far it will load them. They go in one
-// list, so that blob can join the neighbours in a segment.
+// prefetch starts loading the chunks of [at, end) and returns the offset up to which the blob store accepted them. It
+// passes one list, so that the store can coalesce neighbours in a segment.
 func (f *file) prefetch(ctx context.Context, at, end int64) int64 {
 	var list []fsapi.Extent
 	next := at

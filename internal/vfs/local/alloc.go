@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	allocAlign = 4096 // of ranges to collapse and insert, as ext4's blocks
-	allocStep  = 2048 // extents that one transaction looks at
+	allocAlign   = 4096 // alignment of collapsed and inserted ranges, as on ext4
+	extentsPerTx = 2048 // keeps transactions small
 )
 
 // Allocate implements vfs.File.
 func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int64) error {
-	if err := f.usable(vfs.OpenWrite); err != nil {
+	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
 	if off < 0 || length <= 0 {
@@ -25,13 +25,13 @@ func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int
 	if off > fsapi.MaxFileSize-length {
 		return fsapi.Errorf(fsapi.FileTooBig, "fallocate of %d bytes at %d goes past %d", length, off, int64(fsapi.MaxFileSize))
 	}
-	op, err := allocOp(mode)
+	op, err := allocOperationFor(mode)
 	if err != nil {
 		return err
 	}
 	fs, n := f.fs, f.n
-	if op.grows {
-		if err := fs.limits.afford(ctx, n, off, length); err != nil {
+	if op.needsSpace {
+		if err := fs.admission.admitGrowth(ctx, n, off, length); err != nil {
 			return err
 		}
 	}
@@ -40,47 +40,47 @@ func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := cmp.Or(fs.mutable(ctx, n), fs.handOverLocked(ctx, n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(fs.checkMutable(ctx, n), fs.handOverLocked(ctx, n, f.cred.Call.Session)); err != nil {
 		return err
 	}
-	r := &reshape{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, by: f.cred, call: vfs.CallOf(ctx, &f.cred)}
+	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: vfs.CallOf(ctx, &f.cred)}
 	if op.check != nil {
 		if err := op.check(r); err != nil {
 			return err
 		}
 	}
-	if err := fs.writeback.dropPriv(&f.cred, n); err != nil {
+	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, n); err != nil {
 		return err
 	}
 	if err := fs.writeback.flushNode(n); err != nil {
 		return err
 	}
-	if err := op.do(r); err != nil {
+	if err := op.apply(r); err != nil {
 		return err
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: -1, Door: f.cred.Door})
 	return nil
 }
 
-// allocOperation is a row of fallocate's table.
+// allocOperation implements one mode of fallocate(2).
 type allocOperation struct {
-	do    func(*reshape) error
-	check func(*reshape) error // nil: nothing to check
-	grows bool
+	apply      func(*extentEdit) error
+	check      func(*extentEdit) error // nil: nothing to check
+	needsSpace bool
 }
 
-func allocOp(mode vfs.AllocMode) (allocOperation, error) {
+func allocOperationFor(mode vfs.AllocMode) (allocOperation, error) {
 	switch mode {
 	case 0, vfs.AllocKeepSize, vfs.AllocUnshare, vfs.AllocUnshare | vfs.AllocKeepSize:
-		return allocOperation{(*reshape).allocate, nil, true}, nil
+		return allocOperation{(*extentEdit).allocate, nil, true}, nil
 	case vfs.AllocPunch | vfs.AllocKeepSize:
-		return allocOperation{(*reshape).punch, nil, false}, nil
+		return allocOperation{(*extentEdit).punchHole, nil, false}, nil
 	case vfs.AllocZero, vfs.AllocZero | vfs.AllocKeepSize:
-		return allocOperation{(*reshape).zero, nil, true}, nil
+		return allocOperation{(*extentEdit).zeroRange, nil, true}, nil
 	case vfs.AllocCollapse:
-		return allocOperation{(*reshape).collapse, (*reshape).checkCollapse, false}, nil
+		return allocOperation{(*extentEdit).collapseRange, (*extentEdit).checkCollapse, false}, nil
 	case vfs.AllocInsert:
-		return allocOperation{(*reshape).insert, (*reshape).checkInsert, true}, nil
+		return allocOperation{(*extentEdit).insertRange, (*extentEdit).checkInsert, true}, nil
 	}
 	if mode&(vfs.AllocCollapse|vfs.AllocInsert|vfs.AllocUnshare) != 0 && mode < 2*vfs.AllocUnshare {
 		return allocOperation{}, fsapi.Errorf(fsapi.Invalid, "fallocate mode %#x mixes what cannot be done together", uint32(mode))
@@ -88,31 +88,31 @@ func allocOp(mode vfs.AllocMode) (allocOperation, error) {
 	return allocOperation{}, fsapi.Errorf(fsapi.NotSupported, "fallocate mode %#x", uint32(mode))
 }
 
-// reshape is a change of a file's stored extents over [off, end). The caller
-// has the node's io exclusively and nothing of it is dirty.
-type reshape struct {
-	fs       *FS
-	n        *node
-	off, end int64
-	keepSize bool
-	by       fsapi.Cred
-	call     fsapi.Call // that asks for it; the last step remembers it
-	more     bool       // steps follow after a walk
+// extentEdit changes the stored extents of a file in [off, end), in one or more transactions. The caller holds node.io
+// exclusively and has flushed the file, so no dirty data overlays the extents.
+type extentEdit struct {
+	fs          *FS
+	n           *node
+	off, end    int64
+	keepSize    bool
+	cred        fsapi.Cred
+	call        fsapi.Call // the session call, which the last transaction records for replay detection
+	moreFollows bool       // another transaction follows commitInSteps
 }
 
-// last says that the transaction is the last step.
-func (r *reshape) last(tx *meta.Tx) {
-	by := r.by
+// markFinal records the session call in tx, the last transaction of the edit.
+func (r *extentEdit) markFinal(tx *meta.Tx) {
+	by := r.cred
 	by.Call = r.call
-	tx.By(&by)
+	tx.SetCaller(&by)
 }
 
-// step commits one change of the stored inode and its extents.
-func (r *reshape) step(fn func(tx *meta.Tx, in *meta.Inode) error) error {
+// commitStep runs fn in one transaction, updates the timestamps and refreshes the cached inode.
+func (r *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	var stored *meta.Inode
 	seq, err := r.fs.updateShared(func(tx *meta.Tx) error {
-		tx.By(&r.by)
-		in, err := r.n.inTx(tx)
+		tx.SetCaller(&r.cred)
+		in, err := r.n.loadForUpdate(tx)
 		if err != nil {
 			return err
 		}
@@ -122,7 +122,7 @@ func (r *reshape) step(fn func(tx *meta.Tx, in *meta.Inode) error) error {
 			return err
 		}
 		stored = in
-		r.fs.note(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: r.off, Len: -1, Door: r.by.Door})
+		r.fs.logChange(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: r.off, Len: -1, Door: r.cred.Door})
 		return tx.SetInode(in)
 	})
 	if err != nil {
@@ -135,21 +135,21 @@ func (r *reshape) step(fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	return nil
 }
 
-// walk commits fn for parts of the range that hold a bounded number of extents.
-func (r *reshape) walk(fn func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error) error {
+// commitInSteps commits fn once for every extentsPerTx extents of the range.
+func (r *extentEdit) commitInSteps(fn func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error) error {
 	for at := r.off; at < r.end; {
 		var next int64
-		err := r.step(func(tx *meta.Tx, in *meta.Inode) error {
-			exts, err := tx.Extents(in.Ino, at, r.end, allocStep)
+		err := r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+			exts, err := tx.Extents(in.Ino, at, r.end, extentsPerTx)
 			if err != nil {
 				return err
 			}
 			next = r.end
-			if len(exts) == allocStep {
-				next = min(exts[allocStep-1].End(), r.end)
+			if len(exts) == extentsPerTx {
+				next = min(exts[extentsPerTx-1].End(), r.end)
 			}
-			if next == r.end && !r.more {
-				r.last(tx)
+			if next == r.end && !r.moreFollows {
+				r.markFinal(tx)
 			}
 			return fn(tx, in, at, next, exts)
 		})
@@ -161,26 +161,26 @@ func (r *reshape) walk(fn func(tx *meta.Tx, in *meta.Inode, off, end int64, exts
 	return nil
 }
 
-// grow sets the size where the range reaches past it.
-func (r *reshape) grow(in *meta.Inode, end int64) {
+// extendSize raises the file size to end, unless the mode keeps the size.
+func (r *extentEdit) extendSize(in *meta.Inode, end int64) {
 	if !r.keepSize {
 		in.Size = max(in.Size, end)
 	}
 }
 
-func unwritten(off, end int64) fsapi.Extent {
+func unwrittenExtent(off, end int64) fsapi.Extent {
 	return fsapi.Extent{Off: off, Len: end - off, Kind: fsapi.ExtentUnwritten}
 }
 
 // allocate reserves the holes of the range.
-func (r *reshape) allocate() error {
-	return r.walk(func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error {
+func (r *extentEdit) allocate() error {
+	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, exts []fsapi.Extent) error {
 		at := off
 		fill := func(to int64) error {
 			if at >= to {
 				return nil
 			}
-			return tx.SetExtents(in, at, to, []fsapi.Extent{unwritten(at, to)})
+			return tx.SetExtents(in, at, to, []fsapi.Extent{unwrittenExtent(at, to)})
 		}
 		for _, e := range exts {
 			if err := fill(min(e.Off, end)); err != nil {
@@ -191,38 +191,37 @@ func (r *reshape) allocate() error {
 		if err := fill(end); err != nil {
 			return err
 		}
-		r.grow(in, end)
+		r.extendSize(in, end)
 		return nil
 	})
 }
 
-// punch makes the range a hole.
-func (r *reshape) punch() error {
-	return r.walk(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
+func (r *extentEdit) punchHole() error {
+	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
 		return tx.SetExtents(in, off, end, nil)
 	})
 }
 
-// zero makes the range read as zeros and keeps it reserved.
-func (r *reshape) zero() error {
-	return r.walk(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
-		if err := tx.SetExtents(in, off, end, []fsapi.Extent{unwritten(off, end)}); err != nil {
+// zeroRange makes the range read as zeros and keeps it reserved.
+func (r *extentEdit) zeroRange() error {
+	return r.commitInSteps(func(tx *meta.Tx, in *meta.Inode, off, end int64, _ []fsapi.Extent) error {
+		if err := tx.SetExtents(in, off, end, []fsapi.Extent{unwrittenExtent(off, end)}); err != nil {
 			return err
 		}
-		r.grow(in, end)
+		r.extendSize(in, end)
 		return nil
 	})
 }
 
-func (r *reshape) aligned() error {
+func (r *extentEdit) checkAlignment() error {
 	if r.off%allocAlign != 0 || r.end%allocAlign != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a range to collapse or insert must be a multiple of %d bytes", allocAlign)
 	}
 	return nil
 }
 
-func (r *reshape) checkCollapse() error {
-	if err := r.aligned(); err != nil {
+func (r *extentEdit) checkCollapse() error {
+	if err := r.checkAlignment(); err != nil {
 		return err
 	}
 	if size := r.n.attr().Size; r.end >= size {
@@ -231,21 +230,21 @@ func (r *reshape) checkCollapse() error {
 	return nil
 }
 
-// collapse takes the range out of the file.
-func (r *reshape) collapse() error {
-	r.more = true
-	if err := r.punch(); err != nil {
+// collapseRange removes the range and shifts later data down.
+func (r *extentEdit) collapseRange() error {
+	r.moreFollows = true
+	if err := r.punchHole(); err != nil {
 		return err
 	}
-	return r.step(func(tx *meta.Tx, in *meta.Inode) error {
-		r.last(tx)
+	return r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+		r.markFinal(tx)
 		in.Size -= r.end - r.off
 		return tx.ShiftExtents(in, r.end, r.off-r.end)
 	})
 }
 
-func (r *reshape) checkInsert() error {
-	if err := r.aligned(); err != nil {
+func (r *extentEdit) checkInsert() error {
+	if err := r.checkAlignment(); err != nil {
 		return err
 	}
 	size := r.n.attr().Size
@@ -258,10 +257,10 @@ func (r *reshape) checkInsert() error {
 	return nil
 }
 
-// insert makes room for the range.
-func (r *reshape) insert() error {
-	return r.step(func(tx *meta.Tx, in *meta.Inode) error {
-		r.last(tx)
+// insertRange shifts data up and leaves a hole in the range.
+func (r *extentEdit) insertRange() error {
+	return r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+		r.markFinal(tx)
 		in.Size += r.end - r.off
 		return tx.ShiftExtents(in, r.off, r.end-r.off)
 	})

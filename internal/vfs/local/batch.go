@@ -21,16 +21,16 @@ const (
 	maxBatchData = 8 << 20 // bytes of all
 )
 
-// errOther says that a batch came upon a file that it has not quieted: one that
+// errNotQuiesced says that a batch came upon a file that it has not quieted: one that
 // came to its path meanwhile, or by an operation of the batch.
-var errOther = errors.New("another file has the name now")
+var errNotQuiesced = errors.New("another file has the name now")
 
 // Batch implements vfs.FS. The data of all operations is stored first; then the
 // whole volume stands still for one transaction. A file whose content a batch
 // sets is quieted before: nothing of it is dirty or in flight until the end.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	if vfs.RequestOf(ctx).Replay {
-		return nil, vfs.ErrNotCarried
+		return nil, vfs.ErrNotExecuted
 	}
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
@@ -38,31 +38,31 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	if err := checkBatch(ops); err != nil {
 		return nil, err
 	}
-	return batch{fs: fs, c: c, ops: ops}.complete(ctx)
+	return batch{fs: fs, c: c, ops: ops}.execute(ctx)
 }
 
-// complete runs a batch, again while it comes upon files that it has not quieted.
-func (b batch) complete(ctx context.Context) (attrs []fsapi.Attr, err error) {
-	err = b.fs.aroundHolders(ctx, b.c, func() (err error) {
-		attrs, err = b.quietly(ctx)
+// execute runs a batch, again while it comes upon files that it has not quieted.
+func (b batch) execute(ctx context.Context) (attrs []fsapi.Attr, err error) {
+	err = b.fs.retryAfterRecalls(ctx, b.c, func() (err error) {
+		attrs, err = b.runQuiesced(ctx)
 		return err
 	})
 	return attrs, err
 }
 
-// quietly is complete where no directory lease or claim is in the way.
-func (b batch) quietly(ctx context.Context) ([]fsapi.Attr, error) {
+// runQuiesced is complete where no directory lease or claim is in the way.
+func (b batch) runQuiesced(ctx context.Context) ([]fsapi.Attr, error) {
 	for {
 		try := b
-		try.trail, try.quiet = trail{ctx: ctx}, map[fsapi.Ino]*node{}
+		try.paths, try.quiesced = pathCache{ctx: ctx}, map[fsapi.Ino]*node{}
 		attrs, err := try.run(ctx)
 		if err == nil {
 			err = try.commitRetention(ctx)
 		}
-		if !errors.Is(err, errOther) {
+		if !errors.Is(err, errNotQuiesced) {
 			return attrs, err
 		}
-		b.more = append(b.more, try.others...)
+		b.toQuiesce = append(b.toQuiesce, try.notQuiesced...)
 	}
 }
 
@@ -82,41 +82,41 @@ func checkBatch(ops []vfs.Op) error {
 
 // batch is one Batch in progress.
 type batch struct {
-	fs     *FS
-	c      *fsapi.Cred
-	ops    []vfs.Op
-	trail  trail
-	more   []fsapi.Ino         // to be quieted besides those at the operations' paths
-	others []fsapi.Ino         // that errOther is about
-	quiet  map[fsapi.Ino]*node // regular files that are locked and not dirty
-	held   []*node             // of quiet, those whose io and fl are held
-	locked map[fsapi.Ino]*node // whose ns is held: they lose a name or their content, or their names change
+	fs          *FS
+	c           *fsapi.Cred
+	ops         []vfs.Op
+	paths       pathCache
+	toQuiesce   []fsapi.Ino         // to be quieted besides those at the operations' paths
+	notQuiesced []fsapi.Ino         // that errNotQuiesced is about
+	quiesced    map[fsapi.Ino]*node // regular files that are locked and not dirty
+	held        []*node             // of quiet, those whose io and fl are held
+	locked      map[fsapi.Ino]*node // whose ns is held: they lose a name or their content, or their names change
 
 	overwritten map[fsapi.Ino]*node // of quiet, those that an OpPut found in the rehearsal
 
-	// alone, where set, is done in place of the only operation: see runAlone.
-	alone func(x *opRun) (*meta.Inode, error)
+	// alone, where set, is done in place of the only operation: see runAsBatch.
+	alone func(x *txOp) (*meta.Inode, error)
 
-	dry    bool // data is not stored yet, and nothing is to last
-	stored []*fsapi.Stored
-	puts   []fsapi.Ino      // by operation: the number its data was stored under
-	datas  [][]fsapi.Extent // by operation
+	dry        bool // data is not stored yet, and nothing is to last
+	stored     []*fsapi.Stored
+	putInos    []fsapi.Ino      // by operation: the number its data was stored under
+	putExtents [][]fsapi.Extent // by operation
 
 	// What one run of the transaction did.
-	changed map[fsapi.Ino]*meta.Inode
-	made    map[fsapi.Ino]bool
-	gone    map[fsapi.Ino]meta.Keep
-	events  []fsapi.Change
-	attrs   []fsapi.Attr
+	changed  map[fsapi.Ino]*meta.Inode
+	created  map[fsapi.Ino]bool
+	unlinked map[fsapi.Ino]meta.Keep
+	events   []fsapi.Change
+	attrs    []fsapi.Attr
 }
 
 func (b *batch) run(ctx context.Context) ([]fsapi.Attr, error) {
 	fs := b.fs
-	defer b.unquiet()
-	if err := b.quieten(ctx); err != nil {
+	defer b.resumeFiles()
+	if err := b.quiesceFiles(ctx); err != nil {
 		return nil, err
 	}
-	if err := b.rehearse(); err != nil {
+	if err := b.dryRun(); err != nil {
 		return nil, err
 	}
 	if err := b.storeData(ctx); err != nil {
@@ -128,7 +128,7 @@ func (b *batch) run(ctx context.Context) ([]fsapi.Attr, error) {
 	defer func() {
 		for _, n := range b.locked {
 			n.ns.Unlock()
-			n.release()
+			n.unpin()
 		}
 	}()
 	b.cloneForReaders()
@@ -148,18 +148,18 @@ func (b *batch) run(ctx context.Context) ([]fsapi.Attr, error) {
 // commitRetention puts under retention what the batch has made read-only.
 func (b *batch) commitRetention(ctx context.Context) error {
 	for i := range b.ops {
-		if op := &b.ops[i]; op.Kind != vfs.OpSetattr || !commitsFile(&op.Set) {
+		if op := &b.ops[i]; op.Kind != vfs.OpSetattr || !makesReadOnly(&op.Set) {
 			continue
 		}
-		n, err := b.fs.names.node(ctx, b.attrs[i].Ino)
+		n, err := b.fs.names.pinNode(ctx, b.attrs[i].Ino)
 		if fsapi.KindOf(err) == fsapi.Stale {
 			continue // a later operation removed it
 		}
 		if err != nil {
 			return err
 		}
-		err = b.fs.commitRetention(ctx, b.c, n)
-		n.release()
+		err = b.fs.applyDefaultRetention(ctx, b.c, n)
+		n.unpin()
 		if err != nil {
 			return err
 		}
@@ -167,19 +167,19 @@ func (b *batch) commitRetention(ctx context.Context) error {
 	return nil
 }
 
-// rehearse runs the transaction without data and drops it, so that no data is
+// dryRun runs the transaction without data and drops it, so that no data is
 // stored for a batch that fails.
-func (b *batch) rehearse() error {
-	b.puts = make([]fsapi.Ino, len(b.ops))
+func (b *batch) dryRun() error {
+	b.putInos = make([]fsapi.Ino, len(b.ops))
 	if b.alone != nil { // it has no data
 		return nil
 	}
 	b.dry = true
 	defer func() { b.dry = false }()
 	_, err := b.fs.updateShared(func(tx *meta.Tx) error {
-		return cmp.Or(b.transact(tx), errEnough)
+		return cmp.Or(b.transact(tx), errRollback)
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errRollback) {
 		return nil
 	}
 	return err
@@ -195,7 +195,7 @@ func (b *batch) storeData(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		b.puts[i] = ino
+		b.putInos[i] = ino
 	}
 	return b.storeAll(ctx, BlobBatch.Add)
 }
@@ -210,9 +210,9 @@ func (b *batch) storeAll(ctx context.Context, add adder) error {
 			bb.Abort()
 		}
 	}()
-	b.stored, b.datas = nil, make([][]fsapi.Extent, len(b.ops))
+	b.stored, b.putExtents = nil, make([][]fsapi.Extent, len(b.ops))
 	for i := range b.ops {
-		if b.puts[i] == 0 || len(b.ops[i].Data) == 0 {
+		if b.putInos[i] == 0 || len(b.ops[i].Data) == 0 {
 			continue
 		}
 		class, err := b.classOf(ctx, b.ops[i].Path)
@@ -224,7 +224,7 @@ func (b *batch) storeAll(ctx context.Context, add adder) error {
 			bb = fs.o.Blob.NewBatch(ctx, fs.vol, class.class)
 			batches[class.key] = bb
 		}
-		if _, err := add(bb, ctx, b.puts[i], 0, b.ops[i].Data, false); err != nil {
+		if _, err := add(bb, ctx, b.putInos[i], 0, b.ops[i].Data, false); err != nil {
 			return err
 		}
 	}
@@ -239,27 +239,27 @@ func (b *batch) storeAll(ctx context.Context, add adder) error {
 			byIno[e.Ino] = append(byIno[e.Ino], e.Extent)
 		}
 	}
-	for i, ino := range b.puts {
-		b.datas[i] = byIno[ino]
-		slices.SortFunc(b.datas[i], func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
+	for i, ino := range b.putInos {
+		b.putExtents[i] = byIno[ino]
+		slices.SortFunc(b.putExtents[i], func(x, y fsapi.Extent) int { return cmp.Compare(x.Off, y.Off) })
 	}
 	return nil
 }
 
 // classOf is the policy that holds at a path as far as it is there now.
-func (b *batch) classOf(ctx context.Context, path string) (*effective, error) {
+func (b *batch) classOf(ctx context.Context, path string) (*effectivePolicy, error) {
 	n, err := b.walk(ctx, path)
 	if err != nil {
 		return nil, err
 	}
-	defer n.release()
-	return b.fs.inherited.effective(ctx, n)
+	defer n.unpin()
+	return b.fs.inherited.policyOf(ctx, n)
 }
 
 // walk goes down a path as far as there is something, without permission
 // checks: the transaction makes them. The result is held.
 func (b *batch) walk(ctx context.Context, path string) (*node, error) {
-	n, err := b.fs.names.node(ctx, fsapi.RootIno)
+	n, err := b.fs.names.pinNode(ctx, fsapi.RootIno)
 	if err != nil {
 		return nil, err
 	}
@@ -267,49 +267,49 @@ func (b *batch) walk(ctx context.Context, path string) (*node, error) {
 		if !n.isDir() || checkName(name) != nil {
 			break
 		}
-		if err := b.trail.alive(); err != nil {
-			n.release()
+		if err := b.paths.checkCancelled(); err != nil {
+			n.unpin()
 			return nil, err
 		}
-		next, err := b.fs.names.child(ctx, n, name)
+		next, err := b.fs.names.pinChild(ctx, n, name)
 		if k := fsapi.KindOf(err); k == fsapi.NotExist || k == fsapi.Stale {
 			break
 		}
 		if err != nil {
-			n.release()
+			n.unpin()
 			return nil, err
 		}
-		n.release()
+		n.unpin()
 		n = next
 	}
 	return n, nil
 }
 
-// quieten stops reads and writes of the files whose content the batch sets, in
+// quiesceFiles stops reads and writes of the files whose content the batch sets, in
 // order of their numbers, and stores what they have.
-func (b *batch) quieten(ctx context.Context) error {
+func (b *batch) quiesceFiles(ctx context.Context) error {
 	for i := range b.ops {
-		if !needsQuiet(&b.ops[i]) {
+		if !needsQuiesce(&b.ops[i]) {
 			continue
 		}
 		n, err := b.walk(ctx, b.ops[i].Path)
 		if err != nil {
 			return err
 		}
-		b.addQuiet(n)
+		b.addQuiesced(n)
 	}
-	for _, ino := range b.more {
-		n, err := b.fs.names.node(ctx, ino)
+	for _, ino := range b.toQuiesce {
+		n, err := b.fs.names.pinNode(ctx, ino)
 		if fsapi.KindOf(err) == fsapi.Stale {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		b.addQuiet(n)
+		b.addQuiesced(n)
 	}
-	ns := make([]*node, 0, len(b.quiet))
-	for _, n := range b.quiet {
+	ns := make([]*node, 0, len(b.quiesced))
+	for _, n := range b.quiesced {
 		ns = append(ns, n)
 	}
 	slices.SortFunc(ns, func(x, y *node) int { return cmp.Compare(x.ino, y.ino) })
@@ -319,7 +319,7 @@ func (b *batch) quieten(ctx context.Context) error {
 		if first == nil {
 			first = b.fs.handOverLocked(ctx, n, b.c.Call.Session)
 		}
-		n.fl.Lock()
+		n.flushMu.Lock()
 		b.held = append(b.held, n)
 		if first == nil {
 			first = b.fs.writeback.flushNodeLocked(n)
@@ -328,35 +328,35 @@ func (b *batch) quieten(ctx context.Context) error {
 	return first
 }
 
-// addQuiet takes over a held node.
-func (b *batch) addQuiet(n *node) {
-	if n.typ != fsapi.TypeRegular || b.quiet[n.ino] != nil {
-		n.release()
+// addQuiesced takes over a held node.
+func (b *batch) addQuiesced(n *node) {
+	if n.typ != fsapi.TypeRegular || b.quiesced[n.ino] != nil {
+		n.unpin()
 		return
 	}
-	b.quiet[n.ino] = n
+	b.quiesced[n.ino] = n
 }
 
-// needsQuiet reports whether o sets what a file may have unsaved in memory, or fails
+// needsQuiesce reports whether o sets what a file may have unsaved in memory, or fails
 // unless the file is in a certain state, which nobody may change then before the end.
-func needsQuiet(o *vfs.Op) bool {
-	return o.Kind == vfs.OpPut || o.IfChange != 0 || o.Kind == vfs.OpSetattr && (o.Set.Size != nil || timesSet(&o.Set))
+func needsQuiesce(o *vfs.Op) bool {
+	return o.Kind == vfs.OpPut || o.IfChange != 0 || o.Kind == vfs.OpSetattr && (o.Set.Size != nil || setsTimes(&o.Set))
 }
 
-func (b *batch) unquiet() {
+func (b *batch) resumeFiles() {
 	for _, n := range b.held {
-		n.fl.Unlock()
+		n.flushMu.Unlock()
 		n.io.Unlock()
 	}
-	for _, n := range b.quiet {
-		n.release()
+	for _, n := range b.quiesced {
+		n.unpin()
 	}
 }
 
 // transact is the transaction. REQUIRES gate, exclusively.
 func (b *batch) transact(tx *meta.Tx) error {
-	ends := b.fs.leases.ends.Load()
-	err := b.operate(tx)
+	ends := b.fs.leases.endSeq.Load()
+	err := b.applyOps(tx)
 	if err := cmp.Or(b.checkLeases(ends), err); err != nil { // an error may rest on a leased inode, too
 		return err
 	}
@@ -370,37 +370,37 @@ func (b *batch) transact(tx *meta.Tx) error {
 // would find the new name with the node as it was before the batch: an upload without its time or its S3 record.
 func (b *batch) holdLookups() {
 	for _, e := range b.events {
-		if e.Kind != fsapi.ChangeRename && e.Kind != fsapi.ChangeCreate || b.made[e.Ino] || b.locked[e.Dir] != nil {
+		if e.Kind != fsapi.ChangeRename && e.Kind != fsapi.ChangeCreate || b.created[e.Ino] || b.locked[e.Dir] != nil {
 			continue
 		}
-		if d := b.fs.names.nodes.peek(e.Dir); d != nil {
+		if d := b.fs.names.nodes.pinCached(e.Dir); d != nil {
 			d.ns.Lock()
 			b.locked[e.Dir] = d
 		}
 	}
 }
 
-// operate carries out the operations in a transaction.
-func (b *batch) operate(tx *meta.Tx) error {
-	tx.By(b.c)
+// applyOps carries out the operations in a transaction.
+func (b *batch) applyOps(tx *meta.Tx) error {
+	tx.SetCaller(b.c)
 	tx.SetUser(b.c.Uid)
-	b.trail.reset()
-	b.changed, b.gone, b.made = map[fsapi.Ino]*meta.Inode{}, map[fsapi.Ino]meta.Keep{}, map[fsapi.Ino]bool{}
-	b.others, b.events, b.attrs = nil, nil, make([]fsapi.Attr, len(b.ops))
+	b.paths.reset()
+	b.changed, b.unlinked, b.created = map[fsapi.Ino]*meta.Inode{}, map[fsapi.Ino]meta.Keep{}, map[fsapi.Ino]bool{}
+	b.notQuiesced, b.events, b.attrs = nil, nil, make([]fsapi.Attr, len(b.ops))
 	for _, st := range b.stored {
 		if err := tx.Record(st); err != nil {
 			return err
 		}
 	}
 	ins := make([]*meta.Inode, len(b.ops))
-	v := &versionRun{role: vfs.RoleOf(b.trail.ctx, b.c)}
+	v := &versionTx{role: vfs.RoleOf(b.paths.ctx, b.c)}
 	for i := range b.ops {
-		v.cur = &opRun{b: b, tx: tx, op: &b.ops[i], i: i, v: v}
+		v.cur = &txOp{b: b, tx: tx, op: &b.ops[i], i: i, v: v}
 		in, err := v.cur.run()
-		if err != nil && len(b.others) > 0 {
-			return errOther
+		if err != nil && len(b.notQuiesced) > 0 {
+			return errNotQuiesced
 		}
-		if errors.Is(err, errOther) || fsapi.KindOf(err) == fsapi.Conflict && err != nil {
+		if errors.Is(err, errNotQuiesced) || fsapi.KindOf(err) == fsapi.Conflict && err != nil {
 			return err
 		}
 		if err != nil {
@@ -408,26 +408,26 @@ func (b *batch) operate(tx *meta.Tx) error {
 		}
 		ins[i] = in
 		if in != nil {
-			b.attrs[i] = b.seen(in)
+			b.attrs[i] = b.visibleAttr(in)
 			if b.alone != nil && b.ops[i].Kind == vfs.OpMkdir { // it may revive a directory, or make others too
-				tx.Made(in.Ino)
+				tx.SetResultIno(in.Ino)
 			}
 		}
 	}
-	if len(b.others) > 0 {
-		return errOther
+	if len(b.notQuiesced) > 0 {
+		return errNotQuiesced
 	}
-	return v.retain()
+	return v.applyDefaultRetention()
 }
 
-// seen is an inode's attributes with what is newer in memory.
-func (b *batch) seen(in *meta.Inode) fsapi.Attr {
+// visibleAttr is an inode's attributes with what is newer in memory.
+func (b *batch) visibleAttr(in *meta.Inode) fsapi.Attr {
 	a := in.Attr
-	if n := b.fs.names.nodes.peek(in.Ino); n != nil {
+	if n := b.fs.names.nodes.pinCached(in.Ino); n != nil {
 		n.mu.RLock()
-		overlay(&a, &n.in.Attr, n.newer())
+		overlayAttrs(&a, &n.in.Attr, n.unflushedFields())
 		n.mu.RUnlock()
-		n.release()
+		n.unpin()
 	}
 	return a
 }
@@ -446,33 +446,33 @@ func (b *batch) noteCounter(ino fsapi.Ino, change uint64) {
 func (b *batch) publish(seq kv.Seq) {
 	fs := b.fs
 	for ino, in := range b.changed {
-		n := fs.names.nodes.peek(ino)
+		n := fs.names.nodes.pinCached(ino)
 		if n == nil {
 			continue
 		}
 		if n.isDir() && b.locked[ino] == nil { // a lookup that began before the commit must not cache its name after this
 			n.ns.Lock()
-			n.hold()
+			n.pin()
 			b.locked[ino] = n
 		}
-		if keep, ok := b.gone[ino]; ok {
-			fs.reclaimer.unnamed(n, in, keep, seq)
+		if keep, ok := b.unlinked[ino]; ok {
+			fs.reclaimer.installUnlinked(n, in, keep, seq)
 		}
 		n.mu.Lock()
 		if !n.gone {
-			n.pol, n.quota, n.acl = nil, nil, nil
+			n.policy, n.quota, n.acl = nil, nil, nil
 			n.installLocked(in, seq)
 			b.noteCounter(ino, n.in.Change)
 			n.extents.clear()
-			fs.names.nameCount.Add(-int64(n.nameCount.Swap(0)))
-			n.names = nil
+			fs.names.nameCount.Add(-int64(n.entryCount.Swap(0)))
+			n.entries = nil
 		}
 		n.mu.Unlock()
-		n.release()
+		n.unpin()
 	}
 	fs.inherited.policies.gen.Add(1) // directories may have moved
-	fs.limits.quotas.gen.Add(1)
-	if len(b.gone) > 0 {
+	fs.admission.quotas.gen.Add(1)
+	if len(b.unlinked) > 0 {
 		fs.reclaimer.wakeReclaim()
 	}
 	for _, c := range b.events {

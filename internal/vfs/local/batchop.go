@@ -13,37 +13,37 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// opRun is one operation within a batch's transaction. Symlinks in paths are
+// txOp is one operation within a batch's transaction. Symlinks in paths are
 // not followed.
-type opRun struct {
+type txOp struct {
 	b  *batch
 	tx *meta.Tx
 	op *vfs.Op
 	i  int
-	v  *versionRun
+	v  *versionTx
 
-	marked []*meta.Inode // the deleted directories on the path that was resolved last
+	deletedDirs []*meta.Inode // the deleted directories on the path that was resolved last
 }
 
 // run is do, and what follows from it for the directories above.
-func (x *opRun) run() (*meta.Inode, error) {
+func (x *txOp) run() (*meta.Inode, error) {
 	if x.b.alone != nil {
 		return x.b.alone(x)
 	}
 	in, err := x.do()
-	if err != nil || x.v.role != vfs.RoleKeeper {
+	if err != nil || x.v.role != vfs.RoleVersionOwner {
 		return in, err
 	}
-	return in, x.v.reveal(in)
+	return in, x.v.undeleteParents(in)
 }
 
 // do carries the operation out. The result is the inode it made or changed;
 // nil for OpRemove.
-func (x *opRun) do() (*meta.Inode, error) {
+func (x *txOp) do() (*meta.Inode, error) {
 	if strings.Trim(x.op.Path, "/") == "" && x.op.Kind != vfs.OpSetattr {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
 	}
-	dir, name, err := x.resolve(x.op.Path)
+	dir, name, err := x.resolvePath(x.op.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (x *opRun) do() (*meta.Inode, error) {
 			return nil, err
 		}
 	}
-	if err := x.condition(in); err != nil {
+	if err := x.checkPreconditions(in); err != nil {
 		return nil, err
 	}
 	switch x.op.Kind {
@@ -61,14 +61,14 @@ func (x *opRun) do() (*meta.Inode, error) {
 		if x.op.Parents && in != nil && in.Type == fsapi.TypeDirectory {
 			return in, nil
 		}
-		return x.make(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: x.mode(0o755)})
+		return x.create(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: x.mode(0o755)})
 	case vfs.OpSymlink:
-		return x.make(dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: x.op.Target})
+		return x.create(dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: x.op.Target})
 	case vfs.OpMknod:
-		if !special(x.op.Type) {
+		if !isSpecialFile(x.op.Type) {
 			return nil, fsapi.Errorf(fsapi.Invalid, "%s: mknod makes devices, FIFOs and sockets only", x.op.Path)
 		}
-		return x.make(dir, name, vfs.NewNode{Type: x.op.Type, Mode: x.mode(0o644), Rdev: x.op.Rdev})
+		return x.create(dir, name, vfs.NewNode{Type: x.op.Type, Mode: x.mode(0o644), Rdev: x.op.Rdev})
 	case vfs.OpPut:
 		return x.put(dir, name, in)
 	}
@@ -85,7 +85,7 @@ func (x *opRun) do() (*meta.Inode, error) {
 	case vfs.OpSetattr:
 		return in, x.setattr(dir, name, in)
 	case vfs.OpXattr:
-		if x.op.To == vfs.RetentionXattr && x.v.role == vfs.RoleKeeper {
+		if x.op.To == vfs.RetentionXattr && x.v.role == vfs.RoleVersionOwner {
 			return in, x.retain(in)
 		}
 		return in, x.setXattr(dir, name, in)
@@ -93,8 +93,8 @@ func (x *opRun) do() (*meta.Inode, error) {
 	return nil, fsapi.Errorf(fsapi.Invalid, "%d is not an operation", x.op.Kind)
 }
 
-// special reports whether a type is one that OpMknod makes.
-func special(t fsapi.FileType) bool {
+// isSpecialFile reports whether a type is one that OpMknod makes.
+func isSpecialFile(t fsapi.FileType) bool {
 	switch t {
 	case fsapi.TypeCharDev, fsapi.TypeBlockDev, fsapi.TypeFIFO, fsapi.TypeSocket:
 		return true
@@ -102,7 +102,7 @@ func special(t fsapi.FileType) bool {
 	return false
 }
 
-func (x *opRun) mode(m uint32) uint32 {
+func (x *txOp) mode(m uint32) uint32 {
 	if x.op.Mode != 0 {
 		return x.op.Mode
 	}
@@ -110,55 +110,55 @@ func (x *opRun) mode(m uint32) uint32 {
 }
 
 // in reads an inode to be changed; what is in memory of it counts.
-func (x *opRun) inode(in *meta.Inode) *meta.Inode {
+func (x *txOp) trackInode(in *meta.Inode) *meta.Inode {
 	if x.b.changed[in.Ino] != nil {
 		return in
 	}
 	x.b.changed[in.Ino] = in
-	if n := x.b.fs.names.nodes.peek(in.Ino); n != nil {
+	if n := x.b.fs.names.nodes.pinCached(in.Ino); n != nil {
 		n.mu.RLock()
 		in.Change = max(in.Change, n.in.Change)
 		n.mu.RUnlock()
-		n.release()
+		n.unpin()
 	}
 	return in
 }
 
-// byNumber reads an inode to be changed.
-func (x *opRun) byNumber(ino fsapi.Ino) (*meta.Inode, error) {
+// loadInode reads an inode to be changed.
+func (x *txOp) loadInode(ino fsapi.Ino) (*meta.Inode, error) {
 	in, err := x.tx.Inode(ino)
 	if err != nil {
 		return nil, err
 	}
-	return x.inode(in), nil
+	return x.trackInode(in), nil
 }
 
-// existing finds a name in a directory: fsapi.NotExist.
-func (x *opRun) existing(ino fsapi.Ino, name string) (dir, in *meta.Inode, err error) {
-	if dir, err = x.byNumber(ino); err != nil {
+// lookupExisting finds a name in a directory: fsapi.NotExist.
+func (x *txOp) lookupExisting(ino fsapi.Ino, name string) (dir, in *meta.Inode, err error) {
+	if dir, err = x.loadInode(ino); err != nil {
 		return nil, nil, staleIsNotExist(err)
 	}
 	if in, err = x.lookup(dir, name); err == nil && in == nil {
-		err = meta.Missing(ino, name)
+		err = meta.ErrMissing(ino, name)
 	}
 	return dir, in, err
 }
 
 // lookup finds a name as the caller sees it, or nil.
-func (x *opRun) lookup(dir *meta.Inode, name string) (*meta.Inode, error) {
-	in, err := x.entry(dir, name)
-	if in == nil || in.Rdev == 0 || x.v.role == vfs.RoleKeeper {
+func (x *txOp) lookup(dir *meta.Inode, name string) (*meta.Inode, error) {
+	in, err := x.lookupRaw(dir, name)
+	if in == nil || in.Rdev == 0 || x.v.role == vfs.RoleVersionOwner {
 		return in, err
 	}
 	z, err := x.v.zoneOf(dir)
-	if z.deleted(&in.Attr) {
+	if z.isDeletedDir(&in.Attr) {
 		in = nil
 	}
 	return in, err
 }
 
-// entry is lookup that finds deleted directories too.
-func (x *opRun) entry(dir *meta.Inode, name string) (*meta.Inode, error) {
+// lookupRaw is lookup that finds deleted directories too.
+func (x *txOp) lookupRaw(dir *meta.Inode, name string) (*meta.Inode, error) {
 	in, err := x.tx.Lookup(dir.Ino, name)
 	if fsapi.KindOf(err) == fsapi.NotExist && err != nil {
 		return nil, nil
@@ -166,18 +166,18 @@ func (x *opRun) entry(dir *meta.Inode, name string) (*meta.Inode, error) {
 	if err != nil {
 		return nil, err
 	}
-	return x.inode(in), nil
+	return x.trackInode(in), nil
 }
 
-// resolve walks to the directory of a path and its last name; "" is the root
+// resolvePath walks to the directory of a path and its last name; "" is the root
 // itself. With Parents, missing directories are made.
-func (x *opRun) resolve(path string) (*meta.Inode, string, error) {
+func (x *txOp) resolvePath(path string) (*meta.Inode, string, error) {
 	dir, err := x.tx.Inode(fsapi.RootIno)
 	if err != nil {
 		return nil, "", err
 	}
-	x.inode(dir)
-	x.marked = nil
+	x.trackInode(dir)
+	x.deletedDirs = nil
 	path = strings.Trim(path, "/")
 	if path == "" {
 		return dir, "", nil
@@ -199,26 +199,26 @@ func (x *opRun) resolve(path string) (*meta.Inode, string, error) {
 		if i == len(names)-1 {
 			break
 		}
-		next, err := x.descend(i, dir, name)
+		next, err := x.lookupComponent(i, dir, name)
 		switch {
 		case err != nil:
 			return nil, "", err
 		case next == nil && !x.op.Parents:
 			return nil, "", fsapi.Errorf(fsapi.NotExist, "%s is not there", strings.Join(names[:i+1], "/"))
 		case next == nil:
-			if next, err = x.make(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: x.op.ParentMode()}); err != nil {
+			if next, err = x.create(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: x.op.ParentMode()}); err != nil {
 				return nil, "", err
 			}
 		}
 		if dir = next; dir.Rdev != 0 {
-			x.marked = append(x.marked, dir)
+			x.deletedDirs = append(x.deletedDirs, dir)
 		}
 	}
 	return dir, names[len(names)-1], nil
 }
 
-// condition is IfAbsent, IfChange and IfIno.
-func (x *opRun) condition(in *meta.Inode) error {
+// checkPreconditions is IfAbsent, IfChange and IfIno.
+func (x *txOp) checkPreconditions(in *meta.Inode) error {
 	absent := x.op.IfAbsent && in != nil
 	changed := x.op.IfChange != 0 && (in == nil || in.Change != x.op.IfChange)
 	other := x.op.IfIno != 0 && (in == nil || in.Ino != x.op.IfIno)
@@ -228,7 +228,7 @@ func (x *opRun) condition(in *meta.Inode) error {
 	return nil
 }
 
-func (x *opRun) permit(in *meta.Inode, want uint32) error {
+func (x *txOp) permit(in *meta.Inode, want uint32) error {
 	c := x.b.c
 	if c.Checked {
 		return nil
@@ -245,7 +245,7 @@ func (x *opRun) permit(in *meta.Inode, want uint32) error {
 	if p.allows(c, acl, want) {
 		return nil
 	}
-	if x.v.role == vfs.RoleKeeper && in.Type == fsapi.TypeDirectory {
+	if x.v.role == vfs.RoleVersionOwner && in.Type == fsapi.TypeDirectory {
 		// Whoever may change a folder may change its history, whichever user began that.
 		if z, err := x.v.zoneOf(in); err == nil && z.history {
 			above, err := x.tx.Inode(in.Parent)
@@ -255,10 +255,10 @@ func (x *opRun) permit(in *meta.Inode, want uint32) error {
 			return x.permit(above, want)
 		}
 	}
-	return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, wantText(want), in.Ino)
+	return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, permissionNames(want), in.Ino)
 }
 
-func (x *opRun) mayDelete(dir, in *meta.Inode) error {
+func (x *txOp) mayDelete(dir, in *meta.Inode) error {
 	if err := x.permit(dir, mayWrite|mayExec); err != nil {
 		return err
 	}
@@ -270,16 +270,16 @@ func (x *opRun) mayDelete(dir, in *meta.Inode) error {
 }
 
 // notify notes a change for the watchers.
-func (x *opRun) notify(c fsapi.Change) {
+func (x *txOp) notify(c fsapi.Change) {
 	c.Door = x.b.c.Door
 	x.b.events = append(x.b.events, c)
 }
 
-func (x *opRun) make(dir *meta.Inode, name string, nn vfs.NewNode) (*meta.Inode, error) {
+func (x *txOp) create(dir *meta.Inode, name string, nn vfs.NewNode) (*meta.Inode, error) {
 	return x.makeAs(dir, name, nn, 0)
 }
 
-func (x *opRun) makeAs(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.Ino) (*meta.Inode, error) {
+func (x *txOp) makeAs(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.Ino) (*meta.Inode, error) {
 	if err := checkNewNode(&nn); err != nil {
 		return nil, err
 	}
@@ -301,7 +301,7 @@ func (x *opRun) makeAs(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.I
 	}
 	spec, acl, def := newInode(x.b.c, dir.Attr, &nn, acls.def)
 	spec.Ino = ino
-	in, err := x.v.occupy(dir, name, nn.Type, func() (in *meta.Inode, err error) {
+	in, err := x.v.takeOverName(dir, name, nn.Type, func() (in *meta.Inode, err error) {
 		_, in, err = createIn(x.tx, dir.Ino, name, spec, acl, def)
 		return in, err
 	})
@@ -312,16 +312,16 @@ func (x *opRun) makeAs(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.I
 	if err != nil {
 		return nil, err
 	}
-	if err := x.b.fs.pendCommit(x.tx, &holds, in); err != nil {
+	if err := x.b.fs.scheduleRetention(x.tx, &holds, in); err != nil {
 		return nil, err
 	}
-	x.b.changed[in.Ino], x.b.made[in.Ino] = in, true
+	x.b.changed[in.Ino], x.b.created[in.Ino] = in, true
 	x.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
 	return in, nil
 }
 
 // put creates or replaces a file's content.
-func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
+func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
 	size, replaced := int64(len(x.op.Data)), in != nil
 	k, err := x.v.keyOf(dir, name)
 	if err != nil {
@@ -329,7 +329,7 @@ func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, 
 	}
 	switch {
 	case in == nil:
-		made, err := x.makeAs(dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: x.mode(0o644)}, x.b.puts[x.i])
+		made, err := x.makeAs(dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: x.mode(0o644)}, x.b.putInos[x.i])
 		if err != nil {
 			return nil, err
 		}
@@ -353,7 +353,7 @@ func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, 
 		}
 	}
 	if size > 0 && !x.b.dry {
-		if err := x.tx.SetExtents(in, 0, size, x.b.datas[x.i]); err != nil {
+		if err := x.tx.SetExtents(in, 0, size, x.b.putExtents[x.i]); err != nil {
 			return nil, err
 		}
 	}
@@ -361,26 +361,26 @@ func (x *opRun) put(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, 
 	if err := x.written(in); err != nil {
 		return nil, err
 	}
-	return in, x.v.arrive(k, in, !k.temp, replaced)
+	return in, x.v.makeCurrent(k, in, !k.temp, replaced)
 }
 
 // written stores a file whose content changed.
-func (x *opRun) written(in *meta.Inode) error {
+func (x *txOp) written(in *meta.Inode) error {
 	in.Modified(x.tx.Now())
 	in.Ctime = x.tx.Now()
-	if err := dropWritten(x.tx, x.b.c, in); err != nil {
+	if err := dropPrivileges(x.tx, x.b.c, in); err != nil {
 		return err
 	}
 	c := fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Len: -1}
-	x.tx.Note(c)
+	x.tx.Emit(c)
 	x.notify(c)
-	in.Change = max(in.Change, x.b.fs.leastChange(in.Ino))
+	in.Change = max(in.Change, x.b.fs.counterFloor(in.Ino))
 	return x.tx.SetInode(in)
 }
 
 // resize cuts or extends a file, which must be quiet unless the batch made it.
-func (x *opRun) resize(in *meta.Inode, size int64) error {
-	if err := x.mustBeQuiet(in); err != nil {
+func (x *txOp) resize(in *meta.Inode, size int64) error {
+	if err := x.requireQuiesced(in); err != nil {
 		return err
 	}
 	if _, err := x.tx.TruncateExtents(in, size, math.MaxInt); err != nil {
@@ -390,25 +390,25 @@ func (x *opRun) resize(in *meta.Inode, size int64) error {
 	return nil
 }
 
-// mustBeQuiet refuses to go on with a file that may have unsaved changes.
-func (x *opRun) mustBeQuiet(in *meta.Inode) error {
-	if x.wantQuiet(in); len(x.b.others) > 0 {
-		return errOther
+// requireQuiesced refuses to go on with a file that may have unsaved changes.
+func (x *txOp) requireQuiesced(in *meta.Inode) error {
+	if x.requestQuiesce(in); len(x.b.notQuiesced) > 0 {
+		return errNotQuiesced
 	}
 	return nil
 }
 
-// wantQuiet is mustBeQuiet that fails at the end of the transaction, so that one more try serves many files.
-func (x *opRun) wantQuiet(in *meta.Inode) {
-	if in.Type == fsapi.TypeRegular && x.b.quiet[in.Ino] == nil && !x.mine(in.Ino) {
-		x.b.others = append(x.b.others, in.Ino)
+// requestQuiesce is requireQuiesced that fails at the end of the transaction, so that one more try serves many files.
+func (x *txOp) requestQuiesce(in *meta.Inode) {
+	if in.Type == fsapi.TypeRegular && x.b.quiesced[in.Ino] == nil && !x.mine(in.Ino) {
+		x.b.notQuiesced = append(x.b.notQuiesced, in.Ino)
 	}
 }
 
 // mine reports whether the batch made the inode.
-func (x *opRun) mine(ino fsapi.Ino) bool { return x.b.made[ino] }
+func (x *txOp) mine(ino fsapi.Ino) bool { return x.b.created[ino] }
 
-func (x *opRun) remove(dir *meta.Inode, name string, in *meta.Inode) error {
+func (x *txOp) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 	if err := x.mayDelete(dir, in); err != nil {
 		return err
 	}
@@ -416,7 +416,7 @@ func (x *opRun) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 }
 
 // unlink takes a name away, whatever permissions and versioning say.
-func (x *opRun) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
+func (x *txOp) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
 	keep, err := x.keep(in)
 	if err != nil {
 		return err
@@ -429,14 +429,14 @@ func (x *opRun) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	x.lost(in, keep)
+	x.noteUnlinked(in, keep)
 	x.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
 	return nil
 }
 
 // keep says what becomes of in when its last name goes. It stops others from
 // opening it until the batch is done.
-func (x *opRun) keep(in *meta.Inode) (meta.Keep, error) {
+func (x *txOp) keep(in *meta.Inode) (meta.Keep, error) {
 	p, err := x.tx.EffectivePolicy(in)
 	if err != nil {
 		return 0, err
@@ -454,7 +454,7 @@ func (x *opRun) keep(in *meta.Inode) (meta.Keep, error) {
 	}
 	n := x.b.locked[in.Ino]
 	if n == nil {
-		if n = x.b.fs.names.nodes.peek(in.Ino); n == nil {
+		if n = x.b.fs.names.nodes.pinCached(in.Ino); n == nil {
 			return meta.KeepNone, nil
 		}
 		n.ns.Lock()
@@ -471,14 +471,14 @@ func (x *opRun) keep(in *meta.Inode) (meta.Keep, error) {
 	return meta.KeepNone, nil
 }
 
-func (x *opRun) lost(in *meta.Inode, keep meta.Keep) {
+func (x *txOp) noteUnlinked(in *meta.Inode, keep meta.Keep) {
 	if in.Nlink == 0 {
-		x.b.gone[in.Ino] = keep
+		x.b.unlinked[in.Ino] = keep
 	}
 }
 
-func (x *opRun) rename(dir *meta.Inode, name string, in *meta.Inode) error {
-	to, toName, err := x.resolve(x.op.To)
+func (x *txOp) rename(dir *meta.Inode, name string, in *meta.Inode) error {
+	to, toName, err := x.resolvePath(x.op.To)
 	if err != nil {
 		return err
 	}
@@ -488,7 +488,7 @@ func (x *opRun) rename(dir *meta.Inode, name string, in *meta.Inode) error {
 	return x.renameTo(dir, name, in, to, toName)
 }
 
-func (x *opRun) renameTo(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
+func (x *txOp) renameTo(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
 	victim, err := x.lookup(to, toName)
 	if err != nil || victim == in {
 		return err
@@ -510,10 +510,10 @@ func (x *opRun) renameTo(dir *meta.Inode, name string, in, to *meta.Inode, toNam
 }
 
 // moveName renames, whatever permissions and versioning say. victim may be nil.
-func (x *opRun) moveName(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
+func (x *txOp) moveName(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
 	keep := meta.KeepNone
 	if victim != nil {
-		if err := x.mustBeQuiet(in); err != nil { // its data is stored first (D2)
+		if err := x.requireQuiesced(in); err != nil { // its data is stored first (D2)
 			return err
 		}
 		if keep, err = x.keep(victim); err != nil {
@@ -521,7 +521,7 @@ func (x *opRun) moveName(dir *meta.Inode, name string, in, to *meta.Inode, toNam
 		}
 	}
 	if dir.Ino != to.Ino {
-		x.b.fs.names.moved.Add(1)
+		x.b.fs.names.moveCount.Add(1)
 	}
 	x.tx.MoveRetained(x.op.Retained)
 	err = x.tx.Rename(dir, name, in, to, toName, victim, false, keep)
@@ -530,14 +530,14 @@ func (x *opRun) moveName(dir *meta.Inode, name string, in, to *meta.Inode, toNam
 		return err
 	}
 	if victim != nil {
-		x.lost(victim, keep)
+		x.noteUnlinked(victim, keep)
 		x.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.Ino, Dir: to.Ino, Name: toName, Type: victim.Type})
 	}
 	x.notify(fsapi.Change{Kind: fsapi.ChangeRename, Ino: in.Ino, Dir: to.Ino, Name: toName, FromDir: dir.Ino, From: name, Type: in.Type})
 	return nil
 }
 
-func (x *opRun) mayRename(dir, in, to, victim *meta.Inode) error {
+func (x *txOp) mayRename(dir, in, to, victim *meta.Inode) error {
 	if err := x.mayDelete(dir, in); err != nil {
 		return err
 	}
@@ -561,11 +561,11 @@ func (x *opRun) mayRename(dir, in, to, victim *meta.Inode) error {
 	return nil
 }
 
-func (x *opRun) link(dir *meta.Inode, from string, in *meta.Inode) error {
+func (x *txOp) link(dir *meta.Inode, from string, in *meta.Inode) error {
 	if _, err := x.v.keyOf(dir, from); err != nil {
 		return err
 	}
-	to, name, err := x.resolve(x.op.To)
+	to, name, err := x.resolvePath(x.op.To)
 	if err != nil {
 		return err
 	}
@@ -589,19 +589,19 @@ func (x *opRun) link(dir *meta.Inode, from string, in *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(x.tx.Link(to, name, in), k.pendRetention(x.tx, x.b.fs.o.Meta, in)); err != nil {
+	if err := cmp.Or(x.tx.Link(to, name, in), k.scheduleRetention(x.tx, x.b.fs.o.Meta, in)); err != nil {
 		return err
 	}
 	x.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: to.Ino, Name: name, Type: in.Type})
 	return nil
 }
 
-func (x *opRun) setattr(dir *meta.Inode, name string, in *meta.Inode) error {
+func (x *txOp) setattr(dir *meta.Inode, name string, in *meta.Inode) error {
 	s, c := &x.op.Set, x.b.c
 	if *s == (vfs.SetAttr{}) {
 		return nil
 	}
-	if setsMore(s) {
+	if setsMoreThanAtime(s) {
 		if err := x.tx.Mutable(in); err != nil {
 			return err
 		}
@@ -626,8 +626,8 @@ func (x *opRun) setattr(dir *meta.Inode, name string, in *meta.Inode) error {
 			return err
 		}
 	}
-	if timesSet(s) {
-		if err := x.mustBeQuiet(in); err != nil {
+	if setsTimes(s) {
+		if err := x.requireQuiesced(in); err != nil {
 			return err
 		}
 	}
@@ -649,16 +649,16 @@ func (x *opRun) setattr(dir *meta.Inode, name string, in *meta.Inode) error {
 		in.Ctime = *s.Ctime
 	}
 	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}
-	x.tx.Note(e)
+	x.tx.Emit(e)
 	x.notify(e)
-	in.Change = max(in.Change, x.b.fs.leastChange(in.Ino))
+	in.Change = max(in.Change, x.b.fs.counterFloor(in.Ino))
 	return x.tx.SetInode(in)
 }
 
 // setXattr sets an attribute that has no meaning to Strake.
-func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
+func (x *txOp) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 	name, value := x.op.To, x.op.Data
-	if !strings.HasPrefix(name, userSpace) || slices.Contains(ownNames, name) {
+	if !strings.HasPrefix(name, userSpace) || slices.Contains(reservedXattrs, name) {
 		return fsapi.Errorf(fsapi.Invalid, "%s: a batch sets attributes of users, not %q", x.op.Path, name)
 	}
 	if in.Type != fsapi.TypeRegular && in.Type != fsapi.TypeDirectory {
@@ -667,7 +667,7 @@ func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 	if err := x.permit(in, mayWrite); err != nil {
 		return err
 	}
-	if err := listable(x.tx, in, name); err != nil {
+	if err := checkXattrListSize(x.tx, in, name); err != nil {
 		return err
 	}
 	if err := x.v.beforeChange(dir, file, in); err != nil {
@@ -679,8 +679,8 @@ func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 	}
 	in.Ctime = x.tx.Now()
 	var err error
-	if name == vfs.ObjectXattr && x.v.role == vfs.RoleKeeper && in.Flags&meta.HasRetention != 0 {
-		err = relabel(x.tx, in, value)
+	if name == vfs.ObjectXattr && x.v.role == vfs.RoleVersionOwner && in.Flags&meta.HasRetention != 0 {
+		err = setRetainedObjectRecord(x.tx, in, value)
 	} else {
 		err = x.tx.SetXattr(in, name, value)
 	}
@@ -688,13 +688,13 @@ func (x *opRun) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 		return err
 	}
 	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}
-	x.tx.Note(e)
+	x.tx.Emit(e)
 	x.notify(e)
 	return x.tx.SetInode(in)
 }
 
 // retain puts a file under its first retention. The door has checked that its caller may.
-func (x *opRun) retain(in *meta.Inode) error {
+func (x *txOp) retain(in *meta.Inode) error {
 	r, err := policy.ParseRetained(string(x.op.Data))
 	if err != nil {
 		return err
@@ -705,17 +705,17 @@ func (x *opRun) retain(in *meta.Inode) error {
 	if err := x.permit(in, mayWrite); err != nil {
 		return err
 	}
-	if err := x.mustBeQuiet(in); err != nil { // what is held is what is stored
+	if err := x.requireQuiesced(in); err != nil { // what is held is what is stored
 		return err
 	}
 	in.Ctime = x.tx.Now()
 	e := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: in.Ino, Type: in.Type}
-	x.tx.Note(e)
+	x.tx.Emit(e)
 	x.notify(e)
 	return x.tx.SetRetention(in, r, false)
 }
 
-func (x *opRun) setSize(in *meta.Inode, size int64) error {
+func (x *txOp) setSize(in *meta.Inode, size int64) error {
 	switch {
 	case in.Type == fsapi.TypeDirectory:
 		return fsapi.Errorf(fsapi.IsDir, "%s is a directory", x.op.Path)

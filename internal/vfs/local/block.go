@@ -11,35 +11,33 @@ const (
 // span is a range of bytes [lo, hi) within a block.
 type span struct{ lo, hi int32 }
 
-// block holds the newest bytes of a part of one file's 64 KiB block until they
-// are stored: those in spans. All fields are guarded by the node's mu.
+// dirtyBlock buffers the written spans of one aligned 64 KiB block of a file until they are stored. Guarded by node.mu.
 //
-// A block is dirty (its bytes from done on must be put into a flight), or
-// flying (all of its bytes are in leg). Either way readers take its bytes
-// rather than stored ones.
-type block struct {
-	idx   int64
-	dirty bool
-	gone  bool  // no longer in the node's map
-	done  int32 // bytes of a dirty block below it are in leg already
-	leg   *leg  // the flight that last took bytes of it, until that is settled
-	pg    *page
-	off   int32 // in pg.mem of the byte base
-	base  int32 // first byte of the block that pg has room for
-	room  int32 // bytes of pg that are the block's
-	lent  int32 // bytes of the block below it may be held by a flight: they are not changed where they are
-	run   int32 // bytes written one after another up to the block's start, as far as is known
-	spans []span
-	one   [1]span // room for the usual single span
+// A block either still needs flushing (from flushedTo on), or is being flushed entirely. In both states, readers prefer its bytes
+// to stored ones. Memory that a flush refers to is never overwritten: a write there first moves the block to a new page.
+type dirtyBlock struct {
+	idx        int64
+	dirty      bool
+	dropped    bool        // no longer in the node's map
+	flushedTo  int32       // if dirty: bytes below this offset are already part of flush
+	flush      *inodeFlush // the last flush that took bytes of the block, until it completes
+	pg         *page
+	off        int32 // index in pg.mem of block offset base
+	base       int32 // first block offset that pg covers
+	capacity   int32 // bytes of pg that belong to this block
+	pinnedTo   int32 // a flush may refer to the bytes below this offset
+	seqBytes   int32 // bytes known to be written sequentially just before this block
+	spans      []span
+	inlineSpan [1]span // backs spans in the usual case of one span
 }
 
-// bytes are the block's bytes [lo, hi), which it has room for.
-func (b *block) bytes(lo, hi int32) []byte {
-	return b.pg.mem[b.at(lo):b.at(hi):b.at(hi)]
+// bytes returns the memory of block offsets [lo, hi), which pg must cover.
+func (b *dirtyBlock) bytes(lo, hi int32) []byte {
+	return b.pg.mem[b.pageOffset(lo):b.pageOffset(hi):b.pageOffset(hi)]
 }
 
-// size is how many bytes the spans hold.
-func (b *block) size() int64 {
+// size returns the total length of the spans.
+func (b *dirtyBlock) size() int64 {
 	var n int64
 	for _, s := range b.spans {
 		n += int64(s.hi - s.lo)
@@ -47,26 +45,26 @@ func (b *block) size() int64 {
 	return n
 }
 
-// fresh is how many of them are not in a flight, for a dirty block.
-func (b *block) fresh() int64 {
+// unflushedBytes returns how many bytes of a dirty block no flush has taken yet.
+func (b *dirtyBlock) unflushedBytes() int64 {
 	var n int64
 	for _, s := range b.spans {
-		n += int64(max(s.hi, b.done) - max(s.lo, b.done))
+		n += int64(max(s.hi, b.flushedTo) - max(s.lo, b.flushedTo))
 	}
 	return n
 }
 
-// write puts p at byte lo.
-func (b *block) write(ps *pages, lo int32, p []byte) {
+// write copies p to block offset lo.
+func (b *dirtyBlock) write(ps *pagePool, lo int32, p []byte) {
 	hi := lo + int32(len(p))
-	b.reserve(ps, lo, hi)
+	b.makeWritable(ps, lo, hi)
 	copy(b.bytes(lo, hi), p)
-	b.cover(lo, hi)
+	b.addSpan(lo, hi)
 }
 
-// reserve makes [lo, hi) writable: with room, and in no flight.
-func (b *block) reserve(ps *pages, lo, hi int32) {
-	if b.pg != nil && lo >= max(b.base, b.lent) && hi <= b.base+b.room {
+// makeWritable moves the block to a new page unless its page covers [lo, hi) and no flush refers to that range.
+func (b *dirtyBlock) makeWritable(ps *pagePool, lo, hi int32) {
+	if b.pg != nil && lo >= max(b.base, b.pinnedTo) && hi <= b.base+b.capacity {
 		return
 	}
 	newLo, newHi := lo, hi
@@ -76,7 +74,7 @@ func (b *block) reserve(ps *pages, lo, hi int32) {
 	}
 	base := newLo &^ (minPage - 1)
 	pg := ps.get(int(newHi - base))
-	room := min(int32(len(pg.mem)), blockSize-base)
+	capacity := min(int32(len(pg.mem)), blockSize-base)
 	for _, s := range b.spans {
 		if s.lo >= lo && s.hi <= hi {
 			continue
@@ -84,17 +82,17 @@ func (b *block) reserve(ps *pages, lo, hi int32) {
 		copy(pg.mem[s.lo-base:s.hi-base], b.bytes(s.lo, s.hi))
 	}
 	ps.put(b.pg)
-	b.pg, b.off, b.base, b.room, b.lent = pg, 0, base, room, 0
+	b.pg, b.off, b.base, b.capacity, b.pinnedTo = pg, 0, base, capacity, 0
 }
 
-// at is where in pg the block's byte lo lies.
-func (b *block) at(lo int32) int32 { return b.off - b.base + lo }
+// pageOffset converts a block offset to an index in pg.mem.
+func (b *dirtyBlock) pageOffset(lo int32) int32 { return b.off - b.base + lo }
 
-// cover adds [lo, hi) to the spans, joining those that touch it.
-func (b *block) cover(lo, hi int32) {
+// addSpan adds [lo, hi) to the spans, joining those that touch it.
+func (b *dirtyBlock) addSpan(lo, hi int32) {
 	if b.spans == nil {
-		b.one[0] = span{lo, hi}
-		b.spans = b.one[:1:1]
+		b.inlineSpan[0] = span{lo, hi}
+		b.spans = b.inlineSpan[:1:1]
 		return
 	}
 	i := 0
@@ -109,17 +107,17 @@ func (b *block) cover(lo, hi int32) {
 	b.spans = slices.Replace(b.spans, i, j, span{lo, hi})
 }
 
-// uncover takes [lo, hi) out of the spans; it reports whether any are left.
-func (b *block) uncover(lo, hi int32) bool {
-	kept := make([]span, 0, len(b.spans)+1)
+// removeSpan takes [lo, hi) out of the spans; it reports whether any are left.
+func (b *dirtyBlock) removeSpan(lo, hi int32) bool {
+	remaining := make([]span, 0, len(b.spans)+1)
 	for _, s := range b.spans {
 		if s.lo < lo {
-			kept = append(kept, span{s.lo, min(s.hi, lo)})
+			remaining = append(remaining, span{s.lo, min(s.hi, lo)})
 		}
 		if s.hi > hi {
-			kept = append(kept, span{max(s.lo, hi), s.hi})
+			remaining = append(remaining, span{max(s.lo, hi), s.hi})
 		}
 	}
-	b.spans = kept
-	return len(kept) > 0
+	b.spans = remaining
+	return len(remaining) > 0
 }

@@ -10,38 +10,38 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Budget bounds the memory of dirty data, for one volume or several. Safe for
-// concurrent use.
+// Budget limits the memory used for dirty data, for one volume or several. Above half of the limit write-back starts
+// early; at the limit writers block. Safe for concurrent use.
 type Budget struct {
-	max     atomic.Int64 // bytes
-	initial int64        // max at first, which sets the size of slabs for good
+	max        atomic.Int64 // bytes
+	initialMax int64        // fixes the slab size, also after Resize
 
-	level    atomic.Int64 // used, for reading without mu
-	dead     atomic.Bool  // fenced is set, for reading without mu
-	waiting  atomic.Int64 // writers in admit; changed under mu
-	admitted atomic.Int64 // bytes between admit and entered
-	promised atomic.Int64 // bytes of all writes that were given room on the drives, ever
+	usedMirror   atomic.Int64 // used, for reading without mu
+	isFenced     atomic.Bool  // fencedErr is set, for reading without mu
+	waiting      atomic.Int64 // writers in admit; changed under mu
+	admitted     atomic.Int64 // bytes reserved between admit and endAdmission
+	spaceGranted atomic.Int64 // running total of the bytes that passed the free-space check of the drives
 
-	fetches fetchTurns
+	fetches fetchLimiter
 
-	mu      sync.Mutex
-	used    int64         // bytes of pages in use
-	wake    chan struct{} // closed and replaced when used falls or a flush fails
-	fails   uint64        // failed write-backs since the start
-	failure error         // of the last of them
-	fenced  error         // that of one after which none can succeed; nil: no such
-	jam     error         // that of one which failed since used went above max; nil: no such
-	kicks   map[*FS]func()
+	mu           sync.Mutex
+	used         int64         // bytes of pages in use
+	wake         chan struct{} // closed and replaced when used falls or a flush fails
+	failures     uint64        // failed write-backs since the start
+	lastErr      error
+	fencedErr    error // once set, no write-back can succeed
+	overLimitErr error // a write-back error since used went above max, or nil
+	wakers       map[*FS]func()
 }
 
 // NewBudget makes a budget of max bytes.
 func NewBudget(max int64) *Budget {
-	b := &Budget{initial: max, wake: make(chan struct{}), kicks: map[*FS]func(){}}
+	b := &Budget{initialMax: max, wake: make(chan struct{}), wakers: map[*FS]func(){}}
 	b.max.Store(max)
 	return b
 }
 
-// Resize changes the bound to max bytes. Writers wait until what is above it has been written back.
+// Resize sets the limit to max bytes. Writers block until any excess has been written back.
 func (b *Budget) Resize(max int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -49,45 +49,42 @@ func (b *Budget) Resize(max int64) {
 	b.wakeLocked()
 }
 
-// Used is the bytes of dirty data in memory now.
-func (b *Budget) Used() int64 { return b.level.Load() }
+// Used returns the bytes of memory that hold dirty data.
+func (b *Budget) Used() int64 { return b.usedMirror.Load() }
 
-// pressed reports whether write-back should not wait for age.
-func (b *Budget) pressed() bool { return b.level.Load() > b.max.Load()/2 }
+// underPressure reports whether dirty data should be flushed regardless of its age.
+func (b *Budget) underPressure() bool { return b.usedMirror.Load() > b.max.Load()/2 }
 
-// slab is the most bytes of a slab: a power of two, and so few that bytes which
-// are not written yet do not take the room of others.
-func (b *Budget) slab() int { return min(1<<bits.Len64(uint64(b.initial/32)), maxSlab) }
+// maxSlabSize returns a power of two that is small enough for a half-empty slab not to crowd out other writers.
+func (b *Budget) maxSlabSize() int { return min(1<<bits.Len64(uint64(b.initialMax/32)), maxSlab) }
 
-// short reports whether a writer waits for room.
-func (b *Budget) short() bool { return b.waiting.Load() > 0 }
+// hasWaiters reports whether a writer is blocked in admit.
+func (b *Budget) hasWaiters() bool { return b.waiting.Load() > 0 }
 
-// admit waits until there is room for n more bytes, and keeps it from other writers
-// until entered is called. It charges nothing: pages do, when they are made, so the bound
-// may be passed by the writers that run just then. It fails where ctx ends, or where write-back fails
-// while there is no room, with the error of write-back; at once, where nothing can
-// be stored any more (fsapi.Fenced).
+// admit blocks until n more bytes fit, and reserves them until endAdmission. Memory is charged only when pages are
+// allocated, so concurrent writers may overshoot the limit. It returns the error of ctx, or of a write-back that fails
+// during the wait. After fsapi.Fenced it fails at once.
 func (b *Budget) admit(ctx context.Context, n int64) error {
-	if b.fits(n) && !b.dead.Load() {
+	if b.fits(n) && !b.isFenced.Load() {
 		b.admitted.Add(n)
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.fenced != nil {
-		return b.fenced
+	if b.fencedErr != nil {
+		return b.fencedErr
 	}
-	fails := b.fails
+	fails := b.failures
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
 	for !b.fits(n) {
-		if b.fails > fails {
-			return b.failure
+		if b.failures > fails {
+			return b.lastErr
 		}
 		wake := b.wake
-		kicks := b.kickers()
+		wakers := b.wakersLocked()
 		b.mu.Unlock()
-		for _, k := range kicks {
+		for _, k := range wakers {
 			k()
 		}
 		err := waitFor(ctx, wake)
@@ -100,35 +97,35 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	return nil
 }
 
-// fits reports whether there is room for n more bytes. An empty budget has room for any write.
+// fits reports whether n more bytes fit. An empty budget accepts a write of any size.
 func (b *Budget) fits(n int64) bool {
-	taken := b.level.Load() + b.admitted.Load()
+	taken := b.usedMirror.Load() + b.admitted.Load()
 	return taken <= 0 || taken+n <= b.max.Load()
 }
 
-// entered ends a successful admit, when the write is about to make its pages or has failed.
-func (b *Budget) entered(n int64) {
+// endAdmission releases the reservation of admit, when the write is about to allocate its pages or has failed.
+func (b *Budget) endAdmission(n int64) {
 	// Above half of the bound, write-back is under way and wakes the writers.
-	if left := b.admitted.Add(-n); b.short() && b.level.Load()+left <= b.max.Load()/2 {
+	if left := b.admitted.Add(-n); b.hasWaiters() && b.usedMirror.Load()+left <= b.max.Load()/2 {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.wakeLocked()
 	}
 }
 
-// jammed is the error of write-back if it has failed while the bound is exceeded, and else nil.
-func (b *Budget) jammed() error {
+// overLimitError returns the last write-back error if it occurred while the limit is exceeded.
+func (b *Budget) overLimitError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.used <= b.max.Load() {
 		return nil
 	}
-	return b.jam
+	return b.overLimitErr
 }
 
-func (b *Budget) kickers() []func() {
-	ks := make([]func(), 0, len(b.kicks))
-	for _, k := range b.kicks {
+func (b *Budget) wakersLocked() []func() {
+	ks := make([]func(), 0, len(b.wakers))
+	for _, k := range b.wakers {
 		ks = append(ks, k)
 	}
 	return ks
@@ -152,15 +149,15 @@ func (b *Budget) charge(delta int64) {
 	defer b.mu.Unlock()
 	before := b.used
 	b.used += delta
-	b.level.Store(b.used)
-	if b.jam != nil && b.used <= b.max.Load() {
-		b.jam = nil
+	b.usedMirror.Store(b.used)
+	if b.overLimitErr != nil && b.used <= b.max.Load() {
+		b.overLimitErr = nil
 	}
-	if delta < 0 && b.short() {
+	if delta < 0 && b.hasWaiters() {
 		b.wakeLocked()
 	}
 	if before <= b.max.Load()/2 && b.used > b.max.Load()/2 {
-		for _, k := range b.kicks {
+		for _, k := range b.wakers {
 			k()
 		}
 	}
@@ -171,33 +168,33 @@ func (b *Budget) wakeLocked() {
 	b.wake = make(chan struct{})
 }
 
-// failed tells waiting writers that write-back does not get on.
-func (b *Budget) failed(err error) {
+// recordFailure passes a write-back error to the blocked writers.
+func (b *Budget) recordFailure(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.fails++
-	b.failure = err
-	if b.used > b.max.Load() && !errors.Is(err, fsapi.Lost) { // lost bytes take no room
-		b.jam = err
+	b.failures++
+	b.lastErr = err
+	if b.used > b.max.Load() && !errors.Is(err, fsapi.Lost) { // lost bytes use no memory
+		b.overLimitErr = err
 	}
 	if errors.Is(err, fsapi.Fenced) {
-		b.fenced = err
-		b.dead.Store(true)
+		b.fencedErr = err
+		b.isFenced.Store(true)
 	}
-	if b.short() {
+	if b.hasWaiters() {
 		b.wakeLocked()
 	}
 }
 
-// enlist registers fs to be kicked under pressure; kick must not block.
-func (b *Budget) enlist(fs *FS, kick func()) {
+// register has wakeFlushers called under memory pressure. It must not block.
+func (b *Budget) register(fs *FS, wakeFlushers func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.kicks[fs] = kick
+	b.wakers[fs] = wakeFlushers
 }
 
-func (b *Budget) strike(fs *FS) {
+func (b *Budget) unregister(fs *FS) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	delete(b.kicks, fs)
+	delete(b.wakers, fs)
 }

@@ -22,7 +22,7 @@ func TestAdmittedWritersCount(t *testing.T) {
 	}
 	third := make(chan error, 1)
 	go func() { third <- b.admit(t.Context(), piece) }()
-	b.entered(piece)
+	b.endAdmission(piece)
 	if err := <-third; err != nil {
 		t.Error(err)
 	}

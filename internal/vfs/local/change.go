@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// change commits a change of one inode's attributes that fn makes in what is
+// updateInode commits a change of one inode's attributes that fn makes in what is
 // stored.
-func (fs *names) change(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.Inode) error) error {
+func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
 	n.ns.Lock()
@@ -23,8 +23,8 @@ func (fs *names) change(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.In
 	var stored *meta.Inode
 	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: c.Door}
 	seq, err := fs.update(func(tx *meta.Tx) error {
-		tx.By(c)
-		in, err := n.inTx(tx)
+		tx.SetCaller(c)
+		in, err := n.loadForUpdate(tx)
 		if err != nil {
 			return err
 		}
@@ -32,39 +32,39 @@ func (fs *names) change(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in *meta.In
 			return err
 		}
 		stored = in
-		fs.note(tx, event)
+		fs.logChange(tx, event)
 		return tx.SetInode(in)
 	})
 	if err != nil {
 		return err
 	}
 	n.install(stored, seq)
-	fs.claims.warn(c, n, use{changes: true}) // some callers do not wait for holders: a retention that is due
+	fs.claims.recallNoWait(c, n, fileUse{changes: true}) // some callers do not wait for holders: a retention that is due
 	fs.notify(event)
 	return nil
 }
 
 // Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	if requested(ctx, c) {
-		return fs.requests.once(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Setattr(ctx, c, ino, s) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Setattr(ctx, c, ino, s) })
 	}
 	if fs.readOnly() {
 		return fsapi.Attr{}, fs.errReadOnly()
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if err := fs.maySet(ctx, c, n, &s); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := fs.claims.begin(ctx, c, n, use{access: accessToSet(&s), changes: true}); err != nil {
+	if err := fs.claims.beginUse(ctx, c, n, fileUse{access: accessToSet(&s), changes: true}); err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.changed()
-	if n.sharing.Load() != nil { // a holder may have changed the file before it returned its delegation
+	defer n.endUse()
+	if n.claims.Load() != nil { // a holder may have changed the file before it returned its delegation
 		if err := fs.maySet(ctx, c, n, &s); err != nil {
 			return fsapi.Attr{}, err
 		}
@@ -82,10 +82,10 @@ func accessToSet(s *vfs.SetAttr) vfs.OpenFlags {
 
 // setattr is Setattr after its checks.
 func (fs *FS) setattr(ctx context.Context, c *fsapi.Cred, n *node, s vfs.SetAttr) (fsapi.Attr, error) {
-	if err := keepBeforeSetattr(ctx, fs, c, n, &s); err != nil {
+	if err := preserveBeforeSetattr(ctx, fs, c, n, &s); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := fs.limits.storeBeforeChown(ctx, n, &s); err != nil {
+	if err := fs.admission.flushBeforeChown(ctx, n, &s); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if err := setInSteps(ctx, fs, c, n, &s); err != nil {
@@ -95,14 +95,14 @@ func (fs *FS) setattr(ctx context.Context, c *fsapi.Cred, n *node, s vfs.SetAttr
 }
 
 // setInSteps makes the changes of a Setattr. Its request must not be stored before any of them, or a repeat after a crash would
-// leave that one out. If the last step is no transaction, requests.once stores it.
+// leave that one out. If the last step is no transaction, requests.runOnce stores it.
 func setInSteps(ctx context.Context, fs *FS, last *fsapi.Cred, n *node, s *vfs.SetAttr) error {
 	c := last
-	stored := s.Mode != nil || s.Uid != nil || s.Gid != nil || n.typ != fsapi.TypeRegular && timesSet(s)
-	times := n.typ == fsapi.TypeRegular && timesSet(s)
+	stored := s.Mode != nil || s.Uid != nil || s.Gid != nil || n.typ != fsapi.TypeRegular && setsTimes(s)
+	times := n.typ == fsapi.TypeRegular && setsTimes(s)
 	// Without a step, the caller has changed the size through a handle.
 	flush := last.Call.Request != nil && n.typ == fsapi.TypeRegular && (s.Size != nil || times || !stored)
-	if flush || last.Call.Request != nil && commitsFile(s) && n.typ == fsapi.TypeRegular {
+	if flush || last.Call.Request != nil && makesReadOnly(s) && n.typ == fsapi.TypeRegular {
 		c = withoutRequest(last)
 	}
 	if stored {
@@ -120,8 +120,8 @@ func setInSteps(ctx context.Context, fs *FS, last *fsapi.Cred, n *node, s *vfs.S
 			return err
 		}
 	}
-	if commitsFile(s) {
-		if err := fs.commitRetention(ctx, last, n); err != nil {
+	if makesReadOnly(s) {
+		if err := fs.applyDefaultRetention(ctx, last, n); err != nil {
 			return err
 		}
 	}
@@ -131,17 +131,17 @@ func setInSteps(ctx context.Context, fs *FS, last *fsapi.Cred, n *node, s *vfs.S
 	return nil
 }
 
-func timesSet(s *vfs.SetAttr) bool {
+func setsTimes(s *vfs.SetAttr) bool {
 	return s.Atime != nil || s.Mtime != nil || s.TouchAtime || s.TouchMtime || s.Ctime != nil
 }
 
-// setsMore reports whether more is set than what reading sets too.
-func setsMore(s *vfs.SetAttr) bool {
+// setsMoreThanAtime reports whether more is set than what reading sets too.
+func setsMoreThanAtime(s *vfs.SetAttr) bool {
 	return s.Mode != nil || s.Uid != nil || s.Gid != nil || s.Size != nil || s.Mtime != nil || s.TouchMtime || s.Ctime != nil
 }
 
-// commitsFile reports whether s takes the last write permission away.
-func commitsFile(s *vfs.SetAttr) bool { return s.Mode != nil && *s.Mode&0o222 == 0 }
+// makesReadOnly reports whether s takes the last write permission away.
+func makesReadOnly(s *vfs.SetAttr) bool { return s.Mode != nil && *s.Mode&0o222 == 0 }
 
 // maySet checks everything before anything is done.
 func (fs *FS) maySet(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
@@ -155,8 +155,8 @@ func (fs *FS) maySet(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr
 	case trashed && opens == 0:
 		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
 	}
-	if setsMore(s) {
-		if err := fs.mutable(ctx, n); err != nil {
+	if setsMoreThanAtime(s) {
+		if err := fs.checkMutable(ctx, n); err != nil {
 			return err
 		}
 	}
@@ -169,10 +169,10 @@ func (fs *FS) maySet(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr
 		return err
 	}
 	if s.Mode != nil || s.Atime != nil || s.Mtime != nil || s.Ctime != nil {
-		return fs.mustOwn(c, n)
+		return fs.checkOwner(c, n)
 	}
-	if (s.TouchAtime || s.TouchMtime) && !n.owner(c) {
-		return fs.permit(ctx, c, n, mayWrite)
+	if (s.TouchAtime || s.TouchMtime) && !n.isOwner(c) {
+		return fs.checkAccess(ctx, c, n, mayWrite)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (fs *FS) maySet(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr
 func (fs *FS) mayResize(ctx context.Context, c *fsapi.Cred, n *node, t fsapi.FileType) error {
 	switch t {
 	case fsapi.TypeRegular:
-		return fs.permit(ctx, c, n, mayWrite)
+		return fs.checkAccess(ctx, c, n, mayWrite)
 	case fsapi.TypeDirectory:
 		return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", n.ino)
 	}
@@ -208,7 +208,7 @@ func (fs *FS) setStored(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetA
 	if err != nil {
 		return err
 	}
-	err = fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	err = fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		in.Ctime = tx.Now()
 		if s.Ctime != nil {
 			in.Ctime = *s.Ctime
@@ -236,7 +236,7 @@ func (fs *FS) setStored(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetA
 	}
 	if n.typ != fsapi.TypeRegular && (s.Atime != nil || s.TouchAtime) {
 		n.in.Atime, _ = timesAfter(s, n.in.Atime, n.in.Mtime, n.in.Ctime)
-		n.pend &^= fAtime
+		n.pending &^= fAtime
 	}
 	return nil
 }
@@ -246,7 +246,7 @@ func setOwner(s *vfs.SetAttr, tx *meta.Tx, c *fsapi.Cred, in *meta.Inode) error 
 		return nil
 	}
 	if in.Type != fsapi.TypeDirectory {
-		in.Mode = killPriv(c, in.Mode, in.Gid)
+		in.Mode = clearSetID(c, in.Mode, in.Gid)
 		if err := dropCapability(tx, in); err != nil {
 			return err
 		}
@@ -295,26 +295,26 @@ func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
 	d := vfs.DataCallOf(ctx, c)
 	now := d.Now(fs.now())
-	for n.mu.Lock(); n.foreignLocked(c.Call.Session); n.mu.Lock() {
+	for n.mu.Lock(); n.ownedByOtherLocked(c.Call.Session); n.mu.Lock() {
 		n.mu.Unlock()
 		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
 			return err
 		}
 	}
-	n.landedLocked(c, d, -1)
+	n.recordAppliedLocked(c, d, -1)
 	if s.Atime != nil || s.TouchAtime {
-		n.pend |= fAtime
+		n.pending |= fAtime
 	}
 	if s.Mtime != nil || s.TouchMtime {
-		n.pend |= fMtime
+		n.pending |= fMtime
 	}
 	n.in.SetTimes(timesAfter(s, n.in.Atime, n.in.Mtime, now))
-	n.in.Ctime = latest(n.in.Ctime, now)
+	n.in.Ctime = maxTime(n.in.Ctime, now)
 	if s.Ctime != nil {
 		n.in.Ctime = *s.Ctime
 	}
-	n.pend |= fCtime
-	n.moveLocked()
+	n.pending |= fCtime
+	n.bumpCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: fsapi.TypeRegular, Door: c.Door})

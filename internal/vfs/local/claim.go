@@ -14,73 +14,74 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Share reservations and delegations (vfs.Claim) are granted here; claimwait.go has what they mean for other callers.
+// This file grants NFSv4 share reservations and delegations, together called claims (vfs.Claim). claimwait.go enforces
+// them on other callers.
 //
-//   - C1: a grant holds gate and node.ns shared, lockTable.mu and node.mu. A call that a claim may hinder checks while it
-//     holds one of them exclusively, or is counted in node.changing from before its check to its end.
-//   - C2: a delegation belongs to a client at one door. A client that mounts two nodes has two caches, so its calls through
-//     the other door recall it. Share reservations hinder other clients only.
+//   - C1: a grant holds gate and node.ns shared, lockTable.mu and node.mu. A call that may conflict with a claim either checks
+//     under one of these locks, held exclusively, or runs between beginUse and endUse. So no grant slips in after a check.
+//   - C2: a delegation belongs to a client at one door. A client that mounts two nodes has two caches, so its calls
+//     through the other door recall the delegation. Share reservations restrict only other clients.
 
-// redelegateAfter is how long a file is not delegated after a recall. It is longer than the pause of a client that was told
-// to try again.
+// redelegateAfter is how long a file is not delegated after a recall. It exceeds the retry delay of the conflicting client.
 const redelegateAfter = 30 * time.Second
 
-// claimant is a vfs.Holder as the claims know it.
-type claimant struct {
-	client   fsapi.ClientID
-	session  fsapi.SessionID // of its door; 0: the door is in this process
-	patience time.Duration   // how long a recall may stay unanswered
-	wanted   func(fsapi.Ino) // returns at once
-	evict    func()          // is called once, in its own goroutine, when patience is over; it leads to claims.drop
+// claimOwner is an NFSv4 client that can hold claims.
+type claimOwner struct {
+	client        fsapi.ClientID
+	session       fsapi.SessionID // of its door; 0: the door is in this process
+	recallTimeout time.Duration   // the client is evicted if it ignores a recall for this long
+	onConflict    func(fsapi.Ino) // notifies its door; must not block
+	evict         func()          // runs once, in its own goroutine, after recallTimeout; leads to releaseOwner
 
 	evicting atomic.Bool
-	dropped  bool // it gets no more claims; guarded by claims.mu
+	dropped  bool // it gets no more claims; guarded by claimTable.mu
 }
 
-// party is a client at one door.
-type party struct {
+// clientAtDoor identifies one cache of an NFSv4 client (C2).
+type clientAtDoor struct {
 	client  fsapi.ClientID
 	session fsapi.SessionID
 }
 
-func partyOf(c *fsapi.Cred) party { return party{c.Client, c.Call.Session} }
+func clientAtDoorOf(c *fsapi.Cred) clientAtDoor { return clientAtDoor{c.Client, c.Call.Session} }
 
-func (who *claimant) party() party { return party{who.client, who.session} }
+func (owner *claimOwner) atDoor() clientAtDoor { return clientAtDoor{owner.client, owner.session} }
 
-// claims knows the claims of a volume by holder. The nodes, which they hold, know them by file. Safe for concurrent use.
-type claims struct {
+// claimTable indexes the claims of a volume by owner. Each claim pins its node, whose claimState lists it too. Safe for
+// concurrent use.
+type claimTable struct {
 	clock clock.Clock
 	stop  <-chan struct{} // closed with the volume
 	count atomic.Int64
 
-	draining atomic.Pointer[time.Time] // of the last HeldClaim.Recall; nil: there was none
+	lastDrain atomic.Pointer[time.Time] // of the last HeldClaim.Recall; nil: there was none
 
-	mu sync.Mutex
-	of map[*claimant]map[fsapi.Ino]*node // guarded by mu
+	mu      sync.Mutex
+	byOwner map[*claimOwner]map[fsapi.Ino]*node // guarded by mu
 }
 
-// drains reports whether somebody waits for the volume to have no delegations.
-func (t *claims) drains(now time.Time) bool {
-	at := t.draining.Load()
+// isDraining reports whether the volume is being drained of delegations.
+func (t *claimTable) isDraining(now time.Time) bool {
+	at := t.lastDrain.Load()
 	return at != nil && now.Sub(*at).Abs() < redelegateAfter
 }
 
-// sharing is what clients of NFSv4 have of a file. Guarded by node.mu.
-type sharing struct {
-	grants   []grant
-	opens    map[party]openCount
+// claimState holds the claims and opens of NFSv4 clients on one file. Guarded by node.mu.
+type claimState struct {
+	grants   []claimGrant
+	opens    map[clientAtDoor]openCount
 	recalled time.Time     // when a delegation was last recalled
-	lowered  chan struct{} // closed when a grant changes; nil: nobody waits
+	changed  chan struct{} // closed when a grant changes; nil without waiters
 }
 
-// grant is the claim of one holder.
-type grant struct {
+// claimGrant is one owner's claim on a file.
+type claimGrant struct {
 	vfs.Claim
-	who      *claimant
+	owner    *claimOwner
 	recalled time.Time // when its delegation was first recalled; zero: never
 }
 
-// openCount counts handles by what they are open for.
+// openCount counts handles by access mode.
 type openCount struct{ read, write int32 }
 
 func (o *openCount) add(access vfs.OpenFlags, n int32) {
@@ -102,8 +103,8 @@ func (o openCount) access() (access vfs.OpenFlags) {
 	return access
 }
 
-// accessOf is the use that claims see in an open, of OpenRead and OpenWrite. The server's own reads are none.
-func accessOf(flags vfs.OpenFlags) (access vfs.OpenFlags) {
+// shareAccess reduces open flags to OpenRead and OpenWrite. The server's own scans count as no access.
+func shareAccess(flags vfs.OpenFlags) (access vfs.OpenFlags) {
 	if flags&(vfs.OpenRead|vfs.OpenExec) != 0 && flags&vfs.OpenScan == 0 {
 		access |= vfs.OpenRead
 	}
@@ -113,26 +114,26 @@ func accessOf(flags vfs.OpenFlags) (access vfs.OpenFlags) {
 	return access
 }
 
-// sharedLocked is n.sharing, made where there is none. REQUIRES n.mu.
-func (n *node) sharedLocked() *sharing {
-	s := n.sharing.Load()
+// claimStateLocked returns n's claim state, creating it if needed. REQUIRES n.mu.
+func (n *node) claimStateLocked() *claimState {
+	s := n.claims.Load()
 	if s == nil {
-		s = &sharing{}
-		n.sharing.Store(s)
+		s = &claimState{}
+		n.claims.Store(s)
 	}
 	return s
 }
 
-// countLocked counts the handle as opened (1) or closed (-1). REQUIRES f.n.mu.
-func (f *file) countLocked(step int32) {
-	access := accessOf(f.flags)
+// countOpenLocked counts the handle as opened (1) or closed (-1). REQUIRES f.n.mu.
+func (f *file) countOpenLocked(step int32) {
+	access := shareAccess(f.flags)
 	f.n.handles.add(access, step)
 	if f.cred.Client == 0 || access == 0 {
 		return
 	}
-	s, p := f.n.sharedLocked(), partyOf(&f.cred)
+	s, p := f.n.claimStateLocked(), clientAtDoorOf(&f.cred)
 	if s.opens == nil {
-		s.opens = map[party]openCount{}
+		s.opens = map[clientAtDoor]openCount{}
 	}
 	own := s.opens[p]
 	own.add(access, step)
@@ -144,10 +145,11 @@ func (f *file) countLocked(step int32) {
 	}
 }
 
-// othersLocked is how the file is open for all but some parties. REQUIRES n.mu, and n.sharing.
-func (n *node) othersLocked(own func(party) bool) vfs.OpenFlags {
+// otherAccessLocked returns the access modes of all handles except those that own selects. REQUIRES n.mu, and that n
+// has a claim state.
+func (n *node) otherAccessLocked(own func(clientAtDoor) bool) vfs.OpenFlags {
 	others := n.handles
-	for p, o := range n.sharing.Load().opens {
+	for p, o := range n.claims.Load().opens {
 		if own(p) {
 			others.read, others.write = others.read-o.read, others.write-o.write
 		}
@@ -155,91 +157,92 @@ func (n *node) othersLocked(own func(party) bool) vfs.OpenFlags {
 	return others.access()
 }
 
-func (s *sharing) index(who *claimant) int {
-	return slices.IndexFunc(s.grants, func(g grant) bool { return g.who == who })
+func (s *claimState) grantIndex(owner *claimOwner) int {
+	return slices.IndexFunc(s.grants, func(g claimGrant) bool { return g.owner == owner })
 }
 
-func (s *sharing) claimOf(who *claimant) vfs.Claim {
-	if i := s.index(who); i >= 0 {
+func (s *claimState) claimOf(owner *claimOwner) vfs.Claim {
+	if i := s.grantIndex(owner); i >= 0 {
 		return s.grants[i].Claim
 	}
 	return vfs.Claim{}
 }
 
-// adds reports whether c has anything that old has not.
-func adds(c, old vfs.Claim) bool { return c.Deny&^old.Deny != 0 || c.Delegation > old.Delegation }
+// isUpgrade reports whether c denies or delegates more than old.
+func isUpgrade(c, old vfs.Claim) bool { return c.Deny&^old.Deny != 0 || c.Delegation > old.Delegation }
 
-// claiming is one call of vfs.Holder.Claim that adds something.
-type claiming struct {
+// claimRequest is one attempt to acquire or upgrade a claim.
+type claimRequest struct {
 	vfs.Claim
 	fs      *FS
-	who     *claimant
+	owner   *claimOwner
 	n       *node
 	reclaim bool
 
-	contested bool // it is reclaimed although others use the file
-	refuse    func(*node) error
+	contested    bool // it is reclaimed although others use the file
+	precondition func(*node) error
 }
 
-// claim is vfs.Holder.Claim. If c adds something, refuse may object. It is called with the locks of C1, which are held until
-// the grant; for a virtual file with nil, and lockTable.mu only.
-func (fs *FS) claim(ctx context.Context, who *claimant, ino fsapi.Ino, c vfs.Claim, reclaim bool, refuse func(*node) error) error {
+// setClaim replaces the owner's claim on a file. An upgrade must pass precondition, which runs under the locks of C1
+// that also cover the grant. For a virtual file it gets a nil node, under lockTable.mu only.
+func (fs *FS) setClaim(ctx context.Context, owner *claimOwner, ino fsapi.Ino, c vfs.Claim, reclaim bool, precondition func(*node) error) error {
 	if c.Deny&^(vfs.OpenRead|vfs.OpenWrite) != 0 || c.Delegation > vfs.LockWrite {
 		return fsapi.Errorf(fsapi.Invalid, "claim that denies %#x, with a delegation of type %d", uint32(c.Deny), c.Delegation)
 	}
 	switch {
-	case fs.claims.lower(who, ino, c):
+	case fs.claims.tryDowngrade(owner, ino, c):
 		return nil
 	case ino >= fsapi.VirtualIno && c.Delegation != vfs.LockNone:
-		return errUndelegated(ino, "it is not a file of the present")
+		return errCannotDelegate(ino, "it is a virtual or snapshot file")
 	case ino >= fsapi.VirtualIno:
 		fs.locks.mu.Lock()
 		defer fs.locks.mu.Unlock()
-		return refuse(nil) // nobody writes it, and snapshots are for everybody to read
+		return precondition(nil) // the file is read-only, and no client may deny others a snapshot
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	if n.typ != fsapi.TypeRegular {
 		return fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file", ino)
 	}
-	return (&claiming{Claim: c, fs: fs, who: who, n: n, reclaim: reclaim, refuse: refuse}).run(ctx)
+	return (&claimRequest{Claim: c, fs: fs, owner: owner, n: n, reclaim: reclaim, precondition: precondition}).acquire(ctx)
 }
 
-func errUndelegated(ino fsapi.Ino, why string) error {
+func errCannotDelegate(ino fsapi.Ino, why string) error {
 	return fsapi.Errorf(fsapi.WouldBlock, "inode %d cannot be delegated: %s", ino, why)
 }
 
-func (q *claiming) run(ctx context.Context) error {
-	old, err := q.try()
-	if errors.Is(err, errForeign) { // that session must not write it again under the delegation (D12)
-		if err := q.fs.handOver(ctx, q.n, q.who.session); err != nil {
+func (q *claimRequest) acquire(ctx context.Context) error {
+	old, err := q.tryGrant()
+	if errors.Is(err, errOtherSession) { // that session must not replay its writes under the delegation (D12)
+		if err := q.fs.handOver(ctx, q.n, q.owner.session); err != nil {
 			return err
 		}
-		if old, err = q.try(); errors.Is(err, errForeign) {
-			return errUndelegated(q.n.ino, "others write it")
+		if old, err = q.tryGrant(); errors.Is(err, errOtherSession) {
+			return errCannotDelegate(q.n.ino, "others write it")
 		}
 	}
-	if h, ok := errors.AsType[*hindrance](err); ok {
-		h.tell()
+	if h, ok := errors.AsType[*claimConflict](err); ok {
+		h.notifyOwners()
 		return vfs.ErrRecalling
 	}
 	if err != nil {
 		return err
 	}
 	if q.contested {
-		q.who.wanted(q.n.ino)
+		q.owner.onConflict(q.n.ino)
 	}
-	if q.Deny&^old.Deny&vfs.OpenRead != 0 && !q.reclaim { // mounts open small files from their caches until they hear of a change
+	if q.Deny&^old.Deny&vfs.OpenRead != 0 && !q.reclaim { // mounts open small files from their caches until they are invalidated
 		q.fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: q.n.ino, Type: fsapi.TypeRegular})
 	}
 	return nil
 }
 
-// try grants the claim, and returns the one that it replaces. Besides refusals: errForeign, *hindrance.
-func (q *claiming) try() (old vfs.Claim, err error) {
+// tryGrant grants the claim and returns the one that it replaces. It returns errOtherSession or a *claimConflict if a
+// later attempt may succeed.
+func (q *claimRequest) tryGrant() (old vfs.Claim, err error) {
 	fs, n := q.fs, q.n
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
@@ -252,158 +255,160 @@ func (q *claiming) try() (old vfs.Claim, err error) {
 	if n.gone {
 		return old, errGone(n.ino)
 	}
-	old = n.sharedLocked().claimOf(q.who)
-	if err := q.refuse(n); err != nil {
+	old = n.claimStateLocked().claimOf(q.owner)
+	if err := q.precondition(n); err != nil {
 		return old, err
 	}
-	if err := q.mayDenyLocked(q.Deny &^ old.Deny); err != nil {
+	if err := q.checkDenyLocked(q.Deny &^ old.Deny); err != nil {
 		return old, err
 	}
 	if q.Delegation > old.Delegation {
-		if err := q.mayDelegateLocked(); err != nil {
+		if err := q.checkDelegationLocked(); err != nil {
 			return old, err
 		}
 	}
-	return old, fs.claims.putLocked(q.who, n, q.Claim)
+	return old, fs.claims.putLocked(q.owner, n, q.Claim)
 }
 
-// mayDenyLocked checks what a share reservation adds. REQUIRES the locks of C1.
-func (q *claiming) mayDenyLocked(deny vfs.OpenFlags) error {
+// checkDenyLocked checks new deny bits against the opens and delegations of other clients. REQUIRES the locks of C1.
+func (q *claimRequest) checkDenyLocked(deny vfs.OpenFlags) error {
 	if deny == 0 {
 		return nil
 	}
-	if deny&q.n.othersLocked(q.ofClient) != 0 && !q.reclaim {
+	if deny&q.n.otherAccessLocked(q.sameClient) != 0 && !q.reclaim {
 		return vfs.ErrShareDenied
 	}
 	// The holder of a delegation opens the file without telling the server.
-	return q.fs.claims.recallLocked(q.n, func(g *grant) bool {
-		return g.who.client != q.who.client && (g.Delegation == vfs.LockWrite || g.Delegation == vfs.LockRead && deny&vfs.OpenRead != 0)
+	return q.fs.claims.recallLocked(q.n, func(g *claimGrant) bool {
+		return g.owner.client != q.owner.client && (g.Delegation == vfs.LockWrite || g.Delegation == vfs.LockRead && deny&vfs.OpenRead != 0)
 	})
 }
 
-func (q *claiming) ofClient(p party) bool { return p.client == q.who.client }
+func (q *claimRequest) sameClient(p clientAtDoor) bool { return p.client == q.owner.client }
 
-// own reports whether a party cannot outdate the claimant's cache (C2). A client that reclaims may have files open at the
-// door that it has left.
-func (q *claiming) own(p party) bool { return p == q.who.party() || q.reclaim && q.ofClient(p) }
+// sameCache reports whether p cannot make the requester's cache stale (C2). A reclaiming client may still have files
+// open at the door that it has left.
+func (q *claimRequest) sameCache(p clientAtDoor) bool {
+	return p == q.owner.atDoor() || q.reclaim && q.sameClient(p)
+}
 
-// mayDelegateLocked checks a new delegation. REQUIRES the locks of C1.
-func (q *claiming) mayDelegateLocked() error {
-	n, s := q.n, q.n.sharing.Load()
-	others, exclusive := n.othersLocked(q.own), q.Delegation == vfs.LockWrite
-	claimed := slices.ContainsFunc(s.grants, func(g grant) bool {
-		return !q.own(g.who.party()) && (exclusive || g.Delegation == vfs.LockWrite || g.Deny&vfs.OpenRead != 0)
+// checkDelegationLocked checks a new delegation. REQUIRES the locks of C1.
+func (q *claimRequest) checkDelegationLocked() error {
+	n, s := q.n, q.n.claims.Load()
+	others, exclusive := n.otherAccessLocked(q.sameCache), q.Delegation == vfs.LockWrite
+	claimed := slices.ContainsFunc(s.grants, func(g claimGrant) bool {
+		return !q.sameCache(g.owner.atDoor()) && (exclusive || g.Delegation == vfs.LockWrite || g.Deny&vfs.OpenRead != 0)
 	})
 	used := others&vfs.OpenWrite != 0 || exclusive && others != 0 || q.lockedByOthers()
 	switch {
 	case q.reclaim && !claimed: // the client has it already, and may have to write before it gives it back
-		q.contested = used || q.fs.shown.Load() != 0
+		q.contested = used || q.fs.servedSnapshot.Load() != 0
 	case claimed || used:
-		return errUndelegated(n.ino, "others use it")
+		return errCannotDelegate(n.ino, "others use it")
 	case n.changing.Load() > 0:
-		return errUndelegated(n.ino, "it is being changed")
-	case q.fs.readOnly(), q.fs.claims.drains(q.fs.now()):
-		return errUndelegated(n.ino, "the volume is read-only or moves")
+		return errCannotDelegate(n.ino, "it is being changed")
+	case q.fs.readOnly(), q.fs.claims.isDraining(q.fs.now()):
+		return errCannotDelegate(n.ino, "the volume is read-only or moves")
 	case n.in.Nlink == 0:
-		return errUndelegated(n.ino, "it has no name")
-	case q.fs.now().Sub(s.recalled).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g grant) bool { return !g.recalled.IsZero() }):
-		return errUndelegated(n.ino, "it was recalled a moment ago")
-	case n.foreignLocked(q.who.session):
-		return errForeign
+		return errCannotDelegate(n.ino, "it has no name")
+	case q.fs.now().Sub(s.recalled).Abs() < redelegateAfter, slices.ContainsFunc(s.grants, func(g claimGrant) bool { return !g.recalled.IsZero() }):
+		return errCannotDelegate(n.ino, "it was recalled a moment ago")
+	case n.ownedByOtherLocked(q.owner.session):
+		return errOtherSession
 	}
 	return nil
 }
 
-// lockedByOthers finds the locks that the count of handles does not show: an flock needs no access, and a POSIX lock
-// outlasts its handle. REQUIRES the locks of C1.
-func (q *claiming) lockedByOthers() bool {
+// lockedByOthers detects conflicting locks that the open counts miss: an flock needs no access mode, and a POSIX lock
+// outlives its handle. REQUIRES the locks of C1.
+func (q *claimRequest) lockedByOthers() bool {
 	il := q.fs.locks.inodes[q.n.ino]
 	if il == nil {
 		return false
 	}
-	refuses := func(l vfs.Lock) bool { return l.Type == vfs.LockWrite || q.Delegation == vfs.LockWrite }
-	if slices.ContainsFunc(il.flock, func(l flock) bool { return refuses(l.Lock) && !q.own(partyOf(&l.via.cred)) }) {
+	conflicts := func(l vfs.Lock) bool { return l.Type == vfs.LockWrite || q.Delegation == vfs.LockWrite }
+	if slices.ContainsFunc(il.flock, func(l flock) bool { return conflicts(l.Lock) && !q.sameCache(clientAtDoorOf(&l.handle.cred)) }) {
 		return true
 	}
-	_, open := q.n.sharing.Load().opens[q.who.party()] // a door keeps open what its client has locked
-	return !open && !q.reclaim && slices.ContainsFunc(il.posix, refuses)
+	_, open := q.n.claims.Load().opens[q.owner.atDoor()] // a door keeps open what its client has locked
+	return !open && !q.reclaim && slices.ContainsFunc(il.posix, conflicts)
 }
 
-// putLocked replaces a holder's claim of a file. REQUIRES n.mu.
-func (t *claims) putLocked(who *claimant, n *node, c vfs.Claim) error {
+// putLocked sets the owner's claim on n; the zero Claim removes it. REQUIRES n.mu.
+func (t *claimTable) putLocked(owner *claimOwner, n *node, c vfs.Claim) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := n.sharedLocked()
-	i, none := s.index(who), c == vfs.Claim{}
+	s := n.claimStateLocked()
+	i, none := s.grantIndex(owner), c == vfs.Claim{}
 	switch {
 	case i < 0 && none:
 		return nil
-	case who.dropped && adds(c, s.claimOf(who)):
+	case owner.dropped && isUpgrade(c, s.claimOf(owner)):
 		return fsapi.Errorf(fsapi.Stale, "the client is no longer enrolled in this volume")
 	case i < 0:
-		if t.of[who] == nil {
-			t.of[who] = map[fsapi.Ino]*node{}
+		if t.byOwner[owner] == nil {
+			t.byOwner[owner] = map[fsapi.Ino]*node{}
 		}
-		n.hold()
+		n.pin()
 		t.count.Add(1)
-		t.of[who][n.ino], s.grants = n, append(s.grants, grant{Claim: c, who: who})
+		t.byOwner[owner][n.ino], s.grants = n, append(s.grants, claimGrant{Claim: c, owner: owner})
 		return nil
 	case none:
 		s.grants = slices.Delete(s.grants, i, i+1)
-		if delete(t.of[who], n.ino); len(t.of[who]) == 0 {
-			delete(t.of, who)
+		if delete(t.byOwner[owner], n.ino); len(t.byOwner[owner]) == 0 {
+			delete(t.byOwner, owner)
 		}
 		t.count.Add(-1)
-		n.release()
+		n.unpin()
 	default:
 		if c.Delegation < s.grants[i].Delegation {
 			s.grants[i].recalled = time.Time{}
 		}
 		s.grants[i].Claim = c
 	}
-	if s.lowered != nil {
-		close(s.lowered)
-		s.lowered = nil
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
 	}
 	return nil
 }
 
-// lower replaces a claim, unless c adds something to it. The file may be gone, and the volume frozen.
-func (t *claims) lower(who *claimant, ino fsapi.Ino, c vfs.Claim) (done bool) {
+// tryDowngrade replaces a claim unless c is an upgrade. It also works on a deleted file and in a frozen volume.
+func (t *claimTable) tryDowngrade(owner *claimOwner, ino fsapi.Ino, c vfs.Claim) (done bool) {
 	t.mu.Lock()
-	n := t.of[who][ino]
+	n := t.byOwner[owner][ino]
 	t.mu.Unlock()
 	if n == nil {
 		return c == vfs.Claim{}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !adds(c, n.sharedLocked().claimOf(who)) && t.putLocked(who, n, c) == nil
+	return !isUpgrade(c, n.claimStateLocked().claimOf(owner)) && t.putLocked(owner, n, c) == nil
 }
 
-// drop releases all claims of a holder, and grants it no more. It may be called again. The caller holds no node.mu.
-func (t *claims) drop(who *claimant) {
+// releaseOwner releases all claims of an owner and refuses it new ones. It is idempotent. The caller holds no node.mu.
+func (t *claimTable) releaseOwner(owner *claimOwner) {
 	t.mu.Lock()
-	who.dropped = true
-	inos := slices.Collect(maps.Keys(t.of[who]))
+	owner.dropped = true
+	inos := slices.Collect(maps.Keys(t.byOwner[owner]))
 	t.mu.Unlock()
 	for _, ino := range inos {
-		t.lower(who, ino, vfs.Claim{})
+		t.tryDowngrade(owner, ino, vfs.Claim{})
 	}
 }
 
-// heldClaim is a claim with its file and holder.
-type heldClaim struct {
+// claimEntry is a claim with its file and owner.
+type claimEntry struct {
 	vfs.Claim
-	ino fsapi.Ino
-	who *claimant
+	ino   fsapi.Ino
+	owner *claimOwner
 }
 
-// list is all claims, in no order.
-func (t *claims) list() (list []heldClaim) {
+// list returns all claims, in no particular order.
+func (t *claimTable) list() (list []claimEntry) {
 	nodes := map[*node]bool{}
 	t.mu.Lock()
-	for _, held := range t.of {
+	for _, held := range t.byOwner {
 		for _, n := range held {
 			nodes[n] = true
 		}
@@ -411,8 +416,8 @@ func (t *claims) list() (list []heldClaim) {
 	t.mu.Unlock()
 	for n := range nodes {
 		n.mu.RLock()
-		for _, g := range n.sharing.Load().grants {
-			list = append(list, heldClaim{g.Claim, n.ino, g.who})
+		for _, g := range n.claims.Load().grants {
+			list = append(list, claimEntry{g.Claim, n.ino, g.owner})
 		}
 		n.mu.RUnlock()
 	}

@@ -17,7 +17,7 @@ import (
 type claimRig struct {
 	*rig
 	ino     fsapi.Ino
-	holder  vfs.Holder
+	holder  vfs.NFSClient
 	wanted  chan struct{}
 	evicted chan struct{}
 }
@@ -35,7 +35,7 @@ func newClaimRigWith(t *testing.T, grace time.Duration, o rigOptions) *claimRig 
 	var err error
 	r.holder, err = r.fs.Enroll(r.ctx, vfs.Enrollment{
 		Client: 1, Grace: grace, Evict: func() { close(r.evicted) },
-		Wanted: func(fsapi.Ino) {
+		OnConflict: func(fsapi.Ino) {
 			select {
 			case r.wanted <- struct{}{}:
 			default:
@@ -144,7 +144,7 @@ func TestRecallForAMoveStopsDelegating(t *testing.T) {
 	now := &aheadClock{Clock: clock.Real}
 	r := newClaimRigWith(t, time.Hour, rigOptions{clock: now})
 	r.ok(r.delegate(r.ino, vfs.LockRead))
-	r.fs.Holders().Claims()[0].Recall()
+	r.fs.NFSClients().Claims()[0].Recall()
 	<-r.wanted
 	r.ok(r.delegate(r.ino, vfs.LockNone))
 	r.fails(fsapi.WouldBlock, r.delegate(r.ino, vfs.LockRead))
@@ -177,9 +177,9 @@ func TestDelegationSettlesSessions(t *testing.T) {
 	r := newClaimRig(t, time.Hour)
 	f, err := r.fs.Open(r.ctx, &fsapi.Cred{Call: fsapi.Call{Session: 9}}, r.ino, rw)
 	r.ok(err)
-	_, err = f.WriteAt(vfs.WithDataCall(r.ctx, &vfs.DataCall{Number: 1, Answered: 1}), []byte("new"), 0)
+	_, err = f.WriteAt(vfs.WithDataCall(r.ctx, &vfs.DataCall{Number: 1, AckedBelow: 1}), []byte("new"), 0)
 	r.ok(errors.Join(err, f.Close(), r.delegate(r.ino, vfs.LockRead)))
-	landed, err := r.fs.Landed(r.ctx, 9, r.ino)
+	landed, err := r.fs.AppliedWrites(r.ctx, 9, r.ino)
 	if r.ok(err); !landed.Has(1) {
 		t.Fatal("the session may repeat its write")
 	}

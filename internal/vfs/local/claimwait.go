@@ -10,108 +10,110 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A call that comes upon another's claim ends with a hindrance, having done nothing. It lets go of its locks, since the
-// holder may have to write first, and claims.around refuses it or waits and tries again.
+// This file enforces NFSv4 share reservations and delegations (see claim.go). A call that conflicts with another
+// client's claim returns a *claimConflict before it changes anything. It releases its locks, because the claim's owner
+// may need to write first. retryAfterRecall then fails the call, or waits for the delegation and retries.
 
 // Bounds of the wait for a delegation.
 const (
-	recallEvery     = time.Second      // the holder is told again, and a caller with Cred.NoWait gives up
-	defaultPatience = 90 * time.Second // of a claimant that names none
+	recallInterval       = time.Second // a recall is repeated, and a caller with Cred.NoWait gives up
+	defaultRecallTimeout = 90 * time.Second
 )
 
-// use is what a call does to a file.
-type use struct {
-	access  vfs.OpenFlags // of OpenRead and OpenWrite: what share reservations deny
+// fileUse describes what a call does to a file.
+type fileUse struct {
+	access  vfs.OpenFlags // OpenRead, OpenWrite or both; checked against share reservations
 	changes bool          // it changes names or attributes, or takes a write lock
 	locks   bool          // it takes a lock
 }
 
-// recalls reports whether another's delegation must be returned first.
-func (u use) recalls(delegation vfs.LockType) bool {
+// conflictsWith reports whether another client must return such a delegation first.
+func (u fileUse) conflictsWith(delegation vfs.LockType) bool {
 	return u.changes || u.access&vfs.OpenWrite != 0 || delegation == vfs.LockWrite && (u.access != 0 || u.locks)
 }
 
-// hindrance is the claims that are in the way of a call.
-type hindrance struct {
+// claimConflict is an error that lists the claims that block a call.
+type claimConflict struct {
 	denied bool // by share reservations; else delegations are recalled
-	claims []wantedClaim
+	claims []blockingClaim
 }
 
-// wantedClaim is one of them.
-type wantedClaim struct {
-	who     *claimant
-	ino     fsapi.Ino
-	since   time.Time       // its first recall
-	lowered <-chan struct{} // closed when it may have been returned
+// blockingClaim is one claim of a claimConflict.
+type blockingClaim struct {
+	owner       *claimOwner
+	ino         fsapi.Ino
+	firstRecall time.Time
+	changed     <-chan struct{} // closed when it may have been returned
 }
 
-func (*hindrance) Error() string { return "a client of NFSv4 has claimed the file" }
+func (*claimConflict) Error() string {
+	return "an NFSv4 client has reserved the file or holds its delegation"
+}
 
-// tell lets the holders know.
-func (h *hindrance) tell() {
-	for _, w := range h.claims {
-		w.who.wanted(w.ino)
+func (conflict *claimConflict) notifyOwners() {
+	for _, w := range conflict.claims {
+		w.owner.onConflict(w.ino)
 	}
 }
 
-// recallLocked notes the recall of some delegations of n, and returns them as a *hindrance; nil: there are none. REQUIRES
-// n.mu, and n.sharing.
-func (t *claims) recallLocked(n *node, wanted func(*grant) bool) error {
-	s := n.sharing.Load()
-	var list []wantedClaim
+// recallLocked marks the selected delegations of n as recalled and returns them as a *claimConflict, or nil if there
+// are none. REQUIRES n.mu, and that n has a claim state.
+func (t *claimTable) recallLocked(n *node, selected func(*claimGrant) bool) error {
+	s := n.claims.Load()
+	var list []blockingClaim
 	for i := range s.grants {
 		g := &s.grants[i]
-		if g.Delegation == vfs.LockNone || !wanted(g) {
+		if g.Delegation == vfs.LockNone || !selected(g) {
 			continue
 		}
 		if s.recalled = t.clock.Now(); g.recalled.IsZero() {
 			g.recalled = s.recalled
 		}
-		if s.lowered == nil {
-			s.lowered = make(chan struct{})
+		if s.changed == nil {
+			s.changed = make(chan struct{})
 		}
-		list = append(list, wantedClaim{g.who, n.ino, g.recalled, s.lowered})
+		list = append(list, blockingClaim{g.owner, n.ino, g.recalled, s.changed})
 	}
 	if list == nil {
 		return nil
 	}
-	return &hindrance{claims: list}
+	return &claimConflict{claims: list}
 }
 
-// deniedLocked returns the share reservations that forbid c an access as a *hindrance, or nil. REQUIRES n.mu.
-func (n *node) deniedLocked(c *fsapi.Cred, access vfs.OpenFlags) error {
-	s := n.sharing.Load()
+// checkShareLocked returns a *claimConflict if share reservations deny c the access. REQUIRES n.mu.
+func (n *node) checkShareLocked(c *fsapi.Cred, access vfs.OpenFlags) error {
+	s := n.claims.Load()
 	if s == nil {
 		return nil
 	}
-	var list []wantedClaim
+	var list []blockingClaim
 	for _, g := range s.grants {
-		if g.Deny&access != 0 && g.who.client != c.Client {
-			list = append(list, wantedClaim{who: g.who, ino: n.ino})
+		if g.Deny&access != 0 && g.owner.client != c.Client {
+			list = append(list, blockingClaim{owner: g.owner, ino: n.ino})
 		}
 	}
 	if list == nil {
 		return nil
 	}
-	return &hindrance{denied: true, claims: list}
+	return &claimConflict{denied: true, claims: list}
 }
 
-// checkLocked returns a *hindrance if claims are in the way of a use. REQUIRES n.mu.
-func (t *claims) checkLocked(c *fsapi.Cred, n *node, u use) error {
-	if n.sharing.Load() == nil {
+// checkLocked returns a *claimConflict if claims on n block the use. REQUIRES n.mu.
+func (t *claimTable) checkLocked(c *fsapi.Cred, n *node, u fileUse) error {
+	if n.claims.Load() == nil {
 		return nil
 	}
-	if err := n.deniedLocked(c, u.access); err != nil {
+	if err := n.checkShareLocked(c, u.access); err != nil {
 		return err
 	}
-	return t.recallLocked(n, func(g *grant) bool {
-		return g.who.party() != partyOf(c) && u.recalls(g.Delegation)
+	return t.recallLocked(n, func(g *claimGrant) bool {
+		return g.owner.atDoor() != clientAtDoorOf(c) && u.conflictsWith(g.Delegation)
 	})
 }
 
-// check is checkLocked for a caller that keeps to C1 without n.mu. n may be nil.
-func (t *claims) check(c *fsapi.Cred, n *node, u use) error {
-	if n == nil || n.sharing.Load() == nil {
+// check is checkLocked for a caller that satisfies C1 without n.mu. n may be nil.
+func (t *claimTable) check(c *fsapi.Cred, n *node, u fileUse) error {
+	if n == nil || n.claims.Load() == nil {
 		return nil
 	}
 	n.mu.Lock()
@@ -119,87 +121,90 @@ func (t *claims) check(c *fsapi.Cred, n *node, u use) error {
 	return t.checkLocked(c, n, u)
 }
 
-// warn is for a use that can neither wait nor be refused: holders of claims in its way are told.
-func (t *claims) warn(c *fsapi.Cred, n *node, u use) {
-	if h, ok := errors.AsType[*hindrance](t.check(c, n, u)); ok {
-		h.tell()
+// recallNoWait notifies the owners of conflicting claims, for a use that can neither wait nor fail.
+func (t *claimTable) recallNoWait(c *fsapi.Cred, n *node, u fileUse) {
+	if conflict, ok := errors.AsType[*claimConflict](t.check(c, n, u)); ok {
+		conflict.notifyOwners()
 	}
 }
 
-// warnAll recalls all delegations, and does not wait.
-func (t *claims) warnAll() {
+// recallAllNoWait recalls all delegations, and does not wait.
+func (t *claimTable) recallAllNoWait() {
 	if t.count.Load() == 0 {
 		return
 	}
 	for _, c := range t.list() {
 		if c.Delegation != vfs.LockNone {
-			c.who.wanted(c.ino)
+			c.owner.onConflict(c.ino)
 		}
 	}
 }
 
-// begin returns when no claim is in the way of a use of n. Unless it fails, n is not delegated until the caller calls
-// n.changed. The caller holds no lock. Errors are those of around.
-func (t *claims) begin(ctx context.Context, c *fsapi.Cred, n *node, u use) error {
+// beginUse blocks until no claim conflicts with a use of n. On success, n is not delegated until the caller calls
+// n.endUse. The caller holds no lock. It fails like retryAfterRecall.
+func (t *claimTable) beginUse(ctx context.Context, c *fsapi.Cred, n *node, u fileUse) error {
 	n.changing.Add(1)
-	if n.sharing.Load() == nil {
+	if n.claims.Load() == nil {
 		return nil
 	}
-	if repeats(ctx, c) {
-		t.warn(c, n, u)
+	if isReplay(ctx, c) {
+		t.recallNoWait(c, n, u)
 		return nil
 	}
-	err := t.around(ctx, c, func() error { return t.check(c, n, u) })
+	err := t.retryAfterRecall(ctx, c, func() error { return t.check(c, n, u) })
 	if err != nil {
-		n.changed()
+		n.endUse()
 	}
 	return err
 }
 
-// changed ends what claims.begin began.
-func (n *node) changed() { n.changing.Add(-1) }
+// endUse ends a successful beginUse.
+func (n *node) endUse() { n.changing.Add(-1) }
 
-// repeats reports whether a session makes a change again that an earlier server had answered. Holders are not served before that.
-func repeats(ctx context.Context, c *fsapi.Cred) bool {
+// isReplay reports whether a session is replaying a change that a previous server acknowledged. NFSv4 clients are
+// served only after all replays.
+func isReplay(ctx context.Context, c *fsapi.Cred) bool {
 	d := vfs.DataCallOf(ctx, c)
 	return d != nil && !d.At.IsZero()
 }
 
-// around calls try until it returns no *hindrance. Errors besides try's: vfs.ErrShareDenied, vfs.ErrRecalling, fsapi.Closed, that of ctx.
-func (t *claims) around(ctx context.Context, c *fsapi.Cred, try func() error) error {
-	var tick <-chan time.Time // of all waits, so that they add up
+// retryAfterRecall calls try until it returns no *claimConflict, and waits for recalled delegations in between. It can
+// also return vfs.ErrShareDenied, vfs.ErrRecalling, fsapi.Closed or the error of ctx.
+func (t *claimTable) retryAfterRecall(ctx context.Context, c *fsapi.Cred, try func() error) error {
+	var tick <-chan time.Time // shared by all waits, so that a retry does not restart the interval
 	for {
 		err := try()
-		h, ok := errors.AsType[*hindrance](err)
+		conflict, ok := errors.AsType[*claimConflict](err)
 		if !ok {
 			return err
 		}
-		if h.tell(); h.denied {
+		if conflict.notifyOwners(); conflict.denied {
 			return vfs.ErrShareDenied
 		}
 		if tick == nil {
-			tick = t.clock.After(recallEvery)
+			tick = t.clock.After(recallInterval)
 		}
-		if tick, err = t.await(ctx, c, h, tick); err != nil {
+		if tick, err = t.awaitReturn(ctx, c, conflict, tick); err != nil {
 			return err
 		}
 	}
 }
 
-// await returns when the files of h have had a claim changed, which may be another than the wanted one. It returns the next tick.
-func (t *claims) await(ctx context.Context, c *fsapi.Cred, h *hindrance, tick <-chan time.Time) (<-chan time.Time, error) {
-	for len(h.claims) > 0 {
+// awaitReturn blocks until some claim has changed on each conflicting file, not necessarily the recalled one. It
+// returns the running timer.
+func (t *claimTable) awaitReturn(ctx context.Context, c *fsapi.Cred, conflict *claimConflict, tick <-chan time.Time) (<-chan time.Time, error) {
+	for len(conflict.claims) > 0 {
 		select {
-		case <-h.claims[0].lowered:
-			h.claims = h.claims[1:]
+		case <-conflict.claims[0].changed:
+			conflict.claims = conflict.claims[1:]
 		case <-tick:
-			for _, w := range h.claims {
-				t.press(w)
+			for _, w := range conflict.claims {
+				t.repeatRecall(w)
 			}
 			if c.NoWait {
 				return nil, vfs.ErrRecalling
 			}
-			tick = t.clock.After(recallEvery)
+			tick = t.clock.After(recallInterval)
 		case <-t.stop:
 			return nil, fsapi.Errorf(fsapi.Closed, "the volume is closed")
 		case <-ctx.Done():
@@ -209,45 +214,45 @@ func (t *claims) await(ctx context.Context, c *fsapi.Cred, h *hindrance, tick <-
 	return tick, nil
 }
 
-func (w wantedClaim) over() bool {
+func (w blockingClaim) hasChanged() bool {
 	select {
-	case <-w.lowered:
+	case <-w.changed:
 		return true
 	default:
 		return false
 	}
 }
 
-// press repeats a recall, or evicts a holder whose door has left it unanswered.
-func (t *claims) press(w wantedClaim) {
+// repeatRecall notifies the owner again, or evicts it after its recall timeout.
+func (t *claimTable) repeatRecall(w blockingClaim) {
 	switch {
-	case w.over():
-	case t.clock.Now().Sub(w.since) < cmp.Or(w.who.patience, defaultPatience):
-		w.who.wanted(w.ino)
-	case !w.who.evicting.Swap(true):
-		go w.who.evict()
+	case w.hasChanged():
+	case t.clock.Now().Sub(w.firstRecall) < cmp.Or(w.owner.recallTimeout, defaultRecallTimeout):
+		w.owner.onConflict(w.ino)
+	case !w.owner.evicting.Swap(true):
+		go w.owner.evict()
 	}
 }
 
-// aroundHolders calls try until neither a directory lease nor a claim is in its way.
-func (fs *volume) aroundHolders(ctx context.Context, c *fsapi.Cred, try func() error) error {
-	return fs.claims.around(ctx, c, func() error { return fs.leases.around(ctx, try) })
+// retryAfterRecalls calls try until neither a directory lease nor a claim blocks it.
+func (fs *volume) retryAfterRecalls(ctx context.Context, c *fsapi.Cred, try func() error) error {
+	return fs.claims.retryAfterRecall(ctx, c, func() error { return fs.leases.retryAfterRecall(ctx, try) })
 }
 
-// join adds the result of a check to h, and returns it if it is a refusal.
-func (h *hindrance) join(err error) error {
-	other, ok := errors.AsType[*hindrance](err)
+// merge adds the delegations that err recalls to the conflict. It returns any other error, including a share denial.
+func (conflict *claimConflict) merge(err error) error {
+	other, ok := errors.AsType[*claimConflict](err)
 	if !ok || other.denied {
 		return err
 	}
-	h.claims = append(h.claims, other.claims...)
+	conflict.claims = append(conflict.claims, other.claims...)
 	return nil
 }
 
-// checkClaims is claims.check for all that a transaction of the batch has changed. The delegations are recalled together.
+// checkClaims checks every inode that the batch changed, and recalls all conflicting delegations at once.
 func (b *batch) checkClaims() error {
 	t := &b.fs.claims
-	if t.count.Load() == 0 || repeats(b.trail.ctx, b.c) {
+	if t.count.Load() == 0 || isReplay(b.paths.ctx, b.c) {
 		return nil
 	}
 	uses := map[fsapi.Ino]vfs.OpenFlags{}
@@ -263,15 +268,15 @@ func (b *batch) checkClaims() error {
 			uses[b.attrs[i].Ino] = vfs.OpenWrite
 		}
 	}
-	all := &hindrance{}
+	all := &claimConflict{}
 	for ino, access := range uses {
-		n := b.fs.names.nodes.peek(ino) // a claim holds its node
+		n := b.fs.names.nodes.pinCached(ino) // a claim pins its node
 		if n == nil {
 			continue
 		}
-		err := all.join(t.check(b.c, n, use{access: access, changes: true}))
-		if n.release(); err != nil {
-			all.tell() // their patience has begun
+		err := all.merge(t.check(b.c, n, fileUse{access: access, changes: true}))
+		if n.unpin(); err != nil {
+			all.notifyOwners() // their recall timeouts are already running
 			return err
 		}
 	}
@@ -281,9 +286,9 @@ func (b *batch) checkClaims() error {
 	return all
 }
 
-// checkClaims is claims.check for a rename. REQUIRES ns of what moves and what is replaced.
-func (m *move) checkClaims() error {
-	t, u := &m.fs.claims, use{changes: true}
+// checkClaims checks the source and the replaced inode of a rename. REQUIRES node.ns of both.
+func (m *renameCall) checkClaims() error {
+	t, u := &m.fs.claims, fileUse{changes: true}
 	if err := t.check(m.c, m.n, u); err != nil {
 		return err
 	}

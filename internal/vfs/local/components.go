@@ -17,82 +17,79 @@ type volume struct {
 	o      Options
 	vol    fsapi.VolumeID
 	watch  vfs.Watchers
-	stats  counters
-	leases leases
-	claims claims
+	stats  volumeCounters
+	leases dirLeases
+	claims claimTable
 
-	// gate is held shared by every change of the volume's metadata, and
-	// exclusively by what must have it stand still: quotas being counted,
-	// batches.
+	// gate is held shared by every change of the volume's metadata, and exclusively to block all changes: while a new
+	// quota's subtree is counted, and by batches.
 	gate sync.RWMutex
-	// firstIno is above all inode numbers that were given out before the start; 0: not
-	// known.
+	// firstIno is greater than all inode numbers allocated before this start; 0 if unknown.
 	firstIno atomic.Uint64
-	// reclaiming is set while sessions may yet open what they had open when the server ended.
-	reclaiming atomic.Bool
-	frozen     atomic.Bool           // see Freeze
-	frozenWhy  atomic.Pointer[error] // with which a frozen volume refuses changes; nil: with the usual one
-	shown      atomic.Uint32         // the snapshot that is shown in the place of the present; 0: none
+	// reclaiming is set during the grace period after a start, while sessions may reopen their files.
+	reclaiming     atomic.Bool
+	frozen         atomic.Bool           // see Freeze
+	frozenErr      atomic.Pointer[error] // returned for changes while frozen; nil: fsapi.ReadOnly
+	servedSnapshot atomic.Uint32         // the snapshot that a replica serves instead of the live tree; 0: none
 
-	ctx    context.Context // of write-back and workers: ends after the last flush
+	ctx    context.Context // for write-back and workers; cancelled after the last flush
 	cancel context.CancelFunc
-	stop   chan struct{}  // closed by Close: workers but flushers end
-	tasks  sync.WaitGroup // flushers, workers, launched flights
+	stop   chan struct{}  // closed by Close; stops all workers except the flushers
+	tasks  sync.WaitGroup // flushers, workers and running flush batches
 	closed atomic.Bool
 }
 
-// names holds the inodes in memory and what they are called.
-type names struct {
+// namespace caches inodes and directory entries.
+type namespace struct {
 	*volume
-	nodes     *table
-	nameCount atomic.Int64 // names that directories cache
-	// moves is held while a directory changes its place, so that what is
-	// above what does not change meanwhile.
-	moves    sync.Mutex
-	moved    atomic.Uint64 // see Moves
-	listings listings
+	nodes     *nodeCache
+	nameCount atomic.Int64 // directory entries cached in all nodes
+	// renameMu is held by a rename between two directories, so that no directory's ancestors change meanwhile.
+	renameMu  sync.Mutex
+	moveCount atomic.Uint64 // see Moves
+	listings  cookieCache
 }
 
-// inherited knows which policy holds for an inode.
-type inherited struct {
+// inheritance resolves and caches what an inode inherits from its ancestors: its storage policy and S3 versioning.
+type inheritance struct {
 	*volume
-	names    *names
-	policies policies
+	names    *namespace
+	policies policyCache
 }
 
-// writeback brings what was written from memory to where it stays.
+// writeback flushes dirty data to the drives and commits its metadata.
 type writeback struct {
 	*volume
-	names     *names
-	inherited *inherited
-	budget    *Budget
-	pages     pages
-	queue     *queue
-	rounds    rounds
-	offloads  offloads
-	fenced    atomic.Bool // that nothing can be stored any more was said
+	names        *namespace
+	inherited    *inheritance
+	budget       *Budget
+	pages        pagePool
+	queue        *flushQueue
+	rounds       groupCommit
+	offloads     offloadTable
+	fencedLogged atomic.Bool // the loss of leadership has been logged
 }
 
-// limits says whether there is room for what is to be written.
-type limits struct {
+// admission checks writes against quotas and free space before they are buffered.
+type admission struct {
 	*volume
-	names     *names
-	inherited *inherited
+	names     *namespace
+	inherited *inheritance
 	writeback *writeback
 	reclaimer *reclaimer
-	quotas    quotas
-	space     space
+	quotas    quotaCache
+	space     freeSpaceCache
 }
 
-// reclaimer releases what nobody can reach any more.
+// reclaimer frees the storage of removed files, expired trash and deleted snapshots.
 type reclaimer struct {
 	*volume
-	names     *names
-	writeback *writeback
-	reclaim   chan struct{} // of one: something waits to be reclaimed
-	orphans   orphans
-	lingering lingering
-	unkeeping sync.Mutex // held while a part of a deleted snapshot is released: two at once would conflict
+	names      *namespace
+	writeback  *writeback
+	wake       chan struct{} // capacity 1; wakes the janitor
+	orphans    closedOrphans
+	lingering  lingerQueue
+	snapshotMu sync.Mutex // serializes the steps that free deleted snapshots, which would conflict
 }
 
 // initComponents connects the components of fs.
@@ -100,21 +97,21 @@ func (fs *FS) initComponents(o Options) {
 	v := &fs.volume
 	v.o, v.vol, v.stop = o, o.Volume, make(chan struct{})
 	v.ctx, v.cancel = context.WithCancel(context.Background())
-	v.claims.clock, v.claims.stop, v.claims.of = o.Clock, v.stop, map[*claimant]map[fsapi.Ino]*node{}
+	v.claims.clock, v.claims.stop, v.claims.byOwner = o.Clock, v.stop, map[*claimOwner]map[fsapi.Ino]*node{}
 	n := &fs.names
-	n.volume, n.nodes = v, newTable(n, o.Nodes)
+	n.volume, n.nodes = v, newNodeCache(n, o.Nodes)
 	fs.inherited.volume, fs.inherited.names = v, &fs.names
 	w := &fs.writeback
 	w.volume, w.names, w.inherited, w.budget = v, &fs.names, &fs.inherited, o.Budget
 	w.pages.budget = o.Budget
-	w.queue = newQueue(o.FlushAge, fs.now, o.Budget)
-	l := &fs.limits
+	w.queue = newFlushQueue(o.FlushAge, fs.now, o.Budget)
+	l := &fs.admission
 	l.volume, l.names, l.inherited, l.writeback, l.reclaimer = v, &fs.names, &fs.inherited, w, &fs.reclaimer
 	l.quotas.owners.Store(new(ownerQuotas))
-	l.quotas.count = make(chan struct{}, 1)
+	l.quotas.wakeCounter = make(chan struct{}, 1)
 	c := &fs.reclaimer
 	c.volume, c.names, c.writeback = v, &fs.names, w
-	c.reclaim = make(chan struct{}, 1)
+	c.wake = make(chan struct{}, 1)
 	r := &fs.requests
 	r.volume, r.names, r.start = v, n, v.now()
 }

@@ -17,19 +17,19 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, l
 	if !ok || d.fs != f.fs {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes")
 	}
-	if err := f.usable(vfs.OpenRead); err != nil {
+	if err := f.checkUsable(vfs.OpenRead); err != nil {
 		return 0, err
 	}
-	if err := d.usable(vfs.OpenWrite); err != nil {
+	if err := d.checkUsable(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
-	s := &source{n: f.n, ino: f.n.ino, size: f.n.attr().Size}
+	s := &cloneSource{n: f.n, ino: f.n.ino, size: f.n.attr().Size}
 	s.superseded = f.flags&vfs.OpenSuperseded != 0 && f.cred.Uid == 0 && !f.cred.Unprivileged
 	for {
 		var done int64
-		done, err = d.takeRange(ctx, s, off+total, dstOff+total, length-total)
-		if few, ok := errors.AsType[*inlineError](err); ok {
-			done, err = f.copyBytes(ctx, off+total, d, dstOff+total, few.length)
+		done, err = d.cloneFrom(ctx, s, off+total, dstOff+total, length-total)
+		if inline, ok := errors.AsType[*inlineError](err); ok {
+			done, err = f.copyBytes(ctx, off+total, d, dstOff+total, inline.length)
 		}
 		total += done
 		if err != nil || done == 0 || total == length {
@@ -37,27 +37,26 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, l
 		}
 	}
 	if total > 0 {
-		f.fs.writeback.accessed(f.n)
+		f.fs.writeback.touchAtime(f.n)
 		return total, nil
 	}
 	return 0, err
 }
 
-// source is a file whose chunks others are to share.
-type source struct {
-	n    *node // nil: the file is of a snapshot
-	id   fsapi.SnapshotID
-	ino  fsapi.Ino
-	size int64
+// cloneSource is the source of a range copy. The destination refers to the same immutable chunks, so no data moves.
+type cloneSource struct {
+	n        *node // nil for a file in a snapshot
+	snapshot fsapi.SnapshotID
+	ino      fsapi.Ino
+	size     int64
 
 	superseded bool // see OpenSuperseded
 }
 
-// takeRange copies a range of s into the file, by sharing: all of it, or what
-// comes before a part that is stored inline, which is an inlineError where it is
-// the first.
-func (d *file) takeRange(ctx context.Context, s *source, off, dstOff, length int64) (int64, error) {
-	if err := d.usable(vfs.OpenWrite); err != nil {
+// cloneFrom checks a range copy, clones the range into d and returns the bytes cloned. It stops before a partial inline
+// extent, and returns an *inlineError if the range begins with one.
+func (d *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, length int64) (int64, error) {
+	if err := d.checkUsable(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
 	if err := checkCopy(d, off, dstOff, length); err != nil {
@@ -69,18 +68,18 @@ func (d *file) takeRange(ctx context.Context, s *source, off, dstOff, length int
 	if s.n == d.n && off < dstOff+length && dstOff < off+length {
 		return 0, fsapi.Errorf(fsapi.Invalid, "the ranges to copy between overlap")
 	}
-	if !s.superseded { // else the transactions ask the quotas that the source is not under
-		if err := d.fs.limits.afford(ctx, d.n, dstOff, length); err != nil {
+	if !s.superseded { // otherwise each transaction checks the quotas that do not also cover the source
+		if err := d.fs.admission.admitGrowth(ctx, d.n, dstOff, length); err != nil {
 			return 0, err
 		}
 	}
 	if err := d.beforeWrite(ctx); err != nil {
 		return 0, err
 	}
-	if err := d.fs.writeback.dropPriv(&d.cred, d.n); err != nil {
+	if err := d.fs.writeback.dropPrivilegesBeforeWrite(&d.cred, d.n); err != nil {
 		return 0, err
 	}
-	done, err := d.share(s, off, dstOff, length)
+	done, err := d.cloneExtents(s, off, dstOff, length)
 	if done > 0 {
 		d.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: d.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: d.cred.Door})
 		return done, nil
@@ -100,16 +99,14 @@ func checkCopy(d *file, off, dstOff, length int64) error {
 	return nil
 }
 
-// inlineError says that the range to share begins with a part of an inline
-// extent: its bytes are few, and are copied rather than kept whole for each part
-// of them.
+// inlineError reports that a range begins with part of an inline extent. The caller copies these few bytes, because
+// each cloned part would embed the whole extent.
 type inlineError struct{ length int64 }
 
 func (e *inlineError) Error() string { return fmt.Sprintf("%d bytes are stored inline", e.length) }
 
-// share lets the file's range refer to the chunks of the source's, as far as
-// takeRange says.
-func (d *file) share(s *source, off, dstOff, length int64) (int64, error) {
+// cloneExtents flushes both files, then copies extent records in transactions of bounded size.
+func (d *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, error) {
 	fs := d.fs
 	if s.n != nil && s.n != d.n {
 		if err := fs.handOver(fs.ctx, s.n, d.cred.Call.Session); err != nil {
@@ -118,7 +115,7 @@ func (d *file) share(s *source, off, dstOff, length int64) (int64, error) {
 	}
 	unlock := lockCopy(s.n, d.n)
 	defer unlock()
-	if err := cmp.Or(fs.mutable(fs.ctx, d.n), fs.handOverLocked(fs.ctx, d.n, d.cred.Call.Session)); err != nil {
+	if err := cmp.Or(fs.checkMutable(fs.ctx, d.n), fs.handOverLocked(fs.ctx, d.n, d.cred.Call.Session)); err != nil {
 		return 0, err
 	}
 	for _, n := range []*node{s.n, d.n} {
@@ -129,12 +126,12 @@ func (d *file) share(s *source, off, dstOff, length int64) (int64, error) {
 			return 0, err
 		}
 	}
-	r := &reshape{fs: fs, n: d.n, off: dstOff, end: dstOff + length, by: d.cred}
+	r := &extentEdit{fs: fs, n: d.n, off: dstOff, end: dstOff + length, cred: d.cred}
 	var done int64
 	for done < length {
 		part := length - done
-		err := r.step(func(tx *meta.Tx, in *meta.Inode) error {
-			from, err := tx.At(s.id)
+		err := r.commitStep(func(tx *meta.Tx, in *meta.Inode) error {
+			from, err := tx.At(s.snapshot)
 			if err != nil {
 				return err
 			}
@@ -143,22 +140,22 @@ func (d *file) share(s *source, off, dstOff, length int64) (int64, error) {
 				if err != nil {
 					return err
 				}
-				tx.Supersedes(src)
+				tx.SkipQuotasOf(src)
 			}
-			exts, err := from.Extents(s.ino, off+done, off+length, allocStep)
+			exts, err := from.Extents(s.ino, off+done, off+length, extentsPerTx)
 			if err != nil {
 				return err
 			}
 			part = length - done
-			if len(exts) == allocStep {
-				part = min(exts[allocStep-1].End()-off, length) - done
+			if len(exts) == extentsPerTx {
+				part = min(exts[extentsPerTx-1].End()-off, length) - done
 			}
 			if s.n != nil {
-				if part, err = beforeInline(exts, off+done, off+done+part); err != nil {
+				if part, err = cloneableLength(exts, off+done, off+done+part); err != nil {
 					return err
 				}
 			}
-			moved := shifted(exts, off+done, off+done+part, dstOff-off)
+			moved := clipAndShift(exts, off+done, off+done+part, dstOff-off)
 			if err := tx.SetExtents(in, dstOff+done, dstOff+done+part, moved); err != nil {
 				return err
 			}
@@ -173,8 +170,7 @@ func (d *file) share(s *source, off, dstOff, length int64) (int64, error) {
 	return done, nil
 }
 
-// lockCopy takes io of both nodes, the lower number first: shared of the
-// source, exclusive of the destination.
+// lockCopy takes src.io shared and dst.io exclusively, in inode order.
 func lockCopy(src, dst *node) (unlock func()) {
 	if src == dst || src == nil {
 		dst.io.Lock()
@@ -190,9 +186,9 @@ func lockCopy(src, dst *node) (unlock func()) {
 	return func() { dst.io.Unlock(); src.io.RUnlock() }
 }
 
-// beforeInline is how many bytes from off on, at most to end, come before the
-// first part of an inline extent: an inlineError if none do.
-func beforeInline(exts []fsapi.Extent, off, end int64) (int64, error) {
+// cloneableLength returns how many bytes of [off, end) precede the first partly covered inline extent, or an
+// *inlineError if none do.
+func cloneableLength(exts []fsapi.Extent, off, end int64) (int64, error) {
 	for i := range exts {
 		e := &exts[i]
 		if e.Kind != fsapi.ExtentInline || e.Off >= off && e.End() <= end {
@@ -207,8 +203,8 @@ func beforeInline(exts []fsapi.Extent, off, end int64) (int64, error) {
 	return end - off, nil
 }
 
-// shifted is the parts of exts within [off, end), moved by delta.
-func shifted(exts []fsapi.Extent, off, end, delta int64) []fsapi.Extent {
+// clipAndShift returns the parts of exts within [off, end), moved by delta.
+func clipAndShift(exts []fsapi.Extent, off, end, delta int64) []fsapi.Extent {
 	out := make([]fsapi.Extent, 0, len(exts))
 	for _, e := range exts {
 		lo, hi := max(e.Off, off), min(e.End(), end)

@@ -8,68 +8,67 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The change counter (fsapi.Attr.Change) names what is in a file: ETags rest on it, and
-// so does a restore that skips what has not changed. It moves when somebody changes the
-// file, and neither when that is stored nor when the file is read. No two contents may
-// have one number, not even where a crash took the newer one back.
+// The change counter (fsapi.Attr.Change) identifies a file's content. ETags and incremental restores rely on it. It
+// advances when the file is modified, not when it is flushed or read. Two different contents never share a value, even
+// if a crash rolled the newer one back.
 //
-// N1: while a change is only in memory, callers see a multiple of vfs.CounterStep that is
-// above the stored number. fChange is set until a flight stores that multiple.
-// N2: a flight that leaves newer data behind stores a mixture that nobody has seen. Its
-// number is no multiple, so nobody has seen that either.
-// N3: each start of a volume counts on from above everything that was seen before it: of
-// what a crash took back, no number is left to count on from. The promotion of a replica is
-// a start, too: the lost site has shown numbers that never arrived.
+//   - N1: while a change is only in memory, callers see a multiple of vfs.CounterStep above the stored value. fChange
+//     stays set until a flush stores that multiple.
+//   - N2: a partial flush stores a mix of old and new data that no caller has seen. Its counter is not such a multiple,
+//     so no caller has seen that value either.
+//   - N3: each start of a volume continues above all values that were ever visible, because a crash leaves no record of
+//     those that it rolled back. Promoting a replica counts as a start: the lost site exposed values that never
+//     arrived.
 
-// later is the counter of a change in memory that follows c.
-func later(c uint64) uint64 {
+// nextDirtyCounter returns the counter after c for a change in memory (N1).
+func nextDirtyCounter(c uint64) uint64 {
 	return (c+vfs.CounterStep-1)/vfs.CounterStep*vfs.CounterStep + vfs.CounterStep
 }
 
-// partly is the counter of a stored mixture that follows c.
-func partly(c uint64) uint64 {
+// nextPartialCounter returns the counter after c for a partial flush (N2).
+func nextPartialCounter(c uint64) uint64 {
 	if c++; c%vfs.CounterStep == 0 {
 		c++
 	}
 	return c
 }
 
-// mixture is the content version of a stored mixture with a counter, where v is that of all
-// that was written. It is far from v, so that nobody has seen it (N2).
-func mixture(v fsapi.ContentVersion, c uint64) fsapi.ContentVersion {
+// partialContentVersion returns the content version for a partial flush with counter c. It is far from v, the version
+// of the complete content, so that no caller has seen it (N2).
+func partialContentVersion(v fsapi.ContentVersion, c uint64) fsapi.ContentVersion {
 	return v + 1<<30 + fsapi.ContentVersion(c%(1<<29))
 }
 
-// moveLocked counts a change that is in memory only. REQUIRES n.mu.
-func (n *node) moveLocked() {
-	n.in.Change = later(max(n.in.Change, n.least()))
-	n.pend |= fChange
+// bumpCounterLocked counts a change that is in memory only. REQUIRES n.mu.
+func (n *node) bumpCounterLocked() {
+	n.in.Change = nextDirtyCounter(max(n.in.Change, n.counterFloor()))
+	n.pending |= fChange
 }
 
-// countLocked takes over the counter of what was stored. changed says that somebody
-// changed the inode, and not only that a flight landed. REQUIRES n.mu.
-func (n *node) countLocked(stored uint64, changed bool) {
-	unsaved := n.newer()&fChange != 0
+// mergeCounterLocked merges a stored counter into the cached one. changed is true after a modification and false after
+// a mere flush. REQUIRES n.mu.
+func (n *node) mergeCounterLocked(stored uint64, changed bool) {
+	unsaved := n.unflushedFields()&fChange != 0
 	raise := unsaved && (changed || stored >= n.in.Change)
 	n.in.Change = max(n.in.Change, stored)
 	if raise {
-		n.moveLocked()
+		n.bumpCounterLocked()
 	}
 }
 
-// advanceCounters begins a start (N3).
+// advanceCounters raises the floor of all counters at a start (N3).
 func (fs *volume) advanceCounters(ctx context.Context) error {
-	first, err := fs.o.Meta.CountAnew(ctx, fs.vol)
+	first, err := fs.o.Meta.BeginChangeEpoch(ctx, fs.vol)
 	if first != 0 {
 		fs.firstIno.Store(uint64(first))
 	}
 	return err
 }
 
-// leastChange is what the counter of an inode is above after its next change (N3).
-func (fs *volume) leastChange(ino fsapi.Ino) uint64 {
-	return meta.LeastChange(fsapi.Ino(fs.firstIno.Load()), ino)
+// counterFloor returns the value that an inode's counter must exceed after its next change (N3).
+func (fs *volume) counterFloor(ino fsapi.Ino) uint64 {
+	return meta.MinChange(fsapi.Ino(fs.firstIno.Load()), ino)
 }
 
-// least is leastChange of the node.
-func (n *node) least() uint64 { return meta.LeastChange(fsapi.Ino(n.first.Load()), n.ino) }
+// counterFloor is volume.counterFloor for n.
+func (n *node) counterFloor() uint64 { return meta.MinChange(fsapi.Ino(n.firstIno.Load()), n.ino) }

@@ -10,17 +10,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// enter finds the directory for a change of the name in it, held for the
-// caller, and checks the name and that c may search.
-func (fs *FS) enter(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
+// dirForChange returns the pinned directory in which c wants to add or remove name. It checks search permission and the name.
+func (fs *FS) dirForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
 	if dir >= fsapi.VirtualIno {
 		return nil, errVirtual(dir)
 	}
-	d, err := fs.names.dir(ctx, dir)
+	d, err := fs.names.pinDir(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	if err = fs.permit(ctx, c, d, mayExec); err == nil {
+	if err = fs.checkAccess(ctx, c, d, mayExec); err == nil {
 		err = checkName(name)
 	}
 	if err == nil && d.attr().Nlink == 0 {
@@ -30,10 +29,10 @@ func (fs *FS) enter(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 		err = errExist(name)
 	}
 	if err == nil {
-		err = mayChangeIn(ctx, fs, c, d, name)
+		err = checkNameWritable(ctx, fs, c, d, name)
 	}
 	if err != nil {
-		d.release()
+		d.unpin()
 		return nil, err
 	}
 	return d, nil
@@ -41,26 +40,26 @@ func (fs *FS) enter(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode) (fsapi.Attr, error) {
-	if requested(ctx, c) {
-		return fs.requests.once(ctx, c, 0, nn.Type, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Mknod(ctx, c, dir, name, nn) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnce(ctx, c, 0, nn.Type, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Mknod(ctx, c, dir, name, nn) })
 	}
 	if err := checkNewNode(&nn); err != nil {
 		return fsapi.Attr{}, err
 	}
-	d, err := fs.enter(ctx, c, dir, name)
+	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer d.release()
+	defer d.unpin()
 	n, _, err := fs.create(ctx, c, d, name, nn, nil)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	return n.attr(), nil
 }
 
-// checkNewNode refuses what nobody can make, before anything is looked at.
+// checkNewNode validates the type and the symlink target.
 func checkNewNode(nn *vfs.NewNode) error {
 	switch nn.Type {
 	case fsapi.TypeRegular, fsapi.TypeDirectory, fsapi.TypeFIFO, fsapi.TypeSocket, fsapi.TypeCharDev, fsapi.TypeBlockDev:
@@ -77,8 +76,8 @@ func checkNewNode(nn *vfs.NewNode) error {
 	return fsapi.Errorf(fsapi.Invalid, "%d is not a file type", nn.Type)
 }
 
-// mayMake says whether c may make it where it may make names: mknod(2).
-func mayMake(nn *vfs.NewNode, c *fsapi.Cred) error {
+// mayMakeDevice lets only the superuser create device nodes, as mknod(2) does.
+func mayMakeDevice(nn *vfs.NewNode, c *fsapi.Cred) error {
 	if device := nn.Type == fsapi.TypeCharDev || nn.Type == fsapi.TypeBlockDev; device && c.Uid != 0 && !c.Checked {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser makes device nodes")
 	}
@@ -88,18 +87,18 @@ func mayMake(nn *vfs.NewNode, c *fsapi.Cred) error {
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	if vfs.RequestOf(ctx).Replay {
-		return fsapi.Attr{}, nil, vfs.ErrNotCarried
+		return fsapi.Attr{}, nil, vfs.ErrNotExecuted
 	}
 	nn.Type = fsapi.TypeRegular
-	d, err := fs.enter(ctx, c, dir, name)
+	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
-	defer d.release()
+	defer d.unpin()
 	for {
 		n, f, err := fs.create(ctx, c, d, name, nn, &flags)
 		if err == nil {
-			defer n.release()
+			defer n.unpin()
 			return n.attr(), f, nil
 		}
 		if flags&vfs.OpenExcl != 0 || fsapi.KindOf(err) != fsapi.Exist {
@@ -108,17 +107,17 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		a, file, err := fs.openChild(ctx, c, d, name, flags)
 		if k := fsapi.KindOf(err); k != fsapi.NotExist && k != fsapi.Stale {
 			return a, file, err
-		} // else it went meanwhile
+		} // else it was removed meanwhile: try again
 	}
 }
 
-// openChild opens a file that was there already.
+// openChild opens an existing entry of d.
 func (fs *FS) openChild(ctx context.Context, c *fsapi.Cred, d *node, name string, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	n, err := fs.names.child(ctx, d, name)
+	n, err := fs.names.pinChild(ctx, d, name)
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if n.typ == fsapi.TypeDirectory {
 		return fsapi.Attr{}, nil, fsapi.Errorf(fsapi.IsDir, "%q is a directory", name)
 	}
@@ -135,19 +134,19 @@ func (fs *FS) openChild(ctx context.Context, c *fsapi.Cred, d *node, name string
 func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (*node, *file, error) {
 	n, f, err := fs.createOnce(ctx, c, d, name, nn, flags)
 	if fsapi.KindOf(err) == fsapi.Quota { // perhaps of removed files that were closed
-		fs.reclaimer.orphans.drop(&fs.reclaimer)
+		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
 		return fs.createOnce(ctx, c, d, name, nn, flags)
 	}
-	if fsapi.KindOf(err) == fsapi.Exist && hasDeleted(ctx, fs, c, d, name) {
+	if fsapi.KindOf(err) == fsapi.Exist && hasDeletedDir(ctx, fs, c, d, name) {
 		n, err = createOverDeleted(ctx, fs, c, d, name, nn)
 	}
 	return n, f, err
 }
 
 func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name string, nn vfs.NewNode, flags *vfs.OpenFlags) (*node, *file, error) {
-	if err := cmp.Or(fs.permit(ctx, c, d, mayWrite), mayMake(&nn, c)); err != nil {
-		if n, lookErr := fs.names.child(ctx, d, name); lookErr == nil {
-			n.release()
+	if err := cmp.Or(fs.checkAccess(ctx, c, d, mayWrite), mayMakeDevice(&nn, c)); err != nil {
+		if n, lookErr := fs.names.pinChild(ctx, d, name); lookErr == nil {
+			n.unpin()
 			return nil, nil, errExist(name)
 		}
 		return nil, nil, err
@@ -156,7 +155,7 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name strin
 	if err != nil {
 		return nil, nil, err
 	}
-	holds, err := fs.inherited.effective(ctx, d)
+	holds, err := fs.inherited.policyOf(ctx, d)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,36 +167,36 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name strin
 	defer fs.gate.RUnlock()
 	d.ns.Lock()
 	defer d.ns.Unlock()
-	if _, ok := d.name(name); ok {
+	if _, ok := d.cachedEntry(name); ok {
 		return nil, nil, errExist(name)
 	}
-	lacks := d.lacks()
+	lacks := d.entriesComplete()
 	var dir, in *meta.Inode
 	spec, acl, def := newInode(c, d.attr(), &nn, acls.def)
 	preset := vfs.PresetOf(ctx, c)
 	spec.Ino = preset.Ino
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.By(c)
-		tx.Stamp(preset.At)
+		tx.SetCaller(c)
+		tx.SetTime(preset.At)
 		if err := fs.checkPreset(ctx, tx, preset.Ino); err != nil {
 			return err
 		}
 		if lacks {
-			tx.Lacks(d.ino, name)
+			tx.AssumeAbsent(d.ino, name)
 		}
 		if dir, in, err = createIn(tx, d.ino, name, spec, acl, def); err != nil {
 			return err
 		}
-		return cmp.Or(fs.pendCommit(tx, &holds.Policy, in), above.below(name).pendRetention(tx, fs.o.Meta, in))
+		return cmp.Or(fs.scheduleRetention(tx, &holds.Policy, in), above.child(name).scheduleRetention(tx, fs.o.Meta, in))
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	n := fs.born(d, dir, in, name, seq)
+	n := fs.installCreated(d, dir, in, name, seq)
 	var f *file
 	if flags != nil {
 		f = fs.openNode(c, n, *flags)
-		f.kept.Store(f.request) // there is nothing to keep
+		f.versionSaved.Store(f.singleVersion) // there is nothing to keep
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: d.ino, Name: name, Type: in.Type, Door: c.Door})
 	return n, f, nil
@@ -226,27 +225,25 @@ func createIn(tx *meta.Tx, ino fsapi.Ino, name string, spec meta.NewInode, acl, 
 	return dir, in, nil
 }
 
-// born makes the node of a new inode, held.
-func (fs *FS) born(d *node, dir, in *meta.Inode, name string, seq kv.Seq) *node {
-	n := fs.names.nodes.put(in, seq)
+// installCreated caches a newly committed inode and its entry in d, and returns its node pinned.
+func (fs *FS) installCreated(d *node, dir, in *meta.Inode, name string, seq kv.Seq) *node {
+	n := fs.names.nodes.addCommitted(in, seq)
 	d.installDir(dir, seq)
 	d.mu.RLock()
-	pol, quota := d.pol, d.quota
+	pol, quota := d.policy, d.quota
 	d.mu.RUnlock()
 	n.mu.Lock()
-	n.pol, n.quota = pol, quota
-	if n.isDir() && n.names == nil && n.in.Change == in.Change { // else somebody was in it already
-		n.names, n.whole = map[string]fsapi.Ino{}, n.in.Change
+	n.policy, n.quota = pol, quota
+	if n.isDir() && n.entries == nil && n.in.Change == in.Change { // else it has been changed already
+		n.entries, n.completeAt = map[string]fsapi.Ino{}, n.in.Change
 	}
 	n.mu.Unlock()
-	fs.names.setName(d, name, in.Ino)
+	fs.names.cacheEntry(d, name, in.Ino)
 	return n
 }
 
-// newInode is the inode to make, with what it inherits from its directory:
-// the group and setgid bit (Linux's inode_init_owner and, before the umask,
-// mode_strip_sgid), and the default ACL in place of the umask
-// (posix_acl_create).
+// newInode returns the inode to create, with what it inherits from its directory: the group and setgid bit (Linux's
+// inode_init_owner and, before the umask, mode_strip_sgid), and the default ACL in place of the umask (posix_acl_create).
 func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) (spec meta.NewInode, acl, def vfs.ACL) {
 	mode := nn.Mode & fsapi.ModeMask
 	switch {
@@ -278,30 +275,30 @@ func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) 
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if requested(ctx, c) {
-		return fs.requests.once(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Link(ctx, c, ino, dir, name) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Link(ctx, c, ino, dir, name) })
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
-	d, err := fs.enter(ctx, c, dir, name)
+	defer n.unpin()
+	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer d.release()
-	if err := cmp.Or(fs.mayLink(ctx, c, n, d, name), mayChange(ctx, fs, c, n)); err != nil {
+	defer d.unpin()
+	if err := cmp.Or(fs.mayLink(ctx, c, n, d, name), checkNotHistory(ctx, fs, c, n)); err != nil {
 		return fsapi.Attr{}, err
 	}
 	above, err := fs.inherited.zoneOf(ctx, d)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := fs.claims.begin(ctx, c, n, use{changes: true}); err != nil {
+	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.changed()
+	defer n.endUse()
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
 	d.ns.Lock()
@@ -313,34 +310,34 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 	}
 	var dirIn, in *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.By(c)
+		tx.SetCaller(c)
 		if dirIn, err = tx.Inode(dir); err != nil {
 			return err
 		}
-		if in, err = n.inTx(tx); err != nil {
+		if in, err = n.loadForUpdate(tx); err != nil {
 			return err
 		}
-		return cmp.Or(tx.Link(dirIn, name, in), above.below(name).pendRetention(tx, fs.o.Meta, in))
+		return cmp.Or(tx.Link(dirIn, name, in), above.child(name).scheduleRetention(tx, fs.o.Meta, in))
 	})
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	d.installDir(dirIn, seq)
 	n.install(in, seq)
-	fs.names.setName(d, name, ino)
+	fs.names.cacheEntry(d, name, ino)
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door})
 	return n.attr(), nil
 }
 
 // mayLink checks a link in the order of Linux's vfs_link.
 func (fs *FS) mayLink(ctx context.Context, c *fsapi.Cred, n, d *node, name string) error {
-	if old, err := fs.names.child(ctx, d, name); err == nil {
-		old.release()
+	if old, err := fs.names.pinChild(ctx, d, name); err == nil {
+		old.unpin()
 		return errExist(name)
 	} else if fsapi.KindOf(err) != fsapi.NotExist {
 		return err
 	}
-	if err := fs.permit(ctx, c, d, mayWrite|mayExec); err != nil {
+	if err := fs.checkAccess(ctx, c, d, mayWrite|mayExec); err != nil {
 		return err
 	}
 	if n.typ == fsapi.TypeDirectory {

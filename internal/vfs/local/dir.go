@@ -22,24 +22,25 @@ const (
 // dirPage is how many entries are read at a time.
 const dirPage = 512
 
-// fewNames is how many ReadNames reads first, unless the caller says.
-const fewNames = 16
+// minNamesPage is the size of the first page of ReadNames, unless the caller gives a hint.
+const minNamesPage = 16
 
-// dirHandle is an open directory. It holds its node.
+// dirHandle is an open directory. It pins its node and buffers one page of entries in name order. A cookie stands for a
+// name, so a listing can resume on any handle, even after that name was removed.
 type dirHandle struct {
-	fs     *FS
-	n      *node
-	noTime bool // reading does not change the access time
-	client bool // the history of a bucket is not listed
-	closed atomic.Bool
+	fs          *FS
+	n           *node
+	noTime      bool // reading does not change the access time
+	hideHistory bool // omit the version history of S3 buckets
+	closed      atomic.Bool
 
-	mu    sync.Mutex
-	attrs bool // buf has attributes
-	buf   []fsapi.Dirent
-	first string // the name after which buf begins
-	start uint64 // its cookie; 0: the beginning
-	end   bool   // nothing comes after buf
-	last  stop   // the entry that was given last
+	mu          sync.Mutex
+	attrs       bool // buf has attributes
+	buf         []fsapi.Dirent
+	startName   string      // the name after which buf begins
+	startCookie uint64      // its cookie; 0: the beginning
+	atEnd       bool        // nothing comes after buf
+	last        dirPosition // the entry returned last
 }
 
 var _ vfs.Dir = (*dirHandle)(nil)
@@ -47,32 +48,32 @@ var _ vfs.Dir = (*dirHandle)(nil)
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().openDir(ctx, c, ino)
+		return fs.snapshotView().openDir(ctx, c, ino)
 	}
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.openDir(ctx, c, ino)
 	}
-	n, err := fs.names.dir(ctx, ino)
+	n, err := fs.names.pinDir(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
-	if err := fs.permit(ctx, c, n, mayRead); err != nil {
-		n.release()
+	if err := fs.checkAccess(ctx, c, n, mayRead); err != nil {
+		n.unpin()
 		return nil, err
 	}
 	n.mu.Lock()
 	n.opens++
 	n.mu.Unlock()
 	r := vfs.RoleOf(ctx, c)
-	return &dirHandle{fs: fs, n: n, noTime: c.NoTime, client: r == vfs.RoleRequest || r == vfs.RoleMount}, nil
+	return &dirHandle{fs: fs, n: n, noTime: c.NoTime, hideHistory: r == vfs.RoleRequest || r == vfs.RoleMount}, nil
 }
 
-// omits reports whether an entry that is stored is not listed.
-func (h *dirHandle) omits(ctx context.Context, e *fsapi.Dirent) (bool, error) {
-	if virtual := h.n.ino == fsapi.RootIno && e.Name == vfs.VirtualName; virtual || !h.client {
+// isHidden reports whether a stored entry is left out of listings.
+func (h *dirHandle) isHidden(ctx context.Context, e *fsapi.Dirent) (bool, error) {
+	if virtual := h.n.ino == fsapi.RootIno && e.Name == vfs.VirtualName; virtual || !h.hideHistory {
 		return virtual, nil
 	}
-	return h.fs.inherited.hides(ctx, h.n, e)
+	return h.fs.inherited.isHistoryEntry(ctx, h.n, e)
 }
 
 // Read implements vfs.Dir.
@@ -83,36 +84,36 @@ func (h *dirHandle) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.noTime {
-		h.fs.writeback.accessed(h.n)
+		h.fs.writeback.touchAtime(h.n)
 	}
 	if cookie < cookieDotDot {
-		if !h.dots(ctx, cookie, attrs, fn) {
+		if !h.emitDots(ctx, cookie, attrs, fn) {
 			return nil
 		}
 		cookie = cookieDotDot
 	}
 	for {
-		rest, err := h.after(ctx, cookie, attrs)
+		rest, err := h.entriesAfter(ctx, cookie, attrs)
 		if err != nil {
 			return err
 		}
 		for _, e := range rest {
-			if omit, err := h.omits(ctx, &e); err != nil {
+			if omit, err := h.isHidden(ctx, &e); err != nil {
 				return err
 			} else if omit {
 				continue
 			}
 			if attrs {
-				if err := h.fs.unlease(ctx, &e); err != nil {
+				if err := h.fs.refreshLeasedEntry(ctx, &e); err != nil {
 					return err
 				}
 			}
 			if !fn(e) {
 				return nil
 			}
-			h.last = stop{h.n.ino, e.Cookie, e.Name}
+			h.last = dirPosition{h.n.ino, e.Cookie, e.Name}
 		}
-		if h.end {
+		if h.atEnd {
 			return nil
 		}
 		if len(h.buf) > 0 {
@@ -127,10 +128,10 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
 	}
 	if !h.noTime {
-		h.fs.writeback.accessed(h.n)
+		h.fs.writeback.touchAtime(h.n)
 	}
 	var e fsapi.Dirent // a copy: the entries of a page are shared
-	for page := min(vfs.NamesWanted(ctx, fewNames), dirPage); ; page = min(max(2*page, fewNames), dirPage) {
+	for page := min(vfs.NamesWanted(ctx, minNamesPage), dirPage); ; page = min(max(2*page, minNamesPage), dirPage) {
 		var es []fsapi.Dirent
 		var values [][]byte
 		err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
@@ -145,12 +146,12 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 		}
 		for i := range es {
 			e = es[i]
-			if omit, err := h.omits(ctx, &e); err != nil {
+			if omit, err := h.isHidden(ctx, &e); err != nil {
 				return err
 			} else if omit {
 				continue
 			}
-			if err := h.fs.unlease(ctx, &e); err != nil {
+			if err := h.fs.refreshLeasedEntry(ctx, &e); err != nil {
 				return err
 			}
 			var value []byte
@@ -168,12 +169,12 @@ func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(
 	}
 }
 
-// readNames is ReadNames of a directory that is small, or whose entries come in order.
-// xattrOf reads the attribute of an inode.
+// readNames implements ReadNames on top of Read. Unless the entries come ordered by name, it sorts them all in memory.
+// xattrOf reads the wanted extended attribute.
 func readNames(ctx context.Context, d vfs.Dir, ordered bool, after string, xattrOf func(fsapi.Ino) ([]byte, error), fn func(fsapi.Dirent, []byte) bool) error {
 	var all []fsapi.Dirent
 	var failed error
-	give := func(e fsapi.Dirent) bool {
+	emit := func(e fsapi.Dirent) bool {
 		value, err := xattrOf(e.Ino)
 		if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
 			failed = err
@@ -186,29 +187,29 @@ func readNames(ctx context.Context, d vfs.Dir, ordered bool, after string, xattr
 		case e.Name <= after:
 			return true
 		case ordered:
-			return give(e)
+			return emit(e)
 		}
 		all = append(all, e)
 		return true
 	})
 	slices.SortFunc(all, func(a, b fsapi.Dirent) int { return strings.Compare(a.Name, b.Name) })
 	for _, e := range all {
-		if failed != nil || !give(e) {
+		if failed != nil || !emit(e) {
 			break
 		}
 	}
 	return errors.Join(err, failed)
 }
 
-// freshen puts what is in memory of an inode in place of what is stored.
-func (fs *names) freshen(e *fsapi.Dirent) {
-	if a, ok := fs.nodes.getattr(e.Ino); ok {
+// overlayCachedAttr replaces the entry's stored attributes with the cached ones, which may be newer.
+func (fs *namespace) overlayCachedAttr(e *fsapi.Dirent) {
+	if a, ok := fs.nodes.cachedAttr(e.Ino); ok {
 		e.Attr = a
 	}
 }
 
-// dots gives "." and "..".
-func (h *dirHandle) dots(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) (more bool) {
+// emitDots calls fn for those of "." and ".." that follow cookie.
+func (h *dirHandle) emitDots(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) (more bool) {
 	self := h.n.attr()
 	if cookie < cookieDot && !fn(fsapi.Dirent{Name: ".", Ino: h.n.ino, Type: fsapi.TypeDirectory, Cookie: cookieDot, Attr: self}) {
 		return false
@@ -223,22 +224,22 @@ func (h *dirHandle) dots(ctx context.Context, cookie uint64, attrs bool, fn func
 	return fn(up)
 }
 
-// after returns the entries of the buffer after cookie, reading on where there
-// are none. The result is not empty unless h.end.
-func (h *dirHandle) after(ctx context.Context, cookie uint64, attrs bool) ([]fsapi.Dirent, error) {
+// entriesAfter returns the buffered entries after cookie, and reads the next page if there are none. The result is
+// empty only at the end of the directory.
+func (h *dirHandle) entriesAfter(ctx context.Context, cookie uint64, attrs bool) ([]fsapi.Dirent, error) {
 	name := ""
 	if cookie > cookieDotDot {
-		i, ok := h.find(cookie)
+		i, ok := h.indexOfCookie(cookie)
 		if ok && i+1 < len(h.buf) && (h.attrs || !attrs) {
 			return h.buf[i+1:], nil
 		}
 		switch {
-		case ok && h.end && i+1 == len(h.buf):
+		case ok && h.atEnd && i+1 == len(h.buf):
 			return nil, nil
 		case ok:
 			name = h.buf[i].Name
-		case cookie == h.start && h.first != "":
-			name = h.first
+		case cookie == h.startCookie && h.startName != "":
+			name = h.startName
 		default:
 			var err error
 			if name, err = h.nameAt(ctx, cookie); err != nil {
@@ -246,13 +247,13 @@ func (h *dirHandle) after(ctx context.Context, cookie uint64, attrs bool) ([]fsa
 			}
 		}
 	}
-	if err := h.fill(ctx, cookie, name, attrs); err != nil {
+	if err := h.readPage(ctx, cookie, name, attrs); err != nil {
 		return nil, err
 	}
 	return h.buf, nil
 }
 
-func (h *dirHandle) find(cookie uint64) (int, bool) {
+func (h *dirHandle) indexOfCookie(cookie uint64) (int, bool) {
 	for i := range h.buf {
 		if h.buf[i].Cookie == cookie {
 			return i, true
@@ -261,9 +262,9 @@ func (h *dirHandle) find(cookie uint64) (int, bool) {
 	return 0, false
 }
 
-// nameAt finds the name that a cookie of another handle stands for.
+// nameAt returns the name for a cookie that is not in the buffer.
 func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err error) {
-	if name, ok := h.fs.names.listings.name(h.n.ino, cookie); ok {
+	if name, ok := h.fs.names.listings.lookupName(h.n.ino, cookie); ok {
 		return name, nil
 	}
 	err = h.fs.view(ctx, func(tx *meta.Tx) (err error) {
@@ -273,8 +274,8 @@ func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err
 	return name, err
 }
 
-// fill reads the entries after name.
-func (h *dirHandle) fill(ctx context.Context, cookie uint64, name string, attrs bool) error {
+// readPage fills the buffer with the entries after name.
+func (h *dirHandle) readPage(ctx context.Context, cookie uint64, name string, attrs bool) error {
 	var es []fsapi.Dirent
 	err := h.fs.view(ctx, func(tx *meta.Tx) (err error) {
 		es, err = tx.ReadDir(h.n.ino, name, dirPage)
@@ -286,69 +287,69 @@ func (h *dirHandle) fill(ctx context.Context, cookie uint64, name string, attrs 
 		}
 		es = nil // removed while it was open: empty
 	}
-	h.buf, h.first, h.start, h.attrs, h.end = es, name, cookie, attrs, len(es) < dirPage
-	h.fs.names.listings.add(h.n.ino, es)
+	h.buf, h.startName, h.startCookie, h.attrs, h.atEnd = es, name, cookie, attrs, len(es) < dirPage
+	h.fs.names.listings.addPage(h.n.ino, es)
 	return nil
 }
 
-// listings are where directories were read last, so that another handle can resume from
-// a cookie without a search. They are only a cache of meta.Tx.NameAt.
-type listings struct {
+// cookieCache maps recently returned cookies to names, so that another handle can resume a listing without a search. It
+// only caches meta.Tx.NameAt.
+type cookieCache struct {
 	mu    sync.Mutex
-	pages [listingMax]listing
+	pages [maxCachedPages]cachedDirPage
 	next  int // the page to be replaced next
 
-	// Where handles were closed: a server without open files, as of NFS, has one for each
-	// part of a listing that it is asked for.
-	stops []stop
-	first int // the stop to be replaced next, when there are stopMax
+	// The positions at which handles were closed. A stateless server such as NFS opens a new handle for each page of a
+	// listing.
+	positions    []dirPosition
+	nextPosition int // the position to replace next, once there are maxCachedPositions
 }
 
 const (
-	listingMax = 64
-	stopMax    = 4096
+	maxCachedPages     = 64
+	maxCachedPositions = 4096
 )
 
-type listing struct {
+type cachedDirPage struct {
 	dir     fsapi.Ino
 	entries []fsapi.Dirent
 }
 
-// stop is an entry after which somebody may read on.
-type stop struct {
+// dirPosition is an entry after which a listing may resume.
+type dirPosition struct {
 	dir    fsapi.Ino
 	cookie uint64
 	name   string
 }
 
-func (l *listings) add(dir fsapi.Ino, entries []fsapi.Dirent) {
+func (l *cookieCache) addPage(dir fsapi.Ino, entries []fsapi.Dirent) {
 	if len(entries) == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pages[l.next] = listing{dir, entries}
-	l.next = (l.next + 1) % listingMax
+	l.pages[l.next] = cachedDirPage{dir, entries}
+	l.next = (l.next + 1) % maxCachedPages
 }
 
-// leave notes where a handle was closed.
-func (l *listings) leave(s stop) {
+// addPosition records where a handle was closed.
+func (l *cookieCache) addPosition(s dirPosition) {
 	if s.name == "" {
 		return
 	}
-	s.name = strings.Clone(s.name) // it is part of a page
+	s.name = strings.Clone(s.name) // do not keep the whole page alive
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.stops) < stopMax {
-		l.stops = append(l.stops, s)
+	if len(l.positions) < maxCachedPositions {
+		l.positions = append(l.positions, s)
 		return
 	}
-	l.stops[l.first] = s
-	l.first = (l.first + 1) % stopMax
+	l.positions[l.nextPosition] = s
+	l.nextPosition = (l.nextPosition + 1) % maxCachedPositions
 }
 
-// name is the name of a cookie that was given out of late.
-func (l *listings) name(dir fsapi.Ino, cookie uint64) (string, bool) {
+// lookupName returns the name for a recently returned cookie.
+func (l *cookieCache) lookupName(dir fsapi.Ino, cookie uint64) (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.pages {
@@ -361,8 +362,8 @@ func (l *listings) name(dir fsapi.Ino, cookie uint64) (string, bool) {
 			}
 		}
 	}
-	for i := range l.stops {
-		if s := &l.stops[i]; s.cookie == cookie && s.dir == dir {
+	for i := range l.positions {
+		if s := &l.positions[i]; s.cookie == cookie && s.dir == dir {
 			return s.name, true
 		}
 	}
@@ -383,9 +384,9 @@ func (h *dirHandle) Close() error {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
 	}
 	h.mu.Lock()
-	h.fs.names.listings.leave(h.last)
+	h.fs.names.listings.addPosition(h.last)
 	h.mu.Unlock()
 	h.fs.closeNode(h.n)
-	h.n.release()
+	h.n.unpin()
 	return nil
 }

@@ -8,28 +8,29 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// noCut is the cut of a file whose stored extents all hold.
-const noCut = math.MaxInt64
+// noTruncate is the truncation offset of a file with no pending truncation.
+const noTruncate = math.MaxInt64
 
-// dirty is what a regular file has in memory that is not stored. Guarded by
-// the node's mu.
+// dirtyData is the write-back buffer of a regular file. Guarded by node.mu.
 //
-// W1: the newest bytes of any range are in a block if there is one with a span
-// there, else what the stored extents hold below every cut, else zeros.
-// W2: flights of a node commit in the order they were begun; when one fails,
-// those after it fail too, and their blocks are dirty again.
-type dirty struct {
-	blocks map[int64]*block
-	fresh  []*block // dirty blocks, in no order; may hold gone or flying ones
-	bytes  int64    // dirty bytes not in a flight
-	held   int64    // bytes in spans of blocks
-	cut    int64    // stored extents from here on are gone for readers; the next flight removes them
+//   - W1: the current value of a byte comes from a block that covers it; otherwise from a stored extent, if it lies
+//     below every pending truncation; otherwise it is zero.
+//   - W2: the flushes of a file commit in the order in which they began. If one fails, all later ones fail too, and
+//     their blocks become dirty again.
+type dirtyData struct {
+	blocks     map[int64]*dirtyBlock
+	toFlush    []*dirtyBlock // dirty blocks, unordered; may include dropped or flushing ones
+	unflushed  int64         // bytes that no flush has taken yet
+	buffered   int64         // bytes in all blocks
+	truncateAt int64         // readers ignore stored extents from here on; the next flush deletes them
 }
 
-func newDirty() *dirty { return &dirty{blocks: make(map[int64]*block, 1), cut: noCut} }
+func newDirtyData() *dirtyData {
+	return &dirtyData{blocks: make(map[int64]*dirtyBlock, 1), truncateAt: noTruncate}
+}
 
-// write puts p at off.
-func (d *dirty) write(ps *pages, p []byte, off int64) {
+// write buffers p at file offset off.
+func (d *dirtyData) write(ps *pagePool, p []byte, off int64) {
 	for len(p) > 0 {
 		lo := int32(off & blockMask)
 		n := min(len(p), blockSize-int(lo))
@@ -38,49 +39,47 @@ func (d *dirty) write(ps *pages, p []byte, off int64) {
 	}
 }
 
-// writeBlock puts p at byte lo of a block; more is how many bytes are written, p
-// and what follows it.
-func (d *dirty) writeBlock(ps *pages, idx int64, lo int32, p []byte, more int) {
+// writeBlock buffers p at offset lo of block idx. remaining is the rest of the whole write, including p.
+func (d *dirtyData) writeBlock(ps *pagePool, idx int64, lo int32, p []byte, remaining int) {
 	b := d.blocks[idx]
 	if b == nil {
-		b = &block{idx: idx}
+		b = &dirtyBlock{idx: idx}
 		if lo == 0 {
-			d.place(ps, b, more)
+			d.assignSlab(ps, b, remaining)
 		}
 		d.blocks[idx] = b
 	}
 	before := int64(0)
 	if b.dirty {
-		before = b.fresh()
+		before = b.unflushedBytes()
 	}
-	if lo < b.done || !b.dirty {
-		b.done = 0 // what is in a flight is written again with the rest
+	if lo < b.flushedTo || !b.dirty {
+		b.flushedTo = 0 // bytes that are being flushed will be flushed again with the rest
 	}
 	size := b.size()
 	b.write(ps, lo, p)
-	d.held += b.size() - size
-	d.soil(b)
-	d.bytes += b.fresh() - before
+	d.buffered += b.size() - size
+	d.markDirty(b)
+	d.unflushed += b.unflushedBytes() - before
 }
 
-// place gives a block that is new, and is written from its start, memory behind
-// that of the block before it, or in a new slab, where that is worth it: where the
-// file is written from one end to the other. Otherwise it gives it none.
-func (d *dirty) place(ps *pages, b *block, more int) {
+// assignSlab gives a new block of a sequentially written file the memory right after its predecessor, or a new slab, so
+// that flushing needs no copy. For other write patterns it does nothing.
+func (d *dirtyData) assignSlab(ps *pagePool, b *dirtyBlock, remaining int) {
 	prev := d.blocks[b.idx-1]
 	if prev != nil && (len(prev.spans) == 0 || prev.spans[len(prev.spans)-1].hi != blockSize) {
 		prev = nil
 	}
 	if prev != nil {
-		b.run = min(prev.run, maxSlab) + blockSize
-		if pg, end := prev.pg, prev.at(blockSize); pg.used == end && int(end)+blockSize <= len(pg.mem) {
+		b.seqBytes = min(prev.seqBytes, maxSlab) + blockSize
+		if pg, end := prev.pg, prev.pageOffset(blockSize); pg.used == end && int(end)+blockSize <= len(pg.mem) {
 			pg.refs++
 			pg.used += blockSize
-			b.pg, b.off, b.room = pg, end, blockSize
+			b.pg, b.off, b.capacity = pg, end, blockSize
 			return
 		}
 	}
-	want := min(int(b.run)+more, ps.budget.slab())
+	want := min(int(b.seqBytes)+remaining, ps.budget.maxSlabSize())
 	if want < minSlab {
 		return
 	}
@@ -89,89 +88,88 @@ func (d *dirty) place(ps *pages, b *block, more int) {
 		pg.head = slabHead
 	}
 	pg.used = pg.head + blockSize
-	b.pg, b.off, b.room = pg, pg.head, blockSize
+	b.pg, b.off, b.capacity = pg, pg.head, blockSize
 }
 
-// soil makes b dirty without counting its bytes.
-func (d *dirty) soil(b *block) {
+// markDirty queues b for flushing. The caller updates d.unflushed.
+func (d *dirtyData) markDirty(b *dirtyBlock) {
 	if !b.dirty {
 		b.dirty = true
-		d.fresh = append(d.fresh, b)
+		d.toFlush = append(d.toFlush, b)
 	}
 }
 
-// drop takes b out of the map.
-func (d *dirty) drop(ps *pages, b *block) {
+// dropBlock removes b and releases its page.
+func (d *dirtyData) dropBlock(ps *pagePool, b *dirtyBlock) {
 	if b.dirty {
-		d.bytes -= b.fresh()
+		d.unflushed -= b.unflushedBytes()
 	}
-	d.held -= b.size()
-	b.gone, b.dirty = true, false
+	d.buffered -= b.size()
+	b.dropped, b.dirty = true, false
 	delete(d.blocks, b.idx)
 	ps.put(b.pg)
 	b.pg = nil
 }
 
-// forget takes [off, end) out of all blocks: those bytes are not wanted.
-func (d *dirty) forget(ps *pages, off, end int64) {
+// discardRange drops the buffered bytes in [off, end).
+func (d *dirtyData) discardRange(ps *pagePool, off, end int64) {
 	if end-off > int64(len(d.blocks))<<blockShift {
 		for _, b := range d.blocks {
-			d.forgetIn(ps, b, off, end)
+			d.discardInBlock(ps, b, off, end)
 		}
 		return
 	}
 	for idx := off >> blockShift; idx<<blockShift < end; idx++ {
 		if b := d.blocks[idx]; b != nil {
-			d.forgetIn(ps, b, off, end)
+			d.discardInBlock(ps, b, off, end)
 		}
 	}
 }
 
-func (d *dirty) forgetIn(ps *pages, b *block, off, end int64) {
+func (d *dirtyData) discardInBlock(ps *pagePool, b *dirtyBlock, off, end int64) {
 	start := b.idx << blockShift
 	lo, hi := max(off-start, 0), min(end-start, blockSize)
 	if lo >= hi {
 		return
 	}
 	if lo == 0 && hi == blockSize {
-		d.drop(ps, b)
+		d.dropBlock(ps, b)
 		return
 	}
 	before := int64(0)
 	if b.dirty {
-		before = b.fresh()
+		before = b.unflushedBytes()
 	}
 	size := b.size()
-	if !b.uncover(int32(lo), int32(hi)) {
-		d.bytes -= before
-		d.held -= size
+	if !b.removeSpan(int32(lo), int32(hi)) {
+		d.unflushed -= before
+		d.buffered -= size
 		b.dirty = false
-		d.drop(ps, b)
+		d.dropBlock(ps, b)
 		return
 	}
-	d.held += b.size() - size
+	d.buffered += b.size() - size
 	if b.dirty {
-		d.bytes += b.fresh() - before
+		d.unflushed += b.unflushedBytes() - before
 	}
 }
 
-// truncate makes the file end at size for readers of stored extents too.
-func (d *dirty) truncate(ps *pages, size int64) {
-	d.forget(ps, size, math.MaxInt64)
-	d.cut = min(d.cut, size)
+// truncate discards buffered bytes from size on, and hides stored ones.
+func (d *dirtyData) truncate(ps *pagePool, size int64) {
+	d.discardRange(ps, size, math.MaxInt64)
+	d.truncateAt = min(d.truncateAt, size)
 }
 
-// clean reports whether nothing is held here.
-func (d *dirty) clean() bool { return len(d.blocks) == 0 && d.cut == noCut }
+// isEmpty reports whether there are no blocks and no pending truncation.
+func (d *dirtyData) isEmpty() bool { return len(d.blocks) == 0 && d.truncateAt == noTruncate }
 
-// gap is a range of a file.
-type gap struct{ off, end int64 }
+// byteRange is the file range [off, end).
+type byteRange struct{ off, end int64 }
 
-// read copies into p, which starts at off, what blocks hold, and appends to
-// gaps the ranges they do not.
-func (d *dirty) read(p []byte, off int64, gaps []gap) []gap {
+// read copies buffered bytes into p, which starts at file offset off, and appends the ranges that are not buffered to gaps.
+func (d *dirtyData) read(p []byte, off int64, gaps []byteRange) []byteRange {
 	end := off + int64(len(p))
-	at := off // first byte not answered yet
+	at := off // first byte not yet handled
 	for idx := off >> blockShift; idx<<blockShift < end && len(d.blocks) > 0; idx++ {
 		b := d.blocks[idx]
 		if b == nil {
@@ -184,21 +182,20 @@ func (d *dirty) read(p []byte, off int64, gaps []gap) []gap {
 				continue
 			}
 			if lo > at {
-				gaps = append(gaps, gap{at, lo})
+				gaps = append(gaps, byteRange{at, lo})
 			}
 			copy(p[lo-off:hi-off], b.bytes(int32(lo-start), int32(hi-start)))
 			at = hi
 		}
 	}
 	if at < end {
-		gaps = append(gaps, gap{at, end})
+		gaps = append(gaps, byteRange{at, end})
 	}
 	return gaps
 }
 
-// ranges are the byte ranges that blocks hold within [off, end), ascending,
-// joined where they touch.
-func (d *dirty) ranges(off, end int64) []gap {
+// ranges returns the buffered ranges within [off, end), sorted and merged.
+func (d *dirtyData) ranges(off, end int64) []byteRange {
 	idxs := make([]int64, 0, len(d.blocks))
 	for idx := range d.blocks {
 		if start := idx << blockShift; start < end && start+blockSize > off {
@@ -206,18 +203,18 @@ func (d *dirty) ranges(off, end int64) []gap {
 		}
 	}
 	slices.Sort(idxs)
-	var rs []gap
+	var rs []byteRange
 	for _, idx := range idxs {
 		start := idx << blockShift
 		for _, s := range d.blocks[idx].spans {
-			rs = joinGap(rs, gap{max(start+int64(s.lo), off), min(start+int64(s.hi), end)})
+			rs = appendRange(rs, byteRange{max(start+int64(s.lo), off), min(start+int64(s.hi), end)})
 		}
 	}
 	return rs
 }
 
-// joinGap appends g, which starts at or after the end of the last, to rs.
-func joinGap(rs []gap, g gap) []gap {
+// appendRange appends g to rs, merging it with an adjacent last range. g must not start before that range ends.
+func appendRange(rs []byteRange, g byteRange) []byteRange {
 	if g.off >= g.end {
 		return rs
 	}
@@ -228,33 +225,33 @@ func joinGap(rs []gap, g gap) []gap {
 	return append(rs, g)
 }
 
-// takeFresh hands over the dirty blocks in order of offset.
-func (d *dirty) takeFresh() []*block {
-	bs := d.fresh[:0]
-	for _, b := range d.fresh {
-		if b.dirty && !b.gone {
+// takeDirtyBlocks empties d.toFlush and returns its dirty blocks, sorted by offset.
+func (d *dirtyData) takeDirtyBlocks() []*dirtyBlock {
+	bs := d.toFlush[:0]
+	for _, b := range d.toFlush {
+		if b.dirty && !b.dropped {
 			bs = append(bs, b)
 		}
 	}
-	clear(d.fresh[len(bs):])
-	d.fresh = nil
-	slices.SortFunc(bs, func(a, b *block) int { return cmp.Compare(a.idx, b.idx) })
+	clear(d.toFlush[len(bs):])
+	d.toFlush = nil
+	slices.SortFunc(bs, func(a, b *dirtyBlock) int { return cmp.Compare(a.idx, b.idx) })
 	return bs
 }
 
-// fields says which attributes of a node are newer than the stored ones.
-type fields uint8
+// attrMask is a set of attributes that are newer in memory than in the store.
+type attrMask uint8
 
 const (
-	fSize fields = 1 << iota
+	fSize attrMask = 1 << iota
 	fMtime
 	fCtime
 	fAtime
-	fChange // the counter, with any change of the others but fAtime (N1)
+	fChange // the change counter; accompanies all others except fAtime (N1)
 )
 
-// overlay puts the fields f of newer over in.
-func overlay(in *fsapi.Attr, newer *fsapi.Attr, f fields) {
+// overlayAttrs copies the attributes in f from newer to in. The ctime never goes back.
+func overlayAttrs(in *fsapi.Attr, newer *fsapi.Attr, f attrMask) {
 	if f&fSize != 0 {
 		in.Size = newer.Size
 	}

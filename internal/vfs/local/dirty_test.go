@@ -13,7 +13,7 @@ import (
 // carried is a flight of dirtyModel, with what its pieces held when they were
 // staged.
 type carried struct {
-	leg  *leg
+	leg  *inodeFlush
 	want [][]byte
 }
 
@@ -22,7 +22,7 @@ type carried struct {
 type dirtyModel struct {
 	t       *testing.T
 	r       *rand.Rand
-	ps      pages
+	ps      pagePool
 	n       *node
 	written []byte
 	stored  []byte
@@ -40,7 +40,7 @@ func TestDirty(t *testing.T) {
 	harness.Slow(t)
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			m := &dirtyModel{t: t, r: rand.New(rand.NewPCG(seed, 1)), n: &node{data: newDirty()}}
+			m := &dirtyModel{t: t, r: rand.New(rand.NewPCG(seed, 1)), n: &node{data: newDirtyData()}}
 			m.ps.budget = NewBudget([]int64{1 << 40, 32 << 20}[seed%2])
 			for range 200 {
 				m.step()
@@ -54,8 +54,8 @@ func TestDirty(t *testing.T) {
 			if n := m.ps.inUse.Load(); n != 0 {
 				t.Errorf("%d bytes of pages are in use at the end", n)
 			}
-			if d := m.n.data; d.bytes != 0 || d.held != 0 {
-				t.Errorf("%d bytes are dirty and %d held at the end", d.bytes, d.held)
+			if d := m.n.data; d.unflushed != 0 || d.buffered != 0 {
+				t.Errorf("%d bytes are dirty and %d held at the end", d.unflushed, d.buffered)
 			}
 		})
 	}
@@ -119,25 +119,25 @@ func put(file []byte, off int, p []byte) []byte {
 // back.
 func (m *dirtyModel) stage() {
 	if m.open == nil {
-		m.open = &carried{leg: &leg{n: m.n, cut: noCut}}
+		m.open = &carried{leg: &inodeFlush{n: m.n, truncateAt: noTruncate}}
 	}
 	l := m.open.leg
-	staged, res := l.stageLocked(&m.ps, slabSize)
+	staged, res := l.collectLocked(&m.ps, slabSize)
 	for _, p := range staged {
 		m.open.want = append(m.open.want, bytes.Clone(p.data))
 	}
-	if n := len(staged); n > 0 && res != stagedFull && m.r.IntN(2) == 0 {
+	if n := len(staged); n > 0 && res != needsNewBatch && m.r.IntN(2) == 0 {
 		last := &m.open.want[len(m.open.want)-1]
 		if m.r.IntN(3) == 0 { // meanwhile
 			m.write(m.place(), 1+m.r.IntN(1<<18))
 		}
 		take := max(0, len(*last)-m.r.IntN(1<<20))
-		l.giveBack(&m.ps, take)
+		l.redirtyTail(&m.ps, take)
 		if *last = (*last)[:take]; take == 0 {
 			m.open.want = m.open.want[:len(m.open.want)-1]
 		}
 	}
-	if res == stagedFull {
+	if res == needsNewBatch {
 		m.launch()
 	}
 }
@@ -159,8 +159,8 @@ func (m *dirtyModel) land(well bool) {
 		m.flights = m.flights[1:]
 		l := c.leg
 		if well {
-			if l.cut < int64(len(m.stored)) {
-				m.stored = m.stored[:l.cut]
+			if l.truncateAt < int64(len(m.stored)) {
+				m.stored = m.stored[:l.truncateAt]
 			}
 			for _, p := range l.pieces {
 				m.stored = put(m.stored, int(p.off), p.data)
@@ -170,22 +170,22 @@ func (m *dirtyModel) land(well bool) {
 			m.ps.put(l.pieces[i].pg)
 		}
 		if !well {
-			l.returnLocked()
+			l.redirtyLocked()
 			continue
 		}
-		l.storedLocked(&m.ps)
+		l.dropStoredBlocksLocked(&m.ps)
 		return
 	}
 }
 
 func (m *dirtyModel) check() {
 	m.t.Helper()
-	cut := m.n.data.cut
+	cut := m.n.data.truncateAt
 	for _, c := range append(slices.Clone(m.flights), m.open) {
 		if c == nil {
 			continue
 		}
-		cut = min(cut, c.leg.cut)
+		cut = min(cut, c.leg.truncateAt)
 		for i, p := range c.leg.pieces {
 			if !bytes.Equal(p.data, c.want[i]) {
 				m.t.Fatalf("the piece at %d of a flight has changed", p.off)

@@ -1,4 +1,4 @@
 package local
 
 // Gathered is how many bytes were copied to lie side by side for blob.
-func (fs *FS) Gathered() int64 { return fs.writeback.pages.moved.Load() }
+func (fs *FS) Gathered() int64 { return fs.writeback.pages.copied.Load() }

@@ -10,44 +10,43 @@ import (
 )
 
 const (
-	windowMax   = 32  // windows of one node
-	windowLook  = 256 // extents looked up at a time
-	windowSpare = 64  // extents kept of a file that is not open
+	maxExtentWindows = 32  // per inode
+	extentsPerWindow = 256 // at most
+	maxIdleExtents   = 64  // cached for a file that is not open
 )
 
-// windows caches stored extents of a node. Guarded by the node's mu.
-type windows struct {
-	ver uint64 // counts clears, so that what was read before one is not kept
-	all []*window
-	use int // the window to be replaced next
-	cap int // extents to look up at a random place; falls when windows do not help
+// extentCache caches ranges of a file's stored extent map. Every change of the stored extents clears it. Guarded by node.mu.
+type extentCache struct {
+	generation  uint64 // counts clears, so that a lookup that raced with one is not cached
+	windows     []*extentWindow
+	nextVictim  int // the window to be replaced next
+	randomLimit int // extents to load for a random read; shrinks while the cache thrashes
 }
 
-// window is the stored extents of [off, end), all of them, ascending. Nothing
-// in it changes after it is made.
-type window struct {
+// extentWindow holds all stored extents of [off, end), sorted. It is immutable.
+type extentWindow struct {
 	off, end int64
 	exts     []fsapi.Extent
 }
 
-func (w *windows) clear() {
-	w.ver++
-	w.all, w.use, w.cap = nil, 0, 0
+func (w *extentCache) clear() {
+	w.generation++
+	w.windows, w.nextVictim, w.randomLimit = nil, 0, 0
 }
 
-// shrink drops what is much, when the last handle is closed.
-func (w *windows) shrink() {
+// shrink empties a large cache when the last handle is closed.
+func (w *extentCache) shrink() {
 	n := 0
-	for _, x := range w.all {
+	for _, x := range w.windows {
 		n += len(x.exts)
 	}
-	if n > windowSpare {
+	if n > maxIdleExtents {
 		w.clear()
 	}
 }
 
-func (w *windows) find(off int64) *window {
-	for _, x := range w.all {
+func (w *extentCache) find(off int64) *extentWindow {
+	for _, x := range w.windows {
 		if x.off <= off && off < x.end {
 			return x
 		}
@@ -55,36 +54,35 @@ func (w *windows) find(off int64) *window {
 	return nil
 }
 
-func (w *windows) add(x *window) {
-	if len(w.all) < windowMax {
-		w.all = append(w.all, x)
+func (w *extentCache) add(x *extentWindow) {
+	if len(w.windows) < maxExtentWindows {
+		w.windows = append(w.windows, x)
 		return
 	}
-	w.all[w.use] = x
-	if w.use = (w.use + 1) % windowMax; w.use == 0 {
-		w.cap = max(w.cap/2, 8)
+	w.windows[w.nextVictim] = x
+	if w.nextVictim = (w.nextVictim + 1) % maxExtentWindows; w.nextVictim == 0 {
+		w.randomLimit = max(w.randomLimit/2, 8)
 	}
 }
 
-// extentsAt returns the stored extents from off to the result's end, which is
-// above off and at most limit. They must not be changed.
+// extentsAt returns the stored extents of [off, end) and end, where off < end <= limit. The caller must not modify them.
 func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
 	n.mu.RLock()
 	w := n.extents.find(off)
-	ver, look := n.extents.ver, n.extents.cap
+	generation, maxExtents := n.extents.generation, n.extents.randomLimit
 	n.mu.RUnlock()
 	if w == nil {
-		if look == 0 || seq {
-			look = windowLook
+		if maxExtents == 0 || seq {
+			maxExtents = extentsPerWindow
 		}
 		var err error
-		if w, err = fs.lookWindow(ctx, n, off, look); err != nil {
+		if w, err = fs.loadExtentWindow(ctx, n, off, maxExtents); err != nil {
 			return nil, 0, err
 		}
 		n.mu.Lock()
-		if n.extents.ver == ver {
-			if n.extents.cap == 0 {
-				n.extents.cap = windowLook
+		if n.extents.generation == generation {
+			if n.extents.randomLimit == 0 {
+				n.extents.randomLimit = extentsPerWindow
 			}
 			n.extents.add(w)
 		}
@@ -96,20 +94,20 @@ func (fs *volume) extentsAt(ctx context.Context, n *node, off, limit int64, seq 
 	return w.exts[i:j], end, nil
 }
 
-// lookWindow reads up to look extents from off on.
-func (fs *volume) lookWindow(ctx context.Context, n *node, off int64, look int) (*window, error) {
-	exts, err := fs.lookExtents(ctx, n, off, fsapi.MaxFileSize, look)
+// loadExtentWindow reads up to maxExtents extents from off on.
+func (fs *volume) loadExtentWindow(ctx context.Context, n *node, off int64, maxExtents int) (*extentWindow, error) {
+	exts, err := fs.loadExtents(ctx, n, off, fsapi.MaxFileSize, maxExtents)
 	if err != nil {
 		return nil, err
 	}
-	return newWindow(off, exts, look), nil
+	return newExtentWindow(off, exts, maxExtents), nil
 }
 
-// newWindow is what up to look extents, read from off on, say.
-func newWindow(off int64, exts []fsapi.Extent, look int) *window {
-	w := &window{off: off, end: fsapi.MaxFileSize, exts: exts}
-	if len(exts) == look {
-		w.end = exts[look-1].End()
+// newExtentWindow wraps the result of a lookup from off. With fewer than maxExtents extents it covers the rest of the file.
+func newExtentWindow(off int64, exts []fsapi.Extent, maxExtents int) *extentWindow {
+	w := &extentWindow{off: off, end: fsapi.MaxFileSize, exts: exts}
+	if len(exts) == maxExtents {
+		w.end = exts[maxExtents-1].End()
 	}
 	if len(exts) > 0 {
 		w.off = min(off, exts[0].Off)
@@ -117,10 +115,10 @@ func newWindow(off int64, exts []fsapi.Extent, look int) *window {
 	return w
 }
 
-func (fs *volume) lookExtents(ctx context.Context, n *node, off, end int64, limit int) (exts []fsapi.Extent, err error) {
+func (fs *volume) loadExtents(ctx context.Context, n *node, off, end int64, limit int) (exts []fsapi.Extent, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
 		if fs.readOnly() {
-			if err := fs.sameState(tx, n); err != nil {
+			if err := fs.checkUnchanged(tx, n); err != nil {
 				return err
 			}
 		}

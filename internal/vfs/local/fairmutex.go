@@ -6,9 +6,9 @@ import "sync"
 // a goroutine that locks it again and again cannot starve others. Waiting for it lets the clock of
 // a synctest bubble advance, which waiting for a sync.Mutex does not. The zero value is unlocked.
 type fairMutex struct {
-	mu   sync.Mutex
-	held bool            // guarded by mu
-	next []chan struct{} // of those who wait, closed when it is theirs; guarded by mu
+	mu      sync.Mutex
+	held    bool            // guarded by mu
+	waiters []chan struct{} // each is closed to hand over the mutex; guarded by mu
 }
 
 // Lock waits behind all earlier callers.
@@ -19,10 +19,10 @@ func (t *fairMutex) Lock() {
 		t.mu.Unlock()
 		return
 	}
-	mine := make(chan struct{})
-	t.next = append(t.next, mine)
+	granted := make(chan struct{})
+	t.waiters = append(t.waiters, granted)
 	t.mu.Unlock()
-	<-mine
+	<-granted
 }
 
 // TryLock takes the mutex if it is free.
@@ -43,10 +43,10 @@ func (t *fairMutex) Unlock() {
 	if !t.held {
 		panic("local: unlock of an unlocked fairMutex")
 	}
-	if len(t.next) == 0 {
-		t.held, t.next = false, nil
+	if len(t.waiters) == 0 {
+		t.held, t.waiters = false, nil
 		return
 	}
-	close(t.next[0])
-	t.next = t.next[1:]
+	close(t.waiters[0])
+	t.waiters = t.waiters[1:]
 }

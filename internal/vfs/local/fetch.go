@@ -13,26 +13,26 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of fetchHeld.
+// Limits for fetching staged writes (see staged.go) from the machine that buffers them.
 const (
-	fetchStep   = 32 << 20 // most bytes of a file that are fetched before they are stored
-	fetchAtOnce = 8        // parts
-	fetchShares = 1 << 20  // into which a budget is divided, whose size may change
+	maxFetchBytes    = 32 << 20 // per file, before they are stored
+	fetchConcurrency = 8        // writes fetched in parallel
+	fetchShares      = 1 << 20  // units into which the budget is divided, because its size may change
 )
 
-// fetchTurns bounds the held bytes that are being fetched and stored, for all volumes of a budget: to half of it, and those
-// of one machine to a quarter, so that one which hangs does not stop the others.
+// fetchLimiter limits the staged bytes being fetched and stored to half of a Budget, and those from one machine to a
+// quarter, so that a hung machine does not block the others.
 //
-// A fetch cannot wait for room as a write does: it is part of write-back, which makes the room. It waits only for other
-// fetches, and those wait for no file but their own. Safe for concurrent use.
-type fetchTurns struct {
+// Unlike a write, a fetch cannot wait for dirty memory: it is part of write-back, which frees that memory. It waits
+// only for other fetches, and those wait only for their own file. Safe for concurrent use.
+type fetchLimiter struct {
 	mu       sync.Mutex
 	all      *semaphore.Weighted            // guarded by mu
 	machines map[uint32]*semaphore.Weighted // guarded by mu
 }
 
-// take waits until a machine may send so many shares of the budget.
-func (t *fetchTurns) take(ctx context.Context, machine uint32, shares int64) (release func(), err error) {
+// acquire blocks until the machine may send that many shares of the budget.
+func (t *fetchLimiter) acquire(ctx context.Context, machine uint32, shares int64) (release func(), err error) {
 	t.mu.Lock()
 	if t.all == nil {
 		t.all, t.machines = semaphore.NewWeighted(fetchShares/2), map[uint32]*semaphore.Weighted{}
@@ -42,7 +42,7 @@ func (t *fetchTurns) take(ctx context.Context, machine uint32, shares int64) (re
 	}
 	all, own := t.all, t.machines[machine]
 	t.mu.Unlock()
-	shares = min(shares, fetchShares/4) // one part may be larger
+	shares = min(shares, fetchShares/4) // a single write may be larger
 	if err = own.Acquire(ctx, shares); err == nil {
 		if err = all.Acquire(ctx, shares); err == nil {
 			return func() { all.Release(shares); own.Release(shares) }, nil
@@ -52,50 +52,49 @@ func (t *fetchTurns) take(ctx context.Context, machine uint32, shares int64) (re
 	return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait to fetch what another machine wrote")
 }
 
-// fetchHeld brings the oldest parts that are held here, where they are dirty as other bytes: none after the one with the
-// number last. Then it calls store, whose error it returns. While dirty bytes that cannot be stored fill the budget, it
-// fails as a write does, and the parts stay where they are. REQUIRES n.fl.
-func (fs *writeback) fetchHeld(n *node, last uint64, store func(*node) error) error {
-	most := max(fs.budget.max.Load(), 1)
+// fetchStaged turns the oldest staged writes, up to sequence number last, into local dirty data, and then returns store(n). If the
+// budget is full of data that cannot be stored, it fails like a write and leaves them staged. REQUIRES n.flushMu.
+func (fs *writeback) fetchStaged(n *node, last uint64, store func(*node) error) error {
+	limit := max(fs.budget.max.Load(), 1)
 	n.mu.RLock()
-	parts, bytes := oldestParts(n.held, min(fetchStep, most/8))
-	parts = slices.DeleteFunc(slices.Clone(parts), func(h heldPart) bool { return h.number > last })
+	writes, bytes := oldestWrites(n.staged, min(maxFetchBytes, limit/8))
+	writes = slices.DeleteFunc(slices.Clone(writes), func(h stagedWrite) bool { return h.seq > last })
 	n.mu.RUnlock()
-	if len(parts) == 0 { // they were cut off meanwhile
+	if len(writes) == 0 { // truncated away meanwhile
 		return store(n)
 	}
-	release, err := fs.budget.fetches.take(fs.ctx, parts[0].Node, bytes*fetchShares/most+1)
+	release, err := fs.budget.fetches.acquire(fs.ctx, writes[0].Node, bytes*fetchShares/limit+1)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if err := fs.budget.jammed(); err != nil {
-		return fs.failed(n, err)
+	if err := fs.budget.overLimitError(); err != nil {
+		return fs.recordError(n, err)
 	}
-	if err := fs.fetchParts(n, parts); err != nil {
+	if err := fs.fetchWrites(n, writes); err != nil {
 		return err
 	}
 	return store(n)
 }
 
-// fetchParts makes the oldest parts dirty. REQUIRES n.fl.
-func (fs *writeback) fetchParts(n *node, parts []heldPart) error {
-	data, errs := make([][]byte, len(parts)), make([]error, len(parts))
+// fetchWrites reads staged writes in parallel and applies them in order. REQUIRES n.flushMu.
+func (fs *writeback) fetchWrites(n *node, writes []stagedWrite) error {
+	data, errs := make([][]byte, len(writes)), make([]error, len(writes))
 	var failed atomic.Bool
 	var all errgroup.Group
-	all.SetLimit(fetchAtOnce)
-	for i := 0; i < len(parts) && !failed.Load(); i++ {
-		data[i] = make([]byte, parts[i].N)
+	all.SetLimit(fetchConcurrency)
+	for i := 0; i < len(writes) && !failed.Load(); i++ {
+		data[i] = make([]byte, writes[i].N)
 		all.Go(func() error {
-			if errs[i] = parts[i].Bytes.ReadAt(fs.ctx, data[i], 0); errs[i] != nil {
+			if errs[i] = writes[i].Bytes.ReadAt(fs.ctx, data[i], 0); errs[i] != nil {
 				failed.Store(true)
 			}
 			return nil
 		})
 	}
 	_ = all.Wait() // see errs
-	for i := 0; i < len(parts) && data[i] != nil; i++ {
-		if err := fs.fetched(n, parts[i].number, data[i], errs[i]); err != nil {
+	for i := 0; i < len(writes) && data[i] != nil; i++ {
+		if err := fs.applyFetched(n, writes[i].seq, data[i], errs[i]); err != nil {
 			return err
 		}
 		data[i] = nil // it was copied
@@ -103,23 +102,23 @@ func (fs *writeback) fetchParts(n *node, parts []heldPart) error {
 	return nil
 }
 
-// fetched makes the oldest part dirty, whose bytes came or failed to.
-func (fs *writeback) fetched(n *node, number uint64, data []byte, err error) error {
+// applyFetched replaces the oldest staged write with its data, or handles the error of fetching it.
+func (fs *writeback) applyFetched(n *node, seq uint64, data []byte, err error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case len(n.held) == 0 || n.held[0].number != number: // it was cut off meanwhile
+	case len(n.staged) == 0 || n.staged[0].seq != seq: // truncated away meanwhile
 		return nil
 	case errors.Is(err, fsapi.Lost):
-		fs.loseHeldLocked(n, err)
+		fs.dropLostWritesLocked(n, err)
 	case err == nil:
 		if n.data == nil {
-			n.data = newDirty()
+			n.data = newDirtyData()
 		}
-		h := &n.held[0]
+		h := &n.staged[0]
 		n.data.write(&fs.pages, data[:h.N], h.Off)
 		h.Bytes.Done()
-		n.held = slices.Delete(n.held, 0, 1)
+		n.staged = slices.Delete(n.staged, 0, 1)
 	}
 	return err
 }

@@ -12,30 +12,30 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is an open regular file. It holds its node.
+// file is a handle of a regular file, and pins its node. Writes and truncations change only memory. Sync makes them
+// durable (D2), and each handle reports a write-back error once (D6).
 type file struct {
 	fs    *FS
 	n     *node
 	cred  fsapi.Cred
 	flags vfs.OpenFlags
 
-	through through
+	chunkReads readThroughState
 
-	ahead  readAhead
-	inUse  atomic.Bool   // a read through it was no scan
-	failed atomic.Uint64 // write-back errors of the node reported already, or older than the handle
-	closed atomic.Bool
+	ahead      readAhead
+	inUse      atomic.Bool   // it has served a read that was not part of a scan
+	seenErrSeq atomic.Uint64 // write-back errors up to this number were reported, or predate the handle
+	closed     atomic.Bool
 
 	flocked atomic.Bool // an flock may have been taken through it
 
-	request bool        // it is not of a mount, so all its writes are one version
-	kept    atomic.Bool // with request: the version before them has been kept
+	singleVersion bool        // not opened by a mount, so all its writes form one object version
+	versionSaved  atomic.Bool // with singleVersion: the previous version has been saved
 }
 
 var _ vfs.File = (*file)(nil)
 
-// open makes a handle of a node the caller holds. The caller has checked
-// permissions. REQUIRES n.ns, shared.
+// openNode returns a handle of n. The caller has pinned n and checked permissions. REQUIRES n.ns, shared.
 func (fs *FS) openNode(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,13 +48,13 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	if flags&vfs.OpenWrite != 0 {
 		n.writers++
 	}
-	n.hold()
+	n.pin()
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
-	f.request = flags&vfs.OpenWrite != 0 && vfs.RoleOf(fs.ctx, c) != vfs.RoleMount
-	f.cred.Call = fsapi.Call{Session: c.Call.Session} // what is done through the file are other calls
-	f.countLocked(1)
-	if n.fail != nil {
-		f.failed.Store(n.fail.seq)
+	f.singleVersion = flags&vfs.OpenWrite != 0 && vfs.RoleOf(fs.ctx, c) != vfs.RoleMount
+	f.cred.Call = fsapi.Call{Session: c.Call.Session} // operations on the handle have their own call numbers
+	f.countOpenLocked(1)
+	if n.flushErr != nil {
+		f.seenErrSeq.Store(n.flushErr.seq)
 	}
 	fs.stats.handles.Add(1)
 	return f
@@ -63,22 +63,22 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().open(ctx, c, ino, flags)
+		return fs.snapshotView().open(ctx, c, ino, flags)
 	}
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.open(ctx, c, ino, flags)
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if flags&vfs.OpenStable != 0 && flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a stable handle of inode %d cannot write", ino)
 	}
 	var f vfs.File
-	err = fs.claims.around(ctx, c, func() (err error) {
-		f, err = fs.openOnce(ctx, c, n, flags)
+	err = fs.claims.retryAfterRecall(ctx, c, func() (err error) {
+		f, err = fs.tryOpen(ctx, c, n, flags)
 		return err
 	})
 	if err != nil {
@@ -90,9 +90,9 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	return f, err
 }
 
-// openOnce opens a file, unless a claim is in the way: *hindrance.
-func (fs *FS) openOnce(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error) {
-	if err := fs.mayOpen(ctx, c, n, flags); err != nil {
+// tryOpen opens a file, or returns a *claimConflict.
+func (fs *FS) tryOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error) {
+	if err := fs.checkOpen(ctx, c, n, flags); err != nil {
 		return nil, err
 	}
 	n.ns.RLock()
@@ -102,10 +102,10 @@ func (fs *FS) openOnce(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Op
 	if n.gone {
 		return nil, errGone(n.ino)
 	}
-	if err := fs.claims.checkLocked(c, n, use{access: accessOf(flags)}); err != nil && !repeats(ctx, c) {
+	if err := fs.claims.checkLocked(c, n, fileUse{access: shareAccess(flags)}); err != nil && !isReplay(ctx, c) {
 		return nil, err
 	}
-	return fs.openLocked(c, n, flags).handle(), nil
+	return fs.openLocked(c, n, flags).wrapIfStable(), nil
 }
 
 // truncateOnOpen does what O_TRUNC asks; on an error the handle is closed.
@@ -123,11 +123,11 @@ func (fs *FS) truncateOnOpen(ctx context.Context, f *file) error {
 	return err
 }
 
-// mayOpen checks type and permissions for an open.
-func (fs *FS) mayOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) error {
+// checkOpen checks type and permissions for an open.
+func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.OpenFlags) error {
 	writes := flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0
 	n.mu.RLock()
-	typ, trashed, nameless := n.typ, n.in.Flags&meta.Trashed != 0 && n.opens == 0, n.in.Nlink == 0
+	typ, trashed, unlinked := n.typ, n.in.Flags&meta.Trashed != 0 && n.opens == 0, n.in.Nlink == 0
 	n.mu.RUnlock()
 	switch {
 	case typ == fsapi.TypeDirectory:
@@ -136,7 +136,7 @@ func (fs *FS) mayOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Ope
 		return fsapi.Errorf(fsapi.Loop, "inode %d is a symlink", n.ino)
 	case typ != fsapi.TypeRegular:
 		return fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", n.ino)
-	case writes && fs.reclaimer.lingering.only(n), flags&vfs.OpenReplaced != 0 && nameless && !fs.reclaimer.lingering.has(n.ino):
+	case writes && fs.reclaimer.lingering.isLastReference(n), flags&vfs.OpenReplaced != 0 && unlinked && !fs.reclaimer.lingering.has(n.ino):
 		return errGone(n.ino)
 	case trashed && writes:
 		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
@@ -151,16 +151,16 @@ func (fs *FS) mayOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Ope
 	if flags&vfs.OpenExec != 0 {
 		want |= mayExec
 	}
-	if err := fs.permit(ctx, c, n, want); err != nil {
+	if err := fs.checkAccess(ctx, c, n, want); err != nil {
 		return err
 	}
 	if writes {
-		if err := cmp.Or(fs.mutable(ctx, n), mayChange(ctx, fs, c, n)); err != nil {
+		if err := cmp.Or(fs.checkMutable(ctx, n), checkNotHistory(ctx, fs, c, n)); err != nil {
 			return err
 		}
 	}
 	if flags&vfs.OpenNoTime != 0 {
-		return fs.mustOwn(c, n)
+		return fs.checkOwner(c, n)
 	}
 	return nil
 }
@@ -179,7 +179,7 @@ func (f *file) Ino() fsapi.Ino { return f.n.ino }
 // Attr implements vfs.File.
 func (f *file) Attr(context.Context) (fsapi.Attr, error) { return f.n.attr(), nil }
 
-func (f *file) usable(need vfs.OpenFlags) error {
+func (f *file) checkUsable(need vfs.OpenFlags) error {
 	switch {
 	case f.closed.Load():
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.n.ino)
@@ -193,7 +193,7 @@ func (f *file) usable(need vfs.OpenFlags) error {
 
 // WriteAt implements vfs.File.
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.usable(vfs.OpenWrite); err != nil {
+	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
 	if off < 0 {
@@ -207,10 +207,10 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 	}
 	done := 0
 	for done < len(p) {
-		n, err := f.writePart(ctx, p[done:min(len(p), done+writeStep)], off+int64(done))
-		if err == errForeign || err == errHeld { //nolint:errorlint // they are never wrapped
-			if err == errHeld { //nolint:errorlint // as above
-				err = f.fs.writeback.clearHeld(f.n)
+		n, err := f.writePart(ctx, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
+		if err == errOtherSession || err == errStaged { //nolint:errorlint // they are never wrapped
+			if err == errStaged { //nolint:errorlint // as above
+				err = f.fs.writeback.drainStaged(f.n)
 			} else {
 				err = f.fs.handOver(ctx, f.n, f.cred.Call.Session)
 			}
@@ -231,9 +231,9 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// writeStep bounds how much is admitted and copied at one time. An append must
-// go in one step to be atomic, so it is as large as any door's write.
-const writeStep = 16 << 20
+// maxAtomicWrite is how many bytes are admitted and copied in one step. An append is atomic only within a step, so this
+// covers the largest write of any door.
+const maxAtomicWrite = 16 << 20
 
 func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) {
 	fs, n := f.fs, f.n
@@ -243,32 +243,32 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	if err := fs.writeback.budget.admit(ctx, int64(len(p))); err != nil {
 		return 0, err
 	}
-	err := fs.limits.admit(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
-	fs.writeback.budget.entered(int64(len(p)))
+	err := fs.admission.admitWrite(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
+	fs.writeback.budget.endAdmission(int64(len(p)))
 	if err != nil {
 		return 0, err
 	}
-	if err := fs.writeback.dropPriv(&f.cred, n); err != nil {
+	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, n); err != nil {
 		return 0, err
 	}
 	unaffected := f.unaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := fs.mutable(ctx, n); err != nil {
+	if err := fs.checkMutable(ctx, n); err != nil {
 		return 0, err
 	}
 	n.mu.Lock()
-	if n.foreignLocked(f.cred.Call.Session) {
+	if n.ownedByOtherLocked(f.cred.Call.Session) {
 		n.mu.Unlock()
-		return 0, errForeign
+		return 0, errOtherSession
 	}
 	at := int64(-1)
 	if f.flags&vfs.OpenAppend != 0 {
 		off, at = n.in.Size, n.in.Size
 	}
-	if n.heldBefore(off, off+int64(len(p))) {
+	if n.stagedMustGoFirst(off, off+int64(len(p))) {
 		n.mu.Unlock()
-		return 0, errHeld
+		return 0, errStaged
 	}
 	if off > fsapi.MaxFileSize-int64(len(p)) {
 		n.mu.Unlock()
@@ -277,11 +277,11 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	d := vfs.DataCallOf(ctx, &f.cred)
 	before := n.in.ContentVersion()
 	stream := fs.writeback.writeLocked(n, p, off, f.cred.Door, d.Now(fs.now()))
-	n.spareReadersLocked(before, off, unaffected)
+	n.keepReadersValidLocked(before, off, unaffected)
 	if d != nil {
 		d.Offset = off
 	}
-	n.landedLocked(&f.cred, d, at)
+	n.recordAppliedLocked(&f.cred, d, at)
 	n.mu.Unlock()
 	if stream {
 		fs.writeback.queue.pushStream(n)
@@ -294,24 +294,23 @@ func errTooBig(ino fsapi.Ino) error {
 	return fsapi.Errorf(fsapi.FileTooBig, "inode %d would grow past %d bytes", ino, int64(fsapi.MaxFileSize))
 }
 
-// writeLocked puts p, written at a time, into dirty blocks; it says whether n should be streamed
-// now. REQUIRES n.mu.
+// writeLocked buffers p, and reports whether the caller must queue n for streaming write-back. REQUIRES n.mu.
 func (fs *writeback) writeLocked(n *node, p []byte, off int64, door string, now time.Time) (stream bool) {
 	if n.data == nil {
-		n.data = newDirty()
+		n.data = newDirtyData()
 	}
 	n.data.write(&fs.pages, p, off)
-	fs.wroteLocked(n, off+int64(len(p)), door, now)
-	if n.stream || n.data.bytes < streamMin {
+	fs.recordWriteLocked(n, off+int64(len(p)), door, now)
+	if n.streaming || n.data.unflushed < streamThreshold {
 		return false
 	}
-	n.stream = true
+	n.streaming = true
 	return true
 }
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(ctx context.Context, size int64) error {
-	if err := f.usable(vfs.OpenWrite); err != nil {
+	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
 	if err := f.beforeWrite(ctx); err != nil {
@@ -320,13 +319,12 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	return f.fs.truncate(ctx, &f.cred, f.n, size, true)
 }
 
-// truncate sets a file's size. Nothing is stored yet: readers see stored
-// extents only below the cut. touch sets the times even where the size stays,
-// as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
+// truncate sets a file's size in memory, and hides the stored extents beyond it. touch updates the times even if the
+// size stays, as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
 func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
 	for {
-		err := fs.truncateOnce(ctx, c, n, size, touch)
-		if err != errForeign { //nolint:errorlint // it is never wrapped
+		err := fs.tryTruncate(ctx, c, n, size, touch)
+		if err != errOtherSession { //nolint:errorlint // it is never wrapped
 			return err
 		}
 		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
@@ -335,53 +333,53 @@ func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, 
 	}
 }
 
-// truncateOnce is truncate where nobody else has data to be settled: errForeign.
-func (fs *FS) truncateOnce(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
+// tryTruncate is one attempt of truncate. It returns errOtherSession if the file must be handed over first.
+func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int64, touch bool) error {
 	if size < 0 {
 		return fsapi.Errorf(fsapi.Invalid, "size %d is negative", size)
 	}
 	if size > fsapi.MaxFileSize {
 		return fsapi.Errorf(fsapi.FileTooBig, "size %d is over %d", size, int64(fsapi.MaxFileSize))
 	}
-	if err := fs.writeback.dropPriv(c, n); err != nil {
+	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
 		return err
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := fs.mutable(ctx, n); err != nil {
+	if err := fs.checkMutable(ctx, n); err != nil {
 		return err
 	}
 	n.mu.Lock()
-	if n.foreignLocked(c.Call.Session) {
+	if n.ownedByOtherLocked(c.Call.Session) {
 		n.mu.Unlock()
-		return errForeign
+		return errOtherSession
 	}
-	if !touch && n.deniedLocked(c, vfs.OpenWrite) != nil && !repeats(ctx, c) { // since Setattr looked
+	if !touch && n.checkShareLocked(c, vfs.OpenWrite) != nil && !isReplay(ctx, c) { // reserved since Setattr checked
 		n.mu.Unlock()
 		return vfs.ErrShareDenied
 	}
 	d := vfs.DataCallOf(ctx, c)
-	n.landedLocked(c, d, -1)
+	n.recordAppliedLocked(c, d, -1)
 	old := n.in.Size
 	if old == size && !touch {
 		n.mu.Unlock()
 		return nil
 	}
-	n.cutHeldLocked(size)
-	if size < old || n.ssize > size || n.in.Used > 0 && size == 0 {
+	n.truncateStagedLocked(size)
+	if size < old || n.committedSize > size || n.in.Used > 0 && size == 0 {
 		if n.data == nil {
-			n.data = newDirty()
+			n.data = newDirtyData()
 		}
 		n.data.truncate(&fs.writeback.pages, size)
-		if n.ssize == 0 && n.in.Used == 0 && len(n.flights) == 0 {
-			n.data.cut = noCut // nothing is stored
+		if n.committedSize == 0 && n.in.Used == 0 && len(n.flushes) == 0 {
+			n.data.truncateAt = noTruncate // nothing is stored
 		}
 	}
 	now := d.Now(fs.now())
 	n.in.Modified(now)
-	n.in.Size, n.in.Ctime, n.door = size, latest(n.in.Ctime, now), c.Door
-	n.pend |= fSize | fMtime | fCtime
-	n.moveLocked()
+	n.in.Size, n.in.Ctime, n.door = size, maxTime(n.in.Ctime, now), c.Door
+	n.pending |= fSize | fMtime | fCtime
+	n.bumpCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: min(old, size), Len: -1, Door: c.Door})
@@ -390,24 +388,24 @@ func (fs *FS) truncateOnce(ctx context.Context, c *fsapi.Cred, n *node, size int
 
 // Flush implements vfs.File.
 func (f *file) Flush(_ context.Context, owner vfs.LockOwner) error {
-	if err := f.usable(0); err != nil {
+	if err := f.checkUsable(0); err != nil {
 		return err
 	}
-	f.fs.locks.drop(f.n, owner, false)
-	return f.report()
+	f.fs.locks.releaseOwner(f.n, owner, false)
+	return f.takeWritebackError()
 }
 
-// report returns a write-back error that this handle has not reported yet.
-func (f *file) report() error {
+// takeWritebackError returns a write-back error that this handle has not reported yet.
+func (f *file) takeWritebackError() error {
 	f.n.mu.RLock()
-	fail := f.n.fail
+	fail := f.n.flushErr
 	var seq uint64
 	var err error
 	if fail != nil {
 		seq, err = fail.seq, fail.err
 	}
 	f.n.mu.RUnlock()
-	if fail == nil || f.failed.Swap(seq) == seq {
+	if fail == nil || f.seenErrSeq.Swap(seq) == seq {
 		return nil
 	}
 	return err
@@ -415,7 +413,7 @@ func (f *file) report() error {
 
 // Sync implements vfs.File.
 func (f *file) Sync(ctx context.Context, _ bool) error {
-	if err := f.usable(0); err != nil {
+	if err := f.checkUsable(0); err != nil {
 		return err
 	}
 	if f.fs.o.ReadOnly {
@@ -425,31 +423,31 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 	err := f.fs.writeback.syncNode(ctx, f.n)
 	f.fs.stats.syncs.Add(1)
 	f.fs.stats.syncNanos.Add(int64(time.Since(start)))
-	if late := f.report(); err == nil {
-		err = late
+	if writebackErr := f.takeWritebackError(); err == nil {
+		err = writebackErr
 	}
 	return err
 }
 
-// syncNode makes everything of n durable, as its class says (D2).
+// syncNode makes n as durable as its ack policy requires (D2).
 func (fs *writeback) syncNode(ctx context.Context, n *node) error {
-	class, err := fs.inherited.effective(ctx, n)
+	class, err := fs.inherited.policyOf(ctx, n)
 	if err != nil {
 		return err
 	}
 	if class.Ack == policy.AckAsync {
 		return nil
 	}
-	if err := fs.syncHere(ctx, n); err != nil || class.Ack != policy.AckRemote {
+	if err := fs.syncLocal(ctx, n); err != nil || class.Ack != policy.AckRemote {
 		return err
 	}
 	return fs.syncRemote(ctx, class.Copies)
 }
 
-// syncHere makes everything of n durable on this machine.
-func (fs *writeback) syncHere(ctx context.Context, n *node) error {
+// syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket.
+func (fs *writeback) syncLocal(ctx context.Context, n *node) error {
 	if !fs.crossesNetwork(n) {
-		if done, err := fs.syncTogether(ctx, n); done {
+		if done, err := fs.syncInGroup(ctx, n); done {
 			return err
 		}
 	}
@@ -459,12 +457,12 @@ func (fs *writeback) syncHere(ctx context.Context, n *node) error {
 	return fs.o.Meta.Sync(ctx)
 }
 
-// syncRemote waits until what is durable here is in a bucket too.
+// syncRemote blocks until all locally durable data is also in a bucket.
 func (fs *writeback) syncRemote(ctx context.Context, copies []policy.Copy) error {
-	if fs.o.Remote == nil {
+	if fs.o.AwaitBucket == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "the acknowledgement class remote needs a bucket to wait for, and there is none")
 	}
-	return fs.o.Remote(ctx, copies)
+	return fs.o.AwaitBucket(ctx, copies)
 }
 
 // Close implements vfs.File.
@@ -473,22 +471,21 @@ func (f *file) Close() error {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.n.ino)
 	}
 	if f.flocked.Load() {
-		f.fs.locks.dropVia(f)
+		f.fs.locks.releaseFlocks(f)
 	}
 	f.fs.stats.handles.Add(-1)
 	f.n.mu.Lock()
 	if f.flags&vfs.OpenWrite != 0 {
 		f.n.writers--
 	}
-	f.countLocked(-1)
+	f.countOpenLocked(-1)
 	f.fs.closeLocked(f.n)
 	f.n.mu.Unlock()
-	f.n.release()
+	f.n.unpin()
 	return nil
 }
 
-// closeNode gives up a handle; the last one of what has no name and is not in
-// the trash ends it.
+// closeNode counts a handle as closed. The last close of an unlinked file deletes it, unless it is in the trash.
 func (fs *FS) closeNode(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -506,16 +503,16 @@ func (fs *FS) closeLocked(n *node) {
 		return
 	}
 	orphan := n.in.Flags&meta.Orphan != 0
-	fs.writeback.endLocked(n)
+	fs.writeback.markDeletedLocked(n)
 	if orphan && !fs.o.ReadOnly {
 		fs.reclaimer.orphans.add(&fs.reclaimer, n.ino)
 	}
 }
 
-// endLocked makes n an inode that is no longer stored. REQUIRES n.mu.
-func (fs *writeback) endLocked(n *node) {
+// markDeletedLocked marks n as deleted, discards its dirty data and evicts it from the inode cache. REQUIRES n.mu.
+func (fs *writeback) markDeletedLocked(n *node) {
 	n.gone = true
 	n.in.Nlink = 0
 	fs.discardLocked(n)
-	fs.names.nodes.forget(n)
+	fs.names.nodes.remove(n)
 }

@@ -13,192 +13,190 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// flight carries dirty data to storage: one blob batch and one metadata
-// transaction, for one node or for many small ones of one class. Who fills it
-// holds fl of every node in it; once it is full, only its own goroutine
-// touches it.
-type flight struct {
-	fs    *writeback
-	class *effective
-	batch BlobBatch
-	legs  []*leg
-	bytes int64         // in pieces
-	begun time.Time     // when the first piece was added
-	prev  *flight       // of the same node, to be committed before; nil: none
-	done  chan struct{} // closed when settled; err is valid then
-	err   error
-	quiet bool // an error is for the filler to report, not for settle
+// flushBatch is one unit of write-back, for one file or for many small ones with the same storage policy. It stores the data in one
+// blob batch and only then commits one metadata transaction, so metadata never refers to missing data (D1). The goroutine that
+// fills it holds node.flushMu of all its files. Once it is sealed, only the goroutine that runs it may touch it.
+type flushBatch struct {
+	fs            *writeback
+	class         *effectivePolicy
+	blobs         BlobBatch
+	inodes        []*inodeFlush
+	bytes         int64         // in pieces
+	started       time.Time     // when the first piece was added
+	prev          *flushBatch   // an earlier batch of the same file that must commit first, or nil
+	done          chan struct{} // closed on completion; err is valid then
+	err           error
+	callerReports bool // completeFlush does not record an error: the batch's creator handles it
 }
 
-// leg is one node's part of a flight.
-type leg struct {
-	f    *flight
-	n    *node
-	cut  int64      // stored extents from here on are removed first; noCut: none
-	size int64      // that the file had when all of its data was in this flight or earlier ones; 0: not known; guarded by n.mu
-	set  fields     // which fields of attr are stored; guarded by n.mu
-	attr fsapi.Attr // as of when the flight was full
-	door string     // for the change event
-	// appended is the end of a session's last append, of which some may be in the flight; nil: none is.
-	appended *unsettled
-	pieces   []piece        // ascending within what was staged at one time
-	held     []vfs.HeldPart // that pieces are of; guarded by n.mu
-	blocks   []*block       // of which some bytes are carried; guarded by n.mu
-	stored   *meta.Inode    // result of the transaction; nil: the inode is gone
+// inodeFlush is one inode's part of a flushBatch.
+type inodeFlush struct {
+	batch       *flushBatch
+	n           *node
+	truncateAt  int64      // stored extents from here on are deleted first, unless it is noTruncate
+	coveredSize int64      // a file size whose data is all in this or earlier flushes; 0: unknown; guarded by n.mu
+	attrMask    attrMask   // which fields of attr are stored; guarded by n.mu
+	attr        fsapi.Attr // as of when the batch was sealed
+	door        string     // for the change event
+	// lastAppend is a session's last append if this flush may contain some of it, or nil.
+	lastAppend *replayableWrites
+	pieces     []flushPiece      // sorted within each call of collectLocked
+	staged     []vfs.StagedWrite // the staged writes that pieces come from; guarded by n.mu
+	blocks     []*dirtyBlock     // the blocks that pieces come from; guarded by n.mu
+	stored     *meta.Inode       // result of the transaction; nil: the inode is gone
 }
 
-// piece is a range of a file that blob has taken.
-type piece struct {
-	off  int64
-	data []byte
-	pg   *page // that data lies in, held
-	held int64 // bytes that another machine has, in place of data
+// flushPiece is a contiguous file range that was passed to the blob batch.
+type flushPiece struct {
+	off       int64
+	data      []byte
+	pg        *page // holds data; the piece owns one reference
+	stagedLen int64 // replaces data if the bytes are staged on another machine
 }
 
-func (p *piece) end() int64 { return p.off + int64(len(p.data)) + p.held }
+func (p *flushPiece) end() int64 { return p.off + int64(len(p.data)) + p.stagedLen }
 
-func (fs *writeback) newFlight(class *effective) *flight {
-	return &flight{
-		fs: fs, class: class, begun: fs.now(), done: make(chan struct{}),
-		batch: fs.o.Blob.NewBatch(fs.ctx, fs.vol, class.class),
+func (fs *writeback) newFlushBatch(class *effectivePolicy) *flushBatch {
+	return &flushBatch{
+		fs: fs, class: class, started: fs.now(), done: make(chan struct{}),
+		blobs: fs.o.Blob.NewBatch(fs.ctx, fs.vol, class.class),
 	}
 }
 
-// board adds n to the flight. REQUIRES n.fl, n.mu.
-func (f *flight) boardLocked(n *node) *leg {
-	l := &leg{f: f, n: n, cut: noCut}
-	f.legs = append(f.legs, l)
-	n.flights = append(n.flights, l)
+// addInodeLocked adds n to the batch. REQUIRES n.flushMu, n.mu.
+func (f *flushBatch) addInodeLocked(n *node) *inodeFlush {
+	l := &inodeFlush{batch: f, n: n, truncateAt: noTruncate}
+	f.inodes = append(f.inodes, l)
+	n.flushes = append(n.flushes, l)
 	return l
 }
 
-// stageResult says how far stageLocked got.
-type stageResult uint8
+// collectResult says how far collectLocked got.
+type collectResult uint8
 
 const (
-	stagedAll  stageResult = iota // nothing dirty is left
-	stagedPart                    // call again
-	stagedFull                    // what is left must go into another flight
+	collectedAll  collectResult = iota // nothing dirty is left
+	collectedSome                      // call again
+	needsNewBatch                      // the rest overwrites or truncates data of this batch
 )
 
-// stageLocked moves up to one slab of dirty data from blocks into pieces,
-// appended to the leg. REQUIRES n.fl, n.mu.
-func (l *leg) stageLocked(ps *pages, slab int64) (staged []piece, res stageResult) {
+// collectLocked turns up to maxBytes of dirty data into pieces, appends them to l and returns them. REQUIRES n.flushMu, n.mu.
+func (l *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flushPiece, res collectResult) {
 	d := l.n.data
 	if d == nil {
-		l.size = l.n.sizeBeforeHeld()
-		return nil, stagedAll
+		l.coveredSize = l.n.sizeBeforeStaged()
+		return nil, collectedAll
 	}
-	l.size = 0
-	if d.cut != noCut {
+	l.coveredSize = 0
+	if d.truncateAt != noTruncate {
 		if len(l.pieces) > 0 {
-			return nil, stagedFull
+			return nil, needsNewBatch
 		}
-		l.cut, d.cut = min(l.cut, d.cut), noCut
+		l.truncateAt, d.truncateAt = min(l.truncateAt, d.truncateAt), noTruncate
 	}
-	blocks := d.takeFresh()
-	s := stager{l: l, ps: ps, max: slab}
+	blocks := d.takeDirtyBlocks()
+	s := pieceBuilder{l: l, ps: ps, max: maxBytes}
 	i := 0
 	for ; i < len(blocks); i++ {
 		b := blocks[i]
-		if b.leg == l && b.done == 0 {
-			res = stagedFull
+		if b.flush == l && b.flushedTo == 0 {
+			res = needsNewBatch
 			break
 		}
-		if !s.take(b) {
-			res = stagedPart
+		if !s.addBlock(b) {
+			res = collectedSome
 			break
 		}
 	}
-	d.fresh = append(d.fresh, blocks[i:]...)
-	s.flush()
+	d.toFlush = append(d.toFlush, blocks[i:]...)
+	s.finishPiece()
 	for _, b := range blocks[:i] {
-		d.bytes -= b.fresh()
-		b.dirty, b.leg = false, l
+		d.unflushed -= b.unflushedBytes()
+		b.dirty, b.flush = false, l
 	}
 	l.blocks = append(l.blocks, blocks[:i]...)
 	l.pieces = append(l.pieces, s.out...)
-	if res == stagedAll {
-		l.size = l.n.sizeBeforeHeld()
+	if res == collectedAll {
+		l.coveredSize = l.n.sizeBeforeStaged()
 	}
 	return s.out, res
 }
 
-// stager makes pieces of blocks, since blob wants what adjoins in one slice: one
-// over bytes that lie side by side as they are, one over a copy of others.
-type stager struct {
-	l   *leg
-	ps  *pages
-	max int64
-	out []piece
-	sum int64  // bytes in out
-	run []part // adjoining in the file
-	len int64  // bytes in run
-	// The last parts of run lie side by side in memory: those from side on, and
-	// sideLen bytes.
-	side    int
-	sideLen int64
+// pieceBuilder joins adjacent block spans into pieces, because the chunker needs each file range as one slice. It
+// copies only spans that are not already contiguous in memory.
+type pieceBuilder struct {
+	l        *inodeFlush
+	ps       *pagePool
+	max      int64
+	out      []flushPiece
+	outBytes int64
+	run      []blockSpan // adjacent in the file; they become the next piece
+	runBytes int64
+	// run[tailStart:] is contiguous in memory, and tailBytes long.
+	tailStart int
+	tailBytes int64
 }
 
-type part struct {
-	b      *block
+type blockSpan struct {
+	b      *dirtyBlock
 	lo, hi int32
 }
 
-func (p *part) off() int64 { return p.b.idx<<blockShift + int64(p.lo) }
+func (p *blockSpan) off() int64 { return p.b.idx<<blockShift + int64(p.lo) }
 
-func (p *part) len() int32 { return p.hi - p.lo }
+func (p *blockSpan) len() int32 { return p.hi - p.lo }
 
-// beside reports whether p begins in memory where q ends.
-func (p *part) beside(q *part) bool { return p.b.pg == q.b.pg && p.b.at(p.lo) == q.b.at(q.hi) }
+// followsInMemory reports whether p begins in memory where q ends.
+func (p *blockSpan) followsInMemory(q *blockSpan) bool {
+	return p.b.pg == q.b.pg && p.b.pageOffset(p.lo) == q.b.pageOffset(q.hi)
+}
 
-// take adds b's fresh bytes, or reports that there is no room, or that the run
-// should end here: where it lies side by side so far, and would not with b. A
-// block is taken whole or not at all.
-func (s *stager) take(b *block) bool {
-	if n := b.fresh(); s.sum+s.len > 0 && s.sum+s.len+n > s.max {
+// addBlock adds all unflushed bytes of b, or none. It returns false if they exceed the limit, or would force a long
+// contiguous run to be copied.
+func (s *pieceBuilder) addBlock(b *dirtyBlock) bool {
+	if n := b.unflushedBytes(); s.outBytes+s.runBytes > 0 && s.outBytes+s.runBytes+n > s.max {
 		return false
 	}
 	begun := false
 	for _, sp := range b.spans {
-		p := part{b, max(sp.lo, b.done), sp.hi}
+		p := blockSpan{b, max(sp.lo, b.flushedTo), sp.hi}
 		if p.lo >= p.hi {
 			continue
 		}
-		adjoins := len(s.run) > 0 && s.run[0].off()+s.len == p.off()
-		beside := adjoins && p.beside(&s.run[len(s.run)-1])
-		if adjoins && !beside && !begun && s.sideLen >= s.max/2 {
+		adjoins := len(s.run) > 0 && s.run[0].off()+s.runBytes == p.off()
+		contiguous := adjoins && p.followsInMemory(&s.run[len(s.run)-1])
+		if adjoins && !contiguous && !begun && s.tailBytes >= s.max/2 {
 			return false
 		}
 		if !adjoins {
-			s.flush()
+			s.finishPiece()
 		}
-		if !beside {
-			s.side, s.sideLen = len(s.run), 0
+		if !contiguous {
+			s.tailStart, s.tailBytes = len(s.run), 0
 		}
 		s.run = append(s.run, p)
-		s.len += int64(p.len())
-		s.sideLen += int64(p.len())
+		s.runBytes += int64(p.len())
+		s.tailBytes += int64(p.len())
 		begun = true
 	}
 	return true
 }
 
-func (s *stager) flush() {
+func (s *pieceBuilder) finishPiece() {
 	if len(s.run) == 0 {
 		return
 	}
-	pg, at := s.place()
-	s.out = append(s.out, piece{off: s.run[0].off(), pg: pg, data: pg.mem[at : int64(at)+s.len : int64(at)+s.len]})
-	s.sum += s.len
-	s.run, s.len, s.side, s.sideLen = s.run[:0], 0, 0, 0
+	pg, at := s.makeContiguous()
+	s.out = append(s.out, flushPiece{off: s.run[0].off(), pg: pg, data: pg.mem[at : int64(at)+s.runBytes : int64(at)+s.runBytes]})
+	s.outBytes += s.runBytes
+	s.run, s.runBytes, s.tailStart, s.tailBytes = s.run[:0], 0, 0, 0
 }
 
-// place is a page, held for the piece, and where in it the run lies side by side.
-func (s *stager) place() (pg *page, at int32) {
-	last := &s.run[s.side]
-	pg, at = last.b.pg, last.b.at(last.lo)
-	before := int32(s.len - s.sideLen)
+// makeContiguous returns a new reference to a page that holds the whole run, and the run's offset in it.
+func (s *pieceBuilder) makeContiguous() (pg *page, at int32) {
+	last := &s.run[s.tailStart]
+	pg, at = last.b.pg, last.b.pageOffset(last.lo)
+	before := int32(s.runBytes - s.tailBytes)
 	switch {
 	case before == 0:
 		pg.refs++
@@ -206,41 +204,40 @@ func (s *stager) place() (pg *page, at int32) {
 		pg.refs++
 		pg.head -= before
 		at -= before
-		s.gather(s.run[:s.side], pg, at)
+		s.copyToSlab(s.run[:s.tailStart], pg, at)
 	default:
-		pg, at = s.ps.get(int(s.len)), 0
-		s.gather(s.run, pg, at)
+		pg, at = s.ps.get(int(s.runBytes)), 0
+		s.copyToSlab(s.run, pg, at)
 		return pg, at
 	}
-	for _, p := range s.run[s.side:] {
-		p.b.lent = p.hi
+	for _, p := range s.run[s.tailStart:] {
+		p.b.pinnedTo = p.hi
 	}
 	return pg, at
 }
 
-// gather copies parts into a slab, which takes the place of the pages of blocks
-// that it holds all of, so that no byte is in memory twice.
-func (s *stager) gather(parts []part, slab *page, at int32) {
+// copyToSlab copies spans into a slab. A block that is copied entirely switches to the slab, so that its bytes are not
+// in memory twice.
+func (s *pieceBuilder) copyToSlab(parts []blockSpan, slab *page, at int32) {
 	for _, p := range parts {
 		n := p.len()
 		copy(slab.mem[at:at+n], p.b.bytes(p.lo, p.hi))
-		s.ps.moved.Add(int64(n))
+		s.ps.copied.Add(int64(n))
 		if len(p.b.spans) == 1 && p.lo == p.b.spans[0].lo {
 			s.ps.put(p.b.pg)
 			slab.refs++
-			p.b.pg, p.b.off, p.b.base, p.b.room, p.b.lent = slab, at, p.lo, n, p.hi
+			p.b.pg, p.b.off, p.b.base, p.b.capacity, p.b.pinnedTo = slab, at, p.lo, n, p.hi
 		}
 		at += n
 	}
 }
 
-// giveBack makes dirty again what blob left out of the last piece: its bytes
-// from n on.
-func (l *leg) giveBack(ps *pages, n int) {
+// redirtyTail cuts the last piece to the n bytes that the blob batch accepted, and marks the rest dirty again.
+func (l *inodeFlush) redirtyTail(ps *pagePool, n int) {
 	nd := l.n
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
-	l.size = 0
+	l.coveredSize = 0
 	last := &l.pieces[len(l.pieces)-1]
 	from := last.off + int64(n)
 	kept := len(l.blocks)
@@ -250,17 +247,17 @@ func (l *leg) giveBack(ps *pages, n int) {
 		if start+blockSize <= from || start >= last.end() {
 			break
 		}
-		whole := start+int64(b.firstByte()) >= from // none of it was taken
-		b.lent = min(b.lent, int32(max(from-start, 0)))
-		if !b.dirty && !b.gone {
-			b.done = int32(max(from-start, 0))
-			nd.data.soil(b)
-			nd.data.bytes += b.fresh()
+		untouched := start+int64(b.firstByte()) >= from // none of it was taken
+		b.pinnedTo = min(b.pinnedTo, int32(max(from-start, 0)))
+		if !b.dirty && !b.dropped {
+			b.flushedTo = int32(max(from-start, 0))
+			nd.data.markDirty(b)
+			nd.data.unflushed += b.unflushedBytes()
 		}
-		if !whole {
+		if !untouched {
 			break
 		}
-		b.leg = nil
+		b.flush = nil
 		kept--
 	}
 	clear(l.blocks[kept:])
@@ -272,74 +269,71 @@ func (l *leg) giveBack(ps *pages, n int) {
 	}
 }
 
-func (b *block) firstByte() int32 {
+func (b *dirtyBlock) firstByte() int32 {
 	if len(b.spans) == 0 {
 		return blockSize
 	}
 	return b.spans[0].lo
 }
 
-// sealLocked fixes the attributes that the flight stores. REQUIRES n.mu.
-func (l *leg) sealLocked() {
+// sealLocked fixes the attributes that this flush stores. REQUIRES n.mu.
+func (l *inodeFlush) sealLocked() {
 	n := l.n
-	l.set, l.attr, l.door, l.appended = n.pend, n.in.Attr, n.door, n.appendedLocked(l.pieces)
-	n.pend = 0
-	if l.cut != noCut {
-		l.set |= fSize // the cut takes the stored size down
+	l.attrMask, l.attr, l.door, l.lastAppend = n.pending, n.in.Attr, n.door, n.lastAppendInLocked(l.pieces)
+	n.pending = 0
+	if l.truncateAt != noTruncate {
+		l.attrMask |= fSize // the truncation lowers the stored size
 	}
-	if !n.contentLocked() {
+	if !n.hasDirtyDataLocked() {
 		return
 	}
-	l.set &^= fChange          // it goes with the last of the data (N2)
-	n.pend |= fChange | fMtime // and so does the content version
-	if l.set&fSize == 0 {
+	l.attrMask &^= fChange        // it goes with the last of the data (N2)
+	n.pending |= fChange | fMtime // and so does the content version
+	if l.attrMask&fSize == 0 {
 		return
 	}
-	size := max(l.sizeBefore(), l.size) // a truncate may have made the file larger than its data (D2)
+	size := max(l.sizeBefore(), l.coveredSize) // a truncate may have made the file larger than its data (D2)
 	for _, p := range l.pieces {
 		size = max(size, p.end())
 	}
-	// Some data is not in this flight: store no size that covers it yet, or a
-	// crash would leave zeros where there was to be data. The file was cut since
-	// the flight was filled: what is stored beyond the cut goes with the next one
-	// only, and so does the size, or a crash would leave it for a file that grows
-	// again to show.
-	if size < l.attr.Size || n.data != nil && n.data.cut != noCut && size != l.attr.Size {
+	// Some data is not in this flush. Store no size that covers it, or a crash would leave zeros in its place. If the
+	// file was truncated after the batch was filled, the new size must wait for the flush that deletes the extents.
+	// Otherwise, after a crash, extending the file would expose them.
+	if size < l.attr.Size || n.data != nil && n.data.truncateAt != noTruncate && size != l.attr.Size {
 		l.attr.Size = size
-		n.pend |= fSize
+		n.pending |= fSize
 	}
 }
 
-// sizeBefore is the size that will be stored when all flights before l are
-// settled, after l's cut.
-func (l *leg) sizeBefore() int64 {
-	size := l.n.ssize
-	for _, p := range l.n.flights {
-		size = min(size, p.cut)
+// sizeBefore returns the stored size after all earlier flushes and l's own truncation.
+func (l *inodeFlush) sizeBefore() int64 {
+	size := l.n.committedSize
+	for _, p := range l.n.flushes {
+		size = min(size, p.truncateAt)
 		if p == l {
 			break
 		}
-		if p.set&fSize != 0 {
+		if p.attrMask&fSize != 0 {
 			size = p.attr.Size
 		}
 	}
 	return size
 }
 
-// empty reports whether the flight would store nothing.
-func (f *flight) empty() bool {
-	for _, l := range f.legs {
-		if len(l.pieces) > 0 || l.set != 0 || l.cut != noCut {
+// isEmpty reports whether the batch would store nothing.
+func (f *flushBatch) isEmpty() bool {
+	for _, l := range f.inodes {
+		if len(l.pieces) > 0 || l.attrMask != 0 || l.truncateAt != noTruncate {
 			return false
 		}
 	}
 	return true
 }
 
-// run makes the flight durable, as far as mode says, records it and settles
-// its nodes.
-func (f *flight) run(mode blob.Mode) {
-	stored, err := f.batch.Finish(f.fs.ctx, mode)
+// run stores the data as mode requires, commits the metadata after that of the previous batch (W2), and completes the
+// flush of each inode.
+func (f *flushBatch) run(mode blob.Mode) {
+	stored, err := f.blobs.Finish(f.fs.ctx, mode)
 	if f.prev != nil {
 		<-f.prev.done
 		if f.prev.err != nil && err == nil {
@@ -349,36 +343,35 @@ func (f *flight) run(mode blob.Mode) {
 	}
 	var seq kv.Seq
 	if err == nil {
-		seq, err = f.record(stored, mode)
+		seq, err = f.commitWithRetry(stored, mode)
 	}
 	f.err = err
-	f.fs.stats.ended(f)
-	for _, l := range f.legs {
-		f.fs.settle(l, seq, err)
+	f.fs.stats.countFlush(f)
+	for _, l := range f.inodes {
+		f.fs.completeFlush(l, seq, err)
 	}
 	close(f.done)
 }
 
-// record commits what was stored. Where a chunk that was found as a duplicate
-// has been swept meanwhile, everything is stored again.
-func (f *flight) record(stored *fsapi.Stored, mode blob.Mode) (seq kv.Seq, err error) {
+// commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, it stores all
+// data again.
+func (f *flushBatch) commitWithRetry(stored *fsapi.Stored, mode blob.Mode) (seq kv.Seq, err error) {
 	for try := 0; ; try++ {
-		seq, err = f.fs.commit(f.legs, stored)
+		seq, err = f.fs.commit(f.inodes, stored)
 		if err == nil || fsapi.KindOf(err) != fsapi.Conflict || try == 3 {
 			return seq, err
 		}
-		if stored, err = f.again(mode); err != nil {
+		if stored, err = f.storeWithoutDedup(mode); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// again stores all pieces once more, duplicates included.
-func (f *flight) again(mode blob.Mode) (*fsapi.Stored, error) {
+func (f *flushBatch) storeWithoutDedup(mode blob.Mode) (*fsapi.Stored, error) {
 	ctx := f.fs.ctx
 	b := f.fs.o.Blob.NewBatch(ctx, f.fs.vol, f.class.class)
 	defer b.Abort()
-	for _, l := range f.legs {
+	for _, l := range f.inodes {
 		for _, p := range l.pieces {
 			if _, err := b.AddNew(ctx, l.n.ino, p.off, p.data, false); err != nil {
 				return nil, err
@@ -391,10 +384,10 @@ func (f *flight) again(mode blob.Mode) (*fsapi.Stored, error) {
 // truncateStep is how many extents one transaction removes.
 const truncateStep = 4096
 
-// commit records stored data and attributes of all legs in one transaction.
-func (fs *writeback) commit(legs []*leg, stored *fsapi.Stored) (kv.Seq, error) {
-	for _, l := range legs {
-		if err := fs.cutSteps(l); err != nil {
+// commit records the extents and attributes of all inodes in one transaction. It skips deleted inodes.
+func (fs *writeback) commit(inodes []*inodeFlush, stored *fsapi.Stored) (kv.Seq, error) {
+	for _, l := range inodes {
+		if err := fs.truncateInSteps(l); err != nil {
 			return 0, err
 		}
 	}
@@ -404,14 +397,14 @@ func (fs *writeback) commit(legs []*leg, stored *fsapi.Stored) (kv.Seq, error) {
 	}
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
-	return fs.save(func(tx *meta.Tx) error {
-		tx.Admitted()
+	return fs.updateEvenIfFrozen(func(tx *meta.Tx) error {
+		tx.SkipQuotas()
 		if err := tx.Record(stored); err != nil {
 			return err
 		}
-		for _, l := range legs {
+		for _, l := range inodes {
 			l.stored = nil
-			err := fs.commitLeg(tx, l, byIno[l.n.ino])
+			err := fs.commitInode(tx, l, byIno[l.n.ino])
 			if err != nil && fsapi.KindOf(err) != fsapi.Stale {
 				return err
 			}
@@ -420,32 +413,32 @@ func (fs *writeback) commit(legs []*leg, stored *fsapi.Stored) (kv.Seq, error) {
 	})
 }
 
-// cutSteps removes all but the last few extents above a cut in transactions of
-// their own, so that no transaction grows with the file.
-func (fs *writeback) cutSteps(l *leg) error {
-	if l.cut == noCut || l.n.storedSize()-l.cut <= truncateStep*minPage {
+// truncateInSteps deletes all but the last few truncated extents in separate transactions, so that no transaction grows
+// with the file.
+func (fs *writeback) truncateInSteps(l *inodeFlush) error {
+	if l.truncateAt == noTruncate || l.n.storedSize()-l.truncateAt <= truncateStep*minPage {
 		return nil
 	}
-	for at := int64(math.MaxInt64); at > l.cut; {
-		err := fs.saveShared(func(tx *meta.Tx) error {
+	for at := int64(math.MaxInt64); at > l.truncateAt; {
+		err := fs.updateSharedEvenIfFrozen(func(tx *meta.Tx) error {
 			in, err := tx.Inode(l.n.ino)
 			if err != nil {
 				return err
 			}
-			if in.Used == 0 && in.Size <= l.cut {
-				at = l.cut
+			if in.Used == 0 && in.Size <= l.truncateAt {
+				at = l.truncateAt
 				return nil
 			}
-			if at, err = tx.TruncateExtents(in, l.cut, truncateStep); err != nil || at <= l.cut {
-				at = l.cut
-				return errEnough // the last step goes with the rest, in commitLeg
+			if at, err = tx.TruncateExtents(in, l.truncateAt, truncateStep); err != nil || at <= l.truncateAt {
+				at = l.truncateAt
+				return errRollback // the last step goes with the rest, in commitInode
 			}
 			in.Size = min(in.Size, at)
-			in.Change = partly(max(in.Change, l.n.least())) - 1 // SetInode adds 1
+			in.Change = nextPartialCounter(max(in.Change, l.n.counterFloor())) - 1 // SetInode adds 1
 			return tx.SetInode(in)
 		})
 		switch {
-		case errors.Is(err, errEnough), err != nil && fsapi.KindOf(err) == fsapi.Stale:
+		case errors.Is(err, errRollback), err != nil && fsapi.KindOf(err) == fsapi.Stale:
 			return nil
 		case err != nil:
 			return err
@@ -454,17 +447,17 @@ func (fs *writeback) cutSteps(l *leg) error {
 	return nil
 }
 
-func (fs *writeback) commitLeg(tx *meta.Tx, l *leg, exts []fsapi.Extent) error {
-	in, err := l.n.stored(tx)
+func (fs *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent) error {
+	in, err := l.n.loadStored(tx)
 	if err != nil {
 		return err
 	}
 	change := in.Change
-	if l.cut != noCut {
-		if _, err := tx.TruncateExtents(in, l.cut, math.MaxInt); err != nil {
+	if l.truncateAt != noTruncate {
+		if _, err := tx.TruncateExtents(in, l.truncateAt, math.MaxInt); err != nil {
 			return err
 		}
-		in.Size = min(in.Size, l.cut)
+		in.Size = min(in.Size, l.truncateAt)
 	}
 	ranges := l.ranges()
 	slices.SortFunc(exts, func(a, b fsapi.Extent) int { return int(min(max(a.Off-b.Off, -1), 1)) })
@@ -478,57 +471,59 @@ func (fs *writeback) commitLeg(tx *meta.Tx, l *leg, exts []fsapi.Extent) error {
 		}
 		exts = exts[i:]
 	}
-	overlay(&in.Attr, &l.attr, l.set)
+	overlayAttrs(&in.Attr, &l.attr, l.attrMask)
 	switch {
-	case l.set&fChange != 0:
+	case l.attrMask&fChange != 0:
 		change = max(change+1, l.attr.Change)
-	case l.changes():
-		change = partly(max(change, l.n.least()))
-		if l.set&fMtime != 0 {
-			in.SetContentVersion(mixture(in.ContentVersion(), change))
+	case l.modifiesFile():
+		change = nextPartialCounter(max(change, l.n.counterFloor()))
+		if l.attrMask&fMtime != 0 {
+			in.SetContentVersion(partialContentVersion(in.ContentVersion(), change))
 		}
 	}
 	in.Change = change - 1 // SetInode adds 1
 	if err := tx.SetInode(in); err != nil {
 		return err
 	}
-	if l.appended != nil {
-		if err := tx.SetLanded(l.appended.session, in.Ino, l.appended.landed); err != nil {
+	if l.lastAppend != nil {
+		if err := tx.SetAppliedWrites(l.lastAppend.session, in.Ino, l.lastAppend.applied); err != nil {
 			return err
 		}
 	}
-	if len(ranges) > 0 || l.cut != noCut {
-		fs.note(tx, l.change(ranges))
+	if len(ranges) > 0 || l.truncateAt != noTruncate {
+		fs.logChange(tx, l.changeEvent(ranges))
 	}
 	l.stored = in
 	return nil
 }
 
-// changes reports whether the leg changes the file, and not only says when it was read.
-func (l *leg) changes() bool { return l.set&^fAtime != 0 || len(l.pieces) > 0 || l.cut != noCut }
+// modifiesFile reports whether the flush stores more than an access time.
+func (l *inodeFlush) modifiesFile() bool {
+	return l.attrMask&^fAtime != 0 || len(l.pieces) > 0 || l.truncateAt != noTruncate
+}
 
-// ranges are the pieces' ranges, ascending, joined where they touch.
-func (l *leg) ranges() []gap {
-	rs := make([]gap, 0, len(l.pieces))
+// ranges returns the ranges of the pieces, sorted and merged.
+func (l *inodeFlush) ranges() []byteRange {
+	rs := make([]byteRange, 0, len(l.pieces))
 	for _, p := range l.pieces {
-		rs = append(rs, gap{p.off, p.end()})
+		rs = append(rs, byteRange{p.off, p.end()})
 	}
-	slices.SortFunc(rs, func(a, b gap) int { return int(min(max(a.off-b.off, -1), 1)) })
+	slices.SortFunc(rs, func(a, b byteRange) int { return int(min(max(a.off-b.off, -1), 1)) })
 	out := rs[:0]
 	for _, r := range rs {
-		out = joinGap(out, r)
+		out = appendRange(out, r)
 	}
 	return out
 }
 
-func (l *leg) change(ranges []gap) fsapi.Change {
+func (l *inodeFlush) changeEvent(ranges []byteRange) fsapi.Change {
 	c := fsapi.Change{Kind: fsapi.ChangeContent, Ino: l.n.ino, Type: fsapi.TypeRegular, Door: l.door, Len: -1}
 	if len(ranges) == 0 {
-		c.Off = l.cut
+		c.Off = l.truncateAt
 		return c
 	}
-	c.Off = min(ranges[0].off, l.cut)
-	if l.cut == noCut {
+	c.Off = min(ranges[0].off, l.truncateAt)
+	if l.truncateAt == noTruncate {
 		c.Len = ranges[len(ranges)-1].end - c.Off
 	}
 	return c

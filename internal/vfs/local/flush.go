@@ -15,36 +15,37 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// errEnough ends a transaction that is not to be committed.
-var errEnough = errors.New("enough")
+// errRollback aborts a transaction without signalling a failure.
+var errRollback = errors.New("transaction rolled back")
 
 const (
-	streamMin = 8 << 20  // dirty bytes of one file at which it is streamed
-	groupFile = 1 << 20  // dirty bytes up to which a file is gathered with others
-	groupSum  = 32 << 20 // dirty bytes of one gathered flight
+	streamThreshold = 8 << 20  // dirty bytes at which a file is flushed while it is being written
+	maxSmallFile    = 1 << 20  // dirty bytes up to which a file shares a batch with others
+	maxSharedBatch  = 32 << 20 // dirty bytes in such a batch
 
-	firstBackoff = 500 * time.Millisecond
-	lastBackoff  = 30 * time.Second
+	minBackoff = 500 * time.Millisecond
+	maxBackoff = 30 * time.Second
 )
 
-// failure is what is known of a node's failed write-back (errseq_t in Linux).
-type failure struct {
+// writebackError records the failed flushes of a file, like errseq_t in Linux.
+type writebackError struct {
 	seq     uint64 // counts errors
 	err     error  // the newest
-	retry   time.Time
+	retryAt time.Time
 	backoff time.Duration
 }
 
-// flusher is one goroutine of write-back.
-func (fs *writeback) flusher() {
+// runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed or its
+// file is deleted. A failed flush is retried with backoff, and reported to the file's handles (D6).
+func (fs *writeback) runFlusher() {
 	for {
 		w, ok := fs.queue.next()
 		switch {
 		case !ok:
 			return
 		case w.stream != nil:
-			fs.stream(w.stream)
-			w.stream.release()
+			fs.streamFile(w.stream)
+			w.stream.unpin()
 		default:
 			fs.flushGroup(w.group)
 			fs.queue.finish(w)
@@ -53,12 +54,11 @@ func (fs *writeback) flusher() {
 	}
 }
 
-// ticker wakes the flushers in time for what becomes due. While nothing is dirty it
-// sleeps: a server may have many volumes of which few are written.
-func (fs *writeback) ticker() {
+// runTicker wakes the flushers periodically. It sleeps while nothing is dirty, because a server may have many idle volumes.
+func (fs *writeback) runTicker() {
 	for {
 		select {
-		case <-fs.queue.begun:
+		case <-fs.queue.startTicker:
 		case <-fs.stop:
 			return
 		}
@@ -73,168 +73,163 @@ func (fs *writeback) ticker() {
 	}
 }
 
-// stream moves what a big writer has written into its open flight.
-func (fs *writeback) stream(n *node) {
-	n.fl.Lock()
+// streamFile moves the dirty data of a large, active file into its open batch.
+func (fs *writeback) streamFile(n *node) {
+	n.flushMu.Lock()
 	n.mu.Lock()
-	n.stream = false
+	n.streaming = false
 	n.mu.Unlock()
-	_ = fs.fill(n, false) // settle has recorded the error
-	n.fl.Unlock()
+	_ = fs.fillBatches(n, false) // the error is recorded in n
+	n.flushMu.Unlock()
 	fs.requeue(n)
 }
 
-// fill moves dirty data of n into flights: all of it, or, unless all is true,
-// while there is much, leaving a flight open. A full flight is made durable
-// while the next is being filled. REQUIRES n.fl.
-func (fs *writeback) fill(n *node, all bool) error {
-	class, err := fs.inherited.effective(fs.ctx, n)
+// fillBatches moves dirty data of n into batches and leaves the last one open. Unless all is set, it stops when little
+// is left. Full batches run in the background. REQUIRES n.flushMu.
+func (fs *writeback) fillBatches(n *node, all bool) error {
+	class, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
-		return fs.failed(n, err)
+		return fs.recordError(n, err)
 	}
-	least := min(max(slabSize/4, 2*int64(max(class.Chunking.Max, class.Chunking.Fixed))), maxPage)
-	slab := max(slabSize, least)
+	minBytes := min(max(slabSize/4, 2*int64(max(class.Chunking.Max, class.Chunking.Fixed))), maxPage)
+	maxBytes := max(slabSize, minBytes)
 	for {
-		f, l := fs.openFlight(n, class)
+		f, l := fs.openBatch(n, class)
 		n.mu.Lock()
-		staged, res := l.stageLocked(&fs.pages, max(min(slab, fits(f.batch)), least))
+		pieces, res := l.collectLocked(&fs.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
 		size := n.in.Size
-		idle := n.data == nil || n.data.bytes < streamMin/2
+		idle := n.data == nil || n.data.unflushed < streamThreshold/2
 		n.mu.Unlock()
-		took, err := fs.add(f, l, staged, func(p *piece) bool {
-			return res == stagedPart || !all && p.end() >= size
-		}, all && len(l.pieces) == len(staged) && res == stagedAll)
+		accepted, err := fs.addPieces(f, l, pieces, func(p *flushPiece) bool {
+			return res == collectedSome || !all && p.end() >= size
+		}, all && len(l.pieces) == len(pieces) && res == collectedAll)
 		if err != nil {
-			fs.abort(n, f, err)
+			fs.abortBatch(n, f, err)
 			return err
 		}
 		switch {
-		case res == stagedFull, f.bytes >= fs.o.Segment:
-			if err := fs.launch(n, f); err != nil {
+		case res == needsNewBatch, f.bytes >= fs.o.Segment:
+			if err := fs.startBatch(n, f); err != nil {
 				return err
 			}
-		case res == stagedAll && all:
+		case res == collectedAll && all:
 			return nil
-		case f.batch.Size() > fs.o.Segment/2 && fits(f.batch) < least: // more would begin another segment, of a few bytes
-			if err := fs.launch(n, f); err != nil {
+		case f.blobs.Size() > fs.o.Segment/2 && usableSpace(f.blobs) < minBytes: // more would begin another segment, of a few bytes
+			if err := fs.startBatch(n, f); err != nil {
 				return err
 			}
-		case !all && (idle || took == 0):
+		case !all && (idle || accepted == 0):
 			return nil
 		}
 	}
 }
 
-// fits is about how much data surely fits into the segment that a batch fills, the
-// frames of its chunks included.
-func fits(b BlobBatch) int64 { return b.Room() * 15 / 16 }
+// usableSpace estimates how much more data fits into the batch's current segment, allowing for frame headers.
+func usableSpace(b BlobBatch) int64 { return b.Remaining() * 15 / 16 }
 
-// openFlight is n's flight that takes data.
-func (fs *writeback) openFlight(n *node, class *effective) (*flight, *leg) {
+// openBatch returns the batch that accepts n's data, creating it if needed.
+func (fs *writeback) openBatch(n *node, class *effectivePolicy) (*flushBatch, *inodeFlush) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if f := n.open; f != nil {
-		return f, f.legs[0]
+	if f := n.openBatch; f != nil {
+		return f, f.inodes[0]
 	}
-	f := fs.newFlight(class)
-	f.prev = n.last
-	l := f.boardLocked(n)
-	n.open = f
+	f := fs.newFlushBatch(class)
+	f.prev = n.lastBatch
+	l := f.addInodeLocked(n)
+	n.openBatch = f
 	return f, l
 }
 
-// add gives staged pieces to blob. hold says of the last piece whether bytes at
-// its end may be left out; they become dirty again. whole says that the pieces
-// are all there is to the flight, which may be a whole small file.
-func (fs *writeback) add(f *flight, l *leg, staged []piece, hold func(*piece) bool, whole bool) (took int64, err error) {
-	for i := range staged {
-		p := &staged[i]
-		if whole && len(staged) == 1 && fs.inlineable(l, p) {
-			err = f.batch.AddInline(fs.ctx, l.n.ino, p.data)
+// addPieces passes pieces to the blob batch. If mayHoldBack is true for the last piece, the chunker may reject an
+// incomplete final chunk, which becomes dirty again. complete means that the flush has no other pieces, so a small file
+// may be stored inline.
+func (fs *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece, mayHoldBack func(*flushPiece) bool, complete bool) (accepted int64, err error) {
+	for i := range pieces {
+		p := &pieces[i]
+		if complete && len(pieces) == 1 && fs.canInline(l, p) {
+			err = f.blobs.AddInline(fs.ctx, l.n.ino, p.data)
 			f.bytes += int64(len(p.data))
-			return took + int64(len(p.data)), err
+			return accepted + int64(len(p.data)), err
 		}
-		last := i == len(staged)-1
-		n, err := f.batch.Add(fs.ctx, l.n.ino, p.off, p.data, last && hold(p))
+		last := i == len(pieces)-1
+		n, err := f.blobs.Add(fs.ctx, l.n.ino, p.off, p.data, last && mayHoldBack(p))
 		if err != nil {
-			return took, err
+			return accepted, err
 		}
-		took += int64(n)
+		accepted += int64(n)
 		f.bytes += int64(n)
 		if n < len(p.data) {
-			l.giveBack(&fs.pages, n)
+			l.redirtyTail(&fs.pages, n)
 		}
 	}
-	return took, nil
+	return accepted, nil
 }
 
-// inlineable reports whether p is the whole content of a small file.
-func (fs *writeback) inlineable(l *leg, p *piece) bool {
+// canInline reports whether p is the whole content of a small file.
+func (fs *writeback) canInline(l *inodeFlush, p *flushPiece) bool {
 	if p.off != 0 || len(p.data) > fs.o.InlineMax {
 		return false
 	}
 	l.n.mu.RLock()
 	defer l.n.mu.RUnlock()
-	return int64(len(p.data)) == l.n.in.Size && (l.cut == 0 || l.n.ssize <= l.n.in.Size)
+	return int64(len(p.data)) == l.n.in.Size && (l.truncateAt == 0 || l.n.committedSize <= l.n.in.Size)
 }
 
-// seal fixes what the flight stores and lets the next one begin. REQUIRES fl
-// of its nodes.
-func (fs *writeback) seal(f *flight) {
-	for _, l := range f.legs {
+// sealBatch closes a batch to more data and fixes its attributes. REQUIRES node.flushMu of its files.
+func (fs *writeback) sealBatch(f *flushBatch) {
+	for _, l := range f.inodes {
 		l.n.mu.Lock()
 		l.sealLocked()
-		if l.n.open == f {
-			l.n.open = nil
+		if l.n.openBatch == f {
+			l.n.openBatch = nil
 		}
 		l.n.mu.Unlock()
 	}
 }
 
-// launch seals a full flight and lets it run while the next is filled, after
-// all but the one before it have landed: of a place that is slow to make things
-// durable one may do so while another is written.
-func (fs *writeback) launch(n *node, f *flight) error {
-	if b := n.before; b != nil {
+// startBatch seals a full batch and runs it in the background. It first waits until at most one other batch of n is
+// running, so that one can be written while a slow drive syncs the other.
+func (fs *writeback) startBatch(n *node, f *flushBatch) error {
+	if b := n.prevBatch; b != nil {
 		<-b.done
 		if b.err != nil {
-			fs.abort(n, f, b.err)
+			fs.abortBatch(n, f, b.err)
 			return f.err
 		}
 	}
-	fs.seal(f)
-	n.before, n.last = n.last, f
+	fs.sealBatch(f)
+	n.prevBatch, n.lastBatch = n.lastBatch, f
 	fs.tasks.Go(func() { f.run(blob.Segment) })
 	return nil
 }
 
-// abort gives up a flight that could not be filled.
-func (fs *writeback) abort(n *node, f *flight, err error) {
-	fs.seal(f)
-	f.batch.Abort()
+// abortBatch fails a batch that has not started. Its data becomes dirty again.
+func (fs *writeback) abortBatch(n *node, f *flushBatch, err error) {
+	fs.sealBatch(f)
+	f.blobs.Abort()
 	if f.prev != nil {
 		<-f.prev.done
 	}
 	f.err = err
-	fs.stats.ended(f)
-	n.before, n.last = nil, nil
-	for _, l := range f.legs {
-		fs.settle(l, 0, err)
+	fs.stats.countFlush(f)
+	n.prevBatch, n.lastBatch = nil, nil
+	for _, l := range f.inodes {
+		fs.completeFlush(l, 0, err)
 	}
 	close(f.done)
 }
 
-// flushNode stores everything that is dirty in n when it is called, without
-// making the log durable.
+// flushNode stores all data and attributes of n that are dirty or staged at the call. It does not sync the metadata log.
 func (fs *writeback) flushNode(n *node) error {
-	n.fl.Lock()
-	defer n.fl.Unlock()
+	n.flushMu.Lock()
+	defer n.flushMu.Unlock()
 	return fs.flushNodeLocked(n)
 }
 
-// flushNodeLocked is flushNode. REQUIRES n.fl.
+// flushNodeLocked is flushNode. REQUIRES n.flushMu.
 func (fs *writeback) flushNodeLocked(n *node) error {
-	last := n.lastHeld() // before flushDirty, which then stores all that was written before that part
+	last := n.lastStagedSeq() // read first, so that flushDirty stores all that precedes this write
 	if last == 0 {
 		return fs.flushDirty(n)
 	}
@@ -242,80 +237,78 @@ func (fs *writeback) flushNodeLocked(n *node) error {
 	if err := fs.flushDirty(n); err != nil {
 		return err
 	}
-	if err := fs.storeHeld(n, last); err != nil || n.storedSize() >= size {
+	if err := fs.flushStaged(n, last); err != nil || n.storedSize() >= size {
 		return err
 	}
-	return fs.flushDirty(n) // bytes that became dirty meanwhile have kept the size back
+	return fs.flushDirty(n) // newer dirty data kept the size from being stored
 }
 
-// flushDirty stores what is dirty here. REQUIRES n.fl.
+// flushDirty stores n's dirty data, but not its staged writes. REQUIRES n.flushMu.
 func (fs *writeback) flushDirty(n *node) error {
-	if !fs.needsFlush(n) || n.onlyHeld() {
-		fs.abandon(n)
-		return fs.landed(n)
+	if !fs.needsFlush(n) || n.onlyStaged() {
+		fs.abortIfDeleted(n)
+		return fs.awaitBatches(n)
 	}
-	if err := fs.fill(n, true); err != nil {
+	if err := fs.fillBatches(n, true); err != nil {
 		return err
 	}
-	f := n.open
+	f := n.openBatch
 	if f == nil { // the inode has gone
-		return fs.landed(n)
+		return fs.awaitBatches(n)
 	}
-	fs.seal(f)
-	if f.empty() {
-		fs.unbegin(f)
-		return fs.landed(n)
+	fs.sealBatch(f)
+	if f.isEmpty() {
+		fs.dropEmptyBatch(f)
+		return fs.awaitBatches(n)
 	}
-	n.before, n.last = nil, nil
+	n.prevBatch, n.lastBatch = nil, nil
 	f.run(blob.Auto)
 	return f.err
 }
 
-// abandon drops the open flight of an inode that has gone, which nobody will
-// fill any more, with the memory it holds. REQUIRES n.fl.
-func (fs *writeback) abandon(n *node) {
+// abortIfDeleted frees the open batch of a deleted inode. REQUIRES n.flushMu.
+func (fs *writeback) abortIfDeleted(n *node) {
 	n.mu.RLock()
-	f, gone := n.open, n.gone
+	f, gone := n.openBatch, n.gone
 	n.mu.RUnlock()
 	if f != nil && gone {
-		fs.abort(n, f, errGone(n.ino))
+		fs.abortBatch(n, f, errGone(n.ino))
 	}
 }
 
-// unbegin drops a flight with nothing in it.
-func (fs *writeback) unbegin(f *flight) {
-	f.batch.Abort()
-	for _, l := range f.legs {
+func (fs *writeback) dropEmptyBatch(f *flushBatch) {
+	f.blobs.Abort()
+	for _, l := range f.inodes {
 		l.n.mu.Lock()
-		l.leaveLocked()
+		l.detachLocked()
 		l.n.mu.Unlock()
 	}
 	close(f.done)
 }
 
-// landed waits for the flights of n that were launched.
-func (fs *writeback) landed(n *node) error {
-	f := n.last
+// awaitBatches waits for n's background batches and returns their error.
+func (fs *writeback) awaitBatches(n *node) error {
+	f := n.lastBatch
 	if f == nil {
 		return nil
 	}
 	<-f.done
-	n.before, n.last = nil, nil
+	n.prevBatch, n.lastBatch = nil, nil
 	return f.err
 }
 
-// dirtyBytes is how much of n is to be stored.
+// dirtyBytes returns how many bytes of n no flush has taken yet.
 func (n *node) dirtyBytes() int64 {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if n.data == nil {
 		return 0
 	}
-	return n.data.bytes
+	return n.data.unflushed
 }
 
-// flying reports whether a flight was launched and has not landed.
-func flying(f *flight) bool {
+// isRunning reports whether a started batch has not completed. f may be nil.
+func isRunning(f *flushBatch) bool {
 	if f == nil {
 		return false
 	}
@@ -327,9 +320,9 @@ func flying(f *flight) bool {
 	}
 }
 
-// smallLocked reports whether n can be gathered with others. REQUIRES n.mu.
-func (n *node) smallLocked() bool {
-	return len(n.flights) == 0 && len(n.held) == 0 && (n.data == nil || n.data.bytes <= groupFile)
+// isSmallLocked reports whether n can share a batch with other files. REQUIRES n.mu.
+func (n *node) isSmallLocked() bool {
+	return len(n.flushes) == 0 && len(n.staged) == 0 && (n.data == nil || n.data.unflushed <= maxSmallFile)
 }
 
 func (fs *writeback) needsFlush(n *node) bool {
@@ -341,32 +334,31 @@ func (fs *writeback) needsFlush(n *node) bool {
 	return n.dirtyLocked()
 }
 
-// flushGroup writes back nodes taken from the queue: small ones together, then
-// those with held bytes, then big ones each alone. It does not wait for a node's fl while it holds those of
-// the gathered ones.
+// flushGroup flushes files taken from the queue: small ones in shared batches, then those with staged writes, then
+// large ones singly. It never waits for a node.flushMu while holding another.
 func (fs *writeback) flushGroup(group []*node) {
-	g := gatherer{fs: fs, max: groupSum, failed: fs.retryEach}
-	var big, away []*node
+	g := smallFileBatcher{fs: fs, maxBytes: maxSharedBatch, onError: fs.retryEach}
+	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
 		n.queued = false
 		gone := n.gone
-		small, held := n.smallLocked(), len(n.held) > 0
+		small, hasStaged := n.isSmallLocked(), len(n.staged) > 0
 		n.mu.Unlock()
 		switch {
 		case !gone && small:
-			g.take(n)
-		case held:
-			away = append(away, n)
+			g.addQueued(n)
+		case hasStaged:
+			withStaged = append(withStaged, n)
 		default:
 			big = append(big, n)
 		}
 	}
 	g.flush()
-	fs.flushHeld(away)
+	fs.flushStagedFiles(withStaged)
 	for _, n := range big {
-		if fs.flushAged(n) {
-			fs.rest(n)
+		if fs.flushLargeFile(n) {
+			fs.postponeFlush(n)
 		}
 	}
 	for _, n := range group {
@@ -376,322 +368,317 @@ func (fs *writeback) flushGroup(group []*node) {
 
 func releaseAll(nodes []*node) {
 	for _, n := range nodes {
-		n.release()
+		n.unpin()
 	}
 }
 
-// flushAged stores a big node; where it is still being written from one end to
-// the other, its last bytes stay for the chunk that they will be part of. Not
-// where a writer waits for the room that they take, and nothing of the node is
-// on its way that would make some: the writer may be the node's own. left says
-// that the node has nothing more to be done about until its writer goes on.
-func (fs *writeback) flushAged(n *node) (left bool) {
-	n.fl.Lock()
-	defer n.fl.Unlock()
+// flushLargeFile flushes a large file. If the file is still being written, its last bytes stay dirty to complete a
+// chunk, unless a writer (maybe its own) is waiting for memory and no running batch will free any. It reports whether
+// nothing more can be done until the next write.
+func (fs *writeback) flushLargeFile(n *node) (postpone bool) {
+	n.flushMu.Lock()
+	defer n.flushMu.Unlock()
 	n.mu.RLock()
-	busy := !n.gone && len(n.held) == 0 && fs.now().Sub(n.wrote) < fs.o.FlushAge/5
+	busy := !n.gone && len(n.staged) == 0 && fs.now().Sub(n.lastWrite) < fs.o.FlushAge/5
 	n.mu.RUnlock()
-	if !busy || fs.o.Budget.short() && !flying(n.last) {
+	if !busy || fs.o.Budget.hasWaiters() && !isRunning(n.lastBatch) {
 		_ = fs.flushNodeLocked(n)
 		return false
 	}
-	if fs.fill(n, false) != nil {
+	if fs.fillBatches(n, false) != nil {
 		return false
 	}
-	if f := n.open; f != nil && fs.now().Sub(f.begun) >= fs.o.FlushAge {
-		_ = fs.launch(n, f)
+	if f := n.openBatch; f != nil && fs.now().Sub(f.started) >= fs.o.FlushAge {
+		_ = fs.startBatch(n, f)
 		return false
 	}
-	if fs.o.Budget.short() && n.last != nil {
-		<-n.last.done // what is on its way makes the room that a writer waits for
+	if fs.o.Budget.hasWaiters() && n.lastBatch != nil {
+		<-n.lastBatch.done // the running batch frees memory for the waiting writer
 		return false
 	}
 	return true
 }
 
-// rest puts back a node that is left for its writer.
-func (fs *writeback) rest(n *node) {
+// postponeFlush queues n for the next tick.
+func (fs *writeback) postponeFlush(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.gone && n.dirtyLocked() {
-		fs.queue.restLocked(n, fs.now())
+		fs.queue.postponeLocked(n, fs.now())
 	}
 }
 
-// requeue puts back a node that is dirty still or again. It must not be called
-// with a node's fl held.
+// requeue queues n if it is dirty. The caller holds no node.flushMu.
 func (fs *writeback) requeue(n *node) {
 	n.mu.Lock()
-	abandoned := n.gone && n.open != nil
+	abandoned := n.gone && n.openBatch != nil
 	if !n.gone && !n.queued && n.dirtyLocked() {
 		fs.queue.pushLocked(n, fs.now())
 	}
 	n.mu.Unlock()
 	if abandoned {
-		_ = fs.flushNode(n) // nothing is stored
+		_ = fs.flushNode(n) // only frees the open batch
 	}
 }
 
-// gatherer puts many small nodes into one flight.
-type gatherer struct {
+// smallFileBatcher packs many small files into shared batches.
+type smallFileBatcher struct {
 	fs *writeback
-	// max bounds the dirty bytes of several nodes in one flight.
-	max int64
-	// failed deals with the error of a flight of many nodes, or of any where
-	// alone is set: it is not recorded, and fl of the nodes is free.
-	failed func(*flight)
-	alone  bool
-	f      *flight
-	in     []*node // in f, their fl held
+	// maxBytes limits the dirty bytes of a batch with several files.
+	maxBytes int64
+	// onError handles the failure of a batch with several files, or of any batch if alwaysOnError is set. The error is
+	// not recorded in the files, and their node.flushMu is unlocked.
+	onError       func(*flushBatch)
+	alwaysOnError bool
+	batch         *flushBatch
+	locked        []*node // the files of batch, whose node.flushMu is held
 }
 
-// take adds n, unless somebody else is flushing it.
-func (g *gatherer) take(n *node) {
+// addQueued adds a file from the queue, unless another goroutine is flushing it.
+func (g *smallFileBatcher) addQueued(n *node) {
 	fs := g.fs
-	if !n.fl.TryLock() {
+	if !n.flushMu.TryLock() {
 		return
 	}
-	if n.last != nil || n.open != nil {
+	if n.lastBatch != nil || n.openBatch != nil {
 		_ = fs.flushNodeLocked(n)
-		n.fl.Unlock()
+		n.flushMu.Unlock()
 		return
 	}
 	if !fs.needsFlush(n) { // fsync has stored it since it was queued
-		n.fl.Unlock()
+		n.flushMu.Unlock()
 		return
 	}
-	class, err := fs.inherited.effective(fs.ctx, n)
+	class, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
-		_ = fs.failed(n, err)
-		n.fl.Unlock()
+		_ = fs.recordError(n, err)
+		n.flushMu.Unlock()
 		return
 	}
-	g.add(n, class)
+	g.addLocked(n, class)
 }
 
-// board is take for a barrier: it adds n if it is dirty, or reports that it
-// cannot.
-func (g *gatherer) board(n *node) bool {
-	if !n.fl.TryLock() {
+// addForSync adds n if it is dirty. It returns false if the caller must flush n separately.
+func (g *smallFileBatcher) addForSync(n *node) bool {
+	if !n.flushMu.TryLock() {
 		return false
 	}
 	n.mu.RLock()
 	gone, dirty := n.gone, n.dirtyLocked()
-	small := n.smallLocked()
+	small := n.isSmallLocked()
 	n.mu.RUnlock()
-	if gone || !small || n.last != nil || n.open != nil {
-		n.fl.Unlock()
+	if gone || !small || n.lastBatch != nil || n.openBatch != nil {
+		n.flushMu.Unlock()
 		return false
 	}
 	if !dirty {
-		n.fl.Unlock()
+		n.flushMu.Unlock()
 		return true
 	}
-	class, err := g.fs.inherited.effective(g.fs.ctx, n)
+	class, err := g.fs.inherited.policyOf(g.fs.ctx, n)
 	if err != nil {
-		n.fl.Unlock()
+		n.flushMu.Unlock()
 		return false
 	}
-	g.add(n, class)
+	g.addLocked(n, class)
 	return true
 }
 
-// add stages n, whose fl the gatherer unlocks.
-func (g *gatherer) add(n *node, class *effective) {
+// addLocked adds n's dirty data. REQUIRES n.flushMu, which finishBatch unlocks.
+func (g *smallFileBatcher) addLocked(n *node, class *effectivePolicy) {
 	fs := g.fs
-	if g.f != nil && (g.f.class.key != class.key || g.f.bytes+n.dirtyBytes() > g.max) {
+	if g.batch != nil && (g.batch.class.key != class.key || g.batch.bytes+n.dirtyBytes() > g.maxBytes) {
 		g.flush()
 	}
-	if g.f == nil {
-		g.f = fs.newFlight(class)
+	if g.batch == nil {
+		g.batch = fs.newFlushBatch(class)
 	}
 	n.mu.Lock()
-	l := g.f.boardLocked(n)
-	staged, res := l.stageLocked(&fs.pages, slabSize)
+	l := g.batch.addInodeLocked(n)
+	pieces, res := l.collectLocked(&fs.pages, slabSize)
 	n.mu.Unlock()
-	g.in = append(g.in, n)
-	if _, err := fs.add(g.f, l, staged, func(*piece) bool { return false }, res == stagedAll); err != nil {
+	g.locked = append(g.locked, n)
+	if _, err := fs.addPieces(g.batch, l, pieces, func(*flushPiece) bool { return false }, res == collectedAll); err != nil {
 		g.abort(err)
 	}
 }
 
-func (g *gatherer) flush() {
-	f := g.f
+func (g *smallFileBatcher) flush() {
+	f := g.batch
 	if f == nil {
 		return
 	}
 	g.seal()
 	f.run(blob.Auto)
-	g.landed()
+	g.finishBatch()
 }
 
-// abort gives up the flight that could not be filled.
-func (g *gatherer) abort(err error) {
-	f := g.f
+// abort fails a batch that could not be filled.
+func (g *smallFileBatcher) abort(err error) {
+	f := g.batch
 	g.seal()
-	f.batch.Abort()
+	f.blobs.Abort()
 	f.err = err
-	g.fs.stats.ended(f)
-	for _, l := range f.legs {
-		g.fs.settle(l, 0, err)
+	g.fs.stats.countFlush(f)
+	for _, l := range f.inodes {
+		g.fs.completeFlush(l, 0, err)
 	}
 	close(f.done)
-	g.landed()
+	g.finishBatch()
 }
 
-func (g *gatherer) seal() {
-	g.fs.seal(g.f)
-	g.f.quiet = g.alone || len(g.f.legs) > 1
+func (g *smallFileBatcher) seal() {
+	g.fs.sealBatch(g.batch)
+	g.batch.callerReports = g.alwaysOnError || len(g.batch.inodes) > 1
 }
 
-// landed lets go of the nodes of a flight that has ended.
-func (g *gatherer) landed() {
-	f := g.f
-	for _, n := range g.in {
-		n.fl.Unlock()
+// finishBatch unlocks the files of a completed batch and handles its error.
+func (g *smallFileBatcher) finishBatch() {
+	f := g.batch
+	for _, n := range g.locked {
+		n.flushMu.Unlock()
 	}
-	g.f, g.in = nil, nil
-	if f.err != nil && f.quiet {
-		g.failed(f)
+	g.batch, g.locked = nil, nil
+	if f.err != nil && f.callerReports {
+		g.onError(f)
 	}
 }
 
-// retryEach deals with the error of a flight of many nodes: one may have failed
-// all, so each is tried, and reported, by itself where that can help.
-func (fs *writeback) retryEach(f *flight) {
-	for _, l := range f.legs {
+// retryEach handles the failure of a shared batch. One file may have caused it, so each is retried alone, unless the
+// error concerns the whole store.
+func (fs *writeback) retryEach(f *flushBatch) {
+	for _, l := range f.inodes {
 		switch fsapi.KindOf(f.err) {
 		case fsapi.IO, fsapi.NoSpace, fsapi.Closed, fsapi.Interrupted, fsapi.Fenced:
-			_ = fs.failed(l.n, f.err)
+			_ = fs.recordError(l.n, f.err)
 		default:
 			_ = fs.flushNode(l.n)
 		}
 	}
 }
 
-// settle ends a leg: what it carried is stored, or dirty again.
-func (fs *writeback) settle(l *leg, seq kv.Seq, err error) {
+// completeFlush frees the flushed data on success, and marks it dirty again on failure.
+func (fs *writeback) completeFlush(l *inodeFlush, seq kv.Seq, err error) {
 	n := l.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l.leaveLocked()
+	l.detachLocked()
 	for i := range l.pieces {
 		fs.pages.put(l.pieces[i].pg)
 	}
-	n.settleHeldLocked(l, err == nil)
+	n.completeStagedLocked(l, err == nil)
 	switch {
 	case err != nil && !n.gone:
-		l.returnLocked()
-		if !l.f.quiet {
-			fs.failLocked(n, err)
+		l.redirtyLocked()
+		if !l.batch.callerReports {
+			fs.recordErrorLocked(n, err)
 		}
 	case l.stored == nil: // the inode has gone
 		fs.discardLocked(n)
 	default:
-		fs.landLocked(l, seq)
+		fs.applyCommitLocked(l, seq)
 	}
 	l.pieces, l.blocks = nil, nil
 }
 
-// leaveLocked takes the leg off its node. REQUIRES n.mu.
-func (l *leg) leaveLocked() {
-	if l.n.open == l.f {
-		l.n.open = nil
+// detachLocked removes l from its node. REQUIRES n.mu.
+func (l *inodeFlush) detachLocked() {
+	if l.n.openBatch == l.batch {
+		l.n.openBatch = nil
 	}
-	l.n.flights = slices.DeleteFunc(l.n.flights, func(x *leg) bool { return x == l })
+	l.n.flushes = slices.DeleteFunc(l.n.flushes, func(x *inodeFlush) bool { return x == l })
 }
 
-// landLocked makes n what was stored of it. REQUIRES n.mu.
-func (fs *writeback) landLocked(l *leg, seq kv.Seq) {
+// applyCommitLocked updates the cached inode after a successful flush. REQUIRES n.mu.
+func (fs *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
 	n := l.n
-	l.storedLocked(&fs.pages)
-	n.takeOverLocked(l.stored, seq, false)
+	l.dropStoredBlocksLocked(&fs.pages)
+	n.mergeCommittedLocked(l.stored, seq, false)
 	n.extents.clear()
-	n.fail = n.fail.succeeded()
-	if n.pend&fChange != 0 && len(n.flights) == 0 && !n.contentLocked() {
-		fs.queue.pushLocked(n, fs.now()) // its mode changed, say, while the flight was on its way
+	n.flushErr = n.flushErr.resetBackoff()
+	if n.pending&fChange != 0 && len(n.flushes) == 0 && !n.hasDirtyDataLocked() {
+		fs.queue.pushLocked(n, fs.now()) // an attribute such as the mode changed during the flush
 	}
-	if n.data != nil && n.data.clean() && len(n.flights) == 0 {
+	if n.data != nil && n.data.isEmpty() && len(n.flushes) == 0 {
 		n.data = nil
 	}
 }
 
-// storedLocked drops the blocks that are stored. REQUIRES n.mu.
-func (l *leg) storedLocked(ps *pages) {
+// dropStoredBlocksLocked frees the blocks that were not rewritten during the flush. REQUIRES n.mu.
+func (l *inodeFlush) dropStoredBlocksLocked(ps *pagePool) {
 	for _, b := range l.blocks {
-		if b.leg != l || b.gone {
+		if b.flush != l || b.dropped {
 			continue
 		}
-		b.leg, b.lent = nil, 0
+		b.flush, b.pinnedTo = nil, 0
 		if !b.dirty {
-			l.n.data.drop(ps, b)
+			l.n.data.dropBlock(ps, b)
 		}
 	}
 }
 
-// succeeded keeps an error that a handle may yet have to report, without
-// holding back the next attempt.
-func (f *failure) succeeded() *failure {
+// resetBackoff clears the retry delay but keeps the error, which a handle may still have to report.
+func (f *writebackError) resetBackoff() *writebackError {
 	if f != nil {
-		f.retry, f.backoff = time.Time{}, 0
+		f.retryAt, f.backoff = time.Time{}, 0
 	}
 	return f
 }
 
-// returnLocked makes dirty again what the leg carried. REQUIRES n.mu.
-func (l *leg) returnLocked() {
+// redirtyLocked marks the data and attributes of a failed flush dirty again. REQUIRES n.mu.
+func (l *inodeFlush) redirtyLocked() {
 	n, d := l.n, l.n.data
-	n.pend |= l.set
-	if l.changes() {
-		n.pend |= fChange
+	n.pending |= l.attrMask
+	if l.modifiesFile() {
+		n.pending |= fChange
 	}
 	if d == nil {
 		return
 	}
-	d.cut = min(d.cut, l.cut)
+	d.truncateAt = min(d.truncateAt, l.truncateAt)
 	for _, b := range l.blocks {
-		if b.leg != l || b.gone {
+		if b.flush != l || b.dropped {
 			continue
 		}
-		b.leg, b.lent = nil, 0
+		b.flush, b.pinnedTo = nil, 0
 		if b.dirty {
-			d.bytes -= b.fresh()
+			d.unflushed -= b.unflushedBytes()
 		}
-		b.done = 0
-		d.soil(b)
-		d.bytes += b.fresh()
+		b.flushedTo = 0
+		d.markDirty(b)
+		d.unflushed += b.unflushedBytes()
 	}
 }
 
-// failed records a write-back error of n, for its handles to report, and
-// returns it. Of an inode that has gone nothing needs to be stored.
-func (fs *writeback) failed(n *node, err error) error {
+// recordError records a write-back error for n's handles to report, and returns it. For a deleted inode it discards the
+// dirty data and returns nil.
+func (fs *writeback) recordError(n *node, err error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if fsapi.KindOf(err) == fsapi.Stale {
 		fs.discardLocked(n)
 		return nil
 	}
-	fs.failLocked(n, err)
+	fs.recordErrorLocked(n, err)
 	return err
 }
 
-func (fs *writeback) failLocked(n *node, err error) {
-	f := n.fail
+func (fs *writeback) recordErrorLocked(n *node, err error) {
+	f := n.flushErr
 	if f == nil {
-		f = &failure{}
-		n.fail = f
+		f = &writebackError{}
+		n.flushErr = f
 	}
 	f.seq++
 	f.err = err
-	f.backoff = min(max(2*f.backoff, firstBackoff), lastBackoff)
-	f.retry = fs.now().Add(f.backoff)
-	fs.budget.failed(err)
+	f.backoff = min(max(2*f.backoff, minBackoff), maxBackoff)
+	f.retryAt = fs.now().Add(f.backoff)
+	fs.budget.recordFailure(err)
 	switch {
-	case errors.Is(err, fsapi.Lost): // there is nothing to be tried again
+	case errors.Is(err, fsapi.Lost): // nothing is left to retry
 	case !errors.Is(err, fsapi.Fenced):
 		fs.o.Log.Warn("write-back failed; the data stays in memory and will be retried", "ino", n.ino, "retry", f.backoff, "err", err)
-	case fs.fenced.CompareAndSwap(false, true):
+	case fs.fencedLogged.CompareAndSwap(false, true):
 		fs.o.Log.Error("write-back has stopped: data that is not yet stored will be lost when this process exits", "err", err)
 	}
 	if !n.queued {
@@ -699,51 +686,50 @@ func (fs *writeback) failLocked(n *node, err error) {
 	}
 }
 
-// discardLocked drops everything dirty of an inode that has gone. REQUIRES
-// n.mu.
+// discardLocked drops all dirty and staged data of a deleted inode. REQUIRES n.mu.
 func (fs *writeback) discardLocked(n *node) {
-	n.pend = 0
-	n.cutHeldLocked(0)
+	n.pending = 0
+	n.truncateStagedLocked(0)
 	d := n.data
 	if d == nil {
 		return
 	}
 	for _, b := range d.blocks {
-		d.drop(&fs.pages, b)
+		d.dropBlock(&fs.pages, b)
 	}
-	d.cut, d.fresh = noCut, nil
+	d.truncateAt, d.toFlush = noTruncate, nil
 }
 
-// barrier stores everything that is dirty in the volume when it is called, also
-// what flushers and other barriers have taken from the queue and not stored yet.
-func (fs *writeback) barrier() error {
+// flushVolume stores everything that is dirty at the call, including files that other goroutines have dequeued but not
+// yet stored.
+func (fs *writeback) flushVolume() error {
 	w, busy := fs.queue.takeAll()
-	err := fs.flushAll(w.group)
+	err := fs.flushInParallel(w.group)
 	fs.queue.finish(w)
 	releaseAll(w.group)
 	for _, n := range busy {
-		err = cmp.Or(err, fs.flushOwn(n))
+		err = cmp.Or(err, fs.flushUnlessReplayed(n))
 	}
 	releaseAll(busy)
 	return err
 }
 
-// flushAll stores all of nodes taken from the queue, in parallel.
-func (fs *writeback) flushAll(all []*node) (first error) {
+// flushInParallel flushes dequeued files completely, and returns the first error.
+func (fs *writeback) flushInParallel(all []*node) (first error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	next := make(chan []*node)
-	for range min(fs.o.Flushers, len(all)/groupMax+1) {
+	for range min(fs.o.Flushers, len(all)/maxFlushGroup+1) {
 		wg.Go(func() {
 			for group := range next {
-				err := fs.flushGroupAll(group)
+				err := fs.flushGroupFully(group)
 				mu.Lock()
 				first = cmp.Or(first, err)
 				mu.Unlock()
 			}
 		})
 	}
-	for group := range slices.Chunk(all, groupMax) {
+	for group := range slices.Chunk(all, maxFlushGroup) {
 		next <- group
 	}
 	close(next)
@@ -751,32 +737,31 @@ func (fs *writeback) flushAll(all []*node) (first error) {
 	return first
 }
 
-// flushGroupAll is flushGroup that leaves nothing, and tells what went wrong.
-func (fs *writeback) flushGroupAll(group []*node) (first error) {
+// flushGroupFully is flushGroup without skipping or postponing files. It returns the first error.
+func (fs *writeback) flushGroupFully(group []*node) (first error) {
 	fs.flushGroup(group)
 	for _, n := range group {
-		first = cmp.Or(first, fs.flushOwn(n))
+		first = cmp.Or(first, fs.flushUnlessReplayed(n))
 	}
 	return first
 }
 
-// flushOwn is flushNode for a barrier. At the end of the server that leaves to the next what clients will write again.
-func (fs *writeback) flushOwn(n *node) error {
+// flushUnlessReplayed is flushNode, but during shutdown it ignores staged writes that clients will replay to the next server.
+func (fs *writeback) flushUnlessReplayed(n *node) error {
 	err := fs.flushNode(n)
-	if errors.Is(err, vfs.ErrServerEnds) || errors.Is(err, vfs.ErrHolderEnds) && fs.closed.Load() {
+	if errors.Is(err, vfs.ErrServerStopping) || errors.Is(err, vfs.ErrSessionEnding) && fs.closed.Load() {
 		return nil
 	}
 	return err
 }
 
-// Settle stores what was written before the call: the metadata has it then, which
-// Syncfs makes durable. It waits for no bucket that is not to have the first copy. The
-// error is that of something which could not be stored. Safe for concurrent use.
-func (fs *FS) Settle() error {
+// FlushAll commits all earlier writes to the metadata, and returns the first error. Unlike Syncfs, it neither syncs the
+// log nor waits for background copies to a bucket. Safe for concurrent use.
+func (fs *FS) FlushAll() error {
 	if fs.o.ReadOnly {
 		return nil
 	}
-	return fs.writeback.barrier()
+	return fs.writeback.flushVolume()
 }
 
 // Syncfs implements vfs.FS.
@@ -784,11 +769,11 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if fs.o.ReadOnly {
 		return nil
 	}
-	// The caller's own client has sent its changes. At the end of the server, the others send theirs to the next.
-	if err := fs.leases.recallAll(ctx, vfs.LeaseHolderOf(ctx)); err != nil && !errors.Is(err, vfs.ErrServerEnds) {
+	// The calling client has already sent its changes. During shutdown, the others send theirs to the next server.
+	if err := fs.leases.recallAll(ctx, vfs.LeaseHolderOf(ctx)); err != nil && !errors.Is(err, vfs.ErrServerStopping) {
 		return err
 	}
-	if err := fs.writeback.barrier(); err != nil {
+	if err := fs.writeback.flushVolume(); err != nil {
 		return err
 	}
 	if err := fs.o.Meta.Sync(ctx); err != nil {

@@ -11,16 +11,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A volume that is opened with Options.ReadOnly shows what another machine writes:
-// what its nodes keep is renewed by Refresh, for each batch that the metadata shows
-// newly, and by reads that find something newer first. A read is of one state of
-// the file: extents are taken only from the state that the node is of.
+// A volume opened with Options.ReadOnly follows metadata that another machine writes. Cached inodes are reloaded by
+// Refresh after each new metadata batch, or by a read that finds a newer inode first. A read never mixes two versions
+// of a file: it uses only extents that match the cached inode.
 
 func (fs *volume) errReadOnly() error {
-	if fs.o.ReadOnlyWhy != nil {
-		return fs.o.ReadOnlyWhy
+	if fs.o.ReadOnlyErr != nil {
+		return fs.o.ReadOnlyErr
 	}
-	if why := fs.frozenWhy.Load(); why != nil && fs.frozen.Load() {
+	if why := fs.frozenErr.Load(); why != nil && fs.frozen.Load() {
 		return *why
 	}
 	if fs.frozen.Load() {
@@ -29,18 +28,17 @@ func (fs *volume) errReadOnly() error {
 	return fsapi.Errorf(fsapi.ReadOnly, "volume %d is open read-only here", fs.vol)
 }
 
-// errChanged says that a file has changed since its node was read.
+// errChanged reports that the stored inode differs from the cached one.
 var errChanged = fsapi.Errorf(fsapi.Busy, "the inode has changed meanwhile: try again")
 
-// readTries bounds how often a read begins again because another machine changed
+// maxReadRestarts bounds how often a read begins again because another machine changed
 // the file.
-const readTries = 20
+const maxReadRestarts = 20
 
-// Refresh takes in what a batch changed that another machine wrote, once the
-// metadata shows it, and tells the watchers. For volumes opened read-only; one call
-// at a time. On an error it can be called again.
+// Refresh reloads the inodes and names that another machine has changed, and notifies watchers. Call it on a read-only
+// volume once the metadata shows the changes, one call at a time. It may be retried after an error.
 func (fs *FS) Refresh(ctx context.Context, t *meta.Touched) error {
-	fs.names.nodes.evicted.Add(1) // what was read before is not taken for new
+	fs.names.nodes.evicted.Add(1) // keeps concurrent lookups from caching older records
 	if t.Inherited {
 		fs.VolumeChanged()
 	}
@@ -51,18 +49,18 @@ func (fs *FS) Refresh(ctx context.Context, t *meta.Touched) error {
 		}
 	}
 	for _, ino := range inodes {
-		if err := fs.renew(ctx, ino); err != nil {
+		if err := fs.reloadInode(ctx, ino); err != nil {
 			return err
 		}
 	}
-	told := map[fsapi.Ino]bool{} // true: of its content
+	notified := map[fsapi.Ino]bool{} // true if it was a content change
 	for _, c := range t.Changes {
-		told[c.Ino] = told[c.Ino] || c.Kind == fsapi.ChangeContent
+		notified[c.Ino] = notified[c.Ino] || c.Kind == fsapi.ChangeContent
 		c.Door = ""
 		fs.notify(c)
 	}
 	for ino, content := range t.Inodes {
-		switch was, ok := told[ino]; {
+		switch was, ok := notified[ino]; {
 		case content && !was:
 			fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Len: -1})
 		case !ok:
@@ -75,62 +73,61 @@ func (fs *FS) Refresh(ctx context.Context, t *meta.Touched) error {
 	return nil
 }
 
-// RefreshAll is Refresh where it is not known what changed.
+// RefreshAll is Refresh for an unknown set of changes.
 func (fs *FS) RefreshAll(ctx context.Context) error {
 	fs.names.nodes.evicted.Add(1)
 	fs.VolumeChanged()
-	var known []fsapi.Ino
-	fs.names.nodes.each(func(n *node) { known = append(known, n.ino) })
-	fs.names.nodes.dropClean()
+	var cached []fsapi.Ino
+	fs.names.nodes.forEach(func(n *node) { cached = append(cached, n.ino) })
+	fs.names.nodes.evictUnpinned()
 	var err error
-	fs.names.nodes.each(func(n *node) {
+	fs.names.nodes.forEach(func(n *node) {
 		n.ns.Lock()
 		fs.names.dropNames(n)
 		n.ns.Unlock()
-		err = cmp.Or(err, fs.renew(ctx, n.ino))
+		err = cmp.Or(err, fs.reloadInode(ctx, n.ino))
 	})
 	if err != nil {
 		return err
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
-	for _, ino := range known {
+	for _, ino := range cached {
 		fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Len: -1})
 	}
 	return nil
 }
 
-// forgetName drops a name that a directory caches, and says which inode it had; 0:
-// none.
-func (fs *names) forgetName(name meta.Name) fsapi.Ino {
-	d := fs.nodes.peek(name.Dir)
+// forgetName removes a name from its directory's cache and returns its inode number, or 0.
+func (fs *namespace) forgetName(name meta.Name) fsapi.Ino {
+	d := fs.nodes.pinCached(name.Dir)
 	if d == nil {
 		return 0
 	}
-	defer d.release()
+	defer d.unpin()
 	d.ns.Lock()
 	defer d.ns.Unlock()
-	ino, _ := d.name(name.Name)
-	fs.dropName(d, name.Name)
+	ino, _ := d.cachedEntry(name.Name)
+	fs.uncacheEntry(d, name.Name)
 	return ino
 }
 
 // dropNames forgets all names of a directory. REQUIRES n.ns, exclusively.
-func (fs *names) dropNames(n *node) {
+func (fs *namespace) dropNames(n *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.names = nil
-	fs.nameCount.Add(-int64(n.nameCount.Swap(0)))
+	n.entries = nil
+	fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
 }
 
-// renew reads an inode that is in memory again. One that is no more, or waits for
-// the other machine to give it up, has a node for as long as it is open here.
-func (fs *FS) renew(ctx context.Context, ino fsapi.Ino) error {
-	n := fs.names.nodes.peek(ino)
+// reloadInode rereads a cached inode. It marks the node as deleted if the inode no longer exists, or is an orphan that
+// is not open here.
+func (fs *FS) reloadInode(ctx context.Context, ino fsapi.Ino) error {
+	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return nil
 	}
-	defer n.release()
-	n.ns.Lock() // so that of two who renew it the later one reads it later
+	defer n.unpin()
+	n.ns.Lock() // orders concurrent reloads
 	defer n.ns.Unlock()
 	var in *meta.Inode
 	err := fs.view(ctx, func(tx *meta.Tx) (err error) {
@@ -143,22 +140,21 @@ func (fs *FS) renew(ctx context.Context, ino fsapi.Ino) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.extents.clear()
-	n.acl, n.pol, n.quota = nil, nil, nil
+	n.acl, n.policy, n.quota = nil, nil, nil
 	switch {
 	case err != nil:
-		fs.writeback.endLocked(n)
+		fs.writeback.markDeletedLocked(n)
 	case in.Flags&meta.Orphan != 0 && n.opens == 0:
 		n.in = *in
-		fs.writeback.endLocked(n)
+		fs.writeback.markDeletedLocked(n)
 	default:
-		n.in, n.ssize = *in, in.Size
+		n.in, n.committedSize = *in, in.Size
 	}
 	return nil
 }
 
-// sameState fails with errChanged where a file is not in the state that its node is
-// of, and with fsapi.Stale where it is no more.
-func (fs *volume) sameState(tx *meta.Tx, n *node) error {
+// checkUnchanged returns errChanged if the stored inode differs from the cached one, and fsapi.Stale if it was deleted.
+func (fs *volume) checkUnchanged(tx *meta.Tx, n *node) error {
 	in, err := tx.Inode(n.ino)
 	if err != nil {
 		return err
@@ -171,15 +167,13 @@ func (fs *volume) sameState(tx *meta.Tx, n *node) error {
 	return nil
 }
 
-// isOf reports whether a node is of the state that has a change number.
-func (n *node) isOf(state uint64) bool {
+func (n *node) hasChangeCounter(counter uint64) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return n.in.Change == state
+	return n.in.Change == counter
 }
 
-// catchUp lets the metadata show what the other machine wrote by now: for who found
-// that something it read of is not there any more.
+// catchUp loads the other machine's latest metadata. Readers call it when data that they looked up has vanished.
 func (fs *volume) catchUp(ctx context.Context) error {
 	if fs.o.CatchUp == nil {
 		return nil

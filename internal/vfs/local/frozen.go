@@ -7,15 +7,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A frozen volume can be read and not changed. While another site's takes its place it
-// shows a snapshot, so that readers see one moment of that site, whatever has arrived of
-// the next.
+// A frozen volume is read-only. Volumes are frozen while they move to another metadata group, and while they are a
+// replica of another site. A replica serves the last snapshot that it received completely, so readers see a consistent
+// state while the next one arrives.
 
-// readOnly reports whether callers may change nothing.
+// readOnly reports whether the volume refuses changes.
 func (fs *volume) readOnly() bool { return fs.o.ReadOnly || fs.frozen.Load() }
 
-// Freeze refuses changes from now on (fsapi.ReadOnly), and returns when all that were made
-// before are durable. Open files stay open. After an error the volume is as before.
+// Freeze makes further changes fail with fsapi.ReadOnly, and returns when all earlier ones are durable. Open files stay
+// open. After an error the volume is not frozen.
 func (fs *FS) Freeze(ctx context.Context) error {
 	if fs.closed.Load() {
 		return fs.errClosed()
@@ -25,22 +25,22 @@ func (fs *FS) Freeze(ctx context.Context) error {
 		return err
 	}
 	defer resume()
-	// Who asks again, since the answer was long in coming, must not hear that all is stored while it is not.
-	fs.freezing.Lock()
-	defer fs.freezing.Unlock()
+	// A retried call must wait for the first, or it would report success before the data is durable.
+	fs.freezeMu.Lock()
+	defer fs.freezeMu.Unlock()
 	fs.gate.Lock()
-	was := fs.frozen.Swap(true)
+	before := fs.frozen.Swap(true)
 	fs.gate.Unlock()
-	if was {
+	if before {
 		return nil
 	}
-	fs.claims.warnAll()
-	// Who writes holds io from when he asked whether he may.
-	fs.names.nodes.each(func(n *node) {
+	fs.claims.recallAllNoWait()
+	// A writer holds io from its read-only check until its data is buffered.
+	fs.names.nodes.forEach(func(n *node) {
 		n.io.Lock()
 		n.io.Unlock() //nolint:staticcheck // it waits for writers
 	})
-	err = fs.writeback.barrier()
+	err = fs.writeback.flushVolume()
 	if err == nil {
 		err = fs.o.Meta.Sync(ctx)
 	}
@@ -50,50 +50,50 @@ func (fs *FS) Freeze(ctx context.Context) error {
 	return err
 }
 
-// FrozenWith sets the error with which a volume that moves to another store refuses changes while it is frozen; nil: it does
-// not move, and says that it is read-only. Thaw forgets it.
-func (fs *FS) FrozenWith(why error) {
-	if why == nil {
-		fs.frozenWhy.Store(nil)
+// SetFrozenError marks a frozen volume as moving to another store, and sets the error that changes return. With nil
+// they return fsapi.ReadOnly. Thaw clears it.
+func (fs *FS) SetFrozenError(reason error) {
+	if reason == nil {
+		fs.frozenErr.Store(nil)
 		return
 	}
-	fs.frozenWhy.Store(&why)
+	fs.frozenErr.Store(&reason)
 }
 
-// Moving reports whether the volume is frozen as it moves to another store.
-func (fs *volume) Moving() bool { return fs.frozen.Load() && fs.frozenWhy.Load() != nil }
+// Moving reports whether the volume is frozen because it is moving to another store.
+func (fs *volume) Moving() bool { return fs.frozen.Load() && fs.frozenErr.Load() != nil }
 
 // Frozen reports whether the volume is frozen.
 func (fs *FS) Frozen() bool { return fs.frozen.Load() }
 
-// Shown is the snapshot that is shown in the place of the present; 0: the present is.
-func (fs *FS) Shown() fsapi.SnapshotID { return fsapi.SnapshotID(fs.shown.Load()) }
+// ServedSnapshot returns the snapshot that is served instead of the live tree, or 0.
+func (fs *FS) ServedSnapshot() fsapi.SnapshotID { return fsapi.SnapshotID(fs.servedSnapshot.Load()) }
 
-// Show lets a frozen volume show a snapshot in the place of the present. touched is what
-// differs from what it showed; nil: that is not known.
-func (fs *FS) Show(ctx context.Context, id fsapi.SnapshotID, touched *meta.Touched) error {
+// ServeSnapshot makes a frozen volume serve a snapshot instead of the live tree. touched lists the differences from the
+// snapshot served so far; nil invalidates all caches.
+func (fs *FS) ServeSnapshot(ctx context.Context, id fsapi.SnapshotID, touched *meta.Touched) error {
 	if !fs.frozen.Load() {
-		return fsapi.Errorf(fsapi.Invalid, "volume %d can be changed: it shows the present", fs.vol)
+		return fsapi.Errorf(fsapi.Invalid, "volume %d is not frozen and cannot serve a snapshot", fs.vol)
 	}
 	if touched != nil {
-		names, err := fs.renamings(ctx, fsapi.SnapshotID(fs.shown.Load()), id, touched)
+		names, err := fs.entryChanges(ctx, fsapi.SnapshotID(fs.servedSnapshot.Load()), id, touched)
 		if err != nil {
 			touched = nil
 		} else {
 			touched.Changes = append(touched.Changes, names...)
 		}
 	}
-	fs.claims.warnAll()
-	fs.shown.Store(uint32(id))
+	fs.claims.recallAllNoWait()
+	fs.servedSnapshot.Store(uint32(id))
 	if touched == nil {
 		return fs.RefreshAll(ctx)
 	}
 	return fs.Refresh(ctx, touched)
 }
 
-// renamings are the changes of names between two snapshots. Kernels keep names for minutes, and have to hear of
-// each that stands for another file now. Files have no type in them, as in all that is told of other sites.
-func (fs *FS) renamings(ctx context.Context, from, to fsapi.SnapshotID, touched *meta.Touched) (list []fsapi.Change, err error) {
+// entryChanges returns the removals, renames and creations among the touched names between two snapshots. Kernels cache entries for
+// minutes and must invalidate each that has changed. As in all replicated changes, Type is set only for directories.
+func (fs *FS) entryChanges(ctx context.Context, from, to fsapi.SnapshotID, touched *meta.Touched) (list []fsapi.Change, err error) {
 	type inode struct {
 		ino fsapi.Ino
 		typ fsapi.FileType
@@ -115,29 +115,29 @@ func (fs *FS) renamings(ctx context.Context, from, to fsapi.SnapshotID, touched 
 			return nil
 		})
 	}
-	was, err := read(from)
+	before, err := read(from)
 	if err != nil {
 		return nil, err
 	}
-	is, err := read(to)
+	after, err := read(to)
 	if err != nil {
 		return nil, err
 	}
-	came := map[fsapi.Ino]meta.Name{}
-	for name, in := range is {
-		if was[name] != in {
-			came[in.ino] = name
+	newNames := map[fsapi.Ino]meta.Name{}
+	for name, in := range after {
+		if before[name] != in {
+			newNames[in.ino] = name
 		}
 	}
 	var moved []fsapi.Change
-	for name, in := range was {
-		if is[name] == in {
+	for name, in := range before {
+		if after[name] == in {
 			continue
 		}
 		c := fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.ino, Type: in.typ, Dir: name.Dir, Name: name.Name}
-		if now, ok := came[in.ino]; ok {
-			delete(is, now)
-			delete(came, in.ino)
+		if now, ok := newNames[in.ino]; ok {
+			delete(after, now)
+			delete(newNames, in.ino)
 			c.Kind, c.FromDir, c.From, c.Dir, c.Name = fsapi.ChangeRename, name.Dir, name.Name, now.Dir, now.Name
 			moved = append(moved, c)
 			continue
@@ -145,35 +145,35 @@ func (fs *FS) renamings(ctx context.Context, from, to fsapi.SnapshotID, touched 
 		list = append(list, c)
 	}
 	list = append(list, moved...)
-	for name, in := range is {
-		if was[name] != in {
+	for name, in := range after {
+		if before[name] != in {
 			list = append(list, fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.ino, Type: in.typ, Dir: name.Dir, Name: name.Name})
 		}
 	}
 	return list, nil
 }
 
-// Thaw lets the volume be changed again, which shows the present.
+// Thaw makes the volume writable again, and serves the live tree.
 func (fs *FS) Thaw(ctx context.Context) error {
-	fs.freezing.Lock()
-	defer fs.freezing.Unlock()
-	if fs.shown.Load() != 0 {
+	fs.freezeMu.Lock()
+	defer fs.freezeMu.Unlock()
+	if fs.servedSnapshot.Load() != 0 {
 		if err := fs.advanceCounters(ctx); err != nil {
 			return err
 		}
 	}
 	fs.gate.Lock()
-	was := fs.shown.Swap(0)
+	before := fs.servedSnapshot.Swap(0)
 	fs.gate.Unlock()
-	if was != 0 {
+	if before != 0 {
 		if err := fs.RefreshAll(ctx); err != nil {
 			return err
 		}
 	}
 	fs.frozen.Store(false)
-	fs.frozenWhy.Store(nil)
+	fs.frozenErr.Store(nil)
 	err := fs.reclaimer.dropOrphans()
 	fs.reclaimer.wakeReclaim()
-	fs.limits.wakeCounter()
+	fs.admission.wakeUsageCounter()
 	return err
 }

@@ -11,32 +11,33 @@ import (
 const (
 	// maxGrace bounds Enrollment.Grace.
 	maxGrace = time.Hour
-	// sessionsLimit is how long grace periods are put off at most while sessions come back, and no client is served.
-	sessionsLimit = 5 * time.Minute
+	// maxSessionRecovery extends grace periods while sessions reconnect, because no NFSv4 client is served then.
+	maxSessionRecovery = 5 * time.Minute
 	// expireRetry is the pause after the end of a grace period could not be stored.
 	expireRetry = time.Second
 )
 
-// gracePeriod is the time that a client has to come back and reclaim. Guarded by Holders.mu.
+// gracePeriod is the time in which an NFSv4 client may reconnect and reclaim its state. Others get no new locks until
+// its end is durable. Guarded by NFSClients.mu.
 type gracePeriod struct {
-	reserved *reservation  // nil: the client has no right to reclaim, and only its record expires
-	ended    chan struct{} // closed when the period has ended, or another has taken its place
-	expired  bool          // its end is being stored
+	reserved *lockReservation // nil: the client has no right to reclaim, and only its record expires
+	ended    chan struct{}    // closed when the period has ended, or another has taken its place
+	expired  bool             // its end is being stored
 }
 
-// mayReclaimLocked reports whether nobody can have got what the client had. REQUIRES Holders.mu.
-func (en *enrolled) mayReclaimLocked() bool {
+// mayReclaimLocked reports whether the client's former locks are still reserved for it. REQUIRES NFSClients.mu.
+func (en *clientEntry) mayReclaimLocked() bool {
 	return en.grace != nil && en.grace.reserved != nil && !en.grace.expired
 }
 
-// beginGraceLocked starts a record's grace period, or starts it anew. REQUIRES hs.mu.
-func (hs *Holders) beginGraceLocked(en *enrolled) {
+// beginGraceLocked starts or restarts a client's grace period. REQUIRES hs.mu.
+func (hs *NFSClients) beginGraceLocked(en *clientEntry) {
 	fs := hs.fs
 	if en.grace != nil && en.grace.expired || fs.locks.closed {
 		return
 	}
 	if en.grace == nil {
-		en.lost = cmp.Or(en.Lost, fs.now())
+		en.lostAt = cmp.Or(en.Lost, fs.now())
 	}
 	g := &gracePeriod{ended: make(chan struct{})}
 	if en.Phase != phaseLate {
@@ -46,22 +47,22 @@ func (hs *Holders) beginGraceLocked(en *enrolled) {
 	en.grace = g
 	d := en.Grace
 	if fs.reclaiming.Load() {
-		d += sessionsLimit
+		d += maxSessionRecovery
 	} else if g.reserved != nil && en.Lost.IsZero() {
-		fs.tasks.Go(func() { hs.storeLoss(en, g) })
+		fs.tasks.Go(func() { hs.storeLostTime(en, g) })
 	}
 	due := fs.o.Clock.After(d)
-	fs.tasks.Go(func() { hs.awaitGrace(en, g, due) })
+	fs.tasks.Go(func() { hs.runGraceTimer(en, g, due) })
 }
 
-// storeLoss stores when g began, so that the next server too knows which delegations are outdated.
-func (hs *Holders) storeLoss(en *enrolled, g *gracePeriod) {
-	defer hs.turns.Lock(turnOf(en.Client))()
+// storeLostTime stores when g began, so that the next server too knows which delegations are outdated.
+func (hs *NFSClients) storeLostTime(en *clientEntry, g *gracePeriod) {
+	defer hs.clientMu.Lock(clientKey(en.Client))()
 	hs.mu.Lock()
-	r, current := en.holderRecord, en.grace == g
-	r.Lost = en.lost
+	r, current := en.clientRecord, en.grace == g
+	r.Lost = en.lostAt
 	hs.mu.Unlock()
-	if !current || hs.store(&r, nil) != nil { // expire reports a store that keeps failing
+	if !current || hs.storeRecords(&r, nil) != nil { // expireGrace fails too if this persists, and that is logged
 		return
 	}
 	hs.mu.Lock()
@@ -70,7 +71,7 @@ func (hs *Holders) storeLoss(en *enrolled, g *gracePeriod) {
 }
 
 // endGraceLocked ends a record's grace period, if it has one. REQUIRES hs.mu.
-func (hs *Holders) endGraceLocked(en *enrolled) {
+func (hs *NFSClients) endGraceLocked(en *clientEntry) {
 	if g := en.grace; g != nil {
 		en.grace = nil
 		hs.fs.locks.unreserve(g.reserved)
@@ -78,8 +79,8 @@ func (hs *Holders) endGraceLocked(en *enrolled) {
 	}
 }
 
-// restartGraces gives all clients their full time from now, when they can be served.
-func (hs *Holders) restartGraces() {
+// restartGracePeriods restarts all running grace periods, once clients can be served.
+func (hs *NFSClients) restartGracePeriods() {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	for _, list := range hs.clients {
@@ -91,8 +92,8 @@ func (hs *Holders) restartGraces() {
 	}
 }
 
-// awaitGrace ends g when it is due.
-func (hs *Holders) awaitGrace(en *enrolled, g *gracePeriod, due <-chan time.Time) {
+// runGraceTimer ends g when it is due.
+func (hs *NFSClients) runGraceTimer(en *clientEntry, g *gracePeriod, due <-chan time.Time) {
 	for first := true; ; first = false {
 		select {
 		case <-due:
@@ -101,7 +102,7 @@ func (hs *Holders) awaitGrace(en *enrolled, g *gracePeriod, due <-chan time.Time
 		case <-hs.fs.stop:
 			return
 		}
-		err := hs.expire(en, g)
+		err := hs.expireGrace(en, g)
 		if err == nil {
 			return
 		}
@@ -112,28 +113,28 @@ func (hs *Holders) awaitGrace(en *enrolled, g *gracePeriod, due <-chan time.Time
 	}
 }
 
-// expire stores that a client may reclaim nothing any more, and then lets others have locks.
-func (hs *Holders) expire(en *enrolled, g *gracePeriod) error {
-	defer hs.turns.Lock(turnOf(en.Client))()
+// expireGrace durably revokes a client's right to reclaim, and then lets others take locks.
+func (hs *NFSClients) expireGrace(en *clientEntry, g *gracePeriod) error {
+	defer hs.clientMu.Lock(clientKey(en.Client))()
 	hs.mu.Lock()
-	current, back, name := en.grace == g, en.live != nil, en.Name
+	current, reconnected, name := en.grace == g, en.live != nil, en.Name
 	g.expired = true
 	hs.mu.Unlock()
 	if !current {
 		return nil
 	}
-	if !back {
+	if !reconnected {
 		hs.fs.o.Log.Info("an NFSv4 client did not come back in its grace period", "volume", hs.fs.vol, "client", name)
-		return hs.erase(en)
+		return hs.deleteRecords(en)
 	}
-	return hs.settle(en, phaseLate)
+	return hs.finishReclaim(en, phaseLate)
 }
 
-// settle stores a record's next phase, and ends its grace period. REQUIRES the client's turn.
-func (hs *Holders) settle(en *enrolled, p phase) error {
-	if r := en.holderRecord; r.Phase != p || !r.Lost.IsZero() {
+// finishReclaim stores phase p and ends the client's grace period. REQUIRES the client's key in hs.clientMu.
+func (hs *NFSClients) finishReclaim(en *clientEntry, p reclaimPhase) error {
+	if r := en.clientRecord; r.Phase != p || !r.Lost.IsZero() {
 		r.Phase, r.Lost = p, time.Time{}
-		if err := hs.store(&r, nil); err != nil {
+		if err := hs.storeRecords(&r, nil); err != nil {
 			return err
 		}
 	}
@@ -151,9 +152,9 @@ func (hs *Holders) settle(en *enrolled, p phase) error {
 	return nil
 }
 
-// tooLateLocked reports whether a client's reclaim of a lock of n must be refused. A session that comes back needs no grace
-// period, nor does a client that has kept the lock to itself under a delegation. REQUIRES hs.mu.
-func (hs *Holders) tooLateLocked(client fsapi.ClientID, n *node) (late bool) {
+// reclaimTooLateLocked reports whether a client's reclaim of a lock on n must be refused. A resumed session needs no
+// grace period, nor does a client that held the lock locally under a delegation. REQUIRES hs.mu.
+func (hs *NFSClients) reclaimTooLateLocked(client fsapi.ClientID, n *node) (late bool) {
 	for _, en := range hs.clients[client] {
 		if h := en.live; h != nil {
 			if h.resumed || en.mayReclaimLocked() || h.hasDelegation(n) {
@@ -165,9 +166,9 @@ func (hs *Holders) tooLateLocked(client fsapi.ClientID, n *node) (late bool) {
 	return late
 }
 
-func (h *holder) hasDelegation(n *node) bool {
+func (h *clientHandle) hasDelegation(n *node) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	s := n.sharing.Load()
-	return s != nil && s.claimOf(&h.who).Delegation != vfs.LockNone
+	s := n.claims.Load()
+	return s != nil && s.claimOf(&h.owner).Delegation != vfs.LockNone
 }

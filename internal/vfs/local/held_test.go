@@ -45,15 +45,15 @@ func (r *rig) hold(f vfs.File, data []byte, off int64) *away {
 
 func (r *rig) holdAs(f vfs.File, a *away, off int64) {
 	r.Helper()
-	ok, err := r.fs.Hold(r.ctx, fsapi.Root, f.Ino(), false, vfs.HeldPart{Off: off, N: int64(len(a.data)), Bytes: a})
+	ok, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: off, N: int64(len(a.data)), Bytes: a})
 	r.ok(err)
 	if !ok {
 		r.Fatalf("the bytes from %d on must be sent", off)
 	}
 }
 
-// storeAway is local.Options.StoreHeld for what hold wrote.
-func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+// storeAway is local.Options.StoreStaged for what hold wrote.
+func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
 	b := r.blob.NewBatch(ctx, vol, c)
 	defer b.Abort()
 	for _, p := range parts {
@@ -68,7 +68,7 @@ func (r *rig) storeAway(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 func TestHeldAfterCut(t *testing.T) {
 	var r *rig
 	r = newRig(t, rigOptions{options: func(o *local.Options) {
-		o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+		o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
 			return r.storeAway(ctx, vol, c, parts)
 		}
 	}})
@@ -107,7 +107,7 @@ func TestHeldLost(t *testing.T) {
 	writer.Call.Session = 7
 	a := &away{data: []byte("second"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}
 	ctx := vfs.WithDataCall(r.ctx, &vfs.DataCall{Number: 1})
-	if ok, err := r.fs.Hold(ctx, &writer, f.Ino(), false, vfs.HeldPart{Off: 5, N: 6, Bytes: a}); err != nil || !ok {
+	if ok, err := r.fs.StageWrite(ctx, &writer, f.Ino(), false, vfs.StagedWrite{Off: 5, N: 6, Bytes: a}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	r.wants(f, []byte("first"))
@@ -121,7 +121,7 @@ func TestHeldLost(t *testing.T) {
 func TestHeldWhereDrivesHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigOptions{options: func(o *local.Options) {
-			o.StoreHeld = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ []vfs.HeldPiece) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, _ fsapi.VolumeID, _ blob.Class, _ []vfs.StagedRange) (*fsapi.Stored, error) {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
@@ -171,7 +171,7 @@ func TestHeldAnywhere(t *testing.T) {
 		r = newRig(t, rigOptions{options: func(o *local.Options) {
 			idle(o)
 			o.Segment = 128 << 10
-			o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
 				if calls++; calls%3 == 0 {
 					return nil, fsapi.Errorf(fsapi.NoDevice, "the node is away")
 				}
@@ -194,7 +194,7 @@ func TestHeldAnywhere(t *testing.T) {
 				a, ok := &away{data: data}, false
 				if what > 4 {
 					var err error
-					ok, err = r.fs.Hold(r.ctx, fsapi.Root, f.Ino(), false, vfs.HeldPart{Off: int64(off), N: int64(len(data)), Bytes: a})
+					ok, err = r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: int64(off), N: int64(len(data)), Bytes: a})
 					r.ok(err)
 				}
 				if ok {
@@ -238,7 +238,7 @@ func TestHeldTogether(t *testing.T) {
 		slow, back := &away{data: noise(99, 1<<20)}, make(chan struct{})
 		r = newRig(t, rigOptions{options: func(o *local.Options) {
 			idle(o)
-			o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
 				if parts[0].Bytes == slow {
 					<-back
 				}
@@ -247,7 +247,7 @@ func TestHeldTogether(t *testing.T) {
 		}})
 		write := func(all *sync.WaitGroup, name string, node uint32, a *away) {
 			f := r.create(name)
-			_, err := r.fs.Hold(r.ctx, fsapi.Root, f.Ino(), false, vfs.HeldPart{N: int64(len(a.data)), Node: node, Bytes: a})
+			_, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{N: int64(len(a.data)), Node: node, Bytes: a})
 			r.ok(err)
 			all.Go(func() {
 				r.ok(f.Sync(r.ctx, false))

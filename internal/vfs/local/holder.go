@@ -8,111 +8,112 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// holder implements vfs.Holder. It is of use while it is the live one of its record.
-type holder struct {
-	hs     *Holders
-	en     *enrolled
-	who    claimant
-	wanted atomic.Pointer[func(fsapi.Ino)] // callers may hold any lock
+// clientHandle implements vfs.NFSClient: a door's handle on one NFSv4 client in this volume. It acquires claims only
+// while it is the live handle of its entry.
+type clientHandle struct {
+	table      *NFSClients
+	entry      *clientEntry
+	owner      claimOwner
+	onConflict atomic.Pointer[func(fsapi.Ino)] // callers may hold any lock
 
-	// Guarded by hs.mu.
+	// Guarded by table.mu.
 	evict   func()
-	resumed bool            // its session has come back, and reclaims without a grace period
+	resumed bool            // its session has reconnected, and reclaims without a grace period
 	evicted <-chan struct{} // see evictLocked; nil: it was not called
 }
 
-// attachLocked gives a record to a door. REQUIRES hs.mu.
-func (hs *Holders) attachLocked(en *enrolled, e *vfs.Enrollment, resumed bool) *holder {
-	h := &holder{hs: hs, en: en, evict: e.Evict, resumed: resumed}
-	h.wanted.Store(new(e.Wanted))
-	h.who.client, h.who.patience, h.who.wanted, h.who.evict = en.Client, en.Grace, h.want, h.overdue
-	h.who.session = e.Session
+// attachLocked creates the live handle of an entry. REQUIRES hs.mu.
+func (hs *NFSClients) attachLocked(en *clientEntry, e *vfs.Enrollment, resumed bool) *clientHandle {
+	h := &clientHandle{table: hs, entry: en, evict: e.Evict, resumed: resumed}
+	h.onConflict.Store(new(e.OnConflict))
+	h.owner.client, h.owner.recallTimeout, h.owner.onConflict, h.owner.evict = en.Client, en.Grace, h.notifyConflict, h.onRecallTimeout
+	h.owner.session = e.Session
 	en.live = h
 	return h
 }
 
-// Reclaiming implements vfs.Holder.
-func (h *holder) Reclaiming() bool {
-	h.hs.mu.Lock()
-	defer h.hs.mu.Unlock()
-	return h.en.live == h && h.en.mayReclaimLocked()
+// Reclaiming implements vfs.NFSClient.
+func (h *clientHandle) Reclaiming() bool {
+	h.table.mu.Lock()
+	defer h.table.mu.Unlock()
+	return h.entry.live == h && h.entry.mayReclaimLocked()
 }
 
-// Claim implements vfs.Holder.
-func (h *holder) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
-	return h.hs.fs.claim(ctx, &h.who, ino, c, reclaim, func(n *node) error {
-		if err := h.refusalLocked(ino, reclaim); err != nil || !reclaim || n == nil {
+// Claim implements vfs.NFSClient.
+func (h *clientHandle) Claim(ctx context.Context, ino fsapi.Ino, c vfs.Claim, reclaim bool) error {
+	return h.table.fs.setClaim(ctx, &h.owner, ino, c, reclaim, func(n *node) error {
+		if err := h.checkUpgradeLocked(ino, reclaim); err != nil || !reclaim || n == nil {
 			return err
 		}
-		if !h.resumed && c.Delegation > n.sharedLocked().claimOf(&h.who).Delegation && n.attrLocked().Ctime.After(h.en.lost) {
-			return errUndelegated(ino, "it was changed while the client was away")
+		if !h.resumed && c.Delegation > n.claimStateLocked().claimOf(&h.owner).Delegation && n.attrLocked().Ctime.After(h.entry.lostAt) {
+			return errCannotDelegate(ino, "it was changed while the client was disconnected")
 		}
 		return nil
 	})
 }
 
-// refusalLocked is why the client may not add to its claim of a file now; nil: it may. REQUIRES hs.mu, until the claim is
-// granted.
-func (h *holder) refusalLocked(ino fsapi.Ino, reclaim bool) error {
-	fs := h.hs.fs
+// checkUpgradeLocked returns an error unless the client may acquire or upgrade a claim now. REQUIRES table.mu, until
+// the claim is granted.
+func (h *clientHandle) checkUpgradeLocked(ino fsapi.Ino, reclaim bool) error {
+	fs := h.table.fs
 	switch {
-	case h.en.live != h:
+	case h.entry.live != h:
 		return errEvicted()
-	case reclaim && !h.resumed && !h.en.mayReclaimLocked():
+	case reclaim && !h.resumed && !h.entry.mayReclaimLocked():
 		return vfs.ErrNoGrace
 	case reclaim:
 		return nil
 	case fs.Moving():
 		return errMoving()
-	case fs.locks.covers(ino):
+	case fs.locks.isReserved(ino):
 		return vfs.ErrGrace
 	}
 	return nil
 }
 
-// Withdraw implements vfs.Holder.
-func (h *holder) Withdraw(context.Context) error {
-	if err := h.retire(); err != nil {
+// Withdraw implements vfs.NFSClient.
+func (h *clientHandle) Withdraw(context.Context) error {
+	if err := h.deleteRecord(); err != nil {
 		return err
 	}
 	h.dropClaims()
 	return nil
 }
 
-// retire deletes the record, if it is still this holder's.
-func (h *holder) retire() error {
-	defer h.hs.turns.Lock(turnOf(h.en.Client))()
-	h.hs.mu.Lock()
-	live := h.en.live == h
-	h.hs.mu.Unlock()
+// deleteRecord deletes the client's record if h is still its live handle.
+func (h *clientHandle) deleteRecord() error {
+	defer h.table.clientMu.Lock(clientKey(h.entry.Client))()
+	h.table.mu.Lock()
+	live := h.entry.live == h
+	h.table.mu.Unlock()
 	if !live {
 		return nil
 	}
-	return h.hs.erase(h.en)
+	return h.table.deleteRecords(h.entry)
 }
 
-// Abandon implements vfs.Holder.
-func (h *holder) Abandon() {
-	h.hs.mu.Lock()
-	if h.en.live == h {
-		h.hs.abandonLocked(h.en)
+// Abandon implements vfs.NFSClient.
+func (h *clientHandle) Abandon() {
+	h.table.mu.Lock()
+	if h.entry.live == h {
+		h.table.abandonLocked(h.entry)
 	}
-	h.hs.mu.Unlock()
+	h.table.mu.Unlock()
 	h.dropClaims()
 }
 
-func (h *holder) dropClaims() { h.hs.fs.claims.drop(&h.who) }
+func (h *clientHandle) dropClaims() { h.table.fs.claims.releaseOwner(&h.owner) }
 
-// want calls Enrollment.Wanted.
-func (h *holder) want(ino fsapi.Ino) {
-	if wanted := *h.wanted.Load(); wanted != nil {
+// notifyConflict calls Enrollment.OnConflict.
+func (h *clientHandle) notifyConflict(ino fsapi.Ino) {
+	if wanted := *h.onConflict.Load(); wanted != nil {
 		wanted(ino)
 	}
 }
 
-// evictLocked calls Enrollment.Evict, once, and then releases the claims. The channel is closed after that. REQUIRES hs.mu,
-// and that the holder is no longer live.
-func (h *holder) evictLocked() <-chan struct{} {
+// evictLocked calls Enrollment.Evict once, in the background, then releases the claims and closes the returned channel.
+// REQUIRES table.mu, and that h is no longer live.
+func (h *clientHandle) evictLocked() <-chan struct{} {
 	if h.evicted != nil {
 		return h.evicted
 	}
@@ -128,19 +129,19 @@ func (h *holder) evictLocked() <-chan struct{} {
 	return done
 }
 
-// expel takes all from the client, without a right to reclaim. If its record cannot be deleted, it gets a grace period
-// instead. The channel is closed when its door has released its locks.
-func (h *holder) expel() (<-chan struct{}, error) {
-	err := h.retire()
+// revoke takes away the client's locks, claims and right to reclaim. If its record cannot be deleted, it gets a grace
+// period instead. The channel is closed when its door has released the locks.
+func (h *clientHandle) revoke() (<-chan struct{}, error) {
+	err := h.deleteRecord()
 	h.Abandon()
-	h.hs.mu.Lock()
-	defer h.hs.mu.Unlock()
+	h.table.mu.Lock()
+	defer h.table.mu.Unlock()
 	return h.evictLocked(), err
 }
 
-// overdue expels a client whose door has not answered a recall.
-func (h *holder) overdue() {
-	if _, err := h.expel(); err != nil {
-		h.hs.fs.o.Log.Warn("cannot store that an NFSv4 client has lost its delegations", "volume", h.hs.fs.vol, "err", err)
+// onRecallTimeout revokes the state of a client that has ignored a recall.
+func (h *clientHandle) onRecallTimeout() {
+	if _, err := h.revoke(); err != nil {
+		h.table.fs.o.Log.Warn("cannot store that an NFSv4 client has lost its delegations", "volume", h.table.fs.vol, "err", err)
 	}
 }

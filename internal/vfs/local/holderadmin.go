@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// HeldClaim is a client's share reservation and delegation of a file.
+// HeldClaim describes an NFSv4 client's share reservation and delegation on a file, for the admin API.
 type HeldClaim struct {
 	vfs.Claim
 	Ino  fsapi.Ino
@@ -20,8 +20,8 @@ type HeldClaim struct {
 	Recall func()
 }
 
-// each calls fn for every record, under hs.mu.
-func (hs *Holders) each(fn func(*enrolled)) {
+// forEach calls fn for every record, under hs.mu.
+func (hs *NFSClients) forEach(fn func(*clientEntry)) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	for _, list := range hs.clients {
@@ -31,27 +31,27 @@ func (hs *Holders) each(fn func(*enrolled)) {
 	}
 }
 
-// Claims lists what clients hold besides byte-range locks.
-func (hs *Holders) Claims() (list []HeldClaim) {
-	holders := map[*claimant]*holder{}
-	hs.each(func(en *enrolled) {
+// Claims lists all share reservations and delegations.
+func (hs *NFSClients) Claims() (list []HeldClaim) {
+	handles := map[*claimOwner]*clientHandle{}
+	hs.forEach(func(en *clientEntry) {
 		if en.live != nil {
-			holders[&en.live.who] = en.live
+			handles[&en.live.owner] = en.live
 		}
 	})
 	for _, c := range hs.fs.claims.list() {
-		if h := holders[c.who]; h != nil {
-			list = append(list, HeldClaim{Claim: c.Claim, Ino: c.ino, Host: h.en.Host, Name: h.en.Name, Recall: func() {
-				hs.fs.claims.draining.Store(new(hs.fs.now()))
-				h.want(c.ino)
+		if h := handles[c.owner]; h != nil {
+			list = append(list, HeldClaim{Claim: c.Claim, Ino: c.ino, Host: h.entry.Host, Name: h.entry.Name, Recall: func() {
+				hs.fs.claims.lastDrain.Store(new(hs.fs.now()))
+				h.notifyConflict(c.ino)
 			}})
 		}
 	}
 	return list
 }
 
-// NameOf returns the name of the client behind an owner of byte-range locks of an inode; "": it is no client of NFSv4.
-func (hs *Holders) NameOf(ino fsapi.Ino, o vfs.LockOwner) string {
+// NameOf returns the name of the NFSv4 client behind an owner of byte-range locks, or "" for other owners.
+func (hs *NFSClients) NameOf(ino fsapi.Ino, o vfs.LockOwner) string {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	if il := hs.fs.locks.inodes[ino]; il != nil {
@@ -62,9 +62,9 @@ func (hs *Holders) NameOf(ino fsapi.Ino, o vfs.LockOwner) string {
 	return ""
 }
 
-// Awaited returns the names of the clients in whose grace periods others get no new locks.
-func (hs *Holders) Awaited() (names []string) {
-	hs.each(func(en *enrolled) {
+// InGrace returns the names of the clients whose grace periods block new locks.
+func (hs *NFSClients) InGrace() (names []string) {
+	hs.forEach(func(en *clientEntry) {
 		if en.grace != nil && en.grace.reserved != nil {
 			names = append(names, en.Name)
 		}
@@ -72,11 +72,11 @@ func (hs *Holders) Awaited() (names []string) {
 	return names
 }
 
-// Free takes all from the clients of a name, and ends their grace periods: they can reclaim nothing. It returns how many
-// locks and claims they had, and whether there was such a client.
-func (hs *Holders) Free(ctx context.Context, name string) (freed int, known bool, err error) {
-	var list []*enrolled
-	hs.each(func(en *enrolled) {
+// Free revokes the locks, claims and grace periods of all clients with that name. It returns how many locks and claims
+// they had, and whether there was such a client.
+func (hs *NFSClients) Free(ctx context.Context, name string) (freed int, known bool, err error) {
+	var list []*clientEntry
+	hs.forEach(func(en *clientEntry) {
 		if en.Name == name {
 			list = append(list, en)
 		}
@@ -93,35 +93,35 @@ func (hs *Holders) Free(ctx context.Context, name string) (freed int, known bool
 		freed += len(slices.DeleteFunc(locks, func(l vfs.Lock) bool { return l.Flock || hs.NameOf(ino, l.Owner) != name }))
 	}
 	for _, en := range list {
-		err = errors.Join(err, hs.free(ctx, en))
+		err = errors.Join(err, hs.revokeEntry(ctx, en))
 	}
 	return freed, true, err
 }
 
-// free deletes a record, and evicts its holder.
-func (hs *Holders) free(ctx context.Context, en *enrolled) error {
-	unlock := hs.turns.Lock(turnOf(en.Client))
+// revokeEntry deletes a client's record, and waits until its door has released its locks.
+func (hs *NFSClients) revokeEntry(ctx context.Context, en *clientEntry) error {
+	unlock := hs.clientMu.Lock(clientKey(en.Client))
 	hs.mu.Lock()
 	h, current := en.live, slices.Contains(hs.clients[en.Client], en)
 	hs.mu.Unlock()
 	var err error
 	if current && h == nil {
-		err = hs.erase(en)
+		err = hs.deleteRecords(en)
 	}
 	unlock()
 	if h == nil {
 		return err
 	}
-	done, err := h.expel()
+	done, err := h.revoke()
 	return errors.Join(err, awaitEviction(ctx, done))
 }
 
-// EvictAll tells the doors that still have clients in the volume that it is gone. It does not wait for them.
-func (hs *Holders) EvictAll() {
-	hs.each(func(en *enrolled) {
+// EvictAll notifies the doors of all clients that the volume is gone. It does not wait for them.
+func (hs *NFSClients) EvictAll() {
+	hs.forEach(func(en *clientEntry) {
 		if h := en.live; h != nil {
 			hs.abandonLocked(en)
-			en.leaving = h.evictLocked()
+			en.evicted = h.evictLocked()
 		}
 	})
 }

@@ -13,58 +13,62 @@ import (
 )
 
 const (
-	// maxHolders is how many records of NFSv4 clients a volume keeps.
-	maxHolders = 16384
-	// maxHolderName bounds Enrollment.Name, in bytes.
-	maxHolderName = 255
-	// wantAgain is how often a client's door hears that somebody still waits for a lock: its lease may have expired since.
-	wantAgain = 5 * time.Second
+	// maxNFSClients is how many records of NFSv4 clients a volume keeps.
+	maxNFSClients = 16384
+	// maxClientName bounds Enrollment.Name, in bytes.
+	maxClientName = 255
+	// lockConflictInterval is how often a door is reminded that its client blocks a waiter: the client's lease may have
+	// expired since.
+	lockConflictInterval = 5 * time.Second
 )
 
-// Holders are the clients of NFSv4 that have, or may reclaim, locks and claims in a volume. Safe for concurrent use.
+// NFSClients tracks the NFSv4 clients that hold, or may reclaim, locks, share reservations and delegations in a volume.
+// Safe for concurrent use.
 //
-// A stored record gives the right to reclaim after a restart. So whatever the client believes to have is either held or
-// reserved for it, until its record is deleted or says phaseLate.
-type Holders struct {
+// A stored record gives the right to reclaim after a restart. So a client's state stays either held or reserved for it,
+// until its record is deleted or reaches phaseLate.
+type NFSClients struct {
 	fs *FS
-	// turns orders the changes of each client's records. It is held while they are stored, but never while a door is called.
-	turns keymutex.Mutex
+	// clientMu serializes the changes of each client's records. It is held while they are stored, but never while a
+	// door is called.
+	clientMu keymutex.Mutex
 
-	mu      *sync.Mutex                    // that of the lock table
-	clients map[fsapi.ClientID][]*enrolled // one for each host; guarded by mu
-	count   int                            // of records; guarded by mu
+	mu      *sync.Mutex                       // lockTable.mu
+	clients map[fsapi.ClientID][]*clientEntry // one for each host; guarded by mu
+	count   int                               // of records; guarded by mu
 }
 
-// enrolled is a record in memory. Its fields are guarded by Holders.mu; Phase and Lost change only in the client's turn.
-type enrolled struct {
-	holderRecord
-	lost    time.Time       // Lost, or what is about to be stored as that
-	live    *holder         // nil: no door has the client
-	leaving <-chan struct{} // closed when the last holder's door has released its locks; nil: none was evicted
+// clientEntry is a clientRecord with its state in memory. Guarded by NFSClients.mu; changing Phase or Lost also needs
+// clientMu.
+type clientEntry struct {
+	clientRecord
+	lostAt  time.Time       // Lost, or the value that is about to be stored there
+	live    *clientHandle   // nil: no door has the client
+	evicted <-chan struct{} // closed when the evicted handle's door has released its locks; nil without an eviction
 	grace   *gracePeriod    // nil: none; a record that is not live has one
 }
 
 var _ vfs.Enroller = (*FS)(nil)
 
-func (hs *Holders) init(fs *FS) {
-	hs.fs, hs.mu, hs.clients = fs, &fs.locks.mu, map[fsapi.ClientID][]*enrolled{}
+func (hs *NFSClients) init(fs *FS) {
+	hs.fs, hs.mu, hs.clients = fs, &fs.locks.mu, map[fsapi.ClientID][]*clientEntry{}
 }
 
-// Holders returns the volume's clients of NFSv4.
-func (fs *FS) Holders() *Holders { return &fs.holders }
+// NFSClients returns the volume's table of NFSv4 clients.
+func (fs *FS) NFSClients() *NFSClients { return &fs.holders }
 
-func turnOf(client fsapi.ClientID) string { return strconv.FormatUint(uint64(client), 16) }
+func clientKey(client fsapi.ClientID) string { return strconv.FormatUint(uint64(client), 16) }
 
 // addLocked adds a record to memory. REQUIRES hs.mu.
-func (hs *Holders) addLocked(r holderRecord) *enrolled {
-	en := &enrolled{holderRecord: r}
+func (hs *NFSClients) addLocked(r clientRecord) *clientEntry {
+	en := &clientEntry{clientRecord: r}
 	hs.clients[r.Client] = append(hs.clients[r.Client], en)
 	hs.count++
 	return en
 }
 
-// removeLocked removes a record from memory. Its holder is of no more use. REQUIRES hs.mu.
-func (hs *Holders) removeLocked(en *enrolled) {
+// removeLocked removes an entry from memory and invalidates its handle. REQUIRES hs.mu.
+func (hs *NFSClients) removeLocked(en *clientEntry) {
 	hs.endGraceLocked(en)
 	en.live = nil
 	list := hs.clients[en.Client]
@@ -78,9 +82,9 @@ func (hs *Holders) removeLocked(en *enrolled) {
 	}
 }
 
-// erase deletes records durably, and then from memory. REQUIRES their client's turn.
-func (hs *Holders) erase(list ...*enrolled) error {
-	if err := hs.store(nil, list); err != nil {
+// deleteRecords deletes records durably, and then from memory. REQUIRES their client's key in hs.clientMu.
+func (hs *NFSClients) deleteRecords(list ...*clientEntry) error {
+	if err := hs.storeRecords(nil, list); err != nil {
 		return err
 	}
 	hs.mu.Lock()
@@ -91,26 +95,26 @@ func (hs *Holders) erase(list ...*enrolled) error {
 	return nil
 }
 
-// vacate returns the client's records at Host and at Former, when none has a holder any more but those that stay selects.
-// Unless it fails, the caller has the client's turn until it calls unlock.
-func (hs *Holders) vacate(ctx context.Context, e *vfs.Enrollment, stay func(*enrolled) bool) (list []*enrolled, unlock func(), err error) {
+// evictAndLock returns the client's entries at e.Host and e.Former, after evicting their handles except those that keep
+// selects. On success the caller holds the client's key in hs.clientMu until it calls unlock.
+func (hs *NFSClients) evictAndLock(ctx context.Context, e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, unlock func(), err error) {
 	for {
-		if unlock, err = hs.turns.LockContext(ctx, turnOf(e.Client)); err != nil {
+		if unlock, err = hs.clientMu.LockContext(ctx, clientKey(e.Client)); err != nil {
 			return nil, nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for the client's record")
 		}
-		list, leaving := hs.evictAt(e, stay)
-		if leaving == nil {
+		list, evicting := hs.startEvictions(e, keep)
+		if evicting == nil {
 			return list, unlock, nil
 		}
 		unlock()
-		if err := awaitEviction(ctx, leaving); err != nil {
+		if err := awaitEviction(ctx, evicting); err != nil {
 			return nil, nil, err
 		}
 	}
 }
 
-// evictAt is one attempt of vacate. leaving, unless it is nil, is an eviction that has not finished.
-func (hs *Holders) evictAt(e *vfs.Enrollment, stay func(*enrolled) bool) (list []*enrolled, leaving <-chan struct{}) {
+// startEvictions is one attempt of evictAndLock. evicting is an unfinished eviction, or nil.
+func (hs *NFSClients) startEvictions(e *vfs.Enrollment, keep func(*clientEntry) bool) (list []*clientEntry, evicting <-chan struct{}) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	for _, en := range hs.clients[e.Client] {
@@ -118,23 +122,23 @@ func (hs *Holders) evictAt(e *vfs.Enrollment, stay func(*enrolled) bool) (list [
 			continue
 		}
 		list = append(list, en)
-		if h := en.live; h != nil && !stay(en) {
+		if h := en.live; h != nil && !keep(en) {
 			hs.abandonLocked(en)
-			en.leaving = h.evictLocked()
+			en.evicted = h.evictLocked()
 		}
-		if en.isLeavingLocked() {
-			leaving = en.leaving
+		if en.isEvictingLocked() {
+			evicting = en.evicted
 		}
 	}
-	return list, leaving
+	return list, evicting
 }
 
-func (en *enrolled) isLeavingLocked() bool {
+func (en *clientEntry) isEvictingLocked() bool {
 	select {
-	case <-en.leaving:
+	case <-en.evicted:
 		return false
 	default:
-		return en.leaving != nil
+		return en.evicted != nil
 	}
 }
 
@@ -147,19 +151,19 @@ func awaitEviction(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// abandonLocked takes a record from its holder, and starts its grace period. REQUIRES hs.mu.
-func (hs *Holders) abandonLocked(en *enrolled) {
+// abandonLocked detaches an entry's handle and starts its grace period. REQUIRES hs.mu.
+func (hs *NFSClients) abandonLocked(en *clientEntry) {
 	en.live = nil
 	hs.beginGraceLocked(en)
 }
 
 // Enroll implements vfs.Enroller.
-func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) {
+func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
 	hs := &fs.holders
 	if fs.Moving() {
 		return nil, errMoving()
 	}
-	old, unlock, err := hs.vacate(ctx, &e, func(*enrolled) bool { return false })
+	old, unlock, err := hs.evictAndLock(ctx, &e, func(*clientEntry) bool { return false })
 	if err != nil {
 		return nil, err
 	}
@@ -167,29 +171,29 @@ func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) 
 	return hs.enroll(&e, old, false)
 }
 
-// enroll replaces the records old, which have no holders, by a live one. REQUIRES the client's turn.
-func (hs *Holders) enroll(e *vfs.Enrollment, old []*enrolled, resumed bool) (vfs.Holder, error) {
-	if e.Client == 0 || len(e.Name) > maxHolderName || e.Grace <= 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "a client needs an id, a grace period, and a name of at most %d bytes", maxHolderName)
+// enroll replaces the entries old, which have no handles, with a live one. REQUIRES the client's key in hs.clientMu.
+func (hs *NFSClients) enroll(e *vfs.Enrollment, old []*clientEntry, resumed bool) (vfs.NFSClient, error) {
+	if e.Client == 0 || len(e.Name) > maxClientName || e.Grace <= 0 {
+		return nil, fsapi.Errorf(fsapi.Invalid, "a client needs an id, a grace period, and a name of at most %d bytes", maxClientName)
 	}
-	r := holderRecord{Client: e.Client, Host: e.Host, Boot: e.Boot, Name: e.Name, Grace: min(e.Grace, maxGrace)}
+	r := clientRecord{Client: e.Client, Host: e.Host, Boot: e.Boot, Name: e.Name, Grace: min(e.Grace, maxGrace)}
 	hs.mu.Lock()
-	full := len(old) == 0 && hs.count >= maxHolders
-	if slices.ContainsFunc(old, func(en *enrolled) bool { return en.Boot == e.Boot && en.mayReclaimLocked() }) {
-		r.Phase, r.Lost = phaseReclaiming, slices.MinFunc(old, func(a, b *enrolled) int { return a.lost.Compare(b.lost) }).lost
+	full := len(old) == 0 && hs.count >= maxNFSClients
+	if slices.ContainsFunc(old, func(en *clientEntry) bool { return en.Boot == e.Boot && en.mayReclaimLocked() }) {
+		r.Phase, r.Lost = phaseReclaiming, slices.MinFunc(old, func(a, b *clientEntry) int { return a.lostAt.Compare(b.lostAt) }).lostAt
 	} else if e.Recovering {
 		r.Phase = phaseLate
 	}
 	hs.mu.Unlock()
 	if full {
-		return nil, fsapi.Errorf(fsapi.NoSpace, "%d clients of NFSv4 have locks in this volume: no more can", maxHolders)
+		return nil, fsapi.Errorf(fsapi.NoSpace, "%d NFSv4 clients have locks in this volume, which is the maximum", maxNFSClients)
 	}
-	err := hs.store(&r, old)
+	err := hs.storeRecords(&r, old)
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	if err != nil {
 		// It may be stored all the same, and must then expire like the records that it replaces.
-		if r.Phase == phaseReclaiming && !slices.ContainsFunc(old, func(en *enrolled) bool { return en.Host == e.Host }) {
+		if r.Phase == phaseReclaiming && !slices.ContainsFunc(old, func(en *clientEntry) bool { return en.Host == e.Host }) {
 			hs.beginGraceLocked(hs.addLocked(r))
 		}
 		return nil, err
@@ -207,42 +211,43 @@ func (hs *Holders) enroll(e *vfs.Enrollment, old []*enrolled, resumed bool) (vfs
 	return hs.attachLocked(en, e, resumed), nil
 }
 
-// Resume is Enroll for a door that has kept the client's state while its session was cut off: the record's grace period
-// ends, unless the client itself was still reclaiming. The caller takes the client's locks and claims again, as reclaims,
-// before anybody else is served. It may be repeated. fsapi.Stale: the client was evicted. arrived says that the volume has
-// come from another store, and so without records.
-func (hs *Holders) Resume(ctx context.Context, e vfs.Enrollment, arrived bool) (vfs.Holder, error) {
-	unlock, err := hs.turns.LockContext(ctx, turnOf(e.Client))
+// Resume is Enroll for a door that kept the client's state while its session was disconnected. It ends the grace
+// period, unless the client itself was still reclaiming. The caller then reclaims the client's locks and claims before
+// other calls are served. It is idempotent, and returns fsapi.Stale if the client was evicted. migrated means that the
+// volume came from another store, and so has no records.
+func (hs *NFSClients) Resume(ctx context.Context, e vfs.Enrollment, migrated bool) (vfs.NFSClient, error) {
+	unlock, err := hs.clientMu.LockContext(ctx, clientKey(e.Client))
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for the client's record")
 	}
 	defer unlock()
-	h, found := hs.resume(&e)
+	h, found := hs.resumeEntry(&e)
 	switch {
 	case h != nil:
 		return h, nil
-	case arrived && !found:
+	case migrated && !found:
 		return hs.enroll(&e, nil, true)
 	}
 	return nil, errEvicted()
 }
 
-// resume returns the holder of a record that can be resumed, and whether there is a record. REQUIRES the client's turn.
-func (hs *Holders) resume(e *vfs.Enrollment) (h *holder, found bool) {
+// resumeEntry returns a handle if the client's entry can be resumed, and whether there is an entry. REQUIRES the
+// client's key in hs.clientMu.
+func (hs *NFSClients) resumeEntry(e *vfs.Enrollment) (h *clientHandle, found bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	i := slices.IndexFunc(hs.clients[e.Client], func(en *enrolled) bool { return en.Host == e.Host })
+	i := slices.IndexFunc(hs.clients[e.Client], func(en *clientEntry) bool { return en.Host == e.Host })
 	if i < 0 {
 		return nil, false
 	}
 	en := hs.clients[e.Client][i]
 	switch {
-	case en.Boot != e.Boot || en.leaving != nil || en.grace != nil && en.grace.expired:
+	case en.Boot != e.Boot || en.evicted != nil || en.grace != nil && en.grace.expired:
 		return nil, true
-	case en.live != nil && en.live.who.session != e.Session:
+	case en.live != nil && en.live.owner.session != e.Session:
 		return nil, true
 	case en.live != nil:
-		en.live.wanted.Store(new(e.Wanted))
+		en.live.onConflict.Store(new(e.OnConflict))
 		en.live.evict, en.live.resumed = e.Evict, true
 		return en.live, true
 	case en.Phase != phaseReclaiming:
@@ -253,62 +258,63 @@ func (hs *Holders) resume(e *vfs.Enrollment) (h *holder, found bool) {
 
 // ReclaimComplete implements vfs.Enroller.
 func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
-	if err := fs.holders.complete(ctx, &e); err != nil || fs.o.Siblings == nil {
+	if err := fs.holders.completeReclaim(ctx, &e); err != nil || fs.o.Siblings == nil {
 		return err
 	}
 	for _, other := range fs.o.Siblings() {
-		if err := other.holders.complete(ctx, &e); err != nil && !other.closed.Load() {
+		if err := other.holders.completeReclaim(ctx, &e); err != nil && !other.closed.Load() {
 			return err
 		}
 	}
 	return nil
 }
 
-// complete is ReclaimComplete in one volume.
-func (hs *Holders) complete(ctx context.Context, e *vfs.Enrollment) error {
+// completeReclaim is ReclaimComplete in one volume.
+func (hs *NFSClients) completeReclaim(ctx context.Context, e *vfs.Enrollment) error {
 	hs.mu.Lock()
 	known := len(hs.clients[e.Client]) > 0
 	hs.mu.Unlock()
 	if !known {
 		return nil
 	}
-	var own *enrolled
-	list, unlock, err := hs.vacate(ctx, e, func(en *enrolled) bool { return en.Host == e.Host && en.Boot == e.Boot })
+	var own *clientEntry
+	list, unlock, err := hs.evictAndLock(ctx, e, func(en *clientEntry) bool { return en.Host == e.Host && en.Boot == e.Boot })
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	hs.mu.Lock()
-	if i := slices.IndexFunc(list, func(en *enrolled) bool { return en.live != nil }); i >= 0 {
+	if i := slices.IndexFunc(list, func(en *clientEntry) bool { return en.live != nil }); i >= 0 {
 		own = list[i]
 		list = slices.Delete(list, i, i+1)
 	}
 	hs.mu.Unlock()
-	if err := hs.erase(list...); err != nil || own == nil {
+	if err := hs.deleteRecords(list...); err != nil || own == nil {
 		return err
 	}
-	return hs.settle(own, phaseSettled)
+	return hs.finishReclaim(own, phaseComplete)
 }
 
-// wantLocked tells the doors of the clients whose locks refuse l, and reports whether there are any. REQUIRES hs.mu.
-func (hs *Holders) wantLocked(il *inodeLocks, l *vfs.Lock) bool {
+// notifyBlockersLocked notifies the doors of the clients whose locks conflict with l, and reports whether there are
+// any. REQUIRES hs.mu.
+func (hs *NFSClients) notifyBlockersLocked(il *inodeLocks, l *vfs.Lock) bool {
 	if il.clients == nil || l.Flock {
 		return false
 	}
-	var told []fsapi.ClientID
-	for _, o := range il.refusers(l, nil) {
+	var notified []fsapi.ClientID
+	for _, o := range il.appendBlockers(l, nil) {
 		client := il.clients[o]
-		if client == 0 || slices.Contains(told, client) {
+		if client == 0 || slices.Contains(notified, client) {
 			continue
 		}
-		told = append(told, client)
+		notified = append(notified, client)
 		for _, en := range hs.clients[client] {
 			if en.live != nil {
-				go en.live.want(il.n.ino) // the door may be calling the lock table under its own lock
+				go en.live.notifyConflict(il.n.ino) // the door may be calling the lock table under its own lock
 			}
 		}
 	}
-	return len(told) > 0
+	return len(notified) > 0
 }
 
 func errEvicted() error {

@@ -75,7 +75,7 @@ func (r *graceRig) pass() {
 	}
 }
 
-func (r *graceRig) enroll(reclaiming bool) vfs.Holder {
+func (r *graceRig) enroll(reclaiming bool) vfs.NFSClient {
 	r.Helper()
 	h, err := r.fs.Enroll(r.ctx, r.e)
 	r.ok(err)
@@ -153,7 +153,7 @@ func TestNoReclaimAfterGrace(t *testing.T) {
 		"it does not finish": func(r *graceRig) { r.enroll(true); r.pass(); r.is(r.lock(7, true, false), vfs.ErrNoGrace) },
 		"it was restarted":   func(r *graceRig) { r.e.Boot++; r.enroll(false) },
 		"it is freed": func(r *graceRig) {
-			if _, known, err := r.fs.Holders().Free(r.ctx, r.e.Name); !known || err != nil {
+			if _, known, err := r.fs.NFSClients().Free(r.ctx, r.e.Name); !known || err != nil {
 				r.Fatal(known, err)
 			}
 		},
@@ -180,7 +180,7 @@ func TestNoReclaimAfterGrace(t *testing.T) {
 
 func TestClientChangesItsDoor(t *testing.T) {
 	r := newGraceRig(t)
-	var first vfs.Holder
+	var first vfs.NFSClient
 	evicted := false
 	r.e.Evict = func() {
 		evicted = r.fs.LocksReserved() && first.Withdraw(r.ctx) == nil
@@ -190,14 +190,14 @@ func TestClientChangesItsDoor(t *testing.T) {
 	r.ok(r.lock(7, false, false))
 	r.e.Host, r.e.Former, r.e.Evict = 2, []vfs.HostID{1}, nil
 	second := r.enroll(true)
-	if !evicted || r.records() != 1 || len(r.fs.HeldLocks())+len(r.fs.Holders().Claims()) != 0 {
+	if !evicted || r.records() != 1 || len(r.fs.HeldLocks())+len(r.fs.NFSClients().Claims()) != 0 {
 		t.Fatalf("evicted in its grace period: %v; %d records, locks %v", evicted, r.records(), r.fs.HeldLocks())
 	}
 	first.Abandon()
 	r.fails(fsapi.Stale, first.Claim(r.ctx, r.ino, vfs.Claim{Deny: vfs.OpenWrite}, true))
 	r.ok(r.fs.ReclaimComplete(r.ctx, r.e))
 	second.Abandon()
-	if names := r.fs.Holders().Awaited(); !slices.Equal(names, []string{r.e.Name}) {
+	if names := r.fs.NFSClients().InGrace(); !slices.Equal(names, []string{r.e.Name}) {
 		t.Fatalf("awaited: %v", names)
 	}
 	r.enroll(true)
@@ -268,14 +268,14 @@ func TestResume(t *testing.T) {
 	r := newGraceRig(t)
 	resume := func(arrived, reclaiming bool) {
 		t.Helper()
-		h, err := r.fs.Holders().Resume(r.ctx, r.e, arrived)
+		h, err := r.fs.NFSClients().Resume(r.ctx, r.e, arrived)
 		if r.ok(err); h.Reclaiming() != reclaiming || r.fs.LocksReserved() != reclaiming {
 			t.Fatalf("Reclaiming: %v, reserved: %v", h.Reclaiming(), r.fs.LocksReserved())
 		}
 		r.ok(h.Claim(r.ctx, r.ino, vfs.Claim{Deny: vfs.OpenWrite}, true))
 		r.ok(r.lock(7, true, false))
 	}
-	_, err := r.fs.Holders().Resume(r.ctx, r.e, false)
+	_, err := r.fs.NFSClients().Resume(r.ctx, r.e, false)
 	r.fails(fsapi.Stale, err)
 	resume(true, false)
 	r.restart()
@@ -318,7 +318,7 @@ func TestReclaimCompleteInAllVolumes(t *testing.T) {
 func TestWantedAndFreed(t *testing.T) {
 	r := newGraceRig(t)
 	wanted, evicted := make(chan fsapi.Ino), false
-	r.e.Wanted = func(ino fsapi.Ino) { wanted <- ino }
+	r.e.OnConflict = func(ino fsapi.Ino) { wanted <- ino }
 	r.e.Evict = func() { evicted = true }
 	r.enroll(false)
 	r.ok(r.lock(7, false, false))
@@ -327,10 +327,10 @@ func TestWantedAndFreed(t *testing.T) {
 	r.ok(err)
 	l, err := f.GetLock(r.ctx, vfs.Lock{Type: vfs.LockRead})
 	r.ok(errors.Join(err, f.Close()))
-	if a, b := <-wanted, <-wanted; a != r.ino || b != r.ino || r.fs.Holders().NameOf(r.ino, l.Owner) != r.e.Name {
-		t.Fatalf("wanted %d and %d, held by %q", a, b, r.fs.Holders().NameOf(r.ino, l.Owner))
+	if a, b := <-wanted, <-wanted; a != r.ino || b != r.ino || r.fs.NFSClients().NameOf(r.ino, l.Owner) != r.e.Name {
+		t.Fatalf("wanted %d and %d, held by %q", a, b, r.fs.NFSClients().NameOf(r.ino, l.Owner))
 	}
-	n, _, err := r.fs.Holders().Free(r.ctx, r.e.Name)
+	n, _, err := r.fs.NFSClients().Free(r.ctx, r.e.Name)
 	if r.ok(err); n != 1 || !evicted || r.records() != 0 || r.fs.LocksReserved() {
 		t.Fatalf("freed %d, evicted: %v, %d records", n, evicted, r.records())
 	}

@@ -14,30 +14,31 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A directory lease is a set of inode numbers that belong to one session. Its client answers changes of these inodes
-// itself, and sends them later. Nobody else can notice that:
+// A directory lease reserves a set of new inode numbers for one session. Its client creates and changes these inodes
+// locally, and sends the changes later. No other client can observe the delay:
 //
-//   - L1: a number is leased before its inode exists, and never again once the lease has ended. So no cache of anybody
-//     else holds a leased inode, and a caller that has found a number free of leases may rely on that.
-//   - L2: a call of anybody else recalls the lease before it uses a leased inode, or shows its attributes.
-//   - L3: a lease is granted only where the rules cannot refuse a change that permissions allow (MayLease). Whatever
-//     may change that, and whatever must see the whole volume, recalls all leases first (SuspendLeases).
+//   - L1: a number is leased before its inode exists, and never again once the lease has ended. So no other cache holds
+//     a leased inode, and an inode that is not leased stays so.
+//   - L2: any other caller recalls the lease before it uses a leased inode or returns its attributes.
+//   - L3: a lease is granted only where no quota or policy can refuse a change that permissions allow (MayLease).
+//     Operations that may change this, or must see the whole volume, recall all leases first (SuspendLeases).
 //
-// The changes arrive as ordinary calls, and are checked as such. A recall waits for them, so it must hold no lock that they take.
+// The changes arrive as ordinary calls, with the ordinary checks. A recall waits for them, so it must hold no lock that
+// they take.
 
-// leases are the directory leases of a volume. Safe for concurrent use.
-type leases struct {
-	count atomic.Int32  // of ranges
-	ends  atomic.Uint64 // counts the times that ranges went
+// dirLeases is the table of a volume's directory leases. Safe for concurrent use.
+type dirLeases struct {
+	count  atomic.Int32  // of ranges
+	endSeq atomic.Uint64 // incremented whenever ranges are removed
 
-	mu        sync.RWMutex
-	ranges    []leasedRange   // ascending; guarded by mu
-	gone      [16]leasedRange // what the last ends spanned, by their number; guarded by mu
-	suspended int             // callers that allow no lease; guarded by mu
-	ended     chan struct{}   // closed when a range goes; nil: nobody waits; guarded by mu
+	mu            sync.RWMutex
+	ranges        []leasedRange   // ascending; guarded by mu
+	recentlyEnded [16]leasedRange // ring of removed ranges, indexed by endSeq; guarded by mu
+	suspended     int             // active calls of suspend; guarded by mu
+	ended         chan struct{}   // closed when a range is removed; nil without waiters; guarded by mu
 }
 
-// leasedRange is the numbers [first, end).
+// leasedRange covers the inode numbers [first, end).
 type leasedRange struct {
 	first, end fsapi.Ino
 	holder     *vfs.LeaseHolder
@@ -46,15 +47,15 @@ type leasedRange struct {
 // Bounds of leases.
 const (
 	maxLeasedRanges = 1 << 14
-	leaseRoom       = 256 << 20          // bytes that the drives must have room for
-	leaseDepth      = fsapi.MaxDepth / 2 // the deepest directory: a holder makes further levels below it
+	leaseMinFree    = 256 << 20          // free bytes needed on the drives
+	leaseMaxDepth   = fsapi.MaxDepth / 2 // of the directory, because the holder creates more levels below it
 )
 
 // anyIno stands for every leased inode.
 const anyIno fsapi.Ino = 0
 
 // add leases a range, unless no lease is allowed now.
-func (t *leases) add(r leasedRange) bool {
+func (t *dirLeases) add(r leasedRange) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.suspended > 0 || len(t.ranges) >= maxLeasedRanges {
@@ -65,21 +66,21 @@ func (t *leases) add(r leasedRange) bool {
 	return true
 }
 
-// searchLocked is the index of the first range that ends above ino. REQUIRES t.mu.
-func (t *leases) searchLocked(ino fsapi.Ino) int {
+// searchLocked returns the index of the first range that ends above ino. REQUIRES t.mu.
+func (t *dirLeases) searchLocked(ino fsapi.Ino) int {
 	at, _ := slices.BinarySearchFunc(t.ranges, ino+1, func(r leasedRange, end fsapi.Ino) int { return cmp.Compare(r.end, end) })
 	return at
 }
 
-// holderLocked is who has an inode under lease, or nil. REQUIRES t.mu.
-func (t *leases) holderLocked(ino fsapi.Ino) *vfs.LeaseHolder {
+// holderLocked returns the holder of the lease on ino, or nil. REQUIRES t.mu.
+func (t *dirLeases) holderLocked(ino fsapi.Ino) *vfs.LeaseHolder {
 	if at := t.searchLocked(ino); at < len(t.ranges) && t.ranges[at].first <= ino {
 		return t.ranges[at].holder
 	}
 	return nil
 }
 
-func (t *leases) holder(ino fsapi.Ino) *vfs.LeaseHolder {
+func (t *dirLeases) holder(ino fsapi.Ino) *vfs.LeaseHolder {
 	if t.count.Load() == 0 {
 		return nil
 	}
@@ -88,34 +89,34 @@ func (t *leases) holder(ino fsapi.Ino) *vfs.LeaseHolder {
 	return t.holderLocked(ino)
 }
 
-// foreign reports whether another than the caller has an inode under lease.
-func (t *leases) foreign(ctx context.Context, ino fsapi.Ino) bool {
+// leasedToOther reports whether ino is leased to a session other than the caller's.
+func (t *dirLeases) leasedToOther(ctx context.Context, ino fsapi.Ino) bool {
 	h := t.holder(ino)
 	return h != nil && h != vfs.LeaseHolderOf(ctx)
 }
 
-// endedSince reports whether an inode may have been under a lease that has ended since t.ends had a value. What the caller read
-// of it meanwhile may then lack changes. The caller asks foreign first.
-func (t *leases) endedSince(ends uint64, ino fsapi.Ino) bool {
-	if t.ends.Load() == ends {
+// endedSince reports whether a lease on ino may have ended since t.endSeq was read. If so, what the caller has read
+// since then may be stale. Call leasedToOther first.
+func (t *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
+	if t.endSeq.Load() == endSeq {
 		return false
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	for n := ends + 1; n <= t.ends.Load(); n++ {
-		if r := t.gone[n%uint64(len(t.gone))]; n-ends > uint64(len(t.gone)) || r.first <= ino && ino < r.end {
+	for n := endSeq + 1; n <= t.endSeq.Load(); n++ {
+		if r := t.recentlyEnded[n%uint64(len(t.recentlyEnded))]; n-endSeq > uint64(len(t.recentlyEnded)) || r.first <= ino && ino < r.end {
 			return true
 		}
 	}
 	return false
 }
 
-// recall returns when nobody but the caller has an inode under lease (L2).
-func (t *leases) recall(ctx context.Context, ino fsapi.Ino) error {
-	if !t.foreign(ctx, ino) {
+// recall blocks until no other session has a lease on ino (L2).
+func (t *dirLeases) recall(ctx context.Context, ino fsapi.Ino) error {
+	if !t.leasedToOther(ctx, ino) {
 		return nil
 	}
-	return t.await(ctx, func() []*vfs.LeaseHolder {
+	return t.recallAndWait(ctx, func() []*vfs.LeaseHolder {
 		if h := t.holderLocked(ino); h != nil {
 			return []*vfs.LeaseHolder{h}
 		}
@@ -123,17 +124,17 @@ func (t *leases) recall(ctx context.Context, ino fsapi.Ino) error {
 	})
 }
 
-// recallAll returns when the leases have ended that existed at the call, but for that of spared, which may be nil.
-func (t *leases) recallAll(ctx context.Context, spared *vfs.LeaseHolder) error {
+// recallAll blocks until all leases that existed at the call have ended, apart from that of except, which may be nil.
+func (t *dirLeases) recallAll(ctx context.Context, except *vfs.LeaseHolder) error {
 	if t.count.Load() == 0 {
 		return nil
 	}
 	var below fsapi.Ino
-	return t.await(ctx, func() (list []*vfs.LeaseHolder) {
+	return t.recallAndWait(ctx, func() (list []*vfs.LeaseHolder) {
 		if below == 0 && len(t.ranges) > 0 {
 			below = t.ranges[len(t.ranges)-1].end
 		}
-		seen := map[*vfs.LeaseHolder]bool{spared: true}
+		seen := map[*vfs.LeaseHolder]bool{except: true}
 		for _, r := range t.ranges {
 			if r.first < below && !seen[r.holder] {
 				seen[r.holder], list = true, append(list, r.holder)
@@ -143,8 +144,8 @@ func (t *leases) recallAll(ctx context.Context, spared *vfs.LeaseHolder) error {
 	})
 }
 
-// await recalls the leases of holders, which is called with t.mu held, until it names nobody.
-func (t *leases) await(ctx context.Context, holders func() []*vfs.LeaseHolder) error {
+// recallAndWait recalls leases until holders, which runs under t.mu, returns none.
+func (t *dirLeases) recallAndWait(ctx context.Context, holders func() []*vfs.LeaseHolder) error {
 	for {
 		t.mu.Lock()
 		list := holders()
@@ -162,7 +163,7 @@ func (t *leases) await(ctx context.Context, holders func() []*vfs.LeaseHolder) e
 		select {
 		case <-ended:
 		case <-list[0].Stopped:
-			return vfs.ErrServerEnds
+			return vfs.ErrServerStopping
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a mount to send its changes")
 		}
@@ -170,7 +171,7 @@ func (t *leases) await(ctx context.Context, holders func() []*vfs.LeaseHolder) e
 }
 
 // suspend is FS.SuspendLeases.
-func (t *leases) suspend(ctx context.Context) (resume func(), err error) {
+func (t *dirLeases) suspend(ctx context.Context) (resume func(), err error) {
 	step := func(n int) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -184,52 +185,53 @@ func (t *leases) suspend(ctx context.Context) (resume func(), err error) {
 	return func() { step(-1) }, nil
 }
 
-// leaseError ends an attempt that came upon a leased inode, or anyIno, while it held locks.
+// leaseError aborts an attempt that found a leased inode (or needs anyIno) while holding locks.
 type leaseError fsapi.Ino
 
 func (leaseError) Error() string { return "a directory lease must be recalled first" }
 
-// check is recall for a caller that holds locks, and runs under around.
-func (t *leases) check(ctx context.Context, ino fsapi.Ino) error {
-	if ino == anyIno && t.count.Load() > 0 || t.foreign(ctx, ino) {
+// check returns a leaseError if ino must be recalled. It is for callers that hold locks and run under retryAfterRecall.
+func (t *dirLeases) check(ctx context.Context, ino fsapi.Ino) error {
+	if ino == anyIno && t.count.Load() > 0 || t.leasedToOther(ctx, ino) {
 		return leaseError(ino)
 	}
 	return nil
 }
 
-// around calls try until it comes upon no lease.
-func (t *leases) around(ctx context.Context, try func() error) error {
+// retryAfterRecall calls try, and after each leaseError recalls that lease and calls it again.
+func (t *dirLeases) retryAfterRecall(ctx context.Context, try func() error) error {
 	err := try()
 	if err == nil {
 		return nil
 	}
-	var met leaseError
-	if !errors.As(err, &met) {
+	var leased leaseError
+	if !errors.As(err, &leased) {
 		return err
 	}
 	resume := func() {}
-	if fsapi.Ino(met) == anyIno {
+	if fsapi.Ino(leased) == anyIno {
 		resume, err = t.suspend(ctx)
 	} else {
-		err = t.recall(ctx, fsapi.Ino(met))
+		err = t.recall(ctx, fsapi.Ino(leased))
 	}
 	if err != nil {
 		return err
 	}
 	defer resume()
-	return t.around(ctx, try)
+	return t.retryAfterRecall(ctx, try)
 }
 
-// reach is names.node for an inode whose number comes from a caller. The caller holds no lock.
-func (fs *names) reach(ctx context.Context, ino fsapi.Ino) (*node, error) {
+// recallAndGet returns the pinned node of a client-supplied inode number, after recalling any lease on it. The caller
+// holds no lock.
+func (fs *namespace) recallAndGet(ctx context.Context, ino fsapi.Ino) (*node, error) {
 	if err := fs.leases.recall(ctx, ino); err != nil {
 		return nil, err
 	}
-	return fs.node(ctx, ino)
+	return fs.pinNode(ctx, ino)
 }
 
-// SuspendLeases recalls all directory leases, and grants none until resume is called, once. It waits for at most the time that a
-// silent mount is given. Errors: that of ctx, vfs.ErrServerEnds.
+// SuspendLeases recalls all directory leases, and grants none until resume is called, once. It waits at most until an
+// unresponsive mount times out. It returns vfs.ErrServerStopping or the error of ctx.
 func (fs *FS) SuspendLeases(ctx context.Context) (resume func(), err error) {
 	return fs.leases.suspend(ctx)
 }
@@ -243,10 +245,10 @@ func (fs *FS) GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino,
 	if err != nil || !fs.leases.add(leasedRange{first, first + fsapi.Ino(n), h}) {
 		return 0
 	}
-	// A directory that moves has either seen the lease, or has arrived when these locks are free.
+	// Once these locks are free, a concurrent directory rename has either seen the lease or finished.
 	fs.gate.RLock()
-	fs.names.moves.Lock()
-	fs.names.moves.Unlock() //nolint:staticcheck // it waits for a move
+	fs.names.renameMu.Lock()
+	fs.names.renameMu.Unlock() //nolint:staticcheck // it waits for a move
 	fs.gate.RUnlock()
 	if !fs.MayLease(ctx, dir) {
 		fs.EndLease(h, first, first+1)
@@ -271,7 +273,7 @@ func (fs *FS) EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino) {
 	if span.end == 0 {
 		return
 	}
-	t.gone[t.ends.Add(1)%uint64(len(t.gone))] = span // before count, which callers read first
+	t.recentlyEnded[t.endSeq.Add(1)%uint64(len(t.recentlyEnded))] = span // before count, which callers read first
 	t.count.Store(int32(len(t.ranges)))
 	if t.ended != nil {
 		close(t.ended)
@@ -279,7 +281,7 @@ func (fs *FS) EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino) {
 	}
 }
 
-// HoldsLease reports whether h has any numbers.
+// HoldsLease reports whether any inode numbers are leased to h.
 func (fs *FS) HoldsLease(h *vfs.LeaseHolder) bool {
 	t := &fs.leases
 	t.mu.RLock()
@@ -287,35 +289,35 @@ func (fs *FS) HoldsLease(h *vfs.LeaseHolder) bool {
 	return slices.ContainsFunc(t.ranges, func(r leasedRange) bool { return r.holder == h })
 }
 
-// MayLease reports whether a client can tell by itself what becomes of changes below a directory (L3). It is false after any error.
+// MayLease reports whether a client can predict the outcome of changes below dir (L3). It returns false on any error.
 func (fs *FS) MayLease(ctx context.Context, dir fsapi.Ino) bool {
 	if fs.readOnly() || fs.reclaiming.Load() || fs.o.Meta.Full() != nil {
 		return false
 	}
-	d, err := fs.names.dir(ctx, dir)
+	d, err := fs.names.pinDir(ctx, dir)
 	if err != nil {
 		return false
 	}
-	defer d.release()
-	if p, err := fs.inherited.effective(ctx, d); err != nil || p.Retention.On() || p.Ack == policy.AckAsync || d.flags()&meta.HasDefACL != 0 {
+	defer d.unpin()
+	if p, err := fs.inherited.policyOf(ctx, d); err != nil || p.Retention.On() || p.Ack == policy.AckAsync || d.flags()&meta.HasDefACL != 0 {
 		return false
 	}
 	if z, err := fs.inherited.zoneOf(ctx, d); err != nil || z.bucket != nil {
 		return false
 	}
-	if m, err := fs.limits.space.measure(ctx, &fs.limits, d, spaceAge); err != nil || fs.o.Available != nil && m.spare(fs.writeback.budget, leaseRoom) < 0 {
+	if m, err := fs.admission.space.sample(ctx, &fs.admission, d, spaceSampleTTL); err != nil || fs.o.Available != nil && m.freeAfter(fs.writeback.budget, leaseMinFree) < 0 {
 		return false
 	}
 	may := false
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		may, err = unbounded(tx, dir)
+		may, err = hasNoLimits(tx, dir)
 		return err
 	})
 	return err == nil && may
 }
 
-// unbounded reports whether no quota holds below a directory, and there is room for more levels.
-func unbounded(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
+// hasNoLimits reports whether no quota applies below dir, and dir is far from the depth limit.
+func hasNoLimits(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
 	in, err := tx.Inode(dir)
 	if err != nil {
 		return false, err
@@ -327,11 +329,11 @@ func unbounded(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
 		return false, err
 	}
 	depth, err := tx.Depth(dir)
-	return depth <= leaseDepth, err
+	return depth <= leaseMaxDepth, err
 }
 
-// checkPreset refuses the number for a new inode unless it is free, and the caller's: by a lease now, or by one of the server
-// before. After a restore of the metadata, the second may name numbers that are yet to be given out.
+// checkPreset verifies that a client-chosen inode number is unused, and is leased to the caller or was allocated before
+// this start. After a metadata restore, a client may present numbers that are not allocated yet.
 func (fs *volume) checkPreset(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) error {
 	if ino == 0 {
 		return nil
@@ -347,17 +349,17 @@ func (fs *volume) checkPreset(ctx context.Context, tx *meta.Tx, ino fsapi.Ino) e
 	return fsapi.Errorf(fsapi.Invalid, "inode number %d is in use, or not of this client's lease", ino)
 }
 
-// checkLeases is leases.check for all that a transaction of the batch has come upon since leases.ends had a value.
-func (b *batch) checkLeases(ends uint64) error {
-	t, ctx := &b.fs.leases, b.trail.ctx
-	if t.count.Load() == 0 && t.ends.Load() == ends {
+// checkLeases returns a leaseError if an inode that the batch changed is leased, or was since endSeq was read.
+func (b *batch) checkLeases(endSeq uint64) error {
+	t, ctx := &b.fs.leases, b.paths.ctx
+	if t.count.Load() == 0 && t.endSeq.Load() == endSeq {
 		return nil
 	}
 	for ino := range b.changed {
 		if err := t.check(ctx, ino); err != nil {
 			return err
 		}
-		if t.endedSince(ends, ino) {
+		if t.endedSince(endSeq, ino) {
 			return leaseError(ino)
 		}
 	}
@@ -365,7 +367,7 @@ func (b *batch) checkLeases(ends uint64) error {
 		return c.Kind == fsapi.ChangeRename && c.Type == fsapi.TypeDirectory && c.Dir != c.FromDir
 	})
 	for i := range b.ops {
-		inherits = inherits || b.ops[i].Kind == vfs.OpXattr && b.ops[i].To == vfs.BucketXattr && !b.made[b.attrs[i].Ino]
+		inherits = inherits || b.ops[i].Kind == vfs.OpXattr && b.ops[i].To == vfs.BucketXattr && !b.created[b.attrs[i].Ino]
 	}
 	if inherits {
 		return t.check(ctx, anyIno)
@@ -373,8 +375,9 @@ func (b *batch) checkLeases(ends uint64) error {
 	return nil
 }
 
-// checkLeases is leases.check for a rename. A directory takes the leases below it to where other rules may hold.
-func (m *move) checkLeases(ctx context.Context) error {
+// checkLeases returns a leaseError if a rename affects leased inodes. Moving a directory recalls all leases, because
+// other quotas and policies may apply at its target.
+func (m *renameCall) checkLeases(ctx context.Context) error {
 	t := &m.fs.leases
 	for _, n := range [...]*node{m.n, m.victim} {
 		if n == nil {
@@ -391,9 +394,9 @@ func (m *move) checkLeases(ctx context.Context) error {
 	return nil
 }
 
-// unlease is names.freshen for a listing: it recalls the lease that the entry may be under.
-func (fs *FS) unlease(ctx context.Context, e *fsapi.Dirent) error {
-	if fs.leases.foreign(ctx, e.Ino) {
+// refreshLeasedEntry updates the attributes of a listed entry, after recalling any lease on it.
+func (fs *FS) refreshLeasedEntry(ctx context.Context, e *fsapi.Dirent) error {
+	if fs.leases.leasedToOther(ctx, e.Ino) {
 		a, err := fs.Getattr(ctx, e.Ino)
 		if err == nil {
 			e.Attr = a
@@ -401,6 +404,6 @@ func (fs *FS) unlease(ctx context.Context, e *fsapi.Dirent) error {
 			return err
 		}
 	}
-	fs.names.freshen(e)
+	fs.names.overlayCachedAttr(e)
 	return nil
 }

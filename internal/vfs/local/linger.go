@@ -19,22 +19,22 @@ const DefaultLinger = 5 * time.Second
 // maxLingering bounds the files that linger. Beyond it the oldest go early.
 const maxLingering = 4096
 
-// lingering holds replaced files open. Safe for concurrent use. Its mutex is taken below node.ns and above nothing.
-type lingering struct {
+// lingerQueue holds replaced files open. Safe for concurrent use. Its mutex is taken below node.ns and above nothing.
+type lingerQueue struct {
 	mu    sync.Mutex
-	queue []lingerer          // oldest first; guarded by mu
-	inos  map[fsapi.Ino]*node // lingerer.n of those of queue; guarded by mu
+	queue []lingeringFile     // oldest first; guarded by mu
+	inos  map[fsapi.Ino]*node // the files of queue; guarded by mu
 }
 
-// lingerer is a file that lingers.
-type lingerer struct {
+// lingeringFile is an entry of lingerQueue.
+type lingeringFile struct {
 	ino   fsapi.Ino
 	n     *node // held open; nil: the trash keeps the file
 	until time.Time
 	close func(*node)
 }
 
-// linger holds a file open that is about to be replaced, and ends that with closeNode. REQUIRES n.ns, exclusively.
+// linger keeps a file open that is about to be replaced. closeNode is called when its time is up. REQUIRES n.ns, exclusively.
 func (fs *reclaimer) linger(n *node, closeNode func(*node)) {
 	if fs.o.Linger <= 0 || n.typ != fsapi.TypeRegular || fs.lingering.has(n.ino) {
 		return
@@ -48,8 +48,8 @@ func (fs *reclaimer) linger(n *node, closeNode func(*node)) {
 	if !last {
 		return
 	}
-	n.hold()
-	if fs.lingering.add(lingerer{n.ino, n, fs.now().Add(fs.o.Linger), closeNode}) {
+	n.pin()
+	if fs.lingering.add(lingeringFile{n.ino, n, fs.now().Add(fs.o.Linger), closeNode}) {
 		fs.wakeReclaim()
 	}
 }
@@ -59,13 +59,13 @@ func (fs *reclaimer) lingerInTrash(a *fsapi.Attr) {
 	if fs.o.Linger <= 0 || a.Type != fsapi.TypeRegular || a.Nlink != 1 {
 		return
 	}
-	if fs.lingering.add(lingerer{ino: a.Ino, until: fs.now().Add(fs.o.Linger)}) {
+	if fs.lingering.add(lingeringFile{ino: a.Ino, until: fs.now().Add(fs.o.Linger)}) {
 		fs.wakeReclaim()
 	}
 }
 
-// add reports whether the janitor must look: it has no timer yet, or there are too many.
-func (l *lingering) add(e lingerer) (wake bool) {
+// add queues e and reports whether to wake the reclaimer: it has no timer yet, or the queue is too long.
+func (l *lingerQueue) add(e lingeringFile) (wake bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.inos[e.ino]; ok && e.n == nil { // its transaction runs again
@@ -78,20 +78,20 @@ func (l *lingering) add(e lingerer) (wake bool) {
 	return len(l.queue) == 1 || len(l.queue) > maxLingering
 }
 
-func (l *lingering) has(ino fsapi.Ino) bool {
+func (l *lingerQueue) has(ino fsapi.Ino) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, ok := l.inos[ino]
 	return ok
 }
 
-// only reports whether n exists only because it lingers. Such a file is gone for writers: they look the name up again,
-// and do not write where nobody will read.
-func (l *lingering) only(n *node) bool {
+// isLastReference reports whether n exists only because it lingers. Writers treat such a file as deleted and look the
+// name up again, so that their data is not lost.
+func (l *lingerQueue) isLastReference(n *node) bool {
 	n.mu.RLock()
-	nameless := n.in.Nlink == 0 && n.opens == 1
+	unlinked := n.in.Nlink == 0 && n.opens == 1
 	n.mu.RUnlock()
-	if !nameless {
+	if !unlinked {
 		return false
 	}
 	l.mu.Lock()
@@ -99,17 +99,17 @@ func (l *lingering) only(n *node) bool {
 	return l.inos[n.ino] == n
 }
 
-// end closes the oldest files for as long as over says so, and those beyond the bound. It returns when the next one is
-// due; zero: none is left.
-func (l *lingering) end(over func(until time.Time) bool) (next time.Time) {
+// closeExpired closes the oldest files while they are expired or exceed maxLingering. It returns the next deadline, or
+// zero if no file is left.
+func (l *lingerQueue) closeExpired(expired func(until time.Time) bool) (next time.Time) {
 	l.mu.Lock()
-	var ended []lingerer
-	for len(l.queue) > 0 && (len(l.queue) > maxLingering || over(l.queue[0].until)) {
+	var ended []lingeringFile
+	for len(l.queue) > 0 && (len(l.queue) > maxLingering || expired(l.queue[0].until)) {
 		if l.queue[0].n != nil {
 			ended = append(ended, l.queue[0])
 		}
 		delete(l.inos, l.queue[0].ino)
-		l.queue[0], l.queue = lingerer{}, l.queue[1:]
+		l.queue[0], l.queue = lingeringFile{}, l.queue[1:]
 	}
 	if len(l.queue) > 0 {
 		next = l.queue[0].until
@@ -117,7 +117,7 @@ func (l *lingering) end(over func(until time.Time) bool) (next time.Time) {
 	l.mu.Unlock()
 	for _, e := range ended {
 		e.close(e.n)
-		e.n.release()
+		e.n.unpin()
 	}
 	return next
 }
@@ -125,7 +125,7 @@ func (l *lingering) end(over func(until time.Time) bool) (next time.Time) {
 // expireLingering closes the files that are due. The result fires when the next one is; nil: none is left.
 func (fs *reclaimer) expireLingering() <-chan time.Time {
 	now := fs.now()
-	next := fs.lingering.end(func(until time.Time) bool {
+	next := fs.lingering.closeExpired(func(until time.Time) bool {
 		return !until.After(now) || until.Sub(now) > 2*fs.o.Linger // the clock was set back
 	})
 	if next.IsZero() {

@@ -12,40 +12,37 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// FS is a volume in process: FS and Admin over a meta.Store and a
-// blob.Store. Nothing else may change the volume while it is open, unless it is
-// open read-only and told by Refresh.
+// FS implements vfs.FS for one volume, over a meta.Store and a blob.Store. It caches metadata, so it must be the
+// volume's only writer. A read-only FS learns of changes through Refresh.
 type FS struct {
 	volume
-	names     names
-	inherited inherited
+	names     namespace
+	inherited inheritance
 	writeback writeback
-	limits    limits
+	admission admission
 	reclaimer reclaimer
 	requests  requests
 
-	undeletes undeletes
-	copying   sync.Mutex // held by a restore or clone: one at a time
-	freezing  sync.Mutex // held while the volume is frozen or thawed
+	trashRestorer trashRestorer
+	copyMu        sync.Mutex // serializes restores and clones
+	freezeMu      sync.Mutex // serializes Freeze and Thaw
 
-	holders Holders
+	holders NFSClients
 	locks   lockTable
-	virt    *virtual
+	virt    *virtualTree
 }
 
 var _ vfs.FS = (*FS)(nil)
 
-// New opens a volume. Unless it is read-only, it drops what orphans an earlier
-// process left, and starts its goroutines: Flushers that write back, one that wakes
-// them, one that releases storage and expires trash, and one that counts usage. Close
-// ends them.
+// New opens a volume. Unless it is read-only, New deletes the orphans that an earlier process left and starts the
+// background goroutines, which Close stops.
 func New(o Options) (*FS, error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
 	}
 	fs := &FS{}
 	fs.initComponents(o)
-	fs.locks.init(o.Wanted)
+	fs.locks.init(o.OnLockConflict)
 	fs.holders.init(fs)
 	fs.virt = newVirtual(fs, o.Virtual)
 	if o.ReadOnly {
@@ -53,35 +50,34 @@ func New(o Options) (*FS, error) {
 	}
 	fs.reclaiming.Store(o.Reclaim)
 	fs.frozen.Store(o.Frozen)
-	fs.FrozenWith(o.FrozenWhy)
-	fs.shown.Store(uint32(o.Shows))
+	fs.SetFrozenError(o.FrozenErr)
+	fs.servedSnapshot.Store(uint32(o.ShownSnapshot))
 	if !o.Reclaim && !o.Frozen {
 		if err := fs.reclaimer.dropOrphans(); err != nil {
 			fs.cancel()
 			return nil, err
 		}
 	}
-	if err := fs.holders.load(); err != nil {
+	if err := fs.holders.loadRecords(); err != nil {
 		fs.cancel()
 		return nil, err
 	}
 	if err := fs.advanceCounters(fs.ctx); err != nil {
 		o.Log.Warn("change counters continue from the stored values: after a crash an ETag may repeat", "volume", fs.vol, "err", err)
 	}
-	o.Budget.enlist(fs, fs.writeback.queue.kick)
+	o.Budget.register(fs, fs.writeback.queue.wakeFlushers)
 	for range o.Flushers {
-		fs.tasks.Go(fs.writeback.flusher)
+		fs.tasks.Go(fs.writeback.runFlusher)
 	}
-	fs.tasks.Go(fs.writeback.ticker)
-	fs.tasks.Go(fs.janitor)
-	fs.tasks.Go(fs.counter)
+	fs.tasks.Go(fs.writeback.runTicker)
+	fs.tasks.Go(fs.runJanitor)
+	fs.tasks.Go(fs.runUsageCounter)
 	fs.reclaimer.wakeReclaim()
 	return fs, nil
 }
 
-// Close stores everything dirty, makes it durable and ends the goroutines.
-// Calls after it fail with fsapi.Closed. An error says that something could
-// not be stored, and is lost. ctx bounds the flush of the log only.
+// Close makes all dirty data durable and stops the goroutines. Later calls return fsapi.Closed. An error means that
+// some data could not be stored and is lost. ctx bounds only the log sync.
 func (fs *FS) Close(ctx context.Context) error {
 	if fs.closed.Swap(true) {
 		return nil
@@ -91,47 +87,48 @@ func (fs *FS) Close(ctx context.Context) error {
 	fs.writeback.queue.close()
 	var err error
 	if !fs.o.ReadOnly {
-		err = fs.writeback.barrier()
-		fs.reclaimer.orphans.drop(&fs.reclaimer)
-		err = cmp.Or(err, fs.o.Meta.KeepRetentionClock(fs.ctx))
+		err = fs.writeback.flushVolume()
+		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
+		err = cmp.Or(err, fs.o.Meta.SaveRetentionClock(fs.ctx))
 		err = cmp.Or(err, fs.o.Meta.Sync(ctx))
 	}
 	fs.tasks.Wait()
 	fs.cancel()
-	fs.writeback.budget.strike(fs)
-	fs.writeback.pages.retire()
+	fs.writeback.budget.unregister(fs)
+	fs.writeback.pages.refundAll()
 	return err
 }
 
 func (fs *volume) now() time.Time { return fs.o.Clock.Now() }
 
-// Volume is the number of the volume.
+// Volume returns the volume's ID.
 func (fs *volume) Volume() fsapi.VolumeID { return fs.vol }
 
 func (fs *volume) errClosed() error {
 	return fsapi.Errorf(fsapi.Closed, "volume %d is closed", fs.vol)
 }
 
+// view runs fn in a read-only transaction on the live tree or, on a replica, on the served snapshot.
 func (fs *volume) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
 	for {
-		id := fs.shown.Load()
+		id := fs.servedSnapshot.Load()
 		if id == 0 {
 			return fs.o.Meta.View(ctx, fs.vol, fn)
 		}
 		err := fs.o.Meta.ViewAt(ctx, fs.vol, fsapi.SnapshotID(id), fn)
-		if err == nil || fs.shown.Load() == id {
+		if err == nil || fs.servedSnapshot.Load() == id {
 			return err
 		}
 	}
 }
 
-// update commits fn's changes. It is not ended by the context of a caller: a
-// change that is begun is done or fails. REQUIRES gate.
+// update runs fn in a read-write transaction and commits it. It takes no context, so that cancellation never leaves the
+// outcome unknown. REQUIRES gate.
 func (fs *volume) update(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 	if fs.readOnly() {
 		return 0, fs.errReadOnly()
 	}
-	return fs.save(fn)
+	return fs.updateEvenIfFrozen(fn)
 }
 
 func (fs *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
@@ -140,46 +137,46 @@ func (fs *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 	return fs.update(fn)
 }
 
-// save is update for what was written before the volume was frozen.
-func (fs *volume) save(fn func(tx *meta.Tx) error) (kv.Seq, error) {
+// updateEvenIfFrozen is update for write-back, which must store data that was accepted before the volume was frozen.
+func (fs *volume) updateEvenIfFrozen(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 	if fs.o.ReadOnly {
 		return 0, fs.errReadOnly()
 	}
 	return fs.o.Meta.Update(fs.ctx, fs.vol, kv.UpdateOptions{}, fn)
 }
 
-func (fs *volume) saveShared(fn func(tx *meta.Tx) error) error {
+func (fs *volume) updateSharedEvenIfFrozen(fn func(tx *meta.Tx) error) error {
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
-	_, err := fs.save(fn)
+	_, err := fs.updateEvenIfFrozen(fn)
 	return err
 }
 
-// note adds a change to the batch's events.
-func (fs *volume) note(tx *meta.Tx, c fsapi.Change) {
+// logChange adds a change to the transaction's entry in the change feed.
+func (fs *volume) logChange(tx *meta.Tx, c fsapi.Change) {
 	c.Volume = fs.vol
-	tx.Note(c)
+	tx.Emit(c)
 }
 
-// node finds an inode that is not virtual, held for the caller.
-func (fs *names) node(ctx context.Context, ino fsapi.Ino) (*node, error) {
+// pinNode returns the pinned node of a stored inode. It recalls no directory lease.
+func (fs *namespace) pinNode(ctx context.Context, ino fsapi.Ino) (*node, error) {
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
 	}
 	if ino >= fsapi.VirtualIno {
 		return nil, errVirtual(ino)
 	}
-	return fs.nodes.get(ctx, ino)
+	return fs.nodes.pinOrLoad(ctx, ino)
 }
 
-// dir finds a directory as reach does, held for the caller.
-func (fs *names) dir(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	n, err := fs.reach(ctx, ino)
+// pinDir recalls any foreign lease on a directory and returns its pinned node. It returns fsapi.NotDir for other inodes.
+func (fs *namespace) pinDir(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	n, err := fs.recallAndGet(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
 	if n.typ != fsapi.TypeDirectory {
-		n.release()
+		n.unpin()
 		return nil, fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", ino)
 	}
 	return n, nil
@@ -188,9 +185,9 @@ func (fs *names) dir(ctx context.Context, ino fsapi.Ino) (*node, error) {
 // Watch implements vfs.FS.
 func (fs *volume) Watch(fn func(fsapi.Change)) (stop func()) { return fs.watch.Add(fn) }
 
-// notify calls the watchers. Who changes names or attributes calls it while it
-// holds the node's ns, so that an inode's changes come in order.
+// notify calls the watchers. For a change of names or attributes the caller holds the node's ns, so that the changes of
+// one inode arrive in order.
 func (fs *volume) notify(c fsapi.Change) {
 	c.Volume = fs.vol
-	fs.watch.Tell(c)
+	fs.watch.Notify(c)
 }

@@ -16,48 +16,48 @@ import (
 // lockEnd is the End of a lock that reaches to the end of any file.
 const lockEnd = math.MaxInt64
 
-// lockTable is every lock of the volume, whichever door took it.
+// lockTable holds the POSIX byte-range locks and flocks of a volume, for all doors. No two owners hold conflicting
+// locks of the same kind. It lives in memory only: clients reclaim their locks after a restart.
 type lockTable struct {
-	mu       sync.Mutex
-	inodes   map[fsapi.Ino]*inodeLocks
-	waiting  map[vfs.LockOwner][]*lockWait // of POSIX locks, for finding deadlocks
-	reserved map[*reservation]struct{}
-	closed   bool
-	wanted   func(vfs.LockOwner, fsapi.Ino) // see Options.Wanted; nil: nobody wants to know
+	mu         sync.Mutex
+	inodes     map[fsapi.Ino]*inodeLocks
+	waiting    map[vfs.LockOwner][]*lockWaiter // of POSIX locks, for finding deadlocks
+	reserved   map[*lockReservation]struct{}
+	closed     bool
+	onConflict func(vfs.LockOwner, fsapi.Ino) // Options.OnLockConflict; may be nil
 }
 
-// inodeLocks is the locks of one inode. It holds the node.
+// inodeLocks holds the locks of one inode, and pins its node.
 type inodeLocks struct {
-	n     *node
-	posix []vfs.Lock // by owner not overlapping; sorted by Start
-	flock []flock    // at most one of an owner
-	wake  chan struct{}
-	waits int
-	// clients has the owners of posix that are clients of NFSv4, and may have former owners.
+	n       *node
+	posix   []vfs.Lock // sorted by Start; those of one owner do not overlap
+	flock   []flock    // at most one per owner
+	wake    chan struct{}
+	waiters int
+	// clients maps lock owners to their NFSv4 clients. It may include former owners.
 	clients map[vfs.LockOwner]fsapi.ClientID
 }
 
-// flock is a whole-file lock, and the handle that it was taken through last, which
-// releases it when it is closed.
+// flock is a whole-file lock. Closing the handle that last acquired it releases it.
 type flock struct {
 	vfs.Lock
-	via *file
+	handle *file
 }
 
-// lockWait is a caller that waits for a lock.
-type lockWait struct {
+// lockWaiter is a caller that waits for a lock.
+type lockWaiter struct {
 	l   vfs.Lock
 	ino fsapi.Ino
 }
 
-func (t *lockTable) init(wanted func(vfs.LockOwner, fsapi.Ino)) {
-	t.wanted = wanted
-	t.reserved = map[*reservation]struct{}{}
+func (t *lockTable) init(onConflict func(vfs.LockOwner, fsapi.Ino)) {
+	t.onConflict = onConflict
+	t.reserved = map[*lockReservation]struct{}{}
 	t.inodes = map[fsapi.Ino]*inodeLocks{}
-	t.waiting = map[vfs.LockOwner][]*lockWait{}
+	t.waiting = map[vfs.LockOwner][]*lockWaiter{}
 }
 
-// close wakes everybody who waits; nothing is locked any more.
+// close fails all waiting and future lock requests.
 func (t *lockTable) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,67 +67,67 @@ func (t *lockTable) close() {
 	}
 }
 
-// of is the locks of n, made where there are none. REQUIRES t.mu.
-func (t *lockTable) of(n *node) *inodeLocks {
+// getOrCreate returns the locks of n. REQUIRES t.mu.
+func (t *lockTable) getOrCreate(n *node) *inodeLocks {
 	il := t.inodes[n.ino]
 	if il == nil {
-		n.hold()
+		n.pin()
 		il = &inodeLocks{n: n, wake: make(chan struct{})}
 		t.inodes[n.ino] = il
 	}
 	return il
 }
 
-// tidy forgets an inode without locks. REQUIRES t.mu.
-func (t *lockTable) tidy(il *inodeLocks) {
-	if len(il.posix) == 0 && len(il.flock) == 0 && il.waits == 0 {
+// removeIfUnused removes an entry without locks or waiters. REQUIRES t.mu.
+func (t *lockTable) removeIfUnused(il *inodeLocks) {
+	if len(il.posix) == 0 && len(il.flock) == 0 && il.waiters == 0 {
 		delete(t.inodes, il.n.ino)
-		il.n.release()
+		il.n.unpin()
 	}
 }
 
 func overlaps(l *vfs.Lock, o *vfs.Lock) bool { return l.Start <= o.End && o.Start <= l.End }
 
-// refuses reports whether l, which is held, keeps o from being taken.
-func refuses(l *vfs.Lock, o *vfs.Lock) bool {
+// locksConflict reports whether the held lock l blocks the request o.
+func locksConflict(l *vfs.Lock, o *vfs.Lock) bool {
 	return l.Owner != o.Owner && (o.Flock || overlaps(l, o)) && (l.Type == vfs.LockWrite || o.Type == vfs.LockWrite)
 }
 
-// conflict finds a lock that refuses l.
-func (il *inodeLocks) conflict(l *vfs.Lock) *vfs.Lock {
+// findConflict returns a lock that blocks l, or nil.
+func (il *inodeLocks) findConflict(l *vfs.Lock) *vfs.Lock {
 	if l.Flock {
 		for i := range il.flock {
-			if h := &il.flock[i].Lock; refuses(h, l) {
+			if h := &il.flock[i].Lock; locksConflict(h, l) {
 				return h
 			}
 		}
 		return nil
 	}
 	for i := range il.posix {
-		if h := &il.posix[i]; refuses(h, l) {
+		if h := &il.posix[i]; locksConflict(h, l) {
 			return h
 		}
 	}
 	return nil
 }
 
-// refusers appends the owners of all POSIX locks that refuse l.
-func (il *inodeLocks) refusers(l *vfs.Lock, to []vfs.LockOwner) []vfs.LockOwner {
+// appendBlockers appends the owners of all POSIX locks that block l.
+func (il *inodeLocks) appendBlockers(l *vfs.Lock, to []vfs.LockOwner) []vfs.LockOwner {
 	for i := range il.posix {
-		if h := &il.posix[i]; refuses(h, l) {
+		if h := &il.posix[i]; locksConflict(h, l) {
 			to = append(to, h.Owner)
 		}
 	}
 	return to
 }
 
-// put takes or releases l, which conflicts with nothing, through via: ranges of the
-// owner are replaced, split and joined as fcntl(2) says.
-func (il *inodeLocks) put(l vfs.Lock, via *file) {
+// apply acquires or releases l, which must not conflict. It replaces, splits and merges the owner's ranges as fcntl(2)
+// specifies.
+func (il *inodeLocks) apply(l vfs.Lock, handle *file) {
 	if l.Flock {
 		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return h.Owner == l.Owner })
 		if l.Type != vfs.LockNone {
-			il.flock = append(il.flock, flock{l, via})
+			il.flock = append(il.flock, flock{l, handle})
 		}
 		return
 	}
@@ -141,7 +141,7 @@ func (il *inodeLocks) put(l vfs.Lock, via *file) {
 		case !overlaps(&h, &l):
 			kept = append(kept, h)
 		default:
-			kept = append(kept, without(h, &l)...)
+			kept = append(kept, subtractLock(h, &l)...)
 		}
 	}
 	if l.Type != vfs.LockNone {
@@ -156,8 +156,8 @@ func touches(a, b *vfs.Lock) bool {
 	return (a.End == lockEnd || b.Start <= a.End+1) && (b.End == lockEnd || a.Start <= b.End+1)
 }
 
-// without is h with l's range taken out.
-func without(h vfs.Lock, l *vfs.Lock) []vfs.Lock {
+// subtractLock returns the parts of h outside l's range.
+func subtractLock(h vfs.Lock, l *vfs.Lock) []vfs.Lock {
 	var out []vfs.Lock
 	if h.Start < l.Start {
 		left := h
@@ -172,9 +172,8 @@ func without(h vfs.Lock, l *vfs.Lock) []vfs.Lock {
 	return out
 }
 
-// deadlock reports whether l waiting for the owners todo closes a ring of owners
-// that wait for each other. REQUIRES t.mu.
-func (t *lockTable) deadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
+// wouldDeadlock reports whether waiting for the owners in todo would close a cycle in the wait-for graph. REQUIRES t.mu.
+func (t *lockTable) wouldDeadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
 	seen := map[vfs.LockOwner]bool{}
 	for len(todo) > 0 {
 		o := todo[len(todo)-1]
@@ -191,89 +190,88 @@ func (t *lockTable) deadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
 			if il == nil {
 				continue
 			}
-			todo = il.refusers(&w.l, todo)
+			todo = il.appendBlockers(&w.l, todo)
 		}
 	}
 	return false
 }
 
-// set takes or releases a lock through a handle, waiting where wait is true.
-func (t *lockTable) set(ctx context.Context, via *file, l vfs.Lock, wait bool) error {
-	n := via.n
+// set acquires or releases a lock. On a conflict it blocks if wait is set, and otherwise returns fsapi.WouldBlock or
+// vfs.ErrGrace.
+func (t *lockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool) error {
+	n := handle.n
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	il := t.of(n)
-	defer func() { t.tidy(il) }()
+	il := t.getOrCreate(n)
+	defer func() { t.removeIfUnused(il) }()
 	for {
 		if t.closed {
 			return fsapi.Errorf(fsapi.Closed, "the volume is closed")
 		}
-		if l.Type != vfs.LockNone && via.fs.Moving() && via.cred.Call.Session == 0 { // only sessions take their locks along
+		if l.Type != vfs.LockNone && handle.fs.Moving() && handle.cred.Call.Session == 0 { // only sessions take their locks along
 			return errMoving()
 		}
-		if l.Reclaim && l.Type != vfs.LockNone && via.fs.holders.tooLateLocked(via.cred.Client, n) {
+		if l.Reclaim && l.Type != vfs.LockNone && handle.fs.holders.reclaimTooLateLocked(handle.cred.Client, n) {
 			return vfs.ErrNoGrace
 		}
-		h, reserved := il.conflict(&l), t.keeps(il, &l)
+		h, reserved := il.findConflict(&l), t.blockedByGrace(il, &l)
 		if l.Type == vfs.LockNone || h == nil && !reserved {
-			il.put(l, via)
-			il.attribute(&l, via.cred.Client)
+			il.apply(l, handle)
+			il.recordClient(&l, handle.cred.Client)
 			il.wakeAll()
 			return nil
 		}
-		if h != nil && t.wanted != nil {
-			t.wanted(h.Owner, n.ino)
+		if h != nil && t.onConflict != nil {
+			t.onConflict(h.Owner, n.ino)
 		}
-		told := via.fs.holders.wantLocked(il, &l)
+		notified := handle.fs.holders.notifyBlockersLocked(il, &l)
 		if !wait && reserved {
 			return vfs.ErrGrace
 		}
 		if !wait {
 			return fsapi.Errorf(fsapi.WouldBlock, "inode %d is locked by another (%s, pid %d)", n.ino, h.Owner.Door, h.Pid)
 		}
-		if !l.Flock && t.deadlock(&l, il.refusers(&l, nil)) {
+		if !l.Flock && t.wouldDeadlock(&l, il.appendBlockers(&l, nil)) {
 			return fsapi.Errorf(fsapi.Deadlock, "the holder of a lock on inode %d waits for the caller", n.ino)
 		}
-		var again <-chan time.Time
-		if told {
-			again = via.fs.o.Clock.After(wantAgain)
+		var retry <-chan time.Time
+		if notified {
+			retry = handle.fs.o.Clock.After(lockConflictInterval)
 		}
-		if err := t.sleep(ctx, il, l, again); err != nil {
+		if err := t.awaitChange(ctx, il, l, retry); err != nil {
 			return err
 		}
 	}
 }
 
-// wakeAll lets everybody who waits look again. A lock that was changed, not
-// only released, may let others in: a writer that becomes a reader.
+// wakeAll makes all waiters retry. A downgrade can unblock them as well as a release.
 func (il *inodeLocks) wakeAll() {
-	if il.waits > 0 {
+	if il.waiters > 0 {
 		close(il.wake)
 		il.wake = make(chan struct{})
 	}
 }
 
-// sleep waits for a change of il's locks, or for again. REQUIRES t.mu, which is let go
-// meanwhile.
-func (t *lockTable) sleep(ctx context.Context, il *inodeLocks, l vfs.Lock, again <-chan time.Time) error {
-	w := &lockWait{l: l, ino: il.n.ino}
+// awaitChange blocks until il's locks change or retry fires. REQUIRES t.mu, which it releases meanwhile.
+func (t *lockTable) awaitChange(ctx context.Context, il *inodeLocks, l vfs.Lock, retry <-chan time.Time) error {
+	w := &lockWaiter{l: l, ino: il.n.ino}
 	if !l.Flock {
 		t.waiting[l.Owner] = append(t.waiting[l.Owner], w)
 	}
-	il.waits++
+	il.waiters++
 	wake := il.wake
 	t.mu.Unlock()
 	var err error
 	select {
 	case <-wake:
-	case <-again:
+	case <-retry:
 	case <-ctx.Done():
 		err = fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a lock")
 	}
 	t.mu.Lock()
-	il.waits--
+	il.waiters--
 	if !l.Flock {
-		ws := slices.DeleteFunc(t.waiting[l.Owner], func(x *lockWait) bool { return x == w })
+		ws := slices.DeleteFunc(t.waiting[l.Owner], func(x *lockWaiter) bool { return x == w })
 		if t.waiting[l.Owner] = ws; len(ws) == 0 {
 			delete(t.waiting, l.Owner)
 		}
@@ -281,13 +279,13 @@ func (t *lockTable) sleep(ctx context.Context, il *inodeLocks, l vfs.Lock, again
 	return err
 }
 
-// get finds a lock that would refuse l.
-func (t *lockTable) get(via *file, l vfs.Lock) vfs.Lock {
+// get returns a lock that would block l, or l with type LockNone.
+func (t *lockTable) get(handle *file, l vfs.Lock) vfs.Lock {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if il := t.inodes[via.n.ino]; il != nil {
-		if h := il.conflict(&l); h != nil {
-			via.fs.holders.wantLocked(il, &l)
+	if il := t.inodes[handle.n.ino]; il != nil {
+		if h := il.findConflict(&l); h != nil {
+			handle.fs.holders.notifyBlockersLocked(il, &l)
 			return *h
 		}
 	}
@@ -295,21 +293,21 @@ func (t *lockTable) get(via *file, l vfs.Lock) vfs.Lock {
 	return l
 }
 
-// drop releases everything an owner holds of n: its flock or its POSIX locks.
-func (t *lockTable) drop(n *node, o vfs.LockOwner, isFlock bool) {
-	t.release(n, func(il *inodeLocks) {
-		il.put(vfs.Lock{Owner: o, Flock: isFlock, Type: vfs.LockNone, End: lockEnd}, nil)
+// releaseOwner releases everything an owner holds of n: its flock or its POSIX locks.
+func (t *lockTable) releaseOwner(n *node, o vfs.LockOwner, isFlock bool) {
+	t.updateAndWake(n, func(il *inodeLocks) {
+		il.apply(vfs.Lock{Owner: o, Flock: isFlock, Type: vfs.LockNone, End: lockEnd}, nil)
 	})
 }
 
-// dropVia releases the flocks that were taken through a handle.
-func (t *lockTable) dropVia(f *file) {
-	t.release(f.n, func(il *inodeLocks) {
-		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return h.via == f })
+// releaseFlocks releases the flocks that were taken through a handle.
+func (t *lockTable) releaseFlocks(f *file) {
+	t.updateAndWake(f.n, func(il *inodeLocks) {
+		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return h.handle == f })
 	})
 }
 
-func (t *lockTable) release(n *node, fn func(il *inodeLocks)) {
+func (t *lockTable) updateAndWake(n *node, fn func(il *inodeLocks)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	il := t.inodes[n.ino]
@@ -318,19 +316,19 @@ func (t *lockTable) release(n *node, fn func(il *inodeLocks)) {
 	}
 	fn(il)
 	il.wakeAll()
-	t.tidy(il)
+	t.removeIfUnused(il)
 }
 
 // revoke releases every lock of an inode whose owner's door begins with a prefix.
 func (t *lockTable) revoke(n *node, doors string) {
-	t.release(n, func(il *inodeLocks) {
+	t.updateAndWake(n, func(il *inodeLocks) {
 		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
 		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return strings.HasPrefix(h.Owner.Door, doors) })
 	})
 }
 
-// attribute notes which client of NFSv4 has just set l; 0: none.
-func (il *inodeLocks) attribute(l *vfs.Lock, client fsapi.ClientID) {
+// recordClient records which NFSv4 client has just set l. client is 0 for other protocols.
+func (il *inodeLocks) recordClient(l *vfs.Lock, client fsapi.ClientID) {
 	if l.Flock || l.Type == vfs.LockNone {
 		return
 	}
@@ -356,20 +354,19 @@ func (t *lockTable) revokeClient(client fsapi.ClientID) {
 		if il.clients != nil {
 			il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return il.clients[h.Owner] == client })
 			il.wakeAll()
-			t.tidy(il)
+			t.removeIfUnused(il)
 		}
 	}
 }
 
-// awaited reports whether anybody waits for a lock of an inode.
-func (t *lockTable) awaited(ino fsapi.Ino) bool {
+func (t *lockTable) hasWaiters(ino fsapi.Ino) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	il := t.inodes[ino]
-	return il != nil && il.waits > 0
+	return il != nil && il.waiters > 0
 }
 
-// count is how many locks are held.
+// count returns the number of held locks.
 func (t *lockTable) count() (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -381,7 +378,7 @@ func (t *lockTable) count() (n int) {
 
 // GetLock implements vfs.File.
 func (f *file) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
-	if err := f.usable(0); err != nil {
+	if err := f.checkUsable(0); err != nil {
 		return vfs.Lock{}, err
 	}
 	if err := vfs.CheckLockRange(&l); err != nil {
@@ -392,40 +389,40 @@ func (f *file) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
 
 // SetLock implements vfs.File.
 func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
-	if err := f.usable(0); err != nil {
+	if err := f.checkUsable(0); err != nil {
 		return err
 	}
 	if err := vfs.CheckLock(&l, f.flags); err != nil {
 		return err
 	}
-	if l.Type != vfs.LockNone && !l.Reclaim { // the holder of a delegation may have locks that it tells of when it is recalled
-		if err := f.fs.claims.begin(ctx, &f.cred, f.n, use{locks: true, changes: l.Type == vfs.LockWrite}); err != nil {
+	if l.Type != vfs.LockNone && !l.Reclaim { // the owner of a delegation may hold local locks, which it sends on recall
+		if err := f.fs.claims.beginUse(ctx, &f.cred, f.n, fileUse{locks: true, changes: l.Type == vfs.LockWrite}); err != nil {
 			return err
 		}
-		defer f.n.changed()
+		defer f.n.endUse()
 	}
 	// An flock is converted by giving it up first (flock(2)); a wait for the
 	// new one must not hold the old.
 	if l.Flock && l.Type != vfs.LockNone && wait {
-		f.fs.locks.convert(f.n, l)
+		f.fs.locks.releaseBeforeConvert(f.n, l)
 	}
 	if l.Flock {
 		f.flocked.Store(true)
 	}
 	err := f.fs.locks.set(ctx, f, l, wait)
-	if l.Flock && f.closed.Load() { // while it waited: nobody would release it
-		f.fs.locks.dropVia(f)
+	if l.Flock && f.closed.Load() { // closed during the wait, so nothing else would release it
+		f.fs.locks.releaseFlocks(f)
 	}
 	return err
 }
 
-// convert releases an owner's flock that another holder keeps from becoming l.
-func (t *lockTable) convert(n *node, l vfs.Lock) {
+// releaseBeforeConvert releases the owner's flock if converting it to l would block.
+func (t *lockTable) releaseBeforeConvert(n *node, l vfs.Lock) {
 	t.mu.Lock()
 	il := t.inodes[n.ino]
-	refused := il != nil && il.conflict(&l) != nil
+	refused := il != nil && il.findConflict(&l) != nil
 	t.mu.Unlock()
 	if refused {
-		t.drop(n, l.Owner, true)
+		t.releaseOwner(n, l.Owner, true)
 	}
 }

@@ -27,14 +27,14 @@ func TestLockRangesAgainstBytes(t *testing.T) {
 				}
 			}
 			if l.Type != vfs.LockNone {
-				if got := il.conflict(&l) != nil; got != refused {
+				if got := il.findConflict(&l) != nil; got != refused {
 					t.Fatalf("seed %d: conflict of %+v is %v, want %v", seed, l, got, refused)
 				}
 				if refused {
 					continue
 				}
 			}
-			il.put(l, nil)
+			il.apply(l, nil)
 			for i := l.Start; i <= l.End; i++ {
 				bytes[l.Owner.Owner][i] = l.Type
 			}
@@ -100,11 +100,11 @@ func TestDeadlockAcrossFilesAndReaders(t *testing.T) {
 	if fsapi.KindOf(err) != fsapi.Deadlock {
 		t.Fatalf("got %v, want a deadlock", err)
 	}
-	tab.drop(b, vfs.LockOwner{Door: "t", Owner: 3}, false)
+	tab.releaseOwner(b, vfs.LockOwner{Door: "t", Owner: 3}, false)
 	must(<-waiting)
-	tab.drop(a, vfs.LockOwner{Door: "t", Owner: 1}, false)
-	tab.drop(a, vfs.LockOwner{Door: "t", Owner: 2}, false)
-	tab.drop(b, vfs.LockOwner{Door: "t", Owner: 2}, false)
+	tab.releaseOwner(a, vfs.LockOwner{Door: "t", Owner: 1}, false)
+	tab.releaseOwner(a, vfs.LockOwner{Door: "t", Owner: 2}, false)
+	tab.releaseOwner(b, vfs.LockOwner{Door: "t", Owner: 2}, false)
 	if n := tab.count(); n != 0 || len(tab.inodes) != 0 || a.refs.Load() != 0 || b.refs.Load() != 0 {
 		t.Fatalf("%d locks of %d inodes are left", n, len(tab.inodes))
 	}

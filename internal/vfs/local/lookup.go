@@ -10,15 +10,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// maxNames is how many names directories cache together.
-const maxNames = 1 << 18
+// maxCachedEntries bounds the directory entries cached in all nodes together.
+const maxCachedEntries = 1 << 18
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	for {
-		ends := fs.leases.ends.Load()
+		ends := fs.leases.endSeq.Load()
 		a, err := fs.lookup(ctx, c, dir, name)
-		if err != nil || !fs.leases.foreign(ctx, a.Ino) && !fs.leases.endedSince(ends, a.Ino) {
+		if err != nil || !fs.leases.leasedToOther(ctx, a.Ino) && !fs.leases.endedSince(ends, a.Ino) {
 			return a, err
 		}
 		if err := fs.leases.recall(ctx, a.Ino); err != nil {
@@ -27,20 +27,20 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	}
 }
 
-// lookup is Lookup whose result may be under a lease.
+// lookup is Lookup without the recall of a directory lease on the result.
 func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if dir >= fsapi.SnapshotIno {
-		return fs.pasts().lookup(ctx, c, dir, name)
+		return fs.snapshotView().lookup(ctx, c, dir, name)
 	}
 	if dir >= fsapi.VirtualIno || dir == fsapi.RootIno && name == vfs.VirtualName {
 		return fs.virt.lookup(ctx, c, dir, name)
 	}
-	d, err := fs.names.dir(ctx, dir)
+	d, err := fs.names.pinDir(ctx, dir)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer d.release()
-	if err := fs.permit(ctx, c, d, mayExec); err != nil {
+	defer d.unpin()
+	if err := fs.checkAccess(ctx, c, d, mayExec); err != nil {
 		return fsapi.Attr{}, err
 	}
 	switch name {
@@ -52,24 +52,24 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := checkName(name); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if ino, ok := d.name(name); ok {
-		if a, ok := fs.names.nodes.getattr(ino); ok && a.Rdev == 0 { // else it may be a deleted directory
+	if ino, ok := d.cachedEntry(name); ok {
+		if a, ok := fs.names.nodes.cachedAttr(ino); ok && a.Rdev == 0 { // else it may be a deleted directory
 			return a, nil
 		}
 	}
-	n, err := fs.names.child(ctx, d, name)
+	n, err := fs.names.pinChild(ctx, d, name)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	a := n.attr()
 	if deleted, err := fs.inherited.isDeleted(ctx, c, d, &a); err != nil || deleted {
-		return fsapi.Attr{}, cmp.Or(err, meta.Missing(dir, name))
+		return fsapi.Attr{}, cmp.Or(err, meta.ErrMissing(dir, name))
 	}
 	return a, nil
 }
 
-// parent is a directory's parent; the root's is itself.
+// parent returns a directory's parent. The root is its own parent.
 func (n *node) parent() fsapi.Ino {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -79,54 +79,54 @@ func (n *node) parent() fsapi.Ino {
 	return n.in.Parent
 }
 
-// name looks in the names that a directory caches.
-func (n *node) name(name string) (fsapi.Ino, bool) {
+// cachedEntry looks a name up in the directory's entry cache.
+func (n *node) cachedEntry(name string) (fsapi.Ino, bool) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	ino, ok := n.names[name]
+	ino, ok := n.entries[name]
 	return ino, ok
 }
 
-// setName caches a name. REQUIRES n.ns.
-func (fs *names) setName(n *node, name string, ino fsapi.Ino) {
+// cacheEntry adds a name to the entry cache of directory n. REQUIRES n.ns.
+func (fs *namespace) cacheEntry(n *node, name string, ino fsapi.Ino) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.names == nil || fs.nameCount.Load() > maxNames {
-		n.names, n.whole = map[string]fsapi.Ino{}, 0
-		fs.nameCount.Add(-int64(n.nameCount.Swap(0)))
+	if n.entries == nil || fs.nameCount.Load() > maxCachedEntries {
+		n.entries, n.completeAt = map[string]fsapi.Ino{}, 0
+		fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
 	}
-	if _, ok := n.names[name]; !ok {
+	if _, ok := n.entries[name]; !ok {
 		fs.nameCount.Add(1)
-		n.nameCount.Add(1)
+		n.entryCount.Add(1)
 	}
-	n.names[name] = ino
+	n.entries[name] = ino
 }
 
-// dropName forgets a name. REQUIRES n.ns, exclusively.
-func (fs *names) dropName(n *node, name string) {
+// uncacheEntry removes a name from the entry cache of directory n. REQUIRES n.ns, exclusively.
+func (fs *namespace) uncacheEntry(n *node, name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if _, ok := n.names[name]; ok {
-		delete(n.names, name)
+	if _, ok := n.entries[name]; ok {
+		delete(n.entries, name)
 		fs.nameCount.Add(-1)
-		n.nameCount.Add(-1)
+		n.entryCount.Add(-1)
 	}
 }
 
-// child finds what a directory names, held for the caller.
-func (fs *names) child(ctx context.Context, d *node, name string) (*node, error) {
+// pinChild returns the pinned node of an entry of d, or fsapi.NotExist.
+func (fs *namespace) pinChild(ctx context.Context, d *node, name string) (*node, error) {
 	d.ns.RLock()
 	defer d.ns.RUnlock()
-	return fs.childLocked(ctx, d, name)
+	return fs.pinChildLocked(ctx, d, name)
 }
 
-// childLocked is child. REQUIRES d.ns.
-func (fs *names) childLocked(ctx context.Context, d *node, name string) (*node, error) {
-	if ino, ok := d.name(name); ok {
-		return fs.node(ctx, ino)
+// pinChildLocked is pinChild for a caller that holds d.ns.
+func (fs *namespace) pinChildLocked(ctx context.Context, d *node, name string) (*node, error) {
+	if ino, ok := d.cachedEntry(name); ok {
+		return fs.pinNode(ctx, ino)
 	}
-	if d.lacks() {
-		return nil, meta.Missing(d.ino, name)
+	if d.entriesComplete() {
+		return nil, meta.ErrMissing(d.ino, name)
 	}
 	epoch := fs.nodes.evicted.Load()
 	var in *meta.Inode
@@ -137,24 +137,24 @@ func (fs *names) childLocked(ctx context.Context, d *node, name string) (*node, 
 	if err != nil {
 		return nil, err
 	}
-	fs.setName(d, name, in.Ino)
-	if n := fs.nodes.putRead(in, epoch); n != nil {
+	fs.cacheEntry(d, name, in.Ino)
+	if n := fs.nodes.addLoaded(in, epoch); n != nil {
 		return n, nil
 	}
-	return fs.node(ctx, in.Ino)
+	return fs.pinNode(ctx, in.Ino)
 }
 
-// lacks reports whether a directory has no names but those that it caches. REQUIRES n.ns.
-func (n *node) lacks() bool {
+// entriesComplete reports whether all entries of the directory are cached, so that a miss proves absence. REQUIRES n.ns.
+func (n *node) entriesComplete() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return n.hasAll()
+	return n.entriesCompleteLocked()
 }
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().getattr(ctx, ino)
+		return fs.snapshotView().getattr(ctx, ino)
 	}
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.getattr(ctx, ino)
@@ -162,69 +162,69 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if err := fs.leases.recall(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := fs.names.nodes.getattr(ino); ok {
+	if a, ok := fs.names.nodes.cachedAttr(ino); ok {
 		return a, nil
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	return n.attr(), nil
 }
 
 // Access implements vfs.FS.
 func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
 	if want&^(mayRead|mayWrite|mayExec) != 0 {
-		return fsapi.Errorf(fsapi.Invalid, "access to %#o is not of rwx", want)
+		return fsapi.Errorf(fsapi.Invalid, "invalid access mask %#o", want)
 	}
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().access(ctx, c, ino, want)
+		return fs.snapshotView().access(ctx, c, ino, want)
 	}
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.access(ctx, c, ino, want)
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
-	return fs.permit(ctx, c, n, want)
+	defer n.unpin()
+	return fs.checkAccess(ctx, c, n, want)
 }
 
 // Readlink implements vfs.FS.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().readlink(ctx, ino)
+		return fs.snapshotView().readlink(ctx, ino)
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return "", err
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	typ, target := n.typ, n.in.Target
 	n.mu.RUnlock()
 	if typ != fsapi.TypeSymlink {
 		return "", fsapi.Errorf(fsapi.Invalid, "inode %d is not a symlink", ino)
 	}
-	fs.writeback.accessed(n)
+	fs.writeback.touchAtime(n)
 	return target, nil
 }
 
 // Parent implements vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().parent(ctx, ino)
+		return fs.snapshotView().parent(ctx, ino)
 	}
 	if ino >= fsapi.VirtualIno {
 		return fs.virt.parent(ino)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return 0, "", err
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	switch {
@@ -236,13 +236,12 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, err
 	return n.in.Parent, n.in.Name, nil
 }
 
-// Resolve walks a slash-separated path from the root, through symlinks,
-// the last one only where follow is true.
+// Resolve walks a slash-separated path from the root. It follows symlinks, but a final one only if follow is set.
 func (fs *FS) Resolve(ctx context.Context, c *fsapi.Cred, path string, follow bool) (fsapi.Attr, error) {
 	return vfs.Walk(ctx, fs, c, path, follow)
 }
 
-// splitPath is the names of a path; "." and empty ones are left out.
+// splitPath returns the components of a path, without "." and empty ones.
 func splitPath(path string) []string {
 	parts := strings.Split(path, "/")
 	names := parts[:0]

@@ -9,17 +9,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// MakeAll is Mknod of many inodes in one transaction, which remembers call. It is for the holder of a directory lease, where no rule
-// applies to a new inode (L3). An entry may be in a directory that an earlier one makes. false: nothing was done, and Mknod
-// can tell why.
+// MakeAll creates many inodes in one transaction, which also records call. It is a fast path for the holder of a
+// directory lease, under which no quota, retention or default ACL applies (L3). An entry may lie in a directory that an
+// earlier one creates. If it returns false, nothing was done: the caller falls back to Mknod, which reports the error.
 func (fs *FS) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
 	dirs := map[fsapi.Ino]*node{}
 	defer func() {
 		for _, d := range dirs {
-			d.release()
+			d.unpin()
 		}
 	}()
-	if !fs.holdParents(ctx, list, dirs) {
+	if !fs.pinParents(ctx, list, dirs) {
 		return false
 	}
 	fs.gate.RLock()
@@ -31,53 +31,53 @@ func (fs *FS) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry)
 		}
 	}()
 	for _, d := range dirs {
-		if !d.ns.TryLock() { // they are in no order, and only the holder can be in the way
+		if !d.ns.TryLock() { // not in lock order; only the lease holder can contend
 			return false
 		}
 		locked = append(locked, d)
 	}
-	parents, made := make([]*meta.Inode, len(list)), make([]*meta.Inode, len(list))
+	parents, created := make([]*meta.Inode, len(list)), make([]*meta.Inode, len(list))
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		for i := range list {
-			if parents[i], made[i], err = fs.makeIn(ctx, tx, &list[i]); err != nil {
+			if parents[i], created[i], err = fs.createLeased(ctx, tx, &list[i]); err != nil {
 				return err
 			}
 		}
-		tx.By(&fsapi.Cred{Call: call})
+		tx.SetCaller(&fsapi.Cred{Call: call})
 		return nil
 	})
 	if err != nil {
 		return false
 	}
-	for i, in := range made {
+	for i, in := range created {
 		e := &list[i]
-		if n := fs.born(dirs[e.Dir], parents[i], in, e.Name, seq); n.isDir() {
+		if n := fs.installCreated(dirs[e.Dir], parents[i], in, e.Name, seq); n.isDir() {
 			n.ns.Lock()
 			dirs[n.ino], locked = n, append(locked, n)
 		} else {
-			n.release()
+			n.unpin()
 		}
 		fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: e.Dir, Name: e.Name, Type: in.Type, Door: e.Cred.Door})
 	}
 	return true
 }
 
-// holdParents reports whether MakeAll can make some inodes. It adds the directories that exist already to dirs, held.
-func (fs *FS) holdParents(ctx context.Context, list []vfs.NewEntry, dirs map[fsapi.Ino]*node) bool {
-	holder, made := vfs.LeaseHolderOf(ctx), map[fsapi.Ino]bool{}
+// pinParents reports whether all entries qualify for MakeAll. It pins their existing parent directories and adds them to dirs.
+func (fs *FS) pinParents(ctx context.Context, list []vfs.NewEntry, dirs map[fsapi.Ino]*node) bool {
+	holder, created := vfs.LeaseHolderOf(ctx), map[fsapi.Ino]bool{}
 	for i := range list {
 		e := &list[i]
 		if e.Ino == 0 || !e.Cred.Checked && e.Cred.Uid != 0 || cmp.Or(checkNewNode(&e.Node), checkName(e.Name)) != nil {
 			return false
 		}
-		known := made[e.Dir] || dirs[e.Dir] != nil
-		if made[e.Ino] = true; known {
+		known := created[e.Dir] || dirs[e.Dir] != nil
+		if created[e.Ino] = true; known {
 			continue
 		}
 		if holder == nil || fs.leases.holder(e.Dir) != holder || !fs.MayLease(ctx, e.Dir) {
 			return false
 		}
-		d, err := fs.names.dir(ctx, e.Dir)
+		d, err := fs.names.pinDir(ctx, e.Dir)
 		if err != nil {
 			return false
 		}
@@ -86,10 +86,10 @@ func (fs *FS) holdParents(ctx context.Context, list []vfs.NewEntry, dirs map[fsa
 	return true
 }
 
-// makeIn is one entry of MakeAll.
-func (fs *FS) makeIn(ctx context.Context, tx *meta.Tx, e *vfs.NewEntry) (dir, in *meta.Inode, err error) {
-	tx.By(e.Cred)
-	tx.Stamp(e.At)
+// createLeased creates one entry of MakeAll.
+func (fs *FS) createLeased(ctx context.Context, tx *meta.Tx, e *vfs.NewEntry) (dir, in *meta.Inode, err error) {
+	tx.SetCaller(e.Cred)
+	tx.SetTime(e.At)
 	if err := fs.checkPreset(ctx, tx, e.Ino); err != nil {
 		return nil, nil, err
 	}

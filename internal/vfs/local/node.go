@@ -11,71 +11,69 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// node is an inode in memory. There is at most one for an inode, and while an
-// operation changes the inode it holds (refs) its node, so that the node is
-// never older than what is stored.
+// node is a cached inode. An inode has at most one node, and every operation that changes the inode pins it until the
+// result is installed, so a node is never older than the stored inode.
 type node struct {
-	ino   fsapi.Ino
-	typ   fsapi.FileType
-	first *atomic.Uint64 // firstIno of the volume
-	refs  atomic.Int32   // operations, handles, the dirty queue; at 0 the table may drop it
-	used  atomic.Bool    // since the table last looked
+	ino        fsapi.Ino
+	typ        fsapi.FileType
+	firstIno   *atomic.Uint64 // points to volume.firstIno
+	refs       atomic.Int32   // pins by operations, handles and the dirty queue; evictable at 0
+	referenced atomic.Bool    // the reference bit of the clock algorithm
 
-	// ns is held exclusively while names below a directory change, and while
-	// the last name of a file goes; shared while either must not.
+	// ns is the namespace lock. It is held exclusively to change a directory's entries or an inode's links and
+	// attributes, and shared to keep them stable.
 	ns sync.RWMutex
-	// io is held shared by reads and writes of a file and exclusively by what
-	// moves its bytes about.
+	// io is held shared by reads and writes, and exclusively by operations that replace or move the file's extents.
 	io sync.RWMutex
-	// fl is held by who moves dirty data into flights.
-	fl fairMutex
+	// flushMu is held while dirty data is added to a flush batch.
+	flushMu fairMutex
 
-	mu      sync.RWMutex
-	in      meta.Inode // as callers see it: stored, with newer fields over it
-	seq     kv.Seq     // of the batch that in was stored by; orders install
-	ssize   int64      // size as stored
-	pend    fields     // of in newer than stored and in no flight
-	opens   int32      // handles
-	writers int32      // of these, for writing
-	handles openCount  // as claims see them
-	gone    bool       // no longer stored: unlinked, not kept
-	door    string     // that wrote last
-	queued  bool       // on the dirty queue, or taken off it by a flusher that has not looked at the node yet
-	since   time.Time  // when it was put there
-	wrote   time.Time  // when it was last written
-	fail    *failure   // write-back errors; nil: none yet
-	data    *dirty     // nil where nothing is dirty; regular files only
-	held    []heldPart // on other machines (W3)
-	flights []*leg     // begun and not settled, oldest first
-	open    *flight    // the newest, where it still takes data; changed with fl held too
-	last    *flight    // launched before open; guarded by fl alone
-	before  *flight    // launched before last; guarded by fl alone
-	stream  bool       // on the queue of streams
-	// unsettled is what a session may write again (D12); nil: nothing.
-	unsettled *unsettled
-	stable    []*stableFile        // its handles of vfs.OpenStable
-	extents   windows              // stored extents
-	acl       *aclPair             // nil: not loaded
-	pol       *effective           // nil or of an older generation: not known
-	quota     *quotaRoot           // as pol
-	lastDir   fsapi.Ino            // in.Parent before it last changed: where an orphan was
-	names     map[string]fsapi.Ino // some of a directory's names
-	// whole is in.Change as of when names had all of the directory's names; 0: some may be missing.
-	whole uint64
+	mu            sync.RWMutex
+	in            meta.Inode // the stored inode, overlaid with unflushed fields
+	seq           kv.Seq     // of the transaction that stored in; orders installs
+	committedSize int64      // the size in the metadata
+	pending       attrMask   // dirty fields of in that no flush has taken yet
+	opens         int32      // handles
+	writers       int32      // of these, for writing
+	handles       openCount  // open handles, for share reservations and delegations
+	gone          bool       // deleted from the metadata
+	door          string     // of the last write
+	queued        bool       // on the dirty queue, or taken off it by a flusher that has not looked at the node yet
+	queuedAt      time.Time
+	lastWrite     time.Time
+	flushErr      *writebackError // write-back errors; nil: none yet
+	data          *dirtyData      // nil where nothing is dirty; regular files only
+	staged        []stagedWrite   // writes staged on other nodes (W3)
+	flushes       []*inodeFlush   // in progress, oldest first
+	openBatch     *flushBatch     // the batch that still accepts data; changed under flushMu too
+	lastBatch     *flushBatch     // launched before openBatch; guarded by flushMu alone
+	prevBatch     *flushBatch     // launched before lastBatch; guarded by flushMu alone
+	streaming     bool            // on the queue of sequentially written files
+	// replayable tracks the writes that a session would replay after a failover (D12); nil: none.
+	replayable *replayableWrites
+	stable     []*stableFile        // handles opened with vfs.OpenStable
+	extents    extentCache          // stored extents
+	acl        *aclPair             // nil: not loaded
+	policy     *effectivePolicy     // cached; invalid if nil or of an older generation
+	quota      *quotaLimit          // cached like policy
+	lastDir    fsapi.Ino            // the previous in.Parent; an orphan counts towards its quota
+	entries    map[string]fsapi.Ino // cached directory entries
+	// completeAt is the value of in.Change at which entries was complete; 0: never.
+	completeAt uint64
 
-	zone atomic.Pointer[dirZone] // of a directory its own, of others their directory's; nil: not known
+	zone atomic.Pointer[dirZone] // cached versioning state of this directory, or of a file's parent; may be nil
 
-	sharing  atomic.Pointer[sharing] // nil: no client of NFSv4 has used the file; set once, under mu
-	changing atomic.Int32            // calls between claims.begin and their end
+	claims   atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
+	changing atomic.Int32               // mutations in progress, which prevent a new delegation
 
-	nameCount atomic.Int32 // len(names), for when the node is dropped
-	// noCapability says that the file is known not to have CapabilityXattr. It changes under ns.
+	entryCount atomic.Int32 // len(entries), readable without mu at eviction
+	// noCapability caches that the file has no CapabilityXattr. It changes under ns.
 	noCapability atomic.Bool
 
 	next *node // in the dirty queue; guarded by its mutex
 }
 
-// attr is what stat(2) says.
+// attr returns the attributes as stat(2) reports them.
 func (n *node) attr() fsapi.Attr {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -84,213 +82,212 @@ func (n *node) attr() fsapi.Attr {
 
 func (n *node) attrLocked() fsapi.Attr {
 	a := n.in.Attr
-	if n.data != nil || len(n.held) > 0 {
+	if n.data != nil || len(n.staged) > 0 {
 		a.Used = n.usedLocked()
 	}
 	return a
 }
 
-// usedLocked is an estimate while there is dirty data: all of it counts as if
-// it did not replace anything, up to the size.
+// usedLocked estimates the allocated bytes of a dirty file. It assumes that no dirty byte overwrites a stored one, up
+// to the file's size.
 func (n *node) usedLocked() int64 {
-	stored := min(n.in.Used, n.mask())
-	return max(stored, min(stored+n.unstoredLocked(), n.in.Size))
+	stored := min(n.in.Used, n.truncatedAt())
+	return max(stored, min(stored+n.dirtyBytesLocked(), n.in.Size))
 }
 
-// unstoredLocked is the bytes of n's content that are not known to be stored. REQUIRES n.mu.
-func (n *node) unstoredLocked() (sum int64) {
+// dirtyBytesLocked returns the buffered and staged bytes that are not committed yet. REQUIRES n.mu.
+func (n *node) dirtyBytesLocked() (sum int64) {
 	if n.data != nil {
-		sum = n.data.held
+		sum = n.data.buffered
 	}
-	for i := range n.held {
-		sum += n.held[i].N
+	for i := range n.staged {
+		sum += n.staged[i].N
 	}
 	return sum
 }
 
-// inTx reads the node's inode in a transaction that will change it. Its counter goes on
-// from that of unsaved changes.
-func (n *node) inTx(tx *meta.Tx) (*meta.Inode, error) {
-	in, err := n.stored(tx)
+// loadForUpdate reads the node's inode in a transaction that will change it, and advances its change counter past that
+// of unflushed changes.
+func (n *node) loadForUpdate(tx *meta.Tx) (*meta.Inode, error) {
+	in, err := n.loadStored(tx)
 	if err != nil {
 		return nil, err
 	}
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	in.Change = max(in.Change, n.in.Change, n.least())
+	in.Change = max(in.Change, n.in.Change, n.counterFloor())
 	return in, nil
 }
 
-// stored reads the node's inode in a transaction.
-func (n *node) stored(tx *meta.Tx) (*meta.Inode, error) {
+// loadStored reads the node's inode in a transaction.
+func (n *node) loadStored(tx *meta.Tx) (*meta.Inode, error) {
 	n.mu.RLock()
-	tx.Seen(&n.in)
+	tx.HintLocation(&n.in)
 	n.mu.RUnlock()
 	return tx.Inode(n.ino)
 }
 
-// install takes over what a committed transaction of somebody's change stored,
-// unless a later one was installed already.
+// install updates the node with the inode that a mutation has committed, unless a later commit is installed already.
 func (n *node) install(in *meta.Inode, seq kv.Seq) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.installLocked(in, seq)
 }
 
-func (n *node) installLocked(in *meta.Inode, seq kv.Seq) { n.takeOverLocked(in, seq, true) }
+func (n *node) installLocked(in *meta.Inode, seq kv.Seq) { n.mergeCommittedLocked(in, seq, true) }
 
-// takeOverLocked is install for a change, or for a flight that has landed. REQUIRES
-// n.mu.
-func (n *node) takeOverLocked(in *meta.Inode, seq kv.Seq, changed bool) {
+// mergeCommittedLocked adopts a committed inode but keeps the unflushed fields. changed is true for a mutation and
+// false for a flush. REQUIRES n.mu.
+func (n *node) mergeCommittedLocked(in *meta.Inode, seq kv.Seq, changed bool) {
 	if seq <= n.seq {
 		return
 	}
-	if in.Parent != n.in.Parent { // also when the primary name of a hard link went
+	if in.Parent != n.in.Parent { // also when the primary hard link was removed
 		n.quota, n.lastDir = nil, n.in.Parent
 	}
 	newer := n.in.Attr
-	n.in, n.seq, n.ssize = *in, seq, in.Size
-	overlay(&n.in.Attr, &newer, n.newer())
+	n.in, n.seq, n.committedSize = *in, seq, in.Size
+	overlayAttrs(&n.in.Attr, &newer, n.unflushedFields())
 	n.in.Change = newer.Change
-	n.countLocked(in.Change, changed)
+	n.mergeCounterLocked(in.Change, changed)
 }
 
-// newer is the fields in memory that are newer than the stored ones.
-func (n *node) newer() fields {
-	f := n.pend
-	for _, l := range n.flights {
-		f |= l.set
+// unflushedFields returns the fields that are newer in memory than in the metadata. REQUIRES n.mu.
+func (n *node) unflushedFields() attrMask {
+	f := n.pending
+	for _, l := range n.flushes {
+		f |= l.attrMask
 	}
 	return f
 }
 
-// mask is the offset from which stored extents are gone for readers. REQUIRES
-// n.mu.
-func (n *node) mask() int64 {
-	m := int64(noCut)
+// truncatedAt returns the lowest offset of an uncommitted truncation. Readers ignore stored extents from there on.
+// REQUIRES n.mu.
+func (n *node) truncatedAt() int64 {
+	m := int64(noTruncate)
 	if n.data != nil {
-		m = n.data.cut
+		m = n.data.truncateAt
 	}
-	for _, l := range n.flights {
-		m = min(m, l.cut)
+	for _, l := range n.flushes {
+		m = min(m, l.truncateAt)
 	}
 	return m
 }
 
-// storedSize is the size without what is in memory.
+// storedSize returns the size in the metadata.
 func (n *node) storedSize() int64 {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return n.ssize
+	return n.committedSize
 }
 
 // dirtyLocked reports whether a flush would find something to do. REQUIRES
 // n.mu.
 func (n *node) dirtyLocked() bool {
-	return n.pend != 0 || n.open != nil || n.contentLocked()
+	return n.pending != 0 || n.openBatch != nil || n.hasDirtyDataLocked()
 }
 
-// contentLocked reports whether content is to be stored that no flight has taken.
-// REQUIRES n.mu.
-func (n *node) contentLocked() bool { return n.unstoredHeld() || n.dirtyHere() }
+// hasDirtyDataLocked reports whether there is buffered or staged data that no flush has taken. REQUIRES n.mu.
+func (n *node) hasDirtyDataLocked() bool { return n.hasUnflushedStaged() || n.hasBufferedData() }
 
-// dirtyHere reports whether content is to be stored that is in this machine's memory. REQUIRES n.mu.
-func (n *node) dirtyHere() bool { return n.data != nil && (n.data.bytes > 0 || n.data.cut != noCut) }
+// hasBufferedData reports whether this process buffers data or a truncation that no flush has taken. REQUIRES n.mu.
+func (n *node) hasBufferedData() bool {
+	return n.data != nil && (n.data.unflushed > 0 || n.data.truncateAt != noTruncate)
+}
 
-// onlyHeld reports whether all that is to be stored of n's content is on other machines.
-func (n *node) onlyHeld() bool {
+// onlyStaged reports whether all of n's dirty data is staged on other nodes.
+func (n *node) onlyStaged() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return n.unstoredHeld() && n.open == nil && !n.dirtyHere()
+	return n.hasUnflushedStaged() && n.openBatch == nil && !n.hasBufferedData()
 }
 
-// table holds the nodes, a bounded number of clean ones among them.
-type table struct {
-	fs     *names
-	perBin int
-	// evicted counts nodes dropped, so that what was read before is not taken
-	// for new.
+// nodeCache is the sharded inode cache. It evicts unpinned nodes beyond its limit. Safe for concurrent use.
+type nodeCache struct {
+	fs       *namespace
+	perShard int
+	// evicted counts evictions. An inode that was read while it changed may be outdated, and is not cached.
 	evicted atomic.Uint64
-	bins    [tableBins]tableBin
+	shards  [cacheShards]cacheShard
 }
 
-const tableBins = 32
+const cacheShards = 32
 
-type tableBin struct {
+type cacheShard struct {
 	mu    sync.RWMutex
 	nodes map[fsapi.Ino]*node
-	loads map[fsapi.Ino]*load
+	loads map[fsapi.Ino]*inodeLoad
 }
 
-// load is the reading of an inode that several callers wait for.
-type load struct {
+// inodeLoad is a read of an inode in progress, which concurrent callers share.
+type inodeLoad struct {
 	done chan struct{}
 	n    *node
 	err  error
 }
 
-func newTable(fs *names, limit int) *table {
-	t := &table{fs: fs, perBin: max(limit/tableBins, 8)}
-	for i := range t.bins {
-		t.bins[i].nodes = map[fsapi.Ino]*node{}
-		t.bins[i].loads = map[fsapi.Ino]*load{}
+func newNodeCache(fs *namespace, limit int) *nodeCache {
+	t := &nodeCache{fs: fs, perShard: max(limit/cacheShards, 8)}
+	for i := range t.shards {
+		t.shards[i].nodes = map[fsapi.Ino]*node{}
+		t.shards[i].loads = map[fsapi.Ino]*inodeLoad{}
 	}
 	return t
 }
 
-func (t *table) bin(ino fsapi.Ino) *tableBin {
-	return &t.bins[(uint64(ino)*0x9E3779B97F4A7C15)>>59]
+func (t *nodeCache) shardOf(ino fsapi.Ino) *cacheShard {
+	return &t.shards[(uint64(ino)*0x9E3779B97F4A7C15)>>59]
 }
 
-// peek finds a node in memory, held for the caller, or nil.
-func (t *table) peek(ino fsapi.Ino) *node {
-	b := t.bin(ino)
+// pinCached returns the pinned node of an inode, or nil if it is not cached.
+func (t *nodeCache) pinCached(ino fsapi.Ino) *node {
+	b := t.shardOf(ino)
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	n := b.nodes[ino]
 	if n != nil {
-		n.hold()
+		n.pin()
 	}
 	return n
 }
 
-func (n *node) hold() {
+func (n *node) pin() {
 	n.refs.Add(1)
-	if !n.used.Load() {
-		n.used.Store(true)
+	if !n.referenced.Load() {
+		n.referenced.Store(true)
 	}
 }
 
-func (n *node) release() { n.refs.Add(-1) }
+func (n *node) unpin() { n.refs.Add(-1) }
 
-// get finds or reads an inode, held for the caller.
-func (t *table) get(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	if n := t.peek(ino); n != nil {
+// pinOrLoad returns the pinned node of an inode, which it reads on a cache miss.
+func (t *nodeCache) pinOrLoad(ctx context.Context, ino fsapi.Ino) (*node, error) {
+	if n := t.pinCached(ino); n != nil {
 		return n, nil
 	}
-	b := t.bin(ino)
+	b := t.shardOf(ino)
 	b.mu.Lock()
 	if n := b.nodes[ino]; n != nil {
-		n.hold()
+		n.pin()
 		b.mu.Unlock()
 		return n, nil
 	}
 	if l := b.loads[ino]; l != nil {
 		b.mu.Unlock()
-		return t.join(ctx, ino, l)
+		return t.awaitLoad(ctx, ino, l)
 	}
-	l := &load{done: make(chan struct{})}
+	l := &inodeLoad{done: make(chan struct{})}
 	b.loads[ino] = l
 	b.mu.Unlock()
-	t.read(ctx, b, ino, l)
+	t.loadInode(ctx, b, ino, l)
 	return l.n, l.err
 }
 
-// read reads an inode for get. A node that came and went meanwhile may have
-// changed the inode after it was read: then it is read again.
-func (t *table) read(ctx context.Context, b *tableBin, ino fsapi.Ino, l *load) {
+// loadInode reads an inode and caches it. It reads again after any eviction, because the evicted node may have carried
+// a newer change of this inode.
+func (t *nodeCache) loadInode(ctx context.Context, b *cacheShard, ino fsapi.Ino, l *inodeLoad) {
 	for {
-		// What follows includes every batch up to here.
+		// The read below sees every transaction up to seq.
 		seq := t.fs.o.Meta.LastSeq()
 		epoch := t.evicted.Load()
 		var in *meta.Inode
@@ -299,12 +296,12 @@ func (t *table) read(ctx context.Context, b *tableBin, ino fsapi.Ino, l *load) {
 			return err
 		})
 		if l.err == nil && in.Flags&meta.Orphan != 0 && !t.fs.reclaiming.Load() {
-			l.err = errGone(ino) // one with a handle has a node
+			l.err = errGone(ino) // an orphan that is still open would be cached
 		}
 		b.mu.Lock()
 		if l.err == nil {
 			if l.n = b.nodes[ino]; l.n != nil {
-				l.n.hold()
+				l.n.pin()
 			} else if t.evicted.Load() != epoch {
 				b.mu.Unlock()
 				continue
@@ -320,9 +317,8 @@ func (t *table) read(ctx context.Context, b *tableBin, ino fsapi.Ino, l *load) {
 	}
 }
 
-// join waits for another caller's load, and tries again where only the other's
-// context ended.
-func (t *table) join(ctx context.Context, ino fsapi.Ino, l *load) (*node, error) {
+// awaitLoad waits for another caller's load, and retries if that failed only because its context ended.
+func (t *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) (*node, error) {
 	select {
 	case <-l.done:
 	case <-ctx.Done():
@@ -333,63 +329,63 @@ func (t *table) join(ctx context.Context, ino fsapi.Ino, l *load) (*node, error)
 			return nil, l.err
 		}
 	}
-	return t.get(ctx, ino)
+	return t.pinOrLoad(ctx, ino)
 }
 
-func (t *table) addLocked(b *tableBin, in *meta.Inode) *node {
-	n := &node{ino: in.Ino, typ: in.Type, first: &t.fs.firstIno, in: *in, ssize: in.Size}
-	n.hold()
+func (t *nodeCache) addLocked(b *cacheShard, in *meta.Inode) *node {
+	n := &node{ino: in.Ino, typ: in.Type, firstIno: &t.fs.firstIno, in: *in, committedSize: in.Size}
+	n.pin()
 	b.nodes[in.Ino] = n
-	if len(b.nodes) > t.perBin {
-		t.trimLocked(b)
+	if len(b.nodes) > t.perShard {
+		t.evictLocked(b)
 	}
 	return n
 }
 
-// trimLocked drops a few nodes that nobody holds and nobody used of late: the
-// clock algorithm, with a map's random order for the hand.
-func (t *table) trimLocked(b *tableBin) {
-	looks := 0
+// evictLocked evicts a few unpinned nodes by the clock algorithm. The map's random iteration order serves as the hand.
+func (t *nodeCache) evictLocked(b *cacheShard) {
+	visited := 0
 	for ino, n := range b.nodes {
 		if n.refs.Load() == 0 {
-			if !n.used.Load() {
+			if !n.referenced.Load() {
 				delete(b.nodes, ino)
-				t.dropped(n)
-				if len(b.nodes) <= t.perBin {
+				t.countEviction(n)
+				if len(b.nodes) <= t.perShard {
 					return
 				}
 			}
-			n.used.Store(false)
+			n.referenced.Store(false)
 		}
-		if looks++; looks >= 16 {
+		if visited++; visited >= 16 {
 			return
 		}
 	}
 }
 
-// dropped accounts for a node taken out of a bin.
-func (t *table) dropped(n *node) {
+func (t *nodeCache) countEviction(n *node) {
 	t.evicted.Add(1)
-	t.fs.nameCount.Add(-int64(n.nameCount.Swap(0)))
+	t.fs.nameCount.Add(-int64(n.entryCount.Swap(0)))
 }
 
-// hasAll reports whether names has all of a directory's names. REQUIRES n.mu, and n.ns.
-func (n *node) hasAll() bool { return n.names != nil && n.whole != 0 && n.whole == n.in.Change }
+// entriesCompleteLocked reports whether all entries of the directory are cached. REQUIRES n.mu and n.ns.
+func (n *node) entriesCompleteLocked() bool {
+	return n.entries != nil && n.completeAt != 0 && n.completeAt == n.in.Change
+}
 
-// installDir is install after a change of a directory's names, which the caller makes in names as well. REQUIRES n.ns, exclusively.
+// installDir is install for a directory whose entry cache the caller updates too, so that a complete cache stays
+// complete. REQUIRES n.ns, exclusively.
 func (n *node) installDir(in *meta.Inode, seq kv.Seq) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	all := n.hasAll()
+	all := n.entriesCompleteLocked()
 	if n.installLocked(in, seq); all {
-		n.whole = n.in.Change
+		n.completeAt = n.in.Change
 	}
 }
 
-// put makes a node of an inode that a transaction of the caller stored, held;
-// where there is a node, it takes over what was stored.
-func (t *table) put(in *meta.Inode, seq kv.Seq) *node {
-	b := t.bin(in.Ino)
+// addCommitted caches an inode that the caller has just committed, and returns its node pinned.
+func (t *nodeCache) addCommitted(in *meta.Inode, seq kv.Seq) *node {
+	b := t.shardOf(in.Ino)
 	b.mu.Lock()
 	n := b.nodes[in.Ino]
 	if n == nil {
@@ -398,21 +394,21 @@ func (t *table) put(in *meta.Inode, seq kv.Seq) *node {
 		b.mu.Unlock()
 		return n
 	}
-	n.hold()
+	n.pin()
 	b.mu.Unlock()
 	n.install(in, seq)
 	return n
 }
 
-// putRead makes a node of an inode that the caller read after it took evicted for epoch,
-// held, unless there is one. nil: read it again.
-func (t *table) putRead(in *meta.Inode, epoch uint64) *node {
-	b := t.bin(in.Ino)
+// addLoaded caches an inode that the caller read after t.evicted was epoch, and returns its node pinned. It returns nil
+// if the inode may be outdated and must be read again.
+func (t *nodeCache) addLoaded(in *meta.Inode, epoch uint64) *node {
+	b := t.shardOf(in.Ino)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := b.nodes[in.Ino]
 	if n != nil {
-		n.hold()
+		n.pin()
 		return n
 	}
 	if t.evicted.Load() != epoch || b.loads[in.Ino] != nil {
@@ -421,47 +417,45 @@ func (t *table) putRead(in *meta.Inode, epoch uint64) *node {
 	return t.addLocked(b, in)
 }
 
-// forget drops the node of an inode that is no longer stored; who holds it
-// keeps it.
-func (t *table) forget(n *node) {
-	b := t.bin(n.ino)
+// remove takes the node of a deleted inode out of the cache. Existing pins stay usable.
+func (t *nodeCache) remove(n *node) {
+	b := t.shardOf(n.ino)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.nodes[n.ino] == n {
 		delete(b.nodes, n.ino)
-		t.dropped(n)
+		t.countEviction(n)
 	}
 }
 
-// dropClean forgets every node that nobody holds.
-func (t *table) dropClean() {
-	for i := range t.bins {
-		b := &t.bins[i]
+func (t *nodeCache) evictUnpinned() {
+	for i := range t.shards {
+		b := &t.shards[i]
 		b.mu.Lock()
 		for ino, n := range b.nodes {
 			if n.refs.Load() == 0 {
 				delete(b.nodes, ino)
-				t.dropped(n)
+				t.countEviction(n)
 			}
 		}
 		b.mu.Unlock()
 	}
 }
 
-// count is how many nodes are in memory.
-func (t *table) count() int {
+// count returns the number of cached nodes.
+func (t *nodeCache) count() int {
 	total := 0
-	for i := range t.bins {
-		t.bins[i].mu.RLock()
-		total += len(t.bins[i].nodes)
-		t.bins[i].mu.RUnlock()
+	for i := range t.shards {
+		t.shards[i].mu.RLock()
+		total += len(t.shards[i].nodes)
+		t.shards[i].mu.RUnlock()
 	}
 	return total
 }
 
-// getattr copies an inode's attributes without holding its node.
-func (t *table) getattr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
-	b := t.bin(ino)
+// cachedAttr returns the attributes of a cached inode without pinning it.
+func (t *nodeCache) cachedAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
+	b := t.shardOf(ino)
 	b.mu.RLock()
 	n := b.nodes[ino]
 	b.mu.RUnlock()
@@ -473,16 +467,16 @@ func (t *table) getattr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
 	if n.gone {
 		return a, false
 	}
-	if !n.used.Load() {
-		n.used.Store(true)
+	if !n.referenced.Load() {
+		n.referenced.Store(true)
 	}
 	return n.attrLocked(), true
 }
 
-// each calls fn for every node, which is held meanwhile.
-func (t *table) each(fn func(*node)) {
-	for i := range t.bins {
-		b := &t.bins[i]
+// forEach calls fn for every cached node, which is pinned during the call.
+func (t *nodeCache) forEach(fn func(*node)) {
+	for i := range t.shards {
+		b := &t.shards[i]
 		b.mu.RLock()
 		ns := make([]*node, 0, len(b.nodes))
 		for _, n := range b.nodes {
@@ -492,7 +486,7 @@ func (t *table) each(fn func(*node)) {
 		b.mu.RUnlock()
 		for _, n := range ns {
 			fn(n)
-			n.release()
+			n.unpin()
 		}
 	}
 }

@@ -14,14 +14,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// offloads are the flights whose bytes other machines store. Files of one machine and class that are flushed at
-// the same time share one, and so its segments. No machine waits for another. Safe for concurrent use.
-type offloads struct {
-	parts atomic.Uint64 // number of the newest heldPart
+// offloadTable tracks flushes of staged writes (see staged.go). The machine that buffers the bytes stores them, and the
+// leader then commits the metadata (D1). Concurrent flushes with the same machine and storage policy share a batch, and
+// so its segments. No machine waits for another. Safe for concurrent use.
+type offloadTable struct {
+	lastSeq atomic.Uint64 // of the newest stagedWrite
 
 	mu    sync.Mutex
-	open  map[offloadKey]*offload  // those that take more files; guarded by mu
-	turns map[uint32]chan struct{} // by machine: one token for each that is under way; guarded by mu
+	open  map[offloadKey]*offloadBatch // those that take more files; guarded by mu
+	slots map[uint32]chan struct{}     // a semaphore per machine; guarded by mu
 }
 
 type offloadKey struct {
@@ -29,80 +30,80 @@ type offloadKey struct {
 	class string
 }
 
-// offload is a flight of held bytes. Until it is closed, offloads.mu guards it.
-type offload struct {
-	flight
+// offloadBatch is a flushBatch of staged writes. offloadTable.mu guards it while it is open.
+type offloadBatch struct {
+	flushBatch
 	key    offloadKey
-	pieces []vfs.HeldPiece // of all legs
-	turns  chan struct{}   // of its machine
+	pieces []vfs.StagedRange // of all its files
+	slots  chan struct{}     // of its machine
 }
 
 const (
-	offloadsAtOnce = 4                // of one machine: further files gather meanwhile
-	offloadLinger  = time.Millisecond // for which an offload waits for other files in any case
-	offloadPieces  = 4096             // beyond which it takes no more files
+	offloadConcurrency = 4                // per machine; further files join the waiting batch
+	offloadLinger      = time.Millisecond // minimum wait for other files to join
+	maxOffloadPieces   = 4096             // beyond which it takes no more files
 	// offloadTimeout is how long another machine may take to store bytes: a drive of it may hang, and this one has others.
 	// It is far below the age at which a segment without a record counts as an orphan (D4).
 	offloadTimeout = 2 * time.Minute
 )
 
-// lastHeld is the number of the newest part that is held; 0: there is none.
-func (n *node) lastHeld() uint64 {
+// lastStagedSeq returns the sequence number of n's newest staged write, or 0.
+func (n *node) lastStagedSeq() uint64 {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	if len(n.held) == 0 {
+	if len(n.staged) == 0 {
 		return 0
 	}
-	return n.held[len(n.held)-1].number
+	return n.staged[len(n.staged)-1].seq
 }
 
-// holdsUpTo reports whether a part is held that is not newer than the one with a number.
-func (n *node) holdsUpTo(number uint64) bool {
+// hasStagedUpTo reports whether n has a staged write numbered seq or lower.
+func (n *node) hasStagedUpTo(seq uint64) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return len(n.held) > 0 && n.held[0].number <= number
+	return len(n.staged) > 0 && n.staged[0].seq <= seq
 }
 
-// storeHeld stores what is held of n up to the part with the number last: from where it is, or by way of this machine.
-// REQUIRES n.fl, and that all that was dirty before that part was stored.
-func (fs *writeback) storeHeld(n *node, last uint64) error {
-	there := fs.o.StoreHeld != nil
-	for n.holdsUpTo(last) {
-		if there = there && fs.storeThere(n, last); there {
+// flushStaged stores n's staged writes up to number last. It offloads them if possible, and otherwise fetches them.
+// REQUIRES n.flushMu, and that all older dirty data is stored.
+func (fs *writeback) flushStaged(n *node, last uint64) error {
+	offloading := fs.o.StoreStaged != nil
+	for n.hasStagedUpTo(last) {
+		if offloading = offloading && fs.tryOffload(n, last); offloading {
 			continue
 		}
-		if err := fs.fetchHeld(n, last, fs.flushDirty); err != nil {
+		if err := fs.fetchStaged(n, last, fs.flushDirty); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// clearHeld makes way for a write: what is held of n is stored, or else brought here. A write must not fail because
-// drives are away, as long as there is room for dirty bytes.
-func (fs *writeback) clearHeld(n *node) error {
-	n.fl.Lock()
-	defer n.fl.Unlock()
-	last := n.lastHeld()
-	_ = fs.flushNodeLocked(n) // the next fsync hears of it
-	for n.holdsUpTo(last) {
-		if err := fs.fetchHeld(n, last, fs.storeIfFull); err != nil {
+// drainStaged stores or fetches n's staged writes, so that a new write can proceed. While dirty memory is available,
+// unreachable drives must not fail that write.
+func (fs *writeback) drainStaged(n *node) error {
+	n.flushMu.Lock()
+	defer n.flushMu.Unlock()
+	last := n.lastStagedSeq()
+	_ = fs.flushNodeLocked(n) // the next fsync reports the error
+	for n.hasStagedUpTo(last) {
+		if err := fs.fetchStaged(n, last, fs.flushIfOverBudget); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// storeIfFull stores what is dirty of n if the budget is exceeded. REQUIRES n.fl.
-func (fs *writeback) storeIfFull(n *node) error {
+// flushIfOverBudget flushes n's dirty data if the budget is exceeded. REQUIRES n.flushMu.
+func (fs *writeback) flushIfOverBudget(n *node) error {
 	if fs.budget.Used() <= fs.budget.max.Load() {
 		return nil
 	}
 	return fs.flushDirty(n)
 }
 
-// flushHeld stores nodes with held bytes, many at a time so that they share offloads.
-func (fs *writeback) flushHeld(nodes []*node) {
+// flushStagedFiles flushes files concurrently, so that they share offload batches.
+func (fs *writeback) flushStagedFiles(nodes []*node) {
 	const atOnce = 64
 	var all errgroup.Group
 	all.SetLimit(atOnce)
@@ -112,9 +113,9 @@ func (fs *writeback) flushHeld(nodes []*node) {
 	_ = all.Wait() // each node has its error on record
 }
 
-// storeThere has the oldest parts stored from where they are, and reports whether they were. REQUIRES n.fl.
-func (fs *writeback) storeThere(n *node, last uint64) bool {
-	class, err := fs.inherited.effective(fs.ctx, n)
+// tryOffload has the buffering machine store n's oldest staged writes, and reports success. REQUIRES n.flushMu.
+func (fs *writeback) tryOffload(n *node, last uint64) bool {
+	class, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		return false
 	}
@@ -129,70 +130,70 @@ func (fs *writeback) storeThere(n *node, last uint64) bool {
 	return o.err == nil
 }
 
-// joinOffload puts the oldest parts of n into an offload, which the caller must run if it is the first in it. nil: there are
-// none, or the file was cut since its last flight, which must be stored before what was written after it.
-// Parts after the one with the number last go along only while nothing is dirty: the stored size would cover it.
-func (fs *writeback) joinOffload(n *node, class *effective, last uint64) (o *offload, first bool) {
+// joinOffload adds n's oldest staged writes to a batch, which the caller must run if first is set. It returns nil if
+// there are none, or if a pending truncation must be stored before them. It includes writes after number last only if n
+// has no dirty data, which the stored size would otherwise cover.
+func (fs *writeback) joinOffload(n *node, class *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
 	all := &fs.offloads
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	held, dirty := n.held, n.dirtyHere()
-	if i := slices.IndexFunc(held, func(h heldPart) bool { return h.number > last }); dirty && i >= 0 {
-		held = held[:i]
+	staged, dirty := n.staged, n.hasBufferedData()
+	if i := slices.IndexFunc(staged, func(h stagedWrite) bool { return h.seq > last }); dirty && i >= 0 {
+		staged = staged[:i]
 	}
-	if len(held) == 0 || n.mask() != noCut {
+	if len(staged) == 0 || n.truncatedAt() != noTruncate {
 		return nil, false
 	}
-	room := fs.o.Segment * 15 / 16 // the frames' headers must fit into the segment, too
-	parts, bytes := oldestParts(held, room)
-	key := offloadKey{parts[0].Node, class.key}
-	if o = all.open[key]; o == nil || o.bytes+bytes > room || len(o.pieces) >= offloadPieces {
+	maxBytes := fs.o.Segment * 15 / 16 // the frames' headers must fit into the segment, too
+	writes, bytes := oldestWrites(staged, maxBytes)
+	key := offloadKey{writes[0].Node, class.key}
+	if o = all.open[key]; o == nil || o.bytes+bytes > maxBytes || len(o.pieces) >= maxOffloadPieces {
 		o, first = all.beginLocked(key), true
-		o.flight = flight{fs: fs, class: class, begun: fs.now(), done: make(chan struct{}), quiet: true}
+		o.flushBatch = flushBatch{fs: fs, class: class, started: fs.now(), done: make(chan struct{}), callerReports: true}
 	}
-	l := o.boardLocked(n)
-	for i := range parts {
-		parts[i].leg = l
-		l.held = append(l.held, parts[i].HeldPart)
+	l := o.addInodeLocked(n)
+	for i := range writes {
+		writes[i].flush = l
+		l.staged = append(l.staged, writes[i].StagedWrite)
 	}
-	for _, p := range newestOf(n.ino, parts, 0, fsapi.MaxFileSize) {
-		l.pieces = append(l.pieces, piece{off: p.Off, held: p.N})
+	for _, p := range visiblePieces(n.ino, writes, 0, fsapi.MaxFileSize) {
+		l.pieces = append(l.pieces, flushPiece{off: p.Off, stagedLen: p.N})
 		o.pieces = append(o.pieces, p)
 		o.bytes += p.N
 	}
 	if !dirty {
-		l.size = n.sizeBeforeHeld()
+		l.coveredSize = n.sizeBeforeStaged()
 	}
 	l.sealLocked()
 	return o, first
 }
 
-// oldestParts returns the first of some parts that fit into room bytes, at least one, and their bytes.
-func oldestParts(held []heldPart, room int64) (parts []heldPart, bytes int64) {
+// oldestWrites returns the longest prefix of staged that fits into maxBytes, but at least one write, and its size.
+func oldestWrites(staged []stagedWrite, maxBytes int64) (writes []stagedWrite, bytes int64) {
 	n := 0
-	for ; n < len(held) && (n == 0 || bytes+held[n].N <= room); n++ {
-		bytes += held[n].N
+	for ; n < len(staged) && (n == 0 || bytes+staged[n].N <= maxBytes); n++ {
+		bytes += staged[n].N
 	}
-	return held[:n], bytes
+	return staged[:n], bytes
 }
 
 // beginLocked opens another offload. REQUIRES all.mu.
-func (all *offloads) beginLocked(key offloadKey) *offload {
+func (all *offloadTable) beginLocked(key offloadKey) *offloadBatch {
 	if all.open == nil {
-		all.open, all.turns = map[offloadKey]*offload{}, map[uint32]chan struct{}{}
+		all.open, all.slots = map[offloadKey]*offloadBatch{}, map[uint32]chan struct{}{}
 	}
-	if all.turns[key.node] == nil {
-		all.turns[key.node] = make(chan struct{}, offloadsAtOnce)
+	if all.slots[key.node] == nil {
+		all.slots[key.node] = make(chan struct{}, offloadConcurrency)
 	}
-	o := &offload{key: key, turns: all.turns[key.node]}
+	o := &offloadBatch{key: key, slots: all.slots[key.node]}
 	all.open[key] = o
 	return o
 }
 
 // close lets no more files join o.
-func (all *offloads) close(o *offload) {
+func (all *offloadTable) close(o *offloadBatch) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.open[o.key] == o {
@@ -200,26 +201,26 @@ func (all *offloads) close(o *offload) {
 	}
 }
 
-// runOffload has the bytes stored, records them and settles all legs.
-func (fs *writeback) runOffload(o *offload) {
+// runOffload has the other machine store the batch, commits the metadata and completes each flush.
+func (fs *writeback) runOffload(o *offloadBatch) {
 	time.Sleep(offloadLinger)
-	o.turns <- struct{}{}
+	o.slots <- struct{}{}
 	fs.offloads.close(o)
 	ctx, cancel := context.WithTimeout(fs.ctx, offloadTimeout)
 	defer cancel()
-	stored, err := fs.o.StoreHeld(ctx, fs.vol, o.class.class, o.pieces)
-	<-o.turns
+	stored, err := fs.o.StoreStaged(ctx, fs.vol, o.class.class, o.pieces)
+	<-o.slots
 	var seq kv.Seq
 	if err == nil {
-		seq, err = fs.commit(o.legs, stored)
+		seq, err = fs.commit(o.inodes, stored)
 	}
 	if o.err = err; err == nil {
-		fs.stats.ended(&o.flight)
+		fs.stats.countFlush(&o.flushBatch)
 	} else {
-		fs.o.Log.Debug("fetching staged data from another node, because it is not stored from there", "files", len(o.legs), "bytes", o.bytes, "err", err)
+		fs.o.Log.Debug("fetching staged data from another node, because it is not stored from there", "files", len(o.inodes), "bytes", o.bytes, "err", err)
 	}
-	for _, l := range o.legs {
-		fs.settle(l, seq, err)
+	for _, l := range o.inodes {
+		fs.completeFlush(l, seq, err)
 	}
 	close(o.done)
 }

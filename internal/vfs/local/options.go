@@ -44,53 +44,45 @@ type Options struct {
 	ReadAhead int64         // bytes prefetched ahead of a sequential reader; DefaultReadAhead; negative: none
 	InlineMax int           // bytes of the largest file offered for inline storage; DefaultInlineMax; negative: none
 
-	// ReadOnly opens a volume that another machine writes: everything that would
-	// change it fails with fsapi.ReadOnly, and Refresh is to be called with what
-	// changes. CatchUp, where set, makes the metadata show all that the other
-	// machine had made durable by the time of the call.
+	// ReadOnly opens a volume that another machine writes. Changes fail with fsapi.ReadOnly, and the caller passes that machine's
+	// changes to Refresh. CatchUp, if set, loads all metadata that the writer had made durable before the call.
 	ReadOnly bool
 	CatchUp  func(ctx context.Context) error
-	// ReadOnlyWhy is the error of a change with ReadOnly, of kind fsapi.ReadOnly; nil: a general one.
-	ReadOnlyWhy error
+	// ReadOnlyErr, if set, replaces the default error for a change. Its kind is fsapi.ReadOnly.
+	ReadOnlyErr error
 
-	// Frozen opens a volume as Freeze leaves it, and Shows as Show does that snapshot; 0: none.
+	// Frozen opens the volume as after Freeze. ShownSnapshot, unless it is 0, is served instead of the live tree.
 	Frozen bool
-	// FrozenWhy is as FrozenWith sets it; nil: the usual error.
-	FrozenWhy error
-	Shows     fsapi.SnapshotID
+	// FrozenErr, if set, replaces the default error for a change of a frozen volume.
+	FrozenErr     error
+	ShownSnapshot fsapi.SnapshotID
 
-	// Available measures what the drives have room for of data that should have
-	// these copies; nil: not known, and nothing is refused early.
+	// Available returns the free space for data with these copies. If it is nil, no write is refused in advance.
 	Available func(ctx context.Context, copies []policy.Copy) (FreeSpace, error)
-	// Possible says what of a policy that is to be set cannot be done here: it
-	// names a tier without drives, say; nil: everything can. holds is what will
-	// hold with it, what is inherited included.
-	Possible func(own, holds policy.Policy) error
-	// Remote returns when everything that was durable here before the call is
-	// also in a bucket, for the acknowledgement class remote of data with these
-	// copies; it fails where none of them is sure to be in one. nil: there is no
-	// bucket, and an fsync that asks for it fails with fsapi.NotSupported.
-	Remote func(ctx context.Context, copies []policy.Copy) error
-	// StoreHeld stores pieces of files, which are held, from where they are. Those of a file come together, ascending, and do
-	// not overlap. After an error they are fetched. nil: they always are.
-	StoreHeld func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error)
+	// ValidatePolicy, if set, rejects a policy that this store cannot satisfy, such as a tier without drives. effective
+	// is own merged with the inherited policy.
+	ValidatePolicy func(own, effective policy.Policy) error
+	// AwaitBucket implements ack=remote: it blocks until all that was locally durable before the call is also in a bucket. It fails
+	// if none of the copies is sure to be in one. If it is nil, such an fsync returns fsapi.NotSupported.
+	AwaitBucket func(ctx context.Context, copies []policy.Copy) error
+	// StoreStaged has staged pieces stored by the machine that buffers them. The pieces of a file are consecutive,
+	// sorted and disjoint. If it fails or is nil, the volume fetches them.
+	StoreStaged func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error)
 	// Locate completes the extents of a read with their segments and drives, and reports whether a session's machine can read
 	// all of them there. nil: none can.
-	Locate func(ctx context.Context, l *vfs.Located) bool
-	// CopiesChanged, where set, is told that the policy of an inode asks for
-	// other copies than before, after it was changed: of this inode and what
-	// inherits from it. It may be called concurrently.
+	Locate func(ctx context.Context, l *vfs.Layout) bool
+	// CopiesChanged, if set, is called after a policy change alters the copies required for an inode and its
+	// descendants. It may be called concurrently.
 	CopiesChanged func(ino fsapi.Ino)
-	// Reclaim says that sessions may have had files open when the server ended: what has no
-	// name any more stays until EndReclaim.
+	// Reclaim keeps unlinked files until EndReclaim, because sessions of the previous server may reopen them.
 	Reclaim bool
-	// Wanted, where set, is told whose lock of which inode somebody else waits for, or did not get. It must
-	// return at once, and call nothing of the volume.
-	Wanted func(holder vfs.LockOwner, ino fsapi.Ino)
+	// OnLockConflict, if set, is called with the owner of a lock that blocks another request. It must neither block nor
+	// call the volume.
+	OnLockConflict func(holder vfs.LockOwner, ino fsapi.Ino)
 	// Siblings lists the open volumes of the store, for ReclaimComplete; nil: this is the only one.
 	Siblings func() []*FS
-	// Linger is for how long a file that a rename has replaced can still be opened for reading where there is no
-	// trash, and with OpenReplaced; 0: not at all. It gives way to a quota.
+	// Linger is how long a file that a rename has replaced can still be opened for reading (see linger.go); 0 disables
+	// that. A full quota ends it early.
 	Linger time.Duration
 	// Virtual are the files of .strake besides stats and trash.
 	Virtual []VirtualFile
@@ -101,8 +93,8 @@ type Options struct {
 
 // FreeSpace is how many more bytes of data can be stored.
 type FreeSpace struct {
-	Whole int64 // with all the copies they should have: what statfs promises
-	Least int64 // with as many as make a write succeed: beyond it a write is refused
+	AllCopies int64 // with all copies of the policy; statfs reports this
+	MinCopies int64 // with the fewest copies that let a write succeed; beyond it writes fail
 }
 
 func (o *Options) setDefaults() error {
@@ -129,7 +121,7 @@ type Blob interface {
 	NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
-	Near(ctx context.Context, ext *fsapi.Extent) bool
+	ReadsLocally(ctx context.Context, ext *fsapi.Extent) bool
 	Used(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }
@@ -140,21 +132,21 @@ type BlobBatch interface {
 	AddNew(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error)
 	AddInline(ctx context.Context, ino fsapi.Ino, data []byte) error
 	Size() int64
-	Room() int64
+	Remaining() int64
 	Finish(ctx context.Context, mode blob.Mode) (*fsapi.Stored, error)
 	Abort()
 }
 
-// FromStore is a blob.Store as vfs wants it.
-func FromStore(s *blob.Store) Blob { return store{s} }
+// FromStore adapts a blob.Store to Blob.
+func FromStore(s *blob.Store) Blob { return blobAdapter{s} }
 
-type store struct{ *blob.Store }
+type blobAdapter struct{ *blob.Store }
 
-func (s store) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch {
+func (s blobAdapter) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch {
 	return s.Store.NewBatch(ctx, vol, c)
 }
 
 var (
-	_ Blob      = store{}
+	_ Blob      = blobAdapter{}
 	_ BlobBatch = (*blob.Batch)(nil)
 )

@@ -12,23 +12,23 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// ownerQuotas caches the quotas of users and groups. A change of any replaces it.
+// ownerQuotas caches the quotas of users and groups. It is replaced as a whole when any of them changes.
 type ownerQuotas struct {
 	none atomic.Bool // the volume is known to have none
 
-	mu    sync.Mutex
-	roots map[fsapi.Owner]*quotaRoot // guarded by mu
+	mu     sync.Mutex
+	limits map[fsapi.Owner]*quotaLimit // guarded by mu
 }
 
-// ownerRoot is the quota on bytes of a user or group; nil: it has none.
-func (fs *limits) ownerRoot(ctx context.Context, o fsapi.Owner) (*quotaRoot, error) {
+// ownerLimit returns the byte quota of a user or group, or nil if it has none.
+func (fs *admission) ownerLimit(ctx context.Context, o fsapi.Owner) (*quotaLimit, error) {
 	all := fs.quotas.owners.Load()
 	if all.none.Load() {
 		return nil, nil
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	r, known := all.roots[o]
+	r, known := all.limits[o]
 	if known {
 		return r, nil
 	}
@@ -40,17 +40,17 @@ func (fs *limits) ownerRoot(ctx context.Context, o fsapi.Owner) (*quotaRoot, err
 		}
 		q, err := tx.OwnerQuota(o)
 		if q.Quota.Bytes > 0 {
-			r = &quotaRoot{owner: &o, limit: q.Quota.Bytes}
+			r = &quotaLimit{owner: &o, limit: q.Quota.Bytes}
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	if all.roots == nil || len(all.roots) > maxQuotaRoots {
-		all.roots = map[fsapi.Owner]*quotaRoot{}
+	if all.limits == nil || len(all.limits) > maxCachedQuotas {
+		all.limits = map[fsapi.Owner]*quotaLimit{}
 	}
-	all.roots[o] = r
+	all.limits[o] = r
 	return r, nil
 }
 
@@ -58,16 +58,16 @@ func ownersOf(a *fsapi.Attr) [2]fsapi.Owner {
 	return [2]fsapi.Owner{{ID: a.Uid}, {Group: true, ID: a.Gid}}
 }
 
-// admitOwners is admit for the quotas of a file's user and group.
-func (fs *limits) admitOwners(ctx context.Context, n *node, off, length int64) error {
+// admitOwners charges a write to the quotas of the file's user and group.
+func (fs *admission) admitOwners(ctx context.Context, n *node, off, length int64) error {
 	if fs.quotas.owners.Load().none.Load() {
 		return nil
 	}
 	a := n.attr()
 	for _, o := range ownersOf(&a) {
-		r, err := fs.ownerRoot(ctx, o)
+		r, err := fs.ownerLimit(ctx, o)
 		if err == nil && r != nil {
-			err = fs.take(ctx, r, n, off, length)
+			err = fs.chargeQuota(ctx, r, n, off, length)
 		}
 		if err != nil {
 			return err
@@ -76,9 +76,9 @@ func (fs *limits) admitOwners(ctx context.Context, n *node, off, length int64) e
 	return nil
 }
 
-// storeBeforeChown stores the unsaved data of a file that is about to come under the quota of
+// flushBeforeChown stores the unsaved data of a file that is about to come under the quota of
 // another user or group, which must see its size.
-func (fs *limits) storeBeforeChown(ctx context.Context, n *node, s *vfs.SetAttr) error {
+func (fs *admission) flushBeforeChown(ctx context.Context, n *node, s *vfs.SetAttr) error {
 	if n.typ != fsapi.TypeRegular || s.Uid == nil && s.Gid == nil {
 		return nil
 	}
@@ -89,7 +89,7 @@ func (fs *limits) storeBeforeChown(ctx context.Context, n *node, s *vfs.SetAttr)
 		if o == was[i] {
 			continue
 		}
-		r, err := fs.ownerRoot(ctx, o)
+		r, err := fs.ownerLimit(ctx, o)
 		if err != nil {
 			return err
 		}
@@ -100,14 +100,14 @@ func (fs *limits) storeBeforeChown(ctx context.Context, n *node, s *vfs.SetAttr)
 	return nil
 }
 
-// OwnerQuota is the quota of a user or group in the volume, and what counts to it.
+// OwnerQuota is the quota of a user or group in the volume, with its usage.
 type OwnerQuota struct {
 	Owner fsapi.Owner
 	Quota Quota
 	Used  fsapi.Usage // counted only while some user or group has a quota
 }
 
-// DirQuota is the quota of a directory, and what counts to it.
+// DirQuota is the quota of a directory, with its usage.
 type DirQuota struct {
 	Dir   fsapi.Ino
 	Quota Quota
@@ -118,11 +118,11 @@ type DirQuota struct {
 type QuotaList struct {
 	Dirs   []DirQuota   // by number; the root's is the volume's
 	Owners []OwnerQuota // users, then groups, by number
-	// Counting says that usage is still being counted, and may be too low.
+	// Counting is set while usage is still being counted and may be too low.
 	Counting bool
 }
 
-// Quotas lists the quotas of the volume. Usage is that of what is stored.
+// Quotas lists the quotas of the volume. Usage excludes dirty data.
 func (fs *FS) Quotas(ctx context.Context) (list QuotaList, err error) {
 	err = fs.o.Meta.View(ctx, fs.vol, func(tx *meta.Tx) error {
 		list = QuotaList{}
@@ -155,7 +155,7 @@ func (fs *FS) Quotas(ctx context.Context) (list QuotaList, err error) {
 	return list, err
 }
 
-// OwnerQuota is the quota of a user or group, zero where it has none. counting is as in QuotaList.
+// OwnerQuota returns the quota of a user or group, which is zero if it has none. counting is as in QuotaList.
 func (fs *FS) OwnerQuota(ctx context.Context, o fsapi.Owner) (q OwnerQuota, counting bool, err error) {
 	err = fs.o.Meta.View(ctx, fs.vol, func(tx *meta.Tx) error {
 		stored, err := tx.OwnerQuota(o)
@@ -169,9 +169,8 @@ func (fs *FS) OwnerQuota(ctx context.Context, o fsapi.Owner) (q OwnerQuota, coun
 	return q, counting, err
 }
 
-// SetOwnerQuota sets the quota of a user or group; the zero Quota removes it. After the first one
-// of a volume, what everybody owns is counted in the background; until then quotas admit too
-// much. CountUsage waits for that.
+// SetOwnerQuota sets the quota of a user or group; the zero Quota removes it. The first such quota in a volume starts a
+// background count of every owner's usage. Until that ends, quotas admit too much; CountUsage waits for it.
 func (fs *FS) SetOwnerQuota(c *fsapi.Cred, o fsapi.Owner, q Quota) error {
 	if c.Uid != 0 || c.Unprivileged {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets quotas")
@@ -186,52 +185,51 @@ func (fs *FS) SetOwnerQuota(c *fsapi.Cred, o fsapi.Owner, q Quota) error {
 	defer resume()
 	_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.SetOwnerQuota(o, meta.Quota(q)) })
 	if err == nil {
-		fs.limits.quotas.owners.Store(new(ownerQuotas))
-		fs.limits.wakeCounter()
+		fs.admission.quotas.owners.Store(new(ownerQuotas))
+		fs.admission.wakeUsageCounter()
 	}
 	return err
 }
 
-// CountUsage returns when the usage of the volume is completely counted, or the volume is frozen
-// or closed. It works in short steps, between which the volume changes as always. A replica is
-// counted when it is promoted. Safe for concurrent use.
+// CountUsage completes the volume's usage counters, and returns early if the volume is frozen or closed. It works in
+// short transactions and blocks no other changes. A replica is counted when it is promoted. Safe for concurrent use.
 func (fs *FS) CountUsage(ctx context.Context) error {
 	for more, worked := true, false; more && !fs.readOnly() && !fs.closed.Load(); worked = true {
 		var err error
 		if more, err = fs.o.Meta.CountUsage(ctx, fs.vol); err != nil {
 			return err
 		}
-		if !more && worked { // estimates of what is left were made from too little usage
-			fs.limits.quotas.gen.Add(1)
-			fs.limits.quotas.owners.Store(new(ownerQuotas))
+		if !more && worked { // the cached headroom was based on incomplete usage
+			fs.admission.quotas.gen.Add(1)
+			fs.admission.quotas.owners.Store(new(ownerQuotas))
 		}
 	}
 	return nil
 }
 
-func (fs *limits) wakeCounter() {
+func (fs *admission) wakeUsageCounter() {
 	select {
-	case fs.quotas.count <- struct{}{}:
+	case fs.quotas.wakeCounter <- struct{}{}:
 	default:
 	}
 }
 
-// counter runs CountUsage at the start and whenever it is woken, until the volume is closed.
-func (fs *FS) counter() {
+// runUsageCounter runs CountUsage at the start and whenever it is woken, until the volume is closed.
+func (fs *FS) runUsageCounter() {
 	for {
 		if err := fs.CountUsage(fs.ctx); err != nil {
 			fs.o.Log.Warn("usage could not be counted, so quotas may admit too much; retrying", "volume", fs.vol, "err", err)
 			select {
 			case <-fs.stop:
 				return
-			case <-fs.o.Clock.After(trashCheck):
+			case <-fs.o.Clock.After(janitorInterval):
 				continue
 			}
 		}
 		select {
 		case <-fs.stop:
 			return
-		case <-fs.limits.quotas.count:
+		case <-fs.admission.quotas.wakeCounter:
 		}
 	}
 }

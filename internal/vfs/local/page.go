@@ -6,27 +6,22 @@ import (
 	"sync/atomic"
 )
 
-// A page is memory that holds dirty bytes: of one block, or (a slab) of many
-// blocks side by side, as blob wants them. What a flight holds of it must not be
-// changed; a block knows what that is of its own bytes. All fields but mem are
-// guarded by the node's mu.
+// page is a reference-counted buffer for the dirty bytes of one block, or of many consecutive blocks (a slab). Bytes
+// that a flush refers to must not change: see dirtyBlock.pinnedTo. node.mu guards all fields except mem.
 type page struct {
 	mem  []byte
-	refs int // holders: blocks, and pieces of flights
-	// Of a slab that a file is being written into, mem[head:used] are blocks',
-	// and the rest is free; otherwise both are 0.
+	refs int // from blocks and flush pieces
+	// In a slab that is being filled, blocks occupy mem[head:used]. Otherwise both are 0.
 	head, used int32
 }
 
 const (
 	minPage  = 4 << 10
-	slabSize = 4 << 20 // bytes staged at one time, unless chunks are large
+	slabSize = 4 << 20 // bytes passed to the chunker at a time, unless chunks are larger
 	maxPage  = 32 << 20
 
-	// A file that is written from one end to the other is written into slabs at
-	// once, so that nothing has to be gathered later. They grow with what was
-	// written so far, from minSlab to maxSlab. A large one leaves slabHead free
-	// at its start, for the bytes before it that are too few for a chunk.
+	// Sequential writes go straight into slabs, which saves a copy when flushing. Slabs grow with the amount written, from minSlab
+	// to maxSlab. A large slab leaves slabHead bytes free at its start, for the incomplete last chunk of its predecessor.
 	minSlab  = 256 << 10
 	maxSlab  = 8 << 20
 	slabHead = 1 << 20
@@ -35,12 +30,12 @@ const (
 // pageClasses is the number of size classes: 4 KiB, 8 KiB ... maxPage.
 const pageClasses = 14
 
-// pages recycles page memory by size class and charges the budget for what is
+// pagePool recycles page memory by size class and charges the budget for what is
 // in use.
-type pages struct {
+type pagePool struct {
 	budget  *Budget
 	inUse   atomic.Int64 // bytes
-	moved   atomic.Int64 // bytes gathered into slabs so far
+	copied  atomic.Int64 // bytes copied into slabs so far
 	classes [pageClasses]sync.Pool
 }
 
@@ -51,9 +46,8 @@ func pageClass(n int) int {
 	return bits.Len(uint(n-1)) - 12
 }
 
-// get makes a page of at least n bytes, at most maxPage, with one holder. Its
-// contents are arbitrary.
-func (ps *pages) get(n int) *page {
+// get returns a page of at least n bytes, with one reference and arbitrary content. n must not exceed maxPage.
+func (ps *pagePool) get(n int) *page {
 	c := pageClass(n)
 	ps.charge(int64(minPage) << c)
 	if p, ok := ps.classes[c].Get().(*page); ok {
@@ -63,8 +57,8 @@ func (ps *pages) get(n int) *page {
 	return &page{mem: make([]byte, minPage<<c), refs: 1}
 }
 
-// put gives up one hold.
-func (ps *pages) put(p *page) {
+// put drops one reference. p may be nil.
+func (ps *pagePool) put(p *page) {
 	if p == nil {
 		return
 	}
@@ -76,10 +70,10 @@ func (ps *pages) put(p *page) {
 	ps.classes[pageClass(len(p.mem))].Put(p)
 }
 
-func (ps *pages) charge(delta int64) {
+func (ps *pagePool) charge(delta int64) {
 	ps.inUse.Add(delta)
 	ps.budget.charge(delta)
 }
 
-// retire gives back to the budget what can never be stored any more.
-func (ps *pages) retire() { ps.charge(-ps.inUse.Load()) }
+// refundAll returns to the budget the memory of data that a closed volume could not store.
+func (ps *pagePool) refundAll() { ps.charge(-ps.inUse.Load()) }

@@ -12,9 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// An inode of a snapshot's tree has the number fsapi.SnapshotIno, plus the
-// snapshot's number times 2^41, plus the inode's own. meta sees to it that both
-// fit.
+// An inode in a snapshot has the number fsapi.SnapshotIno + snapshot ID * 2^41 + its original number. Package meta
+// ensures that both fit.
 const snapShift = fsapi.SnapshotShift
 
 func snapIno(id fsapi.SnapshotID, ino fsapi.Ino) fsapi.Ino {
@@ -26,29 +25,29 @@ func splitIno(ino fsapi.Ino) (fsapi.SnapshotID, fsapi.Ino) {
 }
 
 func errSnapshot(ino fsapi.Ino) error {
-	id, of := splitIno(ino)
-	return fsapi.Errorf(fsapi.ReadOnly, "inode %d is of snapshot %d, which does not change", of, id)
+	id, origIno := splitIno(ino)
+	return fsapi.Errorf(fsapi.ReadOnly, "inode %d belongs to snapshot %d, which is read-only", origIno, id)
 }
 
-// pasts is the trees of snapshots. Nothing of them is kept in memory but what
-// open files and directories have.
-type pasts struct{ fs *FS }
+// snapshotView serves the read-only trees under .strake/snapshots. It bypasses the inode cache, checks permissions as
+// they were in the snapshot, and returns fsapi.Stale once the snapshot is deleted.
+type snapshotView struct{ fs *FS }
 
-func (fs *FS) pasts() pasts { return pasts{fs} }
+func (fs *FS) snapshotView() snapshotView { return snapshotView{fs} }
 
-// view runs fn on an inode of a snapshot.
-func (p pasts) view(ctx context.Context, ino fsapi.Ino, fn func(tx *meta.Tx, in *meta.Inode) error) error {
+// withInode runs fn on an inode of a snapshot.
+func (p snapshotView) withInode(ctx context.Context, ino fsapi.Ino, fn func(tx *meta.Tx, in *meta.Inode) error) error {
 	if p.fs.closed.Load() {
 		return p.fs.errClosed()
 	}
-	id, of := splitIno(ino)
+	id, origIno := splitIno(ino)
 	err := p.fs.o.Meta.ViewAt(ctx, p.fs.vol, id, func(tx *meta.Tx) error {
-		in, err := tx.Inode(of)
+		in, err := tx.Inode(origIno)
 		if err != nil {
 			return err
 		}
 		if in.Nlink == 0 {
-			return errGone(of) // it had no name then
+			return errGone(origIno) // an orphan or in the trash when the snapshot was taken
 		}
 		return fn(tx, in)
 	})
@@ -60,26 +59,26 @@ func (p pasts) view(ctx context.Context, ino fsapi.Ino, fn func(tx *meta.Tx, in 
 	return err
 }
 
-// shown is an inode's attributes under its number in the snapshot's tree.
-func shown(id fsapi.SnapshotID, a fsapi.Attr) fsapi.Attr {
+// snapshotAttr returns a with its inode number in the snapshot's tree.
+func snapshotAttr(id fsapi.SnapshotID, a fsapi.Attr) fsapi.Attr {
 	a.Ino = snapIno(id, a.Ino)
 	return a
 }
 
-func (p pasts) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
+func (p snapshotView) getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
 	id, _ := splitIno(ino)
-	err = p.view(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
-		a = shown(id, in.Attr)
+	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+		a = snapshotAttr(id, in.Attr)
 		return nil
 	})
 	return a, err
 }
 
-// permit is FS.permit by what held when the snapshot was taken.
-func (p pasts) permit(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) error {
+// checkAccess checks the mode and ACL that the inode has in the snapshot, and refuses write access.
+func (p snapshotView) checkAccess(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) error {
 	switch {
 	case want&mayWrite != 0:
-		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is of a snapshot, which does not change", in.Ino)
+		return fsapi.Errorf(fsapi.ReadOnly, "inode %d belongs to a snapshot, which is read-only", in.Ino)
 	case c.Checked || want == 0:
 		return nil
 	}
@@ -93,26 +92,26 @@ func (p pasts) permit(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, want uint32) e
 	}
 	i := permInode{in.Type, in.Mode, in.Uid, in.Gid, in.Flags}
 	if !i.allows(c, acl, want) {
-		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d of a snapshot", c.Uid, wantText(want), in.Ino)
+		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d of a snapshot", c.Uid, permissionNames(want), in.Ino)
 	}
 	return nil
 }
 
-func (p pasts) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	return p.view(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error { return p.permit(tx, c, in, want) })
+func (p snapshotView) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
+	return p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error { return p.checkAccess(tx, c, in, want) })
 }
 
 // lookup finds a name. ".." of a snapshot's root is the directory of snapshots.
-func (p pasts) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
-	id, of := splitIno(dir)
-	if of == fsapi.RootIno && name == ".." {
+func (p snapshotView) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
+	id, origIno := splitIno(dir)
+	if origIno == fsapi.RootIno && name == ".." {
 		return p.fs.virt.getattr(ctx, virtualSnaps)
 	}
-	err = p.view(ctx, dir, func(tx *meta.Tx, d *meta.Inode) error {
+	err = p.withInode(ctx, dir, func(tx *meta.Tx, d *meta.Inode) error {
 		if d.Type != fsapi.TypeDirectory {
-			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", of)
+			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", origIno)
 		}
-		if err := p.permit(tx, c, d, mayExec); err != nil {
+		if err := p.checkAccess(tx, c, d, mayExec); err != nil {
 			return err
 		}
 		in := d
@@ -124,18 +123,18 @@ func (p pasts) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 			if err := checkName(name); err != nil {
 				return err
 			}
-			in, err = tx.Lookup(of, name)
+			in, err = tx.Lookup(origIno, name)
 		}
 		if err == nil {
-			a = shown(id, in.Attr)
+			a = snapshotAttr(id, in.Attr)
 		}
 		return err
 	})
 	return a, err
 }
 
-func (p pasts) readlink(ctx context.Context, ino fsapi.Ino) (target string, err error) {
-	err = p.view(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+func (p snapshotView) readlink(ctx context.Context, ino fsapi.Ino) (target string, err error) {
+	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		if in.Type != fsapi.TypeSymlink {
 			return fsapi.Errorf(fsapi.Invalid, "inode %d is not a symlink", in.Ino)
 		}
@@ -145,21 +144,21 @@ func (p pasts) readlink(ctx context.Context, ino fsapi.Ino) (target string, err 
 	return target, err
 }
 
-func (p pasts) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
-	id, of := splitIno(ino)
-	if of == fsapi.RootIno {
+func (p snapshotView) parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
+	id, origIno := splitIno(ino)
+	if origIno == fsapi.RootIno {
 		s, err := p.fs.o.Meta.SnapshotByID(ctx, p.fs.vol, id)
 		return virtualSnaps, s.Name, err
 	}
-	err = p.view(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
+	err = p.withInode(ctx, ino, func(_ *meta.Tx, in *meta.Inode) error {
 		dir, name = snapIno(id, in.Parent), in.Name
 		return nil
 	})
 	return dir, name, err
 }
 
-// mayReadXattr is FS.mayXattr for reading.
-func (p pasts) mayReadXattr(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, name string) error {
+// mayReadXattr checks that c may read an extended attribute.
+func (p snapshotView) mayReadXattr(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, name string) error {
 	space, err := xattrSpace(name)
 	switch {
 	case err != nil:
@@ -170,13 +169,13 @@ func (p pasts) mayReadXattr(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode, name str
 		if in.Type != fsapi.TypeRegular && in.Type != fsapi.TypeDirectory {
 			return errNoAttr(in.Ino, name)
 		}
-		return p.permit(tx, c, in, mayRead)
+		return p.checkAccess(tx, c, in, mayRead)
 	}
 	return nil
 }
 
-func (p pasts) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
-	err = p.view(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+func (p snapshotView) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
+	err = p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if err := p.mayReadXattr(tx, c, in, name); err != nil {
 			return err
 		}
@@ -194,31 +193,31 @@ func (p pasts) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name 
 	return value, err
 }
 
-func (p pasts) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (names []string, err error) {
-	err = p.view(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+func (p snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (names []string, err error) {
+	err = p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if names, err = tx.Xattrs(in.Ino); err != nil {
 			return err
 		}
-		names = listed(c, names, in.Flags)
+		names = visibleXattrs(c, names, in.Flags)
 		return nil
 	})
 	return names, err
 }
 
-func (p pasts) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	id, of := splitIno(ino)
-	f := &pastFile{fs: p.fs, id: id, of: of, flags: flags}
-	err := p.view(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
-		f.attr = shown(id, in.Attr)
+func (p snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	id, origIno := splitIno(ino)
+	f := &snapshotFile{fs: p.fs, id: id, origIno: origIno, flags: flags}
+	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+		f.attr = snapshotAttr(id, in.Attr)
 		switch {
 		case in.Type == fsapi.TypeDirectory:
-			return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", of)
+			return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", origIno)
 		case in.Type == fsapi.TypeSymlink:
-			return fsapi.Errorf(fsapi.Loop, "inode %d is a symlink", of)
+			return fsapi.Errorf(fsapi.Loop, "inode %d is a symlink", origIno)
 		case flags&(vfs.OpenWrite|vfs.OpenTrunc|vfs.OpenAppend) != 0:
 			return errSnapshot(ino)
 		case in.Type != fsapi.TypeRegular:
-			return fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", of)
+			return fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", origIno)
 		}
 		var want uint32
 		if flags&vfs.OpenRead != 0 {
@@ -227,7 +226,7 @@ func (p pasts) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 		if flags&vfs.OpenExec != 0 {
 			want |= mayExec
 		}
-		return p.permit(tx, c, in, want)
+		return p.checkAccess(tx, c, in, want)
 	})
 	if err != nil {
 		return nil, err
@@ -235,41 +234,41 @@ func (p pasts) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 	return f, nil
 }
 
-// pastFile is an open file of a snapshot.
-type pastFile struct {
-	fs     *FS
-	id     fsapi.SnapshotID
-	of     fsapi.Ino
-	flags  vfs.OpenFlags
-	attr   fsapi.Attr
-	closed atomic.Bool
+// snapshotFile is an open file of a snapshot.
+type snapshotFile struct {
+	fs      *FS
+	id      fsapi.SnapshotID
+	origIno fsapi.Ino
+	flags   vfs.OpenFlags
+	attr    fsapi.Attr
+	closed  atomic.Bool
 
 	mu      sync.Mutex
-	extents windows
-	next    int64 // where a reader from one end to the other would go on
+	extents extentCache
+	nextOff int64 // the end of the last read, to detect sequential reading
 }
 
-var _ vfs.File = (*pastFile)(nil)
+var _ vfs.File = (*snapshotFile)(nil)
 
-func (f *pastFile) Ino() fsapi.Ino { return f.attr.Ino }
+func (f *snapshotFile) Ino() fsapi.Ino { return f.attr.Ino }
 
-func (f *pastFile) usable(need vfs.OpenFlags) error {
+func (f *snapshotFile) checkOpen(need vfs.OpenFlags) error {
 	switch {
 	case f.closed.Load():
-		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.of)
+		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.origIno)
 	case f.fs.closed.Load():
 		return f.fs.errClosed()
 	case need != 0 && f.flags&need == 0:
-		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for this", f.of)
+		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for this", f.origIno)
 	}
 	return nil
 }
 
-func (f *pastFile) Attr(context.Context) (fsapi.Attr, error) { return f.attr, f.usable(0) }
+func (f *snapshotFile) Attr(context.Context) (fsapi.Attr, error) { return f.attr, f.checkOpen(0) }
 
 // ReadAt implements vfs.File.
-func (f *pastFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.usable(vfs.OpenRead | vfs.OpenExec); err != nil {
+func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if err := f.checkOpen(vfs.OpenRead | vfs.OpenExec); err != nil {
 		return 0, err
 	}
 	if off < 0 {
@@ -279,10 +278,10 @@ func (f *pastFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 		return 0, nil
 	}
 	p = p[:min(int64(len(p)), f.attr.Size-off)]
-	ctx, _ = f.fs.classify(ctx, f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
+	ctx, _ = f.fs.classifyRead(ctx, f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
 	f.mu.Lock()
-	seq := off == f.next && off > 0
-	f.next = off + int64(len(p))
+	seq := off == f.nextOff && off > 0
+	f.nextOff = off + int64(len(p))
 	f.mu.Unlock()
 	for rest, at := p, off; len(rest) > 0; {
 		exts, end, err := f.extentsAt(ctx, at, at+int64(len(rest)), seq)
@@ -299,9 +298,9 @@ func (f *pastFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 	return len(p), nil
 }
 
-// readExtents fills p, whose range exts map wholly. Where that fails because
-// the snapshot was deleted meanwhile, it says so.
-func (f *pastFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byte, off int64) error {
+// readExtents fills p from exts, which must be all extents of its range. It returns fsapi.Stale if the read failed
+// because the snapshot was deleted.
+func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byte, off int64) error {
 	clear(p)
 	if len(exts) > 1 {
 		f.fs.o.Blob.Prefetch(f.fs.vol, exts[1:])
@@ -317,21 +316,20 @@ func (f *pastFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byt
 			if _, gone := f.fs.o.Meta.SnapshotByID(ctx, f.fs.vol, f.id); gone != nil && ctx.Err() == nil {
 				return fsapi.Errorf(fsapi.Stale, "snapshot %d was deleted", f.id)
 			}
-			return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.of))+" of a snapshot")
+			return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(f.origIno))+" of a snapshot")
 		}
 	}
 	return nil
 }
 
-// readExtent reads from one extent, which is looked up again where it was sealed
-// again since.
-func (f *pastFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64, p []byte) error {
+// readExtent reads from one extent. After an error it looks the extent up again, because it may have been re-encrypted.
+func (f *snapshotFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64, p []byte) error {
 	err := f.fs.o.Blob.ReadExtent(ctx, f.fs.vol, e, at-e.Off, p)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	now, lookErr := f.look(ctx, at, 1)
-	if lookErr != nil || len(now) == 0 || now[0].Off != e.Off || sameRecord(&now[0], e) {
+	now, lookErr := f.loadExtents(ctx, at, 1)
+	if lookErr != nil || len(now) == 0 || now[0].Off != e.Off || sameStoredBytes(&now[0], e) {
 		return err
 	}
 	f.mu.Lock()
@@ -340,22 +338,22 @@ func (f *pastFile) readExtent(ctx context.Context, e *fsapi.Extent, at int64, p 
 	return f.fs.o.Blob.ReadExtent(ctx, f.fs.vol, &now[0], at-e.Off, p)
 }
 
-// extentsAt is as FS.extentsAt.
-func (f *pastFile) extentsAt(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
+// extentsAt returns the extents from off on, and the offset, at most limit, up to which the list is complete.
+func (f *snapshotFile) extentsAt(ctx context.Context, off, limit int64, seq bool) ([]fsapi.Extent, int64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	w := f.extents.find(off)
 	if w == nil {
-		look := f.extents.cap
-		if look == 0 || seq {
-			look = windowLook
+		count := f.extents.randomLimit
+		if count == 0 || seq {
+			count = extentsPerWindow
 		}
-		exts, err := f.look(ctx, off, look)
+		exts, err := f.loadExtents(ctx, off, count)
 		if err != nil {
 			return nil, 0, err
 		}
-		w = newWindow(off, exts, look)
-		f.extents.cap = max(f.extents.cap, windowLook)
+		w = newExtentWindow(off, exts, count)
+		f.extents.randomLimit = max(f.extents.randomLimit, extentsPerWindow)
 		f.extents.add(w)
 	}
 	end := min(w.end, limit)
@@ -364,90 +362,90 @@ func (f *pastFile) extentsAt(ctx context.Context, off, limit int64, seq bool) ([
 	return w.exts[i:j], end, nil
 }
 
-func (f *pastFile) look(ctx context.Context, off int64, limit int) (exts []fsapi.Extent, err error) {
-	err = f.fs.pasts().view(ctx, f.attr.Ino, func(tx *meta.Tx, _ *meta.Inode) error {
-		exts, err = tx.Extents(f.of, off, fsapi.MaxFileSize, limit)
+func (f *snapshotFile) loadExtents(ctx context.Context, off int64, limit int) (exts []fsapi.Extent, err error) {
+	err = f.fs.snapshotView().withInode(ctx, f.attr.Ino, func(tx *meta.Tx, _ *meta.Inode) error {
+		exts, err = tx.Extents(f.origIno, off, fsapi.MaxFileSize, limit)
 		return err
 	})
 	return exts, err
 }
 
 // Seek implements vfs.File.
-func (f *pastFile) Seek(ctx context.Context, off int64, hole bool) (at int64, err error) {
-	if err := f.usable(0); err != nil {
+func (f *snapshotFile) Seek(ctx context.Context, off int64, hole bool) (at int64, err error) {
+	if err := f.checkOpen(0); err != nil {
 		return 0, err
 	}
 	size := f.attr.Size
 	if off < 0 || off >= size {
-		return 0, fsapi.Errorf(fsapi.NoDevice, "offset %d is not within the %d bytes of inode %d", off, size, f.of)
+		return 0, fsapi.Errorf(fsapi.NoDevice, "offset %d is not within the %d bytes of inode %d", off, size, f.origIno)
 	}
-	err = f.fs.pasts().view(ctx, f.attr.Ino, func(tx *meta.Tx, _ *meta.Inode) error {
+	err = f.fs.snapshotView().withInode(ctx, f.attr.Ino, func(tx *meta.Tx, _ *meta.Inode) error {
 		if hole {
-			at, err = tx.NextHole(f.of, off, size)
+			at, err = tx.NextHole(f.origIno, off, size)
 			return err
 		}
-		at, err = tx.NextData(f.of, off, size)
+		at, err = tx.NextData(f.origIno, off, size)
 		return err
 	})
 	if err == nil && !hole && at >= size {
-		err = fsapi.Errorf(fsapi.NoDevice, "inode %d has no data from %d on", f.of, off)
+		err = fsapi.Errorf(fsapi.NoDevice, "inode %d has no data from %d on", f.origIno, off)
 	}
 	return at, err
 }
 
 // CopyRange implements vfs.File: a file of a snapshot shares its chunks.
-func (f *pastFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
-	if err := f.usable(vfs.OpenRead); err != nil {
+func (f *snapshotFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
+	if err := f.checkOpen(vfs.OpenRead); err != nil {
 		return 0, err
 	}
 	d, ok := dst.(*file)
 	if !ok || d.fs != f.fs {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes, or one cannot be written")
 	}
-	return d.takeRange(ctx, &source{id: f.id, ino: f.of, size: f.attr.Size}, off, dstOff, n)
+	return d.cloneFrom(ctx, &cloneSource{snapshot: f.id, ino: f.origIno, size: f.attr.Size}, off, dstOff, n)
 }
 
-func (f *pastFile) WriteAt(context.Context, []byte, int64) (int, error) {
+func (f *snapshotFile) WriteAt(context.Context, []byte, int64) (int, error) {
 	return 0, errSnapshot(f.attr.Ino)
 }
-func (f *pastFile) Truncate(context.Context, int64) error { return errSnapshot(f.attr.Ino) }
-func (f *pastFile) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
+func (f *snapshotFile) Truncate(context.Context, int64) error { return errSnapshot(f.attr.Ino) }
+func (f *snapshotFile) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
 	return errSnapshot(f.attr.Ino)
 }
-func (f *pastFile) Flush(context.Context, vfs.LockOwner) error { return f.usable(0) }
-func (f *pastFile) Sync(context.Context, bool) error           { return f.usable(0) }
+func (f *snapshotFile) Flush(context.Context, vfs.LockOwner) error { return f.checkOpen(0) }
+func (f *snapshotFile) Sync(context.Context, bool) error           { return f.checkOpen(0) }
 
-// GetLock implements vfs.File: nobody can lock what does not change against others.
-func (f *pastFile) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
+// GetLock implements vfs.File. No lock conflicts, because only read locks are granted.
+func (f *snapshotFile) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
 	l.Type = vfs.LockNone
-	return l, f.usable(0)
+	return l, f.checkOpen(0)
 }
 
 // SetLock implements vfs.File: a lock to read is always granted.
-func (f *pastFile) SetLock(_ context.Context, l vfs.Lock, _ bool) error {
+func (f *snapshotFile) SetLock(_ context.Context, l vfs.Lock, _ bool) error {
 	if err := vfs.CheckLockRange(&l); err != nil {
 		return err
 	}
 	if l.Type == vfs.LockWrite {
 		return errSnapshot(f.attr.Ino)
 	}
-	return f.usable(0)
+	return f.checkOpen(0)
 }
 
-func (f *pastFile) Close() error {
+func (f *snapshotFile) Close() error {
 	if f.closed.Swap(true) {
-		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.of)
+		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.origIno)
 	}
 	return nil
 }
 
-func (p pasts) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	d := &pastDir{p: p, ino: ino}
-	err := p.view(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
+func (p snapshotView) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	d := &snapshotDir{p: p, ino: ino}
+	err := p.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		if in.Type != fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", in.Ino)
 		}
-		return p.permit(tx, c, in, mayRead)
+		return p.checkAccess(tx, c, in, mayRead)
 	})
 	if err != nil {
 		return nil, err
@@ -455,34 +453,34 @@ func (p pasts) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.D
 	return d, nil
 }
 
-// pastDir is an open directory of a snapshot.
-type pastDir struct {
-	p      pasts
+// snapshotDir is an open directory of a snapshot.
+type snapshotDir struct {
+	p      snapshotView
 	ino    fsapi.Ino
 	closed atomic.Bool
 
 	mu   sync.Mutex
 	buf  []fsapi.Dirent // the page read last
-	last stop           // the entry that was given last
+	last dirPosition    // the entry returned last
 }
 
-var _ vfs.Dir = (*pastDir)(nil)
+var _ vfs.Dir = (*snapshotDir)(nil)
 
 // Read implements vfs.Dir.
-func (d *pastDir) Read(ctx context.Context, cookie uint64, _ bool, fn func(fsapi.Dirent) bool) error {
+func (d *snapshotDir) Read(ctx context.Context, cookie uint64, _ bool, fn func(fsapi.Dirent) bool) error {
 	if d.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of a directory is closed")
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if cookie < cookieDotDot {
-		if more, err := d.dots(ctx, cookie, fn); err != nil || !more {
+		if more, err := d.emitDots(ctx, cookie, fn); err != nil || !more {
 			return err
 		}
 		cookie = cookieDotDot
 	}
 	for {
-		rest, err := d.after(ctx, cookie)
+		rest, err := d.entriesAfter(ctx, cookie)
 		if err != nil || len(rest) == 0 {
 			return err
 		}
@@ -491,13 +489,13 @@ func (d *pastDir) Read(ctx context.Context, cookie uint64, _ bool, fn func(fsapi
 			if !fn(e) {
 				return nil
 			}
-			d.last = stop{d.ino, e.Cookie, e.Name}
+			d.last = dirPosition{d.ino, e.Cookie, e.Name}
 		}
 	}
 }
 
 // ReadNames implements vfs.Dir.
-func (d *pastDir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
+func (d *snapshotDir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
 	return readNames(ctx, d, true, after, func(ino fsapi.Ino) ([]byte, error) {
 		if xattr == "" {
 			return nil, nil
@@ -506,7 +504,7 @@ func (d *pastDir) ReadNames(ctx context.Context, after, xattr string, fn func(fs
 	}, fn)
 }
 
-func (d *pastDir) dots(ctx context.Context, cookie uint64, fn func(fsapi.Dirent) bool) (more bool, err error) {
+func (d *snapshotDir) emitDots(ctx context.Context, cookie uint64, fn func(fsapi.Dirent) bool) (more bool, err error) {
 	for i, name := range []string{".", ".."} {
 		at := uint64(i + 1)
 		if cookie >= at {
@@ -523,52 +521,52 @@ func (d *pastDir) dots(ctx context.Context, cookie uint64, fn func(fsapi.Dirent)
 	return true, nil
 }
 
-// after is the entries after a cookie: of the page at hand, else of the next.
-func (d *pastDir) after(ctx context.Context, cookie uint64) ([]fsapi.Dirent, error) {
+// entriesAfter returns the buffered entries after cookie, or else the next page.
+func (d *snapshotDir) entriesAfter(ctx context.Context, cookie uint64) ([]fsapi.Dirent, error) {
 	i := slices.IndexFunc(d.buf, func(e fsapi.Dirent) bool { return e.Cookie == cookie })
 	if i >= 0 && i+1 < len(d.buf) {
 		return d.buf[i+1:], nil
 	}
-	id, of := splitIno(d.ino)
-	left, known := "", false
+	id, origIno := splitIno(d.ino)
+	cachedName, known := "", false
 	if i < 0 && cookie > cookieDotDot {
-		left, known = d.p.fs.names.listings.name(d.ino, cookie)
+		cachedName, known = d.p.fs.names.listings.lookupName(d.ino, cookie)
 	}
-	err := d.p.view(ctx, d.ino, func(tx *meta.Tx, _ *meta.Inode) (err error) {
+	err := d.p.withInode(ctx, d.ino, func(tx *meta.Tx, _ *meta.Inode) (err error) {
 		name := ""
 		switch {
 		case i >= 0:
 			name = d.buf[i].Name
 		case known:
-			name = left
+			name = cachedName
 		case cookie > cookieDotDot:
-			if name, err = tx.NameAt(of, cookie); err != nil {
+			if name, err = tx.NameAt(origIno, cookie); err != nil {
 				return err
 			}
 		}
-		d.buf, err = tx.ReadDir(of, name, dirPage)
+		d.buf, err = tx.ReadDir(origIno, name, dirPage)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	d.buf = slices.DeleteFunc(d.buf, func(e fsapi.Dirent) bool { return of == fsapi.RootIno && e.Name == vfs.VirtualName })
+	d.buf = slices.DeleteFunc(d.buf, func(e fsapi.Dirent) bool { return origIno == fsapi.RootIno && e.Name == vfs.VirtualName })
 	for i := range d.buf {
 		e := &d.buf[i]
-		e.Attr = shown(id, e.Attr)
+		e.Attr = snapshotAttr(id, e.Attr)
 		e.Ino = e.Attr.Ino
 	}
 	return d.buf, nil
 }
 
-func (d *pastDir) Sync(context.Context) error { return nil }
+func (d *snapshotDir) Sync(context.Context) error { return nil }
 
-func (d *pastDir) Close() error {
+func (d *snapshotDir) Close() error {
 	if d.closed.Swap(true) {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of a directory is closed")
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.p.fs.names.listings.leave(d.last)
+	d.p.fs.names.listings.addPosition(d.last)
 	return nil
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The permissions that may be wanted, as in access(2).
+// Permission bits, as in access(2).
 const (
 	mayExec  uint32 = 1
 	mayWrite uint32 = 2
 	mayRead  uint32 = 4
 )
 
-// permit checks that c may do all of want with n: acl(5), and Linux's
+// checkAccess returns fsapi.Access unless c has all permissions in want on n. It follows acl(5), and Linux's
 // generic_permission for the superuser.
-func (fs *volume) permit(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
+func (fs *volume) checkAccess(ctx context.Context, c *fsapi.Cred, n *node, want uint32) error {
 	if c.Checked || want == 0 {
 		return nil
 	}
@@ -37,12 +37,12 @@ func (fs *volume) permit(ctx context.Context, c *fsapi.Cred, n *node, want uint3
 		entries = acl.access
 	}
 	if !in.allows(c, entries, want) {
-		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, wantText(want), n.ino)
+		return fsapi.Errorf(fsapi.Access, "uid %d may not %s inode %d", c.Uid, permissionNames(want), n.ino)
 	}
 	return nil
 }
 
-func wantText(want uint32) string {
+func permissionNames(want uint32) string {
 	var s []string
 	for i, t := range []string{"execute", "write", "read"} {
 		if want&(1<<i) != 0 {
@@ -78,8 +78,8 @@ func (in *permInode) allows(c *fsapi.Cred, entries vfs.ACL, want uint32) bool {
 	return have&want == want
 }
 
-// owner reports whether c is n's owner or the superuser.
-func (n *node) owner(c *fsapi.Cred) bool {
+// isOwner reports whether c is n's owner or the superuser.
+func (n *node) isOwner(c *fsapi.Cred) bool {
 	if c.Checked || c.Uid == 0 {
 		return true
 	}
@@ -88,8 +88,8 @@ func (n *node) owner(c *fsapi.Cred) bool {
 	return c.Uid == n.in.Uid
 }
 
-func (fs *volume) mustOwn(c *fsapi.Cred, n *node) error {
-	if n.owner(c) {
+func (fs *volume) checkOwner(c *fsapi.Cred, n *node) error {
+	if n.isOwner(c) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NotPermitted, "only its owner may do this to inode %d", n.ino)
@@ -99,7 +99,7 @@ func (fs *volume) mustOwn(c *fsapi.Cred, n *node) error {
 // and search permission, and with the sticky bit ownership (Linux's
 // may_delete).
 func (fs *volume) mayDelete(ctx context.Context, c *fsapi.Cred, dir, child *node) error {
-	if err := fs.permit(ctx, c, dir, mayWrite|mayExec); err != nil {
+	if err := fs.checkAccess(ctx, c, dir, mayWrite|mayExec); err != nil {
 		return err
 	}
 	if c.Checked || c.Uid == 0 {
@@ -112,7 +112,7 @@ func (fs *volume) mayDelete(ctx context.Context, c *fsapi.Cred, dir, child *node
 	return fsapi.Errorf(fsapi.NotPermitted, "directory %d is sticky and inode %d belongs to another", dir.ino, child.ino)
 }
 
-// checkName refuses names that no entry can have.
+// checkName validates the name of a directory entry.
 func checkName(name string) error {
 	switch {
 	case len(name) > fsapi.MaxName:

@@ -12,62 +12,61 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// effective is a policy with everything inherited, shared by the nodes it
-// holds for.
-type effective struct {
+// effectivePolicy is a storage policy with all inherited values filled in. It is immutable and shared among nodes.
+type effectivePolicy struct {
 	policy.Policy
 	class blob.Class
 	key   string // text form
 	gen   uint64
 }
 
-// policies shares effective policies among nodes. A change of any policy
-// begins a generation, and makes nodes ask again.
-type policies struct {
-	gen atomic.Uint64
-	mu  sync.Mutex
-	all map[string]*effective // of the generation, by text
+// policyCache interns effective policies. Any policy change or directory move increments gen, which invalidates the
+// policy cached in every node.
+type policyCache struct {
+	gen    atomic.Uint64
+	mu     sync.Mutex
+	byText map[string]*effectivePolicy // guarded by mu
 }
 
-func (ps *policies) share(p policy.Policy, gen uint64) *effective {
+func (ps *policyCache) intern(p policy.Policy, gen uint64) *effectivePolicy {
 	key := p.String()
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if e := ps.all[key]; e != nil && e.gen == gen {
+	if e := ps.byText[key]; e != nil && e.gen == gen {
 		return e
 	}
-	if ps.all == nil || len(ps.all) > 1000 {
-		ps.all = map[string]*effective{}
+	if ps.byText == nil || len(ps.byText) > 1000 {
+		ps.byText = map[string]*effectivePolicy{}
 	}
-	e := &effective{
+	e := &effectivePolicy{
 		Policy: p, key: key, gen: gen,
 		class: blob.ClassOf(p),
 	}
-	ps.all[key] = e
+	ps.byText[key] = e
 	return e
 }
 
-// effective is the policy that holds for n.
-func (fs *inherited) effective(ctx context.Context, n *node) (*effective, error) {
+// policyOf returns n's effective storage policy, and caches it in n.
+func (fs *inheritance) policyOf(ctx context.Context, n *node) (*effectivePolicy, error) {
 	gen := fs.policies.gen.Load()
 	n.mu.RLock()
-	e, linked := n.pol, n.in.Nlink > 1 && !n.isDir()
+	e, linked := n.policy, n.in.Nlink > 1 && !n.isDir()
 	n.mu.RUnlock()
 	if e != nil && e.gen == gen {
 		return e, nil
 	}
-	var up *node
-	if !linked { // else the directories of its other names count too
-		up = fs.names.heir(n, meta.HasPolicy)
+	var parent *node
+	if !linked { // the parents of all hard links contribute to the copies
+		parent = fs.names.pinInheritedFrom(n, meta.HasPolicy)
 	}
-	if up != nil {
-		defer up.release()
-		e, err := fs.effective(ctx, up)
+	if parent != nil {
+		defer parent.unpin()
+		e, err := fs.policyOf(ctx, parent)
 		if err != nil {
 			return nil, err
 		}
 		n.mu.Lock()
-		n.pol = e
+		n.policy = e
 		n.mu.Unlock()
 		return e, nil
 	}
@@ -85,37 +84,36 @@ func (fs *inherited) effective(ctx context.Context, n *node) (*effective, error)
 	if err != nil {
 		return nil, err
 	}
-	e = fs.policies.share(p, gen)
+	e = fs.policies.intern(p, gen)
 	n.mu.Lock()
-	n.pol = e
+	n.policy = e
 	n.mu.Unlock()
 	return e, nil
 }
 
-// heir is the directory from which n inherits what own would say it has
-// itself, where that directory is in memory: held; else nil.
-func (fs *names) heir(n *node, own meta.Flags) *node {
+// pinInheritedFrom returns n's pinned parent if it is cached and n inherits a setting from it, that is, if n lacks
+// ownFlag. Otherwise it returns nil.
+func (fs *namespace) pinInheritedFrom(n *node, ownFlag meta.Flags) *node {
 	n.mu.RLock()
 	parent, flags := n.in.Parent, n.in.Flags
 	n.mu.RUnlock()
-	if parent == 0 || flags&(own|meta.Trashed|meta.Orphan) != 0 {
+	if parent == 0 || flags&(ownFlag|meta.Trashed|meta.Orphan) != 0 {
 		return nil
 	}
-	return fs.nodes.peek(parent)
+	return fs.nodes.pinCached(parent)
 }
 
-// EffectivePolicy is an inode's own policy and what holds for it with
-// everything inherited.
+// EffectivePolicy returns an inode's own policy, and its policy with all inherited values.
 func (fs *FS) EffectivePolicy(ctx context.Context, ino fsapi.Ino) (own, effective policy.Policy, err error) {
 	return fs.inherited.policiesOf(ctx, ino)
 }
 
-func (fs *inherited) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effective policy.Policy, err error) {
-	n, err := fs.names.node(ctx, ino)
+func (fs *inheritance) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effective policy.Policy, err error) {
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return own, effective, err
 	}
-	defer n.release()
+	defer n.unpin()
 	err = fs.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(ino)
 		if err != nil {
@@ -133,12 +131,12 @@ func (fs *inherited) policiesOf(ctx context.Context, ino fsapi.Ino) (own, effect
 // SetPolicy sets an inode's own policy; the zero Policy removes it. Data
 // stored before stays as it is until upkeep rewrites it.
 func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p policy.Policy) error {
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
-	if err := fs.mustOwn(c, n); err != nil {
+	defer n.unpin()
+	if err := fs.checkOwner(c, n); err != nil {
 		return err
 	}
 	if err := p.Validate(); err != nil {
@@ -147,27 +145,26 @@ func (fs *FS) SetPolicy(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p pol
 	return fs.setPolicy(ctx, c, n, policy.Replace(p))
 }
 
-// ChangePolicy changes an inode's own policy, and leaves the keys that the change does
-// not name. For the inode's owner. The error is fsapi.Invalid where the drives there
-// are do not allow what is asked. Safe for concurrent use.
+// ChangePolicy changes the named keys of an inode's own policy. The caller must own the inode. It returns fsapi.Invalid
+// if the drives cannot satisfy the result. Safe for concurrent use.
 func ChangePolicy(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, change policy.Change) error {
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
-	if err := fs.mustOwn(c, n); err != nil {
+	defer n.unpin()
+	if err := fs.checkOwner(c, n); err != nil {
 		return err
 	}
 	return fs.setPolicy(ctx, c, n, change)
 }
 
-// possible says what of a change of n's own policy cannot be done here.
-func (fs *FS) possible(n *node, change policy.Change) error {
-	if fs.o.Possible == nil {
+// checkPolicyFeasible returns an error if the store cannot satisfy n's policy after the change.
+func (fs *FS) checkPolicyFeasible(n *node, change policy.Change) error {
+	if fs.o.ValidatePolicy == nil {
 		return nil
 	}
-	var own, above policy.Policy
+	var own, parentPolicy policy.Policy
 	err := fs.view(context.Background(), func(tx *meta.Tx) error {
 		in, err := tx.Inode(n.ino)
 		if err != nil {
@@ -178,19 +175,19 @@ func (fs *FS) possible(n *node, change policy.Change) error {
 		}
 		bare := *in
 		bare.Flags &^= meta.HasPolicy
-		above, err = tx.EffectivePolicy(&bare)
+		parentPolicy, err = tx.EffectivePolicy(&bare)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	own = change.Apply(own)
-	holds := own.Or(above)
-	return fs.o.Possible(change.Asks(own, holds), holds)
+	merged := own.Or(parentPolicy)
+	return fs.o.ValidatePolicy(change.Asks(own, merged), merged)
 }
 
 func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change policy.Change) error {
-	if err := fs.possible(n, change); err != nil {
+	if err := fs.checkPolicyFeasible(n, change); err != nil {
 		return err
 	}
 	if n.isDir() {
@@ -200,19 +197,19 @@ func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change poli
 		}
 		defer resume()
 	}
-	var copies bool // others are asked for
-	err := fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	var copiesChanged bool
+	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		old, err := tx.Policy(in.Ino)
 		if err != nil {
 			return err
 		}
 		p := change.Apply(old)
-		copies = !slices.Equal(old.Copies, p.Copies)
+		copiesChanged = !slices.Equal(old.Copies, p.Copies)
 		in.Ctime = tx.Now()
 		return tx.SetPolicy(in, p)
 	})
 	fs.inherited.policies.gen.Add(1)
-	if err == nil && copies && fs.o.CopiesChanged != nil {
+	if err == nil && copiesChanged && fs.o.CopiesChanged != nil {
 		fs.o.CopiesChanged(n.ino)
 	}
 	return err

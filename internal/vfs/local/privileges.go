@@ -9,15 +9,15 @@ import (
 // A program has privileges by its set-user-ID and set-group-ID bits and by its capabilities. It loses
 // them when its content or its owner changes, as on Linux (file_remove_privs in fs/inode.c).
 
-// administers reports whether c is the superuser and administers the server.
-func administers(c *fsapi.Cred) bool { return c.Uid == 0 && !c.Unprivileged }
+// isAdmin reports whether c is the superuser and administers the server.
+func isAdmin(c *fsapi.Cred) bool { return c.Uid == 0 && !c.Unprivileged }
 
 // mayKeepSetID reports whether c has what Linux calls CAP_FSETID.
-func mayKeepSetID(c *fsapi.Cred) bool { return administers(c) || c.Uid == 0 && c.FSetID }
+func mayKeepSetID(c *fsapi.Cred) bool { return isAdmin(c) || c.Uid == 0 && c.FSetID }
 
-// killPriv is mode without the setuid and setgid bits that a change of content or owner by c takes
-// away (Linux's setattr_should_drop_suidgid). The groups of a Checked caller are known to its door only.
-func killPriv(c *fsapi.Cred, mode, gid uint32) uint32 {
+// clearSetID returns mode without the set-ID bits that a change of content or owner by c clears (Linux's
+// setattr_should_drop_suidgid). Only the door knows the groups of a Checked caller.
+func clearSetID(c *fsapi.Cred, mode, gid uint32) uint32 {
 	mode &^= fsapi.ModeSetuid
 	if mode&0o010 != 0 || !mayKeepSetID(c) && !c.Checked && !c.InGroup(gid) {
 		mode &^= fsapi.ModeSetgid
@@ -25,21 +25,21 @@ func killPriv(c *fsapi.Cred, mode, gid uint32) uint32 {
 	return mode
 }
 
-// writtenMode is the mode of a file after c has changed its content.
-func writtenMode(c *fsapi.Cred, mode, gid uint32) uint32 {
+// modeAfterWrite returns the mode of a file after c has changed its content.
+func modeAfterWrite(c *fsapi.Cred, mode, gid uint32) uint32 {
 	if mayKeepSetID(c) {
 		return mode
 	}
-	return killPriv(c, mode, gid)
+	return clearSetID(c, mode, gid)
 }
 
 // keepsCapability reports whether a write by c leaves the capabilities alone. A kernel removes them
 // itself before it writes, and a write that is repeated after a failover must not remove later ones.
-func keepsCapability(c *fsapi.Cred) bool { return administers(c) && c.Checked }
+func keepsCapability(c *fsapi.Cred) bool { return isAdmin(c) && c.Checked }
 
-// dropWritten takes its privileges from a file whose content c changes. The caller stores in.
-func dropWritten(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode) error {
-	in.Mode = writtenMode(c, in.Mode, in.Gid)
+// dropPrivileges clears the set-ID bits and capabilities of a file whose content c changes. The caller stores in.
+func dropPrivileges(tx *meta.Tx, c *fsapi.Cred, in *meta.Inode) error {
+	in.Mode = modeAfterWrite(c, in.Mode, in.Gid)
 	if keepsCapability(c) {
 		return nil
 	}
@@ -56,14 +56,13 @@ func dropCapability(tx *meta.Tx, in *meta.Inode) error {
 	return nil
 }
 
-// dropPriv is dropWritten before a write that is kept in memory first. The privileges are gone for
-// good before a session's write is answered: where it is repeated after a crash, it no longer takes
-// them (see package vfs/session).
-func (fs *writeback) dropPriv(c *fsapi.Cred, n *node) error {
+// dropPrivilegesBeforeWrite commits dropPrivileges before a buffered write. For a session it also syncs the log,
+// because a write that is replayed after a crash does not drop privileges again.
+func (fs *writeback) dropPrivilegesBeforeWrite(c *fsapi.Cred, n *node) error {
 	n.mu.RLock()
 	mode, gid, flags := n.in.Mode, n.in.Gid, n.in.Flags
 	n.mu.RUnlock()
-	if writtenMode(c, mode, gid) == mode {
+	if modeAfterWrite(c, mode, gid) == mode {
 		if flags&meta.HasXattr == 0 || n.noCapability.Load() || keepsCapability(c) {
 			return nil
 		}
@@ -71,12 +70,12 @@ func (fs *writeback) dropPriv(c *fsapi.Cred, n *node) error {
 			return err
 		}
 	}
-	err := fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		if err := tx.Mutable(in); err != nil {
 			return err
 		}
 		in.Ctime = tx.Now()
-		return dropWritten(tx, c, in)
+		return dropPrivileges(tx, c, in)
 	})
 	if err != nil || c.Call.Session == 0 {
 		return err
@@ -84,7 +83,7 @@ func (fs *writeback) dropPriv(c *fsapi.Cred, n *node) error {
 	return fs.o.Meta.Sync(fs.ctx)
 }
 
-// hasCapability looks for the attribute, and remembers its absence until the inode is changed.
+// hasCapability reports whether n has CapabilityXattr, and caches its absence until the inode changes.
 func (fs *writeback) hasCapability(n *node) (bool, error) {
 	n.ns.RLock()
 	defer n.ns.RUnlock()

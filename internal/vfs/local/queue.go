@@ -5,93 +5,89 @@ import (
 	"time"
 )
 
-// queue is the nodes that are dirty, oldest first, each held. Flushers take
-// from it.
-type queue struct {
-	age    time.Duration
-	now    func() time.Time
-	budget *Budget
-	begun  chan struct{} // of one: something was put on the empty queue, and tick is to be called
+// flushQueue feeds dirty inodes to the flushers, oldest first, and pins each. An inode is due after age, or at once
+// under memory pressure. Dequeued inodes are tracked until finish, so that takeAll misses none.
+type flushQueue struct {
+	age         time.Duration
+	now         func() time.Time
+	budget      *Budget
+	startTicker chan struct{} // capacity 1: the idle queue has got an entry
 
-	mu     sync.Mutex
-	cond   sync.Cond // signalled when next may have something
-	head   *node
-	tail   *node
-	stream []*node            // with much dirty data: before all others, whatever their age
-	failed []*node            // waiting for their next attempt, after an error
-	rested []*node            // left for their writers until the next tick, unless one waits for room
-	busy   map[*work]struct{} // groups that were taken and are not stored yet
-	ticked bool               // tick is being called now and then
-	closed bool
+	mu         sync.Mutex
+	cond       sync.Cond // signalled when next may have something
+	head       *node
+	tail       *node
+	stream     []*node                 // with much dirty data: before all others, whatever their age
+	failed     []*node                 // waiting for their next attempt, after an error
+	postponed  []*node                 // still being written; skipped until the next tick, unless a writer waits for memory
+	inProgress map[*flushWork]struct{} // groups that were taken and are not stored yet
+	ticking    bool                    // the ticker is running
+	closed     bool
 }
 
-// work is what a flusher is to do: one node that streams, or a group that is
-// due. The holds on the nodes are the flusher's.
-type work struct {
+// flushWork is one file to stream, or a group of files that are due. The flusher must release the nodes.
+type flushWork struct {
 	stream *node
 	group  []*node
 }
 
-func newQueue(age time.Duration, now func() time.Time, b *Budget) *queue {
-	q := &queue{age: age, now: now, budget: b, busy: map[*work]struct{}{}, begun: make(chan struct{}, 1)}
+func newFlushQueue(age time.Duration, now func() time.Time, b *Budget) *flushQueue {
+	q := &flushQueue{age: age, now: now, budget: b, inProgress: map[*flushWork]struct{}{}, startTicker: make(chan struct{}, 1)}
 	q.cond.L = &q.mu
 	return q
 }
 
-// groupMax is how many nodes one call of next returns.
-const groupMax = 512
+// maxFlushGroup is how many nodes one call of next returns.
+const maxFlushGroup = 512
 
 // pushLocked puts n on the queue. REQUIRES n.mu.
-func (q *queue) pushLocked(n *node, now time.Time) {
+func (q *flushQueue) pushLocked(n *node, now time.Time) {
 	if n.queued {
 		return
 	}
-	n.queued, n.since = true, now
-	n.hold()
+	n.queued, n.queuedAt = true, now
+	n.pin()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.beginLocked()
-	if n.fail != nil && n.fail.retry.After(now) {
-		n.since = n.fail.retry.Add(-q.age) // due then
+	q.startTickerLocked()
+	if n.flushErr != nil && n.flushErr.retryAt.After(now) {
+		n.queuedAt = n.flushErr.retryAt.Add(-q.age) // due then
 		q.failed = append(q.failed, n)
 		return
 	}
 	q.appendLocked(n)
 }
 
-// restLocked is pushLocked for a node that was looked at just now, to no avail
-// but that it is being written: no pressure brings it back before the next tick.
-// REQUIRES n.mu.
-func (q *queue) restLocked(n *node, now time.Time) {
+// postponeLocked queues a file that a flusher has just skipped because it is being written. Memory pressure alone does
+// not make it due before the next tick. REQUIRES n.mu.
+func (q *flushQueue) postponeLocked(n *node, now time.Time) {
 	if n.queued {
 		return
 	}
-	n.queued, n.since = true, now
-	n.hold()
+	n.queued, n.queuedAt = true, now
+	n.pin()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.beginLocked()
-	q.rested = append(q.rested, n)
+	q.startTickerLocked()
+	q.postponed = append(q.postponed, n)
 }
 
-// beginLocked has tick called from now on.
-func (q *queue) beginLocked() {
-	if !q.ticked {
-		q.ticked = true
-		q.begun <- struct{}{}
+func (q *flushQueue) startTickerLocked() {
+	if !q.ticking {
+		q.ticking = true
+		q.startTicker <- struct{}{}
 	}
 }
 
-// rouseLocked ends the rest of nodes.
-func (q *queue) rouseLocked() {
-	for _, n := range q.rested {
+func (q *flushQueue) requeuePostponedLocked() {
+	for _, n := range q.postponed {
 		q.appendLocked(n)
 	}
-	clear(q.rested)
-	q.rested = q.rested[:0]
+	clear(q.postponed)
+	q.postponed = q.postponed[:0]
 }
 
-func (q *queue) appendLocked(n *node) {
+func (q *flushQueue) appendLocked(n *node) {
 	n.next = nil
 	if q.tail == nil {
 		q.head, q.tail = n, n
@@ -100,27 +96,27 @@ func (q *queue) appendLocked(n *node) {
 	q.tail.next, q.tail = n, n
 }
 
-// pushStream asks for n to be written back now; it is held until then.
-func (q *queue) pushStream(n *node) {
-	n.hold()
+// pushStream pins n and queues it for immediate write-back.
+func (q *flushQueue) pushStream(n *node) {
+	n.pin()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.beginLocked()
+	q.startTickerLocked()
 	q.stream = append(q.stream, n)
 	q.cond.Signal()
 }
 
 // next waits for work; ok is false when the queue is closed.
-func (q *queue) next() (w *work, ok bool) {
+func (q *flushQueue) next() (w *flushWork, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for !q.closed {
 		if len(q.stream) > 0 {
 			n := q.stream[0]
 			q.stream = append(q.stream[:0], q.stream[1:]...)
-			return &work{stream: n}, true
+			return &flushWork{stream: n}, true
 		}
-		if group := q.dueLocked(); len(group) > 0 {
+		if group := q.popDueLocked(); len(group) > 0 {
 			return q.takeLocked(group), true
 		}
 		q.cond.Wait()
@@ -128,37 +124,36 @@ func (q *queue) next() (w *work, ok bool) {
 	return nil, false
 }
 
-func (q *queue) takeLocked(group []*node) *work {
-	w := &work{group: group}
-	q.busy[w] = struct{}{}
+func (q *flushQueue) takeLocked(group []*node) *flushWork {
+	w := &flushWork{group: group}
+	q.inProgress[w] = struct{}{}
 	return w
 }
 
-// finish says that a group was dealt with, and its nodes put back that needed
-// it. Only then may they be released.
-func (q *queue) finish(w *work) {
+// finish ends a group whose files are flushed or requeued. Only then may the caller release them.
+func (q *flushQueue) finish(w *flushWork) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	delete(q.busy, w)
+	delete(q.inProgress, w)
 }
 
-func (q *queue) dueLocked() []*node {
-	if q.budget.short() {
-		q.rouseLocked()
+func (q *flushQueue) popDueLocked() []*node {
+	if q.budget.hasWaiters() {
+		q.requeuePostponedLocked()
 	}
 	if q.head == nil {
 		return nil
 	}
 	limit := q.now().Add(-q.age)
-	all := q.budget.pressed() || q.budget.short()
+	all := q.budget.underPressure() || q.budget.hasWaiters()
 	var group []*node
-	for q.head != nil && len(group) < groupMax && (all || !q.head.since.After(limit)) {
+	for q.head != nil && len(group) < maxFlushGroup && (all || !q.head.queuedAt.After(limit)) {
 		group = append(group, q.popLocked())
 	}
 	return group
 }
 
-func (q *queue) popLocked() *node {
+func (q *flushQueue) popLocked() *node {
 	n := q.head
 	q.head = n.next
 	if q.head == nil {
@@ -168,60 +163,56 @@ func (q *queue) popLocked() *node {
 	return n
 }
 
-// takeAll empties the queue, for a barrier over the volume. busy are the nodes
-// that others have taken and not finished. The holds are the caller's.
-func (q *queue) takeAll() (w *work, busy []*node) {
+// takeAll empties the queue. It also returns the files that other goroutines are flushing. The caller must release both.
+func (q *flushQueue) takeAll() (w *flushWork, busy []*node) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for w := range q.busy {
+	for w := range q.inProgress {
 		for _, n := range w.group {
-			n.hold()
+			n.pin()
 			busy = append(busy, n)
 		}
 	}
 	all := q.failed
 	q.failed = nil
-	q.rouseLocked()
+	q.requeuePostponedLocked()
 	for q.head != nil {
 		all = append(all, q.popLocked())
 	}
 	return q.takeLocked(all), busy
 }
 
-// tick wakes the flushers where something may have become due. What failed is
-// tried again when its pause is over, and before that where writers wait for the
-// room that it takes: they hang until an attempt has ended, well or badly. more is
-// whether to call it again: else it is called when something comes onto the queue.
-func (q *queue) tick() (more bool) {
+// tick wakes the flushers. It requeues failed files after their backoff, or at once if writers are blocked on memory,
+// because those wait for the outcome of an attempt. It reports whether the ticker must keep running.
+func (q *flushQueue) tick() (more bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.now()
-	kept, short := q.failed[:0], q.budget.short()
+	backingOff, writersBlocked := q.failed[:0], q.budget.hasWaiters()
 	for _, n := range q.failed {
-		if short || n.since.Add(q.age).Before(now) {
+		if writersBlocked || n.queuedAt.Add(q.age).Before(now) {
 			q.appendLocked(n)
 		} else {
-			kept = append(kept, n)
+			backingOff = append(backingOff, n)
 		}
 	}
-	clear(q.failed[len(kept):])
-	q.failed = kept
-	q.rouseLocked()
+	clear(q.failed[len(backingOff):])
+	q.failed = backingOff
+	q.requeuePostponedLocked()
 	if q.head != nil || len(q.stream) > 0 {
 		q.cond.Broadcast()
 	}
-	q.ticked = q.head != nil || len(q.stream) > 0 || len(q.failed) > 0
-	return q.ticked
+	q.ticking = q.head != nil || len(q.stream) > 0 || len(q.failed) > 0
+	return q.ticking
 }
 
-// kick wakes the flushers.
-func (q *queue) kick() {
+func (q *flushQueue) wakeFlushers() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.cond.Broadcast()
 }
 
-func (q *queue) close() {
+func (q *flushQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true

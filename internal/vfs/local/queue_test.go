@@ -12,24 +12,24 @@ import (
 func TestQueueRetry(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	b := NewBudget(1 << 20)
-	q := newQueue(time.Second, func() time.Time { return now }, b)
-	n := &node{ino: 1, fail: &failure{retry: now.Add(30 * time.Second)}}
+	q := newFlushQueue(time.Second, func() time.Time { return now }, b)
+	n := &node{ino: 1, flushErr: &writebackError{retryAt: now.Add(30 * time.Second)}}
 	q.pushLocked(n, now)
 	due := func() int {
 		q.tick()
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		return len(q.dueLocked())
+		return len(q.popDueLocked())
 	}
 	for range 29 {
 		if now = now.Add(time.Second); due() != 0 {
-			t.Fatalf("tried again at %v, %v early", now, n.fail.retry.Sub(now))
+			t.Fatalf("tried again at %v, %v early", now, n.flushErr.retryAt.Sub(now))
 		}
 	}
 	if now = now.Add(2 * time.Second); due() != 1 {
 		t.Error("not tried again")
 	}
-	q.pushLocked(&node{ino: 2, fail: &failure{retry: now.Add(30 * time.Second)}}, now)
+	q.pushLocked(&node{ino: 2, flushErr: &writebackError{retryAt: now.Add(30 * time.Second)}}, now)
 	b.charge(1 << 20)
 	b.waiting.Add(1)
 	if due() != 1 {
@@ -41,21 +41,21 @@ func TestQueueRetry(t *testing.T) {
 // thousands.
 func TestQueueSleeps(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	q := newQueue(time.Second, func() time.Time { return now }, NewBudget(1<<20))
+	q := newFlushQueue(time.Second, func() time.Time { return now }, NewBudget(1<<20))
 	for range 3 {
 		for ino := range fsapi.Ino(2) {
 			q.pushLocked(&node{ino: 1 + ino}, now)
 		}
-		if len(q.begun) != 1 {
+		if len(q.startTicker) != 1 {
 			t.Fatal("a node was put on the empty queue, and nobody is to look when it is due")
 		}
-		<-q.begun
+		<-q.startTicker
 		if !q.tick() {
 			t.Fatal("what is on the queue is forgotten")
 		}
 		now = now.Add(2 * time.Second)
 		q.mu.Lock()
-		due := len(q.dueLocked())
+		due := len(q.popDueLocked())
 		q.mu.Unlock()
 		if due != 2 {
 			t.Fatalf("%d of 2 nodes are due", due)

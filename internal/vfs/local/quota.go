@@ -17,58 +17,57 @@ type Quota struct {
 	Inodes int64
 }
 
-// maxQuotaRoots is how many quotas of directories, and how many of owners, are cached.
-const maxQuotaRoots = 10_000
+// maxCachedQuotas is how many quotas of directories, and how many of owners, are cached.
+const maxCachedQuotas = 10_000
 
-// quotas caches which quota holds for an inode. A change of any begins a
-// generation.
-type quotas struct {
-	gen atomic.Uint64
-	mu  sync.Mutex
-	all map[fsapi.Ino]*quotaRoot // of the generation, by directory
+// quotaCache caches byte quotas. Any quota change or directory move increments gen, which invalidates the quota cached
+// in every node.
+type quotaCache struct {
+	gen   atomic.Uint64
+	mu    sync.Mutex
+	byDir map[fsapi.Ino]*quotaLimit // guarded by mu
 
-	owners   atomic.Pointer[ownerQuotas]
-	unlinked unlinked
-	count    chan struct{} // of one: there may be usage to count
+	owners      atomic.Pointer[ownerQuotas]
+	unlinked    unlinkedWriters
+	wakeCounter chan struct{} // capacity 1; there may be usage to count
 }
 
-// quotaRoot is a bound on bytes for the inodes that share it, with a running
-// estimate of what is left. Writes are checked against it and never again:
-// write-back stores whatever was accepted.
-type quotaRoot struct {
+// quotaLimit is the byte quota of a directory, user or group, with a running estimate of its headroom. A write is
+// checked once, before it is buffered: write-back never fails on a quota.
+type quotaLimit struct {
 	ino   fsapi.Ino    // the directory; 0 for an owner
 	owner *fsapi.Owner // nil for a directory
 	limit int64        // bytes; 0: none
 	gen   uint64
-	outer *quotaRoot // the next bound above; nil: none
+	outer *quotaLimit // the enclosing directory quota; nil: none
 
-	mu      sync.Mutex
-	left    int64 // what may still be written before usage is measured again
-	granted int64 // meta.Store.Granted when left was last adjusted
+	mu       sync.Mutex
+	headroom int64 // bytes that may be written before usage is measured again
+	granted  int64 // meta.Store.Granted when headroom was last adjusted
 }
 
-// share returns the one chain of quotaRoots of some limits for the generation.
-func (qs *quotas) share(limits []meta.ByteLimit, gen uint64) (r *quotaRoot) {
+// intern returns the shared chain of quotaLimits for nested limits, which are listed innermost first.
+func (qs *quotaCache) intern(limits []meta.ByteLimit, gen uint64) (r *quotaLimit) {
 	if len(limits) == 0 {
 		limits = []meta.ByteLimit{{Dir: fsapi.RootIno}}
 	}
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	if qs.all == nil || len(qs.all) > maxQuotaRoots {
-		qs.all = map[fsapi.Ino]*quotaRoot{}
+	if qs.byDir == nil || len(qs.byDir) > maxCachedQuotas {
+		qs.byDir = map[fsapi.Ino]*quotaLimit{}
 	}
 	for _, l := range slices.Backward(limits) {
 		outer := r
-		if r = qs.all[l.Dir]; r == nil || r.gen != gen || r.limit != l.Bytes || r.outer != outer {
-			r = &quotaRoot{ino: l.Dir, limit: l.Bytes, gen: gen, outer: outer}
-			qs.all[l.Dir] = r
+		if r = qs.byDir[l.Dir]; r == nil || r.gen != gen || r.limit != l.Bytes || r.outer != outer {
+			r = &quotaLimit{ino: l.Dir, limit: l.Bytes, gen: gen, outer: outer}
+			qs.byDir[l.Dir] = r
 		}
 	}
 	return r
 }
 
-// quotaOf is the innermost quota that holds for n.
-func (fs *limits) quotaOf(ctx context.Context, n *node) (*quotaRoot, error) {
+// quotaOf returns the innermost directory quota that applies to n, and caches it in n.
+func (fs *admission) quotaOf(ctx context.Context, n *node) (*quotaLimit, error) {
 	gen := fs.quotas.gen.Load()
 	n.mu.RLock()
 	r := n.quota
@@ -76,9 +75,9 @@ func (fs *limits) quotaOf(ctx context.Context, n *node) (*quotaRoot, error) {
 	if r != nil && r.gen == gen {
 		return r, nil
 	}
-	if up := fs.names.heir(n, meta.HasQuota); up != nil {
-		defer up.release()
-		r, err := fs.quotaOf(ctx, up)
+	if parent := fs.names.pinInheritedFrom(n, meta.HasQuota); parent != nil {
+		defer parent.unpin()
+		r, err := fs.quotaOf(ctx, parent)
 		if err != nil {
 			return nil, err
 		}
@@ -93,43 +92,43 @@ func (fs *limits) quotaOf(ctx context.Context, n *node) (*quotaRoot, error) {
 		if err != nil {
 			return err
 		}
-		limits, err = tx.ByteLimits(lastPlace(tx, n, in))
+		limits, err = tx.ByteLimits(quotaAnchor(tx, n, in))
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	r = fs.quotas.share(limits, gen)
+	r = fs.quotas.intern(limits, gen)
 	n.mu.Lock()
 	n.quota = r
 	n.mu.Unlock()
 	return r, nil
 }
 
-// atEnd is the offset of an append.
-const atEnd = -1
+// appendOffset stands for the offset of an append.
+const appendOffset = -1
 
-// writeOffset is the offset of a write for admit.
+// writeOffset returns the offset to pass to admitWrite.
 func writeOffset(off int64, appends bool) int64 {
 	if appends {
-		return atEnd
+		return appendOffset
 	}
 	return off
 }
 
-// admit refuses a write of length bytes at off (or atEnd) that a quota, the drives or
-// the disk of the metadata have no room for. An overwrite needs room on the drives, too:
-// nothing is changed in place.
-func (fs *limits) admit(ctx context.Context, n *node, off, length int64) error {
+// admitWrite reserves space for a write of length bytes at off (or appendOffset). It returns fsapi.Quota if a quota is
+// exceeded, and fsapi.NoSpace if the drives or the metadata disk are full. Overwrites need drive space too, because
+// segments are immutable.
+func (fs *admission) admitWrite(ctx context.Context, n *node, off, length int64) error {
 	if err := fs.o.Meta.Full(); err != nil {
 		return err
 	}
-	if err := fs.space.afford(ctx, fs, n, length); err != nil {
+	if err := fs.space.reserve(ctx, fs, n, length); err != nil {
 		return err
 	}
 	r, err := fs.quotaOf(ctx, n)
 	for ; err == nil && r != nil && r.limit > 0; r = r.outer {
-		err = fs.take(ctx, r, n, off, length)
+		err = fs.chargeQuota(ctx, r, n, off, length)
 	}
 	if err != nil {
 		return err
@@ -137,60 +136,60 @@ func (fs *limits) admit(ctx context.Context, n *node, off, length int64) error {
 	return fs.admitOwners(ctx, n, off, length)
 }
 
-// afford is admit for allocating or cloning a range, which needs no room where the file
-// has data already. The transaction that does it checks the quotas once more.
-func (fs *limits) afford(ctx context.Context, n *node, off, length int64) error {
+// admitGrowth is admitWrite for allocating or cloning a range, which needs no space where the file already has data.
+// The operation's transaction checks the quotas again.
+func (fs *admission) admitGrowth(ctx context.Context, n *node, off, length int64) error {
 	n.mu.RLock()
 	grow := min(off+length-n.in.Used, length)
 	n.mu.RUnlock()
 	if grow <= 0 {
 		return nil
 	}
-	return fs.admit(ctx, n, off+length-grow, grow)
+	return fs.admitWrite(ctx, n, off+length-grow, grow)
 }
 
-// take takes a write out of what is left of one quota. While there is plenty, all of it
-// counts; only near the limit is it worth finding out how much of it is an overwrite.
-func (fs *limits) take(ctx context.Context, r *quotaRoot, n *node, off, length int64) error {
+// chargeQuota subtracts a write from the headroom of one quota. It charges the full length while that fits; only near
+// the limit does it discount overwritten bytes and measure the usage.
+func (fs *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64) error {
 	if r.ino != fsapi.RootIno {
 		fs.noteUnlinked(n)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	granted := fs.granted(r)
-	r.left, r.granted = r.left-(granted-r.granted), granted
-	for measured := false; r.left < length; measured = true {
-		grow, err := fs.growth(ctx, n, off, length)
+	granted := fs.grantedBytes(r)
+	r.headroom, r.granted = r.headroom-(granted-r.granted), granted
+	for measured := false; r.headroom < length; measured = true {
+		grow, err := fs.unallocatedBytes(ctx, n, off, length)
 		if err != nil || grow == 0 {
 			return err
 		}
-		if grow <= r.left {
+		if grow <= r.headroom {
 			length = grow
 			break
 		}
 		if measured && r.owner != nil {
-			return meta.ErrOwnerQuota(*r.owner, r.limit-r.left, r.limit, "bytes")
+			return meta.ErrOwnerQuota(*r.owner, r.limit-r.headroom, r.limit, "bytes")
 		}
 		if measured {
-			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes: delete something, or raise its quota", r.ino, r.limit-r.left, r.limit)
+			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit)
 		}
-		if err := fs.measure(ctx, r); err != nil {
+		if err := fs.measureHeadroom(ctx, r); err != nil {
 			return err
 		}
 	}
-	r.left -= length
+	r.headroom -= length
 	return nil
 }
 
-// growth is how many bytes of a range of n are in no stored extent.
-func (fs *limits) growth(ctx context.Context, n *node, off, length int64) (int64, error) {
+// unallocatedBytes returns how many bytes of a range of n lie in no stored extent.
+func (fs *admission) unallocatedBytes(ctx context.Context, n *node, off, length int64) (int64, error) {
 	n.mu.RLock()
-	end, used := min(off+length, n.mask()), n.in.Used
+	end, used := min(off+length, n.truncatedAt()), n.in.Used
 	n.mu.RUnlock()
-	for off != atEnd && used > 0 && off < end {
+	for off != appendOffset && used > 0 && off < end {
 		var exts []fsapi.Extent
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			exts, err = tx.Extents(n.ino, off, end, allocStep)
+			exts, err = tx.Extents(n.ino, off, end, extentsPerTx)
 			return err
 		})
 		if err != nil || len(exts) == 0 {
@@ -204,23 +203,23 @@ func (fs *limits) growth(ctx context.Context, n *node, off, length int64) (int64
 	return length, nil
 }
 
-// measure stores what is dirty and lets go of removed files that were closed, so that
-// usage is exact, and sets r.left by it. REQUIRES r.mu.
-func (fs *limits) measure(ctx context.Context, r *quotaRoot) error {
-	_ = fs.writeback.barrier() // who wrote is told by fsync; here only usage counts
-	fs.reclaimer.orphans.drop(fs.reclaimer)
-	granted, unlinked := fs.granted(r), fs.unlinkedBytes(r)
+// measureHeadroom sets r.headroom from the exact usage. It first flushes all dirty data and deletes closed orphans.
+// REQUIRES r.mu.
+func (fs *admission) measureHeadroom(ctx context.Context, r *quotaLimit) error {
+	_ = fs.writeback.flushVolume() // fsync reports a failure to the writer
+	fs.reclaimer.orphans.dropAll(fs.reclaimer)
+	granted, unlinked := fs.grantedBytes(r), fs.unlinkedBytes(r)
 	return fs.view(ctx, func(tx *meta.Tx) error {
 		u, err := r.usage(tx)
 		if err == nil {
-			r.left, r.granted = r.limit-u.Bytes-unlinked, granted
+			r.headroom, r.granted = r.limit-u.Bytes-unlinked, granted
 		}
 		return err
 	})
 }
 
-// usage is what is stored under the quota.
-func (r *quotaRoot) usage(tx *meta.Tx) (fsapi.Usage, error) {
+// usage returns the stored usage under the quota.
+func (r *quotaLimit) usage(tx *meta.Tx) (fsapi.Usage, error) {
 	if r.owner == nil {
 		return tx.Usage(r.ino)
 	}
@@ -228,103 +227,102 @@ func (r *quotaRoot) usage(tx *meta.Tx) (fsapi.Usage, error) {
 	return q.Used, err
 }
 
-// granted is meta.Store.Granted of a quota.
-func (fs *limits) granted(r *quotaRoot) int64 {
+// grantedBytes returns the quota's counter from meta.Store.Granted.
+func (fs *admission) grantedBytes(r *quotaLimit) int64 {
 	if r.owner != nil {
 		return fs.o.Meta.GrantedTo(fs.vol, *r.owner)
 	}
 	return fs.o.Meta.Granted(fs.vol, r.ino)
 }
 
-// space caches how much data the drives can take, by the copies it should have.
-type space struct {
-	mu  sync.Mutex
-	all map[string]measured // by text of the policy; guarded by mu
+// freeSpaceCache caches the free space of the drives for each storage policy.
+type freeSpaceCache struct {
+	mu       sync.Mutex
+	byPolicy map[string]spaceSample // by text of the policy; guarded by mu
 }
 
-type measured struct {
+type spaceSample struct {
 	at time.Time
 	FreeSpace
-	// base is Budget.promised less the dirty bytes, before the drives were measured: what
-	// is promised beyond it is not in Room.
+	// base is Budget.spaceGranted minus the dirty bytes just before the measurement. FreeSpace does not reflect
+	// reservations beyond it.
 	base int64
 }
 
-// spare is what is left of the room after a write.
-func (m *measured) spare(b *Budget, grow int64) int64 {
-	return m.Least - needed(b.promised.Load()-m.base+grow)
+// freeAfter returns the free bytes that remain after all reservations and grow more bytes.
+func (m *spaceSample) freeAfter(b *Budget, grow int64) int64 {
+	return m.MinCopies - withOverhead(b.spaceGranted.Load()-m.base+grow)
 }
 
-// needed is the room that it takes to store so many bytes: frames and segments are a
-// little larger than their data, and no segment is begun on a drive with less than 1 MiB.
-func needed(bytes int64) int64 { return bytes + bytes/32 + 1<<20 }
+// withOverhead returns the drive space needed to store bytes. Frames and segments add headers, and no segment is
+// started on a drive with less than 1 MiB free.
+func withOverhead(bytes int64) int64 { return bytes + bytes/32 + 1<<20 }
 
 const (
-	spaceAge  = time.Second           // for which a measurement of the drives holds
-	spaceLow  = 20 * time.Millisecond // for which it holds that there is no room
-	spaceMost = 100                   // policies whose measurement is remembered
+	spaceSampleTTL  = time.Second           // how long a sample is valid
+	fullSampleTTL   = 20 * time.Millisecond // the same when it would refuse a write
+	maxSpaceSamples = 100                   // one per policy
 )
 
-// measure is how many bytes may be written to n, not measured before age.
-func (s *space) measure(ctx context.Context, fs *limits, n *node, age time.Duration) (measured, error) {
+// sample returns the free space for n's policy, measured at most maxAge ago.
+func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, maxAge time.Duration) (spaceSample, error) {
 	if fs.o.Available == nil {
-		return measured{FreeSpace: FreeSpace{Whole: 1 << 50, Least: 1 << 50}}, nil
+		return spaceSample{FreeSpace: FreeSpace{AllCopies: 1 << 50, MinCopies: 1 << 50}}, nil
 	}
-	p, err := fs.inherited.effective(ctx, n)
+	p, err := fs.inherited.policyOf(ctx, n)
 	if err != nil {
-		return measured{}, err
+		return spaceSample{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := fs.now()
-	if m, ok := s.all[p.key]; ok && now.Sub(m.at) <= age && !now.Before(m.at) {
+	if m, ok := s.byPolicy[p.key]; ok && now.Sub(m.at) <= maxAge && !now.Before(m.at) {
 		return m, nil
 	}
-	base := fs.writeback.budget.promised.Load() - fs.writeback.budget.Used()
-	room, err := fs.o.Available(ctx, p.class.Copies)
+	base := fs.writeback.budget.spaceGranted.Load() - fs.writeback.budget.Used()
+	free, err := fs.o.Available(ctx, p.class.Copies)
 	if err != nil {
-		return measured{}, err
+		return spaceSample{}, err
 	}
-	if s.all == nil || len(s.all) >= spaceMost {
-		s.all = map[string]measured{}
+	if s.byPolicy == nil || len(s.byPolicy) >= maxSpaceSamples {
+		s.byPolicy = map[string]spaceSample{}
 	}
-	s.all[p.key] = measured{now, room, base}
-	return s.all[p.key], nil
+	s.byPolicy[p.key] = spaceSample{now, free, base}
+	return s.byPolicy[p.key], nil
 }
 
-// afford promises room on the drives for grow more bytes of n, or fails with
-// fsapi.NoSpace. It may store what is dirty: the caller holds no lock.
-func (s *space) afford(ctx context.Context, fs *limits, n *node, grow int64) error {
+// reserve reserves drive space for grow more bytes of n, or returns fsapi.NoSpace. It may flush dirty data, so the
+// caller must hold no lock.
+func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, grow int64) error {
 	if fs.o.Available == nil {
 		return nil
 	}
 	b := fs.writeback.budget
-	m, err := s.measure(ctx, fs, n, spaceAge)
-	if err == nil && m.spare(b, grow) < 0 { // something may have been deleted since
-		m, err = s.measure(ctx, fs, n, spaceLow)
+	m, err := s.sample(ctx, fs, n, spaceSampleTTL)
+	if err == nil && m.freeAfter(b, grow) < 0 { // something may have been deleted since
+		m, err = s.sample(ctx, fs, n, fullSampleTTL)
 	}
-	if err == nil && m.spare(b, grow) < 0 && m.Least >= needed(grow) && m.Whole == m.Least {
-		// What is promised may take less, compressed or overwritten, or be on the drives already.
-		// Where Whole is less, storing it could make room only by leaving out copies.
-		if fs.writeback.barrier() == nil {
-			m, err = s.measure(ctx, fs, n, -1)
+	if err == nil && m.freeAfter(b, grow) < 0 && m.MinCopies >= withOverhead(grow) && m.AllCopies == m.MinCopies {
+		// Reserved data may compress, overlap or be stored already, so flush it and measure again. Skip that if the
+		// flush could succeed only with fewer copies than the policy wants.
+		if fs.writeback.flushVolume() == nil {
+			m, err = s.sample(ctx, fs, n, -1)
 		}
 	}
-	if err == nil && m.spare(b, grow) < 0 {
-		return fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.Least, b.promised.Load()-m.base)
+	if err == nil && m.freeAfter(b, grow) < 0 {
+		return fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceGranted.Load()-m.base)
 	}
-	b.promised.Add(grow)
-	return nil // if the drives cannot be measured, write-back will tell
+	b.spaceGranted.Add(grow)
+	return nil // if the drives cannot be measured, write-back reports the failure
 }
 
-// Quota is a directory's own quota and, where it has one or is the root,
-// what it holds.
+// Quota returns a directory's own quota. It also returns the usage if the directory has a quota or is the root.
 func (fs *FS) Quota(ctx context.Context, ino fsapi.Ino) (q Quota, u fsapi.Usage, err error) {
-	n, err := fs.names.dir(ctx, ino)
+	n, err := fs.names.pinDir(ctx, ino)
 	if err != nil {
 		return q, u, err
 	}
-	defer n.release()
+	defer n.unpin()
 	err = fs.view(ctx, func(tx *meta.Tx) error {
 		mq, err := tx.Quota(ino)
 		if err != nil {
@@ -340,17 +338,17 @@ func (fs *FS) Quota(ctx context.Context, ino fsapi.Ino) (q Quota, u fsapi.Usage,
 	return q, u, err
 }
 
-// SetQuota sets the quota of a directory; the zero Quota removes it. It
-// counts the subtree, and stops changes of the volume meanwhile.
+// SetQuota sets the quota of a directory; the zero Quota removes it. It blocks all changes to the volume while it
+// counts the subtree.
 func (fs *FS) SetQuota(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, q Quota) error {
 	if c.Uid != 0 {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets quotas")
 	}
-	n, err := fs.names.dir(ctx, ino)
+	n, err := fs.names.pinDir(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	resume, err := fs.leases.suspend(ctx)
 	if err != nil {
 		return err
@@ -360,7 +358,7 @@ func (fs *FS) SetQuota(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, q Quot
 	defer fs.gate.Unlock()
 	var stored *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) error {
-		tx.By(c)
+		tx.SetCaller(c)
 		in, err := tx.Inode(ino)
 		if err != nil {
 			return err
@@ -370,7 +368,7 @@ func (fs *FS) SetQuota(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, q Quot
 	})
 	if err == nil {
 		n.install(stored, seq)
-		fs.limits.quotas.gen.Add(1)
+		fs.admission.quotas.gen.Add(1)
 	}
 	return err
 }
@@ -380,12 +378,12 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err e
 	if ino >= fsapi.VirtualIno {
 		ino = fsapi.RootIno
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return st, err
 	}
-	defer n.release()
-	room, err := fs.limits.space.measure(ctx, &fs.limits, n, spaceAge)
+	defer n.unpin()
+	free, err := fs.admission.space.sample(ctx, &fs.admission, n, spaceSampleTTL)
 	if err != nil {
 		return st, err
 	}
@@ -406,11 +404,11 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err e
 	if err != nil {
 		return st, err
 	}
-	return statfs(q, u, max(room.Whole-fs.writeback.budget.Used(), 0)), nil
+	return statfs(q, u, max(free.AllCopies-fs.writeback.budget.Used(), 0)), nil
 }
 
-// manyInodes is how many inodes are said to be free where nothing bounds them.
-const manyInodes = 1 << 40
+// unlimitedInodes is the number of free inodes that Statfs reports without a quota.
+const unlimitedInodes = 1 << 40
 
 func statfs(q meta.Quota, u fsapi.Usage, avail int64) fsapi.StatFS {
 	st := fsapi.StatFS{Used: max(u.Bytes, 0), Inodes: max(u.Inodes, 0)}
@@ -421,7 +419,7 @@ func statfs(q meta.Quota, u fsapi.Usage, avail int64) fsapi.StatFS {
 	}
 	st.Total = st.Used + st.Free
 	st.Avail = min(st.Free, avail)
-	st.InodesFree = manyInodes
+	st.InodesFree = unlimitedInodes
 	if q.Inodes > 0 {
 		st.InodesFree = max(q.Inodes-st.Inodes, 0)
 	}

@@ -13,17 +13,17 @@ import (
 
 // ReadAt implements vfs.File.
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.usable(vfs.OpenRead | vfs.OpenExec); err != nil {
+	if err := f.checkUsable(vfs.OpenRead | vfs.OpenExec); err != nil {
 		return 0, err
 	}
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	ctx = f.classify(ctx, off, len(p))
+	ctx = f.classifyRead(ctx, off, len(p))
 	if n, err := f.readThrough(ctx, p, off); n > 0 || err != nil {
 		return n, err
 	}
-	seq, cold := f.sequential(off, len(p))
+	seq, cold := f.recordRead(off, len(p))
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))
 	}
@@ -31,91 +31,91 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if seq && n > 0 && f.ahead.found(stored) && !cold {
+	if seq && n > 0 && f.ahead.setCold(stored) && !cold {
 		f.readAhead(ctx, off+int64(n), off+int64(n))
 	}
 	f.fs.stats.read.Add(int64(n))
 	if len(p) > 0 && f.flags&vfs.OpenNoTime == 0 {
-		f.fs.writeback.accessed(f.n)
+		f.fs.writeback.touchAtime(f.n)
 	}
 	return n, nil
 }
 
-// read fills p from off, for a session or (0) for somebody on this machine. seq says that the reader goes from one end to the
-// other; the result says whether anything was not in memory as dirty data.
-func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, seq bool, by fsapi.SessionID) (int, bool, error) {
+// read fills p from off. Staged writes take precedence over dirty data, and dirty data over stored extents (W1, W3). session is 0
+// for a local caller, and seq marks a sequential reader. It returns the byte count and whether it needed stored data.
+func (fs *FS) read(ctx context.Context, n *node, p []byte, off int64, seq bool, session fsapi.SessionID) (int, bool, error) {
 	for tries := 0; ; tries++ {
-		got, stored, err := fs.readOnce(ctx, n, p, off, seq, by)
-		if err == errForeign { //nolint:errorlint // it is never wrapped
-			if err := fs.handOver(ctx, n, by); err != nil {
+		got, stored, err := fs.tryRead(ctx, n, p, off, seq, session)
+		if err == errOtherSession { //nolint:errorlint // it is never wrapped
+			if err := fs.handOver(ctx, n, session); err != nil {
 				return 0, false, err
 			}
 			continue
 		}
-		if err == errHeld { //nolint:errorlint // as above
+		if err == errStaged { //nolint:errorlint // as above
 			continue
 		}
 		if !errors.Is(err, errChanged) {
 			return got, stored, err
 		}
-		if err := fs.renew(ctx, n.ino); err != nil {
+		if err := fs.reloadInode(ctx, n.ino); err != nil {
 			return 0, false, err
 		}
-		if tries == readTries {
+		if tries == maxReadRestarts {
 			return 0, false, fsapi.Errorf(fsapi.Busy, "inode %d changes faster than it can be read", n.ino)
 		}
 	}
 }
 
-// readOnce is read of the state that the node is of: errChanged, errForeign.
-func (fs *FS) readOnce(ctx context.Context, n *node, p []byte, off int64, seq bool, by fsapi.SessionID) (int, bool, error) {
+// tryRead is one attempt of read. It returns errChanged, errOtherSession or errStaged if the caller must retry.
+func (fs *FS) tryRead(ctx context.Context, n *node, p []byte, off int64, seq bool, session fsapi.SessionID) (int, bool, error) {
 	n.io.RLock()
 	defer n.io.RUnlock()
-	var gapBuf [4]gap
+	var gapBuf [4]byteRange
 	n.mu.RLock()
-	if n.foreignLocked(by) {
+	if n.ownedByOtherLocked(session) {
 		n.mu.RUnlock()
-		return 0, false, errForeign
+		return 0, false, errOtherSession
 	}
 	if off >= n.in.Size {
 		n.mu.RUnlock()
 		return 0, false, nil
 	}
 	p = p[:min(int64(len(p)), n.in.Size-off)]
-	state := n.in.Change
-	gaps := append(gapBuf[:0], gap{off, off + int64(len(p))})
+	counter := n.in.Change
+	gaps := append(gapBuf[:0], byteRange{off, off + int64(len(p))})
 	if n.data != nil {
 		gaps = n.data.read(p, off, gapBuf[:0])
 	}
-	mask := n.mask()
-	held := n.heldIn(off, off+int64(len(p)))
+	truncateAt := n.truncatedAt()
+	staged := n.stagedIn(off, off+int64(len(p)))
 	n.mu.RUnlock()
-	gaps = outside(gaps, held)
+	gaps = subtractPieces(gaps, staged)
 	for _, g := range gaps {
-		stored := min(g.end, max(mask, g.off))
+		stored := min(g.end, max(truncateAt, g.off))
 		if err := fs.readStored(ctx, n, p[g.off-off:stored-off], g.off, seq); err != nil {
 			return 0, false, err
 		}
 		clear(p[stored-off : g.end-off])
 	}
-	if fs.readOnly() && !n.isOf(state) {
+	if fs.readOnly() && !n.hasChangeCounter(counter) {
 		return 0, false, errChanged
 	}
-	return len(p), len(gaps) > 0, fs.readHeld(ctx, n, held, p, off)
+	return len(p), len(gaps) > 0, fs.readStaged(ctx, n, staged, p, off)
 }
 
-// readHeld fills the parts of p, which starts at off, that are held: errHeld where one is stored by now.
-func (fs *FS) readHeld(ctx context.Context, n *node, held []vfs.HeldPiece, p []byte, off int64) error {
-	for _, h := range held {
+// readStaged fills the staged parts of p, which starts at off. It returns errStaged if one was flushed meanwhile.
+func (fs *FS) readStaged(ctx context.Context, n *node, staged []vfs.StagedRange, p []byte, off int64) error {
+	for _, h := range staged {
 		err := h.Bytes.ReadAt(ctx, p[h.Off-off:h.End()-off], h.Skip)
 		if err == nil {
 			continue
 		}
 		n.mu.RLock()
-		there := n.holds(h.Bytes)
+		stillStaged := n.isStaged(h.Bytes)
 		n.mu.RUnlock()
-		if !there {
-			return errHeld
+		if !stillStaged {
+			return errStaged
 		}
 		return err
 	}
@@ -138,7 +138,7 @@ func (fs *volume) readStored(ctx context.Context, n *node, p []byte, off int64, 
 	return nil
 }
 
-// readExtents fills p, whose range exts map wholly.
+// readExtents fills p from exts, which are all extents in its range.
 func (fs *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent, p []byte, off int64) error {
 	end := off + int64(len(p))
 	if len(exts) > 1 {
@@ -165,28 +165,27 @@ func (fs *volume) readExtents(ctx context.Context, n *node, exts []fsapi.Extent,
 	return nil
 }
 
-// readExtent reads from one extent. One that was replaced since it was looked
-// up may have lost its chunk, and one that was re-encrypted its key: then it is
-// looked up again.
+// readExtent reads from one extent. After an error it looks the extent up again: an overwrite may have freed its chunk,
+// or re-encryption retired its key.
 func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at int64, p []byte) error {
 	err := fs.o.Blob.ReadExtent(ctx, fs.vol, e, at-e.Off, p)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	now, lookErr := fs.lookExtents(ctx, n, at, at+int64(len(p)), 2)
-	if fs.readOnly() && lookErr == nil && len(now) == 1 && sameRecord(&now[0], e) {
-		// What the other machine gave up, it gave up in a batch that is not shown yet.
-		if lookErr = fs.catchUp(ctx); lookErr == nil {
+	current, lookupErr := fs.loadExtents(ctx, n, at, at+int64(len(p)), 2)
+	if fs.readOnly() && lookupErr == nil && len(current) == 1 && sameStoredBytes(&current[0], e) {
+		// The writing machine may have freed the chunk in a metadata batch that is not loaded yet.
+		if lookupErr = fs.catchUp(ctx); lookupErr == nil {
 			if err = fs.o.Blob.ReadExtent(ctx, fs.vol, e, at-e.Off, p); err == nil || ctx.Err() != nil {
 				return err
 			}
-			now, lookErr = fs.lookExtents(ctx, n, at, at+int64(len(p)), 2)
+			current, lookupErr = fs.loadExtents(ctx, n, at, at+int64(len(p)), 2)
 		}
 	}
-	if errors.Is(lookErr, errChanged) || errors.Is(lookErr, fsapi.Stale) {
-		return lookErr
+	if errors.Is(lookupErr, errChanged) || errors.Is(lookupErr, fsapi.Stale) {
+		return lookupErr
 	}
-	if lookErr != nil || len(now) == 1 && sameRecord(&now[0], e) {
+	if lookupErr != nil || len(current) == 1 && sameStoredBytes(&current[0], e) {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "read inode "+itoa(uint64(n.ino)))
 	}
 	n.mu.Lock()
@@ -195,21 +194,20 @@ func (fs *volume) readExtent(ctx context.Context, n *node, e *fsapi.Extent, at i
 	return fs.readStored(ctx, n, p, at, false)
 }
 
-// sameRecord reports whether an extent that was looked up again leads to the same
+// sameStoredBytes reports whether an extent that was looked up again leads to the same
 // sealed bytes.
-func sameRecord(now, e *fsapi.Extent) bool {
-	return now.Off == e.Off && now.Chunk == e.Chunk && now.Loc == e.Loc && bytes.Equal(now.Inline, e.Inline)
+func sameStoredBytes(current, e *fsapi.Extent) bool {
+	return current.Off == e.Off && current.Chunk == e.Chunk && current.Loc == e.Loc && bytes.Equal(current.Inline, e.Inline)
 }
 
-// accessed sets the access time as the policy says, in memory; it is stored
-// with other changes, or by age.
-func (fs *writeback) accessed(n *node) {
+// touchAtime updates the access time in memory if the policy requires it. Write-back stores it later.
+func (fs *writeback) touchAtime(n *node) {
 	if fs.readOnly() {
 		return
 	}
 	now := fs.now()
 	n.mu.RLock()
-	pol := n.pol
+	pol := n.policy
 	due := n.atimeDue(now)
 	n.mu.RUnlock()
 	if !due {
@@ -217,7 +215,7 @@ func (fs *writeback) accessed(n *node) {
 	}
 	if pol == nil || pol.gen != fs.inherited.policies.gen.Load() {
 		var err error
-		if pol, err = fs.inherited.effective(fs.ctx, n); err != nil {
+		if pol, err = fs.inherited.policyOf(fs.ctx, n); err != nil {
 			return
 		}
 	}
@@ -227,7 +225,7 @@ func (fs *writeback) accessed(n *node) {
 		return
 	}
 	n.in.Atime = now
-	n.pend |= fAtime
+	n.pending |= fAtime
 	fs.queue.pushLocked(n, now)
 }
 
@@ -235,8 +233,8 @@ func (fs *writeback) accessed(n *node) {
 // time has changed at all. REQUIRES n.mu.
 func (n *node) atimeDue(now time.Time) bool {
 	a := n.in.Atime
-	if n.pol != nil {
-		switch n.pol.Atime {
+	if n.policy != nil {
+		switch n.policy.Atime {
 		case policy.NoAtime:
 			return false
 		case policy.StrictAtime:

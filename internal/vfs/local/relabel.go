@@ -12,42 +12,42 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// relabel sets the ObjectXattr of a file for vfs.RoleKeeper. Retention does not cover the tags and the ACL of an
-// object, so these fields of a retained file's record may change, and an import's hash of the tags. Any other difference is fsapi.Immutable.
-func relabel(tx *meta.Tx, in *meta.Inode, value []byte) error {
-	retained := tx.Mutable(in)
-	if retained == nil {
+// setRetainedObjectRecord sets the S3 object record of a file that may be under retention. Retention does not cover an object's
+// tags, its ACL or the tag hash of an import, so those fields may change. Any other difference returns fsapi.Immutable.
+func setRetainedObjectRecord(tx *meta.Tx, in *meta.Inode, value []byte) error {
+	errRetained := tx.Mutable(in)
+	if errRetained == nil {
 		return tx.SetXattr(in, vfs.ObjectXattr, value)
 	}
-	if fsapi.KindOf(retained) != fsapi.Immutable {
-		return retained
+	if fsapi.KindOf(errRetained) != fsapi.Immutable {
+		return errRetained
 	}
 	stored, err := tx.Xattr(in.Ino, vfs.ObjectXattr)
 	if err != nil && fsapi.KindOf(err) != fsapi.NoAttr {
 		return err
 	}
-	was, known := parseObjectRecord(stored)
-	now, valid := parseObjectRecord(value)
+	old, known := parseObjectRecord(stored)
+	updated, valid := parseObjectRecord(value)
 	if !valid || !known && len(stored) > 0 {
-		return retained
+		return errRetained
 	}
-	was.stamp = cmp.Or(was.stamp, vfs.NoContent) // of a file that had no record
+	old.stamp = cmp.Or(old.stamp, vfs.NoContent) // of a file that had no record
 	for _, name := range []string{"tags", "grants", "origin_tags"} {
-		delete(was.fields, name)
-		if label, ok := now.fields[name]; ok {
-			was.fields[name] = label
+		delete(old.fields, name)
+		if label, ok := updated.fields[name]; ok {
+			old.fields[name] = label
 		}
 	}
-	if was.stamp != now.stamp || !maps.EqualFunc(was.fields, now.fields, sameJSON) {
-		return retained
+	if old.stamp != updated.stamp || !maps.EqualFunc(old.fields, updated.fields, sameJSON) {
+		return errRetained
 	}
-	if value, err = was.encode(); err != nil { // all other fields keep their stored bytes
+	if value, err = old.encode(); err != nil { // all other fields keep their stored bytes
 		return err
 	}
 	return tx.SetXattrRetained(in, vfs.ObjectXattr, value)
 }
 
-// sameJSON compares two values, however they are spelled.
+// sameJSON reports whether two JSON texts encode the same value.
 func sameJSON(a, b json.RawMessage) bool {
 	var values [2]any
 	for i, text := range []json.RawMessage{a, b} {

@@ -23,15 +23,15 @@ func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 }
 
 func (fs *FS) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, rmdir bool) error {
-	if requested(ctx, c) {
-		return fs.requests.only(ctx, c, func(c *fsapi.Cred) error { return fs.remove(ctx, c, dir, name, rmdir) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.remove(ctx, c, dir, name, rmdir) })
 	}
-	d, err := fs.enter(ctx, c, dir, name)
+	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return err
 	}
-	defer d.release()
-	err = fs.aroundHolders(ctx, c, func() error { return removePlain(ctx, fs, c, d, name, rmdir) })
+	defer d.unpin()
+	err = fs.retryAfterRecalls(ctx, c, func() error { return removePlain(ctx, fs, c, d, name, rmdir) })
 	if errors.Is(err, errVersioned) {
 		return removeVersioned(ctx, fs, c, dir, name, rmdir)
 	}
@@ -45,20 +45,20 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	defer fs.gate.RUnlock()
 	d.ns.Lock()
 	defer d.ns.Unlock()
-	n, err := fs.names.childLocked(ctx, d, name)
+	n, err := fs.names.pinChildLocked(ctx, d, name)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	if err := cmp.Or(fs.leases.check(ctx, n.ino), checkVersioned(ctx, fs, c, d, name, n)); err != nil {
 		return err
 	}
-	if err := cmp.Or(fs.mayDelete(ctx, c, d, n), checkRemoved(name, n.typ, rmdir)); err != nil {
+	if err := cmp.Or(fs.mayDelete(ctx, c, d, n), checkRemovedType(name, n.typ, rmdir)); err != nil {
 		return err
 	}
 	n.ns.Lock()
 	defer n.ns.Unlock()
-	if err := fs.claims.check(c, n, use{changes: true}); err != nil {
+	if err := fs.claims.check(c, n, fileUse{changes: true}); err != nil {
 		return err
 	}
 	keep, err := fs.keep(n, false)
@@ -70,13 +70,13 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	}
 	var dirIn, in *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.By(c)
+		tx.SetCaller(c)
 		tx.SetUser(c.Uid)
-		tx.Stamp(vfs.PresetOf(ctx, c).At)
+		tx.SetTime(vfs.PresetOf(ctx, c).At)
 		if dirIn, err = tx.Inode(dir); err != nil {
 			return err
 		}
-		if in, err = n.inTx(tx); err != nil {
+		if in, err = n.loadForUpdate(tx); err != nil {
 			return err
 		}
 		if rmdir {
@@ -88,14 +88,14 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 		return err
 	}
 	d.installDir(dirIn, seq)
-	fs.names.dropName(d, name)
-	fs.reclaimer.unnamed(n, in, keep, seq)
+	fs.names.uncacheEntry(d, name)
+	fs.reclaimer.installUnlinked(n, in, keep, seq)
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door})
 	return nil
 }
 
-// checkRemoved checks the type, which Linux's may_delete does after permissions.
-func checkRemoved(name string, t fsapi.FileType, rmdir bool) error {
+// checkRemovedType checks the type, which Linux's may_delete does after permissions.
+func checkRemovedType(name string, t fsapi.FileType, rmdir bool) error {
 	switch isDir := t == fsapi.TypeDirectory; {
 	case isDir && !rmdir:
 		return fsapi.Errorf(fsapi.IsDir, "%q is a directory", name)
@@ -111,7 +111,7 @@ func (fs *FS) keepOf(n *node) (meta.Keep, error) { return fs.keep(n, true) }
 // keep says what becomes of n when its last name goes. REQUIRES n.ns,
 // exclusively, so that nobody opens it meanwhile.
 func (fs *FS) keep(n *node, replaced bool) (meta.Keep, error) {
-	class, err := fs.inherited.effective(fs.ctx, n)
+	class, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		return 0, err
 	}
@@ -138,8 +138,8 @@ func (fs *FS) keepWhileOpen(n *node) meta.Keep {
 	return meta.KeepNone
 }
 
-// unnamed takes over what a transaction left of an inode that lost a name.
-func (fs *reclaimer) unnamed(n *node, in *meta.Inode, keep meta.Keep, seq kv.Seq) {
+// installUnlinked takes over what a transaction left of an inode that lost a name.
+func (fs *reclaimer) installUnlinked(n *node, in *meta.Inode, keep meta.Keep, seq kv.Seq) {
 	if in.Nlink > 0 || keep != meta.KeepNone {
 		n.install(in, seq)
 		return
@@ -150,7 +150,7 @@ func (fs *reclaimer) unnamed(n *node, in *meta.Inode, keep meta.Keep, seq kv.Seq
 		n.installLocked(in, seq)
 		return
 	}
-	fs.writeback.endLocked(n)
+	fs.writeback.markDeletedLocked(n)
 	if in.Used > 0 || in.Flags != 0 {
 		fs.wakeReclaim()
 	}

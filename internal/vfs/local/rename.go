@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// move is one rename, with the nodes it concerns, held.
-type move struct {
+// renameCall is one rename, with the nodes it concerns, held.
+type renameCall struct {
 	fs       *FS
 	c        *fsapi.Cred
 	flags    vfs.RenameFlags
@@ -27,22 +27,22 @@ type move struct {
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	if requested(ctx, c) {
-		return fs.requests.only(ctx, c, func(c *fsapi.Cred) error { return fs.Rename(ctx, c, fromDir, from, toDir, to, flags) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Rename(ctx, c, fromDir, from, toDir, to, flags) })
 	}
 	if flags&^(vfs.RenameNoReplace|vfs.RenameExchange) != 0 || flags == vfs.RenameNoReplace|vfs.RenameExchange {
 		return fsapi.Errorf(fsapi.Invalid, "rename flags %#x", uint32(flags))
 	}
-	d, err := fs.enter(ctx, c, fromDir, from)
+	d, err := fs.dirForChange(ctx, c, fromDir, from)
 	if err != nil {
 		return err
 	}
-	defer d.release()
-	t, err := fs.enter(ctx, c, toDir, to)
+	defer d.unpin()
+	t, err := fs.dirForChange(ctx, c, toDir, to)
 	if err != nil {
 		return err
 	}
-	defer t.release()
+	defer t.unpin()
 	if d != t {
 		err := fs.storeBeforeMove(ctx, d, from, t)
 		if err == nil && flags&vfs.RenameExchange != 0 {
@@ -52,20 +52,20 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 			return err
 		}
 	}
-	m := &move{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to, at: vfs.PresetOf(ctx, c).At}
-	return fs.aroundHolders(ctx, c, func() error { return m.run(ctx) })
+	m := &renameCall{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to, at: vfs.PresetOf(ctx, c).At}
+	return fs.retryAfterRecalls(ctx, c, func() error { return m.run(ctx) })
 }
 
 // run renames, and stores the data of the source first where it must.
-func (m *move) run(ctx context.Context) error {
+func (m *renameCall) run(ctx context.Context) error {
 	for {
 		flush, err := m.try(ctx)
 		if errors.Is(err, errVersioned) {
-			return m.versioned(ctx)
+			return m.renameVersioned(ctx)
 		}
 		if flush != nil && err == nil {
 			err = m.fs.writeback.flushNode(flush)
-			flush.release()
+			flush.unpin()
 			if err == nil {
 				continue
 			}
@@ -78,26 +78,26 @@ func (m *move) run(ctx context.Context) error {
 // another. The data was admitted under the quotas and the policy of its old place: the new
 // quota must see its size, and the new drives may have no room for it.
 func (fs *FS) storeBeforeMove(ctx context.Context, from *node, name string, to *node) error {
-	n, err := fs.names.child(ctx, from, name)
+	n, err := fs.names.pinChild(ctx, from, name)
 	if err != nil {
 		return nil // the rename reports it
 	}
-	defer n.release()
+	defer n.unpin()
 	if n.isDir() { // it cannot change its quota
-		if fs.writeback.budget.Used() > 0 && fs.limits.space.afford(ctx, &fs.limits, to, 1) != nil {
-			_ = fs.writeback.barrier() // a failure may be of any file, and its writer is told
+		if fs.writeback.budget.Used() > 0 && fs.admission.space.reserve(ctx, &fs.admission, to, 1) != nil {
+			_ = fs.writeback.flushVolume() // a failure may be of any file, and its writer is told
 		}
 		return nil
 	}
 	n.mu.RLock()
-	unsaved := n.contentLocked() || len(n.flights) > 0
+	unsaved := n.hasDirtyDataLocked() || len(n.flushes) > 0
 	n.mu.RUnlock()
 	if !unsaved {
 		return nil
 	}
-	a, errA := fs.limits.quotaOf(ctx, from)
-	b, errB := fs.limits.quotaOf(ctx, to)
-	if errA == nil && errB == nil && a.ino == b.ino && fs.limits.space.afford(ctx, &fs.limits, to, 1) == nil {
+	a, errA := fs.admission.quotaOf(ctx, from)
+	b, errB := fs.admission.quotaOf(ctx, to)
+	if errA == nil && errB == nil && a.ino == b.ino && fs.admission.space.reserve(ctx, &fs.admission, to, 1) == nil {
 		return nil
 	}
 	if err := fs.writeback.flushNode(n); err != nil && cmp.Or(errA, errB) == nil && a.ino != b.ino {
@@ -108,13 +108,13 @@ func (fs *FS) storeBeforeMove(ctx context.Context, from *node, name string, to *
 
 // try renames, unless the source has data to be stored first (D2): then that
 // is flush, held for the caller, who stores it and tries again.
-func (m *move) try(ctx context.Context) (flush *node, err error) {
+func (m *renameCall) try(ctx context.Context) (flush *node, err error) {
 	fs := m.fs
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
 	if m.from != m.to {
-		fs.names.moves.Lock()
-		defer fs.names.moves.Unlock()
+		fs.names.renameMu.Lock()
+		defer fs.names.renameMu.Unlock()
 	}
 	unlock, err := m.lockDirs(ctx)
 	if err != nil {
@@ -127,28 +127,28 @@ func (m *move) try(ctx context.Context) (flush *node, err error) {
 	case err != nil || m.same():
 		return nil, err
 	case dirty:
-		m.n.hold()
+		m.n.pin()
 		return m.n, nil
 	}
 	return nil, m.commit()
 }
 
 // same reports whether there is nothing to do: both names are of one inode.
-func (m *move) same() bool { return m.victim == m.n }
+func (m *renameCall) same() bool { return m.victim == m.n }
 
-func (m *move) release() {
+func (m *renameCall) release() {
 	if m.n != nil {
-		m.n.release()
+		m.n.unpin()
 	}
 	if m.victim != nil {
-		m.victim.release()
+		m.victim.unpin()
 	}
 	m.n, m.victim = nil, nil
 }
 
 // lockDirs takes ns of both directories, the upper one first, else the lower
 // number.
-func (m *move) lockDirs(ctx context.Context) (unlock func(), err error) {
+func (m *renameCall) lockDirs(ctx context.Context) (unlock func(), err error) {
 	a, b := m.from, m.to
 	if a == b {
 		a.ns.Lock()
@@ -184,12 +184,12 @@ func staleIsNotExist(err error) error {
 // prepare finds what moves and what is replaced and checks it all, in the
 // order of Linux's vfs_rename; flush says that the source must be stored
 // before.
-func (m *move) prepare(ctx context.Context) (flush bool, err error) {
+func (m *renameCall) prepare(ctx context.Context) (flush bool, err error) {
 	fs := m.fs
-	if m.n, err = fs.names.childLocked(ctx, m.from, m.fromName); err != nil {
+	if m.n, err = fs.names.pinChildLocked(ctx, m.from, m.fromName); err != nil {
 		return false, err
 	}
-	m.victim, err = fs.names.childLocked(ctx, m.to, m.toName)
+	m.victim, err = fs.names.pinChildLocked(ctx, m.to, m.toName)
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 		return false, err
 	}
@@ -215,7 +215,7 @@ func (n *node) isDir() bool { return n.typ == fsapi.TypeDirectory }
 
 // checkLoop refuses to move a directory below itself, or to replace one above
 // the source.
-func (m *move) checkLoop(ctx context.Context) error {
+func (m *renameCall) checkLoop(ctx context.Context) error {
 	if m.from == m.to {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (m *move) checkLoop(ctx context.Context) error {
 
 // permit checks permissions, and between them whether one type may replace the
 // other, where Linux does.
-func (m *move) permit(ctx context.Context) error {
+func (m *renameCall) permit(ctx context.Context) error {
 	fs, c := m.fs, m.c
 	if err := fs.mayDelete(ctx, c, m.from, m.n); err != nil {
 		return err
@@ -252,7 +252,7 @@ func (m *move) permit(ctx context.Context) error {
 		if err := m.checkTypes(); err != nil {
 			return err
 		}
-	} else if err := fs.permit(ctx, c, m.to, mayWrite|mayExec); err != nil {
+	} else if err := fs.checkAccess(ctx, c, m.to, mayWrite|mayExec); err != nil {
 		return err
 	}
 	if m.from == m.to {
@@ -260,17 +260,17 @@ func (m *move) permit(ctx context.Context) error {
 	}
 	// A directory that changes its place has its .. changed.
 	if m.n.isDir() {
-		if err := fs.permit(ctx, c, m.n, mayWrite); err != nil {
+		if err := fs.checkAccess(ctx, c, m.n, mayWrite); err != nil {
 			return err
 		}
 	}
 	if m.flags&vfs.RenameExchange != 0 && m.victim.isDir() {
-		return fs.permit(ctx, c, m.victim, mayWrite)
+		return fs.checkAccess(ctx, c, m.victim, mayWrite)
 	}
 	return nil
 }
 
-func (m *move) checkTypes() error {
+func (m *renameCall) checkTypes() error {
 	if m.victim == nil || m.flags&vfs.RenameExchange != 0 {
 		return nil
 	}
@@ -286,21 +286,21 @@ func (m *move) checkTypes() error {
 // mustFlush reports whether the source has data that must be stored before it
 // replaces another file. The log keeps the order, so that after a crash either
 // the old file is there or the new one with its data.
-func (m *move) mustFlush() (bool, error) {
+func (m *renameCall) mustFlush() (bool, error) {
 	if m.victim == nil || m.flags&vfs.RenameExchange != 0 || m.n.typ != fsapi.TypeRegular {
 		return false, nil
 	}
-	class, err := m.fs.inherited.effective(m.fs.ctx, m.n)
+	class, err := m.fs.inherited.policyOf(m.fs.ctx, m.n)
 	if err != nil || class.Ack == policy.AckAsync {
 		return false, err
 	}
 	m.n.mu.RLock()
 	defer m.n.mu.RUnlock()
-	return m.n.pend&fSize != 0 || len(m.n.held) > 0 || m.n.data != nil && !m.n.data.clean() || len(m.n.flights) > 0, nil
+	return m.n.pending&fSize != 0 || len(m.n.staged) > 0 || m.n.data != nil && !m.n.data.isEmpty() || len(m.n.flushes) > 0, nil
 }
 
 // commit makes the move. REQUIRES ns of both directories.
-func (m *move) commit() error {
+func (m *renameCall) commit() error {
 	fs := m.fs
 	unlock := m.lockChildren()
 	defer unlock()
@@ -316,25 +316,25 @@ func (m *move) commit() error {
 	}
 	var from, to, in, victim *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.By(m.c)
+		tx.SetCaller(m.c)
 		tx.SetUser(m.c.Uid)
-		tx.Stamp(m.at)
+		tx.SetTime(m.at)
 		if from, err = tx.Inode(m.from.ino); err != nil {
 			return err
 		}
 		if to, err = tx.Inode(m.to.ino); err != nil {
 			return err
 		}
-		if in, err = m.n.inTx(tx); err != nil {
+		if in, err = m.n.loadForUpdate(tx); err != nil {
 			return err
 		}
 		if m.victim != nil {
-			if victim, err = m.victim.inTx(tx); err != nil {
+			if victim, err = m.victim.loadForUpdate(tx); err != nil {
 				return err
 			}
 		}
 		if m.from != m.to {
-			fs.names.moved.Add(1)
+			fs.names.moveCount.Add(1)
 		}
 		return tx.Rename(from, m.fromName, in, to, m.toName, victim, m.flags&vfs.RenameExchange != 0, keep)
 	})
@@ -349,7 +349,7 @@ func (m *move) commit() error {
 	case m.flags&vfs.RenameExchange != 0:
 		m.victim.install(victim, seq)
 	default:
-		fs.reclaimer.unnamed(m.victim, victim, keep, seq)
+		fs.reclaimer.installUnlinked(m.victim, victim, keep, seq)
 	}
 	m.names()
 	m.tell()
@@ -358,7 +358,7 @@ func (m *move) commit() error {
 
 // lockChildren takes ns of what moves and what is replaced. Neither is above
 // the other: checkLoop saw to that.
-func (m *move) lockChildren() (unlock func()) {
+func (m *renameCall) lockChildren() (unlock func()) {
 	a, b := m.n, m.victim
 	if b == nil {
 		a.ns.Lock()
@@ -373,14 +373,14 @@ func (m *move) lockChildren() (unlock func()) {
 }
 
 // names moves cached names, and forgets what was inherited from the old place.
-func (m *move) names() {
+func (m *renameCall) names() {
 	fs := m.fs
 	if m.flags&vfs.RenameExchange != 0 {
-		fs.names.setName(m.from, m.fromName, m.victim.ino)
+		fs.names.cacheEntry(m.from, m.fromName, m.victim.ino)
 	} else {
-		fs.names.dropName(m.from, m.fromName)
+		fs.names.uncacheEntry(m.from, m.fromName)
 	}
-	fs.names.setName(m.to, m.toName, m.n.ino)
+	fs.names.cacheEntry(m.to, m.toName, m.n.ino)
 	if m.from == m.to {
 		return
 	}
@@ -389,11 +389,11 @@ func (m *move) names() {
 			continue
 		}
 		n.mu.Lock()
-		n.pol, n.quota = nil, nil
+		n.policy, n.quota = nil, nil
 		n.mu.Unlock()
 		if n.isDir() {
 			fs.inherited.policies.gen.Add(1)
-			fs.limits.quotas.gen.Add(1)
+			fs.admission.quotas.gen.Add(1)
 		}
 	}
 }
@@ -404,10 +404,10 @@ func (m *move) names() {
 func (fs *FS) Moves() uint64 {
 	fs.gate.Lock() // no change is under way
 	defer fs.gate.Unlock()
-	return fs.names.moved.Load()
+	return fs.names.moveCount.Load()
 }
 
-func (m *move) tell() {
+func (m *renameCall) tell() {
 	c := fsapi.Change{
 		Kind: fsapi.ChangeRename, Ino: m.n.ino, Dir: m.to.ino, Name: m.toName,
 		FromDir: m.from.ino, From: m.fromName, Type: m.n.typ, Door: m.c.Door,

@@ -14,40 +14,40 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A vfs.Request is stored by the last transaction of its call, which finds it in fsapi.Call.Request. All stored requests
-// of the volume are in memory too, from the first request on, so that a new one reads nothing.
+// This file is a persistent duplicate request cache. A client such as NFS may retransmit a change, even to another node
+// or after a failover. The call's last transaction stores its vfs.Request (from fsapi.Call.Request), so the change and
+// its record are atomic. All records are loaded at first use, so checking a new request reads nothing.
 
-// How long a request is remembered. One that an earlier server has stored stays for requestAge after the start.
+// How long a request is remembered. Those stored by an earlier server expire requestTTL after this one starts.
 const (
-	requestAge = time.Hour
-	// slotlessAge is short because only the ID tells such requests apart, and a restarted client may use one again.
-	slotlessAge = 5 * time.Minute
+	requestTTL = time.Hour
+	// slotlessTTL is short because only the ID identifies such a request, and a restarted client may reuse it.
+	slotlessTTL = 5 * time.Minute
 )
 
-// requests makes each vfs.Request of a volume happen once. Safe for concurrent use.
+// requests executes each vfs.Request of a volume at most once. Safe for concurrent use.
 type requests struct {
 	*volume
-	names *names
-	start time.Time
-	turns keymutex.Mutex // by slot; held for a whole call, above all other locks
+	names     *namespace
+	start     time.Time
+	slotLocks keymutex.Mutex // held for a whole call, before all other locks
 
-	// An index below next is in one of the lists, in free, or with the call or sweep that has taken it.
+	// Each record index below next is in one of the lists, in free, or reserved by a call or sweep.
 	mu     sync.Mutex
-	bySlot map[string]*list.Element // of the lists; nil: nothing is loaded; guarded by mu
-	// The lists are of *storedRequest, the oldest first. The longer one gives way, so that requests without a slot, of which
-	// a busy client makes any number, do not displace the others. Guarded by mu.
+	bySlot map[string]*list.Element // elements of the lists; nil until loaded; guarded by mu
+	// The lists hold *storedRequest, oldest first. Eviction takes from the longer one, so that the unbounded slotless
+	// requests of a busy client do not displace the others. Guarded by mu.
 	slotted, slotless list.List
 	free              []uint32 // guarded by mu
 	next              uint32   // guarded by mu
 }
 
-// storedRequest is a request that was carried out.
+// storedRequest is the record of an executed request.
 type storedRequest struct {
 	fsapi.Request
-	until time.Time
+	expires time.Time
 }
 
-// listOf is the list for a request.
 func (rs *requests) listOf(r *fsapi.Request) *list.List {
 	if r.Slot == r.ID {
 		return &rs.slotless
@@ -55,78 +55,78 @@ func (rs *requests) listOf(r *fsapi.Request) *list.List {
 	return &rs.slotted
 }
 
-// requested reports whether a call has a request, and is not inside requests.once yet.
-func requested(ctx context.Context, c *fsapi.Cred) bool {
+// needsDedup reports whether a call carries a request identity and has not passed through runOnce yet.
+func needsDedup(ctx context.Context, c *fsapi.Cred) bool {
 	return c.Call.Request == nil && vfs.RequestOf(ctx).Once()
 }
 
-// once calls change with credentials that carry the context's request, unless that is stored. ino and typ are as in
-// fsapi.Request.
-func (rs *requests) once(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
+// runOnce calls change with credentials that carry the context's request. For a duplicate it replays the reply instead.
+// ino and typ are as in fsapi.Request.
+func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
 	q := vfs.RequestOf(ctx)
 	if len(q.Slot) > vfs.MaxRequestName || len(q.ID) > vfs.MaxRequestName {
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "the slot and the id of a request may have %d bytes each", vfs.MaxRequestName)
 	}
 	slot := cmp.Or(q.Slot, q.ID)
-	unlock, err := rs.turns.LockContext(ctx, slot)
+	unlock, err := rs.slotLocks.LockContext(ctx, slot)
 	if err != nil {
 		return fsapi.Attr{}, fsapi.Wrap(fsapi.KindOf(err), err, "wait for the same request at another node")
 	}
 	defer unlock()
-	last, err := rs.last(slot)
+	last, err := rs.lastInSlot(slot)
 	switch {
 	case err != nil:
 		return fsapi.Attr{}, err
 	case last != nil && last.ID == q.ID && q.ID != "":
-		return rs.repeat(ctx, &last.Request)
+		return rs.replayReply(ctx, &last.Request)
 	case q.Replay:
-		return fsapi.Attr{}, vfs.ErrNotCarried
+		return fsapi.Attr{}, vfs.ErrNotExecuted
 	}
-	old, index, err := rs.take(slot)
+	old, index, err := rs.reserveIndex(slot)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	r := &storedRequest{Request: fsapi.Request{Index: index, Slot: slot, ID: q.ID, Ino: ino, Type: typ}, until: rs.now().Add(requestAge)}
+	r := &storedRequest{Request: fsapi.Request{Index: index, Slot: slot, ID: q.ID, Ino: ino, Type: typ}, expires: rs.now().Add(requestTTL)}
 	if q.Slot == "" {
-		r.until = r.until.Add(slotlessAge - requestAge)
+		r.expires = r.expires.Add(slotlessTTL - requestTTL)
 	}
-	defer rs.give(r, old)
+	defer rs.releaseIndex(r, old)
 	by := *c
 	by.Call.Request = &r.Request
 	a, err := change(&by)
 	if err == nil && r.At.IsZero() && !rs.readOnly() { // no transaction of the call has stored it
 		_, err = rs.updateShared(func(tx *meta.Tx) error {
-			tx.By(&by)
+			tx.SetCaller(&by)
 			return nil
 		})
 	}
 	return a, err
 }
 
-// only is once for a change without a result.
-func (rs *requests) only(ctx context.Context, c *fsapi.Cred, change func(*fsapi.Cred) error) error {
-	_, err := rs.once(ctx, c, 0, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fsapi.Attr{}, change(c) })
+// runOnceNoAttr is runOnce for a change that returns no attributes.
+func (rs *requests) runOnceNoAttr(ctx context.Context, c *fsapi.Cred, change func(*fsapi.Cred) error) error {
+	_, err := rs.runOnce(ctx, c, 0, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fsapi.Attr{}, change(c) })
 	return err
 }
 
-// repeat answers a request that is stored, when that is durable: the first call may have ended before its flush.
-func (rs *requests) repeat(ctx context.Context, r *fsapi.Request) (fsapi.Attr, error) {
+// replayReply returns the reply to a duplicate. It syncs the log first, because the original call may have ended before that.
+func (rs *requests) replayReply(ctx context.Context, r *fsapi.Request) (fsapi.Attr, error) {
 	if err := rs.o.Meta.Sync(ctx); err != nil || r.Ino == 0 {
 		return fsapi.Attr{}, err
 	}
-	n, err := rs.names.reach(ctx, r.Ino)
+	n, err := rs.names.recallAndGet(ctx, r.Ino)
 	if k := fsapi.KindOf(err); k == fsapi.Stale || k == fsapi.NotExist {
 		return fsapi.Attr{Ino: r.Ino, Type: cmp.Or(r.Type, fsapi.TypeRegular)}, nil
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	return n.attr(), nil
 }
 
-// last is the stored request of a slot; nil: none.
-func (rs *requests) last(slot string) (*storedRequest, error) {
+// lastInSlot returns the stored request of a slot, or nil.
+func (rs *requests) lastInSlot(slot string) (*storedRequest, error) {
 	if rs.closed.Load() {
 		return nil, rs.errClosed()
 	}
@@ -141,7 +141,7 @@ func (rs *requests) last(slot string) (*storedRequest, error) {
 	return nil, nil
 }
 
-// loadLocked reads the stored requests, unless that is done. REQUIRES rs.mu.
+// loadLocked reads the stored requests on first use. REQUIRES rs.mu.
 func (rs *requests) loadLocked() error {
 	if rs.bySlot != nil {
 		return nil
@@ -164,13 +164,14 @@ func (rs *requests) loadLocked() error {
 	}
 	slices.SortFunc(stored, func(a, b fsapi.Request) int { return a.At.Compare(b.At) })
 	for _, r := range stored {
-		rs.bySlot[r.Slot] = rs.listOf(&r).PushBack(&storedRequest{r, rs.start.Add(requestAge)})
+		rs.bySlot[r.Slot] = rs.listOf(&r).PushBack(&storedRequest{r, rs.start.Add(requestTTL)})
 	}
 	return nil
 }
 
-// take finds the index for a slot's next request, which is the caller's until give. old is what is stored there; nil: nothing.
-func (rs *requests) take(slot string) (old *storedRequest, index uint32, err error) {
+// reserveIndex reserves a record index for a slot's next request, until releaseIndex. old is the record that it will
+// overwrite, or nil.
+func (rs *requests) reserveIndex(slot string) (old *storedRequest, index uint32, err error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	e := rs.bySlot[slot]
@@ -193,7 +194,7 @@ func (rs *requests) take(slot string) (old *storedRequest, index uint32, err err
 	return old, old.Index, nil
 }
 
-// removeLocked forgets a request, and leaves its index to the caller. REQUIRES rs.mu.
+// removeLocked removes a request from memory. The caller then owns its index. REQUIRES rs.mu.
 func (rs *requests) removeLocked(e *list.Element) *storedRequest {
 	r := e.Value.(*storedRequest)
 	rs.listOf(&r.Request).Remove(e)
@@ -203,8 +204,8 @@ func (rs *requests) removeLocked(e *list.Element) *storedRequest {
 	return r
 }
 
-// give ends take. Unless r was stored, old still is.
-func (rs *requests) give(r, old *storedRequest) {
+// releaseIndex ends a reservation. It caches r if the call stored it, and otherwise puts old back.
+func (rs *requests) releaseIndex(r, old *storedRequest) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	switch {
@@ -220,25 +221,25 @@ func (rs *requests) give(r, old *storedRequest) {
 	}
 }
 
-// sweep deletes the requests that have expired (D20).
-func (rs *requests) sweep() error {
-	expired, err := rs.expire()
+// deleteExpired deletes the requests that have expired (D20).
+func (rs *requests) deleteExpired() error {
+	expired, err := rs.takeExpired()
 	if err != nil || len(expired) == 0 {
 		return err
 	}
 	err = rs.o.Meta.DeleteRequests(rs.ctx, rs.vol, expired)
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.free = append(rs.free, expired...) // what could not be deleted is replaced
+	rs.free = append(rs.free, expired...) // records that could not be deleted will be overwritten
 	return err
 }
 
-// expire forgets the requests that have expired, and leaves their indexes to the caller.
-func (rs *requests) expire() (indexes []uint32, err error) {
+// takeExpired removes the expired requests from memory. The caller then owns their indexes.
+func (rs *requests) takeExpired() (indexes []uint32, err error) {
 	now := rs.now()
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if rs.bySlot == nil && now.Sub(rs.start) < requestAge {
+	if rs.bySlot == nil && now.Sub(rs.start) < requestTTL {
 		return nil, nil
 	}
 	if err := rs.loadLocked(); err != nil {
@@ -247,7 +248,7 @@ func (rs *requests) expire() (indexes []uint32, err error) {
 	for _, e := range []*list.Element{rs.slotted.Front(), rs.slotless.Front()} {
 		for e != nil {
 			next := e.Next()
-			if !now.Before(e.Value.(*storedRequest).until) {
+			if !now.Before(e.Value.(*storedRequest).expires) {
 				indexes = append(indexes, rs.removeLocked(e).Index)
 			}
 			e = next
@@ -256,17 +257,17 @@ func (rs *requests) expire() (indexes []uint32, err error) {
 	return indexes, nil
 }
 
-// ImportRequests stores requests that another store has carried out in the volume (meta.Store.RequestNotes), and returns when
-// they are durable. It is for a volume that moves here, before any client uses it.
-func ImportRequests(ctx context.Context, fs *FS, notes []meta.SessionNote) error {
+// ImportRequests durably stores the request records of a volume that moves here from another store
+// (meta.Store.RequestRecords). Call it before any client uses the volume.
+func ImportRequests(ctx context.Context, fs *FS, notes []meta.ReplayRecord) error {
 	rs := &fs.requests
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.bySlot, rs.start = nil, rs.now()
-	return rs.o.Meta.PutRequestNotes(ctx, rs.vol, notes)
+	return rs.o.Meta.PutRequestRecords(ctx, rs.vol, notes)
 }
 
-// withoutRequest is c for a step of a call that is not its last.
+// withoutRequest returns a copy of c for a transaction that is not the call's last, and so must not store its request.
 func withoutRequest(c *fsapi.Cred) *fsapi.Cred {
 	by := *c
 	by.Call.Request = nil

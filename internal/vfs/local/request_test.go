@@ -164,7 +164,7 @@ func repeatAfterCut(t *testing.T, kind string, c requestCase, commits int64) boo
 	r.ok(err)
 	r.open(nil)
 
-	if _, err := do("1", true); failed == nil && err != nil || failed != nil && !errors.Is(err, vfs.ErrNotCarried) {
+	if _, err := do("1", true); failed == nil && err != nil || failed != nil && !errors.Is(err, vfs.ErrNotExecuted) {
 		t.Fatalf("after %d commits, the call gave %v and its replay %v", commits, failed, err)
 	}
 	again, err := do("1", false)
@@ -176,7 +176,7 @@ func repeatAfterCut(t *testing.T, kind string, c requestCase, commits int64) boo
 	if last, err := do("1", false); err != nil || last != again || r.path("/b").Change != was {
 		t.Fatalf("the second repeat: %v, %+v for %+v", err, last, again)
 	}
-	if _, err := do("2", true); !errors.Is(err, vfs.ErrNotCarried) {
+	if _, err := do("2", true); !errors.Is(err, vfs.ErrNotExecuted) {
 		t.Fatalf("the replay of another request: %v", err)
 	}
 	return failed == nil
@@ -200,7 +200,7 @@ func TestRequestsAtOnce(t *testing.T) {
 	made := r.path("/d")
 	_, err := r.mkdirAs("slot", "2", false, "d")
 	r.fails(fsapi.Exist, err)
-	if _, err := r.mkdirAs("slot", "2", true, "d"); !errors.Is(err, vfs.ErrNotCarried) {
+	if _, err := r.mkdirAs("slot", "2", true, "d"); !errors.Is(err, vfs.ErrNotExecuted) {
 		t.Errorf("the replay of a request that failed: %v", err)
 	}
 	r.ok(r.fs.Rmdir(r.ctx, fsapi.Root, fsapi.RootIno, "d"))
@@ -244,10 +244,10 @@ func TestSlotOutlastsSlotless(t *testing.T) {
 	r.ok(err)
 	_, err = from.mkdirAs("", "later", false, "e")
 	r.ok(err)
-	notes, err := from.meta.RequestNotes(r.ctx, from.vol.ID, nil, 10)
+	notes, err := from.meta.RequestRecords(r.ctx, from.vol.ID, nil, 10)
 	r.ok(err)
 	for i := len(notes); i < meta.MaxRequests; i++ {
-		notes = append(notes, meta.SessionNote{Key: []byte{0, 0, byte(i >> 8), byte(i)}, Value: notes[1].Value})
+		notes = append(notes, meta.ReplayRecord{Key: []byte{0, 0, byte(i >> 8), byte(i)}, Value: notes[1].Value})
 	}
 	r.ok(local.ImportRequests(r.ctx, r.fs, notes))
 	_, err = r.mkdirAs("", "new", false, "f")
@@ -261,12 +261,12 @@ func TestRequestsAreBounded(t *testing.T) {
 	from, r := newRig(t, rigOptions{}), newRig(t, rigOptions{})
 	_, err := from.mkdirAs("slot", "1", false, "d")
 	r.ok(err)
-	notes, err := from.meta.RequestNotes(r.ctx, from.vol.ID, nil, 10)
+	notes, err := from.meta.RequestRecords(r.ctx, from.vol.ID, nil, 10)
 	r.ok(err)
 	for i := 1; i < meta.MaxRequests; i++ { // damaged ones, which count as the oldest
-		notes = append(notes, meta.SessionNote{Key: []byte{0, 0, byte(i >> 8), byte(i)}, Value: []byte{0xff}})
+		notes = append(notes, meta.ReplayRecord{Key: []byte{0, 0, byte(i >> 8), byte(i)}, Value: []byte{0xff}})
 	}
-	if _, err := r.mkdirAs("slot", "1", true, "d"); !errors.Is(err, vfs.ErrNotCarried) {
+	if _, err := r.mkdirAs("slot", "1", true, "d"); !errors.Is(err, vfs.ErrNotExecuted) {
 		t.Fatalf("a replay before the move: %v", err)
 	}
 	r.ok(local.ImportRequests(r.ctx, r.fs, notes))

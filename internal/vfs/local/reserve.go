@@ -5,14 +5,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// reservation keeps POSIX locks and claims for those who had them before their server or door was lost. NLM has one for
-// all its clients, and each client of NFSv4 has its own. A reclaim passes all of them.
-type reservation struct {
+// lockReservation blocks new POSIX locks, share reservations and delegations during a grace period, so that their former owners can
+// reclaim them. NLM has one for all its clients, and each NFSv4 client has its own. Reclaims bypass all of them.
+type lockReservation struct {
 	inodes map[fsapi.Ino]bool // nil: all
 }
 
-// covers reports whether an inode is reserved. REQUIRES t.mu.
-func (t *lockTable) covers(ino fsapi.Ino) bool {
+// isReserved reports whether an inode is reserved. REQUIRES t.mu.
+func (t *lockTable) isReserved(ino fsapi.Ino) bool {
 	for r := range t.reserved {
 		if r.inodes == nil || r.inodes[ino] {
 			return true
@@ -21,14 +21,14 @@ func (t *lockTable) covers(ino fsapi.Ino) bool {
 	return false
 }
 
-// keeps reports whether a lock is refused because its owner did not have it before. REQUIRES t.mu.
-func (t *lockTable) keeps(il *inodeLocks, l *vfs.Lock) bool {
-	return len(t.reserved) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.covers(il.n.ino) && !il.holds(l)
+// blockedByGrace reports whether l is a new lock on a reserved inode. REQUIRES t.mu.
+func (t *lockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
+	return len(t.reserved) > 0 && !l.Flock && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.n.ino) && !il.alreadyHeld(l)
 }
 
-// holds reports whether a POSIX lock adds nothing to what its owner has. A grace period may begin while others hold locks, and
+// alreadyHeld reports whether a POSIX lock adds nothing to what its owner has. A grace period may begin while others hold locks, and
 // programs do not expect that making one shared can fail. REQUIRES lockTable.mu.
-func (il *inodeLocks) holds(l *vfs.Lock) bool {
+func (il *inodeLocks) alreadyHeld(l *vfs.Lock) bool {
 	missing := vfs.Spans{{Start: l.Start, End: l.End}}
 	for i := range il.posix {
 		if h := &il.posix[i]; h.Owner == l.Owner && h.Type >= l.Type && overlaps(h, l) {
@@ -39,28 +39,27 @@ func (il *inodeLocks) holds(l *vfs.Lock) bool {
 }
 
 // reserve adds a reservation. REQUIRES t.mu.
-func (t *lockTable) reserve(inodes map[fsapi.Ino]bool) *reservation {
-	r := &reservation{inodes}
+func (t *lockTable) reserve(inodes map[fsapi.Ino]bool) *lockReservation {
+	r := &lockReservation{inodes}
 	t.reserved[r] = struct{}{}
 	return r
 }
 
-// unreserve ends a reservation, if it lasts. REQUIRES t.mu.
-func (t *lockTable) unreserve(r *reservation) {
+// unreserve ends a reservation. It is idempotent. REQUIRES t.mu.
+func (t *lockTable) unreserve(r *lockReservation) {
 	if _, ok := t.reserved[r]; !ok {
 		return
 	}
 	delete(t.reserved, r)
 	for ino, il := range t.inodes {
-		if !t.covers(ino) {
+		if !t.isReserved(ino) {
 			il.wakeAll()
 		}
 	}
 }
 
-// ReserveLocks lets only those take POSIX locks of some inodes who had them before the server
-// was restarted (Lock.Reclaim), until release is called; nil: of all inodes. Others wait, or
-// get vfs.ErrGrace. inodes is the volume's from then on.
+// ReserveLocks allows only reclaims (Lock.Reclaim) of POSIX locks on inodes, or on all inodes if it is nil, until
+// release is called. Other requests wait or get vfs.ErrGrace. The caller must not modify the map afterwards.
 func (fs *FS) ReserveLocks(inodes map[fsapi.Ino]bool) (release func()) {
 	t := &fs.locks
 	t.mu.Lock()

@@ -35,7 +35,7 @@ func TestReservedLocks(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	fs.locks.drop(reserved, vfs.LockOwner{Door: "t", Owner: 1}, false)
+	fs.locks.releaseOwner(reserved, vfs.LockOwner{Door: "t", Owner: 1}, false)
 	done := make(chan error)
 	go func() { done <- lock(reserved, 2, vfs.Lock{Type: vfs.LockWrite}, true) }()
 	for fs.locks.waits() == 0 {

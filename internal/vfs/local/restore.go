@@ -12,28 +12,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// RestoreSnapshot says what to restore.
+// RestoreSnapshot holds the arguments of FS.RestoreSnapshot.
 type RestoreSnapshot struct {
 	Snapshot string
 	// Path is the file or directory, from the root of the volume: "" or "/"
 	// for all of it.
 	Path string
-	// To, where not "", is the path that a copy is made at, instead of putting
-	// Path in order where it is.
+	// To is the path at which to create a copy. If it is empty, Path is restored in place.
 	To string
 }
 
-// Restored is what a restore did.
+// Restored is the result of a restore.
 type Restored struct {
 	CopyProgress
-	Before string // the snapshot of how it was before; "" where a copy was made
+	Before string // the safety snapshot taken first; "" for a copy
 }
 
-// RestoreSnapshot makes the volume, or a part of it, equal to what it was,
-// after a snapshot of how it is; or it makes a copy elsewhere. Content is
-// shared. Others may go on meanwhile; one that was broken off goes on where
-// it was when it is asked for again. progress, which may be nil, is called
-// now and then.
+// RestoreSnapshot reverts the volume or a subtree to a snapshot, after taking a safety snapshot, or copies it to r.To.
+// Data is shared, not copied. The restore is not atomic and does not block other clients; repeating an interrupted one
+// resumes it. progress, which may be nil, is called periodically.
 func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnapshot, progress func(CopyProgress)) (done Restored, err error) {
 	if c.Uid != 0 {
 		return done, fsapi.Errorf(fsapi.NotPermitted, "only the superuser restores snapshots")
@@ -42,7 +39,7 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnaps
 	if err != nil {
 		return done, err
 	}
-	src, err := fs.inSnapshot(ctx, s.ID, r.Path)
+	src, err := fs.resolveInSnapshot(ctx, s.ID, r.Path)
 	if err != nil {
 		return done, err
 	}
@@ -51,25 +48,24 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreSnaps
 		return done, err
 	}
 	defer resume()
-	fs.copying.Lock()
-	defer fs.copying.Unlock()
+	fs.copyMu.Lock()
+	defer fs.copyMu.Unlock()
 	if r.To != "" {
 		done.CopyProgress, err = fs.copyTo(ctx, c, s.ID, src, r.To, progress)
 		return done, err
 	}
-	if done.Before, err = fs.takeAuto(ctx, c, "before-restore"); err != nil {
+	if done.Before, err = fs.createAutoSnapshot(ctx, c, "before-restore"); err != nil {
 		return done, err
 	}
-	done.CopyProgress, err = fs.putBack(ctx, c, s.ID, src, r.Path, progress)
+	done.CopyProgress, err = fs.restoreInPlace(ctx, c, s.ID, src, r.Path, progress)
 	if err == nil {
 		err = fs.Syncfs(ctx)
 	}
 	return done, err
 }
 
-// inSnapshot is the inode at a path of a snapshot, by its own number. A symlink
-// at the end is not followed.
-func (fs *FS) inSnapshot(ctx context.Context, id fsapi.SnapshotID, at string) (fsapi.Ino, error) {
+// resolveInSnapshot returns the original inode number at a path in a snapshot. It follows no symlinks.
+func (fs *FS) resolveInSnapshot(ctx context.Context, id fsapi.SnapshotID, at string) (fsapi.Ino, error) {
 	dir := snapIno(id, fsapi.RootIno)
 	for _, name := range splitPath(at) {
 		a, err := fs.Lookup(ctx, fsapi.Root, dir, name)
@@ -85,8 +81,8 @@ func (fs *FS) inSnapshot(ctx context.Context, id fsapi.SnapshotID, at string) (f
 	return ino, nil
 }
 
-// takeAuto takes a snapshot with a name of its own.
-func (fs *FS) takeAuto(ctx context.Context, c *fsapi.Cred, prefix string) (string, error) {
+// createAutoSnapshot takes a snapshot with a unique name made of prefix and the time, and returns the name.
+func (fs *FS) createAutoSnapshot(ctx context.Context, c *fsapi.Cred, prefix string) (string, error) {
 	base := prefix + "-" + fs.now().UTC().Format("2006-01-02T15:04:05Z")
 	for i := 1; ; i++ {
 		name := base
@@ -100,13 +96,13 @@ func (fs *FS) takeAuto(ctx context.Context, c *fsapi.Cred, prefix string) (strin
 	}
 }
 
-// putBack makes a live path what an inode of a snapshot was.
-func (fs *FS) putBack(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, src fsapi.Ino, at string, progress func(CopyProgress)) (CopyProgress, error) {
-	t := &treeCopy{fs: fs, c: c, id: id, same: true, progress: progress, linked: map[fsapi.Ino]fsapi.Ino{}}
+// restoreInPlace makes the live path at equal to inode src of a snapshot.
+func (fs *FS) restoreInPlace(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, src fsapi.Ino, at string, progress func(CopyProgress)) (CopyProgress, error) {
+	t := &treeCopy{fs: fs, c: c, id: id, inPlace: true, progress: progress, linked: map[fsapi.Ino]fsapi.Ino{}}
 	names := splitPath(at)
 	if len(names) == 0 {
 		t.top = fsapi.RootIno
-		err := t.all(ctx, fsapi.RootIno, fsapi.RootIno)
+		err := t.copyDir(ctx, fsapi.RootIno, fsapi.RootIno)
 		return t.done, err
 	}
 	dir, err := fs.makeParents(ctx, c, names[:len(names)-1])
@@ -114,19 +110,19 @@ func (fs *FS) putBack(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, s
 		return t.done, err
 	}
 	name := names[len(names)-1]
-	was, err := t.source(ctx, src)
+	srcInode, err := t.sourceInode(ctx, src)
 	if err != nil {
 		return t.done, err
 	}
-	if was.Type != fsapi.TypeDirectory {
-		return t.done, t.entry(ctx, dir, name, src)
+	if srcInode.Type != fsapi.TypeDirectory {
+		return t.done, t.copyEntry(ctx, dir, name, src)
 	}
-	// What is moved stays below the directory that is there now.
-	now, err := fs.Lookup(ctx, c, dir, name)
+	// Inodes are moved back only from within the directory that has the path now.
+	live, err := fs.Lookup(ctx, c, dir, name)
 	switch {
-	case err == nil && now.Type == fsapi.TypeDirectory:
+	case err == nil && live.Type == fsapi.TypeDirectory:
 	case err == nil:
-		if err = t.remove(ctx, dir, name, &now); err != nil {
+		if err = t.removeTree(ctx, dir, name, &live); err != nil {
 			return t.done, err
 		}
 		fallthrough
@@ -134,20 +130,19 @@ func (fs *FS) putBack(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, s
 		if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 			return t.done, err
 		}
-		ino, err := t.bring(ctx, dir, name, was, nil)
+		ino, err := t.attachInode(ctx, dir, name, srcInode, nil)
 		if err != nil {
 			return t.done, err
 		}
-		now.Ino = ino
+		live.Ino = ino
 	}
-	t.top = now.Ino
-	err = t.all(ctx, src, now.Ino)
+	t.top = live.Ino
+	err = t.copyDir(ctx, src, live.Ino)
 	return t.done, err
 }
 
-// copyTo makes a copy of an inode of a snapshot at a path where nothing is. A
-// directory appears when it is complete: until then it has another name, under
-// which a copy that was broken off goes on.
+// copyTo copies an inode of a snapshot to an unused path. It builds the copy under the name .NAME.part, where an
+// interrupted copy resumes, and renames it when it is complete.
 func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, src fsapi.Ino, to string, progress func(CopyProgress)) (CopyProgress, error) {
 	t := &treeCopy{fs: fs, c: c, id: id, progress: progress, linked: map[fsapi.Ino]fsapi.Ino{}}
 	dir, name, err := vfs.WalkParent(ctx, fs, c, to)
@@ -159,11 +154,11 @@ func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, sr
 	} else if fsapi.KindOf(err) != fsapi.NotExist {
 		return t.done, err
 	}
-	if z, err := t.zone(ctx, dir.Ino); err != nil || z.below(name).history {
+	if z, err := t.liveZone(ctx, dir.Ino); err != nil || z.child(name).history {
 		return t.done, cmp.Or(err, errHistory())
 	}
 	part := "." + name[:min(len(name), fsapi.MaxName-len("..part"))] + ".part"
-	if err := t.entry(vfs.Verbatim(ctx), dir.Ino, part, src); err != nil {
+	if err := t.copyEntry(vfs.Verbatim(ctx), dir.Ino, part, src); err != nil {
 		return t.done, err
 	}
 	made, err := fs.Lookup(ctx, c, dir.Ino, part)
@@ -171,7 +166,7 @@ func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, sr
 		return t.done, err
 	}
 	if made.Type == fsapi.TypeDirectory {
-		if err := t.finish(vfs.Verbatim(ctx), src, made.Ino); err != nil {
+		if err := t.pruneDir(vfs.Verbatim(ctx), src, made.Ino); err != nil {
 			return t.done, err
 		}
 	}
@@ -181,14 +176,13 @@ func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, sr
 	return t.done, fs.o.Meta.Sync(ctx)
 }
 
-// clonePrefix begins the names of snapshots that are there while something live is cloned.
+// clonePrefix begins the name of the temporary snapshot from which a live tree is cloned.
 const clonePrefix = "clone"
 
-// ForgetClones gives up the snapshots of clones that were broken off by the end of a process. It
-// waits for one that is being made.
-func (fs *FS) ForgetClones(ctx context.Context) error {
-	fs.copying.Lock()
-	defer fs.copying.Unlock()
+// DeleteCloneSnapshots deletes the temporary snapshots of clones that a crash interrupted. It waits for a clone in progress.
+func (fs *FS) DeleteCloneSnapshots(ctx context.Context) error {
+	fs.copyMu.Lock()
+	defer fs.copyMu.Unlock()
 	all, err := fs.Snapshots(ctx)
 	for _, s := range all {
 		if s.Auto && !s.Deleting && strings.HasPrefix(s.Name, clonePrefix+"-") {
@@ -198,10 +192,9 @@ func (fs *FS) ForgetClones(ctx context.Context) error {
 	return err
 }
 
-// Clone makes a copy of a file or directory, live or of a snapshot, where
-// nothing is; content is shared. A live one is copied as it is at one
-// moment. Hard links within, extended attributes, ACLs and policies are
-// kept; quotas and retention are not.
+// Clone copies a file or directory, live or in a snapshot, to an unused path, sharing its data. The copy is a
+// point-in-time image. It preserves internal hard links, extended attributes, ACLs and policies, but not quotas or
+// retention.
 func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progress func(CopyProgress)) (done CopyProgress, err error) {
 	if c.Uid != 0 {
 		return done, fsapi.Errorf(fsapi.NotPermitted, "only the superuser clones")
@@ -215,8 +208,8 @@ func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progres
 		return done, err
 	}
 	defer resume()
-	fs.copying.Lock()
-	defer fs.copying.Unlock()
+	fs.copyMu.Lock()
+	defer fs.copyMu.Unlock()
 	if a.Ino >= fsapi.SnapshotIno {
 		id, src := splitIno(a.Ino)
 		return fs.copyTo(ctx, c, id, src, to, progress)
@@ -224,8 +217,8 @@ func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progres
 	if a.Ino >= fsapi.VirtualIno {
 		return done, fsapi.Errorf(fsapi.Invalid, "%s is not stored and cannot be cloned", path.Clean(from))
 	}
-	// A live tree is cloned as it is at one moment.
-	name, err := fs.takeAuto(ctx, c, clonePrefix)
+	// A temporary snapshot makes the copy consistent.
+	name, err := fs.createAutoSnapshot(ctx, c, clonePrefix)
 	if err != nil {
 		return done, err
 	}

@@ -379,7 +379,7 @@ func TestCloneGoesOn(t *testing.T) {
 	_, err = r.fs.CreateSnapshot(r.ctx, fsapi.Root, vfs.Snapshot{Name: "clone-2026-11-25T21:00:00Z", Auto: true})
 	r.ok(err)
 	r.snapshot("clone-mine")
-	r.ok(r.fs.ForgetClones(r.ctx))
+	r.ok(r.fs.DeleteCloneSnapshots(r.ctx))
 	list, err := r.fs.Snapshots(r.ctx)
 	r.ok(err)
 	for _, s := range list {

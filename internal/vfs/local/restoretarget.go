@@ -9,21 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// restoreTarget finds the place of an entry of the trash that comes back, and makes
-// the directories that it needs. None of them lets anybody in who could not
-// reach the entry before.
+// restoreTarget resolves the destination of a trash entry, and restores or creates its missing parent directories.
+// These never expose the entry to a user who could not reach it before.
 type restoreTarget struct {
 	fs *FS
 	c  *fsapi.Cred
 	e  *TrashEntry
 }
 
-// place is the directory and the name for the path to, or ("") for where the
-// entry was, and the whole path.
-func (h *restoreTarget) place(ctx context.Context, to string) (dir fsapi.Ino, name, at string, err error) {
+// resolve returns the directory, name and full path of the destination to; "" means the entry's original path.
+func (h *restoreTarget) resolve(ctx context.Context, to string) (dir fsapi.Ino, name, at string, err error) {
 	if to == "" {
-		dir, err = h.parent(ctx, h.e.Parent, 0)
-		return dir, h.e.Name, clean(h.e.Path), err
+		dir, err = h.restoreParent(ctx, h.e.Parent, 0)
+		return dir, h.e.Name, cleanPath(h.e.Path), err
 	}
 	names := splitPath(to)
 	if len(names) == 0 {
@@ -31,15 +29,15 @@ func (h *restoreTarget) place(ctx context.Context, to string) (dir fsapi.Ino, na
 	}
 	dir = fsapi.RootIno
 	for _, n := range names[:len(names)-1] {
-		if dir, err = h.into(ctx, dir, n); err != nil {
+		if dir, err = h.ensureDir(ctx, dir, n); err != nil {
 			return 0, "", "", err
 		}
 	}
-	return dir, names[len(names)-1], clean(to), nil
+	return dir, names[len(names)-1], cleanPath(to), nil
 }
 
-// into is the directory of a name, which is made where it is not there.
-func (h *restoreTarget) into(ctx context.Context, dir fsapi.Ino, name string) (fsapi.Ino, error) {
+// ensureDir looks up a subdirectory. It creates a missing one with mode 0700, for the entry's owner.
+func (h *restoreTarget) ensureDir(ctx context.Context, dir fsapi.Ino, name string) (fsapi.Ino, error) {
 	a, err := h.fs.Lookup(ctx, h.c, dir, name)
 	if fsapi.KindOf(err) != fsapi.NotExist {
 		return a.Ino, err
@@ -53,53 +51,53 @@ func (h *restoreTarget) into(ctx context.Context, dir fsapi.Ino, name string) (f
 	return a.Ino, err
 }
 
-// parent is a directory that an entry was in, or what has its path now. One that is
-// in the trash comes back, without what else was in it.
-func (h *restoreTarget) parent(ctx context.Context, ino fsapi.Ino, depth int) (fsapi.Ino, error) {
+// restoreParent returns the entry's former ancestor ino, or the directory that now has its path. A trashed ancestor is
+// restored empty; an expired one is replaced by /#INO.
+func (h *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth int) (fsapi.Ino, error) {
 	fs := h.fs
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if fsapi.KindOf(err) == fsapi.Stale || ino == 0 {
-		return h.into(ctx, fsapi.RootIno, fmt.Sprintf("#%d", ino))
+		return h.ensureDir(ctx, fsapi.RootIno, fmt.Sprintf("#%d", ino))
 	}
 	if err != nil {
 		return 0, err
 	}
-	was, trashed := n.attr(), n.flags()&meta.Trashed != 0
-	n.release()
+	deleted, trashed := n.attr(), n.flags()&meta.Trashed != 0
+	n.unpin()
 	if !trashed {
 		return ino, nil
 	}
-	if depth == maxAbove {
-		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", h.e.Ino, maxAbove)
+	if depth == maxRestoredParents {
+		return 0, fsapi.Errorf(fsapi.Corrupt, "inode %d was more than %d directories deep; name a place to restore it to", h.e.Ino, maxRestoredParents)
 	}
 	d, err := fs.trashEntry(ctx, ino)
 	if err != nil {
 		return 0, err
 	}
-	above, err := h.parent(ctx, d.Parent, depth+1)
+	parent, err := h.restoreParent(ctx, d.Parent, depth+1)
 	if err != nil {
 		return 0, err
 	}
-	now, err := fs.Lookup(ctx, h.c, above, d.Name)
+	current, err := fs.Lookup(ctx, h.c, parent, d.Name)
 	switch {
 	case fsapi.KindOf(err) == fsapi.NotExist:
-		return ino, fs.bringBack(ctx, h.c, d, above, d.Name, false)
+		return ino, fs.relinkEntry(ctx, h.c, d, parent, d.Name, false)
 	case err != nil:
 		return 0, err
-	case now.Type != fsapi.TypeDirectory:
-		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(now.Type), h.e.Ino)
-	case now.Mode&0o055&^was.Mode != 0:
+	case current.Type != fsapi.TypeDirectory:
+		return 0, fsapi.Errorf(fsapi.Exist, "/%s is a %s now, and was a directory; restore to another place: strake trash restore %d PATH", d.Path, typeText(current.Type), h.e.Ino)
+	case current.Mode&0o055&^deleted.Mode != 0:
 		return 0, fsapi.Errorf(fsapi.Exist, "/%s is another directory now, which more people may enter than the one that was deleted; if that is right, name the place: strake trash restore %d /%s",
 			d.Path, h.e.Ino, h.e.Path)
 	}
-	return now.Ino, nil
+	return current.Ino, nil
 }
 
-// maxAbove is how many deleted directories are restored above an entry.
-const maxAbove = 4096
+// maxRestoredParents is how many deleted directories are restored above an entry.
+const maxRestoredParents = 4096
 
-// free fails where something has the place, and says what, and what to do.
-func (h *restoreTarget) free(ctx context.Context, dir fsapi.Ino, name, at string) error {
+// checkUnused returns fsapi.Exist if the destination exists.
+func (h *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at string) error {
 	a, err := h.fs.Lookup(ctx, h.c, dir, name)
 	if fsapi.KindOf(err) == fsapi.NotExist {
 		return nil

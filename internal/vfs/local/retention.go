@@ -11,11 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// mutable fails with fsapi.ReadOnly where the volume is, and with fsapi.Immutable
-// where n is under retention. meta asks
-// again when a change is committed; here it is for what is kept in memory first,
-// and so that the caller hears at once.
-func (fs *volume) mutable(ctx context.Context, n *node) error {
+// checkMutable returns fsapi.ReadOnly if the volume is read-only, and fsapi.Immutable if n is under retention (WORM).
+// Package meta checks again at commit; this check covers buffered changes.
+func (fs *volume) checkMutable(ctx context.Context, n *node) error {
 	switch {
 	case fs.readOnly():
 		return fs.errReadOnly()
@@ -31,13 +29,13 @@ func (fs *volume) mutable(ctx context.Context, n *node) error {
 	})
 }
 
-// Retention is what holds a file; zero: nothing.
+// Retention returns a file's retention and legal hold, or the zero value.
 func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, err error) {
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return r, err
 	}
-	defer n.release()
+	defer n.unpin()
 	err = fs.view(ctx, func(tx *meta.Tx) error {
 		in, err := tx.Inode(ino)
 		if err != nil {
@@ -49,25 +47,25 @@ func (fs *FS) Retention(ctx context.Context, ino fsapi.Ino) (r policy.Retained, 
 	return r, err
 }
 
-// SetRetention sets what holds a file, for its owner. The superuser sets a legal
-// hold, and only an administrator releases one. What is in force only grows
-// (fsapi.Immutable), but for governance retention where an administrator overrides it.
+// SetRetention sets a file's retention. The caller must own the file. Only the superuser sets a legal hold, and only an
+// administrator releases one. Shortening an active retention returns fsapi.Immutable, unless an administrator overrides
+// governance mode.
 func (fs *FS) SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override bool) error {
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	return fs.setRetention(ctx, c, n, override, func(policy.Retained) (policy.Retained, error) { return r, nil })
 }
 
-// setRetention changes what holds n as fn says. Everything written before is
-// stored first, so that what is held is what is stored.
+// setRetention durably replaces n's retention with the result of fn. It flushes n first, because a retained file cannot
+// be changed.
 func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override bool, fn func(old policy.Retained) (policy.Retained, error)) error {
-	if err := fs.mustOwn(c, n); err != nil {
+	if err := fs.checkOwner(c, n); err != nil {
 		return err
 	}
-	if override && !administers(c) {
+	if override && !isAdmin(c) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator overrides retention")
 	}
 	n.io.Lock()
@@ -75,7 +73,7 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	if err := fs.writeback.flushNode(n); err != nil {
 		return err
 	}
-	err := fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		old, err := tx.Retention(in)
 		if err != nil {
 			return err
@@ -85,7 +83,7 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 			return err
 		}
 		switch {
-		case old.Hold && !r.Hold && !administers(c):
+		case old.Hold && !r.Hold && !isAdmin(c):
 			return fsapi.Errorf(fsapi.NotPermitted, "inode %d is under legal hold: only an administrator releases it, with 'strake retention release'", n.ino)
 		case r.Hold && !old.Hold && c.Uid != 0:
 			return fsapi.Errorf(fsapi.NotPermitted, "only the superuser sets a legal hold")
@@ -98,9 +96,9 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	return fs.o.Meta.Sync(ctx)
 }
 
-// retentionOf is what n's policy asks for.
-func (fs *FS) retentionOf(ctx context.Context, n *node) (policy.Retention, error) {
-	e, err := fs.inherited.effective(ctx, n)
+// defaultRetention returns the automatic retention that n's storage policy or S3 bucket prescribes.
+func (fs *FS) defaultRetention(ctx context.Context, n *node) (policy.Retention, error) {
+	e, err := fs.inherited.policyOf(ctx, n)
 	if err != nil || n.typ != fsapi.TypeRegular {
 		return policy.Retention{}, err
 	}
@@ -111,13 +109,12 @@ func (fs *FS) retentionOf(ctx context.Context, n *node) (policy.Retention, error
 		return e.Retention, nil
 	}
 	z, err := fs.inherited.zoneAt(ctx, n) // the default retention of a bucket
-	return z.retention(fs.o.Meta.RetentionNow()), err
+	return z.defaultRetention(fs.o.Meta.RetentionNow()), err
 }
 
-// commitRetention puts a file under the retention that its policy asks for, if
-// it asks for any, unless what holds it is longer.
-func (fs *FS) commitRetention(ctx context.Context, c *fsapi.Cred, n *node) error {
-	want, err := fs.retentionOf(ctx, n)
+// applyDefaultRetention puts a file under its default retention, if any. It never shortens or weakens an existing one.
+func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node) error {
+	want, err := fs.defaultRetention(ctx, n)
 	if err != nil || !want.On() {
 		return err
 	}
@@ -136,36 +133,35 @@ func (fs *FS) commitRetention(ctx context.Context, c *fsapi.Cred, n *node) error
 	})
 }
 
-// pendCommit has a new file looked at when it may have been left alone for long
-// enough.
-func (fs *FS) pendCommit(tx *meta.Tx, dir *policy.Policy, in *meta.Inode) error {
+// scheduleRetention queues a new file for automatic retention after the grace period of its directory's policy.
+func (fs *FS) scheduleRetention(tx *meta.Tx, dir *policy.Policy, in *meta.Inode) error {
 	if in.Type != fsapi.TypeRegular || !dir.Retention.On() {
 		return nil
 	}
-	return tx.AddCommit(meta.Commit{Ino: in.Ino, Due: fs.o.Meta.RetentionNow().Add(dir.Retention.Grace)})
+	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: fs.o.Meta.RetentionNow().Add(dir.Retention.Grace)})
 }
 
-// commitStep is how many files are looked at together.
-const commitStep = 256
+// retentionPage is how many queued files are read at a time.
+const retentionPage = 256
 
-// commitDue puts under retention what is due, and has the rest looked at later.
-func (fs *FS) commitDue(ctx context.Context) error {
+// applyDueRetention processes the queued files whose grace period has ended.
+func (fs *FS) applyDueRetention(ctx context.Context) error {
 	now := fs.o.Meta.RetentionNow()
 	for {
-		var due []meta.Commit
+		var due []meta.AutoCommit
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			due, err = tx.Commits(now, commitStep)
+			due, err = tx.DueAutoCommits(now, retentionPage)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 		for _, d := range due {
-			if err := fs.commitOne(ctx, d, now); err != nil {
+			if err := fs.retainIfIdle(ctx, d, now); err != nil {
 				return err
 			}
 		}
-		if len(due) < commitStep {
+		if len(due) < retentionPage {
 			return fs.indexRetained(ctx)
 		}
 	}
@@ -187,8 +183,8 @@ func (fs *FS) indexRetained(ctx context.Context) (err error) {
 	return err
 }
 
-// holdsRetained reports whether an inode is a directory with a retained file below it, which cannot move.
-func (fs *FS) holdsRetained(ctx context.Context, a *fsapi.Attr) (bool, error) {
+// containsRetained reports whether a is a directory with a retained file below it. Such a directory cannot be renamed.
+func (fs *FS) containsRetained(ctx context.Context, a *fsapi.Attr) (bool, error) {
 	if a.Type != fsapi.TypeDirectory {
 		return false, nil
 	}
@@ -199,16 +195,17 @@ func (fs *FS) holdsRetained(ctx context.Context, a *fsapi.Attr) (bool, error) {
 	return false, err
 }
 
-func (fs *FS) commitOne(ctx context.Context, d meta.Commit, now time.Time) error {
-	n, err := fs.names.node(ctx, d.Ino)
+// retainIfIdle applies the default retention to a queued file, or requeues one that was written within the grace period.
+func (fs *FS) retainIfIdle(ctx context.Context, d meta.AutoCommit, now time.Time) error {
+	n, err := fs.names.pinNode(ctx, d.Ino)
 	if err != nil {
 		if fsapi.KindOf(err) != fsapi.Stale {
 			return err
 		}
-		return fs.dropCommit(d, nil)
+		return fs.dequeueRetention(d, nil)
 	}
-	defer n.release()
-	want, err := fs.retentionOf(ctx, n)
+	defer n.unpin()
+	want, err := fs.defaultRetention(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -217,24 +214,24 @@ func (fs *FS) commitOne(ctx context.Context, d meta.Commit, now time.Time) error
 		return err
 	}
 	n.mu.RLock()
-	quiet := fs.now().Sub(n.in.Mtime)
-	busy := unfinished || n.writers > 0 || n.data != nil || len(n.held) > 0 || n.pend&^fAtime != 0
+	idle := fs.now().Sub(n.in.Mtime)
+	busy := unfinished || n.writers > 0 || n.data != nil || len(n.staged) > 0 || n.pending&^fAtime != 0
 	named := n.in.Nlink > 0
 	n.mu.RUnlock()
 	switch {
 	case !want.On() || !named || n.flags()&meta.HasRetention != 0:
-		return fs.dropCommit(d, nil)
-	case busy || quiet < want.Grace:
+		return fs.dequeueRetention(d, nil)
+	case busy || idle < want.Grace:
 		wait := want.Grace
-		if !busy && quiet > 0 {
-			wait -= quiet
+		if !busy && idle > 0 {
+			wait -= idle
 		}
-		return fs.dropCommit(d, &meta.Commit{Ino: d.Ino, Due: now.Add(max(wait, time.Second))})
+		return fs.dequeueRetention(d, &meta.AutoCommit{Ino: d.Ino, Due: now.Add(max(wait, time.Second))})
 	}
-	if err := fs.commitRetention(ctx, fsapi.Root, n); err != nil && fsapi.KindOf(err) != fsapi.Stale {
+	if err := fs.applyDefaultRetention(ctx, fsapi.Root, n); err != nil && fsapi.KindOf(err) != fsapi.Stale {
 		return err
 	}
-	return fs.dropCommit(d, nil)
+	return fs.dequeueRetention(d, nil)
 }
 
 // inTempDir reports whether a file is below a directory that a copy has not finished. Retention
@@ -257,13 +254,13 @@ func (fs *FS) inTempDir(ctx context.Context, n *node) (temp bool, err error) {
 	return temp, err
 }
 
-// dropCommit takes a file off the list, or has it looked at later.
-func (fs *FS) dropCommit(d meta.Commit, later *meta.Commit) error {
+// dequeueRetention removes d from the queue, and adds later unless it is nil.
+func (fs *FS) dequeueRetention(d meta.AutoCommit, later *meta.AutoCommit) error {
 	_, err := fs.updateShared(func(tx *meta.Tx) error {
-		if err := tx.DropCommit(d); err != nil || later == nil {
+		if err := tx.DropAutoCommit(d); err != nil || later == nil {
 			return err
 		}
-		return tx.AddCommit(*later)
+		return tx.AddAutoCommit(*later)
 	})
 	return err
 }

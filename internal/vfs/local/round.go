@@ -10,160 +10,155 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// rounds lets concurrent barriers of small files share one flight, its
-// transaction and one flush of the log: while a round is served, those who come
-// gather for the next, which one of them serves for all.
+// groupCommit lets concurrent fsyncs of small files share one flush batch and one log sync. While a group commits, new
+// callers form the next group, and one of them leads it. A caller never joins a group that has begun to commit, so its
+// writes are always included.
 //
-// Those whom a round has served often write on and come back at once. The next round
-// waits for them a moment. Otherwise two groups of writers take turns, and each
-// waits for the flush of the other, too.
-type rounds struct {
-	mu     sync.Mutex
-	serves bool          // a round is being served, or gathers for whoever will; guarded by mu
-	next   *round        // gathers; nil: nobody waits; guarded by mu
-	served int           // barriers in the last round; guarded by mu
-	pause  time.Duration // for how long those may come back; guarded by mu
-	ended  time.Time     // when it was served; guarded by mu
+// Callers often write and fsync again at once, so the next group waits briefly for them. Otherwise the writers would
+// split into two alternating groups, each of which also waits for the other's sync.
+type groupCommit struct {
+	mu       sync.Mutex
+	active   bool          // a group is committing, or waiting for its leader; guarded by mu
+	next     *syncGroup    // the group that callers join, or nil; guarded by mu
+	lastSize int           // calls in the last group; guarded by mu
+	pause    time.Duration // how long to wait for those callers to return; guarded by mu
+	lastEnd  time.Time     // guarded by mu
 }
 
-// Bounds of how long a round waits for those whom the one before has served: a part
-// of the time that one took.
+// A group waits for returning callers for a fraction of the last commit's duration, up to a limit.
 const (
-	pausePart = 4
-	maxPause  = time.Millisecond
+	pauseDivisor = 4
+	maxPause     = time.Millisecond
 )
 
-// round is the barriers that are served together.
-type round struct {
-	nodes []*node       // each once; guarded by rounds.mu until the round is served
-	calls int           // barriers in it; guarded by rounds.mu
-	want  int           // barriers with which it is full; guarded by rounds.mu
-	full  chan struct{} // of one: it is full
-	pause time.Duration // how long to wait for that; its leader's
-	began time.Time     // when it began to be served; its leader's
-	lead  chan struct{} // of one: who takes the token serves the round
-	done  chan struct{} // closed when served; what follows is valid then
-	left  []*node       // whose callers must do it alone
-	err   error         // of the flush of the log
+// syncGroup is a set of fsync calls that commit together.
+type syncGroup struct {
+	nodes    []*node       // distinct; guarded by groupCommit.mu until the commit begins
+	calls    int           // guarded by groupCommit.mu
+	expected int           // number of calls that ends the wait; guarded by groupCommit.mu
+	full     chan struct{} // capacity 1: calls has reached expected
+	pause    time.Duration // how long the leader waits for that
+	began    time.Time     // start of the commit; used by the leader only
+	lead     chan struct{} // capacity 1: the receiver becomes the leader
+	done     chan struct{} // closed after the commit; the fields below are valid then
+	skipped  []*node       // files that their callers must sync separately
+	err      error         // of the log sync
 }
 
-// join puts n into a round; leads says that the caller must serve it.
-func (rs *rounds) join(n *node, now time.Time) (r *round, leads bool) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	if rs.next == nil {
-		rs.next = &round{full: make(chan struct{}, 1), lead: make(chan struct{}, 1), done: make(chan struct{})}
+// join adds n to the next group, and reports whether the caller must lead it.
+func (gc *groupCommit) join(n *node, now time.Time) (group *syncGroup, leads bool) {
+	gc.mu.Lock()
+	defer gc.mu.Unlock()
+	if gc.next == nil {
+		gc.next = &syncGroup{full: make(chan struct{}, 1), lead: make(chan struct{}, 1), done: make(chan struct{})}
 	}
-	r = rs.next
-	r.calls++
-	if !slices.Contains(r.nodes, n) {
-		r.nodes = append(r.nodes, n)
+	group = gc.next
+	group.calls++
+	if !slices.Contains(group.nodes, n) {
+		group.nodes = append(group.nodes, n)
 	}
-	if r.calls == r.want {
-		r.full <- struct{}{}
+	if group.calls == group.expected {
+		group.full <- struct{}{}
 	}
-	if rs.serves {
-		return r, false
+	if gc.active {
+		return group, false
 	}
-	rs.serves = true
-	if rs.served > 1 && now.Sub(rs.ended) < rs.pause {
-		r.want, r.pause = rs.served, rs.pause
+	gc.active = true
+	if gc.lastSize > 1 && now.Sub(gc.lastEnd) < gc.pause {
+		group.expected, group.pause = gc.lastSize, gc.pause
 	}
-	return r, true
+	return group, true
 }
 
-// gather waits for those who may come back.
-func (r *round) gather(c clock.Clock) {
-	if r.pause <= 0 {
+// awaitCallers waits briefly for the callers of the previous group.
+func (group *syncGroup) awaitCallers(c clock.Clock) {
+	if group.pause <= 0 {
 		return
 	}
 	select {
-	case <-r.full:
-	case <-c.After(r.pause):
+	case <-group.full:
+	case <-c.After(group.pause):
 	}
 }
 
-// begin ends the gathering for r.
-func (rs *rounds) begin(r *round, now time.Time) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	r.began, rs.next = now, nil
+// begin closes a group to new callers.
+func (gc *groupCommit) begin(group *syncGroup, now time.Time) {
+	gc.mu.Lock()
+	defer gc.mu.Unlock()
+	group.began, gc.next = now, nil
 }
 
-// end hands the next round to one of those in it.
-func (rs *rounds) end(r *round, now time.Time) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	rs.served, rs.ended = r.calls, now
-	rs.pause = min(now.Sub(r.began)/pausePart, maxPause)
-	rs.serves = rs.next != nil
-	if rs.serves {
-		rs.next.want, rs.next.pause = rs.next.calls+r.calls, rs.pause
-		rs.next.lead <- struct{}{}
+// end passes the lead to a caller in the next group.
+func (gc *groupCommit) end(group *syncGroup, now time.Time) {
+	gc.mu.Lock()
+	defer gc.mu.Unlock()
+	gc.lastSize, gc.lastEnd = group.calls, now
+	gc.pause = min(now.Sub(group.began)/pauseDivisor, maxPause)
+	gc.active = gc.next != nil
+	if gc.active {
+		gc.next.expected, gc.next.pause = gc.next.calls+group.calls, gc.pause
+		gc.next.lead <- struct{}{}
 	}
 }
 
-// syncTogether makes n durable together with what others ask for. done is false
-// where the caller must do it alone: n is large, or being flushed, or the flight
-// failed, for which its nodes are then tried one by one, or who served the round
-// waits no more. It is called without any lock, as whoever serves the round takes
-// those of all its nodes. A caller whose ctx ends leaves what he waits for to others.
-func (fs *writeback) syncTogether(ctx context.Context, n *node) (done bool, err error) {
-	r, leads := fs.rounds.join(n, fs.now())
+// syncInGroup makes n durable in a group commit. done is false if the caller must sync n separately: n is large or
+// already being flushed, the shared batch failed, or the leader was cancelled. The caller holds no lock, because the
+// leader locks all files of the group.
+func (fs *writeback) syncInGroup(ctx context.Context, n *node) (done bool, err error) {
+	group, leads := fs.rounds.join(n, fs.now())
 	if !leads {
 		select {
-		case <-r.done:
-			return r.result(n)
-		case <-r.lead:
-		case <-ctx.Done(): // if the token comes now, whoever joins next finds it
-			return true, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for others that make files durable")
+		case <-group.done:
+			return group.result(n)
+		case <-group.lead:
+		case <-ctx.Done(): // a lead token that arrives now goes to the next caller
+			return true, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a group commit")
 		}
 	}
-	r.gather(fs.o.Clock)
-	fs.rounds.begin(r, fs.now())
+	group.awaitCallers(fs.o.Clock)
+	fs.rounds.begin(group, fs.now())
 	defer func() {
-		close(r.done)
-		fs.rounds.end(r, fs.now())
+		close(group.done)
+		fs.rounds.end(group, fs.now())
 	}()
-	fs.serve(ctx, r)
-	return r.result(n)
+	fs.commitGroup(ctx, group)
+	return group.result(n)
 }
 
-func (r *round) result(n *node) (done bool, err error) {
-	if r.err == nil && slices.Contains(r.left, n) {
+func (group *syncGroup) result(n *node) (done bool, err error) {
+	if group.err == nil && slices.Contains(group.skipped, n) {
 		return false, nil
 	}
-	return true, r.err
+	return true, group.err
 }
 
-// roundFlight bounds the dirty bytes of several nodes in one flight of a round,
-// so that their frames are journalled as those of each alone would be.
-const roundFlight = 256 << 10
+// maxGroupCommitBatch limits the dirty bytes of a shared batch, so that the data is journalled as it would be for each
+// file alone.
+const maxGroupCommitBatch = 256 << 10
 
-// crossesNetwork reports whether storing n takes the time of a transfer between machines. It joins no round then: the flights of
-// a round run one after the other.
+// crossesNetwork reports whether flushing n needs a transfer between machines. Such a file would delay its group, whose
+// batches run sequentially.
 func (fs *writeback) crossesNetwork(n *node) bool {
-	return fs.o.StoreHeld != nil && (n.lastHeld() != 0 || n.dirtyBytes() > 2*roundFlight)
+	return fs.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBatch)
 }
 
-// serve stores the nodes of a round and flushes the log, which may take as long as a
-// bucket is away: for as long as ctx allows.
-func (fs *writeback) serve(ctx context.Context, r *round) {
-	g := gatherer{fs: fs, max: roundFlight, alone: true, failed: func(f *flight) {
-		for _, l := range f.legs {
-			r.left = append(r.left, l.n)
+// commitGroup flushes the group's files and syncs the log. If the log is in an unreachable bucket, it blocks until ctx ends.
+func (fs *writeback) commitGroup(ctx context.Context, group *syncGroup) {
+	g := smallFileBatcher{fs: fs, maxBytes: maxGroupCommitBatch, alwaysOnError: true, onError: func(f *flushBatch) {
+		for _, l := range f.inodes {
+			group.skipped = append(group.skipped, l.n)
 		}
 	}}
-	for _, n := range r.nodes {
-		if !g.board(n) {
-			r.left = append(r.left, n)
+	for _, n := range group.nodes {
+		if !g.addForSync(n) {
+			group.skipped = append(group.skipped, n)
 		}
 	}
 	g.flush()
-	if len(r.left) == len(r.nodes) {
+	if len(group.skipped) == len(group.nodes) {
 		return
 	}
-	if r.err = fs.o.Meta.Sync(ctx); r.err != nil && ctx.Err() != nil {
-		r.left, r.err = r.nodes, nil // it was not for the others that it ended
+	if group.err = fs.o.Meta.Sync(ctx); group.err != nil && ctx.Err() != nil {
+		group.skipped, group.err = group.nodes, nil // the leader's cancellation must not fail the others
 	}
 }

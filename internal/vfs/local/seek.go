@@ -11,50 +11,49 @@ import (
 
 // Seek implements vfs.File.
 func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	if err := f.usable(0); err != nil {
+	if err := f.checkUsable(0); err != nil {
 		return 0, err
 	}
 	n := f.n
 	n.io.RLock()
 	defer n.io.RUnlock()
 	n.mu.RLock()
-	size, mask := n.in.Size, n.mask()
-	var dirty []gap
+	size, truncateAt := n.in.Size, n.truncatedAt()
+	var dirty []byteRange
 	if n.data != nil && off >= 0 && off < size {
 		dirty = n.data.ranges(off, size)
 	}
-	for _, h := range n.heldIn(off, size) {
-		dirty = append(dirty, gap{h.Off, h.End()})
+	for _, h := range n.stagedIn(off, size) {
+		dirty = append(dirty, byteRange{h.Off, h.End()})
 	}
 	n.mu.RUnlock()
-	slices.SortFunc(dirty, func(a, b gap) int { return cmp.Compare(a.off, b.off) })
+	slices.SortFunc(dirty, func(a, b byteRange) int { return cmp.Compare(a.off, b.off) })
 	if off < 0 || off >= size {
 		return 0, fsapi.Errorf(fsapi.NoDevice, "offset %d is not within the %d bytes of inode %d", off, size, n.ino)
 	}
-	s := seeker{f.fs, n, min(mask, size), dirty}
+	s := holeSeeker{f.fs, n, min(truncateAt, size), dirty}
 	if hole {
-		at, err := s.hole(ctx, off)
+		at, err := s.nextHole(ctx, off)
 		return min(at, size), err
 	}
-	at, err := s.data(ctx, off)
+	at, err := s.nextData(ctx, off)
 	if err == nil && at >= size {
 		err = fsapi.Errorf(fsapi.NoDevice, "inode %d has no data from %d on", n.ino, off)
 	}
 	return at, err
 }
 
-// seeker looks for data and holes in dirty ranges over stored extents, of which
-// those below mask count.
-type seeker struct {
-	fs    *FS
-	n     *node
-	mask  int64
-	dirty []gap
+// holeSeeker implements SEEK_DATA and SEEK_HOLE without flushing. Data is any dirty or staged range, and any stored
+// extent below storedEnd.
+type holeSeeker struct {
+	fs        *FS
+	n         *node
+	storedEnd int64
+	dirty     []byteRange
 }
 
-// data is the first byte from off on that is dirty or stored; size or more
-// where there is none.
-func (s *seeker) data(ctx context.Context, off int64) (int64, error) {
+// nextData returns the first offset from off on that has data, or at least the file size if there is none.
+func (s *holeSeeker) nextData(ctx context.Context, off int64) (int64, error) {
 	first := int64(fsapi.MaxFileSize)
 	for _, g := range s.dirty {
 		if g.end > off {
@@ -62,22 +61,22 @@ func (s *seeker) data(ctx context.Context, off int64) (int64, error) {
 			break
 		}
 	}
-	if off >= s.mask {
+	if off >= s.storedEnd {
 		return first, nil
 	}
 	var at int64
 	err := s.fs.view(ctx, func(tx *meta.Tx) (err error) {
-		at, err = tx.NextData(s.n.ino, off, s.mask)
+		at, err = tx.NextData(s.n.ino, off, s.storedEnd)
 		return err
 	})
-	if at >= s.mask {
+	if at >= s.storedEnd {
 		at = fsapi.MaxFileSize
 	}
 	return min(first, at), err
 }
 
-// hole is the first byte from off on that is neither dirty nor stored.
-func (s *seeker) hole(ctx context.Context, off int64) (int64, error) {
+// nextHole returns the first offset from off on that has no data.
+func (s *holeSeeker) nextHole(ctx context.Context, off int64) (int64, error) {
 	for {
 		start := off
 		for _, g := range s.dirty {
@@ -85,9 +84,9 @@ func (s *seeker) hole(ctx context.Context, off int64) (int64, error) {
 				off = g.end
 			}
 		}
-		if off < s.mask {
+		if off < s.storedEnd {
 			err := s.fs.view(ctx, func(tx *meta.Tx) (err error) {
-				off, err = tx.NextHole(s.n.ino, off, s.mask)
+				off, err = tx.NextHole(s.n.ino, off, s.storedEnd)
 				return err
 			})
 			if err != nil {

@@ -13,96 +13,95 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Clients on other machines have sessions (package vfs/session). What such a client wrote it keeps
-// until it knows that it is durable, and writes again after a restart of the server. That must
-// not undo what others wrote meanwhile:
+// A remote client has a session (package door/session). It keeps its writes until they are durable, and replays them
+// after a server restart. A replay must not overwrite later writes of other clients:
 //
-//   - D12: bytes of a file that are not durable yet belong to one session. They become durable, and it is
-//     stored that they are, before anybody else reads or changes the file.
+//   - D12: the non-durable bytes of a file belong to one session. Before any other caller reads or changes the file, it
+//     is handed over: those bytes become durable, together with a record that stops their replay.
 
-// latest is the later of two times: what is written again does not take a ctime back.
-func latest(a, b time.Time) time.Time {
+// maxTime returns the later time. It keeps a replayed write from setting the ctime back.
+func maxTime(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
 }
 
-// unsettled is what a session may write again to a file.
-type unsettled struct {
+// replayableWrites identifies the calls on a file that one session may still replay.
+type replayableWrites struct {
 	session fsapi.SessionID
-	landed  fsapi.Landed
+	applied fsapi.Landed
 }
 
-// errForeign says that another session's data must be settled first.
-var errForeign = errors.New("another session's data is not durable yet")
+// errOtherSession reports that the file must be handed over first (D12).
+var errOtherSession = errors.New("another session's data is not durable yet")
 
-// foreignLocked reports whether another session than s may write to n again. REQUIRES n.mu.
-func (n *node) foreignLocked(s fsapi.SessionID) bool {
-	return n.unsettled != nil && n.unsettled.session != s
+// ownedByOtherLocked reports whether a session other than s may replay writes to n. REQUIRES n.mu.
+func (n *node) ownedByOtherLocked(s fsapi.SessionID) bool {
+	return n.replayable != nil && n.replayable.session != s
 }
 
-// landedLocked notes a change of a session. at is where an append began; negative: it was none. REQUIRES
-// n.mu, and that n is not foreign.
-func (n *node) landedLocked(c *fsapi.Cred, d *vfs.DataCall, at int64) {
+// recordAppliedLocked records that a session's call was applied to n. appendOff is negative unless it was an append.
+// REQUIRES n.mu, and that no other session owns n.
+func (n *node) recordAppliedLocked(c *fsapi.Cred, d *vfs.DataCall, appendOff int64) {
 	if d == nil || d.Number == 0 {
 		return
 	}
-	if n.unsettled == nil {
-		n.unsettled = &unsettled{session: c.Call.Session}
+	if n.replayable == nil {
+		n.replayable = &replayableWrites{session: c.Call.Session}
 	}
-	l := &n.unsettled.landed
-	l.Add(d.Number, d.Answered)
-	if at >= 0 {
-		l.Append, l.At = d.Number, at
-	} else if l.Append < d.Answered {
+	l := &n.replayable.applied
+	l.Add(d.Number, d.AckedBelow)
+	if appendOff >= 0 {
+		l.Append, l.At = d.Number, appendOff
+	} else if l.Append < d.AckedBelow {
 		l.Append = 0
 	}
 }
 
-// appendedLocked is the append that a leg may carry the beginning of. REQUIRES n.mu.
-func (n *node) appendedLocked(pieces []piece) *unsettled {
-	u := n.unsettled
-	if u == nil || u.landed.Append == 0 {
+// lastAppendInLocked returns the session's last append if pieces may contain part of it, or nil. REQUIRES n.mu.
+func (n *node) lastAppendInLocked(pieces []flushPiece) *replayableWrites {
+	u := n.replayable
+	if u == nil || u.applied.Append == 0 {
 		return nil
 	}
 	for i := range pieces {
-		if pieces[i].end() > u.landed.At {
-			return &unsettled{u.session, fsapi.Landed{Append: u.landed.Append, At: u.landed.At}}
+		if pieces[i].end() > u.applied.At {
+			return &replayableWrites{u.session, fsapi.Landed{Append: u.applied.Append, At: u.applied.At}}
 		}
 	}
 	return nil
 }
 
-// handOver lets s read and change n: what another session wrote is made durable (D12).
+// handOver makes another session's writes to n durable, so that s may read and change it (D12).
 func (fs *FS) handOver(ctx context.Context, n *node, s fsapi.SessionID) error {
 	for {
 		n.io.Lock()
 		err := fs.handOverLocked(ctx, n, s)
 		n.io.Unlock()
-		if !errors.Is(err, vfs.ErrHolderEnds) || fs.closed.Load() {
+		if !errors.Is(err, vfs.ErrSessionEnding) || fs.closed.Load() {
 			return err
 		}
-		select { // the other session ends when its calls have, which may wait for n.io
-		case <-fs.o.Clock.After(endsSoon):
+		select { // the other session ends after its calls, which may be waiting for n.io
+		case <-fs.o.Clock.After(sessionEndPoll):
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the end of another session")
 		}
 	}
 }
 
-// HandOverAll makes durable what sessions wrote, and stores that it is: none of it is written twice when they repeat it.
+// HandOverAll hands over every file (D12), so that no replayed write is applied twice.
 func (fs *FS) HandOverAll(ctx context.Context) error {
 	var all errgroup.Group
-	all.SetLimit(handOvers)
-	fs.names.nodes.each(func(n *node) {
+	all.SetLimit(handOverConcurrency)
+	fs.names.nodes.forEach(func(n *node) {
 		n.mu.RLock()
-		foreign := n.foreignLocked(0)
+		replayable := n.ownedByOtherLocked(0)
 		n.mu.RUnlock()
-		if foreign {
-			n.hold()
+		if replayable {
+			n.pin()
 			all.Go(func() error {
-				defer n.release()
+				defer n.unpin()
 				return fs.handOver(ctx, n, 0)
 			})
 		}
@@ -110,17 +109,17 @@ func (fs *FS) HandOverAll(ctx context.Context) error {
 	return all.Wait()
 }
 
-// handOvers is how many files are handed over at a time: they share flushes of the log.
-const handOvers = 32
+// handOverConcurrency is how many files are handed over at a time: they share flushes of the log.
+const handOverConcurrency = 32
 
-// endsSoon is how often it is looked whether a session has ended.
-const endsSoon = 20 * time.Millisecond
+// sessionEndPoll is how often handOver checks whether a closing session has ended.
+const sessionEndPoll = 20 * time.Millisecond
 
 // handOverLocked is handOver. REQUIRES n.io, exclusively.
 func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) error {
 	n.mu.RLock()
-	u := n.unsettled
-	if !n.foreignLocked(s) {
+	u := n.replayable
+	if !n.ownedByOtherLocked(s) {
 		u = nil
 	}
 	n.mu.RUnlock()
@@ -128,14 +127,14 @@ func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) er
 		return nil
 	}
 	err := fs.writeback.flushNode(n)
-	if errors.Is(err, fsapi.Lost) { // with who wrote it: its handles hear of that, and others find what there was before
+	if errors.Is(err, fsapi.Lost) { // the writer is lost too: open handles report the error, and others see the earlier content
 		err = fs.writeback.flushNode(n)
 	}
 	if err != nil {
 		return err
 	}
 	if !n.isGone() {
-		if err := fs.saveShared(func(tx *meta.Tx) error { return tx.SetLanded(u.session, n.ino, u.landed) }); err != nil {
+		if err := fs.updateSharedEvenIfFrozen(func(tx *meta.Tx) error { return tx.SetAppliedWrites(u.session, n.ino, u.applied) }); err != nil {
 			return err
 		}
 		if err := fs.o.Meta.Sync(ctx); err != nil {
@@ -144,61 +143,59 @@ func (fs *FS) handOverLocked(ctx context.Context, n *node, s fsapi.SessionID) er
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.unsettled = nil
+	n.replayable = nil
 	return nil
 }
 
-// Landed is what an inode holds of a session's changes, as stored.
-func (fs *FS) Landed(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
+// AppliedCalls returns the stored record of which calls of a session an inode already contains.
+func (fs *FS) AppliedWrites(ctx context.Context, s fsapi.SessionID, ino fsapi.Ino) (l fsapi.Landed, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		l, err = tx.Landed(s, ino)
+		l, err = tx.AppliedWrites(s, ino)
 		return err
 	})
 	return l, err
 }
 
-// Forget says that a session will not repeat its changes of an inode with numbers below one.
-func (fs *FS) Forget(s fsapi.SessionID, ino fsapi.Ino, below uint64) {
-	n := fs.names.nodes.peek(ino)
+// ForgetReplayable records that a session will not replay its calls on ino with numbers less than below.
+func (fs *FS) ForgetWrites(s fsapi.SessionID, ino fsapi.Ino, below uint64) {
+	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if u := n.unsettled; u != nil && u.session == s && u.landed.Within(below) {
-		n.unsettled = nil
+	if u := n.replayable; u != nil && u.session == s && u.applied.Within(below) {
+		n.replayable = nil
 	}
 }
 
-// Keeps reports whether sessions must keep what they write to an inode until it is durable: not
-// where its acknowledgement class promises nothing.
-func (fs *FS) Keeps(ctx context.Context, ino fsapi.Ino) bool {
+// NeedsReplay reports whether sessions must keep their writes to ino until they are durable. With ack=async they need not.
+func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
 	if ino >= fsapi.VirtualIno {
 		return false
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return true
 	}
-	defer n.release()
-	class, err := fs.inherited.effective(ctx, n)
+	defer n.unpin()
+	class, err := fs.inherited.policyOf(ctx, n)
 	return err != nil || class.Ack != policy.AckAsync
 }
 
-// Commit makes everything durable that was written to an inode before the call, on this machine,
-// whatever the class of the inode waits for besides. What is gone needs nothing.
+// Commit makes all earlier writes to ino locally durable, whatever its ack policy. It succeeds for a deleted inode.
 func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
-	if n := fs.names.nodes.peek(ino); n != nil {
-		defer n.release()
-		return fs.writeback.syncHere(ctx, n)
+	if n := fs.names.nodes.pinCached(ino); n != nil {
+		defer n.unpin()
+		return fs.writeback.syncLocal(ctx, n)
 	}
 	return fs.o.Meta.Sync(ctx)
 }
 
-// Confirm returns when the changes of names and attributes are durable that answers about some
-// inodes rest on (D9).
-func (fs *FS) Confirm(ctx context.Context, inos ...fsapi.Ino) error {
+// SyncMetadata blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
+// with them (D9).
+func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	if fs.o.ReadOnly || fs.o.Meta.Durable(fs.o.Meta.LastSeq()) {
 		return nil
 	}
@@ -206,14 +203,14 @@ func (fs *FS) Confirm(ctx context.Context, inos ...fsapi.Ino) error {
 		if ino >= fsapi.VirtualIno || ino == 0 {
 			continue
 		}
-		n := fs.names.nodes.peek(ino)
-		if n == nil { // it was changed, and is in memory no more
+		n := fs.names.nodes.pinCached(ino)
+		if n == nil { // evicted, so its last change is unknown
 			return fs.o.Meta.Sync(ctx)
 		}
 		n.mu.RLock()
-		seq, pol := n.seq, n.pol
+		seq, pol := n.seq, n.policy
 		n.mu.RUnlock()
-		n.release()
+		n.unpin()
 		if !fs.o.Meta.Durable(seq) && (pol == nil || pol.Ack != policy.AckAsync) {
 			return fs.o.Meta.Sync(ctx)
 		}
@@ -221,30 +218,29 @@ func (fs *FS) Confirm(ctx context.Context, inos ...fsapi.Ino) error {
 	return nil
 }
 
-// Durable reports whether the changes of an inode's names and attributes are durable, as far as that can be told at once.
+// Durable reports, without blocking, whether SyncMetadata is known to be unnecessary for ino.
 func (fs *FS) Durable(ino fsapi.Ino) bool {
-	n := fs.names.nodes.peek(ino)
+	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return false
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return fs.o.Meta.Durable(n.seq) || n.pol != nil && n.pol.Ack == policy.AckAsync
+	return fs.o.Meta.Durable(n.seq) || n.policy != nil && n.policy.Ack == policy.AckAsync
 }
 
-// Reopen opens a file that a session had open when the server ended: nobody's permission is
-// asked again, and it may have no name any more.
+// Reopen opens a file that a session had open at the previous server. It checks no permissions, and the file may be unlinked.
 func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	flags &^= vfs.OpenTrunc | vfs.OpenExcl
 	if ino >= fsapi.VirtualIno {
 		return fs.Open(ctx, c, ino, flags)
 	}
-	n, err := fs.names.node(ctx, ino)
+	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if n.typ != fsapi.TypeRegular {
 		return nil, fsapi.Errorf(fsapi.Stale, "inode %d is not a regular file", ino)
 	}
@@ -254,38 +250,38 @@ func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 		return nil, errGone(ino)
 	}
 	f := fs.openNode(c, n, flags)
-	fs.claims.warn(c, n, use{access: accessOf(flags)})
+	fs.claims.recallNoWait(c, n, fileUse{access: shareAccess(flags)})
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return f.handle(), nil
+	return f.wrapIfStable(), nil
 }
 
-// RevokeLocks releases every lock of an inode that owners hold whose doors begin with a prefix.
+// RevokeLocks releases every lock on ino whose LockOwner.Door has the prefix doors.
 func (fs *FS) RevokeLocks(ino fsapi.Ino, doors string) {
-	if n := fs.names.nodes.peek(ino); n != nil { // else it has no locks, which hold it
-		defer n.release()
+	if n := fs.names.nodes.pinCached(ino); n != nil { // a locked inode is always cached
+		defer n.unpin()
 		fs.locks.revoke(n, doors)
 	}
 }
 
-// LockAwaited reports whether anybody waits for a lock of an inode now.
-func (fs *FS) LockAwaited(ino fsapi.Ino) bool { return fs.locks.awaited(ino) }
+// LockAwaited reports whether a request is waiting for a lock on ino.
+func (fs *FS) LockAwaited(ino fsapi.Ino) bool { return fs.locks.hasWaiters(ino) }
 
-// WasRead says that somebody read an inode whose bytes a session knows.
-func (fs *FS) WasRead(ino fsapi.Ino) {
-	if n := fs.names.nodes.peek(ino); n != nil {
-		defer n.release()
-		fs.writeback.accessed(n)
+// TouchAtime updates the access time after a client has read ino from its cache.
+func (fs *FS) NoteRead(ino fsapi.Ino) {
+	if n := fs.names.nodes.pinCached(ino); n != nil {
+		defer n.unpin()
+		fs.writeback.touchAtime(n)
 	}
 }
 
-// EndReclaim says that no session will open what it had open before (Options.Reclaim): files
-// without names that nobody has open are released.
+// EndReclaim ends the period in which sessions reopen their files (Options.Reclaim), and deletes the unlinked files
+// that none has reopened.
 func (fs *FS) EndReclaim() error {
 	if !fs.reclaiming.Swap(false) {
 		return nil
 	}
-	fs.holders.restartGraces()
+	fs.holders.restartGracePeriods()
 	if fs.readOnly() { // Thaw releases those of a frozen volume
 		return nil
 	}

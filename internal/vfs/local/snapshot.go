@@ -25,14 +25,14 @@ func (fs *FS) Snapshots(ctx context.Context) ([]vfs.Snapshot, error) {
 	return list, nil
 }
 
-// Snapshot finds one by its name: fsapi.NotExist.
+// Snapshot returns the snapshot with a name, or fsapi.NotExist.
 func (fs *FS) Snapshot(ctx context.Context, name string) (vfs.Snapshot, error) {
 	s, err := fs.o.Meta.SnapshotByName(ctx, fs.vol, name)
 	return vfs.Snapshot(s), err
 }
 
-// CreateSnapshot keeps the volume as it is, under s.Name, with everything
-// written before the call; of s, Until and Auto count too. fsapi.Exist.
+// CreateSnapshot takes a snapshot that includes all writes acknowledged before the call. It uses s.Name, s.Until and
+// s.Auto, and returns fsapi.Exist if the name is taken.
 func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot) (vfs.Snapshot, error) {
 	if c.Uid != 0 {
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.NotPermitted, "only the superuser takes snapshots")
@@ -40,10 +40,10 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if fs.closed.Load() {
 		return vfs.Snapshot{}, fs.errClosed()
 	}
-	if fs.shown.Load() != 0 { // the present is not what anybody sees
+	if fs.servedSnapshot.Load() != 0 { // a replica's live tree may be partly updated
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.ReadOnly, "this volume is a replica: take snapshots at its source, or promote it first")
 	}
-	if why := fs.frozenWhy.Load(); why != nil && !s.Auto { // it would stay behind
+	if why := fs.frozenErr.Load(); why != nil && !s.Auto { // the snapshot would not move with the volume
 		return vfs.Snapshot{}, *why
 	}
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
@@ -62,8 +62,8 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	return vfs.Snapshot(made), err
 }
 
-// DeleteSnapshot gives a snapshot up; its space is released in the
-// background. fsapi.NotExist; Immutable where it is kept until later.
+// DeleteSnapshot deletes a snapshot; its space is freed in the background. It returns fsapi.NotExist for an unknown
+// name, and fsapi.Immutable before the snapshot's Until.
 func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) error {
 	if c.Uid != 0 {
 		return fsapi.Errorf(fsapi.NotPermitted, "only the superuser deletes snapshots")
@@ -72,7 +72,7 @@ func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) er
 	if err != nil {
 		return err
 	}
-	if fsapi.SnapshotID(fs.shown.Load()) == s.ID { // else nothing could be read, nor could the replica be promoted
+	if fsapi.SnapshotID(fs.servedSnapshot.Load()) == s.ID { // else nothing could be read, nor could the replica be promoted
 		return fsapi.Errorf(fsapi.Busy, "snapshot %s is the current state of this replica: it is deleted when the next one has arrived", name)
 	}
 	if err := fs.o.Meta.DeleteSnapshot(ctx, fs.vol, s.ID); err != nil {
@@ -86,8 +86,7 @@ func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) er
 	return nil
 }
 
-// DiffSnapshots calls fn for each path that differs between a snapshot and
-// a newer one or (to "") the present.
+// DiffSnapshots calls fn for each path that differs between a snapshot and a newer one, or the live tree if to is empty.
 func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Difference) error) error {
 	a, err := fs.Snapshot(ctx, from)
 	if err != nil {
@@ -101,7 +100,7 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 		if b.ID <= a.ID {
 			return fsapi.Errorf(fsapi.Invalid, "snapshot %q is not newer than %q: give the older one first", to, from)
 		}
-	} else if err := cmp.Or(fs.leases.recallAll(ctx, nil), fs.writeback.barrier()); err != nil { // the present is what was written, not what was stored
+	} else if err := cmp.Or(fs.leases.recallAll(ctx, nil), fs.writeback.flushVolume()); err != nil { // include dirty data
 		return err
 	}
 	return fs.o.Meta.Diff(ctx, fs.vol, a.ID, b.ID, fn)
@@ -110,17 +109,17 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 // snapStep is how many records one transaction releases of a deleted snapshot.
 const snapStep = 1000
 
-// drainSnapshots releases what deleted snapshots held, until nothing waits.
-func (fs *reclaimer) drainSnapshots() {
+// reclaimSnapshots frees the records of all deleted snapshots, in bounded transactions.
+func (fs *reclaimer) reclaimSnapshots() {
 	for {
 		select {
 		case <-fs.stop:
 			return
 		default:
 		}
-		fs.unkeeping.Lock()
+		fs.snapshotMu.Lock()
 		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapStep)
-		fs.unkeeping.Unlock()
+		fs.snapshotMu.Unlock()
 		if err != nil && fsapi.KindOf(err) != fsapi.NotExist { // the volume itself was deleted
 			fs.o.Log.Warn("space of deleted snapshots could not be released; retrying", "err", err)
 		}

@@ -10,19 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// stableFile is a handle of vfs.OpenStable. It compares the content version after each read, so every change fails
-// it unless the writer has provided for it: an append moves the expected version along (spareReadersLocked), and an OpPut
-// first gives the handle a clone (cloneForReaders). Opening and reading store nothing and hold no writer up.
+// stableFile is a handle opened with vfs.OpenStable. A read returns the content as of the open, or vfs.ErrChanged, never a mix
+// (D23): it compares the content version after reading. Two kinds of change keep the handle valid. An append advances its expected
+// version, and an OpPut first moves it to a clone. Opening and reading store nothing and block no writer.
 type stableFile struct {
 	*file
 	attr fsapi.Attr // when it was opened
 
-	version fsapi.ContentVersion // of the node, as long as it begins with the opened content; guarded by node.mu
+	version fsapi.ContentVersion // the node's version while it still begins with the opened content; guarded by node.mu
 	clone   *file                // an orphan with that content; nil: the node has it; guarded by node.mu
 }
 
-// handle returns what the opener of f gets. REQUIRES n.ns, shared, and n.mu.
-func (f *file) handle() vfs.File {
+// wrapIfStable returns f, as a stableFile if its flags ask for one. REQUIRES n.ns, shared, and n.mu.
+func (f *file) wrapIfStable() vfs.File {
 	if f.flags&vfs.OpenStable == 0 {
 		return f
 	}
@@ -31,8 +31,8 @@ func (f *file) handle() vfs.File {
 	return s
 }
 
-// current reports whether the handle reads the node, and that has its content. REQUIRES n.mu.
-func (s *stableFile) current() bool {
+// isCurrent reports whether the original file still has the opened content. REQUIRES n.mu.
+func (s *stableFile) isCurrent() bool {
 	return s.clone == nil && !s.n.gone && s.version == s.n.in.ContentVersion() && s.attr.Size <= s.n.in.Size
 }
 
@@ -40,7 +40,7 @@ func (s *stableFile) current() bool {
 func (s *stableFile) source() *file {
 	s.n.mu.RLock()
 	defer s.n.mu.RUnlock()
-	if s.current() {
+	if s.isCurrent() {
 		return s.file
 	}
 	return s.clone
@@ -59,8 +59,8 @@ func (s *stableFile) read(fn func(from *file) error) error {
 	return vfs.ErrChanged
 }
 
-// within returns how many of n bytes at off the opened content has.
-func (s *stableFile) within(off, n int64) int64 { return min(n, max(s.attr.Size-off, 0)) }
+// clampLength returns how many of n bytes at off the opened content has.
+func (s *stableFile) clampLength(off, n int64) int64 { return min(n, max(s.attr.Size-off, 0)) }
 
 // Attr implements vfs.File.
 func (s *stableFile) Attr(context.Context) (fsapi.Attr, error) { return s.attr, nil }
@@ -68,7 +68,7 @@ func (s *stableFile) Attr(context.Context) (fsapi.Attr, error) { return s.attr, 
 // ReadAt implements vfs.File.
 func (s *stableFile) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
 	err = s.read(func(from *file) (err error) {
-		n, err = from.ReadAt(ctx, p[:s.within(off, int64(len(p)))], off)
+		n, err = from.ReadAt(ctx, p[:s.clampLength(off, int64(len(p)))], off)
 		return err
 	})
 	if err != nil {
@@ -92,7 +92,7 @@ func (s *stableFile) Seek(ctx context.Context, off int64, hole bool) (at int64, 
 // CopyRange implements vfs.File.
 func (s *stableFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, length int64) (n int64, err error) {
 	err = s.read(func(from *file) (err error) {
-		n, err = from.CopyRange(ctx, off, dst, dstOff, s.within(off, length))
+		n, err = from.CopyRange(ctx, off, dst, dstOff, s.clampLength(off, length))
 		return err
 	})
 	if err != nil {
@@ -115,9 +115,9 @@ func (s *stableFile) Close() error {
 	return s.file.Close()
 }
 
-// spareReadersLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
+// keepReadersValidLocked keeps the stable handles valid whose content a write at off has left as it was: those that end
 // before off, and the unaffected ones. before is the content version before the write. REQUIRES n.mu.
-func (n *node) spareReadersLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
+func (n *node) keepReadersValidLocked(before fsapi.ContentVersion, off int64, unaffected []*stableFile) {
 	for _, s := range n.stable {
 		if s.version == before && (off >= s.attr.Size || slices.Contains(unaffected, s)) {
 			s.version = n.in.ContentVersion()
@@ -134,7 +134,7 @@ func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*s
 	var overlap int64
 	f.n.mu.RLock()
 	for _, s := range f.n.stable {
-		if tail := s.attr.Size - off; tail > 0 && tail < int64(len(p)) && s.current() {
+		if tail := s.attr.Size - off; tail > 0 && tail < int64(len(p)) && s.isCurrent() {
 			list, overlap = append(list, s), max(overlap, tail)
 		}
 	}
@@ -151,7 +151,7 @@ func (f *file) unaffectedBy(ctx context.Context, p []byte, off int64) (list []*s
 
 // noteOverwrite records for cloneForReaders that the batch may replace the content of a file.
 func (b *batch) noteOverwrite(ino fsapi.Ino) {
-	if n := b.quiet[ino]; n != nil && b.dry {
+	if n := b.quiesced[ino]; n != nil && b.dry {
 		if b.overwritten == nil {
 			b.overwritten = map[fsapi.Ino]*node{}
 		}
@@ -164,10 +164,10 @@ func (b *batch) noteOverwrite(ino fsapi.Ino) {
 func (b *batch) cloneForReaders() {
 	for ino, n := range b.overwritten {
 		n.ns.Lock()
-		n.hold()
+		n.pin()
 		b.locked[ino] = n
 		n.mu.RLock()
-		wanted := slices.ContainsFunc(n.stable, (*stableFile).current)
+		wanted := slices.ContainsFunc(n.stable, (*stableFile).isCurrent)
 		n.mu.RUnlock()
 		if !wanted {
 			continue
@@ -178,7 +178,7 @@ func (b *batch) cloneForReaders() {
 	}
 }
 
-// moveToClone is cloneForReaders for one file, which is quiet.
+// moveToClone is cloneForReaders for one quiesced file.
 func (b *batch) moveToClone(n *node) error {
 	var newBytes int64
 	for i := range b.ops {
@@ -186,7 +186,7 @@ func (b *batch) moveToClone(n *node) error {
 	}
 	var stored *meta.Inode
 	seq, err := b.fs.update(func(tx *meta.Tx) error {
-		in, err := n.stored(tx)
+		in, err := n.loadStored(tx)
 		if err == nil {
 			stored, err = tx.CloneAsOrphan(in, newBytes, maxClonedExtents)
 		}
@@ -195,12 +195,12 @@ func (b *batch) moveToClone(n *node) error {
 	if err != nil {
 		return err
 	}
-	clone := b.fs.names.nodes.put(stored, seq)
-	defer clone.release()
+	clone := b.fs.names.nodes.addCommitted(stored, seq)
+	defer clone.unpin()
 	own := b.fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
 	n.mu.Lock()
 	for _, s := range n.stable {
-		if s.current() {
+		if s.isCurrent() {
 			s.clone = b.fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoTime)
 		}
 	}

@@ -12,30 +12,30 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// counters are since New, but for handles.
-type counters struct {
-	handles   atomic.Int64
-	read      atomic.Int64
-	written   atomic.Int64
-	syncs     atomic.Int64
-	syncNanos atomic.Int64
-	flights   atomic.Int64
-	legs      atomic.Int64
-	flown     atomic.Int64
-	failures  atomic.Int64
+// volumeCounters back Stats. All but handles only grow.
+type volumeCounters struct {
+	handles      atomic.Int64
+	read         atomic.Int64
+	written      atomic.Int64
+	syncs        atomic.Int64
+	syncNanos    atomic.Int64
+	flushes      atomic.Int64
+	flushedFiles atomic.Int64
+	flushedBytes atomic.Int64
+	failures     atomic.Int64
 }
 
-// ended counts a flight. That a file was removed meanwhile is no failure.
-func (s *counters) ended(f *flight) {
+// countFlush counts a completed batch. The deletion of its file is not a failure.
+func (s *volumeCounters) countFlush(f *flushBatch) {
 	if f.err != nil {
 		if fsapi.KindOf(f.err) != fsapi.Stale {
 			s.failures.Add(1)
 		}
 		return
 	}
-	s.flights.Add(1)
-	s.legs.Add(int64(len(f.legs)))
-	s.flown.Add(f.bytes)
+	s.flushes.Add(1)
+	s.flushedFiles.Add(int64(len(f.inodes)))
+	s.flushedBytes.Add(f.bytes)
 }
 
 // Stats of a volume since it was opened.
@@ -47,21 +47,21 @@ type Stats struct {
 	Read       int64         // bytes given to readers
 	Written    int64         // bytes taken from writers
 	Syncs      int64         // calls of fsync
-	SyncTime   time.Duration // all of them took
+	SyncTime   time.Duration // total time in fsync
 	Flushes    int64         // transactions of write-back
 	Flushed    int64         // files written back, each time counted
 	Stored     int64         // bytes written back
 	Failures   int64         // write-backs that failed
 }
 
-// Stats are for people and metrics.
+// Stats returns the volume's current counters.
 func (fs *FS) Stats() Stats {
 	s := &fs.stats
 	return Stats{
 		Inodes: int64(fs.names.nodes.count()), Handles: s.handles.Load(), Locks: int64(fs.locks.count()),
 		DirtyBytes: fs.writeback.pages.inUse.Load(), Read: s.read.Load(), Written: s.written.Load(),
 		Syncs: s.syncs.Load(), SyncTime: time.Duration(s.syncNanos.Load()),
-		Flushes: s.flights.Load(), Flushed: s.legs.Load(), Stored: s.flown.Load(), Failures: s.failures.Load(),
+		Flushes: s.flushes.Load(), Flushed: s.flushedFiles.Load(), Stored: s.flushedBytes.Load(), Failures: s.failures.Load(),
 	}
 }
 
@@ -76,7 +76,7 @@ func (fs *FS) LocksBy() map[string]int {
 	return by
 }
 
-// HeldLocks are all locks held now.
+// HeldLocks returns a copy of all held locks.
 func (fs *FS) HeldLocks() map[fsapi.Ino][]vfs.Lock {
 	t, held := &fs.locks, map[fsapi.Ino][]vfs.Lock{}
 	t.mu.Lock()
@@ -93,7 +93,7 @@ func (fs *FS) HeldLocks() map[fsapi.Ino][]vfs.Lock {
 
 // statsText is the content of .strake/stats.
 func (fs *FS) statsText(ctx context.Context) ([]byte, error) {
-	u, err := fs.limits.usage(ctx)
+	u, err := fs.admission.volumeUsage(ctx)
 	if err != nil {
 		return nil, err
 	}

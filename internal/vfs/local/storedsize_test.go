@@ -58,7 +58,7 @@ func newMeanwhileRig(t *testing.T, there bool) (r *rig, m *meanwhile) {
 		idle(o)
 		m.Blob, o.Blob, o.Segment = o.Blob, m, 128<<10
 		if there {
-			o.StoreHeld = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.HeldPiece) (*fsapi.Stored, error) {
+			o.StoreStaged = func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, parts []vfs.StagedRange) (*fsapi.Stored, error) {
 				m.run()
 				return r.storeAway(ctx, vol, c, parts)
 			}

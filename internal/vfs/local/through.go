@@ -8,26 +8,26 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A handle reads chunk by chunk while the drive delivers throughRate, with throughSlack to spare.
+// A handle reads chunk by chunk while the drive delivers readThroughRate, with readThroughSlack to spare.
 // A slower one (a disk that seeks, a NAS) does better with the long reads of read-ahead.
 const (
-	throughRate  = 100 // bytes in a microsecond
-	throughSlack = 40 * time.Millisecond
+	readThroughRate  = 100 // bytes per microsecond
+	readThroughSlack = 40 * time.Millisecond
 )
 
-// through is what a handle knows of its reads chunk by chunk.
-type through struct {
-	behind atomic.Int64 // nanoseconds that they took beyond throughRate
+// readThroughState tracks the speed of a handle's chunk-by-chunk reads.
+type readThroughState struct {
+	lag atomic.Int64 // nanoseconds that they took beyond readThroughRate
 }
 
-// readThrough reads the one chunk at off, without read-ahead, for a caller who takes short reads.
-// Blob decodes it straight into p. It returns 0 and no error where the ordinary read is better.
+// readThrough reads the one chunk at off, without read-ahead, if the caller accepts short reads. The chunk is decoded
+// straight into p, which saves a copy. It returns 0 and no error if the ordinary read path is better.
 func (f *file) readThrough(ctx context.Context, p []byte, off int64) (int, error) {
-	if len(p) < blockSize || !vfs.TakesShortReads(ctx) || f.through.behind.Load() > int64(throughSlack) {
+	if len(p) < blockSize || !vfs.TakesShortReads(ctx) || f.chunkReads.lag.Load() > int64(readThroughSlack) {
 		return 0, nil
 	}
 	exts, _, err := f.fs.extentsAt(ctx, f.n, off, off+1, true)
-	if err != nil || len(exts) != 1 || !f.fs.o.Blob.Near(ctx, &exts[0]) {
+	if err != nil || len(exts) != 1 || !f.fs.o.Blob.ReadsLocally(ctx, &exts[0]) {
 		return 0, nil //nolint:nilerr // the ordinary read repeats the lookup, and knows what to do about its errors
 	}
 	start := f.fs.now()
@@ -35,10 +35,10 @@ func (f *file) readThrough(ctx context.Context, p []byte, off int64) (int, error
 	if err != nil {
 		return 0, err
 	}
-	f.through.behind.Add(int64(f.fs.now().Sub(start) - time.Duration(n)*time.Microsecond/throughRate))
+	f.chunkReads.lag.Add(int64(f.fs.now().Sub(start) - time.Duration(n)*time.Microsecond/readThroughRate))
 	f.fs.stats.read.Add(int64(n))
 	if f.flags&vfs.OpenNoTime == 0 {
-		f.fs.writeback.accessed(f.n)
+		f.fs.writeback.touchAtime(f.n)
 	}
 	return n, nil
 }

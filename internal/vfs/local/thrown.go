@@ -10,41 +10,41 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Thrown is something as it was thrown away: a directory counts for all that
-// was deleted with it.
-type Thrown struct {
+// TrashedTree is a trash entry together with the descendants that were deleted with it. The trash stores each removal
+// separately; those below one directory that are at most undeleteGap apart count as one deletion.
+type TrashedTree struct {
 	TrashEntry
-	Entries int64 // what was in a directory, with all below it
-	Bytes   int64 // of the files among it; of a file its size
+	Entries int64 // number of descendants
+	Bytes   int64 // total size of the regular files
 }
 
-// ThrownQuery chooses what Thrown lists.
-type ThrownQuery struct {
+// TrashQuery selects what TrashedTrees lists.
+type TrashQuery struct {
 	Ino   fsapi.Ino // only what was deleted from this directory, which may be deleted itself
 	Path  string    // the same, by path
-	Limit int       // the most to list; 0: 1000
-	// Keep chooses the entries that are listed and counted; nil: all. It may use the volume.
+	Limit int       // maximum number of trees; 0: 1000
+	// Keep filters the entries that are listed and counted; nil keeps all. It may call the FS.
 	Keep func(*TrashEntry) bool
 }
 
-// Thrown lists what was thrown away, the newest first. more says that there is
-// more than the limit. fsapi.NotExist where there is no such directory.
-func (fs *FS) Thrown(ctx context.Context, q ThrownQuery) (list []Thrown, more bool, err error) {
+// TrashedTrees lists the trash grouped by deletion, newest first. more reports that the limit cut the list. It returns
+// fsapi.NotExist if q.Path is neither live nor in the trash.
+func (fs *FS) TrashedTrees(ctx context.Context, q TrashQuery) (list []TrashedTree, more bool, err error) {
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return nil, false, err
 	}
-	l := &thrownList{limit: q.Limit, tops: map[fsapi.Ino]int{}}
+	l := &trashGrouper{limit: q.Limit, roots: map[fsapi.Ino]int{}}
 	if l.limit <= 0 {
 		l.limit = 1000
 	}
 	if q.Ino != 0 || len(splitPath(q.Path)) > 0 {
-		if l.within, err = fs.thrownFrom(ctx, &q); err != nil {
+		if l.within, err = fs.resolveTrashQuery(ctx, &q); err != nil {
 			return nil, false, err
 		}
 	}
-	var back meta.TrashBack
+	var cursor meta.TrashIterator
 	for done := false; !done; {
-		page, err := fs.thrownPage(ctx, &back, q.Keep != nil)
+		page, err := fs.nextTrashPage(ctx, &cursor, q.Keep != nil)
 		if err != nil || len(page) == 0 {
 			return l.list, l.more, err
 		}
@@ -54,7 +54,7 @@ func (fs *FS) Thrown(ctx context.Context, q ThrownQuery) (list []Thrown, more bo
 		}
 		err = fs.view(ctx, func(tx *meta.Tx) error {
 			for i := range page {
-				fs.freshenTrash(&page[i])
+				fs.overlayTrashAttr(&page[i])
 				if err := l.add(tx, &page[i]); err != nil {
 					return err
 				}
@@ -64,15 +64,15 @@ func (fs *FS) Thrown(ctx context.Context, q ThrownQuery) (list []Thrown, more bo
 		if err != nil {
 			return nil, false, err
 		}
-		done = l.complete(&last)
+		done = l.isComplete(&last)
 	}
 	return l.list, l.more, nil
 }
 
-// thrownPage is the next entries of the trash, the newest first, with their paths if these are wanted.
-func (fs *FS) thrownPage(ctx context.Context, back *meta.TrashBack, paths bool) (page []TrashEntry, err error) {
+// nextTrashPage returns the next trash entries, newest first, optionally with their paths.
+func (fs *FS) nextTrashPage(ctx context.Context, cursor *meta.TrashIterator, paths bool) (page []TrashEntry, err error) {
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		page, err = back.Next(tx, trashStep)
+		page, err = cursor.Next(tx, trashStep)
 		for i := 0; paths && err == nil && i < len(page); i++ {
 			page[i].Path, err = tx.TrashPath(&page[i])
 		}
@@ -81,8 +81,8 @@ func (fs *FS) thrownPage(ctx context.Context, back *meta.TrashBack, paths bool) 
 	return page, cmp.Or(err, ctx.Err())
 }
 
-// thrownFrom is the directory that is asked for, in the trash or not.
-func (fs *FS) thrownFrom(ctx context.Context, q *ThrownQuery) (fsapi.Ino, error) {
+// resolveTrashQuery returns the live or trashed directory that q names.
+func (fs *FS) resolveTrashQuery(ctx context.Context, q *TrashQuery) (fsapi.Ino, error) {
 	if q.Ino != 0 {
 		return q.Ino, nil
 	}
@@ -97,20 +97,19 @@ func (fs *FS) thrownFrom(ctx context.Context, q *ThrownQuery) (fsapi.Ino, error)
 	return a.Ino, err
 }
 
-// thrownList gathers what was deleted together. It holds no more than limit
-// entries, whatever was in them.
-type thrownList struct {
-	limit  int
-	within fsapi.Ino // 0: anywhere
-	list   []Thrown
-	last   []int64           // by entry: when the earliest of it was removed, Unix nanoseconds
-	tops   map[fsapi.Ino]int // where a directory is in list
-	more   bool
+// trashGrouper groups trash entries into at most limit trees. Its memory does not depend on their size.
+type trashGrouper struct {
+	limit    int
+	within   fsapi.Ino // 0: anywhere
+	list     []TrashedTree
+	earliest []int64           // per tree, its earliest removal so far, in Unix nanoseconds
+	roots    map[fsapi.Ino]int // the index in list of each directory
+	more     bool
 }
 
-// add counts an entry where it belongs. They come from the newest to the oldest,
-// a directory before what was in it.
-func (l *thrownList) add(tx *meta.Tx, e *TrashEntry) error {
+// add counts an entry towards its tree, or starts a new one. Entries must come newest first, so a directory precedes
+// its contents.
+func (l *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
 	if l.within != 0 {
 		if in, err := tx.IsAncestor(l.within, e.Parent); err != nil && fsapi.KindOf(err) != fsapi.Stale || !in {
 			return err
@@ -118,11 +117,11 @@ func (l *thrownList) add(tx *meta.Tx, e *TrashEntry) error {
 	}
 	at := e.Deleted.UnixNano()
 	for dir := e.Parent; dir != 0 && dir != l.within; {
-		if i, ok := l.tops[dir]; ok {
-			if l.last[i]-at > int64(undeleteGap) {
+		if i, ok := l.roots[dir]; ok {
+			if l.earliest[i]-at > int64(undeleteGap) {
 				break
 			}
-			l.last[i] = at
+			l.earliest[i] = at
 			l.list[i].Entries++
 			l.list[i].Bytes += bytesOf(e)
 			return nil
@@ -145,10 +144,10 @@ func (l *thrownList) add(tx *meta.Tx, e *TrashEntry) error {
 		return err
 	}
 	if e.Attr.Type == fsapi.TypeDirectory {
-		l.tops[e.Ino] = len(l.list)
+		l.roots[e.Ino] = len(l.list)
 	}
-	l.list = append(l.list, Thrown{TrashEntry: *e, Bytes: bytesOf(e)})
-	l.last = append(l.last, at)
+	l.list = append(l.list, TrashedTree{TrashEntry: *e, Bytes: bytesOf(e)})
+	l.earliest = append(l.earliest, at)
 	return nil
 }
 
@@ -159,28 +158,27 @@ func bytesOf(e *TrashEntry) int64 {
 	return e.Attr.Size
 }
 
-// complete reports whether nothing older than e can belong to what is listed.
-func (l *thrownList) complete(e *TrashEntry) bool {
+// isComplete reports whether the list is full and no entry older than e can belong to one of its trees.
+func (l *trashGrouper) isComplete(e *TrashEntry) bool {
 	if !l.more {
 		return false
 	}
 	at := e.Deleted.UnixNano()
-	for _, i := range l.tops {
-		if l.last[i]-at <= int64(undeleteGap) {
+	for _, i := range l.roots {
+		if l.earliest[i]-at <= int64(undeleteGap) {
 			return false
 		}
 	}
 	return true
 }
 
-// EmptyThrown gives up what was at a path last, with all that was deleted with
-// it, and says how many entries that were. Files that are open stay until later.
-// fsapi.NotExist.
-func (fs *FS) EmptyThrown(ctx context.Context, path string) (int, error) {
+// PurgeTrashedTree permanently deletes the tree that was last removed from a path, and returns the number of entries.
+// It skips open files, and returns fsapi.NotExist if the trash has no such tree.
+func (fs *FS) PurgeTrashedTree(ctx context.Context, path string) (int, error) {
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return 0, err
 	}
-	u := &fs.undeletes
+	u := &fs.trashRestorer
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	top, err := fs.findTrash(ctx, &Undelete{Path: path})
@@ -188,21 +186,21 @@ func (fs *FS) EmptyThrown(ctx context.Context, path string) (int, error) {
 		return 0, err
 	}
 	if top == nil {
-		return 0, fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", clean(path))
+		return 0, fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", cleanPath(path))
 	}
-	is := func(e *TrashEntry) bool {
+	isTop := func(e *TrashEntry) bool {
 		return e.Ino == top.Ino && e.Unlinked == top.Unlinked && e.Deleted.Equal(top.Deleted)
 	}
 	if top.Attr.Type != fsapi.TypeDirectory {
-		return fs.reclaimer.dropTrash(ctx, is)
+		return fs.reclaimer.purgeTrash(ctx, isTop)
 	}
 	p := undeletePlan{Top: top.Ino, Dir: top.Parent, Until: top.Deleted.UnixNano()}
-	if err := u.measure(ctx, fs, &p, false); err != nil {
+	if err := u.findDeletionStart(ctx, fs, &p, false); err != nil {
 		return 0, err
 	}
-	// The directory goes last: it says what was in it.
-	n, err := fs.reclaimer.dropTrash(ctx, func(e *TrashEntry) bool {
-		if !p.spans(e) {
+	// Purge the directory last: its descendants are found through it.
+	n, err := fs.reclaimer.purgeTrash(ctx, func(e *TrashEntry) bool {
+		if !p.covers(e) {
 			return false
 		}
 		below := false
@@ -215,6 +213,6 @@ func (fs *FS) EmptyThrown(ctx context.Context, path string) (int, error) {
 	if err != nil {
 		return n, err
 	}
-	m, err := fs.reclaimer.dropTrash(ctx, is)
+	m, err := fs.reclaimer.purgeTrash(ctx, isTop)
 	return n + m, err
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A batch stops its volume while it runs, so the work on its paths is bounded.
+// Limits on path resolution in one batch, which holds locks while it runs.
 const (
-	maxBatchLookups = 250_000 // of directories, but for those that a path shares with the one before
+	maxBatchLookups = 250_000 // directory lookups, excluding the prefix shared with the previous path
 	maxBatchParents = 30_000  // missing parent directories, which may be created
 )
 
-// checkPaths refuses, before anything is locked, the paths that no batch can carry out.
+// checkPaths rejects paths that are too deep, before anything is locked.
 func checkPaths(ops []vfs.Op) error {
 	for i := range ops {
 		depth := strings.Count(strings.Trim(ops[i].Path, "/"), "/") + 1
@@ -28,29 +28,29 @@ func checkPaths(ops []vfs.Op) error {
 	return nil
 }
 
-// trail is the directories on the last path that a batch's transaction resolved. Operations mostly
-// come in tree order, so each path is looked up only from where it leaves the one before.
-type trail struct {
+// pathCache holds the directories of the last path that a batch resolved. Operations mostly come in tree order, so only
+// the part after the common prefix is looked up.
+type pathCache struct {
 	ctx                     context.Context
 	dirs                    []*meta.Inode // by level
 	steps, lookups, missing int
 }
 
 // reset begins a run of the transaction.
-func (t *trail) reset() { *t = trail{ctx: t.ctx} }
+func (t *pathCache) reset() { *t = pathCache{ctx: t.ctx} }
 
-// alive counts a step, and fails once the caller has gone.
-func (t *trail) alive() error {
+// checkCancelled counts a step, and periodically checks the caller's context.
+func (t *pathCache) checkCancelled() error {
 	if t.steps++; t.steps%vfs.CancelEvery != 0 {
 		return nil
 	}
 	return vfs.Interrupted(t.ctx)
 }
 
-// descend is lookup for the directory at a level of a path; 0 is in the root.
-func (x *opRun) descend(level int, dir *meta.Inode, name string) (*meta.Inode, error) {
-	t := &x.b.trail
-	if err := t.alive(); err != nil {
+// lookupComponent is a cached lookup for one component of a path. Level 0 is an entry of the root.
+func (x *txOp) lookupComponent(level int, dir *meta.Inode, name string) (*meta.Inode, error) {
+	t := &x.b.paths
+	if err := t.checkCancelled(); err != nil {
 		return nil, err
 	}
 	if level < len(t.dirs) { // a transaction changes inodes in place, so a move or removal shows

@@ -16,47 +16,46 @@ import (
 type TrashEntry = meta.TrashEntry
 
 const (
-	reclaimStep = 1000 // records that one transaction releases
-	trashStep   = 256  // entries of the trash that one transaction drops
-	trashCheck  = time.Minute
+	reclaimStep     = 1000 // records that one transaction releases
+	trashStep       = 256  // entries of the trash that one transaction drops
+	janitorInterval = time.Minute
 
-	// reclaimPause is how long removed files gather, so that those which are removed
-	// one after another are released in one transaction.
+	// reclaimPause delays reclamation, so that consecutive removals share one transaction.
 	reclaimPause = 100 * time.Millisecond
 )
 
-// janitor releases storage of what was removed, deleted snapshots among it, and
-// expires the trash.
-func (fs *FS) janitor() {
+// runJanitor frees the storage of removed files and deleted snapshots until the volume is closed. Periodically it also
+// expires the trash, request records and tombstones, and applies automatic retention. It never frees an open file.
+func (fs *FS) runJanitor() {
 	if !fs.readOnly() {
-		fs.undeletes.goOn(fs)
+		fs.trashRestorer.resumePlans(fs)
 	}
-	look := fs.o.Clock.After(trashCheck) // it goes on while storage is released
+	tick := fs.o.Clock.After(janitorInterval) // not reset by other wake-ups
 	for {
-		fs.reclaimer.drainReclaim()
-		fs.reclaimer.drainSnapshots()
+		fs.reclaimer.reclaimInodes()
+		fs.reclaimer.reclaimSnapshots()
 		select {
 		case <-fs.stop:
 			return
 		case <-fs.reclaimer.expireLingering():
-		case <-fs.reclaimer.reclaim:
-			if !fs.reclaimer.gatherRemoved() {
+		case <-fs.reclaimer.wake:
+			if !fs.reclaimer.awaitMoreRemovals() {
 				return
 			}
 			fs.reclaimer.orphans.dropClosed(&fs.reclaimer)
-		case <-look:
-			look = fs.o.Clock.After(trashCheck)
+		case <-tick:
+			tick = fs.o.Clock.After(janitorInterval)
 			if fs.readOnly() {
 				continue
 			}
-			fs.undeletes.tend(fs)
-			if err := fs.requests.sweep(); err != nil {
+			fs.trashRestorer.resumeAndExpire(fs)
+			if err := fs.requests.deleteExpired(); err != nil {
 				fs.o.Log.Warn("old requests of NFS clients could not be deleted", "err", err)
 			}
 			if err := fs.o.Meta.ExpireTombstones(fs.ctx, fs.vol); err != nil {
 				fs.o.Log.Warn("tombstones of removed names could not be deleted; retrying", "err", err)
 			}
-			if err := cmp.Or(fs.commitDue(fs.ctx), fs.o.Meta.KeepRetentionClock(fs.ctx)); err != nil {
+			if err := cmp.Or(fs.applyDueRetention(fs.ctx), fs.o.Meta.SaveRetentionClock(fs.ctx)); err != nil {
 				fs.o.Log.Warn("files could not be put under retention; retrying", "err", err)
 			}
 		}
@@ -65,39 +64,38 @@ func (fs *FS) janitor() {
 
 func (fs *reclaimer) wakeReclaim() {
 	select {
-	case fs.reclaim <- struct{}{}:
+	case fs.wake <- struct{}{}:
 	default:
 	}
 }
 
-// gatherRemoved waits for more to be removed; false where the volume is closed. Who
-// asked to wake the janitor until it returns need not ask again.
-func (fs *reclaimer) gatherRemoved() bool {
+// awaitMoreRemovals waits for reclaimPause and consumes any wake-up sent meanwhile. It returns false if the volume is closed.
+func (fs *reclaimer) awaitMoreRemovals() bool {
 	select {
 	case <-fs.stop:
 		return false
 	case <-fs.o.Clock.After(reclaimPause):
 	}
 	select {
-	case <-fs.reclaim:
+	case <-fs.wake:
 	default:
 	}
 	return true
 }
 
-// Release returns when the storage of files and snapshots that were deleted before the call is given up. The janitor
-// would do it a moment later. A frozen volume gives up snapshots only. Safe for concurrent use.
-func (fs *FS) Release() {
+// ReclaimNow frees the storage of the files and snapshots deleted before the call, without waiting for the janitor. A
+// frozen volume frees only snapshots. Safe for concurrent use.
+func (fs *FS) ReclaimNow() {
 	if fs.o.ReadOnly {
 		return
 	}
-	fs.reclaimer.orphans.drop(&fs.reclaimer)
-	fs.reclaimer.drainReclaim()
-	fs.reclaimer.drainSnapshots()
+	fs.reclaimer.orphans.dropAll(&fs.reclaimer)
+	fs.reclaimer.reclaimInodes()
+	fs.reclaimer.reclaimSnapshots()
 }
 
-// drainReclaim releases storage until nothing waits.
-func (fs *reclaimer) drainReclaim() {
+// reclaimInodes frees the records of all deleted inodes, in bounded transactions.
+func (fs *reclaimer) reclaimInodes() {
 	for !fs.readOnly() {
 		select {
 		case <-fs.stop:
@@ -119,31 +117,31 @@ func (fs *reclaimer) drainReclaim() {
 	}
 }
 
-// orphans are inodes whose last handle was closed, to be handed to Reclaim.
-type orphans struct {
-	dropping sync.Mutex // held while they are handed over; before mu
+// closedOrphans queues the unlinked inodes whose last handle was closed, for deletion.
+type closedOrphans struct {
+	dropMu sync.Mutex // held while they are deleted; taken before mu
 
 	mu   sync.Mutex
 	inos []fsapi.Ino // guarded by mu
 }
 
-func (o *orphans) add(fs *reclaimer, ino fsapi.Ino) {
+func (o *closedOrphans) add(fs *reclaimer, ino fsapi.Ino) {
 	o.mu.Lock()
 	o.inos = append(o.inos, ino)
 	o.mu.Unlock()
 	fs.wakeReclaim()
 }
 
-// drop is dropClosed for a caller that needs the space now: replaced files linger no longer.
-func (o *orphans) drop(fs *reclaimer) {
-	fs.lingering.end(func(time.Time) bool { return true })
+// dropAll is dropClosed for a caller that needs the space now. It also drops lingering replaced files.
+func (o *closedOrphans) dropAll(fs *reclaimer) {
+	fs.lingering.closeExpired(func(time.Time) bool { return true })
 	o.dropClosed(fs)
 }
 
-// dropClosed returns when all that were added before the call count no more.
-func (o *orphans) dropClosed(fs *reclaimer) {
-	o.dropping.Lock()
-	defer o.dropping.Unlock()
+// dropClosed deletes the orphans queued before the call, which then no longer count as usage.
+func (o *closedOrphans) dropClosed(fs *reclaimer) {
+	o.dropMu.Lock()
+	defer o.dropMu.Unlock()
 	if fs.readOnly() {
 		return
 	}
@@ -159,7 +157,7 @@ func (o *orphans) dropClosed(fs *reclaimer) {
 	}
 }
 
-// dropInos hands inodes to Reclaim. Those that are gone already do not matter.
+// dropInos calls drop for each inode, in bounded transactions. It ignores inodes that are already deleted.
 func (fs *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
 	for len(inos) > 0 {
 		k := min(len(inos), trashStep)
@@ -191,8 +189,7 @@ func (fs *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) e
 	return err
 }
 
-// dropOrphans drops what a process left that ended with files open and
-// unlinked, unless it is open again.
+// dropOrphans deletes the unlinked files that were open when an earlier process ended, unless they have been reopened.
 func (fs *reclaimer) dropOrphans() error {
 	var after fsapi.Ino
 	for {
@@ -205,32 +202,32 @@ func (fs *reclaimer) dropOrphans() error {
 			return err
 		}
 		after = inos[len(inos)-1]
-		unused := slices.DeleteFunc(inos, fs.inUse)
+		unused := slices.DeleteFunc(inos, fs.keepIfOpen)
 		if err := fs.dropInos(unused, (*meta.Tx).DropOrphan); err != nil {
 			return err
 		}
 	}
 }
 
-// inUse reports whether an inode without names is open. One that is not is gone from then on.
-func (fs *reclaimer) inUse(ino fsapi.Ino) bool {
-	n := fs.names.nodes.peek(ino)
+// keepIfOpen reports whether an orphan is open. Otherwise it marks the node deleted, so that it cannot be opened any more.
+func (fs *reclaimer) keepIfOpen(ino fsapi.Ino) bool {
+	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return false
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.opens > 0 {
 		return true
 	}
-	fs.writeback.endLocked(n)
+	fs.writeback.markDeletedLocked(n)
 	return false
 }
 
-// eachTrash calls fn for pages of the trash, oldest first, until it returns
+// forEachTrashPage calls fn for pages of the trash, oldest first, until it returns
 // false.
-func (fs *reclaimer) eachTrash(ctx context.Context, fn func([]meta.TrashEntry) (more bool, err error)) error {
+func (fs *reclaimer) forEachTrashPage(ctx context.Context, fn func([]meta.TrashEntry) (more bool, err error)) error {
 	var after *meta.TrashEntry
 	for {
 		var page []meta.TrashEntry
@@ -248,11 +245,11 @@ func (fs *reclaimer) eachTrash(ctx context.Context, fn func([]meta.TrashEntry) (
 	}
 }
 
-// expireTrash drops what expired by now, but for what is being restored.
-func (fs *reclaimer) expireTrash(ctx context.Context, now time.Time, busy []undeletePlan) (int, error) {
-	return fs.dropTrash(ctx, func(e *meta.TrashEntry) bool {
-		for i := range busy {
-			if busy[i].spans(e) {
+// expireTrash purges the entries that have expired, except those that an unfinished restore needs.
+func (fs *reclaimer) expireTrash(ctx context.Context, now time.Time, restoring []undeletePlan) (int, error) {
+	return fs.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
+		for i := range restoring {
+			if restoring[i].covers(e) {
 				return false
 			}
 		}
@@ -260,14 +257,13 @@ func (fs *reclaimer) expireTrash(ctx context.Context, now time.Time, busy []unde
 	})
 }
 
-// dropTrash drops what pick picks, unless it is open: that is left for the next
-// time.
-func (fs *reclaimer) dropTrash(ctx context.Context, pick func(*meta.TrashEntry) bool) (count int, err error) {
-	// Removed names go first, while it is known where they were.
-	if count, err = fs.dropUnlinked(ctx, pick); err != nil {
+// purgeTrash permanently deletes the matching entries and returns their number. It skips open files.
+func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
+	// Purge removed hard links first, while their parent directories still exist.
+	if count, err = fs.purgeRemovedLinks(ctx, match); err != nil {
 		return count, err
 	}
-	err = fs.eachTrash(ctx, func(page []meta.TrashEntry) (bool, error) {
+	err = fs.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
 		fs.gate.RLock()
 		defer fs.gate.RUnlock()
 		var nodes []*node
@@ -275,23 +271,23 @@ func (fs *reclaimer) dropTrash(ctx context.Context, pick func(*meta.TrashEntry) 
 		defer func() {
 			for _, n := range nodes {
 				n.ns.Unlock()
-				n.release()
+				n.unpin()
 			}
 		}()
 		for i := range page {
-			if !pick(&page[i]) {
+			if !match(&page[i]) {
 				continue
 			}
-			n, err := fs.names.node(ctx, page[i].Ino)
+			n, err := fs.names.pinNode(ctx, page[i].Ino)
 			if err != nil {
-				continue // somebody else dropped it
+				continue // purged concurrently
 			}
 			if !n.ns.TryLock() { // it is being opened or restored
-				n.release()
+				n.unpin()
 				continue
 			}
 			nodes = append(nodes, n)
-			if n.droppable() {
+			if n.isPurgeable() {
 				inos = append(inos, n.ino)
 			}
 		}
@@ -301,7 +297,7 @@ func (fs *reclaimer) dropTrash(ctx context.Context, pick func(*meta.TrashEntry) 
 		for _, n := range nodes {
 			n.mu.Lock()
 			if n.opens == 0 && n.in.Flags&meta.Trashed != 0 {
-				fs.writeback.endLocked(n)
+				fs.writeback.markDeletedLocked(n)
 			}
 			n.mu.Unlock()
 		}
@@ -314,12 +310,12 @@ func (fs *reclaimer) dropTrash(ctx context.Context, pick func(*meta.TrashEntry) 
 	return count, err
 }
 
-// dropUnlinked forgets removed names that pick picks.
-func (fs *reclaimer) dropUnlinked(ctx context.Context, pick func(*meta.TrashEntry) bool) (count int, err error) {
+// purgeRemovedLinks deletes the matching trash entries of removed hard links.
+func (fs *reclaimer) purgeRemovedLinks(ctx context.Context, match func(*meta.TrashEntry) bool) (count int, err error) {
 	for {
 		var list []meta.TrashEntry
 		err := fs.view(ctx, func(tx *meta.Tx) (err error) {
-			list, err = tx.Unlinked(reclaimStep, pick)
+			list, err = tx.Unlinked(reclaimStep, match)
 			return err
 		})
 		if err == nil && len(list) > 0 {
@@ -332,8 +328,8 @@ func (fs *reclaimer) dropUnlinked(ctx context.Context, pick func(*meta.TrashEntr
 	}
 }
 
-// droppable reports whether n is in the trash and not open.
-func (n *node) droppable() bool {
+// isPurgeable reports whether n is in the trash and not open.
+func (n *node) isPurgeable() bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.opens == 0 && n.in.Flags&meta.Trashed != 0
@@ -344,13 +340,13 @@ func (fs *FS) Trash(ctx context.Context, limit int) (entries []TrashEntry, more 
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return nil, false, err
 	}
-	err = fs.reclaimer.eachTrash(ctx, func(page []meta.TrashEntry) (bool, error) {
+	err = fs.reclaimer.forEachTrashPage(ctx, func(page []meta.TrashEntry) (bool, error) {
 		for _, e := range page {
 			if limit > 0 && len(entries) == limit {
 				more = true
 				return false, nil
 			}
-			fs.freshenTrash(&e)
+			fs.overlayTrashAttr(&e)
 			entries = append(entries, e)
 		}
 		return true, nil
@@ -358,22 +354,20 @@ func (fs *FS) Trash(ctx context.Context, limit int) (entries []TrashEntry, more 
 	return entries, more, err
 }
 
-// freshenTrash puts what is in memory of a deleted inode over what is stored:
-// it may have data that is not stored yet.
-func (fs *FS) freshenTrash(e *TrashEntry) {
-	if a, ok := fs.names.nodes.getattr(e.Ino); ok {
+// overlayTrashAttr replaces the entry's stored attributes with the cached ones: a trashed file may have dirty data.
+func (fs *FS) overlayTrashAttr(e *TrashEntry) {
+	if a, ok := fs.names.nodes.cachedAttr(e.Ino); ok {
 		e.Attr = a
 	}
 }
 
-// EmptyTrash drops one entry (ino not 0), or those deleted before a time,
-// or (zero) all. Files that are open stay until later. The result counts
-// what was dropped.
+// EmptyTrash purges the entry ino or, if ino is 0, all entries deleted before a time (zero: all). It skips open files,
+// and returns the number purged.
 func (fs *FS) EmptyTrash(ctx context.Context, ino fsapi.Ino, before time.Time) (int, error) {
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return 0, err
 	}
-	return fs.reclaimer.dropTrash(ctx, func(e *meta.TrashEntry) bool {
+	return fs.reclaimer.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
 		if ino != 0 {
 			return e.Ino == ino
 		}
@@ -381,8 +375,7 @@ func (fs *FS) EmptyTrash(ctx context.Context, ino fsapi.Ino, before time.Time) (
 	})
 }
 
-// makeParents makes the directories of a path that are not there. One that is
-// in the trash is not restored for it: a new one takes its place.
+// makeParents creates the missing directories of a path and returns the last. It does not restore them from the trash.
 func (fs *FS) makeParents(ctx context.Context, c *fsapi.Cred, names []string) (fsapi.Ino, error) {
 	dir := fsapi.RootIno
 	for _, name := range names {

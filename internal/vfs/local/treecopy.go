@@ -15,48 +15,44 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// CopyProgress is how far a restore or clone has come.
+// CopyProgress reports the progress of a restore or clone.
 type CopyProgress struct {
-	Seen    int64 // inodes of the source looked at
-	Changed int64 // made, moved or made equal
-	Removed int64 // names taken away
-	// Kept are paths that stay as they are because they are under retention,
-	// the first keptMax of them.
+	Seen    int64 // source inodes visited
+	Changed int64 // inodes created, moved or updated
+	Removed int64 // names removed
+	// Kept lists up to maxKeptPaths paths that retention prevented from changing.
 	Kept []string
 }
 
-const keptMax = 100
+const maxKeptPaths = 100
 
-// treeCopy makes part of the live tree equal to part of a snapshot's. What is
-// equal already is left alone, so that one that was broken off goes on where it
-// was. Content is shared.
+// treeCopy makes a live subtree equal to a subtree of a snapshot, sharing its chunks. It skips whatever is already
+// equal, so repeating an interrupted copy resumes it. Files under retention are reported and never changed.
 //
-// With same, an inode that is there still, under whatever name below top, is
-// moved to where it was rather than recreated. Then two passes are needed:
-// names that the snapshot does not have go only when everything else has been
-// found its place.
+// With inPlace, an inode that still exists anywhere below top is moved back instead of recreated, and keeps its number. That takes
+// two passes: populateDir puts every entry of the snapshot in place, and only then pruneDir removes the other entries.
 type treeCopy struct {
 	fs       *FS
 	c        *fsapi.Cred
 	id       fsapi.SnapshotID
-	same     bool
-	top      fsapi.Ino // same: the live directory to stay below; 0: nothing is moved
+	inPlace  bool
+	top      fsapi.Ino // with inPlace, inodes are moved only from below this directory; 0: none is moved
 	progress func(CopyProgress)
 
-	whole  bool // the inode made last has all its content
-	done   CopyProgress
-	linked map[fsapi.Ino]fsapi.Ino // of inodes with several names: what stands for them
+	lastComplete bool // the inode created last already has all its extents
+	done         CopyProgress
+	linked       map[fsapi.Ino]fsapi.Ino // maps each hard-linked source inode to its live counterpart
 }
 
-// copyPage is how many names are looked at together.
+// copyPage is how many directory entries are read at a time.
 const copyPage = 256
 
 func (t *treeCopy) view(ctx context.Context, fn func(tx *meta.Tx) error) error {
 	return t.fs.o.Meta.ViewAt(ctx, t.fs.vol, t.id, fn)
 }
 
-// source reads an inode of the snapshot.
-func (t *treeCopy) source(ctx context.Context, ino fsapi.Ino) (in *meta.Inode, err error) {
+// sourceInode reads an inode of the snapshot.
+func (t *treeCopy) sourceInode(ctx context.Context, ino fsapi.Ino) (in *meta.Inode, err error) {
 	err = t.view(ctx, func(tx *meta.Tx) error {
 		in, err = tx.Inode(ino)
 		return err
@@ -64,19 +60,18 @@ func (t *treeCopy) source(ctx context.Context, ino fsapi.Ino) (in *meta.Inode, e
 	return in, err
 }
 
-func (t *treeCopy) seen() {
+func (t *treeCopy) countVisit() {
 	if t.done.Seen++; t.done.Seen%64 == 0 && t.progress != nil {
 		t.progress(t.done)
 	}
 }
 
-// refused takes an error that says that something is under retention for an
-// entry of the report.
-func (t *treeCopy) refused(ctx context.Context, dir fsapi.Ino, name string, err error) error {
+// skipIfRetained turns fsapi.Immutable into an entry of Kept, and returns any other error.
+func (t *treeCopy) skipIfRetained(ctx context.Context, dir fsapi.Ino, name string, err error) error {
 	if err == nil || fsapi.KindOf(err) != fsapi.Immutable {
 		return err
 	}
-	if len(t.done.Kept) < keptMax {
+	if len(t.done.Kept) < maxKeptPaths {
 		path, perr := vfs.PathOf(ctx, t.fs, dir)
 		if perr != nil {
 			path = fmt.Sprintf("#%d", dir)
@@ -86,9 +81,9 @@ func (t *treeCopy) refused(ctx context.Context, dir fsapi.Ino, name string, err 
 	return nil
 }
 
-// fill is the first pass: every name of the snapshot's directory src is in the
-// live directory dir, and so on below.
-func (t *treeCopy) fill(ctx context.Context, src, dir fsapi.Ino) error {
+// populateDir is the first pass. It recursively copies every entry of the snapshot's directory src into the live
+// directory dir.
+func (t *treeCopy) populateDir(ctx context.Context, src, dir fsapi.Ino) error {
 	for last := ""; ; {
 		if err := ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.Interrupted, err, "copy a tree")
@@ -113,119 +108,119 @@ func (t *treeCopy) fill(ctx context.Context, src, dir fsapi.Ino) error {
 	}
 }
 
-// entry makes dir/name what the inode src of the snapshot is, and fills it.
-func (t *treeCopy) entry(ctx context.Context, dir fsapi.Ino, name string, src fsapi.Ino) error {
-	t.seen()
-	in, err := t.source(ctx, src)
+// copyEntry makes dir/name equal to the snapshot's inode src, recursively.
+func (t *treeCopy) copyEntry(ctx context.Context, dir fsapi.Ino, name string, src fsapi.Ino) error {
+	t.countVisit()
+	in, err := t.sourceInode(ctx, src)
 	if err != nil {
 		return err
 	}
-	t.whole = false
-	ino, err := t.place(ctx, dir, name, in)
+	t.lastComplete = false
+	ino, err := t.ensureEntry(ctx, dir, name, in)
 	switch {
 	case err != nil:
-		return t.refused(ctx, dir, name, err)
+		return t.skipIfRetained(ctx, dir, name, err)
 	case in.Type == fsapi.TypeDirectory:
-		return t.fill(ctx, src, ino)
-	case t.whole:
+		return t.populateDir(ctx, src, ino)
+	case t.lastComplete:
 		return nil
 	}
-	return t.refused(ctx, dir, name, t.equal(ctx, ino, in))
+	return t.skipIfRetained(ctx, dir, name, t.syncFile(ctx, ino, in))
 }
 
-// place sees to it that dir/name is an inode that stands for in: itself, where
-// it is still there, or another of its type.
-func (t *treeCopy) place(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (fsapi.Ino, error) {
-	stands := in.Ino
+// ensureEntry makes dir/name the live counterpart of in, and returns its number. That is the original inode if it still
+// exists, or another of its type.
+func (t *treeCopy) ensureEntry(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (fsapi.Ino, error) {
+	counterpart := in.Ino
 	if in.Nlink > 1 && in.Type != fsapi.TypeDirectory && t.linked[in.Ino] != 0 {
-		stands = t.linked[in.Ino]
+		counterpart = t.linked[in.Ino]
 	}
-	now, err := t.fs.Lookup(ctx, t.c, dir, name)
+	live, err := t.fs.Lookup(ctx, t.c, dir, name)
 	if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 		return 0, err
 	}
 	occupied := err == nil
-	if occupied && now.Ino == stands && (t.same || stands != in.Ino) {
-		return t.remember(in, stands), nil
+	if occupied && live.Ino == counterpart && (t.inPlace || counterpart != in.Ino) {
+		return t.recordLink(in, counterpart), nil
 	}
-	if occupied && now.Type == in.Type {
-		if stays, err := t.fs.holdsRetained(ctx, &now); err != nil || stays { // it cannot make way, and is restored in place
-			return now.Ino, err
+	if occupied && live.Type == in.Type {
+		if stays, err := t.fs.containsRetained(ctx, &live); err != nil || stays { // it cannot be moved aside, so reuse it
+			return live.Ino, err
 		}
 	}
-	alive, err := t.alive(ctx, dir, in, stands)
+	survivor, err := t.findSurvivor(ctx, dir, in, counterpart)
 	if err != nil {
 		return 0, err
 	}
-	if alive == nil && occupied {
-		ok, err := t.takesPlace(ctx, &now, in)
+	if survivor == nil && occupied {
+		ok, err := t.canReuse(ctx, &live, in)
 		if err != nil {
 			return 0, err
 		}
 		if ok {
-			return t.remember(in, now.Ino), nil
+			return t.recordLink(in, live.Ino), nil
 		}
 	}
 	if occupied {
-		if err := t.clear(ctx, dir, name, &now); err != nil {
+		if err := t.freeName(ctx, dir, name, &live); err != nil {
 			return 0, err
 		}
 	}
 	t.done.Changed++
-	ino, err := t.bring(ctx, dir, name, in, alive)
+	ino, err := t.attachInode(ctx, dir, name, in, survivor)
 	if err != nil {
 		return 0, err
 	}
-	return t.remember(in, ino), nil
+	return t.recordLink(in, ino), nil
 }
 
-// remember notes what stands for an inode with several names.
-func (t *treeCopy) remember(in *meta.Inode, ino fsapi.Ino) fsapi.Ino {
+// recordLink records the live counterpart of a hard-linked inode, and returns ino.
+func (t *treeCopy) recordLink(in *meta.Inode, ino fsapi.Ino) fsapi.Ino {
 	if in.Nlink > 1 && in.Type != fsapi.TypeDirectory {
 		t.linked[in.Ino] = ino
 	}
 	return ino
 }
 
-// alive is the live inode to be moved or linked to where in was: one that
-// stands for it already, or itself; nil where there is none.
-func (t *treeCopy) alive(ctx context.Context, dir fsapi.Ino, in *meta.Inode, stands fsapi.Ino) (found *meta.Inode, err error) {
-	if stands == in.Ino && !t.same {
+// findSurvivor returns the live inode that can be moved or linked into dir for in: the counterpart of an earlier hard
+// link, or the original inode. It returns nil if there is none.
+func (t *treeCopy) findSurvivor(ctx context.Context, dir fsapi.Ino, in *meta.Inode, counterpart fsapi.Ino) (found *meta.Inode, err error) {
+	if counterpart == in.Ino && !t.inPlace {
 		return nil, nil
 	}
 	err = t.fs.view(ctx, func(tx *meta.Tx) error {
-		now, err := tx.Inode(stands)
+		live, err := tx.Inode(counterpart)
 		if err != nil {
 			if fsapi.KindOf(err) == fsapi.Stale {
 				return nil
 			}
 			return err
 		}
-		if now.Nlink == 0 || now.Type != in.Type {
+		if live.Nlink == 0 || live.Type != in.Type {
 			return nil
 		}
-		if stands != in.Ino {
-			found = now
+		if counterpart != in.Ino {
+			found = live
 			return nil
 		}
 		if t.top == 0 {
 			return nil
 		}
-		below, err := tx.IsAncestor(t.top, now.Parent)
+		below, err := tx.IsAncestor(t.top, live.Parent)
 		if err != nil || !below {
 			return err
 		}
-		if now.Type == fsapi.TypeDirectory {
-			// A directory does not go below itself.
-			if above, err := tx.IsAncestor(now.Ino, dir); err != nil || above {
+		if live.Type == fsapi.TypeDirectory {
+			// A directory cannot move below itself.
+			if above, err := tx.IsAncestor(live.Ino, dir); err != nil || above {
 				return err
 			}
-			// One with a retained file stays, and a new one takes its old place.
-			if errors.Is(tx.MutableBelow(now.Ino), fsapi.Immutable) {
+			// A directory with a retained file cannot move, so it is recreated.
+			if errors.Is(tx.MutableBelow(live.Ino), fsapi.Immutable) {
 				return nil
 			}
 		}
-		found = now
+		found = live
 		return nil
 	})
 	if err != nil {
@@ -234,27 +229,26 @@ func (t *treeCopy) alive(ctx context.Context, dir fsapi.Ino, in *meta.Inode, sta
 	return t.outsideHistory(ctx, found)
 }
 
-// takesPlace reports whether what has the name now can be made to stand for in,
-// which is gone: it is of the same type, has no other name that would change
-// with it, and the snapshot does not need it elsewhere.
-func (t *treeCopy) takesPlace(ctx context.Context, now *fsapi.Attr, in *meta.Inode) (bool, error) {
-	isDir := now.Type == fsapi.TypeDirectory
-	if now.Type != in.Type || !isDir && now.Type != fsapi.TypeRegular {
+// canReuse reports whether the inode that now has the name can become the counterpart of in. It must have the same
+// type, have no unrelated hard link, and not be needed elsewhere in the snapshot.
+func (t *treeCopy) canReuse(ctx context.Context, live *fsapi.Attr, in *meta.Inode) (bool, error) {
+	isDir := live.Type == fsapi.TypeDirectory
+	if live.Type != in.Type || !isDir && live.Type != fsapi.TypeRegular {
 		return false, nil
 	}
-	if !isDir && (now.Nlink > 1 && in.Nlink == 1 || in.Nlink > 1 && t.linked[in.Ino] != 0) {
+	if !isDir && (live.Nlink > 1 && in.Nlink == 1 || in.Nlink > 1 && t.linked[in.Ino] != 0) {
 		return false, nil
 	}
-	if !t.same || t.top == 0 {
+	if !t.inPlace || t.top == 0 {
 		return true, nil
 	}
-	needed, err := t.needed(ctx, now.Ino)
+	needed, err := t.linkedInSnapshot(ctx, live.Ino)
 	return !needed, err
 }
 
-// needed reports whether a live inode has a name in the snapshot.
-func (t *treeCopy) needed(ctx context.Context, ino fsapi.Ino) (bool, error) {
-	in, err := t.source(ctx, ino)
+// linkedInSnapshot reports whether a live inode has a name in the snapshot.
+func (t *treeCopy) linkedInSnapshot(ctx context.Context, ino fsapi.Ino) (bool, error) {
+	in, err := t.sourceInode(ctx, ino)
 	if err != nil {
 		if fsapi.KindOf(err) == fsapi.Stale {
 			return false, nil
@@ -264,53 +258,52 @@ func (t *treeCopy) needed(ctx context.Context, ino fsapi.Ino) (bool, error) {
 	return in.Nlink > 0, nil
 }
 
-// clear frees a name: what the snapshot has elsewhere goes aside until its turn
-// comes, and so does a directory, below which there may be some of that; the rest
-// is removed.
-func (t *treeCopy) clear(ctx context.Context, dir fsapi.Ino, name string, now *fsapi.Attr) error {
-	needed := t.same && t.top != 0
-	if needed && now.Type != fsapi.TypeDirectory {
+// freeName makes a name available. An inode that the snapshot needs elsewhere, or a directory that may contain one,
+// gets a temporary name. Anything else is removed.
+func (t *treeCopy) freeName(ctx context.Context, dir fsapi.Ino, name string, live *fsapi.Attr) error {
+	needed := t.inPlace && t.top != 0
+	if needed && live.Type != fsapi.TypeDirectory {
 		var err error
-		if needed, err = t.needed(ctx, now.Ino); err != nil {
+		if needed, err = t.linkedInSnapshot(ctx, live.Ino); err != nil {
 			return err
 		}
 	}
 	if !needed {
-		return t.remove(ctx, dir, name, now)
+		return t.removeTree(ctx, dir, name, live)
 	}
-	aside := fmt.Sprintf(fsapi.TempPrefix+"restore-%d-%d", now.Ino, t.done.Seen)
+	aside := fmt.Sprintf(fsapi.TempPrefix+"restore-%d-%d", live.Ino, t.done.Seen)
 	return t.fs.Rename(ctx, t.c, dir, name, dir, aside, vfs.RenameNoReplace)
 }
 
-// remove removes a name with everything below it.
-func (t *treeCopy) remove(ctx context.Context, dir fsapi.Ino, name string, now *fsapi.Attr) error {
-	if history, err := t.isHistory(ctx, dir, &fsapi.Dirent{Name: name, Attr: *now}); err != nil || history {
+// removeTree removes a name with everything below it.
+func (t *treeCopy) removeTree(ctx context.Context, dir fsapi.Ino, name string, live *fsapi.Attr) error {
+	if history, err := t.isHistory(ctx, dir, &fsapi.Dirent{Name: name, Attr: *live}); err != nil || history {
 		return err
 	}
-	if now.Type != fsapi.TypeDirectory {
+	if live.Type != fsapi.TypeDirectory {
 		t.done.Removed++
 		return t.fs.Unlink(ctx, t.c, dir, name)
 	}
 	for last := ""; ; {
-		page, err := t.live(ctx, now.Ino, last)
+		page, err := t.readLiveDir(ctx, live.Ino, last)
 		if err != nil {
 			return err
 		}
 		if len(page) == 0 {
 			t.done.Removed++
-			return t.rmdir(ctx, dir, name, now.Ino)
+			return t.rmdir(ctx, dir, name, live.Ino)
 		}
 		for i := range page {
 			last = page[i].Name
-			if err := t.remove(ctx, now.Ino, last, &page[i].Attr); err != nil {
+			if err := t.removeTree(ctx, live.Ino, last, &page[i].Attr); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// live is a page of a live directory.
-func (t *treeCopy) live(ctx context.Context, dir fsapi.Ino, last string) (page []fsapi.Dirent, err error) {
+// readLiveDir returns a page of the entries after last.
+func (t *treeCopy) readLiveDir(ctx context.Context, dir fsapi.Ino, last string) (page []fsapi.Dirent, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fsapi.Wrap(fsapi.Interrupted, err, "copy a tree")
 	}
@@ -321,168 +314,166 @@ func (t *treeCopy) live(ctx context.Context, dir fsapi.Ino, last string) (page [
 	return page, err
 }
 
-// bring gives dir/name, which is free, to what is to stand for in: the live
-// inode, the inode out of the trash, or a new one.
-func (t *treeCopy) bring(ctx context.Context, dir fsapi.Ino, name string, in, alive *meta.Inode) (fsapi.Ino, error) {
+// attachInode gives the unused name dir/name to the counterpart of in: the survivor if there is one, else the original
+// from the trash, else a new inode.
+func (t *treeCopy) attachInode(ctx context.Context, dir fsapi.Ino, name string, in, survivor *meta.Inode) (fsapi.Ino, error) {
 	switch {
-	case alive != nil && (alive.Ino != in.Ino || in.Nlink > 1 && in.Type != fsapi.TypeDirectory):
-		_, err := t.fs.Link(ctx, t.c, alive.Ino, dir, name)
-		return alive.Ino, err
-	case alive != nil:
-		return alive.Ino, t.fs.Rename(ctx, t.c, alive.Parent, alive.Name, dir, name, vfs.RenameNoReplace)
+	case survivor != nil && (survivor.Ino != in.Ino || in.Nlink > 1 && in.Type != fsapi.TypeDirectory):
+		_, err := t.fs.Link(ctx, t.c, survivor.Ino, dir, name)
+		return survivor.Ino, err
+	case survivor != nil:
+		return survivor.Ino, t.fs.Rename(ctx, t.c, survivor.Parent, survivor.Name, dir, name, vfs.RenameNoReplace)
 	}
-	if t.same {
-		back, err := t.untrash(ctx, dir, name, in)
-		if err != nil || back {
+	if t.inPlace {
+		restored, err := t.restoreFromTrash(ctx, dir, name, in)
+		if err != nil || restored {
 			return in.Ino, err
 		}
 	}
-	return t.plant(ctx, dir, name, in)
+	return t.createCopy(ctx, dir, name, in)
 }
 
-// untrash brings an inode back from the trash, if it is there.
-func (t *treeCopy) untrash(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (bool, error) {
-	n, err := t.fs.names.node(ctx, in.Ino)
+// restoreFromTrash brings an inode back from the trash, if it is there.
+func (t *treeCopy) restoreFromTrash(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (bool, error) {
+	n, err := t.fs.names.pinNode(ctx, in.Ino)
 	if err != nil {
 		if fsapi.KindOf(err) == fsapi.Stale {
 			return false, nil
 		}
 		return false, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if n.flags()&meta.Trashed == 0 || n.typ != in.Type {
 		return false, nil
 	}
-	err = t.fs.restore(ctx, t.c, n, dir, name)
+	err = t.fs.relinkInode(ctx, t.c, n, dir, name)
 	if fsapi.KindOf(err) == fsapi.NotExist && err != nil {
 		return false, nil // it has just expired
 	}
 	return err == nil, err
 }
 
-// plant makes a new inode like in, content and all where it is not large.
-func (t *treeCopy) plant(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (fsapi.Ino, error) {
+// createCopy creates an inode like in, with as many of its extents as one transaction takes.
+func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, in *meta.Inode) (fsapi.Ino, error) {
 	fs := t.fs
-	d, err := fs.enter(ctx, t.c, dir, name)
+	d, err := fs.dirForChange(ctx, t.c, dir, name)
 	if err != nil {
 		return 0, err
 	}
-	defer d.release()
-	if hasDeleted(ctx, fs, t.c, d, name) {
+	defer d.unpin()
+	if hasDeletedDir(ctx, fs, t.c, d, name) {
 		a, err := fs.Mknod(ctx, t.c, dir, name, vfs.NewNode{Type: in.Type, Mode: in.Mode, Target: in.Target})
 		return a.Ino, err
 	}
-	holds, err := fs.inherited.effective(ctx, d)
+	dirPolicy, err := fs.inherited.policyOf(ctx, d)
 	if err != nil {
 		return 0, err
 	}
-	n, err := t.plantIn(d, name, in, &holds.Policy)
+	n, err := t.commitCopy(d, name, in, &dirPolicy.Policy)
 	if err != nil {
 		return 0, err
 	}
-	defer n.release()
+	defer n.unpin()
 	return n.ino, nil
 }
 
-func (t *treeCopy) plantIn(d *node, name string, in *meta.Inode, holds *policy.Policy) (*node, error) {
+func (t *treeCopy) commitCopy(d *node, name string, in *meta.Inode, dirPolicy *policy.Policy) (*node, error) {
 	fs := t.fs
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
 	d.ns.Lock()
 	defer d.ns.Unlock()
-	var dirIn, made *meta.Inode
+	var dirIn, created *meta.Inode
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
-		tx.By(t.c)
+		tx.SetCaller(t.c)
 		if dirIn, err = tx.Inode(d.ino); err != nil {
 			return err
 		}
 		tx.AnyDepth()
-		made, err = tx.Create(dirIn, name, meta.NewInode{
+		created, err = tx.Create(dirIn, name, meta.NewInode{
 			Type: in.Type, Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Rdev: in.Rdev, Target: in.Target,
 		})
 		if err != nil || in.Type == fsapi.TypeDirectory {
 			return err
 		}
-		if err := fs.pendCommit(tx, holds, made); err != nil {
+		if err := fs.scheduleRetention(tx, dirPolicy, created); err != nil {
 			return err
 		}
-		old, err := tx.At(t.id)
+		snap, err := tx.At(t.id)
 		if err != nil {
 			return err
 		}
-		if _, err := t.likeness(tx, old, made, in); err != nil {
+		if _, err := t.copyAttrs(tx, snap, created, in); err != nil {
 			return err
 		}
-		end, err := shareStep(tx, old, made, in, 0)
-		t.whole = end == fsapi.MaxFileSize
-		return cmp.Or(err, tx.SetInode(made))
+		end, err := cloneExtents(tx, snap, created, in, 0)
+		t.lastComplete = end == fsapi.MaxFileSize
+		return cmp.Or(err, tx.SetInode(created))
 	})
 	if err != nil {
 		return nil, err
 	}
-	n := fs.born(d, dirIn, made, name, seq)
-	if made.Flags&meta.HasPolicy != 0 {
+	n := fs.installCreated(d, dirIn, created, name, seq)
+	if created.Flags&meta.HasPolicy != 0 {
 		fs.inherited.policies.gen.Add(1)
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: made.Ino, Dir: d.ino, Name: name, Type: made.Type, Door: t.c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: created.Ino, Dir: d.ino, Name: name, Type: created.Type, Door: t.c.Door})
 	return n, nil
 }
 
-// shareStep makes a part of a file's extents from `from` on those of the
-// snapshot's, a bounded number, and returns where it ended: MaxFileSize at the
-// end. The size follows.
-func shareStep(tx, old *meta.Tx, now, was *meta.Inode, from int64) (end int64, err error) {
-	if was.Type != fsapi.TypeRegular {
+// cloneExtents replaces a bounded number of the live file's extents, starting at from, with those of the source, and
+// adjusts its size. It returns the offset reached, or fsapi.MaxFileSize when done.
+func cloneExtents(tx, snap *meta.Tx, live, source *meta.Inode, from int64) (end int64, err error) {
+	if source.Type != fsapi.TypeRegular {
 		return fsapi.MaxFileSize, nil
 	}
-	theirs, err := old.Extents(was.Ino, from, fsapi.MaxFileSize, allocStep)
+	wanted, err := snap.Extents(source.Ino, from, fsapi.MaxFileSize, extentsPerTx)
 	if err != nil {
 		return from, err
 	}
-	ours, err := tx.Extents(now.Ino, from, fsapi.MaxFileSize, allocStep)
+	current, err := tx.Extents(live.Ino, from, fsapi.MaxFileSize, extentsPerTx)
 	if err != nil {
 		return from, err
 	}
 	end = fsapi.MaxFileSize
-	for _, list := range [][]fsapi.Extent{theirs, ours} {
-		if len(list) == allocStep {
-			end = min(end, list[allocStep-1].End())
+	for _, list := range [][]fsapi.Extent{wanted, current} {
+		if len(list) == extentsPerTx {
+			end = min(end, list[extentsPerTx-1].End())
 		}
 	}
-	theirs, ours = shifted(theirs, from, end, 0), shifted(ours, from, end, 0)
-	if !slices.EqualFunc(theirs, ours, sameExtent) {
-		if err := tx.SetExtents(now, from, end, theirs); err != nil {
+	wanted, current = clipAndShift(wanted, from, end, 0), clipAndShift(current, from, end, 0)
+	if !slices.EqualFunc(wanted, current, sameExtent) {
+		if err := tx.SetExtents(live, from, end, wanted); err != nil {
 			return from, err
 		}
 	}
-	now.Size = was.Size
+	live.Size = source.Size
 	if end < fsapi.MaxFileSize {
-		now.Size = min(was.Size, end)
+		live.Size = min(source.Size, end)
 	}
 	return end, nil
 }
 
-// sameExtent reports whether two extents hold the same bytes of one chunk,
-// wherever it lies.
+// sameExtent reports whether two extents map the same range of the same chunk, wherever that is stored.
 func sameExtent(a, b fsapi.Extent) bool {
 	return a.Off == b.Off && a.Len == b.Len && a.Kind == b.Kind && a.Chunk == b.Chunk && a.ChunkOff == b.ChunkOff && a.ChunkLen == b.ChunkLen
 }
 
-// equal makes a live inode, not a directory, equal to one of the snapshot.
-func (t *treeCopy) equal(ctx context.Context, ino fsapi.Ino, was *meta.Inode) error {
-	n, err := t.fs.names.node(ctx, ino)
+// syncFile gives a live non-directory the content and attributes of an inode of the snapshot.
+func (t *treeCopy) syncFile(ctx context.Context, ino fsapi.Ino, source *meta.Inode) error {
+	n, err := t.fs.names.pinNode(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
-	if n.untouched(was) {
+	defer n.unpin()
+	if n.unchangedSince(source) {
 		return nil
 	}
-	if err := t.fs.claims.begin(ctx, t.c, n, use{changes: true}); err != nil { // no share reservation keeps an administrator from restoring
+	if err := t.fs.claims.beginUse(ctx, t.c, n, fileUse{changes: true}); err != nil { // no share reservation keeps an administrator from restoring
 		return err
 	}
-	defer n.changed()
-	if err := t.keepVersion(ctx, n, was); err != nil {
+	defer n.endUse()
+	if err := t.preserveVersion(ctx, n, source); err != nil {
 		return err
 	}
 	n.io.Lock()
@@ -493,17 +484,17 @@ func (t *treeCopy) equal(ctx context.Context, ino fsapi.Ino, was *meta.Inode) er
 	changed := false
 	for from := int64(0); from < fsapi.MaxFileSize; {
 		end := from
-		did, err := t.alter(ctx, n, func(tx, old *meta.Tx, in *meta.Inode) (bool, error) {
+		did, err := t.updateInode(ctx, n, func(tx, snap *meta.Tx, in *meta.Inode) (bool, error) {
 			before, size := in.Change, in.Size
 			var err error
-			if end, err = shareStep(tx, old, in, was, from); err != nil {
+			if end, err = cloneExtents(tx, snap, in, source, from); err != nil {
 				return false, err
 			}
-			likened := false
+			attrsChanged := false
 			if end == fsapi.MaxFileSize {
-				likened, err = t.likeness(tx, old, in, was)
+				attrsChanged, err = t.copyAttrs(tx, snap, in, source)
 			}
-			return likened || in.Change != before || in.Size != size, err
+			return attrsChanged || in.Change != before || in.Size != size, err
 		})
 		if err != nil {
 			return err
@@ -512,24 +503,23 @@ func (t *treeCopy) equal(ctx context.Context, ino fsapi.Ino, was *meta.Inode) er
 	}
 	if changed {
 		t.done.Changed++
-		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: was.Type, Len: -1, Door: t.c.Door})
+		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: source.Type, Len: -1, Door: t.c.Door})
 	}
 	return nil
 }
 
-// untouched reports whether n is certainly as it was. Times alone do not say so:
-// clocks are coarse, and are set back.
-func (n *node) untouched(was *meta.Inode) bool {
+// unchangedSince reports whether n is certainly equal to its state in the snapshot. Times alone do not prove that:
+// clocks are coarse and can be set back.
+func (n *node) unchangedSince(source *meta.Inode) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	a, b := &n.in.Attr, &was.Attr
-	return a.Ino == b.Ino && a.Change == b.Change && n.data == nil && len(n.held) == 0 && n.pend&^fAtime == 0 && len(n.flights) == 0 && n.in.Flags == was.Flags &&
+	a, b := &n.in.Attr, &source.Attr
+	return a.Ino == b.Ino && a.Change == b.Change && n.data == nil && len(n.staged) == 0 && n.pending&^fAtime == 0 && len(n.flushes) == 0 && n.in.Flags == source.Flags &&
 		a.Ctime.Equal(b.Ctime) && a.Mtime.Equal(b.Mtime) && a.Size == b.Size && a.Used == b.Used && a.Mode == b.Mode && a.Nlink == b.Nlink
 }
 
-// alter commits what fn changes of a live inode, and reports whether it did
-// change anything.
-func (t *treeCopy) alter(ctx context.Context, n *node, fn func(tx, old *meta.Tx, in *meta.Inode) (bool, error)) (bool, error) {
+// updateInode commits fn's changes to a live inode, and reports whether there were any.
+func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *meta.Tx, in *meta.Inode) (bool, error)) (bool, error) {
 	fs := t.fs
 	fs.gate.RLock()
 	defer fs.gate.RUnlock()
@@ -538,40 +528,40 @@ func (t *treeCopy) alter(ctx context.Context, n *node, fn func(tx, old *meta.Tx,
 	if n.isGone() {
 		return false, errGone(n.ino)
 	}
-	if err := fs.mutable(ctx, n); err != nil {
+	if err := fs.checkMutable(ctx, n); err != nil {
 		return false, err
 	}
 	var stored *meta.Inode
 	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: t.c.Door}
 	seq, err := fs.update(func(tx *meta.Tx) error {
-		tx.By(t.c)
-		in, err := n.inTx(tx)
+		tx.SetCaller(t.c)
+		in, err := n.loadForUpdate(tx)
 		if err != nil {
 			return err
 		}
-		old, err := tx.At(t.id)
+		snap, err := tx.At(t.id)
 		if err != nil {
 			return err
 		}
-		changed, err := fn(tx, old, in)
+		changed, err := fn(tx, snap, in)
 		if err != nil {
 			return err
 		}
 		if !changed {
-			return errEnough
+			return errRollback
 		}
 		stored = in
-		fs.note(tx, event)
+		fs.logChange(tx, event)
 		return tx.SetInode(in)
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errRollback) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
 	n.mu.Lock()
-	n.pend &^= fAtime
+	n.pending &^= fAtime
 	n.installLocked(stored, seq)
 	n.extents.clear()
 	n.acl = nil
@@ -582,17 +572,17 @@ func (t *treeCopy) alter(ctx context.Context, n *node, fn func(tx, old *meta.Tx,
 	return true, nil
 }
 
-// likeness gives an inode the attributes, extended attributes and policy of one
+// copyAttrs gives an inode the attributes, extended attributes and policy of one
 // of the snapshot, and reports whether it differed.
-func (t *treeCopy) likeness(tx, old *meta.Tx, in, was *meta.Inode) (changed bool, err error) {
-	if in.Mode != was.Mode || in.Uid != was.Uid || in.Gid != was.Gid || in.Rdev != was.Rdev || in.Skew != was.Skew || !in.Mtime.Equal(was.Mtime) {
+func (t *treeCopy) copyAttrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed bool, err error) {
+	if in.Mode != source.Mode || in.Uid != source.Uid || in.Gid != source.Gid || in.Rdev != source.Rdev || in.Skew != source.Skew || !in.Mtime.Equal(source.Mtime) {
 		changed = true
 	}
-	labelled, err := t.labels(tx, old, in, was)
+	xattrsChanged, err := t.copyXattrs(tx, snap, in, source)
 	if err != nil {
 		return false, err
 	}
-	own, err := old.Policy(was.Ino)
+	own, err := snap.Policy(source.Ino)
 	if err != nil {
 		return false, err
 	}
@@ -606,23 +596,23 @@ func (t *treeCopy) likeness(tx, old *meta.Tx, in, was *meta.Inode) (changed bool
 			return false, err
 		}
 	}
-	in.Mode, in.Uid, in.Gid, in.Rdev = was.Mode, was.Uid, was.Gid, was.Rdev
-	in.Atime, in.Mtime, in.Skew, in.Ctime = was.Atime, was.Mtime, was.Skew, tx.Now()
-	return changed || labelled, nil
+	in.Mode, in.Uid, in.Gid, in.Rdev = source.Mode, source.Uid, source.Gid, source.Rdev
+	in.Atime, in.Mtime, in.Skew, in.Ctime = source.Atime, source.Mtime, source.Skew, tx.Now()
+	return changed || xattrsChanged, nil
 }
 
-// labels makes extended attributes equal; retention is not among them.
-func (t *treeCopy) labels(tx, old *meta.Tx, in, was *meta.Inode) (changed bool, err error) {
-	theirs, err := old.Xattrs(was.Ino)
+// copyXattrs makes the extended attributes equal, except retention and S3 versioning.
+func (t *treeCopy) copyXattrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed bool, err error) {
+	wanted, err := snap.Xattrs(source.Ino)
 	if err != nil {
 		return false, err
 	}
-	ours, err := tx.Xattrs(in.Ino)
+	current, err := tx.Xattrs(in.Ino)
 	if err != nil {
 		return false, err
 	}
-	for _, name := range ours {
-		if slices.Contains(theirs, name) || !restorable(tx, in, name) {
+	for _, name := range current {
+		if slices.Contains(wanted, name) || !restorable(tx, in, name) {
 			continue
 		}
 		changed = true
@@ -630,15 +620,15 @@ func (t *treeCopy) labels(tx, old *meta.Tx, in, was *meta.Inode) (changed bool, 
 			return false, err
 		}
 	}
-	for _, name := range theirs {
+	for _, name := range wanted {
 		if !restorable(tx, in, name) {
 			continue
 		}
-		value, err := old.Xattr(was.Ino, name)
+		value, err := snap.Xattr(source.Ino, name)
 		if err != nil {
 			return false, err
 		}
-		if slices.Contains(ours, name) {
+		if slices.Contains(current, name) {
 			have, err := tx.Xattr(in.Ino, name)
 			if err != nil {
 				return false, err
@@ -655,67 +645,66 @@ func (t *treeCopy) labels(tx, old *meta.Tx, in, was *meta.Inode) (changed bool, 
 	return changed, nil
 }
 
-// finish is the second pass: names that the snapshot's directory does not have
-// go, and directories get their attributes.
-func (t *treeCopy) finish(ctx context.Context, src, dir fsapi.Ino) error {
+// pruneDir is the second pass. It recursively removes the entries that the snapshot lacks, and sets the attributes of
+// directories.
+func (t *treeCopy) pruneDir(ctx context.Context, src, dir fsapi.Ino) error {
 	for last := ""; ; {
-		page, err := t.live(ctx, dir, last)
+		page, err := t.readLiveDir(ctx, dir, last)
 		if err != nil {
 			return err
 		}
 		if len(page) == 0 {
-			return t.finishDir(ctx, src, dir)
+			return t.copyDirAttrs(ctx, src, dir)
 		}
 		for i := range page {
 			e := &page[i]
 			if last = e.Name; dir == fsapi.RootIno && last == vfs.VirtualName {
 				continue
 			}
-			if err := t.finishEntry(ctx, src, dir, e); err != nil {
+			if err := t.pruneEntry(ctx, src, dir, e); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (t *treeCopy) finishEntry(ctx context.Context, src, dir fsapi.Ino, e *fsapi.Dirent) error {
+func (t *treeCopy) pruneEntry(ctx context.Context, src, dir fsapi.Ino, e *fsapi.Dirent) error {
 	if history, err := t.isHistory(ctx, dir, e); err != nil || history {
 		return err
 	}
-	was, err := t.inSnapshot(ctx, src, dir, e.Name)
+	source, err := t.inSnapshot(ctx, src, dir, e.Name)
 	switch {
-	case err != nil && fsapi.KindOf(err) == fsapi.NotExist: // also of a copy that was broken off, and goes on from another snapshot
-		return t.refused(ctx, dir, e.Name, t.remove(ctx, dir, e.Name, &e.Attr))
+	case err != nil && fsapi.KindOf(err) == fsapi.NotExist: // or left by an interrupted copy of another snapshot
+		return t.skipIfRetained(ctx, dir, e.Name, t.removeTree(ctx, dir, e.Name, &e.Attr))
 	case err != nil:
 		return err
-	case was.Type == fsapi.TypeDirectory && e.Type == fsapi.TypeDirectory:
-		return t.finish(ctx, was.Ino, e.Ino)
+	case source.Type == fsapi.TypeDirectory && e.Type == fsapi.TypeDirectory:
+		return t.pruneDir(ctx, source.Ino, e.Ino)
 	}
 	return nil
 }
 
-// finishDir gives a directory its attributes.
-func (t *treeCopy) finishDir(ctx context.Context, src, dir fsapi.Ino) error {
-	was, err := t.source(ctx, src)
+func (t *treeCopy) copyDirAttrs(ctx context.Context, src, dir fsapi.Ino) error {
+	source, err := t.sourceInode(ctx, src)
 	if err != nil {
 		return err
 	}
-	n, err := t.fs.names.dir(ctx, dir)
+	n, err := t.fs.names.pinDir(ctx, dir)
 	if err != nil {
 		return err
 	}
-	defer n.release()
-	_, err = t.alter(ctx, n, func(tx, old *meta.Tx, in *meta.Inode) (bool, error) { return t.likeness(tx, old, in, was) })
+	defer n.unpin()
+	_, err = t.updateInode(ctx, n, func(tx, snap *meta.Tx, in *meta.Inode) (bool, error) { return t.copyAttrs(tx, snap, in, source) })
 	return err
 }
 
-// all copies a directory: what it holds, and itself.
-func (t *treeCopy) all(ctx context.Context, src, dir fsapi.Ino) error {
+// copyDir runs both passes.
+func (t *treeCopy) copyDir(ctx context.Context, src, dir fsapi.Ino) error {
 	if t.linked == nil {
 		t.linked = map[fsapi.Ino]fsapi.Ino{}
 	}
-	if err := t.fill(ctx, src, dir); err != nil {
+	if err := t.populateDir(ctx, src, dir); err != nil {
 		return err
 	}
-	return t.finish(ctx, src, dir)
+	return t.pruneDir(ctx, src, dir)
 }

@@ -226,7 +226,7 @@ func TestThrownListsWhatWasThrownAway(t *testing.T) {
 	r.put("single", []byte("12345"))
 	r.rm("single")
 	r.rmr("d")
-	list, more, err := r.fs.Thrown(r.ctx, local.ThrownQuery{})
+	list, more, err := r.fs.TrashedTrees(r.ctx, local.TrashQuery{})
 	r.ok(err)
 	if len(list) != 2 || more || list[0].Path != "d" || list[0].Entries != held || list[1].Path != "single" || list[1].Bytes != 5 {
 		t.Fatalf("thrown away were %+v", list)
@@ -234,12 +234,12 @@ func TestThrownListsWhatWasThrownAway(t *testing.T) {
 	if !list[0].HasUser || list[0].User != 0 {
 		t.Errorf("it is not known who did it: %+v", list[0].Removal)
 	}
-	list, more, err = r.fs.Thrown(r.ctx, local.ThrownQuery{Limit: 1})
+	list, more, err = r.fs.TrashedTrees(r.ctx, local.TrashQuery{Limit: 1})
 	r.ok(err)
 	if len(list) != 1 || !more || list[0].Entries != held {
 		t.Errorf("the newest is %+v", list)
 	}
-	list, _, err = r.fs.Thrown(r.ctx, local.ThrownQuery{Path: "/d/sub"})
+	list, _, err = r.fs.TrashedTrees(r.ctx, local.TrashQuery{Path: "/d/sub"})
 	r.ok(err)
 	for _, e := range list {
 		if !strings.HasPrefix(e.Path, "d/sub/") {
@@ -249,12 +249,12 @@ func TestThrownListsWhatWasThrownAway(t *testing.T) {
 	if len(list) == 0 {
 		t.Error("nothing was in d/sub")
 	}
-	n, err := r.fs.EmptyThrown(r.ctx, "/d")
+	n, err := r.fs.PurgeTrashedTree(r.ctx, "/d")
 	r.ok(err)
 	if int64(n) != held+1 {
 		t.Errorf("%d entries were given up, want %d", n, held+1)
 	}
-	list, _, err = r.fs.Thrown(r.ctx, local.ThrownQuery{})
+	list, _, err = r.fs.TrashedTrees(r.ctx, local.TrashQuery{})
 	r.ok(err)
 	if len(list) != 1 || list[0].Path != "single" {
 		t.Errorf("the trash still has %+v", list)

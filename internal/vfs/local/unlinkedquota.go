@@ -10,19 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// unlinked knows the open files that were written after they lost their last name, as temporary
-// files are. Stored usage of directories and owners leaves them out, so that deleting makes room
-// at once. Writes are admitted as if they were still there.
-type unlinked struct {
+// unlinkedWriters tracks open files that are written after their last link was removed, such as temporary files. The
+// stored usage of directories and owners excludes them, so that a deletion frees quota at once. Admission adds them
+// back, so that they cannot bypass a quota.
+type unlinkedWriters struct {
 	mu    sync.Mutex
-	files map[fsapi.Ino]*quotaRoot // with the innermost quota of its directory; guarded by mu
+	files map[fsapi.Ino]*quotaLimit // with the innermost quota of its directory; guarded by mu
 }
 
-// unlinkedSweep is after how many more files those that were closed are forgotten.
+// unlinkedSweep is the number of new entries after which closed files are pruned.
 const unlinkedSweep = 1024
 
-// noteUnlinked remembers n, which is about to be written under some quota, if it has no name.
-func (fs *limits) noteUnlinked(n *node) {
+// noteUnlinked tracks n, which is about to be written under a quota, if it has no links.
+func (fs *admission) noteUnlinked(n *node) {
 	n.mu.RLock()
 	named, inner := n.in.Nlink > 0, n.quota
 	n.mu.RUnlock()
@@ -32,20 +32,20 @@ func (fs *limits) noteUnlinked(n *node) {
 	u := &fs.quotas.unlinked
 	u.mu.Lock()
 	if u.files == nil {
-		u.files = map[fsapi.Ino]*quotaRoot{}
+		u.files = map[fsapi.Ino]*quotaLimit{}
 	}
 	was := len(u.files)
 	u.files[n.ino] = cmp.Or(inner, u.files[n.ino])
 	sweep := len(u.files) > was && len(u.files)%unlinkedSweep == 0
 	u.mu.Unlock()
 	if sweep {
-		fs.unlinkedBytes(&quotaRoot{})
+		fs.unlinkedBytes(&quotaLimit{})
 	}
 }
 
-// unlinkedBytes is the stored data of those files that count to r. It forgets the closed ones.
-func (fs *limits) unlinkedBytes(r *quotaRoot) (sum int64) {
-	if r.ino == fsapi.RootIno { // the volume's usage has them
+// unlinkedBytes returns the stored bytes of the tracked files under r, and prunes closed files.
+func (fs *admission) unlinkedBytes(r *quotaLimit) (sum int64) {
+	if r.ino == fsapi.RootIno { // the volume's usage includes them
 		return 0
 	}
 	u := &fs.quotas.unlinked
@@ -65,20 +65,20 @@ func (fs *limits) unlinkedBytes(r *quotaRoot) (sum int64) {
 	return sum
 }
 
-// openUnlinked is what is stored of a file, and whether it is open for writing and has no name.
-func (fs *limits) openUnlinked(ino fsapi.Ino) (fsapi.Attr, bool) {
-	n := fs.names.nodes.peek(ino)
+// openUnlinked returns a file's attributes, and whether it is unlinked and open for writing.
+func (fs *admission) openUnlinked(ino fsapi.Ino) (fsapi.Attr, bool) {
+	n := fs.names.nodes.pinCached(ino)
 	if n == nil {
 		return fsapi.Attr{}, false
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.in.Attr, n.in.Nlink == 0 && n.writers > 0 && !n.gone
 }
 
-// covers reports whether r holds for a file whose innermost quota of a directory is inner.
-func (r *quotaRoot) covers(a *fsapi.Attr, inner *quotaRoot) bool {
+// covers reports whether r applies to a file whose innermost directory quota is inner.
+func (r *quotaLimit) covers(a *fsapi.Attr, inner *quotaLimit) bool {
 	if r.owner != nil {
 		owners := ownersOf(a)
 		return slices.Contains(owners[:], *r.owner)
@@ -91,9 +91,9 @@ func (r *quotaRoot) covers(a *fsapi.Attr, inner *quotaRoot) bool {
 	return false
 }
 
-// lastPlace is an inode that has the quotas of in: itself, or the directory that it had its last
-// name in, if that is still there.
-func lastPlace(tx *meta.Tx, n *node, in *meta.Inode) *meta.Inode {
+// quotaAnchor returns the inode whose quotas apply to in: in itself or, if it is unlinked, its last parent if that
+// still exists.
+func quotaAnchor(tx *meta.Tx, n *node, in *meta.Inode) *meta.Inode {
 	if in.Nlink > 0 {
 		return in
 	}

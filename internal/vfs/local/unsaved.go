@@ -9,17 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Unsaved is what a volume holds in memory only: the end of the process would lose
-// it.
+// Unsaved summarizes the changes that exist only in memory, and would be lost if the process exited.
 type Unsaved struct {
 	Files int      // inodes with data or attributes that are not stored
 	Bytes int64    // of their data in memory
 	Paths []string // some of them, those with the most data first
-	Err   error    // why one of them could not be stored last; nil: none failed
+	Err   error    // the last write-back error of one of them, or nil
 }
 
-// FindUnsaved looks through the inodes in memory, and finds the paths of at most
-// limit of them, none once the volume is closed. It waits for no drive.
+// FindUnsaved scans the cached inodes. It resolves at most limit paths, and none if the volume is closed. It waits for
+// no drive.
 func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	type file struct {
 		ino   fsapi.Ino
@@ -29,18 +28,18 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 		u     Unsaved
 		files []file
 	)
-	for _, n := range fs.names.nodes.held() {
+	for _, n := range fs.names.nodes.pinReferenced() {
 		n.mu.RLock()
-		if !n.gone && (n.dirtyLocked() || len(n.flights) > 0) {
-			f := file{ino: n.ino, bytes: n.unstoredLocked()}
-			if n.fail != nil {
-				u.Err = cmp.Or(u.Err, n.fail.err)
+		if !n.gone && (n.dirtyLocked() || len(n.flushes) > 0) {
+			f := file{ino: n.ino, bytes: n.dirtyBytesLocked()}
+			if n.flushErr != nil {
+				u.Err = cmp.Or(u.Err, n.flushErr.err)
 			}
 			u.Bytes += f.bytes
 			files = append(files, f)
 		}
 		n.mu.RUnlock()
-		n.release()
+		n.unpin()
 	}
 	u.Files = len(files)
 	slices.SortFunc(files, func(a, b file) int {
@@ -54,11 +53,10 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	return u
 }
 
-// held are the nodes in memory that somebody uses, dirty ones among them, held for
-// the caller.
-func (t *table) held() (list []*node) {
-	for i := range t.bins {
-		b := &t.bins[i]
+// pinReferenced returns all nodes in use, which includes the dirty ones. The caller must release them.
+func (t *nodeCache) pinReferenced() (list []*node) {
+	for i := range t.shards {
+		b := &t.shards[i]
 		b.mu.RLock()
 		for _, n := range b.nodes {
 			if n.refs.Load() > 0 {

@@ -10,11 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Directories in a bucket with versioning (V3). A deleted directory is another inode than the one
-// that was removed, and than the one that takes its name: handles, links and kernels that know
-// either never see it come back.
+// This file implements rule V3 of versionzone.go: history stays at its key when directories are removed or renamed. A
+// "deleted directory" is a tombstone that holds that history. It is a different inode from both the removed directory
+// and any successor of the same name, so that no handle or kernel cache sees a removed inode return.
 
-// Bounds of a directory that is renamed in, into or out of a bucket with versioning.
+// Limits on a directory that is renamed within, into or out of a versioned bucket, which takes one transaction.
 const (
 	maxMovedEntries  = 200_000
 	maxMovedVersions = 10_000
@@ -26,9 +26,9 @@ func errFileOverHistory(name string) error {
 
 func historyTempName() string { return fsapi.TempPrefix + "history-" + rand.Text() }
 
-// makeLike makes a directory for history that admits the same users as another. mark is its Rdev.
-func (v *versionRun) makeLike(dir *meta.Inode, name string, like *meta.Inode, mark uint32) (*meta.Inode, error) {
-	in, err := v.create(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
+// mkdirLike creates a directory for history with the owner, mode and ACL of like. mark is its Rdev: 0, or the deletedMark.
+func (v *versionTx) mkdirLike(dir *meta.Inode, name string, like *meta.Inode, mark uint32) (*meta.Inode, error) {
+	in, err := v.createUnchecked(dir, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: like.Mode | 0o700, Uid: like.Uid, Gid: like.Gid, Rdev: mark})
 	if err == nil {
 		err = v.copyXattrs(like, in, accessACL)
 	}
@@ -38,21 +38,20 @@ func (v *versionRun) makeLike(dir *meta.Inode, name string, like *meta.Inode, ma
 	return in, cmp.Or(v.copyXattrs(like, in, vfs.KeyXattr), v.copyPolicy(like, in))
 }
 
-// moveEntry moves an entry to another directory.
-func (v *versionRun) moveEntry(from *meta.Inode, name string, to *meta.Inode) error {
-	in, err := v.cur.entry(from, name)
+func (v *versionTx) moveEntry(from *meta.Inode, name string, to *meta.Inode) error {
+	in, err := v.cur.lookupRaw(from, name)
 	if err != nil {
 		return err
 	}
-	return v.move(from, name, in, to, name)
+	return v.moveRetained(from, name, in, to, name)
 }
 
-// removeDir removes a directory of z that holds nothing but history, and leaves that in a deleted
-// one. For any other it does nothing, and reports false.
-func (v *versionRun) removeDir(z zone, dir *meta.Inode, name string, in *meta.Inode) (bool, error) {
+// replaceWithTombstone removes a directory that contains only history, and moves that into a deleted directory. For any
+// other directory it does nothing and reports false.
+func (v *versionTx) replaceWithTombstone(z zone, dir *meta.Inode, name string, in *meta.Inode) (bool, error) {
 	history := false
-	err := v.each(in, func(e *fsapi.Dirent) (bool, error) {
-		history = z.hides(e)
+	err := v.forEachEntry(in, func(e *fsapi.Dirent) (bool, error) {
+		history = z.isHistoryEntry(e)
 		return history, nil
 	})
 	if err != nil || !history {
@@ -62,9 +61,9 @@ func (v *versionRun) removeDir(z zone, dir *meta.Inode, name string, in *meta.In
 		return false, fsapi.Errorf(fsapi.NotEmpty, "%q holds old versions, and has a quota: remove the quota first", name)
 	}
 	temp := historyTempName()
-	deleted, err := v.makeLike(dir, temp, in, z.bucket.deletedMark())
+	deleted, err := v.mkdirLike(dir, temp, in, z.bucket.deletedMark())
 	if err == nil {
-		err = v.each(in, func(e *fsapi.Dirent) (bool, error) { return true, v.moveEntry(in, e.Name, deleted) })
+		err = v.forEachEntry(in, func(e *fsapi.Dirent) (bool, error) { return true, v.moveEntry(in, e.Name, deleted) })
 	}
 	if err == nil {
 		err = v.cur.unlink(dir, name, in)
@@ -72,57 +71,57 @@ func (v *versionRun) removeDir(z zone, dir *meta.Inode, name string, in *meta.In
 	if err != nil {
 		return false, err
 	}
-	return true, v.move(dir, temp, deleted, dir, name)
+	return true, v.moveRetained(dir, temp, deleted, dir, name)
 }
 
-// occupy lets bring give a name to an inode of a type. If a deleted directory has the name, that
-// inode takes its history over.
-func (v *versionRun) occupy(dir *meta.Inode, name string, t fsapi.FileType, bring func() (*meta.Inode, error)) (*meta.Inode, error) {
+// takeOverName calls link, which gives name to an inode of type t. If a deleted directory has that name, the new inode
+// inherits its history and must be a directory.
+func (v *versionTx) takeOverName(dir *meta.Inode, name string, t fsapi.FileType, link func() (*meta.Inode, error)) (*meta.Inode, error) {
 	k, err := v.keyOf(dir, name)
 	if err != nil {
 		return nil, err
 	}
 	if k.bucket == nil {
-		return bring()
+		return link()
 	}
-	old, err := v.cur.entry(dir, name)
+	old, err := v.cur.lookupRaw(dir, name)
 	switch {
 	case err != nil:
 		return nil, err
-	case old == nil || !k.deleted(&old.Attr):
-		return bring()
+	case old == nil || !k.isDeletedDir(&old.Attr):
+		return link()
 	case t != fsapi.TypeDirectory:
 		return nil, errFileOverHistory(name)
 	}
 	temp := historyTempName()
-	if err := v.move(dir, name, old, dir, temp); err != nil {
+	if err := v.moveRetained(dir, name, old, dir, temp); err != nil {
 		return nil, err
 	}
-	in, err := bring()
+	in, err := link()
 	if err != nil {
 		return nil, err
 	}
-	return in, v.merge(dir, temp, old, in)
+	return in, v.mergeHistory(dir, temp, old, in)
 }
 
-// merge moves the history in old, which has a name in dir, into another directory, and removes old.
-func (v *versionRun) merge(dir *meta.Inode, name string, old, into *meta.Inode) error {
-	err := v.each(old, func(e *fsapi.Dirent) (bool, error) {
-		in, err := v.cur.entry(old, e.Name)
+// mergeHistory recursively moves the history in old, the entry name of dir, to into, and removes old.
+func (v *versionTx) mergeHistory(dir *meta.Inode, name string, old, into *meta.Inode) error {
+	err := v.forEachEntry(old, func(e *fsapi.Dirent) (bool, error) {
+		in, err := v.cur.lookupRaw(old, e.Name)
 		if err != nil {
 			return false, err
 		}
 		in.Mode &= old.Mode | 0o7700 // the new directory may admit more users than the old one did
-		have, err := v.cur.entry(into, e.Name)
+		existing, err := v.cur.lookupRaw(into, e.Name)
 		switch {
 		case err != nil:
 			return false, err
-		case have == nil:
-			return true, v.move(old, e.Name, in, into, e.Name)
-		case have.Type != fsapi.TypeDirectory || in.Type != fsapi.TypeDirectory:
+		case existing == nil:
+			return true, v.moveRetained(old, e.Name, in, into, e.Name)
+		case existing.Type != fsapi.TypeDirectory || in.Type != fsapi.TypeDirectory:
 			return false, errFileOverHistory(e.Name)
 		}
-		return true, v.merge(old, e.Name, in, have)
+		return true, v.mergeHistory(old, e.Name, in, existing)
 	})
 	if err != nil {
 		return err
@@ -130,19 +129,18 @@ func (v *versionRun) merge(dir *meta.Inode, name string, old, into *meta.Inode) 
 	if err := v.cur.tx.Rmdir(dir, name, old, meta.KeepNone); err != nil {
 		return err
 	}
-	v.cur.lost(old, meta.KeepNone)
+	v.cur.noteUnlinked(old, meta.KeepNone)
 	return nil
 }
 
-// reveal makes the deleted directories on a path ordinary ones, if an operation of S3 on an inode
-// has put a key below them.
-func (v *versionRun) reveal(changed *meta.Inode) error {
-	dirs, path := v.cur.marked, v.cur.op.Path
+// undeleteParents turns the deleted directories on the operation's path into ordinary ones if S3 has created a key below them.
+func (v *versionTx) undeleteParents(changed *meta.Inode) error {
+	dirs, path := v.cur.deletedDirs, v.cur.op.Path
 	switch v.cur.op.Kind {
 	case vfs.OpPut:
 	case vfs.OpRename, vfs.OpLink:
 		path = v.cur.op.To
-	case vfs.OpXattr: // as of a folder
+	case vfs.OpXattr: // the record of a folder object
 		if changed.Rdev != 0 {
 			dirs = append(dirs, changed)
 		}
@@ -155,11 +153,11 @@ func (v *versionRun) reveal(changed *meta.Inode) error {
 	for _, in := range dirs {
 		in.Rdev = 0
 		v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: in.Parent, Name: in.Name, Type: in.Type})
-		parent, err := v.cur.byNumber(in.Parent)
+		parent, err := v.cur.loadInode(in.Parent)
 		if err != nil {
 			return err
 		}
-		parent.Mtime, parent.Ctime = v.cur.tx.Now(), v.cur.tx.Now() // by which clients notice a new name
+		parent.Mtime, parent.Ctime = v.cur.tx.Now(), v.cur.tx.Now() // so that clients notice the new name
 		if err := cmp.Or(v.cur.tx.SetInode(in), v.cur.tx.SetInode(parent)); err != nil {
 			return err
 		}
@@ -167,34 +165,34 @@ func (v *versionRun) reveal(changed *meta.Inode) error {
 	return nil
 }
 
-// vacated is a path that a renamed directory, or one below it, has left.
-type vacated struct {
-	above *vacated
-	name  string
-	was   *meta.Inode // the directory that had it
-	zone  zone
-	dir   *meta.Inode // the directory that has it now; nil: none was needed so far
+// vacatedPath is the former path of a renamed directory or of one of its subdirectories.
+type vacatedPath struct {
+	parent *vacatedPath
+	name   string
+	moved  *meta.Inode // the directory that had the path
+	zone   zone
+	dir    *meta.Inode // the directory now at the path; nil until one is needed
 }
 
-// at is the directory at a vacated path, which is made as a deleted one.
-func (v *versionRun) at(p *vacated) (*meta.Inode, error) {
+// tombstoneAt returns the directory at p, creating deleted directories as needed.
+func (v *versionTx) tombstoneAt(p *vacatedPath) (*meta.Inode, error) {
 	if p.dir != nil {
 		return p.dir, nil
 	}
-	above, err := v.at(p.above)
+	above, err := v.tombstoneAt(p.parent)
 	if err == nil {
-		p.dir, err = v.makeLike(above, p.name, p.was, p.zone.bucket.deletedMark())
+		p.dir, err = v.mkdirLike(above, p.name, p.moved, p.zone.bucket.deletedMark())
 	}
 	return p.dir, err
 }
 
-// treeMove is the rename of a directory, which gives all files below it other keys.
+// treeMove is a directory rename, which changes the key of every file below it.
 type treeMove struct {
-	v       *versionRun
-	target  zone
-	entries int
-	files   []movedFile // that have to arrive
-	arrived int         // of files, those that become versions
+	v        *versionTx
+	target   zone
+	entries  int
+	files    []movedFile // to pass to makeCurrent after the rename
+	versions int         // how many of files become versions
 }
 
 type movedFile struct {
@@ -204,25 +202,25 @@ type movedFile struct {
 	version bool
 }
 
-// renameDir lets rename move a directory from a path to a name of the zone target.
-func (v *versionRun) renameDir(from *vacated, target zone, to *meta.Inode, toName string, rename func() (*meta.Inode, error)) error {
+// renameDir calls rename and applies the rules to every key below the directory. target is the zone of its new name.
+func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, toName string, rename func() (*meta.Inode, error)) error {
 	if from.zone.bucket == nil {
-		own, err := v.zoneOf(from.was)
+		own, err := v.zoneOf(from.moved)
 		if err != nil {
 			return err
 		}
-		if own.bucket != nil && own.bucket.ino == from.was.Ino && (!administers(v.cur.b.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
+		if own.bucket != nil && own.bucket.ino == from.moved.Ino && (!isAdmin(v.cur.b.c) || to.Ino != fsapi.RootIno || strings.HasPrefix(toName, ".")) {
 			return fsapi.Errorf(fsapi.NotPermitted, "%q is a bucket with versioning: only an administrator renames it, and only to the name of another bucket", from.name)
 		}
 	}
 	t := &treeMove{v: v, target: target}
-	_, err := v.occupy(to, toName, fsapi.TypeDirectory, func() (*meta.Inode, error) {
+	_, err := v.takeOverName(to, toName, fsapi.TypeDirectory, func() (*meta.Inode, error) {
 		in, err := rename()
 		clear(v.zones)
 		if err != nil || from.zone.bucket == nil && target.bucket == nil {
 			return in, err
 		}
-		return in, t.leaveDir(from)
+		return in, t.vacateDir(from)
 	})
 	for _, f := range t.files {
 		var k objectKey
@@ -230,79 +228,79 @@ func (v *versionRun) renameDir(from *vacated, target zone, to *meta.Inode, toNam
 			k, err = v.keyOf(f.dir, f.name)
 		}
 		if err == nil {
-			err = v.arrive(k, f.in, f.version, false)
+			err = v.makeCurrent(k, f.in, f.version, false)
 		}
 	}
 	return err
 }
 
-// leaveDir gives a vacated path its history back, and keeps the versions that were below it.
-func (t *treeMove) leaveDir(p *vacated) error {
-	if t.target.deleted(&p.was.Attr) { // a copy of a deleted directory, which may have been written to
-		t.v.cur.inode(p.was).Rdev = 0
-		if err := t.v.cur.tx.SetInode(p.was); err != nil {
+// vacateDir moves history back to the old path p, and preserves the current versions below it there.
+func (t *treeMove) vacateDir(p *vacatedPath) error {
+	if t.target.isDeletedDir(&p.moved.Attr) { // a copy of a deleted directory, which may have been written to
+		t.v.cur.trackInode(p.moved).Rdev = 0
+		if err := t.v.cur.tx.SetInode(p.moved); err != nil {
 			return err
 		}
 	}
 	var rest []string
-	err := t.v.each(p.was, func(e *fsapi.Dirent) (bool, error) {
+	err := t.v.forEachEntry(p.moved, func(e *fsapi.Dirent) (bool, error) {
 		if t.entries++; t.entries > maxMovedEntries {
 			return false, errTreeTooLarge()
 		}
-		if !p.zone.hides(e) {
+		if !p.zone.isHistoryEntry(e) {
 			if e.Name != vfs.VersionsName && (e.Type == fsapi.TypeDirectory || e.Type == fsapi.TypeRegular) {
 				rest = append(rest, e.Name)
 			}
 			return true, nil
 		}
-		dir, err := t.v.at(p)
+		dir, err := t.v.tombstoneAt(p)
 		if err != nil {
 			return false, err
 		}
-		return true, t.v.moveEntry(t.v.cur.inode(p.was), e.Name, dir)
+		return true, t.v.moveEntry(t.v.cur.trackInode(p.moved), e.Name, dir)
 	})
 	for _, name := range rest {
 		if err == nil {
-			err = t.leaveEntry(p, name)
+			err = t.vacateEntry(p, name)
 		}
 	}
 	return err
 }
 
-func (t *treeMove) leaveEntry(p *vacated, name string) error {
-	in, err := t.v.cur.tx.Lookup(p.was.Ino, name)
+func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
+	in, err := t.v.cur.tx.Lookup(p.moved.Ino, name)
 	if err != nil {
 		return err
 	}
-	k := objectKey{zone: p.zone.below(name), name: name}
+	k := objectKey{zone: p.zone.child(name), name: name}
 	if in.Type == fsapi.TypeDirectory {
-		return t.leaveDir(&vacated{above: p, name: name, was: in, zone: k.zone})
+		return t.vacateDir(&vacatedPath{parent: p, name: name, moved: in, zone: k.zone})
 	}
 	version, err := k.isVersion(t.v.cur.tx, in, t.v.role)
 	if err != nil {
 		return err
 	}
 	if version || t.v.role != vfs.RoleMount && t.target.hasKeys() {
-		if t.arrived++; t.arrived > maxMovedVersions {
+		if t.versions++; t.versions > maxMovedVersions {
 			return errTreeTooLarge()
 		}
-	} else if !t.target.locks() {
+	} else if !t.target.hasDefaultRetention() {
 		return nil
 	}
-	t.files = append(t.files, movedFile{t.v.cur.inode(p.was), name, t.v.cur.inode(in), version})
+	t.files = append(t.files, movedFile{t.v.cur.trackInode(p.moved), name, t.v.cur.trackInode(in), version})
 	if !version {
 		return nil
 	}
 	if name == vfs.SelfName {
-		p, k.name = p.above, p.name
+		p, k.name = p.parent, p.name
 	}
-	if k.dir, err = t.v.at(p); err != nil {
+	if k.dir, err = t.v.tombstoneAt(p); err != nil {
 		return err
 	}
-	return t.v.leave(k, in)
+	return t.v.deleteSourceKey(k, in)
 }
 
-// errTreeTooLarge is of the kind on which mv(1) copies.
+// errTreeTooLarge is EXDEV, so that mv(1) falls back to copying.
 func errTreeTooLarge() error {
 	return fsapi.Errorf(fsapi.CrossDevice, "in a bucket with versioning, at most %d versions and %d names move at once: move the folder in parts", maxMovedVersions, maxMovedEntries)
 }

@@ -14,17 +14,18 @@ import (
 const (
 	// maxClonedExtents bounds what one transaction clones: kv.MaxBatch holds about twice as many.
 	maxClonedExtents = 100_000
-	// maxPutClone is the size in bytes up to which an OpPut keeps a clone, so that the file stays the
-	// same inode as it does outside of buckets.
+	// maxPutClone is the size in bytes up to which OpPut preserves the old version as a clone, so that the file keeps
+	// its inode number as it does outside buckets.
 	maxPutClone = 64 << 20
 )
 
-// versionRun applies the rules of versioning (versionzone.go) within one transaction of a batch.
-type versionRun struct {
-	cur     *opRun // the current operation
+// versionTx applies the versioning rules (versionzone.go) inside one transaction: an old version enters history
+// atomically with the change that replaces it.
+type versionTx struct {
+	cur     *txOp // the current operation
 	role    vfs.Role
-	zones   map[fsapi.Ino]zone // of directories
-	written []newVersion       // that get the default retention at the end
+	zones   map[fsapi.Ino]zone // cache, by directory
+	written []newVersion       // get the default retention when the transaction ends
 	extents int                // cloned so far
 }
 
@@ -40,8 +41,8 @@ type objectKey struct {
 	name string
 }
 
-// zoneOf is the zone of a directory as the transaction has it.
-func (v *versionRun) zoneOf(dir *meta.Inode) (z zone, err error) {
+// zoneOf returns the zone of a directory as this transaction sees it.
+func (v *versionTx) zoneOf(dir *meta.Inode) (z zone, err error) {
 	if z, ok := v.zones[dir.Ino]; ok || dir.Nlink == 0 {
 		return z, nil
 	}
@@ -54,7 +55,7 @@ func (v *versionRun) zoneOf(dir *meta.Inode) (z zone, err error) {
 			return z, err
 		}
 	}
-	if z = z.below(dir.Name); z.bucket == nil {
+	if z = z.child(dir.Name); z.bucket == nil {
 		z, err = readBucket(v.cur.tx, dir)
 	}
 	if v.zones == nil {
@@ -64,35 +65,36 @@ func (v *versionRun) zoneOf(dir *meta.Inode) (z zone, err error) {
 	return z, err
 }
 
-// keyOf is the key of a name that is about to change: in no bucket for the keeper, and an error in history.
-func (v *versionRun) keyOf(dir *meta.Inode, name string) (k objectKey, err error) {
-	if v.role == vfs.RoleKeeper {
+// keyOf returns the key of a name that is about to change. It fails for a name in history. For vfs.RoleVersionOwner it
+// returns the zero key, to which no rule applies.
+func (v *versionTx) keyOf(dir *meta.Inode, name string) (k objectKey, err error) {
+	if v.role == vfs.RoleVersionOwner {
 		return k, nil
 	}
 	z, err := v.zoneOf(dir)
-	k = objectKey{z.below(name), dir, name}
+	k = objectKey{z.child(name), dir, name}
 	switch {
 	case err != nil:
 	case k.history:
 		err = errHistory()
 	case k.bucket != nil && name == vfs.SelfName && dir.Ino != k.bucket.ino:
 		k.name = dir.Name
-		k.dir, err = v.cur.byNumber(dir.Parent)
+		k.dir, err = v.cur.loadInode(dir.Parent)
 	}
 	return k, err
 }
 
-// historyDir is the directory with the history of a key; nil where there is none, unless create is set.
-// file, which has the key, is for create.
-func (v *versionRun) historyDir(k objectKey, create bool, file *meta.Inode) (*meta.Inode, error) {
+// historyDir returns the directory with the noncurrent versions of k. If there is none it returns nil or, if create is
+// set, creates it with the hashed name's attribute from file.
+func (v *versionTx) historyDir(k objectKey, create bool, file *meta.Inode) (*meta.Inode, error) {
 	at := k.dir
 	for _, name := range []string{vfs.VersionsName, k.name} {
-		next, err := v.cur.entry(at, name)
+		next, err := v.cur.lookupRaw(at, name)
 		switch {
 		case err != nil || next == nil && !create:
 			return nil, err
 		case next == nil:
-			next, err = v.makeLike(at, name, k.dir, 0)
+			next, err = v.mkdirLike(at, name, k.dir, 0)
 			if err == nil && name != vfs.VersionsName {
 				err = v.copyXattrs(file, next, vfs.KeyXattr)
 			}
@@ -107,9 +109,9 @@ func (v *versionRun) historyDir(k objectKey, create bool, file *meta.Inode) (*me
 	return at, nil
 }
 
-// each calls fn for the entries of a directory, which may be nil, while it returns true and no
-// error. fn may change the directory.
-func (v *versionRun) each(dir *meta.Inode, fn func(e *fsapi.Dirent) (bool, error)) error {
+// forEachEntry calls fn for the entries of dir in name order until fn returns false or an error. dir may be nil, and fn
+// may modify it.
+func (v *versionTx) forEachEntry(dir *meta.Inode, fn func(e *fsapi.Dirent) (bool, error)) error {
 	for after, n := "", 1; dir != nil; n = min(8*n, dirPage) { // the first is often enough
 		page, err := v.cur.tx.ReadDir(dir.Ino, after, n)
 		if err != nil {
@@ -128,17 +130,17 @@ func (v *versionRun) each(dir *meta.Inode, fn func(e *fsapi.Dirent) (bool, error
 	return nil
 }
 
-// newest is the newest noncurrent version of a key; without a Name where there is none.
-func (v *versionRun) newest(k objectKey) (history *meta.Inode, first fsapi.Dirent, err error) {
+// newestNoncurrent returns the history of k and its newest entry, whose Name is empty if there is none.
+func (v *versionTx) newestNoncurrent(k objectKey) (history *meta.Inode, first fsapi.Dirent, err error) {
 	if history, err = v.historyDir(k, false, nil); err == nil {
-		err = v.each(history, func(e *fsapi.Dirent) (bool, error) { first = *e; return false, nil })
+		err = v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) { first = *e; return false, nil })
 	}
 	return history, first, err
 }
 
-// nameFor is the name under which the current version is kept. "": it is not kept, since it is the
-// null version of a suspended bucket.
-func (v *versionRun) nameFor(k objectKey, in *meta.Inode) (string, error) {
+// historyName returns the name that the current version gets in history. It returns "" for the null version of a
+// suspended bucket, which is not preserved.
+func (v *versionTx) historyName(k objectKey, in *meta.Inode) (string, error) {
 	rec, err := readObjectRecord(v.cur.tx, in)
 	if err != nil {
 		return "", err
@@ -149,7 +151,7 @@ func (v *versionRun) nameFor(k objectKey, in *meta.Inode) (string, error) {
 	}
 	id, name, err := vfs.IdentifyVersion(&in.Attr, rec.text("version"), func(fn func(id, name string, a *fsapi.Attr) bool) error {
 		var ids vfs.VersionIDs
-		return v.each(history, func(e *fsapi.Dirent) (bool, error) { return fn(ids.Next(e.Name), e.Name, &e.Attr), nil })
+		return v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) { return fn(ids.Next(e.Name), e.Name, &e.Attr), nil })
 	})
 	if id == vfs.NullVersion && k.bucket.suspended() {
 		name = ""
@@ -157,9 +159,9 @@ func (v *versionRun) nameFor(k objectKey, in *meta.Inode) (string, error) {
 	return name, err
 }
 
-// keepClone keeps the current version of a key, and leaves its file.
-func (v *versionRun) keepClone(k objectKey, in *meta.Inode) error {
-	name, err := v.nameFor(k, in)
+// cloneToHistory preserves the current version of k and leaves its file in place.
+func (v *versionTx) cloneToHistory(k objectKey, in *meta.Inode) error {
+	name, err := v.historyName(k, in)
 	if err != nil || name == "" {
 		return err
 	}
@@ -167,7 +169,7 @@ func (v *versionRun) keepClone(k objectKey, in *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	cloned, err := v.clone(in, history, name)
+	cloned, err := v.cloneVersion(in, history, name)
 	if err == nil && !cloned {
 		kind := fsapi.FileTooBig
 		if v.cur.op.Kind == vfs.OpRename {
@@ -178,68 +180,70 @@ func (v *versionRun) keepClone(k objectKey, in *meta.Inode) error {
 	return err
 }
 
-// retire keeps the current version of a key, which is about to lose its name. taken says that it
-// has lost it already.
-func (v *versionRun) retire(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (taken bool, err error) {
+// moveToHistory preserves the current version of k, which is about to lose its name. moved reports that the file itself
+// went to history; otherwise the caller must still remove it.
+func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (moved bool, err error) {
 	if v.role != vfs.RoleRequest { // a request makes a locked version noncurrent, as S3 does
 		if err := v.cur.tx.Mutable(in); err != nil {
 			return false, err
 		}
 	}
-	keepAs, err := v.nameFor(k, in)
-	if err != nil || keepAs == "" {
+	oldName, err := v.historyName(k, in)
+	if err != nil || oldName == "" {
 		return false, err
 	}
 	history, err := v.historyDir(k, true, in)
 	if err != nil {
 		return false, err
 	}
-	if v.shared(in) {
-		if cloned, err := v.clone(in, history, keepAs); err != nil || cloned {
+	if v.isWritableElsewhere(in) {
+		if cloned, err := v.cloneVersion(in, history, oldName); err != nil || cloned {
 			return false, err
 		}
 	}
 	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
-	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: keepAs, Type: in.Type})
-	return true, v.move(dir, name, in, history, keepAs)
+	v.cur.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: oldName, Type: in.Type})
+	return true, v.moveRetained(dir, name, in, history, oldName)
 }
 
-// shared reports whether a file can be written to without its name, so that history needs a clone.
-func (v *versionRun) shared(in *meta.Inode) bool {
+// isWritableElsewhere reports whether a file can be modified through another link or an open handle, so that history
+// needs a clone.
+func (v *versionTx) isWritableElsewhere(in *meta.Inode) bool {
 	return (in.Nlink > 1 || v.hasWriters(in)) && in.Type == fsapi.TypeRegular && v.cur.tx.Mutable(in) == nil
 }
 
 // hasWriters reports whether a file is open for writing.
-func (v *versionRun) hasWriters(in *meta.Inode) bool {
-	n := v.cur.b.fs.names.nodes.peek(in.Ino)
+func (v *versionTx) hasWriters(in *meta.Inode) bool {
+	n := v.cur.b.fs.names.nodes.pinCached(in.Ino)
 	if n == nil {
 		return false
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.writers > 0
 }
 
-// move renames within history, or into it. What is under retention stays a version of its key.
-func (v *versionRun) move(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
-	v.cur.b.fs.names.moved.Add(1)
+// moveRetained renames within history or into it. Retention does not prevent that, because the file remains a version
+// of its key.
+func (v *versionTx) moveRetained(dir *meta.Inode, name string, in, to *meta.Inode, toName string) error {
+	v.cur.b.fs.names.moveCount.Add(1)
 	v.cur.tx.MoveRetained(true)
 	defer v.cur.tx.MoveRetained(false)
 	return v.cur.tx.Rename(dir, name, in, to, toName, nil, false, meta.KeepNone)
 }
 
-// create makes an inode whatever the caller's permissions are.
-func (v *versionRun) create(dir *meta.Inode, name string, spec meta.NewInode) (*meta.Inode, error) {
+// createUnchecked creates an inode without checking the caller's permissions.
+func (v *versionTx) createUnchecked(dir *meta.Inode, name string, spec meta.NewInode) (*meta.Inode, error) {
 	in, err := v.cur.tx.Create(dir, name, spec)
 	if err == nil {
-		v.cur.b.changed[in.Ino], v.cur.b.made[in.Ino] = in, true
+		v.cur.b.changed[in.Ino], v.cur.b.created[in.Ino] = in, true
 	}
 	return in, err
 }
 
-// copyXattrs copies those of the named attributes that an inode has; without names, all but retention.
-func (v *versionRun) copyXattrs(from, to *meta.Inode, names ...string) (err error) {
+// copyXattrs copies the named extended attributes, or all of them without names. It never copies retention.
+func (v *versionTx) copyXattrs(from, to *meta.Inode, names ...string) (err error) {
 	if from.Flags&meta.HasXattr == 0 {
 		return nil
 	}
@@ -263,7 +267,7 @@ func (v *versionRun) copyXattrs(from, to *meta.Inode, names ...string) (err erro
 	return nil
 }
 
-func (v *versionRun) copyPolicy(from, to *meta.Inode) error {
+func (v *versionTx) copyPolicy(from, to *meta.Inode) error {
 	if from.Flags&meta.HasPolicy == 0 {
 		return nil
 	}
@@ -275,8 +279,8 @@ func (v *versionRun) copyPolicy(from, to *meta.Inode) error {
 }
 
 // createLike makes an empty file with the owner, mode, attributes and policy of another. ino may be 0.
-func (v *versionRun) createLike(dir *meta.Inode, name string, like *meta.Inode, ino fsapi.Ino) (*meta.Inode, error) {
-	in, err := v.create(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
+func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode, ino fsapi.Ino) (*meta.Inode, error) {
+	in, err := v.createUnchecked(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
 	if err != nil {
 		return nil, err
 	}
@@ -284,38 +288,38 @@ func (v *versionRun) createLike(dir *meta.Inode, name string, like *meta.Inode, 
 	return in, cmp.Or(v.copyXattrs(like, in), v.copyPolicy(like, in))
 }
 
-// clone makes a file that S3 cannot tell from in, and shares its content. Where the transaction has
-// no room for the extents it does nothing, and reports false.
-func (v *versionRun) clone(in, dir *meta.Inode, name string) (bool, error) {
-	v.cur.wantQuiet(in)
-	room := maxClonedExtents - v.extents
-	exts, err := v.cur.tx.Extents(in.Ino, 0, fsapi.MaxFileSize, room+1)
-	if err != nil || len(exts) > room {
+// cloneVersion creates a file that shares the extents of in and looks identical to S3. It does nothing and reports
+// false if that would exceed maxClonedExtents.
+func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error) {
+	v.cur.requestQuiesce(in)
+	budget := maxClonedExtents - v.extents
+	exts, err := v.cur.tx.Extents(in.Ino, 0, fsapi.MaxFileSize, budget+1)
+	if err != nil || len(exts) > budget {
 		return false, err
 	}
 	v.extents += len(exts)
-	made, err := v.createLike(dir, name, in, 0)
+	created, err := v.createLike(dir, name, in, 0)
 	if err == nil && len(exts) > 0 {
-		err = v.cur.tx.SetExtents(made, 0, exts[len(exts)-1].End(), exts)
+		err = v.cur.tx.SetExtents(created, 0, exts[len(exts)-1].End(), exts)
 	}
 	if err != nil {
 		return false, err
 	}
-	made.Size, made.Skew, made.Atime, made.Mtime, made.Btime = in.Size, in.Skew, in.Atime, in.Mtime, in.Btime
+	created.Size, created.Skew, created.Atime, created.Mtime, created.Btime = in.Size, in.Skew, in.Atime, in.Mtime, in.Btime
 	rec, err := readObjectRecord(v.cur.tx, in)
 	if err != nil {
 		return false, err
 	}
-	if rec.restamp(&in.Attr); rec.text("etag") == "" { // it would change with the inode number
+	if rec.restamp(&in.Attr); rec.text("etag") == "" { // a derived ETag depends on the inode number
 		rec.setText("etag", vfs.DerivedETag(&in.Attr))
 	}
-	return true, cmp.Or(rec.store(v.cur.tx, made), v.cur.tx.SetInode(made))
+	return true, cmp.Or(rec.store(v.cur.tx, created), v.cur.tx.SetInode(created))
 }
 
-// putMarker stores a delete marker. Without room for it, the key has an implicit one.
-func (v *versionRun) putMarker(history *meta.Inode, name string, at time.Time) error {
-	in, err := v.create(history, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: v.cur.b.c.Uid, Gid: v.cur.b.c.Gid, Mtime: &at})
-	if noRoom(err) {
+// putMarker stores a delete marker. If space or quota is exhausted it does nothing, and the key has an implicit marker.
+func (v *versionTx) putMarker(history *meta.Inode, name string, at time.Time) error {
+	in, err := v.createUnchecked(history, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o644, Uid: v.cur.b.c.Uid, Gid: v.cur.b.c.Gid, Mtime: &at})
+	if isOutOfSpace(err) {
 		return nil
 	}
 	if err != nil {
@@ -329,25 +333,25 @@ func (v *versionRun) putMarker(history *meta.Inode, name string, at time.Time) e
 	return rec.store(v.cur.tx, in)
 }
 
-func noRoom(err error) bool {
+func isOutOfSpace(err error) bool {
 	return fsapi.KindOf(err) == fsapi.Quota || fsapi.KindOf(err) == fsapi.NoSpace
 }
 
 // markDeleted adds a delete marker to a key that loses its file.
-func (v *versionRun) markDeleted(k objectKey, file *meta.Inode) error {
+func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
 	if k.bucket.suspended() && v.role != vfs.RoleRequest { // a null marker would replace an old version
 		return nil
 	}
 	history, err := v.historyDir(k, true, file)
-	if noRoom(err) { // the key has no history that a marker would hide
+	if isOutOfSpace(err) { // the key has no history that a marker would hide
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	_, newest, err := v.newest(k)
+	_, newest, err := v.newestNoncurrent(k)
 	if err == nil && k.bucket.suspended() {
-		err = v.dropNull(history)
+		err = v.removeNullVersion(history)
 	}
 	if err != nil {
 		return err
@@ -355,10 +359,9 @@ func (v *versionRun) markDeleted(k objectKey, file *meta.Inode) error {
 	return v.putMarker(history, vfs.NewVersionName(v.cur.tx.Now(), newest.Name, k.bucket.suspended()), v.cur.tx.Now())
 }
 
-// storeImplicitMarker gives the implicit delete marker of a key, if it has one, a file: it stays
-// when the key gets a version.
-func (v *versionRun) storeImplicitMarker(k objectKey) error {
-	history, newest, err := v.newest(k)
+// storeImplicitMarker stores the implicit delete marker of k, if it has one, so that it survives the next version.
+func (v *versionTx) storeImplicitMarker(k objectKey) error {
+	history, newest, err := v.newestNoncurrent(k)
 	if err != nil || newest.Name == "" {
 		return err
 	}
@@ -372,12 +375,12 @@ func (v *versionRun) storeImplicitMarker(k objectKey) error {
 	return v.putMarker(history, vfs.ImplicitMarkerName(newest.Name, in.Btime), in.Ctime)
 }
 
-// dropNull removes the noncurrent null version: a suspended bucket has one for each key. Versions
-// whose ids are derived from it get them as their names.
-func (v *versionRun) dropNull(history *meta.Inode) error {
+// removeNullVersion removes the noncurrent null version, since a key has at most one. Older null versions, which
+// earlier releases left, are renamed to their derived ids so that those do not change.
+func (v *versionTx) removeNullVersion(history *meta.Inode) error {
 	var ids vfs.VersionIDs
 	var nulls [][2]string // names and ids
-	err := v.each(history, func(e *fsapi.Dirent) (bool, error) {
+	err := v.forEachEntry(history, func(e *fsapi.Dirent) (bool, error) {
 		if id := ids.Next(e.Name); vfs.VersionID(e.Name) == vfs.NullVersion {
 			nulls = append(nulls, [2]string{e.Name, id})
 		}
@@ -386,22 +389,23 @@ func (v *versionRun) dropNull(history *meta.Inode) error {
 	for _, null := range nulls {
 		var in *meta.Inode
 		if err == nil {
-			in, err = v.cur.entry(history, null[0])
+			in, err = v.cur.lookupRaw(history, null[0])
 		}
 		switch {
 		case err != nil:
 		case null[1] == vfs.NullVersion:
 			err = v.cur.unlink(history, null[0], in)
 		default:
-			err = v.move(history, null[0], in, history, null[1])
+			err = v.moveRetained(history, null[0], in, history, null[1])
 		}
 	}
 	return err
 }
 
-// label gives the file of a key a new version id. Unless version is set, mounts need not keep it.
-func (v *versionRun) label(k objectKey, in *meta.Inode, version bool) error {
-	v.cur.wantQuiet(in)
+// assignVersionID records a new version id for the file of k. Unless version is set, a mount may later overwrite the
+// file without preserving it.
+func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version bool) error {
+	v.cur.requestQuiesce(in)
 	rec, err := readObjectRecord(v.cur.tx, in)
 	if err != nil {
 		return err
@@ -409,7 +413,7 @@ func (v *versionRun) label(k objectKey, in *meta.Inode, version bool) error {
 	if rec.restamp(&in.Attr); !version {
 		rec.stamp = vfs.NoContent
 	}
-	history, newest, err := v.newest(k)
+	history, newest, err := v.newestNoncurrent(k)
 	if err != nil {
 		return err
 	}
@@ -418,7 +422,7 @@ func (v *versionRun) label(k objectKey, in *meta.Inode, version bool) error {
 	if !k.bucket.suspended() {
 		rec.setText("version", vfs.NewVersionName(v.cur.tx.Now(), newest.Name, false))
 	} else if v.role == vfs.RoleRequest {
-		if err := v.dropNull(history); err != nil {
+		if err := v.removeNullVersion(history); err != nil {
 			return err
 		}
 	}
@@ -426,35 +430,36 @@ func (v *versionRun) label(k objectKey, in *meta.Inode, version bool) error {
 	return rec.store(v.cur.tx, in)
 }
 
-// arrive makes a file that has come to a key its current version. wasVersion says that it was one
-// of another key, replaced that the key had a file.
-func (v *versionRun) arrive(k objectKey, in *meta.Inode, wasVersion, replaced bool) error {
+// makeCurrent makes a file that was just created or renamed the current version of k. wasVersion means that it was a
+// version of another key, and replaced that k had a file before.
+func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replaced bool) error {
 	switch {
 	case !k.hasKeys() || in.Type != fsapi.TypeRegular || k.temp && !wasVersion:
 		return nil
-	case k.temp: // it is put aside, and its key has kept it
-		return v.label(k, in, false)
+	case k.temp: // renamed to a temporary name; its old key has preserved it
+		return v.assignVersionID(k, in, false)
 	case v.role == vfs.RoleMount && !wasVersion:
-		return k.pendRetention(v.cur.tx, v.cur.b.fs.o.Meta, in)
+		return k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in)
 	case !replaced:
 		if err := v.storeImplicitMarker(k); err != nil {
 			return err
 		}
 	}
-	if k.locks() {
+	if k.hasDefaultRetention() {
 		v.written = append(v.written, newVersion{in, k.zone})
 	}
-	return v.label(k, in, true)
+	return v.assignVersionID(k, in, true)
 }
 
-// retain ends the transaction: later operations could not have set the times of a retained file.
-func (v *versionRun) retain() error {
+// applyDefaultRetention locks the new versions. It runs last, because later operations could not set the times of a
+// retained file.
+func (v *versionTx) applyDefaultRetention() error {
 	for _, w := range v.written {
 		if w.in.Nlink == 0 {
 			continue
 		}
 		now := v.cur.b.fs.o.Meta.RetentionNow()
-		r := w.zone.retention(now)
+		r := w.zone.defaultRetention(now)
 		if err := v.cur.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period)}, false); err != nil {
 			return err
 		}
@@ -462,8 +467,8 @@ func (v *versionRun) retain() error {
 	return nil
 }
 
-// beforeWrite keeps the version that a file is before its content is changed in place.
-func (v *versionRun) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) error {
+// beforeWrite preserves the current version before its file is modified in place.
+func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) error {
 	k, err := v.keyOf(dir, name)
 	if err != nil {
 		return err
@@ -474,21 +479,21 @@ func (v *versionRun) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) e
 	if err := v.cur.tx.Mutable(in); err != nil {
 		return err
 	}
-	if err := v.keepClone(k, in); err != nil {
+	if err := v.cloneToHistory(k, in); err != nil {
 		return err
 	}
-	if err := k.pendRetention(v.cur.tx, v.cur.b.fs.o.Meta, in); err != nil {
+	if err := k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in); err != nil {
 		return err
 	}
-	return v.label(k, in, v.role != vfs.RoleMount)
+	return v.assignVersionID(k, in, v.role != vfs.RoleMount)
 }
 
-// beforeWriteByLink is beforeWrite for the primary name of a file that is changed under another.
-func (v *versionRun) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Inode) error {
+// beforeWriteByLink calls beforeWrite for the primary name of a file that is modified through another hard link.
+func (v *versionTx) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Inode) error {
 	if in.Nlink < 2 || in.Type != fsapi.TypeRegular || in.Parent == dir.Ino && in.Name == name {
 		return nil
 	}
-	primary, err := v.cur.byNumber(in.Parent)
+	primary, err := v.cur.loadInode(in.Parent)
 	if err != nil {
 		return err
 	}
@@ -496,7 +501,7 @@ func (v *versionRun) beforeWriteByLink(dir *meta.Inode, name string, in *meta.In
 }
 
 // beforeChange applies the rules to an OpSetattr or OpXattr. name is "" for the root.
-func (v *versionRun) beforeChange(dir *meta.Inode, name string, in *meta.Inode) error {
+func (v *versionTx) beforeChange(dir *meta.Inode, name string, in *meta.Inode) error {
 	op := v.cur.op
 	switch {
 	case op.Kind == vfs.OpXattr && op.To == vfs.BucketXattr && in.Type == fsapi.TypeDirectory:
@@ -510,69 +515,68 @@ func (v *versionRun) beforeChange(dir *meta.Inode, name string, in *meta.Inode) 
 	return err
 }
 
-// beforePut keeps the version that an OpPut replaces. The result is the file to write to: in, or
-// an empty one like it.
-func (v *versionRun) beforePut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
+// beforePut preserves the version that an OpPut replaces. It returns the file to write to: in, or an empty replacement.
+func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
 	if err := v.beforeWriteByLink(dir, name, in); err != nil {
 		return nil, err
 	}
 	if is, err := k.isVersion(v.cur.tx, in, v.role); err != nil || !is {
 		return in, err
 	}
-	if v.cur.tx.Mutable(in) == nil && (in.Used <= maxPutClone || v.shared(in)) {
-		if err := v.keepClone(k, in); err != nil || in.Nlink > 1 || !v.hasWriters(in) {
+	if v.cur.tx.Mutable(in) == nil && (in.Used <= maxPutClone || v.isWritableElsewhere(in)) {
+		if err := v.cloneToHistory(k, in); err != nil || in.Nlink > 1 || !v.hasWriters(in) {
 			return in, err
 		}
-		// Writes that are under way have had their version kept, and would change the new one.
+		// Writes in flight have already passed beforeWrite, and must not modify the new version.
 		temp := historyTempName()
-		made, err := v.createLike(dir, temp, in, v.cur.b.puts[v.cur.i])
+		created, err := v.createLike(dir, temp, in, v.cur.b.putInos[v.cur.i])
 		if err != nil {
 			return nil, err
 		}
-		return made, v.cur.moveName(dir, temp, made, dir, name, in)
+		return created, v.cur.moveName(dir, temp, created, dir, name, in)
 	}
-	if taken, err := v.retire(k, dir, name, in); err != nil || !taken {
+	if moved, err := v.moveToHistory(k, dir, name, in); err != nil || !moved {
 		return in, err
 	}
-	return v.createLike(dir, name, in, v.cur.b.puts[v.cur.i])
+	return v.createLike(dir, name, in, v.cur.b.putInos[v.cur.i])
 }
 
-// remove takes a name away.
-func (v *versionRun) remove(dir *meta.Inode, name string, in *meta.Inode) error {
+// remove unlinks a name, preserving its version and adding a delete marker where the rules require.
+func (v *versionTx) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 	k, err := v.keyOf(dir, name)
 	if err != nil {
 		return err
 	}
-	// A clone takes the place of its file, and each file leaves one marker: that needs no room in a
-	// quota on bytes, or in that of an owner. Other operations of a batch must not be exempt with it.
+	// A clone replaces its file, and each file leaves one marker, so a removal is exempt from byte and owner quotas.
+	// Other operations in a batch must not share that exemption.
 	if k.hasKeys() && len(v.cur.b.ops) == 1 && (in.Nlink == 1 || in.Type == fsapi.TypeDirectory) {
-		v.cur.tx.Admitted()
+		v.cur.tx.SkipQuotas()
 	}
-	taken, version, err := v.vacate(k, dir, name, in)
+	moved, version, err := v.preserveEntry(k, dir, name, in)
 	if err == nil && version {
 		err = v.markDeleted(k, in)
 	}
-	if err != nil || taken {
+	if err != nil || moved {
 		return err
 	}
 	return v.cur.unlink(dir, name, in)
 }
 
-// vacate keeps what must outlive a name. taken says that the name has gone by that.
-func (v *versionRun) vacate(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (taken, version bool, err error) {
+// preserveEntry saves the version or history that must outlive a name. moved reports that this has already removed the name.
+func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (moved, version bool, err error) {
 	if in.Type == fsapi.TypeDirectory && k.hasKeys() {
-		taken, err = v.removeDir(k.zone, dir, name, in)
-		return taken, false, err
+		moved, err = v.replaceWithTombstone(k.zone, dir, name, in)
+		return moved, false, err
 	}
 	if version, err = k.isVersion(v.cur.tx, in, v.role); err == nil && version {
-		taken, err = v.retire(k, dir, name, in)
+		moved, err = v.moveToHistory(k, dir, name, in)
 	}
-	return taken, version, err
+	return moved, version, err
 }
 
-// rename is a rename that is permitted otherwise. victim may be nil.
-func (v *versionRun) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
-	if v.role == vfs.RoleKeeper {
+// rename applies the rules to a rename that has passed all other checks. victim may be nil.
+func (v *versionTx) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
+	if v.role == vfs.RoleVersionOwner {
 		return v.renameForKeeper(dir, name, in, to, toName, victim)
 	}
 	source, err := v.keyOf(dir, name)
@@ -582,61 +586,61 @@ func (v *versionRun) rename(dir *meta.Inode, name string, in, to *meta.Inode, to
 	return v.renameFrom(source, dir, name, in, to, toName, victim)
 }
 
-// renameFrom is rename of what has the key source.
-func (v *versionRun) renameFrom(source objectKey, dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
+// renameFrom is rename with the source's key given.
+func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
 	target, err := v.keyOf(to, toName)
 	if err != nil {
 		return err
 	}
 	replaced := victim != nil
 	if replaced {
-		v.cur.wantQuiet(in) // D2
-		taken, _, err := v.vacate(target, to, toName, victim)
+		v.cur.requestQuiesce(in) // D2
+		moved, _, err := v.preserveEntry(target, to, toName, victim)
 		if err != nil {
 			return err
 		}
-		if taken {
+		if moved {
 			victim = nil
 		}
 	}
 	rename := func() (*meta.Inode, error) { return in, v.cur.moveName(dir, name, in, to, toName, victim) }
 	if in.Type == fsapi.TypeDirectory {
-		return v.renameDir(&vacated{above: &vacated{dir: dir}, name: name, was: in, zone: source.zone}, target.zone, to, toName, rename)
+		return v.renameDir(&vacatedPath{parent: &vacatedPath{dir: dir}, name: name, moved: in, zone: source.zone}, target.zone, to, toName, rename)
 	}
 	version, err := source.isVersion(v.cur.tx, in, v.role)
 	if err == nil && version {
-		err = v.leave(source, in)
+		err = v.deleteSourceKey(source, in)
 	}
 	if err == nil {
-		_, err = v.occupy(to, toName, in.Type, rename)
+		_, err = v.takeOverName(to, toName, in.Type, rename)
 	}
 	if err != nil {
 		return err
 	}
-	return v.arrive(target, in, version, replaced)
+	return v.makeCurrent(target, in, version, replaced)
 }
 
-// leave keeps the version of a key whose file moves to another.
-func (v *versionRun) leave(k objectKey, in *meta.Inode) error {
+// deleteSourceKey preserves the version of a key whose file is renamed away, and adds a delete marker.
+func (v *versionTx) deleteSourceKey(k objectKey, in *meta.Inode) error {
 	if err := v.cur.tx.Mutable(in); err != nil {
 		return err
 	}
-	if err := v.keepClone(k, in); err != nil {
+	if err := v.cloneToHistory(k, in); err != nil {
 		return err
 	}
 	return v.markDeleted(k, in)
 }
 
 // renameForKeeper is a plain rename, except that a shared file goes into history as a clone.
-func (v *versionRun) renameForKeeper(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
-	if v.cur.op.Retained && victim == nil && v.shared(in) {
+func (v *versionTx) renameForKeeper(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
+	if v.cur.op.Retained && victim == nil && v.isWritableElsewhere(in) {
 		from, errFrom := v.zoneOf(dir)
 		into, errInto := v.zoneOf(to)
 		if err := cmp.Or(errFrom, errInto); err != nil {
 			return err
 		}
 		if into.history && !from.history {
-			cloned, err := v.clone(in, to, toName)
+			cloned, err := v.cloneVersion(in, to, toName)
 			if err != nil {
 				return err
 			}

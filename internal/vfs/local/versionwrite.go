@@ -10,59 +10,59 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Where the operations on inodes and names meet the rules of versioning: see versionzone.go.
+// This file connects the single calls of vfs.FS to the versioning rules in versionzone.go.
 
-// errVersioned says that an operation must run as a batch.
+// errVersioned tells the caller to repeat the operation as a batch.
 var errVersioned = errors.New("the rules of versioning apply")
 
-// runAlone runs one operation that names its inodes by number as a batch. op is for messages and
-// tells the kind; quiet are files that do is known to need quiet.
-func runAlone(ctx context.Context, fs *FS, c *fsapi.Cred, op vfs.Op, quiet []fsapi.Ino, do func(x *opRun) (*meta.Inode, error)) (fsapi.Attr, error) {
-	attrs, err := batch{fs: fs, c: c, ops: []vfs.Op{op}, more: quiet, alone: do}.complete(ctx)
+// runAsBatch runs do as a batch of one operation that addresses inodes by number. op supplies its kind and the text for
+// errors. quiesce lists files that are known to need flushing first.
+func runAsBatch(ctx context.Context, fs *FS, c *fsapi.Cred, op vfs.Op, quiesce []fsapi.Ino, do func(x *txOp) (*meta.Inode, error)) (fsapi.Attr, error) {
+	attrs, err := batch{fs: fs, c: c, ops: []vfs.Op{op}, toQuiesce: quiesce, alone: do}.execute(ctx)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	return attrs[0], nil
 }
 
-// mayChangeIn refuses a change of a name in history (V2), or in a deleted directory (V3).
-func mayChangeIn(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string) error {
+// checkNameWritable refuses a change of a name in history (V2), or in a deleted directory (V3).
+func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string) error {
 	z, err := fs.inherited.zoneOf(ctx, d)
 	if err != nil || z.bucket == nil {
 		return err
 	}
-	if r := vfs.RoleOf(ctx, c); r == vfs.RoleKeeper || r == vfs.RoleServer {
+	if r := vfs.RoleOf(ctx, c); r == vfs.RoleVersionOwner || r == vfs.RoleServer {
 		return nil
 	}
-	if a := d.attr(); z.deleted(&a) {
+	if a := d.attr(); z.isDeletedDir(&a) {
 		return fsapi.Errorf(fsapi.NotExist, "directory %d was removed", d.ino)
 	}
-	if z.below(name).history {
+	if z.child(name).history {
 		return errHistory()
 	}
 	return nil
 }
 
-// mayChange refuses a change of an inode in history (V2).
-func mayChange(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+// checkNotHistory refuses a change of an inode in history (V2).
+func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	z, err := fs.inherited.zoneAt(ctx, n)
 	if err != nil || !z.history {
 		return err
 	}
-	if r := vfs.RoleOf(ctx, c); r == vfs.RoleKeeper || r == vfs.RoleServer {
+	if r := vfs.RoleOf(ctx, c); r == vfs.RoleVersionOwner || r == vfs.RoleServer {
 		return nil
 	}
 	return errHistory()
 }
 
-// keepBeforeWrite keeps the version that n is before its content changes (V1). The caller holds no lock.
-func keepBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+// preserveBeforeWrite saves the current version of n before its content changes (V1). The caller must hold no lock.
+func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	z, err := fs.inherited.zoneAt(ctx, n)
 	if err != nil || z.bucket == nil {
 		return err
 	}
 	r := vfs.RoleOf(ctx, c)
-	if r == vfs.RoleKeeper {
+	if r == vfs.RoleVersionOwner {
 		return nil
 	}
 	if z.history {
@@ -72,13 +72,13 @@ func keepBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 		return err
 	}
 	by := *c
-	by.Call = fsapi.Call{Session: c.Call.Session} // the call itself is still to be carried out
-	_, err = runAlone(ctx, fs, &by, vfs.Op{Kind: vfs.OpSetattr, Path: "keep the current version"}, []fsapi.Ino{n.ino}, func(x *opRun) (*meta.Inode, error) {
-		in, err := x.byNumber(n.ino)
+	by.Call = fsapi.Call{Session: c.Call.Session} // the caller's own call must not be recorded as executed yet
+	_, err = runAsBatch(ctx, fs, &by, vfs.Op{Kind: vfs.OpSetattr, Path: "keep the current version"}, []fsapi.Ino{n.ino}, func(x *txOp) (*meta.Inode, error) {
+		in, err := x.loadInode(n.ino)
 		if err != nil || in.Nlink == 0 {
 			return in, err
 		}
-		dir, err := x.byNumber(in.Parent)
+		dir, err := x.loadInode(in.Parent)
 		if err != nil {
 			return nil, err
 		}
@@ -87,36 +87,35 @@ func keepBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 	return err
 }
 
-// beforeWrite is keepBeforeWrite for a handle. All that a request writes through one is one version.
+// beforeWrite is preserveBeforeWrite for a handle. All writes of a vfs.RoleRequest handle form one version.
 func (f *file) beforeWrite(ctx context.Context) error {
-	if f.kept.Load() {
-		return mayChange(ctx, f.fs, &f.cred, f.n)
+	if f.versionSaved.Load() {
+		return checkNotHistory(ctx, f.fs, &f.cred, f.n)
 	}
-	err := keepBeforeWrite(ctx, f.fs, &f.cred, f.n)
-	if err == nil && f.request {
-		f.kept.Store(true)
+	err := preserveBeforeWrite(ctx, f.fs, &f.cred, f.n)
+	if err == nil && f.singleVersion {
+		f.versionSaved.Store(true)
 	}
 	return err
 }
 
-// keepBeforeSetattr applies V1 and V2 to a change of attributes that is permitted otherwise.
-func keepBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
+// preserveBeforeSetattr applies V1 and V2 to a Setattr that has passed its other checks.
+func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
 	switch {
 	case s.Size != nil && *s.Size != n.attr().Size:
-		return keepBeforeWrite(ctx, fs, c, n)
-	case setsMore(s):
-		return mayChange(ctx, fs, c, n)
+		return preserveBeforeWrite(ctx, fs, c, n)
+	case setsMoreThanAtime(s):
+		return checkNotHistory(ctx, fs, c, n)
 	}
 	return nil
 }
 
-// keepBeforeXattr applies the rules to a change of an extended attribute that is permitted otherwise.
-// The record makes a file a version, so changing it is like a write. Unless there is an error, the
-// caller calls done after the change. value is nil for a removal.
-func keepBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, name string, value []byte) (done func(), err error) {
+// preserveBeforeXattr applies the rules to an extended attribute change that has passed its other checks; value is nil
+// for a removal. Changing the object record counts as a write. On success the caller must call done after the change.
+func preserveBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, name string, value []byte) (done func(), err error) {
 	switch {
 	case name == vfs.ObjectXattr && !n.isDir():
-		return func() {}, keepBeforeWrite(ctx, fs, c, n)
+		return func() {}, preserveBeforeWrite(ctx, fs, c, n)
 	case name == vfs.BucketXattr && n.isDir():
 		z, err := fs.inherited.zoneAt(ctx, n)
 		if err := cmp.Or(err, z.maySetBucket(c, vfs.RoleOf(ctx, c), n.ino, value)); err != nil {
@@ -128,29 +127,28 @@ func keepBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, name s
 			resume()
 		}, err
 	}
-	return func() {}, mayChange(ctx, fs, c, n)
+	return func() {}, checkNotHistory(ctx, fs, c, n)
 }
 
-// maySetBucket refuses to change the BucketXattr of a directory of z: without it, nothing would
-// protect the history. So it does to give the root versioning, which would take the place of
-// that of the buckets in it.
+// maySetBucket lets only S3 and administrators' requests change the BucketXattr of a versioned bucket, which protects
+// its history. The same holds for enabling versioning on the root, which would override the buckets in it.
 func (z zone) maySetBucket(c *fsapi.Cred, r vfs.Role, dir fsapi.Ino, value []byte) error {
 	protected := dir == fsapi.RootIno && mentionsVersioning(value) || z.bucket != nil && z.bucket.ino == dir
-	if !protected || r == vfs.RoleKeeper || r != vfs.RoleMount && administers(c) {
+	if !protected || r == vfs.RoleVersionOwner || r != vfs.RoleMount && isAdmin(c) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NotPermitted, "%s holds the settings of a bucket with versioning: change them through S3", vfs.BucketXattr)
 }
 
-// checkVersioned fails with errVersioned where taking a name of d from n may touch versions.
-// REQUIRES gate, so that no batch makes n a version before the caller has committed.
+// checkVersioned returns errVersioned if removing n's name from d may affect versions. REQUIRES gate, so that no batch
+// makes n a version before the caller commits.
 func checkVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string, n *node) error {
 	z, err := fs.inherited.zoneOf(ctx, d)
 	if err != nil || z.bucket == nil {
 		return err
 	}
-	r, at := vfs.RoleOf(ctx, c), z.below(name)
-	if r == vfs.RoleKeeper {
+	r, at := vfs.RoleOf(ctx, c), z.child(name)
+	if r == vfs.RoleVersionOwner {
 		return nil
 	}
 	is, err := fs.inherited.isVersion(ctx, at, n, r)
@@ -161,7 +159,7 @@ func checkVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name st
 }
 
 // checkVersioned fails with errVersioned where the rename may touch versions. REQUIRES gate.
-func (m *move) checkVersioned(ctx context.Context) error {
+func (m *renameCall) checkVersioned(ctx context.Context) error {
 	fs := m.fs
 	if err := checkVersioned(ctx, fs, m.c, m.from, m.fromName, m.n); err != nil {
 		return err
@@ -176,10 +174,10 @@ func (m *move) checkVersioned(ctx context.Context) error {
 		return err
 	}
 	r := vfs.RoleOf(ctx, m.c)
-	if r == vfs.RoleKeeper {
+	if r == vfs.RoleVersionOwner {
 		return nil
 	}
-	if to.bucket != nil && (r != vfs.RoleMount || m.n.isDir() || to.locks()) {
+	if to.bucket != nil && (r != vfs.RoleMount || m.n.isDir() || to.hasDefaultRetention()) {
 		return errVersioned
 	}
 	for _, n := range []*node{m.n, m.victim} {
@@ -193,17 +191,17 @@ func (m *move) checkVersioned(ctx context.Context) error {
 	return nil
 }
 
-// versioned is the rename as a batch.
-func (m *move) versioned(ctx context.Context) error {
+// renameVersioned runs the rename as a batch.
+func (m *renameCall) renameVersioned(ctx context.Context) error {
 	if m.flags&vfs.RenameExchange != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "%q and %q cannot be exchanged in a bucket with versioning: rename one after the other", m.fromName, m.toName)
 	}
-	_, err := runAlone(ctx, m.fs, m.c, vfs.Op{Kind: vfs.OpRename, Path: m.fromName}, nil, func(x *opRun) (*meta.Inode, error) {
-		dir, in, err := x.existing(m.from.ino, m.fromName)
+	_, err := runAsBatch(ctx, m.fs, m.c, vfs.Op{Kind: vfs.OpRename, Path: m.fromName}, nil, func(x *txOp) (*meta.Inode, error) {
+		dir, in, err := x.lookupExisting(m.from.ino, m.fromName)
 		if err != nil {
 			return nil, err
 		}
-		to, err := x.byNumber(m.to.ino)
+		to, err := x.loadInode(m.to.ino)
 		if err != nil {
 			return nil, staleIsNotExist(err)
 		}
@@ -217,12 +215,12 @@ func (m *move) versioned(ctx context.Context) error {
 
 // removeVersioned is Unlink or Rmdir as a batch.
 func removeVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, name string, rmdir bool) error {
-	_, err := runAlone(ctx, fs, c, vfs.Op{Kind: vfs.OpRemove, Path: name}, nil, func(x *opRun) (*meta.Inode, error) {
-		dir, in, err := x.existing(ino, name)
+	_, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpRemove, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
+		dir, in, err := x.lookupExisting(ino, name)
 		if err != nil {
 			return nil, err
 		}
-		if err := cmp.Or(x.mayDelete(dir, in), checkRemoved(name, in.Type, rmdir)); err != nil {
+		if err := cmp.Or(x.mayDelete(dir, in), checkRemovedType(name, in.Type, rmdir)); err != nil {
 			return nil, err
 		}
 		return nil, x.remove(dir, name, in)
@@ -230,54 +228,54 @@ func removeVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, 
 	return err
 }
 
-// hasDeleted reports whether a deleted directory has a name in d.
-func hasDeleted(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string) bool {
+// hasDeletedDir reports whether name in d is a deleted directory.
+func hasDeletedDir(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string) bool {
 	if z, err := fs.inherited.zoneOf(ctx, d); err != nil || z.bucket == nil {
 		return false
 	}
-	n, err := fs.names.child(ctx, d, name)
+	n, err := fs.names.pinChild(ctx, d, name)
 	if err != nil {
 		return false // the caller's own attempt reports it
 	}
-	defer n.release()
+	defer n.unpin()
 	a := n.attr()
 	deleted, _ := fs.inherited.isDeleted(ctx, c, d, &a) // as above
 	return deleted
 }
 
-// createOverDeleted makes an inode, held for the caller, at the name of a deleted directory.
+// createOverDeleted creates a directory at the name of a deleted one. The caller must release the node.
 func createOverDeleted(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name string, nn vfs.NewNode) (*node, error) {
 	if nn.Type != fsapi.TypeDirectory {
 		return nil, errFileOverHistory(name)
 	}
-	a, err := runAlone(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *opRun) (*meta.Inode, error) {
-		dir, err := x.byNumber(d.ino)
+	a, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
+		dir, err := x.loadInode(d.ino)
 		if err != nil {
 			return nil, staleIsNotExist(err)
 		}
-		return x.make(dir, name, nn)
+		return x.create(dir, name, nn)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return fs.names.node(ctx, a.Ino)
+	return fs.names.pinNode(ctx, a.Ino)
 }
 
-// reviveOverDeleted is admin.revive at the name of a deleted directory.
+// reviveOverDeleted restores a directory from the trash to the name of a deleted one.
 func reviveOverDeleted(ctx context.Context, fs *FS, c *fsapi.Cred, n, d *node, name string, bring func(*meta.Tx, *meta.Inode) (*meta.Inode, error)) error {
 	if !n.isDir() {
 		return errExist(name)
 	}
-	_, err := runAlone(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *opRun) (*meta.Inode, error) {
-		dir, err := x.byNumber(d.ino)
+	_, err := runAsBatch(ctx, fs, c, vfs.Op{Kind: vfs.OpMkdir, Path: name}, nil, func(x *txOp) (*meta.Inode, error) {
+		dir, err := x.loadInode(d.ino)
 		if err != nil {
 			return nil, err
 		}
-		if _, err := x.byNumber(n.ino); err != nil {
+		if _, err := x.loadInode(n.ino); err != nil {
 			return nil, err
 		}
 		x.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.ino, Dir: dir.Ino, Name: name, Type: n.typ})
-		return x.v.occupy(dir, name, n.typ, func() (*meta.Inode, error) { return bring(x.tx, dir) })
+		return x.v.takeOverName(dir, name, n.typ, func() (*meta.Inode, error) { return bring(x.tx, dir) })
 	})
 	return err
 }

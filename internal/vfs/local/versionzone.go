@@ -14,20 +14,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Versioning is a property of the namespace (D19). In a bucket that has it, which is the root or a
-// directory in it whose BucketXattr says so, these rules hold whichever door asks:
+// S3 versioning is a property of the namespace (D19). A versioned bucket is the root, or a top directory, whose
+// BucketXattr enables it. In such a bucket these rules hold for every door:
 //
-//   - V1: the transaction that removes, replaces, renames or first changes a version also keeps it in
-//     the history of its key. For a request, every file is a version. For a mount, only those are
-//     that a request wrote last; others behave as POSIX says.
-//   - V2: only S3 changes history. Others can look VersionsName up, but it is not listed.
-//   - V3: history stays at its key. A directory that is removed or renamed leaves a deleted directory
-//     with the history below it, which only S3 sees. A new directory of its name takes that over.
+//   - V1: the transaction that removes, replaces, renames or first modifies a version also preserves it in the history
+//     of its key. For an HTTP request every file is a version. For a mount only files last written by a request are;
+//     the others follow POSIX.
+//   - V2: only S3 changes history. Other doors can look up VersionsName, but do not list it.
+//   - V3: history stays at its key. A removed or renamed directory leaves a "deleted directory" with the history, which
+//     only S3 sees. A new directory of the same name inherits it.
 //
-// Operations outside such buckets only look at a cached zone. Those that the rules concern run as a
-// batch, which has the volume to itself.
+// Operations outside such buckets only check a cached zone. Those that the rules affect run as a batch.
 
-// versionedBucket is what the rules need of the settings of a bucket with versioning. It does not change.
+// versionedBucket holds the bucket settings that the rules need. It is immutable.
 type versionedBucket struct {
 	ino        fsapi.Ino
 	Versioning string `json:"versioning"`
@@ -43,7 +42,7 @@ func mayBeBucket(dir *meta.Inode) bool {
 	return dir.Flags&meta.HasXattr != 0 && dir.Nlink > 0 && dir.Type == fsapi.TypeDirectory && (dir.Ino == fsapi.RootIno || dir.Parent == fsapi.RootIno)
 }
 
-// readBucket is the zone that a directory begins: none unless it is a bucket with versioning.
+// readBucket returns the zone that starts at dir, or the zero zone unless dir is a versioned bucket.
 func readBucket(tx *meta.Tx, dir *meta.Inode) (zone, error) {
 	if !mayBeBucket(dir) {
 		return zone{}, nil
@@ -62,7 +61,7 @@ func readBucket(tx *meta.Tx, dir *meta.Inode) (zone, error) {
 	return zone{bucket: b}, nil
 }
 
-// mentionsVersioning is false for a BucketXattr that begins no zone.
+// mentionsVersioning is a cheap test that rules out the settings of most unversioned buckets.
 func mentionsVersioning(text []byte) bool { return bytes.Contains(text, []byte(`"versioning"`)) }
 
 func (b *versionedBucket) suspended() bool { return b.Versioning != "Enabled" }
@@ -71,16 +70,16 @@ func (b *versionedBucket) suspended() bool { return b.Versioning != "Enabled" }
 // copy of one that is written to elsewhere hides nothing.
 func (b *versionedBucket) deletedMark() uint32 { return uint32(b.ino) | 1<<31 }
 
-// zone is where a name lies with regard to versioning. The zero value is outside of it.
+// zone classifies a path for versioning. The zero value is outside any versioned bucket.
 type zone struct {
 	bucket  *versionedBucket
 	history bool // at or below VersionsName
-	upload  bool // in what S3 is still receiving
+	upload  bool // in an unfinished S3 upload
 	temp    bool // at or below a name with fsapi.TempPrefix
 }
 
-// below is the zone of a name in a directory of z.
-func (z zone) below(name string) zone {
+// child returns the zone of name in a directory of z.
+func (z zone) child(name string) zone {
 	if z.bucket != nil {
 		z.history = z.history || name == vfs.VersionsName
 		z.upload = z.upload || name == vfs.UploadsName || strings.HasPrefix(name, vfs.S3TempPrefix)
@@ -92,36 +91,36 @@ func (z zone) below(name string) zone {
 // hasKeys reports whether the files of z are the current versions of keys.
 func (z zone) hasKeys() bool { return z.bucket != nil && !z.history && !z.upload }
 
-// deleted reports whether an entry of a directory of z is a deleted directory (V3).
-func (z zone) deleted(a *fsapi.Attr) bool {
+// isDeletedDir reports whether an entry of a directory of z is a deleted directory (V3).
+func (z zone) isDeletedDir(a *fsapi.Attr) bool {
 	return z.bucket != nil && a.Type == fsapi.TypeDirectory && a.Rdev == z.bucket.deletedMark()
 }
 
-// hides reports whether an entry of a directory of z holds nothing but history.
-func (z zone) hides(e *fsapi.Dirent) bool {
-	return z.hasKeys() && (e.Name == vfs.VersionsName || z.deleted(&e.Attr))
+// isHistoryEntry reports whether an entry of a directory of z holds nothing but history.
+func (z zone) isHistoryEntry(e *fsapi.Dirent) bool {
+	return z.hasKeys() && (e.Name == vfs.VersionsName || z.isDeletedDir(&e.Attr))
 }
 
-// retention is the bucket's default retention for a file of z that is written now.
-func (z zone) retention(now time.Time) policy.Retention {
-	if !z.locks() {
+// defaultRetention returns the retention for a file of z that is written at now.
+func (z zone) defaultRetention(now time.Time) policy.Retention {
+	if !z.hasDefaultRetention() {
 		return policy.Retention{}
 	}
 	l := &z.bucket.Lock
 	return policy.Retention{Mode: policy.RetentionMode(strings.ToLower(l.Mode)), Period: now.AddDate(l.Years, 0, l.Days).Sub(now), Grace: policy.DefaultGrace}
 }
 
-func (z zone) locks() bool { return z.hasKeys() && !z.temp && z.bucket.Lock.Mode != "" }
+func (z zone) hasDefaultRetention() bool { return z.hasKeys() && !z.temp && z.bucket.Lock.Mode != "" }
 
-// pendRetention has the default retention begin when a file that is written in many steps is left alone.
-func (z zone) pendRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) error {
-	if !z.locks() || in.Type != fsapi.TypeRegular {
+// scheduleRetention starts the default retention of a file once it has not been written for a grace period.
+func (z zone) scheduleRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) error {
+	if !z.hasDefaultRetention() || in.Type != fsapi.TypeRegular {
 		return nil
 	}
-	return tx.AddCommit(meta.Commit{Ino: in.Ino, Due: store.RetentionNow().Add(policy.DefaultGrace)})
+	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: store.RetentionNow().Add(policy.DefaultGrace)})
 }
 
-// isVersion reports whether a file of z must be kept when a caller replaces it (V1).
+// isVersion reports whether a caller with role r must preserve a file of z before replacing it (V1).
 func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r vfs.Role) (bool, error) {
 	if !z.hasKeys() || in.Type != fsapi.TypeRegular {
 		return false, nil
@@ -130,7 +129,7 @@ func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r vfs.Role) (bool, error) {
 		return true, nil
 	}
 	rec, err := readObjectRecord(tx, in)
-	if z.temp { // S3 takes any key. A temporary file has at most a copy of another file's record.
+	if z.temp { // S3 allows any key; a real temporary file has at most a copy of another file's record
 		return rec.describes(&in.Attr), err
 	}
 	return rec.stamp != 0 && rec.stamp != vfs.NoContent, err
@@ -140,26 +139,26 @@ func errHistory() error {
 	return fsapi.Errorf(fsapi.NotPermitted, "%s holds the old versions of a bucket, which are read-only: delete one through S3, by its version id", vfs.VersionsName)
 }
 
-// dirZone is the zone of a directory in one generation of policies, which ends when a directory moves.
+// dirZone caches the zone of a directory for one policy generation, which ends when any directory moves.
 type dirZone struct {
 	zone
 	ino fsapi.Ino
 	gen uint64
 }
 
-// zoneOf is the zone of a directory. A removed one is in none.
-func (fs *inherited) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
+// zoneOf returns the zone of a directory. A removed directory has the zero zone.
+func (fs *inheritance) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
 	gen := fs.policies.gen.Load()
 	if z := d.zone.Load(); z != nil && z.gen == gen {
 		return z, nil
 	}
-	above, name, err := fs.zoneAbove(ctx, d, nil)
+	parent, name, err := fs.parentZone(ctx, d, nil)
 	if err != nil {
 		return nil, err
 	}
 	z := &dirZone{ino: d.ino, gen: gen}
-	if above != nil {
-		z.zone = above.below(name)
+	if parent != nil {
+		z.zone = parent.child(name)
 	}
 	d.mu.RLock()
 	in := d.in
@@ -176,9 +175,9 @@ func (fs *inherited) zoneOf(ctx context.Context, d *node) (*dirZone, error) {
 	return z, err
 }
 
-// zoneAbove is the zone of the directory with n's primary name, and that name; nil where it has none.
-// known, which may be nil, is the result if it is still true.
-func (fs *inherited) zoneAbove(ctx context.Context, n *node, known *dirZone) (*dirZone, string, error) {
+// parentZone returns the zone of the directory with n's primary name, and that name, or nil if n has none. It returns
+// cached, which may be nil, if that is still valid.
+func (fs *inheritance) parentZone(ctx context.Context, n *node, cached *dirZone) (*dirZone, string, error) {
 	for gone := fsapi.Ino(0); ; {
 		n.mu.RLock()
 		parent, name, named := n.in.Parent, n.in.Name, n.in.Nlink > 0
@@ -186,10 +185,10 @@ func (fs *inherited) zoneAbove(ctx context.Context, n *node, known *dirZone) (*d
 		switch {
 		case !named || parent == gone:
 			return nil, "", nil
-		case known != nil && known.ino == parent && known.gen == fs.policies.gen.Load():
-			return known, name, nil
+		case cached != nil && cached.ino == parent && cached.gen == fs.policies.gen.Load():
+			return cached, name, nil
 		}
-		d, err := fs.names.node(ctx, parent)
+		d, err := fs.names.pinNode(ctx, parent)
 		if fsapi.KindOf(err) == fsapi.Stale { // n has left it meanwhile
 			gone = parent
 			continue
@@ -198,13 +197,13 @@ func (fs *inherited) zoneAbove(ctx context.Context, n *node, known *dirZone) (*d
 			return nil, "", err
 		}
 		z, err := fs.zoneOf(ctx, d)
-		d.release()
+		d.unpin()
 		return z, name, err
 	}
 }
 
-// zoneAt is the zone of any inode, by its primary name.
-func (fs *inherited) zoneAt(ctx context.Context, n *node) (zone, error) {
+// zoneAt returns the zone of any inode, by its primary name.
+func (fs *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
 	if n.isDir() {
 		z, err := fs.zoneOf(ctx, n)
 		if err != nil {
@@ -213,23 +212,23 @@ func (fs *inherited) zoneAt(ctx context.Context, n *node) (zone, error) {
 		return z.zone, nil
 	}
 	known := n.zone.Load()
-	z, name, err := fs.zoneAbove(ctx, n, known)
+	z, name, err := fs.parentZone(ctx, n, known)
 	if err != nil || z == nil {
 		return zone{}, err
 	}
 	if z != known {
 		n.zone.Store(z)
 	}
-	return z.below(name), nil
+	return z.child(name), nil
 }
 
 // isVersion is zone.isVersion of a node.
-func (fs *inherited) isVersion(ctx context.Context, z zone, n *node, r vfs.Role) (is bool, err error) {
+func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r vfs.Role) (is bool, err error) {
 	if !z.hasKeys() || r == vfs.RoleMount && n.flags()&meta.HasXattr == 0 {
 		return false, nil
 	}
 	err = fs.view(ctx, func(tx *meta.Tx) error {
-		in, err := n.stored(tx)
+		in, err := n.loadStored(tx)
 		if err == nil {
 			is, err = z.isVersion(tx, in, r)
 		}
@@ -241,22 +240,22 @@ func (fs *inherited) isVersion(ctx context.Context, z zone, n *node, r vfs.Role)
 	return is, err
 }
 
-// isDeleted reports whether an entry of d is a directory that is gone for c (V3).
-func (fs *inherited) isDeleted(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
-	if a.Rdev == 0 || vfs.RoleOf(ctx, c) == vfs.RoleKeeper {
+// isDeleted reports whether an entry of d is a deleted directory that c must not see (V3).
+func (fs *inheritance) isDeleted(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
+	if a.Rdev == 0 || vfs.RoleOf(ctx, c) == vfs.RoleVersionOwner {
 		return false, nil
 	}
 	z, err := fs.zoneOf(ctx, d)
-	return err == nil && z.deleted(a), err
+	return err == nil && z.isDeletedDir(a), err
 }
 
-// hides is zone.hides for an entry of d.
-func (fs *inherited) hides(ctx context.Context, d *node, e *fsapi.Dirent) (bool, error) {
+// isHistoryEntry is zone.isHistoryEntry for an entry of d.
+func (fs *inheritance) isHistoryEntry(ctx context.Context, d *node, e *fsapi.Dirent) (bool, error) {
 	if e.Attr.Rdev == 0 && e.Name != vfs.VersionsName {
 		return false, nil
 	}
 	z, err := fs.zoneOf(ctx, d)
-	return err == nil && z.hides(e), err
+	return err == nil && z.isHistoryEntry(e), err
 }
 
 // objectRecord is the ObjectXattr of a file. Fields that the rules do not know are carried along.

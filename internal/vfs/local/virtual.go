@@ -21,23 +21,21 @@ import (
 type VirtualFile struct {
 	Name string
 	Mode uint32 // permission bits; 0: 0444
-	// Content makes the file's bytes: at each open, and to tell the size.
+	// Content generates the file's bytes. It is called at each open and stat.
 	Content func(ctx context.Context) ([]byte, error)
-	// Stream begins a stream at each open, read from its start whatever the
-	// offset.
+	// Stream starts a new stream at each open. Reads ignore the offset.
 	Stream func(ctx context.Context) (Stream, error)
 }
 
-// Stream is what a virtual file gives to one reader after another. Read is as io.Reader's;
-// it waits until there is something, and for no reader that has gone: fsapi.Interrupted when
-// ctx ends. Close ends a waiting Read.
+// Stream is the content of a streaming virtual file. Calls to Read are serialized. Read blocks until there is data, and
+// returns fsapi.Interrupted when ctx ends. Close unblocks it.
 type Stream interface {
 	Read(ctx context.Context, p []byte) (int, error)
 	Close() error
 }
 
-// The inodes of the virtual tree. Files follow, in the order of their names in
-// virtual.files; from fsapi.SnapshotIno up are those of snapshots (past.go).
+// The inode numbers of the virtual tree. Files follow in the order of virtualTree.files. Numbers from fsapi.SnapshotIno
+// on belong to snapshots (snapshotview.go).
 const (
 	virtualDir   = fsapi.VirtualIno
 	virtualTrash = fsapi.VirtualIno + 1
@@ -50,17 +48,17 @@ const (
 	snapsName = "snapshots"
 )
 
-// virtual is the tree below .strake: trash, snapshots, stats, and what the
-// daemon adds. An entry of trash is the deleted inode itself, under its number
-// and last name; one of snapshots is the root as it was.
-type virtual struct {
-	fs    *FS
-	born  time.Time
-	files []VirtualFile
+// virtualTree serves the read-only .strake directory: trash, snapshots, stats and the files that the daemon adds. An
+// entry of trash is the deleted inode itself, visible only to its owner and the superuser. An entry of snapshots is the
+// root of a snapshot.
+type virtualTree struct {
+	fs      *FS
+	created time.Time
+	files   []VirtualFile
 }
 
-func newVirtual(fs *FS, more []VirtualFile) *virtual {
-	v := &virtual{fs: fs, born: fs.now()}
+func newVirtual(fs *FS, more []VirtualFile) *virtualTree {
+	v := &virtualTree{fs: fs, created: fs.now()}
 	v.files = append([]VirtualFile{{Name: "stats", Content: fs.statsText}}, more...)
 	return v
 }
@@ -72,18 +70,18 @@ func errVirtual(ino fsapi.Ino) error {
 	return fsapi.Errorf(fsapi.NotPermitted, "inode %d is part of %s and cannot be changed", uint64(ino), vfs.VirtualName)
 }
 
-func (v *virtual) file(ino fsapi.Ino) (*VirtualFile, error) {
+func (v *virtualTree) file(ino fsapi.Ino) (*VirtualFile, error) {
 	if i := ino - virtualFile; ino >= virtualFile && i < fsapi.Ino(len(v.files)) {
 		return &v.files[i], nil
 	}
 	return nil, fsapi.Errorf(fsapi.Stale, "%s has no inode %d", vfs.VirtualName, uint64(ino))
 }
 
-func (v *virtual) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
+func (v *virtualTree) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	now := v.fs.now()
 	a := fsapi.Attr{
 		Ino: ino, Type: fsapi.TypeDirectory, Mode: 0o555, Nlink: 2,
-		Atime: now, Mtime: now, Ctime: now, Btime: v.born, Change: uint64(now.UnixNano()),
+		Atime: now, Mtime: now, Ctime: now, Btime: v.created, Change: uint64(now.UnixNano()),
 	}
 	switch ino {
 	case virtualDir:
@@ -110,7 +108,7 @@ func (v *virtual) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error
 	return a, nil
 }
 
-func (v *virtual) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+func (v *virtualTree) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	switch {
 	case dir == fsapi.RootIno:
 		return v.getattr(ctx, virtualDir)
@@ -143,39 +141,38 @@ func (v *virtual) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 	return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "%s has no %q", vfs.VirtualName, name)
 }
 
-// entryName is the name of an entry of the trash: its number, and the last name
-// it had.
-func entryName(e *TrashEntry) string {
+// trashEntryName returns the name INO-BASENAME under which a trash entry is listed.
+func trashEntryName(e *TrashEntry) string {
 	name := strconv.FormatUint(uint64(e.Ino), 10) + "-" + path.Base(e.Path)
 	return name[:min(len(name), fsapi.MaxName)]
 }
 
-// sees reports whether c may know of an entry: its owner and the superuser.
-func sees(c *fsapi.Cred, a *fsapi.Attr) bool { return c.Uid == 0 || c.Uid == a.Uid }
+// maySeeTrashed reports whether c owns a trashed inode or is the superuser.
+func maySeeTrashed(c *fsapi.Cred, a *fsapi.Attr) bool { return c.Uid == 0 || c.Uid == a.Uid }
 
-func (v *virtual) lookupTrash(ctx context.Context, c *fsapi.Cred, name string) (fsapi.Attr, error) {
+func (v *virtualTree) lookupTrash(ctx context.Context, c *fsapi.Cred, name string) (fsapi.Attr, error) {
 	num, _, _ := strings.Cut(name, "-")
 	ino, err := strconv.ParseUint(num, 10, 63)
 	missing := fsapi.Errorf(fsapi.NotExist, "the trash has no %q", name)
 	if err != nil || ino == 0 {
 		return fsapi.Attr{}, missing
 	}
-	n, err := v.fs.names.node(ctx, fsapi.Ino(ino))
+	n, err := v.fs.names.pinNode(ctx, fsapi.Ino(ino))
 	if fsapi.KindOf(err) == fsapi.Stale {
 		return fsapi.Attr{}, missing
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	defer n.release()
+	defer n.unpin()
 	a := n.attr()
-	if n.flags()&meta.Trashed == 0 || !sees(c, &a) {
+	if n.flags()&meta.Trashed == 0 || !maySeeTrashed(c, &a) {
 		return fsapi.Attr{}, missing
 	}
 	return a, nil
 }
 
-func (v *virtual) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
+func (v *virtualTree) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
 	a, err := v.getattr(ctx, ino)
 	if err != nil || c.Checked {
 		return err
@@ -190,7 +187,7 @@ func (v *virtual) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want
 	return nil
 }
 
-func (v *virtual) parent(ino fsapi.Ino) (fsapi.Ino, string, error) {
+func (v *virtualTree) parent(ino fsapi.Ino) (fsapi.Ino, string, error) {
 	switch ino {
 	case virtualDir:
 		return fsapi.RootIno, vfs.VirtualName, nil
@@ -206,7 +203,7 @@ func (v *virtual) parent(ino fsapi.Ino) (fsapi.Ino, string, error) {
 	return virtualDir, f.Name, nil
 }
 
-func (v *virtual) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+func (v *virtualTree) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	if ino == virtualDir || ino == virtualTrash || ino == virtualSnaps {
 		return nil, fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", uint64(ino))
 	}
@@ -220,7 +217,7 @@ func (v *virtual) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags 
 	if err := v.access(ctx, c, ino, mayRead); err != nil {
 		return nil, err
 	}
-	o := &openVirtual{v: v, ino: ino, reading: make(chan struct{}, 1)}
+	o := &virtualFileHandle{v: v, ino: ino, reading: make(chan struct{}, 1)}
 	if f.Stream != nil {
 		// The stream outlives the request that opens it.
 		o.stream, err = f.Stream(v.fs.ctx)
@@ -233,27 +230,27 @@ func (v *virtual) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags 
 	return o, nil
 }
 
-// openVirtual is an open virtual file.
-type openVirtual struct {
-	v       *virtual
+// virtualFileHandle is an open virtual file.
+type virtualFileHandle struct {
+	v       *virtualTree
 	ino     fsapi.Ino
 	content []byte // as of when it was opened
 
-	reading chan struct{} // holds one while stream is read
+	reading chan struct{} // a cancellable mutex around stream.Read
 	stream  Stream
 }
 
-var _ vfs.File = (*openVirtual)(nil)
+var _ vfs.File = (*virtualFileHandle)(nil)
 
-func (o *openVirtual) Ino() fsapi.Ino { return o.ino }
+func (o *virtualFileHandle) Ino() fsapi.Ino { return o.ino }
 
-func (o *openVirtual) Attr(ctx context.Context) (fsapi.Attr, error) {
+func (o *virtualFileHandle) Attr(ctx context.Context) (fsapi.Attr, error) {
 	a, err := o.v.getattr(ctx, o.ino)
 	a.Size = int64(len(o.content))
 	return a, err
 }
 
-func (o *openVirtual) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+func (o *virtualFileHandle) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if o.stream == nil {
 		return copy(p, o.content[min(max(off, 0), int64(len(o.content))):]), nil
 	}
@@ -270,19 +267,19 @@ func (o *openVirtual) ReadAt(ctx context.Context, p []byte, off int64) (int, err
 	return n, err
 }
 
-func (o *openVirtual) WriteAt(context.Context, []byte, int64) (int, error) {
+func (o *virtualFileHandle) WriteAt(context.Context, []byte, int64) (int, error) {
 	return 0, errVirtual(o.ino)
 }
-func (o *openVirtual) Truncate(context.Context, int64) error         { return errVirtual(o.ino) }
-func (o *openVirtual) Flush(context.Context, vfs.LockOwner) error    { return nil }
-func (o *openVirtual) Sync(context.Context, bool) error              { return nil }
-func (o *openVirtual) SetLock(context.Context, vfs.Lock, bool) error { return errVirtual(o.ino) }
+func (o *virtualFileHandle) Truncate(context.Context, int64) error         { return errVirtual(o.ino) }
+func (o *virtualFileHandle) Flush(context.Context, vfs.LockOwner) error    { return nil }
+func (o *virtualFileHandle) Sync(context.Context, bool) error              { return nil }
+func (o *virtualFileHandle) SetLock(context.Context, vfs.Lock, bool) error { return errVirtual(o.ino) }
 
-func (o *openVirtual) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
+func (o *virtualFileHandle) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
 	return errVirtual(o.ino)
 }
 
-func (o *openVirtual) Seek(_ context.Context, off int64, hole bool) (int64, error) {
+func (o *virtualFileHandle) Seek(_ context.Context, off int64, hole bool) (int64, error) {
 	size := int64(len(o.content))
 	switch {
 	case off < 0 || off >= size:
@@ -293,30 +290,30 @@ func (o *openVirtual) Seek(_ context.Context, off int64, hole bool) (int64, erro
 	return off, nil
 }
 
-func (o *openVirtual) CopyRange(context.Context, int64, vfs.File, int64, int64) (int64, error) {
+func (o *virtualFileHandle) CopyRange(context.Context, int64, vfs.File, int64, int64) (int64, error) {
 	return 0, fsapi.Errorf(fsapi.CrossDevice, "virtual files cannot be shared")
 }
 
-func (o *openVirtual) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
+func (o *virtualFileHandle) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
 	l.Type = vfs.LockNone
 	return l, nil
 }
 
 // Close ends a stream, which must let a blocked Read return.
-func (o *openVirtual) Close() error {
+func (o *virtualFileHandle) Close() error {
 	if o.stream == nil {
 		return nil
 	}
 	return o.stream.Close()
 }
 
-// virtualHandle is an open virtual directory: its entries as of then.
-type virtualHandle struct{ entries []fsapi.Dirent }
+// virtualDirHandle is an open virtual directory. Its entries are fixed when it is opened.
+type virtualDirHandle struct{ entries []fsapi.Dirent }
 
-var _ vfs.Dir = (*virtualHandle)(nil)
+var _ vfs.Dir = (*virtualDirHandle)(nil)
 
-func (v *virtual) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	h := &virtualHandle{}
+func (v *virtualTree) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
+	h := &virtualDirHandle{}
 	switch ino {
 	case virtualDir:
 		h.add(".", virtualDir, fsapi.TypeDirectory)
@@ -334,8 +331,8 @@ func (v *virtual) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 			return nil, err
 		}
 		for i := range es {
-			if e := &es[i]; sees(c, &e.Attr) {
-				h.addAt(trashCookie(e), entryName(e), e.Ino, e.Attr.Type)
+			if e := &es[i]; maySeeTrashed(c, &e.Attr) {
+				h.addAt(trashCookie(e), trashEntryName(e), e.Ino, e.Attr.Type)
 			}
 		}
 	case virtualSnaps:
@@ -354,35 +351,35 @@ func (v *virtual) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 		return nil, fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", uint64(ino))
 	}
 	h.sort()
-	return h, h.stat(ctx, v.fs)
+	return h, h.loadAttrs(ctx, v.fs)
 }
 
 // add appends an entry that is always there.
-func (h *virtualHandle) add(name string, ino fsapi.Ino, t fsapi.FileType) {
+func (h *virtualDirHandle) add(name string, ino fsapi.Ino, t fsapi.FileType) {
 	h.addAt(uint64(len(h.entries)+1), name, ino, t)
 }
 
 // addAt appends an entry with a cookie that stays the same while others come and go.
-func (h *virtualHandle) addAt(cookie uint64, name string, ino fsapi.Ino, t fsapi.FileType) {
+func (h *virtualDirHandle) addAt(cookie uint64, name string, ino fsapi.Ino, t fsapi.FileType) {
 	h.entries = append(h.entries, fsapi.Dirent{Name: name, Ino: ino, Type: t, Cookie: cookie})
 }
 
-// trashCookie orders the trash by the time of deletion. Its low bits tell the entries of one transaction apart.
+// trashCookie orders the trash by deletion time. Its low bits distinguish the entries of one transaction.
 func trashCookie(e *TrashEntry) uint64 {
 	const low = 1<<12 - 1 // 4 µs, less than a transaction takes
 	return uint64(e.Deleted.UnixNano())&^low | uint64(e.Ino)&low
 }
 
 // sort orders the entries by cookie, and makes equal cookies distinct.
-func (h *virtualHandle) sort() {
+func (h *virtualDirHandle) sort() {
 	slices.SortStableFunc(h.entries, func(a, b fsapi.Dirent) int { return cmp.Compare(a.Cookie, b.Cookie) })
 	for i := 1; i < len(h.entries); i++ {
 		h.entries[i].Cookie = max(h.entries[i].Cookie, h.entries[i-1].Cookie+1)
 	}
 }
 
-// stat fills in attributes. What has gone meanwhile keeps empty ones.
-func (h *virtualHandle) stat(ctx context.Context, fs *FS) error {
+// loadAttrs fills in the attributes. Those of an entry that was purged meanwhile stay zero.
+func (h *virtualDirHandle) loadAttrs(ctx context.Context, fs *FS) error {
 	for i := range h.entries {
 		e := &h.entries[i]
 		a, err := fs.Getattr(ctx, e.Ino)
@@ -394,7 +391,7 @@ func (h *virtualHandle) stat(ctx context.Context, fs *FS) error {
 	return nil
 }
 
-func (h *virtualHandle) Read(_ context.Context, cookie uint64, _ bool, fn func(fsapi.Dirent) bool) error {
+func (h *virtualDirHandle) Read(_ context.Context, cookie uint64, _ bool, fn func(fsapi.Dirent) bool) error {
 	i, found := slices.BinarySearchFunc(h.entries, cookie, func(e fsapi.Dirent, c uint64) int { return cmp.Compare(e.Cookie, c) })
 	if found {
 		i++
@@ -407,9 +404,9 @@ func (h *virtualHandle) Read(_ context.Context, cookie uint64, _ bool, fn func(f
 	return nil
 }
 
-func (h *virtualHandle) ReadNames(ctx context.Context, after, _ string, fn func(fsapi.Dirent, []byte) bool) error {
+func (h *virtualDirHandle) ReadNames(ctx context.Context, after, _ string, fn func(fsapi.Dirent, []byte) bool) error {
 	return readNames(ctx, h, false, after, func(fsapi.Ino) ([]byte, error) { return nil, nil }, fn)
 }
 
-func (h *virtualHandle) Sync(context.Context) error { return nil }
-func (h *virtualHandle) Close() error               { return nil }
+func (h *virtualDirHandle) Sync(context.Context) error { return nil }
+func (h *virtualDirHandle) Close() error               { return nil }

@@ -22,7 +22,7 @@ const (
 // aclSpace is the name space of the two attributes that hold ACLs.
 const aclSpace = "system."
 
-// xattrSpace is the name space of an extended attribute.
+// xattrSpace validates the name of an extended attribute and returns its namespace.
 func xattrSpace(name string) (string, error) {
 	switch {
 	case len(name) > fsapi.MaxXattrName:
@@ -56,9 +56,9 @@ func (fs *volume) mayXattr(ctx context.Context, c *fsapi.Cred, n *node, name str
 			return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
 		}
 		if name == vfs.RetentionXattr {
-			return fs.mustOwn(c, n)
+			return fs.checkOwner(c, n)
 		}
-		if err := fs.mutable(ctx, n); err != nil {
+		if err := fs.checkMutable(ctx, n); err != nil {
 			return err
 		}
 	}
@@ -68,7 +68,7 @@ func (fs *volume) mayXattr(ctx context.Context, c *fsapi.Cred, n *node, name str
 			return fsapi.Errorf(fsapi.NotSupported, "symlinks have no ACL")
 		}
 		if write {
-			return fs.mustOwn(c, n)
+			return fs.checkOwner(c, n)
 		}
 		return nil
 	case securitySpace:
@@ -98,38 +98,38 @@ func (fs *volume) mayUserXattr(ctx context.Context, c *fsapi.Cred, n *node, name
 		return errNoAttr(n.ino, name)
 	}
 	if want == mayWrite && n.isDir() && n.attr().Mode&fsapi.ModeSticky != 0 {
-		if err := fs.mustOwn(c, n); err != nil {
+		if err := fs.checkOwner(c, n); err != nil {
 			return err
 		}
 	}
-	return fs.permit(ctx, c, n, want)
+	return fs.checkAccess(ctx, c, n, want)
 }
 
-// noAttr says that an inode does not have an attribute. It is not built by
-// fsapi.Errorf because Linux asks for one before each write to a file.
-type noAttr struct {
+// noAttrError reports a missing attribute. It formats its message lazily, because Linux asks for security.capability
+// before every write.
+type noAttrError struct {
 	ino  fsapi.Ino
 	name string
 }
 
-func (e *noAttr) Error() string { return fmt.Sprintf("inode %d has no %s", e.ino, e.name) }
-func (e *noAttr) Unwrap() error { return fsapi.NoAttr }
+func (e *noAttrError) Error() string { return fmt.Sprintf("inode %d has no %s", e.ino, e.name) }
+func (e *noAttrError) Unwrap() error { return fsapi.NoAttr }
 
-func errNoAttr(ino fsapi.Ino, name string) error { return &noAttr{ino, name} }
+func errNoAttr(ino fsapi.Ino, name string) error { return &noAttrError{ino, name} }
 
 // Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().getxattr(ctx, c, ino, name)
+		return fs.snapshotView().getxattr(ctx, c, ino, name)
 	}
 	if ino >= fsapi.VirtualIno {
 		return nil, errNoAttr(ino, name)
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
-	defer n.release()
+	defer n.unpin()
 	if err := fs.mayXattr(ctx, c, n, name, false); err != nil {
 		return nil, err
 	}
@@ -153,13 +153,13 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		value, err = tx.CachedXattr(ino, name)
 		return err
 	})
-	if err != nil && n.isGone() { // its attributes went with it
+	if err != nil && n.isGone() { // deleted meanwhile, with its attributes
 		return nil, errGone(ino)
 	}
 	return value, err
 }
 
-func (fs *inherited) policyText(ctx context.Context, n *node, flags meta.Flags) ([]byte, error) {
+func (fs *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags) ([]byte, error) {
 	if flags&meta.HasPolicy == 0 {
 		return nil, errNoAttr(n.ino, vfs.PolicyXattr)
 	}
@@ -173,8 +173,8 @@ func (fs *inherited) policyText(ctx context.Context, n *node, flags meta.Flags) 
 
 // Setxattr implements vfs.FS.
 func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	if requested(ctx, c) {
-		return fs.requests.only(ctx, c, func(c *fsapi.Cred) error { return fs.Setxattr(ctx, c, ino, name, value, flags) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Setxattr(ctx, c, ino, name, value, flags) })
 	}
 	if flags&^(vfs.XattrCreate|vfs.XattrReplace) != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "setxattr flags %#x", uint32(flags))
@@ -182,19 +182,19 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	if len(value) > fsapi.MaxXattr {
 		return fsapi.Errorf(fsapi.TooBig, "extended attribute %s of %d bytes: the maximum is %d", name, len(value), fsapi.MaxXattr)
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	if err := fs.mayXattr(ctx, c, n, name, true); err != nil {
 		return err
 	}
-	if err := fs.claims.begin(ctx, c, n, use{changes: true}); err != nil {
+	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
 		return err
 	}
-	defer n.changed()
-	done, err := keepBeforeXattr(ctx, fs, c, n, name, value)
+	defer n.endUse()
+	done, err := preserveBeforeXattr(ctx, fs, c, n, name, value)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		if err != nil {
 			return err
 		}
-		if err := fs.mustOwn(c, n); err != nil {
+		if err := fs.checkOwner(c, n); err != nil {
 			return err
 		}
 		return fs.setPolicy(ctx, c, n, change)
@@ -218,11 +218,11 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		}
 		return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return r, nil })
 	}
-	return fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
-		if err := checkFlags(tx, ino, name, flags); err != nil {
+	return fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+		if err := checkXattrFlags(tx, ino, name, flags); err != nil {
 			return err
 		}
-		if err := listable(tx, in, name); err != nil {
+		if err := checkXattrListSize(tx, in, name); err != nil {
 			return err
 		}
 		in.Ctime = tx.Now()
@@ -230,14 +230,13 @@ func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	})
 }
 
-// ownNames are the attributes that Strake gives a meaning. There is always room for
-// them in the list of names, so that no chmod or policy fails for want of it.
-var ownNames = []string{accessACL, defaultACL, vfs.PolicyXattr, vfs.RetentionXattr}
+// reservedXattrs are the attributes that Strake interprets. Space for them is reserved in the list of names, so that
+// setting an ACL or a policy never fails for lack of it.
+var reservedXattrs = []string{accessACL, defaultACL, vfs.PolicyXattr, vfs.RetentionXattr}
 
-// listable fails with fsapi.NoSpace where an inode that got one more attribute could
-// not be listed any more: the kernel takes a list of at most fsapi.MaxXattrList.
-// Programs that copy a file list its attributes first.
-func listable(tx *meta.Tx, in *meta.Inode, name string) error {
+// checkXattrListSize returns fsapi.NoSpace if adding name would make the list of names exceed the kernel's limit,
+// fsapi.MaxXattrList. Programs that copy the file would then fail.
+func checkXattrListSize(tx *meta.Tx, in *meta.Inode, name string) error {
 	if in.Flags&meta.HasXattr == 0 {
 		return nil
 	}
@@ -246,11 +245,11 @@ func listable(tx *meta.Tx, in *meta.Inode, name string) error {
 		return err
 	}
 	size := len(name) + 1
-	for _, n := range ownNames {
+	for _, n := range reservedXattrs {
 		size += len(n) + 1
 	}
 	for _, n := range names {
-		if !slices.Contains(ownNames, n) {
+		if !slices.Contains(reservedXattrs, n) {
 			size += len(n) + 1
 		}
 	}
@@ -261,7 +260,7 @@ func listable(tx *meta.Tx, in *meta.Inode, name string) error {
 	return nil
 }
 
-func checkFlags(tx *meta.Tx, ino fsapi.Ino, name string, flags vfs.XattrFlags) error {
+func checkXattrFlags(tx *meta.Tx, ino fsapi.Ino, name string, flags vfs.XattrFlags) error {
 	if flags == 0 {
 		return nil
 	}
@@ -277,8 +276,8 @@ func checkFlags(tx *meta.Tx, ino fsapi.Ino, name string, flags vfs.XattrFlags) e
 	return nil
 }
 
-// setACL sets or (value empty, or no more than the mode) removes an ACL, as
-// Linux's posix_acl_xattr_set and posix_acl_update_mode.
+// setACL sets an ACL, or removes it if value is empty or equivalent to the mode, as Linux's posix_acl_xattr_set and
+// posix_acl_update_mode do.
 func (fs *FS) setACL(c *fsapi.Cred, n *node, name string, value []byte) error {
 	acl, err := vfs.ParseACL(value)
 	if err != nil {
@@ -290,7 +289,7 @@ func (fs *FS) setACL(c *fsapi.Cred, n *node, name string, value []byte) error {
 		}
 		return fsapi.Errorf(fsapi.Access, "inode %d is not a directory and has no default ACL", n.ino)
 	}
-	err = fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	err = fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		acl := acl
 		if name == accessACL && acl != nil {
 			bits, minimal := acl.Mode()
@@ -320,16 +319,16 @@ func (fs *FS) setACL(c *fsapi.Cred, n *node, name string, value []byte) error {
 // Listxattr implements vfs.FS.
 func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
 	if ino >= fsapi.SnapshotIno {
-		return fs.pasts().listxattr(ctx, c, ino)
+		return fs.snapshotView().listxattr(ctx, c, ino)
 	}
 	if ino >= fsapi.VirtualIno {
 		return nil, nil
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
-	defer n.release()
+	defer n.unpin()
 	n.mu.RLock()
 	flags := n.in.Flags
 	n.mu.RUnlock()
@@ -340,12 +339,11 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 			return err
 		})
 	}
-	return listed(c, names, flags), err
+	return visibleXattrs(c, names, flags), err
 }
 
-// listed is what c may see of stored names, with those that are not stored as
-// attributes.
-func listed(c *fsapi.Cred, names []string, flags meta.Flags) []string {
+// visibleXattrs filters the stored names for c, and adds the policy, which is stored separately.
+func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 	if c.Uid != 0 {
 		names = slices.DeleteFunc(names, func(s string) bool { return strings.HasPrefix(s, trustedSpace) })
 	}
@@ -357,26 +355,26 @@ func listed(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 
 // Removexattr implements vfs.FS.
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	if requested(ctx, c) {
-		return fs.requests.only(ctx, c, func(c *fsapi.Cred) error { return fs.Removexattr(ctx, c, ino, name) })
+	if needsDedup(ctx, c) {
+		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Removexattr(ctx, c, ino, name) })
 	}
-	n, err := fs.names.reach(ctx, ino)
+	n, err := fs.names.recallAndGet(ctx, ino)
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.unpin()
 	by := c
-	if name == vfs.CapabilityXattr && (n.owner(c) || fs.permit(ctx, c, n, mayWrite) == nil) {
-		by = fsapi.Root // a client's kernel removes it in the name of whoever writes the file
+	if name == vfs.CapabilityXattr && (n.isOwner(c) || fs.checkAccess(ctx, c, n, mayWrite) == nil) {
+		by = fsapi.Root // a client's kernel removes it on behalf of any writer
 	}
 	if err := fs.mayXattr(ctx, by, n, name, true); err != nil {
 		return err
 	}
-	if err := fs.claims.begin(ctx, c, n, use{changes: true}); err != nil {
+	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {
 		return err
 	}
-	defer n.changed()
-	done, err := keepBeforeXattr(ctx, fs, c, n, name, nil)
+	defer n.endUse()
+	done, err := preserveBeforeXattr(ctx, fs, c, n, name, nil)
 	if err != nil {
 		return err
 	}
@@ -388,7 +386,7 @@ func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, nam
 		if n.flags()&meta.HasPolicy == 0 {
 			return errNoAttr(ino, name)
 		}
-		if err := fs.mustOwn(c, n); err != nil {
+		if err := fs.checkOwner(c, n); err != nil {
 			return err
 		}
 		return fs.setPolicy(ctx, c, n, policy.Replace(policy.Policy{}))
@@ -398,7 +396,7 @@ func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, nam
 		}
 		return fs.setRetention(ctx, c, n, false, func(policy.Retained) (policy.Retained, error) { return policy.Retained{}, nil })
 	}
-	return fs.names.change(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	return fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		in.Ctime = tx.Now()
 		return tx.RemoveXattr(in, name)
 	})

@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Version is that of these messages, and what a program of this version understands from Oldest on.
+// This release speaks the protocol versions from Oldest to Version.
 const (
 	Version = 1
 	Oldest  = 1
@@ -49,10 +49,10 @@ const (
 	OpGetLock   uint16 = 39
 	OpSetLock   uint16 = 40
 	OpClose     uint16 = 41
-	// 42 and 43 were OpLocate and OpHold for voters alone. Relays that get fsapi.NotSupported for them pass the bytes on.
-	OpSupply uint16 = 44 // bytes of an OpHold after all
-	OpLocate uint16 = 45 // the bytes of a part of a file, or where they are
-	OpHold   uint16 = 46 // a write whose bytes stay where they are
+	// 42 and 43 are retired. An old relay that gets fsapi.NotSupported for them forwards the bytes instead.
+	OpResend     uint16 = 44 // the bytes of a staged write, after NoticeResend
+	OpLocate     uint16 = 45 // the bytes of a part of a file, or where they are
+	OpStageWrite uint16 = 46 // a write whose bytes stay on the client's node
 
 	OpReadDir   uint16 = 50
 	OpReadNames uint16 = 51
@@ -60,29 +60,28 @@ const (
 	OpArrive    uint16 = 53 // a client of a node's door is about to change the volume
 	OpHardLinks uint16 = 54 // all names of a Node
 
-	OpReopen    uint16 = 60 // a handle that a server lost at its end
-	OpCommit    uint16 = 61 // make durable what was written to a file
-	OpReclaimed uint16 = 62 // the client has everything back that it had
-	OpBye       uint16 = 63 // the session ends
-	OpRenew     uint16 = 64 // the client goes on believing what it knows
-	OpCommits   uint16 = 66 // Commit of many
-	OpGlance    uint16 = 65 // attributes and bytes of a small file, which stays closed
-	OpTidy      uint16 = 67 // the client will not repeat changes of any file with numbers below a Number
-	OpCarried   uint16 = 68 // the result of a request of a door's client, if it was carried out
+	OpReopen      uint16 = 60 // restore a handle after a server restart
+	OpCommit      uint16 = 61 // make durable what was written to a file
+	OpReclaimed   uint16 = 62 // the client has finished reclaiming
+	OpBye         uint16 = 63 // the session ends
+	OpRenew       uint16 = 64 // renew the cache leases
+	OpCommits     uint16 = 66 // OpCommit for several files
+	OpReadSmall   uint16 = 65 // attributes and bytes of a small file, which stays closed
+	OpTrimRecords uint16 = 67 // the client will not replay writes with numbers below a Number
+	OpReplay      uint16 = 68 // the stored result of a vfs.Request
 
-	NoticeChanges uint16 = 70 // of the server: what happened
-	NoticeSettled uint16 = 71 // of the client: it will not repeat these writes
-	NoticeHeard   uint16 = 72 // of the client: it believes nothing any more that changes with a number have ended
-	NoticeRead    uint16 = 73 // of the client: somebody read a file that it knows
-	NoticeWanted  uint16 = 74 // of the server: it needs bytes of a write
-	NoticeServers uint16 = 75 // of the server, without a message: the servers that can take its place have changed
-	NoticeArrived uint16 = 78 // of the server: a client of a door has arrived at another node
-	NoticeYielded uint16 = 79 // of the client: it has made way for that
+	NoticeChanges     uint16 = 70 // from the server: changes of the volume
+	NoticeCommitted   uint16 = 71 // from the client: it will not replay these writes
+	NoticeInvalidated uint16 = 72 // from the client: acknowledges NoticeChanges
+	NoticeRead        uint16 = 73 // from the client: a cached file was read
+	NoticeResend      uint16 = 74 // from the server: it needs the bytes of a staged write
+	NoticeServers     uint16 = 75 // from the server, empty: the failover servers have changed
+	NoticeArrived     uint16 = 78 // from the server: a door's client has switched to another node
+	NoticeYielded     uint16 = 79 // from the client: acknowledges NoticeArrived, NoticeConflict or NoticeEvict
 )
 
-// Head begins every call that must not be carried out twice. A client has one call of a slot
-// under way at a time, and numbers them; a repeated call has slot and number of the first. A
-// number of 0 is of a call that may be carried out twice.
+// Head begins every at-most-once call. A client has one call in flight per slot, and numbers them. A retransmission has
+// the same slot and number, and Repeat. Number 0 bypasses the reply cache.
 type Head struct {
 	Slot   uint32
 	Number uint64
@@ -95,8 +94,8 @@ func (m *Head) head(c *Coder) {
 	flag(c, &m.Repeat)
 }
 
-// Of is the head itself, for who sends and gets messages of any kind.
-func (m *Head) Of() *Head { return m }
+// Header gives generic code the Head that a message embeds.
+func (m *Head) Header() *Head { return m }
 
 // Hello begins a connection.
 type Hello struct {
@@ -106,33 +105,32 @@ type Hello struct {
 	Host    string          // of the client, for people
 	Dir     string          // where it is mounted there, for people
 	Version string          // of the program, for people
-	// Quiet is a door of the client that needs not hear what it did itself.
+	// Quiet names a door of the client that needs no notices of its own changes.
 	Quiet string
-	// Yields says that the client can lose single locks (Welcome.Losses), not only the whole session.
-	Yields bool
-	Heard  uint64 // number of the newest loss that it knows of; 0: none
-	Leases bool   // it believes what it knows for as long as Welcome.Lease says
-	// Supplies says that the client sends again what it wrote, if it is Wanted.
-	Supplies bool
+	// RevocableLocks says that the client can lose single locks (Welcome.Losses), not only the whole session.
+	RevocableLocks bool
+	AckedLoss      uint64 // number of the newest Loss that it knows of; 0: none
+	Leases         bool   // it takes cache leases
+	// CanResend means that the client handles NoticeResend.
+	CanResend bool
 	// Number is Welcome.Number of an earlier connection, and counts before Volume: another volume may have the name by now.
 	Number fsapi.VolumeID
-	// Follows says that the client finds its volume again when another store keeps that.
+	// Follows means that the client can follow its volume to another store.
 	Follows bool
 	Born    time.Time // Welcome.Born of an earlier connection
-	// Direct says that no server has passed the connection on for a token without a Delegation, as older ones do.
+	// Direct means that no server has forwarded the connection for a token without adding a Delegation, as older ones do.
 	Direct bool
 	// Delegation is set by a server that passes the connection on: the client's rights, by access.Delegate. It
 	// counts only on the local socket, where it can only take rights away.
 	Delegation []byte
 	// Hosts says that the client has made an OpArrive, and so must get NoticeArrived.
 	Hosts bool
-	// Selective says that the client need only hear of inodes that were in its calls and their answers. Once it has
-	// heard a ChangeUnknown or has connected again, it believes nothing of earlier ones for more than a second or two,
-	// unless it has them open.
+	// Selective requests notices only for inodes in the client's calls and their replies. After a ChangeUnknown or a
+	// reconnection, the client drops all cached inodes within two seconds, except open ones.
 	Selective bool
 }
 
-// Loss says that others may have the locks that a session had of a file.
+// Loss reports that a session's locks of a file were revoked.
 type Loss struct {
 	Number uint64 // grows with the losses of a session
 	Ino    fsapi.Ino
@@ -147,13 +145,13 @@ func (m *Hello) Fields(c *Coder) {
 	text(c, &m.Dir)
 	text(c, &m.Version)
 	text(c, &m.Quiet)
-	flag(c, &m.Yields)
-	num(c, &m.Heard)
+	flag(c, &m.RevocableLocks)
+	num(c, &m.AckedLoss)
 	flag(c, &m.Leases)
-	flag(c, &m.Supplies)
+	flag(c, &m.CanResend)
 	num(c, &m.Number)
 	flag(c, &m.Follows)
-	moment(c, &m.Born)
+	timestamp(c, &m.Born)
 	flag(c, &m.Direct)
 	octets(c, &m.Delegation)
 	flag(c, &m.Hosts)
@@ -165,9 +163,9 @@ type State uint8
 
 // The states.
 const (
-	StateNew      State = 1 // nothing: this is a new session
-	StateThere    State = 2 // everything
-	StateRestored State = 3 // that there is one: the client must bring back what it had
+	StateNew      State = 1 // a new session
+	StateLive     State = 2 // the server has all its state
+	StateRestored State = 3 // the server has only its record: the client must reclaim
 )
 
 // Welcome answers a Hello.
@@ -177,19 +175,19 @@ type Welcome struct {
 	Volume   string // its name
 	ReadOnly bool   // the client may change nothing
 	Version  string // of the server, for people
-	Losses   []Loss // those that the client has not heard of, in their order
-	// Lease is for how long the client may believe what it asked for with a lease, in milliseconds: from when it made the last
-	// call over the control connection that was answered, and until it hears of a change. 0: it may not.
+	Losses   []Loss // not yet acknowledged, in order
+	// Lease is the term of cache leases in milliseconds; 0: none are granted. It runs from the start of the last call
+	// that got a reply on the control connection.
 	Lease uint32
 	// Number is that of the volume; 0: the server does not say.
 	Number fsapi.VolumeID
-	// Passed says that the server has passed the connection on to another store, whose drives and nodes are not its own.
-	Passed bool
+	// Forwarded means that the server has forwarded the connection to another store, with other drives and nodes.
+	Forwarded bool
 	// Born is when the root of the volume was made. That is the same in all stores that have the volume, unlike its number.
 	Born time.Time
 	// Confined says that the client may use a part of the volume only. A listing may then lack names that can be looked up.
 	Confined bool
-	// User is as whom all calls are made, whatever they say; nil: as they say.
+	// User replaces the credentials of all calls; nil: they count as sent.
 	User *fsapi.Cred
 }
 
@@ -206,13 +204,13 @@ func (m *Welcome) Fields(c *Coder) {
 	})
 	num(c, &m.Lease)
 	num(c, &m.Number)
-	flag(c, &m.Passed)
-	moment(c, &m.Born)
+	flag(c, &m.Forwarded)
+	timestamp(c, &m.Born)
 	flag(c, &m.Confined)
 	optional(c, &m.User, cred)
 }
 
-// Empty is an answer that says nothing but that all went well.
+// Empty is a message without fields.
 type Empty struct{}
 
 // Fields implements Message.
@@ -224,13 +222,13 @@ type Named struct {
 	Cred fsapi.Cred
 	Dir  fsapi.Ino
 	Name string
-	// Lease, here and below, asks for a lease on the inodes that the answer tells of, and on a directory whose names it tells of.
+	// Lease, here and below, requests cache leases on the inodes and directories that the reply describes.
 	Lease bool
 	// Request, here and below, is the request of a door's client that the call carries out.
 	Request Request
-	// Xattrs are the extended attributes that Lookup is to bring: see vfs.Xattrs.
+	// Xattrs are extended attributes that Lookup should also return.
 	Xattrs []string
-	// Ahead is what Lookup is to resolve below the name, too: see vfs.Lookahead.
+	// Ahead is the rest of a path that Lookup should also resolve: see vfs.Lookahead.
 	Ahead *PathAhead
 }
 
@@ -244,7 +242,7 @@ func (m *Named) Fields(c *Coder) {
 	request(c, &m.Request)
 	list(c, &m.Xattrs, text)
 	optional(c, &m.Ahead, pathAhead)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
 // Node is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.
@@ -259,42 +257,42 @@ func (m *Node) Fields(c *Coder) {
 	flag(c, &m.Lease)
 }
 
-// Nodes is a call about inodes: Commits. The answer has the attributes of those that are there, for which it was done.
+// Nodes is the request of OpCommits. The reply has the attributes of the files that were committed.
 type Nodes struct{ Inos []fsapi.Ino }
 
 // Fields implements Message.
 func (m *Nodes) Fields(c *Coder) { list(c, &m.Inos, num[fsapi.Ino]) }
 
-// Glance is a call: how a file is, with its bytes if there are not more than Most. It has a lease.
-type Glance struct {
-	Cred  fsapi.Cred
-	Ino   fsapi.Ino
-	Flags vfs.OpenFlags
-	Most  uint32
+// ReadSmall requests a file's attributes, and its content if that has at most MaxSize bytes, under a cache lease.
+type ReadSmall struct {
+	Cred    fsapi.Cred
+	Ino     fsapi.Ino
+	Flags   vfs.OpenFlags
+	MaxSize uint32
 }
 
 // Fields implements Message.
-func (m *Glance) Fields(c *Coder) {
+func (m *ReadSmall) Fields(c *Coder) {
 	cred(c, &m.Cred)
 	num(c, &m.Ino)
 	num(c, &m.Flags)
-	num(c, &m.Most)
-	clientOf(c, &m.Cred)
+	num(c, &m.MaxSize)
+	credTail(c, &m.Cred)
 }
 
-// Glanced answers Glance. The bytes are its data.
-type Glanced struct {
-	Attr  fsapi.Attr
-	Whole bool // the bytes are there
+// SmallFile is the reply to ReadSmall.
+type SmallFile struct {
+	Attr    fsapi.Attr
+	HasData bool // the reply's data is the whole content
 }
 
 // Fields implements Message.
-func (m *Glanced) Fields(c *Coder) {
+func (m *SmallFile) Fields(c *Coder) {
 	attr(c, &m.Attr)
-	flag(c, &m.Whole)
+	flag(c, &m.HasData)
 }
 
-// Attr is an answer.
+// Attr is a reply with an inode's attributes.
 type Attr struct{ Attr fsapi.Attr }
 
 // Fields implements Message.
@@ -318,10 +316,10 @@ func (m *Setattr) Fields(c *Coder) {
 	setAttr(c, &m.Set)
 	dataCall(c, &m.Data)
 	request(c, &m.Request)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
-// Access is a call.
+// Access is the request of OpAccess.
 type Access struct {
 	Cred fsapi.Cred
 	Ino  fsapi.Ino
@@ -335,14 +333,14 @@ func (m *Access) Fields(c *Coder) {
 	num(c, &m.Want)
 }
 
-// Text is an answer.
+// Text is the reply to OpReadlink.
 type Text struct{ Text string }
 
 // Fields implements Message.
 func (m *Text) Fields(c *Coder) { text(c, &m.Text) }
 
-// Make is a call that makes an inode: Mknod, Create. Flags and Handle are Create's. The client truncates a file
-// that was there, as it numbers its changes of data by inode.
+// Make is the request of OpMknod and, with Flags and Handle, of OpCreate. The client truncates an existing file by a
+// second call, since it numbers data changes per inode.
 type Make struct {
 	Head
 	Cred   fsapi.Cred
@@ -369,20 +367,20 @@ func (m *Make) Fields(c *Coder) {
 	flag(c, &m.Lease)
 	request(c, &m.Request)
 	flag(c, &m.DirLease)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
 // Opened answers Create, Open and OpenDir.
 type Opened struct {
 	Attr fsapi.Attr
-	// Ticket opens the file again after a restart of the server, whatever its mode is then.
-	Ticket []byte
+	// Token is a signed ReopenToken. It reopens the file after a server restart, even if its mode has changed.
+	Token []byte
 	// Keep asks the client to keep what it writes until it is durable.
 	Keep bool
-	// There says that Create found the file.
-	There bool
-	// Plain says that it has no extended attributes.
-	Plain bool
+	// Existed says that Create found the file.
+	Existed bool
+	// NoXattrs says that it has no extended attributes.
+	NoXattrs bool
 	// First says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
 	First *Located
 	// Stable says that the server has honoured vfs.OpenStable.
@@ -392,15 +390,15 @@ type Opened struct {
 // Fields implements Message.
 func (m *Opened) Fields(c *Coder) {
 	attr(c, &m.Attr)
-	octets(c, &m.Ticket)
+	octets(c, &m.Token)
 	flag(c, &m.Keep)
-	flag(c, &m.There)
-	flag(c, &m.Plain)
+	flag(c, &m.Existed)
+	flag(c, &m.NoXattrs)
 	optional(c, &m.First, func(c *Coder, l *Located) { l.Fields(c) })
 	flag(c, &m.Stable)
 }
 
-// Link is a call.
+// Link is the request of OpLink.
 type Link struct {
 	Head
 	Cred     fsapi.Cred
@@ -417,10 +415,10 @@ func (m *Link) Fields(c *Coder) {
 	num(c, &m.Dir)
 	text(c, &m.Name)
 	request(c, &m.Request)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
-// Rename is a call.
+// Rename is the request of OpRename.
 type Rename struct {
 	Head
 	Cred    fsapi.Cred
@@ -442,7 +440,7 @@ func (m *Rename) Fields(c *Coder) {
 	text(c, &m.To)
 	num(c, &m.Flags)
 	request(c, &m.Request)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
 // Open is a call, also for directories. The client chooses the number of the handle. Data numbers
@@ -468,7 +466,7 @@ func (m *Open) Fields(c *Coder) {
 	dataCall(c, &m.Data)
 	signed(c, &m.ReadOff)
 	signed(c, &m.ReadN)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
 // Xattr is a call about an extended attribute, or about all of an inode.
@@ -491,28 +489,28 @@ func (m *Xattr) Fields(c *Coder) {
 	octets(c, &m.Value)
 	num(c, &m.Flags)
 	request(c, &m.Request)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
-// Octets is an answer.
+// Octets is the reply to OpGetxattr.
 type Octets struct{ Value []byte }
 
 // Fields implements Message.
 func (m *Octets) Fields(c *Coder) { octets(c, &m.Value) }
 
-// Texts is an answer.
+// Texts is the reply to OpListxattr.
 type Texts struct{ List []string }
 
 // Fields implements Message.
 func (m *Texts) Fields(c *Coder) { list(c, &m.List, text) }
 
-// StatFS is an answer.
+// StatFS is the reply to OpStatfs.
 type StatFS struct{ StatFS fsapi.StatFS }
 
 // Fields implements Message.
 func (m *StatFS) Fields(c *Coder) { statFS(c, &m.StatFS) }
 
-// Batch is a call.
+// Batch is the request of OpBatch.
 type Batch struct {
 	Head
 	Cred fsapi.Cred
@@ -526,23 +524,23 @@ func (m *Batch) Fields(c *Coder) {
 	cred(c, &m.Cred)
 	list(c, &m.Ops, op)
 	num(c, &m.Sync)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
-// Attrs is an answer.
+// Attrs is the reply to OpCommits.
 type Attrs struct{ List []fsapi.Attr }
 
 // Fields implements Message.
 func (m *Attrs) Fields(c *Coder) { list(c, &m.List, attr) }
 
-// Place is an answer: a name in a directory.
-type Place struct {
+// DirName is a name in a directory, and the reply to OpParent.
+type DirName struct {
 	Dir  fsapi.Ino
 	Name string
 }
 
 // Fields implements Message.
-func (m *Place) Fields(c *Coder) {
+func (m *DirName) Fields(c *Coder) {
 	num(c, &m.Dir)
 	text(c, &m.Name)
 }
@@ -573,8 +571,7 @@ type Write struct {
 	Handle uint64
 	Off    int64
 	Data   vfs.DataCall
-	// Append says that a repeated append is meant, which wrote at the end of file if the
-	// server cannot tell where.
+	// Append writes at the end of file. A retransmission uses the original offset if the server knows it.
 	Append bool
 	Lease  bool
 }
@@ -589,27 +586,27 @@ func (m *Write) Fields(c *Coder) {
 	flag(c, &m.Lease)
 }
 
-// Written answers Write, Truncate and Setattr of what has data.
+// Written is the reply to a write or truncation.
 type Written struct {
 	N      int64     // bytes
 	Off    int64     // where they are
 	Mtime  time.Time // of the file after it
 	Attr   fsapi.Attr
-	Send   bool // see Hold
-	Always bool // with Send: so it is for all writes through this handle
+	Send   bool // see StageWrite
+	Always bool // with Send: no write through this handle can be staged
 }
 
 // Fields implements Message.
 func (m *Written) Fields(c *Coder) {
 	signed(c, &m.N)
 	signed(c, &m.Off)
-	moment(c, &m.Mtime)
+	timestamp(c, &m.Mtime)
 	attr(c, &m.Attr)
 	flag(c, &m.Send)
 	flag(c, &m.Always)
 }
 
-// Flush is a call.
+// Flush is the request of OpFlush.
 type Flush struct {
 	Head
 	Handle uint64
@@ -623,7 +620,7 @@ func (m *Flush) Fields(c *Coder) {
 	owner(c, &m.Owner)
 }
 
-// Sync is a call of files and directories. It must not come twice: an error is reported once.
+// Sync is the request of OpSync and OpSyncDir. It is at-most-once, because a write-back error is reported only once.
 type Sync struct {
 	Head
 	Handle   uint64
@@ -637,7 +634,7 @@ func (m *Sync) Fields(c *Coder) {
 	flag(c, &m.DataOnly)
 }
 
-// Allocate is a call.
+// Allocate is the request of OpAllocate.
 type Allocate struct {
 	Head
 	Handle uint64
@@ -654,13 +651,13 @@ func (m *Allocate) Fields(c *Coder) {
 	signed(c, &m.N)
 }
 
-// Number is an answer.
+// Number is a message with one integer.
 type Number struct{ N int64 }
 
 // Fields implements Message.
 func (m *Number) Fields(c *Coder) { signed(c, &m.N) }
 
-// CopyRange is a call.
+// CopyRange is the request of OpCopyRange.
 type CopyRange struct {
 	Head
 	From, To       uint64 // handles
@@ -677,13 +674,13 @@ func (m *CopyRange) Fields(c *Coder) {
 	signed(c, &m.Nr)
 }
 
-// Lock is a call, and the answer of GetLock.
+// Lock is the request of OpSetLock and OpGetLock, and the latter's reply.
 type Lock struct {
 	Head
 	Handle uint64
 	Lock   vfs.Lock
 	Wait   bool
-	NoWait bool // fsapi.Cred.NoWait of who opened the file
+	NoWait bool // fsapi.Cred.NoWait of the file's opener
 }
 
 // Fields implements Message.
@@ -704,7 +701,7 @@ type ReadDir struct {
 	Attrs  bool
 	After  string
 	Xattr  string
-	Most   uint32 // entries
+	Limit  uint32 // entries
 	Lease  bool
 }
 
@@ -715,11 +712,11 @@ func (m *ReadDir) Fields(c *Coder) {
 	flag(c, &m.Attrs)
 	text(c, &m.After)
 	text(c, &m.Xattr)
-	num(c, &m.Most)
+	num(c, &m.Limit)
 	flag(c, &m.Lease)
 }
 
-// Entries is an answer. Values are of ReadNames: as many as there are entries, or none.
+// Entries is the reply to ReadDir. For OpReadNames, Values is parallel to List.
 type Entries struct {
 	List   []fsapi.Dirent
 	End    bool // nothing comes after them
@@ -733,34 +730,33 @@ func (m *Entries) Fields(c *Coder) {
 	list(c, &m.Values, func(c *Coder, p **[]byte) { optional(c, p, octets) })
 }
 
-// Reopen is a call: a handle comes back by its ticket. Again says that it is for writing again what was written
-// before.
+// Reopen restores a handle from its token. With ForReplay the handle is for replaying earlier writes.
 type Reopen struct {
-	Handle uint64
-	Ticket []byte
-	Again  bool
+	Handle    uint64
+	Token     []byte
+	ForReplay bool
 }
 
 // Fields implements Message.
 func (m *Reopen) Fields(c *Coder) {
 	num(c, &m.Handle)
-	octets(c, &m.Ticket)
-	flag(c, &m.Again)
+	octets(c, &m.Token)
+	flag(c, &m.ForReplay)
 }
 
-// Ticket is what is in one, for the server that gave it: what was opened, how, and by whom.
-type Ticket struct {
+// ReopenToken records which file was opened, how, and by whom. It is opaque to the client.
+type ReopenToken struct {
 	Volume fsapi.VolumeID
 	Ino    fsapi.Ino
 	Dir    bool
 	Flags  vfs.OpenFlags
 	Cred   fsapi.Cred
-	Owner  string // of a confined session, which alone may use the ticket; "": it is of another
-	Path   string // of the file then, for such a session
+	Owner  string // the confined credential that alone may use the token; "": not confined
+	Path   string // of the file at the open, for a confined session
 }
 
 // Fields implements Message.
-func (m *Ticket) Fields(c *Coder) {
+func (m *ReopenToken) Fields(c *Coder) {
 	num(c, &m.Volume)
 	num(c, &m.Ino)
 	flag(c, &m.Dir)
@@ -768,16 +764,16 @@ func (m *Ticket) Fields(c *Coder) {
 	cred(c, &m.Cred)
 	text(c, &m.Owner)
 	text(c, &m.Path)
-	clientOf(c, &m.Cred)
+	credTail(c, &m.Cred)
 }
 
-// Changes is a notice of the server. Others wait until the client has heard of those with a number.
+// Changes is NoticeChanges.
 type Changes struct {
 	List   []fsapi.Change
-	Number uint64       // 0: nobody waits
-	Forget bool         // the client is to forget everything that it has leases for
-	Own    []bool       // of List: the client did it
-	Dirs   []fsapi.Attr // directories in which it did something, as they are now
+	Number uint64       // to acknowledge with Invalidated; 0: not needed
+	Forget bool         // all cache leases are revoked
+	Own    []bool       // parallel to List: this client made the change
+	Dirs   []fsapi.Attr // current attributes of the directories that it changed
 	// Revoked says why the credential of the session has ended; "": it has not. The client does not connect again.
 	Revoked string
 }
@@ -792,66 +788,66 @@ func (m *Changes) Fields(c *Coder) {
 	text(c, &m.Revoked)
 }
 
-// Heard is a notice of the client.
-type Heard struct{ Number uint64 }
+// Invalidated is NoticeInvalidated.
+type Invalidated struct{ Number uint64 }
 
 // Fields implements Message.
-func (m *Heard) Fields(c *Coder) { num(c, &m.Number) }
+func (m *Invalidated) Fields(c *Coder) { num(c, &m.Number) }
 
-// Settled is a notice of the client: it will not repeat writes to these files with numbers below those given.
-type Settled struct{ Files []SettledFile }
+// Committed is NoticeCommitted.
+type Committed struct{ Files []CommittedFile }
 
-// SettledFile is a part of Settled.
-type SettledFile struct {
+// CommittedFile promises that the writes to Ino with numbers below Below will not be replayed.
+type CommittedFile struct {
 	Ino   fsapi.Ino
 	Below uint64
 }
 
 // Fields implements Message.
-func (m *Settled) Fields(c *Coder) {
-	list(c, &m.Files, func(c *Coder, f *SettledFile) {
+func (m *Committed) Fields(c *Coder) {
+	list(c, &m.Files, func(c *Coder, f *CommittedFile) {
 		num(c, &f.Ino)
 		num(c, &f.Below)
 	})
 }
 
-// Hold is a Write whose bytes stay on the machine of the client until they are stored. Where they must be sent all the same,
-// Written.Send says so, and the call counts as not made.
-type Hold struct {
+// StageWrite is a Write whose bytes stay on the client's node until they are stored. If the server refuses that, it
+// sets Written.Send, and the call counts as not executed.
+type StageWrite struct {
 	N    int64  // bytes
 	Node uint32 // that has them
-	ID   uint64 // by which it knows them
+	ID   uint64 // in its staging buffer
 	Write
 }
 
 // Fields implements Message.
-func (m *Hold) Fields(c *Coder) {
+func (m *StageWrite) Fields(c *Coder) {
 	signed(c, &m.N)
 	num(c, &m.Node)
 	num(c, &m.ID)
 	m.Write.Fields(c)
 }
 
-// Wanted is a notice of the server: what a client wrote to a file by one call is needed, and its machine has lost it.
-type Wanted struct {
+// WriteID identifies a write of a session. It is the message of NoticeResend.
+type WriteID struct {
 	Ino    fsapi.Ino
 	Number uint64 // vfs.DataCall
 }
 
 // Fields implements Message.
-func (m *Wanted) Fields(c *Coder) {
+func (m *WriteID) Fields(c *Coder) {
 	num(c, &m.Ino)
 	num(c, &m.Number)
 }
 
-// Supply is a call that answers Wanted; the bytes are its data.
-type Supply struct {
-	Wanted
+// Resend is the request of OpResend; the bytes are its data.
+type Resend struct {
+	WriteID
 	None bool // the client does not have them
 }
 
 // Fields implements Message.
-func (m *Supply) Fields(c *Coder) {
-	m.Wanted.Fields(c)
+func (m *Resend) Fields(c *Coder) {
+	m.WriteID.Fields(c)
 	flag(c, &m.None)
 }

@@ -7,63 +7,62 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Message is what can be sent. Fields names all parts in their order, which is how it is
-// written and read.
+// Message is a request, reply or notice. Fields visits its fields in wire order, for both encoding and decoding, so the
+// two cannot disagree.
 type Message interface{ Fields(c *Coder) }
 
-// Coder writes or reads the fields of a message.
+// Coder encodes or decodes the fields of a message. Decoding checks every length against the input.
 type Coder struct {
-	b       []byte
-	reading bool
-	bad     bool              // b is no message
-	show    func(*fsapi.Attr) // nil: attributes stay as they were sent
-	inos    *[]fsapi.Ino      // collects those that are written; nil: nothing does
-	noWait  bool              // fsapi.Cred.NoWait of the message
+	b         []byte
+	decoding  bool
+	malformed bool
+	mapAttr   func(*fsapi.Attr) // nil: attributes stay as they were sent
+	inos      *[]fsapi.Ino      // collects the inode numbers that are encoded; may be nil
+	noWait    bool              // fsapi.Cred.NoWait of the message
 }
 
 // NoWait reads a call into an empty message, and reports whether its credential has fsapi.Cred.NoWait.
 func NoWait(b []byte, m Message) bool {
-	c := Coder{b: b, reading: true}
+	c := Coder{b: b, decoding: true}
 	m.Fields(&c)
 	return c.noWait
 }
 
-// Marshal is a message as bytes.
+// Marshal encodes a message.
 func Marshal(m Message) []byte {
 	c := Coder{b: make([]byte, 0, 96)}
 	m.Fields(&c)
 	return c.b
 }
 
-// Inos are the inodes that a message names, in any of its fields.
+// Inos returns the inode numbers in any field of a message.
 func Inos(m Message) (inos []fsapi.Ino) {
 	m.Fields(&Coder{b: make([]byte, 0, 96), inos: &inos})
 	return inos
 }
 
-// Unmarshal reads what Marshal wrote into an empty message: fsapi.Invalid for anything else.
-// The message keeps no part of b.
-func Unmarshal(b []byte, m Message) error { return UnmarshalShowing(b, m, nil) }
+// Unmarshal decodes b into an empty message, which keeps no reference to b. It returns fsapi.Invalid if b is malformed.
+func Unmarshal(b []byte, m Message) error { return UnmarshalMapped(b, m, nil) }
 
-// UnmarshalShowing is Unmarshal that lets show, unless it is nil, change all attributes in the message.
-func UnmarshalShowing(b []byte, m Message, show func(*fsapi.Attr)) error {
-	c := Coder{b: b, reading: true, show: show}
+// UnmarshalMapped is Unmarshal that applies mapAttr, unless it is nil, to all attributes in the message.
+func UnmarshalMapped(b []byte, m Message, mapAttr func(*fsapi.Attr)) error {
+	c := Coder{b: b, decoding: true, mapAttr: mapAttr}
 	m.Fields(&c)
-	if c.bad {
+	if c.malformed {
 		return fsapi.Errorf(fsapi.Invalid, "received a message that cannot be decoded")
 	}
 	return nil
 }
 
-// ended reports whether the message has no more fields.
-func (c *Coder) ended() bool { return c.bad || len(c.b) == 0 }
+// atEnd reports whether the message has no more fields.
+func (c *Coder) atEnd() bool { return c.malformed || len(c.b) == 0 }
 
 func (c *Coder) fail() {
-	c.bad, c.b = true, nil
+	c.malformed, c.b = true, nil
 }
 
 func (c *Coder) uvarint() uint64 {
-	if c.ended() {
+	if c.atEnd() {
 		return 0
 	}
 	v, n := binary.Uvarint(c.b)
@@ -76,7 +75,7 @@ func (c *Coder) uvarint() uint64 {
 }
 
 func (c *Coder) varint() int64 {
-	if c.ended() {
+	if c.atEnd() {
 		return 0
 	}
 	v, n := binary.Varint(c.b)
@@ -88,9 +87,9 @@ func (c *Coder) varint() int64 {
 	return v
 }
 
-// num is a field that holds no negative number.
+// num codes an unsigned integer.
 func num[T ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Coder, p *T) {
-	if !c.reading {
+	if !c.decoding {
 		if c.inos != nil {
 			if ino, is := any(*p).(fsapi.Ino); is {
 				*c.inos = append(*c.inos, ino)
@@ -105,9 +104,8 @@ func num[T ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Coder, p *T) {
 	}
 }
 
-// signed is a field that may hold a negative number.
 func signed(c *Coder, p *int64) {
-	if !c.reading {
+	if !c.decoding {
 		c.b = binary.AppendVarint(c.b, *p)
 		return
 	}
@@ -125,9 +123,9 @@ func flag(c *Coder, p *bool) {
 	}
 }
 
-// length is how many parts follow, of at least a byte each.
+// length codes the number of elements that follow, each of at least one byte.
 func (c *Coder) length(n int) int {
-	if !c.reading {
+	if !c.decoding {
 		c.b = binary.AppendUvarint(c.b, uint64(n))
 		return n
 	}
@@ -141,73 +139,73 @@ func (c *Coder) length(n int) int {
 
 func text(c *Coder, p *string) {
 	n := c.length(len(*p))
-	if !c.reading {
+	if !c.decoding {
 		c.b = append(c.b, *p...)
 		return
 	}
 	*p, c.b = string(c.b[:n]), c.b[n:]
 }
 
-// octets is a field of bytes. One that is empty is read as nil.
+// octets codes a byte slice. An empty one decodes as nil.
 func octets(c *Coder, p *[]byte) {
 	n := c.length(len(*p))
 	switch {
-	case !c.reading:
+	case !c.decoding:
 		c.b = append(c.b, *p...)
 	case n > 0:
 		*p, c.b = append([]byte(nil), c.b[:n]...), c.b[n:]
 	}
 }
 
-// fixed is a field of so many bytes.
+// fixed codes len(p) bytes, without a length.
 func fixed(c *Coder, p []byte) {
 	switch {
-	case !c.reading:
+	case !c.decoding:
 		c.b = append(c.b, p...)
-	case !c.ended() && len(c.b) < len(p):
+	case !c.atEnd() && len(c.b) < len(p):
 		c.fail()
-	case !c.ended():
+	case !c.atEnd():
 		copy(p, c.b)
 		c.b = c.b[len(p):]
 	}
 }
 
-// list is a field of several of a kind. An empty one is read as nil.
+// list codes a slice. An empty one decodes as nil.
 func list[T any](c *Coder, p *[]T, each func(*Coder, *T)) {
 	n := c.length(len(*p))
-	if c.reading && n > 0 {
+	if c.decoding && n > 0 {
 		*p = make([]T, 0, min(n, 1024))
 	}
 	for i := range n {
-		if c.reading {
+		if c.decoding {
 			var zero T
 			*p = append(*p, zero)
 		}
 		each(c, &(*p)[i])
-		if c.bad {
+		if c.malformed {
 			return
 		}
 	}
 }
 
-// optional is a field that may be missing.
-func optional[T any](c *Coder, p **T, of func(*Coder, *T)) {
-	there := *p != nil
-	flag(c, &there)
-	if !there {
+// optional codes a pointer that may be nil.
+func optional[T any](c *Coder, p **T, field func(*Coder, *T)) {
+	present := *p != nil
+	flag(c, &present)
+	if !present {
 		return
 	}
 	if *p == nil {
 		*p = new(T)
 	}
-	of(c, *p)
+	field(c, *p)
 }
 
-// moment is a time; its zero value stays that.
-func moment(c *Coder, p *time.Time) {
-	there := !p.IsZero()
-	flag(c, &there)
-	if !there {
+// timestamp codes a time, and preserves the zero value.
+func timestamp(c *Coder, p *time.Time) {
+	present := !p.IsZero()
+	flag(c, &present)
+	if !present {
 		return
 	}
 	sec, nsec := p.Unix(), uint32(p.Nanosecond())
@@ -217,7 +215,7 @@ func moment(c *Coder, p *time.Time) {
 		c.fail()
 		return
 	}
-	if c.reading {
+	if c.decoding {
 		*p = time.Unix(sec, int64(nsec))
 	}
 }

@@ -2,12 +2,12 @@ package message
 
 import "github.com/strakefs/strake/internal/core/fsapi"
 
-// Found is the answer to Lookup. It begins as Attr does.
+// Found is the reply to OpLookup. It extends Attr, which older servers send.
 type Found struct {
 	Attr fsapi.Attr
-	// Values are those of the first of Named.Xattrs; nil where the inode has none of the name.
+	// Values are the values of a prefix of Named.Xattrs; nil for a missing attribute.
 	Values []*[]byte
-	// Below are the answers for the first names of Named.Ahead.
+	// Below are the results for a prefix of Named.Ahead.
 	Below []Resolved
 }
 
@@ -24,7 +24,7 @@ func pathAhead(c *Coder, p *PathAhead) {
 	list(c, &p.Xattrs, text)
 }
 
-// Resolved is what a name of a PathAhead stands for.
+// Resolved is the result for one name of a PathAhead.
 type Resolved struct {
 	Attr   fsapi.Attr // Ino is 0 where the name does not exist
 	Values []*[]byte  // as those of Found
@@ -44,10 +44,10 @@ func (m *Found) Fields(c *Coder) {
 	})
 }
 
-// Batched is the answer to Batch. It begins as Attrs does.
+// Batched is the reply to OpBatch. It extends Attrs, which older servers send.
 type Batched struct {
 	List   []fsapi.Attr
-	Synced bool // Batch.Sync was
+	Synced bool // the directory Batch.Sync was synced
 }
 
 // Fields implements Message.

@@ -9,15 +9,15 @@ import (
 
 // The calls of directory leases. A client makes them only after a Made with Leased, which older servers never send.
 const (
-	OpNumbers    uint16 = 90 // inode numbers for the holder of a lease
-	OpDeferred   uint16 = 91 // changes that the client has answered already
-	NoticeRecall uint16 = 92 // of the server, without a message: it wants the lease back
+	OpGrantInos  uint16 = 90 // inode numbers for the holder of a lease
+	OpDeferred   uint16 = 91 // changes that the client has acknowledged locally
+	NoticeRecall uint16 = 92 // from the server, empty: release the lease
 )
 
 // DeferredSlot is Head.Slot of Deferred. No other call uses it.
 const DeferredSlot uint32 = 0
 
-// Made answers Mknod. It begins as Attr does.
+// Made is the reply to OpMknod. It extends Attr, which older servers send.
 type Made struct {
 	Attr fsapi.Attr
 	// Leased says that the new directory is under the session's lease.
@@ -30,14 +30,14 @@ func (m *Made) Fields(c *Coder) {
 	flag(c, &m.Leased)
 }
 
-// WantNumbers is the call OpNumbers: for Count inodes, of which the first is to be made at or below Dir.
-type WantNumbers struct {
+// InoRequest asks for Count inode numbers, of which the first will be used at or below Dir.
+type InoRequest struct {
 	Dir   fsapi.Ino
 	Count uint32
 }
 
 // Fields implements Message.
-func (m *WantNumbers) Fields(c *Coder) {
+func (m *InoRequest) Fields(c *Coder) {
 	num(c, &m.Dir)
 	num(c, &m.Count)
 }
@@ -54,16 +54,16 @@ func inoRange(c *Coder, p *InoRange) {
 	octets(c, &p.Seal)
 }
 
-// Numbers answers WantNumbers. An empty range is a refusal.
-type Numbers struct {
+// InoGrant is the reply to InoRequest. An empty range is a refusal.
+type InoGrant struct {
 	Range InoRange
 	Now   time.Time // by the server's clock
 }
 
 // Fields implements Message.
-func (m *Numbers) Fields(c *Coder) {
+func (m *InoGrant) Fields(c *Coder) {
 	inoRange(c, &m.Range)
-	moment(c, &m.Now)
+	timestamp(c, &m.Now)
 }
 
 // DeferredKind is what a DeferredChange does. The numbers cross the wire.
@@ -79,7 +79,7 @@ const (
 	DeferRename  DeferredKind = 6 // Dir, Name, ToDir, To; it replaces nothing
 )
 
-// DeferredChange is one change that a client has answered under its lease.
+// DeferredChange is one change that a client has acknowledged locally under its lease.
 type DeferredChange struct {
 	Kind       DeferredKind
 	Number     uint64 // grows with the session's deferred changes
@@ -101,7 +101,7 @@ func deferredChange(c *Coder, p *DeferredChange) {
 	num(c, &p.Kind)
 	num(c, &p.Number)
 	cred(c, &p.Cred)
-	moment(c, &p.At)
+	timestamp(c, &p.At)
 	num(c, &p.Ino)
 	num(c, &p.Dir)
 	num(c, &p.ToDir)
@@ -116,7 +116,7 @@ func deferredChange(c *Coder, p *DeferredChange) {
 	dataCall(c, &p.Data)
 }
 
-// Deferred is a call: changes to be made in their order. A client has one under way at a time, and repeats it unchanged.
+// Deferred is a batch of changes to apply in order. A client has one in flight at a time, and resends it unchanged.
 type Deferred struct {
 	Head
 	Changes []DeferredChange
@@ -135,14 +135,14 @@ func (m *Deferred) Fields(c *Coder) {
 
 // Applied answers Deferred.
 type Applied struct {
-	// Tickets has an entry for each change that was made: Opened.Ticket of a new regular file, and else nothing.
-	Tickets [][]byte
+	// Tokens has an entry for each applied change: Opened.Token for a new regular file, and otherwise nil.
+	Tokens [][]byte
 	// Failure says why the next change failed. Those after it were not tried.
 	Failure string
 }
 
 // Fields implements Message.
 func (m *Applied) Fields(c *Coder) {
-	list(c, &m.Tickets, octets)
+	list(c, &m.Tokens, octets)
 	text(c, &m.Failure)
 }

@@ -1,14 +1,12 @@
-// Package message has the calls of vfs.FS as messages, for a file system whose other half is on
-// another machine (vfs/remote calls, vfs/session answers).
+// Package message defines the wire protocol of vfs.FS between vfs/remote (the client) and door/session (the server).
 //
-// It owns: the numbers of the calls, the messages and their bytes. It must not know how they are
-// carried, or what a call does.
+// It owns the operation numbers, the messages and their encoding. It must not know how they are transported, or what a
+// call does.
 //
-// # Bytes
+// # Encoding
 //
-// A message is its fields, one after the other, as Fields names them. A number is a varint
-// (encoding/binary), signed ones in zigzag form; a string or slice is its length, then what it
-// holds; a time is its seconds since 1970 and its nanoseconds. A message may end early: the
-// fields that are missing are zero. What follows the last known field is passed over. So fields
-// are added at the end, and both ends may have different versions. An error is its kind and its text: see Recognize.
+// A message is its fields in the order in which Fields visits them. A number is a varint (encoding/binary),
+// zigzag-encoded if signed; a string or slice is its length and its elements; a time is its Unix seconds and
+// nanoseconds. Missing trailing fields decode as zero, and unknown ones are ignored. So releases stay compatible as
+// long as fields are only appended. For errors, see Recognize.
 package message

@@ -5,25 +5,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The calls of vfs.Enroller and vfs.Holder, which only nodes may make. The client chooses the number of a holder. It answers
-// both notices with NoticeYielded, and gets them again on each new connection until it has.
+// The calls of vfs.Enroller and vfs.NFSClient, which only nodes may make. The node chooses a handle for each NFSv4
+// client. It acknowledges both notices with NoticeYielded, and gets them again on each new connection until it has.
 const (
 	OpEnroll          uint16 = 100 // Enroll, answered with Enrolled
-	OpResume          uint16 = 101 // the same for a holder that an earlier server had
-	OpReclaimComplete uint16 = 102 // Enroll without a holder
+	OpResume          uint16 = 101 // the same for a client that an earlier server had
+	OpReclaimComplete uint16 = 102 // Enroll without a handle
 	OpClaim           uint16 = 103
-	OpWithdraw        uint16 = 104 // Holder
-	OpAbandon         uint16 = 105 // Holder
-	OpReclaiming      uint16 = 106 // Holder, answered with Enrolled
+	OpWithdraw        uint16 = 104 // NFSClient
+	OpAbandon         uint16 = 105 // NFSClient
+	OpReclaiming      uint16 = 106 // NFSClient, answered with Enrolled
 
-	NoticeHolderWanted uint16 = 107 // of the server: vfs.Enrollment.Wanted
-	NoticeEvict        uint16 = 108 // of the server: vfs.Enrollment.Evict
+	NoticeConflict uint16 = 107 // from the server: vfs.Enrollment.OnConflict
+	NoticeEvict    uint16 = 108 // from the server: vfs.Enrollment.Evict
 )
 
-// Enroll is a call. The functions of the enrollment stay with the client.
+// Enroll carries an enrollment, without its callbacks.
 type Enroll struct {
 	Head
-	Holder     uint64
+	Handle     uint64
 	Enrollment vfs.Enrollment
 }
 
@@ -31,7 +31,7 @@ type Enroll struct {
 func (m *Enroll) Fields(c *Coder) {
 	e := &m.Enrollment
 	m.head(c)
-	num(c, &m.Holder)
+	num(c, &m.Handle)
 	num(c, &e.Client)
 	num(c, &e.Host)
 	num(c, &e.Boot)
@@ -41,28 +41,28 @@ func (m *Enroll) Fields(c *Coder) {
 	flag(c, &e.Recovering)
 }
 
-// Enrolled is an answer.
+// Enrolled reports vfs.NFSClient.Reclaiming.
 type Enrolled struct{ Reclaiming bool }
 
 // Fields implements Message.
 func (m *Enrolled) Fields(c *Coder) { flag(c, &m.Reclaiming) }
 
-// Holder is a call about a holder.
-type Holder struct {
+// NFSClient is a request that names only an NFSv4 client.
+type NFSClient struct {
 	Head
-	Holder uint64
+	Handle uint64
 }
 
 // Fields implements Message.
-func (m *Holder) Fields(c *Coder) {
+func (m *NFSClient) Fields(c *Coder) {
 	m.head(c)
-	num(c, &m.Holder)
+	num(c, &m.Handle)
 }
 
-// Claim is a call.
+// Claim is the request of OpClaim.
 type Claim struct {
 	Head
-	Holder  uint64
+	Handle  uint64
 	Ino     fsapi.Ino
 	Claim   vfs.Claim
 	Reclaim bool
@@ -72,7 +72,7 @@ type Claim struct {
 // Fields implements Message.
 func (m *Claim) Fields(c *Coder) {
 	m.head(c)
-	num(c, &m.Holder)
+	num(c, &m.Handle)
 	num(c, &m.Ino)
 	num(c, &m.Claim.Deny)
 	num(c, &m.Claim.Delegation)
@@ -80,16 +80,16 @@ func (m *Claim) Fields(c *Coder) {
 	flag(c, &m.Resumed)
 }
 
-// HolderNotice is NoticeHolderWanted, or NoticeEvict.
-type HolderNotice struct {
+// NFSClientNotice is NoticeConflict, or NoticeEvict.
+type NFSClientNotice struct {
 	Number uint64 // for the Yielded that answers it
-	Holder uint64
-	Ino    fsapi.Ino // that is wanted
+	Handle uint64
+	Ino    fsapi.Ino // of the conflict
 }
 
 // Fields implements Message.
-func (m *HolderNotice) Fields(c *Coder) {
+func (m *NFSClientNotice) Fields(c *Coder) {
 	num(c, &m.Number)
-	num(c, &m.Holder)
+	num(c, &m.Handle)
 	num(c, &m.Ino)
 }

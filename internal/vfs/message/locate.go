@@ -5,11 +5,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Locate is a read by a node that reaches the drives. The answer is Located if all bytes are on drives of nodes,
-// and otherwise has the bytes as its data, as that of OpRead.
+// Locate is a read by a node that can reach the drives. The reply is a Located if all bytes are on drives of nodes, and
+// otherwise has the bytes as its data, as for OpRead.
 type Locate struct {
 	Handle uint64
-	vfs.Locating
+	vfs.LocateRequest
 }
 
 // Fields implements Message.
@@ -20,8 +20,8 @@ func (m *Locate) Fields(c *Coder) {
 	}
 }
 
-// Located is an answer.
-type Located struct{ vfs.Located }
+// Layout is the reply to Locate.
+type Located struct{ vfs.Layout }
 
 // Fields implements Message.
 func (m *Located) Fields(c *Coder) {
@@ -29,12 +29,12 @@ func (m *Located) Fields(c *Coder) {
 	signed(c, &m.N)
 	list(c, &m.Extents, extent)
 	list(c, &m.Ahead, extent)
-	list(c, &m.Segments, func(c *Coder, s *vfs.SegmentPlace) {
+	list(c, &m.Segments, func(c *Coder, s *vfs.SegmentLocation) {
 		fixed(c, s.ID[:])
 		signed(c, &s.Size)
-		list(c, &s.Copies, copyPlace)
+		list(c, &s.Copies, copyLocation)
 	})
-	list(c, &m.Drives, func(c *Coder, d *vfs.DrivePlace) {
+	list(c, &m.Drives, func(c *Coder, d *vfs.DriveLocation) {
 		num(c, &d.ID)
 		num(c, &d.Node)
 		flag(c, &d.Spindown)
@@ -55,14 +55,14 @@ func extent(c *Coder, e *fsapi.Extent) {
 	octets(c, &e.Inline)
 }
 
-func copyPlace(c *Coder, p *fsapi.CopyPlace) {
+func copyLocation(c *Coder, p *fsapi.CopyPlace) {
 	text(c, &p.Tier)
 	k, m := int64(p.K), int64(p.M)
 	signed(c, &k)
 	signed(c, &m)
-	if c.reading {
+	if c.decoding {
 		p.K, p.M = int(k), int(m)
 	}
 	list(c, &p.Drives, num[fsapi.DriveID])
-	moment(c, &p.Verified)
+	timestamp(c, &p.Verified)
 }

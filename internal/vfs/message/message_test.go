@@ -15,11 +15,11 @@ import (
 func all() []Message {
 	return []Message{
 		&Hello{}, &Welcome{}, &Empty{}, &Named{}, &Node{}, &Attr{}, &Setattr{}, &Access{}, &Text{}, &Make{}, &Opened{}, &Link{},
-		&Rename{}, &Open{}, &Xattr{}, &Octets{}, &Texts{}, &StatFS{}, &Batch{}, &Attrs{}, &Place{}, &Range{}, &Write{}, &Written{},
-		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &Ticket{}, &Changes{}, &Settled{}, &Locate{}, &Located{}, &Hold{}, &Wanted{}, &Supply{},
-		&Found{}, &Batched{}, &Arrive{}, &Admitted{}, &Yielded{}, &HardLinks{}, &Carried{},
-		&Enroll{}, &Enrolled{}, &Holder{}, &Claim{}, &HolderNotice{},
-		&Made{}, &WantNumbers{}, &Numbers{}, &Deferred{}, &Applied{},
+		&Rename{}, &Open{}, &Xattr{}, &Octets{}, &Texts{}, &StatFS{}, &Batch{}, &Attrs{}, &DirName{}, &Range{}, &Write{}, &Written{},
+		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &ReopenToken{}, &Changes{}, &Committed{}, &Locate{}, &Located{}, &StageWrite{}, &WriteID{}, &Resend{},
+		&Found{}, &Batched{}, &Arrive{}, &Admitted{}, &Yielded{}, &HardLinks{}, &Replay{},
+		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{},
+		&Made{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{},
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Those below write and read the nouns of fsapi and vfs.
+// This file codes the types of fsapi and vfs. They occur in the middle of messages, so their encodings can never grow.
 
 // unprivileged, as the last of the groups, stands for Cred.Unprivileged: credentials are in the middle
 // of messages, where no field can be added. It is no valid gid, so older servers ignore it.
@@ -19,7 +19,7 @@ func cred(c *Coder, p *fsapi.Cred) {
 		groups = append(groups[:len(groups):len(groups)], unprivileged)
 	}
 	list(c, &groups, num[uint32])
-	if c.reading {
+	if c.decoding {
 		p.Groups = groups
 		if last := len(groups) - 1; last >= 0 && groups[last] == unprivileged {
 			p.Groups, p.Unprivileged = append([]uint32(nil), groups[:last]...), true
@@ -30,8 +30,8 @@ func cred(c *Coder, p *fsapi.Cred) {
 	text(c, &p.Door)
 }
 
-// clientOf is the fields of a credential that came after cred's. They follow what a message had before.
-func clientOf(c *Coder, p *fsapi.Cred) {
+// credTail codes the newer fields of a credential, which messages append after their older fields.
+func credTail(c *Coder, p *fsapi.Cred) {
 	num(c, &p.Client)
 	flag(c, &p.NoWait)
 	c.noWait = p.NoWait
@@ -51,13 +51,13 @@ func attr(c *Coder, p *fsapi.Attr) {
 	}
 	signed(c, &p.Size)
 	signed(c, &p.Used)
-	moment(c, &p.Atime)
-	moment(c, &p.Mtime)
-	moment(c, &p.Ctime)
-	moment(c, &p.Btime)
+	timestamp(c, &p.Atime)
+	timestamp(c, &p.Mtime)
+	timestamp(c, &p.Ctime)
+	timestamp(c, &p.Btime)
 	num(c, &p.Change)
-	if c.show != nil {
-		c.show(p)
+	if c.mapAttr != nil {
+		c.mapAttr(p)
 	}
 }
 
@@ -66,11 +66,11 @@ func setAttr(c *Coder, p *vfs.SetAttr) {
 	optional(c, &p.Uid, num[uint32])
 	optional(c, &p.Gid, num[uint32])
 	optional(c, &p.Size, signed)
-	optional(c, &p.Atime, moment)
-	optional(c, &p.Mtime, moment)
+	optional(c, &p.Atime, timestamp)
+	optional(c, &p.Mtime, timestamp)
 	flag(c, &p.TouchAtime)
 	flag(c, &p.TouchMtime)
-	optional(c, &p.Ctime, moment)
+	optional(c, &p.Ctime, timestamp)
 }
 
 func newNode(c *Coder, p *vfs.NewNode) {
@@ -79,8 +79,8 @@ func newNode(c *Coder, p *vfs.NewNode) {
 	num(c, &p.Umask)
 	num(c, &p.Rdev)
 	text(c, &p.Target)
-	optional(c, &p.Atime, moment)
-	optional(c, &p.Mtime, moment)
+	optional(c, &p.Atime, timestamp)
+	optional(c, &p.Mtime, timestamp)
 }
 
 func owner(c *Coder, p *vfs.LockOwner) {
@@ -103,8 +103,8 @@ func dirent(c *Coder, p *fsapi.Dirent) {
 	num(c, &p.Ino)
 	num(c, &p.Type)
 	num(c, &p.Cookie)
-	there := p.Attr.Ino != 0
-	if flag(c, &there); !there {
+	present := p.Attr.Ino != 0
+	if flag(c, &present); !present {
 		return
 	}
 	if attr(c, &p.Attr); p.Attr.Ino == 0 {
@@ -152,7 +152,7 @@ func op(c *Coder, p *vfs.Op) {
 
 func dataCall(c *Coder, p *vfs.DataCall) {
 	num(c, &p.Number)
-	num(c, &p.Answered)
-	moment(c, &p.At)
+	num(c, &p.AckedBelow)
+	timestamp(c, &p.At)
 	signed(c, &p.Offset)
 }

@@ -19,7 +19,7 @@ func RequestOf(r vfs.Request) Request {
 	return Request(string([]byte{byte(len(r.Slot))}) + r.Slot + strings.Repeat("\x00", max(0, vfs.MaxRequestName-len(r.Slot))) + r.ID)
 }
 
-// Decode is the reverse of RequestOf. Of anything else it makes an ID that is too long.
+// Decode is the reverse of RequestOf. Malformed input yields an ID that is too long, which the volume refuses.
 func (r Request) Decode() vfs.Request {
 	const head = 1 + vfs.MaxRequestName
 	if len(r) <= head || r[0] > vfs.MaxRequestName {
@@ -30,8 +30,8 @@ func (r Request) Decode() vfs.Request {
 
 func request(c *Coder, p *Request) { text(c, (*string)(p)) }
 
-// Carried is a call, answered with Attr: see vfs.Carried.
-type Carried struct{ Request Request }
+// Replay is the request of OpReplay. The reply is an Attr.
+type Replay struct{ Request Request }
 
 // Fields implements Message.
-func (m *Carried) Fields(c *Coder) { request(c, &m.Request) }
+func (m *Replay) Fields(c *Coder) { request(c, &m.Request) }

@@ -139,8 +139,8 @@ func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) 
 }
 
 // Enroll implements vfs.Enroller. The volume is not idle while it has a holder.
-func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) {
-	return ask(ctx, fs, func(v Volume) (vfs.Holder, error) { return vfs.Enroll(ctx, v, e) })
+func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
+	return ask(ctx, fs, func(v Volume) (vfs.NFSClient, error) { return vfs.Enroll(ctx, v, e) })
 }
 
 // ReclaimComplete implements vfs.Enroller.

@@ -121,7 +121,7 @@ func (fs *FS) try(t *trial) {
 		refused = errLate
 	}
 	if fs.trying = nil; err == nil && refused == nil {
-		fs.open, fs.unwatch, fs.used = v, v.Watch(func(c fsapi.Change) { fs.watch.Tell(c) }), fs.o.Clock.Now()
+		fs.open, fs.unwatch, fs.used = v, v.Watch(func(c fsapi.Change) { fs.watch.Notify(c) }), fs.o.Clock.Now()
 	}
 	fs.mu.Unlock()
 	if err == nil && refused != nil {
@@ -129,7 +129,7 @@ func (fs *FS) try(t *trial) {
 		_ = v.Close(ctx) // nobody has used it
 	}
 	if err == nil {
-		fs.watch.Tell(fsapi.Change{Kind: fsapi.ChangeUnknown}) // while it was closed
+		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown}) // while it was closed
 	}
 	t.err = err
 	close(t.ended)

@@ -11,49 +11,49 @@ import (
 )
 
 // read asks the leader where the bytes are, and reads them there.
-func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Range
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	ask := message.Locate{Handle: q.Handle, Locating: r.readers.note(q.Handle, q.Off, q.N, r.o.Ahead)}
-	a, err := r.leader.Pass(ctx, message.OpLocate, message.Marshal(&ask), nil, c.PassRoom)
+	ask := message.Locate{Handle: q.Handle, LocateRequest: r.readers.note(q.Handle, q.Off, q.N, r.o.Ahead)}
+	a, err := r.leader.Forward(ctx, message.OpLocate, message.Marshal(&ask), nil, c.ForwardBuffer)
 	if err != nil && fsapi.KindOf(err) == fsapi.NotSupported {
 		r.older.Store(true)
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+		return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 	}
 	if err != nil || len(a.Head) == 0 {
 		return a, err
 	}
 	var at message.Located
 	if err := message.Unmarshal(a.Head, &at); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	if at.N < 0 || at.N > min(q.N, rpc.MaxData) {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "the leader says that %d of %d bytes are there", at.N, q.N)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the leader says that %d of %d bytes are there", at.N, q.N)
 	}
-	p := c.Room(int(at.N))
-	if err := r.fill(ctx, &at.Located, &q, p); err != nil {
-		return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+	p := c.ReplyBuffer(int(at.N))
+	if err := r.fill(ctx, &at.Layout, &q, p); err != nil {
+		return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 	}
-	return rpc.Answer{Data: p}, nil
+	return rpc.Reply{Data: p}, nil
 }
 
 // open passes an open on, and adds the bytes of the first read where the leader says where they are. Without them the
 // client reads as usual.
-func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Open
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	a, err := r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+	a, err := r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 	var opened message.Opened
 	if err != nil || q.ReadN <= 0 || message.Unmarshal(a.Head, &opened) != nil {
 		return a, err
 	}
 	if at := opened.First; at != nil && at.N > 0 && at.N <= min(q.ReadN, rpc.MaxData) {
-		p := c.Room(int(at.N))
-		if r.fill(ctx, &at.Located, &message.Range{Handle: q.Handle, Off: q.ReadOff}, p) == nil {
+		p := c.ReplyBuffer(int(at.N))
+		if r.fill(ctx, &at.Layout, &message.Range{Handle: q.Handle, Off: q.ReadOff}, p) == nil {
 			r.readers.note(q.Handle, q.ReadOff, q.ReadN, r.o.Ahead)
 			a.Data = p
 		}
@@ -62,7 +62,7 @@ func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 }
 
 // fill fills p with the bytes of a read, and begins to load those that follow.
-func (r *relay) fill(ctx context.Context, at *vfs.Located, q *message.Range, p []byte) error {
+func (r *relay) fill(ctx context.Context, at *vfs.Layout, q *message.Range, p []byte) error {
 	drives, err := r.o.Open(ctx, at)
 	if err != nil {
 		return err
@@ -110,8 +110,8 @@ const (
 )
 
 // note counts a read, and says what to load ahead of it: up to most bytes, when half of what was loaded before has been read.
-func (rs *readers) note(handle uint64, off, n, most int64) vfs.Locating {
-	q, end := vfs.Locating{Off: off, N: n}, off+n
+func (rs *readers) note(handle uint64, off, n, most int64) vfs.LocateRequest {
+	q, end := vfs.LocateRequest{Off: off, N: n}, off+n
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.all == nil || len(rs.all) >= maxHandles {

@@ -20,7 +20,7 @@ type Options struct {
 	Dial func(ctx context.Context) (net.Conn, error)
 	// Open gives what reads the extents of an answer from the drives; nil: the leader sends all bytes. So it does after an error,
 	// also of reading.
-	Open func(ctx context.Context, at *vfs.Located) (Reader, error)
+	Open func(ctx context.Context, at *vfs.Layout) (Reader, error)
 	// Ahead bounds the bytes that are loaded ahead of a sequential reader.
 	Ahead int64
 	// Staging keeps large writes until the leader has them stored; nil: all goes to the leader. Node is this
@@ -56,9 +56,9 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 		var q message.Hello
 		r.mount = s
 		if r.leader = c; err == nil && message.Unmarshal(hello, &q) == nil && !q.Bulk {
-			c.Alert(o.Silence)
+			c.SetIdleTimeout(o.Silence)
 		}
-		if w := (message.Welcome{}); message.Unmarshal(welcome, &w) == nil && w.Passed {
+		if w := (message.Welcome{}); message.Unmarshal(welcome, &w) == nil && w.Forwarded {
 			r.older.Store(true)
 			r.sends.Store(true)
 		}
@@ -99,7 +99,7 @@ func (r *relay) Notice(op uint16, head []byte) { _ = r.leader.Notify(op, head) }
 
 // Call implements rpc.Handler. Where the leader is lost, the mount loses its connection: it is to ask again, and an error would be an
 // answer.
-func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	a, err := r.call(ctx, c)
 	if errors.Is(err, rpc.ErrBroken) {
 		r.mount.Close()
@@ -107,7 +107,7 @@ func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	return a, err
 }
 
-func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if c.Op == message.OpRead && r.o.Open != nil && !r.older.Load() {
 		return r.read(ctx, c)
 	}
@@ -117,8 +117,8 @@ func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 	if c.Op == message.OpWrite && r.o.Staging != nil && !r.sends.Load() {
 		return r.write(ctx, c)
 	}
-	if c.Op == message.OpHold { // it would name bytes that another mount wrote
-		return rpc.Answer{Head: message.Marshal(&message.Written{Send: true})}, nil
+	if c.Op == message.OpStageWrite { // it would name bytes that another mount wrote
+		return rpc.Reply{Head: message.Marshal(&message.Written{Send: true})}, nil
 	}
-	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+	return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 }

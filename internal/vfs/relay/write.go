@@ -63,10 +63,10 @@ func (ws *writers) of(handle uint64) *writer {
 }
 
 // write keeps the bytes here, or passes them on.
-func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Write
 	if err := message.Unmarshal(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	kept := q.Data.Number != 0 && !q.Repeat && q.Data.At.IsZero() // by the client, and not made before
 	if w := r.writers.of(q.Handle); kept && len(c.Data) > 0 && !q.Append && w.stays(len(c.Data), r.o.HoldLeast) {
@@ -81,12 +81,12 @@ func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 			}
 		}
 	}
-	return r.leader.Pass(ctx, c.Op, c.Head, c.Data, c.PassRoom)
+	return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 }
 
 // hold tells the leader of a write. After an error it may know of it: then the client has the bytes.
-func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, w *writer, id uint64) (a rpc.Answer, held bool, err error) {
-	a, err = r.leader.Pass(ctx, message.OpHold, message.Marshal(&message.Hold{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.PassRoom)
+func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, w *writer, id uint64) (a rpc.Reply, held bool, err error) {
+	a, err = r.leader.Forward(ctx, message.OpStageWrite, message.Marshal(&message.StageWrite{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.ForwardBuffer)
 	if fsapi.KindOf(err) == fsapi.NotSupported {
 		r.sends.Store(true)
 		return a, false, nil

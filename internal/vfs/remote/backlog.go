@@ -13,41 +13,42 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// backlog is the deferred changes that the server has not answered. One batch is under way at a time. When it is answered, its
-// names are durable, and its data is kept like any other. All fields but poke are guarded by dirLease.mu.
+// backlog queues the changes that were acknowledged under the directory lease but not yet by the server. They are sent in order,
+// one batch at a time. After the reply, a batch's names are durable and its data is in the replay buffer. If a change fails, all
+// later ones are dropped and fsync reports the loss (D6). All fields but wakeup are guarded by dirLease.mu.
 type backlog struct {
-	poke chan struct{} // of one: the sender is to look
+	wakeup chan struct{} // capacity 1; wakes the sender
 
-	list   []*deferred
-	bytes  int                  // of data in list
-	last   uint64               // number of the newest change
-	newest map[fsapi.Ino]uint64 // number of the newest change in list, by the inodes that it is about
-	urgent uint64               // somebody waits for the changes up to this number
-	moved  chan struct{}        // closed when something has happened that callers may wait for; nil: none waits
+	list     []*deferredChange
+	bytes    int                  // of data in list
+	last     uint64               // number of the newest change
+	newest   map[fsapi.Ino]uint64 // number of each inode's newest change in list
+	urgent   uint64               // a caller waits for the changes up to this number
+	progress chan struct{}        // closed to wake waiting callers; nil: none waits
 
-	batch   *message.Deferred // the beginning of list, as it was sent; nil: none is under way
-	batches uint64            // counts them
-	stops   uint64            // dirLease.stops when batch was made
+	batch      *message.Deferred // the in-flight prefix of list; nil: none
+	batches    uint64            // counts them
+	generation uint64            // dirLease.generation when batch was made
 
 	lost       map[fsapi.Ino]error // files and directories whose next fsync must fail (D6)
 	damaged    map[fsapi.Ino]error // those files of lost that lack writes, until a rename or link has failed for that
 	unreported error               // a loss that Syncfs or Close must report
 }
 
-// deferred is a change in the backlog.
-type deferred struct {
+// deferredChange is a change in the backlog.
+type deferredChange struct {
 	message.DeferredChange
-	since   time.Duration     // by Options.Awake
-	numbers *message.InoRange // that has the number of a new inode
-	file    *file             // that it opens; nil: none
-	closed  bool              // file was closed
-	inode   *inode            // of kept
-	kept    *kept             // nil: it changes no data
+	since    time.Duration     // by Options.Awake
+	inoRange *message.InoRange // contains the number of a new inode
+	file     *file             // that it opens; nil: none
+	closed   bool              // file was closed
+	inode    *inode            // of write
+	write    *pendingWrite     // nil: it changes no data
 }
 
-func (ch *deferred) inos() [3]fsapi.Ino { return [...]fsapi.Ino{ch.Ino, ch.Dir, ch.ToDir} }
+func (ch *deferredChange) inos() [3]fsapi.Ino { return [...]fsapi.Ino{ch.Ino, ch.Dir, ch.ToDir} }
 
-// Bounds of the backlog. A batch travels over the control connection, and others wait for a whole backlog at a recall.
+// Bounds of the backlog. A batch uses the control connection, and a recall waits for the whole backlog.
 const (
 	// batchDelay is for how long changes gather while nobody waits for them.
 	batchDelay     = 20 * time.Millisecond
@@ -59,36 +60,33 @@ const (
 )
 
 func (b *backlog) init() {
-	b.poke, b.newest, b.lost = make(chan struct{}, 1), map[fsapi.Ino]uint64{}, map[fsapi.Ino]error{}
+	b.wakeup, b.newest, b.lost = make(chan struct{}, 1), map[fsapi.Ino]uint64{}, map[fsapi.Ino]error{}
 	b.damaged = map[fsapi.Ino]error{}
 }
 
 func (b *backlog) wake() {
 	select {
-	case b.poke <- struct{}{}:
+	case b.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// advance wakes the callers of dirLease.waitLocked.
-func (b *backlog) advance() {
-	if b.moved != nil {
-		close(b.moved)
-		b.moved = nil
+func (b *backlog) wakeWaiters() {
+	if b.progress != nil {
+		close(b.progress)
+		b.progress = nil
 	}
 }
 
-// holds reports whether there is enough for so many batches.
-func (b *backlog) holds(batches int) bool {
+func (b *backlog) fills(batches int) bool {
 	return len(b.list) >= batches*batchChanges || b.bytes >= batches*batchBytes
 }
 
-func (b *backlog) full() bool { return b.holds(backlogBatches) }
+func (b *backlog) full() bool { return b.fills(backlogBatches) }
 
-// has reports whether a change with at most a number is left.
-func (b *backlog) has(number uint64) bool { return len(b.list) > 0 && b.list[0].Number <= number }
+func (b *backlog) hasUpTo(number uint64) bool { return len(b.list) > 0 && b.list[0].Number <= number }
 
-func (b *backlog) add(ch *deferred) {
+func (b *backlog) add(ch *deferredChange) {
 	b.last++
 	ch.Number = b.last
 	b.list, b.bytes = append(b.list, ch), b.bytes+len(ch.Bytes)
@@ -97,46 +95,47 @@ func (b *backlog) add(ch *deferred) {
 			b.newest[ino] = ch.Number
 		}
 	}
-	if len(b.list) == 1 || b.holds(1) {
+	if len(b.list) == 1 || b.fills(1) {
 		b.wake()
 	}
 }
 
-// independent reports whether a call need not wait for the whole backlog. Those about an inode have waited for its changes.
-func independent(op uint16) bool {
+// bypassesBacklog reports whether a call may be sent before the backlog is empty. Calls about one inode use flushInode
+// instead.
+func bypassesBacklog(op uint16) bool {
 	switch op {
-	case message.OpRenew, message.OpNumbers, message.OpCommit, message.OpCommits, message.OpTidy, message.OpClose, message.OpReopen, message.OpBye,
-		message.OpLookup, message.OpGetattr, message.OpGetxattr, message.OpOpen, message.OpGlance, message.OpFileAttr, message.OpRead, message.OpWrite:
+	case message.OpRenew, message.OpGrantInos, message.OpCommit, message.OpCommits, message.OpTrimRecords, message.OpClose, message.OpReopen, message.OpBye,
+		message.OpLookup, message.OpGetattr, message.OpGetxattr, message.OpOpen, message.OpReadSmall, message.OpFileAttr, message.OpRead, message.OpWrite:
 		return true
 	}
 	return false
 }
 
-// drain returns when the server has answered the changes before the call, or they are lost.
-func (d *dirLease) drain(ctx context.Context) error {
-	if d.off() {
+// flushAll blocks until all earlier deferred changes are applied or lost.
+func (d *dirLease) flushAll(ctx context.Context) error {
+	if d.disabled() {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.drainLocked(ctx, d.backlog.last)
+	return d.flushLocked(ctx, d.backlog.last)
 }
 
-// await is drain for the changes of one inode. No more are deferred after it, unless it is a directory.
-func (d *dirLease) await(ctx context.Context, ino fsapi.Ino) error {
-	if d.off() {
+// flushInode is flushAll for one inode. Later changes of it are not deferred, unless it is a directory.
+func (d *dirLease) flushInode(ctx context.Context, ino fsapi.Ino) error {
+	if d.disabled() {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.files, ino)
-	return d.drainLocked(ctx, d.backlog.newest[ino])
+	return d.flushLocked(ctx, d.backlog.newest[ino])
 }
 
-// drainLocked waits for the changes up to a number. REQUIRES d.mu, which is released meanwhile.
-func (d *dirLease) drainLocked(ctx context.Context, number uint64) error {
+// flushLocked waits for the changes up to a number. REQUIRES d.mu, which is released meanwhile.
+func (d *dirLease) flushLocked(ctx context.Context, number uint64) error {
 	b := &d.backlog
-	for p := deadlineOf(ctx, d.fs); b.has(number); {
+	for p := deadlineOf(ctx, d.fs); b.hasUpTo(number); {
 		b.urgent = max(b.urgent, number)
 		b.wake()
 		if err := cmp.Or(p.check(), d.waitLocked(ctx)); err != nil {
@@ -146,21 +145,21 @@ func (d *dirLease) drainLocked(ctx context.Context, number uint64) error {
 	return nil
 }
 
-// waitLocked is FS.await for backlog.advance. REQUIRES d.mu, which is released meanwhile.
+// waitLocked waits for backlog.wakeWaiters, as FS.waitOrPoll does. REQUIRES d.mu, which is released meanwhile.
 func (d *dirLease) waitLocked(ctx context.Context) error {
 	b := &d.backlog
-	if b.moved == nil {
-		b.moved = make(chan struct{})
+	if b.progress == nil {
+		b.progress = make(chan struct{})
 	}
-	moved := b.moved
+	progress := b.progress
 	d.mu.Unlock()
 	defer d.mu.Lock()
-	return d.fs.await(ctx, moved)
+	return d.fs.waitOrPoll(ctx, progress)
 }
 
-// pending is how many changes are in the backlog. No inode that they change has a number below lowest.
+// pending returns the length of the backlog, and a lower bound of the inode numbers in it.
 func (d *dirLease) pending() (changes int, lowest fsapi.Ino) {
-	if d.off() {
+	if d.disabled() {
 		return 0, 0
 	}
 	d.mu.Lock()
@@ -172,49 +171,49 @@ func (d *dirLease) pending() (changes int, lowest fsapi.Ino) {
 func (d *dirLease) run() {
 	fs := d.fs
 	for lost := (*link)(nil); fs.ctx.Err() == nil; {
-		if due, next := d.due(); !due {
+		if due, next := d.batchDue(); !due {
 			select {
-			case <-d.backlog.poke:
+			case <-d.backlog.wakeup:
 			case <-next:
 			case <-fs.ctx.Done():
 			}
 			continue
 		}
-		l, err := fs.connected(fs.ctx, lost, nil)
+		l, err := fs.awaitLink(fs.ctx, lost, nil)
 		switch {
 		case err != nil: // the server refuses us for now
-			_ = clock.Sleep(fs.ctx, fs.o.Clock, lastPause)
-		case !l.begin():
+			_ = clock.Sleep(fs.ctx, fs.o.Clock, maxBackoff)
+		case !l.beginCall():
 			lost = l
 		default:
-			if d.send(l) != nil {
+			if d.sendBatch(l) != nil {
 				lost = l
 			}
-			l.done()
+			l.endCall()
 		}
 	}
 }
 
-// due reports whether a batch is to be sent. If not, next tells when that may change by itself; nil: it does not.
-func (d *dirLease) due() (due bool, next <-chan time.Time) {
+// batchDue reports whether to send a batch now. If not, next fires when to check again; nil: only after a wakeup.
+func (d *dirLease) batchDue() (due bool, next <-chan time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b, now := &d.backlog, d.fs.o.Awake()
-	if d.held && !d.owed && now-d.used >= leaseIdle {
-		d.stopLocked()
+	if d.held && !d.releasePending && now-d.lastUsed >= leaseIdle {
+		d.releaseLocked()
 	}
 	switch {
-	case d.owed || b.batch != nil || b.has(b.urgent) || b.holds(1) || len(b.list) > 0 && now-b.list[0].since >= batchDelay:
+	case d.releasePending || b.batch != nil || b.hasUpTo(b.urgent) || b.fills(1) || len(b.list) > 0 && now-b.list[0].since >= batchDelay:
 		return true, nil
 	case len(b.list) > 0:
 		return false, d.fs.o.Clock.After(b.list[0].since + batchDelay - now)
 	case d.held:
-		return false, d.fs.o.Clock.After(d.used + leaseIdle - now)
+		return false, d.fs.o.Clock.After(d.lastUsed + leaseIdle - now)
 	}
 	return false, nil
 }
 
-// nextBatch is the batch under way, or else a new one.
+// nextBatch returns the in-flight batch for retransmission, or builds a new one.
 func (d *dirLease) nextBatch() *message.Deferred {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -232,25 +231,25 @@ func (d *dirLease) nextBatch() *message.Deferred {
 		if ch.file != nil && !ch.closed {
 			ch.Handle = ch.file.handle
 		}
-		if r := ch.numbers; r != nil && (len(q.Ranges) == 0 || q.Ranges[len(q.Ranges)-1].First != r.First) {
+		if r := ch.inoRange; r != nil && (len(q.Ranges) == 0 || q.Ranges[len(q.Ranges)-1].First != r.First) {
 			q.Ranges = append(q.Ranges, *r)
 		}
 		q.Changes, bytes = append(q.Changes, ch.DeferredChange), bytes+len(ch.Bytes)
 	}
-	// The lease is given back by a batch of its own: whoever sees the changes must know that they will not be repeated.
-	q.Release = d.owed && len(b.list) == 0
-	b.batch, b.stops = q, d.stops
+	// The release is a batch of its own: once other clients see the changes, they must never be resent.
+	q.Release = d.releasePending && len(b.list) == 0
+	b.batch, b.generation = q, d.generation
 	return q
 }
 
-// send sends a batch over a link, and notes the answer. After an error the link is lost, and the batch is to be sent again.
-func (d *dirLease) send(l *link) error {
-	q, asked := d.nextBatch(), d.fs.o.Awake()
+// sendBatch sends a batch and applies the reply. After an error the link is closed, and the batch must be resent.
+func (d *dirLease) sendBatch(l *link) error {
+	q, sentAt := d.nextBatch(), d.fs.o.Awake()
 	var a message.Applied
-	answer, _, err := l.control.Call(d.fs.ctx, message.OpDeferred, message.Marshal(q), nil, nil)
+	reply, _, err := l.control.Call(d.fs.ctx, message.OpDeferred, message.Marshal(q), nil, nil)
 	if err == nil {
-		d.fs.cache.extend(asked)
-		err = message.Unmarshal(answer, &a)
+		d.fs.cache.extendLease(sentAt)
+		err = message.Unmarshal(reply, &a)
 	}
 	if err != nil && (errors.Is(err, rpc.ErrBroken) || d.fs.ctx.Err() != nil || endsLink(err)) {
 		l.close()
@@ -258,18 +257,18 @@ func (d *dirLease) send(l *link) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	b, made := &d.backlog, min(len(a.Tickets), len(q.Changes))
-	for n, ch := range b.list[:made] {
-		d.answeredLocked(ch, a.Tickets[n])
+	b, applied := &d.backlog, min(len(a.Tokens), len(q.Changes))
+	for n, ch := range b.list[:applied] {
+		d.onAppliedLocked(ch, a.Tokens[n])
 	}
-	b.list, b.batch = slices.Delete(b.list, 0, made), nil
+	b.list, b.batch = slices.Delete(b.list, 0, applied), nil
 	switch {
-	case made < len(q.Changes):
-		d.loseLocked(cmp.Or(err, errors.New(a.Failure)))
-	case q.Release && b.stops == d.stops:
-		d.held, d.owed = false, false
+	case applied < len(q.Changes):
+		d.discardLocked(cmp.Or(err, errors.New(a.Failure)))
+	case q.Release && b.generation == d.generation:
+		d.held, d.releasePending = false, false
 	}
-	b.advance()
+	b.wakeWaiters()
 	return nil
 }
 
@@ -279,17 +278,17 @@ func endsLink(err error) bool {
 	return kind == fsapi.Fenced || kind == fsapi.Closed || kind == fsapi.Unauthorized || kind == fsapi.Interrupted
 }
 
-// answeredLocked takes in that the server has made a change. REQUIRES d.mu.
-func (d *dirLease) answeredLocked(ch *deferred, ticket []byte) {
+// onAppliedLocked records that the server has applied a change. REQUIRES d.mu.
+func (d *dirLease) onAppliedLocked(ch *deferredChange, token []byte) {
 	if f := ch.file; f != nil {
-		f.ticket = ticket
-		f.i.setTicket(ticket)
+		f.token = token
+		f.i.setToken(token)
 	}
 	d.retireLocked(ch, true)
 }
 
 // retireLocked forgets a change that was made, or is lost. REQUIRES d.mu.
-func (d *dirLease) retireLocked(ch *deferred, made bool) {
+func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 	b := &d.backlog
 	b.bytes -= len(ch.Bytes)
 	for _, ino := range ch.inos() {
@@ -299,25 +298,25 @@ func (d *dirLease) retireLocked(ch *deferred, made bool) {
 		}
 	}
 	switch {
-	case ch.kept != nil:
-		i := d.fs.hold(ch.Ino)
-		ch.inode.end(ch.kept, made)
-		i.drop()
+	case ch.write != nil:
+		i := d.fs.acquireInode(ch.Ino)
+		ch.inode.endWrite(ch.write, applied)
+		i.release()
 	case ch.Kind != message.DeferMake:
-		d.fs.cache.touch(ch.Ino)
+		d.fs.cache.invalidate(ch.Ino)
 	case ch.file != nil:
-		if ch.file.making = nil; ch.closed && ch.Handle != 0 {
-			_ = d.fs.release(ch.Handle, false) // it fails only if it waits
+		if ch.file.pendingCreate = nil; ch.closed && ch.Handle != 0 {
+			_ = d.fs.closeHandle(ch.Handle, false) // it fails only if it waits
 		}
 	}
 }
 
-// loseLocked gives up the backlog and the lease: each change may rest on those before it. REQUIRES d.mu.
-func (d *dirLease) loseLocked(cause error) {
+// discardLocked drops the whole backlog, since each change may depend on earlier ones, and releases the lease. REQUIRES d.mu.
+func (d *dirLease) discardLocked(cause error) {
 	b := &d.backlog
-	d.stopLocked()
+	d.releaseLocked()
 	b.batch = nil
-	b.advance()
+	b.wakeWaiters()
 	if len(b.list) == 0 {
 		return
 	}
@@ -329,7 +328,7 @@ func (d *dirLease) loseLocked(cause error) {
 	}
 	for _, ch := range b.list {
 		if ch.file != nil {
-			ch.file.gone.Store(&err)
+			ch.file.fatalErr.Store(&err)
 		}
 		if ch.Kind == message.DeferWrite {
 			b.damaged[ch.Ino] = err
@@ -343,31 +342,30 @@ func (d *dirLease) loseLocked(cause error) {
 	}
 	b.list = nil
 	unknown := fsapi.Change{Kind: fsapi.ChangeUnknown}
-	d.fs.cache.changed(&unknown, false)
-	d.fs.watch.Tell(unknown)
+	d.fs.cache.applyChange(&unknown, false)
+	d.fs.watch.Notify(unknown)
 }
 
-// lose gives up the backlog of a session that the server has ended.
-func (d *dirLease) lose() {
+func (d *dirLease) onSessionEnded() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.held = false
-	d.loseLocked(errors.New("the server ended this mount's session after a timeout"))
+	d.discardLocked(errors.New("the server ended this mount's session after a timeout"))
 }
 
-// replay sends the backlog to a server that has restarted, before that serves anybody else.
+// replay sends the backlog to a restarted server, during its grace period.
 func (d *dirLease) replay(l *link) error {
 	for n, _ := d.pending(); n > 0; n, _ = d.pending() {
-		if err := d.send(l); err != nil {
+		if err := d.sendBatch(l); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// report is the loss that the next fsync of a file or directory must report, once.
-func (d *dirLease) report(ino fsapi.Ino) error {
-	if d.off() {
+// takeError returns and clears the loss that the next fsync of an inode must report.
+func (d *dirLease) takeError(ino fsapi.Ino) error {
+	if d.disabled() {
 		return nil
 	}
 	d.mu.Lock()
@@ -378,15 +376,15 @@ func (d *dirLease) report(ino fsapi.Ino) error {
 	return err
 }
 
-// intact is drain before a rename or link. It fails, once, if the source has lost writes that no program was told of: the file must
-// not take the place of a good one (D2). source is called only after such a loss, and returns 0 if there is no source.
-func (d *dirLease) intact(ctx context.Context, source func() fsapi.Ino) error {
-	if d.off() {
+// flushBeforeRename sends all deferred changes before a rename or link. It fails once if the source has lost writes, so that a
+// damaged file cannot replace a good one (D2). source is called only after a loss, and returns 0 if there is no source.
+func (d *dirLease) flushBeforeRename(ctx context.Context, source func() fsapi.Ino) error {
+	if d.disabled() {
 		return nil
 	}
 	d.mu.Lock()
 	b := &d.backlog
-	err := d.drainLocked(ctx, b.last)
+	err := d.flushLocked(ctx, b.last)
 	none := len(b.damaged) == 0
 	d.mu.Unlock()
 	if err != nil || none {
@@ -400,9 +398,9 @@ func (d *dirLease) intact(ctx context.Context, source func() fsapi.Ino) error {
 	return err
 }
 
-// sync is drain that reports any loss since the last call.
+// sync flushes the backlog, and reports any loss since the last call.
 func (d *dirLease) sync(ctx context.Context) error {
-	err := d.drain(ctx)
+	err := d.flushAll(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -411,9 +409,9 @@ func (d *dirLease) sync(ctx context.Context) error {
 	return err
 }
 
-// leave sends the backlog of an FS that is being closed. The error says what is lost.
-func (d *dirLease) leave(ctx context.Context) error {
-	d.stop(false)
+// shutdown sends the backlog of an FS that is being closed. The error says what is lost.
+func (d *dirLease) shutdown(ctx context.Context) error {
+	d.release(false)
 	err := d.sync(ctx)
 	if n, _ := d.pending(); err != nil && n > 0 {
 		return fsapi.Errorf(fsapi.Lost, "%d changes of new files and directories could not be saved on the server: %s", n, err.Error())

@@ -195,7 +195,7 @@ func TestSilentClientWithLease(t *testing.T) {
 		start := time.Now()
 		put(t, fs, "f", "new")
 		took := time.Since(start)
-		if took < session.Term/2 || took > 2*session.Term {
+		if took < session.CacheLeaseTerm/2 || took > 2*session.CacheLeaseTerm {
 			t.Errorf("the first change took %v", took)
 		}
 		seen := make(chan string)
@@ -209,7 +209,7 @@ func TestSilentClientWithLease(t *testing.T) {
 		if took := time.Since(start); took > time.Millisecond {
 			t.Errorf("later changes took %v", took)
 		}
-		time.Sleep(rpc.Silence)
+		time.Sleep(rpc.IdleTimeout)
 		cold.melt()
 		if s := <-seen; s != "newer" {
 			t.Errorf("who was silent reads %q", s)

@@ -13,28 +13,29 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// cachedOpen is a small file that is open for reading. The FS knows its bytes, and the server does not know that it is
-// open. That changes with the first call that needs the server, and when somebody changes the file or its mode.
+// cachedOpen is a read-only handle of a small file that is served from the cache, without a handle at the server. It is
+// promoted to a real handle when a call needs the server, or the file changes. So it never returns stale data, and
+// stays readable after an unlink.
 type cachedOpen struct {
-	fs     *FS
-	cred   *fsapi.Cred
-	flags  vfs.OpenFlags
-	first  fsapi.Attr  // when it was opened
-	data   []byte      // all bytes; nobody changes them
-	stale  atomic.Bool // the file may have changed since
-	read   atomic.Bool // the server was told that somebody read it
-	closed atomic.Bool
+	fs           *FS
+	cred         *fsapi.Cred
+	flags        vfs.OpenFlags
+	openAttr     fsapi.Attr
+	data         []byte      // the whole content; immutable
+	stale        atomic.Bool // the file may have changed since
+	readReported atomic.Bool // message.NoticeRead was sent
+	closed       atomic.Bool
 
-	opening chan struct{} // of one: full while the server opens it, which may take long
+	opening chan struct{} // capacity 1; a cancellable mutex around promote
 
-	mu   sync.Mutex
-	real vfs.File // nil: the server does not know of it; guarded by mu
-	gone error    // why it cannot be opened any more: the last name has gone; guarded by mu
+	mu         sync.Mutex
+	real       vfs.File // nil: not promoted; guarded by mu
+	deletedErr error    // promotion failed because the file was deleted; guarded by mu
 }
 
 var _ vfs.File = (*cachedOpen)(nil)
 
-// cachedOpens are those that are open, by inode. Safe for concurrent use.
+// cachedOpens indexes the unpromoted handles by inode. Safe for concurrent use.
 type cachedOpens struct {
 	mu  sync.Mutex
 	all map[fsapi.Ino][]*cachedOpen // guarded by mu
@@ -46,13 +47,13 @@ func (s *cachedOpens) add(g *cachedOpen) {
 	if s.all == nil {
 		s.all = map[fsapi.Ino][]*cachedOpen{}
 	}
-	s.all[g.first.Ino] = append(s.all[g.first.Ino], g)
+	s.all[g.openAttr.Ino] = append(s.all[g.openAttr.Ino], g)
 }
 
 func (s *cachedOpens) remove(g *cachedOpen) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ino := g.first.Ino
+	ino := g.openAttr.Ino
 	if s.all[ino] = slices.DeleteFunc(s.all[ino], func(o *cachedOpen) bool { return o == g }); len(s.all[ino]) == 0 {
 		delete(s.all, ino)
 	}
@@ -64,8 +65,8 @@ func (s *cachedOpens) has(ino fsapi.Ino) bool {
 	return len(s.all[ino]) > 0
 }
 
-// outdate takes those of an inode, 0 for all, whose bytes or attributes may not be the file's any more.
-func (s *cachedOpens) outdate(ino fsapi.Ino) (list []*cachedOpen) {
+// markStale marks the handles of an inode as stale and returns them. 0 selects all inodes.
+func (s *cachedOpens) markStale(ino fsapi.Ino) (list []*cachedOpen) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ino != 0 {
@@ -81,30 +82,30 @@ func (s *cachedOpens) outdate(ino fsapi.Ino) (list []*cachedOpen) {
 	return list
 }
 
-// openAll has the server open files before somebody may remove them.
-func openAll(ctx context.Context, list []*cachedOpen) {
+// promoteAll opens the files at the server, which then keeps them after an unlink.
+func promoteAll(ctx context.Context, list []*cachedOpen) {
 	for _, g := range list {
-		_, _ = g.open(ctx) // who uses it hears of it
+		_, _ = g.promote(ctx) // the handle's next use reports the error
 	}
 }
 
-// openNamed has the server open the file that is about to lose a name: it keeps what is open. Where nobody knows which file
-// that is, it may be any.
-func (fs *FS) openNamed(ctx context.Context, dir fsapi.Ino, name string) {
-	_ = fs.lease.await(ctx, dir) // after an error the change itself fails
-	if ino, known := fs.cache.named(dir, name); ino != 0 || !known {
-		openAll(ctx, fs.cachedOpens.outdate(ino))
+// promoteByName promotes the handles of the file that is about to lose a name, or all handles if the name is not cached.
+func (fs *FS) promoteByName(ctx context.Context, dir fsapi.Ino, name string) {
+	_ = fs.lease.flushInode(ctx, dir) // after an error the change itself fails
+	if ino, known := fs.cache.peekName(dir, name); ino != 0 || !known {
+		promoteAll(ctx, fs.cachedOpens.markStale(ino))
 	}
 }
 
-// peek opens a small file without the server, or with one call that does not open it there. nil: open it as others.
-func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
-	if flags&^(vfs.OpenNoTime|vfs.OpenStable) != vfs.OpenRead || !mayLook(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.holders.excludeReaders(ino) {
+// openCached opens a small file from the cache, fetching its content if needed. It returns nil, nil if the file needs
+// an ordinary open.
+func (fs *FS) openCached(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
+	if flags&^(vfs.OpenNoTime|vfs.OpenStable) != vfs.OpenRead || !skipsPermissionCheck(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.nfsClients.excludeReaders(ino) {
 		return nil, nil //nolint:nilnil // as the comment says
 	}
 	var a fsapi.Attr
 	var data []byte
-	found := fs.cache.find(ctx, func() bool {
+	found := fs.cache.underLease(ctx, func() bool {
 		k := fs.cache.nodes[ino]
 		if k == nil || k.attr.Ino == 0 {
 			return false
@@ -123,173 +124,175 @@ func (fs *FS) peek(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		if !wanted {
 			return nil, nil //nolint:nilnil // as above
 		}
-		var m message.Glanced
+		var m message.SmallFile
 		data = make([]byte, smallFile)
-		n, err := fs.read(ctx, message.OpGlance, &message.Glance{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, Most: smallFile - 1}, &m, data)
+		n, err := fs.callInto(ctx, message.OpReadSmall, &message.ReadSmall{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, MaxSize: smallFile - 1}, &m, data)
 		if err != nil {
 			return nil, err
 		}
-		if !m.Whole {
+		if !m.HasData {
 			return nil, nil //nolint:nilnil // as above
 		}
 		a, data = m.Attr, append(make([]byte, 0, n), data[:n]...)
-		learnt := false
-		fs.cache.learn(mark, ino, func(k *known) { k.attr, k.aged, k.data, k.version, learnt = a, false, data, a.ContentVersion(), true })
-		if !learnt {
+		filled := false
+		fs.cache.fill(mark, ino, func(k *cacheEntry) {
+			k.attr, k.attrStale, k.data, k.version, filled = a, false, data, a.ContentVersion(), true
+		})
+		if !filled {
 			return nil, nil //nolint:nilnil // it changes right now
 		}
 	}
-	g := &cachedOpen{fs: fs, cred: c, flags: flags, first: a, data: data, opening: make(chan struct{}, 1)}
+	g := &cachedOpen{fs: fs, cred: c, flags: flags, openAttr: a, data: data, opening: make(chan struct{}, 1)}
 	fs.cachedOpens.add(g)
-	if fs.holders.excludeReaders(ino) { // again after add: of this and claim.unused, at least one finds the other
+	if fs.nfsClients.excludeReaders(ino) { // again after add: this or claim.checkLocalOpens sees the other
 		return nil, g.Close()
 	}
-	if !fs.cache.holds(ino, data) { // it changed before anybody could outdate g
+	if !fs.cache.hasData(ino, data) { // it changed before g was registered
 		g.stale.Store(true)
 	}
 	return g, nil
 }
 
-// holds reports whether a file's bytes are still known to be data.
-func (c *cache) holds(ino fsapi.Ino, data []byte) bool {
+// hasData reports whether data is still the cached content of a file.
+func (c *cache) hasData(ino fsapi.Ino, data []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := c.nodes[ino]
 	return k != nil && k.data != nil && len(k.data) == len(data) && (len(data) == 0 || &k.data[0] == &data[0])
 }
 
-// open has the server open the file.
-func (g *cachedOpen) open(ctx context.Context) (vfs.File, error) {
+// promote opens the file at the server, once.
+func (g *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	select {
 	case g.opening <- struct{}{}:
 		defer func() { <-g.opening }()
 	case <-ctx.Done():
-		return nil, ended(ctx)
+		return nil, contextError(ctx)
 	}
-	if f, err := g.opened(); f != nil || err != nil {
+	if f, err := g.promoted(); f != nil || err != nil {
 		return f, err
 	}
-	f, err := g.fs.open(ctx, g.cred, g.first.Ino, g.flags&^vfs.OpenStable, nil)
+	f, err := g.fs.openAtServer(ctx, g.cred, g.openAttr.Ino, g.flags&^vfs.OpenStable, nil)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch kind := fsapi.KindOf(err); {
 	case err == nil && g.closed.Load():
-		return nil, errors.Join(g.isClosed(), f.Close())
+		return nil, errors.Join(g.errClosed(), f.Close())
 	case err == nil:
 		g.real = f
-		g.stale.Store(true) // nobody tells it of changes from now on
+		g.stale.Store(true) // it gets no more invalidations
 		g.fs.cachedOpens.remove(g)
 	case kind == fsapi.Stale || kind == fsapi.NotExist || kind == fsapi.ReadOnly:
-		g.gone = err
+		g.deletedErr = err
 	}
 	return g.real, err
 }
 
-func (g *cachedOpen) isClosed() error {
-	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", g.first.Ino)
+func (g *cachedOpen) errClosed() error {
+	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", g.openAttr.Ino)
 }
 
-// stable reports whether the handle is of vfs.OpenStable: it then keeps to the bytes that it has.
+// stable reports whether the handle has vfs.OpenStable, and so keeps serving its original content.
 func (g *cachedOpen) stable() bool { return g.flags&vfs.OpenStable != 0 }
 
-// held reports whether the bytes are the file's.
-func (g *cachedOpen) held(ctx context.Context) bool {
-	return !g.stale.Load() && g.fs.cache.find(ctx, func() bool { return true }) && !g.stale.Load()
+// isCurrent reports whether g.data is still the file's content, under a valid lease.
+func (g *cachedOpen) isCurrent(ctx context.Context) bool {
+	return !g.stale.Load() && g.fs.cache.underLease(ctx, func() bool { return true }) && !g.stale.Load()
 }
 
 // Ino implements vfs.File, as do the methods below.
-func (g *cachedOpen) Ino() fsapi.Ino { return g.first.Ino }
+func (g *cachedOpen) Ino() fsapi.Ino { return g.openAttr.Ino }
 
-// OpenAttr is how the file was when it was opened.
-func (g *cachedOpen) OpenAttr() fsapi.Attr { return g.first }
+// OpenAttr returns the attributes at the time of the open.
+func (g *cachedOpen) OpenAttr() fsapi.Attr { return g.openAttr }
 
 // ReadAt implements vfs.File.
 func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if g.closed.Load() {
-		return 0, g.isClosed()
+		return 0, g.errClosed()
 	}
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	if !g.stable() && !g.held(ctx) {
-		f, err := g.open(ctx)
+	if !g.stable() && !g.isCurrent(ctx) {
+		f, err := g.promote(ctx)
 		if err == nil {
 			return f.ReadAt(ctx, p, off)
 		}
-		if !g.isGone() {
+		if !g.isDeleted() {
 			return 0, err
 		}
 	}
-	if g.flags&vfs.OpenNoTime == 0 && !settledAtime(&g.first, g.fs.o.Clock.Now()) && !g.read.Swap(true) {
-		g.fs.notify(message.NoticeRead, &message.Node{Ino: g.first.Ino})
-		g.fs.cache.read(g.first.Ino)
+	if g.flags&vfs.OpenNoTime == 0 && !atimeIsCurrent(&g.openAttr, g.fs.o.Clock.Now()) && !g.readReported.Swap(true) {
+		g.fs.notify(message.NoticeRead, &message.Node{Ino: g.openAttr.Ino})
+		g.fs.cache.expireAtime(g.openAttr.Ino)
 	}
 	return copy(p, g.data[min(off, int64(len(g.data))):]), nil
 }
 
-// isGone reports whether the file has no name any more. Nobody changes it then.
-func (g *cachedOpen) isGone() bool {
+// isDeleted reports whether the file was deleted. g.data is then its final content.
+func (g *cachedOpen) isDeleted() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.gone != nil
+	return g.deletedErr != nil
 }
 
 // Attr implements vfs.File.
 func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if g.stable() {
-		return g.first, nil
+		return g.openAttr, nil
 	}
-	if err := g.fs.lease.await(ctx, g.first.Ino); err != nil {
+	if err := g.fs.lease.flushInode(ctx, g.openAttr.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := g.fs.cache.attr(ctx, g.first.Ino); ok && !g.closed.Load() && (vfs.FirstReadOf(ctx) == nil || g.held(ctx)) {
+	if a, ok := g.fs.cache.attr(ctx, g.openAttr.Ino); ok && !g.closed.Load() && (vfs.FirstReadOf(ctx) == nil || g.isCurrent(ctx)) {
 		return a, nil
 	}
-	f, err := g.open(ctx)
+	f, err := g.promote(ctx)
 	if err == nil {
 		return f.Attr(ctx)
 	}
-	if !g.isGone() {
+	if !g.isDeleted() {
 		return fsapi.Attr{}, err
 	}
-	a := g.first
+	a := g.openAttr
 	a.Nlink, a.Change = 0, math.MaxUint64 // it was renamed before, say, and changes no more
 	return a, nil
 }
 
 // WriteAt implements vfs.File.
-func (g *cachedOpen) WriteAt(context.Context, []byte, int64) (int, error) { return 0, g.readOnly() }
+func (g *cachedOpen) WriteAt(context.Context, []byte, int64) (int, error) { return 0, g.errReadOnly() }
 
-func (g *cachedOpen) readOnly() error {
-	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", g.first.Ino)
+func (g *cachedOpen) errReadOnly() error {
+	return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is not open for writing", g.openAttr.Ino)
 }
 
 // Truncate implements vfs.File.
-func (g *cachedOpen) Truncate(context.Context, int64) error { return g.readOnly() }
+func (g *cachedOpen) Truncate(context.Context, int64) error { return g.errReadOnly() }
 
 // Allocate implements vfs.File.
 func (g *cachedOpen) Allocate(context.Context, vfs.AllocMode, int64, int64) error {
-	return g.readOnly()
+	return g.errReadOnly()
 }
 
-// opened is the file at the server; nil: it is not open there. The error says why it cannot be any more.
-func (g *cachedOpen) opened() (vfs.File, error) {
+// promoted returns the real handle or nil, and an error if there can never be one.
+func (g *cachedOpen) promoted() (vfs.File, error) {
 	if g.closed.Load() {
-		return nil, g.isClosed()
+		return nil, g.errClosed()
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.real, g.gone
+	return g.real, g.deletedErr
 }
 
-// Flush implements vfs.File. The POSIX locks that it ends may have been taken through another file. Who has none does not wait
-// for the server: execve(2) closes files, too.
+// Flush implements vfs.File. It needs the server only if owner has POSIX locks, perhaps through another handle.
+// Otherwise it must not block: execve(2) closes files, too.
 func (g *cachedOpen) Flush(ctx context.Context, owner vfs.LockOwner) error {
-	f, err := g.opened()
-	if f == nil && err == nil && g.fs.locked(g.first.Ino, owner) {
-		f, err = g.open(ctx)
+	f, err := g.promoted()
+	if f == nil && err == nil && g.fs.hasPOSIXLocks(g.openAttr.Ino, owner) {
+		f, err = g.promote(ctx)
 	}
-	if g.isGone() {
+	if g.isDeleted() {
 		return nil
 	}
 	if f == nil || err != nil {
@@ -298,10 +301,10 @@ func (g *cachedOpen) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	return f.Flush(ctx, owner)
 }
 
-// Sync implements vfs.File: of what others wrote, too.
+// Sync implements vfs.File. It covers other clients' writes, too.
 func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
-	f, err := g.open(ctx)
-	if g.isGone() {
+	f, err := g.promote(ctx)
+	if g.isDeleted() {
 		return nil
 	}
 	if err != nil {
@@ -313,17 +316,17 @@ func (g *cachedOpen) Sync(ctx context.Context, dataOnly bool) error {
 // Seek implements vfs.File.
 func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	if !g.stable() { // else holes count as data, as lseek(2) allows
-		f, err := g.open(ctx)
+		f, err := g.promote(ctx)
 		if err == nil {
 			return f.Seek(ctx, off, hole)
 		}
-		if !g.isGone() {
+		if !g.isDeleted() {
 			return 0, err
 		}
 	}
 	switch size := int64(len(g.data)); {
 	case off < 0 || off >= size:
-		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", g.first.Ino, off)
+		return 0, fsapi.Errorf(fsapi.NoDevice, "inode %d has no data at offset %d", g.openAttr.Ino, off)
 	case hole:
 		return size, nil
 	}
@@ -333,11 +336,11 @@ func (g *cachedOpen) Seek(ctx context.Context, off int64, hole bool) (int64, err
 // CopyRange implements vfs.File.
 func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
 	if g.stable() {
-		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", g.first.Ino)
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "only this machine is sure to have the opened content of inode %d", g.openAttr.Ino)
 	}
-	f, err := g.open(ctx)
-	if g.isGone() { // the kernel, like cp(1), then reads and writes
-		return 0, fsapi.Errorf(fsapi.CrossDevice, "inode %d was deleted, and only this machine has its bytes", g.first.Ino)
+	f, err := g.promote(ctx)
+	if g.isDeleted() { // the kernel, like cp(1), then reads and writes
+		return 0, fsapi.Errorf(fsapi.CrossDevice, "inode %d was deleted, and only this machine has its bytes", g.openAttr.Ino)
 	}
 	if err != nil {
 		return 0, err
@@ -347,16 +350,16 @@ func (g *cachedOpen) CopyRange(ctx context.Context, off int64, dst vfs.File, dst
 
 // GetLock implements vfs.File.
 func (g *cachedOpen) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
-	f, err := g.open(ctx)
+	f, err := g.promote(ctx)
 	if err != nil {
 		return vfs.Lock{}, err
 	}
 	return f.GetLock(ctx, l)
 }
 
-// SetLock implements vfs.File. Who has a lock reads what the server has.
+// SetLock implements vfs.File. Reads under a lock go to the server.
 func (g *cachedOpen) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
-	f, err := g.open(ctx)
+	f, err := g.promote(ctx)
 	if err != nil {
 		return err
 	}
@@ -367,7 +370,7 @@ func (g *cachedOpen) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 // Close implements vfs.File.
 func (g *cachedOpen) Close() error {
 	if g.closed.Swap(true) {
-		return g.isClosed()
+		return g.errClosed()
 	}
 	g.fs.cachedOpens.remove(g)
 	g.mu.Lock()

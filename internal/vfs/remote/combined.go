@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// lookaheadOf is that of a call, or nil. The server does not know of deferred changes, so an FS that may have some has none.
+// lookaheadOf returns the call's lookahead, or nil. It is disabled with directory leases, since the server does not
+// know the deferred changes.
 func lookaheadOf(ctx context.Context, fs *FS) *vfs.Lookahead {
 	if fs.o.DirLeases {
 		return nil
@@ -17,8 +18,8 @@ func lookaheadOf(ctx context.Context, fs *FS) *vfs.Lookahead {
 	return vfs.LookaheadOf(ctx)
 }
 
-// stepsOf returns the lookups that an answer has resolved of a path below the name that was asked for.
-func stepsOf(fs *FS, p *vfs.PathAhead, a *message.Found) (steps []vfs.LookupStep) {
+// prefetchedSteps returns the further lookups of a path that a reply has resolved.
+func prefetchedSteps(fs *FS, p *vfs.PathAhead, a *message.Found) (steps []vfs.LookupStep) {
 	dir := a.Attr.Ino
 	for i := range min(len(a.Below), len(p.Names)) {
 		e := &a.Below[i]
@@ -28,8 +29,8 @@ func stepsOf(fs *FS, p *vfs.PathAhead, a *message.Found) (steps []vfs.LookupStep
 	return steps
 }
 
-// answerFrom answers a lookup with what an earlier one has brought.
-func answerFrom(ctx context.Context, s *vfs.LookupStep) (fsapi.Attr, error) {
+// lookupFromStep answers a lookup with what an earlier one has brought.
+func lookupFromStep(ctx context.Context, s *vfs.LookupStep) (fsapi.Attr, error) {
 	if s.Attr.Ino == 0 {
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", s.Dir, s.Name)
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// dir is an open directory.
+// dir is an open directory. It reads entries in pages, and reuses the last page for at most pageAge.
 type dir struct {
 	fs     *FS
 	ino    fsapi.Ino
 	handle uint64
-	ticket []byte
+	token  []byte
 	closed atomic.Bool
 
 	mu   sync.Mutex
@@ -27,7 +27,7 @@ type dir struct {
 
 var _ vfs.Dir = (*dir)(nil)
 
-// page is what was read of a directory last.
+// page is the last reply to a listing.
 type page struct {
 	list  []fsapi.Dirent
 	attrs bool
@@ -35,15 +35,14 @@ type page struct {
 	at    time.Time
 }
 
-// pageAge is for how long a page is given out: about as long as a kernel trusts attributes of a network file system at
-// least.
+// pageAge is about the shortest time for which a kernel caches attributes of a network file system.
 const pageAge = time.Second
 
-// A page has few entries at first: many want to know only whether there are any.
+// Pages start small and grow: many callers only check whether a directory is empty.
 const (
 	firstEntries = 128
-	mostEntries  = 4096
-	// leasedEntries is how many are asked for at first where they are remembered.
+	maxEntries   = 4096
+	// leasedEntries is the size of a first page that will be cached.
 	leasedEntries = 512
 )
 
@@ -52,10 +51,10 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	q := &message.Open{Cred: *c, Ino: ino, Handle: fs.newHandle()}
 	var a message.Opened
 	d := &dir{fs: fs, ino: ino, handle: q.Handle}
-	_, err := fs.try(ctx, &outcome{op: message.OpOpenDir, q: q, a: &a, later: closeLater(fs, q.Handle), noted: func() {
+	_, err := fs.execute(ctx, &onceCall{op: message.OpOpenDir, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
-		d.ticket = a.Ticket
+		d.token = a.Token
 		fs.dirs[d.handle] = d
 	}})
 	if err != nil {
@@ -64,15 +63,15 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	return d, nil
 }
 
-func (d *dir) usable() error {
+func (d *dir) checkUsable() error {
 	if d.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", d.ino)
 	}
 	return nil
 }
 
-// after is what the last page has after a cookie; ok where that can be told.
-func (p *page) after(cookie uint64, attrs bool, now time.Time) (list []fsapi.Dirent, ok bool) {
+// entriesAfter returns the entries after cookie. ok is false if the page cannot serve the read.
+func (p *page) entriesAfter(cookie uint64, attrs bool, now time.Time) (list []fsapi.Dirent, ok bool) {
 	if attrs && !p.attrs || now.Sub(p.at) > pageAge {
 		return nil, false
 	}
@@ -86,28 +85,28 @@ func (p *page) after(cookie uint64, attrs bool, now time.Time) (list []fsapi.Dir
 
 // Read implements vfs.Dir.
 func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
-	if err := d.usable(); err != nil {
+	if err := d.checkUsable(); err != nil {
 		return err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for most := uint32(firstEntries); ; most = min(4*most, mostEntries) {
-		list, ok := d.page.after(cookie, attrs, d.fs.o.Clock.Now())
+	for limit := uint32(firstEntries); ; limit = min(4*limit, maxEntries) {
+		list, ok := d.page.entriesAfter(cookie, attrs, d.fs.o.Clock.Now())
 		if !ok {
 			var a message.Entries
 			mark, wanted := d.fs.cache.mark(d.ino)
 			if wanted = wanted && cookie == 0; wanted {
-				most = max(most, leasedEntries)
+				limit = max(limit, leasedEntries)
 			}
-			if err := d.fs.ask(ctx, message.OpReadDir, &message.ReadDir{Handle: d.handle, Cookie: cookie, Attrs: attrs, Most: most, Lease: wanted}, &a); err != nil {
+			if err := d.fs.call(ctx, message.OpReadDir, &message.ReadDir{Handle: d.handle, Cookie: cookie, Attrs: attrs, Limit: limit, Lease: wanted}, &a); err != nil {
 				return err
 			}
 			if wanted {
-				d.fs.cache.listed(mark, d.ino, a.List, a.End)
+				d.fs.cache.fillListing(mark, d.ino, a.List, a.End)
 			}
-			d.fs.cache.read(d.ino)
+			d.fs.cache.expireAtime(d.ino)
 			if cookie == 0 {
-				d.fs.lease.listed(ctx, d.ino)
+				d.fs.lease.refreshAtime(ctx, d.ino)
 			}
 			d.page = page{a.List, attrs, a.End, d.fs.o.Clock.Now()}
 			list = a.List
@@ -126,12 +125,12 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 
 // ReadNames implements vfs.Dir.
 func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(e fsapi.Dirent, value []byte) bool) error {
-	if err := d.usable(); err != nil {
+	if err := d.checkUsable(); err != nil {
 		return err
 	}
-	for most := uint32(min(vfs.NamesWanted(ctx, firstEntries), mostEntries)); ; most = min(max(4*most, firstEntries), mostEntries) {
+	for limit := uint32(min(vfs.NamesWanted(ctx, firstEntries), maxEntries)); ; limit = min(max(4*limit, firstEntries), maxEntries) {
 		var a message.Entries
-		if err := d.fs.ask(ctx, message.OpReadNames, &message.ReadDir{Handle: d.handle, After: after, Xattr: xattr, Most: most}, &a); err != nil {
+		if err := d.fs.call(ctx, message.OpReadNames, &message.ReadDir{Handle: d.handle, After: after, Xattr: xattr, Limit: limit}, &a); err != nil {
 			return err
 		}
 		for i, e := range a.List {
@@ -154,24 +153,24 @@ func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(e fsap
 
 // Sync implements vfs.Dir.
 func (d *dir) Sync(ctx context.Context) error {
-	if err := d.usable(); err != nil {
+	if err := d.checkUsable(); err != nil {
 		return err
 	}
-	d.fs.lease.share(d.ino)
-	err := d.fs.change(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	d.fs.lease.releaseIfCovers(d.ino)
+	err := d.fs.callOnce(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
 	if errors.Is(err, fsapi.Interrupted) { // the caller asks again, or has gone
 		return err
 	}
-	return cmp.Or(d.fs.lease.report(d.ino), err)
+	return cmp.Or(d.fs.lease.takeError(d.ino), err)
 }
 
 // Close implements vfs.Dir.
 func (d *dir) Close() error {
 	if d.closed.Swap(true) {
-		return d.usable()
+		return d.checkUsable()
 	}
 	d.fs.mu.Lock()
 	delete(d.fs.dirs, d.handle)
 	d.fs.mu.Unlock()
-	return d.fs.release(d.handle, false)
+	return d.fs.closeHandle(d.handle, false)
 }

@@ -434,7 +434,7 @@ func TestLeaveSavesTheBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		_, _, a := r.deferredFile(nil)
-		if r.server.Leave(t.Context()); !r.stored(a.Ino) {
+		if r.server.Shutdown(t.Context()); !r.stored(a.Ino) {
 			t.Error("the server has stopped without the file")
 		}
 		r.stop()
@@ -491,7 +491,7 @@ func (f failing) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name 
 }
 
 // oneByOne is a volume that stores no inodes together.
-type oneByOne struct{ session.Keeper }
+type oneByOne struct{ session.Backend }
 
 func (oneByOne) MakeAll(context.Context, fsapi.Call, []vfs.NewEntry) bool { return false }
 

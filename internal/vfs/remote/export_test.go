@@ -1,10 +1,10 @@
 package remote
 
 // OnAnswer calls fn between an answer and its noting.
-func (fs *FS) OnAnswer(fn func(op uint16)) { fs.answered = fn }
+func (fs *FS) OnAnswer(fn func(op uint16)) { fs.testHookReply = fn }
 
 // TidyEvery is after how many files the server is asked to remove its notes.
-const TidyEvery = tidyEvery
+const TidyEvery = trimEvery
 
 // Tidy asks for that now.
-func (fs *FS) Tidy() { fs.keep.tidy() }
+func (fs *FS) Tidy() { fs.replay.trimServerRecords() }

@@ -15,42 +15,42 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// file is an open file.
+// file is a file that is open at the server. Its writes stay in the replay buffer until they are durable; if any is
+// lost, the next Sync or Flush reports that (D6).
 type file struct {
-	fs     *FS
-	i      *inode
-	handle uint64
-	flags  vfs.OpenFlags
-	ticket []byte
-	first  fsapi.Attr // when it was opened
-	keep   bool       // what is written must be kept
-	noWait bool       // fsapi.Cred.NoWait of who opened it
-	closed atomic.Bool
-	gone   atomic.Pointer[error] // why it can be used no more: a lock was lost, say; nil: it can
+	fs         *FS
+	i          *inode
+	handle     uint64
+	flags      vfs.OpenFlags
+	token      []byte
+	openAttr   fsapi.Attr
+	replayable bool // writes go into the replay buffer
+	noWait     bool // fsapi.Cred.NoWait of the opener
+	closed     atomic.Bool
+	fatalErr   atomic.Pointer[error] // fails every use, for example after a lost lock; nil: usable
 
 	stableAtServer atomic.Bool // see verifyStable
 
-	maker  *fsapi.Cred // who made the file under the directory lease; nil: the server opened it
-	making *deferred   // the change that opens it at the server; nil: it is answered; guarded by dirLease.mu
+	creator       *fsapi.Cred     // set if the file was created under the directory lease
+	pendingCreate *deferredChange // nil once the server has applied it; guarded by dirLease.mu
 }
 
 var _ vfs.File = (*file)(nil)
 
-// newHandle gives an open file or directory its number.
 func (fs *FS) newHandle() uint64 {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	fs.last++
-	return fs.last
+	fs.lastHandle++
+	return fs.lastHandle
 }
 
-// opened makes the file that the server has opened. i is held, and the file's from then on.
-func (fs *FS) opened(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags, o *message.Opened) *file {
-	f := &file{fs: fs, i: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), ticket: o.Ticket, first: o.Attr, keep: o.Keep, noWait: c.NoWait}
+// addFile registers an open file, which takes over the caller's reference to i.
+func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags, o *message.Opened) *file {
+	f := &file{fs: fs, i: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), token: o.Token, openAttr: o.Attr, replayable: o.Keep, noWait: c.NoWait}
 	f.stableAtServer.Store(o.Stable)
-	i.setPlain(o.Plain)
+	i.setNoXattrs(o.NoXattrs)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
-		i.setTicket(o.Ticket)
+		i.setToken(o.Token)
 	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -60,85 +60,83 @@ func (fs *FS) opened(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if err := fs.lease.await(ctx, ino); err != nil {
+	if err := fs.lease.flushInode(ctx, ino); err != nil {
 		return nil, err
 	}
 	if flags&vfs.OpenTrunc != 0 {
 		var f vfs.File
-		err := fs.holders.recalling(ctx, fs, c, ino, func() (err error) {
-			f, err = fs.open(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
+		err := fs.nfsClients.retryDuringRecall(ctx, fs, c, ino, func() (err error) {
+			f, err = fs.openAtServer(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
 			return err
 		})
 		return f, err
 	}
-	g, err := fs.peek(ctx, c, ino, flags)
+	g, err := fs.openCached(ctx, c, ino, flags)
 	if err != nil {
 		return nil, err
 	}
 	if g != nil {
 		return g, nil
 	}
-	return fs.open(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
+	return fs.openAtServer(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
 }
 
-// open has the server open a file. first may be nil.
-func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first *vfs.FirstRead) (vfs.File, error) {
-	if err := ended(ctx); err != nil {
+func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first *vfs.FirstRead) (vfs.File, error) {
+	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
-	i := fs.hold(ino)
+	i := fs.acquireInode(ino)
 	q := &message.Open{Cred: *c, Ino: ino, Flags: flags, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
-	o := &outcome{op: message.OpOpen, q: q, a: &a, later: closeLater(fs, q.Handle), noted: func() { f = fs.opened(i, c, q.Handle, flags, &a) }}
+	o := &onceCall{op: message.OpOpen, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() { f = fs.addFile(i, c, q.Handle, flags, &a) }}
 	if first != nil {
 		q.ReadOff, q.ReadN, o.into = first.Off, int64(len(first.P)), first.P
 	}
 	var err error
 	if flags&vfs.OpenTrunc != 0 {
-		err = i.truncated(ctx, o, q, &a)
+		err = i.openTruncating(ctx, o, q, &a)
 	} else {
-		_, err = fs.try(ctx, o)
+		_, err = fs.execute(ctx, o)
 	}
 	if err != nil {
-		i.drop()
+		i.release()
 		return nil, err
 	}
-	if first != nil && o.got > 0 {
-		first.File, first.N = f, o.got
+	if first != nil && o.received > 0 {
+		first.File, first.N = f, o.received
 	}
 	return f, nil
 }
 
-// truncated has the server open the inode, and empty it.
-func (i *inode) truncated(ctx context.Context, o *outcome, q *message.Open, a *message.Opened) error {
-	k := cut(0)
-	if err := i.begin(ctx, k); err != nil {
+// openTruncating runs an open with vfs.OpenTrunc as a numbered data change.
+func (i *inode) openTruncating(ctx context.Context, o *onceCall, q *message.Open, a *message.Opened) error {
+	k := newTruncation(0)
+	if err := i.beginWrite(ctx, k); err != nil {
 		return err
 	}
-	q.Data, q.Cred.NoWait = k.DataCall, true // see holders.recalling
-	opened := o.noted
-	o.notedLate = func() {
-		i.setTicket(a.Ticket)
+	q.Data, q.Cred.NoWait = k.DataCall, true // see nfsClients.retryDuringRecall
+	opened := o.onReply
+	o.onLateReply = func() {
+		i.setToken(a.Token)
 		k.At = a.Attr.Mtime
-		i.end(k, a.Keep)
+		i.endWrite(k, a.Keep)
 	}
-	o.noted = func() { opened(); o.notedLate() }
-	return i.try(ctx, k, o)
+	o.onReply = func() { opened(); o.onLateReply() }
+	return i.sendWrite(ctx, k, o)
 }
 
-// setTicket takes a ticket by which changes are made again.
-func (i *inode) setTicket(t []byte) {
+func (i *inode) setToken(t []byte) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.ticket = t
+	i.token = t
 }
 
-// closeLater closes what was opened after its caller had given up.
-func closeLater(fs *FS, handle uint64) func(made bool) {
-	return func(made bool) {
-		if made {
-			_ = fs.change(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
+// closeIfAbandoned returns an onResolved function that closes the handle of a cancelled open.
+func closeIfAbandoned(fs *FS, handle uint64) func(executed bool) {
+	return func(executed bool) {
+		if executed {
+			_ = fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
 		}
 	}
 }
@@ -146,7 +144,7 @@ func closeLater(fs *FS, handle uint64) func(made bool) {
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	if vfs.RequestOf(ctx).Replay {
-		return fsapi.Attr{}, nil, vfs.ErrNotCarried
+		return fsapi.Attr{}, nil, vfs.ErrNotExecuted
 	}
 	if a, f, ok := fs.lease.create(ctx, c, dir, name, n, flags); ok {
 		return a, f, nil
@@ -154,13 +152,13 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	q := &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Flags: flags &^ vfs.OpenTrunc, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
-	_, err := fs.try(ctx, &outcome{op: message.OpCreate, q: q, a: &a, later: closeLater(fs, q.Handle), noted: func() {
-		f = fs.opened(fs.hold(a.Attr.Ino), c, q.Handle, flags, &a)
+	_, err := fs.execute(ctx, &onceCall{op: message.OpCreate, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
+		f = fs.addFile(fs.acquireInode(a.Attr.Ino), c, q.Handle, flags, &a)
 	}})
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
-	if flags&vfs.OpenTrunc == 0 || !a.There {
+	if flags&vfs.OpenTrunc == 0 || !a.Existed {
 		return a.Attr, f, nil
 	}
 	again, err := fs.Open(ctx, c, a.Attr.Ino, flags&^vfs.OpenExcl)
@@ -172,11 +170,11 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	return a.Attr, again, err
 }
 
-func (f *file) usable() error {
+func (f *file) checkUsable() error {
 	if f.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.i.ino)
 	}
-	if err := f.gone.Load(); err != nil {
+	if err := f.fatalErr.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -193,21 +191,21 @@ func (f *file) through(ctx context.Context) context.Context {
 // Ino implements vfs.File.
 func (f *file) Ino() fsapi.Ino { return f.i.ino }
 
-// OpenAttr is how the file was when it was opened.
-func (f *file) OpenAttr() fsapi.Attr { return f.first }
+// OpenAttr returns the attributes at the time of the open.
+func (f *file) OpenAttr() fsapi.Attr { return f.openAttr }
 
 // Attr implements vfs.File.
 func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if f.flags&vfs.OpenStable != 0 || firstRead(ctx, f) != nil {
-		return f.first, nil
+		return f.openAttr, nil
 	}
 	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
 		return a, nil
 	}
-	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
+	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
 		return fsapi.Attr{}, err
 	}
 	// Bytes can overtake the notice of their change, and the attributes of a first read must not be older than its bytes.
@@ -215,37 +213,37 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 		return a, nil
 	}
 	var a message.Attr
-	err := f.fs.ask(ctx, message.OpFileAttr, &message.Range{Handle: f.handle}, &a)
+	err := f.fs.call(ctx, message.OpFileAttr, &message.Range{Handle: f.handle}, &a)
 	return a.Attr, err
 }
 
 // ReadAt implements vfs.File.
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.fs.lease.await(ctx, f.i.ino); err != nil {
+	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
 		return 0, err
 	}
 	if r := firstRead(ctx, f); r != nil {
-		if off == r.Off && len(p) == len(r.P) && f.usable() == nil {
-			f.fs.cache.read(f.i.ino)
+		if off == r.Off && len(p) == len(r.P) && f.checkUsable() == nil {
+			f.fs.cache.expireAtime(f.i.ino)
 			return copy(p, r.P[:r.N]), nil
 		}
 		r.File = nil // the attributes must be read after this read
 	}
 	done := 0
 	for {
-		if err := f.usable(); err != nil {
+		if err := f.checkUsable(); err != nil {
 			return 0, err
 		}
 		part := p[done:min(len(p), done+rpc.MaxData)]
-		n, err := f.fs.read(ctx, message.OpRead, &message.Range{Handle: f.handle, Off: off + int64(done), N: int64(len(part))}, &message.Empty{}, part)
+		n, err := f.fs.callInto(ctx, message.OpRead, &message.Range{Handle: f.handle, Off: off + int64(done), N: int64(len(part))}, &message.Empty{}, part)
 		if err != nil {
 			return 0, err
 		}
-		if gone := f.gone.Load(); gone != nil { // the lock was lost while the call waited
+		if gone := f.fatalErr.Load(); gone != nil { // the lock was lost while the call waited
 			return 0, *gone
 		}
 		if done += n; n < len(part) || done == len(p) {
-			f.fs.cache.read(f.i.ino)
+			f.fs.cache.expireAtime(f.i.ino)
 			if err := f.verifyStable(ctx); err != nil {
 				return 0, err
 			}
@@ -270,106 +268,107 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 			return done, err
 		}
 	}
-	return done, f.usable()
+	return done, f.checkUsable()
 }
 
 func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
 	if f.fs.lease.write(ctx, f, p, off) {
 		return len(p), nil
 	}
 	ctx = f.through(ctx)
-	k := &kept{off: off, end: off + int64(len(p))}
+	k := &pendingWrite{off: off, end: off + int64(len(p))}
 	q := &message.Write{Handle: f.handle, Off: off, Append: f.flags&vfs.OpenAppend != 0}
 	if q.Append {
 		k.off, k.end = 0, math.MaxInt64
 	}
 	var a message.Written
-	if !f.keep {
-		if err := f.i.begin(ctx, k); err != nil {
+	if !f.replayable {
+		if err := f.i.beginWrite(ctx, k); err != nil {
 			return 0, err
 		}
-		noted := func() { f.i.end(k, false) }
-		if err := f.i.try(ctx, k, &outcome{op: message.OpWrite, q: q, a: &a, data: p, noted: noted, notedLate: noted}); err != nil {
+		onReply := func() { f.i.endWrite(k, false) }
+		if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, q: q, a: &a, data: p, onReply: onReply, onLateReply: onReply}); err != nil {
 			return 0, err
 		}
 		return int(a.N), nil
 	}
-	if err := f.fs.keep.take(ctx, int64(len(p))); err != nil {
+	if err := f.fs.replay.reserve(ctx, int64(len(p))); err != nil {
 		return 0, err
 	}
 	k.data = append(make([]byte, 0, len(p)), p...)
-	if err := f.i.begin(ctx, k); err != nil {
-		f.fs.keep.give(int64(len(p)))
+	if err := f.i.beginWrite(ctx, k); err != nil {
+		f.fs.replay.release(int64(len(p)))
 		return 0, err
 	}
 	q.Data, q.Lease = k.DataCall, k.lease
-	noted := func() {
-		unwritten := len(k.data) - int(a.N) // there was no room for more
-		f.i.mu.Lock()                       // k is still in out, where other changes look at it
+	onReply := func() {
+		unwritten := len(k.data) - int(a.N) // a short write: out of space
+		f.i.mu.Lock()                       // k is still in inFlight, where other changes read it
 		k.attr = a.Attr
 		k.off, k.end, k.At = a.Off, a.Off+a.N, a.Mtime
 		k.data = k.data[:min(len(k.data), int(a.N))]
 		f.i.mu.Unlock()
 		if unwritten > 0 {
-			f.fs.keep.give(int64(unwritten))
+			f.fs.replay.release(int64(unwritten))
 		}
-		f.i.end(k, true)
+		f.i.endWrite(k, true)
 	}
-	if err := f.i.try(ctx, k, &outcome{op: message.OpWrite, q: q, a: &a, data: k.data, noted: noted, notedLate: noted}); err != nil {
+	if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, q: q, a: &a, data: k.data, onReply: onReply, onLateReply: onReply}); err != nil {
 		return 0, err
 	}
 	return int(a.N), nil
 }
 
-// cut is a change of a file's size.
-func cut(size int64) *kept { return &kept{end: math.MaxInt64, cut: &size} }
+func newTruncation(size int64) *pendingWrite {
+	return &pendingWrite{end: math.MaxInt64, truncateTo: &size}
+}
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(ctx context.Context, size int64) error {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	k := cut(size)
-	if err := f.i.begin(ctx, k); err != nil {
+	k := newTruncation(size)
+	if err := f.i.beginWrite(ctx, k); err != nil {
 		return err
 	}
 	q := &message.Range{Handle: f.handle, Off: size, Data: k.DataCall}
-	if !f.keep {
+	if !f.replayable {
 		q.Data.Number = 0
 	}
 	var a message.Written
-	noted := func() {
+	onReply := func() {
 		k.At = a.Mtime
-		f.i.end(k, f.keep)
+		f.i.endWrite(k, f.replayable)
 	}
-	return f.i.try(f.through(ctx), k, &outcome{op: message.OpTruncate, q: q, a: &a, noted: noted, notedLate: noted})
+	return f.i.sendWrite(f.through(ctx), k, &onceCall{op: message.OpTruncate, q: q, a: &a, onReply: onReply, onLateReply: onReply})
 }
 
-// Flush implements vfs.File. The server has what was written, and took it for something that has room. Only locks need a
-// call; what cannot be stored all the same, fsync says.
+// Flush implements vfs.File. The server has already accepted all writes, so only releasing locks needs a call. Sync
+// reports the server's write-back errors.
 func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	if f.closed.Load() {
-		return f.usable()
+		return f.checkUsable()
 	}
 	var err error
-	if f.i.unlocked(owner) {
-		err = f.fs.change(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
+	if f.i.dropPOSIXLocks(owner) {
+		err = f.fs.callOnce(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
 	}
-	if lost := f.report(); lost != nil {
+	if lost := f.takeError(); lost != nil {
 		return lost
 	}
 	return err
 }
 
-// report is the loss that this file has not reported yet (D6).
-func (f *file) report() error {
-	if err := f.usable(); err != nil {
+// takeError returns and clears the loss that this handle has not reported yet (D6).
+func (f *file) takeError() error {
+	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	deferred := f.fs.lease.report(f.i.ino)
+	deferred := f.fs.lease.takeError(f.i.ino)
 	f.i.mu.Lock()
 	defer f.i.mu.Unlock()
 	err := f.i.lost[f]
@@ -379,38 +378,38 @@ func (f *file) report() error {
 
 // Sync implements vfs.File.
 func (f *file) Sync(ctx context.Context, dataOnly bool) error {
-	f.fs.lease.share(f.i.ino)
-	if err := f.fs.lease.drain(ctx); err != nil {
+	f.fs.lease.releaseIfCovers(f.i.ino)
+	if err := f.fs.lease.flushAll(ctx); err != nil {
 		return err
 	}
-	if err := f.report(); err != nil {
+	if err := f.takeError(); err != nil {
 		return err
 	}
-	err := f.i.commit(func() error {
-		return f.fs.change(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
+	err := f.i.commitWith(func() error {
+		return f.fs.callOnce(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
 	})
-	f.fs.cache.outdate(f.i.ino)                   // it may use less space now
+	f.fs.cache.expireAttr(f.i.ino)                // it may use less space now
 	if err == nil || errors.Is(err, fsapi.Lost) { // the session may have ended meanwhile: once is enough
-		if lost := f.report(); lost != nil {
+		if lost := f.takeError(); lost != nil {
 			err = lost
 		}
 	}
 	return err
 }
 
-// alone makes a change that the server carries out and makes durable at once: what was written before
-// must not be repeated after it.
-func (f *file) alone(ctx context.Context, do func() error) error {
-	if err := f.usable(); err != nil {
+// runExclusive runs a change that the server commits at once. It blocks other writes and commits earlier ones first, so
+// that none is replayed on top of it.
+func (f *file) runExclusive(ctx context.Context, do func() error) error {
+	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	k := &kept{end: math.MaxInt64}
-	if err := f.i.begin(ctx, k); err != nil {
+	k := &pendingWrite{end: math.MaxInt64}
+	if err := f.i.beginWrite(ctx, k); err != nil {
 		return err
 	}
-	defer f.i.end(k, false)
-	if !f.i.oldest().IsZero() {
-		if err := f.i.save(ctx); err != nil {
+	defer f.i.endWrite(k, false)
+	if !f.i.oldestUncommitted().IsZero() {
+		if err := f.i.commit(ctx); err != nil {
 			return err
 		}
 	}
@@ -419,36 +418,36 @@ func (f *file) alone(ctx context.Context, do func() error) error {
 
 // Allocate implements vfs.File.
 func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
-	return f.alone(ctx, func() error {
-		return f.fs.change(f.through(ctx), message.OpAllocate, &message.Allocate{Handle: f.handle, Mode: mode, Off: off, N: n}, &message.Empty{})
+	return f.runExclusive(ctx, func() error {
+		return f.fs.callOnce(f.through(ctx), message.OpAllocate, &message.Allocate{Handle: f.handle, Mode: mode, Off: off, N: n}, &message.Empty{})
 	})
 }
 
 // Seek implements vfs.File.
 func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
 	var a message.Number
-	err := f.fs.ask(ctx, message.OpSeek, &message.Range{Handle: f.handle, Off: off, Hole: hole}, &a)
+	err := f.fs.call(ctx, message.OpSeek, &message.Range{Handle: f.handle, Off: off, Hole: hole}, &a)
 	return a.N, cmp.Or(f.verifyStable(ctx), err)
 }
 
 // CopyRange implements vfs.File.
 func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
 	if g, ok := dst.(*cachedOpen); ok && g.fs == f.fs {
-		return 0, g.readOnly()
+		return 0, g.errReadOnly()
 	}
 	d, ok := dst.(*file)
 	if !ok || d.fs != f.fs {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes")
 	}
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
 	var a message.Number
-	err := d.alone(ctx, func() error {
-		return f.fs.change(d.through(ctx), message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
+	err := d.runExclusive(ctx, func() error {
+		return f.fs.callOnce(d.through(ctx), message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
 	})
 	if err == nil {
 		err = f.verifyStable(ctx)
@@ -458,11 +457,11 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 
 // GetLock implements vfs.File.
 func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return vfs.Lock{}, err
 	}
 	var a message.Lock
-	err := f.fs.ask(ctx, message.OpGetLock, &message.Lock{Handle: f.handle, Lock: l}, &a)
+	err := f.fs.call(ctx, message.OpGetLock, &message.Lock{Handle: f.handle, Lock: l}, &a)
 	return a.Lock, err
 }
 
@@ -474,21 +473,21 @@ func (f *file) Close() error {
 	f.fs.mu.Lock()
 	delete(f.fs.files, f.handle)
 	f.fs.mu.Unlock()
-	locked := f.i.unlockedBy(f)
+	locked := f.i.dropFlocks(f)
 	f.i.mu.Lock()
 	delete(f.i.lost, f)
 	f.i.mu.Unlock()
-	f.i.drop()
-	if f.fs.lease.close(f) {
+	f.i.release()
+	if f.fs.lease.closeUnsent(f) {
 		return nil
 	}
-	return f.fs.release(f.handle, locked)
+	return f.fs.closeHandle(f.handle, locked)
 }
 
-// release closes a handle. Nobody waits for the answer unless somebody may wait for a lock.
-func (fs *FS) release(handle uint64, wait bool) error {
+// closeHandle closes a handle at the server, in the background unless wait is set, as it must be if that releases a lock.
+func (fs *FS) closeHandle(handle uint64, wait bool) error {
 	do := func() error {
-		return fs.change(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
+		return fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
 	}
 	if wait {
 		return do()
@@ -507,9 +506,8 @@ func (fs *FS) release(handle uint64, wait bool) error {
 	return nil
 }
 
-// settle waits for the handles that are being closed. A file that loses its last name would else outlive it, as one that is
-// still open.
-func (fs *FS) settle(ctx context.Context) error {
+// awaitCloses waits for background closes. Otherwise the server would keep an unlinked file as still open.
+func (fs *FS) awaitCloses(ctx context.Context) error {
 	fs.mu.Lock()
 	closing := slices.Collect(maps.Values(fs.closing))
 	fs.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 func newNear(t *testing.T) (*rig, vfs.FS) {
 	r := newRigWith(t, relaytest.NewNode())
 	return r, r.client(by(relay.Options{
-		Staging: r.node.StagingBuffer, HoldLeast: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, Silence: rpc.Silence,
+		Staging: r.node.StagingBuffer, HoldLeast: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, Silence: rpc.IdleTimeout,
 	}))
 }
 
@@ -36,7 +36,7 @@ func TestReadWhileStored(t *testing.T) {
 	r.node.Reading = func() {
 		if !stored {
 			stored = true
-			r.ok(r.local.Settle())
+			r.ok(r.local.FlushAll())
 		}
 	}
 	_, err = f.WriteAt(t.Context(), want, 0)
@@ -144,7 +144,7 @@ func TestSavedAtTheEnd(t *testing.T) {
 	r.server = nil // no client gets through
 	r.mu.Unlock()
 	srv.Close()
-	r.ok(local.Settle())
+	r.ok(local.FlushAll())
 	r.mu.Lock()
 	r.server = srv
 	r.mu.Unlock()

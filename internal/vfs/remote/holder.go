@@ -18,59 +18,60 @@ import (
 
 var _ vfs.Enroller = (*FS)(nil)
 
-// holders are the clients that doors have enrolled through the FS. It brings them back to the next server. Their calls go on when
-// the callers give up, so that the FS always knows what the server has. Safe for concurrent use.
-type holders struct {
+// nfsClients are the NFSv4 clients that doors have enrolled through the FS. The FS resumes them at the next server, and
+// evicts them if its session has ended. Their calls continue after cancellation, so the FS always knows the server's
+// state. Safe for concurrent use.
+type nfsClients struct {
 	count atomic.Int32 // of all
 
-	// linking is held by who connects, from when it has sent what is abandoned until others can use the link.
+	// linking is held from sending the pending Abandon calls on a new link until that is published.
 	linking sync.Mutex
 
 	mu    sync.Mutex
-	all   map[uint64]*holder     // guarded by mu
+	all   map[uint64]*nfsClient  // guarded by mu
 	byIno map[fsapi.Ino][]*claim // guarded by mu
 }
 
-// holderState says what the server is to have of a holder.
-type holderState uint8
+// clientState is the life cycle of an nfsClient. It only advances.
+type clientState uint8
 
 const (
-	holderNew       holderState = iota // Enroll has no answer yet
-	holderEnrolled                     // in use
-	holderLeaving                      // Withdraw has not succeeded yet
-	holderLost                         // no server has it, and its door is not told yet
-	holderAbandoned                    // the server may not know of Abandon yet
-	holderGone                         // withdrawn, abandoned or evicted
+	clientNew       clientState = iota // Enroll has no reply yet
+	clientEnrolled                     // in use
+	clientLeaving                      // Withdraw has not succeeded yet
+	clientLost                         // no server has it, and its door is not told yet
+	clientAbandoned                    // the server may not know of Abandon yet
+	clientGone                         // withdrawn, abandoned or evicted
 )
 
-// holder implements vfs.Holder.
-type holder struct {
+// nfsClient implements vfs.NFSClient.
+type nfsClient struct {
 	fs         *FS
 	number     uint64
 	e          vfs.Enrollment
 	reclaiming atomic.Bool // as the server said last; it never becomes true again
 	evict      func()      // calls e.Evict once, and returns after that
 
-	state   holderState          // guarded by holders.mu
-	claims  map[fsapi.Ino]*claim // guarded by holders.mu
-	resumes int                  // counts the servers that it was brought back to; guarded by holders.mu
+	state   clientState          // guarded by nfsClients.mu
+	claims  map[fsapi.Ino]*claim // guarded by nfsClients.mu
+	resumes int                  // counts the servers at which it was resumed; guarded by nfsClients.mu
 }
 
 var errNotEnrolled = fsapi.Errorf(fsapi.Stale, "the client is not enrolled any more")
 
 // Enroll implements vfs.Enroller.
-func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) {
-	if err := ended(ctx); err != nil {
+func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
+	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
-	h := fs.holders.add(fs, e)
-	err := detach(ctx, fs, func(answer func(error) bool) {
+	h := fs.nfsClients.add(fs, e)
+	err := runDetached(ctx, fs, func(deliver func(error) bool) {
 		err := h.enroll()
 		switch {
 		case err != nil:
-			answer(err)
-		case answer(nil):
-			h.followGrace()
+			deliver(err)
+		case deliver(nil):
+			h.pollGrace()
 		case h.reclaiming.Load(): // the client will come again
 			h.Abandon()
 		default:
@@ -85,18 +86,19 @@ func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) 
 
 // ReclaimComplete implements vfs.Enroller.
 func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
-	err := fs.ask(ctx, message.OpReclaimComplete, &message.Enroll{Enrollment: e}, &message.Empty{})
+	err := fs.call(ctx, message.OpReclaimComplete, &message.Enroll{Enrollment: e}, &message.Empty{})
 	if err != nil && !errors.Is(err, fsapi.NotSupported) { // an earlier release keeps no records
 		return err
 	}
-	for _, h := range fs.holders.list(func(h *holder) bool { return h.e.Client == e.Client && h.e.Host == e.Host }) {
+	for _, h := range fs.nfsClients.list(func(h *nfsClient) bool { return h.e.Client == e.Client && h.e.Host == e.Host }) {
 		h.reclaiming.Store(false)
 	}
 	return nil
 }
 
-// detach returns the answer of run, which goes on when ctx ends. answer reports whether the caller has got it.
-func detach(ctx context.Context, fs *FS, run func(answer func(error) bool)) error {
+// runDetached runs run in the background, and returns the result that it delivers unless ctx ends first. deliver
+// reports whether the caller got the result.
+func runDetached(ctx context.Context, fs *FS, run func(deliver func(error) bool)) error {
 	result := make(chan error)
 	fs.running.Go(func() {
 		run(func(err error) bool {
@@ -112,93 +114,93 @@ func detach(ctx context.Context, fs *FS, run func(answer func(error) bool)) erro
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }
 
-func (hs *holders) add(fs *FS, e vfs.Enrollment) *holder {
+func (cs *nfsClients) add(fs *FS, e vfs.Enrollment) *nfsClient {
 	e.Former = slices.Clone(e.Former)
-	h := &holder{fs: fs, number: fs.newHandle(), e: e, claims: map[fsapi.Ino]*claim{}}
+	h := &nfsClient{fs: fs, number: fs.newHandle(), e: e, claims: map[fsapi.Ino]*claim{}}
 	h.evict = sync.OnceFunc(func() {
-		if was := h.become(holderGone); was != holderGone && was != holderAbandoned && e.Evict != nil {
+		if was := h.advanceState(clientGone); was != clientGone && was != clientAbandoned && e.Evict != nil {
 			e.Evict()
 		}
-		h.forget()
+		h.unregister()
 	})
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	if hs.all == nil {
-		hs.all, hs.byIno = map[uint64]*holder{}, map[fsapi.Ino][]*claim{}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.all == nil {
+		cs.all, cs.byIno = map[uint64]*nfsClient{}, map[fsapi.Ino][]*claim{}
 	}
-	hs.all[h.number] = h
-	hs.count.Add(1)
+	cs.all[h.number] = h
+	cs.count.Add(1)
 	return h
 }
 
-// list is the holders that match. match is called under hs.mu.
-func (hs *holders) list(match func(*holder) bool) []*holder {
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Values(hs.all)), func(h *holder) bool { return !match(h) })
+// list returns the matching clients. match is called under cs.mu.
+func (cs *nfsClients) list(match func(*nfsClient) bool) []*nfsClient {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(cs.all)), func(h *nfsClient) bool { return !match(h) })
 }
 
-// known reports whether a server has the holder. REQUIRES holders.mu.
-func (h *holder) known() bool { return h.state == holderEnrolled || h.state == holderLeaving }
+// knownToServer REQUIRES nfsClients.mu.
+func (h *nfsClient) knownToServer() bool {
+	return h.state == clientEnrolled || h.state == clientLeaving
+}
 
-// become advances the state, and returns the one before. Only an enrolled holder has claims.
-func (h *holder) become(state holderState) (was holderState) {
-	hs := &h.fs.holders
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
+// advanceState returns the previous state. It drops the claims of a client that is no longer enrolled.
+func (h *nfsClient) advanceState(state clientState) (was clientState) {
+	cs := &h.fs.nfsClients
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 	was, h.state = h.state, max(h.state, state)
-	if h.state > holderEnrolled {
+	if h.state > clientEnrolled {
 		h.reclaiming.Store(false)
 		for _, k := range h.claims {
-			hs.dropLocked(k)
+			cs.dropLocked(k)
 		}
 	}
 	return was
 }
 
-// forget takes the holder out of the table.
-func (h *holder) forget() {
-	h.become(holderGone)
-	hs := &h.fs.holders
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	if hs.all[h.number] != nil {
-		delete(hs.all, h.number)
-		hs.count.Add(-1)
+func (h *nfsClient) unregister() {
+	h.advanceState(clientGone)
+	cs := &h.fs.nfsClients
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.all[h.number] != nil {
+		delete(cs.all, h.number)
+		cs.count.Add(-1)
 	}
 }
 
-func (h *holder) enroll() error {
+func (h *nfsClient) enroll() error {
 	var a message.Enrolled
-	_, err := h.fs.try(h.fs.ctx, &outcome{op: message.OpEnroll, q: &message.Enroll{Holder: h.number, Enrollment: h.e}, a: &a, noted: func() {
+	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpEnroll, q: &message.Enroll{Handle: h.number, Enrollment: h.e}, a: &a, onReply: func() {
 		h.reclaiming.Store(a.Reclaiming)
-		h.become(holderEnrolled)
+		h.advanceState(clientEnrolled)
 	}})
 	if err != nil {
-		h.forget()
+		h.unregister()
 	}
 	return err
 }
 
-// graceLook is how often a holder asks whether it still reclaims.
-const graceLook = time.Second
+const gracePollInterval = time.Second
 
-// followGrace returns when the holder reclaims no more. That may be by a call in another volume, and the next server must not
-// start its grace period anew.
-func (h *holder) followGrace() {
-	for h.reclaiming.Load() && clock.Sleep(h.fs.ctx, h.fs.o.Clock, graceLook) == nil {
+// pollGrace polls until the client's grace period has ended. A call in another volume may end it, and the next server
+// must not restart it.
+func (h *nfsClient) pollGrace() {
+	for h.reclaiming.Load() && clock.Sleep(h.fs.ctx, h.fs.o.Clock, gracePollInterval) == nil {
 		h.Reclaiming()
 	}
 }
 
-// Reclaiming implements vfs.Holder. While it is true, it asks the server.
-func (h *holder) Reclaiming() bool {
+// Reclaiming implements vfs.NFSClient. While it is true, it asks the server.
+func (h *nfsClient) Reclaiming() bool {
 	var a message.Enrolled
-	if !h.reclaiming.Load() || h.fs.ask(h.fs.ctx, message.OpReclaiming, &message.Holder{Holder: h.number}, &a) != nil {
+	if !h.reclaiming.Load() || h.fs.call(h.fs.ctx, message.OpReclaiming, &message.NFSClient{Handle: h.number}, &a) != nil {
 		return false
 	}
 	if !a.Reclaiming {
@@ -207,96 +209,96 @@ func (h *holder) Reclaiming() bool {
 	return a.Reclaiming
 }
 
-// Withdraw implements vfs.Holder. After an error of the server, the holder stays until it is called again.
-func (h *holder) Withdraw(ctx context.Context) error {
-	if h.become(holderLeaving) > holderLeaving {
+// Withdraw implements vfs.NFSClient. After an error of the server, the holder stays until it is called again.
+func (h *nfsClient) Withdraw(ctx context.Context) error {
+	if h.advanceState(clientLeaving) > clientLeaving {
 		return nil
 	}
-	return detach(ctx, h.fs, func(answer func(error) bool) { answer(h.withdraw()) })
+	return runDetached(ctx, h.fs, func(deliver func(error) bool) { deliver(h.withdraw()) })
 }
 
-func (h *holder) withdraw() error {
-	_, err := h.fs.try(h.fs.ctx, &outcome{op: message.OpWithdraw, q: &message.Holder{Holder: h.number}, a: &message.Empty{}, noted: h.forget})
+func (h *nfsClient) withdraw() error {
+	_, err := h.fs.execute(h.fs.ctx, &onceCall{op: message.OpWithdraw, q: &message.NFSClient{Handle: h.number}, a: &message.Empty{}, onReply: h.unregister})
 	return err
 }
 
-// Abandon implements vfs.Holder. It does not wait for an unreachable server, which hears of it before any later call.
-func (h *holder) Abandon() {
-	if h.become(holderAbandoned) == holderGone {
+// Abandon implements vfs.NFSClient. It does not wait for an unreachable server, which is notified before any later call.
+func (h *nfsClient) Abandon() {
+	if h.advanceState(clientAbandoned) == clientGone {
 		return
 	}
 	fs := h.fs
-	fs.holders.linking.Lock()
+	fs.nfsClients.linking.Lock()
 	fs.mu.Lock()
-	l := fs.up
+	l := fs.link
 	fs.mu.Unlock()
-	fs.holders.linking.Unlock()
+	fs.nfsClients.linking.Unlock()
 	if l != nil {
-		h.abandonAt(l)
+		h.sendAbandon(l)
 	}
 }
 
-// abandonAt tells the server. If the link breaks, the next one does.
-func (h *holder) abandonAt(l *link) {
-	_, _, err := l.control.Call(h.fs.ctx, message.OpAbandon, message.Marshal(&message.Holder{Holder: h.number}), nil, nil)
+// sendAbandon notifies the server. If the link breaks, publishLink repeats it.
+func (h *nfsClient) sendAbandon(l *link) {
+	_, _, err := l.control.Call(h.fs.ctx, message.OpAbandon, message.Marshal(&message.NFSClient{Handle: h.number}), nil, nil)
 	if !errors.Is(err, rpc.ErrBroken) {
-		h.forget()
+		h.unregister()
 	}
 }
 
-// publish lets others use a new link, after the server has heard of what was abandoned without one.
-func (hs *holders) publish(fs *FS, l *link) {
-	hs.linking.Lock()
-	defer hs.linking.Unlock()
-	for _, h := range hs.list(func(h *holder) bool { return h.state == holderAbandoned }) {
-		h.abandonAt(l)
+// publishLink sends the pending Abandon calls, and then lets other calls use a new link.
+func (cs *nfsClients) publishLink(fs *FS, l *link) {
+	cs.linking.Lock()
+	defer cs.linking.Unlock()
+	for _, h := range cs.list(func(h *nfsClient) bool { return h.state == clientAbandoned }) {
+		h.sendAbandon(l)
 	}
-	fs.publish(l, nil)
+	fs.setLink(l, nil)
 }
 
-// noticed answers message.NoticeHolderWanted and message.NoticeEvict.
-func (hs *holders) noticed(fs *FS, op uint16, head []byte) {
-	var m message.HolderNotice
+// onNotice handles and acknowledges message.NoticeConflict and message.NoticeEvict.
+func (cs *nfsClients) onNotice(fs *FS, op uint16, head []byte) {
+	var m message.NFSClientNotice
 	if message.Unmarshal(head, &m) != nil {
 		return
 	}
-	hs.mu.Lock()
-	h := hs.all[m.Holder]
-	hs.mu.Unlock()
+	cs.mu.Lock()
+	h := cs.all[m.Handle]
+	cs.mu.Unlock()
 	fs.running.Go(func() {
 		switch {
 		case h == nil:
 		case op == message.NoticeEvict:
 			h.evict()
 		default:
-			h.want(m.Ino)
+			h.notifyConflict(m.Ino)
 		}
-		yielded(fs, &message.Yielded{Number: m.Number})
+		acknowledgeNotice(fs, &message.Yielded{Number: m.Number})
 	})
 }
 
-func (h *holder) want(ino fsapi.Ino) {
-	if h.e.Wanted != nil {
-		h.e.Wanted(ino)
+func (h *nfsClient) notifyConflict(ino fsapi.Ino) {
+	if h.e.OnConflict != nil {
+		h.e.OnConflict(ino)
 	}
 }
 
-// resume brings back the holders and their claims, or gives them up where the session has ended.
-func (hs *holders) resume(b *reclaimer, ended bool) {
-	each(hs.list((*holder).known), func(h *holder) {
+// resume restores the clients and their claims at a new server, or marks them as lost if the session has ended.
+func (cs *nfsClients) resume(b *reclaimer, ended bool) {
+	forEachParallel(cs.list((*nfsClient).knownToServer), func(h *nfsClient) {
 		if ended {
-			h.lose()
-		} else if err := h.resume(b); err != nil && b.broken() == nil {
-			b.ask(message.OpWithdraw, &message.Holder{Holder: h.number}) // else it goes with the session
-			h.lose()
+			h.markLost()
+		} else if err := h.resume(b); err != nil && b.linkError() == nil {
+			b.callBestEffort(message.OpWithdraw, &message.NFSClient{Handle: h.number}) // else it goes with the session
+			h.markLost()
 		}
 	})
 }
 
-// evictLost stops the clients of the lost holders before the next link can carry a change of theirs (D13). It cannot wait for
-// the evictions, as the doors release locks through the FS.
-func (hs *holders) evictLost(fs *FS) {
-	for _, h := range hs.list(func(h *holder) bool { return h.state == holderLost }) {
+// evictLost stops the lost clients before the next link can carry a change of theirs (D13). It cannot wait for the
+// evictions, as the doors release locks through the FS.
+func (cs *nfsClients) evictLost(fs *FS) {
+	for _, h := range cs.list(func(h *nfsClient) bool { return h.state == clientLost }) {
 		if h.e.Stop != nil {
 			h.e.Stop()
 		}
@@ -304,14 +306,14 @@ func (hs *holders) evictLost(fs *FS) {
 	}
 }
 
-func (h *holder) resume(b *reclaimer) error {
-	q := &message.Enroll{Holder: h.number, Enrollment: h.e}
+func (h *nfsClient) resume(b *reclaimer) error {
+	q := &message.Enroll{Handle: h.number, Enrollment: h.e}
 	q.Enrollment.Recovering = h.reclaiming.Load()
 	if err := b.call(message.OpResume, q, nil); err != nil {
 		return err
 	}
 	var failed atomic.Pointer[error]
-	each(h.resumedClaims(), func(q *message.Claim) {
+	forEachParallel(h.resumedClaims(), func(q *message.Claim) {
 		if err := b.call(message.OpClaim, q, nil); err != nil {
 			failed.Store(&err)
 		}
@@ -322,8 +324,9 @@ func (h *holder) resume(b *reclaimer) error {
 	return nil
 }
 
-// lose gives up a holder that the server does not have any more. Others may have its files by now, so it cannot write to them (D13).
-func (h *holder) lose() {
+// markLost gives up a client that the server no longer has. Others may be using its claimed files, so their write
+// handles fail (D13).
+func (h *nfsClient) markLost() {
 	fs, claimed := h.fs, map[fsapi.Ino]bool{}
 	for _, q := range h.resumedClaims() {
 		claimed[q.Ino] = true
@@ -332,16 +335,15 @@ func (h *holder) lose() {
 	fs.mu.Lock()
 	for _, f := range fs.files {
 		if claimed[f.i.ino] && f.flags&vfs.OpenWrite != 0 {
-			f.gone.Store(&err)
+			f.fatalErr.Store(&err)
 		}
 	}
 	fs.mu.Unlock()
-	if h.become(holderLost) != holderEnrolled {
-		h.forget()
+	if h.advanceState(clientLost) != clientEnrolled {
+		h.unregister()
 	}
 }
 
-// close evicts all holders, when the FS is closed.
-func (hs *holders) close() {
-	each(hs.list(func(*holder) bool { return true }), func(h *holder) { h.evict() })
+func (cs *nfsClients) evictAll() {
+	forEachParallel(cs.list(func(*nfsClient) bool { return true }), func(h *nfsClient) { h.evict() })
 }

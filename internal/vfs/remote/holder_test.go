@@ -55,7 +55,7 @@ func (n *gateway) cutOff() {
 
 // enrollee is a client of NFSv4 at a gateway.
 type enrollee struct {
-	vfs.Holder
+	vfs.NFSClient
 	n       *gateway
 	e       vfs.Enrollment
 	cred    *fsapi.Cred
@@ -69,11 +69,11 @@ func (n *gateway) enroll(id fsapi.ClientID, former ...vfs.HostID) *enrollee {
 	c := &enrollee{n: n, cred: &fsapi.Cred{Door: "nfs", Client: id, NoWait: true}, wanted: make(chan fsapi.Ino, 1024), evicted: make(chan struct{})}
 	c.e = vfs.Enrollment{
 		Client: id, Host: n.host, Boot: 1, Former: former, Name: "client", Grace: clientGrace,
-		Wanted: func(ino fsapi.Ino) { c.wanted <- ino }, Evict: func() { close(c.evicted) },
+		OnConflict: func(ino fsapi.Ino) { c.wanted <- ino }, Evict: func() { close(c.evicted) },
 	}
 	c.calls, c.e.Stop = context.WithCancel(n.r.Context())
 	var err error
-	c.Holder, err = vfs.Enroll(n.r.Context(), n.FS, c.e)
+	c.NFSClient, err = vfs.Enroll(n.r.Context(), n.FS, c.e)
 	n.r.ok(err)
 	return c
 }
@@ -455,7 +455,7 @@ func TestMoveKeepsHolders(t *testing.T) {
 		var arrived atomic.Bool
 		r.through = func(v *session.Volume) {
 			resume := v.Resume
-			v.Resume = func(ctx context.Context, e vfs.Enrollment, from bool) (vfs.Holder, error) {
+			v.Resume = func(ctx context.Context, e vfs.Enrollment, from bool) (vfs.NFSClient, error) {
 				arrived.Store(from)
 				return resume(ctx, e, from)
 			}

@@ -11,32 +11,31 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// inode is what the FS must remember of a file.
+// inode is the state of a file that the FS must reclaim at a new server: its locks and its writes that are not durable.
+// Invariant: overlapping writes are never in flight together, so replaying them by number gives the same content.
 type inode struct {
 	fs   *FS
 	ino  fsapi.Ino
 	refs int // open files and calls; guarded by FS.mu
 
-	mu     sync.Mutex
-	ended  chan struct{} // closed when something of out has ended; nil: nobody waits for that; guarded by mu
-	next   uint64        // number of the next change; guarded by mu
-	out    []*kept       // changes without an answer; guarded by mu
-	kept   []*kept       // answered, and not known to be durable, by number; guarded by mu
-	ticket []byte        // of a file that was opened for writing, or truncated by that; guarded by mu
-	locks  locks
-	lost   map[*file]error // files that must report a loss; guarded by mu
-	plain  time.Time       // until when it has no extended attributes, as far as is known; guarded by mu
+	mu            sync.Mutex
+	writeEnded    chan struct{}   // closed when a write leaves inFlight; nil: no waiter; guarded by mu
+	next          uint64          // number of the next change; guarded by mu
+	inFlight      []*pendingWrite // guarded by mu
+	uncommitted   []*pendingWrite // acknowledged but not known to be durable, by number; guarded by mu
+	token         []byte          // reopens the file for a replay; guarded by mu
+	locks         lockSet
+	lost          map[*file]error // files that must report a loss; guarded by mu
+	noXattrsUntil time.Time       // guarded by mu
 }
 
-// plainTime is for how long it is believed that a file has no extended attributes: as long as the kernel believes what it
-// knows of attributes.
-const plainTime = time.Second
+// noXattrsTTL is how long the absence of extended attributes is cached: the kernel's attribute timeout.
+const noXattrsTTL = time.Second
 
 // capability is the attribute that the kernel asks for before it writes to a file.
 const capability = "security.capability"
 
-// isPlain reports whether an inode has no extended attributes.
-func isPlain(fs *FS, ino fsapi.Ino) bool {
+func hasNoXattrs(fs *FS, ino fsapi.Ino) bool {
 	fs.mu.Lock()
 	i := fs.inodes[ino]
 	fs.mu.Unlock()
@@ -45,85 +44,85 @@ func isPlain(fs *FS, ino fsapi.Ino) bool {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return fs.o.Clock.Now().Before(i.plain)
+	return fs.o.Clock.Now().Before(i.noXattrsUntil)
 }
 
-func (i *inode) setPlain(plain bool) {
+func (i *inode) setNoXattrs(none bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.plain = (time.Time{}); plain {
-		i.plain = i.fs.o.Clock.Now().Add(plainTime)
+	if i.noXattrsUntil = (time.Time{}); none {
+		i.noXattrsUntil = i.fs.o.Clock.Now().Add(noXattrsTTL)
 	}
 }
 
-// kept is a change of a file's data or times.
-type kept struct {
+// pendingWrite is a change of a file's data, size or times that may have to be replayed.
+type pendingWrite struct {
 	vfs.DataCall
-	off, end int64 // what it changes; to math.MaxInt64 where it changes the size, or nobody knows yet
-	// One of these says what it is: a write of data, a cut to a size by ftruncate(2) or O_TRUNC, or set.
-	data []byte
-	cut  *int64
-	set  *vfs.SetAttr
-	cred fsapi.Cred // of set
+	off, end int64 // the range; up to math.MaxInt64 for an append, or a change of size or times
+	// At most one of data, truncateTo and set is present.
+	data       []byte
+	truncateTo *int64
+	set        *vfs.SetAttr
+	cred       fsapi.Cred // of set
 
 	mark  uint64     // of the cache, before the change
 	lease bool       // on the inode
 	attr  fsapi.Attr // after the change; Ino is 0 where it is not known
 }
 
-// hold finds or makes the inode of a number. drop gives it back.
-func (fs *FS) hold(ino fsapi.Ino) *inode {
+// acquireInode returns a reference to an inode's state. The caller must release it.
+func (fs *FS) acquireInode(ino fsapi.Ino) *inode {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	i := fs.inodes[ino]
 	if i == nil {
-		i = &inode{fs: fs, ino: ino, next: fs.highest + 1}
+		i = &inode{fs: fs, ino: ino, next: fs.maxWriteNumber + 1}
 		fs.inodes[ino] = i
 	}
 	i.refs++
 	return i
 }
 
-func (i *inode) drop() {
+func (i *inode) release() {
 	i.fs.mu.Lock()
 	defer i.fs.mu.Unlock()
 	i.refs--
-	i.tidyLocked()
+	i.forgetIfUnusedLocked()
 }
 
-// tidyLocked forgets the inode where there is nothing to remember. REQUIRES FS.mu.
-func (i *inode) tidyLocked() {
+// forgetIfUnusedLocked drops an inode without references, writes or locks. REQUIRES FS.mu.
+func (i *inode) forgetIfUnusedLocked() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.refs > 0 || len(i.out)+len(i.kept)+len(i.locks.held) > 0 {
+	if i.refs > 0 || len(i.inFlight)+len(i.uncommitted)+len(i.locks.held) > 0 {
 		return
 	}
 	if i.fs.inodes[i.ino] != i { // it was forgotten while a commit was under way, and the file may be open again
 		return
 	}
 	delete(i.fs.inodes, i.ino)
-	i.fs.highest = max(i.fs.highest, i.next)
+	i.fs.maxWriteNumber = max(i.fs.maxWriteNumber, i.next)
 }
 
-// maxOut is how many changes of a file may be under way: the server remembers so many.
-const maxOut = 64
+// maxInFlight bounds the window of a file's unacknowledged write numbers to what the server remembers.
+const maxInFlight = 64
 
-// begin numbers a change, when no other is under way that it overlaps with: changes are repeated in the order of their
-// numbers. An error: the caller waits no more.
-func (i *inode) begin(ctx context.Context, k *kept) error {
-	if err := i.fs.lease.await(ctx, i.ino); err != nil {
+// beginWrite waits until no overlapping write is in flight and the window has space, and numbers k. After success
+// endWrite must follow.
+func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
+	if err := i.fs.lease.flushInode(ctx, i.ino); err != nil {
 		return err
 	}
-	k.mark, k.lease = i.changing()
+	k.mark, k.lease = i.invalidateBeforeWrite()
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for slices.ContainsFunc(i.out, func(o *kept) bool { return k.off < o.end && o.off < k.end }) || len(i.out) > 0 && i.next-i.answeredLocked() >= maxOut {
-		if i.ended == nil {
-			i.ended = make(chan struct{})
+	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.next-i.ackedBelowLocked() >= maxInFlight {
+		if i.writeEnded == nil {
+			i.writeEnded = make(chan struct{})
 		}
-		ended := i.ended
+		ended := i.writeEnded
 		i.mu.Unlock()
-		err := i.fs.await(ctx, ended)
+		err := i.fs.waitOrPoll(ctx, ended)
 		i.mu.Lock()
 		if err != nil {
 			return err
@@ -133,136 +132,134 @@ func (i *inode) begin(ctx context.Context, k *kept) error {
 	return nil
 }
 
-// numberLocked has a change be under way. REQUIRES i.mu.
-func (i *inode) numberLocked(k *kept) {
+// numberLocked numbers a write and adds it to inFlight. REQUIRES i.mu.
+func (i *inode) numberLocked(k *pendingWrite) {
 	k.Number = i.next
 	i.next++
-	i.out = append(i.out, k)
-	k.Answered = i.answeredLocked()
+	i.inFlight = append(i.inFlight, k)
+	k.AckedBelow = i.ackedBelowLocked()
 }
 
-// try makes a change that has begun. o.noted ends it. One whose caller gives up is under way until it is known what became of it: it
-// may be made yet, and must not be made after others that it overlaps with.
-func (i *inode) try(ctx context.Context, k *kept, o *outcome) error {
-	later := o.later
-	o.later = func(made bool) {
-		held := i.fs.hold(i.ino)
-		defer held.drop()
-		if !made {
-			i.end(k, false)
+// sendWrite sends a write after beginWrite. o.onReply must call endWrite; on failure sendWrite does. A cancelled write
+// stays in flight until its outcome is known, so that it cannot overtake an overlapping one.
+func (i *inode) sendWrite(ctx context.Context, k *pendingWrite, o *onceCall) error {
+	onResolved := o.onResolved
+	o.onResolved = func(executed bool) {
+		ref := i.fs.acquireInode(i.ino)
+		defer ref.release()
+		if !executed {
+			i.endWrite(k, false)
 		}
-		if later != nil {
-			later(made)
+		if onResolved != nil {
+			onResolved(executed)
 		}
 	}
-	known, err := i.fs.try(ctx, o)
-	if err != nil && known == nil {
-		i.end(k, false)
+	resolved, err := i.fs.execute(ctx, o)
+	if err != nil && resolved == nil {
+		i.endWrite(k, false)
 	}
 	return err
 }
 
-// changing forgets what is known of the inode, before it changes. Who has it open for reading may need the server from then on.
-func (i *inode) changing() (mark uint64, lease bool) {
+func (i *inode) invalidateBeforeWrite() (mark uint64, lease bool) {
 	_, lease = i.fs.cache.mark(i.ino)
-	mark = i.fs.cache.touch(i.ino)
-	openAll(i.fs.ctx, i.fs.cachedOpens.outdate(i.ino))
+	mark = i.fs.cache.invalidate(i.ino)
+	promoteAll(i.fs.ctx, i.fs.cachedOpens.markStale(i.ino))
 	return mark, lease
 }
 
-// answeredLocked is the number below which all changes have their answers. REQUIRES i.mu.
-func (i *inode) answeredLocked() uint64 {
+// ackedBelowLocked returns the number below which no write is in flight. REQUIRES i.mu.
+func (i *inode) ackedBelowLocked() uint64 {
 	n := i.next
-	for _, o := range i.out {
+	for _, o := range i.inFlight {
 		n = min(n, o.Number)
 	}
 	return n
 }
 
-// end ends a change. keep says that it was made, and may have to be made again.
-func (i *inode) end(k *kept, keep bool) {
+// endWrite removes a write from inFlight. With keep it stays in the replay buffer.
+func (i *inode) endWrite(k *pendingWrite, keep bool) {
 	if k.lease && k.attr.Ino != 0 {
 		var all []byte
 		if k.off == 0 && int64(len(k.data)) == k.attr.Size && k.attr.Size <= smallFile {
 			all = k.data
 		}
-		i.fs.cache.wrote(k.mark, &k.attr, all)
+		i.fs.cache.fillAfterWrite(k.mark, &k.attr, all)
 	} else {
-		i.fs.cache.touch(i.ino)
+		i.fs.cache.invalidate(i.ino)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.out = slices.DeleteFunc(i.out, func(o *kept) bool { return o == k })
-	if i.ended != nil {
-		close(i.ended)
-		i.ended = nil
+	i.inFlight = slices.DeleteFunc(i.inFlight, func(o *pendingWrite) bool { return o == k })
+	if i.writeEnded != nil {
+		close(i.writeEnded)
+		i.writeEnded = nil
 	}
 	if !keep {
-		i.fs.keep.give(int64(len(k.data)))
+		i.fs.replay.release(int64(len(k.data)))
 		return
 	}
-	at, _ := slices.BinarySearchFunc(i.kept, k.Number, func(o *kept, n uint64) int { return int(int64(o.Number - n)) })
-	i.kept = slices.Insert(i.kept, at, k)
-	if len(i.kept) == 1 || i.fs.keep.much() {
-		i.fs.keep.wake()
+	at, _ := slices.BinarySearchFunc(i.uncommitted, k.Number, func(o *pendingWrite, n uint64) int { return int(int64(o.Number - n)) })
+	i.uncommitted = slices.Insert(i.uncommitted, at, k)
+	if len(i.uncommitted) == 1 || i.fs.replay.underPressure() {
+		i.fs.replay.wake()
 	}
 }
 
-// answered is the number below which all changes are with the server now.
-func (i *inode) answered() uint64 {
+func (i *inode) ackedBelow() uint64 {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.answeredLocked()
+	return i.ackedBelowLocked()
 }
 
-// durable forgets changes with numbers below one.
-func (i *inode) durable(below uint64) {
+// dropCommitted frees the writes with numbers below the given one.
+func (i *inode) dropCommitted(below uint64) {
 	i.fs.mu.Lock()
 	defer i.fs.mu.Unlock()
 	i.mu.Lock()
 	n := 0
 	var bytes int64
-	for ; n < len(i.kept) && i.kept[n].Number < below; n++ {
-		bytes += int64(len(i.kept[n].data))
+	for ; n < len(i.uncommitted) && i.uncommitted[n].Number < below; n++ {
+		bytes += int64(len(i.uncommitted[n].data))
 	}
-	i.kept = slices.Delete(i.kept, 0, n)
+	i.uncommitted = slices.Delete(i.uncommitted, 0, n)
 	i.mu.Unlock()
-	i.fs.keep.give(bytes)
+	i.fs.replay.release(bytes)
 	if n > 0 {
-		i.fs.keep.settled(i.ino, below)
+		i.fs.replay.noteCommitted(i.ino, below)
 	}
-	i.tidyLocked()
+	i.forgetIfUnusedLocked()
 }
 
-// save has the server make durable what it has of the inode, whether anybody syncs it or not.
-func (i *inode) save(ctx context.Context) error {
-	return i.commit(func() error {
+// commit makes the acknowledged writes durable, without a handle.
+func (i *inode) commit(ctx context.Context) error {
+	return i.commitWith(func() error {
 		var a message.Attr
 		mark, lease := i.fs.cache.mark(i.ino)
-		err := i.fs.ask(ctx, message.OpCommit, &message.Node{Ino: i.ino, Lease: lease}, &a)
+		err := i.fs.call(ctx, message.OpCommit, &message.Node{Ino: i.ino, Lease: lease}, &a)
 		if err == nil && lease {
-			i.fs.cache.stored(mark, i.ino, &a.Attr)
+			i.fs.cache.fillAfterCommit(mark, i.ino, &a.Attr)
 		}
 		return err
 	})
 }
 
-// commit has the server make durable what it has of the inode.
-func (i *inode) commit(sync func() error) error {
-	below := i.answered()
+// commitWith calls sync, and on success frees the writes that were acknowledged before it.
+func (i *inode) commitWith(sync func() error) error {
+	below := i.ackedBelow()
 	err := sync()
 	if err == nil {
-		i.durable(below)
+		i.dropCommitted(below)
 	}
 	return err
 }
 
-// oldest is when the first change was made that is kept; zero: none is.
-func (i *inode) oldest() time.Time {
+// oldestUncommitted returns the time of the oldest uncommitted write, or zero if there is none.
+func (i *inode) oldestUncommitted() time.Time {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if len(i.kept) == 0 {
+	if len(i.uncommitted) == 0 {
 		return time.Time{}
 	}
-	return i.kept[0].At
+	return i.uncommitted[0].At
 }

@@ -14,34 +14,36 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// keeper bounds what is kept of writes, and has the server make it durable.
-type keeper struct {
-	fs   *FS
-	poke chan struct{} // of one: something is kept now, or there is much
+// replayBuffer bounds the memory of the writes that the FS keeps for replay after a server failure. It frees them by
+// asking the server to commit them, and never before they are durable or reported as lost.
+type replayBuffer struct {
+	fs     *FS
+	wakeup chan struct{} // capacity 1; wakes run
 
-	mu    sync.Mutex
-	less  sync.Cond
-	bytes int64                 // kept; guarded by mu
-	err   error                 // why something could not be made durable last; guarded by mu
-	done  []message.SettledFile // to tell the server; guarded by mu
+	mu        sync.Mutex
+	freed     sync.Cond
+	bytes     int64                   // reserved; guarded by mu
+	err       error                   // of the last background commit; guarded by mu
+	committed []message.CommittedFile // to report to the server; guarded by mu
 
-	untidy int // files that were settled since the last tidy; only run uses it
+	sinceTrim int // files committed since the last trimServerRecords; only run uses it
 }
 
-// Memory is what several FS may keep together. Safe for concurrent use.
+// Memory is a limit that the replay buffers of several FS share. Safe for concurrent use.
 type Memory struct {
-	most int64
-	used atomic.Int64
+	limit int64
+	used  atomic.Int64
 }
 
-// NewMemory makes a bound of most bytes. An FS may always keep keepLeast, so that none waits for another whose server is away.
-func NewMemory(most int64) *Memory { return &Memory{most: most} }
+// NewMemory returns a limit in bytes. Each FS may always use 2 MiB, so that none waits for another whose server is
+// unreachable.
+func NewMemory(limit int64) *Memory { return &Memory{limit: limit} }
 
-const keepLeast = 2 << 20
+const guaranteedBytes = 2 << 20
 
-// full reports whether an FS that keeps as much as own may not keep n more. m may be nil.
+// full reports whether an FS that uses own bytes must wait for n more. m may be nil.
 func (m *Memory) full(own, n int64) bool {
-	return m != nil && own+n > keepLeast && m.used.Load()+n > m.most
+	return m != nil && own+n > guaranteedBytes && m.used.Load()+n > m.limit
 }
 
 // add may be called where m is nil.
@@ -51,23 +53,23 @@ func (m *Memory) add(n int64) {
 	}
 }
 
-// How long changes are kept before the server is asked to make them durable.
+// Writes are committed when they are commitAge old.
 const (
-	keepAge  = time.Second
-	keepLook = 250 * time.Millisecond
+	commitAge          = time.Second
+	commitPollInterval = 250 * time.Millisecond
 )
 
-// commits is how many files the server makes durable at a time: they share its flushes.
-const commits = 16
+// commitConcurrency is how many files are committed in parallel, so that they share log syncs.
+const commitConcurrency = 16
 
-func (k *keeper) init(fs *FS) {
-	k.fs, k.poke = fs, make(chan struct{}, 1)
-	k.less.L = &k.mu
+func (k *replayBuffer) init(fs *FS) {
+	k.fs, k.wakeup = fs, make(chan struct{}, 1)
+	k.freed.L = &k.mu
 }
 
-// take waits until n more bytes may be kept. What cannot be made durable is an error for who wants to write more, and so is a
-// server that is unreachable for long.
-func (k *keeper) take(ctx context.Context, n int64) error {
+// reserve waits for n bytes of space. While the buffer is full, it fails if commits fail or the server is unreachable
+// for Options.Timeout.
+func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 	p := deadlineOf(ctx, k.fs)
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -82,34 +84,33 @@ func (k *keeper) take(ctx context.Context, n int64) error {
 		}
 		k.wake()
 		if p == nil {
-			k.less.Wait()
+			k.freed.Wait()
 			continue
 		}
-		look := time.AfterFunc(lastPause, k.less.Broadcast)
-		k.less.Wait()
-		look.Stop()
+		poll := time.AfterFunc(maxBackoff, k.freed.Broadcast)
+		k.freed.Wait()
+		poll.Stop()
 	}
 	k.bytes += n
 	k.fs.o.Memory.add(n)
 	return nil
 }
 
-// leave gives back what is kept when the FS is closed.
-func (k *keeper) leave() {
+func (k *replayBuffer) releaseAll() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fs.o.Memory.add(-k.bytes)
 	k.bytes = 0
 }
 
-func (k *keeper) wake() {
+func (k *replayBuffer) wake() {
 	select {
-	case k.poke <- struct{}{}:
+	case k.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-func (k *keeper) give(n int64) {
+func (k *replayBuffer) release(n int64) {
 	if n == 0 {
 		return
 	}
@@ -117,57 +118,55 @@ func (k *keeper) give(n int64) {
 	defer k.mu.Unlock()
 	k.bytes -= n
 	k.fs.o.Memory.add(-n)
-	k.less.Broadcast()
+	k.freed.Broadcast()
 }
 
-// settled notes that changes of an inode will not be made again.
-func (k *keeper) settled(ino fsapi.Ino, below uint64) {
+// noteCommitted records that an inode's writes below a number will not be replayed.
+func (k *replayBuffer) noteCommitted(ino fsapi.Ino, below uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.done = append(k.done, message.SettledFile{Ino: ino, Below: below})
+	k.committed = append(k.committed, message.CommittedFile{Ino: ino, Below: below})
 }
 
-// failed notes how the last attempt to make something durable ended.
-func (k *keeper) failed(err error) {
+func (k *replayBuffer) setCommitError(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.err = err
-	k.less.Broadcast()
+	k.freed.Broadcast()
 }
 
-// run makes durable what has become old or much, until the FS is closed. While nothing is kept it sleeps.
-func (k *keeper) run() {
+// run commits old writes, or all under memory pressure, until the FS is closed.
+func (k *replayBuffer) run() {
 	for {
 		select {
 		case <-k.fs.ctx.Done():
 			return
-		case <-k.poke:
+		case <-k.wakeup:
 		}
-		for k.keeps() {
-			k.failed(k.commit(k.fs.ctx, func(at time.Time) bool { return k.much() || k.fs.o.Clock.Now().Sub(at) >= keepAge }))
-			k.notify()
+		for k.hasUncommitted() {
+			k.setCommitError(k.commit(k.fs.ctx, func(at time.Time) bool { return k.underPressure() || k.fs.o.Clock.Now().Sub(at) >= commitAge }))
+			k.reportCommitted()
 			select {
 			case <-k.fs.ctx.Done():
 				return
-			case <-k.poke:
-			case <-k.fs.o.Clock.After(keepLook):
+			case <-k.wakeup:
+			case <-k.fs.o.Clock.After(commitPollInterval):
 			}
 		}
-		k.notify() // of files that their programs have synced
+		k.reportCommitted() // of files that their programs have synced
 	}
 }
 
-// much reports whether writers may soon have to wait.
-func (k *keeper) much() bool {
+// underPressure reports whether writers may soon have to wait.
+func (k *replayBuffer) underPressure() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.bytes > k.fs.o.Keep/2 || k.fs.o.Memory.full(k.bytes, 0)
 }
 
-// keeps reports whether changes of any file are kept.
-func (k *keeper) keeps() bool {
-	for _, i := range k.fs.all() {
-		if !i.oldest().IsZero() {
+func (k *replayBuffer) hasUncommitted() bool {
+	for _, i := range k.fs.allInodes() {
+		if !i.oldestUncommitted().IsZero() {
 			return true
 		}
 	}
@@ -175,20 +174,20 @@ func (k *keeper) keeps() bool {
 }
 
 // commit makes the changes of those files durable whose oldest one is due.
-func (k *keeper) commit(ctx context.Context, due func(at time.Time) bool) error {
+func (k *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) error {
 	var mu sync.Mutex
 	var errs []error
 	var wg sync.WaitGroup
-	sem := make(chan struct{}, commits)
-	list := slices.DeleteFunc(k.fs.all(), func(i *inode) bool {
-		at := i.oldest()
+	sem := make(chan struct{}, commitConcurrency)
+	list := slices.DeleteFunc(k.fs.allInodes(), func(i *inode) bool {
+		at := i.oldestUncommitted()
 		return at.IsZero() || !due(at)
 	})
-	for _, i := range k.together(ctx, list) {
+	for _, i := range k.commitInBatches(ctx, list) {
 		sem <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-sem }()
-			if err := i.save(ctx); err != nil {
+			if err := i.commit(ctx); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				errs = append(errs, err)
@@ -199,21 +198,20 @@ func (k *keeper) commit(ctx context.Context, due func(at time.Time) bool) error 
 	return errors.Join(errs...)
 }
 
-// most is how many files the server is asked to make durable by one call.
-const most = 256
+const maxFilesPerCommit = 256
 
-// together has the server make files durable by few calls, and gives those that it must be asked for one by one.
-func (k *keeper) together(ctx context.Context, list []*inode) (left []*inode) {
-	for len(list) > 1 && k.fs.cache.on() {
-		part := list[:min(len(list), most)]
+// commitInBatches commits many files per call, and returns those that must be committed singly.
+func (k *replayBuffer) commitInBatches(ctx context.Context, list []*inode) (left []*inode) {
+	for len(list) > 1 && k.fs.cache.enabled() {
+		part := list[:min(len(list), maxFilesPerCommit)]
 		list = list[len(part):]
 		below, inos := make([]uint64, len(part)), make([]fsapi.Ino, len(part))
 		mark, _ := k.fs.cache.mark()
 		for n, i := range part {
-			below[n], inos[n] = i.answered(), i.ino
+			below[n], inos[n] = i.ackedBelow(), i.ino
 		}
 		var a message.Attrs
-		if k.fs.ask(ctx, message.OpCommits, &message.Nodes{Inos: inos}, &a) != nil {
+		if k.fs.call(ctx, message.OpCommits, &message.Nodes{Inos: inos}, &a) != nil {
 			return append(left, append(part, list...)...)
 		}
 		done := make(map[fsapi.Ino]*fsapi.Attr, len(a.List))
@@ -222,8 +220,8 @@ func (k *keeper) together(ctx context.Context, list []*inode) (left []*inode) {
 		}
 		for n, i := range part {
 			if attr := done[i.ino]; attr != nil {
-				i.durable(below[n])
-				k.fs.cache.stored(mark, i.ino, attr)
+				i.dropCommitted(below[n])
+				k.fs.cache.fillAfterCommit(mark, i.ino, attr)
 			} else {
 				left = append(left, i)
 			}
@@ -232,15 +230,15 @@ func (k *keeper) together(ctx context.Context, list []*inode) (left []*inode) {
 	return append(left, list...)
 }
 
-// all makes everything durable.
-func (k *keeper) all(ctx context.Context) error {
+// commitAll commits every write. It returns fsapi.Lost with the amount that is left.
+func (k *replayBuffer) commitAll(ctx context.Context) error {
 	err := k.commit(ctx, func(time.Time) bool { return true })
 	if err == nil {
 		return nil
 	}
 	files, bytes := 0, int64(0)
-	for _, i := range k.fs.all() {
-		if !i.oldest().IsZero() {
+	for _, i := range k.fs.allInodes() {
+		if !i.oldestUncommitted().IsZero() {
 			files++
 		}
 	}
@@ -253,78 +251,76 @@ func (k *keeper) all(ctx context.Context) error {
 	return fsapi.Errorf(fsapi.Lost, "%d files with %d bytes that were written could not be saved on the server: %w", files, bytes, err)
 }
 
-// notify lets the server forget what will not be repeated.
-func (k *keeper) notify() {
+// reportCommitted lets the server forget the writes that will not be replayed.
+func (k *replayBuffer) reportCommitted() {
 	k.mu.Lock()
-	done := k.done
-	k.done = nil
+	done := k.committed
+	k.committed = nil
 	k.mu.Unlock()
 	if len(done) > 0 {
-		k.fs.notify(message.NoticeSettled, &message.Settled{Files: done}) // else it remembers a little longer than it must
+		k.fs.notify(message.NoticeCommitted, &message.Committed{Files: done}) // else it remembers a little longer than it must
 	}
-	if k.untidy += len(done); k.untidy >= tidyEvery {
-		k.untidy = 0
-		k.tidy()
+	if k.sinceTrim += len(done); k.sinceTrim >= trimEvery {
+		k.sinceTrim = 0
+		k.trimServerRecords()
 	}
 }
 
-// tidyEvery is after how many settled files the server is asked to remove its notes of them.
-const tidyEvery = 1024
+// trimEvery is the number of committed files between calls of trimServerRecords.
+const trimEvery = 1024
 
-// tidy has the server remove its stored notes of changes that will not be repeated.
-func (k *keeper) tidy() {
+// trimServerRecords makes the server delete its stored records of writes that will not be replayed.
+func (k *replayBuffer) trimServerRecords() {
 	// After an error the next call removes them. An older server keeps them until the session ends.
-	_ = k.fs.ask(k.fs.ctx, message.OpTidy, &message.Number{N: int64(k.floor())}, &message.Empty{})
+	_ = k.fs.call(k.fs.ctx, message.OpTrimRecords, &message.Number{N: int64(k.replayFloor())}, &message.Empty{})
 }
 
-// floor is a number below which no change of any file will ever be sent again. All files go on from above the highest number so
-// far, so that one which stays open does not hold the next floor down.
-func (k *keeper) floor() uint64 {
+// replayFloor returns a number below which no write of any file will be resent. It advances all files past the highest
+// number so far, so that an idle open file does not hold the next floor down.
+func (k *replayBuffer) replayFloor() uint64 {
 	fs := k.fs
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, i := range fs.inodes {
 		i.mu.Lock()
-		fs.highest = max(fs.highest, i.next)
+		fs.maxWriteNumber = max(fs.maxWriteNumber, i.next)
 		i.mu.Unlock()
 	}
-	floor := fs.highest + 1
+	floor := fs.maxWriteNumber + 1
 	for _, i := range fs.inodes {
 		i.mu.Lock()
-		i.next = max(i.next, fs.highest+1)
-		floor = min(floor, i.answeredLocked())
-		if len(i.kept) > 0 {
-			floor = min(floor, i.kept[0].Number)
+		i.next = max(i.next, fs.maxWriteNumber+1)
+		floor = min(floor, i.ackedBelowLocked())
+		if len(i.uncommitted) > 0 {
+			floor = min(floor, i.uncommitted[0].Number)
 		}
 		i.mu.Unlock()
 	}
 	return floor
 }
 
-// all are the inodes there are something to remember of.
-func (fs *FS) all() []*inode {
+func (fs *FS) allInodes() []*inode {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	return slices.Collect(maps.Values(fs.inodes))
 }
 
-// supply sends what was written by one call again: the machine that had it for the server has lost it.
-func (fs *FS) supply(m message.Wanted) {
-	data, ok := fs.keep.written(m)
-	head := message.Marshal(&message.Supply{Wanted: m, None: !ok})
+// resendWrite sends the bytes of a write that a node's staging buffer has lost.
+func (fs *FS) resendWrite(m message.WriteID) {
+	data, ok := fs.replay.findWrite(m)
+	head := message.Marshal(&message.Resend{WriteID: m, None: !ok})
 	for l := (*link)(nil); ; {
 		var err error
-		if l, err = fs.connected(fs.ctx, l, nil); err != nil {
+		if l, err = fs.awaitLink(fs.ctx, l, nil); err != nil {
 			return
 		}
-		if _, _, err = l.of(message.OpSupply).Call(fs.ctx, message.OpSupply, head, data, nil); !errors.Is(err, rpc.ErrBroken) {
+		if _, _, err = l.connFor(message.OpResend).Call(fs.ctx, message.OpResend, head, data, nil); !errors.Is(err, rpc.ErrBroken) {
 			return // an error: the server asks again
 		}
 	}
 }
 
-// written is what a call wrote that is not durable yet.
-func (k *keeper) written(m message.Wanted) (data []byte, ok bool) {
+func (k *replayBuffer) findWrite(m message.WriteID) (data []byte, ok bool) {
 	k.fs.mu.Lock()
 	i := k.fs.inodes[m.Ino]
 	k.fs.mu.Unlock()
@@ -333,7 +329,7 @@ func (k *keeper) written(m message.Wanted) (data []byte, ok bool) {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, list := range [][]*kept{i.kept, i.out} {
+	for _, list := range [][]*pendingWrite{i.uncommitted, i.inFlight} {
 		for _, c := range list {
 			if c.Number == m.Number && c.data != nil {
 				return c.data, true

@@ -158,7 +158,7 @@ func TestOnlyTheLockIsLost(t *testing.T) {
 				c, err := dial(ctx)
 				return &frozen{Conn: c, ice: cold}, err
 			}
-			o.Rests = func(pid, process uint32) bool { return pid == process }
+			o.DependsOnLock = func(pid, process uint32) bool { return pid == process }
 		})
 		second := r.client(nil)
 		by := func(pid uint32) context.Context { return vfs.WithCaller(t.Context(), vfs.Caller{Pid: pid}) }

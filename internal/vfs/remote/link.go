@@ -13,43 +13,44 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// link is the two connections to the server. Where one is lost both are given up.
+// link is the pair of connections to the server. If one is lost, both are closed. A new link carries ordinary calls
+// only after all replies from the old one are applied and the FS has reclaimed its state.
 type link struct {
 	control, bulk *rpc.Client
 	session       fsapi.SessionID
 	epoch         int // of the session
 
 	mu    sync.Mutex
-	noted sync.Cond // calls is 0
-	calls int       // that were sent, and whose answers are not noted yet; guarded by mu
-	over  bool      // no more are sent; guarded by mu
+	idle  sync.Cond // calls is 0
+	calls int       // sent, with replies not yet applied; guarded by mu
+	ended bool      // no more are sent; guarded by mu
 }
 
-// begin says that a call is to be sent, whose answer will be noted before done is called. false: the link is lost.
-func (l *link) begin() bool {
+// beginCall returns false if the link has ended. Otherwise call endCall after applying the reply.
+func (l *link) beginCall() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.over {
+	if !l.ended {
 		l.calls++
 	}
-	return !l.over
+	return !l.ended
 }
 
-func (l *link) done() {
+func (l *link) endCall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.calls--; l.calls == 0 {
-		l.noted.Broadcast()
+		l.idle.Broadcast()
 	}
 }
 
-// end gives the link up. What was answered over it is noted when end returns.
-func (l *link) end() {
+// closeAndDrain closes the link, and waits until all its replies are applied.
+func (l *link) closeAndDrain() {
 	l.close()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.over = true; l.calls > 0; {
-		l.noted.Wait()
+	for l.ended = true; l.calls > 0; {
+		l.idle.Wait()
 	}
 }
 
@@ -61,10 +62,9 @@ func (l *link) close() {
 	}
 }
 
-// of is the connection for a call.
-func (l *link) of(op uint16) *rpc.Client {
+func (l *link) connFor(op uint16) *rpc.Client {
 	switch op {
-	case message.OpRead, message.OpWrite, message.OpSupply, message.OpReadDir, message.OpReadNames:
+	case message.OpRead, message.OpWrite, message.OpResend, message.OpReadDir, message.OpReadNames:
 		return l.bulk
 	}
 	return l.control
@@ -73,15 +73,14 @@ func (l *link) of(op uint16) *rpc.Client {
 // Pauses between attempts to connect. They are shorter than the time that a server waits for its clients after a
 // restart.
 const (
-	firstPause = 50 * time.Millisecond
-	lastPause  = time.Second
+	minBackoff = 50 * time.Millisecond
+	maxBackoff = time.Second
 )
 
-// dialing is how long an attempt may take.
-const dialing = 10 * time.Second
+const dialTimeout = 10 * time.Second
 
-// final reports whether the server will not have us, now or later.
-func final(err error) bool {
+// isRefusal reports whether the server has rejected this client, so that calls should fail instead of waiting.
+func isRefusal(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Unauthorized, fsapi.Access, fsapi.NotSupported, fsapi.NotExist:
 		return !errors.Is(err, rpc.ErrBroken)
@@ -89,28 +88,28 @@ func final(err error) bool {
 	return false
 }
 
-// stay keeps the FS connected until it is closed.
-func (fs *FS) stay(l *link) {
+// keepConnected keeps the FS connected until it is closed.
+func (fs *FS) keepConnected(l *link) {
 	for {
 		select {
 		case <-l.control.Done():
 		case <-l.bulk.Done():
 		case <-fs.ctx.Done():
-			l.end()
+			l.closeAndDrain()
 			return
 		}
-		l.end()
-		fs.lease.stop(false) // the next server may have none
-		fs.publish(nil, nil)
+		l.closeAndDrain()
+		fs.lease.release(false) // the next server may have none
+		fs.setLink(nil, nil)
 		if fs.ctx.Err() != nil {
 			return
 		}
 		if fs.leaving.Load() {
-			fs.publish(nil, fsapi.Errorf(fsapi.Closed, "the volume is closed"))
+			fs.setLink(nil, fsapi.Errorf(fsapi.Closed, "the volume is closed"))
 			return
 		}
 		if why := fs.revoked.Load(); why != nil {
-			fs.publish(nil, *why)
+			fs.setLink(nil, *why)
 			fs.o.Log.Error("the server has ended this mount: unmount it", "err", *why)
 			if fs.o.Revoked != nil {
 				fs.o.Revoked()
@@ -132,9 +131,9 @@ const refusedLimit = time.Hour
 
 // reconnect tries until it succeeds; nil: the FS was closed, or its credential is not accepted any more.
 func (fs *FS) reconnect() *link {
-	said := ""
-	var unknown time.Time // since when the credential is refused; zero: it is not
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	logged := ""
+	var refusedSince time.Time // since when the credential is refused; zero: it is not
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
 		l, err := fs.connect(fs.ctx)
 		if err == nil {
 			return l
@@ -142,13 +141,13 @@ func (fs *FS) reconnect() *link {
 		if fs.ctx.Err() != nil {
 			return nil
 		}
-		if final(err) {
-			fs.publish(nil, err)
-			if said != err.Error() {
-				said = err.Error()
-				fs.cache.start(0, false)
-				fs.cachedOpens.outdate(0)
-				fs.watch.Tell(fsapi.Change{Kind: fsapi.ChangeUnknown})
+		if isRefusal(err) {
+			fs.setLink(nil, err)
+			if logged != err.Error() {
+				logged = err.Error()
+				fs.cache.reset(0, false)
+				fs.cachedOpens.markStale(0)
+				fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
 				if !fs.o.ClosedWithVolume || !errors.Is(err, fsapi.NotExist) {
 					fs.o.Log.Error("the server refuses this client; retrying", "err", err)
 				}
@@ -156,14 +155,14 @@ func (fs *FS) reconnect() *link {
 		}
 		switch now := fs.o.Clock.Now(); {
 		case !errors.Is(err, fsapi.Unauthorized):
-			unknown = time.Time{}
-		case unknown.IsZero():
-			unknown = now
-		case now.Sub(unknown) >= refusedLimit:
+			refusedSince = time.Time{}
+		case refusedSince.IsZero():
+			refusedSince = now
+		case now.Sub(refusedSince) >= refusedLimit:
 			fs.o.Log.Error("the server still refuses this client, which has stopped retrying: unmount it", "err", err)
 			return nil
 		default:
-			pause = max(pause, now.Sub(unknown)/4)
+			pause = max(pause, now.Sub(refusedSince)/4)
 		}
 		if clock.Sleep(fs.ctx, fs.o.Clock, pause) != nil {
 			return nil
@@ -171,14 +170,14 @@ func (fs *FS) reconnect() *link {
 	}
 }
 
-// publish says how the server can be reached now.
-func (fs *FS) publish(l *link, refused error) {
+// setLink publishes the current link or the server's refusal, and wakes waiting calls.
+func (fs *FS) setLink(l *link, refused error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	fs.up, fs.refused = l, refused
+	fs.link, fs.refused = l, refused
 	fs.linked.Store(l != nil)
-	close(fs.changed)
-	fs.changed = make(chan struct{})
+	close(fs.linkChanged)
+	fs.linkChanged = make(chan struct{})
 }
 
 // deadline bounds how long a call waits that was not sent yet.
@@ -196,22 +195,22 @@ func deadlineOf(ctx context.Context, fs *FS) *deadline {
 	return &deadline{fs, ctx, fs.o.Clock.Now()}
 }
 
-// check returns fsapi.TimedOut once the deadline has passed. A patient call ends only with its context then.
+// check returns fsapi.TimedOut once the deadline has passed, unless Options.NoTimeout exempts the call.
 func (p *deadline) check() error {
 	if p == nil || p.fs.o.Clock.Now().Sub(p.since) < p.fs.o.Timeout {
 		return nil
 	}
-	if patient := p.fs.o.Patient; patient != nil && patient(p.ctx) {
-		return ended(p.ctx)
+	if exempt := p.fs.o.NoTimeout; exempt != nil && exempt(p.ctx) {
+		return contextError(p.ctx)
 	}
 	return fsapi.Errorf(fsapi.TimedOut, "the server of volume %s is unreachable: retrying until it is back", p.fs.volume)
 }
 
-// connected waits for a link other than one that was lost.
-func (fs *FS) connected(ctx context.Context, lost *link, p *deadline) (*link, error) {
+// awaitLink waits for a link other than one that was lost.
+func (fs *FS) awaitLink(ctx context.Context, lost *link, p *deadline) (*link, error) {
 	for {
 		fs.mu.Lock()
-		up, changed := fs.up, fs.changed
+		up, changed := fs.link, fs.linkChanged
 		fs.mu.Unlock()
 		switch {
 		case fs.ctx.Err() != nil:
@@ -222,15 +221,15 @@ func (fs *FS) connected(ctx context.Context, lost *link, p *deadline) (*link, er
 		if err := p.check(); err != nil {
 			return nil, err
 		}
-		if err := fs.await(ctx, changed); err != nil {
+		if err := fs.waitOrPoll(ctx, changed); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// await returns when changed is closed, or after a while. An error: who waits is there no more, the server refuses this client, or the FS
-// is closed.
-func (fs *FS) await(ctx context.Context, changed <-chan struct{}) error {
+// waitOrPoll waits until changed is closed, but at most maxBackoff; callers loop. It fails if ctx has ended, the
+// calling process is exiting, the server refuses this client, or the FS is closed.
+func (fs *FS) waitOrPoll(ctx context.Context, changed <-chan struct{}) error {
 	fs.mu.Lock()
 	refused := fs.refused
 	fs.mu.Unlock()
@@ -242,7 +241,7 @@ func (fs *FS) await(ctx context.Context, changed <-chan struct{}) error {
 	}
 	select {
 	case <-changed:
-	case <-fs.o.Clock.After(lastPause): // to see whether who waits is still there
+	case <-fs.o.Clock.After(maxBackoff): // to check the calling process again
 	case <-fs.ctx.Done():
 		return fsapi.Errorf(fsapi.Closed, "the volume is closed")
 	case <-ctx.Done():
@@ -251,35 +250,36 @@ func (fs *FS) await(ctx context.Context, changed <-chan struct{}) error {
 	return nil
 }
 
-// connect opens both connections, and brings back what the server does not know any more.
+// connect opens and publishes a link, after reclaiming the state that the server lacks.
 func (fs *FS) connect(ctx context.Context) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialing)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	l := &link{}
-	l.noted.L = &l.mu
-	w, first, err := fs.join(ctx, l)
-	if err == nil && (w.State != message.StateThere || fs.owes) {
+	l.idle.L = &l.mu
+	w, first, err := fs.handshake(ctx, l)
+	if err == nil && (w.State != message.StateLive || fs.reclaimPending) {
 		err = fs.reclaim(l, w.State == message.StateNew && !first)
-		fs.owes = err != nil && w.State != message.StateRestored // else the server knows whether it has all
+		fs.reclaimPending = err != nil && w.State != message.StateRestored // else the server knows whether it has all
 	}
 	if err != nil {
 		l.close()
 		return nil, err
 	}
 	if !first { // before any call is answered: a lock must not be granted on top of outdated caches
-		fs.watch.Tell(fsapi.Change{Kind: fsapi.ChangeUnknown})
+		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
 	}
 	fs.o.ServersChanged()
-	fs.holders.publish(fs, l)
+	fs.nfsClients.publishLink(fs, l)
 	return l, nil
 }
 
-// join connects l to the session that there is, or to a new one. first says that there was none before.
-func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool, err error) {
+// handshake dials both connections, resumes or creates the session, and applies its lock losses. first means that the
+// FS had no session before.
+func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first bool, err error) {
 	fs.mu.Lock()
 	hello := message.Hello{
-		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, Heard: fs.heard,
-		Yields: true, Leases: true, Supplies: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(), Selective: fs.o.Selective,
+		Session: fs.session, Volume: fs.o.Volume, Number: fs.number, Born: fs.born, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, Quiet: fs.o.Door, AckedLoss: fs.ackedLoss,
+		RevocableLocks: true, Leases: true, CanResend: true, Follows: true, Direct: true, Hosts: fs.hosts.Load(), Selective: fs.o.Selective,
 	}
 	fs.mu.Unlock()
 	first = hello.Session == 0
@@ -288,20 +288,20 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 	}
 	if fs.o.Silence != nil {
 		if silence := fs.o.Silence(); silence > 0 {
-			l.control.Alert(silence)
+			l.control.SetIdleTimeout(silence)
 		}
 	}
 	if w.User != nil && fs.o.LocalUser != nil {
-		fs.owners.Store(&owners{w.User, *fs.o.LocalUser})
+		fs.idMap.Store(&idMap{w.User, *fs.o.LocalUser})
 	}
-	fs.cache.start(time.Duration(w.Lease)*time.Millisecond, w.Confined)
-	fs.cachedOpens.outdate(0)
+	fs.cache.reset(time.Duration(w.Lease)*time.Millisecond, w.Confined)
+	fs.cachedOpens.markStale(0)
 	if w.Session != hello.Session {
-		hello.Heard = 0
+		hello.AckedLoss = 0
 	}
 	for _, loss := range w.Losses {
-		fs.lostLock(loss.Ino)
-		hello.Heard = loss.Number
+		fs.onLockLoss(loss.Ino)
+		hello.AckedLoss = loss.Number
 	}
 	if w.Number != 0 {
 		fs.number = w.Number
@@ -318,7 +318,7 @@ func (fs *FS) join(ctx context.Context, l *link) (w message.Welcome, first bool,
 	if w.Session != fs.session {
 		fs.epoch++
 	}
-	fs.session, l.session, l.epoch, fs.heard = w.Session, w.Session, fs.epoch, hello.Heard
+	fs.session, l.session, l.epoch, fs.ackedLoss = w.Session, w.Session, fs.epoch, hello.AckedLoss
 	if first {
 		fs.volume = w.Volume
 	}
@@ -330,11 +330,11 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	if err != nil {
 		return nil, err
 	}
-	p, placed := conn.(Placed)
-	if placed {
+	p, routed := conn.(RoutedConn)
+	if routed {
 		conn, hello.Volume, hello.Number = p.Conn, p.Volume, p.Number
 	}
-	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, message.Marshal(hello), fs.noticed)
+	c, b, err := rpc.Connect(ctx, conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, message.Marshal(hello), fs.onNotice)
 	if p.Unsure && errors.Is(err, fsapi.NotExist) {
 		return nil, fsapi.Errorf(fsapi.Busy, "the volume has moved, and it is not known yet where: %s", err.Error())
 	}
@@ -348,85 +348,84 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	return c, nil
 }
 
-// notifyStep is how long who watches may take to act on a change before its author gets an answer. A kernel may need something
-// for that which it has only after another change.
-const notifyStep = 20 * time.Millisecond
+// watcherTimeout is how long an acknowledgement waits for watchers. It is short because a kernel's invalidation may
+// need a lock that one of this FS's own blocked changes holds.
+const watcherTimeout = 20 * time.Millisecond
 
-// notifySteps is how many times as long it may take while this FS has no call under way that could be such a change: the
-// machine is merely busy then.
-const notifySteps = 25
+// watcherAttempts is how often that wait is repeated while no such change is in flight, and the machine is merely busy.
+const watcherAttempts = 25
 
-// noticed takes what the server says unasked.
-func (fs *FS) noticed(op uint16, head []byte) {
+// onNotice handles a notice from the server. It must not wait for a call.
+func (fs *FS) onNotice(op uint16, head []byte) {
 	if op == message.NoticeServers {
 		fs.o.ServersChanged()
 		return
 	}
 	if op == message.NoticeArrived {
-		yield(fs, head)
+		onArrivalNotice(fs, head)
 		return
 	}
-	if op == message.NoticeHolderWanted || op == message.NoticeEvict {
-		fs.holders.noticed(fs, op, head)
+	if op == message.NoticeConflict || op == message.NoticeEvict {
+		fs.nfsClients.onNotice(fs, op, head)
 		return
 	}
 	if op == message.NoticeRecall {
-		fs.lease.stop(true)
+		fs.lease.release(true)
 		return
 	}
-	var w message.Wanted
-	if op == message.NoticeWanted && message.Unmarshal(head, &w) == nil {
-		fs.running.Go(func() { fs.supply(w) })
+	var w message.WriteID
+	if op == message.NoticeResend && message.Unmarshal(head, &w) == nil {
+		fs.running.Go(func() { fs.resendWrite(w) })
 		return
 	}
 	var m message.Changes
-	if op != message.NoticeChanges || fs.owners.Load().decode(head, &m) != nil {
+	if op != message.NoticeChanges || fs.idMap.Load().decode(head, &m) != nil {
 		return
 	}
 	if m.Revoked != "" {
 		why := fsapi.Errorf(fsapi.Unauthorized, "%s", m.Revoked)
 		fs.revoked.Store(&why)
-		fs.lease.stop(false)
+		fs.lease.release(false)
 	}
-	var opened []*cachedOpen
+	var stale []*cachedOpen
 	if m.Forget {
-		fs.cache.changed(&fsapi.Change{Kind: fsapi.ChangeUnknown}, false)
+		fs.cache.applyChange(&fsapi.Change{Kind: fsapi.ChangeUnknown}, false)
 	}
 	for n := range m.List {
 		c := &m.List[n]
-		fs.cache.changed(c, n < len(m.Own) && m.Own[n])
+		fs.cache.applyChange(c, n < len(m.Own) && m.Own[n])
 		if c.Kind != fsapi.ChangeCreate && c.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened
-			opened = append(opened, fs.cachedOpens.outdate(c.Ino)...)
+			stale = append(stale, fs.cachedOpens.markStale(c.Ino)...)
 		}
 	}
-	fs.cache.dirs(m.Dirs)
-	fs.watch.Tell(m.List...)
+	fs.cache.fillDirAttrs(m.Dirs)
+	fs.watch.Notify(m.List...)
 	switch {
 	case m.Number != 0:
-		fs.running.Go(func() { fs.acknowledge(m.Number, opened) })
-	case len(opened) > 0:
-		fs.running.Go(func() { openAll(fs.ctx, opened) })
+		fs.running.Go(func() { fs.acknowledge(m.Number, stale) })
+	case len(stale) > 0:
+		fs.running.Go(func() { promoteAll(fs.ctx, stale) })
 	}
 }
 
-// acknowledge says that nobody here believes any more what was before some changes.
-func (fs *FS) acknowledge(number uint64, opened []*cachedOpen) {
-	openAll(fs.ctx, opened)
-	for n := 0; fs.o.Told != nil && n < notifySteps; n++ {
-		ctx, cancel := context.WithTimeout(fs.ctx, notifyStep)
-		err := fs.o.Told(ctx) // else who watches acts on it soon
+// acknowledge confirms an invalidation, after promoting stale handles and waiting for the watchers.
+func (fs *FS) acknowledge(number uint64, stale []*cachedOpen) {
+	promoteAll(fs.ctx, stale)
+	for n := 0; fs.o.AwaitWatchers != nil && n < watcherAttempts; n++ {
+		ctx, cancel := context.WithTimeout(fs.ctx, watcherTimeout)
+		err := fs.o.AwaitWatchers(ctx) // else who watches acts on it soon
 		cancel()
 		if err == nil || fs.slots.busy() {
 			break
 		}
 	}
-	fs.notify(message.NoticeHeard, &message.Heard{Number: number}) // else the lease ends
+	fs.notify(message.NoticeInvalidated, &message.Invalidated{Number: number}) // else the lease ends
 }
 
-// notify tells the server something that it can do without. It comes before any call over the control connection that is made later.
+// notify sends a best-effort notice. It precedes any later call on the control connection.
 func (fs *FS) notify(op uint16, m message.Message) {
 	fs.mu.Lock()
-	l := fs.up
+	l := fs.link
 	fs.mu.Unlock()
 	if l != nil {
 		_ = l.control.Notify(op, message.Marshal(m))

@@ -10,12 +10,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// locks are those of an inode that this machine would take again from another server. While a call is under way they are
-// the weaker of what there was before it, and what there is after it: others may have got the rest already.
-type locks struct {
-	held    []heldLock // of an owner not overlapping; guarded by inode.mu
-	changes int        // of held; guarded by inode.mu
-	doubts  []doubt    // guarded by inode.mu
+// lockSet is the locks of an inode that the FS would reclaim at a new server. Invariant: it never has more than the server has
+// granted. During a call it has the weaker of the old and the requested lock, since others may already have got the rest.
+type lockSet struct {
+	held        []heldLock        // those of one owner do not overlap; guarded by inode.mu
+	version     int               // of held; guarded by inode.mu
+	interrupted []interruptedLock // guarded by inode.mu
 }
 
 // heldLock is a lock, and the file that it was taken through.
@@ -26,19 +26,19 @@ type heldLock struct {
 	converting bool
 }
 
-// doubt is a lock whose caller was interrupted by a signal.
-type doubt struct {
+// interruptedLock is a cancelled lock call whose outcome is unknown.
+type interruptedLock struct {
 	vfs.Lock
-	known <-chan struct{} // closed when the server has what there was before
+	resolved <-chan struct{} // closed when the server's locks are restored
 }
 
-func (h *heldLock) of(l *vfs.Lock) bool { return h.Flock == l.Flock && h.Owner == l.Owner }
+func (h *heldLock) sameOwner(l *vfs.Lock) bool { return h.Flock == l.Flock && h.Owner == l.Owner }
 
 func (h *heldLock) overlaps(l *vfs.Lock) bool {
-	return h.of(l) && (l.Flock || h.Start <= l.End && l.Start <= h.End)
+	return h.sameOwner(l) && (l.Flock || h.Start <= l.End && l.Start <= h.End)
 }
 
-// outside are the parts of h that l leaves alone.
+// outside returns the parts of h that l does not cover.
 func (h heldLock) outside(l *vfs.Lock) (parts []heldLock) {
 	switch {
 	case !h.overlaps(l):
@@ -59,7 +59,7 @@ func (h heldLock) outside(l *vfs.Lock) (parts []heldLock) {
 	return parts
 }
 
-// inside is the part of h that l is about.
+// inside returns the part of h that l covers.
 func (h heldLock) inside(l *vfs.Lock) heldLock {
 	if !l.Flock {
 		h.Start, h.End = max(h.Start, l.Start), min(h.End, l.End)
@@ -67,8 +67,8 @@ func (h heldLock) inside(l *vfs.Lock) heldLock {
 	return h
 }
 
-// put replaces what an owner holds of a range.
-func (k *locks) put(l vfs.Lock, parts ...heldLock) {
+// replaceRange replaces the locks of l's owner in l's range with parts.
+func (k *lockSet) replaceRange(l vfs.Lock, parts ...heldLock) {
 	held := make([]heldLock, 0, len(k.held)+2)
 	for _, h := range k.held {
 		held = append(held, h.outside(&l)...)
@@ -78,12 +78,11 @@ func (k *locks) put(l vfs.Lock, parts ...heldLock) {
 			held = append(held, p)
 		}
 	}
-	k.held = joined(held)
-	k.changes++
+	k.held = mergeAdjacent(held)
+	k.version++
 }
 
-// joined has one lock for those of an owner that adjoin.
-func joined(held []heldLock) []heldLock {
+func mergeAdjacent(held []heldLock) []heldLock {
 	slices.SortStableFunc(held, func(a, b heldLock) int { return cmp.Compare(a.Start, b.Start) })
 	out, last := held[:0], map[vfs.LockOwner]int{}
 	for _, h := range held {
@@ -99,8 +98,8 @@ func joined(held []heldLock) []heldLock {
 	return out
 }
 
-// parts are what an owner holds of a range, in order: also what it does not hold.
-func (k *locks) parts(l vfs.Lock) (parts []heldLock) {
+// splitRange returns the locks of l's owner in l's range, in order, with LockNone for the gaps.
+func (k *lockSet) splitRange(l vfs.Lock) (parts []heldLock) {
 	from := l.Start
 	for _, h := range k.held {
 		if !h.overlaps(&l) {
@@ -111,25 +110,25 @@ func (k *locks) parts(l vfs.Lock) (parts []heldLock) {
 			return []heldLock{h}
 		}
 		if h.Start > from {
-			parts = append(parts, heldLock{Lock: gap(l, from, h.Start-1)})
+			parts = append(parts, heldLock{Lock: unlockedRange(l, from, h.Start-1)})
 		}
 		if parts = append(parts, h); h.End == l.End {
 			return parts
 		}
 		from = h.End + 1
 	}
-	return append(parts, heldLock{Lock: gap(l, from, l.End)})
+	return append(parts, heldLock{Lock: unlockedRange(l, from, l.End)})
 }
 
-func gap(l vfs.Lock, start, end int64) vfs.Lock {
+func unlockedRange(l vfs.Lock, start, end int64) vfs.Lock {
 	l.Type, l.Start, l.End = vfs.LockNone, start, end
 	return l
 }
 
-// begin notes what a call gives up, before it is sent. waits says that it asks for more than there is; changed that
-// something was noted.
-func (k *locks) begin(l vfs.Lock, wait bool) (waits, changed bool) {
-	parts := k.parts(l)
+// applyDowngrade records the releasing part of a call before it is sent. waits reports that the call also acquires
+// something, changed that the set was modified.
+func (k *lockSet) applyDowngrade(l vfs.Lock, wait bool) (waits, changed bool) {
+	parts := k.splitRange(l)
 	for n := range parts {
 		p := &parts[n]
 		switch {
@@ -143,72 +142,72 @@ func (k *locks) begin(l vfs.Lock, wait bool) (waits, changed bool) {
 		}
 	}
 	if changed {
-		k.put(l, parts...)
+		k.replaceRange(l, parts...)
 	}
 	return waits, changed
 }
 
 // SetLock implements vfs.File. A call that is interrupted leaves the locks as they were.
 func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return err
 	}
 	if err := vfs.CheckLock(&l, f.flags); err != nil {
 		return err
 	}
-	f.fs.lease.share(f.i.ino)
-	if err := f.fs.lease.drain(ctx); err != nil {
+	f.fs.lease.releaseIfCovers(f.i.ino)
+	if err := f.fs.lease.flushAll(ctx); err != nil {
 		return err
 	}
 	if l.Type != vfs.LockNone {
-		if err := f.i.certain(ctx, l); err != nil {
+		if err := f.i.awaitInterrupted(ctx, l); err != nil {
 			return err
 		}
 	}
 	f.i.mu.Lock()
-	waits, changed := f.i.locks.begin(l, wait)
+	waits, changed := f.i.locks.applyDowngrade(l, wait)
 	f.i.mu.Unlock()
-	known, err := f.fs.try(ctx, &outcome{
-		op: message.OpSetLock, q: &message.Lock{Handle: f.handle, Lock: l, Wait: wait, NoWait: f.noWait}, a: &message.Empty{}, brief: !waits,
-		noted: func() { f.i.locked(l, f) },
-		later: func(made bool) {
+	resolved, err := f.fs.execute(ctx, &onceCall{
+		op: message.OpSetLock, q: &message.Lock{Handle: f.handle, Lock: l, Wait: wait, NoWait: f.noWait}, a: &message.Empty{}, uninterruptible: !waits,
+		onReply: func() { f.i.recordLock(l, f) },
+		onResolved: func(made bool) {
 			if made || changed {
-				f.restore(l)
+				f.restoreLocks(l)
 			}
 		},
 	})
 	switch {
-	case known != nil:
-		f.i.doubt(l, known)
+	case resolved != nil:
+		f.i.addInterrupted(l, resolved)
 	case err != nil && changed:
-		f.restore(l)
+		f.restoreLocks(l)
 	case err == nil && l.Type != vfs.LockNone:
-		if err = f.usable(); err != nil { // it was closed meanwhile, or has lost another lock
-			f.i.locked(gap(l, l.Start, l.End), f)
-			f.restore(l)
+		if err = f.checkUsable(); err != nil { // it was closed meanwhile, or has lost another lock
+			f.i.recordLock(unlockedRange(l, l.Start, l.End), f)
+			f.restoreLocks(l)
 		}
 	}
 	return err
 }
 
-// locked notes a lock that was taken or released.
-func (i *inode) locked(l vfs.Lock, via *file) {
+// recordLock notes a lock that was taken or released.
+func (i *inode) recordLock(l vfs.Lock, via *file) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.locks.put(l, heldLock{Lock: l, via: via})
+	i.locks.replaceRange(l, heldLock{Lock: l, via: via})
 }
 
-// restore has the server hold what is noted of a range, after a call whose caller had given up.
-func (f *file) restore(l vfs.Lock) {
+// restoreLocks resets the server's locks in a range to the recorded ones, after a cancelled or failed call.
+func (f *file) restoreLocks(l vfs.Lock) {
 	for {
 		f.i.mu.Lock()
-		parts, changes := f.i.locks.parts(l), f.i.locks.changes
+		parts, changes := f.i.locks.splitRange(l), f.i.locks.version
 		f.i.mu.Unlock()
 		for _, p := range parts {
-			f.hold(p)
+			f.restoreLock(p)
 		}
 		f.i.mu.Lock()
-		same := f.i.locks.changes == changes
+		same := f.i.locks.version == changes
 		f.i.mu.Unlock()
 		if same || f.fs.ctx.Err() != nil {
 			return
@@ -216,91 +215,87 @@ func (f *file) restore(l vfs.Lock) {
 	}
 }
 
-// hold has the server hold a part of a range as it is noted.
-func (f *file) hold(h heldLock) {
+func (f *file) restoreLock(h heldLock) {
 	handle := f.handle
 	if !h.Flock { // an flock ends with its handle, others do not
 		handle = f.fs.newHandle()
-		if f.fs.ask(f.fs.ctx, message.OpReopen, &message.Reopen{Handle: handle, Ticket: f.ticket}, &message.Empty{}) != nil {
+		if f.fs.call(f.fs.ctx, message.OpReopen, &message.Reopen{Handle: handle, Token: f.token}, &message.Empty{}) != nil {
 			return // the file has gone, with its locks
 		}
-		defer func() { _ = f.fs.release(handle, false) }()
+		defer func() { _ = f.fs.closeHandle(handle, false) }()
 	}
-	err := f.fs.change(f.fs.ctx, message.OpSetLock, &message.Lock{Handle: handle, Lock: h.Lock}, &message.Empty{})
+	err := f.fs.callOnce(f.fs.ctx, message.OpSetLock, &message.Lock{Handle: handle, Lock: h.Lock}, &message.Empty{})
 	if h.Type == vfs.LockNone || f.fs.ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		h.refused(err)
-		f.i.locked(gap(h.Lock, h.Start, h.End), f)
+		h.markLost(err)
+		f.i.recordLock(unlockedRange(h.Lock, h.Start, h.End), f)
 		return
 	}
 	if h.converting {
 		h.converting = false
 		f.i.mu.Lock()
 		defer f.i.mu.Unlock()
-		f.i.locks.put(h.Lock, h)
-		f.i.locks.changes-- // it says the same
+		f.i.locks.replaceRange(h.Lock, h)
+		f.i.locks.version-- // the locks are the same
 	}
 }
 
-// refused gives up a lock that the server does not give again.
-func (h *heldLock) refused(err error) {
+// markLost fails the handle of a lock that could not be taken again.
+func (h *heldLock) markLost(err error) {
 	if !h.converting { // else its owner expects that
 		err = fsapi.Wrap(fsapi.Lost, err, "take a lock again")
-		h.via.gone.Store(&err)
+		h.via.fatalErr.Store(&err)
 	}
 }
 
-// doubt notes an interrupted call.
-func (i *inode) doubt(l vfs.Lock, known <-chan struct{}) {
+func (i *inode) addInterrupted(l vfs.Lock, resolved <-chan struct{}) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.locks.doubts = append(i.locks.doubts, doubt{l, known})
+	i.locks.interrupted = append(i.locks.interrupted, interruptedLock{l, resolved})
 }
 
-// certain waits until no doubt is left about what l is to replace: the kernel repeats what a signal interrupted. Nor about what others
-// on this machine have of the range: the server may yet hold a lock for a caller that was told that it has none.
-func (i *inode) certain(ctx context.Context, l vfs.Lock) error {
+// awaitInterrupted waits until all interrupted calls that overlap l are undone. The kernel repeats an interrupted call,
+// and the server may still hold a lock for another owner that was told it has none.
+func (i *inode) awaitInterrupted(ctx context.Context, l vfs.Lock) error {
 	for {
 		i.mu.Lock()
-		at := slices.IndexFunc(i.locks.doubts, func(d doubt) bool {
+		at := slices.IndexFunc(i.locks.interrupted, func(d interruptedLock) bool {
 			return d.Flock == l.Flock && (l.Flock || d.Start <= l.End && l.Start <= d.End)
 		})
 		if at < 0 {
 			i.mu.Unlock()
 			return nil
 		}
-		known := i.locks.doubts[at].known
+		resolved := i.locks.interrupted[at].resolved
 		i.mu.Unlock()
 		select {
-		case <-known:
+		case <-resolved:
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a lock")
 		}
 		i.mu.Lock()
-		i.locks.doubts = slices.DeleteFunc(i.locks.doubts, func(d doubt) bool { return d.known == known })
+		i.locks.interrupted = slices.DeleteFunc(i.locks.interrupted, func(d interruptedLock) bool { return d.resolved == resolved })
 		i.mu.Unlock()
 	}
 }
 
-// unlock notes that locks ended, and reports whether there were any.
-func (i *inode) unlock(ended func(*heldLock) bool) bool {
+// dropLocks removes the matching locks, and reports whether there were any.
+func (i *inode) dropLocks(ended func(*heldLock) bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	n := len(i.locks.held)
 	i.locks.held = slices.DeleteFunc(i.locks.held, func(h heldLock) bool { return ended(&h) })
-	i.locks.changes++
+	i.locks.version++
 	return len(i.locks.held) < n
 }
 
-// unlocked notes that an owner gave up all POSIX locks, and reports whether there were any.
-func (i *inode) unlocked(o vfs.LockOwner) bool {
-	return i.unlock(func(h *heldLock) bool { return !h.Flock && h.Owner == o })
+func (i *inode) dropPOSIXLocks(o vfs.LockOwner) bool {
+	return i.dropLocks(func(h *heldLock) bool { return !h.Flock && h.Owner == o })
 }
 
-// locked reports whether an owner has POSIX locks on an inode.
-func (fs *FS) locked(ino fsapi.Ino, o vfs.LockOwner) bool {
+func (fs *FS) hasPOSIXLocks(ino fsapi.Ino, o vfs.LockOwner) bool {
 	fs.mu.Lock()
 	i := fs.inodes[ino]
 	fs.mu.Unlock()
@@ -312,60 +307,59 @@ func (fs *FS) locked(ino fsapi.Ino, o vfs.LockOwner) bool {
 	return slices.ContainsFunc(i.locks.held, func(h heldLock) bool { return !h.Flock && h.Owner == o })
 }
 
-// unlockedBy notes that a file was closed, which ends its flocks, and reports whether there were any.
-func (i *inode) unlockedBy(f *file) bool {
-	return i.unlock(func(h *heldLock) bool { return h.Flock && h.via == f })
+func (i *inode) dropFlocks(f *file) bool {
+	return i.dropLocks(func(h *heldLock) bool { return h.Flock && h.via == f })
 }
 
-// lock takes a lock again. The file that it was taken through may be closed: POSIX locks are their owner's.
-func (b *reclaimer) lock(i *inode, h heldLock) {
+// reclaimLock takes a lock again. The file that it was taken through may be closed: POSIX locks are their owner's.
+func (b *reclaimer) reclaimLock(i *inode, h heldLock) {
 	handle := h.via.handle
 	if h.via.closed.Load() {
 		handle = i.fs.newHandle()
-		b.ask(message.OpReopen, &message.Reopen{Handle: handle, Ticket: h.via.ticket})
-		defer b.ask(message.OpClose, &message.Range{Handle: handle})
+		b.callBestEffort(message.OpReopen, &message.Reopen{Handle: handle, Token: h.via.token})
+		defer b.callBestEffort(message.OpClose, &message.Range{Handle: handle})
 	}
 	l := h.Lock
 	l.Reclaim = true
-	if err := b.call(message.OpSetLock, &message.Lock{Handle: handle, Lock: l}, nil); err != nil && b.broken() == nil {
-		h.refused(err)
-		i.locked(gap(h.Lock, h.Start, h.End), h.via)
+	if err := b.call(message.OpSetLock, &message.Lock{Handle: handle, Lock: l}, nil); err != nil && b.linkError() == nil {
+		h.markLost(err)
+		i.recordLock(unlockedRange(h.Lock, h.Start, h.End), h.via)
 	}
 }
 
-// changes are the calls that must not be made late by a program whose lock another has.
-var changes = map[uint16]bool{
+// mutatingOps must not be resent for a program that has lost a lock.
+var mutatingOps = map[uint16]bool{
 	message.OpSetattr: true, message.OpMknod: true, message.OpCreate: true, message.OpLink: true, message.OpUnlink: true,
 	message.OpRmdir: true, message.OpRename: true, message.OpSetxattr: true, message.OpRemovexattr: true, message.OpBatch: true,
 	message.OpWrite: true, message.OpTruncate: true, message.OpAllocate: true, message.OpCopyRange: true,
 }
 
-// loseLocks gives up the locks of an inode, which others may have. Files that they were taken through can be used no more. Nor can others
-// be written to: a program may lock a file through one descriptor, and write through another.
+// loseLocks drops the revoked locks of an inode. It fails the handles that took them and all write handles, since a
+// program may lock through one descriptor and write through another.
 func (i *inode) loseLocks() (held []heldLock) {
 	i.mu.Lock()
 	held, i.locks.held = i.locks.held, nil
-	i.locks.changes++
+	i.locks.version++
 	i.mu.Unlock()
 	if len(held) == 0 {
 		return nil
 	}
 	err := fsapi.Errorf(fsapi.Lost, "this mount timed out: other clients may now hold the locks of inode %d", i.ino)
 	for _, h := range held {
-		h.via.gone.Store(&err)
+		h.via.fatalErr.Store(&err)
 	}
 	i.fs.mu.Lock()
 	defer i.fs.mu.Unlock()
 	for _, f := range i.fs.files {
 		if f.i == i && f.flags&vfs.OpenWrite != 0 {
-			f.gone.Store(&err)
+			f.fatalErr.Store(&err)
 		}
 	}
 	return held
 }
 
-// lostLock notes that others may have the locks of a file, before any other call is made.
-func (fs *FS) lostLock(ino fsapi.Ino) {
+// onLockLoss applies a revocation that the handshake reported, before any other call is sent.
+func (fs *FS) onLockLoss(ino fsapi.Ino) {
 	fs.mu.Lock()
 	i := fs.inodes[ino]
 	fs.mu.Unlock()
@@ -376,22 +370,22 @@ func (fs *FS) lostLock(ino fsapi.Ino) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, h := range held {
-		fs.losers = append(fs.losers, h.Pid)
+		fs.lostLockPids = append(fs.lostLockPids, h.Pid)
 	}
 }
 
 func (fs *FS) locksLost() int {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	return len(fs.losers)
+	return len(fs.lostLockPids)
 }
 
-// bereft reports whether a program may have lost a lock after the first n that were lost.
-func (fs *FS) bereft(pid uint32, n int) bool {
+// lostLockSince reports whether a program may have lost a lock after the first n that were lost.
+func (fs *FS) lostLockSince(pid uint32, n int) bool {
 	fs.mu.Lock()
-	losers := fs.losers[n:]
+	losers := fs.lostLockPids[n:]
 	fs.mu.Unlock()
 	return slices.ContainsFunc(losers, func(process uint32) bool {
-		return pid == 0 || process == 0 || fs.o.Rests == nil || fs.o.Rests(pid, process)
+		return pid == 0 || process == 0 || fs.o.DependsOnLock == nil || fs.o.DependsOnLock(pid, process)
 	})
 }

@@ -208,7 +208,7 @@ func TestLossBetweenConnections(t *testing.T) {
 		silent := all[slices.IndexFunc(all, func(s session.Info) bool { return s.Silent > 0 })]
 		conn, err := r.dial(t.Context())
 		r.ok(err)
-		hello := message.Marshal(&message.Hello{Session: silent.ID, Bulk: true, Yields: true})
+		hello := message.Marshal(&message.Hello{Session: silent.ID, Bulk: true, RevocableLocks: true})
 		if c, _, err := rpc.Connect(t.Context(), conn, rpc.Versions{Min: message.Oldest, Max: message.Version}, hello, nil); err == nil {
 			c.Close()
 			t.Error("a client may write that does not know of its loss")

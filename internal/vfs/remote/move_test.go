@@ -21,7 +21,7 @@ func (r *rig) volume() session.Volume {
 }
 
 func (r *rig) freeze() error {
-	r.local.FrozenWith(fsapi.Closed)
+	r.local.SetFrozenError(fsapi.Closed)
 	return r.local.Freeze(r.Context())
 }
 
@@ -30,10 +30,10 @@ func (r *rig) move() {
 	ctx := r.Context()
 	list, err := r.server.Export(r.vol.ID)
 	r.ok(err)
-	notes := map[fsapi.SessionID][]meta.SessionNote{}
+	notes := map[fsapi.SessionID][]meta.ReplayRecord{}
 	for _, t := range list {
 		for last := []byte(nil); ; {
-			page, err := r.meta.SessionNotes(ctx, t.ID, last, 1)
+			page, err := r.meta.SessionRecords(ctx, t.ID, last, 1)
 			if r.ok(err); len(page) == 0 {
 				break
 			}
@@ -46,7 +46,7 @@ func (r *rig) move() {
 	r.key += "another"
 	r.start()
 	for _, t := range list {
-		r.ok(errors.Join(r.server.Import(ctx, r.volume(), t), r.meta.PutSessionNotes(ctx, t.ID, r.vol.ID, notes[t.ID])))
+		r.ok(errors.Join(r.server.Import(ctx, r.volume(), t), r.meta.PutSessionRecords(ctx, t.ID, r.vol.ID, notes[t.ID])))
 	}
 }
 

@@ -25,8 +25,8 @@ func TestSessionsOfNodes(t *testing.T) {
 		most      time.Duration
 	}{
 		{"reachable", host, false, false, session.ReclaimTimeout, time.Minute},
-		{"unreachable", host, true, false, session.Term, session.ReclaimTimeout},
-		{"restarted", host, false, true, 0, session.Term},
+		{"unreachable", host, true, false, session.CacheLeaseTerm, session.ReclaimTimeout},
+		{"restarted", host, false, true, 0, session.CacheLeaseTerm},
 		{"a mount", "two", true, true, session.ReclaimTimeout, time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 // notes counts what the store remembers of all sessions besides their records.
 func (r *rig) notes() (n int) {
 	for _, s := range r.server.List() {
-		list, err := r.meta.SessionNotes(r.Context(), s.ID, nil, math.MaxInt)
+		list, err := r.meta.SessionRecords(r.Context(), s.ID, nil, math.MaxInt)
 		r.ok(err)
 		n += len(list)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// LocalUser is who, on this machine, stands for the user that a session acts as on the server.
+// LocalUser is the local account that is shown in place of the session's user on the server.
 type LocalUser struct {
 	Uid, Gid uint32
 	// Private shows the root directory with mode 0700, so that other local users cannot use the credential.
@@ -16,25 +16,25 @@ type LocalUser struct {
 // nobody is shown for an owner on the server who happens to have an id of the local user.
 const nobody = 65534
 
-// owners translates between the ids of a user on the server and those of the local user. The kernel
+// idMap translates between the ids of a user on the server and those of the local user. The kernel
 // checks modes against what is shown, so that must allow what the server allows.
-type owners struct {
-	there *fsapi.Cred
-	here  LocalUser
+type idMap struct {
+	server *fsapi.Cred
+	local  LocalUser
 }
 
-// everything reports whether the user is root on the server, as one without a uid may be, and not here.
-func (o *owners) everything() bool { return o.there.Uid == 0 && o.here.Uid != 0 }
+// ownsAll reports whether the user is root on the server, as one without a uid may be, but not locally.
+func (o *idMap) ownsAll() bool { return o.server.Uid == 0 && o.local.Uid != 0 }
 
-func (o *owners) uid(there uint32) uint32 {
-	return shown(there, o.here.Uid, there == o.there.Uid || o.everything())
+func (o *idMap) uid(serverID uint32) uint32 {
+	return localID(serverID, o.local.Uid, serverID == o.server.Uid || o.ownsAll())
 }
 
-func (o *owners) gid(there uint32) uint32 {
-	return shown(there, o.here.Gid, o.there.InGroup(there) || o.everything())
+func (o *idMap) gid(serverID uint32) uint32 {
+	return localID(serverID, o.local.Gid, o.server.InGroup(serverID) || o.ownsAll())
 }
 
-func shown(id, local uint32, own bool) uint32 {
+func localID(id, local uint32, own bool) uint32 {
 	switch {
 	case own:
 		return local
@@ -44,24 +44,24 @@ func shown(id, local uint32, own bool) uint32 {
 	return id
 }
 
-// show translates attributes from the server.
-func (o *owners) show(a *fsapi.Attr) {
+// mapAttr translates attributes from the server.
+func (o *idMap) mapAttr(a *fsapi.Attr) {
 	if a.Ino == 0 {
 		return
 	}
 	a.Uid, a.Gid = o.uid(a.Uid), o.gid(a.Gid)
-	if a.Ino == fsapi.RootIno && o.here.Private {
-		a.Uid, a.Gid, a.Mode = o.here.Uid, o.here.Gid, 0o700
+	if a.Ino == fsapi.RootIno && o.local.Private {
+		a.Uid, a.Gid, a.Mode = o.local.Uid, o.local.Gid, 0o700
 	}
 }
 
-// chown translates a change of a file that is shown as a. Several ids may be shown as one, so a
+// mapChown translates a change of a file that is shown as a. Several ids may be shown as one, so a
 // change to what is shown already, as cp -a and rsync make it, changes nothing.
-func (o *owners) chown(s *vfs.SetAttr, a *fsapi.Attr) {
-	s.Uid, s.Gid = sent(s.Uid, a.Uid, o.here.Uid, o.there.Uid), sent(s.Gid, a.Gid, o.here.Gid, o.there.Gid)
+func (o *idMap) mapChown(s *vfs.SetAttr, a *fsapi.Attr) {
+	s.Uid, s.Gid = chownID(s.Uid, a.Uid, o.local.Uid, o.server.Uid), chownID(s.Gid, a.Gid, o.local.Gid, o.server.Gid)
 }
 
-func sent(id *uint32, now, local, own uint32) *uint32 {
+func chownID(id *uint32, now, local, own uint32) *uint32 {
 	switch {
 	case id == nil || *id == now:
 		return nil
@@ -77,8 +77,8 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// acl translates the ids in the value of an extended attribute, if it is an ACL. o may be nil.
-func (o *owners) acl(name string, value []byte, toServer bool) []byte {
+// mapACL translates the ids in the value of an extended attribute, if it is an ACL. o may be nil.
+func (o *idMap) mapACL(name string, value []byte, toServer bool) []byte {
 	if o == nil || name != accessACL && name != defaultACL {
 		return value
 	}
@@ -88,11 +88,11 @@ func (o *owners) acl(name string, value []byte, toServer bool) []byte {
 	}
 	for n := range acl {
 		switch e := &acl[n]; {
-		case e.Tag == vfs.ACLUser && toServer && e.ID == o.here.Uid:
-			e.ID = o.there.Uid
-		case e.Tag == vfs.ACLGroup && toServer && e.ID == o.here.Gid:
-			e.ID = o.there.Gid
-		case toServer || o.everything():
+		case e.Tag == vfs.ACLUser && toServer && e.ID == o.local.Uid:
+			e.ID = o.server.Uid
+		case e.Tag == vfs.ACLGroup && toServer && e.ID == o.local.Gid:
+			e.ID = o.server.Gid
+		case toServer || o.ownsAll():
 		case e.Tag == vfs.ACLUser:
 			e.ID = o.uid(e.ID)
 		case e.Tag == vfs.ACLGroup:
@@ -103,9 +103,9 @@ func (o *owners) acl(name string, value []byte, toServer bool) []byte {
 }
 
 // decode reads a message of the server, with owners as this machine shows them. o may be nil.
-func (o *owners) decode(b []byte, m message.Message) error {
+func (o *idMap) decode(b []byte, m message.Message) error {
 	if o != nil {
-		return message.UnmarshalShowing(b, m, o.show)
+		return message.UnmarshalMapped(b, m, o.mapAttr)
 	}
 	return message.Unmarshal(b, m)
 }

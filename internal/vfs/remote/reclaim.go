@@ -12,11 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// reclaim gives a server that has restarted what the one before had. ended says that this
-// session has none of it: then the server may have let others have the locks, and change the files.
+// reclaim restores the FS's state at a restarted server: NFSv4 clients, handles, locks, uncommitted writes and deferred
+// changes. If the old session has ended, others may have taken the locks and changed the files. Then it only reopens
+// the handles, and reports the rest as lost (D6, D13).
 func (fs *FS) reclaim(l *link, ended bool) error {
 	if ended {
-		fs.lease.lose()
+		fs.lease.onSessionEnded()
 	}
 	fs.mu.Lock()
 	files, dirs := make([]*file, 0, len(fs.files)), make([]*dir, 0, len(fs.dirs))
@@ -27,36 +28,35 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 		dirs = append(dirs, d)
 	}
 	fs.mu.Unlock()
-	inodes := fs.all()
+	inodes := fs.allInodes()
 	if ended {
 		for _, i := range inodes {
-			i.lose(files)
+			i.onSessionEnded(files)
 		}
 	}
 	b := &reclaimer{l: l}
-	fs.holders.resume(b, ended) // first: their locks count as theirs
-	fs.holders.evictLost(fs)
-	each(files, func(f *file) { b.file(f) })
-	each(dirs, func(d *dir) {
-		b.ask(message.OpReopen, &message.Reopen{Handle: d.handle, Ticket: d.ticket}) // else it was removed
+	fs.nfsClients.resume(b, ended) // first, so that reclaimed locks are attributed to them
+	fs.nfsClients.evictLost(fs)
+	forEachParallel(files, func(f *file) { b.reopenFile(f) })
+	forEachParallel(dirs, func(d *dir) {
+		b.callBestEffort(message.OpReopen, &message.Reopen{Handle: d.handle, Token: d.token}) // else it was removed
 	})
-	each(inodes, func(i *inode) { b.inode(i) })
-	if err := b.broken(); err != nil {
+	forEachParallel(inodes, func(i *inode) { b.reclaimInode(i) })
+	if err := b.linkError(); err != nil {
 		return err
 	}
 	if err := fs.lease.replay(l); err != nil {
 		return err
 	}
-	b.ask(message.OpReclaimed, &message.Empty{})
-	return b.broken()
+	b.callBestEffort(message.OpReclaimed, &message.Empty{})
+	return b.linkError()
 }
 
-// reclaimers is how many files are brought back at a time.
-const reclaimers = 32
+const reclaimConcurrency = 32
 
-func each[T any](list []T, fn func(T)) {
+func forEachParallel[T any](list []T, fn func(T)) {
 	var wg sync.WaitGroup
-	sem := make(chan struct{}, reclaimers)
+	sem := make(chan struct{}, reclaimConcurrency)
 	for _, x := range list {
 		sem <- struct{}{}
 		wg.Go(func() {
@@ -67,25 +67,25 @@ func each[T any](list []T, fn func(T)) {
 	wg.Wait()
 }
 
-// lose gives up what the server may have given to others.
-func (i *inode) lose(files []*file) {
+// onSessionEnded drops the inode's uncommitted writes and locks.
+func (i *inode) onSessionEnded(files []*file) {
 	i.mu.Lock()
-	kept := i.kept
-	i.kept = nil
+	writes := i.uncommitted
+	i.uncommitted = nil
 	i.mu.Unlock()
 	var bytes int64
-	for _, k := range kept {
+	for _, k := range writes {
 		bytes += int64(len(k.data))
 	}
-	i.fs.keep.give(bytes)
-	if len(kept) > 0 {
-		i.failed(files, fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout: data written to inode %d and not synced is lost", i.ino))
+	i.fs.replay.release(bytes)
+	if len(writes) > 0 {
+		i.reportLoss(files, fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout: data written to inode %d and not synced is lost", i.ino))
 	}
 	i.loseLocks()
 }
 
-// failed lets every file of the inode report an error once (D6).
-func (i *inode) failed(files []*file, err error) {
+// reportLoss makes every handle of the inode report an error once (D6).
+func (i *inode) reportLoss(files []*file, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, f := range files {
@@ -98,24 +98,24 @@ func (i *inode) failed(files []*file, err error) {
 	}
 }
 
-// reclaimer brings things back over a link that nobody else uses yet.
+// reclaimer makes calls on a link that is not published yet.
 type reclaimer struct {
 	l   *link
 	mu  sync.Mutex
 	err error // the link is broken; guarded by mu
 }
 
-func (b *reclaimer) broken() error {
+func (b *reclaimer) linkError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.err
 }
 
 func (b *reclaimer) call(op uint16, q message.Message, data []byte) error {
-	if err := b.broken(); err != nil {
+	if err := b.linkError(); err != nil {
 		return err
 	}
-	_, _, err := b.l.of(op).Call(context.Background(), op, message.Marshal(q), data, nil)
+	_, _, err := b.l.connFor(op).Call(context.Background(), op, message.Marshal(q), data, nil)
 	if errors.Is(err, rpc.ErrBroken) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -124,74 +124,73 @@ func (b *reclaimer) call(op uint16, q message.Message, data []byte) error {
 	return err
 }
 
-func (b *reclaimer) ask(op uint16, q message.Message) { _ = b.call(op, q, nil) }
+func (b *reclaimer) callBestEffort(op uint16, q message.Message) { _ = b.call(op, q, nil) }
 
-// file opens a file again. One that cannot be opened any more is of no use: it was removed, say, while the
-// server could not know that it was open.
-func (b *reclaimer) file(f *file) {
-	if f.maker != nil && f.ticket == nil { // the backlog opens it
+// reopenFile reopens a handle by its token. If that fails, for example because the file was removed, the handle becomes
+// fsapi.Stale.
+func (b *reclaimer) reopenFile(f *file) {
+	if f.creator != nil && f.token == nil { // the backlog opens it
 		return
 	}
 	f.stableAtServer.Store(false)
-	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Ticket: f.ticket}, nil)
-	if err != nil && b.broken() == nil {
+	err := b.call(message.OpReopen, &message.Reopen{Handle: f.handle, Token: f.token}, nil)
+	if err != nil && b.linkError() == nil {
 		err = fsapi.Wrap(fsapi.Stale, err, "open a file again after a restart of the server")
-		f.gone.CompareAndSwap(nil, &err)
+		f.fatalErr.CompareAndSwap(nil, &err)
 	}
 }
 
-// inode takes the locks of a file again, and repeats what was written to it.
-func (b *reclaimer) inode(i *inode) {
+// reclaimInode reclaims a file's locks, and replays its uncommitted writes in order.
+func (b *reclaimer) reclaimInode(i *inode) {
 	i.mu.Lock()
-	locks, kept, ticket := slices.Clone(i.locks.held), slices.Clone(i.kept), i.ticket
-	answered := i.answeredLocked()
+	locks, writes, token := slices.Clone(i.locks.held), slices.Clone(i.uncommitted), i.token
+	acked := i.ackedBelowLocked()
 	i.mu.Unlock()
 	for _, h := range locks {
-		b.lock(i, h)
+		b.reclaimLock(i, h)
 	}
-	if len(kept) == 0 {
+	if len(writes) == 0 {
 		return
 	}
 	handle, err := uint64(0), error(nil)
-	if ticket != nil {
+	if token != nil {
 		handle = i.fs.newHandle()
-		err = b.call(message.OpReopen, &message.Reopen{Handle: handle, Ticket: ticket, Again: true}, nil)
-		defer b.ask(message.OpClose, &message.Range{Handle: handle})
+		err = b.call(message.OpReopen, &message.Reopen{Handle: handle, Token: token, ForReplay: true}, nil)
+		defer b.callBestEffort(message.OpClose, &message.Range{Handle: handle})
 	}
-	for _, k := range kept {
+	for _, k := range writes {
 		if err != nil {
 			break
 		}
 		d := k.DataCall
-		d.Answered = min(answered, d.Number)
+		d.AckedBelow = min(acked, d.Number)
 		switch {
 		case k.set != nil:
 			err = b.call(message.OpSetattr, &message.Setattr{Cred: k.cred, Ino: i.ino, Set: *k.set, Data: d}, nil)
-		case k.cut != nil:
-			err = b.call(message.OpTruncate, &message.Range{Handle: handle, Off: *k.cut, Data: d}, nil)
+		case k.truncateTo != nil:
+			err = b.call(message.OpTruncate, &message.Range{Handle: handle, Off: *k.truncateTo, Data: d}, nil)
 		default:
 			err = b.call(message.OpWrite, &message.Write{Handle: handle, Off: k.off, Data: d}, k.data)
 		}
 	}
-	if err != nil && b.broken() == nil {
-		i.lostWrites(err)
+	if err != nil && b.linkError() == nil {
+		i.onReplayFailed(err)
 	}
 }
 
-// lostWrites gives up what could not be written again.
-func (i *inode) lostWrites(err error) {
+func (i *inode) onReplayFailed(err error) {
 	if kind := fsapi.KindOf(err); kind != fsapi.Stale && kind != fsapi.NotExist { // else the file was deleted since
 		i.fs.o.Log.Error("written data could not be saved after a restart of the server", "inode", i.ino, "err", err)
 	}
 	i.mu.Lock()
-	kept := i.kept
-	i.kept = nil
+	writes := i.uncommitted
+	i.uncommitted = nil
 	i.mu.Unlock()
-	for _, k := range kept {
-		i.fs.keep.give(int64(len(k.data)))
+	for _, k := range writes {
+		i.fs.replay.release(int64(len(k.data)))
 	}
 	i.fs.mu.Lock()
 	files := slices.Collect(maps.Values(i.fs.files))
 	i.fs.mu.Unlock()
-	i.failed(files, fsapi.Wrap(fsapi.Lost, err, "write again after a restart of the server"))
+	i.reportLoss(files, fsapi.Wrap(fsapi.Lost, err, "write again after a restart of the server"))
 }

@@ -14,9 +14,9 @@ func requestOf(ctx context.Context) message.Request { return message.RequestOf(v
 // replay answers a call with vfs.Request.Replay. The call itself is not sent, as a server of an earlier release would carry it out.
 func replay(ctx context.Context, fs *FS) (fsapi.Attr, error) {
 	var a message.Attr
-	err := fs.ask(ctx, message.OpCarried, &message.Carried{Request: requestOf(ctx)}, &a)
+	err := fs.call(ctx, message.OpReplay, &message.Replay{Request: requestOf(ctx)}, &a)
 	if k := fsapi.KindOf(err); k == fsapi.Precondition || k == fsapi.NotSupported {
-		err = vfs.ErrNotCarried
+		err = vfs.ErrNotExecuted
 	}
 	return a.Attr, err
 }

@@ -68,7 +68,7 @@ func TestRequestAtAnotherNodeAndLeader(t *testing.T) {
 		r.start()
 		second := node()
 		for i, change := range changes {
-			if err := change(as(i, "2", true), second); !errors.Is(err, vfs.ErrNotCarried) {
+			if err := change(as(i, "2", true), second); !errors.Is(err, vfs.ErrNotExecuted) {
 				t.Errorf("change %d, the replay of another request: %v", i, err)
 			}
 			for _, replay := range []bool{true, false} {

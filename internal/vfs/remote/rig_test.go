@@ -109,11 +109,11 @@ func (r *rig) start() {
 	var srv *session.Server
 	local, err := local.New(local.Options{
 		Meta: r.meta, Blob: local.FromStore(r.blob), Volume: r.vol.ID, Reclaim: len(there) > 0,
-		Wanted:    func(o vfs.LockOwner, ino fsapi.Ino) { srv.Wanted(o, ino) },
-		StoreHeld: r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
+		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { srv.NoteLockContention(o, ino) },
+		StoreStaged:    r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})
 	r.ok(err)
-	served := session.Volume{FS: local, Local: local, Resume: local.Holders().Resume}
+	served := session.Volume{FS: local, Local: local, Resume: local.NFSClients().Resume}
 	if r.through != nil {
 		r.through(&served)
 	}
@@ -122,15 +122,15 @@ func (r *rig) start() {
 		shelves = r.node
 	}
 	srv, err = session.New(context.Background(), session.Options{
-		Away:    func(string) bool { return r.unreachable },
-		Staging: shelves, Access: r.access, Called: func(fsapi.VolumeID) string { return "v" },
+		Unreachable: func(string) bool { return r.unreachable },
+		Staging:     shelves, Access: r.access, VolumeName: func(fsapi.VolumeID) string { return "v" },
 		Volume: func(string) (session.Volume, error) {
 			if r.renamed {
 				return session.Volume{}, fsapi.Errorf(fsapi.NotExist, "no volume has this name")
 			}
 			return session.Volume{ID: r.vol.ID, Name: "v", FS: served.FS, Local: served.Local, Resume: served.Resume}, nil
 		},
-		Numbered: func(id fsapi.VolumeID) (session.Volume, error) {
+		VolumeByID: func(id fsapi.VolumeID) (session.Volume, error) {
 			return session.Volume{ID: id, Name: "renamed", FS: served.FS, Local: served.Local, Resume: served.Resume}, nil
 		},
 		Records: &r.records, Key: []byte("key" + r.key), Reclaimed: local.EndReclaim, Confirm: r.confirm, Log: slog.New(slog.DiscardHandler),
@@ -144,7 +144,7 @@ func (r *rig) start() {
 
 // settled is the volume as a door of the server's machine has it.
 func (r *rig) settled() vfs.FS {
-	return trace.Wrap(r.local, trace.NewLog()).Settling(r.server.Settle)
+	return trace.Wrap(r.local, trace.NewLog()).Settling(r.server.AwaitInvalidations)
 }
 
 // stop ends the server as SIGTERM does.

@@ -21,15 +21,16 @@ func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) 
 	}
 	fs.hosts.Store(true)
 	var m message.Admitted
-	err := fs.ask(ctx, message.OpArrive, &message.Arrive{Arrival: a}, &m)
+	err := fs.call(ctx, message.OpArrive, &message.Arrive{Arrival: a}, &m)
 	if errors.Is(err, fsapi.NotSupported) { // a metadata group that is not upgraded yet
 		return vfs.Admission{}, nil
 	}
 	return m.Admission, err
 }
 
-// yield answers message.NoticeArrived.
-func yield(fs *FS, head []byte) {
+// onArrivalNotice finishes this node's changes for a client that has switched to another node, and then acknowledges
+// the notice.
+func onArrivalNotice(fs *FS, head []byte) {
 	var m message.Arrive
 	if fs.o.Yield == nil || message.Unmarshal(head, &m) != nil {
 		return
@@ -39,13 +40,12 @@ func yield(fs *FS, head []byte) {
 		if err != nil {
 			return // the FS is closed
 		}
-		yielded(fs, &message.Yielded{Number: m.Number, Shared: shared})
+		acknowledgeNotice(fs, &message.Yielded{Number: m.Number, Shared: shared})
 	})
 }
 
-// yielded answers a notice that the server repeats until then.
-func yielded(fs *FS, m *message.Yielded) {
-	if l, err := fs.connected(fs.ctx, nil, nil); err == nil { // the notice may come before the link is published
+func acknowledgeNotice(fs *FS, m *message.Yielded) {
+	if l, err := fs.awaitLink(fs.ctx, nil, nil); err == nil { // the notice may come before the link is published
 		_ = l.control.Notify(message.NoticeYielded, message.Marshal(m)) // else the server asks again
 	}
 }
@@ -53,6 +53,6 @@ func yielded(fs *FS, m *message.Yielded) {
 // HardLinks implements vfs.LinkLister.
 func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
 	var m message.HardLinks
-	err := fs.ask(ctx, message.OpHardLinks, &message.Node{Ino: ino}, &m)
+	err := fs.call(ctx, message.OpHardLinks, &message.Node{Ino: ino}, &m)
 	return m.List, err
 }

@@ -236,7 +236,7 @@ func (t *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
 }
 
 // Enroll implements vfs.Enroller.
-func (t *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.Holder, error) {
+func (t *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
 	return vfs.Enroll(ctx, t.FS, e)
 }
 

@@ -38,7 +38,7 @@ func claimTests() []test {
 
 // nfsClient is an enrolled client.
 type nfsClient struct {
-	vfs.Holder
+	vfs.NFSClient
 	e      *env
 	cred   *fsapi.Cred
 	wanted chan fsapi.Ino
@@ -48,9 +48,9 @@ func (e *env) enroll(id fsapi.ClientID) *nfsClient {
 	e.Helper()
 	c := &nfsClient{e: e, cred: &fsapi.Cred{Client: id}, wanted: make(chan fsapi.Ino, 256)}
 	var err error
-	c.Holder, err = vfs.Enroll(e.ctx, e.fs, vfs.Enrollment{
+	c.NFSClient, err = vfs.Enroll(e.ctx, e.fs, vfs.Enrollment{
 		Client: id, Host: 1, Boot: 1, Name: "client", Grace: time.Hour, Evict: func() {},
-		Wanted: func(ino fsapi.Ino) {
+		OnConflict: func(ino fsapi.Ino) {
 			select {
 			case c.wanted <- ino:
 			default:

@@ -1,9 +1,7 @@
-// Package cache keeps decoded chunks in memory up to a number of bytes, by
-// S3-FIFO (Yang et al., SOSP 2023): a small queue that one-time visitors leave
-// quickly, a main queue, and the ghosts of those that left, so that a scan does
-// not push out what is used again and again.
+// Package cache keeps decoded chunks in memory up to a byte limit, using S3-FIFO (Yang et al., SOSP 2023): a small
+// probationary queue, a main queue, and a ghost list of evicted keys, so that a scan does not evict the working set.
 //
-// It owns: which buffers stay, and when one may be lent again. It must not know
+// It owns: eviction, and the reference counts that keep a buffer out of the pool while it is in use. It must not know
 // what the bytes are. Locks: one per shard, never held together.
 package cache
 
@@ -22,17 +20,17 @@ type Key struct {
 	Chunk  fsapi.ChunkID
 }
 
-// Shards spread the locks; ids are hashes, so their first bytes choose. Each
-// has at least minShard bytes, so that the largest chunks fit.
+// Sharding reduces lock contention. The first byte of a chunk's hash selects the shard. Each has at least minShard
+// bytes, so that the largest chunks fit.
 const (
 	maxShards = 16
 	minShard  = 32 << 20
 )
 
-// maxFreq is as often as a use is counted.
+// maxFreq caps a chunk's use count.
 const maxFreq = 3
 
-// Cache is safe for concurrent use.
+// Cache is a sharded cache of decoded chunks. Safe for concurrent use.
 type Cache struct {
 	pool  *slab.Pool
 	shard []shard
@@ -44,17 +42,17 @@ type Chunk struct {
 	key  Key
 	buf  *slab.Buf
 	pool *slab.Pool
-	refs atomic.Int32 // users, and one of the cache
+	refs atomic.Int32 // users, plus one while cached
 	freq atomic.Uint32
-	// ahead: it was read ahead and nobody has used it; late: it came to its end in
-	// the small queue so. Both are guarded by shard.mu.
-	ahead, late bool
+	// prefetched is set until the first use of a prefetched chunk, and requeued once it has had its second pass through
+	// the small queue. Both are guarded by shard.mu.
+	prefetched, requeued bool
 }
 
-// Bytes are the chunk's plaintext, until Release.
+// Bytes returns the chunk's plaintext, which is valid until Release.
 func (c *Chunk) Bytes() []byte { return c.buf.B }
 
-// Release ends a use.
+// Release drops the caller's reference.
 func (c *Chunk) Release() {
 	if c.refs.Add(-1) == 0 {
 		c.pool.Put(c.buf)
@@ -62,13 +60,13 @@ func (c *Chunk) Release() {
 }
 
 type shard struct {
-	mu    sync.Mutex
-	max   int64 // bytes of buffers
-	small queue
-	main  queue
-	ahead int64 // bytes of buffers in small that are ahead
-	table map[Key]*Chunk
-	ghost ghosts
+	mu              sync.Mutex
+	max             int64 // bytes of buffers
+	small           queue
+	main            queue
+	prefetchedBytes int64 // of unused prefetched chunks in small
+	table           map[Key]*Chunk
+	ghost           ghosts
 }
 
 // New makes a cache of at most maxBytes of buffers, which it takes from and
@@ -84,17 +82,17 @@ func New(maxBytes int64, pool *slab.Pool) *Cache {
 	return c
 }
 
-func (c *Cache) of(k *Key) *shard { return &c.shard[int(k.Chunk[0])%len(c.shard)] }
+func (c *Cache) shardFor(k *Key) *shard { return &c.shard[int(k.Chunk[0])%len(c.shard)] }
 
-// Get is a chunk that is in the cache, or nil. Release it.
+// Get returns a cached chunk, which the caller must release, or nil.
 func (c *Cache) Get(k Key) *Chunk {
-	s := c.of(&k)
+	s := c.shardFor(&k)
 	s.mu.Lock()
 	e := s.table[k]
-	first := e != nil && e.ahead
+	first := e != nil && e.prefetched
 	if e != nil {
 		e.refs.Add(1)
-		s.arrive(e)
+		s.clearPrefetched(e)
 	}
 	s.mu.Unlock()
 	if e != nil && !first && e.freq.Load() < maxFreq {
@@ -105,14 +103,13 @@ func (c *Cache) Get(k Key) *Chunk {
 
 // Has reports whether a chunk is in the cache, without counting a use.
 func (c *Cache) Has(k Key) bool {
-	s := c.of(&k)
+	s := c.shardFor(&k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.table[k] != nil
 }
 
-// Put takes buf, a chunk's plaintext, into the cache as far as it fits, and
-// returns it for use. Release it.
+// Put takes ownership of buf, a chunk's plaintext, and caches it if it fits. The caller must release the result.
 func (c *Cache) Put(k Key, buf *slab.Buf) *Chunk {
 	e := &Chunk{key: k, buf: buf, pool: c.pool}
 	e.refs.Store(1)
@@ -120,11 +117,10 @@ func (c *Cache) Put(k Key, buf *slab.Buf) *Chunk {
 	return e
 }
 
-// PutAhead is Put of a chunk that somebody is about to want: until its first use,
-// which is not counted, it does not take the room of others that were used once,
-// and is not dropped the first time that its turn comes.
-func (c *Cache) PutAhead(k Key, buf *slab.Buf) {
-	e := &Chunk{key: k, buf: buf, pool: c.pool, ahead: true}
+// PutPrefetched is like Put for a prefetched chunk. Until its first use, which is not counted, it does not count
+// against the small queue's share, and it survives one eviction pass.
+func (c *Cache) PutPrefetched(k Key, buf *slab.Buf) {
+	e := &Chunk{key: k, buf: buf, pool: c.pool, prefetched: true}
 	e.refs.Store(1)
 	c.put(e)
 	e.Release()
@@ -132,7 +128,7 @@ func (c *Cache) PutAhead(k Key, buf *slab.Buf) {
 
 func (c *Cache) put(e *Chunk) {
 	k := e.key
-	s := c.of(&k)
+	s := c.shardFor(&k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if size(e) > s.max/2 || s.table[k] != nil {
@@ -141,10 +137,10 @@ func (c *Cache) put(e *Chunk) {
 	e.refs.Add(1)
 	s.table[k] = e
 	switch {
-	case e.ahead:
+	case e.prefetched:
 		s.small.push(e)
-		s.ahead += size(e)
-	case s.ghost.take(hash(&k)):
+		s.prefetchedBytes += size(e)
+	case s.ghost.contains(hash(&k)):
 		s.main.push(e)
 	default:
 		s.small.push(e)
@@ -154,11 +150,11 @@ func (c *Cache) put(e *Chunk) {
 	}
 }
 
-// arrive makes a chunk that was read ahead one like the others. REQUIRES: mu.
-func (s *shard) arrive(e *Chunk) {
-	if e.ahead {
-		e.ahead = false
-		s.ahead -= size(e)
+// clearPrefetched makes a prefetched chunk an ordinary one. REQUIRES: mu.
+func (s *shard) clearPrefetched(e *Chunk) {
+	if e.prefetched {
+		e.prefetched = false
+		s.prefetchedBytes -= size(e)
 	}
 }
 
@@ -174,7 +170,7 @@ func (c *Cache) Resize(maxBytes int64) {
 	}
 }
 
-// Clear forgets everything.
+// Clear evicts all chunks.
 func (c *Cache) Clear() {
 	for i := range c.shard {
 		s := &c.shard[i]
@@ -188,7 +184,7 @@ func (c *Cache) Clear() {
 	}
 }
 
-// Size is the bytes of buffers and the number of chunks now in the cache.
+// Size returns the bytes and the number of cached chunks.
 func (c *Cache) Size() (bytes, chunks int64) {
 	for i := range c.shard {
 		s := &c.shard[i]
@@ -200,17 +196,17 @@ func (c *Cache) Size() (bytes, chunks int64) {
 	return bytes, chunks
 }
 
-// evict makes room by one step. REQUIRES: mu, and something in the queues.
+// evict evicts, promotes or requeues one chunk. REQUIRES: mu, and a non-empty queue.
 func (s *shard) evict() {
-	if s.small.bytes-min(s.ahead, s.max/2) > s.max/10 || s.main.bytes == 0 {
+	if s.small.bytes-min(s.prefetchedBytes, s.max/2) > s.max/10 || s.main.bytes == 0 {
 		e := s.small.pop()
 		switch {
 		case e.freq.Load() > 1:
 			e.freq.Store(0)
 			s.main.push(e)
 			return
-		case e.ahead && !e.late:
-			e.late = true
+		case e.prefetched && !e.requeued:
+			e.requeued = true
 			s.small.push(e)
 			return
 		}
@@ -228,7 +224,7 @@ func (s *shard) evict() {
 }
 
 func (s *shard) drop(e *Chunk) {
-	s.arrive(e)
+	s.clearPrefetched(e)
 	delete(s.table, e.key)
 	e.Release()
 }

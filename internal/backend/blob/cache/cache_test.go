@@ -136,7 +136,7 @@ func TestReadAheadSurvivesUntilItIsUsed(t *testing.T) {
 	const ahead = 40 // of 80 KiB: twice the small queue
 	next, missed := 1000, 0
 	for n := next; n < next+2000; n++ {
-		c.PutAhead(key(n), pool.Get(80<<10))
+		c.PutPrefetched(key(n), pool.Get(80<<10))
 		if n-next < ahead {
 			continue
 		}
@@ -167,7 +167,7 @@ func TestReadAheadInVainIsDropped(t *testing.T) {
 	var pool slab.Pool
 	c := New(16<<20, &pool)
 	for n := range 5000 {
-		c.PutAhead(key(n), pool.Get(64<<10))
+		c.PutPrefetched(key(n), pool.Get(64<<10))
 		if b, _ := c.Size(); b > 16<<20 {
 			t.Fatalf("%d bytes after %d chunks", b, n)
 		}
@@ -181,7 +181,7 @@ func TestReadAheadInVainIsDropped(t *testing.T) {
 		}
 	}
 	c.Clear()
-	if s := &c.shard[0]; s.ahead != 0 {
-		t.Errorf("%d bytes are said to be ahead in an empty cache", s.ahead)
+	if s := &c.shard[0]; s.prefetchedBytes != 0 {
+		t.Errorf("%d bytes are said to be ahead in an empty cache", s.prefetchedBytes)
 	}
 }

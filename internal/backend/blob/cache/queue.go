@@ -17,7 +17,7 @@ func (q *queue) push(e *Chunk) {
 	q.bytes += size(e)
 }
 
-// pop is the oldest, or nil.
+// pop removes and returns the oldest chunk, or nil.
 func (q *queue) pop() *Chunk {
 	if q.n == 0 {
 		return nil
@@ -38,8 +38,7 @@ func (q *queue) grow() {
 	q.ring, q.head = ring, 0
 }
 
-// ghosts are hashes of keys that left the small queue, the oldest forgotten
-// first.
+// ghosts is S3-FIFO's ghost list: a bounded FIFO of the key hashes that were evicted from the small queue.
 type ghosts struct {
 	set  map[uint64]int // hash to how often it is in fifo
 	fifo []uint64
@@ -55,8 +54,7 @@ func (g *ghosts) add(h uint64, limit int) {
 	}
 }
 
-// take reports whether h is remembered.
-func (g *ghosts) take(h uint64) bool { return g.set[h] > 0 }
+func (g *ghosts) contains(h uint64) bool { return g.set[h] > 0 }
 
 func (g *ghosts) forget(h uint64) {
 	if g.set[h]--; g.set[h] <= 0 {

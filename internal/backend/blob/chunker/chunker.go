@@ -42,7 +42,8 @@ func (k Kind) String() string {
 // keyInfo separates the key of cut points from others derived from an id key.
 const keyInfo = "strake chunker v1"
 
-// Cutter cuts. Safe for concurrent use.
+// Cutter finds chunk boundaries. Equal data, parameters and key always give equal cuts, which deduplication relies on.
+// Safe for concurrent use.
 type Cutter struct {
 	kind          Kind
 	min, avg, max int
@@ -50,9 +51,8 @@ type Cutter struct {
 	maskS, maskL  uint64      // before and after avg bytes
 }
 
-// New makes a cutter for a policy's chunking. idKey is the volume's key of
-// chunk ids: with it, sizes of chunks tell nothing about known contents; nil
-// uses the public gear table. fsapi.Invalid where c is out of bounds.
+// New returns a cutter for a policy's chunking. idKey, the volume's chunk id key, keeps chunk sizes from revealing
+// known contents; nil selects the public gear table. It returns fsapi.Invalid if c is out of bounds.
 func New(c policy.Chunking, idKey []byte) (*Cutter, error) {
 	if c.Fixed > 0 {
 		if c.Fixed > policy.MaxChunk {
@@ -75,11 +75,11 @@ func New(c policy.Chunking, idKey []byte) (*Cutter, error) {
 	return k, nil
 }
 
-// Kind is the algorithm, and the sizes are its parameters in bytes.
+// Kind returns the algorithm and its size parameters in bytes.
 func (k *Cutter) Kind() (kind Kind, min, avg, max int) { return k.kind, k.min, k.avg, k.max }
 
-// Cut is the length of the chunk at the start of data, which is not empty.
-// Where it is all of data and less than Max, more data might move the cut.
+// Cut returns the length of the first chunk of data, which must not be empty. If that is len(data) and less than Max,
+// more data might move the cut.
 func (k *Cutter) Cut(data []byte) int {
 	if k.kind == Fixed {
 		return min(len(data), k.avg)
@@ -114,11 +114,11 @@ func masks(c policy.Chunking) (small, large uint64) {
 		return 0x0003590703530000, 0x0000d90003530000 // the paper's
 	}
 	n := bits.Len(uint(c.Avg)) - 1
-	return spaced(n + 2), spaced(n - 2)
+	return spacedMask(n + 2), spacedMask(n - 2)
 }
 
-// spaced is a mask of n ones spread evenly from the top.
-func spaced(n int) uint64 {
+// spacedMask is a mask of n ones spread evenly from the top.
+func spacedMask(n int) uint64 {
 	step := 64 / n
 	var m uint64
 	for i := range n {

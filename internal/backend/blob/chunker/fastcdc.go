@@ -17,22 +17,22 @@ func (k *Cutter) cutCDC(data []byte) int {
 		return n
 	}
 	normal := min(k.avg, n)
-	i, fp, found := k.search(data, k.min, normal, 0, k.maskS)
+	i, fp, found := k.findCut(data, k.min, normal, 0, k.maskS)
 	if !found && normal < n {
-		i, _, _ = k.search(data, normal, n, fp, k.maskL)
+		i, _, _ = k.findCut(data, normal, n, fp, k.maskL)
 	}
 	return i
 }
 
-// search looks in [i, end) for the first position whose hash has all bits of
+// findCut looks in [i, end) for the first position whose hash has all bits of
 // mask clear. fp is the hash so far. Where there is none it returns end.
-func (k *Cutter) search(data []byte, i, end int, fp, mask uint64) (int, uint64, bool) {
+func (k *Cutter) findCut(data []byte, i, end int, fp, mask uint64) (int, uint64, bool) {
 	found := false
 	if i-k.min < window { // until the hash has a whole window behind it
 		i, fp, found = k.scan(data, i, min(i+window, end), fp, mask)
 	}
 	for !found && end-i >= block {
-		next, hit := k.lanes((*[window + block]byte)(data[i-window:]), fp, mask)
+		next, hit := k.scanTwoLanes((*[window + block]byte)(data[i-window:]), fp, mask)
 		if hit {
 			i, fp, found = k.scan(data, i, i+block, fp, mask)
 		} else {
@@ -57,14 +57,14 @@ func (k *Cutter) scan(data []byte, i, end int, fp, mask uint64) (int, uint64, bo
 	return i, fp, false
 }
 
-// lanes tests a block of positions. d starts window bytes before the block; fp
+// scanTwoLanes tests a block of positions. d starts window bytes before the block; fp
 // is the hash there. The result is the hash at the block's end, or hit where
 // some position may match.
 //
 // It shifts once for two bytes (Xia et al., IEEE TPDS 2020): between them it has twice
 // the hash, without the top bit, so scan must confirm a hit. One array and constant
 // offsets leave the loop no bounds to check.
-func (k *Cutter) lanes(d *[window + block]byte, fp, mask uint64) (last uint64, hit bool) {
+func (k *Cutter) scanTwoLanes(d *[window + block]byte, fp, mask uint64) (last uint64, hit bool) {
 	g, twice, early := &k.gear, &k.twice, mask<<1
 	a, b := fp, uint64(0)
 	for _, c := range d[laneLen : laneLen+window] {

@@ -20,7 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Meta is the metadata that a Register uses; *meta.Store is one.
+// Meta is the metadata that a Register uses; *meta.Store implements it.
 type Meta interface {
 	PlacedSegment(ctx context.Context, id fsapi.SegmentID) (p *meta.Placed, live int64, err error)
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
@@ -37,7 +37,7 @@ const (
 	ByFsck  Source = "fsck"
 )
 
-// Part is what one drive holds of a damaged segment. Its JSON is stored.
+// Part is a damaged replica or shard on one drive. Its JSON is stored.
 type Part struct {
 	Drive  fsapi.DriveID `json:"drive"`
 	Source Source        `json:"source"`
@@ -123,7 +123,7 @@ func (r *Register) Add(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 		Drive: on, Source: by, Cause: text[:min(len(text), maxCause)],
 		Tentative: by == ByRead && !errors.Is(cause, fsapi.Corrupt) && !errors.Is(cause, fsapi.NotExist),
 	}
-	added = r.change(id, func(parts []Part) []Part {
+	added = r.editParts(id, func(parts []Part) []Part {
 		i := slices.IndexFunc(parts, func(p Part) bool { return p.Drive == on })
 		switch {
 		case i < 0:
@@ -225,11 +225,11 @@ func (r *Register) resolve(ctx context.Context, id fsapi.SegmentID) (s Segment, 
 }
 
 func (r *Register) remove(id fsapi.SegmentID, on fsapi.DriveID) bool {
-	return r.change(id, func(parts []Part) []Part { return slices.DeleteFunc(parts, func(p Part) bool { return p.Drive == on }) })
+	return r.editParts(id, func(parts []Part) []Part { return slices.DeleteFunc(parts, func(p Part) bool { return p.Drive == on }) })
 }
 
-// change passes a copy of a segment's parts through edit, and reports whether they differ.
-func (r *Register) change(id fsapi.SegmentID, edit func([]Part) []Part) bool {
+// editParts passes a copy of a segment's parts through edit, and reports whether they differ.
+func (r *Register) editParts(id fsapi.SegmentID, edit func([]Part) []Part) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	parts := edit(slices.Clone(r.parts[id]))

@@ -31,8 +31,7 @@ func (c Codec) String() string {
 	return "unknown"
 }
 
-// probeSize is how much of a large chunk is tried before all of it: probes
-// pieces spread over it.
+// Before a large chunk is compressed, probes samples of probeSize bytes are tried.
 const (
 	probeSize = 4 << 10
 	probes    = 3
@@ -60,17 +59,17 @@ func NewCodecs(workers int) (*Codecs, error) {
 	return &Codecs{enc: make(map[zstd.EncoderLevel]*zstd.Encoder), dec: dec, conc: workers}, nil
 }
 
-// Close ends the coders.
+// Close releases the decoder.
 func (c *Codecs) Close() { c.dec.Close() }
 
-// Compressor compresses in one way. Safe for concurrent use.
+// Compressor compresses with one codec and level. Safe for concurrent use.
 type Compressor struct {
 	codec Codec
 	zstd  *zstd.Encoder
 }
 
-// Compressor makes the compressor of a policy. cold says that the data is
-// being rewritten in the background: auto is then zstd.
+// Compressor returns the compressor for a policy. "auto" selects S2, or zstd if cold is set because the data is being
+// rewritten in the background.
 func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error) {
 	name, level, ok := p.Level()
 	switch {
@@ -90,8 +89,8 @@ func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error
 	return &Compressor{codec: CodecZstd, zstd: enc}, nil
 }
 
-// encoder is the shared encoder of a level. The library has four speeds; its
-// slowest has been reported to corrupt data, so "better" is the most there is.
+// encoder returns the shared encoder for a level. The library's slowest speed has been reported to corrupt data, so
+// levels are capped at "better".
 func (c *Codecs) encoder(level int) (*zstd.Encoder, error) {
 	l := min(zstd.EncoderLevelFromZstd(level), zstd.SpeedBetterCompression)
 	c.mu.Lock()
@@ -120,7 +119,7 @@ func (c *Compressor) Bound(n int) int {
 // saves too little (1/32), body is src itself and the codec CodecNone. Data
 // that cannot be compressed costs a few samples only.
 func (c *Compressor) Compress(scratch, src []byte) (body []byte, codec Codec) {
-	if c.codec == CodecNone || len(src) < 32 || !c.promising(scratch, src) {
+	if c.codec == CodecNone || len(src) < 32 || !c.looksCompressible(scratch, src) {
 		return src, CodecNone
 	}
 	var out []byte
@@ -135,12 +134,11 @@ func (c *Compressor) Compress(scratch, src []byte) (body []byte, codec Codec) {
 	return out, c.codec
 }
 
-// promising tries samples of a large chunk. Of a small one it says whether the
-// slower codec is worth trying: where the fast one finds repetitions, or the
-// bytes are not equally frequent.
-func (c *Compressor) promising(scratch, src []byte) bool {
+// looksCompressible tries S2 on samples of a large chunk. For a small chunk, zstd is worth trying if S2 finds
+// repetitions or the byte frequencies are skewed.
+func (c *Compressor) looksCompressible(scratch, src []byte) bool {
 	if len(src) < 8*probeSize {
-		return c.codec == CodecS2 || skewed(src) || len(s2.Encode(scratch, src)) < len(src)-len(src)/32
+		return c.codec == CodecS2 || hasSkewedBytes(src) || len(s2.Encode(scratch, src)) < len(src)-len(src)/32
 	}
 	step := (len(src) - probeSize) / (probes - 1)
 	for i := range probes {
@@ -152,10 +150,10 @@ func (c *Compressor) promising(scratch, src []byte) bool {
 	return false
 }
 
-// skewed reports whether some byte values are so much more frequent than they
+// hasSkewedBytes reports whether some byte values are so much more frequent than they
 // would be in random data that an entropy coder saves enough. The sum of
 // the squared counts of n random bytes is about n²/256 + n.
-func skewed(src []byte) bool {
+func hasSkewedBytes(src []byte) bool {
 	if len(src) < 1024 {
 		return true // too few to tell
 	}
@@ -170,7 +168,7 @@ func skewed(src []byte) bool {
 	return sum > (n*n/256+n)*17/16 && entropy(&count, n) < float64(n-n/32)
 }
 
-// entropy is the least bytes that a coder of single bytes needs for n of these frequencies.
+// entropy returns the order-0 entropy, in bytes, of n bytes with these frequencies.
 func entropy(count *[256]int, n int) float64 {
 	nats := float64(n) * math.Log(float64(n))
 	for _, c := range count {
@@ -181,8 +179,8 @@ func entropy(count *[256]int, n int) float64 {
 	return nats / math.Ln2 / 8
 }
 
-// Decompress fills dst, of the chunk's length exactly, from a body. The error
-// is fsapi.Corrupt. Nothing is allocated by what the body claims.
+// Decompress decodes body into dst, which has exactly the chunk's length, or returns fsapi.Corrupt. Sizes in body never
+// determine an allocation.
 func (c *Codecs) Decompress(dst, body []byte, codec Codec) error {
 	switch codec {
 	case CodecNone:

@@ -35,7 +35,7 @@ const (
 // crc is CRC-32C (RFC 3720, appendix B.4), as all checksums of headers.
 func crc(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// Header says what a frame is. All of it is bound to the body by the seal.
+// Header describes a frame. The seal authenticates all of it together with the body.
 type Header struct {
 	Codec   Codec
 	Cipher  fsapi.Cipher
@@ -89,11 +89,10 @@ func Parse(b []byte) (Header, error) {
 	h.Body = binary.LittleEndian.Uint32(b[24:])
 	copy(h.Segment[:], b[28:])
 	copy(h.Chunk[:], b[44:])
-	return h, h.check()
+	return h, h.validate()
 }
 
-// Find is where in b the first bytes are that may begin a header, those at its end
-// included that may be continued: len(b) where there are none.
+// Find returns the offset of the first possible header in b, including one cut off by the end of b, or len(b).
 func Find(b []byte) int {
 	for i := 0; i < len(b); i++ {
 		n := bytes.IndexByte(b[i:], magic0)
@@ -108,9 +107,8 @@ func Find(b []byte) int {
 	return len(b)
 }
 
-// check refuses lengths and numbers that no writer makes, before anything is
-// allocated by them.
-func (h *Header) check() error {
+// validate rejects impossible lengths and numbers before they determine an allocation.
+func (h *Header) validate() error {
 	over, ok := overhead(h.Cipher)
 	switch {
 	case !ok:

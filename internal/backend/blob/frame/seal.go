@@ -33,13 +33,14 @@ func overhead(c fsapi.Cipher) (uint32, bool) {
 	return 0, false
 }
 
-// Overhead is what sealing with a cipher that Key knows adds, in bytes.
+// Overhead returns the bytes that sealing with a known cipher adds.
 func Overhead(c fsapi.Cipher) int {
 	n, _ := overhead(c)
 	return int(n)
 }
 
-// Key seals and opens what belongs to one segment. Safe for concurrent use.
+// Key seals and opens the frames or the directory of one segment: with an AEAD, or with only a checksum if encryption
+// is off. Safe for concurrent use.
 type Key struct {
 	cipher fsapi.Cipher
 	aead   cipher.AEAD // nil: XXH64 only
@@ -97,9 +98,8 @@ func (k *Key) Seal(dst []byte, h *Header, body []byte) {
 	k.SealBytes(dst[HeaderSize:], h.Index, dst[:aadSize], body)
 }
 
-// Open verifies a whole frame and returns its body, still compressed. dst, at
-// least as long as the body and apart from frame, takes it; nil opens in
-// place. The error is fsapi.Corrupt.
+// Open verifies a frame and returns its body, still compressed, or fsapi.Corrupt. The body is written to dst, which
+// must be long enough and must not overlap frame; nil opens in place.
 func (k *Key) Open(dst, frame []byte, h *Header) ([]byte, error) {
 	if len(frame) != h.Size() || h.Cipher != k.cipher {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "frame of %d bytes with cipher %v: want %d bytes with %v", len(frame), h.Cipher, h.Size(), k.cipher)
@@ -144,8 +144,8 @@ func (k *Key) OpenBytes(dst []byte, index uint32, aad, sealed []byte) ([]byte, e
 	return out, nil
 }
 
-// nonce is zeros and the index, big-endian. It repeats under no key: a key is
-// of one segment, an index of one frame.
+// nonce returns the zero-padded big-endian index. It never repeats under a key, since each segment has its own key and
+// each frame its own index.
 func (k *Key) nonce(n *[chacha20poly1305.NonceSizeX]byte, index uint32) []byte {
 	b := n[:k.aead.NonceSize()]
 	binary.BigEndian.PutUint32(b[len(b)-4:], index)

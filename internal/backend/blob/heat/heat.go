@@ -1,16 +1,12 @@
-// Package heat remembers how often and how lately segments were read, so that
-// those in use lie on fast drives and the others do not.
+// Package heat tracks how often and how recently segments were read, so that tiering can keep the hot ones on fast drives.
 //
-// It owns: the table of accesses, its bound, the decay of what is long ago, the
-// choice of what is worth promoting. It must not know where segments lie.
+// It owns: the bounded table of accesses, their decay, and the candidates for promotion. It must not know where
+// segments are stored.
 //
-// A visit is what counts as one access: it begins with the first read of a
-// segment that comes at least Options.Apart after the last visit began. Reading
-// a segment once from end to end is one visit, and so is reading one byte. The
-// count of visits decays: it is multiplied by exp(-t/30 d) over a time t, so
-// that a segment visited at a steady rate shows its visits in 30 days.
+// All reads of a segment within Options.AccessInterval of the first count as one access, whether they cover one byte or
+// the whole segment. The count decays by exp(-t/30 d), so at a steady rate it equals the accesses in 30 days.
 //
-// There are no goroutines. A Table's locks, one for each shard, are leaves.
+// There are no goroutines. A Table's locks, one per shard, are leaves.
 package heat
 
 import (
@@ -23,35 +19,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Span is the time in which accesses are counted, by decay.
+// Span is the time constant of the decay.
 const Span = 30 * 24 * time.Hour
 
 // Options of New. Zero fields take the defaults named.
 type Options struct {
-	Segments int           // that are remembered, about 60 bytes each; 1,048,576
-	Apart    time.Duration // from the beginning of one visit to that of the next at least; 5 minutes
-	Reads    int           // visits within Window that make a segment a candidate, at most 100; 3
-	Window   time.Duration // counted in halves: what is older than Window is surely left out, what is younger than half of it surely counted; 24 hours
-	Clock    clock.Clock   // clock.Real
+	Segments       int           // maximum entries, about 60 bytes each; 1,048,576
+	AccessInterval time.Duration // minimum time between the starts of two accesses; 5 minutes
+	Reads          int           // accesses within Window that make a segment a candidate, at most 100; 3
+	Window         time.Duration // counted in halves, so the effective window is between Window/2 and Window; 24 hours
+	Clock          clock.Clock   // clock.Real
 }
 
-func (o *Options) defaults() {
+func (o *Options) setDefaults() {
 	o.Segments = cmp.Or(o.Segments, 1<<20)
-	o.Apart = cmp.Or(o.Apart, 5*time.Minute)
+	o.AccessInterval = cmp.Or(o.AccessInterval, 5*time.Minute)
 	o.Reads = cmp.Or(o.Reads, 3)
 	o.Window = cmp.Or(o.Window, 24*time.Hour)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 }
 
 const (
-	shards        = 64
-	maxCandidates = 1024 // waiting to be asked for; more are left out until they are visited again
-	maxRecent     = 255
-	victims       = 8 // looked at for the one to forget
+	shards          = 64
+	maxCandidates   = 1024 // queue length; further candidates are dropped until their next access
+	maxRecent       = 255
+	evictionSamples = 8
 )
 
-// Table is the accesses to segments. Safe for concurrent use. The methods of a
-// nil Table do nothing.
+// Table counts accesses per segment. Safe for concurrent use. The methods of a nil Table do nothing.
 type Table struct {
 	o          Options
 	shards     [shards]shard
@@ -66,16 +61,16 @@ type shard struct {
 
 // entry is kept small: there may be a million of them.
 type entry struct {
-	last, visit  uint32  // Unix seconds
-	count        float32 // as of visit
-	half         uint32  // number of the half window that recent counts in
-	recent, prev uint8   // visits in it and in the one before it
-	changed      bool    // since Changed gave it
+	lastRead, accessStart uint32  // Unix seconds
+	count                 float32 // as of accessStart
+	half                  uint32  // number of the half window that recent counts in
+	recent, prev          uint8   // accesses in that half window and in the previous one
+	changed               bool    // since Changed last returned it
 }
 
 // New makes an empty table.
 func New(o Options) *Table {
-	o.defaults()
+	o.setDefaults()
 	t := &Table{o: o, candidates: make(chan fsapi.SegmentID, maxCandidates)}
 	for i := range t.shards {
 		t.shards[i].m = make(map[fsapi.SegmentID]entry)
@@ -98,15 +93,15 @@ func (t *Table) Touch(id fsapi.SegmentID) {
 	s := t.shardOf(id)
 	s.mu.Lock()
 	e, known := s.m[id]
-	if known && e.last == now { // counted already in this second
+	if known && e.lastRead == now { // counted already in this second
 		s.mu.Unlock()
 		return
 	}
 	if !known && len(s.m) >= max(1, t.o.Segments/shards) {
-		s.forgetOne()
+		s.evictOne()
 	}
-	hot := t.visit(&e, now)
-	e.last, e.changed = max(e.last, now), true
+	hot := t.countAccess(&e, now)
+	e.lastRead, e.changed = max(e.lastRead, now), true
 	s.m[id] = e
 	s.mu.Unlock()
 	if hot {
@@ -117,14 +112,13 @@ func (t *Table) Touch(id fsapi.SegmentID) {
 	}
 }
 
-// visit counts a visit where one begins, and reports whether it makes the
-// segment a candidate.
-func (t *Table) visit(e *entry, now uint32) (hot bool) {
-	if e.visit != 0 && int64(now)-int64(e.visit) < int64(t.o.Apart/time.Second) {
-		return false // the same visit, or the clock went back
+// countAccess counts a read that begins a new access, and reports whether the segment is now a candidate.
+func (t *Table) countAccess(e *entry, now uint32) (hot bool) {
+	if e.accessStart != 0 && int64(now)-int64(e.accessStart) < int64(t.o.AccessInterval/time.Second) {
+		return false // the same access, or the clock went back
 	}
-	e.count = float32(decay(float64(e.count), int64(now)-int64(e.visit))) + 1
-	e.visit = now
+	e.count = float32(decay(float64(e.count), int64(now)-int64(e.accessStart))) + 1
+	e.accessStart = now
 	half := now / uint32(max(1, t.o.Window/time.Second/2))
 	switch half {
 	case e.half:
@@ -138,7 +132,7 @@ func (t *Table) visit(e *entry, now uint32) (hot bool) {
 	return int(e.recent)+int(e.prev) >= t.o.Reads
 }
 
-// decay is what a count has become after some seconds.
+// decay returns the value of count after some seconds.
 func decay(count float64, seconds int64) float64 {
 	if count == 0 {
 		return 0
@@ -146,22 +140,22 @@ func decay(count float64, seconds int64) float64 {
 	return count * math.Exp(-float64(max(0, seconds))/Span.Seconds())
 }
 
-// forgetOne drops the one read longest ago of a few. REQUIRES mu.
-func (s *shard) forgetOne() {
+// evictOne removes the least recently read of a few sampled entries. REQUIRES mu.
+func (s *shard) evictOne() {
 	var victim fsapi.SegmentID
 	oldest, seen := uint32(math.MaxUint32), 0
 	for id, e := range s.m {
-		if e.last <= oldest {
-			victim, oldest = id, e.last
+		if e.lastRead <= oldest {
+			victim, oldest = id, e.lastRead
 		}
-		if seen++; seen == victims {
+		if seen++; seen == evictionSamples {
 			break
 		}
 	}
 	delete(s.m, victim)
 }
 
-// Of is what is remembered of a segment; false where that is nothing.
+// Of returns a segment's heat, or false if it has no entry.
 func (t *Table) Of(id fsapi.SegmentID) (fsapi.Heat, bool) {
 	if t == nil {
 		return fsapi.Heat{}, false
@@ -174,11 +168,10 @@ func (t *Table) Of(id fsapi.SegmentID) (fsapi.Heat, bool) {
 }
 
 func (e *entry) heat(id fsapi.SegmentID) fsapi.Heat {
-	return fsapi.Heat{Segment: id, Last: time.Unix(int64(e.last), 0), Visit: time.Unix(int64(e.visit), 0), Count: float64(e.count)}
+	return fsapi.Heat{Segment: id, Last: time.Unix(int64(e.lastRead), 0), Visit: time.Unix(int64(e.accessStart), 0), Count: float64(e.count)}
 }
 
-// Inherit lets a segment that was made of others' data be as warm as the warmest of
-// them. What is known of it already stays, where that is more.
+// Inherit raises the heat of a compacted segment to that of the hottest of its sources.
 func (t *Table) Inherit(to fsapi.SegmentID, from []fsapi.SegmentID) {
 	if t == nil || to.IsJournal() {
 		return
@@ -190,10 +183,10 @@ func (t *Table) Inherit(to fsapi.SegmentID, from []fsapi.SegmentID) {
 		e, ok := s.m[id]
 		s.mu.Unlock()
 		if ok {
-			sum = warmer(sum, e)
+			sum = mergeMax(sum, e)
 		}
 	}
-	if sum.last == 0 {
+	if sum.lastRead == 0 {
 		return
 	}
 	s := t.shardOf(to)
@@ -201,20 +194,20 @@ func (t *Table) Inherit(to fsapi.SegmentID, from []fsapi.SegmentID) {
 	defer s.mu.Unlock()
 	e, known := s.m[to]
 	if !known && len(s.m) >= max(1, t.o.Segments/shards) {
-		s.forgetOne()
+		s.evictOne()
 	}
-	e = warmer(e, sum)
+	e = mergeMax(e, sum)
 	e.changed = true
 	s.m[to] = e
 }
 
-// warmer has of two entries whatever is more, as of the later visit.
-func warmer(a, b entry) entry {
-	if a.visit < b.visit {
+// mergeMax returns the field-wise maximum of two entries, as of the later access.
+func mergeMax(a, b entry) entry {
+	if a.accessStart < b.accessStart {
 		a, b = b, a
 	}
-	a.last = max(a.last, b.last)
-	a.count = max(a.count, float32(decay(float64(b.count), int64(a.visit)-int64(b.visit))))
+	a.lastRead = max(a.lastRead, b.lastRead)
+	a.count = max(a.count, float32(decay(float64(b.count), int64(a.accessStart)-int64(b.accessStart))))
 	switch a.half {
 	case b.half:
 		a.recent, a.prev = max(a.recent, b.recent), max(a.prev, b.prev)
@@ -224,8 +217,7 @@ func warmer(a, b entry) entry {
 	return a
 }
 
-// Candidates are segments that were visited often enough of late, each asked
-// for once: at most limit of them.
+// Candidates dequeues up to limit segments that recently had enough accesses for promotion.
 func (t *Table) Candidates(limit int) []fsapi.SegmentID {
 	if t == nil {
 		return nil
@@ -242,8 +234,7 @@ func (t *Table) Candidates(limit int) []fsapi.SegmentID {
 	return list
 }
 
-// Changed gives up to limit entries that have changed since it gave them last,
-// to be kept.
+// Changed returns up to limit entries that changed since it last returned them, for the caller to persist.
 func (t *Table) Changed(limit int) []fsapi.Heat {
 	if t == nil {
 		return nil
@@ -267,8 +258,7 @@ func (t *Table) Changed(limit int) []fsapi.Heat {
 	return list
 }
 
-// Load puts back what was kept. An entry that is there already stays; false
-// says that there is no room.
+// Load restores a persisted entry, unless the segment has one. It returns false if the table is full.
 func (t *Table) Load(h fsapi.Heat) bool {
 	if t == nil {
 		return false
@@ -282,18 +272,18 @@ func (t *Table) Load(h fsapi.Heat) bool {
 	if len(s.m) >= max(1, t.o.Segments/shards) {
 		return false
 	}
-	s.m[h.Segment] = entry{last: uint32(h.Last.Unix()), visit: uint32(h.Visit.Unix()), count: float32(h.Count)}
+	s.m[h.Segment] = entry{lastRead: uint32(h.Last.Unix()), accessStart: uint32(h.Visit.Unix()), count: float32(h.Count)}
 	return true
 }
 
-// Weights say how a score is made of an access long ago and of many accesses.
+// Weights balances recency against frequency in a score.
 type Weights struct {
 	Recency   float64 // divided by the seconds since the last access
 	Frequency float64 // times the accesses in Span
 }
 
-// Score is how much a segment deserves a fast drive. made stands for the last
-// access of one that was never read.
+// Score rates how much a segment deserves a fast drive. Its creation time, made, counts as the last access if it was
+// never read.
 func (w Weights) Score(h fsapi.Heat, made, now time.Time) float64 {
 	last := made
 	if h.Last.After(last) {

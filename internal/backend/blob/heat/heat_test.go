@@ -39,7 +39,7 @@ func id(n byte) fsapi.SegmentID { return fsapi.SegmentID{0: n, 14: n} }
 
 // A scan is one access; reads at times apart are several.
 func TestVisits(t *testing.T) {
-	tab, c := table(Options{Apart: time.Minute, Reads: 3, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, Reads: 3, Window: time.Hour})
 	for range 1000 {
 		tab.Touch(id(1))
 	}
@@ -63,7 +63,7 @@ func TestVisits(t *testing.T) {
 
 // Visits that lie further apart than the window promote nothing.
 func TestWindow(t *testing.T) {
-	tab, c := table(Options{Apart: time.Minute, Reads: 3, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, Reads: 3, Window: time.Hour})
 	for range 20 {
 		c.move(31 * time.Minute)
 		tab.Touch(id(1))
@@ -192,7 +192,7 @@ func BenchmarkTouch(b *testing.B) {
 
 // What is written anew is as warm as the warmest of what it was made of.
 func TestInherit(t *testing.T) {
-	tab, c := table(Options{Apart: time.Minute, Reads: 4, Window: time.Hour})
+	tab, c := table(Options{AccessInterval: time.Minute, Reads: 4, Window: time.Hour})
 	for range 3 {
 		tab.Touch(id(1))
 		c.move(2 * time.Minute)

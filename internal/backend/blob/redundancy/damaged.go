@@ -14,25 +14,25 @@ type BadParts func(ctx context.Context, fn func(s *meta.Placed, on []fsapi.Drive
 
 // MayRead reports whether copies can be read, if the unverified drives have their parts. bad are
 // the drives that are known not to.
-func MayRead(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place, bad []fsapi.DriveID) bool {
-	return readable(answering(copies, at, bad))
+func MayRead(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) bool {
+	return readable(reachableCopies(copies, at, bad))
 }
 
-// answering are the parts on drives that are there or unverified, and not in bad.
-func answering(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place, bad []fsapi.DriveID) []fsapi.CopyPlace {
+// reachableCopies returns the parts on available or unverified drives that are not in bad.
+func reachableCopies(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus, bad []fsapi.DriveID) []fsapi.CopyPlace {
 	return fsapi.Left(copies, func(id fsapi.DriveID) bool {
-		return !at[id].There && !at[id].Unverified || slices.Contains(bad, id)
+		return !at[id].Available && !at[id].Unverified || slices.Contains(bad, id)
 	})
 }
 
-// withoutDamaged counts the segments with damaged parts as if they lacked those. The records still name
-// the parts, so the counters cannot know.
+// withoutDamaged corrects a summary by treating damaged parts as missing. The segment records still list those parts,
+// so the counters include them.
 func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 	s.Absent = s.Classes[Lost]
 	if !s.Ready || t.o.BadParts == nil {
 		return s
 	}
-	at, delta := t.o.Places(), newSums()
+	at, delta := t.o.Drives(), newSums()
 	t.o.BadParts(ctx, func(p *meta.Placed, on []fsapi.DriveID) {
 		if len(on) == 0 {
 			return
@@ -53,11 +53,11 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 	for u, losses := range delta.units {
 		for name, d := range losses {
 			l := s.Units[u][name]
-			s.Units[u][name] = Loss{l.Unreadable.plus(d.Unreadable), l.Together.plus(d.Together), l.Bare.plus(d.Bare)}
+			s.Units[u][name] = Loss{l.Unreadable.plus(d.Unreadable), l.Colocated.plus(d.Colocated), l.Unprotected.plus(d.Unprotected)}
 		}
 	}
 	return s
 }
 
-// plus stops at zero: a record may be newer than the summary.
+// plus adds d and clamps at zero, since a record may be newer than the summary.
 func (s Sum) plus(d Sum) Sum { return Sum{max(s.Segments+d.Segments, 0), max(s.Bytes+d.Bytes, 0)} }

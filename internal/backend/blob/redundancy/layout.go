@@ -6,32 +6,32 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// layout is on what the parts of a segment are that are there. Names are small numbers in it: of all
-// segments it is asked what each loss would cost.
-type layout struct {
-	need  []int // by copy, of how many parts it can be read
+// partLayout maps one segment's available parts to their failure domains, machines, racks and sites, to simulate the
+// loss of each. It runs for every segment, so it interns names and reuses its slices.
+type partLayout struct {
+	need  []int // by copy, the parts needed to read it
 	parts []layoutPart
 	names [1 + Units][]string // of domains, then of units
 
-	// What without counts: by copy, its parts that are left, and of these how many each domain has.
-	left   []int
-	by     []int
-	single []int
+	// Scratch space of simulateLoss: the remaining parts by copy, and by copy and domain, and its result.
+	left         []int
+	leftByDomain []int
+	critical     []int
 }
 
 type layoutPart struct {
 	copy int
-	in   [1 + Units]int // numbers of names
+	in   [1 + Units]int // indexes into names
 }
 
 // Kinds of losses: a domain, or the unit u as 1+u.
 const (
-	nothing = -1
+	noLoss  = -1
 	domains = 0
 )
 
-// read takes in copies of which all parts are there.
-func (l *layout) read(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place) {
+// reset loads copies, which must list only available parts.
+func (l *partLayout) reset(copies []fsapi.CopyPlace, at map[fsapi.DriveID]DriveStatus) {
 	l.need, l.parts = l.need[:0], l.parts[:0]
 	for k := range l.names {
 		l.names[k] = l.names[k][:0]
@@ -44,16 +44,16 @@ func (l *layout) read(copies []fsapi.CopyPlace, at map[fsapi.DriveID]Place) {
 			}
 			p := at[id]
 			part := layoutPart{copy: i}
-			part.in[domains] = l.number(domains, p.Domain)
+			part.in[domains] = l.intern(domains, p.Domain)
 			for u, name := range p.Within {
-				part.in[1+u] = l.number(1+u, name)
+				part.in[1+u] = l.intern(1+u, name)
 			}
 			l.parts = append(l.parts, part)
 		}
 	}
 }
 
-func (l *layout) number(kind int, name string) int {
+func (l *partLayout) intern(kind int, name string) int {
 	i := slices.Index(l.names[kind], name)
 	if i < 0 {
 		i = len(l.names[kind])
@@ -62,23 +62,23 @@ func (l *layout) number(kind int, name string) int {
 	return i
 }
 
-// without says whether the segment can be read without something, and which domains it could not lose
-// besides. These are the layout's, until the next call.
-func (l *layout) without(kind, lost int) (readable bool, single []int) {
+// simulateLoss reports whether the segment stays readable without names[kind][lost], and which domains would then be
+// single points of failure. The slice is valid until the next call.
+func (l *partLayout) simulateLoss(kind, lost int) (readable bool, critical []int) {
 	n := len(l.names[domains])
 	l.left = append(l.left[:0], make([]int, len(l.need))...)
-	l.by = append(l.by[:0], make([]int, len(l.need)*n)...)
+	l.leftByDomain = append(l.leftByDomain[:0], make([]int, len(l.need)*n)...)
 	for i := range l.parts {
-		if p := &l.parts[i]; kind == nothing || p.in[kind] != lost {
+		if p := &l.parts[i]; kind == noLoss || p.in[kind] != lost {
 			l.left[p.copy]++
-			l.by[p.copy*n+p.in[domains]]++
+			l.leftByDomain[p.copy*n+p.in[domains]]++
 		}
 	}
-	outlives := func(domain int) bool {
+	survives := func(domain int) bool {
 		for c, need := range l.need {
 			more := 0
 			if domain >= 0 {
-				more = l.by[c*n+domain]
+				more = l.leftByDomain[c*n+domain]
 			}
 			if l.left[c]-more >= need {
 				return true
@@ -86,14 +86,14 @@ func (l *layout) without(kind, lost int) (readable bool, single []int) {
 		}
 		return false
 	}
-	l.single = l.single[:0]
-	if !outlives(-1) {
+	l.critical = l.critical[:0]
+	if !survives(-1) {
 		return false, nil
 	}
 	for d := range n {
-		if !outlives(d) {
-			l.single = append(l.single, d)
+		if !survives(d) {
+			l.critical = append(l.critical, d)
 		}
 	}
-	return true, l.single
+	return true, l.critical
 }

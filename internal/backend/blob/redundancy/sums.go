@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Unit is a kind of things that many drives are lost with.
+// Unit is a level of the topology at which many drives fail together.
 type Unit int
 
 // The units, from the smallest to the largest.
@@ -19,24 +19,23 @@ const (
 	Units // how many kinds there are
 )
 
-// Place is what counts of a drive: whether it is there, and what it fails with.
-type Place struct {
-	There bool
-	// Unverified: it answers, but may be an older image of itself. There is false then.
+// DriveStatus is a drive's availability and its failure domains.
+type DriveStatus struct {
+	Available bool
+	// Unverified is set if the drive responds but may have been rolled back. Available is then false.
 	Unverified bool
-	Domain     string        // what it is lost with most likely: its disk, or its machine
-	Within     [Units]string // names of the others; "": it is in none, as a bucket is on no machine
+	Domain     string        // its most likely point of failure: its disk, or its machine
+	Within     [Units]string // its machine, rack and site; "" for none, as with a bucket
 }
 
 // Loss is what the loss of a unit would cost.
 type Loss struct {
-	Unreadable Sum // nobody could read these any more
-	Together   Sum // of them, those that have several copies or shards, as they should, but all in the unit
-	Bare       Sum // these outlive any one domain now, and would not any more until copies are made anew
+	Unreadable  Sum // segments that would become unreadable
+	Colocated   Sum // those of Unreadable that have their full redundancy, but all of it in this unit
+	Unprotected Sum // segments that survive any one domain now, and would not until they are repaired
 }
 
-// Sum is so many segments and their bytes, each counted once however many copies
-// it has.
+// Sum counts segments and their bytes, each once however many copies it has.
 type Sum struct{ Segments, Bytes int64 }
 
 func (s *Sum) add(segments, bytes int64) {
@@ -44,49 +43,49 @@ func (s *Sum) add(segments, bytes int64) {
 	s.Bytes += bytes
 }
 
-// Class is how a segment's copies compare to those that it should have, as the
-// drives are now.
+// Class compares a segment's available copies with its wanted copies.
 type Class int
 
 // The classes. Each segment that is in use is in one.
 const (
-	Whole      Class = iota // it has all
+	Complete   Class = iota // all copies are available
 	Writing                 // it is new, and the rest of its copies are being written for the first time
-	Fewer                   // some are missing; it outlives a further failure
-	Last                    // some are missing, and one more failure loses it
+	Degraded                // some are missing, but it survives another failure
+	Critical                // some are missing, and one more failure loses it
 	Lost                    // it cannot be read
 	Unverified              // it can be read only with drives that are not verified, which may lack it
 	classes
 )
 
-// Held is what lies on a drive.
-type Held struct {
+// DriveUsage counts the data on one drive.
+type DriveUsage struct {
 	Parts     Sum // replicas and shards with their own sizes, condemned ones too
-	Sum           // the segments in use that these are of
-	Evictable Sum // of Parts, what may go when room is wanted: a colder copy stays
+	Sum           // the segments in use that these parts belong to
+	Evictable Sum // the Parts that may be evicted, because a colder copy is complete
 }
 
-// sums are counters that a segment is added to and taken from. One goroutine at a time.
+// sums holds the redundancy counters. Subtracting a segment exactly undoes adding it, given the same drive status. Not
+// for concurrent use.
 type sums struct {
 	classes [classes]Sum
-	drives  map[fsapi.DriveID]*Held
-	domains map[string]*Sum // by domain, what could not be read without it
+	drives  map[fsapi.DriveID]*DriveUsage
+	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
 	units   [Units]map[string]*Loss
-	layout  layout // of the segment that is counted
+	layout  partLayout // scratch space for count
 }
 
 func newSums() *sums {
-	s := &sums{drives: map[fsapi.DriveID]*Held{}, domains: map[string]*Sum{}}
+	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Sum{}}
 	for u := range s.units {
 		s.units[u] = map[string]*Loss{}
 	}
 	return s
 }
 
-// count adds a segment where sign is 1, and takes it away where it is -1.
-func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]Place) {
+// count adds a segment if sign is 1, and subtracts it if sign is -1.
+func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]DriveStatus) {
 	used := p.Condemned.IsZero()
-	spare := evictable(&p.Segment)
+	spare := evictableCopies(&p.Segment)
 	for i := range p.Copies {
 		c := &p.Copies[i]
 		for part, id := range c.Drives {
@@ -95,14 +94,14 @@ func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]Place) {
 			}
 			h := s.drives[id]
 			if h == nil {
-				h = new(Held)
+				h = new(DriveUsage)
 				s.drives[id] = h
 			}
 			h.Parts.add(sign, sign*blob.PartSize(p.Size, c, part))
 			if spare[i] {
 				h.Evictable.add(sign, sign*blob.PartSize(p.Size, c, part))
 			}
-			if used && !heldBefore(p.Copies, i, part, id) {
+			if used && !driveSeenBefore(p.Copies, i, part, id) {
 				h.add(sign, sign*p.Size)
 			}
 		}
@@ -110,14 +109,14 @@ func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]Place) {
 	if !used {
 		return
 	}
-	there := fsapi.Left(p.Copies, func(id fsapi.DriveID) bool { return !at[id].There })
-	unverified := !readable(there) && MayRead(p.Copies, at, nil)
+	available := fsapi.Left(p.Copies, func(id fsapi.DriveID) bool { return !at[id].Available })
+	unverified := !readable(available) && MayRead(p.Copies, at, nil)
 	if unverified { // the loss of these drives would still cost it
-		there = answering(p.Copies, at, nil)
+		available = reachableCopies(p.Copies, at, nil)
 	}
-	s.layout.read(there, at)
-	left, single := s.layout.without(nothing, 0)
-	class := classify(p, there, len(single) > 0)
+	s.layout.reset(available, at)
+	left, critical := s.layout.simulateLoss(noLoss, 0)
+	class := classify(p, available, len(critical) > 0)
 	if unverified {
 		class = Unverified
 	}
@@ -125,39 +124,39 @@ func (s *sums) count(sign int64, p *meta.Placed, at map[fsapi.DriveID]Place) {
 	if !left {
 		return
 	}
-	bare, together := len(single) > 0, class == Whole && redundant(p.Want)
-	for _, d := range single {
+	unprotected, colocated := len(critical) > 0, class == Complete && wantsRedundancy(p.Want)
+	for _, d := range critical {
 		sumOf(s.domains, s.layout.names[domains][d]).add(sign, sign*p.Size)
 	}
 	for u := range s.units {
 		for i, name := range s.layout.names[1+u] {
-			left, single := s.layout.without(1+u, i)
+			left, critical := s.layout.simulateLoss(1+u, i)
 			switch {
 			case name == "":
 			case !left:
 				sumOf(s.units[u], name).Unreadable.add(sign, sign*p.Size)
-				if together {
-					sumOf(s.units[u], name).Together.add(sign, sign*p.Size)
+				if colocated {
+					sumOf(s.units[u], name).Colocated.add(sign, sign*p.Size)
 				}
-			case !bare && len(single) > 0:
-				sumOf(s.units[u], name).Bare.add(sign, sign*p.Size)
+			case !unprotected && len(critical) > 0:
+				sumOf(s.units[u], name).Unprotected.add(sign, sign*p.Size)
 			}
 		}
 	}
 }
 
-// redundant reports whether a segment with such copies should outlive a failure.
-func redundant(want []fsapi.CopySpec) bool {
-	stay := 0
+// wantsRedundancy reports whether these copies are meant to survive a failure.
+func wantsRedundancy(want []fsapi.CopySpec) bool {
+	permanent := 0
 	for _, c := range want {
 		if c.Width() > max(1, c.K) {
 			return true
 		}
 		if !c.Evictable {
-			stay++
+			permanent++
 		}
 	}
-	return stay > 1
+	return permanent > 1
 }
 
 func sumOf[T any](by map[string]*T, name string) *T {
@@ -167,9 +166,8 @@ func sumOf[T any](by map[string]*T, name string) *T {
 	return by[name]
 }
 
-// evictable says which copies of a segment may be evicted: a colder one that stays is
-// complete.
-func evictable(s *fsapi.Segment) []bool {
+// evictableCopies reports for each copy whether it may be evicted, because a colder permanent copy is complete.
+func evictableCopies(s *fsapi.Segment) []bool {
 	list := make([]bool, len(s.Copies))
 	for i := range s.Copies {
 		c := &s.Copies[i]
@@ -182,8 +180,8 @@ func evictable(s *fsapi.Segment) []bool {
 	return list
 }
 
-// heldBefore reports whether an earlier part of a segment is on the same drive.
-func heldBefore(copies []fsapi.CopyPlace, i, part int, id fsapi.DriveID) bool {
+// driveSeenBefore reports whether an earlier part of a segment is on the same drive.
+func driveSeenBefore(copies []fsapi.CopyPlace, i, part int, id fsapi.DriveID) bool {
 	for k := range i {
 		if slices.Contains(copies[k].Drives, id) {
 			return true
@@ -196,25 +194,24 @@ func readable(copies []fsapi.CopyPlace) bool {
 	return slices.ContainsFunc(copies, func(c fsapi.CopyPlace) bool { return c.Readable() })
 }
 
-// classify says what class a segment is of which these copies are there, and some
-// domain is vital or none.
-func classify(p *meta.Placed, there []fsapi.CopyPlace, vital bool) Class {
+// classify returns a segment's class, given its available copies and whether some domain is a single point of failure.
+func classify(p *meta.Placed, available []fsapi.CopyPlace, hasCritical bool) Class {
 	now := p.Segment
-	now.Copies = there
+	now.Copies = available
 	switch {
-	case !readable(there):
+	case !readable(available):
 		return Lost
 	case len(now.Owed()) == 0:
-		return Whole
-	case p.Since.Equal(p.Created) && parts(there) == parts(p.Copies):
+		return Complete
+	case p.Since.Equal(p.Created) && countParts(available) == countParts(p.Copies):
 		return Writing
-	case vital:
-		return Last
+	case hasCritical:
+		return Critical
 	}
-	return Fewer
+	return Degraded
 }
 
-func parts(copies []fsapi.CopyPlace) (n int) {
+func countParts(copies []fsapi.CopyPlace) (n int) {
 	for i := range copies {
 		n += copies[i].Count()
 	}

@@ -1,13 +1,11 @@
-// Package redundancy knows at every moment how many bytes have how many copies less
-// than they should, and what the loss of a drive would cost.
+// Package redundancy tracks how many bytes have fewer copies than their policy wants, and what the loss of a drive,
+// machine, rack or site would cost.
 //
-// It owns: the counters and what keeps them true. They are counted once, from a
-// snapshot, and change with each committed change of a segment's record; only when a
-// drive comes or goes is everything counted anew. It must not know how copies are
-// made, nor who is told.
+// It owns: the counters. It computes them from a metadata snapshot, applies each later change of a segment record
+// exactly once, and recounts only when a drive's status changes. It must not know how copies are made or who is
+// notified.
 //
-// Run counts in the goroutine of its caller. Tally.counting is taken before Tally.mu,
-// and that is a leaf.
+// Run counts in its caller's goroutine. Tally.counting is taken before Tally.mu, which is a leaf.
 package redundancy
 
 import (
@@ -25,7 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Meta is where segments are on record; *meta.Store is one.
+// Meta supplies segment records; *meta.Store implements it.
 type Meta interface {
 	WatchPlaced(fn func(meta.PlacedChange))
 	EachPlaced(ctx context.Context, begin func(kv.Seq), fn func(p *meta.Placed) error) error
@@ -33,89 +31,86 @@ type Meta interface {
 
 var _ Meta = (*meta.Store)(nil)
 
-// Options of New. Meta and Places must be set.
+// Options of New. Meta and Drives must be set.
 type Options struct {
 	Meta Meta
-	// Places are all drives on record as they are now. It is called often and must
-	// not block.
-	Places func() map[fsapi.DriveID]Place
-	// BadParts tells what drives are known to lack; nil: nothing is known.
+	// Drives returns the status of all recorded drives. It is called often and must not block.
+	Drives func() map[fsapi.DriveID]DriveStatus
+	// BadParts, if set, lists the parts that are known to be damaged.
 	BadParts BadParts
-	// Newest is the newest batch of metadata that another process writes: changes
-	// are not told then, and are counted anew now and then. nil: this one writes.
+	// Newest is set if another process writes the metadata, and returns its newest batch. There are no change
+	// notifications then, so the tally recounts periodically.
 	Newest func() kv.Seq
 	Clock  clock.Clock  // clock.Real
 	Log    *slog.Logger // discards
 }
 
 const (
-	lookEvery  = 5 * time.Second        // between looks at the drives that nobody asked for
-	recountGap = 10 * time.Second       // between counts of what another process writes
-	patience   = 500 * time.Millisecond // for which Summary waits for a count under way
+	pollInterval   = 5 * time.Second        // between checks of the drives' status
+	recountGap     = 10 * time.Second       // minimum time between recounts of another process's metadata
+	summaryTimeout = 500 * time.Millisecond // how long Summary waits for a recount
 )
 
-// Summary is what there is. The caller owns it.
+// Summary is a copy of the counters.
 type Summary struct {
-	// Ready says that everything was counted once; the rest is zero before.
+	// Ready is set once the first count is complete. Until then the other fields are zero.
 	Ready bool
-	// Behind says that a drive came or went and that is being counted: the rest is
-	// as it was before.
+	// Behind is set if a drive's status has changed and the counters predate that.
 	Behind bool
 	// Seq is the newest batch that the counts depend on. Metadata without it may not know
 	// of a copy that is counted here.
 	Seq     kv.Seq
 	Classes map[Class]Sum
 	Absent  Sum // the part of Lost that is due to missing drives alone, not to damage
-	Drives  map[fsapi.DriveID]Held
-	Domains map[string]Sum         // by failure domain, what could not be read any more without it
+	Drives  map[fsapi.DriveID]DriveUsage
+	Domains map[string]Sum         // by failure domain, the segments that its loss would make unreadable
 	Units   [Units]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
 }
 
 // Tally keeps the counters. Safe for concurrent use.
 type Tally struct {
 	o    Options
-	kick chan struct{} // holds a token when somebody wants the newest
+	kick chan struct{} // wakes Run
 
-	counting sync.Mutex // held by who counts; before mu
+	counting sync.Mutex // held during a recount; taken before mu
 
 	mu      sync.Mutex
-	running bool          // Run does; guarded by mu
-	now     *count        // nil before the first; guarded by mu
-	next    *count        // under way, or nil; guarded by mu
-	counted chan struct{} // closed when now is another; guarded by mu
+	running bool          // Run is active; guarded by mu
+	current *generation   // nil before the first; guarded by mu
+	next    *generation   // the recount in progress, or nil; guarded by mu
+	counted chan struct{} // closed when current is replaced; guarded by mu
 }
 
-// count is everything counted with the drives as they were when it began.
-type count struct {
-	at    map[fsapi.DriveID]Place
-	begun time.Time
-	// seq is the newest batch of the snapshot that was counted. Changes that are
-	// told meanwhile wait in since.
-	seq   kv.Seq
-	since []meta.PlacedChange
-	last  kv.Seq // of the newest change that was counted after the snapshot
-	sums  *sums
-	// places are at, and the drives that segments name besides.
-	places map[fsapi.DriveID]Place
+// generation is the counters for one fixed status of the drives.
+type generation struct {
+	drives map[fsapi.DriveID]DriveStatus
+	begun  time.Time
+	// seq is the newest batch in the counted snapshot. Changes that arrive during the scan wait in queued.
+	seq    kv.Seq
+	queued []meta.PlacedChange
+	last   kv.Seq // of the newest change that was counted after the snapshot
+	sums   *sums
+	// allDrives is drives plus the unknown drives that segments refer to.
+	allDrives map[fsapi.DriveID]DriveStatus
 }
 
-// New makes a tally that counts when Run does, and hears of changes from now on.
+// New returns a tally that is subscribed to changes. Run does the first count.
 func New(o Options) *Tally {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	t := &Tally{o: o, kick: make(chan struct{}, 1), counted: make(chan struct{})}
-	o.Meta.WatchPlaced(t.changed)
+	o.Meta.WatchPlaced(t.onChange)
 	return t
 }
 
-func (t *Tally) changed(c meta.PlacedChange) {
+func (t *Tally) onChange(c meta.PlacedChange) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.now != nil {
-		t.now.take(c)
+	if t.current != nil {
+		t.current.applyChange(c)
 	}
-	if t.next != nil { // what c points to is the caller's
-		t.next.since = append(t.next.since, meta.PlacedChange{Seq: c.Seq, Was: clonePlaced(c.Was), Is: clonePlaced(c.Is)})
+	if t.next != nil { // the caller owns the records in c
+		t.next.queued = append(t.next.queued, meta.PlacedChange{Seq: c.Seq, Was: clonePlaced(c.Was), Is: clonePlaced(c.Is)})
 	}
 }
 
@@ -128,9 +123,8 @@ func clonePlaced(p *meta.Placed) *meta.Placed {
 	return &c
 }
 
-// take counts a change unless the snapshot had it. A drive that is not known was
-// added since.
-func (n *count) take(c meta.PlacedChange) {
+// applyChange counts a change unless the snapshot included it. An unknown drive is assumed to be newly added.
+func (n *generation) applyChange(c meta.PlacedChange) {
 	if c.Seq <= n.seq {
 		return
 	}
@@ -139,34 +133,33 @@ func (n *count) take(c meta.PlacedChange) {
 	n.add(1, c.Is, true)
 }
 
-// add counts a segment once more, or once less. there is what holds for drives that
-// are not known.
-func (n *count) add(sign int64, p *meta.Placed, there bool) {
+// add adds or subtracts a segment. available is the status assumed for unknown drives.
+func (n *generation) add(sign int64, p *meta.Placed, available bool) {
 	if p == nil {
 		return
 	}
 	for i := range p.Copies {
 		for _, id := range p.Copies[i].Drives {
-			if _, ok := n.places[id]; !ok {
-				n.places[id] = Place{There: there, Domain: id.String()}
+			if _, ok := n.allDrives[id]; !ok {
+				n.allDrives[id] = DriveStatus{Available: available, Domain: id.String()}
 			}
 		}
 	}
-	n.sums.count(sign, p, n.places)
+	n.sums.count(sign, p, n.allDrives)
 }
 
-// Run counts, and counts anew when drives come or go, until ctx ends.
+// Run counts, and recounts whenever a drive's status changes, until ctx ends.
 func (t *Tally) Run(ctx context.Context) error {
 	t.setRunning(true)
 	defer t.setRunning(false)
-	said := false
+	logged := false
 	for ctx.Err() == nil {
-		if t.stale() {
+		if t.needsRecount() {
 			err := t.recount(ctx)
-			if err != nil && ctx.Err() == nil && !said {
-				t.o.Log.Error("the copies that segments have cannot be counted; trying again", "err", err)
+			if err != nil && ctx.Err() == nil && !logged {
+				t.o.Log.Error("cannot count the copies of segments; retrying", "err", err)
 			}
-			said = err != nil
+			logged = err != nil
 			if err == nil {
 				continue // a drive may have gone meanwhile
 			}
@@ -174,7 +167,7 @@ func (t *Tally) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-t.kick:
-		case <-t.o.Clock.After(lookEvery):
+		case <-t.o.Clock.After(pollInterval):
 		}
 	}
 	return nil
@@ -186,22 +179,21 @@ func (t *Tally) setRunning(yes bool) {
 	t.running = yes
 }
 
-// stale reports whether what was counted last is not how things are.
-func (t *Tally) stale() bool {
-	at := t.o.Places()
+func (t *Tally) needsRecount() bool {
+	at := t.o.Drives()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.now == nil || !maps.Equal(at, t.now.at) {
+	if t.current == nil || !maps.Equal(at, t.current.drives) {
 		return true
 	}
-	return t.o.Newest != nil && t.o.Newest() != t.now.seq && t.o.Clock.Now().Sub(t.now.begun) >= recountGap
+	return t.o.Newest != nil && t.o.Newest() != t.current.seq && t.o.Clock.Now().Sub(t.current.begun) >= recountGap
 }
 
 func (t *Tally) recount(ctx context.Context) error {
 	t.counting.Lock()
 	defer t.counting.Unlock()
-	at := t.o.Places()
-	n := &count{at: at, places: maps.Clone(at), begun: t.o.Clock.Now(), sums: newSums()}
+	at := t.o.Drives()
+	n := &generation{drives: at, allDrives: maps.Clone(at), begun: t.o.Clock.Now(), sums: newSums()}
 	t.mu.Lock()
 	t.next = n
 	t.mu.Unlock()
@@ -215,29 +207,28 @@ func (t *Tally) recount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range n.since {
-		n.take(c)
+	for _, c := range n.queued {
+		n.applyChange(c)
 	}
-	n.since, t.now = nil, n
+	n.queued, t.current = nil, n
 	close(t.counted)
 	t.counted = make(chan struct{})
 	return nil
 }
 
-// Look makes Run look at the drives now: one came or went.
-func (t *Tally) Look() {
+// Refresh makes Run check the drives' status now.
+func (t *Tally) Refresh() {
 	select {
 	case t.kick <- struct{}{}:
 	default:
 	}
 }
 
-// Summary is what there is now. Where a drive has just come or gone it waits a
-// moment for the new count, or counts itself while nobody runs the tally.
-// fsapi.Interrupted or TimedOut where ctx ends; errors of the metadata.
+// Summary returns the counters. If a drive's status has just changed, it waits briefly for the recount, or recounts
+// itself if Run is not active. It returns errors of ctx and of the metadata.
 func (t *Tally) Summary(ctx context.Context) (Summary, error) {
-	late := t.o.Clock.After(patience)
-	for t.stale() {
+	timeout := t.o.Clock.After(summaryTimeout)
+	for t.needsRecount() {
 		t.mu.Lock()
 		counted, running := t.counted, t.running
 		t.mu.Unlock()
@@ -247,11 +238,11 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 			}
 			continue
 		}
-		t.Look()
+		t.Refresh()
 		select {
 		case <-counted:
 			continue
-		case <-late:
+		case <-timeout:
 			return t.withoutDamaged(ctx, t.summary(true)), nil
 		case <-ctx.Done():
 			return Summary{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "count the copies of segments")
@@ -260,8 +251,7 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 	return t.withoutDamaged(ctx, t.summary(false)), nil
 }
 
-// Wait returns when everything has been counted once. fsapi.Interrupted or TimedOut
-// where ctx ends; errors of the metadata.
+// Wait blocks until the first count is complete. It returns errors of ctx and of the metadata.
 func (t *Tally) Wait(ctx context.Context) error {
 	for {
 		if s, err := t.Summary(ctx); err != nil || s.Ready {
@@ -271,28 +261,28 @@ func (t *Tally) Wait(ctx context.Context) error {
 }
 
 func (t *Tally) summary(behind bool) Summary {
-	out := Summary{Behind: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]Held{}, Domains: map[string]Sum{}}
+	out := Summary{Behind: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.now == nil {
+	if t.current == nil {
 		return out
 	}
-	out.Ready, out.Seq = true, max(t.now.seq, t.now.last)
-	for c, s := range t.now.sums.classes {
+	out.Ready, out.Seq = true, max(t.current.seq, t.current.last)
+	for c, s := range t.current.sums.classes {
 		out.Classes[Class(c)] = s
 	}
-	for u, losses := range t.now.sums.units {
+	for u, losses := range t.current.sums.units {
 		out.Units[u] = make(map[string]Loss, len(losses))
 		for name, l := range losses {
-			if l.Unreadable.Segments > 0 || l.Bare.Segments > 0 {
+			if l.Unreadable.Segments > 0 || l.Unprotected.Segments > 0 {
 				out.Units[u][name] = *l
 			}
 		}
 	}
-	for id, h := range t.now.sums.drives {
+	for id, h := range t.current.sums.drives {
 		out.Drives[id] = *h
 	}
-	for d, s := range t.now.sums.domains {
+	for d, s := range t.current.sums.domains {
 		if s.Segments > 0 {
 			out.Domains[d] = *s
 		}

@@ -21,7 +21,7 @@ type rig struct {
 	t    *testing.T
 	meta *meta.Store
 	mu   sync.Mutex
-	at   map[fsapi.DriveID]redundancy.Place // guarded by mu
+	at   map[fsapi.DriveID]redundancy.DriveStatus // guarded by mu
 	next byte
 	all  []fsapi.SegmentID
 }
@@ -37,7 +37,7 @@ func newRig(t *testing.T, drives int) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &rig{t: t, meta: m, at: map[fsapi.DriveID]redundancy.Place{}}
+	r := &rig{t: t, meta: m, at: map[fsapi.DriveID]redundancy.DriveStatus{}}
 	for i := range drives {
 		r.set(fsapi.DriveID(i+1), true)
 	}
@@ -48,20 +48,20 @@ func (r *rig) set(id fsapi.DriveID, there bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.at[id]
-	if p.There = there; p.Domain == "" {
+	if p.Available = there; p.Domain == "" {
 		p.Domain = id.String()
 	}
 	r.at[id] = p
 }
 
-func (r *rig) places() map[fsapi.DriveID]redundancy.Place {
+func (r *rig) places() map[fsapi.DriveID]redundancy.DriveStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.at)
 }
 
 func (r *rig) tally() *redundancy.Tally {
-	return redundancy.New(redundancy.Options{Meta: r.meta, Places: r.places})
+	return redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places})
 }
 
 // add records a segment that should have n replicas, and has them on some drives.
@@ -162,9 +162,9 @@ func TestUnits(t *testing.T) {
 	for id, in := range map[fsapi.DriveID][redundancy.Units]string{
 		1: {"n1", "a", "cellar"}, 2: {"n1", "a", "cellar"}, 3: {"n2", "a", "cellar"}, 4: {"n2", "a", "cellar"}, 5: {"n3", "b", "cellar"}, 6: {"n3", "b", "cellar"}, 7: {},
 	} {
-		r.at[id] = redundancy.Place{There: true, Domain: id.String(), Within: in}
+		r.at[id] = redundancy.DriveStatus{Available: true, Domain: id.String(), Within: in}
 		if in[0] != "" {
-			r.at[id] = redundancy.Place{There: true, Domain: in[0], Within: in}
+			r.at[id] = redundancy.DriveStatus{Available: true, Domain: in[0], Within: in}
 		}
 	}
 	y := r.tally()
@@ -183,10 +183,10 @@ func TestUnits(t *testing.T) {
 	r.add(2, 1, 3) // on two machines in a rack
 	r.add(2, 4, 5) // in two racks
 	r.add(2, 6, 7) // on a machine and in a bucket
-	together, lost := redundancy.Loss{Unreadable: sum(1), Together: sum(1)}, redundancy.Loss{Unreadable: sum(1)}
+	together, lost := redundancy.Loss{Unreadable: sum(1), Colocated: sum(1)}, redundancy.Loss{Unreadable: sum(1)}
 	check("copies", [redundancy.Units]map[string]redundancy.Loss{
-		{"n1": {sum(1), sum(1), sum(1)}, "n2": {Bare: sum(2)}, "n3": {Bare: sum(2)}},
-		{"a": {sum(2), sum(2), sum(1)}, "b": {Bare: sum(2)}},
+		{"n1": {sum(1), sum(1), sum(1)}, "n2": {Unprotected: sum(2)}, "n3": {Unprotected: sum(2)}},
+		{"a": {sum(2), sum(2), sum(1)}, "b": {Unprotected: sum(2)}},
 		{"cellar": {sum(3), sum(3), sum(1)}},
 	})
 	for _, id := range r.all {
@@ -197,7 +197,7 @@ func TestUnits(t *testing.T) {
 
 	r.shards(4, 2, 1, 2, 3, 4, 5, 6) // two on each machine: all of one may be lost
 	check("4+2 shards on three machines", [redundancy.Units]map[string]redundancy.Loss{
-		{"n1": {Bare: sum(1)}, "n2": {Bare: sum(1)}, "n3": {Bare: sum(1)}}, {"a": together, "b": {Bare: sum(1)}}, {"cellar": together},
+		{"n1": {Unprotected: sum(1)}, "n2": {Unprotected: sum(1)}, "n3": {Unprotected: sum(1)}}, {"a": together, "b": {Unprotected: sum(1)}}, {"cellar": together},
 	})
 	r.set(6, false)
 	check("without one of them", [redundancy.Units]map[string]redundancy.Loss{{"n1": lost, "n2": lost}, {"a": lost}, {"cellar": lost}})
@@ -232,7 +232,7 @@ func TestChangesAddUp(t *testing.T) {
 			all = append(all, r.add(1+rng.IntN(3), some()...))
 		case i%40 == 0:
 			r.set(fsapi.DriveID(1+rng.IntN(5)), rng.IntN(2) == 0)
-			y.Look()
+			y.Refresh()
 		default:
 			r.put(all[rng.IntN(len(all))], some()...)
 		}
@@ -263,7 +263,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Places: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) {
 		for _, id := range found {
 			s, _, err := r.meta.PlacedSegment(ctx, id)
 			if err != nil {
@@ -272,7 +272,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 			fn(s, s.Copies[0].Drives[:1])
 		}
 	}})
-	r.at[1] = redundancy.Place{Unverified: true, Domain: "one"}
+	r.at[1] = redundancy.DriveStatus{Unverified: true, Domain: "one"}
 	r.set(3, false)
 	if s := want(t, y, "before the verification", 0, 0, 0, 200, 100, 300); s.Domains["one"].Bytes != 300 {
 		t.Errorf("the loss of the unverified drive would cost %+v", s.Domains["one"])

@@ -56,12 +56,11 @@ func ParseFooter(b []byte, size int64) (Footer, error) {
 	f.Size = binary.LittleEndian.Uint32(b[28:])
 	f.HeaderCRC = binary.LittleEndian.Uint32(b[32:])
 	f.Cipher = fsapi.Cipher(b[36])
-	return f, f.check(size)
+	return f, f.validate(size)
 }
 
-// check refuses lengths that do not add up, before anything is allocated by
-// them.
-func (f *Footer) check(size int64) error {
+// validate rejects inconsistent lengths before they determine an allocation.
+func (f *Footer) validate(size int64) error {
 	switch {
 	case int64(f.Size) != size:
 		return fsapi.Errorf(fsapi.Corrupt, "segment footer: it says %d bytes, the file has %d: cut short or torn", f.Size, size)
@@ -75,8 +74,8 @@ func (f *Footer) check(size int64) error {
 	return nil
 }
 
-// Bound is what the directory's seal binds: the header and the footer up to
-// its checksum, so that neither can be changed without the store's key.
-func Bound(header, footer []byte) []byte {
+// DirectoryAAD returns the additional data that the directory's seal authenticates: the header, and the footer up to
+// its checksum. Neither can then be changed without the store's key.
+func DirectoryAAD(header, footer []byte) []byte {
 	return append(append(make([]byte, 0, HeaderSize+52), header[:HeaderSize]...), footer[:52]...)
 }

@@ -1,8 +1,6 @@
-// Package slab lends byte buffers by size class, so that hot paths neither
-// allocate nor clear memory.
+// Package slab pools byte buffers by size class, so that hot paths neither allocate nor clear memory.
 //
-// It owns: idle buffers. It must not know what is in them. Buffers come back
-// with old contents.
+// It owns: idle buffers. It must not know what is in them. Reused buffers keep their old contents.
 package slab
 
 import (
@@ -10,26 +8,26 @@ import (
 	"sync"
 )
 
-// Classes are four to a doubling, from 4 KiB to 32 MiB: a buffer is at most a
-// fifth larger than asked for. Above that there is no pooling.
+// There are four size classes per doubling, from 4 KiB to 32 MiB, so at most a fifth of a buffer is wasted. Larger
+// buffers are not pooled.
 const (
 	minShift = 12
 	maxShift = 25
 	classes  = 4*(maxShift-minShift) + 1
 )
 
-// Pool lends buffers. The zero Pool is ready. Safe for concurrent use.
+// Pool is a pool of buffers. The zero value is ready. Safe for concurrent use.
 type Pool struct {
 	class [classes]sync.Pool
 }
 
-// Buf is a lent buffer. B may be resliced within its capacity.
+// Buf is a pooled buffer. B may be resliced within its capacity.
 type Buf struct {
 	B     []byte
 	class int
 }
 
-// Get lends a buffer of n bytes.
+// Get returns a buffer of n bytes with undefined contents.
 func (p *Pool) Get(n int) *Buf {
 	c := classOf(n)
 	if c < 0 {
@@ -42,7 +40,7 @@ func (p *Pool) Get(n int) *Buf {
 	return &Buf{B: make([]byte, n, sizeOf(c)), class: c}
 }
 
-// Put takes a buffer back, which nobody may use from then on. nil is ignored.
+// Put returns a buffer to the pool; the caller must not use it again. It ignores nil.
 func (p *Pool) Put(b *Buf) {
 	if b == nil || b.class < 0 {
 		return

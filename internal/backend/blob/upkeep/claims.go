@@ -7,47 +7,45 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// claims keep deletion away from segments whose parts are being written: a part
-// that is not recorded yet looks like one that no longer is, and one that is
-// about to be deleted looks to a writer like what he was to write. Any number may
-// write parts of a segment at a time, or one may delete some. Safe for concurrent
-// use.
-type claims struct {
+// segmentLocks prevents the parts of a segment from being deleted while others are written. Without it, a part that is
+// not recorded yet would look like an orphan, and a writer could mistake a part that is about to be deleted for its
+// own. A segment has any number of writers or one deleter. Safe for concurrent use.
+type segmentLocks struct {
 	mu sync.Mutex
-	m  map[fsapi.SegmentID]*claim // guarded by mu
+	m  map[fsapi.SegmentID]*segmentLock // guarded by mu
 }
 
-type claim struct {
-	writers int
-	over    chan struct{} // of who deletes: closed when he is through; nil: it is writers'
+type segmentLock struct {
+	writers  int
+	deleting chan struct{} // closed when the deleter unlocks; nil if there is no deleter
 }
 
-func newClaims() *claims { return &claims{m: make(map[fsapi.SegmentID]*claim)} }
+func newSegmentLocks() *segmentLocks { return &segmentLocks{m: make(map[fsapi.SegmentID]*segmentLock)} }
 
-// write lets the caller write parts of a segment, when nobody deletes any.
-func (c *claims) write(ctx context.Context, id fsapi.SegmentID) (end func(), err error) {
+// lockForWrite registers the caller as a writer of the segment, after waiting for any deleter.
+func (c *segmentLocks) lockForWrite(ctx context.Context, id fsapi.SegmentID) (unlock func(), err error) {
 	for {
 		c.mu.Lock()
-		have := c.m[id]
-		if have == nil {
-			have = &claim{}
-			c.m[id] = have
+		l := c.m[id]
+		if l == nil {
+			l = &segmentLock{}
+			c.m[id] = l
 		}
-		if have.over == nil {
-			have.writers++
+		if l.deleting == nil {
+			l.writers++
 			c.mu.Unlock()
-			return func() { c.endWrite(id) }, nil
+			return func() { c.unlockWrite(id) }, nil
 		}
 		c.mu.Unlock()
 		select {
-		case <-have.over:
+		case <-l.deleting:
 		case <-ctx.Done():
-			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for parts to be deleted of segment "+id.String())
+			return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the deletion of parts of segment "+id.String())
 		}
 	}
 }
 
-func (c *claims) endWrite(id fsapi.SegmentID) {
+func (c *segmentLocks) unlockWrite(id fsapi.SegmentID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m[id].writers--; c.m[id].writers == 0 {
@@ -55,38 +53,38 @@ func (c *claims) endWrite(id fsapi.SegmentID) {
 	}
 }
 
-// alone lets a writer, the only one, delete parts of the segment; other writers
-// wait. Its end comes before that of the writer.
-func (c *claims) alone(id fsapi.SegmentID) (end func(), ok bool) {
+// tryUpgradeToDelete lets the only writer of a segment delete parts; new writers wait. Release this lock before the
+// write lock.
+func (c *segmentLocks) tryUpgradeToDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	have := c.m[id]
-	if have.writers > 1 || have.over != nil {
+	l := c.m[id]
+	if l.writers > 1 || l.deleting != nil {
 		return nil, false
 	}
-	over := make(chan struct{})
-	have.over = over
+	done := make(chan struct{})
+	l.deleting = done
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		have.over = nil
-		close(over)
+		l.deleting = nil
+		close(done)
 	}, true
 }
 
-// sweep lets the caller delete parts of a segment, unless some are being written.
-func (c *claims) sweep(id fsapi.SegmentID) (end func(), ok bool) {
+// tryLockForDelete lets the caller delete parts of a segment. It fails if the segment is locked.
+func (c *segmentLocks) tryLockForDelete(id fsapi.SegmentID) (unlock func(), ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m[id] != nil {
 		return nil, false
 	}
-	over := make(chan struct{})
-	c.m[id] = &claim{over: over}
+	done := make(chan struct{})
+	c.m[id] = &segmentLock{deleting: done}
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.m, id)
-		close(over)
+		close(done)
 	}, true
 }

@@ -20,52 +20,52 @@ import (
 // maxCandidates bounds the segments compacted in one run.
 const maxCandidates = 1024
 
-// CompactReport is what Compact did.
+// CompactReport is the result of Compact.
 type CompactReport struct {
 	Segments int   // whose live frames were moved
 	Chunks   int   // moved
-	Bytes    int64 // plaintext of these
-	Waiting  int   // segments left for later, since what moved would be less safe now
-	Why      error // of one of them
-	Doubts   []Doubt
+	Bytes    int64 // plaintext size of those chunks
+	Waiting  int   // segments postponed because moving their data now would reduce its redundancy
+	Why      error // the reason for one of them
+	Skipped  []SkippedItem
 }
 
-func (r *CompactReport) wait(n int, why error) {
+func (r *CompactReport) addPostponed(n int, why error) {
 	r.Waiting += n
 	r.Why = why
 }
 
-// join adds what a later pass did; what had to wait before is among what it looked at.
-func (r *CompactReport) join(o CompactReport) {
+// mergePass adds the result of a later pass. That pass revisited the postponed and skipped segments, so its lists
+// replace the earlier ones.
+func (r *CompactReport) mergePass(o CompactReport) {
 	o.Segments, o.Chunks, o.Bytes = o.Segments+r.Segments, o.Chunks+r.Chunks, o.Bytes+r.Bytes
 	*r = o
 }
 
-// Compact moves the live frames out of segments that are mostly dead, or small
-// and many, so that nothing lives in them and Collect can delete them. wake: of
-// drives that spin down too.
-func (u *compaction) Compact(ctx context.Context, wake bool) (CompactReport, error) {
+// Compact moves the live frames out of mostly dead segments and merges small ones, so that Collect can delete them.
+// With wake it also wakes drives that are spun down.
+func (u *compactor) Compact(ctx context.Context, wake bool) (CompactReport, error) {
 	var r CompactReport
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
-	defer give()
-	cands, _, err := u.sparse(ctx, fsapi.SegmentID{}, newest(), maxCandidates, wake, &r)
+	defer unlock()
+	cands, _, err := u.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), maxCandidates, wake, &r)
 	if err == nil {
 		err = u.compactAll(ctx, cands, &r)
 	}
 	return r, err
 }
 
-// Vacate moves the live chunks of one segment into new ones, and reports whether none is left. That rids the store of
-// a segment whose damage touches no live chunk, or another in each replica.
-func (u *compaction) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
-	give, err := u.turn.take(ctx)
+// Vacate moves the live chunks of one segment into new segments and reports whether none remains. It retires a segment
+// whose damage affects no live chunk, or a different chunk in each replica.
+func (u *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, error) {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer give()
+	defer unlock()
 	p, live, err := u.o.Meta.PlacedSegment(ctx, id)
 	if err == nil {
 		err = u.compactGroup(ctx, []meta.SegmentUse{{Segment: p.Segment, Live: live}}, &CompactReport{})
@@ -76,9 +76,9 @@ func (u *compaction) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, erro
 	return err == nil && live == 0, err
 }
 
-func (u *compaction) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
+func (u *compactor) compactAll(ctx context.Context, cands []meta.SegmentUse, r *CompactReport) error {
 	for len(cands) > 0 {
-		n := sameHome(cands)
+		n := sameLayoutRun(cands)
 		if err := u.compactGroup(ctx, cands[:n], r); err != nil {
 			return err
 		}
@@ -87,21 +87,20 @@ func (u *compaction) compactAll(ctx context.Context, cands []meta.SegmentUse, r 
 	return nil
 }
 
-// compactStep is how many segments a job compacts before it says where it is.
+// compactStep is the number of segments that a job compacts between progress updates.
 const compactStep = 64
 
-// newest is after every segment.
-func newest() (id fsapi.SegmentID) {
+// maxSegmentID returns an ID that sorts after every segment.
+func maxSegmentID() (id fsapi.SegmentID) {
 	for i := range id {
 		id[i] = 0xff
 	}
 	return id
 }
 
-// runCompact is Compact as a job: of all there are when it starts. What it makes
-// itself it leaves alone, or it could go on for ever: data that compresses well enough
-// is in small segments again.
-func (u *compaction) runCompact(ctx context.Context, t *job.Task) error {
+// runCompact implements JobCompact for the segments that exist when it starts. It skips its own output, or it might
+// never finish: highly compressible data yields small segments again.
+func (u *compactor) runCompact(ctx context.Context, t *job.Task) error {
 	_, after := cursorSegment(t.Cursor(), 0)
 	var until fsapi.SegmentID
 	if err := u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
@@ -113,15 +112,15 @@ func (u *compaction) runCompact(ctx context.Context, t *job.Task) error {
 	var all CompactReport
 	for {
 		var r CompactReport
-		last, err := u.compactSome(ctx, after, until, &r)
+		last, err := u.compactPage(ctx, after, until, &r)
 		if err != nil {
 			return err
 		}
 		all.Segments += r.Segments
 		if r.Waiting > 0 {
-			all.wait(r.Waiting, r.Why)
+			all.addPostponed(r.Waiting, r.Why)
 		}
-		all.Doubts = append(all.Doubts, r.Doubts[:min(len(r.Doubts), 1)]...)
+		all.Skipped = append(all.Skipped, r.Skipped[:min(len(r.Skipped), 1)]...)
 		if err := t.Step(ctx, slices.Clone(last[:]), int64(r.Segments), r.Bytes); err != nil {
 			return err
 		}
@@ -130,54 +129,52 @@ func (u *compaction) runCompact(ctx context.Context, t *job.Task) error {
 		}
 		after = last
 	}
-	u.compacted(all.Segments > 0 && all.Waiting == 0)
+	u.noteOutcome(all.Segments > 0 && all.Waiting == 0)
 	switch {
-	case len(all.Doubts) > 0:
-		t.Note("kept because it may still be needed: " + all.Doubts[0].String())
+	case len(all.Skipped) > 0:
+		t.Note("kept because it may still be needed: " + all.Skipped[0].String())
 	case all.Waiting > 0:
 		t.Note(fmt.Sprintf("%d segments are left for later: %v", all.Waiting, all.Why))
 	}
 	return nil
 }
 
-// compactSome compacts the next segments after one, up to another, and says which it
-// looked at last: the same where there are no more.
-func (u *compaction) compactSome(ctx context.Context, after, until fsapi.SegmentID, r *CompactReport) (fsapi.SegmentID, error) {
-	give, err := u.turn.take(ctx)
+// compactPage compacts the next segments in (after, until]. It returns the last ID examined, which is after at the end
+// of the range.
+func (u *compactor) compactPage(ctx context.Context, after, until fsapi.SegmentID, r *CompactReport) (fsapi.SegmentID, error) {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return after, err
 	}
-	defer give()
-	cands, last, err := u.sparse(ctx, after, until, compactStep, false, r)
+	defer unlock()
+	cands, last, err := u.findCandidates(ctx, after, until, compactStep, false, r)
 	if err != nil {
 		return after, err
 	}
 	return last, u.compactAll(ctx, cands, r)
 }
 
-// Small segments are those with less payload than a full one has by this
-// factor; that many of one home are made into one, so that each byte is
-// rewritten for this reason once or twice in its life.
+// A segment is small if its payload is below 1/mergeFactor of a full one. Small segments are merged once a volume has
+// mergeFactor of them with the same layout, so that merging rewrites each byte only once or twice.
 const mergeFactor = 16
 
-// sparse lists up to about limit segments after one, up to another, to compact,
-// those of one volume and with the same copies next to each other: those mostly dead,
-// and small ones where there are many. last is the one it looked at last. Those that
-// must wait are left out, and counted in r; wake: not for drives that sleep.
-func (u *compaction) sparse(ctx context.Context, after, until fsapi.SegmentID, limit int, wake bool, r *CompactReport) (cands []meta.SegmentUse, last fsapi.SegmentID, err error) {
+// findCandidates returns about limit segments in (after, until] that are mostly dead, or small and numerous, grouped by
+// volume and layout. last is the last ID examined. Segments that must wait are omitted and counted in r. With wake,
+// sleeping drives are no reason to wait.
+func (u *compactor) findCandidates(ctx context.Context, after, until fsapi.SegmentID, limit int, wake bool, r *CompactReport) (cands []meta.SegmentUse, last fsapi.SegmentID, err error) {
 	var small []meta.SegmentUse
 	last = after
-	take := func(s meta.SegmentUse) {
-		if err := u.copies.movable(&s.Segment, wake); err != nil {
-			r.wait(1, err)
+	addCandidate := func(s meta.SegmentUse) {
+		if err := u.copies.checkMovable(&s.Segment, wake); err != nil {
+			r.addPostponed(1, err)
 		} else {
 			cands = append(cands, s)
 		}
 	}
 	tiny := u.o.Store.Options().SegmentBytes / mergeFactor
-	full := map[string]bool{} // by the wanted copies
-	pressed := func(s meta.SegmentUse) bool {
-		key := wanted(s)
+	full := map[string]bool{} // by layoutKey
+	lowOnSpace := func(s meta.SegmentUse) bool {
+		key := layoutKey(s)
 		if _, ok := full[key]; !ok {
 			full[key] = u.nearlyFull(ctx, s.Want, wake)
 		}
@@ -189,93 +186,89 @@ func (u *compaction) sparse(ctx context.Context, after, until fsapi.SegmentID, l
 		}
 		last = s.ID
 		switch {
-		case liveBelow(s, u.o.LiveRatio), liveBelow(s, fullRatio) && pressed(s):
-			take(s)
+		case liveBelow(s, u.o.LiveRatio), liveBelow(s, fullRatio) && lowOnSpace(s):
+			addCandidate(s)
 		case s.Live > 0 && s.Payload < tiny:
 			small = append(small, s)
 		}
 		return len(cands) < limit && len(small) < maxCandidates
 	})
-	byHome(small)
+	sortByLayout(small)
 	for len(small) > 0 {
-		n := sameHome(small)
+		n := sameLayoutRun(small)
 		if n >= mergeFactor {
 			for _, s := range small[:n] {
-				take(s)
+				addCandidate(s)
 			}
 		}
 		small = small[n:]
 	}
-	byHome(cands)
+	sortByLayout(cands)
 	return cands, last, err
 }
 
-// fullRatio is Options.LiveRatio, at least, on drives that are nearly full. So much of a
-// segment fits in their scratch space.
+// fullRatio is the minimum Options.LiveRatio on nearly full drives. This fraction of a segment fits in their scratch space.
 const fullRatio = 0.75
 
-// liveBelow reports whether something lives in a segment, but less than a share of it.
+// liveBelow reports whether the live fraction of a segment is above zero and below ratio.
 func liveBelow(s meta.SegmentUse, ratio float64) bool {
 	return s.Live > 0 && float64(s.Live) < ratio*float64(s.Payload)
 }
 
-// nearlyFull reports whether the drives of a copy that stays are. wake: drives that sleep
-// may be asked.
-func (u *compaction) nearlyFull(ctx context.Context, want []fsapi.CopySpec, wake bool) bool {
-	return u.lacksRoom(ctx, want, u.o.Store.Options().SegmentBytes, wake)
+// nearlyFull reports whether the drives of a pinned copy lack the space for one segment. Sleeping drives are measured
+// only with wake.
+func (u *compactor) nearlyFull(ctx context.Context, want []fsapi.CopySpec, wake bool) bool {
+	return u.lacksSpace(ctx, want, u.o.Store.Options().SegmentBytes, wake)
 }
 
-// lacksRoom reports whether the drives of a copy that stays have less room than size bytes, and
-// less than a quarter of their own.
-func (u *compaction) lacksRoom(ctx context.Context, want []fsapi.CopySpec, size int64, wake bool) bool {
+// lacksSpace reports whether the free space on the drives of a pinned copy is below both size bytes and a quarter of
+// their capacity.
+func (u *compactor) lacksSpace(ctx context.Context, want []fsapi.CopySpec, size int64, wake bool) bool {
 	return slices.ContainsFunc(want, func(c fsapi.CopySpec) bool {
-		return !c.Evictable && (wake || !u.copies.sleeps(c.Tier)) && u.o.Drives.NearlyFull(ctx, c, size)
+		return !c.Evictable && (wake || !u.copies.tierSpinsDown(c.Tier)) && u.o.Drives.NearlyFull(ctx, c, size)
 	})
 }
 
-// byHome puts segments of one home next to each other: those of a volume that
-// should have the same copies.
-func byHome(list []meta.SegmentUse) {
+// sortByLayout groups segments by volume and wanted copies.
+func sortByLayout(list []meta.SegmentUse) {
 	slices.SortStableFunc(list, func(a, b meta.SegmentUse) int {
 		if c := cmp.Compare(a.Volume, b.Volume); c != 0 {
 			return c
 		}
-		return cmp.Compare(wanted(a), wanted(b))
+		return cmp.Compare(layoutKey(a), layoutKey(b))
 	})
 }
 
-// wanted is a comparable form of the copies a segment should have.
-func wanted(s meta.SegmentUse) string { return policy.Copies(s.Want).String() }
+// layoutKey returns a comparable form of a segment's wanted copies.
+func layoutKey(s meta.SegmentUse) string { return policy.Copies(s.Want).String() }
 
-func sameHome(cands []meta.SegmentUse) int {
+func sameLayoutRun(cands []meta.SegmentUse) int {
 	n := 1
-	for n < len(cands) && cands[n].Volume == cands[0].Volume && wanted(cands[n]) == wanted(cands[0]) {
+	for n < len(cands) && cands[n].Volume == cands[0].Volume && layoutKey(cands[n]) == layoutKey(cands[0]) {
 		n++
 	}
 	return n
 }
 
-// tightBatch is how much is rewritten at a time on drives that are full.
-const tightBatch = 4 << 20
+// lowSpaceBatch is the number of bytes rewritten at a time on full drives.
+const lowSpaceBatch = 4 << 20
 
-// compactGroup rewrites segments that may share new ones. Where the drives have no room
-// for that, it uses their reserve, a little at a time: what is left of the segments then
-// is what makes room. Those with the least live data go first, as only a segment that
-// is emptied entirely gives anything back.
-func (u *compaction) compactGroup(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
+// compactGroup rewrites segments of one volume and layout. If the drives are full, it uses their reserve in small
+// batches. Segments with the least live data then go first, because only a completely emptied segment frees space.
+func (u *compactor) compactGroup(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
 	emptied, err := u.rewriteGroup(ctx, group, u.o.BatchBytes, r)
 	if errors.Is(err, fsapi.NoSpace) {
 		group = slices.SortedStableFunc(slices.Values(group), func(a, b meta.SegmentUse) int { return cmp.Compare(a.Live, b.Live) })
-		emptied, err = u.rewriteGroup(drive.MakingRoom(ctx), group, min(u.o.BatchBytes, tightBatch), r)
+		emptied, err = u.rewriteGroup(drive.Reclaiming(ctx), group, min(u.o.BatchBytes, lowSpaceBatch), r)
 	}
 	if errors.Is(err, fsapi.NoSpace) {
-		if failed := u.lastResort(ctx, group, r); failed != nil {
+		if failed := u.compactIntoScratch(ctx, group, r); failed != nil {
 			err = failed
 		}
 	}
 	if isPostponed(err) || errors.Is(err, fsapi.NoSpace) {
 		u.o.Log.Warn("segments are compacted later", "segments", len(group), "err", err)
-		r.wait(len(group), err)
+		r.addPostponed(len(group), err)
 		return nil
 	}
 	if err == nil {
@@ -291,13 +284,12 @@ type scratchUse struct {
 	at      time.Time
 }
 
-// lastResort empties the first segment of a group that has dead data, using the drives'
-// scratch space. Deleting the segment gives back more than that took, so the scratch space
-// is whole again for the next. Until then no other segment is begun: several that are half
-// moved could use it up for good. REQUIRES turn.
-func (u *compaction) lastResort(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
-	// One that is still there long after its delay is kept because of a doubt.
-	if age := u.o.Clock.Now().Sub(u.scratch.at); age >= 0 && age < u.o.Delay+compactQuiet {
+// compactIntoScratch empties the first sparse segment of a group into the drives' scratch space. Deleting that segment
+// frees more than the move used, which restores the scratch space. No other segment is started until then, because
+// several half-moved ones could exhaust it permanently. REQUIRES mu.
+func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
+	// A segment that remains long after its delay was skipped by Collect: stop waiting for it.
+	if age := u.o.Clock.Now().Sub(u.scratch.at); age >= 0 && age < u.o.Delay+compactBackoff {
 		if _, err := u.o.Meta.Segment(ctx, u.scratch.segment); !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
@@ -306,7 +298,7 @@ func (u *compaction) lastResort(ctx context.Context, group []meta.SegmentUse, r 
 		if !liveBelow(s, max(u.o.LiveRatio, fullRatio)) {
 			continue
 		}
-		emptied, err := u.rewriteGroup(drive.LastResort(ctx), group[i:i+1], min(u.o.BatchBytes, tightBatch), r)
+		emptied, err := u.rewriteGroup(drive.LastResort(ctx), group[i:i+1], min(u.o.BatchBytes, lowSpaceBatch), r)
 		if err != nil {
 			return err
 		}
@@ -320,21 +312,21 @@ func (u *compaction) lastResort(ctx context.Context, group []meta.SegmentUse, r 
 	return nil
 }
 
-// rewriteGroup rewrites segments, batch bytes at a time, and says how many are empty
-// then. New copies are like the old: a directory's policy may differ from its volume's.
-func (u *compaction) rewriteGroup(ctx context.Context, group []meta.SegmentUse, batch int64, r *CompactReport) (emptied int, err error) {
+// rewriteGroup rewrites segments, batch bytes at a time, and returns how many it emptied. The new segments keep the
+// layout of the old ones, because a directory's policy may differ from its volume's.
+func (u *compactor) rewriteGroup(ctx context.Context, group []meta.SegmentUse, batch int64, r *CompactReport) (emptied int, err error) {
 	class, err := u.classOf(ctx, group[0].Volume)
 	if err != nil {
 		return 0, err
 	}
 	class.Copies = group[0].Want
-	w := u.copies.rewriter(group[0].Volume, class)
-	w.most, w.inherits = batch, true
+	w := u.copies.newRewriter(group[0].Volume, class)
+	w.maxBytes, w.inheritWant = batch, true
 	defer w.abort()
 	for _, s := range group {
-		err = u.empty(ctx, w, s, r)
+		err = u.moveLiveFrames(ctx, w, s, r)
 		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
-			err = u.doubtful(ctx, s.ID, err, r)
+			err = u.skipUnreadable(ctx, s.ID, err, r)
 		} else if err == nil {
 			emptied++
 		}
@@ -349,25 +341,25 @@ func (u *compaction) rewriteGroup(ctx context.Context, group []meta.SegmentUse, 
 	return emptied, err
 }
 
-// doubtful notes that a segment cannot be read, unless it was deleted meanwhile.
-func (u *compaction) doubtful(ctx context.Context, id fsapi.SegmentID, why error, r *CompactReport) error {
+// skipUnreadable reports a segment as unreadable, unless it was deleted concurrently.
+func (u *compactor) skipUnreadable(ctx context.Context, id fsapi.SegmentID, why error, r *CompactReport) error {
 	if errors.Is(why, fsapi.NotExist) {
 		if _, err := u.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	u.doubt(&r.Doubts, Doubt{Segment: id, Err: why})
+	u.reportSkipped(&r.Skipped, SkippedItem{Segment: id, Err: why})
 	return nil
 }
 
-// empty hands the live frames of a segment to the rewriter.
-func (u *compaction) empty(ctx context.Context, w *rewriter, s meta.SegmentUse, r *CompactReport) error {
-	dir, err := u.copies.directory(ctx, s.Segment)
+// moveLiveFrames passes the live frames of a segment to the rewriter.
+func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.SegmentUse, r *CompactReport) error {
+	dir, err := u.copies.readDirectory(ctx, s.Segment)
 	if err != nil {
 		return err
 	}
-	for page := range slices.Chunk(dir, emptyPage) {
-		live, owners, err := u.liveIn(ctx, s, page)
+	for page := range slices.Chunk(dir, framesPerLookup) {
+		live, owners, err := u.liveChunks(ctx, s, page)
 		if err != nil {
 			return err
 		}
@@ -380,7 +372,7 @@ func (u *compaction) empty(ctx context.Context, w *rewriter, s meta.SegmentUse, 
 				return err
 			}
 			r.Bytes += int64(len(data))
-			return u.pace.wait(ctx, int64(e.Length))
+			return u.limiter.wait(ctx, int64(e.Length))
 		})
 		if err != nil {
 			return err
@@ -389,11 +381,11 @@ func (u *compaction) empty(ctx context.Context, w *rewriter, s meta.SegmentUse, 
 	return nil
 }
 
-// emptyPage is how many frames of a segment are looked up before they are read.
-const emptyPage = 4096
+// framesPerLookup is the number of frames whose records are looked up before they are read.
+const framesPerLookup = 4096
 
-// liveIn are the chunks that still lie where entries of a segment's directory say, and their entries.
-func (u *compaction) liveIn(ctx context.Context, s meta.SegmentUse, dir []blob.DirEntry) (live []fsapi.Chunk, entries []blob.DirEntry, err error) {
+// liveChunks returns the chunks whose records still point at the given directory entries, and those entries.
+func (u *compactor) liveChunks(ctx context.Context, s meta.SegmentUse, dir []blob.DirEntry) (live []fsapi.Chunk, entries []blob.DirEntry, err error) {
 	for _, e := range dir {
 		c, err := u.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
 		if errors.Is(err, fsapi.NotExist) {
@@ -409,9 +401,8 @@ func (u *compaction) liveIn(ctx context.Context, s meta.SegmentUse, dir []blob.D
 	return live, entries, nil
 }
 
-// directory is what a segment says it holds, from the first copy that opens and
-// agrees with the record.
-func (u *copies) directory(ctx context.Context, s fsapi.Segment) ([]blob.DirEntry, error) {
+// readDirectory reads a segment's frame directory from the first copy that opens and matches the record.
+func (u *copyManager) readDirectory(ctx context.Context, s fsapi.Segment) ([]blob.DirEntry, error) {
 	r, err := u.o.Store.Open(ctx, &s)
 	if err != nil {
 		return nil, err

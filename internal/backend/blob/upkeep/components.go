@@ -11,154 +11,153 @@ import (
 // Upkeep is made of components. Each owns its state and points only at those declared above it
 // here, so that calls go one way.
 
-// means is the state that all components share.
-type means struct {
+// sharedState is embedded in every component.
+type sharedState struct {
 	o       Options
-	pace    *pacer // of jobs
+	limiter *pacer // shared by all jobs
 	count   counters
-	doubts  troubles // what is kept because of one
+	skipped skippedSet // items that could not be proven dead or could not be read
 	started time.Time
 }
 
-// copies changes where segments lie: every replica and shard is made and removed here.
-type copies struct {
-	*means
-	claims *claims
-	gather gatherer
-	wants  turn // changing a segment's Want, or handing it on to its successor
+// copyManager adds, moves and removes the replicas and shards of recorded segments.
+type copyManager struct {
+	*sharedState
+	locks    *segmentLocks
+	spindown spindownBatcher
+	wantMu   stepMutex // held to change a segment's Want, or to copy it to a successor
 }
 
-// packing moves what is in the journal into segments.
-type packing struct {
-	*means
-	copies  *copies
-	turn    turn        // Pack
-	journal int64       // bytes in the journal when packLarge looked; its own
-	kept    time.Time   // when packAgain packed last; its own
-	keeping atomic.Bool // frames stay in the journal, or are about to be made sure
-	full    atomic.Bool // so many that writers wait
+// journalPacker moves frames from the journal into segments.
+type journalPacker struct {
+	*sharedState
+	copies   *copyManager
+	mu       stepMutex   // held by Pack
+	lastSize int64       // journal bytes at the last check; owned by packIfLarge
+	lastPack time.Time   // owned by packWithBackoff
+	stalled  atomic.Bool // frames cannot leave the journal, or are waiting for their remote copies
+	full     atomic.Bool // the stalled journal is so large that writers must wait
 }
 
-// compaction empties segments in which little lives.
-type compaction struct {
-	*means
-	copies *copies
-	turn   turn         // Compact
-	futile atomic.Int64 // when a compaction last achieved nothing, in Unix nanoseconds
+// compactor empties segments that have little live data.
+type compactor struct {
+	*sharedState
+	copies     *copyManager
+	mu         stepMutex    // held by Compact, defragmentation and re-encryption
+	lastFutile atomic.Int64 // when a compaction last achieved nothing, in Unix nanoseconds
 
-	scratch scratchUse // guarded by turn
+	scratch scratchUse // guarded by mu
 }
 
 // defragmenter rewrites fragmented ranges of files.
 type defragmenter struct {
-	*means
-	copies     *copies
-	compaction *compaction
-	surveying  turn
-	started    time.Time // when defragDue last started a job; its own
+	*sharedState
+	copies    *copyManager
+	compactor *compactor
+	surveyMu  stepMutex
+	lastJob   time.Time // owned by startDueDefrag
 	// unshipped is the time of the last swap, unless the copies of the metadata are known to have it.
 	unshipped atomic.Pointer[time.Time]
 }
 
-// copying writes the copies that segments are owed, and holds up writers who are too far
-// ahead of it.
-type copying struct {
-	*means
-	copies  *copies
-	packing *packing
-	queue   *queue
-	news    *recheckNews
-	watch   *watch // the scheduler's, which is told of new room
+// pendingCopier writes the copies that segments still lack, and applies back-pressure to writers when the backlog is
+// too large.
+type pendingCopier struct {
+	*sharedState
+	copies   *copyManager
+	packer   *journalPacker
+	queue    *pendingQueue
+	rechecks *recheckSignals
+	drives   *driveTracker // shared with the scheduler, to notify it of free space
 }
 
-// tiers keeps evictable copies where they are wanted.
-type tiers struct {
-	*means
-	copies    *copies
-	turn      turn // TierOnce
-	state     tierState
-	promoting *pacer
+// tierManager evicts and promotes evictable copies.
+type tierManager struct {
+	*sharedState
+	copies         *copyManager
+	mu             stepMutex // held by TierOnce
+	state          tierState
+	promoteLimiter *pacer
 }
 
-// scrubber checks what is stored and has it repaired.
+// scrubber verifies stored parts and repairs the bad ones.
 type scrubber struct {
-	*means
-	copies *copies
-	turn   turn // Scrub
+	*sharedState
+	copies *copyManager
+	mu     stepMutex // held by Scrub
 }
 
-// collector deletes what is proven dead.
+// collector is the garbage collector. It deletes only data that is proven dead (D4).
 type collector struct {
-	*means
-	copies     *copies
-	compaction *compaction
+	*sharedState
+	copies     *copyManager
+	compactor  *compactor
 	defrag     *defragmenter
-	turn       turn // Sweep, Collect, SweepOrphans
-	successors successors
+	mu         stepMutex // held by Sweep, Collect and SweepOrphans
+	successors successorChecker
 }
 
-// rekeying encrypts data anew whose key was rotated.
-type rekeying struct {
-	*means
-	copies     *copies
-	packing    *packing
-	compaction *compaction
-	collector  *collector
-	turn       turn // Reencrypt; before those of packing and compaction
-}
-
-// moves are the jobs that bring segments to other drives or copies.
-type moves struct {
-	*means
-	copies    *copies
-	copying   *copying
+// reencryptor re-encrypts data after a key rotation.
+type reencryptor struct {
+	*sharedState
+	copies    *copyManager
+	packer    *journalPacker
+	compactor *compactor
 	collector *collector
-	// moving has jobs take turns with a segment. A rescue and a repair want the same parts at the same time, and
-	// would each copy them.
+	mu        stepMutex // acquired before packer.mu and compactor.mu
+}
+
+// migrator implements the jobs that move segments to other drives or layouts.
+type migrator struct {
+	*sharedState
+	copies    *copyManager
+	copier    *pendingCopier
+	collector *collector
+	// moving serializes jobs per segment. Otherwise a rescue and a repair would both copy the same parts.
 	moving keymutex.Mutex
 }
 
-// rechecker lays out files that came under another policy.
+// rechecker updates the layout of files whose storage policy has changed.
 type rechecker struct {
-	*means
-	copying *copying
-	moves   *moves
-	runner  *job.Runner
-	turn    turn                         // round
-	failed  map[recheckID]recheckFailure // guarded by turn
-	large   map[recheckID]bool           // trees that wait for a job; guarded by turn
+	*sharedState
+	copier   *pendingCopier
+	migrator *migrator
+	runner   *job.Runner
+	mu       stepMutex                    // held by runPass
+	failed   map[recheckID]recheckFailure // guarded by mu
+	large    map[recheckID]bool           // trees that wait for a job; guarded by mu
 }
 
-// scheduler starts jobs: when they are due, when a drive calls for them, and when asked.
+// scheduler starts jobs on a schedule, on drive state changes and on request.
 type scheduler struct {
-	*means
-	copying   *copying
-	collector *collector
-	rekeying  *rekeying
-	defrag    *defragmenter
-	watch     *watch
-	Runner    *job.Runner // of the jobs that were started
+	*sharedState
+	copier      *pendingCopier
+	collector   *collector
+	reencryptor *reencryptor
+	defrag      *defragmenter
+	drives      *driveTracker
+	Runner      *job.Runner // runs the started jobs
 }
 
 func newComponents(o Options) *Upkeep {
-	m := &means{o: o, pace: newPacer(o.Clock, o.Rate), started: o.Clock.Now()}
-	u := &Upkeep{means: m}
-	u.copies = &copies{means: m, claims: newClaims(), wants: newTurn(), gather: gatherer{
-		bytes: o.GatherBytes, longest: o.GatherTime, lull: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*gathered),
+	m := &sharedState{o: o, limiter: newPacer(o.Clock, o.Rate), started: o.Clock.Now()}
+	u := &Upkeep{sharedState: m}
+	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
+		minBytes: o.GatherBytes, maxDelay: o.GatherTime, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
 	}}
-	u.packing = &packing{means: m, copies: u.copies, turn: newTurn()}
-	u.compaction = &compaction{means: m, copies: u.copies, turn: newTurn()}
-	w := newWatch()
-	u.copying = &copying{means: m, copies: u.copies, packing: u.packing, queue: newQueue(), news: &recheckNews{kick: make(chan struct{}, 1)}, watch: w}
-	u.tiers = &tiers{means: m, copies: u.copies, turn: newTurn(), state: newTierState(), promoting: newPacer(o.Clock, o.Tiering.PromoteRate)}
-	u.scrubber = &scrubber{means: m, copies: u.copies, turn: newTurn()}
-	defrag := &defragmenter{means: m, copies: u.copies, compaction: u.compaction, surveying: newTurn()}
-	u.collector = &collector{means: m, copies: u.copies, successors: successors{copies: u.copies}, compaction: u.compaction, defrag: defrag, turn: newTurn()}
-	u.rekeying = &rekeying{means: m, copies: u.copies, packing: u.packing, compaction: u.compaction, collector: u.collector, turn: newTurn()}
-	u.moves = &moves{means: m, copies: u.copies, copying: u.copying, collector: u.collector}
+	u.journalPacker = &journalPacker{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
+	u.compactor = &compactor{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
+	w := newDriveTracker()
+	u.pendingCopier = &pendingCopier{sharedState: m, copies: u.copyManager, packer: u.journalPacker, queue: newQueue(), rechecks: &recheckSignals{kick: make(chan struct{}, 1)}, drives: w}
+	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: newPacer(o.Clock, o.Tiering.PromoteRate)}
+	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
+	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
+	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
+	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex()}
+	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{
-		means: m, copying: u.copying, moves: u.moves, turn: newTurn(), failed: map[recheckID]recheckFailure{}, large: map[recheckID]bool{},
+		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, large: map[recheckID]bool{},
 	}
-	u.scheduler = &scheduler{means: m, copying: u.copying, collector: u.collector, rekeying: u.rekeying, defrag: defrag, watch: w}
+	u.scheduler = &scheduler{sharedState: m, copier: u.pendingCopier, collector: u.collector, reencryptor: u.reencryptor, defrag: defrag, drives: w}
 	return u
 }

@@ -77,7 +77,7 @@ func (r *rig) pending() (list []meta.Pending) {
 func (r *rig) fulfil() {
 	r.t.Helper()
 	for _, p := range r.pending() {
-		if err := r.up.Fulfil(r.t.Context(), p.Segment); err != nil {
+		if err := r.up.CompleteCopies(r.t.Context(), p.Segment); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -215,7 +215,7 @@ func TestLostShards(t *testing.T) {
 				var ids []fsapi.SegmentID
 				_ = r.meta.Segments(t.Context(), fsapi.SegmentID{}, func(u meta.SegmentUse) bool { ids = append(ids, u.ID); return true })
 				for _, id := range ids {
-					if err := r.up.Leave(t.Context(), id, d.Info().ID, 0); err != nil {
+					if err := r.up.MoveOff(t.Context(), id, d.Info().ID, 0); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -236,7 +236,7 @@ func TestDrain(t *testing.T) {
 		if err := r.set.SetState(id, drive.Draining); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.up.Leave(t.Context(), r.segment().ID, id, 0); err != nil {
+		if err := r.up.MoveOff(t.Context(), r.segment().ID, id, 0); err != nil {
 			t.Fatal(err)
 		}
 		if n := r.drives[at].Names(); len(n) != 0 {
@@ -308,14 +308,14 @@ func TestNothingGoesWhileWhatStandsInIsAway(t *testing.T) {
 			t.Errorf("evicted while the cold copy is %v: %v", st, err)
 		}
 		want("cold:1") // the hot one is surplus
-		if err := r.up.Fulfil(t.Context(), id); !errors.Is(err, fsapi.Busy) || len(r.drives[0].Names()) != 1 {
+		if err := r.up.CompleteCopies(t.Context(), id); !errors.Is(err, fsapi.Busy) || len(r.drives[0].Names()) != 1 {
 			t.Errorf("dropped while the cold copy is %v: %v", st, err)
 		}
 	}
 	if err := r.set.SetState(cold, drive.Online); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.up.Fulfil(t.Context(), id); err != nil || len(r.drives[0].Names()) != 0 {
+	if err := r.up.CompleteCopies(t.Context(), id); err != nil || len(r.drives[0].Names()) != 0 {
 		t.Errorf("not dropped though the cold copy is back: %v", err)
 	}
 	r.whole()
@@ -558,12 +558,12 @@ func TestLeaveTwiceBrokenOff(t *testing.T) {
 	defer cancel()
 	r.meta.before = func() { // it is about to be put on record
 		r.meta.before = nil
-		if err := r.up.Leave(t.Context(), id, from, free); err != nil {
+		if err := r.up.MoveOff(t.Context(), id, from, free); err != nil {
 			t.Error(err)
 		}
 		cancel()
 	}
-	if err := r.up.Leave(ctx, id, from, free); !errors.Is(err, fsapi.Interrupted) {
+	if err := r.up.MoveOff(ctx, id, from, free); !errors.Is(err, fsapi.Interrupted) {
 		t.Errorf("the step that was broken off says %v", err)
 	}
 	r.clock.move(48 * time.Hour)
@@ -587,7 +587,7 @@ func TestLeftoverIsNotTakenOver(t *testing.T) {
 			left[len(left)/2] ^= 1
 		}
 		r.drives[1].Put(name, left)
-		err := r.up.Fulfil(t.Context(), r.segment().ID)
+		err := r.up.CompleteCopies(t.Context(), r.segment().ID)
 		if s := r.segment(); (err == nil) != good || s.Settled() != good {
 			t.Errorf("good: %v; %v, %+v", good, err, s.Copies)
 		}

@@ -19,7 +19,7 @@ func TestNothingGoesForAnOlderImage(t *testing.T) {
 	if err := errors.Join(r.up.Evict(t.Context(), id, "hot"), r.up.Promote(t.Context(), id, "hot")); err != nil {
 		t.Fatal(err)
 	}
-	r.set.SetCounts(func(d fsapi.DriveID) bool { return d == hot })
+	r.set.SetReconciled(func(d fsapi.DriveID) bool { return d == hot })
 	if err := r.up.Evict(t.Context(), id, "hot"); !errors.Is(err, fsapi.Busy) || len(r.drives[0].Names()) != 1 {
 		t.Errorf("the hot copy was evicted: %v", err)
 	}

@@ -16,43 +16,39 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What is rewritten is at no moment less safe than it was. A new segment counts as
-// written with the first of its copies; before what moves into it is on record there,
-// it has a copy on every tier on which what it is made of has one that stays, or all
-// that stay. Where it cannot have them now, since drives are away, what was to move
-// stays where it lies, and is tried again later. Just where a tier is full they are
-// owed, as those of a file's write are: space there comes from what moves.
+// Rewriting data never reduces its redundancy, even briefly. A new segment is written with only its first copy. Before chunks are
+// relocated into it, it must have a copy on every tier where their source segments have a pinned copy, or else all its own pinned
+// copies. If drives are unreachable, the chunks stay in place and the rewrite is postponed. Only on a full tier do the copies
+// remain pending, as for an ordinary write, because the rewrite is what frees space there.
 //
-// Frames in the journal are on no tier. They count as if they were on all that they
-// want where some file of the volume is acknowledged by a bucket (class remote), since
-// the metadata in the bucket has them, and else as on none.
+// Journal frames are on no tier. If any file of the volume uses ack=remote, they count as stored on all their wanted
+// tiers, because the metadata copy in the bucket contains them.
 
-// postponed is why something stays where it lies for now.
-type postponed struct{ error }
+// postponedError reports that data cannot be moved safely now. The caller should retry later.
+type postponedError struct{ error }
 
-// Unwrap is the reason.
-func (p postponed) Unwrap() error { return p.error }
+// Unwrap returns the cause.
+func (p postponedError) Unwrap() error { return p.error }
 
 func isPostponed(err error) bool {
-	var p postponed
+	var p postponedError
 	return errors.As(err, &p)
 }
 
-// postponedAgain is after how long what was postponed is tried again.
-const postponedAgain = time.Minute
+// postponedRetry is the delay before postponed work is retried.
+const postponedRetry = time.Minute
 
-// postpone lets a job wait because of an error.
-func (u *means) postpone(ctx context.Context, t *job.Task, why error) error {
+// postponeJob shows why a job is waiting and sleeps for postponedRetry.
+func (u *sharedState) postponeJob(ctx context.Context, t *job.Task, why error) error {
 	t.Note("waits: " + why.Error())
-	if err := clock.Sleep(ctx, u.o.Clock, postponedAgain); err != nil {
+	if err := clock.Sleep(ctx, u.o.Clock, postponedRetry); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
 	}
 	return nil
 }
 
-// stays are the tiers on which a segment has enough of a copy that stays there.
-// Parts on retired drives are given up.
-func (u *copies) stays(s *fsapi.Segment) (tiers []string) {
+// durableTiers returns the tiers on which s has enough parts of a non-evictable copy. Parts on retired drives do not count.
+func (u *copyManager) durableTiers(s *fsapi.Segment) (tiers []string) {
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		w := slices.IndexFunc(s.Want, func(w fsapi.CopySpec) bool { return c.Is(w) })
@@ -60,7 +56,7 @@ func (u *copies) stays(s *fsapi.Segment) (tiers []string) {
 		if w >= 0 {
 			need = s.Want[w].Need()
 		}
-		if w >= 0 && s.Want[w].Evictable || u.unretired(c) < need || slices.Contains(tiers, c.Tier) {
+		if w >= 0 && s.Want[w].Evictable || u.countUnretired(c) < need || slices.Contains(tiers, c.Tier) {
 			continue
 		}
 		tiers = append(tiers, c.Tier)
@@ -68,8 +64,8 @@ func (u *copies) stays(s *fsapi.Segment) (tiers []string) {
 	return tiers
 }
 
-// unretired counts the parts of a copy that are not given up.
-func (u *copies) unretired(c *fsapi.CopyPlace) (n int) {
+// countUnretired counts the parts of c that are not on retired drives.
+func (u *copyManager) countUnretired(c *fsapi.CopyPlace) (n int) {
 	for _, d := range c.Drives {
 		if d != 0 && u.o.Drives.State(d) != drive.Retired {
 			n++
@@ -78,7 +74,7 @@ func (u *copies) unretired(c *fsapi.CopyPlace) (n int) {
 	return n
 }
 
-// pinnedTiers are the tiers of wanted copies that stay.
+// pinnedTiers returns the tiers of the non-evictable copies in want.
 func pinnedTiers(want []fsapi.CopySpec) (tiers []string) {
 	for _, w := range want {
 		if !w.Evictable && !slices.Contains(tiers, w.Tier) {
@@ -88,10 +84,9 @@ func pinnedTiers(want []fsapi.CopySpec) (tiers []string) {
 	return tiers
 }
 
-// covered reports whether a new segment has a copy on each of some tiers, or all
-// copies that stay.
-func covered(seg *fsapi.Segment, tiers []string) bool {
-	owes := false
+// coversTiers reports whether seg has a copy on each of tiers, or has all its pinned copies.
+func coversTiers(seg *fsapi.Segment, tiers []string) bool {
+	incomplete := false
 	var on []string
 	for _, w := range seg.Want {
 		c := seg.Copy(w)
@@ -99,9 +94,9 @@ func covered(seg *fsapi.Segment, tiers []string) bool {
 		if enough {
 			on = append(on, w.Tier)
 		}
-		owes = owes || !enough && !w.Evictable
+		incomplete = incomplete || !enough && !w.Evictable
 	}
-	return !owes || !slices.ContainsFunc(tiers, func(t string) bool { return !slices.Contains(on, t) })
+	return !incomplete || !slices.ContainsFunc(tiers, func(t string) bool { return !slices.Contains(on, t) })
 }
 
 // hasInterimReplicas reports whether replicas stand in for the shards w, and survive as many drives as their minimum.
@@ -111,8 +106,8 @@ func hasInterimReplicas(seg *fsapi.Segment, w fsapi.CopySpec) bool {
 	return w.K > 0 && c != nil && c.Count() >= max(2, w.Need()-w.K+1)
 }
 
-// takes reports whether a tier has a drive that takes new segments, room aside.
-func (u *copies) takes(tier string) bool {
+// tierWritable reports whether a tier has a writable drive, regardless of free space.
+func (u *copyManager) tierWritable(tier string) bool {
 	for _, d := range u.o.Drives.All() {
 		if i := d.Info(); i.Tier == tier && u.o.Drives.State(i.ID).Writable() {
 			return true
@@ -121,8 +116,8 @@ func (u *copies) takes(tier string) bool {
 	return false
 }
 
-// whyNot says why a tier takes nothing, with the names of its drives.
-func (u *copies) whyNot(tier string) string {
+// describeTier lists the states of a tier's drives, to explain why it is not writable.
+func (u *copyManager) describeTier(tier string) string {
 	var states []string
 	for _, d := range u.o.Drives.All() {
 		if i := d.Info(); i.Tier == tier {
@@ -136,86 +131,85 @@ func (u *copies) whyNot(tier string) string {
 	return strings.Join(states, ", ")
 }
 
-// movable is nil where what is in a segment could be written anew as safely as it is,
-// by what is known without trying. wake: drives that sleep may be woken.
-func (u *copies) movable(s *fsapi.Segment, wake bool) error {
-	for _, tier := range u.stays(s) {
+// checkMovable returns a postponedError if the drive states show that the data of s cannot be rewritten with the same
+// redundancy now. With wake, sleeping drives are no obstacle.
+func (u *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
+	for _, tier := range u.durableTiers(s) {
 		switch {
-		case !u.takes(tier):
-			return postponed{fsapi.Errorf(fsapi.Busy, "segment %v has a copy on a tier that takes no other now: %s", s.ID, u.whyNot(tier))}
-		case !wake && u.sleeps(tier) && !u.gather.mayDelete(tier, u.o.Clock.Now()):
-			return postponed{fsapi.Errorf(fsapi.Busy, "the drives of tier %s, on which segment %v has a copy, sleep", tier, s.ID)}
+		case !u.tierWritable(tier):
+			return postponedError{fsapi.Errorf(fsapi.Busy, "segment %v has a copy on a tier that takes no other now: %s", s.ID, u.describeTier(tier))}
+		case !wake && u.tierSpinsDown(tier) && !u.spindown.mayDelete(tier, u.o.Clock.Now()):
+			return postponedError{fsapi.Errorf(fsapi.Busy, "the drives of tier %s, on which segment %v has a copy, sleep", tier, s.ID)}
 		}
 	}
 	return nil
 }
 
-// The shares of OrphanDelay that the copies of new segments may take, which are on no
-// record yet, and that there may be from their beginning to their record: they would
-// be orphans after that.
+// Deadlines for unrecorded new segments, as fractions of OrphanDelay: for writing their copies, and from creation to
+// commit. After OrphanDelay the orphan sweep could delete them.
 const (
-	coverShare  = 0.5
-	recordShare = 0.75
+	copyDeadline   = 0.5
+	recordDeadline = 0.75
 )
 
-func share(d time.Duration, of float64) time.Duration { return time.Duration(float64(d) * of) }
+func fractionOf(d time.Duration, of float64) time.Duration { return time.Duration(float64(d) * of) }
 
-// cover gives new segments the copies without which what moves into them would be
-// less safe. stay are the tiers by segment. Errors: postponed, or that of ctx.
-func (u *copies) cover(ctx context.Context, segs []fsapi.Segment, stay map[fsapi.SegmentID][]string) error {
-	limited, cancel := context.WithTimeout(ctx, share(u.o.OrphanDelay, coverShare))
+// matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers. It returns a
+// postponedError unless ctx was cancelled.
+func (u *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID][]string) error {
+	limited, cancel := context.WithTimeout(ctx, fractionOf(u.o.OrphanDelay, copyDeadline))
 	defer cancel()
 	errs := make([]error, len(segs))
 	workers := make(chan struct{}, u.o.Copiers)
 	var wg sync.WaitGroup
 	for i := range segs {
-		if covered(&segs[i], stay[segs[i].ID]) {
+		if coversTiers(&segs[i], required[segs[i].ID]) {
 			continue
 		}
 		workers <- struct{}{}
 		wg.Go(func() {
-			errs[i] = u.coverOne(limited, &segs[i], stay[segs[i].ID])
+			errs[i] = u.writeRequiredCopies(limited, &segs[i], required[segs[i].ID])
 			<-workers
 		})
 	}
 	wg.Wait()
-	for i := range segs { // it would be deleted as an orphan, were it not recorded soon
-		if at, ok := u.o.Store.Made(segs[i].ID); ok && u.o.Clock.Now().Sub(at) >= share(u.o.OrphanDelay, recordShare) {
-			errs = append(errs, fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", segs[i].ID, share(u.o.OrphanDelay, recordShare)))
+	for i := range segs { // too close to being deleted as an orphan?
+		if at, ok := u.o.Store.IssuedAt(segs[i].ID); ok && u.o.Clock.Now().Sub(at) >= fractionOf(u.o.OrphanDelay, recordDeadline) {
+			errs = append(errs, fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", segs[i].ID, fractionOf(u.o.OrphanDelay, recordDeadline)))
 		}
 	}
 	err := errors.Join(errs...)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	// Of no other kind than Busy: what failed is not what was to move.
-	return postponed{fsapi.Errorf(fsapi.Busy, "data stays in place because moving it would reduce its redundancy: %v", err)}
+	// Hide the cause's kind, or the caller would blame the source data.
+	return postponedError{fsapi.Errorf(fsapi.Busy, "data stays in place because moving it would reduce its redundancy: %v", err)}
 }
 
-// coverOne writes copies of one segment. Its record is changed, which nobody else has.
-func (u *copies) coverOne(ctx context.Context, seg *fsapi.Segment, stay []string) error {
-	end, err := u.claims.write(ctx, seg.ID)
+// writeRequiredCopies writes the copies of one unrecorded segment and adds them to seg.
+func (u *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required []string) error {
+	unlock, err := u.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer unlock()
 	var errs []error
 	full := true
 	for _, spec := range seg.Owed() {
 		if spec.Evictable {
 			continue
 		}
-		added, err := u.o.Store.FillCopy(ctx, seg, spec, u.gone(seg))
+		added, err := u.o.Store.FillCopy(ctx, seg, spec, u.unreadableDrives(seg))
 		if added.Count() > 0 {
 			u.countParts(seg, &added)
-			merge(seg, spec, added)
+			mergeParts(seg, spec, added)
 		}
-		if covered(seg, stay) {
-			return nil // what is left is owed
+		if coversTiers(seg, required) {
+			return nil // the other copies remain pending
 		}
 		if err != nil {
 			errs = append(errs, err)
-			full = full && errors.Is(err, fsapi.NoSpace) && u.takes(spec.Tier)
+			full = full && errors.Is(err, fsapi.NoSpace) && u.tierWritable(spec.Tier)
 		}
 	}
 	err = errors.Join(errs...)
@@ -226,7 +220,7 @@ func (u *copies) coverOne(ctx context.Context, seg *fsapi.Segment, stay []string
 	return err
 }
 
-func (u *copies) countParts(seg *fsapi.Segment, added *fsapi.CopyPlace) {
+func (u *copyManager) countParts(seg *fsapi.Segment, added *fsapi.CopyPlace) {
 	for n, d := range added.Drives {
 		if d != 0 {
 			u.count.bytesCopied.Add(uint64(blob.PartSize(seg.Size, added, n)))
@@ -235,19 +229,18 @@ func (u *copies) countParts(seg *fsapi.Segment, added *fsapi.CopyPlace) {
 	}
 }
 
-// abandon deletes new segments that will be on no record. What cannot be deleted is an
-// orphan, swept later.
-func (u *copies) abandon(ctx context.Context, segs []fsapi.Segment) {
-	ctx, outlived := outlive(ctx)
-	defer outlived()
+// discardSegments deletes new segments that will never be recorded, leaving failures to the orphan sweep.
+func (u *copyManager) discardSegments(ctx context.Context, segs []fsapi.Segment) {
+	ctx, cancel := withCancelGrace(ctx)
+	defer cancel()
 	for i := range segs {
-		end, err := u.claims.write(ctx, segs[i].ID)
+		unlock, err := u.locks.lockForWrite(ctx, segs[i].ID)
 		if err != nil {
 			continue
 		}
 		for _, c := range segs[i].Copies {
-			u.discard(ctx, segs[i].ID, c)
+			u.discardParts(ctx, segs[i].ID, c)
 		}
-		end()
+		unlock()
 	}
 }

@@ -122,7 +122,7 @@ func TestCompactionIsSafe(t *testing.T) {
 	stays := func(why string) {
 		t.Helper()
 		rep := r.gc(upkeep.GCOptions{Now: true})
-		if rep.Compact.Waiting != 12 || rep.Compact.Segments != 0 || *moved != 0 || rep.Compact.Why == nil || len(rep.Doubts()) != 0 {
+		if rep.Compact.Waiting != 12 || rep.Compact.Segments != 0 || *moved != 0 || rep.Compact.Why == nil || len(rep.Skipped()) != 0 {
 			t.Fatalf("%s: %+v; %d relocations", why, rep, *moved)
 		}
 		r.whole() // what was begun is gone
@@ -179,7 +179,7 @@ func TestCollectBesideCompaction(t *testing.T) {
 		return watch(op, name)
 	}
 	rep, err := r.up.Compact(t.Context(), true)
-	if err != nil || rep.Segments != 11 || len(rep.Doubts) != 0 || rep.Waiting != 0 {
+	if err != nil || rep.Segments != 11 || len(rep.Skipped) != 0 || rep.Waiting != 0 {
 		t.Fatalf("%+v, %v", rep, err)
 	}
 	r.gc(upkeep.GCOptions{Now: true})

@@ -29,7 +29,7 @@ var takingSteps = map[string]struct {
 				r.t.Fatal(err)
 			}
 		},
-		func(ctx context.Context, r *rig) error { return r.up.Fulfil(ctx, r.segment().ID) },
+		func(ctx context.Context, r *rig) error { return r.up.CompleteCopies(ctx, r.segment().ID) },
 	},
 	"evict": {
 		"hot:1:evictable,cold:1", map[string]int{"hot": 1, "cold": 1},
@@ -45,7 +45,7 @@ var takingSteps = map[string]struct {
 		"hot:1", map[string]int{"hot": 1},
 		func(r *rig) { r.addDrive("hot") },
 		func(ctx context.Context, r *rig) error {
-			return r.up.Leave(ctx, r.segment().ID, r.drives[0].Info().ID, 0)
+			return r.up.MoveOff(ctx, r.segment().ID, r.drives[0].Info().ID, 0)
 		},
 	},
 	"delete": {

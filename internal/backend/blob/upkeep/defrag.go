@@ -14,20 +14,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Defragmentation writes ranges of files again as new chunks, where they consist of many small
-// extents or keep partly dead chunks alive. Writers leave a meta.FragmentMark, which is looked at once
-// its region has been quiet for a while. This file decides when; defragplan.go what is worth it;
-// defragswap.go does it. Sweep, compaction and Collect then free the old chunks as they do any others.
+// Defragmentation rewrites file ranges that consist of many small extents or keep partly dead chunks alive. Writers leave a
+// meta.FragmentMark, which is examined once its region has been idle for a while. This file schedules the work, defragplan.go
+// selects the ranges and defragswap.go rewrites them. Ordinary garbage collection then frees the old chunks.
 
-// Defrag are the options of defragmentation. Zero fields take the defaults named.
+// Defrag configures defragmentation. Zero fields take the defaults shown.
 type Defrag struct {
-	// Volume is an open volume, or nil. Without it nothing is defragmented.
+	// Volume returns an open volume, or nil. If the field is nil, nothing is defragmented.
 	Volume func(fsapi.VolumeID) Volume
 	// Ship brings the copies of the metadata up to date; nil: there are none.
 	Ship func(context.Context) error
 
-	After      time.Duration // for which a region must be unchanged; 10 minutes; negative: only by hand
-	MinDead    int64         // the least gain in bytes; 16 KiB
+	After      time.Duration // idle time before a region is rewritten; 10 minutes; negative: only on request
+	MinDead    int64         // minimum gain in bytes; 16 KiB
 	MinExtents int64         // or in extents; 8
 }
 
@@ -39,19 +38,19 @@ type Volume interface {
 }
 
 const (
-	defragAfter   = 10 * time.Minute    // the default of Defrag.After
-	defragOverdue = 24 * time.Hour      // after which a region that is never quiet gives back its dead bytes
-	defragLatest  = 30 * 24 * time.Hour // the longest that a region is put off
-	defragForRoom = time.Hour           // the same where it waits for room, which rewriting others makes
+	defragAfter      = 10 * time.Minute    // the default of Defrag.After
+	defragOverdue    = 24 * time.Hour      // after this, even a busy region is rewritten to free dead bytes
+	defragMaxDelay   = 30 * 24 * time.Hour // longest postponement of a region
+	defragSpaceDelay = time.Hour           // the same, if it waits for free space
 
-	// defragHeadroom is the room on a drive that is left to writers. The old chunks go only after
-	// compaction and its delay, and until then old and new both take room.
+	// defragHeadroom is the free space per drive that is reserved for writers. Old and new chunks coexist until
+	// compaction and the deletion delay have passed.
 	defragHeadroom = 4 << 30
 
-	defragBytes   = 16 << 20 // of one swap, and so of memory
-	defragExtents = 4096     // of one swap
+	defragBytes   = 16 << 20 // per swap; bounds memory
+	defragExtents = 4096     // per swap
 
-	markPage    = 256  // marks that are listed at a time, and that are looked at without a job
+	markPage    = 256  // marks listed at a time, and examined without starting a job
 	surveyPage  = 8192 // extents of one step of a survey
 	surveyPages = 128  // steps in one pass of Run
 )
@@ -66,28 +65,28 @@ func (o *Defrag) defaults() {
 	o.After, o.MinDead, o.MinExtents = cmp.Or(o.After, defragAfter), cmp.Or(o.MinDead, 16<<10), cmp.Or(o.MinExtents, 8)
 }
 
-// DefragReport is what a pass of defragmentation did.
+// DefragReport is the result of a defragmentation pass.
 type DefragReport struct {
-	Bytes   int64 // of files, written again
-	Dead    int64 // bytes that no file used of the chunks that it released
-	Extents int64 // fewer than before
+	Bytes   int64 // file bytes rewritten
+	Dead    int64 // unreferenced bytes in the released chunks
+	Extents int64 // extents saved
 	Waiting int   // regions left for later
-	Why     error // of one of them
+	Why     error // the reason for one of them
 }
 
 // defragPass is one walk over the marks.
 type defragPass struct {
 	*defragmenter
-	now  bool // somebody asked for it: no region has to be quiet or due
-	wake bool // drives that sleep may be woken
-	dry  bool // it ends with errDefragDue instead of rewriting anything
+	manual bool // requested by a user: regions need not be idle or due
+	wake   bool // drives that sleep may be woken
+	dryRun bool // stop with errDefragDue instead of rewriting
 
-	report DefragReport
-	tight  int64            // bytes that it set out to write into defragHeadroom
-	full   map[string]error // why there is no room, by the text of the policy
+	report       DefragReport
+	headroomUsed int64            // bytes planned into defragHeadroom
+	full         map[string]error // out-of-space errors, by policy text
 
-	shipped bool  // mayRewrite has asked
-	shipErr error // and that was the answer
+	shipped bool  // checkShippable has called shipMetadata
+	shipErr error // its result
 }
 
 var (
@@ -105,20 +104,20 @@ func checkDefrag(args []string) ([]string, error) {
 	return args, nil
 }
 
-// defragDue is the step of Run. It drops the marks that promise no gain, which is short work, and
-// starts a job for the others, at most one in Defrag.After.
-func (u *scheduler) defragDue(ctx context.Context) error {
+// startDueDefrag runs periodically. It drops the marks that promise no gain, which is cheap, and starts a job for the
+// others, at most once per Defrag.After.
+func (u *scheduler) startDueDefrag(ctx context.Context) error {
 	d, now := u.defrag, u.o.Clock.Now()
-	if age := now.Sub(d.started); u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 || age >= 0 && age < u.o.Defrag.After {
+	if age := now.Sub(d.lastJob); u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 || age >= 0 && age < u.o.Defrag.After {
 		return nil
 	}
-	if err := d.survey(ctx, surveyPages, false); err != nil {
+	if err := d.surveyVolumes(ctx, surveyPages, false); err != nil {
 		return err
 	}
-	looked := 0
-	p := &defragPass{defragmenter: d, dry: true}
-	err := p.walk(ctx, meta.Region{}, func(meta.Region, int64) error {
-		if looked++; looked >= markPage {
+	examined := 0
+	p := &defragPass{defragmenter: d, dryRun: true}
+	err := p.processMarks(ctx, meta.Region{}, func(meta.Region, int64) error {
+		if examined++; examined >= markPage {
 			return errDefragDue
 		}
 		return nil
@@ -126,28 +125,28 @@ func (u *scheduler) defragDue(ctx context.Context) error {
 	if !errors.Is(err, errDefragDue) {
 		return err
 	}
-	d.started = now
+	d.lastJob = now
 	_, err = u.Runner.Start(ctx, JobDefrag, []string{defragAuto}, false)
 	return err
 }
 
-// survey continues the search of volumes that were written without marks, by some steps; negative:
-// to the end. With again it begins anew.
-func (u *defragmenter) survey(ctx context.Context, steps int, again bool) error {
+// surveyVolumes continues the search for fragments in volumes that were written without marks. It scans at most steps
+// pages, or all if steps is negative.
+func (u *defragmenter) surveyVolumes(ctx context.Context, steps int, restart bool) error {
 	vols, err := u.o.Meta.Volumes(ctx)
 	if err != nil {
 		return err
 	}
-	give, err := u.surveying.take(ctx)
+	unlock, err := u.surveyMu.lock(ctx)
 	if err != nil {
 		return err
 	}
-	defer give()
+	defer unlock()
 	for _, v := range vols {
 		if open := u.o.Defrag.Volume(v.ID); open == nil || open.Frozen() { // a replica is searched once it is promoted
 			continue
 		}
-		if again {
+		if restart {
 			err = u.o.Meta.RestartSurvey(ctx, v.ID)
 		}
 		for more := true; more && steps != 0 && err == nil; {
@@ -163,19 +162,19 @@ func (u *defragmenter) survey(ctx context.Context, steps int, again bool) error 
 	return nil
 }
 
-// runDefrag is defragmentation as a job.
+// runDefrag implements JobDefrag.
 func (u *defragmenter) runDefrag(ctx context.Context, t *job.Task) error {
 	if u.o.Defrag.Volume == nil {
 		return nil
 	}
-	p := &defragPass{defragmenter: u, now: !slices.Contains(t.Args(), defragAuto)}
+	p := &defragPass{defragmenter: u, manual: !slices.Contains(t.Args(), defragAuto)}
 	from := cursorRegion(t.Cursor())
-	if p.now {
-		if err := u.survey(ctx, -1, len(t.Cursor()) == 0 && slices.Contains(t.Args(), defragAll)); err != nil {
+	if p.manual {
+		if err := u.surveyVolumes(ctx, -1, len(t.Cursor()) == 0 && slices.Contains(t.Args(), defragAll)); err != nil {
 			return err
 		}
 	}
-	err := p.walk(ctx, from, func(r meta.Region, bytes int64) error { return t.Step(ctx, regionCursor(r), 1, bytes) })
+	err := p.processMarks(ctx, from, func(r meta.Region, bytes int64) error { return t.Step(ctx, regionCursor(r), 1, bytes) })
 	if err != nil {
 		return err
 	}
@@ -201,22 +200,21 @@ func cursorRegion(b []byte) meta.Region {
 	return meta.Region{Volume: fsapi.VolumeID(be.Uint32(b)), Ino: fsapi.Ino(be.Uint64(b[4:])), Off: int64(be.Uint64(b[12:]))}
 }
 
-// defragNow is a whole pass for an administrator who asks for space.
+// defragNow runs a complete manual pass, for GC.
 func (u *defragmenter) defragNow(ctx context.Context) (DefragReport, error) {
 	if u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 {
 		return DefragReport{}, nil
 	}
-	p := &defragPass{defragmenter: u, now: true, wake: true}
-	err := u.survey(ctx, -1, false)
+	p := &defragPass{defragmenter: u, manual: true, wake: true}
+	err := u.surveyVolumes(ctx, -1, false)
 	if err == nil {
-		err = p.walk(ctx, meta.Region{}, func(meta.Region, int64) error { return ctx.Err() })
+		err = p.processMarks(ctx, meta.Region{}, func(meta.Region, int64) error { return ctx.Err() })
 	}
 	return p.report, err
 }
 
-// walk works on the marks after a region that are due, and calls done after each with the bytes
-// that it wrote.
-func (p *defragPass) walk(ctx context.Context, from meta.Region, done func(r meta.Region, bytes int64) error) error {
+// processMarks processes the due marks after from, and calls done after each with the number of bytes rewritten.
+func (p *defragPass) processMarks(ctx context.Context, from meta.Region, done func(r meta.Region, bytes int64) error) error {
 	p.full = map[string]error{}
 	for {
 		marks, err := p.o.Meta.FragmentMarks(ctx, from, markPage)
@@ -225,12 +223,12 @@ func (p *defragPass) walk(ctx context.Context, from meta.Region, done func(r met
 		}
 		for _, m := range marks {
 			from = m.Region
-			due, busy := p.due(&m)
+			due, busy := p.isDue(&m)
 			if !due {
 				continue
 			}
 			had := p.report.Bytes
-			if err := p.region(ctx, m, busy); err != nil {
+			if err := p.processRegion(ctx, m, busy); err != nil {
 				return err
 			}
 			if err := done(m.Region, p.report.Bytes-had); err != nil {
@@ -240,60 +238,60 @@ func (p *defragPass) walk(ctx context.Context, from meta.Region, done func(r met
 	}
 }
 
-// due reports whether a mark is to be looked at, and whether its region is still being written.
-func (p *defragPass) due(m *meta.FragmentMark) (due, busy bool) {
+// isDue reports whether a mark should be examined, and whether its region is still being written.
+func (p *defragPass) isDue(m *meta.FragmentMark) (due, busy bool) {
 	now := p.o.Clock.Now()
-	wait, quiet := m.Next.Sub(now), now.Sub(m.Last)
+	wait, idle := m.Next.Sub(now), now.Sub(m.Last)
 	switch {
-	case p.now:
+	case p.manual:
 		return true, false
-	case wait > 0 && wait <= defragLatest:
+	case wait > 0 && wait <= defragMaxDelay:
 		return false, false
-	case quiet >= p.o.Defrag.After || quiet < -defragOverdue: // or the clock was set back
+	case idle >= p.o.Defrag.After || idle < -defragOverdue: // or the clock was set back
 		return true, false
 	}
 	return now.Sub(m.First) >= defragOverdue, true
 }
 
-// region works on one mark. If something has to stay for now, the mark is put off for as long as
-// the region has been quiet: the looks at a region that snapshots hold for years become rare.
-func (p *defragPass) region(ctx context.Context, m meta.FragmentMark, busy bool) error {
-	var later error
+// processRegion processes one mark. If work remains, it postpones the mark for as long as the region has been idle, so
+// that a region which snapshots pin for years is rarely examined.
+func (p *defragPass) processRegion(ctx context.Context, m meta.FragmentMark, busy bool) error {
+	var postponed error
 	for off := m.Off; off < m.Off+meta.RegionBytes; {
-		next, err := p.window(ctx, m.Region, off, busy)
+		next, err := p.processRange(ctx, m.Region, off, busy)
 		if errors.Is(err, errDefragDue) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed) || ctx.Err() != nil {
 			return cmp.Or(ctx.Err(), err)
 		}
-		later, off = cmp.Or(later, err), next
+		postponed, off = cmp.Or(postponed, err), next
 	}
 	var next time.Time
-	if later != nil {
-		p.report.Waiting, p.report.Why = p.report.Waiting+1, later
-		latest := defragLatest
-		if errors.Is(later, fsapi.NoSpace) {
-			latest = defragForRoom
+	if postponed != nil {
+		p.report.Waiting, p.report.Why = p.report.Waiting+1, postponed
+		maxDelay := defragMaxDelay
+		if errors.Is(postponed, fsapi.NoSpace) {
+			maxDelay = defragSpaceDelay
 		}
 		if now := p.o.Clock.Now(); !busy {
-			next = now.Add(min(max(now.Sub(m.Last), p.o.Defrag.After), latest))
+			next = now.Add(min(max(now.Sub(m.Last), p.o.Defrag.After), maxDelay))
 		}
 	}
-	return p.o.Meta.SettleMark(ctx, m, later != nil || busy, next)
+	return p.o.Meta.SettleMark(ctx, m, postponed != nil || busy, next)
 }
 
-// window works on the part of a region that begins at off, and says where the next begins. The
-// error is why something that is worth rewriting stays.
-func (p *defragPass) window(ctx context.Context, r meta.Region, off int64, busy bool) (next int64, err error) {
+// processRange processes one batch of a region from off and returns the next offset. The error explains why a
+// worthwhile rewrite was postponed.
+func (p *defragPass) processRange(ctx context.Context, r meta.Region, off int64, busy bool) (next int64, err error) {
 	end, vol := r.Off+meta.RegionBytes, p.o.Defrag.Volume(r.Volume)
 	if vol != nil && vol.Frozen() {
 		return end, fsapi.Errorf(fsapi.ReadOnly, "volume %d is read-only", r.Volume)
 	}
-	if !p.dry {
-		// Re-encryption relies on this turn to know of all that upkeep is writing.
-		give, err := p.compaction.turn.take(ctx)
+	if !p.dryRun {
+		// Re-encryption relies on this lock to exclude all rewrites by upkeep.
+		unlock, err := p.compactor.mu.lock(ctx)
 		if err != nil {
 			return end, err
 		}
-		defer give()
+		defer unlock()
 	}
 	f, err := p.o.Meta.FileRange(ctx, r, off, min(p.o.BatchBytes, defragBytes), defragExtents)
 	switch {
@@ -304,80 +302,80 @@ func (p *defragPass) window(ctx context.Context, r meta.Region, off int64, busy 
 	case vol == nil:
 		return end, fsapi.Errorf(fsapi.Busy, "volume %d is not open", r.Volume)
 	}
-	list, later := p.choose(ctx, f, busy)
+	list, postponed := p.chooseClusters(ctx, f, busy)
 	switch {
 	case len(list) == 0:
-		return f.End, later
-	case p.dry:
+		return f.End, postponed
+	case p.dryRun:
 		return end, errDefragDue
 	}
-	if err := p.mayRewrite(ctx); err != nil {
+	if err := p.checkShippable(ctx); err != nil {
 		return end, err
 	}
-	err = p.rewrite(ctx, vol, r, f, list)
+	err = p.rewriteClusters(ctx, vol, r, f, list)
 	if errors.Is(err, fsapi.NoSpace) {
 		p.full[f.Policy.String()] = err
 	}
-	return f.End, cmp.Or(err, later)
+	return f.End, cmp.Or(err, postponed)
 }
 
-// choose picks the clusters of a range to rewrite now. The error is why another has to wait.
-func (p *defragPass) choose(ctx context.Context, f *meta.FileRange, busy bool) (list []*cluster, later error) {
-	o, usual, cold := &p.o.Defrag, usualPrice(), coldPrice()
-	if slices.ContainsFunc(clustersOf(f, true), func(c *cluster) bool { return c.shared() && o.pays(c, usual) }) {
-		later = errShared
+// chooseClusters returns the clusters to rewrite now, and the reason why any other must wait.
+func (p *defragPass) chooseClusters(ctx context.Context, f *meta.FileRange, busy bool) (list []*extentCluster, postponed error) {
+	o, usual, cold := &p.o.Defrag, defaultBudget(), coldBudget()
+	if slices.ContainsFunc(clustersOf(f, true), func(c *extentCluster) bool { return c.isShared() && o.worthRewriting(c, usual) }) {
+		postponed = errShared
 	}
-	if busy { // the next writes would undo what is gained for reading
+	if busy { // further writes would fragment it again
 		usual.perExtent, cold.perExtent = 0, 0
 	}
-	all := slices.DeleteFunc(clustersOf(f, false), func(c *cluster) bool { return !o.pays(c, usual) })
+	all := slices.DeleteFunc(clustersOf(f, false), func(c *extentCluster) bool { return !o.worthRewriting(c, usual) })
 	if len(all) == 0 {
-		return nil, later
+		return nil, postponed
 	}
 	if err := p.full[f.Policy.String()]; err != nil {
 		return nil, err
 	}
 	sources := map[fsapi.SegmentID]sourceState{}
 	for _, c := range all {
-		src := p.sourcesOf(ctx, c, sources)
+		src := p.checkSources(ctx, c, sources)
 		switch {
-		case src.cold && !o.pays(c, cold):
+		case src.cold && !o.worthRewriting(c, cold):
 		case src.err != nil:
-			later = src.err
+			postponed = src.err
 		default:
 			list = append(list, c)
 		}
 	}
-	if len(list) > 0 && p.compaction.lacksRoom(ctx, f.Policy.Copies, defragHeadroom, p.wake) {
-		list, err := p.ration(list)
-		return list, cmp.Or(err, later)
+	if len(list) > 0 && p.compactor.lacksSpace(ctx, f.Policy.Copies, defragHeadroom, p.wake) {
+		list, err := p.limitToHeadroom(list)
+		return list, cmp.Or(err, postponed)
 	}
-	return list, later
+	return list, postponed
 }
 
-// ration keeps the clusters that may be written into defragHeadroom: those that free at least what
-// they take, and about a batch of them in a pass. GC has no such bound, as it frees the room at once.
-func (p *defragPass) ration(all []*cluster) (list []*cluster, later error) {
+// limitToHeadroom returns the clusters that may use defragHeadroom: those that free at least as much as they take, up
+// to about one batch per pass. GC has no batch limit, because it frees the space at once.
+func (p *defragPass) limitToHeadroom(all []*extentCluster) (list []*extentCluster, postponed error) {
 	for _, c := range all {
 		switch {
-		case !p.o.Defrag.pays(c, price{perDeadByte: 1}):
-			later = cmp.Or(later, errSmallGain)
-		case p.tight >= p.o.BatchBytes && !p.wake:
-			later = errHeadroom
+		case !p.o.Defrag.worthRewriting(c, writeBudget{perDeadByte: 1}):
+			postponed = cmp.Or(postponed, errSmallGain)
+		case p.headroomUsed >= p.o.BatchBytes && !p.wake:
+			postponed = errHeadroom
 		default:
-			list, p.tight = append(list, c), p.tight+c.live
+			list, p.headroomUsed = append(list, c), p.headroomUsed+c.live
 		}
 	}
-	return list, later
+	return list, postponed
 }
 
-// sourceState is what speaks against rewriting the chunks of some segments.
+// sourceState describes the obstacles to rewriting the chunks of some segments.
 type sourceState struct {
-	cold bool  // reading them takes a bucket, or a drive that spins down
+	cold bool  // stored only in buckets or on drives that spin down
 	err  error // why it cannot be done now
 }
 
-func (p *defragPass) sourcesOf(ctx context.Context, c *cluster, known map[fsapi.SegmentID]sourceState) (all sourceState) {
+func (p *defragPass) checkSources(ctx context.Context, c *extentCluster, known map[fsapi.SegmentID]sourceState) (all sourceState) {
 	for _, k := range c.chunks {
 		id := k.Loc.Segment
 		if id.IsJournal() {
@@ -385,7 +383,7 @@ func (p *defragPass) sourcesOf(ctx context.Context, c *cluster, known map[fsapi.
 		}
 		s, ok := known[id]
 		if !ok {
-			s = p.source(ctx, id)
+			s = p.checkSource(ctx, id)
 			known[id] = s
 		}
 		all.cold, all.err = all.cold || s.cold, cmp.Or(all.err, s.err)
@@ -393,20 +391,20 @@ func (p *defragPass) sourcesOf(ctx context.Context, c *cluster, known map[fsapi.
 	return all
 }
 
-func (p *defragPass) source(ctx context.Context, id fsapi.SegmentID) sourceState {
+func (p *defragPass) checkSource(ctx context.Context, id fsapi.SegmentID) sourceState {
 	seg, err := p.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return sourceState{err: err}
 	}
-	if len(p.copies.gone(&seg)) > 0 {
+	if len(p.copies.unreadableDrives(&seg)) > 0 {
 		return sourceState{err: fsapi.Errorf(fsapi.Busy, "segment %v has a part on a drive that cannot be read", id)}
 	}
-	near := func(on fsapi.DriveID) bool {
+	isLocal := func(on fsapi.DriveID) bool {
 		d, err := p.o.Drives.Drive(on)
 		return err == nil && d.Info().Kind != bucketKind && !d.Info().Spindown
 	}
 	return sourceState{
-		cold: !slices.ContainsFunc(seg.Copies, func(c fsapi.CopyPlace) bool { return slices.ContainsFunc(c.Drives, near) }),
-		err:  p.copies.movable(&seg, p.wake),
+		cold: !slices.ContainsFunc(seg.Copies, func(c fsapi.CopyPlace) bool { return slices.ContainsFunc(c.Drives, isLocal) }),
+		err:  p.copies.checkMovable(&seg, p.wake),
 	}
 }

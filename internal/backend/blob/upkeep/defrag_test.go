@@ -109,7 +109,7 @@ func (m *image) age(blocks int) {
 	m.t.Helper()
 	for i := range blocks {
 		if m.write(m.rng.IntN(imageSize/block)*block, random(m.rng.Uint64(), block)); i%16 == 0 {
-			m.ok(m.Local.Settle())
+			m.ok(m.Local.FlushAll())
 		}
 	}
 	m.sync()
@@ -313,7 +313,7 @@ func TestDefragUnsharesNothing(t *testing.T) {
 			m.snapshot()
 			return func() {
 				m.ok(m.Local.DeleteSnapshot(m.t.Context(), fsapi.Root, "s"))
-				m.Local.Release()
+				m.Local.ReclaimNow()
 			}
 		},
 		"clone": func(m *image) func() {

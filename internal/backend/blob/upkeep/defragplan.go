@@ -8,39 +8,38 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// cluster is what defragmentation rewrites as a whole: partly dead and small chunks whose extents
-// adjoin or alternate. It has all extents of its chunks, so that rewriting it frees each of them.
-type cluster struct {
+// extentCluster is the unit of defragmentation: partly dead or small chunks whose extents adjoin or interleave. It
+// includes all extents of its chunks, so that rewriting it frees each of them.
+type extentCluster struct {
 	extents []fsapi.Extent     // ascending
 	chunks  []*meta.RangeChunk // each once
 	live    int64              // bytes to write
 	dead    int64              // bytes that this frees
-	saved   int64              // about how many extents fewer there will be
+	saved   int64              // estimated reduction in extents
 }
 
-// price is the most bytes that may be written for a gain. It bounds the write amplification.
-type price struct {
+// writeBudget is the number of bytes that may be rewritten per unit of gain. It bounds write amplification.
+type writeBudget struct {
 	perDeadByte int64
 	perExtent   int64
 }
 
-// The prices. A write of 4 KiB into a large chunk adds two extents, so the usual one is at most 16
-// bytes for each byte written.
-func usualPrice() price { return price{perDeadByte: 4, perExtent: 32 << 10} }
-func coldPrice() price  { return price{perDeadByte: 1, perExtent: 8 << 10} }
+// A 4 KiB write into a large chunk adds two extents, so the default budget rewrites at most 16 bytes per byte written.
+// Cold data gets a quarter of that.
+func defaultBudget() writeBudget { return writeBudget{perDeadByte: 4, perExtent: 32 << 10} }
+func coldBudget() writeBudget    { return writeBudget{perDeadByte: 1, perExtent: 8 << 10} }
 
-// pays reports whether a cluster is worth rewriting.
-func (o *Defrag) pays(c *cluster, p price) bool {
+func (o *Defrag) worthRewriting(c *extentCluster, p writeBudget) bool {
 	return c.dead >= o.MinDead && c.live <= c.dead*p.perDeadByte || c.saved >= o.MinExtents && c.live <= c.saved*p.perExtent
 }
 
-func (c *cluster) shared() bool {
+func (c *extentCluster) isShared() bool {
 	return slices.ContainsFunc(c.chunks, func(k *meta.RangeChunk) bool { return k.Shared })
 }
 
-// runs calls fn for each run of adjoining extents, with its offset in the file and in the
+// forEachRun calls fn for each run of adjoining extents, with its offset in the file and in the
 // cluster's live bytes.
-func (c *cluster) runs(fn func(off, at, n int64)) {
+func (c *extentCluster) forEachRun(fn func(off, at, n int64)) {
 	var at, n int64
 	for i := range c.extents {
 		e := &c.extents[i]
@@ -51,9 +50,9 @@ func (c *cluster) runs(fn func(off, at, n int64)) {
 	}
 }
 
-// clustersOf finds the clusters of a range, ascending. Whole chunks of a good size are in none, nor
-// are shared ones unless withShared is set.
-func clustersOf(f *meta.FileRange, withShared bool) (list []*cluster) {
+// clustersOf returns the clusters of a range in ascending order. It omits fully live chunks that are not small and,
+// unless withShared is set, shared chunks.
+func clustersOf(f *meta.FileRange, withShared bool) (list []*extentCluster) {
 	chunking := f.Policy.Chunking
 	small := min(meta.SmallExtent, int64(cmp.Or(chunking.Fixed, chunking.Min)))
 	usual := max(1, int64(cmp.Or(chunking.Fixed, chunking.Avg)))
@@ -61,7 +60,7 @@ func clustersOf(f *meta.FileRange, withShared bool) (list []*cluster) {
 	for i := range f.Extents {
 		last[f.Extents[i].Chunk] = i
 	}
-	var c *cluster
+	var c *extentCluster
 	reach := -1 // the last extent of c's chunks
 	for i, e := range f.Extents {
 		k := f.Chunks[e.Chunk]
@@ -69,7 +68,7 @@ func clustersOf(f *meta.FileRange, withShared bool) (list []*cluster) {
 			continue
 		}
 		if c == nil || i > reach && e.Off != c.extents[len(c.extents)-1].End() {
-			c = &cluster{}
+			c = &extentCluster{}
 			list = append(list, c)
 		}
 		reach = max(reach, last[e.Chunk])
@@ -80,7 +79,7 @@ func clustersOf(f *meta.FileRange, withShared bool) (list []*cluster) {
 	}
 	for _, c := range list {
 		c.saved = int64(len(c.extents))
-		c.runs(func(_, _, n int64) { c.saved -= (n + usual - 1) / usual })
+		c.forEachRun(func(_, _, n int64) { c.saved -= (n + usual - 1) / usual })
 	}
 	return list
 }

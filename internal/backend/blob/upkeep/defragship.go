@@ -6,12 +6,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A copy of the metadata from before a swap refers to the old chunks, and cannot restore the file
-// once they are deleted. Options.Delay gives the copies time to follow. Whatever leaves out the delay
-// brings them up to date instead.
+// A metadata backup from before an extent swap refers to the old chunks, and cannot restore the file once they are deleted.
+// Options.Delay normally gives the backups time to catch up. An operation that skips the delay must update them first.
 
-// ship brings all copies of the metadata up to date.
-func (u *defragmenter) ship(ctx context.Context) error {
+// shipMetadata brings all copies of the metadata up to date.
+func (u *defragmenter) shipMetadata(ctx context.Context) error {
 	if u.o.Defrag.Ship == nil {
 		return nil
 	}
@@ -23,26 +22,26 @@ func (u *defragmenter) ship(ctx context.Context) error {
 	return nil
 }
 
-// swapped notes a swap that may have been committed.
-func (u *defragmenter) swapped() {
+// noteSwap notes a swap that may have been committed.
+func (u *defragmenter) noteSwap() {
 	now := u.o.Clock.Now()
 	u.unshipped.Store(&now)
 }
 
-// mayDeleteNow is nil if no copy of the metadata lacks a swap that is younger than the delay.
-func (u *defragmenter) mayDeleteNow(ctx context.Context) error {
+// shipRecentSwaps ensures that every metadata copy has the swaps that are younger than Options.Delay.
+func (u *defragmenter) shipRecentSwaps(ctx context.Context) error {
 	if last := u.unshipped.Load(); last == nil || u.o.Clock.Now().Sub(*last) >= u.o.Delay {
 		return nil
 	}
-	err := u.ship(ctx)
+	err := u.shipMetadata(ctx)
 	return fsapi.Wrap(fsapi.KindOf(err), err, "files were just defragmented, and their old data stays for gc.delay")
 }
 
-// mayRewrite is nil unless somebody asked for the pass, and the copies of the metadata do not
-// follow: the space could not be given back at once. It asks once.
-func (p *defragPass) mayRewrite(ctx context.Context) error {
-	if p.now && !p.shipped {
-		p.shipped, p.shipErr = true, p.ship(ctx)
+// checkShippable fails a manual pass if the metadata copies cannot be updated, because the space could not be freed at
+// once. It tries once per pass.
+func (p *defragPass) checkShippable(ctx context.Context) error {
+	if p.manual && !p.shipped {
+		p.shipped, p.shipErr = true, p.shipMetadata(ctx)
 	}
 	return p.shipErr
 }

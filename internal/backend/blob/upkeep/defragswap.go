@@ -12,9 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// rewrite stores the bytes of some clusters as new chunks, makes these as safe as the old ones, and
-// swaps the extents. Nothing is locked meanwhile: the swap leaves out what has changed.
-func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *meta.FileRange, list []*cluster) error {
+// rewriteClusters stores the clusters as new chunks with the redundancy of the old ones, and swaps the extents. The
+// file is not locked: the swap skips the ranges that changed concurrently.
+func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Region, f *meta.FileRange, list []*extentCluster) error {
 	data, err := p.readClusters(ctx, r.Volume, list)
 	if err != nil {
 		return err
@@ -26,7 +26,7 @@ func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *
 	}
 	swap := &meta.Swap{Ino: r.Ino, Copies: class.Copies, Stored: st}
 	for _, c := range list {
-		swap.Parts = append(swap.Parts, meta.SwapPart{Old: c.extents, New: within(st.Extents, c)})
+		swap.Parts = append(swap.Parts, meta.SwapPart{Old: c.extents, New: extentsWithin(st.Extents, c)})
 	}
 	var sources []fsapi.SegmentID
 	for _, c := range list {
@@ -36,25 +36,25 @@ func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *
 			}
 		}
 	}
-	if swap.Sound, err = p.soundDuplicates(ctx, r.Volume, st, list); err == nil {
-		err = p.coverLike(ctx, r.Volume, class, st.Segments, sources)
+	if swap.Verified, err = p.healthyDuplicates(ctx, r.Volume, st, list); err == nil {
+		err = p.matchSourceRedundancy(ctx, r.Volume, class, st.Segments, sources)
 	}
 	var done []int
 	if err == nil {
 		done, err = vol.SwapExtents(swap)
-		if p.swapped(); err != nil {
-			return err // it may be committed all the same: the orphan sweep decides about the segments
+		if p.noteSwap(); err != nil {
+			return err // it may have committed, so leave the segments to the orphan sweep
 		}
 	}
 	if len(done) == 0 {
-		p.copies.abandon(ctx, st.Segments)
+		p.copies.discardSegments(ctx, st.Segments)
 		return cmp.Or(err, errRewritten)
 	}
 	for i := range st.Segments {
 		p.o.Tiering.Heat.Inherit(st.Segments[i].ID, sources)
 	}
 	for _, i := range done {
-		p.tally(list[i], len(swap.Parts[i].New))
+		p.countRewrite(list[i], len(swap.Parts[i].New))
 	}
 	if len(done) < len(list) {
 		return errRewritten
@@ -62,8 +62,8 @@ func (p *defragPass) rewrite(ctx context.Context, vol Volume, r meta.Region, f *
 	return nil
 }
 
-// tally counts a cluster that has become so many extents.
-func (p *defragPass) tally(c *cluster, extents int) {
+// countRewrite updates the statistics for a cluster that now has the given number of extents.
+func (p *defragPass) countRewrite(c *extentCluster, extents int) {
 	fewer := max(0, int64(len(c.extents)-extents))
 	p.report.Bytes, p.report.Dead, p.report.Extents = p.report.Bytes+c.live, p.report.Dead+c.dead, p.report.Extents+fewer
 	p.count.defragged.Add(uint64(c.live))
@@ -73,7 +73,7 @@ func (p *defragPass) tally(c *cluster, extents int) {
 
 // readClusters returns the live bytes of each cluster. It reads each chunk once, in the order in
 // which they are stored.
-func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list []*cluster) ([][]byte, error) {
+func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list []*extentCluster) ([][]byte, error) {
 	type use struct {
 		from uint32 // in the chunk
 		to   []byte
@@ -93,7 +93,7 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 	slices.SortFunc(chunks, func(a, b fsapi.Chunk) int {
 		return cmp.Or(bytes.Compare(a.Loc.Segment[:], b.Loc.Segment[:]), cmp.Compare(a.Loc.Offset, b.Loc.Offset))
 	})
-	take := func(i int, chunk []byte, err error) error {
+	copyOut := func(i int, chunk []byte, err error) error {
 		if err != nil {
 			return err
 		}
@@ -105,9 +105,9 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 			copy(u.to, chunk[u.from:])
 		}
 		delete(uses, c.ID)
-		return p.pace.wait(ctx, int64(c.Loc.Length))
+		return p.limiter.wait(ctx, int64(c.Loc.Length))
 	}
-	if err := p.o.Store.ReadChunks(ctx, vol, chunks, take); err != nil {
+	if err := p.o.Store.ReadChunks(ctx, vol, chunks, copyOut); err != nil {
 		return nil, err
 	}
 	if len(uses) > 0 { // zeros must never take the place of data
@@ -117,11 +117,11 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 }
 
 // storeClusters makes new chunks of the clusters' bytes, and returns when they are durable.
-func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blob.Class, list []*cluster, data [][]byte) (_ *fsapi.Stored, err error) {
+func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blob.Class, list []*extentCluster, data [][]byte) (_ *fsapi.Stored, err error) {
 	b := p.o.Store.NewRepack(ctx, r.Volume, class)
 	defer b.Abort()
 	for i, c := range list {
-		c.runs(func(off, at, n int64) {
+		c.forEachRun(func(off, at, n int64) {
 			run, head := data[i][at:at+n], int64(0)
 			if fixed := int64(class.Chunking.Fixed); fixed > 0 { // chunks stay aligned with the file's blocks
 				head = min(n, (fixed-off%fixed)%fixed)
@@ -135,8 +135,8 @@ func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blo
 	return b.Finish(ctx, blob.Segment)
 }
 
-// within are those of some ascending extents that lie in a cluster.
-func within(all []fsapi.FileExtent, c *cluster) (list []fsapi.Extent) {
+// extentsWithin returns the extents of all, which is sorted, that lie in the range of c.
+func extentsWithin(all []fsapi.FileExtent, c *extentCluster) (list []fsapi.Extent) {
 	off, end := c.extents[0].Off, c.extents[len(c.extents)-1].End()
 	for i := sort.Search(len(all), func(i int) bool { return all[i].Off >= off }); i < len(all) && all[i].Off < end; i++ {
 		list = append(list, all[i].Extent)
@@ -144,13 +144,13 @@ func within(all []fsapi.FileExtent, c *cluster) (list []fsapi.Extent) {
 	return list
 }
 
-// soundDuplicates finds the new chunks that are recorded already and safe to use. Such a chunk keeps
-// its place, and data that is well must not come to depend on a place that is damaged or lacks copies.
-func (p *defragPass) soundDuplicates(ctx context.Context, vol fsapi.VolumeID, st *fsapi.Stored, list []*cluster) (map[fsapi.ChunkID]bool, error) {
-	sound := map[fsapi.ChunkID]bool{}
+// healthyDuplicates returns the new chunks that already have a record and are safe to reuse. A duplicate keeps its
+// existing location, and healthy data must not come to depend on one that is damaged or lacks copies.
+func (p *defragPass) healthyDuplicates(ctx context.Context, vol fsapi.VolumeID, st *fsapi.Stored, list []*extentCluster) (map[fsapi.ChunkID]bool, error) {
+	healthy := map[fsapi.ChunkID]bool{}
 	for _, c := range list {
 		for _, k := range c.chunks {
-			sound[k.ID] = true // the file has it, and it was just read
+			healthy[k.ID] = true // the file has it, and it was just read
 		}
 	}
 	ids := make([]fsapi.ChunkID, len(st.Chunks))
@@ -162,32 +162,32 @@ func (p *defragPass) soundDuplicates(ctx context.Context, vol fsapi.VolumeID, st
 		return nil, err
 	}
 	for _, c := range recorded {
-		if c.Loc.Segment.IsZero() || c.Loc.Segment.IsJournal() || sound[c.ID] {
+		if c.Loc.Segment.IsZero() || c.Loc.Segment.IsJournal() || healthy[c.ID] {
 			continue
 		}
 		seg, err := p.o.Meta.Segment(ctx, c.Loc.Segment)
-		if err != nil || !seg.Settled() || len(p.copies.gone(&seg)) > 0 || !fsapi.Covers(seg.Want, st.Segments[0].Want) {
+		if err != nil || !seg.Settled() || len(p.copies.unreadableDrives(&seg)) > 0 || !fsapi.Covers(seg.Want, st.Segments[0].Want) {
 			continue
 		}
 		_, err = p.o.Store.ReadChunk(ctx, vol, c.Chunk)
-		sound[c.ID] = err == nil
+		healthy[c.ID] = err == nil
 	}
-	return sound, nil
+	return healthy, nil
 }
 
-// coverLike gives new segments the copies without which data from the sources would be less safe.
-func (p *defragPass) coverLike(ctx context.Context, vol fsapi.VolumeID, class blob.Class, segs []fsapi.Segment, sources []fsapi.SegmentID) (err error) {
-	w := p.copies.rewriter(vol, class)
-	if w.sure, err = p.o.Meta.AcksRemote(ctx, vol); err != nil {
+// matchSourceRedundancy gives new segments at least the redundancy of sources.
+func (p *defragPass) matchSourceRedundancy(ctx context.Context, vol fsapi.VolumeID, class blob.Class, segs []fsapi.Segment, sources []fsapi.SegmentID) (err error) {
+	w := p.copies.newRewriter(vol, class)
+	if w.ackRemote, err = p.o.Meta.AcksRemote(ctx, vol); err != nil {
 		return err
 	}
 	from := map[fsapi.SegmentID][]fsapi.SegmentID{}
 	for i := range segs {
 		from[segs[i].ID] = sources
 	}
-	stay, err := w.stay(ctx, from)
+	required, err := w.requiredTiers(ctx, from)
 	if err != nil {
 		return err
 	}
-	return p.copies.cover(ctx, segs, stay)
+	return p.copies.matchRedundancy(ctx, segs, required)
 }

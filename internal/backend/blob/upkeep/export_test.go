@@ -8,21 +8,21 @@ import (
 // Scan is one look at the queue, with everything it started.
 func (u *Upkeep) Scan(ctx context.Context) error {
 	var wg sync.WaitGroup
-	err := u.scan(ctx, 1000, &wg)
+	err := u.scanQueue(ctx, 1000, &wg)
 	wg.Wait()
 	return err
 }
 
 // Rekey is the step that starts jobs and drops keys.
-func (u *Upkeep) Rekey(ctx context.Context) error { return u.rekey(ctx) }
+func (u *Upkeep) Rekey(ctx context.Context) error { return u.startDueReencryption(ctx) }
 
 // Attend is one look of the scheduler, from the stored timetable.
 func (u *Upkeep) Attend(ctx context.Context) error {
-	if err := u.loadTimetable(ctx); err != nil {
+	if err := u.loadSchedule(ctx); err != nil {
 		return err
 	}
-	return u.attend(ctx)
+	return u.scheduleOnce(ctx)
 }
 
 // DefragDue is the step that starts defragmentation.
-func (u *Upkeep) DefragDue(ctx context.Context) error { return u.defragDue(ctx) }
+func (u *Upkeep) DefragDue(ctx context.Context) error { return u.startDueDefrag(ctx) }

@@ -74,7 +74,7 @@ func TestPendingSaysWhatItWaitsFor(t *testing.T) {
 	waits := func(want string) {
 		t.Helper()
 		for _, p := range r.pending() {
-			if got := r.up.Waits(p); !strings.Contains(got, want) {
+			if got := r.up.WaitReason(p); !strings.Contains(got, want) {
 				t.Errorf("it waits for %q, want %q", got, want)
 			}
 		}

@@ -9,19 +9,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// GCOptions of GC and its steps.
+// GCOptions configures GC and its steps.
 type GCOptions struct {
-	// Now leaves out the delays: for an administrator who asks for space, and
-	// for tests. Segments under way in this process are never touched.
+	// Now skips the delays, to free space on request. Segments that this process is still writing are never touched.
 	Now bool
-	// Unreadable deletes also what is dead and does not say what is in it, since it
-	// is damaged, once all metadata was searched and refers to none of it.
+	// Unreadable also deletes dead segments whose directory is damaged, if a full metadata scan finds no reference to them.
 	Unreadable bool
-	// Defrag has GC defragment files, also those that were just written.
+	// Defrag also defragments files, including recently written ones.
 	Defrag bool
 }
 
-// GCReport is what GC did.
+// GCReport is the result of GC.
 type GCReport struct {
 	Swept   int // chunk records without references
 	Defrag  DefragReport
@@ -30,18 +28,17 @@ type GCReport struct {
 	Orphans OrphanReport
 }
 
-// Doubts is everything kept because of a doubt.
-func (r *GCReport) Doubts() []Doubt {
-	all := append([]Doubt(nil), r.Compact.Doubts...)
-	return append(append(all, r.Collect.Doubts...), r.Orphans.Doubts...)
+// Skipped returns the items that any step kept because they may still be needed.
+func (r *GCReport) Skipped() []SkippedItem {
+	all := append([]SkippedItem(nil), r.Compact.Skipped...)
+	return append(append(all, r.Collect.Skipped...), r.Orphans.Skipped...)
 }
 
 // sweepStep bounds the chunk records of one call of SweepChunks.
 const sweepStep = 1 << 16
 
-// GC gives back what nothing needs: sweeps chunks without references, deletes dead
-// segments, compacts, deletes what that emptied, sweeps orphans. All but compacting
-// works on drives that are full.
+// GC frees unreferenced data. It sweeps chunk records, deletes dead segments, compacts, deletes the emptied segments
+// and sweeps orphans. Every step but compaction works on full drives.
 func (u *collector) GC(ctx context.Context, o GCOptions) (GCReport, error) {
 	return u.gc(ctx, o, true)
 }
@@ -52,7 +49,7 @@ func (u *collector) gc(ctx context.Context, o GCOptions, orphans bool) (GCReport
 	if r.Swept, err = u.Sweep(ctx); err != nil {
 		return r, err
 	}
-	if r.Collect, err = u.Collect(ctx, o); err != nil { // makes the room that compacting needs
+	if r.Collect, err = u.Collect(ctx, o); err != nil { // frees space for compaction
 		return r, err
 	}
 	if o.Defrag {
@@ -65,36 +62,35 @@ func (u *collector) gc(ctx context.Context, o GCOptions, orphans bool) (GCReport
 		}
 	}
 	for more := true; more; {
-		c, err := u.compaction.Compact(ctx, o.Now)
-		r.Compact.join(c)
+		c, err := u.compactor.Compact(ctx, o.Now)
+		r.Compact.mergePass(c)
 		if err != nil {
 			return r, err
 		}
-		r.Collect.Waiting, r.Collect.Doubts, r.Collect.unreadable = 0, nil, nil // they are met again
+		r.Collect.Waiting, r.Collect.Skipped, r.Collect.unreadable = 0, nil, nil // the next pass finds them again
 		had := r.Collect.Deleted
-		if err := u.collectInTurn(ctx, o, &r.Collect); err != nil {
+		if err := u.collectInto(ctx, o, &r.Collect); err != nil {
 			return r, err
 		}
-		more = c.Waiting > 0 && r.Collect.Deleted > had // there is more room now
+		more = c.Waiting > 0 && r.Collect.Deleted > had // more space is free now
 	}
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
-	defer give()
+	defer unlock()
 	if orphans {
 		err = u.sweepOrphans(ctx, o, &r.Orphans)
 	}
 	return r, err
 }
 
-// compactQuiet is how long Run waits after a compaction that achieved nothing.
-const compactQuiet = 10 * time.Minute
+// compactBackoff is how long Run waits after a compaction that achieved nothing.
+const compactBackoff = 10 * time.Minute
 
-// tidy is the step of Run: it sweeps and deletes, which is short work, and starts
-// a job where there is something to compact.
-func (u *scheduler) tidy(ctx context.Context) error {
-	found, err := u.collector.tidyUp(ctx)
+// periodicGC sweeps and deletes, which is cheap, and starts a job if there is anything to compact.
+func (u *scheduler) periodicGC(ctx context.Context) error {
+	found, err := u.collector.sweepAndCollect(ctx)
 	if err != nil || !found {
 		return err
 	}
@@ -102,36 +98,36 @@ func (u *scheduler) tidy(ctx context.Context) error {
 	return err
 }
 
-func (u *collector) tidyUp(ctx context.Context) (sparse bool, err error) {
-	give, err := u.turn.take(ctx)
+func (u *collector) sweepAndCollect(ctx context.Context) (needsCompaction bool, err error) {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer give()
-	if _, err = u.sweep(ctx); err != nil {
+	defer unlock()
+	if _, err = u.sweepLocked(ctx); err != nil {
 		return false, err
 	}
 	var r CollectReport
-	if err = u.collect(ctx, GCOptions{}, &r); err != nil {
+	if err = u.collectLocked(ctx, GCOptions{}, &r); err != nil {
 		return false, err
 	}
-	if quiet := u.o.Clock.Now().Sub(time.Unix(0, u.compaction.futile.Load())); quiet >= 0 && quiet < compactQuiet {
+	if age := u.o.Clock.Now().Sub(time.Unix(0, u.compactor.lastFutile.Load())); age >= 0 && age < compactBackoff {
 		return false, nil
 	}
-	cands, _, err := u.compaction.sparse(ctx, fsapi.SegmentID{}, newest(), 1, false, new(CompactReport))
+	cands, _, err := u.compactor.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), 1, false, new(CompactReport))
 	return len(cands) > 0, err
 }
 
-// compacted notes whether a job that compacts achieved anything.
-func (u *compaction) compacted(something bool) {
-	if something {
-		u.futile.Store(0)
+// noteOutcome records whether a compaction job made progress.
+func (u *compactor) noteOutcome(progressed bool) {
+	if progressed {
+		u.lastFutile.Store(0)
 	} else {
-		u.futile.Store(u.o.Clock.Now().UnixNano())
+		u.lastFutile.Store(u.o.Clock.Now().UnixNano())
 	}
 }
 
-// runGC is GC as a job.
+// runGC implements JobGC.
 func (u *collector) runGC(ctx context.Context, t *job.Task) error {
 	r, err := u.gc(ctx, GCOptions{}, false)
 	if err != nil {
@@ -142,17 +138,17 @@ func (u *collector) runGC(ctx context.Context, t *job.Task) error {
 	return t.Step(ctx, nil, int64(r.Collect.Deleted), r.Collect.Bytes)
 }
 
-// Sweep deletes the records of chunks without references and says how many.
+// Sweep deletes the records of unreferenced chunks and returns their number.
 func (u *collector) Sweep(ctx context.Context) (int, error) {
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return 0, err
 	}
-	defer give()
-	return u.sweep(ctx)
+	defer unlock()
+	return u.sweepLocked(ctx)
 }
 
-func (u *collector) sweep(ctx context.Context) (swept int, err error) {
+func (u *collector) sweepLocked(ctx context.Context) (swept int, err error) {
 	for more := true; more; {
 		var n int
 		n, more, err = u.o.Meta.SweepChunks(ctx, sweepStep)

@@ -55,7 +55,7 @@ func TestLayoutBesideAFullDrive(t *testing.T) {
 		r := copiesRig(t, copies, map[string]int{"hot": 3})
 		r.drives[2].SetAvail(0)
 		r.write("a", blob.Segment, random(1, 100_000))
-		err := r.up.Fulfil(t.Context(), r.segment().ID)
+		err := r.up.CompleteCopies(t.Context(), r.segment().ID)
 		if got := r.segment().Copies; !errors.Is(err, fsapi.NoSpace) || len(got) != 1 || got[0].Sharded() != sharded {
 			t.Errorf("%s: %+v, %v", copies, got, err)
 		}

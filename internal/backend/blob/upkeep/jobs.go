@@ -12,25 +12,25 @@ import (
 
 // The kinds of jobs.
 const (
-	JobRescue    = "rescue"    // make anew what would not outlive another lost drive
-	JobRepair    = "repair"    // DRIVE: make anew all that a lost drive held
-	JobEvacuate  = "evacuate"  // DRIVE: move all that a drive holds elsewhere
-	JobReplace   = "replace"   // DRIVE BY: move all that a drive holds to the one that takes its place
+	JobRescue    = "rescue"    // rebuild segments that would not survive another drive failure
+	JobRepair    = "repair"    // DRIVE: rebuild all data of a lost drive
+	JobEvacuate  = "evacuate"  // DRIVE: move all data off a drive
+	JobReplace   = "replace"   // DRIVE BY: move all data of a drive to its replacement
 	JobRebalance = "rebalance" // [TIER [auto]]: move parts from full drives to empty ones
-	JobSpread    = "spread"    // move parts apart that would be lost together
-	JobRelayout  = "relayout"  // VOLUME INODE: give data the copies its policy asks for now
+	JobSpread    = "spread"    // separate parts that share a failure domain
+	JobRelayout  = "relayout"  // VOLUME INODE: apply the current storage policy to existing data
 	JobScrub     = "scrub"     // shallow|deep [DRIVE]
 	JobVerify    = "verify"    // DRIVE TIME: check what was written to a drive since a time
-	JobOrphans   = "orphans"   // delete what no record knows
-	JobReencrypt = "reencrypt" // VOLUME [VERSION]: encrypt anew what has an old data key
-	JobGC        = "gc"        // sweep, compact, delete what is dead
+	JobOrphans   = "orphans"   // delete unrecorded blobs
+	JobReencrypt = "reencrypt" // VOLUME [VERSION]: re-encrypt data that uses an old key
+	JobGC        = "gc"        // sweep, compact and delete dead segments
 	JobCompact   = "compact"   // move live frames out of segments that are mostly dead
 	JobDefrag    = "defrag"    // [all|auto]: rewrite ranges of files that are fragmented or keep dead data
 )
 
-// kinds is the registry of jobs: all there are.
-func (u *Upkeep) kinds() []job.Kind {
-	repairs := []string{JobRescue, JobRepair, JobReplace} // what is lost comes before what could lie better
+// jobKinds returns all kinds of jobs.
+func (u *Upkeep) jobKinds() []job.Kind {
+	repairs := []string{JobRescue, JobRepair, JobReplace} // restoring redundancy comes before optimizing placement
 	return []job.Kind{
 		{Name: JobRescue, Urgent: true, Run: u.runRescue, Help: "Rebuild missing parts of segments that would not survive another drive failure."},
 		{Name: JobRepair, Usage: "DRIVE", Check: checkDrive, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
@@ -38,7 +38,7 @@ func (u *Upkeep) kinds() []job.Kind {
 		{Name: JobReplace, Usage: "DRIVE BY", Check: checkReplace, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
 		{Name: JobRebalance, After: repairs, Usage: "[TIER [auto]]", Check: checkTier, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
 		{Name: JobSpread, After: repairs, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
-		{Name: JobRelayout, Usage: "VOLUME INODE", Check: checkTop, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
+		{Name: JobRelayout, Usage: "VOLUME INODE", Check: checkRelayout, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
 		{Name: JobScrub, Usage: "shallow|deep [DRIVE]", Check: checkScrub, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not."},
 		{Name: JobVerify, Usage: "DRIVE TIME", Check: checkVerify, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
 		{Name: JobOrphans, Run: u.runOrphans, Help: "Delete stored data that no record refers to, once it is proven unused."},
@@ -57,52 +57,52 @@ func checkDrive(args []string) ([]string, error) {
 	return []string{id.String()}, err
 }
 
-// jobPage is how many segments a job looks at before it says where it is.
+// jobPage is the number of segments that a job processes between progress updates.
 const jobPage = 64
 
-// jobLook is how many it looks at before it does, where few are its business. That is enough for a whole page of one drive,
-// however many drives there are: a repair copies no more at a time than a page has. Of a large page it is enough for a part.
-func (u *means) jobLook(size int) int { return max(64, len(u.o.Drives.All())) * max(jobPage, size/16) }
+// scanLimit bounds the records scanned for one page when few of them match. It grows with the number of drives so that one drive's
+// segments still fill jobPage entries, which bounds a repair's concurrency. Larger pages may be partly filled.
+func (u *sharedState) scanLimit(size int) int {
+	return max(64, len(u.o.Drives.All())) * max(jobPage, size/16)
+}
 
-// page reads the next segment records after one.
-func (u *means) page(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
-	page, _, err = u.pageOf(ctx, after, jobPage, anySegment)
+// nextPage returns the next jobPage segment records.
+func (u *sharedState) nextPage(ctx context.Context, after fsapi.SegmentID) (page []meta.SegmentUse, err error) {
+	page, _, err = u.nextMatching(ctx, after, jobPage, anySegment)
 	return page, err
 }
 
 func anySegment(*meta.SegmentUse) bool { return true }
 
-// pageOf reads up to size next segment records that are wanted, and says which was the last that it looked at;
-// zero: there are no more.
-func (u *means) pageOf(ctx context.Context, after fsapi.SegmentID, size int, wanted func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
-	looked, most := 0, u.jobLook(size)
+// nextMatching returns up to size matching segment records and the last ID scanned, which is zero at the end.
+func (u *sharedState) nextMatching(ctx context.Context, after fsapi.SegmentID, size int, match func(*meta.SegmentUse) bool) (page []meta.SegmentUse, last fsapi.SegmentID, err error) {
+	scanned, limit := 0, u.scanLimit(size)
 	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		last = s.ID
-		if wanted(&s) {
+		if match(&s) {
 			page = append(page, s)
 		}
-		looked++
-		return len(page) < size && looked < most && ctx.Err() == nil
+		scanned++
+		return len(page) < size && scanned < limit && ctx.Err() == nil
 	})
 	return page, last, err
 }
 
-// walk calls fn for the segments after the cursor that are wanted, a page at a time, and notes
-// after each how far it is, with what fn says was done. prefix stands before the
-// segment's id in the cursor. Pages are full of what is wanted, since what fn does for one of them it does
-// at the same time: one drive of thousands has a part of few segments.
-func (u *means) walk(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
-	return u.walkPages(ctx, t, prefix, after, func() int { return jobPage }, wanted, fn)
+// walkSegments calls fn for pages of matching segments after the given ID. After each page it reports progress, with
+// prefix plus the last ID as the cursor. Filtering comes before paging because fn processes a page concurrently, and
+// one drive among thousands appears in few segments.
+func (u *sharedState) walkSegments(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return u.walkPages(ctx, t, prefix, after, func() int { return jobPage }, match, fn)
 }
 
-// walkWide is walk for jobs that restore redundancy: their pages keep all nodes busy.
-func (u *means) walkWide(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
-	return u.walkPages(ctx, t, prefix, after, func() int { return max(jobPage, pagesOfWidth*u.extraWidth(false)) }, wanted, fn)
+// walkWide is like walkSegments, with pages large enough to keep all nodes busy. Jobs that restore redundancy use it.
+func (u *sharedState) walkWide(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+	return u.walkPages(ctx, t, prefix, after, func() int { return max(jobPage, pageWidthFactor*u.extraWidth(false)) }, match, fn)
 }
 
-func (u *means) walkPages(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, size func() int, wanted func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
+func (u *sharedState) walkPages(ctx context.Context, t *job.Task, prefix []byte, after fsapi.SegmentID, size func() int, match func(*meta.SegmentUse) bool, fn func(page []meta.SegmentUse) (items, bytes int64, err error)) error {
 	for {
-		page, last, err := u.pageOf(ctx, after, size(), wanted)
+		page, last, err := u.nextMatching(ctx, after, size(), match)
 		if err != nil || last.IsZero() {
 			return err
 		}
@@ -117,8 +117,8 @@ func (u *means) walkPages(ctx context.Context, t *job.Task, prefix []byte, after
 	}
 }
 
-// cursorSegment is the id at the end of a cursor that walk made with a prefix of
-// n bytes; another one is from elsewhere: begin anew.
+// cursorSegment splits a cursor of walkSegments into its n-byte prefix and segment ID. Any other cursor restarts from
+// the beginning.
 func cursorSegment(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
 	if len(cursor) != n+len(id) {
 		return make([]byte, n), id
@@ -127,9 +127,8 @@ func cursorSegment(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
 	return slices.Clone(cursor[:n]), id
 }
 
-// together does fn for segments, up to width at a time, and returns their
-// errors by index.
-func together(segs []meta.SegmentUse, width int, fn func(s *meta.SegmentUse) error) []error {
+// forEachParallel calls fn for each segment, at most width at a time, and returns the errors by index.
+func forEachParallel(segs []meta.SegmentUse, width int, fn func(s *meta.SegmentUse) error) []error {
 	errs := make([]error, len(segs))
 	tokens := make(chan struct{}, width)
 	var wg sync.WaitGroup
@@ -144,18 +143,18 @@ func together(segs []meta.SegmentUse, width int, fn func(s *meta.SegmentUse) err
 	return errs
 }
 
-// holds is which drives of a segment's record are id.
-func holds(s *fsapi.Segment, id fsapi.DriveID) bool {
+// hasPartOn reports whether a segment has a replica or shard on a drive.
+func hasPartOn(s *fsapi.Segment, id fsapi.DriveID) bool {
 	return slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return slices.Contains(c.Drives, id) })
 }
 
-// partOn is what a drive holds a part of, for walk.
+// partOn returns a filter for the uncondemned segments with a part on a drive.
 func partOn(id fsapi.DriveID) func(*meta.SegmentUse) bool {
-	return func(s *meta.SegmentUse) bool { return s.Condemned.IsZero() && holds(&s.Segment, id) }
+	return func(s *meta.SegmentUse) bool { return s.Condemned.IsZero() && hasPartOn(&s.Segment, id) }
 }
 
-// total says how many segments and bytes match, before work on them begins.
-func (u *means) total(ctx context.Context, t *job.Task, size func(s *meta.SegmentUse) int64) error {
+// reportTotal sets a job's totals from the segments for which size is positive.
+func (u *sharedState) reportTotal(ctx context.Context, t *job.Task, size func(s *meta.SegmentUse) int64) error {
 	var items, bytes int64
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if n := size(&s); n > 0 {

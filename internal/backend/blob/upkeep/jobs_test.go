@@ -534,7 +534,7 @@ func TestRescueIsTriedAgain(t *testing.T) {
 	r.state(r.drives[0], drive.Offline)
 	j := r.find(upkeep.JobRescue, job.Failed)
 	owed := func() (list []string) {
-		if err := r.up.Remade(t.Context(), []job.Job{j}, fsapi.SegmentID{}, func(_ *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
+		if err := r.up.EachRebuilding(t.Context(), []job.Job{j}, fsapi.SegmentID{}, func(_ *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
 			list = append(list, fmt.Sprint(owed, by.Kind))
 			return true
 		}); err != nil {

@@ -80,11 +80,11 @@ func TestSurplusSeesWhatChangedMeanwhile(t *testing.T) {
 	r := surplusRig(t)
 	id := r.segment().ID
 	r.meanwhile(2, func() { r.change(func(seg *fsapi.Segment) { seg.Want = copiesOf(t, "cold:1,warm:1") }) })
-	if err := r.up.Fulfil(t.Context(), id); !errors.Is(err, fsapi.Busy) || len(r.drives[0].Names()) != 1 {
+	if err := r.up.CompleteCopies(t.Context(), id); !errors.Is(err, fsapi.Busy) || len(r.drives[0].Names()) != 1 {
 		t.Errorf("a copy is owed, and the one too many went: %v, %v", err, r.drives[0].Names())
 	}
 	r.meta.before = nil
-	if err := r.up.Fulfil(t.Context(), id); err != nil || len(r.drives[0].Names()) != 0 {
+	if err := r.up.CompleteCopies(t.Context(), id); err != nil || len(r.drives[0].Names()) != 0 {
 		t.Errorf("nothing is owed any more: %v, %v", err, r.drives[0].Names())
 	}
 	r.whole()
@@ -101,7 +101,7 @@ func TestSurplusStaysWhileWhatStaysCannotBeRead(t *testing.T) {
 		}
 		return nil
 	}
-	if err := r.up.Fulfil(t.Context(), r.segment().ID); !errors.Is(err, fsapi.IO) || len(r.drives[0].Names()) != 1 {
+	if err := r.up.CompleteCopies(t.Context(), r.segment().ID); !errors.Is(err, fsapi.IO) || len(r.drives[0].Names()) != 1 {
 		t.Errorf("the copy too many went: %v, %v", err, r.drives[0].Names())
 	}
 	cold.Fail = nil
@@ -120,7 +120,7 @@ func TestNewPartsAreNotVerified(t *testing.T) {
 			r.fulfil()
 			verify(r)
 			from := r.segment().Copies[0].Drives[0]
-			if err := r.up.Leave(t.Context(), r.segment().ID, from, 0); err != nil || verified(r) {
+			if err := r.up.MoveOff(t.Context(), r.segment().ID, from, 0); err != nil || verified(r) {
 				t.Errorf("a part was moved: %v, %+v", err, r.segment().Copies)
 			}
 			verify(r)
@@ -150,7 +150,7 @@ func TestStrayStaysWhereMoreIsOwedMeanwhile(t *testing.T) {
 				r.change(func(seg *fsapi.Segment) { seg.Want = append(seg.Want, copiesOf(t, "cold:1")...) })
 				return nil
 			}
-			if rep := r.sweep(); rep.Deleted != 0 || len(rep.Doubts) != 1 || !slices.Contains(r.drives[back].Names(), name) {
+			if rep := r.sweep(); rep.Deleted != 0 || len(rep.Skipped) != 1 || !slices.Contains(r.drives[back].Names(), name) {
 				t.Errorf("%+v, %v", rep, r.drives[back].Names())
 			}
 		})
@@ -171,7 +171,7 @@ func TestCondemnedMeanwhile(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	if err := r.up.Fulfil(t.Context(), id); err != nil {
+	if err := r.up.CompleteCopies(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 	if s := r.segment(); s.Condemned.IsZero() || len(s.Copies) != 1 || len(r.drives[1].Names()) != 0 {

@@ -14,45 +14,41 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// OrphanReport is what SweepOrphans did.
+// OrphanReport is the result of SweepOrphans.
 type OrphanReport struct {
-	Blobs   int   // looked at
-	Deleted int   // without a record, or recorded to lie elsewhere
+	Blobs   int   // examined
+	Deleted int   // without a segment record, or not listed in it
 	Bytes   int64 // of the deleted
-	Adopted int   // put on record, since their segments were owed just them
-	Waiting int   // neither, but too young, or not all drives can be read
-	Doubts  []Doubt
+	Adopted int   // recorded because they fill a pending copy
+	Waiting int   // too young, or some drive is unreadable
+	Skipped []SkippedItem
 
-	Unreadable int // of the deleted, those that did not say what is in them
+	Unreadable int // deleted blobs whose directory was unreadable
 
-	look       bool    // nothing is changed; doubts are those about what cannot be read
-	unreadable []*part // to be looked for in all metadata
-	page       func()  // called after some blobs were looked at; nil: nobody wants to know
+	dryRun     bool          // change nothing, and report only unreadable blobs
+	unreadable []*storedPart // to be checked by a full metadata scan
+	onPage     func()        // called after each page of blobs; may be nil
 }
 
-// String is the report in a line, for people.
+// String summarizes the report in one line.
 func (r *OrphanReport) String() string {
-	return fmt.Sprintf("%d blobs checked, %d deleted (%d bytes), %d adopted, %d wait, %d doubts", r.Blobs, r.Deleted, r.Bytes, r.Adopted, r.Waiting, len(r.Doubts))
+	return fmt.Sprintf("%d blobs checked, %d deleted (%d bytes), %d adopted, %d wait, %d doubts", r.Blobs, r.Deleted, r.Bytes, r.Adopted, r.Waiting, len(r.Skipped))
 }
 
-// SweepOrphans deletes what no record knows: replicas and shards left by a crash
-// between writing and recording, those whose deletion failed, and those of a
-// drive that came back after its segments were made whole without it. A segment
-// under way in this process is left alone; so is one younger than OrphanDelay,
-// which o.Now lifts for those written before this process started.
+// SweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
+// failed deletions, and on drives that return after their data was rebuilt elsewhere. Blobs younger than OrphanDelay
+// are kept; o.Now lifts that only for blobs from before this process started.
 //
-// Of a segment without a record the directory must open, from a replica or from
-// shards on whichever drives, and show no chunk whose record points there. Shards
-// too few to read are deleted only if every drive there is was looked at. Of a
-// segment with a record see strays. What cannot be read or is no segment is
-// reported and kept; o.Unreadable has all metadata prove it of what cannot be read.
+// If the segment has no record, its directory must be readable and list no chunk whose record points into it. Shards that are too
+// few to decode are deleted only if every drive was listed. If the segment has a record, see sweepStray. Unreadable and foreign
+// blobs are reported and kept; with o.Unreadable, a full metadata scan decides about unreadable ones.
 func (u *collector) SweepOrphans(ctx context.Context, o GCOptions) (OrphanReport, error) {
 	var r OrphanReport
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
-	defer give()
+	defer unlock()
 	err = u.sweepOrphans(ctx, o, &r)
 	return r, err
 }
@@ -61,92 +57,90 @@ func (u *collector) sweepOrphans(ctx context.Context, o GCOptions, r *OrphanRepo
 	var errs []error
 	for _, d := range u.o.Drives.All() {
 		for prefix, after := 0, ""; prefix < len(orphanPrefixes); {
-			last, err := u.orphanPage(ctx, d, orphanPrefixes[prefix], after, o, r)
+			last, err := u.sweepOrphanPage(ctx, d, orphanPrefixes[prefix], after, o, r)
 			if err != nil {
-				errs = append(errs, r.leave(err))
-				break // of this drive
+				errs = append(errs, r.skipDrive(err))
+				break // skip the rest of this drive
 			}
 			if after = last; after == "" {
 				prefix++
 			}
-			if r.page != nil {
-				r.page()
+			if r.onPage != nil {
+				r.onPage()
 			}
 		}
 		if err := ctxErr(ctx); err != nil {
 			return err
 		}
 	}
-	return errors.Join(append(errs, u.deleteUnreadable(ctx, r))...)
+	return errors.Join(append(errs, u.deleteUnreadableOrphans(ctx, r))...)
 }
 
-// UnreadableOrphans reports the replicas and shards without a record that do not say
-// what is in them, and so stay until somebody asks for their deletion. It changes
-// nothing. progress is told how many blobs were looked at.
-func (u *collector) UnreadableOrphans(ctx context.Context, progress func(blobs int), report func(Doubt)) error {
-	give, err := u.turn.take(ctx)
+// UnreadableOrphans reports the unrecorded replicas and shards whose directory is unreadable, which are deleted only on
+// request. It changes nothing. progress receives the number of blobs examined so far.
+func (u *collector) UnreadableOrphans(ctx context.Context, progress func(blobs int), report func(SkippedItem)) error {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
-	defer give()
-	r := OrphanReport{look: true}
-	r.page = func() {
-		for _, d := range r.Doubts {
+	defer unlock()
+	r := OrphanReport{dryRun: true}
+	r.onPage = func() {
+		for _, d := range r.Skipped {
 			report(d)
 		}
-		r.Doubts = nil
+		r.Skipped = nil
 		progress(r.Blobs)
 	}
 	return u.sweepOrphans(ctx, GCOptions{Now: true}, &r)
 }
 
-// deleteUnreadable deletes those orphans that do not say what is in them and to which
-// nothing in all metadata refers.
-func (u *collector) deleteUnreadable(ctx context.Context, r *OrphanReport) error {
+// deleteUnreadableOrphans deletes the blobs in r.unreadable to which a full metadata scan finds no reference.
+func (u *collector) deleteUnreadableOrphans(ctx context.Context, r *OrphanReport) error {
 	if len(r.unreadable) == 0 {
 		return nil
 	}
-	of := map[fsapi.SegmentID]bool{}
+	ids := map[fsapi.SegmentID]bool{}
 	for _, p := range r.unreadable {
-		of[p.id] = true
+		ids[p.id] = true
 	}
-	refers, err := u.o.Meta.Referred(ctx, of)
+	referrers, err := u.o.Meta.Referred(ctx, ids)
 	if err != nil {
 		return err
 	}
 	for _, p := range r.unreadable {
-		err := u.unrecorded(ctx, p.id)
-		if what, ok := refers[p.id]; ok {
-			err = fsapi.Errorf(fsapi.Corrupt, "it has no record and cannot be read, and %s: run fsck", what)
+		err := u.confirmUnrecorded(ctx, p.id)
+		if referrer, ok := referrers[p.id]; ok {
+			err = fsapi.Errorf(fsapi.Corrupt, "it has no record and cannot be read, and %s: run fsck", referrer)
 		}
 		if err == nil {
 			u.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "name", p.blob.Name, "drive", p.drive())
-			if err = u.deletePartOf(ctx, p, r); err == nil {
+			if err = u.deleteBlob(ctx, p, r); err == nil {
 				r.Unreadable++
 			}
 		}
-		if err := u.unless(ctx, p, err, r); err != nil {
+		if err := u.skipOnError(ctx, p, err, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// unreadable takes orphans whose segment cannot be read, all parts of one: they are
-// kept, or judged when all have been seen.
-func (u *collector) unreadable(ctx context.Context, parts []*part, err error, o GCOptions, r *OrphanReport) error {
+// noteUnreadable handles the parts of one unreadable orphan segment. It skips them or, with o.Unreadable, queues them
+// for deleteUnreadableOrphans.
+func (u *collector) noteUnreadable(ctx context.Context, parts []*storedPart, err error, o GCOptions, r *OrphanReport) error {
 	if o.Unreadable && fsapi.KindOf(err) != fsapi.NotSupported {
 		r.unreadable = append(r.unreadable, parts...)
 		return ctxErr(ctx)
 	}
-	return u.unless(ctx, parts[0], unreadable(err), r)
+	return u.skipOnError(ctx, parts[0], withUnreadableHint(err), r)
 }
 
-// orphanPrefixes start the names of what is looked at, in this order.
+// orphanPrefixes are the blob name prefixes to sweep, in order.
 var orphanPrefixes = [...]string{blob.SegmentPrefix, blob.ShardPrefix}
 
-// runOrphans is SweepOrphans as a job. Its cursor is a drive's id (8 bytes,
-// big-endian), an index of orphanPrefixes and the last name looked at.
+// runOrphans implements JobOrphans. Its cursor is a drive ID (8 bytes, big-endian), an index into orphanPrefixes and
+// the last name examined.
 func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 	var at fsapi.DriveID
 	prefix, after := 0, ""
@@ -164,10 +158,10 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 			prefix, after = 0, ""
 		}
 		for prefix < len(orphanPrefixes) {
-			last, bytes, err := u.orphanTurn(ctx, d, orphanPrefixes[prefix], after, &r)
+			last, bytes, err := u.lockAndSweepPage(ctx, d, orphanPrefixes[prefix], after, &r)
 			if ctx.Err() == nil && err != nil {
-				errs = append(errs, r.leave(err))
-				break // of this drive
+				errs = append(errs, r.skipDrive(err))
+				break // skip the rest of this drive
 			}
 			t.Note(r.String())
 			if after = last; after == "" {
@@ -189,14 +183,14 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 	return errors.Join(errs...)
 }
 
-func (u *collector) orphanTurn(ctx context.Context, d drive.Drive, prefix, after string, r *OrphanReport) (last string, bytes int64, err error) {
-	give, err := u.turn.take(ctx)
+func (u *collector) lockAndSweepPage(ctx context.Context, d drive.Drive, prefix, after string, r *OrphanReport) (last string, bytes int64, err error) {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return "", 0, err
 	}
-	defer give()
+	defer unlock()
 	before := r.Bytes
-	last, err = u.orphanPage(ctx, d, prefix, after, GCOptions{}, r)
+	last, err = u.sweepOrphanPage(ctx, d, prefix, after, GCOptions{}, r)
 	return last, r.Bytes - before, err
 }
 
@@ -213,12 +207,11 @@ func (u *collector) awaitsAdoption(ctx context.Context) (back bool, err error) {
 	return back, err
 }
 
-// orphanNames is how many names of a drive are listed at once.
-const orphanNames = 1024
+// orphanPageSize is the number of blobs listed at a time.
+const orphanPageSize = 1024
 
-// orphanPage looks at the next blobs of a drive; last is the name to go on after,
-// "" at the end.
-func (u *collector) orphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
+// sweepOrphanPage examines the next blobs of a drive. It returns the name to continue after, or "" at the end.
+func (u *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix, after string, o GCOptions, r *OrphanReport) (last string, err error) {
 	if !u.o.Drives.State(d.Info().ID).Readable() {
 		return "", nil
 	}
@@ -228,7 +221,7 @@ func (u *collector) orphanPage(ctx context.Context, d drive.Drive, prefix, after
 	var found []drive.Blob
 	err = d.List(ctx, prefix, after, func(b drive.Blob) error {
 		found = append(found, b)
-		if len(found) == orphanNames {
+		if len(found) == orphanPageSize {
 			last = b.Name
 			return io.EOF
 		}
@@ -239,23 +232,23 @@ func (u *collector) orphanPage(ctx context.Context, d drive.Drive, prefix, after
 			return "", err
 		}
 		r.Blobs++
-		err = u.suspect(ctx, &part{d: d, blob: b}, o, r)
+		err = u.sweepBlob(ctx, &storedPart{d: d, blob: b}, o, r)
 	}
 	return last, err
 }
 
-// leave takes the error with which a drive is left out. That one does not answer fails
-// no sweep: the next looks there.
-func (r *OrphanReport) leave(err error) error {
-	if r.look || !blob.Silent(err) {
+// skipDrive filters the error that ended the sweep of one drive. An unresponsive drive is reported but does not fail
+// the sweep: the next sweep covers it.
+func (r *OrphanReport) skipDrive(err error) error {
+	if r.dryRun || !blob.IsUnavailable(err) {
 		return err
 	}
-	r.Doubts = append(r.Doubts, Doubt{Name: "the search for orphan data did not run", Err: err})
+	r.Skipped = append(r.Skipped, SkippedItem{Name: "the search for orphan data did not run", Err: err})
 	return nil
 }
 
-// part is a replica or shard as it lies on a drive.
-type part struct {
+// storedPart is a replica or shard found on a drive.
+type storedPart struct {
 	d     drive.Drive
 	blob  drive.Blob
 	id    fsapi.SegmentID
@@ -263,10 +256,10 @@ type part struct {
 	index int // of the shard
 }
 
-func (p *part) drive() fsapi.DriveID { return p.d.Info().ID }
+func (p *storedPart) drive() fsapi.DriveID { return p.d.Info().ID }
 
-// parse finds out what the blob is by its name.
-func (p *part) parse() (err error) {
+// parseName sets id, shard and index from the blob's name.
+func (p *storedPart) parseName() (err error) {
 	if p.id, err = blob.ParseSegmentName(p.blob.Name); err == nil {
 		return nil
 	}
@@ -278,47 +271,44 @@ func (p *part) parse() (err error) {
 	return nil
 }
 
-// recorded reports whether a segment's record says that this part lies here.
-func (p *part) recorded(s *fsapi.Segment) bool {
+// isRecordedIn reports whether s lists this part on this drive.
+func (p *storedPart) isRecordedIn(s *fsapi.Segment) bool {
 	return s.Names(p.shard, p.index, p.drive())
 }
 
-// suspect looks at one blob and does with it what its record, or that there is
-// none, calls for.
-func (u *collector) suspect(ctx context.Context, p *part, o GCOptions, r *OrphanReport) error {
-	if err := p.parse(); err != nil {
-		if r.look {
+// sweepBlob compares one blob with its segment record, and keeps, adopts or deletes it.
+func (u *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+	if err := p.parseName(); err != nil {
+		if r.dryRun {
 			return nil
 		}
-		u.doubt(&r.Doubts, Doubt{Name: p.blob.Name, Drive: p.drive(), Err: err})
+		u.reportSkipped(&r.Skipped, SkippedItem{Name: p.blob.Name, Drive: p.drive(), Err: err})
 		return nil
 	}
 	seg, err := u.o.Meta.Segment(ctx, p.id)
 	switch {
-	case err == nil && p.recorded(&seg), err == nil && !seg.Condemned.IsZero():
+	case err == nil && p.isRecordedIn(&seg), err == nil && !seg.Condemned.IsZero():
 		return ctxErr(ctx)
-	case err == nil && r.look:
+	case err == nil && r.dryRun:
 		return ctxErr(ctx)
 	case err == nil:
-		return u.stray(ctx, p, o, r)
+		return u.sweepStray(ctx, p, o, r)
 	case !errors.Is(err, fsapi.NotExist):
 		return err
 	case p.shard:
-		return u.orphanShards(ctx, p, o, r)
-	case !u.old(p.id, p.blob, o.Now):
+		return u.sweepOrphanShards(ctx, p, o, r)
+	case !u.oldEnough(p.id, p.blob, o.Now):
 		r.Waiting++
 		return ctxErr(ctx)
 	}
 	return u.deleteOrphan(ctx, p, o, r)
 }
 
-// old reports whether a segment without a record cannot be on its way into the
-// metadata any more. One made by this process is judged by the steady clock,
-// which no jump of the wall clock moves; now helps only for those of processes
-// before this one.
-func (u *collector) old(id fsapi.SegmentID, b drive.Blob, now bool) bool {
+// oldEnough reports whether an unrecorded segment can no longer be about to be committed. Segments of this process are
+// aged by the monotonic clock. now applies only to those of earlier processes.
+func (u *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, now bool) bool {
 	t := u.o.Clock.Now()
-	if made, ok := u.o.Store.Made(id); ok {
+	if made, ok := u.o.Store.IssuedAt(id); ok {
 		return t.Sub(made) >= u.o.OrphanDelay
 	}
 	at := blob.SegmentTime(id)
@@ -336,44 +326,44 @@ func ctxErr(ctx context.Context) error {
 }
 
 // deleteOrphan deletes a replica whose directory proves that nothing needs it.
-func (u *collector) deleteOrphan(ctx context.Context, p *part, o GCOptions, r *OrphanReport) error {
+func (u *collector) deleteOrphan(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
 	sr, err := u.o.Store.OpenSegment(ctx, p.d, p.id)
 	if err != nil {
-		return u.unreadable(ctx, []*part{p}, err, o, r)
+		return u.noteUnreadable(ctx, []*storedPart{p}, err, o, r)
 	}
-	if r.look {
+	if r.dryRun {
 		return ctxErr(ctx)
 	}
 	err = u.proveOrphan(ctx, p.id, sr.Directory())
 	if err == nil {
-		err = u.deletePartOf(ctx, p, r)
+		err = u.deleteBlob(ctx, p, r)
 	}
-	return u.unless(ctx, p, err, r)
+	return u.skipOnError(ctx, p, err, r)
 }
 
-// unless makes a doubt of an error, but for that of ctx.
-func (u *collector) unless(ctx context.Context, p *part, err error, r *OrphanReport) error {
+// skipOnError reports p as skipped if err is not nil. It returns only the error of ctx.
+func (u *collector) skipOnError(ctx context.Context, p *storedPart, err error, r *OrphanReport) error {
 	if err == nil {
 		return nil
 	}
 	if e := ctxErr(ctx); e != nil {
 		return e
 	}
-	if !r.look && silentDrive(err) {
+	if !r.dryRun && isUnresponsive(err) {
 		r.Waiting++ // nothing is known of this part yet
 		return nil
 	}
-	d := Doubt{Segment: p.id, Drive: p.drive(), Err: err}
-	if r.look {
-		r.Doubts = append(r.Doubts, d)
+	d := SkippedItem{Segment: p.id, Drive: p.drive(), Err: err}
+	if r.dryRun {
+		r.Skipped = append(r.Skipped, d)
 	} else {
-		u.doubt(&r.Doubts, d)
+		u.reportSkipped(&r.Skipped, d)
 	}
 	return nil
 }
 
-// silentDrive reports whether an error says only that a drive does not answer.
-func silentDrive(err error) bool {
+// isUnresponsive reports whether err means only that a drive does not respond.
+func isUnresponsive(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Closed:
 		return true
@@ -381,10 +371,10 @@ func silentDrive(err error) bool {
 	return false
 }
 
-// deletePartOf deletes a blob that was proven dead, even when ctx has ended: a
-// call that nobody waits for might take place when the part is there again.
-func (u *collector) deletePartOf(ctx context.Context, p *part, r *OrphanReport) error {
-	if err := notGone(p.d.Delete(context.WithoutCancel(ctx), p.blob.Name)); err != nil {
+// deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take
+// effect after the part is written again.
+func (u *collector) deleteBlob(ctx context.Context, p *storedPart, r *OrphanReport) error {
+	if err := ignoreNotExist(p.d.Delete(context.WithoutCancel(ctx), p.blob.Name)); err != nil {
 		return err
 	}
 	r.Deleted++
@@ -393,8 +383,7 @@ func (u *collector) deletePartOf(ctx context.Context, p *part, r *OrphanReport) 
 	return nil
 }
 
-// proveOrphan returns nil if no chunk of a segment's directory lies in it and it
-// has no record, durably so.
+// proveOrphan returns nil if no chunk record points into a segment and the absence of its own record is durable.
 func (u *collector) proveOrphan(ctx context.Context, id fsapi.SegmentID, dir []blob.DirEntry) error {
 	for _, e := range dir {
 		c, err := u.o.Meta.Chunk(ctx, e.Volume, e.Chunk)
@@ -406,11 +395,11 @@ func (u *collector) proveOrphan(ctx context.Context, id fsapi.SegmentID, dir []b
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v lies in segment %v, which has no record: run fsck", e.Chunk, id)
 		}
 	}
-	return u.unrecorded(ctx, id)
+	return u.confirmUnrecorded(ctx, id)
 }
 
-// unrecorded returns nil if a segment has no record, durably so.
-func (u *collector) unrecorded(ctx context.Context, id fsapi.SegmentID) error {
+// confirmUnrecorded returns nil if a segment has no record.
+func (u *collector) confirmUnrecorded(ctx context.Context, id fsapi.SegmentID) error {
 	_, err := u.o.Meta.Segment(ctx, id)
 	if err == nil {
 		return fsapi.Errorf(fsapi.Busy, "segment %v has been recorded meanwhile", id)
@@ -418,5 +407,5 @@ func (u *collector) unrecorded(ctx context.Context, id fsapi.SegmentID) error {
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	return u.o.Meta.Sync(ctx) // that there is no record must itself be durable
+	return u.o.Meta.Sync(ctx) // the absence must be durable
 }

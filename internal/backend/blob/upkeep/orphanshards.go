@@ -11,24 +11,24 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// shardGroup are all shards of a segment that lie anywhere.
+// shardGroup holds the shards of one segment that were found on any drive.
 type shardGroup struct {
-	id       fsapi.SegmentID
-	parts    []*part // by drive and index
-	complete bool    // every drive there is was looked at
-	layouts  []shardCopy
-	strange  int // parts that do not say what they are
+	id           fsapi.SegmentID
+	parts        []*storedPart // by drive and index
+	complete     bool          // every drive was listed
+	layouts      []shardCopy
+	unidentified int // parts without a readable header
 }
 
-// shardCopy are those of one layout.
+// shardCopy holds the shards of one erasure layout.
 type shardCopy struct {
 	fsapi.CopyPlace
 	size int64 // of the segment
 }
 
-// orphanShards judges the shards of a segment without a record, all together,
-// when it meets the first of them: the same on each sweep.
-func (u *collector) orphanShards(ctx context.Context, p *part, o GCOptions, r *OrphanReport) error {
+// sweepOrphanShards deletes all shards of an unrecorded segment together if they are proven dead. It acts only when p
+// is the group's first shard, and so once per sweep.
+func (u *collector) sweepOrphanShards(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
 	g, err := u.groupShards(ctx, p.id)
 	if err != nil {
 		return err
@@ -37,23 +37,23 @@ func (u *collector) orphanShards(ctx context.Context, p *part, o GCOptions, r *O
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if !u.old(q.id, q.blob, o.Now) {
+		if !u.oldEnough(q.id, q.blob, o.Now) {
 			r.Waiting += len(g.parts)
 			return ctxErr(ctx)
 		}
 	}
 	dead, err := u.proveShards(ctx, g)
 	if err != nil {
-		return u.unreadable(ctx, g.parts, err, o, r)
+		return u.noteUnreadable(ctx, g.parts, err, o, r)
 	}
 	if !dead {
 		r.Waiting += len(g.parts)
 	}
-	if !dead || r.look {
+	if !dead || r.dryRun {
 		return ctxErr(ctx)
 	}
 	for _, q := range g.parts {
-		if err := u.unless(ctx, q, u.deletePartOf(ctx, q, r), r); err != nil {
+		if err := u.skipOnError(ctx, q, u.deleteBlob(ctx, q, r), r); err != nil {
 			return err
 		}
 	}
@@ -72,8 +72,8 @@ func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shard
 			continue
 		}
 		err := d.List(ctx, blob.ShardNames(id), "", func(b drive.Blob) error {
-			p := &part{d: d, blob: b}
-			if err := p.parse(); err == nil && p.shard {
+			p := &storedPart{d: d, blob: b}
+			if err := p.parseName(); err == nil && p.shard {
 				g.parts = append(g.parts, p)
 			}
 			return nil
@@ -91,20 +91,20 @@ func (u *collector) groupShards(ctx context.Context, id fsapi.SegmentID) (*shard
 		case err == nil:
 			g.add(p, h)
 		case errors.Is(err, fsapi.Corrupt):
-			g.strange++
-		default: // it may be good
+			g.unidentified++
+		default: // the shard may be intact
 			if e := ctxErr(ctx); e != nil {
 				return nil, e
 			}
-			g.strange++
+			g.unidentified++
 			g.complete = false
 		}
 	}
 	return g, nil
 }
 
-// add puts a shard to those of its layout, on whichever tier.
-func (g *shardGroup) add(p *part, h erasure.Header) {
+// add files a shard under its layout, regardless of its tier.
+func (g *shardGroup) add(p *storedPart, h erasure.Header) {
 	l := h.Layout
 	i := slices.IndexFunc(g.layouts, func(c shardCopy) bool { return c.K == l.K && c.M == l.M && c.size == l.SegmentSize })
 	if i < 0 {
@@ -117,7 +117,7 @@ func (g *shardGroup) add(p *part, h erasure.Header) {
 	}
 }
 
-// allReadable reports whether every drive that is recorded or there can be read.
+// allReadable reports whether every recorded or attached drive is readable.
 func (u *collector) allReadable(ctx context.Context) (bool, error) {
 	recs, err := u.o.Meta.Drives(ctx)
 	if err != nil {
@@ -136,14 +136,12 @@ func (u *collector) allReadable(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// few reports whether the shards are too few to read, whatever those are that do not
-// say what they are.
-func (g *shardGroup) few() bool {
-	return len(g.layouts) > 0 && !slices.ContainsFunc(g.layouts, func(c shardCopy) bool { return c.Count()+g.strange >= c.K })
+// tooFewToDecode reports whether no layout has K shards, even counting the unidentified ones.
+func (g *shardGroup) tooFewToDecode() bool {
+	return len(g.layouts) > 0 && !slices.ContainsFunc(g.layouts, func(c shardCopy) bool { return c.Count()+g.unidentified >= c.K })
 }
 
-// openShards opens the segment from the first layout of which there are enough
-// shards; nil and no error: there is none.
+// openShards opens the segment from the first layout with enough shards. It returns nil, nil if there is none.
 func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.SegmentReader, err error) {
 	var errs []error
 	for i := range g.layouts {
@@ -160,9 +158,8 @@ func (u *collector) openShards(ctx context.Context, g *shardGroup) (r *blob.Segm
 	return nil, errors.Join(errs...)
 }
 
-// proveShards reports whether the shards of a segment without a record are dead:
-// its directory says so, or they are too few to read and no drive can hold more.
-// An error is a doubt; neither: wait.
+// proveShards reports whether the shards of an unrecorded segment are dead: either its directory proves it, or they are
+// too few to decode and no drive can hold more. False without an error means that a later sweep must decide.
 func (u *collector) proveShards(ctx context.Context, g *shardGroup) (dead bool, err error) {
 	for i := range g.layouts {
 		c := &g.layouts[i]
@@ -183,8 +180,8 @@ func (u *collector) proveShards(ctx context.Context, g *shardGroup) (dead bool, 
 		return true, nil
 	case !g.complete:
 		return false, nil
-	case !g.few():
-		return false, fsapi.Errorf(fsapi.Corrupt, "%d of %d shards of segment %v, which has no record, have no readable header", g.strange, len(g.parts), g.id)
+	case !g.tooFewToDecode():
+		return false, fsapi.Errorf(fsapi.Corrupt, "%d of %d shards of segment %v, which has no record, have no readable header", g.unidentified, len(g.parts), g.id)
 	}
-	return true, u.unrecorded(ctx, g.id)
+	return true, u.confirmUnrecorded(ctx, g.id)
 }

@@ -9,35 +9,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Remakes reports whether a job writes again what was on drives that are away.
-func Remakes(j job.Job) bool {
+// IsRebuild reports whether a job rebuilds the data of unreachable drives.
+func IsRebuild(j job.Job) bool {
 	return j.Kind == JobRescue || j.Kind == JobRepair || j.Kind == JobReplace
 }
 
-// Remade calls fn for the segments after one that lack copies because drives are away, if one of some jobs is to
-// write these copies again, until it returns false. owed are the copies, and by is that job: the one for a drive, if
-// there is one.
-func (u *moves) Remade(ctx context.Context, jobs []job.Job, after fsapi.SegmentID, fn func(s *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool) error {
+// EachRebuilding calls fn, until it returns false, for each segment after the given ID that lacks copies because of unreachable
+// drives and that one of jobs will rebuild. by is that job; a job for a specific drive takes precedence over a rescue.
+func (u *migrator) EachRebuilding(ctx context.Context, jobs []job.Job, after fsapi.SegmentID, fn func(s *meta.SegmentUse, missing []fsapi.CopySpec, by job.Job) bool) error {
 	if len(jobs) == 0 {
 		return nil
 	}
 	return u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
-		gone := u.copies.gone(&s.Segment)
-		if !s.Condemned.IsZero() || len(gone) == 0 {
+		unreadable := u.copies.unreadableDrives(&s.Segment)
+		if !s.Condemned.IsZero() || len(unreadable) == 0 {
 			return ctx.Err() == nil
 		}
 		i := slices.IndexFunc(jobs, func(j job.Job) bool {
-			return j.Kind != JobRescue && slices.ContainsFunc(gone, func(id fsapi.DriveID) bool { return j.Args[0] == id.String() })
+			return j.Kind != JobRescue && slices.ContainsFunc(unreadable, func(id fsapi.DriveID) bool { return j.Args[0] == id.String() })
 		})
-		if i < 0 && u.endangered(&s) {
+		if i < 0 && u.isCritical(&s) {
 			i = slices.IndexFunc(jobs, func(j job.Job) bool { return j.Kind == JobRescue })
 		}
 		left := s.Segment
-		left.Copies = fsapi.Left(s.Copies, func(id fsapi.DriveID) bool { return slices.Contains(gone, id) })
-		owed := left.Owed()
-		if i < 0 || len(owed) == 0 {
+		left.Copies = fsapi.Left(s.Copies, func(id fsapi.DriveID) bool { return slices.Contains(unreadable, id) })
+		missing := left.Owed()
+		if i < 0 || len(missing) == 0 {
 			return ctx.Err() == nil
 		}
-		return fn(&s, owed, jobs[i])
+		return fn(&s, missing, jobs[i])
 	})
 }

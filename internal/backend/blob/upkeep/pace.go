@@ -10,8 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// pacer lets bytes pass at a rate, so that upkeep leaves drives to those who
-// wait. Safe for concurrent use.
+// pacer limits the byte rate of upkeep, to leave bandwidth to clients. Safe for concurrent use.
 type pacer struct {
 	clock   clock.Clock
 	mu      sync.Mutex
@@ -76,61 +75,61 @@ func (p *pacer) due(n int64) (time.Duration, <-chan struct{}) {
 	return p.next.Sub(now), p.changed
 }
 
-// SetRate changes how many bytes per second upkeep's jobs read and write in all;
-// negative is no limit. fsapi.Invalid for 0. It holds until the next start.
-func (u *means) SetRate(bytesPerSecond int64) error {
+// SetRate sets the combined byte rate of all jobs until the next restart. A negative rate means no limit. It returns
+// fsapi.Invalid for 0.
+func (u *sharedState) SetRate(bytesPerSecond int64) error {
 	if bytesPerSecond == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a rate of 0 would stop upkeep: pause its jobs instead")
 	}
-	u.pace.set(bytesPerSecond)
+	u.limiter.set(bytesPerSecond)
 	return nil
 }
 
-// Rate is what SetRate set.
-func (u *means) Rate() int64 { return u.pace.get() }
+// Rate returns the current limit in bytes per second.
+func (u *sharedState) Rate() int64 { return u.limiter.get() }
 
-// Progress is what was done since New. The counters only grow.
+// Progress counts the work done since New. The counters only grow.
 type Progress struct {
 	FramesPacked  uint64 // journal frames moved into segments
 	Compacted     uint64 // segments whose live frames were moved
-	BytesMoved    uint64 // plaintext written anew
+	BytesMoved    uint64 // plaintext rewritten
 	Condemned     uint64 // segments
 	Deleted       uint64 // segments
 	BytesFreed    uint64 // of the deleted segments' replicas
 	Orphans       uint64 // blobs deleted
-	Scrubbed      uint64 // replicas looked at
+	Scrubbed      uint64 // replicas checked
 	BytesScrubbed uint64
 	Bad           uint64 // replicas found missing or damaged
 	Repaired      uint64 // of these
-	Doubts        uint64 // things kept because of a doubt
+	Skipped       uint64 // items kept because they may still be needed
 	PartsCopied   uint64 // replicas and shards written to drives
 	BytesCopied   uint64 // of these
-	Evicted       uint64 // copies taken from their tier while a colder one stays
+	Evicted       uint64 // copies evicted from their tier
 	BytesEvicted  uint64 // of their segments
 	Promoted      uint64 // segments written to a hotter tier again
 	BytesPromoted uint64 // of these
-	Adopted       uint64 // parts found on drives that were owed, and put on record
+	Adopted       uint64 // stray parts recorded because they filled a pending copy
 	Defragged     uint64 // bytes of files that defragmentation wrote again
 	DefragDead    uint64 // dead bytes of the chunks that it released
 	DefragExtents uint64 // extents that it saved
 }
 
 type counters struct {
-	defragged, defragDead, defragExtents                                                       atomic.Uint64
-	framesPacked, compacted, bytesMoved, condemned, deleted, bytesFreed                        atomic.Uint64
-	evicted, bytesEvicted, promoted, bytesPromoted                                             atomic.Uint64
-	orphans, scrubbed, bytesScrubbed, bad, repaired, doubts, partsCopied, bytesCopied, adopted atomic.Uint64
+	defragged, defragDead, defragExtents                                                        atomic.Uint64
+	framesPacked, compacted, bytesMoved, condemned, deleted, bytesFreed                         atomic.Uint64
+	evicted, bytesEvicted, promoted, bytesPromoted                                              atomic.Uint64
+	orphans, scrubbed, bytesScrubbed, bad, repaired, skipped, partsCopied, bytesCopied, adopted atomic.Uint64
 }
 
 // Progress reads the counters.
-func (u *means) Progress() Progress {
+func (u *sharedState) Progress() Progress {
 	c := &u.count
 	return Progress{
 		Defragged: c.defragged.Load(), DefragDead: c.defragDead.Load(), DefragExtents: c.defragExtents.Load(),
 		FramesPacked: c.framesPacked.Load(), Compacted: c.compacted.Load(),
 		BytesMoved: c.bytesMoved.Load(), Condemned: c.condemned.Load(), Deleted: c.deleted.Load(), BytesFreed: c.bytesFreed.Load(),
 		Orphans: c.orphans.Load(), Scrubbed: c.scrubbed.Load(), BytesScrubbed: c.bytesScrubbed.Load(),
-		Bad: c.bad.Load(), Repaired: c.repaired.Load(), Doubts: c.doubts.Load(),
+		Bad: c.bad.Load(), Repaired: c.repaired.Load(), Skipped: c.skipped.Load(),
 		PartsCopied: c.partsCopied.Load(), BytesCopied: c.bytesCopied.Load(), Adopted: c.adopted.Load(),
 		Evicted: c.evicted.Load(), BytesEvicted: c.bytesEvicted.Load(), Promoted: c.promoted.Load(), BytesPromoted: c.bytesPromoted.Load(),
 	}

@@ -13,11 +13,11 @@ import (
 // growing fast is kept small. One that grows slowly is left to fill a large segment, and a burst
 // that fits into the journal is packed when it is over, so that its writers do not pay for that.
 const (
-	// earlyPart is the part of Options.JournalMax from which a journal that grows fast is trimmed.
-	earlyPart = 8
-	// burstParts is how many times Options.JournalMax a burst may write before that begins.
-	burstParts = 4
-	// fastGrowth is within how long a journal that grows fast grows by a MiB.
+	// A fast-growing journal is trimmed from Options.JournalMax/earlyTrimDivisor bytes.
+	earlyTrimDivisor = 8
+	// burstFactor is the multiple of Options.JournalMax that a burst may write before trimming begins.
+	burstFactor = 4
+	// A journal grows fast if it gains 1 MiB within fastGrowth.
 	fastGrowth = 500 * time.Millisecond
 )
 
@@ -35,10 +35,10 @@ func (u *Upkeep) trimWhileGrowing(ctx context.Context) {
 		if u.o.Clock.Now().Sub(last) >= fastGrowth {
 			before = written
 		}
-		if int64(written-before) >= burstParts*u.o.JournalMax && !u.keeping.Load() {
-			// The steps of Run meet what goes wrong here, too, and report it.
-			if r, err := u.trim(ctx, u.o.JournalMax/earlyPart); err != nil || len(r.Bad) > 0 {
-				_ = clock.Sleep(ctx, u.o.Clock, postponedAgain)
+		if int64(written-before) >= burstFactor*u.o.JournalMax && !u.stalled.Load() {
+			// The periodic steps encounter the same errors and log them.
+			if r, err := u.sweepAndPack(ctx, u.o.JournalMax/earlyTrimDivisor); err != nil || len(r.Bad) > 0 {
+				_ = clock.Sleep(ctx, u.o.Clock, postponedRetry)
 			}
 		}
 		last = u.o.Clock.Now()

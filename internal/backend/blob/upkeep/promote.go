@@ -7,10 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// promoteCandidates promotes segments that are read again and again. One that
-// there is no room for is left: it is a candidate again when it is visited
-// again.
-func (u *tiers) promoteCandidates(ctx context.Context, r *TierReport) error {
+// promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit is skipped; later
+// reads make it a candidate again.
+func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
 	for _, id := range u.o.Tiering.Heat.Candidates(promoteStep) {
 		n, err := u.PromoteUp(ctx, id, "")
 		if ctx.Err() != nil {
@@ -28,26 +27,25 @@ func (u *tiers) promoteCandidates(ctx context.Context, r *TierReport) error {
 	return nil
 }
 
-// PromoteUp writes the hottest evictable copy that a segment lacks, or the one
-// on a tier, where its drives are below the low watermark, and says how many
-// bytes the segment has; 0: nothing was to be done. fsapi.NoSpace.
-func (u *tiers) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
+// PromoteUp writes a segment's missing evictable copy on tier, or the hottest one if tier is "". It returns the segment's size, or
+// 0 if nothing was missing. It returns fsapi.NoSpace if too few drives would stay below their low watermark.
+func (u *tierManager) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
 	seg, err := u.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
-		return 0, notGone(err)
+		return 0, ignoreNotExist(err)
 	}
-	w := lacking(&seg, tier)
+	w := missingEvictable(&seg, tier)
 	if w == nil {
 		return 0, nil
 	}
-	high, low := u.belowLow(ctx, w.Tier, seg.Size)
+	high, low := u.splitByLowMark(ctx, w.Tier, seg.Size)
 	if low < w.Width() {
 		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d", id, w.Width(), w.Tier, low)
 	}
-	if err := u.promoting.wait(ctx, seg.Size); err != nil {
+	if err := u.promoteLimiter.wait(ctx, seg.Size); err != nil {
 		return 0, err
 	}
-	if err := u.copies.fill(ctx, &seg, *w, high...); err != nil {
+	if err := u.copies.fillCopy(ctx, &seg, *w, high...); err != nil {
 		return 0, err
 	}
 	u.count.promoted.Add(1)
@@ -55,9 +53,9 @@ func (u *tiers) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier string) 
 	return seg.Size, nil
 }
 
-// lacking is the hottest evictable copy that a segment should have and has
-// nothing of, unless something as hot is there; tier "": any tier.
-func lacking(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
+// missingEvictable returns the hottest wanted evictable copy that seg lacks entirely, on tier if that is not "". It
+// returns nil if an equally hot copy is readable.
+func missingEvictable(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 	best := len(seg.Want)
 	for i, w := range seg.Want {
 		if !w.Evictable || tier != "" && w.Tier != tier || seg.Copy(w) != nil {
@@ -78,16 +76,16 @@ func lacking(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 	return &seg.Want[best]
 }
 
-// belowLow counts the drives of a tier that stay below their low watermark with
-// so many bytes more; high are the others.
-func (u *tiers) belowLow(ctx context.Context, tier string, size int64) (high []fsapi.DriveID, low int) {
+// splitByLowMark counts the writable drives of a tier that would stay below their low watermark with size more bytes,
+// and lists the others in high.
+func (u *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (high []fsapi.DriveID, low int) {
 	for _, d := range u.o.Drives.All() {
 		i := d.Info()
 		if i.Tier != tier || !u.o.Drives.State(i.ID).Writable() {
 			continue
 		}
 		c, err := u.o.Drives.Capacity(ctx, i.ID)
-		if err == nil && above(c, u.o.Tiering.marks(tier).Low)+size <= 0 {
+		if err == nil && bytesAbove(c, u.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
 			low++
 		} else {
 			high = append(high, i.ID)

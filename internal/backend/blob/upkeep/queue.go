@@ -10,20 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// zeroTime takes back a copy's Verified.
+// zeroTime resets a copy's Verified.
 var zeroTime time.Time
 
-// The queue of pending copies is the metadata's table of pending entries: it is
-// looked through as often as a look costs little. What is remembered here is
-// only what is under way.
+// The queue of pending copies is a table in the metadata, so it survives restarts. It is polled as often as that stays
+// cheap. Only the work in flight is tracked in memory.
 const (
-	queueTick    = 200 * time.Millisecond // between looks
-	queueShare   = 20                     // a look takes at most 1/queueShare of the time
-	queueBackoff = time.Second            // after the first failure
-	queueLongest = 5 * time.Minute        // between attempts
+	queueTick       = 200 * time.Millisecond // minimum interval between scans
+	queueShare      = 20                     // scanning takes at most 1/queueShare of the time
+	queueBackoff    = time.Second            // after the first failure
+	queueMaxBackoff = 5 * time.Minute        // between attempts
 )
 
-// Backlog is what is pending.
+// Backlog summarizes the pending copies.
 type Backlog struct {
 	Segments int
 	Bytes    int64 // of these segments, each counted once
@@ -31,52 +30,50 @@ type Backlog struct {
 	Oldest   time.Time
 	Err      string // of one that is failing
 
-	// Paths are the files and directories whose data has not been given the copies of their
-	// policy yet, so that it is not among Segments; counted up to 10,000.
+	// Paths counts, up to 10,000, the files and directories whose storage policy has not been applied yet. Their data
+	// is not included in Segments.
 	Paths   int
 	PathErr string // of one whose last attempt failed
 }
 
-// queue is what is known of pending copies. Safe for concurrent use.
-type queue struct {
-	kick chan struct{} // holds a token when there is something new
+// pendingQueue is the in-memory state of the pending copies. Safe for concurrent use.
+type pendingQueue struct {
+	kick chan struct{} // wakes runQueue
 
-	mu   sync.Mutex
-	busy map[fsapi.SegmentID]bool // under way; guarded by mu
-	seen Backlog                  // at the last look; guarded by mu
-	told bool                     // that a copy could not be written, since all went well; guarded by mu
-	// tried are those attempted since the last Hurry: nil where there was none.
-	// The others are due, whatever their backoff; guarded by mu.
+	mu            sync.Mutex
+	inFlight      map[fsapi.SegmentID]bool // guarded by mu
+	backlog       Backlog                  // at the last scan; guarded by mu
+	failureLogged bool                     // until nothing fails any more; guarded by mu
+	// tried holds the segments attempted since the last RetryNow, and is nil before the first. All others are due
+	// regardless of their backoff. Guarded by mu.
 	tried   map[fsapi.SegmentID]bool
-	changed chan struct{} // closed at the next look; guarded by mu
+	changed chan struct{} // closed after the next scan; guarded by mu
 }
 
-func newQueue() *queue {
-	return &queue{kick: make(chan struct{}, 1), busy: make(map[fsapi.SegmentID]bool), changed: make(chan struct{})}
+func newQueue() *pendingQueue {
+	return &pendingQueue{kick: make(chan struct{}, 1), inFlight: make(map[fsapi.SegmentID]bool), changed: make(chan struct{})}
 }
 
-// Kick makes the queue look now: there are new pending entries, or a drive came
-// back.
-func (u *copying) Kick() {
+// Kick triggers a scan of the queue, after entries were added or a drive returned.
+func (u *pendingCopier) Kick() {
 	select {
 	case u.queue.kick <- struct{}{}:
 	default:
 	}
 }
 
-// Hurry makes everything that is pending due once, whatever its backoff, and what
-// failed for a drive: one came back or was added, or there is more room.
-func (u *copying) Hurry() {
+// RetryNow retries all pending copies and failed drive jobs once, ignoring their backoff. Call it when a drive returns
+// or is added, or when space was freed.
+func (u *pendingCopier) RetryNow() {
 	u.queue.mu.Lock()
 	u.queue.tried = make(map[fsapi.SegmentID]bool)
 	u.queue.mu.Unlock()
-	u.news.hurry.Store(true)
+	u.rechecks.retryNow.Store(true)
 	u.Kick()
-	u.watch.again()
+	u.drives.retryFailedJobs()
 }
 
-// due reports whether it is time for an entry.
-func (q *queue) due(p meta.Pending, now time.Time) bool {
+func (q *pendingQueue) isDue(p meta.Pending, now time.Time) bool {
 	if !p.Next.After(now) {
 		return true
 	}
@@ -85,20 +82,20 @@ func (q *queue) due(p meta.Pending, now time.Time) bool {
 	return q.tried != nil && !q.tried[p.Segment]
 }
 
-// Backlog is what was pending at the last look.
-func (u *copying) Backlog() Backlog {
+// Backlog returns the result of the last scan.
+func (u *pendingCopier) Backlog() Backlog {
 	u.queue.mu.Lock()
 	defer u.queue.mu.Unlock()
-	return u.queue.seen
+	return u.queue.backlog
 }
 
-// Admit waits while more is pending than Options allow, or the journal has grown far
-// over its bound and must not be packed now: back-pressure on those who store data.
-func (u *copying) Admit(ctx context.Context) error {
+// Admit applies back-pressure to writers. It blocks while the backlog exceeds the limits in Options, or while the
+// journal is far too large and cannot be packed.
+func (u *pendingCopier) Admit(ctx context.Context) error {
 	for {
 		q := u.queue
 		q.mu.Lock()
-		full := u.packing.full.Load() || q.seen.Segments >= u.o.MaxPending || u.o.MaxPendingBytes > 0 && q.seen.Bytes >= u.o.MaxPendingBytes
+		full := u.packer.full.Load() || q.backlog.Segments >= u.o.MaxPending || u.o.MaxPendingBytes > 0 && q.backlog.Bytes >= u.o.MaxPendingBytes
 		changed := q.changed
 		q.mu.Unlock()
 		if !full {
@@ -112,8 +109,8 @@ func (u *copying) Admit(ctx context.Context) error {
 	}
 }
 
-// drain waits until the segments that are pending now have their copies.
-func (u *copying) drain(ctx context.Context) error {
+// awaitPending waits until the segments that are pending now have their copies.
+func (u *pendingCopier) awaitPending(ctx context.Context) error {
 	waiting := make(map[fsapi.SegmentID]bool)
 	if err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		waiting[p.Segment] = true
@@ -122,7 +119,7 @@ func (u *copying) drain(ctx context.Context) error {
 		return err
 	}
 	for len(waiting) > 0 {
-		u.copies.gather.hurry()
+		u.copies.spindown.openAllWindows()
 		u.Kick()
 		u.queue.mu.Lock()
 		changed := u.queue.changed
@@ -130,7 +127,7 @@ func (u *copying) drain(ctx context.Context) error {
 		for id := range waiting {
 			seg, err := u.o.Meta.Segment(ctx, id)
 			switch {
-			case err != nil && notGone(err) != nil:
+			case err != nil && ignoreNotExist(err) != nil:
 				return err
 			case err != nil || len(seg.Owed()) == 0 || !seg.Condemned.IsZero():
 				delete(waiting, id)
@@ -148,13 +145,13 @@ func (u *copying) drain(ctx context.Context) error {
 	return nil
 }
 
-// runQueue works on what is pending until ctx ends.
-func (u *copying) runQueue(ctx context.Context) {
+// runQueue writes pending copies until ctx ends.
+func (u *pendingCopier) runQueue(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for ctx.Err() == nil {
 		begun := u.o.Clock.Now()
-		if err := u.scan(ctx, u.queueWidth(), &wg); err != nil && ctx.Err() == nil {
+		if err := u.scanQueue(ctx, u.queueWidth(), &wg); err != nil && ctx.Err() == nil {
 			u.o.Log.Error("the pending copies cannot be read; trying again", "err", err)
 		}
 		took := u.o.Clock.Now().Sub(begun)
@@ -166,40 +163,39 @@ func (u *copying) runQueue(ctx context.Context) {
 	}
 }
 
-// scan looks through the pending entries and starts those that are due, as
-// long as fewer than width are under way.
-func (u *copying) scan(ctx context.Context, width int, wg *sync.WaitGroup) error {
+// scanQueue starts the due entries, keeping at most width in flight, and publishes the backlog.
+func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitGroup) error {
 	var seen Backlog
-	var there map[fsapi.SegmentID]bool // where something is gathered
-	if u.copies.gather.waiting() {
-		there = make(map[fsapi.SegmentID]bool)
+	var pending map[fsapi.SegmentID]bool // only collected if writes are deferred
+	if u.copies.spindown.hasDeferred() {
+		pending = make(map[fsapi.SegmentID]bool)
 	}
 	if err := u.countRechecks(ctx, &seen); err != nil {
-		seen.Paths, seen.PathErr = max(seen.Paths, 1), err.Error() // segments are copied all the same
+		seen.Paths, seen.PathErr = max(seen.Paths, 1), err.Error() // does not stop the copying of segments
 	}
 	if seen.Paths > 0 {
 		select {
-		case u.news.kick <- struct{}{}:
+		case u.rechecks.kick <- struct{}{}:
 		default:
 		}
 	}
 	now := u.o.Clock.Now()
 	err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		seen.add(p)
-		if there != nil {
-			there[p.Segment] = true
+		if pending != nil {
+			pending[p.Segment] = true
 		}
-		if u.queue.due(p, now) && !u.copies.gather.holds(p.Segment) {
-			u.begin(ctx, p, width, wg)
+		if u.queue.isDue(p, now) && !u.copies.spindown.isDeferred(p.Segment) {
+			u.startAttempt(ctx, p, width, wg)
 		}
 		return ctx.Err() == nil
 	})
 	if err == nil {
-		err = u.packing.lookAtJournal(ctx)
+		err = u.packer.updateFull(ctx)
 	}
 	if err == nil {
-		if there != nil {
-			u.copies.gather.look(func(id fsapi.SegmentID) bool { return there[id] }, now)
+		if pending != nil {
+			u.copies.spindown.openDueWindows(func(id fsapi.SegmentID) bool { return pending[id] }, now)
 		}
 		if u.queue.publish(seen) {
 			u.o.Log.Info("pending copies can be written again")
@@ -220,52 +216,50 @@ func (b *Backlog) add(p meta.Pending) {
 	}
 }
 
-// publish wakes those who wait for the backlog to change. over says that nothing fails
-// any more, after it was said that something does.
-func (q *queue) publish(b Backlog) (over bool) {
+// publish stores the backlog and wakes its waiters. It reports whether a logged failure has ended.
+func (q *pendingQueue) publish(b Backlog) (recovered bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	over = q.told && q.seen.Failing > 0 && b.Failing == 0
-	q.told = q.told && !over
-	q.seen = b
+	recovered = q.failureLogged && q.backlog.Failing > 0 && b.Failing == 0
+	q.failureLogged = q.failureLogged && !recovered
+	q.backlog = b
 	close(q.changed)
 	q.changed = make(chan struct{})
-	return over
+	return recovered
 }
 
-// begin starts work on an entry, unless it is under way or width others are.
-func (u *copying) begin(ctx context.Context, p meta.Pending, width int, wg *sync.WaitGroup) {
+// startAttempt starts work on an entry, unless it or width others are in flight.
+func (u *pendingCopier) startAttempt(ctx context.Context, p meta.Pending, width int, wg *sync.WaitGroup) {
 	q := u.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.busy[p.Segment] || len(q.busy) >= width {
+	if q.inFlight[p.Segment] || len(q.inFlight) >= width {
 		return
 	}
-	q.busy[p.Segment] = true
+	q.inFlight[p.Segment] = true
 	if q.tried != nil {
 		q.tried[p.Segment] = true
 	}
 	wg.Go(func() {
 		err := u.Attempt(ctx, p)
 		q.mu.Lock()
-		delete(q.busy, p.Segment)
+		delete(q.inFlight, p.Segment)
 		q.mu.Unlock()
 		if err == nil {
-			u.Kick() // there is a worker free
+			u.Kick() // a worker is free
 		}
 	})
 }
 
-// Attempt works on one pending entry, due or not, but for copies that are held
-// back for drives that spin down. A failure is noted with the
-// time of the next attempt, and returned.
-func (u *copying) Attempt(ctx context.Context, p meta.Pending) error {
-	err := u.copies.fulfil(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
-		return u.copies.sleeps(spec.Tier) && u.copies.gather.hold(spec.Tier, p.Segment, size, u.o.Clock.Now())
+// Attempt writes the copies of one pending entry, due or not, except those deferred for spun-down drives. On failure it
+// records the error and the time of the next attempt.
+func (u *pendingCopier) Attempt(ctx context.Context, p meta.Pending) error {
+	err := u.copies.completeCopiesExcept(drive.Background(ctx), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
+		return u.copies.tierSpinsDown(spec.Tier) && u.copies.spindown.deferWrite(spec.Tier, p.Segment, size, u.o.Clock.Now())
 	})
-	u.copies.gather.done(p.Segment, u.o.Clock.Now())
+	u.copies.spindown.markAttempted(p.Segment, u.o.Clock.Now())
 	if err == nil {
-		u.copies.gather.rest(p.Segment)
+		u.copies.spindown.markIdle(p.Segment)
 	}
 	if err == nil || ctx.Err() != nil {
 		return err
@@ -275,17 +269,17 @@ func (u *copying) Attempt(ctx context.Context, p meta.Pending) error {
 		u.o.Log.Error("cannot record a failed copy", "segment", p.Segment, "err", nerr)
 	}
 	u.queue.mu.Lock()
-	told := u.queue.told
-	u.queue.told = true
+	logged := u.queue.failureLogged
+	u.queue.failureLogged = true
 	u.queue.mu.Unlock()
-	if !told { // the rest fails for the same reason, or is seen in the backlog
+	if !logged { // later failures usually have the same cause, and show in the backlog
 		u.o.Log.Warn("cannot write pending copies; retrying: 'strake pending' lists them", "segment", p.Segment, "err", err)
 	}
 	return err
 }
 
-// backoff grows with the attempts that failed, with jitter.
-func (u *copying) backoff(attempts int) time.Duration {
-	d := min(queueBackoff<<min(attempts, 20), queueLongest)
+// backoff returns an exponential delay with jitter.
+func (u *pendingCopier) backoff(attempts int) time.Duration {
+	d := min(queueBackoff<<min(attempts, 20), queueMaxBackoff)
 	return d/2 + time.Duration(u.o.Rand(int64(d/2)))
 }

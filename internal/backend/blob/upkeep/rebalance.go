@@ -13,8 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// fillSpread is how far the fill levels of a tier's drives may lie from their
-// mean, as a part of their size, before they are worth moving anything.
+// fillSpread is the tolerated deviation of a drive's fill level from its tier's mean, as a fraction of its size.
 const fillSpread = 0.02
 
 func checkTier(args []string) ([]string, error) {
@@ -24,46 +23,44 @@ func checkTier(args []string) ([]string, error) {
 	return args, nil
 }
 
-// fill is a drive in a plan: how many bytes it has more than it should, negative
-// where it has less. What is left of it only shrinks, so that a plan ends and
-// nothing moves back.
-type fill struct {
+// driveBalance holds the bytes that a drive has above its share, negative if below. Moves only bring excess closer to
+// zero, so a plan terminates and nothing moves back.
+type driveBalance struct {
 	info   drive.Info
 	excess int64
 }
 
-// plan is what a rebalance does. Safe for concurrent use.
-type plan struct {
+// rebalancePlan tracks the bytes that remain to be moved. Safe for concurrent use.
+type rebalancePlan struct {
 	mu     sync.Mutex
-	drives map[fsapi.DriveID]*fill // guarded by mu
+	drives map[fsapi.DriveID]*driveBalance // guarded by mu
 }
 
-// runRebalance moves parts from the fullest drives of a tier to the emptiest,
-// each only to where it shares no more of its failure domains than before, in one
-// pass over the segments. A restart plans anew and goes on from the cursor.
-func (u *moves) runRebalance(ctx context.Context, t *job.Task) error {
-	p, err := u.plan(ctx, t.Args())
+// runRebalance moves parts from the fullest drives of a tier to the emptiest, in one pass over the segments. No move
+// worsens the spread over failure domains. After a restart it plans again and continues from the cursor.
+func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
+	p, err := u.planRebalance(ctx, t.Args())
 	if err != nil {
 		return err
 	}
-	defer u.copying.Hurry() // there is room now for copies that had none
+	defer u.copier.RetryNow() // pending copies may fit now
 	if len(t.Cursor()) == 0 {
-		t.Total(0, p.left())
+		t.Total(0, p.remainingBytes())
 	}
 	_, after := cursorSegment(t.Cursor(), 0)
-	m := mover{moves: u, paced: true}
-	balance := u.balance
+	m := pageMover{migrator: u, rateLimited: true}
+	balance := u.balanceSegment
 	if isAutomatic(t.Args()) {
-		balance = u.gently(balance)
+		balance = u.atHalfDuty(balance)
 	}
-	for p.left() > 0 {
-		page, err := u.page(ctx, after)
+	for p.remainingBytes() > 0 {
+		page, err := u.nextPage(ctx, after)
 		if err != nil || len(page) == 0 {
-			return m.verdict(err, "segments could not be moved")
+			return m.jobError(err, "segments could not be moved")
 		}
 		var moved int64
 		var mu sync.Mutex
-		items, _, err := m.move(ctx, page, func(s *meta.SegmentUse) (bool, error) {
+		items, _, err := m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 			n, err := balance(ctx, p, &s.Segment)
 			mu.Lock()
 			moved += n
@@ -78,13 +75,13 @@ func (u *moves) runRebalance(ctx context.Context, t *job.Task) error {
 			return err
 		}
 	}
-	return m.verdict(nil, "segments could not be moved")
+	return m.jobError(nil, "segments could not be moved")
 }
 
-// plan says what each drive has too much or too little, tier by tier, for a job with these arguments.
-func (u *means) plan(ctx context.Context, args []string) (*plan, error) {
-	p := &plan{drives: make(map[fsapi.DriveID]*fill)}
-	byTier := make(map[string][]measured)
+// planRebalance computes each drive's excess within its tier. args are the job's arguments.
+func (u *sharedState) planRebalance(ctx context.Context, args []string) (*rebalancePlan, error) {
+	p := &rebalancePlan{drives: make(map[fsapi.DriveID]*driveBalance)}
+	byTier := make(map[string][]driveUsage)
 	for _, d := range u.o.Drives.All() {
 		i := u.o.Drives.Grouped(d.Info())
 		if u.o.Drives.State(i.ID) != drive.Online || len(args) > 0 && i.Tier != args[0] || isAutomatic(args) && i.Kind == bucketKind {
@@ -95,72 +92,69 @@ func (u *means) plan(ctx context.Context, args []string) (*plan, error) {
 			return nil, err
 		}
 		if c.Total > 0 && c.Used+c.Avail > 0 {
-			byTier[i.Tier] = append(byTier[i.Tier], measured{i, c})
+			byTier[i.Tier] = append(byTier[i.Tier], driveUsage{i, c})
 		}
 	}
 	for _, list := range byTier {
-		p.level(list)
+		p.addTier(list)
 	}
 	return p, nil
 }
 
-type measured struct {
+type driveUsage struct {
 	info drive.Info
 	drive.Capacity
 }
 
-// room is the part of the drive that Strake has or may have.
-func (m measured) room() int64 { return max(m.Total-m.Avail, m.Used) + m.Avail }
+// usableSize returns the used plus the available bytes.
+func (m driveUsage) usableSize() int64 { return max(m.Total-m.Avail, m.Used) + m.Avail }
 
-// level finds what the drives of a tier have beyond the mean fill level. Nothing
-// is planned where all are near it.
-func (p *plan) level(list []measured) {
-	var used, room float64
+// addTier adds the drives of one tier to the plan, unless all are within fillSpread of the mean.
+func (p *rebalancePlan) addTier(list []driveUsage) {
+	var used, size float64
 	for _, m := range list {
-		used += float64(m.room() - m.Avail)
-		room += float64(m.room())
+		used += float64(m.usableSize() - m.Avail)
+		size += float64(m.usableSize())
 	}
-	mean := used / room
-	far := slices.ContainsFunc(list, func(m measured) bool {
-		d := 1 - float64(m.Avail)/float64(m.room()) - mean
+	mean := used / size
+	uneven := slices.ContainsFunc(list, func(m driveUsage) bool {
+		d := 1 - float64(m.Avail)/float64(m.usableSize()) - mean
 		return d > fillSpread || d < -fillSpread
 	})
-	if !far {
+	if !uneven {
 		return
 	}
 	for _, m := range list {
-		p.drives[m.info.ID] = &fill{info: m.info, excess: m.room() - m.Avail - int64(mean*float64(m.room()))}
+		p.drives[m.info.ID] = &driveBalance{info: m.info, excess: m.usableSize() - m.Avail - int64(mean*float64(m.usableSize()))}
 	}
 }
 
-// left is how many bytes the plan still moves.
-func (p *plan) left() (n int64) {
+func (p *rebalancePlan) remainingBytes() (n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var lack int64
+	var deficit int64
 	for _, f := range p.drives {
 		n += max(0, f.excess)
-		lack += max(0, -f.excess)
+		deficit += max(0, -f.excess)
 	}
-	return min(n, lack)
+	return min(n, deficit)
 }
 
-// balance moves what the plan asks for of one segment and says how many bytes
-// that was.
-func (u *moves) balance(ctx context.Context, p *plan, seg *fsapi.Segment) (moved int64, err error) {
+// balanceSegment moves the parts of one segment as far as the plan allows, and returns the bytes moved.
+func (u *migrator) balanceSegment(ctx context.Context, p *rebalancePlan, seg *fsapi.Segment) (moved int64, err error) {
 	if !seg.Condemned.IsZero() || len(seg.Owed()) > 0 {
-		return 0, nil // the queue has it
+		return 0, nil // left to GC or the pending queue
 	}
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for n, from := range c.Drives {
 			size := blob.PartSize(seg.Size, c, n)
-			to := p.reserve(u.infos(c, n), from, size, u.mayFill)
+			to := p.reserveTarget(u.otherDrives(c, n), from, size, u.mayFill)
 			if to == 0 {
 				continue
 			}
-			if err := u.copies.Leave(ctx, seg.ID, from, to); err != nil {
-				p.giveBack(from, to, size)
+			if err := u.copies.MoveOff(ctx, seg.ID, from, to); err != nil {
+				p.cancelReservation(from, to, size)
 				return moved, err
 			}
 			moved += size
@@ -170,15 +164,15 @@ func (u *moves) balance(ctx context.Context, p *plan, seg *fsapi.Segment) (moved
 	return moved, nil
 }
 
-// mayFill reports whether a drive is still meant to get data. A plan may be days old, and a drive that was drained since
-// must stay empty. Moves to one that is merely away fail, so that the job is tried again.
-func (u *moves) mayFill(id fsapi.DriveID) bool {
+// mayFill reports whether a drive should still receive data. A plan may be days old, and a drive drained since must
+// stay empty. Moves to an offline drive are attempted and fail, so that the job is retried.
+func (u *migrator) mayFill(id fsapi.DriveID) bool {
 	st := u.o.Drives.State(id)
 	return !st.Leaving() && st != drive.ReadOnly
 }
 
-// infos are the drives of a copy but the n-th.
-func (u *moves) infos(c *fsapi.CopyPlace, n int) []drive.Info {
+// otherDrives returns the drives of a copy except the n-th.
+func (u *migrator) otherDrives(c *fsapi.CopyPlace, n int) []drive.Info {
 	var list []drive.Info
 	for i, id := range c.Drives {
 		if i == n || id == 0 {
@@ -193,19 +187,19 @@ func (u *moves) infos(c *fsapi.CopyPlace, n int) []drive.Info {
 	return list
 }
 
-// reserve picks the drive that takes a part from another, the one that lacks
-// most; 0 where the plan has none, or only such as would worsen its spread.
-func (p *plan) reserve(others []drive.Info, from fsapi.DriveID, size int64, mayFill func(fsapi.DriveID) bool) fsapi.DriveID {
+// reserveTarget picks the drive with the largest deficit for a part and charges the move to the plan. It returns 0 if
+// no move is needed or every target would worsen the spread.
+func (p *rebalancePlan) reserveTarget(others []drive.Info, from fsapi.DriveID, size int64, mayFill func(fsapi.DriveID) bool) fsapi.DriveID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.drives[from]
 	if f == nil || f.excess < size {
 		return 0
 	}
-	var best *fill
+	var best *driveBalance
 	for _, to := range p.drives {
 		if to.info.Tier != f.info.Tier || to.excess > -size || best != nil && to.excess >= best.excess || !mayFill(to.info.ID) ||
-			slices.ContainsFunc(others, func(o drive.Info) bool { return o.ID == to.info.ID }) || blob.Crowds(others, f.info, to.info) {
+			slices.ContainsFunc(others, func(o drive.Info) bool { return o.ID == to.info.ID }) || blob.WorsensSpread(others, f.info, to.info) {
 			continue
 		}
 		best = to
@@ -218,7 +212,7 @@ func (p *plan) reserve(others []drive.Info, from fsapi.DriveID, size int64, mayF
 	return best.info.ID
 }
 
-func (p *plan) giveBack(from, to fsapi.DriveID, size int64) {
+func (p *rebalancePlan) cancelReservation(from, to fsapi.DriveID, size int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.drives[from].excess += size

@@ -16,25 +16,24 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Copies follow the file (D15). The transaction that brings content under another policy writes a
-// meta.Recheck. The queue counts these records as pending work, and the rechecker has their files
-// laid out: many small ones in one relayout that is on no record, a large tree by a job. A record
-// stays until a relayout that began after it has reached its end, so a job that failed or was
-// cancelled is started again.
+// A file's copies follow its storage policy (D15). The transaction that brings data under another policy writes a
+// meta.Recheck. The queue counts these records as pending work, and the rechecker processes them: small ones in a batch
+// without a job, a large tree by a relayout job. A record remains until a relayout that started after it completes, so
+// a failed or cancelled job is started again.
 const (
 	recheckPage    = 512     // records in one relayout
 	recheckCounted = 10_000  // records that Backlog counts at most
 	smallTreeFiles = 2000    // a tree with more gets a job
 	smallTreeBytes = 1 << 30 // likewise
-	recheckJobs    = 16      // unfinished relayouts from which further trees wait
-	// policyGrace is how long whoever changed a policy has to start its job.
+	recheckJobs    = 16      // limit of unfinished relayout jobs
+	// policyGrace is the time that the caller who changed a policy has to start the job itself.
 	policyGrace = 3 * time.Second
 )
 
-// recheckNews is what the queue and the rechecker tell each other. Safe for concurrent use.
-type recheckNews struct {
-	kick     chan struct{} // holds a token when there are records
-	hurry    atomic.Bool   // what failed is due, whatever its backoff
+// recheckSignals connects the pending queue and the rechecker. Safe for concurrent use.
+type recheckSignals struct {
+	kick     chan struct{} // signalled when records exist
+	retryNow atomic.Bool   // ignore backoffs in the next pass
 	starting atomic.Bool   // Run has not written the records of an upgraded store yet
 
 	mu  sync.Mutex
@@ -47,7 +46,7 @@ type recheckID struct {
 	ino fsapi.Ino
 }
 
-// recheckFailure is the last attempt on a record, which failed.
+// recheckFailure is the retry state of a record whose last attempt failed.
 type recheckFailure struct {
 	attempts int
 	next     time.Time
@@ -55,23 +54,22 @@ type recheckFailure struct {
 }
 
 // countRechecks adds the records to a backlog.
-func (u *copying) countRechecks(ctx context.Context, b *Backlog) error {
-	starting := u.news.starting.Load()
+func (u *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
+	starting := u.rechecks.starting.Load()
 	list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, recheckCounted)
 	if b.Paths = len(list); starting {
 		b.Paths = max(b.Paths, 1)
 	}
 	if len(list) > 0 {
-		u.news.mu.Lock()
-		b.PathErr = u.news.err
-		u.news.mu.Unlock()
+		u.rechecks.mu.Lock()
+		b.PathErr = u.rechecks.err
+		u.rechecks.mu.Unlock()
 	}
 	return err
 }
 
-// BacklogNow is Backlog for whoever decides by it that all copies are written: it is empty only
-// if nothing that was committed before the call is pending.
-func (u *copying) BacklogNow(ctx context.Context) (Backlog, error) {
+// BacklogNow is like Backlog, but its result is empty only if nothing committed before the call is pending.
+func (u *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
 	b := u.Backlog()
 	b.Paths, b.PathErr = 0, ""
 	// In this order: a record is cleared after its segments have become pending.
@@ -85,17 +83,16 @@ func (u *copying) BacklogNow(ctx context.Context) (Backlog, error) {
 	return b, err
 }
 
-// Drain waits until the segments that are pending now have their copies, and the files that came
-// under another policy before the call: what the acknowledgement class remote waits for. It does
-// not wait for relayout jobs.
+// Drain implements ack=remote. It waits until the currently pending segments, and the files whose policy changed before
+// the call, have their copies. It does not wait for relayout jobs.
 func (u *Upkeep) Drain(ctx context.Context) error {
 	for {
 		list, err := u.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
 		if err != nil {
 			return err
 		}
-		if len(list) == 0 || u.rechecker.round(ctx) == nil {
-			return u.drain(ctx)
+		if len(list) == 0 || u.rechecker.runPass(ctx) == nil {
+			return u.awaitPending(ctx)
 		}
 		if err := clock.Sleep(ctx, u.o.Clock, queueBackoff); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "wait for pending copies")
@@ -105,60 +102,60 @@ func (u *Upkeep) Drain(ctx context.Context) error {
 
 // runRechecks works on the records whenever the queue sees some, until ctx ends.
 func (u *rechecker) runRechecks(ctx context.Context) {
-	news, said := u.copying.news, ""
+	signals, lastErr := u.copier.rechecks, ""
 	for ctx.Err() == nil {
 		var err error
-		var again <-chan time.Time
-		if news.starting.Load() {
+		var retry <-chan time.Time
+		if signals.starting.Load() {
 			if err = u.o.Meta.RecheckOnce(ctx); err != nil {
-				again = u.o.Clock.After(watchTick)
+				retry = u.o.Clock.After(schedulerTick)
 			}
-			news.starting.Store(err != nil)
+			signals.starting.Store(err != nil)
 		}
-		if err = errors.Join(err, u.round(ctx)); ctx.Err() == nil {
-			said = u.say(said, err, "files cannot get the copies that their policy asks for; trying again")
+		if err = errors.Join(err, u.runPass(ctx)); ctx.Err() == nil {
+			lastErr = u.logIfChanged(lastErr, err, "files cannot get the copies that their policy asks for; trying again")
 		}
 		select {
 		case <-ctx.Done():
-		case <-news.kick:
-		case <-again:
+		case <-signals.kick:
+		case <-retry:
 		}
 	}
 }
 
-// round goes through the records once. The error is that of one which failed, now or before.
-func (u *rechecker) round(ctx context.Context) error {
-	give, err := u.turn.take(ctx)
+// runPass processes all records once. It returns the error of a record that failed in this pass or is still backing off.
+func (u *rechecker) runPass(ctx context.Context) error {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
-	defer give()
-	news := u.copying.news
-	r := recheckRound{rechecker: u, hurry: news.hurry.Swap(false), failing: map[recheckID]recheckFailure{}}
-	if err = r.all(ctx); err != nil {
+	defer unlock()
+	signals := u.copier.rechecks
+	r := recheckPass{rechecker: u, retryNow: signals.retryNow.Swap(false), failing: map[recheckID]recheckFailure{}}
+	if err = r.processAll(ctx); err != nil {
 		maps.Copy(u.failed, r.failing)
 	} else {
 		u.failed, err = r.failing, r.err // forgets those that are done
 	}
-	news.mu.Lock()
-	defer news.mu.Unlock()
-	if news.err = r.stopped; err != nil && ctx.Err() == nil {
-		news.err = err.Error()
+	signals.mu.Lock()
+	defer signals.mu.Unlock()
+	if signals.err = r.blockedBy; err != nil && ctx.Err() == nil {
+		signals.err = err.Error()
 	}
 	return err
 }
 
-// recheckRound is one round.
-type recheckRound struct {
+// recheckPass is the state of one runPass.
+type recheckPass struct {
 	*rechecker
-	hurry   bool
-	jobs    []job.Job // relayouts, the newest first
-	failing map[recheckID]recheckFailure
-	err     error  // of the first of them
-	stopped string // names a job that a record waits for and that does not run
+	retryNow  bool
+	jobs      []job.Job // relayouts, the newest first
+	failing   map[recheckID]recheckFailure
+	err       error  // of the first of them
+	blockedBy string // describes a stopped job that a record waits for
 }
 
-func (r *recheckRound) all(ctx context.Context) error {
+func (r *recheckPass) processAll(ctx context.Context) error {
 	for from := (meta.Recheck{}); ; {
 		list, err := r.o.Meta.Rechecks(ctx, from, recheckPage)
 		if err != nil || len(list) == 0 {
@@ -168,18 +165,18 @@ func (r *recheckRound) all(ctx context.Context) error {
 			list = list[:n]
 		}
 		from = list[len(list)-1]
-		if err := r.page(ctx, from.Volume, list); err != nil {
+		if err := r.processPage(ctx, from.Volume, list); err != nil {
 			return err
 		}
 	}
 }
 
-// page works on records of one volume.
-func (r *recheckRound) page(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck) error {
+// processPage works on records of one volume.
+func (r *recheckPass) processPage(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck) error {
 	if gone, err := r.volumeGone(ctx, vol); err != nil || gone {
 		return err
 	}
-	// The tree of a site replica is whole only between two rounds of replication.
+	// The tree of a site replica is consistent only between replication passes.
 	if partial, err := r.o.Meta.Receiving(ctx, vol); err != nil || partial {
 		return err
 	}
@@ -191,46 +188,45 @@ func (r *recheckRound) page(ctx context.Context, vol fsapi.VolumeID, list []meta
 	var batch []meta.Recheck
 	for _, rec := range list {
 		f, failed := r.failed[recheckID{vol, rec.Ino}]
-		if wait := f.next.Sub(r.o.Clock.Now()); failed && !r.hurry && wait > 0 && wait <= queueLongest {
-			r.keep(rec, f)
+		if wait := f.next.Sub(r.o.Clock.Now()); failed && !r.retryNow && wait > 0 && wait <= queueMaxBackoff {
+			r.keepFailure(rec, f)
 			continue
 		}
-		mine, err := r.assign(ctx, rec)
+		inline, err := r.dispatchRecord(ctx, rec)
 		switch {
-		case err == nil && mine && failed: // by itself, so that it holds up no other
-			err = r.layOut(ctx, vol, []meta.Recheck{rec})
-		case err == nil && mine:
+		case err == nil && inline && failed: // alone, so that it cannot fail the batch
+			err = r.relayoutRecords(ctx, vol, []meta.Recheck{rec})
+		case err == nil && inline:
 			batch = append(batch, rec)
 		}
-		r.fail(rec, err)
+		r.noteResult(rec, err)
 	}
 	if len(batch) > 0 {
-		err := r.layOut(ctx, vol, batch)
+		err := r.relayoutRecords(ctx, vol, batch)
 		for _, rec := range batch {
-			r.fail(rec, err)
+			r.noteResult(rec, err)
 		}
 	}
 	return ctx.Err()
 }
 
-// fail notes an attempt, if it failed.
-func (r *recheckRound) fail(rec meta.Recheck, err error) {
+// noteResult schedules a retry if err is not nil.
+func (r *recheckPass) noteResult(rec meta.Recheck, err error) {
 	if err != nil {
 		n := r.failed[recheckID{rec.Volume, rec.Ino}].attempts
-		r.keep(rec, recheckFailure{attempts: n + 1, next: r.o.Clock.Now().Add(r.copying.backoff(n)), err: err})
+		r.keepFailure(rec, recheckFailure{attempts: n + 1, next: r.o.Clock.Now().Add(r.copier.backoff(n)), err: err})
 	}
 }
 
-func (r *recheckRound) keep(rec meta.Recheck, f recheckFailure) {
+func (r *recheckPass) keepFailure(rec meta.Recheck, f recheckFailure) {
 	r.failing[recheckID{rec.Volume, rec.Ino}] = f
 	if r.err == nil {
 		r.err = f.err
 	}
 }
 
-// assign reports whether a record is for the rechecker itself, now. It starts the job of one that
-// needs a job.
-func (r *recheckRound) assign(ctx context.Context, rec meta.Recheck) (mine bool, err error) {
+// dispatchRecord reports whether the pass should process a record itself. For a large tree it starts a job instead.
+func (r *recheckPass) dispatchRecord(ctx context.Context, rec meta.Recheck) (inline bool, err error) {
 	if r.waitsForJob(rec) {
 		return false, nil
 	}
@@ -238,7 +234,7 @@ func (r *recheckRound) assign(ctx context.Context, rec meta.Recheck) (mine bool,
 		return true, nil
 	}
 	if !rec.Policy || rec.Ino != fsapi.RootIno { // the policy of a volume also holds for its snapshots
-		if small, err := r.small(ctx, rec); small || err != nil {
+		if small, err := r.isSmallTree(ctx, rec); small || err != nil {
 			return small, err
 		}
 	}
@@ -247,15 +243,15 @@ func (r *recheckRound) assign(ctx context.Context, rec meta.Recheck) (mine bool,
 		return false, nil
 	}
 	delete(r.large, recheckID{rec.Volume, rec.Ino})
-	j, err := r.runner.Start(ctx, JobRelayout, topArgs(rec.Volume, rec.Ino), false)
+	j, err := r.runner.Start(ctx, JobRelayout, relayoutArgs(rec.Volume, rec.Ino), false)
 	if err == nil {
 		r.jobs = slices.Insert(r.jobs, 0, j)
 	}
 	return false, err
 }
 
-// waitsForJob reports whether a job works on a record, is about to, or has just been given up.
-func (r *recheckRound) waitsForJob(rec meta.Recheck) bool {
+// waitsForJob reports whether a job is responsible for a record, is about to start, or recently failed or was cancelled.
+func (r *recheckPass) waitsForJob(rec meta.Recheck) bool {
 	within := func(t time.Time, d time.Duration) bool {
 		age := r.o.Clock.Now().Sub(t)
 		return age >= 0 && age < d
@@ -263,7 +259,7 @@ func (r *recheckRound) waitsForJob(rec meta.Recheck) bool {
 	if rec.Policy && within(rec.Since, policyGrace) {
 		return true
 	}
-	own, root := topArgs(rec.Volume, rec.Ino), topArgs(rec.Volume, fsapi.RootIno)
+	own, root := relayoutArgs(rec.Volume, rec.Ino), relayoutArgs(rec.Volume, fsapi.RootIno)
 	i := slices.IndexFunc(r.jobs, func(j job.Job) bool {
 		return slices.Equal(j.Args, own) || rec.Policy && slices.Equal(j.Args, root)
 	})
@@ -274,11 +270,11 @@ func (r *recheckRound) waitsForJob(rec meta.Recheck) bool {
 	switch {
 	case j.State == job.Queued || j.State == job.Running:
 	case j.State == job.Paused:
-		r.stopped = fmt.Sprintf("job %d is paused: 'strake job resume %d' resumes it", j.ID, j.ID)
-	case j.State == job.Failed && !r.hurry && within(j.Ended, postponedAgain):
-		r.stopped = fmt.Sprintf("job %d failed and is started again within %v: %s", j.ID, postponedAgain, j.Err)
-	case j.State == job.Cancelled && within(j.Ended, watchAgain):
-		r.stopped = fmt.Sprintf("job %d was cancelled and is started again within %v", j.ID, watchAgain)
+		r.blockedBy = fmt.Sprintf("job %d is paused: 'strake job resume %d' resumes it", j.ID, j.ID)
+	case j.State == job.Failed && !r.retryNow && within(j.Ended, postponedRetry):
+		r.blockedBy = fmt.Sprintf("job %d failed and is started again within %v: %s", j.ID, postponedRetry, j.Err)
+	case j.State == job.Cancelled && within(j.Ended, failedJobRetry):
+		r.blockedBy = fmt.Sprintf("job %d was cancelled and is started again within %v", j.ID, failedJobRetry)
 	default:
 		return false
 	}
@@ -287,8 +283,8 @@ func (r *recheckRound) waitsForJob(rec meta.Recheck) bool {
 
 var errLargeTree = errors.New("the tree is large")
 
-// small reports whether a tree is laid out in so short a time that it needs no job.
-func (r *recheckRound) small(ctx context.Context, rec meta.Recheck) (bool, error) {
+// isSmallTree reports whether a tree is small enough to be processed without a job.
+func (r *recheckPass) isSmallTree(ctx context.Context, rec meta.Recheck) (bool, error) {
 	if r.large[recheckID{rec.Volume, rec.Ino}] {
 		return false, nil
 	}
@@ -302,30 +298,30 @@ func (r *recheckRound) small(ctx context.Context, rec meta.Recheck) (bool, error
 	if errors.Is(err, errLargeTree) {
 		return false, nil
 	}
-	return notHere(err) == nil, notHere(err)
+	return ignoreDeleted(err) == nil, ignoreDeleted(err)
 }
 
-// layOut does the work of some records.
-func (u *rechecker) layOut(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck) error {
+// relayoutRecords claims the records, applies the policies of their files and clears them.
+func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck) error {
 	list, err := u.o.Meta.ClaimRechecks(ctx, vol, list, meta.ByQueue)
 	if err != nil {
 		return err
 	}
-	for _, ordered := range []bool{false, true} {
-		l := &layouter{moves: u.moves, t: unrecorded{}, vol: vol, ordered: ordered}
+	for _, policyChanged := range []bool{false, true} {
+		l := &relayoutRun{migrator: u.migrator, t: noProgress{}, vol: vol, policyChanged: policyChanged}
 		for _, rec := range list {
-			if rec.Policy == ordered {
-				l.tops = append(l.tops, rec.Ino)
+			if rec.Policy == policyChanged {
+				l.roots = append(l.roots, rec.Ino)
 			}
 		}
-		if len(l.tops) == 0 {
+		if len(l.roots) == 0 {
 			continue
 		}
-		if err := l.files(ctx, []byte{layoutCount}); err != nil {
+		if err := l.relayoutFiles(ctx, []byte{layoutCount}); err != nil {
 			return err
 		}
 	}
 	err = u.o.Meta.ClearRechecks(ctx, vol, list, meta.ByQueue)
-	u.copying.Kick()
+	u.copier.Kick()
 	return err
 }

@@ -16,21 +16,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Keys is what upkeep must know of data keys. Safe for concurrent use.
+// Keys is the part of the keyring that re-encryption needs. Safe for concurrent use.
 type Keys interface {
-	// Versions are those of a volume's data key, ascending; the last one is
-	// current. None where the volume is not encrypted.
+	// Versions returns the versions of a volume's data key in ascending order; the last is current. An unencrypted
+	// volume has none.
 	Versions(vol fsapi.VolumeID) []fsapi.KeyVersion
-	// Prune drops the versions of a volume's key below v, which nothing is
-	// sealed with any more; fsapi.Busy where that is not certain, and says why.
+	// Prune drops the unused versions of a volume's key below v. It returns fsapi.Busy if one may still be needed.
 	Prune(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) error
 }
 
-// Phase is a part of encrypting a volume anew. The text is stored.
+// Phase is a stage of re-encrypting a volume. Its text is stored.
 type Phase string
 
-// The phases, in order. Journal frames come first, as they become segments; in
-// Waiting everything was rewritten, and old keys wait for what still needs them.
+// The phases, in order. Journal frames come first, because they become segments. In PhaseWaiting all data is rewritten,
+// and the old keys are kept until nothing uses them.
 const (
 	PhaseJournal  Phase = "journal"
 	PhaseSegments Phase = "segments"
@@ -38,34 +37,32 @@ const (
 	PhaseWaiting  Phase = "waiting"
 )
 
-// Cursor is where encrypting a volume anew has come to, to be kept between calls
-// and over restarts. The zero value is the start.
+// Cursor is the progress of re-encrypting a volume. It is stored as JSON under these field names. The zero value is the start.
 type Cursor struct {
-	Form    int              // of the stored form: 1
-	To      fsapi.KeyVersion // what it is encrypted for; another current version starts anew
+	Form    int              // format version: 1
+	To      fsapi.KeyVersion // target version; another rotation restarts the work
 	Phase   Phase
-	Segment fsapi.SegmentID // PhaseSegments: the last one looked at
-	Inline  meta.InlineAt   // PhaseInline: the last one looked at
+	Segment fsapi.SegmentID // PhaseSegments: the last one examined
+	Inline  meta.InlineAt   // PhaseInline: the last one examined
 
 	// Progress, as bytes stored.
 	Total  int64 // live when it began
-	Done   int64 // of these, looked at
-	Moved  int64 // sealed anew
+	Done   int64 // of these, examined
+	Moved  int64 // re-encrypted
 	Doubts int   // frames that could not be read, in this pass
 
-	Looked time.Time // when old keys were last tried to be dropped
-	Needed string    // what needed them then
+	Looked time.Time // last attempt to drop the old keys
+	Needed string    // why that attempt kept them
 }
 
-// cursorForm is the form of a stored Cursor.
-const cursorForm = 1
+// cursorFormat is the format version of a stored Cursor.
+const cursorFormat = 1
 
-// Setting is the name under which a volume's Cursor is kept.
+// cursorSetting returns the name of the setting that stores a volume's Cursor.
 func cursorSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("reencrypt.%d", vol) }
 
-// Reencrypting is how far a volume is: the zero Cursor where its data was never
-// to be encrypted anew.
-func (u *rekeying) Reencrypting(ctx context.Context, vol fsapi.VolumeID) (Cursor, error) {
+// Reencrypting returns a volume's progress, or the zero Cursor if it was never re-encrypted.
+func (u *reencryptor) Reencrypting(ctx context.Context, vol fsapi.VolumeID) (Cursor, error) {
 	var c Cursor
 	b, err := u.o.Meta.Setting(ctx, cursorSetting(vol))
 	if errors.Is(err, fsapi.NotExist) {
@@ -74,13 +71,13 @@ func (u *rekeying) Reencrypting(ctx context.Context, vol fsapi.VolumeID) (Cursor
 	if err == nil {
 		err = json.Unmarshal(b, &c)
 	}
-	if err == nil && c.Form != cursorForm {
-		return Cursor{}, nil // start anew
+	if err == nil && c.Form != cursorFormat {
+		return Cursor{}, nil // restart
 	}
 	return c, fsapi.Wrap(fsapi.Corrupt, err, "read the progress of re-encryption")
 }
 
-func (u *rekeying) keepCursor(ctx context.Context, vol fsapi.VolumeID, c Cursor) error {
+func (u *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c Cursor) error {
 	b, err := json.Marshal(c)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "save the progress of re-encryption")
@@ -88,24 +85,23 @@ func (u *rekeying) keepCursor(ctx context.Context, vol fsapi.VolumeID, c Cursor)
 	return u.o.Meta.PutSetting(ctx, cursorSetting(vol), b)
 }
 
-// Reencrypt takes each volume with old data keys on, by at most budget stored
-// bytes in all, and tries to drop keys that nothing needs: for who does not wait
-// for the job. now does not wait between tries.
-func (u *rekeying) Reencrypt(ctx context.Context, budget int64, now bool) error {
-	return u.eachRotated(ctx, func(vol fsapi.VolumeID) error {
-		give, err := u.turn.take(ctx)
+// Reencrypt synchronously re-encrypts up to budget stored bytes across the volumes with old data keys, and drops the
+// keys that are no longer used. now skips the delay between attempts to drop them.
+func (u *reencryptor) Reencrypt(ctx context.Context, budget int64, now bool) error {
+	return u.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
+		unlock, err := u.mu.lock(ctx)
 		if err != nil {
 			return err
 		}
-		defer give()
+		defer unlock()
 		spent, err := u.reencryptVolume(ctx, vol, budget, now)
 		budget -= spent
 		return err
 	})
 }
 
-// eachRotated does fn for the volumes with old data keys.
-func (u *rekeying) eachRotated(ctx context.Context, fn func(vol fsapi.VolumeID) error) error {
+// forEachRotated calls fn for each volume with old data keys.
+func (u *reencryptor) forEachRotated(ctx context.Context, fn func(vol fsapi.VolumeID) error) error {
 	if u.o.Keys == nil {
 		return nil
 	}
@@ -122,32 +118,30 @@ func (u *rekeying) eachRotated(ctx context.Context, fn func(vol fsapi.VolumeID) 
 	return errors.Join(errs...)
 }
 
-// rekeyAgain is how long after a job that left something another one is started.
-const rekeyAgain = time.Hour
+// reencryptRetry is the delay after a job that left data under an old key.
+const reencryptRetry = time.Hour
 
-// rekey starts the jobs that encrypt volumes anew, and drops keys that nothing
-// needs once they have ended. A job that was cancelled is not started again for
-// the same keys, as long as it is remembered; one that failed or left something,
-// after a while.
-func (u *scheduler) rekey(ctx context.Context) error {
-	return u.rekeying.eachRotated(ctx, func(vol fsapi.VolumeID) error {
-		c, err := u.rekeying.Reencrypting(ctx, vol)
+// startDueReencryption starts re-encryption jobs, and drops unused keys after they finish. A cancelled job is not
+// restarted for the same key while it is in the job history. A failed or incomplete one is restarted after a delay.
+func (u *scheduler) startDueReencryption(ctx context.Context) error {
+	return u.reencryptor.forEachRotated(ctx, func(vol fsapi.VolumeID) error {
+		c, err := u.reencryptor.Reencrypting(ctx, vol)
 		if err != nil {
 			return err
 		}
-		if u.rekeying.encrypted(vol, c) {
-			give, err := u.rekeying.turn.take(ctx)
+		if u.reencryptor.isComplete(vol, c) {
+			unlock, err := u.reencryptor.mu.lock(ctx)
 			if err != nil {
 				return err
 			}
-			defer give()
-			return u.rekeying.tryPrune(ctx, vol, c, false)
+			defer unlock()
+			return u.reencryptor.tryPrune(ctx, vol, c, false)
 		}
-		args, err := u.rekeying.checkReencrypt([]string{strconv.FormatUint(uint64(vol), 10)})
+		args, err := u.reencryptor.checkReencrypt([]string{strconv.FormatUint(uint64(vol), 10)})
 		if err != nil {
 			return err
 		}
-		if declined, err := u.declined(ctx, args); declined || err != nil {
+		if suppressed, err := u.reencryptSuppressed(ctx, args); suppressed || err != nil {
 			return err
 		}
 		_, err = u.Runner.Start(ctx, JobReencrypt, args, false)
@@ -155,8 +149,8 @@ func (u *scheduler) rekey(ctx context.Context) error {
 	})
 }
 
-// declined reports whether the last job like it was cancelled, or ended just now.
-func (u *scheduler) declined(ctx context.Context, args []string) (bool, error) {
+// reencryptSuppressed reports whether the last job with these arguments was cancelled or ended recently.
+func (u *scheduler) reencryptSuppressed(ctx context.Context, args []string) (bool, error) {
 	jobs, err := u.Runner.Jobs(ctx)
 	if err != nil {
 		return false, err
@@ -166,15 +160,14 @@ func (u *scheduler) declined(ctx context.Context, args []string) (bool, error) {
 			continue
 		}
 		age := u.o.Clock.Now().Sub(j.Ended)
-		again := map[job.State]time.Duration{job.Failed: watchAgain, job.Done: rekeyAgain}[j.State]
-		return j.State == job.Cancelled || age >= 0 && age < again, nil
+		delay := map[job.State]time.Duration{job.Failed: failedJobRetry, job.Done: reencryptRetry}[j.State]
+		return j.State == job.Cancelled || age >= 0 && age < delay, nil
 	}
 	return false, nil
 }
 
-// checkReencrypt takes a volume's number, and the version of its key, which is the
-// current one where it is not given.
-func (u *rekeying) checkReencrypt(args []string) ([]string, error) {
+// checkReencrypt validates a volume number and a key version, which defaults to the current one.
+func (u *reencryptor) checkReencrypt(args []string) ([]string, error) {
 	if len(args) != 1 && len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give a volume")
 	}
@@ -189,22 +182,21 @@ func (u *rekeying) checkReencrypt(args []string) ([]string, error) {
 	if u.o.Keys == nil || len(u.o.Keys.Versions(fsapi.VolumeID(n))) < 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "volume %d has no old data keys: there is nothing to re-encrypt ('strake key rotate' makes a new one)", n)
 	}
-	return []string{args[0], strconv.FormatUint(uint64(u.current(fsapi.VolumeID(n))), 10)}, nil
+	return []string{args[0], strconv.FormatUint(uint64(u.currentKey(fsapi.VolumeID(n))), 10)}, nil
 }
 
-// runReencrypt encrypts a volume anew for the version of its key that is current,
-// and then drops the old ones, if nothing needs them by then: else rekey does when
-// nothing does any more.
-func (u *rekeying) runReencrypt(ctx context.Context, t *job.Task) error {
+// runReencrypt re-encrypts a volume with its current key and drops the old keys. If they are still in use,
+// startDueReencryption drops them later.
+func (u *reencryptor) runReencrypt(ctx context.Context, t *job.Task) error {
 	n, err := strconv.ParseUint(t.Args()[0], 10, 32)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "volume")
 	}
 	vol := fsapi.VolumeID(n)
-	for u.o.Keys != nil && t.Args()[1] == strconv.FormatUint(uint64(u.current(vol)), 10) {
+	for u.o.Keys != nil && t.Args()[1] == strconv.FormatUint(uint64(u.currentKey(vol)), 10) {
 		c, more, err := u.reencryptStep(ctx, vol, t)
 		if isPostponed(err) {
-			if err := u.postpone(ctx, t, err); err != nil {
+			if err := u.postponeJob(ctx, t, err); err != nil {
 				return err
 			}
 			continue
@@ -223,18 +215,17 @@ func (u *rekeying) runReencrypt(ctx context.Context, t *job.Task) error {
 	return nil
 }
 
-// reencryptStep takes a volume on by a batch. At the end it tries to drop keys, and
-// says that there is no more to do.
-func (u *rekeying) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c Cursor, more bool, err error) {
-	give, err := u.turn.take(ctx)
+// reencryptStep re-encrypts one batch. At the end it tries to drop the old keys and returns more == false.
+func (u *reencryptor) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job.Task) (c Cursor, more bool, err error) {
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return c, false, err
 	}
-	defer give()
+	defer unlock()
 	if c, err = u.Reencrypting(ctx, vol); err != nil {
 		return c, false, err
 	}
-	if u.encrypted(vol, c) {
+	if u.isComplete(vol, c) {
 		if err := u.tryPrune(ctx, vol, c, false); err != nil {
 			return c, false, err
 		}
@@ -245,29 +236,29 @@ func (u *rekeying) reencryptStep(ctx context.Context, vol fsapi.VolumeID, t *job
 	if c, err = u.ReencryptOnce(ctx, vol, u.o.BatchBytes, c); err != nil {
 		return c, false, err
 	}
-	if err := u.keepCursor(ctx, vol, c); err != nil {
+	if err := u.saveCursor(ctx, vol, c); err != nil {
 		return c, false, err
 	}
 	done := c.Done
 	if c.To == before.To && c.Phase != PhaseJournal && before.Phase != "" {
 		done -= before.Done
 	}
-	t.Total(0, max(c.Total, c.Done)) // what was written anew is looked at, too
+	t.Total(0, max(c.Total, c.Done)) // Done also counts the rewritten segments
 	return c, true, t.Step(ctx, []byte(c.Phase), 1, max(done, 0))
 }
 
-// encrypted reports whether all of a volume was encrypted anew for its current key.
-func (u *rekeying) encrypted(vol fsapi.VolumeID, c Cursor) bool {
-	return c.To != 0 && c.Phase == PhaseWaiting && c.To == u.current(vol)
+// isComplete reports whether c has finished a pass for the volume's current key.
+func (u *reencryptor) isComplete(vol fsapi.VolumeID, c Cursor) bool {
+	return c.To != 0 && c.Phase == PhaseWaiting && c.To == u.currentKey(vol)
 }
 
-func (u *rekeying) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, now bool) (int64, error) {
+func (u *reencryptor) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budget int64, now bool) (int64, error) {
 	c, err := u.Reencrypting(ctx, vol)
 	if err != nil {
 		return 0, err
 	}
 	before := c.Done
-	for !u.encrypted(vol, c) {
+	for !u.isComplete(vol, c) {
 		left := budget - (c.Done - before)
 		if left <= 0 {
 			return budget, nil
@@ -275,14 +266,14 @@ func (u *rekeying) reencryptVolume(ctx context.Context, vol fsapi.VolumeID, budg
 		if c, err = u.ReencryptOnce(ctx, vol, min(left, u.o.BatchBytes), c); err != nil {
 			return c.Done - before, err
 		}
-		if err := u.keepCursor(ctx, vol, c); err != nil {
+		if err := u.saveCursor(ctx, vol, c); err != nil {
 			return c.Done - before, err
 		}
 	}
 	return max(c.Done-before, 0), u.tryPrune(ctx, vol, c, now)
 }
 
-func (u *rekeying) current(vol fsapi.VolumeID) fsapi.KeyVersion {
+func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
 	all := u.o.Keys.Versions(vol)
 	if len(all) == 0 {
 		return 0
@@ -290,9 +281,8 @@ func (u *rekeying) current(vol fsapi.VolumeID) fsapi.KeyVersion {
 	return all[len(all)-1]
 }
 
-// tryPrune drops keys if nothing needs them. What is left of them for another
-// reason than that dead segments wait to be deleted begins a new pass.
-func (u *rekeying) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor, now bool) error {
+// tryPrune drops the old keys if nothing uses them. If live data still does, it resets the cursor for another pass.
+func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor, now bool) error {
 	at := u.o.Clock.Now()
 	if age := at.Sub(c.Looked); !now && age >= 0 && age < u.o.Delay {
 		return nil
@@ -302,28 +292,25 @@ func (u *rekeying) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor, n
 		return err
 	}
 	c.Looked, c.Needed = at, use.String()
-	if use.none() {
+	if use.isZero() {
 		if err := u.o.Keys.Prune(ctx, vol, c.To); err != nil {
 			c.Needed = err.Error()
 		}
 	} else if use.Live > 0 || use.Journal > 0 || use.Inline > 0 {
 		c.Phase, c.Segment, c.Inline, c.Done, c.Total = PhaseJournal, fsapi.SegmentID{}, meta.InlineAt{}, 0, 0
 	}
-	return u.keepCursor(ctx, vol, c)
+	return u.saveCursor(ctx, vol, c)
 }
 
-// ReencryptOnce takes one volume on from a cursor: it reads at most about
-// budget stored bytes, seals those anew whose key is not the current one, and
-// says where it has come to, which the caller keeps. What it did is durable
-// before it returns. It ends in PhaseWaiting. Data that cannot be read is left
-// and counted in Doubts.
-func (u *rekeying) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c Cursor) (Cursor, error) {
-	if to := u.current(vol); c.To != to || c.Phase == "" {
-		total, err := u.stored(ctx, vol)
+// ReencryptOnce re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save. The work is
+// durable when it returns. The last phase is PhaseWaiting. Unreadable data is skipped and counted in Cursor.Doubts.
+func (u *reencryptor) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget int64, c Cursor) (Cursor, error) {
+	if to := u.currentKey(vol); c.To != to || c.Phase == "" {
+		total, err := u.liveBytes(ctx, vol)
 		if err != nil {
 			return c, err
 		}
-		c = Cursor{Form: cursorForm, To: to, Phase: PhaseJournal, Total: total}
+		c = Cursor{Form: cursorFormat, To: to, Phase: PhaseJournal, Total: total}
 	}
 	var err error
 	switch c.Phase {
@@ -340,8 +327,8 @@ func (u *rekeying) ReencryptOnce(ctx context.Context, vol fsapi.VolumeID, budget
 	return c, u.o.Meta.Sync(ctx)
 }
 
-// stored is how many bytes of frames are live in a volume's segments.
-func (u *rekeying) stored(ctx context.Context, vol fsapi.VolumeID) (int64, error) {
+// liveBytes sums the live frame bytes in a volume's segments.
+func (u *reencryptor) liveBytes(ctx context.Context, vol fsapi.VolumeID) (int64, error) {
 	var sum int64
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if s.Volume == vol {
@@ -353,13 +340,13 @@ func (u *rekeying) stored(ctx context.Context, vol fsapi.VolumeID) (int64, error
 }
 
 // reencryptJournal packs the journal if a frame of it has an old key.
-func (u *rekeying) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *Cursor) error {
-	old, err := u.oldJournal(ctx, vol, c.To)
+func (u *reencryptor) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *Cursor) error {
+	old, err := u.countOldFrames(ctx, vol, c.To)
 	if err != nil {
 		return err
 	}
 	if old > 0 {
-		r, err := u.packing.Pack(ctx)
+		r, err := u.packer.Pack(ctx)
 		if err != nil {
 			return err
 		}
@@ -373,10 +360,10 @@ func (u *rekeying) reencryptJournal(ctx context.Context, vol fsapi.VolumeID, c *
 	return nil
 }
 
-// oldJournal counts journal frames of a volume with a key below v.
-func (u *rekeying) oldJournal(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) (old int64, err error) {
+// countOldFrames counts journal frames of a volume with a key below v.
+func (u *reencryptor) countOldFrames(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion) (old int64, err error) {
 	err = u.o.Meta.EachJournalFrame(ctx, vol, func(frame []byte) bool {
-		if has, err := blob.FrameVersion(frame); err != nil || has < v {
+		if version, err := blob.FrameVersion(frame); err != nil || version < v {
 			old++
 		}
 		return true
@@ -386,33 +373,33 @@ func (u *rekeying) oldJournal(ctx context.Context, vol fsapi.VolumeID, v fsapi.K
 
 // reencryptSegments moves the live frames out of segments with an old key, as
 // compaction does.
-func (u *rekeying) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
-	give, err := u.compaction.turn.take(ctx)
+func (u *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
+	unlock, err := u.compactor.mu.lock(ctx)
 	if err != nil {
 		return err
 	}
-	defer give()
+	defer unlock()
 	group, done, err := u.oldSegments(ctx, vol, budget, c)
 	if err != nil {
 		return err
 	}
 	for i := range group {
-		if err := u.copies.movable(&group[i].Segment, true); err != nil {
+		if err := u.copies.checkMovable(&group[i].Segment, true); err != nil {
 			return err
 		}
 	}
-	byHome(group)
+	sortByLayout(group)
 	for len(group) > 0 {
-		n := sameHome(group)
+		n := sameLayoutRun(group)
 		var r CompactReport
-		err := u.compaction.compactGroup(ctx, group[:n], &r)
+		err := u.compactor.compactGroup(ctx, group[:n], &r)
 		if err == nil && r.Waiting > 0 {
 			err = r.Why
 		}
 		if err != nil {
 			return err
 		}
-		c.Doubts += len(r.Doubts)
+		c.Doubts += len(r.Skipped)
 		group = group[n:]
 	}
 	if done {
@@ -421,9 +408,9 @@ func (u *rekeying) reencryptSegments(ctx context.Context, vol fsapi.VolumeID, bu
 	return nil
 }
 
-// oldSegments lists the next segments that hold live frames with an old key, up
-// to budget, and moves the cursor behind them; done where there are no more.
-func (u *rekeying) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) (group []meta.SegmentUse, done bool, err error) {
+// oldSegments returns the next segments with live data under an old key, up to budget bytes, and advances the cursor.
+// done means that no more follow.
+func (u *reencryptor) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) (group []meta.SegmentUse, done bool, err error) {
 	var page []meta.SegmentUse
 	err = u.o.Meta.Segments(ctx, c.Segment, func(s meta.SegmentUse) bool {
 		page = append(page, s)
@@ -441,12 +428,12 @@ func (u *rekeying) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget i
 			continue
 		}
 		c.Done += s.Live
-		v, err := u.sealedWith(ctx, s.Segment)
+		v, err := u.segmentKeyVersion(ctx, s.Segment)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil, false, err
 			}
-			c.Doubts++ // KeyUse will say so
+			c.Doubts++ // KeyUse reports it
 			continue
 		}
 		if v < c.To {
@@ -458,27 +445,25 @@ func (u *rekeying) oldSegments(ctx context.Context, vol fsapi.VolumeID, budget i
 	return group, len(page) < maxCandidates, nil
 }
 
-// sealedWith is the version of the data key of a segment's frames, from the
-// first copy that opens.
-func (u *rekeying) sealedWith(ctx context.Context, s fsapi.Segment) (fsapi.KeyVersion, error) {
+// segmentKeyVersion reads a segment's key version from the first copy that opens.
+func (u *reencryptor) segmentKeyVersion(ctx context.Context, s fsapi.Segment) (fsapi.KeyVersion, error) {
 	r, err := u.o.Store.Open(ctx, &s)
 	if err != nil {
 		return 0, err
 	}
-	return r.Header().Key, u.pace.wait(ctx, headBytes)
+	return r.Header().Key, u.limiter.wait(ctx, headBytes)
 }
 
-// headBytes is about what opening a segment reads.
+// headBytes approximates the bytes read to open a segment.
 const headBytes = 64 << 10
 
-// inlineLook is how many extents are looked at in one transaction.
-const inlineLook = 4096
+// inlinePage is the number of extents examined per transaction.
+const inlinePage = 4096
 
-// reencryptInline seals the frames of small files anew, which lie with the
-// metadata.
-func (u *rekeying) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
+// reencryptInline re-encrypts the frames of small files that are stored in the metadata.
+func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budget int64, c *Cursor) error {
 	for budget > 0 {
-		list, next, more, err := u.o.Meta.InlineFrames(ctx, vol, c.Inline, inlineLook)
+		list, next, more, err := u.o.Meta.InlineFrames(ctx, vol, c.Inline, inlinePage)
 		if err != nil {
 			return err
 		}
@@ -507,30 +492,30 @@ func (u *rekeying) reencryptInline(ctx context.Context, vol fsapi.VolumeID, budg
 			c.Phase = PhaseWaiting
 			return nil
 		}
-		if err := u.pace.wait(ctx, int64(inlineLook)); err != nil {
+		if err := u.limiter.wait(ctx, int64(inlinePage)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Use is what still needs data keys of a volume that are not current.
-type Use struct {
+// OldKeyUse counts the data that still needs a volume's old keys.
+type OldKeyUse struct {
 	Live     int64  // segments that hold live frames
 	Dead     int64  // segments that wait to be deleted, recorded or not
-	Unread   int64  // segments that could not be asked
+	Unread   int64  // unreadable segments
 	Journal  int64  // frames
 	Inline   int64  // extents
-	Batches  bool   // data is being written with one
-	Recent   bool   // was a moment ago, so that it may not be recorded yet
-	Unproven string // why nothing can be said
+	Batches  bool   // a write with an old key is in flight
+	Recent   bool   // such a write ended recently and may not be committed yet
+	Unproven string // why the counts may be incomplete
 }
 
-func (k Use) none() bool { return k == Use{} }
+func (k OldKeyUse) isZero() bool { return k == OldKeyUse{} }
 
-// String says what needs the keys, empty where nothing does.
-func (k Use) String() string {
-	if k.none() {
+// String describes the remaining uses, or returns "" if there are none.
+func (k OldKeyUse) String() string {
+	if k.isZero() {
 		return ""
 	}
 	s := fmt.Sprintf("%d segments with live data, %d that wait to be deleted, %d that cannot be read, %d journal frames, %d small files", k.Live, k.Dead, k.Unread, k.Journal, k.Inline)
@@ -543,16 +528,14 @@ func (k Use) String() string {
 	return s
 }
 
-// KeyUse looks at everything stored for a volume and says what needs a data
-// key that is not current. Whatever it cannot see counts (fails closed). now
-// leaves out the delay after the last write with such a key, for a caller who
-// has had all of them committed.
-func (u *rekeying) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) (Use, error) {
-	var k Use
-	v := u.current(vol)
-	since, quiet := u.o.Store.Quiet(vol, v)
-	k.Batches = !quiet
-	k.Recent = quiet && !now && !since.IsZero() && u.o.Clock.Now().Sub(since) < u.o.Delay
+// KeyUse scans all data of a volume for uses of old keys. It fails closed: unreadable data counts as a use. now skips
+// the delay after the last write with an old key; the caller must have committed all such writes.
+func (u *reencryptor) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) (OldKeyUse, error) {
+	var k OldKeyUse
+	v := u.currentKey(vol)
+	since, idle := u.o.Store.OldKeysIdle(vol, v)
+	k.Batches = !idle
+	k.Recent = idle && !now && !since.IsZero() && u.o.Clock.Now().Sub(since) < u.o.Delay
 	if err := u.o.Meta.FramesKnown(ctx); err != nil {
 		if fsapi.KindOf(err) != fsapi.NotSupported {
 			return k, err
@@ -560,7 +543,7 @@ func (u *rekeying) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) (Us
 		k.Unproven = err.Error()
 	}
 	var err error
-	if k.Journal, err = u.oldJournal(ctx, vol, v); err != nil {
+	if k.Journal, err = u.countOldFrames(ctx, vol, v); err != nil {
 		return k, err
 	}
 	if err := u.inlineUse(ctx, vol, v, &k); err != nil {
@@ -572,16 +555,16 @@ func (u *rekeying) KeyUse(ctx context.Context, vol fsapi.VolumeID, now bool) (Us
 	return k, u.orphanUse(ctx, vol, v, &k)
 }
 
-func (u *rekeying) inlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *Use) error {
+func (u *reencryptor) inlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	var at meta.InlineAt
 	for more := true; more; {
 		var list []meta.Inline
 		var err error
-		if list, at, more, err = u.o.Meta.InlineFrames(ctx, vol, at, inlineLook); err != nil {
+		if list, at, more, err = u.o.Meta.InlineFrames(ctx, vol, at, inlinePage); err != nil {
 			return err
 		}
 		for _, in := range list {
-			if has, err := blob.FrameVersion(in.Frame); err != nil || has < v {
+			if version, err := blob.FrameVersion(in.Frame); err != nil || version < v {
 				k.Inline++
 			}
 		}
@@ -589,7 +572,7 @@ func (u *rekeying) inlineUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.Ke
 	return nil
 }
 
-func (u *rekeying) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *Use) error {
+func (u *reencryptor) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	var after fsapi.SegmentID
 	for {
 		var page []meta.SegmentUse
@@ -604,13 +587,13 @@ func (u *rekeying) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.K
 			return err
 		}
 		for _, s := range page {
-			has, err := u.sealedWith(ctx, s.Segment)
+			version, err := u.segmentKeyVersion(ctx, s.Segment)
 			switch {
 			case ctx.Err() != nil:
 				return err
 			case err != nil:
 				k.Unread++
-			case has >= v:
+			case version >= v:
 			case s.Live == 0:
 				k.Dead++
 			default:
@@ -620,17 +603,17 @@ func (u *rekeying) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.K
 	}
 }
 
-// orphanUse looks for segments that no record knows, as replicas or in shards. On a
-// drive that is not there they are not missed: nothing that is recorded needs them.
-func (u *rekeying) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *Use) error {
-	sets := map[fsapi.SegmentID]bool{} // of shards: a set lies on several drives
+// orphanUse counts unrecorded segments, replicated or sharded. Missing drives can be ignored, since no recorded data
+// depends on their orphans.
+func (u *reencryptor) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
+	sets := map[fsapi.SegmentID]bool{} // shard sets already counted; each spans several drives
 	for _, d := range u.o.Drives.All() {
 		err := u.eachOrphan(ctx, d, blob.SegmentPrefix, func(id fsapi.SegmentID) error {
 			r, err := u.o.Store.OpenSegment(ctx, d, id)
 			if errors.Is(err, fsapi.NotExist) {
 				return nil // deleted meanwhile
 			}
-			return k.orphan(ctx, vol, v, r, err)
+			return k.countOrphan(ctx, vol, v, r, err)
 		})
 		if err != nil {
 			return err
@@ -649,26 +632,25 @@ func (u *rekeying) orphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.Ke
 	return nil
 }
 
-// shardUse looks at the shards of a segment that no record knows, on all drives. A
-// set that is too small to be read with any key, and of which no drive can hold
-// more, needs none.
-func (u *rekeying) shardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *Use) error {
+// shardUse counts one unrecorded sharded segment. It needs no key if its shards are too few to decode and no drive can
+// hold more.
+func (u *reencryptor) shardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
 	g, err := u.collector.groupShards(ctx, id)
 	if err != nil || len(g.parts) == 0 { // deleted meanwhile
 		return err
 	}
 	r, err := u.collector.openShards(ctx, g)
 	if r == nil && err == nil {
-		if g.complete && g.few() {
+		if g.complete && g.tooFewToDecode() {
 			return nil
 		}
 		err = fsapi.Errorf(fsapi.Corrupt, "segment %v: shards are missing or have no readable header", id)
 	}
-	return k.orphan(ctx, vol, v, r, err)
+	return k.countOrphan(ctx, vol, v, r, err)
 }
 
-// orphan counts a segment without a record, by what opening it yielded.
-func (k *Use) orphan(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, r *blob.SegmentReader, err error) error {
+// countOrphan counts an unrecorded segment, given the result of opening it.
+func (k *OldKeyUse) countOrphan(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, r *blob.SegmentReader, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctxErr(ctx)
@@ -680,13 +662,12 @@ func (k *Use) orphan(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion
 	return nil
 }
 
-// eachOrphan calls fn for the segments of which a drive has a part, by its name, and
-// there is no record: for shards once for each. What has no such name is the orphan
-// sweep's to report.
-func (u *rekeying) eachOrphan(ctx context.Context, d drive.Drive, prefix string, fn func(id fsapi.SegmentID) error) error {
+// eachOrphan calls fn for each replica or shard on d whose segment has no record. Blobs with other names are left to
+// the orphan sweep.
+func (u *reencryptor) eachOrphan(ctx context.Context, d drive.Drive, prefix string, fn func(id fsapi.SegmentID) error) error {
 	var ids []fsapi.SegmentID
 	err := d.List(ctx, prefix, "", func(b drive.Blob) error {
-		if p := (&part{d: d, blob: b}); p.parse() == nil {
+		if p := (&storedPart{d: d, blob: b}); p.parseName() == nil {
 			ids = append(ids, p.id)
 		}
 		return nil

@@ -17,56 +17,48 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// A relayout gives the data of files below an inode the copies that their
-// policies ask for now. It has up to three phases:
+// A relayout applies the current storage policies to the data below an inode. It has up to three phases:
 //
-//	whole     a volume in which no inode has a policy of its own: each of its
-//	          segments shall have the volume's copies. No file is looked at.
-//	count     else: the extents of all files are counted by segment. A segment
-//	          to which just these files refer, all of them wanting the same,
-//	          shall have that.
-//	rewrite   of the segments that are left, the chunks of which a file has all
-//	          references are written anew in segments as that file wants them;
-//	          one that is shared is written anew only where what it has does not
-//	          cover what is asked, and then has what both ask for. So it ends up
-//	          as the most careful of its files asks, whichever comes last.
+//   - volume: if no inode has its own policy, every segment gets the volume's copies. No file is read.
+//   - count: otherwise, references are counted by segment. A segment used only by these files, all with the same
+//     policy, gets their copies in place.
+//   - rewrite: in the remaining segments, a chunk used by one file is rewritten with that file's copies. A shared chunk is
+//     rewritten only if its copies are insufficient, and then gets the union. So it satisfies its most demanding file, in any
+//     order.
 //
-// A job also takes from shared chunks what nobody asks for any more: see release.go.
+// A job also removes the copies of shared chunks that no file wants any more: see release.go.
 //
-// Before a walk everything that was written is stored. What is in the journal is packed
-// with the copies that it shall have. A file that moves during the walk gets a
-// meta.Recheck of its own if the top has one; else the job walks again. So does a file
-// whose chunks something else moved meanwhile, or may: see meta.CopyGuard.
+// Dirty data is flushed before a walk, and journal frames are retargeted in place. A file that is moved during the walk
+// gets its own meta.Recheck if the root has one; otherwise the job walks again. A file whose chunks may have been
+// relocated concurrently also gets one: see meta.CopyGuard.
 //
-// What only a snapshot or the trash has gets the volume's copies in the first phase. Otherwise a
-// job ends by adding the copies that it lacks: see rewriteKept.
+// Data held only by snapshots or the trash gets the volume's copies in the volume phase. Otherwise a job ends by adding
+// the copies that it lacks: see rewriteRetained.
 //
-// A snapshot holds no reference to data that its file still has. So while the volume has
-// snapshots, only a changed policy makes data less redundant: see layouter.sole.
+// A snapshot holds no reference to data that the live file still has. So while snapshots exist, only a policy change,
+// never a move, reduces redundancy: see exclusiveCopies.
 //
-// What a segment shall have is its Want: the queue of pending copies does the
-// rest, new copies before old ones go.
+// Changing a segment in place only sets its Want. The pending queue then writes the new copies before it removes the old ones.
 
 // The phases, as the first byte of a cursor.
 const (
-	layoutWhole   = 'w'
+	layoutVolume  = 'w'
 	layoutCount   = 'c'
 	layoutRewrite = 'r'
 )
 
-// countWindow bounds the segments whose references are counted in one walk of
-// the files: what bounds memory, some 100 bytes each.
+// countWindow bounds the segments counted in one walk of the files, at about 100 bytes of memory each.
 const countWindow = 1 << 18
 
-func checkTop(args []string) ([]string, error) {
+func checkRelayout(args []string) ([]string, error) {
 	if len(args) != 2 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "give the numbers of a volume and an inode")
 	}
-	_, _, err := parseTop(args)
+	_, _, err := parseRelayoutArgs(args)
 	return args, err
 }
 
-func parseTop(args []string) (fsapi.VolumeID, fsapi.Ino, error) {
+func parseRelayoutArgs(args []string) (fsapi.VolumeID, fsapi.Ino, error) {
 	vol, err := strconv.ParseUint(args[0], 10, 32)
 	if err == nil {
 		var ino uint64
@@ -77,17 +69,15 @@ func parseTop(args []string) (fsapi.VolumeID, fsapi.Ino, error) {
 	return 0, 0, fsapi.Errorf(fsapi.Invalid, "%q is not the number of a volume and of an inode", args)
 }
 
-func topArgs(vol fsapi.VolumeID, top fsapi.Ino) []string {
-	return []string{strconv.FormatUint(uint64(vol), 10), strconv.FormatUint(uint64(top), 10)}
+func relayoutArgs(vol fsapi.VolumeID, root fsapi.Ino) []string {
+	return []string{strconv.FormatUint(uint64(vol), 10), strconv.FormatUint(uint64(root), 10)}
 }
 
-// Relayout starts the job that follows a changed policy of an inode, or begins it
-// anew where it is under way: what it did for the policy before is not undone
-// unless the new one asks for it. A job for the whole volume does the work of
-// others in it.
-func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino) (job.Job, error) {
+// Relayout starts the job that applies an inode's changed policy, or restarts it if it is running. Earlier work is
+// undone only if the new policy requires it. A job for the whole volume replaces the jobs for its subtrees.
+func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) (job.Job, error) {
 	all := strconv.FormatUint(uint64(fsapi.RootIno), 10)
-	args := topArgs(vol, top)
+	args := relayoutArgs(vol, root)
 	jobs, err := u.Runner.Jobs(ctx)
 	if err != nil {
 		return job.Job{}, err
@@ -108,77 +98,77 @@ func (u *scheduler) Relayout(ctx context.Context, vol fsapi.VolumeID, top fsapi.
 	return u.Runner.Start(ctx, JobRelayout, args, true)
 }
 
-// progress is told how far a relayout is; *job.Task is one.
-type progress interface {
+// progressSink receives the progress of a relayout. *job.Task implements it.
+type progressSink interface {
 	Total(items, bytes int64)
 	Note(text string)
 	Step(ctx context.Context, cursor []byte, items, bytes int64) error
 }
 
-// unrecorded is the progress of a relayout that is no job.
-type unrecorded struct{}
+// noProgress discards the progress of a relayout that runs without a job.
+type noProgress struct{}
 
-func (unrecorded) Total(_, _ int64) {}
-func (unrecorded) Note(string)      {}
+func (noProgress) Total(_, _ int64) {}
+func (noProgress) Note(string)      {}
 
-func (unrecorded) Step(ctx context.Context, _ []byte, _, _ int64) error { return ctx.Err() }
+func (noProgress) Step(ctx context.Context, _ []byte, _, _ int64) error { return ctx.Err() }
 
-// layouter is one relayout.
-type layouter struct {
-	moves *moves
-	t     progress
-	vol   fsapi.VolumeID
-	tops  []fsapi.Ino // one, where there is a cursor
-	pass  int         // walks before this one
-	at    []byte      // the cursor of the last step
-	note  struct{ changed, moved, kept int }
+// relayoutRun is the state of one relayout.
+type relayoutRun struct {
+	migrator *migrator
+	t        progressSink
+	vol      fsapi.VolumeID
+	roots    []fsapi.Ino // exactly one if a cursor is used
+	pass     int         // walks before this one
+	cursor   []byte      // of the last step
+	stats    struct{ changed, moved, kept int }
 
-	withKept bool // also the trash and snapshots; not for each moved file, since all of them are read
-	ordered  bool // a policy was changed: that also holds for the snapshots of its files
-	shielded bool // snapshots may have the files under other policies; set by files
+	withRetained     bool // include the trash and snapshots; too costly for each moved file
+	policyChanged    bool // the change also applies to snapshots of the files
+	protectSnapshots bool // snapshots may have the files under other policies; set by relayoutFiles
 
-	guard  *meta.CopyGuard    // opened before all that is acted on was read
-	unsure map[fsapi.Ino]bool // files that need another look
+	guard   *meta.CopyGuard    // opened before reading anything that is acted on
+	recheck map[fsapi.Ino]bool // files to check again later
 
-	scans   int // that release may still make
-	surplus map[fsapi.ChunkID]chunkUse
-	pins    []Pin
+	scansLeft int // for releaseSurplus
+	surplus   map[fsapi.ChunkID]chunkUse
+	pins      []Pin
 }
 
-// maxPasses is how often a relayout walks while files move.
+// maxPasses bounds the walks that are repeated because files moved.
 const maxPasses = 5
 
-func (u *moves) runRelayout(ctx context.Context, t *job.Task) error {
-	vol, top, err := parseTop(t.Args())
+func (u *migrator) runRelayout(ctx context.Context, t *job.Task) error {
+	vol, root, err := parseRelayoutArgs(t.Args())
 	if err != nil {
 		return err
 	}
 	c := t.Cursor()
-	l := &layouter{moves: u, t: t, vol: vol, tops: []fsapi.Ino{top}, at: c, scans: releaseScans, withKept: true}
+	l := &relayoutRun{migrator: u, t: t, vol: vol, roots: []fsapi.Ino{root}, cursor: c, scansLeft: releaseScans, withRetained: true}
 	resumed := len(c) > 0
-	own := []meta.Recheck{{Volume: vol, Ino: top}, {Volume: vol, Ino: top, Tree: true}}
-	tracked := resumed // what moves is noted by the metadata
+	own := []meta.Recheck{{Volume: vol, Ino: root}, {Volume: vol, Ino: root, Tree: true}}
+	tracked := resumed // the metadata records moved files
 	if !resumed {
 		claimed, err := u.o.Meta.ClaimRechecks(ctx, vol, own, meta.ByJob)
 		if err != nil {
-			return notHere(err)
+			return ignoreDeleted(err)
 		}
 		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.Tree })
 	}
-	if l.ordered, err = u.policyChanged(ctx, own); err != nil {
+	if l.policyChanged, err = u.policyChanged(ctx, own); err != nil {
 		return err
 	}
 	for l.pass < maxPasses {
-		if err := u.o.Settle(ctx, vol); err != nil && ctx.Err() == nil { // what is stored later is checked then
+		if err := u.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
 			u.o.Log.Warn("a relayout begins although not all that was written could be stored", "volume", vol, "err", err)
 		}
 		moves := u.o.Moves(vol)
-		whole, err := l.walk(ctx, t, c)
+		volumeWide, err := l.runPhases(ctx, t, c)
 		if isPostponed(err) { // as if it had been paused
-			if err := u.postpone(ctx, t, err); err != nil {
+			if err := u.postponeJob(ctx, t, err); err != nil {
 				return err
 			}
-			c = l.at
+			c = l.cursor
 			continue
 		}
 		if err != nil {
@@ -187,23 +177,23 @@ func (u *moves) runRelayout(ctx context.Context, t *job.Task) error {
 			}
 			return err
 		}
-		if whole || tracked || u.o.Moves(vol) == moves {
+		if volumeWide || tracked || u.o.Moves(vol) == moves {
 			break
 		}
 		c, l.pass = nil, l.pass+1
 	}
-	if l.note.moved > 0 { // status counts the emptied segments, with their old copies, until they are condemned
+	if l.stats.moved > 0 { // status counts the emptied segments, with their old copies, until they are condemned
 		if _, err := u.collector.Collect(ctx, GCOptions{}); err != nil && ctx.Err() == nil {
 			u.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
 		}
 	}
 	err = u.o.Meta.ClearRechecks(ctx, vol, own, meta.ByJob)
-	u.copying.Kick()
-	return notHere(err)
+	u.copier.Kick()
+	return ignoreDeleted(err)
 }
 
-// policyChanged reports whether one of some records is stored, and is of a changed policy.
-func (u *moves) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
+// policyChanged reports whether one of recs is stored and stems from a policy change.
+func (u *migrator) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, error) {
 	for _, r := range recs {
 		next, err := u.o.Meta.Rechecks(ctx, meta.Recheck{Volume: r.Volume, Ino: r.Ino - 1, Tree: r.Tree}, 1)
 		if err != nil || len(next) > 0 && next[0].Volume == r.Volume && next[0].Ino == r.Ino && next[0].Policy {
@@ -213,17 +203,16 @@ func (u *moves) policyChanged(ctx context.Context, recs []meta.Recheck) (bool, e
 	return false, nil
 }
 
-// sole are the copies for data that has the copies have, and that only files which want the
-// copies want refer to. A move must not take redundancy from a snapshot that has the file at its
-// old path.
-func (l *layouter) sole(have, want []fsapi.CopySpec) []fsapi.CopySpec {
-	if l.shielded && drivesToLose(want) < drivesToLose(have) {
-		return keptFor(have, want)
+// exclusiveCopies returns the copies for data that is referenced only by files which want the same copies. That is
+// want, unless a move would reduce the redundancy of a snapshot that has the file at its old path.
+func (l *relayoutRun) exclusiveCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
+	if l.protectSnapshots && drivesToLose(want) < drivesToLose(have) {
+		return retainedCopies(have, want)
 	}
 	return want
 }
 
-// drivesToLose is how many drives must fail before data with some copies is lost.
+// drivesToLose returns the number of drive failures that it takes to lose all pinned copies.
 func drivesToLose(copies []fsapi.CopySpec) (n int) {
 	for _, c := range copies {
 		if !c.Evictable {
@@ -234,106 +223,104 @@ func drivesToLose(copies []fsapi.CopySpec) (n int) {
 }
 
 // volumeGone reports whether a volume was deleted.
-func (u *means) volumeGone(ctx context.Context, id fsapi.VolumeID) (bool, error) {
+func (u *sharedState) volumeGone(ctx context.Context, id fsapi.VolumeID) (bool, error) {
 	vols, err := u.o.Meta.Volumes(ctx)
 	return err == nil && !slices.ContainsFunc(vols, func(v meta.Volume) bool { return v.ID == id && !v.Deleting }), err
 }
 
-// walk is all phases from a cursor on. whole: no file was looked at.
-func (l *layouter) walk(ctx context.Context, t *job.Task, c []byte) (whole bool, err error) {
+// runPhases runs the remaining phases from cursor c. volumeWide means that no file had to be read.
+func (l *relayoutRun) runPhases(ctx context.Context, t *job.Task, c []byte) (volumeWide bool, err error) {
 	if len(c) == 0 {
-		if c, err = l.begin(ctx, t); err != nil {
-			return false, notHere(err)
+		if c, err = l.firstPhase(ctx, t); err != nil {
+			return false, ignoreDeleted(err)
 		}
 	}
-	if c[0] == layoutWhole {
-		return true, l.whole(ctx, t, c)
+	if c[0] == layoutVolume {
+		return true, l.relayoutVolume(ctx, t, c)
 	}
-	return false, l.files(ctx, c)
+	return false, l.relayoutFiles(ctx, c)
 }
 
-// files is the phases that look at files, from a cursor on.
-func (l *layouter) files(ctx context.Context, c []byte) error {
-	defer l.unguard()
-	if !l.ordered {
-		snaps, err := l.moves.o.Meta.Snapshots(ctx, l.vol)
+// relayoutFiles runs the count and rewrite phases from cursor c.
+func (l *relayoutRun) relayoutFiles(ctx context.Context, c []byte) error {
+	defer l.closeGuard()
+	if !l.policyChanged {
+		snaps, err := l.migrator.o.Meta.Snapshots(ctx, l.vol)
 		if err != nil {
-			return notHere(err)
+			return ignoreDeleted(err)
 		}
-		l.shielded = len(snaps) > 0
+		l.protectSnapshots = len(snaps) > 0
 	}
 	if c[0] == layoutCount {
-		if err := l.count(ctx, c); err != nil {
+		if err := l.countPhase(ctx, c); err != nil {
 			return err
 		}
 		c = []byte{layoutRewrite}
 	}
-	return l.rewrite(ctx, c[1:])
+	return l.rewritePhase(ctx, c[1:])
 }
 
-// eachFile calls fn for the files at and below the tops that are still there.
-func (l *layouter) eachFile(ctx context.Context, after []byte, fn func(meta.FileWant) error) error {
-	for _, top := range l.tops {
-		var failed error // of fn, where NotExist does not mean that the top is gone
-		err := l.moves.o.Meta.FilesBelow(ctx, l.vol, top, after, func(f meta.FileWant) error {
+// eachFile calls fn for the files at and below the roots that still exist.
+func (l *relayoutRun) eachFile(ctx context.Context, after []byte, fn func(meta.FileWant) error) error {
+	for _, root := range l.roots {
+		var failed error // from fn, whose NotExist does not mean that the root is gone
+		err := l.migrator.o.Meta.FilesBelow(ctx, l.vol, root, after, func(f meta.FileWant) error {
 			failed = fn(f)
 			return failed
 		})
-		if failed != nil || notHere(err) != nil {
+		if failed != nil || ignoreDeleted(err) != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// reguard opens a new guard. Nothing that was read before may be acted on after it.
-func (l *layouter) reguard(ctx context.Context) (err error) {
-	l.unguard()
-	l.guard, err = l.moves.o.Meta.GuardCopies(ctx, l.vol)
+// renewGuard opens a new guard. Nothing that was read before may be acted on after it.
+func (l *relayoutRun) renewGuard(ctx context.Context) (err error) {
+	l.closeGuard()
+	l.guard, err = l.migrator.o.Meta.GuardCopies(ctx, l.vol)
 	return err
 }
 
-func (l *layouter) unguard() {
+func (l *relayoutRun) closeGuard() {
 	if l.guard != nil {
 		l.guard.Close()
 		l.guard = nil
 	}
 }
 
-// doubtFile has a file looked at again later.
-func (l *layouter) doubtFile(ino fsapi.Ino) {
-	if l.unsure == nil {
-		l.unsure = map[fsapi.Ino]bool{}
+func (l *relayoutRun) recheckLater(ino fsapi.Ino) {
+	if l.recheck == nil {
+		l.recheck = map[fsapi.Ino]bool{}
 	}
-	l.unsure[ino] = true
+	l.recheck[ino] = true
 }
 
-// step is Task.Step. What is walked again is not counted again.
-func (l *layouter) step(ctx context.Context, cursor []byte, files, bytes int64) error {
+// reportProgress calls Step, without counting repeated walks twice.
+func (l *relayoutRun) reportProgress(ctx context.Context, cursor []byte, files, bytes int64) error {
 	if l.pass > 0 {
 		files, bytes = 0, 0
 	}
-	l.at = cursor
+	l.cursor = cursor
 	return l.t.Step(ctx, cursor, files, bytes)
 }
 
-// notHere is the error of a walk, where that is not that its top is gone: then
-// nothing is left to do.
-func notHere(err error) error {
+// ignoreDeleted drops the errors that mean that the volume or root was deleted, which leaves nothing to do.
+func ignoreDeleted(err error) error {
 	if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {
 		return nil
 	}
 	return err
 }
 
-// begin chooses the first phase.
-func (l *layouter) begin(ctx context.Context, t *job.Task) ([]byte, error) {
-	_, uniform, err := l.moves.o.Meta.UniformCopies(ctx, l.vol)
+// firstPhase returns the initial cursor.
+func (l *relayoutRun) firstPhase(ctx context.Context, t *job.Task) ([]byte, error) {
+	_, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
 	if err != nil {
 		return nil, err
 	}
-	if uniform && l.tops[0] == fsapi.RootIno {
-		return []byte{layoutWhole}, l.moves.total(ctx, t, func(s *meta.SegmentUse) int64 {
+	if uniform && l.roots[0] == fsapi.RootIno {
+		return []byte{layoutVolume}, l.migrator.reportTotal(ctx, t, func(s *meta.SegmentUse) int64 {
 			if s.Volume == l.vol {
 				return s.Size
 			}
@@ -343,28 +330,28 @@ func (l *layouter) begin(ctx context.Context, t *job.Task) ([]byte, error) {
 	return []byte{layoutCount}, nil
 }
 
-// whole changes what all segments of the volume shall have. Where a policy
-// comes to be meanwhile, the job is begun anew by whoever set it.
-func (l *layouter) whole(ctx context.Context, t *job.Task, c []byte) error {
-	defer l.unguard()
+// relayoutVolume sets the wanted copies of all segments of the volume. If an inode gets its own policy meanwhile, that
+// change restarts the job.
+func (l *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte) error {
+	defer l.closeGuard()
 	_, after := cursorSegment(c, 1)
-	want, uniform, err := l.moves.o.Meta.UniformCopies(ctx, l.vol)
-	if err == nil && uniform { // else the walk finds that out
-		err = l.moves.copying.packing.renew(ctx, l.vol, want)
+	want, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
+	if err == nil && uniform { // otherwise the walk reports it
+		err = l.migrator.copier.packer.setJournalCopies(ctx, l.vol, want)
 	}
 	if err != nil {
-		return notHere(err)
+		return ignoreDeleted(err)
 	}
-	return l.moves.walk(ctx, t, []byte{layoutWhole}, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
-		if err := l.reguard(ctx); err != nil {
-			return 0, 0, notHere(err)
+	return l.migrator.walkSegments(ctx, t, []byte{layoutVolume}, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
+		if err := l.renewGuard(ctx); err != nil {
+			return 0, 0, ignoreDeleted(err)
 		}
-		want, uniform, err := l.moves.o.Meta.UniformCopies(ctx, l.vol)
+		want, uniform, err := l.migrator.o.Meta.UniformCopies(ctx, l.vol)
 		if err != nil || !uniform {
 			if err == nil {
 				err = fsapi.Errorf(fsapi.Conflict, "a policy was set within volume %d meanwhile: start the job again", l.vol)
 			}
-			return 0, 0, notHere(err)
+			return 0, 0, ignoreDeleted(err)
 		}
 		for _, s := range page {
 			if s.Volume != l.vol {
@@ -372,7 +359,7 @@ func (l *layouter) whole(ctx context.Context, t *job.Task, c []byte) error {
 			}
 			items++
 			bytes += s.Size
-			if err := l.want(ctx, s.Segment, want); err != nil {
+			if err := l.setWant(ctx, s.Segment, want); err != nil {
 				return items, bytes, err
 			}
 		}
@@ -380,46 +367,46 @@ func (l *layouter) whole(ctx context.Context, t *job.Task, c []byte) error {
 	})
 }
 
-// want changes what a segment shall have.
-func (l *layouter) want(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
+// setWant changes the wanted copies of a segment.
+func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
 	if !s.Condemned.IsZero() || sameCopies(s.Want, want) {
 		return nil
 	}
-	give, err := l.moves.copies.wants.take(ctx)
+	unlock, err := l.migrator.copies.wantMu.lock(ctx)
 	if err != nil {
 		return err
 	}
 	want = l.guard.Change(fsapi.Location{Segment: s.ID}, want)
-	_, err = l.moves.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
+	_, err = l.migrator.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
 		if sameCopies(seg.Want, s.Want) {
 			seg.Want = slices.Clone(want)
-		} else { // another relayout came between
+		} else { // changed by a concurrent relayout
 			seg.Want = fsapi.JoinCopies(want, seg.Want)
 		}
 		return nil
 	})
-	give()
+	unlock()
 	if err == nil {
-		l.moves.o.Store.Forget(s.ID)
-		l.note.changed++
-		l.say()
-		l.moves.copying.Kick()
+		l.migrator.o.Store.Forget(s.ID)
+		l.stats.changed++
+		l.updateNote()
+		l.migrator.copier.Kick()
 	}
-	return notGone(err)
+	return ignoreNotExist(err)
 }
 
 func sameCopies(a, b []fsapi.CopySpec) bool { return slices.Equal(a, b) }
 
-func (l *layouter) say() {
-	text := fmt.Sprintf("%d segments changed, %d chunks moved", l.note.changed, l.note.moved)
-	if l.note.kept > 0 {
-		text += fmt.Sprintf(", %d chunks stay since others need them as they are", l.note.kept)
+func (l *relayoutRun) updateNote() {
+	text := fmt.Sprintf("%d segments changed, %d chunks moved", l.stats.changed, l.stats.moved)
+	if l.stats.kept > 0 {
+		text += fmt.Sprintf(", %d chunks stay since others need them as they are", l.stats.kept)
 	}
 	l.t.Note(text)
 }
 
-// refSum sums up references to chunks. Two sums agree when they are of the same references,
-// to chunks that had as many each time.
+// refSum is an order-independent checksum of chunk references. Two sums match if they cover the same references and saw
+// the same reference counts.
 type refSum struct{ marks, weighted uint64 }
 
 // add counts n references to a chunk.
@@ -429,26 +416,26 @@ func (s *refSum) add(c *meta.ChunkRefs, n int64) {
 	s.weighted += mark * uint64(c.Refs)
 }
 
-// tally is what a walk of files found of one segment.
-type tally struct {
+// segmentRefs sums up the references to one segment.
+type segmentRefs struct {
 	sum   refSum
 	bytes int64            // of the frames referred to, once for each file
-	want  []fsapi.CopySpec // of the first of them
-	mixed bool             // they want different copies, or a file may have been counted twice
+	want  []fsapi.CopySpec // of the first file
+	mixed bool             // the files want different copies, or one may have been counted twice
 }
 
-// counter counts references to the segments of a window.
-type counter struct {
+// refCounter counts references to the segments of a window.
+type refCounter struct {
 	after, until fsapi.SegmentID // the window, which shrinks when it holds too many
-	segs         map[fsapi.SegmentID]*tally
-	wants        map[string][]fsapi.CopySpec // by text, so that tallies share them
-	// sharing are the files with shared chunks or several names. Were one counted twice, it
-	// could stand in for a file elsewhere.
+	segs         map[fsapi.SegmentID]*segmentRefs
+	wants        map[string][]fsapi.CopySpec // interned by text
+	// sharing holds the counted files with shared chunks or hard links. Counting one twice could hide a reference from
+	// outside the tree.
 	sharing map[fsapi.Ino]bool
 }
 
-// of is the tally of a segment; nil where it is outside the window.
-func (n *counter) of(id fsapi.SegmentID, want []fsapi.CopySpec) *tally {
+// refsFor returns the entry of a segment, or nil if it is outside the window.
+func (n *refCounter) refsFor(id fsapi.SegmentID, want []fsapi.CopySpec) *segmentRefs {
 	if id.IsJournal() || compareIDs(id, n.after) <= 0 || compareIDs(id, n.until) > 0 {
 		return nil
 	}
@@ -461,27 +448,27 @@ func (n *counter) of(id fsapi.SegmentID, want []fsapi.CopySpec) *tally {
 		for _, id := range ids[countWindow/2+1:] {
 			delete(n.segs, id)
 		}
-		return n.of(id, want)
+		return n.refsFor(id, want)
 	}
 	key := policy.Copies(want).String()
 	if n.wants[key] == nil {
 		n.wants[key] = want
 	}
-	n.segs[id] = &tally{want: n.wants[key]}
+	n.segs[id] = &segmentRefs{want: n.wants[key]}
 	return n.segs[id]
 }
 
 func compareIDs(a, b fsapi.SegmentID) int { return slices.Compare(a[:], b[:]) }
 
-// count is the phase of that name, a window of segments at a time.
-func (l *layouter) count(ctx context.Context, c []byte) error {
-	for _, after := cursorSegment(c, 1); after != newest(); {
-		if err := l.reguard(ctx); err != nil {
-			return notHere(err)
+// countPhase runs the count phase, one window of segments at a time.
+func (l *relayoutRun) countPhase(ctx context.Context, c []byte) error {
+	for _, after := cursorSegment(c, 1); after != maxSegmentID(); {
+		if err := l.renewGuard(ctx); err != nil {
+			return ignoreDeleted(err)
 		}
-		n := &counter{
-			after: after, until: newest(),
-			segs: map[fsapi.SegmentID]*tally{}, wants: map[string][]fsapi.CopySpec{}, sharing: map[fsapi.Ino]bool{},
+		n := &refCounter{
+			after: after, until: maxSegmentID(),
+			segs: map[fsapi.SegmentID]*segmentRefs{}, wants: map[string][]fsapi.CopySpec{}, sharing: map[fsapi.Ino]bool{},
 		}
 		var bytes, files int64
 		err := l.eachFile(ctx, nil, func(f meta.FileWant) error {
@@ -493,13 +480,13 @@ func (l *layouter) count(ctx context.Context, c []byte) error {
 			return err
 		}
 		if l.pass == 0 {
-			l.t.Total(2*files, 2*bytes) // they are looked at again
+			l.t.Total(2*files, 2*bytes) // the rewrite phase visits them again
 		}
-		if err := l.decide(ctx, n); err != nil {
+		if err := l.retargetSegments(ctx, n); err != nil {
 			return err
 		}
 		after = n.until
-		if err := l.step(ctx, append([]byte{layoutCount}, after[:]...), files, bytes); err != nil {
+		if err := l.reportProgress(ctx, append([]byte{layoutCount}, after[:]...), files, bytes); err != nil {
 			return err
 		}
 	}
@@ -507,14 +494,14 @@ func (l *layouter) count(ctx context.Context, c []byte) error {
 }
 
 // countFile counts a file's references.
-func (l *layouter) countFile(ctx context.Context, n *counter, f meta.FileWant) error {
+func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.FileWant) error {
 	if n.sharing[f.Ino] {
 		return ctx.Err()
 	}
-	return l.moves.o.Meta.FileChunks(ctx, l.vol, f.Ino, func(p *meta.FileChunks) error {
+	return l.migrator.o.Meta.FileChunks(ctx, l.vol, f.Ino, func(p *meta.FileChunks) error {
 		for id, refs := range refsIn(p) {
 			c := p.Chunks[id]
-			t := n.of(c.Loc.Segment, p.Copies)
+			t := n.refsFor(c.Loc.Segment, p.Copies)
 			if t == nil {
 				continue
 			}
@@ -542,16 +529,16 @@ func refsIn(p *meta.FileChunks) map[fsapi.ChunkID]int64 {
 	return refs
 }
 
-// decide changes the segments to which only the counted files refer. One of which they use all,
-// together with other files, gets what it lacks.
-func (l *layouter) decide(ctx context.Context, n *counter) error {
+// retargetSegments sets the wanted copies of the segments that only the counted files reference. A segment that they
+// use entirely but share with other files only gains copies.
+func (l *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error {
 	for id, t := range n.segs {
 		if t.mixed {
 			continue
 		}
-		s, err := l.moves.o.Meta.Segment(ctx, id)
+		s, err := l.migrator.o.Meta.Segment(ctx, id)
 		if err != nil {
-			if notGone(err) == nil {
+			if ignoreNotExist(err) == nil {
 				continue
 			}
 			return err
@@ -559,15 +546,15 @@ func (l *layouter) decide(ctx context.Context, n *counter) error {
 		if sameCopies(s.Want, t.want) {
 			continue
 		}
-		live, err := l.references(ctx, s)
+		live, err := l.recordedRefs(ctx, s)
 		switch {
 		case errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.IO):
-			continue // the next phase meets it chunk by chunk
+			continue // left to the rewrite phase
 		case err != nil:
 		case live.sum == t.sum:
-			err = l.want(ctx, s, l.sole(s.Want, t.want))
+			err = l.setWant(ctx, s, l.exclusiveCopies(s.Want, t.want))
 		case live.bytes <= t.bytes:
-			err = l.want(ctx, s, fsapi.CoverCopies(s.Want, t.want))
+			err = l.setWant(ctx, s, fsapi.CoverCopies(s.Want, t.want))
 		}
 		if err != nil {
 			return err
@@ -576,9 +563,9 @@ func (l *layouter) decide(ctx context.Context, n *counter) error {
 	return nil
 }
 
-// references is the tally of all references to what lies in a segment.
-func (l *layouter) references(ctx context.Context, s fsapi.Segment) (all tally, err error) {
-	dir, err := l.moves.copies.directory(ctx, s)
+// recordedRefs sums all references to the chunks in a segment, from the chunk records.
+func (l *relayoutRun) recordedRefs(ctx context.Context, s fsapi.Segment) (all segmentRefs, err error) {
+	dir, err := l.migrator.copies.readDirectory(ctx, s)
 	if err != nil {
 		return all, err
 	}
@@ -586,7 +573,7 @@ func (l *layouter) references(ctx context.Context, s fsapi.Segment) (all tally, 
 	for i, e := range dir {
 		ids[i] = e.Chunk
 	}
-	list, err := l.moves.o.Meta.ChunkRefs(ctx, s.Volume, ids)
+	list, err := l.migrator.o.Meta.ChunkRefs(ctx, s.Volume, ids)
 	for i := range list {
 		if c := &list[i]; c.Loc.Segment == s.ID && c.Refs > 0 {
 			all.sum.add(c, c.Refs)
@@ -596,48 +583,47 @@ func (l *layouter) references(ctx context.Context, s fsapi.Segment) (all tally, 
 	return all, err
 }
 
-// rewrite is the phase of that name. The cursor is that of the walk, at a file
-// before which nothing waits to be written.
-func (l *layouter) rewrite(ctx context.Context, after []byte) error {
-	class, err := l.moves.classOf(ctx, l.vol)
+// rewritePhase runs the rewrite phase. The cursor advances only past files whose rewritten chunks are committed.
+func (l *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
+	class, err := l.migrator.classOf(ctx, l.vol)
 	if err == nil {
-		err = l.reguard(ctx)
+		err = l.renewGuard(ctx)
 	}
 	if err != nil {
-		return notHere(err)
+		return ignoreDeleted(err)
 	}
-	h := &homes{moves: l.moves, vol: l.vol, class: class, m: make(map[string]*rewriter), gathered: make(map[fsapi.ChunkID]fsapi.Ino)}
+	h := &rewriterSet{migrator: l.migrator, vol: l.vol, class: class, m: make(map[string]*rewriter), buffered: make(map[fsapi.ChunkID]fsapi.Ino)}
 	defer h.abort()
 	var files, bytes int64
 	last := after
 	step := func(end bool) error {
 		err := l.flush(ctx, h)
 		if err == nil && (end || len(l.surplus) >= releaseWindow) {
-			err = l.release(ctx, h)
+			err = l.releaseSurplus(ctx, h)
 		}
 		if err != nil {
 			return err
 		}
-		l.say()
-		err = l.step(ctx, append([]byte{layoutRewrite}, last...), files, bytes)
+		l.updateNote()
+		err = l.reportProgress(ctx, append([]byte{layoutRewrite}, last...), files, bytes)
 		files, bytes = 0, 0
 		if err != nil || end {
 			return err
 		}
-		return l.reguard(ctx)
+		return l.renewGuard(ctx)
 	}
 	err = l.eachFile(ctx, after, func(f meta.FileWant) error {
 		if err := l.rewriteFile(ctx, h, f.Ino); err != nil {
 			return err
 		}
 		files, bytes, last = files+1, bytes+f.Bytes, f.Next
-		if h.waiting() >= l.moves.o.BatchBytes || files >= filesStep {
+		if h.bufferedBytes() >= l.migrator.o.BatchBytes || files >= filesStep {
 			return step(false)
 		}
 		return ctx.Err()
 	})
-	if err == nil && l.withKept {
-		err = l.rewriteKept(ctx, h, func() error { return step(false) })
+	if err == nil && l.withRetained {
+		err = l.rewriteRetained(ctx, h, func() error { return step(false) })
 	}
 	if err != nil {
 		return err
@@ -645,39 +631,37 @@ func (l *layouter) rewrite(ctx context.Context, after []byte) error {
 	return step(true)
 }
 
-// flush makes what was gathered durable, and has the files checked again of which it is not
-// certain that they have their copies now.
-func (l *layouter) flush(ctx context.Context, h *homes) error {
+// flush commits the buffered chunks, and writes a meta.Recheck for each file that may still lack its copies.
+func (l *relayoutRun) flush(ctx context.Context, h *rewriterSet) error {
 	moved, missed, err := h.flush(ctx)
-	if l.note.moved += moved; err != nil {
+	if l.stats.moved += moved; err != nil {
 		return err
 	}
 	if missed {
-		for _, ino := range h.gathered {
-			l.doubtFile(ino)
+		for _, ino := range h.buffered {
+			l.recheckLater(ino)
 		}
 	}
-	clear(h.gathered)
+	clear(h.buffered)
 	if moved > 0 {
-		l.moves.copying.Kick()
+		l.migrator.copier.Kick()
 	}
-	if len(l.unsure) == 0 {
+	if len(l.recheck) == 0 {
 		return nil
 	}
-	if err := l.moves.o.Meta.Recheck(ctx, l.vol, slices.Collect(maps.Keys(l.unsure))...); err != nil {
+	if err := l.migrator.o.Meta.Recheck(ctx, l.vol, slices.Collect(maps.Keys(l.recheck))...); err != nil {
 		return err
 	}
-	clear(l.unsure)
+	clear(l.recheck)
 	return nil
 }
 
-// filesStep is after how many files a relayout says where it is.
+// filesStep is the number of files between progress updates.
 const filesStep = 512
 
-// rewriteFile hands on the chunks of a file that lie in segments of another
-// layout.
-func (l *layouter) rewriteFile(ctx context.Context, h *homes, ino fsapi.Ino) error {
-	return l.moves.o.Meta.FileChunks(ctx, l.vol, ino, func(p *meta.FileChunks) error {
+// rewriteFile rewrites the chunks of a file that are in segments with the wrong layout.
+func (l *relayoutRun) rewriteFile(ctx context.Context, h *rewriterSet, ino fsapi.Ino) error {
+	return l.migrator.o.Meta.FileChunks(ctx, l.vol, ino, func(p *meta.FileChunks) error {
 		refs := refsIn(p)
 		for i := range p.Extents {
 			e := &p.Extents[i]
@@ -695,181 +679,177 @@ func (l *layouter) rewriteFile(ctx context.Context, h *homes, ino fsapi.Ino) err
 	})
 }
 
-// chunkUse is a chunk's place in a file, and the copies that the file wants.
+// chunkUse is a chunk's position in a file, and the copies that the file wants.
 type chunkUse struct {
 	ino  fsapi.Ino
 	off  int64
 	want []fsapi.CopySpec
 }
 
-// rewriteChunk hands on one chunk, if it is to have other copies. alone: just
-// this file refers to it.
-func (l *layouter) rewriteChunk(ctx context.Context, h *homes, use chunkUse, c fsapi.Chunk, alone bool) error {
-	if c.Loc.Segment.IsZero() { // it is gone
+// rewriteChunk queues a chunk for rewriting if it needs other copies. exclusive means that only this file references it.
+func (l *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk, exclusive bool) error {
+	if c.Loc.Segment.IsZero() { // deleted
 		return nil
 	}
 	if c.Loc.Segment.IsJournal() {
-		return l.renewFrame(ctx, use, c, alone)
+		return l.retargetFrame(ctx, use, c, exclusive)
 	}
-	have, err := h.wants(ctx, c.Loc.Segment)
+	have, err := h.segmentWant(ctx, c.Loc.Segment)
 	if errors.Is(err, fsapi.NotExist) {
 		return l.followChunk(ctx, h, use, c)
 	}
 	if err != nil {
 		return err
 	}
-	want := l.sole(have, use.want)
-	if !alone {
+	want := l.exclusiveCopies(have, use.want)
+	if !exclusive {
 		want = fsapi.CoverCopies(have, use.want)
 	}
 	if sameCopies(have, want) {
 		if !l.guard.Rely(c.Loc, use.want) {
-			l.doubtFile(use.ino)
+			l.recheckLater(use.ino)
 		}
-		if !alone && !fsapi.Covers(use.want, have) {
-			l.spare(c.ID, use)
+		if !exclusive && !fsapi.Covers(use.want, have) {
+			l.markSurplus(c.ID, use)
 		}
 		return nil
 	}
-	if _, ok := h.gathered[c.ID]; ok { // for another file: it lies elsewhere in a moment
+	if _, ok := h.buffered[c.ID]; ok { // already buffered for another file, and about to move
 		if err := l.flush(ctx, h); err != nil {
 			return err
 		}
 		return l.followChunk(ctx, h, use, c)
 	}
-	if h.stays != nil {
-		return h.stays
+	if h.unmovable != nil {
+		return h.unmovable
 	}
-	h.moving = append(h.moving, chunkMove{c, use, want})
+	h.queued = append(h.queued, chunkMove{c, use, want})
 	return nil
 }
 
-// followChunk is rewriteChunk of one that may lie elsewhere by now, and have other references.
-func (l *layouter) followChunk(ctx context.Context, h *homes, use chunkUse, c fsapi.Chunk) error {
-	now, err := l.moves.o.Meta.ChunkRefs(ctx, l.vol, []fsapi.ChunkID{c.ID})
-	if err != nil || now[0].Loc == c.Loc { // where it lay is not on record: fsck reports that
+// followChunk calls rewriteChunk again for a chunk whose location and references may have changed.
+func (l *relayoutRun) followChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
+	current, err := l.migrator.o.Meta.ChunkRefs(ctx, l.vol, []fsapi.ChunkID{c.ID})
+	if err != nil || current[0].Loc == c.Loc { // its segment has no record, which fsck reports
 		return err
 	}
-	return l.rewriteChunk(ctx, h, use, now[0].Chunk, false)
+	return l.rewriteChunk(ctx, h, use, current[0].Chunk, false)
 }
 
-// renewFrame is rewriteChunk of one in the journal.
-func (l *layouter) renewFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, alone bool) error {
-	there, err := l.moves.copying.packing.renewFrame(ctx, l.vol, c.Loc, func(have []fsapi.CopySpec) []fsapi.CopySpec {
-		want := l.sole(have, use.want)
-		if !alone {
+// retargetFrame changes the wanted copies of a chunk in the journal.
+func (l *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.Chunk, exclusive bool) error {
+	inJournal, err := l.migrator.copier.packer.setFrameCopies(ctx, l.vol, c.Loc, func(have []fsapi.CopySpec) []fsapi.CopySpec {
+		want := l.exclusiveCopies(have, use.want)
+		if !exclusive {
 			want = fsapi.CoverCopies(have, use.want)
 		}
 		if !l.guard.Rely(c.Loc, use.want) {
-			l.doubtFile(use.ino)
+			l.recheckLater(use.ino)
 		}
 		if sameCopies(have, want) {
 			return have
 		}
 		return l.guard.Change(c.Loc, want)
 	})
-	if err != nil || there {
+	if err != nil || inJournal {
 		return err
 	}
-	l.doubtFile(use.ino) // it was packed this moment
+	l.recheckLater(use.ino) // packed concurrently
 	return nil
 }
 
-// chunkMove is a chunk that is to have other copies.
+// chunkMove is a chunk that is queued for rewriting.
 type chunkMove struct {
 	chunk fsapi.Chunk
 	use   chunkUse
 	want  []fsapi.CopySpec
 }
 
-// moveChunks reads the chunks that are to move, together, and hands them on.
-func (l *layouter) moveChunks(ctx context.Context, h *homes) error {
-	moving := h.moving
-	h.moving = nil
+// moveChunks reads the queued chunks in one batch and passes them to their rewriters.
+func (l *relayoutRun) moveChunks(ctx context.Context, h *rewriterSet) error {
+	moving := h.queued
+	h.queued = nil
 	chunks := make([]fsapi.Chunk, len(moving))
 	for i := range moving {
 		chunks[i] = moving[i].chunk
 	}
-	return l.moves.o.Store.ReadChunks(ctx, l.vol, chunks, func(i int, data []byte, err error) error {
+	return l.migrator.o.Store.ReadChunks(ctx, l.vol, chunks, func(i int, data []byte, err error) error {
 		return l.moveChunk(ctx, h, moving[i], data, err)
 	})
 }
 
-// moveChunk has a chunk written again with other copies. err is that of reading it.
-func (l *layouter) moveChunk(ctx context.Context, h *homes, m chunkMove, data []byte, err error) error {
+// moveChunk passes one chunk to its rewriter. err is the result of reading it.
+func (l *relayoutRun) moveChunk(ctx context.Context, h *rewriterSet, m chunkMove, data []byte, err error) error {
 	c, use, want := m.chunk, m.use, m.want
 	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
-		// Its segment is owed the copies, and gets them should it be readable again.
-		l.moves.o.Log.Warn("a chunk that cannot be read stays in its segment", "chunk", c.ID, "err", err)
-		s, err := l.moves.o.Meta.Segment(ctx, c.Loc.Segment)
+		// Make the copies pending on its segment, in case it becomes readable again.
+		l.migrator.o.Log.Warn("a chunk that cannot be read stays in its segment", "chunk", c.ID, "err", err)
+		s, err := l.migrator.o.Meta.Segment(ctx, c.Loc.Segment)
 		if err != nil {
-			l.doubtFile(use.ino)
-			return notGone(err)
+			l.recheckLater(use.ino)
+			return ignoreNotExist(err)
 		}
 		h.seg = fsapi.SegmentID{}
-		return l.want(ctx, s, fsapi.CoverCopies(s.Want, want))
+		return l.setWant(ctx, s, fsapi.CoverCopies(s.Want, want))
 	}
 	if err == nil {
-		h.gathered[c.ID] = use.ino
-		err = h.home(l.guard.Change(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
+		h.buffered[c.ID] = use.ino
+		err = h.rewriterFor(l.guard.Change(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
 	}
 	if err == nil {
-		err = l.moves.pace.wait(ctx, int64(c.Loc.Length))
+		err = l.migrator.limiter.wait(ctx, int64(c.Loc.Length))
 	}
 	return err
 }
 
-// homes are rewriters by the copies they write.
-type homes struct {
-	moves *moves
-	vol   fsapi.VolumeID
-	class blob.Class // all of it but the copies
-	m     map[string]*rewriter
+// rewriterSet holds one rewriter per layout.
+type rewriterSet struct {
+	migrator *migrator
+	vol      fsapi.VolumeID
+	class    blob.Class // except for Copies
+	m        map[string]*rewriter
 
-	moving   []chunkMove                 // decided on, and not read yet
-	gathered map[fsapi.ChunkID]fsapi.Ino // since the last flush, and for which file
+	queued   []chunkMove                 // not read yet
+	buffered map[fsapi.ChunkID]fsapi.Ino // since the last flush, and for which file
 
-	seg   fsapi.SegmentID // the last one asked for
-	want  []fsapi.CopySpec
-	stays error // why what is in it cannot move now
+	seg       fsapi.SegmentID // cached by segmentWant, like the next two fields
+	want      []fsapi.CopySpec
+	unmovable error // why its data cannot move now
 }
 
-// wants is what a segment should have. Chunks of one segment mostly come
-// together.
-func (h *homes) wants(ctx context.Context, id fsapi.SegmentID) ([]fsapi.CopySpec, error) {
+// segmentWant returns a segment's wanted copies. It caches one result, since consecutive chunks usually share a segment.
+func (h *rewriterSet) segmentWant(ctx context.Context, id fsapi.SegmentID) ([]fsapi.CopySpec, error) {
 	if h.seg != id {
-		s, err := h.moves.o.Meta.Segment(ctx, id)
+		s, err := h.migrator.o.Meta.Segment(ctx, id)
 		if err != nil {
 			return nil, err
 		}
-		h.seg, h.want, h.stays = id, s.Want, h.moves.copies.movable(&s, true)
+		h.seg, h.want, h.unmovable = id, s.Want, h.migrator.copies.checkMovable(&s, true)
 	}
 	return h.want, nil
 }
 
-func (h *homes) home(want []fsapi.CopySpec) *rewriter {
+func (h *rewriterSet) rewriterFor(want []fsapi.CopySpec) *rewriter {
 	key := policy.Copies(want).String()
 	w := h.m[key]
 	if w == nil {
 		class := h.class
 		class.Copies = want
-		w = h.moves.copies.rewriter(h.vol, class)
+		w = h.migrator.copies.newRewriter(h.vol, class)
 		h.m[key] = w
 	}
 	return w
 }
 
-// waiting is how much plaintext is gathered.
-func (h *homes) waiting() (n int64) {
+func (h *rewriterSet) bufferedBytes() (n int64) {
 	for _, w := range h.m {
 		n += w.bytes
 	}
 	return n
 }
 
-// flush makes what was gathered durable and says how many chunks moved, and whether some
-// did not.
-func (h *homes) flush(ctx context.Context) (moved int, missed bool, err error) {
+// flush commits all rewriters. It returns the number of chunks moved, and whether any lost a race and did not move.
+func (h *rewriterSet) flush(ctx context.Context) (moved int, missed bool, err error) {
 	for key, w := range h.m {
 		if err := w.flush(ctx); err != nil {
 			return moved, missed, err
@@ -881,7 +861,7 @@ func (h *homes) flush(ctx context.Context) (moved int, missed bool, err error) {
 	return moved, missed, nil
 }
 
-func (h *homes) abort() {
+func (h *rewriterSet) abort() {
 	for _, w := range h.m {
 		w.abort()
 	}

@@ -8,17 +8,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// rewriteKept adds the copies that the trash and snapshots lack below the top. It follows the walk of the files, so that
-// it meets those that were deleted meanwhile. It has no cursor: a job that resumes skips the chunks that are done.
-func (l *layouter) rewriteKept(ctx context.Context, h *homes, step func() error) error {
+// rewriteRetained adds the copies that data in the trash and in snapshots lacks below the root. It runs after the walk of the live
+// files, to catch those deleted meanwhile. It has no cursor: a resumed job skips the chunks that are done.
+func (l *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step func() error) error {
 	pages := 0
-	return l.moves.o.Meta.KeptChunks(ctx, l.vol, l.tops[0], func(p *meta.FileChunks) error {
+	return l.migrator.o.Meta.KeptChunks(ctx, l.vol, l.roots[0], func(p *meta.FileChunks) error {
 		for i := range p.Extents {
 			e := &p.Extents[i]
 			if c, first := p.Chunks[e.Chunk]; first {
 				delete(p.Chunks, c.ID)
 				use := chunkUse{ino: p.Ino, off: max(0, e.Off-int64(e.ChunkOff)), want: p.Copies}
-				if err := l.rewriteKeptChunk(ctx, h, use, c.Chunk); err != nil {
+				if err := l.rewriteRetainedChunk(ctx, h, use, c.Chunk); err != nil {
 					return err
 				}
 			}
@@ -26,18 +26,18 @@ func (l *layouter) rewriteKept(ctx context.Context, h *homes, step func() error)
 		if err := l.moveChunks(ctx, h); err != nil {
 			return err
 		}
-		if pages++; h.waiting() >= l.moves.o.BatchBytes || pages%filesStep == 0 {
+		if pages++; h.bufferedBytes() >= l.migrator.o.BatchBytes || pages%filesStep == 0 {
 			return step()
 		}
 		return nil
 	})
 }
 
-// rewriteKeptChunk takes no copy away, and pins none that may be evicted.
-func (l *layouter) rewriteKeptChunk(ctx context.Context, h *homes, use chunkUse, c fsapi.Chunk) error {
+// rewriteRetainedChunk only adds copies. It does not rewrite a chunk merely to pin an evictable copy.
+func (l *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
 	if at := c.Loc.Segment; !at.IsZero() && !at.IsJournal() {
-		have, err := h.wants(ctx, at)
-		if notGone(err) != nil {
+		have, err := h.segmentWant(ctx, at)
+		if ignoreNotExist(err) != nil {
 			return err
 		}
 		pinned := slices.Clone(have)

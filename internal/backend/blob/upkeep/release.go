@@ -10,39 +10,37 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A shared chunk has the copies that all its files ask for, and nothing happens to it when the
-// most demanding of them goes. Releasing finds out who still uses such chunks and gives them what
-// these ask for. The trash and snapshots keep their number of copies but pin none to a tier: where
-// the files with a name let a copy be evicted, it may be.
+// A shared chunk has the union of the copies that its files want, and keeps them when the most demanding file is
+// deleted. A release finds the remaining referrers of such chunks and reduces the copies to what those need. The trash
+// and snapshots keep their number of copies but pin none to a tier: a copy is evictable if the live files allow it.
 //
-// It reads all extents of the volume, so it is left to relayout jobs, of which one is started
-// every releaseEvery, and to Release.
+// This scans all extents of the volume, so only Release and relayout jobs do it. One such job starts every releaseEvery.
 const (
-	releaseWindow = 1 << 18 // chunks whose holders are looked for at once; some 300 bytes each
-	releaseScans  = 8       // of the extents, in one relayout
+	releaseWindow = 1 << 18 // chunks per scan for referrers; about 300 bytes each
+	releaseScans  = 8       // extent scans per relayout
 	releaseEvery  = 7 * 24 * time.Hour
 	maxPins       = 100
 )
 
-// Pin says that a file's data has more copies than it asks for, because another file shares it.
+// Pin reports that File has more copies than its policy wants, because it shares data with By.
 type Pin struct {
 	File, By fsapi.Ino
-	Want     []fsapi.CopySpec // that File asks for
-	Copies   []fsapi.CopySpec // that By asks for
+	Want     []fsapi.CopySpec // the policy of File
+	Copies   []fsapi.CopySpec // the policy of By
 }
 
-// Release lays out the files at or below an inode now, without a job, and takes from their data
-// the copies that no file asks for any more. It returns up to 100 reasons why some stay.
-func (u *moves) Release(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino) ([]Pin, error) {
-	l := &layouter{moves: u, t: unrecorded{}, vol: vol, tops: []fsapi.Ino{top}, scans: releaseScans}
-	err := l.files(ctx, []byte{layoutCount})
+// Release synchronously applies the policies at and below an inode, and removes the copies that no file wants any more.
+// It returns up to 100 reasons why some remain.
+func (u *migrator) Release(ctx context.Context, vol fsapi.VolumeID, root fsapi.Ino) ([]Pin, error) {
+	l := &relayoutRun{migrator: u, t: noProgress{}, vol: vol, roots: []fsapi.Ino{root}, scansLeft: releaseScans}
+	err := l.relayoutFiles(ctx, []byte{layoutCount})
 	return l.pins, err
 }
 
-// spare notes a chunk for release.
-func (l *layouter) spare(id fsapi.ChunkID, s chunkUse) {
-	if l.scans == 0 {
-		l.note.kept++
+// markSurplus queues a chunk for releaseSurplus.
+func (l *relayoutRun) markSurplus(id fsapi.ChunkID, s chunkUse) {
+	if l.scansLeft == 0 {
+		l.stats.kept++
 		return
 	}
 	if l.surplus == nil {
@@ -51,33 +49,33 @@ func (l *layouter) spare(id fsapi.ChunkID, s chunkUse) {
 	l.surplus[id] = s
 }
 
-// release gives the chunks that were noted what their holders ask for.
-func (l *layouter) release(ctx context.Context, h *homes) error {
-	spare := l.surplus
-	if l.surplus = nil; len(spare) == 0 {
+// releaseSurplus reduces the marked chunks to the copies that their referrers need.
+func (l *relayoutRun) releaseSurplus(ctx context.Context, h *rewriterSet) error {
+	surplus := l.surplus
+	if l.surplus = nil; len(surplus) == 0 {
 		return nil
 	}
-	l.scans--
-	found, err := l.moves.o.Meta.Holders(ctx, l.vol, slices.Collect(maps.Keys(spare)))
+	l.scansLeft--
+	found, err := l.migrator.o.Meta.Holders(ctx, l.vol, slices.Collect(maps.Keys(surplus)))
 	if err != nil {
 		return err
 	}
-	bySegment := map[fsapi.SegmentID][]*meta.Holders{}
+	bySegment := map[fsapi.SegmentID][]*meta.Referrers{}
 	for id, c := range found {
 		if c.Named > 0 && !c.Loc.Segment.IsJournal() {
 			bySegment[c.Loc.Segment] = append(bySegment[c.Loc.Segment], c)
-			l.notePins(spare[id], c)
+			l.notePins(surplus[id], c)
 		}
 	}
 	for id, chunks := range bySegment {
-		if err := notGone(l.releaseSegment(ctx, h, id, chunks, spare)); err != nil {
+		if err := ignoreNotExist(l.releaseSegment(ctx, h, id, chunks, surplus)); err != nil {
 			return err
 		}
 	}
 	return l.flush(ctx, h)
 }
 
-func (l *layouter) notePins(s chunkUse, c *meta.Holders) {
+func (l *relayoutRun) notePins(s chunkUse, c *meta.Referrers) {
 	for _, f := range c.Files {
 		known := func(p Pin) bool { return p.File == s.ino && p.By == f.Ino }
 		if len(l.pins) < maxPins && !fsapi.Covers(s.want, f.Copies) && !slices.ContainsFunc(l.pins, known) {
@@ -86,40 +84,40 @@ func (l *layouter) notePins(s chunkUse, c *meta.Holders) {
 	}
 }
 
-// releaseSegment is release for chunks of one segment. Where they are all that lives in it, and
-// need the same, only its record changes.
-func (l *layouter) releaseSegment(ctx context.Context, h *homes, id fsapi.SegmentID, chunks []*meta.Holders, spare map[fsapi.ChunkID]chunkUse) error {
-	s, err := l.moves.o.Meta.Segment(ctx, id)
+// releaseSegment releases chunks of one segment. If they are all its live data and need the same copies, only the
+// record changes.
+func (l *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsapi.SegmentID, chunks []*meta.Referrers, surplus map[fsapi.ChunkID]chunkUse) error {
+	s, err := l.migrator.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return err
 	}
 	before := len(chunks)
-	chunks = slices.DeleteFunc(chunks, func(c *meta.Holders) bool { return fsapi.Covers(l.needs(c, s.Want), s.Want) })
-	if l.note.kept += before - len(chunks); len(chunks) == 0 {
+	chunks = slices.DeleteFunc(chunks, func(c *meta.Referrers) bool { return fsapi.Covers(l.neededCopies(c, s.Want), s.Want) })
+	if l.stats.kept += before - len(chunks); len(chunks) == 0 {
 		return nil
 	}
-	slices.SortFunc(chunks, func(a, b *meta.Holders) int { return int(a.Loc.Offset) - int(b.Loc.Offset) })
-	first, same, bytes := l.needs(chunks[0], s.Want), true, int64(0)
+	slices.SortFunc(chunks, func(a, b *meta.Referrers) int { return int(a.Loc.Offset) - int(b.Loc.Offset) })
+	first, same, bytes := l.neededCopies(chunks[0], s.Want), true, int64(0)
 	for _, c := range chunks {
-		same = same && sameCopies(l.needs(c, s.Want), first)
+		same = same && sameCopies(l.neededCopies(c, s.Want), first)
 		bytes += int64(c.Loc.Length)
 	}
-	if live, err := l.references(ctx, s); err == nil && same && live.bytes == bytes {
-		return l.want(ctx, s, first)
+	if live, err := l.recordedRefs(ctx, s); err == nil && same && live.bytes == bytes {
+		return l.setWant(ctx, s, first)
 	}
-	if err := l.moves.copies.movable(&s, true); err != nil {
+	if err := l.migrator.copies.checkMovable(&s, true); err != nil {
 		return err
 	}
-	var waiting int64
+	var queued int64
 	for i, c := range chunks {
-		h.moving = append(h.moving, chunkMove{c.Chunk, spare[c.ID], l.needs(c, s.Want)})
-		if waiting += int64(c.Len); h.waiting()+waiting < l.moves.o.BatchBytes && i < len(chunks)-1 {
+		h.queued = append(h.queued, chunkMove{c.Chunk, surplus[c.ID], l.neededCopies(c, s.Want)})
+		if queued += int64(c.Len); h.bufferedBytes()+queued < l.migrator.o.BatchBytes && i < len(chunks)-1 {
 			continue
 		}
 		if err := l.moveChunks(ctx, h); err != nil {
 			return err
 		}
-		if waiting = 0; h.waiting() >= l.moves.o.BatchBytes {
+		if queued = 0; h.bufferedBytes() >= l.migrator.o.BatchBytes {
 			if err := l.flush(ctx, h); err != nil {
 				return err
 			}
@@ -128,20 +126,20 @@ func (l *layouter) releaseSegment(ctx context.Context, h *homes, id fsapi.Segmen
 	return nil
 }
 
-// needs are the copies that the holders of a chunk call for. have are those it has.
-func (l *layouter) needs(c *meta.Holders, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
+// neededCopies returns the copies that the referrers of a chunk require, given those it has.
+func (l *relayoutRun) neededCopies(c *meta.Referrers, have []fsapi.CopySpec) (want []fsapi.CopySpec) {
 	for _, f := range c.Files {
 		want = fsapi.CoverCopies(want, f.Copies)
 	}
 	if c.Named == c.Refs {
-		return l.sole(have, want)
+		return l.exclusiveCopies(have, want)
 	}
-	return keptFor(have, want)
+	return retainedCopies(have, want)
 }
 
-// keptFor are the copies of data that files want with some copies, and that the trash or a
-// snapshot has with others.
-func keptFor(have, want []fsapi.CopySpec) []fsapi.CopySpec {
+// retainedCopies returns the copies for data that live files share with the trash or a snapshot: the union of have and
+// want, evictable where want is.
+func retainedCopies(have, want []fsapi.CopySpec) []fsapi.CopySpec {
 	kept := slices.Clone(fsapi.CoverCopies(have, want))
 	for _, w := range want {
 		if i := slices.IndexFunc(kept, func(k fsapi.CopySpec) bool { return k.Tier == w.Tier }); w.Evictable {
@@ -151,7 +149,7 @@ func keptFor(have, want []fsapi.CopySpec) []fsapi.CopySpec {
 	return kept
 }
 
-// startReleases starts the relayout of each volume in which files may ask for different copies.
+// startReleases starts a relayout of each volume whose files may have different policies.
 func (u *scheduler) startReleases(ctx context.Context) error {
 	vols, err := u.o.Meta.Volumes(ctx)
 	if err != nil {
@@ -165,7 +163,7 @@ func (u *scheduler) startReleases(ctx context.Context) error {
 		if partial, err := u.o.Meta.Receiving(ctx, v.ID); err != nil || partial {
 			continue
 		}
-		if _, err := u.Runner.Start(ctx, JobRelayout, topArgs(v.ID, fsapi.RootIno), false); err != nil {
+		if _, err := u.Runner.Start(ctx, JobRelayout, relayoutArgs(v.ID, fsapi.RootIno), false); err != nil {
 			return err
 		}
 	}

@@ -12,14 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// maxVictims bounds the segments that are planned to go from one drive at a
-// time, of about 64 bytes each.
+// maxVictims bounds the evictions planned for one drive at a time, at about 64 bytes of memory each.
 const maxVictims = 1 << 14
 
-// relief is which segments go from a drive: a heap with the highest score on top,
-// so that the lowest scores that free what is needed stay, whatever the number
-// of segments.
-type relief struct {
+// evictionPlan selects the segments to evict from one drive. It is a max-heap by score that retains only the coldest
+// segments needed to free enough space, so its size does not depend on the number of segments.
+type evictionPlan struct {
 	d       drive.Drive
 	marks   Watermarks
 	need    int64 // bytes
@@ -33,23 +31,23 @@ type victim struct {
 	score float64
 }
 
-// Len, Less, Swap, Push and Pop are heap.Interface.
-func (p *relief) Len() int           { return len(p.victims) }
-func (p *relief) Less(i, j int) bool { return p.victims[i].score > p.victims[j].score }
-func (p *relief) Swap(i, j int)      { p.victims[i], p.victims[j] = p.victims[j], p.victims[i] }
+// Len, Less and Swap implement heap.Interface.
+func (p *evictionPlan) Len() int           { return len(p.victims) }
+func (p *evictionPlan) Less(i, j int) bool { return p.victims[i].score > p.victims[j].score }
+func (p *evictionPlan) Swap(i, j int)      { p.victims[i], p.victims[j] = p.victims[j], p.victims[i] }
 
-// Push is heap.Interface's.
-func (p *relief) Push(x any) { p.victims = append(p.victims, x.(victim)) }
+// Push implements heap.Interface.
+func (p *evictionPlan) Push(x any) { p.victims = append(p.victims, x.(victim)) }
 
-// Pop is heap.Interface's.
-func (p *relief) Pop() any {
+// Pop implements heap.Interface.
+func (p *evictionPlan) Pop() any {
 	last := p.victims[len(p.victims)-1]
 	p.victims = p.victims[:len(p.victims)-1]
 	return last
 }
 
-// offer takes a victim in, and lets those go that others make needless.
-func (p *relief) offer(v victim) {
+// offer adds a candidate and drops the hottest victims that are no longer needed.
+func (p *evictionPlan) offer(v victim) {
 	if p.planned >= p.need && len(p.victims) > 0 && v.score >= p.victims[0].score {
 		return
 	}
@@ -60,50 +58,49 @@ func (p *relief) offer(v victim) {
 	}
 }
 
-// above is how many bytes a drive's content is above a part of its capacity.
-func above(c drive.Capacity, part float64) int64 {
-	return c.Total - c.Avail - int64(part*float64(c.Total))
+// bytesAbove returns a drive's usage above a fraction of its capacity, negative if below.
+func bytesAbove(c drive.Capacity, fraction float64) int64 {
+	return c.Total - c.Avail - int64(fraction*float64(c.Total))
 }
 
-// overfull are the drives that must give something up, those left out that gave
-// nothing a short time ago.
-func (u *tiers) overfull(ctx context.Context) []*relief {
-	asked := u.state.wanted()
-	var list []*relief
+// overfullDrives returns an empty plan for each drive that needs eviction and is not backing off.
+func (u *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
+	requested := u.state.takeSpaceRequests()
+	var list []*evictionPlan
 	for _, d := range u.o.Drives.All() {
 		i := d.Info()
-		if !u.o.Drives.State(i.ID).Readable() || u.resting(i.ID) {
+		if !u.o.Drives.State(i.ID).Readable() || u.inBackoff(i.ID) {
 			continue
 		}
 		c, err := u.o.Drives.Capacity(ctx, i.ID)
 		if err != nil || c.Total <= 0 {
-			continue // away: nothing can go from it now
+			continue // unreachable, or of unknown size
 		}
-		m := u.o.Tiering.marks(i.Tier)
-		need := above(c, m.Low)
-		if need > 0 && (above(c, m.High) > 0 || asked[i.Tier]) {
-			list = append(list, &relief{d: d, marks: m, need: need})
+		m := u.o.Tiering.watermarksFor(i.Tier)
+		need := bytesAbove(c, m.Low)
+		if need > 0 && (bytesAbove(c, m.High) > 0 || requested[i.Tier]) {
+			list = append(list, &evictionPlan{d: d, marks: m, need: need})
 		}
 	}
 	return list
 }
 
-// resting reports whether a drive was looked after in vain and nothing has
-// changed since.
-func (u *tiers) resting(id fsapi.DriveID) bool {
-	r := u.state.rest[id]
+// inBackoff reports whether eviction recently failed to free enough on a drive. Newly copied parts shorten the backoff,
+// since they may make more copies evictable.
+func (u *tierManager) inBackoff(id fsapi.DriveID) bool {
+	r := u.state.backoff[id]
 	if r == nil {
 		return false
 	}
 	until := r.until
-	if r.copied != u.count.partsCopied.Load() && r.pause > restFirst {
-		until = until.Add(restFirst - r.pause)
+	if r.copied != u.count.partsCopied.Load() && r.pause > minEvictionBackoff {
+		until = until.Add(minEvictionBackoff - r.pause)
 	}
 	return u.o.Clock.Now().Before(until)
 }
 
-// propose offers a copy to the plans of its drives.
-func (u *tiers) propose(full []*relief, s *fsapi.Segment, c *fsapi.CopyPlace, now time.Time) {
+// offerVictim offers a copy to the plans of its drives.
+func (u *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fsapi.CopyPlace, now time.Time) {
 	for _, p := range full {
 		n := slices.Index(c.Drives, p.d.Info().ID)
 		if n < 0 {
@@ -114,49 +111,49 @@ func (u *tiers) propose(full []*relief, s *fsapi.Segment, c *fsapi.CopyPlace, no
 	}
 }
 
-// relieve evicts what is planned, the lowest score first, until the drive is
-// down at its low watermark by a new measurement: others may share its space.
-func (u *tiers) relieve(ctx context.Context, p *relief, r *TierReport) error {
+// evictPlanned evicts the victims, coldest first, until the drive reaches its low watermark. It measures the drive
+// before each, because other data may share the disk.
+func (u *tierManager) evictPlanned(ctx context.Context, p *evictionPlan, r *TierReport) error {
 	i := p.d.Info()
 	slices.SortFunc(p.victims, func(a, b victim) int { return cmp.Compare(a.score, b.score) })
 	low := false
 	for _, v := range p.victims {
-		if low = u.isLow(ctx, p); low {
+		if low = u.reachedLowMark(ctx, p); low {
 			break
 		}
 		s, err := u.o.Meta.Segment(ctx, v.seg)
 		if err != nil {
 			continue // deleted meanwhile
 		}
-		u.evict(ctx, &s, i.Tier, r, new(int))
+		u.tryEvict(ctx, &s, i.Tier, r, new(int))
 		if err := ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "evict from drive "+i.Name)
 		}
 	}
-	if low || u.isLow(ctx, p) {
-		delete(u.state.rest, i.ID)
+	if low || u.reachedLowMark(ctx, p) {
+		delete(u.state.backoff, i.ID)
 		return nil
 	}
 	if len(p.victims) < maxVictims {
 		r.Full = append(r.Full, i.Name)
-		u.restOf(i.ID)
+		u.extendBackoff(i.ID)
 	}
 	return nil
 }
 
-func (u *tiers) isLow(ctx context.Context, p *relief) bool {
+func (u *tierManager) reachedLowMark(ctx context.Context, p *evictionPlan) bool {
 	c, err := u.o.Drives.Capacity(ctx, p.d.Info().ID)
-	return err == nil && above(c, p.marks.Low) <= 0
+	return err == nil && bytesAbove(c, p.marks.Low) <= 0
 }
 
-// restOf leaves a drive alone for a while, longer each time.
-func (u *tiers) restOf(id fsapi.DriveID) {
-	r := u.state.rest[id]
+// extendBackoff suspends eviction from a drive, for twice as long each time.
+func (u *tierManager) extendBackoff(id fsapi.DriveID) {
+	r := u.state.backoff[id]
 	if r == nil {
-		r = &rest{pause: restFirst / 2}
-		u.state.rest[id] = r
+		r = &evictionBackoff{pause: minEvictionBackoff / 2}
+		u.state.backoff[id] = r
 	}
-	r.pause = min(2*r.pause, restMost)
+	r.pause = min(2*r.pause, maxEvictionBackoff)
 	r.until = u.o.Clock.Now().Add(r.pause)
 	r.copied = u.count.partsCopied.Load()
 }

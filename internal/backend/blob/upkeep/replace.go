@@ -26,10 +26,10 @@ func checkReplace(args []string) ([]string, error) {
 	return []string{from.String(), to.String()}, err
 }
 
-// runReplace moves what a drive holds to the one that takes its place. Each part is
-// read from wherever that works best: the old drive, its partners, or shards. What
-// has least else goes first. It ends when nothing is recorded on the old drive.
-func (u *moves) runReplace(ctx context.Context, t *job.Task) error {
+// runReplace moves the data of a drive to its replacement, least redundant segments first. Each part is read from the
+// best source: the old drive, another replica, or shards. The old drive is removed only after a full pass finds no
+// record that lists it.
+func (u *migrator) runReplace(ctx context.Context, t *job.Task) error {
 	args, err := checkReplace(t.Args())
 	if err != nil {
 		return err
@@ -37,87 +37,87 @@ func (u *moves) runReplace(ctx context.Context, t *job.Task) error {
 	from, _ := fsapi.ParseDriveID(args[0])
 	to, _ := fsapi.ParseDriveID(args[1])
 	if len(t.Cursor()) == 0 {
-		if err := u.totalOn(ctx, t, from); err != nil {
+		if err := u.reportDriveTotal(ctx, t, from); err != nil {
 			return err
 		}
 	}
 	prefix, after := cursorSegment(t.Cursor(), 1)
 	for pass := min(int(prefix[0]), passRest); ; pass = min(pass+1, passRest) {
-		r := replacing{moves: u, from: from, to: to, pass: pass}
-		m := mover{moves: u, t: t}
-		err := u.walk(ctx, t, []byte{byte(pass)}, after, func(s *meta.SegmentUse) bool { return holds(&s.Segment, from) }, func(page []meta.SegmentUse) (int64, int64, error) {
-			return m.move(ctx, page, func(s *meta.SegmentUse) (bool, error) { return r.move(ctx, s) })
+		r := replacePass{migrator: u, from: from, to: to, pass: pass}
+		m := pageMover{migrator: u, t: t}
+		err := u.walkSegments(ctx, t, []byte{byte(pass)}, after, func(s *meta.SegmentUse) bool { return hasPartOn(&s.Segment, from) }, func(page []meta.SegmentUse) (int64, int64, error) {
+			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) { return r.moveSegment(ctx, s) })
 		})
-		whole := after.IsZero()
+		fullPass := after.IsZero()
 		after = fsapi.SegmentID{}
 		if err != nil {
 			return err
 		}
 		if pass < passRest {
-			continue // what failed is tried again
+			continue // the next pass retries failures
 		}
-		if err := u.collector.dropUnreadable(ctx, &CollectReport{unreadable: r.dead}); err != nil {
+		if err := u.collector.deleteUnreadableSegments(ctx, &CollectReport{unreadable: r.dead}); err != nil {
 			return err
 		}
 		if n := r.lost.Load(); n > 0 {
-			return errors.Join(m.verdict(nil, "segments could not be copied"), fsapi.Errorf(fsapi.Corrupt,
+			return errors.Join(m.jobError(nil, "segments could not be copied"), fsapi.Errorf(fsapi.Corrupt,
 				"%d segments cannot be read without the old drive: bring it back, or accept their loss with 'strake drive remove --lose'", n))
 		}
-		if err := m.verdict(nil, "segments could not be copied"); err != nil {
+		if err := m.jobError(nil, "segments could not be copied"); err != nil {
 			return err
 		}
-		if whole && r.held.Load() == 0 {
+		if fullPass && r.found.Load() == 0 {
 			t.Note("everything is copied: the old disk can be removed")
 			return u.o.Forget(ctx, from)
 		}
 	}
 }
 
-// replacing is one pass over all segments.
-type replacing struct {
-	moves    *moves
+// replacePass is one pass over all segments.
+type replacePass struct {
+	migrator *migrator
 	from, to fsapi.DriveID
 	pass     int
-	held     atomic.Int64 // segments that had something on the old drive
+	found    atomic.Int64 // segments with a part on the old drive
 	lost     atomic.Int64 // of these, the ones that cannot be read
 
 	mu   sync.Mutex
-	dead []fsapi.Segment // that cannot be read, with nothing counted live in them; guarded by mu
+	dead []fsapi.Segment // unreadable segments without live data; guarded by mu
 }
 
-// move copies what the old drive holds of a segment. What is about to be deleted goes
-// along: its record would name the old drive for as long as that takes.
-func (r *replacing) move(ctx context.Context, s *meta.SegmentUse) (bool, error) {
-	u := r.moves
-	if !holds(&s.Segment, r.from) {
+// moveSegment moves a segment's parts off the old drive. It also moves condemned segments, whose records would
+// otherwise list the drive until they are deleted.
+func (r *replacePass) moveSegment(ctx context.Context, s *meta.SegmentUse) (bool, error) {
+	u := r.migrator
+	if !hasPartOn(&s.Segment, r.from) {
 		return false, nil
 	}
-	// How many more drives it outlives once the old one is gone; -1: none.
+	// Defer segments with enough redundancy elsewhere to a later pass.
 	if left := u.copies.tolerance(&s.Segment, r.from); r.pass != passRest && left+1 > r.pass {
 		return false, nil
 	}
-	r.held.Add(1)
+	r.found.Add(1)
 	if u.copies.tolerance(&s.Segment, 0) < 0 {
-		return r.unreadable(ctx, s)
+		return r.noteUnreadable(ctx, s)
 	}
 	if !s.Condemned.IsZero() {
 		if err := u.o.Meta.Absolve(ctx, s.ID); err != nil {
 			return true, err
 		}
 	}
-	err := u.copies.Leave(ctx, s.ID, r.from, r.to)
+	err := u.copies.MoveOff(ctx, s.ID, r.from, r.to)
 	if errors.Is(err, fsapi.Exist) || errors.Is(err, fsapi.NoSpace) {
-		err = u.copies.Leave(ctx, s.ID, r.from, 0) // the new drive has a part already, or is full
+		err = u.copies.MoveOff(ctx, s.ID, r.from, 0) // the new drive has a part already, or is full
 	}
-	if moved := (*movedError)(nil); errors.As(err, &moved) { // as by a repair: the next pass looks again
+	if moved := (*movedError)(nil); errors.As(err, &moved) { // for example by a repair; the next pass checks again
 		return false, nil
 	}
 	return true, err
 }
 
-// unreadable takes in a segment that no drive can read now. Of one in which nothing is
-// counted live the record may go, once all metadata proves that nothing refers to it.
-func (r *replacing) unreadable(ctx context.Context, s *meta.SegmentUse) (bool, error) {
+// noteUnreadable counts an unreadable segment as lost. If it has no live data, it is condemned instead, to be deleted
+// once a full metadata scan finds no reference to it.
+func (r *replacePass) noteUnreadable(ctx context.Context, s *meta.SegmentUse) (bool, error) {
 	if r.pass != passRest {
 		return false, nil
 	}
@@ -125,8 +125,8 @@ func (r *replacing) unreadable(ctx context.Context, s *meta.SegmentUse) (bool, e
 		r.lost.Add(1)
 		return false, nil
 	}
-	if err := r.moves.o.Meta.Condemn(ctx, s.ID); err != nil {
-		return true, notGone(err)
+	if err := r.migrator.o.Meta.Condemn(ctx, s.ID); err != nil {
+		return true, ignoreNotExist(err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,26 +15,26 @@ import (
 // to spin up.
 const probeTimeout = time.Minute
 
-// RetainedOn calls fn for each retained file with data in the segments, until fn returns false.
-// readable says that one of the drives answers and still has some of that data. The drives are
-// asked whatever their recorded state is, since an administrator can change that.
-func (u *copies) RetainedOn(ctx context.Context, drives []fsapi.DriveID, segments map[fsapi.SegmentID]bool, fn func(f meta.AffectedFile, readable bool) bool) error {
-	p := &prober{u: u, drives: slices.Clone(drives), found: map[fsapi.SegmentID]bool{}}
+// RetainedOn calls fn, until it returns false, for each file under retention (WORM) with data in the segments. readable
+// means that one of the drives can still read some of that data. The drives are probed regardless of their recorded
+// state, which an administrator could change to evade retention.
+func (u *copyManager) RetainedOn(ctx context.Context, drives []fsapi.DriveID, segments map[fsapi.SegmentID]bool, fn func(f meta.AffectedFile, readable bool) bool) error {
+	p := &segmentProber{u: u, drives: slices.Clone(drives), found: map[fsapi.SegmentID]bool{}}
 	err := u.o.Meta.FilesIn(ctx, segments, func(f meta.AffectedFile) bool {
-		return !f.Retained || fn(f, slices.ContainsFunc(f.Segments, func(id fsapi.SegmentID) bool { return p.has(ctx, id) }))
+		return !f.Retained || fn(f, slices.ContainsFunc(f.Segments, func(id fsapi.SegmentID) bool { return p.canReadSegment(ctx, id) }))
 	})
 	return errors.Join(err, p.err, ctx.Err()) // a probe that was cancelled proves nothing
 }
 
-// prober finds out which segments some drives can still read.
-type prober struct {
-	u      *copies
+// segmentProber finds out which segments some drives can still read.
+type segmentProber struct {
+	u      *copyManager
 	drives []fsapi.DriveID          // without those that timed out
 	found  map[fsapi.SegmentID]bool // of the segments that were probed
 	err    error                    // of reading the metadata
 }
 
-func (p *prober) has(ctx context.Context, id fsapi.SegmentID) bool {
+func (p *segmentProber) canReadSegment(ctx context.Context, id fsapi.SegmentID) bool {
 	if found, known := p.found[id]; known {
 		return found
 	}
@@ -47,16 +47,16 @@ func (p *prober) has(ctx context.Context, id fsapi.SegmentID) bool {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for part, d := range c.Drives {
-			found = found || slices.Contains(p.drives, d) && p.reads(ctx, d, blob.PartName(id, c, part))
+			found = found || slices.Contains(p.drives, d) && p.canReadBlob(ctx, d, blob.PartName(id, c, part))
 		}
 	}
 	p.found[id] = found
 	return found
 }
 
-// reads reports whether a blob can be read from a drive. Stat alone misses a failing disk, and
+// canReadBlob reports whether a blob can be read from a drive. Stat alone misses a failing disk, and
 // ReadAt alone may be answered by a cache.
-func (p *prober) reads(ctx context.Context, id fsapi.DriveID, name string) bool {
+func (p *segmentProber) canReadBlob(ctx context.Context, id fsapi.DriveID, name string) bool {
 	d, err := p.u.o.Drives.Drive(id)
 	if err != nil {
 		return false

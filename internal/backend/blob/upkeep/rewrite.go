@@ -9,31 +9,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// rewriter gathers chunks of one volume and class, writes them as new segments
-// and points their records there.
+// rewriter buffers chunks of one volume and class, writes them to new segments and relocates their records. A record
+// changes only after the new segment is durable and as redundant as the old one.
 type rewriter struct {
-	copies *copies
-	vol    fsapi.VolumeID
-	class  blob.Class
-	b      *blob.Batch
-	bytes  int64 // plaintext in b
-	most   int64 // of it, before it is written
-	from   map[fsapi.ChunkID]fsapi.Location
-	moved  int
+	copies   *copyManager
+	vol      fsapi.VolumeID
+	class    blob.Class
+	b        *blob.Batch
+	bytes    int64 // plaintext in b
+	maxBytes int64 // flush threshold
+	from     map[fsapi.ChunkID]fsapi.Location
+	moved    int
 
-	// sure: the journal counts as a copy on each tier that is wanted: see cover.
-	sure bool
-	// inherits: new segments want what their sources want by the time they take their place.
-	inherits bool
-	// missed: a chunk was not relocated, since it had moved or gone meanwhile.
+	// ackRemote makes journal frames count as stored on all wanted tiers: see redundancy.go.
+	ackRemote bool
+	// inheritWant adds the sources' Want, as of the commit, to the new segments.
+	inheritWant bool
+	// missed is set if a chunk was not relocated because it was moved or deleted concurrently.
 	missed bool
 }
 
-func (u *copies) rewriter(vol fsapi.VolumeID, class blob.Class) *rewriter {
-	return &rewriter{copies: u, vol: vol, class: class, most: u.o.BatchBytes}
+func (u *copyManager) newRewriter(vol fsapi.VolumeID, class blob.Class) *rewriter {
+	return &rewriter{copies: u, vol: vol, class: class, maxBytes: u.o.BatchBytes}
 }
 
-// add takes a chunk that lies at from. data is the rewriter's from then on.
+// add buffers a chunk that is currently stored at from. It takes ownership of data.
 func (w *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Location, ino fsapi.Ino, off int64, data []byte) error {
 	if w.b == nil {
 		w.b = w.copies.o.Store.NewRepack(ctx, w.vol, w.class)
@@ -49,14 +49,14 @@ func (w *rewriter) add(ctx context.Context, id fsapi.ChunkID, from fsapi.Locatio
 	w.from[id] = from
 	w.bytes += int64(len(data))
 	w.copies.count.bytesMoved.Add(uint64(len(data)))
-	if w.bytes >= w.most {
+	if w.bytes >= w.maxBytes {
 		return w.flush(ctx)
 	}
 	return nil
 }
 
-// flush makes what was gathered durable, as safe as it was, and relocates it. Where
-// that cannot be now it stays where it lies, and the error is postponed.
+// flush writes the buffered chunks and relocates them. If their redundancy cannot be matched now, it leaves them in
+// place and returns a postponedError.
 func (w *rewriter) flush(ctx context.Context) error {
 	if w.b == nil {
 		return nil
@@ -76,12 +76,12 @@ func (w *rewriter) flush(ctx context.Context) error {
 			sources[to] = append(sources[to], from.Segment)
 		}
 	}
-	stay, err := w.stay(ctx, sources)
+	required, err := w.requiredTiers(ctx, sources)
 	if err == nil {
-		err = w.copies.cover(ctx, st.Segments, stay)
+		err = w.copies.matchRedundancy(ctx, st.Segments, required)
 	}
 	if err != nil {
-		w.copies.abandon(ctx, st.Segments)
+		w.copies.discardSegments(ctx, st.Segments)
 		return err
 	}
 	n, err := w.relocate(ctx, st.Segments, moves, sources)
@@ -94,18 +94,18 @@ func (w *rewriter) flush(ctx context.Context) error {
 	return err
 }
 
-// relocate records the new segments. A relayout may have asked more of a source since it was read.
+// relocate commits the new segments. A relayout may have raised a source's Want since it was read.
 func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []fsapi.Moved, sources map[fsapi.SegmentID][]fsapi.SegmentID) (int, error) {
-	if w.inherits {
-		give, err := w.copies.wants.take(ctx)
+	if w.inheritWant {
+		unlock, err := w.copies.wantMu.lock(ctx)
 		if err != nil {
 			return 0, err
 		}
-		defer give()
+		defer unlock()
 		for i := range segs {
 			for _, id := range sources[segs[i].ID] {
 				from, err := w.copies.o.Meta.Segment(ctx, id)
-				if notGone(err) != nil {
+				if ignoreNotExist(err) != nil {
 					return 0, err
 				}
 				segs[i].Want = fsapi.CoverCopies(segs[i].Want, from.Want)
@@ -115,42 +115,42 @@ func (w *rewriter) relocate(ctx context.Context, segs []fsapi.Segment, moves []f
 	return w.copies.o.Meta.Relocate(ctx, w.vol, segs, moves)
 }
 
-// stay are the tiers on which what a new segment is made of has copies that stay.
-func (w *rewriter) stay(ctx context.Context, sources map[fsapi.SegmentID][]fsapi.SegmentID) (map[fsapi.SegmentID][]string, error) {
+// requiredTiers returns, for each new segment, the tiers on which its sources have pinned copies.
+func (w *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentID][]fsapi.SegmentID) (map[fsapi.SegmentID][]string, error) {
 	known := map[fsapi.SegmentID][]string{}
-	stay := make(map[fsapi.SegmentID][]string, len(sources))
+	required := make(map[fsapi.SegmentID][]string, len(sources))
 	for to, from := range sources {
 		for _, id := range from {
 			tiers, ok := known[id]
 			if !ok {
 				var err error
-				if tiers, err = w.tiers(ctx, id); err != nil {
+				if tiers, err = w.sourceTiers(ctx, id); err != nil {
 					return nil, err
 				}
 				known[id] = tiers
 			}
-			stay[to] = union(stay[to], tiers)
+			required[to] = union(required[to], tiers)
 		}
 	}
-	return stay, nil
+	return required, nil
 }
 
-// tiers are those on which one source has copies that stay.
-func (w *rewriter) tiers(ctx context.Context, id fsapi.SegmentID) ([]string, error) {
+// sourceTiers returns the tiers on which one source has pinned copies.
+func (w *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]string, error) {
 	if id.IsJournal() {
-		if w.sure {
+		if w.ackRemote {
 			return pinnedTiers(w.class.Copies), nil
 		}
 		return nil, nil
 	}
 	s, err := w.copies.o.Meta.Segment(ctx, id)
 	if err != nil {
-		return nil, notGone(err)
+		return nil, ignoreNotExist(err)
 	}
-	return w.copies.stays(&s), nil
+	return w.copies.durableTiers(&s), nil
 }
 
-// union adds to a list what it has not.
+// union appends the elements of more that list lacks.
 func union(list, more []string) []string {
 	for _, m := range more {
 		if !slices.Contains(list, m) {
@@ -160,7 +160,7 @@ func union(list, more []string) []string {
 	return list
 }
 
-// abort drops what was gathered.
+// abort discards the buffered chunks.
 func (w *rewriter) abort() {
 	if w.b != nil {
 		w.b.Abort()
@@ -168,23 +168,22 @@ func (w *rewriter) abort() {
 	}
 }
 
-// classOf is how a volume wants data stored, or the default where it is gone
-// already.
-func (u *means) classOf(ctx context.Context, vol fsapi.VolumeID) (blob.Class, error) {
+// classOf returns a volume's storage class, or the default if the volume was deleted.
+func (u *sharedState) classOf(ctx context.Context, vol fsapi.VolumeID) (blob.Class, error) {
 	p, err := u.o.Meta.VolumePolicy(ctx, vol)
 	return blob.ClassOf(p), err
 }
 
-// Doubt is something that was kept because it could not be proven dead.
-type Doubt struct {
-	Segment fsapi.SegmentID // zero where the name is none of a segment
-	Drive   fsapi.DriveID   // zero where it is not about one drive
-	Name    string          // of the blob, where Segment is zero
+// SkippedItem is a segment or blob that was kept because it could not be proven dead or could not be read.
+type SkippedItem struct {
+	Segment fsapi.SegmentID // zero if the blob is not part of a segment
+	Drive   fsapi.DriveID   // zero if no single drive is concerned
+	Name    string          // of the blob, if Segment is zero
 	Err     error
 }
 
-// String says what was kept and why.
-func (d Doubt) String() string {
+// String names the item and the reason for keeping it.
+func (d SkippedItem) String() string {
 	what := d.Name
 	if !d.Segment.IsZero() {
 		what = "segment " + d.Segment.String()
@@ -195,10 +194,10 @@ func (d Doubt) String() string {
 	return what + ": " + d.Err.Error()
 }
 
-func (u *means) doubt(list *[]Doubt, d Doubt) {
-	u.count.doubts.Add(1)
-	x := trouble{segment: d.Segment, text: d.String(), met: u.o.Clock.Now()}
-	if u.doubts.meet(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
+func (u *sharedState) reportSkipped(list *[]SkippedItem, d SkippedItem) {
+	u.count.skipped.Add(1)
+	x := skippedEntry{segment: d.Segment, text: d.String(), lastSeen: u.o.Clock.Now()}
+	if u.skipped.add(fmt.Sprint(d.Segment, d.Drive, d.Name), x) {
 		u.o.Log.Warn("kept because it may still be needed", "what", x.text)
 	}
 	*list = append(*list, d)

@@ -16,57 +16,55 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Intervals of the watch.
+// Intervals of the scheduler.
 const (
-	watchTick  = 10 * time.Second // between looks at what is due
-	watchAgain = 10 * time.Minute // before a job that failed for a drive is started again
-	watchEmpty = 24 * time.Hour   // at most between looks whether a drive holds something after all
+	schedulerTick     = 10 * time.Second // between checks for due jobs
+	failedJobRetry    = 10 * time.Minute // before a failed job is restarted
+	emptyDriveRecheck = 24 * time.Hour   // longest interval between checks that a drive is still empty
 )
 
-// timetable is when jobs were last started by themselves and since when drives
-// are away. It is kept as JSON in the setting scheduleSetting, so that a restart
-// neither forgets nor repeats: times in milliseconds since the Unix epoch.
-type timetable struct {
-	Form int              `json:"form"` // 1
-	Last map[string]int64 `json:"last"` // by name of the entry
-	Away map[string]int64 `json:"away"` // by id of the drive
-	// Tiers is what the automatic rebalance knows, by tier. Earlier releases drop it.
+// scheduleState records when each periodic job last started and when each drive went offline, in Unix milliseconds. It
+// is stored as JSON in scheduleSetting, so that a restart neither skips nor repeats jobs.
+type scheduleState struct {
+	Format  int              `json:"form"` // 1
+	Last    map[string]int64 `json:"last"` // by name of the entry
+	Offline map[string]int64 `json:"away"` // by id of the drive
+	// Tiers is the state of automatic rebalancing. Earlier releases drop it.
 	Tiers map[string]tierDrives `json:"tiers,omitzero"`
 }
 
 const (
-	timetableForm   = 1
+	scheduleFormat  = 1
 	scheduleSetting = "jobs/schedule"
 )
 
-// parseTimetable reads a timetable: fsapi.Corrupt. One of another form is empty.
-func parseTimetable(b []byte) (timetable, error) {
-	t := timetable{}
+// parseSchedule returns fsapi.Corrupt for invalid JSON, and an empty state for an unknown format version.
+func parseSchedule(b []byte) (scheduleState, error) {
+	t := scheduleState{}
 	if err := json.Unmarshal(b, &t); err != nil {
-		return timetable{Form: timetableForm}, fsapi.Wrap(fsapi.Corrupt, err, "read the schedule of jobs")
+		return scheduleState{Format: scheduleFormat}, fsapi.Wrap(fsapi.Corrupt, err, "read the schedule of jobs")
 	}
-	if t.Form != timetableForm {
-		t = timetable{}
+	if t.Format != scheduleFormat {
+		t = scheduleState{}
 	}
-	t.Form = timetableForm
+	t.Format = scheduleFormat
 	return t, nil
 }
 
-// due is an entry of the schedule.
-type due struct {
+type periodicJob struct {
 	name  string // stored
 	every time.Duration
 	start func(context.Context) error
 }
 
-func (u *scheduler) schedule() []due {
+func (u *scheduler) periodicJobs() []periodicJob {
 	job := func(kind string, args ...string) func(context.Context) error {
 		return func(ctx context.Context) error {
 			_, err := u.Runner.Start(ctx, kind, args, false)
 			return err
 		}
 	}
-	return []due{
+	return []periodicJob{
 		{name: "orphans", every: u.o.OrphanEvery, start: job(JobOrphans)},
 		{name: "spread", every: u.o.SpreadEvery, start: job(JobSpread)},
 		{name: "scrub shallow", every: u.o.ScrubEvery, start: job(JobScrub, "shallow")},
@@ -75,94 +73,88 @@ func (u *scheduler) schedule() []due {
 	}
 }
 
-// watch is what DriveChanged said and what was made of it. Safe for concurrent
-// use.
-type watch struct {
-	kick chan struct{} // holds a token when there is news
+// driveTracker queues drive state changes and tracks the jobs that they require. Safe for concurrent use.
+type driveTracker struct {
+	kick chan struct{} // wakes runScheduler
 
-	mu   sync.Mutex
-	news map[fsapi.DriveID]drive.State // not looked at yet; guarded by mu
-	room bool                          // there may be some for what failed; guarded by mu
+	mu      sync.Mutex
+	changes map[fsapi.DriveID]drive.State // not handled yet; guarded by mu
+	retry   bool                          // restart failed jobs now; guarded by mu
 
-	// The rest belongs to the goroutine of runWatch.
-	table timetable
-	wants map[fsapi.DriveID]drive.State // drives that need a job
-	tried map[fsapi.DriveID]time.Time   // when one was last started
-	// empty is how long to wait for drives that held nothing. Only a write that was under way can change that, and each look
-	// reads the records of all segments.
-	empty map[fsapi.DriveID]time.Duration
-	back  map[fsapi.DriveID]bool // drives that returned, for which a verification that failed is started again at once
+	// The rest belongs to the goroutine of runScheduler.
+	stored  scheduleState
+	needJob map[fsapi.DriveID]drive.State
+	tried   map[fsapi.DriveID]time.Time // when a job was last started
+	// emptyBackoff delays the next check of a drive that was found empty. Only a write in flight can change that, and
+	// each check scans all segment records.
+	emptyBackoff map[fsapi.DriveID]time.Duration
+	returned     map[fsapi.DriveID]bool // drives whose failed verification is restarted at once
 }
 
-func newWatch() *watch {
-	return &watch{
-		kick: make(chan struct{}, 1), back: make(map[fsapi.DriveID]bool), news: make(map[fsapi.DriveID]drive.State),
-		wants: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), empty: make(map[fsapi.DriveID]time.Duration),
+func newDriveTracker() *driveTracker {
+	return &driveTracker{
+		kick: make(chan struct{}, 1), returned: make(map[fsapi.DriveID]bool), changes: make(map[fsapi.DriveID]drive.State),
+		needJob: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), emptyBackoff: make(map[fsapi.DriveID]time.Duration),
 	}
 }
 
-// DriveChanged says that a drive has another state, after blob.DriveSet has. At
-// the start it is called for every recorded drive that is not online. What
-// follows is done by Run:
+// DriveChanged reports a drive's new state, which blob.DriveSet must already have. At startup, call it for every
+// recorded drive that is not online. It does not block. Run then reacts:
 //
-//	offline   what would not outlive another lost drive is made anew at once,
-//	          the rest when the drive stays away for Options.RepairAfter
-//	retired   all it held is made anew
-//	draining  all it holds is moved elsewhere
-//	else      the jobs for it are cancelled
-//
-// It does not block.
+//   - offline: segments that would not survive another failure are rebuilt at once, the rest after Options.RepairAfter
+//   - retired: all its data is rebuilt
+//   - draining: all its data is moved to other drives
+//   - otherwise: the drive's jobs are cancelled
 func (u *scheduler) DriveChanged(id fsapi.DriveID, st drive.State) {
-	w := u.watch
+	w := u.drives
 	w.mu.Lock()
-	w.news[id] = st
+	w.changes[id] = st
 	w.mu.Unlock()
-	w.look()
+	w.wake()
 }
 
-// again has jobs for drives that failed started once more, now.
-func (w *watch) again() {
+func (w *driveTracker) retryFailedJobs() {
 	w.mu.Lock()
-	w.room = true
+	w.retry = true
 	w.mu.Unlock()
-	w.look()
+	w.wake()
 }
 
-func (w *watch) look() {
+func (w *driveTracker) wake() {
 	select {
 	case w.kick <- struct{}{}:
 	default:
 	}
 }
 
-// runWatch starts jobs when they are due or a drive calls for them.
-func (u *scheduler) runWatch(ctx context.Context) {
+// runScheduler starts periodic jobs and the jobs that drive states require, until ctx ends.
+func (u *scheduler) runScheduler(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := u.loadTimetable(ctx)
+		err := u.loadSchedule(ctx)
 		if err == nil {
 			break
 		}
 		u.o.Log.Error("the schedule of jobs cannot be read; trying again", "err", err)
-		_ = clock.Sleep(ctx, u.o.Clock, watchTick)
+		_ = clock.Sleep(ctx, u.o.Clock, schedulerTick)
 	}
-	said := ""
+	lastErr := ""
 	for ctx.Err() == nil {
-		if err := u.attend(ctx); ctx.Err() == nil {
-			said = u.say(said, err, "a job that is due could not be started; trying again")
+		if err := u.scheduleOnce(ctx); ctx.Err() == nil {
+			lastErr = u.logIfChanged(lastErr, err, "a job that is due could not be started; trying again")
 		}
 		select {
 		case <-ctx.Done():
-		case <-u.watch.kick:
-		case <-u.o.Clock.After(watchTick):
+		case <-u.drives.kick:
+		case <-u.o.Clock.After(schedulerTick):
 		}
 	}
 }
 
-func (u *scheduler) loadTimetable(ctx context.Context) error {
+func (u *scheduler) loadSchedule(ctx context.Context) error {
 	b, err := u.o.Meta.Setting(ctx, scheduleSetting)
-	t := timetable{Form: timetableForm}
+	t := scheduleState{Format: scheduleFormat}
 	if err == nil {
-		t, err = parseTimetable(b)
+		t, err = parseSchedule(b)
 	}
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
@@ -170,33 +162,31 @@ func (u *scheduler) loadTimetable(ctx context.Context) error {
 	if t.Last == nil {
 		t.Last = make(map[string]int64)
 	}
-	if t.Away == nil {
-		t.Away = make(map[string]int64)
+	if t.Offline == nil {
+		t.Offline = make(map[string]int64)
 	}
-	u.watch.table = t
+	u.drives.stored = t
 	return nil
 }
 
-func (u *scheduler) saveTimetable(ctx context.Context) error {
-	b, err := json.Marshal(u.watch.table)
+func (u *scheduler) saveSchedule(ctx context.Context) error {
+	b, err := json.Marshal(u.drives.stored)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "save the schedule of jobs")
 	}
 	return u.o.Meta.PutSetting(ctx, scheduleSetting, b)
 }
 
-// attend looks once at the news and at what is due.
-func (u *scheduler) attend(ctx context.Context) error {
-	return errors.Join(u.heed(ctx), u.mind(ctx), u.startDue(ctx), u.rebalanceDue(ctx))
+func (u *scheduler) scheduleOnce(ctx context.Context) error {
+	return errors.Join(u.handleDriveChanges(ctx), u.startDriveJobs(ctx), u.startPeriodicJobs(ctx), u.startDueRebalances(ctx))
 }
 
-// startDue starts the entries of the schedule that are due. One that never was
-// is due an interval from now.
-func (u *scheduler) startDue(ctx context.Context) error {
+// startPeriodicJobs starts the periodic jobs that are due. A job that never ran first becomes due one interval from now.
+func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
 	now := u.o.Clock.Now()
 	changed := false
-	for _, d := range u.schedule() {
-		last, ok := u.watch.table.Last[d.name]
+	for _, d := range u.periodicJobs() {
+		last, ok := u.drives.stored.Last[d.name]
 		age := now.Sub(time.UnixMilli(last))
 		if d.every < 0 || ok && age >= 0 && age < d.every {
 			continue
@@ -206,31 +196,31 @@ func (u *scheduler) startDue(ctx context.Context) error {
 				return err
 			}
 		}
-		u.watch.table.Last[d.name], changed = now.UnixMilli(), true
+		u.drives.stored.Last[d.name], changed = now.UnixMilli(), true
 	}
 	if !changed {
 		return nil
 	}
-	return u.saveTimetable(ctx)
+	return u.saveSchedule(ctx)
 }
 
-// heed takes in what DriveChanged said.
-func (u *scheduler) heed(ctx context.Context) error {
-	w := u.watch
+// handleDriveChanges processes the changes queued by DriveChanged.
+func (u *scheduler) handleDriveChanges(ctx context.Context) error {
+	w := u.drives
 	w.mu.Lock()
-	news, room := w.news, w.room
-	w.news, w.room = make(map[fsapi.DriveID]drive.State), false
+	changes, retry := w.changes, w.retry
+	w.changes, w.retry = make(map[fsapi.DriveID]drive.State), false
 	w.mu.Unlock()
-	if room {
+	if retry {
 		clear(w.tried)
 	}
 	var errs []error
-	for _, id := range slices.Sorted(maps.Keys(news)) {
-		if err := u.heedDrive(ctx, id, news[id]); err != nil {
+	for _, id := range slices.Sorted(maps.Keys(changes)) {
+		if err := u.handleDriveChange(ctx, id, changes[id]); err != nil {
 			errs = append(errs, err)
 			w.mu.Lock()
-			if _, newer := w.news[id]; !newer {
-				w.news[id] = news[id] // again at the next look
+			if _, newer := w.changes[id]; !newer {
+				w.changes[id] = changes[id] // retry on the next tick
 			}
 			w.mu.Unlock()
 		}
@@ -238,48 +228,48 @@ func (u *scheduler) heed(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (u *scheduler) heedDrive(ctx context.Context, id fsapi.DriveID, st drive.State) error {
-	w := u.watch
+func (u *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID, st drive.State) error {
+	w := u.drives
 	delete(w.tried, id)
-	delete(w.empty, id)
-	_, away := w.table.Away[id.String()]
+	delete(w.emptyBackoff, id)
+	_, offline := w.stored.Offline[id.String()]
 	if st == drive.Online {
-		if err := u.driveReturned(ctx, id, away); err != nil {
+		if err := u.driveReturned(ctx, id, offline); err != nil {
 			return err
 		}
 	}
-	if st == drive.Offline != away {
-		delete(w.table.Away, id.String())
+	if st == drive.Offline != offline {
+		delete(w.stored.Offline, id.String())
 		if st == drive.Offline {
-			w.table.Away[id.String()] = u.o.Clock.Now().UnixMilli()
+			w.stored.Offline[id.String()] = u.o.Clock.Now().UnixMilli()
 		}
-		if err := u.saveTimetable(ctx); err != nil {
+		if err := u.saveSchedule(ctx); err != nil {
 			return err
 		}
 	}
 	if !st.Leaving() && st != drive.Offline {
-		delete(w.wants, id)
-		w.back[id] = true
-		clear(w.tried) // there may be room now for what failed
-		u.copying.Kick()
-		return u.cancelFor(ctx, id, JobRepair, JobEvacuate, JobReplace)
+		delete(w.needJob, id)
+		w.returned[id] = true
+		clear(w.tried) // failed jobs may find space now
+		u.copier.Kick()
+		return u.cancelDriveJobs(ctx, id, JobRepair, JobEvacuate, JobReplace)
 	}
-	w.wants[id] = st
+	w.needJob[id] = st
 	if st == drive.Draining {
-		return u.cancelFor(ctx, id, JobRepair)
+		return u.cancelDriveJobs(ctx, id, JobRepair)
 	}
-	if err := u.cancelFor(ctx, id, JobEvacuate); err != nil {
+	if err := u.cancelDriveJobs(ctx, id, JobEvacuate); err != nil {
 		return err
 	}
 	if u.o.Successor(id) != 0 {
-		return nil // the job that replaces it begins with what would not outlive another
+		return nil // the replace job starts with the critical segments
 	}
 	_, err := u.Runner.Start(ctx, JobRescue, nil, true)
 	return err
 }
 
-// cancelFor cancels the unfinished jobs of some kinds for a drive.
-func (u *scheduler) cancelFor(ctx context.Context, id fsapi.DriveID, kinds ...string) error {
+// cancelDriveJobs cancels the unfinished jobs of some kinds for a drive.
+func (u *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, kinds ...string) error {
 	jobs, err := u.Runner.Jobs(ctx)
 	if err != nil {
 		return err
@@ -295,41 +285,40 @@ func (u *scheduler) cancelFor(ctx context.Context, id fsapi.DriveID, kinds ...st
 	return nil
 }
 
-// mind starts jobs for the drives that need them.
-func (u *scheduler) mind(ctx context.Context) error {
-	w := u.watch
+// startDriveJobs starts or retries the repairs, evacuations and verifications that drives need.
+func (u *scheduler) startDriveJobs(ctx context.Context) error {
+	w := u.drives
 	now := u.o.Clock.Now()
 	var errs []error
 	kinds := map[fsapi.DriveID]string{}
-	away := false
-	for _, id := range slices.Sorted(maps.Keys(w.wants)) {
-		away = away || !w.wants[id].Readable()
+	offline := false
+	for _, id := range slices.Sorted(maps.Keys(w.needJob)) {
+		offline = offline || !w.needJob[id].Readable()
 		kind, ready := JobRepair, true
-		switch w.wants[id] {
+		switch w.needJob[id] {
 		case drive.Draining:
 			kind = JobEvacuate
 		case drive.Offline:
-			age := now.Sub(time.UnixMilli(w.table.Away[id.String()]))
-			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.Successor(id) != 0 // a person said that it does not come back
+			age := now.Sub(time.UnixMilli(w.stored.Offline[id.String()]))
+			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.Successor(id) != 0 // a replaced drive will not return
 		}
-		if last, ok := w.tried[id]; !ready || ok && now.Sub(last) >= 0 && now.Sub(last) < max(watchAgain, w.empty[id]) {
+		if last, ok := w.tried[id]; !ready || ok && now.Sub(last) >= 0 && now.Sub(last) < max(failedJobRetry, w.emptyBackoff[id]) {
 			continue
 		}
 		w.tried[id] = now
 		kinds[id] = kind
 	}
-	errs = append(errs, u.startFor(ctx, kinds))
-	if away {
-		errs = append(errs, u.rescueAgain(ctx, now))
+	errs = append(errs, u.startForDrives(ctx, kinds))
+	if offline {
+		errs = append(errs, u.retryRescue(ctx, now))
 	}
-	return errors.Join(append(errs, u.verifyAgain(ctx, now))...)
+	return errors.Join(append(errs, u.retryVerifications(ctx, now))...)
 }
 
-// rescueAgain starts the job that makes safe what is in danger again, where the
-// last one could not.
-func (u *scheduler) rescueAgain(ctx context.Context, now time.Time) error {
+// retryRescue restarts the rescue job if the last one failed.
+func (u *scheduler) retryRescue(ctx context.Context, now time.Time) error {
 	const noDrive = 0
-	if last, ok := u.watch.tried[noDrive]; ok && now.Sub(last) >= 0 && now.Sub(last) < watchAgain {
+	if last, ok := u.drives.tried[noDrive]; ok && now.Sub(last) >= 0 && now.Sub(last) < failedJobRetry {
 		return nil
 	}
 	jobs, err := u.Runner.Jobs(ctx)
@@ -340,14 +329,14 @@ func (u *scheduler) rescueAgain(ctx context.Context, now time.Time) error {
 	if i < 0 || jobs[i].State != job.Failed {
 		return nil
 	}
-	u.watch.tried[noDrive] = now
+	u.drives.tried[noDrive] = now
 	_, err = u.Runner.Start(ctx, JobRescue, nil, false)
 	return err
 }
 
-// startFor starts jobs of some kinds for drives that hold anything, unless there is one that
-// has not ended. What another drive takes the place of goes there, whatever the kind.
-func (u *scheduler) startFor(ctx context.Context, kinds map[fsapi.DriveID]string) error {
+// startForDrives starts the given kind of job for each non-empty drive, unless that job is unfinished. A drive with a
+// successor gets JobReplace instead.
+func (u *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.DriveID]string) error {
 	if len(kinds) == 0 {
 		return nil
 	}
@@ -367,38 +356,38 @@ func (u *scheduler) startFor(ctx context.Context, kinds map[fsapi.DriveID]string
 			delete(args, id)
 		}
 	}
-	held, err := u.holding(ctx, args)
+	used, err := u.drivesInUse(ctx, args)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(args)) {
-		if !held[id] && kinds[id] != JobReplace {
-			u.watch.empty[id] = min(max(4*u.watch.empty[id], watchAgain), watchEmpty)
+		if !used[id] && kinds[id] != JobReplace {
+			u.drives.emptyBackoff[id] = min(max(4*u.drives.emptyBackoff[id], failedJobRetry), emptyDriveRecheck)
 			continue
 		}
-		delete(u.watch.empty, id)
+		delete(u.drives.emptyBackoff, id)
 		_, err := u.Runner.Start(ctx, kinds[id], args[id], false)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
-// holding is which of some drives hold anything. One look at the segments serves for all: a rack has hundreds.
-func (u *scheduler) holding(ctx context.Context, ids map[fsapi.DriveID][]string) (held map[fsapi.DriveID]bool, err error) {
-	held = map[fsapi.DriveID]bool{}
+// drivesInUse returns those of ids that hold any part. One scan serves all, since a failed rack has hundreds of drives.
+func (u *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][]string) (used map[fsapi.DriveID]bool, err error) {
+	used = map[fsapi.DriveID]bool{}
 	if len(ids) == 0 {
-		return held, nil
+		return used, nil
 	}
 	err = u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for i := range s.Copies {
 			for _, id := range s.Copies[i].Drives {
-				if _, asked := ids[id]; asked && s.Condemned.IsZero() {
-					held[id] = true
+				if _, ok := ids[id]; ok && s.Condemned.IsZero() {
+					used[id] = true
 				}
 			}
 		}
-		return len(held) < len(ids) && ctx.Err() == nil
+		return len(used) < len(ids) && ctx.Err() == nil
 	})
-	return held, err
+	return used, err
 }

@@ -25,63 +25,62 @@ type BadReplica struct {
 	Repair   error // why it could not be repaired
 }
 
-// ScrubReport is what Scrub found.
+// ScrubReport is the result of Scrub.
 type ScrubReport struct {
 	Segments int
 	Replicas int
 	Bytes    int64 // read
-	Archived int   // parts that an object store has in an archive: they are not read, nor taken for bad
+	Archived int   // parts in an archive storage class, which are neither read nor considered bad
 	Bad      []BadReplica
 }
 
-// Scrub looks at every replica of every segment: shallow, that it is there and
-// has its size; deep, that every frame verifies. A shallow one lets drives sleep
-// that spin down. A bad one is repaired from another that is good throughout.
+// Scrub checks every replica and shard, and repairs bad ones from intact copies. A shallow scrub checks presence and
+// size, and skips drives that spin down. A deep scrub verifies every frame.
 func (u *scrubber) Scrub(ctx context.Context, deep bool) (ScrubReport, error) {
 	var r ScrubReport
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
-	defer give()
+	defer unlock()
 	var after fsapi.SegmentID
 	for {
-		page, err := u.page(ctx, after)
+		page, err := u.nextPage(ctx, after)
 		if err != nil || len(page) == 0 {
 			return r, err
 		}
-		if err := u.scrubPage(ctx, page, scan{deep: deep}, &r); err != nil {
+		if err := u.scrubPage(ctx, page, scrubScope{deep: deep}, &r); err != nil {
 			return r, err
 		}
 		after = page[len(page)-1].ID
 	}
 }
 
-// scan is which parts on record are looked at, and how.
-type scan struct {
+// scrubScope selects the parts to check and the depth.
+type scrubScope struct {
 	on    fsapi.DriveID // those on this drive; 0: all
-	deep  bool          // every frame is verified, else that the part is there and has its size
-	since time.Time     // not zero: those written from then on are looked at deeply, and no drive may be away or left to sleep
+	deep  bool          // verify every frame, not just presence and size
+	since time.Time     // if set, parts written since are verified deeply, and no drive is skipped
 }
 
-// scrubPage looks at segments: one after the other, unless nodes read them.
-func (u *scrubber) scrubPage(ctx context.Context, page []meta.SegmentUse, sc scan, r *ScrubReport) error {
+// scrubPage checks segments sequentially, or concurrently if other nodes do the reading.
+func (u *scrubber) scrubPage(ctx context.Context, page []meta.SegmentUse, sc scrubScope, r *ScrubReport) error {
 	if extra := u.extraWidth(true); extra > 0 {
-		return u.scrubTogether(ctx, page, 1+extra, sc, r)
+		return u.scrubParallel(ctx, page, 1+extra, sc, r)
 	}
 	for _, s := range page {
-		if err := u.scrub(ctx, s.Segment, sc, r); err != nil {
+		if err := u.scrubSegment(ctx, s.Segment, sc, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (u *scrubber) scrubTogether(ctx context.Context, page []meta.SegmentUse, width int, sc scan, r *ScrubReport) error {
+func (u *scrubber) scrubParallel(ctx context.Context, page []meta.SegmentUse, width int, sc scrubScope, r *ScrubReport) error {
 	var mu sync.Mutex
-	return cmp.Or(together(page, width, func(s *meta.SegmentUse) error {
+	return cmp.Or(forEachParallel(page, width, func(s *meta.SegmentUse) error {
 		var one ScrubReport
-		err := u.scrub(ctx, s.Segment, sc, &one)
+		err := u.scrubSegment(ctx, s.Segment, sc, &one)
 		mu.Lock()
 		defer mu.Unlock()
 		r.Segments += one.Segments
@@ -104,9 +103,9 @@ func checkScrub(args []string) ([]string, error) {
 	return []string{args[0], id.String()}, err
 }
 
-// runScrub is Scrub as a job, of all drives or of one.
+// runScrub implements JobScrub, for all drives or one.
 func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
-	sc := scan{deep: t.Args()[0] == "deep"}
+	sc := scrubScope{deep: t.Args()[0] == "deep"}
 	if len(t.Args()) == 2 {
 		var err error
 		if sc.on, err = fsapi.ParseDriveID(t.Args()[1]); err != nil {
@@ -114,36 +113,35 @@ func (u *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 		}
 	}
 	if sc.on != 0 {
-		return u.scanAll(ctx, t, sc, nil)
+		return u.scrubAll(ctx, t, sc, nil)
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
 	if sc.deep && u.o.ScrubMeta != nil && len(t.Cursor()) == 0 {
 		metaErr = u.o.ScrubMeta(ctx)
 	}
-	log, err := u.logScrub(ctx, t.Args()[0], len(t.Cursor()) > 0)
+	log, err := u.openScrubLog(ctx, t.Args()[0], len(t.Cursor()) > 0)
 	if err == nil {
-		err = u.scanAll(ctx, t, sc, log)
+		err = u.scrubAll(ctx, t, sc, log)
 	}
 	return cmp.Or(err, metaErr, u.o.Damage.Flush(ctx))
 }
 
-// scanAll is a job that looks at all segments. What it finds is logged, unless log is
-// nil.
-func (u *scrubber) scanAll(ctx context.Context, t *job.Task, sc scan, log *scrubLog) error {
-	size := func(s *meta.SegmentUse) int64 { return scrubbed(&s.Segment, sc.on) }
+// scrubAll checks all segments from the job's cursor. It records the findings in log unless that is nil.
+func (u *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog) error {
+	size := func(s *meta.SegmentUse) int64 { return bytesToScrub(&s.Segment, sc.on) }
 	_, after := cursorSegment(t.Cursor(), 0)
 	if after.IsZero() {
-		if err := u.total(ctx, t, size); err != nil {
+		if err := u.reportTotal(ctx, t, size); err != nil {
 			return err
 		}
 	}
 	var r ScrubReport
-	err := u.walk(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
-		give, err := u.turn.take(ctx)
+	err := u.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
+		unlock, err := u.mu.lock(ctx)
 		if err != nil {
 			return 0, 0, err
 		}
-		defer give()
+		defer unlock()
 		for i := range page {
 			if n := size(&page[i]); n > 0 {
 				items++
@@ -152,21 +150,21 @@ func (u *scrubber) scanAll(ctx context.Context, t *job.Task, sc scan, log *scrub
 		}
 		err = u.scrubPage(ctx, page, sc, &r)
 		if len(r.Bad) > 0 || r.Archived > 0 {
-			t.Note(r.note())
+			t.Note(r.summary())
 		}
 		if log != nil {
-			err = errors.Join(err, log.found(ctx, &r))
+			err = errors.Join(err, log.addFindings(ctx, &r))
 		}
 		return items, bytes, err
 	})
 	if err != nil || log == nil {
 		return err
 	}
-	return log.end(ctx, t.Progress().DoneBytes)
+	return log.finish(ctx, t.Progress().DoneBytes)
 }
 
-// scrubbed is how many bytes of a segment there are to look at.
-func scrubbed(s *fsapi.Segment, on fsapi.DriveID) (n int64) {
+// bytesToScrub returns the size of a segment's parts on one drive, or on all if on is 0.
+func bytesToScrub(s *fsapi.Segment, on fsapi.DriveID) (n int64) {
 	if !s.Condemned.IsZero() {
 		return 0
 	}
@@ -181,10 +179,10 @@ func scrubbed(s *fsapi.Segment, on fsapi.DriveID) (n int64) {
 	return n
 }
 
-// note is what a scrub found, since it was last started.
-func (r *ScrubReport) note() string {
+// summary describes the findings since the job last started or resumed.
+func (r *ScrubReport) summary() string {
 	if r.Archived > 0 && len(r.Bad) == 0 {
-		return r.archived()
+		return r.archivedSummary()
 	}
 	repaired := 0
 	for _, b := range r.Bad {
@@ -194,16 +192,16 @@ func (r *ScrubReport) note() string {
 	}
 	text := fmt.Sprintf("%d parts were missing or damaged, %d of them are repaired", len(r.Bad), repaired)
 	if r.Archived > 0 {
-		text += "; " + r.archived()
+		text += "; " + r.archivedSummary()
 	}
 	return text
 }
 
-func (r *ScrubReport) archived() string {
+func (r *ScrubReport) archivedSummary() string {
 	return fmt.Sprintf("%d parts are in an archive of their object store and cannot be read before it restores them", r.Archived)
 }
 
-func (u *scrubber) scrub(ctx context.Context, s fsapi.Segment, sc scan, r *ScrubReport) error {
+func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubScope, r *ScrubReport) error {
 	if !s.Condemned.IsZero() {
 		return nil
 	}
@@ -214,36 +212,36 @@ func (u *scrubber) scrub(ctx context.Context, s fsapi.Segment, sc scan, r *Scrub
 			if id == 0 || sc.on != 0 && id != sc.on {
 				continue
 			}
-			there := u.o.Drives.State(id).Readable()
-			if !there && !sc.since.IsZero() {
+			readable := u.o.Drives.State(id).Readable()
+			if !readable && !sc.since.IsZero() {
 				return fsapi.Errorf(fsapi.NoDevice, "drive %v is unreachable: its latest writes are verified when it is back", id)
 			}
-			if !there || !sc.deep && sc.since.IsZero() && u.asleep(id) {
-				continue // away: repair's business, not scrub's
+			if !readable || !sc.deep && sc.since.IsZero() && u.spinsDown(id) {
+				continue // unreadable drives are left to repair
 			}
 			r.Replicas++
 			u.count.scrubbed.Add(1)
-			how := sc
-			how.deep = sc.deep || u.o.Damage.Has(s.ID, id) // that it is there does not clear it
-			n, err := u.copies.look(ctx, &s, c, part, how)
+			scope := sc
+			scope.deep = sc.deep || u.o.Damage.Has(s.ID, id) // only a deep check clears known damage
+			n, err := u.copies.checkPart(ctx, &s, c, part, scope)
 			r.Bytes += n
 			u.count.bytesScrubbed.Add(uint64(n))
 			if errors.Is(err, fsapi.Archived) {
 				r.Archived++
 				err = nil
 			}
-			if err != nil && ctx.Err() == nil && u.wentAway(id, err) {
+			if err != nil && ctx.Err() == nil && u.driveFailed(id, err) {
 				if !sc.since.IsZero() {
 					return err
 				}
 				continue
 			}
-			if err == nil && how.deep {
+			if err == nil && scope.deep {
 				u.o.Damage.Clear(ctx, s.ID, id)
-			} else if err != nil && ctx.Err() == nil && u.copies.needed(ctx, s.ID) {
-				u.repair(ctx, BadReplica{Segment: s.ID, Drive: id, Err: err}, r)
+			} else if err != nil && ctx.Err() == nil && u.copies.stillExists(ctx, s.ID) {
+				u.repairPart(ctx, BadReplica{Segment: s.ID, Drive: id, Err: err}, r)
 			}
-			if err := u.pace.wait(ctx, n); err != nil {
+			if err := u.limiter.wait(ctx, n); err != nil {
 				return err
 			}
 		}
@@ -251,30 +249,27 @@ func (u *scrubber) scrub(ctx context.Context, s fsapi.Segment, sc scan, r *Scrub
 	return nil
 }
 
-// wentAway reports whether an error is of a drive that went away while it was looked at, and
-// says nothing of what is on it.
-func (u *scrubber) wentAway(id fsapi.DriveID, err error) bool {
-	return blob.Silent(err) || !u.o.Drives.State(id).Readable()
+// driveFailed reports whether err is due to an unreachable drive, and so says nothing about the part.
+func (u *scrubber) driveFailed(id fsapi.DriveID, err error) bool {
+	return blob.IsUnavailable(err) || !u.o.Drives.State(id).Readable()
 }
 
-// asleep reports whether a drive is one that spins down.
-func (u *scrubber) asleep(id fsapi.DriveID) bool {
+func (u *scrubber) spinsDown(id fsapi.DriveID) bool {
 	d, err := u.o.Drives.Drive(id)
 	return err == nil && d.Info().Spindown
 }
 
-// needed reports whether a segment is still there: it may have been deleted
-// while it was looked at.
-func (u *copies) needed(ctx context.Context, id fsapi.SegmentID) bool {
+// stillExists reports whether a segment has been neither condemned nor deleted.
+func (u *copyManager) stillExists(ctx context.Context, id fsapi.SegmentID) bool {
 	s, err := u.o.Meta.Segment(ctx, id)
 	return err == nil && s.Condemned.IsZero()
 }
 
-// look checks one replica or shard and says how many bytes that took.
-func (u *copies) look(ctx context.Context, s *fsapi.Segment, c *fsapi.CopyPlace, part int, sc scan) (int64, error) {
+// checkPart checks one replica or shard and returns the number of bytes read.
+func (u *copyManager) checkPart(ctx context.Context, s *fsapi.Segment, c *fsapi.CopyPlace, part int, sc scrubScope) (int64, error) {
 	size := blob.PartSize(s.Size, c, part)
 	if !sc.deep {
-		b, err := u.stat(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
+		b, err := u.statPart(ctx, blob.PartName(s.ID, c, part), size, c.Drives[part])
 		if err != nil || sc.since.IsZero() || b.Created.Before(sc.since) {
 			return 0, err
 		}
@@ -282,8 +277,8 @@ func (u *copies) look(ctx context.Context, s *fsapi.Segment, c *fsapi.CopyPlace,
 	return size, u.o.Store.VerifyPart(ctx, s, c, part)
 }
 
-// stat looks at a part, which must have a size.
-func (u *copies) stat(ctx context.Context, name string, size int64, on fsapi.DriveID) (drive.Blob, error) {
+// statPart returns fsapi.Corrupt if a part has the wrong size.
+func (u *copyManager) statPart(ctx context.Context, name string, size int64, on fsapi.DriveID) (drive.Blob, error) {
 	d, err := u.o.Drives.Drive(on)
 	if err != nil {
 		return drive.Blob{}, err
@@ -295,7 +290,7 @@ func (u *copies) stat(ctx context.Context, name string, size int64, on fsapi.Dri
 	return b, err
 }
 
-func (u *scrubber) repair(ctx context.Context, b BadReplica, r *ScrubReport) {
+func (u *scrubber) repairPart(ctx context.Context, b BadReplica, r *ScrubReport) {
 	u.count.bad.Add(1)
 	b.Repair = u.o.Store.Repair(ctx, b.Segment, b.Drive)
 	b.Repaired = b.Repair == nil

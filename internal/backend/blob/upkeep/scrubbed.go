@@ -8,33 +8,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Scrubbed is what a scrub of all drives did and found. It is kept as JSON in a
-// setting of its kind, since jobs are forgotten: times in milliseconds since the
-// Unix epoch.
-type Scrubbed struct {
-	Form     int    `json:"form"` // 1
+// ScrubResult summarizes a scrub of all drives. It is stored as JSON in one setting per kind, because the job history
+// is bounded. Times are Unix milliseconds.
+type ScrubResult struct {
+	Format   int    `json:"form"` // 1
 	Kind     string `json:"kind"` // shallow or deep
 	Started  int64  `json:"started"`
-	Ended    int64  `json:"ended"` // 0: it runs
-	Bytes    int64  `json:"bytes"` // of parts that were looked at
+	Ended    int64  `json:"ended"` // 0 while it runs
+	Bytes    int64  `json:"bytes"` // of the checked parts
 	Bad      int    `json:"bad"`   // parts missing or damaged
 	Repaired int    `json:"repaired"`
 }
 
-const scrubbedForm = 1
+const scrubResultFormat = 1
 
-// Of each kind the last scrub that ended is kept, and the one that runs.
+// Setting prefixes for the last finished and the running scrub of each kind.
 const (
-	scrubbedSetting  = "scrub/last/"
-	scrubbingSetting = "scrub/now/"
+	lastScrubSetting    = "scrub/last/"
+	runningScrubSetting = "scrub/now/"
 )
 
-// Scrubs are the last ended scrubs of all drives, shallow and deep, as far as there
-// were any.
-func (u *scrubber) Scrubs(ctx context.Context) ([]Scrubbed, error) {
-	var list []Scrubbed
+// Scrubs returns the last finished shallow and deep scrubs of all drives, if any.
+func (u *scrubber) Scrubs(ctx context.Context) ([]ScrubResult, error) {
+	var list []ScrubResult
 	for _, kind := range []string{"shallow", "deep"} {
-		s, err := u.scrubbed(ctx, scrubbedSetting+kind)
+		s, err := u.loadResult(ctx, lastScrubSetting+kind)
 		if err != nil {
 			return list, err
 		}
@@ -45,79 +43,78 @@ func (u *scrubber) Scrubs(ctx context.Context) ([]Scrubbed, error) {
 	return list, nil
 }
 
-// scrubbed reads a setting; zero where there is none, or one of another form.
-func (u *scrubber) scrubbed(ctx context.Context, name string) (Scrubbed, error) {
+// loadResult returns the zero result if the setting is missing or has an unknown format version.
+func (u *scrubber) loadResult(ctx context.Context, name string) (ScrubResult, error) {
 	b, err := u.o.Meta.Setting(ctx, name)
 	if errors.Is(err, fsapi.NotExist) {
-		return Scrubbed{}, nil
+		return ScrubResult{}, nil
 	}
 	if err != nil {
-		return Scrubbed{}, err
+		return ScrubResult{}, err
 	}
-	return parseScrubbed(b)
+	return parseScrubResult(b)
 }
 
-func parseScrubbed(b []byte) (Scrubbed, error) {
-	var s Scrubbed
+func parseScrubResult(b []byte) (ScrubResult, error) {
+	var s ScrubResult
 	if err := json.Unmarshal(b, &s); err != nil {
-		return Scrubbed{}, fsapi.Wrap(fsapi.Corrupt, err, "read the result of a scrub")
+		return ScrubResult{}, fsapi.Wrap(fsapi.Corrupt, err, "read the result of a scrub")
 	}
-	if s.Form != scrubbedForm {
-		return Scrubbed{}, nil
+	if s.Format != scrubResultFormat {
+		return ScrubResult{}, nil
 	}
 	return s, nil
 }
 
-// scrubLog keeps what a scrub finds on record while it runs, so that a restart does
-// not forget it.
+// scrubLog persists the findings of a running scrub, so that they survive a restart.
 type scrubLog struct {
 	scrubber *scrubber
-	now      Scrubbed
-	seen     int // parts of the report that are on record
+	result   ScrubResult
+	seen     int // entries of ScrubReport.Bad already counted
 }
 
-// logScrub begins, or goes on where the job has a cursor.
-func (u *scrubber) logScrub(ctx context.Context, kind string, again bool) (*scrubLog, error) {
+// openScrubLog starts a new log, or continues the stored one if resume is set.
+func (u *scrubber) openScrubLog(ctx context.Context, kind string, resume bool) (*scrubLog, error) {
 	l := &scrubLog{scrubber: u}
-	if again {
+	if resume {
 		var err error
-		if l.now, err = u.scrubbed(ctx, scrubbingSetting+kind); err != nil && !errors.Is(err, fsapi.Corrupt) {
+		if l.result, err = u.loadResult(ctx, runningScrubSetting+kind); err != nil && !errors.Is(err, fsapi.Corrupt) {
 			return l, err
 		}
 	}
-	if l.now.Form == 0 {
-		l.now = Scrubbed{Form: scrubbedForm, Kind: kind, Started: u.o.Clock.Now().UnixMilli()}
+	if l.result.Format == 0 {
+		l.result = ScrubResult{Format: scrubResultFormat, Kind: kind, Started: u.o.Clock.Now().UnixMilli()}
 	}
-	return l, l.put(ctx, scrubbingSetting)
+	return l, l.save(ctx, runningScrubSetting)
 }
 
-func (l *scrubLog) put(ctx context.Context, setting string) error {
-	b, err := json.Marshal(l.now)
+func (l *scrubLog) save(ctx context.Context, setting string) error {
+	b, err := json.Marshal(l.result)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "save the result of a scrub")
 	}
-	return l.scrubber.o.Meta.PutSetting(ctx, setting+l.now.Kind, b)
+	return l.scrubber.o.Meta.PutSetting(ctx, setting+l.result.Kind, b)
 }
 
-// found notes what is new in a report.
-func (l *scrubLog) found(ctx context.Context, r *ScrubReport) error {
+// addFindings persists the new entries of r.Bad.
+func (l *scrubLog) addFindings(ctx context.Context, r *ScrubReport) error {
 	if len(r.Bad) == l.seen {
 		return nil
 	}
 	for _, b := range r.Bad[l.seen:] {
-		l.now.Bad++
+		l.result.Bad++
 		if b.Repaired {
-			l.now.Repaired++
+			l.result.Repaired++
 		}
 	}
 	l.seen = len(r.Bad)
-	return l.put(ctx, scrubbingSetting)
+	return l.save(ctx, runningScrubSetting)
 }
 
-func (l *scrubLog) end(ctx context.Context, bytes int64) error {
-	l.now.Ended, l.now.Bytes = l.scrubber.o.Clock.Now().UnixMilli(), bytes
-	if err := l.put(ctx, scrubbedSetting); err != nil {
+func (l *scrubLog) finish(ctx context.Context, bytes int64) error {
+	l.result.Ended, l.result.Bytes = l.scrubber.o.Clock.Now().UnixMilli(), bytes
+	if err := l.save(ctx, lastScrubSetting); err != nil {
 		return err
 	}
-	return l.scrubber.o.Meta.DeleteSetting(ctx, scrubbingSetting+l.now.Kind)
+	return l.scrubber.o.Meta.DeleteSetting(ctx, runningScrubSetting+l.result.Kind)
 }

@@ -8,60 +8,56 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// stray judges a replica or shard that a segment's record says lies elsewhere or
-// not at all: mostly a drive came back whose segments were made whole without it.
-// Where the segment is owed just this part it is verified and put on record, which
-// saves a copy. Else it is deleted, if it is old enough and the segment needs
-// nothing: no copy is owed, each part on record is on a drive that can be read
-// and is there, and a pinned copy has been read back (D4).
-func (u *collector) stray(ctx context.Context, p *part, o GCOptions, r *OrphanReport) error {
-	if !u.strayOld(p, o.Now) {
+// sweepStray handles a stray: a replica or shard that its segment's record does not list, typically on a drive that returned after
+// a rebuild. If it fills a pending copy, it is verified and adopted. Otherwise it is deleted, provided that it is old enough, no
+// copy is pending, every recorded part is present on a readable drive, and a pinned copy has been verified (D4).
+func (u *collector) sweepStray(ctx context.Context, p *storedPart, o GCOptions, r *OrphanReport) error {
+	if !u.strayOldEnough(p, o.Now) {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	end, ok := u.copies.claims.sweep(p.id)
+	unlock, ok := u.copies.locks.tryLockForDelete(p.id)
 	if !ok { // its parts are being written
 		r.Waiting++
 		return ctxErr(ctx)
 	}
-	defer end()
+	defer unlock()
 	seg, err := u.o.Meta.Segment(ctx, p.id)
-	if err != nil || p.recorded(&seg) || !seg.Condemned.IsZero() {
-		return notGone(err)
+	if err != nil || p.isRecordedIn(&seg) || !seg.Condemned.IsZero() {
+		return ignoreNotExist(err)
 	}
-	if c, spec, n := u.placeFor(p, &seg); c != nil {
-		return u.adopt(ctx, p, &seg, c, spec, n, r)
+	if c, spec, n := u.findSlot(p, &seg); c != nil {
+		return u.adoptPart(ctx, p, &seg, c, spec, n, r)
 	}
-	if len(seg.Owed()) > 0 || len(u.copies.gone(&seg)) > 0 {
+	if len(seg.Owed()) > 0 || len(u.copies.unreadableDrives(&seg)) > 0 {
 		r.Waiting++
 		return ctxErr(ctx)
 	}
 	err = u.proveStray(ctx, p, &seg)
 	if err == nil {
-		err = u.deletePartOf(ctx, p, r)
+		err = u.deleteBlob(ctx, p, r)
 	}
-	return u.unless(ctx, p, err, r)
+	return u.skipOnError(ctx, p, err, r)
 }
 
-// strayOld reports whether a part cannot be one that is being written and not
-// recorded yet. claims say so of this process.
-func (u *collector) strayOld(p *part, now bool) bool {
+// strayOldEnough reports whether a part is too old to be an uncommitted write. Writes of this process are also
+// protected by segmentLocks.
+func (u *collector) strayOldEnough(p *storedPart, now bool) bool {
 	if now && p.blob.Created.Before(u.started) {
 		return true
 	}
 	return u.o.Clock.Now().Sub(p.blob.Created) >= u.o.OrphanDelay
 }
 
-// proveStray returns nil if a segment can do without a part that it does not
-// have on record.
-func (u *collector) proveStray(ctx context.Context, p *part, seg *fsapi.Segment) error {
+// proveStray returns nil if a segment is safe without the unrecorded part p.
+func (u *collector) proveStray(ctx context.Context, p *storedPart, seg *fsapi.Segment) error {
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for n, d := range c.Drives {
 			if d == 0 {
 				continue
 			}
-			if _, err := u.copies.look(ctx, seg, c, n, scan{}); err != nil {
+			if _, err := u.copies.checkPart(ctx, seg, c, n, scrubScope{}); err != nil {
 				return err
 			}
 		}
@@ -73,15 +69,15 @@ func (u *collector) proveStray(ctx context.Context, p *part, seg *fsapi.Segment)
 		return err
 	}
 	now, err := u.o.Meta.Segment(ctx, p.id)
-	if err == nil && (p.recorded(&now) || len(now.Owed()) > 0) {
+	if err == nil && (p.isRecordedIn(&now) || len(now.Owed()) > 0) {
 		err = fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", p.id)
 	}
-	return notGone(err)
+	return ignoreNotExist(err)
 }
 
-// placeFor is the empty place of an owed copy that a part fills: the copy as it
-// would be, and which of its drives. nil where there is none.
-func (u *collector) placeFor(p *part, seg *fsapi.Segment) (*fsapi.CopyPlace, fsapi.CopySpec, int) {
+// findSlot finds an empty slot of a pending copy that p can fill. It returns the copy with p added, its spec and the
+// slot's index, or nil.
+func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.CopyPlace, fsapi.CopySpec, int) {
 	if st := u.o.Drives.State(p.drive()); !st.Readable() || st.Leaving() {
 		return nil, fsapi.CopySpec{}, 0
 	}
@@ -110,8 +106,8 @@ func (u *collector) placeFor(p *part, seg *fsapi.Segment) (*fsapi.CopyPlace, fsa
 	return nil, fsapi.CopySpec{}, 0
 }
 
-// adopt puts a part on record that verifies.
-func (u *collector) adopt(ctx context.Context, p *part, seg *fsapi.Segment, c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, r *OrphanReport) error {
+// adoptPart verifies a stray and adds it to the segment's record.
+func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, r *OrphanReport) error {
 	err := u.o.Store.VerifyPart(ctx, seg, c, n)
 	if err == nil {
 		added := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(c.Drives))}
@@ -120,7 +116,7 @@ func (u *collector) adopt(ctx context.Context, p *part, seg *fsapi.Segment, c *f
 			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.Owed(), spec.SameLayout) {
 				return fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", s.ID)
 			}
-			if left := merge(s, spec, added); left.Count() > 0 {
+			if left := mergeParts(s, spec, added); left.Count() > 0 {
 				return fsapi.Errorf(fsapi.Busy, "the place in segment %v was taken meanwhile", s.ID)
 			}
 			return nil
@@ -131,7 +127,7 @@ func (u *collector) adopt(ctx context.Context, p *part, seg *fsapi.Segment, c *f
 		return ctxErr(ctx)
 	}
 	if err != nil {
-		return u.unless(ctx, p, err, r)
+		return u.skipOnError(ctx, p, err, r)
 	}
 	u.o.Store.Forget(seg.ID)
 	r.Adopted++

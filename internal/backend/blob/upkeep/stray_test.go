@@ -44,7 +44,7 @@ func TestOrphanShards(t *testing.T) {
 		t.Fatalf("young: %+v", rep)
 	}
 	r.clock.move(2 * time.Hour)
-	if rep := r.sweep(); rep.Deleted != 4 || len(rep.Doubts) != 0 || rep.Waiting != 0 {
+	if rep := r.sweep(); rep.Deleted != 4 || len(rep.Skipped) != 0 || rep.Waiting != 0 {
 		t.Fatalf("old: %+v", rep)
 	}
 	r.whole()
@@ -134,7 +134,7 @@ func TestOrphanShardsAreKept(t *testing.T) {
 			before := shards(r)
 			r.clock.move(2 * time.Hour)
 			rep, _ := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{})
-			if rep.Deleted != c.dead || len(rep.Doubts) > 0 != c.doubt {
+			if rep.Deleted != c.dead || len(rep.Skipped) > 0 != c.doubt {
 				t.Errorf("%+v", rep)
 			}
 			if c.dead == 0 && !slices.Equal(shards(r), before) {
@@ -156,7 +156,7 @@ func strayRig(t *testing.T, copies string, n map[string]int) (r *rig, back int, 
 	back = int(id) - 1
 	name = blob.PartName(s.ID, &s.Copies[0], 0)
 	old := r.drives[back].Bytes(name)
-	if err := r.up.Leave(t.Context(), s.ID, id, 0); err != nil {
+	if err := r.up.MoveOff(t.Context(), s.ID, id, 0); err != nil {
 		t.Fatal(err)
 	}
 	r.drives[back].Put(name, old)
@@ -174,7 +174,7 @@ func TestStrays(t *testing.T) {
 				t.Fatalf("young: %+v", rep)
 			}
 			r.clock.move(2 * time.Hour)
-			if rep := r.sweep(); rep.Deleted != 1 || len(rep.Doubts) != 0 {
+			if rep := r.sweep(); rep.Deleted != 1 || len(rep.Skipped) != 0 {
 				t.Fatalf("old: %+v", rep)
 			}
 			if slices.Contains(r.drives[back].Names(), name) {
@@ -216,7 +216,7 @@ func TestStraysAreKept(t *testing.T) {
 				s := r.segment()
 				do(r, &s)
 				r.clock.move(2 * time.Hour)
-				if rep := r.sweep(); rep.Deleted != 0 || rep.Adopted != 0 || rep.Waiting+len(rep.Doubts) == 0 {
+				if rep := r.sweep(); rep.Deleted != 0 || rep.Adopted != 0 || rep.Waiting+len(rep.Skipped) == 0 {
 					t.Errorf("%+v", rep)
 				}
 				if !slices.Contains(r.drives[back].Names(), name) {
@@ -254,7 +254,7 @@ func TestStraysAreAdopted(t *testing.T) {
 				r.clock.move(2 * time.Hour)
 				rep := r.sweep()
 				if !good {
-					if rep.Adopted != 0 || len(rep.Doubts) != 1 || len(d.Names()) != 1 {
+					if rep.Adopted != 0 || len(rep.Skipped) != 1 || len(d.Names()) != 1 {
 						t.Errorf("a damaged one: %+v, %v", rep, d.Names())
 					}
 					return
@@ -290,7 +290,7 @@ func TestPartsUnderWayAreNoStrays(t *testing.T) {
 		r.clock.move(48 * time.Hour)
 		swept = r.sweep()
 	}
-	if err := r.up.Leave(t.Context(), s.ID, s.Copies[0].Drives[0], 0); err != nil {
+	if err := r.up.MoveOff(t.Context(), s.ID, s.Copies[0].Drives[0], 0); err != nil {
 		t.Fatal(err)
 	}
 	if !once || swept.Deleted != 0 || swept.Waiting != 1 {

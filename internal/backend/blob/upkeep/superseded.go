@@ -13,20 +13,20 @@ import (
 // copy. If the old segment comes back, nothing is live in it, but it may have the chunk's only copy in
 // a bucket, or its only copy at all. It is therefore kept until it is superseded.
 
-// successors compares dead segments with those that their chunks have moved to. Guarded by collector.turn.
-type successors struct {
-	copies  *copies
-	awaited map[fsapi.SegmentID]fsapi.ChunkID // by dead segment, a chunk that is less safe where it has moved
+// successorChecker compares dead segments with the segments that their chunks moved to. Guarded by collector.mu.
+type successorChecker struct {
+	copies  *copyManager
+	awaited map[fsapi.SegmentID]fsapi.ChunkID // per dead segment, a chunk whose new location is less redundant
 }
 
-// superseded reports whether every chunk of a dead segment is gone, or as safe where it is now. Chunks whose
-// new segment was given up are copied out of the dead one.
-func (u *successors) superseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
+// isSuperseded reports whether every chunk of a dead segment is deleted or equally redundant at its new location. It
+// restores chunks whose new segment is lost from the dead one.
+func (u *successorChecker) isSuperseded(ctx context.Context, s *fsapi.Segment, r *blob.SegmentReader) (bool, error) {
 	moved := map[fsapi.SegmentID][]fsapi.Chunk{}
 	var targets []fsapi.SegmentID
 	for _, e := range r.Directory() {
 		c, err := u.copies.o.Meta.Chunk(ctx, s.Volume, e.Chunk)
-		if notGone(err) != nil {
+		if ignoreNotExist(err) != nil {
 			return false, err
 		}
 		if to := c.Loc.Segment; err == nil && to != s.ID {
@@ -39,12 +39,12 @@ func (u *successors) superseded(ctx context.Context, s *fsapi.Segment, r *blob.S
 	for _, id := range targets {
 		wait, lost, err := u.successorState(ctx, s, id)
 		if lost != nil {
-			if err := u.restore(ctx, r, lost, moved[id]); err != nil {
+			if err := u.restoreChunks(ctx, r, lost, moved[id]); err != nil {
 				u.copies.o.Log.Warn("cannot restore lost chunks from an older segment yet", "segment", s.ID, "err", err)
 			} else {
 				u.copies.o.Log.Info("restored lost chunks from an older segment", "segment", s.ID, "chunks", len(moved[id]))
 			}
-			return false, ctx.Err() // the next pass judges their new segment
+			return false, ctx.Err() // the next pass checks their new segment
 		}
 		if wait {
 			if u.awaited == nil {
@@ -61,7 +61,7 @@ func (u *successors) superseded(ctx context.Context, s *fsapi.Segment, r *blob.S
 
 // stillAwaited reports whether the chunk that last kept a dead segment still keeps it. It reads only
 // metadata, so that waiting costs no requests to a bucket.
-func (u *successors) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
+func (u *successorChecker) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
 	id, ok := u.awaited[s.ID]
 	if !ok {
 		return false
@@ -75,46 +75,46 @@ func (u *successors) stillAwaited(ctx context.Context, s *fsapi.Segment) bool {
 	return false
 }
 
-// successorState judges a segment to which chunks of old have moved. wait: it is less safe than old for now.
-// lost is its record if it was given up.
-func (u *successors) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
+// successorState checks a segment to which chunks of old have moved. wait means that it is still less redundant than
+// old. lost is its record if too few parts remain to read it.
+func (u *successorChecker) successorState(ctx context.Context, old *fsapi.Segment, id fsapi.SegmentID) (wait bool, lost *fsapi.Segment, err error) {
 	if id.IsJournal() { // packing writes only the first copy at once
 		return len(old.Want) > 1, nil, nil
 	}
 	s, err := u.copies.o.Meta.Segment(ctx, id)
 	switch {
 	case err != nil:
-		return false, nil, notGone(err)
-	case givenUp(&s):
+		return false, nil, ignoreNotExist(err)
+	case isLost(&s):
 		return false, &s, nil
 	case u.copies.tolerance(&s, 0) < 0:
 		return true, nil, nil
 	}
-	return slices.ContainsFunc(u.copies.stays(old), func(tier string) bool {
-		return !covered(&s, []string{tier}) && !u.needsSpace(ctx, &s, tier)
+	return slices.ContainsFunc(u.copies.durableTiers(old), func(tier string) bool {
+		return !coversTiers(&s, []string{tier}) && !u.needsSpace(ctx, &s, tier)
 	}), nil, nil
 }
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
-func (u *successors) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
-	return u.copies.takes(tier) && slices.ContainsFunc(s.Owed(), func(c fsapi.CopySpec) bool {
+func (u *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	return u.copies.tierWritable(tier) && slices.ContainsFunc(s.Owed(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false
 		}
 		size := blob.PartSize(s.Size, &fsapi.CopyPlace{K: c.K, M: c.M}, 0)
-		_, err := u.copies.o.Drives.Place(ctx, blob.Wish{Tier: tier, Min: c.Need(), Size: size})
+		_, err := u.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.Need(), Size: size})
 		return errors.Is(err, fsapi.NoSpace)
 	})
 }
 
-// restore writes chunks of a lost segment again, from their frames in another one.
-func (u *successors) restore(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
+// restoreChunks writes chunks of a lost segment again, from their frames in another one.
+func (u *successorChecker) restoreChunks(ctx context.Context, from *blob.SegmentReader, lost *fsapi.Segment, chunks []fsapi.Chunk) error {
 	class, err := u.copies.classOf(ctx, lost.Volume)
 	if err != nil {
 		return err
 	}
 	class.Copies = lost.Want
-	w := u.copies.rewriter(lost.Volume, class)
+	w := u.copies.newRewriter(lost.Volume, class)
 	defer w.abort()
 	var unread error
 	for _, e := range from.Directory() { // chunks are in the same order
@@ -131,7 +131,7 @@ func (u *successors) restore(ctx context.Context, from *blob.SegmentReader, lost
 	return errors.Join(w.flush(ctx), unread)
 }
 
-// givenUp reports whether too few parts of a segment are on record to read it.
-func givenUp(s *fsapi.Segment) bool {
+// isLost reports whether too few parts of a segment are on record to read it.
+func isLost(s *fsapi.Segment) bool {
 	return !slices.ContainsFunc(s.Copies, func(c fsapi.CopyPlace) bool { return c.Readable() })
 }

@@ -139,7 +139,7 @@ func TestRepairedLossLeavesNothing(t *testing.T) {
 			r.giveUp(d)
 		}
 		r.write("new", blob.Segment, random(1, 100_000))
-		if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 1 || len(rep.Collect.Doubts) > 0 || len(r.pending()) > 0 {
+		if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 1 || len(rep.Collect.Skipped) > 0 || len(r.pending()) > 0 {
 			t.Errorf("%s: %+v, pending %v", copies, rep.Collect, r.pending())
 		}
 		r.check()

@@ -13,19 +13,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Watermarks are parts of a drive's capacity: from High on evictable copies go
-// from the drive until Low is reached. 0 < Low < High ≤ 1.
+// Watermarks are fractions of a drive's capacity. Eviction starts above High and stops at Low. 0 < Low < High ≤ 1.
 type Watermarks struct{ High, Low float64 }
 
-// Tiering says how tiers are kept. Zero fields take the defaults named.
+// Tiering configures eviction and promotion. Zero fields take the defaults shown.
 type Tiering struct {
 	Marks       Watermarks            // 0.9, 0.8
-	Tiers       map[string]Watermarks // of tiers with their own
+	Tiers       map[string]Watermarks // overrides Marks per tier
 	Weights     heat.Weights          // of the score; 86400, 1: an access a day ago is worth one in 30 days
 	MinAge      time.Duration         // below it segments are not evicted; 10 minutes
 	PromoteRate int64                 // bytes per second; 32 MiB; negative: no limit
-	Every       time.Duration         // between looks in Run; 10 seconds
-	SaveEvery   time.Duration         // between keeping accesses in Run; 5 minutes
+	Every       time.Duration         // between passes in Run; 10 seconds
+	SaveEvery   time.Duration         // between saves of the access statistics; 5 minutes
 	Heat        *heat.Table           // nil: accesses are not counted, nothing is promoted
 }
 
@@ -42,8 +41,7 @@ func (t *Tiering) defaults() {
 	t.SaveEvery = cmp.Or(t.SaveEvery, 5*time.Minute)
 }
 
-// marks are the watermarks of a tier.
-func (t *Tiering) marks(tier string) Watermarks {
+func (t *Tiering) watermarksFor(tier string) Watermarks {
 	if m, ok := t.Tiers[tier]; ok {
 		return m
 	}
@@ -51,57 +49,55 @@ func (t *Tiering) marks(tier string) Watermarks {
 }
 
 const (
-	ageMost  = 10 * time.Minute // between looks for segments that nobody reads any more
-	ageLeast = time.Minute
-	heatStep = 4096 // accesses kept in one transaction
-	// promoteStep bounds the segments of one TierOnce, so that eviction has its
-	// turn between them.
+	maxAgeScanInterval = 10 * time.Minute // between scans for copies past their EvictAfter
+	minAgeScanInterval = time.Minute
+	heatStep           = 4096 // access records saved per transaction
+	// promoteStep bounds the promotions of one TierOnce, so that they do not starve eviction.
 	promoteStep = 64
 )
 
-// TierReport is what TierOnce did.
+// TierReport is the result of TierOnce.
 type TierReport struct {
 	Evicted       int   // copies
 	EvictedBytes  int64 // of segments
-	Aged          int   // of these, since nobody had read them for EvictAfter
+	Aged          int   // of these, evicted because unread for EvictAfter
 	Promoted      int   // segments
 	PromotedBytes int64
-	Failed        int      // evictions and promotions that should have been
-	Full          []string // drives above the high watermark on which too little can go
+	Failed        int      // failed evictions and promotions
+	Full          []string // drives with too little evictable data to reach the low watermark
 }
 
-// tierState is what tiering remembers between two looks. Of its fields mu guards
-// room only; the others belong to the tiering turn.
+// tierState is kept between tiering passes. mu guards only needSpace; tierManager.mu guards the fields after it.
 type tierState struct {
-	kick chan struct{} // holds a token when room is wanted
+	kick chan struct{} // wakes runTiering
 
-	mu   sync.Mutex
-	room map[string]bool // tiers on which a segment found none; guarded by mu
+	mu        sync.Mutex
+	needSpace map[string]bool // tiers on which a placement failed; guarded by mu
 
-	rest    map[fsapi.DriveID]*rest
-	nextAge time.Time
+	backoff     map[fsapi.DriveID]*evictionBackoff
+	nextAgeScan time.Time
 }
 
 func newTierState() tierState {
-	return tierState{kick: make(chan struct{}, 1), room: make(map[string]bool), rest: make(map[fsapi.DriveID]*rest)}
+	return tierState{kick: make(chan struct{}, 1), needSpace: make(map[string]bool), backoff: make(map[fsapi.DriveID]*evictionBackoff)}
 }
 
-// rest keeps a drive from being looked after again and again to no avail.
-type rest struct {
+// evictionBackoff limits repeated scans for a drive that has nothing to evict.
+type evictionBackoff struct {
 	pause  time.Duration
 	until  time.Time
-	copied uint64 // parts copied by then: more may make more evictable
+	copied uint64 // counters.partsCopied when the backoff began
 }
 
 const (
-	restFirst = 10 * time.Second
-	restMost  = 10 * time.Minute
+	minEvictionBackoff = 10 * time.Second
+	maxEvictionBackoff = 10 * time.Minute
 )
 
-// Room makes tiering evict from a tier now: a segment found no room there.
-func (u *tiers) Room(tier string) {
+// RequestSpace triggers eviction from a tier on which a segment did not fit.
+func (u *tierManager) RequestSpace(tier string) {
 	u.state.mu.Lock()
-	u.state.room[tier] = true
+	u.state.needSpace[tier] = true
 	u.state.mu.Unlock()
 	select {
 	case u.state.kick <- struct{}{}:
@@ -109,17 +105,16 @@ func (u *tiers) Room(tier string) {
 	}
 }
 
-// wanted takes the tiers on which room was asked for.
-func (t *tierState) wanted() map[string]bool {
+func (t *tierState) takeSpaceRequests() map[string]bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	room := t.room
-	t.room = make(map[string]bool)
-	return room
+	requests := t.needSpace
+	t.needSpace = make(map[string]bool)
+	return requests
 }
 
-// runTiering looks after the tiers until ctx ends, and keeps the accesses.
-func (u *tiers) runTiering(ctx context.Context) {
+// runTiering runs tiering passes and saves the access statistics until ctx ends.
+func (u *tierManager) runTiering(ctx context.Context) {
 	if err := u.LoadHeat(ctx); err != nil && ctx.Err() == nil {
 		u.o.Log.Error("cannot read the access statistics; starting from zero", "err", err)
 	}
@@ -146,16 +141,16 @@ func (u *tiers) runTiering(ctx context.Context) {
 	}
 }
 
-// LoadHeat reads what was kept of accesses.
-func (u *tiers) LoadHeat(ctx context.Context) error {
+// LoadHeat loads the saved access statistics.
+func (u *tierManager) LoadHeat(ctx context.Context) error {
 	if u.o.Tiering.Heat == nil {
 		return nil
 	}
 	return u.o.Meta.Heats(ctx, u.o.Tiering.Heat.Load)
 }
 
-// SaveHeat keeps the accesses that are not kept yet.
-func (u *tiers) SaveHeat(ctx context.Context) error {
+// SaveHeat saves the changed access statistics.
+func (u *tierManager) SaveHeat(ctx context.Context) error {
 	for {
 		list := u.o.Tiering.Heat.Changed(heatStep)
 		if len(list) > 0 {
@@ -169,57 +164,56 @@ func (u *tiers) SaveHeat(ctx context.Context) error {
 	}
 }
 
-// TierOnce brings drives above their high watermark down to the low one, evicts
-// what nobody has read for as long as its policy says, and promotes what is
-// read again and again.
-func (u *tiers) TierOnce(ctx context.Context) (TierReport, error) {
+// TierOnce brings drives above their high watermark down to the low one, evicts the copies that were unread for their
+// EvictAfter, and promotes frequently read segments.
+func (u *tierManager) TierOnce(ctx context.Context) (TierReport, error) {
 	var r TierReport
-	give, err := u.turn.take(ctx)
+	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return r, err
 	}
-	defer give()
+	defer unlock()
 	ctx = drive.Background(ctx)
-	full := u.overfull(ctx)
+	full := u.overfullDrives(ctx)
 	now := u.o.Clock.Now()
-	aging := !now.Before(u.state.nextAge)
+	aging := !now.Before(u.state.nextAgeScan)
 	if len(full) > 0 || aging {
-		if err := u.survey(ctx, full, aging, &r); err != nil {
+		if err := u.scanForEviction(ctx, full, aging, &r); err != nil {
 			return r, err
 		}
 	}
 	for _, p := range full {
-		if err := u.relieve(ctx, p, &r); err != nil {
+		if err := u.evictPlanned(ctx, p, &r); err != nil {
 			return r, err
 		}
 	}
 	return r, u.promoteCandidates(ctx, &r)
 }
 
-// survey looks at every segment once: what goes by age goes at once, and what
-// may go from drives that are full is proposed to their plans.
-func (u *tiers) survey(ctx context.Context, full []*relief, aging bool, r *TierReport) error {
+// scanForEviction scans all segments. If aging is set, it evicts expired copies at once. It offers the other evictable
+// copies to the plans of full drives.
+func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan, aging bool, r *TierReport) error {
 	now := u.o.Clock.Now()
-	next := now.Add(ageMost)
+	next := now.Add(maxAgeScanInterval)
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if age := now.Sub(s.Created); age < u.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.Owed()) > 0 {
 			return ctx.Err() == nil
 		}
 		for _, w := range s.Want {
 			c := s.Copy(w)
-			if c == nil || !w.Evictable || !colder(&s.Segment, w.Tier) {
+			if c == nil || !w.Evictable || !hasColderPinned(&s.Segment, w.Tier) {
 				continue
 			}
-			if due := u.ageOut(&s.Segment, w); aging && !due.IsZero() {
+			if due := u.evictionTime(&s.Segment, w); aging && !due.IsZero() {
 				if !due.After(now) {
-					u.evict(ctx, &s.Segment, w.Tier, r, &r.Aged)
+					u.tryEvict(ctx, &s.Segment, w.Tier, r, &r.Aged)
 					continue
 				}
 				if due.Before(next) {
 					next = due
 				}
 			}
-			u.propose(full, &s.Segment, c, now)
+			u.offerVictim(full, &s.Segment, c, now)
 		}
 		return ctx.Err() == nil
 	})
@@ -227,13 +221,13 @@ func (u *tiers) survey(ctx context.Context, full []*relief, aging bool, r *TierR
 		err = ctx.Err()
 	}
 	if err == nil && aging {
-		u.state.nextAge = now.Add(max(ageLeast, next.Sub(now)))
+		u.state.nextAgeScan = now.Add(max(minAgeScanInterval, next.Sub(now)))
 	}
 	return err
 }
 
-// colder reports whether a segment has a complete pinned copy below a tier.
-func colder(s *fsapi.Segment, tier string) bool {
+// hasColderPinned reports whether a segment has a complete pinned copy below a tier.
+func hasColderPinned(s *fsapi.Segment, tier string) bool {
 	for _, w := range s.Want {
 		c := s.Copy(w)
 		if !w.Evictable && c != nil && c.Complete(w) && fsapi.TierRank(w.Tier) > fsapi.TierRank(tier) {
@@ -243,8 +237,8 @@ func colder(s *fsapi.Segment, tier string) bool {
 	return false
 }
 
-// ageOut is when a copy goes for want of readers; zero: never.
-func (u *tiers) ageOut(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
+// evictionTime returns when an unread copy expires, or zero if it never does.
+func (u *tierManager) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 	if w.EvictAfter <= 0 {
 		return time.Time{}
 	}
@@ -255,9 +249,8 @@ func (u *tiers) ageOut(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 	return last.Add(w.EvictAfter)
 }
 
-// evict is Evict for tiering: what cannot go is said and passed over. count is
-// raised beside Evicted.
-func (u *tiers) evict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
+// tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
+func (u *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
 	verified := u.copies.verifiedPinned(s, fsapi.TierRank(tier)) != nil
 	err := u.copies.Evict(ctx, s.ID, tier)
 	switch {
@@ -265,13 +258,13 @@ func (u *tiers) evict(ctx context.Context, s *fsapi.Segment, tier string, r *Tie
 		r.Evicted++
 		r.EvictedBytes += s.Size
 		*count++
-	case ctx.Err() != nil || errors.Is(err, fsapi.Busy) || !u.copies.needed(ctx, s.ID):
+	case ctx.Err() != nil || errors.Is(err, fsapi.Busy) || !u.copies.stillExists(ctx, s.ID):
 		return // it has changed meanwhile
 	default:
 		r.Failed++
 		u.o.Log.Warn("not evicting a copy: the copy that should replace it could not be read back", "segment", s.ID, "tier", tier, "err", err)
 	}
 	if !verified {
-		_ = u.pace.wait(ctx, s.Size) // it was read back; an end of ctx is seen by the caller
+		_ = u.limiter.wait(ctx, s.Size) // charge the read-back; the caller checks ctx
 	}
 }

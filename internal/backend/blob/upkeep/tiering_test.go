@@ -78,7 +78,7 @@ func newTierRig(t *testing.T, copies string) *tierRig {
 
 // again starts a new upkeep with a new table of accesses, as a new process would.
 func (r *tierRig) again() {
-	r.heat = heat.New(heat.Options{Clock: r.clock, Reads: 3, Apart: time.Minute, Window: 24 * time.Hour})
+	r.heat = heat.New(heat.Options{Clock: r.clock, Reads: 3, AccessInterval: time.Minute, Window: 24 * time.Hour})
 	r.open()
 }
 
@@ -96,7 +96,7 @@ func (r *tierRig) open() {
 	var err error
 	if r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.set, Clock: r.clock, Workers: 2,
-		SegmentBytes: 256 << 10, JournalMax: 64 << 10, CacheBytes: 1 << 20, Heat: r.heat, NoRoom: func(tier string) { r.up.Room(tier) },
+		SegmentBytes: 256 << 10, JournalMax: 64 << 10, CacheBytes: 1 << 20, Heat: r.heat, OnTierFull: func(tier string) { r.up.RequestSpace(tier) },
 	}); err != nil {
 		r.t.Fatal(err)
 	}
@@ -245,7 +245,7 @@ func TestNothingToEvictRests(t *testing.T) {
 	}
 	for range 100 {
 		r.clock.move(50 * time.Millisecond)
-		r.up.Room("hot")
+		r.up.RequestSpace("hot")
 		r.tier()
 	}
 	if scans > 1 {

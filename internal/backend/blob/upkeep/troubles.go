@@ -14,57 +14,56 @@ import (
 )
 
 const (
-	troublesMost = 1000           // that are remembered
-	troubleAge   = 25 * time.Hour // after which one that was not met again is over: a bit more than OrphanEvery
+	maxReported   = 1000           // bounds the entries in memory
+	skippedExpiry = 25 * time.Hour // for entries that are not seen again; slightly above OrphanEvery
 )
 
-// troubles are what upkeep met and could not do away with, until it is over. Safe for
+// skippedSet remembers each SkippedItem for status reports until it expires or its segment is deleted. Safe for
 // concurrent use.
-type troubles struct {
+type skippedSet struct {
 	mu  sync.Mutex
-	all map[string]trouble // by what it is; guarded by mu
+	all map[string]skippedEntry // by segment, drive and name; guarded by mu
 }
 
-type trouble struct {
-	segment fsapi.SegmentID // zero: of none
-	text    string
-	met     time.Time // last
+type skippedEntry struct {
+	segment  fsapi.SegmentID // may be zero
+	text     string
+	lastSeen time.Time
 }
 
-// meet remembers a trouble and says whether it is new.
-func (t *troubles) meet(key string, x trouble) bool {
+// add stores an entry and reports whether it is new.
+func (t *skippedSet) add(key string, x skippedEntry) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, known := t.all[key]
 	if t.all == nil {
-		t.all = map[string]trouble{}
+		t.all = map[string]skippedEntry{}
 	}
-	if known || len(t.all) < troublesMost {
+	if known || len(t.all) < maxReported {
 		t.all[key] = x
 	}
 	return !known
 }
 
-// over forgets a trouble.
-func (t *troubles) over(key string) {
+func (t *skippedSet) remove(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.all, key)
 }
 
-// now are the troubles that are not over, in order.
-func (t *troubles) now(ctx context.Context, u *means) (list []string) {
+// listCurrent drops obsolete entries and returns the sorted descriptions of the rest.
+func (t *skippedSet) listCurrent(ctx context.Context, u *sharedState) (list []string) {
 	t.mu.Lock()
 	all := maps.Clone(t.all)
 	t.mu.Unlock()
 	for key, x := range all {
-		gone := u.o.Clock.Now().Sub(x.met) > troubleAge
+		gone := u.o.Clock.Now().Sub(x.lastSeen) > skippedExpiry
 		if !gone && !x.segment.IsZero() && !x.segment.IsJournal() {
 			_, err := u.o.Meta.Segment(ctx, x.segment)
 			gone = errors.Is(err, fsapi.NotExist)
 		}
 		if gone {
-			t.over(key)
+			t.remove(key)
 			continue
 		}
 		list = append(list, x.text)
@@ -73,16 +72,15 @@ func (t *troubles) now(ctx context.Context, u *means) (list []string) {
 	return list
 }
 
-// Doubts are the things that are kept now because of a doubt.
-func (u *means) Doubts(ctx context.Context) []string { return u.doubts.now(ctx, u) }
+// Skipped describes the items that are currently kept because they may still be needed.
+func (u *sharedState) Skipped(ctx context.Context) []string { return u.skipped.listCurrent(ctx, u) }
 
 // Damage returns the register of the parts that were found missing or damaged.
 func (u *scrubber) Damage() *damage.Register { return u.o.Damage }
 
-// BadPartsOn is how many parts of a drive were found missing or damaged, could not be repaired
-// yet, and are still needed. It counts up to troublesMost.
+// BadPartsOn counts, up to 1,000, the needed parts on a drive that are missing or damaged and not yet repaired.
 func (u *scrubber) BadPartsOn(ctx context.Context, id fsapi.DriveID) int {
-	return u.o.Damage.CountOn(ctx, id, troublesMost)
+	return u.o.Damage.CountOn(ctx, id, maxReported)
 }
 
 // EachBad calls fn for the segments in use that have parts which were found missing or damaged and

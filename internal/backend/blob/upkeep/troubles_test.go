@@ -92,10 +92,10 @@ func TestSweepWithoutADrive(t *testing.T) {
 				return nil
 			}
 			rep, err := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{})
-			if err != nil || rep.Deleted != 1 || len(rep.Doubts) != c.doubts {
+			if err != nil || rep.Deleted != 1 || len(rep.Skipped) != c.doubts {
 				t.Errorf("%+v, %v", rep, err)
 			}
-			if bad := r.up.Doubts(t.Context()); len(bad) != 0 {
+			if bad := r.up.Skipped(t.Context()); len(bad) != 0 {
 				t.Errorf("nothing is wrong with what lies there: %v", bad)
 			}
 			r.drives[0].Fail = nil

@@ -31,14 +31,14 @@ func (r *rig) rot(all bool) {
 }
 
 // unreadable is what a check says of orphans.
-func (r *rig) unreadable() (list []upkeep.Doubt) {
+func (r *rig) unreadable() (list []upkeep.SkippedItem) {
 	r.t.Helper()
-	before := r.up.Progress().Doubts
-	err := r.up.UnreadableOrphans(r.t.Context(), func(int) {}, func(d upkeep.Doubt) { list = append(list, d) })
+	before := r.up.Progress().Skipped
+	err := r.up.UnreadableOrphans(r.t.Context(), func(int) {}, func(d upkeep.SkippedItem) { list = append(list, d) })
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if r.up.Progress().Doubts != before {
+	if r.up.Progress().Skipped != before {
 		r.t.Error("a look is counted as something that was kept")
 	}
 	return list
@@ -67,14 +67,14 @@ func TestUnreadableOrphan(t *testing.T) {
 			}
 			r.clock.move(2 * time.Hour)
 			rep := r.gc(upkeep.GCOptions{Now: true})
-			if rep.Orphans.Deleted != 0 || len(rep.Orphans.Doubts) == 0 || !strings.Contains(rep.Orphans.Doubts[0].String(), "gc --unreadable") {
+			if rep.Orphans.Deleted != 0 || len(rep.Orphans.Skipped) == 0 || !strings.Contains(rep.Orphans.Skipped[0].String(), "gc --unreadable") {
 				t.Fatalf("nobody asked: %+v", rep.Orphans)
 			}
-			if list := r.unreadable(); len(list) != len(rep.Orphans.Doubts) || r.blobs() != all {
+			if list := r.unreadable(); len(list) != len(rep.Orphans.Skipped) || r.blobs() != all {
 				t.Errorf("of %d blobs %d are left; named: %v", all, r.blobs(), list)
 			}
 			rep = r.gc(upkeep.GCOptions{Unreadable: true})
-			if rep.Orphans.Deleted != orphans || rep.Orphans.Unreadable != orphans || len(rep.Doubts()) != 0 || r.blobs() != all-orphans {
+			if rep.Orphans.Deleted != orphans || rep.Orphans.Unreadable != orphans || len(rep.Skipped()) != 0 || r.blobs() != all-orphans {
 				t.Fatalf("asked: %+v, %d of %d blobs", rep.Orphans, r.blobs(), all)
 			}
 			if list := r.unreadable(); len(list) != 0 {
@@ -107,7 +107,7 @@ func TestUnreadableIsKept(t *testing.T) {
 			}
 			r.clock.move(2 * time.Hour)
 			rep, err := up.GC(t.Context(), upkeep.GCOptions{Now: true, Unreadable: true})
-			if err != nil || rep.Orphans.Deleted+rep.Collect.Deleted != 0 || len(rep.Doubts()) == 0 || !strings.Contains(rep.Doubts()[0].String(), "lies there") || r.blobs() != 2 {
+			if err != nil || rep.Orphans.Deleted+rep.Collect.Deleted != 0 || len(rep.Skipped()) == 0 || !strings.Contains(rep.Skipped()[0].String(), "lies there") || r.blobs() != 2 {
 				t.Fatalf("%+v, %d blobs: %v", rep, r.blobs(), err)
 			}
 			r.meta.hide = false
@@ -124,15 +124,15 @@ func TestUnreadableDeadSegment(t *testing.T) {
 	r.write("b", blob.Segment, random(2, 100_000))
 	r.remove("a")
 	r.rot(false)
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Doubts) != 1 {
+	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
 		t.Fatalf("nobody asked: %+v", rep.Collect)
 	}
 	r.state(r.drives[1], drive.Offline)
-	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Doubts) != 1 {
+	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 {
 		t.Fatalf("a drive is away: %+v", rep.Collect)
 	}
 	r.state(r.drives[1], drive.Online)
-	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 1 || len(rep.Doubts()) != 0 || r.blobs() != 2 {
+	if rep := r.gc(upkeep.GCOptions{Now: true, Unreadable: true}); rep.Collect.Deleted != 1 || len(rep.Skipped()) != 0 || r.blobs() != 2 {
 		t.Fatalf("asked: %+v, %d blobs", rep.Collect, r.blobs())
 	}
 	r.check()

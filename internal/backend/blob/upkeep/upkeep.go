@@ -1,34 +1,23 @@
-// Package upkeep keeps stored bytes in order while nobody waits: it writes the
-// copies that segments are owed, keeps tiers, packs the journal into segments, sweeps chunks
-// without references, defragments files, compacts segments that are mostly dead, deletes those that
-// are proven dead (D4), sweeps orphans, scrubs, and encrypts data anew whose key
-// was rotated.
+// Package upkeep is the background maintenance of stored data. It writes pending copies, evicts and promotes between
+// tiers, packs the journal into segments, defragments files, compacts and deletes segments (D4), sweeps orphans,
+// scrubs, repairs, and re-encrypts after a key rotation.
 //
-// It owns: when and how fast these run, and what must hold before anything is
-// deleted. It must not know names, paths or key layout; metadata it asks for
-// through Meta.
+// It owns when and how fast these run, and the proof required before anything is deleted. It must not know names, paths
+// or the key layout; it reaches metadata through Meta. Each component owns its state: see components.go.
 //
-// Upkeep is made of components, each of which owns its state: see components.go.
+// Long work runs as a persistent job (package job), which resumes after a restart and can be listed, paused and
+// cancelled. Short periodic steps are not recorded.
 //
-// Work that may take long is done by jobs, which package job keeps on record: it
-// has a cursor, goes on after a restart, and can be seen, paused and cancelled.
-// Short steps fall due again and again and are not on record.
+// Run starts eight goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
+// pending queue, rechecks, the scheduler and the job runner. Each job has its own goroutine. The queue, moves and
+// rewrites each use up to Copiers more.
 //
-// Run has eight goroutines, which it waits for: two pack, one sweeps, deletes
-// and encrypts anew, one evicts and promotes, one looks through what is pending and has up to Copiers
-// others write it, one lays out files that came under another policy, one starts jobs when they are due or a drive's state calls
-// for them, and one runs jobs, each in a goroutine of its own; a job that moves
-// segments has up to Copiers others while it does, and what rewrites data has as
-// many. Packing, compacting, getting rid of things, tiering, scrubbing and encrypting
-// anew have a turn each, which a step or job of that kind holds while it works; defragmentation takes that of compacting. Turns
-// are never held together, but that encrypting anew packs and compacts. The lock
-// order is
+// Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
-//	the turn of encrypting anew, or of the rechecker
-//	 a turn, or moves.moving of a segment
-//	  a claim on a segment    see claims; two are never held together
-//	  or the turn of changing what segments want
-//	    pacers, queue, watch, wanted room, gathered writes, job.Runner    leaves
+//	reencryptor.mu or rechecker.mu
+//	one other component's mu, or migrator.moving of a segment
+//	one segment lock (see segmentLocks), or copyManager.wantMu
+//	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, job.Runner
 package upkeep
 
 import (
@@ -49,7 +38,7 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Meta is the metadata upkeep works on; *meta.Store is one.
+// Meta is the metadata that upkeep works on. *meta.Store implements it.
 type Meta interface {
 	damage.Meta
 	Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error)
@@ -88,7 +77,7 @@ type Meta interface {
 	FilesBelow(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, after []byte, fn func(meta.FileWant) error) error
 	FileChunks(ctx context.Context, vol fsapi.VolumeID, ino fsapi.Ino, fn func(*meta.FileChunks) error) error
 	KeptChunks(ctx context.Context, vol fsapi.VolumeID, top fsapi.Ino, fn func(*meta.FileChunks) error) error
-	Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (map[fsapi.ChunkID]*meta.Holders, error)
+	Holders(ctx context.Context, vol fsapi.VolumeID, ids []fsapi.ChunkID) (map[fsapi.ChunkID]*meta.Referrers, error)
 	GuardCopies(ctx context.Context, vol fsapi.VolumeID) (*meta.CopyGuard, error)
 	Recheck(ctx context.Context, vol fsapi.VolumeID, inos ...fsapi.Ino) error
 	RecheckOnce(ctx context.Context) error
@@ -102,44 +91,40 @@ type Meta interface {
 	SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error)
 	RestartSurvey(ctx context.Context, vol fsapi.VolumeID) error
 	FileRange(ctx context.Context, r meta.Region, off, maxBytes int64, maxExtents int) (*meta.FileRange, error)
-	// Sync makes durable what was committed before: nothing that metadata
-	// ceased to need is deleted from a drive before that.
+	// Sync makes earlier commits durable. A blob is deleted only after the commit that released it was synced.
 	Sync(ctx context.Context) error
 }
 
 var _ Meta = (*meta.Store)(nil)
 
-// Drives is all drives there are.
+// Drives is the set of all drives of the store.
 type Drives interface {
 	blob.Drives
 	All() []drive.Drive
 	// Grouped gives drives whose disks overlap the same Disk.
 	Grouped(i drive.Info) drive.Info
-	// Counts is false for a drive that may lack what is recorded on it.
-	Counts(id fsapi.DriveID) bool
-	// Capacity measures a drive, or believes an older measurement where asking
-	// would wake it.
+	// Reconciled is false for a drive that may lack what is recorded on it.
+	Reconciled(id fsapi.DriveID) bool
+	// Capacity measures a drive, or returns a cached value if measuring would wake it.
 	Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capacity, error)
-	// NearlyFull reports whether a copy lacks drives with room for a segment of size bytes.
+	// NearlyFull reports whether a copy lacks drives with space for a segment of size bytes.
 	NearlyFull(ctx context.Context, c fsapi.CopySpec, size int64) bool
 }
 
 var _ Drives = (*blob.DriveSet)(nil)
 
-// Options of New. Store, Meta and Drives must be set; zero fields of the rest
-// take the defaults named.
+// Options configures New. Store, Meta and Drives are required; other zero fields take the defaults shown.
 type Options struct {
 	Store  *blob.Store
 	Meta   Meta
 	Drives Drives
-	Keys   Keys // nil: data is never encrypted anew
+	Keys   Keys // nil disables re-encryption
 	// Damage is where scrubs record what they cannot repair; nil: in memory only.
 	Damage *damage.Register
-	// Settle stores what was written in a volume before; nil: all is stored.
-	Settle func(ctx context.Context, vol fsapi.VolumeID) error
-	// Moves counts how often files and directories of a volume moved to another
-	// directory, since it was opened; nil: none does. It serves relayouts that no
-	// meta.Recheck stands behind.
+	// FlushVolume writes back a volume's dirty data. May be nil.
+	FlushVolume func(ctx context.Context, vol fsapi.VolumeID) error
+	// Moves counts the renames across directories since a volume was opened. A relayout without a meta.Recheck uses it
+	// to detect moved files. May be nil.
 	Moves func(vol fsapi.VolumeID) uint64
 	// ScrubMeta verifies and repairs the metadata, as the first step of a deep scrub of all
 	// drives; nil: nothing does.
@@ -148,9 +133,8 @@ type Options struct {
 	// Retain reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
 	Retain func(s *fsapi.Segment) bool
 
-	// Successor is the drive that takes the place of another which is leaving; 0, and
-	// nil: none does. Forget is told that the place is taken: nothing is recorded on
-	// the old drive any more.
+	// Successor returns the replacement of a drive, or 0. Forget is called when the replacement is complete and no
+	// record lists the old drive. Both may be nil.
 	Successor func(id fsapi.DriveID) fsapi.DriveID
 	Forget    func(ctx context.Context, id fsapi.DriveID) error
 
@@ -158,28 +142,28 @@ type Options struct {
 	OrphanDelay time.Duration // age from which a blob without a record is an orphan; 1 hour
 	JournalMax  int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
 	JournalAge  time.Duration // after which a smaller journal is packed too; 5 minutes
-	LiveRatio   float64       // live bytes below which a segment is compacted; 0.5; negative: only on nearly full drives
-	Copiers     int           // segments of which copies are written at a time, and more where nodes do it (width.go); 4
-	MaxPending  int           // segments with copies pending from which writers wait; 200,000
+	LiveRatio   float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
+	Copiers     int           // segments copied concurrently, more in a cluster (width.go); 4
+	MaxPending  int           // pending segments at which writers block; 200,000
 
-	// Copies to tiers all of whose drives spin down are gathered until they have
-	// GatherBytes or one has waited GatherTime, and then written together.
+	// Copies to tiers whose drives all spin down are deferred until they total GatherBytes or the oldest has waited
+	// GatherTime.
 	GatherBytes int64         // 1 GiB
 	GatherTime  time.Duration // 1 hour
 
-	MaxPendingBytes int64 // bytes of these segments, likewise; 0: no bound but that of the drives
+	MaxPendingBytes int64 // pending bytes at which writers block; 0: no limit
 
-	BatchBytes int64 // plaintext gathered for one rewrite: what bounds memory; 64 MiB
+	BatchBytes int64 // plaintext buffered per rewrite, which bounds memory; 64 MiB
 
-	Tick        time.Duration // between looks at the journal in Run; 2 seconds
+	Tick        time.Duration // between checks of the journal in Run; 2 seconds
 	GCEvery     time.Duration // between sweeps, compactions and deletions in Run; 1 minute
 	OrphanEvery time.Duration // between orphan sweeps; 24 hours; negative: never
-	SpreadEvery time.Duration // between looks for copies that can be farther apart; 24 hours; negative: never
+	SpreadEvery time.Duration // between spread jobs; 24 hours; negative: never
 	ScrubEvery  time.Duration // between shallow scrubs; 24 hours; negative: never
 	DeepEvery   time.Duration // between deep scrubs; 30 days; negative: never
-	RepairAfter time.Duration // for which a drive is offline before all it held is made anew; 1 hour; negative: never
+	RepairAfter time.Duration // offline time after which a drive's data is rebuilt; 1 hour; negative: never
 	Rate        int64         // bytes per second that jobs read; 64 MiB; negative: no limit
-	Jobs        int           // that run at a time, urgent ones aside; 2
+	Jobs        int           // concurrent jobs, not counting urgent ones; 2
 
 	// RebalanceAfter is how long after a drive was added it begins to get its share of old data; 0: never.
 	RebalanceAfter time.Duration
@@ -220,8 +204,8 @@ func (o *Options) defaults() {
 	if o.Rand == nil {
 		o.Rand = rand.Int64N
 	}
-	if o.Settle == nil {
-		o.Settle = func(context.Context, fsapi.VolumeID) error { return nil }
+	if o.FlushVolume == nil {
+		o.FlushVolume = func(context.Context, fsapi.VolumeID) error { return nil }
 	}
 	if o.Successor == nil {
 		o.Successor = func(fsapi.DriveID) fsapi.DriveID { return 0 }
@@ -239,23 +223,23 @@ func (o *Options) defaults() {
 	}
 }
 
-// Upkeep does the steps. Safe for concurrent use; they take turns.
+// Upkeep combines the components. Safe for concurrent use.
 type Upkeep struct {
-	*means
-	*copies
-	*packing
-	*compaction
-	*copying
-	*tiers
+	*sharedState
+	*copyManager
+	*journalPacker
+	*compactor
+	*pendingCopier
+	*tierManager
 	*scrubber
 	*collector
-	*rekeying
-	*moves
+	*reencryptor
+	*migrator
 	*scheduler
 	rechecker *rechecker
 }
 
-// New makes an upkeep, which does nothing by itself: see Run.
+// New returns an Upkeep. Background work starts with Run.
 func New(o Options) (*Upkeep, error) {
 	if o.Store == nil || o.Meta == nil || o.Drives == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "upkeep: Store, Meta and Drives must be given")
@@ -263,18 +247,17 @@ func New(o Options) (*Upkeep, error) {
 	o.defaults()
 	u := newComponents(o)
 	var err error
-	u.Runner, err = job.New(job.Options{Store: o.Meta, Kinds: u.kinds(), Running: o.Jobs, Clock: o.Clock, Log: o.Log})
+	u.Runner, err = job.New(job.Options{Store: o.Meta, Kinds: u.jobKinds(), Running: o.Jobs, Clock: o.Clock, Log: o.Log})
 	u.rechecker.runner = u.Runner
 	return u, err
 }
 
-// turn lets one step of a kind run at a time.
-type turn chan struct{}
+// stepMutex is a mutex whose wait can be cancelled.
+type stepMutex chan struct{}
 
-func newTurn() turn { return make(turn, 1) }
+func newStepMutex() stepMutex { return make(stepMutex, 1) }
 
-// take waits for the turn; give it back with the result.
-func (t turn) take(ctx context.Context) (give func(), err error) {
+func (t stepMutex) lock(ctx context.Context) (unlock func(), err error) {
 	select {
 	case t <- struct{}{}:
 		return func() { <-t }, nil
@@ -283,57 +266,56 @@ func (t turn) take(ctx context.Context) (give func(), err error) {
 	}
 }
 
-// Run does the steps as they fall due and runs jobs until ctx ends. A step that
-// fails is logged and tried again when it is due next.
+// Run runs the periodic steps and the jobs until ctx ends. A failed step is logged and retried when it is next due.
 func (u *Upkeep) Run(ctx context.Context) {
 	ctx = drive.Background(ctx)
-	u.news.starting.Store(true)
+	u.rechecks.starting.Store(true)
 	var wg sync.WaitGroup
-	for _, steps := range u.steps() {
-		wg.Go(func() { u.loop(ctx, steps) })
+	for _, steps := range u.periodicSteps() {
+		wg.Go(func() { u.runSteps(ctx, steps) })
 	}
 	wg.Go(func() { u.trimWhileGrowing(ctx) })
 	wg.Go(func() { u.runQueue(ctx) })
 	wg.Go(func() { u.rechecker.runRechecks(ctx) })
 	wg.Go(func() { u.runTiering(ctx) })
-	wg.Go(func() { u.runWatch(ctx) })
+	wg.Go(func() { u.runScheduler(ctx) })
 	wg.Go(func() { u.Runner.Run(ctx) })
 	wg.Wait()
 }
 
-// step is something that Run does again and again.
-type step struct {
-	name  string
-	every time.Duration
-	last  time.Time
-	do    func(context.Context) error
-	said  string // the error of the last time; "" where it went well
+// periodicStep is short work that Run repeats at an interval.
+type periodicStep struct {
+	name    string
+	every   time.Duration
+	last    time.Time
+	do      func(context.Context) error
+	lastErr string // "" after a success
 }
 
-// steps are those of each goroutine.
-func (u *Upkeep) steps() [][]step {
-	return [][]step{{
-		{name: "pack a large journal", every: u.o.Tick, do: u.packLarge},
-		{name: "pack an old journal", every: u.o.JournalAge, do: u.packAgain},
+// periodicSteps returns the steps, grouped by goroutine.
+func (u *Upkeep) periodicSteps() [][]periodicStep {
+	return [][]periodicStep{{
+		{name: "pack a large journal", every: u.o.Tick, do: u.packIfLarge},
+		{name: "pack an old journal", every: u.o.JournalAge, do: u.packWithBackoff},
 	}, {
-		{name: "gc", every: u.o.GCEvery, do: u.tidy},
-		{name: "defragmentation", every: u.o.GCEvery, do: u.defragDue},
-		{name: "re-encryption", every: u.o.GCEvery, do: u.rekey},
+		{name: "gc", every: u.o.GCEvery, do: u.periodicGC},
+		{name: "defragmentation", every: u.o.GCEvery, do: u.startDueDefrag},
+		{name: "re-encryption", every: u.o.GCEvery, do: u.startDueReencryption},
 	}}
 }
 
-func (u *Upkeep) loop(ctx context.Context, steps []step) {
+func (u *Upkeep) runSteps(ctx context.Context, steps []periodicStep) {
 	for i := range steps {
 		steps[i].last = u.o.Clock.Now()
 	}
 	for clock.Sleep(ctx, u.o.Clock, u.o.Tick) == nil {
 		for i := range steps {
-			u.runDue(ctx, &steps[i])
+			u.runIfDue(ctx, &steps[i])
 		}
 	}
 }
 
-func (u *Upkeep) runDue(ctx context.Context, s *step) {
+func (u *Upkeep) runIfDue(ctx context.Context, s *periodicStep) {
 	now := u.o.Clock.Now()
 	if age := now.Sub(s.last); age >= 0 && age < s.every || ctx.Err() != nil {
 		return
@@ -341,23 +323,22 @@ func (u *Upkeep) runDue(ctx context.Context, s *step) {
 	s.last = now
 	err := s.do(ctx)
 	if ctx.Err() == nil {
-		s.said = u.say(s.said, err, "an upkeep step failed; it will be retried on schedule", "step", s.name)
+		s.lastErr = u.logIfChanged(s.lastErr, err, "an upkeep step failed; it will be retried on schedule", "step", s.name)
 	}
 }
 
-// say logs an error that was not said the last time, and that it is over. It is
-// what to call it with the next time.
-func (u *means) say(said string, err error, msg string, args ...any) string {
-	now := ""
+// logIfChanged logs an error that differs from lastErr, or the recovery from lastErr. It returns the next lastErr.
+func (u *sharedState) logIfChanged(lastErr string, err error, msg string, args ...any) string {
+	text := ""
 	if err != nil {
-		now = err.Error()
+		text = err.Error()
 	}
 	switch {
-	case now == said:
+	case text == lastErr:
 	case err != nil:
 		u.o.Log.Error(msg, append(args, "err", err)...)
 	default:
-		u.o.Log.Info("a failing upkeep task works again", append(args, "failed", said)...)
+		u.o.Log.Info("a failing upkeep task works again", append(args, "failed", lastErr)...)
 	}
-	return now
+	return text
 }

@@ -211,7 +211,7 @@ func newRig(t *testing.T, replicas int) *rig {
 	return r
 }
 
-// settled is Options.Settle.
+// settled is Options.FlushVolume.
 func (r *rig) settled(context.Context, fsapi.VolumeID) error {
 	if r.storing != nil {
 		r.storing()
@@ -240,7 +240,7 @@ func (r *rig) open() {
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, Settle: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -407,7 +407,7 @@ func TestGCGivesBackEverything(t *testing.T) {
 	}
 	r.clock.move(2 * time.Minute)
 	rep := r.gc(upkeep.GCOptions{})
-	if rep.Collect.Deleted == 0 || r.blobs() != 0 || len(rep.Doubts()) != 0 {
+	if rep.Collect.Deleted == 0 || r.blobs() != 0 || len(rep.Skipped()) != 0 {
 		t.Fatalf("after the delay %d blobs are left: %+v", r.blobs(), rep)
 	}
 }
@@ -430,7 +430,7 @@ func TestCompact(t *testing.T) {
 	}
 	before := r.blobs()
 	rep := r.gc(upkeep.GCOptions{Now: true})
-	if rep.Compact.Segments == 0 || rep.Compact.Chunks == 0 || rep.Collect.Deleted == 0 || len(rep.Doubts()) != 0 {
+	if rep.Compact.Segments == 0 || rep.Compact.Chunks == 0 || rep.Collect.Deleted == 0 || len(rep.Skipped()) != 0 {
 		t.Fatalf("%+v", rep)
 	}
 	if r.blobs() >= before {
@@ -488,7 +488,7 @@ func TestDoubtKeeps(t *testing.T) {
 			name := r.drives[0].Names()[0]
 			r.drives[0].Damage(name, fn)
 			rep := r.gc(upkeep.GCOptions{Now: true})
-			if rep.Collect.Deleted != 0 || len(rep.Collect.Doubts) != 1 || r.blobs() != 1 {
+			if rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 || r.blobs() != 1 {
 				t.Errorf("a segment that cannot prove anything: %+v, %d blobs", rep, r.blobs())
 			}
 		})
@@ -506,7 +506,7 @@ func TestWrongCounterKeeps(t *testing.T) {
 		t.Fatal(err)
 	}
 	rep, err := up.GC(t.Context(), upkeep.GCOptions{Now: true})
-	if err != nil || rep.Collect.Deleted != 0 || len(rep.Collect.Doubts) != 1 || r.blobs() != 1 {
+	if err != nil || rep.Collect.Deleted != 0 || len(rep.Collect.Skipped) != 1 || r.blobs() != 1 {
 		t.Errorf("%+v, %d blobs: %v", rep, r.blobs(), err)
 	}
 	if seg, err := r.meta.Segment(t.Context(), st.Segments[0].ID); err != nil || !seg.Condemned.IsZero() {
@@ -554,7 +554,7 @@ func TestOrphans(t *testing.T) {
 	}
 	r.drives[0].Put("seg/zz/stranger", []byte("?"))
 	rep := r.gc(upkeep.GCOptions{Now: true})
-	if rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != 2 || len(rep.Orphans.Doubts) != 1 {
+	if rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != 2 || len(rep.Orphans.Skipped) != 1 {
 		t.Fatalf("a segment under way in this process: %+v", rep.Orphans)
 	}
 	r.clock.move(59 * time.Minute)
@@ -580,7 +580,7 @@ func TestOrphansOfTheProcessBefore(t *testing.T) {
 	}
 	name := r.drives[0].Names()[0]
 	r.drives[0].Damage(name, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Orphans.Deleted == 0 || len(rep.Orphans.Doubts) != 1 || r.blobs() != 1 {
+	if rep := r.gc(upkeep.GCOptions{Now: true}); rep.Orphans.Deleted == 0 || len(rep.Orphans.Skipped) != 1 || r.blobs() != 1 {
 		t.Fatalf("%+v, %d blobs", rep.Orphans, r.blobs())
 	}
 }
@@ -651,8 +651,8 @@ func TestHistory(t *testing.T) {
 					t.Fatal(err)
 				}
 			case 6:
-				if rep := r.gc(upkeep.GCOptions{Now: rr.IntN(2) == 0}); len(rep.Doubts()) != 0 {
-					t.Fatal(rep.Doubts())
+				if rep := r.gc(upkeep.GCOptions{Now: rr.IntN(2) == 0}); len(rep.Skipped()) != 0 {
+					t.Fatal(rep.Skipped())
 				}
 			case 7:
 				r.clock.move(time.Duration(rr.IntN(20)) * time.Minute)

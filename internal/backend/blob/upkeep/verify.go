@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// verifySlack is how far a drive's times of blobs may lag behind this machine's.
+// verifySlack allows for a drive's blob timestamps lagging behind the local clock.
 const verifySlack = time.Minute
 
 func checkVerify(args []string) ([]string, error) {
@@ -28,10 +28,8 @@ func checkVerify(args []string) ([]string, error) {
 	return []string{id.String(), at.UTC().Format(time.RFC3339)}, nil
 }
 
-// runVerify looks whether everything recorded on a drive is there, and reads what
-// it was given since a time: what a lost machine may have taken with it. A bad part
-// is repaired from others. Where the drive is away it fails, and verifyAgain starts
-// another.
+// runVerify checks that all parts recorded on a drive exist, and verifies those written since a given time, which an unclean detach
+// may have damaged. It repairs bad parts. If the drive is unreachable it fails, and retryVerifications starts it again.
 func (u *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	args, err := checkVerify(t.Args())
 	if err != nil {
@@ -39,12 +37,12 @@ func (u *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	}
 	on, _ := fsapi.ParseDriveID(args[0])
 	since, _ := time.Parse(time.RFC3339, args[1])
-	return u.scanAll(ctx, t, scan{on: on, since: since.Add(-verifySlack)}, nil)
+	return u.scrubAll(ctx, t, scrubScope{on: on, since: since.Add(-verifySlack)}, nil)
 }
 
-// verifyAgain starts jobs again that failed to verify a drive, a while ago or before it returned, where
-// it can be read now: the drive was told that they would look after it.
-func (u *scheduler) verifyAgain(ctx context.Context, now time.Time) error {
+// retryVerifications restarts failed verify jobs of readable drives, after failedJobRetry or as soon as the drive
+// returns. The drive no longer records that it needs verification, so only the job does.
+func (u *scheduler) retryVerifications(ctx context.Context, now time.Time) error {
 	jobs, err := u.Runner.Jobs(ctx)
 	if err != nil {
 		return err
@@ -57,10 +55,10 @@ func (u *scheduler) verifyAgain(ctx context.Context, now time.Time) error {
 		}
 		age := now.Sub(j.Ended)
 		id, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || age >= 0 && age < watchAgain && !u.watch.back[id] || !u.o.Drives.State(id).Readable() {
+		if err != nil || age >= 0 && age < failedJobRetry && !u.drives.returned[id] || !u.o.Drives.State(id).Readable() {
 			continue
 		}
-		delete(u.watch.back, id)
+		delete(u.drives.returned, id)
 		_, err = u.Runner.Start(ctx, JobVerify, j.Args, false)
 		errs = append(errs, err)
 	}

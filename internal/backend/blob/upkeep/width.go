@@ -1,34 +1,34 @@
 package upkeep
 
-// In a cluster the nodes move the bytes (blob.Crew), so upkeep works on more segments at a time the more nodes and
-// drives there are. The store bounds what one drive, one node and the leader itself do of that.
+// In a cluster the nodes copy the data, so upkeep's width (the number of segments in flight) grows with the number of
+// nodes and drives. blob.Store limits the load on each drive, each node and the leader.
 const (
-	widthOfNode  = 6    // segments for each node: some run, and some wait so that it never idles
-	widthOfDrive = 2    // and for each drive
-	maxWidth     = 2048 // bounds goroutines, and the records of a page
-	// pacedShare is the bytes a second that one segment at a time is taken to move. Jobs that keep to a rate are no
-	// wider than they need to reach it: their first segments pass before any waits.
-	pacedShare = 8 << 20
-	// pagesOfWidth is how many times its width a page is: at its end, nodes idle until the last is through.
-	pagesOfWidth = 4
+	widthPerNode  = 6 // includes queued segments, so that a node never idles
+	widthPerDrive = 2
+	maxWidth      = 2048 // bounds goroutines, and the records of a page
+	// ratePerSegment is the assumed bytes per second of one segment in flight. Rate-limited jobs are no wider than
+	// their rate needs, because their first segments are not throttled.
+	ratePerSegment = 8 << 20
+	// pageWidthFactor is the page size as a multiple of the width. Nodes idle at the end of each page.
+	pageWidthFactor = 4
 )
 
-// extraWidth is on how many more segments at a time the nodes let upkeep work; 0 without a cluster.
-func (u *means) extraWidth(paced bool) int {
+// extraWidth returns the additional concurrency that cluster nodes provide, or 0 without a cluster.
+func (u *sharedState) extraWidth(rateLimited bool) int {
 	nodes, _ := u.o.Store.Tasks()
 	if nodes == 0 {
 		return 0
 	}
-	n := min(nodes*widthOfNode+len(u.o.Drives.All())*widthOfDrive, maxWidth)
-	if rate := u.pace.get(); paced && rate >= 0 {
-		return int(min(int64(n), rate/pacedShare))
+	n := min(nodes*widthPerNode+len(u.o.Drives.All())*widthPerDrive, maxWidth)
+	if rate := u.limiter.get(); rateLimited && rate >= 0 {
+		return int(min(int64(n), rate/ratePerSegment))
 	}
 	return n
 }
 
-// queueWidth is how many pending entries may be under way. It grows only as far as nodes take the work: uploads
-// to a bucket, which are the leader's, must not line up in front of everything else that it copies.
-func (u *means) queueWidth() int {
+// queueWidth returns the limit of pending entries in flight. It grows only as nodes accept work, so that bucket
+// uploads, which the leader does itself, cannot queue up ahead of its other copies.
+func (u *sharedState) queueWidth() int {
 	_, tasks := u.o.Store.Tasks()
 	if tasks == 0 {
 		return u.o.Copiers

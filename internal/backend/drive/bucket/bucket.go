@@ -62,7 +62,7 @@ type Options struct {
 	// Name, Tier, Domain and Disk go into Info.
 	Name, Tier, Domain, Disk string
 	// Quota is bytes of blobs; 0: none, see Unbounded. Replace may exceed it, and
-	// some writes, see drive.Within.
+	// some writes, see drive.EffectiveQuota.
 	Quota int64
 	// Has is what the store can do; nil: Open probes it.
 	Has *object.Capabilities
@@ -78,7 +78,7 @@ type Drive struct {
 	has   object.Capabilities
 	usage usage
 	// claimed is nil where it does not matter whose the bucket is.
-	claimed *identity.Claim
+	claimed *identity.Ownership
 	// buffers are of streams: *[]byte.
 	buffers sync.Pool
 
@@ -90,7 +90,7 @@ type Drive struct {
 var (
 	_ drive.Drive        = (*Drive)(nil)
 	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.Claimed      = (*Drive)(nil)
+	_ drive.OwnerChecker = (*Drive)(nil)
 	_ drive.Streamer     = (*Drive)(nil)
 )
 
@@ -108,7 +108,7 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	if o.Expect != 0 && o.Expect != id.ID {
 		return nil, fsapi.Errorf(fsapi.Stale, "%s holds drive %s, not %s: it is another bucket or prefix", where, id.ID, o.Expect)
 	}
-	if err := id.Is(o.Role, where); err != nil {
+	if err := id.CheckRole(o.Role, where); err != nil {
 		return nil, err
 	}
 	mark, err := admit(ctx, o)
@@ -136,7 +136,7 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 		commits: map[string]chan struct{}{},
 	}
 	if !o.ReadOnly {
-		d.claimed = identity.NewClaim(o.Owner, where, o.Clock.Now, func(ctx context.Context) (identity.Owner, error) { return ReadOwner(ctx, o.Store) })
+		d.claimed = identity.NewOwnership(o.Owner, where, o.Clock.Now, func(ctx context.Context) (identity.Owner, error) { return ReadOwner(ctx, o.Store) })
 	}
 	d.usage.store, d.usage.at = o.Store, o.Clock.Now()
 	if err := d.usage.load(ctx); err != nil {
@@ -169,9 +169,9 @@ func (d *Drive) fail(err error, verb, name string) error {
 	}
 	switch kind := fsapi.KindOf(err); kind {
 	case fsapi.NotExist:
-		return fsapi.Errorf(kind, "drive %s: %s: no such blob", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(kind, "drive %s: %s: no such blob", d.info.Label(), drive.DescribeCall(verb, name))
 	default:
-		return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.Doing(verb, name), err)
+		return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
 	}
 }
 
@@ -186,7 +186,7 @@ func (d *Drive) check(ctx context.Context, verb, name string) error {
 // checkWrite is check for a call that changes something.
 func (d *Drive) checkWrite(ctx context.Context, verb, name string) error {
 	if d.opts.ReadOnly {
-		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.DescribeCall(verb, name))
 	}
 	return d.check(ctx, verb, name)
 }
@@ -195,7 +195,7 @@ func (d *Drive) checkOpen(ctx context.Context, verb, name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
-		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.DescribeCall(verb, name))
 	}
 	return d.fail(cmp.Or(ctx.Err(), d.claimed.Lost()), verb, name)
 }
@@ -207,11 +207,11 @@ const claimAge = 30 * time.Second
 
 // ours refuses a change of a bucket that was taken over (D7).
 func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) error {
-	return d.fail(d.claimed.Holds(ctx, age), verb, name)
+	return d.fail(d.claimed.Verify(ctx, age), verb, name)
 }
 
-// Claimed implements drive.Claimed.
-func (d *Drive) Claimed(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
+// CheckOwner implements drive.OwnerChecker.
+func (d *Drive) CheckOwner(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
 
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
@@ -303,7 +303,7 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 	if d.opts.Quota <= 0 {
 		return drive.Capacity{Total: used + Unbounded, Used: used, Avail: Unbounded}, nil
 	}
-	return drive.Capacity{Total: max(d.opts.Quota, used), Used: used, Avail: max(drive.Within(ctx, d.opts.Quota)-used, 0)}, nil
+	return drive.Capacity{Total: max(d.opts.Quota, used), Used: used, Avail: max(drive.EffectiveQuota(ctx, d.opts.Quota)-used, 0)}, nil
 }
 
 // Close implements drive.Drive. It waits for running calls.
@@ -316,7 +316,7 @@ func (d *Drive) Close() error {
 	d.closed = true
 	d.mu.Unlock()
 	var saved error
-	if !d.opts.ReadOnly && d.claimed.Holds(context.Background(), 0) == nil {
+	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil {
 		saved = d.usage.save(context.Background())
 	}
 	return d.fail(errors.Join(saved, d.store.Close()), "close", "")

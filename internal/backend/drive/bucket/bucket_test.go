@@ -318,7 +318,7 @@ func TestOneOfTwoCopies(t *testing.T) {
 	if !errors.Is(err, fsapi.Busy) {
 		t.Errorf("both have it: %v", err)
 	}
-	must(t, won.Claimed(t.Context()))
+	must(t, won.CheckOwner(t.Context()))
 	must(t, won.Close())
 }
 

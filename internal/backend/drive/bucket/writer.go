@@ -52,7 +52,7 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) error {
 	if err != nil {
 		return d.fail(err, "create", name)
 	}
-	if left := drive.Within(ctx, d.opts.Quota) - used; left <= 0 || size > left {
+	if left := drive.EffectiveQuota(ctx, d.opts.Quota) - used; left <= 0 || size > left {
 		return fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %d bytes wanted, %d left of the quota of %d",
 			d.info.Label(), name, size, max(left, 0), d.opts.Quota)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-var _ drive.Attached = (*Drive)(nil)
+var _ drive.CrashTracker = (*Drive)(nil)
 
 // markEvery is how often the mark of a drive that is written to is renewed: what
 // was made durable longer ago than that is no longer at risk.
@@ -96,15 +96,15 @@ func (d *Drive) detach() {
 	_ = d.markLocked(identity.Attachment{Clean: true, Since: now}, now)
 }
 
-// AtRisk implements drive.Attached.
+// AtRisk implements drive.CrashTracker.
 func (d *Drive) AtRisk() (since time.Time, ok bool) {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
 	return d.attached.risk, !d.attached.risk.IsZero()
 }
 
-// Settled implements drive.Attached.
-func (d *Drive) Settled() {
+// AcknowledgeRisk implements drive.CrashTracker.
+func (d *Drive) AcknowledgeRisk() {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
 	d.attached.settled = true

@@ -138,7 +138,7 @@ type Drive struct {
 	temps   atomic.Uint64
 	buffers chan []byte // free buffers of opts.Buffer bytes
 	handles handles
-	claimed *identity.Claim // nil: whoever's it is
+	claimed *identity.Ownership // nil: whoever's it is
 
 	attached attachment
 	used     atomic.Int64 // bytes of blobs, and of those being written; counted where there is a quota
@@ -159,7 +159,7 @@ type Drive struct {
 var (
 	_ drive.Drive        = (*Drive)(nil)
 	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.Claimed      = (*Drive)(nil)
+	_ drive.OwnerChecker = (*Drive)(nil)
 )
 
 // Open opens the drive in a directory that Init made one. fsapi.NotExist: there
@@ -174,7 +174,7 @@ func Open(o Options) (*Drive, error) {
 	if o.Expect != 0 && o.Expect != id.ID {
 		return nil, fsapi.Errorf(fsapi.Stale, "%s holds drive %s, not %s: another disk is mounted there", o.Path, id.ID, o.Expect)
 	}
-	if err := id.Is(o.Role, o.Path); err != nil {
+	if err := id.CheckRole(o.Role, o.Path); err != nil {
 		return nil, err
 	}
 	d := &Drive{
@@ -198,7 +198,7 @@ func Open(o Options) (*Drive, error) {
 	if err := errors.Join(d.claim(), d.clearTemps(), d.loadMark()); err != nil {
 		return nil, errors.Join(err, d.unlock())
 	}
-	d.claimed = identity.NewClaim(d.opts.Owner, o.Path, o.Clock.Now, func(context.Context) (identity.Owner, error) { return d.owner() })
+	d.claimed = identity.NewOwnership(d.opts.Owner, o.Path, o.Clock.Now, func(context.Context) (identity.Owner, error) { return d.owner() })
 	d.direct = o.Write == WriteDirect && d.probeDirect()
 	if err := d.countUsed(); err != nil {
 		return nil, errors.Join(err, d.unlock())
@@ -292,7 +292,7 @@ func (d *Drive) enter(ctx context.Context, verb, name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
-		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.DescribeCall(verb, name))
 	}
 	d.calls++
 	return nil
@@ -330,19 +330,19 @@ const claimAge = 5 * time.Second
 
 // ours refuses a change of a directory that was taken over (D7).
 func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) error {
-	err := d.claimed.Holds(ctx, age)
+	err := d.claimed.Verify(ctx, age)
 	if err == nil {
 		return nil
 	}
 	return d.fail(err, verb, name)
 }
 
-// Claimed implements drive.Claimed.
-func (d *Drive) Claimed(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
+// CheckOwner implements drive.OwnerChecker.
+func (d *Drive) CheckOwner(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
 
 func (d *Drive) writable(verb, name string) error {
 	if d.opts.ReadOnly {
-		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.DescribeCall(verb, name))
 	}
 	return nil
 }
@@ -362,9 +362,9 @@ func (d *Drive) fail(err error, verb, name string) error {
 		}
 	}
 	if kind == fsapi.NotExist && name != "" {
-		return fsapi.Errorf(kind, "drive %s: %s: no such blob", d.info.Label(), drive.Doing(verb, name))
+		return fsapi.Errorf(kind, "drive %s: %s: no such blob", d.info.Label(), drive.DescribeCall(verb, name))
 	}
-	return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.Doing(verb, name), err)
+	return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
 }
 
 // here says whether the directory still holds this drive. A disk that was taken
@@ -372,7 +372,7 @@ func (d *Drive) fail(err error, verb, name string) error {
 // What keeps the identity from being read has its own kind.
 func (d *Drive) here(verb, name string) error {
 	if err := d.mounted(); err != nil {
-		return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.info.Label(), drive.Doing(verb, name), err)
+		return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
 	}
 	return nil
 }
@@ -429,9 +429,9 @@ type bounds struct {
 }
 
 func (d *Drive) bounds(ctx context.Context) bounds {
-	b := bounds{keep: func(total int64) int64 { return drive.Kept(ctx, d.opts.Reserve, total) }}
+	b := bounds{keep: func(total int64) int64 { return drive.EffectiveReserve(ctx, d.opts.Reserve, total) }}
 	if d.opts.Quota > 0 {
-		b.quota = drive.Within(ctx, d.opts.Quota)
+		b.quota = drive.EffectiveQuota(ctx, d.opts.Quota)
 	}
 	return b
 }
@@ -469,7 +469,7 @@ func (d *Drive) Close() error {
 	for _, w := range d.openWriters() {
 		w.Abort()
 	}
-	if !d.opts.ReadOnly && d.claimed.Holds(context.Background(), 0) == nil && d.mounted() == nil {
+	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil && d.mounted() == nil {
 		d.detach()
 	}
 	err := errors.Join(d.handles.closeAll(), d.unlock())

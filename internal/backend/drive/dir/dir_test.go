@@ -177,7 +177,7 @@ func TestAnotherDiskAtThePath(t *testing.T) {
 		t.Errorf("the mark of the new disk can be taken away: %v", err)
 	}
 	_, err := next.Stat(ctx, "segments/a")
-	must(t, errors.Join(err, next.Claimed(ctx)))
+	must(t, errors.Join(err, next.CheckOwner(ctx)))
 	text, err := os.ReadFile(filepath.Join(at, ".strake", "attachment"))
 	must(t, err)
 	if m, err := identity.ParseAttachment(text); err != nil || m.Clean {
@@ -342,7 +342,7 @@ func TestFullIsOpened(t *testing.T) {
 	must(t, made(t, dir.Options{FS: f, Path: "/drive", Owner: as(1, 1)}).Close())
 	f.off = false
 	d := opened(t, dir.Options{FS: f, Path: "/drive", Owner: as(2, 1)})
-	must(t, d.Claimed(t.Context()))
+	must(t, d.CheckOwner(t.Context()))
 	must(t, d.Close())
 	for what, o := range map[string]dir.Options{
 		"another store":   {Owner: as(1, 2), TakeOver: true},
@@ -422,7 +422,7 @@ func TestAttachment(t *testing.T) {
 	must(t, d2.Close())
 	d2 = opened(t, after)
 	atRisk(d2, now.Add(61*time.Minute))
-	d2.Settled()
+	d2.AcknowledgeRisk()
 	must(t, d2.Close())
 	atRisk(opened(t, after), time.Time{})
 

@@ -132,7 +132,7 @@ func TestReserveIsKept(t *testing.T) {
 		keep int64
 	}{
 		{"data", t.Context(), reserve},
-		{"what makes room", drive.MakingRoom(t.Context()), reserve / 2},
+		{"what makes room", drive.Reclaiming(t.Context()), reserve / 2},
 		{"metadata", drive.Essential(t.Context()), 40 * mib / 16},
 	} {
 		disk := osfs.NewMem(osfs.MemOptions{Capacity: 40 * mib})

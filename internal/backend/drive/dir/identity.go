@@ -112,8 +112,8 @@ func (d *Drive) claim() error {
 	return fsapi.Wrap(kindOf(werr), werr, "claim drive in "+o.Path)
 }
 
-func (o *Options) opening() identity.Opening {
-	return identity.Opening{Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, Claiming: o.Claiming}
+func (o *Options) opening() identity.OpenRequest {
+	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, Claiming: o.Claiming}
 }
 
 // Init makes a directory, which need not exist and must be empty, a drive. The

@@ -591,7 +591,7 @@ func TestUncached(t *testing.T) {
 type streaming struct{ drive.Drive }
 
 func (streaming) Stream(context.Context, string, int64, int64) (drive.Stream, error) {
-	return drive.Held([]byte("place"), func() {}), nil
+	return drive.NewBufferStream([]byte("place"), func() {}), nil
 }
 
 func TestOnlyUncachedReadsStream(t *testing.T) {

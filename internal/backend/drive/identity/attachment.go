@@ -9,15 +9,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Attachment is how a drive was left, or is held. It is text, as an Identity is:
+// Attachment is a drive's clean-shutdown marker. It is stored as text, like an Identity:
 //
 //	strake attachment 1
 //	state dirty
 //	since 2026-01-02T03:04:05Z
 //	crc32c 89abcdef
 //
-// state is clean or dirty. since is when it became so: of a dirty one, nothing
-// that was written before may have been lost without a word.
+// state is clean or dirty, and since is when it was entered. After a crash, only data written to a dirty drive after
+// since can have been lost silently.
 type Attachment struct {
 	Clean bool
 	Since time.Time // to the second
@@ -34,10 +34,10 @@ func (a Attachment) state() string {
 func AppendAttachment(dst []byte, a Attachment) []byte {
 	start := len(dst)
 	dst = fmt.Appendf(dst, "strake attachment %d\nstate %s\nsince %s\n", version, a.state(), a.Since.UTC().Truncate(time.Second).Format(time.RFC3339))
-	return seal(dst, start)
+	return appendChecksum(dst, start)
 }
 
-// ParseAttachment reads the text form; errors as Parse.
+// ParseAttachment parses the text form. It returns the errors of Parse.
 func ParseAttachment(b []byte) (Attachment, error) {
 	lines, err := parseLines(b, "attachment")
 	if err != nil {
@@ -48,7 +48,7 @@ func ParseAttachment(b []byte) (Attachment, error) {
 	}
 	a := Attachment{Clean: lines[1] == "state clean"}
 	a.Since, err = time.Parse(time.RFC3339, strings.TrimPrefix(lines[2], "since "))
-	// There is one text for each attachment.
+	// Accept only the canonical encoding.
 	if err != nil || !bytes.Equal(AppendAttachment(nil, a), b) {
 		return Attachment{}, fsapi.Errorf(fsapi.Corrupt, "drive identity: malformed attachment")
 	}

@@ -1,9 +1,7 @@
-// Package identity is the text by which a drive is known, whatever its kind, so
-// that another disk or bucket in its place is noticed, and the text that says
-// which store it belongs to, so that two stores do not share one.
+// Package identity defines the small text records on every drive: its identity, which reveals a swapped disk or bucket;
+// its owner, which keeps two stores from sharing it; and its clean-shutdown marker.
 //
-// It owns: the formats, and until when a claim holds. It must not know where the
-// texts are kept.
+// It owns: the formats, and the rules of ownership. It must not know where the records are stored.
 package identity
 
 import (
@@ -19,8 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Role is what a place is for. A place of one role is not opened as one of
-// another.
+// Role is the purpose of a storage location. A location cannot be opened in another role.
 type Role string
 
 // The roles. The text is stored.
@@ -46,9 +43,8 @@ type Identity struct {
 	Role    Role      // "": Drive
 }
 
-// Is refuses a place of another role than wanted ("": Drive): fsapi.Invalid.
-// where names it.
-func (id Identity) Is(want Role, where string) error {
+// CheckRole returns fsapi.Invalid unless the location has the role want ("" means Drive). where names it in the error.
+func (id Identity) CheckRole(want Role, where string) error {
 	switch {
 	case id.Role == cmp.Or(want, Drive):
 		return nil
@@ -69,18 +65,17 @@ func Append(dst []byte, id Identity) []byte {
 	start := len(dst)
 	dst = fmt.Appendf(dst, "strake %s %d\nid %s\ncreated %s\n", cmp.Or(id.Role, Drive), version, id.ID,
 		id.Created.UTC().Truncate(time.Second).Format(time.RFC3339))
-	return seal(dst, start)
+	return appendChecksum(dst, start)
 }
 
-// seal appends the line of the checksum over dst from start on.
-func seal(dst []byte, start int) []byte {
+// appendChecksum appends the checksum line for dst[start:].
+func appendChecksum(dst []byte, start int) []byte {
 	return fmt.Appendf(dst, "crc32c %08x\n", checksum(dst[start:]))
 }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// Parse reads the text form; fsapi.Corrupt, or fsapi.NotSupported for
-// the format of a newer release.
+// Parse parses the text form. It returns fsapi.Corrupt, or fsapi.NotSupported for a newer release's format.
 func Parse(b []byte) (Identity, error) {
 	var id Identity
 	lines, err := parseLines(b, string(Drive), string(Backup))
@@ -96,22 +91,20 @@ func Parse(b []byte) (Identity, error) {
 		id.ID = fsapi.DriveID(n)
 		id.Created, err = time.Parse(time.RFC3339, strings.TrimPrefix(lines[2], "created "))
 	}
-	// There is one text for each identity.
+	// Accept only the canonical encoding.
 	if err != nil || id.ID == 0 || !bytes.Equal(Append(nil, id), b) {
 		return Identity{}, fsapi.Errorf(fsapi.Corrupt, "drive identity: malformed")
 	}
 	return id, nil
 }
 
-// parseLines takes a text apart whose first line has one of kinds and the version
-// and whose last one has the checksum: it is the kind and the lines between.
+// parseLines verifies a record's kind, version and checksum. It returns the kind followed by the body lines.
 func parseLines(b []byte, kinds ...string) ([]string, error) {
 	lines, _, err := parseVersions(b, version, kinds...)
 	return lines, err
 }
 
-// parseVersions is parseLines for a text that has had several versions, from 1 to
-// newest; v is which it has.
+// parseVersions is like parseLines, but accepts versions 1 to newest and returns the one found.
 func parseVersions(b []byte, newest int, kinds ...string) (lines []string, v int, err error) {
 	body, sum, ok := cutLast(b)
 	if !ok || sum != fmt.Sprintf("crc32c %08x", checksum(body)) {

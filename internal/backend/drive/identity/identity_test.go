@@ -41,10 +41,10 @@ func TestRoles(t *testing.T) {
 		t.Errorf("%q is parsed as %v, %v", text, got, err)
 	}
 	drive := Identity{ID: 1, Role: Drive}
-	if err := errors.Join(got.Is(Backup, "x"), drive.Is(Drive, "x"), drive.Is("", "x")); err != nil {
+	if err := errors.Join(got.CheckRole(Backup, "x"), drive.CheckRole(Drive, "x"), drive.CheckRole("", "x")); err != nil {
 		t.Error(err)
 	}
-	if got.Is("", "x") == nil || drive.Is(Backup, "x") == nil {
+	if got.CheckRole("", "x") == nil || drive.CheckRole(Backup, "x") == nil {
 		t.Error("a place of another role is taken")
 	}
 }
@@ -82,10 +82,10 @@ func TestOwnerText(t *testing.T) {
 	if _, err := ParseOwner(newer); fsapi.KindOf(err) != fsapi.NotSupported {
 		t.Errorf("a newer owner: %v", err)
 	}
-	if err := o.Refuse(Owner{Store: o.Store}, Drive, "x"); err != nil {
+	if err := o.CheckSameStore(Owner{Store: o.Store}, Drive, "x"); err != nil {
 		t.Error(err)
 	}
-	if err := o.Refuse(Owner{Store: StoreID{1}}, Drive, "x"); fsapi.KindOf(err) != fsapi.Busy {
+	if err := o.CheckSameStore(Owner{Store: StoreID{1}}, Drive, "x"); fsapi.KindOf(err) != fsapi.Busy {
 		t.Error(err)
 	}
 }
@@ -174,7 +174,7 @@ func TestClaimWithClockSetBack(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	mine := Owner{Store: StoreID{1}, Since: now}
 	reads := 0
-	c := NewClaim(&mine, "place", func() time.Time { return now }, func(context.Context) (Owner, error) {
+	c := NewOwnership(&mine, "place", func() time.Time { return now }, func(context.Context) (Owner, error) {
 		reads++
 		return mine, nil
 	})
@@ -183,7 +183,7 @@ func TestClaimWithClockSetBack(t *testing.T) {
 		reads int // in all
 	}{{time.Second, 0}, {-time.Hour, 1}, {time.Second, 1}, {time.Minute, 2}} {
 		now = now.Add(step.by)
-		if err := c.Holds(t.Context(), time.Minute); err != nil || reads != step.reads {
+		if err := c.Verify(t.Context(), time.Minute); err != nil || reads != step.reads {
 			t.Errorf("step %d: %d reads, %v", i, reads, err)
 		}
 	}

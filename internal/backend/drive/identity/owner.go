@@ -16,18 +16,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// StoreID tells a store from any other. All zero: not known.
+// StoreID identifies a store. Zero means unknown.
 type StoreID [16]byte
 
 // String is the id in 32 hexadecimal digits.
 func (id StoreID) String() string { return hex.EncodeToString(id[:]) }
 
-// Incarnation tells the copies of one store apart, which have the same id: it is
-// drawn anew whenever a store is opened for writing. All zero: not known, as in what
-// earlier releases wrote.
+// Incarnation distinguishes clones of a store, which share its id. A new one is generated whenever a store is opened
+// for writing. Zero means unknown, as in records of earlier releases.
 type Incarnation [16]byte
 
-// NewIncarnation draws one.
+// NewIncarnation returns a random incarnation.
 func NewIncarnation() (i Incarnation) {
 	rand.Read(i[:])
 	return i
@@ -36,7 +35,7 @@ func NewIncarnation() (i Incarnation) {
 // String is the incarnation in 32 hexadecimal digits.
 func (i Incarnation) String() string { return hex.EncodeToString(i[:]) }
 
-// ParseIncarnation reads what String writes: fsapi.Corrupt.
+// ParseIncarnation is the inverse of String. It returns fsapi.Corrupt for other text.
 func ParseIncarnation(s string) (i Incarnation, err error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != len(i) || hex.EncodeToString(b) != s {
@@ -45,7 +44,7 @@ func ParseIncarnation(s string) (i Incarnation, err error) {
 	return Incarnation(b), nil
 }
 
-// Owner is the store that a place belongs to. It is text, as an Identity is:
+// Owner records which store owns a storage location. It is stored as text:
 //
 //	strake owner 2
 //	store 0123456789abcdef0123456789abcdef
@@ -59,9 +58,9 @@ func ParseIncarnation(s string) (i Incarnation, err error) {
 // incarnation is known, the version is 1 and there is no line for it.
 type Owner struct {
 	Store       StoreID
-	Incarnation Incarnation // of the store that claimed the place last
-	Host        string      // of the machine that did, for people
-	Since       time.Time   // when it did, to the second
+	Incarnation Incarnation // of the store that last claimed the location
+	Host        string      // its host name, for messages
+	Since       time.Time   // time of the claim, to the second
 }
 
 // ownerVersion is the newest version of the text of an Owner.
@@ -76,10 +75,10 @@ func AppendOwner(dst []byte, o Owner) []byte {
 		dst = fmt.Appendf(dst, "strake owner %d\nstore %s\nincarnation %s\n", ownerVersion, o.Store, o.Incarnation)
 	}
 	dst = fmt.Appendf(dst, "host %s\nsince %s\n", strconv.Quote(o.Host), o.Since.UTC().Truncate(time.Second).Format(time.RFC3339))
-	return seal(dst, start)
+	return appendChecksum(dst, start)
 }
 
-// ParseOwner reads the text form; errors as Parse.
+// ParseOwner parses the text form. It returns the errors of Parse.
 func ParseOwner(b []byte) (Owner, error) {
 	var o Owner
 	lines, v, err := parseVersions(b, ownerVersion, "owner")
@@ -101,19 +100,19 @@ func ParseOwner(b []byte) (Owner, error) {
 	if err == nil {
 		o.Since, err = time.Parse(time.RFC3339, strings.TrimPrefix(rest[1], "since "))
 	}
-	// There is one text for each owner.
+	// Accept only the canonical encoding.
 	if err != nil || o.Store == (StoreID{}) || !bytes.Equal(AppendOwner(nil, o), b) {
 		return Owner{}, fsapi.Errorf(fsapi.Corrupt, "drive identity: malformed owner")
 	}
 	return o, nil
 }
 
-// is reports whether o and p are one incarnation of one store.
-func (o Owner) is(p Owner) bool { return o.Store == p.Store && o.Incarnation == p.Incarnation }
+func (o Owner) sameIncarnation(p Owner) bool {
+	return o.Store == p.Store && o.Incarnation == p.Incarnation
+}
 
-// Refuse refuses a place of a role that belongs to another store than one's own:
-// fsapi.Busy, with what to do. where names it.
-func (o Owner) Refuse(found Owner, role Role, where string) error {
+// CheckSameStore returns fsapi.Busy, with advice, if found is another store. where names the location in the error.
+func (o Owner) CheckSameStore(found Owner, role Role, where string) error {
 	if found.Store == o.Store {
 		return nil
 	}
@@ -126,27 +125,25 @@ func (o Owner) Refuse(found Owner, role Role, where string) error {
 		where, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
 }
 
-// Opening is how a store opens a place that must belong to it.
-type Opening struct {
+// OpenRequest describes a store's attempt to open a location that it must own.
+type OpenRequest struct {
 	Owner    *Owner // the store
-	Role     Role   // of the place
-	Where    string // names it
-	TakeOver bool   // whichever store it belongs to
-	ReadOnly bool   // another process writes to it: nothing is changed there
+	Role     Role   // of the location
+	Where    string // its name in errors
+	TakeOver bool   // claim it even from another store
+	ReadOnly bool   // change nothing, since another process writes to it
 	Claiming Claiming
 }
 
-// Claiming is asked before a place is marked with an owner, and is told whose it was
-// found to be: the same store's, nobody's (the zero Owner), or, where it is taken
-// over, anybody's. It makes durable what the store must know to find the place its
-// own afterwards, whether or not the mark comes to be written; or refuses the place,
-// which then stays as it is.
+// Claiming is called before an owner record is written. found is the previous owner: this store, the zero Owner, or any
+// store in a takeover. It must persist what the store needs to recognize the location later, whether or not the write
+// happens. An error leaves the location unchanged.
 type Claiming func(ctx context.Context, found Owner) error
 
-// Admit lets a store open a place, or refuses it: fsapi.Busy where it is another's,
-// fsapi.NotExist where it is nobody's and only to be read. found and err are what
-// was read of its owner. mark says that the place is to be marked with Owner.
-func (o Opening) Admit(ctx context.Context, found Owner, err error) (mark bool, _ error) {
+// Admit decides whether the store may open the location, given the result of reading its owner record. It returns
+// fsapi.Busy if another store owns it, and fsapi.NotExist for a read-only open of an unowned one. If mark is true, the
+// caller must write o.Owner as the record.
+func (o OpenRequest) Admit(ctx context.Context, found Owner, err error) (mark bool, _ error) {
 	switch {
 	case errors.Is(err, fsapi.NotExist) && o.ReadOnly:
 		return false, fsapi.Errorf(fsapi.NotExist, "%s belongs to no store yet", o.Where)
@@ -154,11 +151,11 @@ func (o Opening) Admit(ctx context.Context, found Owner, err error) (mark bool, 
 	case err != nil:
 		return false, err
 	default:
-		if err := o.Owner.Refuse(found, o.Role, o.Where); err != nil {
+		if err := o.Owner.CheckSameStore(found, o.Role, o.Where); err != nil {
 			return false, err
 		}
 	}
-	if o.ReadOnly || err == nil && found.is(*o.Owner) {
+	if o.ReadOnly || err == nil && found.sameIncarnation(*o.Owner) {
 		return false, nil
 	}
 	if err != nil {
@@ -172,44 +169,40 @@ func (o Opening) Admit(ctx context.Context, found Owner, err error) (mark bool, 
 	return true, nil
 }
 
-// Won refuses a place that was marked, when it is read back and is found to be
-// another's: of two that mark it at one moment one is refused so (fsapi.Busy).
-func (o Opening) Won(found Owner) error {
-	if err := o.Owner.Refuse(found, o.Role, o.Where); err != nil || found.is(*o.Owner) {
+// VerifyOwner checks the owner record that was read back after writing it. It returns fsapi.Busy if another process won
+// the race.
+func (o OpenRequest) VerifyOwner(found Owner) error {
+	if err := o.Owner.CheckSameStore(found, o.Role, o.Where); err != nil || found.sameIncarnation(*o.Owner) {
 		return err
 	}
 	return fsapi.Errorf(fsapi.Busy, "%s was opened by another copy of this store at the same moment (from host %s): see that only one runs", o.Where, found.Host)
 }
 
-// Claim is one store's right to a place that it has open: it ends when another
-// store, or another copy of this one, takes the place over, which is noticed before
-// anything is changed there.
-// Safe for concurrent use; a nil Claim always holds.
-type Claim struct {
+// Ownership tracks a store's right to a location that it has open. It ends permanently when another store, or a clone of this one,
+// takes the location over. Drives verify it before mutations. Safe for concurrent use; a nil Ownership is always valid.
+type Ownership struct {
 	owner Owner
 	where string
 	now   func() time.Time
 	read  func(context.Context) (Owner, error)
 
-	lost atomic.Pointer[error] // that it was found to be another's
+	lost atomic.Pointer[error] // set once another owner was found
 
-	mu   sync.Mutex // never held during I/O
-	seen time.Time  // when the place was last found to be owner's; guarded by mu
+	mu         sync.Mutex // never held during I/O
+	verifiedAt time.Time  // guarded by mu
 }
 
-// NewClaim is owner's right to a place that was found to be its own just now.
-// where names the place; read reads whose it is: fsapi.NotExist for nobody's. nil
-// where owner is nil.
-func NewClaim(owner *Owner, where string, now func() time.Time, read func(context.Context) (Owner, error)) *Claim {
+// NewOwnership tracks a location that owner has just verified as its own, or returns nil if owner is nil. where names
+// the location. read returns its owner record, or fsapi.NotExist.
+func NewOwnership(owner *Owner, where string, now func() time.Time, read func(context.Context) (Owner, error)) *Ownership {
 	if owner == nil {
 		return nil
 	}
-	return &Claim{owner: *owner, where: where, now: now, read: read, seen: now()}
+	return &Ownership{owner: *owner, where: where, now: now, read: read, verifiedAt: now()}
 }
 
-// Lost is why nothing may be done there any more, or nil: fsapi.NoDevice. It does
-// no I/O.
-func (c *Claim) Lost() error {
+// Lost returns fsapi.NoDevice if a takeover has been detected. It does no I/O.
+func (c *Ownership) Lost() error {
 	if c == nil {
 		return nil
 	}
@@ -219,16 +212,15 @@ func (c *Claim) Lost() error {
 	return nil
 }
 
-// Holds is nil where the place is the owner's: as of now, or of no more than age
-// ago. fsapi.NoDevice: it is another store's or copy's, once and for all, or
-// nobody's; otherwise what kept it from being read.
-func (c *Claim) Holds(ctx context.Context, age time.Duration) error {
+// Verify reads the owner record, unless it was verified less than age ago. It returns fsapi.NoDevice if the location
+// has another owner or none, or the read's error.
+func (c *Ownership) Verify(ctx context.Context, age time.Duration) error {
 	if c == nil {
 		return nil
 	}
 	now := c.now()
 	c.mu.Lock()
-	fresh := now.Sub(c.seen) < age && !now.Before(c.seen)
+	fresh := now.Sub(c.verifiedAt) < age && !now.Before(c.verifiedAt)
 	c.mu.Unlock()
 	if lost := c.Lost(); lost != nil || fresh {
 		return lost
@@ -239,13 +231,13 @@ func (c *Claim) Holds(ctx context.Context, age time.Duration) error {
 		return fsapi.Errorf(fsapi.NoDevice, "%s no longer belongs to a store", c.where)
 	case err != nil:
 		return err
-	case found.is(c.owner):
+	case found.sameIncarnation(c.owner):
 		c.mu.Lock()
-		c.seen = now
+		c.verifiedAt = now
 		c.mu.Unlock()
 		return nil
 	}
-	lost := c.lostTo(found)
+	lost := c.takeoverError(found)
 	c.lost.Store(&lost)
 	return lost
 }
@@ -263,7 +255,7 @@ func LostToStore(err error) bool { return err != nil && strings.Contains(err.Err
 // It goes by the text, as the error may have come from another machine.
 func LostToCopy(err error) bool { return err != nil && strings.Contains(err.Error(), lostToCopy) }
 
-func (c *Claim) lostTo(found Owner) error {
+func (c *Ownership) takeoverError(found Owner) error {
 	by, advice := lostToStore, ""
 	if found.Store == c.owner.Store {
 		by = lostToCopy

@@ -63,7 +63,7 @@ func New(o Options) *Drive {
 func (d *Drive) Info() drive.Info { return d.opts.Info }
 
 func (d *Drive) errorf(k fsapi.Kind, verb, name, why string) error {
-	return fsapi.Errorf(k, "drive %s: %s: %s", d.opts.Info.Label(), drive.Doing(verb, name), why)
+	return fsapi.Errorf(k, "drive %s: %s: %s", d.opts.Info.Label(), drive.DescribeCall(verb, name), why)
 }
 
 // check refuses calls with a bad name, an ended context, or on a closed drive.

@@ -1,38 +1,36 @@
-// Package remote is a drive on another machine, and the server that offers it there.
+// Package remote implements a drive on another node, and the server that exports it there.
 //
-// It owns: what is said of drives between the two, and who may change a drive. It must not know
-// how connections are made and secured, nor what blobs hold.
+// It owns: the drive protocol, and who may modify a drive. It must not know how connections are made and secured, nor
+// what blobs hold.
 //
-// # Who may change a drive (D7)
+// # Fencing (D7)
 //
-// A leader opens a drive under a Term, which says it with every change. The server keeps the highest
-// that it has seen, in the file .strake/term of the drive, before anything is done under it, and refuses older ones:
-// fsapi.Fenced, for good. A change that is under way ends before a higher term is taken. Of two
-// leaders with the same number, as copies of one have, the first to come has the term.
+// The leader sends its Term with every mutation. The server persists the highest term in the drive's file .strake/term
+// before acting on it, and from then on rejects older terms with fsapi.Fenced. Mutations in flight finish before the
+// term is raised. If two leaders have the same number, as clones do, the first to arrive wins.
 //
-// Beside this, the place belongs to a store, as every drive does: see package identity. The leader
-// reads whose it is and decides; the server marks it only if that is still so.
+// Like every drive, a remote drive also belongs to a store: see package identity. The leader reads the owner record and
+// decides; the server replaces the record only if it is unchanged.
 //
-// A leader may permit another machine to write new blobs to a drive (Permit). That ends with its term, too.
-// Nodes that serve clients also read without the leader: see Server.Taking.
+// A Permit lets another node create blobs on a drive during the leader's term. Nodes that serve clients also read
+// without the leader: see Server.DirectHandler.
 //
-// For upkeep, which nodes without keys take part in, it issues tickets (drive.Ticket): each lets its bearer read one
-// blob, or create one. A ticket ends when the leader says so, with the leader's connection, and with its term.
+// For upkeep, in which nodes without keys take part, the leader issues tickets (drive.Ticket). Each lets its bearer
+// read or create one blob, until the leader revokes it, disconnects or loses its term.
 //
 // # Calls
 //
-// A head is JSON, to which fields can be added; data goes as it is. The answers have the kinds of
-// errors of drive.Drive. Numbers of calls are stable.
+// A message head is JSON, to which fields can be added; data is sent raw. Errors have the kinds of drive.Drive. Call
+// numbers are stable.
 //
-// A drive is opened by opAttach, whose answer has a number that all other calls name. Where the
-// server has started anew, or the drive was opened by somebody else, that number holds no more:
-// fsapi.Stale, and nothing was done. A Drive then opens the drive again. Writers belong to a
-// connection: what was not committed when it ends is dropped.
+// opAttach opens a drive and returns a handle for the other calls. After the server restarts or the drive is reopened,
+// they fail with fsapi.BadHandle and have no effect; a Drive then attaches again. Writers belong to a connection, and
+// are aborted when it ends.
 //
-// Reads with the flag "look" need no open drive and disturb nobody who has it: see Inspect.
+// Reads with the flag "look" need no handle and do not disturb the drive's user: see Inspect.
 //
 // # Locks
 //
-//	served.mu     whether a drive is open; held while it is opened and closed
-//	  fence.mu    held by each change, and alone by who raises the term
+//	servedDrive.opening  held while a drive is opened or closed
+//	fence.mu             shared by mutations, exclusive to raise the term
 package remote

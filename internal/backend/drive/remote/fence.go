@@ -16,11 +16,11 @@ import (
 // fence keeps old leaders from changing a drive (D7). Safe for concurrent use.
 type fence struct {
 	fs    osfs.FS
-	files []string // that may keep the term: the highest counts
-	name  string   // of the drive, for people
+	files []string // the files that may store the term; the highest term counts
+	name  string   // of the drive, for messages
 
-	mu  sync.RWMutex // held by each change, and alone while the term is raised
-	now Term         // guarded by mu
+	mu   sync.RWMutex // shared by mutations, exclusive to raise the term
+	term Term         // guarded by mu
 }
 
 // fenceRecord is a fence's file, as JSON.
@@ -29,26 +29,25 @@ type fenceRecord struct {
 	Term
 }
 
-const fenceForm = 1
+const fenceFormat = 1
 
-// openFence reads the highest term that a drive has seen. It is kept on the drive itself, in the directory
-// private, or in terms where that cannot be written: the disk of either may be full or broken while the
-// other works.
+// openFence loads the highest term that a drive has seen. The term is stored in the drive's directory private, or in
+// terms if that is not writable: either disk may be full or broken while the other works.
 func openFence(fsys osfs.FS, terms, private string, id fsapi.DriveID, name string) (*fence, error) {
 	f := &fence{fs: fsys, files: []string{path.Join(private, "term"), path.Join(terms, id.String())}, name: name}
 	for _, file := range f.files {
-		t, err := f.read(file)
+		t, err := f.readTerm(file)
 		if err != nil {
 			return nil, err
 		}
-		if t.Number > f.now.Number {
-			f.now = t
+		if t.Number > f.term.Number {
+			f.term = t
 		}
 	}
 	return f, nil
 }
 
-func (f *fence) read(file string) (t Term, err error) {
+func (f *fence) readTerm(file string) (t Term, err error) {
 	in, err := f.fs.OpenFile(file, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return t, nil
@@ -62,56 +61,56 @@ func (f *fence) read(file string) (t Term, err error) {
 		return t, fsapi.Wrap(fsapi.IO, err, "read the term of drive "+f.name)
 	}
 	var r fenceRecord
-	if err := json.Unmarshal(b, &r); err != nil || r.Form != fenceForm || r.Number == 0 {
+	if err := json.Unmarshal(b, &r); err != nil || r.Form != fenceFormat || r.Number == 0 {
 		return t, fsapi.Errorf(fsapi.Corrupt, "%s, which fences former leaders from drive %s, is damaged or from a newer release. If it is damaged and only one leader runs, remove it", file, f.name)
 	}
 	return r.Term, nil
 }
 
-// enter begins a change under a term: fsapi.Fenced where another leader has a higher one, or has the
-// same. The change ends with leave.
+// enter begins a mutation under term t, which it persists first if it is new. It returns fsapi.Fenced if another leader
+// has the same or a higher term. Call leave when the mutation ends.
 func (f *fence) enter(t Term) (leave func(), err error) {
 	if t.Number == 0 || t.Leader == "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a change of drive %s without a term", f.name)
 	}
 	for {
 		f.mu.RLock()
-		now := f.now
-		if now == t {
+		current := f.term
+		if current == t {
 			return f.mu.RUnlock, nil
 		}
 		f.mu.RUnlock()
-		if t.Number <= now.Number {
-			return nil, fsapi.Errorf(fsapi.Fenced, "drive %s: another leader has taken over with term %d, and this one has term %d: it is fenced. Make sure that only one leader runs", f.name, now.Number, t.Number)
+		if t.Number <= current.Number {
+			return nil, fsapi.Errorf(fsapi.Fenced, "drive %s: another leader has taken over with term %d, and this one has term %d: it is fenced. Make sure that only one leader runs", f.name, current.Number, t.Number)
 		}
-		if err := f.raise(t); err != nil {
+		if err := f.raiseTerm(t); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// raise keeps a higher term, when the changes under way have ended.
-func (f *fence) raise(t Term) error {
+// raiseTerm waits for mutations in flight, and persists a higher term.
+func (f *fence) raiseTerm(t Term) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if t.Number <= f.now.Number {
-		return nil // somebody was faster: enter looks again
+	if t.Number <= f.term.Number {
+		return nil // lost a race; enter checks again
 	}
-	b, err := json.Marshal(fenceRecord{fenceForm, t})
+	b, err := json.Marshal(fenceRecord{fenceFormat, t})
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for i, file := range f.files {
 		err := error(nil)
-		if i > 0 { // that of the drive is there, or the drive is not
+		if i > 0 { // never create the drive's own directory: if it is missing, so is the drive
 			err = osfs.MkdirSynced(f.fs, path.Dir(file), 0o700)
 		}
 		if err == nil {
 			err = osfs.ReplaceFile(f.fs, file, b, 0o600)
 		}
 		if err == nil {
-			f.now = t
+			f.term = t
 			return nil
 		}
 		errs = append(errs, err)
@@ -119,8 +118,8 @@ func (f *fence) raise(t Term) error {
 	return fsapi.Wrap(fsapi.IO, errors.Join(errs...), "save the term of drive "+f.name)
 }
 
-func (f *fence) highest() fsapi.Fence {
+func (f *fence) highestTerm() fsapi.Fence {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.now.Number
+	return f.term.Number
 }

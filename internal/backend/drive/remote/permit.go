@@ -9,73 +9,75 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Permit lets another machine than the leader write new blobs to a drive. The leader gets it from the server, and gives it to that machine.
+// Permit is a capability to create blobs on a drive. The leader obtains it from the drive's server and passes it to a
+// node for an offloaded flush.
 type Permit struct {
 	Drive  fsapi.DriveID `json:"drive,string"`
-	Number uint64        `json:"number,string"` // which nobody can guess
+	Number uint64        `json:"number,string"` // random and unguessable
 }
 
-// permitTime is for how long a permit holds. What was begun may go on.
-const permitTime = 10 * time.Minute
+// permitTTL is how long a permit allows new blobs. Open writers may continue.
+const permitTTL = 10 * time.Minute
 
-// permit is a Permit as the server has it.
-type permit struct {
-	d     *served
-	term  Term // of the leader that asked for it: one that takes over ends it
-	until time.Time
+// permitState is the server's record of a Permit.
+type permitState struct {
+	d       *servedDrive
+	term    Term // of the requesting leader; a newer term voids the permit
+	expires time.Time
 }
 
-// NewPermit asks a machine for a permit for a drive that the leader has open there.
+// NewPermit requests a permit for a drive that the leader has open on node n.
 func NewPermit(ctx context.Context, n Node, id fsapi.DriveID, t Term) (Permit, error) {
-	a, err := ask(ctx, n, opPermit, &request{Drive: id, Term: t})
+	a, err := callNode(ctx, n, opPermit, &request{Drive: id, Term: t})
 	return Permit{id, a.Open}, err
 }
 
-func (l *Server) permit(d *served, q *request) (*answer, error) {
+func (l *Server) issuePermit(d *servedDrive, q *request) (*response, error) {
 	leave, err := d.fence.enter(q.Term)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	if d.now() == nil {
+	if d.openDrive() == nil {
 		return nil, errReopen
 	}
 	now := l.o.Clock.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for n, p := range l.permits {
-		if now.After(p.until) {
+		if now.After(p.expires) {
 			delete(l.permits, n)
 		}
 	}
-	a := &answer{Open: rand.Uint64() | 1}
-	l.permits[a.Open] = permit{d, q.Term, now.Add(permitTime)}
+	a := &response{Open: rand.Uint64() | 1}
+	l.permits[a.Open] = permitState{d, q.Term, now.Add(permitTTL)}
 	return a, nil
 }
 
-// Permitted is a drive that a permit lets somebody write to, and do nothing else with: fsapi.Access where it does not hold.
+// Permitted returns a view of a drive that can read and create blobs, but not delete or replace them. It returns
+// fsapi.Access if the permit is unknown or expired.
 func (l *Server) Permitted(p Permit) (drive.Drive, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	found, ok := l.permits[p.Number]
-	if !ok || l.drives[p.Drive] != found.d || l.o.Clock.Now().After(found.until) {
+	if !ok || l.drives[p.Drive] != found.d || l.o.Clock.Now().After(found.expires) {
 		return nil, fsapi.Errorf(fsapi.Access, "the leader has not permitted this, or the permit has expired")
 	}
-	open := found.d.now()
+	open := found.d.openDrive()
 	if open == nil {
 		return nil, errReopen
 	}
-	return permitted{reading{open}, found}, nil
+	return permittedDrive{readOnlyDrive{open}, found}, nil
 }
 
-// permitted is a drive that takes new blobs.
-type permitted struct {
-	reading
-	permit
+// permittedDrive adds a fenced Create to a read-only drive.
+type permittedDrive struct {
+	readOnlyDrive
+	permitState
 }
 
 // Create implements drive.Drive.
-func (p permitted) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+func (p permittedDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	leave, err := p.d.fence.enter(p.term)
 	if err != nil {
 		return nil, err
@@ -85,13 +87,13 @@ func (p permitted) Create(ctx context.Context, name string, size int64) (drive.W
 	if err != nil {
 		return nil, err
 	}
-	return permittedWriter{w, p.permit}, nil
+	return permittedWriter{w, p.permitState}, nil
 }
 
-// permittedWriter commits only as long as the leader is the one that permitted it (D7).
+// permittedWriter commits only while the permit's term is current (D7).
 type permittedWriter struct {
 	drive.Writer
-	permit
+	permitState
 }
 
 // Take implements drive.Taker.

@@ -7,22 +7,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Reading is a drive that a leader has open here, for somebody on this machine who reads it beside. What changes it is refused.
-// fsapi.NoDevice.
-func (l *Server) Reading(id fsapi.DriveID) (drive.Drive, error) {
+// ReadOnlyDrive returns a read-only view of a local drive that a leader has open, or fsapi.NoDevice. Mutations must go
+// through the fence, so the view rejects them.
+func (l *Server) ReadOnlyDrive(id fsapi.DriveID) (drive.Drive, error) {
 	l.mu.Lock()
 	d := l.drives[id]
 	l.mu.Unlock()
 	if d != nil {
-		if open := d.now(); open != nil {
-			return reading{open}, nil
+		if open := d.openDrive(); open != nil {
+			return readOnlyDrive{open}, nil
 		}
 	}
 	return nil, fsapi.Errorf(fsapi.NoDevice, "drive %s is not open on this machine", id)
 }
 
-// now is the opened drive; nil: it is closed.
-func (d *served) now() drive.Drive {
+// openDrive returns the drive, or nil if it is closed.
+func (d *servedDrive) openDrive() drive.Drive {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.open == nil {
@@ -31,19 +31,21 @@ func (d *served) now() drive.Drive {
 	return d.open
 }
 
-// reading is a drive that changes nothing. Its Close leaves it open.
-type reading struct{ drive.Drive }
+// readOnlyDrive rejects all mutations. Its Close leaves the underlying drive open.
+type readOnlyDrive struct{ drive.Drive }
 
-var errReading = fsapi.Errorf(fsapi.ReadOnly, "only the leader changes a drive")
+var errReadOnly = fsapi.Errorf(fsapi.ReadOnly, "only the leader changes a drive")
 
 // Create implements drive.Drive.
-func (reading) Create(context.Context, string, int64) (drive.Writer, error) { return nil, errReading }
+func (readOnlyDrive) Create(context.Context, string, int64) (drive.Writer, error) {
+	return nil, errReadOnly
+}
 
 // Delete implements drive.Drive.
-func (reading) Delete(context.Context, string) error { return errReading }
+func (readOnlyDrive) Delete(context.Context, string) error { return errReadOnly }
 
 // Replace implements drive.Drive.
-func (reading) Replace(context.Context, string, []byte) error { return errReading }
+func (readOnlyDrive) Replace(context.Context, string, []byte) error { return errReadOnly }
 
 // Close implements drive.Drive.
-func (reading) Close() error { return nil }
+func (readOnlyDrive) Close() error { return nil }

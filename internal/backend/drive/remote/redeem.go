@@ -11,39 +11,39 @@ import (
 
 var _ drive.Ticketer = (*Drive)(nil)
 
-// ticketEndTime is how long the leader waits to hear that a ticket has ended. A node that does not answer loses its
-// connection, and its tickets with it.
-const ticketEndTime = 5 * time.Second
+// ticketRevokeTimeout bounds the leader's wait for a revocation. An unresponsive node loses its connection, which
+// revokes its tickets too.
+const ticketRevokeTimeout = 5 * time.Second
 
 // Ticket implements drive.Ticketer.
 func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
-	c := call{op: opReadTicket, verb: "issue a ticket for", q: request{Name: a.Name}, again: true}
+	c := driveCall{op: opReadTicket, verb: "issue a ticket for", q: request{Name: a.Name}, idempotent: true}
 	if a.Write {
 		c.op = opWriteTicket
 	}
-	got, _, err := d.doBlob(ctx, c)
+	got, _, err := d.callOnBlob(ctx, c)
 	if err != nil {
 		return drive.Ticket{}, nil, err
 	}
 	return drive.Ticket{Drive: d.o.Info.ID, Number: got.Ticket}, func(bool) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ticketEndTime)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ticketRevokeTimeout)
 		defer cancel()
-		_, _, _ = d.do(ctx, call{op: opEndTicket, verb: "end a ticket", q: request{Ticket: got.Ticket}})
+		_, _, _ = d.callWithRetry(ctx, driveCall{op: opEndTicket, verb: "end a ticket", q: request{Ticket: got.Ticket}})
 	}, nil
 }
 
-// Redeem is a drive of another machine for the bearer of a ticket, by way of its Server.Redeeming.
+// Redeem returns a drive of another node on which only the ticket's blob can be read or created, through Server.TicketHandler.
 func Redeem(n Node, info drive.Info, t drive.Ticket) drive.Drive {
-	return &redeemed{Drive: &pushed{node: n, info: info, p: Permit{Drive: t.Drive, Number: t.Number}}, node: n, t: t}
+	return &ticketClient{Drive: &directDrive{node: n, info: info, p: Permit{Drive: t.Drive, Number: t.Number}}, node: n, t: t}
 }
 
-type redeemed struct {
-	drive.Drive // creates
+type ticketClient struct {
+	drive.Drive // provides Create
 	node        Node
 	t           drive.Ticket
 }
 
-func (d *redeemed) call(ctx context.Context, op uint16, q request, into []byte) (a answer, n int, err error) {
+func (d *ticketClient) call(ctx context.Context, op uint16, q request, into []byte) (a response, n int, err error) {
 	q.Drive, q.Open = d.t.Drive, d.t.Number
 	head, err := encode(&q)
 	if err != nil {
@@ -54,15 +54,15 @@ func (d *redeemed) call(ctx context.Context, op uint16, q request, into []byte) 
 		return a, 0, err
 	}
 	if head, n, err = c.Call(ctx, op, head, nil, into); err != nil {
-		return a, 0, away(err)
+		return a, 0, mapUnreachable(err)
 	}
 	return a, n, decode(head, &a)
 }
 
 // ReadAt implements drive.Drive.
-func (d *redeemed) ReadAt(ctx context.Context, name string, off int64, p []byte) (done int, err error) {
+func (d *ticketClient) ReadAt(ctx context.Context, name string, off int64, p []byte) (done int, err error) {
 	for done < len(p) {
-		piece := p[done:min(done+pieceOfBytes, len(p))]
+		piece := p[done:min(done+maxTransferBytes, len(p))]
 		_, n, err := d.call(ctx, opRead, request{Name: name, Off: off + int64(done), Size: int64(len(piece))}, piece)
 		if done += n; err != nil {
 			return done, err
@@ -75,7 +75,7 @@ func (d *redeemed) ReadAt(ctx context.Context, name string, off int64, p []byte)
 }
 
 // Stat implements drive.Drive.
-func (d *redeemed) Stat(ctx context.Context, name string) (drive.Blob, error) {
+func (d *ticketClient) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	a, _, err := d.call(ctx, opStat, request{Name: name}, nil)
 	if err != nil {
 		return drive.Blob{}, err

@@ -13,73 +13,74 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// Node is the machine that serves drives. It connects again where a connection has ended.
+// Node provides connections to a node that serves drives, and reconnects as needed.
 type Node interface {
-	// Control is a connection for small messages: fsapi.NoDevice where the node cannot be reached.
+	// Control returns the connection for small messages, or fsapi.NoDevice if the node is unreachable.
 	Control(ctx context.Context) (*rpc.Client, error)
-	// Bulk is one for data.
+	// Bulk returns the connection for data.
 	Bulk(ctx context.Context) (*rpc.Client, error)
 }
 
-// Options are those of Open.
+// Options configures Open.
 type Options struct {
 	Node Node
-	Info drive.Info // ID says which drive
-	// Owner is the store that it must belong to, and belongs to from now on if it belongs to
-	// none. TakeOver: whichever it belongs to. Claiming is asked before it is marked.
+	Info drive.Info // ID selects the drive
+	// Owner is the store that must own the drive; an unowned drive is claimed for it. TakeOver claims it from any
+	// owner. Claiming is called before the owner record is written.
 	Owner    *identity.Owner
 	TakeOver bool
 	Claiming identity.Claiming
-	// Term is the one under which the leader changes drives now.
+	// Term returns the leader's current fencing term.
 	Term func() Term
-	// Reserve and Quota are as those of a directory.
+	// Reserve and Quota are as in dir.Options.
 	Reserve, Quota int64
-	// Returned is told when the machine was started anew and the drive had not been detached
-	// cleanly there: see drive.Attached. nil: nobody is.
-	Returned func(*Drive)
-	// Reopened is told whenever the drive had to be opened again there, before any call uses it:
-	// its machine may have been restored from a backup. It must not block. nil: nobody is.
-	Reopened func()
+	// OnUncleanRestart, if set, is called when the node has restarted without detaching the drive cleanly: see
+	// drive.CrashTracker.
+	OnUncleanRestart func(*Drive)
+	// OnReopen, if set, is called whenever the drive was attached again, before any call uses it: its node may have
+	// been restored from a backup. It must not block.
+	OnReopen func()
 }
 
-// Drive is a drive of another machine. Safe for concurrent use.
+// Drive is the leader's client for a drive of another node. It reattaches after the node restarts, and retries only
+// idempotent calls. Once it is fenced or has lost ownership, every call fails. Safe for concurrent use.
 type Drive struct {
-	o    Options
-	look bool          // see Inspect
-	turn chan struct{} // holds one: the turn to open the drive there
+	o           Options
+	inspectOnly bool          // see Inspect
+	attaching   chan struct{} // a mutex for attach, whose wait a context can cancel
 
-	mu     sync.Mutex
-	number uint64          // that the server gave; guarded by mu
-	claim  *identity.Claim // nil until the drive was opened; guarded by mu
-	risk   time.Time       // since when what was written is at risk; zero: nothing is; guarded by mu
-	closed bool            // guarded by mu
-	fenced error           // that another leader has it; guarded by mu
+	mu          sync.Mutex
+	handle      uint64              // from opAttach; guarded by mu
+	claim       *identity.Ownership // nil until the drive was opened; guarded by mu
+	atRiskSince time.Time           // see AtRisk; zero if clean; guarded by mu
+	closed      bool                // guarded by mu
+	fenced      error               // set once another leader has the drive; guarded by mu
 }
 
 var (
 	_ drive.Drive        = (*Drive)(nil)
 	_ drive.BatchDeleter = (*Drive)(nil)
-	_ drive.Attached     = (*Drive)(nil)
-	_ drive.Claimed      = (*Drive)(nil)
+	_ drive.CrashTracker = (*Drive)(nil)
+	_ drive.OwnerChecker = (*Drive)(nil)
 )
 
-// Open opens a drive of another machine. Errors are those of opening a directory;
-// fsapi.NoDevice where the machine is away, or has not the drive now; fsapi.Fenced.
+// Open opens a drive of another node. It returns the errors of dir.Open, fsapi.Fenced, or fsapi.NoDevice if the node is
+// unreachable or lacks the drive.
 func Open(ctx context.Context, o Options) (*Drive, error) {
-	d := &Drive{o: o, turn: make(chan struct{}, 1)}
+	d := &Drive{o: o, attaching: make(chan struct{}, 1)}
 	return d, d.attach(ctx, 0)
 }
 
-// Inspect is a drive of another machine for reading only, whoever's it is and whoever has it open.
-// It does no I/O. Calls fail with fsapi.NotSupported where the machine runs an older release.
+// Inspect returns a read-only drive of another node, whoever owns or uses it. It does no I/O. Calls fail with
+// fsapi.NotSupported if the node runs an older release.
 func Inspect(n Node, info drive.Info) *Drive {
-	return &Drive{o: Options{Node: n, Info: info, Term: func() Term { return Term{} }}, look: true}
+	return &Drive{o: Options{Node: n, Info: info, Term: func() Term { return Term{} }}, inspectOnly: true}
 }
 
-// Holder is whose a drive is (fsapi.NotExist: nobody's), and how long ago the server that has it
-// open called it last; negative: it is closed, or its machine does not say.
-func Holder(ctx context.Context, n Node, id fsapi.DriveID) (owner identity.Owner, idle time.Duration, err error) {
-	a, err := ask(ctx, n, opOwner, &request{Drive: id})
+// ReadOwner returns a drive's owner, or fsapi.NotExist if it has none. idle is the time since its user's last call, or
+// negative if it is closed or the node does not report it.
+func ReadOwner(ctx context.Context, n Node, id fsapi.DriveID) (owner identity.Owner, idle time.Duration, err error) {
+	a, err := callNode(ctx, n, opOwner, &request{Drive: id})
 	if err != nil {
 		return owner, -1, err
 	}
@@ -90,36 +91,36 @@ func Holder(ctx context.Context, n Node, id fsapi.DriveID) (owner identity.Owner
 	return owner, idle, err
 }
 
-// Offers is what a machine serves.
+// Offers lists the drives that a node serves.
 func Offers(ctx context.Context, n Node) ([]Offer, error) {
-	a, err := ask(ctx, n, opList, &request{})
+	a, err := callNode(ctx, n, opList, &request{})
 	return a.Offers, err
 }
 
-// Highest is the highest term that a drive has seen, whichever leader's it was.
-func Highest(ctx context.Context, n Node, id fsapi.DriveID) (fsapi.Fence, error) {
-	a, err := ask(ctx, n, opHighest, &request{Drive: id})
+// HighestTerm returns the highest term that a drive has seen from any leader.
+func HighestTerm(ctx context.Context, n Node, id fsapi.DriveID) (fsapi.Fence, error) {
+	a, err := callNode(ctx, n, opHighest, &request{Drive: id})
 	return a.Term, err
 }
 
-// Release lets a drive belong to no store, if it belongs to owner's.
+// Release removes a drive's owner record, if owner's store owns the drive.
 func Release(ctx context.Context, n Node, id fsapi.DriveID, owner *identity.Owner, where string, t Term) error {
-	a, err := ask(ctx, n, opOwner, &request{Drive: id})
+	a, err := callNode(ctx, n, opOwner, &request{Drive: id})
 	if err != nil {
 		return err
 	}
 	found, err := parseOwner(a.Owner)
 	if err == nil {
-		err = owner.Refuse(found, identity.Drive, where)
+		err = owner.CheckSameStore(found, identity.Drive, where)
 	}
 	if err != nil {
 		return err
 	}
-	_, err = ask(ctx, n, opRelease, &request{Drive: id, Term: t})
+	_, err = callNode(ctx, n, opRelease, &request{Drive: id, Term: t})
 	return err
 }
 
-// parseOwner is an owner as the server says it: fsapi.NotExist for nobody.
+// parseOwner parses an owner record from the server. It returns fsapi.NotExist for an empty one.
 func parseOwner(text string) (identity.Owner, error) {
 	if text == "" {
 		return identity.Owner{}, fsapi.Errorf(fsapi.NotExist, "the drive belongs to no store")
@@ -127,8 +128,8 @@ func parseOwner(text string) (identity.Owner, error) {
 	return identity.ParseOwner([]byte(text))
 }
 
-// ask makes a call that needs no open drive.
-func ask(ctx context.Context, n Node, op uint16, q *request) (a answer, err error) {
+// callNode makes a call that needs no handle.
+func callNode(ctx context.Context, n Node, op uint16, q *request) (a response, err error) {
 	head, err := encode(q)
 	if err != nil {
 		return a, err
@@ -141,82 +142,81 @@ func ask(ctx context.Context, n Node, op uint16, q *request) (a answer, err erro
 	if err == nil {
 		err = decode(head, &a)
 	}
-	return a, away(err)
+	return a, mapUnreachable(err)
 }
 
-// away gives the loss of a connection, or of what it was used for, its kind.
-func away(err error) error {
+// mapUnreachable gives a lost connection or handle the kind fsapi.NoDevice.
+func mapUnreachable(err error) error {
 	if errors.Is(err, rpc.ErrBroken) || errors.Is(err, fsapi.BadHandle) {
 		return fsapi.Wrap(fsapi.NoDevice, err, "the node became unreachable")
 	}
 	return err
 }
 
-// attach opens the drive on its machine, unless somebody has since its number was was. Who opens
-// it again claims it no more: it must have stayed the store's.
-func (d *Drive) attach(ctx context.Context, was uint64) error {
+// attach opens the drive on its node, unless another call has already replaced staleHandle. Only the first attach
+// claims the drive; later ones require that the store still owns it.
+func (d *Drive) attach(ctx context.Context, staleHandle uint64) error {
 	select {
-	case d.turn <- struct{}{}:
+	case d.attaching <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-d.turn }()
+	defer func() { <-d.attaching }()
 	d.mu.Lock()
-	number, claim := d.number, d.claim
+	handle, claim := d.handle, d.claim
 	d.mu.Unlock()
-	if number != was {
+	if handle != staleHandle {
 		return nil
 	}
 	owner, found := d.o.Owner, ""
 	if claim != nil {
-		if err := claim.Holds(ctx, 0); err != nil {
+		if err := claim.Verify(ctx, 0); err != nil {
 			return err
 		}
 	} else {
-		a, err := ask(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
+		a, err := callNode(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
 		if err != nil {
 			return err
 		}
 		found = a.Owner
 		now, err := parseOwner(found)
-		o := identity.Opening{Owner: owner, Where: d.o.Info.Where, TakeOver: d.o.TakeOver, Claiming: d.o.Claiming}
+		o := identity.OpenRequest{Owner: owner, Where: d.o.Info.Where, TakeOver: d.o.TakeOver, Claiming: d.o.Claiming}
 		if _, err := o.Admit(ctx, now, err); err != nil {
 			return err
 		}
 	}
-	a, err := ask(ctx, d.o.Node, opAttach, &request{Drive: d.o.Info.ID, Term: d.o.Term(), Attach: &attachment{
+	a, err := callNode(ctx, d.o.Node, opAttach, &request{Drive: d.o.Info.ID, Term: d.o.Term(), Attach: &attachParams{
 		Owner: string(identity.AppendOwner(nil, *owner)), Found: found, TakeOver: d.o.TakeOver && claim == nil,
 		Name: d.o.Info.Name, Tier: d.o.Info.Tier, Reserve: d.o.Reserve, Quota: d.o.Quota,
 	}})
 	if err != nil {
 		return err
 	}
-	marked, err := parseOwner(a.Owner) // a full disk keeps the mark of an earlier start of this store
+	marked, err := parseOwner(a.Owner) // a full disk keeps the record from an earlier start of this store
 	if err != nil {
 		return err
 	}
-	if claim != nil && d.o.Reopened != nil {
-		d.o.Reopened()
+	if claim != nil && d.o.OnReopen != nil {
+		d.o.OnReopen()
 	}
-	d.opened(a, marked)
-	if claim != nil && a.AtRisk != nil && d.o.Returned != nil {
-		d.o.Returned(d)
+	d.recordAttach(a, marked)
+	if claim != nil && a.AtRisk != nil && d.o.OnUncleanRestart != nil {
+		d.o.OnUncleanRestart(d)
 	}
 	return nil
 }
 
-// opened notes how the drive was opened.
-func (d *Drive) opened(a answer, owner identity.Owner) {
+func (d *Drive) recordAttach(a response, owner identity.Owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.number, d.risk = a.Open, time.Time{}
+	d.handle, d.atRiskSince = a.Open, time.Time{}
 	if a.AtRisk != nil {
-		d.risk = *a.AtRisk
+		d.atRiskSince = *a.AtRisk
 	}
 	if d.claim == nil {
 		d.o.Owner = &owner
-		d.claim = identity.NewClaim(&owner, d.o.Info.Where, time.Now, func(ctx context.Context) (identity.Owner, error) {
-			a, err := ask(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
+		d.claim = identity.NewOwnership(&owner, d.o.Info.Where, time.Now, func(ctx context.Context) (identity.Owner, error) {
+			a, err := callNode(ctx, d.o.Node, opOwner, &request{Drive: d.o.Info.ID})
 			if err != nil {
 				return identity.Owner{}, err
 			}
@@ -225,60 +225,60 @@ func (d *Drive) opened(a answer, owner identity.Owner) {
 	}
 }
 
-// call is one call of the open drive.
-type call struct {
+// driveCall is one call on an attached drive.
+type driveCall struct {
 	op   uint16
 	verb string // for errors
 	q    request
 	data []byte // to be sent
-	into []byte // for what comes
+	into []byte // receives the reply's data
 	bulk bool
-	// again: where the connection was lost it may be made once more.
-	again bool
+	// idempotent allows one retry after a lost connection.
+	idempotent bool
 }
 
-// said is an error that the server answered with. It names drive and blob.
-type said struct{ error }
+// serverError is an error from the server, which already names drive and blob.
+type serverError struct{ error }
 
-// Unwrap is the error itself.
-func (s said) Unwrap() error { return s.error }
+// Unwrap returns the underlying error.
+func (s serverError) Unwrap() error { return s.error }
 
-// saidBy marks what a server answered.
-func saidBy(ctx context.Context, err error) error {
+// markServerError wraps err unless it arose locally.
+func markServerError(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, rpc.ErrBroken) {
 		return err
 	}
-	return said{err}
+	return serverError{err}
 }
 
-// do makes a call, and opens the drive again where its machine was started anew.
-func (d *Drive) do(ctx context.Context, c call) (a answer, n int, err error) {
+// callWithRetry makes a call, and attaches again if the handle is stale.
+func (d *Drive) callWithRetry(ctx context.Context, c driveCall) (a response, n int, err error) {
 	for attempt := range 3 {
-		number, err := d.enter(ctx)
+		handle, err := d.currentHandle(ctx)
 		if err == nil {
-			a, n, err = d.send(ctx, number, &c)
+			a, n, err = d.callOnce(ctx, handle, &c)
 		}
 		switch {
 		case err == nil:
 			return a, n, nil
-		case errors.Is(err, fsapi.BadHandle) && d.look:
+		case errors.Is(err, fsapi.BadHandle) && d.inspectOnly:
 			err = fsapi.Errorf(fsapi.NotSupported, "its node runs an older release, which cannot show a drive without opening it: upgrade that node")
 		case errors.Is(err, fsapi.BadHandle) && attempt < 2:
-			if err = d.attach(ctx, number); err == nil {
+			if err = d.attach(ctx, handle); err == nil {
 				continue
 			}
-		case errors.Is(err, rpc.ErrBroken) && c.again && attempt == 0 && ctx.Err() == nil:
+		case errors.Is(err, rpc.ErrBroken) && c.idempotent && attempt == 0 && ctx.Err() == nil:
 			continue
 		}
-		return a, 0, d.fail(away(err), c.verb, c.q.Name)
+		return a, 0, d.callError(mapUnreachable(err), c.verb, c.q.Name)
 	}
-	return a, 0, d.fail(errReopen, c.verb, c.q.Name)
+	return a, 0, d.callError(errReopen, c.verb, c.q.Name)
 }
 
-func (d *Drive) send(ctx context.Context, number uint64, c *call) (a answer, n int, err error) {
+func (d *Drive) callOnce(ctx context.Context, handle uint64, c *driveCall) (a response, n int, err error) {
 	q := c.q
-	q.Drive, q.Open, q.Class, q.Term = d.o.Info.ID, number, classOf(ctx), d.o.Term()
-	q.Look = d.look
+	q.Drive, q.Open, q.Class, q.Term = d.o.Info.ID, handle, classOf(ctx), d.o.Term()
+	q.Inspect = d.inspectOnly
 	head, err := encode(&q)
 	if err != nil {
 		return a, 0, err
@@ -293,13 +293,13 @@ func (d *Drive) send(ctx context.Context, number uint64, c *call) (a answer, n i
 	}
 	head, n, err = cl.Call(ctx, c.op, head, c.data, c.into)
 	if err != nil {
-		return a, 0, saidBy(ctx, err)
+		return a, 0, markServerError(ctx, err)
 	}
 	return a, n, decode(head, &a)
 }
 
-// enter is the number of the open drive, or why nothing may be asked of it.
-func (d *Drive) enter(ctx context.Context) (uint64, error) {
+// currentHandle returns the handle, or an error if the drive is closed, fenced or taken over.
+func (d *Drive) currentHandle(ctx context.Context) (uint64, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -311,54 +311,53 @@ func (d *Drive) enter(ctx context.Context) (uint64, error) {
 	case d.fenced != nil:
 		return 0, d.fenced
 	}
-	return d.number, d.claim.Lost()
+	return d.handle, d.claim.Lost()
 }
 
-// fail names drive and blob in an error, unless their machine did. A drive that another leader has
-// is away from then on.
-func (d *Drive) fail(err error, verb, name string) error {
-	var by said
+// callError adds drive and blob to an error, unless the server did. fsapi.Fenced makes the drive fail with
+// fsapi.NoDevice from then on.
+func (d *Drive) callError(err error, verb, name string) error {
+	var fromServer serverError
 	if fsapi.KindOf(err) == fsapi.Fenced {
 		err = fsapi.Wrap(fsapi.NoDevice, err, "this leader no longer uses the drive")
 		d.mu.Lock()
 		d.fenced = err
 		d.mu.Unlock()
-	} else if errors.As(err, &by) && fsapi.KindOf(err) == fsapi.KindOf(by.error) {
-		return by.error
+	} else if errors.As(err, &fromServer) && fsapi.KindOf(err) == fsapi.KindOf(fromServer.error) {
+		return fromServer.error
 	}
-	return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.o.Info.Label(), drive.Doing(verb, name), err)
+	return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.o.Info.Label(), drive.DescribeCall(verb, name), err)
 }
 
-// doBlob is do for a call that names a blob.
-func (d *Drive) doBlob(ctx context.Context, c call) (answer, int, error) {
+// callOnBlob validates the blob name and makes the call.
+func (d *Drive) callOnBlob(ctx context.Context, c driveCall) (response, int, error) {
 	if err := drive.CheckName(c.q.Name); err != nil {
-		return answer{}, 0, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": "+c.verb)
+		return response{}, 0, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": "+c.verb)
 	}
-	return d.do(ctx, c)
+	return d.callWithRetry(ctx, c)
 }
 
 // Info implements drive.Drive.
 func (d *Drive) Info() drive.Info { return d.o.Info }
 
-// ReadAt implements drive.Drive. Long ranges are read in pieces, some at a time: the disk works
-// while the network does.
+// ReadAt implements drive.Drive. It reads long ranges in parallel pieces, to overlap disk and network.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	if len(p) <= pieceOfBytes {
+	if len(p) <= maxTransferBytes {
 		return d.readPiece(ctx, name, off, p)
 	}
-	const atATime = 4
+	const parallelism = 4
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	turns := make(chan struct{}, atATime)
-	pieces := (len(p) + pieceOfBytes - 1) / pieceOfBytes
+	slots := make(chan struct{}, parallelism)
+	pieces := (len(p) + maxTransferBytes - 1) / maxTransferBytes
 	read, errs := make([]int, pieces), make([]error, pieces)
 	var all sync.WaitGroup
 	for i := range pieces {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-turns }()
-			at := i * pieceOfBytes
-			read[i], errs[i] = d.readPiece(ctx, name, off+int64(at), p[at:min(at+pieceOfBytes, len(p))])
+			defer func() { <-slots }()
+			at := i * maxTransferBytes
+			read[i], errs[i] = d.readPiece(ctx, name, off+int64(at), p[at:min(at+maxTransferBytes, len(p))])
 			if errs[i] != nil && !errors.Is(errs[i], io.EOF) {
 				cancel()
 			}
@@ -366,7 +365,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	}
 	all.Wait()
 	var failed error
-	for _, err := range errs { // those that were cancelled tell nothing
+	for _, err := range errs { // prefer the cause to the cancellations that followed
 		if err != nil && !errors.Is(err, io.EOF) && (failed == nil || errors.Is(failed, fsapi.Interrupted)) {
 			failed = err
 		}
@@ -384,7 +383,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 }
 
 func (d *Drive) readPiece(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	_, n, err := d.doBlob(ctx, call{op: opRead, verb: "read", q: request{Name: name, Off: off, Size: int64(len(p))}, into: p, bulk: true, again: true})
+	_, n, err := d.callOnBlob(ctx, driveCall{op: opRead, verb: "read", q: request{Name: name, Off: off, Size: int64(len(p))}, into: p, bulk: true, idempotent: true})
 	if err == nil && n < len(p) {
 		err = io.EOF
 	}
@@ -393,7 +392,7 @@ func (d *Drive) readPiece(ctx context.Context, name string, off int64, p []byte)
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	a, _, err := d.doBlob(ctx, call{op: opStat, verb: "stat", q: request{Name: name}, again: true})
+	a, _, err := d.callOnBlob(ctx, driveCall{op: opStat, verb: "stat", q: request{Name: name}, idempotent: true})
 	if err != nil || len(a.Blobs) != 1 {
 		return drive.Blob{}, err
 	}
@@ -403,13 +402,13 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 // List implements drive.Drive.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	for more := true; more; {
-		a, _, err := d.do(ctx, call{op: opBlobs, verb: "list", q: request{Name: prefix, After: after}, again: true})
+		a, _, err := d.callWithRetry(ctx, driveCall{op: opBlobs, verb: "list", q: request{Name: prefix, After: after}, idempotent: true})
 		if err != nil {
 			return err
 		}
 		for _, b := range a.Blobs {
 			if err := ctx.Err(); err != nil {
-				return d.fail(err, "list", prefix)
+				return d.callError(err, "list", prefix)
 			}
 			if err := fn(b); errors.Is(err, io.EOF) {
 				return nil
@@ -425,19 +424,19 @@ func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Bl
 
 // Delete implements drive.Drive.
 func (d *Drive) Delete(ctx context.Context, name string) error {
-	_, _, err := d.doBlob(ctx, call{op: opDelete, verb: "delete", q: request{Name: name}})
+	_, _, err := d.callOnBlob(ctx, driveCall{op: opDelete, verb: "delete", q: request{Name: name}})
 	return err
 }
 
 // DeleteMany implements drive.BatchDeleter.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
-	_, _, err := d.do(ctx, call{op: opDelete, verb: "delete many", q: request{Names: names}, again: true})
+	_, _, err := d.callWithRetry(ctx, driveCall{op: opDelete, verb: "delete many", q: request{Names: names}, idempotent: true})
 	return err
 }
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	a, _, err := d.do(ctx, call{op: opCapacity, verb: "measure", again: true})
+	a, _, err := d.callWithRetry(ctx, driveCall{op: opCapacity, verb: "measure", idempotent: true})
 	if err != nil || a.Capacity == nil {
 		return drive.Capacity{}, err
 	}
@@ -449,52 +448,51 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	if len(data) > drive.MaxReplace {
 		return fsapi.Errorf(fsapi.TooBig, "drive %s: replace %s: %d bytes: want at most %d", d.o.Info.Label(), name, len(data), drive.MaxReplace)
 	}
-	_, _, err := d.doBlob(ctx, call{op: opReplace, verb: "replace", q: request{Name: name}, data: data, bulk: true, again: true})
+	_, _, err := d.callOnBlob(ctx, driveCall{op: opReplace, verb: "replace", q: request{Name: name}, data: data, bulk: true, idempotent: true})
 	return err
 }
 
-// Claimed implements drive.Claimed.
-func (d *Drive) Claimed(ctx context.Context) error {
-	_, _, err := d.do(ctx, call{op: opClaimed, verb: "read the drive's owner", again: true})
+// CheckOwner implements drive.OwnerChecker.
+func (d *Drive) CheckOwner(ctx context.Context) error {
+	_, _, err := d.callWithRetry(ctx, driveCall{op: opCheckOwner, verb: "read the drive's owner", idempotent: true})
 	return err
 }
 
-// AtRisk implements drive.Attached.
+// AtRisk implements drive.CrashTracker.
 func (d *Drive) AtRisk() (since time.Time, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.risk, !d.risk.IsZero()
+	return d.atRiskSince, !d.atRiskSince.IsZero()
 }
 
-// settleTime is how long Settled may take. Without an answer the drive stays marked, which costs
-// a verification.
-const settleTime = 5 * time.Second
+// acknowledgeTimeout bounds AcknowledgeRisk. Without a reply the drive stays marked dirty, which only costs a verification.
+const acknowledgeTimeout = 5 * time.Second
 
-// Settled implements drive.Attached.
-func (d *Drive) Settled() {
-	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+// AcknowledgeRisk implements drive.CrashTracker.
+func (d *Drive) AcknowledgeRisk() {
+	ctx, cancel := context.WithTimeout(context.Background(), acknowledgeTimeout)
 	defer cancel()
-	_, _, _ = d.do(ctx, call{op: opSettled, verb: "settle", again: true})
+	_, _, _ = d.callWithRetry(ctx, driveCall{op: opAcknowledgeRisk, verb: "settle", idempotent: true})
 }
 
-// closeTime is how long Close waits for the machine. It closes the drive by itself when it stops.
-const closeTime = 30 * time.Second
+// closeTimeout bounds Close. The node closes the drive anyway when it stops.
+const closeTimeout = 30 * time.Second
 
 // Close implements drive.Drive.
 func (d *Drive) Close() error {
 	d.mu.Lock()
-	was, number := d.closed, d.number
+	wasClosed, handle := d.closed, d.handle
 	taken := d.fenced != nil || d.claim.Lost() != nil
 	d.closed = true
 	d.mu.Unlock()
-	if was || number == 0 || taken {
+	if wasClosed || handle == 0 || taken {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	_, _, err := d.send(ctx, number, &call{op: opDetach})
+	_, _, err := d.callOnce(ctx, handle, &driveCall{op: opDetach})
 	if err == nil || errors.Is(err, fsapi.BadHandle) {
 		return nil
 	}
-	return d.fail(away(err), "close", "")
+	return d.callError(mapUnreachable(err), "close", "")
 }

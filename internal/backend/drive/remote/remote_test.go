@@ -137,7 +137,7 @@ func (h home) open(m *machine) (*remote.Drive, error) {
 	}
 	return remote.Open(m.t.Context(), remote.Options{
 		Node: m, Info: drive.Info{ID: testID, Name: "one", Kind: "node", Where: "n2:/disk"}, Owner: &h.owner, TakeOver: h.takeOver, Claiming: h.claiming,
-		Term: func() remote.Term { return h.term }, Reserve: -1, Returned: h.returned,
+		Term: func() remote.Term { return h.term }, Reserve: -1, OnUncleanRestart: h.returned,
 	})
 }
 
@@ -206,7 +206,7 @@ func TestTerms(t *testing.T) {
 
 	next := home{term: remote.Term{Number: 4, Leader: "next"}}.mustOpen(m)
 	for what, err := range map[string]error{
-		"commit": w.Commit(ctx), "delete": d.Delete(ctx, "a"), "replace": d.Replace(ctx, "a", nil), "claimed": d.Claimed(ctx), "create": drivetest.Put(ctx, d, "b", nil, 0, 1),
+		"commit": w.Commit(ctx), "delete": d.Delete(ctx, "a"), "replace": d.Replace(ctx, "a", nil), "claimed": d.CheckOwner(ctx), "create": drivetest.Put(ctx, d, "b", nil, 0, 1),
 	} {
 		if err == nil {
 			t.Errorf("%s: an old home changed the drive", what)
@@ -227,7 +227,7 @@ func TestTerms(t *testing.T) {
 			}
 		}
 	}
-	highest, err := remote.Highest(ctx, m, testID)
+	highest, err := remote.HighestTerm(ctx, m, testID)
 	if err != nil || highest != 4 {
 		t.Errorf("highest term %d, %v", highest, err)
 	}
@@ -254,7 +254,7 @@ func TestPermits(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	term := remote.Term{Number: 3, Leader: "a"}
 	d := home{term: term}.mustOpen(m)
-	c, err := m.talk(ctx, m.lender.Taking(func() error { return nil }))
+	c, err := m.talk(ctx, m.lender.DirectHandler(func() error { return nil }))
 	must(t, err)
 	defer c.Close()
 	p, err := remote.NewPermit(ctx, m, testID, term)
@@ -371,7 +371,7 @@ func TestRestart(t *testing.T) {
 	if _, risk := d.AtRisk(); err != nil || told != 1 || !risk {
 		t.Errorf("after a power cut: %v, told %d times, at risk: %v", err, told, risk)
 	}
-	d.Settled()
+	d.AcknowledgeRisk()
 	must(t, d.Close())
 	if d = (home{}).mustOpen(m); d != nil {
 		if _, risk := d.AtRisk(); risk {
@@ -416,7 +416,7 @@ func TestPushAndPull(t *testing.T) {
 	term := remote.Term{Number: 3, Leader: "a"}
 	d := home{term: term}.mustOpen(m)
 	var removed atomic.Bool
-	c, err := m.talk(ctx, m.lender.Taking(func() error {
+	c, err := m.talk(ctx, m.lender.DirectHandler(func() error {
 		if removed.Load() {
 			return fsapi.Access
 		}

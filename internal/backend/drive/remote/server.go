@@ -18,50 +18,51 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// ServerOptions are those of NewServer.
+// ServerOptions configures NewServer.
 type ServerOptions struct {
 	FS     osfs.FS
-	Terms  string // directory for the highest terms of drives that do not take them
+	Terms  string // fallback directory for the terms of drives that are not writable
 	Clock  clock.Clock
 	Buffer int // as in dir.Options
 }
 
-// Server gives a leader the directories of this machine as drives. Safe for concurrent use.
+// Server exports this node's directories as drives. A drive has one valid handle at a time, and every mutation passes
+// its fence (D7). Safe for concurrent use.
 type Server struct {
 	o ServerOptions
 
 	mu     sync.Mutex
-	offers []Offer                   // guarded by mu; not changed in place
-	drives map[fsapi.DriveID]*served // that were asked for; guarded by mu
+	offers []Offer                        // guarded by mu; not changed in place
+	drives map[fsapi.DriveID]*servedDrive // created on first use; guarded by mu
 
-	permits map[uint64]permit        // guarded by mu
-	tickets map[drive.Ticket]*ticket // guarded by mu
+	permits map[uint64]permitState        // guarded by mu
+	tickets map[drive.Ticket]*ticketState // guarded by mu
 }
 
-// served is a drive that a leader has used.
-type served struct {
+// servedDrive is the server's state for one drive.
+type servedDrive struct {
 	fence *fence
 
-	opening sync.Mutex // held while the drive is opened or closed; before mu
-	mu      sync.Mutex
-	number  uint64     // by which calls name the opened drive; 0: it is closed; guarded by mu
-	open    *dir.Drive // guarded by mu
-	used    time.Time  // when it was opened or called last; guarded by mu
+	opening  sync.Mutex // held while the drive is opened or closed; before mu
+	mu       sync.Mutex
+	handle   uint64     // 0 if closed; guarded by mu
+	open     *dir.Drive // guarded by mu
+	lastUsed time.Time  // guarded by mu
 }
 
 // NewServer makes a server that has no drives yet.
 func NewServer(o ServerOptions) *Server {
-	return &Server{o: o, drives: map[fsapi.DriveID]*served{}, permits: map[uint64]permit{}, tickets: map[drive.Ticket]*ticket{}}
+	return &Server{o: o, drives: map[fsapi.DriveID]*servedDrive{}, permits: map[uint64]permitState{}, tickets: map[drive.Ticket]*ticketState{}}
 }
 
-// SetOffers says what there is to serve, from now on.
+// SetOffers replaces the list of drives to serve.
 func (l *Server) SetOffers(offers []Offer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.offers = offers
 }
 
-// Offers are what there is to serve.
+// Offers returns the list of drives to serve.
 func (l *Server) Offers() []Offer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,11 +94,11 @@ func (l *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// Handler answers the leader on one connection.
-func (l *Server) Handler() rpc.Handler { return &session{l: l} }
+// Handler returns the handler for one connection from the leader.
+func (l *Server) Handler() rpc.Handler { return &leaderConn{l: l} }
 
-// find is a drive that is served, and where it is: fsapi.NoDevice.
-func (l *Server) find(id fsapi.DriveID) (*served, Offer, error) {
+// findDrive returns a served drive and its offer, or fsapi.NoDevice.
+func (l *Server) findDrive(id fsapi.DriveID) (*servedDrive, Offer, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := slices.IndexFunc(l.offers, func(o Offer) bool { return o.ID == id && id != 0 })
@@ -111,14 +112,14 @@ func (l *Server) find(id fsapi.DriveID) (*served, Offer, error) {
 		if err != nil {
 			return nil, o, err
 		}
-		d = &served{fence: f}
+		d = &servedDrive{fence: f}
 		l.drives[id] = d
 	}
 	return d, o, nil
 }
 
-// owner is the text that says whose a drive is; "": nobody's.
-func (l *Server) owner(o Offer) (string, error) {
+// ownerRecord returns the text of a drive's owner record, or "" if it has none.
+func (l *Server) ownerRecord(o Offer) (string, error) {
 	found, err := dir.ReadOwner(l.o.FS, o.Path)
 	if errors.Is(err, fsapi.NotExist) {
 		return "", nil
@@ -129,8 +130,8 @@ func (l *Server) owner(o Offer) (string, error) {
 	return string(identity.AppendOwner(nil, found)), nil
 }
 
-// attach opens a drive for a leader, and closes it where it is open for an older one.
-func (l *Server) attach(d *served, o Offer, q *request) (*answer, error) {
+// attach opens a drive for a leader, and invalidates any earlier handle.
+func (l *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) {
 	a := q.Attach
 	if a == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the request to open a drive has no parameters")
@@ -146,7 +147,7 @@ func (l *Server) attach(d *served, o Offer, q *request) (*answer, error) {
 	defer leave()
 	d.opening.Lock()
 	defer d.opening.Unlock()
-	if err := d.closeOpening(); err != nil {
+	if err := d.closeLocked(); err != nil {
 		return nil, err
 	}
 	open, err := dir.Open(dir.Options{
@@ -166,8 +167,8 @@ func (l *Server) attach(d *served, o Offer, q *request) (*answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &answer{Open: rand.Uint64() | 1}
-	if out.Owner, err = l.owner(o); err != nil {
+	out := &response{Open: rand.Uint64() | 1}
+	if out.Owner, err = l.ownerRecord(o); err != nil {
 		return nil, errors.Join(err, open.Close())
 	}
 	if since, risk := open.AtRisk(); risk {
@@ -175,12 +176,12 @@ func (l *Server) attach(d *served, o Offer, q *request) (*answer, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.open, d.number, d.used = open, out.Open, time.Now()
+	d.open, d.handle, d.lastUsed = open, out.Open, time.Now()
 	return out, nil
 }
 
-// release lets a drive belong to nobody.
-func (l *Server) release(d *served, o Offer, q *request) error {
+// release closes a drive and removes its owner record.
+func (l *Server) release(d *servedDrive, o Offer, q *request) error {
 	leave, err := d.fence.enter(q.Term)
 	if err != nil {
 		return err
@@ -188,23 +189,23 @@ func (l *Server) release(d *served, o Offer, q *request) error {
 	defer leave()
 	d.opening.Lock()
 	defer d.opening.Unlock()
-	if err := d.closeOpening(); err != nil {
+	if err := d.closeLocked(); err != nil {
 		return err
 	}
 	return dir.Release(l.o.FS, o.Path, o.ID)
 }
 
-func (d *served) close() error {
+func (d *servedDrive) close() error {
 	d.opening.Lock()
 	defer d.opening.Unlock()
-	return d.closeOpening()
+	return d.closeLocked()
 }
 
-// closeOpening requires opening.
-func (d *served) closeOpening() error {
+// closeLocked closes the drive. REQUIRES d.opening.
+func (d *servedDrive) closeLocked() error {
 	d.mu.Lock()
 	open := d.open
-	d.open, d.number = nil, 0
+	d.open, d.handle = nil, 0
 	d.mu.Unlock()
 	if open == nil {
 		return nil
@@ -212,25 +213,25 @@ func (d *served) closeOpening() error {
 	return open.Close()
 }
 
-// opened is the drive that a call means: fsapi.BadHandle where it was closed or opened anew since.
-func (d *served) opened(number uint64) (*dir.Drive, error) {
+// resolveHandle returns the open drive, or fsapi.BadHandle if it has been closed or reopened.
+func (d *servedDrive) resolveHandle(handle uint64) (*dir.Drive, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.open == nil || number != d.number {
+	if d.open == nil || handle != d.handle {
 		return nil, errReopen
 	}
-	d.used = time.Now()
+	d.lastUsed = time.Now()
 	return d.open, nil
 }
 
-// idle is how long ago the open drive was called; nil: it is closed.
-func (d *served) idle() *time.Duration {
+// idleTime returns the time since the last call, or nil if the drive is closed.
+func (d *servedDrive) idleTime() *time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.open == nil {
 		return nil
 	}
-	idle := time.Since(d.used)
+	idle := time.Since(d.lastUsed)
 	return &idle
 }
 

@@ -11,76 +11,77 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// session is one connection of a leader. Safe for concurrent use.
-type session struct {
-	writers
+// leaderConn serves the drive calls on one connection from a leader. Mutations run inside the drive's fence, so a
+// deposed leader cannot change it (D7). Safe for concurrent use.
+type leaderConn struct {
+	writerTable
 	l *Server
 }
 
-var _ rpc.Handler = (*session)(nil)
+var _ rpc.Handler = (*leaderConn)(nil)
 
 // Notice implements rpc.Handler.
-func (s *session) Notice(uint16, []byte) {}
+func (s *leaderConn) Notice(uint16, []byte) {}
 
-// operation is a call of a drive that is open. change: it needs the leader's term.
+// operation is a call on an open drive. A fenced operation requires the current term.
 type operation struct {
-	change bool
-	run    func(s *session, ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*answer, []byte, error)
+	fenced bool
+	run    func(s *leaderConn, ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error)
 }
 
 // operations are the calls of open drives.
 var operations = map[uint16]operation{
-	opCreate:   {true, (*session).create},
-	opWrite:    {false, (*session).write}, // nothing can be seen before the Commit, which has the term
-	opCommit:   {true, (*session).commit},
-	opAbort:    {false, (*session).abort},
-	opRead:     {false, (*session).read},
-	opStat:     {false, (*session).stat},
-	opBlobs:    {false, (*session).blobs},
-	opDelete:   {true, (*session).delete},
-	opCapacity: {false, (*session).capacity},
-	opReplace:  {true, (*session).replace},
-	opClaimed:  {true, (*session).claimed},
-	opSettled:  {true, (*session).settled},
+	opCreate:          {true, (*leaderConn).create},
+	opWrite:           {false, (*leaderConn).write}, // invisible until the commit, which is fenced
+	opCommit:          {true, (*leaderConn).commit},
+	opAbort:           {false, (*leaderConn).abort},
+	opRead:            {false, (*leaderConn).read},
+	opStat:            {false, (*leaderConn).stat},
+	opBlobs:           {false, (*leaderConn).listBlobs},
+	opDelete:          {true, (*leaderConn).delete},
+	opCapacity:        {false, (*leaderConn).capacity},
+	opReplace:         {true, (*leaderConn).replace},
+	opCheckOwner:      {true, (*leaderConn).checkOwner},
+	opAcknowledgeRisk: {true, (*leaderConn).acknowledgeRisk},
 
-	opReadTicket:  {true, (*session).issueTicket},
-	opWriteTicket: {true, (*session).issueTicket},
-	opEndTicket:   {false, (*session).endTicket},
+	opReadTicket:  {true, (*leaderConn).issueTicket},
+	opWriteTicket: {true, (*leaderConn).issueTicket},
+	opEndTicket:   {false, (*leaderConn).endTicket},
 }
 
 // Call implements rpc.Handler.
-func (s *session) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (s *leaderConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q request
 	if err := decode(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	a, data, err := s.answer(withClass(ctx, q.Class), &q, c)
+	a, data, err := s.dispatch(withClass(ctx, q.Class), &q, c)
 	if err != nil || a == nil {
-		return rpc.Answer{Data: data}, err
+		return rpc.Reply{Data: data}, err
 	}
 	head, err := encode(a)
-	return rpc.Answer{Head: head, Data: data}, err
+	return rpc.Reply{Head: head, Data: data}, err
 }
 
-func (s *session) answer(ctx context.Context, q *request, c *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*response, []byte, error) {
 	if c.Op == opList {
-		return &answer{Offers: s.l.Offers()}, nil, nil
+		return &response{Offers: s.l.Offers()}, nil, nil
 	}
-	d, offer, err := s.l.find(q.Drive)
+	d, offer, err := s.l.findDrive(q.Drive)
 	if err != nil {
 		return nil, nil, err
 	}
-	if q.Look {
-		return s.look(ctx, offer, q, c)
+	if q.Inspect {
+		return s.inspect(ctx, offer, q, c)
 	}
 	switch c.Op {
 	case opOwner:
-		owner, err := s.l.owner(offer)
-		return &answer{Owner: owner, Idle: d.idle()}, nil, err
+		owner, err := s.l.ownerRecord(offer)
+		return &response{Owner: owner, Idle: d.idleTime()}, nil, err
 	case opHighest:
-		return &answer{Term: d.fence.highest()}, nil, nil
+		return &response{Term: d.fence.highestTerm()}, nil, nil
 	case opPermit:
-		a, err := s.l.permit(d, q)
+		a, err := s.l.issuePermit(d, q)
 		return a, nil, err
 	case opAttach:
 		a, err := s.l.attach(d, offer, q)
@@ -88,7 +89,7 @@ func (s *session) answer(ctx context.Context, q *request, c *rpc.Call) (*answer,
 	case opRelease:
 		return nil, nil, s.l.release(d, offer, q)
 	}
-	open, err := d.opened(q.Open)
+	open, err := d.resolveHandle(q.Open)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +100,7 @@ func (s *session) answer(ctx context.Context, q *request, c *rpc.Call) (*answer,
 	if !ok {
 		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 	}
-	if op.change {
+	if op.fenced {
 		leave, err := d.fence.enter(q.Term)
 		if err != nil {
 			return nil, nil, err
@@ -107,14 +108,14 @@ func (s *session) answer(ctx context.Context, q *request, c *rpc.Call) (*answer,
 		defer leave()
 	}
 	a, data, err := op.run(s, ctx, open, q, c)
-	if errors.Is(err, fsapi.Closed) { // by who opened it anew meanwhile
+	if errors.Is(err, fsapi.Closed) { // the drive was reopened during the call
 		err = errReopen
 	}
 	return a, data, err
 }
 
-// look answers a call that only reads, beside whoever has the drive open.
-func (s *session) look(ctx context.Context, o Offer, q *request, c *rpc.Call) (*answer, []byte, error) {
+// inspect serves a read-only call without a handle, whoever has the drive open.
+func (s *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.Call) (*response, []byte, error) {
 	if c.Op != opRead && c.Op != opStat && c.Op != opBlobs && c.Op != opCapacity {
 		return nil, nil, fsapi.Errorf(fsapi.ReadOnly, "drive %s is open read-only here", o.Name)
 	}
@@ -129,7 +130,7 @@ func (s *session) look(ctx context.Context, o Offer, q *request, c *rpc.Call) (*
 	return operations[c.Op].run(s, ctx, d, q, c)
 }
 
-func (s *session) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	w, err := d.Create(context.WithoutCancel(ctx), q.Name, q.Size) // the writer outlives the call
 	if err != nil {
 		return nil, nil, err
@@ -138,41 +139,41 @@ func (s *session) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.C
 	return a, nil, err
 }
 
-func (s *session) write(_ context.Context, _ *dir.Drive, q *request, c *rpc.Call) (*answer, []byte, error) {
-	return nil, nil, s.writers.write(q, c.Data)
+func (s *leaderConn) write(_ context.Context, _ *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+	return nil, nil, s.writerTable.write(q, c.Data)
 }
 
-func (s *session) commit(ctx context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
-	return nil, nil, s.writers.commit(ctx, q)
+func (s *leaderConn) commit(ctx context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	return nil, nil, s.writerTable.commit(ctx, q)
 }
 
-func (s *session) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
-	s.writers.abort(q)
+func (s *leaderConn) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	s.writerTable.abort(q)
 	return nil, nil, nil
 }
 
-func (s *session) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
 	if q.Size < 0 || q.Size > rpc.MaxData {
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
 	}
-	p := c.Room(int(q.Size))
+	p := c.ReplyBuffer(int(q.Size))
 	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
 	if errors.Is(err, io.EOF) {
-		err = nil // fewer bytes say it
+		err = nil // the client infers EOF from a short reply
 	}
 	return nil, p[:n], err
 }
 
-func (s *session) stat(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) stat(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	b, err := d.Stat(ctx, q.Name)
-	return &answer{Blobs: []drive.Blob{b}}, nil, err
+	return &response{Blobs: []drive.Blob{b}}, nil, err
 }
 
-// blobs is a page of a listing: q.Name is the prefix.
-func (s *session) blobs(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
-	out := &answer{}
+// listBlobs returns one page of the blobs with prefix q.Name.
+func (s *leaderConn) listBlobs(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
+	out := &response{}
 	err := d.List(ctx, q.Name, q.After, func(b drive.Blob) error {
-		if len(out.Blobs) == pageOfBlobs {
+		if len(out.Blobs) == listPageSize {
 			out.More = true
 			return io.EOF
 		}
@@ -182,27 +183,27 @@ func (s *session) blobs(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Ca
 	return out, nil, err
 }
 
-func (s *session) delete(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) delete(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
 	if q.Name != "" {
 		return nil, nil, d.Delete(ctx, q.Name)
 	}
 	return nil, nil, d.DeleteMany(ctx, q.Names)
 }
 
-func (s *session) capacity(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) capacity(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
 	c, err := d.Capacity(ctx)
-	return &answer{Capacity: &c}, nil, err
+	return &response{Capacity: &c}, nil, err
 }
 
-func (s *session) replace(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*answer, []byte, error) {
+func (s *leaderConn) replace(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
 	return nil, nil, d.Replace(ctx, q.Name, c.Data)
 }
 
-func (s *session) claimed(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*answer, []byte, error) {
-	return nil, nil, d.Claimed(ctx)
+func (s *leaderConn) checkOwner(ctx context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+	return nil, nil, d.CheckOwner(ctx)
 }
 
-func (s *session) settled(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*answer, []byte, error) {
-	d.Settled()
+func (s *leaderConn) acknowledgeRisk(_ context.Context, d *dir.Drive, _ *request, _ *rpc.Call) (*response, []byte, error) {
+	d.AcknowledgeRisk()
 	return nil, nil, nil
 }

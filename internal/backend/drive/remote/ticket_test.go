@@ -26,7 +26,7 @@ func (m *machine) ticket(d drive.Drive, a drive.Access) (bearer drive.Drive, end
 	m.t.Helper()
 	ticket, end, err := drive.IssueTicket(m.t.Context(), d, a)
 	must(m.t, err)
-	c, err := m.talk(m.t.Context(), m.lender.Redeeming())
+	c, err := m.talk(m.t.Context(), m.lender.TicketHandler())
 	must(m.t, err)
 	m.t.Cleanup(c.Close)
 	return remote.Redeem(redeemer{c}, d.Info(), ticket), end

@@ -11,74 +11,74 @@ import (
 
 // The calls. Append only.
 const (
-	opList       = 1 // what is served: answered with Offers
-	opOwner      = 2 // whose a drive is: Owner is the text, empty for nobody's
-	opAttach     = 3
-	opDetach     = 4
-	opRelease    = 5 // let a drive belong to nobody
-	opCreate     = 6
-	opWrite      = 7
-	opCommit     = 8
-	opAbort      = 9
-	opRead       = 10
-	opStat       = 11
-	opBlobs      = 12 // a page of a listing
-	opDelete     = 13
-	opCapacity   = 14
-	opReplace    = 15
-	opClaimed    = 16
-	opSettled    = 17
-	opHighest    = 18 // the highest term that a drive has seen
-	opPermit     = 19 // Open is the number of a permit
-	opPull       = 20 // opRead for a node that serves clients
-	opPut        = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
-	pageOfBlobs  = 1000
-	pieceOfBytes = 1 << 20 // read or written by one call
+	opList            = 1 // list the served drives; returns Offers
+	opOwner           = 2 // returns Owner, the owner record, which is empty for an unowned drive
+	opAttach          = 3
+	opDetach          = 4
+	opRelease         = 5 // remove the owner record
+	opCreate          = 6
+	opWrite           = 7
+	opCommit          = 8
+	opAbort           = 9
+	opRead            = 10
+	opStat            = 11
+	opBlobs           = 12 // a page of a listing
+	opDelete          = 13
+	opCapacity        = 14
+	opReplace         = 15
+	opCheckOwner      = 16
+	opAcknowledgeRisk = 17
+	opHighest         = 18 // the highest term that a drive has seen
+	opPermit          = 19 // Open is the number of a permit
+	opPull            = 20 // opRead for a node that serves clients
+	opPut             = 21 // opCreate, opWrite and opCommit in one, for a node with a permit
+	listPageSize      = 1000
+	maxTransferBytes  = 1 << 20 // read or written by one call
 )
 
 // The calls about tickets.
 const (
-	opReadTicket  = 30 // for Name: answered with Ticket
+	opReadTicket  = 30 // for Name; returns Ticket
 	opWriteTicket = 31
 	opEndTicket   = 32
 )
 
 // request is the head of every call.
 type request struct {
-	Drive  fsapi.DriveID `json:"drive,omitempty,string"`
-	Open   uint64        `json:"open,omitempty"` // the number that opAttach gave
-	Term   Term          `json:"term,omitzero"`  // of changes
-	Class  uint8         `json:"class,omitempty"`
-	Name   string        `json:"name,omitempty"`
-	Names  []string      `json:"names,omitempty"` // of opDelete: many, and none need be there
-	After  string        `json:"after,omitempty"`
-	Off    int64         `json:"off,omitempty"`
-	Size   int64         `json:"size,omitempty"`
-	Writer uint64        `json:"writer,omitempty"`
-	Attach *attachment   `json:"attach,omitempty"`
-	Ticket uint64        `json:"ticket,omitempty"`
-	Look   bool          `json:"look,omitempty"` // read a drive without opening it; older servers answer fsapi.BadHandle
+	Drive   fsapi.DriveID `json:"drive,omitempty,string"`
+	Open    uint64        `json:"open,omitempty"` // the handle from opAttach, or a permit or ticket number
+	Term    Term          `json:"term,omitzero"`  // checked for mutations
+	Class   uint8         `json:"class,omitempty"`
+	Name    string        `json:"name,omitempty"`
+	Names   []string      `json:"names,omitempty"` // for a batch opDelete, which ignores missing blobs
+	After   string        `json:"after,omitempty"`
+	Off     int64         `json:"off,omitempty"`
+	Size    int64         `json:"size,omitempty"`
+	Writer  uint64        `json:"writer,omitempty"`
+	Attach  *attachParams `json:"attach,omitempty"`
+	Ticket  uint64        `json:"ticket,omitempty"`
+	Inspect bool          `json:"look,omitempty"` // read without a handle; older servers return fsapi.BadHandle
 }
 
-// answer is the head of every answer that has one.
-type answer struct {
+// response is the head of every reply that has one.
+type response struct {
 	Offers   []Offer         `json:"offers,omitempty"`
 	Owner    string          `json:"owner,omitempty"`
 	Open     uint64          `json:"open,omitempty"`
-	AtRisk   *time.Time      `json:"at_risk,omitempty"` // since when; absent: nothing is
+	AtRisk   *time.Time      `json:"at_risk,omitempty"` // see drive.CrashTracker; absent if clean
 	Writer   uint64          `json:"writer,omitempty"`
 	Ticket   uint64          `json:"ticket,omitempty"`
 	Blobs    []drive.Blob    `json:"blobs,omitempty"`
 	More     bool            `json:"more,omitempty"`
 	Capacity *drive.Capacity `json:"capacity,omitempty"`
 	Term     fsapi.Fence     `json:"term,omitempty"`
-	Idle     *time.Duration  `json:"idle_ns,omitempty"` // of opOwner: since the last call of the open drive; absent: it is closed
+	Idle     *time.Duration  `json:"idle_ns,omitempty"` // for opOwner: time since the last call; absent if the drive is closed
 }
 
-// attachment is how a drive is to be opened.
-type attachment struct {
-	Owner    string `json:"owner"`           // the text that marks it
-	Found    string `json:"found,omitempty"` // what it was marked with when the leader decided
+// attachParams holds the arguments of opAttach.
+type attachParams struct {
+	Owner    string `json:"owner"`           // the owner record to write
+	Found    string `json:"found,omitempty"` // the record that the leader saw, which must be unchanged
 	TakeOver bool   `json:"take_over,omitempty"`
 	Name     string `json:"name"`
 	Tier     string `json:"tier"`
@@ -86,10 +86,9 @@ type attachment struct {
 	Quota    int64  `json:"quota,omitempty"`
 }
 
-// Offer is a drive that a machine serves. What its configuration says of it is for the leader: the
-// server heeds none of it.
+// Offer describes a drive that a node serves. Its settings are for the leader; the server applies none of them.
 type Offer struct {
-	ID       fsapi.DriveID `json:"id,string"` // 0: it is away
+	ID       fsapi.DriveID `json:"id,string"` // 0 if the drive is unavailable
 	Name     string        `json:"name"`
 	Path     string        `json:"path"`
 	Tier     string        `json:"tier"`
@@ -101,23 +100,23 @@ type Offer struct {
 	Deadline time.Duration `json:"deadline_ns,omitempty"`
 	Spindown bool          `json:"spindown,omitempty"`
 	Cache    int64         `json:"cache,omitempty"`
-	FS       string        `json:"fs,omitempty"`   // tells file systems of the machine apart
-	Disk     string        `json:"disk,omitempty"` // and its disks
+	FS       string        `json:"fs,omitempty"`   // identifies the file system within the node
+	Disk     string        `json:"disk,omitempty"` // identifies the disk within the node
 	Error    string        `json:"error,omitempty"`
 
 	RateSchedule string `json:"rate_schedule,omitempty"`
 }
 
-// Term is under what a leader changes drives.
+// Term is a leader's fencing token.
 type Term struct {
 	Number fsapi.Fence `json:"n"`
-	Leader string      `json:"home"` // tells apart those that have the same number
+	Leader string      `json:"home"` // distinguishes leaders with the same number
 }
 
-// Bits of request.Class: what package drive says of calls by their context.
+// Bits of request.Class, which carries the context's I/O class (see drive.Background).
 const (
 	classBackground = 1 << iota
-	classRoom
+	classReclaiming
 	classEssential
 )
 
@@ -125,8 +124,8 @@ func classOf(ctx context.Context) (c uint8) {
 	if drive.IsBackground(ctx) {
 		c |= classBackground
 	}
-	if drive.MakesRoom(ctx) {
-		c |= classRoom
+	if drive.IsReclaiming(ctx) {
+		c |= classReclaiming
 	}
 	if drive.IsEssential(ctx) {
 		c |= classEssential
@@ -138,8 +137,8 @@ func withClass(ctx context.Context, c uint8) context.Context {
 	if c&classBackground != 0 {
 		ctx = drive.Background(ctx)
 	}
-	if c&classRoom != 0 {
-		ctx = drive.MakingRoom(ctx)
+	if c&classReclaiming != 0 {
+		ctx = drive.Reclaiming(ctx)
 	}
 	if c&classEssential != 0 {
 		ctx = drive.Essential(ctx)

@@ -9,11 +9,12 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// writer writes a blob on another machine. It belongs to the connection on which it was made.
+// writer writes a blob on another node for the leader. It is bound to one connection and never retries: if that is
+// lost, the server aborts the blob.
 type writer struct {
 	d      *Drive
 	client *rpc.Client
-	number uint64 // of the open drive
+	handle uint64 // of the open drive
 	id     uint64
 	name   string
 	class  uint8
@@ -26,9 +27,9 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": create")
 	}
 	for attempt := 0; ; attempt++ {
-		w, err := d.create(ctx, name, size)
+		w, err := d.createOnce(ctx, name, size)
 		if errors.Is(err, fsapi.BadHandle) && attempt < 2 {
-			if err = d.attach(ctx, w.number); err == nil {
+			if err = d.attach(ctx, w.handle); err == nil {
 				continue
 			}
 		}
@@ -36,15 +37,15 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 			continue
 		}
 		if err != nil {
-			return nil, d.fail(away(err), "create", name)
+			return nil, d.callError(mapUnreachable(err), "create", name)
 		}
 		return w, nil
 	}
 }
 
-func (d *Drive) create(ctx context.Context, name string, size int64) (w *writer, err error) {
+func (d *Drive) createOnce(ctx context.Context, name string, size int64) (w *writer, err error) {
 	w = &writer{d: d, name: name, class: classOf(ctx)}
-	if w.number, err = d.enter(ctx); err != nil {
+	if w.handle, err = d.currentHandle(ctx); err != nil {
 		return w, err
 	}
 	if w.client, err = d.o.Node.Bulk(ctx); err != nil {
@@ -55,21 +56,21 @@ func (d *Drive) create(ctx context.Context, name string, size int64) (w *writer,
 	return w, err
 }
 
-func (w *writer) call(ctx context.Context, op uint16, q request, data []byte) (a answer, err error) {
-	q.Drive, q.Open, q.Term, q.Class, q.Name, q.Writer = w.d.o.Info.ID, w.number, w.d.o.Term(), w.class, w.name, w.id
+func (w *writer) call(ctx context.Context, op uint16, q request, data []byte) (a response, err error) {
+	q.Drive, q.Open, q.Term, q.Class, q.Name, q.Writer = w.d.o.Info.ID, w.handle, w.d.o.Term(), w.class, w.name, w.id
 	head, err := encode(&q)
 	if err != nil {
 		return a, err
 	}
 	if head, _, err = w.client.Call(ctx, op, head, data, nil); err != nil {
-		return a, saidBy(ctx, err)
+		return a, markServerError(ctx, err)
 	}
 	return a, decode(head, &a)
 }
 
-// end is why the writer can do nothing more; nil: it can.
-func (w *writer) end(ctx context.Context) error {
-	if _, err := w.d.enter(ctx); err != nil {
+// checkOpen returns an error if the writer or its drive can no longer be used.
+func (w *writer) checkOpen(ctx context.Context) error {
+	if _, err := w.d.currentHandle(ctx); err != nil {
 		return err
 	}
 	if w.done {
@@ -80,29 +81,28 @@ func (w *writer) end(ctx context.Context) error {
 
 // Write implements io.Writer.
 func (w *writer) Write(p []byte) (n int, err error) {
-	if err := w.end(context.Background()); err != nil {
-		return 0, w.d.fail(err, "write", w.name)
+	if err := w.checkOpen(context.Background()); err != nil {
+		return 0, w.d.callError(err, "write", w.name)
 	}
 	for n < len(p) {
-		k := min(len(p)-n, pieceOfBytes)
+		k := min(len(p)-n, maxTransferBytes)
 		if _, err := w.call(context.Background(), opWrite, request{}, p[n:n+k]); err != nil { // ends with the connection
-			return n, w.d.fail(away(err), "write", w.name)
+			return n, w.d.callError(mapUnreachable(err), "write", w.name)
 		}
 		n += k
 	}
 	return n, nil
 }
 
-// Commit implements drive.Writer. Where the connection is lost meanwhile, the blob may be there
-// all the same, as after any call that is given up.
+// Commit implements drive.Writer. If the connection is lost during the call, the blob may exist despite the error.
 func (w *writer) Commit(ctx context.Context) error {
-	if err := w.end(ctx); err != nil {
+	if err := w.checkOpen(ctx); err != nil {
 		w.Abort()
-		return w.d.fail(err, "commit", w.name)
+		return w.d.callError(err, "commit", w.name)
 	}
 	w.done = true
 	if _, err := w.call(ctx, opCommit, request{}, nil); err != nil {
-		return w.d.fail(away(err), "commit", w.name)
+		return w.d.callError(mapUnreachable(err), "commit", w.name)
 	}
 	return nil
 }
@@ -113,5 +113,5 @@ func (w *writer) Abort() {
 		return
 	}
 	w.done = true
-	_, _ = w.call(context.Background(), opAbort, request{}, nil) // else it ends with the connection
+	_, _ = w.call(context.Background(), opAbort, request{}, nil) // if this fails, the server aborts on disconnect
 }

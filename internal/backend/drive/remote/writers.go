@@ -12,18 +12,18 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// writers are those of one connection that have not ended. Safe for concurrent use.
-type writers struct {
-	mu   sync.Mutex
-	over bool                    // guarded by mu
-	all  map[uint64]drive.Writer // guarded by mu
+// writerTable holds a connection's open blob writers. None outlives the connection. Safe for concurrent use.
+type writerTable struct {
+	mu     sync.Mutex
+	closed bool                    // guarded by mu
+	all    map[uint64]drive.Writer // guarded by mu
 }
 
-// add gives a writer its number, or aborts it where the connection has ended.
-func (ws *writers) add(w drive.Writer) (*answer, error) {
+// add assigns a writer an id, or aborts it if the connection has ended.
+func (ws *writerTable) add(w drive.Writer) (*response, error) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if ws.over {
+	if ws.closed {
 		w.Abort()
 		return nil, errReopen
 	}
@@ -32,11 +32,11 @@ func (ws *writers) add(w drive.Writer) (*answer, error) {
 	}
 	id := rand.Uint64() | 1
 	ws.all[id] = w
-	return &answer{Writer: id}, nil
+	return &response{Writer: id}, nil
 }
 
-// get is a writer. last: it ends with the call.
-func (ws *writers) get(q *request, last bool) (drive.Writer, error) {
+// get returns the request's writer, and removes it from the table if last is set.
+func (ws *writerTable) get(q *request, last bool) (drive.Writer, error) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	w := ws.all[q.Writer]
@@ -49,18 +49,18 @@ func (ws *writers) get(q *request, last bool) (drive.Writer, error) {
 	return w, nil
 }
 
-// Close drops what was not committed.
-func (ws *writers) Close() error {
+// Close aborts all open writers.
+func (ws *writerTable) Close() error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	for _, w := range ws.all {
 		w.Abort()
 	}
-	ws.all, ws.over = nil, true
+	ws.all, ws.closed = nil, true
 	return nil
 }
 
-func (ws *writers) write(q *request, p []byte) error {
+func (ws *writerTable) write(q *request, p []byte) error {
 	w, err := ws.get(q, false)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (ws *writers) write(q *request, p []byte) error {
 	return err
 }
 
-func (ws *writers) commit(ctx context.Context, q *request) error {
+func (ws *writerTable) commit(ctx context.Context, q *request) error {
 	w, err := ws.get(q, true)
 	if err != nil {
 		return err
@@ -81,59 +81,61 @@ func (ws *writers) commit(ctx context.Context, q *request) error {
 	return w.Commit(ctx)
 }
 
-func (ws *writers) abort(q *request) {
+func (ws *writerTable) abort(q *request) {
 	if w, err := ws.get(q, true); err == nil {
 		w.Abort()
 	}
 }
 
-// taking answers machines that have permits.
-type taking struct {
-	writers
+// permitConn serves writes from a node that has permits.
+type permitConn struct {
+	writerTable
 	l *Server
 }
 
-// trusted answers nodes that serve clients.
-type trusted struct {
-	*taking
-	admit func() error
+// directConn adds reads and single-call writes, for nodes that serve clients.
+type directConn struct {
+	*permitConn
+	authorize func() error
 }
 
-var _ rpc.Handler = (*taking)(nil)
+var _ rpc.Handler = (*permitConn)(nil)
 
-// Taking answers another machine than the leader on one connection: it reads the drives that a leader has open, and writes what it
-// has permits for. admit is asked before each call, and refuses a machine that may do neither.
-func (l *Server) Taking(admit func() error) rpc.Handler { return trusted{&taking{l: l}, admit} }
+// DirectHandler returns the handler for one connection from a node that serves clients. That node may read the drives
+// that a leader has open, and write with permits. authorize is called before each call and may reject the node.
+func (l *Server) DirectHandler(authorize func() error) rpc.Handler {
+	return directConn{&permitConn{l: l}, authorize}
+}
 
 // Call implements rpc.Handler.
-func (t trusted) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
-	if err := t.admit(); err != nil && c.Op != opAbort {
-		return rpc.Answer{}, err
+func (t directConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+	if err := t.authorize(); err != nil && c.Op != opAbort {
+		return rpc.Reply{}, err
 	}
 	if c.Op != opPull && c.Op != opPut {
-		return t.taking.Call(ctx, c)
+		return t.permitConn.Call(ctx, c)
 	}
 	var q request
 	if err := decode(c.Head, &q); err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	if ctx = withClass(ctx, q.Class); c.Op == opPull {
 		return t.pull(ctx, &q, c)
 	}
-	return rpc.Answer{}, t.put(ctx, &q, c.Data)
+	return rpc.Reply{}, t.put(ctx, &q, c.Data)
 }
 
 // Notice implements rpc.Handler.
-func (t *taking) Notice(uint16, []byte) {}
+func (t *permitConn) Notice(uint16, []byte) {}
 
 // Call implements rpc.Handler.
-func (t *taking) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
+func (t *permitConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q request
 	err := decode(c.Head, &q)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	a := &answer{}
+	a := &response{}
 	switch ctx = withClass(ctx, q.Class); c.Op {
 	case opCreate:
 		var w drive.Writer
@@ -150,13 +152,13 @@ func (t *taking) Call(ctx context.Context, c *rpc.Call) (rpc.Answer, error) {
 		err = fsapi.Errorf(fsapi.Unauthorized, "only the leader may ask for this")
 	}
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
 	head, err := encode(a)
-	return rpc.Answer{Head: head}, err
+	return rpc.Reply{Head: head}, err
 }
 
-func (t *taking) create(ctx context.Context, q *request) (drive.Writer, error) {
+func (t *permitConn) create(ctx context.Context, q *request) (drive.Writer, error) {
 	d, err := t.l.Permitted(Permit{q.Drive, q.Open})
 	if err != nil {
 		return nil, err
@@ -165,7 +167,7 @@ func (t *taking) create(ctx context.Context, q *request) (drive.Writer, error) {
 }
 
 // put writes a whole blob.
-func (t trusted) put(ctx context.Context, q *request, data []byte) error {
+func (t directConn) put(ctx context.Context, q *request, data []byte) error {
 	q.Size = int64(len(data))
 	w, err := t.create(ctx, q)
 	if err != nil {
@@ -178,18 +180,18 @@ func (t trusted) put(ctx context.Context, q *request, data []byte) error {
 	return w.Commit(ctx)
 }
 
-func (t trusted) pull(ctx context.Context, q *request, c *rpc.Call) (rpc.Answer, error) {
+func (t directConn) pull(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
 	if q.Size < 0 || q.Size > rpc.MaxData {
-		return rpc.Answer{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
 	}
-	d, err := t.l.Reading(q.Drive)
+	d, err := t.l.ReadOnlyDrive(q.Drive)
 	if err != nil {
-		return rpc.Answer{}, err
+		return rpc.Reply{}, err
 	}
-	p := c.Room(int(q.Size))
+	p := c.ReplyBuffer(int(q.Size))
 	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
 	if errors.Is(err, io.EOF) {
-		err = nil // fewer bytes say it
+		err = nil // the client infers EOF from a short reply
 	}
-	return rpc.Answer{Data: p[:n]}, err
+	return rpc.Reply{Data: p[:n]}, err
 }

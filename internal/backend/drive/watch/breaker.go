@@ -7,31 +7,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// State is how a drive is thought to be.
+// State is a drive's observed health.
 type State int
 
 // The states.
 const (
 	Online  State = iota
-	Suspect       // it keeps failing: calls fail at once, but for one now and then
-	Offline       // it has been suspect for long
+	Suspect       // it keeps failing: calls fail fast, except for an occasional probe
+	Offline       // it has been suspect for Options.OfflineAfter
 )
 
 // String is the state's name.
 func (s State) String() string { return [...]string{"online", "suspect", "offline"}[s] }
 
-// Status is a drive's state and why.
+// Status is a drive's state and its cause.
 type Status struct {
 	State    State
 	Since    time.Time // of the state
 	Failures int       // in a row
-	Last     error     // the last failure; nil: none yet
-	RetryAt  time.Time // when a call may try the drive next; of a drive online: zero
-	Stuck    int       // calls that have not come back
+	Last     error     // the last failure, or nil
+	RetryAt  time.Time // time of the next probe; zero while online
+	Stuck    int       // abandoned calls that have not returned
 }
 
-// Cause is why a call failed, without which drive and call that was: what people need
-// who are told that anyway. What a lower layer says can be done about it stays.
+// Cause strips the drive and the call from an error, for messages that already name them. Advice from lower layers is kept.
 func Cause(err error) error {
 	for {
 		e, ok := err.(*fsapi.Error) //nolint:errorlint // each layer is taken off by itself
@@ -39,7 +38,7 @@ func Cause(err error) error {
 			return err
 		}
 		_, more := e.Err.(*fsapi.Error)  //nolint:errorlint // as above
-		if !more && e.Error() != e.Msg { // fsapi.Wrap put its words before a foreign error
+		if !more && e.Error() != e.Msg { // fsapi.Wrap added context to a foreign error
 			return err
 		}
 		err = e.Err
@@ -50,39 +49,39 @@ func Cause(err error) error {
 type Change struct {
 	From, To State
 	At       time.Time
-	Why      error // the failure; nil where the drive is online again
+	Why      error // the failure, or nil if the drive is online again
 }
 
-// breaker decides which calls are made: a circuit breaker (Nygard, "Release
-// It!", 2007).
+// breaker is a drive's circuit breaker (Nygard, "Release It!", 2007). While it is open, it lets one probe through per
+// cool-down, and only a successful probe closes it.
 type breaker struct {
 	opts *Options
 
 	mu sync.Mutex
 	// All below is guarded by mu.
-	status   Status
-	coolDown time.Duration // the present one
-	suspect  time.Time     // since when it is not online
-	probing  bool          // a call tries the drive
-	untold   []Change
+	status         Status
+	coolDown       time.Duration // the current backoff
+	suspectSince   time.Time
+	probing        bool // a probe is in flight
+	pendingChanges []Change
 
-	telling sync.Mutex // held by the one who tells; before mu
+	notifyMu sync.Mutex // serializes OnChange; taken before mu
 }
 
-func (b *breaker) now() Status {
+func (b *breaker) currentStatus() Status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.status
 }
 
-// admit says whether a call may be made, which may be a read, and whether it tries a
-// drive that is not online. Each admitted call is reported.
+// admit returns an error if a call must fail fast, and reports whether the call is a probe. The caller must report the
+// outcome of each admitted call.
 func (b *breaker) admit(now time.Time, read bool) (probe bool, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	wait := b.probing || now.Before(b.status.RetryAt)
 	switch {
-	case b.status.State == Online, wait && read && b.opts.ReadOn && fsapi.KindOf(b.status.Last) == fsapi.IO:
+	case b.status.State == Online, wait && read && b.opts.ReadWhileSuspect && fsapi.KindOf(b.status.Last) == fsapi.IO:
 		return false, nil
 	case wait:
 		return false, fsapi.Errorf(fsapi.NoDevice, "unreachable since %s: %v", b.status.Since.UTC().Format(time.RFC3339), Cause(b.status.Last))
@@ -91,79 +90,78 @@ func (b *breaker) admit(now time.Time, read bool) (probe bool, err error) {
 	return true, nil
 }
 
-// report takes down how a call went and tells a change of state.
+// report records a call's outcome, and notifies OnChange of any new state.
 func (b *breaker) report(now time.Time, probe bool, v verdict, err error) {
 	b.mu.Lock()
-	b.judge(now, probe, v, err)
-	news := len(b.untold) > 0
+	b.applyOutcome(now, probe, v, err)
+	changed := len(b.pendingChanges) > 0
 	b.mu.Unlock()
-	if news {
-		b.tell()
+	if changed {
+		b.notifyChanges()
 	}
 }
 
-// judge requires mu.
-func (b *breaker) judge(now time.Time, probe bool, v verdict, err error) {
+// applyOutcome advances the state machine. REQUIRES mu.
+func (b *breaker) applyOutcome(now time.Time, probe bool, v verdict, err error) {
 	if probe {
 		b.probing = false
 	}
 	s := &b.status
 	switch {
-	case v == nothing:
-	case v == good && (probe || s.State == Online):
+	case v == inconclusive:
+	case v == healthy && (probe || s.State == Online):
 		s.Failures = 0
-		b.set(Online, now, nil)
-	case v == bad && s.State == Online:
+		b.setState(Online, now, nil)
+	case v == unhealthy && s.State == Online:
 		s.Last = err
-		if s.Failures++; s.Failures >= b.opts.Failures || fsapi.KindOf(err) == fsapi.NoDevice { // its place is empty: no call can succeed
-			b.coolDown, b.suspect = b.opts.CoolDown, now
-			b.set(Suspect, now, err)
+		if s.Failures++; s.Failures >= b.opts.Failures || fsapi.KindOf(err) == fsapi.NoDevice { // the drive is missing: no call can succeed
+			b.coolDown, b.suspectSince = b.opts.CoolDown, now
+			b.setState(Suspect, now, err)
 			s.RetryAt = now.Add(b.coolDown)
 		}
-	case v == bad && probe:
+	case v == unhealthy && probe:
 		s.Last = err
 		s.Failures++
-		if fsapi.KindOf(err) != fsapi.NoDevice { // to look at an empty place costs little, and it may be filled at any moment
+		if fsapi.KindOf(err) != fsapi.NoDevice { // probing a missing drive is cheap, and it may return at any time
 			b.coolDown = min(2*b.coolDown, b.opts.MaxCoolDown)
 		}
-		if now.Sub(b.suspect) >= b.opts.OfflineAfter {
-			b.set(Offline, now, err)
+		if now.Sub(b.suspectSince) >= b.opts.OfflineAfter {
+			b.setState(Offline, now, err)
 		}
 		s.RetryAt = now.Add(b.coolDown)
-	case v == bad: // a read that was made all the same
+	case v == unhealthy: // a read that ReadWhileSuspect let through
 		s.Last = err
 	}
 }
 
-// hasten ends a cool-down.
-func (b *breaker) hasten() {
+func (b *breaker) endCoolDown() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.status.RetryAt = time.Time{}
 }
 
-// set changes the state. Requires mu.
-func (b *breaker) set(to State, now time.Time, why error) {
+// setState changes the state and queues the notification. REQUIRES mu.
+func (b *breaker) setState(to State, now time.Time, why error) {
 	s := &b.status
 	if s.State == to {
 		return
 	}
-	b.untold = append(b.untold, Change{s.State, to, now, why})
+	b.pendingChanges = append(b.pendingChanges, Change{s.State, to, now, why})
 	s.State, s.Since, s.RetryAt = to, now, time.Time{}
 }
 
-// tell tells what is untold, in order.
-func (b *breaker) tell() {
-	b.telling.Lock()
-	defer b.telling.Unlock()
+// notifyChanges passes the queued changes to OnChange, in order.
+func (b *breaker) notifyChanges() {
+	b.notifyMu.Lock()
+	defer b.notifyMu.Unlock()
 	b.mu.Lock()
-	news := b.untold
-	b.untold = nil
+	changes := b.pendingChanges
+	b.pendingChanges = nil
 	b.mu.Unlock()
 	if b.opts.OnChange == nil {
 		return
 	}
-	for _, c := range news {
+	for _, c := range changes {
 		b.opts.OnChange(c)
 	}
 }

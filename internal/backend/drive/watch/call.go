@@ -13,52 +13,51 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Call is one that has ended, or that nobody waits for any more.
+// Call describes a call that has returned or was abandoned.
 type Call struct {
 	Op    Op
-	Name  string // of the blob, or what the names of a listing begin with
-	Bytes int    // that were to be read or written
+	Name  string // of the blob, or the prefix of a listing
+	Bytes int    // requested transfer size
 	Start time.Time
 	Took  time.Duration
 	Err   error
 }
 
-// call is one call of the drive.
-type call struct {
-	d     *Drive
-	op    Op
-	name  string // of the blob
-	bytes int    // that it is to read or write
-	limit time.Duration
-	// idle: that it succeeds says nothing of the drive, which may have done no
-	// I/O for it.
-	idle bool
-	// part: it goes on with a call that was counted. It is made whatever state the
-	// drive is in, and only its failure counts.
-	part bool
-	// always: it is made whatever state the drive is in.
-	always bool
-	// changes are the blobs that are there or not because of it. While one that
-	// was left behind may yet change a blob, no other call does.
-	changes []string
+// driveCall is one call of the underlying drive, with a timeout. An abandoned call may still take effect, so no other
+// call may modify its blobs until it returns.
+type driveCall struct {
+	d       *Drive
+	op      Op
+	name    string // of the blob
+	bytes   int    // requested transfer size
+	timeout time.Duration
+	// maySkipIO is set if success does not prove that the drive is healthy.
+	maySkipIO bool
+	// continuation is set for later steps of a call that was already counted. They run in any state, and only their
+	// failures count.
+	continuation bool
+	// bypassBreaker runs the call in any state.
+	bypassBreaker bool
+	// modifies lists the blobs that the call creates, replaces or deletes.
+	modifies []string
 
-	probe bool // it tries a suspect drive
+	probe bool // the call probes a suspect drive
 	start time.Time
 }
 
-// begin asks whether the call may be made.
-func (c *call) begin(ctx context.Context) (err error) {
+// begin returns an error if the call must fail fast.
+func (c *driveCall) begin(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
-		return c.ended(err)
+		return c.contextError(err)
 	}
 	c.start = c.d.opts.Clock.Now()
-	if c.always || c.part {
+	if c.bypassBreaker || c.continuation {
 		return nil
 	}
 	if n := c.d.stuck.Load(); n >= int64(c.d.opts.MaxStuck) {
 		return c.errorf(fsapi.NoDevice, "too many calls have not come back; nothing was tried")
 	}
-	if c.d.doubtful.any(c.changes) {
+	if c.d.abandoned.containsAny(c.modifies) {
 		return c.errorf(fsapi.TimedOut, "an earlier call that changes it has not come back, and may take place yet; nothing was tried")
 	}
 	if c.probe, err = c.d.breaker.admit(c.start, c.op == Read); err != nil {
@@ -67,31 +66,31 @@ func (c *call) begin(ctx context.Context) (err error) {
 	return nil
 }
 
-func (c *call) errorf(k fsapi.Kind, why string) error {
+func (c *driveCall) errorf(k fsapi.Kind, why string) error {
 	label := c.d.Info().Name
 	if label == "" {
 		label = c.d.Info().ID.String()
 	}
-	return fsapi.Errorf(k, "drive %s: %s: %w", label, drive.Doing(c.op.String(), c.name), errors.New(why)) // for Cause
+	return fsapi.Errorf(k, "drive %s: %s: %w", label, drive.DescribeCall(c.op.String(), c.name), errors.New(why)) // for Cause
 }
 
-// end takes down how the call went.
-func (c *call) end(ctx context.Context, err error) {
-	if c.part && !fault(err) {
+// end records the call's outcome.
+func (c *driveCall) end(ctx context.Context, err error) {
+	if c.continuation && !isDriveError(err) {
 		return
 	}
 	now := c.d.opts.Clock.Now()
 	c.d.ops[c.op].add(now.Sub(c.start), err)
-	if c.d.opts.Tell != nil {
-		c.d.opts.Tell(ctx, Call{Op: c.op, Name: c.name, Bytes: c.bytes, Start: c.start, Took: now.Sub(c.start), Err: err})
+	if c.d.opts.OnCall != nil {
+		c.d.opts.OnCall(ctx, Call{Op: c.op, Name: c.name, Bytes: c.bytes, Start: c.start, Took: now.Sub(c.start), Err: err})
 	}
-	if !c.always {
-		c.d.breaker.report(now, c.probe, verdictOf(err, c.idle), err)
+	if !c.bypassBreaker {
+		c.d.breaker.report(now, c.probe, verdictOf(err, c.maySkipIO), err)
 	}
 }
 
-// waits counts the waits for the rate limit that the call is subject to.
-func (c *call) waits() int64 {
+// rateLimitWaits counts the waits for the rate limit that the call is subject to.
+func (c *driveCall) rateLimitWaits() int64 {
 	switch o := &c.d.opts; {
 	case c.op == Read && o.ReadWaits != nil:
 		return o.ReadWaits()
@@ -101,13 +100,12 @@ func (c *call) waits() int64 {
 	return 0
 }
 
-// late is the error of a call that did not come back in time.
-func (c *call) late() error {
-	return c.errorf(fsapi.TimedOut, "no answer within "+c.limit.String()+"; the call may take place yet")
+func (c *driveCall) timeoutError() error {
+	return c.errorf(fsapi.TimedOut, "no answer within "+c.timeout.String()+"; the call may take place yet")
 }
 
-// ended is the error of a call whose caller waits no longer.
-func (c *call) ended(why error) error {
+// contextError returns the error for a call whose context has ended.
+func (c *driveCall) contextError(why error) error {
 	kind, text := fsapi.KindOf(why), why.Error()
 	if kind == fsapi.TimedOut {
 		text = "no answer in time"
@@ -115,14 +113,13 @@ func (c *call) ended(why error) error {
 	return c.errorf(kind, text)
 }
 
-// doubtful are blobs that calls which were left behind may yet change. Safe for
-// concurrent use.
-type doubtful struct {
+// abandonedWrites counts, per blob, the timed-out or cancelled calls that may still modify it. Safe for concurrent use.
+type abandonedWrites struct {
 	mu    sync.Mutex
 	calls map[string]int // by blob; guarded by mu
 }
 
-func (b *doubtful) any(blobs []string) bool {
+func (b *abandonedWrites) containsAny(blobs []string) bool {
 	if len(blobs) == 0 {
 		return false
 	}
@@ -131,8 +128,8 @@ func (b *doubtful) any(blobs []string) bool {
 	return slices.ContainsFunc(blobs, func(name string) bool { return b.calls[name] > 0 })
 }
 
-// add counts calls, by more or less.
-func (b *doubtful) add(blobs []string, n int) {
+// add adds n, which may be negative, to each blob's count.
+func (b *abandonedWrites) add(blobs []string, n int) {
 	if len(blobs) == 0 {
 		return
 	}
@@ -145,91 +142,90 @@ func (b *doubtful) add(blobs []string, n int) {
 	}
 }
 
-// flight is a call in its goroutine: it comes back or is left behind, whichever
-// is first.
-type flight struct {
-	d       *Drive
-	changes []string
-	state   atomic.Int32
+// inflightCall decides the race between a call returning and its caller abandoning it.
+type inflightCall struct {
+	d        *Drive
+	modifies []string
+	state    atomic.Int32
 }
 
 const (
-	flying = iota
-	landed
-	left
+	callRunning = iota
+	callCompleted
+	callAbandoned
 )
 
-// leave leaves the call behind, unless it has come back.
-func (f *flight) leave() bool {
+// tryAbandon returns false if the call has already completed.
+func (f *inflightCall) tryAbandon() bool {
 	f.d.stuck.Add(1)
-	f.d.doubtful.add(f.changes, 1)
-	if f.state.CompareAndSwap(flying, left) {
+	f.d.abandoned.add(f.modifies, 1)
+	if f.state.CompareAndSwap(callRunning, callAbandoned) {
 		return true
 	}
-	f.back()
+	f.untrack()
 	return false
 }
 
-// back is the end of a call that was left behind.
-func (f *flight) back() {
-	f.d.doubtful.add(f.changes, -1)
+// untrack removes the call from the counts of abandoned calls.
+func (f *inflightCall) untrack() {
+	f.d.abandoned.add(f.modifies, -1)
 	f.d.stuck.Add(-1)
 }
 
-// land comes back, unless the call was left behind.
-func (f *flight) land() bool {
-	if f.state.CompareAndSwap(flying, landed) {
+// tryComplete returns false if the call was already abandoned.
+func (f *inflightCall) tryComplete() bool {
+	if f.state.CompareAndSwap(callRunning, callCompleted) {
 		return true
 	}
-	f.back()
+	f.untrack()
 	return false
 }
 
-type answer[T any] struct {
+type callResult[T any] struct {
 	v   T
 	err error
 }
 
-// run makes a call in a goroutine and waits for it until its limit or the end of
-// ctx. orphan, if not nil, gets what came back too late.
-func run[T any](ctx context.Context, c call, below func(context.Context) (T, error), orphan func(T)) (T, error) {
-	v, _, err := fly(ctx, c, below, orphan)
+// runWithTimeout runs fn in a goroutine, and waits until it returns, times out or ctx ends. If cleanup is not nil, it
+// receives the result of an abandoned call.
+func runWithTimeout[T any](ctx context.Context, c driveCall, fn func(context.Context) (T, error), cleanup func(T)) (T, error) {
+	v, _, err := runOrAbandon(ctx, c, fn, cleanup)
 	return v, err
 }
 
-// fly is run, and tells whether the call was left behind.
-func fly[T any](ctx context.Context, c call, below func(context.Context) (T, error), orphan func(T)) (v T, gone bool, err error) {
+// runOrAbandon is like runWithTimeout, but also reports whether it abandoned the call.
+func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Context) (T, error), cleanup func(T)) (v T, abandoned bool, err error) {
 	if err := c.begin(ctx); err != nil {
 		return v, false, err
 	}
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
-	f := &flight{d: c.d, changes: c.changes}
-	back := make(chan answer[T], 1)
+	f := &inflightCall{d: c.d, modifies: c.modifies}
+	result := make(chan callResult[T], 1)
 	go func() {
-		v, err := below(inner)
-		if f.land() {
-			back <- answer[T]{v, err}
-		} else if orphan != nil {
-			orphan(v)
+		v, err := fn(inner)
+		if f.tryComplete() {
+			result <- callResult[T]{v, err}
+		} else if cleanup != nil {
+			cleanup(v)
 		}
 	}()
 	for err == nil {
-		waits := c.waits()
+		waits := c.rateLimitWaits()
 		select {
-		case a := <-back:
+		case a := <-result:
 			c.end(ctx, a.err)
 			return a.v, false, a.err
-		case <-c.d.opts.Clock.After(c.limit):
-			if c.waits() == waits {
-				err = c.late()
+		case <-c.d.opts.Clock.After(c.timeout):
+			if c.rateLimitWaits() == waits {
+				err = c.timeoutError()
 			}
 		case <-ctx.Done():
-			err = c.ended(ctx.Err())
+			err = c.contextError(ctx.Err())
 		}
 	}
-	if !f.leave() { // it came back this very moment
-		a := <-back
+	if !f.tryAbandon() { // it has just completed
+		a := <-result
 		c.end(ctx, a.err)
 		return a.v, false, a.err
 	}
@@ -237,27 +233,27 @@ func fly[T any](ctx context.Context, c call, below func(context.Context) (T, err
 	return v, true, err
 }
 
-// verdict is what an error says of the drive.
+// verdict is what a call's outcome shows about the drive's health.
 type verdict int
 
 const (
-	nothing verdict = iota
-	good
-	bad
+	inconclusive verdict = iota
+	healthy
+	unhealthy
 )
 
-func verdictOf(err error, idle bool) verdict {
+func verdictOf(err error, maySkipIO bool) verdict {
 	if err == nil || errors.Is(err, io.EOF) {
-		if idle {
-			return nothing
+		if maySkipIO {
+			return inconclusive
 		}
-		return good
+		return healthy
 	}
 	switch fsapi.KindOf(err) {
 	case fsapi.TimedOut, fsapi.IO, fsapi.NoDevice:
-		return bad
+		return unhealthy
 	case fsapi.NotExist, fsapi.Exist:
-		return good
+		return healthy
 	}
-	return nothing
+	return inconclusive
 }

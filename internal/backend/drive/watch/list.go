@@ -8,23 +8,23 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// errStopped ends a listing that nobody listens to any more.
+// errStopped ends a listing whose caller has returned.
 var errStopped = errors.New("listing stopped")
 
-// List implements drive.Drive. The drive lists in its goroutine, fn is called in
-// the caller's and may take any time.
+// List implements drive.Drive. The underlying drive lists in its own goroutine, and the timeout applies to each blob.
+// fn runs in the caller's goroutine, without a timeout, and never after List has returned.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
-	c := call{d: d, op: List, name: prefix, limit: d.opts.Other}
+	c := driveCall{d: d, op: List, name: prefix, timeout: d.opts.Other}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
-	below, cancel := context.WithCancel(ctx)
+	innerCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l := &listing{c: c, f: &flight{d: d}, blobs: make(chan drive.Blob), back: make(chan error, 1), stop: make(chan struct{})}
+	l := &listing{c: c, f: &inflightCall{d: d}, blobs: make(chan drive.Blob), result: make(chan error, 1), stop: make(chan struct{})}
 	go func() {
-		err := d.below.List(below, prefix, after, l.pass)
-		if l.f.land() {
-			l.back <- err
+		err := d.inner.List(innerCtx, prefix, after, l.sendBlob)
+		if l.f.tryComplete() {
+			l.result <- err
 		}
 	}()
 	return l.receive(ctx, fn)
@@ -32,15 +32,15 @@ func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Bl
 
 // listing is one call of List.
 type listing struct {
-	c     call
-	f     *flight
-	blobs chan drive.Blob
-	back  chan error    // the end of the call below
-	stop  chan struct{} // closed when no more blobs are taken
+	c      driveCall
+	f      *inflightCall
+	blobs  chan drive.Blob
+	result chan error    // of the underlying List
+	stop   chan struct{} // closed when no more blobs are taken
 }
 
-// pass hands a blob to the caller; called by the drive below.
-func (l *listing) pass(b drive.Blob) error {
+// sendBlob is the underlying List's callback.
+func (l *listing) sendBlob(b drive.Blob) error {
 	select {
 	case l.blobs <- b:
 		return nil
@@ -54,32 +54,31 @@ func (l *listing) receive(ctx context.Context, fn func(drive.Blob) error) error 
 	for {
 		l.c.start = l.c.d.opts.Clock.Now()
 		if err := ctx.Err(); err != nil {
-			return l.leave(ctx, l.c.ended(err))
+			return l.abandon(ctx, l.c.contextError(err))
 		}
 		select {
 		case b := <-l.blobs:
 			if err := fn(b); err != nil {
-				l.f.leave() // it ends by itself
+				l.f.tryAbandon() // it ends by itself
 				l.c.end(ctx, nil)
 				if errors.Is(err, io.EOF) {
 					return nil
 				}
 				return err
 			}
-		case err := <-l.back:
+		case err := <-l.result:
 			l.c.end(ctx, err)
 			return err
-		case <-l.c.d.opts.Clock.After(l.c.limit):
-			return l.leave(ctx, l.c.late())
+		case <-l.c.d.opts.Clock.After(l.c.timeout):
+			return l.abandon(ctx, l.c.timeoutError())
 		case <-ctx.Done():
-			return l.leave(ctx, l.c.ended(ctx.Err()))
+			return l.abandon(ctx, l.c.contextError(ctx.Err()))
 		}
 	}
 }
 
-// leave leaves the call behind with an error.
-func (l *listing) leave(ctx context.Context, err error) error {
-	l.f.leave()
+func (l *listing) abandon(ctx context.Context, err error) error {
+	l.f.tryAbandon()
 	l.c.end(ctx, err)
 	return err
 }

@@ -12,7 +12,7 @@ import (
 // Op names a class of calls.
 type Op int
 
-// The classes. Close is not counted among what a drive is judged by.
+// The classes. Close does not affect a drive's state.
 const (
 	Create Op = iota
 	Write
@@ -39,25 +39,24 @@ const (
 	FirstBucket = 64 * time.Microsecond
 )
 
-// Stats are what one class of calls took since the drive was decorated.
+// Stats holds the cumulative metrics of one class of calls.
 type Stats struct {
-	Calls  int64 // that ended or were left behind
-	Errors int64 // those among them that a drive is not to have: not NotExist, Exist, nor a caller's going away
+	Calls  int64 // completed or abandoned
+	Errors int64 // failed calls, except for NotExist, Exist and cancellation
 	Bytes  int64 // read or written
-	// Latency is the exponentially weighted moving average, the last call
-	// counting an eighth, as TCP does its round trips (RFC 6298).
+	// Latency is an exponentially weighted moving average with weight 1/8, like TCP's round-trip time (RFC 6298).
 	Latency time.Duration
-	Took    [Buckets]int64 // calls, by latency
+	Took    [Buckets]int64 // latency histogram
 }
 
-// Stats are those of a class.
+// Stats returns the metrics of a class.
 func (d *Drive) Stats(o Op) Stats {
 	d.ops[o].mu.Lock()
 	defer d.ops[o].mu.Unlock()
 	return d.ops[o].stats
 }
 
-// Ops are all classes.
+// Ops returns all classes.
 func Ops() (ops []Op) {
 	for o := range opCount {
 		ops = append(ops, o)
@@ -76,7 +75,7 @@ func (m *meter) add(took time.Duration, err error) {
 	defer m.mu.Unlock()
 	s := &m.stats
 	s.Calls++
-	if fault(err) {
+	if isDriveError(err) {
 		s.Errors++
 	}
 	if s.Calls == 1 {
@@ -91,7 +90,7 @@ func (m *meter) add(took time.Duration, err error) {
 	s.Took[n]++
 }
 
-func fault(err error) bool {
+func isDriveError(err error) bool {
 	if err == nil || errors.Is(err, io.EOF) {
 		return false
 	}

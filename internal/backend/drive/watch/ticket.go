@@ -8,23 +8,23 @@ import (
 
 var _ drive.Ticketer = (*Drive)(nil)
 
-// issued is what drive.Ticketer returns.
-type issued struct {
+// issuedTicket holds the results of drive.IssueTicket.
+type issuedTicket struct {
 	ticket drive.Ticket
 	end    func(used bool)
 }
 
-// Ticket implements drive.Ticketer. One to write is refused as a Create is: a deletion that was left behind
-// could remove the new blob. The bytes of a ticket that was used count as this drive's.
+// Ticket implements drive.Ticketer. Like Create, a write ticket is refused while an abandoned deletion could remove the
+// new blob. The bytes of a used ticket count in this drive's metrics.
 func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(used bool), error) {
-	c, moves := call{d: d, op: Stat, name: a.Name, limit: d.opts.Other, idle: true}, Read
+	c, transferOp := driveCall{d: d, op: Stat, name: a.Name, timeout: d.opts.Other, maySkipIO: true}, Read
 	if a.Write {
-		c.op, c.changes, moves = Create, []string{a.Name}, Write
+		c.op, c.modifies, transferOp = Create, []string{a.Name}, Write
 	}
-	got, err := run(ctx, c, func(ctx context.Context) (i issued, err error) {
-		i.ticket, i.end, err = drive.IssueTicket(ctx, d.below, a)
+	got, err := runWithTimeout(ctx, c, func(ctx context.Context) (i issuedTicket, err error) {
+		i.ticket, i.end, err = drive.IssueTicket(ctx, d.inner, a)
 		return i, err
-	}, func(late issued) {
+	}, func(late issuedTicket) {
 		if late.end != nil {
 			late.end(false)
 		}
@@ -34,7 +34,7 @@ func (d *Drive) Ticket(ctx context.Context, a drive.Access) (drive.Ticket, func(
 	}
 	return got.ticket, func(used bool) {
 		if got.end(used); used {
-			d.ops[moves].addBytes(int(a.Size))
+			d.ops[transferOp].addBytes(int(a.Size))
 		}
 	}, nil
 }

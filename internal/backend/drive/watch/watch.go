@@ -1,23 +1,18 @@
-// Package watch decorates a drive so that one which hangs or fails hangs nobody:
-// each call has a deadline, a drive that keeps failing is left alone for a time,
-// and how it fares is measured.
+// Package watch decorates a drive with timeouts, a circuit breaker and metrics, so that a hung or failing drive never
+// blocks its callers.
 //
-// It owns: deadlines, the state of a drive (online, suspect, offline), latencies
-// and counts. It must not know which drive that is, nor what is done about a
-// drive that is away.
+// It owns: timeouts, a drive's observed state (online, suspect, offline), latencies and counts. It must not know the
+// kind of drive, nor how an unreachable drive is handled.
 //
-// Goroutines: one for each call, because nothing else can leave a system call
-// behind that does not come back (a hard NFS mount). A call that does not come
-// back keeps its goroutine and its own copy of the data until it does; there are
-// at most Options.MaxStuck of them beyond the calls that were running when the
-// drive began to hang. Close does not wait for them.
+// Goroutines: one per call, the only way to abandon a system call that hangs (a hard NFS mount). An abandoned call
+// keeps its goroutine and its own copy of the data until it returns. There are at most Options.MaxStuck, plus the calls
+// that were running when the drive hung. Close does not wait for them.
 //
-// A call that was left behind may take place at any later time: a deletion after
-// the blob was written again, say. Until it has come back every other call that
-// would change the same blob is refused.
+// An abandoned call may take effect at any later time: a deletion could remove a blob that was written again. Until it
+// returns, all other calls that would modify the same blob fail.
 //
-// Locks: breaker.mu, doubtful.mu and op.mu, each alone, never during calls;
-// breaker.telling before breaker.mu, held while subscribers are told.
+// Locks: breaker.mu, abandonedWrites.mu and meter.mu are leaves and never held during calls. breaker.notifyMu is taken
+// before breaker.mu and held during OnChange.
 package watch
 
 import (
@@ -47,46 +42,39 @@ const (
 	DefaultOfflineAfter = 2 * time.Minute
 )
 
-// Options say how patient one is. Zero fields have the defaults.
+// Options configures timeouts and the circuit breaker. Zero fields take the defaults.
 type Options struct {
-	// Read is how long ReadAt may take, Write a Write of at most 1 MiB (longer
-	// ones are cut), Commit a Commit or Replace, Other all else; of a listing,
-	// the time from one blob to the next.
+	// Read bounds ReadAt; Write bounds each MiB of a Write; Commit bounds Commit and Replace; Other bounds all other
+	// calls, and each step of a listing.
 	Read, Write, Commit, Other time.Duration
-	// Upload is how long Write and Commit of a writer may take where they wait for
-	// other uploads and each ends by itself when nothing moves; 0: as Write and
-	// Commit say.
+	// Upload, if set, replaces Write and Commit for writers that queue behind other uploads and detect stalls themselves.
 	Upload time.Duration
-	// ReadWaits and WriteWaits count the waits for a rate limit in the drive below; nil: it has
-	// none. A call that moves bytes is not late while its count rises: the limit makes it slow,
-	// not the drive.
+	// ReadWaits and WriteWaits, if set, count the underlying drive's waits for a rate limit. A transfer does not time
+	// out while its count rises, since the drive is not at fault.
 	ReadWaits, WriteWaits func() int64
-	// MaxStuck bounds calls that did not come back.
+	// MaxStuck is the number of abandoned calls at which new calls fail fast.
 	MaxStuck int
-	// Failures is the number of failures in a row (no answer in time, fsapi.IO) that
-	// make a drive suspect. One fsapi.NoDevice is enough: its place is empty.
+	// Failures is the number of consecutive timeouts or fsapi.IO errors that make a drive suspect. One fsapi.NoDevice
+	// suffices.
 	Failures int
-	// CoolDown is how long a suspect drive is left alone before one call tries
-	// it, twice as long after each that fails, up to MaxCoolDown. While its place
-	// is empty the time stays the same.
+	// CoolDown is the delay before a suspect drive is probed. It doubles after each failed probe, up to MaxCoolDown,
+	// except after fsapi.NoDevice.
 	CoolDown, MaxCoolDown time.Duration
-	// ReadOn has reads made though the drive is suspect, for as long as it answers, if
-	// only with errors: what lies beside the bad places of a disk can be read. It is for
-	// drives that fail with fsapi.IO only if they answered: else each read would wait for
-	// somebody who is away.
-	ReadOn bool
+	// ReadWhileSuspect lets reads through while the last failure is fsapi.IO, since a disk with bad sectors can serve other data.
+	// Set it only if fsapi.IO implies that the drive responded; otherwise each read would wait for a timeout.
+	ReadWhileSuspect bool
 	// OfflineAfter is how long a drive is suspect before it is offline, which
 	// differs in name only.
 	OfflineAfter time.Duration
-	// OnChange is told every change of state, in order, one at a time, by the
-	// call that brought it about, which waits. It must not call the drive.
+	// OnChange receives every state change, in order and one at a time. It blocks the call that caused the change, and
+	// must not call the drive.
 	OnChange func(Change)
-	// Tell is told of each call as it ends, by the goroutine that made it; nil: nobody is.
-	Tell  func(context.Context, Call)
-	Clock clock.Clock // nil: the machine's
+	// OnCall, if set, is called in the caller's goroutine as each call ends.
+	OnCall func(context.Context, Call)
+	Clock  clock.Clock // nil means clock.Real
 }
 
-func (o *Options) fill() {
+func (o *Options) setDefaults() {
 	o.Read = cmp.Or(o.Read, DefaultRead)
 	o.Write = cmp.Or(o.Write, DefaultWrite)
 	o.Commit = cmp.Or(o.Commit, DefaultCommit)
@@ -99,16 +87,15 @@ func (o *Options) fill() {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 }
 
-// Drive is watched. Safe for concurrent use.
+// Drive wraps a drive with timeouts and a circuit breaker. Safe for concurrent use.
 type Drive struct {
-	below   drive.Drive
-	opts    Options
-	breaker breaker
-	ops     [opCount]meter
-	stuck   atomic.Int64
-	// doubtful says of which blobs stuck calls leave open what becomes of them.
-	doubtful doubtful
-	buffers  sync.Pool // of *[]byte
+	inner     drive.Drive
+	opts      Options
+	breaker   breaker
+	ops       [opCount]meter
+	stuck     atomic.Int64
+	abandoned abandonedWrites
+	buffers   sync.Pool // of *[]byte
 }
 
 var (
@@ -118,29 +105,28 @@ var (
 
 // New decorates d, which is taken to be online.
 func New(d drive.Drive, o Options) *Drive {
-	o.fill()
-	w := &Drive{below: d, opts: o, doubtful: doubtful{calls: map[string]int{}}}
+	o.setDefaults()
+	w := &Drive{inner: d, opts: o, abandoned: abandonedWrites{calls: map[string]int{}}}
 	w.breaker.opts = &w.opts
 	w.breaker.status.Since = o.Clock.Now()
 	return w
 }
 
-// Unwrap is the drive below.
-func (d *Drive) Unwrap() drive.Drive { return d.below }
+// Unwrap returns the underlying drive.
+func (d *Drive) Unwrap() drive.Drive { return d.inner }
 
 // Info implements drive.Drive.
-func (d *Drive) Info() drive.Info { return d.below.Info() }
+func (d *Drive) Info() drive.Info { return d.inner.Info() }
 
-// Status is how the drive fares.
+// Status returns the drive's health.
 func (d *Drive) Status() Status {
-	s := d.breaker.now()
+	s := d.breaker.currentStatus()
 	s.Stuck = int(d.stuck.Load())
 	return s
 }
 
-// Probe asks the drive for a blob that is not there: an answer makes a suspect
-// drive online. Whoever uses drives calls it now and then for those that nobody
-// uses. Within a cool-down it is refused as other calls are.
+// Probe stats a blob that does not exist; a response brings a suspect drive online. Call it periodically for idle
+// drives. During a cool-down it fails fast like any call.
 func (d *Drive) Probe(ctx context.Context) error {
 	_, err := d.Stat(ctx, "strake-probe")
 	if errors.Is(err, fsapi.NotExist) {
@@ -149,18 +135,18 @@ func (d *Drive) Probe(ctx context.Context) error {
 	return err
 }
 
-// ProbeNow is Probe for somebody who waits for the answer: it ends a cool-down.
+// ProbeNow is like Probe, but first ends any cool-down.
 func (d *Drive) ProbeNow(ctx context.Context) error {
-	d.breaker.hasten()
+	d.breaker.endCoolDown()
 	return d.Probe(ctx)
 }
 
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	buf := d.buffer(len(p))
-	c := call{d: d, op: Read, name: name, limit: d.opts.Read, bytes: len(p)}
-	n, err := run(ctx, c, func(ctx context.Context) (int, error) {
-		return d.below.ReadAt(ctx, name, off, *buf)
+	buf := d.getBuffer(len(p))
+	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.Read, bytes: len(p)}
+	n, err := runWithTimeout(ctx, c, func(ctx context.Context) (int, error) {
+		return d.inner.ReadAt(ctx, name, off, *buf)
 	}, func(int) { d.buffers.Put(buf) })
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err // the buffer may be in use still
@@ -171,8 +157,8 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	return n, err
 }
 
-// buffer is n bytes that the call may keep while its caller has gone on.
-func (d *Drive) buffer(n int) *[]byte {
+// getBuffer returns n bytes that an abandoned call may keep using.
+func (d *Drive) getBuffer(n int) *[]byte {
 	if b, ok := d.buffers.Get().(*[]byte); ok && cap(*b) >= n {
 		*b = (*b)[:n]
 		return b
@@ -183,45 +169,44 @@ func (d *Drive) buffer(n int) *[]byte {
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	return run(ctx, call{d: d, op: Stat, name: name, limit: d.opts.Other}, func(ctx context.Context) (drive.Blob, error) {
-		return d.below.Stat(ctx, name)
+	return runWithTimeout(ctx, driveCall{d: d, op: Stat, name: name, timeout: d.opts.Other}, func(ctx context.Context) (drive.Blob, error) {
+		return d.inner.Stat(ctx, name)
 	}, nil)
 }
 
-// none is what calls return that return an error only.
+// none is the result of calls that return only an error.
 type none struct{}
 
 // Delete implements drive.Drive.
 func (d *Drive) Delete(ctx context.Context, name string) error {
-	_, err := run(ctx, call{d: d, op: Delete, name: name, limit: d.opts.Other, changes: []string{name}}, func(ctx context.Context) (none, error) {
-		return none{}, d.below.Delete(ctx, name)
+	_, err := runWithTimeout(ctx, driveCall{d: d, op: Delete, name: name, timeout: d.opts.Other, modifies: []string{name}}, func(ctx context.Context) (none, error) {
+		return none{}, d.inner.Delete(ctx, name)
 	}, nil)
 	return err
 }
 
-// DeleteMany implements drive.BatchDeleter. It may take as long as a Commit for
-// every 100 names begun.
+// DeleteMany implements drive.BatchDeleter. Its timeout is Options.Commit per 100 names.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	names = append([]string(nil), names...)
-	c := call{d: d, op: Delete, name: "many", limit: d.opts.Commit * time.Duration(1+len(names)/100), changes: names}
-	_, err := run(ctx, c, func(ctx context.Context) (none, error) {
-		return none{}, drive.DeleteMany(ctx, d.below, names)
+	c := driveCall{d: d, op: Delete, name: "many", timeout: d.opts.Commit * time.Duration(1+len(names)/100), modifies: names}
+	_, err := runWithTimeout(ctx, c, func(ctx context.Context) (none, error) {
+		return none{}, drive.DeleteMany(ctx, d.inner, names)
 	}, nil)
 	return err
 }
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	return run(ctx, call{d: d, op: Capacity, limit: d.opts.Other, idle: true}, d.below.Capacity, nil)
+	return runWithTimeout(ctx, driveCall{d: d, op: Capacity, timeout: d.opts.Other, maySkipIO: true}, d.inner.Capacity, nil)
 }
 
 // Replace implements drive.Drive.
 func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
-	if len(data) <= drive.MaxReplace { // else it is refused
+	if len(data) <= drive.MaxReplace { // the drive rejects more
 		data = append([]byte(nil), data...)
 	}
-	_, err := run(ctx, call{d: d, op: Replace, name: name, limit: d.opts.Commit, bytes: len(data), changes: []string{name}}, func(ctx context.Context) (none, error) {
-		return none{}, d.below.Replace(ctx, name, data)
+	_, err := runWithTimeout(ctx, driveCall{d: d, op: Replace, name: name, timeout: d.opts.Commit, bytes: len(data), modifies: []string{name}}, func(ctx context.Context) (none, error) {
+		return none{}, d.inner.Replace(ctx, name, data)
 	}, nil)
 	if err == nil {
 		d.ops[Replace].addBytes(len(data))
@@ -229,10 +214,10 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// Close implements drive.Drive. It returns in time, closed or not.
+// Close implements drive.Drive. It waits at most Options.Commit.
 func (d *Drive) Close() error {
-	_, err := run(context.Background(), call{d: d, op: Close, limit: d.opts.Commit, idle: true, always: true}, func(context.Context) (none, error) {
-		return none{}, d.below.Close()
+	_, err := runWithTimeout(context.Background(), driveCall{d: d, op: Close, timeout: d.opts.Commit, maySkipIO: true, bypassBreaker: true}, func(context.Context) (none, error) {
+		return none{}, d.inner.Close()
 	}, nil)
 	return err
 }

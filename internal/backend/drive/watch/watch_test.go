@@ -397,7 +397,7 @@ type streaming struct {
 func (s *streaming) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
 	p := make([]byte, n)
 	k, err := s.Drive.ReadAt(ctx, name, off, p)
-	return &hangingStream{drive.Held(p[:k], func() { s.closed++ }), s}, err
+	return &hangingStream{drive.NewBufferStream(p[:k], func() { s.closed++ }), s}, err
 }
 
 type hangingStream struct {
@@ -504,7 +504,7 @@ func TestStates(t *testing.T) {
 func TestBadPlaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		below := fault.New(mem.New(mem.Options{}), nil, nil)
-		d := watch.New(below, watch.Options{ReadOn: true})
+		d := watch.New(below, watch.Options{ReadWhileSuspect: true})
 		for _, name := range []string{"good", "bad"} {
 			w, err := d.Create(t.Context(), name, 1)
 			must(t, err)

@@ -9,26 +9,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// piece bounds one Write to the drive below, in bytes.
-const piece = 1 << 20
+// maxWriteBytes bounds one Write to the underlying drive.
+const maxWriteBytes = 1 << 20
 
-// writer is watched. Once a call of it was left behind it is done: the goroutine
-// of that call aborts it when it comes back.
+// writer adds timeouts to a drive.Writer. An abandoned call ends the writer, and aborts the underlying one when it returns.
 type writer struct {
 	d    *Drive
-	ctx  context.Context // of Create, for Write has none
+	ctx  context.Context // from Create, since Write takes none
 	in   drive.Writer
 	name string
-	buf  []byte // of the writer below while it writes
-	lost error  // why it is done
+	buf  []byte // a copy of the caller's data, which an abandoned call may keep
+	err  error  // set once a call was abandoned
 }
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	c := call{d: d, op: Create, name: name, limit: d.opts.Other, idle: true, changes: []string{name}}
-	in, err := run(ctx, c, func(below context.Context) (drive.Writer, error) {
-		// The writer outlives the call, and with it what it was told of ctx.
-		return d.below.Create(ctx, name, size)
+	c := driveCall{d: d, op: Create, name: name, timeout: d.opts.Other, maySkipIO: true, modifies: []string{name}}
+	in, err := runWithTimeout(ctx, c, func(below context.Context) (drive.Writer, error) {
+		// The writer outlives this call, so it gets the caller's ctx.
+		return d.inner.Create(ctx, name, size)
 	}, func(w drive.Writer) {
 		if w != nil {
 			w.Abort()
@@ -40,14 +39,13 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	return &writer{d: d, ctx: ctx, in: in, name: name}, nil
 }
 
-// do makes a call of the writer below.
-func (w *writer) do(ctx context.Context, c call, below func(context.Context) (int, error)) (int, error) {
-	if w.lost != nil {
-		return 0, c.errorf(fsapi.Closed, "the writer is done: "+w.lost.Error())
+func (w *writer) runCall(ctx context.Context, c driveCall, fn func(context.Context) (int, error)) (int, error) {
+	if w.err != nil {
+		return 0, c.errorf(fsapi.Closed, "the writer is done: "+w.err.Error())
 	}
-	n, gone, err := fly(ctx, c, below, func(int) { w.in.Abort() })
-	if gone {
-		w.lost, w.buf = err, nil
+	n, abandoned, err := runOrAbandon(ctx, c, fn, func(int) { w.in.Abort() })
+	if abandoned {
+		w.err, w.buf = err, nil
 	}
 	return n, err
 }
@@ -56,10 +54,10 @@ func (w *writer) do(ctx context.Context, c call, below func(context.Context) (in
 func (w *writer) Write(p []byte) (int, error) {
 	done := 0
 	for {
-		k := min(len(p)-done, piece)
+		k := min(len(p)-done, maxWriteBytes)
 		w.buf = append(w.buf[:0], p[done:done+k]...)
 		buf := w.buf
-		n, err := w.do(w.ctx, call{d: w.d, op: Write, name: w.name, limit: cmp.Or(w.d.opts.Upload, w.d.opts.Write), idle: true, bytes: k}, func(context.Context) (int, error) {
+		n, err := w.runCall(w.ctx, driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Write), maySkipIO: true, bytes: k}, func(context.Context) (int, error) {
 			return w.in.Write(buf)
 		})
 		done += n
@@ -70,10 +68,10 @@ func (w *writer) Write(p []byte) (int, error) {
 	}
 }
 
-// Take implements drive.Taker. It may take as long as a Write for every piece.
+// Take implements drive.Taker. Its timeout is Options.Write per MiB.
 func (w *writer) Take(p []byte, done func()) error {
-	c := call{d: w.d, op: Write, name: w.name, limit: cmp.Or(w.d.opts.Upload, w.d.opts.Write*time.Duration(1+len(p)/piece)), idle: true, bytes: len(p)}
-	_, err := w.do(w.ctx, c, func(context.Context) (int, error) { return 0, drive.Give(w.in, p, done) })
+	c := driveCall{d: w.d, op: Write, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Write*time.Duration(1+len(p)/maxWriteBytes)), maySkipIO: true, bytes: len(p)}
+	_, err := w.runCall(w.ctx, c, func(context.Context) (int, error) { return 0, drive.Give(w.in, p, done) })
 	if err == nil {
 		w.d.ops[Write].addBytes(len(p))
 	}
@@ -82,21 +80,21 @@ func (w *writer) Take(p []byte, done func()) error {
 
 // Commit implements drive.Writer.
 func (w *writer) Commit(ctx context.Context) error {
-	_, err := w.do(ctx, call{d: w.d, op: Commit, name: w.name, limit: cmp.Or(w.d.opts.Upload, w.d.opts.Commit), changes: []string{w.name}}, func(below context.Context) (int, error) {
+	_, err := w.runCall(ctx, driveCall{d: w.d, op: Commit, name: w.name, timeout: cmp.Or(w.d.opts.Upload, w.d.opts.Commit), modifies: []string{w.name}}, func(below context.Context) (int, error) {
 		return 0, w.in.Commit(below)
 	})
-	if err != nil && w.lost == nil {
-		w.Abort() // refused, perhaps, before it reached the writer
+	if err != nil && w.err == nil {
+		w.Abort() // the call may have failed before it reached the underlying writer
 	}
 	return err
 }
 
-// Abort implements drive.Writer. It returns in time.
+// Abort implements drive.Writer. It waits at most Options.Write.
 func (w *writer) Abort() {
-	if w.lost != nil {
+	if w.err != nil {
 		return
 	}
-	_, _ = w.do(context.WithoutCancel(w.ctx), call{d: w.d, op: Write, name: w.name, limit: w.d.opts.Write, idle: true, always: true}, func(context.Context) (int, error) {
+	_, _ = w.runCall(context.WithoutCancel(w.ctx), driveCall{d: w.d, op: Write, name: w.name, timeout: w.d.opts.Write, maySkipIO: true, bypassBreaker: true}, func(context.Context) (int, error) {
 		w.in.Abort()
 		return 0, nil
 	})

@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// sealedTable is the object of a local table, as a body: pages are sealed as they
-// are asked for, to the same bytes each time, and kept in the cache on the way.
+// sealedTable is the upload body of a local table. It encrypts pages on demand and adds them to the cache. Encryption
+// is deterministic, so a retried upload sends the same bytes.
 type sealedTable struct {
 	t *table
 	r *remoteTable
 
-	mu   sync.Mutex
-	last int64  // the page in page; guarded by mu
-	page []byte // sealed; nil: none yet; guarded by mu
+	mu        sync.Mutex
+	pageIndex int64  // guarded by mu
+	page      []byte // the most recently sealed page, or nil; guarded by mu
 }
 
 var _ io.ReaderAt = (*sealedTable)(nil)
@@ -21,7 +21,7 @@ var _ io.ReaderAt = (*sealedTable)(nil)
 // ReadAt implements io.ReaderAt.
 func (s *sealedTable) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
-		part, err := s.part(off)
+		part, err := s.bytesAt(off)
 		if err != nil {
 			return n, err
 		}
@@ -31,34 +31,34 @@ func (s *sealedTable) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// part is the rest of the header or of the sealed page at off.
-func (s *sealedTable) part(off int64) ([]byte, error) {
+// bytesAt returns the object's bytes from off to the end of the header or page that contains off.
+func (s *sealedTable) bytesAt(off int64) ([]byte, error) {
 	if off < headerLen {
 		return s.r.head[off:], nil
 	}
 	page := (off - headerLen) / (pageLen + tagLen)
-	if page >= pages(s.r.size) {
+	if page >= pageCount(s.r.size) {
 		return nil, io.EOF
 	}
-	sealed, err := s.sealed(page)
+	sealed, err := s.sealPage(page)
 	if err != nil {
 		return nil, err
 	}
-	return sealed[off-pageAt(page):], nil
+	return sealed[off-pageOffset(page):], nil
 }
 
-// sealed is a page as it is stored.
-func (s *sealedTable) sealed(page int64) ([]byte, error) {
+// sealPage reads and encrypts one page.
+func (s *sealedTable) sealPage(page int64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.page != nil && s.last == page {
+	if s.page != nil && s.pageIndex == page {
 		return s.page, nil
 	}
 	plain := make([]byte, s.r.pageSize(page), s.r.pageSize(page)+tagLen)
 	if n, err := s.t.readAt(plain, page*pageLen); n < len(plain) {
 		return nil, err
 	}
-	s.last, s.page = page, s.r.aead.Seal(plain[:0], nonce(page), plain, s.r.head)
-	s.r.c.keep(s.r.ref.salt, s.page, page)
+	s.pageIndex, s.page = page, s.r.aead.Seal(plain[:0], nonce(page), plain, s.r.head)
+	s.r.c.putOnDisk(s.r.ref.salt, s.page, page)
 	return s.page, nil
 }

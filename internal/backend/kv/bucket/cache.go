@@ -16,8 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// How much is fetched at a time, in pages: at random, and at most where reads go
-// on in sequence.
+// Pages per GET: for random reads, and the maximum for sequential reads.
 const (
 	fetchPages    = 4
 	maxFetchPages = 64
@@ -27,36 +26,36 @@ const (
 // page block by block verifies it once.
 const memoryPages = 128
 
-// readPause is how long a read that failed is held up, before it says so.
-const readPause = time.Second
+// readErrorDelay delays the error of a failed read.
+const readErrorDelay = time.Second
 
-// cache keeps pages of tables that are in the bucket: on the local disk as the
-// bucket has them, sealed, so that what is read from it is verified and what a
-// crash or a bad disk left is fetched again.
+// pageCache caches pages of remote tables: a few in memory, and up to limit bytes on disk, where it evicts whole tables
+// in LRU order. Pages stay sealed on disk, so every read is authenticated, and a page damaged by a crash or a bad disk
+// is fetched again.
 //
-// Locks: mu; cacheFile.mu is never taken with it held.
-type cache struct {
+// Only close takes cacheFile.mu while holding mu.
+type pageCache struct {
 	fs      osfs.FS
 	dir     string
 	limit   int64 // bytes on disk
-	remote  *remote
+	remote  *bucketClient
 	timeout time.Duration // of one fetch
 	clock   clock.Clock
 	ctx     context.Context // ends with the engine
-	// fenced says, where an object that was there is gone, whether another writer
-	// took over, who removes what he does not need; nil: of a follower.
-	fenced func(context.Context) error
+	// checkFence is called when a table is missing, to detect that a new writer has garbage-collected it. It is nil for
+	// a follower.
+	checkFence func(context.Context) error
 
-	mu      sync.Mutex
-	files   map[salt]*cacheFile // guarded by mu
-	order   list.List           // of *cacheFile, the last used first; guarded by mu
-	bytes   int64               // on disk; guarded by mu
-	memory  map[pageID]*list.Element
-	recent  list.List // of memoryPage, the last used first; guarded by mu
-	flights map[pageID]*fetch
+	mu        sync.Mutex
+	files     map[salt]*cacheFile // guarded by mu
+	fileLRU   list.List           // of *cacheFile, the last used first; guarded by mu
+	bytes     int64               // on disk; guarded by mu
+	memory    map[pageID]*list.Element
+	memoryLRU list.List // of memoryPage, the last used first; guarded by mu
+	fetches   map[pageID]*pageFetch
 }
 
-// pageID is a page of a table, or the first of those fetched together.
+// pageID identifies a page of a table. A fetch is identified by its first page.
 type pageID struct {
 	table salt
 	page  int64
@@ -67,34 +66,34 @@ type memoryPage struct {
 	plain []byte // not to be changed
 }
 
-// fetch is a GET on its way.
-type fetch struct {
+// pageFetch is a GET in flight, which concurrent readers share.
+type pageFetch struct {
 	done  chan struct{} // closed when the rest is set
 	first int64
 	pages [][]byte
 	err   error
 }
 
-// cacheFile holds pages of one table, where the object has them.
+// cacheFile is a sparse copy of one table object.
 type cacheFile struct {
-	id   salt
-	elem *list.Element
-	have []uint64 // a bit for each page that counts against the limit; guarded by cache.mu
-	size int64    // their bytes; guarded by cache.mu
+	id        salt
+	elem      *list.Element
+	accounted []uint64 // a bit for each page that counts against the limit; guarded by pageCache.mu
+	size      int64    // their bytes; guarded by pageCache.mu
 
 	mu sync.RWMutex
 	f  osfs.File // nil: dropped; guarded by mu
 }
 
-func newCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *remote) *cache {
-	return &cache{
+func newPageCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *bucketClient) *pageCache {
+	return &pageCache{
 		fs: fs, dir: dir, limit: o.DiskBytes, remote: r, timeout: o.ReadTimeout, clock: o.Clock, ctx: ctx,
-		files: map[salt]*cacheFile{}, memory: map[pageID]*list.Element{}, flights: map[pageID]*fetch{},
+		files: map[salt]*cacheFile{}, memory: map[pageID]*list.Element{}, fetches: map[pageID]*pageFetch{},
 	}
 }
 
-// adopt takes over files of tables that are still used, and removes others.
-func (c *cache) adopt(entries []tableEntry) error {
+// loadExisting reuses the cache files of the given tables and removes all others.
+func (c *pageCache) loadExisting(entries []tableEntry) error {
 	if err := c.fs.MkdirAll(c.dir, 0o700); err != nil {
 		return err
 	}
@@ -114,20 +113,20 @@ func (c *cache) adopt(entries []tableEntry) error {
 			}
 			continue
 		}
-		if cf := c.file(id, true); cf != nil { // which of its pages are there is seen when they are read
-			c.grow(cf, 0, cf.length())
+		if cf := c.file(id, true); cf != nil { // count the full length; reads detect the holes
+			c.accountAndEvict(cf, 0, cf.length())
 		}
 	}
 	return nil
 }
 
-// file is the cache file of a table; nil where there is none, and it is not to be
-// made or cannot be.
-func (c *cache) file(id salt, create bool) *cacheFile {
+// file returns a table's cache file and marks it as recently used. It returns nil if there is none and create is false
+// or creation fails.
+func (c *pageCache) file(id salt, create bool) *cacheFile {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if cf := c.files[id]; cf != nil {
-		c.order.MoveToFront(cf.elem)
+		c.fileLRU.MoveToFront(cf.elem)
 		return cf
 	}
 	if !create {
@@ -138,25 +137,24 @@ func (c *cache) file(id salt, create bool) *cacheFile {
 		return nil
 	}
 	cf := &cacheFile{id: id, f: f}
-	cf.elem = c.order.PushFront(cf)
+	cf.elem = c.fileLRU.PushFront(cf)
 	c.files[id] = cf
 	return cf
 }
 
-// grow counts the pages of n bytes written to a file and evicts other files
-// beyond the limit.
-func (c *cache) grow(cf *cacheFile, page, n int64) {
+// accountAndEvict accounts for n bytes written to cf from page on, and evicts other files to meet the limit.
+func (c *pageCache) accountAndEvict(cf *cacheFile, page, n int64) {
 	c.mu.Lock()
 	var victims []*cacheFile
 	if c.files[cf.id] == cf {
 		for p := page; n > 0; p, n = p+1, n-pageLen-tagLen {
-			size := min(n, pageLen+tagLen) * cf.set(p)
+			size := min(n, pageLen+tagLen) * cf.accountPage(p)
 			cf.size += size
 			c.bytes += size
 		}
 	}
 	for c.bytes > c.limit {
-		last := c.order.Back().Value.(*cacheFile) //nolint:forcetypeassert // it holds nothing else
+		last := c.fileLRU.Back().Value.(*cacheFile) //nolint:forcetypeassert // it holds nothing else
 		if last == cf {
 			break
 		}
@@ -165,19 +163,19 @@ func (c *cache) grow(cf *cacheFile, page, n int64) {
 	}
 	c.mu.Unlock()
 	for _, v := range victims {
-		v.drop(c)
+		v.closeAndRemove(c)
 	}
 }
 
-// removeLocked takes a file out of the tables. REQUIRES: mu held.
-func (c *cache) removeLocked(cf *cacheFile) {
+// removeLocked removes cf from the index. REQUIRES: mu held.
+func (c *pageCache) removeLocked(cf *cacheFile) {
 	delete(c.files, cf.id)
-	c.order.Remove(cf.elem)
+	c.fileLRU.Remove(cf.elem)
 	c.bytes -= cf.size
 }
 
-// forget drops what there is of a table that is not used any more.
-func (c *cache) forget(id salt) {
+// evictTable deletes the cache file of an obsolete table.
+func (c *pageCache) evictTable(id salt) {
 	c.mu.Lock()
 	cf := c.files[id]
 	if cf != nil {
@@ -185,11 +183,11 @@ func (c *cache) forget(id salt) {
 	}
 	c.mu.Unlock()
 	if cf != nil {
-		cf.drop(c)
+		cf.closeAndRemove(c)
 	}
 }
 
-func (c *cache) close() error {
+func (c *pageCache) close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var errs []error
@@ -203,8 +201,8 @@ func (c *cache) close() error {
 	return errors.Join(errs...)
 }
 
-// drop removes the file. A failure leaves garbage that the next start removes.
-func (cf *cacheFile) drop(c *cache) {
+// closeAndRemove deletes the file. The next start removes it if that fails.
+func (cf *cacheFile) closeAndRemove(c *pageCache) {
 	cf.mu.Lock()
 	defer cf.mu.Unlock()
 	if cf.f == nil {
@@ -228,7 +226,7 @@ func (cf *cacheFile) length() int64 {
 	return fi.Size()
 }
 
-// read fills p; false where the file does not have that much.
+// read reports whether it could fill p.
 func (cf *cacheFile) read(p []byte, off int64) bool {
 	cf.mu.RLock()
 	defer cf.mu.RUnlock()
@@ -249,75 +247,73 @@ func (cf *cacheFile) write(p []byte, off int64) bool {
 	return err == nil
 }
 
-// set notes that a page counts: 1 where it did not before, else 0. REQUIRES:
-// cache.mu held.
-func (cf *cacheFile) set(p int64) int64 {
-	for int64(len(cf.have)) <= p/64 {
-		cf.have = append(cf.have, 0)
+// accountPage sets page p's bit, and returns 1 if it was clear and 0 otherwise. REQUIRES: pageCache.mu held.
+func (cf *cacheFile) accountPage(p int64) int64 {
+	for int64(len(cf.accounted)) <= p/64 {
+		cf.accounted = append(cf.accounted, 0)
 	}
-	if cf.have[p/64]&(1<<(p%64)) != 0 {
+	if cf.accounted[p/64]&(1<<(p%64)) != 0 {
 		return 0
 	}
-	cf.have[p/64] |= 1 << (p % 64)
+	cf.accounted[p/64] |= 1 << (p % 64)
 	return 1
 }
 
-// keep puts sealed pages of a table, from one on, on the disk. Where the disk
-// does not take them, they are fetched again.
-func (c *cache) keep(id salt, sealed []byte, page int64) {
-	if cf := c.file(id, true); cf != nil && cf.write(sealed, pageAt(page)) {
-		c.grow(cf, page, int64(len(sealed)))
+// putOnDisk caches consecutive sealed pages, starting at page. It ignores errors, because pages can be fetched again.
+func (c *pageCache) putOnDisk(id salt, sealed []byte, page int64) {
+	if cf := c.file(id, true); cf != nil && cf.write(sealed, pageOffset(page)) {
+		c.accountAndEvict(cf, page, int64(len(sealed)))
 	}
 }
 
-// inMemory is a verified page.
-func (c *cache) inMemory(id pageID) []byte {
+// getFromMemory returns a verified plaintext page, or nil.
+func (c *pageCache) getFromMemory(id pageID) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.memory[id]
 	if e == nil {
 		return nil
 	}
-	c.recent.MoveToFront(e)
+	c.memoryLRU.MoveToFront(e)
 	return e.Value.(memoryPage).plain //nolint:forcetypeassert // it holds nothing else
 }
 
-func (c *cache) remember(id pageID, plain []byte) {
+func (c *pageCache) putInMemory(id pageID, plain []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.memory[id] != nil {
 		return
 	}
-	c.memory[id] = c.recent.PushFront(memoryPage{id, plain})
+	c.memory[id] = c.memoryLRU.PushFront(memoryPage{id, plain})
 	if len(c.memory) > memoryPages {
-		last := c.recent.Back()
+		last := c.memoryLRU.Back()
 		delete(c.memory, last.Value.(memoryPage).id) //nolint:forcetypeassert // it holds nothing else
-		c.recent.Remove(last)
+		c.memoryLRU.Remove(last)
 	}
 }
 
-// flight is the fetch that begins at a page; mine says that the caller makes it.
-func (c *cache) flight(id pageID) (fl *fetch, mine bool) {
+// joinFetch returns the fetch that starts at id. If isNew is true, the caller must perform it and call finishFetch.
+func (c *pageCache) joinFetch(id pageID) (fl *pageFetch, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if fl = c.flights[id]; fl != nil {
+	if fl = c.fetches[id]; fl != nil {
 		return fl, false
 	}
-	fl = &fetch{done: make(chan struct{}), first: id.page}
-	c.flights[id] = fl
+	fl = &pageFetch{done: make(chan struct{}), first: id.page}
+	c.fetches[id] = fl
 	return fl, true
 }
 
-// land ends a fetch.
-func (c *cache) land(id pageID, fl *fetch) {
+// finishFetch wakes the readers that share fl.
+func (c *pageCache) finishFetch(id pageID, fl *pageFetch) {
 	c.mu.Lock()
-	delete(c.flights, id)
+	delete(c.fetches, id)
 	c.mu.Unlock()
 	close(fl.done)
 }
 
-// get reads bytes of an object, which are there, within the timeout.
-func (c *cache) get(key string, p []byte, off int64) error {
+// readRange fills p from an object that must exist, within the timeout.
+func (c *pageCache) readRange(key string, p []byte, off int64) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
 	defer cancel()
 	n, _, err := c.remote.Get(ctx, key, off, p)
@@ -325,23 +321,22 @@ func (c *cache) get(key string, p []byte, off int64) error {
 	case n == len(p):
 		return nil
 	case err == nil, errors.Is(err, io.EOF):
-		err = c.remote.named(key, fsapi.Errorf(fsapi.Corrupt, "it ends before byte %d", off+int64(len(p))))
+		err = c.remote.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it ends before byte %d", off+int64(len(p))))
 	}
-	if c.fenced != nil && errors.Is(err, fsapi.NotExist) {
-		if ferr := c.fenced(ctx); errors.Is(ferr, fsapi.Fenced) {
+	if c.checkFence != nil && errors.Is(err, fsapi.NotExist) {
+		if ferr := c.checkFence(ctx); errors.Is(ferr, fsapi.Fenced) {
 			err = ferr
 		}
 	}
-	// Pebble makes a compaction that failed again at once, for ever: where a store
-	// refuses at once, too, they would ask it as fast as they can.
-	_ = clock.Sleep(ctx, c.clock, readPause)
-	// Not wrapped: Pebble takes "no such file" for the end of the database.
-	return fsapi.Errorf(readKind(err), "read metadata that is not cached: %v", err)
+	// Pebble retries a failed compaction immediately and forever. Without a delay it would flood a store that fails fast.
+	_ = clock.Sleep(ctx, c.clock, readErrorDelay)
+	// Do not wrap err: Pebble treats a missing file as fatal.
+	return fsapi.Errorf(readErrorKind(err), "read metadata that is not cached: %v", err)
 }
 
-// readKind is the kind of a failed read: nothing that the layers above would take
-// for an answer.
-func readKind(err error) fsapi.Kind {
+// readErrorKind classifies a failed read. It never returns a kind, such as fsapi.NotExist, that upper layers would
+// treat as a valid result.
+func readErrorKind(err error) fsapi.Kind {
 	switch k := fsapi.KindOf(err); k {
 	case fsapi.NotExist:
 		return fsapi.Corrupt

@@ -13,39 +13,39 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// worthwhile is how many journal objects make it worth a checkpoint at the end of
-// an engine: fewer are read faster than a checkpoint is written.
-const worthwhile = 8
+// finalCheckpointObjects is the number of journal objects from which Close writes a checkpoint. Replaying fewer is faster.
+const finalCheckpointObjects = 8
 
-// checkpoints makes checkpoints when there is enough journal, until the end.
-func (s *store) checkpoints() {
+// runCheckpoints writes a checkpoint whenever the journal has grown enough, and retries with backoff. It runs until the
+// store closes or fails.
+func (s *store) runCheckpoints() {
 	for failures := 0; ; {
 		if failures == 0 {
 			select {
-			case <-s.wake:
-			case <-s.bg.Done():
+			case <-s.checkpointDue:
+			case <-s.backgroundCtx.Done():
 				return
 			}
-		} else if clock.Sleep(s.bg, s.o.Clock, s.remote.waits.Wait(failures)) != nil {
+		} else if clock.Sleep(s.backgroundCtx, s.o.Clock, s.remote.retryPolicy.Wait(failures)) != nil {
 			return
 		}
 		failures++
-		err := s.checkpoint(s.bg)
+		err := s.checkpoint(s.backgroundCtx)
 		switch {
 		case err == nil:
 			failures = 0
 		case s.failure() != nil:
 			return
 		default:
-			s.log.Warn("a checkpoint of the metadata failed and is made again", "store", s.remote.Info().URL, "err", err)
+			s.log.Warn("a metadata checkpoint failed; retrying", "store", s.remote.Info().URL, "err", err)
 		}
 	}
 }
 
-// lastCheckpoint makes the next start quick, where that is worth it.
-func (s *store) lastCheckpoint() {
+// checkpointOnClose writes a checkpoint if that would speed up the next start.
+func (s *store) checkpointOnClose() {
 	s.journal.count.Lock()
-	worth := s.journal.count.objects >= worthwhile || s.journal.count.bytes >= s.o.CheckpointBytes/8
+	worth := s.journal.count.objects >= finalCheckpointObjects || s.journal.count.bytes >= s.o.CheckpointBytes/8
 	s.journal.count.Unlock()
 	if !worth {
 		return
@@ -55,22 +55,22 @@ func (s *store) lastCheckpoint() {
 	}
 }
 
-// checkpoint puts the tables as they are now into the bucket. What was already in
-// it is not written again.
+// checkpoint uploads the tables that the bucket lacks and commits a manifest of all current tables. The manifest refers
+// only to uploaded tables and journaled batches (B5).
 func (s *store) checkpoint(ctx context.Context) error {
 	s.chain.mu.Lock()
 	defer s.chain.mu.Unlock()
-	if s.chain.unsure != nil { // of a checkpoint that was given up
-		if err := s.advance(ctx); err != nil {
+	if s.chain.pendingHead != nil { // left by an interrupted checkpoint
+		if err := s.advanceHead(ctx); err != nil {
 			return err
 		}
 	}
-	// 1. Of what is in the journal now, all gets into tables.
-	from, done := s.journal.mark()
+	// 1. Flush, so that the tables contain everything that is in the journal now.
+	from, done := s.journal.beginCheckpoint()
 	if err := s.Flush(ctx); err != nil {
 		return err
 	}
-	tables, files, err := s.capture()
+	tables, files, err := s.captureTables()
 	defer func() {
 		for _, t := range tables {
 			err = errors.Join(err, t.unpin())
@@ -79,42 +79,40 @@ func (s *store) checkpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// 2. The tables may hold batches that are not in the journal: they must be,
-	// before anything says that they are durable.
-	if err := s.drainAll(ctx); err != nil {
+	// 2. The tables may also contain later batches. Journal those before the manifest makes them durable.
+	if err := s.uploadApplied(ctx); err != nil {
 		return err
 	}
-	// 3. Tables go before the manifest that names them.
-	next := manifest{from: from, files: files}
+	// 3. Upload the tables before the manifest that names them.
+	next := manifest{replayFrom: from, files: files}
 	for _, t := range tables {
-		e, err := s.upload(ctx, t)
+		e, err := s.uploadTable(ctx, t)
 		if err != nil {
 			return err
 		}
 		next.tables = append(next.tables, e)
 	}
-	if err := s.commit(ctx, &next); err != nil {
+	if err := s.commitManifest(ctx, &next); err != nil {
 		return err
 	}
 	done()
-	s.tidy(ctx)
+	s.tryCollectGarbage(ctx)
 	return nil
 }
 
-// tidy removes garbage, if it can. What is left stays on the list, and is tried again
-// with the next checkpoint: this one counts, and another made for the garbage alone
-// would only make more of it. REQUIRES: chain.mu held.
-func (s *store) tidy(ctx context.Context) {
-	err := s.clean(ctx)
-	if err != nil && !s.chain.untidy && ctx.Err() == nil {
-		s.log.Warn("old objects of the metadata cannot be removed from the bucket: this is tried again with each checkpoint", "store", s.remote.Info().URL, "err", err)
+// tryCollectGarbage only logs errors, and leaves the garbage for the next checkpoint. Failing a committed checkpoint
+// would cause a retry, which creates more garbage. REQUIRES: manifestChain.mu held.
+func (s *store) tryCollectGarbage(ctx context.Context) {
+	err := s.collectGarbage(ctx)
+	if err != nil && !s.chain.gcFailed && ctx.Err() == nil {
+		s.log.Warn("cannot delete old metadata objects from the bucket; retrying at each checkpoint", "store", s.remote.Info().URL, "err", err)
 	}
-	s.chain.untidy = err != nil
+	s.chain.gcFailed = err != nil
 }
 
-// mark is the number after the last journal object, and what to call when objects
-// before it are in a checkpoint.
-func (j *journal) mark() (next uint64, done func()) {
+// beginCheckpoint returns the number after the last durable journal object. Call done once a checkpoint covers all
+// objects before it.
+func (j *journal) beginCheckpoint() (next uint64, done func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.count.Lock()
@@ -128,15 +126,16 @@ func (j *journal) mark() (next uint64, done func()) {
 	}
 }
 
-// capture is the tables as they are, pinned, and the files that describe them.
-func (s *store) capture() (tables []*table, files []smallFile, err error) {
+// captureTables takes a Pebble checkpoint and returns its tables and metadata files. The caller must unpin the tables,
+// even after an error.
+func (s *store) captureTables() (tables []*table, files []smallFile, err error) {
 	dir := path.Join(s.o.Dir, "checkpoint")
 	small := s.tier.FS
 	if err := small.RemoveAll(dir); err != nil {
 		return nil, nil, fsapi.Wrap(fsapi.IO, err, "kv: remove "+dir)
 	}
 	err = s.Checkpoint(dir)
-	tables = s.tier.take()
+	tables = s.tier.takeLinked()
 	if err != nil {
 		return tables, nil, err
 	}
@@ -163,19 +162,19 @@ func readFile(fs vfs.FS, name string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// upload puts a table into the bucket, unless it is there.
-func (s *store) upload(ctx context.Context, t *table) (tableEntry, error) {
-	if e, ok := t.object(); ok {
+// uploadTable uploads t unless it is already in the bucket, and drops its local file.
+func (s *store) uploadTable(ctx context.Context, t *table) (tableEntry, error) {
+	if e, ok := t.manifestEntry(); ok {
 		return e, nil
 	}
 	t.mu.RLock()
 	size := t.size
 	t.mu.RUnlock()
-	r := s.cache.open(ref{epoch: s.journal.epoch, salt: s.remote.newSalt()}, size)
+	r := s.cache.openTable(objectRef{epoch: s.journal.epoch, salt: s.remote.newSalt()}, size)
 	body := &sealedTable{t: t, r: r}
-	err := s.remote.insist(ctx, func(ctx context.Context) error {
-		// The name is this table's only: whatever is there is what was sent.
-		_, err := s.remote.Put(ctx, r.ref.table(), body, stored(size), object.IfAbsent())
+	err := s.remote.retry(ctx, func(ctx context.Context) error {
+		// The key is unique, so an existing object comes from an earlier attempt.
+		_, err := s.remote.Put(ctx, r.ref.tableKey(), body, sealedSize(size), object.IfAbsent())
 		if errors.Is(err, fsapi.Precondition) {
 			return nil
 		}
@@ -184,38 +183,38 @@ func (s *store) upload(ctx context.Context, t *table) (tableEntry, error) {
 	if err != nil {
 		return tableEntry{}, err
 	}
-	if err := t.uploaded(r); err != nil {
+	if err := t.switchToRemote(r); err != nil {
 		return tableEntry{}, fsapi.Wrap(fsapi.IO, err, "kv: drop the local copy of table "+t.name)
 	}
-	e, _ := t.object()
+	e, _ := t.manifestEntry()
 	return e, nil
 }
 
-// commit makes a manifest the one that counts. REQUIRES: chain.mu held.
-func (s *store) commit(ctx context.Context, next *manifest) error {
-	next.ref = ref{epoch: s.journal.epoch, number: s.chain.now.number + 1, salt: s.remote.newSalt()}
-	next.garbage = s.condemn(next)
+// commitManifest uploads next and points the head at it. REQUIRES: manifestChain.mu held.
+func (s *store) commitManifest(ctx context.Context, next *manifest) error {
+	next.objectRef = objectRef{epoch: s.journal.epoch, number: s.chain.current.number + 1, salt: s.remote.newSalt()}
+	next.garbage = s.garbageFor(next)
 	body := seal(s.remote.key, header{kind: kindManifest, epoch: next.epoch, number: next.number, salt: next.salt}, next.encode())
-	err := s.remote.insist(ctx, func(ctx context.Context) error {
-		_, _, err := s.remote.claim(ctx, next.manifest(), body, object.IfAbsent())
+	err := s.remote.retry(ctx, func(ctx context.Context) error {
+		_, _, err := s.remote.putIf(ctx, next.manifestKey(), body, object.IfAbsent())
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	h := head{epoch: s.journal.epoch, holder: s.o.Holder, manifest: next.ref, from: next.from}
-	s.chain.unsure = s.headAttempt(h, object.IfVersion(s.chain.version))
-	s.chain.unsure.manifest = next
-	return s.advance(ctx)
+	h := head{epoch: s.journal.epoch, holder: s.o.Holder, manifest: next.objectRef, replayFrom: next.replayFrom}
+	s.chain.pendingHead = s.newHeadPut(h, object.IfVersion(s.chain.version))
+	s.chain.pendingHead.manifest = next
+	return s.advanceHead(ctx)
 }
 
-// advance settles the head on its way. REQUIRES: chain.mu held.
-func (s *store) advance(ctx context.Context) error {
-	won, err := s.settleHead(ctx)
+// advanceHead completes the pending head write, and fails the store if another writer won. REQUIRES: manifestChain.mu held.
+func (s *store) advanceHead(ctx context.Context) error {
+	won, err := s.resolveHeadPut(ctx)
 	switch {
 	case err == nil && !won:
-		return s.fail(s.fenced(keyHead))
-	case err != nil && final(err):
+		return s.fail(s.errFenced(keyHead))
+	case err != nil && isPermanent(err):
 		return s.fail(err)
 	}
 	return err

@@ -7,8 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// decoder reads integers and strings off a plaintext. The first thing that does
-// not read makes bad true, and everything after it zero.
+// decoder consumes integers and strings. After the first error, bad is set and every read returns zero.
 type decoder struct {
 	b   []byte
 	bad bool
@@ -45,7 +44,7 @@ func (d *decoder) size() int64 {
 
 func (d *decoder) text() string { return string(d.take(d.uvarint())) }
 
-// count is the number of things that follow, each of at least one byte.
+// count reads the length of a list whose elements have at least one byte each.
 func (d *decoder) count() int {
 	n := d.uvarint()
 	if n > uint64(len(d.b)) {
@@ -55,7 +54,7 @@ func (d *decoder) count() int {
 	return int(n)
 }
 
-func (d *decoder) ref() (r ref) {
+func (d *decoder) ref() (r objectRef) {
 	r.epoch, r.number = d.uvarint(), d.uvarint()
 	copy(r.salt[:], d.take(saltLen))
 	return r
@@ -63,7 +62,7 @@ func (d *decoder) ref() (r ref) {
 
 func (d *decoder) end(what string) error {
 	if d.bad || len(d.b) > 0 {
-		return fsapi.Errorf(fsapi.Corrupt, "it is not a valid %s: %d bytes before its end do not read", what, len(d.b))
+		return fsapi.Errorf(fsapi.Corrupt, "it is not a valid %s: cannot decode its last %d bytes", what, len(d.b))
 	}
 	return nil
 }
@@ -72,27 +71,27 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-func appendRef(b []byte, r ref) []byte {
+func appendRef(b []byte, r objectRef) []byte {
 	b = binary.AppendUvarint(b, r.epoch)
 	b = binary.AppendUvarint(b, r.number)
 	return append(b, r.salt[:]...)
 }
 
-// head is what says which manifest counts and who may write the next one.
+// head is the root object. It names the current manifest and the current writer's epoch.
 type head struct {
-	epoch  uint64 // of the header
-	salt   salt   // of the header: who wrote it can tell it from any other
-	holder string // for people
-	// manifest that counts; of number 0 while there is none.
-	manifest ref
-	// from is the number of the first journal object that it does not hold.
-	from uint64
+	epoch  uint64 // stored in the header
+	salt   salt   // stored in the header; lets a writer recognize its own head
+	holder string // the writer's display name
+	// manifest has number 0 before the first checkpoint.
+	manifest objectRef
+	// replayFrom is the first journal object that the manifest does not cover.
+	replayFrom uint64
 }
 
 func (h *head) encode() []byte {
 	b := appendText(nil, h.holder)
 	b = appendRef(b, h.manifest)
-	return binary.AppendUvarint(b, h.from)
+	return binary.AppendUvarint(b, h.replayFrom)
 }
 
 func decodeHead(hd header, plain []byte) (h head, err error) {
@@ -100,20 +99,20 @@ func decodeHead(hd header, plain []byte) (h head, err error) {
 		return h, fsapi.Errorf(fsapi.Corrupt, "it is of kind %d, not a head", hd.kind)
 	}
 	d := decoder{b: plain}
-	h = head{epoch: hd.epoch, salt: hd.salt, holder: d.text(), manifest: d.ref(), from: d.uvarint()}
+	h = head{epoch: hd.epoch, salt: hd.salt, holder: d.text(), manifest: d.ref(), replayFrom: d.uvarint()}
 	return h, d.end("head")
 }
 
-// manifest is one state of the tables.
+// manifest describes one checkpoint.
 type manifest struct {
-	ref
-	from    uint64 // as in head
-	files   []smallFile
-	tables  []tableEntry
-	garbage []garbage
+	objectRef
+	replayFrom uint64 // as in head
+	files      []smallFile
+	tables     []tableEntry
+	garbage    []garbage
 }
 
-// smallFile is a file of Pebble's directory that is no table.
+// smallFile is one of Pebble's metadata files, stored inline in the manifest.
 type smallFile struct {
 	name string
 	data []byte
@@ -123,11 +122,11 @@ type smallFile struct {
 type tableEntry struct {
 	name string
 	size int64 // plaintext, bytes
-	ref  ref
+	ref  objectRef
 }
 
-// garbage is what no manifest from this one on needs: one object, or the journal
-// objects first to last, both inclusive, where key is empty.
+// garbage names objects that neither this manifest nor any later one needs: the object key or, if key is empty, the
+// journal objects [first, last].
 type garbage struct {
 	since       int64 // Unix milliseconds
 	key         string
@@ -135,7 +134,7 @@ type garbage struct {
 }
 
 func (m *manifest) encode() []byte {
-	b := binary.AppendUvarint(nil, m.from)
+	b := binary.AppendUvarint(nil, m.replayFrom)
 	b = binary.AppendUvarint(b, uint64(len(m.files)))
 	for _, f := range m.files {
 		b = appendText(appendText(b, f.name), string(f.data))
@@ -159,8 +158,8 @@ func decodeManifest(hd header, plain []byte) (m manifest, err error) {
 		return m, fsapi.Errorf(fsapi.Corrupt, "it is of kind %d, not a manifest", hd.kind)
 	}
 	d := decoder{b: plain}
-	m.ref = ref{hd.epoch, hd.number, hd.salt}
-	m.from = d.uvarint()
+	m.objectRef = objectRef{hd.epoch, hd.number, hd.salt}
+	m.replayFrom = d.uvarint()
 	for range d.count() {
 		m.files = append(m.files, smallFile{d.fileName(), d.take(d.uvarint())})
 	}
@@ -173,7 +172,7 @@ func decodeManifest(hd header, plain []byte) (m manifest, err error) {
 	return m, d.end("manifest")
 }
 
-// fileName is a name that stays within the directory it is made in.
+// fileName reads a file name and rejects any that could escape its directory.
 func (d *decoder) fileName() string {
 	s := d.text()
 	for i := range len(s) {

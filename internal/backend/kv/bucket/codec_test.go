@@ -22,15 +22,15 @@ func someSalt(b byte) (s salt) {
 
 func someManifest() manifest {
 	return manifest{
-		ref: ref{epoch: 3, number: 9, salt: someSalt(1)}, from: 17,
+		objectRef: objectRef{epoch: 3, number: 9, salt: someSalt(1)}, replayFrom: 17,
 		files:   []smallFile{{"MANIFEST-000003", []byte("abc")}, {"marker.manifest.000001.MANIFEST-000003", []byte{}}},
-		tables:  []tableEntry{{"000005.sst", 1 << 20, ref{epoch: 2, salt: someSalt(2)}}},
+		tables:  []tableEntry{{"000005.sst", 1 << 20, objectRef{epoch: 2, salt: someSalt(2)}}},
 		garbage: []garbage{{since: 5, key: "table/x"}, {since: 6, first: 1, last: 9}},
 	}
 }
 
 func someHead() head {
-	return head{epoch: 7, salt: someSalt(3), holder: "a machine", manifest: ref{epoch: 6, number: 4, salt: someSalt(4)}, from: 99}
+	return head{epoch: 7, salt: someSalt(3), holder: "a machine", manifest: objectRef{epoch: 6, number: 4, salt: someSalt(4)}, replayFrom: 99}
 }
 
 func TestCodecRoundTrip(t *testing.T) {
@@ -40,7 +40,7 @@ func TestCodecRoundTrip(t *testing.T) {
 	must(t, err)
 	got, err := decodeManifest(gotHeader, plain)
 	must(t, err)
-	all := cmp.AllowUnexported(manifest{}, ref{}, smallFile{}, tableEntry{}, garbage{}, head{})
+	all := cmp.AllowUnexported(manifest{}, objectRef{}, smallFile{}, tableEntry{}, garbage{}, head{})
 	if diff := cmp.Diff(m, got, all); diff != "" {
 		t.Errorf("manifest (-want +got):\n%s", diff)
 	}
@@ -82,7 +82,7 @@ func TestDamage(t *testing.T) {
 // TestSwapped: a journal object under another's number is not taken for it.
 func TestSwapped(t *testing.T) {
 	s := opened(t, mem.New(mem.Options{}))
-	r := &remote{Store: s, key: testKey}
+	r := &bucketClient{Store: s, key: testKey}
 	body := seal(testKey, header{kind: kindBatches, epoch: 1, number: 5, salt: someSalt(9)}, nil)
 	_, err := object.PutBytes(t.Context(), s, journalKey(6), body, object.IfAbsent())
 	must(t, err)
@@ -92,18 +92,18 @@ func TestSwapped(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	for _, key := range []string{ref{epoch: 1, salt: someSalt(1)}.table(), ref{epoch: 1, number: 2, salt: someSalt(1)}.manifest(), journalKey(1 << 60)} {
+	for _, key := range []string{objectRef{epoch: 1, salt: someSalt(1)}.tableKey(), objectRef{epoch: 1, number: 2, salt: someSalt(1)}.manifestKey(), journalKey(1 << 60)} {
 		must(t, object.CheckKey(key))
 	}
-	want := ref{epoch: 1 << 60, number: 77, salt: someSalt(200)}
-	if got, ok := parseRef(want.manifest()); !ok || got != want {
+	want := objectRef{epoch: 1 << 60, number: 77, salt: someSalt(200)}
+	if got, ok := parseRef(want.manifestKey()); !ok || got != want {
 		t.Errorf("%v, %v", got, ok)
 	}
 	want.number = 0
-	if got, ok := parseRef(want.table()); !ok || got != want {
+	if got, ok := parseRef(want.tableKey()); !ok || got != want {
 		t.Errorf("%v, %v", got, ok)
 	}
-	for _, key := range []string{"", "table/", "table/0-1", "manifest/" + want.table()[6:], "head"} {
+	for _, key := range []string{"", "table/", "table/0-1", "manifest/" + want.tableKey()[6:], "head"} {
 		if _, ok := parseRef(key); ok {
 			t.Errorf("%q was taken for a manifest or table", key)
 		}
@@ -164,9 +164,9 @@ func FuzzJournal(f *testing.F) {
 	f.Add([]byte("holder"), uint8(4), uint64(2))
 	f.Fuzz(func(t *testing.T, b []byte, k uint8, epoch uint64) {
 		s := &sink{}
-		r := replay{s: s, limit: 1 << 20}
-		err := r.take(t.Context(), record{kind: kind(k), epoch: epoch, plain: b}, 1<<32)
-		if r.last.Seq != s.last || err == nil && kind(k) != kindStart && len(r.batches) != int(s.last) {
+		r := replayer{s: s, limit: 1 << 20}
+		err := r.applyRecord(t.Context(), journalRecord{kind: objectKind(k), epoch: epoch, plain: b}, 1<<32)
+		if r.last.Seq != s.last || err == nil && objectKind(k) != kindFence && len(r.batches) != int(s.last) {
 			t.Errorf("%d batches, last %d, applied %d: %v", len(r.batches), r.last.Seq, s.last, err)
 		}
 	})

@@ -45,7 +45,7 @@ func (p *process) open(ctx context.Context) (err error) {
 
 // write makes n writes, each with a key of its own and most of them durable. Others are made while some become so.
 func (p *process) write(ctx context.Context, n int) error {
-	pending := make(chan error, ahead+1) // of Syncs
+	pending := make(chan error, maxInFlight+1) // of Syncs
 	under := 0
 	var first error
 	end := func(most int) {
@@ -80,7 +80,7 @@ func (p *process) write(ctx context.Context, n int) error {
 			}
 			pending <- err
 		}(p.n)
-		end(ahead)
+		end(maxInFlight)
 	}
 	end(0)
 	return first
@@ -402,7 +402,7 @@ func TestFencedWhileIdle(t *testing.T) {
 	must(t, first.e.Close())
 
 	reads, asks := newProcess(t, b, "a", 97), newProcess(t, b, "a", 98)
-	reads.o.still, asks.o.still = true, true // nothing reads what nobody asked for
+	reads.o.disableCompactions, asks.o.disableCompactions = true, true // nothing reads what nobody asked for
 	must(t, reads.open(t.Context()))
 	defer func() { _ = reads.e.Close() }()
 	second := inherit(t, b, "b")

@@ -13,33 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// condemn is the garbage of a manifest: what the one before it has, and what that
-// one needs but the new one does not. It is removed after the new one counts, and
-// from then on no manifest can need it: each takes over tables only from the one
-// before it. REQUIRES: chain.mu held.
-func (s *store) condemn(next *manifest) []garbage {
-	old := &s.chain.now
+// garbageFor returns next's garbage list: the current list, plus the objects that the current manifest needs and next
+// does not. Once next is committed they are safe to delete, because a manifest inherits tables only from its
+// predecessor (B2). REQUIRES: manifestChain.mu held.
+func (s *store) garbageFor(next *manifest) []garbage {
+	old := &s.chain.current
 	now := s.o.Clock.Now().UnixMilli()
 	out := append([]garbage{}, old.garbage...)
 	if old.number > 0 {
-		out = append(out, garbage{since: now, key: old.manifest()})
+		out = append(out, garbage{since: now, key: old.manifestKey()})
 	}
-	kept := map[salt]bool{}
+	live := map[salt]bool{}
 	for _, t := range next.tables {
-		kept[t.ref.salt] = true
+		live[t.ref.salt] = true
 	}
 	for _, t := range old.tables {
-		if !kept[t.ref.salt] {
-			out = append(out, garbage{since: now, key: t.ref.table()})
+		if !live[t.ref.salt] {
+			out = append(out, garbage{since: now, key: t.ref.tableKey()})
 		}
 	}
-	return append(out, s.journal.condemn(old.from, next.from, now)...)
+	return append(out, s.journal.garbageRanges(old.replayFrom, next.replayFrom, now)...)
 }
 
-// condemn is the journal objects from..to-1 but for those that begin an epoch. An
-// earlier writer that comes to itself again must find them, however late: they
-// stay for ever.
-func (j *journal) condemn(from, to uint64, now int64) (out []garbage) {
+// garbageRanges returns the journal objects in [from, to), except for fences. Those are kept forever, because a paused
+// writer may resume at any time (B4).
+func (j *journal) garbageRanges(from, to uint64, now int64) (out []garbage) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, n := range j.fences {
@@ -57,20 +55,20 @@ func (j *journal) condemn(from, to uint64, now int64) (out []garbage) {
 	return out
 }
 
-// clean removes garbage that is old enough. What is removed leaves the list with
-// the next manifest. REQUIRES: chain.mu held.
-func (s *store) clean(ctx context.Context) error {
+// collectGarbage deletes garbage older than GarbageAge. The next manifest persists the shortened list. REQUIRES:
+// manifestChain.mu held.
+func (s *store) collectGarbage(ctx context.Context) error {
 	if s.o.GarbageAge < 0 {
 		return nil
 	}
-	if err := s.adoptOrphans(ctx); err != nil {
+	if err := s.markOrphans(ctx); err != nil {
 		return err
 	}
-	before := s.o.Clock.Now().Add(-s.o.GarbageAge).UnixMilli()
+	cutoff := s.o.Clock.Now().Add(-s.o.GarbageAge).UnixMilli()
 	var keys []string
 	var left []garbage
-	for _, g := range s.chain.now.garbage {
-		if g.since > before {
+	for _, g := range s.chain.current.garbage {
+		if g.since > cutoff {
 			left = append(left, g)
 			continue
 		}
@@ -82,7 +80,7 @@ func (s *store) clean(ctx context.Context) error {
 	if err := s.remote.Delete(ctx, keys...); err != nil {
 		return err
 	}
-	s.chain.now.garbage = left
+	s.chain.current.garbage = left
 	return nil
 }
 
@@ -97,34 +95,32 @@ func (g *garbage) keys() []string {
 	return keys
 }
 
-// adoptOrphans makes garbage, once, of the tables and manifests that earlier
-// writers left which never came to count, or were made again by a request that
-// arrived late: of an epoch before this writer's, and not in its manifest, which the
-// manifests to come are made of; and of such journal objects. REQUIRES: chain.mu
-// held, and a manifest of this writer counts.
-func (s *store) adoptOrphans(ctx context.Context) error {
-	if s.chain.orphans {
+// markOrphans adds to the garbage list, once per writer, the objects that earlier writers never committed or that late
+// requests recreated: stray journal objects, and tables and manifests of earlier epochs that the current manifest does
+// not use. REQUIRES: manifestChain.mu held, and this writer has committed a manifest.
+func (s *store) markOrphans(ctx context.Context) error {
+	if s.chain.orphansMarked {
 		return nil
 	}
-	known := map[string]bool{s.chain.now.manifest(): true}
-	for _, t := range s.chain.now.tables {
-		known[t.ref.table()] = true
+	known := map[string]bool{s.chain.current.manifestKey(): true}
+	for _, t := range s.chain.current.tables {
+		known[t.ref.tableKey()] = true
 	}
-	for _, g := range s.chain.now.garbage {
+	for _, g := range s.chain.current.garbage {
 		known[g.key] = true
 	}
-	strays, err := s.strays(ctx)
+	strays, err := s.findStrays(ctx)
 	if err != nil {
 		return err
 	}
 	now := s.o.Clock.Now().UnixMilli()
 	for _, n := range strays {
-		s.chain.now.garbage = append(s.chain.now.garbage, garbage{since: now, first: n, last: n})
+		s.chain.current.garbage = append(s.chain.current.garbage, garbage{since: now, first: n, last: n})
 	}
 	for _, prefix := range []string{prefixTable, prefixManifest} {
 		err := s.remote.List(ctx, prefix, "", func(o object.Object) error {
 			if r, ok := parseRef(o.Key); ok && r.epoch < s.journal.epoch && !known[o.Key] {
-				s.chain.now.garbage = append(s.chain.now.garbage, garbage{since: now, key: o.Key})
+				s.chain.current.garbage = append(s.chain.current.garbage, garbage{since: now, key: o.Key})
 			}
 			return nil
 		})
@@ -132,28 +128,24 @@ func (s *store) adoptOrphans(ctx context.Context) error {
 			return err
 		}
 	}
-	s.chain.orphans = true
+	s.chain.orphansMarked = true
 	return nil
 }
 
-// oldJournal is how many journal objects before the manifest's `from` a writer reads,
-// the newest of them: it finds what is among those of the last 256 starts. All that
-// belong there, and are not garbage, are the beginnings of epochs, of which there are
-// ever more.
-const oldJournal = 256
+// maxStrayCandidates limits the old journal objects that findStrays reads, newest first. Nearly all are fences, of
+// which every start adds one.
+const maxStrayCandidates = 256
 
-// strays are journal objects with batches before the manifest's `from` that no
-// garbage lists. They were there before, had come to be in tables, and were removed;
-// then another request for the same object arrived, given up long ago. REQUIRES:
-// chain.mu held, and a manifest of this writer counts.
-func (s *store) strays(ctx context.Context) (strays []uint64, err error) {
+// findStrays returns the batch objects before the manifest's replayFrom that are not listed as garbage. They were deleted and then
+// recreated by an abandoned request. REQUIRES: manifestChain.mu held, and this writer has committed a manifest.
+func (s *store) findStrays(ctx context.Context) (strays []uint64, err error) {
 	var old []uint64
 	err = s.remote.List(ctx, prefixJournal, "", func(o object.Object) error {
-		n, ok := parseJournal(o.Key)
-		if ok && n >= s.chain.now.from {
+		n, ok := parseJournalKey(o.Key)
+		if ok && n >= s.chain.current.replayFrom {
 			return io.EOF
 		}
-		if ok && !s.chain.now.condemned(n) {
+		if ok && !s.chain.current.isGarbage(n) {
 			old = append(old, n)
 		}
 		return nil
@@ -161,16 +153,16 @@ func (s *store) strays(ctx context.Context) (strays []uint64, err error) {
 	if err != nil {
 		return nil, err
 	}
-	old = old[max(0, len(old)-oldJournal):]
+	old = old[max(0, len(old)-maxStrayCandidates):]
 	ctx, cancel := context.WithCancel(ctx)
 	var reads sync.WaitGroup
 	defer reads.Wait()
 	defer cancel()
-	for f := range s.remote.ahead(ctx, &reads, slices.Values(old)) {
+	for f := range s.remote.prefetch(ctx, &reads, slices.Values(old)) {
 		got := <-f
 		switch {
-		case errors.Is(got.err, fsapi.Corrupt): // it stays: it may begin an epoch
-			s.log.Warn("an old object of the metadata's journal, which nothing needs, does not verify", "err", got.err)
+		case errors.Is(got.err, fsapi.Corrupt): // keep it: it may be a fence
+			s.log.Warn("an obsolete object of the metadata journal is corrupt", "err", got.err)
 		case got.err != nil:
 			return nil, got.err
 		case got.ok && got.rec.kind == kindBatches:
@@ -180,31 +172,31 @@ func (s *store) strays(ctx context.Context) (strays []uint64, err error) {
 	return strays, nil
 }
 
-// condemned says whether journal object n is listed as garbage.
-func (m *manifest) condemned(n uint64) bool {
+// isGarbage reports whether journal object n is on the garbage list.
+func (m *manifest) isGarbage(n uint64) bool {
 	return slices.ContainsFunc(m.garbage, func(g garbage) bool { return g.key == "" && g.first <= n && n <= g.last })
 }
 
-// watchFence looks now and then whether another writer took over, while this one
-// writes nothing that would tell it.
+// watchFence checks for a takeover whenever the writer has been idle for FenceCheck. A busy writer finds out from its
+// next upload.
 func (s *store) watchFence() {
 	every := s.o.FenceCheck
 	for wait := every; ; {
-		if clock.Sleep(s.bg, s.o.Clock, wait) != nil {
+		if clock.Sleep(s.backgroundCtx, s.o.Clock, wait) != nil {
 			return
 		}
-		idle := s.o.Clock.Now().Sub(time.Unix(0, s.lastClaim.Load()))
+		idle := s.o.Clock.Now().Sub(time.Unix(0, s.lastOwnershipProof.Load()))
 		if wait = every - idle; idle >= 0 && wait > 0 {
 			continue
 		}
 		wait = every
-		if err := s.checkFence(s.bg); err != nil && s.failure() != nil {
+		if err := s.checkFence(s.backgroundCtx); err != nil && s.failure() != nil {
 			return
 		}
 	}
 }
 
-// checkFence fails the store where the head is another writer's.
+// checkFence fails the store if the head is missing or has a later epoch.
 func (s *store) checkFence(ctx context.Context) error {
 	h, _, err := s.remote.loadHead(ctx)
 	switch {
@@ -213,8 +205,8 @@ func (s *store) checkFence(ctx context.Context) error {
 	case err != nil:
 		return err
 	case h.epoch > s.journal.epoch:
-		return s.fail(s.fenced(keyHead))
+		return s.fail(s.errFenced(keyHead))
 	}
-	s.claimed()
+	s.recordOwnership()
 	return nil
 }

@@ -10,24 +10,25 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Journal objects are on their way side by side: up to ahead of them, with numbers in a row. A batch is durable when its object is there,
-// and all before it. Where one of them meets another writer's, those after it mean nothing. So that nobody takes them for his, a writer
-// leaves the numbers out that the one before him may have used so.
+// Up to maxInFlight consecutive journal objects are uploaded concurrently. If one collides with a new writer's fence,
+// those after it are void. The new writer therefore continues epochGap numbers after its fence, beyond any that its
+// predecessor may have used.
 const (
-	ahead = 2 // at most leap
-	leap  = 8 // stored: see FORMAT.md
+	maxInFlight = 2 // at most epochGap
+	epochGap    = 8 // part of the stored format: see FORMAT.md
 )
 
-// journal is where the next object goes.
+// journal tracks the writer's uploads of journal objects. A batch is durable only when its object and all earlier ones
+// exist (B3).
 type journal struct {
 	epoch uint64 // does not change
 
 	mu        sync.Mutex
-	next      uint64        // after the last object that is there, with all before it; guarded by mu
-	flying    []*attempt    // from next on; guarded by mu
-	moved     chan struct{} // closed when flying has changed; guarded by mu
-	journaled kv.Position   // the last batch in the journal; guarded by mu
-	fences    []uint64      // numbers from the manifest's `from` on that begin an epoch; guarded by mu
+	next      uint64            // all objects before this number are durable; guarded by mu
+	inFlight  []*conditionalPut // numbered consecutively from next; guarded by mu
+	changed   chan struct{}     // closed and replaced when an upload ends; guarded by mu
+	journaled kv.Position       // the last durable batch; guarded by mu
+	fences    []uint64          // numbers of the fences at or after the manifest's replayFrom; guarded by mu
 
 	count struct {
 		sync.Mutex
@@ -41,21 +42,21 @@ func (j *journal) size() int64 {
 	return j.count.bytes
 }
 
-// add counts an object and says whether there is enough for a checkpoint.
-func (j *journal) add(n int64, o *Options) bool {
+// countObject accounts for an object of n bytes and reports whether a checkpoint is due.
+func (j *journal) countObject(n int64, o *Options) bool {
 	j.count.Lock()
 	defer j.count.Unlock()
 	j.count.bytes += n
 	j.count.objects++
-	return j.due(o)
+	return j.checkpointDue(o)
 }
 
-func (j *journal) due(o *Options) bool {
+func (j *journal) checkpointDue(o *Options) bool {
 	return j.count.bytes >= o.CheckpointBytes || j.count.objects >= o.CheckpointObjects
 }
 
-// prune forgets what came before number from.
-func (j *journal) prune(from uint64) {
+// pruneFences forgets the fences before from.
+func (j *journal) pruneFences(from uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for len(j.fences) > 0 && j.fences[0] < from {
@@ -63,8 +64,8 @@ func (j *journal) prune(from uint64) {
 	}
 }
 
-// drain puts batches up to seq into the journal, as far as they are not.
-func (s *store) drain(ctx context.Context, seq kv.Seq) error {
+// uploadThrough blocks until all batches up to seq are durable. Concurrent callers share the uploads.
+func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 	j := &s.journal
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -72,86 +73,86 @@ func (s *store) drain(ctx context.Context, seq kv.Seq) error {
 		if err := s.failure(); err != nil {
 			return err
 		}
-		a, err := s.toSend(seq)
+		a, err := s.nextUpload(seq)
 		if err != nil {
 			return err
 		}
-		if a == nil { // others have it on its way
-			moved := j.moved
+		if a == nil { // wait for another caller's upload
+			changed := j.changed
 			j.mu.Unlock()
 			select {
-			case <-moved:
+			case <-changed:
 			case <-ctx.Done():
 				j.mu.Lock()
-				return s.interrupted(ctx)
+				return s.errInterrupted(ctx)
 			}
 			j.mu.Lock()
 			continue
 		}
 		a.sent = true
 		j.mu.Unlock()
-		won, err := s.settle(ctx, a)
+		won, err := s.resolvePut(ctx, a)
 		j.mu.Lock()
-		if err := s.landed(a, won, err); err != nil {
+		if err := s.finishUpload(a, won, err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// toSend is the next object to be sent for the batches up to seq; nil: all of them are on their way, or as many as may be. REQUIRES:
-// journal.mu held.
-func (s *store) toSend(seq kv.Seq) (*attempt, error) {
+// nextUpload returns the next object to upload or retry. It returns nil if all batches up to seq, or maxInFlight
+// objects, are in flight. REQUIRES: journal.mu held.
+func (s *store) nextUpload(seq kv.Seq) (*conditionalPut, error) {
 	j := &s.journal
 	last := j.journaled.Seq
-	for _, a := range j.flying {
+	for _, a := range j.inFlight {
 		if !a.sent {
 			return a, nil
 		}
-		last = a.piece.last.Seq
+		last = a.payload.last.Seq
 	}
-	if last >= seq || len(j.flying) >= ahead {
+	if last >= seq || len(j.inFlight) >= maxInFlight {
 		return nil, nil //nolint:nilnil // as the comment says
 	}
-	p, ok := s.queue.take()
+	p, ok := s.queue.pop()
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: batch %d is neither in the journal nor on its way", seq)
+		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: batch %d is neither in the journal nor queued", seq)
 	}
-	a := j.attempt(s.remote, kindBatches, j.next+uint64(len(j.flying)), p.data)
-	a.piece = p
-	j.flying = append(j.flying, a)
+	a := j.newPut(s.remote, kindBatches, j.next+uint64(len(j.inFlight)), p.data)
+	a.payload = p
+	j.inFlight = append(j.inFlight, a)
 	return a, nil
 }
 
-// attempt is an object for a number.
-func (j *journal) attempt(r *remote, k kind, number uint64, plain []byte) *attempt {
+// newPut seals a journal object for a put-if-absent.
+func (j *journal) newPut(r *bucketClient, k objectKind, number uint64, plain []byte) *conditionalPut {
 	h := header{kind: k, epoch: j.epoch, number: number, salt: r.newSalt()}
-	return &attempt{key: journalKey(number), body: seal(r.key, h, plain), cond: object.IfAbsent()}
+	return &conditionalPut{key: journalKey(number), body: seal(r.key, h, plain), cond: object.IfAbsent()}
 }
 
-// landed notes what became of an object that was sent: after an error it is to be sent again. fsapi.Fenced: another writer has its
-// number. REQUIRES: journal.mu held.
-func (s *store) landed(a *attempt, won bool, err error) error {
+// finishUpload records an upload's result and advances the durable prefix. After a transient error the object stays
+// queued for a retry. It returns fsapi.Fenced if another writer took the number. REQUIRES: journal.mu held.
+func (s *store) finishUpload(a *conditionalPut, won bool, err error) error {
 	j := &s.journal
-	defer j.move()
-	a.sent, a.there = won, won
+	defer j.wakeWaiters()
+	a.sent, a.stored = won, won
 	switch {
 	case err == nil && !won:
-		return s.fail(s.fenced(a.key))
-	case err != nil && final(err):
+		return s.fail(s.errFenced(a.key))
+	case err != nil && isPermanent(err):
 		return s.fail(err)
 	case err != nil:
 		return fsapi.Wrap(fsapi.KindOf(err), err, "kv: write the journal")
 	}
-	for len(j.flying) > 0 && j.flying[0].there {
-		first := j.flying[0]
-		j.flying = j.flying[1:]
+	for len(j.inFlight) > 0 && j.inFlight[0].stored {
+		first := j.inFlight[0]
+		j.inFlight = j.inFlight[1:]
 		j.next++
-		j.journaled = first.piece.last
-		s.queue.done(int64(len(first.piece.data)))
-		if j.add(int64(len(first.body)), &s.o) {
+		j.journaled = first.payload.last
+		s.queue.release(int64(len(first.payload.data)))
+		if j.countObject(int64(len(first.body)), &s.o) {
 			select {
-			case s.wake <- struct{}{}:
+			case s.checkpointDue <- struct{}{}:
 			default:
 			}
 		}
@@ -159,62 +160,62 @@ func (s *store) landed(a *attempt, won bool, err error) error {
 	return nil
 }
 
-// move wakes those who wait for others' objects. REQUIRES: mu held.
-func (j *journal) move() {
-	close(j.moved)
-	j.moved = make(chan struct{})
+// wakeWaiters REQUIRES: mu held.
+func (j *journal) wakeWaiters() {
+	close(j.changed)
+	j.changed = make(chan struct{})
 }
 
-// settle finds out what becomes of an attempt; after an error it is not known.
-func (s *store) settle(ctx context.Context, a *attempt) (won bool, err error) {
-	err = s.remote.insist(ctx, func(ctx context.Context) (err error) {
-		_, won, err = s.remote.claim(ctx, a.key, a.body, a.cond)
+// resolvePut repeats a until it has won or lost. After an error the outcome is unknown.
+func (s *store) resolvePut(ctx context.Context, a *conditionalPut) (won bool, err error) {
+	err = s.remote.retry(ctx, func(ctx context.Context) (err error) {
+		_, won, err = s.remote.putIf(ctx, a.key, a.body, a.cond)
 		return err
 	})
 	if err == nil && won {
-		s.claimed()
+		s.recordOwnership()
 	}
 	return won, err
 }
 
-// claimed notes that this writer was the lawful one just now.
-func (s *store) claimed() { s.lastClaim.Store(s.o.Clock.Now().UnixNano()) }
+// recordOwnership records that this writer has just proved that it is not fenced.
+func (s *store) recordOwnership() { s.lastOwnershipProof.Store(s.o.Clock.Now().UnixNano()) }
 
-func (s *store) fenced(key string) error {
+func (s *store) errFenced(key string) error {
 	return fsapi.Errorf(fsapi.Fenced, "kv: %s: another writer has taken over (it made %s): this process refuses every further write; start it again to take over in turn", s.remote.Info().URL, key)
 }
 
-// record is one journal object, read.
-type record struct {
+// journalRecord is a decoded journal object.
+type journalRecord struct {
 	number uint64
-	kind   kind
+	kind   objectKind
 	epoch  uint64
-	plain  []byte // encoded batches, or of a start the holder
+	plain  []byte // encoded batches, or the writer's name in a fence
 	size   int64  // of the object
 }
 
-// begins reports whether an epoch begins with the object.
-func (r *record) begins() bool { return r.kind == kindStart || r.kind == kindBegin }
+// isFence reports whether the object starts an epoch.
+func (r *journalRecord) isFence() bool { return r.kind == kindFence || r.kind == kindLegacyFence }
 
-// after is the number at which the journal goes on.
-func (r *record) after() uint64 {
-	if r.kind == kindStart {
-		return r.number + leap
+// nextNumber returns the number of the following journal object.
+func (r *journalRecord) nextNumber() uint64 {
+	if r.kind == kindFence {
+		return r.number + epochGap
 	}
 	return r.number + 1
 }
 
-// readJournal reads the object of a number; ok is false where there is none.
-func (r *remote) readJournal(ctx context.Context, n uint64) (rec record, ok bool, err error) {
+// readJournal reads and verifies journal object n. ok is false if it does not exist.
+func (r *bucketClient) readJournal(ctx context.Context, n uint64) (rec journalRecord, ok bool, err error) {
 	key := journalKey(n)
-	h, plain, o, err := r.load(ctx, key, 64<<10)
+	h, plain, o, err := r.loadObject(ctx, key, 64<<10)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		return rec, false, nil
 	case err != nil:
 		return rec, false, err
-	case h.number != n || h.kind != kindBatches && h.kind != kindStart && h.kind != kindBegin:
-		return rec, false, r.named(key, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind))
+	case h.number != n || h.kind != kindBatches && h.kind != kindFence && h.kind != kindLegacyFence:
+		return rec, false, r.wrapError(key, fsapi.Errorf(fsapi.Corrupt, "it is object %d of kind %d", h.number, h.kind))
 	}
-	return record{number: n, kind: h.kind, epoch: h.epoch, plain: plain, size: o.Size}, true, nil
+	return journalRecord{number: n, kind: h.kind, epoch: h.epoch, plain: plain, size: o.Size}, true, nil
 }

@@ -22,7 +22,7 @@ func TestFollowerFarBehind(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, f.Close()) }()
 	j := &a.e.s.journal
-	for j.next < f.next+leap {
+	for j.next < f.next+epochGap {
 		must(t, a.write(t.Context(), 1))
 		must(t, a.e.Sync(t.Context()))
 	}
@@ -32,7 +32,7 @@ func TestFollowerFarBehind(t *testing.T) {
 		keys = append(keys, journalKey(n))
 	}
 	must(t, a.e.s.remote.Delete(t.Context(), keys...))
-	lost := (&journal{epoch: j.epoch}).attempt(a.e.s.remote, kindStart, j.next-leap, []byte("lost"))
+	lost := (&journal{epoch: j.epoch}).newPut(a.e.s.remote, kindFence, j.next-epochGap, []byte("lost"))
 	_, err = object.PutBytes(t.Context(), opened(t, b), lost.key, lost.body, object.IfAbsent())
 	must(t, err)
 	must(t, a.write(t.Context(), 5))

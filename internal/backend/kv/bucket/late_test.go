@@ -74,10 +74,10 @@ func posted(t *testing.T, b *mem.Bucket, name string) (*process, *post) {
 // from 1 on: s for the beginning of an epoch, b for batches, and . for nothing.
 func journals(t *testing.T, b *mem.Bucket, to uint64) string {
 	t.Helper()
-	r := &remote{Store: opened(t, b), key: testKey}
+	r := &bucketClient{Store: opened(t, b), key: testKey}
 	var out []byte
 	must(t, r.List(t.Context(), prefixJournal, "", func(o object.Object) error {
-		n, _ := parseJournal(o.Key)
+		n, _ := parseJournalKey(o.Key)
 		rec, ok, err := r.readJournal(t.Context(), n)
 		if err != nil || !ok {
 			return fmt.Errorf("%s: %v, %w", o.Key, ok, err)
@@ -85,7 +85,7 @@ func journals(t *testing.T, b *mem.Bucket, to uint64) string {
 		for uint64(len(out)) < n-1 {
 			out = append(out, '.')
 		}
-		out = append(out, map[kind]byte{kindStart: 's', kindBegin: 's', kindBatches: 'b'}[rec.kind])
+		out = append(out, map[objectKind]byte{kindFence: 's', kindLegacyFence: 's', kindBatches: 'b'}[rec.kind])
 		return nil
 	}))
 	for uint64(len(out)) < to {
@@ -158,7 +158,7 @@ func TestLateRequest(t *testing.T) {
 				a.n = 11
 			}
 			now.thrive(t)
-			at, ok := parseJournal(late.key)
+			at, ok := parseJournalKey(late.key)
 			if !ok {
 				t.Fatalf("%q was held up", late.key)
 			}
@@ -194,7 +194,7 @@ func TestLateRequest(t *testing.T) {
 			same("the next writer", next.e)
 
 			next.thrive(t)
-			from := next.e.s.chain.now.from
+			from := next.e.s.chain.current.replayFrom
 			all := journals(t, b, from)
 			if all[0] != 's' || all[at-1] != c.left || strings.Contains(all[:from-1], "b") {
 				t.Errorf("the journal in the end, where %s was late: %s", late.key, all)

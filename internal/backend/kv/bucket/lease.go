@@ -15,62 +15,59 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Lease stands in for conditions where a store keeps none. It is weaker: it
-// trusts the clocks of two machines to run at about the same speed, and a request
-// not to arrive long after it was given up. What is written later than that by a
-// machine that was suspended can do harm.
+// Lease enforces a single writer on object stores without conditional writes. It is weaker than fencing: it assumes
+// that clocks run at about the same rate and that abandoned requests do not arrive much later. A late write from a
+// suspended machine can corrupt the store.
 type Lease struct {
-	// Term is how long a writer that does not answer keeps the bucket; 0:
-	// DefaultLeaseTerm. It is renewed four times in it: one request each.
+	// Term is how long an unresponsive writer keeps the lease; 0 means DefaultLeaseTerm. The writer renews it four
+	// times per term.
 	Term time.Duration
 }
 
 // DefaultLeaseTerm is the default of Lease.Term.
 const DefaultLeaseTerm = time.Minute
 
-// leased is a store of which this process has the lease. Conditions are looked
-// at, one request before the write; nothing is written once the lease has run
-// out.
-type leased struct {
+// leasedStore wraps an object store whose lease this process holds. It emulates conditions with a Stat before the
+// write, and never writes under an expired lease.
+type leasedStore struct {
 	object.Store
-	r    *remote
-	term time.Duration
-	body []byte // what marks the lease as this process's
+	r       *bucketClient
+	term    time.Duration
+	ownerID []byte // random prefix of the lease object
 
 	stop context.CancelFunc
 	done sync.WaitGroup
 
-	mu      sync.Mutex
-	beat    uint64    // guarded by mu
-	renewed time.Time // when the last renewal that succeeded began; guarded by mu
-	lost    error     // another has it; guarded by mu
+	mu       sync.Mutex
+	renewals uint64    // guarded by mu
+	renewed  time.Time // when the last renewal that succeeded began; guarded by mu
+	lost     error     // set once the lease is lost or released; guarded by mu
 }
 
-var _ object.Store = (*leased)(nil)
+var _ object.Store = (*leasedStore)(nil)
 
-// takeLease waits until nobody renews the lease any more, and takes it.
-// fsapi.Busy: somebody does.
-func takeLease(ctx context.Context, r *remote, o *Options) (*leased, error) {
-	l := &leased{Store: o.Objects, r: r, term: o.Lease.Term}
+// takeLease acquires the lease, after waiting for an existing one to expire. It returns fsapi.Busy if the holder renews it.
+func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, error) {
+	l := &leasedStore{Store: o.Objects, r: r, term: o.Lease.Term}
 	if l.term == 0 {
 		l.term = DefaultLeaseTerm
 	}
 	id := r.newSalt()
-	l.body = id[:]
-	before, err := l.read(ctx)
+	l.ownerID = id[:]
+	before, err := l.readLease(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if before != nil {
-		if err := l.watch(ctx, before); err != nil {
+		if err := l.awaitExpiry(ctx, before); err != nil {
 			return nil, err
 		}
 	}
-	// Of two who come here at once, one overwrites the other, who sees it after.
+	// If two processes race, one overwrites the other, whose second renewal then fails.
 	if err := l.renew(ctx); err != nil {
 		return nil, err
 	}
-	if err := l.wait(ctx, l.term/4); err != nil {
+	if err := l.sleep(ctx, l.term/4); err != nil {
 		return nil, err
 	}
 	if err := l.renew(ctx); err != nil {
@@ -81,12 +78,12 @@ func takeLease(ctx context.Context, r *remote, o *Options) (*leased, error) {
 	return l, nil
 }
 
-// watch sees whether a lease is renewed within its term and a quarter.
-func (l *leased) watch(ctx context.Context, before []byte) error {
-	if err := l.wait(ctx, l.term+l.term/4); err != nil {
+// awaitExpiry waits 1.25 terms, and returns fsapi.Busy if the lease was renewed meanwhile.
+func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
+	if err := l.sleep(ctx, l.term+l.term/4); err != nil {
 		return err
 	}
-	now, err := l.read(ctx)
+	now, err := l.readLease(ctx)
 	if err != nil {
 		return err
 	}
@@ -96,15 +93,15 @@ func (l *leased) watch(ctx context.Context, before []byte) error {
 	return nil
 }
 
-func (l *leased) wait(ctx context.Context, d time.Duration) error {
+func (l *leasedStore) sleep(ctx context.Context, d time.Duration) error {
 	if clock.Sleep(ctx, l.r.clock, d) != nil {
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for the lease of %s: %w", l.Info().URL, context.Cause(ctx))
 	}
 	return nil
 }
 
-// read is the lease object, nil where there is none.
-func (l *leased) read(ctx context.Context) ([]byte, error) {
+// readLease returns the lease object, or nil if there is none.
+func (l *leasedStore) readLease(ctx context.Context) ([]byte, error) {
 	b, _, err := object.ReadAll(ctx, l.Store, keyLease, 0, 4<<10)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, nil
@@ -112,31 +109,31 @@ func (l *leased) read(ctx context.Context) ([]byte, error) {
 	return b, err
 }
 
-// renew writes the lease, unless another has written his since.
-func (l *leased) renew(ctx context.Context) error {
+// renew rewrites the lease. It returns fsapi.Fenced if another process has taken it.
+func (l *leasedStore) renew(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lost != nil {
 		return l.lost
 	}
 	began := l.r.clock.Now()
-	there, err := l.read(ctx)
+	current, err := l.readLease(ctx)
 	if err != nil {
 		return err
 	}
-	if l.beat > 0 && !bytes.HasPrefix(there, l.body) {
+	if l.renewals > 0 && !bytes.HasPrefix(current, l.ownerID) {
 		l.lost = fsapi.Errorf(fsapi.Fenced, "kv: %s: another machine has taken the lease: this process refuses every further write", l.Info().URL)
 		return l.lost
 	}
-	l.beat++
-	if _, err := object.PutBytes(ctx, l.Store, keyLease, binary.LittleEndian.AppendUint64(bytes.Clone(l.body), l.beat), object.Condition{}); err != nil {
+	l.renewals++
+	if _, err := object.PutBytes(ctx, l.Store, keyLease, binary.LittleEndian.AppendUint64(bytes.Clone(l.ownerID), l.renewals), object.Condition{}); err != nil {
 		return err
 	}
 	l.renewed = began
 	return nil
 }
 
-func (l *leased) heartbeat(ctx context.Context) {
+func (l *leasedStore) heartbeat(ctx context.Context) {
 	for clock.Sleep(ctx, l.r.clock, l.term/4) == nil {
 		if err := l.renew(ctx); errors.Is(err, fsapi.Fenced) {
 			return
@@ -144,8 +141,8 @@ func (l *leased) heartbeat(ctx context.Context) {
 	}
 }
 
-// hold makes sure that the lease is this process's for half its term yet.
-func (l *leased) hold(ctx context.Context) error {
+// ensureFresh renews the lease unless at least half of its term remains.
+func (l *leasedStore) ensureFresh(ctx context.Context) error {
 	l.mu.Lock()
 	fresh := l.lost == nil && l.r.clock.Now().Sub(l.renewed) < l.term/2
 	l.mu.Unlock()
@@ -156,8 +153,8 @@ func (l *leased) hold(ctx context.Context) error {
 }
 
 // Put implements object.Store.
-func (l *leased) Put(ctx context.Context, key string, body io.ReaderAt, size int64, cond object.Condition) (object.Version, error) {
-	if err := l.hold(ctx); err != nil {
+func (l *leasedStore) Put(ctx context.Context, key string, body io.ReaderAt, size int64, cond object.Condition) (object.Version, error) {
+	if err := l.ensureFresh(ctx); err != nil {
 		return "", err
 	}
 	if cond != (object.Condition{}) {
@@ -169,23 +166,22 @@ func (l *leased) Put(ctx context.Context, key string, body io.ReaderAt, size int
 			return "", fsapi.Errorf(fsapi.Precondition, "%s: put %s: the object has version %q", l.Info().URL, key, o.Version)
 		}
 	}
-	// A request that is still on its way when the lease has run out may come too
-	// late: it is given up before.
+	// Abandon the request before the lease can expire.
 	ctx, cancel := context.WithTimeout(ctx, l.term/2)
 	defer cancel()
 	return l.Store.Put(ctx, key, body, size, object.Condition{})
 }
 
 // Delete implements object.Store.
-func (l *leased) Delete(ctx context.Context, keys ...string) error {
-	if err := l.hold(ctx); err != nil {
+func (l *leasedStore) Delete(ctx context.Context, keys ...string) error {
+	if err := l.ensureFresh(ctx); err != nil {
 		return err
 	}
 	return l.Store.Delete(ctx, keys...)
 }
 
 // release ends the lease, so that the next writer need not wait.
-func (l *leased) release() error {
+func (l *leasedStore) release() error {
 	l.stop()
 	l.done.Wait()
 	l.mu.Lock()
@@ -196,12 +192,12 @@ func (l *leased) release() error {
 	l.lost = fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 	ctx, cancel := context.WithTimeout(context.Background(), l.term/4)
 	defer cancel()
-	there, err := l.read(ctx)
-	if err == nil && bytes.HasPrefix(there, l.body) {
+	current, err := l.readLease(ctx)
+	if err == nil && bytes.HasPrefix(current, l.ownerID) {
 		err = l.Store.Delete(ctx, keyLease)
 	}
 	if err != nil {
-		return fmt.Errorf("give the lease back: %w", err)
+		return fmt.Errorf("release the lease: %w", err)
 	}
 	return nil
 }

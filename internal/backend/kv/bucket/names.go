@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// Keys of objects. Those of manifests and tables are never used again: they end
-// with the object's salt.
+// Object keys. Manifest and table keys end with the object's random salt, so they are never reused.
 const (
 	keyHead        = "head"
 	keyLease       = "lease"
@@ -17,30 +16,30 @@ const (
 	prefixTable    = "table/"
 )
 
-// ref names a manifest or table: what its header says, but for the size.
-type ref struct {
+// objectRef identifies a manifest or table. Its fields appear in both the object's key and its header.
+type objectRef struct {
 	epoch  uint64
-	number uint64 // of a manifest; 0 of a table
+	number uint64 // 0 for a table
 	salt   salt
 }
 
-func (r ref) table() string { return fmt.Sprintf("%s%016x-%x", prefixTable, r.epoch, r.salt) }
+func (r objectRef) tableKey() string { return fmt.Sprintf("%s%016x-%x", prefixTable, r.epoch, r.salt) }
 
-func (r ref) manifest() string {
+func (r objectRef) manifestKey() string {
 	return fmt.Sprintf("%s%016x-%016x-%x", prefixManifest, r.epoch, r.number, r.salt)
 }
 
 func journalKey(n uint64) string { return fmt.Sprintf("%s%016d", prefixJournal, n) }
 
-// parseJournal reads what journalKey wrote.
-func parseJournal(key string) (n uint64, ok bool) {
+// parseJournalKey is the inverse of journalKey.
+func parseJournalKey(key string) (n uint64, ok bool) {
 	rest, ok := strings.CutPrefix(key, prefixJournal)
 	n, err := strconv.ParseUint(rest, 10, 64)
 	return n, ok && err == nil && journalKey(n) == key
 }
 
-// parseRef reads the key of a manifest or table.
-func parseRef(key string) (r ref, ok bool) {
+// parseRef parses a manifest or table key. It accepts only the canonical form.
+func parseRef(key string) (r objectRef, ok bool) {
 	kind, rest, _ := strings.Cut(key, "/")
 	parts := strings.Split(rest, "-")
 	last := len(parts) - 1
@@ -60,5 +59,5 @@ func parseRef(key string) (r ref, ok bool) {
 			r.number = n
 		}
 	}
-	return r, kind+"/" == prefixTable && r.table() == key || kind+"/" == prefixManifest && r.manifest() == key
+	return r, kind+"/" == prefixTable && r.tableKey() == key || kind+"/" == prefixManifest && r.manifestKey() == key
 }

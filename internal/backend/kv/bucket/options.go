@@ -30,55 +30,46 @@ const (
 	DefaultPollMax           = 10 * time.Second
 )
 
-// Options of an engine. Objects, Key, FS and Dir are required; what is zero is the
-// default of its name.
+// Options configures an engine. Objects, Key, FS and Dir are required. Other zero fields take the default of the same name.
 type Options struct {
-	// Objects hold the state. Nothing else is kept in them. The engine does not
-	// close them.
+	// Objects stores the state and must contain nothing else. The engine does not close it.
 	Objects object.Store
-	// Key seals what goes into the bucket: 32 bytes.
+	// Key is the 32-byte key that encrypts and authenticates the objects.
 	Key []byte
-	// FS holds Dir, a directory of the engine's own for what is cached of the
-	// bucket. It may be removed whenever no engine runs.
+	// FS contains Dir, the engine's private cache directory. It may be deleted while no engine runs.
 	FS  osfs.FS
 	Dir string
-	// Holder names this writer to people, in the bucket.
+	// Holder is this writer's display name, which is recorded in the bucket.
 	Holder string
-	// Lease makes up for a store that keeps no conditions: see Lease. Nil: such
-	// a store is refused.
+	// Lease allows an object store without conditional writes. If nil, Open rejects such a store.
 	Lease *Lease
 
-	// DiskBytes bounds the tables cached in Dir; those that are not yet in the
-	// bucket come on top.
+	// DiskBytes limits the table cache in Dir. Tables that are not yet uploaded do not count.
 	DiskBytes int64
 	// CacheBytes and MemTableBytes are as in pebble.Options.
 	CacheBytes, MemTableBytes int64
 	// TailBytes is as in kv.Config.
 	TailBytes int64
-	// PendingBytes is how much may wait for the bucket before Update is held up.
+	// PendingBytes is the size of the upload queue at which Update blocks.
 	PendingBytes int64
-	// ObjectBytes is the size of a journal object, before it is compressed, from
-	// which another is begun. One batch is never split.
+	// ObjectBytes is the target size of a journal object before compression. A batch is never split.
 	ObjectBytes int64
-	// CheckpointBytes and CheckpointObjects of journal since the last checkpoint
-	// are what it takes for the next. They bound what a start reads.
+	// A checkpoint starts when the journal has grown by CheckpointBytes or CheckpointObjects. They bound the replay at
+	// startup.
 	CheckpointBytes, CheckpointObjects int64
-	// ReadTimeout is how long a read of what is not cached waits for the bucket.
+	// ReadTimeout limits a read that misses the cache.
 	ReadTimeout time.Duration
-	// CloseWait is how long Close waits for a bucket that does not answer.
+	// CloseWait limits how long Close waits for an unreachable bucket.
 	CloseWait time.Duration
-	// FenceCheck is how often a writer that writes nothing looks whether another
-	// took over: one request each. Negative: never.
+	// FenceCheck is the interval at which an idle writer checks for a takeover, with one request. Negative disables it.
 	FenceCheck time.Duration
-	// GarbageAge is how long objects stay that the newest manifest does not need,
-	// for followers and machines that are just starting. Negative: for ever.
+	// GarbageAge is how long obsolete objects are kept for followers and starting writers. Negative keeps them forever.
 	GarbageAge time.Duration
-	// PollMin and PollMax are how often a follower looks for new batches: the
-	// first while there are some, the second after a time without.
+	// A follower polls every PollMin while batches arrive, and backs off to PollMax when idle.
 	PollMin, PollMax time.Duration
 
-	// still keeps tables from being compacted, so that a test knows where they are.
-	still bool
+	// disableCompactions gives tests a predictable set of tables.
+	disableCompactions bool
 
 	// Clock stamps batches and waits; nil is clock.Real.
 	Clock clock.Clock
@@ -87,7 +78,7 @@ type Options struct {
 	// Random fills p with random bytes that make keys and names unique; nil is
 	// crypto/rand. Concurrent.
 	Random func(p []byte)
-	// Log takes what people should know; nil is slog.Default.
+	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 }
 
@@ -113,8 +104,8 @@ func (o *Options) setDefaults() {
 	o.Log = cmp.Or(o.Log, slog.Default())
 }
 
-// waits are between attempts to write to a bucket that does not answer.
-func (o *Options) waits() backoff.Policy {
+// retryPolicy returns the backoff for writes to an unreachable bucket.
+func (o *Options) retryPolicy() backoff.Policy {
 	p := backoff.Policy{Base: 200 * time.Millisecond, Max: 10 * time.Second, Clock: o.Clock}
 	if o.Rand != nil {
 		p.Random = func() float64 { return float64(o.Rand(1<<20)) / (1 << 20) }

@@ -23,7 +23,7 @@ func TestSyncDuringApply(t *testing.T) {
 	defer func() { must(t, e.Close()) }()
 	s := e.s
 
-	s.applying.Lock() // as apply does
+	s.applyMu.Lock() // as apply does
 	c, _, err := kv.DecodeCommit(kv.AppendBatch(nil, kv.Batch{Seq: s.Applied() + 1, Stamp: 1}))
 	must(t, err)
 	must(t, s.Tables.Apply(c))
@@ -32,13 +32,13 @@ func TestSyncDuringApply(t *testing.T) {
 	for !waits("(*store).drainAll") {
 		select {
 		case err := <-synced:
-			s.applying.Unlock()
+			s.applyMu.Unlock()
 			t.Fatalf("it did not wait for the batch that is being applied: %v", err)
 		case <-time.After(time.Millisecond):
 		}
 	}
 	s.queue.add(c, o.ObjectBytes)
-	s.applying.Unlock()
+	s.applyMu.Unlock()
 	must(t, <-synced)
 	if got := s.journal.journaled.Seq; got != c.Seq {
 		t.Errorf("batch %d was applied, %d is in the journal", c.Seq, got)

@@ -60,7 +60,7 @@ func TestOutage(t *testing.T) {
 
 	g := &gate{Store: opened(t, b)}
 	o := small(g, osfs.NewMem(osfs.MemOptions{}))
-	o.Clock, o.PendingBytes, o.CheckpointBytes, o.CheckpointObjects, o.still = &skewed{}, 64<<10, 1<<30, 1<<30, true
+	o.Clock, o.PendingBytes, o.CheckpointBytes, o.CheckpointObjects, o.disableCompactions = &skewed{}, 64<<10, 1<<30, 1<<30, true
 	e, err = Open(t.Context(), o)
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
@@ -111,7 +111,7 @@ func TestOutage(t *testing.T) {
 func TestStatusDuringCheckpoint(t *testing.T) {
 	g := &gate{Store: opened(t, mem.New(mem.Options{}))}
 	o := small(g, osfs.NewMem(osfs.MemOptions{}))
-	o.Clock, o.still = &skewed{}, true
+	o.Clock, o.disableCompactions = &skewed{}, true
 	e, err := Open(t.Context(), o)
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
@@ -170,7 +170,7 @@ func TestHangingStore(t *testing.T) {
 	must(t, e.Checkpoint(t.Context()))
 	must(t, e.Close())
 	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
-	o.ReadTimeout, o.still = 50*time.Millisecond, true
+	o.ReadTimeout, o.disableCompactions = 50*time.Millisecond, true
 	e, err = Open(t.Context(), o)
 	must(t, err)
 	defer func() { must(t, e.Close()) }()

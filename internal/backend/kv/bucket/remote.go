@@ -14,63 +14,60 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// remote is the object store with the key that seals what is in it.
-type remote struct {
+// bucketClient adds decryption, retries and idempotent conditional writes to an object store.
+type bucketClient struct {
 	object.Store
-	key    []byte
-	clock  clock.Clock
-	random func(p []byte)
-	waits  backoff.Policy
-	outage outage
-	// patience is how many attempts insist makes; 0: no end. It does not change
-	// while more than one goroutine uses it.
-	patience int
+	key         []byte
+	clock       clock.Clock
+	random      func(p []byte)
+	retryPolicy backoff.Policy
+	outage      outageTracker
+	// maxAttempts limits retry; 0 means no limit. It changes only before other goroutines start.
+	maxAttempts int
 }
 
-func (r *remote) newSalt() (s salt) {
+func (r *bucketClient) newSalt() (s salt) {
 	r.random(s[:])
 	return s
 }
 
-// load reads and verifies a whole object. Errors name it.
-func (r *remote) load(ctx context.Context, key string, guess int64) (header, []byte, object.Object, error) {
-	b, o, err := object.ReadAll(ctx, r.Store, key, guess, maxPlain)
+// loadObject reads, authenticates and decrypts a whole object.
+func (r *bucketClient) loadObject(ctx context.Context, key string, sizeHint int64) (header, []byte, object.Object, error) {
+	b, o, err := object.ReadAll(ctx, r.Store, key, sizeHint, maxPlain)
 	if err != nil {
 		return header{}, nil, o, err
 	}
 	h, plain, err := unseal(r.key, b)
-	return h, plain, o, r.named(key, err)
+	return h, plain, o, r.wrapError(key, err)
 }
 
-// named adds the object's name to an error.
-func (r *remote) named(key string, err error) error {
+// wrapError adds the bucket's URL and key to a non-nil error.
+func (r *bucketClient) wrapError(key string, err error) error {
 	if err == nil {
 		return nil
 	}
 	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s: %s", r.Info().URL, key))
 }
 
-// claim writes an object under a condition. won false says that another's is
-// there. After an error it may have happened: claim again, with the same body,
-// finds out. The body holds a salt of its own, so it is no other writer's.
-func (r *remote) claim(ctx context.Context, key string, body []byte, cond object.Condition) (v object.Version, won bool, err error) {
+// putIf writes an object conditionally. won is false if another writer got there first. After an error the outcome is unknown, and
+// repeating the call resolves it: body contains a unique salt, so an identical object must be this writer's.
+func (r *bucketClient) putIf(ctx context.Context, key string, body []byte, cond object.Condition) (v object.Version, won bool, err error) {
 	v, err = object.PutBytes(ctx, r.Store, key, body, cond)
 	if err == nil || !errors.Is(err, fsapi.Precondition) {
 		return v, err == nil, err
 	}
-	there, o, err := object.ReadAll(ctx, r.Store, key, int64(len(body)), maxPlain)
+	existing, o, err := object.ReadAll(ctx, r.Store, key, int64(len(body)), maxPlain)
 	switch {
 	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.TooBig):
 		return "", false, nil
 	case err != nil:
 		return "", false, err
 	}
-	return o.Version, bytes.Equal(there, body), nil
+	return o.Version, bytes.Equal(existing, body), nil
 }
 
-// final says of an error that no other attempt can do better. That a store does
-// not answer, or does not allow what it allowed before, is not.
-func final(err error) bool {
+// isPermanent reports whether a retry cannot help. Timeouts and denied access count as transient.
+func isPermanent(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Corrupt, fsapi.Fenced, fsapi.Closed:
 		return true
@@ -78,34 +75,34 @@ func final(err error) bool {
 	return false
 }
 
-// insist makes attempts until one succeeds, its error is final, or ctx ends.
-func (r *remote) insist(ctx context.Context, attempt func(context.Context) error) error {
+// retry calls attempt with backoff until it succeeds, fails permanently, reaches maxAttempts or ctx ends.
+func (r *bucketClient) retry(ctx context.Context, attempt func(context.Context) error) error {
 	for n := 0; ; n++ {
 		err := attempt(ctx)
 		if err == nil {
-			r.outage.over(r.clock.Now())
+			r.outage.recordSuccess(r.clock.Now())
 			return nil
 		}
-		if final(err) || ctx.Err() != nil || n+1 == r.patience {
+		if isPermanent(err) || ctx.Err() != nil || n+1 == r.maxAttempts {
 			return err
 		}
-		r.outage.begin(r.clock.Now(), err)
-		if clock.Sleep(ctx, r.clock, r.waits.Wait(n)) != nil {
+		r.outage.recordFailure(r.clock.Now(), err)
+		if clock.Sleep(ctx, r.clock, r.retryPolicy.Wait(n)) != nil {
 			return err
 		}
 	}
 }
 
-// outage is a time in which the store did not take what was written.
-type outage struct {
-	report func(since time.Time, err error) // err nil: it is over
+// outageTracker records since when writes have been failing, and reports each outage's start and end once.
+type outageTracker struct {
+	report func(since time.Time, err error) // err is nil at the end
 
 	mu    sync.Mutex
-	since time.Time // zero: there is none; guarded by mu
+	since time.Time // zero while writes succeed; guarded by mu
 	err   error     // guarded by mu
 }
 
-func (o *outage) begin(now time.Time, err error) {
+func (o *outageTracker) recordFailure(now time.Time, err error) {
 	o.mu.Lock()
 	first := o.since.IsZero()
 	if first {
@@ -119,7 +116,7 @@ func (o *outage) begin(now time.Time, err error) {
 	}
 }
 
-func (o *outage) over(time.Time) {
+func (o *outageTracker) recordSuccess(time.Time) {
 	o.mu.Lock()
 	since := o.since
 	o.since, o.err = time.Time{}, nil
@@ -129,7 +126,7 @@ func (o *outage) over(time.Time) {
 	}
 }
 
-func (o *outage) state() (since time.Time, err error) {
+func (o *outageTracker) state() (since time.Time, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.since, o.err

@@ -14,11 +14,11 @@ import (
 // replayAhead is how many journal objects are read at a time.
 const replayAhead = 16
 
-// follow calls fn for the journal objects from number n on, in order, as far as
-// there is no gap but those that beginnings of epochs leave.
-func (r *remote) follow(ctx context.Context, n uint64, fn func(record) error) error {
+// scanJournal calls fn for each journal object from n on, in order. It skips the gap after each fence, and stops at the
+// first missing object.
+func (r *bucketClient) scanJournal(ctx context.Context, n uint64, fn func(journalRecord) error) error {
 	for {
-		next, err := r.followRow(ctx, n, fn)
+		next, err := r.scanRun(ctx, n, fn)
 		if err != nil || next == 0 {
 			return err
 		}
@@ -26,9 +26,9 @@ func (r *remote) follow(ctx context.Context, n uint64, fn func(record) error) er
 	}
 }
 
-// followRow is follow as far as numbers are in a row. next is where they go on after a beginning; 0: they do not.
-func (r *remote) followRow(ctx context.Context, n uint64, fn func(record) error) (next uint64, err error) {
-	known, err := r.listed(ctx, n)
+// scanRun scans one run of consecutive objects. It returns the start of the next run, or 0 at the end of the journal.
+func (r *bucketClient) scanRun(ctx context.Context, n uint64, fn func(journalRecord) error) (next uint64, err error) {
+	known, err := r.firstUnlisted(ctx, n)
 	if err != nil {
 		return 0, err
 	}
@@ -36,10 +36,10 @@ func (r *remote) followRow(ctx context.Context, n uint64, fn func(record) error)
 	var reads sync.WaitGroup
 	defer reads.Wait()
 	defer cancel()
-	for flights := r.ahead(ctx, &reads, span(n, known)); ; n++ {
-		var rec record
+	for results := r.prefetch(ctx, &reads, numberRange(n, known)); ; n++ {
+		var rec journalRecord
 		var ok bool
-		if f, more := <-flights; more {
+		if f, more := <-results; more {
 			got := <-f
 			rec, ok, err = got.rec, got.ok, got.err
 		} else {
@@ -51,20 +51,20 @@ func (r *remote) followRow(ctx context.Context, n uint64, fn func(record) error)
 		if err := fn(rec); err != nil {
 			return 0, err
 		}
-		if rec.after() != n+1 {
-			return rec.after(), nil
+		if rec.nextNumber() != n+1 {
+			return rec.nextNumber(), nil
 		}
 	}
 }
 
-// listed is the first number from n on of which the store lists no object.
-func (r *remote) listed(ctx context.Context, n uint64) (uint64, error) {
+// firstUnlisted returns the first journal number from n on that a listing does not contain.
+func (r *bucketClient) firstUnlisted(ctx context.Context, n uint64) (uint64, error) {
 	after := ""
 	if n > 0 {
 		after = journalKey(n - 1)
 	}
 	err := r.List(ctx, prefixJournal, after, func(o object.Object) error {
-		if got, ok := parseJournal(o.Key); !ok || got != n {
+		if got, ok := parseJournalKey(o.Key); !ok || got != n {
 			return errGap
 		}
 		n++
@@ -78,80 +78,80 @@ func (r *remote) listed(ctx context.Context, n uint64) (uint64, error) {
 
 var errGap = errors.New("gap")
 
-// readAhead is an object on its way.
-type readAhead struct {
-	rec record
+type prefetchResult struct {
+	rec journalRecord
 	ok  bool
 	err error
 }
 
-// span is the numbers from..to-1.
-func span(from, to uint64) iter.Seq[uint64] {
+// numberRange iterates over [from, to).
+func numberRange(from, to uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for n := from; n < to && yield(n); n++ {
 		}
 	}
 }
 
-// ahead reads the objects of numbers, several at a time. What it starts ends with
-// ctx, and is in reads.
-func (r *remote) ahead(ctx context.Context, reads *sync.WaitGroup, numbers iter.Seq[uint64]) <-chan chan readAhead {
-	flights := make(chan chan readAhead, replayAhead)
+// prefetch reads journal objects concurrently and yields one result channel for each, in order. Its goroutines are
+// added to reads and stop with ctx.
+func (r *bucketClient) prefetch(ctx context.Context, reads *sync.WaitGroup, numbers iter.Seq[uint64]) <-chan chan prefetchResult {
+	results := make(chan chan prefetchResult, replayAhead)
 	reads.Go(func() {
-		defer close(flights)
+		defer close(results)
 		for n := range numbers {
-			f := make(chan readAhead, 1)
+			f := make(chan prefetchResult, 1)
 			select {
-			case flights <- f:
+			case results <- f:
 			case <-ctx.Done():
 				return
 			}
 			reads.Go(func() {
 				rec, ok, err := r.readJournal(ctx, n)
-				f <- readAhead{rec, ok, err}
+				f <- prefetchResult{rec, ok, err}
 			})
 		}
 	})
-	return flights
+	return results
 }
 
-// replay applies journal objects to tables that hold some of them.
-type replay struct {
+// replayer applies journal objects to tables that may already contain some of their batches. It applies each batch once
+// and rejects gaps.
+type replayer struct {
 	s interface {
 		Apply(c kv.Commit) error
 		Admit(ctx context.Context) error
 	}
 	// last is the newest batch that is applied.
 	last kv.Position
-	// epoch of the last object; 0: there was none.
+	// epoch is that of the last object, or 0 before the first.
 	epoch  uint64
 	fences []uint64
-	// batches are the newest ones applied, of at most limit bytes. limit 0: none.
+	// batches retains up to limit bytes of the newest applied batches.
 	batches []kv.Batch
 	sizes   []int64
 	bytes   int64
 	limit   int64
 }
 
-// take applies an object. Those of one writer follow the one that begins his
-// epoch, and epochs grow; most is the reader's own, or the largest there may be.
-func (r *replay) take(ctx context.Context, rec record, most uint64) error {
+// applyRecord applies one object. Fences must have increasing epochs, and batches must have the epoch of the last
+// fence. It returns fsapi.Fenced for an epoch above maxEpoch.
+func (r *replayer) applyRecord(ctx context.Context, rec journalRecord, maxEpoch uint64) error {
 	switch {
-	case rec.epoch > most:
-		return fsapi.Errorf(fsapi.Fenced, "kv: another writer has taken over, with epoch %d after %d", rec.epoch, most)
-	case rec.begins() && rec.epoch <= r.epoch, rec.kind == kindBatches && r.epoch != 0 && rec.epoch != r.epoch:
+	case rec.epoch > maxEpoch:
+		return fsapi.Errorf(fsapi.Fenced, "kv: another writer has taken over, with epoch %d after %d", rec.epoch, maxEpoch)
+	case rec.isFence() && rec.epoch <= r.epoch, rec.kind == kindBatches && r.epoch != 0 && rec.epoch != r.epoch:
 		return fsapi.Errorf(fsapi.Corrupt, "it is of epoch %d after objects of epoch %d", rec.epoch, r.epoch)
 	}
 	r.epoch = rec.epoch
-	if rec.begins() {
+	if rec.isFence() {
 		r.fences = append(r.fences, rec.number)
 		return nil
 	}
-	return r.apply(ctx, rec.plain)
+	return r.applyBatches(ctx, rec.plain)
 }
 
-// apply applies batches, but for those that are applied already.
-func (r *replay) apply(ctx context.Context, plain []byte) error {
+// applyBatches applies the encoded batches that follow r.last.
+func (r *replayer) applyBatches(ctx context.Context, plain []byte) error {
 	for len(plain) > 0 {
 		c, rest, err := kv.DecodeCommit(plain)
 		if err != nil {
@@ -172,15 +172,14 @@ func (r *replay) apply(ctx context.Context, plain []byte) error {
 			return err
 		}
 		r.last = kv.Position{Seq: c.Seq, Stamp: c.Stamp}
-		if err := r.keep(enc); err != nil {
+		if err := r.retainForTail(enc); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// keep remembers a batch for tails.
-func (r *replay) keep(enc []byte) error {
+func (r *replayer) retainForTail(enc []byte) error {
 	if r.limit == 0 {
 		return nil
 	}

@@ -11,55 +11,55 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// kind of an object. The numbers are stored.
-type kind uint8
+// objectKind is the type of an object. The numbers are stored.
+type objectKind uint8
 
 const (
-	kindHead     kind = 1
-	kindManifest kind = 2
-	kindBatches  kind = 3 // of the journal: batches
-	kindBegin    kind = 4 // of the journal: a new epoch begins, and goes on at the next number; older releases
-	kindTable    kind = 5
-	kindStart    kind = 6 // of the journal: a new epoch begins, and goes on leap numbers later
+	kindHead        objectKind = 1
+	kindManifest    objectKind = 2
+	kindBatches     objectKind = 3 // journal object with batches
+	kindLegacyFence objectKind = 4 // fence of older releases; its epoch continues at the next number
+	kindTable       objectKind = 5
+	kindFence       objectKind = 6 // journal object that starts an epoch, which continues epochGap numbers later
 )
 
-// version is that of an object that is written now.
-func (k kind) version() uint16 {
+// version returns the format version that this release writes for k.
+func (k objectKind) version() uint16 {
 	if k == kindHead {
-		return headLeaps
+		return headVersion
 	}
 	return version
 }
 
-// Layout of an object; FORMAT.md says what each part is.
+// Object layout: see FORMAT.md.
 const (
-	magic     = "STRKBUCK"
-	version   = 1
-	headLeaps = 2 // version of a head since epochs leave out numbers: releases that do not know of that must not take over
-	headerLen = 64
-	offKind   = 10
-	offEpoch  = 12
-	offNumber = 20
-	offSize   = 28
-	offSalt   = 36
-	offCRC    = 60
-	saltLen   = offCRC - offSalt
-	tagLen    = 16
+	magic       = "STRKBUCK"
+	version     = 1
+	headVersion = 2 // keeps releases that do not know epochGap from taking over
+	headerLen   = 64
+	offKind     = 10
+	offEpoch    = 12
+	offNumber   = 20
+	offSize     = 28
+	offSalt     = 36
+	offCRC      = 60
+	saltLen     = offCRC - offSalt
+	tagLen      = 16
 )
 
-// Bounds of what is sealed, in bytes: of an object read whole, before it was
-// compressed, and of a page of a table.
+// Plaintext sizes in bytes: the limit for objects other than tables, and the size of a table page.
 const (
 	maxPlain = 512 << 20
 	pageLen  = 64 << 10
 )
 
-// salt is drawn anew for each object: it makes its key, and its name unique.
+// salt is random for each object. It derives the object's encryption key, so nonces are never reused, and makes its
+// name unique.
 type salt [saltLen]byte
 
-// header is the head of an object, in clear but authenticated.
+// header starts every object. It is authenticated but not encrypted.
 type header struct {
-	kind   kind
+	kind   objectKind
 	epoch  uint64
 	number uint64 // of a journal object or manifest; 0 for others
 	size   int64  // of the plaintext in bytes, before it was compressed
@@ -82,13 +82,12 @@ func (h *header) encode() []byte {
 	return b
 }
 
-// decodeHeader reads a header. fsapi.Corrupt, or NotSupported where a newer
-// release wrote it.
+// decodeHeader returns fsapi.Corrupt for an invalid header, and fsapi.NotSupported for one that a newer release wrote.
 func decodeHeader(b []byte) (h header, err error) {
 	le := binary.LittleEndian
 	newest := version
 	if len(b) >= headerLen {
-		newest = int(kind(b[offKind]).version())
+		newest = int(objectKind(b[offKind]).version())
 	}
 	switch {
 	case len(b) < headerLen || string(b[:len(magic)]) != magic:
@@ -98,7 +97,7 @@ func decodeHeader(b []byte) (h header, err error) {
 	case le.Uint16(b[len(magic):]) < version || int(le.Uint16(b[len(magic):])) > newest:
 		return h, fsapi.Errorf(fsapi.NotSupported, "it has version %d, this program knows version %d: use a newer release", le.Uint16(b[len(magic):]), newest)
 	}
-	h.kind = kind(b[offKind])
+	h.kind = objectKind(b[offKind])
 	h.epoch = le.Uint64(b[offEpoch:])
 	h.number = le.Uint64(b[offNumber:])
 	h.size = int64(le.Uint64(b[offSize:]))
@@ -114,14 +113,14 @@ func (h *header) aead(key []byte) cipher.AEAD {
 	return sealed.Cipher(key, h.salt[:], "strake bucket v1")
 }
 
-// nonce of a page, or of the one body that an object has: page 0.
+// nonce returns a page's nonce. Objects other than tables use that of page 0.
 func nonce(page int64) []byte {
 	n := make([]byte, 12)
 	binary.BigEndian.PutUint64(n[4:], uint64(page))
 	return n
 }
 
-// seal makes the bytes of an object that is read whole. It sets h.size.
+// seal compresses and encrypts an object other than a table. It sets h.size.
 func seal(key []byte, h header, plain []byte) []byte {
 	h.size = int64(len(plain))
 	head := h.encode()
@@ -130,7 +129,7 @@ func seal(key []byte, h header, plain []byte) []byte {
 	return h.aead(key).Seal(out, nonce(0), packed, head)
 }
 
-// unseal verifies an object that is read whole.
+// unseal authenticates, decrypts and decompresses the output of seal.
 func unseal(key, b []byte) (h header, plain []byte, err error) {
 	if h, err = decodeHeader(b); err != nil {
 		return h, nil, err
@@ -151,10 +150,9 @@ func unseal(key, b []byte) (h header, plain []byte, err error) {
 	return h, plain, nil
 }
 
-// stored is the size of a table of n bytes as an object, and where page p of it
-// begins.
-func stored(n int64) int64 { return headerLen + n + pages(n)*tagLen }
+// sealedSize returns the object size of a table of n bytes.
+func sealedSize(n int64) int64 { return headerLen + n + pageCount(n)*tagLen }
 
-func pages(n int64) int64 { return (n + pageLen - 1) / pageLen }
+func pageCount(n int64) int64 { return (n + pageLen - 1) / pageLen }
 
-func pageAt(p int64) int64 { return headerLen + p*(pageLen+tagLen) }
+func pageOffset(p int64) int64 { return headerLen + p*(pageLen+tagLen) }

@@ -8,31 +8,29 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 )
 
-// Status is what people want to know of an engine.
+// Status describes an engine for operators.
 type Status struct {
 	Store    string // URL
 	Holder   string
 	Epoch    uint64
 	Manifest uint64 // number of the newest checkpoint; 0: none yet
-	Tables   int    // in it
-	// Pending is bytes of batches that are not in the bucket yet, Journal those
-	// in it since the newest checkpoint.
+	Tables   int    // in that checkpoint
+	// Pending is the size in bytes of the batches awaiting upload, and Journal that of the journal since the last checkpoint.
 	Pending, Journal int64
-	// Down is since when the store does not take what is written; zero: it does.
-	// Err is why.
+	// Down is when writes to the bucket began to fail, or zero. Err is the last such error.
 	Down time.Time
 	Err  error
-	// Cached is bytes of tables on the local disk.
+	// Cached is the size of the disk cache in bytes.
 	Cached   int64
 	Requests object.Requests
 }
 
-// Status does no I/O and waits for nothing.
+// Status returns the engine's status without doing I/O.
 func (e *Engine) Status() Status {
 	s := e.s
 	st := Status{Store: s.remote.Info().URL, Holder: s.o.Holder, Epoch: s.journal.epoch, Pending: s.queue.size(), Journal: s.journal.size(), Requests: s.remote.Requests()}
 	st.Down, st.Err = s.remote.outage.state()
-	c := s.chain.counts.Load()
+	c := s.chain.summary.Load()
 	st.Manifest, st.Tables = c.number, c.tables
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
@@ -40,14 +38,13 @@ func (e *Engine) Status() Status {
 	return st
 }
 
-// Outage is why the bucket does not take what is written now; nil: it does.
+// Outage returns the error with which writes to the bucket currently fail, or nil.
 func (e *Engine) Outage() error {
 	_, err := e.s.remote.outage.state()
 	return err
 }
 
-// Stats implements kv.Engine. Failure is set as soon as it is known, also of an
-// engine that nobody writes to.
+// Stats implements kv.Engine. Failure also reports that an idle engine has been fenced.
 func (e *Engine) Stats() kv.Stats {
 	st := e.Engine.Stats()
 	if st.Failure == nil {
@@ -56,12 +53,11 @@ func (e *Engine) Stats() kv.Stats {
 	return st
 }
 
-// Checkpoint puts everything that is in the journal into tables in the bucket now,
-// so that the next start has nothing to replay.
+// Checkpoint writes a checkpoint now, so that the next start has nothing to replay.
 func (e *Engine) Checkpoint(ctx context.Context) error { return e.s.checkpoint(ctx) }
 
-// CheckFence asks the bucket, with one request, whether another writer has taken
-// over: fsapi.Fenced. Nil: nobody had when it was called. Concurrent.
+// CheckFence returns fsapi.Fenced if another writer took over before the call. It makes one request and is safe for
+// concurrent use.
 func (e *Engine) CheckFence(ctx context.Context) error {
 	if err := e.s.failure(); err != nil {
 		return err

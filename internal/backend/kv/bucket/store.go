@@ -13,61 +13,62 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// store is kv.Store: tables, with the journal and the checkpoints in the bucket.
+// store implements kv.Store. Apply writes a batch to local tables and queues it, and Sync uploads the queue to the
+// journal. Once fenced, the store never writes again.
 type store struct {
 	*pebble.Tables
 	o      Options
-	remote *remote
-	cache  *cache
-	tier   *tier
+	remote *bucketClient
+	cache  *pageCache
+	tier   *tieredFS
 	log    *slog.Logger
 
-	ctx        context.Context // ends when Close has waited long enough
-	cancel     context.CancelFunc
-	background sync.WaitGroup
-	bg         context.Context // of the background, within ctx
-	stop       context.CancelFunc
-	wake       chan struct{} // there may be enough for a checkpoint
-	spill      chan struct{} // there is enough in the queue for the journal, whoever syncs
-	unlock     func() error
-	lease      *leased // nil: the store keeps conditions
+	ctx            context.Context // ends with Close, or after Options.CloseWait
+	cancel         context.CancelFunc
+	background     sync.WaitGroup
+	backgroundCtx  context.Context // a child of ctx
+	stopBackground context.CancelFunc
+	checkpointDue  chan struct{} // wakes runCheckpoints
+	uploadDue      chan struct{} // wakes runUploads
+	unlock         func() error
+	lease          *leasedStore // nil if the bucket has conditional writes
 
 	failed atomic.Pointer[error] // another writer took over, or the bucket is corrupt
 
-	applying sync.Mutex // held while a batch is applied, until it is in the queue
-	queue    queue
-	journal  journal
-	chain    chain
+	applyMu sync.Mutex // held while a batch is applied, until it is in the queue
+	queue   uploadQueue
+	journal journal
+	chain   manifestChain
 
-	lastClaim atomic.Int64 // Unix nanoseconds of the last write that only the lawful writer can make
+	lastOwnershipProof atomic.Int64 // Unix nanoseconds; see recordOwnership
 }
 
 var _ kv.Store = (*store)(nil)
 
-// queue holds batches that are applied but not in the bucket.
-type queue struct {
-	mu     sync.Mutex
-	pieces []piece       // guarded by mu
-	bytes  int64         // of pieces, and of the one on its way; guarded by mu
-	room   chan struct{} // closed when there are fewer bytes; nil while nobody waits; guarded by mu
+// uploadQueue holds batches that are applied but not yet durable.
+type uploadQueue struct {
+	mu       sync.Mutex
+	payloads []journalPayload // guarded by mu
+	bytes    int64            // of payloads and of uploads in flight; guarded by mu
+	drained  chan struct{}    // closed when bytes falls; nil without waiters; guarded by mu
 }
 
-// piece is what becomes one journal object.
-type piece struct {
+// journalPayload is the content of one journal object.
+type journalPayload struct {
 	data []byte // encoded batches
 	last kv.Position
 }
 
-// add says how many bytes there are now.
-func (q *queue) add(c kv.Commit, objectBytes int64) int64 {
+// add queues c and returns the queue's new size in bytes.
+func (q *uploadQueue) add(c kv.Commit, objectBytes int64) int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := len(q.pieces)
-	if n == 0 || int64(len(q.pieces[n-1].data)+len(c.Ops)) > objectBytes {
-		q.pieces = append(q.pieces, piece{})
+	n := len(q.payloads)
+	if n == 0 || int64(len(q.payloads[n-1].data)+len(c.Ops)) > objectBytes {
+		q.payloads = append(q.payloads, journalPayload{})
 		n++
 	}
-	p := &q.pieces[n-1]
+	p := &q.payloads[n-1]
 	before := len(p.data)
 	p.data = kv.AppendCommit(p.data, c)
 	p.last = kv.Position{Seq: c.Seq, Stamp: c.Stamp}
@@ -75,49 +76,49 @@ func (q *queue) add(c kv.Commit, objectBytes int64) int64 {
 	return q.bytes
 }
 
-// take is the oldest piece; ok is false where there is none.
-func (q *queue) take() (p piece, ok bool) {
+// pop removes the oldest payload, if any. Its bytes count until release.
+func (q *uploadQueue) pop() (p journalPayload, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.pieces) == 0 {
+	if len(q.payloads) == 0 {
 		return p, false
 	}
-	p = q.pieces[0]
-	q.pieces[0] = piece{}
-	q.pieces = q.pieces[1:]
+	p = q.payloads[0]
+	q.payloads[0] = journalPayload{}
+	q.payloads = q.payloads[1:]
 	return p, true
 }
 
-func (q *queue) done(n int64) {
+func (q *uploadQueue) release(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.bytes -= n
-	if q.room != nil {
-		close(q.room)
-		q.room = nil
+	if q.drained != nil {
+		close(q.drained)
+		q.drained = nil
 	}
 }
 
-// full is a channel to wait on, or nil where there is room.
-func (q *queue) full(limit int64) <-chan struct{} {
+// waitIfFull returns a channel to wait on, or nil if the queue is below limit.
+func (q *uploadQueue) waitIfFull(limit int64) <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.bytes < limit {
 		return nil
 	}
-	if q.room == nil {
-		q.room = make(chan struct{})
+	if q.drained == nil {
+		q.drained = make(chan struct{})
 	}
-	return q.room
+	return q.drained
 }
 
-func (q *queue) size() int64 {
+func (q *uploadQueue) size() int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.bytes
 }
 
-// failure is why this store never writes again, or nil.
+// failure returns the error that permanently stopped writes, or nil.
 func (s *store) failure() error {
 	if p := s.failed.Load(); p != nil {
 		return *p
@@ -125,11 +126,11 @@ func (s *store) failure() error {
 	return nil
 }
 
-// fail ends writing, with its first error, and returns that.
+// fail permanently stops writes and returns the first error passed to it.
 func (s *store) fail(err error) error {
 	if s.failed.CompareAndSwap(nil, &err) {
 		s.log.Error("metadata in the bucket: this process no longer writes", "store", s.remote.Info().URL, "err", err)
-		s.queue.done(0) // who waits for room learns it from Apply
+		s.queue.release(0) // wake Admit, which returns the error
 	}
 	return *s.failed.Load()
 }
@@ -139,80 +140,79 @@ func (s *store) Apply(c kv.Commit) error {
 	if err := s.failure(); err != nil {
 		return err
 	}
-	pending, err := s.apply(c)
+	pending, err := s.applyAndQueue(c)
 	if err != nil {
 		return err
 	}
 	if pending >= min(s.o.ObjectBytes, s.o.PendingBytes) {
 		select {
-		case s.spill <- struct{}{}:
+		case s.uploadDue <- struct{}{}:
 		default:
 		}
 	}
 	return nil
 }
 
-// apply says how many bytes are in the queue then.
-func (s *store) apply(c kv.Commit) (pending int64, err error) {
-	s.applying.Lock()
-	defer s.applying.Unlock()
+// applyAndQueue returns the queue's new size in bytes.
+func (s *store) applyAndQueue(c kv.Commit) (pending int64, err error) {
+	s.applyMu.Lock()
+	defer s.applyMu.Unlock()
 	if err := s.Tables.Apply(c); err != nil {
 		return 0, err
 	}
 	return s.queue.add(c, s.o.ObjectBytes), nil
 }
 
-// drainAll puts what is applied into the journal.
-func (s *store) drainAll(ctx context.Context) error {
-	s.applying.Lock() // a batch that is in the tables is in the queue, too
+// uploadApplied makes every applied batch durable.
+func (s *store) uploadApplied(ctx context.Context) error {
+	s.applyMu.Lock() // ensures that the last applied batch is queued
 	seq := s.Applied()
-	s.applying.Unlock()
-	return s.drain(ctx, seq)
+	s.applyMu.Unlock()
+	return s.uploadThrough(ctx, seq)
 }
 
-// spills brings what is enough for an object into the journal, though nobody waits
-// for it, until the end.
-func (s *store) spills() {
+// runUploads uploads the queue whenever it fills a journal object, even without a Sync.
+func (s *store) runUploads() {
 	for {
 		select {
-		case <-s.spill:
-			if err := s.drainAll(s.bg); err != nil && s.failure() != nil {
+		case <-s.uploadDue:
+			if err := s.uploadApplied(s.backgroundCtx); err != nil && s.failure() != nil {
 				return
 			}
-		case <-s.bg.Done():
+		case <-s.backgroundCtx.Done():
 			return
 		}
 	}
 }
 
-// Admit implements kv.Store. A store that failed admits nothing: what a writer that
-// was replaced reads may be gone, and says less than that it was.
+// Admit implements kv.Store. It rejects a fenced writer before the transaction reads, because a read of a deleted table
+// would give a less helpful error.
 func (s *store) Admit(ctx context.Context) error {
 	for {
 		if err := s.failure(); err != nil {
 			return err
 		}
-		room := s.queue.full(s.o.PendingBytes)
-		if room == nil {
+		drained := s.queue.waitIfFull(s.o.PendingBytes)
+		if drained == nil {
 			break
 		}
 		select {
-		case <-room:
+		case <-drained:
 		case <-s.ctx.Done():
 			return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 		case <-ctx.Done():
-			return s.interrupted(ctx)
+			return s.errInterrupted(ctx)
 		}
 	}
 	return s.Tables.Admit(ctx)
 }
 
-func (s *store) interrupted(ctx context.Context) error {
+func (s *store) errInterrupted(ctx context.Context) error {
 	since, err := s.remote.outage.state()
 	if err == nil {
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for %s: %w", s.remote.Info().URL, context.Cause(ctx))
 	}
-	return fsapi.Errorf(fsapi.Interrupted, "kv: %s takes no writes since %s: %w (%v)",
+	return fsapi.Errorf(fsapi.Interrupted, "kv: %s has rejected writes since %s: %w (%v)",
 		s.remote.Info().URL, since.Format(time.RFC3339), context.Cause(ctx), err)
 }
 
@@ -224,54 +224,53 @@ func (s *store) Stats() kv.Stats {
 }
 
 // Sync implements kv.Store: everything in the queue goes to the journal.
-func (s *store) Sync() error { return s.drainAll(s.ctx) }
+func (s *store) Sync() error { return s.uploadApplied(s.ctx) }
 
 // Close implements kv.Store. The engine has synced before, unless it failed.
 func (s *store) Close() error {
-	s.stop()
+	s.stopBackground()
 	s.background.Wait()
 	if s.failure() == nil && s.ctx.Err() == nil {
-		s.lastCheckpoint()
+		s.checkpointOnClose()
 	}
 	s.cancel()
-	return s.shut()
+	return s.releaseResources()
 }
 
-// chain is the head, and the manifest it names.
-type chain struct {
-	mu      sync.Mutex     // held during a checkpoint
-	version object.Version // guarded by mu
-	head    head           // guarded by mu
-	now     manifest       // guarded by mu
-	unsure  *attempt       // a head that may count, or may yet; guarded by mu
-	orphans bool           // objects of earlier writers were looked for; guarded by mu
-	untidy  bool           // garbage could not be removed the last time; guarded by mu
+// manifestChain is the writer's copy of the head and the current manifest.
+type manifestChain struct {
+	mu            sync.Mutex      // held during a checkpoint
+	version       object.Version  // guarded by mu
+	head          head            // guarded by mu
+	current       manifest        // guarded by mu
+	pendingHead   *conditionalPut // a head write with unknown outcome; guarded by mu
+	orphansMarked bool            // guarded by mu
+	gcFailed      bool            // the last garbage collection failed; guarded by mu
 
-	counts atomic.Pointer[counted] // of now, for reading without mu
+	summary atomic.Pointer[manifestSummary] // of current, readable without mu
 }
 
-// counted is what Status says of a manifest.
-type counted struct {
+// manifestSummary is the part of a manifest that Status reports.
+type manifestSummary struct {
 	number uint64
 	tables int
 }
 
-// count makes m the manifest that counts. REQUIRES: mu held.
-func (c *chain) count(m manifest) {
-	c.now = m
-	c.counts.Store(&counted{m.number, len(m.tables)})
+// setCurrent REQUIRES: mu held.
+func (c *manifestChain) setCurrent(m manifest) {
+	c.current = m
+	c.summary.Store(&manifestSummary{m.number, len(m.tables)})
 }
 
-// attempt is an object on its way: until it is known what became of it, nothing
-// else takes its place.
-type attempt struct {
+// conditionalPut is a write of the head or of a journal object. It is repeated with the same bytes until its outcome is known.
+type conditionalPut struct {
 	key  string
 	body []byte
 	cond object.Condition
 
-	head     head      // of a head
-	manifest *manifest // of a head: what it names; nil where that does not change
-	piece    piece     // of a journal object
+	head     head           // head writes only
+	manifest *manifest      // head writes only; nil if the manifest is unchanged
+	payload  journalPayload // journal writes only
 
-	sent, there bool // of a journal object: it is on its way, or there; guarded by journal.mu
+	sent, stored bool // journal writes only; guarded by journal.mu
 }

@@ -12,37 +12,37 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tier is Pebble's directory: small files are in memory, for they are in each
-// manifest, and Pebble does not survive a disk that takes them no more; new tables are
-// on the local disk, other tables in the bucket, of which pages are cached.
+// tieredFS is the file system below Pebble. New tables are on the local disk until a checkpoint uploads them, and are
+// then read through the page cache. Metadata files are in memory, because every manifest includes them and Pebble
+// cannot survive a failure to write them.
 //
-// Locks: mu, then table.mu.
-type tier struct {
-	vfs.FS // of small files
+// Lock order: mu, table.mu.
+type tieredFS struct {
+	vfs.FS // in memory, for metadata files
 	disk   vfs.FS
-	cache  *cache
+	cache  *pageCache
 
 	mu     sync.Mutex
 	tables map[string]*table // by base name; guarded by mu
-	linked []*table          // what a checkpoint has linked so far; guarded by mu
+	linked []*table          // pinned by the checkpoint in progress; guarded by mu
 }
 
-var _ vfs.FS = (*tier)(nil)
+var _ vfs.FS = (*tieredFS)(nil)
 
-func newTier(small, disk vfs.FS, c *cache, entries []tableEntry) *tier {
-	f := &tier{FS: small, disk: disk, cache: c, tables: map[string]*table{}}
+func newTieredFS(small, disk vfs.FS, c *pageCache, entries []tableEntry) *tieredFS {
+	f := &tieredFS{FS: small, disk: disk, cache: c, tables: map[string]*table{}}
 	for _, e := range entries {
-		f.tables[e.name] = &table{name: e.name, size: e.size, remote: c.open(e.ref, e.size)}
+		f.tables[e.name] = &table{name: e.name, size: e.size, remote: c.openTable(e.ref, e.size)}
 	}
 	return f
 }
 
-// isTable says of a name whether it is one of those that are kept in the bucket.
+// isTable reports whether name is a file that is uploaded as its own object.
 func isTable(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
 
-func (f *tier) find(name string) *table {
+func (f *tieredFS) findTable(name string) *table {
 	if !isTable(name) {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (f *tier) find(name string) *table {
 }
 
 // Create implements vfs.FS.
-func (f *tier) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (f *tieredFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if !isTable(name) {
 		return f.FS.Create(name, c)
 	}
@@ -64,24 +64,23 @@ func (f *tier) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f.mu.Lock()
 	f.tables[t.name] = t
 	f.mu.Unlock()
-	return &newTable{File: file, t: t}, nil
+	return &tableWriter{File: file, t: t}, nil
 }
 
 // Open implements vfs.FS.
-func (f *tier) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (f *tieredFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if !isTable(name) {
 		return f.FS.Open(name, opts...)
 	}
-	t := f.find(name)
+	t := f.findTable(name)
 	if t == nil {
 		return nil, &os.PathError{Op: "open", Path: name, Err: os.ErrNotExist}
 	}
 	return tableFile{t: t}, nil
 }
 
-// Remove implements vfs.FS. The object of a table stays: what it is good for is
-// decided with the next manifest.
-func (f *tier) Remove(name string) error {
+// Remove implements vfs.FS. A table's object is left to garbage collection.
+func (f *tieredFS) Remove(name string) error {
 	if !isTable(name) {
 		return f.FS.Remove(name)
 	}
@@ -95,8 +94,8 @@ func (f *tier) Remove(name string) error {
 	return t.remove()
 }
 
-// Link implements vfs.FS: a checkpoint takes a table.
-func (f *tier) Link(from, to string) error {
+// Link implements vfs.FS. Only checkpoints link tables, so it pins the table instead.
+func (f *tieredFS) Link(from, to string) error {
 	if !isTable(from) {
 		return f.FS.Link(from, to)
 	}
@@ -111,8 +110,8 @@ func (f *tier) Link(from, to string) error {
 	return nil
 }
 
-// take returns what was linked, which the caller unpins.
-func (f *tier) take() []*table {
+// takeLinked returns and clears the linked tables. The caller must unpin them.
+func (f *tieredFS) takeLinked() []*table {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	linked := f.linked
@@ -121,7 +120,7 @@ func (f *tier) take() []*table {
 }
 
 // List implements vfs.FS.
-func (f *tier) List(dir string) ([]string, error) {
+func (f *tieredFS) List(dir string) ([]string, error) {
 	names, err := f.FS.List(dir)
 	if err != nil {
 		return nil, err
@@ -141,11 +140,11 @@ func (f *tier) List(dir string) ([]string, error) {
 }
 
 // Stat implements vfs.FS.
-func (f *tier) Stat(name string) (vfs.FileInfo, error) {
+func (f *tieredFS) Stat(name string) (vfs.FileInfo, error) {
 	if !isTable(name) {
 		return f.FS.Stat(name)
 	}
-	t := f.find(name)
+	t := f.findTable(name)
 	if t == nil {
 		return nil, &os.PathError{Op: "stat", Path: name, Err: os.ErrNotExist}
 	}
@@ -153,10 +152,10 @@ func (f *tier) Stat(name string) (vfs.FileInfo, error) {
 }
 
 // Unwrap implements vfs.FS.
-func (f *tier) Unwrap() vfs.FS { return f.FS }
+func (f *tieredFS) Unwrap() vfs.FS { return f.FS }
 
-// close lets go of files.
-func (f *tier) close() error {
+// close closes the local table files.
+func (f *tieredFS) close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var errs []error
@@ -166,22 +165,23 @@ func (f *tier) close() error {
 	return errors.Join(errs...)
 }
 
-// table is one of Pebble's tables: bytes that do not change.
+// table is an immutable Pebble table, local or uploaded. It stays readable until Pebble has removed it and no
+// checkpoint pins it.
 type table struct {
 	name string
-	path string // of the local file, where there is one
+	path string // of the local file, if any
 	fs   vfs.FS // of path
 
-	mu     sync.RWMutex
-	size   int64        // bytes; 0 while it is written; guarded by mu
-	plain  vfs.File     // the local file, for reading; nil: there is none; guarded by mu
-	remote *remoteTable // nil: not in the bucket yet; guarded by mu
-	pins   int          // checkpoints that need it; guarded by mu
-	gone   bool         // Pebble removed it; guarded by mu
+	mu      sync.RWMutex
+	size    int64        // bytes; 0 while it is written; guarded by mu
+	local   vfs.File     // open for reading, or nil; guarded by mu
+	remote  *remoteTable // nil: not in the bucket yet; guarded by mu
+	pins    int          // checkpoints that need it; guarded by mu
+	removed bool         // Pebble removed it; guarded by mu
 }
 
-// finish makes a table that was written readable.
-func (t *table) finish() error {
+// openLocal opens a completely written table for reading.
+func (t *table) openLocal() error {
 	f, err := t.fs.Open(t.path, vfs.RandomReadsOption)
 	if err != nil {
 		return err
@@ -192,15 +192,15 @@ func (t *table) finish() error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.plain, t.size = f, fi.Size()
+	t.local, t.size = f, fi.Size()
 	return nil
 }
 
 func (t *table) readAt(p []byte, off int64) (int, error) {
 	t.mu.RLock()
-	if t.plain != nil {
+	if t.local != nil {
 		defer t.mu.RUnlock()
-		return t.plain.ReadAt(p, off)
+		return t.local.ReadAt(p, off)
 	}
 	r := t.remote
 	t.mu.RUnlock()
@@ -210,19 +210,19 @@ func (t *table) readAt(p []byte, off int64) (int, error) {
 	return r.readAt(p, off)
 }
 
-// uploaded notes the object that holds the table, and drops the local file.
-func (t *table) uploaded(r *remoteTable) error {
+// switchToRemote directs reads to the uploaded object and removes the local file.
+func (t *table) switchToRemote(r *remoteTable) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.remote = r
-	if t.gone { // the rest is done by unpin
+	if t.removed { // unpin will clean up
 		return nil
 	}
-	return t.dropLocked()
+	return t.removeLocalLocked()
 }
 
-// object is where the table is in the bucket; ok is false where it is not.
-func (t *table) object() (e tableEntry, ok bool) {
+// manifestEntry returns false if the table has not been uploaded.
+func (t *table) manifestEntry() (e tableEntry, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if t.remote == nil {
@@ -231,13 +231,13 @@ func (t *table) object() (e tableEntry, ok bool) {
 	return tableEntry{t.name, t.size, t.remote.ref}, true
 }
 
-// dropLocked removes the local file. REQUIRES: mu held.
-func (t *table) dropLocked() error {
-	if t.plain == nil {
+// removeLocalLocked removes the local file. REQUIRES: mu held.
+func (t *table) removeLocalLocked() error {
+	if t.local == nil {
 		return nil
 	}
-	err := t.plain.Close()
-	t.plain = nil
+	err := t.local.Close()
+	t.local = nil
 	return errors.Join(err, t.fs.Remove(t.path))
 }
 
@@ -257,31 +257,31 @@ func (t *table) unpin() error {
 func (t *table) remove() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.gone = true
+	t.removed = true
 	return t.freeLocked()
 }
 
-// freeLocked drops the bytes that nobody needs. REQUIRES: mu held.
+// freeLocked deletes the local file and cached pages if the table is removed and unpinned. REQUIRES: mu held.
 func (t *table) freeLocked() error {
-	if !t.gone || t.pins > 0 {
+	if !t.removed || t.pins > 0 {
 		return nil
 	}
 	if t.remote != nil {
-		t.remote.forget()
+		t.remote.evict()
 	}
-	if t.plain == nil && t.remote == nil { // not finished
+	if t.local == nil && t.remote == nil { // never completely written
 		return t.fs.Remove(t.path)
 	}
-	return t.dropLocked()
+	return t.removeLocalLocked()
 }
 
 func (t *table) close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.plain == nil {
+	if t.local == nil {
 		return nil
 	}
-	return t.plain.Close()
+	return t.local.Close()
 }
 
 func (t *table) info() (vfs.FileInfo, error) {
@@ -290,18 +290,18 @@ func (t *table) info() (vfs.FileInfo, error) {
 	return tableInfo{t.name, t.size}, nil
 }
 
-// newTable is a table being written.
-type newTable struct {
+// tableWriter is a table being written.
+type tableWriter struct {
 	vfs.File
 	t *table
 }
 
 // Close implements vfs.File.
-func (f *newTable) Close() error { return errors.Join(f.File.Close(), f.t.finish()) }
+func (f *tableWriter) Close() error { return errors.Join(f.File.Close(), f.t.openLocal()) }
 
 // tableFile is a table open for reading.
 type tableFile struct {
-	vfs.File // nil: a table is neither written nor read from a position
+	vfs.File // nil: Pebble only reads tables at offsets
 	t        *table
 }
 
@@ -325,7 +325,7 @@ func (f tableFile) ReadAt(p []byte, off int64) (int, error) {
 // Stat implements vfs.File.
 func (f tableFile) Stat() (vfs.FileInfo, error) { return f.t.info() }
 
-// Prefetch implements vfs.File; reads in sequence fetch more at a time.
+// Prefetch implements vfs.File. remoteTable does its own read-ahead.
 func (f tableFile) Prefetch(int64, int64) error { return nil }
 
 // Fd implements vfs.File.
@@ -334,7 +334,7 @@ func (f tableFile) Fd() uintptr { return vfs.InvalidFd }
 // Sync implements vfs.File.
 func (f tableFile) Sync() error { return nil }
 
-// tableInfo is what Stat says of a table.
+// tableInfo implements vfs.FileInfo.
 type tableInfo struct {
 	name string
 	size int64

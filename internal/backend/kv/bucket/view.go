@@ -12,42 +12,41 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// generation is the tables of one manifest with the journal applied to them, open
-// until nobody reads them.
+// generation is a Pebble instance on one manifest's tables, with the later journal applied.
 type generation struct {
 	tables   *pebble.Tables
-	tier     *tier
-	manifest ref
+	tier     *tieredFS
+	manifest objectRef
 	dir      string
 	fs       osfs.FS
-	refs     int // guarded by views.mu
+	refs     int // guarded by generationStore.mu
 }
 
-// views is kv.Store for a follower: of its generations the newest is read and
-// written; earlier ones close with their last reader.
-type views struct {
+// generationStore is a follower's kv.Store. New readers and batches use the current generation. A replaced generation
+// stays open until its last reader closes.
+type generationStore struct {
 	mu  sync.Mutex
 	cur *generation // guarded by mu
-	err error       // of closing earlier ones; guarded by mu
+	err error       // from closing generations; guarded by mu
 }
 
-var _ kv.Store = (*views)(nil)
+var _ kv.Store = (*generationStore)(nil)
 
-func (v *views) current() *generation {
+func (v *generationStore) current() *generation {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.cur
 }
 
 // acquire keeps the newest generation open until release.
-func (v *views) acquire() *generation {
+func (v *generationStore) acquire() *generation {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.cur.refs++
 	return v.cur
 }
 
-func (v *views) release(g *generation) {
+func (v *generationStore) release(g *generation) {
 	v.mu.Lock()
 	g.refs--
 	last := g.refs == 0
@@ -61,8 +60,8 @@ func (v *views) release(g *generation) {
 	v.err = errors.Join(v.err, err)
 }
 
-// replace makes g the newest generation. It holds one reference for that.
-func (v *views) replace(g *generation) {
+// replace makes g the current generation, which holds one reference.
+func (v *generationStore) replace(g *generation) {
 	g.refs = 1
 	v.mu.Lock()
 	old := v.cur
@@ -79,53 +78,53 @@ func (g *generation) close() error {
 }
 
 // Apply implements kv.Store.
-func (v *views) Apply(c kv.Commit) error { return v.current().tables.Apply(c) }
+func (v *generationStore) Apply(c kv.Commit) error { return v.current().tables.Apply(c) }
 
 // Admit implements kv.Store.
-func (v *views) Admit(ctx context.Context) error { return v.current().tables.Admit(ctx) }
+func (v *generationStore) Admit(ctx context.Context) error { return v.current().tables.Admit(ctx) }
 
 // Sync implements kv.Store.
-func (v *views) Sync() error { return nil }
+func (v *generationStore) Sync() error { return nil }
 
 // Stats implements kv.Store.
-func (v *views) Stats() kv.Stats {
+func (v *generationStore) Stats() kv.Stats {
 	g := v.acquire()
 	defer v.release(g)
 	return g.tables.Stats()
 }
 
 // NewReader implements kv.Store.
-func (v *views) NewReader() (kv.StoreReader, error) {
+func (v *generationStore) NewReader() (kv.StoreReader, error) {
 	g := v.acquire()
 	r, err := g.tables.NewReader()
 	if err != nil {
 		v.release(g)
 		return nil, err
 	}
-	return &viewReader{StoreReader: r, v: v, g: g}, nil
+	return &generationReader{StoreReader: r, v: v, g: g}, nil
 }
 
 // Close implements kv.Store.
-func (v *views) Close() error {
+func (v *generationStore) Close() error {
 	v.release(v.current())
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.err
 }
 
-// viewReader lets go of its generation.
-type viewReader struct {
+// generationReader releases its generation on Close.
+type generationReader struct {
 	kv.StoreReader
-	v *views
+	v *generationStore
 	g *generation
 }
 
 // Close implements kv.StoreReader.
-func (r *viewReader) Close() error {
+func (r *generationReader) Close() error {
 	err := r.StoreReader.Close()
 	r.v.release(r.g)
 	return err
 }
 
-// generationDir is a directory for the n-th generation of a follower.
+// generationDir returns the directory of a follower's nth generation.
 func generationDir(dir string, n int) string { return fmt.Sprintf("%s/view-%d", dir, n) }

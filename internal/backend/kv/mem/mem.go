@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// Options of an engine. The zero value is usable.
+// Options configures an engine. The zero value is usable.
 type Options struct {
 	// Clock stamps batches; nil is clock.Real.
 	Clock clock.Clock
@@ -27,7 +27,7 @@ type Options struct {
 	TailBytes int64
 }
 
-// Open makes an empty engine.
+// Open returns an empty engine.
 func Open(o Options) (kv.Engine, error) {
 	return kv.NewEngine(&store{seed: maphash.MakeSeed()}, kv.Config{Clock: o.Clock, Rand: o.Rand, TailBytes: o.TailBytes})
 }
@@ -35,7 +35,7 @@ func Open(o Options) (kv.Engine, error) {
 // node is a map of keys to values.
 type node = treap.Node[[]byte]
 
-// store is the root of the newest tree. Trees are immutable.
+// store implements kv.Store with immutable trees. Apply swaps the root atomically, so readers never see part of a batch.
 type store struct {
 	seed maphash.Seed
 	root atomic.Pointer[node]
@@ -90,7 +90,7 @@ func (s *store) Stats() kv.Stats { return kv.Stats{} }
 // Close implements kv.Store.
 func (s *store) Close() error { return nil }
 
-// reader is one tree.
+// reader is a snapshot: one version of the tree.
 type reader struct{ root *node }
 
 var _ kv.StoreReader = reader{}

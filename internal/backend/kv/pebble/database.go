@@ -15,74 +15,75 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// database is one opening of the directory.
+// database is one reference-counted Pebble instance. Recovery replaces it with another on the same directory, and it
+// stays open until its last reader has finished.
 type database struct {
-	db       *pebble.DB
-	guard    *guard
-	dir      string
-	log      *slog.Logger
-	damaged  func(error)           // is told of a damaged file
-	reading  sstable.ReaderOptions // of a scrub: without the block cache
-	counters *counters             // used by apply only
-	last     kv.Position           // of the newest batch; used by apply only
-	load     load                  // what admit looks at
+	db           *pebble.DB
+	guard        *guardFS
+	dir          string
+	log          *slog.Logger
+	onDamage     func(error)
+	scrubOptions sstable.ReaderOptions // they bypass the block cache
+	counters     *counterCache         // used by apply only
+	last         kv.Position           // of the newest batch; used by apply only
+	throttle     writeThrottle
 
-	begun   atomic.Uint64       // seq of the newest batch that memtables may hold
-	applied atomic.Uint64       // seq of the newest batch applied
-	shared  atomic.Pointer[pin] // the snapshot that readers share
-	rotated atomic.Bool         // a memtable was rotated: let go of shared if it is old
-	newLog  atomic.Bool         // a log was begun, and has no mark yet
+	applying     atomic.Uint64                  // seq of the newest batch that memtables may hold
+	applied      atomic.Uint64                  // seq of the last completed apply
+	shared       atomic.Pointer[sharedSnapshot] // the snapshot that readers share
+	rotated      atomic.Bool                    // a memtable was rotated, so the next apply drops shared
+	needsWALMark atomic.Bool                    // a new WAL has no walMarkKey record yet
 
-	refs  atomic.Int64  // one until retired, and one for each pin
-	old   atomic.Bool   // retired: nothing is to be shared any more
-	idle  chan struct{} // closed when refs is 0
-	ended chan struct{} // closed when the database is closed
+	refs    atomic.Int64 // one until retired, plus one for each snapshot or call
+	retired atomic.Bool
+	idle    chan struct{} // closed when refs is 0
+	closed  chan struct{} // closed when the database is closed
 }
 
-// openDatabase opens the database. A database before it, which is frozen, may
-// still be read: removing tables waits until its end.
-func openDatabase(s *store, before *database) (*database, error) {
+// openDatabase opens the store's directory. If prev, a frozen predecessor, is not nil, table deletions are deferred
+// because its readers may still need the files.
+func openDatabase(s *store, prev *database) (*database, error) {
 	d := &database{
-		guard: newGuard(s.fs, s.o.Dir, s.o.Clock), dir: s.o.Dir, log: s.o.Log, damaged: s.found,
-		idle: make(chan struct{}), ended: make(chan struct{}),
+		guard: newGuardFS(s.fs, s.o.Dir, s.o.Clock), dir: s.o.Dir, log: s.o.Log, onDamage: s.reportDamage,
+		idle: make(chan struct{}), closed: make(chan struct{}),
 	}
-	d.guard.holding = before != nil
+	d.guard.deferRemovals = prev != nil
 	if s.committed != nil {
-		d.guard.committed = func() <-chan struct{} { return s.committed(kv.Seq(d.begun.Load())) }
+		d.guard.committed = func() <-chan struct{} { return s.committed(kv.Seq(d.applying.Load())) }
 	}
-	d.load.init(s.o)
+	d.throttle.init(s.o)
 	d.refs.Store(1)
 	po := d.options(s.o, s.cache)
 	if s.tune != nil {
 		s.tune(po)
 	}
 	if po.DisableWAL {
-		d.load.every = s.o.MemTableBytes / 4
+		d.throttle.refreshBytes = s.o.MemTableBytes / 4
 	}
 	if po.DisableAutomaticCompactions {
-		d.load.l0 = math.MaxInt64 // nothing would ever lower it
+		d.throttle.maxL0Sublevels = math.MaxInt64 // nothing would ever lower it
 	}
 	resolved := po.Clone()
 	resolved.EnsureDefaults()
-	d.reading = resolved.MakeReaderOptions()
+	d.scrubOptions = resolved.MakeReaderOptions()
 	var err error
 	if d.db, err = pebble.Open(s.o.Dir, po); err != nil {
 		err = cmp.Or(d.guard.failure(), err)
-		d.guard.clean()
+		d.guard.undoFailedOpen()
 		return nil, openError(d.dir, err)
 	}
-	d.counters = newCounters(d.db)
-	d.last, _ = d.position() // where it does not read, others say so
+	d.counters = newCounterCache(d.db)
+	d.last, _ = d.position() // callers read the position again and report errors
 	d.guard.opened.Store(true)
 	if err := d.guard.failure(); err != nil {
 		d.discard()
-		d.guard.clean()
+		d.guard.undoFailedOpen()
 		return nil, openError(d.dir, err)
 	}
 	return d, nil
 }
 
-// replay brings a database that was just opened to the newest batch.
+// replay applies the batches that a newly opened database lacks, and returns their number.
 func (d *database) replay(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) (n int, err error) {
 	p, err := d.position()
 	if err != nil {
@@ -100,7 +101,7 @@ func (d *database) replay(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]
 	return n, nil
 }
 
-// position is that of the newest batch in the database.
+// position returns the Position of the last applied batch.
 func (d *database) position() (p kv.Position, err error) {
 	v, closer, err := d.db.Get(kv.StateKey())
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -116,34 +117,33 @@ func (d *database) position() (p kv.Position, err error) {
 	return kv.DecodePosition(v)
 }
 
-// maxRetained is the largest buffer in bytes that Pebble keeps for reuse in a
-// batch: one that a journal frame fits in.
+// maxRetained limits the batch buffers that Pebble reuses, in bytes. A journal frame fits in one.
 const maxRetained = 2 << 20
 
-// apply is kv.Store.Apply. Where the log fails under a batch that is visible
-// already, it is the next call that says so: the batch has its place.
+// apply implements kv.Store.Apply. If the WAL fails after the batch has become visible, apply succeeds and the next
+// call reports the error.
 func (d *database) apply(c kv.Commit) error {
 	if err := d.guard.failure(); err != nil {
 		return err
 	}
 	b := d.newBatch(len(c.Ops) + 64)
-	defer func() { _ = b.Close() }() // gives its memory back
-	if err := d.counters.fill(b, c.Ops); err != nil {
+	defer func() { _ = b.Close() }() // recycles the buffer
+	if err := d.counters.fillBatch(b, c.Ops); err != nil {
 		return err
 	}
 	if d.rotated.Load() && d.rotated.CompareAndSwap(true, false) {
-		d.unshare()
+		d.dropSharedSnapshot()
 	}
-	d.begun.Store(uint64(c.Seq))
+	d.applying.Store(uint64(c.Seq))
 	if err := d.db.Apply(b, pebble.NoSync); err != nil {
 		return err
 	}
 	d.applied.Store(uint64(c.Seq))
-	d.load.wrote(len(c.Ops))
-	before := d.last
+	d.throttle.recordWrite(len(c.Ops))
+	prev := d.last
 	d.last = kv.Position{Seq: c.Seq, Stamp: c.Stamp}
-	if d.newLog.Load() && d.newLog.CompareAndSwap(true, false) && before.Seq+1 == c.Seq {
-		return d.db.Set([]byte(markKey), appendMark(nil, before), pebble.NoSync)
+	if d.needsWALMark.Load() && d.needsWALMark.CompareAndSwap(true, false) && prev.Seq+1 == c.Seq {
+		return d.db.Set([]byte(walMarkKey), appendWALMark(nil, prev), pebble.NoSync)
 	}
 	return nil
 }
@@ -155,8 +155,7 @@ func (d *database) newBatch(size int) *pebble.Batch {
 	return d.db.NewBatch(pebble.WithInitialSizeBytes(size), pebble.WithMaxRetainedSizeBytes(maxRetained))
 }
 
-// sync is kv.Store.Sync: an empty record that is waited for. What was applied
-// before it is before it in the log.
+// sync implements kv.Store.Sync by syncing an empty WAL record, which follows all applied batches.
 func (d *database) sync() error {
 	if err := d.guard.failure(); err != nil {
 		return err
@@ -167,7 +166,7 @@ func (d *database) sync() error {
 	return d.guard.failure()
 }
 
-// acquire takes a reference, unless the last is gone.
+// acquire takes a reference. It returns false if the last one has been released.
 func (d *database) acquire() bool {
 	for {
 		n := d.refs.Load()
@@ -186,29 +185,29 @@ func (d *database) release() {
 	}
 }
 
-// retire lets the database end with its last reader.
+// retire drops the store's reference, so that the database can close after its last reader.
 func (d *database) retire() {
-	d.old.Store(true)
-	d.unshare()
+	d.retired.Store(true)
+	d.dropSharedSnapshot()
 	d.release()
 }
 
-// close ends a retired database when nobody reads it any more.
+// close waits for the readers of a retired database and closes it.
 func (d *database) close() error {
 	<-d.idle
 	failed := d.guard.failure()
 	d.guard.close()
 	err := d.db.Close()
-	close(d.ended)
+	close(d.closed)
 	if failed != nil {
 		return failed
 	}
 	return fsapi.Wrap(fsapi.IO, err, "kv: close "+d.dir)
 }
 
-// discard ends a database that nobody has seen.
+// discard closes a database that was never exposed to readers.
 func (d *database) discard() {
 	d.guard.freeze()
 	d.retire()
-	_ = d.close() // what matters is known already
+	_ = d.close() // the caller already has the relevant error
 }

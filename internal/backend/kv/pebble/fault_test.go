@@ -293,7 +293,7 @@ func TestFullAndFrozen(t *testing.T) {
 	if err := makeDir(o.FS, o.Dir); err != nil {
 		t.Fatal(err)
 	}
-	s, err := newStore(o, adapter{o.FS})
+	s, err := newStore(o, fsAdapter{o.FS})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,9 +302,9 @@ func TestFullAndFrozen(t *testing.T) {
 	}
 	defer s.Close()
 	d := s.cur.Load()
-	d.load.stale.Store(false)
-	d.load.high.Store(true)
-	d.load.failures, d.load.flushErr = flushPatience, syscall.ENOSPC
+	d.throttle.stale.Store(false)
+	d.throttle.stalled.Store(true)
+	d.throttle.failures, d.throttle.flushErr = maxFlushFailures, syscall.ENOSPC
 	if err := s.Admit(t.Context()); fsapi.KindOf(err) != fsapi.NoSpace {
 		t.Errorf("full: Admit says %v, want NoSpace", err)
 	}

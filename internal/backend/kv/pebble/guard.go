@@ -15,75 +15,72 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// guard stands between Pebble and the files. Errors on tables, which Pebble
-// survives, pass (slowed down, for it tries again at once). The first error on
-// anything else freezes the directory: nothing is changed any more, and Pebble
-// is told that all went well. While Pebble opens the directory, where it would
-// try for ever with nobody to tell, the first error on a table freezes it too,
-// and further tables go into memory.
-type guard struct {
+// guardFS hides from Pebble the I/O errors on which it would panic or exit. The first error on a WAL, manifest or directory freezes
+// the guard: the directory stays as a crash would leave it, and later writes are dropped but reported as successful. Pebble
+// survives errors on tables, so those are passed on, after a delay because it retries immediately. During Open, where Pebble would
+// retry forever, a table error also freezes the guard, and further tables are written to memory.
+type guardFS struct {
 	vfs.FS
 	dir    string
 	clock  clock.Clock
 	frozen chan struct{} // closed when frozen
 	closed chan struct{} // closed when the database closes
-	opened atomic.Bool   // Open is through: what waits now waits in a goroutine of Pebble's
+	opened atomic.Bool   // Open has returned, so only Pebble's background goroutines can block here
 
-	// committed is closed when the log has committed all that memtables hold; nil:
-	// nothing is ever taken back.
+	// committed returns a channel that is closed once the external log has committed everything in the memtables. It is
+	// nil if batches are never rolled back.
 	committed func() <-chan struct{}
 
-	flushes, compactions retry // of tables that could not be written
+	flushes, compactions tableBackoff
 
-	mu      sync.Mutex
-	err     error         // why it is frozen
-	running int           // changes under way
-	still   chan struct{} // closed when none is any more; nil: nobody waits
-	holding bool          // tables are not removed yet: a database before this one may read them
-	held    []string      // and those that were to be
-	made    []string      // files that opening made
-	listed  []string      // the names in dir as they were last read
-	aside   *vfs.MemFS    // tables made when frozen while opening; nil: none
+	mu            sync.Mutex
+	err           error         // the cause of the freeze
+	inFlight      int           // mutations in progress
+	drained       chan struct{} // closed when inFlight reaches 0; nil without waiters
+	deferRemovals bool          // the previous database may still read obsolete tables
+	deferred      []string      // tables awaiting removal
+	createdByOpen []string
+	lastListing   []string   // of dir
+	memFS         *vfs.MemFS // tables created after a freeze during Open, or nil
 }
 
-var _ vfs.FS = (*guard)(nil)
+var _ vfs.FS = (*guardFS)(nil)
 
-// tableRetry is how long a failed write of a table is slowed down. From the
-// flushPatience-th failure in a row on it doubles up to maxTableRetry: each attempt
-// may write as much as a disk that is nearly full still takes, and wears it.
+// A failed table write is delayed by tableRetry. After maxFlushFailures consecutive failures, the delay doubles up to
+// maxTableRetry, because each attempt may refill a nearly full disk and wears it.
 const (
 	tableRetry    = 100 * time.Millisecond
 	maxTableRetry = 5 * time.Second
 )
 
-// retry counts failures in a row of one kind of work.
-type retry struct{ failures atomic.Int32 }
+// tableBackoff counts consecutive failures of flushes or of compactions.
+type tableBackoff struct{ failures atomic.Int32 }
 
-// wait is how long to wait after one more failure.
-func (r *retry) wait() time.Duration {
-	n := r.failures.Add(1) - flushPatience
+// nextDelay counts a failure and returns the delay for it.
+func (r *tableBackoff) nextDelay() time.Duration {
+	n := r.failures.Add(1) - maxFlushFailures
 	return min(tableRetry<<min(max(n, 0), 10), maxTableRetry)
 }
 
-// categoryFlush is what Pebble says of the tables of a flush.
+// categoryFlush is Pebble's write category for memtable flushes.
 const categoryFlush vfs.DiskWriteCategory = "pebble-memtable-flush"
 
-// wrote says that a flush, or a compaction, went well.
-func (g *guard) wrote(flush bool) { g.retry(flush).failures.Store(0) }
+// resetBackoff records a successful flush or compaction.
+func (g *guardFS) resetBackoff(flush bool) { g.backoffFor(flush).failures.Store(0) }
 
-func (g *guard) retry(flush bool) *retry {
+func (g *guardFS) backoffFor(flush bool) *tableBackoff {
 	if flush {
 		return &g.flushes
 	}
 	return &g.compactions
 }
 
-func newGuard(fs vfs.FS, dir string, c clock.Clock) *guard {
-	return &guard{FS: fs, dir: dir, clock: c, frozen: make(chan struct{}), closed: make(chan struct{})}
+func newGuardFS(fs vfs.FS, dir string, c clock.Clock) *guardFS {
+	return &guardFS{FS: fs, dir: dir, clock: c, frozen: make(chan struct{}), closed: make(chan struct{})}
 }
 
-// failure is why the guard is frozen, or nil.
-func (g *guard) failure() error {
+// failure returns the error that froze the guard, or nil.
+func (g *guardFS) failure() error {
 	select {
 	case <-g.frozen:
 		g.mu.Lock()
@@ -94,8 +91,8 @@ func (g *guard) failure() error {
 	}
 }
 
-// fail freezes, unless frozen.
-func (g *guard) fail(err error) {
+// fail freezes the guard. Only the first error is kept.
+func (g *guardFS) fail(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.err == nil {
@@ -104,63 +101,61 @@ func (g *guard) fail(err error) {
 	}
 }
 
-// freeze is fail that waits for changes under way, so that what is then in the
-// directory belongs to the next database.
-func (g *guard) freeze() {
+// freeze freezes the guard and waits for mutations in progress. Another database may then open the directory.
+func (g *guardFS) freeze() {
 	g.fail(fsapi.Errorf(fsapi.IO, "kv: the database in %s is being replaced", g.dir))
 	g.mu.Lock()
-	if g.running > 0 && g.still == nil {
-		g.still = make(chan struct{})
+	if g.inFlight > 0 && g.drained == nil {
+		g.drained = make(chan struct{})
 	}
-	still := g.still
+	drained := g.drained
 	g.mu.Unlock()
-	if still != nil {
-		<-still
+	if drained != nil {
+		<-drained
 	}
 }
 
-// begin starts a change, unless frozen.
-func (g *guard) begin() bool {
+// beginMutation returns false if the guard is frozen. Otherwise the caller must call endMutation.
+func (g *guardFS) beginMutation() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.err != nil {
 		return false
 	}
-	g.running++
+	g.inFlight++
 	return true
 }
 
-// end is said after each begin.
-func (g *guard) end() {
+func (g *guardFS) endMutation() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.running--
-	if g.running == 0 && g.still != nil {
-		close(g.still)
-		g.still = nil
+	g.inFlight--
+	if g.inFlight == 0 && g.drained != nil {
+		close(g.drained)
+		g.drained = nil
 	}
 }
 
-// close lets go of what waits because of a failure.
-func (g *guard) close() { close(g.closed) }
+// close unblocks Pebble's goroutines that are waiting after a failure.
+func (g *guardFS) close() { close(g.closed) }
 
-// isTable says whether Pebble survives errors on a file: tables and blobs.
+// isTable reports whether name is a table or blob file. Pebble survives errors on those.
 func isTable(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
 
-// change makes one change to the directory, or none once frozen.
-func (g *guard) change(name string, c vfs.DiskWriteCategory, fn func() error) error {
-	if !g.begin() {
-		return g.vanish(name)
+// mutate runs fn, a change to the file name, unless the guard is frozen. It returns errors only for tables.
+func (g *guardFS) mutate(name string, c vfs.DiskWriteCategory, fn func() error) error {
+	if !g.beginMutation() {
+		return g.dropMutation(name)
 	}
 	err := fn()
-	g.end()
+	g.endMutation()
 	switch {
 	case err == nil:
 		return nil
 	case isTable(name) && g.opened.Load():
-		g.slow(g.retry(c == categoryFlush).wait())
+		g.sleep(g.backoffFor(c == categoryFlush).nextDelay())
 		return err
 	}
 	g.fail(err)
@@ -170,10 +165,9 @@ func (g *guard) change(name string, c vfs.DiskWriteCategory, fn func() error) er
 	return nil
 }
 
-// vanish is a change to a frozen directory. Pebble waits with a new table until
-// the store closes, lest it try for ever; then it fails. One of a checkpoint fails at
-// once: the store does not close while that is made.
-func (g *guard) vanish(name string) error {
+// dropMutation returns the result of a change to a frozen directory. A table write blocks until the database closes and then fails,
+// so that Pebble does not spin. For a checkpoint it fails immediately, because the checkpoint keeps the database open.
+func (g *guardFS) dropMutation(name string) error {
 	if !isTable(name) {
 		return nil
 	}
@@ -183,17 +177,17 @@ func (g *guard) vanish(name string) error {
 	return g.failure()
 }
 
-// slow waits before Pebble is told that a table could not be written.
-func (g *guard) slow(wait time.Duration) {
+// sleep returns early if the database closes.
+func (g *guardFS) sleep(wait time.Duration) {
 	select {
 	case <-g.clock.After(wait):
 	case <-g.closed:
 	}
 }
 
-// settle waits until a flush holds nothing that the log could take back. Where the
-// database ends before that, the directory stays as it is.
-func (g *guard) settle() {
+// awaitCommitted delays a flush until the external log has committed all of its batches (D11). If the database closes
+// first, it freezes the guard, so that the flush never reaches the disk.
+func (g *guardFS) awaitCommitted() {
 	if g.committed == nil || !g.opened.Load() {
 		return
 	}
@@ -211,16 +205,16 @@ func (g *guard) settle() {
 	}
 }
 
-// create makes a file; a frozen guard makes one that goes nowhere.
-func (g *guard) create(name string, c vfs.DiskWriteCategory, fn func() (vfs.File, error)) (vfs.File, error) {
+// create opens a file for writing with fn. If the guard is frozen, the file discards its writes.
+func (g *guardFS) create(name string, c vfs.DiskWriteCategory, fn func() (vfs.File, error)) (vfs.File, error) {
 	if c == categoryFlush {
-		g.settle()
+		g.awaitCommitted()
 	}
-	if f, err := g.createAside(name); f != nil || err != nil {
+	if f, err := g.createInMemory(name); f != nil || err != nil {
 		return f, err
 	}
 	var f vfs.File
-	err := g.change(name, c, func() (err error) { f, err = fn(); return err })
+	err := g.mutate(name, c, func() (err error) { f, err = fn(); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -228,72 +222,71 @@ func (g *guard) create(name string, c vfs.DiskWriteCategory, fn func() (vfs.File
 }
 
 // Create implements vfs.FS.
-func (g *guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	return g.create(name, c, func() (vfs.File, error) {
-		g.note(name)
+		g.trackCreated(name)
 		return g.FS.Create(name, c)
 	})
 }
 
 // OpenReadWrite implements vfs.FS.
-func (g *guard) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (g *guardFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	return g.create(name, c, func() (vfs.File, error) { return g.FS.OpenReadWrite(name, c, o...) })
 }
 
 // ReuseForWrite implements vfs.FS.
-func (g *guard) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (g *guardFS) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	return g.create(to, c, func() (vfs.File, error) { return g.FS.ReuseForWrite(from, to, c) })
 }
 
 // OpenDir implements vfs.FS.
-func (g *guard) OpenDir(name string) (vfs.File, error) {
+func (g *guardFS) OpenDir(name string) (vfs.File, error) {
 	return g.create(name, vfs.WriteCategoryUnspecified, func() (vfs.File, error) { return g.FS.OpenDir(name) })
 }
 
 // Link implements vfs.FS.
-func (g *guard) Link(from, to string) error {
-	return g.change(to, vfs.WriteCategoryUnspecified, func() error { return g.FS.Link(from, to) })
+func (g *guardFS) Link(from, to string) error {
+	return g.mutate(to, vfs.WriteCategoryUnspecified, func() error { return g.FS.Link(from, to) })
 }
 
-// Remove implements vfs.FS. That a file is not there is an answer; any other
-// failure to remove leaves garbage, which the next Open removes.
-func (g *guard) Remove(name string) error {
-	if g.hold(name) || !g.begin() {
+// Remove implements vfs.FS. Errors do not freeze the guard: at worst they leave garbage for the next Open to remove.
+func (g *guardFS) Remove(name string) error {
+	if g.deferRemoval(name) || !g.beginMutation() {
 		return nil
 	}
-	defer g.end()
+	defer g.endMutation()
 	return g.FS.Remove(name)
 }
 
 // RemoveAll implements vfs.FS.
-func (g *guard) RemoveAll(name string) error {
-	if !g.begin() {
+func (g *guardFS) RemoveAll(name string) error {
+	if !g.beginMutation() {
 		return nil
 	}
-	defer g.end()
+	defer g.endMutation()
 	return g.FS.RemoveAll(name)
 }
 
 // Rename implements vfs.FS.
-func (g *guard) Rename(from, to string) error {
-	return g.change(to, vfs.WriteCategoryUnspecified, func() error {
-		g.note(to)
+func (g *guardFS) Rename(from, to string) error {
+	return g.mutate(to, vfs.WriteCategoryUnspecified, func() error {
+		g.trackCreated(to)
 		return g.FS.Rename(from, to)
 	})
 }
 
 // MkdirAll implements vfs.FS.
-func (g *guard) MkdirAll(name string, perm os.FileMode) error {
-	return g.change(name, vfs.WriteCategoryUnspecified, func() error { return g.FS.MkdirAll(name, perm) })
+func (g *guardFS) MkdirAll(name string, perm os.FileMode) error {
+	return g.mutate(name, vfs.WriteCategoryUnspecified, func() error { return g.FS.MkdirAll(name, perm) })
 }
 
 // Unwrap implements vfs.FS.
-func (g *guard) Unwrap() vfs.FS { return g.FS }
+func (g *guardFS) Unwrap() vfs.FS { return g.FS }
 
-// guardedFile is a file open for writing. File is nil where it goes nowhere.
+// guardedFile routes writes through its guard. File is nil if the guard was frozen when it was opened.
 type guardedFile struct {
 	vfs.File
-	g        *guard
+	g        *guardFS
 	name     string
 	category vfs.DiskWriteCategory
 }
@@ -302,7 +295,7 @@ var _ vfs.File = (*guardedFile)(nil)
 
 // Write implements vfs.File.
 func (f *guardedFile) Write(p []byte) (int, error) {
-	err := f.g.change(f.name, f.category, func() error {
+	err := f.g.mutate(f.name, f.category, func() error {
 		n, err := f.File.Write(p)
 		if err == nil && n < len(p) {
 			err = io.ErrShortWrite
@@ -317,7 +310,7 @@ func (f *guardedFile) Write(p []byte) (int, error) {
 
 // WriteAt implements vfs.File.
 func (f *guardedFile) WriteAt(p []byte, off int64) (int, error) {
-	err := f.g.change(f.name, f.category, func() error { _, err := f.File.WriteAt(p, off); return err })
+	err := f.g.mutate(f.name, f.category, func() error { _, err := f.File.WriteAt(p, off); return err })
 	if err != nil {
 		return 0, err
 	}
@@ -326,25 +319,25 @@ func (f *guardedFile) WriteAt(p []byte, off int64) (int, error) {
 
 // Sync implements vfs.File.
 func (f *guardedFile) Sync() error {
-	return f.g.change(f.name, f.category, func() error { return f.File.Sync() })
+	return f.g.mutate(f.name, f.category, func() error { return f.File.Sync() })
 }
 
 // SyncData implements vfs.File.
 func (f *guardedFile) SyncData() error {
-	return f.g.change(f.name, f.category, func() error { return f.File.SyncData() })
+	return f.g.mutate(f.name, f.category, func() error { return f.File.SyncData() })
 }
 
 // SyncTo implements vfs.File.
 func (f *guardedFile) SyncTo(n int64) (full bool, err error) {
-	err = f.g.change(f.name, f.category, func() (err error) { full, err = f.File.SyncTo(n); return err })
+	err = f.g.mutate(f.name, f.category, func() (err error) { full, err = f.File.SyncTo(n); return err })
 	return full, err
 }
 
 // Preallocate implements vfs.File; it is a hint.
 func (f *guardedFile) Preallocate(off, n int64) error {
-	if f.File != nil && f.g.begin() {
+	if f.File != nil && f.g.beginMutation() {
 		_ = f.File.Preallocate(off, n)
-		f.g.end()
+		f.g.endMutation()
 	}
 	return nil
 }
@@ -370,29 +363,29 @@ func (f *guardedFile) Fd() uintptr {
 	return f.File.Fd()
 }
 
-// Stat implements vfs.File. Pebble panics where it cannot look at a log that it
-// uses again.
+// Stat implements vfs.File. It hides errors on other files than tables, because Pebble panics if it cannot stat a
+// recycled WAL.
 func (f *guardedFile) Stat() (vfs.FileInfo, error) {
 	if f.File == nil {
-		return nowhere{}, nil
+		return emptyFileInfo{}, nil
 	}
 	info, err := f.File.Stat()
 	if err == nil || isTable(f.name) {
 		return info, err
 	}
 	f.g.fail(err)
-	return nowhere{}, nil
+	return emptyFileInfo{}, nil
 }
 
-// nowhere describes a file that goes nowhere.
-type nowhere struct{}
+// emptyFileInfo describes a file whose writes are discarded.
+type emptyFileInfo struct{}
 
-var _ vfs.FileInfo = nowhere{}
+var _ vfs.FileInfo = emptyFileInfo{}
 
-func (nowhere) Name() string           { return "nowhere" }
-func (nowhere) Size() int64            { return 0 }
-func (nowhere) Mode() os.FileMode      { return 0 }
-func (nowhere) ModTime() time.Time     { return time.Time{} }
-func (nowhere) IsDir() bool            { return false }
-func (nowhere) Sys() any               { return nil }
-func (nowhere) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+func (emptyFileInfo) Name() string           { return "nowhere" }
+func (emptyFileInfo) Size() int64            { return 0 }
+func (emptyFileInfo) Mode() os.FileMode      { return 0 }
+func (emptyFileInfo) ModTime() time.Time     { return time.Time{} }
+func (emptyFileInfo) IsDir() bool            { return false }
+func (emptyFileInfo) Sys() any               { return nil }
+func (emptyFileInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }

@@ -11,61 +11,57 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// flushPatience is how many flushes fail, one after another, before writers
-// that wait for memory are told so, and from which on attempts become rarer.
-const flushPatience = 5
+// maxFlushFailures is the number of consecutive failed flushes after which stalled writers get the error and retries back off.
+const maxFlushFailures = 5
 
-// load is what decides whether writers must wait: how many bytes of memtables
-// there are and how many sublevels level 0 has. It is read anew after an event
-// that may have changed it.
+// writeThrottle stalls writers while the memtables or level 0 are too large. Unlike Pebble's own write stall, it can be
+// cancelled and reports flush errors. It rereads Pebble's metrics only after an event that may have changed them.
 //
-// Locks: reading, then Pebble's, then mu.
-type load struct {
-	stale atomic.Bool // an event came since it was read
-	high  atomic.Bool // as it was read, writers must wait
+// Lock order: refreshMu, Pebble's locks, mu.
+type writeThrottle struct {
+	stale   atomic.Bool // the metrics must be reread
+	stalled atomic.Bool // writers must wait
 
-	reading sync.Mutex // held while it is read and judged
+	refreshMu sync.Mutex // serializes reading and evaluating the metrics
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed at the next event; nil while nobody waits; guarded by mu
 	flushErr error         // of the last flush; guarded by mu
-	failures int           // flushes that failed one after another; guarded by mu
+	failures int           // consecutive failed flushes; guarded by mu
 
-	mem, l0 int64 // from which writers wait: bytes of memtables, sublevels of level 0
+	maxMemBytes, maxL0Sublevels int64
 
-	// A database without a log says nothing when a memtable is full, and a flush may wait
-	// for long. So it is read anew after this many bytes, too; 0: there is a log.
-	every   int64
-	written atomic.Int64 // since
+	// Without a WAL, Pebble emits no event when a memtable fills, and a flush may be delayed for long. The metrics are
+	// then also reread every refreshBytes. It is 0 with a WAL.
+	refreshBytes int64
+	written      atomic.Int64 // bytes since the last such refresh
 }
 
-// wrote says that bytes came into memtables.
-func (l *load) wrote(n int) {
-	if l.every > 0 && l.written.Add(int64(n)) >= l.every {
+// recordWrite accounts for n bytes written to the memtable.
+func (l *writeThrottle) recordWrite(n int) {
+	if l.refreshBytes > 0 && l.written.Add(int64(n)) >= l.refreshBytes {
 		l.written.Store(0)
 		l.stale.Store(true)
 	}
 }
 
-// memTables is how many memtables may wait before Update is held up: the one
-// written, one being flushed, one more.
+// memTables is the number of memtables above which Update stalls: one active, one being flushed and one queued.
 const memTables = 3
 
-// maxSublevels is the read amplification of level 0 at which Update is held up,
-// where compactions lower it.
+// maxSublevels is the read amplification of level 0 above which Update stalls, unless compactions are disabled.
 const maxSublevels = 24
 
-func (l *load) init(o Options) {
-	l.mem, l.l0 = memTables*o.MemTableBytes, maxSublevels
+func (l *writeThrottle) init(o Options) {
+	l.maxMemBytes, l.maxL0Sublevels = memTables*o.MemTableBytes, maxSublevels
 	l.stale.Store(true)
 }
 
-// admit is kv.Store.Admit.
+// admit implements kv.Store.Admit.
 func (d *database) admit(ctx context.Context) error {
 	for {
-		changed, err := d.pressure()
+		changed, err := d.checkStall()
 		if err != nil && d.guard.failure() != nil {
-			return nil // apply says why: only then is the log begun anew
+			return nil // let apply report the failure, which triggers recovery
 		}
 		if changed == nil || err != nil {
 			return err
@@ -73,41 +69,41 @@ func (d *database) admit(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-d.guard.frozen:
-			return nil // apply says why
+			return nil // apply reports the failure
 		case <-ctx.Done():
 			return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for the disk: %w", context.Cause(ctx))
 		}
 	}
 }
 
-// pressure is nil where writers may go on, or a channel that is closed when it
-// is worth asking again, or the reason why the memtables do not drain.
-func (d *database) pressure() (<-chan struct{}, error) {
-	l := &d.load
-	if !l.stale.Load() && !l.high.Load() {
+// checkStall returns nil if writers may proceed, and otherwise a channel that is closed when they should check again.
+// It returns an error if flushes keep failing.
+func (d *database) checkStall() (<-chan struct{}, error) {
+	l := &d.throttle
+	if !l.stale.Load() && !l.stalled.Load() {
 		return nil, nil
 	}
-	if !d.acquire() { // another has taken its place
+	if !d.acquire() { // the database has been replaced
 		return nil, nil
 	}
 	defer d.release()
-	l.reading.Lock()
-	defer l.reading.Unlock()
+	l.refreshMu.Lock()
+	defer l.refreshMu.Unlock()
 	for l.stale.CompareAndSwap(true, false) {
 		m := d.db.Metrics()
-		l.high.Store(int64(m.MemTable.Size) > l.mem || int64(m.Levels[0].Sublevels) > l.l0)
+		l.stalled.Store(int64(m.MemTable.Size) > l.maxMemBytes || int64(m.Levels[0].Sublevels) > l.maxL0Sublevels)
 	}
-	if !l.high.Load() {
+	if !l.stalled.Load() {
 		return nil, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.flushErr; l.failures >= flushPatience {
+	if err := l.flushErr; l.failures >= maxFlushFailures {
 		return nil, fsapi.Wrap(errKind(err), err, "kv: memory is full and cannot be written to "+d.dir)
 	}
 	if l.changed == nil {
 		c := make(chan struct{})
-		if l.stale.Load() { // an event came since it was read: ask again at once
+		if l.stale.Load() { // an event raced with the refresh: check again immediately
 			close(c)
 			return c, nil
 		}
@@ -116,54 +112,53 @@ func (d *database) pressure() (<-chan struct{}, error) {
 	return l.changed, nil
 }
 
-// event wakes those who wait for a change of the load. Called with Pebble's
-// locks held.
-func (d *database) event(flush bool, err error) {
-	d.load.mu.Lock()
-	defer d.load.mu.Unlock()
+// notifyThrottle invalidates the metrics and wakes stalled writers. Pebble calls it with its own locks held.
+func (d *database) notifyThrottle(flush bool, err error) {
+	d.throttle.mu.Lock()
+	defer d.throttle.mu.Unlock()
 	if flush {
-		d.load.flushErr = err
-		d.load.failures++
+		d.throttle.flushErr = err
+		d.throttle.failures++
 	}
 	if flush && err == nil {
-		d.load.failures = 0
+		d.throttle.failures = 0
 	}
-	d.load.stale.Store(true)
-	if d.load.changed != nil {
-		close(d.load.changed)
-		d.load.changed = nil
+	d.throttle.stale.Store(true)
+	if d.throttle.changed != nil {
+		close(d.throttle.changed)
+		d.throttle.changed = nil
 	}
 }
 
-// listener takes the events that change the load, and errors.
-func (d *database) listener() *pebble.EventListener {
+// eventListener routes Pebble's events to the throttle, the guard and the log.
+func (d *database) eventListener() *pebble.EventListener {
 	return &pebble.EventListener{
 		WALCreated: func(pebble.WALCreateInfo) {
 			d.rotated.Store(true)
-			d.newLog.Store(true)
-			d.event(false, nil)
+			d.needsWALMark.Store(true)
+			d.notifyThrottle(false, nil)
 		},
-		FlushBegin: func(pebble.FlushInfo) { d.rotated.Store(true) }, // where there is no log
+		FlushBegin: func(pebble.FlushInfo) { d.rotated.Store(true) }, // without a WAL there is no WALCreated
 		FlushEnd: func(i pebble.FlushInfo) {
 			if i.Err == nil {
-				d.guard.wrote(true)
+				d.guard.resetBackoff(true)
 			}
-			d.event(true, i.Err)
+			d.notifyThrottle(true, i.Err)
 		},
 		CompactionEnd: func(i pebble.CompactionInfo) {
 			if i.Err == nil {
-				d.guard.wrote(false)
+				d.guard.resetBackoff(false)
 			}
-			d.event(false, nil)
+			d.notifyThrottle(false, nil)
 		},
 		BackgroundError: func(err error) {
 			if d.guard.failure() == nil && !pebble.IsCorruptionError(err) { // damage is logged once
-				d.log.Warn("metadata store: background work failed and is tried again", "dir", d.dir, "err", err.Error())
+				d.log.Warn("metadata store: background work failed; retrying", "dir", d.dir, "err", err.Error())
 			}
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			if d.guard.failure() == nil { // else its successor may have other files
-				d.damaged(damagedFile(i.Path, i.Details))
+			if d.guard.failure() == nil { // once frozen, the files belong to the successor
+				d.onDamage(damagedFile(i.Path, i.Details))
 			}
 		},
 		DiskSlow: func(i vfs.DiskSlowInfo) {

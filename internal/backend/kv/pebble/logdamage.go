@@ -22,7 +22,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// parseChunk reads a valid chunk of a log at the start of b. size is 0 where there is none.
+// parseChunk returns the size and sync offset of the chunk at the start of b. size is 0 unless it is a valid chunk of
+// the given WAL.
 func parseChunk(b []byte, log uint32) (size int, synced int64) {
 	le := binary.LittleEndian
 	if len(b) < chunkHeader || b[6] < firstChunkType || b[6] > firstChunkType+3 || le.Uint32(b[7:]) != log {
@@ -37,9 +38,9 @@ func parseChunk(b []byte, log uint32) (size int, synced int64) {
 	return size, int64(le.Uint64(b[11:]))
 }
 
-// checkLogEnd tells a damaged log from one that a crash has torn: fsapi.Corrupt if a later chunk
-// says that the first invalid one at or after from had been synced. Pebble looks for that proof
-// in later blocks only, and would silently drop up to a block of synced batches.
+// checkLogEnd distinguishes WAL corruption from a torn write. It finds the first invalid chunk, starting in the block
+// that contains from, and returns fsapi.Corrupt if a later chunk of the same block shows that it had been synced.
+// Pebble checks only later blocks, and would silently drop up to a block of synced batches.
 func checkLogEnd(fs vfs.FS, name string, log uint32, from int64) error {
 	f, err := fs.Open(name)
 	if err != nil {
@@ -56,7 +57,7 @@ func checkLogEnd(fs vfs.FS, name string, log uint32, from int64) error {
 		for size := 1; size > 0; bad += size {
 			size, _ = parseChunk(block[bad:], log)
 		}
-		if logBlock-bad < chunkHeader { // the block is whole
+		if logBlock-bad < chunkHeader { // the whole block is valid
 			continue
 		}
 		for at := bad + 1; at < n; at++ {

@@ -10,24 +10,23 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// logged is a store whose log is Pebble's. Where that fails it opens the database
-// anew.
-type logged struct {
+// walStore is a store that uses Pebble's WAL as its log. It recovers from a WAL failure by reopening the database, and
+// loses no committed batch.
+type walStore struct {
 	*store
-	files      vfs.FS      // the file system below generation
-	generation *generation // of the directory; Install only
-	renamed    bool        // Install has replaced the directory, and that may not be durable
+	baseFS         vfs.FS        // the file system that generation wraps
+	generation     *generationFS // used only by Install
+	renameUnsynced bool          // Install has swapped the directory, and its parent needs a sync
 }
 
 var (
-	_ kv.Store     = (*logged)(nil)
-	_ kv.Recoverer = (*logged)(nil)
+	_ kv.Store     = (*walStore)(nil)
+	_ kv.Recoverer = (*walStore)(nil)
 )
 
-// Recover implements kv.Recoverer. The directory holds what the log took before
-// it failed. Opening it writes all of that into tables, so that nothing depends
-// on the old log any more; what was not in it comes from the engine.
-func (s *logged) Recover(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) error {
+// Recover implements kv.Recoverer. Reopening flushes the failed WAL's content into tables, so nothing depends on that
+// file any more. The engine supplies the batches that it lacks.
+func (s *walStore) Recover(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) error {
 	old := s.cur.Load()
 	n, err := s.reopen(missing)
 	if err != nil {
@@ -37,22 +36,21 @@ func (s *logged) Recover(missing func(after kv.Seq) iter.Seq2[kv.Commit, error])
 	return nil
 }
 
-// reopen replaces the database with a new opening of the directory, in which all batches
-// are durable, and says how many of them were missing.
-func (s *logged) reopen(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) (int, error) {
+// reopen replaces the database with a new instance in which every batch is durable. It returns the number of replayed batches.
+func (s *walStore) reopen(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) (int, error) {
 	dir := path.Clean(s.o.Dir)
-	if _, err := s.files.Stat(dir); err != nil { // Pebble would make an empty one
+	if _, err := s.baseFS.Stat(dir); err != nil { // Pebble would make an empty one
 		return 0, openError(dir, err)
 	}
-	if s.renamed {
-		parent, err := s.files.OpenDir(path.Dir(dir))
+	if s.renameUnsynced {
+		parent, err := s.baseFS.OpenDir(path.Dir(dir))
 		if err == nil {
 			err = errors.Join(parent.Sync(), parent.Close())
 		}
 		if err != nil {
 			return 0, openError(dir, err)
 		}
-		s.renamed = false
+		s.renameUnsynced = false
 	}
-	return s.succeed(missing, (*database).sync)
+	return s.switchDatabase(missing, (*database).sync)
 }

@@ -2,6 +2,6 @@
 
 package pebble
 
-// OffHeap is how many bytes an engine with a cache and memtables of these sizes takes outside Go's heap: none
+// OffHeap returns the bytes that an engine with the given cache and memtable sizes allocates outside the Go heap: none
 // without cgo.
 func OffHeap(_, _ int64) int64 { return 0 }

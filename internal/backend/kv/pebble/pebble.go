@@ -1,30 +1,21 @@
-// Package pebble is the kv engine of one machine: a Pebble database whose
-// write-ahead log is the log of batches.
+// Package pebble is the kv engine of a single machine: a Pebble database whose write-ahead log (WAL) is the log of batches.
 //
-// It owns: the directory of the database, the kv.Store over Pebble, the adapter
-// from osfs to Pebble's file seam and the guard that freezes a failed disk. It
-// must not know transactions, nor what keys mean.
+// It owns: the database directory, the kv.Store over Pebble, the adapter from osfs to Pebble's vfs, and the guard that
+// isolates Pebble from disk errors. It must not know transactions, nor what keys mean.
 //
-// Goroutines: Pebble's own, one that waits for the readers of a database that
-// another has replaced, and one that compacts while the disk is nearly full;
-// Close waits for them.
+// Goroutines: Pebble's own, one that waits for the readers of a replaced database, and one that compacts while the disk
+// is nearly full. Close waits for them.
 //
-// Failure. Pebble answers a failed write of its log or manifest by panicking or
-// by ending the process, with locks held. So the guard never lets it see one:
-// at the first such error it freezes the directory as it is (as a crash at that
-// moment would leave it) and lets every later change vanish, while the store
-// answers Apply and Sync with the error. Views go on from memory and from the
-// files that are there.
+// Failure. Pebble panics or exits, with locks held, if a write to its WAL or manifest fails. So guardFS hides such
+// errors: it freezes the directory in the state that a crash would leave, and drops all later writes. Apply and Sync
+// return the error. Reads continue from memory and the existing files.
 //
-// Recovery is what follows a crash, without one: the directory is opened once
-// more beside the frozen database, which writes all that its logs hold into new
-// tables; the batches that they lack are applied; and when all is durable the
-// new database takes the place of the old, which ends with its last reader.
-// Files of the old one that the new one has no use for are kept until then.
+// Recovery is crash recovery within the process. A second instance opens the directory, which flushes the WALs into new
+// tables, and the missing batches are replayed. Once they are durable, the new instance replaces the frozen one, which
+// closes after its last reader. Obsolete tables are kept until then.
 //
-// Damage. A checksum error or an unreadable sector is reported in kv.Stats and by an
-// empty file DAMAGED in the directory. A repair fills DIR.new from a copy, renames DIR
-// to DIR.before-repair and DIR.new to DIR, and opens that as in a recovery.
+// Damage. A checksum error or an unreadable sector is reported in kv.Stats and by an empty file DAMAGED in the directory. A repair
+// fills DIR.new from a copy, renames DIR to DIR.before-repair and DIR.new to DIR, and opens that as in a recovery.
 package pebble
 
 import (
@@ -54,9 +45,9 @@ const (
 	DefaultMemTableBytes = 32 << 20
 )
 
-// Options of an engine. FS and Dir are required.
+// Options configures an engine. FS and Dir are required.
 type Options struct {
-	// FS holds Dir, a directory of the engine's own, made if it is not there.
+	// FS contains Dir, the engine's private directory, which is created if necessary.
 	FS  osfs.FS
 	Dir string
 	// Clock stamps batches and waits; nil is clock.Real.
@@ -70,14 +61,14 @@ type Options struct {
 	// size on the disk. 0: DefaultMemTableBytes, or less on a disk that is small or
 	// nearly full.
 	MemTableBytes int64
-	// MaxMemTableBytes takes the place of DefaultMemTableBytes, where memory is short.
+	// MaxMemTableBytes overrides DefaultMemTableBytes on machines with little memory.
 	MaxMemTableBytes int64
 	// TailBytes is as in kv.Config.
 	TailBytes int64
-	// Log takes what people should know; nil is slog.Default.
+	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 
-	fitted bool // MemTableBytes was chosen by the size of the disk
+	sizedForDisk bool // MemTableBytes was chosen by the size of the disk
 }
 
 func (o *Options) setDefaults() {
@@ -87,30 +78,30 @@ func (o *Options) setDefaults() {
 	o.Log = cmp.Or(o.Log, slog.Default())
 }
 
-// fit sizes the memtables by the disk of o.Dir, unless their size is set.
-func (o *Options) fit(fs vfs.FS) {
+// sizeForDisk derives MemTableBytes, if unset, from the disk's capacity and free space.
+func (o *Options) sizeForDisk(fs vfs.FS) {
 	if o.MemTableBytes != 0 {
 		return
 	}
-	o.MemTableBytes, o.fitted = cmp.Or(o.MaxMemTableBytes, DefaultMemTableBytes), true
+	o.MemTableBytes, o.sizedForDisk = cmp.Or(o.MaxMemTableBytes, DefaultMemTableBytes), true
 	if u, err := fs.GetDiskUsage(o.Dir); err == nil && u.TotalBytes > 0 {
 		unit := osfs.Capacity{Total: int64(u.TotalBytes)}.Unit()
 		o.MemTableBytes = max(min(o.MemTableBytes, unit, int64(u.AvailBytes/16)), osfs.MinUnit)
 	}
 }
 
-// Open opens the engine in o.Dir, with everything that was durable there. A
-// directory open elsewhere is fsapi.Busy, one that does not read is Corrupt.
+// Open opens or creates the engine in o.Dir and recovers every durable batch. It returns fsapi.Busy if the directory is
+// in use, and fsapi.Corrupt if it is damaged.
 func Open(o Options) (kv.Engine, error) {
 	o.setDefaults()
 	if err := makeDir(o.FS, o.Dir); err != nil {
 		return nil, fsapi.Wrap(errKind(err), err, "kv: make directory "+o.Dir)
 	}
-	return open(o, adapter{o.FS})
+	return open(o, fsAdapter{o.FS})
 }
 
-// makeDir makes dir, and its name durable, even where an earlier process made
-// it and ended before it could.
+// makeDir creates dir and syncs all of its ancestors. It syncs even if dir exists, because an earlier process may have
+// crashed before doing so.
 func makeDir(fs osfs.FS, dir string) error {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -123,24 +114,23 @@ func makeDir(fs osfs.FS, dir string) error {
 	return nil
 }
 
-// open is Open over Pebble's own seam.
+// open is Open on a Pebble vfs.FS.
 func open(o Options, fs vfs.FS) (kv.Engine, error) {
 	base, err := newStore(o, fs)
 	if err != nil {
 		return nil, err
 	}
-	s := &logged{store: base}
-	s.watch()
-	e, err := s.engine()
+	s := &walStore{store: base}
+	s.trackDamage()
+	e, err := s.startEngine()
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return e, nil
 }
 
-// engine opens the directory, reads where its log ended and starts the
-// transaction layer.
-func (s *logged) engine() (kv.Engine, error) {
+// startEngine opens the database and starts the transaction layer, with a history read from the WALs.
+func (s *walStore) startEngine() (kv.Engine, error) {
 	o := &s.o
 	if err := checkMarker(s.fs, o.Dir); err != nil {
 		return nil, err
@@ -159,8 +149,7 @@ func (s *logged) engine() (kv.Engine, error) {
 	if c.Last, err = s.cur.Load().position(); err != nil {
 		return nil, openError(o.Dir, err)
 	}
-	// Pebble may have dropped a torn end that the reading of the logs accepted,
-	// or know of batches whose log is gone.
+	// Pebble may have dropped a torn tail that readLogs accepted, or may contain batches whose WAL is gone.
 	for len(recovered) > 0 && recovered[len(recovered)-1].Seq > c.Last.Seq {
 		recovered = recovered[:len(recovered)-1]
 	}
@@ -171,7 +160,7 @@ func (s *logged) engine() (kv.Engine, error) {
 	return e, fsapi.Wrap(errKind(err), err, "kv: open "+o.Dir)
 }
 
-// lockDir takes the lock of a directory.
+// lockDir locks dir, or returns fsapi.Busy if another process has.
 func lockDir(dir string, fs vfs.FS) (io.Closer, error) {
 	lock, err := fs.Lock(fs.PathJoin(dir, lockName))
 	if errors.Is(err, syscall.EWOULDBLOCK) || errors.Is(err, syscall.EAGAIN) {
@@ -186,15 +175,14 @@ func lockDir(dir string, fs vfs.FS) (io.Closer, error) {
 // lockName is the file that Pebble locks, in its directory.
 const lockName = "LOCK"
 
-// markerPrefix begins the names of Pebble's markers, empty files whose names say
-// what is current; manifestMarker that of the one that names the manifest.
+// Pebble's markers are empty files whose names record current state. The manifest marker names the current manifest.
 const (
 	markerPrefix   = "marker."
 	manifestMarker = "marker.manifest."
 )
 
-// checkMarker refuses a directory with tables but nothing that says which of
-// them count: Pebble would begin anew, and remove them.
+// checkMarker returns fsapi.Corrupt if dir has tables but no manifest marker. Pebble would create an empty database and
+// delete them.
 func checkMarker(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {
@@ -212,7 +200,7 @@ func checkMarker(fs vfs.FS, dir string) error {
 	if table == "" {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Corrupt, "kv: %s holds %s but no %s* file, without which nothing tells what is current: restore the directory, or rebuild it from the drives", dir, table, manifestMarker)
+	return fsapi.Errorf(fsapi.Corrupt, "kv: %s holds %s but no %s* file, which names the current manifest: restore the directory, or rebuild it from the drives", dir, table, manifestMarker)
 }
 
 func openError(dir string, err error) error {
@@ -232,8 +220,7 @@ func errKind(err error) fsapi.Kind {
 	return fsapi.IO
 }
 
-// options of the database: two cores, bounded memory, metadata-sized values
-// with now and then a journal frame.
+// options tunes Pebble for two cores, bounded memory, and small values with an occasional journal frame.
 func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 	po := &pebble.Options{
 		FS:                 d.guard,
@@ -242,7 +229,7 @@ func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 		Logger:             logger{d},
 		Cache:              cache,
 		MemTableSize:       uint64(o.MemTableBytes),
-		// Writers are held up by Admit, where they can be told why and give up.
+		// Admit stalls writers instead, because it can report errors and be cancelled.
 		MemTableStopWritesThreshold: 64,
 		L0StopWritesThreshold:       1 << 20,
 		L0CompactionThreshold:       4,
@@ -250,11 +237,11 @@ func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		MaxOpenFiles:                1000,
 		BytesPerSync:                512 << 10,
-		// Keeps the flush at a log's end short; that one runs under locks.
+		// Shortens the final sync of a WAL, which runs under Pebble's locks.
 		WALBytesPerSync: 512 << 10,
 	}
 	po.TargetFileSizes[0] = 4 << 20
-	if o.fitted { // a compaction needs room for all that it rewrites
+	if o.sizedForDisk { // a compaction needs free space for everything that it rewrites
 		po.LBaseMaxBytes, po.TargetFileSizes[0] = 2*o.MemTableBytes, o.MemTableBytes/8
 	}
 	for i := range po.Levels {
@@ -262,12 +249,11 @@ func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 		po.Levels[i].IndexBlockSize = 32 << 10
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
-	po.EventListener = d.listener()
+	po.EventListener = d.eventListener()
 	return po
 }
 
-// logger passes Pebble's messages on. Pebble reports to it what it cannot go on
-// from and expects not to return; here that closes the store for writing.
+// logger adapts slog to Pebble. Fatalf freezes the guard instead of exiting.
 type logger struct{ d *database }
 
 var _ pebble.Logger = logger{}

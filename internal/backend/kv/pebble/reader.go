@@ -11,17 +11,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// pin is a snapshot of a database that readers share as long as nothing is
-// committed. The last to let go closes it.
-type pin struct {
+// sharedSnapshot is a reference-counted Pebble snapshot. New readers share it until the next commit. It keeps its
+// database open.
+type sharedSnapshot struct {
 	d    *database
 	snap *pebble.Snapshot
 	seq  uint64 // every batch up to it is in the snapshot
 	refs atomic.Int64
 }
 
-// acquire fails where the pin is being closed.
-func (p *pin) acquire() bool {
+// acquire takes a reference. It returns false if the snapshot is being closed.
+func (p *sharedSnapshot) acquire() bool {
 	for {
 		n := p.refs.Load()
 		if n == 0 {
@@ -33,7 +33,7 @@ func (p *pin) acquire() bool {
 	}
 }
 
-func (p *pin) release() error {
+func (p *sharedSnapshot) release() error {
 	if p.refs.Add(-1) > 0 {
 		return nil
 	}
@@ -42,8 +42,8 @@ func (p *pin) release() error {
 	return readError(err)
 }
 
-// pin is a snapshot that holds everything applied so far.
-func (s *store) pin() *pin {
+// acquireSnapshot returns a snapshot that contains every batch applied so far.
+func (s *store) acquireSnapshot() *sharedSnapshot {
 	for {
 		d := s.cur.Load()
 		seq := d.applied.Load()
@@ -51,16 +51,16 @@ func (s *store) pin() *pin {
 		if old != nil && old.seq >= seq && old.acquire() {
 			return old
 		}
-		if d.acquire() { // otherwise another has taken its place
-			return d.share(old, seq)
+		if d.acquire() { // fails if d has been replaced
+			return d.newSharedSnapshot(old, seq)
 		}
 	}
 }
 
-// share makes a pin in place of the shared one that was found. It keeps the
-// reference to d that the caller has taken.
-func (d *database) share(old *pin, seq uint64) *pin {
-	p := &pin{d: d, snap: d.db.NewSnapshot(), seq: seq}
+// newSharedSnapshot creates a snapshot and tries to install it in place of old. The snapshot takes over the caller's
+// reference to d.
+func (d *database) newSharedSnapshot(old *sharedSnapshot, seq uint64) *sharedSnapshot {
+	p := &sharedSnapshot{d: d, snap: d.db.NewSnapshot(), seq: seq}
 	p.refs.Store(2)
 	if !d.shared.CompareAndSwap(old, p) {
 		p.refs.Store(1)
@@ -69,26 +69,25 @@ func (d *database) share(old *pin, seq uint64) *pin {
 	if old != nil {
 		_ = old.release()
 	}
-	if d.old.Load() { // retired meanwhile, and perhaps before it could see p
-		d.unshare()
+	if d.retired.Load() { // a concurrent retire may have missed p
+		d.dropSharedSnapshot()
 	}
 	return p
 }
 
-// unshare lets go of the shared snapshot, so that an idle one does not keep old
-// versions from being dropped.
-func (d *database) unshare() {
+// dropSharedSnapshot releases the cached snapshot, which would keep compactions from dropping old versions.
+func (d *database) dropSharedSnapshot() {
 	if p := d.shared.Swap(nil); p != nil {
 		_ = p.release()
 	}
 }
 
-// reader is kv.StoreReader over one snapshot.
+// reader implements kv.StoreReader over one snapshot.
 type reader struct {
 	s     *store
-	p     *pin
+	p     *sharedSnapshot
 	value io.Closer        // of the last Get
-	it    *pebble.Iterator // kept for the next Scan; nil: none yet, or a Scan has it
+	it    *pebble.Iterator // an idle iterator for the next Scan, or nil
 }
 
 var _ kv.StoreReader = (*reader)(nil)
@@ -96,13 +95,13 @@ var _ kv.StoreReader = (*reader)(nil)
 // NewReader implements kv.Store.
 func (s *store) NewReader() (kv.StoreReader, error) {
 	r := s.readers.Get().(*reader)
-	r.s, r.p = s, s.pin()
+	r.s, r.p = s, s.acquireSnapshot()
 	return r, nil
 }
 
 // Get implements kv.StoreReader.
 func (r *reader) Get(key []byte) ([]byte, bool, error) {
-	if err := r.drop(); err != nil {
+	if err := r.releaseValue(); err != nil {
 		return nil, false, err
 	}
 	v, closer, err := r.p.snap.Get(key)
@@ -116,8 +115,8 @@ func (r *reader) Get(key []byte) ([]byte, bool, error) {
 	return nil, false, readError(err)
 }
 
-// drop lets go of the value that Get returned last.
-func (r *reader) drop() error {
+// releaseValue releases the result of the last Get.
+func (r *reader) releaseValue() error {
 	if r.value == nil {
 		return nil
 	}
@@ -129,14 +128,14 @@ func (r *reader) drop() error {
 // Scan implements kv.StoreReader.
 func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) (err error) {
 	if len(from) == 0 {
-		from = nil // to Pebble an empty bound is a key, and it does not like empty keys
+		from = nil // Pebble treats an empty bound as a key, and mishandles empty keys
 	}
-	it, err := r.iter(from, to)
+	it, err := r.takeIterator(from, to)
 	if err != nil {
 		return readError(err)
 	}
 	defer func() {
-		if cerr := r.keep(it); err == nil {
+		if cerr := r.returnIterator(it); err == nil {
 			err = readError(cerr)
 		}
 	}()
@@ -159,9 +158,8 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 	return readError(it.Error())
 }
 
-// iter is an iterator over [from, to): the one of the last Scan where no other
-// has it, which is cheaper than to make one.
-func (r *reader) iter(from, to []byte) (*pebble.Iterator, error) {
+// takeIterator returns an iterator over [from, to). It reuses the idle one if possible, which is cheaper.
+func (r *reader) takeIterator(from, to []byte) (*pebble.Iterator, error) {
 	it := r.it
 	if it == nil {
 		return r.p.snap.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
@@ -171,9 +169,8 @@ func (r *reader) iter(from, to []byte) (*pebble.Iterator, error) {
 	return it, nil
 }
 
-// keep takes back an iterator. One that failed is closed, as is one more than
-// there is use for.
-func (r *reader) keep(it *pebble.Iterator) error {
+// returnIterator saves it for reuse. It closes it instead if it has failed or another is already idle.
+func (r *reader) returnIterator(it *pebble.Iterator) error {
 	if r.it == nil && it.Error() == nil {
 		r.it = it
 		return nil
@@ -183,7 +180,7 @@ func (r *reader) keep(it *pebble.Iterator) error {
 
 // Close implements kv.StoreReader.
 func (r *reader) Close() error {
-	err := r.drop()
+	err := r.releaseValue()
 	if r.it != nil {
 		err = errors.Join(err, r.it.Close())
 		r.it = nil

@@ -8,15 +8,15 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// reclaimEvery is the shortest time between two looks at the disk.
+// reclaimEvery is the minimum interval between checks of the free space.
 const reclaimEvery = time.Second
 
-// reclaim frees the space of deleted keys while the disk is nearly full, until ctx ends.
-// Pebble does that as a side effect of further writes, and those are refused then.
-func (s *store) reclaim(ctx context.Context) {
+// runReclaim compacts away deleted keys whenever the disk is nearly full, until ctx ends. Pebble compacts only as a
+// side effect of further writes, which are rejected on a full disk.
+func (s *store) runReclaim(ctx context.Context) {
 	var (
-		done    *database // that was compacted last,
-		doneSeq uint64    // and up to which batch
+		done    *database // the database that was last compacted
+		doneSeq uint64    // its last batch at that time
 	)
 	for pause := reclaimEvery; ; {
 		if clock.Sleep(ctx, s.o.Clock, pause) != nil {
@@ -25,28 +25,28 @@ func (s *store) reclaim(ctx context.Context) {
 		pause = reclaimEvery
 		d := s.cur.Load()
 		seq := d.applied.Load()
-		if d == done && seq == doneSeq || !s.short() || d.guard.failure() != nil || !d.acquire() {
+		if d == done && seq == doneSeq || !s.lowOnSpace() || d.guard.failure() != nil || !d.acquire() {
 			continue
 		}
 		began := s.o.Clock.Now()
-		if err := s.compact(ctx, d); err == nil {
+		if err := s.compactForSpace(ctx, d); err == nil {
 			done, doneSeq = d, seq
 		}
 		d.release()
-		pause += 4 * s.o.Clock.Now().Sub(began) // a disk may stay full for months
+		pause += 4 * s.o.Clock.Now().Sub(began) // compact at most 20 % of the time: a disk may stay full for months
 	}
 }
 
-// short reports whether the disk is below its floor, or about to be.
-func (s *store) short() bool {
+// lowOnSpace reports whether the free space is below or close to the disk's reserve.
+func (s *store) lowOnSpace() bool {
 	u, err := s.fs.GetDiskUsage(s.o.Dir)
 	c := osfs.Capacity{Total: int64(u.TotalBytes), Avail: int64(u.AvailBytes)}
 	return err == nil && c.Total > 0 && c.Avail < c.Floor()+c.Unit()
 }
 
-// compact moves the newest keys down to the oldest, where deletions take effect, one
-// table's range at a time so that little space is needed. It stops when there is room.
-func (s *store) compact(ctx context.Context, d *database) error {
+// compactForSpace pushes tombstones down to the last level, one table's range at a time so that it needs little space.
+// It stops once enough space is free.
+func (s *store) compactForSpace(ctx context.Context, d *database) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.reclaiming.Go(func() { // a frozen database never finishes
@@ -65,14 +65,14 @@ func (s *store) compact(ctx context.Context, d *database) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	d.unshare() // an old snapshot keeps what was deleted
+	d.dropSharedSnapshot() // an old snapshot pins deleted keys
 	levels, err := d.db.SSTables()
 	if err != nil {
 		return err
 	}
 	for _, tables := range levels[:len(levels)-1] {
 		for i := range tables {
-			if !s.short() {
+			if !s.lowOnSpace() {
 				return nil
 			}
 			from, last := tables[i].Smallest.UserKey, tables[i].Largest.UserKey

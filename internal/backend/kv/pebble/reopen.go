@@ -9,119 +9,117 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// What a guard does for a directory that is opened again and again while it
-// fails, and while a database before this one is read.
+// This file has the parts of guardFS that make reopening safe: a failed Open must neither hang nor leak files, and a
+// new database must not delete tables that its predecessor still reads.
 
-// Lock implements vfs.FS: the store holds the lock, for one database after the
-// other.
-func (g *guard) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+// Lock implements vfs.FS. It does nothing, because the store holds the lock across all of its databases.
+func (g *guardFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// note remembers a file that opening made.
-func (g *guard) note(name string) {
+// trackCreated records a file that is created during Open.
+func (g *guardFS) trackCreated(name string) {
 	if g.opened.Load() {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.made = append(g.made, name)
+	g.createdByOpen = append(g.createdByOpen, name)
 }
 
-// clean removes what a failed opening made, so that attempts on a full disk do
-// not fill what is left of it. Where the opening came as far as to put its own
-// manifest in place, its files count.
-func (g *guard) clean() {
+// undoFailedOpen removes the files that a failed Open created, so that retries do not fill the disk. If Open had
+// already created a marker, the files may be live and are kept.
+func (g *guardFS) undoFailedOpen() {
 	g.freeze()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isMarker := func(name string) bool { return strings.HasPrefix(path.Base(name), markerPrefix) }
-	if slices.ContainsFunc(g.made, isMarker) {
+	if slices.ContainsFunc(g.createdByOpen, isMarker) {
 		return
 	}
-	for _, name := range g.made {
-		_ = g.FS.Remove(name) // what is left, the next Open removes
+	for _, name := range g.createdByOpen {
+		_ = g.FS.Remove(name) // the next Open removes any leftovers
 	}
 }
 
-// hold puts off removing a table, if it must be, until letGo.
-func (g *guard) hold(name string) bool {
+// deferRemoval reports whether it has postponed the removal of name until removeDeferred.
+func (g *guardFS) deferRemoval(name string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.holding || !isTable(name) || g.err != nil {
+	if !g.deferRemovals || !isTable(name) || g.err != nil {
 		return false
 	}
-	g.held = append(g.held, name)
+	g.deferred = append(g.deferred, name)
 	return true
 }
 
-// letGo removes what was put off: no database before this one is read any more.
-func (g *guard) letGo() {
+// removeDeferred performs the postponed removals. Call it once the previous database is closed.
+func (g *guardFS) removeDeferred() {
 	g.mu.Lock()
-	held := g.held
-	g.holding, g.held = false, nil
+	names := g.deferred
+	g.deferRemovals, g.deferred = false, nil
 	g.mu.Unlock()
-	for _, name := range held {
-		_ = g.Remove(name) // what is left, the next Open removes
+	for _, name := range names {
+		_ = g.Remove(name) // the next Open removes any leftovers
 	}
 }
 
-// List implements vfs.FS. Pebble reads the directory again at the end of Open,
-// where it does not bear an error: work in the background has begun.
-func (g *guard) List(name string) ([]string, error) {
+// List implements vfs.FS. Pebble lists the directory again at the end of Open, and cannot handle an error once its
+// background work has started. In that case List freezes the guard and returns the previous listing.
+func (g *guardFS) List(name string) ([]string, error) {
 	names, err := g.FS.List(name)
 	g.mu.Lock()
-	before := g.listed
+	previous := g.lastListing
 	if name == g.dir && err == nil {
-		g.listed = names
+		g.lastListing = names
 	}
 	g.mu.Unlock()
-	if err == nil || g.opened.Load() || name != g.dir || before == nil {
+	if err == nil || g.opened.Load() || name != g.dir || previous == nil {
 		return names, err
 	}
 	g.fail(err)
-	return before, nil
+	return previous, nil
 }
 
-// createAside makes a table in memory where the guard was frozen while opening:
-// Pebble would try for ever to write it.
-func (g *guard) createAside(name string) (vfs.File, error) {
+// createInMemory creates a table in memory if the guard froze during Open, because Pebble would retry forever.
+// Otherwise it returns nil.
+func (g *guardFS) createInMemory(name string) (vfs.File, error) {
 	if g.opened.Load() || !isTable(name) || g.failure() == nil {
 		return nil, nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.aside == nil {
-		g.aside = vfs.NewMem()
+	if g.memFS == nil {
+		g.memFS = vfs.NewMem()
 	}
-	return g.aside.Create(path.Base(name), vfs.WriteCategoryUnspecified)
+	return g.memFS.Create(path.Base(name), vfs.WriteCategoryUnspecified)
 }
 
-// besides is where tables are that were made aside, or nil.
-func (g *guard) besides(name string) vfs.FS {
+// memFSOf returns the in-memory file system if it contains name, and nil otherwise.
+func (g *guardFS) memFSOf(name string) vfs.FS {
 	if !isTable(name) {
 		return nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.aside == nil {
+	if g.memFS == nil {
 		return nil
 	}
-	if _, err := g.aside.Stat(path.Base(name)); err != nil {
+	if _, err := g.memFS.Stat(path.Base(name)); err != nil {
 		return nil
 	}
-	return g.aside
+	return g.memFS
 }
 
 // Open implements vfs.FS.
-func (g *guard) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	if m := g.besides(name); m != nil {
+func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if m := g.memFSOf(name); m != nil {
 		return m.Open(path.Base(name), opts...)
 	}
 	return g.FS.Open(name, opts...)
 }
 
 // Stat implements vfs.FS.
-func (g *guard) Stat(name string) (vfs.FileInfo, error) {
-	if m := g.besides(name); m != nil {
+func (g *guardFS) Stat(name string) (vfs.FileInfo, error) {
+	if m := g.memFSOf(name); m != nil {
 		return m.Stat(path.Base(name))
 	}
 	return g.FS.Stat(name)

@@ -20,67 +20,66 @@ const (
 	// damageMarker is an empty file in a directory in which damage was found, so that a
 	// restart does not forget it.
 	damageMarker = "DAMAGED"
-	// Suffixes of the directory's name: of the replacement while it is filled, and of the
-	// damaged directory until its last reader has ended.
+	// Directory suffixes of the replacement while it is built, and of the damaged database until its last reader finishes.
 	stagedSuffix   = ".new"
 	replacedSuffix = ".before-repair"
 )
 
-var _ kv.Replacer = (*logged)(nil)
+var _ kv.Replacer = (*walStore)(nil)
 
-// watch has the store remember damage across restarts, and hear of unreadable sectors.
-// Called once, before the directory is opened.
-func (s *logged) watch() {
-	s.files = s.fs
+// trackDamage persists damage reports across restarts and enables the detection of unreadable sectors. Call it once,
+// before opening the database.
+func (s *walStore) trackDamage() {
+	s.baseFS = s.fs
 	marker := path.Join(s.o.Dir, damageMarker)
-	s.damaged = func(error) {
+	s.onDamage = func(error) {
 		// Without the marker the next read or scrub finds the damage again.
-		if f, err := s.files.Create(marker, vfs.WriteCategoryUnspecified); err == nil {
+		if f, err := s.baseFS.Create(marker, vfs.WriteCategoryUnspecified); err == nil {
 			_ = f.Close()
 		}
 	}
-	if _, err := s.files.Stat(marker); err == nil {
+	if _, err := s.baseFS.Stat(marker); err == nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "kv: a file in %s was found damaged before the last start", s.o.Dir)
 		s.damage.Store(&err)
 	}
 	s.beginGeneration()
 }
 
-func (s *logged) beginGeneration() {
-	s.generation = &generation{FS: s.files, found: s.found}
+func (s *walStore) beginGeneration() {
+	s.generation = &generationFS{FS: s.baseFS, onDamage: s.reportDamage}
 	s.fs = s.generation
 }
 
 // Scrub implements kv.Scrubber.
-func (s *logged) Scrub(ctx context.Context) error {
-	if err := s.check(path.Join(s.o.Dir, "MANIFEST"), (*database).verifyManifest); err != nil {
+func (s *walStore) Scrub(ctx context.Context) error {
+	if err := s.verifyFile(path.Join(s.o.Dir, "MANIFEST"), (*database).verifyManifest); err != nil {
 		return err
 	}
 	if err := s.store.Scrub(ctx); err != nil {
 		return err
 	}
-	if err := s.files.Remove(path.Join(s.o.Dir, damageMarker)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := s.baseFS.Remove(path.Join(s.o.Dir, damageMarker)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fsapi.Wrap(errKind(err), err, "kv: scrub "+s.o.Dir)
 	}
 	return nil
 }
 
-// generation is the files of a directory until a replacement takes its name. Readers of
-// the old database then find their tables under the new name of the old directory.
-type generation struct {
+// generationFS is the file system of one generation of the directory. After a repair has moved that directory aside, it
+// redirects the old database's readers to the new location.
+type generationFS struct {
 	vfs.FS
-	found func(error) // is told of a table with an unreadable sector
+	onDamage func(error) // called for a table with an unreadable sector
 
-	mu    sync.RWMutex
-	moved string // where the directory is now; "": where it was; guarded by mu
+	mu      sync.RWMutex
+	movedTo string // "" until swapDirs succeeds; guarded by mu
 }
 
 // Open implements vfs.FS.
-func (g *generation) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (g *generationFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	if g.moved != "" {
-		return g.FS.Open(path.Join(g.moved, path.Base(name)), opts...)
+	if g.movedTo != "" {
+		return g.FS.Open(path.Join(g.movedTo, path.Base(name)), opts...)
 	}
 	f, err := g.FS.Open(name, opts...)
 	if err != nil || !isTable(name) {
@@ -89,9 +88,8 @@ func (g *generation) Open(name string, opts ...vfs.OpenOption) (vfs.File, error)
 	return &tableFile{File: f, name: name, g: g}, nil
 }
 
-// exchange moves dir to aside, and staged into its place. After an error dir is as it was,
-// unless the disk refuses that, too.
-func (g *generation) exchange(dir, aside, staged string) error {
+// swapDirs renames dir to aside and staged to dir. If the second rename fails, it tries to undo the first.
+func (g *generationFS) swapDirs(dir, aside, staged string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err := g.Rename(dir, aside); err != nil {
@@ -100,7 +98,7 @@ func (g *generation) exchange(dir, aside, staged string) error {
 	if err := g.Rename(staged, dir); err != nil {
 		return errors.Join(err, g.Rename(aside, dir))
 	}
-	g.moved = aside
+	g.movedTo = aside
 	return nil
 }
 
@@ -108,7 +106,7 @@ func (g *generation) exchange(dir, aside, staged string) error {
 type tableFile struct {
 	vfs.File
 	name string
-	g    *generation
+	g    *generationFS
 }
 
 // ReadAt implements vfs.File.
@@ -117,35 +115,35 @@ func (f *tableFile) ReadAt(p []byte, off int64) (int, error) {
 	if err != nil && isMediaError(err) {
 		f.g.mu.RLock()
 		defer f.g.mu.RUnlock()
-		if f.g.moved == "" {
-			f.g.found(damagedFile(f.name, err))
+		if f.g.movedTo == "" {
+			f.g.onDamage(damagedFile(f.name, err))
 		}
 	}
 	return n, err
 }
 
-// replacement is a database without a log, beside the store's directory.
+// replacement implements kv.Replacement with a WAL-less database next to the store's directory.
 type replacement struct {
-	s      *logged
+	s      *walStore
 	dir    string
 	tables *Tables // nil: closed
 }
 
 // Stage implements kv.Replacer.
-func (s *logged) Stage() (kv.Replacement, error) {
+func (s *walStore) Stage() (kv.Replacement, error) {
 	o := s.o
 	o.Dir, o.CacheBytes = path.Clean(o.Dir)+stagedSuffix, stagedCacheBytes
 	o.MemTableBytes = min(o.MemTableBytes, stagedMemTableBytes)
-	err := s.files.RemoveAll(o.Dir)
+	err := s.baseFS.RemoveAll(o.Dir)
 	if err == nil {
-		err = s.files.MkdirAll(o.Dir, 0o700)
+		err = s.baseFS.MkdirAll(o.Dir, 0o700)
 	}
 	if err != nil {
 		return nil, fsapi.Wrap(errKind(err), err, "kv: make directory "+o.Dir)
 	}
-	t, _, err := OpenTables(o, TablesOptions{Files: s.files})
+	t, _, err := OpenTables(o, TablesOptions{Files: s.baseFS})
 	if err != nil {
-		return nil, errors.Join(err, s.files.RemoveAll(o.Dir))
+		return nil, errors.Join(err, s.baseFS.RemoveAll(o.Dir))
 	}
 	return &replacement{s: s, dir: o.Dir, tables: t}, nil
 }
@@ -156,8 +154,7 @@ const (
 	stagedMemTableBytes = 8 << 20
 )
 
-// stagedFlushTimeout bounds the last flush of a replacement, during which nobody commits:
-// Pebble would try for ever on a full disk.
+// stagedFlushTimeout limits a replacement's final flush, which blocks commits. On a full disk Pebble would retry forever.
 const stagedFlushTimeout = 30 * time.Second
 
 // Apply implements kv.Replacement.
@@ -168,8 +165,8 @@ func (r *replacement) Apply(ctx context.Context, c kv.Commit) error {
 	return r.tables.Apply(c)
 }
 
-// Install implements kv.Replacement. A crash between its two renames leaves no directory
-// under the name, and a whole one beside it with stagedSuffix.
+// Install implements kv.Replacement. A crash between its two renames leaves the directory missing, and a complete copy
+// under stagedSuffix.
 func (r *replacement) Install() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stagedFlushTimeout)
 	defer cancel()
@@ -179,32 +176,32 @@ func (r *replacement) Install() error {
 	s := r.s
 	dir := path.Clean(s.o.Dir)
 	aside, old := dir+replacedSuffix, s.cur.Load()
-	if err := s.reap(fsapi.Busy); err != nil {
+	if err := s.reapRetired(fsapi.Busy); err != nil {
 		return err
 	}
-	if err := s.files.RemoveAll(aside); err != nil {
+	if err := s.baseFS.RemoveAll(aside); err != nil {
 		return fsapi.Wrap(errKind(err), err, "kv: remove "+aside)
 	}
-	lock, err := lockDir(r.dir, s.files)
+	lock, err := lockDir(r.dir, s.baseFS)
 	if err != nil {
 		return err
 	}
 	old.guard.freeze()
-	if err := s.generation.exchange(dir, aside, r.dir); err != nil {
+	if err := s.generation.swapDirs(dir, aside, r.dir); err != nil {
 		return errors.Join(fsapi.Wrap(errKind(err), err, "kv: replace "+dir), lock.Close())
 	}
 	s.beginGeneration()
-	_ = s.lock.Close() // of a directory that is never opened again
+	_ = s.lock.Close() // the old directory is never opened again
 	s.lock = lock
 	// After an error the old database stays frozen, and Recover opens the new directory.
-	s.renamed = true
+	s.renameUnsynced = true
 	if _, err := s.reopen(func(kv.Seq) iter.Seq2[kv.Commit, error] { return func(func(kv.Commit, error) bool) {} }); err != nil {
 		return err
 	}
 	s.damage.Store(nil)
 	s.closing.Go(func() {
-		<-old.ended
-		_ = s.files.RemoveAll(aside) // else the next repair does
+		<-old.closed
+		_ = s.baseFS.RemoveAll(aside) // otherwise the next repair removes it
 	})
 	return nil
 }
@@ -221,9 +218,9 @@ func (r *replacement) closeTables() error {
 // Close implements kv.Replacement.
 func (r *replacement) Close() error {
 	_ = r.closeTables() // its content is not wanted
-	if _, err := r.s.files.Stat(r.s.o.Dir); err != nil {
-		return openError(r.s.o.Dir, err) // exchange failed half way: this is the good copy
+	if _, err := r.s.baseFS.Stat(r.s.o.Dir); err != nil {
+		return openError(r.s.o.Dir, err) // swapDirs failed halfway, so keep the only good copy
 	}
-	err := r.s.files.RemoveAll(r.dir)
+	err := r.s.baseFS.RemoveAll(r.dir)
 	return fsapi.Wrap(errKind(err), err, "kv: remove "+r.dir)
 }

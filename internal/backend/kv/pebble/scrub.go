@@ -19,30 +19,30 @@ import (
 
 var _ kv.Scrubber = (*store)(nil)
 
-// found records that a file is damaged. It does not wait for Pebble, which calls it.
-func (s *store) found(err error) {
+// reportDamage records and logs the first damaged file. Pebble calls it, so it must not wait for Pebble.
+func (s *store) reportDamage(err error) {
 	if !s.damage.CompareAndSwap(nil, &err) {
 		return
 	}
 	s.o.Log.Error("metadata store: corrupt file", "dir", s.o.Dir, "err", err.Error())
-	if s.damaged != nil {
-		s.damaged(err)
+	if s.onDamage != nil {
+		s.onDamage(err)
 	}
 }
 
-// Scrub implements kv.Scrubber. It reads the files itself: an iterator would be answered
-// from the block cache, and would skip blocks that only a compaction needs.
+// Scrub implements kv.Scrubber. It reads the files directly, because an iterator would hit the block cache and skip
+// blocks that only a compaction reads.
 func (s *store) Scrub(ctx context.Context) error {
 	known := s.damage.Load()
 	var tables []string
-	if err := s.with(func(d *database) (err error) { tables, err = d.tables(); return err }); err != nil {
+	if err := s.withDatabase(func(d *database) (err error) { tables, err = d.liveTablePaths(); return err }); err != nil {
 		return err
 	}
 	for _, name := range tables {
 		if ctx.Err() != nil {
 			return fsapi.Errorf(fsapi.Interrupted, "kv: scrub %s: %w", s.o.Dir, context.Cause(ctx))
 		}
-		if err := s.check(name, func(d *database) error { return d.verifyTable(ctx, name) }); err != nil {
+		if err := s.verifyFile(name, func(d *database) error { return d.verifyTable(ctx, name) }); err != nil {
 			return err
 		}
 	}
@@ -50,14 +50,14 @@ func (s *store) Scrub(ctx context.Context) error {
 	return nil
 }
 
-// check verifies one file, and tells damage from a failure to look.
-func (s *store) check(name string, verify func(*database) error) error {
-	err := s.with(verify)
+// verifyFile runs verify. It records corruption and media errors as damage to name, and only returns other errors.
+func (s *store) verifyFile(name string, verify func(*database) error) error {
+	err := s.withDatabase(verify)
 	if !pebble.IsCorruptionError(err) && !isMediaError(err) && !errors.Is(err, errUnreadable) {
 		return fsapi.Wrap(errKind(err), err, "kv: scrub "+name)
 	}
 	err = damagedFile(name, err)
-	s.found(err)
+	s.reportDamage(err)
 	return err
 }
 
@@ -68,14 +68,14 @@ func damagedFile(name string, cause error) error {
 // errUnreadable marks damage that Pebble does not call corruption.
 var errUnreadable = errors.New("it cannot be read")
 
-// isMediaError reports whether a disk said that it cannot read a sector.
+// isMediaError reports whether err is EIO, as for an unreadable sector.
 func isMediaError(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &errno) && errno == syscall.EIO
 }
 
-// with keeps the current database open during fn.
-func (s *store) with(fn func(*database) error) error {
+// withDatabase keeps the current database open during fn.
+func (s *store) withDatabase(fn func(*database) error) error {
 	for {
 		d := s.cur.Load()
 		if d.acquire() {
@@ -88,8 +88,7 @@ func (s *store) with(fn func(*database) error) error {
 	}
 }
 
-// tables are the paths of the tables in use.
-func (d *database) tables() (names []string, err error) {
+func (d *database) liveTablePaths() (names []string, err error) {
 	levels, err := d.db.SSTables()
 	for _, level := range levels {
 		for i := range level {
@@ -105,7 +104,7 @@ func (d *database) verifyTable(ctx context.Context, name string) error {
 	if err == nil {
 		return nil
 	}
-	if live, lerr := d.tables(); lerr != nil || !slices.Contains(live, name) {
+	if live, lerr := d.liveTablePaths(); lerr != nil || !slices.Contains(live, name) {
 		return lerr
 	}
 	if errors.Is(err, os.ErrNotExist) {
@@ -123,7 +122,7 @@ func (d *database) readTable(ctx context.Context, name string) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	r, err := sstable.NewReader(ctx, file, d.reading)
+	r, err := sstable.NewReader(ctx, file, d.scrubOptions)
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
@@ -131,8 +130,8 @@ func (d *database) readTable(ctx context.Context, name string) error {
 	return r.ValidateBlockChecksums()
 }
 
-// verifyManifest checks the list of tables. Pebble reads it only when it opens, and takes
-// the first bad record for its end.
+// verifyManifest checks the manifest's records. Pebble reads them only in Open, where it treats the first bad one as
+// the end of the file.
 func (d *database) verifyManifest() error {
 	desc, err := pebble.Peek(d.dir, d.guard)
 	if err != nil {
@@ -140,7 +139,7 @@ func (d *database) verifyManifest() error {
 	}
 	f, err := d.guard.Open(desc.ManifestFilename)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // a new one was begun just now
+		return nil // the manifest has just been rotated
 	}
 	if err != nil {
 		return err

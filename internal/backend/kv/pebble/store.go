@@ -14,36 +14,37 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// store is kv.Store over the database in a directory.
+// store implements kv.Store on a Pebble directory. It holds the directory lock and the block cache for its whole
+// lifetime, while recovery may replace the database instance in cur.
 type store struct {
 	o    Options
 	fs   vfs.FS
-	tune func(*pebble.Options) // changes the options of the database; nil: none
+	tune func(*pebble.Options) // optionally adjusts Pebble's options
 	// committed is TablesOptions.Committed.
 	committed func(seq kv.Seq) <-chan struct{}
-	damaged   func(err error) // is TablesOptions.Damaged
+	onDamage  func(err error) // see TablesOptions.Damaged
 	lock      io.Closer
-	cache     *pebble.Cache // of every opening
+	cache     *pebble.Cache // shared by all database instances
 
-	damage  atomic.Pointer[error] // is kv.Stats.Damage
+	damage  atomic.Pointer[error] // see kv.Stats.Damage
 	cur     atomic.Pointer[database]
-	retired *database      // the one before cur, until it is closed; succeed only
-	closing sync.WaitGroup // goroutines that close one
+	retired *database      // cur's predecessor, until reapRetired sees it closed
+	closing sync.WaitGroup // goroutines that close retired databases
 	readers sync.Pool      // *reader
 
-	stopReclaim context.CancelFunc // nil: reclaim does not run
+	stopReclaim context.CancelFunc // nil unless runReclaim was started
 	reclaiming  sync.WaitGroup
 }
 
 var _ kv.Store = (*store)(nil)
 
-// newStore locks the directory. Close it.
+// newStore locks the directory but does not open the database. The caller must close the store.
 func newStore(o Options, fs vfs.FS) (*store, error) {
 	lock, err := lockDir(o.Dir, fs)
 	if err != nil {
 		return nil, err
 	}
-	o.fit(fs)
+	o.sizeForDisk(fs)
 	// Pebble takes what memtables occupy out of the cache.
 	s := &store{o: o, fs: fs, lock: lock, cache: pebble.NewCache(o.CacheBytes + memTables*o.MemTableBytes)}
 	s.readers.New = func() any { return &reader{} }
@@ -57,10 +58,10 @@ func (s *store) open() error {
 		return err
 	}
 	s.cur.Store(d)
-	if _, local := s.fs.(adapter); local && s.o.fitted {
+	if _, local := s.fs.(fsAdapter); local && s.o.sizedForDisk {
 		var ctx context.Context
 		ctx, s.stopReclaim = context.WithCancel(context.Background())
-		s.reclaiming.Go(func() { s.reclaim(ctx) })
+		s.reclaiming.Go(func() { s.runReclaim(ctx) })
 	}
 	return nil
 }
@@ -77,7 +78,7 @@ func (s *store) Admit(ctx context.Context) error { return s.cur.Load().admit(ctx
 // Stats implements kv.Store.
 func (s *store) Stats() kv.Stats {
 	d := s.cur.Load()
-	for !d.acquire() { // another has taken its place
+	for !d.acquire() { // d has been replaced
 		d = s.cur.Load()
 	}
 	defer d.release()

@@ -7,14 +7,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// succeed opens the directory once more, applies the batches that are missing there
-// and puts the new database in the place of the old one, which is frozen. Readers of
-// the old one go on with it: what is removed from under it stays until they have
-// ended. finish, if there is one, comes before the new database is seen.
-func (s *store) succeed(missing func(after kv.Seq) iter.Seq2[kv.Commit, error], finish func(*database) error) (n int, err error) {
+// switchDatabase freezes the current database, opens a new instance on its directory, replays the n missing batches and
+// makes that instance current. If finish is not nil, it runs before the switch. Open readers keep using the old
+// instance, whose tables are not deleted until they finish.
+func (s *store) switchDatabase(missing func(after kv.Seq) iter.Seq2[kv.Commit, error], finish func(*database) error) (n int, err error) {
 	old := s.cur.Load()
 	old.guard.freeze()
-	if err := s.reap(old.guard.failure()); err != nil {
+	if err := s.reapRetired(old.guard.failure()); err != nil {
 		return 0, err
 	}
 	d, err := openDatabase(s, old)
@@ -32,21 +31,21 @@ func (s *store) succeed(missing func(after kv.Seq) iter.Seq2[kv.Commit, error], 
 	s.retired = old
 	old.retire()
 	s.closing.Go(func() {
-		_ = old.close() // it says why it was replaced
-		d.guard.letGo()
+		_ = old.close() // it returns the already known cause of the freeze
+		d.guard.removeDeferred()
 	})
 	return n, nil
 }
 
-// reap waits for the database that an earlier call retired to be closed, so that the
-// memory of no more than two is held. It does not wait for readers.
-func (s *store) reap(cause error) error {
+// reapRetired waits for the previously retired database to close, so that at most two use memory. If that database
+// still has readers, it returns cause instead of waiting.
+func (s *store) reapRetired(cause error) error {
 	if s.retired == nil {
 		return nil
 	}
 	select {
 	case <-s.retired.idle:
-		<-s.retired.ended
+		<-s.retired.closed
 		s.retired = nil
 		return nil
 	default:

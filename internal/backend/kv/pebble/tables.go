@@ -13,38 +13,34 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// TablesOptions of OpenTables.
+// TablesOptions configures OpenTables.
 type TablesOptions struct {
-	// Files hold the directory. A caller that keeps tables elsewhere gives its
-	// own, over Adapt.
+	// Files is the file system with the directory: the result of Adapt, or a wrapper that stores tables elsewhere.
 	Files vfs.FS
-	// Frozen: the tables that are there are not compacted.
-	Frozen bool
+	// DisableCompactions turns off automatic compactions.
+	DisableCompactions bool
 	// ManifestBytes is the size at which Pebble begins a new manifest; 0: its own
 	// default.
 	ManifestBytes int64
-	// Committed gives a channel that is closed as soon as the log has committed a
-	// batch. A table waits for the newest batch that it may hold, so that none on
-	// disk has one that the log could take back. Nil: none is ever taken back.
-	// Concurrent.
+	// Committed returns a channel that is closed once the external log has committed seq. Each flush waits on it, so
+	// that no table on disk contains a batch that could be rolled back. It must be safe for concurrent use. Nil means
+	// that batches are never rolled back.
 	Committed func(seq kv.Seq) <-chan struct{}
-	// Damaged is told of the first file that a read or a scrub finds damaged. It does
-	// not wait. Concurrent. Nil: nobody wants to know.
+	// Damaged, if set, is called for the first damaged file that a read or scrub finds. It may run on any goroutine and
+	// must not block.
 	Damaged func(err error)
 }
 
-// Adapt is a file system as Pebble wants it.
-func Adapt(fs osfs.FS) vfs.FS { return adapter{fs} }
+// Adapt wraps fs as a Pebble vfs.FS.
+func Adapt(fs osfs.FS) vfs.FS { return fsAdapter{fs} }
 
-// Tables is a kv.Store without a log of its own, for an engine that keeps its log
-// elsewhere: what Apply took is in memory until it is in a table. Sync does
-// nothing. Of the batches applied the tables hold a prefix, at any time.
+// Tables is a kv.Store without a WAL, for engines that keep their log elsewhere. Applied batches stay in memory until a
+// flush, and Sync does nothing. The tables on disk always contain a prefix of the applied batches.
 type Tables struct{ *store }
 
 var _ kv.Store = (*Tables)(nil)
 
-// OpenTables opens the directory o.Dir in t.Files, which is there; o.FS is not
-// used. The position is that of the newest batch in the tables.
+// OpenTables opens the existing directory o.Dir in t.Files, and returns the position of its last batch. It ignores o.FS.
 func OpenTables(o Options, t TablesOptions) (*Tables, kv.Position, error) {
 	o.setDefaults()
 	if err := checkMarker(t.Files, o.Dir); err != nil {
@@ -54,7 +50,7 @@ func OpenTables(o Options, t TablesOptions) (*Tables, kv.Position, error) {
 	if err != nil {
 		return nil, kv.Position{}, err
 	}
-	s.tune, s.committed, s.damaged = t.tune, t.Committed, t.Damaged
+	s.tune, s.committed, s.onDamage = t.tune, t.Committed, t.Damaged
 	if err := s.open(); err != nil {
 		return nil, kv.Position{}, errors.Join(err, s.Close())
 	}
@@ -65,33 +61,30 @@ func OpenTables(o Options, t TablesOptions) (*Tables, kv.Position, error) {
 	return &Tables{s}, p, nil
 }
 
-// tune makes the database one without a log.
+// tune disables the WAL and applies t to Pebble's options.
 func (t TablesOptions) tune(po *pebble.Options) {
 	po.DisableWAL = true
-	po.DisableAutomaticCompactions = t.Frozen
-	// They are read from every table at the start, which may be far away.
+	po.DisableAutomaticCompactions = t.DisableCompactions
+	// Collecting statistics reads every table at startup, and tables may be remote.
 	po.DisableTableStats = true
 	po.MaxManifestFileSize = t.ManifestBytes
 }
 
-// Rewind takes back the batches that are in no table, and applies those of missing
-// instead: the batches that follow one, in order. It may be called after a failure
-// of the disk, too. Readers that are open stay valid, and new ones see the new state.
-// After an error nothing has changed but that Apply fails; Rewind is then called
-// again. No other call but NewReader, Admit and Stats is under way.
+// Rewind discards all unflushed batches and replays those that missing yields after the last flushed one. It also
+// recovers from a disk failure. Open readers stay valid, and new readers see the new state. After an error, reads are
+// unchanged and Apply fails until a Rewind succeeds. Only NewReader, Admit and Stats may run concurrently.
 func (t *Tables) Rewind(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) error {
-	_, err := t.succeed(missing, nil)
+	_, err := t.switchDatabase(missing, nil)
 	return err
 }
 
 // Sync implements kv.Store: there is no log.
 func (t *Tables) Sync() error { return t.cur.Load().guard.failure() }
 
-// Flush makes tables of what was applied before the call. A directory that takes no
-// tables is tried again and again, until ctx ends. It does not outlast the database: a
-// Rewind ends it with an error.
+// Flush writes all previously applied batches to tables, retrying failed writes until ctx ends. A concurrent Rewind
+// makes it fail.
 func (t *Tables) Flush(ctx context.Context) error {
-	d, err := t.use()
+	d, err := t.acquireDatabase()
 	if err != nil {
 		return err
 	}
@@ -110,8 +103,8 @@ func (t *Tables) Flush(ctx context.Context) error {
 	}
 }
 
-// use keeps the database open until release.
-func (t *Tables) use() (*database, error) {
+// acquireDatabase returns the current database unless it is frozen. The caller must release it.
+func (t *Tables) acquireDatabase() (*database, error) {
 	d := t.cur.Load()
 	if err := d.guard.failure(); err != nil {
 		return nil, err
@@ -122,10 +115,9 @@ func (t *Tables) use() (*database, error) {
 	return d, nil
 }
 
-// Checkpoint makes dir, which is not there yet: a directory of the tables as they
-// are, linked, and of the small files that describe them.
+// Checkpoint creates dir with hard links to the current tables and copies of their metadata files. dir must not exist.
 func (t *Tables) Checkpoint(dir string) error {
-	d, err := t.use()
+	d, err := t.acquireDatabase()
 	if err != nil {
 		return err
 	}
@@ -136,8 +128,8 @@ func (t *Tables) Checkpoint(dir string) error {
 	return d.guard.failure()
 }
 
-// Applied is the newest batch whose Apply has returned.
+// Applied returns the Seq of the last completed Apply.
 func (t *Tables) Applied() kv.Seq { return kv.Seq(t.cur.Load().applied.Load()) }
 
-// Sublevels of level 0: what a read may have to look through.
+// Sublevels returns the number of sublevels in level 0, which is its read amplification.
 func (t *Tables) Sublevels() int { return int(t.cur.Load().db.Metrics().Levels[0].Sublevels) }

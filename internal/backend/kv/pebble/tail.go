@@ -14,16 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// readLogs reads the newest batches back from the write-ahead logs of a closed
-// database: a run without gaps of at most limit bytes. Nothing depends on it
-// but how far back a tail may start. fsapi.Corrupt: see checkLogEnd. Of other
-// damage the database itself decides.
-func readLogs(fs vfs.FS, dir string, limit int64) (*window, error) {
+// readLogs reads the newest consecutive batches, up to limit bytes, from the WALs of a closed database. They only determine how far
+// back a tail can start. It returns fsapi.Corrupt if checkLogEnd does, and leaves other damage for Pebble to detect.
+func readLogs(fs vfs.FS, dir string, limit int64) (*batchWindow, error) {
 	logs, err := wal.Scan(wal.Dir{FS: fs, Dirname: dir})
 	if err != nil {
 		return nil, err
 	}
-	w := &window{limit: limit}
+	w := &batchWindow{limit: limit}
 	for _, l := range logs {
 		if err := readLog(fs, l, w); err != nil {
 			return nil, err
@@ -32,20 +30,20 @@ func readLogs(fs vfs.FS, dir string, limit int64) (*window, error) {
 	return w, nil
 }
 
-// markKey holds the position before the first batch of a log. It is written by itself,
-// after that batch: as no batch, for those who do not know it.
-const markKey = "\xfflog"
+// walMarkKey records the position preceding a WAL's first batch. It is written after that batch in a separate record,
+// which older releases ignore.
+const walMarkKey = "\xfflog"
 
-// appendMark is the value of markKey.
-func appendMark(dst []byte, before kv.Position) []byte {
+// appendWALMark appends the value of walMarkKey.
+func appendWALMark(dst []byte, before kv.Position) []byte {
 	return kv.AppendPosition(append(dst, tagValue), before)
 }
 
-// readMark reads a record that is no batch.
-func readMark(repr []byte) (before kv.Position, ok bool) {
+// decodeWALMark returns the position in a walMarkKey record, or false for any other record.
+func decodeWALMark(repr []byte) (before kv.Position, ok bool) {
 	r := batchrepr.Read(repr)
 	_, key, value, more, err := r.Next()
-	if err != nil || !more || string(key) != markKey {
+	if err != nil || !more || string(key) != walMarkKey {
 		return before, false
 	}
 	value, _, err = decodeValue(value)
@@ -55,7 +53,7 @@ func readMark(repr []byte) (before kv.Position, ok bool) {
 	return before, err == nil
 }
 
-func readLog(fs vfs.FS, l wal.LogicalLog, w *window) (err error) {
+func readLog(fs vfs.FS, l wal.LogicalLog, w *batchWindow) (err error) {
 	r := l.OpenForRead()
 	defer func() { err = errors.Join(err, r.Close()) }()
 	for {
@@ -71,22 +69,22 @@ func readLog(fs vfs.FS, l wal.LogicalLog, w *window) (err error) {
 		if err != nil {
 			return err
 		}
-		b, ok, err := decode(repr)
+		b, ok, err := decodeWALRecord(repr)
 		switch {
 		case err != nil:
 			return err
 		case ok:
 			w.add(b, int64(len(repr)))
 		default:
-			if before, ok := readMark(repr); ok && len(w.batches) > 0 && w.batches[0].Seq == before.Seq+1 {
+			if before, ok := decodeWALMark(repr); ok && len(w.batches) > 0 && w.batches[0].Seq == before.Seq+1 {
 				w.before = before
 			}
 		}
 	}
 }
 
-// decode makes a batch of a record. ok is false where it is not one of ours.
-func decode(repr []byte) (b kv.Batch, ok bool, err error) {
+// decodeWALRecord converts a Pebble batch to a kv.Batch. ok is false if it does not set kv.StateKey.
+func decodeWALRecord(repr []byte) (b kv.Batch, ok bool, err error) {
 	for r := batchrepr.Read(repr); ; {
 		kind, key, value, more, err := r.Next()
 		if err != nil {
@@ -117,7 +115,7 @@ func decode(repr []byte) (b kv.Batch, ok bool, err error) {
 		case pebble.InternalKeyKindDelete:
 			op.Kind = kv.OpDelete
 		case pebble.InternalKeyKindMerge:
-			op.Kind, op.Delta = kv.OpAdd, operand(value)
+			op.Kind, op.Delta = kv.OpAdd, counterValue(value)
 		default:
 			return b, false, fsapi.Errorf(fsapi.Corrupt, "kv: the log has an operation of unknown kind %d", kind)
 		}
@@ -125,15 +123,15 @@ func decode(repr []byte) (b kv.Batch, ok bool, err error) {
 	}
 }
 
-// window is a run of consecutive batches, the newest of them, bounded in bytes.
-type window struct {
+// batchWindow keeps the newest run of consecutive batches, up to limit bytes.
+type batchWindow struct {
 	limit, bytes int64
 	batches      []kv.Batch
 	sizes        []int64
-	before       kv.Position // the first of them; zero: not known
+	before       kv.Position // precedes batches[0]; zero if unknown
 }
 
-func (w *window) add(b kv.Batch, size int64) {
+func (w *batchWindow) add(b kv.Batch, size int64) {
 	if n := len(w.batches); n > 0 && w.batches[n-1].Seq+1 != b.Seq {
 		w.batches, w.sizes, w.bytes, w.before = nil, nil, 0, kv.Position{}
 	}

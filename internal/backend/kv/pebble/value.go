@@ -9,13 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A value as stored starts with a tag that says what it is; the rest is the
-// value, or the eight bytes of kv.AppendCounter: an operand to be summed or a
-// sum, or the total of a counter followed by the addition that led to it (which
-// the log is read back for). The tag is there because a
-// counter of zero must read as no counter, but Pebble cannot drop one: its
-// deletable mergers forget, in a compaction, that the merged key shadows older
-// ones below (and panic where it ends at a deletion).
+// Every stored value starts with a tag. tagValue precedes a plain value. tagCounter precedes a merge operand or a merged sum
+// (kv.AppendCounter). tagTotal precedes a counter's total and the last delta, from which decodeWALRecord rebuilds the add.
+//
+// Tags let reads hide zero counters, which Pebble cannot drop: in a compaction, its deletable mergers forget that the
+// merged key shadows older versions, and panic if the merge ends at a tombstone.
 const (
 	tagValue   = 'v'
 	tagCounter = 'c'
@@ -24,13 +22,13 @@ const (
 	totalLen   = 17
 )
 
-// decodeValue takes the tag off. ok is false for a counter of zero.
+// decodeValue strips the tag. ok is false for a zero counter.
 func decodeValue(v []byte) (value []byte, ok bool, err error) {
 	switch {
 	case len(v) > 0 && v[0] == tagValue:
 		return v[1:], true, nil
 	case isCounter(v):
-		return v[1:counterLen], operand(v) != 0, nil
+		return v[1:counterLen], counterValue(v) != 0, nil
 	}
 	return nil, false, fsapi.Errorf(fsapi.Corrupt, "kv: stored value of %d bytes has no known tag", len(v))
 }
@@ -42,14 +40,14 @@ func counterMerger() *pebble.Merger {
 	return &pebble.Merger{
 		Name: mergerName,
 		Merge: func(_, value []byte) (pebble.ValueMerger, error) {
-			return &sum{n: operand(value)}, nil
+			return &sumMerger{n: counterValue(value)}, nil
 		},
 	}
 }
 
-// operand is the number in a stored counter. Anything else counts nothing: a
-// merge that fails would end every compaction it is part of.
-func operand(v []byte) int64 {
+// counterValue decodes a stored counter. It returns 0 for any other value, because a merge error would fail every
+// compaction of that key.
+func counterValue(v []byte) int64 {
 	if !isCounter(v) {
 		return 0
 	}
@@ -60,21 +58,21 @@ func isCounter(v []byte) bool {
 	return len(v) == counterLen && v[0] == tagCounter || len(v) == totalLen && v[0] == tagTotal
 }
 
-// sum adds counters.
-type sum struct{ n int64 }
+// sumMerger adds counters.
+type sumMerger struct{ n int64 }
 
-var _ pebble.ValueMerger = (*sum)(nil)
+var _ pebble.ValueMerger = (*sumMerger)(nil)
 
 // MergeNewer implements pebble.ValueMerger.
-func (s *sum) MergeNewer(value []byte) error {
-	s.n += operand(value)
+func (s *sumMerger) MergeNewer(value []byte) error {
+	s.n += counterValue(value)
 	return nil
 }
 
 // MergeOlder implements pebble.ValueMerger.
-func (s *sum) MergeOlder(value []byte) error { return s.MergeNewer(value) }
+func (s *sumMerger) MergeOlder(value []byte) error { return s.MergeNewer(value) }
 
 // Finish implements pebble.ValueMerger.
-func (s *sum) Finish(bool) ([]byte, io.Closer, error) {
+func (s *sumMerger) Finish(bool) ([]byte, io.Closer, error) {
 	return kv.AppendCounter(append(make([]byte, 0, counterLen), tagCounter), s.n), nil, nil
 }

@@ -18,25 +18,27 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// copier copies a checkpoint from another node, file by file, before Raft hears of the
-// snapshot. What was copied stays: also a new process goes on with the next file.
-type copier struct {
+// snapshotFetcher downloads the checkpoint that a MsgSnap offers. Raft receives the message only after every file is
+// durable. Complete files survive a restart, so the download resumes.
+type snapshotFetcher struct {
 	n    *Node
 	wake chan struct{}
 
-	mu     sync.Mutex
-	newest *pb.Message // the last offer, a MsgSnap; nil: none since the last copy began; guarded by mu
+	mu      sync.Mutex
+	pending *pb.Message // the latest unprocessed MsgSnap, or nil; guarded by mu
 }
 
-// incomingName is the directory that copies are made in, one below it for each checkpoint.
+// incomingName is the download directory. It has one subdirectory per checkpoint.
 const incomingName = "incoming"
 
-func newCopier(n *Node) *copier { return &copier{n: n, wake: make(chan struct{}, 1)} }
+func newSnapshotFetcher(n *Node) *snapshotFetcher {
+	return &snapshotFetcher{n: n, wake: make(chan struct{}, 1)}
+}
 
-// offer takes note of a message that offers a checkpoint.
-func (c *copier) offer(m *pb.Message) {
+// queueOffer queues a MsgSnap, replacing any that is still pending.
+func (c *snapshotFetcher) queueOffer(m *pb.Message) {
 	c.mu.Lock()
-	c.newest = m
+	c.pending = m
 	c.mu.Unlock()
 	select {
 	case c.wake <- struct{}{}:
@@ -44,20 +46,19 @@ func (c *copier) offer(m *pb.Message) {
 	}
 }
 
-func (c *copier) take() *pb.Message {
+func (c *snapshotFetcher) takeOffer() *pb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m := c.newest
-	c.newest = nil
+	m := c.pending
+	c.pending = nil
 	return m
 }
 
-// run is the goroutine. A copy that has begun is finished, if its source lasts, whatever
-// else is offered meanwhile: a new leader offers another checkpoint, and a large one would
-// never be copied if each change of leaders began it anew.
-func (c *copier) run(ctx context.Context) {
+// run processes offers until ctx ends. A newer offer does not abort a download: each new leader offers its own
+// checkpoint, so with frequent elections a large one would never finish.
+func (c *snapshotFetcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		m := c.take()
+		m := c.takeOffer()
 		if m == nil {
 			select {
 			case <-ctx.Done():
@@ -65,35 +66,35 @@ func (c *copier) run(ctx context.Context) {
 			}
 			continue
 		}
-		err := c.copy(ctx, m)
+		err := c.fetchCheckpoint(ctx, m)
 		if err == nil {
-			err = c.deliver(ctx, m)
+			err = c.deliverToRaft(ctx, m)
 		}
 		if err == nil {
-			err = c.tidy(ctx)
+			err = c.removeUnused(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
 			c.n.o.Log.Warn("metadata: cannot copy a checkpoint; waiting for the next one", "from", m.GetFrom(), "err", err)
-			_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.patience())
+			_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.electionTimeout())
 		}
 	}
 }
 
-func (c *copier) dir(id uint64) string {
+func (c *snapshotFetcher) dir(id uint64) string {
 	return path.Join(c.n.o.Dir, incomingName, strconv.FormatUint(id, 16))
 }
 
-// copy brings a checkpoint here, durably.
-func (c *copier) copy(ctx context.Context, m *pb.Message) error {
+// fetchCheckpoint downloads and syncs the missing files of the checkpoint that m offers.
+func (c *snapshotFetcher) fetchCheckpoint(ctx context.Context, m *pb.Message) error {
 	o, err := decodeOffer(m.GetSnapshot().GetData())
 	if err != nil {
 		return err
 	}
 	fsys, dir := c.n.o.FS, c.dir(o.id)
 	if _, err := fsys.Stat(tablesDir(c.n.o.Dir, o.id)); err == nil {
-		return nil // it was accepted once, and then the log could not be written
+		return nil // already promoted, but the log write that followed failed
 	}
-	if err := c.clean(o.id); err != nil {
+	if err := c.removeAllExcept(o.id); err != nil {
 		return err
 	}
 	if err := osfs.MkdirSynced(fsys, dir, 0o700); err != nil {
@@ -104,15 +105,15 @@ func (c *copier) copy(ctx context.Context, m *pb.Message) error {
 		if st, err := fsys.Stat(name); err == nil && st.Size() == f.size {
 			continue
 		}
-		if err := c.copyFile(ctx, &o, f, name); err != nil {
+		if err := c.fetchFile(ctx, &o, f, name); err != nil {
 			return err
 		}
 	}
 	return diskError(fsys.SyncDir(dir), "write "+dir)
 }
 
-// clean removes the copies of other checkpoints.
-func (c *copier) clean(id uint64) error {
+// removeAllExcept removes the downloads of all checkpoints other than id.
+func (c *snapshotFetcher) removeAllExcept(id uint64) error {
 	incoming := path.Join(c.n.o.Dir, incomingName)
 	names, err := c.n.o.FS.ReadDir(incoming)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -128,11 +129,11 @@ func (c *copier) clean(id uint64) error {
 	return nil
 }
 
-// copyAttempts is how often in a row a file may yield nothing before the source is given up.
-const copyAttempts = 10
+// maxFetchAttempts limits consecutive attempts that receive no bytes of a file.
+const maxFetchAttempts = 10
 
-// copyFile copies a file under another name, and renames it when all of it is durable.
-func (c *copier) copyFile(ctx context.Context, o *offer, f offeredFile, name string) (err error) {
+// fetchFile downloads f to a temporary file, syncs it and renames it to name.
+func (c *snapshotFetcher) fetchFile(ctx context.Context, o *snapshotOffer, f offeredFile, name string) (err error) {
 	part := name + ".part"
 	w, err := c.n.o.FS.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -144,43 +145,43 @@ func (c *copier) copyFile(ctx context.Context, o *offer, f offeredFile, name str
 			err = diskError(c.n.o.FS.Rename(part, name), "rename "+part)
 		}
 	}()
-	at := int64(0)
-	for failed := 0; at < f.size; {
-		n, err := c.fetch(ctx, w, o, f, at)
-		at += n
+	offset := int64(0)
+	for failed := 0; offset < f.size; {
+		n, err := c.fetchFrom(ctx, w, o, f, offset)
+		offset += n
 		if failed++; n > 0 {
 			failed = 0
 		}
-		if err == nil || at == f.size {
+		if err == nil || offset == f.size {
 			continue
 		}
-		if k := fsapi.KindOf(err); k == fsapi.NotExist || failed == copyAttempts || ctx.Err() != nil {
+		if k := fsapi.KindOf(err); k == fsapi.NotExist || failed == maxFetchAttempts || ctx.Err() != nil {
 			return err
 		}
-		_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.patience())
+		_ = clock.Sleep(ctx, c.n.o.Clock, c.n.o.electionTimeout())
 	}
 	return diskError(w.Sync(), "write "+part)
 }
 
-// fetch appends what the source sends to a file that has at bytes.
-func (c *copier) fetch(ctx context.Context, w io.Writer, o *offer, f offeredFile, at int64) (int64, error) {
-	r, err := c.n.o.Transport.Fetch(ctx, o.node, File{Checkpoint: o.id, Name: f.name}, at)
+// fetchFrom copies f to w, starting at offset, and returns the number of bytes copied.
+func (c *snapshotFetcher) fetchFrom(ctx context.Context, w io.Writer, o *snapshotOffer, f offeredFile, offset int64) (int64, error) {
+	r, err := c.n.o.Transport.Fetch(ctx, o.node, File{Checkpoint: o.id, Name: f.name}, offset)
 	if err != nil {
 		return 0, err
 	}
 	defer r.Close()
-	n, err := io.Copy(w, io.LimitReader(r, f.size-at))
-	if err == nil && at+n < f.size {
+	n, err := io.Copy(w, io.LimitReader(r, f.size-offset))
+	if err == nil && offset+n < f.size {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, fsapi.Wrap(errKind(err), err, "kv: copy "+f.name)
 }
 
-// deliver gives Raft the snapshot, as if it came from the leader there is now. All of it
-// is committed, so it is a beginning of the log of any later leader, too.
-func (c *copier) deliver(ctx context.Context, m *pb.Message) error {
+// deliverToRaft waits until a leader is known and steps m as if that leader had sent it. This is safe because the
+// snapshot is committed, and so is a prefix of any later leader's log.
+func (c *snapshotFetcher) deliverToRaft(ctx context.Context, m *pb.Message) error {
 	for {
-		known, err := ask(ctx, c.n, func() (bool, error) {
+		delivered, err := queryLoop(ctx, c.n, func() (bool, error) {
 			s := c.n.loop.raw.BasicStatus()
 			if s.Lead == 0 || s.Lead == uint64(c.n.o.ID) {
 				return s.Lead != 0, nil
@@ -189,7 +190,7 @@ func (c *copier) deliver(ctx context.Context, m *pb.Message) error {
 			m.From, m.Term = new(s.Lead), new(s.GetTerm())
 			return true, c.n.loop.raw.Step(m)
 		})
-		if known || err != nil {
+		if delivered || err != nil {
 			return err
 		}
 		if clock.Sleep(ctx, c.n.o.Clock, c.n.o.Heartbeat) != nil {
@@ -198,17 +199,17 @@ func (c *copier) deliver(ctx context.Context, m *pb.Message) error {
 	}
 }
 
-// tidy removes a copy that Raft had no use for: the log has caught up meanwhile.
-func (c *copier) tidy(ctx context.Context) error {
-	// The loop has accepted the copy, if it does, before it looks for other work.
-	if err := c.n.do(ctx, func() error { return nil }); err != nil {
+// removeUnused removes a download that Raft ignored because the log had caught up.
+func (c *snapshotFetcher) removeUnused(ctx context.Context) error {
+	// An empty call is a barrier: if the loop accepts the snapshot, it does so before it takes more work.
+	if err := c.n.runOnLoop(ctx, func() error { return nil }); err != nil {
 		return err
 	}
-	return c.clean(0)
+	return c.removeAllExcept(0)
 }
 
-// accept makes a copy the directory of tables of that number. Called by the loop.
-func (c *copier) accept(id uint64) error {
+// promoteDownload durably renames a complete download to the tables directory numbered id. It runs on the loop.
+func (c *snapshotFetcher) promoteDownload(id uint64) error {
 	fsys, tables := c.n.o.FS, tablesDir(c.n.o.Dir, id)
 	if _, err := fsys.Stat(tables); err == nil {
 		return nil

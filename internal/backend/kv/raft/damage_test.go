@@ -91,7 +91,7 @@ func TestDamagedTables(t *testing.T) {
 	for i := range 100 {
 		put(t, old, fmt.Sprint(i), strings.Repeat("v", 1000))
 	}
-	_, err := old.n.keeper.flush(t.Context())
+	_, err := old.n.compactor.flushTables(t.Context())
 	must(t, err)
 	tables, err := filepath.Glob(filepath.Join(old.n.o.Dir, "tables-*", "*.sst"))
 	must(t, err)
@@ -107,7 +107,7 @@ func TestDamagedTables(t *testing.T) {
 	if err == nil {
 		t.Fatalf("%d damaged tables read well", len(tables))
 	}
-	<-old.Over()
+	<-old.Done()
 	_ = old.Close()
 	h := g.lead(t)
 	g.Engine = h
@@ -134,7 +134,7 @@ func TestLogIsGone(t *testing.T) {
 	g := s.start(t)
 	must(t, g.Close())
 	o := s.options(1, s.wires)
-	o.Begun = true
+	o.MustExist = true
 	n, err := Open(o)
 	must(t, err)
 	must(t, n.Close())
@@ -150,7 +150,7 @@ func TestTailAfterRestart(t *testing.T) {
 	for i := range 50 {
 		put(t, g, fmt.Sprint(i), "v")
 	}
-	_, err := g.Engine.(*Leader).n.keeper.flush(t.Context())
+	_, err := g.Engine.(*Leader).n.compactor.flushTables(t.Context())
 	must(t, err)
 	must(t, g.Close())
 	g = s.start(t)
@@ -179,7 +179,7 @@ func TestScrubOfFollower(t *testing.T) {
 	must(t, leader.Sync(t.Context()))
 	n := g.nodes[leader.n.o.ID%3+1]
 	harness.Until(t, "the follower has the batch", func() bool { return n.Follower().LastSeq() == leader.LastSeq() })
-	_, err := n.keeper.flush(t.Context())
+	_, err := n.compactor.flushTables(t.Context())
 	must(t, err)
 	must(t, n.Scrub(t.Context()))
 	tables, err := filepath.Glob(filepath.Join(n.o.Dir, "tables-*", "*.sst"))

@@ -1,60 +1,56 @@
-// Package raft is the kv engine of a cluster: every member of a group has the whole state
-// in its own Pebble tables, and one log of batches is agreed on by a majority, by Raft
-// (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 2014).
-// Consensus itself is the library's, go.etcd.io/raft.
+// Package raft is the kv engine of a cluster. Every member of a group stores the whole state in its own Pebble tables,
+// and Raft replicates the log of batches (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm",
+// 2014). go.etcd.io/raft implements the consensus algorithm.
 //
-// It owns: the log on disk, the tables of a member, checkpoints and how they are copied,
-// the kv.Engine of the leader and the kv.Follower of all others, who is a member. It must
-// not know transactions, what keys mean, addresses, certificates, or who may join.
+// It owns: the on-disk log, a member's tables, checkpoints and their transfer, the leader's kv.Engine, the other
+// members' kv.Follower, and the Raft membership. It must not know transactions, what keys mean, addresses,
+// certificates, or which nodes may join.
 //
 // # Leading
 //
-// The leader evaluates transactions. Apply shows a batch in its own tables and proposes
-// it; Sync waits for a majority. What rests on this:
+// The leader evaluates transactions. Apply writes a batch speculatively to the leader's memtable and proposes it; Sync
+// waits for a majority. These invariants make that safe:
 //
-//	R1 A Leader exists when the first entry of its term is committed and applied. So it has
-//	   every batch that was ever acknowledged, and none of an earlier term can follow.
-//	R2 A batch is proposed only in the term in which it was evaluated, and says so; one
-//	   in an entry of another term counts nowhere (D10).
-//	R3 Tables on disk hold committed batches only: a flush waits for the log (D11).
-//	R4 The log has every committed batch that the tables on disk lack. So tables that show
-//	   what was not committed are opened again, and follow the log.
-//	R5 A node leads a term once. One that gives up a term for its own reasons, as when
-//	   its disk fails, begins Raft anew from its disk, as after a crash.
-//	R6 No answer rests on time: Leader.Confirm asks a majority. There are no leases.
+//	R1 A Leader exists only after the first entry of its term is committed and applied. So it
+//	   has every acknowledged batch, and no batch of an earlier term can follow.
+//	R2 A batch records the term in which it was evaluated, and is proposed only in that term.
+//	   Every node ignores a batch in an entry of another term (D10).
+//	R3 Tables on disk contain only committed batches: a memtable flush waits for the log (D11).
+//	R4 The log has every committed batch that the tables on disk lack. So uncommitted batches
+//	   are discarded by reopening the tables and replaying the log.
+//	R5 A node leads a term at most once. If it resigns, as after a disk failure, it hands over
+//	   or restarts Raft from its disk, as after a crash.
+//	R6 Safety never depends on time: Leader.Confirm asks a majority. There are no leader leases.
 //
 // # Disks
 //
-// A directory has
+// A node's directory contains:
 //
-//	lock                who uses it
-//	log/                the Raft log: frame.go has its format
-//	tables-NUMBER/      the tables; the log says which number counts
-//	checkpoints/ID/     links to tables, for a node that copies them
-//	incoming/ID/        such a copy, until it is whole
+//	lock             excludes other processes
+//	log/             the Raft log; see frame.go for its format
+//	tables-NUMBER/   the tables; the log records the current NUMBER
+//	checkpoints/ID/  hard links to tables, for another node to download
+//	incoming/ID/     a download in progress
 //
-// A log that cannot be written silences the node until it can: others go on. So does a disk
-// that hangs. A log that lacks what was durable is fsapi.Corrupt: nobody knows what the node
-// promised, so it must join again under a new number. Tables that fail are opened again and
-// follow the log; the node does not lead until they do. Where a file of them is damaged, the
-// node must join again, too.
-// Where a majority of the voters is lost for good, Recover makes one of the rest the only
-// voter.
+// While its log cannot be written or its disk hangs, a node sends nothing, and the others continue without it. A log that has lost
+// durable data is fsapi.Corrupt: the node's votes and acknowledgements are unknown, so it must rejoin under a new NodeID. After a
+// write error the tables are reopened and the log is replayed; the node does not lead until then. A node with a damaged table must
+// also rejoin. If a majority of the voters is permanently lost, Recover makes one survivor the only voter.
 //
 // # Goroutines and locks
 //
 // A node has five goroutines; Close waits for them.
 //
-//	loop     drives Raft and writes the log. Others ask it by way of inbox.
-//	guard    ends the Leader's term when the loop hangs, and measures stalls
-//	replica  applies what is committed, begins and ends Leaders, replaces tables
-//	keeper   makes checkpoints and keeps the log short
-//	copier   copies a checkpoint from another node
+//	loop             drives Raft and writes the log; takes requests through the inbox
+//	watchdog         ends the Leader's term if the loop hangs, and measures stalls
+//	replica          applies committed entries, creates and ends Leaders, replaces tables
+//	logCompactor     creates checkpoints and truncates the log
+//	snapshotFetcher  downloads a checkpoint from another node
 //
-// One more waits for the last reader of tables that were replaced. Locks:
+// One more waits for the last reader of replaced tables. Locks, outermost first:
 //
-//	leaderStore.mu     a Leader uses the tables
-//	  replica.swap     which tables there are
-//	    raftLog.mu, keeper.mu, inbox.mu, replica.mu, progress.mu, signal.mu: innermost
-//	      timeouts.mu: also under replica.mu
+//	leaderStore.mu    a Leader's use of the tables
+//	replica.tablesMu  replacement of the tables
+//	raftLog.mu, logCompactor.mu, inbox.mu, replica.mu, commitWatermark.mu, signal.mu: innermost
+//	timeouts.mu: also under replica.mu
 package raft

@@ -10,34 +10,33 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The log is files named by their number, 16 hexadecimal digits and ".log". Integers
-// are little-endian; uvarint is as in encoding/binary, in its shortest form. A file
-// begins with a header:
+// The log is a sequence of files, each named by its number (16 hexadecimal digits) and ".log". Integers are
+// little-endian; uvarint is as in encoding/binary, in its shortest form. A file begins with a header:
 //
 //	offset size
 //	0      8    magic "STRKRAFT"
 //	8      4    version: 1
-//	12     8    number of the file
-//	20     8    how many bytes of the file before this one count; 0: there is none
-//	28     4    CRC-32C of the bytes before
+//	12     8    file number
+//	20     8    valid length of the previous file; 0 if there is none
+//	28     4    CRC-32C of the preceding bytes
 //
-// Frames follow. Each was durable before the next one was written:
+// Frames follow. Each is durable before the next is written:
 //
-//	0      4    CRC-32C of everything after it
+//	0      4    CRC-32C of the rest of the frame
 //	4      4    length of the body in bytes
 //	8      8    offset of the frame in the file
 //	16     n    body
 //
-// A body is the whole state of the log beside its entries, and what is new of these:
+// A body holds the complete logState, followed by the new entries:
 //
-//	uvarint    node, term, vote, commit
-//	uvarint    index and term of the entry before the first
-//	uvarint    number of the directory with the tables
-//	uvarint    index of the entry that made the configuration what it is
-//	uvarint    length of the configuration; a raftpb.ConfState
-//	uvarint    index of the last entry; there are none after it any more
-//	uvarint    number of entries in this frame, the last of them being the last entry
-//	entries:   uvarint term, 1 byte raftpb.EntryType, uvarint length, data
+//	uvarint  node, term, vote, commit
+//	uvarint  index and term of the last compacted entry
+//	uvarint  number of the tables directory
+//	uvarint  index of the last applied configuration change
+//	uvarint  length of the configuration; a raftpb.ConfState
+//	uvarint  index of the last entry; any later entries are truncated
+//	uvarint  number of entries in this frame, which end at that index
+//	entries: uvarint term, 1 byte raftpb.EntryType, uvarint length, data
 const (
 	logMagic    = "STRKRAFT"
 	logVersion  = 1
@@ -50,10 +49,9 @@ func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli()) }
 
-// fileHeader is the head of a file of the log.
 type fileHeader struct {
-	number uint64
-	before int64 // bytes of the file before that count
+	number     uint64
+	prevLength int64 // valid bytes of the previous file
 }
 
 func (h fileHeader) encode() []byte {
@@ -61,12 +59,11 @@ func (h fileHeader) encode() []byte {
 	b := append(make([]byte, 0, headerLen), logMagic...)
 	b = le.AppendUint32(b, logVersion)
 	b = le.AppendUint64(b, h.number)
-	b = le.AppendUint64(b, uint64(h.before))
+	b = le.AppendUint64(b, uint64(h.prevLength))
 	return le.AppendUint32(b, checksum(b))
 }
 
-// decodeHeader reads the head of a file. fsapi.Corrupt, or NotSupported where a newer
-// release wrote it.
+// decodeHeader returns fsapi.Corrupt for an invalid header, and fsapi.NotSupported for one that a newer release wrote.
 func decodeHeader(b []byte) (h fileHeader, err error) {
 	le := binary.LittleEndian
 	switch {
@@ -75,50 +72,48 @@ func decodeHeader(b []byte) (h fileHeader, err error) {
 	case le.Uint32(b[8:]) != logVersion:
 		return h, fsapi.Errorf(fsapi.NotSupported, "kv: a Raft log of version %d; this program knows version %d: use a newer release", le.Uint32(b[8:]), logVersion)
 	}
-	h = fileHeader{number: le.Uint64(b[12:]), before: int64(le.Uint64(b[20:]))}
-	if h.before < 0 {
+	h = fileHeader{number: le.Uint64(b[12:]), prevLength: int64(le.Uint64(b[20:]))}
+	if h.prevLength < 0 {
 		return h, fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log has an invalid header")
 	}
 	return h, nil
 }
 
-// place is an entry's index and term.
-type place struct{ index, term uint64 }
+type logPosition struct{ index, term uint64 }
 
-// state is what the log holds beside entries.
-type state struct {
-	node   NodeID
-	hard   hardState
-	first  place // the entry before the first one: the tables hold it
-	tables uint64
-	confAt uint64 // index of the entry that made conf what it is
-	conf   *pb.ConfState
+// logState is a node's persistent state other than the log entries.
+type logState struct {
+	node      NodeID
+	hard      hardState
+	compacted logPosition // the log starts after this entry; the tables contain everything up to it
+	tablesID  uint64
+	confIndex uint64 // index of the last configuration change in conf
+	conf      *pb.ConfState
 }
 
 // hardState is raftpb.HardState as values.
 type hardState struct{ term, vote, commit uint64 }
 
-// frame is one append.
+// frame is one atomic append to the log.
 type frame struct {
-	state
+	logState
 	last    uint64 // index of the last entry
 	entries []*pb.Entry
 }
 
-// span is where an entry's data is in what appendFrame wrote or decodeFrame read.
+// span locates an entry's data relative to the start of its frame.
 type span struct{ off, len int }
 
-// appendFrame encodes f for an offset of a file. at gets where the data is, from the
-// beginning of the frame.
-func appendFrame(dst []byte, f *frame, offset int64, at []span) ([]byte, []span, error) {
+// appendFrame encodes f for writing at the given file offset, and appends the location of each entry's data to spans.
+func appendFrame(dst []byte, f *frame, offset int64, spans []span) ([]byte, []span, error) {
 	start := len(dst)
 	conf, err := proto.Marshal(f.conf)
 	if err != nil {
-		return dst, at, fsapi.Wrap(fsapi.Invalid, err, "kv: encode the configuration")
+		return dst, spans, fsapi.Wrap(fsapi.Invalid, err, "kv: encode the configuration")
 	}
 	dst = append(dst, make([]byte, frameHeader)...)
 	for _, n := range []uint64{
-		uint64(f.node), f.hard.term, f.hard.vote, f.hard.commit, f.first.index, f.first.term, f.tables, f.confAt, uint64(len(conf)),
+		uint64(f.node), f.hard.term, f.hard.vote, f.hard.commit, f.compacted.index, f.compacted.term, f.tablesID, f.confIndex, uint64(len(conf)),
 	} {
 		dst = binary.AppendUvarint(dst, n)
 	}
@@ -129,21 +124,21 @@ func appendFrame(dst []byte, f *frame, offset int64, at []span) ([]byte, []span,
 		dst = binary.AppendUvarint(dst, e.GetTerm())
 		dst = append(dst, byte(e.GetType()))
 		dst = binary.AppendUvarint(dst, uint64(len(e.GetData())))
-		at = append(at, span{len(dst) - start, len(e.GetData())})
+		spans = append(spans, span{len(dst) - start, len(e.GetData())})
 		dst = append(dst, e.GetData()...)
 	}
 	b := dst[start:]
 	if len(b)-frameHeader > maxFrame {
-		return dst[:start], at, fsapi.Errorf(fsapi.TooBig, "kv: %d bytes at once are too many for the Raft log", len(b))
+		return dst[:start], spans, fsapi.Errorf(fsapi.TooBig, "kv: %d bytes at once are too many for the Raft log", len(b))
 	}
 	binary.LittleEndian.PutUint32(b[4:], uint32(len(b)-frameHeader))
 	binary.LittleEndian.PutUint64(b[8:], uint64(offset))
 	binary.LittleEndian.PutUint32(b, checksum(b[4:]))
-	return dst, at, nil
+	return dst, spans, nil
 }
 
-// cutFrame is the body of the frame at the start of b, which is at offset of a file.
-// ok is false where there is none that is whole.
+// cutFrame returns the body of the frame at the start of b, which was read from the given file offset. ok is false if
+// the frame is incomplete or invalid.
 func cutFrame(b []byte, offset int64) (body []byte, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < frameHeader || le.Uint64(b[8:]) != uint64(offset) {
@@ -157,55 +152,53 @@ func cutFrame(b []byte, offset int64) (body []byte, ok bool) {
 	return b[frameHeader:end:end], le.Uint32(b) == checksum(b[4:end])
 }
 
-// decodeFrame reads a body. The data of entries aliases it. at gets where that is, from
-// the beginning of the frame.
-func decodeFrame(body []byte) (f frame, at []span, err error) {
-	r := reader{rest: body}
+// decodeFrame decodes a frame body and returns the location of each entry's data. The entries alias body.
+func decodeFrame(body []byte) (f frame, spans []span, err error) {
+	r := decoder{rest: body}
 	f.node = NodeID(r.uvarint())
 	f.hard = hardState{term: r.uvarint(), vote: r.uvarint(), commit: r.uvarint()}
-	f.first = place{index: r.uvarint(), term: r.uvarint()}
-	f.tables, f.confAt = r.uvarint(), r.uvarint()
+	f.compacted = logPosition{index: r.uvarint(), term: r.uvarint()}
+	f.tablesID, f.confIndex = r.uvarint(), r.uvarint()
 	conf := r.bytes()
 	f.last = r.uvarint()
 	n := r.uvarint()
-	if r.bad || n > uint64(len(r.rest)) || n > f.last || f.last < f.first.index {
-		return f, nil, errFrame()
+	if r.bad || n > uint64(len(r.rest)) || n > f.last || f.last < f.compacted.index {
+		return f, nil, errInvalidFrame()
 	}
 	f.conf = &pb.ConfState{}
 	if err := proto.Unmarshal(conf, f.conf); err != nil {
-		return f, nil, errFrame()
+		return f, nil, errInvalidFrame()
 	}
 	for index := f.last - n + 1; index <= f.last && n > 0; index++ {
 		e := &pb.Entry{Index: new(index), Term: new(r.uvarint()), Type: pb.EntryType(r.byte()).Enum()}
 		e.Data = r.bytes()
 		if r.bad {
-			return f, nil, errFrame()
+			return f, nil, errInvalidFrame()
 		}
-		at = append(at, span{frameHeader + len(body) - len(r.rest) - len(e.Data), len(e.Data)})
+		spans = append(spans, span{frameHeader + len(body) - len(r.rest) - len(e.Data), len(e.Data)})
 		f.entries = append(f.entries, e)
 	}
 	if len(r.rest) > 0 {
-		return f, nil, errFrame()
+		return f, nil, errInvalidFrame()
 	}
-	return f, at, nil
+	return f, spans, nil
 }
 
-func errFrame() error {
+func errInvalidFrame() error {
 	return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log has an invalid frame")
 }
 
-// reader takes numbers and strings off an encoding. After an error bad is set and
-// everything reads as zero.
-type reader struct {
+// decoder consumes integers and byte strings. After the first error, bad is set and every read returns zero.
+type decoder struct {
 	rest []byte
 	bad  bool
 }
 
-func (r *reader) fail() {
+func (r *decoder) fail() {
 	r.rest, r.bad = nil, true
 }
 
-func (r *reader) uvarint() uint64 {
+func (r *decoder) uvarint() uint64 {
 	n, w := binary.Uvarint(r.rest)
 	if w <= 0 || w > 1 && r.rest[w-1] == 0 {
 		r.fail()
@@ -215,7 +208,7 @@ func (r *reader) uvarint() uint64 {
 	return n
 }
 
-func (r *reader) byte() byte {
+func (r *decoder) byte() byte {
 	if len(r.rest) == 0 {
 		r.fail()
 		return 0
@@ -225,7 +218,7 @@ func (r *reader) byte() byte {
 	return b
 }
 
-func (r *reader) bytes() []byte {
+func (r *decoder) bytes() []byte {
 	n := r.uvarint()
 	if n > uint64(len(r.rest)) {
 		r.fail()

@@ -23,9 +23,9 @@ func refused(t *testing.T, err error) {
 
 func sampleFrame() frame {
 	return frame{
-		state: state{
-			node: 3, hard: hardState{term: 7, vote: 2, commit: 11}, first: place{index: 9, term: 6}, tables: 1 << 40,
-			confAt: 10, conf: &pb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}},
+		logState: logState{
+			node: 3, hard: hardState{term: 7, vote: 2, commit: 11}, compacted: logPosition{index: 9, term: 6}, tablesID: 1 << 40,
+			confIndex: 10, conf: &pb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}},
 		},
 		last: 12,
 		entries: []*pb.Entry{
@@ -69,7 +69,7 @@ func FuzzFrame(f *testing.F) {
 }
 
 func FuzzFileHeader(f *testing.F) {
-	f.Add(fileHeader{number: 3, before: 999}.encode())
+	f.Add(fileHeader{number: 3, prevLength: 999}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := decodeHeader(b)
 		if err != nil {
@@ -125,7 +125,7 @@ func FuzzEntry(f *testing.F) {
 }
 
 func FuzzOffer(f *testing.F) {
-	o := offer{node: 2, id: 1 << 50, files: []offeredFile{{"MANIFEST-000001", 99}, {"000004.sst", 0}}}
+	o := snapshotOffer{node: 2, id: 1 << 50, files: []offeredFile{{"MANIFEST-000001", 99}, {"000004.sst", 0}}}
 	f.Add(o.encode())
 	for _, name := range []string{"../log", "", ".", "a\x00"} {
 		o.files[0].name = name

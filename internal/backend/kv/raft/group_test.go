@@ -143,7 +143,7 @@ func (p *site) start(t testing.TB) *group {
 	}
 	if !fresh { // not to wait until one finds out that there is no leader
 		n := w.nodes[1]
-		must(t, n.do(t.Context(), func() error { return n.loop.raw.Campaign() }))
+		must(t, n.runOnLoop(t.Context(), func() error { return n.loop.raw.Campaign() }))
 	}
 	g.Engine = g.lead(t)
 	return g

@@ -8,61 +8,60 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Overloaded is in the text of a Status.Failure that is not the fault of the disk.
+// Overloaded appears in the text of a Status.Failure that is caused by CPU starvation and not by the disk.
 const Overloaded = "the processor is overloaded"
 
-// guard is a goroutine that touches no disk. While the loop hangs in a call of one, the node
-// says nothing, and others choose another leader, of whom the loop cannot hear. So guard ends
-// the term of the leader here. It counts how often it wakes on time, and not the time, which
-// also goes by while the whole process is frozen or starved. It reports those stalls, and
-// those of a loop that gets no processor, to timeouts.
-func (l *loop) guard(ctx context.Context) {
+// runWatchdog ends the local Leader's term if the loop hangs. A loop that is blocked on the disk sends no heartbeats,
+// and cannot learn that the others have elected a new leader. The watchdog does no I/O. It counts its own punctual
+// wake-ups instead of elapsed time, which also passes while the whole process is frozen or starved. It reports such
+// stalls, and those of a CPU-starved loop, to timeouts.
+func (l *loop) runWatchdog(ctx context.Context) {
 	o := &l.n.o
-	var turns uint64
-	var still, onDisk, busy int // heartbeats without a turn: all, and the punctual ones by where the loop was
+	var iterations uint64
+	var stuck, onDisk, busy int // heartbeats without progress: all, and the punctual ones inside and outside disk I/O
 	for clock.Sleep(ctx, o.Clock, o.Heartbeat) == nil {
-		late := l.timeouts.woke()
-		if now := l.turns.Load(); now != turns {
-			l.timeouts.stalled(time.Duration(busy) * o.Heartbeat)
-			turns, still, onDisk, busy = now, 0, 0, 0
-			l.hangs.Store(nil)
+		late := l.timeouts.recordWake()
+		if now := l.iterations.Load(); now != iterations {
+			l.timeouts.recordStall(time.Duration(busy) * o.Heartbeat)
+			iterations, stuck, onDisk, busy = now, 0, 0, 0
+			l.hangErr.Store(nil)
 			continue
 		}
-		switch still++; {
+		switch stuck++; {
 		case late:
 		case l.onDisk.Load():
 			onDisk++
 		default:
 			busy++
 		}
-		if l.hangs.Load() != nil {
+		if l.hangErr.Load() != nil {
 			continue
 		}
 		strain, _ := l.timeouts.strain(l.n.status.Load().Leader)
 		switch {
 		case onDisk >= strain.stretch*o.Election && strain.Stall > 0:
-			l.hung(fsapi.Errorf(fsapi.TimedOut, "kv: %s, and a write to %s has not ended after %v", Overloaded, o.Dir, strain.Stretch(o.patience())))
+			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s, and a write to %s has not ended after %v", Overloaded, o.Dir, strain.Stretch(o.electionTimeout())))
 		case onDisk >= strain.stretch*o.Election:
-			l.hung(fsapi.Errorf(fsapi.TimedOut, "kv: the disk of %s does not answer", o.Dir))
-		case still > maxStretch*o.Election:
-			l.hung(fsapi.Errorf(fsapi.TimedOut, "kv: %s: Raft has not run for %v", Overloaded, maxStretch*o.patience()))
+			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: the disk of %s does not answer", o.Dir))
+		case stuck > maxStretch*o.Election:
+			l.markHung(fsapi.Errorf(fsapi.TimedOut, "kv: %s: Raft has not run for %v", Overloaded, maxStretch*o.electionTimeout()))
 		}
 	}
 }
 
-// hung takes the node out of service until the loop turns again.
-func (l *loop) hung(why error) {
-	l.hangs.Store(&why)
-	l.n.replica.want(func(r *replica) {
+// markHung takes the node out of service until the loop makes progress.
+func (l *loop) markHung(cause error) {
+	l.hangErr.Store(&cause)
+	l.n.replica.updateAndWake(func(r *replica) {
 		if r.term != nil && r.term.failure() == nil {
-			r.term.end(why)
-			l.timeouts.deposed()
+			r.term.end(cause)
+			l.timeouts.recordDeposal()
 		}
 	})
 }
 
-// disk tells the guard that the loop waits for the disk, until done is called.
-func (l *loop) disk() (done func()) {
+// beginDiskIO shows the watchdog that the loop is in disk I/O until done is called.
+func (l *loop) beginDiskIO() (done func()) {
 	was := l.onDisk.Swap(true)
 	return func() { l.onDisk.Store(was) }
 }

@@ -8,40 +8,40 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// inbox is what others want of the loop.
+// inbox queues work for the Raft loop. Senders never block, and only network messages may be dropped.
 type inbox struct {
-	most int64 // bytes of messages that may wait; beyond, they are lost, as the network may lose them
+	maxBytes int64 // limit of queued messages; Raft tolerates the loss of further ones
 
-	wake chan struct{} // of one: something has come
+	wake chan struct{} // capacity 1
 
 	mu sync.Mutex
-	work
+	queuedWork
 }
 
-// work is what came since the loop last looked. All guarded by inbox.mu until taken.
-type work struct {
-	messages []*pb.Message
-	bytes    int64 // of messages
-	batches  []batch
-	confirms *confirm // all who ask until the next look share one
-	calls    []func()
+// queuedWork is everything that arrived since the last take. inbox.mu guards it until then.
+type queuedWork struct {
+	messages  []*pb.Message
+	bytes     int64 // of messages
+	proposals []proposal
+	readIndex *readIndexRequest // shared by all callers until the next take
+	calls     []func()
 }
 
-// batch is a proposal of a leader.
-type batch struct {
-	t    *term
+// proposal is a batch that the leader has applied in term t and that Raft has yet to commit.
+type proposal struct {
+	t    *leaderTerm
 	seq  kv.Seq
 	size int64
-	data []byte // of the entry; nil once that is in the log
+	data []byte // the encoded entry; nil once it is in the log
 }
 
-// confirm is closed when a majority has said that this node leads.
-type confirm struct {
-	t    *term
+// readIndexRequest asks a majority to confirm that this node still leads term t. done is closed on success.
+type readIndexRequest struct {
+	t    *leaderTerm
 	done chan struct{}
 }
 
-func (i *inbox) change(f func()) {
+func (i *inbox) updateAndWake(f func()) {
 	i.mu.Lock()
 	f()
 	i.mu.Unlock()
@@ -51,40 +51,40 @@ func (i *inbox) change(f func()) {
 	}
 }
 
-// receive queues a message of some size, unless there are too many.
+// receive queues a message of size bytes, or drops it if the queue is full.
 func (i *inbox) receive(m *pb.Message, size int) {
-	i.change(func() {
-		if i.bytes < i.most {
+	i.updateAndWake(func() {
+		if i.bytes < i.maxBytes {
 			i.messages = append(i.messages, m)
 			i.bytes += int64(size)
 		}
 	})
 }
 
-func (i *inbox) propose(t *term, seq kv.Seq, data []byte) {
-	i.change(func() { i.batches = append(i.batches, batch{t, seq, int64(len(data)), data}) })
+func (i *inbox) propose(t *leaderTerm, seq kv.Seq, data []byte) {
+	i.updateAndWake(func() { i.proposals = append(i.proposals, proposal{t, seq, int64(len(data)), data}) })
 }
 
-func (i *inbox) confirm(t *term) <-chan struct{} {
-	var c *confirm
-	i.change(func() {
-		if i.confirms == nil || i.confirms.t != t {
-			i.confirms = &confirm{t, make(chan struct{})}
+func (i *inbox) requestReadIndex(t *leaderTerm) <-chan struct{} {
+	var c *readIndexRequest
+	i.updateAndWake(func() {
+		if i.readIndex == nil || i.readIndex.t != t {
+			i.readIndex = &readIndexRequest{t, make(chan struct{})}
 		}
-		c = i.confirms
+		c = i.readIndex
 	})
 	return c.done
 }
 
-// call has the loop run f.
+// call queues f to run on the loop.
 func (i *inbox) call(f func()) {
-	i.change(func() { i.calls = append(i.calls, f) })
+	i.updateAndWake(func() { i.calls = append(i.calls, f) })
 }
 
-func (i *inbox) take() work {
+func (i *inbox) take() queuedWork {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	w := i.work
-	i.work = work{}
+	w := i.queuedWork
+	i.queuedWork = queuedWork{}
 	return w
 }

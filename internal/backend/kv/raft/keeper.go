@@ -15,51 +15,50 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// keeper keeps the log short, and makes checkpoints for nodes that need more than it
-// holds. A checkpoint is a directory of links to the tables. The log after it stays, until
-// nobody has asked for the checkpoint for a while.
-type keeper struct {
+// logCompactor truncates the log, and creates checkpoints for followers that need truncated entries. It drops only
+// entries that are flushed to the tables, and retains those after a checkpoint until that checkpoint expires.
+type logCompactor struct {
 	n    *Node
 	wake chan struct{}
 
-	mu     sync.Mutex
-	wanted bool          // a checkpoint; guarded by mu
-	made   []*checkpoint // ascending; guarded by mu
+	mu               sync.Mutex
+	checkpointWanted bool          // guarded by mu
+	checkpoints      []*checkpoint // oldest first; guarded by mu
 }
 
-// checkpoint is tables that another node may copy: all entries up to at, perhaps more.
+// checkpoint is a directory of hard links to the tables, for other nodes to download. It contains at least the entries
+// up to pos.
 type checkpoint struct {
-	id     uint64
-	dir    string
-	at     place
-	conf   *pb.ConfState // at that entry
-	files  []offeredFile
-	used   time.Time // last asked for; guarded by keeper.mu
-	copied int       // files that are being read; guarded by keeper.mu
+	id        uint64
+	dir       string
+	pos       logPosition
+	conf      *pb.ConfState // as of pos
+	files     []offeredFile
+	lastUsed  time.Time // guarded by logCompactor.mu
+	openFiles int       // guarded by logCompactor.mu
 }
 
-// checkpointsName is the directory that they are in.
+// checkpointsName is the parent directory of all checkpoints.
 const checkpointsName = "checkpoints"
 
-// checkpointIdle is how long a checkpoint stays that nobody asks for, in times that it
-// takes to find a leader. Nodes that need one are told of it once in each, and try for
-// copyAttempts of them to reach its source.
-const checkpointIdle = copyAttempts + 5
+// checkpointIdle is the lifetime of an unused checkpoint, in election timeouts. The leader repeats its offer once per
+// timeout, and a follower retries a download for maxFetchAttempts of them.
+const checkpointIdle = maxFetchAttempts + 5
 
-func newKeeper(n *Node) *keeper { return &keeper{n: n, wake: make(chan struct{}, 1)} }
+func newLogCompactor(n *Node) *logCompactor { return &logCompactor{n: n, wake: make(chan struct{}, 1)} }
 
-// snapshot is a checkpoint to be offered, which knows the members since entry confAt. If
-// there is none, it is made. Called by the loop.
-func (k *keeper) snapshot(confAt uint64) (*pb.Snapshot, error) {
+// snapshot returns an offer of the newest checkpoint if it includes the configuration change at confIndex. Otherwise it
+// requests a new one in the background. It runs on the loop.
+func (k *logCompactor) snapshot(confIndex uint64) (*pb.Snapshot, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if n := len(k.made); n > 0 && k.made[n-1].at.index >= confAt {
-		c := k.made[n-1]
-		c.used = k.n.o.Clock.Now()
-		o := offer{node: k.n.o.ID, id: c.id, files: c.files}
-		return &pb.Snapshot{Data: o.encode(), Metadata: &pb.SnapshotMetadata{ConfState: c.conf, Index: new(c.at.index), Term: new(c.at.term)}}, nil
+	if n := len(k.checkpoints); n > 0 && k.checkpoints[n-1].pos.index >= confIndex {
+		c := k.checkpoints[n-1]
+		c.lastUsed = k.n.o.Clock.Now()
+		o := snapshotOffer{node: k.n.o.ID, id: c.id, files: c.files}
+		return &pb.Snapshot{Data: o.encode(), Metadata: &pb.SnapshotMetadata{ConfState: c.conf, Index: new(c.pos.index), Term: new(c.pos.term)}}, nil
 	}
-	k.wanted = true
+	k.checkpointWanted = true
 	select {
 	case k.wake <- struct{}{}:
 	default:
@@ -67,73 +66,72 @@ func (k *keeper) snapshot(confAt uint64) (*pb.Snapshot, error) {
 	return nil, etcd.ErrSnapshotTemporarilyUnavailable
 }
 
-// run is the goroutine.
-func (k *keeper) run(ctx context.Context) {
+// run creates and expires checkpoints and truncates the log until ctx ends.
+func (k *logCompactor) run(ctx context.Context) {
 	failing := false
 	for ctx.Err() == nil {
 		k.mu.Lock()
-		wanted := k.wanted
-		k.wanted = false
+		wanted := k.checkpointWanted
+		k.checkpointWanted = false
 		k.mu.Unlock()
 		var err error
 		if wanted {
-			err = k.make(ctx)
+			err = k.createCheckpoint(ctx)
 		}
 		if err == nil && k.n.log.size() > 2*k.n.o.LogBytes {
-			err = k.compact(ctx)
+			err = k.truncateLog(ctx)
 		}
 		if err != nil && ctx.Err() == nil && !failing {
 			k.n.o.Log.Warn("metadata: cannot truncate the log or write a checkpoint; retrying", "dir", k.n.o.Dir, "err", err)
 		}
 		failing = err != nil
-		k.expire()
+		k.removeIdleCheckpoints()
 		select {
 		case <-ctx.Done():
 		case <-k.wake:
-		case <-k.n.o.Clock.After(k.n.o.patience()):
+		case <-k.n.o.Clock.After(k.n.o.electionTimeout()):
 		}
 	}
 }
 
-// flush brings everything up to an entry into the tables.
-func (k *keeper) flush(ctx context.Context) (index uint64, err error) {
+// flushTables flushes the memtables and returns an index up to which all entries are on disk.
+func (k *logCompactor) flushTables(ctx context.Context) (index uint64, err error) {
 	index = k.n.replica.applied.Load()
-	return index, k.n.replica.current().Flush(ctx)
+	return index, k.n.replica.currentTables().Flush(ctx)
 }
 
-// make makes a checkpoint.
-func (k *keeper) make(ctx context.Context) error {
-	index, err := k.flush(ctx)
+func (k *logCompactor) createCheckpoint(ctx context.Context) error {
+	index, err := k.flushTables(ctx)
 	if err != nil {
 		return err
 	}
-	c := &checkpoint{id: uint64(1 + firstTables + k.n.o.Rand(1<<62)), at: place{index: index}, used: k.n.o.Clock.Now()}
-	s, err := ask(ctx, k.n, func() (state, error) { return k.n.loop.state, nil })
-	if err != nil || s.confAt > index { // the change of members comes first
+	c := &checkpoint{id: uint64(1 + firstTables + k.n.o.Rand(1<<62)), pos: logPosition{index: index}, lastUsed: k.n.o.Clock.Now()}
+	s, err := queryLoop(ctx, k.n, func() (logState, error) { return k.n.loop.state, nil })
+	if err != nil || s.confIndex > index { // a configuration change is not applied yet; Raft will ask again
 		return err
 	}
 	c.conf = s.conf
-	if c.at.term, err = k.n.log.Term(index); err != nil {
-		return nil // a snapshot came from elsewhere
+	if c.pos.term, err = k.n.log.Term(index); err != nil {
+		return nil // a snapshot from another node has replaced the log
 	}
 	c.dir = path.Join(k.n.o.Dir, checkpointsName, strconv.FormatUint(c.id, 16))
-	if err := k.link(c); err != nil {
-		_ = k.n.o.FS.RemoveAll(c.dir) // what is left, the next start removes
+	if err := k.linkTables(c); err != nil {
+		_ = k.n.o.FS.RemoveAll(c.dir) // the next start removes any leftovers
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.made = append(k.made, c)
+	k.checkpoints = append(k.checkpoints, c)
 	return nil
 }
 
-// link makes the directory of a checkpoint.
-func (k *keeper) link(c *checkpoint) error {
+// linkTables creates the checkpoint's directory and records its files.
+func (k *logCompactor) linkTables(c *checkpoint) error {
 	fsys := k.n.o.FS
 	if err := fsys.MkdirAll(path.Dir(c.dir), 0o700); err != nil {
 		return diskError(err, "make "+path.Dir(c.dir))
 	}
-	if err := k.n.replica.current().Checkpoint(c.dir); err != nil {
+	if err := k.n.replica.currentTables().Checkpoint(c.dir); err != nil {
 		return err
 	}
 	names, err := fsys.ReadDir(c.dir)
@@ -150,35 +148,33 @@ func (k *keeper) link(c *checkpoint) error {
 	return nil
 }
 
-// compact forgets entries that the tables hold, but for LogBytes of them and those that
-// follow a checkpoint.
-func (k *keeper) compact(ctx context.Context) error {
-	index, err := k.flush(ctx)
+// truncateLog drops flushed entries, except for the newest LogBytes and those after any checkpoint.
+func (k *logCompactor) truncateLog(ctx context.Context) error {
+	index, err := k.flushTables(ctx)
 	if err != nil {
 		return err
 	}
-	index = k.n.log.before(index, k.n.o.LogBytes)
+	index = k.n.log.indexRetaining(index, k.n.o.LogBytes)
 	k.mu.Lock()
-	for _, c := range k.made {
-		index = min(index, c.at.index)
+	for _, c := range k.checkpoints {
+		index = min(index, c.pos.index)
 	}
 	k.mu.Unlock()
-	return k.n.do(ctx, func() error { return k.n.loop.compact(index) })
+	return k.n.runOnLoop(ctx, func() error { return k.n.loop.truncateLog(index) })
 }
 
-// expire removes checkpoints that nobody asks for.
-func (k *keeper) expire() {
+func (k *logCompactor) removeIdleCheckpoints() {
 	now := k.n.o.Clock.Now()
 	k.mu.Lock()
 	var old, rest []*checkpoint
-	for _, c := range k.made {
-		if c.copied == 0 && now.Sub(c.used) > checkpointIdle*k.n.o.patience() {
+	for _, c := range k.checkpoints {
+		if c.openFiles == 0 && now.Sub(c.lastUsed) > checkpointIdle*k.n.o.electionTimeout() {
 			old = append(old, c)
 		} else {
 			rest = append(rest, c)
 		}
 	}
-	k.made = rest
+	k.checkpoints = rest
 	k.mu.Unlock()
 	for _, c := range old {
 		if err := k.n.o.FS.RemoveAll(c.dir); err != nil {
@@ -187,14 +183,14 @@ func (k *keeper) expire() {
 	}
 }
 
-// find is a file of a checkpoint, which stays until release.
-func (k *keeper) find(f File) (c *checkpoint, size int64, ok bool) {
+// pinCheckpoint returns the checkpoint that contains f, and f's size. The checkpoint cannot expire until unpinCheckpoint.
+func (k *logCompactor) pinCheckpoint(f File) (c *checkpoint, size int64, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, c := range k.made {
+	for _, c := range k.checkpoints {
 		for _, o := range c.files {
 			if c.id == f.Checkpoint && o.name == f.Name {
-				c.copied++
+				c.openFiles++
 				return c, o.size, true
 			}
 		}
@@ -202,33 +198,33 @@ func (k *keeper) find(f File) (c *checkpoint, size int64, ok bool) {
 	return nil, 0, false
 }
 
-func (k *keeper) release(c *checkpoint) {
+func (k *logCompactor) unpinCheckpoint(c *checkpoint) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	c.copied--
-	c.used = k.n.o.Clock.Now()
+	c.openFiles--
+	c.lastUsed = k.n.o.Clock.Now()
 }
 
-// ReadFile reads a file of a checkpoint from an offset to its end, for a node that copies
-// it: see Transport.Fetch. Close what it returns. fsapi.NotExist: it is there no more.
+// ReadFile serves Transport.Fetch: it opens a checkpoint file for reading from offset. The caller must close the
+// result. It returns fsapi.NotExist if the checkpoint has expired.
 func (n *Node) ReadFile(f File, offset int64) (io.ReadCloser, error) {
-	c, size, ok := n.keeper.find(f)
+	c, size, ok := n.compactor.pinCheckpoint(f)
 	if !ok {
 		return nil, fsapi.Errorf(fsapi.NotExist, "kv: node %d has no file %q of checkpoint %x", n.o.ID, f.Name, f.Checkpoint)
 	}
 	if offset < 0 || offset > size {
-		n.keeper.release(c)
+		n.compactor.unpinCheckpoint(c)
 		return nil, fsapi.Errorf(fsapi.Invalid, "kv: file %q has no byte %d", f.Name, offset)
 	}
 	file, err := n.o.FS.OpenFile(path.Join(c.dir, f.Name), 0, 0)
 	if err != nil {
-		n.keeper.release(c)
+		n.compactor.unpinCheckpoint(c)
 		return nil, diskError(err, "read "+f.Name)
 	}
-	return &checkpointFile{Reader: io.NewSectionReader(file, offset, size-offset), file: file, release: func() { n.keeper.release(c) }}, nil
+	return &checkpointFile{Reader: io.NewSectionReader(file, offset, size-offset), file: file, release: func() { n.compactor.unpinCheckpoint(c) }}, nil
 }
 
-// checkpointFile is a file that is being copied.
+// checkpointFile is an open file that pins its checkpoint.
 type checkpointFile struct {
 	io.Reader
 	file    osfs.File

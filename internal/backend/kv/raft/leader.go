@@ -10,60 +10,59 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Leader is the engine of the leader, for one term. When that ends every call fails with
-// fsapi.Fenced, and what was visible but not durable may be taken back. Close it then.
+// Leader is the writable engine for one term. When the term ends, every call fails with fsapi.Fenced, and batches that
+// were visible but not durable may be rolled back. The caller must then close it.
 type Leader struct {
 	kv.Engine
 	n      *Node
-	t      *term
+	t      *leaderTerm
 	closed atomic.Bool
 }
 
 var _ kv.Engine = (*Leader)(nil)
 
-// Term is the Raft term. Nobody else ever leads in it, so it is a fence token.
+// Term returns the Raft term. No other node ever leads in it, so it can serve as a fencing token.
 func (l *Leader) Term() uint64 { return l.t.number }
 
-// Over is closed when the term has ended.
-func (l *Leader) Over() <-chan struct{} { return l.t.over }
+// Done returns a channel that is closed when the term ends.
+func (l *Leader) Done() <-chan struct{} { return l.t.done }
 
-// Call begins a call of somebody who is to get an answer. What it returns is for before the
-// answer: it returns when a majority has every batch that was visible by then, and has
-// confirmed since Call that this node leads (D9). Whatever the caller has read from the engine
-// may be told to others then. Concurrent callers share a round.
+// Call marks the arrival of a client request. Call the returned function before replying: it blocks until a majority
+// has every batch visible by then and has confirmed, after Call, that this node leads (D9). Anything that the request
+// read may then be disclosed. Concurrent callers share one round trip.
 func (l *Leader) Call() (confirm func(ctx context.Context) error) {
 	since := kv.Seq(l.t.applied.Load())
 	return func(ctx context.Context) error { return l.confirm(ctx, since) }
 }
 
-// Confirm is for an answer whose call did not begin with Call: it counts as come now.
+// Confirm is Call followed immediately by its confirm function.
 func (l *Leader) Confirm(ctx context.Context) error { return l.Call()(ctx) }
 
 func (l *Leader) confirm(ctx context.Context, since kv.Seq) error {
 	if err := l.t.failure(); err != nil {
 		return err
 	}
-	// A majority that has a batch which was proposed since the call came has said with that
-	// that this node leads. Only where nobody has changed anything is it asked.
+	// The commit of a batch proposed after the request arrived also proves leadership. ReadIndex is needed only if
+	// there is no such batch.
 	last := l.LastSeq()
 	if last > since {
-		return l.wait(ctx, l.t.committed.reached(last))
+		return l.awaitQuorum(ctx, l.t.committed.reached(last))
 	}
-	confirmed := l.n.inbox.confirm(l.t)
-	if err := l.wait(ctx, l.t.committed.reached(last)); err != nil {
+	confirmed := l.n.inbox.requestReadIndex(l.t)
+	if err := l.awaitQuorum(ctx, l.t.committed.reached(last)); err != nil {
 		return err
 	}
-	return l.wait(ctx, confirmed)
+	return l.awaitQuorum(ctx, confirmed)
 }
 
-// wait waits for a majority.
-func (l *Leader) wait(ctx context.Context, c <-chan struct{}) error {
+// awaitQuorum blocks until c is closed. It fails if ctx or the term ends first.
+func (l *Leader) awaitQuorum(ctx context.Context, c <-chan struct{}) error {
 	select {
 	case <-c:
 		return nil
 	case <-ctx.Done():
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for a majority of the nodes: %w", context.Cause(ctx))
-	case <-l.t.over:
+	case <-l.t.done:
 	}
 	select {
 	case <-c:
@@ -77,18 +76,18 @@ func (l *Leader) wait(ctx context.Context, c <-chan struct{}) error {
 func (l *Leader) Update(ctx context.Context, o kv.UpdateOptions, fn func(tx kv.Tx) error) (kv.Seq, error) {
 	seq, err := l.Engine.Update(ctx, kv.UpdateOptions{}, fn)
 	if err == nil && seq != 0 && o.Sync {
-		err = l.wait(ctx, l.t.committed.reached(seq))
+		err = l.awaitQuorum(ctx, l.t.committed.reached(seq))
 	}
 	return seq, err
 }
 
-// Sync implements kv.Engine. Batches are on their way to the others as soon as they are
-// visible. So who waits for one does not wait for those after it, as for a flush.
+// Sync implements kv.Engine. Replication starts as soon as a batch is visible, so Sync bypasses group commit and does
+// not wait for later batches.
 func (l *Leader) Sync(ctx context.Context) error {
 	if l.closed.Load() {
 		return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 	}
-	return l.wait(ctx, l.t.committed.reached(l.LastSeq()))
+	return l.awaitQuorum(ctx, l.t.committed.reached(l.LastSeq()))
 }
 
 // DurableSeq implements kv.Engine.
@@ -101,27 +100,27 @@ func (l *Leader) Close() error {
 	return l.Engine.Close()
 }
 
-// leaderStore is the kv.Store of a Leader: the tables, with the Raft log as their log. It is
-// no kv.Recoverer: where the log fails, another node goes on.
+// leaderStore is a Leader's kv.Store: it applies batches to the tables and uses Raft as its log. It is not a
+// kv.Recoverer, because another node takes over after a log failure.
 type leaderStore struct {
 	n      *Node
-	t      *term
+	t      *leaderTerm
 	tables *pebble.Tables
 
 	mu      sync.RWMutex // held for reading while tables are used
-	stopped bool         // they are no longer this one's; guarded by mu
+	stopped bool         // the replica has taken the tables back; guarded by mu
 }
 
 var _ kv.Store = (*leaderStore)(nil)
 
-// stop returns when tables are no longer used, but for reading what was opened.
+// stop waits for calls that use the tables. The term must have ended. Open readers stay valid.
 func (s *leaderStore) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
 }
 
-// NewReader implements kv.Store. An old leader shows nothing, rather than what is no more.
+// NewReader implements kv.Store. It fails after the term ends, to prevent stale reads.
 func (s *leaderStore) NewReader() (kv.StoreReader, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -131,7 +130,7 @@ func (s *leaderStore) NewReader() (kv.StoreReader, error) {
 	return s.tables.NewReader()
 }
 
-// Apply implements kv.Store: it shows a batch and proposes it.
+// Apply implements kv.Store. It makes the batch visible locally and then proposes it.
 func (s *leaderStore) Apply(c kv.Commit) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -144,7 +143,7 @@ func (s *leaderStore) Apply(c kv.Commit) error {
 	}
 	s.t.applied.Store(uint64(c.Seq))
 	data := encodeEntry(s.t.number, c)
-	s.t.pending.Add(int64(len(data)))
+	s.t.pendingBytes.Add(int64(len(data)))
 	s.n.inbox.propose(s.t, c.Seq, data)
 	return nil
 }
@@ -152,43 +151,43 @@ func (s *leaderStore) Apply(c kv.Commit) error {
 // Admit implements kv.Store.
 func (s *leaderStore) Admit(ctx context.Context) error {
 	for {
-		room := s.t.room.next()
+		drained := s.t.drained.next()
 		if err := s.t.failure(); err != nil {
 			return err
 		}
-		if s.t.pending.Load() < s.n.o.PendingBytes {
-			return s.admit(ctx)
+		if s.t.pendingBytes.Load() < s.n.o.PendingBytes {
+			return s.admitToTables(ctx)
 		}
 		select {
-		case <-room:
+		case <-drained:
 		case <-ctx.Done():
 			return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for a majority of the nodes: %w", context.Cause(ctx))
 		}
 	}
 }
 
-// admit waits for the tables, but not beyond the term.
-func (s *leaderStore) admit(ctx context.Context) error {
-	if err := s.tables.Admit(s.n.ended); fsapi.KindOf(err) != fsapi.Interrupted {
-		return err // mostly there is nothing to wait for
+// admitToTables waits for the tables' backpressure until ctx or the term ends.
+func (s *leaderStore) admitToTables(ctx context.Context) error {
+	if err := s.tables.Admit(s.n.cancelledCtx); fsapi.KindOf(err) != fsapi.Interrupted {
+		return err // fast path: no wait was needed
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.t.ctx, cancel)()
 	err := s.tables.Admit(ctx)
-	if over := s.t.failure(); over != nil {
-		return over
+	if termErr := s.t.failure(); termErr != nil {
+		return termErr
 	}
 	return err
 }
 
-// Sync implements kv.Store: a majority has what was applied.
+// Sync implements kv.Store. It waits until a majority has every applied batch.
 func (s *leaderStore) Sync() error {
 	committed := s.t.committed.reached(kv.Seq(s.t.applied.Load()))
 	select {
 	case <-committed:
 		return nil
-	case <-s.t.over:
+	case <-s.t.done:
 	}
 	select {
 	case <-committed:
@@ -210,7 +209,7 @@ func (s *leaderStore) Stats() kv.Stats {
 	return st
 }
 
-// Close implements kv.Store. The tables are the node's: it goes on, in another term.
+// Close implements kv.Store. It resigns the term, and leaves the node's tables open.
 func (s *leaderStore) Close() error {
 	s.n.resign(s.t, fsapi.Errorf(fsapi.Closed, "kv: the engine is closed"))
 	return nil

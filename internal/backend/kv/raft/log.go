@@ -20,48 +20,48 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Bounds of the log, in bytes.
+// Sizes of log files, in bytes.
 const (
-	segmentBytes = 32 << 20 // of a file, before the next is begun
-	// zeroStep is how far ahead of what is written a file is filled with zeros. A sync
-	// then writes what was appended and nothing else: the size of the file stays.
+	segmentBytes = 32 << 20 // size at which the log rotates
+	// zeroStep is how far a file is zero-filled ahead of the writer. Appends then leave the file size unchanged, so a
+	// sync writes no file system metadata.
 	zeroStep = 256 << 10
 )
 
-// raftLog is the Raft log on disk. One goroutine writes; reading is concurrent.
+// raftLog is the on-disk Raft log. An entry becomes readable only once it is durable. One goroutine writes; reads may
+// be concurrent.
 //
-// It is not in Pebble, which would write each entry again into tables soon after, and
-// whose answer to a failed write is to end. Here a failed write is an error, entries
-// are removed with their file, and nothing happens in the background.
+// It does not use Pebble, which would soon rewrite each entry into tables and which exits on a failed write. Here a
+// failed write returns an error, truncation deletes whole files, and there is no background work.
 type raftLog struct {
-	fs      osfs.FS
-	dir     string
-	segment int64 // bytes from which on a new file is begun
-	cache   int64 // bytes of the newest entries that stay in memory, for those who follow closely
+	fs          osfs.FS
+	dir         string
+	rotateBytes int64 // file size at which the log rotates
+	cacheLimit  int64 // bytes of recent entries kept in memory for up-to-date followers
 
-	// Of the one who writes.
-	buf    []byte
-	spans  []span
-	end    int64 // of the last file: up to here everything is durable
-	full   int64 // the last file holds bytes up to here
-	broken bool  // a write failed: what is behind end is unknown, and a new file is due
+	// Owned by the writer.
+	buf        []byte
+	spans      []span
+	end        int64 // durable length of the last file
+	fileSize   int64 // of the last file, including the zero fill
+	mustRotate bool  // a write failed, so the bytes after end are undefined
 
-	mu     sync.Mutex
-	state  state      // as it is on disk; guarded by mu
-	base   uint64     // index of the entry before slots: state.first; guarded by mu
-	slots  []slot     // guarded by mu
-	files  []*logFile // ascending, the last being written; guarded by mu
-	held   int64      // bytes of their data; guarded by mu
-	cached int        // slots from here on have their entry in memory; guarded by mu
-	bytes  int64      // of the data of those; guarded by mu
+	mu          sync.Mutex
+	state       logState    // as it is on disk; guarded by mu
+	base        uint64      // index of the entry before slots[0]; guarded by mu
+	slots       []entrySlot // guarded by mu
+	files       []*logFile  // oldest first; the last is being written; guarded by mu
+	dataBytes   int64       // of all slots; guarded by mu
+	firstCached int         // slots from here on have their entry in memory; guarded by mu
+	cachedBytes int64       // guarded by mu
 }
 
-// slot is where an entry is.
-type slot struct {
+// entrySlot is the in-memory index record of one entry.
+type entrySlot struct {
 	term  uint64
 	off   int64
 	file  *logFile
-	entry *pb.Entry // nil: read it
+	entry *pb.Entry // nil if not cached
 	len   uint32
 	crc   uint32 // of the data
 	typ   pb.EntryType
@@ -80,12 +80,12 @@ func (f *logFile) release() {
 	}
 }
 
-func (l *raftLog) name(number uint64) string {
+func (l *raftLog) filePath(number uint64) string {
 	return path.Join(l.dir, fmt.Sprintf("%016x.log", number))
 }
 
-// createLog makes the log of a node in dir, which is there. fsapi.Exist: there is one.
-func createLog(fsys osfs.FS, dir string, s state) error {
+// createLog creates a log in the existing directory dir. It returns fsapi.Exist if there already is one.
+func createLog(fsys osfs.FS, dir string, s logState) error {
 	old, err := openLog(fsys, dir)
 	if err == nil {
 		old.close()
@@ -94,36 +94,36 @@ func createLog(fsys osfs.FS, dir string, s state) error {
 	if fsapi.KindOf(err) != fsapi.NotExist {
 		return err
 	}
-	l := &raftLog{fs: fsys, dir: dir, state: s, base: s.first.index}
+	l := &raftLog{fs: fsys, dir: dir, state: s, base: s.compacted.index}
 	defer l.close()
-	return l.begin()
+	return l.rotate()
 }
 
-// openLog reads the log in dir. fsapi.NotExist: there is none.
+// openLog replays the log in dir and starts a new file. It returns fsapi.NotExist if there is no log.
 func openLog(fsys osfs.FS, dir string) (*raftLog, error) {
-	l := &raftLog{fs: fsys, dir: dir, segment: segmentBytes, cache: DefaultBufferBytes / 4}
-	numbers, err := l.numbers()
+	l := &raftLog{fs: fsys, dir: dir, rotateBytes: segmentBytes, cacheLimit: DefaultBufferBytes / 4}
+	numbers, err := l.listFiles()
 	if err != nil {
 		return nil, err
 	}
 	if len(numbers) == 0 {
 		return nil, fsapi.Errorf(fsapi.NotExist, "kv: %s holds no Raft log", dir)
 	}
-	// Files that were being removed may be there in part.
+	// A crash during truncation can leave stray old files. Use only the last consecutive run.
 	from := len(numbers) - 1
 	for from > 0 && numbers[from-1] == numbers[from]-1 {
 		from--
 	}
-	err = l.read(numbers[from:])
+	err = l.replayFiles(numbers[from:])
 	if err == nil {
-		err = l.begin()
+		err = l.rotate()
 	}
 	if err == nil {
-		err = l.clean()
+		err = l.removeObsoleteFiles()
 	}
 	for _, n := range numbers[:from] {
 		if err == nil {
-			err = diskError(l.fs.Remove(l.name(n)), "remove "+l.name(n))
+			err = diskError(l.fs.Remove(l.filePath(n)), "remove "+l.filePath(n))
 		}
 	}
 	if err != nil {
@@ -133,8 +133,8 @@ func openLog(fsys osfs.FS, dir string) (*raftLog, error) {
 	return l, nil
 }
 
-// numbers of the files there are, ascending.
-func (l *raftLog) numbers() (numbers []uint64, err error) {
+// listFiles returns the numbers of the log files in ascending order.
+func (l *raftLog) listFiles() (numbers []uint64, err error) {
 	names, err := l.fs.ReadDir(l.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -170,46 +170,46 @@ func errKind(err error) fsapi.Kind {
 	return fsapi.IO
 }
 
-// read reads all files. How much of a file counts is in the next one; of the last, what
-// is whole.
-func (l *raftLog) read(numbers []uint64) error {
-	var data []byte // of the file before
+// replayFiles rebuilds the index. Each header gives the valid length of the previous file; the last file is valid up to
+// its last complete frame.
+func (l *raftLog) replayFiles(numbers []uint64) error {
+	var data []byte // the previous file
 	for i, n := range numbers {
-		next, f, err := l.load(n)
+		next, f, err := l.readFile(n)
 		if err != nil {
 			return err
 		}
 		h, err := decodeHeader(next)
 		last := i == len(numbers)-1
 		if fsapi.KindOf(err) == fsapi.Corrupt && last && findFrame(next, headerLen) < 0 {
-			f.release() // begun, and never used
+			f.release() // a crash interrupted its creation
 			break
 		}
 		if err == nil && h.number != n {
-			err = fsapi.Errorf(fsapi.Corrupt, "kv: it is file %d", h.number)
+			err = fsapi.Errorf(fsapi.Corrupt, "kv: its header has file number %d", h.number)
 		}
 		if err == nil && i > 0 {
-			err = l.replay(data, h.before)
+			err = l.replayFrames(data, h.prevLength)
 		}
 		if err != nil {
 			f.release()
-			return fsapi.Wrap(fsapi.KindOf(err), err, "kv: read "+l.name(n))
+			return fsapi.Wrap(fsapi.KindOf(err), err, "kv: read "+l.filePath(n))
 		}
 		l.files = append(l.files, f)
 		data = next
 	}
 	if len(l.files) == 0 {
-		return fsapi.Errorf(fsapi.NotExist, "kv: the log in %s was never begun", l.dir)
+		return fsapi.Errorf(fsapi.NotExist, "kv: the log in %s was never initialized", l.dir)
 	}
-	if err := l.replay(data, -1); err != nil {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "kv: read "+l.name(l.files[len(l.files)-1].number))
+	if err := l.replayFrames(data, -1); err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "kv: read "+l.filePath(l.files[len(l.files)-1].number))
 	}
-	return l.check()
+	return l.checkComplete()
 }
 
-// load reads a file.
-func (l *raftLog) load(number uint64) ([]byte, *logFile, error) {
-	name := l.name(number)
+// readFile returns a file's content and an open handle to it.
+func (l *raftLog) readFile(number uint64) ([]byte, *logFile, error) {
+	name := l.filePath(number)
 	f, err := l.fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, nil, diskError(err, "open "+name)
@@ -229,9 +229,9 @@ func (l *raftLog) load(number uint64) ([]byte, *logFile, error) {
 	return data, lf, nil
 }
 
-// replay takes the frames of the newest file up to end, or, where that is negative, as
-// far as they are whole.
-func (l *raftLog) replay(data []byte, end int64) error {
+// replayFrames indexes the frames of the last file in l.files up to offset end. If end is negative, it stops at the
+// first invalid frame.
+func (l *raftLog) replayFrames(data []byte, end int64) error {
 	f := l.files[len(l.files)-1]
 	off := int64(headerLen)
 	for end < 0 || off < end {
@@ -239,26 +239,26 @@ func (l *raftLog) replay(data []byte, end int64) error {
 		if !ok {
 			break
 		}
-		fr, at, err := decodeFrame(body)
+		fr, spans, err := decodeFrame(body)
 		if err != nil {
 			return err
 		}
-		l.take(&fr, f, off, at, false)
+		l.indexFrame(&fr, f, off, spans, false)
 		off += frameHeader + int64(len(body))
 	}
 	switch {
 	case end >= 0 && off != end:
 		return fsapi.Errorf(fsapi.Corrupt, "kv: file %d ends at byte %d instead of %d: what it held is lost", f.number, off, end)
 	case end < 0 && findFrame(data, off+1) >= 0:
-		// A frame is written when the one before it is durable: this is no torn end.
-		// (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", 2018)
-		return fsapi.Errorf(fsapi.Corrupt, "kv: file %d is damaged at byte %d, before its end: this node may have promised what is lost there; remove the node and join it again under a new number", f.number, off)
+		// A frame is written only after its predecessor is durable, so this is corruption and not a torn write
+		// (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", 2018).
+		return fsapi.Errorf(fsapi.Corrupt, "kv: file %d is damaged at byte %d, before its end: this node may have lost votes or acknowledged entries; remove the node and join it again under a new number", f.number, off)
 	}
 	l.end = off
 	return nil
 }
 
-// findFrame is where the first whole frame at or after off begins, or -1.
+// findFrame returns the offset of the first valid frame at or after off, or -1.
 func findFrame(data []byte, off int64) int64 {
 	for end := int64(len(bytes.TrimRight(data, "\x00"))); off < end; off++ {
 		if body, ok := cutFrame(data[off:], off); ok && len(body) > 0 {
@@ -268,74 +268,73 @@ func findFrame(data []byte, off int64) int64 {
 	return -1
 }
 
-// take makes a frame at off of a file count. The data of its entries may stay in memory
-// where they are given with it, not where it aliases a file. REQUIRES mu, or l not yet
-// shared.
-func (l *raftLog) take(f *frame, file *logFile, off int64, at []span, inMemory bool) {
-	l.state = f.state
-	// 1. What is replaced, or after the last entry, goes. A gap there is after a
-	// snapshot, and at the start of the oldest file; check says whether it matters.
+// indexFrame applies the frame at off in file to the in-memory state. If inMemory is set it caches the entries, which
+// must not alias a file buffer. REQUIRES mu, or l not yet shared.
+func (l *raftLog) indexFrame(f *frame, file *logFile, off int64, spans []span, inMemory bool) {
+	l.state = f.logState
+	// 1. Drop overwritten entries. A gap is normal after a snapshot and at the start of the oldest file; checkComplete
+	// detects any other.
 	start := f.last - uint64(len(f.entries))
 	if start < l.base || start > l.base+uint64(len(l.slots)) {
-		l.drop(len(l.slots))
+		l.dropOldest(len(l.slots))
 		l.base = start
 	}
 	l.truncate(int(start - l.base))
-	// 2. The new ones.
+	// 2. Append the new entries.
 	for i, e := range f.entries {
-		s := slot{
-			term: e.GetTerm(), typ: e.GetType(), file: file, off: off + int64(at[i].off), len: uint32(at[i].len), crc: checksum(e.Data),
+		s := entrySlot{
+			term: e.GetTerm(), typ: e.GetType(), file: file, off: off + int64(spans[i].off), len: uint32(spans[i].len), crc: checksum(e.Data),
 		}
 		if inMemory {
 			s.entry = e
-			l.bytes += int64(s.len)
+			l.cachedBytes += int64(s.len)
 		} else {
-			l.cached = len(l.slots) + 1
+			l.firstCached = len(l.slots) + 1
 		}
-		l.held += int64(s.len)
+		l.dataBytes += int64(s.len)
 		l.slots = append(l.slots, s)
 	}
-	// 3. What is before the first goes.
-	if f.first.index > l.base {
-		l.drop(int(min(f.first.index-l.base, uint64(len(l.slots)))))
+	// 3. Drop compacted entries.
+	if f.compacted.index > l.base {
+		l.dropOldest(int(min(f.compacted.index-l.base, uint64(len(l.slots)))))
 	}
 }
 
 // truncate leaves the n oldest entries. REQUIRES mu.
 func (l *raftLog) truncate(n int) {
 	for i, s := range l.slots[n:] {
-		l.forget(n+i, s)
+		l.subtractSlot(n+i, s)
 	}
 	clear(l.slots[n:])
 	l.slots = l.slots[:n]
-	l.cached = min(l.cached, n)
+	l.firstCached = min(l.firstCached, n)
 }
 
-// forget takes slot i out of the sums. REQUIRES mu.
-func (l *raftLog) forget(i int, s slot) {
-	l.held -= int64(s.len)
-	if i >= l.cached {
-		l.bytes -= int64(s.len)
+// subtractSlot removes slot i from the byte counts. REQUIRES mu.
+func (l *raftLog) subtractSlot(i int, s entrySlot) {
+	l.dataBytes -= int64(s.len)
+	if i >= l.firstCached {
+		l.cachedBytes -= int64(s.len)
 	}
 }
 
-// drop forgets the n oldest entries. REQUIRES mu.
-func (l *raftLog) drop(n int) {
+// dropOldest removes the n oldest entries. REQUIRES mu.
+func (l *raftLog) dropOldest(n int) {
 	for i, s := range l.slots[:n] {
-		l.forget(i, s)
+		l.subtractSlot(i, s)
 	}
 	clear(l.slots[:n])
 	l.slots = l.slots[n:]
 	l.base += uint64(n)
-	l.cached = max(l.cached-n, 0)
+	l.firstCached = max(l.firstCached-n, 0)
 }
 
-// check says whether there is every entry that the state speaks of.
-func (l *raftLog) check() error {
+// checkComplete returns fsapi.Corrupt if an entry that the state refers to is missing.
+func (l *raftLog) checkComplete() error {
 	s, last := &l.state, l.lastIndex()
-	if s.conf == nil || l.base != s.first.index || s.hard.commit > last || s.hard.commit < s.first.index || s.confAt > s.hard.commit {
+	if s.conf == nil || l.base != s.compacted.index || s.hard.commit > last || s.hard.commit < s.compacted.index || s.confIndex > s.hard.commit {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: %s lacks entries: there are %d to %d, but the first should be %d and %d is committed",
-			l.dir, l.base+1, last, s.first.index+1, s.hard.commit)
+			l.dir, l.base+1, last, s.compacted.index+1, s.hard.commit)
 	}
 	return nil
 }
@@ -343,15 +342,14 @@ func (l *raftLog) check() error {
 // lastIndex REQUIRES mu.
 func (l *raftLog) lastIndex() uint64 { return l.base + uint64(len(l.slots)) }
 
-// begin makes a new file, which says how much of the last one counts. Needed after an
-// error, and when a file has grown.
-func (l *raftLog) begin() error {
+// rotate starts a new file, whose header records the valid length of the previous one.
+func (l *raftLog) rotate() error {
 	number := uint64(1)
 	if n := len(l.files); n > 0 {
 		number = l.files[n-1].number + 1
 	}
-	name := l.name(number)
-	// What an earlier attempt has left may not be trusted to take a write.
+	name := l.filePath(number)
+	// Do not reuse a file from a failed attempt.
 	if err := l.fs.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return diskError(err, "remove "+name)
 	}
@@ -360,11 +358,11 @@ func (l *raftLog) begin() error {
 		return diskError(err, "make "+name)
 	}
 	l.mu.Lock()
-	fr := frame{state: l.state, last: l.lastIndex()}
+	fr := frame{logState: l.state, last: l.lastIndex()}
 	l.mu.Unlock()
-	b, _, err := appendFrame(fileHeader{number: number, before: l.end}.encode(), &fr, headerLen, nil)
+	b, _, err := appendFrame(fileHeader{number: number, prevLength: l.end}.encode(), &fr, headerLen, nil)
 	end := int64(len(b))
-	if err == nil { // with room for the first entries, lest a full disk seem to work
+	if err == nil { // preallocate, so that a full disk fails here and not at the first entry
 		_, err = f.WriteAt(append(b, make([]byte, zeroStep)...), 0)
 	}
 	if err == nil {
@@ -378,36 +376,34 @@ func (l *raftLog) begin() error {
 	}
 	lf := &logFile{File: f, number: number}
 	lf.refs.Store(1)
-	l.end, l.full, l.broken = end, end+zeroStep, false
+	l.end, l.fileSize, l.mustRotate = end, end+zeroStep, false
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.files = append(l.files, lf)
 	return nil
 }
 
-// current is the state as it is on disk.
-func (l *raftLog) current() state {
+func (l *raftLog) durableState() logState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.state
 }
 
-// save makes a state and entries durable. The first entry replaces the one of its index
-// and all after that. After an error nothing has changed, and the next save begins a
-// new file. What it is given is not changed any more.
-func (l *raftLog) save(s state, entries []*pb.Entry) error {
+// save makes s and entries durable. The entries replace any with the same or a higher index. After an error the log is
+// unchanged, and the next save rotates. The caller must not modify the arguments afterwards.
+func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	l.mu.Lock()
-	f := frame{state: s, last: max(l.lastIndex(), s.first.index), entries: entries}
-	if s.tables != l.state.tables { // a snapshot: it replaces all that there was
-		f.last = s.first.index
+	f := frame{logState: s, last: max(l.lastIndex(), s.compacted.index), entries: entries}
+	if s.tablesID != l.state.tablesID { // a snapshot replaces the whole log
+		f.last = s.compacted.index
 	}
 	l.mu.Unlock()
 	if n := len(entries); n > 0 {
 		f.last = entries[n-1].GetIndex()
 	}
-	if l.broken || l.end >= l.segment {
-		if err := l.begin(); err != nil {
-			l.broken = true
+	if l.mustRotate || l.end >= l.rotateBytes {
+		if err := l.rotate(); err != nil {
+			l.mustRotate = true
 			return err
 		}
 	}
@@ -416,13 +412,13 @@ func (l *raftLog) save(s state, entries []*pb.Entry) error {
 	if l.buf, l.spans, err = appendFrame(l.buf[:0], &f, l.end, l.spans[:0]); err != nil {
 		return err
 	}
-	if err := l.write(file, l.buf); err != nil {
-		l.broken = true
-		return diskError(err, "write "+l.name(file.number))
+	if err := l.appendAndSync(file, l.buf); err != nil {
+		l.mustRotate = true
+		return diskError(err, "write "+l.filePath(file.number))
 	}
 	l.mu.Lock()
-	l.take(&f, file, l.end, l.spans, true)
-	l.evict()
+	l.indexFrame(&f, file, l.end, l.spans, true)
+	l.trimCache()
 	l.mu.Unlock()
 	l.end += int64(len(l.buf))
 	if cap(l.buf) > 4*zeroStep {
@@ -431,15 +427,14 @@ func (l *raftLog) save(s state, entries []*pb.Entry) error {
 	return nil
 }
 
-// write appends b to the last file, durably.
-func (l *raftLog) write(f *logFile, b []byte) error {
+func (l *raftLog) appendAndSync(f *logFile, b []byte) error {
 	end := l.end + int64(len(b))
-	if end > l.full {
+	if end > l.fileSize {
 		full := end + zeroStep
 		if _, err := f.WriteAt(make([]byte, full-end), end); err != nil {
 			return err
 		}
-		l.full = full
+		l.fileSize = full
 	}
 	if _, err := f.WriteAt(b, l.end); err != nil {
 		return err
@@ -447,19 +442,18 @@ func (l *raftLog) write(f *logFile, b []byte) error {
 	return f.SyncData()
 }
 
-// evict forgets the data of old entries. Those that are not committed stay: Raft asks for
-// them. REQUIRES mu.
-func (l *raftLog) evict() {
-	for l.bytes > l.cache && l.cached < len(l.slots) && l.base+uint64(l.cached) < l.state.hard.commit {
-		s := &l.slots[l.cached]
-		l.bytes -= int64(s.len)
+// trimCache evicts old entries beyond cacheLimit. It keeps uncommitted ones, which Raft will read again. REQUIRES mu.
+func (l *raftLog) trimCache() {
+	for l.cachedBytes > l.cacheLimit && l.firstCached < len(l.slots) && l.base+uint64(l.firstCached) < l.state.hard.commit {
+		s := &l.slots[l.firstCached]
+		l.cachedBytes -= int64(s.len)
 		s.entry = nil
-		l.cached++
+		l.firstCached++
 	}
 }
 
-// clean removes the files that no entry is in.
-func (l *raftLog) clean() error {
+// removeObsoleteFiles deletes the files before the one with the oldest entry.
+func (l *raftLog) removeObsoleteFiles() error {
 	l.mu.Lock()
 	need := l.files[len(l.files)-1].number
 	if len(l.slots) > 0 {
@@ -473,15 +467,15 @@ func (l *raftLog) clean() error {
 	l.mu.Unlock()
 	for _, f := range old {
 		f.release()
-		if err := l.fs.Remove(l.name(f.number)); err != nil {
-			return diskError(err, "remove "+l.name(f.number)) // openLog removes it
+		if err := l.fs.Remove(l.filePath(f.number)); err != nil {
+			return diskError(err, "remove "+l.filePath(f.number)) // openLog removes it
 		}
 	}
 	return nil
 }
 
-// before is the newest index up to upto after which there are at least n bytes.
-func (l *raftLog) before(upto uint64, n int64) uint64 {
+// indexRetaining returns the highest index, at most upto, that is followed by n bytes of entries or by the whole log.
+func (l *raftLog) indexRetaining(upto uint64, n int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := len(l.slots)
@@ -491,11 +485,11 @@ func (l *raftLog) before(upto uint64, n int64) uint64 {
 	return min(upto, l.base+uint64(i))
 }
 
-// size is the bytes of the entries there are.
+// size returns the total size of the entries in bytes.
 func (l *raftLog) size() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.held + entryOverhead*int64(len(l.slots))
+	return l.dataBytes + entryOverhead*int64(len(l.slots))
 }
 
 func (l *raftLog) close() {
@@ -507,13 +501,13 @@ func (l *raftLog) close() {
 	l.files = nil
 }
 
-// quiet is the last committed index before which no entry changes the configuration that
-// the state has.
-func (l *raftLog) quiet() uint64 {
+// restartIndex returns the applied index with which to start Raft: the commit index, or the index before the first
+// committed configuration change that the state lacks.
+func (l *raftLog) restartIndex() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	commit := l.state.hard.commit
-	for i := max(l.state.confAt, l.base); i < commit; i++ {
+	for i := max(l.state.confIndex, l.base); i < commit; i++ {
 		if l.slots[i-l.base].typ != pb.EntryNormal {
 			return i
 		}
@@ -523,7 +517,7 @@ func (l *raftLog) quiet() uint64 {
 
 // InitialState implements raft.Storage.
 func (l *raftLog) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	s := l.current()
+	s := l.durableState()
 	return &pb.HardState{Term: new(s.hard.term), Vote: new(s.hard.vote), Commit: new(s.hard.commit)}, s.conf, nil
 }
 
@@ -546,8 +540,8 @@ func (l *raftLog) Term(index uint64) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case index == l.state.first.index:
-		return l.state.first.term, nil
+	case index == l.state.compacted.index:
+		return l.state.compacted.term, nil
 	case index < l.base:
 		return 0, etcd.ErrCompacted
 	case index > l.lastIndex():
@@ -556,12 +550,12 @@ func (l *raftLog) Term(index uint64) (uint64, error) {
 	return l.slots[index-l.base-1].term, nil
 }
 
-// entryOverhead is what an entry takes beside its data, at most.
+// entryOverhead is the maximum size of an entry excluding its data, in bytes.
 const entryOverhead = 32
 
 // Entries implements raft.Storage.
 func (l *raftLog) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
-	slots, err := l.pick(lo, hi, maxSize)
+	slots, err := l.acquireSlots(lo, hi, maxSize)
 	if err != nil {
 		return nil, err
 	}
@@ -570,7 +564,7 @@ func (l *raftLog) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		s := &slots[i]
 		e := s.entry
 		if e == nil && err == nil {
-			e, err = s.read(lo + uint64(i))
+			e, err = s.readEntry(lo + uint64(i))
 		}
 		if s.file != nil {
 			s.file.release()
@@ -583,9 +577,9 @@ func (l *raftLog) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return entries, nil
 }
 
-// pick is where the entries in [lo, hi) are, as many as maxSize allows but one at least.
-// Files that must be read are kept open: release them.
-func (l *raftLog) pick(lo, hi, maxSize uint64) ([]slot, error) {
+// acquireSlots returns the slots of [lo, hi), limited as by limitSize. It takes a reference to the file of each
+// uncached entry, which the caller must release.
+func (l *raftLog) acquireSlots(lo, hi, maxSize uint64) ([]entrySlot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -594,7 +588,7 @@ func (l *raftLog) pick(lo, hi, maxSize uint64) ([]slot, error) {
 	case hi > l.lastIndex()+1:
 		return nil, etcd.ErrUnavailable
 	}
-	slots := bytesOf(l.slots[lo-l.base-1:hi-l.base-1], maxSize)
+	slots := limitSize(l.slots[lo-l.base-1:hi-l.base-1], maxSize)
 	for i := range slots {
 		if slots[i].entry == nil {
 			slots[i].file.refs.Add(1)
@@ -605,8 +599,8 @@ func (l *raftLog) pick(lo, hi, maxSize uint64) ([]slot, error) {
 	return slots, nil
 }
 
-// bytesOf copies the first slots whose data is not more than maxSize, but one at least.
-func bytesOf(slots []slot, maxSize uint64) []slot {
+// limitSize copies the longest prefix of slots that fits in maxSize bytes, but at least one slot.
+func limitSize(slots []entrySlot, maxSize uint64) []entrySlot {
 	size := uint64(0)
 	for i := range slots {
 		size += uint64(slots[i].len) + entryOverhead
@@ -615,17 +609,17 @@ func bytesOf(slots []slot, maxSize uint64) []slot {
 			break
 		}
 	}
-	return append([]slot(nil), slots...)
+	return append([]entrySlot(nil), slots...)
 }
 
-// read reads an entry from its file.
-func (s *slot) read(index uint64) (*pb.Entry, error) {
+// readEntry reads the entry from its file and verifies its checksum.
+func (s *entrySlot) readEntry(index uint64) (*pb.Entry, error) {
 	data := make([]byte, s.len)
 	if _, err := s.file.ReadAt(data, s.off); err != nil && s.len > 0 {
 		return nil, diskError(err, "read "+s.file.Name())
 	}
 	if checksum(data) != s.crc {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: entry %d of the Raft log does not verify in %s", index, s.file.Name())
+		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: entry %d of the Raft log has a checksum mismatch in %s", index, s.file.Name())
 	}
 	return &pb.Entry{Index: new(index), Term: new(s.term), Type: s.typ.Enum(), Data: data}, nil
 }

@@ -16,8 +16,8 @@ import (
 
 // logModel is what a log should hold.
 type logModel struct {
-	state   state
-	entries []string // term and data of those after state.first
+	state   logState
+	entries []string // term and data of those after logState.compacted
 }
 
 func entryText(e *pb.Entry) string {
@@ -27,11 +27,11 @@ func entryText(e *pb.Entry) string {
 // read is what a log holds. It fails where the parts do not fit.
 func (m *logModel) read(t *testing.T, l *raftLog) {
 	t.Helper()
-	m.state = l.current()
+	m.state = l.durableState()
 	first, _ := l.FirstIndex()
 	last, _ := l.LastIndex()
-	if first != m.state.first.index+1 {
-		t.Fatalf("first entry %d after %d", first, m.state.first.index)
+	if first != m.state.compacted.index+1 {
+		t.Fatalf("first entry %d after %d", first, m.state.compacted.index)
 	}
 	for i := first; i <= last; {
 		entries, err := l.Entries(i, last+1, 1000)
@@ -48,26 +48,26 @@ func (m *logModel) read(t *testing.T, l *raftLog) {
 
 func (m *logModel) text() string {
 	s := m.state
-	return fmt.Sprintf("%d %v %v %d %d %v %v", s.node, s.hard, s.first, s.tables, s.confAt, s.conf.GetVoters(), m.entries)
+	return fmt.Sprintf("%d %v %v %d %d %v %v", s.node, s.hard, s.compacted, s.tablesID, s.confIndex, s.conf.GetVoters(), m.entries)
 }
 
 // change makes up a save.
 func (m *logModel) change(r *rand.Rand) (next logModel, entries []*pb.Entry) {
 	s := m.state
 	next.entries = slices.Clone(m.entries)
-	last := s.first.index + uint64(len(m.entries))
+	last := s.compacted.index + uint64(len(m.entries))
 	switch r.IntN(12) {
 	case 0: // a snapshot
-		s.first = place{index: last + r.Uint64N(10), term: s.hard.term}
-		s.hard.commit = max(s.first.index, s.hard.commit)
-		s.tables++
-		s.confAt, s.conf = s.first.index, &pb.ConfState{Voters: []uint64{r.Uint64N(9) + 1}}
-		next.entries, last = nil, s.first.index
+		s.compacted = logPosition{index: last + r.Uint64N(10), term: s.hard.term}
+		s.hard.commit = max(s.compacted.index, s.hard.commit)
+		s.tablesID++
+		s.confIndex, s.conf = s.compacted.index, &pb.ConfState{Voters: []uint64{r.Uint64N(9) + 1}}
+		next.entries, last = nil, s.compacted.index
 	case 1, 2: // some are not needed any more
-		if n := s.hard.commit - s.first.index; n > 0 {
+		if n := s.hard.commit - s.compacted.index; n > 0 {
 			k := 1 + r.Uint64N(n)
-			s.first.index += k
-			_, _ = fmt.Sscan(next.entries[k-1], &s.first.term)
+			s.compacted.index += k
+			_, _ = fmt.Sscan(next.entries[k-1], &s.compacted.term)
 			next.entries = next.entries[k:]
 		}
 	case 3:
@@ -76,7 +76,7 @@ func (m *logModel) change(r *rand.Rand) (next logModel, entries []*pb.Entry) {
 	if r.IntN(4) > 0 {
 		s.hard.term += r.Uint64N(2)
 		from := s.hard.commit + r.Uint64N(last-s.hard.commit+1) // what is not committed may be replaced
-		next.entries = next.entries[:from-s.first.index]
+		next.entries = next.entries[:from-s.compacted.index]
 		for range 1 + r.IntN(5) {
 			from++
 			e := &pb.Entry{Index: new(from), Term: new(s.hard.term), Type: pb.EntryNormal.Enum(), Data: make([]byte, r.IntN(3000))}
@@ -103,7 +103,7 @@ func logLife(t *testing.T, seed uint64) {
 	disk := newSimDisk(osfs.NewMem(osfs.MemOptions{}))
 	must(t, disk.MkdirAll("/log", 0o700))
 	must(t, disk.SyncDir("/"))
-	m := logModel{state: state{node: 3, tables: 1, conf: &pb.ConfState{Voters: []uint64{3}}}}
+	m := logModel{state: logState{node: 3, tablesID: 1, conf: &pb.ConfState{Voters: []uint64{3}}}}
 	must(t, createLog(disk.fault, "/log", m.state))
 	if err := createLog(disk.fault, "/log", m.state); fsapi.KindOf(err) != fsapi.Exist {
 		t.Fatalf("a second log in one place: %v", err)
@@ -111,7 +111,7 @@ func logLife(t *testing.T, seed uint64) {
 	for range 8 {
 		l, err := openLog(disk.fault, "/log")
 		must(t, err)
-		l.segment = 20 << 10
+		l.rotateBytes = 20 << 10
 		var got logModel
 		got.read(t, l)
 		if got.text() != m.text() {
@@ -133,7 +133,7 @@ func logLife(t *testing.T, seed uint64) {
 				continue
 			}
 			disk.trip.Store(nil)
-			must(t, l.clean())
+			must(t, l.removeObsoleteFiles())
 			m, tried = next, next
 		}
 		disk = disk.powerOff(r, osfs.AnyCrash(r))
@@ -154,7 +154,7 @@ func logLife(t *testing.T, seed uint64) {
 func TestLogDamage(t *testing.T) {
 	disk := osfs.NewMem(osfs.MemOptions{})
 	must(t, disk.MkdirAll("/log", 0o700))
-	s := state{node: 1, tables: 1, conf: &pb.ConfState{Voters: []uint64{1}}}
+	s := logState{node: 1, tablesID: 1, conf: &pb.ConfState{Voters: []uint64{1}}}
 	must(t, createLog(disk, "/log", s))
 	l, err := openLog(disk, "/log")
 	must(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Members of a group, ascending. Learners get everything and have no vote.
+// Members lists the nodes of a group in ascending order. Learners replicate the log but do not vote.
 type Members struct{ Voters, Learners []NodeID }
 
 func membersOf(c *pb.ConfState) (m Members) {
@@ -31,26 +31,24 @@ func (m Members) equal(o Members) bool {
 	return slices.Equal(m.Voters, o.Voters) && slices.Equal(m.Learners, o.Learners)
 }
 
-// Status of a node, as far as it knows.
+// Status is a node's local view of its group.
 type Status struct {
 	Node    NodeID
 	Term    uint64
 	Leader  NodeID // 0: none is known
 	Members Members
-	// Commit is the index up to which the log is committed, Applied up to which the
-	// tables have it.
+	// Commit and Applied are the last log indexes that are committed and applied to the tables.
 	Commit, Applied uint64
 	LogBytes        int64
-	// Failure is why the node takes no part, or why its tables do not follow the log;
-	// nil: all is well.
+	// Failure is the error that keeps the node out of the group or stops it from applying the log, or nil.
 	Failure error
-	// Strain is why timeouts are longer than usual.
+	// Strain explains why timeouts are longer than usual.
 	Strain Strain
 
-	confAt uint64
+	confIndex uint64
 }
 
-// Status of the node. It does not wait.
+// Status returns the node's status without waiting for the Raft loop.
 func (n *Node) Status() Status {
 	s := *n.status.Load()
 	n.replica.mu.Lock()
@@ -58,7 +56,7 @@ func (n *Node) Status() Status {
 	n.replica.mu.Unlock()
 	s.Applied, s.LogBytes = n.replica.applied.Load(), n.log.size()
 	s.Strain, _ = n.loop.timeouts.strain(s.Leader)
-	for _, p := range []*error{n.loop.hangs.Load(), n.replica.failure.Load()} {
+	for _, p := range []*error{n.loop.hangErr.Load(), n.replica.failure.Load()} {
 		if p != nil && s.Failure == nil {
 			s.Failure = *p
 		}
@@ -66,54 +64,54 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// do runs f in the loop.
-func (n *Node) do(ctx context.Context, f func() error) error {
-	_, err := ask(ctx, n, func() (struct{}, error) { return struct{}{}, f() })
+// runOnLoop is queryLoop for a function without a result.
+func (n *Node) runOnLoop(ctx context.Context, f func() error) error {
+	_, err := queryLoop(ctx, n, func() (struct{}, error) { return struct{}{}, f() })
 	return err
 }
 
-// ask runs f in the loop for what it returns. After an error f may run yet.
-func ask[T any](ctx context.Context, n *Node, f func() (T, error)) (answer T, err error) {
+// queryLoop runs f on the Raft loop and returns its result. If ctx ends first, f may still run later.
+func queryLoop[T any](ctx context.Context, n *Node, f func() (T, error)) (value T, err error) {
 	type result struct {
-		answer T
-		err    error
+		value T
+		err   error
 	}
 	done := make(chan result, 1)
 	n.inbox.call(func() {
-		answer, err := f()
-		done <- result{answer, err}
+		value, err := f()
+		done <- result{value, err}
 	})
 	select {
 	case r := <-done:
-		return r.answer, r.err
+		return r.value, r.err
 	case <-n.ctx.Done():
-		return answer, fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID)
+		return value, fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID)
 	case <-ctx.Done():
-		return answer, fsapi.Errorf(fsapi.Interrupted, "kv: %w", context.Cause(ctx))
+		return value, fsapi.Errorf(fsapi.Interrupted, "kv: %w", context.Cause(ctx))
 	}
 }
 
-// Reconfigure changes the members, all at once. It returns when a majority of the old and
-// of the new voters has agreed. Only the leader can do it: others say fsapi.ReadOnly. After
-// an error the change may still come. A node becomes a learner first; a learner becomes a
-// voter when it has the log, which Reconfigure waits for.
+// Reconfigure changes the membership atomically, and returns when majorities of both the old and the new voters have
+// agreed. A node must be a learner before it becomes a voter, and Reconfigure waits for it to catch up. It returns
+// fsapi.ReadOnly if this node is not the leader. After an error the change may still take effect.
 func (n *Node) Reconfigure(ctx context.Context, want Members) error {
 	want = Members{slices.Sorted(slices.Values(want.Voters)), slices.Sorted(slices.Values(want.Learners))}
 	all := slices.Sorted(slices.Values(slices.Concat(want.Voters, want.Learners)))
 	if len(want.Voters) == 0 || len(slices.Compact(slices.Clone(all))) < len(all) || all[0] == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "kv: a group needs voters, and each member once: %v", want)
 	}
-	return n.await(ctx, "for the members to change", func() (bool, error) {
-		return ask(ctx, n, func() (bool, error) { return n.loop.reconfigure(want) })
+	return n.awaitCondition(ctx, "for the members to change", func() (bool, error) {
+		return queryLoop(ctx, n, func() (bool, error) { return n.loop.reconfigure(want) })
 	})
 }
 
-// reconfigure proposes what is missing, unless something is under way.
+// reconfigure reports whether the membership equals want. If not, it proposes the difference, unless a change is in
+// progress or a new voter lags.
 func (l *loop) reconfigure(want Members) (done bool, err error) {
-	now := membersOf(l.state.conf)
+	current := membersOf(l.state.conf)
 	s := l.raw.BasicStatus()
 	switch joint := len(l.state.conf.GetVotersOutgoing()) > 0; {
-	case !joint && now.equal(want):
+	case !joint && current.equal(want):
 		return true, nil
 	case s.RaftState != etcd.StateLeader:
 		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: change the members at the leader, node %d", l.n.o.ID, s.Lead)
@@ -121,13 +119,13 @@ func (l *loop) reconfigure(want Members) (done bool, err error) {
 		return false, nil
 	}
 	for _, id := range want.Voters {
-		if slices.Contains(now.Voters, id) {
+		if slices.Contains(current.Voters, id) {
 			continue
 		}
-		if !slices.Contains(now.Learners, id) {
+		if !slices.Contains(current.Learners, id) {
 			return false, fsapi.Errorf(fsapi.Invalid, "kv: node %d must be a learner before it can be a voter", id)
 		}
-		if !l.follows(id) {
+		if !l.isCaughtUp(id) {
 			return false, nil
 		}
 	}
@@ -139,55 +137,52 @@ func (l *loop) reconfigure(want Members) (done bool, err error) {
 			}
 		}
 	}
-	change(pb.ConfChangeAddNode, want.Voters, now.Voters)
-	change(pb.ConfChangeAddLearnerNode, want.Learners, now.Learners)
-	change(pb.ConfChangeRemoveNode, slices.Concat(now.Voters, now.Learners), slices.Concat(want.Voters, want.Learners))
-	_ = l.raw.ProposeConfChange(c) // an error, or nothing: await asks again
+	change(pb.ConfChangeAddNode, want.Voters, current.Voters)
+	change(pb.ConfChangeAddLearnerNode, want.Learners, current.Learners)
+	change(pb.ConfChangeRemoveNode, slices.Concat(current.Voters, current.Learners), slices.Concat(want.Voters, want.Learners))
+	_ = l.raw.ProposeConfChange(c) // if the proposal is dropped, Reconfigure retries
 	return false, nil
 }
 
-// follows says whether a node has the log but for what is on its way: a voter that lags
-// may hold up every commit.
-func (l *loop) follows(id NodeID) (ok bool) {
-	enough := l.log.before(math.MaxUint64, messageBytes)
+// isCaughtUp reports whether a node is active and lags by at most one message. A lagging voter could stall every commit.
+func (l *loop) isCaughtUp(id NodeID) (ok bool) {
+	minMatch := l.log.indexRetaining(math.MaxUint64, messageBytes)
 	l.raw.WithProgress(func(i uint64, _ etcd.ProgressType, pr tracker.Progress) {
-		ok = ok || i == uint64(id) && pr.State == tracker.StateReplicate && pr.RecentActive && pr.Match >= enough
+		ok = ok || i == uint64(id) && pr.State == tracker.StateReplicate && pr.RecentActive && pr.Match >= minMatch
 	})
 	return ok
 }
 
-// AwaitInSync returns when a follower of this leader has the log, but for what is on its way:
-// fsapi.Interrupted when ctx ends before.
+// AwaitInSync blocks until a follower of this leader lags by at most one message. It returns fsapi.Interrupted if ctx
+// ends first.
 func (n *Node) AwaitInSync(ctx context.Context, id NodeID) error {
-	return n.await(ctx, "for a follower to catch up", func() (bool, error) {
-		return ask(ctx, n, func() (bool, error) { return n.loop.follows(id), nil })
+	return n.awaitCondition(ctx, "for a follower to catch up", func() (bool, error) {
+		return queryLoop(ctx, n, func() (bool, error) { return n.loop.isCaughtUp(id), nil })
 	})
 }
 
-// PreferSuccessors names the voters that could serve in this leader's place, for the rest of
-// its term. If it must step down, it hands over to one of them, even if another has more of
-// the log. It does not wait, and keeps ids.
+// PreferSuccessors sets the voters to which this leader hands over if it must step down in this term, even if another
+// has a longer log. It does not block, and retains ids.
 func (n *Node) PreferSuccessors(ids []NodeID) {
 	if h := n.leader.Load(); h != nil {
 		h.t.preferred.Store(&ids)
 	}
 }
 
-// Transfer gives the lead to a voter and returns when that has it. 0 is the one that has
-// most of the log. What the leader shows and a majority does not have may be taken back: Sync
-// before, and write nothing meanwhile.
+// Transfer hands leadership to a voter and waits until that voter leads. If to is 0, it picks the best successor.
+// Uncommitted batches may be rolled back, so stop writing and Sync first.
 func (n *Node) Transfer(ctx context.Context, to NodeID) error {
-	return n.await(ctx, "for another leader", func() (bool, error) {
-		return ask(ctx, n, func() (bool, error) { return n.loop.transfer(&to) })
+	return n.awaitCondition(ctx, "for another leader", func() (bool, error) {
+		return queryLoop(ctx, n, func() (bool, error) { return n.loop.transfer(&to) })
 	})
 }
 
-// transfer asks a voter to take the lead, and says whether it has it.
+// transfer requests the leadership transfer and reports whether it is complete.
 func (l *loop) transfer(to *NodeID) (done bool, err error) {
 	s := l.raw.BasicStatus()
 	leads := s.RaftState == etcd.StateLeader
 	if *to == 0 && leads {
-		*to = l.successor()
+		*to = l.pickSuccessor()
 	}
 	switch {
 	case *to != 0 && s.Lead == uint64(*to):
@@ -197,7 +192,7 @@ func (l *loop) transfer(to *NodeID) (done bool, err error) {
 	case *to != 0 && !slices.Contains(l.state.conf.GetVoters(), uint64(*to)):
 		return false, fsapi.Errorf(fsapi.Invalid, "kv: node %d is not a voter", *to)
 	case *to != 0 && leads && s.LeadTransferee != uint64(*to):
-		l.handing = true
+		l.transferring = true
 		l.raw.TransferLeader(uint64(*to))
 	}
 	return false, nil

@@ -16,40 +16,39 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Node is a member of a group.
+// Node is one member of a Raft group. Its directory belongs to one NodeID, and it never starts as a fresh member if an
+// earlier log has been lost. It is safe for concurrent use.
 type Node struct {
-	o       Options
-	lock    func() error
-	log     *raftLog
-	loop    *loop
-	inbox   inbox
-	replica *replica
-	keeper  *keeper
-	copier  *copier
+	o         Options
+	unlockDir func() error
+	log       *raftLog
+	loop      *loop
+	inbox     inbox
+	replica   *replica
+	compactor *logCompactor
+	fetcher   *snapshotFetcher
 
 	status  atomic.Pointer[Status]
-	leader  atomic.Pointer[Leader] // of the newest term in which this node leads; nil: none yet
-	changed signal                 // status, leader or what is applied
+	leader  atomic.Pointer[Leader] // for the latest term that this node led, or nil
+	changed signal                 // fires when the status, the leader or the applied index changes
 
-	stop   context.CancelFunc
-	ctx    context.Context // ends when Close begins
-	ended  context.Context // has ended always: for calls that must not wait
-	work   sync.WaitGroup  // the node's goroutines
-	closed sync.Once
-	err    error // of Close
+	stop         context.CancelFunc
+	ctx          context.Context // ends when Close begins
+	cancelledCtx context.Context // for calls that must not block
+	goroutines   sync.WaitGroup
+	closeOnce    sync.Once
+	closeErr     error
 }
 
-// firstTables is the number of the tables that a group begins with, firstTerm the term of
-// the entry that stands for them.
+// A new group starts from a snapshot: the tables directory firstTables, at term firstTerm.
 const (
 	firstTables = 1
 	firstTerm   = 1
 )
 
-// Bootstrap begins a group of which the node is the only member: its directory gets a
-// log. If store is not empty, it is the directory of a store of package pebble on the
-// same file system. The node takes it over with all its data: it is moved. A Bootstrap
-// that was interrupted may be repeated. fsapi.Exist: the node is a member already.
+// Bootstrap creates a group with this node as its only member. If store is not empty, it names the directory of a
+// pebble engine on the same file system, which is moved to become the initial state. An interrupted Bootstrap may be
+// repeated. It returns fsapi.Exist if the node already has a log.
 func Bootstrap(o Options, store string) error {
 	if err := o.setDefaults(); err != nil {
 		return err
@@ -66,28 +65,27 @@ func bootstrap(o *Options, store string) error {
 	tables := tablesDir(o.Dir, firstTables)
 	_, err := o.FS.Stat(tables)
 	switch {
-	case err == nil: // an earlier call came that far
+	case err == nil: // left by an interrupted Bootstrap
 	case store == "":
 		if err := o.FS.MkdirAll(tables, 0o700); err != nil {
 			return diskError(err, "make "+tables)
 		}
 	default:
-		if err := adopt(o, store, tables); err != nil {
+		if err := adoptStore(o, store, tables); err != nil {
 			return err
 		}
 	}
 	if err := o.FS.SyncDir(o.Dir); err != nil {
 		return diskError(err, "write "+o.Dir)
 	}
-	return createLog(o.FS, logDir(o.Dir), state{
-		node: o.ID, hard: hardState{term: firstTerm, commit: 1}, first: place{index: 1, term: firstTerm},
-		tables: firstTables, confAt: 1, conf: &pb.ConfState{Voters: []uint64{uint64(o.ID)}},
+	return createLog(o.FS, logDir(o.Dir), logState{
+		node: o.ID, hard: hardState{term: firstTerm, commit: 1}, compacted: logPosition{index: 1, term: firstTerm},
+		tablesID: firstTables, confIndex: 1, conf: &pb.ConfState{Voters: []uint64{uint64(o.ID)}},
 	})
 }
 
-// adopt moves a store of package pebble. Opening it as tables writes what is in its log
-// into them.
-func adopt(o *Options, store, tables string) error {
+// adoptStore flushes a pebble engine's WAL into its tables and renames its directory.
+func adoptStore(o *Options, store, tables string) error {
 	if _, err := o.FS.Stat(store); err != nil {
 		return diskError(err, "open "+store)
 	}
@@ -107,7 +105,7 @@ func adopt(o *Options, store, tables string) error {
 
 func logDir(dir string) string { return path.Join(dir, "log") }
 
-// lockDir makes the directory the node's own.
+// lockDir creates and locks the node's directory. It returns fsapi.Busy if another process has the lock.
 func lockDir(o *Options) (unlock func() error, err error) {
 	for _, dir := range []string{o.Dir, logDir(o.Dir)} {
 		if err := osfs.MkdirSynced(o.FS, dir, 0o700); err != nil {
@@ -124,7 +122,7 @@ func lockDir(o *Options) (unlock func() error, err error) {
 	return func() error { return diskError(lock.Close(), "unlock "+o.Dir) }, nil
 }
 
-// Open starts a node. One that has nothing waits until a leader has made it a learner.
+// Open starts a node. A node with an empty directory stays idle until a leader adds it as a learner.
 func Open(o Options) (*Node, error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
@@ -133,58 +131,58 @@ func Open(o Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.fit()
-	n := &Node{o: o, lock: unlock, inbox: inbox{most: o.BufferBytes, wake: make(chan struct{}, 1)}}
+	o.sizeForDisk()
+	n := &Node{o: o, unlockDir: unlock, inbox: inbox{maxBytes: o.BufferBytes, wake: make(chan struct{}, 1)}}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	ended, end := context.WithCancel(context.Background())
 	end()
-	n.ended = ended
+	n.cancelledCtx = ended
 	if err := n.start(); err != nil {
-		return nil, errors.Join(err, n.shut())
+		return nil, errors.Join(err, n.closeFiles())
 	}
 	return n, nil
 }
 
 func (n *Node) start() (err error) {
-	// 1. The log says which tables count.
+	// 1. Open the log, which names the current tables.
 	dir := logDir(n.o.Dir)
 	n.log, err = openLog(n.o.FS, dir)
-	if fsapi.KindOf(err) == fsapi.NotExist && n.o.Begun {
+	if fsapi.KindOf(err) == fsapi.NotExist && n.o.MustExist {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log of %s is gone", n.o.Dir)
 	}
 	if fsapi.KindOf(err) == fsapi.NotExist {
-		if err = n.empty(); err == nil {
+		if err = n.createEmptyLog(); err == nil {
 			n.log, err = openLog(n.o.FS, dir)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	n.log.segment, n.log.cache = n.o.segment, n.o.BufferBytes/4
-	s := n.log.current()
+	n.log.rotateBytes, n.log.cacheLimit = n.o.rotateBytes, n.o.BufferBytes/4
+	s := n.log.durableState()
 	if s.node != n.o.ID {
 		return fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", n.o.Dir, s.node, n.o.ID)
 	}
-	if err := n.sweep(s.tables); err != nil {
+	if err := n.removeLeftovers(s.tablesID); err != nil {
 		return err
 	}
-	// 2. The tables, and what follows them in the log.
+	// 2. Open the tables.
 	if n.replica, err = openReplica(n, s); err != nil {
 		return err
 	}
-	n.keeper, n.copier = newKeeper(n), newCopier(n)
-	// 3. Raft itself.
+	n.compactor, n.fetcher = newLogCompactor(n), newSnapshotFetcher(n)
+	// 3. Start Raft.
 	if n.loop, err = newLoop(n); err != nil {
 		return err
 	}
-	for _, f := range []func(context.Context){n.loop.run, n.loop.guard, n.replica.run, n.keeper.run, n.copier.run} {
-		n.work.Go(func() { f(n.ctx) })
+	for _, f := range []func(context.Context){n.loop.run, n.loop.runWatchdog, n.replica.run, n.compactor.run, n.fetcher.run} {
+		n.goroutines.Go(func() { f(n.ctx) })
 	}
 	return nil
 }
 
-// empty makes the log of a node that is no member yet.
-func (n *Node) empty() error {
+// createEmptyLog initializes a node that is not yet a member. It returns fsapi.Corrupt if tables already exist.
+func (n *Node) createEmptyLog() error {
 	names, err := n.o.FS.ReadDir(n.o.Dir)
 	if err != nil {
 		return diskError(err, "list "+n.o.Dir)
@@ -201,12 +199,11 @@ func (n *Node) empty() error {
 	if err := osfs.MkdirSynced(n.o.FS, tables, 0o700); err != nil {
 		return diskError(err, "make "+tables)
 	}
-	return createLog(n.o.FS, logDir(n.o.Dir), state{node: n.o.ID, tables: firstTables, conf: &pb.ConfState{}})
+	return createLog(n.o.FS, logDir(n.o.Dir), logState{node: n.o.ID, tablesID: firstTables, conf: &pb.ConfState{}})
 }
 
-// sweep removes what an earlier process left: tables that do not count any more, and
-// checkpoints. What was copied in part stays.
-func (n *Node) sweep(tables uint64) error {
+// removeLeftovers removes an earlier process's checkpoints and obsolete tables. It keeps partial downloads.
+func (n *Node) removeLeftovers(tables uint64) error {
 	names, err := n.o.FS.ReadDir(n.o.Dir)
 	if err != nil {
 		return diskError(err, "list "+n.o.Dir)
@@ -222,9 +219,8 @@ func (n *Node) sweep(tables uint64) error {
 	return nil
 }
 
-// Receive takes a message that another node's transport was given to send. sender says
-// whether the connection belongs to the node that the message says it is from. It does not
-// wait.
+// Receive queues a message from another node's Transport without blocking. sender reports whether the connection is
+// authenticated as the node that the message names as its source.
 func (n *Node) Receive(sender func(from NodeID) bool, data []byte) error {
 	m, err := decodeMessage(data, sender, n.o.ID)
 	if err != nil {
@@ -234,28 +230,27 @@ func (n *Node) Receive(sender func(from NodeID) bool, data []byte) error {
 	return nil
 }
 
-// Unreachable says that messages to a node get lost.
+// Unreachable reports that messages to a node are being lost.
 func (n *Node) Unreachable(id NodeID) {
 	n.inbox.call(func() { n.loop.raw.ReportUnreachable(uint64(id)) })
 }
 
-// Follower is a read-only engine of what is committed, as far as this node knows. While
-// the node leads it refuses to read, with fsapi.Busy. It closes with the node.
+// Follower returns a read-only engine of the committed state, which may lag. Its reads fail with fsapi.Busy while this
+// node leads. It closes with the node.
 func (n *Node) Follower() *kv.Follower { return n.replica.follower }
 
-// Lead waits until this node leads and returns the engine of that term. Callers in one
-// term get the same. An engine that is closed ends its term.
+// Lead blocks until this node leads, and returns the term's engine, which all callers share. Closing the engine ends the term.
 func (n *Node) Lead(ctx context.Context) (*Leader, error) {
-	var h *Leader
-	err := n.await(ctx, "to lead", func() (bool, error) {
-		h = n.leader.Load()
-		return h != nil && h.t.failure() == nil, nil
+	var leader *Leader
+	err := n.awaitCondition(ctx, "to lead", func() (bool, error) {
+		leader = n.leader.Load()
+		return leader != nil && leader.t.failure() == nil, nil
 	})
-	return h, err
+	return leader, err
 }
 
-// await returns when done says so. It looks after each change, and now and then.
-func (n *Node) await(ctx context.Context, what string, done func() (bool, error)) error {
+// awaitCondition calls done after every change and every heartbeat, until it returns true or an error.
+func (n *Node) awaitCondition(ctx context.Context, what string, done func() (bool, error)) error {
 	for {
 		changed := n.changed.next()
 		if ok, err := done(); ok || err != nil {
@@ -272,29 +267,29 @@ func (n *Node) await(ctx context.Context, what string, done func() (bool, error)
 	}
 }
 
-// resign ends a term before Raft does.
-func (n *Node) resign(t *term, why error) {
+// resign ends t locally, and wakes the replica to roll back and the loop to step down.
+func (n *Node) resign(t *leaderTerm, why error) {
 	t.end(why)
-	n.replica.want(func(*replica) {})
+	n.replica.updateAndWake(func(*replica) {})
 	n.inbox.call(func() {})
 }
 
-// Close stops the node. Its Leader fails with fsapi.Fenced: close that before, so that
-// what it shows gets durable. Close waits for open readers.
+// Close stops the node and waits for open readers. Close the Leader first to make its batches durable; afterwards it
+// fails with fsapi.Fenced.
 func (n *Node) Close() error {
-	n.closed.Do(func() {
+	n.closeOnce.Do(func() {
 		n.stop()
-		n.work.Wait()
-		if h := n.leader.Load(); h != nil {
-			h.t.end(fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID))
+		n.goroutines.Wait()
+		if leader := n.leader.Load(); leader != nil {
+			leader.t.end(fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.o.ID))
 		}
-		n.err = n.shut()
+		n.closeErr = n.closeFiles()
 	})
-	return n.err
+	return n.closeErr
 }
 
-// shut closes what is open.
-func (n *Node) shut() error {
+// closeFiles closes the tables and the log, if open, and unlocks the directory.
+func (n *Node) closeFiles() error {
 	n.stop()
 	var errs []error
 	if n.replica != nil {
@@ -306,16 +301,15 @@ func (n *Node) shut() error {
 	if n.log != nil {
 		n.log.close()
 	}
-	return errors.Join(append(errs, n.lock())...)
+	return errors.Join(append(errs, n.unlockDir())...)
 }
 
-// Scrub verifies this node's tables, as kv.Engine.Scrub does. Damage then shows in
-// Status.Failure, and a leader steps down. fsapi.Closed: a snapshot has replaced the
-// tables meanwhile. Concurrent.
+// Scrub verifies this node's tables, as kv.Engine.Scrub does. Damage appears in Status.Failure and makes a leader step
+// down. It returns fsapi.Closed if a snapshot replaces the tables meanwhile.
 func (n *Node) Scrub(ctx context.Context) error {
-	n.replica.swap.RLock()
+	n.replica.tablesMu.RLock()
 	tables := n.replica.tables
-	n.replica.swap.RUnlock()
+	n.replica.tablesMu.RUnlock()
 	return tables.Scrub(ctx)
 }
 

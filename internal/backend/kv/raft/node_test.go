@@ -102,7 +102,7 @@ func TestTransfer(t *testing.T) {
 	wantKind(t, err, fsapi.Busy)
 	to := old.n.o.ID%3 + 1
 	must(t, old.n.Transfer(t.Context(), to))
-	<-old.Over()
+	<-old.Done()
 	_, err = old.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte("k"), nil); return nil })
 	wantKind(t, err, fsapi.Fenced)
 	wantKind(t, old.Confirm(t.Context()), fsapi.Fenced)
@@ -123,7 +123,7 @@ func TestTransfer(t *testing.T) {
 	wantKind(t, old.n.Transfer(t.Context(), to%3+1), fsapi.ReadOnly)
 	wantKind(t, h.n.Transfer(t.Context(), 99), fsapi.Invalid)
 	must(t, h.n.Transfer(t.Context(), 0))
-	<-h.Over()
+	<-h.Done()
 	_ = h.Close()
 	g.Engine = g.lead(t)
 }
@@ -202,7 +202,7 @@ func TestMayLead(t *testing.T) {
 	for range 3 {
 		old := g.Engine.(*Leader)
 		barred.Store(uint64(old.n.o.ID))
-		<-old.Over()
+		<-old.Done()
 		_ = old.Close()
 		h := g.lead(t)
 		if h.n == old.n {
@@ -232,7 +232,7 @@ func TestPreferredSuccessor(t *testing.T) {
 	must(t, old.Sync(t.Context()))
 	old.n.PreferSuccessors([]NodeID{next})
 	sole.Store(next)
-	<-old.Over()
+	<-old.Done()
 	s.wires.cut.Store(0)
 	_ = old.Close()
 	g.Engine = g.lead(t)
@@ -292,7 +292,7 @@ func TestCopyGoesOn(t *testing.T) {
 	for i := range 60 {
 		put(t, g, fmt.Sprint(i), strings.Repeat("v", 1000*(i%7)))
 		if i%20 == 0 {
-			must(t, g.nodes[1].replica.current().Flush(t.Context()))
+			must(t, g.nodes[1].replica.currentTables().Flush(t.Context()))
 		}
 	}
 	s.disks[2] = osfs.NewMem(osfs.MemOptions{})
@@ -346,7 +346,7 @@ func TestHomeWaits(t *testing.T) {
 	l, err := openLog(disk, logDir(o.Dir))
 	must(t, err)
 	defer l.close()
-	state := l.current()
+	state := l.durableState()
 	var entries []*pb.Entry
 	for seq := range uint64(3) {
 		c, _, err := kv.DecodeCommit(kv.AppendBatch(nil, kv.Batch{Seq: kv.Seq(seq + 1), Ops: []kv.Op{{Kind: kv.OpPut, Key: []byte("k")}}}))
@@ -364,11 +364,11 @@ func TestHomeWaits(t *testing.T) {
 		must(t, err)
 		return idle
 	}
-	n.replica.want(func(r *replica) { r.term = newTerm(2, 4) })
+	n.replica.updateAndWake(func(r *replica) { r.term = newTerm(2, 4) })
 	if idle := step(); !idle || n.leader.Load() != nil {
 		t.Fatal("a home begins before the log is applied")
 	}
-	n.replica.want(func(r *replica) { r.commit = 4 })
+	n.replica.updateAndWake(func(r *replica) { r.commit = 4 })
 	for !step() {
 	}
 	if h := n.leader.Load(); h == nil || h.LastSeq() != 3 {

@@ -21,47 +21,45 @@ const (
 	DefaultBufferBytes  = 64 << 20
 )
 
-// Options of a node. ID, FS, Dir and Transport are required.
+// Options configures a node. ID, FS, Dir and Transport are required.
 type Options struct {
 	// ID is the number of this node. It is stored: a directory belongs to one node.
 	ID NodeID
-	// FS holds Dir, a directory of the node's own, made if it is not there.
+	// FS contains Dir, the node's private directory, which is created if necessary.
 	FS        osfs.FS
 	Dir       string
 	Transport Transport
-	// Begun says that the node has run before. If its directory has no log then, the log is
-	// lost: Open says fsapi.Corrupt, instead of beginning as a node that promised nothing.
-	Begun bool
+	// MustExist indicates that the node has run before. Open then returns fsapi.Corrupt if the log is missing, because
+	// a fresh start would forget votes and acknowledgements.
+	MustExist bool
 	// Clock stamps batches and waits; nil is clock.Real.
 	Clock clock.Clock
-	// Rand is a number below n: it jitters retries and numbers directories. Nil is the
-	// runtime's source. Concurrent.
+	// Rand returns a number in [0, n), for retry jitter and checkpoint IDs. It must be safe for concurrent use. Nil
+	// uses the runtime's source.
 	Rand func(n int64) int64
 	// Heartbeat is the time between two heartbeats of a leader.
 	Heartbeat time.Duration
-	// Election is how many heartbeats a follower misses, at least, before it stands for
-	// election, and a leader before it gives up. A disk that takes longer for one write
-	// costs the lead. Under Strain, it is up to eight times as many.
+	// Election is the minimum number of missed heartbeats after which a follower campaigns or a leader steps down. A
+	// leader whose disk takes longer for one write loses its term. Strain multiplies it by up to eight.
 	Election int
-	// MayLead is asked with each heartbeat. While it says no, the node does not stand for
-	// election, and gives up a term that it leads: its clock differs from those of the
-	// others, for example. The only voter leads all the same. Nil: it may. It does not wait.
+	// MayLead is polled at every heartbeat and must not block. While it returns false, for example because of clock
+	// skew, the node does not campaign and resigns its term, unless it is the only voter. Nil means always eligible.
 	MayLead func() bool
 	// LogBytes of the newest entries are kept for followers that lag. One that lags more
 	// copies a checkpoint. The log takes about three times as much. 0: DefaultLogBytes, or
 	// less on a small disk.
 	LogBytes int64
-	// PendingBytes that no majority has yet make an Update wait.
+	// PendingBytes is the size of uncommitted batches at which Update blocks.
 	PendingBytes int64
-	// BufferBytes of messages may be on the way to one follower, and as many may wait here. A quarter as many of the
-	// newest entries stay in memory.
+	// BufferBytes limits the messages in flight to each follower, and those queued in the inbox. The entry cache gets a
+	// quarter as much.
 	BufferBytes int64
 	// CacheBytes, MemTableBytes and MaxMemTableBytes are as in pebble.Options, TailBytes as in kv.Config.
 	CacheBytes, MemTableBytes, MaxMemTableBytes, TailBytes int64
-	// Log takes what people should know; nil is slog.Default.
+	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 
-	segment int64 // bytes of a file of the log; 0: by the disk
+	rotateBytes int64 // size of a log file; 0 derives it from the disk size
 }
 
 func (o *Options) setDefaults() error {
@@ -81,17 +79,17 @@ func (o *Options) setDefaults() error {
 	return nil
 }
 
-// fit sizes the log by the disk of o.Dir, which is there, unless its size is set.
-func (o *Options) fit() {
+// sizeForDisk derives unset log sizes from the capacity of the disk. o.Dir must exist.
+func (o *Options) sizeForDisk() {
 	unit := osfs.UnitOf(o.FS, o.Dir)
 	o.LogBytes = cmp.Or(o.LogBytes, min(DefaultLogBytes, 2*unit))
-	if o.segment == 0 {
-		o.segment = min(segmentBytes, unit)
+	if o.rotateBytes == 0 {
+		o.rotateBytes = min(segmentBytes, unit)
 	}
 }
 
-// maxNode leaves out the numbers that the library uses for itself.
+// maxNode excludes the IDs that the Raft library reserves.
 const maxNode = 1 << 62
 
-// patience is as long as it takes to be sure that a leader is gone.
-func (o *Options) patience() time.Duration { return o.Heartbeat * time.Duration(o.Election) }
+// electionTimeout returns the election timeout without Strain.
+func (o *Options) electionTimeout() time.Duration { return o.Heartbeat * time.Duration(o.Election) }

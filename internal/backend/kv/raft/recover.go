@@ -9,31 +9,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Remains is what a node that does not run has of its group's log.
-type Remains struct {
+// LogSummary describes the log of a stopped node.
+type LogSummary struct {
 	Node    NodeID
 	Members Members
-	// Term and Index of the newest entry. Of several nodes, the one with the highest term,
-	// and of these the one with the highest index, has the most.
+	// Term and Index identify the last entry. The most complete log has the highest Term and, among those, the highest Index.
 	Term, Index uint64
-	// Last is the newest batch, and when it was made; zero: the log holds none, and the
-	// tables have all.
+	// Last is the newest batch in the log, or zero if all batches have been compacted into the tables.
 	Last kv.Position
 }
 
-// Examine says what is left on a node, as far as it knew, to choose the one to call Recover
-// on.
-func Examine(o Options) (r Remains, err error) {
-	err = offline(o, func(l *raftLog) error {
-		s, last := l.current(), uint64(0)
+// Examine summarizes a stopped node's log, so that the caller can choose the best node for Recover.
+func Examine(o Options) (r LogSummary, err error) {
+	err = withOfflineLog(o, func(l *raftLog) error {
+		s, last := l.durableState(), uint64(0)
 		if last, err = l.LastIndex(); err != nil {
 			return err
 		}
-		r = Remains{Node: s.node, Members: membersOf(s.conf), Index: last}
+		r = LogSummary{Node: s.node, Members: membersOf(s.conf), Index: last}
 		if r.Term, err = l.Term(last); err != nil {
 			return err
 		}
-		for i := last; i > s.first.index && r.Last.Seq == 0; i-- {
+		for i := last; i > s.compacted.index && r.Last.Seq == 0; i-- {
 			entries, err := l.Entries(i, i+1, 0)
 			if err != nil {
 				return err
@@ -49,13 +46,12 @@ func Examine(o Options) (r Remains, err error) {
 	return r, err
 }
 
-// Recover makes a node the only voter of its group, after a majority of the voters was
-// lost for good. Everything in its log counts from then on. What only the lost nodes had
-// is lost, though it was acknowledged. No other node of the old group may ever run again:
-// others join under new numbers.
+// Recover makes a stopped node the only voter of its group after a majority of the voters is permanently lost. It
+// commits the node's entire log. Acknowledged batches that only the lost nodes had are lost. No other member of the old
+// group may ever run again; nodes must rejoin under new IDs.
 func Recover(o Options) error {
-	return offline(o, func(l *raftLog) error {
-		s := l.current()
+	return withOfflineLog(o, func(l *raftLog) error {
+		s := l.durableState()
 		if len(s.conf.GetVoters()) == 0 {
 			return fsapi.Errorf(fsapi.Invalid, "kv: node %d was never a member: it has nothing to recover", s.node)
 		}
@@ -63,14 +59,14 @@ func Recover(o Options) error {
 		if err != nil {
 			return err
 		}
-		s.hard.commit, s.confAt = last, last
+		s.hard.commit, s.confIndex = last, last
 		s.conf = &pb.ConfState{Voters: []uint64{uint64(s.node)}}
 		return l.save(s, nil)
 	})
 }
 
-// offline opens the log of a node that does not run.
-func offline(o Options, f func(l *raftLog) error) error {
+// withOfflineLog locks a stopped node's directory and calls f with its log.
+func withOfflineLog(o Options, f func(l *raftLog) error) error {
 	if err := o.setDefaults(); err != nil {
 		return err
 	}
@@ -80,7 +76,7 @@ func offline(o Options, f func(l *raftLog) error) error {
 	}
 	l, err := openLog(o.FS, logDir(o.Dir))
 	if err == nil {
-		if node := l.current().node; node != o.ID {
+		if node := l.durableState().node; node != o.ID {
 			err = fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", o.Dir, node, o.ID)
 		} else {
 			err = f(l)

@@ -18,35 +18,35 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// replica is this node's tables, and brings them to what the loop says is committed. One
-// goroutine does that: run.
+// replica is the node's state machine. Its goroutine applies committed entries to the tables in order, lends the tables
+// to a Leader, and rolls back that Leader's uncommitted batches before it applies anything from a later term.
 type replica struct {
 	n         *Node
 	follower  *kv.Follower
-	committed progress      // of what the tables hold; they wait for it (D11)
-	applied   atomic.Uint64 // index of the newest entry that is in the tables
+	committed commitWatermark // memtable flushes wait for it (D11)
+	applied   atomic.Uint64   // index of the newest entry that is in the tables
 	failure   atomic.Pointer[error]
-	damage    atomic.Pointer[damage] // that was found last; nil: none
+	damage    atomic.Pointer[tableDamage] // the most recent finding, or nil
 
-	// Of run.
-	store  *leaderStore // it writes to the tables; nil: the follower does
-	broken bool         // the tables failed and must be opened anew
-	opened uint64       // number of their directory
+	// Owned by run.
+	store        *leaderStore // set while a Leader writes the tables
+	mustReopen   bool         // a write to the tables or a rewind failed
+	openTablesID uint64       // directory number of tables
 
 	wake    chan struct{}
-	closing sync.WaitGroup // of tables that others have replaced
+	closing sync.WaitGroup // goroutines that close replaced tables
 
-	mu     sync.Mutex
-	commit uint64 // index up to which entries are committed; guarded by mu
-	dir    uint64 // number of the directory whose tables count; guarded by mu
-	term   *term  // the newest in which this node leads; nil: none yet; guarded by mu
+	mu           sync.Mutex
+	commit       uint64      // the commit index; guarded by mu
+	wantTablesID uint64      // directory number that the log records; guarded by mu
+	term         *leaderTerm // the latest term that this node led, or nil; guarded by mu
 
-	swap    sync.RWMutex
-	tables  *pebble.Tables // guarded by swap
-	leading bool           // they hold batches that may be taken back; guarded by swap
+	tablesMu sync.RWMutex
+	tables   *pebble.Tables // guarded by tablesMu
+	leading  bool           // tables may contain uncommitted batches; guarded by tablesMu
 }
 
-// applyBytes are applied at a time.
+// applyBytes limits the entries read from the log in one step.
 const applyBytes = 4 << 20
 
 func tablesDir(dir string, number uint64) string {
@@ -54,46 +54,45 @@ func tablesDir(dir string, number uint64) string {
 }
 
 // openReplica opens the tables that the log names.
-func openReplica(n *Node, s state) (*replica, error) {
-	r := &replica{n: n, wake: make(chan struct{}, 1), opened: s.tables, dir: s.tables, commit: s.hard.commit}
-	r.applied.Store(s.first.index)
-	tables, p, err := r.open(s.tables)
+func openReplica(n *Node, s logState) (*replica, error) {
+	r := &replica{n: n, wake: make(chan struct{}, 1), openTablesID: s.tablesID, wantTablesID: s.tablesID, commit: s.hard.commit}
+	r.applied.Store(s.compacted.index)
+	tables, p, err := r.openTables(s.tablesID)
 	if err != nil {
 		return nil, err
 	}
 	r.tables = tables
 	r.committed.advance(p.Seq)
-	r.follower, err = kv.Follow((*shown)(r), kv.Config{Last: p, Recovered: r.recent(p), TailBytes: n.o.TailBytes, Clock: n.o.Clock, Rand: n.o.Rand})
+	r.follower, err = kv.Follow((*followerStore)(r), kv.Config{Last: p, Recovered: r.recentBatches(p), TailBytes: n.o.TailBytes, Clock: n.o.Clock, Rand: n.o.Rand})
 	if err != nil {
 		return nil, errors.Join(err, tables.Close())
 	}
 	return r, nil
 }
 
-// open opens tables that the log names. fsapi.Corrupt: they are damaged, or some are missing.
-func (r *replica) open(number uint64) (*pebble.Tables, kv.Position, error) {
+// openTables opens a tables directory. It returns fsapi.Corrupt if files are damaged or missing.
+func (r *replica) openTables(number uint64) (*pebble.Tables, kv.Position, error) {
 	o := &r.n.o
 	tables, p, err := pebble.OpenTables(pebble.Options{
 		Dir: tablesDir(o.Dir, number), Clock: o.Clock, CacheBytes: o.CacheBytes, MemTableBytes: o.MemTableBytes, MaxMemTableBytes: o.MaxMemTableBytes, Log: o.Log,
 	}, pebble.TablesOptions{
-		Files: pebble.Adapt(o.FS), Committed: r.committed.reached, Damaged: func(err error) { r.found(&damage{number, err}) },
+		Files: pebble.Adapt(o.FS), Committed: r.committed.reached, Damaged: func(err error) { r.reportDamage(&tableDamage{number, err}) },
 	})
-	// An error that is none of the disk is about what is on it.
-	var refused syscall.Errno
-	if fsapi.KindOf(err) == fsapi.IO && (!errors.As(err, &refused) || refused == syscall.ENOENT) {
-		err = fsapi.Wrap(fsapi.Corrupt, err, "kv: what was stored is not there")
+	// A missing file, or an error that did not come from the OS, means bad content and not a failing disk.
+	var errno syscall.Errno
+	if fsapi.KindOf(err) == fsapi.IO && (!errors.As(err, &errno) || errno == syscall.ENOENT) {
+		err = fsapi.Wrap(fsapi.Corrupt, err, "kv: tables are missing or damaged")
 	}
 	return tables, p, err
 }
 
-// recent is the newest batches that the tables hold, as far as the log still has them: who followed
-// the leader before goes on where it was, after this node has started anew, too.
-func (r *replica) recent(p kv.Position) (batches []kv.Batch) {
-	last, _ := r.n.log.LastIndex() // what tables hold was committed, also where the log does not say so yet
-	for next := r.n.log.before(last, r.n.o.TailBytes) + 1; next <= last; {
+// recentBatches reads the batches that end at p from the log, so that tails can resume across a restart of this node.
+func (r *replica) recentBatches(p kv.Position) (batches []kv.Batch) {
+	last, _ := r.n.log.LastIndex() // batches in the tables are committed, even beyond the saved commit index
+	for next := r.n.log.indexRetaining(last, r.n.o.TailBytes) + 1; next <= last; {
 		entries, err := r.n.log.Entries(next, last+1, applyBytes)
 		if err != nil {
-			return nil // nothing but tails depends on it
+			return nil // only tails depend on the result
 		}
 		for _, e := range entries {
 			if _, ok, err := decodeEntry(e); err != nil || !ok {
@@ -115,25 +114,23 @@ func (r *replica) recent(p kv.Position) (batches []kv.Batch) {
 	return nil
 }
 
-// found takes note of damaged tables. What they answer cannot be relied on any more, so the
-// leader here ends: others have the same in tables of their own.
-func (r *replica) found(d *damage) {
+// reportDamage records a damaged table and ends this node's term, so that a node with intact tables takes over.
+func (r *replica) reportDamage(d *tableDamage) {
 	r.damage.Store(d)
-	r.want(func(r *replica) {
-		if r.term != nil && r.dir == d.tables {
+	r.updateAndWake(func(r *replica) {
+		if r.term != nil && r.wantTablesID == d.tablesID {
 			r.term.end(d.err)
 		}
 	})
 }
 
-// damage is that of a file of tables.
-type damage struct {
-	tables uint64 // number of their directory
-	err    error
+type tableDamage struct {
+	tablesID uint64
+	err      error
 }
 
-// want says what the loop has found out.
-func (r *replica) want(change func(r *replica)) {
+// updateAndWake calls change under r.mu and wakes run.
+func (r *replica) updateAndWake(change func(r *replica)) {
 	r.mu.Lock()
 	change(r)
 	r.mu.Unlock()
@@ -143,9 +140,9 @@ func (r *replica) want(change func(r *replica)) {
 	}
 }
 
-// run does what is to be done until the node ends. What fails is tried again.
+// run calls step until ctx ends, with backoff after errors.
 func (r *replica) run(ctx context.Context) {
-	pause := r.n.o.Heartbeat
+	backoff := r.n.o.Heartbeat
 	for ctx.Err() == nil {
 		idle, err := r.step(ctx)
 		wait := (<-chan time.Time)(nil)
@@ -153,9 +150,9 @@ func (r *replica) run(ctx context.Context) {
 			if r.failure.Swap(&err) == nil {
 				r.n.o.Log.Error("metadata: cannot apply the log to this node's tables; retrying", "dir", r.n.o.Dir, "err", err)
 			}
-			idle, wait, pause = true, r.n.o.Clock.After(pause), min(2*pause, maxPause)
+			idle, wait, backoff = true, r.n.o.Clock.After(backoff), min(2*backoff, maxBackoff)
 		} else if r.failure.Swap(nil) != nil {
-			pause = r.n.o.Heartbeat
+			backoff = r.n.o.Heartbeat
 		}
 		if !idle {
 			continue
@@ -168,44 +165,44 @@ func (r *replica) run(ctx context.Context) {
 	}
 }
 
-// maxPause is the longest between two attempts to go on after a failure.
-const maxPause = 10 * time.Second
+// maxBackoff limits the delay between attempts to recover from a failure.
+const maxBackoff = 10 * time.Second
 
-// step does one thing; idle: there was none to do.
+// step performs the most urgent pending action, or reports that there is none.
 func (r *replica) step(ctx context.Context) (idle bool, err error) {
-	// Read in this order: a term is over before a later one commits anything.
+	// Read commit before checking the term: a term ends before a later one commits anything.
 	r.mu.Lock()
-	commit, dir, t := r.commit, r.dir, r.term
+	commit, dir, t := r.commit, r.wantTablesID, r.term
 	r.mu.Unlock()
 	found := r.damage.Load()
 	switch {
-	case dir != r.opened:
-		return false, r.install(dir)
-	case found != nil && found.tables == dir:
+	case dir != r.openTablesID:
+		return false, r.installSnapshot(dir)
+	case found != nil && found.tablesID == dir:
 		return false, found.err
-	case r.broken || r.store != nil && r.store.t.failure() != nil:
+	case r.mustReopen || r.store != nil && r.store.t.failure() != nil:
 		return false, r.rewind()
 	case r.applied.Load() < commit:
-		return false, r.apply(ctx, commit)
-	case t != nil && r.store == nil && t.failure() == nil && r.applied.Load() >= t.first: // R1
-		r.lead(t)
+		return false, r.applyEntries(ctx, commit)
+	case t != nil && r.store == nil && t.failure() == nil && r.applied.Load() >= t.firstIndex: // R1
+		r.startLeader(t)
 		return false, nil
 	}
 	return true, nil
 }
 
-// current is the tables that there are now.
-func (r *replica) current() *pebble.Tables {
-	r.swap.RLock()
-	defer r.swap.RUnlock()
+func (r *replica) currentTables() *pebble.Tables {
+	r.tablesMu.RLock()
+	defer r.tablesMu.RUnlock()
 	return r.tables
 }
 
-// apply brings some entries into the tables. The leader has put its own there already.
-func (r *replica) apply(ctx context.Context, commit uint64) error {
+// applyEntries passes up to applyBytes of committed entries to the follower. A Leader has already written its own
+// batches to the tables.
+func (r *replica) applyEntries(ctx context.Context, commit uint64) error {
 	entries, err := r.n.log.Entries(r.applied.Load()+1, commit+1, applyBytes)
 	if errors.Is(err, etcd.ErrCompacted) {
-		return nil // a snapshot has taken their place: it comes next
+		return nil // a snapshot has replaced them and is installed next
 	}
 	if err != nil {
 		return err
@@ -216,7 +213,7 @@ func (r *replica) apply(ctx context.Context, commit uint64) error {
 			return err
 		}
 		if ok && c.Seq > r.follower.LastSeq() {
-			if err := r.publish(ctx, c); err != nil {
+			if err := r.publishBatch(ctx, c); err != nil {
 				return err
 			}
 		}
@@ -226,7 +223,7 @@ func (r *replica) apply(ctx context.Context, commit uint64) error {
 	return nil
 }
 
-func (r *replica) publish(ctx context.Context, c kv.Commit) error {
+func (r *replica) publishBatch(ctx context.Context, c kv.Commit) error {
 	if want := r.follower.LastSeq() + 1; c.Seq != want {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: the Raft log has batch %d where %d should be", c.Seq, want)
 	}
@@ -237,29 +234,30 @@ func (r *replica) publish(ctx context.Context, c kv.Commit) error {
 		r.committed.advance(c.Seq)
 	}
 	err := r.follower.Publish(c)
-	r.broken = err != nil
+	r.mustReopen = err != nil
 	return err
 }
 
-// rewind leaves in the tables what is committed.
+// rewind takes the tables back from a Leader. It reopens them if they failed or contain batches that the follower has
+// not applied (R4).
 func (r *replica) rewind() error {
 	if r.store != nil {
 		r.store.stop()
 	}
-	if r.broken || r.store.t.applied.Load() > uint64(r.follower.LastSeq()) {
-		r.broken = true
-		if err := r.tables.Rewind(r.missing); err != nil {
+	if r.mustReopen || r.store.t.applied.Load() > uint64(r.follower.LastSeq()) {
+		r.mustReopen = true
+		if err := r.tables.Rewind(r.commitsAfter); err != nil {
 			return err
 		}
 	}
-	r.swap.Lock()
-	defer r.swap.Unlock()
-	r.store, r.broken, r.leading = nil, false, false
+	r.tablesMu.Lock()
+	defer r.tablesMu.Unlock()
+	r.store, r.mustReopen, r.leading = nil, false, false
 	return nil
 }
 
-// missing walks the applied batches that follow one, as the log has them.
-func (r *replica) missing(after kv.Seq) iter.Seq2[kv.Commit, error] {
+// commitsAfter iterates over the applied batches in the log, starting with after+1.
+func (r *replica) commitsAfter(after kv.Seq) iter.Seq2[kv.Commit, error] {
 	return func(yield func(kv.Commit, error) bool) {
 		next, _ := r.n.log.FirstIndex()
 		last := r.follower.LastSeq()
@@ -290,11 +288,11 @@ func (r *replica) missing(after kv.Seq) iter.Seq2[kv.Commit, error] {
 	}
 }
 
-// lead makes the engine of a term. Every entry before the term is applied.
-func (r *replica) lead(t *term) {
-	r.swap.Lock()
+// startLeader creates the Leader for t. All entries of earlier terms must be applied (R1).
+func (r *replica) startLeader(t *leaderTerm) {
+	r.tablesMu.Lock()
 	r.leading = true
-	r.swap.Unlock()
+	r.tablesMu.Unlock()
 	last := r.follower.LastSeq()
 	t.committed.advance(last)
 	r.store = &leaderStore{n: r.n, t: t, tables: r.tables}
@@ -305,12 +303,12 @@ func (r *replica) lead(t *term) {
 	r.n.changed.send()
 }
 
-// install puts the tables of a snapshot in the place of those there are.
-func (r *replica) install(number uint64) error {
+// installSnapshot switches to a snapshot's tables and removes the old ones in the background.
+func (r *replica) installSnapshot(number uint64) error {
 	if r.store != nil {
 		r.store.stop()
 	}
-	tables, p, err := r.open(number)
+	tables, p, err := r.openTables(number)
 	if err != nil {
 		return err
 	}
@@ -319,15 +317,15 @@ func (r *replica) install(number uint64) error {
 		return errors.Join(err, tables.Close())
 	}
 	r.committed.advance(p.Seq)
-	old, oldDir := r.tables, tablesDir(r.n.o.Dir, r.opened)
-	r.swap.Lock()
+	old, oldDir := r.tables, tablesDir(r.n.o.Dir, r.openTablesID)
+	r.tablesMu.Lock()
 	r.tables, r.leading = tables, false
-	r.swap.Unlock()
-	r.follower.Jump(p)
-	r.store, r.broken, r.opened = nil, false, number
-	r.applied.Store(r.n.log.current().first.index)
-	r.closing.Go(func() { // when the last reader has gone
-		_ = old.Close() // nothing in it counts any more
+	r.tablesMu.Unlock()
+	r.follower.SkipTo(p)
+	r.store, r.mustReopen, r.openTablesID = nil, false, number
+	r.applied.Store(r.n.log.durableState().compacted.index)
+	r.closing.Go(func() { // Close waits for the last reader
+		_ = old.Close() // the content is obsolete
 		if err := r.n.o.FS.RemoveAll(oldDir); err != nil {
 			r.n.o.Log.Warn("metadata: old tables are left until the next start", "dir", oldDir, "err", err)
 		}
@@ -336,16 +334,15 @@ func (r *replica) install(number uint64) error {
 	return nil
 }
 
-// shown is the kv.Store of the follower.
-type shown replica
+// followerStore is the kv.Store of the replica's kv.Follower.
+type followerStore replica
 
-var _ kv.Store = (*shown)(nil)
+var _ kv.Store = (*followerStore)(nil)
 
-// NewReader implements kv.Store. What a leader shows may be taken back, so its follower
-// shows nothing.
-func (s *shown) NewReader() (kv.StoreReader, error) {
-	s.swap.RLock()
-	defer s.swap.RUnlock()
+// NewReader implements kv.Store. It fails while this node leads, because the tables may contain uncommitted batches.
+func (s *followerStore) NewReader() (kv.StoreReader, error) {
+	s.tablesMu.RLock()
+	defer s.tablesMu.RUnlock()
 	if s.leading {
 		return nil, fsapi.Errorf(fsapi.Busy, "kv: this node is the leader: read from its Leader")
 	}
@@ -353,7 +350,7 @@ func (s *shown) NewReader() (kv.StoreReader, error) {
 }
 
 // Apply implements kv.Store.
-func (s *shown) Apply(c kv.Commit) error {
+func (s *followerStore) Apply(c kv.Commit) error {
 	if s.store != nil {
 		return nil
 	}
@@ -361,22 +358,22 @@ func (s *shown) Apply(c kv.Commit) error {
 }
 
 // Admit implements kv.Store.
-func (s *shown) Admit(context.Context) error { return nil }
+func (s *followerStore) Admit(context.Context) error { return nil }
 
-// Sync implements kv.Store: a majority has what the follower gets.
-func (s *shown) Sync() error { return nil }
+// Sync implements kv.Store. The follower receives only batches that are durable on a majority.
+func (s *followerStore) Sync() error { return nil }
 
 // Stats implements kv.Store.
-func (s *shown) Stats() kv.Stats {
-	s.swap.RLock()
-	defer s.swap.RUnlock()
+func (s *followerStore) Stats() kv.Stats {
+	s.tablesMu.RLock()
+	defer s.tablesMu.RUnlock()
 	st := s.tables.Stats()
 	st.LogBytes = s.n.log.size()
 	return st
 }
 
 // Close implements kv.Store.
-func (s *shown) Close() error {
+func (s *followerStore) Close() error {
 	s.closing.Wait()
 	return s.tables.Close()
 }

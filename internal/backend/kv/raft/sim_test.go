@@ -191,7 +191,7 @@ func (w *world) options(n *simNode) Options {
 	return Options{
 		ID: n.id, FS: n.disk.fault, Dir: "/raft", Transport: simWire{w.net, n}, Clock: n, Rand: n.rand,
 		MemTableBytes: 64 << 10, CacheBytes: 256 << 10, TailBytes: 256 << 10, LogBytes: 64 << 10, PendingBytes: 128 << 10,
-		segment: 64 << 10, Log: slog.New(slog.DiscardHandler),
+		rotateBytes: 64 << 10, Log: slog.New(slog.DiscardHandler),
 	}
 }
 

@@ -9,13 +9,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// signal wakes all who wait for a change of something they look at themselves.
+// signal is a broadcast notification, like sync.Cond but usable in a select.
 type signal struct {
 	mu sync.Mutex
 	c  chan struct{} // closed at the next change; nil while nobody waits; guarded by mu
 }
 
-// next is closed at the next change. Ask before looking.
+// next returns a channel that the next send closes. Call it before checking the condition.
 func (s *signal) next() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,40 +34,40 @@ func (s *signal) send() {
 	}
 }
 
-// progress says how far batches are committed, and wakes who waits for one.
-type progress struct {
+// commitWatermark tracks the highest committed Seq and wakes goroutines that wait for one. It never decreases.
+type commitWatermark struct {
 	mu      sync.Mutex
-	seq     kv.Seq           // guarded by mu
-	waiting []progressWaiter // guarded by mu
+	seq     kv.Seq         // guarded by mu
+	waiting []commitWaiter // guarded by mu
 }
 
-type progressWaiter struct {
+type commitWaiter struct {
 	seq  kv.Seq
 	done chan struct{}
 }
 
-// reached is closed as soon as seq is committed.
-func (p *progress) reached(seq kv.Seq) <-chan struct{} {
+// reached returns a channel that is closed once seq is committed.
+func (p *commitWatermark) reached(seq kv.Seq) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := make(chan struct{})
 	if seq <= p.seq {
 		close(c)
 	} else {
-		p.waiting = append(p.waiting, progressWaiter{seq, c})
+		p.waiting = append(p.waiting, commitWaiter{seq, c})
 	}
 	return c
 }
 
-// last is the newest committed batch.
-func (p *progress) last() kv.Seq {
+// last returns the highest committed Seq.
+func (p *commitWatermark) last() kv.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.seq
 }
 
-// advance says that the batches up to seq are committed.
-func (p *progress) advance(seq kv.Seq) {
+// advance records that all batches up to seq are committed.
+func (p *commitWatermark) advance(seq kv.Seq) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if seq <= p.seq {
@@ -86,54 +86,54 @@ func (p *progress) advance(seq kv.Seq) {
 	p.waiting = rest
 }
 
-// term is a term in which this node leads, from the moment on when a majority has its
-// first entry: then no batch of an earlier term can still come.
-type term struct {
+// leaderTerm is a term that this node leads. It starts when the term's first entry commits, after which no batch of an
+// earlier term can commit. Once ended, it never resumes.
+type leaderTerm struct {
 	preferred atomic.Pointer[[]NodeID] // see Node.PreferSuccessors; nil: none
 
-	number    uint64
-	first     uint64        // index of that entry
-	applied   atomic.Uint64 // seq of the newest batch in the leader's tables; set before it is proposed
-	committed progress      // batches of this term, and no other
-	pending   atomic.Int64  // bytes of its batches that are not committed
-	room      signal        // pending has fallen, or the term is over
+	number       uint64
+	firstIndex   uint64
+	applied      atomic.Uint64   // seq of the newest batch in the leader's tables; set before it is proposed
+	committed    commitWatermark // advanced only by this term's batches
+	pendingBytes atomic.Int64    // size of the uncommitted batches
+	drained      signal          // fires when pendingBytes falls or the term ends
 
 	once   sync.Once
 	ctx    context.Context // ends with the term
 	cancel context.CancelFunc
-	over   <-chan struct{} // of ctx
-	err    error           // why it has ended; set before
+	done   <-chan struct{} // ctx.Done()
+	err    error           // set before done is closed
 }
 
-func newTerm(number, first uint64) *term {
-	t := &term{number: number, first: first}
+func newTerm(number, first uint64) *leaderTerm {
+	t := &leaderTerm{number: number, firstIndex: first}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.over = t.ctx.Done()
+	t.done = t.ctx.Done()
 	return t
 }
 
-// end ends the term; the first reason counts.
-func (t *term) end(err error) {
+// end ends the term with fsapi.Fenced. Only the first call has an effect.
+func (t *leaderTerm) end(err error) {
 	t.once.Do(func() {
 		t.err = fsapi.Wrap(fsapi.Fenced, err, "kv: this node is no longer the leader")
 		t.cancel()
-		t.room.send()
+		t.drained.send()
 	})
 }
 
-// failure is why the term is over, or nil.
-func (t *term) failure() error {
+// failure returns the error that ended the term, or nil.
+func (t *leaderTerm) failure() error {
 	select {
-	case <-t.over:
+	case <-t.done:
 		return t.err
 	default:
 		return nil
 	}
 }
 
-// settle says that batches of some bytes, up to seq, are committed.
-func (t *term) settle(seq kv.Seq, size int64) {
+// markCommitted records that size more bytes of batches, up to seq, are committed.
+func (t *leaderTerm) markCommitted(seq kv.Seq, size int64) {
 	t.committed.advance(seq)
-	t.pending.Add(-size)
-	t.room.send()
+	t.pendingBytes.Add(-size)
+	t.drained.send()
 }

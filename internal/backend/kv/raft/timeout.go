@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// An election makes the winner open the whole store, which costs much processor time. Where the leader was only
-// late because processors are short, that makes the next one late, too. So the election timeout is stretched
+// The winner of an election opens the whole store, which is CPU-intensive. If the old leader was late only because of
+// CPU starvation, the new one will be late too. To prevent such election storms, the election timeout is stretched
 //
-//   - on a node whose process stalls again and again, and on the followers of such a leader, and
-//   - on all nodes after leaders were deposed although they were running.
+//   - on a node whose process stalls repeatedly, and on its followers if it leads, and
+//   - on all nodes after running leaders were deposed.
 //
-// A leader that dies, hands over, or is frozen once stretches nothing. Safety never rests on the timeout (R6).
+// A leader that dies, hands over or freezes once has no effect. Safety never depends on the timeout (R6).
 const (
 	maxStretch = 8 // times the usual timeout
 
-	stallMemory     = time.Minute
-	stallsToAdapt   = 3 // within stallMemory; fewer are accidents
-	stallHeadroom   = 3 // the timeout is that many times as long as the stalls
-	deposalMemory   = 5 * time.Minute
-	deposalsAsUsual = 2 // within deposalMemory; each further one doubles the timeout
-	maxDoublings    = 2
+	stallWindow       = time.Minute
+	stallsToAdapt     = 3 // within stallWindow; fewer are ignored
+	stallHeadroom     = 3 // ratio of the timeout to the stall length
+	deposalWindow     = 5 * time.Minute
+	toleratedDeposals = 2 // within deposalWindow; each further one doubles the timeout
+	maxDoublings      = 2
 )
 
-// Strain says why a node waits longer than usual for its leader or followers. The zero value is no strain.
+// Strain describes why and how far a node has raised its election timeout. The zero value means that it has not.
 type Strain struct {
-	// Timeout is the shortest silence after which an election begins now; 0: the usual one.
+	// Timeout is the raised election timeout, or 0 if the default applies.
 	Timeout time.Duration
-	// Stall is for how long this process has repeatedly not run within the last minute; 0: it has run.
+	// Stall is the length of this process's recurring stalls in the last minute, or 0.
 	Stall time.Duration
-	// Starved says that these stalls are long enough for an election at the usual timeout.
+	// Starved reports that these stalls would cause an election at the default timeout.
 	Starved bool
 	// Deposals is how often running leaders lost their term within the last five minutes.
 	Deposals int
@@ -43,7 +43,7 @@ type Strain struct {
 // Stretch lengthens another timeout between nodes as much as the election timeout is lengthened.
 func (s Strain) Stretch(d time.Duration) time.Duration { return d * time.Duration(max(s.stretch, 1)) }
 
-// String describes the strain for people; "" if there is none.
+// String describes the strain for operators, or returns "" if there is none.
 func (s Strain) String() string {
 	why := "the processor of another voter is overloaded"
 	switch {
@@ -51,24 +51,24 @@ func (s Strain) String() string {
 		return ""
 	case s.Stall > 0:
 		why = fmt.Sprintf("its processor is overloaded, and the server stalls for %v at a time", s.Stall.Round(10*time.Millisecond))
-	case s.Deposals > deposalsAsUsual:
-		why = fmt.Sprintf("running leaders were replaced %d times within %v", s.Deposals, deposalMemory)
+	case s.Deposals > toleratedDeposals:
+		why = fmt.Sprintf("running leaders were replaced %d times within %v", s.Deposals, deposalWindow)
 	}
 	return fmt.Sprintf("%s; the election timeout is raised to %v", why, s.Timeout)
 }
 
-// advice is what a node tells the others with every message. From its lowest byte up: how often the node was deposed;
-// how often all were that it hears from, since followers hear only the leader; and the stretch that its stalls need,
-// less one. It travels in the field Vote, which the library uses only within a node, so earlier releases ignore it.
-type advice uint64
+// strainHint is piggybacked on every message. Byte 0 counts the sender's deposals. Byte 1 adds those of its peers,
+// because followers receive messages only from the leader. Byte 2 is the stretch factor that the sender's stalls need,
+// minus one. It travels in Message.Vote, which the library uses only locally, so earlier releases ignore it.
+type strainHint uint64
 
-func newAdvice(deposals, allDeposals, stretch int) advice {
-	return advice(min(deposals, 0xff)) | advice(min(allDeposals, 0xff))<<8 | advice(stretch-1)<<16
+func newStrainHint(deposals, allDeposals, stretch int) strainHint {
+	return strainHint(min(deposals, 0xff)) | strainHint(min(allDeposals, 0xff))<<8 | strainHint(stretch-1)<<16
 }
 
-func (a advice) deposals() int    { return int(a & 0xff) }
-func (a advice) allDeposals() int { return int(a >> 8 & 0xff) }
-func (a advice) stretch() int     { return min(int(a>>16&0xff)+1, maxStretch) }
+func (a strainHint) deposals() int    { return int(a & 0xff) }
+func (a strainHint) allDeposals() int { return int(a >> 8 & 0xff) }
+func (a strainHint) stretch() int     { return min(int(a>>16&0xff)+1, maxStretch) }
 
 // stall is a time in which the process, or its loop, did not run.
 type stall struct {
@@ -76,9 +76,9 @@ type stall struct {
 	length time.Duration
 }
 
-// peerAdvice is the newest advice of another node.
-type peerAdvice struct {
-	advice
+// peerHint is the latest hint received from a peer.
+type peerHint struct {
+	strainHint
 	at time.Time
 }
 
@@ -87,29 +87,29 @@ type timeouts struct {
 	o *Options
 
 	mu       sync.Mutex
-	awake    time.Time             // when the guard last woke; guarded by mu
-	stalls   []stall               // oldest first; guarded by mu
-	deposals []time.Time           // of this node; guarded by mu
-	peers    map[NodeID]peerAdvice // without those that have none; guarded by mu
+	lastWake time.Time           // of the watchdog; guarded by mu
+	stalls   []stall             // oldest first; guarded by mu
+	deposals []time.Time         // of this node; guarded by mu
+	peers    map[NodeID]peerHint // non-zero hints only; guarded by mu
 }
 
 func newTimeouts(o *Options) *timeouts {
-	return &timeouts{o: o, awake: o.Clock.Now(), peers: map[NodeID]peerAdvice{}}
+	return &timeouts{o: o, lastWake: o.Clock.Now(), peers: map[NodeID]peerHint{}}
 }
 
-// woke is called after each sleep of one heartbeat. It reports whether the process has stalled meanwhile.
-func (t *timeouts) woke() (late bool) {
+// recordWake records that the watchdog woke from a sleep of one heartbeat, and reports whether the process stalled.
+func (t *timeouts) recordWake() (late bool) {
 	now := t.o.Clock.Now()
 	t.mu.Lock()
-	slept := now.Sub(t.awake)
-	t.awake = now
+	slept := now.Sub(t.lastWake)
+	t.lastWake = now
 	t.mu.Unlock()
-	return t.stalled(slept - t.o.Heartbeat)
+	return t.recordStall(slept - t.o.Heartbeat)
 }
 
-// stalled notes a stall that has just ended, and reports whether it is long enough to matter.
-func (t *timeouts) stalled(length time.Duration) bool {
-	if length < t.o.patience()/4 {
+// recordStall records a stall that just ended. It returns false if the stall is too short to matter.
+func (t *timeouts) recordStall(length time.Duration) bool {
+	if length < t.o.electionTimeout()/4 {
 		return false
 	}
 	t.mu.Lock()
@@ -118,62 +118,60 @@ func (t *timeouts) stalled(length time.Duration) bool {
 	return true
 }
 
-// deposed notes that this node has lost a term against its will. It returns the longest stall that may have caused
-// that; 0: there was none.
-func (t *timeouts) deposed() (longest time.Duration) {
+// recordDeposal records an involuntary loss of leadership. It returns the longest stall that may have caused it, or 0.
+func (t *timeouts) recordDeposal() (longest time.Duration) {
 	now := t.o.Clock.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.deposals = append(t.deposals, now)
-	longest = now.Sub(t.awake) - t.o.Heartbeat // the guard may not have woken yet
+	longest = now.Sub(t.lastWake) - t.o.Heartbeat // the watchdog may not have woken yet
 	for _, s := range t.stalls {
-		if now.Sub(s.end).Abs() < maxStretch*t.o.patience() {
+		if now.Sub(s.end).Abs() < maxStretch*t.o.electionTimeout() {
 			longest = max(longest, s.length)
 		}
 	}
-	if longest < t.o.patience()/2 {
+	if longest < t.o.electionTimeout()/2 {
 		return 0
 	}
 	return longest
 }
 
-// heard notes the advice that came with a message.
-func (t *timeouts) heard(from NodeID, a advice) {
+func (t *timeouts) recordHint(from NodeID, a strainHint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if delete(t.peers, from); a != 0 {
-		t.peers[from] = peerAdvice{a, t.o.Clock.Now()}
+		t.peers[from] = peerHint{a, t.o.Clock.Now()}
 	}
 }
 
-// strain is that of this node under a leader, which may be this node or none, and the advice for the others.
-func (t *timeouts) strain(leader NodeID) (s Strain, own advice) {
-	now, usual := t.o.Clock.Now(), t.o.patience()
+// strain computes this node's Strain and the hint to send to its peers. leader may be this node, or 0 if unknown.
+func (t *timeouts) strain(leader NodeID) (s Strain, own strainHint) {
+	now, usual := t.o.Clock.Now(), t.o.electionTimeout()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.stalls = slices.DeleteFunc(t.stalls, func(s stall) bool { return now.Sub(s.end).Abs() > stallMemory })
-	t.deposals = slices.DeleteFunc(t.deposals, func(at time.Time) bool { return now.Sub(at).Abs() > deposalMemory })
+	t.stalls = slices.DeleteFunc(t.stalls, func(s stall) bool { return now.Sub(s.end).Abs() > stallWindow })
+	t.deposals = slices.DeleteFunc(t.deposals, func(at time.Time) bool { return now.Sub(at).Abs() > deposalWindow })
 	s.stretch, s.Deposals = 1, len(t.deposals)
 	if n := len(t.stalls); n >= stallsToAdapt {
 		byLength := slices.SortedFunc(slices.Values(t.stalls), func(a, b stall) int { return cmp.Compare(a.length, b.length) })
 		s.Stall = byLength[n-stallsToAdapt].length
 		s.stretch, s.Starved = int(min((stallHeadroom*s.Stall+usual-1)/usual, maxStretch)), s.Stall >= usual
 	}
-	needed, hearsay := s.stretch, 0
+	needed, reportedDeposals := s.stretch, 0
 	for id, p := range t.peers {
-		if now.Sub(p.at).Abs() > stallMemory {
+		if now.Sub(p.at).Abs() > stallWindow {
 			delete(t.peers, id)
 			continue
 		}
-		s.Deposals, hearsay = s.Deposals+p.deposals(), max(hearsay, p.allDeposals())
+		s.Deposals, reportedDeposals = s.Deposals+p.deposals(), max(reportedDeposals, p.allDeposals())
 		if leader == t.o.ID || leader == id { // a slow follower must not delay the failover of the others
 			s.stretch = max(s.stretch, p.stretch())
 		}
 	}
-	own = newAdvice(len(t.deposals), s.Deposals, needed)
-	s.Deposals = max(s.Deposals, hearsay)
-	doublings := max(s.Deposals-deposalsAsUsual, 0)
-	if s.stretch > 1 { // the stalls have been underrated
+	own = newStrainHint(len(t.deposals), s.Deposals, needed)
+	s.Deposals = max(s.Deposals, reportedDeposals)
+	doublings := max(s.Deposals-toleratedDeposals, 0)
+	if s.stretch > 1 { // deposals despite stretching mean that the stalls were underestimated
 		doublings = s.Deposals
 	}
 	if s.stretch = min(s.stretch<<min(doublings, maxDoublings), maxStretch); s.stretch > 1 {

@@ -88,7 +88,7 @@ func (g *stalling) failover() time.Duration {
 	g.site.wires.cut.Store(uint64(old.n.o.ID))
 	g.leader(old.n.o.ID)
 	took := time.Since(begun)
-	<-old.Over()
+	<-old.Done()
 	g.site.wires.cut.Store(0)
 	time.Sleep(time.Second)
 	return took
@@ -126,7 +126,7 @@ func TestStarvedVotersKeepTheirLeader(t *testing.T) {
 				g.t.Errorf("node %d: failure %v, strain %q", id, s.Failure, s.Strain)
 			}
 		}
-		time.Sleep(deposalMemory)
+		time.Sleep(deposalWindow)
 		for id, n := range g.nodes {
 			if s := n.Status().Strain; s.Timeout != 0 {
 				g.t.Errorf("node %d is strained for good: %v", id, s)
@@ -155,7 +155,7 @@ func TestOnlyRepeatedDeposalsRaiseTheTimeout(t *testing.T) {
 		// The leader's heartbeats keep their rate, for followers that do not stretch.
 		var beats atomic.Int64
 		l := g.leader(0)
-		must(g.t, l.n.do(g.t.Context(), func() error { l.n.o.Transport = countingWire{l.n.o.Transport, &beats}; return nil }))
+		must(g.t, l.n.runOnLoop(g.t.Context(), func() error { l.n.o.Transport = countingWire{l.n.o.Transport, &beats}; return nil }))
 		time.Sleep(time.Second)
 		if n := beats.Load(); n < 2*9 {
 			g.t.Errorf("%d heartbeats to two followers in a second", n)
@@ -192,7 +192,7 @@ func TestLostTermNamesItsCause(t *testing.T) {
 			simulateStalls(t, func(g *stalling) {
 				l := g.leader(0)
 				c.harm(g, l)
-				<-l.Over()
+				<-l.Done()
 				if why := l.t.failure().Error(); !strings.Contains(why, c.want) || c.want != "disk" && strings.Contains(why, "disk") {
 					g.t.Errorf("the term ended with %q", why)
 				}

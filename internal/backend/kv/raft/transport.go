@@ -13,27 +13,26 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// NodeID is the number of a node in its cluster. It is never 0 and never used again: a
-// node that lost its disk joins under a new one, for nobody knows what it promised.
+// NodeID identifies a node in its cluster. It is never 0 and never reused: a node that lost its disk has forgotten its
+// votes and acknowledgements, so it rejoins under a new ID.
 type NodeID uint64
 
 // Transport carries messages between the nodes of a group. Every method may be called
 // concurrently.
 type Transport interface {
-	// Send hands a message over and does not wait. It may get lost, come late, twice or
-	// in another order. The other node gives it to Node.Receive. Where it is known to be
-	// lost, Node.Unreachable has the rest sent again sooner.
+	// Send queues a message for the peer's Node.Receive without blocking. Messages may be lost, delayed, duplicated or
+	// reordered. Report known losses to Node.Unreachable to speed up retransmission.
 	Send(m Message)
-	// Fetch reads a file of a checkpoint on another node from an offset to its end: the
-	// other node's Node.ReadFile answers. fsapi.NotExist: it is there no more.
+	// Fetch streams a checkpoint file from the peer's Node.ReadFile, starting at offset. It returns fsapi.NotExist if
+	// the checkpoint has expired.
 	Fetch(ctx context.Context, from NodeID, file File, offset int64) (io.ReadCloser, error)
 }
 
 // Message is one message from a node to another.
 type Message struct {
 	To NodeID
-	// Bulk says that it carries entries, which may be many megabytes: use another
-	// connection for it, so that votes and heartbeats do not queue behind it.
+	// Bulk marks entries and snapshots, which may be many megabytes. Send them on a separate connection, so that votes
+	// and heartbeats do not queue behind them.
 	Bulk bool
 	Data []byte
 }
@@ -44,7 +43,6 @@ type File struct {
 	Name       string
 }
 
-// encodeMessage is a message as it is sent: the node that sends it is in it.
 func encodeMessage(m *pb.Message) (Message, error) {
 	data, err := proto.Marshal(m)
 	if err != nil {
@@ -53,11 +51,12 @@ func encodeMessage(m *pb.Message) (Message, error) {
 	return Message{To: NodeID(m.GetTo()), Bulk: len(m.GetEntries()) > 0 || m.GetSnapshot() != nil, Data: data}, nil
 }
 
-// decodeMessage reads a message. Only what one node may say to another passes.
+// decodeMessage decodes a message. It rejects node-local message types, non-consecutive entries, and a wrong sender or
+// recipient.
 func decodeMessage(data []byte, sender func(NodeID) bool, to NodeID) (*pb.Message, error) {
 	m := &pb.Message{}
 	if err := proto.Unmarshal(data, m); err != nil {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: a message that does not decode: %v", err)
+		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: cannot decode a Raft message: %v", err)
 	}
 	switch m.GetType() {
 	case pb.MsgApp, pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp,
@@ -72,7 +71,7 @@ func decodeMessage(data []byte, sender func(NodeID) bool, to NodeID) (*pb.Messag
 		}
 	}
 	if from := NodeID(m.GetFrom()); NodeID(m.GetTo()) != to || from == 0 || from == to || !sender(from) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "kv: node %d got a message that another sent, or that is not for it: from %d to %d", to, from, m.GetTo())
+		return nil, fsapi.Errorf(fsapi.Invalid, "kv: node %d got a message with a wrong sender or recipient: from %d to %d", to, from, m.GetTo())
 	}
 	return m, nil
 }
@@ -86,8 +85,8 @@ func encodeEntry(term uint64, c kv.Commit) []byte {
 	return kv.AppendCommit(binary.LittleEndian.AppendUint64(b, term), c)
 }
 
-// decodeEntry reads the batch of an entry. ok is false where it has none that counts:
-// it is another kind of entry, or its batch was evaluated in another term (D10).
+// decodeEntry decodes an entry's batch. ok is false if the entry has no batch, or one that was evaluated in another
+// term and must be ignored (D10).
 func decodeEntry(e *pb.Entry) (c kv.Commit, ok bool, err error) {
 	data := e.GetData()
 	if e.GetType() != pb.EntryNormal || len(data) == 0 {
@@ -101,18 +100,19 @@ func decodeEntry(e *pb.Entry) (c kv.Commit, ok bool, err error) {
 	}
 	c, rest, err := kv.DecodeCommit(data[termLen:])
 	if err == nil && len(rest) > 0 {
-		err = fsapi.Errorf(fsapi.Corrupt, "kv: entry %d goes on for %d bytes after its batch", e.GetIndex(), len(rest))
+		err = fsapi.Errorf(fsapi.Corrupt, "kv: entry %d has %d extra bytes after its batch", e.GetIndex(), len(rest))
 	}
 	return c, err == nil, err
 }
 
-// offer is the data of a snapshot: a checkpoint that the follower copies. It is encoded as
+// snapshotOffer is the payload of a Raft snapshot. It lists a checkpoint's files for the follower to download. The
+// encoding is:
 //
-//	uvarint version: 1
-//	uvarint node that has it, and its number
-//	uvarint number of files
-//	files:  uvarint length of the name, name, uvarint size in bytes
-type offer struct {
+//	uvarint  version: 1
+//	uvarint  source node, checkpoint ID
+//	uvarint  number of files
+//	files:   uvarint length of the name, name, uvarint size in bytes
+type snapshotOffer struct {
 	node  NodeID
 	id    uint64
 	files []offeredFile
@@ -125,7 +125,7 @@ type offeredFile struct {
 
 const offerVersion = 1
 
-func (o *offer) encode() []byte {
+func (o *snapshotOffer) encode() []byte {
 	var b []byte
 	for _, n := range []uint64{offerVersion, uint64(o.node), o.id, uint64(len(o.files))} {
 		b = binary.AppendUvarint(b, n)
@@ -138,8 +138,8 @@ func (o *offer) encode() []byte {
 	return b
 }
 
-func decodeOffer(b []byte) (o offer, err error) {
-	r := reader{rest: b}
+func decodeOffer(b []byte) (o snapshotOffer, err error) {
+	r := decoder{rest: b}
 	if v := r.uvarint(); v != offerVersion && !r.bad {
 		return o, fsapi.Errorf(fsapi.NotSupported, "kv: a snapshot of version %d; this program knows version %d: use a newer release", v, offerVersion)
 	}
@@ -148,7 +148,7 @@ func decodeOffer(b []byte) (o offer, err error) {
 	seen := map[string]bool{}
 	for range min(n, uint64(len(r.rest))) {
 		f := offeredFile{name: string(r.bytes()), size: int64(r.uvarint())}
-		// The name becomes one on this node's disk.
+		// The name is used as a local file name, so it must not escape the directory.
 		if f.name == "" || f.name[0] == '.' || strings.ContainsAny(f.name, "/\\\x00") || f.size < 0 || seen[f.name] {
 			r.fail()
 			break
@@ -157,7 +157,7 @@ func decodeOffer(b []byte) (o offer, err error) {
 		o.files = append(o.files, f)
 	}
 	if r.bad || len(r.rest) > 0 || uint64(len(o.files)) != n {
-		return offer{}, fsapi.Errorf(fsapi.Corrupt, "kv: an invalid snapshot")
+		return snapshotOffer{}, fsapi.Errorf(fsapi.Corrupt, "kv: an invalid snapshot")
 	}
 	return o, nil
 }

@@ -7,65 +7,65 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// cache has values that were read from TiKV or committed there, and keys that are not
-// there. An entry holds for every timestamp from its own on: who changes the key there
-// replaces it.
-type cache struct {
+// readCache is an LRU cache of TiKV's values, including absent keys. An entry is valid for all timestamps from its own
+// on, because this process is the only writer and updates the cache at each commit.
+type readCache struct {
 	limit int64
 
-	mu    sync.Mutex
-	now   uint64                   // the newest timestamp; guarded by mu
-	bytes int64                    // guarded by mu
-	keys  map[string]*list.Element // guarded by mu
-	used  list.List                // *cached, last used first; guarded by mu
+	mu       sync.Mutex
+	latestTS uint64                   // guarded by mu
+	bytes    int64                    // guarded by mu
+	keys     map[string]*list.Element // guarded by mu
+	lru      list.List                // of *cacheEntry, most recently used first; guarded by mu
 }
 
-type cached struct {
-	key   string
-	value []byte
-	ok    bool   // the key exists
-	from  uint64 // timestamp
+type cacheEntry struct {
+	key         string
+	value       []byte
+	exists      bool
+	validFromTS uint64
 }
 
 const (
-	cachedCost = 160      // bytes that an entry takes beside its key and value
-	maxCached  = 64 << 10 // bytes of the largest value that is kept
+	entryOverhead = 160      // bytes per entry in addition to its key and value
+	maxCached     = 64 << 10 // size limit of a cached value, in bytes
 )
 
-func newCache(limit int64) *cache { return &cache{limit: limit, keys: map[string]*list.Element{}} }
+func newReadCache(limit int64) *readCache {
+	return &readCache{limit: limit, keys: map[string]*list.Element{}}
+}
 
-// get is what TiKV has for a key at a timestamp; known: it is cached.
-func (c *cache) get(key []byte, at uint64) (value []byte, ok, known bool) {
+// get returns key's value at timestamp ts. ok reports whether the key exists, and hit whether the cache knows.
+func (c *readCache) get(key []byte, ts uint64) (value []byte, ok, hit bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.keys[string(key)]
 	if e == nil {
 		return nil, false, false
 	}
-	x := e.Value.(*cached)
-	if x.from > at {
+	x := e.Value.(*cacheEntry)
+	if x.validFromTS > ts {
 		return nil, false, false
 	}
-	c.used.MoveToFront(e)
-	return x.value, x.ok, true
+	c.lru.MoveToFront(e)
+	return x.value, x.exists, true
 }
 
-// read keeps what was read at a timestamp, if that is the newest: else the key may
-// have been changed since.
-func (c *cache) read(key, value []byte, ok bool, at uint64) {
+// addRead caches a value that was read at ts. It ignores reads at older timestamps, which may be stale.
+func (c *readCache) addRead(key, value []byte, ok bool, ts uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at == c.now {
+	if ts == c.latestTS {
 		c.putLocked(string(key), value, ok)
 	}
 }
 
-// commit takes over what a transaction did to keys, before any view has its timestamp.
-func (c *cache) commit(m *changes, at uint64) {
+// applyCommit updates the cache with a transaction committed at ts. Call it before any view uses ts.
+func (c *readCache) applyCommit(m *changeMap, ts uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.now = at
-	_, _ = m.Scan(nil, nil, func(key []byte, ch change) (bool, error) {
+	c.latestTS = ts
+	_, _ = m.Scan(nil, nil, func(key []byte, ch keyChange) (bool, error) {
 		if ch.kind == kv.OpAdd {
 			c.dropLocked(string(key))
 		} else {
@@ -75,34 +75,34 @@ func (c *cache) commit(m *changes, at uint64) {
 	})
 }
 
-// renew says that nothing has changed up to a timestamp.
-func (c *cache) renew(at uint64) {
+// advanceTo records that nothing has changed up to ts.
+func (c *readCache) advanceTo(ts uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.now = at
+	c.latestTS = ts
 }
 
-func (c *cache) putLocked(key string, value []byte, ok bool) {
+func (c *readCache) putLocked(key string, value []byte, ok bool) {
 	c.dropLocked(key)
 	if len(value) > maxCached {
 		return
 	}
-	// A value may be a part of a whole batch, which would stay with it.
-	x := &cached{key: key, value: append([]byte{}, value...), ok: ok, from: c.now}
-	c.keys[key] = c.used.PushFront(x)
+	// Copy the value, which would otherwise keep its whole batch in memory.
+	x := &cacheEntry{key: key, value: append([]byte{}, value...), exists: ok, validFromTS: c.latestTS}
+	c.keys[key] = c.lru.PushFront(x)
 	c.bytes += x.size()
 	for c.bytes > c.limit {
-		c.dropLocked(c.used.Back().Value.(*cached).key)
+		c.dropLocked(c.lru.Back().Value.(*cacheEntry).key)
 	}
 }
 
-func (c *cache) dropLocked(key string) {
+func (c *readCache) dropLocked(key string) {
 	e := c.keys[key]
 	if e == nil {
 		return
 	}
 	delete(c.keys, key)
-	c.bytes -= c.used.Remove(e).(*cached).size()
+	c.bytes -= c.lru.Remove(e).(*cacheEntry).size()
 }
 
-func (x *cached) size() int64 { return int64(len(x.key)+len(x.value)) + cachedCost }
+func (x *cacheEntry) size() int64 { return int64(len(x.key)+len(x.value)) + entryOverhead }

@@ -18,29 +18,27 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Client is a connection to a cluster, for the store of one name.
+// Client is a connection to a TiKV cluster, scoped to one store's key prefix.
 type Client struct {
 	kv    *client.KVStore
 	name  string
-	space space
+	space keyspace
 	url   string
 }
 
-// TLS names files in PEM, as TiKV itself has them: the authority that signed the
-// cluster's certificates, and this machine's certificate and key. All empty: without.
+// TLS names the PEM files of the cluster's CA and of this client's certificate and key. The zero value disables TLS.
 type TLS struct{ CA, Cert, Key string }
 
 const (
 	// dialTimeout is how long a PD may take to accept a connection.
 	dialTimeout = 5 * time.Second
-	// connectTimeout is how long the cluster may take to answer then.
+	// connectTimeout limits the client's setup after that.
 	connectTimeout = 30 * time.Second
 )
 
-// NewClient uses a connection that is there, and closes it in the end. url is for
-// people.
+// NewClient wraps an existing connection, which Close will close. url is used only in messages.
 func NewClient(kv *client.KVStore, url, name string) *Client {
-	return &Client{kv: kv, name: name, space: newSpace(name), url: url}
+	return &Client{kv: kv, name: name, space: newKeyspace(name), url: url}
 }
 
 // Close ends the connection.
@@ -48,13 +46,13 @@ func (c *Client) Close() error {
 	return fsapi.Wrap(fsapi.IO, c.kv.Close(), "close the connection to "+c.url)
 }
 
-// Connect finds the cluster of an address. fsapi.TimedOut: no PD answers.
+// Connect connects to the cluster at a. It returns fsapi.TimedOut if no PD responds.
 func Connect(ctx context.Context, a Address, t TLS, log *slog.Logger) (*Client, error) {
-	logTo(log)
-	if err := t.check(); err != nil {
+	redirectClientLog(log)
+	if err := t.validate(); err != nil {
 		return nil, err
 	}
-	if err := reach(ctx, a.PD); err != nil {
+	if err := probePDs(ctx, a.PD); err != nil {
 		return nil, err
 	}
 	type result struct {
@@ -86,8 +84,8 @@ func Connect(ctx context.Context, a Address, t TLS, log *slog.Logger) (*Client, 
 	return nil, why
 }
 
-// check finds what is wrong with files before a client repeats it for a minute.
-func (t TLS) check() error {
+// validate detects incomplete settings and unreadable files, on which the TiKV client would retry for a minute.
+func (t TLS) validate() error {
 	if (t.Cert == "") != (t.Key == "") || t.CA == "" && t.Cert != "" {
 		return fsapi.Errorf(fsapi.Invalid, "engine.tls_ca, tls_cert and tls_key: want all three, or tls_ca only, or none")
 	}
@@ -102,8 +100,8 @@ func (t TLS) check() error {
 	return nil
 }
 
-// reach returns when one PD accepts a connection.
-func reach(ctx context.Context, pds []string) error {
+// probePDs succeeds as soon as one PD accepts a TCP connection.
+func probePDs(ctx context.Context, pds []string) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	errs := make([]error, len(pds))
@@ -115,7 +113,7 @@ func reach(ctx context.Context, pds []string) error {
 				errs[i] = err
 				return
 			}
-			_ = conn.Close() // it was only to see whether somebody listens
+			_ = conn.Close() // only a probe
 			cancel()
 		})
 	}

@@ -9,50 +9,50 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Tables below a prefix: the byte that follows it. The numbers are stored.
+// The byte after a store's prefix selects a table. The values are stored.
 const (
-	tabBody   = 'b' // 16 bytes mark, be32 number: a piece of an object's body
-	tabHead   = 'h' // head
-	tabKey    = 'k' // key: a value
-	tabLong   = 'l' // key: longRef, of values in pieces
-	tabObject = 'o' // name: stored, an object
-	tabPiece  = 'v' // longRef.id, be32 number: a piece of a value
+	tabBody   = 'b' // 16-byte mark, be32 index -> piece of an object's body
+	tabHead   = 'h' // the fencing record
+	tabKey    = 'k' // kv key -> tagged value
+	tabLong   = 'l' // kv key -> longRef; an index of the values stored in pieces
+	tabObject = 'o' // name -> objectRecord
+	tabPiece  = 'v' // longID, be32 index -> piece of a value
 )
 
-// What the first byte of a value says. TiKV keeps no empty values.
+// Every value starts with a tag, also because TiKV cannot store empty values.
 const (
-	formWhole = 0 // the value follows
-	formLong  = 1 // a longRef follows
+	tagInline = 0 // the value follows
+	tagLong   = 1 // a longRef follows
 )
 
-// pieceBytes is the size from which a value is kept in pieces of that size: TiKV
-// advises against larger ones, and a page of a scan is held in memory.
+// pieceBytes is the size of the pieces into which larger values are split. TiKV advises against large values, and each
+// scan page is held in memory.
 const pieceBytes = 256 << 10
 
 // maxLong bounds a value in pieces, in bytes.
 const maxLong = kv.MaxValue
 
-// space is the keys of one store.
-type space struct{ prefix []byte }
+// keyspace builds the TiKV keys of one store.
+type keyspace struct{ prefix []byte }
 
-// newSpace has a name end where no other can go on, so that none is within another.
-func newSpace(name string) space { return space{prefix: append([]byte("strake/"+name), 0)} }
+// newKeyspace terminates name with NUL, so that no store's prefix is a prefix of another's.
+func newKeyspace(name string) keyspace { return keyspace{prefix: append([]byte("strake/"+name), 0)} }
 
-func (s space) table(t byte) []byte { return append(slices.Clip(s.prefix), t) }
+func (s keyspace) table(t byte) []byte { return append(slices.Clip(s.prefix), t) }
 
-func (s space) key(t byte, key []byte) []byte {
+func (s keyspace) key(t byte, key []byte) []byte {
 	b := make([]byte, 0, len(s.prefix)+1+len(key))
 	return append(append(append(b, s.prefix...), t), key...)
 }
 
-// longRef is a value in pieces: where they are, and its size in bytes.
+// longRef refers to a value of size bytes that is stored in pieces.
 type longRef struct {
 	id   longID
 	size uint32
 }
 
-// longID is unique among the values of a store: the last batch of the transaction that
-// wrote it, and its number there.
+// longID identifies a long value within a store: the last batch of the transaction that wrote it, and its index in that
+// transaction.
 type longID struct {
 	seq uint64
 	n   uint32
@@ -80,8 +80,7 @@ func decodeLongRef(b []byte) (r longRef, err error) {
 	return r, nil
 }
 
-// pieces are the keys of a value in pieces.
-func (s space) pieces(r longRef) [][]byte {
+func (s keyspace) pieceKeys(r longRef) [][]byte {
 	keys := make([][]byte, 0, (r.size+pieceBytes-1)/pieceBytes)
 	for n := range cap(keys) {
 		keys = append(keys, binary.BigEndian.AppendUint32(r.id.append(s.table(tabPiece)), uint32(n)))
@@ -89,16 +88,16 @@ func (s space) pieces(r longRef) [][]byte {
 	return keys
 }
 
-// head says who may write. As stored: magic, be64 epoch, 16 bytes writer, be64 Unix
-// nanoseconds since when, and to the end the holder.
+// head is the fencing record, which names the current writer. Its encoding is: magic, be64 epoch, 16-byte writer, be64
+// takeover time in Unix nanoseconds, holder.
 type head struct {
 	epoch  uint64
 	writer writerID
 	since  time.Time
-	holder string // for people
+	holder string // the writer's display name
 }
 
-// writerID is random, and tells one opening of a store from every other.
+// writerID is chosen at random by each Open.
 type writerID [16]byte
 
 const (

@@ -24,14 +24,14 @@ func FuzzLongRef(f *testing.F) {
 		if err == nil && !bytes.Equal(r.append(nil), b) {
 			t.Errorf("%x is read as %+v, which is written as %x", b, r, r.append(nil))
 		}
-		if err == nil && len(space{}.pieces(r)) != int(r.size+pieceBytes-1)/pieceBytes {
-			t.Errorf("%d pieces of %d bytes", len(space{}.pieces(r)), r.size)
+		if err == nil && len(keyspace{}.pieceKeys(r)) != int(r.size+pieceBytes-1)/pieceBytes {
+			t.Errorf("%d pieces of %d bytes", len(keyspace{}.pieceKeys(r)), r.size)
 		}
 	})
 }
 
 func FuzzObject(f *testing.F) {
-	f.Add((&stored{mark: [16]byte{1}, at: time.Unix(5, 6), size: 7}).encode())
+	f.Add((&objectRecord{mark: [16]byte{1}, modified: time.Unix(5, 6), size: 7}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if o, err := decodeObject(b); err == nil && !bytes.Equal(o.encode(), b) {
 			t.Errorf("%x is read as %+v, which is written as %x", b, o, o.encode())

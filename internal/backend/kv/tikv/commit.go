@@ -13,8 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// commitTimeout bounds one attempt to commit. While TiKV does not answer its client gives
-// up earlier.
+// commitTimeout limits one commit attempt. The client gives up sooner if TiKV is unreachable.
 const commitTimeout = 2 * time.Minute
 
 // begin starts a transaction.
@@ -23,89 +22,86 @@ func (c *Client) begin() (*transaction.KVTxn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The client's own bounds are for others: entries are smaller here, and a sum is
-	// bounded by kv.MaxBatch.
+	// Disable the client's size limits: pieceBytes and kv.MaxBatch already bound entries and batches.
 	t.GetUnionStore().SetEntrySizeLimit(math.MaxUint64, math.MaxUint64)
 	t.SetEnableAsyncCommit(true)
 	t.SetEnable1PC(true)
 	return t, nil
 }
 
-// finish commits, and says at which timestamp. After an error it may be committed.
-func finish(ctx context.Context, t *transaction.KVTxn) (at uint64, err error) {
+// commitTxn commits t and returns its commit timestamp. After an error the outcome is unknown.
+func commitTxn(ctx context.Context, t *transaction.KVTxn) (ts uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	t.SetCommitCallback(func(info string, _ error) {
 		var i transaction.TxnInfo
 		if json.Unmarshal([]byte(info), &i) == nil {
-			at = i.CommitTS
+			ts = i.CommitTS
 		}
 	})
 	if err := t.Commit(ctx); err != nil {
 		return 0, err
 	}
-	if at == 0 {
+	if ts == 0 {
 		return 0, fsapi.Errorf(fsapi.IO, "a commit without a timestamp")
 	}
-	return at, nil
+	return ts, nil
 }
 
-// commit makes a layer one transaction, unless an earlier attempt did, and returns a
-// timestamp at which TiKV has it, and nothing newer. REQUIRES committing.
-func (s *store) commit(l *layer, m *changes) (uint64, error) {
+// commitLayer commits a layer exactly once, as one transaction, even if an earlier attempt's outcome is unknown (T4).
+// It returns a timestamp at which TiKV has the layer and nothing newer. REQUIRES commitMu.
+func (s *store) commitLayer(l *layer, m *changeMap) (uint64, error) {
 	for {
-		at, err := s.tryCommit(l, m)
+		ts, err := s.tryCommit(l, m)
 		if err == nil {
-			s.settle(l, m)
-			return at, nil
+			s.recordCommit(l, m)
+			return ts, nil
 		}
-		// A conflict is with another writer or with an earlier attempt of this one:
-		// the next attempt reads which.
-		if !conflict(err) {
-			return 0, s.failed(err, "commit")
+		// The conflict is with a new writer or with an earlier attempt. The retry finds out which.
+		if !isConflict(err) {
+			return 0, s.wrapError(err, "commit")
 		}
 	}
 }
 
-func (s *store) tryCommit(l *layer, m *changes) (uint64, error) {
-	if err := s.o.refuse(); err != nil {
+func (s *store) tryCommit(l *layer, m *changeMap) (uint64, error) {
+	if err := s.o.beforeCommit(); err != nil {
 		return 0, err
 	}
 	t, err := s.o.Client.begin()
 	if err != nil {
 		return 0, err
 	}
-	found, err := s.read(s.ctx, t, s.needed(m))
+	found, err := s.batchGet(s.ctx, t, s.keysToRead(m))
 	if err != nil {
 		return 0, err
 	}
-	there, err := s.mine(found)
+	stored, err := s.checkOwner(found)
 	switch {
 	case err != nil:
 		return 0, err
-	case there.Seq == l.last:
+	case stored.Seq == l.last:
 		return t.StartTS(), nil
-	case there != s.committed:
-		return 0, fsapi.Errorf(fsapi.Corrupt, "the store is at batch %d, and this server left it at %d", there.Seq, s.committed.Seq)
+	case stored != s.committed:
+		return 0, fsapi.Errorf(fsapi.Corrupt, "the store is at batch %d, and this server left it at %d", stored.Seq, s.committed.Seq)
 	}
-	if err := s.write(t, l, m, found); err != nil {
+	if err := s.writeLayer(t, l, m, found); err != nil {
 		return 0, err
 	}
-	return finish(s.ctx, t)
+	return commitTxn(s.ctx, t)
 }
 
-// read gets keys as of the beginning of a transaction.
-func (s *store) read(ctx context.Context, t *transaction.KVTxn, keys [][]byte) (map[string]client.ValueEntry, error) {
+// batchGet reads keys at t's start timestamp.
+func (s *store) batchGet(ctx context.Context, t *transaction.KVTxn, keys [][]byte) (map[string]client.ValueEntry, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.o.ReadTimeout)
 	defer cancel()
 	return t.BatchGet(ctx, keys)
 }
 
-// needed are the keys to read before a layer can be written: who may write, how far the
-// log is, and the counters to add to.
-func (s *store) needed(m *changes) [][]byte {
+// keysToRead returns the keys that a commit of m must read: the head, the position and the counters to add to.
+func (s *store) keysToRead(m *changeMap) [][]byte {
 	keys := [][]byte{s.space.table(tabHead), s.space.key(tabKey, kv.StateKey())}
-	_, _ = m.Scan(nil, nil, func(key []byte, c change) (bool, error) {
+	_, _ = m.Scan(nil, nil, func(key []byte, c keyChange) (bool, error) {
 		if c.kind == kv.OpAdd {
 			keys = append(keys, s.space.key(tabKey, key))
 		}
@@ -114,9 +110,9 @@ func (s *store) needed(m *changes) [][]byte {
 	return keys
 }
 
-// mine is the position of the store, if this writer is the one who may write.
-func (s *store) mine(found map[string]client.ValueEntry) (kv.Position, error) {
-	h, p, err := s.space.state(found)
+// checkOwner returns the stored position, or fsapi.Fenced if the head names another writer.
+func (s *store) checkOwner(found map[string]client.ValueEntry) (kv.Position, error) {
+	h, p, err := s.space.decodeState(found)
 	if err != nil {
 		return p, err
 	}
@@ -126,36 +122,35 @@ func (s *store) mine(found map[string]client.ValueEntry) (kv.Position, error) {
 	return p, nil
 }
 
-// write is what a layer does to the cluster.
-func (s *store) write(t *transaction.KVTxn, l *layer, m *changes, found map[string]client.ValueEntry) error {
+// writeLayer adds a layer's changes to t.
+func (s *store) writeLayer(t *transaction.KVTxn, l *layer, m *changeMap, found map[string]client.ValueEntry) error {
 	refs := longRefs(l, m)
-	_, err := m.Scan(nil, nil, func(key []byte, c change) (bool, error) {
-		at := s.space.key(tabKey, key)
+	_, err := m.Scan(nil, nil, func(key []byte, c keyChange) (bool, error) {
+		tikvKey := s.space.key(tabKey, key)
 		if c.kind == kv.OpAdd {
 			old := int64(0)
-			if b := found[string(at)].Value; len(b) > 0 {
+			if b := found[string(tikvKey)].Value; len(b) > 0 {
 				old = kv.DecodeCounter(b[1:])
 			}
-			c = counter(old + c.delta)
+			c = setCounter(old + c.delta)
 		}
-		if err := s.unlink(t, key); err != nil {
+		if err := s.deletePieces(t, key); err != nil {
 			return false, err
 		}
 		if c.kind == kv.OpDelete {
-			return true, t.Delete(at)
+			return true, t.Delete(tikvKey)
 		}
 		if ref, ok := refs[string(key)]; ok {
 			return true, s.writeLong(t, key, c.value, ref)
 		}
-		return true, t.Set(at, append([]byte{formWhole}, c.value...))
+		return true, t.Set(tikvKey, append([]byte{tagInline}, c.value...))
 	})
 	return err
 }
 
-// longRefs are the values of a layer that are to be kept in pieces. They are the same
-// in each attempt.
-func longRefs(l *layer, m *changes) (refs map[string]longRef) {
-	_, _ = m.Scan(nil, nil, func(key []byte, c change) (bool, error) {
+// longRefs assigns a reference to each value that must be split. The result is the same for every attempt.
+func longRefs(l *layer, m *changeMap) (refs map[string]longRef) {
+	_, _ = m.Scan(nil, nil, func(key []byte, c keyChange) (bool, error) {
 		if len(c.value) > pieceBytes {
 			if refs == nil {
 				refs = map[string]longRef{}
@@ -167,13 +162,13 @@ func longRefs(l *layer, m *changes) (refs map[string]longRef) {
 	return refs
 }
 
-// unlink removes the pieces of the value that a key has.
-func (s *store) unlink(t *transaction.KVTxn, key []byte) error {
+// deletePieces deletes the pieces of key's current value, if it has any.
+func (s *store) deletePieces(t *transaction.KVTxn, key []byte) error {
 	ref, ok := s.long[string(key)]
 	if !ok {
 		return nil
 	}
-	for _, piece := range s.space.pieces(ref) {
+	for _, piece := range s.space.pieceKeys(ref) {
 		if err := t.Delete(piece); err != nil {
 			return err
 		}
@@ -182,7 +177,7 @@ func (s *store) unlink(t *transaction.KVTxn, key []byte) error {
 }
 
 func (s *store) writeLong(t *transaction.KVTxn, key, value []byte, ref longRef) error {
-	for i, piece := range s.space.pieces(ref) {
+	for i, piece := range s.space.pieceKeys(ref) {
 		if err := t.Set(piece, value[i*pieceBytes:min((i+1)*pieceBytes, len(value))]); err != nil {
 			return err
 		}
@@ -190,14 +185,14 @@ func (s *store) writeLong(t *transaction.KVTxn, key, value []byte, ref longRef) 
 	if err := t.Set(s.space.key(tabLong, key), ref.append(nil)); err != nil {
 		return err
 	}
-	return t.Set(s.space.key(tabKey, key), ref.append([]byte{formLong}))
+	return t.Set(s.space.key(tabKey, key), ref.append([]byte{tagLong}))
 }
 
-// settle takes over that TiKV has a layer. REQUIRES committing.
-func (s *store) settle(l *layer, m *changes) {
+// recordCommit updates s.long and s.committed for a committed layer. REQUIRES commitMu.
+func (s *store) recordCommit(l *layer, m *changeMap) {
 	refs := longRefs(l, m)
 	if len(s.long) > 0 {
-		_, _ = m.Scan(nil, nil, func(key []byte, _ change) (bool, error) {
+		_, _ = m.Scan(nil, nil, func(key []byte, _ keyChange) (bool, error) {
 			delete(s.long, string(key))
 			return true, nil
 		})

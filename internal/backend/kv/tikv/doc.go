@@ -1,41 +1,36 @@
-// Package tikv is the kv engine of those who have a TiKV cluster: keys and values
-// are there, and this process has what is not committed there yet. FORMAT.md
-// describes the keys.
+// Package tikv is the kv engine that stores its state in a TiKV cluster. Batches are buffered in memory until they are
+// committed there. FORMAT.md describes the keys.
 //
-// It owns: the keys below its prefix, the kv.Store over them, who may write, the
-// connection. It must not know transactions of kv, what keys mean, or passwords.
+// It owns: the keys below its prefix, the kv.Store over them, writer fencing, and the connection. It must not know kv's
+// transactions, what keys mean, or passwords.
 //
-// # Who may write
+// # Fencing
 //
-//	T1 The head names the writer. Who takes over replaces it, and writes the
-//	   position again, in one transaction.
-//	T2 Every later transaction writes the position and reads the head. So of two
-//	   writers one meets the other: a transaction that was on its way when the head
-//	   changed conflicts, and a later one reads another's name. Both are fsapi.Fenced.
-//	T3 A batch is never split: it becomes visible whole or not at all, together with
-//	   its position. Transactions follow one another, so what TiKV has is a prefix of
-//	   the log.
-//	T4 Where it is not known what became of a transaction, the same batches are
-//	   committed again. The position tells whether they are there; if it says no,
-//	   writing it again makes sure that the earlier attempt cannot succeed later.
+//	T1 The head record names the writer. A takeover replaces it and rewrites the position
+//	   key in one transaction.
+//	T2 Every later transaction reads the head and writes the position. So an old writer's
+//	   transaction either conflicts with the takeover or reads the new writer's ID. Both
+//	   end in fsapi.Fenced.
+//	T3 A batch is never split, and commits atomically with its position. Transactions are
+//	   serial, so TiKV always contains a prefix of the log.
+//	T4 A transaction with an unknown outcome is repeated. The position shows whether it had
+//	   committed; if not, rewriting the position keeps it from committing later.
 //
 // # Reading
 //
-// A view is a timestamp of TiKV and, above what TiKV had then, layers: maps of what was
-// written since. A layer becomes one transaction; when that is committed, new views
-// have its timestamp and one layer less. As nobody else writes, what was read from
-// TiKV stays true until this process changes it, and is cached.
+// A view is a TiKV timestamp overlaid with layers, which are in-memory maps of later writes. Each layer is committed as
+// one transaction; new views then use its commit timestamp and omit the layer. There is only one writer, so values read
+// from TiKV can be cached until this process changes them.
 //
-// TiKV forgets old timestamps. So the newest is renewed now and then, and PD is
-// told which is the oldest in use here.
+// TiKV garbage-collects old versions. So the store periodically advances its read timestamp, and registers the oldest
+// one in use as a safe point with PD.
 //
 // # Goroutines and locks
 //
-// A store has one goroutine, which looks whether another took over; Close ends it.
-// The client of TiKV has its own.
+// A store has one goroutine, which checks for a takeover; Close stops it. The TiKV client has its own.
 //
-//	store.committing   one transaction on its way
-//	  store.mu         changes of the view: Apply, the end of a transaction
-//	  cache.mu
-//	pins.mu            which timestamps are in use
+//	store.commitMu  one transaction at a time
+//	  store.mu      changes of the view: Apply, the end of a transaction
+//	  readCache.mu
+//	timestampPins.mu
 package tikv

@@ -9,19 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-func notFound(err error) bool { return tikverr.IsErrNotFound(err) }
+func isNotFound(err error) bool { return tikverr.IsErrNotFound(err) }
 
-func conflict(err error) bool { return tikverr.IsErrWriteConflict(err) }
+func isConflict(err error) bool { return tikverr.IsErrWriteConflict(err) }
 
-// failed gives an error of TiKV's client a kind, and says where it came from.
-func (c *Client) failed(err error, doing string) error {
-	var old *tikverr.ErrGCTooEarly
+// wrapError maps an error of the TiKV client to an fsapi.Kind, and adds the store's URL and the operation.
+func (c *Client) wrapError(err error, op string) error {
+	var gcErr *tikverr.ErrGCTooEarly
 	kind := fsapi.KindOf(err)
 	switch {
 	case kind != fsapi.Other:
 	case errors.Is(err, tikverr.ErrTiKVDiskFull):
 		kind = fsapi.NoSpace
-	case errors.As(err, &old):
+	case errors.As(err, &gcErr):
 		kind = fsapi.Stale
 	case errors.Is(err, context.DeadlineExceeded):
 		kind = fsapi.TimedOut
@@ -30,16 +30,16 @@ func (c *Client) failed(err error, doing string) error {
 	default:
 		kind = fsapi.IO
 	}
-	return fsapi.Errorf(kind, "kv: %s: %s: %w", c.url, doing, err)
+	return fsapi.Errorf(kind, "kv: %s: %s: %w", c.url, op, err)
 }
 
-func (s *store) failedOrNil(err error, doing string) error { return s.o.Client.failedOrNil(err, doing) }
+func (s *store) failedOrNil(err error, op string) error { return s.o.Client.failedOrNil(err, op) }
 
-func (s *store) failed(err error, doing string) error { return s.o.Client.failed(err, doing) }
+func (s *store) wrapError(err error, op string) error { return s.o.Client.wrapError(err, op) }
 
-func (c *Client) failedOrNil(err error, doing string) error {
+func (c *Client) failedOrNil(err error, op string) error {
 	if err == nil {
 		return nil
 	}
-	return c.failed(err, doing)
+	return c.wrapError(err, op)
 }

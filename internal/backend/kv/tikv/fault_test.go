@@ -102,7 +102,7 @@ func TestLostAnswers(t *testing.T) {
 		left--
 		return fate(1 + rnd.IntN(2))
 	}
-	o.refuse = func() error { attempts++; return nil }
+	o.beforeCommit = func() error { attempts++; return nil }
 	o.ReadTimeout, o.Clock = 200*time.Millisecond, quick{clock.Real}
 	want := int64(0)
 	for round := range 3 {
@@ -176,15 +176,15 @@ func TestCollect(t *testing.T) {
 	e := open(t, o)
 	snap, err := e.Snapshot()
 	must(t, err)
-	must(t, e.s.protect(t.Context(), barrierTTL))
-	must(t, e.s.clean(t.Context()))
-	must(t, e.s.renew(t.Context()))
-	if held := e.s.pins.oldest(e.s.view.Load); held >= e.s.view.Load().at {
-		t.Errorf("PD is told %d, though a snapshot is older than %d", held, e.s.view.Load().at)
+	must(t, e.s.setSafePoint(t.Context(), safePointTTL))
+	must(t, e.s.collectGarbage(t.Context()))
+	must(t, e.s.refreshTimestamp(t.Context()))
+	if held := e.s.pins.oldest(e.s.view.Load); held >= e.s.view.Load().ts {
+		t.Errorf("PD is told %d, though a snapshot is older than %d", held, e.s.view.Load().ts)
 	}
 	must(t, snap.Close())
-	if free := e.s.pins.oldest(e.s.view.Load); free != e.s.view.Load().at {
-		t.Errorf("PD is told %d, though nothing older than %d is read", free, e.s.view.Load().at)
+	if free := e.s.pins.oldest(e.s.view.Load); free != e.s.view.Load().ts {
+		t.Errorf("PD is told %d, though nothing older than %d is read", free, e.s.view.Load().ts)
 	}
 	must(t, e.Close())
 }
@@ -231,7 +231,7 @@ func TestTakeOverDuringCommit(t *testing.T) {
 // more is taken; afterwards all of it is there.
 func TestAway(t *testing.T) {
 	o, set := wired(t)
-	o.Patience, o.ReadTimeout = -1, 100*time.Millisecond
+	o.SyncTimeout, o.ReadTimeout = -1, 100*time.Millisecond
 	e := open(t, o)
 	put := func(key string) error {
 		_, err := e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte(key), []byte("v")); return nil })

@@ -14,94 +14,92 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// barrierTTL is for how many seconds PD remembers which timestamp is in use here, after it
-// was told last. It is told with each check.
-const barrierTTL = 15 * 60
+// safePointTTL is the lifetime of this writer's GC safe point in PD, in seconds. Every fence check renews it.
+const safePointTTL = 15 * 60
 
-// watch looks now and then whether another took over, and keeps the cluster from
-// forgetting what is read here.
-func (s *store) watch() {
-	said, cleaned := false, s.o.Clock.Now()
+// runFenceChecks periodically checks for a takeover, protects the versions in use from TiKV's garbage collection, and
+// triggers that collection if configured.
+func (s *store) runFenceChecks() {
+	warned, lastGC := false, s.o.Clock.Now()
 	for {
 		if clock.Sleep(s.ctx, s.o.Clock, s.o.FenceCheck) != nil {
-			_ = s.protect(context.Background(), 0) // PD forgets by itself, later
+			_ = s.setSafePoint(context.Background(), 0) // on an error the safe point expires by itself
 			return
 		}
-		err := s.renew(s.ctx)
+		err := s.refreshTimestamp(s.ctx)
 		if err == nil || errors.Is(err, fsapi.Fenced) {
-			err = errors.Join(err, s.protect(s.ctx, barrierTTL))
+			err = errors.Join(err, s.setSafePoint(s.ctx, safePointTTL))
 		}
-		if err == nil && s.o.GC > 0 && s.o.Clock.Now().Sub(cleaned) >= gcEvery {
-			err, cleaned = s.clean(s.ctx), s.o.Clock.Now()
+		if err == nil && s.o.GC > 0 && s.o.Clock.Now().Sub(lastGC) >= gcEvery {
+			err, lastGC = s.collectGarbage(s.ctx), s.o.Clock.Now()
 		}
-		if err != nil && !said && s.ctx.Err() == nil {
+		if err != nil && !warned && s.ctx.Err() == nil {
 			s.o.Log.Warn("TiKV: the fencing check failed", "store", s.o.Client.url, "err", err)
 		}
-		said = err != nil
+		warned = err != nil
 	}
 }
 
-// renew reads the head, and gives new views the timestamp of that.
-func (s *store) renew(ctx context.Context) error {
-	s.committing.Lock()
-	defer s.committing.Unlock()
+// refreshTimestamp checks the fence and moves new views to the current timestamp.
+func (s *store) refreshTimestamp(ctx context.Context) error {
+	s.commitMu.Lock()
+	defer s.commitMu.Unlock()
 	if err := s.fenced(); err != nil {
 		return err
 	}
-	at, p, err := s.look(ctx)
+	ts, p, err := s.readPosition(ctx)
 	if err != nil {
-		return s.took(err)
+		return s.recordIfFenced(err)
 	}
 	if p != s.committed {
-		return nil // a transaction of this writer whose end is not known: the next attempt tells
+		return nil // a commit has an unknown outcome, which its retry will resolve
 	}
-	s.cache.renew(at)
+	s.cache.advanceTo(ts)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.view.Store(&view{at: at, above: s.view.Load().above})
+	s.view.Store(&view{ts: ts, overlays: s.view.Load().overlays})
 	return nil
 }
 
-// look reads the position of the store: fsapi.Fenced if it is another's.
-func (s *store) look(ctx context.Context) (at uint64, p kv.Position, err error) {
+// readPosition returns the current timestamp and the stored position, or fsapi.Fenced after a takeover.
+func (s *store) readPosition(ctx context.Context) (ts uint64, p kv.Position, err error) {
 	t, err := s.o.Client.begin()
 	if err != nil {
-		return 0, p, s.failed(err, "begin")
+		return 0, p, s.wrapError(err, "begin")
 	}
-	found, err := s.read(ctx, t, s.needed(nil))
+	found, err := s.batchGet(ctx, t, s.keysToRead(nil))
 	if err == nil {
-		p, err = s.mine(found)
+		p, err = s.checkOwner(found)
 	}
 	if err != nil {
-		return 0, p, s.failed(err, "read the fencing record")
+		return 0, p, s.wrapError(err, "read the fencing record")
 	}
 	return t.StartTS(), p, nil
 }
 
-// protect tells PD the oldest timestamp that is in use here; a ttl of 0: none is.
-func (s *store) protect(ctx context.Context, ttl int64) error {
+// setSafePoint registers the oldest timestamp in use with PD for ttl seconds. A ttl of 0 removes it.
+func (s *store) setSafePoint(ctx context.Context, ttl int64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.o.ReadTimeout)
 	defer cancel()
 	_, err := s.o.Client.kv.GetPDClient().UpdateServiceGCSafePoint(ctx, fmt.Sprintf("strake-%s-%x", s.o.Client.name, s.head.writer[:4]), ttl, s.pins.oldest(s.view.Load))
 	if err != nil {
-		return s.failed(err, "tell PD which data is in use")
+		return s.wrapError(err, "tell PD which data is in use")
 	}
 	return nil
 }
 
-// gcEvery is how often the cluster is told what it may forget.
+// gcEvery is the interval between garbage collections.
 const gcEvery = 10 * time.Minute
 
-// clean has the cluster forget what was replaced longer ago than Options.GC, unless
-// somebody told PD that he reads it.
-func (s *store) clean(ctx context.Context) error {
+// collectGarbage lets the cluster drop versions that were superseded more than Options.GC ago and that no safe point protects.
+func (s *store) collectGarbage(ctx context.Context) error {
 	cluster := s.o.Client.kv
 	now, err := cluster.CurrentTimestamp(oracle.GlobalTxnScope)
 	if err != nil {
-		return s.failed(err, "begin")
+		return s.wrapError(err, "begin")
 	}
 	safe := oracle.ComposeTS(oracle.ExtractPhysical(now)-s.o.GC.Milliseconds(), 0)
-	// The name is that of TiDB's own collector, which PD expects for ever.
+	// This is the name of TiDB's collector, for which PD requires an infinite TTL.
 	used, err := cluster.GetPDClient().UpdateServiceGCSafePoint(ctx, "gc_worker", math.MaxInt64, safe)
 	if err == nil {
 		_, err = cluster.GC(ctx, min(safe, used))
@@ -109,41 +107,39 @@ func (s *store) clean(ctx context.Context) error {
 	return s.failedOrNil(err, "collect garbage")
 }
 
-// CheckFence asks the cluster whether another writer has taken over: fsapi.Fenced. Nil:
-// nobody had when it was called. Concurrent.
+// CheckFence returns fsapi.Fenced if another writer took over before the call. It is safe for concurrent use.
 func (e *Engine) CheckFence(ctx context.Context) error {
 	if err := e.s.fenced(); err != nil {
 		return err
 	}
-	_, _, err := e.s.look(ctx)
-	return e.s.took(err)
+	_, _, err := e.s.readPosition(ctx)
+	return e.s.recordIfFenced(err)
 }
 
-// Checkpoint implements what other engines need for a quick start: here it is one always.
+// Checkpoint only syncs, because this engine has no log to replay at startup.
 func (e *Engine) Checkpoint(ctx context.Context) error { return e.Sync(ctx) }
 
-// Outage is why TiKV does not take what is written now; nil: it does.
+// Outage returns the error with which commits to TiKV currently fail, or nil.
 func (e *Engine) Outage() error {
-	if p := e.s.away.Load(); p != nil {
+	if p := e.s.outageErr.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
-// Used reports whether there is metadata of a store, whole or not.
+// Used reports whether the prefix contains a store, even an incomplete one.
 func (c *Client) Used(ctx context.Context) (bool, error) {
 	t, err := c.begin()
 	if err == nil {
 		_, err = t.Get(ctx, c.space.table(tabHead))
 	}
-	if notFound(err) {
+	if isNotFound(err) {
 		return false, nil
 	}
 	return err == nil, c.failedOrNil(err, "look for a store")
 }
 
-// Stats implements kv.Engine. Failure is set as soon as it is known, also of an engine
-// that nobody writes to.
+// Stats implements kv.Engine. Failure also reports that an idle engine has been fenced.
 func (e *Engine) Stats() kv.Stats {
 	st := e.Engine.Stats()
 	if st.Failure == nil {

@@ -7,36 +7,34 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/treap"
 )
 
-// change is what batches made of a key: a value, nothing, or the sum to add to the
-// counter that lies below.
-type change struct {
+// keyChange is the net effect of a layer on one key: a put, a delete, or a delta to add to the underlying counter.
+type keyChange struct {
 	kind  kv.OpKind
 	value []byte // of OpPut
 	delta int64  // of OpAdd
 }
 
-// changes are immutable; nil is none.
-type changes = treap.Node[change]
+// changeMap is immutable; nil is the empty map.
+type changeMap = treap.Node[keyChange]
 
-// layer is batches that one transaction of TiKV takes. Its changes are in the view.
+// layer is a run of batches that is committed as one TiKV transaction. Its changes are in view.overlays.
 type layer struct {
 	last  kv.Seq // the newest batch
 	bytes int64  // of operations
 }
 
-// view is what is seen at a moment: TiKV as of a timestamp, and what was written
-// since. Immutable.
+// view is an immutable snapshot: TiKV at timestamp ts, overlaid with the uncommitted layers.
 type view struct {
-	at    uint64
-	above []*changes // newest first: one for each layer
+	ts       uint64
+	overlays []*changeMap // newest first: one for each layer
 }
 
-// apply is m with a batch. Keys and values stay those of c.
-func apply(m *changes, c *kv.Commit, seed maphash.Seed) (*changes, error) {
+// applyBatch returns m with c applied. The keys and values alias c.
+func applyBatch(m *changeMap, c *kv.Commit, seed maphash.Seed) (*changeMap, error) {
 	ops := kv.ReadOps(c.Ops)
 	for ops.Next() {
 		op := &ops.Op
-		next := change{kind: op.Kind, value: op.Value, delta: op.Delta}
+		next := keyChange{kind: op.Kind, value: op.Value, delta: op.Delta}
 		if op.Kind == kv.OpAdd {
 			old, ok := m.Get(op.Key)
 			next = old.add(op.Delta, ok)
@@ -46,31 +44,30 @@ func apply(m *changes, c *kv.Commit, seed maphash.Seed) (*changes, error) {
 	return m, ops.Err()
 }
 
-// add is a change followed by an addition; known: there was one.
-func (c change) add(delta int64, known bool) change {
+// add returns the effect of c followed by adding delta. known is false if there was no earlier change.
+func (c keyChange) add(delta int64, known bool) keyChange {
 	if !known || c.kind == kv.OpAdd {
-		return change{kind: kv.OpAdd, delta: c.delta + delta}
+		return keyChange{kind: kv.OpAdd, delta: c.delta + delta}
 	}
 	n := delta
 	if c.kind == kv.OpPut {
 		n += kv.DecodeCounter(c.value)
 	}
-	return counter(n)
+	return setCounter(n)
 }
 
-// counter is the change that makes a counter n: one of 0 does not exist.
-func counter(n int64) change {
+// setCounter returns the change that sets a counter to n. A zero counter is deleted.
+func setCounter(n int64) keyChange {
 	if n == 0 {
-		return change{kind: kv.OpDelete}
+		return keyChange{kind: kv.OpDelete}
 	}
-	return change{kind: kv.OpPut, value: kv.AppendCounter(nil, n)}
+	return keyChange{kind: kv.OpPut, value: kv.AppendCounter(nil, n)}
 }
 
-// look finds what the layers say of a key. Of OpAdd it is yet to be added to what
-// TiKV has; a sum of 0 also says that they say nothing.
-func (v *view) look(key []byte) change {
+// netChange combines all layers' changes to key. For an untouched key it returns an OpAdd of 0.
+func (v *view) netChange(key []byte) keyChange {
 	sum := int64(0)
-	for _, m := range v.above {
+	for _, m := range v.overlays {
 		c, ok := m.Get(key)
 		switch {
 		case !ok:
@@ -82,11 +79,11 @@ func (v *view) look(key []byte) change {
 			return c.add(sum, true)
 		}
 	}
-	return change{kind: kv.OpAdd, delta: sum}
+	return keyChange{kind: kv.OpAdd, delta: sum}
 }
 
-// over is a change above what TiKV has.
-func (c change) over(value []byte, ok bool) ([]byte, bool) {
+// applyTo returns the result of applying c to a value from TiKV. ok reports whether the key exists there.
+func (c keyChange) applyTo(value []byte, ok bool) ([]byte, bool) {
 	switch {
 	case c.kind == kv.OpPut:
 		return c.value, true
@@ -95,6 +92,6 @@ func (c change) over(value []byte, ok bool) ([]byte, bool) {
 	case c.delta == 0:
 		return value, ok
 	}
-	c = counter(kv.DecodeCounter(value) + c.delta)
+	c = setCounter(kv.DecodeCounter(value) + c.delta)
 	return c.value, c.kind == kv.OpPut
 }

@@ -9,28 +9,29 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// logTo brings what the client of TiKV says into a log. The client has one for the whole
-// process, and says as an error what it then mends by another attempt: that is for those
-// who look for a fault.
-func logTo(l *slog.Logger) {
-	log.ReplaceGlobals(zap.New(&core{l}), &log.ZapProperties{Core: &core{l}, Level: zap.NewAtomicLevel()})
+// redirectClientLog sends the TiKV client's process-wide log to l. It logs warnings and errors at debug level, because
+// the client also reports errors that it retries successfully.
+func redirectClientLog(l *slog.Logger) {
+	log.ReplaceGlobals(zap.New(&slogCore{l}), &log.ZapProperties{Core: &slogCore{l}, Level: zap.NewAtomicLevel()})
 }
 
-// core is a slog.Logger as zap wants it.
-type core struct{ log *slog.Logger }
+// slogCore adapts a slog.Logger to zap.
+type slogCore struct{ log *slog.Logger }
 
-var _ zapcore.Core = (*core)(nil)
+var _ zapcore.Core = (*slogCore)(nil)
 
 // Enabled implements zapcore.Core.
-func (c *core) Enabled(l zapcore.Level) bool {
+func (c *slogCore) Enabled(l zapcore.Level) bool {
 	return l >= zapcore.WarnLevel && c.log.Enabled(context.Background(), slog.LevelDebug)
 }
 
 // With implements zapcore.Core.
-func (c *core) With(fields []zapcore.Field) zapcore.Core { return &core{c.log.With(attrs(fields)...)} }
+func (c *slogCore) With(fields []zapcore.Field) zapcore.Core {
+	return &slogCore{c.log.With(attrs(fields)...)}
+}
 
 // Check implements zapcore.Core.
-func (c *core) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (c *slogCore) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	if !c.Enabled(e.Level) {
 		return to
 	}
@@ -38,13 +39,13 @@ func (c *core) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Checked
 }
 
 // Write implements zapcore.Core.
-func (c *core) Write(e zapcore.Entry, fields []zapcore.Field) error {
+func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	c.log.Debug("TiKV client: "+e.Message, attrs(fields)...)
 	return nil
 }
 
 // Sync implements zapcore.Core.
-func (c *core) Sync() error { return nil }
+func (c *slogCore) Sync() error { return nil }
 
 func attrs(fields []zapcore.Field) (out []any) {
 	enc := zapcore.NewMapObjectEncoder()

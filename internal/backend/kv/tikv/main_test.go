@@ -13,7 +13,7 @@ import (
 // TestMain has the client of TiKV take a server in memory for one that is up after a
 // request failed, which it would ask by its address, and give up sooner.
 func TestMain(m *testing.M) {
-	logTo(slog.New(slog.DiscardHandler))
+	redirectClientLog(slog.New(slog.DiscardHandler))
 	util.EnableFailpoints()
 	if err := failpoint.Enable("tikvclient/injectLiveness", `return("reachable")`); err != nil {
 		panic(err)

@@ -17,44 +17,43 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Objects are the few small things that lie beside the metadata of a store, such as its
-// keyring, as those of a store in a bucket do. part keeps some from others. Closing
-// them leaves the connection open.
+// Objects returns an object store in TiKV for the few small objects that accompany the metadata, such as the keyring.
+// part is a key prefix. Closing the result leaves the connection open.
 func (c *Client) Objects(part string) (object.Store, error) {
-	return provider.New(&objects{c: c}, provider.Options{Prefix: part, PartSize: 1 << 20})
+	return provider.New(&objectProvider{c: c}, provider.Options{Prefix: part, PartSize: 1 << 20})
 }
 
-// objects are kept as table tabObject.
-type objects struct{ c *Client }
+// objectProvider implements provider.API on the tables tabObject and tabBody. Each call is one transaction, so puts and
+// their conditions are atomic.
+type objectProvider struct{ c *Client }
 
-var _ provider.API = (*objects)(nil)
+var _ provider.API = (*objectProvider)(nil)
 
 const (
 	objectMagic = "STKO1"
 	objectSize  = len(objectMagic) + 16 + 8 + 8
 )
 
-// stored is an object's record in TiKV. Its body is in pieces below its mark, which is
-// also its version.
-type stored struct {
-	mark [16]byte
-	at   time.Time
-	size int64 // bytes
+// objectRecord is an object's metadata. mark is both its version and the key prefix of its body's pieces.
+type objectRecord struct {
+	mark     [16]byte
+	modified time.Time
+	size     int64 // bytes
 }
 
-func (o *stored) encode() []byte {
+func (o *objectRecord) encode() []byte {
 	b := append([]byte(objectMagic), o.mark[:]...)
-	b = binary.BigEndian.AppendUint64(b, uint64(o.at.UnixNano()))
+	b = binary.BigEndian.AppendUint64(b, uint64(o.modified.UnixNano()))
 	return binary.BigEndian.AppendUint64(b, uint64(o.size))
 }
 
-func decodeObject(b []byte) (o stored, err error) {
+func decodeObject(b []byte) (o objectRecord, err error) {
 	if len(b) != objectSize || string(b[:len(objectMagic)]) != objectMagic {
 		return o, fsapi.Errorf(fsapi.Corrupt, "the object is damaged, or of a newer version than this program")
 	}
 	b = b[len(objectMagic):]
 	copy(o.mark[:], b)
-	o.at = time.Unix(0, int64(binary.BigEndian.Uint64(b[16:])))
+	o.modified = time.Unix(0, int64(binary.BigEndian.Uint64(b[16:])))
 	o.size = int64(binary.BigEndian.Uint64(b[24:]))
 	if o.size < 0 || o.size > maxObject {
 		return o, fsapi.Errorf(fsapi.Corrupt, "an object of %d bytes", o.size)
@@ -65,14 +64,13 @@ func decodeObject(b []byte) (o stored, err error) {
 // maxObject bounds an object in bytes: it is held in memory.
 const maxObject = 64 << 20
 
-func (o *stored) version() object.Version { return object.Version(hex.EncodeToString(o.mark[:])) }
+func (o *objectRecord) version() object.Version { return object.Version(hex.EncodeToString(o.mark[:])) }
 
-func (o *stored) object(key string) object.Object {
-	return object.Object{Key: key, Size: o.size, Modified: o.at, Version: o.version()}
+func (o *objectRecord) object(key string) object.Object {
+	return object.Object{Key: key, Size: o.size, Modified: o.modified, Version: o.version()}
 }
 
-// body are the keys of an object's pieces.
-func (o *stored) body(s space) [][]byte {
+func (o *objectRecord) bodyKeys(s keyspace) [][]byte {
 	keys := make([][]byte, 0, (o.size+pieceBytes-1)/pieceBytes)
 	for n := range cap(keys) {
 		keys = append(keys, binary.BigEndian.AppendUint32(s.key(tabBody, o.mark[:]), uint32(n)))
@@ -81,18 +79,18 @@ func (o *stored) body(s space) [][]byte {
 }
 
 // Traits implements provider.API.
-func (o *objects) Traits() provider.Traits {
+func (o *objectProvider) Traits() provider.Traits {
 	return provider.Traits{Kind: "tikv", URL: o.c.url, DeleteBatch: 1000, MinPart: 1, MaxParts: 1 << 10}
 }
 
-func (o *objects) key(name string) []byte { return o.c.space.key(tabObject, []byte(name)) }
+func (o *objectProvider) key(name string) []byte { return o.c.space.key(tabObject, []byte(name)) }
 
-// within runs fn in a transaction and commits it, again where another came first.
-func (o *objects) within(ctx context.Context, fn func(t *transaction.KVTxn) error) error {
+// runTxn runs fn in a transaction and commits it, retrying on write conflicts.
+func (o *objectProvider) runTxn(ctx context.Context, fn func(t *transaction.KVTxn) error) error {
 	for {
 		t, err := o.c.begin()
 		if err != nil {
-			return o.c.failed(err, "begin")
+			return o.c.wrapError(err, "begin")
 		}
 		if err := fn(t); err != nil {
 			return err
@@ -100,37 +98,37 @@ func (o *objects) within(ctx context.Context, fn func(t *transaction.KVTxn) erro
 		if t.Len() == 0 {
 			return nil
 		}
-		if _, err = finish(ctx, t); err == nil || !conflict(err) {
+		if _, err = commitTxn(ctx, t); err == nil || !isConflict(err) {
 			return o.c.failedOrNil(err, "commit")
 		}
 	}
 }
 
-func (o *objects) find(ctx context.Context, t *transaction.KVTxn, name string) (stored, error) {
+func (o *objectProvider) loadRecord(ctx context.Context, t *transaction.KVTxn, name string) (objectRecord, error) {
 	e, err := t.Get(ctx, o.key(name))
-	if notFound(err) {
-		return stored{}, fsapi.Errorf(fsapi.NotExist, "there is no such object")
+	if isNotFound(err) {
+		return objectRecord{}, fsapi.Errorf(fsapi.NotExist, "there is no such object")
 	}
 	if err != nil {
-		return stored{}, o.c.failed(err, "read")
+		return objectRecord{}, o.c.wrapError(err, "read")
 	}
 	return decodeObject(e.Value)
 }
 
 // Get implements provider.API.
-func (o *objects) Get(ctx context.Context, key string, off, n int64) (body io.ReadCloser, x object.Object, err error) {
-	err = o.within(ctx, func(t *transaction.KVTxn) error {
-		found, err := o.find(ctx, t, key)
+func (o *objectProvider) Get(ctx context.Context, key string, off, n int64) (body io.ReadCloser, x object.Object, err error) {
+	err = o.runTxn(ctx, func(t *transaction.KVTxn) error {
+		found, err := o.loadRecord(ctx, t, key)
 		x = found.object(key)
 		if err != nil || off >= found.size {
 			return err
 		}
 		last := min(off+n, found.size)
 		first := off / pieceBytes
-		pieces := found.body(o.c.space)[first : (last+pieceBytes-1)/pieceBytes]
+		pieces := found.bodyKeys(o.c.space)[first : (last+pieceBytes-1)/pieceBytes]
 		values, err := t.BatchGet(ctx, pieces)
 		if err != nil {
-			return o.c.failed(err, "read")
+			return o.c.wrapError(err, "read")
 		}
 		var all []byte
 		for _, k := range pieces {
@@ -146,9 +144,9 @@ func (o *objects) Get(ctx context.Context, key string, off, n int64) (body io.Re
 }
 
 // Head implements provider.API.
-func (o *objects) Head(ctx context.Context, key string) (x object.Object, mark provider.Mark, err error) {
-	err = o.within(ctx, func(t *transaction.KVTxn) error {
-		found, err := o.find(ctx, t, key)
+func (o *objectProvider) Head(ctx context.Context, key string) (x object.Object, mark provider.Mark, err error) {
+	err = o.runTxn(ctx, func(t *transaction.KVTxn) error {
+		found, err := o.loadRecord(ctx, t, key)
 		x, mark = found.object(key), provider.Mark(found.version())
 		return err
 	})
@@ -156,27 +154,27 @@ func (o *objects) Head(ctx context.Context, key string) (x object.Object, mark p
 }
 
 // Put implements provider.API.
-func (o *objects) Put(ctx context.Context, key string, body *io.SectionReader, p provider.PutOptions) (object.Version, error) {
-	next := stored{at: time.Now(), size: body.Size()}
+func (o *objectProvider) Put(ctx context.Context, key string, body *io.SectionReader, p provider.PutOptions) (object.Version, error) {
+	next := objectRecord{modified: time.Now(), size: body.Size()}
 	if next.size > maxObject {
 		return "", fsapi.Errorf(fsapi.TooBig, "%d bytes are more than the %d that an object in TiKV may have", next.size, maxObject)
 	}
 	if n, err := hex.Decode(next.mark[:], []byte(p.Mark)); err != nil || n != len(next.mark) {
 		return "", fsapi.Errorf(fsapi.Invalid, "bad mark %q", p.Mark)
 	}
-	err := o.within(ctx, func(t *transaction.KVTxn) error {
-		old, err := o.find(ctx, t, key)
-		there := err == nil
+	err := o.runTxn(ctx, func(t *transaction.KVTxn) error {
+		old, err := o.loadRecord(ctx, t, key)
+		exists := err == nil
 		switch {
 		case err != nil && fsapi.KindOf(err) != fsapi.NotExist:
 			return err
-		case p.Cond.Absent() && there, p.Cond.Version() != "" && (!there || old.version() != p.Cond.Version()):
+		case p.Cond.Absent() && exists, p.Cond.Version() != "" && (!exists || old.version() != p.Cond.Version()):
 			return fsapi.Errorf(fsapi.Precondition, "the object has version %q", old.version())
 		}
-		if err := o.drop(t, key, old); err != nil {
+		if err := o.deleteObject(t, key, old); err != nil {
 			return err
 		}
-		for i, piece := range next.body(o.c.space) {
+		for i, piece := range next.bodyKeys(o.c.space) {
 			value := make([]byte, min(pieceBytes, next.size-int64(i)*pieceBytes))
 			if _, err := body.ReadAt(value, int64(i)*pieceBytes); err != nil && !errors.Is(err, io.EOF) {
 				return err
@@ -190,9 +188,8 @@ func (o *objects) Put(ctx context.Context, key string, body *io.SectionReader, p
 	return next.version(), err
 }
 
-// drop removes an object that was found.
-func (o *objects) drop(t *transaction.KVTxn, key string, x stored) error {
-	for _, piece := range x.body(o.c.space) {
+func (o *objectProvider) deleteObject(t *transaction.KVTxn, key string, x objectRecord) error {
+	for _, piece := range x.bodyKeys(o.c.space) {
 		if err := t.Delete(piece); err != nil {
 			return err
 		}
@@ -201,12 +198,12 @@ func (o *objects) drop(t *transaction.KVTxn, key string, x stored) error {
 }
 
 // Delete implements provider.API.
-func (o *objects) Delete(ctx context.Context, keys []string) error {
-	return o.within(ctx, func(t *transaction.KVTxn) error {
+func (o *objectProvider) Delete(ctx context.Context, keys []string) error {
+	return o.runTxn(ctx, func(t *transaction.KVTxn) error {
 		for _, key := range keys {
-			x, err := o.find(ctx, t, key)
+			x, err := o.loadRecord(ctx, t, key)
 			if err == nil {
-				err = o.drop(t, key, x)
+				err = o.deleteObject(t, key, x)
 			}
 			if err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 				return err
@@ -217,8 +214,8 @@ func (o *objects) Delete(ctx context.Context, keys []string) error {
 }
 
 // List implements provider.API.
-func (o *objects) List(ctx context.Context, prefix, after, token string) (page provider.Page, err error) {
-	err = o.within(ctx, func(t *transaction.KVTxn) error {
+func (o *objectProvider) List(ctx context.Context, prefix, after, token string) (page provider.Page, err error) {
+	err = o.runTxn(ctx, func(t *transaction.KVTxn) error {
 		page = provider.Page{}
 		from := max(prefix, after, token)
 		it, err := t.Iter(o.key(from), o.c.space.table(tabObject+1))
@@ -238,14 +235,13 @@ func (o *objects) List(ctx context.Context, prefix, after, token string) (page p
 	return page, err
 }
 
-// Begin implements provider.API. Objects are small here, so their parts are held until
-// there is all.
-func (o *objects) Begin(_ context.Context, key string, p provider.PutOptions) (provider.Upload, error) {
+// Begin implements provider.API. Objects are small, so parts are buffered in memory until Complete.
+func (o *objectProvider) Begin(_ context.Context, key string, p provider.PutOptions) (provider.Upload, error) {
 	return &upload{o: o, key: key, p: p, parts: map[int][]byte{}}, nil
 }
 
 type upload struct {
-	o   *objects
+	o   *objectProvider
 	key string
 	p   provider.PutOptions
 
@@ -266,15 +262,15 @@ func (u *upload) Part(_ context.Context, n int, body *io.SectionReader) error {
 func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	var whole []byte
+	var body []byte
 	for i := range n {
-		whole = append(whole, u.parts[i]...)
+		body = append(body, u.parts[i]...)
 	}
-	return u.o.Put(ctx, u.key, io.NewSectionReader(bytes.NewReader(whole), 0, int64(len(whole))), u.p)
+	return u.o.Put(ctx, u.key, io.NewSectionReader(bytes.NewReader(body), 0, int64(len(body))), u.p)
 }
 
 // Abort implements provider.Upload.
 func (u *upload) Abort(context.Context) error { return nil }
 
 // Close implements provider.API.
-func (o *objects) Close() error { return nil }
+func (o *objectProvider) Close() error { return nil }

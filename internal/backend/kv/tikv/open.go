@@ -20,13 +20,12 @@ type Engine struct {
 
 var _ kv.Engine = (*Engine)(nil)
 
-// Open takes over the store in the cluster, or begins one, and opens an engine on it. A
-// writer that has it now is refused from its next write on.
+// Open takes over the store in the cluster, or creates it. Any previous writer is fenced from its next write on.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
 	s := &store{
-		o: o, space: o.Client.space, seed: maphash.MakeSeed(), cache: newCache(o.CacheBytes),
-		pins: pins{count: map[uint64]int{}}, long: map[string]longRef{}, layers: []*layer{{}},
+		o: o, space: o.Client.space, seed: maphash.MakeSeed(), cache: newReadCache(o.CacheBytes),
+		pins: timestampPins{count: map[uint64]int{}}, long: map[string]longRef{}, layers: []*layer{{}},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	inner, err := s.start(ctx)
@@ -35,32 +34,31 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		return nil, err
 	}
 	if o.FenceCheck > 0 {
-		s.background.Go(s.watch)
+		s.background.Go(s.runFenceChecks)
 	}
 	return &Engine{Engine: inner, s: s}, nil
 }
 
-// startPatience is how many attempts a start makes of what fails; who starts is better
-// told.
-const startPatience = 3
+// openAttempts limits the attempts of a takeover, so that the operator gets an error.
+const openAttempts = 3
 
 func (s *store) start(ctx context.Context) (kv.Engine, error) {
-	// 1. From here on an earlier writer commits nothing more.
-	policy := s.o.waits()
-	policy.Attempts = startPatience
-	var at uint64
+	// 1. Fence the previous writer.
+	policy := s.o.retryPolicy()
+	policy.Attempts = openAttempts
+	var ts uint64
 	rand.Read(s.head.writer[:])
 	err := policy.Do(ctx, fsapi.Transient, func(int) (err error) {
-		at, err = s.takeOver(ctx)
+		ts, err = s.takeOver(ctx)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	s.cache.renew(at)
-	s.view.Store(&view{at: at, above: []*changes{nil}})
-	// 2. What a writer must know of what is there.
-	if err := s.findLong(); err != nil {
+	s.cache.advanceTo(ts)
+	s.view.Store(&view{ts: ts, overlays: []*changeMap{nil}})
+	// 2. Load the index of long values, whose pieces an overwrite must delete.
+	if err := s.loadLongRefs(); err != nil {
 		return nil, err
 	}
 	return kv.NewEngine(s, kv.Config{
@@ -68,9 +66,8 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 	})
 }
 
-// state decodes what was found of a store's head and position; neither is there in
-// an empty one.
-func (s space) state(found map[string]client.ValueEntry) (h head, p kv.Position, err error) {
+// decodeState decodes the head and the position. Both are zero for an empty store.
+func (s keyspace) decodeState(found map[string]client.ValueEntry) (h head, p kv.Position, err error) {
 	if b := found[string(s.table(tabHead))].Value; len(b) > 0 {
 		if h, err = decodeHead(b); err != nil {
 			return h, p, err
@@ -82,19 +79,18 @@ func (s space) state(found map[string]client.ValueEntry) (h head, p kv.Position,
 	return h, p, err
 }
 
-// takeOver makes this writer the one who may write, and returns the timestamp from which
-// on he is. It is called again where it failed, and finds out then whether it did.
+// takeOver makes this process the writer (T1), and returns a timestamp at which it is. It is idempotent, so it can be
+// retried after an unknown outcome.
 func (s *store) takeOver(ctx context.Context) (uint64, error) {
 	for {
-		at, err := s.tryTakeOver(ctx)
+		ts, err := s.tryTakeOver(ctx)
 		if err == nil {
-			return at, nil
+			return ts, nil
 		}
-		if !conflict(err) {
-			return 0, s.failed(err, "take the store over")
+		if !isConflict(err) {
+			return 0, s.wrapError(err, "take the store over")
 		}
-		// The writer before committed something at the same moment, or another
-		// took over, too.
+		// Conflict with the previous writer's commit or with another takeover: retry.
 	}
 }
 
@@ -103,11 +99,11 @@ func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	found, err := s.read(ctx, t, s.needed(nil))
+	found, err := s.batchGet(ctx, t, s.keysToRead(nil))
 	if err != nil {
 		return 0, err
 	}
-	h, p, err := s.space.state(found)
+	h, p, err := s.space.decodeState(found)
 	if err != nil {
 		return 0, err
 	}
@@ -120,27 +116,26 @@ func (s *store) tryTakeOver(ctx context.Context) (uint64, error) {
 	if err := t.Set(s.space.table(tabHead), next.encode()); err != nil {
 		return 0, err
 	}
-	// The position stays as it is. That it is written makes a transaction fail that
-	// another writer has under way.
+	// Rewrite the position unchanged, so that the previous writer's in-flight transaction conflicts.
 	position := s.space.key(tabKey, kv.StateKey())
 	value := found[string(position)].Value
 	if len(value) == 0 {
-		value = kv.AppendPosition([]byte{formWhole}, p)
+		value = kv.AppendPosition([]byte{tagInline}, p)
 	}
 	if err := t.Set(position, value); err != nil {
 		return 0, err
 	}
-	at, err := finish(ctx, t)
+	ts, err := commitTxn(ctx, t)
 	if err == nil {
 		s.head = next
 	}
-	return at, err
+	return ts, err
 }
 
-// findLong reads which values are in pieces: few, as most are far smaller.
-func (s *store) findLong() error {
+// loadLongRefs loads the index of values that are stored in pieces. There are few.
+func (s *store) loadLongRefs() error {
 	from := s.space.table(tabLong)
-	it, err := s.o.Client.kv.GetSnapshot(s.view.Load().at).Iter(from, s.space.table(tabLong+1))
+	it, err := s.o.Client.kv.GetSnapshot(s.view.Load().ts).Iter(from, s.space.table(tabLong+1))
 	for ; err == nil && it.Valid(); err = it.Next() {
 		ref, err := decodeLongRef(it.Value())
 		if err != nil {
@@ -149,7 +144,7 @@ func (s *store) findLong() error {
 		s.long[string(bytes.TrimPrefix(it.Key(), from))] = ref
 	}
 	if err != nil {
-		return s.failed(err, "scan")
+		return s.wrapError(err, "scan")
 	}
 	return nil
 }

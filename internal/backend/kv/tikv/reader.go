@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// reader is a pinned view.
+// reader implements kv.StoreReader on one view. It pins the view's timestamp against garbage collection until Close.
 type reader struct {
 	s *store
 	v *view
@@ -21,34 +21,34 @@ var _ kv.StoreReader = (*reader)(nil)
 
 // NewReader implements kv.Store.
 func (s *store) NewReader() (kv.StoreReader, error) {
-	return &reader{s: s, v: s.pins.take(s.view.Load)}, nil
+	return &reader{s: s, v: s.pins.acquire(s.view.Load)}, nil
 }
 
 // Close implements kv.StoreReader.
 func (r *reader) Close() error {
-	r.s.pins.release(r.v.at)
+	r.s.pins.release(r.v.ts)
 	return nil
 }
 
-// snapshot is one of TiKV, for one call: it would remember all that was got from it.
-func (r *reader) snapshot() *txnsnapshot.KVSnapshot { return r.s.o.Client.kv.GetSnapshot(r.v.at) }
+// snapshot returns a TiKV snapshot for a single call. A long-lived one would cache every value that it reads.
+func (r *reader) snapshot() *txnsnapshot.KVSnapshot { return r.s.o.Client.kv.GetSnapshot(r.v.ts) }
 
 // Get implements kv.StoreReader.
 func (r *reader) Get(key []byte) ([]byte, bool, error) {
-	c := r.v.look(key)
+	c := r.v.netChange(key)
 	if c.kind != kv.OpAdd {
-		v, ok := c.over(nil, false)
+		v, ok := c.applyTo(nil, false)
 		return v, ok, nil
 	}
-	v, ok, known := r.s.cache.get(key, r.v.at)
-	if !known {
+	v, ok, hit := r.s.cache.get(key, r.v.ts)
+	if !hit {
 		var err error
 		if v, ok, err = r.fetch(key); err != nil {
 			return nil, false, err
 		}
-		r.s.cache.read(key, v, ok, r.v.at)
+		r.s.cache.addRead(key, v, ok, r.v.ts)
 	}
-	v, ok = c.over(v, ok)
+	v, ok = c.applyTo(v, ok)
 	return v, ok, nil
 }
 
@@ -57,23 +57,23 @@ func (r *reader) fetch(key []byte) ([]byte, bool, error) {
 	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.o.ReadTimeout)
 	defer cancel()
 	e, err := r.snapshot().Get(ctx, r.s.space.key(tabKey, key))
-	if notFound(err) {
+	if isNotFound(err) {
 		return nil, false, nil
 	}
 	if err != nil {
-		return nil, false, r.s.failed(err, "read")
+		return nil, false, r.s.wrapError(err, "read")
 	}
-	v, err := r.decode(e.Value)
+	v, err := r.loadValue(e.Value)
 	return v, err == nil, err
 }
 
-// decode is the value that TiKV keeps as b, which may be in pieces.
-func (r *reader) decode(b []byte) ([]byte, error) {
+// loadValue decodes the tagged value b, and fetches its pieces if it is long.
+func (r *reader) loadValue(b []byte) ([]byte, error) {
 	switch {
-	case len(b) > 0 && b[0] == formWhole:
+	case len(b) > 0 && b[0] == tagInline:
 		return b[1:], nil
-	case len(b) == 0 || b[0] != formLong:
-		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: a value in TiKV has an unknown form")
+	case len(b) == 0 || b[0] != tagLong:
+		return nil, fsapi.Errorf(fsapi.Corrupt, "kv: a value in TiKV has an unknown format")
 	}
 	ref, err := decodeLongRef(b[1:])
 	if err != nil {
@@ -81,10 +81,10 @@ func (r *reader) decode(b []byte) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.s.ctx, r.s.o.ReadTimeout)
 	defer cancel()
-	keys := r.s.space.pieces(ref)
+	keys := r.s.space.pieceKeys(ref)
 	found, err := r.snapshot().BatchGet(ctx, keys)
 	if err != nil {
-		return nil, r.s.failed(err, "read")
+		return nil, r.s.wrapError(err, "read")
 	}
 	value := make([]byte, 0, ref.size)
 	for _, k := range keys {
@@ -96,21 +96,21 @@ func (r *reader) decode(b []byte) ([]byte, error) {
 	return value, nil
 }
 
-// Scan implements kv.StoreReader: it merges the layers with what TiKV has.
+// Scan implements kv.StoreReader. It merges the uncommitted layers with a scan of TiKV.
 func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) error {
 	if bytes.Compare(from, to) >= 0 {
 		return nil
 	}
-	below, err := r.walk(from, to)
+	stored, err := r.newCursor(from, to)
 	if err != nil {
 		return err
 	}
-	next := make([]*changes, len(r.v.above))
-	for i, m := range r.v.above {
+	next := make([]*changeMap, len(r.v.overlays))
+	for i, m := range r.v.overlays {
 		next[i] = m.Ceil(from)
 	}
 	for {
-		key := below.key
+		key := stored.key
 		for _, n := range next {
 			if n != nil && bytes.Compare(n.Key, to) < 0 && (key == nil || bytes.Compare(n.Key, key) < 0) {
 				key = n.Key
@@ -119,27 +119,27 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 		if key == nil {
 			return nil
 		}
-		here, written := bytes.Equal(key, below.key), false
+		inTiKV, written := bytes.Equal(key, stored.key), false
 		for _, n := range next {
 			written = written || n != nil && bytes.Equal(n.Key, key)
 		}
-		c := change{kind: kv.OpAdd}
+		c := keyChange{kind: kv.OpAdd}
 		if written {
-			c = r.v.look(key)
+			c = r.v.netChange(key)
 		}
 		var value []byte
-		if here && c.kind == kv.OpAdd {
-			if value, err = r.decode(below.value); err != nil {
+		if inTiKV && c.kind == kv.OpAdd {
+			if value, err = r.loadValue(stored.value); err != nil {
 				return err
 			}
 		}
-		if value, ok := c.over(value, here); ok {
+		if value, ok := c.applyTo(value, inTiKV); ok {
 			if more, err := fn(key, value); !more || err != nil {
 				return err
 			}
 		}
-		if here {
-			if err := below.next(); err != nil {
+		if inTiKV {
+			if err := stored.next(); err != nil {
 				return err
 			}
 		}
@@ -147,43 +147,43 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 			after := append(bytes.Clone(key), 0)
 			for i, n := range next {
 				if n != nil && bytes.Equal(n.Key, key) {
-					next[i] = r.v.above[i].Ceil(after)
+					next[i] = r.v.overlays[i].Ceil(after)
 				}
 			}
 		}
 	}
 }
 
-// pins are the timestamps that readers use.
-type pins struct {
+// timestampPins tracks the timestamps of open readers.
+type timestampPins struct {
 	mu    sync.Mutex
 	count map[uint64]int // readers of each; guarded by mu
 }
 
-// take pins the view that newest returns.
-func (p *pins) take(newest func() *view) *view {
+// acquire pins the view that newest returns.
+func (p *timestampPins) acquire(newest func() *view) *view {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	v := newest()
-	p.count[v.at]++
+	p.count[v.ts]++
 	return v
 }
 
-func (p *pins) release(at uint64) {
+func (p *timestampPins) release(ts uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.count[at]--; p.count[at] == 0 {
-		delete(p.count, at)
+	if p.count[ts]--; p.count[ts] == 0 {
+		delete(p.count, ts)
 	}
 }
 
-// oldest is the oldest timestamp that is in use or may come to be.
-func (p *pins) oldest(newest func() *view) uint64 {
+// oldest returns the oldest timestamp that an open or future reader can use.
+func (p *timestampPins) oldest(newest func() *view) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at := newest().at
+	ts := newest().ts
 	for used := range p.count {
-		at = min(at, used)
+		ts = min(ts, used)
 	}
-	return at
+	return ts
 }

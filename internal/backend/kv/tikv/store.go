@@ -13,30 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// store is kv.Store over a cluster.
+// store implements kv.Store. Apply adds a batch to the newest in-memory layer, and Sync commits the layers to TiKV,
+// oldest first. A layer leaves the view only after it is committed.
 type store struct {
 	o     Options
-	space space
+	space keyspace
 	seed  maphash.Seed
 	head  head // this writer's; constant once it is open
-	cache *cache
-	pins  pins
+	cache *readCache
+	pins  timestampPins
 
 	ctx        context.Context // ends with the store
 	cancel     context.CancelFunc
 	background sync.WaitGroup
 
-	committing sync.Mutex         // one transaction at a time
-	committed  kv.Position        // what TiKV has; guarded by committing
-	long       map[string]longRef // keys whose values are in pieces; guarded by committing
+	commitMu  sync.Mutex         // one transaction at a time
+	committed kv.Position        // the last batch in TiKV; guarded by commitMu
+	long      map[string]longRef // keys whose values are stored in pieces; guarded by commitMu
 
 	mu     sync.Mutex
 	view   atomic.Pointer[view] // changed with mu held
-	layers []*layer             // newest first, as in the view: the first takes the next batch, the others are full and not empty; guarded by mu
+	layers []*layer             // newest first, like view.overlays; all but the first are closed and not empty; guarded by mu
 
-	pending atomic.Int64          // bytes of operations that TiKV does not have
-	away    atomic.Pointer[error] // why the last attempt to commit failed; nil: it did not
-	lost    atomic.Pointer[error] // why nothing is written any more; nil: all is well
+	pending   atomic.Int64          // bytes of uncommitted operations
+	outageErr atomic.Pointer[error] // of the last commit attempt, or nil
+	fenceErr  atomic.Pointer[error] // set permanently after a takeover
 }
 
 var (
@@ -44,9 +45,9 @@ var (
 	_ kv.Recoverer = (*store)(nil)
 )
 
-// fenced is why this writer writes no more, or nil.
+// fenced returns fsapi.Fenced once a takeover has been detected.
 func (s *store) fenced() error {
-	if p := s.lost.Load(); p != nil {
+	if p := s.fenceErr.Load(); p != nil {
 		return *p
 	}
 	return nil
@@ -63,13 +64,13 @@ func (s *store) Apply(c kv.Commit) error {
 		s.closeLayer()
 	}
 	v := s.view.Load()
-	m, err := apply(v.above[0], &c, s.seed)
+	m, err := applyBatch(v.overlays[0], &c, s.seed)
 	if err != nil {
 		return err
 	}
-	above := slices.Clone(v.above)
-	above[0] = m
-	s.view.Store(&view{at: v.at, above: above})
+	overlays := slices.Clone(v.overlays)
+	overlays[0] = m
+	s.view.Store(&view{ts: v.ts, overlays: overlays})
 	l := s.layers[0]
 	l.last, l.bytes = c.Seq, l.bytes+int64(len(c.Ops))
 	s.pending.Add(int64(len(c.Ops)))
@@ -83,10 +84,10 @@ func (s *store) closeLayer() {
 	}
 	v := s.view.Load()
 	s.layers = slices.Insert(s.layers, 0, &layer{})
-	s.view.Store(&view{at: v.at, above: slices.Insert(slices.Clone(v.above), 0, (*changes)(nil))})
+	s.view.Store(&view{ts: v.ts, overlays: slices.Insert(slices.Clone(v.overlays), 0, (*changeMap)(nil))})
 }
 
-// Admit implements kv.Store: the engine itself bounds what is not durable.
+// Admit implements kv.Store. The engine itself limits the unsynced batches.
 func (s *store) Admit(context.Context) error { return s.fenced() }
 
 // Sync implements kv.Store.
@@ -94,23 +95,23 @@ func (s *store) Sync() error {
 	began := s.o.Clock.Now()
 	for attempt := 0; ; attempt++ {
 		err := s.commitAll()
-		if err == nil || fsapi.KindOf(err) == fsapi.Fenced || s.ctx.Err() != nil || s.o.Clock.Now().Sub(began) >= s.o.Patience {
+		if err == nil || fsapi.KindOf(err) == fsapi.Fenced || s.ctx.Err() != nil || s.o.Clock.Now().Sub(began) >= s.o.SyncTimeout {
 			return err
 		}
 		if attempt == 0 {
-			s.o.Log.Warn("TiKV does not take metadata; retrying", "store", s.o.Client.url, "err", err)
+			s.o.Log.Warn("cannot write metadata to TiKV; retrying", "store", s.o.Client.url, "err", err)
 		}
-		_ = clock.Sleep(s.ctx, s.o.Clock, s.o.waits().Wait(attempt))
+		_ = clock.Sleep(s.ctx, s.o.Clock, s.o.retryPolicy().Wait(attempt))
 	}
 }
 
-// Recover implements kv.Recoverer. What TiKV does not have is in the layers still.
+// Recover implements kv.Recoverer. The layers still contain every uncommitted batch.
 func (s *store) Recover(func(kv.Seq) iter.Seq2[kv.Commit, error]) error { return s.commitAll() }
 
 // commitAll commits every batch that was applied before the call.
 func (s *store) commitAll() error {
-	s.committing.Lock()
-	defer s.committing.Unlock()
+	s.commitMu.Lock()
+	defer s.commitMu.Unlock()
 	if err := s.fenced(); err != nil {
 		return err
 	}
@@ -120,37 +121,37 @@ func (s *store) commitAll() error {
 	s.mu.Unlock()
 	for range n {
 		if err := s.commitOldest(); err != nil {
-			s.away.Store(&err)
-			return s.took(err)
+			s.outageErr.Store(&err)
+			return s.recordIfFenced(err)
 		}
 	}
-	s.away.Store(nil)
+	s.outageErr.Store(nil)
 	return nil
 }
 
-// commitOldest commits the oldest layer and takes it off the view. REQUIRES committing.
+// commitOldest commits the oldest layer and removes it from the view. REQUIRES commitMu.
 func (s *store) commitOldest() error {
 	s.mu.Lock()
 	last := len(s.layers) - 1
-	l, m := s.layers[last], s.view.Load().above[last]
+	l, m := s.layers[last], s.view.Load().overlays[last]
 	s.mu.Unlock()
-	at, err := s.commit(l, m)
+	ts, err := s.commitLayer(l, m)
 	if err != nil {
 		return err
 	}
-	s.cache.commit(m, at)
+	s.cache.applyCommit(m, ts)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.layers = s.layers[:last]
-	s.view.Store(&view{at: at, above: slices.Clip(s.view.Load().above[:last])})
+	s.view.Store(&view{ts: ts, overlays: slices.Clip(s.view.Load().overlays[:last])})
 	s.pending.Add(-l.bytes)
 	return nil
 }
 
-// took remembers an error that is for good.
-func (s *store) took(err error) error {
+// recordIfFenced returns err, and makes it permanent if it is fsapi.Fenced.
+func (s *store) recordIfFenced(err error) error {
 	if fsapi.KindOf(err) == fsapi.Fenced {
-		s.lost.CompareAndSwap(nil, &err)
+		s.fenceErr.CompareAndSwap(nil, &err)
 	}
 	return err
 }

@@ -120,9 +120,9 @@ func TestConformance(t *testing.T) {
 		Faulty: func(t *testing.T) (kv.Engine, func(fsapi.Kind)) {
 			o := small(t)
 			var kind atomic.Int64
-			o.Patience = -1
+			o.SyncTimeout = -1
 			o.Clock = quick{clock.Real}
-			o.refuse = func() error {
+			o.beforeCommit = func() error {
 				if k := fsapi.Kind(kind.Load()); k != fsapi.Other {
 					return fsapi.Errorf(k, "the cluster fails")
 				}

@@ -11,16 +11,16 @@ import (
 // Scheme begins the URLs of this engine.
 const Scheme = "tikv://"
 
-// Address is what a URL names.
+// Address is a parsed tikv:// URL.
 type Address struct {
 	PD   []string // HOST:PORT of the cluster's placement drivers
-	Name string   // of the store, which keeps it from others in the cluster
+	Name string   // the store's key prefix, which separates it from others in the cluster
 }
 
 // maxName bounds a name in bytes: it is in every key.
 const maxName = 64
 
-// ParseURL reads "tikv://HOST:PORT,HOST:PORT/NAME". A port may be left out: 2379.
+// ParseURL parses "tikv://HOST:PORT,HOST:PORT/NAME". The default port is 2379.
 func ParseURL(raw string) (a Address, err error) {
 	const want = "want tikv://HOST:PORT,HOST:PORT/NAME, with the addresses of PD and a name for this store"
 	rest, ok := strings.CutPrefix(raw, Scheme)
@@ -29,13 +29,13 @@ func ParseURL(raw string) (a Address, err error) {
 	}
 	hosts, name, _ := strings.Cut(rest, "/")
 	if name = strings.TrimSuffix(name, "/"); name == "" {
-		return a, fsapi.Errorf(fsapi.Invalid, "%q has no name behind the addresses: %s", raw, want)
+		return a, fsapi.Errorf(fsapi.Invalid, "%q has no name after the addresses: %s", raw, want)
 	}
-	if len(name) > maxName || strings.ContainsFunc(name, odd) {
-		return a, fsapi.Errorf(fsapi.Invalid, "the name %q is over %d bytes or has other signs than letters, digits and ._-/", name, maxName)
+	if len(name) > maxName || strings.ContainsFunc(name, invalidInName) {
+		return a, fsapi.Errorf(fsapi.Invalid, "the name %q is over %d bytes or has characters other than letters, digits and ._-/", name, maxName)
 	}
 	for text := range strings.SplitSeq(hosts, ",") {
-		at, err := address(text)
+		at, err := parseHostPort(text)
 		if err != nil {
 			return a, fsapi.Errorf(fsapi.Invalid, "%q in %q is not an address: %s", text, raw, want)
 		}
@@ -45,14 +45,13 @@ func ParseURL(raw string) (a Address, err error) {
 	return a, nil
 }
 
-// odd reports whether a sign may not be in a name.
-func odd(r rune) bool {
+func invalidInName(r rune) bool {
 	letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 	return !letter && !strings.ContainsRune("._-/", r)
 }
 
-// address completes HOST[:PORT].
-func address(text string) (string, error) {
+// parseHostPort validates HOST[:PORT] and adds the default port.
+func parseHostPort(text string) (string, error) {
 	host, port, err := net.SplitHostPort(text)
 	if err != nil { // there may be no port
 		if host, port, err = net.SplitHostPort(text + ":2379"); err != nil {
@@ -66,5 +65,5 @@ func address(text string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// String is the URL again.
+// String formats a as a URL.
 func (a Address) String() string { return Scheme + strings.Join(a.PD, ",") + "/" + a.Name }

@@ -4,25 +4,24 @@ import (
 	"github.com/tikv/client-go/v2/txnkv/txnsnapshot"
 )
 
-// Pages of a scan: the first is small, as many look for one key only; the others hold
-// about so many bytes.
+// Scan page sizes. The first page is small, because many scans need only one key. Later pages grow towards pageBytes.
 const (
-	firstPage = 32
-	lastPage  = 4096
-	pageBytes = 1 << 20
+	firstPageKeys = 32
+	maxPageKeys   = 4096
+	pageBytes     = 1 << 20
 )
 
-// walk is the keys of a range in TiKV, a page for each request.
-type walk struct {
-	key, value []byte // where it stands; a nil key: at the end
+// scanCursor iterates over a key range in TiKV with one request per page. All pages are read at the same timestamp.
+type scanCursor struct {
+	key, value []byte // the current entry; key is nil at the end
 
-	r      *reader
-	it     iterator
-	strip  int    // bytes of a key that are not of kv
-	to     []byte // as in TiKV
-	page   int    // keys in a request
-	left   int    // of those, not seen yet
-	filled int    // bytes seen in this page
+	r         *reader
+	it        iterator
+	prefixLen int    // bytes to strip from a TiKV key
+	to        []byte // upper bound, as a TiKV key
+	pageKeys  int    // keys per request
+	left      int    // keys remaining in this page
+	filled    int    // bytes seen in this page
 }
 
 type iterator interface {
@@ -35,45 +34,45 @@ type iterator interface {
 
 var _ iterator = (*txnsnapshot.Scanner)(nil)
 
-func (r *reader) walk(from, to []byte) (*walk, error) {
-	w := &walk{r: r, strip: len(r.s.space.prefix) + 1, to: r.s.space.key(tabKey, to), page: firstPage}
-	return w, w.open(r.s.space.key(tabKey, from))
+func (r *reader) newCursor(from, to []byte) (*scanCursor, error) {
+	w := &scanCursor{r: r, prefixLen: len(r.s.space.prefix) + 1, to: r.s.space.key(tabKey, to), pageKeys: firstPageKeys}
+	return w, w.fetchPage(r.s.space.key(tabKey, from))
 }
 
-// open asks for the page that begins at a key.
-func (w *walk) open(from []byte) error {
+// fetchPage requests the page that starts at from.
+func (w *scanCursor) fetchPage(from []byte) error {
 	snap := w.r.snapshot()
-	snap.SetScanBatchSize(w.page)
+	snap.SetScanBatchSize(w.pageKeys)
 	it, err := snap.Iter(from, w.to)
 	if err != nil {
-		return w.r.s.failed(err, "scan")
+		return w.r.s.wrapError(err, "scan")
 	}
-	w.it, w.left, w.filled = it, w.page, 0
-	w.look()
+	w.it, w.left, w.filled = it, w.pageKeys, 0
+	w.loadEntry()
 	return nil
 }
 
-// look takes over where the iterator stands.
-func (w *walk) look() {
+// loadEntry sets key and value from the iterator.
+func (w *scanCursor) loadEntry() {
 	if !w.it.Valid() {
 		w.key, w.value = nil, nil
 		return
 	}
-	w.key, w.value = w.it.Key()[w.strip:], w.it.Value()
+	w.key, w.value = w.it.Key()[w.prefixLen:], w.it.Value()
 	w.filled += len(w.key) + len(w.value)
 }
 
-// next moves to the next key. At the end of a page it asks for one of a better size.
-func (w *walk) next() error {
+// next advances the cursor. At the end of a page, it adapts the page size to the entries seen.
+func (w *scanCursor) next() error {
 	if w.left--; w.left > 0 {
 		if err := w.it.Next(); err != nil {
-			return w.r.s.failed(err, "scan")
+			return w.r.s.wrapError(err, "scan")
 		}
-		w.look()
+		w.loadEntry()
 		return nil
 	}
-	w.page = min(8*w.page, max(2, w.page*pageBytes/max(w.filled, 1)), lastPage)
+	w.pageKeys = min(8*w.pageKeys, max(2, w.pageKeys*pageBytes/max(w.filled, 1)), maxPageKeys)
 	after := append(w.r.s.space.key(tabKey, w.key), 0)
 	w.it.Close()
-	return w.open(after)
+	return w.fetchPage(after)
 }

@@ -1,6 +1,5 @@
-// Package treap is an immutable ordered map: a change makes another map, which
-// shares with the old one what did not change. So readers need no lock, and a map
-// that somebody holds stays as it is.
+// Package treap is a persistent ordered map. Each update returns a new map that shares its unchanged nodes with the old
+// one, so every version is a snapshot and readers need no lock.
 //
 // It owns: the tree. It must not know what is in it. It starts no goroutine.
 package treap
@@ -18,12 +17,12 @@ type Node[V any] struct {
 	left, right *Node[V]
 }
 
-// New is a map of one key. rank is a hash of the key: the same for equal keys.
+// New returns a map with one entry. rank must be a hash of key.
 func New[V any](key []byte, value V, rank uint64) *Node[V] {
 	return &Node[V]{Key: key, Value: value, rank: rank}
 }
 
-// Get is the value of a key.
+// Get returns the value of key.
 func (n *Node[V]) Get(key []byte) (value V, ok bool) {
 	for n != nil {
 		switch c := bytes.Compare(key, n.Key); {
@@ -38,8 +37,7 @@ func (n *Node[V]) Get(key []byte) (value V, ok bool) {
 	return value, false
 }
 
-// Ceil is where the smallest key is that is not below one: the root of a part of
-// the map, of which only Key and Value are of use. Nil: there is none.
+// Ceil returns the node with the smallest key that is not below key, or nil. Use only its Key and Value.
 func (n *Node[V]) Ceil(key []byte) (found *Node[V]) {
 	for n != nil {
 		switch c := bytes.Compare(key, n.Key); {
@@ -54,8 +52,7 @@ func (n *Node[V]) Ceil(key []byte) (found *Node[V]) {
 	return found
 }
 
-// With is n with the key of leaf, which New made, set to its value. leaf is taken
-// over.
+// With returns a map in which leaf's key has leaf's value. leaf must come from New, and must not be used afterwards.
 func (n *Node[V]) With(leaf *Node[V]) *Node[V] {
 	if n == nil {
 		return leaf
@@ -77,7 +74,7 @@ func (n *Node[V]) With(leaf *Node[V]) *Node[V] {
 	return &m
 }
 
-// split is the keys below and above a key that is not in n.
+// split partitions n around key, which must not be in n.
 func (n *Node[V]) split(key []byte) (below, above *Node[V]) {
 	if n == nil {
 		return nil, nil
@@ -91,7 +88,7 @@ func (n *Node[V]) split(key []byte) (below, above *Node[V]) {
 	return below, &m
 }
 
-// Without is n less a key.
+// Without returns a map that lacks key.
 func (n *Node[V]) Without(key []byte) *Node[V] {
 	if n == nil {
 		return nil
@@ -111,7 +108,7 @@ func (n *Node[V]) Without(key []byte) *Node[V] {
 	return &m
 }
 
-// join is the union of two maps, all keys of the first below the second's.
+// join merges two maps. Every key of a must be below every key of b.
 func join[V any](a, b *Node[V]) *Node[V] {
 	switch {
 	case a == nil:
@@ -129,8 +126,7 @@ func join[V any](a, b *Node[V]) *Node[V] {
 	}
 }
 
-// Scan shows the keys in [from, to) in order until fn says no more. A nil to is
-// the end.
+// Scan calls fn for the keys in [from, to), in order, until fn returns false or an error. A nil to means no upper bound.
 func (n *Node[V]) Scan(from, to []byte, fn func(key []byte, value V) (bool, error)) (more bool, err error) {
 	if n == nil {
 		return true, nil

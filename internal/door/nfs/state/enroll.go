@@ -14,7 +14,7 @@ import (
 // enrollment is a client in one volume.
 type enrollment struct {
 	change sync.Mutex
-	holder vfs.Holder // nil: it is not enrolled; guarded by change, and unchanged while there are guards
+	holder vfs.NFSClient // nil: it is not enrolled; guarded by change, and unchanged while there are guards
 
 	// Client.mu guards these.
 	enrolled bool
@@ -25,9 +25,9 @@ type enrollment struct {
 func (c *Client) describe(volume fsapi.VolumeID) vfs.Enrollment {
 	return vfs.Enrollment{
 		Client: c.key, Host: c.t.o.Host, Boot: c.boot, Former: c.former, Name: c.name, Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
-		Wanted: func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
-		Evict:  func() { <-c.t.end(c, abandon) },
-		Stop:   func() { c.t.end(c, abandon) },
+		OnConflict: func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
+		Evict:      func() { <-c.t.end(c, abandon) },
+		Stop:       func() { c.t.end(c, abandon) },
 	}
 }
 

@@ -108,7 +108,7 @@ func (c *Client) due(now time.Time) bool {
 	return false
 }
 
-// want is vfs.Enrollment.Wanted.
+// want is vfs.Enrollment.OnConflict.
 func (c *Client) want(n fsal.Inode) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,8 +27,8 @@ var _ session.StagingBuffers = (*Node)(nil)
 // NewNode is a machine that keeps nothing yet.
 func NewNode() *Node { return &Node{StagingBuffer: relay.NewStagingBuffer(64 << 20)} }
 
-// May implements session.StagingBuffers.
-func (n *Node) May(uint32) bool { return true }
+// MayStage implements session.StagingBuffers.
+func (n *Node) MayStage(uint32) bool { return true }
 
 // Read implements session.StagingBuffers.
 func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64) error {
@@ -46,9 +46,9 @@ func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64)
 // Done implements session.StagingBuffers.
 func (n *Node) Done(_ uint32, id uint64) { n.StagingBuffer.Done(id) }
 
-// Store is local.Options.StoreHeld, with the drives of s.
-func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.HeldPiece) (*fsapi.Stored, error) {
-	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.HeldPiece) (*fsapi.Stored, error) {
+// Store is local.Options.StoreStaged, with the drives of s.
+func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.Stored, error) {
+	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.StagedRange) (*fsapi.Stored, error) {
 		pieces, size := make([]blob.Piece, len(held)), int64(0)
 		for i, p := range held {
 			_, id, ok := session.StagedAt(p.Bytes)
@@ -81,8 +81,8 @@ func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID
 }
 
 // Locate is local.Options.Locate for a machine that reads by s, too.
-func Locate(s *blob.Store) func(ctx context.Context, l *vfs.Located) bool {
-	return func(ctx context.Context, l *vfs.Located) bool {
+func Locate(s *blob.Store) func(ctx context.Context, l *vfs.Layout) bool {
+	return func(ctx context.Context, l *vfs.Layout) bool {
 		for i := range l.Extents {
 			if _, err := s.Locate(ctx, l.Volume, &l.Extents[i]); err != nil {
 				return false

@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of a record; together they keep it below what a setting may have.
+// Limits of a job record. Together they keep it below the size limit of a setting.
 const (
 	maxArgs   = 16
 	maxText   = 1024     // bytes of an argument, an error or a note
@@ -24,10 +24,9 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// clip bounds a text.
-func clip(s string) string { return s[:min(len(s), maxText)] }
+func truncateText(s string) string { return s[:min(len(s), maxText)] }
 
-// encodeJob writes a job as FORMAT.md says.
+// encodeJob encodes a job as described in FORMAT.md.
 func encodeJob(j *Job) []byte {
 	b := append([]byte(magic), version, 0, 0, 0, 0)
 	b = binary.AppendUvarint(b, j.ID)
@@ -42,7 +41,7 @@ func encodeJob(j *Job) []byte {
 		b = binary.AppendVarint(b, n)
 	}
 	for _, t := range []time.Time{j.Created, j.Started, j.Updated, j.Ended} {
-		b = binary.AppendVarint(b, moment(t))
+		b = binary.AppendVarint(b, encodeTime(t))
 	}
 	b = putText(putText(b, j.Err), j.Note)
 	binary.BigEndian.PutUint32(b[len(magic)+1:], uint32(len(b)-headerSize))
@@ -53,19 +52,18 @@ func putText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// moment is milliseconds since the Unix epoch; the zero time is the smallest
-// number.
-func moment(t time.Time) int64 {
+// encodeTime returns Unix milliseconds, or math.MinInt64 for the zero time.
+func encodeTime(t time.Time) int64 {
 	if t.IsZero() {
 		return math.MinInt64
 	}
 	return t.UnixMilli()
 }
 
-// parseJob reads what encodeJob wrote: fsapi.Corrupt.
+// parseJob decodes a record. It returns fsapi.Corrupt, or fsapi.NotSupported for an unknown version.
 func parseJob(b []byte) (Job, error) {
 	var j Job
-	body, err := unwrap(b)
+	body, err := recordBody(b)
 	if err != nil {
 		return j, err
 	}
@@ -95,8 +93,8 @@ func parseJob(b []byte) (Job, error) {
 	return j, nil
 }
 
-// unwrap is what lies between the header and the checksum of a record.
-func unwrap(b []byte) ([]byte, error) {
+// recordBody verifies a record's header and checksum and returns the bytes between them.
+func recordBody(b []byte) ([]byte, error) {
 	switch {
 	case len(b) < headerSize+4 || string(b[:len(magic)]) != magic:
 		return nil, fsapi.Errorf(fsapi.Corrupt, "%d bytes are not the record of a job", len(b))
@@ -105,7 +103,7 @@ func unwrap(b []byte) ([]byte, error) {
 	}
 	body, sum := b[headerSize:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if int(binary.BigEndian.Uint32(b[len(magic)+1:])) != len(body) {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "the record of a job has %d bytes, and says otherwise", len(body))
+		return nil, fsapi.Errorf(fsapi.Corrupt, "the record of a job has %d bytes, which does not match its header", len(body))
 	}
 	if crc32.Checksum(b[:len(b)-4], castagnoli) != sum {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the record of a job does not match its checksum")
@@ -113,7 +111,7 @@ func unwrap(b []byte) ([]byte, error) {
 	return body, nil
 }
 
-// decoder reads a record's fields; bad once one was not there.
+// decoder reads the fields of a record. bad is set once a field is missing or invalid.
 type decoder struct {
 	b   []byte
 	bad bool

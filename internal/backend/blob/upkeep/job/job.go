@@ -1,15 +1,13 @@
-// Package job runs long work that is kept on record: it can be paused, resumed
-// and cancelled, shows how far it is, and goes on after a restart from where it
-// last said it was.
+// Package job runs persistent long-running jobs. A job reports progress, can be paused, resumed and cancelled, and
+// resumes from its last saved cursor after a restart.
 //
-// It owns: what a job is, its record (FORMAT.md), the order in which jobs run.
-// It must not know what any job does: kinds of work are given to New.
+// It owns the job record (FORMAT.md) and the order in which jobs run. It must not know what a job does: the kinds are
+// passed to New.
 //
-// Runner.Run has one goroutine for each job that runs, and waits for them. The
-// lock order is
+// Runner.Run starts one goroutine per running job and waits for them. The lock order is
 //
-//	entry.saving      one save of a job at a time, held while it is written
-//	  Runner.mu       everything else; nothing is done under it
+//	entry.saving   held while a job's record is written
+//	Runner.mu      everything else; never held during I/O
 package job
 
 import (
@@ -20,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// State is where a job stands. The numbers are stored: append only.
+// State is the state of a job. The numbers are stored: append only.
 type State uint8
 
 // The states. Queued, Running and Paused jobs are unfinished.
@@ -37,7 +35,7 @@ var stateText = map[State]string{
 	Queued: "queued", Running: "running", Paused: "paused", Done: "done", Failed: "failed", Cancelled: "cancelled",
 }
 
-// String is the state's name, as on the command line.
+// String returns the name used on the command line.
 func (s State) String() string {
 	if t, ok := stateText[s]; ok {
 		return t
@@ -48,30 +46,30 @@ func (s State) String() string {
 // Ended reports whether a job in this state will not run again.
 func (s State) Ended() bool { return s == Done || s == Failed || s == Cancelled }
 
-// Progress is how far a job is. A total of 0 is not known.
+// Progress counts a job's work. A total of 0 means unknown.
 type Progress struct {
 	Done, Total           int64 // items: segments, files, blobs
 	DoneBytes, TotalBytes int64
 }
 
-// Job is a job as it is.
+// Job is a snapshot of a job.
 type Job struct {
-	ID       uint64 // from 1, ever growing
+	ID       uint64 // increasing from 1
 	Kind     string
 	Args     []string
 	State    State
-	Cursor   []byte // where to go on; its kind's own
+	Cursor   []byte // resume position; its format depends on Kind
 	Progress Progress
 	Created  time.Time
-	Started  time.Time // first; zero before
+	Started  time.Time // first start; zero until then
 	Updated  time.Time
 	Ended    time.Time // zero while it is unfinished
 	Err      string    // why it failed
-	Note     string    // what it says for people
-	Rate     int64     // bytes per second lately; not kept on record
+	Note     string    // status text for users
+	Rate     int64     // recent bytes per second; not stored
 }
 
-// clone shares nothing with j.
+// clone returns a deep copy.
 func (j Job) clone() Job {
 	j.Args, j.Cursor = slices.Clone(j.Args), slices.Clone(j.Cursor)
 	return j
@@ -87,16 +85,15 @@ type Kind struct {
 	// After are kinds that go first: a job waits while one of them is queued or runs, and is interrupted
 	// for it.
 	After []string
-	// Check refuses wrong arguments and returns their one form: unfinished jobs
-	// of a kind with the same arguments are one job. nil: no arguments.
+	// Check validates and normalizes the arguments. Unfinished jobs with the same kind and arguments are merged. If
+	// Check is nil, the kind takes no arguments.
 	Check func(args []string) ([]string, error)
-	// Run does the work from t.Cursor on, telling t what was done, and returns
-	// soon after ctx ends, which is how it is paused, cancelled and interrupted.
-	// What it did since its last Step may be done again.
+	// Run does the work from t.Cursor and reports progress to t. It must return soon after ctx ends, which is how a job
+	// is paused, cancelled or preempted. Work since the last saved Step may be repeated.
 	Run func(ctx context.Context, t *Task) error
 }
 
-func (k *Kind) check(args []string) ([]string, error) {
+func (k *Kind) normalizeArgs(args []string) ([]string, error) {
 	if k.Check != nil {
 		return k.Check(args)
 	}
@@ -106,55 +103,53 @@ func (k *Kind) check(args []string) ([]string, error) {
 	return nil, nil
 }
 
-// Task is a running job, seen by its Kind's Run. For one goroutine at a time.
+// Task is the handle through which Kind.Run reports on its job. Step must not be called concurrently.
 type Task struct {
 	r *Runner
 	e *entry
-	j Job // as it was when it began
+	j Job // snapshot at the start of this run
 }
 
-// Args are the job's arguments. They must not be changed.
+// Args returns the job's arguments. The caller must not modify them.
 func (t *Task) Args() []string { return t.j.Args }
 
-// Cursor is what the last Step of this job said, before a restart or pause; nil
-// where it begins.
+// Cursor returns the position at which this run resumes, or nil on the first run.
 func (t *Task) Cursor() []byte { return t.j.Cursor }
 
-// Total says how much there is to do in all; 0 is not known.
+// Total sets the total amount of work; 0 means unknown.
 func (t *Task) Total(items, bytes int64) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	t.e.job.Progress.Total, t.e.job.Progress.TotalBytes = items, bytes
 }
 
-// Progress is how far the job is, over restarts.
+// Progress returns the progress, including that of earlier runs.
 func (t *Task) Progress() Progress {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	return t.e.job.Progress
 }
 
-// Note says something for people to see beside the job.
+// Note sets the status text shown with the job.
 func (t *Task) Note(text string) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
-	t.e.job.Note = clip(text)
+	t.e.job.Note = truncateText(text)
 }
 
-// Ahead says that items and bytes were done that the next Step counts: people see them
-// at once, and a restart may do them again.
-func (t *Task) Ahead(items, bytes int64) {
+// AddInterim shows work in the job's progress before the next Step counts it. It is not saved.
+func (t *Task) AddInterim(items, bytes int64) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
-	t.e.ahead.Done += items
-	t.e.ahead.DoneBytes += bytes
-	t.e.window.add(t.r.o.Clock.Now(), bytes)
+	t.e.interim.Done += items
+	t.e.interim.DoneBytes += bytes
+	t.e.meter.add(t.r.o.Clock.Now(), bytes)
 }
 
-// Step says that items and bytes were done since the last Step and that the job
-// may go on from cursor. It returns the error of ctx when that has ended.
+// Step adds the work done since the last Step and sets the resume position, which it saves at most every
+// Options.SaveEvery. It returns an error if ctx has ended.
 func (t *Task) Step(ctx context.Context, cursor []byte, items, bytes int64) error {
-	if t.r.step(t.e, cursor, items, bytes) {
+	if t.r.recordProgress(t.e, cursor, items, bytes) {
 		if err := t.r.save(ctx, t.e); err != nil && ctx.Err() == nil {
 			return err
 		}

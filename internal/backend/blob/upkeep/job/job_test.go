@@ -122,7 +122,7 @@ func (g *rig) open(running int) {
 				return ctx.Err()
 			}
 			n++
-			t.Ahead(1, 60)
+			t.AddInterim(1, 60)
 			g.seen <- fmt.Sprint(t.Args()[0], n)
 			if t.Args()[0] == "long" {
 				<-g.tokens

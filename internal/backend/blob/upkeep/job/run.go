@@ -12,19 +12,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// loadAgain is how long to wait where the records cannot be read.
-const loadAgain = time.Second
+// loadRetry is the delay after a failure to read the records.
+const loadRetry = time.Second
 
-// Run runs jobs until ctx ends, and waits for those that run. They go on at the
-// next start.
+// Run runs jobs until ctx ends, then waits for them to return. Interrupted jobs resume at the next start.
 func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		var again <-chan time.Time
+		var retry <-chan time.Time
 		if err := r.load(ctx); err != nil {
 			r.o.Log.Error("the records of jobs cannot be read; trying again", "err", err)
-			again = r.o.Clock.After(loadAgain)
+			retry = r.o.Clock.After(loadRetry)
 		} else {
 			r.dispatch(ctx, &wg)
 		}
@@ -32,7 +31,7 @@ func (r *Runner) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-r.kick:
-		case <-again:
+		case <-retry:
 		}
 	}
 }
@@ -42,14 +41,14 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	busy := make(map[string]bool)
-	plain := 0
+	nonUrgent := 0
 	for _, e := range r.jobs {
 		if e.job.State == Running {
 			busy[e.job.Kind] = true
 			if k := r.kinds[e.job.Kind]; !k.Urgent {
-				plain++
+				nonUrgent++
 			}
-			if r.first(e) != nil {
+			if r.blockedBy(e) != nil {
 				e.stop(errStopped)
 			}
 		}
@@ -61,26 +60,26 @@ func (r *Runner) dispatch(ctx context.Context, wg *sync.WaitGroup) {
 			continue
 		}
 		if k == nil {
-			r.become(e, Failed, fmt.Sprintf("this version has no jobs of kind %s", e.job.Kind))
+			r.setState(e, Failed, fmt.Sprintf("this version has no jobs of kind %s", e.job.Kind))
 			continue
 		}
-		if r.first(e) != nil {
+		if r.blockedBy(e) != nil {
 			continue
 		}
 		if !k.Urgent {
-			if plain >= r.o.Running {
+			if nonUrgent >= r.o.Running {
 				continue
 			}
-			plain++
+			nonUrgent++
 		}
 		busy[e.job.Kind] = true
 		r.launch(ctx, e, k, wg)
 	}
 }
 
-// first is the oldest job that a queued or running one has to wait for; nil: there is none. REQUIRES: mu
-// is held.
-func (r *Runner) first(e *entry) (first *entry) {
+// blockedBy returns the oldest queued or running job that takes precedence over e (see Kind.After), or nil. REQUIRES:
+// mu is held.
+func (r *Runner) blockedBy(e *entry) (first *entry) {
 	k := r.kinds[e.job.Kind]
 	if k == nil || len(k.After) == 0 {
 		return nil
@@ -96,9 +95,9 @@ func (r *Runner) first(e *entry) (first *entry) {
 // launch starts a job. REQUIRES: mu is held.
 func (r *Runner) launch(ctx context.Context, e *entry, k *Kind, wg *sync.WaitGroup) {
 	tctx, stop := context.WithCancelCause(ctx)
-	e.stop, e.then, e.anew = stop, 0, false
-	e.window, e.ahead = window{at: r.o.Clock.Now()}, Progress{}
-	r.become(e, Running, "")
+	e.stop, e.nextState, e.restart = stop, 0, false
+	e.meter, e.interim = rateMeter{start: r.o.Clock.Now()}, Progress{}
+	r.setState(e, Running, "")
 	t := &Task{r: r, e: e, j: e.job.clone()}
 	wg.Go(func() {
 		defer stop(nil)
@@ -106,43 +105,43 @@ func (r *Runner) launch(ctx context.Context, e *entry, k *Kind, wg *sync.WaitGro
 		if err == nil || tctx.Err() == nil {
 			err = k.Run(tctx, t)
 		}
-		r.settle(ctx, e, err, tctx.Err() != nil)
+		r.finishRun(ctx, e, err, tctx.Err() != nil)
 	})
 }
 
-// settle puts a job that has returned where it belongs.
-func (r *Runner) settle(ctx context.Context, e *entry, err error, stopped bool) {
+// finishRun sets and saves the state of a job whose Run has returned.
+func (r *Runner) finishRun(ctx context.Context, e *entry, err error, stopped bool) {
 	r.mu.Lock()
-	then, anew := e.then, e.anew
-	e.then, e.anew, e.stop = 0, false, nil
+	nextState, restart := e.nextState, e.restart
+	e.nextState, e.restart, e.stop = 0, false, nil
 	switch {
-	case anew && then == Cancelled, then == Cancelled && err != nil:
-		r.become(e, Cancelled, "")
-	case then == Paused && (anew || err != nil):
-		r.become(e, Paused, "")
-	case anew:
-		r.become(e, Queued, "")
+	case restart && nextState == Cancelled, nextState == Cancelled && err != nil:
+		r.setState(e, Cancelled, "")
+	case nextState == Paused && (restart || err != nil):
+		r.setState(e, Paused, "")
+	case restart:
+		r.setState(e, Queued, "")
 	case err == nil:
-		r.become(e, Done, "")
-	case stopped: // by Run's end, for a job that goes first, or by a pause that was taken back
-		r.become(e, Queued, "")
+		r.setState(e, Done, "")
+	case stopped: // by shutdown, by preemption, or by a pause that was undone
+		r.setState(e, Queued, "")
 	default:
-		r.become(e, Failed, err.Error())
+		r.setState(e, Failed, err.Error())
 		r.o.Log.Error("a job failed", "job", e.job.ID, "kind", e.job.Kind, "args", e.job.Args, "err", err)
 	}
 	r.mu.Unlock()
-	ctx = context.WithoutCancel(ctx) // the last word is kept even at the end
+	ctx = context.WithoutCancel(ctx) // save the final state even during shutdown
 	if err := r.save(ctx, e); err != nil {
 		r.o.Log.Error("cannot save the state of a job", "job", e.job.ID, "err", err)
 	}
-	r.prune(ctx)
+	r.pruneHistory(ctx)
 }
 
-// step notes progress and reports whether it is time to save it.
-func (r *Runner) step(e *entry, cursor []byte, items, bytes int64) bool {
+// recordProgress notes progress and reports whether it is time to save it.
+func (r *Runner) recordProgress(e *entry, cursor []byte, items, bytes int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e.anew {
+	if e.restart {
 		return false
 	}
 	now := r.o.Clock.Now()
@@ -150,16 +149,17 @@ func (r *Runner) step(e *entry, cursor []byte, items, bytes int64) bool {
 	e.job.Progress.Done += items
 	e.job.Progress.DoneBytes += bytes
 	e.job.Updated = now
-	e.window.add(now, max(bytes-e.ahead.DoneBytes, 0))
-	e.ahead = Progress{}
+	e.meter.add(now, max(bytes-e.interim.DoneBytes, 0))
+	e.interim = Progress{}
 	if age := now.Sub(e.saved); age >= 0 && age < r.o.SaveEvery {
 		return false
 	}
 	return true
 }
 
-// save waits until nobody else writes the record, which takes as long as the metadata is away, or ctx ends.
-func (e *entry) save(ctx context.Context) (end func(), err error) {
+// lockRecord serializes writes of a job's record. The wait is cancellable, because a write blocks while the metadata is
+// unavailable.
+func (e *entry) lockRecord(ctx context.Context) (unlock func(), err error) {
 	select {
 	case e.saving <- struct{}{}:
 		return func() { <-e.saving }, nil
@@ -168,20 +168,19 @@ func (e *entry) save(ctx context.Context) (end func(), err error) {
 	}
 }
 
-// save writes a job's record. Of those at the same time the last one written
-// holds what is newest.
+// save writes a job's record. It reads the state under the record lock, so the last write has the newest state.
 func (r *Runner) save(ctx context.Context, e *entry) error {
-	end, err := e.save(ctx)
+	unlock, err := e.lockRecord(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer unlock()
 	r.mu.Lock()
 	j := e.job.clone()
 	e.saved = r.o.Clock.Now()
-	there := r.jobs[j.ID] == e
+	exists := r.jobs[j.ID] == e
 	r.mu.Unlock()
-	if !there { // pruned meanwhile
+	if !exists { // pruned meanwhile
 		return nil
 	}
 	if len(j.Cursor) > maxCursor {
@@ -190,8 +189,8 @@ func (r *Runner) save(ctx context.Context, e *entry) error {
 	return r.o.Store.PutSetting(ctx, recordName(j.ID), encodeJob(&j))
 }
 
-// prune forgets the oldest of the ended jobs beyond the bound.
-func (r *Runner) prune(ctx context.Context) {
+// pruneHistory deletes the oldest ended jobs beyond Options.History.
+func (r *Runner) pruneHistory(ctx context.Context) {
 	r.mu.Lock()
 	var ended []*entry
 	for _, e := range r.jobs {
@@ -208,53 +207,53 @@ func (r *Runner) prune(ctx context.Context) {
 	}
 	r.mu.Unlock()
 	for _, e := range ended {
-		if err := r.drop(ctx, e); err != nil {
+		if err := r.deleteRecord(ctx, e); err != nil {
 			r.o.Log.Warn("the record of an old job could not be removed", "job", e.job.ID, "err", err)
 		}
 	}
 }
 
-// drop removes a record, after whoever is writing it.
-func (r *Runner) drop(ctx context.Context, e *entry) error {
-	end, err := e.save(ctx)
+// deleteRecord deletes a job's record after any write in flight.
+func (r *Runner) deleteRecord(ctx context.Context, e *entry) error {
+	unlock, err := e.lockRecord(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer unlock()
 	return r.o.Store.DeleteSetting(ctx, recordName(e.job.ID))
 }
 
-// windowLen is how long a rate is measured.
+// windowLen is the interval over which a rate is measured.
 const windowLen = 10 * time.Second
 
-// window measures bytes per second.
-type window struct {
-	at    time.Time // when it began
-	bytes int64     // since then
-	last  int64     // the rate in the one before, where had
-	had   bool
+// rateMeter measures bytes per second.
+type rateMeter struct {
+	start   time.Time // of the current window
+	bytes   int64     // since start
+	last    int64     // rate of the previous window, if hasLast
+	hasLast bool
 }
 
-func (w *window) add(now time.Time, bytes int64) {
-	if d := now.Sub(w.at); d >= windowLen || d < 0 {
-		w.last, w.had = w.now(now), true
-		w.at, w.bytes = now, 0
+func (w *rateMeter) add(now time.Time, bytes int64) {
+	if d := now.Sub(w.start); d >= windowLen || d < 0 {
+		w.last, w.hasLast = w.currentRate(now), true
+		w.start, w.bytes = now, 0
 	}
 	w.bytes += bytes
 }
 
-func (w *window) now(now time.Time) int64 {
-	d := now.Sub(w.at)
+func (w *rateMeter) currentRate(now time.Time) int64 {
+	d := now.Sub(w.start)
 	if d <= 0 {
 		return 0
 	}
 	return int64(float64(w.bytes) / d.Seconds())
 }
 
-// rate is that of the last whole window, or of the first one so far.
-func (w *window) rate(now time.Time) int64 {
-	if w.had && now.Sub(w.at) < windowLen {
+// rate returns the rate of the last complete window or, if there is no recent one, of the current window.
+func (w *rateMeter) rate(now time.Time) int64 {
+	if w.hasLast && now.Sub(w.start) < windowLen {
 		return w.last
 	}
-	return w.now(now)
+	return w.currentRate(now)
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Store keeps records; *meta.Store is one.
+// Store persists job records. *meta.Store implements it.
 type Store interface {
 	// PutSetting sets a record and returns when it is durable.
 	PutSetting(ctx context.Context, name string, value []byte) error
-	// DeleteSetting removes a record, there or not.
+	// DeleteSetting removes a record. A missing record is not an error.
 	DeleteSetting(ctx context.Context, name string) error
 	// Settings calls fn for the records whose names start with prefix.
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
@@ -33,13 +33,12 @@ func recordName(id uint64) string { return fmt.Sprintf("%s%016x", Prefix, id) }
 // maxUnfinished bounds the jobs that wait.
 const maxUnfinished = 1000
 
-// Options of New. Store and Kinds must be set; zero fields of the rest take the
-// defaults named.
+// Options configures New. Store and Kinds are required; other zero fields take the defaults shown.
 type Options struct {
 	Store Store
 	Kinds []Kind
 
-	Running   int           // jobs that run at a time, urgent ones aside; 2
+	Running   int           // concurrent jobs, not counting urgent ones; 2
 	History   int           // ended jobs that are remembered; 100
 	SaveEvery time.Duration // between saves of a running job's progress; 5 seconds
 
@@ -47,38 +46,38 @@ type Options struct {
 	Log   *slog.Logger // discards
 }
 
-// Runner runs jobs. Safe for concurrent use. It reads the records when it is
-// first asked for anything.
+// Runner queues, runs and persists jobs. At most one job of each kind runs at a time. It loads the records on first
+// use. Safe for concurrent use.
 type Runner struct {
 	o     Options
 	kinds map[string]*Kind
-	kick  chan struct{} // holds a token when there may be something to start
+	kick  chan struct{} // wakes Run
 
 	mu      sync.Mutex
 	loaded  bool              // guarded by mu
 	jobs    map[uint64]*entry // guarded by mu
-	last    uint64            // id given; guarded by mu
+	lastID  uint64            // guarded by mu
 	changed chan struct{}     // closed at the next change of any job; guarded by mu
 }
 
 // entry is a job in memory.
 type entry struct {
-	saving chan struct{} // holds one while the record is written
+	saving chan struct{} // holds a token while the record is written
 
 	// The rest is guarded by Runner.mu.
-	job    Job
-	stop   context.CancelCauseFunc // of a running one
-	then   State                   // what a running job becomes that is being stopped; 0: what its ctx makes of it
-	anew   bool                    // a running one is to begin again
-	saved  time.Time
-	window window
-	ahead  Progress // since the last Step
+	job       Job
+	stop      context.CancelCauseFunc // set while the job runs
+	nextState State                   // state requested for a job that is being stopped; 0 if none
+	restart   bool                    // the running job must start from the beginning
+	saved     time.Time
+	meter     rateMeter
+	interim   Progress // since the last Step
 }
 
-// errStopped ends the ctx of a job that is paused, cancelled, interrupted or begun anew.
+// errStopped is the cancellation cause of a job that is paused, cancelled, preempted or restarted.
 var errStopped = errors.New("the job was stopped")
 
-// New makes a runner, which runs nothing before Run.
+// New returns a Runner. No job runs before Run is called.
 func New(o Options) (*Runner, error) {
 	if o.Store == nil || len(o.Kinds) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "job: Store and Kinds must be given")
@@ -94,10 +93,10 @@ func New(o Options) (*Runner, error) {
 	return r, nil
 }
 
-// Kinds are those given to New. They must not be changed.
+// Kinds returns the kinds passed to New. The caller must not modify them.
 func (r *Runner) Kinds() []Kind { return r.o.Kinds }
 
-// load reads the records, once. A job that was running is queued, to go on.
+// load reads the records once. Jobs that were running are queued again.
 func (r *Runner) load(ctx context.Context) error {
 	r.mu.Lock()
 	loaded := r.loaded
@@ -131,14 +130,14 @@ func (r *Runner) load(ctx context.Context) error {
 	}
 	r.loaded, r.jobs = true, found
 	for id := range found {
-		r.last = max(r.last, id)
+		r.lastID = max(r.lastID, id)
 	}
-	r.wake()
+	r.notifyChange()
 	return nil
 }
 
-// wake says that something changed. REQUIRES: mu is held.
-func (r *Runner) wake() {
+// notifyChange wakes Run and all waiters. REQUIRES: mu is held.
+func (r *Runner) notifyChange() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 	select {
@@ -147,16 +146,15 @@ func (r *Runner) wake() {
 	}
 }
 
-// Start puts a job into the queue. Where an unfinished one of that kind has the
-// same arguments it is that one which is returned; anew makes that begin from the
-// start, where it is not cancelled. Errors: fsapi.Invalid names what is wrong
-// with kind or arguments; fsapi.Busy while too many are unfinished.
-func (r *Runner) Start(ctx context.Context, kind string, args []string, anew bool) (Job, error) {
+// Start queues a job. If an unfinished job with the same kind and arguments exists and is not being cancelled, Start
+// returns that job, and restart resets it to the beginning. It returns fsapi.Invalid for a wrong kind or arguments, and
+// fsapi.Busy if too many jobs are unfinished.
+func (r *Runner) Start(ctx context.Context, kind string, args []string, restart bool) (Job, error) {
 	k := r.kinds[kind]
 	if k == nil {
 		return Job{}, fsapi.Errorf(fsapi.Invalid, "there is no kind of job %q (strake job kinds lists them)", kind)
 	}
-	args, err := k.check(args)
+	args, err := k.normalizeArgs(args)
 	if err == nil {
 		err = checkArgs(args)
 	}
@@ -166,20 +164,20 @@ func (r *Runner) Start(ctx context.Context, kind string, args []string, anew boo
 	if err != nil {
 		return Job{}, err
 	}
-	e, fresh, err := r.enter(kind, args, anew)
+	e, created, err := r.findOrCreate(kind, args, restart)
 	if err != nil {
 		return Job{}, err
 	}
 	if err := r.save(ctx, e); err != nil {
-		if fresh {
-			r.forget(e)
+		if created {
+			r.removeUnsaved(e)
 		}
 		return Job{}, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wake()
-	return r.show(e), nil
+	r.notifyChange()
+	return r.snapshot(e), nil
 }
 
 func checkArgs(args []string) error {
@@ -194,8 +192,7 @@ func checkArgs(args []string) error {
 	return nil
 }
 
-// enter finds the unfinished job, or makes a new one.
-func (r *Runner) enter(kind string, args []string, anew bool) (e *entry, fresh bool, err error) {
+func (r *Runner) findOrCreate(kind string, args []string, restart bool) (e *entry, created bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	unfinished := 0
@@ -204,42 +201,41 @@ func (r *Runner) enter(kind string, args []string, anew bool) (e *entry, fresh b
 			continue
 		}
 		unfinished++
-		if e.job.Kind != kind || !slices.Equal(e.job.Args, args) || e.then == Cancelled {
+		if e.job.Kind != kind || !slices.Equal(e.job.Args, args) || e.nextState == Cancelled {
 			continue
 		}
-		if anew {
-			r.beginAnew(e)
+		if restart {
+			r.resetProgress(e)
 		}
 		return e, false, nil
 	}
 	if unfinished >= maxUnfinished {
 		return nil, false, fsapi.Errorf(fsapi.Busy, "%d jobs are unfinished: cancel some first", unfinished)
 	}
-	r.last++
+	r.lastID++
 	now := r.o.Clock.Now()
-	e = &entry{saving: make(chan struct{}, 1), job: Job{ID: r.last, Kind: kind, Args: args, State: Queued, Created: now, Updated: now}}
+	e = &entry{saving: make(chan struct{}, 1), job: Job{ID: r.lastID, Kind: kind, Args: args, State: Queued, Created: now, Updated: now}}
 	r.jobs[e.job.ID] = e
 	return e, true, nil
 }
 
-// beginAnew forgets how far an unfinished job is. REQUIRES: mu is held.
-func (r *Runner) beginAnew(e *entry) {
+// resetProgress makes an unfinished job start from the beginning. REQUIRES: mu is held.
+func (r *Runner) resetProgress(e *entry) {
 	e.job.Cursor, e.job.Progress, e.job.Note = nil, Progress{}, ""
 	if e.job.State == Running {
-		e.anew = true
+		e.restart = true
 		e.stop(errStopped)
 	}
 }
 
-// forget takes a job out that could not be saved.
-func (r *Runner) forget(e *entry) {
+func (r *Runner) removeUnsaved(e *entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.jobs, e.job.ID)
-	r.wake()
+	r.notifyChange()
 }
 
-// Jobs are all jobs that are remembered, the newest first.
+// Jobs returns the unfinished jobs and the history, newest first.
 func (r *Runner) Jobs(ctx context.Context) ([]Job, error) {
 	if err := r.load(ctx); err != nil {
 		return nil, err
@@ -248,12 +244,12 @@ func (r *Runner) Jobs(ctx context.Context) ([]Job, error) {
 	defer r.mu.Unlock()
 	list := make([]Job, 0, len(r.jobs))
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(r.jobs))) {
-		list = append(list, r.show(r.jobs[id]))
+		list = append(list, r.snapshot(r.jobs[id]))
 	}
 	return list, nil
 }
 
-// Job is one job: fsapi.NotExist.
+// Job returns one job, or fsapi.NotExist.
 func (r *Runner) Job(ctx context.Context, id uint64) (Job, error) {
 	if err := r.load(ctx); err != nil {
 		return Job{}, err
@@ -264,7 +260,7 @@ func (r *Runner) Job(ctx context.Context, id uint64) (Job, error) {
 	if e == nil {
 		return Job{}, fsapi.Errorf(fsapi.NotExist, "there is no job %d (strake job list shows them)", id)
 	}
-	return r.show(e), nil
+	return r.snapshot(e), nil
 }
 
 // Wait returns a job when it has ended, or the error of ctx.
@@ -285,22 +281,23 @@ func (r *Runner) Wait(ctx context.Context, id uint64) (Job, error) {
 	}
 }
 
-// Pause stops a queued or running job until Resume: fsapi.NotExist, Invalid for
-// one that has ended. A paused one stays so.
-func (r *Runner) Pause(ctx context.Context, id uint64) (Job, error) { return r.move(ctx, id, Paused) }
-
-// Resume lets a paused job go on: fsapi.NotExist, Invalid for one that has
-// ended.
-func (r *Runner) Resume(ctx context.Context, id uint64) (Job, error) { return r.move(ctx, id, Queued) }
-
-// Cancel ends a job: fsapi.NotExist, Invalid for one that has ended.
-func (r *Runner) Cancel(ctx context.Context, id uint64) (Job, error) {
-	return r.move(ctx, id, Cancelled)
+// Pause stops a job until Resume. It returns fsapi.NotExist for an unknown job and fsapi.Invalid for one that has ended.
+func (r *Runner) Pause(ctx context.Context, id uint64) (Job, error) {
+	return r.requestState(ctx, id, Paused)
 }
 
-// move brings a job into another state. A running one gets there when its Run
-// has returned, for which move waits.
-func (r *Runner) move(ctx context.Context, id uint64, to State) (Job, error) {
+// Resume queues a paused job again. Its errors are those of Pause.
+func (r *Runner) Resume(ctx context.Context, id uint64) (Job, error) {
+	return r.requestState(ctx, id, Queued)
+}
+
+// Cancel ends a job. Its errors are those of Pause.
+func (r *Runner) Cancel(ctx context.Context, id uint64) (Job, error) {
+	return r.requestState(ctx, id, Cancelled)
+}
+
+// requestState changes a job's state. For a running job, it waits until Kind.Run has returned.
+func (r *Runner) requestState(ctx context.Context, id uint64, to State) (Job, error) {
 	if _, err := r.Job(ctx, id); err != nil {
 		return Job{}, err
 	}
@@ -311,28 +308,27 @@ func (r *Runner) move(ctx context.Context, id uint64, to State) (Job, error) {
 		r.mu.Unlock()
 		return Job{}, fsapi.Errorf(fsapi.Invalid, "job %d has ended", id)
 	case e.job.State == Running && to == Queued:
-		if e.then == Paused {
-			e.then = Queued
+		if e.nextState == Paused {
+			e.nextState = Queued
 		}
 	case e.job.State == Running:
-		e.then = to
+		e.nextState = to
 		e.stop(errStopped)
 	default:
-		r.become(e, to, "")
+		r.setState(e, to, "")
 	}
 	r.mu.Unlock()
 	if err := r.save(ctx, e); err != nil {
 		return Job{}, err
 	}
-	r.prune(ctx)
-	return r.stopped(ctx, e)
+	r.pruneHistory(ctx)
+	return r.awaitStop(ctx, e)
 }
 
-// stopped waits until a job that is being stopped has stopped.
-func (r *Runner) stopped(ctx context.Context, e *entry) (Job, error) {
+func (r *Runner) awaitStop(ctx context.Context, e *entry) (Job, error) {
 	for {
 		r.mu.Lock()
-		j, changed, stopping := r.show(e), r.changed, e.job.State == Running && e.then != 0
+		j, changed, stopping := r.snapshot(e), r.changed, e.job.State == Running && e.nextState != 0
 		r.mu.Unlock()
 		if !stopping {
 			return j, nil
@@ -345,29 +341,29 @@ func (r *Runner) stopped(ctx context.Context, e *entry) (Job, error) {
 	}
 }
 
-// become sets a job's state. REQUIRES: mu is held.
-func (r *Runner) become(e *entry, s State, why string) {
+// setState sets a job's state. REQUIRES: mu is held.
+func (r *Runner) setState(e *entry, s State, why string) {
 	now := r.o.Clock.Now()
-	e.job.State, e.job.Updated, e.job.Err = s, now, clip(why)
+	e.job.State, e.job.Updated, e.job.Err = s, now, truncateText(why)
 	if s == Running && e.job.Started.IsZero() {
 		e.job.Started = now
 	}
 	if s.Ended() {
 		e.job.Ended = now
 	}
-	r.wake()
+	r.notifyChange()
 }
 
-// show is what others see of a job. REQUIRES: mu is held.
-func (r *Runner) show(e *entry) Job {
+// snapshot returns a copy of a job with its live progress. REQUIRES: mu is held.
+func (r *Runner) snapshot(e *entry) Job {
 	j := e.job.clone()
 	if j.State == Running {
-		j.Rate = e.window.rate(r.o.Clock.Now())
-		j.Progress.Done += e.ahead.Done
-		j.Progress.DoneBytes += e.ahead.DoneBytes
+		j.Rate = e.meter.rate(r.o.Clock.Now())
+		j.Progress.Done += e.interim.Done
+		j.Progress.DoneBytes += e.interim.DoneBytes
 	}
-	if first := r.first(e); j.State == Queued && first != nil {
-		j.Note = fmt.Sprintf("waits for job %d (%s)", first.job.ID, first.job.Kind)
+	if blocker := r.blockedBy(e); j.State == Queued && blocker != nil {
+		j.Note = fmt.Sprintf("waits for job %d (%s)", blocker.job.ID, blocker.job.Kind)
 	}
 	return j
 }
