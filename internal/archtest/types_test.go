@@ -22,7 +22,7 @@ var largeTypes = map[string]string{
 	"internal/door/s3.request":            "one method for each S3 operation, and their helpers, over the state of one request",
 	"internal/backend/blob.Store":         "the whole data path: write, read, copy and repair",
 	"internal/backend/blob/upkeep.Upkeep": "it embeds ten components, each with its own state (components.go)",
-	"internal/backend/blob/upkeep.copies": "the only place that creates and removes copies",
+	"internal/backend/blob/upkeep.copyManager": "the only place that creates and removes copies",
 	"internal/vfs/vfstest.keepEnv":        "it embeds env",
 	"internal/vfs/vfstest.locker":         "it embeds env",
 	"internal/vfs/vfstest.snapEnv":        "it embeds env",
