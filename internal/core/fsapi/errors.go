@@ -84,10 +84,11 @@ func (k Kind) Error() string {
 // a cause (nil where there is none).
 type Error struct {
 	Kind Kind
+	Code Code // 0 if the kind says enough
 	Msg  string
 	Err  error
 
-	said bool // Msg holds Err's text
+	msgHasCause bool // Msg includes Err's text
 }
 
 // Error is "message: cause", or the kind's text where there is no message.
@@ -96,7 +97,7 @@ func (e *Error) Error() string {
 	if msg == "" {
 		msg = e.Kind.Error()
 	}
-	if e.Err != nil && !e.said {
+	if e.Err != nil && !e.msgHasCause {
 		return msg + ": " + e.Err.Error()
 	}
 	return msg
@@ -105,23 +106,46 @@ func (e *Error) Error() string {
 // Unwrap is the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is reports whether target is e's kind.
+// Is reports whether target is e's kind, e's code, or an Error with e's code.
 func (e *Error) Is(target error) bool {
-	k, ok := target.(Kind)
-	return ok && k == e.Kind
+	switch t := target.(type) {
+	case Kind:
+		return t == e.Kind
+	case Code:
+		return t != 0 && t == e.Code
+	case *Error:
+		return t.Code != 0 && t.Code == e.Code
+	}
+	return false
 }
 
-// Errorf makes an error of kind k. A %w in the format becomes its cause. String arguments
+// As lets errors.As find e's Code.
+func (e *Error) As(target any) bool {
+	c, ok := target.(*Code)
+	if !ok || e.Code == 0 {
+		return false
+	}
+	*c = e.Code
+	return true
+}
+
+// Errorf makes an error of kind k. Each %w in the format becomes a cause. String arguments
 // are often names that users chose, so they are escaped as by inert.Args, unless one is the
 // whole message.
-func Errorf(k Kind, format string, args ...any) error {
+func Errorf(k Kind, format string, args ...any) error { return newError(k, format, args...) }
+
+func newError(k Kind, format string, args ...any) *Error {
 	var w error
 	if format == "%s" {
 		w = fmt.Errorf(format, args...)
 	} else {
 		w = fmt.Errorf(format, inert.Args(args)...)
 	}
-	return &Error{Kind: k, Msg: w.Error(), Err: errors.Unwrap(w), said: true}
+	cause := errors.Unwrap(w)
+	if _, several := w.(interface{ Unwrap() []error }); several {
+		cause = w
+	}
+	return &Error{Kind: k, Msg: w.Error(), Err: cause, msgHasCause: true}
 }
 
 // Wrap gives err the kind k and a leading verb phrase. A nil err stays nil.

@@ -75,3 +75,33 @@ func TestIDsReadBackWhatTheyWrote(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorfKeepsSeveralCauses(t *testing.T) {
+	err := Errorf(Busy, "%w (%w)", fs.ErrClosed, Errorf(IO, "disk"))
+	if !errors.Is(err, fs.ErrClosed) || !errors.Is(err, IO) || KindOf(err) != Busy || err.Error() != "file already closed (disk)" {
+		t.Errorf("got %#v", err)
+	}
+}
+
+func TestCodes(t *testing.T) {
+	sentinel := Codef(WouldBlock, CodeGrace, "grace")
+	for name, c := range map[string]struct {
+		err  error
+		want Code
+	}{
+		"nil":           {nil, 0},
+		"same text":     {Errorf(WouldBlock, "grace"), 0},
+		"another code":  {Codef(WouldBlock, CodeRecalling, "grace"), CodeRecalling},
+		"another text":  {Codef(WouldBlock, CodeGrace, "wait"), CodeGrace},
+		"wrapped":       {Wrap(IO, fmt.Errorf("lock: %w", sentinel), "open"), CodeGrace},
+		"joined second": {errors.Join(Errorf(IO, "disk"), sentinel), CodeGrace},
+	} {
+		is := c.want == CodeGrace
+		if CodeOf(c.err) != c.want || errors.Is(c.err, sentinel) != is || errors.Is(c.err, CodeGrace) != is {
+			t.Errorf("%s: code %d, want %d; errors.Is should be %v", name, CodeOf(c.err), c.want, is)
+		}
+	}
+	if err := Errorf(IO, "a"); errors.Is(err, Errorf(IO, "a")) || errors.Is(err, Code(0)) {
+		t.Error("errors without a code match")
+	}
+}
