@@ -77,7 +77,7 @@ func (a *attached) seenAt(other *machine) {
 	if locks := other.run("lock", "list"); !strings.Contains(locks, "9p") || !strings.Contains(locks, "nbd") {
 		t.Errorf("the locks lack their doors:\n%s", locks)
 	}
-	other.until("the client is listed", 20*time.Second, func() string {
+	other.until("the client is listed", func() string {
 		if slices.ContainsFunc(told[api.Clients](other, "devices").Clients, func(c api.Client) bool {
 			return c.Door == "nbd" && c.Path == a.name && strings.HasPrefix(c.Address, a.client.address+":")
 		}) {

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -15,7 +14,7 @@ import (
 // safe waits until the check says that any one node may fail.
 func (m *machine) safe() {
 	m.t.Helper()
-	m.until("any one node may fail", 2*time.Minute, func() string {
+	m.until("any one node may fail", func() string {
 		if out, failure := m.try("cluster", "check"); failure != "" {
 			return out + failure
 		}
@@ -26,7 +25,7 @@ func (m *machine) safe() {
 // prints waits until a command prints a text.
 func (m *machine) prints(text string, args ...string) {
 	m.t.Helper()
-	m.until(fmt.Sprintf("%q says %q", args, text), time.Minute, func() string {
+	m.until(fmt.Sprintf("%q says %q", args, text), func() string {
 		if out, failure := m.try(args...); !strings.Contains(out, text) {
 			return out + failure + "."
 		}
@@ -67,7 +66,7 @@ func TestSafeByDefault(t *testing.T) {
 	busy.reach(1)
 
 	one.run("cluster", "init")
-	one.until("the idle mount is a session", time.Minute, func() string {
+	one.until("the idle mount is a session", func() string {
 		text, err := os.ReadFile("/proc/self/mounts")
 		if !strings.Contains(string(text), "n1/main "+configured+" ") {
 			return fmt.Sprint(string(text), err)

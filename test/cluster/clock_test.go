@@ -36,7 +36,7 @@ func TestClockIsWrong(t *testing.T) {
 		write()
 		old := home
 		old.clock(ahead)
-		n.until("another node is the home", 30*time.Second, func() string {
+		n.until("another node is the home", func() string {
 			write()
 			home, _ = n.home(all...)
 			if home == old {
@@ -47,7 +47,7 @@ func TestClockIsWrong(t *testing.T) {
 		old.says("the clock of node " + old.host + " is 10m0s")
 		home.says("the clock of node " + old.host + " is 10m0s")
 		old.clock(0)
-		n.until("nothing is wrong", 30*time.Second, func() string {
+		n.until("nothing is wrong", func() string {
 			if out := old.run("status") + home.run("status"); strings.Contains(out, "clock") {
 				return out
 			}
@@ -71,7 +71,7 @@ func TestOnlyRightClockCannotLead(t *testing.T) {
 		m.says("the clock of node " + m.host + " is 10m0s")
 	}
 	defer keepFull(t, home.data)()
-	s.until("one of the others is the home", 3*time.Minute, func() string {
+	s.within(3*time.Minute, "one of the others is the home", func() string {
 		// Small files go through the Raft log, and use up the space that the full node has preallocated for it.
 		if _, failure := others[0].try("put", s.file(32<<10), "/file"); failure != "" {
 			return failure

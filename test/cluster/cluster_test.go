@@ -42,7 +42,7 @@ func TestLife(t *testing.T) {
 	home.holds("/before", before)
 	home.holds("/during", during)
 	home.run("put", after, "/after")
-	home.until("the home says that a node is away", 10*time.Second, func() string {
+	home.until("the home says that a node is away", func() string {
 		if text := home.run("status"); !strings.Contains(text, "node n3 is unreachable") {
 			return text
 		}
@@ -71,7 +71,7 @@ func TestLife(t *testing.T) {
 		home.holds(path, local)
 	}
 	three.start()
-	three.until("a removed node is told so", 10*time.Second, func() string {
+	three.until("a removed node is told so", func() string {
 		if text := three.run("status"); !strings.Contains(text, "was removed from the cluster") {
 			return text
 		}
@@ -85,7 +85,7 @@ func TestLife(t *testing.T) {
 	home.drives(3)
 
 	home.run("policy", "set", "/", "copies=hot:1")
-	two.until("n2 leaves when its drives are empty", 30*time.Second, func() string {
+	two.until("n2 leaves when its drives are empty", func() string {
 		if v := told[api.ClusterLeft](two, "cluster", "leave"); !v.Left {
 			return v.Note
 		}
@@ -119,7 +119,7 @@ func TestDiskOfNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	var told string
-	home.until("the home says what to do", 20*time.Second, func() string {
+	home.until("the home says what to do", func() string {
 		told = home.run("notice", "list", "--open")
 		if !strings.Contains(told, "replace its [[drive]] in the configuration of n2 by one with a new name, and restart the server there. Then run 'strake drive remove n2/disk1'.") ||
 			!strings.Contains(told, "have fewer copies than they should") {
@@ -134,14 +134,14 @@ func TestDiskOfNode(t *testing.T) {
 	two.stop()
 	lend("disk2")
 	two.start()
-	home.until("the new disk is a drive", 20*time.Second, func() string {
+	home.until("the new disk is a drive", func() string {
 		if text := home.run("drive", "list"); !strings.Contains(text, " n2/disk2 ") {
 			return text
 		}
 		return ""
 	})
 	home.refused("run 'strake drive remove n2/disk1'", "drive", "replace", "n2/disk1", "n2:"+at)
-	home.until("the dead disk is forgotten", 40*time.Second, func() string {
+	home.until("the dead disk is forgotten", func() string {
 		if out := home.run("drive", "remove", "n2/disk1"); !strings.Contains(out, "is removed") {
 			return out
 		}
@@ -150,7 +150,7 @@ func TestDiskOfNode(t *testing.T) {
 	home.drives(2)
 	home.whole()
 	home.holds("/file", file)
-	home.until("all is well", 20*time.Second, func() string {
+	home.until("all is well", func() string {
 		if text := home.run("notice", "list", "--open"); strings.Contains(text, "warning") {
 			return text
 		}
@@ -207,7 +207,7 @@ path = "/proc/none"
 `)
 	two.start()
 	home.drives(2)
-	home.until("the home names a drive that cannot be lent", 10*time.Second, func() string {
+	home.until("the home names a drive that cannot be lent", func() string {
 		if text := home.run("cluster", "status"); !strings.Contains(text, "drive none: ") {
 			return text
 		}
@@ -220,7 +220,7 @@ path = "/proc/none"
 		t.Fatalf("%s", out)
 	}
 	two.start()
-	home.until("the home says that the disk is read-only", 15*time.Second, func() string {
+	home.until("the home says that the disk is read-only", func() string {
 		if text := home.run("status"); !strings.Contains(text, "read-only file system") {
 			return text
 		}
@@ -258,7 +258,7 @@ func TestOldHome(t *testing.T) {
 	home.start()
 	home.drives(2)
 	next.start()
-	next.until("a copy is refused", 10*time.Second, func() string {
+	next.until("a copy is refused", func() string {
 		if text := next.run("status"); !strings.Contains(text, "another copy of this store") {
 			return text
 		}
@@ -268,7 +268,7 @@ func TestOldHome(t *testing.T) {
 
 	next.run("drive", "set", "n2/main", "--take-over")
 	next.drives(2)
-	home.until("the old home is refused", 15*time.Second, func() string {
+	home.until("the old home is refused", func() string {
 		if text := home.run("drive", "show", "n2/main"); !strings.Contains(text, "another") {
 			return text
 		}

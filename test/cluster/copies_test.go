@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 // copies are the names of the metadata's blobs on a machine's drive: KIND/EPOCH-….
@@ -40,7 +39,7 @@ func TestCopiesGoOn(t *testing.T) {
 		home.run("put", n.file(1000), fmt.Sprintf("/file%d", i))
 	}
 	var base string
-	n.until("all drives have a copy of the metadata", 60*time.Second, func() string {
+	n.until("all drives have a copy of the metadata", func() string {
 		base = newest(home, "c")
 		for _, m := range all {
 			run := strings.Split(newest(m, "b"), "-") // epoch, first and last batch; it may begin before the copy
@@ -57,7 +56,7 @@ func TestCopiesGoOn(t *testing.T) {
 		home, _ = n.home(all...)
 		before := newest(home, "b")
 		home.run("put", n.file(1000), fmt.Sprintf("/later%d", i))
-		n.until("the next home adds to the copies", 60*time.Second, func() string {
+		n.until("the next home adds to the copies", func() string {
 			if c := newest(home, "c"); c != base {
 				t.Fatalf("%s was the newest copy, and now %s is", base, c)
 			}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // doors has a server open every port to other machines.
@@ -88,7 +87,7 @@ func TestEveryDoor(t *testing.T) {
 	lends.refused("is not its leader", "ls", "/")
 	lends.refused("is not its leader", "token", "create", "thief")
 
-	n.until("the mount of n3's configuration is there", 20*time.Second, func() string {
+	n.until("the mount of n3's configuration is there", func() string {
 		if got, err := os.ReadFile(filepath.Join(always, "file")); string(got) != string(want) {
 			return fmt.Sprintf("%d bytes, %v", len(got), err)
 		}
@@ -105,7 +104,7 @@ func TestEveryDoor(t *testing.T) {
 	one.run("policy", "set", "/", "copies=hot:4")
 	one.run("put", file, "/near")
 	home.whole()
-	n.until("n2 reads what it has by itself", 20*time.Second, func() string {
+	n.until("n2 reads what it has by itself", func() string {
 		if out, err := exec.Command("sh", "-c", "dd iflag=direct bs=1M status=none if="+filepath.Join(dir, "near")+" | cmp - "+file).CombinedOutput(); err != nil {
 			t.Fatalf("%v %s", err, out)
 		}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -81,7 +80,7 @@ func TestDrill(t *testing.T) {
 	leader, _ = n.home(all[1:]...)
 	leader.same("safe", "/file", file)
 	leader.same("far", "/file", file)
-	n.until("the single copy is missed", time.Minute, func() string {
+	n.until("the single copy is missed", func() string {
 		if r := told[api.Status](leader, "status").Redundancy; r.Lost.Segments != 1 {
 			return fmt.Sprintf("%+v", r)
 		}

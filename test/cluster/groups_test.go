@@ -24,7 +24,7 @@ func (m *machine) in(group int) *machine {
 // groups waits until all further groups serve, and returns them.
 func (n *network) groups(want int, machines ...*machine) (list []api.ClusterGroup) {
 	n.t.Helper()
-	n.until(fmt.Sprintf("%d further groups serve", want), 5*time.Minute, func() string {
+	n.within(5*time.Minute, fmt.Sprintf("%d further groups serve", want), func() string {
 		home, _ := n.home(machines...)
 		list = told[api.ClusterGroups](home, "cluster", "group", "list").Groups
 		ready := 0
@@ -96,7 +96,7 @@ func TestGroup(t *testing.T) {
 	dead.kill()
 	left[0].in(1).same("photos", "/file", file)
 	left[1].in(1).run("put", later, "/later", "--volume", "photos")
-	n.until("the server of its part ends, too", 30*time.Second, func() string { return strings.Join(dead.servers(), " ") })
+	n.until("the server of its part ends, too", func() string { return strings.Join(dead.servers(), " ") })
 	dead.start()
 	n.groups(1, all...)
 

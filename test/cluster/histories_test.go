@@ -176,7 +176,7 @@ func (c *chronicle) progress() {
 		}
 	}
 	begin := time.Now()
-	c.until("all clients go on", bearable, func() string {
+	c.until("all clients go on", func() string {
 		c.alive()
 		var waits []string
 		for p, n := range from {

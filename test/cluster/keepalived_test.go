@@ -145,7 +145,7 @@ func (m *machine) keepalived() {
 // holder waits until exactly one machine has the shared address, and that is not lost.
 func (n *network) holder(lost *machine, all []*machine) (holder *machine) {
 	n.t.Helper()
-	n.until("one node that serves has the shared address", 2*time.Minute, func() string {
+	n.until("one node that serves has the shared address", func() string {
 		var have []string
 		for _, m := range all {
 			if out, _ := exec.Command("ip", "-n", m.space, "addr", "show", "dev", "eth0").Output(); bytes.Contains(out, []byte(sharedAddress)) {
@@ -190,7 +190,7 @@ func (n *network) repeat(name string, step func(i int) error) *repeater {
 func (r *repeater) more() {
 	r.n.t.Helper()
 	want := r.done.Load() + 2
-	r.n.until("the "+r.name+" client goes on", 2*time.Minute, func() string {
+	r.n.until("the "+r.name+" client goes on", func() string {
 		if r.done.Load() >= want {
 			return ""
 		}

@@ -200,11 +200,17 @@ func told[T any](m *machine, args ...string) (v T) {
 	return v
 }
 
-// until waits until nothing is the matter any more.
-func (n *network) until(what string, patience time.Duration, matter func() string) {
+// until waits until problem returns "".
+func (n *network) until(what string, problem func() string) {
 	n.t.Helper()
-	err := harness.Poll(patience, func() error {
-		if why := matter(); why != "" {
+	n.within(harness.Timeout, what, problem)
+}
+
+// within is until for work that may take longer than harness.Timeout.
+func (n *network) within(timeout time.Duration, what string, problem func() string) {
+	n.t.Helper()
+	err := harness.Poll(timeout, func() error {
+		if why := problem(); why != "" {
 			return errors.New(why)
 		}
 		return nil
@@ -230,7 +236,7 @@ func (m *machine) join(home *machine, flags ...string) {
 // drives waits until the home has so many drives online. The third node's may have all servers restart as voters.
 func (m *machine) drives(n int) {
 	m.t.Helper()
-	m.until(fmt.Sprintf("%d drives are online", n), bearable, func() string {
+	m.until(fmt.Sprintf("%d drives are online", n), func() string {
 		out, text := m.try("drive", "list", "--json")
 		if text != "" { // another may become the home right now
 			return text
@@ -256,7 +262,7 @@ func (m *machine) drives(n int) {
 // whole waits until all data has every copy.
 func (m *machine) whole() {
 	m.t.Helper()
-	m.until("all copies are there", 30*time.Second, func() string {
+	m.until("all copies are there", func() string {
 		s := told[api.Status](m, "status")
 		if s.Redundancy.State == api.RedundancyFull && s.Redundancy.Stored.Segments > 0 {
 			return ""

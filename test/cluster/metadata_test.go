@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
@@ -15,7 +14,7 @@ import (
 // says waits until the status of a machine has a problem with a text.
 func (m *machine) says(text string) {
 	m.t.Helper()
-	m.until(m.host+" says "+text, 30*time.Second, func() string {
+	m.until(m.host+" says "+text, func() string {
 		out, failure := m.try("status")
 		if strings.Contains(out+failure, text) {
 			return ""
@@ -70,7 +69,7 @@ func TestMetadataIsLost(t *testing.T) {
 		harness.Until(t, other.host+" is told to copy the metadata", func() bool { return copies() > before })
 		n.voters(3, all...)
 		home.drives(3)
-		n.until("nothing is wrong", 30*time.Second, func() string {
+		n.until("nothing is wrong", func() string {
 			for _, m := range all {
 				if s := told[api.Status](m, "status"); len(s.Problems) > 0 {
 					return fmt.Sprintf("%s: %v", m.host, s.Problems)
@@ -79,7 +78,7 @@ func TestMetadataIsLost(t *testing.T) {
 			return ""
 		})
 		home.run("cluster", "move", other.host)
-		n.until(other.host+" is the home", 20*time.Second, func() string {
+		n.until(other.host+" is the home", func() string {
 			if h, _ := n.home(all...); h != other {
 				return h.host
 			}

@@ -4,7 +4,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/test/harness"
 )
@@ -45,14 +44,14 @@ func TestDiskIsFreed(t *testing.T) {
 		_ = holds.Process.Kill()
 		_ = holds.Wait()
 	})
-	n.until("the client has the disk", 20*time.Second, func() string {
+	n.until("the client has the disk", func() string {
 		if out, err := use(home).CombinedOutput(); err == nil || !strings.Contains(string(out), "in use") {
 			return string(out)
 		}
 		return ""
 	})
 	n.ip("-n", n.name, "link", "set", way.host, "down")
-	n.until("the disk is free", 40*time.Second, func() string {
+	n.until("the disk is free", func() string {
 		if out, err := use(home).CombinedOutput(); err != nil {
 			return string(out)
 		}

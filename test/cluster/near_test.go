@@ -61,7 +61,7 @@ func TestWrittenNear(t *testing.T) {
 			t.Fatal(err)
 		}
 		if meanwhile != nil {
-			n.until("a part of it is written", 20*time.Second, func() string {
+			n.until("a part of it is written", func() string {
 				if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() < int64(size/3) {
 					return fmt.Sprint(info, err)
 				}
@@ -87,7 +87,7 @@ func TestWrittenNear(t *testing.T) {
 	home, _ = n.home(all...)
 	if home == near { // the next writes go by way of it, but that is no fault
 		near.run("cluster", "move", all[0].host)
-		n.until("the home has moved", 30*time.Second, func() string {
+		n.until("the home has moved", func() string {
 			if home, _ = n.home(all...); home == near {
 				return "it is still " + near.host
 			}
@@ -126,7 +126,7 @@ func TestNewVolumeIsReadNear(t *testing.T) {
 			_ = exec.Command("umount", "-l", dir).Run()
 		})
 		before, files := near.counts("strake_near_read_bytes_total"), 0
-		n.until("a file of "+volume+" is read from the node's drives", 3*time.Minute, func() string {
+		n.within(3*time.Minute, "a file of "+volume+" is read from the node's drives", func() string {
 			files++
 			source, name := n.file(2<<20), fmt.Sprint("/f", files)
 			home.run("put", source, name, "--volume", volume)
@@ -235,7 +235,7 @@ func TestBytesBypassLeader(t *testing.T) {
 	}
 	overwrite(t, bad, n.file(100), int64(len(whole)/2))
 	same(from+"/fresh", fresh)
-	n.until("the bad copy is repaired", time.Minute, func() string {
+	n.until("the bad copy is repaired", func() string {
 		if now, err := os.ReadFile(bad); !bytes.Equal(now, whole) {
 			return fmt.Sprint(len(now), " bytes, ", err)
 		}

@@ -33,7 +33,7 @@ func (m *machine) plugin(socket string, args ...string) {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		_ = cmd.Wait()
 	})
-	m.until("a plugin listens", 20*time.Second, func() string {
+	m.until("a plugin listens", func() string {
 		if _, err := os.Stat(socket); errors.Is(err, fs.ErrNotExist) {
 			return err.Error()
 		}

@@ -78,7 +78,7 @@ func TestInFrontOfNodes(t *testing.T) {
 			}
 			t.Cleanup(func() { _, _ = proxy.Process.Signal(syscall.SIGTERM), proxy.Wait() })
 			p := proxied{client, "https://" + front.address, ca, "/" + name, token, key.ID + ":" + key.Secret}
-			n.until("the proxy answers", time.Minute, func() string {
+			n.until("the proxy answers", func() string {
 				if out, err := client.curl("--cacert", ca, p.url+"/healthz"); out != "ok\n" {
 					return fmt.Sprint(out, err)
 				}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -28,7 +27,7 @@ func TestFollowersCutOffFromEachOther(t *testing.T) {
 	followers := slices.DeleteFunc(all, func(m *machine) bool { return m == leader })
 	expect := func(safe bool) {
 		t.Helper()
-		n.until("status follows the network", time.Minute, func() string {
+		n.until("status follows the network", func() string {
 			s := told[api.Status](leader, "status")
 			if s.Survival.AnyNode != safe || strings.Contains(fmt.Sprint(s.Problems), "cannot reach") == safe {
 				return fmt.Sprintf("%v %+v", s.Problems, s.Survival)

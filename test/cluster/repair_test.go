@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -49,7 +48,7 @@ func TestNodesRepair(t *testing.T) {
 	}
 	before := home.traffic()
 	s.nodes[3].kill()
-	home.until("the node is missed", time.Minute, func() string {
+	home.until("the node is missed", func() string {
 		if v := told[api.Status](home, "status"); v.Redundancy.State == api.RedundancyFull {
 			return fmt.Sprint(v.Problems)
 		}

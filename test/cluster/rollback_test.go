@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // copyTo copies the data directory as a snapshot does, also while the server runs.
@@ -19,7 +18,7 @@ func (m *machine) copyTo(path string) {
 	if m.server != nil {
 		_ = m.server.Signal(syscall.SIGSTOP)
 		defer m.server.Signal(syscall.SIGCONT)
-		m.until("all threads are stopped", time.Minute, func() string {
+		m.until("all threads are stopped", func() string {
 			threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", m.server.Pid()))
 			for _, thread := range threads {
 				if text, err := os.ReadFile(thread); err == nil && !strings.Contains(string(text), "State:\tT") {
@@ -48,7 +47,7 @@ func (m *machine) restoreFrom(path string) {
 // statusHas waits until status has a text, or has it no more.
 func (m *machine) statusHas(text string, want bool) {
 	m.t.Helper()
-	m.until("status and "+text, time.Minute, func() string {
+	m.until("status and "+text, func() string {
 		if out, failure := m.try("status"); failure != "" || strings.Contains(out, text) != want {
 			return "it says: " + out + failure
 		}
@@ -139,7 +138,7 @@ func TestAllVotersRestored(t *testing.T) {
 		m.start()
 	}
 	leader = n.voters(3, all...)
-	n.until("all disks are refused", time.Minute, func() string {
+	n.until("all disks are refused", func() string {
 		if out, failure := leader.try("drive", "list"); strings.Count(out, "is newer than the metadata of the voters") != 3 {
 			return out + failure
 		}

@@ -58,7 +58,7 @@ func (c *chronicle) sit(m, home *machine) *seat {
 		_ = s.mount.Process.Kill()
 		_ = s.mount.Wait()
 	})
-	c.until("the files are mounted on "+m.host, bearable, func() string {
+	c.until("the files are mounted on "+m.host, func() string {
 		var here, above syscall.Stat_t
 		if err := errors.Join(syscall.Stat(s.dir, &here), syscall.Stat(filepath.Dir(s.dir), &above)); err != nil {
 			return err.Error()

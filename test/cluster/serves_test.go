@@ -46,7 +46,7 @@ func (c web) want(status string, at *machine, path string, args ...string) (body
 // serving waits until nodes serve S3 themselves.
 func (m *machine) serving(nodes ...*machine) {
 	m.t.Helper()
-	m.until("the nodes serve clients", bearable, func() string {
+	m.until("the nodes serve clients", func() string {
 		text, err := m.outside(m.t.Context(), "curl", "-s", "--max-time", "10", "http://127.0.0.1:7420/metrics").Output()
 		for _, node := range nodes {
 			if !strings.Contains(string(text), `strake_node_door_open{door="s3",node="`+node.host+`"} 1`) {
@@ -160,7 +160,7 @@ func TestEveryNodeServes(t *testing.T) {
 	c.want("403", followers[1], "/shop/100")
 	c.want("403", followers[1], "/shop?tagging=", "-X", "DELETE")
 	c.want("204", followers[1], "/shop?policy=", "-X", "DELETE")
-	n.until("the leader's audit log has the requests of nodes", bearable, func() string {
+	n.until("the leader's audit log has the requests of nodes", func() string {
 		if log := leader.run("audit", "--json"); !strings.Contains(log, `"shop/100"`) {
 			return log
 		}
@@ -188,7 +188,7 @@ func TestEveryNodeServes(t *testing.T) {
 		_, body := c.s3(follower, "/shop/large", "--limit-rate", "2M")
 		slow <- body
 	}()
-	n.until("the download has begun", bearable, func() string {
+	n.until("the download has begun", func() string {
 		if now := c.traffic(); now < before+1<<20 {
 			return fmt.Sprint(now-before, " bytes")
 		}

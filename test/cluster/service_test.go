@@ -84,7 +84,7 @@ func TestService(t *testing.T) {
 	home.run("cluster", "drain", home.host)
 	started := time.Now()
 	var next *machine
-	n.until("another node is the home, and the drained one is empty", 40*time.Second, func() string {
+	n.until("another node is the home, and the drained one is empty", func() string {
 		if next, _ = n.home(all...); next == home {
 			return "the home is where it was"
 		}
@@ -98,7 +98,7 @@ func TestService(t *testing.T) {
 	next.holds("/before", before)
 	next.holds("/during", during)
 	next.run("put", before, "/after")
-	n.until("that it is away is known", 10*time.Second, func() string {
+	n.until("that it is away is known", func() string {
 		if next.on(home.host).State == api.NodeOnline {
 			return "it is online"
 		}
@@ -124,7 +124,7 @@ func TestCheck(t *testing.T) {
 	home, _ := n.home(all...)
 	home.run("put", n.file(20<<20), "/file")
 	home.whole()
-	home.until("any one node may fail", 30*time.Second, func() string {
+	home.until("any one node may fail", func() string {
 		v, code := home.check()
 		if v.Health != api.HealthOK || code != "" {
 			return fmt.Sprintf("%s %+v", code, v.Findings)
@@ -143,7 +143,7 @@ func TestCheck(t *testing.T) {
 		other = all[2]
 	}
 	other.kill()
-	home.until("the next failure would cost all", 20*time.Second, func() string {
+	home.until("the next failure would cost all", func() string {
 		v, code := home.check()
 		for _, l := range v.Losses {
 			if l.Name != other.host && (l.Unreadable.Bytes < 20<<20 || !l.Stops) || code != "1" {
@@ -165,7 +165,7 @@ func TestCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	other.start()
-	home.until("a node that cannot open the keys is named", 20*time.Second, func() string {
+	home.until("a node that cannot open the keys is named", func() string {
 		if text := home.run("status"); !strings.Contains(text, "node "+other.host+" cannot open the keys") {
 			return text
 		}
@@ -176,7 +176,7 @@ func TestCheck(t *testing.T) {
 	}
 	other.stop()
 	other.start()
-	home.until("all is well again", 30*time.Second, func() string {
+	home.until("all is well again", func() string {
 		if v, code := home.check(); code != "" {
 			return fmt.Sprintf("%+v", v.Findings)
 		}
@@ -246,7 +246,7 @@ func TestLevels(t *testing.T) {
 		all[2].start()
 		home = n.voters(3, all...)
 	}
-	n.until("what is new can be used", 20*time.Second, func() string {
+	n.until("what is new can be used", func() string {
 		home, _ = n.home(all...)
 		_, failure := home.try("cluster", "cordon", "n2")
 		return failure
@@ -262,7 +262,7 @@ func TestLevels(t *testing.T) {
 	late.stop()
 	late.bin = old
 	late.start()
-	home.until("a node that was set back is refused", 15*time.Second, func() string {
+	home.until("a node that was set back is refused", func() string {
 		if text := home.run("cluster", "status"); !strings.Contains(text, "its strake is too old") {
 			return text
 		}

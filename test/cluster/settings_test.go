@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 )
 
 // TestSharedSettings: the first server's doors are those of every node, a change holds on all of them at once or
@@ -77,7 +76,7 @@ func TestSharedSettings(t *testing.T) {
 	leader.start()
 	leader.away = false
 	for _, m := range all {
-		n.until(m.host+" has the shared name", time.Minute, func() string {
+		n.until(m.host+" has the shared name", func() string {
 			if out, err := client.curl("--cacert", ca, "--connect-to", "::"+m.address+":7420", "https://files.example.org/readyz"); out != "ready\n" {
 				return fmt.Sprint(out, err)
 			}

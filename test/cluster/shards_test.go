@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // TestShards: six nodes have the shards of all data, any four of which make it whole. Two nodes are lost for good at once, the
 // home among them, while programs write and read. Strake makes the lost shards anew by itself, so that another node
 // may go then.
 func TestShards(t *testing.T) {
+	harness.NightlyOnly(t)
 	s := newStorm(t, 6)
 	for _, m := range s.nodes {
 		drives := "[repair]\nafter = \"10s\"\n" // not an hour
@@ -74,7 +76,7 @@ func TestShards(t *testing.T) {
 func (s *storm) restored(what string) {
 	s.t.Helper()
 	begin := time.Now()
-	s.until(what, 5*time.Minute, func() string {
+	s.within(5*time.Minute, what, func() string {
 		s.alive()
 		home, _ := s.home(s.nodes...)
 		v := told[api.Status](home, "status")

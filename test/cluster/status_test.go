@@ -40,7 +40,7 @@ func TestStatusAnywhere(t *testing.T) {
 
 	says := func(home, node *machine, word, code string) {
 		t.Helper()
-		node.until("it says what the home says", 20*time.Second, func() string {
+		node.until("it says what the home says", func() string {
 			want, wcode := home.try("status", "--check")
 			got, gcode := node.try("status", "--check")
 			if got != want || gcode != wcode || !strings.HasPrefix(got, word+": ") || gcode != code {
@@ -55,7 +55,7 @@ func TestStatusAnywhere(t *testing.T) {
 	}
 	lost := func(node *machine, why string) {
 		t.Helper()
-		node.until("it says that nobody knows", 20*time.Second, func() string {
+		node.until("it says that nobody knows", func() string {
 			if got, code := node.try("status", "--check"); !strings.HasPrefix(got, "lost: ") || !strings.Contains(got, why) || code != "exit status 2" {
 				return got + code
 			}
@@ -64,7 +64,7 @@ func TestStatusAnywhere(t *testing.T) {
 	}
 	says(one, three, "attention", "exit status 1") // it has no voters
 	two.kill()
-	three.until("it knows of the dead node", 20*time.Second, func() string {
+	three.until("it knows of the dead node", func() string {
 		if text := three.run("status"); !strings.Contains(text, "node n2 is unreachable") || three.on("n2").State != api.NodeUnreachable {
 			return text
 		}

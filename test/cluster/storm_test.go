@@ -89,7 +89,7 @@ func (s *storm) begin(drives int, copies string, voters ...string) *machine {
 	}
 	one.drives(drives)
 	one.run("policy", "set", "/", "copies="+copies)
-	s.until("the voters are named", bearable, func() string { // a leader that has just restarted may not have heard of all nodes
+	s.until("the voters are named", func() string { // a leader that has just restarted may not have heard of all nodes
 		_, failure := one.try(append([]string{"cluster", "voters"}, voters...)...)
 		return failure
 	})
@@ -257,7 +257,7 @@ func (s *storm) progress() {
 		from[i] = w.steps.Load()
 	}
 	begin := time.Now()
-	s.until("all programs go on", bearable, func() string {
+	s.until("all programs go on", func() string {
 		s.alive()
 		var waits []string
 		for i, w := range s.work {

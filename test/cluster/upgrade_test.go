@@ -72,7 +72,7 @@ func (s *storm) install(program string, nodes ...*machine) {
 // lead makes a node the leader.
 func (s *storm) lead(m *machine) {
 	s.t.Helper()
-	s.until(m.host+" leads", bearable, func() string {
+	s.until(m.host+" leads", func() string {
 		leader, _ := s.home(s.nodes...)
 		if leader == m {
 			return ""

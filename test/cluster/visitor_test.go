@@ -95,7 +95,7 @@ func (c *chronicle) served() {
 	for _, v := range c.visitors {
 		from[v] = v.steps.Load()
 	}
-	c.until("all doors serve", bearable, func() (waits string) {
+	c.until("all doors serve", func() (waits string) {
 		c.alive()
 		for v, n := range from {
 			if v.steps.Load() == n {

@@ -32,7 +32,7 @@ listen = "off"
 // home is the machine that says it is the home, and what it says of the cluster.
 func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 	n.t.Helper()
-	n.until("there is a home", 30*time.Second, func() string {
+	n.until("there is a home", func() string {
 		var why []string
 		for _, m := range machines {
 			if m.server == nil || m.away {
@@ -62,7 +62,7 @@ func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 func (n *network) voters(want int, machines ...*machine) *machine {
 	n.t.Helper()
 	var home *machine
-	n.until(fmt.Sprintf("%d nodes keep the metadata", want), 40*time.Second, func() string {
+	n.until(fmt.Sprintf("%d nodes keep the metadata", want), func() string {
 		h, c := n.home(machines...)
 		home = h
 		votes := 0
@@ -167,7 +167,7 @@ func TestHomeMoves(t *testing.T) {
 	w.check(home.run("cat", "/log"))
 
 	home.run("cluster", "move", map[bool]string{true: "n2", false: "n1"}[home.host == "n1"])
-	n.until("the home has moved", 20*time.Second, func() string {
+	n.until("the home has moved", func() string {
 		if h, _ := n.home(all...); h == home {
 			return h.host
 		}
@@ -196,7 +196,7 @@ func TestOthersVote(t *testing.T) {
 	four.join(home)
 	home.drives(4)
 	home.run("cluster", "voters", home.host, "n2", "n4")
-	home.until("any node may fail", 60*time.Second, func() string {
+	home.until("any node may fail", func() string {
 		v, code := home.check()
 		if code != "" {
 			return fmt.Sprintf("%s %+v", code, v.Findings)
@@ -206,7 +206,7 @@ func TestOthersVote(t *testing.T) {
 		}
 		return ""
 	})
-	n.until("n4 has the metadata, and n3 has not", 30*time.Second, func() string {
+	n.until("n4 has the metadata, and n3 has not", func() string {
 		_, c := n.home(all...)
 		for _, v := range c.Nodes {
 			if v.Voter != (v.Name != "n3") {
@@ -220,7 +220,7 @@ func TestOthersVote(t *testing.T) {
 	w.slow.Store(false)
 	w.reach(1)
 	home.run("cluster", "move", "n4")
-	n.until("n4 is the home", 20*time.Second, func() string {
+	n.until("n4 is the home", func() string {
 		if h, _ := n.home(all...); h != four {
 			return h.host
 		}
@@ -404,7 +404,7 @@ func TestRebuiltAmongVoters(t *testing.T) {
 		m.config(door + "[data]\npassword_file = \"" + password + "\"\n")
 		m.start()
 	}
-	home.until("the old voters take part again", 40*time.Second, func() string {
+	home.until("the old voters take part again", func() string {
 		_, failure := home.try(voters...)
 		return failure
 	})

@@ -15,6 +15,17 @@ func Slow(t testing.TB) {
 	}
 }
 
+// Nightly reports whether this is a run of make nightly (STRAKE_NIGHTLY=1) or make long.
+func Nightly() bool { return os.Getenv("STRAKE_NIGHTLY") != "" || os.Getenv("STRAKE_LONG") != "" }
+
+// NightlyOnly keeps a test out of CI. It is for tests that take minutes.
+func NightlyOnly(t testing.TB) {
+	t.Helper()
+	if !Nightly() {
+		t.Skip("takes minutes: make nightly runs it, or set STRAKE_NIGHTLY=1")
+	}
+}
+
 // Size is the number of rounds, seeds or files of a test that runs in both
 // tiers: fast under go test -short, otherwise full.
 func Size(fast, full int) int {
