@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint build needs acceptance bench long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs packages image demo clean
+.PHONY: help run test test-all check lint build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs packages image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -29,7 +29,7 @@ test-all: build ## every test; as root on Debian it first installs what they nee
 
 build: ## build bin/strake
 	@mkdir -p bin
-	CGO_ENABLED=0 $(GO) build -trimpath -o $(BIN) ./cmd/strake
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags=-s -o $(BIN) ./cmd/strake
 
 check: lint test ## lint and the fast tests
 
@@ -43,6 +43,11 @@ acceptance: build ## the real jobs on a real mount, with kill -9 in the middle o
 bench: build ## compare with a loopback mount of the same disk
 	@tools/needs acceptance
 	$(GO) run ./bench
+
+nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, real buckets; needs root
+	@tools/needs deploy
+	@tools/needs test
+	@tools/test nightly
 
 long: build ## the long campaigns: crash points, kill -9, random histories
 	STRAKE_LONG=1 $(GO) test -timeout 6h -v ./test/... 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -101,7 +100,7 @@ func TestStatusAnywhere(t *testing.T) {
 func replaceDeadVoter(leader, dead, spare *machine) *machine {
 	advice := func(want string) (todo string) {
 		leader.t.Helper()
-		leader.until("the advice for a dead voter", time.Minute, func() string {
+		leader.until("the advice for a dead voter", func() string {
 			v, _ := leader.check()
 			for _, f := range v.Findings {
 				if todo = f.Todo; f.Kind == "node_away" && f.Subject == dead.host && strings.Contains(todo, want) {

@@ -38,7 +38,7 @@ func TestPackages(t *testing.T) {
 	harness.Slow(t)
 	made := build(t, "1.2.3") + runtime.GOARCH
 	t.Run("deb", func(t *testing.T) {
-		need(t, "dpkg-deb", "lintian")
+		need(t, "dpkg-deb")
 		list := run(t, "dpkg-deb", "-c", made+".deb")
 		for _, f := range installed {
 			if !strings.Contains(list, " ."+f+"\n") {
@@ -48,6 +48,10 @@ func TestPackages(t *testing.T) {
 		if got := run(t, "dpkg-deb", "-f", made+".deb", "Version"); got != "1.2.3-1\n" {
 			t.Errorf("its version is %s", got)
 		}
+	})
+	t.Run("lintian", func(t *testing.T) {
+		harness.NightlyOnly(t)
+		need(t, "lintian")
 		if out, err := exec.Command("lintian", "--allow-root", "--fail-on", "error", made+".deb").CombinedOutput(); err != nil {
 			t.Errorf("lintian: %v\n%s", err, out)
 		}

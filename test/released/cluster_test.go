@@ -42,16 +42,12 @@ func TestClustersOpenWhole(t *testing.T) {
 func isolate(t *testing.T, pattern string, check func(*cluster)) {
 	harness.Slow(t)
 	harness.FUSE(t)
-	archives, err := filepath.Glob(pattern)
-	if err != nil || len(archives) == 0 {
-		t.Fatal("there is no", pattern, err)
-	}
 	// The certificates of nodes last 90 days and links a year at most, so the servers need a clock that can be set.
 	var strake string
 	if os.Getenv(programsEnv) == "" {
 		strake = harness.Program(t, "wrongclock")
 	}
-	for _, archive := range archives {
+	for _, archive := range sample(t, pattern) {
 		t.Run(filepath.Dir(archive), func(t *testing.T) {
 			if os.Getenv(programsEnv) != "" && os.Getpid() == 1 {
 				check(openCluster(t, archive))
@@ -145,6 +141,26 @@ func (c *cluster) says(text string, args ...string) {
 	})
 }
 
+// node is a row of cluster status.
+type node struct {
+	Name, Role, State string
+	Leader            bool `json:"home"`
+	Voter             bool
+}
+
+// untilNodes waits until the cluster's nodes satisfy ok. A single reading could fall into a change of leader.
+func (c *cluster) untilNodes(what string, ok func([]node) bool) {
+	c.Helper()
+	c.until(what, func() string {
+		var status struct{ Nodes []node }
+		out, err := c.command("--json", "cluster", "status").Output()
+		if err = errors.Join(err, json.Unmarshal(out, &status)); err != nil || !ok(status.Nodes) {
+			return fmt.Sprintf("%v: %s", err, out)
+		}
+		return ""
+	})
+}
+
 func (c *cluster) check() {
 	for _, name := range clusterServers {
 		harness.Start(c, c.serveCommand(name))
@@ -171,15 +187,9 @@ func (c *cluster) check() {
 	}
 	c.says("written by a later version", append(site, "cat", "/new", "-V", "photos")...)
 	c.says("", "cluster", "check")
-	var nodes struct{ Nodes []struct{ State string } }
-	if err := json.Unmarshal([]byte(c.strake("--json", "cluster", "status")), &nodes); err != nil || len(nodes.Nodes) != 3 {
-		c.Errorf("the cluster has the nodes %v: %v", nodes, err)
-	}
-	for i, n := range nodes.Nodes {
-		if n.State != "online" {
-			c.Errorf("node %d is %s", i+1, n.State)
-		}
-	}
+	c.untilNodes("three nodes are online", func(nodes []node) bool {
+		return len(nodes) == 3 && !slices.ContainsFunc(nodes, func(n node) bool { return n.State != "online" })
+	})
 	c.join()
 }
 

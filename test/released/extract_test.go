@@ -18,11 +18,7 @@ import (
 func TestExtractReadsAll(t *testing.T) {
 	harness.Slow(t)
 	harness.Root(t)
-	stores, _ := filepath.Glob("*/*-stopped.tar.gz")
-	clusters, _ := filepath.Glob("*/cluster.tar.gz")
-	if len(stores) == 0 || len(clusters) == 0 {
-		t.Fatal("there are no stores")
-	}
+	stores, clusters := sample(t, "*/*-stopped.tar.gz"), sample(t, "*/cluster.tar.gz", "v9/cluster.tar.gz")
 	for _, archive := range append(stores, clusters...) {
 		t.Run(strings.TrimSuffix(archive, ".tar.gz"), func(t *testing.T) {
 			s := &store{T: t, bin: programs(t), dir: t.TempDir(), record: strings.TrimSuffix(strings.TrimSuffix(archive, ".tar.gz"), "-stopped")}

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
 	"net/http"
 	"os"
 	"slices"
@@ -64,18 +63,15 @@ func TestWitnessStillVotes(t *testing.T) {
 			servers[name] = harness.Start(c, c.serveCommand(name))
 		}
 		c.says("", "cluster", "check")
-		type node struct {
-			Name, Role string
-			Leader     bool `json:"home"`
-			Voter      bool
-		}
-		var status struct{ Nodes []node }
-		c.must(json.Unmarshal([]byte(c.strake("--json", "cluster", "status")), &status))
-		i := slices.IndexFunc(status.Nodes, func(n node) bool { return n.Leader })
-		if i < 0 || !slices.Contains(status.Nodes, node{Name: "witness", Role: "witness", Voter: true}) {
-			c.Fatalf("want a leader and a witness that votes, got %+v", status.Nodes)
-		}
-		leader := status.Nodes[i].Name
+		var leader string
+		c.untilNodes("there is a leader, and the witness votes", func(nodes []node) bool {
+			i := slices.IndexFunc(nodes, func(n node) bool { return n.Leader })
+			if i < 0 {
+				return false
+			}
+			leader = nodes[i].Name
+			return slices.ContainsFunc(nodes, func(n node) bool { return n.Name == "witness" && n.Role == "witness" && n.Voter && !n.Leader })
+		})
 		servers[leader].Kill()
 		if leader == "n1" {
 			c.data = clusterRoot + "/n2"

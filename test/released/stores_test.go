@@ -81,14 +81,38 @@ type store struct {
 	varying  []string // fields of answers that are not compared, besides the passing ones
 }
 
+// archives returns the archives that match a pattern, oldest format first.
+func archives(t *testing.T, pattern string) []string {
+	t.Helper()
+	all, err := filepath.Glob(pattern)
+	if err != nil || len(all) == 0 {
+		t.Fatal("there is no", pattern, err)
+	}
+	padded := func(archive string) string {
+		major, minor, _ := strings.Cut(filepath.Dir(archive), ".")
+		return fmt.Sprintf("%4s%4s", major, minor)
+	}
+	slices.SortStableFunc(all, func(a, b string) int { return strings.Compare(padded(a), padded(b)) })
+	return all
+}
+
+// sample returns the archives of the oldest format, which passes through every migration, of the newest, and those
+// named in also. A nightly run gets them all.
+func sample(t *testing.T, pattern string, also ...string) []string {
+	t.Helper()
+	all := archives(t, pattern)
+	if harness.Nightly() {
+		return all
+	}
+	ends := []string{filepath.Dir(all[0]), filepath.Dir(all[len(all)-1])}
+	return slices.DeleteFunc(all, func(a string) bool { return !slices.Contains(ends, filepath.Dir(a)) && !slices.Contains(also, a) })
+}
+
 func TestStoresOpenWhole(t *testing.T) {
 	harness.Slow(t)
 	harness.FUSE(t)
-	archives, err := filepath.Glob("*/*-*.tar.gz")
-	if err != nil || len(archives) == 0 {
-		t.Fatal("there are no stores", err)
-	}
-	for _, archive := range archives {
+	// A killed store has the records of a stopped one and a log to replay, so CI opens that of every format.
+	for _, archive := range append(archives(t, "*/*-killed.tar.gz"), sample(t, "*/*-stopped.tar.gz")...) {
 		t.Run(strings.TrimSuffix(archive, ".tar.gz"), func(t *testing.T) {
 			s := open(t, archive)
 			s.start()
