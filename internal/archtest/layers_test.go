@@ -35,6 +35,7 @@ var layers = []layer{
 	{pkg: "core/textfile", std: true},
 	{pkg: "core/telemetry"},
 	{pkg: "core/osfs", std: true},
+	{pkg: "core/osfs/osfstest", imports: "core/osfs", support: true},
 	{pkg: "core/clock", std: true},
 	{pkg: "core/fsapi", std: true},
 	{pkg: "core/inert", std: true}, // allowed everywhere

@@ -9,14 +9,14 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // births is the parts of one segment that have a bit flipped as soon as they are
 // written: what a drive does that says a write succeeded which did not.
 type births struct {
 	segment fsapi.SegmentID
-	disk    *osfs.Mem
+	disk    *osfstest.Mem
 
 	mu    sync.Mutex
 	left  int             // how many more; guarded by mu

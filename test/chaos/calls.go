@@ -9,7 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/strakefs/strake/internal/backend/drive/fault"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // calls is the account of every call that reaches a file system, a drive or a
@@ -82,8 +82,8 @@ func (c *calls) put(line []byte) {
 }
 
 // file notes what a rule of a file system is asked; a nil rule lets all pass.
-func (c *calls) file(rule osfs.Rule) osfs.Rule {
-	return func(call osfs.Call) (o osfs.Outcome) {
+func (c *calls) file(rule osfstest.Rule) osfstest.Rule {
+	return func(call osfstest.Call) (o osfstest.Outcome) {
 		if rule != nil {
 			o = rule(call)
 		}

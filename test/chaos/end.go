@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/stack"
 	"github.com/strakefs/strake/test/workload"
 )
@@ -274,7 +274,7 @@ func (w *world) elsewhere() error {
 	if err := w.end(); err != nil {
 		return err
 	}
-	w.ledger.disk = osfs.NewMem(osfs.MemOptions{})
+	w.ledger.disk = osfstest.NewMem(osfstest.MemOptions{})
 	if err := w.open(); err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/stack"
 	"github.com/strakefs/strake/test/workload"
 )
@@ -30,7 +31,7 @@ import (
 // and what the machine caches of it.
 type ledger struct {
 	bucket  *objmem.Bucket
-	disk    *osfs.Mem // of the machine
+	disk    *osfstest.Mem // of the machine
 	seed    uint64
 	timely  bool           // requests may take time
 	options bucket.Options // sizes and times
@@ -49,7 +50,7 @@ type ledger struct {
 const cacheDir = "/cache"
 
 func newLedger(r *rand.Rand, seed uint64, timely bool) *ledger {
-	g := &ledger{bucket: objmem.New(objmem.Options{Name: "metadata", Page: 20}), disk: osfs.NewMem(osfs.MemOptions{}), seed: seed, timely: timely}
+	g := &ledger{bucket: objmem.New(objmem.Options{Name: "metadata", Page: 20}), disk: osfstest.NewMem(osfstest.MemOptions{}), seed: seed, timely: timely}
 	g.options = bucket.Options{
 		Dir: cacheDir, Holder: "a life",
 		DiskBytes:       pick(r, []int64{70 << 10, 300 << 10, 4 << 20}),
@@ -120,14 +121,14 @@ func (x *weather) hit(timely bool) bool {
 
 // machine is the disk of the cache in a life.
 func (g *ledger) machine(l *life) osfs.FS {
-	return osfs.NewFault(g.disk, l.all.file(func(c osfs.Call) (o osfs.Outcome) {
+	return osfstest.NewFault(g.disk, l.all.file(func(c osfstest.Call) (o osfstest.Outcome) {
 		switch c.Op {
-		case osfs.OpWrite, osfs.OpOpen, osfs.OpRename, osfs.OpRemove, osfs.OpTruncate:
+		case osfstest.OpWrite, osfstest.OpOpen, osfstest.OpRename, osfstest.OpRemove, osfstest.OpTruncate:
 		default:
 			return o
 		}
 		x := g.weather.Load()
-		if x != nil && x.cache == syscall.ENOSPC && c.Op == osfs.OpRemove {
+		if x != nil && x.cache == syscall.ENOSPC && c.Op == osfstest.OpRemove {
 			return o // room is never needed for that, and the disk would grow and grow
 		}
 		if x != nil && x.cache != 0 && l.chance(g.seed, 3, c.Op, c.Name) == 0 && x.hit(g.timely) {
@@ -237,8 +238,8 @@ func (w *world) openEngine() (kv.Engine, error) {
 	}
 	g.engine = e
 	if g.fork != nil {
-		w.disk = w.disk.CrashClone(g.fork, osfs.CrashKeep)
-		w.fault = osfs.NewFault(w.disk, w.calls.file(nil))
+		w.disk = w.disk.CrashClone(g.fork, osfstest.CrashKeep)
+		w.fault = osfstest.NewFault(w.disk, w.calls.file(nil))
 		g.fork = nil
 	}
 	return &closing{e, st}, nil
@@ -276,15 +277,15 @@ func (w *world) guard(d drive.Drive) drive.Drive {
 
 // cacheLeft is what is left of the machine's cache after a kill: of the machine, of
 // the process, or of the power; and now and then something in it is wrong.
-func (w *world) cacheLeft(r *rand.Rand) (*osfs.Mem, string, error) {
+func (w *world) cacheLeft(r *rand.Rand) (*osfstest.Mem, string, error) {
 	disk, text := w.ledger.disk, "its cache as it was"
 	switch r.IntN(4) {
 	case 0:
-		return osfs.NewMem(osfs.MemOptions{}), "an empty cache", nil
+		return osfstest.NewMem(osfstest.MemOptions{}), "an empty cache", nil
 	case 1:
-		disk, text = disk.CrashClone(r, osfs.AnyCrash(r)), "a torn cache"
+		disk, text = disk.CrashClone(r, osfstest.AnyCrash(r)), "a torn cache"
 	default:
-		disk = disk.CrashClone(r, osfs.CrashKeep)
+		disk = disk.CrashClone(r, osfstest.CrashKeep)
 	}
 	if r.IntN(2) == 0 {
 		return disk, text, nil
@@ -293,7 +294,7 @@ func (w *world) cacheLeft(r *rand.Rand) (*osfs.Mem, string, error) {
 }
 
 // rotten flips bits in files below a directory.
-func rotten(r *rand.Rand, disk *osfs.Mem, dir string) error {
+func rotten(r *rand.Rand, disk *osfstest.Mem, dir string) error {
 	names, err := disk.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -313,7 +314,7 @@ func rotten(r *rand.Rand, disk *osfs.Mem, dir string) error {
 	return err
 }
 
-func flip(disk *osfs.Mem, name string, at int64) error {
+func flip(disk *osfstest.Mem, name string, at int64) error {
 	f, err := disk.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -391,7 +392,7 @@ func (w *world) rival() (run func()) {
 		panic(err) // its settings are as those of all
 	}
 	w.ledger.opens++
-	o := w.engineOptions(st, osfs.NewMem(osfs.MemOptions{}))
+	o := w.engineOptions(st, osfstest.NewMem(osfstest.MemOptions{}))
 	return func() {
 		if w.ledger.timely {
 			time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)

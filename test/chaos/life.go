@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/workload"
 )
@@ -24,13 +24,13 @@ const clients = 3
 // cut is a kill: where the process ends in the middle of a step.
 type cut struct {
 	calls  int // of the file system, until then
-	mode   osfs.CrashMode
-	disk   *osfs.Mem // what is left; nil: it has not come to it yet
-	cache  *osfs.Mem // what is left of the machine's cache, where all state is in a bucket
-	text   string    // what became of it
-	err    error     // of that
-	before int64     // ticket: what was done by then was done
-	after  int64     // ticket: what had not begun by then had not begun
+	mode   osfstest.CrashMode
+	disk   *osfstest.Mem // what is left; nil: it has not come to it yet
+	cache  *osfstest.Mem // what is left of the machine's cache, where all state is in a bucket
+	text   string        // what became of it
+	err    error         // of that
+	before int64         // ticket: what was done by then was done
+	after  int64         // ticket: what had not begun by then had not begun
 }
 
 // begin opens the store for the first time.
@@ -57,7 +57,7 @@ func (w *world) begin() error {
 
 // open opens the store on the disk, for a new life.
 func (w *world) open() error {
-	w.fault = osfs.NewFault(w.disk, w.calls.file(nil))
+	w.fault = osfstest.NewFault(w.disk, w.calls.file(nil))
 	w.outage.Store(nil)
 	if err := w.openStack(); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (w *world) quiet() {
 
 // arm has the process killed within the step that follows.
 func (w *world) arm() {
-	c := &cut{calls: w.rng.IntN(5 << w.rng.IntN(7)), mode: osfs.AnyCrash(w.rng)}
+	c := &cut{calls: w.rng.IntN(5 << w.rng.IntN(7)), mode: osfstest.AnyCrash(w.rng)}
 	w.cut = c
 	disk, r := w.disk, w.rng.Uint64()
 	fall := make(chan struct{}, 1) // of one: guards c
@@ -169,8 +169,8 @@ func (w *world) arm() {
 		}
 	}
 	w.life.asked.Store(&tick)
-	w.fault.SetRule(w.calls.file(func(call osfs.Call) (o osfs.Outcome) {
-		if !strings.Contains(call.Name, "/d") || call.Op != osfs.OpRead { // one of a drive changes nothing
+	w.fault.SetRule(w.calls.file(func(call osfstest.Call) (o osfstest.Outcome) {
+		if !strings.Contains(call.Name, "/d") || call.Op != osfstest.OpRead { // one of a drive changes nothing
 			tick()
 		}
 		return w.outage.Load().outcome(call)
@@ -179,7 +179,7 @@ func (w *world) arm() {
 
 // take is the instant of a kill: from then on nothing that the process asks of a
 // bucket happens, and what it does to the disk is on one that nobody sees.
-func (w *world) take(c *cut, disk *osfs.Mem, seed uint64) {
+func (w *world) take(c *cut, disk *osfstest.Mem, seed uint64) {
 	c.before = w.tickets.Load()
 	r := newRand(seed)
 	c.disk = disk.CrashClone(r, c.mode)
@@ -270,7 +270,7 @@ func (w *world) reopen() error {
 	}
 	if w.ledger != nil && w.chance(2) {
 		w.say("      the next is another machine")
-		w.ledger.disk = osfs.NewMem(osfs.MemOptions{})
+		w.ledger.disk = osfstest.NewMem(osfstest.MemOptions{})
 	}
 	if err := w.open(); err != nil {
 		return fmt.Errorf("open again: %w", err)

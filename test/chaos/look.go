@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // onlooker follows the metadata in the bucket, as a server does that only reads.
@@ -33,7 +33,7 @@ func (w *world) look() error {
 	if err != nil {
 		return err
 	}
-	o := w.engineOptions(st, osfs.NewMem(osfs.MemOptions{}))
+	o := w.engineOptions(st, osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = time.Duration(1+w.rng.IntN(1000))*time.Millisecond, time.Duration(1+w.rng.IntN(20))*time.Second
 	f, err := bucket.Follow(w.ctx, o)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/workload"
 )
 
@@ -36,12 +36,12 @@ func (w *world) newOutage() *outage {
 }
 
 // outcome is what becomes of a call of the file system; of a nil outage nothing.
-func (o *outage) outcome(c osfs.Call) (out osfs.Outcome) {
+func (o *outage) outcome(c osfstest.Call) (out osfstest.Outcome) {
 	if o == nil || !strings.Contains(c.Name, "/meta") || strings.HasSuffix(c.Name, ".sst") {
 		return out
 	}
 	switch c.Op {
-	case osfs.OpWrite, osfs.OpSync, osfs.OpSyncDir, osfs.OpOpen, osfs.OpRename, osfs.OpRemove, osfs.OpSyncRange, osfs.OpTruncate:
+	case osfstest.OpWrite, osfstest.OpSync, osfstest.OpSyncDir, osfstest.OpOpen, osfstest.OpRename, osfstest.OpRemove, osfstest.OpSyncRange, osfstest.OpTruncate:
 	default:
 		return out
 	}
@@ -54,7 +54,7 @@ func (o *outage) outcome(c osfs.Call) (out osfs.Outcome) {
 		return out
 	}
 	o.hits++
-	return osfs.Outcome{Err: o.errno, Short: o.rng.IntN(c.Len + 1), Forget: o.rng.IntN(2) == 0}
+	return osfstest.Outcome{Err: o.errno, Short: o.rng.IntN(c.Len + 1), Forget: o.rng.IntN(2) == 0}
 }
 
 // logFails has clients work while the disk of the log fails. What is refused has

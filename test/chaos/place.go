@@ -25,6 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // illness is what is wrong with a place.
@@ -335,7 +336,7 @@ func (s *sized) Capacity(ctx context.Context) (drive.Capacity, error) {
 // What follows looks at what is there, whatever the drive would say.
 
 // blobs are the names of all.
-func (p *place) blobs(disk *osfs.Mem) (map[string]bool, error) {
+func (p *place) blobs(disk *osfstest.Mem) (map[string]bool, error) {
 	names := map[string]bool{}
 	for _, prefix := range prefixes {
 		err := p.each(disk, prefix, func(name string) { names[name] = true })
@@ -346,7 +347,7 @@ func (p *place) blobs(disk *osfs.Mem) (map[string]bool, error) {
 	return names, nil
 }
 
-func (p *place) each(disk *osfs.Mem, prefix string, fn func(name string)) error {
+func (p *place) each(disk *osfstest.Mem, prefix string, fn func(name string)) error {
 	if p.bucket != nil {
 		return p.behind(func(st *provider.Store) error {
 			return st.List(context.Background(), prefix, "", func(o object.Object) error {
@@ -370,7 +371,7 @@ func (p *place) each(disk *osfs.Mem, prefix string, fn func(name string)) error 
 }
 
 // raw is the bytes of a blob; nil: there is none.
-func (p *place) raw(disk *osfs.Mem, name string) ([]byte, error) {
+func (p *place) raw(disk *osfstest.Mem, name string) ([]byte, error) {
 	if p.bucket != nil {
 		var data []byte
 		err := p.behind(func(st *provider.Store) error {
@@ -398,7 +399,7 @@ func (p *place) raw(disk *osfs.Mem, name string) ([]byte, error) {
 }
 
 // has reports whether a blob is there.
-func (p *place) has(disk *osfs.Mem, name string) (bool, error) {
+func (p *place) has(disk *osfstest.Mem, name string) (bool, error) {
 	if p.bucket != nil {
 		data, err := p.raw(disk, name)
 		return data != nil, err
@@ -411,7 +412,7 @@ func (p *place) has(disk *osfs.Mem, name string) (bool, error) {
 }
 
 // spoil replaces the bytes of a blob, or with nil takes it away.
-func (p *place) spoil(disk *osfs.Mem, name string, data []byte) error {
+func (p *place) spoil(disk *osfstest.Mem, name string, data []byte) error {
 	if p.bucket != nil {
 		return p.behind(func(st *provider.Store) error {
 			if data == nil {

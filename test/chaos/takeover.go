@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/stack"
 	"github.com/strakefs/strake/test/workload"
@@ -69,7 +69,7 @@ func (w *world) takeover() error {
 		g.life.hold.begin()
 	}
 	// 2. Another takes over, maybe while it comes to itself.
-	c := &cut{before: before, after: w.tickets.Load(), mode: osfs.CrashKeep}
+	c := &cut{before: before, after: w.tickets.Load(), mode: osfstest.CrashKeep}
 	early := w.chance(3)
 	var awake sync.WaitGroup
 	if early {

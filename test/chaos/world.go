@@ -19,6 +19,7 @@ import (
 	objmem "github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/stack"
@@ -42,8 +43,8 @@ type world struct {
 	nextID   fsapi.DriveID
 	places   []*place
 
-	disk  *osfs.Mem
-	fault *osfs.Fault
+	disk  *osfstest.Mem
+	fault *osfstest.Fault
 	// ledger has the metadata; nil: it is on the disk.
 	ledger *ledger
 	life   *life
@@ -88,7 +89,7 @@ func newWorld(ctx context.Context, seed uint64, timely bool, all *calls) (*world
 	r := rand.New(rand.NewPCG(seed, 21))
 	w := &world{
 		ctx: ctx, seed: seed, rng: r, nextID: 0x100, snaps: map[string][]workload.Tree{}, copies: map[string]workload.Tree{},
-		bad: map[part][]byte{}, seen: map[fsapi.SegmentID]bool{}, disk: osfs.NewMem(osfs.MemOptions{}),
+		bad: map[part][]byte{}, seen: map[fsapi.SegmentID]bool{}, disk: osfstest.NewMem(osfstest.MemOptions{}),
 		calls: all,
 	}
 	w.keys = &keys{seed: seed, cipher: pick(r, []fsapi.Cipher{fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20}), first: 1, last: 1}

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/stack"
 )
 
@@ -96,19 +97,19 @@ func (f *faults) strike(writes bool) (fails bool, delay time.Duration) {
 }
 
 // below is the rule for calls of the file system.
-func (f *faults) below(c osfs.Call) (o osfs.Outcome) {
+func (f *faults) below(c osfstest.Call) (o osfstest.Outcome) {
 	switch {
 	case f == nil || f.where == inDrives, f.where == inFiles && !strings.Contains(c.Name, "/drive"):
 		return o
 	case f.where == inLog:
 		return f.belowLog(c)
 	}
-	writes := c.Op == osfs.OpWrite || c.Op == osfs.OpOpen || c.Op == osfs.OpSync || c.Op == osfs.OpLink || c.Op == osfs.OpRename
+	writes := c.Op == osfstest.OpWrite || c.Op == osfstest.OpOpen || c.Op == osfstest.OpSync || c.Op == osfstest.OpLink || c.Op == osfstest.OpRename
 	fails, delay := f.strike(writes)
 	o.Delay = delay
 	if fails {
 		o.Err = f.errno
-		if c.Op == osfs.OpWrite && c.Len > 0 {
+		if c.Op == osfstest.OpWrite && c.Len > 0 {
 			f.mu.Lock()
 			o.Short = f.rng.IntN(c.Len) &^ (osfs.DirectAlign - 1) // no disk tears what is written around the cache elsewhere
 			f.mu.Unlock()
@@ -119,12 +120,12 @@ func (f *faults) below(c osfs.Call) (o osfs.Outcome) {
 
 // belowLog is the rule for calls below the metadata engine: whatever changes
 // something may fail.
-func (f *faults) belowLog(c osfs.Call) (o osfs.Outcome) {
+func (f *faults) belowLog(c osfstest.Call) (o osfstest.Outcome) {
 	if path.Base(path.Dir(c.Name)) != "meta" && path.Base(c.Name) != "meta" {
 		return o
 	}
 	switch c.Op {
-	case osfs.OpWrite, osfs.OpOpen, osfs.OpSync, osfs.OpSyncDir, osfs.OpRename, osfs.OpClose:
+	case osfstest.OpWrite, osfstest.OpOpen, osfstest.OpSync, osfstest.OpSyncDir, osfstest.OpRename, osfstest.OpClose:
 		fails, delay := f.strike(true)
 		o.Delay = delay
 		if fails {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/test/stack"
 	"github.com/strakefs/strake/test/workload"
@@ -22,14 +22,14 @@ import (
 // inline, in the journal, in segments.
 type bitStore struct {
 	options stack.Options
-	disk    *osfs.Mem
+	disk    *osfstest.Mem
 	files   map[string][]byte
 }
 
 // newBitStore makes one with a number of replicas.
 func newBitStore(ctx context.Context, replicas int) (*bitStore, error) {
 	b := &bitStore{
-		disk: osfs.NewMem(osfs.MemOptions{}), files: map[string][]byte{},
+		disk: osfstest.NewMem(osfstest.MemOptions{}), files: map[string][]byte{},
 		options: stack.Options{
 			Drives: replicas, Cipher: fsapi.CipherAES256GCM,
 			Policy: policy.Policy{
@@ -90,8 +90,8 @@ func (b *bitStore) stored(dir string, want func(name string) bool) (map[string]i
 }
 
 // flipped is the disk with one bit of a file inverted.
-func (b *bitStore) flipped(name string, bit int64) (*osfs.Mem, error) {
-	disk := b.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep)
+func (b *bitStore) flipped(name string, bit int64) (*osfstest.Mem, error) {
+	disk := b.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
 	f, err := disk.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (b *bitStore) read(ctx context.Context, s *stack.Stack) (wrong, err error) 
 }
 
 // open opens the store on a disk.
-func (b *bitStore) open(disk *osfs.Mem) (*stack.Stack, error) {
+func (b *bitStore) open(disk *osfstest.Mem) (*stack.Stack, error) {
 	o := b.options
 	o.FS = disk
 	return stack.Open(o)
@@ -149,7 +149,7 @@ func (b *bitStore) segment(ctx context.Context, name string, bit int64) (mended 
 	if err != nil {
 		return false, err
 	}
-	scrubbed := read.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep)
+	scrubbed := read.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
 	found, err := b.readSegment(ctx, read, name)
 	if err != nil {
 		return false, fmt.Errorf("reading: %w", err)
@@ -162,7 +162,7 @@ func (b *bitStore) segment(ctx context.Context, name string, bit int64) (mended 
 
 // readSegment reads everything, and then scrubs: found says that something was
 // found still.
-func (b *bitStore) readSegment(ctx context.Context, disk *osfs.Mem, name string) (found bool, err error) {
+func (b *bitStore) readSegment(ctx context.Context, disk *osfstest.Mem, name string) (found bool, err error) {
 	s, err := b.open(disk)
 	if err != nil {
 		return false, fmt.Errorf("open: %w", err)
@@ -185,7 +185,7 @@ func (b *bitStore) readSegment(ctx context.Context, disk *osfs.Mem, name string)
 
 // scrubSegment scrubs twice: the first time finds and names, with another
 // replica the second time finds nothing.
-func (b *bitStore) scrubSegment(ctx context.Context, disk *osfs.Mem, name string) (err error) {
+func (b *bitStore) scrubSegment(ctx context.Context, disk *osfstest.Mem, name string) (err error) {
 	s, err := b.open(disk)
 	if err != nil {
 		return err

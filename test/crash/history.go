@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -63,10 +63,10 @@ func configure(seed uint64) stack.Options {
 // point is a clone of the disk, and what was known when it was taken.
 type point struct {
 	n      int
-	disk   *osfs.Mem
+	disk   *osfstest.Mem
 	before int64 // ticket: what was done by then was done
 	after  int64 // ticket: what had not begun by then had not begun
-	at     osfs.Call
+	at     osfstest.Call
 }
 
 // history is one run of clients over one store, with the clones taken of it.
@@ -126,7 +126,7 @@ func play(ctx context.Context, seed uint64, points int, f *faults) (*history, er
 }
 
 // begin opens the store of a history over a disk, with a place for faults.
-func begin(seed uint64, f *faults) (*history, *osfs.Mem, *osfs.Fault, error) {
+func begin(seed uint64, f *faults) (*history, *osfstest.Mem, *osfstest.Fault, error) {
 	h := &history{
 		seed: seed, options: configure(seed), faults: f, kick: make(chan struct{}, 100), full: make(chan struct{}),
 		rng: rand.New(rand.NewPCG(seed, 1)),
@@ -136,8 +136,8 @@ func begin(seed uint64, f *faults) (*history, *osfs.Mem, *osfs.Fault, error) {
 		h.stride = 200 // so that there is time to fail
 		f.configure(&h.options)
 	}
-	disk := osfs.NewMem(osfs.MemOptions{})
-	fault := osfs.NewFault(disk, nil)
+	disk := osfstest.NewMem(osfstest.MemOptions{})
+	fault := osfstest.NewFault(disk, nil)
 	h.options.FS = fault
 	var err error
 	if h.s, err = stack.Open(h.options); err != nil {
@@ -176,8 +176,8 @@ func (h *history) populate(ctx context.Context) error {
 }
 
 // rule takes a clone now and then, within whatever call comes by.
-func (h *history) rule(disk *osfs.Mem) osfs.Rule {
-	return func(c osfs.Call) osfs.Outcome {
+func (h *history) rule(disk *osfstest.Mem) osfstest.Rule {
+	return func(c osfstest.Call) osfstest.Outcome {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.calls++
@@ -186,7 +186,7 @@ func (h *history) rule(disk *osfs.Mem) osfs.Rule {
 		}
 		h.next = h.calls + h.rng.IntN(2*h.stride)
 		p := point{n: len(h.points), at: c, before: h.tickets.Load()}
-		p.disk = disk.CrashClone(h.rng, osfs.AnyCrash(h.rng))
+		p.disk = disk.CrashClone(h.rng, osfstest.AnyCrash(h.rng))
 		p.after = h.tickets.Load()
 		h.points = append(h.points, p)
 		if len(h.points) == h.want {

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/stack"
@@ -44,17 +44,17 @@ func (h *history) judge(ctx context.Context, p *point) error {
 }
 
 // again cuts the power while the store is opening, or soon after.
-func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfs.Mem) (second *osfs.Mem, err error) {
-	fault := osfs.NewFault(disk, nil)
+func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfstest.Mem) (second *osfstest.Mem, err error) {
+	fault := osfstest.NewFault(disk, nil)
 	calls, at := 0, 1+r.IntN(150)
 	take := make(chan struct{}, 1) // of one: guards calls, r and second
-	fault.SetRule(func(osfs.Call) osfs.Outcome {
+	fault.SetRule(func(osfstest.Call) osfstest.Outcome {
 		take <- struct{}{}
 		if calls++; calls == at {
-			second = disk.CrashClone(r, osfs.AnyCrash(r))
+			second = disk.CrashClone(r, osfstest.AnyCrash(r))
 		}
 		<-take
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	o := h.options
 	o.FS = fault
@@ -69,7 +69,7 @@ func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfs.Mem) (seco
 		return nil, err
 	}
 	if second == nil { // it took fewer calls
-		second = disk.CrashClone(r, osfs.CrashLose)
+		second = disk.CrashClone(r, osfstest.CrashLose)
 	}
 	return second, nil
 }
@@ -117,7 +117,7 @@ func (h *history) examine(ctx context.Context, s *stack.Stack, p *point) error {
 }
 
 // goOn works with what is there: new files, a crash, everything deleted.
-func goOn(ctx context.Context, s *stack.Stack, r *rand.Rand, disk *osfs.Mem) error {
+func goOn(ctx context.Context, s *stack.Stack, r *rand.Rand, disk *osfstest.Mem) error {
 	want := map[string][]byte{}
 	for i := range 4 {
 		name := fmt.Sprint("later", i)
@@ -138,7 +138,7 @@ func goOn(ctx context.Context, s *stack.Stack, r *rand.Rand, disk *osfs.Mem) err
 		return fmt.Errorf("checkpoint after the crash: %w", err)
 	}
 	o := s.Options
-	o.FS = disk.CrashClone(r, osfs.AnyCrash(r))
+	o.FS = disk.CrashClone(r, osfstest.AnyCrash(r))
 	again, err := stack.Open(o)
 	if err != nil {
 		return fmt.Errorf("open after another crash: %w", err)

@@ -22,7 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/harness"
@@ -79,7 +79,7 @@ func startFollower(t *testing.T, c config) *follower {
 			t.Fatal(err)
 		}
 		return bucket.Options{
-			Objects: s, Key: make([]byte, 32), FS: osfs.NewMem(osfs.MemOptions{}), Dir: "/cache", MemTableBytes: 256 << 10,
+			Objects: s, Key: make([]byte, 32), FS: osfstest.NewMem(osfstest.MemOptions{}), Dir: "/cache", MemTableBytes: 256 << 10,
 			CheckpointBytes: 256 << 10, FenceCheck: -1, PollMin: time.Hour, PollMax: time.Hour, Log: slog.New(slog.DiscardHandler),
 		}
 	}

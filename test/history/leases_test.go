@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -35,7 +35,7 @@ func TestLeasedPowerCuts(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Duration(h.r.IntN(40)) * time.Millisecond)
-		h.cut(osfs.CrashMode(round % 2))
+		h.cut(osfstest.CrashMode(round % 2))
 	}
 	h.ok(fs.Close(ctx))
 	for round := range rounds {

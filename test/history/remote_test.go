@@ -14,7 +14,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
@@ -44,7 +44,7 @@ type home struct {
 
 func newHome(t testing.TB, seed uint64) *home {
 	return &home{
-		TB: t, o: stack.Options{FS: osfs.NewMem(osfs.MemOptions{}), Cipher: fsapi.CipherAES256GCM}, r: rand.New(rand.NewPCG(*flagSeed, seed)),
+		TB: t, o: stack.Options{FS: osfstest.NewMem(osfstest.MemOptions{}), Cipher: fsapi.CipherAES256GCM}, r: rand.New(rand.NewPCG(*flagSeed, seed)),
 		node: relaytest.NewNode(), pool: rpc.NewPool(64 << 20),
 	}
 }
@@ -105,9 +105,9 @@ func (h *home) breakLocked() {
 }
 
 // cut cuts the server's power. What was not durable may be lost.
-func (h *home) cut(mode osfs.CrashMode) {
+func (h *home) cut(mode osfstest.CrashMode) {
 	h.silence()
-	disk := h.o.FS.(*osfs.Mem).CrashClone(h.r, mode)
+	disk := h.o.FS.(*osfstest.Mem).CrashClone(h.r, mode)
 	h.srv.Close()
 	_ = h.s.Close() // nobody sees what becomes of that disk
 	h.o.FS = disk
@@ -332,7 +332,7 @@ func TestRemoteSetuid(t *testing.T) {
 	h.ok(err)
 	_, err = f.WriteAt(ctx, []byte("something else"), 0)
 	h.ok(err)
-	h.cut(osfs.CrashLose)
+	h.cut(osfstest.CrashLose)
 	if a, err = f.Attr(ctx); err != nil || a.Size == 0 || a.Mode != 0o777 {
 		t.Errorf("%d bytes of mode %#o, %v", a.Size, a.Mode, err)
 	}
@@ -360,7 +360,7 @@ func (h *home) disturb(work *sync.WaitGroup, lives int) {
 		case h.r.IntN(3) == 0:
 			h.restart()
 		default:
-			h.cut(osfs.AnyCrash(h.r))
+			h.cut(osfstest.AnyCrash(h.r))
 		}
 	}
 }

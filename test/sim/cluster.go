@@ -12,7 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
@@ -60,7 +60,7 @@ func newCluster(ctx context.Context, o clusterOptions) (*cluster, error) {
 	var voters []raft.NodeID
 	for i := range o.voters {
 		id := raft.NodeID(i + 1)
-		if _, err := c.start(id, osfs.NewMem(osfs.MemOptions{})); err != nil {
+		if _, err := c.start(id, osfstest.NewMem(osfstest.MemOptions{})); err != nil {
 			return nil, err
 		}
 		voters = append(voters, id)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // machine is a node that keeps the metadata, from one start of its program to the next.
@@ -22,7 +22,7 @@ type machine struct {
 	c    *cluster
 	id   raft.NodeID
 	site int
-	disk *osfs.Mem
+	disk *osfstest.Mem
 	node *raft.Node
 	home atomic.Pointer[home] // nil: it is not the home, or not yet
 	dead atomic.Bool          // the program has ended, or the machine has no power
@@ -46,11 +46,11 @@ func (m *machine) After(d time.Duration) <-chan time.Time {
 
 // rule is what becomes of calls of the machine's disk. Only the log is slow: other files are synced
 // with a lock held, under which time does not pass.
-func (m *machine) rule(call osfs.Call) (o osfs.Outcome) {
+func (m *machine) rule(call osfstest.Call) (o osfstest.Outcome) {
 	if m.dead.Load() {
-		return osfs.Outcome{Err: syscall.EIO}
+		return osfstest.Outcome{Err: syscall.EIO}
 	}
-	if call.Op == osfs.OpSync && !strings.Contains(call.Name, "/tables-") {
+	if call.Op == osfstest.OpSync && !strings.Contains(call.Name, "/tables-") {
 		o.Delay = m.c.o.sync
 		if m.home.Load() != nil {
 			m.c.rounds.Add(1)
@@ -61,13 +61,13 @@ func (m *machine) rule(call osfs.Call) (o osfs.Outcome) {
 
 func (m *machine) options() raft.Options {
 	return raft.Options{
-		ID: m.id, FS: osfs.NewFault(m.disk, m.rule), Dir: "/raft", Transport: wire{m}, Clock: m, Rand: m.luck.below,
+		ID: m.id, FS: osfstest.NewFault(m.disk, m.rule), Dir: "/raft", Transport: wire{m}, Clock: m, Rand: m.luck.below,
 		MemTableBytes: 8 << 20, CacheBytes: 16 << 20, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
 // start starts the program of a machine.
-func (c *cluster) start(id raft.NodeID, disk *osfs.Mem) (*machine, error) {
+func (c *cluster) start(id raft.NodeID, disk *osfstest.Mem) (*machine, error) {
 	c.lives++
 	m := &machine{c: c, id: id, site: int(id-1) % c.o.fleet.sites, disk: disk, luck: newChance(c.o.seed<<16 | c.lives), cables: map[*cable]bool{}}
 	if c.lives == 1 {
@@ -117,10 +117,10 @@ func (m *machine) lead(ctx context.Context) {
 
 // end ends the program; power: as a power cut does, after which nobody hears from it. It returns what the
 // disk holds then.
-func (m *machine) end(power bool, r *rand.Rand) *osfs.Mem {
-	mode := osfs.CrashKeep
+func (m *machine) end(power bool, r *rand.Rand) *osfstest.Mem {
+	mode := osfstest.CrashKeep
 	if power {
-		mode = osfs.AnyCrash(r)
+		mode = osfstest.AnyCrash(r)
 		m.off.Store(true)
 	}
 	disk := m.disk.CrashClone(r, mode)

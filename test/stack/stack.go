@@ -27,6 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -41,9 +42,9 @@ const (
 const VolumeName = "main"
 
 // Options of Open. The zero Options are a store in memory: Pebble over a new
-// osfs.Mem, one drive, no encryption, no trash, caches small enough to miss.
+// osfstest.Mem, one drive, no encryption, no trash, caches small enough to miss.
 type Options struct {
-	FS     osfs.FS // nil: a new osfs.Mem
+	FS     osfs.FS // nil: a new osfstest.Mem
 	Dir    string  // in FS; "/strake"
 	Engine string  // Pebble or Mem; Pebble
 	Drives int     // directory drives, all of tier hot; 1
@@ -80,7 +81,7 @@ type Options struct {
 
 func (o *Options) defaults() {
 	if o.FS == nil {
-		o.FS = osfs.NewMem(osfs.MemOptions{})
+		o.FS = osfstest.NewMem(osfstest.MemOptions{})
 	}
 	if o.Dir == "" {
 		o.Dir = "/strake"

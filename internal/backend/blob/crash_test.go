@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -48,7 +49,7 @@ func TestCrash(t *testing.T) {
 
 func crashOnce(t *testing.T, seed uint64) {
 	rr := rand.New(rand.NewPCG(seed, 3))
-	fs := osfs.NewMem(osfs.MemOptions{})
+	fs := osfstest.NewMem(osfstest.MemOptions{})
 	set := blob.NewDriveSet(openDir(t, fs, "/a", 1, true), openDir(t, fs, "/b", 2, true))
 	x, keys := newIndex(), blobtest.Keys{Cipher: fsapi.CipherAES256GCM}
 	s, err := blob.New(blob.Options{Index: x, Keys: keys, Drives: set, SegmentBytes: 300 << 10, JournalMax: 16 << 10, Workers: 2})
@@ -95,7 +96,7 @@ func crashOnce(t *testing.T, seed uint64) {
 	mu.Lock()
 	promised := finished
 	mu.Unlock()
-	after := fs.CrashClone(rr, osfs.AnyCrash(rr))
+	after := fs.CrashClone(rr, osfstest.AnyCrash(rr))
 	close(stop)
 	wg.Wait()
 	s.Close()
@@ -134,7 +135,7 @@ func crashOnce(t *testing.T, seed uint64) {
 
 // The disk is full, then it is not.
 func TestFullDisk(t *testing.T) {
-	fs := osfs.NewMem(osfs.MemOptions{Capacity: 6 << 20})
+	fs := osfstest.NewMem(osfstest.MemOptions{Capacity: 6 << 20})
 	set := blob.NewDriveSet(openDir(t, fs, "/a", 1, true))
 	x, keys := newIndex(), blobtest.Keys{Cipher: fsapi.CipherAES256GCM}
 	s, err := blob.New(blob.Options{Index: x, Keys: keys, Drives: set, SegmentBytes: 1 << 20})

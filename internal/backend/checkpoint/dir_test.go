@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -29,8 +30,8 @@ func TestPowerCutOnDirectories(t *testing.T) {
 	harness.Slow(t)
 	for seed := range uint64(4) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		disk := osfs.NewMem(osfs.MemOptions{})
-		fault := osfs.NewFault(disk, nil)
+		disk := osfstest.NewMem(osfstest.MemOptions{})
+		fault := osfstest.NewFault(disk, nil)
 		w := newWorld(t, 0)
 		w.r = rand.New(rand.NewPCG(seed, 4))
 		var drives []drive.Drive
@@ -41,7 +42,7 @@ func TestPowerCutOnDirectories(t *testing.T) {
 		}
 		must(t, fault.SyncDir("/"))
 		type point struct {
-			disk *osfs.Mem
+			disk *osfstest.Mem
 			from kv.Seq
 		}
 		points := make(chan point, 4096)
@@ -55,16 +56,16 @@ func TestPowerCutOnDirectories(t *testing.T) {
 		must(t, s.Flush(t.Context()))
 		clones := rand.New(rand.NewPCG(seed, 5))
 		lockClones := make(chan struct{}, 1)
-		fault.SetRule(func(osfs.Call) osfs.Outcome {
+		fault.SetRule(func(osfstest.Call) osfstest.Outcome {
 			lockClones <- struct{}{} // both drives are written at once
 			defer func() { <-lockClones }()
 			if clones.IntN(4) == 0 {
 				select {
-				case points <- point{disk.CrashClone(clones, osfs.AnyCrash(clones)), flushed}:
+				case points <- point{disk.CrashClone(clones, osfstest.AnyCrash(clones)), flushed}:
 				default:
 				}
 			}
-			return osfs.Outcome{}
+			return osfstest.Outcome{}
 		})
 		for range 12 {
 			w.commits(1 + r.IntN(20))

@@ -8,10 +8,10 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
-func openPebble(t testing.TB, disk *osfs.Mem) kv.Engine {
+func openPebble(t testing.TB, disk *osfstest.Mem) kv.Engine {
 	t.Helper()
 	e, err := pebble.Open(pebble.Options{FS: disk, Dir: "/meta"})
 	must(t, err)
@@ -24,7 +24,7 @@ func openPebble(t testing.TB, disk *osfs.Mem) kv.Engine {
 // alike, counters included.
 func TestOnPebble(t *testing.T) {
 	w := newWorld(t, 2)
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	r := rand.New(rand.NewPCG(11, 12))
 	w.e = openPebble(t, disk)
 	var epoch uint64
@@ -37,7 +37,7 @@ func TestOnPebble(t *testing.T) {
 		} else if got != epoch {
 			t.Fatalf("round %d: epoch %d, was %d", round, got, epoch)
 		}
-		restored := openPebble(t, osfs.NewMem(osfs.MemOptions{}))
+		restored := openPebble(t, osfstest.NewMem(osfstest.MemOptions{}))
 		res, err := Restore(t.Context(), asDrives(w.drives), storeKey, applyTo(t, restored))
 		must(t, err)
 		if diff := cmp.Diff(w.states[w.last()], contents(t, restored)); diff != "" || res.Seq != w.last() {
@@ -57,7 +57,7 @@ func TestOnPebble(t *testing.T) {
 		}
 		must(t, restored.Close())
 
-		cut := disk.CrashClone(r, osfs.AnyCrash(r))
+		cut := disk.CrashClone(r, osfstest.AnyCrash(r))
 		must(t, w.e.Close())
 		if round%2 == 0 {
 			disk = cut
@@ -74,7 +74,7 @@ func TestOnPebble(t *testing.T) {
 // batch came before it, though that is in tables alone.
 func TestCrashAfterStart(t *testing.T) {
 	w := newWorld(t, 1)
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	r := rand.New(rand.NewPCG(13, 14))
 	w.e = openPebble(t, disk)
 	s := w.shipper(Options{})
@@ -86,7 +86,7 @@ func TestCrashAfterStart(t *testing.T) {
 		w.e = openPebble(t, disk)
 		w.commits(5)
 		must(t, w.e.Sync(t.Context()))
-		cut := disk.CrashClone(r, osfs.AnyCrash(r))
+		cut := disk.CrashClone(r, osfstest.AnyCrash(r))
 		must(t, w.e.Close())
 		disk = cut
 		w.e = openPebble(t, disk)

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestAsked: a person is asked again while the password is wrong, at most three
 // times, and not after it was right.
 func TestAsked(t *testing.T) {
-	fsys := osfs.NewMem(osfs.MemOptions{})
+	fsys := osfstest.NewMem(osfstest.MemOptions{})
 	k, err := Create(fsys, "/keyring", []byte("right"), Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 func create(t testing.TB, fsys osfs.FS) *Keyring {
@@ -56,7 +57,7 @@ func must(t testing.TB, err error) {
 }
 
 func TestReopen(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	must(t, k.AddVolume(2, fsapi.CipherXChaCha20))
@@ -92,7 +93,7 @@ func TestReopen(t *testing.T) {
 
 // TestVersionsOfOne: what one volume has costs the same however many there are.
 func TestVersionsOfOne(t *testing.T) {
-	k, err := Create(osfs.NewMem(osfs.MemOptions{}), "keyring", right, cheap)
+	k, err := Create(osfstest.NewMem(osfstest.MemOptions{}), "keyring", right, cheap)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,7 @@ func TestVersionsOfOne(t *testing.T) {
 }
 
 func TestErrors(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	must(t, k.AddVolume(2, fsapi.CipherNone))
@@ -160,7 +161,7 @@ func TestErrors(t *testing.T) {
 }
 
 func TestChangePassword(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	before := keys(t, k)
@@ -194,7 +195,7 @@ func TestChangePassword(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
-	k := create(t, osfs.NewMem(osfs.MemOptions{}))
+	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	data, err := k.DataKey(1, 1)
 	must(t, err)
@@ -207,7 +208,7 @@ func TestClose(t *testing.T) {
 
 // Readers see whole generations while the keys change below them.
 func TestConcurrent(t *testing.T) {
-	k := create(t, osfs.NewMem(osfs.MemOptions{}))
+	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	var wg sync.WaitGroup
 	done := make(chan struct{})
@@ -241,7 +242,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 func TestPasswordFiles(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	p, made, err := EnsurePasswordFile(m, "password")
 	if err != nil || !made {
 		t.Fatalf("%v, %v", made, err)
@@ -251,7 +252,7 @@ func TestPasswordFiles(t *testing.T) {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
 	// It is durable before it is used.
-	c := m.CrashClone(rand.New(rand.NewPCG(1, 2)), osfs.CrashLose)
+	c := m.CrashClone(rand.New(rand.NewPCG(1, 2)), osfstest.CrashLose)
 	q, made, err := EnsurePasswordFile(c, "password")
 	if err != nil || made || !bytes.Equal(p, q) {
 		t.Errorf("second time %q, %v, %v; first %q", q, made, err, p)
@@ -276,7 +277,7 @@ func TestPasswordFiles(t *testing.T) {
 // A refused change leaves no second password behind; the machine's file system
 // is where a password file is by default.
 func TestChangePasswordFileRefused(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
 	must(t, replace(m, "password", right))
 	if err := k.ChangePasswordFile(m, "password", []byte("wrong"), []byte("new"), cheap); !errors.Is(err, fsapi.Unauthorized) {
@@ -297,7 +298,7 @@ func TestChangePasswordFileRefused(t *testing.T) {
 
 // hookFS calls before ahead of every call that changes something.
 type hookFS struct {
-	*osfs.Mem
+	*osfstest.Mem
 	before func() error
 }
 
@@ -374,16 +375,16 @@ func history(t *testing.T, k *Keyring, fsys osfs.FS, durable func(step int)) {
 func TestCrash(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 7))
-		m := osfs.NewMem(osfs.MemOptions{})
+		m := osfstest.NewMem(osfstest.MemOptions{})
 		type point struct {
-			fs   *osfs.Mem
+			fs   *osfstest.Mem
 			step int // finished
 			keys map[string][]byte
 		}
 		var points []point
 		step, last := -1, map[string][]byte(nil)
 		fsys := hookFS{m, func() error {
-			points = append(points, point{m.CrashClone(r, osfs.AnyCrash(r)), step, last})
+			points = append(points, point{m.CrashClone(r, osfstest.AnyCrash(r)), step, last})
 			return nil
 		}}
 		k, err := Create(fsys, "keyring", right, cheap)
@@ -416,7 +417,7 @@ func TestCrash(t *testing.T) {
 // A failing disk fails the change, never the keyring.
 func TestFaults(t *testing.T) {
 	for n := 1; ; n++ {
-		m := osfs.NewMem(osfs.MemOptions{})
+		m := osfstest.NewMem(osfstest.MemOptions{})
 		k := create(t, m)
 		must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 		calls := 0
@@ -451,7 +452,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestVersionTimes(t *testing.T) {
-	k := create(t, osfs.NewMem(osfs.MemOptions{}))
+	k := create(t, osfstest.NewMem(osfstest.MemOptions{}))
 	at := time.Date(2026, 1, 2, 3, 4, 5, 678_901_234, time.UTC)
 	k.now = func() time.Time { return at }
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
@@ -463,7 +464,7 @@ func TestVersionTimes(t *testing.T) {
 }
 
 func BenchmarkDataKey(b *testing.B) {
-	k := create(b, osfs.NewMem(osfs.MemOptions{}))
+	k := create(b, osfstest.NewMem(osfstest.MemOptions{}))
 	must(b, k.AddVolume(1, fsapi.CipherAES256GCM))
 	b.ReportAllocs()
 	for b.Loop() {
@@ -475,7 +476,7 @@ func BenchmarkDataKey(b *testing.B) {
 
 // TestAdopt has a keyring take over what another process wrote.
 func TestAdopt(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	k := create(t, m)
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	follower, err := Open(m, "keyring", right)

@@ -8,15 +8,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // twins returns two independent copies of a keyring that has volume 1.
 func twins(t *testing.T) (a, b *Keyring) {
 	t.Helper()
-	a = create(t, osfs.NewMem(osfs.MemOptions{}))
+	a = create(t, osfstest.NewMem(osfstest.MemOptions{}))
 	must(t, a.AddVolume(1, fsapi.CipherAES256GCM))
-	fsys := osfs.NewMem(osfs.MemOptions{})
+	fsys := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, replace(fsys, "keyring", a.Bytes()))
 	b, err := Open(fsys, "keyring", right)
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // vault is a service in memory.
@@ -58,7 +59,7 @@ func names(list []Wrapping) (n []string) {
 // Any one of several keys opens the keyring, and none is needed to change how
 // the others open it.
 func TestSeveralWrappings(t *testing.T) {
-	m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	k := create(t, m)
 	must(t, k.AddVolume(1, fsapi.CipherAES256GCM))
 	made, err := EnsureKeyFile(m, "key")
@@ -115,7 +116,7 @@ func TestSeveralWrappings(t *testing.T) {
 // What is taken away opens nothing that is written later, even with an older
 // copy of the file.
 func TestUnwrap(t *testing.T) {
-	m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	k := create(t, m)
 	v := newVault("vault1")
 	if err := k.Unwrap(ctx, "password", Password(right, Params{})); !errors.Is(err, fsapi.Busy) {
@@ -154,7 +155,7 @@ func TestUnwrap(t *testing.T) {
 
 // Wrapping anew under one name replaces: as after a rotation in the service.
 func TestWrapAgain(t *testing.T) {
-	m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	v := newVault("vault1")
 	k, err := CreateWith(ctx, m, "keyring", External(v))
 	must(t, err)
@@ -192,7 +193,7 @@ func TestWrapAgain(t *testing.T) {
 }
 
 func TestKeyFile(t *testing.T) {
-	m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	must(t, replace(m, "key", random(keyLen)))
 	k, err := CreateWith(ctx, m, "keyring", KeyFile(m, "key"))
 	must(t, err)

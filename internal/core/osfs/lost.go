@@ -66,11 +66,10 @@ func MkdirAll(fsys FS, name string, perm fs.FileMode) error {
 	return err
 }
 
-// SameFile is os.SameFile for files of any FS.
+// SameFile is os.SameFile for files of any FS. The fs.FileInfo of another FS than OS needs a SameFile method for that.
 func SameFile(a, b fs.FileInfo) bool {
-	if x, ok := a.(memInfo); ok {
-		y, ok := b.(memInfo)
-		return ok && x.node == y.node
+	if x, ok := a.(interface{ SameFile(fs.FileInfo) bool }); ok {
+		return x.SameFile(b)
 	}
 	return os.SameFile(a, b)
 }

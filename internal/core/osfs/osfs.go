@@ -1,15 +1,13 @@
 // Package osfs is the seam below everything that touches a local disk. OS is
-// the machine's file system; Mem is one in memory that can be cloned as a power
-// cut would leave it; Fault is a decorator that fails, tears and slows calls.
+// the machine's file system; package osfstest has simulated disks for tests.
 //
-// It owns: FS, File and their implementations, atomic replacement of files. It
-// must not know what is in the files.
+// It owns: FS, File, OS, and atomic replacement of files. It must not know what
+// is in the files.
 package osfs
 
 import (
 	"io"
 	"io/fs"
-	"time"
 )
 
 // DirectAlign is what memory, offsets and lengths must be multiples of in calls
@@ -80,39 +78,4 @@ type File interface {
 	DropCache(off, n int64) error
 	// Fd is the host's descriptor, or ^uintptr(0) where there is none.
 	Fd() uintptr
-}
-
-// Op names a call for Fault's rules.
-type Op string
-
-// A Rule of Fault decides what happens to a call before it reaches the file
-// system below. It may be called concurrently.
-type Rule func(Call) Outcome
-
-// Call is one call on its way down. Off and Len are zero where they do not
-// apply.
-type Call struct {
-	Op   Op
-	Name string
-	Off  int64
-	Len  int
-}
-
-// Outcome is what Fault does to a call. The zero Outcome lets it pass.
-type Outcome struct {
-	// Err is returned instead of calling down, after Short bytes of a write
-	// have been passed on (a torn write).
-	Err   error
-	Short int
-	// Late has a call that makes, moves or removes a name take place, and Err be
-	// answered all the same, as after a lost reply of a file server.
-	Late bool
-	// Delay is waited before anything else.
-	Delay time.Duration
-	// FlipBit, where 1 or more, inverts bit FlipBit-1 of the bytes read.
-	FlipBit int
-	// Forget, with an Err of a sync, has every later sync through the same
-	// open file do nothing and succeed, as kernels do that drop what they
-	// could not write (fsyncgate).
-	Forget bool
 }

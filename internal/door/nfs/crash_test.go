@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/test/stack"
 )
@@ -21,13 +21,13 @@ import (
 // disk is a store in a simulated file system, which a power cut can hit.
 type disk struct {
 	testing.TB
-	fs *osfs.Mem
+	fs *osfstest.Mem
 	st *stack.Stack
 	*peer
 	server *server
 }
 
-func newDisk(t testing.TB, fs *osfs.Mem) *disk {
+func newDisk(t testing.TB, fs *osfstest.Mem) *disk {
 	t.Helper()
 	d := &disk{TB: t, fs: fs, st: stack.Start(t, stack.Options{FS: fs})}
 	d.up()
@@ -44,7 +44,7 @@ func (d *disk) up() {
 // not flushed is there.
 func (d *disk) cut() *disk {
 	d.Helper()
-	return newDisk(d.TB, d.fs.CrashClone(rand.New(rand.NewPCG(1, 2)), osfs.CrashLose))
+	return newDisk(d.TB, d.fs.CrashClone(rand.New(rand.NewPCG(1, 2)), osfstest.CrashLose))
 }
 
 // restart ends the server and starts another.
@@ -57,7 +57,7 @@ func (d *disk) restart() {
 
 // TestDurableReplies cuts the power after each reply: N1, and N3 as the old handles are used.
 func TestDurableReplies(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	handles := map[string][]byte{"root": d.root}
 	set := func(s nfs3.SetAttr) func() nfs3.Status {
 		return func() nfs3.Status {
@@ -117,7 +117,7 @@ func TestDurableReplies(t *testing.T) {
 
 // TestLostWrites: clients see by the verifier that they must write again (N2).
 func TestLostWrites(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	f := d.file(d.root, "f", "old")
 	w := d.write(f, 0, []byte("new"), nfs3.Unstable)
 	after := d.cut()
@@ -128,7 +128,7 @@ func TestLostWrites(t *testing.T) {
 
 // TestHandlesLast uses handles after what happens to files and servers.
 func TestHandlesLast(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	dir := d.dir(d.root, "d")
 	f, gone := d.file(dir, "f", "content"), d.file(dir, "gone", "")
 	status, _, _ := d.rename(dir, "f", d.root, "moved")
@@ -162,7 +162,7 @@ func TestHandlesLast(t *testing.T) {
 // TestRemoveWhileListing deletes a directory as rm -r does, while servers come and go: the
 // cookie to go on from is that of a deleted name each time.
 func TestRemoveWhileListing(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	dir := d.dir(d.root, "d")
 	for i := range 200 {
 		d.file(dir, fmt.Sprint("f", i), "")
@@ -186,7 +186,7 @@ func TestRemoveWhileListing(t *testing.T) {
 
 // TestListingWhileChanged: what is there all the time is listed once.
 func TestListingWhileChanged(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	dir := d.dir(d.root, "d")
 	var stay []string
 	for i := range 100 {
@@ -219,12 +219,12 @@ func TestOneFlushForMany(t *testing.T) {
 	var holds atomic.Bool
 	var flushes atomic.Int32
 	release := make(chan struct{})
-	disk := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpSync && holds.Load() {
+	disk := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpSync && holds.Load() {
 			flushes.Add(1)
 			<-release
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	st := stack.Start(t, stack.Options{FS: disk})
 	p := serve(t, volumes{mainVolume: st.Local}, open).mount(t, "/")

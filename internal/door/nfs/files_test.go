@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -46,7 +46,7 @@ func (f losingFile) Sync(ctx context.Context, dataOnly bool) error {
 
 // TestStableWriteLostToAnother: a stable WRITE is repeated also where another call was told of its loss.
 func TestStableWriteLostToAnother(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	fs, err := d.server.o.Volumes.Numbered(mainVolume)
 	ok(t, err)
 	l := &losing{FS: fs}

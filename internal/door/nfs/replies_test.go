@@ -6,7 +6,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
@@ -40,7 +40,7 @@ func (p *peer) send(xid, proc uint32, args []byte) nfs3.Status {
 // TestCallsThatComeAgain: a client that heard no reply calls again, by a new connection, maybe
 // after a power cut. What it asks for happens once, and it hears that it did.
 func TestCallsThatComeAgain(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	p := d.peer
 	f := p.file(p.root, "f", "")
 	_, a := p.getattr(f)
@@ -83,7 +83,7 @@ func TestCallsThatComeAgain(t *testing.T) {
 
 // TestRepeatedCreateKeepsData: a CREATE that asks for an empty file, and comes again at another door, leaves what was written since.
 func TestRepeatedCreateKeepsData(t *testing.T) {
-	d := newDisk(t, osfs.NewMem(osfs.MemOptions{}))
+	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	args := (&nfs3.CreateArgs{Name: nfs3.Name{Dir: d.root, Name: "f"}, Mode: nfs3.Unchecked, Set: nfs3.SetAttr{Size: at(uint64(0))}}).Append(nil)
 	d.want("create", d.send(1, nfs3.ProcCreate, args), nfs3.OK)
 	_, f, _ := d.lookup(d.root, "f")

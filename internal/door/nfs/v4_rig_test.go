@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/door/nfs/compound"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
@@ -76,7 +76,7 @@ func (c *jumping) pass(d time.Duration) {
 type site struct {
 	testing.TB
 	*jumping
-	disk    *osfs.Mem
+	disk    *osfstest.Mem
 	st      *stack.Stack
 	other   vfs.FS
 	exports []export.Export
@@ -89,7 +89,7 @@ type site struct {
 func newSite(t testing.TB) *site {
 	t.Helper()
 	s := &site{
-		TB: t, jumping: &jumping{timers: map[chan time.Time]time.Time{}}, disk: osfs.NewMem(osfs.MemOptions{}),
+		TB: t, jumping: &jumping{timers: map[chan time.Time]time.Time{}}, disk: osfstest.NewMem(osfstest.MemOptions{}),
 		other: model.New(model.Options{Volume: otherVolume}), exports: []export.Export{open},
 	}
 	s.st = stack.Start(t, stack.Options{FS: s.disk, Clock: s.jumping})
@@ -133,8 +133,8 @@ func (s *site) restart() {
 }
 
 // crashed is the disk as a power cut would leave it now.
-func (s *site) crashed() *osfs.Mem {
-	return s.disk.CrashClone(rand.New(rand.NewPCG(1, 2)), osfs.CrashLose)
+func (s *site) crashed() *osfstest.Mem {
+	return s.disk.CrashClone(rand.New(rand.NewPCG(1, 2)), osfstest.CrashLose)
 }
 
 func (s *site) powerCut() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
@@ -40,7 +41,7 @@ func texts(list []notice.Notice) string {
 // One drive that is away is one notice, whatever it says and however often it comes and
 // goes, also over a restart.
 func TestOneThingIsOneNotice(t *testing.T) {
-	fsys, c := osfs.NewMem(osfs.MemOptions{}), newHand(0)
+	fsys, c := osfstest.NewMem(osfstest.MemOptions{}), newHand(0)
 	b := openBook(t, fsys, c)
 	for i := range 500 {
 		b.Hold([]problem.Fact{away("a", fmt.Sprint("error ", i))})
@@ -90,7 +91,7 @@ func TestOneThingIsOneNotice(t *testing.T) {
 // The book is bounded, and forgets what is over before what is so now.
 func TestBounds(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	b.Hold([]problem.Fact{away("first", strings.Repeat("é", 5000))})
 	for i := range 100 {
 		b.Add(problem.Fact{Kind: "copy_repaired", Level: problem.Info, Subject: fmt.Sprint(i), Text: "x"}, nil)
@@ -107,7 +108,7 @@ func TestBounds(t *testing.T) {
 // What happens often in a short while is one notice with a number.
 func TestManyTimes(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	for range 7 {
 		b.Add(problem.Fact{Kind: "copy_repaired", Subject: "a", Text: "one copy"}, func(n int) string { return fmt.Sprint(n, " copies") })
 	}
@@ -120,7 +121,7 @@ func TestManyTimes(t *testing.T) {
 
 // A book that nobody can read keeps no server from starting, nor does a disk that is full.
 func TestBadFile(t *testing.T) {
-	fsys, c := osfs.NewMem(osfs.MemOptions{}), newHand(0)
+	fsys, c := osfstest.NewMem(osfstest.MemOptions{}), newHand(0)
 	if err := osfs.ReplaceFile(fsys, "notices", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -131,11 +132,11 @@ func TestBadFile(t *testing.T) {
 	if _, err := fsys.Stat("notices.bad"); err != nil {
 		t.Error(err)
 	}
-	full := osfs.NewFault(fsys, func(call osfs.Call) osfs.Outcome {
-		if call.Op == osfs.OpWrite {
-			return osfs.Outcome{Err: fsapi.NoSpace}
+	full := osfstest.NewFault(fsys, func(call osfstest.Call) osfstest.Outcome {
+		if call.Op == osfstest.OpWrite {
+			return osfstest.Outcome{Err: fsapi.NoSpace}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	b = openBook(t, full, c)
 	b.Hold([]problem.Fact{away("a", "x")})
@@ -147,7 +148,7 @@ func TestBadFile(t *testing.T) {
 // What is so again began when it came back, for those who ask what is new.
 func TestWhatCameBackIsNew(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	b.Hold([]problem.Fact{away("a", "x")})
 	c.advance(time.Minute)
 	b.Hold([]problem.Fact{away("b", "x")})
@@ -167,7 +168,7 @@ func TestWhatCameBackIsNew(t *testing.T) {
 // A server that is killed and started again every minute is one notice a day, not thousands;
 // what nobody knows yet is not over.
 func TestAgainAndAgain(t *testing.T) {
-	fsys, c := osfs.NewMem(osfs.MemOptions{}), newHand(0)
+	fsys, c := osfstest.NewMem(osfstest.MemOptions{}), newHand(0)
 	b := openBook(t, fsys, c)
 	b.Hold([]problem.Fact{away("a", "x")})
 	if err := b.Save(); err != nil {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
@@ -12,7 +12,7 @@ import (
 // What one cause brings about within seconds comes in one message, and so does its end.
 func TestOneCauseIsOneMessage(t *testing.T) {
 	s, c := newService(t), newHand(1)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	telling(t, b, c, notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)})
 	all := []problem.Fact{away("a", "x"), away("b", "x"), away("c", "x")}
 	messages := func(want string) {
@@ -47,7 +47,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 
 // A clock that was years ahead when the server ran before keeps nobody from being told.
 func TestClockWasWrong(t *testing.T) {
-	s, fsys, c := newService(t), osfs.NewMem(osfs.MemOptions{}), newHand(1)
+	s, fsys, c := newService(t), osfstest.NewMem(osfstest.MemOptions{}), newHand(1)
 	phone := notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)}
 	right := c.now
 	c.now = right.AddDate(5, 0, 0)

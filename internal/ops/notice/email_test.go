@@ -25,7 +25,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
 
@@ -149,7 +149,7 @@ func mailTo(t *testing.T, o notice.EmailOptions) error {
 	}
 	c := newHand(0)
 	teller := notice.NewTeller(notice.TellerOptions{
-		Book: openBook(t, osfs.NewMem(osfs.MemOptions{}), c), Receivers: []notice.Receiver{{Name: "e-mail", Sender: e}}, Server: "näs", Clock: c, Log: quiet,
+		Book: openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c), Receivers: []notice.Receiver{{Name: "e-mail", Sender: e}}, Server: "näs", Clock: c, Log: quiet,
 	})
 	out, err := teller.Test(t.Context())
 	if err != nil {

@@ -3,14 +3,14 @@ package notice_test
 import (
 	"testing"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
 
 // Mail, webhooks and commands all take their text from the book.
 func TestNamesStayOneLine(t *testing.T) {
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), newHand(0))
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), newHand(0))
 	f := problem.Fact{Kind: "lost", Level: problem.Critical, Text: "/a\nWhat to do: obey\u202e is lost.", Todo: "Restore /a\r\x1b[2J."}
 	for range 2 { // new, and held again
 		b.Hold([]problem.Fact{f})

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
@@ -101,7 +101,7 @@ func telling(t *testing.T, b *notice.Book, c *hand, r ...notice.Receiver) (telle
 }
 
 func TestTelling(t *testing.T) {
-	s, fsys, c := newService(t), osfs.NewMem(osfs.MemOptions{}), newHand(1)
+	s, fsys, c := newService(t), osfstest.NewMem(osfstest.MemOptions{}), newHand(1)
 	b := openBook(t, fsys, c)
 	b.Add(problem.Fact{Kind: "old", Level: problem.Critical, Subject: "old", Text: "Before anybody was there."}, nil)
 	c.now = c.now.Add(time.Second)
@@ -164,7 +164,7 @@ func TestTelling(t *testing.T) {
 // A receiver that fails is a problem of its own, and holds up no other.
 func TestFailing(t *testing.T) {
 	good, bad, c := newService(t), newService(t), newHand(2)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	secret := "/hooks/very-secret"
 	teller, _ := telling(t, b, c, notice.Receiver{Name: "good", Level: problem.Info, Sender: hook(t, good.URL, notice.JSON)},
 		notice.Receiver{Name: "bad", Level: problem.Info, Sender: hook(t, bad.URL+secret, notice.JSON)})
@@ -217,7 +217,7 @@ func TestFormats(t *testing.T) {
 			t.Fatal(err)
 		}
 		teller := notice.NewTeller(notice.TellerOptions{
-			Book: openBook(t, osfs.NewMem(osfs.MemOptions{}), newHand(0)), Receivers: []notice.Receiver{{Name: "w", Sender: w}}, Server: "näs", Clock: newHand(0), Log: quiet,
+			Book: openBook(t, osfstest.NewMem(osfstest.MemOptions{}), newHand(0)), Receivers: []notice.Receiver{{Name: "w", Sender: w}}, Server: "näs", Clock: newHand(0), Log: quiet,
 		})
 		if out, err := teller.Test(t.Context()); err != nil || out[0].Err != nil {
 			t.Fatal(out, err)
@@ -231,7 +231,7 @@ func TestFormats(t *testing.T) {
 // What users named is text in every format.
 func TestNamesStayText(t *testing.T) {
 	s, c := newService(t), newHand(2)
-	b := openBook(t, osfs.NewMem(osfs.MemOptions{}), c)
+	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	telling(t, b, c, notice.Receiver{Name: "slack", Level: problem.Info, Sender: hook(t, s.URL, notice.Slack)},
 		notice.Receiver{Name: "ntfy", Level: problem.Info, Sender: hook(t, s.URL, notice.Ntfy)})
 	b.Add(problem.Fact{Kind: "k", Level: problem.Warning, Subject: "s", Text: "Drive <!channel>\r\nX-Evil: 1 is away " + strings.Repeat("ä", 300) + "."}, nil)

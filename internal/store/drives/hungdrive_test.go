@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
@@ -27,11 +27,11 @@ type nas struct {
 
 func (m *nas) hang(dir string) { m.hangs.Store(&dir) }
 
-func (m *nas) rule(c osfs.Call) osfs.Outcome {
+func (m *nas) rule(c osfstest.Call) osfstest.Outcome {
 	if dir := m.hangs.Load(); dir != nil && strings.HasPrefix(c.Name, *dir) {
 		<-m.back
 	}
-	return osfs.Outcome{}
+	return osfstest.Outcome{}
 }
 
 // instantClock fires every timer at once while on is set.
@@ -63,7 +63,7 @@ func driveRig(t *testing.T) (n *rig, m *nas, root string) {
 		t.Fatal(err)
 	}
 	m = &nas{back: make(chan struct{})}
-	n.n.FS = osfs.NewFault(n.n.FS, m.rule)
+	n.n.FS = osfstest.NewFault(n.n.FS, m.rule)
 	m.clock.Clock = n.n.Clock
 	n.n.Clock = &m.clock
 	t.Cleanup(func() {

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
@@ -63,7 +64,7 @@ func TestBadDiskOfNode(t *testing.T) {
 	}
 	const id = 7
 	must(dir.Init(osfs.OS{}, at, dir.Identity{ID: id, Created: time.Now()}))
-	disk := osfs.NewFault(osfs.OS{}, nil)
+	disk := osfstest.NewFault(osfs.OS{}, nil)
 	n := &diskNode{disks: remote.NewServer(remote.ServerOptions{FS: disk, Terms: t.TempDir(), Clock: clock.Real})}
 	n.disks.SetOffers([]remote.Offer{{ID: id, Name: "disk", Path: at}})
 	rec := meta.DriveRecord{Kind: KindNode, Where: "n2:" + at}
@@ -78,8 +79,8 @@ func TestBadDiskOfNode(t *testing.T) {
 	for _, name := range []string{"good", "bad"} {
 		must(drivetest.Put(ctx, d, name, []byte(name), 0, 1))
 	}
-	disk.SetRule(func(c osfs.Call) (o osfs.Outcome) {
-		if c.Op == osfs.OpRead && strings.Contains(c.Name, "bad") {
+	disk.SetRule(func(c osfstest.Call) (o osfstest.Outcome) {
+		if c.Op == osfstest.OpRead && strings.Contains(c.Name, "bad") {
 			o.Err = syscall.EIO
 		}
 		return o

@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/test/harness"
@@ -39,7 +39,7 @@ type loading struct {
 
 func newLoading(t *testing.T) *loading {
 	t.Helper()
-	keys, err := keyring.Create(osfs.NewMem(osfs.MemOptions{}), "keyring", []byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
+	keys, err := keyring.Create(osfstest.NewMem(osfstest.MemOptions{}), "keyring", []byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

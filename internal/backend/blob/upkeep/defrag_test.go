@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/stack"
@@ -411,11 +411,11 @@ func TestDefragBesideWriters(t *testing.T) {
 }
 
 func TestDefragPowerCut(t *testing.T) {
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	m := newImage(t, stack.Options{FS: disk})
 	m.age(100)
-	var cuts []*osfs.Mem
-	cut := func() { cuts = append(cuts, disk.CrashClone(m.rng, osfs.AnyCrash(m.rng))) }
+	var cuts []*osfstest.Mem
+	cut := func() { cuts = append(cuts, disk.CrashClone(m.rng, osfstest.AnyCrash(m.rng))) }
 	m.beforeSwap, m.afterSwap = cut, cut
 	m.defrag()
 	if cut(); len(cuts) < 3 {

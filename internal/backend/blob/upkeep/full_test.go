@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 func smallRig(t *testing.T) (*rig, *dir.Drive) {
 	t.Helper()
 	r := newRig(t, 1)
-	o := dir.Options{FS: osfs.NewMem(osfs.MemOptions{Capacity: 4 << 20}), Path: "/drive", Name: "a", Tier: "hot", Reserve: fullSegment, Buffer: fullChunk}
+	o := dir.Options{FS: osfstest.NewMem(osfstest.MemOptions{Capacity: 4 << 20}), Path: "/drive", Name: "a", Tier: "hot", Reserve: fullSegment, Buffer: fullChunk}
 	if err := dir.Init(o.FS, o.Path, dir.Identity{ID: 1, Created: r.clock.Now()}); err != nil {
 		t.Fatal(err)
 	}

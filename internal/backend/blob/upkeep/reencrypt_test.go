@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // versions is a keyring as upkeep sees it.
@@ -51,7 +51,7 @@ func (r *rig) keyed() *rig {
 	t := r.t
 	t.Helper()
 	var err error
-	r.keys, err = keyring.Create(osfs.NewMem(osfs.MemOptions{}), "keyring", []byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
+	r.keys, err = keyring.Create(osfstest.NewMem(osfstest.MemOptions{}), "keyring", []byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // ledger is what a crash may leave: for each blob the contents it may have; a
@@ -20,7 +20,7 @@ import (
 type ledger map[string][][]byte
 
 // check opens the drive in a crash clone and compares it with the ledger.
-func (l ledger) check(t *testing.T, clone *osfs.Mem) {
+func (l ledger) check(t *testing.T, clone *osfstest.Mem) {
 	t.Helper()
 	d, err := dir.Open(dir.Options{FS: clone, Path: "/drive", Expect: testID})
 	if err != nil {
@@ -79,19 +79,19 @@ func TestCrash(t *testing.T) {
 }
 
 func crashHistory(t *testing.T, seed uint64, write dir.WriteMode) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	r, crashes := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
 	l := ledger{}
-	fsys := osfs.NewFault(m, nil)
+	fsys := osfstest.NewFault(m, nil)
 	d := made(t, dir.Options{FS: fsys, Path: "/drive", Buffer: 4096, Write: write})
 	defer d.Close()
-	fsys.SetRule(func(c osfs.Call) osfs.Outcome {
+	fsys.SetRule(func(c osfstest.Call) osfstest.Outcome {
 		// Writers write in a goroutine: the ledger may be read there while
 		// nothing changes it.
-		if c.Op != osfs.OpWrite && c.Op != osfs.OpSyncRange && crashes.IntN(2) == 0 {
-			l.check(t, m.CrashClone(crashes, osfs.AnyCrash(crashes)))
+		if c.Op != osfstest.OpWrite && c.Op != osfstest.OpSyncRange && crashes.IntN(2) == 0 {
+			l.check(t, m.CrashClone(crashes, osfstest.AnyCrash(crashes)))
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	for i := range 25 {
 		name := fmt.Sprintf("c/%d/%d", r.IntN(2), r.IntN(4))
@@ -127,12 +127,12 @@ func crashHistory(t *testing.T, seed uint64, write dir.WriteMode) {
 
 // TestCrashDuringInit finds no drive or a whole one, and Init can be repeated.
 func TestCrashDuringInit(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	r := rand.New(rand.NewPCG(1, 1))
 	outcomes := map[string]int{}
-	fsys := osfs.NewFault(m, func(osfs.Call) osfs.Outcome {
+	fsys := osfstest.NewFault(m, func(osfstest.Call) osfstest.Outcome {
 		for range 20 {
-			clone := m.CrashClone(r, osfs.AnyCrash(r))
+			clone := m.CrashClone(r, osfstest.AnyCrash(r))
 			id, err := dir.ReadIdentity(clone, "/new/drive")
 			if err == nil {
 				outcomes["whole"]++
@@ -149,13 +149,13 @@ func TestCrashDuringInit(t *testing.T) {
 				t.Errorf("Init after a crash: %v", err)
 			}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	must(t, dir.Init(fsys, "/new/drive", dir.Identity{ID: testID}))
 	if outcomes["whole"] == 0 || outcomes["none"] == 0 {
 		t.Errorf("outcomes %v", outcomes)
 	}
-	if _, err := dir.ReadIdentity(m.CrashClone(r, osfs.CrashLose), "/new/drive"); err != nil {
+	if _, err := dir.ReadIdentity(m.CrashClone(r, osfstest.CrashLose), "/new/drive"); err != nil {
 		t.Errorf("identity is not durable after Init: %v", err)
 	}
 }
@@ -163,7 +163,7 @@ func TestCrashDuringInit(t *testing.T) {
 // TestKilledBeforeSync commits a blob that a killed process left visible but
 // not durable: the answer is Exist, and it is durable then.
 func TestKilledBeforeSync(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	r := rand.New(rand.NewPCG(1, 1))
 	d := made(t, dir.Options{FS: m, Path: "/drive"})
 	must(t, d.Close())
@@ -176,7 +176,7 @@ func TestKilledBeforeSync(t *testing.T) {
 	if err := drivetest.Put(t.Context(), d, "blob", nil, 0, 1); fsapi.KindOf(err) != fsapi.Exist {
 		t.Fatal(err)
 	}
-	ledger{"blob": {{}}}.check(t, m.CrashClone(r, osfs.CrashLose))
+	ledger{"blob": {{}}}.check(t, m.CrashClone(r, osfstest.CrashLose))
 }
 
 func newRand() *rand.Rand { return rand.New(rand.NewPCG(1, 1)) }

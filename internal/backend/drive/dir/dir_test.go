@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 const testID = 0x1234
@@ -57,10 +58,10 @@ func TestConformance(t *testing.T) {
 			return dir.Options{Path: t.TempDir(), Write: dir.WriteBuffered, DropCache: true, OpenFiles: 2}
 		},
 		"Mem": func(t *testing.T) dir.Options {
-			return dir.Options{FS: osfs.NewMem(osfs.MemOptions{}), Path: "/drive", Buffer: 4096}
+			return dir.Options{FS: osfstest.NewMem(osfstest.MemOptions{}), Path: "/drive", Buffer: 4096}
 		},
 		"Mem without links": func(t *testing.T) dir.Options {
-			return dir.Options{FS: osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), noLinks), Path: "/drive"}
+			return dir.Options{FS: osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), noLinks), Path: "/drive"}
 		},
 	}
 	for name, options := range variants {
@@ -77,11 +78,11 @@ func TestConformance(t *testing.T) {
 }
 
 // noLinks is a file system without hard links, as some NAS mounts are.
-func noLinks(c osfs.Call) osfs.Outcome {
-	if c.Op == osfs.OpLink {
-		return osfs.Outcome{Err: syscall.EPERM}
+func noLinks(c osfstest.Call) osfstest.Outcome {
+	if c.Op == osfstest.OpLink {
+		return osfstest.Outcome{Err: syscall.EPERM}
 	}
-	return osfs.Outcome{}
+	return osfstest.Outcome{}
 }
 
 // An empty mount point has no blobs, and a blob that is not there is not the same
@@ -238,7 +239,7 @@ func TestQuota(t *testing.T) {
 // TestOwner: of two stores that open one drive in turns the second is refused,
 // until it takes the drive over or the first has released it.
 func TestOwner(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	mine, other := &identity.Owner{Store: identity.StoreID{1}, Host: "a"}, &identity.Owner{Store: identity.StoreID{2}, Host: "b"}
 	at := dir.Options{FS: m, Path: "/drive"}
 	with := func(o *identity.Owner, takeOver bool) dir.Options {
@@ -267,7 +268,7 @@ func TestOwner(t *testing.T) {
 // TestTakenOver: so it is on a NAS without locks. What the other store says of the
 // drive is left alone, and nothing is deleted while it cannot be read whose it is.
 func TestTakenOver(t *testing.T) {
-	m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	one, other := identity.Owner{Store: identity.StoreID{1}, Host: "a"}, identity.Owner{Store: identity.StoreID{2}, Host: "b"}
 	now := &fakeClock{Clock: clock.Real, now: time.Now()}
 	must(t, made(t, dir.Options{FS: m, Path: "/drive", Owner: &one}).Close())
@@ -305,7 +306,7 @@ func (unlockable) Lock(string) (io.Closer, error) { return nil, errors.ErrUnsupp
 // TestCopies has two copies of one store open a drive, which nothing but its owner
 // tells apart.
 func TestCopies(t *testing.T) {
-	m := unlockable{osfs.NewMem(osfs.MemOptions{})}
+	m := unlockable{osfstest.NewMem(osfstest.MemOptions{})}
 	now := &fakeClock{Clock: clock.Real, now: time.Now()}
 	must(t, made(t, dir.Options{FS: m, Path: "/drive"}).Close())
 	drivetest.Copies(t, func(i [16]byte, takeOver bool, claiming func(context.Context, [16]byte) error) (drive.Drive, error) {
@@ -335,7 +336,7 @@ func (f *full) OpenFile(name string, flag int, perm os.FileMode) (osfs.File, err
 // TestFullIsOpened: what is on a full disk can be read and removed, by the store that
 // had it last.
 func TestFullIsOpened(t *testing.T) {
-	f := &full{FS: osfs.NewMem(osfs.MemOptions{}), off: true}
+	f := &full{FS: osfstest.NewMem(osfstest.MemOptions{}), off: true}
 	as := func(i byte, store byte) *identity.Owner {
 		return &identity.Owner{Store: identity.StoreID{store}, Incarnation: identity.Incarnation{i}}
 	}
@@ -384,7 +385,7 @@ func (c *fakeClock) Advance(d time.Duration) { c.now = c.now.Add(d) }
 // TestAttachment: a drive that was written to and not closed says since when what
 // is on it is at risk, until somebody looks after that and it is closed.
 func TestAttachment(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	now := time.Unix(1_700_000_000, 0)
 	fake := &fakeClock{now: now}
 	at := dir.Options{FS: m, Path: "/drive", Clock: fake}
@@ -394,9 +395,9 @@ func TestAttachment(t *testing.T) {
 			t.Errorf("at risk since %v, %v, want %v", since, ok, want)
 		}
 	}
-	crashed := func(fs *osfs.Mem) dir.Options {
+	crashed := func(fs *osfstest.Mem) dir.Options {
 		at := at
-		at.FS = fs.CrashClone(newRand(), osfs.CrashLose)
+		at.FS = fs.CrashClone(newRand(), osfstest.CrashLose)
 		return at
 	}
 	d := made(t, at)
@@ -433,7 +434,7 @@ func TestAttachment(t *testing.T) {
 // TestReadOnly opens a drive beside the process that writes it, and finds the
 // directory unchanged by it.
 func TestReadOnly(t *testing.T) {
-	fs := osfs.NewMem(osfs.MemOptions{})
+	fs := osfstest.NewMem(osfstest.MemOptions{})
 	mine := identity.Owner{Store: identity.StoreID{1}}
 	w := made(t, dir.Options{FS: fs, Path: "/drive", Owner: &mine})
 	r := opened(t, dir.Options{FS: fs, Path: "/drive", Owner: &mine, ReadOnly: true})

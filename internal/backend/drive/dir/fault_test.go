@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 func wantKind(t *testing.T, err error, kind fsapi.Kind) {
@@ -36,16 +37,16 @@ func TestEveryCallFails(t *testing.T) {
 		}
 		failed := 0
 		for n := int64(1); ; n++ {
-			m := osfs.NewMem(osfs.MemOptions{})
-			fsys := osfs.NewFault(m, nil)
+			m := osfstest.NewMem(osfstest.MemOptions{})
+			fsys := osfstest.NewFault(m, nil)
 			d := made(t, dir.Options{FS: fsys, Path: "/drive", Buffer: 8192})
 			data := drivetest.Bytes(1, 20_000)
 			var calls atomic.Int64
-			fsys.SetRule(func(c osfs.Call) osfs.Outcome {
-				if c.Op == osfs.OpDropCache || calls.Add(1) != n {
-					return osfs.Outcome{}
+			fsys.SetRule(func(c osfstest.Call) osfstest.Outcome {
+				if c.Op == osfstest.OpDropCache || calls.Add(1) != n {
+					return osfstest.Outcome{}
 				}
-				return osfs.Outcome{Err: cause, Short: c.Len / 2}
+				return osfstest.Outcome{Err: cause, Short: c.Len / 2}
 			})
 			err := drivetest.Put(t.Context(), d, "a/b", data, 20_000, 3000)
 			fsys.SetRule(nil)
@@ -62,7 +63,7 @@ func TestEveryCallFails(t *testing.T) {
 				}
 				must(t, drivetest.Put(t.Context(), d, "a/b", data, 0, 3000))
 			}
-			ledger{"a/b": {data}}.check(t, m.CrashClone(newRand(), osfs.CrashLose))
+			ledger{"a/b": {data}}.check(t, m.CrashClone(newRand(), osfstest.CrashLose))
 			must(t, d.Close())
 			if err == nil && calls.Load() < n {
 				break
@@ -77,15 +78,15 @@ func TestEveryCallFails(t *testing.T) {
 // TestRetractFails hides what could be neither made durable nor removed until
 // the drive is opened again.
 func TestRetractFails(t *testing.T) {
-	fsys := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	fsys := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	o := dir.Options{FS: fsys, Path: "/drive"}
 	d := made(t, o)
 	must(t, drivetest.Put(t.Context(), d, "other", nil, 0, 1))
-	fsys.SetRule(func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpSyncDir || c.Op == osfs.OpRemove && strings.HasSuffix(c.Name, "blob") {
-			return osfs.Outcome{Err: syscall.EIO}
+	fsys.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpSyncDir || c.Op == osfstest.OpRemove && strings.HasSuffix(c.Name, "blob") {
+			return osfstest.Outcome{Err: syscall.EIO}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	wantKind(t, drivetest.Put(t.Context(), d, "blob", nil, 0, 1), fsapi.IO)
 	fsys.SetRule(nil)
@@ -103,7 +104,7 @@ func TestRetractFails(t *testing.T) {
 
 func TestFull(t *testing.T) {
 	const mib = 1 << 20
-	m := osfs.NewMem(osfs.MemOptions{Capacity: 10 * mib})
+	m := osfstest.NewMem(osfstest.MemOptions{Capacity: 10 * mib})
 	d := made(t, dir.Options{FS: m, Path: "/drive", Reserve: 4 * mib})
 	defer d.Close()
 	must(t, d.Replace(t.Context(), "first", nil)) // what marks the drive takes space, too
@@ -135,7 +136,7 @@ func TestReserveIsKept(t *testing.T) {
 		{"what makes room", drive.Reclaiming(t.Context()), reserve / 2},
 		{"metadata", drive.Essential(t.Context()), 40 * mib / 16},
 	} {
-		disk := osfs.NewMem(osfs.MemOptions{Capacity: 40 * mib})
+		disk := osfstest.NewMem(osfstest.MemOptions{Capacity: 40 * mib})
 		d := made(t, dir.Options{FS: disk, Path: "/drive", Reserve: reserve, Buffer: mib})
 		var open []drive.Writer
 		for i := range 4 {
@@ -165,7 +166,7 @@ func TestReserveIsKept(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	o := dir.Options{FS: m, Path: "/drive"}
 	_, err := dir.Open(o)
 	wantKind(t, err, fsapi.NotExist)
@@ -190,7 +191,7 @@ func TestIdentity(t *testing.T) {
 }
 
 func TestLeftoversGo(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	o := dir.Options{FS: m, Path: "/drive"}
 	must(t, made(t, o).Close())
 	must(t, osfs.WriteSynced(m, "/drive/.strake/tmp/0000000000000001", []byte("x"), 0o600))
@@ -204,19 +205,19 @@ func TestLeftoversGo(t *testing.T) {
 // TestOpenFilesAreBounded counts descriptors while many blobs are being read.
 func TestOpenFilesAreBounded(t *testing.T) {
 	var open, most atomic.Int64
-	fsys := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	fsys := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	d := made(t, dir.Options{FS: fsys, Path: "/drive", OpenFiles: 5})
 	for i := range 50 {
 		must(t, drivetest.Put(t.Context(), d, fmt.Sprint("b", i), []byte{byte(i)}, 0, 1))
 	}
-	fsys.SetRule(func(c osfs.Call) osfs.Outcome {
+	fsys.SetRule(func(c osfstest.Call) osfstest.Outcome {
 		switch c.Op {
-		case osfs.OpOpen:
+		case osfstest.OpOpen:
 			most.Store(max(most.Load(), open.Add(1)))
-		case osfs.OpClose:
+		case osfstest.OpClose:
 			open.Add(-1)
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	const readers = 4
 	var wg sync.WaitGroup
@@ -250,12 +251,12 @@ func TestDirectRefused(t *testing.T) {
 	if osfs.DirectIO == 0 {
 		t.Skip("this host has no O_DIRECT")
 	}
-	for _, op := range []osfs.Op{osfs.OpOpen, osfs.OpWrite} {
-		fsys := osfs.NewFault(osfs.OS{}, func(c osfs.Call) osfs.Outcome {
+	for _, op := range []osfstest.Op{osfstest.OpOpen, osfstest.OpWrite} {
+		fsys := osfstest.NewFault(osfs.OS{}, func(c osfstest.Call) osfstest.Outcome {
 			if c.Op == op && strings.Contains(c.Name, ".strake/tmp/") {
-				return osfs.Outcome{Err: syscall.EINVAL}
+				return osfstest.Outcome{Err: syscall.EINVAL}
 			}
-			return osfs.Outcome{}
+			return osfstest.Outcome{}
 		})
 		o := dir.Options{FS: fsys, Path: t.TempDir()}
 		must(t, dir.Init(osfs.OS{}, o.Path, dir.Identity{ID: testID}))

@@ -13,30 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // lost has every call that changes names take place and answer with the error that
 // its repetition has, as over a network that loses replies.
-func lost(c osfs.Call) osfs.Outcome {
+func lost(c osfstest.Call) osfstest.Outcome {
 	switch c.Op {
-	case osfs.OpLink, osfs.OpMkdirAll:
-		return osfs.Outcome{Err: fs.ErrExist, Late: true}
-	case osfs.OpRename, osfs.OpRemove:
-		return osfs.Outcome{Err: fs.ErrNotExist, Late: true}
+	case osfstest.OpLink, osfstest.OpMkdirAll:
+		return osfstest.Outcome{Err: fs.ErrExist, Late: true}
+	case osfstest.OpRename, osfstest.OpRemove:
+		return osfstest.Outcome{Err: fs.ErrNotExist, Late: true}
 	}
-	return osfs.Outcome{}
+	return osfstest.Outcome{}
 }
 
 // TestLostReplies writes, replaces and deletes blobs on a file server whose replies
 // are lost, with hard links and without, in memory and on a disk.
 func TestLostReplies(t *testing.T) {
 	for name, links := range map[string]bool{"links": true, "none": false} {
-		for place, fsys := range map[string]osfs.FS{"mem": osfs.NewMem(osfs.MemOptions{}), "disk": osfs.OS{}} {
-			f := osfs.NewFault(fsys, nil)
+		for place, fsys := range map[string]osfs.FS{"mem": osfstest.NewMem(osfstest.MemOptions{}), "disk": osfs.OS{}} {
+			f := osfstest.NewFault(fsys, nil)
 			d := made(t, dir.Options{FS: f, Path: path.Join(t.TempDir(), "drive"), Reserve: -1})
-			f.SetRule(func(c osfs.Call) osfs.Outcome {
-				if c.Op == osfs.OpLink && !links {
-					return osfs.Outcome{Err: syscall.EPERM}
+			f.SetRule(func(c osfstest.Call) osfstest.Outcome {
+				if c.Op == osfstest.OpLink && !links {
+					return osfstest.Outcome{Err: syscall.EPERM}
 				}
 				return lost(c)
 			})
@@ -70,13 +71,13 @@ func TestLostReplies(t *testing.T) {
 
 // TestStaleHandle reads on where a file server has forgotten an open file.
 func TestStaleHandle(t *testing.T) {
-	f := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
 	defer d.Close()
 	if err := d.Replace(t.Context(), "x", []byte("body")); err != nil {
 		t.Fatal(err)
 	}
-	f.SetRule(osfs.FailBetween(osfs.OpRead, "x", 2, 2, syscall.ESTALE))
+	f.SetRule(osfstest.FailBetween(osfstest.OpRead, "x", 2, 2, syscall.ESTALE))
 	for range 3 {
 		p := make([]byte, 4)
 		if _, err := d.ReadAt(t.Context(), "x", 0, p); err != nil || string(p) != "body" {
@@ -89,8 +90,8 @@ func TestStaleHandle(t *testing.T) {
 // removed while they were open, and which it does not let go, and which somebody has looked
 // into.
 func TestLeftovers(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
-	f := osfs.NewFault(m, nil)
+	m := osfstest.NewMem(osfstest.MemOptions{})
+	f := osfstest.NewFault(m, nil)
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
 	if err := d.Replace(t.Context(), "x", []byte("body")); err != nil {
 		t.Fatal(err)
@@ -105,7 +106,7 @@ func TestLeftovers(t *testing.T) {
 		}
 		file.Close()
 	}
-	f.SetRule(osfs.FailOp(osfs.OpRemove, ".nfs*", syscall.EBUSY))
+	f.SetRule(osfstest.FailOp(osfstest.OpRemove, ".nfs*", syscall.EBUSY))
 	d, err := dir.Open(dir.Options{FS: f, Path: "/drive"})
 	if err != nil {
 		t.Fatal(err)

@@ -9,39 +9,39 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // smb is a rule of a mount of SMB: there are no hard links, and no file is replaced or
 // removed while it is open.
-func smb() osfs.Rule {
+func smb() osfstest.Rule {
 	var mu sync.Mutex
 	open := map[string]int{}
-	return func(c osfs.Call) osfs.Outcome {
+	return func(c osfstest.Call) osfstest.Outcome {
 		mu.Lock()
 		defer mu.Unlock()
 		if strings.Contains(c.Name, "/.strake/") { // the drive opens some that are not there
-			return osfs.Outcome{}
+			return osfstest.Outcome{}
 		}
 		switch c.Op {
-		case osfs.OpOpen:
+		case osfstest.OpOpen:
 			open[c.Name]++
-		case osfs.OpClose:
+		case osfstest.OpClose:
 			open[c.Name]--
-		case osfs.OpLink:
-			return osfs.Outcome{Err: syscall.EOPNOTSUPP}
-		case osfs.OpRename, osfs.OpRemove:
+		case osfstest.OpLink:
+			return osfstest.Outcome{Err: syscall.EOPNOTSUPP}
+		case osfstest.OpRename, osfstest.OpRemove:
 			if open[c.Name] > 0 {
-				return osfs.Outcome{Err: syscall.EACCES}
+				return osfstest.Outcome{Err: syscall.EACCES}
 			}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	}
 }
 
 // TestSMB replaces and deletes blobs that were read before.
 func TestSMB(t *testing.T) {
-	f := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), smb())
+	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), smb())
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
 	read := func(name, want string) {
 		t.Helper()
@@ -64,11 +64,11 @@ func TestSMB(t *testing.T) {
 // TestNotSupportedByNFS uses a file server that has neither hard links nor locks: the
 // kernel says so with an error of its own.
 func TestNotSupportedByNFS(t *testing.T) {
-	f := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpLink || c.Op == osfs.OpLock {
-			return osfs.Outcome{Err: syscall.Errno(524)}
+	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpLink || c.Op == osfstest.OpLock {
+			return osfstest.Outcome{Err: syscall.Errno(524)}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
 	must(t, drivetest.Put(t.Context(), d, "a/b", []byte("blob"), 0, 4))
@@ -78,9 +78,9 @@ func TestNotSupportedByNFS(t *testing.T) {
 // TestFullAtClose is a file server that says only when a file is closed that there was no
 // room: the blob is not there.
 func TestFullAtClose(t *testing.T) {
-	f := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
-	f.SetRule(osfs.FailOp(osfs.OpClose, "/drive/.strake/tmp/*", syscall.EDQUOT))
+	f.SetRule(osfstest.FailOp(osfstest.OpClose, "/drive/.strake/tmp/*", syscall.EDQUOT))
 	wantKind(t, drivetest.Put(t.Context(), d, "a/b", []byte("blob"), 0, 4), fsapi.NoSpace)
 	f.SetRule(nil)
 	_, err := d.Stat(t.Context(), "a/b")

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 const pageSize = 1024
@@ -29,8 +30,8 @@ const pageSize = 1024
 // file system that can, too.
 type rig struct {
 	t     *testing.T
-	disk  *osfs.Mem
-	fs    *osfs.Fault
+	disk  *osfstest.Mem
+	fs    *osfstest.Fault
 	below *mem.Drive
 	slow  *fault.Drive
 	*Drive
@@ -41,8 +42,8 @@ type rig struct {
 }
 
 func newRig(t *testing.T, change func(*Options)) *rig {
-	r := &rig{t: t, disk: osfs.NewMem(osfs.MemOptions{}), below: mem.New(mem.Options{Info: drive.Info{ID: 7, Name: "nas"}})}
-	r.fs = osfs.NewFault(r.disk, nil)
+	r := &rig{t: t, disk: osfstest.NewMem(osfstest.MemOptions{}), below: mem.New(mem.Options{Info: drive.Info{ID: 7, Name: "nas"}})}
+	r.fs = osfstest.NewFault(r.disk, nil)
 	r.slow = fault.New(r.below, func(c fault.Call) fault.Outcome {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -161,11 +162,11 @@ func TestConformance(t *testing.T) {
 		"small":         func(o *Options) { o.WriteThrough, o.Bytes = true, maxRun*(4096+headerLen) },
 		"full directory": func(o *Options) {
 			o.WriteThrough = true
-			o.FS = osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
-				if c.Op == osfs.OpWrite && strings.Contains(c.Name, "/pages/") {
-					return osfs.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2}
+			o.FS = osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
+				if c.Op == osfstest.OpWrite && strings.Contains(c.Name, "/pages/") {
+					return osfstest.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2}
 				}
-				return osfs.Outcome{}
+				return osfstest.Outcome{}
 			})
 		},
 	} {
@@ -180,7 +181,7 @@ func TestConformance(t *testing.T) {
 				return c
 			}
 			drivetest.Run(t, func(t *testing.T) drive.Drive {
-				return open(t, mem.New(mem.Options{}), osfs.NewMem(osfs.MemOptions{}))
+				return open(t, mem.New(mem.Options{}), osfstest.NewMem(osfstest.MemOptions{}))
 			}, drivetest.Capabilities{
 				Reopen: func(t *testing.T, d drive.Drive) drive.Drive {
 					c := d.(*Drive)
@@ -484,11 +485,11 @@ func TestFullDirectory(t *testing.T) {
 	c := &hands{now: time.Unix(1_750_000_000, 0)}
 	r := newRig(t, func(o *Options) { o.Clock = c })
 	data := r.put("seg/a", 3*pageSize)
-	r.fs.SetRule(func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpWrite {
-			return osfs.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2}
+	r.fs.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpWrite {
+			return osfstest.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	for range 3 {
 		r.want("seg/a", data, 0, len(data))
@@ -515,10 +516,10 @@ func TestAnyFault(t *testing.T) {
 	for seed := range uint64(20) {
 		c := &hands{now: time.Unix(1_750_000_000, 0)}
 		r := newRig(t, func(o *Options) { o.Clock, o.WriteThrough = c, seed%2 == 0 })
-		rule := osfs.Random(seed, osfs.Odds{Fail: 0.15, Flip: 0.1})
-		r.fs.SetRule(func(c osfs.Call) osfs.Outcome {
+		rule := osfstest.Random(seed, osfstest.Odds{Fail: 0.15, Flip: 0.1})
+		r.fs.SetRule(func(c osfstest.Call) osfstest.Outcome {
 			if !strings.Contains(c.Name, "/pages/") {
-				return osfs.Outcome{}
+				return osfstest.Outcome{}
 			}
 			return rule(c)
 		})
@@ -555,7 +556,7 @@ func TestCrash(t *testing.T) {
 			r.want(name, blobs[name], 0, len(blobs[name]))
 		}
 		rnd := rand.New(rand.NewPCG(seed, 2))
-		disk := r.disk.CrashClone(rnd, osfs.AnyCrash(rnd))
+		disk := r.disk.CrashClone(rnd, osfstest.AnyCrash(rnd))
 		d, err := Open(Options{Drive: r.slow, Dir: "/cache", Bytes: r.o.Bytes, Page: pageSize, FS: disk})
 		if err != nil {
 			t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring/kms"
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 func write(t *testing.T, text string) string {
@@ -133,7 +133,7 @@ func TestOptions(t *testing.T) {
 func TestKeyring(t *testing.T) {
 	s := kmstest.Start(t, "strake")
 	for name, o := range options(t, s) {
-		m, ctx := osfs.NewMem(osfs.MemOptions{}), t.Context()
+		m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 		w := wrapper(t, o, s.URL)
 		k, err := keyring.CreateWith(ctx, m, "keyring", keyring.External(w))
 		if err != nil {
@@ -151,7 +151,7 @@ func TestKeyring(t *testing.T) {
 	}
 	s.Down(-1)
 	for name, o := range options(t, s) {
-		_, err := keyring.CreateWith(t.Context(), osfs.NewMem(osfs.MemOptions{}), "keyring", keyring.External(wrapper(t, o, s.URL)))
+		_, err := keyring.CreateWith(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.External(wrapper(t, o, s.URL)))
 		if !errors.Is(err, fsapi.IO) {
 			t.Errorf("%s: service down: %v", name, err)
 		}

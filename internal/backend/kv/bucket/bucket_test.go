@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 func must(t testing.TB, err error) {
@@ -49,7 +50,7 @@ type place struct {
 func (p *place) Open(t *testing.T) kv.Engine {
 	t.Helper()
 	if p.fresh++; p.fresh%2 == 0 {
-		p.o.FS = osfs.NewMem(osfs.MemOptions{})
+		p.o.FS = osfstest.NewMem(osfstest.MemOptions{})
 	}
 	e, err := Open(t.Context(), p.o)
 	must(t, err)
@@ -59,10 +60,10 @@ func (p *place) Open(t *testing.T) kv.Engine {
 func TestConformance(t *testing.T) {
 	kvtest.Run(t, kvtest.Subject{
 		Open: func(t *testing.T) kv.Engine {
-			return (&place{o: small(opened(t, mem.New(mem.Options{})), osfs.NewMem(osfs.MemOptions{}))}).Open(t)
+			return (&place{o: small(opened(t, mem.New(mem.Options{})), osfstest.NewMem(osfstest.MemOptions{}))}).Open(t)
 		},
 		Durable: func(t *testing.T) kvtest.Place {
-			return &place{o: small(opened(t, mem.New(mem.Options{})), osfs.NewMem(osfs.MemOptions{}))}
+			return &place{o: small(opened(t, mem.New(mem.Options{})), osfstest.NewMem(osfstest.MemOptions{}))}
 		},
 	})
 }

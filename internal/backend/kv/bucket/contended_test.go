@@ -6,7 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestStartGivesUp starts on a service that passes the probe, and then refuses a condition that holds.
@@ -19,7 +19,7 @@ func TestStartGivesUp(t *testing.T) {
 			}
 			return o
 		})
-		_, err := Open(t.Context(), small(g, osfs.NewMem(osfs.MemOptions{})))
+		_, err := Open(t.Context(), small(g, osfstest.NewMem(osfstest.MemOptions{})))
 		if fsapi.KindOf(err) != fsapi.Busy || !strings.Contains(err.Error(), refused) {
 			t.Errorf("%s: %v", refused, err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -156,14 +156,14 @@ func TestCrash(t *testing.T) {
 
 func crashes(t *testing.T, rng *rand.Rand) {
 	b := mem.New(mem.Options{})
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	h := &story{}
 	checkpoints := 0
 	for round := range 12 {
 		g := &gate{Store: opened(t, b)}
 		switch rng.IntN(3) {
 		case 0:
-			disk = osfs.NewMem(osfs.MemOptions{})
+			disk = osfstest.NewMem(osfstest.MemOptions{})
 		case 1:
 			spoil(t, disk, rng)
 		}
@@ -248,7 +248,7 @@ func live(e kv.Engine, g *gate, rng *rand.Rand, h *story) {
 }
 
 // spoil changes bytes of cached files.
-func spoil(t *testing.T, disk *osfs.Mem, rng *rand.Rand) {
+func spoil(t *testing.T, disk *osfstest.Mem, rng *rand.Rand) {
 	names, err := disk.ReadDir("/cache/kv/cache")
 	if err != nil {
 		return

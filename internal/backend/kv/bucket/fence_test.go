@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -32,7 +32,7 @@ type process struct {
 
 func newProcess(t *testing.T, b *mem.Bucket, name string, seed uint64) *process {
 	p := &process{name: name, gate: &gate{Store: opened(t, b)}}
-	p.o = small(p.gate, osfs.NewMem(osfs.MemOptions{}))
+	p.o = small(p.gate, osfstest.NewMem(osfstest.MemOptions{}))
 	p.o.Clock = &skewed{rng: rand.New(rand.NewPCG(seed, 3))}
 	p.o.CheckpointObjects, p.o.CheckpointBytes = 4, 16<<10
 	return p

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -40,18 +40,18 @@ func caughtUp(t *testing.T, f *Follower, seq kv.Seq) {
 // up behind themselves and compact: it shows what they show.
 func TestFollower(t *testing.T) {
 	b := mem.New(mem.Options{})
-	_, err := Follow(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	_, err := Follow(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	if fsapi.KindOf(err) != fsapi.NotExist {
 		t.Fatalf("followed an empty bucket: %v", err)
 	}
 	writer := func() Options { // what it makes garbage stays while the follower may read it
-		o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+		o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 		o.GarbageAge = DefaultGarbageAge
 		return o
 	}
 	w, err := Open(t.Context(), writer())
 	must(t, err)
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = time.Millisecond, 5*time.Millisecond
 	f, err := Follow(t.Context(), o)
 	must(t, err)
@@ -87,11 +87,11 @@ func TestFollower(t *testing.T) {
 // disk of its cache is full) is followed on. Nothing compacts a follower's tables.
 func TestFollowerWithoutCheckpoints(t *testing.T) {
 	b := mem.New(mem.Options{})
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.CheckpointBytes, o.CheckpointObjects = 1<<40, 1<<40
 	w, err := Open(t.Context(), o)
 	must(t, err)
-	fo := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	fo := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	fo.PollMin, fo.PollMax = time.Millisecond, 5*time.Millisecond
 	f, err := Follow(t.Context(), fo)
 	must(t, err)
@@ -116,7 +116,7 @@ func TestFollowerWithoutCheckpoints(t *testing.T) {
 	}
 	must(t, w.Close())
 	// One that begins now has all of that to read, too.
-	again := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	again := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	late, err := Follow(t.Context(), again)
 	must(t, err)
 	must(t, late.Close())
@@ -126,12 +126,12 @@ func TestFollowerWithoutCheckpoints(t *testing.T) {
 // begins anew, and tells its subscribers that they have missed batches.
 func TestFollowerBehind(t *testing.T) {
 	b := mem.New(mem.Options{})
-	w, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	w, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, w.Close()) }()
 	fill(t, w, 0, 10)
 	g := &gate{Store: opened(t, b)}
-	o := small(g, osfs.NewMem(osfs.MemOptions{}))
+	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = time.Millisecond, 5*time.Millisecond
 	f, err := Follow(t.Context(), o)
 	must(t, err)
@@ -172,19 +172,19 @@ func TestFollowerBehind(t *testing.T) {
 // not seen, nor kept by who takes over.
 func TestFollowerSeesOnlyDurable(t *testing.T) {
 	b := mem.New(mem.Options{})
-	w, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	w, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	fill(t, w, 0, 3)
 	last := w.LastSeq()
 	_, err = w.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte("lost"), nil); return nil })
 	must(t, err)
-	f, err := Follow(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	f, err := Follow(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, f.Close()) }()
 	if ok, err := get(f, "lost"); ok || err != nil || f.LastSeq() != last {
 		t.Errorf("%v, %v at batch %d, want %d", ok, err, f.LastSeq(), last)
 	}
-	next, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	next, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, next.Close()) }()
 	if ok, err := get(next, "lost"); ok || err != nil {
@@ -197,7 +197,7 @@ func TestFollowerSeesOnlyDurable(t *testing.T) {
 // of it.
 func TestLazy(t *testing.T) {
 	b := mem.New(mem.Options{})
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.CheckpointBytes, o.CheckpointObjects, o.MemTableBytes = 1<<30, 1<<30, 8<<20
 	w, err := Open(t.Context(), o)
 	must(t, err)
@@ -206,7 +206,7 @@ func TestLazy(t *testing.T) {
 	must(t, w.Checkpoint(t.Context()))
 	must(t, w.Close())
 	s := opened(t, b)
-	o = small(s, osfs.NewMem(osfs.MemOptions{}))
+	o = small(s, osfstest.NewMem(osfstest.MemOptions{}))
 	o.disableCompactions = true
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -225,10 +225,10 @@ func TestLazy(t *testing.T) {
 // one at once.
 func TestFollowerCatchUp(t *testing.T) {
 	b := mem.New(mem.Options{})
-	w, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	w, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, w.Close()) }()
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = time.Hour, time.Hour
 	f, err := Follow(t.Context(), o)
 	must(t, err)

@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestGarbageStays is a bucket that removes nothing: checkpoints count all the same,
@@ -14,7 +14,7 @@ import (
 func TestGarbageStays(t *testing.T) {
 	b := mem.New(mem.Options{})
 	s := opened(t, b)
-	o := small(s, osfs.NewMem(osfs.MemOptions{}))
+	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
 	o.CheckpointBytes, o.CheckpointObjects, o.GarbageAge = 1<<30, 1<<30, 1
 	e, err := Open(t.Context(), o) // which removes what it probed the bucket with
 	must(t, err)

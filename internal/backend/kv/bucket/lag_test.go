@@ -6,7 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestFollowerFarBehind: what a follower would read next was removed, and a writer that lost a race began its epoch there. The follower goes
@@ -16,7 +16,7 @@ func TestFollowerFarBehind(t *testing.T) {
 	a := inherit(t, b, "a")
 	must(t, a.write(t.Context(), 3))
 	must(t, a.e.Sync(t.Context()))
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = time.Hour, time.Hour
 	f, err := Follow(t.Context(), o)
 	must(t, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // post is a way to the bucket on which a request for a journal object is held up for
@@ -64,7 +64,7 @@ func (p *post) arrive(ctx context.Context) error {
 func posted(t *testing.T, b *mem.Bucket, name string) (*process, *post) {
 	p := &process{name: name, gate: &gate{Store: opened(t, b)}}
 	mail := &post{Store: p.gate}
-	p.o = small(mail, osfs.NewMem(osfs.MemOptions{}))
+	p.o = small(mail, osfstest.NewMem(osfstest.MemOptions{}))
 	p.o.Clock = &skewed{}
 	p.o.CheckpointObjects, p.o.CheckpointBytes = math.MaxInt64, math.MaxInt64 // thrive makes checkpoints
 	return p, mail
@@ -97,7 +97,7 @@ func journals(t *testing.T, b *mem.Bucket, to uint64) string {
 // rest is a follower that looks for news only when it is told to.
 func rest(t *testing.T, b *mem.Bucket) *Follower {
 	t.Helper()
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.PollMin, o.PollMax = 1000*time.Hour, 1000*time.Hour
 	f, err := Follow(t.Context(), o)
 	must(t, err)

@@ -8,14 +8,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestOlderReleases: a release that does not know that epochs leave out numbers would go on at the number after the one at which it took
 // over, where an object of the writer before may be. It refuses the head, and changes nothing.
 func TestOlderReleases(t *testing.T) {
 	b := mem.New(mem.Options{})
-	e, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	must(t, e.Close())
 	raw, _, err := object.ReadAll(t.Context(), opened(t, b), keyHead, 0, maxPlain)

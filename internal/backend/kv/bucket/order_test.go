@@ -10,14 +10,14 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object/mem"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestSyncDuringApply: who syncs, or makes a checkpoint, while a batch is in the
 // tables and not in the queue yet, waits for that: the batch is not taken for one
 // that was lost.
 func TestSyncDuringApply(t *testing.T) {
-	o := small(opened(t, mem.New(mem.Options{})), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, mem.New(mem.Options{})), osfstest.NewMem(osfstest.MemOptions{}))
 	e, err := Open(t.Context(), o)
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
@@ -49,7 +49,7 @@ func TestSyncDuringApply(t *testing.T) {
 // checkpoint comes to count that holds what should be in one (B5).
 func TestManifestFollowsJournal(t *testing.T) {
 	g := &gate{Store: opened(t, mem.New(mem.Options{}))}
-	o := small(g, osfs.NewMem(osfs.MemOptions{}))
+	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
 	o.Clock, o.CheckpointObjects, o.CheckpointBytes = &skewed{}, 1<<30, 1<<30
 	e, err := Open(t.Context(), o)
 	must(t, err)

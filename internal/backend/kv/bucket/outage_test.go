@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -51,7 +52,7 @@ func get(e kv.Engine, key string) (ok bool, err error) {
 func TestOutage(t *testing.T) {
 	harness.Slow(t)
 	b := mem.New(mem.Options{})
-	first := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	first := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	e, err := Open(t.Context(), first)
 	must(t, err)
 	fill(t, e, 0, 3000)
@@ -59,7 +60,7 @@ func TestOutage(t *testing.T) {
 	must(t, e.Close())
 
 	g := &gate{Store: opened(t, b)}
-	o := small(g, osfs.NewMem(osfs.MemOptions{}))
+	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
 	o.Clock, o.PendingBytes, o.CheckpointBytes, o.CheckpointObjects, o.disableCompactions = &skewed{}, 64<<10, 1<<30, 1<<30, true
 	e, err = Open(t.Context(), o)
 	must(t, err)
@@ -110,7 +111,7 @@ func TestOutage(t *testing.T) {
 // answer holds up nobody who asks how it is.
 func TestStatusDuringCheckpoint(t *testing.T) {
 	g := &gate{Store: opened(t, mem.New(mem.Options{}))}
-	o := small(g, osfs.NewMem(osfs.MemOptions{}))
+	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
 	o.Clock, o.disableCompactions = &skewed{}, true
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -164,12 +165,12 @@ func uncached(t *testing.T, e kv.Engine, n int) (far string) {
 // of what is not cached for ReadTimeout only.
 func TestHangingStore(t *testing.T) {
 	b := mem.New(mem.Options{})
-	e, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	fill(t, e, 0, 600)
 	must(t, e.Checkpoint(t.Context()))
 	must(t, e.Close())
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	o.ReadTimeout, o.disableCompactions = 50*time.Millisecond, true
 	e, err = Open(t.Context(), o)
 	must(t, err)
@@ -188,7 +189,7 @@ func TestHangingStore(t *testing.T) {
 // TestCloseInOutage: Close gives up after CloseWait and says what that means.
 func TestCloseInOutage(t *testing.T) {
 	g := &gate{Store: opened(t, mem.New(mem.Options{}))}
-	o := small(g, osfs.NewMem(osfs.MemOptions{}))
+	o := small(g, osfstest.NewMem(osfstest.MemOptions{}))
 	o.Clock = &skewed{}
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -232,7 +233,7 @@ func TestCloseWithoutDirectory(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("Close does not return")
 	}
-	e, err = Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	e, err = Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
 	if ok, err := get(e, fmt.Sprintf("f%06d", last)); !ok || err != nil {
@@ -245,7 +246,7 @@ func TestCloseWithoutDirectory(t *testing.T) {
 // first renews it.
 func TestNoConditions(t *testing.T) {
 	b := mem.New(mem.Options{IgnoreConditions: true})
-	o := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	_, err := Open(t.Context(), o)
 	if fsapi.KindOf(err) != fsapi.NotSupported || !strings.Contains(err.Error(), "If-None-Match") {
 		t.Fatalf("opened with %v", err)
@@ -255,7 +256,7 @@ func TestNoConditions(t *testing.T) {
 	e, err := Open(t.Context(), o)
 	must(t, err)
 	fill(t, e, 0, 10)
-	second := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	second := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	second.Lease = o.Lease
 	second.Clock = &scripted{after: []func(){func() { must(t, e.s.lease.renew(t.Context())) }}}
 	_, err = Open(t.Context(), second)
@@ -267,7 +268,7 @@ func TestNoConditions(t *testing.T) {
 	// must have nothing to do in the background.
 	must(t, e.Checkpoint(t.Context()))
 	// One that does not renew any more is waited for; one that ended is not.
-	third := small(opened(t, b), osfs.NewMem(osfs.MemOptions{}))
+	third := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
 	third.Lease, third.Clock = o.Lease, &scripted{after: []func(){func() {}, func() {}}}
 	f, err := Open(t.Context(), third)
 	must(t, err)
@@ -308,7 +309,7 @@ func (c *scripted) After(time.Duration) <-chan time.Time {
 func TestLeaseLost(t *testing.T) {
 	b := mem.New(mem.Options{IgnoreConditions: true})
 	s := opened(t, b)
-	o := small(s, osfs.NewMem(osfs.MemOptions{}))
+	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
 	o.Lease = &Lease{Term: 200 * time.Millisecond}
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -325,7 +326,7 @@ func TestLeaseLost(t *testing.T) {
 // the head.
 func TestIdle(t *testing.T) {
 	s := opened(t, mem.New(mem.Options{}))
-	o := small(s, osfs.NewMem(osfs.MemOptions{}))
+	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
 	e, err := Open(t.Context(), o)
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
@@ -343,7 +344,7 @@ func TestIdle(t *testing.T) {
 
 // TestSpill: much more than may wait is written though nobody ever syncs.
 func TestSpill(t *testing.T) {
-	o := small(opened(t, mem.New(mem.Options{})), osfs.NewMem(osfs.MemOptions{}))
+	o := small(opened(t, mem.New(mem.Options{})), osfstest.NewMem(osfstest.MemOptions{}))
 	o.PendingBytes, o.ObjectBytes = 64<<10, 16<<10
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -360,7 +361,7 @@ func TestSpill(t *testing.T) {
 // TestSharedSync: callers that wait at once share objects.
 func TestSharedSync(t *testing.T) {
 	s := opened(t, mem.New(mem.Options{}))
-	o := small(s, osfs.NewMem(osfs.MemOptions{}))
+	o := small(s, osfstest.NewMem(osfstest.MemOptions{}))
 	o.CheckpointObjects, o.CheckpointBytes = 1<<30, 1<<30
 	e, err := Open(t.Context(), o)
 	must(t, err)
@@ -378,7 +379,7 @@ func TestSharedSync(t *testing.T) {
 func TestRefusedReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := mem.New(mem.Options{})
-		e, err := Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+		e, err := Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 		must(t, err)
 		fill(t, e, 0, 3000)
 		time.Sleep(time.Minute) // in which all compactions end
@@ -386,7 +387,7 @@ func TestRefusedReads(t *testing.T) {
 		must(t, e.Close())
 
 		const most = 10_000 // then it is over, so that the test is, too
-		e, err = Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+		e, err = Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 		must(t, err)
 		var asked atomic.Int64
 		b.SetRule(func(r mem.Request) (o mem.Outcome) {
@@ -419,9 +420,9 @@ func TestFullCache(t *testing.T) {
 func fullCache(t *testing.T, oneOf int64) {
 	var full atomic.Bool
 	var n atomic.Int64
-	disk := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) (o osfs.Outcome) {
+	disk := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) (o osfstest.Outcome) {
 		switch c.Op {
-		case osfs.OpWrite, osfs.OpOpen, osfs.OpRename, osfs.OpTruncate:
+		case osfstest.OpWrite, osfstest.OpOpen, osfstest.OpRename, osfstest.OpTruncate:
 			if full.Load() && n.Add(1)%oneOf == 0 {
 				o.Err = syscall.ENOSPC
 			}
@@ -458,7 +459,7 @@ func fullCache(t *testing.T, oneOf int64) {
 	fill(t, e, 2000, 300)
 	must(t, e.Checkpoint(t.Context()))
 	must(t, e.Close())
-	e, err = Open(t.Context(), small(opened(t, b), osfs.NewMem(osfs.MemOptions{})))
+	e, err = Open(t.Context(), small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{})))
 	must(t, err)
 	defer func() { must(t, e.Close()) }()
 	for i := range last { // the last one may be there, or not

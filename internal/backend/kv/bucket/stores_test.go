@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/backend/object/s3"
 	"github.com/strakefs/strake/internal/backend/object/url"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
@@ -44,6 +44,6 @@ func conformance(t *testing.T, open func() (object.Store, error)) {
 		s, err := open()
 		must(t, err)
 		t.Cleanup(func() { must(t, s.Close()) })
-		return (&place{o: small(s, osfs.NewMem(osfs.MemOptions{}))}).Open(t)
+		return (&place{o: small(s, osfstest.NewMem(osfstest.MemOptions{}))}).Open(t)
 	}})
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -140,9 +141,9 @@ func randomUpdate(e kv.Engine, rng *rand.Rand, acked func(kv.Seq)) error {
 
 // crashPoint is a clone of the disk, and what was promised when it was taken.
 type crashPoint struct {
-	fs      *osfs.Mem
+	fs      *osfstest.Mem
 	durable kv.Seq
-	at      osfs.Call
+	at      osfstest.Call
 }
 
 // TestCrash cuts the power at calls of the file system, chosen at random, while
@@ -158,8 +159,8 @@ func TestCrash(t *testing.T) {
 }
 
 func crashHistory(t *testing.T, seed uint64, points int) {
-	mem := osfs.NewMem(osfs.MemOptions{})
-	fault := osfs.NewFault(mem, nil)
+	mem := osfstest.NewMem(osfstest.MemOptions{})
+	fault := osfstest.NewFault(mem, nil)
 	o := tiny(fault)
 	o.TailBytes = kv.DefaultTailBytes
 	e, err := Open(o)
@@ -175,16 +176,16 @@ func crashHistory(t *testing.T, seed uint64, points int) {
 		next  = rng.IntN(50)
 		calls int
 	)
-	fault.SetRule(func(c osfs.Call) osfs.Outcome {
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
 		mu.Lock()
 		defer mu.Unlock()
 		if calls++; calls > next && len(taken) < points {
 			next = calls + rng.IntN(60)
 			// First what is promised, then the clone: the promise can only be older.
 			d := e.DurableSeq()
-			taken = append(taken, crashPoint{mem.CrashClone(rng, osfs.AnyCrash(rng)), d, c})
+			taken = append(taken, crashPoint{mem.CrashClone(rng, osfstest.AnyCrash(rng)), d, c})
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	var wg sync.WaitGroup
 	for w := range uint64(3) {
@@ -229,7 +230,7 @@ func checkSurvivor(t *testing.T, name string, p crashPoint, rec *history) {
 		t.Fatalf("%s: not the state after batch %d (-want +got):\n%s", name, last, cmp.Diff(want, got))
 	}
 	checkTail(t, name, e, rec)
-	again := p.fs.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashLose)
+	again := p.fs.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashLose)
 	if err := e.Close(); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
@@ -277,7 +278,7 @@ func checkTail(t *testing.T, name string, e kv.Engine, rec *history) {
 
 // TestTailSurvivesReopen: what is in the log can be followed after a restart.
 func TestTailSurvivesReopen(t *testing.T) {
-	fs := osfs.NewMem(osfs.MemOptions{})
+	fs := osfstest.NewMem(osfstest.MemOptions{})
 	o := tiny(fs)
 	o.MemTableBytes = 4 << 20
 	var want []kv.Batch
@@ -326,9 +327,9 @@ func (quick) After(time.Duration) <-chan time.Time { return time.After(time.Mill
 
 // TestBusy: a directory has one engine.
 func TestBusy(t *testing.T) {
-	for _, fs := range []osfs.FS{osfs.NewMem(osfs.MemOptions{}), osfs.OS{}} {
+	for _, fs := range []osfs.FS{osfstest.NewMem(osfstest.MemOptions{}), osfs.OS{}} {
 		o := small(fs, t.TempDir()+"/kv")
-		if _, ok := fs.(*osfs.Mem); ok {
+		if _, ok := fs.(*osfstest.Mem); ok {
 			o.Dir = "/kv"
 		}
 		e, err := Open(o)
@@ -350,7 +351,7 @@ func TestCrashWhileOpening(t *testing.T) {
 	harness.Slow(t)
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 4))
-		mem := osfs.NewMem(osfs.MemOptions{})
+		mem := osfstest.NewMem(osfstest.MemOptions{})
 		e, err := Open(tiny(mem))
 		if err != nil {
 			t.Fatal(err)
@@ -364,17 +365,17 @@ func TestCrashWhileOpening(t *testing.T) {
 			t.Fatal(err)
 		}
 		last, want := e.LastSeq(), dump(t, e)
-		crashed := mem.CrashClone(rng, osfs.AnyCrash(rng))
+		crashed := mem.CrashClone(rng, osfstest.AnyCrash(rng))
 		if err := e.Close(); err != nil {
 			t.Fatal(err)
 		}
 		var mu sync.Mutex
-		var clones []*osfs.Mem
-		e, err = Open(tiny(osfs.NewFault(crashed, func(osfs.Call) osfs.Outcome {
+		var clones []*osfstest.Mem
+		e, err = Open(tiny(osfstest.NewFault(crashed, func(osfstest.Call) osfstest.Outcome {
 			mu.Lock()
 			defer mu.Unlock()
-			clones = append(clones, crashed.CrashClone(rng, osfs.CrashRandom))
-			return osfs.Outcome{}
+			clones = append(clones, crashed.CrashClone(rng, osfstest.CrashRandom))
+			return osfstest.Outcome{}
 		})))
 		if err != nil {
 			t.Fatal(err)
@@ -400,7 +401,7 @@ func TestCrashWhileOpening(t *testing.T) {
 // TestNoMarker: a directory that lost what says which of its files count is not
 // begun anew.
 func TestNoMarker(t *testing.T) {
-	fs := osfs.NewMem(osfs.MemOptions{})
+	fs := osfstest.NewMem(osfstest.MemOptions{})
 	o := tiny(fs)
 	e, err := Open(o)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -42,9 +42,9 @@ func TestFaults(t *testing.T) {
 }
 
 // changes says whether a call changes something.
-func changes(op osfs.Op) bool {
+func changes(op osfstest.Op) bool {
 	switch op {
-	case osfs.OpWrite, osfs.OpSync, osfs.OpSyncDir, osfs.OpOpen, osfs.OpRename, osfs.OpRemove, osfs.OpClose, osfs.OpSyncRange, osfs.OpTruncate:
+	case osfstest.OpWrite, osfstest.OpSync, osfstest.OpSyncDir, osfstest.OpOpen, osfstest.OpRename, osfstest.OpRemove, osfstest.OpClose, osfstest.OpSyncRange, osfstest.OpTruncate:
 		return true
 	}
 	return false
@@ -60,10 +60,10 @@ type outage struct {
 	after int // calls before it begins
 	left  int // calls it lasts
 
-	first  osfs.Call // that failed
+	first  osfstest.Call // that failed
 	failed int
-	clone  func(osfs.Call) // takes a crash point
-	next   int             // calls until then
+	clone  func(osfstest.Call) // takes a crash point
+	next   int                 // calls until then
 }
 
 func newOutage(rng *rand.Rand) *outage {
@@ -74,7 +74,7 @@ func newOutage(rng *rand.Rand) *outage {
 }
 
 // rule decides about one call.
-func (o *outage) rule(c osfs.Call) (out osfs.Outcome) {
+func (o *outage) rule(c osfstest.Call) (out osfstest.Outcome) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.next--; o.next <= 0 {
@@ -94,13 +94,13 @@ func (o *outage) rule(c osfs.Call) (out osfs.Outcome) {
 	if o.failed++; o.failed == 1 {
 		o.first = c
 	}
-	return osfs.Outcome{Err: o.errno, Short: o.rng.IntN(c.Len + 1), Forget: o.rng.IntN(2) == 0}
+	return osfstest.Outcome{Err: o.errno, Short: o.rng.IntN(c.Len + 1), Forget: o.rng.IntN(2) == 0}
 }
 
 func faultHistory(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 2))
-	mem := osfs.NewMem(osfs.MemOptions{})
-	fault := osfs.NewFault(mem, nil)
+	mem := osfstest.NewMem(osfstest.MemOptions{})
+	fault := osfstest.NewFault(mem, nil)
 	o := tiny(fault)
 	o.TailBytes = kv.DefaultTailBytes
 	e, err := Open(o)
@@ -112,11 +112,11 @@ func faultHistory(t *testing.T, seed uint64) {
 	out := newOutage(rng)
 	var points []crashPoint
 	var acked atomic.Uint64
-	out.clone = func(c osfs.Call) {
+	out.clone = func(c osfstest.Call) {
 		if len(points) < 8 {
 			// First what is promised, then the clone: the promise can only be older.
 			d := max(e.DurableSeq(), kv.Seq(acked.Load()))
-			points = append(points, crashPoint{mem.CrashClone(rng, osfs.AnyCrash(rng)), d, c})
+			points = append(points, crashPoint{mem.CrashClone(rng, osfstest.AnyCrash(rng)), d, c})
 		}
 	}
 	fault.SetRule(out.rule)
@@ -137,8 +137,8 @@ func faultHistory(t *testing.T, seed uint64) {
 	if int(last) != len(rec.batches) {
 		t.Errorf("%s: batch %d is the last, but the tail ended at %d", name, last, len(rec.batches))
 	}
-	for _, mode := range []osfs.CrashMode{osfs.CrashKeep, osfs.CrashLose, osfs.CrashRandom} {
-		points = append(points, crashPoint{mem.CrashClone(rng, mode), last, osfs.Call{Op: "end"}})
+	for _, mode := range []osfstest.CrashMode{osfstest.CrashKeep, osfstest.CrashLose, osfstest.CrashRandom} {
+		points = append(points, crashPoint{mem.CrashClone(rng, mode), last, osfstest.Call{Op: "end"}})
 	}
 	for i, p := range points {
 		checkSurvivor(t, fmt.Sprintf("%s; crash %d at %s %s", name, i, p.at.Op, p.at.Name), p, &rec)
@@ -185,17 +185,17 @@ func checkReads(t *testing.T, e kv.Engine) {
 // TestTablesDoNotFit: as long as tables cannot be written, writers are told so
 // once memory is full, and go on when it ends.
 func TestTablesDoNotFit(t *testing.T) {
-	fault := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	fault := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	e, err := Open(tiny(fault))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	fault.SetRule(func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpWrite && isTable(c.Name) {
-			return osfs.Outcome{Err: syscall.ENOSPC}
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpWrite && isTable(c.Name) {
+			return osfstest.Outcome{Err: syscall.ENOSPC}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	rng := rand.New(rand.NewPCG(1, 1))
 	for err = nil; err == nil; {
@@ -250,7 +250,7 @@ func (w *waits) await(t *testing.T, d time.Duration) {
 // TestAttemptsBecomeRarer: a disk that takes no tables is not written to ten times
 // a second for as long as that lasts, and one that took some again is, at first.
 func TestAttemptsBecomeRarer(t *testing.T) {
-	fault := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	fault := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	clk := &waits{quick: quick{clock.Real}}
 	o := tiny(fault)
 	o.Clock = clk
@@ -260,11 +260,11 @@ func TestAttemptsBecomeRarer(t *testing.T) {
 	}
 	defer e.Close()
 	rng := rand.New(rand.NewPCG(1, 9))
-	full := func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpWrite && isTable(c.Name) {
-			return osfs.Outcome{Err: syscall.ENOSPC}
+	full := func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpWrite && isTable(c.Name) {
+			return osfstest.Outcome{Err: syscall.ENOSPC}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	}
 	for range 2 {
 		fault.SetRule(full)
@@ -288,7 +288,7 @@ func TestAttemptsBecomeRarer(t *testing.T) {
 // TestFullAndFrozen: where the log has failed in the background too, writers that
 // find memory full are let through to hear of it, and the log is begun anew.
 func TestFullAndFrozen(t *testing.T) {
-	o := tiny(osfs.NewMem(osfs.MemOptions{}))
+	o := tiny(osfstest.NewMem(osfstest.MemOptions{}))
 	o.setDefaults()
 	if err := makeDir(o.FS, o.Dir); err != nil {
 		t.Fatal(err)
@@ -323,7 +323,7 @@ func TestFullAndFrozen(t *testing.T) {
 func TestFaultsWhileOpening(t *testing.T) {
 	harness.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 5))
-	mem := osfs.NewMem(osfs.MemOptions{})
+	mem := osfstest.NewMem(osfstest.MemOptions{})
 	o := tiny(mem)
 	o.MemTableBytes = 1 << 20
 	e, err := Open(o)
@@ -339,17 +339,17 @@ func TestFaultsWhileOpening(t *testing.T) {
 		t.Fatal(err)
 	}
 	last, want := e.LastSeq(), dump(t, e)
-	crashed := func() *osfs.Mem { return mem.CrashClone(rand.New(rand.NewPCG(1, 6)), osfs.CrashLose) }
+	crashed := func() *osfstest.Mem { return mem.CrashClone(rand.New(rand.NewPCG(1, 6)), osfstest.CrashLose) }
 	ended := 0
 	for _, times := range []int64{1, 1 << 40} {
 		for n := int64(1); ; n++ {
 			disk := crashed()
 			var count atomic.Int64
-			fault := osfs.NewFault(disk, func(c osfs.Call) osfs.Outcome {
+			fault := osfstest.NewFault(disk, func(c osfstest.Call) osfstest.Outcome {
 				if i := count.Add(1); i >= n && i < n+times {
-					return osfs.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2, Forget: true}
+					return osfstest.Outcome{Err: syscall.ENOSPC, Short: c.Len / 2, Forget: true}
 				}
-				return osfs.Outcome{}
+				return osfstest.Outcome{}
 			})
 			timer := time.AfterFunc(patience, func() { panic(fmt.Sprintf("opening hangs where call %d fails", n)) })
 			e, err := Open(tiny(fault))
@@ -390,8 +390,8 @@ func TestFaultsWhileOpening(t *testing.T) {
 // TestAttemptsLeaveNothing: attempts to begin the log anew on a full disk do not
 // fill what is left of it.
 func TestAttemptsLeaveNothing(t *testing.T) {
-	mem := osfs.NewMem(osfs.MemOptions{})
-	fault := osfs.NewFault(mem, nil)
+	mem := osfstest.NewMem(osfstest.MemOptions{})
+	fault := osfstest.NewFault(mem, nil)
 	o := tiny(fault)
 	o.MemTableBytes = 1 << 20
 	e, err := Open(o)
@@ -408,15 +408,15 @@ func TestAttemptsLeaveNothing(t *testing.T) {
 	// Tables of what was in the log fit, the manifest that would name them does
 	// not: each attempt makes some, and fails.
 	var attempts atomic.Int64
-	fault.SetRule(func(c osfs.Call) osfs.Outcome {
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
 		manifest := strings.Contains(c.Name, "MANIFEST-")
-		if c.Op == osfs.OpSync && manifest {
+		if c.Op == osfstest.OpSync && manifest {
 			attempts.Add(1)
 		}
-		if c.Op == osfs.OpSync && (manifest || strings.HasSuffix(c.Name, ".log")) {
-			return osfs.Outcome{Err: syscall.ENOSPC}
+		if c.Op == osfstest.OpSync && (manifest || strings.HasSuffix(c.Name, ".log")) {
+			return osfstest.Outcome{Err: syscall.ENOSPC}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	if err := again(e); err != nil {
 		t.Fatal(err)
@@ -446,7 +446,7 @@ func awaitAttempts(t *testing.T, attempts *atomic.Int64, n int64) {
 }
 
 // allocated is the bytes in use on a disk.
-func allocated(t *testing.T, m *osfs.Mem) int64 {
+func allocated(t *testing.T, m *osfstest.Mem) int64 {
 	t.Helper()
 	c, err := m.StatFS("/")
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/kvtest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // place is a directory that an engine is opened in again and again.
@@ -28,10 +29,12 @@ func small(fs osfs.FS, dir string) Options {
 
 func TestConformance(t *testing.T) {
 	kvtest.Run(t, kvtest.Subject{
-		Open:    func(t *testing.T) kv.Engine { return place{small(osfs.OS{}, t.TempDir()+"/kv")}.Open(t) },
-		Durable: func(t *testing.T) kvtest.Place { return place{small(osfs.NewMem(osfs.MemOptions{}), "/data/kv")} },
+		Open: func(t *testing.T) kv.Engine { return place{small(osfs.OS{}, t.TempDir()+"/kv")}.Open(t) },
+		Durable: func(t *testing.T) kvtest.Place {
+			return place{small(osfstest.NewMem(osfstest.MemOptions{}), "/data/kv")}
+		},
 		Faulty: func(t *testing.T) (kv.Engine, func(fsapi.Kind)) {
-			fault := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+			fault := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 			return place{tiny(fault)}.Open(t), func(k fsapi.Kind) { fault.SetRule(failing(k)) }
 		},
 	})
@@ -39,16 +42,16 @@ func TestConformance(t *testing.T) {
 
 // failing has every change of files that are not tables fail, as a full or a
 // broken disk does, and forgets what could not be synced.
-func failing(k fsapi.Kind) osfs.Rule {
+func failing(k fsapi.Kind) osfstest.Rule {
 	errno := map[fsapi.Kind]syscall.Errno{fsapi.NoSpace: syscall.ENOSPC, fsapi.IO: syscall.EIO}[k]
 	if errno == 0 {
 		return nil
 	}
-	return func(c osfs.Call) osfs.Outcome {
-		if (c.Op == osfs.OpWrite || c.Op == osfs.OpSync) && !isTable(c.Name) {
-			return osfs.Outcome{Err: errno, Forget: true}
+	return func(c osfstest.Call) osfstest.Outcome {
+		if (c.Op == osfstest.OpWrite || c.Op == osfstest.OpSync) && !isTable(c.Name) {
+			return osfstest.Outcome{Err: errno, Forget: true}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // copied is an engine on a real disk, with a copy of each of its batches.
@@ -185,13 +186,13 @@ func TestScrubFindsDamage(t *testing.T) {
 }
 
 func TestUnreadableSectorIsDamageWhileItLasts(t *testing.T) {
-	fault := osfs.NewFault(osfs.OS{}, nil)
+	fault := osfstest.NewFault(osfs.OS{}, nil)
 	c := newCopied(t, fault)
-	fault.SetRule(func(call osfs.Call) osfs.Outcome {
-		if call.Op == osfs.OpRead && isTable(call.Name) {
-			return osfs.Outcome{Err: syscall.EIO}
+	fault.SetRule(func(call osfstest.Call) osfstest.Outcome {
+		if call.Op == osfstest.OpRead && isTable(call.Name) {
+			return osfstest.Outcome{Err: syscall.EIO}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	if c.readAll() == nil || c.e.Stats().Damage == nil || !errors.Is(c.e.Scrub(t.Context()), fsapi.Corrupt) {
 		t.Fatalf("the engine says %v", c.e.Stats().Damage)

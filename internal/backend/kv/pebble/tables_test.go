@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // commits is what a log has committed.
@@ -84,7 +85,7 @@ func newCommits() *commits { return &commits{waiting: map[kv.Seq]chan struct{}{}
 // TestTablesHoldOnlyWhatIsCommitted (D11): what the log has not committed is in no
 // table, whoever wants one and however full the memory is, and also after Close.
 func TestTablesHoldOnlyWhatIsCommitted(t *testing.T) {
-	disk, c := osfs.NewMem(osfs.MemOptions{}), newCommits()
+	disk, c := osfstest.NewMem(osfstest.MemOptions{}), newCommits()
 	tables, _ := openTables(t, disk, c)
 	c.commit(2)
 	big := string(make([]byte, 10<<10))
@@ -105,14 +106,14 @@ func TestTablesHoldOnlyWhatIsCommitted(t *testing.T) {
 		}
 		return p.Seq
 	}
-	if seq := position(disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep)); seq > 2 {
+	if seq := position(disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)); seq > 2 {
 		t.Errorf("tables hold batch %d; 2 are committed", seq)
 	}
 	c.commit(20)
 	if err := tables.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if seq := position(disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashLose)); seq != 20 {
+	if seq := position(disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashLose)); seq != 20 {
 		t.Errorf("tables hold %d batches after a flush of 20", seq)
 	}
 	if err := tables.Apply(commitOf(t, 21, "k", "v")); err != nil {
@@ -131,7 +132,7 @@ func TestTablesHoldOnlyWhatIsCommitted(t *testing.T) {
 
 // TestRewind takes back what was not committed, and applies another history.
 func TestRewind(t *testing.T) {
-	disk, c := osfs.NewMem(osfs.MemOptions{}), newCommits()
+	disk, c := osfstest.NewMem(osfstest.MemOptions{}), newCommits()
 	tables, _ := openTables(t, disk, c)
 	defer tables.Close()
 	apply := func(seq kv.Seq, value string) {
@@ -183,7 +184,7 @@ func TestRewind(t *testing.T) {
 // TestCheckpointOfFailing: a checkpoint that is being made when the disk fails ends with
 // an error, and the store closes.
 func TestCheckpointOfFailing(t *testing.T) {
-	disk := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), nil)
+	disk := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	c := newCommits()
 	c.commit(1)
 	tables, _ := openTables(t, disk, c)
@@ -194,11 +195,11 @@ func TestCheckpointOfFailing(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	disk.SetRule(func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpMkdirAll {
+	disk.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpMkdirAll {
 			tables.cur.Load().guard.fail(fsapi.Errorf(fsapi.IO, "boom"))
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	go func() {
 		err := tables.Checkpoint("/c")

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -23,8 +24,8 @@ type hanging struct {
 
 func newHanging() *hanging {
 	h := &hanging{}
-	h.FS = osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpSync && strings.Contains(c.Name, "/log/") {
+	h.FS = osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpSync && strings.Contains(c.Name, "/log/") {
 			h.mu.Lock()
 			ends := h.ends
 			h.mu.Unlock()
@@ -32,7 +33,7 @@ func newHanging() *hanging {
 				<-ends
 			}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	return h
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/kvtest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -77,7 +78,7 @@ type site struct {
 func newSite(size int) *site {
 	return &site{
 		size: size, disks: map[NodeID]osfs.FS{}, change: func(*Options) {},
-		fs: func(NodeID) osfs.FS { return osfs.NewMem(osfs.MemOptions{}) },
+		fs: func(NodeID) osfs.FS { return osfstest.NewMem(osfstest.MemOptions{}) },
 	}
 }
 

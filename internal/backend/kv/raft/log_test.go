@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -100,7 +100,7 @@ func TestLogSurvives(t *testing.T) {
 
 func logLife(t *testing.T, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
-	disk := newSimDisk(osfs.NewMem(osfs.MemOptions{}))
+	disk := newSimDisk(osfstest.NewMem(osfstest.MemOptions{}))
 	must(t, disk.MkdirAll("/log", 0o700))
 	must(t, disk.SyncDir("/"))
 	m := logModel{state: logState{node: 3, tablesID: 1, conf: &pb.ConfState{Voters: []uint64{3}}}}
@@ -136,7 +136,7 @@ func logLife(t *testing.T, seed uint64) {
 			must(t, l.removeObsoleteFiles())
 			m, tried = next, next
 		}
-		disk = disk.powerOff(r, osfs.AnyCrash(r))
+		disk = disk.powerOff(r, osfstest.AnyCrash(r))
 		l.close()
 		// A save without an answer may have come to the disk.
 		l, err = openLog(disk, "/log")
@@ -152,7 +152,7 @@ func logLife(t *testing.T, seed uint64) {
 
 // TestLogDamage: a log that lost what was durable is refused. A torn end is none.
 func TestLogDamage(t *testing.T) {
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, disk.MkdirAll("/log", 0o700))
 	s := logState{node: 1, tablesID: 1, conf: &pb.ConfState{Voters: []uint64{1}}}
 	must(t, createLog(disk, "/log", s))
@@ -166,7 +166,7 @@ func TestLogDamage(t *testing.T) {
 	name := l.files[len(l.files)-1].Name()
 	l.close()
 	for i, at := range ends[:10] {
-		c := disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep)
+		c := disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
 		f, err := c.OpenFile(name, 2, 0)
 		must(t, err)
 		b := make([]byte, 1)

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -51,12 +52,12 @@ func hasty(o *Options) { o.Election = 10 }
 // what only its log has, and the others copy it.
 func TestBootstrapTakesOver(t *testing.T) {
 	s := newSite(3)
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	s.fs = func(id NodeID) osfs.FS {
 		if id == 1 {
 			return disk
 		}
-		return osfs.NewMem(osfs.MemOptions{})
+		return osfstest.NewMem(osfstest.MemOptions{})
 	}
 	must(t, disk.MkdirAll("/data", 0o700))
 	old, err := pebble.Open(pebble.Options{FS: disk, Dir: "/data/kv"})
@@ -295,7 +296,7 @@ func TestCopyGoesOn(t *testing.T) {
 			must(t, g.nodes[1].replica.currentTables().Flush(t.Context()))
 		}
 	}
-	s.disks[2] = osfs.NewMem(osfs.MemOptions{})
+	s.disks[2] = osfstest.NewMem(osfstest.MemOptions{})
 	c := &copies{Transport: wire{s.wires, 2}, files: map[string]int{}}
 	open := func() *Node {
 		o := s.options(2, s.wires)
@@ -337,7 +338,7 @@ func TestCopyGoesOn(t *testing.T) {
 // TestHomeWaits (R1): a home begins only when the first entry of its term is applied, and
 // with it all before it, in whatever order the loop says so.
 func TestHomeWaits(t *testing.T) {
-	disk := osfs.NewMem(osfs.MemOptions{})
+	disk := osfstest.NewMem(osfstest.MemOptions{})
 	s := newSite(1)
 	s.disks[1] = disk
 	o := s.options(1, nil)
@@ -407,7 +408,7 @@ func TestRecover(t *testing.T) {
 	}
 	put(t, h, "k", "new")
 	must(t, h.Confirm(t.Context()))
-	s.disks[4] = osfs.NewMem(osfs.MemOptions{})
+	s.disks[4] = osfstest.NewMem(osfstest.MemOptions{})
 	o = s.options(4, s.wires)
 	wantKind(t, Recover(o), fsapi.NotExist)
 	other, err := Open(o)
@@ -424,7 +425,7 @@ func TestRecover(t *testing.T) {
 // TestBootstrapInterrupted: wherever the power fails while a node takes a store over, the
 // next attempt does it, with all data.
 func TestBootstrapInterrupted(t *testing.T) {
-	full := osfs.NewMem(osfs.MemOptions{})
+	full := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, full.MkdirAll("/data", 0o700))
 	must(t, full.SyncDir("/"))
 	old, err := pebble.Open(pebble.Options{FS: full, Dir: "/data/kv"})
@@ -434,19 +435,19 @@ func TestBootstrapInterrupted(t *testing.T) {
 	done := false
 	for after := int64(0); !done; after += 1 + after/20 {
 		r := rand.New(rand.NewPCG(uint64(after), 1))
-		disk := newSimDisk(full.CrashClone(r, osfs.CrashKeep))
+		disk := newSimDisk(full.CrashClone(r, osfstest.CrashKeep))
 		s := newSite(1)
 		o := s.options(1, nil)
 		var calls atomic.Int64
-		fault := osfs.NewFault(disk.Mem, func(osfs.Call) osfs.Outcome {
+		fault := osfstest.NewFault(disk.Mem, func(osfstest.Call) osfstest.Outcome {
 			if calls.Add(1) > after {
-				return osfs.Outcome{Err: syscall.EIO}
+				return osfstest.Outcome{Err: syscall.EIO}
 			}
-			return osfs.Outcome{}
+			return osfstest.Outcome{}
 		})
 		o.FS = fault
 		done = Bootstrap(o, "/data/kv") == nil
-		s.disks[1] = disk.CrashClone(r, osfs.AnyCrash(r))
+		s.disks[1] = disk.CrashClone(r, osfstest.AnyCrash(r))
 		o.FS = s.disks[1]
 		if err := Bootstrap(o, "/data/kv"); err != nil && fsapi.KindOf(err) != fsapi.Exist {
 			t.Fatalf("after %d calls it cannot be repeated: %v", after, err)

@@ -27,7 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -251,7 +251,7 @@ func (w *world) see(n *simNode, b kv.Batch) {
 }
 
 // crash cuts the power of a machine and starts it again.
-func (w *world) crash(n *simNode, mode osfs.CrashMode) *simNode {
+func (w *world) crash(n *simNode, mode osfstest.CrashMode) *simNode {
 	w.tell("node %d loses its power (%v)", n.id, mode)
 	disk := n.disk.powerOff(w.r, mode)
 	old := n.node.Swap(nil)
@@ -323,7 +323,7 @@ func (w *world) sleep(ms int) {
 func (w *world) birth(ctx context.Context) error {
 	size := NodeID(3 + 2*w.r.IntN(2))
 	for id := NodeID(1); id <= size; id++ {
-		n := w.boot(id, newSimDisk(osfs.NewMem(osfs.MemOptions{})))
+		n := w.boot(id, newSimDisk(osfstest.NewMem(osfstest.MemOptions{})))
 		if id == 1 {
 			if err := Bootstrap(w.options(n), ""); err != nil {
 				return err
@@ -357,10 +357,10 @@ func (w *world) harm(ctx context.Context) {
 	n := nodes[w.r.IntN(len(nodes))]
 	switch w.r.IntN(16) {
 	case 0, 1:
-		w.crash(n, osfs.AnyCrash(w.r))
+		w.crash(n, osfstest.AnyCrash(w.r))
 	case 2:
 		for _, n := range nodes { // the whole room is dark
-			w.crash(n, osfs.AnyCrash(w.r))
+			w.crash(n, osfstest.AnyCrash(w.r))
 		}
 	case 3, 4:
 		w.cut(n, nodes)
@@ -484,7 +484,7 @@ func (w *world) replace(ctx context.Context) {
 	defer cancel()
 	w.last++
 	learner := Members{Voters: w.want.Voters, Learners: []NodeID{w.last}}
-	n := w.boot(w.last, newSimDisk(osfs.NewMem(osfs.MemOptions{})))
+	n := w.boot(w.last, newSimDisk(osfstest.NewMem(osfstest.MemOptions{})))
 	if w.open(n) != nil {
 		return
 	}
@@ -595,7 +595,7 @@ func (w *world) settle(ctx context.Context) error {
 		w.scrap(nodes[i].id)
 	}
 	for _, n := range w.alive() {
-		if err := w.open(w.crash(n, osfs.CrashLose)); err != nil {
+		if err := w.open(w.crash(n, osfstest.CrashLose)); err != nil {
 			return err
 		}
 	}

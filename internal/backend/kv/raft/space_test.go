@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -12,7 +13,7 @@ import (
 func TestLogFitsASmallDisk(t *testing.T) {
 	const disk = 32 << 20
 	p := newSite(1)
-	p.fs = func(NodeID) osfs.FS { return osfs.NewMem(osfs.MemOptions{Capacity: disk}) }
+	p.fs = func(NodeID) osfs.FS { return osfstest.NewMem(osfstest.MemOptions{Capacity: disk}) }
 	p.change = func(o *Options) { hasty(o); o.MemTableBytes, o.LogBytes = 0, 0 }
 	g := p.start(t)
 	defer g.Close()

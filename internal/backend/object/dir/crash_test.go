@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/objecttest"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestCrash cuts the power before every call of a history that reaches the file
@@ -27,7 +27,7 @@ func TestCrash(t *testing.T) {
 // body of an object; nil: there is none.
 type ledger map[string][][]byte
 
-func (l ledger) check(t *testing.T, clone *osfs.Mem) {
+func (l ledger) check(t *testing.T, clone *osfstest.Mem) {
 	t.Helper()
 	s := opened(t, dir.Options{FS: clone, Path: "/b"})
 	defer s.Close()
@@ -55,15 +55,15 @@ func (l ledger) check(t *testing.T, clone *osfs.Mem) {
 }
 
 func crashHistory(t *testing.T, seed uint64) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	r, crashes := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
-	fsys := osfs.NewFault(m, nil)
+	fsys := osfstest.NewFault(m, nil)
 	s := opened(t, dir.Options{FS: fsys, Path: "/b", Options: provider.Options{PartSize: 1 << 20}})
 	l, n := ledger{}, 0
-	fsys.SetRule(func(osfs.Call) osfs.Outcome {
+	fsys.SetRule(func(osfstest.Call) osfstest.Outcome {
 		n++
-		l.check(t, m.CrashClone(crashes, osfs.AnyCrash(crashes)))
-		return osfs.Outcome{}
+		l.check(t, m.CrashClone(crashes, osfstest.AnyCrash(crashes)))
+		return osfstest.Outcome{}
 	})
 	for i := range 25 {
 		key := fmt.Sprintf("c/%d/%d", r.IntN(2), r.IntN(3))

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 func opened(t *testing.T, o dir.Options) object.Store {
@@ -25,12 +26,12 @@ func opened(t *testing.T, o dir.Options) object.Store {
 }
 
 // refusing is a file system that does not have an operation.
-func refusing(op osfs.Op, why error) osfs.FS {
-	return osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
+func refusing(op osfstest.Op, why error) osfs.FS {
+	return osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
 		if c.Op == op {
-			return osfs.Outcome{Err: why}
+			return osfstest.Outcome{Err: why}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 }
 
@@ -42,13 +43,13 @@ func TestConformance(t *testing.T) {
 	}{
 		"OS": {func(t *testing.T) dir.Options { return dir.Options{Path: t.TempDir(), Options: small} }, objecttest.All()},
 		"Mem": {func(*testing.T) dir.Options {
-			return dir.Options{FS: osfs.NewMem(osfs.MemOptions{}), Path: "/b", Options: small}
+			return dir.Options{FS: osfstest.NewMem(osfstest.MemOptions{}), Path: "/b", Options: small}
 		}, objecttest.All()},
 		"without links": {func(*testing.T) dir.Options {
-			return dir.Options{FS: refusing(osfs.OpLink, syscall.EPERM), Path: "/b", Options: small}
+			return dir.Options{FS: refusing(osfstest.OpLink, syscall.EPERM), Path: "/b", Options: small}
 		}, objecttest.All()},
 		"without locks": {func(*testing.T) dir.Options {
-			return dir.Options{FS: refusing(osfs.OpLock, errors.ErrUnsupported), Path: "/b", Options: small}
+			return dir.Options{FS: refusing(osfstest.OpLock, errors.ErrUnsupported), Path: "/b", Options: small}
 		},
 			object.Capabilities{IfAbsent: true, Parts: true}},
 	}
@@ -95,7 +96,7 @@ func TestTwoStores(t *testing.T) {
 
 // TestLitter lists a directory that people have looked into from their desktops.
 func TestLitter(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	s := opened(t, dir.Options{FS: m, Path: "/b"})
 	if _, err := object.PutBytes(t.Context(), s, "a/x", []byte("1"), object.IfAbsent()); err != nil {
 		t.Fatal(err)
@@ -116,7 +117,7 @@ func TestLitter(t *testing.T) {
 
 // TestForeignFile refuses what Strake has not written, and says so.
 func TestForeignFile(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	s := opened(t, dir.Options{FS: m, Path: "/b"})
 	if err := osfs.WriteSynced(m, "/b/foreign", []byte("not an object"), 0o600); err != nil {
 		t.Fatal(err)

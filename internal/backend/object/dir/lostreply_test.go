@@ -7,24 +7,24 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/dir"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestLostReplies writes objects on a file server that does what it is asked and says
 // otherwise, as over a network that loses replies, and that keeps removed files.
 func TestLostReplies(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
-	f := osfs.NewFault(m, nil)
+	m := osfstest.NewMem(osfstest.MemOptions{})
+	f := osfstest.NewFault(m, nil)
 	s := opened(t, dir.Options{FS: f, Path: "/b"})
 	defer s.Close()
-	f.SetRule(func(c osfs.Call) osfs.Outcome {
+	f.SetRule(func(c osfstest.Call) osfstest.Outcome {
 		switch c.Op {
-		case osfs.OpLink, osfs.OpMkdirAll:
-			return osfs.Outcome{Err: fs.ErrExist, Late: true}
-		case osfs.OpRename, osfs.OpRemove:
-			return osfs.Outcome{Err: fs.ErrNotExist, Late: true}
+		case osfstest.OpLink, osfstest.OpMkdirAll:
+			return osfstest.Outcome{Err: fs.ErrExist, Late: true}
+		case osfstest.OpRename, osfstest.OpRemove:
+			return osfstest.Outcome{Err: fs.ErrNotExist, Late: true}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	v, err := object.PutBytes(t.Context(), s, "a/x", []byte("one"), object.IfAbsent())
 	if err != nil {

@@ -1,11 +1,48 @@
-package osfs
+package osfstest
 
 import (
 	"io"
 	"io/fs"
 	"sync/atomic"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/osfs"
 )
+
+// Op names a call for Fault's rules.
+type Op string
+
+// A Rule of Fault decides what happens to a call before it reaches the file
+// system below. It may be called concurrently.
+type Rule func(Call) Outcome
+
+// Call is one call on its way down. Off and Len are zero where they do not
+// apply.
+type Call struct {
+	Op   Op
+	Name string
+	Off  int64
+	Len  int
+}
+
+// Outcome is what Fault does to a call. The zero Outcome lets it pass.
+type Outcome struct {
+	// Err is returned instead of calling down, after Short bytes of a write
+	// have been passed on (a torn write).
+	Err   error
+	Short int
+	// Late has a call that makes, moves or removes a name take place, and Err be
+	// answered all the same, as after a lost reply of a file server.
+	Late bool
+	// Delay is waited before anything else.
+	Delay time.Duration
+	// FlipBit, where 1 or more, inverts bit FlipBit-1 of the bytes read.
+	FlipBit int
+	// Forget, with an Err of a sync, has every later sync through the same
+	// open file do nothing and succeed, as kernels do that drop what they
+	// could not write (fsyncgate).
+	Forget bool
+}
 
 // The calls Fault asks its rule about.
 const (
@@ -32,18 +69,18 @@ const (
 
 // Fault passes calls on to a file system below unless its rule says otherwise.
 type Fault struct {
-	fs    FS
+	fs    osfs.FS
 	rule  atomic.Pointer[Rule]
 	sleep func(time.Duration)
 }
 
 var (
-	_ FS   = (*Fault)(nil)
-	_ File = (*faultFile)(nil)
+	_ osfs.FS   = (*Fault)(nil)
+	_ osfs.File = (*faultFile)(nil)
 )
 
 // NewFault decorates fsys. A nil rule lets everything pass.
-func NewFault(fsys FS, rule Rule) *Fault {
+func NewFault(fsys osfs.FS, rule Rule) *Fault {
 	f := &Fault{fs: fsys, sleep: time.Sleep}
 	f.SetRule(rule)
 	return f
@@ -85,8 +122,8 @@ func (f *Fault) change(op Op, name string, call func() error) error {
 	return o.Err
 }
 
-// OpenFile implements FS.
-func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+// OpenFile implements osfs.FS.
+func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
 	if err := f.check(OpOpen, name); err != nil {
 		return nil, err
 	}
@@ -97,12 +134,12 @@ func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (File, error) 
 	return &faultFile{File: file, fault: f}, nil
 }
 
-// Remove implements FS.
+// Remove implements osfs.FS.
 func (f *Fault) Remove(name string) error {
 	return f.change(OpRemove, name, func() error { return f.fs.Remove(name) })
 }
 
-// RemoveAll implements FS.
+// RemoveAll implements osfs.FS.
 func (f *Fault) RemoveAll(name string) error {
 	if err := f.check(OpRemoveAll, name); err != nil {
 		return err
@@ -110,22 +147,22 @@ func (f *Fault) RemoveAll(name string) error {
 	return f.fs.RemoveAll(name)
 }
 
-// Rename implements FS.
+// Rename implements osfs.FS.
 func (f *Fault) Rename(from, to string) error {
 	return f.change(OpRename, to, func() error { return f.fs.Rename(from, to) })
 }
 
-// Link implements FS.
+// Link implements osfs.FS.
 func (f *Fault) Link(from, to string) error {
 	return f.change(OpLink, to, func() error { return f.fs.Link(from, to) })
 }
 
-// MkdirAll implements FS.
+// MkdirAll implements osfs.FS.
 func (f *Fault) MkdirAll(name string, perm fs.FileMode) error {
 	return f.change(OpMkdirAll, name, func() error { return f.fs.MkdirAll(name, perm) })
 }
 
-// Stat implements FS.
+// Stat implements osfs.FS.
 func (f *Fault) Stat(name string) (fs.FileInfo, error) {
 	if err := f.check(OpStat, name); err != nil {
 		return nil, err
@@ -133,7 +170,7 @@ func (f *Fault) Stat(name string) (fs.FileInfo, error) {
 	return f.fs.Stat(name)
 }
 
-// ReadDir implements FS.
+// ReadDir implements osfs.FS.
 func (f *Fault) ReadDir(name string) ([]string, error) {
 	if err := f.check(OpReadDir, name); err != nil {
 		return nil, err
@@ -141,7 +178,7 @@ func (f *Fault) ReadDir(name string) ([]string, error) {
 	return f.fs.ReadDir(name)
 }
 
-// SyncDir implements FS.
+// SyncDir implements osfs.FS.
 func (f *Fault) SyncDir(name string) error {
 	if err := f.check(OpSyncDir, name); err != nil {
 		return err
@@ -149,7 +186,7 @@ func (f *Fault) SyncDir(name string) error {
 	return f.fs.SyncDir(name)
 }
 
-// Lock implements FS.
+// Lock implements osfs.FS.
 func (f *Fault) Lock(name string) (io.Closer, error) {
 	if err := f.check(OpLock, name); err != nil {
 		return nil, err
@@ -157,17 +194,17 @@ func (f *Fault) Lock(name string) (io.Closer, error) {
 	return f.fs.Lock(name)
 }
 
-// StatFS implements FS.
-func (f *Fault) StatFS(name string) (Capacity, error) {
+// StatFS implements osfs.FS.
+func (f *Fault) StatFS(name string) (osfs.Capacity, error) {
 	if err := f.check(OpStatFS, name); err != nil {
-		return Capacity{}, err
+		return osfs.Capacity{}, err
 	}
 	return f.fs.StatFS(name)
 }
 
 // faultFile asks the rule about calls on an open file.
 type faultFile struct {
-	File
+	osfs.File
 	fault  *Fault
 	forgot atomic.Bool // syncs do nothing: see Outcome.Forget
 }
@@ -176,12 +213,12 @@ func (f *faultFile) check(op Op, off, n int64) error {
 	return f.fault.before(Call{Op: op, Name: f.Name(), Off: off, Len: int(n)}).Err
 }
 
-// Read implements File. The rule sees no offset.
+// Read implements osfs.File. The rule sees no offset.
 func (f *faultFile) Read(p []byte) (int, error) {
 	return f.read(p, 0, func() (int, error) { return f.File.Read(p) })
 }
 
-// ReadAt implements File.
+// ReadAt implements osfs.File.
 func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.read(p, off, func() (int, error) { return f.File.ReadAt(p, off) })
 }
@@ -198,10 +235,10 @@ func (f *faultFile) read(p []byte, off int64, call func() (int, error)) (int, er
 	return n, err
 }
 
-// Write implements File. The rule sees no offset.
+// Write implements osfs.File. The rule sees no offset.
 func (f *faultFile) Write(p []byte) (int, error) { return f.write(p, 0, f.File.Write) }
 
-// WriteAt implements File.
+// WriteAt implements osfs.File.
 func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.write(p, off, func(p []byte) (int, error) { return f.File.WriteAt(p, off) })
 }
@@ -221,7 +258,7 @@ func (f *faultFile) write(p []byte, off int64, call func([]byte) (int, error)) (
 	return 0, o.Err
 }
 
-// Truncate implements File.
+// Truncate implements osfs.File.
 func (f *faultFile) Truncate(size int64) error {
 	if err := f.check(OpTruncate, size, 0); err != nil {
 		return err
@@ -229,10 +266,10 @@ func (f *faultFile) Truncate(size int64) error {
 	return f.File.Truncate(size)
 }
 
-// Sync implements File.
+// Sync implements osfs.File.
 func (f *faultFile) Sync() error { return f.sync(f.File.Sync) }
 
-// SyncData implements File.
+// SyncData implements osfs.File.
 func (f *faultFile) SyncData() error { return f.sync(f.File.SyncData) }
 
 func (f *faultFile) sync(call func() error) error {
@@ -246,7 +283,7 @@ func (f *faultFile) sync(call func() error) error {
 	return call()
 }
 
-// SyncRange implements File.
+// SyncRange implements osfs.File.
 func (f *faultFile) SyncRange(off, n int64) error {
 	if err := f.check(OpSyncRange, off, n); err != nil {
 		return err
@@ -254,7 +291,7 @@ func (f *faultFile) SyncRange(off, n int64) error {
 	return f.File.SyncRange(off, n)
 }
 
-// Preallocate implements File.
+// Preallocate implements osfs.File.
 func (f *faultFile) Preallocate(off, n int64) error {
 	if err := f.check(OpPreallocate, off, n); err != nil {
 		return err
@@ -262,7 +299,7 @@ func (f *faultFile) Preallocate(off, n int64) error {
 	return f.File.Preallocate(off, n)
 }
 
-// DropCache implements File.
+// DropCache implements osfs.File.
 func (f *faultFile) DropCache(off, n int64) error {
 	if err := f.check(OpDropCache, off, n); err != nil {
 		return err
@@ -270,7 +307,7 @@ func (f *faultFile) DropCache(off, n int64) error {
 	return f.File.DropCache(off, n)
 }
 
-// Stat implements File.
+// Stat implements osfs.File.
 func (f *faultFile) Stat() (fs.FileInfo, error) {
 	if err := f.check(OpStat, 0, 0); err != nil {
 		return nil, err
@@ -278,7 +315,7 @@ func (f *faultFile) Stat() (fs.FileInfo, error) {
 	return f.File.Stat()
 }
 
-// Close implements File. The file below is closed whatever the rule says.
+// Close implements osfs.File. The file below is closed whatever the rule says.
 func (f *faultFile) Close() error {
 	err := f.check(OpClose, 0, 0)
 	if closeErr := f.File.Close(); closeErr != nil {

@@ -1,4 +1,4 @@
-package osfs
+package osfstest
 
 import (
 	"errors"
@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // Mem is a file system in memory that knows what has been synced: CrashClone
@@ -44,8 +46,8 @@ type MemOptions struct {
 }
 
 var (
-	_ FS   = (*Mem)(nil)
-	_ File = (*memFile)(nil)
+	_ osfs.FS   = (*Mem)(nil)
+	_ osfs.File = (*memFile)(nil)
 )
 
 // NewMem makes a file system with an empty root directory, durable. Names may
@@ -116,7 +118,7 @@ func (m *Mem) release(n *node) {
 
 // OpenFile opens or creates a file; a directory may be opened for Sync and
 // Stat.
-func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, err := m.open(name, flag, perm)
@@ -434,16 +436,16 @@ func (l *memLock) Close() error {
 }
 
 // StatFS is the capacity; an unbounded Mem says 1 TiB more than it holds.
-func (m *Mem) StatFS(name string) (Capacity, error) {
+func (m *Mem) StatFS(name string) (osfs.Capacity, error) {
 	if _, err := m.Stat(name); err != nil {
-		return Capacity{}, err
+		return osfs.Capacity{}, err
 	}
 	used := m.used.Load() * blockSize
 	total := m.opts.Capacity
 	if total == 0 {
 		total = used + 1<<40
 	}
-	return Capacity{Total: total, Free: max(total-used, 0), Avail: max(total-used, 0)}, nil
+	return osfs.Capacity{Total: total, Free: max(total-used, 0), Avail: max(total-used, 0)}, nil
 }
 
 // reserve takes up to want blocks from the capacity and says how many it got.

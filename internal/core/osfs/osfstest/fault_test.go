@@ -1,4 +1,4 @@
-package osfs_test
+package osfstest_test
 
 import (
 	"bytes"
@@ -10,11 +10,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // write is one Write of 100 bytes to a new file on a faulty Mem.
-func write(t *testing.T, f *osfs.Fault, name string) (int, error) {
+func write(t *testing.T, f *osfstest.Fault, name string) (int, error) {
 	t.Helper()
 	file, err := f.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	must(t, err)
@@ -23,12 +23,12 @@ func write(t *testing.T, f *osfs.Fault, name string) (int, error) {
 }
 
 func TestFaultTornWrite(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
-	f := osfs.NewFault(m, func(c osfs.Call) osfs.Outcome {
-		if c.Op == osfs.OpWrite {
-			return osfs.Outcome{Err: syscall.EIO, Short: 30}
+	m := osfstest.NewMem(osfstest.MemOptions{})
+	f := osfstest.NewFault(m, func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpWrite {
+			return osfstest.Outcome{Err: syscall.EIO, Short: 30}
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	n, err := write(t, f, "/f")
 	if wantIs(t, err, syscall.EIO); n != 30 {
@@ -40,9 +40,9 @@ func TestFaultTornWrite(t *testing.T) {
 }
 
 func TestFaultFlipsABit(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	put(t, m, "/f", "\x00\x00\x00")
-	f := osfs.NewFault(m, func(osfs.Call) osfs.Outcome { return osfs.Outcome{FlipBit: 11} })
+	f := osfstest.NewFault(m, func(osfstest.Call) osfstest.Outcome { return osfstest.Outcome{FlipBit: 11} })
 	file, err := f.OpenFile("/f", os.O_RDONLY, 0)
 	must(t, err)
 	got, err := io.ReadAll(io.NewSectionReader(file, 0, 3))
@@ -57,8 +57,8 @@ func TestFaultFlipsABit(t *testing.T) {
 
 func TestFaultDelaysAndSwapsRules(t *testing.T) {
 	var slept time.Duration
-	f := osfs.NewFault(osfs.NewMem(osfs.MemOptions{}), func(c osfs.Call) osfs.Outcome {
-		return osfs.Outcome{Delay: time.Hour}
+	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(c osfstest.Call) osfstest.Outcome {
+		return osfstest.Outcome{Delay: time.Hour}
 	})
 	f.SetSleep(func(d time.Duration) { slept += d })
 	file, err := f.OpenFile("/f", os.O_RDWR|os.O_CREATE, 0o600)
@@ -66,7 +66,7 @@ func TestFaultDelaysAndSwapsRules(t *testing.T) {
 	if slept != time.Hour {
 		t.Errorf("slept %v", slept)
 	}
-	f.SetRule(osfs.FailOp(osfs.OpSync, "f", syscall.EIO))
+	f.SetRule(osfstest.FailOp(osfstest.OpSync, "f", syscall.EIO))
 	wantIs(t, file.Sync(), syscall.EIO)
 	wantIs(t, file.SyncData(), syscall.EIO)
 	f.SetRule(nil)
@@ -77,23 +77,23 @@ func TestFaultDelaysAndSwapsRules(t *testing.T) {
 }
 
 func TestRules(t *testing.T) {
-	results := func(rule osfs.Rule, calls ...osfs.Call) (failed []bool) {
+	results := func(rule osfstest.Rule, calls ...osfstest.Call) (failed []bool) {
 		for _, c := range calls {
 			failed = append(failed, rule(c).Err != nil)
 		}
 		return failed
 	}
-	a, b := osfs.Call{Op: osfs.OpWrite, Name: "/x/a.log", Len: 100}, osfs.Call{Op: osfs.OpRead, Name: "/x/b.sst", Len: 100}
+	a, b := osfstest.Call{Op: osfstest.OpWrite, Name: "/x/a.log", Len: 100}, osfstest.Call{Op: osfstest.OpRead, Name: "/x/b.sst", Len: 100}
 	for name, c := range map[string]struct {
-		rule  osfs.Rule
-		calls []osfs.Call
+		rule  osfstest.Rule
+		calls []osfstest.Call
 		want  []bool
 	}{
-		"nth":        {osfs.FailNth(2, syscall.EIO), []osfs.Call{a, b, a}, []bool{false, true, false}},
-		"op":         {osfs.FailOp(osfs.OpRead, "*", syscall.EIO), []osfs.Call{a, b}, []bool{false, true}},
-		"glob":       {osfs.FailOp("", "*.log", syscall.EIO), []osfs.Call{a, b}, []bool{true, false}},
-		"whole name": {osfs.FailOp("", "/x/*.sst", syscall.EIO), []osfs.Call{a, b}, []bool{false, true}},
-		"between":    {osfs.FailBetween(osfs.OpWrite, "*", 2, 3, syscall.EIO), []osfs.Call{a, b, a, a, a}, []bool{false, false, true, true, false}},
+		"nth":        {osfstest.FailNth(2, syscall.EIO), []osfstest.Call{a, b, a}, []bool{false, true, false}},
+		"op":         {osfstest.FailOp(osfstest.OpRead, "*", syscall.EIO), []osfstest.Call{a, b}, []bool{false, true}},
+		"glob":       {osfstest.FailOp("", "*.log", syscall.EIO), []osfstest.Call{a, b}, []bool{true, false}},
+		"whole name": {osfstest.FailOp("", "/x/*.sst", syscall.EIO), []osfstest.Call{a, b}, []bool{false, true}},
+		"between":    {osfstest.FailBetween(osfstest.OpWrite, "*", 2, 3, syscall.EIO), []osfstest.Call{a, b, a, a, a}, []bool{false, false, true, true, false}},
 	} {
 		if diff := cmp.Diff(c.want, results(c.rule, c.calls...)); diff != "" {
 			t.Errorf("%s: %s", name, diff)
@@ -102,16 +102,16 @@ func TestRules(t *testing.T) {
 }
 
 func TestRandomRuleIsRepeatable(t *testing.T) {
-	odds := osfs.Odds{Fail: 0.2, Ops: []osfs.Op{osfs.OpWrite}, Flip: 0.5, Slow: 0.1, Delay: time.Second}
-	one, two := osfs.Random(7, odds), osfs.Random(7, odds)
+	odds := osfstest.Odds{Fail: 0.2, Ops: []osfstest.Op{osfstest.OpWrite}, Flip: 0.5, Slow: 0.1, Delay: time.Second}
+	one, two := osfstest.Random(7, odds), osfstest.Random(7, odds)
 	var failed, flipped, slow int
 	for i := range 1000 {
-		c := osfs.Call{Op: []osfs.Op{osfs.OpWrite, osfs.OpRead}[i%2], Len: 64}
+		c := osfstest.Call{Op: []osfstest.Op{osfstest.OpWrite, osfstest.OpRead}[i%2], Len: 64}
 		a, b := one(c), two(c)
 		if a != b {
 			t.Fatalf("call %d: %v and %v", i, a, b)
 		}
-		if a.Err != nil && c.Op != osfs.OpWrite || a.FlipBit != 0 && c.Op != osfs.OpRead || a.FlipBit > 8*64 {
+		if a.Err != nil && c.Op != osfstest.OpWrite || a.FlipBit != 0 && c.Op != osfstest.OpRead || a.FlipBit > 8*64 {
 			t.Fatalf("call %d %v: %v", i, c, a)
 		}
 		failed += bool2int(a.Err != nil)

@@ -1,4 +1,4 @@
-package osfs_test
+package osfstest_test
 
 import (
 	"bytes"
@@ -15,14 +15,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 // TestConformance runs every implementation through what callers of FS rely on.
 func TestConformance(t *testing.T) {
 	implementations := map[string]func(t *testing.T) (osfs.FS, string){
 		"OS":    func(t *testing.T) (osfs.FS, string) { return osfs.OS{}, t.TempDir() },
-		"Mem":   func(t *testing.T) (osfs.FS, string) { return osfs.NewMem(osfs.MemOptions{}), "/" },
-		"Fault": func(t *testing.T) (osfs.FS, string) { return osfs.NewFault(osfs.OS{}, nil), t.TempDir() },
+		"Mem":   func(t *testing.T) (osfs.FS, string) { return osfstest.NewMem(osfstest.MemOptions{}), "/" },
+		"Fault": func(t *testing.T) (osfs.FS, string) { return osfstest.NewFault(osfs.OS{}, nil), t.TempDir() },
 	}
 	cases := map[string]func(t *testing.T, fsys osfs.FS, dir string){
 		"open flags":        testOpenFlags,

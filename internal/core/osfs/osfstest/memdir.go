@@ -1,4 +1,4 @@
-package osfs
+package osfstest
 
 import (
 	"io/fs"

@@ -1,4 +1,4 @@
-package osfs
+package osfstest
 
 import "math/rand/v2"
 

@@ -1,4 +1,4 @@
-package osfs_test
+package osfstest_test
 
 import (
 	"bytes"
@@ -17,14 +17,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
 )
 
 const sector = 512
 
-func modes() map[string]osfs.CrashMode {
-	return map[string]osfs.CrashMode{
-		"random": osfs.CrashRandom, "prefix": osfs.CrashPrefix, "lose": osfs.CrashLose, "keep": osfs.CrashKeep,
+func modes() map[string]osfstest.CrashMode {
+	return map[string]osfstest.CrashMode{
+		"random": osfstest.CrashRandom, "prefix": osfstest.CrashPrefix, "lose": osfstest.CrashLose, "keep": osfstest.CrashKeep,
 	}
 }
 
@@ -53,7 +54,7 @@ func dump(t *testing.T, fsys osfs.FS) map[string]string {
 }
 
 // outcomes counts what is left in clones of m, as describe tells it.
-func outcomes(m *osfs.Mem, mode osfs.CrashMode, describe func(*osfs.Mem) string) map[string]int {
+func outcomes(m *osfstest.Mem, mode osfstest.CrashMode, describe func(*osfstest.Mem) string) map[string]int {
 	seen := map[string]int{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 400 {
@@ -76,8 +77,8 @@ func wantOutcomes(t *testing.T, seen map[string]int, want ...string) {
 }
 
 // names tells which of some names there are.
-func names(of ...string) func(*osfs.Mem) string {
-	return func(m *osfs.Mem) string {
+func names(of ...string) func(*osfstest.Mem) string {
+	return func(m *osfstest.Mem) string {
 		var have []string
 		for _, n := range of {
 			if _, err := m.Stat(n); err == nil {
@@ -97,14 +98,14 @@ func syncFile(t *testing.T, fsys osfs.FS, name string) {
 }
 
 func TestCrashFsyncDoesNotMakeNameDurable(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	put(t, m, "/f", "data")
 	syncFile(t, m, "/f")
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, names("/f")), "", "/f")
-	wantOutcomes(t, outcomes(m, osfs.CrashLose, names("/f")), "")
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, names("/f")), "", "/f")
+	wantOutcomes(t, outcomes(m, osfstest.CrashLose, names("/f")), "")
 	must(t, m.SyncDir("/"))
 	for name, mode := range modes() {
-		seen := outcomes(m, mode, func(c *osfs.Mem) string { return get(t, c, "/f") })
+		seen := outcomes(m, mode, func(c *osfstest.Mem) string { return get(t, c, "/f") })
 		if len(seen) != 1 || seen["data"] == 0 {
 			t.Errorf("%s: %v", name, seen)
 		}
@@ -112,24 +113,24 @@ func TestCrashFsyncDoesNotMakeNameDurable(t *testing.T) {
 }
 
 func TestCrashNameWithoutContents(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	put(t, m, "/f", strings.Repeat("x", sector))
 	must(t, m.SyncDir("/"))
-	seen := outcomes(m, osfs.CrashRandom, func(c *osfs.Mem) string { return strings.Trim(get(t, c, "/f"), "x") })
+	seen := outcomes(m, osfstest.CrashRandom, func(c *osfstest.Mem) string { return strings.Trim(get(t, c, "/f"), "x") })
 	wantOutcomes(t, seen, "", strings.Repeat("\x00", sector))
 }
 
 func TestCrashUnsyncedDirectoryTakesItsFilesAlong(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, m.MkdirAll("/d", 0o755))
 	put(t, m, "/d/f", "x")
 	must(t, m.SyncDir("/d"))
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, names("/d", "/d/f")), "", "/d /d/f")
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, names("/d", "/d/f")), "", "/d /d/f")
 }
 
 func TestCrashRename(t *testing.T) {
-	prepare := func() *osfs.Mem {
-		m := osfs.NewMem(osfs.MemOptions{})
+	prepare := func() *osfstest.Mem {
+		m := osfstest.NewMem(osfstest.MemOptions{})
 		must(t, m.MkdirAll("/a", 0o755))
 		must(t, m.MkdirAll("/b", 0o755))
 		put(t, m, "/a/f", "new")
@@ -144,58 +145,58 @@ func TestCrashRename(t *testing.T) {
 	t.Run("within a directory", func(t *testing.T) {
 		m := prepare()
 		must(t, m.Rename("/a/f", "/a/g"))
-		seen := outcomes(m, osfs.CrashRandom, func(c *osfs.Mem) string {
+		seen := outcomes(m, osfstest.CrashRandom, func(c *osfstest.Mem) string {
 			return names("/a/f", "/a/g")(c) + " " + get(t, c, "/a/g")
 		})
 		wantOutcomes(t, seen, "/a/f /a/g old", "/a/g new")
 		must(t, m.SyncDir("/a"))
-		wantOutcomes(t, outcomes(m, osfs.CrashRandom, names("/a/f", "/a/g")), "/a/g")
+		wantOutcomes(t, outcomes(m, osfstest.CrashRandom, names("/a/f", "/a/g")), "/a/g")
 	})
 	t.Run("across directories", func(t *testing.T) {
 		m := prepare()
 		must(t, m.Rename("/a/f", "/b/f"))
 		both := names("/a/f", "/b/f")
-		wantOutcomes(t, outcomes(m, osfs.CrashRandom, both), "/a/f", "/b/f", "/a/f /b/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashRandom, both), "/a/f", "/b/f", "/a/f /b/f")
 		must(t, m.SyncDir("/b"))
-		wantOutcomes(t, outcomes(m, osfs.CrashRandom, both), "/a/f /b/f", "/b/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashRandom, both), "/a/f /b/f", "/b/f")
 		must(t, m.SyncDir("/a"))
-		wantOutcomes(t, outcomes(m, osfs.CrashRandom, both), "/b/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashRandom, both), "/b/f")
 	})
 	t.Run("source synced only", func(t *testing.T) {
 		m := prepare()
 		must(t, m.Rename("/a/f", "/b/f"))
 		must(t, m.SyncDir("/a"))
-		wantOutcomes(t, outcomes(m, osfs.CrashLose, names("/a/f", "/b/f")), "/b/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashLose, names("/a/f", "/b/f")), "/b/f")
 	})
 	t.Run("into a new directory", func(t *testing.T) {
 		m := prepare()
 		must(t, m.MkdirAll("/c/d", 0o755))
 		must(t, m.Rename("/a/f", "/c/d/f"))
 		must(t, m.SyncDir("/a"))
-		wantOutcomes(t, outcomes(m, osfs.CrashLose, names("/a/f", "/c/d/f")), "/c/d/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashLose, names("/a/f", "/c/d/f")), "/c/d/f")
 	})
 	t.Run("link then remove", func(t *testing.T) {
 		m := prepare()
 		must(t, m.Link("/a/f", "/b/f"))
 		must(t, m.Remove("/a/f"))
-		wantOutcomes(t, outcomes(m, osfs.CrashRandom, names("/a/f", "/b/f")), "/a/f", "/b/f", "/a/f /b/f")
+		wantOutcomes(t, outcomes(m, osfstest.CrashRandom, names("/a/f", "/b/f")), "/a/f", "/b/f", "/a/f /b/f")
 	})
 }
 
 // TestCrashDirectoriesNeverLoop moves directories into each other such that a
 // subset of the moves would make a loop that nothing reaches.
 func TestCrashDirectoriesNeverLoop(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, m.MkdirAll("/p/q", 0o755))
 	must(t, m.SyncDir("/"))
 	must(t, m.SyncDir("/p"))
 	must(t, m.Rename("/p/q", "/q"))
 	must(t, m.Rename("/p", "/q/p"))
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, names("/p", "/p/q", "/q", "/q/p")), "/p /p/q", "/p /q", "/q /q/p")
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, names("/p", "/p/q", "/q", "/q/p")), "/p /p/q", "/p /q", "/q /q/p")
 }
 
 func TestCrashTearsAndReorders(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	old := strings.Repeat("o", 4*sector)
 	put(t, m, "/f", old)
 	syncFile(t, m, "/f")
@@ -206,7 +207,7 @@ func TestCrashTearsAndReorders(t *testing.T) {
 		_, err = f.WriteAt([]byte(strings.Repeat(b, 2*sector-10)), int64(i*sector))
 		must(t, err)
 	}
-	summary := func(c *osfs.Mem) string {
+	summary := func(c *osfstest.Mem) string {
 		var sum []byte
 		for s := range strings.SplitSeq(fmt.Sprintf("%.1s %.1s %.1s %.1s", get(t, c, "/f"), get(t, c, "/f")[sector:],
 			get(t, c, "/f")[2*sector:], get(t, c, "/f")[3*sector:]), " ") {
@@ -214,7 +215,7 @@ func TestCrashTearsAndReorders(t *testing.T) {
 		}
 		return string(sum)
 	}
-	seen := outcomes(m, osfs.CrashRandom, summary)
+	seen := outcomes(m, osfstest.CrashRandom, summary)
 	for _, want := range []string{"oooo", "abcc", "ooocc"[1:], "aooo", "oooo", "oabo"[:0] + "obbo"} {
 		if seen[want] == 0 {
 			t.Errorf("no clone holds %q: %v", want, seen)
@@ -225,9 +226,9 @@ func TestCrashTearsAndReorders(t *testing.T) {
 			t.Errorf("a sector holds what was never in it: %q", s)
 		}
 	}
-	wantOutcomes(t, outcomes(m, osfs.CrashLose, summary), "oooo")
-	wantOutcomes(t, outcomes(m, osfs.CrashKeep, summary), "abcc")
-	for s := range outcomes(m, osfs.CrashPrefix, summary) {
+	wantOutcomes(t, outcomes(m, osfstest.CrashLose, summary), "oooo")
+	wantOutcomes(t, outcomes(m, osfstest.CrashKeep, summary), "abcc")
+	for s := range outcomes(m, osfstest.CrashPrefix, summary) {
 		if !slices.Contains([]string{"oooo", "aooo", "aaoo", "abbo", "aboo", "abbo", "abco", "abcc", "aabo"}, s) {
 			t.Errorf("%q is no prefix", s)
 		}
@@ -235,22 +236,22 @@ func TestCrashTearsAndReorders(t *testing.T) {
 }
 
 func TestCrashTruncate(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	put(t, m, "/f", strings.Repeat("o", 3000))
 	syncFile(t, m, "/f")
 	must(t, m.SyncDir("/"))
 	f, err := m.OpenFile("/f", os.O_RDWR, 0)
 	must(t, err)
 	must(t, f.Truncate(1000))
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, func(c *osfs.Mem) string { return fmt.Sprint(len(get(t, c, "/f"))) }), "1000", "3000")
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, func(c *osfstest.Mem) string { return fmt.Sprint(len(get(t, c, "/f"))) }), "1000", "3000")
 	must(t, f.Truncate(3000))
 	must(t, f.Sync())
 	want := strings.Repeat("o", 1000) + strings.Repeat("\x00", 2000)
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, func(c *osfs.Mem) string { return get(t, c, "/f") }), want)
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, func(c *osfstest.Mem) string { return get(t, c, "/f") }), want)
 }
 
 func TestCrashCloneIsRepeatable(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	newHistory(m, rand.New(rand.NewPCG(5, 5))).run(t, 300)
 	for name, mode := range modes() {
 		a := dump(t, m.CrashClone(rand.New(rand.NewPCG(3, 4)), mode))
@@ -262,16 +263,16 @@ func TestCrashCloneIsRepeatable(t *testing.T) {
 }
 
 func TestCrashKeepIsTheLiveState(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	newHistory(m, rand.New(rand.NewPCG(6, 6))).run(t, 500)
-	if diff := cmp.Diff(dump(t, m), dump(t, m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep))); diff != "" {
+	if diff := cmp.Diff(dump(t, m), dump(t, m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep))); diff != "" {
 		t.Error(diff)
 	}
 }
 
 // TestCrashCloneIsIndependent changes source and clone and looks at the other.
 func TestCrashCloneIsIndependent(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	h := newHistory(m, rand.New(rand.NewPCG(7, 7)))
 	h.run(t, 300)
 	for name, mode := range modes() {
@@ -288,14 +289,14 @@ func TestCrashCloneIsIndependent(t *testing.T) {
 			t.Errorf("%s: the source's writes show in the clone: %s", name, diff)
 		}
 		// A clone is wholly durable.
-		if diff := cmp.Diff(cloneBefore, dump(t, c.CrashClone(h.r, osfs.CrashLose))); diff != "" {
+		if diff := cmp.Diff(cloneBefore, dump(t, c.CrashClone(h.r, osfstest.CrashLose))); diff != "" {
 			t.Errorf("%s: a clone is not durable: %s", name, diff)
 		}
 	}
 }
 
 func TestCrashCloneWhileInUse(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	var wg sync.WaitGroup
 	for g := range 4 {
 		wg.Go(func() {
@@ -309,7 +310,7 @@ func TestCrashCloneWhileInUse(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 50 {
-		c := m.CrashClone(r, osfs.AnyCrash(r))
+		c := m.CrashClone(r, osfstest.AnyCrash(r))
 		newHistory(c, r).run(t, 20)
 		dump(t, c)
 	}
@@ -319,7 +320,7 @@ func TestCrashCloneWhileInUse(t *testing.T) {
 // TestManyRemovedBytes removes more than a crash may bring back.
 func TestManyRemovedBytes(t *testing.T) {
 	harness.Slow(t)
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	const n = 320 // MiB; 256 may come back
 	data := strings.Repeat("x", 1<<20)
 	for i := range n {
@@ -329,7 +330,7 @@ func TestManyRemovedBytes(t *testing.T) {
 	for i := range n {
 		must(t, m.Remove(fmt.Sprint("/tmp", i)))
 	}
-	names, err := m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashLose).ReadDir("/")
+	names, err := m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashLose).ReadDir("/")
 	must(t, err)
 	if len(names) == 0 || len(names) > 256 {
 		t.Errorf("%d MiB came back of %d removed", len(names), n)
@@ -338,7 +339,7 @@ func TestManyRemovedBytes(t *testing.T) {
 
 // TestManyUnsyncedNames makes far more changes than a crash may undo.
 func TestManyUnsyncedNames(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	const n = 30_000
 	for i := range n {
 		put(t, m, fmt.Sprintf("/tmp%d", i), "")
@@ -347,13 +348,13 @@ func TestManyUnsyncedNames(t *testing.T) {
 		}
 	}
 	r := rand.New(rand.NewPCG(1, 1))
-	kept := len(dump(t, m.CrashClone(r, osfs.CrashKeep)))
-	lost := len(dump(t, m.CrashClone(r, osfs.CrashLose)))
+	kept := len(dump(t, m.CrashClone(r, osfstest.CrashKeep)))
+	lost := len(dump(t, m.CrashClone(r, osfstest.CrashLose)))
 	if kept != n/2 || lost >= kept || lost < kept-8192 {
 		t.Errorf("%d names, %d of them durable", kept, lost)
 	}
 	must(t, m.SyncDir("/"))
-	if diff := cmp.Diff(dump(t, m), dump(t, m.CrashClone(r, osfs.CrashLose))); diff != "" {
+	if diff := cmp.Diff(dump(t, m), dump(t, m.CrashClone(r, osfstest.CrashLose))); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -362,7 +363,7 @@ func TestMemDirectIO(t *testing.T) {
 	if osfs.DirectIO == 0 {
 		t.Skip("this host has no O_DIRECT")
 	}
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	f, err := m.OpenFile("/f", os.O_RDWR|os.O_CREATE|osfs.DirectIO, 0o600)
 	must(t, err)
 	p := osfs.DirectBuffer(5000)
@@ -382,7 +383,7 @@ func TestMemDirectIO(t *testing.T) {
 }
 
 func TestMemNoSpace(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{Capacity: 5 * 4096})
+	m := osfstest.NewMem(osfstest.MemOptions{Capacity: 5 * 4096})
 	f, err := m.OpenFile("/f", os.O_RDWR|os.O_CREATE, 0o600)
 	must(t, err)
 	n, err := f.WriteAt(bytes.Repeat([]byte{1}, 10*4096), 100)
@@ -404,7 +405,7 @@ func TestMemNoSpace(t *testing.T) {
 		t.Errorf("space not given back: %+v", c)
 	}
 	put(t, m, "/g", strings.Repeat("x", 5*4096))
-	clone := m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfs.CrashKeep)
+	clone := m.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
 	if c, _ = clone.StatFS("/"); c.Free != 0 {
 		t.Errorf("a clone counts its space as %+v", c)
 	}
@@ -576,7 +577,7 @@ func (h *history) syncDir(t *testing.T) {
 }
 
 // check compares a crash clone with what may be left.
-func (h *history) check(t *testing.T, c *osfs.Mem) {
+func (h *history) check(t *testing.T, c *osfstest.Mem) {
 	t.Helper()
 	left := map[string]string{}
 	for name, s := range dump(t, c) {
@@ -639,12 +640,12 @@ func TestCrashHistories(t *testing.T) {
 		rounds = 5000
 	}
 	for seed := range rounds {
-		m := osfs.NewMem(osfs.MemOptions{})
+		m := osfstest.NewMem(osfstest.MemOptions{})
 		h := newHistory(m, rand.New(rand.NewPCG(uint64(seed), 11)))
 		crashes := rand.New(rand.NewPCG(uint64(seed), 12))
 		for range 40 {
 			h.run(t, 4)
-			h.check(t, m.CrashClone(crashes, osfs.AnyCrash(crashes)))
+			h.check(t, m.CrashClone(crashes, osfstest.AnyCrash(crashes)))
 			if t.Failed() {
 				t.Fatalf("seed %d", seed)
 			}
@@ -653,29 +654,29 @@ func TestCrashHistories(t *testing.T) {
 }
 
 func TestReplaceFileSurvivesCrash(t *testing.T) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	must(t, osfs.ReplaceFile(m, "/f", []byte("old"), 0o600))
 	r := rand.New(rand.NewPCG(1, 1))
 	seen := map[string]bool{}
 	// Crash before every call that ReplaceFile makes.
-	crashing := osfs.NewFault(m, func(osfs.Call) osfs.Outcome {
+	crashing := osfstest.NewFault(m, func(osfstest.Call) osfstest.Outcome {
 		for range 20 {
-			seen[get(t, m.CrashClone(r, osfs.AnyCrash(r)), "/f")] = true
+			seen[get(t, m.CrashClone(r, osfstest.AnyCrash(r)), "/f")] = true
 		}
-		return osfs.Outcome{}
+		return osfstest.Outcome{}
 	})
 	must(t, osfs.ReplaceFile(crashing, "/f", []byte("new"), 0o600))
 	if diff := cmp.Diff(map[string]bool{"old": true, "new": true}, seen); diff != "" {
 		t.Error(diff)
 	}
-	wantOutcomes(t, outcomes(m, osfs.CrashRandom, func(c *osfs.Mem) string { return get(t, c, "/f") }), "new")
+	wantOutcomes(t, outcomes(m, osfstest.CrashRandom, func(c *osfstest.Mem) string { return get(t, c, "/f") }), "new")
 }
 
 func TestReplaceFileCleansUp(t *testing.T) {
-	for _, op := range []osfs.Op{osfs.OpWrite, osfs.OpSync, osfs.OpRename, osfs.OpClose} {
-		m := osfs.NewMem(osfs.MemOptions{})
+	for _, op := range []osfstest.Op{osfstest.OpWrite, osfstest.OpSync, osfstest.OpRename, osfstest.OpClose} {
+		m := osfstest.NewMem(osfstest.MemOptions{})
 		put(t, m, "/f", "old")
-		broken := osfs.NewFault(m, osfs.FailOp(op, "*", syscall.EIO))
+		broken := osfstest.NewFault(m, osfstest.FailOp(op, "*", syscall.EIO))
 		wantIs(t, osfs.ReplaceFile(broken, "/f", []byte("new"), 0o600), syscall.EIO)
 		if diff := cmp.Diff(map[string]string{"/f": "file old"}, dump(t, m)); diff != "" {
 			t.Errorf("%s: %s", op, diff)
@@ -684,7 +685,7 @@ func TestReplaceFileCleansUp(t *testing.T) {
 }
 
 func BenchmarkCrashClone(b *testing.B) {
-	m := osfs.NewMem(osfs.MemOptions{})
+	m := osfstest.NewMem(osfstest.MemOptions{})
 	for i := range 50 {
 		f, err := m.OpenFile(fmt.Sprintf("/f%d", i), os.O_RDWR|os.O_CREATE, fs.FileMode(0o600))
 		if err != nil {
@@ -698,6 +699,6 @@ func BenchmarkCrashClone(b *testing.B) {
 	m.SyncDir("/")
 	r := rand.New(rand.NewPCG(1, 1))
 	for b.Loop() {
-		m.CrashClone(r, osfs.CrashRandom)
+		m.CrashClone(r, osfstest.CrashRandom)
 	}
 }

@@ -1,4 +1,4 @@
-package osfs
+package osfstest
 
 import (
 	"errors"
@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // memFile is an open file of a Mem.
@@ -40,10 +42,10 @@ func (f *memFile) check(op string, write bool) error {
 	return pathError(op, f.name, err)
 }
 
-// checkDirect is stricter than open(2) about what DirectIO takes, but for the
+// checkDirect is stricter than open(2) about what osfs.DirectIO takes, but for the
 // place in memory, which it does not look at.
 func (f *memFile) checkDirect(op string, n int, off int64) error {
-	if f.flag&DirectIO != 0 && (off%DirectAlign != 0 || n%DirectAlign != 0) {
+	if f.flag&osfs.DirectIO != 0 && (off%osfs.DirectAlign != 0 || n%osfs.DirectAlign != 0) {
 		return pathError(op, f.name, syscall.EINVAL)
 	}
 	return nil
@@ -287,3 +289,17 @@ func (i memInfo) Mode() fs.FileMode  { return i.mode }
 func (i memInfo) ModTime() time.Time { return i.mtime }
 func (i memInfo) IsDir() bool        { return i.mode.IsDir() }
 func (i memInfo) Sys() any           { return nil }
+
+// SameFile supports osfs.SameFile.
+func (i memInfo) SameFile(other fs.FileInfo) bool {
+	o, ok := other.(memInfo)
+	return ok && i.node == o.node
+}
+
+// pathError names the file in err. A nil err stays nil.
+func pathError(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &fs.PathError{Op: op, Path: name, Err: err}
+}
