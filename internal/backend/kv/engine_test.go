@@ -193,7 +193,7 @@ func TestCommitWhileWaiting(t *testing.T) {
 			t.Errorf("%d runs, %v", runs, err)
 		}
 	})
-	for !waits("(*engine).update") {
+	for !waits("(*engine).retryUntilCommitted") {
 		time.Sleep(time.Millisecond)
 	}
 	close(release)

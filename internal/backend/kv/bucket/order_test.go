@@ -29,7 +29,7 @@ func TestSyncDuringApply(t *testing.T) {
 	must(t, s.Tables.Apply(c))
 	synced := make(chan error, 1)
 	go func() { synced <- s.Sync() }()
-	for !waits("(*store).drainAll") {
+	for !waits("(*store).uploadApplied") {
 		select {
 		case err := <-synced:
 			s.applyMu.Unlock()
