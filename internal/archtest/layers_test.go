@@ -37,6 +37,7 @@ var layers = []layer{
 	{pkg: "core/osfs", std: true},
 	{pkg: "core/osfs/osfstest", imports: "core/osfs", support: true},
 	{pkg: "core/clock", std: true},
+	{pkg: "core/clock/clocktest", imports: "core/clock", support: true},
 	{pkg: "core/fsapi", std: true},
 	{pkg: "core/inert", std: true}, // allowed everywhere
 	{pkg: "core/problem"},

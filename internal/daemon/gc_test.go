@@ -5,11 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
@@ -18,11 +17,6 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/harness"
 )
-
-// noTimers is a clock whose timers never fire, so that nothing is released in the background.
-type noTimers struct{ clock.Clock }
-
-func (noTimers) After(time.Duration) <-chan time.Time { return nil }
 
 // TestGCFreesWhatWasJustDeleted: 'strake gc --now' frees all that was deleted before it was called.
 func TestGCFreesWhatWasJustDeleted(t *testing.T) {
@@ -57,7 +51,7 @@ func TestGCFreesWhatWasJustDeleted(t *testing.T) {
 			cfg.Data.Dir = t.TempDir()
 			s := newStack(nil, cfg, slog.New(slog.DiscardHandler), nil)
 			n := s.store
-			n.Clock = noTimers{n.Clock}
+			n.Clock = clocktest.NoTimers(n.Clock) // nothing is released in the background
 			ok(s.open(ctx, datadir.OpenOrCreate))
 			defer func() { ok(s.close(ctx)) }()
 			ok(n.Volumes.Create(ctx, "v", "", "trash=off", meta.Quota{}))

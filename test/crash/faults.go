@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/fault"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -55,16 +55,10 @@ func (f *faults) configure(o *stack.Options) {
 		set := o.PebbleOptions
 		o.PebbleOptions = func(p *pebble.Options) {
 			set(p)
-			p.Clock = impatient{p.Clock} // how long the engine waits must not bound how much is tried
+			p.Clock = clocktest.FixedTimers(p.Clock, time.Millisecond) // how long the engine waits must not bound how much is tried
 		}
 	}
 }
-
-// impatient is a clock that does not let anyone wait for long.
-type impatient struct{ clock.Clock }
-
-// After implements clock.Clock.
-func (impatient) After(time.Duration) <-chan time.Time { return time.After(time.Millisecond) }
 
 // end lets everything go well from now on.
 func (f *faults) end() {

@@ -9,45 +9,25 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/authority"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// testClock stands where it is put.
-type testClock struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (c *testClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *testClock) After(time.Duration) <-chan time.Time { return nil }
-
-func (c *testClock) pass(d time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.now = c.now.Add(d)
-}
-
 type rig struct {
 	testing.TB
 	dir   string
-	clock *testClock
+	clock *clocktest.Manual
 	host  []string
 	a     *authority.Authority
 }
 
 func newRig(t testing.TB) *rig {
-	r := &rig{TB: t, dir: filepath.Join(t.TempDir(), "tls"), clock: &testClock{now: time.Now()}, host: []string{"nas", "nas.local", "127.0.0.1"}}
+	r := &rig{TB: t, dir: filepath.Join(t.TempDir(), "tls"), clock: clocktest.NewManual(time.Now()), host: []string{"nas", "nas.local", "127.0.0.1"}}
 	r.open()
 	return r
 }
@@ -112,12 +92,12 @@ func TestOneTrust(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.clock.pass(59 * 24 * time.Hour)
+	r.clock.Advance(59 * 24 * time.Hour)
 	if c, err := r.connect(ca, "nas"); err != nil || !c.Equal(first) {
 		t.Errorf("renewed long before its end, or %v", err)
 	}
 	for range 20 { // five years without a restart
-		r.clock.pass(89 * 24 * time.Hour)
+		r.clock.Advance(89 * 24 * time.Hour)
 		if _, err := r.connect(ca, "nas"); err != nil {
 			t.Fatal(err)
 		}
@@ -136,7 +116,7 @@ func TestMovedHost(t *testing.T) {
 		t.Fatal("the certificate has an address that the host did not have")
 	}
 	r.host = append(r.host, "127.0.0.1")
-	r.clock.pass(time.Minute)
+	r.clock.Advance(time.Minute)
 	c, err := r.connect(r.a.PEM(), "127.0.0.1")
 	if err != nil || !slices.Contains(c.DNSNames, "nas") {
 		t.Errorf("%v", err)
@@ -175,7 +155,7 @@ func TestFiles(t *testing.T) {
 	if r.a.Fingerprint() != old {
 		t.Error("another authority after a restart")
 	}
-	r.clock.pass(21 * 365 * 24 * time.Hour)
+	r.clock.Advance(21 * 365 * 24 * time.Hour)
 	fails("after its end")
 	if err := os.Remove(r.a.Path()); err != nil {
 		t.Fatal(err)

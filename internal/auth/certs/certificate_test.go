@@ -14,14 +14,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 )
-
-// stepped is a clock that only the test advances.
-type stepped struct{ now time.Time }
-
-func (c *stepped) Now() time.Time                       { return c.now }
-func (c *stepped) After(time.Duration) <-chan time.Time { return nil }
-func (c *stepped) step(d time.Duration)                 { c.now = c.now.Add(d) }
 
 // pair makes a certificate of a serial number and its key, in PEM.
 func pair(t *testing.T, serial int64) (cert, key []byte) {
@@ -59,7 +54,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 		}
 	}
 	var log bytes.Buffer
-	c := &stepped{now: time.Unix(1_700_000_000, 0)}
+	c := clocktest.NewManual(time.Unix(1_700_000_000, 0))
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	if _, err := newCertificate("rest", at[0], at[1], c, logger); err == nil {
 		t.Fatal("files that are not there are taken")
@@ -73,7 +68,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 	}
 	serial := func(after time.Duration) int64 {
 		t.Helper()
-		c.step(after)
+		c.Advance(after)
 		got, err := held.get(nil)
 		if err != nil {
 			t.Fatal(err)

@@ -22,7 +22,7 @@ func TestDerivedCredentialsEndWithTheirKey(t *testing.T) {
 	for name, end := range map[string]func(r *rig){
 		"key deleted":  func(r *rig) { r.ok(r.DeleteKey(r.Context(), "laptop")) },
 		"key disabled": func(r *rig) { r.ok(r.DisableKey(r.Context(), "laptop", true)) },
-		"key expired":  func(r *rig) { r.clock.pass(5 * time.Minute) },
+		"key expired":  func(r *rig) { r.clock.Advance(5 * time.Minute) },
 		"key created again": func(r *rig) {
 			r.ok(r.DeleteKey(r.Context(), "laptop"))
 			r.key("laptop", time.Time{})
@@ -30,7 +30,7 @@ func TestDerivedCredentialsEndWithTheirKey(t *testing.T) {
 		"user disabled": func(r *rig) { r.ok(r.SetUser(r.Context(), "ann", func(u *iam.User) { u.Disabled = true })) },
 		"user created again, with the clock set back": func(r *rig) {
 			r.ok(r.DeleteUser(r.Context(), "ann"))
-			r.clock.pass(-time.Hour)
+			r.clock.Advance(-time.Hour)
 			r.user("ann")
 			r.key("laptop", time.Time{})
 		},
@@ -102,14 +102,14 @@ func TestSignaturesOfDeletedKey(t *testing.T) {
 func TestNewUserInheritsNothing(t *testing.T) {
 	r := newRig(t)
 	old := r.user("ann")
-	r.clock.pass(time.Second)
+	r.clock.Advance(time.Second)
 	r.user("aaron") // the same uid
 	if old.Account() != "ann" || old.ID() != iam.CanonicalID("ann") || r.Named(1000) != "ann" {
 		t.Fatalf("recorded owners do not match: account %q, owner of the uid %q", old.Account(), r.Named(1000))
 	}
 	before := r.clock.Now()
 	r.ok(r.DeleteUser(t.Context(), "ann"))
-	r.clock.pass(time.Second)
+	r.clock.Advance(time.Second)
 	r.open()
 	ann := r.user("ann", document(getB))
 	if ann.Account() == old.Account() || ann.ID() == old.ID() || iam.AccountName(ann.Account()) != "ann" || r.Named(1000) != "" {

@@ -53,7 +53,7 @@ func TestGuessing(t *testing.T) {
 	}
 	for range 3 {
 		r.fails(fsapi.Unauthorized, r.guess(here))
-		r.clock.pass(r.clock.waits[len(r.clock.waits)-1])
+		r.clock.Advance(r.clock.waits[len(r.clock.waits)-1])
 	}
 	if want := []time.Duration{100 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond}; !slices.Equal(r.clock.waits, want) {
 		t.Errorf("waits of %v, want %v", r.clock.waits, want)
@@ -70,7 +70,7 @@ func TestGuessing(t *testing.T) {
 	r.fails(fsapi.Busy, r.Admit(here))
 	_, err = r.SignIn(t.Context(), "ann", k.Secret, there)
 	r.ok(err)
-	r.clock.pass(time.Minute)
+	r.clock.Advance(time.Minute)
 	_, err = r.SignIn(t.Context(), "ann", k.Secret, here)
 	r.ok(err)
 }
@@ -82,7 +82,7 @@ func TestGuessingWithAnAccount(t *testing.T) {
 		r.Table.Failed(t.Context(), here)
 		r.Passed(here)
 		if len(r.clock.waits) > 0 {
-			r.clock.pass(r.clock.waits[len(r.clock.waits)-1])
+			r.clock.Advance(r.clock.waits[len(r.clock.waits)-1])
 		}
 	}
 	if n := len(r.clock.waits); n < 85 {

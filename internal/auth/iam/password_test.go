@@ -53,7 +53,7 @@ func TestSuccessorInheritsNoPasswordOrShare(t *testing.T) {
 	r.ok(r.CreatePerson(ctx, iam.User{Name: "ann"}, "first password"))
 	r.ok(r.PutShare(ctx, iam.Share{Folder: iam.Folder{Bucket: "photos"}, To: iam.Recipient{User: "ann"}}))
 	delete(r.records, "iam/user/ann")
-	r.clock.pass(1)
+	r.clock.Advance(1)
 	r.open()
 	who := r.user("ann")
 	_, err := r.SignIn(ctx, "ann", "first password", "192.0.2.1")

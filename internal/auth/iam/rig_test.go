@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -34,17 +35,11 @@ func (r records) Settings(_ context.Context, prefix string, fn func(name string,
 	return nil
 }
 
-// testClock stands where it is put. Whoever waits goes on at once, and the wait is noted.
+// testClock records every wait and ends it immediately.
 type testClock struct {
+	*clocktest.Manual
 	mu    sync.Mutex
-	now   time.Time
 	waits []time.Duration
-}
-
-func (c *testClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
 }
 
 func (c *testClock) After(d time.Duration) <-chan time.Time {
@@ -52,14 +47,8 @@ func (c *testClock) After(d time.Duration) <-chan time.Time {
 	defer c.mu.Unlock()
 	c.waits = append(c.waits, d)
 	ch := make(chan time.Time, 1)
-	ch <- c.now
+	ch <- c.Now()
 	return ch
-}
-
-func (c *testClock) pass(d time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.now = c.now.Add(d)
 }
 
 // rig is a table with what it stands on.
@@ -73,7 +62,7 @@ type rig struct {
 var storeKey = []byte("0123456789abcdef0123456789abcdef")
 
 func newRig(t testing.TB) *rig {
-	r := &rig{TB: t, records: records{}, clock: &testClock{now: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)}}
+	r := &rig{TB: t, records: records{}, clock: &testClock{Manual: clocktest.NewManual(time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC))}}
 	r.open()
 	return r
 }

@@ -48,7 +48,7 @@ func TestSession(t *testing.T) {
 		_, _, err := r.Session(token, k.ID)
 		r.fails(fsapi.Unauthorized, err)
 	}
-	r.clock.pass(time.Hour)
+	r.clock.Advance(time.Hour)
 	r.refuses(k)
 }
 
@@ -77,7 +77,7 @@ func TestSessionOfChangedUser(t *testing.T) {
 	r.ok(err)
 	r.ok(r.DeleteUser(t.Context(), "ann"))
 	r.refuses(k)
-	r.clock.pass(time.Minute)
+	r.clock.Advance(time.Minute)
 	r.user("ann") // another person of the same name
 	r.refuses(k)
 }

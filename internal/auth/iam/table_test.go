@@ -128,7 +128,7 @@ func TestKeysThatDoNotOpen(t *testing.T) {
 	r.ok(r.DisableKey(t.Context(), k.ID, false))
 	_, _, err = r.Key(k.ID)
 	r.ok(err)
-	r.clock.pass(time.Hour)
+	r.clock.Advance(time.Hour)
 	_, _, err = r.Key(k.ID)
 	r.fails(fsapi.Unauthorized, err)
 

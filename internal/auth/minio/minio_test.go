@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -35,12 +36,6 @@ func (r records) Settings(_ context.Context, _ string, fn func(string, []byte) b
 	return nil
 }
 
-// stillClock stands before the end of the export's key alice-get.
-type stillClock struct{}
-
-func (stillClock) Now() time.Time                       { return time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC) }
-func (stillClock) After(time.Duration) <-chan time.Time { return time.After(0) }
-
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -50,7 +45,8 @@ func must(t testing.TB, err error) {
 
 func open(t testing.TB, r records) *iam.Table {
 	t.Helper()
-	table, err := iam.Open(t.Context(), r, make([]byte, 32), stillClock{})
+	now := clocktest.NewManual(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)) // before the export's key alice-get expires
+	table, err := iam.Open(t.Context(), r, make([]byte, 32), clocktest.FixedTimers(now, 0))
 	must(t, err)
 	return table
 }

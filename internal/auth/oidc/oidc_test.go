@@ -4,12 +4,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/oidc"
 	"github.com/strakefs/strake/internal/auth/oidc/oidctest"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -17,14 +17,8 @@ func token(i *oidctest.Issuer, more oidctest.Claims) string { return i.Token(now
 
 var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// testClock is now, and some more.
-type testClock struct{ later atomic.Int64 }
-
-func (c *testClock) Now() time.Time                       { return now.Add(time.Duration(c.later.Load())) }
-func (c *testClock) After(time.Duration) <-chan time.Time { return nil }
-
-func verifier(i *oidctest.Issuer) (*oidc.Verifier, *testClock) {
-	c := &testClock{}
+func verifier(i *oidctest.Issuer) (*oidc.Verifier, *clocktest.Manual) {
+	c := clocktest.NewManual(now)
 	return oidc.New(oidc.Options{Issuer: i.URL, ClientID: oidctest.ClientID, UserClaim: "sub", PolicyClaim: "policy", Clock: c}), c
 }
 
@@ -83,7 +77,7 @@ func TestIssuerAway(t *testing.T) {
 	if _, err := v.Verify(t.Context(), token(i, nil)); !errors.Is(err, fsapi.TimedOut) {
 		t.Errorf("asked again at once: %v", err)
 	}
-	c.later.Store(int64(time.Minute))
+	c.Advance(time.Minute)
 	if _, err := v.Verify(t.Context(), token(i, nil)); err != nil {
 		t.Error(err)
 	}
@@ -96,7 +90,7 @@ func TestNestedClaims(t *testing.T) {
 		"a.b": "dotted", "a": oidctest.Claims{"b": "hidden"}, "https://example.org/roles": "url",
 	})
 	for path, want := range map[string]string{"realm_access.roles": "nested", "a.b": "dotted", "https://example.org/roles": "url", "sub.x": "", "realm_access": ""} {
-		v := oidc.New(oidc.Options{Issuer: i.URL, ClientID: oidctest.ClientID, UserClaim: "kubernetes.io.pod.name", PolicyClaim: path, Clock: &testClock{}})
+		v := oidc.New(oidc.Options{Issuer: i.URL, ClientID: oidctest.ClientID, UserClaim: "kubernetes.io.pod.name", PolicyClaim: path, Clock: clocktest.NewManual(now)})
 		if p, err := v.Verify(t.Context(), signed); err != nil || p.Name != "app" || strings.Join(p.Policies, ",") != want {
 			t.Errorf("%s: %+v, %v", path, p, err)
 		}

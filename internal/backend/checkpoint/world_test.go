@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -43,34 +42,19 @@ func newWorld(t testing.TB, drives int) *world {
 	return w
 }
 
-// ticking is a clock on which every look takes a millisecond, as the real one
-// may not in a fast test.
-type ticking struct {
-	clock.Clock
-	ms atomic.Int64
-}
-
-func (c *ticking) Now() time.Time { return time.UnixMilli(c.ms.Add(1)) }
-
-func tickingFrom(ms int64) *ticking {
-	c := &ticking{Clock: clock.Real}
-	c.ms.Store(ms)
-	return c
-}
-
 // fork is a world with another history on the same drives.
 func (w *world) fork(seed uint64) *world {
 	f := newWorld(w.t, 0)
 	f.r = rand.New(rand.NewPCG(seed, seed))
 	f.drives = w.drives
-	e, err := mem.Open(mem.Options{Clock: tickingFrom(2_000_000_000_000)})
+	e, err := mem.Open(mem.Options{Clock: clocktest.Ticking(clocktest.NewManual(time.UnixMilli(2_000_000_000_000)))})
 	must(w.t, err)
 	f.e = e
 	return f
 }
 
 func (w *world) engine() kv.Engine {
-	e, err := mem.Open(mem.Options{Clock: tickingFrom(1_000_000_000_000)})
+	e, err := mem.Open(mem.Options{Clock: clocktest.Ticking(clocktest.NewManual(time.UnixMilli(1_000_000_000_000)))})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -219,22 +220,15 @@ func TestKeyFile(t *testing.T) {
 	}
 }
 
-// stepping is a clock that jumps to whatever is waited for.
-type stepping struct{ now time.Time }
-
-func (s *stepping) Now() time.Time { return s.now }
-func (s *stepping) After(d time.Duration) <-chan time.Time {
-	s.now = s.now.Add(d)
-	c := make(chan time.Time, 1)
-	c <- s.now
-	return c
-}
-
 func TestPatient(t *testing.T) {
 	v, ctx := newVault("v"), t.Context()
 	sealed, err := v.Wrap(ctx, []byte("secret"), nil)
 	must(t, err)
-	c := &stepping{now: time.Unix(1e9, 0)}
+	now := clocktest.NewManual(time.Unix(1e9, 0))
+	c := clocktest.WithTimers(now, func(d time.Duration) <-chan time.Time { // skips every wait
+		now.Advance(d)
+		return time.After(0)
+	})
 	away := fsapi.Errorf(fsapi.TimedOut, "away")
 	told := 0
 	p := Patient(v, c, time.Minute, func(err error, _ time.Duration) {
@@ -248,11 +242,11 @@ func TestPatient(t *testing.T) {
 		t.Errorf("%q, %v after %d failures", got, err, told)
 	}
 	v.fail, told = away, 100
-	start := c.now
+	start := c.Now()
 	if _, err := p.Unwrap(ctx, sealed, nil); !errors.Is(err, fsapi.TimedOut) {
 		t.Errorf("%v", err)
 	}
-	if waited := c.now.Sub(start); waited > time.Minute || waited < 50*time.Second {
+	if waited := c.Now().Sub(start); waited > time.Minute || waited < 50*time.Second {
 		t.Errorf("waited %v", waited)
 	}
 	v.fail, told = fsapi.Errorf(fsapi.Unauthorized, "no"), 0

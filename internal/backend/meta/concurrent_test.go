@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -17,7 +16,6 @@ import (
 // upkeep run into each other and checks what they leave.
 func TestConcurrentChangesKeepEveryInvariant(t *testing.T) {
 	f, ctx := newFixture(t), context.Background()
-	f.s.clock = lockedClock{f.clock, new(sync.Mutex)}
 	dirs := []fsapi.Ino{fsapi.RootIno}
 	for i := range 4 {
 		dirs = append(dirs, f.make(dirs[i/2], fmt.Sprintf("dir%d", i), fsapi.TypeDirectory))
@@ -47,11 +45,6 @@ func TestConcurrentChangesKeepEveryInvariant(t *testing.T) {
 		t.Error(err)
 	}
 	f.clean()
-}
-
-type lockedClock struct {
-	*testClock
-	mu *sync.Mutex
 }
 
 // step is one random operation.
@@ -118,10 +111,4 @@ func (f *fixture) step(ctx context.Context, r *rand.Rand, dirs []fsapi.Ino) erro
 		return nil
 	})
 	return err
-}
-
-func (c lockedClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.testClock.Now()
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/backend/kv/mem"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -45,7 +46,7 @@ func TestDumpLoadsIntoAnotherEngine(t *testing.T) {
 	if err := Load(ctx, e, &dump); err != nil {
 		t.Fatal(err)
 	}
-	s, err := Open(ctx, e, Options{Clock: f.clock})
+	s, err := Open(ctx, e, Options{Clock: clocktest.Ticking(f.clock)})
 	if err != nil {
 		t.Fatal(err)
 	}

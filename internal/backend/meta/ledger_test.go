@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -76,7 +77,7 @@ func (f *fixture) countAll() {
 func (f *fixture) restart() {
 	f.t.Helper()
 	var err error
-	f.s, err = Open(f.t.Context(), f.e, Options{Clock: f.clock})
+	f.s, err = Open(f.t.Context(), f.e, Options{Clock: clocktest.Ticking(f.clock)})
 	f.is(err, nil)
 }
 

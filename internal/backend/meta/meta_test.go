@@ -7,17 +7,9 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// testClock moves a millisecond at every look.
-type testClock struct{ t time.Time }
-
-func (c *testClock) Now() time.Time {
-	c.t = c.t.Add(time.Millisecond)
-	return c.t
-}
-func (c *testClock) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
 func startOfTests() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) }
 
@@ -27,7 +19,7 @@ type fixture struct {
 	e     kv.Engine
 	s     *Store
 	vol   fsapi.VolumeID
-	clock *testClock
+	clock *clocktest.Manual
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -42,9 +34,9 @@ func newFixture(t testing.TB) *fixture {
 
 func newFixtureOn(t testing.TB, e kv.Engine) *fixture {
 	t.Helper()
-	f := &fixture{t: t, e: e, clock: &testClock{startOfTests()}}
+	f := &fixture{t: t, e: e, clock: clocktest.NewManual(startOfTests())}
 	var err error
-	if f.s, err = Open(context.Background(), e, Options{Clock: f.clock}); err != nil {
+	if f.s, err = Open(context.Background(), e, Options{Clock: clocktest.Ticking(f.clock)}); err != nil {
 		t.Fatal(err)
 	}
 	v, err := f.s.CreateVolume(context.Background(), Volume{Name: "main"})

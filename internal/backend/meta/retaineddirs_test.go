@@ -61,7 +61,7 @@ func TestDirectoriesAboveRetainedFilesStay(t *testing.T) {
 	renames(root, "shelf", false)
 	renames(root, "a", true)
 
-	f.clock.t = f.clock.t.Add(2 * time.Hour)
+	f.clock.Advance(2 * time.Hour)
 	renames(root, "shelf", true)
 	f.allClean()
 }

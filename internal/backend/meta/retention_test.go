@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -116,7 +117,7 @@ func TestRetentionRefusesEveryChange(t *testing.T) {
 		t.Errorf("the volume: %v", err)
 	}
 	f.allClean()
-	f.clock.t = f.clock.t.Add(2 * time.Hour)
+	f.clock.Advance(2 * time.Hour)
 	if err := f.remove(fsapi.RootIno, "f", KeepNone); err != nil {
 		t.Errorf("after its time: %v", err)
 	}
@@ -136,16 +137,16 @@ func TestRetentionClockNeverGoesBack(t *testing.T) {
 	if err := f.retain(ino, until(policy.Compliance, startOfTests().Add(time.Hour)), false); err != nil {
 		t.Fatal(err)
 	}
-	f.clock.t = f.clock.t.Add(30 * time.Minute)
+	f.clock.Advance(30 * time.Minute)
 	was := f.s.RetentionNow()
 	if err := f.s.SaveRetentionClock(ctx); err != nil {
 		t.Fatal(err)
 	}
-	f.clock.t = f.clock.t.Add(-48 * time.Hour)
+	f.clock.Advance(-48 * time.Hour)
 	if now := f.s.RetentionNow(); now.Before(was) {
 		t.Errorf("it went back from %v to %v", was, now)
 	}
-	s, err := Open(ctx, f.e, Options{Clock: f.clock})
+	s, err := Open(ctx, f.e, Options{Clock: clocktest.Ticking(f.clock)})
 	if err != nil {
 		t.Fatal(err)
 	}

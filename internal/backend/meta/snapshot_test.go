@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -178,7 +179,7 @@ func TestSnapshotDeletionGoesOnAfterRestart(t *testing.T) {
 		}
 		for more, steps := true, 0; more; steps++ {
 			var err error
-			if f.s, err = Open(ctx, f.e, Options{Clock: f.clock}); err != nil {
+			if f.s, err = Open(ctx, f.e, Options{Clock: clocktest.Ticking(f.clock)}); err != nil {
 				t.Fatal(err)
 			}
 			if more, err = f.s.ReclaimSnapshots(ctx, f.vol, 1); err != nil {
@@ -214,7 +215,7 @@ func TestSnapshotNames(t *testing.T) {
 	}
 	_, err := f.s.CreateSnapshot(ctx, f.vol, Snapshot{Name: "a"})
 	fails(fsapi.Exist, err)
-	kept, err := f.s.CreateSnapshot(ctx, f.vol, Snapshot{Name: "kept", Until: f.clock.t.Add(time.Hour)})
+	kept, err := f.s.CreateSnapshot(ctx, f.vol, Snapshot{Name: "kept", Until: f.clock.Now().Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}

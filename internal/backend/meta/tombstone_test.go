@@ -35,7 +35,7 @@ func wantName(f *fixture, cookie uint64, want string) {
 func TestTombstonesExpire(t *testing.T) {
 	f := newFixture(t)
 	sweepAfter := func(d time.Duration) {
-		f.clock.t = f.clock.t.Add(d)
+		f.clock.Advance(d)
 		f.is(f.s.ExpireTombstones(t.Context(), f.vol), nil)
 	}
 	old := removed(f, "old")
@@ -66,7 +66,7 @@ func TestTombstonesExpire(t *testing.T) {
 	wantName(f, young, "young")
 
 	// The clock was ahead.
-	f.clock.t = startOfTests()
+	f.clock.Advance(startOfTests().Sub(f.clock.Now()))
 	f.restart()
 	sweepAfter(0)
 	sweepAfter(tombstoneGrace)
@@ -84,7 +84,7 @@ func TestTombstoneIsNotSearched(t *testing.T) {
 			names[removed(f, name)] = name
 			f.make(fsapi.RootIno, name, fsapi.TypeRegular)
 		}
-		f.clock.t = f.clock.t.Add(time.Minute)
+		f.clock.Advance(time.Minute)
 	}
 	for cookie, name := range names {
 		if n := c.Reads(func() { wantName(f, cookie, name) }); n > 2*(maxCookieLead+1)+2*minutes {

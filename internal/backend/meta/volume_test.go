@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -57,7 +58,7 @@ func TestDeletedVolumeLeavesNothing(t *testing.T) {
 	if _, err := f.s.ReclaimVolume(ctx, f.vol, 10); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("reclaim of a volume in use: %v", err)
 	}
-	f.clock.t = f.clock.t.Add(2 * time.Hour) // nothing is under retention any more
+	f.clock.Advance(2 * time.Hour) // nothing is under retention any more
 	if err := f.s.DeleteVolume(ctx, f.vol); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +107,7 @@ func (f *fixture) live(k []byte) (n int64) {
 func TestNumbersAreNeverReusedByALaterStore(t *testing.T) {
 	f, ctx := newFixture(t), context.Background()
 	first := f.make(fsapi.RootIno, "a", fsapi.TypeRegular)
-	s, err := Open(ctx, f.e, Options{Clock: f.clock})
+	s, err := Open(ctx, f.e, Options{Clock: clocktest.Ticking(f.clock)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,22 +9,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/backoff"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// later is a clock that is ahead.
-type later struct {
-	clock.Clock
-	ahead time.Duration
-}
-
-func (l *later) Now() time.Time { return l.Clock.Now().Add(l.ahead) }
 
 // TestProbeLeftovers: what a probe leaves that was broken off is removed by one a day
 // later; that of one which may be under way is not.
 func TestProbeLeftovers(t *testing.T) {
-	now := &later{Clock: clock.Real}
+	now := &clocktest.Skewed{}
 	b := mem.New(mem.Options{Clock: now})
 	s, err := b.Open(provider.Options{Retry: backoff.Policy{Attempts: 1}})
 	if err != nil {
@@ -53,9 +45,9 @@ func TestProbeLeftovers(t *testing.T) {
 	}
 	leave()
 	leave()
-	now.ahead = 20 * time.Hour
+	now.SetOffset(20 * time.Hour)
 	leave()
-	now.ahead = 30 * time.Hour
+	now.SetOffset(30 * time.Hour)
 	c, err := object.Probe(t.Context(), s)
 	if err != nil || !c.IfAbsent || !c.IfVersion || !c.Parts {
 		t.Errorf("%+v, %v", c, err)

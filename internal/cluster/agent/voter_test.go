@@ -9,13 +9,9 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
-
-// setBack is a wall clock that is an hour behind.
-type setBack struct{ clock.Clock }
-
-func (c setBack) Now() time.Time { return c.Clock.Now().Add(-time.Hour) }
 
 // A voter that stepped aside may have the longest log, so that no other can win an election. Its
 // backoff must end in time, whatever happens to its wall clock.
@@ -26,7 +22,7 @@ func TestBackoffIgnoresTheWallClock(t *testing.T) {
 			t.Error("a new voter may not lead")
 		}
 		v.backedOff.Store(new(time.Now()))
-		v.node.Clock = setBack{clock.Real}
+		v.node.Clock = clocktest.NewSkewed(-time.Hour)
 		if time.Sleep(leadBackoff - time.Second); v.mayLead() {
 			t.Error("it may lead during its backoff")
 		}

@@ -131,11 +131,11 @@ func TestWrongClock(t *testing.T) {
 	r.ok(err)
 	_, disk, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "disk", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
 	r.ok(err)
-	r.clock.ahead.Store(int64(time.Hour))
+	r.clock.SetOffset(time.Hour)
 	r.until("the node forwards S3", func() bool { return len(n.doors()) == 0 && len(r.leases.Serving()) == 0 })
 	_, err = disk.WriteAt(t.Context(), []byte("x"), 0)
 	r.ok(errors.Join(err, disk.Sync(t.Context(), true), disk.Close()))
-	r.clock.ahead.Store(0)
+	r.clock.SetOffset(0)
 	r.until("the node serves again", func() bool { return n.Serves("s3") })
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -49,7 +50,7 @@ type rig struct {
 	calls    atomic.Int64           // of sessions
 	opening  atomic.Pointer[func()] // called once, before a session next opens a file
 
-	clock   steppedClock // of the node
+	clock   clocktest.Skewed // of the node
 	nodeCfg atomic.Pointer[config.Config]
 	opened  chan *Node // each time that the doors open
 	url     string     // of the S3 door; valid once opened has given a node
@@ -74,21 +75,12 @@ func (fs hookedFS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags
 	return fs.FS.Open(ctx, c, ino, flags)
 }
 
-// steppedClock is a clock that can be set.
-type steppedClock struct {
-	clock.Clock
-	ahead atomic.Int64 // nanoseconds
-}
-
-func (c *steppedClock) Now() time.Time { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
-
 var storeKey = bytes.Repeat([]byte{7}, 32)
 
 func newRig(t *testing.T) *rig {
 	r := &rig{T: t, cfg: config.Default(), opened: make(chan *Node, 8)}
 	r.cfg.Volume.Name, r.cfg.S3.Listen = "main", "127.0.0.1:0"
 	r.nodeCfg.Store(&r.cfg)
-	r.clock.Clock = clock.Real
 	engine, err := mem.Open(mem.Options{})
 	r.ok(err)
 	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})

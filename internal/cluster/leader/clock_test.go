@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 )
 
 // A clock is off from the middle of all, and of two that differ none is.
@@ -45,24 +45,16 @@ func TestClockOfUnableNode(t *testing.T) {
 	}
 }
 
-// machineClock is one that people set.
-type machineClock struct {
-	clock.Clock
-	now time.Time
-}
-
-func (c *machineClock) Now() time.Time { return c.now }
-
 // A jump of the machine's clock counts when the clocks were compared after it, and a wrong one cannot lead.
 func TestClockJumps(t *testing.T) {
 	begin := time.UnixMilli(1_000_000_000_000)
-	m := &machineClock{now: begin}
+	m := clocktest.NewManual(begin)
 	ran := time.Duration(0)
 	c := NewClock(m)
 	c.elapsed = func() time.Duration { return ran }
 	compared := func(at time.Time) { c.Compare(Span{at, at}) }
 	compared(begin)
-	pass := func(d time.Duration) { m.now, ran = m.now.Add(d), ran+d }
+	pass := func(d time.Duration) { m.Advance(d); ran += d }
 	want := func(what string, after, off time.Duration) {
 		t.Helper()
 		if got := c.Now().Sub(begin); got != after || c.Skew() != off {
@@ -71,18 +63,18 @@ func TestClockJumps(t *testing.T) {
 	}
 	pass(time.Minute)
 	want("all is well", time.Minute, 0)
-	m.now = m.now.Add(time.Hour)
+	m.Advance(time.Hour)
 	want("it jumps", time.Minute, 0)
-	compared(m.now.Add(-time.Hour))
+	compared(m.Now().Add(-time.Hour))
 	pass(time.Second)
 	want("it was compared", time.Minute+time.Second, time.Hour)
-	m.now = m.now.Add(-time.Hour)
-	compared(m.now.Add(-time.Second))
+	m.Advance(-time.Hour)
+	compared(m.Now().Add(-time.Second))
 	want("it was set", time.Minute+time.Second, 0)
-	m.now = m.now.Add(time.Hour)
-	compared(m.now) // all others, too
+	m.Advance(time.Hour)
+	compared(m.Now()) // all others, too
 	want("all were set", time.Hour+time.Minute+time.Second, 0)
-	compared(m.now.Add(time.Hour))
+	compared(m.Now().Add(time.Hour))
 	pass(skewMemory + time.Second)
 	if c.Skew() != 0 {
 		t.Error("it is heeded for ever what a leader said once")

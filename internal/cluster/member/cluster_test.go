@@ -9,13 +9,13 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/cluster/member/membertest"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -27,26 +27,6 @@ func must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
-
-// wrong is a clock that is off.
-type wrong struct {
-	mu  sync.Mutex
-	off time.Duration
-}
-
-func (w *wrong) set(off time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.off = off
-}
-
-func (w *wrong) Now() time.Time {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return time.Now().Add(w.off)
-}
-
-func (w *wrong) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
 // echo answers with what it is told, and who asked.
 type echo struct{ Caller }
@@ -66,7 +46,7 @@ const storeKey = "0123456789abcdef0123456789abcdef"
 // home is a home that listens.
 type home struct {
 	t       testing.TB
-	clock   *wrong
+	clock   *clocktest.Skewed
 	records *membertest.Records
 	table   *Table
 	server  *Server
@@ -75,7 +55,7 @@ type home struct {
 
 func newHome(t testing.TB) *home {
 	t.Helper()
-	h := &home{t: t, clock: &wrong{}, records: &membertest.Records{}}
+	h := &home{t: t, clock: &clocktest.Skewed{}, records: &membertest.Records{}}
 	table, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
 	must(t, err)
 	h.table = table
@@ -106,7 +86,7 @@ func (h *home) invite() *Invite {
 }
 
 func (h *home) joining(name string, i *Invite) JoinOptions {
-	return JoinOptions{FS: osfs.OS{}, Dir: filepath.Join(h.t.TempDir(), "cluster"), Invite: i, Name: name, Address: ":7425", Clock: &wrong{}}
+	return JoinOptions{FS: osfs.OS{}, Dir: filepath.Join(h.t.TempDir(), "cluster"), Invite: i, Name: name, Address: ":7425", Clock: &clocktest.Skewed{}}
 }
 
 // call says hello to an address.
@@ -193,11 +173,11 @@ func TestRefused(t *testing.T) {
 	}
 	for _, off := range []time.Duration{time.Hour, -time.Hour} {
 		o := h.joining("n3", h.invite())
-		o.Clock = &wrong{off: off}
+		o.Clock = clocktest.NewSkewed(off)
 		if _, err := Join(ctx, o); fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), "clock of this machine is 1h0m") {
 			t.Errorf("clock off by %v: %v", off, err)
 		}
-		o.Clock = &wrong{}
+		o.Clock = &clocktest.Skewed{}
 		m, err := Join(ctx, o) // the same invite still holds
 		must(t, err)
 		must(t, h.table.Remove(ctx, m.Number))
@@ -274,7 +254,7 @@ func TestRenewal(t *testing.T) {
 	for range 8 { // 200 days
 		look()
 		look()
-		h.clock.set(h.clock.off + 25*24*time.Hour)
+		h.clock.Advance(25 * 24 * time.Hour)
 		l.Drop()
 	}
 	look()
@@ -286,7 +266,7 @@ func TestRenewal(t *testing.T) {
 	if _, err := call(ctx, m.Identity, h.address, "members", 0); err != nil {
 		t.Errorf("with a renewed certificate: %v", err)
 	}
-	h.clock.set(h.clock.off + 100*24*time.Hour)
+	h.clock.Advance(100 * 24 * time.Hour)
 	if _, err := call(ctx, m.Identity, h.address, "members", 0); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "join again") {
 		t.Errorf("with a certificate that has ended: %v", err)
 	}

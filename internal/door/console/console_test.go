@@ -8,45 +8,25 @@ import (
 	"net/http/httptest"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// stepped is a clock that tests move.
-type stepped struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (c *stepped) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *stepped) After(time.Duration) <-chan time.Time { return nil }
-
-func (c *stepped) step(d time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.now = c.now.Add(d)
-}
 
 // rig is a console whose only token is "right".
 type rig struct {
 	*testing.T
 	*Console
-	clock *stepped
+	clock *clocktest.Manual
 	gone  bool // the token was deleted
 	base  string
 }
 
 func newRig(t *testing.T) *rig {
-	r := &rig{T: t, clock: &stepped{now: time.Now()}}
+	r := &rig{T: t, clock: clocktest.NewManual(time.Now())}
 	r.Console = New(Options{
 		SignIn: func(_ context.Context, _ string, c Credentials) (Who, error) {
 			if c.Token != "right" {
@@ -195,17 +175,17 @@ func TestSessionsEnd(t *testing.T) {
 	r := newRig(t)
 	cookie, _ := r.signIn()
 	for range 3 { // used now and again it lasts until its life is over
-		r.clock.step(50 * time.Minute)
+		r.clock.Advance(50 * time.Minute)
 		if err := r.who("GET", cookie); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.clock.step(50 * time.Minute)
+	r.clock.Advance(50 * time.Minute)
 	if r.who("GET", cookie) == nil {
 		t.Error("a session lasts longer than its life")
 	}
 	idle, _ := r.signIn()
-	r.clock.step(time.Hour)
+	r.clock.Advance(time.Hour)
 	if r.who("GET", idle) == nil {
 		t.Error("a session that nobody used goes on")
 	}

@@ -6,12 +6,12 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 	"github.com/strakefs/strake/internal/transport/wire/nlm"
@@ -397,7 +397,7 @@ func TestNoGrace(t *testing.T) {
 			r.want("giving back", r.unlock(of(f, 1)), nlm.Granted)
 			must(t, r.fs.Syncfs(t.Context()))
 			if crash {
-				hand.late.Store(int64(recordTime))
+				hand.SetOffset(recordTime)
 				for range 2 { // the second is taken when all was done for the first
 					hand.tick <- time.Time{}
 				}
@@ -413,11 +413,9 @@ func TestNoGrace(t *testing.T) {
 
 // hand is a clock that a test moves on. It ticks for what is done every now and then.
 type hand struct {
-	late atomic.Int64 // nanoseconds
+	clocktest.Skewed
 	tick chan time.Time
 }
-
-func (h *hand) Now() time.Time { return time.Now().Add(time.Duration(h.late.Load())) }
 
 func (h *hand) After(d time.Duration) <-chan time.Time {
 	if d == tendEvery {

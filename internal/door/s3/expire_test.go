@@ -10,17 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/strakefs/strake/internal/core/clock"
 )
-
-// later is a clock that is ahead.
-type later struct {
-	clock.Clock
-	by time.Duration
-}
-
-func (l *later) Now() time.Time { return l.Clock.Now().Add(l.by) }
 
 func TestLifecycle(t *testing.T) {
 	r := newRig(t)
@@ -59,9 +49,9 @@ func TestLifecycle(t *testing.T) {
 		{6*day + time.Minute, []string{"data"}, 4, 1}, // one old version of each key stays
 		{8*day + time.Minute, []string{"data"}, 4, 0},
 	} {
-		r.clock.by = step.after
+		r.clock.SetOffset(step.after)
 		r.door.Expire(t.Context())
-		r.clock.by = 0 // for signatures
+		r.clock.SetOffset(0) // for signatures
 		keys, _ := r.pages("", "", 100)
 		all, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
 		must(t, err)

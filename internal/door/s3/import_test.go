@@ -305,16 +305,16 @@ func TestImportChecksAndResumes(t *testing.T) {
 		t.Fatal("the run succeeds without its server")
 	}
 	m.toFilter.Store(nil)
-	m.to.clock.by = 72 * time.Hour
+	m.to.clock.SetOffset(72 * time.Hour)
 	m.to.door.Expire(t.Context()) // which waits
-	m.to.clock.by = 0
+	m.to.clock.SetOffset(0)
 	if run := m.run(s3migrate.Options{}, 0); run.Versions.Load() != 1 {
 		t.Fatalf("%d versions were copied again", run.Versions.Load())
 	}
 	m.equal()
-	m.to.clock.by = 72 * time.Hour
+	m.to.clock.SetOffset(72 * time.Hour)
 	m.to.door.Expire(t.Context())
-	m.to.clock.by = 0
+	m.to.clock.SetOffset(0)
 	_, err = m.to.GetObject(t.Context(), &s3.GetObjectInput{Bucket: aws.String("box"), Key: aws.String("key0")})
 	refused(t, err, "NoSuchKey")
 }

@@ -310,15 +310,15 @@ func TestExpiredWhileReplaced(t *testing.T) {
 	r.put("f", "old")
 	r.put("g", "old")
 	called := r.once(func(op vfs.Op) bool { return op.Kind == vfs.OpRemove }, func() {
-		by := r.clock.by
-		r.clock.by = 0 // for the signature
+		by := r.clock.Offset()
+		r.clock.SetOffset(0) // for the signature
 		r.put("f", "new")
 		r.put("g", "new")
-		r.clock.by = by
+		r.clock.SetOffset(by)
 	})
-	r.clock.by = 100 * time.Hour
+	r.clock.SetOffset(100 * time.Hour)
 	r.door.Expire(t.Context())
-	r.clock.by = 0
+	r.clock.SetOffset(0)
 	if !called() || r.get("f") != "new" || r.get("g") != "new" {
 		t.Error("what was written last has gone")
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -136,7 +137,7 @@ type rig struct {
 	url   string
 	admin iam.AccessKey
 	door  *Door
-	clock *later
+	clock *clocktest.Skewed
 	// held are the files that were put under retention, which the model does not have.
 	held sync.Map
 	// moved are the tiers to which lifecycles took files; stuck: those do not go yet.
@@ -169,7 +170,7 @@ func newRig(t *testing.T, with ...func(*Options)) *rig {
 	r := &rig{t: t, fs: fs}
 	users, err := iam.Open(t.Context(), &records{m: map[string][]byte{}}, make([]byte, 32), clock.Real)
 	must(t, err)
-	v, now := one{fs}, &later{Clock: clock.Real}
+	v, now := one{fs}, &clocktest.Skewed{}
 	d := New(Options{
 		Volumes: v, Names: func() []string { return nil }, Access: access.New(v, "main"), Users: users, Region: "us-east-1", Clock: now,
 		Log: slog.New(slog.DiscardHandler), Tiers: r, Encrypted: func(string) bool { return true },

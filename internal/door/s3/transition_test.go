@@ -71,9 +71,9 @@ func TestTransitions(t *testing.T) {
 		{7*day + time.Minute, map[string]string{"large": "GLACIER_IR STANDARD GLACIER_IR", "small": "STANDARD"}},
 		{8 * day, map[string]string{"large": "GLACIER_IR STANDARD GLACIER_IR", "small": "STANDARD"}}, // none is moved twice
 	} {
-		r.clock.by = step.after
+		r.clock.SetOffset(step.after)
 		r.door.Expire(t.Context())
-		r.clock.by = 0
+		r.clock.SetOffset(0)
 		if diff := cmp.Diff(step.want, r.classes()); diff != "" {
 			t.Errorf("after %v, classes (-want +got):\n%s", step.after, diff)
 		}
@@ -82,16 +82,16 @@ func TestTransitions(t *testing.T) {
 	// What cannot go yet keeps its class, and goes when it can.
 	r.stuck.Store(true)
 	r.put("new", large)
-	r.clock.by = 4 * day
+	r.clock.SetOffset(4 * day)
 	r.door.Expire(t.Context())
-	r.clock.by = 0
+	r.clock.SetOffset(0)
 	if c := r.classes()["new"]; c != "STANDARD" {
 		t.Errorf("what did not move has the class %s", c)
 	}
 	r.stuck.Store(false)
-	r.clock.by = 5 * day
+	r.clock.SetOffset(5 * day)
 	r.door.Expire(t.Context())
-	r.clock.by = 0
+	r.clock.SetOffset(0)
 	if c := r.classes()["new"]; c != "STANDARD_IA" {
 		t.Errorf("what could move then has the class %q", c)
 	}

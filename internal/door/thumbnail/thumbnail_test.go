@@ -27,7 +27,7 @@ import (
 	"golang.org/x/image/bmp"
 	"golang.org/x/image/tiff"
 
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/test/harness"
@@ -81,17 +81,9 @@ func (c *counted) picture(t testing.TB, m *Maker, size Size) image.Image {
 	return p
 }
 
-// shifted is a clock that a test moves on.
-type shifted struct {
-	clock.Clock
-	by time.Duration
-}
-
-func (s *shifted) Now() time.Time { return time.Now().Add(s.by) }
-
 // options have the least memory that a server gives.
 func options(t testing.TB) Options {
-	return Options{Dir: t.TempDir(), Space: 1 << 30, Memory: 32 << 20, Key: make([]byte, 32), Clock: &shifted{}, Log: slog.New(slog.DiscardHandler)}
+	return Options{Dir: t.TempDir(), Space: 1 << 30, Memory: 32 << 20, Key: make([]byte, 32), Clock: &clocktest.Skewed{}, Log: slog.New(slog.DiscardHandler)}
 }
 
 // halves is a picture that is red at the top left, and blue elsewhere.
@@ -293,7 +285,7 @@ func TestFailuresThatPass(t *testing.T) {
 			t.Fatalf("while reads give %v: %v, want %v", c.fail, err, c.want)
 		}
 	}
-	o.Clock.(*shifted).by = afterReadError + time.Second
+	o.Clock.(*clocktest.Skewed).SetOffset(afterReadError + time.Second)
 	f.picture(t, m, Small)
 
 	o.Memory = 1

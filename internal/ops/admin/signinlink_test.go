@@ -5,17 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 )
 
-// setClock shows the time that a test sets.
-type setClock struct{ now time.Time }
-
-func (c *setClock) Now() time.Time                       { return c.now }
-func (c *setClock) After(time.Duration) <-chan time.Time { return nil }
-
 func TestSignInLinksEnd(t *testing.T) {
-	clk := &setClock{time.Now()}
+	clk := clocktest.NewManual(time.Now())
 	links := &SignInLinks{
 		Settings: config.NewLive(config.Default()), Clock: clk,
 		Listen: func() (string, string) { return "http", "[::]:7420" }, URLs: func() []string { return []string{"http://nas:7420"} },
@@ -35,11 +30,11 @@ func TestSignInLinksEnd(t *testing.T) {
 	if _, ok := links.take(oldest); ok {
 		t.Error("links pile up")
 	}
-	clk.now = clk.now.Add(SignInLinkLife - time.Second)
+	clk.Advance(SignInLinkLife - time.Second)
 	if _, ok := links.take(early); !ok {
 		t.Error("a link ends early")
 	}
-	clk.now = clk.now.Add(time.Second)
+	clk.Advance(time.Second)
 	if _, ok := links.take(late); ok {
 		t.Error("a link does not expire")
 	}

@@ -30,6 +30,7 @@ import (
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -46,14 +47,6 @@ func (nothing) Settings(context.Context, string, func(string, []byte) bool) erro
 	return nil
 }
 func (nothing) Volume(string) (vfs.FS, string, error) { return nil, "", fsapi.NotExist }
-
-// aheadClock can be put forward.
-type aheadClock struct {
-	clock.Clock
-	by atomic.Int64
-}
-
-func (c *aheadClock) Now() time.Time { return c.Clock.Now().Add(time.Duration(c.by.Load())) }
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -109,7 +102,7 @@ type server struct {
 	t      *testing.T
 	issuer issuer
 	users  *iam.Table
-	clock  *aheadClock
+	clock  *clocktest.Skewed
 	api    *API
 	door   *rest.Door
 	url    string
@@ -118,7 +111,7 @@ type server struct {
 
 // newServer starts a server whose certificate comes from files, for a name.
 func newServer(t *testing.T, name string) *server {
-	s := &server{t: t, issuer: newIssuer(t), clock: &aheadClock{Clock: clock.Real}, doors: []string{"https://192.0.2.1:7420"}}
+	s := &server{t: t, issuer: newIssuer(t), clock: &clocktest.Skewed{}, doors: []string{"https://192.0.2.1:7420"}}
 	var err error
 	s.users, err = iam.Open(t.Context(), nothing{}, make([]byte, 32), clock.Real)
 	must(t, err)
@@ -193,7 +186,7 @@ func TestCodeWorksOnceAndForAWhile(t *testing.T) {
 		t.Errorf("%d joined: %v", joined.Load(), s.api.devices(""))
 	}
 	code = s.code("anna", "")
-	s.clock.by.Store(int64(pairing.Life))
+	s.clock.SetOffset(pairing.Life)
 	_, err = join(t, code, s.url)
 	refused(t, "an old code", err, fsapi.Unauthorized)
 }

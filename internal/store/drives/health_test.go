@@ -4,36 +4,16 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
-
-// manualClock advances only by step. Its timers never fire.
-type manualClock struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (c *manualClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *manualClock) After(time.Duration) <-chan time.Time { return nil }
-
-func (c *manualClock) step(d time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.now = c.now.Add(d)
-}
 
 // Retries back off for a drive that refuses this store, but not for an unreachable one. Retry
 // ignores the backoff.
@@ -62,8 +42,8 @@ func TestRefusedDriveBacksOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := open()
-	clk := &manualClock{now: time.Now()}
-	n.n.Clock = clk
+	clk := clocktest.NewManual(time.Now())
+	n.n.Clock = clocktest.NoTimers(clk)
 	defer func() {
 		if err := n.Close(context.Background()); err != nil {
 			t.Error(err)
@@ -75,7 +55,7 @@ func TestRefusedDriveBacksOff(t *testing.T) {
 	since := func() (asks int, longest time.Duration) {
 		before, quiet := asked(), time.Duration(0)
 		for range int(10 * time.Minute / HealthInterval) {
-			clk.step(HealthInterval)
+			clk.Advance(HealthInterval)
 			was := asked()
 			n.checkHealth(ctx, last)
 			if quiet += HealthInterval; asked() > was {
@@ -117,13 +97,13 @@ func TestRefusedDriveBacksOff(t *testing.T) {
 		}
 	}
 	for range 10 {
-		clk.step(HealthInterval)
+		clk.Advance(HealthInterval)
 		n.checkHealth(ctx, last)
 	}
 	if err := os.Rename(right, nas); err != nil {
 		t.Fatal(err)
 	}
-	clk.step(HealthInterval)
+	clk.Advance(HealthInterval)
 	n.checkHealth(ctx, last)
 	if _, err := n.Table.Set.Drive(id); err != nil {
 		t.Errorf("the place came back and was not looked at: %v", err)

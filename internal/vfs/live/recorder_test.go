@@ -5,23 +5,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// still is a clock that a test sets.
-type still struct{ now time.Time }
-
-func (s *still) Now() time.Time                       { return s.now }
-func (s *still) After(time.Duration) <-chan time.Time { return nil }
-
-func newRig() (*Hub, *still, *Recorder) {
-	hub, clock := &Hub{}, &still{time.Unix(1000, 0)}
+func newRig() (*Hub, *clocktest.Manual, *Recorder) {
+	hub, clock := &Hub{}, clocktest.NewManual(time.Unix(1000, 0))
 	return hub, clock, NewRecorder(hub, clock, func(pid uint32) string { return "program" + strconv.Itoa(int(pid)) })
 }
 
-func (s *still) call(op string, ino fsapi.Ino, pid uint32, written int64) *Call {
-	return &Call{Op: op, Start: s.now, Took: 3 * time.Microsecond, Ino: ino, Written: written, Caller: vfs.Caller{Door: "fuse:/mnt", Pid: pid}}
+func callAt(start time.Time, op string, ino fsapi.Ino, pid uint32, written int64) *Call {
+	return &Call{Op: op, Start: start, Took: 3 * time.Microsecond, Ino: ino, Written: written, Caller: vfs.Caller{Door: "fuse:/mnt", Pid: pid}}
 }
 
 func TestRecorder(t *testing.T) {
@@ -32,12 +27,12 @@ func TestRecorder(t *testing.T) {
 	r.Listen()
 	for range 3 {
 		for range 10 {
-			hub.Tell(t.Context(), clock.call("write", 7, 1, 100))
+			hub.Tell(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
 		}
-		failed := clock.call("lookup", 1, 2, 0)
+		failed := callAt(clock.Now(), "lookup", 1, 2, 0)
 		failed.Err, failed.Name = fsapi.Errorf(fsapi.IO, "no"), "x"
 		hub.Tell(t.Context(), failed)
-		clock.now = clock.now.Add(time.Second)
+		clock.Advance(time.Second)
 	}
 	w := r.Last(2 * time.Second)
 	if got := w.To.Sub(w.From); got != 2*time.Second {
@@ -58,8 +53,8 @@ func TestRecorder(t *testing.T) {
 	if all := r.Last(time.Hour); all.All.Calls != 33 {
 		t.Errorf("all in all %d calls", all.All.Calls)
 	}
-	clock.now = clock.now.Add(Patience + time.Second)
-	hub.Tell(t.Context(), clock.call("write", 7, 1, 100))
+	clock.Advance(Patience + time.Second)
+	hub.Tell(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
 	if hub.Wanted() {
 		t.Error("it listens on though nobody has asked for long")
 	}
@@ -75,12 +70,12 @@ func TestRecorderIsBounded(t *testing.T) {
 	r.Listen()
 	const many = 20000
 	for i := range many {
-		hub.Tell(t.Context(), clock.call("read", fsapi.Ino(100+i), uint32(10+i), 0))
+		hub.Tell(t.Context(), callAt(clock.Now(), "read", fsapi.Ino(100+i), uint32(10+i), 0))
 		if i%10 == 0 {
-			hub.Tell(t.Context(), clock.call("read", 7, 1, 0))
+			hub.Tell(t.Context(), callAt(clock.Now(), "read", 7, 1, 0))
 		}
 	}
-	clock.now = clock.now.Add(time.Second)
+	clock.Advance(time.Second)
 	w := r.Last(time.Second)
 	if len(w.Clients) > maxClients || len(w.Files) > maxFiles {
 		t.Errorf("%d clients, %d files", len(w.Clients), len(w.Files))

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -141,24 +141,16 @@ func TestFrozenVolumeDelegatesNothing(t *testing.T) {
 
 // A move waits until the volume has no delegations. A busy client must not put that off for ever.
 func TestRecallForAMoveStopsDelegating(t *testing.T) {
-	now := &aheadClock{Clock: clock.Real}
+	now := &clocktest.Skewed{}
 	r := newClaimRigWith(t, time.Hour, rigOptions{clock: now})
 	r.ok(r.delegate(r.ino, vfs.LockRead))
 	r.fs.NFSClients().Claims()[0].Recall()
 	<-r.wanted
 	r.ok(r.delegate(r.ino, vfs.LockNone))
 	r.fails(fsapi.WouldBlock, r.delegate(r.ino, vfs.LockRead))
-	now.by.Store(int64(time.Minute)) // the move was cancelled
+	now.SetOffset(time.Minute) // the move was cancelled
 	r.ok(r.delegate(r.ino, vfs.LockRead))
 }
-
-// aheadClock shows a later time.
-type aheadClock struct {
-	clock.Clock
-	by atomic.Int64 // nanoseconds
-}
-
-func (c *aheadClock) Now() time.Time { return c.Clock.Now().Add(time.Duration(c.by.Load())) }
 
 // A session that comes back neither waits nor is refused, but its locks wait.
 func TestReopenUnderClaim(t *testing.T) {

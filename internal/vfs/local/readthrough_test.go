@@ -6,23 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/vfs"
 )
-
-// stopped is a clock on which no read is slow.
-type stopped struct {
-	clock.Clock
-	at time.Time
-}
-
-func (c stopped) Now() time.Time { return c.at }
 
 // A reader who takes short reads gets the file's bytes, with its holes and what is not stored yet.
 // From a directory, nothing is read ahead for it; from a bucket, as much as for anybody.
 func TestShortReads(t *testing.T) {
 	for _, kind := range []string{"dir", "bucket"} {
-		r := newRig(t, rigOptions{clock: stopped{clock.Real, time.Now()}})
+		r := newRig(t, rigOptions{clock: clocktest.WithTimers(clocktest.NewManual(time.Now()), time.After)}) // no read is slow
 		r.drive.OfKind(kind)
 		f := r.create("x")
 		want := noise(1, 6<<20)

@@ -2,57 +2,24 @@ package local_test
 
 import (
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// handClock is moved by hand.
-type handClock struct {
-	mu    sync.Mutex
-	now   time.Time
-	alarm map[chan time.Time]time.Time
+func newManualClock() *clocktest.Manual {
+	return clocktest.NewManual(time.Date(2026, 11, 25, 21, 0, 0, 0, time.UTC))
 }
 
-func newHandClock() *handClock {
-	return &handClock{now: time.Date(2026, 11, 25, 21, 0, 0, 0, time.UTC), alarm: map[chan time.Time]time.Time{}}
-}
-
-func (c *handClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *handClock) After(d time.Duration) <-chan time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	ch := make(chan time.Time, 1)
-	c.alarm[ch] = c.now.Add(d)
-	return ch
-}
-
-func (c *handClock) add(d time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.now = c.now.Add(d)
-	for ch, at := range c.alarm {
-		if !at.After(c.now) {
-			ch <- c.now
-			delete(c.alarm, ch)
-		}
-	}
-}
-
-// until moves the clock a minute at a time until ok.
-func (c *handClock) until(t *testing.T, what string, ok func() bool) {
+// advanceUntil moves the clock a minute at a time until ok.
+func advanceUntil(t *testing.T, c *clocktest.Manual, what string, ok func() bool) {
 	t.Helper()
-	for start := time.Now(); !ok(); c.add(time.Minute) {
+	for start := time.Now(); !ok(); c.Advance(time.Minute) {
 		time.Sleep(time.Millisecond) // who waits for the clock also needs the processor
 		if time.Since(start) > patience {
 			t.Fatalf("%s does not come", what)
@@ -63,7 +30,7 @@ func (c *handClock) until(t *testing.T, what string, ok func() bool) {
 // A file in a directory whose policy retains is committed when it has been left
 // alone for the grace period, and not while somebody writes.
 func TestRetentionCommitsWhatIsLeftAlone(t *testing.T) {
-	c := newHandClock()
+	c := newManualClock()
 	r := newRig(t, rigOptions{clock: c, policy: func(p *policy.Policy) {
 		p.Retention = policy.Retention{Mode: policy.Compliance, Period: 24 * time.Hour, Grace: 10 * time.Minute}
 	}})
@@ -78,28 +45,28 @@ func TestRetentionCommitsWhatIsLeftAlone(t *testing.T) {
 	busy := r.create("busy")
 	r.write(busy, []byte("1"), 0)
 	for range 8 {
-		c.add(time.Minute)
+		c.Advance(time.Minute)
 		r.put("again", []byte("2"))
 	}
 	if x := held("left"); x.Mode != "" {
 		t.Fatalf("committed after 8 minutes: %v", x)
 	}
-	c.until(t, "the end of grace", func() bool { return held("left").Mode != "" })
+	advanceUntil(t, c, "the end of grace", func() bool { return held("left").Mode != "" })
 	x := held("left")
 	if begun := x.Until.Add(-24 * time.Hour); x.Mode != policy.Compliance || begun.Before(written.Add(10*time.Minute)) || begun.After(c.Now()) {
 		t.Errorf("written at %v, held from %v, and it is %v: %v", written, begun, c.Now(), x)
 	}
 	r.fails(fsapi.Immutable, r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "left"))
-	c.until(t, "the end of grace of what was written again", func() bool { return held("again").Mode != "" })
+	advanceUntil(t, c, "the end of grace of what was written again", func() bool { return held("again").Mode != "" })
 	if x := held("busy"); x.Mode != "" {
 		t.Errorf("committed while it is open: %v", x)
 	}
 	r.write(busy, []byte("2"), 1)
 	r.ok(busy.Close())
-	c.until(t, "the end of grace of what was closed", func() bool { return held("busy").Mode != "" })
+	advanceUntil(t, c, "the end of grace of what was closed", func() bool { return held("busy").Mode != "" })
 	r.check()
-	c.add(22 * time.Hour)
-	c.until(t, "the end of retention", func() bool {
+	c.Advance(22 * time.Hour)
+	advanceUntil(t, c, "the end of retention", func() bool {
 		return r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "left") == nil
 	})
 	if c.Now().Before(x.Until) {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -104,8 +105,8 @@ func TestMountCannotMakeTheRootABucket(t *testing.T) {
 	}
 }
 
-func retainingRig(t *testing.T) (*rig, *handClock) {
-	c := newHandClock()
+func retainingRig(t *testing.T) (*rig, *clocktest.Manual) {
+	c := newManualClock()
 	return newRig(t, rigOptions{clock: c, policy: func(p *policy.Policy) {
 		p.Retention = policy.Retention{Mode: policy.Compliance, Period: 1000 * time.Hour, Grace: 10 * time.Minute}
 	}}), c
@@ -125,7 +126,7 @@ func TestSlowRestoreGetsItsName(t *testing.T) {
 	r.snapshot("s")
 	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
 	r.mv("/copy", "/.copy.part")
-	c.until(t, "retention", func() bool { return r.isRetained("/.copy.part/f") })
+	advanceUntil(t, c, "retention", func() bool { return r.isRetained("/.copy.part/f") })
 
 	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
 	r.holdsText("/copy/f", "data")
@@ -141,8 +142,8 @@ func TestRetentionWaitsForATemporaryDirectory(t *testing.T) {
 	r.put("/"+temp+"/d/f", []byte("data"))
 	r.put("/later", []byte("data"))
 	r.ok(r.fs.Syncfs(r.ctx))
-	c.until(t, "retention", func() bool { return r.isRetained("/later") })
+	advanceUntil(t, c, "retention", func() bool { return r.isRetained("/later") })
 
 	r.ok(r.fs.Rename(r.ctx, byRequest, fsapi.RootIno, temp, fsapi.RootIno, "copy", 0))
-	c.until(t, "retention of the copy", func() bool { return r.isRetained("/copy/d/f") })
+	advanceUntil(t, c, "retention of the copy", func() bool { return r.isRetained("/copy/d/f") })
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
@@ -193,7 +193,7 @@ func TestLeasedModel(t *testing.T) {
 func TestLeasedTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, ctx := newRig(t), t.Context()
-		fs, dir, _ := r.deferredFile(func(o *remote.Options) { o.Clock = ahead{clock.Real} })
+		fs, dir, _ := r.deferredFile(func(o *remote.Options) { o.Clock = clocktest.NewSkewed(time.Hour) })
 		time.Sleep(time.Millisecond)
 		a, f, err := fs.Create(ctx, mounted, dir, "g", vfs.NewNode{Mode: 0o644}, rw)
 		r.ok(errors.Join(err, failure(f.WriteAt(ctx, []byte("text"), 0)), f.Close(), fs.Rename(ctx, mounted, dir, "g", dir, "h", 0)))
@@ -215,8 +215,3 @@ func TestLeasedTimes(t *testing.T) {
 		}
 	})
 }
-
-// ahead is a clock that is an hour fast.
-type ahead struct{ clock.Clock }
-
-func (c ahead) Now() time.Time { return c.Clock.Now().Add(time.Hour) }

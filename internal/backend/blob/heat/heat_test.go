@@ -2,35 +2,15 @@ package heat
 
 import (
 	"math"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// hands is a clock that a test moves.
-type hands struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (h *hands) Now() time.Time {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.now
-}
-
-func (h *hands) After(time.Duration) <-chan time.Time { return nil }
-
-func (h *hands) move(d time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.now = h.now.Add(d)
-}
-
-func table(o Options) (*Table, *hands) {
-	c := &hands{now: time.Unix(1_750_000_000, 0)}
+func table(o Options) (*Table, *clocktest.Manual) {
+	c := clocktest.NewManual(time.Unix(1_750_000_000, 0))
 	o.Clock = c
 	return New(o), c
 }
@@ -50,7 +30,7 @@ func TestVisits(t *testing.T) {
 		t.Errorf("a scan made candidates: %v", got)
 	}
 	for range 2 {
-		c.move(time.Minute)
+		c.Advance(time.Minute)
 		tab.Touch(id(1))
 	}
 	if got := tab.Candidates(9); len(got) != 1 || got[0] != id(1) {
@@ -65,7 +45,7 @@ func TestVisits(t *testing.T) {
 func TestWindow(t *testing.T) {
 	tab, c := table(Options{AccessInterval: time.Minute, Reads: 3, Window: time.Hour})
 	for range 20 {
-		c.move(31 * time.Minute)
+		c.Advance(31 * time.Minute)
 		tab.Touch(id(1))
 	}
 	if got := tab.Candidates(9); len(got) != 0 {
@@ -77,7 +57,7 @@ func TestWindow(t *testing.T) {
 func TestDecay(t *testing.T) {
 	tab, c := table(Options{})
 	for range 300 {
-		c.move(24 * time.Hour)
+		c.Advance(24 * time.Hour)
 		tab.Touch(id(1))
 	}
 	h, _ := tab.Of(id(1))
@@ -109,7 +89,7 @@ func TestBound(t *testing.T) {
 	tab, c := table(Options{Segments: 4 * shards})
 	for n := range 1000 {
 		tab.Touch(fsapi.SegmentID{0: byte(n), 1: byte(n >> 8), 14: byte(n)})
-		c.move(time.Second)
+		c.Advance(time.Second)
 	}
 	total := 0
 	for i := range tab.shards {
@@ -136,7 +116,7 @@ func TestChangedAndLoad(t *testing.T) {
 	if len(kept) != 100 || len(tab.Changed(60)) != 0 {
 		t.Fatalf("%d changed", len(kept))
 	}
-	c.move(time.Hour)
+	c.Advance(time.Hour)
 	tab.Touch(id(5))
 	if got := tab.Changed(60); len(got) != 1 || got[0].Count < 1.9 {
 		t.Errorf("changed: %+v", got)
@@ -174,7 +154,7 @@ func TestClockGoesBack(t *testing.T) {
 	tab, c := table(Options{})
 	tab.Touch(id(1))
 	before, _ := tab.Of(id(1))
-	c.move(-time.Hour)
+	c.Advance(-time.Hour)
 	tab.Touch(id(1))
 	if after, _ := tab.Of(id(1)); after != before {
 		t.Errorf("%+v became %+v", before, after)
@@ -195,7 +175,7 @@ func TestInherit(t *testing.T) {
 	tab, c := table(Options{AccessInterval: time.Minute, Reads: 4, Window: time.Hour})
 	for range 3 {
 		tab.Touch(id(1))
-		c.move(2 * time.Minute)
+		c.Advance(2 * time.Minute)
 	}
 	tab.Touch(id(2))
 	tab.Inherit(id(3), []fsapi.SegmentID{id(1), id(2), id(9)})
@@ -208,7 +188,7 @@ func TestInherit(t *testing.T) {
 	if tab.Inherit(id(4), []fsapi.SegmentID{id(9)}); len(tab.Changed(9)) != 3 {
 		t.Error("heat came from nowhere")
 	}
-	c.move(2 * time.Minute)
+	c.Advance(2 * time.Minute)
 	if tab.Touch(id(3)); len(tab.Candidates(9)) != 1 {
 		t.Error("the visits before are not counted")
 	}

@@ -51,7 +51,7 @@ func (g *growing) wantJobs(n int, why string) (list []job.Job) {
 		if err := g.up.Attend(g.t.Context()); err != nil {
 			g.t.Fatal(err)
 		}
-		g.clock.move(time.Minute)
+		g.clock.Advance(time.Minute)
 	}
 	jobs, _ := g.up.Runner.Jobs(g.t.Context())
 	for _, j := range jobs {

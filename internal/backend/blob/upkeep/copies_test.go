@@ -173,7 +173,7 @@ func TestPendingBacksOff(t *testing.T) {
 			t.Errorf("after attempt %d: %+v", i, p)
 		}
 		last = p.Next
-		r.clock.move(time.Millisecond)
+		r.clock.Advance(time.Millisecond)
 	}
 	fail = false
 	r.fulfil()
@@ -566,7 +566,7 @@ func TestLeaveTwiceBrokenOff(t *testing.T) {
 	if err := r.up.MoveOff(ctx, id, from, free); !errors.Is(err, fsapi.Interrupted) {
 		t.Errorf("the step that was broken off says %v", err)
 	}
-	r.clock.move(48 * time.Hour)
+	r.clock.Advance(48 * time.Hour)
 	if _, err := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{}); err != nil {
 		t.Fatal(err)
 	}

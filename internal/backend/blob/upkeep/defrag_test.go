@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -27,17 +28,11 @@ const (
 	imageSize = 1 << 20
 )
 
-// ahead is the machine's clock, which a test may put forward.
-type ahead struct{ by atomic.Int64 }
-
-func (a *ahead) Now() time.Time                         { return time.Now().Add(time.Duration(a.by.Load())) }
-func (a *ahead) After(d time.Duration) <-chan time.Time { return time.After(d) }
-
 // image is a whole store with one file that is rewritten in place.
 type image struct {
 	*stack.Stack
 	t     *testing.T
-	clock *ahead
+	clock *clocktest.Skewed
 	rng   *rand.Rand
 	ino   fsapi.Ino
 	f     vfs.File
@@ -49,7 +44,7 @@ type image struct {
 
 func newImage(t *testing.T, o stack.Options) *image {
 	t.Helper()
-	m := &image{t: t, clock: &ahead{}, rng: rand.New(rand.NewPCG(1, 2)), want: random(1, imageSize), beforeSwap: func() {}, afterSwap: func() {}}
+	m := &image{t: t, clock: &clocktest.Skewed{}, rng: rand.New(rand.NewPCG(1, 2)), want: random(1, imageSize), beforeSwap: func() {}, afterSwap: func() {}}
 	o.Clock, o.Cipher = m.clock, fsapi.CipherAES256GCM
 	o.Policy.Compression, o.Policy.Atime = "none", policy.NoAtime
 	o.UpkeepOptions = func(o *upkeep.Options) {
@@ -462,7 +457,7 @@ func TestDefragKeepsWhatCopiesOfTheMetadataNeed(t *testing.T) {
 // later is the step of Run after some time, with the job that it starts. It returns the bytes written.
 func (m *image) later(d time.Duration) uint64 {
 	m.t.Helper()
-	m.clock.by.Add(int64(d))
+	m.clock.Advance(d)
 	had := m.Upkeep.Progress().Defragged
 	ctx, stop := context.WithCancel(m.t.Context())
 	var wg sync.WaitGroup
@@ -497,7 +492,7 @@ func TestDefragByItself(t *testing.T) {
 	t.Run("frees the space of a file that is never quiet", func(t *testing.T) {
 		m := newImage(t, stack.Options{})
 		m.age(imageSize / block)
-		m.clock.by.Add(int64(25 * time.Hour))
+		m.clock.Advance(25 * time.Hour)
 		m.age(1)
 		if m.later(time.Second) == 0 {
 			t.Error("nothing was rewritten")

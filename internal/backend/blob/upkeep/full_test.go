@@ -96,7 +96,7 @@ func TestFullDriveCompacts(t *testing.T) {
 			for round := range 3 { // with the delays, as in the background
 				squeeze()
 				r.gc(upkeep.GCOptions{})
-				r.clock.move(time.Hour)
+				r.clock.Advance(time.Hour)
 				if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{}); err != nil || rep.Deleted == 0 {
 					t.Fatalf("round %d freed nothing: %+v, %v", round, rep, err)
 				}

@@ -142,12 +142,12 @@ func TestLostDriveIsRepairedByItself(t *testing.T) {
 	if twos() != 0 || r.on(lost) != threes {
 		t.Errorf("at once: %d of two replicas, %d of three (had %d)", twos(), r.on(lost)-twos(), threes)
 	}
-	r.clock.move(50 * time.Minute)
+	r.clock.Advance(50 * time.Minute)
 	end()
 	r.open() // the time that it is away goes on over a restart
 	end = r.run()
 	r.up.DriveChanged(lost.Info().ID, drive.Offline)
-	r.clock.move(20 * time.Minute)
+	r.clock.Advance(20 * time.Minute)
 	r.find(upkeep.JobRepair, job.Done)
 	if r.on(lost) != 0 {
 		t.Errorf("%d parts are left on the lost drive", r.on(lost))
@@ -292,7 +292,7 @@ func TestEvacuateGoesOn(t *testing.T) {
 	end := r.run()
 	j := r.find(upkeep.JobEvacuate, job.Done)
 	end()
-	r.clock.move(48 * time.Hour) // what the first run recorded and could not delete any more is a stray
+	r.clock.Advance(48 * time.Hour) // what the first run recorded and could not delete any more is a stray
 	if _, err := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -456,14 +456,14 @@ func TestScheduleOutlivesRestarts(t *testing.T) {
 		runtime.Gosched()
 	}
 	end()
-	r.clock.move(25 * time.Hour)
+	r.clock.Advance(25 * time.Hour)
 	r.open()
 	end = r.run()
 	r.find(upkeep.JobScrub, job.Done)
 	r.find(upkeep.JobOrphans, job.Done)
 	end()
 	n, before := r.count(upkeep.JobScrub), r.scheduled()
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	r.open()
 	end = r.run()
 	r.up.DriveChanged(99, drive.Offline) // two looks at what is due
@@ -570,7 +570,7 @@ func TestCompactJobEnds(t *testing.T) {
 	if _, err := r.up.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.meta.relocated = func() { r.clock.move(time.Millisecond) } // what is made is newer
+	r.meta.relocated = func() { r.clock.Advance(time.Millisecond) } // what is made is newer
 	if j := r.mustJob(upkeep.JobCompact); j.Progress.Done != 40 {
 		t.Errorf("%+v", j)
 	}

@@ -144,7 +144,7 @@ func TestStrayStaysWhereMoreIsOwedMeanwhile(t *testing.T) {
 	for copies, n := range strayLayouts {
 		t.Run(copies, func(t *testing.T) {
 			r, back, name := strayRig(t, copies, n)
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			r.meta.syncing = func(context.Context) error {
 				r.meta.syncing = nil
 				r.change(func(seg *fsapi.Segment) { seg.Want = append(seg.Want, copiesOf(t, "cold:1")...) })
@@ -185,7 +185,7 @@ func TestCondemnedMeanwhile(t *testing.T) {
 func TestOrphansOfAnotherProcess(t *testing.T) {
 	r := newRig(t, 1)
 	up := r.up
-	r.clock.move(time.Minute)
+	r.clock.Advance(time.Minute)
 	r.open()
 	r.orphaned(2)
 	if rep, err := up.SweepOrphans(t.Context(), upkeep.GCOptions{Now: true}); err != nil || rep.Deleted != 0 || rep.Waiting != 1 {
@@ -198,14 +198,14 @@ func TestOrphansOfAnotherProcess(t *testing.T) {
 func TestYoungOrphanOfASlowClock(t *testing.T) {
 	r := newRig(t, 1)
 	r.orphaned(2)
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	r.open()
 	name := r.drives[0].Names()[0]
 	r.drives[0].Put(name, r.drives[0].Bytes(name))
 	if rep := r.sweep(); rep.Deleted != 0 || rep.Waiting != 1 {
 		t.Errorf("young: %+v", rep)
 	}
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	if rep := r.sweep(); rep.Deleted != 1 {
 		t.Errorf("old: %+v", rep)
 	}
@@ -222,7 +222,7 @@ func TestAdoptedMeanwhileCondemned(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.change(func(seg *fsapi.Segment) { seg.Copies[0].Drives = seg.Copies[0].Drives[:1] })
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	r.meanwhile(1, func() {
 		if err := r.meta.Condemn(t.Context(), id); err != nil {
 			t.Fatal(err)

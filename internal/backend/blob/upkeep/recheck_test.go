@@ -190,7 +190,7 @@ func TestCopiesFollowTheFile(t *testing.T) {
 		},
 		"policy without its job": func(r *rig) string {
 			r.setPolicy("f", twoCopies)
-			r.clock.move(time.Minute)
+			r.clock.Advance(time.Minute)
 			return "f"
 		},
 	}
@@ -343,14 +343,14 @@ func TestCancelledRelayoutIsNotForgotten(t *testing.T) {
 	if err != nil || j.State != job.Cancelled {
 		t.Fatalf("%+v, %v", j, err)
 	}
-	r.clock.move(time.Minute)
+	r.clock.Advance(time.Minute)
 	if err := r.up.Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if b, err := r.up.BacklogNow(t.Context()); err != nil || b.Paths != 1 || !strings.Contains(b.PathErr, "cancelled") {
 		t.Fatalf("%+v, %v", b, err)
 	}
-	r.clock.move(10 * time.Minute)
+	r.clock.Advance(10 * time.Minute)
 	r.follow()
 	r.mustHave("f", twoCopies)
 }
@@ -454,7 +454,7 @@ func TestTrashPinsNothing(t *testing.T) {
 	if err := r.up.Attend(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.clock.move(8 * 24 * time.Hour)
+	r.clock.Advance(8 * 24 * time.Hour)
 	end := r.run()
 	r.find(upkeep.JobRelayout, job.Done)
 	end()

@@ -196,7 +196,7 @@ func TestCompactionTakesTooLong(t *testing.T) {
 	watch := cold.Fail
 	cold.Fail = func(op, name string) error {
 		if op == "Commit" {
-			r.clock.move(50 * time.Minute)
+			r.clock.Advance(50 * time.Minute)
 		}
 		return watch(op, name)
 	}
@@ -241,7 +241,7 @@ func TestCompactionGoesOn(t *testing.T) {
 func TestCompactionLetsDrivesSleep(t *testing.T) {
 	r := sleepyRig(t)
 	r.fillSparse(true)
-	r.clock.move(30 * time.Minute) // its window is over
+	r.clock.Advance(30 * time.Minute) // its window is over
 	moved := r.always("hot", "cold")
 	clear(r.cold.calls)
 	r.mustJob(upkeep.JobCompact)
@@ -263,7 +263,7 @@ func TestCompactionLetsDrivesSleep(t *testing.T) {
 	if *moved != 0 {
 		t.Fatalf("%d relocations", *moved)
 	}
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	r.mustJob(upkeep.JobCompact)
 	if *moved == 0 {
 		t.Error("it is never woken")

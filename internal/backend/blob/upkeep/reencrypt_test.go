@@ -140,7 +140,7 @@ func (r *rig) settle() {
 		if err := r.up.Reencrypt(r.t.Context(), 1<<40, false); err != nil {
 			r.t.Fatal(err)
 		}
-		r.clock.move(11 * time.Minute)
+		r.clock.Advance(11 * time.Minute)
 	}
 }
 
@@ -487,7 +487,7 @@ func TestReencryptJob(t *testing.T) {
 	}
 	for range 3 { // what is dead goes first
 		r.gc(upkeep.GCOptions{})
-		r.clock.move(11 * time.Minute)
+		r.clock.Advance(11 * time.Minute)
 		rekey()
 	}
 	if v := r.versions(); len(v) != 1 {

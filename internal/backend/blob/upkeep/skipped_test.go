@@ -40,7 +40,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 				d.Damage(name, func(b []byte) []byte { b[900] ^= 1; return b })
 			}
 			r.mustJob(upkeep.JobScrub, "deep")
-			r.clock.move(26 * time.Hour)
+			r.clock.Advance(26 * time.Hour)
 			r.mustJob(upkeep.JobScrub, "shallow")
 			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 1 || len(bad[0].Drives()) != 2 {
 				t.Fatalf("two replicas are bad, and this is told: %v", bad)
@@ -84,7 +84,7 @@ func TestSweepWithoutADrive(t *testing.T) {
 		t.Run(c.op, func(t *testing.T) {
 			r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
 			r.orphaned(1)
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			r.drives[0].Fail = func(op, _ string) error {
 				if op == c.op {
 					return fsapi.Errorf(fsapi.NoDevice, "pulled")

@@ -36,7 +36,7 @@ func TestSpindown(t *testing.T) {
 	for i := range 8 {
 		r.write(fmt.Sprint("f", i), blob.Segment, random(uint64(i), 50_000))
 		r.attempt()
-		r.clock.move(5 * time.Minute)
+		r.clock.Advance(5 * time.Minute)
 	}
 	r.read("f3")
 	if _, err := r.up.Scrub(t.Context(), false); err != nil {
@@ -53,7 +53,7 @@ func TestSpindown(t *testing.T) {
 	if len(r.cold.calls) != 0 || len(r.pending()) != 8 {
 		t.Fatalf("the sleeping drive was asked for %v; %d pending", r.cold.calls, len(r.pending()))
 	}
-	r.clock.move(25 * time.Minute) // the first has waited an hour
+	r.clock.Advance(25 * time.Minute) // the first has waited an hour
 	r.attempt()
 	r.attempt()
 	if len(r.pending()) != 0 || len(r.cold.Names()) != 8 {
@@ -89,7 +89,7 @@ func TestPendingSaysWhatItWaitsFor(t *testing.T) {
 	if err := r.set.SetState(2, drive.Offline); err != nil {
 		t.Fatal(err)
 	}
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	r.attempt()
 	waits("its turn") // the window is open
 	r.attempt()
@@ -130,7 +130,7 @@ func TestSpindownHoldsBackNothingElse(t *testing.T) {
 	r.write("a", blob.Segment, random(1, 50_000))
 	r.attempt() // there is no warm drive yet
 	r.join(drive.Info{ID: 3, Name: "nas", Tier: "warm"}, 1<<30)
-	r.clock.move(10 * time.Minute)
+	r.clock.Advance(10 * time.Minute)
 	r.attempt()
 	if s := r.segment(); len(s.Copies) != 2 || s.Copies[1].Tier != "warm" || len(r.cold.Names()) != 0 {
 		t.Errorf("copies: %+v", s.Copies)
@@ -163,11 +163,11 @@ func TestSpindownDeletesTogether(t *testing.T) {
 	if rep := r.sweep(); rep.Condemned != 1 {
 		t.Fatalf("%+v", rep)
 	}
-	r.clock.move(20 * time.Minute)
+	r.clock.Advance(20 * time.Minute)
 	if rep := r.sweep(); rep.Deleted != 0 || rep.Waiting != 1 || r.cold.calls["delete"] != 0 {
 		t.Errorf("woken for one deletion: %+v", rep)
 	}
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	if rep := r.sweep(); rep.Deleted != 1 || len(r.cold.Names()) != 1 {
 		t.Errorf("after an hour: %+v", rep)
 	}

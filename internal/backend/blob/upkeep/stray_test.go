@@ -43,7 +43,7 @@ func TestOrphanShards(t *testing.T) {
 	if rep := r.sweep(); rep.Deleted != 0 || rep.Waiting == 0 {
 		t.Fatalf("young: %+v", rep)
 	}
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	if rep := r.sweep(); rep.Deleted != 4 || len(rep.Skipped) != 0 || rep.Waiting != 0 {
 		t.Fatalf("old: %+v", rep)
 	}
@@ -132,7 +132,7 @@ func TestOrphanShardsAreKept(t *testing.T) {
 			r := copiesRig(t, "warm:2+2", map[string]int{"warm": 4})
 			c.do(t, r)
 			before := shards(r)
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			rep, _ := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{})
 			if rep.Deleted != c.dead || len(rep.Skipped) > 0 != c.doubt {
 				t.Errorf("%+v", rep)
@@ -173,7 +173,7 @@ func TestStrays(t *testing.T) {
 			if rep := r.sweep(); rep.Deleted != 0 || rep.Waiting != 1 {
 				t.Fatalf("young: %+v", rep)
 			}
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			if rep := r.sweep(); rep.Deleted != 1 || len(rep.Skipped) != 0 {
 				t.Fatalf("old: %+v", rep)
 			}
@@ -215,7 +215,7 @@ func TestStraysAreKept(t *testing.T) {
 				r, back, name := strayRig(t, copies, n)
 				s := r.segment()
 				do(r, &s)
-				r.clock.move(2 * time.Hour)
+				r.clock.Advance(2 * time.Hour)
 				if rep := r.sweep(); rep.Deleted != 0 || rep.Adopted != 0 || rep.Waiting+len(rep.Skipped) == 0 {
 					t.Errorf("%+v", rep)
 				}
@@ -251,7 +251,7 @@ func TestStraysAreAdopted(t *testing.T) {
 				if !good {
 					d.Damage(d.Names()[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 				}
-				r.clock.move(2 * time.Hour)
+				r.clock.Advance(2 * time.Hour)
 				rep := r.sweep()
 				if !good {
 					if rep.Adopted != 0 || len(rep.Skipped) != 1 || len(d.Names()) != 1 {
@@ -287,7 +287,7 @@ func TestPartsUnderWayAreNoStrays(t *testing.T) {
 			return
 		}
 		once = true
-		r.clock.move(48 * time.Hour)
+		r.clock.Advance(48 * time.Hour)
 		swept = r.sweep()
 	}
 	if err := r.up.MoveOff(t.Context(), s.ID, s.Copies[0].Drives[0], 0); err != nil {

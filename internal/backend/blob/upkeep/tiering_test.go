@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -78,7 +79,7 @@ func newTierRig(t *testing.T, copies string) *tierRig {
 
 // again starts a new upkeep with a new table of accesses, as a new process would.
 func (r *tierRig) again() {
-	r.heat = heat.New(heat.Options{Clock: r.clock, Reads: 3, AccessInterval: time.Minute, Window: 24 * time.Hour})
+	r.heat = heat.New(heat.Options{Clock: clocktest.FixedTimers(r.clock, 0), Reads: 3, AccessInterval: time.Minute, Window: 24 * time.Hour})
 	r.open()
 }
 
@@ -95,7 +96,7 @@ func (r *tierRig) open() {
 	r.store.Close()
 	var err error
 	if r.store, err = blob.New(blob.Options{
-		Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.set, Clock: r.clock, Workers: 2,
+		Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
 		SegmentBytes: 256 << 10, JournalMax: 64 << 10, CacheBytes: 1 << 20, Heat: r.heat, OnTierFull: func(tier string) { r.up.RequestSpace(tier) },
 	}); err != nil {
 		r.t.Fatal(err)
@@ -103,7 +104,7 @@ func (r *tierRig) open() {
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
 	r.up, err = upkeep.New(upkeep.Options{
-		Store: r.store, Meta: r.meta, Drives: r.set, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, GatherBytes: 1 << 20,
+		Store: r.store, Meta: r.meta, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1, BatchBytes: 512 << 10, GatherBytes: 1 << 20,
 		Tiering: upkeep.Tiering{Heat: r.heat, PromoteRate: -1},
 	})
 	if err != nil {
@@ -117,7 +118,7 @@ func (r *tierRig) fillHot(part float64) {
 	r.t.Helper()
 	for i := len(r.files); r.part() < part; i++ {
 		r.write(fmt.Sprint("f", i), blob.Segment, random(uint64(i+1), 20_000))
-		r.clock.move(time.Minute)
+		r.clock.Advance(time.Minute)
 	}
 	r.fulfil()
 }
@@ -191,7 +192,7 @@ func TestWatermarks(t *testing.T) {
 	r := newTierRig(t, "hot:1:evictable,cold:1")
 	r.fillHot(0.92)
 	all := len(r.files)
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	if err := r.meta.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -244,14 +245,14 @@ func TestNothingToEvictRests(t *testing.T) {
 		t.Errorf("nothing may go: %+v after %d scans", rep, scans)
 	}
 	for range 100 {
-		r.clock.move(50 * time.Millisecond)
+		r.clock.Advance(50 * time.Millisecond)
 		r.up.RequestSpace("hot")
 		r.tier()
 	}
 	if scans > 1 {
 		t.Errorf("%d scans in 5 s although nothing could go", scans)
 	}
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	r.fulfil()
 	if rep := r.tier(); rep.Evicted == 0 || r.part() > 0.8 {
 		t.Errorf("after the copies followed: %+v, %v in use", rep, r.part())
@@ -263,7 +264,7 @@ func TestNothingToEvictRests(t *testing.T) {
 func TestEvictionNeedsTheColdCopy(t *testing.T) {
 	r := newTierRig(t, "hot:1:evictable,cold:1")
 	r.fillHot(0.92)
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	for _, name := range r.cold.Names() {
 		if err := r.cold.Drive.Delete(t.Context(), name); err != nil {
 			t.Fatal(err)
@@ -282,15 +283,15 @@ func TestAge(t *testing.T) {
 	r.write("a", blob.Segment, random(1, 50_000))
 	r.write("b", blob.Segment, random(2, 50_000))
 	r.fulfil()
-	r.clock.move(47 * time.Hour)
+	r.clock.Advance(47 * time.Hour)
 	r.read("a")
 	r.tier()
-	r.clock.move(2 * time.Hour)
+	r.clock.Advance(2 * time.Hour)
 	rep := r.tier()
 	if hot := r.on("hot"); rep.Aged != 1 || !hot["a"] || hot["b"] {
 		t.Errorf("after 49 h: %+v, %v", rep, hot)
 	}
-	r.clock.move(50 * time.Hour)
+	r.clock.Advance(50 * time.Hour)
 	if rep := r.tier(); rep.Aged != 1 || len(r.hot.Names()) != 0 {
 		t.Errorf("after 99 h: %+v, %v", rep, r.hot.Names())
 	}
@@ -305,7 +306,7 @@ func TestPromotion(t *testing.T) {
 		r.write(fmt.Sprint("f", i), blob.Segment, random(uint64(i+1), 100_000))
 	}
 	r.fulfil()
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	for i := range 5 {
 		if err := r.up.Evict(t.Context(), r.segmentOf(fmt.Sprint("f", i)).ID, "hot"); err != nil {
 			t.Fatal(err)
@@ -320,7 +321,7 @@ func TestPromotion(t *testing.T) {
 		t.Errorf("a scan promoted: %+v", rep)
 	}
 	for range 2 {
-		r.clock.move(10 * time.Minute)
+		r.clock.Advance(10 * time.Minute)
 		r.read("f1")
 	}
 	rep := r.tier()
@@ -355,7 +356,7 @@ func TestNoPromotionWithoutRoom(t *testing.T) {
 		r.write(fmt.Sprint("g", i), blob.Segment, random(uint64(i+1), 50_000))
 	}
 	for range 4 {
-		r.clock.move(10 * time.Minute)
+		r.clock.Advance(10 * time.Minute)
 		r.read("f0")
 	}
 	if rep := r.tier(); rep.Promoted != 0 || rep.Failed != 0 || r.on("hot")["f0"] {
@@ -368,7 +369,7 @@ func TestNoPromotionWithoutRoom(t *testing.T) {
 func TestNoRoomKicksEviction(t *testing.T) {
 	r := newTierRig(t, "hot:1:evictable,cold:1")
 	r.fillHot(0.86)
-	r.clock.move(time.Hour)
+	r.clock.Advance(time.Hour)
 	r.again() // nobody has asked for room, and the drive is measured anew
 	if _, err := r.set.Remove(1); err != nil {
 		t.Fatal(err)

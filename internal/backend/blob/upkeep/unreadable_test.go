@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -65,7 +66,7 @@ func TestUnreadableOrphan(t *testing.T) {
 			if list := r.unreadable(); len(list) != 0 {
 				t.Errorf("young: %v", list)
 			}
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			rep := r.gc(upkeep.GCOptions{Now: true})
 			if rep.Orphans.Deleted != 0 || len(rep.Orphans.Skipped) == 0 || !strings.Contains(rep.Orphans.Skipped[0].String(), "gc --unreadable") {
 				t.Fatalf("nobody asked: %+v", rep.Orphans)
@@ -101,11 +102,11 @@ func TestUnreadableIsKept(t *testing.T) {
 			r := newRig(t, 2)
 			st := r.write("a", blob.Segment, random(1, 100_000))
 			r.rot(false)
-			up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: c.lie(r, st), Drives: r.set, Clock: r.clock, Rate: -1})
+			up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: c.lie(r, st), Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1})
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.clock.move(2 * time.Hour)
+			r.clock.Advance(2 * time.Hour)
 			rep, err := up.GC(t.Context(), upkeep.GCOptions{Now: true, Unreadable: true})
 			if err != nil || rep.Orphans.Deleted+rep.Collect.Deleted != 0 || len(rep.Skipped()) == 0 || !strings.Contains(rep.Skipped()[0].String(), "lies there") || r.blobs() != 2 {
 				t.Fatalf("%+v, %d blobs: %v", rep, r.blobs(), err)

@@ -21,30 +21,11 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/test/harness"
 )
-
-// hands is a clock that a test moves.
-type hands struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (h *hands) Now() time.Time {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.now
-}
-
-func (h *hands) After(d time.Duration) <-chan time.Time { return time.After(0) }
-
-func (h *hands) move(d time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.now = h.now.Add(d)
-}
 
 // guard checks D4 on the way to metadata: no part of a segment is deleted from a
 // drive before what the segment's record says is durable.
@@ -160,7 +141,7 @@ func (g *guard) watch(t *testing.T) func(op, name string) error {
 
 type rig struct {
 	t       *testing.T
-	clock   *hands
+	clock   *clocktest.Manual
 	meta    *guard
 	vol     meta.Volume
 	set     *blob.DriveSet
@@ -180,13 +161,13 @@ type rig struct {
 func newRig(t *testing.T, replicas int) *rig {
 	t.Helper()
 	ctx := t.Context()
-	c := &hands{now: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
+	c := clocktest.NewManual(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	e, err := mem.Open(mem.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { e.Close() })
-	m, err := meta.Open(ctx, e, meta.Options{Clock: c})
+	m, err := meta.Open(ctx, e, meta.Options{Clock: clocktest.FixedTimers(c, 0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +213,7 @@ func (r *rig) open() {
 		keys, rotated = r.keys, versions{r.keys}
 	}
 	r.store, err = blob.New(blob.Options{
-		Index: r.meta, Keys: keys, Drives: r.set, Clock: r.clock, Workers: 2,
+		Index: r.meta, Keys: keys, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
 		SegmentBytes: 256 << 10, JournalMax: 64 << 10,
 	})
 	if err != nil {
@@ -240,7 +221,7 @@ func (r *rig) open() {
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: r.clock, Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Drives: r.set, Keys: rotated, FlushVolume: r.settled, Moves: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, Successor: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, Forget: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1, BatchBytes: 512 << 10, JournalMax: r.journalMax, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -401,11 +382,11 @@ func TestGCGivesBackEverything(t *testing.T) {
 	if first.Swept == 0 || first.Collect.Condemned == 0 || first.Collect.Deleted != 0 || r.blobs() == 0 {
 		t.Fatalf("first: %+v", first)
 	}
-	r.clock.move(9 * time.Minute)
+	r.clock.Advance(9 * time.Minute)
 	if rep := r.gc(upkeep.GCOptions{}); rep.Collect.Deleted != 0 || rep.Collect.Waiting == 0 {
 		t.Fatalf("before the delay: %+v", rep)
 	}
-	r.clock.move(2 * time.Minute)
+	r.clock.Advance(2 * time.Minute)
 	rep := r.gc(upkeep.GCOptions{})
 	if rep.Collect.Deleted == 0 || r.blobs() != 0 || len(rep.Skipped()) != 0 {
 		t.Fatalf("after the delay %d blobs are left: %+v", r.blobs(), rep)
@@ -501,7 +482,7 @@ func TestWrongCounterKeeps(t *testing.T) {
 	r := newRig(t, 1)
 	st := r.write("a", blob.Segment, random(1, 100_000))
 	lie := &liar{guard: r.meta, id: st.Segments[0].ID}
-	up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: lie, Drives: r.set, Clock: r.clock, Rate: -1})
+	up, err := upkeep.New(upkeep.Options{Store: r.store, Meta: lie, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Rate: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -557,11 +538,11 @@ func TestOrphans(t *testing.T) {
 	if rep.Orphans.Deleted != 0 || rep.Orphans.Waiting != 2 || len(rep.Orphans.Skipped) != 1 {
 		t.Fatalf("a segment under way in this process: %+v", rep.Orphans)
 	}
-	r.clock.move(59 * time.Minute)
+	r.clock.Advance(59 * time.Minute)
 	if rep := r.gc(upkeep.GCOptions{}); rep.Orphans.Deleted != 0 {
 		t.Fatalf("a young orphan: %+v", rep.Orphans)
 	}
-	r.clock.move(2 * time.Minute)
+	r.clock.Advance(2 * time.Minute)
 	if rep := r.gc(upkeep.GCOptions{}); rep.Orphans.Deleted != 2 || r.blobs() != 3 {
 		t.Fatalf("an old orphan: %+v, %d blobs", rep.Orphans, r.blobs())
 	}
@@ -573,7 +554,7 @@ func TestOrphansOfTheProcessBefore(t *testing.T) {
 	b := r.store.NewBatch(t.Context(), r.vol.ID, r.class())
 	b.Add(t.Context(), 3, 0, random(2, 500_000), false)
 	b.Finish(t.Context(), blob.Segment)
-	r.clock.move(time.Second)
+	r.clock.Advance(time.Second)
 	r.open()
 	if rep := r.gc(upkeep.GCOptions{}); rep.Orphans.Deleted != 0 {
 		t.Fatalf("young, and nobody was in a hurry: %+v", rep.Orphans)
@@ -655,7 +636,7 @@ func TestHistory(t *testing.T) {
 					t.Fatal(rep.Skipped())
 				}
 			case 7:
-				r.clock.move(time.Duration(rr.IntN(20)) * time.Minute)
+				r.clock.Advance(time.Duration(rr.IntN(20)) * time.Minute)
 				if rr.IntN(3) == 0 {
 					r.open()
 				}
@@ -683,7 +664,7 @@ func TestRunEnds(t *testing.T) {
 		r.up.Run(ctx)
 	}()
 	for n := int64(1); n > 0; { // until Run has packed
-		r.clock.move(time.Minute)
+		r.clock.Advance(time.Minute)
 		n, _ = r.meta.JournalBytes(t.Context())
 	}
 	cancel()

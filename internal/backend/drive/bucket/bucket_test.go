@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/backend/object/s3"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
@@ -177,14 +177,14 @@ func TestQuotaOfAnother(t *testing.T) {
 	mine := identity.Owner{Store: identity.StoreID{1}}
 	w := made(t, bucket.Options{Store: store(t, b), Owner: &mine})
 	must(t, drivetest.Put(t.Context(), w, "a", make([]byte, 600), 600, 1000))
-	now := &stepped{Clock: clock.Real, now: time.Now()}
+	now := clocktest.NewManual(time.Now())
 	r := opened(t, bucket.Options{Store: store(t, b), Owner: &mine, ReadOnly: true, Quota: 1000, Clock: now})
 	free := opened(t, bucket.Options{Store: store(t, b), Owner: &mine, ReadOnly: true, Clock: now})
 	for _, c := range []struct {
 		after        time.Duration
 		avail, lists int64
 	}{{0, 400, 1}, {59 * time.Minute, 400, 1}, {2 * time.Minute, 100, 2}, {59 * time.Minute, 100, 2}, {-2 * time.Hour, 100, 3}} {
-		now.now = now.now.Add(c.after)
+		now.Advance(c.after)
 		got, err := r.Capacity(t.Context())
 		must(t, err)
 		if lists := r.Requests().Lists; got.Avail != c.avail || lists != c.lists {
@@ -262,13 +262,13 @@ func TestOwner(t *testing.T) {
 func TestTakenOver(t *testing.T) {
 	b := mem.New(mem.Options{})
 	one, other := &identity.Owner{Store: identity.StoreID{1}, Host: "a"}, &identity.Owner{Store: identity.StoreID{2}, Host: "b"}
-	now := &stepped{Clock: clock.Real, now: time.Now()}
+	now := clocktest.NewManual(time.Now())
 	must(t, made(t, bucket.Options{Store: store(t, b), Owner: one}).Close())
 	mine := func() drive.Drive {
 		return opened(t, bucket.Options{Store: store(t, b), Owner: one, TakeOver: true, Clock: now})
 	}
 	theirs := func() { must(t, opened(t, bucket.Options{Store: store(t, b), Owner: other, TakeOver: true}).Close()) }
-	drivetest.TakenOver(t, mine, theirs, func() { now.now = now.now.Add(10 * time.Minute) })
+	drivetest.TakenOver(t, mine, theirs, func() { now.Advance(10 * time.Minute) })
 
 	d := mine()
 	w, err := d.Create(t.Context(), "d", 0)
@@ -287,7 +287,7 @@ func TestCopies(t *testing.T) {
 	for name, o := range map[string]mem.Options{"conditions": {}, "none": {IgnoreConditions: true, IgnoreInParts: true}} {
 		t.Run(name, func(t *testing.T) {
 			b := mem.New(o)
-			now := &stepped{Clock: clock.Real, now: time.Now()}
+			now := clocktest.NewManual(time.Now())
 			must(t, made(t, bucket.Options{Store: store(t, b)}).Close())
 			drivetest.Copies(t, func(i [16]byte, takeOver bool, claiming func(context.Context, [16]byte) error) (drive.Drive, error) {
 				d, err := bucket.Open(t.Context(), bucket.Options{Store: store(t, b), Owner: &identity.Owner{Store: identity.StoreID{7}, Incarnation: i}, TakeOver: takeOver, Clock: now,
@@ -297,7 +297,7 @@ func TestCopies(t *testing.T) {
 					return nil, err
 				}
 				return d, nil
-			}, func() { now.now = now.now.Add(10 * time.Minute) })
+			}, func() { now.Advance(10 * time.Minute) })
 		})
 	}
 }
@@ -321,15 +321,6 @@ func TestOneOfTwoCopies(t *testing.T) {
 	must(t, won.CheckOwner(t.Context()))
 	must(t, won.Close())
 }
-
-// stepped is a clock that is set.
-type stepped struct {
-	clock.Clock
-	now time.Time
-}
-
-// Now implements clock.Clock.
-func (c *stepped) Now() time.Time { return c.now }
 
 // TestReadOnly opens a drive beside the machine that writes it, and finds the
 // bucket unchanged by it: no count of bytes above all, which would not be true.

@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -270,7 +270,7 @@ func TestOwner(t *testing.T) {
 func TestTakenOver(t *testing.T) {
 	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	one, other := identity.Owner{Store: identity.StoreID{1}, Host: "a"}, identity.Owner{Store: identity.StoreID{2}, Host: "b"}
-	now := &fakeClock{Clock: clock.Real, now: time.Now()}
+	now := clocktest.NewManual(time.Now())
 	must(t, made(t, dir.Options{FS: m, Path: "/drive", Owner: &one}).Close())
 	mine := func() drive.Drive {
 		return opened(t, dir.Options{FS: m, Path: "/drive", Owner: &one, TakeOver: true, Clock: now})
@@ -307,7 +307,7 @@ func (unlockable) Lock(string) (io.Closer, error) { return nil, errors.ErrUnsupp
 // tells apart.
 func TestCopies(t *testing.T) {
 	m := unlockable{osfstest.NewMem(osfstest.MemOptions{})}
-	now := &fakeClock{Clock: clock.Real, now: time.Now()}
+	now := clocktest.NewManual(time.Now())
 	must(t, made(t, dir.Options{FS: m, Path: "/drive"}).Close())
 	drivetest.Copies(t, func(i [16]byte, takeOver bool, claiming func(context.Context, [16]byte) error) (drive.Drive, error) {
 		d, err := dir.Open(dir.Options{FS: m, Path: "/drive", Owner: &identity.Owner{Store: identity.StoreID{7}, Incarnation: i}, TakeOver: takeOver, Clock: now,
@@ -370,24 +370,12 @@ func readFile(t *testing.T, fsys osfs.FS, name string) string {
 	return string(b)
 }
 
-// fakeClock is a clock that is set.
-type fakeClock struct {
-	clock.Clock
-	now time.Time
-}
-
-// Now implements clock.Clock.
-func (c *fakeClock) Now() time.Time { return c.now }
-
-// Advance lets time go by.
-func (c *fakeClock) Advance(d time.Duration) { c.now = c.now.Add(d) }
-
 // TestAttachment: a drive that was written to and not closed says since when what
 // is on it is at risk, until somebody looks after that and it is closed.
 func TestAttachment(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	now := time.Unix(1_700_000_000, 0)
-	fake := &fakeClock{now: now}
+	fake := clocktest.NewManual(now)
 	at := dir.Options{FS: m, Path: "/drive", Clock: fake}
 	atRisk := func(d *dir.Drive, want time.Time) {
 		t.Helper()

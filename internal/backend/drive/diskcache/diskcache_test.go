@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
 	"github.com/strakefs/strake/internal/backend/drive/fault"
 	"github.com/strakefs/strake/internal/backend/drive/mem"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -482,7 +483,7 @@ func TestIdentity(t *testing.T) {
 // Where the directory is full or broken the cache just does not cache, and tries
 // again later.
 func TestFullDirectory(t *testing.T) {
-	c := &hands{now: time.Unix(1_750_000_000, 0)}
+	c := clocktest.NewManual(time.Unix(1_750_000_000, 0))
 	r := newRig(t, func(o *Options) { o.Clock = c })
 	data := r.put("seg/a", 3*pageSize)
 	r.fs.SetRule(func(c osfstest.Call) osfstest.Outcome {
@@ -498,23 +499,17 @@ func TestFullDirectory(t *testing.T) {
 		t.Errorf("%+v, %v", s, r.files())
 	}
 	r.fs.SetRule(nil)
-	c.now = c.now.Add(time.Minute)
+	c.Advance(time.Minute)
 	r.want("seg/a", data, 0, len(data))
 	if s := r.Stats(); s.Pages != 3 {
 		t.Errorf("after there was room again: %+v", s)
 	}
 }
 
-// hands is a clock that a test moves; not while it is in use.
-type hands struct{ now time.Time }
-
-func (h *hands) Now() time.Time                       { return h.now }
-func (h *hands) After(time.Duration) <-chan time.Time { return nil }
-
 // Any call on the directory may fail, at random: every read is right.
 func TestAnyFault(t *testing.T) {
 	for seed := range uint64(20) {
-		c := &hands{now: time.Unix(1_750_000_000, 0)}
+		c := clocktest.NewManual(time.Unix(1_750_000_000, 0))
 		r := newRig(t, func(o *Options) { o.Clock, o.WriteThrough = c, seed%2 == 0 })
 		rule := osfstest.Random(seed, osfstest.Odds{Fail: 0.15, Flip: 0.1})
 		r.fs.SetRule(func(c osfstest.Call) osfstest.Outcome {
@@ -526,7 +521,7 @@ func TestAnyFault(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		blobs := map[string][]byte{}
 		for range 300 {
-			c.now = c.now.Add(time.Minute)
+			c.Advance(time.Minute)
 			name := fmt.Sprint("seg/", rnd.IntN(8))
 			data, there := blobs[name]
 			switch {

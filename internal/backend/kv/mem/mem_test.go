@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/kvtest"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -24,7 +25,7 @@ func TestConformance(t *testing.T) {
 		},
 		Faulty: func(t *testing.T) (kv.Engine, func(fsapi.Kind)) {
 			s := &logged{store: store{seed: maphash.MakeSeed()}}
-			e, err := kv.NewEngine(s, kv.Config{Clock: quick{clock.Real}})
+			e, err := kv.NewEngine(s, kv.Config{Clock: clocktest.FixedTimers(clock.Real, time.Millisecond)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -32,11 +33,6 @@ func TestConformance(t *testing.T) {
 		},
 	})
 }
-
-// quick is the machine's clock without its patience.
-type quick struct{ clock.Clock }
-
-func (quick) After(time.Duration) <-chan time.Time { return time.After(time.Millisecond) }
 
 // logged is a store with what stands for a log: the tree as it was last synced,
 // which is all that is left when a write fails.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -31,7 +32,7 @@ func long() bool { return os.Getenv("STRAKE_LONG") != "" }
 func tiny(fs osfs.FS) Options {
 	return Options{
 		FS: fs, Dir: "/data/kv", MemTableBytes: 64 << 10, CacheBytes: 1 << 20, TailBytes: 256 << 10,
-		Clock: quick{clock.Real}, Log: slog.New(slog.DiscardHandler),
+		Clock: clocktest.FixedTimers(clock.Real, time.Millisecond), Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -319,11 +320,6 @@ func TestTailSurvivesReopen(t *testing.T) {
 		}
 	}
 }
-
-// quick is the machine's clock without its patience.
-type quick struct{ clock.Clock }
-
-func (quick) After(time.Duration) <-chan time.Time { return time.After(time.Millisecond) }
 
 // TestBusy: a directory has one engine.
 func TestBusy(t *testing.T) {

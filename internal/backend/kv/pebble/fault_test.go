@@ -18,6 +18,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/test/harness"
@@ -219,7 +220,7 @@ func TestTablesDoNotFit(t *testing.T) {
 
 // waits is a clock that notes how long it is asked to wait, and does not.
 type waits struct {
-	quick
+	clock.Clock
 	mu   sync.Mutex
 	seen []time.Duration
 }
@@ -228,7 +229,7 @@ func (w *waits) After(d time.Duration) <-chan time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = append(w.seen, d)
-	return w.quick.After(d)
+	return w.Clock.After(d)
 }
 
 // await until one waited that long.
@@ -251,7 +252,7 @@ func (w *waits) await(t *testing.T, d time.Duration) {
 // a second for as long as that lasts, and one that took some again is, at first.
 func TestAttemptsBecomeRarer(t *testing.T) {
 	fault := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
-	clk := &waits{quick: quick{clock.Real}}
+	clk := &waits{Clock: clocktest.FixedTimers(clock.Real, time.Millisecond)}
 	o := tiny(fault)
 	o.Clock = clk
 	e, err := Open(o)

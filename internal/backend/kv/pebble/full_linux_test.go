@@ -10,9 +10,11 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/test/harness"
@@ -31,7 +33,7 @@ func TestFullDisk(t *testing.T) {
 	})
 	o := Options{
 		FS: osfs.OS{}, Dir: filepath.Join(at, "kv"), MemTableBytes: 1 << 20, CacheBytes: 1 << 20,
-		Clock: quick{clock.Real}, Log: slog.New(slog.DiscardHandler),
+		Clock: clocktest.FixedTimers(clock.Real, time.Millisecond), Log: slog.New(slog.DiscardHandler),
 	}
 	e, err := Open(o)
 	if err != nil {

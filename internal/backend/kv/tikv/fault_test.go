@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -103,7 +104,7 @@ func TestLostAnswers(t *testing.T) {
 		return fate(1 + rnd.IntN(2))
 	}
 	o.beforeCommit = func() error { attempts++; return nil }
-	o.ReadTimeout, o.Clock = 200*time.Millisecond, quick{clock.Real}
+	o.ReadTimeout, o.Clock = 200*time.Millisecond, clocktest.FixedTimers(clock.Real, time.Millisecond)
 	want := int64(0)
 	for round := range 3 {
 		e := open(t, o)

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/kvtest"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -121,7 +122,7 @@ func TestConformance(t *testing.T) {
 			o := small(t)
 			var kind atomic.Int64
 			o.SyncTimeout = -1
-			o.Clock = quick{clock.Real}
+			o.Clock = clocktest.FixedTimers(clock.Real, time.Millisecond)
 			o.beforeCommit = func() error {
 				if k := fsapi.Kind(kind.Load()); k != fsapi.Other {
 					return fsapi.Errorf(k, "the cluster fails")

@@ -13,28 +13,9 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// hands is a clock that a test moves.
-type hands struct {
-	mu  sync.Mutex
-	now time.Time
-}
-
-func (h *hands) Now() time.Time {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.now
-}
-
-func (h *hands) After(time.Duration) <-chan time.Time { return nil }
-
-func (h *hands) move(d time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.now = h.now.Add(d)
-}
 
 // records are settings in memory.
 type records struct {
@@ -91,7 +72,7 @@ func (s *records) count() (records, puts int) {
 // a kind "rush", which is urgent. Those of the kind "late" wait for both.
 type rig struct {
 	t      *testing.T
-	clock  *hands
+	clock  *clocktest.Manual
 	store  *records
 	r      *job.Runner
 	tokens chan struct{}
@@ -100,7 +81,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T, running int) *rig {
-	g := &rig{t: t, clock: &hands{now: time.Unix(1e9, 0)}, store: &records{m: map[string][]byte{}}, tokens: make(chan struct{}), seen: make(chan string, 1000)}
+	g := &rig{t: t, clock: clocktest.NewManual(time.Unix(1e9, 0)), store: &records{m: map[string][]byte{}}, tokens: make(chan struct{}), seen: make(chan string, 1000)}
 	g.open(running)
 	t.Cleanup(func() { g.end() })
 	return g
@@ -143,7 +124,7 @@ func (g *rig) open(running int) {
 		return []string{strings.ToLower(args[0])}, nil
 	}
 	var err error
-	g.r, err = job.New(job.Options{Store: g.store, Running: running, History: 3, Clock: g.clock, Kinds: []job.Kind{
+	g.r, err = job.New(job.Options{Store: g.store, Running: running, History: 3, Clock: clocktest.NoTimers(g.clock), Kinds: []job.Kind{
 		{Name: "count", Check: check, Run: count}, {Name: "other", Check: check, Run: count}, {Name: "rush", Check: check, Urgent: true, Run: count},
 		{Name: "late", Check: check, Run: count, After: []string{"count", "rush"}},
 	}})
@@ -187,7 +168,7 @@ func TestJobRunsToItsEnd(t *testing.T) {
 	g := newRig(t, 1)
 	id := g.start("count", "AB", false)
 	g.count("ab1")
-	g.clock.move(time.Minute)
+	g.clock.Advance(time.Minute)
 	g.count("ab2")
 	j := g.ended(id, job.Done)
 	if j.Progress != (job.Progress{Done: 2, Total: 2, DoneBytes: 200}) || j.Ended.IsZero() || j.Started.IsZero() {
@@ -385,7 +366,7 @@ func TestRecordsAreFewAndBounded(t *testing.T) {
 	if _, after := g.store.count(); after-before > 1 {
 		t.Errorf("%d records in no time", after-before)
 	}
-	g.clock.move(time.Minute)
+	g.clock.Advance(time.Minute)
 	for i := 51; i <= 100; i++ {
 		g.count(fmt.Sprint(long, i))
 	}
@@ -396,7 +377,7 @@ func TestRecordsAreFewAndBounded(t *testing.T) {
 		for k := range i + 1 {
 			g.count(fmt.Sprint(arg, k+1))
 		}
-		g.clock.move(time.Second)
+		g.clock.Advance(time.Second)
 		g.ended(id, job.Done)
 	}
 	g.end()
