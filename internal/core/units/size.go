@@ -85,19 +85,14 @@ func (s *Size) UnmarshalText(text []byte) (err error) {
 
 // UnmarshalJSON reads a whole number of bytes, or a string as ParseSize does.
 func (s *Size) UnmarshalJSON(b []byte) error {
-	return unmarshalJSON(b, (*int64)(s), s.UnmarshalText)
-}
-
-// unmarshalJSON reads a JSON number into n, and gives a string to text.
-func unmarshalJSON(b []byte, n *int64, text func([]byte) error) error {
 	if len(b) == 0 || b[0] != '"' {
-		return json.Unmarshal(b, n)
+		return json.Unmarshal(b, (*int64)(s))
 	}
-	var s string
-	if err := json.Unmarshal(b, &s); err != nil {
+	var text string
+	if err := json.Unmarshal(b, &text); err != nil {
 		return err
 	}
-	return text([]byte(s))
+	return s.UnmarshalText([]byte(text))
 }
 
 // Rate is a number of bytes per second. It is read as a Size is, and may end in

@@ -8,10 +8,6 @@ import (
 	"unicode"
 )
 
-// Time is a length of time. As JSON it is a number of nanoseconds; a string such
-// as "1d12h" is read, too.
-type Time time.Duration
-
 const wantTime = `a time such as "10m", "1h30m" or "30d"`
 
 // Units of time beyond those of package time.
@@ -90,18 +86,3 @@ func FormatTime(d time.Duration) string {
 	}
 	return s
 }
-
-// UnmarshalText is ParseTime.
-func (t *Time) UnmarshalText(text []byte) error {
-	d, err := ParseTime(string(text))
-	*t = Time(d)
-	return err
-}
-
-// UnmarshalJSON reads a whole number of nanoseconds, or a string as ParseTime does.
-func (t *Time) UnmarshalJSON(b []byte) error {
-	return unmarshalJSON(b, (*int64)(t), t.UnmarshalText)
-}
-
-// String is FormatTime.
-func (t Time) String() string { return FormatTime(time.Duration(t)) }

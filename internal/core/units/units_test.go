@@ -90,21 +90,20 @@ func TestRoundTrip(t *testing.T) {
 func TestJSON(t *testing.T) {
 	type record struct {
 		Size Size `json:"size"`
-		Time Time `json:"time"`
 	}
 	for text, want := range map[string]record{
-		`{"size":65536,"time":1500}`:         {65536, 1500},
-		`{"size":"64 KiB","time":"1m"}`:      {65536, Time(time.Minute)},
-		`{"size":"64K","time":"0"}`:          {65536, 0},
-		`{"size":null}`:                      {},
-		`{"size":9007199254740993,"time":0}`: {9007199254740993, 0},
+		`{"size":65536}`:            {65536},
+		`{"size":"64 KiB"}`:         {65536},
+		`{"size":"64K"}`:            {65536},
+		`{"size":null}`:             {},
+		`{"size":9007199254740993}`: {9007199254740993},
 	} {
 		var got record
 		if err := json.Unmarshal([]byte(text), &got); err != nil || got != want {
 			t.Errorf("%s: %v, %v", text, got, err)
 		}
 	}
-	if b, err := json.Marshal(record{65536, 1500}); err != nil || string(b) != `{"size":65536,"time":1500}` {
+	if b, err := json.Marshal(record{65536}); err != nil || string(b) != `{"size":65536}` {
 		t.Errorf("%s, %v", b, err)
 	}
 	var r record
