@@ -11,7 +11,7 @@ import (
 
 // calls are functions whose results may be held in a package variable: what
 // they return does not change.
-const calls = "errors.New fmt.Errorf fsapi.Errorf regexp.MustCompile crc32.MakeTable strings.NewReplacer " +
+const calls = "errors.New fmt.Errorf fsapi.Errorf fsapi.Codef regexp.MustCompile crc32.MakeTable strings.NewReplacer " +
 	"reflect.TypeFor reflect.TypeOf template.Must base32.NewEncoding base64.NewEncoding big.NewInt " +
 	"prometheus.NewDesc sync.OnceValue sync.OnceValues sync.OnceFunc netip.MustParsePrefix"
 

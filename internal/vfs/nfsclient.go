@@ -89,13 +89,13 @@ type NFSClient interface {
 // Errors of the lock service. errors.Is finds them through a session, too.
 var (
 	// ErrShareDenied refuses to open or resize a file against another client's Claim.Deny, and the reverse.
-	ErrShareDenied = fsapi.Errorf(fsapi.Busy, "the file is in use: a share reservation forbids this access")
+	ErrShareDenied = fsapi.Codef(fsapi.Busy, fsapi.CodeShareDenied, "the file is in use: a share reservation forbids this access")
 	// ErrGrace refuses a new lock or claim while clients may still reclaim theirs.
-	ErrGrace = fsapi.Errorf(fsapi.WouldBlock, "the server was restarted: locks are reserved for their previous owners")
+	ErrGrace = fsapi.Codef(fsapi.WouldBlock, fsapi.CodeGrace, "the server was restarted: locks are reserved for their previous owners")
 	// ErrNoGrace refuses a reclaim that comes after the client's grace period.
-	ErrNoGrace = fsapi.Errorf(fsapi.Stale, "the time to reclaim locks has passed")
+	ErrNoGrace = fsapi.Codef(fsapi.Stale, fsapi.CodeNoGrace, "the time to reclaim locks has passed")
 	// ErrRecalling refuses a call whose fsapi.Cred.NoWait is set, while a delegation is recalled. The call had no effect.
-	ErrRecalling = fsapi.Errorf(fsapi.WouldBlock, "a delegation of the file is being recalled")
+	ErrRecalling = fsapi.Codef(fsapi.WouldBlock, fsapi.CodeRecalling, "a delegation of the file is being recalled")
 )
 
 // Enroll calls Enroller.Enroll. It returns fsapi.NotSupported if fs is no Enroller.

@@ -11,7 +11,7 @@ import (
 // inode, and OpenStable from the inode to one content.
 
 // ErrChanged means that the content which an OpenStable handle reads has been overwritten in place.
-var ErrChanged = fsapi.Errorf(fsapi.Conflict, "the file was changed while it was read: try again, or read it from a snapshot")
+var ErrChanged = fsapi.Codef(fsapi.Conflict, fsapi.CodeChanged, "the file was changed while it was read: try again, or read it from a snapshot")
 
 // SameContent reports whether two attributes of one regular file describe the same bytes.
 func SameContent(a, b *fsapi.Attr) bool {

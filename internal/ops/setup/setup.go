@@ -240,7 +240,7 @@ func plainName(text string) string {
 // ofAnotherStore rewords the refusal of a place that another store has claimed. Its advice is to take
 // the place over, but a new user who meets it more likely wants that store's files back.
 func ofAnotherStore(err error) error {
-	if errors.Is(err, fsapi.Busy) && strings.Contains(err.Error(), "belongs to another store") {
+	if errors.Is(err, fsapi.CodeOtherStore) {
 		return fsapi.Errorf(fsapi.Busy, "this folder holds the files of another Strake server: choose another one. If that server is lost, 'strake recover' with its recovery kit brings them back")
 	}
 	return err

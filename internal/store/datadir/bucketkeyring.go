@@ -44,7 +44,7 @@ func (n *Node) KeyringIn(ctx context.Context, store object.Store) *BucketKeyring
 func (k *BucketKeyring) Load() ([]byte, error) {
 	b, o, err := object.ReadAll(k.ctx, k.store, KeyringObject, 16<<10, MaxKeyring)
 	if errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Access) {
-		return nil, fsapi.Errorf(fsapi.KindOf(err), "%w. If the bucket's keys were changed, put the new ones into the environment, or run 'strake recover KIT --access-key ID'", err)
+		return nil, fsapi.Codef(fsapi.KindOf(err), fsapi.CodeBucketKeys, "%w. If the bucket's keys were changed, put the new ones into the environment, or run 'strake recover KIT --access-key ID'", err)
 	}
 	if err != nil {
 		return nil, err

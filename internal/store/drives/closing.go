@@ -10,7 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -65,7 +64,7 @@ func (p *CloseProbe) responds(ctx context.Context, d drive.Drive) bool {
 	defer p.mu.Unlock()
 	if !p.unresponsive[in.ID] {
 		p.unresponsive[in.ID] = true
-		if p.t.GivenUp(in.Name) || identity.LostToStore(err) { // warnBehind names the latter
+		if p.t.GivenUp(in.Name) || errors.Is(err, fsapi.CodeTakenByStore) { // warnBehind names the latter
 			return false
 		}
 		p.n.Log.Warn("a drive does not answer: the store closes without it, and the next start brings it up to date", "drive", in.Name, "err", watch.Cause(err))
@@ -126,7 +125,7 @@ func (p *CloseProbe) warnBehind(st checkpoint.Status) {
 		t.mu.Unlock()
 		if closed != nil {
 			behind[rec.Name] = closed
-		} else if w != nil && identity.LostToStore(w.Status().Last) {
+		} else if w != nil && errors.Is(w.Status().Last, fsapi.CodeTakenByStore) {
 			behind[rec.Name] = w.Status().Last
 		}
 	}

@@ -118,7 +118,7 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	}
 	s := rollback.Spec{Drive: w, Incarnation: g.t.incarnation(rec.ID).String(), Every: dirAdvance, Poll: dirPoll}
 	s.Lost = func(ctx context.Context, err error) (rollback.Mark, error) {
-		if !identity.LostToCopy(err) || rec.Kind == KindBucket {
+		if !errors.Is(err, fsapi.CodeTakenByClone) || rec.Kind == KindBucket {
 			return rollback.Mark{}, err
 		}
 		return within(ctx, g.n.Clock, OpenTimeout, func() (rollback.Mark, error) { return g.readMark(ctx, rec) }, func(rollback.Mark) {})

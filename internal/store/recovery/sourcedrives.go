@@ -97,7 +97,7 @@ func placeAdvice(where string, err error) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission) && (!drives.IsURL(where) || strings.HasPrefix(where, "file:")):
 		return ". Run the command as a user who may read it"
-	case refused && !strings.Contains(err.Error(), "--access-key"):
+	case refused && !errors.Is(err, fsapi.CodeBucketKeys):
 		return ". Give keys that may read and list the bucket with --access-key"
 	case errors.Is(err, fsapi.NotExist) && drives.IsURL(where):
 		return ". Name a bucket drive with --drive, and a store that was served with --bucket with --bucket"

@@ -74,7 +74,7 @@ func Connect(ctx context.Context, c net.Conn, v Versions, hello []byte, notice f
 	case err != nil:
 		return nil, nil, brokenError(err)
 	case f.kind == kindFailure:
-		return nil, nil, f.decodeFailure(welcome)
+		return nil, nil, decodeFailure(&f, welcome)
 	case f.kind != kindWelcome || f.data != 0:
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "the server does not speak Strake's protocol")
 	}
@@ -127,7 +127,7 @@ func (c *Client) roundTrip(ctx context.Context, op uint16, head, data []byte, p 
 	}
 	f := frameHeader{kind: kindCall, op: op}
 	if end, ok := ctx.Deadline(); ok {
-		f.timeout = timeoutMillis(time.Until(end))
+		f.arg = timeoutMillis(time.Until(end))
 	}
 	if f.id, err = c.registerCall(p); err != nil {
 		return err
@@ -248,7 +248,7 @@ func (c *Client) handleFrame(f *frameHeader) error {
 	}
 	defer close(p.done)
 	if f.kind == kindFailure {
-		p.err = f.decodeFailure(head)
+		p.err = decodeFailure(f, head)
 		return nil
 	}
 	if p.alloc != nil && f.data > 0 {

@@ -14,7 +14,7 @@
 //	0   4  length of the head
 //	4   4  length of the data
 //	8   8  number of the call, chosen by the client; 0 where there is none
-//	16  4  call: milliseconds until its deadline, 0 for none
+//	16  4  call: milliseconds until its deadline, 0 for none; failure: 1<<16 | fsapi.Code, or 0 from an older release
 //	20  2  call, notice: the operation; welcome: the version; failure: fsapi.Kind
 //	22  1  kind of the frame
 //	23  1  0

@@ -34,7 +34,7 @@ const (
 type frameHeader struct {
 	head, data int
 	id         uint64
-	timeout    uint32 // milliseconds
+	arg        uint32 // a call's timeout in milliseconds, or a failure's code
 	op         uint16
 	kind       uint8
 }
@@ -43,7 +43,7 @@ func (f *frameHeader) put(b *[headerLen]byte) {
 	binary.BigEndian.PutUint32(b[0:], uint32(f.head))
 	binary.BigEndian.PutUint32(b[4:], uint32(f.data))
 	binary.BigEndian.PutUint64(b[8:], f.id)
-	binary.BigEndian.PutUint32(b[16:], f.timeout)
+	binary.BigEndian.PutUint32(b[16:], f.arg)
 	binary.BigEndian.PutUint16(b[20:], f.op)
 	b[22], b[23] = f.kind, 0
 }
@@ -70,17 +70,6 @@ func readHead(r io.Reader, f *frameHeader) ([]byte, error) {
 	b := make([]byte, f.head)
 	_, err := io.ReadFull(r, b)
 	return b, err
-}
-
-// decodeFailure returns the error in a failure frame.
-func (f *frameHeader) decodeFailure(head []byte) error {
-	return &fsapi.Error{Kind: fsapi.Kind(f.op), Msg: string(head)}
-}
-
-// encodeFailure returns the fields of a failure frame for err.
-func encodeFailure(err error) (op uint16, head []byte) {
-	text := err.Error()
-	return uint16(fsapi.KindOf(err)), []byte(text[:min(len(text), MaxHead)])
 }
 
 // timeoutMillis rounds a timeout up to at least 1 ms, since 0 means none.

@@ -42,8 +42,8 @@ func readFirst(c net.Conn) (f frameHeader, head []byte, err error) {
 }
 
 // Replay returns the connection with the hello frame unread.
-func (g *Hello) Replay() net.Conn {
-	return &replayConn{g.conn, io.MultiReader(bytes.NewReader(g.encodeFrame(kindHello, 0, append(g.versions, g.Message...))), g.conn)}
+func (h *Hello) Replay() net.Conn {
+	return &replayConn{h.conn, io.MultiReader(bytes.NewReader(h.encode()), h.conn)}
 }
 
 type replayConn struct {
@@ -52,20 +52,26 @@ type replayConn struct {
 }
 
 // Read implements net.Conn.
-func (g *replayConn) Read(p []byte) (int, error) { return g.in.Read(p) }
+func (h *replayConn) Read(p []byte) (int, error) { return h.in.Read(p) }
 
-func (g *Hello) encodeFrame(kind uint8, op uint16, head []byte) []byte {
+func (h *Hello) encode() []byte {
+	return encodeFrame(frameHeader{kind: kindHello}, append(h.versions, h.Message...))
+}
+
+// encodeFrame returns a whole frame without data.
+func encodeFrame(f frameHeader, head []byte) []byte {
 	var b [headerLen]byte
-	(&frameHeader{kind: kind, op: op, head: len(head)}).put(&b)
+	f.head = len(head)
+	f.put(&b)
 	return append(b[:], head...)
 }
 
 // Forward sends the hello, with the current Message, to server and relays the reply, passing a welcome through rewrite.
 // The caller then copies bytes in both directions.
-func (g *Hello) Forward(server net.Conn, rewrite func(welcome []byte) []byte) error {
+func (h *Hello) Forward(server net.Conn, rewrite func(welcome []byte) []byte) error {
 	limit := time.AfterFunc(handshakeTimeout, func() { _ = server.Close() })
 	defer limit.Stop()
-	if _, err := server.Write(g.encodeFrame(kindHello, 0, append(g.versions, g.Message...))); err != nil {
+	if _, err := server.Write(h.encode()); err != nil {
 		return brokenError(err)
 	}
 	f, head, err := readFirst(server)
@@ -75,15 +81,14 @@ func (g *Hello) Forward(server net.Conn, rewrite func(welcome []byte) []byte) er
 	if f.kind == kindWelcome {
 		head = rewrite(head)
 	}
-	if _, err := g.conn.Write(g.encodeFrame(f.kind, f.op, head)); err != nil {
+	if _, err := h.conn.Write(encodeFrame(f, head)); err != nil {
 		return brokenError(err)
 	}
 	return nil
 }
 
 // Refuse sends the client an error and closes the connection.
-func (g *Hello) Refuse(why error) {
-	op, head := encodeFailure(why)
-	_, _ = g.conn.Write(g.encodeFrame(kindFailure, op, head))
-	_ = g.conn.Close()
+func (h *Hello) Refuse(why error) {
+	_, _ = h.conn.Write(encodeFrame(encodeFailure(0, why)))
+	_ = h.conn.Close()
 }

@@ -71,8 +71,8 @@ func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []
 	limit := time.AfterFunc(handshakeTimeout, func() { _ = c.Close() })
 	defer limit.Stop()
 	refuse := func(err error) error {
-		op, head := encodeFailure(err)
-		_ = w.send(frameHeader{kind: kindFailure, op: op}, head, nil)
+		f, head := encodeFailure(0, err)
+		_ = w.send(f, head, nil)
 		_ = c.Close()
 		return err
 	}
@@ -183,8 +183,8 @@ func (s *Server) startCall(h Handler, f *frameHeader, head []byte) error {
 	ctx, err := s.registerCall(f)
 	if err != nil {
 		s.pool.put(data)
-		op, text := encodeFailure(err)
-		return s.w.send(frameHeader{kind: kindFailure, id: f.id, op: op}, text, nil)
+		failure, text := encodeFailure(f.id, err)
+		return s.w.send(failure, text, nil)
 	}
 	id, op := f.id, f.op
 	s.workers.Do(func() { s.runCall(ctx, h, id, &Call{Op: op, Head: head, Data: data, pool: &s.pool}) })
@@ -201,10 +201,10 @@ func (s *Server) registerCall(f *frameHeader) (context.Context, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "call %d is under way already", f.id)
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
-	if f.timeout > 0 {
+	if f.arg > 0 {
 		inner := cancel
 		var end context.CancelFunc
-		ctx, end = context.WithTimeout(ctx, time.Duration(f.timeout)*time.Millisecond)
+		ctx, end = context.WithTimeout(ctx, time.Duration(f.arg)*time.Millisecond)
 		cancel = func() { end(); inner() }
 	}
 	s.calls[f.id] = cancel
@@ -232,8 +232,7 @@ func (s *Server) runCall(ctx context.Context, h Handler, id uint64, c *Call) {
 		err = fsapi.Errorf(fsapi.TooBig, "an answer of %d and %d bytes", len(a.Head), len(a.Data))
 	}
 	if err != nil {
-		f.kind = kindFailure
-		f.op, a.Head = encodeFailure(err)
+		f, a.Head = encodeFailure(id, err)
 		a.Data = nil
 	}
 	s.pool.put(c.Data)

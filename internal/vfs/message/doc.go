@@ -8,5 +8,5 @@
 // A message is its fields in the order in which Fields visits them. A number is a varint (encoding/binary),
 // zigzag-encoded if signed; a string or slice is its length and its elements; a time is its Unix seconds and
 // nanoseconds. Missing trailing fields decode as zero, and unknown ones are ignored. So releases stay compatible as
-// long as fields are only appended. For errors, see Recognize.
+// long as fields are only appended. Package rpc carries errors as kind, code and text.
 package message

@@ -41,7 +41,7 @@ func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, int
 			continue
 		}
 		if err != nil {
-			return 0, message.Recognize(err)
+			return 0, err
 		}
 		if l.connFor(op) == l.control {
 			fs.cache.extendLease(sentAt)
@@ -329,7 +329,7 @@ func (o *onceCall) send(ctx context.Context, l *link) error {
 		err = o.fs.idMap.Load().decode(reply, o.a)
 	}
 	if err != nil {
-		return message.Recognize(err)
+		return err
 	}
 	if l.connFor(o.op) == l.control {
 		o.fs.cache.extendLease(sentAt)

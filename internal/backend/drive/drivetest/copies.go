@@ -3,7 +3,6 @@ package drivetest
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -54,7 +53,7 @@ func Copies(t *testing.T, open OpenAs, later func()) {
 	other = *one // while the first is running
 	theirs := other.mustOpen(false)
 	err = d.Delete(ctx, "old")
-	if !errors.Is(err, fsapi.NoDevice) || !strings.Contains(err.Error(), "another copy of this store") {
+	if !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, fsapi.CodeTakenByClone) {
 		t.Errorf("delete where a copy has opened the drive: %v", err)
 	}
 	must(t, d.Close())

@@ -31,10 +31,10 @@ func TakenOver(t *testing.T, mine func() drive.Drive, theirs, later func()) {
 		d := mine()
 		theirs()
 		later()
-		if err := change(d); !errors.Is(err, fsapi.NoDevice) {
+		if err := change(d); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, fsapi.CodeTakenByStore) {
 			t.Errorf("%s: %v", what, err)
 		}
-		if _, err := d.Stat(ctx, "a"); !errors.Is(err, fsapi.NoDevice) {
+		if _, err := d.Stat(ctx, "a"); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, fsapi.CodeTakenByStore) {
 			t.Errorf("stat after %s: %v", what, err)
 		}
 		must(t, d.Close())

@@ -120,7 +120,7 @@ func (o Owner) CheckSameStore(found Owner, role Role, where string) error {
 	if role == Backup {
 		advice = "If that store is gone for good, remove what is there"
 	}
-	return fsapi.Errorf(fsapi.Busy,
+	return fsapi.Codef(fsapi.Busy, fsapi.CodeOtherStore,
 		"%s belongs to another store (%s, claimed from host %s on %s), and two stores in one place destroy each other's data: give another directory, bucket or prefix. %s",
 		where, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
 }
@@ -175,7 +175,7 @@ func (o OpenRequest) VerifyOwner(found Owner) error {
 	if err := o.Owner.CheckSameStore(found, o.Role, o.Where); err != nil || found.sameIncarnation(*o.Owner) {
 		return err
 	}
-	return fsapi.Errorf(fsapi.Busy, "%s was opened by another copy of this store at the same moment (from host %s): see that only one runs", o.Where, found.Host)
+	return fsapi.Codef(fsapi.Busy, fsapi.CodeTakenByClone, "%s was opened by another copy of this store at the same moment (from host %s): see that only one runs", o.Where, found.Host)
 }
 
 // Ownership tracks a store's right to a location that it has open. It ends permanently when another store, or a clone of this one,
@@ -201,7 +201,8 @@ func NewOwnership(owner *Owner, where string, now func() time.Time, read func(co
 	return &Ownership{owner: *owner, where: where, now: now, read: read, verifiedAt: now()}
 }
 
-// Lost returns fsapi.NoDevice if a takeover has been detected. It does no I/O.
+// Lost returns fsapi.NoDevice if a takeover has been detected, with fsapi.CodeTakenByStore or
+// fsapi.CodeTakenByClone. It does no I/O.
 func (c *Ownership) Lost() error {
 	if c == nil {
 		return nil
@@ -242,25 +243,12 @@ func (c *Ownership) Verify(ctx context.Context, age time.Duration) error {
 	return lost
 }
 
-const (
-	lostToCopy  = "opened by another copy of this store"
-	lostToStore = "taken over by another store"
-)
-
-// LostToStore reports whether an error says that another store has taken an open place over. It
-// goes by the text, as LostToCopy does.
-func LostToStore(err error) bool { return err != nil && strings.Contains(err.Error(), lostToStore) }
-
-// LostToCopy reports whether an error says that a place has another incarnation of its store now.
-// It goes by the text, as the error may have come from another machine.
-func LostToCopy(err error) bool { return err != nil && strings.Contains(err.Error(), lostToCopy) }
-
 func (c *Ownership) takeoverError(found Owner) error {
-	by, advice := lostToStore, ""
+	code, by, advice := fsapi.CodeTakenByStore, "taken over by another store", ""
 	if found.Store == c.owner.Store {
-		by = lostToCopy
+		code, by = fsapi.CodeTakenByClone, "opened by another copy of this store"
 		advice = ". The data directory or the machine was copied, or set back while it ran: see that only one of them runs; 'strake drive set --take-over' gets the drive back"
 	}
-	return fsapi.Errorf(fsapi.NoDevice, "%s was %s (%s, from host %s on %s): this server no longer uses it%s",
+	return fsapi.Codef(fsapi.NoDevice, code, "%s was %s (%s, from host %s on %s): this server no longer uses it%s",
 		c.where, by, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
 }

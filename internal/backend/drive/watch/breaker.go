@@ -84,7 +84,8 @@ func (b *breaker) admit(now time.Time, read bool) (probe bool, err error) {
 	case b.status.State == Online, wait && read && b.opts.ReadWhileSuspect && fsapi.KindOf(b.status.Last) == fsapi.IO:
 		return false, nil
 	case wait:
-		return false, fsapi.Errorf(fsapi.NoDevice, "unreachable since %s: %v", b.status.Since.UTC().Format(time.RFC3339), Cause(b.status.Last))
+		// Keep the code of the last failure, but not its kind: this call did not time out.
+		return false, fsapi.Codef(fsapi.NoDevice, fsapi.CodeOf(b.status.Last), "unreachable since %s: %v", b.status.Since.UTC().Format(time.RFC3339), Cause(b.status.Last))
 	}
 	b.probing = true
 	return true, nil

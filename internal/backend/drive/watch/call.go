@@ -61,17 +61,16 @@ func (c *driveCall) begin(ctx context.Context) (err error) {
 		return c.errorf(fsapi.TimedOut, "an earlier call that changes it has not come back, and may take place yet; nothing was tried")
 	}
 	if c.probe, err = c.d.breaker.admit(c.start, c.op == Read); err != nil {
-		return c.errorf(fsapi.NoDevice, err.Error())
+		return c.wrap(fsapi.NoDevice, err)
 	}
 	return nil
 }
 
-func (c *driveCall) errorf(k fsapi.Kind, why string) error {
-	label := c.d.Info().Name
-	if label == "" {
-		label = c.d.Info().ID.String()
-	}
-	return fsapi.Errorf(k, "drive %s: %s: %w", label, drive.DescribeCall(c.op.String(), c.name), errors.New(why)) // for Cause
+func (c *driveCall) errorf(k fsapi.Kind, why string) error { return c.wrap(k, errors.New(why)) }
+
+// wrap adds the drive and the call to an error. Cause removes them again.
+func (c *driveCall) wrap(k fsapi.Kind, cause error) error {
+	return fsapi.Errorf(k, "drive %s: %s: %w", c.d.Info().Label(), drive.DescribeCall(c.op.String(), c.name), cause)
 }
 
 // end records the call's outcome.

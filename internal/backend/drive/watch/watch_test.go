@@ -666,3 +666,19 @@ func TestStats(t *testing.T) {
 		}
 	})
 }
+
+// Rollback detection must still learn that a clone has the drive once calls fail fast (D17).
+func TestFailingFastKeepsTheCode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		below := fault.New(mem.New(mem.Options{}), nil, nil)
+		d := watch.New(below, watch.Options{})
+		below.SetRule(func(fault.Call) fault.Outcome {
+			return fault.Outcome{Err: fsapi.Codef(fsapi.NoDevice, fsapi.CodeTakenByClone, "taken")}
+		})
+		_ = d.Probe(t.Context()) // opens the breaker
+		below.SetRule(nil)
+		if err := d.Probe(t.Context()); !errors.Is(err, fsapi.CodeTakenByClone) {
+			t.Errorf("got %#v", err)
+		}
+	})
+}

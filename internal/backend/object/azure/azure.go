@@ -99,7 +99,7 @@ func (o *Options) client() (*container.Client, error) {
 	}
 	token, err := azidentity.NewDefaultAzureCredential(nil)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "azure: no credentials: the server needs them: store a drive's key with --access-key ACCOUNT of 'strake drive add' or 'strake drive set', or start the server with %s (%w)", connectionEnv, err)
+		return nil, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "azure: no credentials: the server needs them: store a drive's key with --access-key ACCOUNT of 'strake drive add' or 'strake drive set', or start the server with %s (%w)", connectionEnv, err)
 	}
 	c, err := container.NewClient(at, token, opts)
 	return c, invalid(err, "the endpoint")

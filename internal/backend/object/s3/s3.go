@@ -132,7 +132,7 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 	}
 	found, err := cfg.Credentials.Retrieve(ctx)
 	if err != nil {
-		return cfg, fsapi.Errorf(fsapi.Unauthorized, "s3: no credentials: give the keys of the bucket with --access-key ID of "+
+		return cfg, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "s3: no credentials: give the keys of the bucket with --access-key ID of "+
 			"'strake drive add', 'strake drive set', 'strake recover' or 'strake extract'. "+
 			"Or use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws; a server sees only those that it was started with (%w)", err)
 	}
