@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"hash/maphash"
 	"math"
 
@@ -122,10 +121,13 @@ func (c *volumeCheck) checkChunks() error {
 	live := map[fsapi.SegmentID]int64{}
 	if int(n) <= c.maxChunks {
 		refs, err := c.countReferences(nil)
-		if err == nil {
-			err = c.checkSections(0, chunkSections, refs, live)
+		if err != nil {
+			return err
 		}
-		return cmp.Or(err, c.checkLiveBytes(live))
+		if err := c.checkSections(0, chunkSections, refs, live); err != nil {
+			return err
+		}
+		return c.checkLiveBytes(live)
 	}
 	suspect, err := c.findSuspectSections()
 	if err != nil {
@@ -252,8 +254,11 @@ func (c *volumeCheck) checkSections(lo, hi int, refs map[fsapi.ChunkID]int64, li
 	return c.scanSections(tabRefs, lo, hi, func(k, _ []byte) error {
 		id := fsapi.ChunkID(k[volKeyLen:])
 		_, ok, err := c.tx.readChunk(&id)
-		if err != nil || ok {
-			return nil // damaged: reported before
+		if ok || fsapi.KindOf(err) == fsapi.Corrupt {
+			return nil // checked above
+		}
+		if err != nil {
+			return err
 		}
 		return c.checkCounter(ProblemRefs, k, refs[id], "references to chunk "+id.String()+", which is not recorded,")
 	})

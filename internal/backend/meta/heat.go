@@ -56,29 +56,8 @@ func (s *Store) PutHeats(ctx context.Context, list []fsapi.Heat) error {
 }
 
 // Heats calls fn for the stored access statistics in segment order, until fn returns false.
+// It fails if ctx ends, so fn need not check that.
 func (s *Store) Heats(ctx context.Context, fn func(fsapi.Heat) bool) error {
-	from := []byte{tabHeat}
-	for more := true; more; {
-		var page []fsapi.Heat
-		err := s.engine.View(ctx, func(r kv.Reader) error {
-			page = page[:0]
-			return r.Scan(from, []byte{tabHeat + 1}, func(k, v []byte) (bool, error) {
-				h, err := decodeHeat(k, v)
-				page = append(page, h)
-				return len(page) < segmentPage, err
-			})
-		})
-		if err != nil {
-			return err
-		}
-		for _, h := range page {
-			if !fn(h) {
-				return nil
-			}
-		}
-		if more = len(page) == segmentPage; more {
-			from = append(segmentKey(nil, tabHeat, page[len(page)-1].Segment), 0)
-		}
-	}
-	return nil
+	decode := func(_ kv.Reader, k, v []byte) (fsapi.Heat, error) { return decodeHeat(k, v) }
+	return scanBySegment(ctx, s.engine, tabHeat, fsapi.SegmentID{}, decode, fn)
 }

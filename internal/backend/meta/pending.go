@@ -113,32 +113,8 @@ func (s *Store) PendingOf(ctx context.Context, id fsapi.SegmentID) (Pending, err
 
 // Pending calls fn for the pending entries after afterID, oldest segment first, until fn returns false. Each page is
 // read from a separate view.
+// It fails if ctx ends, so fn need not check that.
 func (s *Store) Pending(ctx context.Context, afterID fsapi.SegmentID, fn func(Pending) bool) error {
-	for {
-		var page []Pending
-		err := s.engine.View(ctx, func(r kv.Reader) error {
-			page = page[:0]
-			from := append(segmentKey(nil, tabPending, afterID), 0)
-			if afterID.IsZero() {
-				from = []byte{tabPending}
-			}
-			return r.Scan(from, []byte{tabPending + 1}, func(k, v []byte) (bool, error) {
-				p, err := decodePending(k, v)
-				page = append(page, p)
-				return len(page) < segmentPage, err
-			})
-		})
-		if err != nil {
-			return err
-		}
-		for i := range page {
-			if !fn(page[i]) {
-				return nil
-			}
-		}
-		if len(page) < segmentPage {
-			return nil
-		}
-		afterID = page[len(page)-1].Segment
-	}
+	decode := func(_ kv.Reader, k, v []byte) (Pending, error) { return decodePending(k, v) }
+	return scanBySegment(ctx, s.engine, tabPending, afterID, decode, fn)
 }

@@ -86,52 +86,18 @@ func (s *Store) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment,
 	return seg, err
 }
 
-// segmentPage is how many segments Segments reads at once, so that fn may take
-// its time without holding a snapshot.
-const segmentPage = 256
-
 // Segments calls fn for the segments after afterID in id order, until fn returns false. Each page is read from a
 // separate view.
+// It fails if ctx ends, so fn need not check that.
 func (s *Store) Segments(ctx context.Context, afterID fsapi.SegmentID, fn func(SegmentUse) bool) error {
-	for {
-		page, err := s.readSegmentPage(ctx, afterID)
-		if err != nil {
-			return err
-		}
-		for _, u := range page {
-			if !fn(u) {
-				return nil
-			}
-		}
-		if len(page) < segmentPage {
-			return nil
-		}
-		afterID = page[len(page)-1].ID
-	}
+	return scanBySegment(ctx, s.engine, tabSegment, afterID, readSegmentUse, fn)
 }
 
-func (s *Store) readSegmentPage(ctx context.Context, afterID fsapi.SegmentID) ([]SegmentUse, error) {
-	var page []SegmentUse
-	err := s.engine.View(ctx, func(r kv.Reader) error {
-		page = page[:0]
-		from := append(segmentKey(nil, tabSegment, afterID), 0)
-		if afterID.IsZero() {
-			from = []byte{tabSegment}
-		}
-		err := r.Scan(from, []byte{tabSegment + 1}, func(k, v []byte) (bool, error) {
-			seg, err := decodeSegment(k, v)
-			page = append(page, SegmentUse{Segment: seg})
-			return len(page) < segmentPage, err
-		})
-		for i := range page {
-			if err != nil {
-				return err
-			}
-			page[i].Live, err = r.Counter(segmentKey(nil, tabLive, page[i].ID))
-		}
-		return err
-	})
-	return page, err
+func readSegmentUse(r kv.Reader, k, v []byte) (u SegmentUse, err error) {
+	if u.Segment, err = decodeSegment(k, v); err == nil {
+		u.Live, err = r.Counter(segmentKey(nil, tabLive, u.ID))
+	}
+	return u, err
 }
 
 // Condemn marks a segment without live data for deletion, the first of two steps (D4); DropSegment is the second. An

@@ -174,15 +174,6 @@ func (tx *Tx) putVolume() {
 	tx.w.Put(tx.key, tx.val)
 }
 
-// Volume returns the volume's record; the caller must not modify its slices. In a View it returns zero if the record
-// cannot be read.
-func (tx *Tx) Volume() Volume {
-	if tx.readVolume() != nil {
-		return Volume{}
-	}
-	return tx.volume.Volume
-}
-
 // CreateVolume durably creates a volume whose root belongs to uid 0 and has mode 0755. It sets ID and Created, and
 // fills unset policy fields from policy.Default. It returns fsapi.Exist if the name is taken, and Invalid if it is
 // empty, longer than fsapi.MaxName or contains a slash or NUL.

@@ -327,7 +327,7 @@ func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(fun
 			if held && s.Live > 0 && blob.Survives(&s.Segment, without) < 0 {
 				return fn(s)
 			}
-			return ctx.Err() == nil
+			return true
 		})
 	}
 }

@@ -178,7 +178,7 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, held int64) (s
 	err := h.upkeep.LostWithout(ctx, id, func(s meta.SegmentUse) bool {
 		only++
 		bytes += s.Live
-		return ctx.Err() == nil
+		return true
 	})
 	if err != nil {
 		return "", err

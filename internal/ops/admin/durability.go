@@ -75,7 +75,7 @@ func heldByCopies(ctx context.Context, m *meta.Store) ([]heldCopies, error) {
 	by := map[string]*heldCopies{}
 	err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if !s.Condemned.IsZero() {
-			return ctx.Err() == nil
+			return true
 		}
 		key := policy.Copies(s.Want).String()
 		use := by[key]
@@ -85,7 +85,7 @@ func heldByCopies(ctx context.Context, m *meta.Store) ([]heldCopies, error) {
 		}
 		use.segments++
 		use.bytes += s.Size
-		return ctx.Err() == nil
+		return true
 	})
 	list := make([]heldCopies, 0, len(by))
 	for _, use := range by {

@@ -44,11 +44,10 @@ func (h *pathAdmin) evictTier(ctx context.Context, e *eviction) error {
 			e.release(ctx, v, fsapi.RootIno)
 		}
 	}
-	err := h.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+	return h.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		e.segment(ctx, &s.Segment)
-		return ctx.Err() == nil
+		return true
 	})
-	return errors.Join(err, ctx.Err())
 }
 
 // evictPath evicts the files at and below a path. Data that is pinned although their policy allows

@@ -39,7 +39,7 @@ func (h *Drives) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles,
 	return h.FilesOf(ctx, req.Limit, func(fn func(meta.SegmentUse) bool) error {
 		return h.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 			if s.Live == 0 || redundancy.MayRead(s.Copies, at, bad[s.ID]) {
-				return ctx.Err() == nil
+				return true
 			}
 			return fn(s)
 		})
@@ -64,9 +64,9 @@ func (h *Drives) FilesOf(ctx context.Context, limit int, each func(func(meta.Seg
 			}
 			listed[s.ID], out.Listed = len(out.Listed), append(out.Listed, one)
 		}
-		return ctx.Err() == nil
+		return true
 	})
-	if err = cmp.Or(err, ctx.Err()); err != nil { // a list that was cut short must not pass for the whole
+	if err != nil {
 		return out, err
 	}
 	err = h.meta.FilesIn(ctx, segments, func(f meta.AffectedFile) bool {
@@ -96,7 +96,7 @@ func (h *Drives) RetainedOn(ctx context.Context, ids []fsapi.DriveID, each func(
 	var lost, readable api.LostFiles
 	err = each(func(s meta.SegmentUse) bool {
 		segments[s.ID] = true
-		return ctx.Err() == nil
+		return true
 	})
 	err = cmp.Or(err, h.upkeep.RetainedOn(ctx, ids, segments, func(f meta.AffectedFile, canRead bool) bool {
 		list := &lost

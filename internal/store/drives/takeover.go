@@ -84,14 +84,11 @@ func UnreadableWithout(ctx context.Context, m *meta.Store, gone func(fsapi.Drive
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for _, c := range fsapi.Left(s.Copies, gone) {
 			if c.Readable() {
-				return ctx.Err() == nil
+				return true
 			}
 		}
 		bytes += s.Live
-		return ctx.Err() == nil
+		return true
 	})
-	if err == nil && ctx.Err() != nil { // a part must not pass for the sum
-		err = fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "count the data")
-	}
 	return bytes, err
 }

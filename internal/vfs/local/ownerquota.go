@@ -130,7 +130,11 @@ func (fs *FS) Quotas(ctx context.Context) (list QuotaList, err error) {
 		if err != nil {
 			return err
 		}
-		if q := tx.Volume().Quota; q != (meta.Quota{}) {
+		q, err := tx.Quota(fsapi.RootIno)
+		if err != nil {
+			return err
+		}
+		if q != (meta.Quota{}) {
 			dirs[fsapi.RootIno] = q
 		}
 		for dir, q := range dirs {

@@ -29,7 +29,7 @@ func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 		if hasPartOn(&s.Segment, id) && match(&s) {
 			list = append(list, s)
 		}
-		return ctx.Err() == nil
+		return true
 	})
 	if err != nil || len(list) == 0 {
 		return 0, 0, err

@@ -83,7 +83,7 @@ func (u *sharedState) nextMatching(ctx context.Context, after fsapi.SegmentID, s
 			page = append(page, s)
 		}
 		scanned++
-		return len(page) < size && scanned < limit && ctx.Err() == nil
+		return len(page) < size && scanned < limit
 	})
 	return page, last, err
 }
@@ -161,7 +161,7 @@ func (u *sharedState) reportTotal(ctx context.Context, t *job.Task, size func(s 
 			items++
 			bytes += n
 		}
-		return ctx.Err() == nil
+		return true
 	})
 	if err == nil {
 		t.Total(items, bytes)

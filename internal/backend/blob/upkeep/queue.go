@@ -188,7 +188,7 @@ func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitG
 		if u.queue.isDue(p, now) && !u.copies.spindown.isDeferred(p.Segment) {
 			u.startAttempt(ctx, p, width, wg)
 		}
-		return ctx.Err() == nil
+		return true
 	})
 	if err == nil {
 		err = u.packer.updateFull(ctx)

@@ -23,7 +23,7 @@ func (u *migrator) EachRebuilding(ctx context.Context, jobs []job.Job, after fsa
 	return u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
 		unreadable := u.copies.unreadableDrives(&s.Segment)
 		if !s.Condemned.IsZero() || len(unreadable) == 0 {
-			return ctx.Err() == nil
+			return true
 		}
 		i := slices.IndexFunc(jobs, func(j job.Job) bool {
 			return j.Kind != JobRescue && slices.ContainsFunc(unreadable, func(id fsapi.DriveID) bool { return j.Args[0] == id.String() })
@@ -35,7 +35,7 @@ func (u *migrator) EachRebuilding(ctx context.Context, jobs []job.Job, after fsa
 		left.Copies = fsapi.Left(s.Copies, func(id fsapi.DriveID) bool { return slices.Contains(unreadable, id) })
 		missing := left.Owed()
 		if i < 0 || len(missing) == 0 {
-			return ctx.Err() == nil
+			return true
 		}
 		return fn(&s, missing, jobs[i])
 	})

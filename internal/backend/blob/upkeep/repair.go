@@ -40,7 +40,7 @@ func (u *copyManager) LostWithout(ctx context.Context, id fsapi.DriveID, fn func
 	}
 	return u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if s.Live == 0 || !hasPartOn(&s.Segment, id) || u.toleranceOn(&s.Segment, reliable) >= 0 {
-			return ctx.Err() == nil
+			return true
 		}
 		return fn(s)
 	})
@@ -53,7 +53,7 @@ func (u *copyManager) HeldBy(ctx context.Context, id fsapi.DriveID) (segments in
 			segments++
 			bytes += s.Size
 		}
-		return ctx.Err() == nil
+		return true
 	})
 	return segments, bytes, err
 }

@@ -387,7 +387,7 @@ func (u *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][]str
 				}
 			}
 		}
-		return len(used) < len(ids) && ctx.Err() == nil
+		return len(used) < len(ids)
 	})
 	return used, err
 }

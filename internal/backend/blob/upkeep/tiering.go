@@ -197,7 +197,7 @@ func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan,
 	next := now.Add(maxAgeScanInterval)
 	err := u.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if age := now.Sub(s.Created); age < u.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.Owed()) > 0 {
-			return ctx.Err() == nil
+			return true
 		}
 		for _, w := range s.Want {
 			c := s.Copy(w)
@@ -215,11 +215,8 @@ func (u *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan,
 			}
 			u.offerVictim(full, &s.Segment, c, now)
 		}
-		return ctx.Err() == nil
+		return true
 	})
-	if err == nil {
-		err = ctx.Err()
-	}
 	if err == nil && aging {
 		u.state.nextAgeScan = now.Add(max(minAgeScanInterval, next.Sub(now)))
 	}
