@@ -43,8 +43,8 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 		return err
 	}
 	var groups string
-	var failed error
-	for _, number := range g.otherGroups(&cfg) {
+	others, failed := g.otherGroups(&cfg)
+	for _, number := range others {
 		var part agent.Remains
 		in, err := groupConfig(cfg, number)
 		if err == nil {

@@ -32,6 +32,10 @@ func (c *recoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	groups, err := agent.GroupsIn(cfg.Data.Dir, nil)
+	if err != nil {
+		return err
+	}
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	k, err := c.begin(g, cfg, v)
@@ -41,7 +45,7 @@ func (c *recoverCmd) Run(g *globals) error {
 	if c.DryRun {
 		return tryKit(g, k, v)
 	}
-	done, err := k.ResetPassword(g.ctx, agent.GroupsIn(cfg.Data.Dir, nil))
+	done, err := k.ResetPassword(g.ctx, groups)
 	if !done && err == nil {
 		err = g.restoreGroups(c.configFlags, origins{drives: k.Places()}, func(open recovery.Opener, cfg config.Config, from origins) error {
 			return v.end(k.Restore(g.ctx, open, cfg, from.drives, v.event))

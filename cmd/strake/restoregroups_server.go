@@ -43,8 +43,8 @@ func (g *globals) restoreGroups(f configFlags, from origins, restore restoreStor
 		g.noteOtherGroups(&node, places...)
 		return problems
 	}
-	var failed error
-	for _, number := range first.Others(g.otherGroups(&node, places...)) {
+	others, failed := g.otherGroups(&node, places...)
+	for _, number := range first.Others(others) {
 		if agent.HasGroup(node.Data.Dir, number) {
 			noteGroupLeftOut(number)
 			continue

@@ -107,22 +107,19 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 }
 
 // GroupsIn returns the numbers of the further groups that have something in a data directory, or in one of places,
-// which are drives or backups. Buckets are not searched.
-func GroupsIn(dataDir string, places []string) (numbers []uint32) {
-	dirs := []string{datadir.Layout{Path: dataDir}.Group(1).Path}
+// which are drives or backups. Buckets are not searched. It fails if the data directory cannot be read, but skips
+// unreadable places: a dead drive must not prevent a recovery.
+func GroupsIn(dataDir string, places []string) ([]uint32, error) {
+	numbers, err := datadir.GroupNumbers(filepath.Dir(datadir.Layout{Path: dataDir}.Group(1).Path))
+	if err != nil {
+		return nil, err
+	}
 	for _, where := range places {
 		if !drives.IsURL(where) {
-			dirs = append(dirs, groupDir(where, 1))
-		}
-	}
-	for _, one := range dirs {
-		entries, _ := os.ReadDir(filepath.Dir(one)) // most have no such directory
-		for _, e := range entries {
-			if n, err := strconv.ParseUint(e.Name(), 10, 32); err == nil && n > 0 {
-				numbers = append(numbers, uint32(n))
-			}
+			found, _ := datadir.GroupNumbers(filepath.Dir(groupDir(where, 1)))
+			numbers = append(numbers, found...)
 		}
 	}
 	slices.Sort(numbers)
-	return slices.Compact(numbers)
+	return slices.Compact(numbers), nil
 }

@@ -137,8 +137,10 @@ func (mv *Mover) cancel(ctx context.Context, req api.Named) (api.Empty, error) {
 // checkMove refuses a volume that cannot move, before anything changes.
 func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record) error {
 	o := &mv.o
-	here, _ := o.Routes.Groups(ctx)
+	here, _, err := o.Routes.Groups(ctx)
 	switch {
+	case err != nil:
+		return err
 	case rec.ID != 0 && rec.From == rec.To:
 		return fsapi.Errorf(fsapi.Exist, "group %d keeps volume %s already", rec.To, req.Name)
 	case rec.From == 0 && rec.Source == o.DefaultVolume:

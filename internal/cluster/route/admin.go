@@ -52,21 +52,24 @@ func (t *Table) forget(ctx context.Context, rt *Route) error {
 
 // Choose returns the group for a new volume: wanted if that is set, otherwise the reachable group with the fewest
 // volumes. 0 is the first group. Groups that are being removed take none.
-func (t *Table) Choose(ctx context.Context, wanted *uint32) uint32 {
+func (t *Table) Choose(ctx context.Context, wanted *uint32) (uint32, error) {
 	if wanted != nil {
-		return *wanted
+		return *wanted, nil
 	}
 	count := t.counts()
 	count[0] = t.o.Volumes.Count()
-	here, _ := t.Groups(ctx)
+	here, _, err := t.Groups(ctx)
+	if err != nil {
+		return 0, err
+	}
 	groups := append([]uint32{0}, here...)
 	slices.SortStableFunc(groups, func(a, b uint32) int { return cmp.Compare(count[a], count[b]) })
 	for _, number := range groups {
 		if number == 0 || t.group(number).ping(ctx) == nil {
-			return number
+			return number, nil
 		}
 	}
-	return 0
+	return 0, nil
 }
 
 // ping returns an error unless the group's leader answers.
@@ -79,7 +82,11 @@ func (g *groupClient) ping(ctx context.Context) error {
 
 // Create creates a volume in a further group. The record is written first, so that repair can finish after a crash.
 func (t *Table) Create(ctx context.Context, number uint32, req api.VolumeCreate) (err error) {
-	if here, _ := t.Groups(ctx); !slices.Contains(here, number) {
+	here, _, err := t.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(here, number) {
 		return fsapi.Errorf(fsapi.NotExist, "there is no group %d that can take a volume now: 'strake cluster group list' shows them", number)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // a cancelled request must leave nothing half done
@@ -108,7 +115,10 @@ func (t *Table) Create(ctx context.Context, number uint32, req api.VolumeCreate)
 	if err != nil {
 		return fsapi.Errorf(fsapi.TimedOut, "group %d did not say whether it made volume %s: 'strake volume list' will show it within a minute if it did (%w)", number, req.Name, err)
 	}
-	if here, _ := t.Groups(ctx); !slices.Contains(here, number) { // its removal may have counted the volumes before this one existed
+	if here, _, err = t.Groups(ctx); err != nil {
+		return fsapi.Errorf(fsapi.KindOf(err), "volume %s is not ready yet: 'strake volume list' will show it when it is (%w)", req.Name, err)
+	}
+	if !slices.Contains(here, number) { // its removal may have counted the volumes before this one existed
 		return fsapi.Errorf(fsapi.Busy, "group %d is being removed: if it stays, 'strake volume list' shows volume %s within a minute", number, req.Name)
 	}
 	rec.Encrypted, rec.State = v.Encrypted, stateReady

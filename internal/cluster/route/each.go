@@ -20,16 +20,24 @@ type Answer[T any] struct {
 }
 
 // Numbers returns the further groups that may hold data, in order.
-func (t *Table) Numbers(ctx context.Context) []uint32 {
-	list, _ := t.Groups(ctx)
+func (t *Table) Numbers(ctx context.Context) ([]uint32, error) {
+	list, _, err := t.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
 	list = slices.AppendSeq(list, maps.Keys(t.counts()))
 	slices.Sort(list)
-	return slices.DeleteFunc(slices.Compact(list), func(number uint32) bool { return t.groupRemoved(ctx, number) })
+	return slices.DeleteFunc(slices.Compact(list), func(number uint32) bool { return t.groupRemoved(ctx, number) }), nil
 }
 
 // Each calls ask for all of Numbers in parallel, and returns the answers in that order. Only ctx limits the wait.
+// If the groups cannot be listed, the only answer is that error, for group 0.
 func Each[T any](ctx context.Context, t *Table, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
-	return each(t, t.Numbers(ctx), ask)
+	numbers, err := t.Numbers(ctx)
+	if err != nil {
+		return []Answer[T]{{Err: fsapi.Wrap(fsapi.KindOf(err), err, "further groups")}}
+	}
+	return each(t, numbers, ask)
 }
 
 func each[T any](t *Table, groups []uint32, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {

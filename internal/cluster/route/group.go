@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -61,27 +59,18 @@ func (t *Table) group(number uint32) *groupClient {
 
 // Groups returns the groups that have a part on this node and can take volumes. managed holds those that have a record:
 // package group reports their outages.
-func (t *Table) Groups(ctx context.Context) (list []uint32, managed map[uint32]bool) {
+func (t *Table) Groups(ctx context.Context) (list []uint32, managed map[uint32]bool, err error) {
 	made, err := t.o.Groups(ctx)
 	if err != nil {
-		return nil, nil
+		return nil, nil, fsapi.Wrap(fsapi.KindOf(err), err, "list the metadata groups")
 	}
 	managed = map[uint32]bool{}
 	unfit := map[uint32]bool{}
 	for _, r := range made {
 		managed[r.Number], unfit[r.Number] = true, !r.Settled || r.Removed || r.Ended
 	}
-	entries, err := os.ReadDir(filepath.Dir(t.o.Dir.Group(1).Path))
-	if err != nil {
-		return nil, nil // there are none
-	}
-	for _, e := range entries {
-		if n, err := strconv.ParseUint(e.Name(), 10, 32); err == nil && n > 0 && !unfit[uint32(n)] {
-			list = append(list, uint32(n))
-		}
-	}
-	slices.Sort(list)
-	return list, managed
+	list, err = datadir.GroupNumbers(filepath.Dir(t.o.Dir.Group(1).Path))
+	return slices.DeleteFunc(list, func(number uint32) bool { return unfit[number] }), managed, err
 }
 
 // dial connects to the group's socket. It waits while the group's process is down, as after a crash.

@@ -60,7 +60,10 @@ func (t *Table) closeIdle(ctx context.Context, unused time.Duration) {
 func (t *Table) repair(ctx context.Context) {
 	t.forgetRemoved(ctx)
 	var all sync.WaitGroup
-	here, managed := t.Groups(ctx)
+	here, managed, err := t.Groups(ctx)
+	if err != nil && ctx.Err() == nil {
+		t.o.Log.Warn("cannot repair the routes of volumes", "err", err)
+	}
 	for _, number := range here {
 		all.Go(func() {
 			g := t.group(number)
@@ -183,7 +186,7 @@ func (t *Table) Problems() (out []problem.Problem) {
 	return out
 }
 
-// groupRemoved reports whether a group was removed completely.
+// groupRemoved reports whether a group is known to have been removed completely.
 func (t *Table) groupRemoved(ctx context.Context, number uint32) bool {
 	made, _ := t.o.Groups(ctx)
 	for i := range made {

@@ -91,11 +91,17 @@ type FsckFunc = func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent)
 // Fsck returns a check of one group after the other, with one verdict. A group that cannot be checked is a problem.
 func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 	return func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
-		groups := h.routes.Numbers(ctx)
-		if len(groups) == 0 {
+		groups, unlisted := h.routes.Numbers(ctx)
+		if len(groups) == 0 && unlisted == nil {
 			return first(ctx, req, emit)
 		}
-		verdict := api.FsckEvent{End: true, Clean: true}
+		verdict := api.FsckEvent{End: true, Clean: unlisted == nil}
+		if unlisted != nil { // the first group may be damaged, so it is checked all the same
+			verdict.Problems++
+			if err := emit(api.FsckEvent{Problem: "further groups were not checked: " + unlisted.Error()}); err != nil {
+				return err
+			}
+		}
 		for _, number := range slices.Insert(groups, 0, 0) {
 			end := api.FsckEvent{Error: "the check did not finish"}
 			relay := func(e api.FsckEvent) error {
@@ -149,8 +155,8 @@ func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(ap
 	if all.Backup == nil {
 		return emit(all)
 	}
-	var failed error
-	for _, number := range h.routes.Numbers(ctx) {
+	groups, failed := h.routes.Numbers(ctx)
+	for _, number := range groups {
 		end = api.MetaBackupEvent{}
 		to, err := h.place(req.To, number)
 		if err == nil {

@@ -57,7 +57,11 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 func (h *AllGroups) oneJob(method, verb string, own func(context.Context, api.JobID) (api.Job, error)) func(context.Context, api.JobID) (api.Job, error) {
 	return func(ctx context.Context, req api.JobID) (api.Job, error) {
 		group := uint32(min(req.ID/jobsPerGroup, math.MaxUint32))
-		if group == 0 || !slices.Contains(h.routes.Numbers(ctx), group) {
+		groups, err := h.routes.Numbers(ctx)
+		if err != nil && group != 0 {
+			return api.Job{}, err
+		}
+		if group == 0 || !slices.Contains(groups, group) {
 			return own(ctx, req)
 		}
 		return h.askJob(ctx, group, method, "/v1/admin/jobs/"+verb, api.JobID{ID: req.ID % jobsPerGroup})

@@ -38,8 +38,8 @@ type keyAdmin struct {
 // inGroups repeats a key command in all further groups: those of the cluster, and those that a server without voters
 // serves since they were restored.
 func (h *keyAdmin) inGroups(ctx context.Context, what string, req any) error {
-	err := h.groups.ChangeKeys(ctx, what, req)
-	here, managed := h.routes.Groups(ctx)
+	here, managed, err := h.routes.Groups(ctx)
+	err = errors.Join(err, h.groups.ChangeKeys(ctx, what, req))
 	for _, number := range here {
 		if managed[number] {
 			continue

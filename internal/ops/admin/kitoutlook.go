@@ -104,7 +104,11 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	default:
 		text, whole = fmt.Sprintf("files, people and settings come back from %s, except the last changes that were still being copied.", strings.Join(names, " and ")), true
 	}
-	if groups, _ := h.keys.routes.Groups(ctx); len(groups) > 0 {
+	groups, _, err := h.keys.routes.Groups(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	if len(groups) > 0 {
 		text, whole = text+" This is not known of the volumes in further metadata groups.", false
 	}
 	return when + text, whole, nil

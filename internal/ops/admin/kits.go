@@ -162,7 +162,10 @@ func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
 		return list, nil
 	}
 	places := h.places()
-	groups, _ := h.keys.routes.Groups(ctx)
+	groups, _, err := h.keys.routes.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for i := range list {
 		rec, err := h.record(ctx, list[i].ID)
 		if err != nil {
@@ -252,6 +255,9 @@ func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
 // issue lets a key open the keyrings, brings these and the metadata to the drives, and writes the page.
 func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit, err error) {
 	k, rec, notes := h.assemble(ctx, key)
+	if rec.Groups, _, err = h.keys.routes.Groups(ctx); err != nil {
+		return out, err
+	}
 	if err := h.node.Keys.Wrap(ctx, key.KEK()); err != nil {
 		return out, err
 	}
@@ -278,7 +284,6 @@ func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit,
 func (h *Kits) assemble(ctx context.Context, key keyring.RecoveryKey) (k *kit.Kit, rec *kitRecord, notes []string) {
 	k = &kit.Kit{Store: h.node.Owner().Store, Key: key, Lease: h.node.Config.Engine.Lease, Cluster: leader.CountNodes(h.nodes.Table.Members()) > 1}
 	rec = &kitRecord{Form: 1, Places: map[string]string{}}
-	rec.Groups, _ = h.keys.routes.Groups(ctx)
 	dirs := 0
 	for _, p := range h.places() {
 		if _, twice := rec.Places[p.Where]; twice || !p.remote && dirs == maxKitDirs {

@@ -126,7 +126,11 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
 		return api.Volume{}, fsapi.InField("policy", err)
 	}
-	if group := h.routes.Choose(ctx, req.Group); group != 0 {
+	group, err := h.routes.Choose(ctx, req.Group)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	if group != 0 {
 		err = h.routes.Create(ctx, group, req)
 	} else {
 		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})

@@ -38,10 +38,10 @@ func (r *run) openVolumes(ctx context.Context) ([]*volume, error) {
 	}
 	routes, rerr := route.ReadRecords(ctx, first.Meta)
 	records, gerr := group.ReadRecords(ctx, first.Meta)
-	if err := errors.Join(rerr, gerr); err != nil {
+	numbers, nerr := agent.GroupsIn(r.Source.Scratch, first.Places())
+	if err := errors.Join(rerr, gerr, nerr); err != nil {
 		r.problem("", "", NoMetadata, err)
 	}
-	numbers := agent.GroupsIn(r.Source.Scratch, first.Places())
 	for _, rt := range routes {
 		if rt.Name == r.Volume {
 			return r.openGroup(ctx, first, rt.Group, routes), nil
