@@ -28,6 +28,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	nodes "github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/daemon"
@@ -205,12 +206,7 @@ func (h *leaderDialer) learn(ctx context.Context, timeout time.Duration) (answer
 }
 
 // outdate has follow ask at once.
-func (h *leaderDialer) outdate() {
-	select {
-	case h.stale <- struct{}{}:
-	default:
-	}
-}
+func (h *leaderDialer) outdate() { chans.Wake(h.stale) }
 
 // learnAgain is how often learn is called without a cause. An older server announces no new nodes, nor does the leader of a
 // further group.

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/chans"
 )
 
 // sameAsk is how long after a signal another one is the same request: timeout(1),
@@ -60,10 +62,7 @@ func (e *ending) follow(cancel func()) {
 				os.Exit(exitInterrupted)
 			}
 		case sig == os.Interrupt:
-			select {
-			case e.again <- struct{}{}:
-			default: // it has not looked at the one before yet
-			}
+			chans.Wake(e.again)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -115,10 +116,7 @@ func (s *Store) countJournalBytes(n int) {
 	if s.stats.bytesJournal.Add(uint64(n))%journalSignalBytes >= uint64(n) {
 		return
 	}
-	select {
-	case s.journal.grew <- struct{}{}:
-	default:
-	}
+	chans.Wake(s.journal.grew)
 }
 
 // nextLocation allocates the location of a frame of length bytes.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -79,10 +80,8 @@ func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, key []b
 // activeUploads returns the uploads that have not failed or been dropped, and updates errs.
 func (f *fanoutWriter) activeUploads() (list []*driveUpload) {
 	for i, up := range f.uploads {
-		select {
-		case <-up.ended:
+		if chans.IsClosed(up.ended) {
 			up.dropErr = up.err
-		default:
 		}
 		if f.errs[i] = up.dropErr; up.dropErr == nil {
 			list = append(list, up)

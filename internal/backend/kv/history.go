@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -43,9 +44,9 @@ type history struct {
 	bytes          atomic.Int64
 
 	mu      sync.Mutex
-	oldest  *historyEntry // position before the oldest retained batch; guarded by mu
-	waiting chan struct{} // closed by the next publish, skipTo or close; nil without waiters; guarded by mu
-	closed  bool          // guarded by mu
+	oldest  *historyEntry   // position before the oldest retained batch; guarded by mu
+	waiting chans.Broadcast // notified by the next publish, skipTo or close
+	closed  bool            // guarded by mu
 }
 
 // entryOverhead is the memory that an entry uses in addition to its operations, in bytes.
@@ -97,10 +98,7 @@ func (h *history) publish(e *historyEntry) {
 	h.head.Store(e)
 	h.mu.Lock()
 	h.trimLocked()
-	if h.waiting != nil {
-		close(h.waiting)
-		h.waiting = nil
-	}
+	h.waiting.Notify()
 	h.mu.Unlock()
 }
 
@@ -130,10 +128,7 @@ func (h *history) skipTo(p Position) {
 	before.unlinked.Store(true)
 	h.oldest = e
 	h.bytes.Store(0)
-	if h.waiting != nil {
-		close(h.waiting)
-		h.waiting = nil
-	}
+	h.waiting.Notify()
 }
 
 // trimLocked drops the oldest batches until the history fits its limit. It keeps the newest batch and honours
@@ -165,10 +160,7 @@ func (h *history) awaitSuccessor(ctx context.Context, e *historyEntry) error {
 			h.mu.Unlock()
 			return errClosed()
 		}
-		if h.waiting == nil {
-			h.waiting = make(chan struct{})
-		}
-		c := h.waiting
+		c := h.waiting.Next()
 		h.mu.Unlock()
 		select {
 		case <-c:
@@ -183,10 +175,7 @@ func (h *history) close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.closed = true
-	if h.waiting != nil {
-		close(h.waiting)
-		h.waiting = nil
-	}
+	h.waiting.Notify()
 }
 
 // stampOf returns the stamp of a retained batch, or of the batch just before the oldest retained one.

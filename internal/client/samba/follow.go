@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -71,12 +72,7 @@ type mounted struct {
 }
 
 // abandon keeps the mount's end from waiting for the server.
-func (m *mounted) abandon() {
-	select {
-	case m.giveUp <- struct{}{}:
-	default:
-	}
-}
+func (m *mounted) abandon() { chans.Wake(m.giveUp) }
 
 // unmount ends the mount of an account, without waiting long for it to save.
 func (f *follower) unmount(a account) {

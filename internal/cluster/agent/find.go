@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -34,10 +35,7 @@ func newAddressSearch(l *Agent) *addressSearch {
 		Seeds:    func() ([]string, bool) { return seedsOf(l) },
 		Redirect: func(n member.Number, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
 		LeaderFound: func() {
-			select {
-			case s.found <- struct{}{}:
-			default:
-			}
+			chans.Wake(s.found)
 		},
 	})
 	return s

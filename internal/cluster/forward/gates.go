@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
@@ -123,12 +124,7 @@ func (gs *Gates) Has(section string) bool {
 	if g == nil {
 		return false
 	}
-	select {
-	case <-g.ended:
-		return false
-	default:
-		return true
-	}
+	return !chans.IsClosed(g.ended)
 }
 
 // Listen opens the port of a door as its section of c says; nil if the door is off. hosts returns the

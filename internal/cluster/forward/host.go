@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -47,12 +48,7 @@ func (x *Proxy) Leads() bool {
 	if s == nil {
 		return false
 	}
-	select {
-	case <-s.over: // with a hung disk, a deposed leader takes long to stop
-		return false
-	default:
-		return true
-	}
+	return !chans.IsClosed(s.over) // with a hung disk, a deposed leader takes long to stop
 }
 
 // passHost hands a client to the node's own door. A leader's HTTP clients go to the doors of its term, which

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 )
@@ -16,11 +17,9 @@ type lease struct {
 	until atomic.Int64 // by host.Uptime, which goes on while the machine sleeps
 
 	mu      sync.Mutex
-	changed chan struct{} // closed when until or over change; guarded by mu
-	over    error         // why it will not be renewed; guarded by mu
+	changed chans.Broadcast // notified when until or over change
+	over    error           // why it will not be renewed; guarded by mu
 }
-
-func newLease() *lease { return &lease{changed: make(chan struct{})} }
 
 func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - host.Uptime() }
 
@@ -32,7 +31,7 @@ func (l *lease) set(until time.Duration) {
 	defer l.mu.Unlock()
 	if l.over == nil {
 		l.until.Store(int64(until))
-		wake(&l.changed)
+		l.changed.Notify()
 	}
 }
 
@@ -42,7 +41,7 @@ func (l *lease) end(why error) {
 	defer l.mu.Unlock()
 	l.until.Store(0)
 	l.over = why
-	wake(&l.changed)
+	l.changed.Notify()
 }
 
 // await returns nil when the lease is valid. It waits as long as a forwarded client waits for a leader:
@@ -58,7 +57,7 @@ func (l *lease) await(ctx context.Context) error {
 func (l *lease) awaitUntil(ctx context.Context, timeout <-chan time.Time) error {
 	for {
 		l.mu.Lock()
-		changed, over := l.changed, l.over
+		changed, over := l.changed.Next(), l.over
 		l.mu.Unlock()
 		if over != nil || l.valid() {
 			return over

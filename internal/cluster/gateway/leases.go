@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -61,8 +62,8 @@ type Leases struct {
 	recordsAt round                     // guarded by mu
 	looked    time.Time                 // last for changes; guarded by mu
 	holders   map[member.Number]*holder // guarded by mu
-	begun     chan struct{}             // closed when a round begins; guarded by mu
-	reported  chan struct{}             // closed when a node has reported; guarded by mu
+	begun     chans.Broadcast           // notified when a round begins
+	reported  chans.Broadcast           // notified when a node has reported
 }
 
 // holder is a node that has or had a lease.
@@ -78,7 +79,7 @@ func NewLeases(o LeaderOptions) *Leases {
 	first := round(rand.Uint64()>>2 + 1)
 	l := &Leases{
 		o: o, first: first, round: first, layoutAt: first, recordsAt: first,
-		holders: map[member.Number]*holder{}, begun: make(chan struct{}), reported: make(chan struct{}),
+		holders: map[member.Number]*holder{},
 	}
 	l.layout, l.records = l.read()
 	for _, m := range o.Members() {
@@ -115,14 +116,8 @@ func (l *Leases) lookLocked(always bool) {
 	}
 	if always {
 		l.round = next
-		wake(&l.begun)
+		l.begun.Notify()
 	}
-}
-
-// wake wakes those who wait for a channel, and replaces it.
-func wake(c *chan struct{}) {
-	close(*c)
-	*c = make(chan struct{})
 }
 
 // Publish returns when every node that serves clients has the catalog as it is now. It does not wait if
@@ -168,7 +163,7 @@ func (l *Leases) behind(wanted round) (name string, left time.Duration, reported
 	defer l.mu.Unlock()
 	for _, h := range l.holders {
 		if left := time.Until(h.until); h.Done < wanted && left > 0 {
-			return h.name, left, l.reported
+			return h.name, left, l.reported.Next()
 		}
 	}
 	return "", 0, nil
@@ -229,9 +224,9 @@ func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, 
 	if h.renewal, h.name, h.address = *q, m.Name, m.Address; q.End {
 		h.until = time.Time{}
 	}
-	wake(&l.reported)
+	l.reported.Notify()
 	if q.Have == l.round {
-		news = l.begun
+		news = l.begun.Next()
 	}
 	return h, started, news
 }

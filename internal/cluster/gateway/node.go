@@ -52,7 +52,7 @@ var _ forward.Host = (*Node)(nil)
 
 func newNode(o Options, process string) *Node {
 	return &Node{
-		o: o, process: process, leader: newLeaderClient(o.Proxy.Dial), lease: newLease(), events: newAuditQueue(),
+		o: o, process: process, leader: newLeaderClient(o.Proxy.Dial), lease: new(lease), events: newAuditQueue(),
 		rounds:   make(chan pendingRound, 1),
 		requests: map[string]*atomic.Int64{"rest": {}, "s3": {}, "webdav": {}},
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -169,12 +170,7 @@ func (gs *Groups) put(ctx context.Context, r *Record) error {
 }
 
 // Wake makes Run reconcile the groups at once.
-func (gs *Groups) Wake() {
-	select {
-	case gs.wake <- struct{}{}:
-	default:
-	}
-}
+func (gs *Groups) Wake() { chans.Wake(gs.wake) }
 
 // peer returns a node by its number. It may be this node.
 func (gs *Groups) peer(number uint32) (*leader.Peer, error) {

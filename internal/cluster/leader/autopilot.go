@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -261,10 +262,7 @@ func (p *Autopilot) enable(ctx context.Context, trust []member.Number) error {
 	if err := p.ns.Table.MakeAutomatic(ctx, trust); err != nil {
 		return err
 	}
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(p.wake)
 	return nil
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -274,10 +275,7 @@ func (ns *Nodes) close() error {
 // membersChanged is called after a node has joined, left or moved. It triggers a heartbeat.
 func (ns *Nodes) membersChanged(member.Number) {
 	ns.syncPeers()
-	select {
-	case ns.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(ns.wake)
 }
 
 // RequireVersion raises the cluster version to l. Call it before using a feature that came with l:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -200,10 +201,7 @@ func (f *Finder) consider(addresses []string, confirmed bool) {
 			f.candidates[at] = candidate{until: now.Add(candidateLife)}
 		}
 		if !known || confirmed && !was.confirmed {
-			select {
-			case f.wake <- struct{}{}:
-			default:
-			}
+			chans.Wake(f.wake)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -76,10 +77,7 @@ func (b *Beacon) Announce(missing ...string) bool {
 		return false
 	}
 	b.until.Store(new(b.clock.Now().Add(linger)))
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(b.wake)
 	return true
 }
 

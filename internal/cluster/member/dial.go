@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -137,10 +138,8 @@ func (c *lazyConn) current() (*rpc.Client, error) {
 		return nil, fsapi.Errorf(fsapi.Closed, "the connection to the node was closed")
 	}
 	if c.client != nil {
-		select {
-		case <-c.client.Done():
+		if chans.IsClosed(c.client.Done()) {
 			c.client = nil
-		default:
 		}
 	}
 	return c.client, nil

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -201,14 +202,7 @@ func (v *forwardedConn) Proxies() []netip.Prefix { return v.proxies }
 func (v *forwardedConn) CloseWrite() error { return v.Conn.(*tls.Conn).CloseWrite() }
 
 // Closed reports whether Close was called.
-func (v *forwardedConn) Closed() bool {
-	select {
-	case <-v.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (v *forwardedConn) Closed() bool { return chans.IsClosed(v.closed) }
 
 // Close implements net.Conn.
 func (v *forwardedConn) Close() error {

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -290,12 +291,7 @@ func (m *move) drop() {
 	delete(m.mover.byID, m.rec.ID)
 }
 
-func (m *move) wake() {
-	select {
-	case m.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (m *move) wake() { chans.Wake(m.wakeup) }
 
 // places returns the source and the target of a move.
 func (mv *Mover) places(rec *record) (from, to place) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -29,7 +30,7 @@ type Origin struct {
 	mu       sync.Mutex
 	lastPoll map[string]time.Time // by replica name; guarded by mu
 	changes  uint64               // guarded by mu
-	changed  chan struct{}        // closed at the next change; nil without waiters; guarded by mu
+	changed  chans.Broadcast      // notified at the next change
 	stop     func()
 }
 
@@ -57,10 +58,7 @@ func NewOrigin(o OriginOptions) *Origin {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.changes++
-		if s.changed != nil {
-			close(s.changed)
-			s.changed = nil
-		}
+		s.changed.Notify()
 	})
 	return s
 }
@@ -432,10 +430,7 @@ func (s *Origin) rereadChunk(ctx context.Context, id fsapi.ChunkID) ([]byte, err
 func (s *Origin) changeToken() (text string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.changed == nil {
-		s.changed = make(chan struct{})
-	}
-	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes), s.changed
+	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes), s.changed.Next()
 }
 
 // pollTimeout is how long Changed waits. It is also the largest lag that an idle replica reports.

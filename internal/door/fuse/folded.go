@@ -11,6 +11,7 @@ import (
 	"sync"
 	"unicode"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -295,14 +296,7 @@ func (f *foldedNames) forget(ino fsapi.Ino) {
 	}
 }
 
-func (d *foldedDir) reading() bool {
-	select {
-	case <-d.ready:
-		return false
-	default:
-		return true
-	}
-}
+func (d *foldedDir) reading() bool { return !chans.IsClosed(d.ready) }
 
 // evict drops those that were not asked about for the longest time, but not keep.
 // REQUIRES f.mu.

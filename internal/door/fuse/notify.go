@@ -11,6 +11,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -144,17 +145,17 @@ type invalidator struct {
 	wrote         atomic.Bool // written has grown since raw.syncWritable looked
 
 	mu        sync.Mutex
-	pending   drops         // not yet taken up
-	sending   drops         // taken up by the goroutine
-	repeat    drops         // to be sent again once
-	lostSince time.Time     // when the first was ever lost; zero for never
-	sent      chan struct{} // closed and replaced when sending is done
-	delivered uint64        // batches that were sent
-	busy      bool          // the next batch is being sent
-	since     time.Time     // when the kernel was called; zero: no call is under way
-	locking   fsapi.Ino     // the directory whose lock that call needs; 0: none
-	waiters   int           // changes of other doors that wait for a batch
-	holds     []*hold       // requests that wait for other mounts
+	pending   drops           // not yet taken up
+	sending   drops           // taken up by the goroutine
+	repeat    drops           // to be sent again once
+	lostSince time.Time       // when the first was ever lost; zero for never
+	sent      chans.Broadcast // notified when sending is done
+	delivered uint64          // batches that were sent
+	busy      bool            // the next batch is being sent
+	since     time.Time       // when the kernel was called; zero: no call is under way
+	locking   fsapi.Ino       // the directory whose lock that call needs; 0: none
+	waiters   int             // changes of other doors that wait for a batch
+	holds     []*hold         // requests that wait for other mounts
 	// written has the files whose size the kernel may have wrong, with the end of what other doors changed.
 	written map[fsapi.Ino]int64
 	forgot  bool // written lacks some
@@ -169,7 +170,7 @@ func newInvalidator(k kernel, door string) *invalidator {
 		k: k, door: door, max: maxPending, after: time.After, now: time.Now,
 		open: func() []fsapi.Ino { return nil }, past: newHistory(), written: map[fsapi.Ino]int64{},
 		pending: newDrops(), sending: newDrops(), repeat: newDrops(),
-		sent: make(chan struct{}), wake: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
 	}
 }
@@ -217,12 +218,7 @@ func (v *invalidator) changed(c fsapi.Change) {
 }
 
 // kick wakes the goroutine.
-func (v *invalidator) kick() {
-	select {
-	case v.wake <- struct{}{}:
-	default:
-	}
-}
+func (v *invalidator) kick() { chans.Wake(v.wake) }
 
 // run sends what comes until stop is closed.
 func (v *invalidator) run() {
@@ -282,8 +278,7 @@ func (v *invalidator) deliver() (repeat bool) {
 	v.sending, v.busy = newDrops(), false
 	v.delivered++
 	v.waiting.Store(v.pending.due())
-	close(v.sent)
-	v.sent = make(chan struct{})
+	v.sent.Notify()
 	return v.repeat.size() > 0
 }
 
@@ -343,7 +338,7 @@ func (v *invalidator) settled(ino fsapi.Ino) bool {
 		_, a := v.pending.inodes[ino]
 		_, b := v.sending.inodes[ino]
 		wait := a || b || v.pending.all
-		sent := v.sent
+		sent := v.sent.Next()
 		v.mu.Unlock()
 		if !wait {
 			return true
@@ -392,7 +387,7 @@ func (v *invalidator) awaitLocked(ctx context.Context, batch uint64, stuck time.
 			}
 			look = v.after(left)
 		}
-		sent, ended := v.sent, false
+		sent, ended := v.sent.Next(), false
 		v.mu.Unlock()
 		select {
 		case <-sent:

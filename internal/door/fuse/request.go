@@ -15,6 +15,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -39,12 +40,10 @@ func (c requestCtx) Done() <-chan struct{} { return c.done }
 
 // Err implements context.Context.
 func (c requestCtx) Err() error {
-	select {
-	case <-c.done:
+	if chans.IsClosed(c.done) {
 		return context.Canceled
-	default:
-		return nil
 	}
+	return nil
 }
 
 // Value implements context.Context: there is none.

@@ -15,6 +15,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/transport/fuseconn"
@@ -164,10 +165,8 @@ func (s *Server) Wait() { <-s.served }
 // Attached reports whether the volume can be reached at Dir: nobody has unmounted it
 // there, also not lazily while it is in use, and no other mount hides it.
 func (s *Server) Attached() bool {
-	select {
-	case <-s.served:
+	if chans.IsClosed(s.served) {
 		return false
-	default:
 	}
 	m, ok := mountinfo.At(mountinfo.Table("self"), s.at)
 	return ok && (s.conn == "" || m.Dev == "0:"+s.conn)

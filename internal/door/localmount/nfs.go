@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
@@ -172,10 +173,8 @@ func (m *nfsMount) Settle(context.Context) error { return nil }
 
 // Attached implements Server. In doubt it is: the door must stay open for as long as the kernel may call.
 func (m *nfsMount) Attached() bool {
-	select {
-	case <-m.done:
+	if chans.IsClosed(m.done) {
 		return false
-	default:
 	}
 	table, err := m.kernel.table()
 	return err != nil || slices.ContainsFunc(table, func(o mountinfo.Mount) bool { return o.Socket() == m.door.socket })

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -99,7 +100,7 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 	}
 }
 
-func (c *invalidation) isDone() bool { return isClosed(c.done) }
+func (c *invalidation) isDone() bool { return chans.IsClosed(c.done) }
 
 func (r *invalidations) timeLeft(c *invalidation, now time.Time) time.Duration {
 	r.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
@@ -70,7 +71,7 @@ func (e *changeQueue) enqueue(c fsapi.Change) {
 	case own || breaks || !e.s.leases.isEnabled():
 		e.wake()
 	default:
-		signal(e.lazy)
+		chans.Wake(e.lazy)
 	}
 }
 
@@ -111,14 +112,7 @@ func (e *changeQueue) invalidateAll(revoked string, until time.Time) {
 	e.wake()
 }
 
-func (e *changeQueue) wake() { signal(e.urgent) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (e *changeQueue) wake() { chans.Wake(e.urgent) }
 
 // flush sends the queued changes, or discards them if the client is disconnected: it drops its caches when it
 // reconnects. With replyFollows the notice is buffered until the reply is written.

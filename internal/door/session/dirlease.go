@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
@@ -133,7 +134,7 @@ func (l *dirLease) checkRanges(list []message.InoRange) error {
 // end ends the session's lease. No change of the client may be outstanding, unless the session has ended.
 func (l *dirLease) end() {
 	l.s.vol.Local.EndLease(&l.holder, 0, fsapi.VirtualIno)
-	signal(l.released)
+	chans.Wake(l.released)
 }
 
 // recall implements vfs.LeaseHolder.Recall.

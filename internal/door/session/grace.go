@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -28,7 +29,7 @@ func newGrace() *gracePeriod {
 }
 
 // ended is true for a nil g.
-func (g *gracePeriod) ended() bool { return g == nil || isClosed(g.done) }
+func (g *gracePeriod) ended() bool { return g == nil || chans.IsClosed(g.done) }
 
 // awaitGraceEnd blocks until g has ended. g may be nil.
 func (srv *Server) awaitGraceEnd(ctx context.Context, g *gracePeriod) error {
@@ -93,7 +94,7 @@ func (srv *Server) pollGrace(g *gracePeriod) bool {
 		if silent := s.silentFor(); !s.hasReclaimed() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit) {
 			srv.endSession(s, silent)
 		}
-		complete = complete && (s.hasReclaimed() || isClosed(s.endStored))
+		complete = complete && (s.hasReclaimed() || chans.IsClosed(s.endStored))
 	}
 	return complete && srv.finishMigration(reconnected)
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -221,7 +222,7 @@ func (srv *Server) Forget(ctx context.Context, id fsapi.VolumeID) error {
 	all.Go(func() error { return srv.awaitGraceEnd(ctx, srv.startMoveGrace(p)) })
 	for _, s := range srv.sessionsOf(id) {
 		all.Go(func() error {
-			if srv.endSession(s, 0); !isClosed(s.endStored) {
+			if srv.endSession(s, 0); !chans.IsClosed(s.endStored) {
 				return fsapi.Errorf(fsapi.IO, "the end of the session of %s cannot be stored", s.rec.Host)
 			}
 			return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -131,7 +132,7 @@ func (h *nfsClient) onConflict(ino fsapi.Ino) {
 // evict implements vfs.Enrollment.Evict.
 func (h *nfsClient) evict() {
 	h.notifyNode(message.NoticeEvict, 0)
-	if isClosed(h.s.endStored) {
+	if chans.IsClosed(h.s.endStored) {
 		_ = awaitClosed(h.s.srv.ctx, h.s.released) // or the server stops, and grants no lock any more
 	}
 	h.s.nfsClients.remove(h.number)

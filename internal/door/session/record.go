@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
@@ -52,17 +53,8 @@ func (s *session) currentRecord() record {
 func (s *session) save() error {
 	s.ending.Lock()
 	defer s.ending.Unlock()
-	if isClosed(s.endStored) {
+	if chans.IsClosed(s.endStored) {
 		return nil
 	}
 	return s.srv.saveRecord(s.srv.ctx, s.id, new(s.currentRecord()))
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }

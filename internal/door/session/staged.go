@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs"
@@ -81,7 +82,7 @@ func StagedAt(h vfs.StagedData) (node uint32, id uint64, ok bool) {
 	return b.node, b.id, true
 }
 
-func (b *stagedWrite) wasResent() bool { return isClosed(b.resent) }
+func (b *stagedWrite) wasResent() bool { return chans.IsClosed(b.resent) }
 
 // ReadAt implements vfs.StagedData.
 func (b *stagedWrite) ReadAt(ctx context.Context, p []byte, off int64) error {
@@ -125,10 +126,8 @@ func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 		case <-b.released: // which is why the node no longer has it
 			return cause
 		case <-s.ctx.Done():
-			select {
-			case <-s.endStored:
+			if chans.IsClosed(s.endStored) {
 				return b.lostError(cause)
-			default:
 			}
 			if s.srv.ctx.Err() != nil {
 				return vfs.ErrServerStopping

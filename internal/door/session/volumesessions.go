@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -91,7 +92,7 @@ func (p *volumeSessions) whileHalted(ctx context.Context, fn func() error) error
 
 // awaitClosed returns when c is closed, or ctx ends.
 func awaitClosed(ctx context.Context, c <-chan struct{}) error {
-	if isClosed(c) {
+	if chans.IsClosed(c) {
 		return nil
 	}
 	select {

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -55,12 +56,7 @@ func (t *Table) backOffLocked(id fsapi.DriveID, err error) {
 }
 
 // wake tells the health loop that a drive's state may have changed. It does not block.
-func (m *Manager) wake(fsapi.DriveID) {
-	select {
-	case m.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (m *Manager) wake(fsapi.DriveID) { chans.Wake(m.wakeup) }
 
 // Run is the health loop. It keeps the states of drives current until ctx ends.
 func (m *Manager) Run(ctx context.Context) error {

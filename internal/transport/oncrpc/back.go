@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
@@ -22,14 +23,7 @@ type Back struct {
 }
 
 // Closed reports whether the connection has ended.
-func (b *Back) Closed() bool {
-	select {
-	case <-b.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (b *Back) Closed() bool { return chans.IsClosed(b.closed) }
 
 // Call calls a procedure once, and chooses c.XID. Errors: a *rpcmsg.ReplyError, xdr.ErrFormat, fsapi.Closed if the
 // connection ends, fsapi.TimedOut if ctx does. The client may still get the call after that.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -25,9 +26,9 @@ type Budget struct {
 	fetches fetchLimiter
 
 	mu           sync.Mutex
-	used         int64         // bytes of pages in use
-	wake         chan struct{} // closed and replaced when used falls or a flush fails
-	failures     uint64        // failed write-backs since the start
+	used         int64           // bytes of pages in use
+	wake         chans.Broadcast // notified when used falls or a flush fails
+	failures     uint64          // failed write-backs since the start
 	lastErr      error
 	fencedErr    error // once set, no write-back can succeed
 	overLimitErr error // a write-back error since used went above max, or nil
@@ -36,7 +37,7 @@ type Budget struct {
 
 // NewBudget makes a budget of max bytes.
 func NewBudget(max int64) *Budget {
-	b := &Budget{initialMax: max, wake: make(chan struct{}), wakers: map[*FS]func(){}}
+	b := &Budget{initialMax: max, wakers: map[*FS]func(){}}
 	b.max.Store(max)
 	return b
 }
@@ -81,7 +82,7 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 		if b.failures > fails {
 			return b.lastErr
 		}
-		wake := b.wake
+		wake := b.wake.Next()
 		wakers := b.wakersLocked()
 		b.mu.Unlock()
 		for _, k := range wakers {
@@ -164,8 +165,7 @@ func (b *Budget) charge(delta int64) {
 }
 
 func (b *Budget) wakeLocked() {
-	close(b.wake)
-	b.wake = make(chan struct{})
+	b.wake.Notify()
 }
 
 // recordFailure passes a write-back error to the blocked writers.

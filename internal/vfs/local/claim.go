@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -70,8 +71,8 @@ func (t *claimTable) isDraining(now time.Time) bool {
 type claimState struct {
 	grants   []claimGrant
 	opens    map[clientAtDoor]openCount
-	recalled time.Time     // when a delegation was last recalled
-	changed  chan struct{} // closed when a grant changes; nil without waiters
+	recalled time.Time       // when a delegation was last recalled
+	changed  chans.Broadcast // notified when a grant changes
 }
 
 // claimGrant is one owner's claim on a file.
@@ -366,10 +367,7 @@ func (t *claimTable) putLocked(owner *claimOwner, n *node, c vfs.Claim) error {
 		}
 		s.grants[i].Claim = c
 	}
-	if s.changed != nil {
-		close(s.changed)
-		s.changed = nil
-	}
+	s.changed.Notify()
 	return nil
 }
 

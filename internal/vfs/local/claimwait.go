@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -69,10 +70,7 @@ func (t *claimTable) recallLocked(n *node, selected func(*claimGrant) bool) erro
 		if s.recalled = t.clock.Now(); g.recalled.IsZero() {
 			g.recalled = s.recalled
 		}
-		if s.changed == nil {
-			s.changed = make(chan struct{})
-		}
-		list = append(list, blockingClaim{g.owner, n.ino, g.recalled, s.changed})
+		list = append(list, blockingClaim{g.owner, n.ino, g.recalled, s.changed.Next()})
 	}
 	if list == nil {
 		return nil
@@ -214,14 +212,7 @@ func (t *claimTable) awaitReturn(ctx context.Context, c *fsapi.Cred, conflict *c
 	return tick, nil
 }
 
-func (w blockingClaim) hasChanged() bool {
-	select {
-	case <-w.changed:
-		return true
-	default:
-		return false
-	}
-}
+func (w blockingClaim) hasChanged() bool { return chans.IsClosed(w.changed) }
 
 // repeatRecall notifies the owner again, or evicts it after its recall timeout.
 func (t *claimTable) repeatRecall(w blockingClaim) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -312,12 +313,7 @@ func isRunning(f *flushBatch) bool {
 	if f == nil {
 		return false
 	}
-	select {
-	case <-f.done:
-		return false
-	default:
-		return true
-	}
+	return !chans.IsClosed(f.done)
 }
 
 // isSmallLocked reports whether n can share a batch with other files. REQUIRES n.mu.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -35,7 +36,7 @@ type dirLeases struct {
 	ranges        []leasedRange   // ascending; guarded by mu
 	recentlyEnded [16]leasedRange // ring of removed ranges, indexed by endSeq; guarded by mu
 	suspended     int             // active calls of suspend; guarded by mu
-	ended         chan struct{}   // closed when a range is removed; nil without waiters; guarded by mu
+	ended         chans.Broadcast // notified when a range is removed
 }
 
 // leasedRange covers the inode numbers [first, end).
@@ -149,10 +150,7 @@ func (t *dirLeases) recallAndWait(ctx context.Context, holders func() []*vfs.Lea
 	for {
 		t.mu.Lock()
 		list := holders()
-		if t.ended == nil {
-			t.ended = make(chan struct{})
-		}
-		ended := t.ended
+		ended := t.ended.Next()
 		t.mu.Unlock()
 		if len(list) == 0 {
 			return nil
@@ -275,10 +273,7 @@ func (fs *FS) EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino) {
 	}
 	t.recentlyEnded[t.endSeq.Add(1)%uint64(len(t.recentlyEnded))] = span // before count, which callers read first
 	t.count.Store(int32(len(t.ranges)))
-	if t.ended != nil {
-		close(t.ended)
-		t.ended = nil
-	}
+	t.ended.Notify()
 }
 
 // HoldsLease reports whether any inode numbers are leased to h.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -32,7 +33,7 @@ type inodeLocks struct {
 	n       *node
 	posix   []vfs.Lock // sorted by Start; those of one owner do not overlap
 	flock   []flock    // at most one per owner
-	wake    chan struct{}
+	wake    chans.Broadcast
 	waiters int
 	// clients maps lock owners to their NFSv4 clients. It may include former owners.
 	clients map[vfs.LockOwner]fsapi.ClientID
@@ -72,7 +73,7 @@ func (t *lockTable) getOrCreate(n *node) *inodeLocks {
 	il := t.inodes[n.ino]
 	if il == nil {
 		n.pin()
-		il = &inodeLocks{n: n, wake: make(chan struct{})}
+		il = &inodeLocks{n: n}
 		t.inodes[n.ino] = il
 	}
 	return il
@@ -247,8 +248,7 @@ func (t *lockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 // wakeAll makes all waiters retry. A downgrade can unblock them as well as a release.
 func (il *inodeLocks) wakeAll() {
 	if il.waiters > 0 {
-		close(il.wake)
-		il.wake = make(chan struct{})
+		il.wake.Notify()
 	}
 }
 
@@ -259,7 +259,7 @@ func (t *lockTable) awaitChange(ctx context.Context, il *inodeLocks, l vfs.Lock,
 		t.waiting[l.Owner] = append(t.waiting[l.Owner], w)
 	}
 	il.waiters++
-	wake := il.wake
+	wake := il.wake.Next()
 	t.mu.Unlock()
 	var err error
 	select {

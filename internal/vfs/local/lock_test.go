@@ -14,7 +14,7 @@ func TestLockRangesAgainstBytes(t *testing.T) {
 	const size, owners = 40, 3
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		il := &inodeLocks{n: &node{ino: 5}, wake: make(chan struct{})}
+		il := &inodeLocks{n: &node{ino: 5}}
 		var bytes [owners][size]vfs.LockType
 		for range 60 {
 			l := vfs.Lock{Owner: vfs.LockOwner{Door: "t", Owner: rnd.Uint64N(owners)}, Type: vfs.LockType(rnd.IntN(3)), Start: rnd.Int64N(size)}

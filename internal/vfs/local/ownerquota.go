@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -211,12 +212,7 @@ func (fs *FS) CountUsage(ctx context.Context) error {
 	return nil
 }
 
-func (fs *admission) wakeUsageCounter() {
-	select {
-	case fs.quotas.wakeCounter <- struct{}{}:
-	default:
-	}
-}
+func (fs *admission) wakeUsageCounter() { chans.Wake(fs.quotas.wakeCounter) }
 
 // runUsageCounter runs CountUsage at the start and whenever it is woken, until the volume is closed.
 func (fs *FS) runUsageCounter() {

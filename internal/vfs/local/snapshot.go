@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -112,10 +113,8 @@ const snapStep = 1000
 // reclaimSnapshots frees the records of all deleted snapshots, in bounded transactions.
 func (fs *reclaimer) reclaimSnapshots() {
 	for {
-		select {
-		case <-fs.stop:
+		if chans.IsClosed(fs.stop) {
 			return
-		default:
 		}
 		fs.snapshotMu.Lock()
 		more, err := fs.o.Meta.ReclaimSnapshots(fs.ctx, fs.vol, snapStep)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -62,12 +63,7 @@ func (fs *FS) runJanitor() {
 	}
 }
 
-func (fs *reclaimer) wakeReclaim() {
-	select {
-	case fs.wake <- struct{}{}:
-	default:
-	}
-}
+func (fs *reclaimer) wakeReclaim() { chans.Wake(fs.wake) }
 
 // awaitMoreRemovals waits for reclaimPause and consumes any wake-up sent meanwhile. It returns false if the volume is closed.
 func (fs *reclaimer) awaitMoreRemovals() bool {
@@ -97,10 +93,8 @@ func (fs *FS) ReclaimNow() {
 // reclaimInodes frees the records of all deleted inodes, in bounded transactions.
 func (fs *reclaimer) reclaimInodes() {
 	for !fs.readOnly() {
-		select {
-		case <-fs.stop:
+		if chans.IsClosed(fs.stop) {
 			return
-		default:
 		}
 		var more bool
 		_, err := fs.updateShared(func(tx *meta.Tx) (err error) {

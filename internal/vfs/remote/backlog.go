@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -24,7 +25,7 @@ type backlog struct {
 	last     uint64               // number of the newest change
 	newest   map[fsapi.Ino]uint64 // number of each inode's newest change in list
 	urgent   uint64               // a caller waits for the changes up to this number
-	progress chan struct{}        // closed to wake waiting callers; nil: none waits
+	progress chans.Broadcast      // notified to wake waiting callers
 
 	batch      *message.Deferred // the in-flight prefix of list; nil: none
 	batches    uint64            // counts them
@@ -64,18 +65,10 @@ func (b *backlog) init() {
 	b.damaged = map[fsapi.Ino]error{}
 }
 
-func (b *backlog) wake() {
-	select {
-	case b.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (b *backlog) wake() { chans.Wake(b.wakeup) }
 
 func (b *backlog) wakeWaiters() {
-	if b.progress != nil {
-		close(b.progress)
-		b.progress = nil
-	}
+	b.progress.Notify()
 }
 
 func (b *backlog) fills(batches int) bool {
@@ -148,10 +141,7 @@ func (d *dirLease) flushLocked(ctx context.Context, number uint64) error {
 // waitLocked waits for backlog.wakeWaiters, as FS.waitOrPoll does. REQUIRES d.mu, which is released meanwhile.
 func (d *dirLease) waitLocked(ctx context.Context) error {
 	b := &d.backlog
-	if b.progress == nil {
-		b.progress = make(chan struct{})
-	}
-	progress := b.progress
+	progress := b.progress.Next()
 	d.mu.Unlock()
 	defer d.mu.Lock()
 	return d.fs.waitOrPoll(ctx, progress)

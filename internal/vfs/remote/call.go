@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -202,12 +203,7 @@ func (v *abandonedCalls) count() int {
 // pruneLocked forgets the calls whose outcome is known. REQUIRES v.mu.
 func (v *abandonedCalls) pruneLocked() {
 	v.all = slices.DeleteFunc(v.all, func(resolved <-chan struct{}) bool {
-		select {
-		case <-resolved:
-			return true
-		default:
-			return false
-		}
+		return chans.IsClosed(resolved)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -19,7 +20,7 @@ type inode struct {
 	refs int // open files and calls; guarded by FS.mu
 
 	mu            sync.Mutex
-	writeEnded    chan struct{}   // closed when a write leaves inFlight; nil: no waiter; guarded by mu
+	writeEnded    chans.Broadcast // notified when a write leaves inFlight
 	next          uint64          // number of the next change; guarded by mu
 	inFlight      []*pendingWrite // guarded by mu
 	uncommitted   []*pendingWrite // acknowledged but not known to be durable, by number; guarded by mu
@@ -117,10 +118,7 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.next-i.ackedBelowLocked() >= maxInFlight {
-		if i.writeEnded == nil {
-			i.writeEnded = make(chan struct{})
-		}
-		ended := i.writeEnded
+		ended := i.writeEnded.Next()
 		i.mu.Unlock()
 		err := i.fs.waitOrPoll(ctx, ended)
 		i.mu.Lock()
@@ -191,10 +189,7 @@ func (i *inode) endWrite(k *pendingWrite, keep bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.inFlight = slices.DeleteFunc(i.inFlight, func(o *pendingWrite) bool { return o == k })
-	if i.writeEnded != nil {
-		close(i.writeEnded)
-		i.writeEnded = nil
-	}
+	i.writeEnded.Notify()
 	if !keep {
 		i.fs.replay.release(int64(len(k.data)))
 		return

@@ -176,8 +176,7 @@ func (fs *FS) setLink(l *link, refused error) {
 	defer fs.mu.Unlock()
 	fs.link, fs.refused = l, refused
 	fs.linked.Store(l != nil)
-	close(fs.linkChanged)
-	fs.linkChanged = make(chan struct{})
+	fs.linkChanged.Notify()
 }
 
 // deadline bounds how long a call waits that was not sent yet.
@@ -210,7 +209,7 @@ func (p *deadline) check() error {
 func (fs *FS) awaitLink(ctx context.Context, lost *link, p *deadline) (*link, error) {
 	for {
 		fs.mu.Lock()
-		up, changed := fs.link, fs.linkChanged
+		up, changed := fs.link, fs.linkChanged.Next()
 		fs.mu.Unlock()
 		switch {
 		case fs.ctx.Err() != nil:

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
@@ -108,7 +109,7 @@ type FS struct {
 	mu             sync.Mutex
 	link           *link           // nil: there is no connection; guarded by mu
 	refused        error           // why the server rejects this client, or nil; guarded by mu
-	linkChanged    chan struct{}   // closed when link or refused change; guarded by mu
+	linkChanged    chans.Broadcast // notified when link or refused change
 	linked         atomic.Bool     // link is not nil
 	session        fsapi.SessionID // guarded by mu
 	epoch          int             // counts sessions; guarded by mu
@@ -145,7 +146,7 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	}
 	o.Scale = min(cmp.Or(o.Scale, 1), 1)
 	o.Keep = cmp.Or(o.Keep, int64(o.Scale.Buffer(DefaultKeep, 16<<20)))
-	fs := &FS{o: o, linkChanged: make(chan struct{}), files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
+	fs := &FS{o: o, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.replay.init(fs)
 	fs.cache.init(fs)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -103,12 +104,7 @@ func (k *replayBuffer) releaseAll() {
 	k.bytes = 0
 }
 
-func (k *replayBuffer) wake() {
-	select {
-	case k.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (k *replayBuffer) wake() { chans.Wake(k.wakeup) }
 
 func (k *replayBuffer) release(n int64) {
 	if n == 0 {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -75,10 +76,10 @@ type Tally struct {
 	counting sync.Mutex // held during a recount; taken before mu
 
 	mu      sync.Mutex
-	running bool          // Run is active; guarded by mu
-	current *generation   // nil before the first; guarded by mu
-	next    *generation   // the recount in progress, or nil; guarded by mu
-	counted chan struct{} // closed when current is replaced; guarded by mu
+	running bool            // Run is active; guarded by mu
+	current *generation     // nil before the first; guarded by mu
+	next    *generation     // the recount in progress, or nil; guarded by mu
+	counted chans.Broadcast // notified when current is replaced
 }
 
 // generation is the counters for one fixed status of the drives.
@@ -98,7 +99,7 @@ type generation struct {
 func New(o Options) *Tally {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	t := &Tally{o: o, kick: make(chan struct{}, 1), counted: make(chan struct{})}
+	t := &Tally{o: o, kick: make(chan struct{}, 1)}
 	o.Meta.WatchPlaced(t.onChange)
 	return t
 }
@@ -211,18 +212,12 @@ func (t *Tally) recount(ctx context.Context) error {
 		n.applyChange(c)
 	}
 	n.queued, t.current = nil, n
-	close(t.counted)
-	t.counted = make(chan struct{})
+	t.counted.Notify()
 	return nil
 }
 
 // Refresh makes Run check the drives' status now.
-func (t *Tally) Refresh() {
-	select {
-	case t.kick <- struct{}{}:
-	default:
-	}
-}
+func (t *Tally) Refresh() { chans.Wake(t.kick) }
 
 // Summary returns the counters. If a drive's status has just changed, it waits briefly for the recount, or recounts
 // itself if Run is not active. It returns errors of ctx and of the metadata.
@@ -230,7 +225,7 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 	timeout := t.o.Clock.After(summaryTimeout)
 	for t.needsRecount() {
 		t.mu.Lock()
-		counted, running := t.counted, t.running
+		counted, running := t.counted.Next(), t.running
 		t.mu.Unlock()
 		if !running {
 			if err := t.recount(ctx); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -47,20 +48,15 @@ type pendingQueue struct {
 	// tried holds the segments attempted since the last RetryNow, and is nil before the first. All others are due
 	// regardless of their backoff. Guarded by mu.
 	tried   map[fsapi.SegmentID]bool
-	changed chan struct{} // closed after the next scan; guarded by mu
+	changed chans.Broadcast // notified after the next scan
 }
 
 func newQueue() *pendingQueue {
-	return &pendingQueue{kick: make(chan struct{}, 1), inFlight: make(map[fsapi.SegmentID]bool), changed: make(chan struct{})}
+	return &pendingQueue{kick: make(chan struct{}, 1), inFlight: make(map[fsapi.SegmentID]bool)}
 }
 
 // Kick triggers a scan of the queue, after entries were added or a drive returned.
-func (u *pendingCopier) Kick() {
-	select {
-	case u.queue.kick <- struct{}{}:
-	default:
-	}
-}
+func (u *pendingCopier) Kick() { chans.Wake(u.queue.kick) }
 
 // RetryNow retries all pending copies and failed drive jobs once, ignoring their backoff. Call it when a drive returns
 // or is added, or when space was freed.
@@ -96,7 +92,7 @@ func (u *pendingCopier) Admit(ctx context.Context) error {
 		q := u.queue
 		q.mu.Lock()
 		full := u.packer.full.Load() || q.backlog.Segments >= u.o.MaxPending || u.o.MaxPendingBytes > 0 && q.backlog.Bytes >= u.o.MaxPendingBytes
-		changed := q.changed
+		changed := q.changed.Next()
 		q.mu.Unlock()
 		if !full {
 			return nil
@@ -122,7 +118,7 @@ func (u *pendingCopier) awaitPending(ctx context.Context) error {
 		u.copies.spindown.openAllWindows()
 		u.Kick()
 		u.queue.mu.Lock()
-		changed := u.queue.changed
+		changed := u.queue.changed.Next()
 		u.queue.mu.Unlock()
 		for id := range waiting {
 			seg, err := u.o.Meta.Segment(ctx, id)
@@ -174,10 +170,7 @@ func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitG
 		seen.Paths, seen.PathErr = max(seen.Paths, 1), err.Error() // does not stop the copying of segments
 	}
 	if seen.Paths > 0 {
-		select {
-		case u.rechecks.kick <- struct{}{}:
-		default:
-		}
+		chans.Wake(u.rechecks.kick)
 	}
 	now := u.o.Clock.Now()
 	err := u.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
@@ -223,8 +216,7 @@ func (q *pendingQueue) publish(b Backlog) (recovered bool) {
 	recovered = q.failureLogged && q.backlog.Failing > 0 && b.Failing == 0
 	q.failureLogged = q.failureLogged && !recovered
 	q.backlog = b
-	close(q.changed)
-	q.changed = make(chan struct{})
+	q.changed.Notify()
 	return recovered
 }
 

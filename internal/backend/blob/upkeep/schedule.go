@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -120,12 +121,7 @@ func (w *driveTracker) retryFailedJobs() {
 	w.wake()
 }
 
-func (w *driveTracker) wake() {
-	select {
-	case w.kick <- struct{}{}:
-	default:
-	}
-}
+func (w *driveTracker) wake() { chans.Wake(w.kick) }
 
 // runScheduler starts periodic jobs and the jobs that drive states require, until ctx ends.
 func (u *scheduler) runScheduler(ctx context.Context) {

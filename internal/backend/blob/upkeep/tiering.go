@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/heat"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -99,10 +100,7 @@ func (u *tierManager) RequestSpace(tier string) {
 	u.state.mu.Lock()
 	u.state.needSpace[tier] = true
 	u.state.mu.Unlock()
-	select {
-	case u.state.kick <- struct{}{}:
-	default:
-	}
+	chans.Wake(u.state.kick)
 }
 
 func (t *tierState) takeSpaceRequests() map[string]bool {

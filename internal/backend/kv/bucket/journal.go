@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -26,7 +27,7 @@ type journal struct {
 	mu        sync.Mutex
 	next      uint64            // all objects before this number are durable; guarded by mu
 	inFlight  []*conditionalPut // numbered consecutively from next; guarded by mu
-	changed   chan struct{}     // closed and replaced when an upload ends; guarded by mu
+	changed   chans.Broadcast   // notified when an upload ends
 	journaled kv.Position       // the last durable batch; guarded by mu
 	fences    []uint64          // numbers of the fences at or after the manifest's replayFrom; guarded by mu
 
@@ -78,7 +79,7 @@ func (s *store) uploadThrough(ctx context.Context, seq kv.Seq) error {
 			return err
 		}
 		if a == nil { // wait for another caller's upload
-			changed := j.changed
+			changed := j.changed.Next()
 			j.mu.Unlock()
 			select {
 			case <-changed:
@@ -151,10 +152,7 @@ func (s *store) finishUpload(a *conditionalPut, won bool, err error) error {
 		j.journaled = first.payload.last
 		s.queue.release(int64(len(first.payload.data)))
 		if j.countObject(int64(len(first.body)), &s.o) {
-			select {
-			case s.checkpointDue <- struct{}{}:
-			default:
-			}
+			chans.Wake(s.checkpointDue)
 		}
 	}
 	return nil
@@ -162,8 +160,7 @@ func (s *store) finishUpload(a *conditionalPut, won bool, err error) error {
 
 // wakeWaiters REQUIRES: mu held.
 func (j *journal) wakeWaiters() {
-	close(j.changed)
-	j.changed = make(chan struct{})
+	j.changed.Notify()
 }
 
 // resolvePut repeats a until it has won or lost. After an error the outcome is unknown.

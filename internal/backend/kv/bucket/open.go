@@ -52,7 +52,6 @@ const openAttempts = 3
 // newStore returns a store that is not open yet.
 func newStore(o Options) *store {
 	s := &store{o: o, log: o.Log, checkpointDue: make(chan struct{}, 1), uploadDue: make(chan struct{}, 1)}
-	s.journal.changed = make(chan struct{})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.backgroundCtx, s.stopBackground = context.WithCancel(s.ctx)
 	s.remote = &bucketClient{Store: o.Objects, key: o.Key, clock: o.Clock, random: o.Random, retryPolicy: o.retryPolicy()}

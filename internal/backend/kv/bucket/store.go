@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -50,7 +51,7 @@ type uploadQueue struct {
 	mu       sync.Mutex
 	payloads []journalPayload // guarded by mu
 	bytes    int64            // of payloads and of uploads in flight; guarded by mu
-	drained  chan struct{}    // closed when bytes falls; nil without waiters; guarded by mu
+	drained  chans.Broadcast  // notified when bytes falls
 }
 
 // journalPayload is the content of one journal object.
@@ -93,10 +94,7 @@ func (q *uploadQueue) release(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.bytes -= n
-	if q.drained != nil {
-		close(q.drained)
-		q.drained = nil
-	}
+	q.drained.Notify()
 }
 
 // waitIfFull returns a channel to wait on, or nil if the queue is below limit.
@@ -106,10 +104,7 @@ func (q *uploadQueue) waitIfFull(limit int64) <-chan struct{} {
 	if q.bytes < limit {
 		return nil
 	}
-	if q.drained == nil {
-		q.drained = make(chan struct{})
-	}
-	return q.drained
+	return q.drained.Next()
 }
 
 func (q *uploadQueue) size() int64 {
@@ -145,10 +140,7 @@ func (s *store) Apply(c kv.Commit) error {
 		return err
 	}
 	if pending >= min(s.o.ObjectBytes, s.o.PendingBytes) {
-		select {
-		case s.uploadDue <- struct{}{}:
-		default:
-		}
+		chans.Wake(s.uploadDue)
 	}
 	return nil
 }

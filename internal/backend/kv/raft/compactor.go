@@ -11,6 +11,7 @@ import (
 	etcd "go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -59,10 +60,7 @@ func (k *logCompactor) snapshot(confIndex uint64) (*pb.Snapshot, error) {
 		return &pb.Snapshot{Data: o.encode(), Metadata: &pb.SnapshotMetadata{ConfState: c.conf, Index: new(c.pos.index), Term: new(c.pos.term)}}, nil
 	}
 	k.checkpointWanted = true
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(k.wake)
 	return nil, etcd.ErrSnapshotTemporarilyUnavailable
 }
 

@@ -51,6 +51,6 @@
 //
 //	leaderStore.mu    a Leader's use of the tables
 //	replica.tablesMu  replacement of the tables
-//	raftLog.mu, logCompactor.mu, inbox.mu, replica.mu, commitWatermark.mu, signal.mu: innermost
+//	raftLog.mu, logCompactor.mu, inbox.mu, replica.mu, commitWatermark.mu: innermost
 //	timeouts.mu: also under replica.mu
 package raft

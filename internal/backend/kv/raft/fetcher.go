@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -40,10 +41,7 @@ func (c *snapshotFetcher) queueOffer(m *pb.Message) {
 	c.mu.Lock()
 	c.pending = m
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(c.wake)
 }
 
 func (c *snapshotFetcher) takeOffer() *pb.Message {

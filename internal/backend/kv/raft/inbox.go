@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/chans"
 )
 
 // inbox queues work for the Raft loop. Senders never block, and only network messages may be dropped.
@@ -45,10 +46,7 @@ func (i *inbox) updateAndWake(f func()) {
 	i.mu.Lock()
 	f()
 	i.mu.Unlock()
-	select {
-	case i.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(i.wake)
 }
 
 // receive queues a message of size bytes, or drops it if the queue is full.

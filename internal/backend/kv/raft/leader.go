@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -64,12 +65,10 @@ func (l *Leader) awaitQuorum(ctx context.Context, c <-chan struct{}) error {
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for a majority of the nodes: %w", context.Cause(ctx))
 	case <-l.t.done:
 	}
-	select {
-	case <-c:
+	if chans.IsClosed(c) {
 		return nil
-	default:
-		return l.t.err
 	}
+	return l.t.err
 }
 
 // Update implements kv.Engine.
@@ -151,7 +150,7 @@ func (s *leaderStore) Apply(c kv.Commit) error {
 // Admit implements kv.Store.
 func (s *leaderStore) Admit(ctx context.Context) error {
 	for {
-		drained := s.t.drained.next()
+		drained := s.t.drained.Next()
 		if err := s.t.failure(); err != nil {
 			return err
 		}
@@ -189,12 +188,10 @@ func (s *leaderStore) Sync() error {
 		return nil
 	case <-s.t.done:
 	}
-	select {
-	case <-committed:
+	if chans.IsClosed(committed) {
 		return nil
-	default:
-		return s.t.err
 	}
+	return s.t.err
 }
 
 // Stats implements kv.Store.

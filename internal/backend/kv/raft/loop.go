@@ -256,7 +256,7 @@ func (l *loop) endTerm(why error) {
 	l.term, l.backlog, l.proposed, l.stepDownBeats = nil, nil, nil, 0
 	clear(l.readIndexes)
 	l.n.replica.updateAndWake(func(*replica) {}) // wake the replica to roll back uncommitted batches
-	l.n.changed.send()
+	l.n.changed.Notify()
 }
 
 // proposeBacklog proposes about proposalBytes of the backlog and reports whether more can follow. It drops batches that
@@ -535,7 +535,7 @@ func (l *loop) publishStatus(failure error) {
 		return
 	}
 	l.n.status.Store(&s)
-	l.n.changed.send()
+	l.n.changed.Notify()
 }
 
 // raftPanic is the panic value for the library's Fatal and Panic messages.

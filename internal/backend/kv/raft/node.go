@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -30,7 +31,7 @@ type Node struct {
 
 	status  atomic.Pointer[Status]
 	leader  atomic.Pointer[Leader] // for the latest term that this node led, or nil
-	changed signal                 // fires when the status, the leader or the applied index changes
+	changed chans.Broadcast        // fires when the status, the leader or the applied index changes
 
 	stop         context.CancelFunc
 	ctx          context.Context // ends when Close begins
@@ -252,7 +253,7 @@ func (n *Node) Lead(ctx context.Context) (*Leader, error) {
 // awaitCondition calls done after every change and every heartbeat, until it returns true or an error.
 func (n *Node) awaitCondition(ctx context.Context, what string, done func() (bool, error)) error {
 	for {
-		changed := n.changed.next()
+		changed := n.changed.Next()
 		if ok, err := done(); ok || err != nil {
 			return err
 		}

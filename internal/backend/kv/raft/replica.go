@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -134,10 +135,7 @@ func (r *replica) updateAndWake(change func(r *replica)) {
 	r.mu.Lock()
 	change(r)
 	r.mu.Unlock()
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	chans.Wake(r.wake)
 }
 
 // run calls step until ctx ends, with backoff after errors.
@@ -219,7 +217,7 @@ func (r *replica) applyEntries(ctx context.Context, commit uint64) error {
 		}
 		r.applied.Store(e.GetIndex())
 	}
-	r.n.changed.send()
+	r.n.changed.Notify()
 	return nil
 }
 
@@ -300,7 +298,7 @@ func (r *replica) startLeader(t *leaderTerm) {
 	o := &r.n.o
 	e := r.follower.Lead(r.store, kv.Config{TailBytes: o.TailBytes, SlowSync: true, Clock: o.Clock, Rand: o.Rand})
 	r.n.leader.Store(&Leader{Engine: e, n: r.n, t: t})
-	r.n.changed.send()
+	r.n.changed.Notify()
 }
 
 // installSnapshot switches to a snapshot's tables and removes the old ones in the background.
@@ -330,7 +328,7 @@ func (r *replica) installSnapshot(number uint64) error {
 			r.n.o.Log.Warn("metadata: old tables are left until the next start", "dir", oldDir, "err", err)
 		}
 	})
-	r.n.changed.send()
+	r.n.changed.Notify()
 	return nil
 }
 

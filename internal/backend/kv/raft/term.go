@@ -6,33 +6,9 @@ import (
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// signal is a broadcast notification, like sync.Cond but usable in a select.
-type signal struct {
-	mu sync.Mutex
-	c  chan struct{} // closed at the next change; nil while nobody waits; guarded by mu
-}
-
-// next returns a channel that the next send closes. Call it before checking the condition.
-func (s *signal) next() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.c == nil {
-		s.c = make(chan struct{})
-	}
-	return s.c
-}
-
-func (s *signal) send() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.c != nil {
-		close(s.c)
-		s.c = nil
-	}
-}
 
 // commitWatermark tracks the highest committed Seq and wakes goroutines that wait for one. It never decreases.
 type commitWatermark struct {
@@ -96,7 +72,7 @@ type leaderTerm struct {
 	applied      atomic.Uint64   // seq of the newest batch in the leader's tables; set before it is proposed
 	committed    commitWatermark // advanced only by this term's batches
 	pendingBytes atomic.Int64    // size of the uncommitted batches
-	drained      signal          // fires when pendingBytes falls or the term ends
+	drained      chans.Broadcast // fires when pendingBytes falls or the term ends
 
 	once   sync.Once
 	ctx    context.Context // ends with the term
@@ -117,23 +93,21 @@ func (t *leaderTerm) end(err error) {
 	t.once.Do(func() {
 		t.err = fsapi.Wrap(fsapi.Fenced, err, "kv: this node is no longer the leader")
 		t.cancel()
-		t.drained.send()
+		t.drained.Notify()
 	})
 }
 
 // failure returns the error that ended the term, or nil.
 func (t *leaderTerm) failure() error {
-	select {
-	case <-t.done:
+	if chans.IsClosed(t.done) {
 		return t.err
-	default:
-		return nil
 	}
+	return nil
 }
 
 // markCommitted records that size more bytes of batches, up to seq, are committed.
 func (t *leaderTerm) markCommitted(seq kv.Seq, size int64) {
 	t.committed.advance(seq)
 	t.pendingBytes.Add(-size)
-	t.drained.send()
+	t.drained.Notify()
 }

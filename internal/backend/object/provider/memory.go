@@ -3,6 +3,8 @@ package provider
 import (
 	"context"
 	"sync"
+
+	"github.com/strakefs/strake/internal/core/chans"
 )
 
 const (
@@ -27,13 +29,13 @@ type Memory struct {
 
 	mu sync.Mutex
 	// All below is guarded by mu.
-	held    int64         // bytes
-	writing int           // stores that are
-	change  chan struct{} // closed, and made anew, when something of a store changes
+	held    int64           // bytes
+	writing int             // stores that are
+	change  chans.Broadcast // notified when something of a store changes
 }
 
 // NewMemory is max bytes.
-func NewMemory(max int64) *Memory { return &Memory{max: max, change: make(chan struct{})} }
+func NewMemory(max int64) *Memory { return &Memory{max: max} }
 
 // budget is what one store has of a Memory. Safe for concurrent use; of a nil Memory
 // there is nothing.
@@ -73,7 +75,7 @@ func (b *budget) take(ctx context.Context, n int64) bool {
 			m.mu.Unlock()
 			return false
 		}
-		change := m.change
+		change := m.change.Next()
 		m.mu.Unlock()
 		select {
 		case <-change:
@@ -123,6 +125,5 @@ func (b *budget) update(held int64, sending, writers int) {
 	case before && !after:
 		m.writing--
 	}
-	close(m.change)
-	m.change = make(chan struct{})
+	m.change.Notify()
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/banner"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
@@ -185,12 +186,10 @@ func (m *Table) doorLocked(dir string) string {
 // sweepLocked forgets those of m.left that nobody uses any more. REQUIRES m.mu.
 func (m *Table) sweepLocked() {
 	m.left = slices.DeleteFunc(m.left, func(o Mount) bool {
-		select {
-		case <-o.server.Done():
+		if chans.IsClosed(o.server.Done()) {
 			return o.server.Unmount(context.Background()) == nil
-		default:
-			return false
 		}
+		return false
 	})
 }
 

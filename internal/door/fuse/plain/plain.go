@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -62,7 +63,7 @@ type Cache struct {
 	files map[fsapi.Ino]*file // guarded by mu
 	hot   []*file             // that may be worth a copy; guarded by mu
 	stale map[*file]bool      // whose copy does not say what the file says; guarded by mu
-	right chan struct{}       // closed and replaced when a copy was made right; guarded by mu
+	right chans.Broadcast     // notified when a copy was made right
 	room  int64               // bytes of all copies; guarded by mu
 	uses  uint64              // counts them; guarded by mu
 }
@@ -94,7 +95,7 @@ func New(o Options) (*Cache, error) {
 	if err := try(&o); err != nil {
 		return nil, err
 	}
-	c := &Cache{o: o, done: make(chan struct{}), wake: make(chan struct{}, 1), files: map[fsapi.Ino]*file{}, stale: map[*file]bool{}, right: make(chan struct{})}
+	c := &Cache{o: o, done: make(chan struct{}), wake: make(chan struct{}, 1), files: map[fsapi.Ino]*file{}, stale: map[*file]bool{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.unlook = o.FS.Watch(c.changed)
 	go c.run()
@@ -172,7 +173,7 @@ func (u *Use) Settle(limit time.Duration) bool {
 	var over <-chan time.Time
 	for {
 		u.c.mu.Lock()
-		old, right := u.c.stale[u.f], u.c.right
+		old, right := u.c.stale[u.f], u.c.right.Next()
 		u.c.mu.Unlock()
 		if !old {
 			return true
@@ -211,12 +212,7 @@ func (u *Use) Close() {
 	}
 }
 
-func (c *Cache) wakeUp() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *Cache) wakeUp() { chans.Wake(c.wake) }
 
 // changed takes in a change of the volume.
 func (c *Cache) changed(ch fsapi.Change) {

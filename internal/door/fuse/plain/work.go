@@ -231,8 +231,7 @@ func (c *Cache) updated(f *file, p *copied, off, end int64, err error) bool {
 		return false
 	case p.to == 0:
 		delete(c.stale, f)
-		close(c.right)
-		c.right = make(chan struct{})
+		c.right.Notify()
 	}
 	return true
 }

@@ -124,5 +124,5 @@ func (c *Client) release(how ending) {
 			o.io.Release(ctx)
 		}
 	}
-	c.t.tellUnlocked()
+	c.t.unlocked.Notify()
 }

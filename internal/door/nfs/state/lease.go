@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
 )
@@ -119,9 +120,6 @@ func (c *Client) want(n fsal.Inode) {
 		}
 	}
 	if c.expiredLocked() {
-		select {
-		case c.t.wake <- struct{}{}:
-		default:
-		}
+		chans.Wake(c.t.wake)
 	}
 }

@@ -242,7 +242,7 @@ func (c *Client) Unlock(ctx context.Context, n fsal.Inode, a *nfs4.LockUArgs) (i
 	if err := l.unlock(ctx, span); err != nil {
 		return id, err
 	}
-	c.t.tellUnlocked()
+	c.t.unlocked.Notify()
 	return f.locked(l, left), nil
 }
 
@@ -272,7 +272,7 @@ func (l *lockOwner) drop(ctx context.Context) error {
 		return err
 	}
 	if len(l.held) > 0 {
-		c.t.tellUnlocked()
+		c.t.unlocked.Notify()
 	}
 	c.mu.Lock()
 	c.ranges -= len(l.held)

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
@@ -335,12 +336,7 @@ func (s *Session) begin(q *Sequence) (turn Turn, wait <-chan struct{}, err error
 
 // closed reports whether a channel is closed, or nil.
 func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return c == nil
-	}
+	return c == nil || chans.IsClosed(c)
 }
 
 // Done ends a turn, and keeps its reply for a retry.

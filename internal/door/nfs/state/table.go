@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
@@ -68,7 +69,7 @@ type Table struct {
 	sessions map[nfs4.SessionID]*Session // guarded by mu
 	strays   map[fsapi.ClientID]stray    // guarded by mu
 	slots    int                         // of all sessions; guarded by mu
-	unlocked chan struct{}               // closed when a client unlocks something; nil: nobody waits; guarded by mu
+	unlocked chans.Broadcast             // notified when a client unlocks something
 }
 
 // owner is the records of one client owner, as the cases of RFC 8881, 18.35.4 have them.

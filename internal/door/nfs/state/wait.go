@@ -57,7 +57,7 @@ func (c *Client) await(w waiter, io *fsal.File, span vfs.Span, notice nfs4.Callb
 // poll returns when the range that a waiter wants is free; false if it gives up.
 func (c *Client) poll(w waiter, io *fsal.File) bool {
 	for pause := firstPoll; ; pause = min(2*pause, slowestPoll) {
-		unlocked := c.t.nextUnlock()
+		unlocked := c.t.unlocked.Next()
 		c.mu.Lock()
 		now, f := c.waiters[w], c.files[w.inode]
 		c.mu.Unlock()
@@ -73,24 +73,5 @@ func (c *Client) poll(w waiter, io *fsal.File) bool {
 		case <-c.ctx.Done():
 			return false
 		}
-	}
-}
-
-// nextUnlock is closed when a client of this door next releases a lock.
-func (t *Table) nextUnlock() <-chan struct{} {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.unlocked == nil {
-		t.unlocked = make(chan struct{})
-	}
-	return t.unlocked
-}
-
-func (t *Table) tellUnlocked() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.unlocked != nil {
-		close(t.unlocked)
-		t.unlocked = nil
 	}
 }

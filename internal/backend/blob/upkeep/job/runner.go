@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -57,7 +58,7 @@ type Runner struct {
 	loaded  bool              // guarded by mu
 	jobs    map[uint64]*entry // guarded by mu
 	lastID  uint64            // guarded by mu
-	changed chan struct{}     // closed at the next change of any job; guarded by mu
+	changed chans.Broadcast   // notified at the next change of any job
 }
 
 // entry is a job in memory.
@@ -86,7 +87,7 @@ func New(o Options) (*Runner, error) {
 	o.SaveEvery = cmp.Or(o.SaveEvery, 5*time.Second)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	r := &Runner{o: o, kinds: make(map[string]*Kind), kick: make(chan struct{}, 1), jobs: make(map[uint64]*entry), changed: make(chan struct{})}
+	r := &Runner{o: o, kinds: make(map[string]*Kind), kick: make(chan struct{}, 1), jobs: make(map[uint64]*entry)}
 	for i := range o.Kinds {
 		r.kinds[o.Kinds[i].Name] = &o.Kinds[i]
 	}
@@ -138,12 +139,8 @@ func (r *Runner) load(ctx context.Context) error {
 
 // notifyChange wakes Run and all waiters. REQUIRES: mu is held.
 func (r *Runner) notifyChange() {
-	close(r.changed)
-	r.changed = make(chan struct{})
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	r.changed.Notify()
+	chans.Wake(r.kick)
 }
 
 // Start queues a job. If an unfinished job with the same kind and arguments exists and is not being cancelled, Start
@@ -267,7 +264,7 @@ func (r *Runner) Job(ctx context.Context, id uint64) (Job, error) {
 func (r *Runner) Wait(ctx context.Context, id uint64) (Job, error) {
 	for {
 		r.mu.Lock()
-		changed := r.changed
+		changed := r.changed.Next()
 		r.mu.Unlock()
 		j, err := r.Job(ctx, id)
 		if err != nil || j.State.Ended() {
@@ -328,7 +325,7 @@ func (r *Runner) requestState(ctx context.Context, id uint64, to State) (Job, er
 func (r *Runner) awaitStop(ctx context.Context, e *entry) (Job, error) {
 	for {
 		r.mu.Lock()
-		j, changed, stopping := r.snapshot(e), r.changed, e.job.State == Running && e.nextState != 0
+		j, changed, stopping := r.snapshot(e), r.changed.Next(), e.job.State == Running && e.nextState != 0
 		r.mu.Unlock()
 		if !stopping {
 			return j, nil
