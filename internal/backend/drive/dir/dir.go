@@ -472,7 +472,8 @@ func (d *Drive) Close() error {
 	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil && d.mounted() == nil {
 		d.detach()
 	}
-	err := errors.Join(d.handles.closeAll(), d.unlock())
+	d.handles.closeAll()
+	err := d.unlock()
 	if err != nil {
 		return d.fail(err, "close", "")
 	}

@@ -1,21 +1,18 @@
 package dir
 
 import (
-	"container/list"
-	"errors"
 	"sync"
+	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/core/lru"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // handles keeps files open for reading, the most recently used ones. Safe for
 // concurrent use.
 type handles struct {
-	limit int
-
 	mu     sync.Mutex
-	byName map[string]*handle // guarded by mu
-	recent *list.List         // of *handle, most recently used first; guarded by mu
+	byName lru.Cache[string, *handle] // guarded by mu
 	// forgotten counts calls of forget: a file opened before one of them may
 	// be another than the name has now.
 	forgotten uint64
@@ -23,24 +20,20 @@ type handles struct {
 
 // handle is an open file.
 type handle struct {
-	name string
 	file osfs.File
-	// Both are guarded by handles.mu.
-	refs int           // readers at work
-	elem *list.Element // nil: to be closed by the last reader
+	refs atomic.Int32 // one per reader, and one while it is cached
 }
 
 func newHandles(limit int) handles {
-	return handles{limit: limit, byName: map[string]*handle{}, recent: list.New()}
+	return handles{byName: lru.Cache[string, *handle]{Limit: int64(limit), OnRemove: (*handle).release}}
 }
 
 // acquire gives the open file of a name, which open opens if need be. The
 // caller gives it back with release.
 func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle, error) {
 	h.mu.Lock()
-	if x := h.byName[name]; x != nil {
-		x.refs++
-		h.recent.MoveToFront(x.elem)
+	if x, ok := h.byName.Get(name); ok {
+		x.refs.Add(1)
 		h.mu.Unlock()
 		return x, nil
 	}
@@ -50,61 +43,36 @@ func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle,
 	if err != nil {
 		return nil, err
 	}
-	x := &handle{name: name, file: f, refs: 1}
+	x := &handle{file: f}
+	x.refs.Store(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.byName[name] == nil && h.forgotten == forgotten {
-		x.elem = h.recent.PushFront(x)
-		h.byName[name] = x
-		_ = h.shrink(h.limit) // opened for reading: there is nothing to lose
+	if h.forgotten == forgotten {
+		x.refs.Add(1)
+		h.byName.Put(name, x, 1)
 	}
 	return x, nil
 }
 
-// release gives a handle back.
-func (h *handles) release(x *handle) {
-	h.mu.Lock()
-	x.refs--
-	last := x.refs == 0 && x.elem == nil
-	h.mu.Unlock()
-	if last {
+// release drops a reference, and closes the file with the last one.
+func (x *handle) release() {
+	if x.refs.Add(-1) == 0 {
 		x.file.Close() // opened for reading: there is nothing to lose
 	}
 }
 
-// forget makes sure that later readers open the name anew.
+// forget makes sure that later readers open the name again.
 func (h *handles) forget(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.forgotten++
-	if x := h.byName[name]; x != nil {
-		_ = h.drop(x) // opened for reading: there is nothing to lose
-	}
-}
-
-// shrink drops the least recently used beyond n. Requires mu.
-func (h *handles) shrink(n int) (err error) {
-	for h.recent.Len() > n {
-		err = errors.Join(err, h.drop(h.recent.Back().Value.(*handle)))
-	}
-	return err
-}
-
-// drop takes x out of the cache. Requires mu.
-func (h *handles) drop(x *handle) error {
-	delete(h.byName, x.name)
-	h.recent.Remove(x.elem)
-	x.elem = nil
-	if x.refs == 0 {
-		return x.file.Close()
-	}
-	return nil
+	h.byName.Remove(name)
 }
 
 // closeAll empties the cache.
-func (h *handles) closeAll() error {
+func (h *handles) closeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.forgotten++
-	return h.shrink(0)
+	h.byName.Shrink(0)
 }

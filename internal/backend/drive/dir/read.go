@@ -52,7 +52,7 @@ func (d *Drive) readAt(name string, off int64, p []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer d.handles.release(h)
+	defer h.release()
 	n, err := h.file.ReadAt(p, off)
 	if d.opts.DropCache && n >= dropMin {
 		_ = h.file.DropCache(off, int64(n)) // a hint

@@ -1,6 +1,12 @@
 package diskcache
 
-import "container/list"
+import (
+	"container/list"
+	"maps"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/lru"
+)
 
 // index is which pages there are and which is to go: S3-FIFO (Yang et al., "FIFO
 // Queues Are All You Need for Cache Eviction", SOSP 2023). What comes first goes
@@ -12,10 +18,8 @@ type index struct {
 	bytes       int64
 	smallBytes  int64
 	blobs       map[blobKey]map[uint32]*page
-	small, main *list.List // of *page, the newest in front
-	ghosts      map[key]*list.Element
-	ghostOrder  *list.List // of key, the newest in front
-	maxGhosts   int
+	small, main *list.List               // of *page, the newest in front
+	ghosts      lru.Cache[key, struct{}] // evicted from small; if one returns, it goes to main
 }
 
 // page is an entry of the index.
@@ -38,7 +42,7 @@ const (
 func newIndex(limit int64, pageSize int) *index {
 	return &index{
 		limit: limit, blobs: make(map[blobKey]map[uint32]*page), small: list.New(), main: list.New(),
-		ghosts: make(map[key]*list.Element), ghostOrder: list.New(), maxGhosts: int(min(max(limit/int64(pageSize), 16), 1<<20)),
+		ghosts: lru.Cache[key, struct{}]{Limit: min(max(limit/int64(pageSize), 16), 1<<20)},
 	}
 }
 
@@ -58,12 +62,8 @@ func (x *index) add(p *page, keep bool) (out []*page) {
 	if old := x.get(p.key); old != nil {
 		x.remove(old)
 	}
-	g := x.ghosts[p.key]
-	if g != nil {
-		x.ghostOrder.Remove(g)
-		delete(x.ghosts, p.key)
-	}
-	x.push(p, !keep && g == nil)
+	returned := x.ghosts.Remove(p.key)
+	x.push(p, !keep && !returned)
 	m := x.blobs[p.key.blob]
 	if m == nil {
 		m = make(map[uint32]*page)
@@ -113,7 +113,7 @@ func (x *index) evict() *page {
 			p := x.small.Back().Value.(*page)
 			if p.again == 0 {
 				x.remove(p)
-				x.haunt(p.key)
+				x.ghosts.Put(p.key, struct{}{}, 1)
 				return p
 			}
 			x.unlink(p)
@@ -130,20 +130,9 @@ func (x *index) evict() *page {
 	}
 }
 
-// haunt remembers a page that went unread: if it comes again it is wanted.
-func (x *index) haunt(k key) {
-	x.ghosts[k] = x.ghostOrder.PushFront(k)
-	if x.ghostOrder.Len() > x.maxGhosts {
-		old := x.ghostOrder.Remove(x.ghostOrder.Back()).(key)
-		delete(x.ghosts, old)
-	}
-}
-
 // blob takes out the pages of a blob.
 func (x *index) blob(b blobKey) (out []*page) {
-	for _, p := range x.blobs[b] {
-		out = append(out, p)
-	}
+	out = slices.Collect(maps.Values(x.blobs[b]))
 	for _, p := range out {
 		x.remove(p)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/lru"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -46,24 +47,18 @@ type pageCache struct {
 	// a follower.
 	checkFence func(context.Context) error
 
-	mu        sync.Mutex
-	files     map[salt]*cacheFile // guarded by mu
-	fileLRU   list.List           // of *cacheFile, the last used first; guarded by mu
-	bytes     int64               // on disk; guarded by mu
-	memory    map[pageID]*list.Element
-	memoryLRU list.List // of memoryPage, the last used first; guarded by mu
-	fetches   map[pageID]*pageFetch
+	mu      sync.Mutex
+	files   map[salt]*cacheFile       // guarded by mu
+	fileLRU list.List                 // of *cacheFile, the last used first; guarded by mu
+	bytes   int64                     // on disk; guarded by mu
+	memory  lru.Cache[pageID, []byte] // verified pages, read-only; guarded by mu
+	fetches map[pageID]*pageFetch
 }
 
 // pageID identifies a page of a table. A fetch is identified by its first page.
 type pageID struct {
 	table salt
 	page  int64
-}
-
-type memoryPage struct {
-	id    pageID
-	plain []byte // not to be changed
 }
 
 // pageFetch is a GET in flight, which concurrent readers share.
@@ -88,7 +83,7 @@ type cacheFile struct {
 func newPageCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *bucketClient) *pageCache {
 	return &pageCache{
 		fs: fs, dir: dir, limit: o.DiskBytes, remote: r, timeout: o.ReadTimeout, clock: o.Clock, ctx: ctx,
-		files: map[salt]*cacheFile{}, memory: map[pageID]*list.Element{}, fetches: map[pageID]*pageFetch{},
+		files: map[salt]*cacheFile{}, memory: lru.Cache[pageID, []byte]{Limit: memoryPages}, fetches: map[pageID]*pageFetch{},
 	}
 }
 
@@ -270,26 +265,14 @@ func (c *pageCache) putOnDisk(id salt, sealed []byte, page int64) {
 func (c *pageCache) getFromMemory(id pageID) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.memory[id]
-	if e == nil {
-		return nil
-	}
-	c.memoryLRU.MoveToFront(e)
-	return e.Value.(memoryPage).plain //nolint:forcetypeassert // it holds nothing else
+	plain, _ := c.memory.Get(id)
+	return plain
 }
 
 func (c *pageCache) putInMemory(id pageID, plain []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.memory[id] != nil {
-		return
-	}
-	c.memory[id] = c.memoryLRU.PushFront(memoryPage{id, plain})
-	if len(c.memory) > memoryPages {
-		last := c.memoryLRU.Back()
-		delete(c.memory, last.Value.(memoryPage).id) //nolint:forcetypeassert // it holds nothing else
-		c.memoryLRU.Remove(last)
-	}
+	c.memory.Put(id, plain, 1)
 }
 
 // joinFetch returns the fetch that starts at id. If isNew is true, the caller must perform it and call finishFetch.

@@ -1,26 +1,21 @@
 package tikv
 
 import (
-	"container/list"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/lru"
 )
 
 // readCache is an LRU cache of TiKV's values, including absent keys. An entry is valid for all timestamps from its own
 // on, because this process is the only writer and updates the cache at each commit.
 type readCache struct {
-	limit int64
-
 	mu       sync.Mutex
-	latestTS uint64                   // guarded by mu
-	bytes    int64                    // guarded by mu
-	keys     map[string]*list.Element // guarded by mu
-	lru      list.List                // of *cacheEntry, most recently used first; guarded by mu
+	latestTS uint64                        // guarded by mu
+	entries  lru.Cache[string, cacheEntry] // weighted by bytes; guarded by mu
 }
 
 type cacheEntry struct {
-	key         string
 	value       []byte
 	exists      bool
 	validFromTS uint64
@@ -32,22 +27,17 @@ const (
 )
 
 func newReadCache(limit int64) *readCache {
-	return &readCache{limit: limit, keys: map[string]*list.Element{}}
+	return &readCache{entries: lru.Cache[string, cacheEntry]{Limit: limit}}
 }
 
 // get returns key's value at timestamp ts. ok reports whether the key exists, and hit whether the cache knows.
 func (c *readCache) get(key []byte, ts uint64) (value []byte, ok, hit bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.keys[string(key)]
-	if e == nil {
+	x, hit := c.entries.Get(string(key))
+	if !hit || x.validFromTS > ts {
 		return nil, false, false
 	}
-	x := e.Value.(*cacheEntry)
-	if x.validFromTS > ts {
-		return nil, false, false
-	}
-	c.lru.MoveToFront(e)
 	return x.value, x.exists, true
 }
 
@@ -67,7 +57,7 @@ func (c *readCache) applyCommit(m *changeMap, ts uint64) {
 	c.latestTS = ts
 	_, _ = m.Scan(nil, nil, func(key []byte, ch keyChange) (bool, error) {
 		if ch.kind == kv.OpAdd {
-			c.dropLocked(string(key))
+			c.entries.Remove(string(key))
 		} else {
 			c.putLocked(string(key), ch.value, ch.kind == kv.OpPut)
 		}
@@ -83,26 +73,11 @@ func (c *readCache) advanceTo(ts uint64) {
 }
 
 func (c *readCache) putLocked(key string, value []byte, ok bool) {
-	c.dropLocked(key)
 	if len(value) > maxCached {
+		c.entries.Remove(key)
 		return
 	}
 	// Copy the value, which would otherwise keep its whole batch in memory.
-	x := &cacheEntry{key: key, value: append([]byte{}, value...), exists: ok, validFromTS: c.latestTS}
-	c.keys[key] = c.lru.PushFront(x)
-	c.bytes += x.size()
-	for c.bytes > c.limit {
-		c.dropLocked(c.lru.Back().Value.(*cacheEntry).key)
-	}
+	x := cacheEntry{value: append([]byte{}, value...), exists: ok, validFromTS: c.latestTS}
+	c.entries.Put(key, x, int64(len(key)+len(value))+entryOverhead)
 }
-
-func (c *readCache) dropLocked(key string) {
-	e := c.keys[key]
-	if e == nil {
-		return
-	}
-	delete(c.keys, key)
-	c.bytes -= c.lru.Remove(e).(*cacheEntry).size()
-}
-
-func (x *cacheEntry) size() int64 { return int64(len(x.key)+len(x.value)) + entryOverhead }
