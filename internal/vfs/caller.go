@@ -7,7 +7,7 @@ import (
 
 // Caller identifies the origin of a call, as far as its door knows it. It is for tracing, never for access checks.
 type Caller struct {
-	Door    string // as Cred.Door has it; empty: not known
+	Door    string // Cred.Door.Name; empty: not known
 	Address string // of the client, without its port; empty: on this machine
 	Uid     uint32
 	Known   bool   // Uid is valid

@@ -7,36 +7,50 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Each call of a remote FS is a round trip. The types below ask for two steps in one call. They travel in the
-// context, so decorators pass them on; where the FS does not act on them, they make the second call themselves.
-
-// Xattrs is a lookup that also wants extended attributes of the inode, as the superuser sees them. It is for one
-// goroutine. The zero value has none.
-type Xattrs struct {
-	Dir   fsapi.Ino
-	Name  string
-	Names []string
-	// Ino and Values are set by an FS that has read the attributes after the inode's own. A nil value: it has
-	// none of that name.
-	Ino    fsapi.Ino
-	Values []*[]byte
+// Combiner is an FS that can save a round trip by adding a second step to a call. The second step is optional: the
+// result tells whether it was done, and its failure is no error. Use the functions of the same names, which work with
+// any FS; a decorator that is no Combiner only costs the round trip.
+type Combiner interface {
+	// LookupXattrs is FS.Lookup that may also read extended attributes of the inode, as the superuser.
+	LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, Xattrs, error)
+	// BatchAndSync is FS.Batch that may also call SyncDir, as the superuser.
+	BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []Op, dir fsapi.Ino) (attrs []fsapi.Attr, synced bool, err error)
+	// OpenAndRead is FS.Open with OpenRead and OpenStable that may also read into p at off. n is 0 if it has not.
+	OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f File, n int, err error)
 }
 
-type xattrsKey struct{}
-
-// LookupXattrs is FS.Lookup for a caller that may want extended attributes of the inode next.
-func LookupXattrs(ctx context.Context, fs FS, c *fsapi.Cred, dir fsapi.Ino, name string, names ...string) (fsapi.Attr, Xattrs, error) {
-	x := &Xattrs{Dir: dir, Name: name, Names: names}
-	a, err := fs.Lookup(context.WithValue(ctx, xattrsKey{}, x), c, dir, name)
-	return a, *x, err
-}
-
-// XattrsWanted is what the caller of a lookup wants besides; never nil.
-func XattrsWanted(ctx context.Context, dir fsapi.Ino, name string) *Xattrs {
-	if x, ok := ctx.Value(xattrsKey{}).(*Xattrs); ok && x.Dir == dir && x.Name == name {
-		return x
+// LookupXattrs calls Combiner.LookupXattrs, or only FS.Lookup.
+func LookupXattrs(ctx context.Context, fs FS, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs ...string) (fsapi.Attr, Xattrs, error) {
+	if to, ok := fs.(Combiner); ok {
+		return to.LookupXattrs(ctx, c, dir, name, xattrs)
 	}
-	return &Xattrs{}
+	a, err := fs.Lookup(ctx, c, dir, name)
+	return a, Xattrs{}, err
+}
+
+// BatchAndSync calls Combiner.BatchAndSync, or only FS.Batch, as it does if dir is 0.
+func BatchAndSync(ctx context.Context, fs FS, c *fsapi.Cred, ops []Op, dir fsapi.Ino) (attrs []fsapi.Attr, synced bool, err error) {
+	if to, ok := fs.(Combiner); ok && dir != 0 {
+		return to.BatchAndSync(ctx, c, ops, dir)
+	}
+	attrs, err = fs.Batch(ctx, c, ops)
+	return attrs, false, err
+}
+
+// OpenAndRead calls Combiner.OpenAndRead, or only FS.Open.
+func OpenAndRead(ctx context.Context, fs FS, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f File, n int, err error) {
+	if to, ok := fs.(Combiner); ok {
+		return to.OpenAndRead(ctx, c, ino, p, off)
+	}
+	f, err = fs.Open(ctx, c, ino, OpenRead|OpenStable)
+	return f, 0, err
+}
+
+// Xattrs are the extended attributes that a lookup has read, after the inode's own attributes. The zero value has none.
+type Xattrs struct {
+	Ino    fsapi.Ino
+	Names  []string
+	Values []*[]byte // of a prefix of Names; nil for a missing attribute
 }
 
 // Get is FS.Getxattr, as of the lookup if that has brought the attribute.
@@ -51,34 +65,16 @@ func (x *Xattrs) Get(ctx context.Context, fs FS, c *fsapi.Cred, ino fsapi.Ino, n
 	return append([]byte{}, *x.Values[i]...), nil
 }
 
-type namesKey struct{}
-
-// WithNamesWanted says that the function given to Dir.ReadNames will probably stop at the n-th entry, so
-// that the FS reads that many at once, and no more.
-func WithNamesWanted(ctx context.Context, n int) context.Context {
-	return context.WithValue(ctx, namesKey{}, n)
-}
-
-// NamesWanted is what WithNamesWanted was told, and at least 1; or else usual.
-func NamesWanted(ctx context.Context, usual int) int {
-	if n, ok := ctx.Value(namesKey{}).(int); ok {
-		return max(n, 1)
-	}
-	return usual
-}
-
-// DirSync is a batch that is followed by SyncDir, as the superuser. It is for one goroutine.
+// DirSync runs batches and then syncs a directory, in the same round trip if it can. It is for one goroutine.
 type DirSync struct {
 	Dir  fsapi.Ino
-	Done bool // set by an FS that has synced the directory after the last batch
+	Done bool // the last batch has synced Dir
 }
 
-type dirSyncKey struct{}
-
 // Batch is FS.Batch.
-func (s *DirSync) Batch(ctx context.Context, fs FS, c *fsapi.Cred, ops []Op) ([]fsapi.Attr, error) {
-	s.Done = false
-	return fs.Batch(context.WithValue(ctx, dirSyncKey{}, s), c, ops)
+func (s *DirSync) Batch(ctx context.Context, fs FS, c *fsapi.Cred, ops []Op) (attrs []fsapi.Attr, err error) {
+	attrs, s.Done, err = BatchAndSync(ctx, fs, c, ops, s.Dir)
+	return attrs, err
 }
 
 // Wait is SyncDir, unless the batch has done that.
@@ -87,49 +83,4 @@ func (s *DirSync) Wait(ctx context.Context, fs FS) error {
 		return nil
 	}
 	return SyncDir(ctx, fs, fsapi.Root, s.Dir)
-}
-
-// DirSyncWanted is what the caller of a batch wants after it; never nil. Its Dir is 0 for nothing.
-func DirSyncWanted(ctx context.Context) *DirSync {
-	if s, ok := ctx.Value(dirSyncKey{}).(*DirSync); ok {
-		return s
-	}
-	return &DirSync{}
-}
-
-// FirstRead is an FS.Open for reading that is followed by File.ReadAt of P at Off, and then by File.Attr. Where the
-// three are called with its context, all may be answered as of the Open. It is for one goroutine.
-type FirstRead struct {
-	P   []byte
-	Off int64
-	// File is set by an FS whose Open has read N bytes into P, and the attributes after them.
-	File File
-	N    int
-}
-
-type firstReadKey struct{}
-
-// WithFirstRead returns the context for the three calls of r.
-func WithFirstRead(ctx context.Context, r *FirstRead) context.Context {
-	return context.WithValue(ctx, firstReadKey{}, r)
-}
-
-// FirstReadOf is the FirstRead of a context, or nil.
-func FirstReadOf(ctx context.Context) *FirstRead {
-	r, _ := ctx.Value(firstReadKey{}).(*FirstRead)
-	return r
-}
-
-type readEndKey struct{}
-
-// WithReadEnd returns the context for the File.ReadAt calls of a reader that will read on up to the offset
-// end, and no further. It is a hint for read-ahead.
-func WithReadEnd(ctx context.Context, end int64) context.Context {
-	return context.WithValue(ctx, readEndKey{}, end)
-}
-
-// ReadEnd is the offset that WithReadEnd was given, if any.
-func ReadEnd(ctx context.Context) (end int64, ok bool) {
-	end, ok = ctx.Value(readEndKey{}).(int64)
-	return end, ok
 }

@@ -19,6 +19,10 @@ import (
 //
 // Every call checks permissions by POSIX.1-2017 and acl(5) unless c.Checked.
 // Errors are of fsapi kinds as errno(3) of the system call of the same name.
+//
+// The arguments decide what a call does; c also has the caller's role (Cred.Door) and the identity of the change
+// (Cred.Call). The context carries tracing (Caller), hints that an FS may ignore (hints.go, Lookahead), and two scopes
+// that must cover nested calls: SessionFence and WithLeaseHolder.
 type FS interface {
 	// Lookup finds a name. "." and ".." are understood here.
 	Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error)
@@ -62,6 +66,19 @@ type FS interface {
 	Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error)
 	// Batch does all of ops or none, in one transaction, in order.
 	Batch(ctx context.Context, c *fsapi.Cred, ops []Op) ([]fsapi.Attr, error)
+	// Replay returns the result of an executed request once that is durable, or ErrNotExecuted. It changes nothing.
+	//
+	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with their change, unless
+	// they fail. If it is stored already, they act as Replay, whatever their arguments: so they happen once, also across a
+	// crash or failover. Other calls ignore it, and so does a session that is not a node's. Setattr may have made some of
+	// its changes if it fails; it stores the request last, after writing a file back whose size or times it sets.
+	//
+	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after Link
+	// and Setattr always TypeRegular).
+	//
+	// A volume keeps requests for an hour, or for five minutes if they have no Slot, and for an hour after a start. Beyond
+	// 65,536 it evicts the oldest of the more common kind. A leader of an earlier release fails every Replay.
+	Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error)
 	// Syncfs is syncfs(2): everything written before the call is durable.
 	Syncfs(ctx context.Context) error
 	// Watch calls fn for every change after it happened, in order per inode,

@@ -2,7 +2,6 @@ package vfs
 
 import (
 	"context"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -19,7 +18,8 @@ type LeaseHolder struct {
 
 type leaseHolderKey struct{}
 
-// WithLeaseHolder returns a context whose calls are h's, and do not recall its lease.
+// WithLeaseHolder returns a context whose calls do not recall h's lease. It makes the lease re-entrant, and so must also
+// cover the calls without credentials and those that a decorator makes for its own checks.
 func WithLeaseHolder(ctx context.Context, h *LeaseHolder) context.Context {
 	return context.WithValue(ctx, leaseHolderKey{}, h)
 }
@@ -30,30 +30,9 @@ func LeaseHolderOf(ctx context.Context) *LeaseHolder {
 	return h
 }
 
-// Preset has the results of a change of names that a lease holder has already reported to its programs.
-type Preset struct {
-	Ino fsapi.Ino // of the inode to make; 0: the volume chooses
-	At  time.Time // the time stamp of the change; zero: now
-}
-
-type presetKey struct{}
-
-// WithPreset returns a context for one change of names. It counts only with the credentials of a session.
-func WithPreset(ctx context.Context, p Preset) context.Context {
-	return context.WithValue(ctx, presetKey{}, p)
-}
-
-// PresetOf returns the value set by WithPreset, if c belongs to a session.
-func PresetOf(ctx context.Context, c *fsapi.Cred) (p Preset) {
-	if c.Call.Session != 0 {
-		p, _ = ctx.Value(presetKey{}).(Preset)
-	}
-	return p
-}
-
 // NewEntry is an inode that the holder of a directory lease has made, to be stored together with others.
 type NewEntry struct {
-	Preset
+	fsapi.Preset
 	Cred *fsapi.Cred
 	Dir  fsapi.Ino
 	Name string

@@ -13,7 +13,7 @@ const MaxLookahead = 16
 
 // Lookahead tells a remote FS which path is about to be looked up name by name, so that one call resolves all of it.
 // Between Begin and End a lookup may be answered as of an earlier lookup of the path, but never as of a time before
-// Begin; the caller changes nothing meanwhile. Like Xattrs it travels in the context. A nil Lookahead does nothing.
+// Begin; the caller changes nothing meanwhile. It is a prefetch hint in the context. A nil Lookahead does nothing.
 // Safe for concurrent use.
 type Lookahead struct {
 	mu    sync.Mutex
@@ -30,10 +30,12 @@ type PathAhead struct {
 
 // LookupStep is the prefetched result of a lookup.
 type LookupStep struct {
-	FS   FS
-	Cred *fsapi.Cred
-	Attr fsapi.Attr // Ino is 0 where the name does not exist
-	Xattrs
+	FS     FS
+	Cred   *fsapi.Cred
+	Dir    fsapi.Ino
+	Name   string
+	Attr   fsapi.Attr // Ino is 0 where the name does not exist
+	Xattrs Xattrs
 }
 
 type lookaheadKey struct{}

@@ -106,15 +106,6 @@ func Enroll(ctx context.Context, fs FS, e Enrollment) (NFSClient, error) {
 	return nil, fsapi.Errorf(fsapi.NotSupported, "this volume keeps no locks for clients of NFSv4")
 }
 
-// Enrolls reports whether fs can enroll clients now. It stores nothing, and asks the leader if fs is a session.
-func Enrolls(ctx context.Context, fs FS) (bool, error) {
-	_, err := Enroll(ctx, fs, Enrollment{})
-	if kind := fsapi.KindOf(err); kind == fsapi.Invalid || kind == fsapi.NotSupported {
-		return kind == fsapi.Invalid, nil
-	}
-	return false, err
-}
-
 // ReclaimComplete is Enroller.ReclaimComplete. It does nothing if fs is no Enroller.
 func ReclaimComplete(ctx context.Context, fs FS, e Enrollment) error {
 	if to, ok := fs.(Enroller); ok {

@@ -2,57 +2,42 @@ package vfs
 
 import (
 	"context"
-	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// DataCall identifies a change of a regular file's data or times that a session may replay. The volume uses the number
-// to apply it only once (D12).
-type DataCall struct {
-	Number     uint64 // increases with the session's changes of the file; 0: it will not be replayed
-	AckedBelow uint64 // the session has the replies to all changes with lower numbers
-	// At is when the change was first made; zero: it is new.
-	At time.Time
-	// Offset is set by a write to where it began, which is the end of file of an append.
-	Offset int64
+// MutationKind is the method of File that a Mutation stands for.
+type MutationKind uint8
+
+// The kinds, with the fields that each uses.
+const (
+	MutateWrite    MutationKind = iota // Data, Off
+	MutateTruncate                     // Off is the new size
+	MutateAllocate                     // Mode, Off, N
+)
+
+// Mutation is a session's change of an open file.
+type Mutation struct {
+	Kind MutationKind
+	// Call identifies it: a write or truncation by Data, an allocation by Slot and Number. The session is the opener's.
+	Call   fsapi.Call
+	Data   []byte
+	Off, N int64
+	Mode   AllocMode
 }
 
-type dataCallKey struct{}
-
-// WithDataCall numbers the change that a call with the context makes. It counts where the file
-// was opened, or the call is made, with credentials of a session.
-func WithDataCall(ctx context.Context, d *DataCall) context.Context {
-	return context.WithValue(ctx, dataCallKey{}, d)
+// SessionFile is a File that records which changes of a session it has applied (D12). Every decorator between a
+// session and its volume must implement it.
+type SessionFile interface {
+	// Mutate applies m. For a write it returns the bytes written and their offset, which an append does not know before.
+	Mutate(ctx context.Context, m *Mutation) (n int, off int64, err error)
 }
 
-// DataCallOf is the change that a call makes; nil: nobody will ask for it again.
-func DataCallOf(ctx context.Context, c *fsapi.Cred) (d *DataCall) {
-	if c.Call.Session != 0 {
-		d, _ = ctx.Value(dataCallKey{}).(*DataCall)
+// Mutate calls SessionFile.Mutate. Any other file, such as one of a snapshot, is fsapi.ReadOnly: a change that is not
+// recorded could be applied twice.
+func Mutate(ctx context.Context, f File, m *Mutation) (n int, off int64, err error) {
+	if to, ok := f.(SessionFile); ok {
+		return to.Mutate(ctx, m)
 	}
-	return d
-}
-
-// WithCall is a context in which a change through an open file is a session's call.
-func WithCall(ctx context.Context, c fsapi.Call) context.Context {
-	return context.WithValue(ctx, callKey{}, c)
-}
-
-type callKey struct{}
-
-// CallOf returns the call set by WithCall, if c belongs to a session.
-func CallOf(ctx context.Context, c *fsapi.Cred) (call fsapi.Call) {
-	if c.Call.Session != 0 {
-		call, _ = ctx.Value(callKey{}).(fsapi.Call)
-	}
-	return call
-}
-
-// Now returns the time stamp for the change: At for a replay, and otherwise now. d may be nil.
-func (d *DataCall) Now(now time.Time) time.Time {
-	if d == nil || d.At.IsZero() {
-		return now
-	}
-	return d.At
+	return 0, 0, fsapi.Errorf(fsapi.ReadOnly, "inode %d is read-only", f.Ino())
 }

@@ -138,6 +138,14 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	return f.f.Truncate(ctx, size)
 }
 
+// Mutate implements vfs.SessionFile.
+func (f *file) Mutate(ctx context.Context, m *vfs.Mutation) (n int, off int64, err error) {
+	if err := f.allow(ctx, PutObject); err != nil {
+		return 0, 0, err
+	}
+	return vfs.Mutate(ctx, f.f, m)
+}
+
 // Flush implements vfs.File. It only gives things up, and is not checked.
 func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error { return f.f.Flush(ctx, owner) }
 

@@ -46,7 +46,7 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 	if err != nil {
 		return err
 	}
-	return v.fs.Setxattr(ctx, &fsapi.Cred{Door: c.Door}, m.attr.Ino, BucketXattr, record, 0)
+	return v.fs.Setxattr(ctx, &fsapi.Cred{Door: fsapi.Door{Name: c.Door.Name, Role: fsapi.RoleServer}}, m.attr.Ino, BucketXattr, record, 0)
 }
 
 // MayDiscard checks that what has a name may be renamed to a temporary one and discarded, so that a

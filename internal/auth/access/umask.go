@@ -34,8 +34,26 @@ type maskedFS struct {
 	checker *Checker
 }
 
+var _ vfs.Combiner = (*maskedFS)(nil)
+
+// LookupXattrs implements vfs.Combiner.
+func (m *maskedFS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+	return vfs.LookupXattrs(ctx, m.FS, c, dir, name, xattrs...)
+}
+
+// OpenAndRead implements vfs.Combiner.
+func (m *maskedFS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f vfs.File, n int, err error) {
+	return vfs.OpenAndRead(ctx, m.FS, c, ino, p, off)
+}
+
 // Batch implements vfs.FS.
 func (m *maskedFS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
+	a, _, err := m.BatchAndSync(ctx, c, ops, 0)
+	return a, err
+}
+
+// BatchAndSync implements vfs.Combiner.
+func (m *maskedFS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (a []fsapi.Attr, synced bool, err error) {
 	ops, dirMode := slices.Clone(ops), m.checker.DirMode()
 	for i := range ops {
 		op := &ops[i]
@@ -50,5 +68,5 @@ func (m *maskedFS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fs
 			op.Mode = m.checker.FileMode()
 		}
 	}
-	return m.FS.Batch(ctx, c, ops)
+	return vfs.BatchAndSync(ctx, m.FS, c, ops, dir)
 }

@@ -77,7 +77,7 @@ func TestGroups(t *testing.T) {
 	_, who, err = r.Key(id)
 	r.ok(err)
 	r.ok(who.May(get, nil, false))
-	if c := who.As("webdav"); c.Uid != 1000 || !slices.Equal(c.Groups, []uint32{500}) || c.Door != "webdav" || who.Cred.Door != "" {
+	if c := who.As("webdav"); c.Uid != 1000 || !slices.Equal(c.Groups, []uint32{500}) || c.Door.Name != "webdav" || who.Cred.Door.Name != "" {
 		t.Errorf("ann is %+v", c)
 	}
 

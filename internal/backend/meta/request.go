@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// This file is a persistent duplicate request cache. A request (fsapi.Request) is stored in the transaction that
+// This file is a persistent duplicate request cache. A request (fsapi.RequestRecord) is stored in the transaction that
 // executes it, so that a retry is recognized even after a failover. The records are settings, which older releases
 // ignore. Their keys are reused indexes, so a new request replaces an old one without a read or delete.
 
@@ -18,7 +18,7 @@ const (
 	requestKeyLen = 1 + len(requestPrefix) + 4 + 4
 )
 
-// MaxRequests is the exclusive upper limit of fsapi.Request.Index.
+// MaxRequests is the exclusive upper limit of fsapi.RequestRecord.Index.
 const MaxRequests = 1 << 16
 
 func requestsKey(b []byte, vol fsapi.VolumeID) []byte {
@@ -38,7 +38,7 @@ func (tx *Tx) SetResultIno(ino fsapi.Ino) { tx.result = uint64(ino) }
 
 // replyIno returns the inode that the reply to the request describes.
 func (tx *Tx) replyIno() fsapi.Ino {
-	if r := tx.call.Request; r.Ino != 0 || r.Type == 0 {
+	if r := tx.call.Record; r.Ino != 0 || r.Type == 0 {
 		return r.Ino
 	}
 	return fsapi.Ino(tx.result)
@@ -46,7 +46,7 @@ func (tx *Tx) replyIno() fsapi.Ino {
 
 // putRequest stores the request that the transaction executes.
 func (tx *Tx) putRequest() {
-	r := tx.call.Request
+	r := tx.call.Record
 	if r == nil {
 		return
 	}
@@ -57,27 +57,27 @@ func (tx *Tx) putRequest() {
 	tx.w.Put(tx.key, tx.val)
 }
 
-// publishRequest updates the caller's fsapi.Request after the commit.
+// publishRequest updates the caller's fsapi.RequestRecord after the commit.
 func (tx *Tx) publishRequest() {
-	if r := tx.call.Request; r != nil {
+	if r := tx.call.Record; r != nil {
 		r.Ino, r.At = tx.replyIno(), tx.Now()
 	}
 }
 
 // Requests returns a volume's stored requests in index order. An undecodable record yields only its index: at worst one
 // client sees an error, which is better than blocking all changes.
-func (s *Store) Requests(ctx context.Context, vol fsapi.VolumeID) ([]fsapi.Request, error) {
+func (s *Store) Requests(ctx context.Context, vol fsapi.VolumeID) ([]fsapi.RequestRecord, error) {
 	records, err := s.RequestRecords(ctx, vol, nil, MaxRequests)
-	list := make([]fsapi.Request, 0, len(records))
+	list := make([]fsapi.RequestRecord, 0, len(records))
 	for _, n := range records {
 		index, ok := requestIndex(n.Key)
 		if !ok {
 			continue
 		}
 		d := decoder{b: n.Value}
-		r := fsapi.Request{Index: index, At: timeOf(d.int()), Ino: fsapi.Ino(d.uint()), Type: fsapi.FileType(d.byte()), Slot: d.str(), ID: d.str()}
+		r := fsapi.RequestRecord{Index: index, At: timeOf(d.int()), Ino: fsapi.Ino(d.uint()), Type: fsapi.FileType(d.byte()), Slot: d.str(), ID: d.str()}
 		if !d.done() {
-			r = fsapi.Request{Index: index}
+			r = fsapi.RequestRecord{Index: index}
 		}
 		list = append(list, r)
 	}

@@ -132,7 +132,7 @@ func (tx *Tx) Now() time.Time {
 }
 
 // SetCaller sets the door for subsequent change events, and the call or request that the commit records as executed.
-func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door, c.Call }
+func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door.Name, c.Call }
 
 // SetUser sets the user that subsequent removals record in the trash.
 func (tx *Tx) SetUser(uid uint32) { tx.user = uint64(uid) + 1 }

@@ -49,7 +49,7 @@ func TestDeletedVolumeLeavesNothing(t *testing.T) {
 	f.furnish()
 	for index := range uint32(12) {
 		if err := f.try(func(tx *Tx) error {
-			tx.SetCaller(&fsapi.Cred{Call: fsapi.Call{Request: &fsapi.Request{Index: index, ID: "id"}}})
+			tx.SetCaller(&fsapi.Cred{Call: fsapi.Call{Record: &fsapi.RequestRecord{Index: index, ID: "id"}}})
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -217,7 +217,7 @@ func TestChangesTravelWithTheBatch(t *testing.T) {
 	}
 	var ino fsapi.Ino
 	f.do(func(tx *Tx) error {
-		tx.SetCaller(&fsapi.Cred{Door: "fuse"})
+		tx.SetCaller(&fsapi.Cred{Door: fsapi.ParseDoor("fuse")})
 		root, _ := tx.Inode(fsapi.RootIno)
 		in, err := tx.Create(root, "a", NewInode{Type: fsapi.TypeRegular})
 		if err != nil {

@@ -169,7 +169,7 @@ func TestRetainOldVersion(t *testing.T) {
 	r := newRig(t)
 	n := r.serving()
 	shelf := "/box/" + vfs.VersionsName + "/key"
-	attrs, err := r.fs.Batch(t.Context(), &fsapi.Cred{Door: "s3"}, []vfs.Op{
+	attrs, err := r.fs.Batch(t.Context(), &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, []vfs.Op{
 		{Kind: vfs.OpMkdir, Path: "/box"},
 		{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"versioning":"Enabled"}`)},
 		{Kind: vfs.OpMkdir, Path: shelf, Parents: true},

@@ -189,8 +189,8 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 	if err != nil {
 		return err
 	}
-	// Another write may have made the file an old version meanwhile, which only vfs.RoleVersionOwner may change.
-	return v.served.Setxattr(ctx, &fsapi.Cred{Door: "s3"}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
+	// Another write may have made the file an old version meanwhile, which only fsapi.RoleVersionOwner may change.
+	return v.served.Setxattr(ctx, &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 }
 
 // How long a session stays open that nobody uses. The next leader waits for the sessions of one that died, so

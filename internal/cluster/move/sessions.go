@@ -31,7 +31,7 @@ const (
 	sessionWorkers  = 16 // sessions copied in parallel, to share log flushes
 )
 
-// requestsID stands for a session whose notes are the volume's stored requests (vfs.Request). No session has it. A group of an
+// requestsID stands for a session whose notes are the volume's stored requests (fsapi.Request). No session has it. A group of an
 // earlier release has no notes for it, and refuses them with fsapi.NotExist.
 const requestsID = 0
 

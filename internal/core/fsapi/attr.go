@@ -88,12 +88,9 @@ type Cred struct {
 	FSetID bool
 	// NoTime lets directories keep the time at which they were read (O_NOATIME).
 	NoTime bool
-	// Door names the door that asks; it comes back in Change.Door.
-	Door string
-	// Relayed is the door that asks on another server of the cluster, through a session with an
-	// administrator's rights; empty for all other callers. It does not cross the wire.
-	Relayed string
-	// Call is of a client on another machine; zero: of none.
+	// Door is the door that makes the call; zero: the server itself.
+	Door Door
+	// Call identifies the change. A decorator that derives other credentials for the same call must keep it.
 	Call Call
 	// Client is the NFSv4 client that asks; 0: another caller. Its own delegations and share reservations do not hinder it.
 	Client ClientID

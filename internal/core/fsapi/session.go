@@ -22,18 +22,57 @@ func ParseSessionID(s string) (SessionID, error) {
 	return SessionID(n), nil
 }
 
-// Call tells changes of a session apart, so that one which is asked for again, as its answer was
-// lost, is not made twice. A session has one call of a slot under way at a time.
+// Call holds the arguments that identify one change, so that it takes effect once although it is sent again. It is
+// for a single call of a file system: an open file keeps only Session.
 type Call struct {
-	Session SessionID
-	Slot    uint32
-	Number  uint64 // grows within a slot; 0: the change may be made twice
-	// Request is stored with the change; nil: none. Only the volume sets it.
-	Request *Request
+	Session SessionID // through which the call came; 0: none
+	Slot    uint32    // a session has one call in flight per slot
+	Number  uint64    // increases within a slot; 0: the change may be made twice
+	Data    DataCall
+	Preset  Preset
+	Request Request
+	// Record is stored with the change; nil: none. Only the volume sets it, in place of Request.
+	Record *RequestRecord
 }
 
-// Request is a request of a door's client (vfs.Request), as the transaction that carries it out stores it.
+// DataCall identifies a change of a regular file's data, size or times that a session may replay (D12).
+type DataCall struct {
+	Number     uint64    // increases with the session's changes of the file; 0: it will not be replayed
+	AckedBelow uint64    // the session has the replies to all changes with lower numbers
+	At         time.Time // when the change was first acknowledged; zero: it is new
+}
+
+// IsReplay reports whether the change was acknowledged before, by an earlier server or under a directory lease.
+func (d *DataCall) IsReplay() bool { return d.Number != 0 && !d.At.IsZero() }
+
+// Now returns the time stamp for the change: At for a replay, and otherwise now.
+func (d *DataCall) Now(now time.Time) time.Time {
+	if d.IsReplay() {
+		return d.At
+	}
+	return now
+}
+
+// Preset has the results of a change of names that the holder of a directory lease has already reported to its programs.
+type Preset struct {
+	Ino Ino       // of the inode to create; 0: the volume chooses
+	At  time.Time // the time stamp of the change; zero: now
+}
+
+// Request identifies a request of a door's client, which may send it again to another node. See vfs.FS.Replay.
 type Request struct {
+	// ID is the same in every retransmission. Empty: there is no request.
+	ID string
+	// Slot names a sequence of requests of which the client has one in flight at a time: a request replaces the last one
+	// of its slot. Empty: the ID is unique among all clients, and is its own slot.
+	Slot string
+}
+
+// MaxRequestName is the maximum length of Request.ID and of Request.Slot, in bytes.
+const MaxRequestName = 32
+
+// RequestRecord is a Request as the transaction that executes it stores it.
+type RequestRecord struct {
 	// Index is where it is stored. It replaces the volume's request that had this index.
 	Index    uint32
 	Slot, ID string

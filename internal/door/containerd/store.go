@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-var cred = &fsapi.Cred{Door: "containerd"}
+var cred = &fsapi.Cred{Door: fsapi.ParseDoor("containerd")}
 
 // The extended attributes with the JSON of a record and of an upload.
 const (

@@ -143,5 +143,5 @@ func (c *confined) Setattr(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, 
 	if c.deleted(ctx, ino, err) {
 		return c.whole.Setattr(ctx, who, ino, s)
 	}
-	return c.unlessRepeat(ctx, a, err)
+	return c.unlessRepeat(ctx, who, a, err)
 }

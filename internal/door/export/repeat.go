@@ -2,69 +2,63 @@ package export
 
 import (
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A view judges a call by paths, which may have gone or left the export since a vfs.Request was carried out. So the volume
+// A view judges a call by paths, which may have gone or left the export since a fsapi.Request was carried out. So the volume
 // decides whether a refused call is a repeat.
 
-// unlessRepeat is the result of a call of the view, or that of the same request before.
-func (c *confined) unlessRepeat(ctx context.Context, a fsapi.Attr, err error) (fsapi.Attr, error) {
-	if err == nil || errors.Is(err, vfs.ErrNotExecuted) {
-		return a, err
-	}
-	r := vfs.RequestOf(ctx)
-	if k := fsapi.KindOf(err); !r.Replay && k != fsapi.Stale && k != fsapi.NotExist && k != fsapi.Access {
-		return a, err
-	}
-	if was, verdict := vfs.Carried(ctx, c.whole); verdict == nil || r.Replay {
-		return was, verdict
+// unlessRepeat returns the result of a call of the view, or the stored one if the view has refused a retransmission.
+func (c *confined) unlessRepeat(ctx context.Context, who *fsapi.Cred, a fsapi.Attr, err error) (fsapi.Attr, error) {
+	if k := fsapi.KindOf(err); k == fsapi.Stale || k == fsapi.NotExist || k == fsapi.Access {
+		if stored, replayErr := c.Replay(ctx, who.Call.Request); replayErr == nil {
+			return stored, nil
+		}
 	}
 	return a, err
 }
 
 // unlessRepeated is unlessRepeat for a call without a result.
-func (c *confined) unlessRepeated(ctx context.Context, err error) error {
-	_, err = c.unlessRepeat(ctx, fsapi.Attr{}, err)
+func (c *confined) unlessRepeated(ctx context.Context, who *fsapi.Cred, err error) error {
+	_, err = c.unlessRepeat(ctx, who, fsapi.Attr{}, err)
 	return err
 }
 
 // Mknod implements vfs.FS.
 func (c *confined) Mknod(ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
 	a, err := c.View.Mknod(ctx, who, dir, name, n)
-	return c.unlessRepeat(ctx, a, err)
+	return c.unlessRepeat(ctx, who, a, err)
 }
 
 // Link implements vfs.FS.
 func (c *confined) Link(ctx context.Context, who *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	a, err := c.View.Link(ctx, who, ino, dir, name)
-	return c.unlessRepeat(ctx, a, err)
+	return c.unlessRepeat(ctx, who, a, err)
 }
 
 // Unlink implements vfs.FS.
 func (c *confined) Unlink(ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string) error {
-	return c.unlessRepeated(ctx, c.View.Unlink(ctx, who, dir, name))
+	return c.unlessRepeated(ctx, who, c.View.Unlink(ctx, who, dir, name))
 }
 
 // Rmdir implements vfs.FS.
 func (c *confined) Rmdir(ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string) error {
-	return c.unlessRepeated(ctx, c.View.Rmdir(ctx, who, dir, name))
+	return c.unlessRepeated(ctx, who, c.View.Rmdir(ctx, who, dir, name))
 }
 
 // Rename implements vfs.FS.
 func (c *confined) Rename(ctx context.Context, who *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	return c.unlessRepeated(ctx, c.View.Rename(ctx, who, fromDir, from, toDir, to, flags))
+	return c.unlessRepeated(ctx, who, c.View.Rename(ctx, who, fromDir, from, toDir, to, flags))
 }
 
 // Setxattr implements vfs.FS.
 func (c *confined) Setxattr(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	return c.unlessRepeated(ctx, c.View.Setxattr(ctx, who, ino, name, value, flags))
+	return c.unlessRepeated(ctx, who, c.View.Setxattr(ctx, who, ino, name, value, flags))
 }
 
 // Removexattr implements vfs.FS.
 func (c *confined) Removexattr(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, name string) error {
-	return c.unlessRepeated(ctx, c.View.Removexattr(ctx, who, ino, name))
+	return c.unlessRepeated(ctx, who, c.View.Removexattr(ctx, who, ino, name))
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // other is another door's credentials.
-var other = &fsapi.Cred{Door: "rest"}
+var other = &fsapi.Cred{Door: fsapi.ParseDoor("rest")}
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -112,7 +112,7 @@ const maxCreds = 4096
 // creds remembers the credentials of callers, so that a request needs no new
 // ones. Safe for concurrent use.
 type creds struct {
-	door string
+	door fsapi.Door
 	m    sync.Map // uint64 of uid and gid to *fsapi.Cred
 	n    atomic.Int64
 }

@@ -61,11 +61,11 @@ func TestRetryUnlessDying(t *testing.T) {
 }
 
 func TestCredsAreRemembered(t *testing.T) {
-	c := creds{door: "fuse:test"}
+	c := creds{door: fsapi.ParseDoor("fuse:test")}
 	h := &fuse.InHeader{}
 	h.Uid, h.Gid = 1001, 2002
 	a := c.of(h)
-	if a.Uid != 1001 || a.Gid != 2002 || !a.Checked || a.Door != "fuse:test" {
+	if a.Uid != 1001 || a.Gid != 2002 || !a.Checked || a.Door.Name != "fuse:test" {
 		t.Errorf("%+v", a)
 	}
 	if c.of(h) != a {

@@ -87,7 +87,7 @@ func Mount(o Options) (*Server, error) {
 	if err := prepare(o.Dir); err != nil {
 		return nil, err
 	}
-	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: o.Door}, gaveUp: make(chan struct{})}
+	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, gaveUp: make(chan struct{})}
 	s := &Server{r: r, served: make(chan struct{})}
 	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
 	s.at, s.hides = look(o.Dir)

@@ -30,7 +30,7 @@ type copying struct {
 }
 
 func (c *copying) Open(ctx context.Context, by *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if by.Door == "plain" {
+	if by.Door.Name == "plain" {
 		c.RLock()
 		defer c.RUnlock()
 	}

@@ -14,7 +14,7 @@ import (
 // there is one.
 const Dir = ".nbd"
 
-var cred = &fsapi.Cred{Door: "nbd"}
+var cred = &fsapi.Cred{Door: fsapi.ParseDoor("nbd")}
 
 // Device is one disk of a volume.
 type Device struct {

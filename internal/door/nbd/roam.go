@@ -11,7 +11,7 @@ import (
 )
 
 // arrive makes a connection that may write wait for the device's connections at other nodes. Its changes need no
-// vfs.Request: the claim ends with the node's session, and the file with it.
+// vfs.SessionFence: the claim ends with the node's session, and the file with it.
 func (c *conn) arrive(dev *attached, t target) error {
 	var share func(context.Context) error
 	if file := dev.file; !t.exclusive {

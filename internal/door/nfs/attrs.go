@@ -39,7 +39,7 @@ func (c *call) setattr() {
 
 func (c *call) set(t *fsal.Target, args *nfs3.SetattrArgs) error {
 	if args.Guard != nil && *args.Guard != nfs3.TimeOf(t.Was.Ctime) {
-		if _, err := vfs.Carried(c.once(), t.FS); err == nil { // this very call has changed it
+		if _, err := t.FS.Replay(c, c.request()); err == nil { // this very call has changed it
 			return c.fsal.Keep(t)
 		}
 		return fsapi.Errorf(fsapi.Precondition, "inode %d was changed", t.Ino)
@@ -47,10 +47,9 @@ func (c *call) set(t *fsal.Target, args *nfs3.SetattrArgs) error {
 	set := setOf(&args.Set)
 	// Without a guard a repeat cannot fail, so it is not worth a write-back of the file.
 	if args.Guard != nil || set == (vfs.SetAttr{Mode: set.Mode, Uid: set.Uid, Gid: set.Gid}) {
-		c.fsal.Request.ID = string(c.key[:])
+		t = t.WithRequest(c.request())
 	}
-	err := c.fsal.Setattr(t, set)
-	if c.fsal.Request.ID = ""; err != nil {
+	if err := c.fsal.Setattr(t, set); err != nil {
 		return err
 	}
 	return c.fsal.Keep(t)

@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // call is one of NFS.
@@ -211,9 +210,5 @@ func (c *call) settle(t *fsal.Target, err error) error {
 	return c.d.layer.Settle(c, t.Volume)
 }
 
-// once is the context for the one change that must not happen twice in the call (N4). The call's hash needs no slot.
-func (c *call) once() context.Context {
-	r := c.fsal.Request
-	r.ID = string(c.key[:])
-	return vfs.WithRequest(c, r)
-}
+// request identifies the one change of the call that must not happen twice (N4). The call's hash needs no slot.
+func (c *call) request() fsapi.Request { return fsapi.Request{ID: string(c.key[:])} }

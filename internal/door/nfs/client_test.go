@@ -428,6 +428,10 @@ func (c *client) Batch(context.Context, *fsapi.Cred, []vfs.Op) ([]fsapi.Attr, er
 	return nil, c.p.lacks("batches")
 }
 
+func (c *client) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+	return fsapi.Attr{}, vfs.ErrNotExecuted
+}
+
 // Syncfs has nothing to do: the tests COMMIT what must be durable.
 func (c *client) Syncfs(context.Context) error { return nil }
 

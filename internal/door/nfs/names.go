@@ -49,7 +49,7 @@ func (c *call) made(t *fsal.Target, a *fsapi.Attr, changes uint64, err error) {
 func (c *call) mk(t *fsal.Target, name string, n vfs.NewNode, s *nfs3.SetAttr) (fsapi.Attr, error) {
 	set := setOf(s)
 	n.Atime, n.Mtime = set.Atime, set.Mtime
-	a, err := t.FS.Mknod(c.once(), t.Who, t.Ino, name, n)
+	a, err := t.FS.Mknod(c, t.WithRequest(c.request()).Who, t.Ino, name, n)
 	if err != nil || a.Nlink == 0 || t.Who.Uid != 0 || set.Uid == nil && set.Gid == nil {
 		return a, err
 	}
@@ -145,11 +145,15 @@ func (c *call) existing(t *fsal.Target, args *nfs3.CreateArgs, exist error) (fsa
 }
 
 func (c *call) remove() {
-	c.take(func(t *fsal.Target, name string) error { return t.FS.Unlink(c.once(), t.Who, t.Ino, name) })
+	c.take(func(t *fsal.Target, name string) error {
+		return t.FS.Unlink(c, t.WithRequest(c.request()).Who, t.Ino, name)
+	})
 }
 
 func (c *call) rmdir() {
-	c.take(func(t *fsal.Target, name string) error { return t.FS.Rmdir(c.once(), t.Who, t.Ino, name) })
+	c.take(func(t *fsal.Target, name string) error {
+		return t.FS.Rmdir(c, t.WithRequest(c.request()).Who, t.Ino, name)
+	})
 }
 
 // take takes away a name.
@@ -186,7 +190,7 @@ func (c *call) rename() {
 		if !c.same(from, args.From.Name, to, args.To.Name) {
 			n = 1
 		}
-		err = from.FS.Rename(c.once(), from.Who, from.Ino, args.From.Name, to.Ino, args.To.Name, 0)
+		err = from.FS.Rename(c, from.WithRequest(c.request()).Who, from.Ino, args.From.Name, to.Ino, args.To.Name, 0)
 		err = c.settle(from, err)
 	}
 	if c.status(err); err != nil {
@@ -217,7 +221,7 @@ func (c *call) link() {
 	case file.Volume != dir.Volume:
 		err = fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", file.Volume, dir.Volume)
 	default:
-		_, err = dir.FS.Link(c.once(), dir.Who, file.Ino, dir.Ino, args.To.Name)
+		_, err = dir.FS.Link(c, dir.WithRequest(c.request()).Who, file.Ino, dir.Ino, args.To.Name)
 		err = c.settle(dir, err)
 	}
 	c.status(err)

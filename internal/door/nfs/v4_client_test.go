@@ -290,6 +290,10 @@ func (m *mounted4) Batch(context.Context, *fsapi.Cred, []vfs.Op) ([]fsapi.Attr, 
 	return nil, m.lacks("batches")
 }
 
+func (m *mounted4) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+	return fsapi.Attr{}, vfs.ErrNotExecuted
+}
+
 func (m *mounted4) Syncfs(context.Context) error { return nil }
 
 func (m *mounted4) Watch(func(fsapi.Change)) (stop func()) {

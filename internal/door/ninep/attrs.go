@@ -137,7 +137,7 @@ func (r *request) setattr(in *ninep.Tsetattr) (ninep.Message, error) {
 		return err
 	}, p.ino)
 	if errors.Is(err, fsapi.NotPermitted) && r.unprivileges(p, &set) {
-		_, err = p.fs.Setattr(r, &fsapi.Cred{Door: doorName}, p.ino, set)
+		_, err = p.fs.Setattr(r, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, p.ino, set)
 	}
 	return &ninep.Rsetattr{}, err
 }

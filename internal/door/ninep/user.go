@@ -59,7 +59,7 @@ const noGroup uint32 = 1<<32 - 1
 
 // cred is the user as the export lets him be, as a member of some groups.
 func (at *attached) cred(gid uint32, groups []uint32) *fsapi.Cred {
-	c := at.export.As(fsapi.Cred{Uid: at.uid, Gid: gid, Groups: groups, Door: doorName})
+	c := at.export.As(fsapi.Cred{Uid: at.uid, Gid: gid, Groups: groups, Door: fsapi.ParseDoor(doorName)})
 	return &c
 }
 

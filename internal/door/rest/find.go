@@ -57,7 +57,7 @@ func (d *Door) serveFind(w http.ResponseWriter, r *http.Request, q api.Find) err
 	if err != nil {
 		return err
 	}
-	s := search{target: t, levels: []dirCursor{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: door, NoTime: true}}
+	s := search{target: t, levels: []dirCursor{{dir: top}}, internal: q.Internal, cred: &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}}
 	if s.pattern, err = parsePattern(q.Name); err != nil {
 		return fsapi.InField("name", err)
 	}

@@ -289,4 +289,4 @@ func awaitPublish(ctx context.Context, err error) error {
 	return err
 }
 
-var cred = &fsapi.Cred{Door: door}
+var cred = &fsapi.Cred{Door: fsapi.ParseDoor(door)}

@@ -8,7 +8,7 @@
 //  2. A node yields (Table.Yield) by closing the subject's connections that their client has left, with the requests
 //     that are still unread, and by finishing the changes under way on the others.
 //  3. A node that does not answer loses its session. The changes of a connection are confined to the session that it
-//     arrived in (vfs.Request).
+//     arrived in (vfs.SessionFence).
 //
 // The package owns which connections of one node change volumes. It must not know any protocol, nor how nodes reach
 // each other.

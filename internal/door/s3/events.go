@@ -153,7 +153,7 @@ func (w *movedTree) walk(dir fsapi.Ino, names []string) error {
 }
 
 func (w *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := w.q.b.fs.OpenDir(w.q.ctx, &fsapi.Cred{Door: door, NoTime: true}, dir)
+	h, err := w.q.b.fs.OpenDir(w.q.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}, dir)
 	if err != nil {
 		return nil, err
 	}

@@ -74,22 +74,25 @@ func (q *request) sendObject(o *object) error {
 func (q *request) sendContent(o *object, part byteRange, status int) error {
 	buf, release := httpdoor.Borrow(q.ctx, int(min(readSize, part.n)))
 	defer release()
-	reading := q.ctx
+	ctx := vfs.WithReadEnd(q.ctx, part.off+part.n)
 	if part.n > readSize {
-		reading = vfs.WithShortReads(reading)
+		ctx = vfs.WithShortReads(ctx)
 	}
-	ctx := reading
+	var first []byte
 	if o.encrypted == nil {
-		ctx = vfs.WithFirstRead(reading, &vfs.FirstRead{P: buf, Off: part.off})
+		first = buf[:min(int64(len(buf)), part.n)]
 	}
-	if err := o.open(ctx, q); err != nil {
+	n, err := o.openAndRead(q.ctx, q, first, part.off)
+	if err != nil {
 		return err
 	}
 	f := o.plaintext(part)
 	conn := http.NewResponseController(q.w)
 	defer func() { _ = conn.SetWriteDeadline(ioDeadline(false)) }()
-	for off, left := part.off, part.n; left > 0; ctx = reading {
-		n, err := f.ReadAt(vfs.WithReadEnd(ctx, part.off+part.n), buf[:min(int64(len(buf)), left)], off)
+	for off, left := part.off, part.n; left > 0; n = 0 {
+		if n == 0 {
+			n, err = f.ReadAt(ctx, buf[:min(int64(len(buf)), left)], off)
+		}
 		if err == nil && n == 0 {
 			err = vfs.ErrChanged
 		}

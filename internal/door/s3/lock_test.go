@@ -61,7 +61,7 @@ func TestLockedWithItsCommit(t *testing.T) {
 		t.Errorf("ETag %s, mode %q until %v, legal hold %q", *h.ETag, h.ObjectLockMode, h.ObjectLockRetainUntilDate, h.ObjectLockLegalHoldStatus)
 	}
 	release := []vfs.Op{{Kind: vfs.OpXattr, Path: "/box/held", To: vfs.RetentionXattr, Data: []byte(policy.Retained{Mode: policy.Governance, Until: until}.String())}}
-	_, err = r.local.Batch(ctx, &fsapi.Cred{Door: door}, release)
+	_, err = r.local.Batch(ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door)}, release)
 	fails(t, fsapi.Invalid, err)
 }
 
@@ -115,7 +115,7 @@ func TestLabelsOfLocked(t *testing.T) {
 	}
 	r.has("k", "new old")
 
-	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: door}}
+	ino, keeper := r.mount.ino("k"), otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor(door)}}
 	stored, err := r.local.Getxattr(ctx, fsapi.Root, ino, objectXattr)
 	must(t, err)
 	set := func(d otherDoor, from, to string) error {

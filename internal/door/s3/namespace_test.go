@@ -67,7 +67,7 @@ func newVolumeRig(t *testing.T) *volumeRig {
 		must(t, engine.Close())
 	})
 	r.fs.FS, r.volume = r.local, vol.ID
-	r.web, r.mount = otherDoor{t, r.local, &fsapi.Cred{Door: "webdav", Unprivileged: true}}, otherDoor{t, r.local, &fsapi.Cred{Door: "fuse:/mnt"}}
+	r.web, r.mount = otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("webdav"), Unprivileged: true}}, otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("fuse:/mnt")}}
 	_, err = r.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: box()})
 	must(t, err)
 	r.versioning(types.BucketVersioningStatusEnabled)
@@ -262,7 +262,7 @@ func TestHistoryIsReadOnly(t *testing.T) {
 	fails(t, fsapi.NotEmpty, r.mount.remove(""))
 	r.has("d/k", "- two one")
 
-	admin := otherDoor{t, r.local, &fsapi.Cred{Door: "rest"}}
+	admin := otherDoor{t, r.local, &fsapi.Cred{Door: fsapi.ParseDoor("rest")}}
 	must(t, r.local.Removexattr(ctx, admin.c, admin.ino(""), bucketXattr))
 	must(t, admin.remove(""))
 }
@@ -304,7 +304,7 @@ func TestUsersShareAHistory(t *testing.T) {
 	r := newVolumeRig(t)
 	r.put("d/k", "one")
 	r.put("d/k", "two")
-	other := otherDoor{t, r.local, &fsapi.Cred{Uid: 7, Gid: 7, Door: door}}
+	other := otherDoor{t, r.local, &fsapi.Cred{Uid: 7, Gid: 7, Door: fsapi.ParseDoor(door)}}
 	marker := "d/" + versionsName + "/k/0"
 	fails(t, fsapi.Access, other.put(marker, ""))
 	must(t, r.mount.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/d", Set: vfs.SetAttr{Mode: new(uint32(0o777))}}))

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -26,18 +25,28 @@ func readObject(q *request, action string, read func(*object) error) error {
 // open sets o.content, unless it is set or o is a folder. It fails with fsapi.Stale if the file no longer has the
 // content that o describes.
 func (o *object) open(ctx context.Context, q *request) error {
+	_, err := o.openAndRead(ctx, q, nil, 0)
+	return err
+}
+
+// openAndRead is open that may also read n stored bytes at off into p: see vfs.Combiner.
+func (o *object) openAndRead(ctx context.Context, q *request, p []byte, off int64) (n int, err error) {
 	if o.content != nil || o.attr.Type == fsapi.TypeDirectory {
-		return nil
+		return 0, nil
 	}
-	f, a, err := httpdoor.OpenContent(ctx, q.b.fs, q.cred, o.attr.Ino, vfs.OpenRead)
+	f, n, err := vfs.OpenAndRead(ctx, q.b.fs, q.cred, o.attr.Ino, p, off)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if o.content = f; !vfs.SameContent(&a, &o.attr) {
+	o.content = f
+	a, err := f.Attr(ctx)
+	if err == nil && !vfs.SameContent(&a, &o.attr) {
+		err = o.errReplaced()
+	}
+	if err != nil {
 		o.close()
-		return o.errReplaced()
 	}
-	return nil
+	return n, err
 }
 
 func (o *object) close() {

@@ -84,7 +84,7 @@ type Door struct {
 
 // New returns a Door that serves o.Volumes.
 func New(o Options) *Door {
-	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: door}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
+	d := &Door{o: o, ops: operations(), root: &fsapi.Cred{Door: fsapi.ParseDoor(door)}, md5: md5lanes.New(runtime.GOMAXPROCS(0))}
 	d.extensions = newExtensionFilter(d.ops)
 	d.xmlBuffers.New = func() any { return new([]byte) }
 	d.pages.New = func() any { return new([]dirEntry) }

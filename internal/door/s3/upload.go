@@ -207,7 +207,7 @@ func (q *request) putPart() error {
 // storePart atomically stores the output of fill as part n. See putViaTempFile for fill and synced.
 func (q *request) storePart(u *upload, n int, rec *record, fill func(f vfs.File) error, synced func()) error {
 	tmp := tmpPrefix + rand.Text()
-	sender := &fsapi.Cred{Uid: q.cred.Uid, Gid: q.cred.Gid, Checked: true, Door: door} // the part counts to the sender's quotas
+	sender := &fsapi.Cred{Uid: q.cred.Uid, Gid: q.cred.Gid, Checked: true, Door: fsapi.ParseDoor(door)} // the part counts to the sender's quotas
 	_, f, err := q.b.fs.Create(q.ctx, sender, u.dir.Ino, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {

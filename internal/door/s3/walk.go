@@ -380,7 +380,7 @@ func (w *keyIterator) pop(l *dirLevel) (keyEntry, bool, error) {
 }
 
 func (q *request) openDirReader(dir fsapi.Ino, after string) (*dirReader, error) {
-	h, err := q.b.fs.OpenDir(q.ctx, &fsapi.Cred{Door: door, NoTime: true}, dir)
+	h, err := q.b.fs.OpenDir(q.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(door), NoTime: true}, dir)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,7 @@
 package session
 
 import (
-	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
@@ -9,7 +9,7 @@ import (
 var callTable = map[uint16]callSpec{
 	message.OpLookup:      idempotent(lookup),
 	message.OpGetattr:     idempotent(getattr),
-	message.OpSetattr:     mutation(setattr).inGraceIf(isReplayedWrite(func(q *message.Setattr) *vfs.DataCall { return &q.Data })),
+	message.OpSetattr:     mutation(setattr).inGraceIf(isReplayedWrite(func(q *message.Setattr) *fsapi.DataCall { return &q.Data })),
 	message.OpAccess:      idempotent(mayAccess),
 	message.OpReadlink:    idempotent(readlink),
 	message.OpMknod:       mutation(mknod),
@@ -33,10 +33,10 @@ var callTable = map[uint16]callSpec{
 	message.OpFileAttr:   idempotent(fileAttr),
 	message.OpRead:       {run: read},
 	message.OpLocate:     {run: locate},
-	message.OpWrite:      mutation(write).inGraceIf(isReplayedWrite(func(q *message.Write) *vfs.DataCall { return &q.Data })),
+	message.OpWrite:      mutation(write).inGraceIf(isReplayedWrite(func(q *message.Write) *fsapi.DataCall { return &q.Data })),
 	message.OpStageWrite: {mutates: true, run: stageWrite},
 	message.OpResend:     {run: receiveResend, isReclaim: always, ignoresHalt: true},
-	message.OpTruncate:   mutation(truncate).inGraceIf(isReplayedWrite(func(q *message.Range) *vfs.DataCall { return &q.Data })),
+	message.OpTruncate:   mutation(truncate).inGraceIf(isReplayedWrite(func(q *message.Range) *fsapi.DataCall { return &q.Data })),
 	message.OpFlush:      atMostOnce(flush),
 	message.OpSync:       atMostOnce(syncFile),
 	message.OpAllocate:   mutation(allocate),
@@ -82,7 +82,7 @@ func (c callSpec) inGraceIf(isReclaim func(head []byte) bool) callSpec {
 func always([]byte) bool { return true }
 
 // isReplayedWrite returns a test for data changes that were first made before the restart.
-func isReplayedWrite[M any, P messagePtr[M]](data func(P) *vfs.DataCall) func([]byte) bool {
+func isReplayedWrite[M any, P messagePtr[M]](data func(P) *fsapi.DataCall) func([]byte) bool {
 	return func(head []byte) bool {
 		q := P(new(M))
 		return message.Unmarshal(head, q) == nil && !data(q).At.IsZero()

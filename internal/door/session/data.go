@@ -15,15 +15,8 @@ import (
 // This file has the handlers for vfs.File and for reopening files after a restart. Invariant: a numbered data change
 // takes effect once, however often the client resends it (D12).
 
-func withDataCall(ctx context.Context, d *vfs.DataCall) context.Context {
-	if d.Number == 0 {
-		return ctx
-	}
-	return vfs.WithDataCall(ctx, d)
-}
-
 // alreadyApplied reports whether a resent data change is already in the file.
-func (s *session) alreadyApplied(ctx context.Context, ino fsapi.Ino, repeat bool, d *vfs.DataCall) (bool, error) {
+func (s *session) alreadyApplied(ctx context.Context, ino fsapi.Ino, repeat bool, d *fsapi.DataCall) (bool, error) {
 	if d.Number == 0 || !repeat && d.At.IsZero() {
 		return false, nil
 	}
@@ -43,7 +36,7 @@ func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (messa
 	if done {
 		flags &^= vfs.OpenTrunc
 	}
-	f, err := s.fs().Open(withDataCall(ctx, &q.Data), s.localCred(q.Cred, fsapi.Call{}), q.Ino, flags)
+	f, err := s.fs().Open(ctx, s.localCred(q.Cred, fsapi.Call{Data: q.Data}), q.Ino, flags)
 	if err != nil {
 		return nil, err
 	}
@@ -163,12 +156,9 @@ func (s *session) writeTo(ctx context.Context, f *file, q *message.Write, data [
 			off = l.At
 		}
 	}
-	n, err := to.WriteAt(withDataCall(ctx, &q.Data), data, off)
+	n, off, err := vfs.Mutate(ctx, to, &vfs.Mutation{Kind: vfs.MutateWrite, Call: fsapi.Call{Data: q.Data}, Data: data, Off: off})
 	if err != nil && n == 0 {
 		return nil, err
-	}
-	if q.Data.Number != 0 {
-		off = q.Data.Offset
 	}
 	return s.writeReply(ctx, f, n, off)
 }
@@ -185,7 +175,7 @@ func truncate(ctx context.Context, s *session, q *message.Range, _ []byte) (mess
 	}
 	done, err := s.alreadyApplied(ctx, f.Ino(), q.Repeat, &q.Data)
 	if err == nil && !done {
-		err = f.Truncate(withDataCall(ctx, &q.Data), q.Off)
+		_, _, err = vfs.Mutate(ctx, f.File, &vfs.Mutation{Kind: vfs.MutateTruncate, Call: fsapi.Call{Data: q.Data}, Off: q.Off})
 	}
 	if err != nil {
 		return nil, err
@@ -235,7 +225,7 @@ func allocate(ctx context.Context, s *session, q *message.Allocate, _ []byte) (m
 	}
 	_, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err == nil && !done {
-		err = f.Allocate(vfs.WithCall(ctx, fsapi.Call{Session: s.id, Slot: q.Slot, Number: q.Number}), q.Mode, q.Off, q.N)
+		_, _, err = vfs.Mutate(ctx, f.File, &vfs.Mutation{Kind: vfs.MutateAllocate, Call: fsapi.Call{Slot: q.Slot, Number: q.Number}, Mode: q.Mode, Off: q.Off, N: q.N})
 	}
 	if err == nil {
 		err = s.vol.Local.Commit(ctx, f.Ino())

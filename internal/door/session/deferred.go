@@ -128,7 +128,7 @@ func (r *deferredBatch) inoAllowed(ino, last fsapi.Ino) bool {
 	return ino > last && slices.ContainsFunc(r.ranges, func(in message.InoRange) bool { return in.First <= ino && ino < in.End })
 }
 
-func (r *deferredBatch) preset(c *message.DeferredChange) (p vfs.Preset) {
+func (r *deferredBatch) preset(c *message.DeferredChange) (p fsapi.Preset) {
 	if c.Kind == message.DeferMake {
 		p.Ino = c.Ino
 	}
@@ -141,26 +141,25 @@ func (r *deferredBatch) preset(c *message.DeferredChange) (p vfs.Preset) {
 // apply applies the parts of a change that are not stored yet. It returns the reopen token of a new file.
 func (r *deferredBatch) apply(ctx context.Context, c *message.DeferredChange) (token []byte, err error) {
 	s, stored := r.s, c.Number <= r.lastStored
-	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Number: c.Number})
+	cred := s.localCred(c.Cred, fsapi.Call{Slot: message.DeferredSlot, Number: c.Number, Data: c.Data, Preset: r.preset(c)})
 	cred.NoWait = false // a batch cannot be retried
-	p := r.preset(c)
 	r.changed = append(r.changed, c.Ino, cmp.Or(c.Dir, c.Ino))
 	switch {
 	case c.Kind == message.DeferMake:
 		r.dir = c.Dir
-		token, err = r.createInode(vfs.WithPreset(ctx, p), cred, c, stored)
+		token, err = r.createInode(ctx, cred, c, stored)
 	case c.Kind == message.DeferWrite:
 		err = r.write(ctx, cred, c)
 	case c.Kind == message.DeferSetattr:
 		err = r.setattr(ctx, cred, c, stored)
 	case stored:
 	case c.Kind == message.DeferUnlink:
-		err = s.fs().Unlink(vfs.WithPreset(ctx, p), cred, c.Dir, c.Name)
+		err = s.fs().Unlink(ctx, cred, c.Dir, c.Name)
 	case c.Kind == message.DeferRmdir:
 		r.dir = c.Dir // the previous one may be the removed directory
-		err = s.fs().Rmdir(vfs.WithPreset(ctx, p), cred, c.Dir, c.Name)
+		err = s.fs().Rmdir(ctx, cred, c.Dir, c.Name)
 	case c.Kind == message.DeferRename:
-		err = s.fs().Rename(vfs.WithPreset(ctx, p), cred, c.Dir, c.Name, c.ToDir, c.To, vfs.RenameNoReplace)
+		err = s.fs().Rename(ctx, cred, c.Dir, c.Name, c.ToDir, c.To, vfs.RenameNoReplace)
 	default:
 		err = fsapi.Errorf(fsapi.NotSupported, "the server does not know deferred change %d: it may be older than the client", c.Kind)
 	}
@@ -213,7 +212,7 @@ func (r *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(withDataCall(ctx, &c.Data), c.Bytes, c.Off)
+	_, _, err = vfs.Mutate(ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: cred.Call, Data: c.Bytes, Off: c.Off})
 	return cmp.Or(err, f.Close())
 }
 
@@ -226,6 +225,6 @@ func (r *deferredBatch) setattr(ctx context.Context, cred *fsapi.Cred, c *messag
 	if stored {
 		set.Mode, set.Uid, set.Gid = nil, nil, nil
 	}
-	_, err := r.s.fs().Setattr(withDataCall(ctx, &c.Data), cred, c.Ino, set)
+	_, err := r.s.fs().Setattr(ctx, cred, c.Ino, set)
 	return err
 }

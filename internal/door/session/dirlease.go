@@ -78,10 +78,12 @@ func (l *dirLease) mknod(ctx context.Context, q *message.Make) (m message.Made, 
 	if q.DirLease && q.Node.Type == fsapi.TypeDirectory {
 		ino = l.grant(ctx, q.Dir, 1)
 	}
-	cred, once := s.localCred(q.Cred, callOf(&q.Head)), withRequest(ctx, s, q.Request)
-	m.Attr, err = s.fs().Mknod(vfs.WithPreset(once, vfs.Preset{Ino: ino}), cred, q.Dir, q.Name, q.Node)
+	cred := s.mutationCred(q.Cred, &q.Head, q.Request)
+	cred.Call.Preset.Ino = ino
+	m.Attr, err = s.fs().Mknod(ctx, cred, q.Dir, q.Name, q.Node)
 	if ino != 0 && fsapi.KindOf(err) == fsapi.Invalid { // the client may have given the lease back meanwhile, and the number with it
-		m.Attr, err = s.fs().Mknod(once, cred, q.Dir, q.Name, q.Node)
+		cred.Call.Preset.Ino = 0
+		m.Attr, err = s.fs().Mknod(ctx, cred, q.Dir, q.Name, q.Node)
 	}
 	if ino != 0 {
 		if m.Leased = err == nil && m.Attr.Ino == ino && s.vol.Local.MayLease(ctx, ino); !m.Leased {

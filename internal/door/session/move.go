@@ -73,7 +73,7 @@ func (srv *Server) Users(ctx context.Context, id fsapi.VolumeID) (list []User) {
 		u := User{Info: s.info()}
 		for _, f := range files {
 			if a, err := f.Attr(ctx); err == nil && a.Nlink == 0 { // an error: it was closed meanwhile
-				u.UnlinkedOpenBy = append(u.UnlinkedOpenBy, strings.TrimPrefix(f.cred.Door, s.door))
+				u.UnlinkedOpenBy = append(u.UnlinkedOpenBy, strings.TrimPrefix(f.cred.Door.Name, s.door))
 			}
 		}
 		list = append(list, u)

@@ -28,8 +28,6 @@ func (s *session) alreadyExecuted(ctx context.Context, h *message.Head) (created
 	return s.srv.o.Records.Executed(ctx, fsapi.Call{Session: s.id, Slot: h.Slot, Number: h.Number})
 }
 
-func callOf(h *message.Head) fsapi.Call { return fsapi.Call{Slot: h.Slot, Number: h.Number} }
-
 func (s *session) attrReply(ctx context.Context, ino fsapi.Ino) (message.Message, error) {
 	a, err := s.fs().Getattr(ctx, ino)
 	if err == nil {
@@ -116,7 +114,7 @@ func setattr(ctx context.Context, s *session, q *message.Setattr, _ []byte) (mes
 	if done, err := s.alreadyApplied(ctx, q.Ino, q.Repeat, &q.Data); err != nil || done {
 		return s.duplicateReply(ctx, q.Ino, err)
 	}
-	c, set := s.localCred(q.Cred, callOf(&q.Head)), s.fs().Setattr
+	c, set := s.mutationCred(q.Cred, &q.Head, q.Request), s.fs().Setattr
 	switch {
 	case !q.Data.At.IsZero():
 		c = s.replayCred(&q.Cred)
@@ -130,7 +128,8 @@ func setattr(ctx context.Context, s *session, q *message.Setattr, _ []byte) (mes
 			return s.duplicateReply(ctx, q.Ino, err)
 		}
 	}
-	a, err := set(withDataCall(withRequest(ctx, s, q.Request), &q.Data), c, q.Ino, q.Set)
+	c.Call.Data = q.Data
+	a, err := set(ctx, c, q.Ino, q.Set)
 	if err == nil {
 		err = s.awaitDurable(ctx, q.Ino)
 	}
@@ -171,7 +170,7 @@ func mknod(ctx context.Context, s *session, q *message.Make, _ []byte) (message.
 }
 
 func create(ctx context.Context, s *session, q *message.Make, _ []byte) (message.Message, error) {
-	c := s.localCred(q.Cred, callOf(&q.Head))
+	c := s.mutationCred(q.Cred, &q.Head, "")
 	created, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err != nil {
 		return nil, err
@@ -247,7 +246,7 @@ func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.M
 	if _, done, err := s.alreadyExecuted(ctx, &q.Head); err != nil || done {
 		return s.duplicateReply(ctx, q.Ino, err)
 	}
-	a, err := s.fs().Link(withRequest(ctx, s, q.Request), s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Dir, q.Name)
+	a, err := s.fs().Link(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Dir, q.Name)
 	if err == nil {
 		err = s.awaitDurable(ctx, q.Dir, q.Ino)
 	}
@@ -255,10 +254,10 @@ func link(ctx context.Context, s *session, q *message.Link, _ []byte) (message.M
 }
 
 // mutateOnce runs a mutation that has no result, unless an earlier server executed it.
-func (s *session) mutateOnce(ctx context.Context, h *message.Head, request message.Request, do func(context.Context) error, dirs ...fsapi.Ino) (message.Message, error) {
+func (s *session) mutateOnce(ctx context.Context, h *message.Head, do func() error, dirs ...fsapi.Ino) (message.Message, error) {
 	_, done, err := s.alreadyExecuted(ctx, h)
 	if err == nil && !done {
-		err = do(withRequest(ctx, s, request))
+		err = do()
 	}
 	if err == nil {
 		err = s.awaitDurable(ctx, dirs...)
@@ -267,32 +266,32 @@ func (s *session) mutateOnce(ctx context.Context, h *message.Head, request messa
 }
 
 func unlink(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Unlink(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
+	return s.mutateOnce(ctx, &q.Head, func() error {
+		return s.fs().Unlink(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rmdir(ctx context.Context, s *session, q *message.Named, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Rmdir(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Dir, q.Name)
+	return s.mutateOnce(ctx, &q.Head, func() error {
+		return s.fs().Rmdir(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Dir, q.Name)
 	}, q.Dir)
 }
 
 func rename(ctx context.Context, s *session, q *message.Rename, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Rename(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
+	return s.mutateOnce(ctx, &q.Head, func() error {
+		return s.fs().Rename(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.FromDir, q.From, q.ToDir, q.To, q.Flags)
 	}, q.FromDir, q.ToDir)
 }
 
 func setxattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Setxattr(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Name, q.Value, q.Flags)
+	return s.mutateOnce(ctx, &q.Head, func() error {
+		return s.fs().Setxattr(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Name, q.Value, q.Flags)
 	}, q.Ino)
 }
 
 func removexattr(ctx context.Context, s *session, q *message.Xattr, _ []byte) (message.Message, error) {
-	return s.mutateOnce(ctx, &q.Head, q.Request, func(ctx context.Context) error {
-		return s.fs().Removexattr(ctx, s.localCred(q.Cred, callOf(&q.Head)), q.Ino, q.Name)
+	return s.mutateOnce(ctx, &q.Head, func() error {
+		return s.fs().Removexattr(ctx, s.mutationCred(q.Cred, &q.Head, q.Request), q.Ino, q.Name)
 	}, q.Ino)
 }
 
@@ -319,7 +318,7 @@ func statfs(ctx context.Context, s *session, q *message.Node) (message.Message, 
 
 // batch runs a batch. If an earlier server executed it, the reply has the current attributes at its paths.
 func batch(ctx context.Context, s *session, q *message.Batch, _ []byte) (message.Message, error) {
-	c := s.localCred(q.Cred, callOf(&q.Head))
+	c := s.mutationCred(q.Cred, &q.Head, "")
 	_, done, err := s.alreadyExecuted(ctx, &q.Head)
 	if err != nil {
 		return nil, err

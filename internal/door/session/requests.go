@@ -3,20 +3,25 @@ package session
 import (
 	"context"
 
-	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// withRequest is the context of a call that may name a request of a door's client. Only nodes may name one: others could
-// displace those of the doors.
-func withRequest(ctx context.Context, s *session, r message.Request) context.Context {
+// requestOf decodes the request of a door's client. Only nodes may name one: other clients could evict the stored
+// requests of the doors, or read their results.
+func requestOf(s *session, r message.Request) fsapi.Request {
 	if r == "" || !isNode(s) {
-		return ctx
+		return fsapi.Request{}
 	}
-	return vfs.WithRequest(ctx, r.Decode())
+	return r.Decode()
+}
+
+// mutationCred returns the credentials for an at-most-once call, which the volume records with the change.
+func (s *session) mutationCred(c fsapi.Cred, h *message.Head, r message.Request) *fsapi.Cred {
+	return s.localCred(c, fsapi.Call{Slot: h.Slot, Number: h.Number, Request: requestOf(s, r)})
 }
 
 func replayRequest(ctx context.Context, s *session, q *message.Replay) (message.Message, error) {
-	a, err := vfs.Carried(withRequest(ctx, s, q.Request), s.fs())
+	a, err := s.fs().Replay(ctx, requestOf(s, q.Request))
 	return &message.Attr{Attr: a}, err
 }

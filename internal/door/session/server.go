@@ -64,7 +64,7 @@ type Backend interface {
 	HandOverAll(ctx context.Context) error
 	Moving() bool
 	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error)
-	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (ok bool, err error)
+	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error)
 
 	GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino, n int) (first fsapi.Ino)
 	EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino)

@@ -239,17 +239,18 @@ func (s *session) releaseState() {
 // localCred turns a credential from the wire into one for the volume: it removes privileges that the session lacks, and
 // marks it as the session's.
 func (s *session) localCred(c fsapi.Cred, call fsapi.Call) *fsapi.Cred {
-	if r := s.rights.Load(); r.limited {
-		c.Unprivileged = true
-	} else if !r.confined {
-		c.Relayed = strings.TrimPrefix(c.Door, s.door)
-		c.FSetID = c.Relayed == "nfs" || c.Relayed == "9p" // as export.Rule.As has set it on the client's side
+	r := s.rights.Load()
+	trusted := !r.limited && !r.confined // it may run doors for other clients
+	if !trusted || c.Door.Role == fsapi.RoleServer {
+		c.Door.Role = fsapi.RoleMount
 	}
+	c.Unprivileged = c.Unprivileged || r.limited
+	c.FSetID = trusted && (c.Door.Name == "nfs" || c.Door.Name == "9p") // as export.Rule.As has set it on the client's side
 	if c.Client != 0 && !isNode(s) {
 		c.Client = 0
 	}
 	c.NoWait = true // see handler.Call
-	c.Door = s.door + c.Door
+	c.Door.Name = s.door + c.Door.Name
 	call.Session = s.id
 	c.Call = call
 	return &c

@@ -191,7 +191,9 @@ func (s *session) recordStagedWrite(ctx context.Context, q *message.StageWrite, 
 	grant(f.Ino())
 	b := &stagedWrite{s: s, key: message.WriteID{Ino: f.Ino(), Number: q.Data.Number}, node: q.Node, id: q.ID, n: q.N, released: make(chan struct{}), resent: make(chan struct{})}
 	s.staged.add(b)
-	ok, err := s.vol.Local.StageWrite(withDataCall(ctx, &q.Data), f.cred, f.Ino(), q.Append, vfs.StagedWrite{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
+	cred := *f.cred
+	cred.Call.Data = q.Data
+	off, ok, err := s.vol.Local.StageWrite(ctx, &cred, f.Ino(), q.Append, vfs.StagedWrite{Off: q.Off, N: q.N, Node: q.Node, Bytes: b})
 	if err != nil || !ok {
 		s.staged.remove(b)
 		if err == nil {
@@ -199,7 +201,7 @@ func (s *session) recordStagedWrite(ctx context.Context, q *message.StageWrite, 
 		}
 		return nil, err
 	}
-	return s.writeReply(ctx, f, int(q.N), q.Data.Offset)
+	return s.writeReply(ctx, f, int(q.N), off)
 }
 
 // receiveResend handles the client's reply to requestResend.

@@ -71,7 +71,7 @@ type Door struct{ o Options }
 // New makes the door.
 func New(o Options) *Door { return &Door{o} }
 
-var cred = &fsapi.Cred{Door: "share"}
+var cred = &fsapi.Cred{Door: fsapi.ParseDoor("share")}
 
 // place is what a request asks for.
 type place struct {

@@ -16,7 +16,7 @@ import (
 var errPlain = fsapi.Errorf(fsapi.NotPermitted, "this server takes passwords and tokens from other machines over TLS only: set tls.mode in the server's configuration (docs/guides/tls.md), and use https")
 
 // cred names this door. The view puts a user's ids in; a token is root on files, as at the REST door.
-var cred = &fsapi.Cred{Door: doorName}
+var cred = &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}
 
 // caller is who makes a request: a user, or who has a bearer token.
 type caller struct {

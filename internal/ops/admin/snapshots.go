@@ -113,7 +113,7 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
 	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreSnapshot{Snapshot: req.Name, Path: req.Path, To: req.To}, progress)
-	v.Served.Publish(ctx, volumes.Admin.Door)
+	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (h *snapshotAdmin) clone(ctx context.Context, req api.Clone, emit func(api.
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
 	done, err := v.Local.Clone(ctx, volumes.Admin, api.Text(req.From, req.RawFrom), api.Text(req.To, req.RawTo), progress)
-	v.Served.Publish(ctx, volumes.Admin.Door)
+	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return err
 	}

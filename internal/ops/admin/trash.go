@@ -121,7 +121,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		}
 		return nil
 	}
-	c := rest.UserOf(ctx).As(volumes.Admin.Door)
+	c := rest.UserOf(ctx).As(volumes.Admin.Door.Name)
 	c.Unprivileged = true
 	return h.undelete(ctx, v, c, q)
 }
@@ -154,7 +154,7 @@ func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (ap
 
 func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.Cred, q local.Undelete) (api.TrashRestored, error) {
 	r, err := v.Local.Undelete(ctx, c, q)
-	v.Served.Publish(ctx, volumes.Admin.Door)
+	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return api.TrashRestored{}, err
 	}

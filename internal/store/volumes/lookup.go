@@ -12,7 +12,7 @@ import (
 )
 
 // Admin is the identity that administrative requests act as.
-var Admin = &fsapi.Cred{Door: "admin"}
+var Admin = &fsapi.Cred{Door: fsapi.ParseDoor("admin")}
 
 // Record reads the stored record of a volume of this group. An empty name means the default volume.
 func (vs *Table) Record(ctx context.Context, name string) (meta.Volume, error) {

@@ -28,12 +28,12 @@ func (k *sessionKeeper) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 }
 
 // StageWrite implements session.Backend.
-func (k *sessionKeeper) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (ok bool, err error) {
+func (k *sessionKeeper) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	start := time.Now()
-	if ok, err = k.Backend.StageWrite(ctx, c, ino, appends, p); ok || err != nil {
+	if off, ok, err = k.Backend.StageWrite(ctx, c, ino, appends, p); ok || err != nil {
 		err = k.traced.Wrote(ctx, start, c, ino, p.Off, p.N, err)
 	}
-	return ok, err
+	return off, ok, err
 }
 
 // Locate implements session.Backend.

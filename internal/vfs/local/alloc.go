@@ -16,6 +16,11 @@ const (
 
 // Allocate implements vfs.File.
 func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int64) error {
+	return f.allocate(ctx, fsapi.Call{}, mode, off, length)
+}
+
+// allocate records call as executed in its last transaction.
+func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode, off, length int64) error {
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
@@ -35,7 +40,7 @@ func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int
 			return err
 		}
 	}
-	if err := f.beforeWrite(ctx); err != nil {
+	if err := f.beforeWrite(ctx, &f.cred); err != nil {
 		return err
 	}
 	n.io.Lock()
@@ -43,7 +48,7 @@ func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int
 	if err := cmp.Or(fs.checkMutable(ctx, n), fs.handOverLocked(ctx, n, f.cred.Call.Session)); err != nil {
 		return err
 	}
-	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: vfs.CallOf(ctx, &f.cred)}
+	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: call}
 	if op.check != nil {
 		if err := op.check(r); err != nil {
 			return err
@@ -58,7 +63,7 @@ func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, length int
 	if err := op.apply(r); err != nil {
 		return err
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: -1, Door: f.cred.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: -1, Door: f.cred.Door.Name})
 	return nil
 }
 
@@ -122,7 +127,7 @@ func (r *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) erro
 			return err
 		}
 		stored = in
-		r.fs.logChange(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: r.off, Len: -1, Door: r.cred.Door})
+		r.fs.logChange(tx, fsapi.Change{Kind: fsapi.ChangeContent, Ino: in.Ino, Type: in.Type, Off: r.off, Len: -1, Door: r.cred.Door.Name})
 		return tx.SetInode(in)
 	})
 	if err != nil {

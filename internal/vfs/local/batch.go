@@ -29,9 +29,6 @@ var errNotQuiesced = errors.New("another file has the name now")
 // whole volume stands still for one transaction. A file whose content a batch
 // sets is quieted before: nothing of it is dirty or in flight until the end.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return nil, vfs.ErrNotExecuted
-	}
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
 	}
@@ -393,7 +390,7 @@ func (b *batch) applyOps(tx *meta.Tx) error {
 		}
 	}
 	ins := make([]*meta.Inode, len(b.ops))
-	v := &versionTx{role: vfs.RoleOf(b.paths.ctx, b.c)}
+	v := &versionTx{role: b.c.Door.Role}
 	for i := range b.ops {
 		v.cur = &txOp{b: b, tx: tx, op: &b.ops[i], i: i, v: v}
 		in, err := v.cur.run()

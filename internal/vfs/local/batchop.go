@@ -31,7 +31,7 @@ func (x *txOp) run() (*meta.Inode, error) {
 		return x.b.alone(x)
 	}
 	in, err := x.do()
-	if err != nil || x.v.role != vfs.RoleVersionOwner {
+	if err != nil || x.v.role != fsapi.RoleVersionOwner {
 		return in, err
 	}
 	return in, x.v.undeleteParents(in)
@@ -85,7 +85,7 @@ func (x *txOp) do() (*meta.Inode, error) {
 	case vfs.OpSetattr:
 		return in, x.setattr(dir, name, in)
 	case vfs.OpXattr:
-		if x.op.To == vfs.RetentionXattr && x.v.role == vfs.RoleVersionOwner {
+		if x.op.To == vfs.RetentionXattr && x.v.role == fsapi.RoleVersionOwner {
 			return in, x.retain(in)
 		}
 		return in, x.setXattr(dir, name, in)
@@ -147,7 +147,7 @@ func (x *txOp) lookupExisting(ino fsapi.Ino, name string) (dir, in *meta.Inode, 
 // lookup finds a name as the caller sees it, or nil.
 func (x *txOp) lookup(dir *meta.Inode, name string) (*meta.Inode, error) {
 	in, err := x.lookupRaw(dir, name)
-	if in == nil || in.Rdev == 0 || x.v.role == vfs.RoleVersionOwner {
+	if in == nil || in.Rdev == 0 || x.v.role == fsapi.RoleVersionOwner {
 		return in, err
 	}
 	z, err := x.v.zoneOf(dir)
@@ -245,7 +245,7 @@ func (x *txOp) permit(in *meta.Inode, want uint32) error {
 	if p.allows(c, acl, want) {
 		return nil
 	}
-	if x.v.role == vfs.RoleVersionOwner && in.Type == fsapi.TypeDirectory {
+	if x.v.role == fsapi.RoleVersionOwner && in.Type == fsapi.TypeDirectory {
 		// Whoever may change a folder may change its history, whichever user began that.
 		if z, err := x.v.zoneOf(in); err == nil && z.history {
 			above, err := x.tx.Inode(in.Parent)
@@ -271,7 +271,7 @@ func (x *txOp) mayDelete(dir, in *meta.Inode) error {
 
 // notify notes a change for the watchers.
 func (x *txOp) notify(c fsapi.Change) {
-	c.Door = x.b.c.Door
+	c.Door = x.b.c.Door.Name
 	x.b.events = append(x.b.events, c)
 }
 
@@ -679,7 +679,7 @@ func (x *txOp) setXattr(dir *meta.Inode, file string, in *meta.Inode) error {
 	}
 	in.Ctime = x.tx.Now()
 	var err error
-	if name == vfs.ObjectXattr && x.v.role == vfs.RoleVersionOwner && in.Flags&meta.HasRetention != 0 {
+	if name == vfs.ObjectXattr && x.v.role == fsapi.RoleVersionOwner && in.Flags&meta.HasRetention != 0 {
 		err = setRetainedObjectRecord(x.tx, in, value)
 	} else {
 		err = x.tx.SetXattr(in, name, value)

@@ -169,7 +169,7 @@ func TestDelegationSettlesSessions(t *testing.T) {
 	r := newClaimRig(t, time.Hour)
 	f, err := r.fs.Open(r.ctx, &fsapi.Cred{Call: fsapi.Call{Session: 9}}, r.ino, rw)
 	r.ok(err)
-	_, err = f.WriteAt(vfs.WithDataCall(r.ctx, &vfs.DataCall{Number: 1, AckedBelow: 1}), []byte("new"), 0)
+	_, _, err = vfs.Mutate(r.ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: fsapi.Call{Data: fsapi.DataCall{Number: 1, AckedBelow: 1}}, Data: []byte("new")})
 	r.ok(errors.Join(err, f.Close(), r.delegate(r.ino, vfs.LockRead)))
 	landed, err := r.fs.AppliedWrites(r.ctx, 9, r.ino)
 	if r.ok(err); !landed.Has(1) {

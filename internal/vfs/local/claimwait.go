@@ -145,7 +145,7 @@ func (t *claimTable) beginUse(ctx context.Context, c *fsapi.Cred, n *node, u fil
 	if n.claims.Load() == nil {
 		return nil
 	}
-	if isReplay(ctx, c) {
+	if c.Call.Data.IsReplay() { // NFSv4 clients are served only after all replays
 		t.recallNoWait(c, n, u)
 		return nil
 	}
@@ -158,13 +158,6 @@ func (t *claimTable) beginUse(ctx context.Context, c *fsapi.Cred, n *node, u fil
 
 // endUse ends a successful beginUse.
 func (n *node) endUse() { n.changing.Add(-1) }
-
-// isReplay reports whether a session is replaying a change that a previous server acknowledged. NFSv4 clients are
-// served only after all replays.
-func isReplay(ctx context.Context, c *fsapi.Cred) bool {
-	d := vfs.DataCallOf(ctx, c)
-	return d != nil && !d.At.IsZero()
-}
 
 // retryAfterRecall calls try until it returns no *claimConflict, and waits for recalled delegations in between. It can
 // also return vfs.ErrShareDenied, vfs.ErrRecalling, fsapi.Closed or the error of ctx.
@@ -243,7 +236,7 @@ func (conflict *claimConflict) merge(err error) error {
 // checkClaims checks every inode that the batch changed, and recalls all conflicting delegations at once.
 func (b *batch) checkClaims() error {
 	t := &b.fs.claims
-	if t.count.Load() == 0 || isReplay(b.paths.ctx, b.c) {
+	if t.count.Load() == 0 || b.c.Call.Data.IsReplay() {
 		return nil
 	}
 	uses := map[fsapi.Ino]vfs.OpenFlags{}

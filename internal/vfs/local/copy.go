@@ -73,7 +73,7 @@ func (d *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 			return 0, err
 		}
 	}
-	if err := d.beforeWrite(ctx); err != nil {
+	if err := d.beforeWrite(ctx, &d.cred); err != nil {
 		return 0, err
 	}
 	if err := d.fs.writeback.dropPrivilegesBeforeWrite(&d.cred, d.n); err != nil {
@@ -81,7 +81,7 @@ func (d *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 	}
 	done, err := d.cloneExtents(s, off, dstOff, length)
 	if done > 0 {
-		d.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: d.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: d.cred.Door})
+		d.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: d.n.ino, Type: fsapi.TypeRegular, Off: dstOff, Len: done, Door: d.cred.Door.Name})
 		return done, nil
 	}
 	return 0, err

@@ -40,7 +40,7 @@ func (fs *FS) dirForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode) (fsapi.Attr, error) {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnce(ctx, c, 0, nn.Type, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Mknod(ctx, c, dir, name, nn) })
 	}
 	if err := checkNewNode(&nn); err != nil {
@@ -86,9 +86,6 @@ func mayMakeDevice(nn *vfs.NewNode, c *fsapi.Cred) error {
 
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return fsapi.Attr{}, nil, vfs.ErrNotExecuted
-	}
 	nn.Type = fsapi.TypeRegular
 	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
@@ -173,7 +170,7 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name strin
 	lacks := d.entriesComplete()
 	var dir, in *meta.Inode
 	spec, acl, def := newInode(c, d.attr(), &nn, acls.def)
-	preset := vfs.PresetOf(ctx, c)
+	preset := c.Call.Preset
 	spec.Ino = preset.Ino
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		tx.SetCaller(c)
@@ -198,7 +195,7 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, d *node, name strin
 		f = fs.openNode(c, n, *flags)
 		f.versionSaved.Store(f.singleVersion) // there is nothing to keep
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: d.ino, Name: name, Type: in.Type, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: d.ino, Name: name, Type: in.Type, Door: c.Door.Name})
 	return n, f, nil
 }
 
@@ -275,7 +272,7 @@ func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) 
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Link(ctx, c, ino, dir, name) })
 	}
 	n, err := fs.names.recallAndGet(ctx, ino)
@@ -325,7 +322,7 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 	d.installDir(dirIn, seq)
 	n.install(in, seq)
 	fs.names.cacheEntry(d, name, ino)
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door.Name})
 	return n.attr(), nil
 }
 

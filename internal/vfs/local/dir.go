@@ -64,8 +64,8 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	n.mu.Lock()
 	n.opens++
 	n.mu.Unlock()
-	r := vfs.RoleOf(ctx, c)
-	return &dirHandle{fs: fs, n: n, noTime: c.NoTime, hideHistory: r == vfs.RoleRequest || r == vfs.RoleMount}, nil
+	r := c.Door.Role
+	return &dirHandle{fs: fs, n: n, noTime: c.NoTime, hideHistory: r == fsapi.RoleRequest || r == fsapi.RoleMount}, nil
 }
 
 // isHidden reports whether a stored entry is left out of listings.

@@ -28,7 +28,7 @@ func (r *rig) heldFile(seed uint64, machine uint32, asked func()) vfs.File {
 	f, data := r.create(fmt.Sprint(seed)), noise(seed, fetchFile)
 	for off := int64(0); off < fetchFile; off += fetchPart {
 		part := vfs.StagedWrite{Off: off, N: fetchPart, Node: machine, Bytes: &away{data: data[off:][:fetchPart], asked: asked}}
-		_, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, part)
+		_, _, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, part)
 		r.ok(err)
 	}
 	return f

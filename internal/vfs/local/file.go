@@ -50,7 +50,7 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	}
 	n.pin()
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
-	f.singleVersion = flags&vfs.OpenWrite != 0 && vfs.RoleOf(fs.ctx, c) != vfs.RoleMount
+	f.singleVersion = flags&vfs.OpenWrite != 0 && c.Door.Role != fsapi.RoleMount
 	f.cred.Call = fsapi.Call{Session: c.Call.Session} // operations on the handle have their own call numbers
 	f.countOpenLocked(1)
 	if n.flushErr != nil {
@@ -85,7 +85,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 		return nil, err
 	}
 	if plain, ok := f.(*file); ok {
-		err = fs.truncateOnOpen(ctx, plain)
+		err = fs.truncateOnOpen(ctx, plain, c.Call.Data)
 	}
 	return f, err
 }
@@ -102,20 +102,21 @@ func (fs *FS) tryOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.Ope
 	if n.gone {
 		return nil, errGone(n.ino)
 	}
-	if err := fs.claims.checkLocked(c, n, fileUse{access: shareAccess(flags)}); err != nil && !isReplay(ctx, c) {
+	if err := fs.claims.checkLocked(c, n, fileUse{access: shareAccess(flags)}); err != nil && !c.Call.Data.IsReplay() {
 		return nil, err
 	}
 	return fs.openLocked(c, n, flags).wrapIfStable(), nil
 }
 
 // truncateOnOpen does what O_TRUNC asks; on an error the handle is closed.
-func (fs *FS) truncateOnOpen(ctx context.Context, f *file) error {
+func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.DataCall) error {
 	if f.flags&vfs.OpenTrunc == 0 {
 		return nil
 	}
-	err := f.beforeWrite(ctx)
+	c := f.credFor(d)
+	err := f.beforeWrite(ctx, c)
 	if err == nil {
-		err = fs.truncate(ctx, &f.cred, f.n, 0, true)
+		err = fs.truncate(ctx, c, f.n, 0, true)
 	}
 	if err != nil {
 		_ = f.Close()
@@ -191,23 +192,46 @@ func (f *file) checkUsable(need vfs.OpenFlags) error {
 	return nil
 }
 
+// Mutate implements vfs.SessionFile.
+func (f *file) Mutate(ctx context.Context, m *vfs.Mutation) (n int, off int64, err error) {
+	switch m.Kind {
+	case vfs.MutateWrite:
+		return f.writeAs(ctx, f.credFor(m.Call.Data), m.Data, m.Off)
+	case vfs.MutateTruncate:
+		return 0, 0, f.truncateAs(ctx, f.credFor(m.Call.Data), m.Off)
+	}
+	return 0, m.Off, f.allocate(ctx, fsapi.Call{Session: f.cred.Call.Session, Slot: m.Call.Slot, Number: m.Call.Number}, m.Mode, m.Off, m.N)
+}
+
+// credFor returns the opener's credentials for one numbered change.
+func (f *file) credFor(d fsapi.DataCall) *fsapi.Cred {
+	c := f.cred
+	c.Call.Data = d
+	return &c
+}
+
 // WriteAt implements vfs.File.
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
+	n, _, err := f.writeAs(ctx, &f.cred, p, off)
+	return n, err
+}
+
+// writeAs writes p, and returns the offset at which it began: for an append, the end of the file.
+func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) (done int, start int64, _ error) {
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	if off < 0 {
-		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
+		return 0, 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
 	if len(p) == 0 {
-		return 0, nil
+		return 0, 0, nil
 	}
-	if err := f.beforeWrite(ctx); err != nil {
-		return 0, err
+	if err := f.beforeWrite(ctx, c); err != nil {
+		return 0, 0, err
 	}
-	done := 0
 	for done < len(p) {
-		n, err := f.writePart(ctx, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
+		n, at, err := f.writePart(ctx, c, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
 		if err == errOtherSession || err == errStaged { //nolint:errorlint // they are never wrapped
 			if err == errStaged { //nolint:errorlint // as above
 				err = f.fs.writeback.drainStaged(f.n)
@@ -215,52 +239,55 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 				err = f.fs.handOver(ctx, f.n, f.cred.Call.Session)
 			}
 			if err != nil {
-				return done, err
+				return done, start, err
 			}
 			continue
 		}
+		if done == 0 {
+			start = at
+		}
 		done += n
 		if err != nil {
-			return done, err
+			return done, start, err
 		}
 	}
 	f.fs.stats.written.Add(int64(done))
 	if f.flags&(vfs.OpenSync|vfs.OpenDsync) != 0 {
-		return done, f.Sync(ctx, f.flags&vfs.OpenSync == 0)
+		return done, start, f.Sync(ctx, f.flags&vfs.OpenSync == 0)
 	}
-	return done, nil
+	return done, start, nil
 }
 
 // maxAtomicWrite is how many bytes are admitted and copied in one step. An append is atomic only within a step, so this
 // covers the largest write of any door.
 const maxAtomicWrite = 16 << 20
 
-func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) {
+func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64) (int, int64, error) {
 	fs, n := f.fs, f.n
 	if f.flags&vfs.OpenAppend == 0 && off > fsapi.MaxFileSize-int64(len(p)) {
-		return 0, errTooBig(n.ino)
+		return 0, 0, errTooBig(n.ino)
 	}
 	if err := fs.writeback.budget.admit(ctx, int64(len(p))); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	err := fs.admission.admitWrite(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
 	fs.writeback.budget.endAdmission(int64(len(p)))
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, n); err != nil {
-		return 0, err
+	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
+		return 0, 0, err
 	}
 	unaffected := f.unaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
 	if err := fs.checkMutable(ctx, n); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	n.mu.Lock()
-	if n.ownedByOtherLocked(f.cred.Call.Session) {
+	if n.ownedByOtherLocked(c.Call.Session) {
 		n.mu.Unlock()
-		return 0, errOtherSession
+		return 0, 0, errOtherSession
 	}
 	at := int64(-1)
 	if f.flags&vfs.OpenAppend != 0 {
@@ -268,26 +295,22 @@ func (f *file) writePart(ctx context.Context, p []byte, off int64) (int, error) 
 	}
 	if n.stagedMustGoFirst(off, off+int64(len(p))) {
 		n.mu.Unlock()
-		return 0, errStaged
+		return 0, 0, errStaged
 	}
 	if off > fsapi.MaxFileSize-int64(len(p)) {
 		n.mu.Unlock()
-		return 0, errTooBig(n.ino)
+		return 0, 0, errTooBig(n.ino)
 	}
-	d := vfs.DataCallOf(ctx, &f.cred)
 	before := n.in.ContentVersion()
-	stream := fs.writeback.writeLocked(n, p, off, f.cred.Door, d.Now(fs.now()))
+	stream := fs.writeback.writeLocked(n, p, off, c.Door.Name, c.Call.Data.Now(fs.now()))
 	n.keepReadersValidLocked(before, off, unaffected)
-	if d != nil {
-		d.Offset = off
-	}
-	n.recordAppliedLocked(&f.cred, d, at)
+	n.recordAppliedLocked(c, at)
 	n.mu.Unlock()
 	if stream {
 		fs.writeback.queue.pushStream(n)
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: int64(len(p)), Door: f.cred.Door})
-	return len(p), nil
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: int64(len(p)), Door: c.Door.Name})
+	return len(p), off, nil
 }
 
 func errTooBig(ino fsapi.Ino) error {
@@ -310,13 +333,17 @@ func (fs *writeback) writeLocked(n *node, p []byte, off int64, door string, now 
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(ctx context.Context, size int64) error {
+	return f.truncateAs(ctx, &f.cred, size)
+}
+
+func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error {
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
 	}
-	if err := f.beforeWrite(ctx); err != nil {
+	if err := f.beforeWrite(ctx, c); err != nil {
 		return err
 	}
-	return f.fs.truncate(ctx, &f.cred, f.n, size, true)
+	return f.fs.truncate(ctx, c, f.n, size, true)
 }
 
 // truncate sets a file's size in memory, and hides the stored extents beyond it. touch updates the times even if the
@@ -354,12 +381,11 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int6
 		n.mu.Unlock()
 		return errOtherSession
 	}
-	if !touch && n.checkShareLocked(c, vfs.OpenWrite) != nil && !isReplay(ctx, c) { // reserved since Setattr checked
+	if !touch && n.checkShareLocked(c, vfs.OpenWrite) != nil && !c.Call.Data.IsReplay() { // reserved since Setattr checked
 		n.mu.Unlock()
 		return vfs.ErrShareDenied
 	}
-	d := vfs.DataCallOf(ctx, c)
-	n.recordAppliedLocked(c, d, -1)
+	n.recordAppliedLocked(c, -1)
 	old := n.in.Size
 	if old == size && !touch {
 		n.mu.Unlock()
@@ -375,14 +401,14 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, size int6
 			n.data.truncateAt = noTruncate // nothing is stored
 		}
 	}
-	now := d.Now(fs.now())
+	now := c.Call.Data.Now(fs.now())
 	n.in.Modified(now)
-	n.in.Size, n.in.Ctime, n.door = size, maxTime(n.in.Ctime, now), c.Door
+	n.in.Size, n.in.Ctime, n.door = size, maxTime(n.in.Ctime, now), c.Door.Name
 	n.pending |= fSize | fMtime | fCtime
 	n.bumpCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: min(old, size), Len: -1, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: min(old, size), Len: -1, Door: c.Door.Name})
 	return nil
 }
 

@@ -57,7 +57,7 @@ func (fs *FS) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry)
 		} else {
 			n.unpin()
 		}
-		fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: e.Dir, Name: e.Name, Type: in.Type, Door: e.Cred.Door})
+		fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: e.Dir, Name: e.Name, Type: in.Type, Door: e.Cred.Door.Name})
 	}
 	return true
 }

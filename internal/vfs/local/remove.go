@@ -9,7 +9,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Unlink implements vfs.FS.
@@ -23,7 +22,7 @@ func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 }
 
 func (fs *FS) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, rmdir bool) error {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.remove(ctx, c, dir, name, rmdir) })
 	}
 	d, err := fs.dirForChange(ctx, c, dir, name)
@@ -72,7 +71,7 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	seq, err := fs.update(func(tx *meta.Tx) (err error) {
 		tx.SetCaller(c)
 		tx.SetUser(c.Uid)
-		tx.SetTime(vfs.PresetOf(ctx, c).At)
+		tx.SetTime(c.Call.Preset.At)
 		if dirIn, err = tx.Inode(dir); err != nil {
 			return err
 		}
@@ -90,7 +89,7 @@ func removePlain(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name strin
 	d.installDir(dirIn, seq)
 	fs.names.uncacheEntry(d, name)
 	fs.reclaimer.installUnlinked(n, in, keep, seq)
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.ino, Dir: dir, Name: name, Type: in.Type, Door: c.Door.Name})
 	return nil
 }
 

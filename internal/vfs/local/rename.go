@@ -20,14 +20,14 @@ type renameCall struct {
 	from, to *node
 	fromName string
 	toName   string
-	at       time.Time // vfs.Preset.At
+	at       time.Time // fsapi.Preset.At
 	n        *node     // what moves
 	victim   *node     // what is replaced or exchanged; nil: none
 }
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Rename(ctx, c, fromDir, from, toDir, to, flags) })
 	}
 	if flags&^(vfs.RenameNoReplace|vfs.RenameExchange) != 0 || flags == vfs.RenameNoReplace|vfs.RenameExchange {
@@ -52,7 +52,7 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 			return err
 		}
 	}
-	m := &renameCall{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to, at: vfs.PresetOf(ctx, c).At}
+	m := &renameCall{fs: fs, c: c, flags: flags, from: d, to: t, fromName: from, toName: to, at: c.Call.Preset.At}
 	return fs.retryAfterRecalls(ctx, c, func() error { return m.run(ctx) })
 }
 
@@ -410,11 +410,11 @@ func (fs *FS) Moves() uint64 {
 func (m *renameCall) tell() {
 	c := fsapi.Change{
 		Kind: fsapi.ChangeRename, Ino: m.n.ino, Dir: m.to.ino, Name: m.toName,
-		FromDir: m.from.ino, From: m.fromName, Type: m.n.typ, Door: m.c.Door,
+		FromDir: m.from.ino, From: m.fromName, Type: m.n.typ, Door: m.c.Door.Name,
 	}
 	exchange := m.flags&vfs.RenameExchange != 0
 	if m.victim != nil && !exchange {
-		m.fs.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: m.victim.ino, Dir: m.to.ino, Name: m.toName, Type: m.victim.typ, Door: m.c.Door})
+		m.fs.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: m.victim.ino, Dir: m.to.ino, Name: m.toName, Type: m.victim.typ, Door: m.c.Door.Name})
 	}
 	m.fs.notify(c)
 	if exchange {

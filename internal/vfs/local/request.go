@@ -15,7 +15,7 @@ import (
 )
 
 // This file is a persistent duplicate request cache. A client such as NFS may retransmit a change, even to another node
-// or after a failover. The call's last transaction stores its vfs.Request (from fsapi.Call.Request), so the change and
+// or after a failover. The call's last transaction stores its fsapi.Request (from fsapi.Call.Record), so the change and
 // its record are atomic. All records are loaded at first use, so checking a new request reads nothing.
 
 // How long a request is remembered. Those stored by an earlier server expire requestTTL after this one starts.
@@ -25,7 +25,7 @@ const (
 	slotlessTTL = 5 * time.Minute
 )
 
-// requests executes each vfs.Request of a volume at most once. Safe for concurrent use.
+// requests executes each fsapi.Request of a volume at most once. Safe for concurrent use.
 type requests struct {
 	*volume
 	names     *namespace
@@ -44,11 +44,11 @@ type requests struct {
 
 // storedRequest is the record of an executed request.
 type storedRequest struct {
-	fsapi.Request
+	fsapi.RequestRecord
 	expires time.Time
 }
 
-func (rs *requests) listOf(r *fsapi.Request) *list.List {
+func (rs *requests) listOf(r *fsapi.RequestRecord) *list.List {
 	if r.Slot == r.ID {
 		return &rs.slotless
 	}
@@ -56,16 +56,22 @@ func (rs *requests) listOf(r *fsapi.Request) *list.List {
 }
 
 // needsDedup reports whether a call carries a request identity and has not passed through runOnce yet.
-func needsDedup(ctx context.Context, c *fsapi.Cred) bool {
-	return c.Call.Request == nil && vfs.RequestOf(ctx).Once()
+func needsDedup(c *fsapi.Cred) bool { return c.Call.Request.ID != "" }
+
+// Replay implements vfs.FS.
+func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+	if r.ID == "" {
+		return fsapi.Attr{}, vfs.ErrNotExecuted
+	}
+	return fs.requests.runOnce(ctx, &fsapi.Cred{Call: fsapi.Call{Request: r}}, 0, 0, nil)
 }
 
-// runOnce calls change with credentials that carry the context's request. For a duplicate it replays the reply instead.
-// ino and typ are as in fsapi.Request.
+// runOnce calls change with credentials that carry the record of c's request. For a duplicate it replays the reply instead.
+// A nil change only asks for that reply. ino and typ are as in fsapi.RequestRecord.
 func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, typ fsapi.FileType, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
-	q := vfs.RequestOf(ctx)
-	if len(q.Slot) > vfs.MaxRequestName || len(q.ID) > vfs.MaxRequestName {
-		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "the slot and the id of a request may have %d bytes each", vfs.MaxRequestName)
+	q := c.Call.Request
+	if len(q.Slot) > fsapi.MaxRequestName || len(q.ID) > fsapi.MaxRequestName {
+		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "the slot and the id of a request may have %d bytes each", fsapi.MaxRequestName)
 	}
 	slot := cmp.Or(q.Slot, q.ID)
 	unlock, err := rs.slotLocks.LockContext(ctx, slot)
@@ -77,22 +83,22 @@ func (rs *requests) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, t
 	switch {
 	case err != nil:
 		return fsapi.Attr{}, err
-	case last != nil && last.ID == q.ID && q.ID != "":
-		return rs.replayReply(ctx, &last.Request)
-	case q.Replay:
+	case last != nil && last.ID == q.ID:
+		return rs.replayReply(ctx, &last.RequestRecord)
+	case change == nil:
 		return fsapi.Attr{}, vfs.ErrNotExecuted
 	}
 	old, index, err := rs.reserveIndex(slot)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	r := &storedRequest{Request: fsapi.Request{Index: index, Slot: slot, ID: q.ID, Ino: ino, Type: typ}, expires: rs.now().Add(requestTTL)}
+	r := &storedRequest{RequestRecord: fsapi.RequestRecord{Index: index, Slot: slot, ID: q.ID, Ino: ino, Type: typ}, expires: rs.now().Add(requestTTL)}
 	if q.Slot == "" {
 		r.expires = r.expires.Add(slotlessTTL - requestTTL)
 	}
 	defer rs.releaseIndex(r, old)
 	by := *c
-	by.Call.Request = &r.Request
+	by.Call.Request, by.Call.Record = fsapi.Request{}, &r.RequestRecord
 	a, err := change(&by)
 	if err == nil && r.At.IsZero() && !rs.readOnly() { // no transaction of the call has stored it
 		_, err = rs.updateShared(func(tx *meta.Tx) error {
@@ -110,7 +116,7 @@ func (rs *requests) runOnceNoAttr(ctx context.Context, c *fsapi.Cred, change fun
 }
 
 // replayReply returns the reply to a duplicate. It syncs the log first, because the original call may have ended before that.
-func (rs *requests) replayReply(ctx context.Context, r *fsapi.Request) (fsapi.Attr, error) {
+func (rs *requests) replayReply(ctx context.Context, r *fsapi.RequestRecord) (fsapi.Attr, error) {
 	if err := rs.o.Meta.Sync(ctx); err != nil || r.Ino == 0 {
 		return fsapi.Attr{}, err
 	}
@@ -146,7 +152,7 @@ func (rs *requests) loadLocked() error {
 	if rs.bySlot != nil {
 		return nil
 	}
-	var stored []fsapi.Request
+	var stored []fsapi.RequestRecord
 	if !rs.o.ReadOnly { // else another server changes them
 		var err error
 		if stored, err = rs.o.Meta.Requests(rs.ctx, rs.vol); err != nil {
@@ -162,7 +168,7 @@ func (rs *requests) loadLocked() error {
 		}
 		rs.next++
 	}
-	slices.SortFunc(stored, func(a, b fsapi.Request) int { return a.At.Compare(b.At) })
+	slices.SortFunc(stored, func(a, b fsapi.RequestRecord) int { return a.At.Compare(b.At) })
 	for _, r := range stored {
 		rs.bySlot[r.Slot] = rs.listOf(&r).PushBack(&storedRequest{r, rs.start.Add(requestTTL)})
 	}
@@ -197,7 +203,7 @@ func (rs *requests) reserveIndex(slot string) (old *storedRequest, index uint32,
 // removeLocked removes a request from memory. The caller then owns its index. REQUIRES rs.mu.
 func (rs *requests) removeLocked(e *list.Element) *storedRequest {
 	r := e.Value.(*storedRequest)
-	rs.listOf(&r.Request).Remove(e)
+	rs.listOf(&r.RequestRecord).Remove(e)
 	if rs.bySlot[r.Slot] == e {
 		delete(rs.bySlot, r.Slot)
 	}
@@ -211,13 +217,13 @@ func (rs *requests) releaseIndex(r, old *storedRequest) {
 	switch {
 	case rs.bySlot == nil: // see ImportRequests
 	case !r.At.IsZero():
-		rs.bySlot[r.Slot] = rs.listOf(&r.Request).PushBack(r)
+		rs.bySlot[r.Slot] = rs.listOf(&r.RequestRecord).PushBack(r)
 	case old == nil:
 		rs.free = append(rs.free, r.Index)
 	case old.Slot == r.Slot:
-		rs.bySlot[old.Slot] = rs.listOf(&old.Request).PushBack(old)
+		rs.bySlot[old.Slot] = rs.listOf(&old.RequestRecord).PushBack(old)
 	default: // it was the oldest, and the next request replaces it
-		rs.listOf(&old.Request).PushFront(old)
+		rs.listOf(&old.RequestRecord).PushFront(old)
 	}
 }
 
@@ -270,6 +276,6 @@ func ImportRequests(ctx context.Context, fs *FS, notes []meta.ReplayRecord) erro
 // withoutRequest returns a copy of c for a transaction that is not the call's last, and so must not store its request.
 func withoutRequest(c *fsapi.Cred) *fsapi.Cred {
 	by := *c
-	by.Call.Request = nil
+	by.Call.Record = nil
 	return &by
 }

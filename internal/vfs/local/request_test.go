@@ -33,14 +33,19 @@ func (e *countdownEngine) Update(ctx context.Context, o kv.UpdateOptions, fn fun
 	return e.Engine.Update(ctx, o, fn)
 }
 
-func requesting(ctx context.Context, slot, id string, replay bool) context.Context {
-	return vfs.WithRequest(ctx, vfs.Request{Slot: slot, ID: id, Replay: replay})
+// request calls change as the superuser with a request, or only asks for its stored result.
+func (r *rig) request(slot, id string, replay bool, change func(*fsapi.Cred) (fsapi.Attr, error)) (fsapi.Attr, error) {
+	q := fsapi.Request{Slot: slot, ID: id}
+	if replay {
+		return r.fs.Replay(r.ctx, q)
+	}
+	return change(&fsapi.Cred{Call: fsapi.Call{Request: q}})
 }
 
 // requestCase is a change in /b, which has the file f with the attribute user.a, and the directories d and gone.
 type requestCase struct {
 	name string
-	do   func(ctx context.Context, fs *local.FS, b, f fsapi.Ino) (fsapi.Attr, error)
+	do   func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, f fsapi.Ino) (fsapi.Attr, error)
 	// made reports whether all of the change is there.
 	made func(r *rig, f fsapi.Ino) bool
 }
@@ -63,12 +68,12 @@ func requestCases() []requestCase {
 		}
 	}
 	mknod := func(name string, t fsapi.FileType) requestCase {
-		return requestCase{"make " + name, func(ctx context.Context, fs *local.FS, b, _ in) (fsapi.Attr, error) {
+		return requestCase{"make " + name, func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, _ in) (fsapi.Attr, error) {
 			return fs.Mknod(ctx, root, b, name, vfs.NewNode{Type: t})
 		}, has("/b/"+name, true)}
 	}
 	setattr := func(name string, mode uint32, size *int64) requestCase {
-		return requestCase{name, func(ctx context.Context, fs *local.FS, _, f in) (fsapi.Attr, error) {
+		return requestCase{name, func(ctx context.Context, fs *local.FS, root *fsapi.Cred, _, f in) (fsapi.Attr, error) {
 			return fs.Setattr(ctx, root, f, vfs.SetAttr{Mode: &mode, Size: size})
 		}, func(r *rig, _ in) bool {
 			a := r.path("/b/f")
@@ -79,25 +84,25 @@ func requestCases() []requestCase {
 	return []requestCase{
 		mknod("new", fsapi.TypeRegular), mknod("gone", fsapi.TypeDirectory),
 		setattr("chmod", 0o604, nil), setattr("chmod and truncate", 0o604, new(int64(2))), setattr("read-only", 0o444, nil),
-		{"link", func(ctx context.Context, fs *local.FS, b, f in) (fsapi.Attr, error) {
+		{"link", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, f in) (fsapi.Attr, error) {
 			return fs.Link(ctx, root, f, b, "l")
 		}, has("/b/l", true)},
-		{"unlink", func(ctx context.Context, fs *local.FS, b, _ in) (fsapi.Attr, error) {
+		{"unlink", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, _ in) (fsapi.Attr, error) {
 			return none, fs.Unlink(ctx, root, b, "f")
 		}, has("/b/f", false)},
-		{"rmdir", func(ctx context.Context, fs *local.FS, b, _ in) (fsapi.Attr, error) {
+		{"rmdir", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, _ in) (fsapi.Attr, error) {
 			return none, fs.Rmdir(ctx, root, b, "d")
 		}, has("/b/d", false)},
-		{"rename", func(ctx context.Context, fs *local.FS, b, _ in) (fsapi.Attr, error) {
+		{"rename", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, _ in) (fsapi.Attr, error) {
 			return none, fs.Rename(ctx, root, b, "f", b, "g", 0)
 		}, has("/b/f", false)},
-		{"rename to itself", func(ctx context.Context, fs *local.FS, b, _ in) (fsapi.Attr, error) {
+		{"rename to itself", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, b, _ in) (fsapi.Attr, error) {
 			return none, fs.Rename(ctx, root, b, "f", b, "f", 0)
 		}, has("/b/f", true)},
-		{"setxattr", func(ctx context.Context, fs *local.FS, _, f in) (fsapi.Attr, error) {
+		{"setxattr", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, _, f in) (fsapi.Attr, error) {
 			return none, fs.Setxattr(ctx, root, f, "user.b", nil, vfs.XattrCreate)
 		}, xattr("user.b", true)},
-		{"removexattr", func(ctx context.Context, fs *local.FS, _, f in) (fsapi.Attr, error) {
+		{"removexattr", func(ctx context.Context, fs *local.FS, root *fsapi.Cred, _, f in) (fsapi.Attr, error) {
 			return none, fs.Removexattr(ctx, root, f, "user.a")
 		}, xattr("user.a", false)},
 	}
@@ -152,7 +157,7 @@ func repeatAfterCut(t *testing.T, kind string, c requestCase, commits int64) boo
 	r, e := requestRig(t, kind)
 	b, f := r.path("/b").Ino, r.path("/b/f").Ino
 	do := func(id string, replay bool) (fsapi.Attr, error) {
-		return c.do(requesting(r.ctx, "slot", id, replay), r.fs, b, f)
+		return r.request("slot", id, replay, func(root *fsapi.Cred) (fsapi.Attr, error) { return c.do(r.ctx, r.fs, root, b, f) })
 	}
 	e.left.Store(commits)
 	first, failed := do("1", false)
@@ -183,7 +188,9 @@ func repeatAfterCut(t *testing.T, kind string, c requestCase, commits int64) boo
 }
 
 func (r *rig) mkdirAs(slot, id string, replay bool, name string) (fsapi.Attr, error) {
-	return r.fs.Mknod(requesting(r.ctx, slot, id, replay), fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Type: fsapi.TypeDirectory})
+	return r.request(slot, id, replay, func(root *fsapi.Cred) (fsapi.Attr, error) {
+		return r.fs.Mknod(r.ctx, root, fsapi.RootIno, name, vfs.NewNode{Type: fsapi.TypeDirectory})
+	})
 }
 
 func TestRequestsAtOnce(t *testing.T) {

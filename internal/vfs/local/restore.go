@@ -158,7 +158,8 @@ func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, sr
 		return t.done, cmp.Or(err, errHistory())
 	}
 	part := "." + name[:min(len(name), fsapi.MaxName-len("..part"))] + ".part"
-	if err := t.copyEntry(vfs.Verbatim(ctx), dir.Ino, part, src); err != nil {
+	t.c = verbatim(c)
+	if err := t.copyEntry(ctx, dir.Ino, part, src); err != nil {
 		return t.done, err
 	}
 	made, err := fs.Lookup(ctx, c, dir.Ino, part)
@@ -166,10 +167,11 @@ func (fs *FS) copyTo(ctx context.Context, c *fsapi.Cred, id fsapi.SnapshotID, sr
 		return t.done, err
 	}
 	if made.Type == fsapi.TypeDirectory {
-		if err := t.pruneDir(vfs.Verbatim(ctx), src, made.Ino); err != nil {
+		if err := t.pruneDir(ctx, src, made.Ino); err != nil {
 			return t.done, err
 		}
 	}
+	t.c = c
 	if err := t.publish(ctx, dir.Ino, part, name); err != nil {
 		return t.done, err
 	}

@@ -118,7 +118,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 	if err != nil || !want.On() {
 		return err
 	}
-	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Request: c.Call.Request}}
+	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Record: c.Call.Record}}
 	return fs.setRetention(ctx, root, n, false, func(old policy.Retained) (policy.Retained, error) {
 		now := fs.o.Meta.RetentionNow()
 		until := now.Add(want.Period).Truncate(time.Second)

@@ -43,8 +43,9 @@ func (n *node) ownedByOtherLocked(s fsapi.SessionID) bool {
 
 // recordAppliedLocked records that a session's call was applied to n. appendOff is negative unless it was an append.
 // REQUIRES n.mu, and that no other session owns n.
-func (n *node) recordAppliedLocked(c *fsapi.Cred, d *vfs.DataCall, appendOff int64) {
-	if d == nil || d.Number == 0 {
+func (n *node) recordAppliedLocked(c *fsapi.Cred, appendOff int64) {
+	d := &c.Call.Data
+	if d.Number == 0 {
 		return
 	}
 	if n.replayable == nil {

@@ -21,7 +21,7 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 	}
 	n.noCapability.Store(false)
 	var stored *meta.Inode
-	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: c.Door}
+	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: c.Door.Name}
 	seq, err := fs.update(func(tx *meta.Tx) error {
 		tx.SetCaller(c)
 		in, err := n.loadForUpdate(tx)
@@ -46,7 +46,7 @@ func (fs *namespace) updateInode(c *fsapi.Cred, n *node, fn func(tx *meta.Tx, in
 
 // Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnce(ctx, c, ino, 0, func(c *fsapi.Cred) (fsapi.Attr, error) { return fs.Setattr(ctx, c, ino, s) })
 	}
 	if fs.readOnly() {
@@ -101,8 +101,8 @@ func setInSteps(ctx context.Context, fs *FS, last *fsapi.Cred, n *node, s *vfs.S
 	stored := s.Mode != nil || s.Uid != nil || s.Gid != nil || n.typ != fsapi.TypeRegular && setsTimes(s)
 	times := n.typ == fsapi.TypeRegular && setsTimes(s)
 	// Without a step, the caller has changed the size through a handle.
-	flush := last.Call.Request != nil && n.typ == fsapi.TypeRegular && (s.Size != nil || times || !stored)
-	if flush || last.Call.Request != nil && makesReadOnly(s) && n.typ == fsapi.TypeRegular {
+	flush := last.Call.Record != nil && n.typ == fsapi.TypeRegular && (s.Size != nil || times || !stored)
+	if flush || last.Call.Record != nil && makesReadOnly(s) && n.typ == fsapi.TypeRegular {
 		c = withoutRequest(last)
 	}
 	if stored {
@@ -293,15 +293,14 @@ func timesAfter(s *vfs.SetAttr, atime, mtime, now time.Time) (a, m time.Time) {
 // setTimes sets the times of a regular file in memory: they are stored with its
 // data, which would change them otherwise.
 func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAttr) error {
-	d := vfs.DataCallOf(ctx, c)
-	now := d.Now(fs.now())
+	now := c.Call.Data.Now(fs.now())
 	for n.mu.Lock(); n.ownedByOtherLocked(c.Call.Session); n.mu.Lock() {
 		n.mu.Unlock()
 		if err := fs.handOver(ctx, n, c.Call.Session); err != nil {
 			return err
 		}
 	}
-	n.recordAppliedLocked(c, d, -1)
+	n.recordAppliedLocked(c, -1)
 	if s.Atime != nil || s.TouchAtime {
 		n.pending |= fAtime
 	}
@@ -317,6 +316,6 @@ func (fs *FS) setTimes(ctx context.Context, c *fsapi.Cred, n *node, s *vfs.SetAt
 	n.bumpCounterLocked()
 	fs.writeback.queue.pushLocked(n, now)
 	n.mu.Unlock()
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: fsapi.TypeRegular, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: fsapi.TypeRegular, Door: c.Door.Name})
 	return nil
 }

@@ -57,7 +57,7 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if err == nil {
 		fs.notify(fsapi.Change{
 			Kind: fsapi.ChangeCreate, Ino: snapIno(made.ID, fsapi.RootIno), Dir: virtualSnaps, Name: made.Name,
-			Type: fsapi.TypeDirectory, Door: c.Door,
+			Type: fsapi.TypeDirectory, Door: c.Door.Name,
 		})
 	}
 	return vfs.Snapshot(made), err
@@ -81,7 +81,7 @@ func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) er
 	}
 	fs.notify(fsapi.Change{
 		Kind: fsapi.ChangeRemove, Ino: snapIno(s.ID, fsapi.RootIno), Dir: virtualSnaps, Name: name,
-		Type: fsapi.TypeDirectory, Door: c.Door,
+		Type: fsapi.TypeDirectory, Door: c.Door.Name,
 	})
 	fs.reclaimer.wakeReclaim()
 	return nil

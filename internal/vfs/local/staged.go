@@ -106,27 +106,27 @@ func (n *node) sizeBeforeStaged() int64 {
 }
 
 // StageWrite records a write whose bytes stay on another machine, at p.Off or, for an append, at the end of the file.
-// If ok is false, nothing was written and the caller must send the bytes.
-func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (ok bool, err error) {
+// It returns that offset. If ok is false, nothing was written and the caller must send the bytes.
+func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	n, err := fs.names.pinNode(ctx, ino)
 	if err != nil {
-		return false, err
+		return 0, false, err
 	}
 	defer n.unpin()
 	if ok, err := saveVersionBeforeStaging(ctx, fs, c, n); !ok || err != nil {
-		return false, err
+		return 0, false, err
 	}
 	for {
-		switch ok, err = fs.tryStageWrite(ctx, c, n, appends, p); {
+		switch off, ok, err = fs.tryStageWrite(ctx, c, n, appends, p); {
 		case errors.Is(err, errOtherSession):
 			err = fs.handOver(ctx, n, c.Call.Session)
 		case errors.Is(err, errStaged):
 			err = fs.writeback.drainStaged(n)
 		default:
-			return ok, err
+			return off, ok, err
 		}
 		if err != nil {
-			return false, err
+			return 0, false, err
 		}
 	}
 }
@@ -134,7 +134,7 @@ func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appe
 // saveVersionBeforeStaging is preserveBeforeWrite without a handle. ok is false if a handle is needed: all writes of a
 // request form one object version, and only its handle knows whether the previous version was saved.
 func saveVersionBeforeStaging(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) (ok bool, err error) {
-	if r := vfs.RoleOf(ctx, c); r == vfs.RoleRequest || r == vfs.RoleServer {
+	if r := c.Door.Role; r == fsapi.RoleRequest || r == fsapi.RoleServer {
 		z, err := fs.inherited.zoneAt(ctx, n)
 		if err != nil || z.bucket == nil {
 			return err == nil, err
@@ -146,20 +146,20 @@ func saveVersionBeforeStaging(ctx context.Context, fs *FS, c *fsapi.Cred, n *nod
 	return true, preserveBeforeWrite(ctx, fs, c, n)
 }
 
-func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends bool, p vfs.StagedWrite) (ok bool, err error) {
+func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	if p.Off < 0 || p.Off > fsapi.MaxFileSize-p.N {
-		return false, nil // the ordinary write reports the error
+		return 0, false, nil // the ordinary write reports the error
 	}
 	if err := fs.admission.admitWrite(ctx, n, writeOffset(p.Off, appends), p.N); err != nil {
-		return false, err
+		return 0, false, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
-		return false, err
+		return 0, false, err
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
 	if err := fs.checkMutable(ctx, n); err != nil {
-		return false, err
+		return 0, false, err
 	}
 	n.mu.Lock()
 	at := int64(-1)
@@ -168,21 +168,17 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, appends
 	}
 	if ok, err := n.canStageLocked(c.Call.Session, &p); !ok {
 		n.mu.Unlock()
-		return false, err
+		return 0, false, err
 	}
 	n.staged = append(n.staged, stagedWrite{StagedWrite: p, seq: fs.writeback.offloads.lastSeq.Add(1), sizeBefore: n.in.Size})
-	d := vfs.DataCallOf(ctx, c)
 	before := n.in.ContentVersion()
-	fs.writeback.recordWriteLocked(n, p.End(), c.Door, d.Now(fs.now()))
+	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Data.Now(fs.now()))
 	n.keepReadersValidLocked(before, p.Off, nil)
-	if d != nil {
-		d.Offset = p.Off
-	}
-	n.recordAppliedLocked(c, d, at)
+	n.recordAppliedLocked(c, at)
 	n.mu.Unlock()
 	fs.stats.written.Add(p.N)
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: p.Off, Len: p.N, Door: c.Door})
-	return true, nil
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: p.Off, Len: p.N, Door: c.Door.Name})
+	return p.Off, true, nil
 }
 
 // canStageLocked reports whether session s may stage a write now, or returns errOtherSession or errStaged. A write over

@@ -45,7 +45,7 @@ func (r *rig) hold(f vfs.File, data []byte, off int64) *away {
 
 func (r *rig) holdAs(f vfs.File, a *away, off int64) {
 	r.Helper()
-	ok, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: off, N: int64(len(a.data)), Bytes: a})
+	_, ok, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: off, N: int64(len(a.data)), Bytes: a})
 	r.ok(err)
 	if !ok {
 		r.Fatalf("the bytes from %d on must be sent", off)
@@ -106,8 +106,8 @@ func TestHeldLost(t *testing.T) {
 	writer := *c
 	writer.Call.Session = 7
 	a := &away{data: []byte("second"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}
-	ctx := vfs.WithDataCall(r.ctx, &vfs.DataCall{Number: 1})
-	if ok, err := r.fs.StageWrite(ctx, &writer, f.Ino(), false, vfs.StagedWrite{Off: 5, N: 6, Bytes: a}); err != nil || !ok {
+	writer.Call.Data.Number = 1
+	if _, ok, err := r.fs.StageWrite(r.ctx, &writer, f.Ino(), false, vfs.StagedWrite{Off: 5, N: 6, Bytes: a}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	r.wants(f, []byte("first"))
@@ -194,7 +194,7 @@ func TestHeldAnywhere(t *testing.T) {
 				a, ok := &away{data: data}, false
 				if what > 4 {
 					var err error
-					ok, err = r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: int64(off), N: int64(len(data)), Bytes: a})
+					_, ok, err = r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{Off: int64(off), N: int64(len(data)), Bytes: a})
 					r.ok(err)
 				}
 				if ok {
@@ -247,7 +247,7 @@ func TestHeldTogether(t *testing.T) {
 		}})
 		write := func(all *sync.WaitGroup, name string, node uint32, a *away) {
 			f := r.create(name)
-			_, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{N: int64(len(a.data)), Node: node, Bytes: a})
+			_, _, err := r.fs.StageWrite(r.ctx, fsapi.Root, f.Ino(), false, vfs.StagedWrite{N: int64(len(a.data)), Node: node, Bytes: a})
 			r.ok(err)
 			all.Go(func() {
 				r.ok(f.Sync(r.ctx, false))

@@ -417,7 +417,7 @@ func (t *treeCopy) commitCopy(d *node, name string, in *meta.Inode, dirPolicy *p
 	if created.Flags&meta.HasPolicy != 0 {
 		fs.inherited.policies.gen.Add(1)
 	}
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: created.Ino, Dir: d.ino, Name: name, Type: created.Type, Door: t.c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: created.Ino, Dir: d.ino, Name: name, Type: created.Type, Door: t.c.Door.Name})
 	return n, nil
 }
 
@@ -503,7 +503,7 @@ func (t *treeCopy) syncFile(ctx context.Context, ino fsapi.Ino, source *meta.Ino
 	}
 	if changed {
 		t.done.Changed++
-		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: source.Type, Len: -1, Door: t.c.Door})
+		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
 	}
 	return nil
 }
@@ -532,7 +532,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 		return false, err
 	}
 	var stored *meta.Inode
-	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: t.c.Door}
+	event := fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.ino, Type: n.typ, Door: t.c.Door.Name}
 	seq, err := fs.update(func(tx *meta.Tx) error {
 		tx.SetCaller(t.c)
 		in, err := n.loadForUpdate(tx)

@@ -75,7 +75,7 @@ func (p *undeletePlan) covers(e *TrashEntry) bool {
 	return p.Ended.IsZero() && p.Since <= at && at <= p.Until
 }
 
-func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: p.Door} }
+func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: fsapi.ParseDoor(p.Door)} }
 
 func (p *undeletePlan) result() Undeleted {
 	return Undeleted{Path: string(p.Path), Entries: p.Entries, Left: p.Left}
@@ -254,7 +254,7 @@ func (u *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred,
 		return Undeleted{Path: at, Entries: 1}, fs.relinkEntry(ctx, c, e, dir, name, false)
 	}
 	p := &undeletePlan{
-		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door,
+		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
 	}
 	return u.startPlan(ctx, fs, p, q.All)
 }
@@ -277,7 +277,7 @@ func (u *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cr
 	if !q.Before.IsZero() {
 		until = q.Before.Add(-1)
 	}
-	p := &undeletePlan{Top: top.Ino, Until: until.UnixNano(), From: []byte(at), Path: []byte(at), Door: c.Door}
+	p := &undeletePlan{Top: top.Ino, Until: until.UnixNano(), From: []byte(at), Path: []byte(at), Door: c.Door.Name}
 	if c.Uid != 0 && c.Uid != top.Uid {
 		return Undeleted{}, fsapi.Errorf(fsapi.NotPermitted, "only the owner of %s may restore what was in it", at)
 	}
@@ -557,6 +557,6 @@ func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino,
 	}
 	fs.names.cacheEntry(d, name, n.ino)
 	fs.claims.recallNoWait(c, n, fileUse{changes: true})
-	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.ino, Dir: dir, Name: name, Type: n.typ, Door: c.Door})
+	fs.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.ino, Dir: dir, Name: name, Type: n.typ, Door: c.Door.Name})
 	return nil
 }

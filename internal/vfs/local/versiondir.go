@@ -280,7 +280,7 @@ func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
 	if err != nil {
 		return err
 	}
-	if version || t.v.role != vfs.RoleMount && t.target.hasKeys() {
+	if version || t.v.role != fsapi.RoleMount && t.target.hasKeys() {
 		if t.versions++; t.versions > maxMovedVersions {
 			return errTreeTooLarge()
 		}

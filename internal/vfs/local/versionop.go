@@ -23,7 +23,7 @@ const (
 // atomically with the change that replaces it.
 type versionTx struct {
 	cur     *txOp // the current operation
-	role    vfs.Role
+	role    fsapi.Role
 	zones   map[fsapi.Ino]zone // cache, by directory
 	written []newVersion       // get the default retention when the transaction ends
 	extents int                // cloned so far
@@ -65,10 +65,10 @@ func (v *versionTx) zoneOf(dir *meta.Inode) (z zone, err error) {
 	return z, err
 }
 
-// keyOf returns the key of a name that is about to change. It fails for a name in history. For vfs.RoleVersionOwner it
+// keyOf returns the key of a name that is about to change. It fails for a name in history. For fsapi.RoleVersionOwner it
 // returns the zero key, to which no rule applies.
 func (v *versionTx) keyOf(dir *meta.Inode, name string) (k objectKey, err error) {
-	if v.role == vfs.RoleVersionOwner {
+	if v.role == fsapi.RoleVersionOwner {
 		return k, nil
 	}
 	z, err := v.zoneOf(dir)
@@ -183,7 +183,7 @@ func (v *versionTx) cloneToHistory(k objectKey, in *meta.Inode) error {
 // moveToHistory preserves the current version of k, which is about to lose its name. moved reports that the file itself
 // went to history; otherwise the caller must still remove it.
 func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (moved bool, err error) {
-	if v.role != vfs.RoleRequest { // a request makes a locked version noncurrent, as S3 does
+	if v.role != fsapi.RoleRequest { // a request makes a locked version noncurrent, as S3 does
 		if err := v.cur.tx.Mutable(in); err != nil {
 			return false, err
 		}
@@ -339,7 +339,7 @@ func isOutOfSpace(err error) bool {
 
 // markDeleted adds a delete marker to a key that loses its file.
 func (v *versionTx) markDeleted(k objectKey, file *meta.Inode) error {
-	if k.bucket.suspended() && v.role != vfs.RoleRequest { // a null marker would replace an old version
+	if k.bucket.suspended() && v.role != fsapi.RoleRequest { // a null marker would replace an old version
 		return nil
 	}
 	history, err := v.historyDir(k, true, file)
@@ -421,7 +421,7 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version bool) e
 	delete(rec.fields, "version")
 	if !k.bucket.suspended() {
 		rec.setText("version", vfs.NewVersionName(v.cur.tx.Now(), newest.Name, false))
-	} else if v.role == vfs.RoleRequest {
+	} else if v.role == fsapi.RoleRequest {
 		if err := v.removeNullVersion(history); err != nil {
 			return err
 		}
@@ -438,7 +438,7 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 		return nil
 	case k.temp: // renamed to a temporary name; its old key has preserved it
 		return v.assignVersionID(k, in, false)
-	case v.role == vfs.RoleMount && !wasVersion:
+	case v.role == fsapi.RoleMount && !wasVersion:
 		return k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in)
 	case !replaced:
 		if err := v.storeImplicitMarker(k); err != nil {
@@ -485,7 +485,7 @@ func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) er
 	if err := k.scheduleRetention(v.cur.tx, v.cur.b.fs.o.Meta, in); err != nil {
 		return err
 	}
-	return v.assignVersionID(k, in, v.role != vfs.RoleMount)
+	return v.assignVersionID(k, in, v.role != fsapi.RoleMount)
 }
 
 // beforeWriteByLink calls beforeWrite for the primary name of a file that is modified through another hard link.
@@ -576,7 +576,7 @@ func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in 
 
 // rename applies the rules to a rename that has passed all other checks. victim may be nil.
 func (v *versionTx) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) error {
-	if v.role == vfs.RoleVersionOwner {
+	if v.role == fsapi.RoleVersionOwner {
 		return v.renameForKeeper(dir, name, in, to, toName, victim)
 	}
 	source, err := v.keyOf(dir, name)

@@ -39,16 +39,26 @@ func (t *treeCopy) fillEntry(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent
 	case err != nil || history && !t.inPlace:
 		return err
 	case history:
-		return t.addHistory(vfs.Verbatim(ctx), dir, e)
+		return t.addHistory(ctx, dir, e)
 	}
 	return t.copyEntry(ctx, dir, e.Name, e.Ino)
 }
 
+// verbatim returns credentials with which the server copies files as they are, and creates no versions. Other callers
+// keep their role.
+func verbatim(c *fsapi.Cred) *fsapi.Cred {
+	by := *c
+	if c.Door.Role == fsapi.RoleServer {
+		by.Door.Role = fsapi.RoleVersionOwner
+	}
+	return &by
+}
+
 // addHistory recursively copies the parts of a snapshot's history entry that the live directory lacks.
 func (t *treeCopy) addHistory(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
-	live, err := t.fs.Lookup(ctx, t.c, dir, e.Name)
+	live, err := t.fs.Lookup(ctx, verbatim(t.c), dir, e.Name)
 	if fsapi.KindOf(err) == fsapi.NotExist {
-		plain := &treeCopy{fs: t.fs, c: t.c, id: t.id, inPlace: true, linked: map[fsapi.Ino]fsapi.Ino{}}
+		plain := &treeCopy{fs: t.fs, c: verbatim(t.c), id: t.id, inPlace: true, linked: map[fsapi.Ino]fsapi.Ino{}}
 		err = plain.copyEntry(ctx, dir, e.Name, e.Ino)
 		t.done.Changed += plain.done.Changed
 		return err

@@ -14,8 +14,8 @@ import (
 // Where versioning meets open files, quotas and retention. Package door/s3 tests what clients see of it.
 
 var (
-	byRequest = &fsapi.Cred{Uid: 7, Gid: 8, Checked: true, Door: "rest"}
-	byMount   = &fsapi.Cred{Door: "fuse"}
+	byRequest = &fsapi.Cred{Uid: 7, Gid: 8, Checked: true, Door: fsapi.ParseDoor("rest")}
+	byMount   = &fsapi.Cred{Door: fsapi.ParseDoor("fuse")}
 )
 
 // bucket makes /b a bucket whose versioning is Enabled or Suspended.
@@ -99,7 +99,7 @@ func TestDeleteInBucketAtFullQuota(t *testing.T) {
 func TestMountCannotMakeTheRootABucket(t *testing.T) {
 	r := newRig(t, rigOptions{})
 	r.bucket("Enabled", local.Quota{})
-	for _, c := range []*fsapi.Cred{byMount, {Door: "rest", Unprivileged: true}} {
+	for _, c := range []*fsapi.Cred{byMount, {Door: fsapi.ParseDoor("rest"), Unprivileged: true}} {
 		r.fails(fsapi.NotPermitted, r.fs.Setxattr(r.ctx, c, fsapi.RootIno, vfs.BucketXattr, []byte(`{"versioning":"Suspended"}`), 0))
 		r.ok(r.fs.Setxattr(r.ctx, c, fsapi.RootIno, vfs.BucketXattr, []byte(`{"sse":"AES256"}`), 0)) // as rsync -X copies it
 	}

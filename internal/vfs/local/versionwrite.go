@@ -31,7 +31,7 @@ func checkNameWritable(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name
 	if err != nil || z.bucket == nil {
 		return err
 	}
-	if r := vfs.RoleOf(ctx, c); r == vfs.RoleVersionOwner || r == vfs.RoleServer {
+	if r := c.Door.Role; r == fsapi.RoleVersionOwner || r == fsapi.RoleServer {
 		return nil
 	}
 	if a := d.attr(); z.isDeletedDir(&a) {
@@ -49,7 +49,7 @@ func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 	if err != nil || !z.history {
 		return err
 	}
-	if r := vfs.RoleOf(ctx, c); r == vfs.RoleVersionOwner || r == vfs.RoleServer {
+	if r := c.Door.Role; r == fsapi.RoleVersionOwner || r == fsapi.RoleServer {
 		return nil
 	}
 	return errHistory()
@@ -61,8 +61,8 @@ func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) er
 	if err != nil || z.bucket == nil {
 		return err
 	}
-	r := vfs.RoleOf(ctx, c)
-	if r == vfs.RoleVersionOwner {
+	r := c.Door.Role
+	if r == fsapi.RoleVersionOwner {
 		return nil
 	}
 	if z.history {
@@ -72,7 +72,7 @@ func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) er
 		return err
 	}
 	by := *c
-	by.Call = fsapi.Call{Session: c.Call.Session} // the caller's own call must not be recorded as executed yet
+	by.Call = fsapi.Call{Session: c.Call.Session, Data: c.Call.Data} // the caller's own call must not be recorded as executed yet
 	_, err = runAsBatch(ctx, fs, &by, vfs.Op{Kind: vfs.OpSetattr, Path: "keep the current version"}, []fsapi.Ino{n.ino}, func(x *txOp) (*meta.Inode, error) {
 		in, err := x.loadInode(n.ino)
 		if err != nil || in.Nlink == 0 {
@@ -87,12 +87,12 @@ func preserveBeforeWrite(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) er
 	return err
 }
 
-// beforeWrite is preserveBeforeWrite for a handle. All writes of a vfs.RoleRequest handle form one version.
-func (f *file) beforeWrite(ctx context.Context) error {
+// beforeWrite is preserveBeforeWrite for a handle. All writes of a fsapi.RoleRequest handle form one version.
+func (f *file) beforeWrite(ctx context.Context, c *fsapi.Cred) error {
 	if f.versionSaved.Load() {
-		return checkNotHistory(ctx, f.fs, &f.cred, f.n)
+		return checkNotHistory(ctx, f.fs, c, f.n)
 	}
-	err := preserveBeforeWrite(ctx, f.fs, &f.cred, f.n)
+	err := preserveBeforeWrite(ctx, f.fs, c, f.n)
 	if err == nil && f.singleVersion {
 		f.versionSaved.Store(true)
 	}
@@ -118,7 +118,7 @@ func preserveBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, na
 		return func() {}, preserveBeforeWrite(ctx, fs, c, n)
 	case name == vfs.BucketXattr && n.isDir():
 		z, err := fs.inherited.zoneAt(ctx, n)
-		if err := cmp.Or(err, z.maySetBucket(c, vfs.RoleOf(ctx, c), n.ino, value)); err != nil {
+		if err := cmp.Or(err, z.maySetBucket(c, c.Door.Role, n.ino, value)); err != nil {
 			return nil, err
 		}
 		resume, err := fs.leases.suspend(ctx)
@@ -132,9 +132,9 @@ func preserveBeforeXattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, na
 
 // maySetBucket lets only S3 and administrators' requests change the BucketXattr of a versioned bucket, which protects
 // its history. The same holds for enabling versioning on the root, which would override the buckets in it.
-func (z zone) maySetBucket(c *fsapi.Cred, r vfs.Role, dir fsapi.Ino, value []byte) error {
+func (z zone) maySetBucket(c *fsapi.Cred, r fsapi.Role, dir fsapi.Ino, value []byte) error {
 	protected := dir == fsapi.RootIno && mentionsVersioning(value) || z.bucket != nil && z.bucket.ino == dir
-	if !protected || r == vfs.RoleVersionOwner || r != vfs.RoleMount && isAdmin(c) {
+	if !protected || r == fsapi.RoleVersionOwner || r != fsapi.RoleMount && isAdmin(c) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NotPermitted, "%s holds the settings of a bucket with versioning: change them through S3", vfs.BucketXattr)
@@ -147,8 +147,8 @@ func checkVersioned(ctx context.Context, fs *FS, c *fsapi.Cred, d *node, name st
 	if err != nil || z.bucket == nil {
 		return err
 	}
-	r, at := vfs.RoleOf(ctx, c), z.child(name)
-	if r == vfs.RoleVersionOwner {
+	r, at := c.Door.Role, z.child(name)
+	if r == fsapi.RoleVersionOwner {
 		return nil
 	}
 	is, err := fs.inherited.isVersion(ctx, at, n, r)
@@ -173,11 +173,11 @@ func (m *renameCall) checkVersioned(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r := vfs.RoleOf(ctx, m.c)
-	if r == vfs.RoleVersionOwner {
+	r := m.c.Door.Role
+	if r == fsapi.RoleVersionOwner {
 		return nil
 	}
-	if to.bucket != nil && (r != vfs.RoleMount || m.n.isDir() || to.hasDefaultRetention()) {
+	if to.bucket != nil && (r != fsapi.RoleMount || m.n.isDir() || to.hasDefaultRetention()) {
 		return errVersioned
 	}
 	for _, n := range []*node{m.n, m.victim} {

@@ -121,11 +121,11 @@ func (z zone) scheduleRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) 
 }
 
 // isVersion reports whether a caller with role r must preserve a file of z before replacing it (V1).
-func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r vfs.Role) (bool, error) {
+func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r fsapi.Role) (bool, error) {
 	if !z.hasKeys() || in.Type != fsapi.TypeRegular {
 		return false, nil
 	}
-	if r != vfs.RoleMount && !z.temp {
+	if r != fsapi.RoleMount && !z.temp {
 		return true, nil
 	}
 	rec, err := readObjectRecord(tx, in)
@@ -223,8 +223,8 @@ func (fs *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
 }
 
 // isVersion is zone.isVersion of a node.
-func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r vfs.Role) (is bool, err error) {
-	if !z.hasKeys() || r == vfs.RoleMount && n.flags()&meta.HasXattr == 0 {
+func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.Role) (is bool, err error) {
+	if !z.hasKeys() || r == fsapi.RoleMount && n.flags()&meta.HasXattr == 0 {
 		return false, nil
 	}
 	err = fs.view(ctx, func(tx *meta.Tx) error {
@@ -242,7 +242,7 @@ func (fs *inheritance) isVersion(ctx context.Context, z zone, n *node, r vfs.Rol
 
 // isDeleted reports whether an entry of d is a deleted directory that c must not see (V3).
 func (fs *inheritance) isDeleted(ctx context.Context, c *fsapi.Cred, d *node, a *fsapi.Attr) (bool, error) {
-	if a.Rdev == 0 || vfs.RoleOf(ctx, c) == vfs.RoleVersionOwner {
+	if a.Rdev == 0 || c.Door.Role == fsapi.RoleVersionOwner {
 		return false, nil
 	}
 	z, err := fs.zoneOf(ctx, d)

@@ -173,7 +173,7 @@ func (fs *inheritance) policyText(ctx context.Context, n *node, flags meta.Flags
 
 // Setxattr implements vfs.FS.
 func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Setxattr(ctx, c, ino, name, value, flags) })
 	}
 	if flags&^(vfs.XattrCreate|vfs.XattrReplace) != 0 {
@@ -355,7 +355,7 @@ func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
 
 // Removexattr implements vfs.FS.
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	if needsDedup(ctx, c) {
+	if needsDedup(c) {
 		return fs.requests.runOnceNoAttr(ctx, c, func(c *fsapi.Cred) error { return fs.Removexattr(ctx, c, ino, name) })
 	}
 	n, err := fs.names.recallAndGet(ctx, ino)

@@ -68,7 +68,7 @@ const (
 	OpCommits     uint16 = 66 // OpCommit for several files
 	OpReadSmall   uint16 = 65 // attributes and bytes of a small file, which stays closed
 	OpTrimRecords uint16 = 67 // the client will not replay writes with numbers below a Number
-	OpReplay      uint16 = 68 // the stored result of a vfs.Request
+	OpReplay      uint16 = 68 // the stored result of a fsapi.Request
 
 	NoticeChanges     uint16 = 70 // from the server: changes of the volume
 	NoticeCommitted   uint16 = 71 // from the client: it will not replay these writes
@@ -304,7 +304,7 @@ type Setattr struct {
 	Cred    fsapi.Cred
 	Ino     fsapi.Ino
 	Set     vfs.SetAttr
-	Data    vfs.DataCall
+	Data    fsapi.DataCall
 	Request Request
 }
 
@@ -451,8 +451,8 @@ type Open struct {
 	Ino    fsapi.Ino
 	Flags  vfs.OpenFlags
 	Handle uint64
-	Data   vfs.DataCall
-	// ReadOff and ReadN are the bytes that will be read first: see vfs.FirstRead.
+	Data   fsapi.DataCall
+	// ReadOff and ReadN are the bytes that will be read first: see vfs.OpenAndRead.
 	ReadOff, ReadN int64
 }
 
@@ -552,7 +552,7 @@ type Range struct {
 	Handle uint64
 	Off, N int64
 	Hole   bool
-	Data   vfs.DataCall
+	Data   fsapi.DataCall
 }
 
 // Fields implements Message.
@@ -570,7 +570,7 @@ type Write struct {
 	Head
 	Handle uint64
 	Off    int64
-	Data   vfs.DataCall
+	Data   fsapi.DataCall
 	// Append writes at the end of file. A retransmission uses the original offset if the server knows it.
 	Append bool
 	Lease  bool
@@ -831,7 +831,7 @@ func (m *StageWrite) Fields(c *Coder) {
 // WriteID identifies a write of a session. It is the message of NoticeResend.
 type WriteID struct {
 	Ino    fsapi.Ino
-	Number uint64 // vfs.DataCall
+	Number uint64 // fsapi.DataCall
 }
 
 // Fields implements Message.

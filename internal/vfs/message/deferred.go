@@ -94,7 +94,7 @@ type DeferredChange struct {
 	Set        vfs.SetAttr
 	Off        int64
 	Bytes      []byte
-	Data       vfs.DataCall
+	Data       fsapi.DataCall
 }
 
 func deferredChange(c *Coder, p *DeferredChange) {

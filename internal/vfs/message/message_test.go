@@ -42,7 +42,7 @@ func fill(v reflect.Value, r *rand.Rand) {
 			fill(v.Field(i), r)
 		}
 		if c, ok := v.Addr().Interface().(*fsapi.Cred); ok { // only the server grants these
-			c.FSetID, c.Relayed = false, ""
+			c.FSetID, c.Door = false, fsapi.ParseDoor(c.Door.Name)
 		}
 		switch v.Addr().Interface().(type) {
 		case *Enroll: // the server knows the session

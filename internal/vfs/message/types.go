@@ -27,7 +27,9 @@ func cred(c *Coder, p *fsapi.Cred) {
 	}
 	flag(c, &p.Checked)
 	flag(c, &p.NoTime)
-	text(c, &p.Door)
+	if text(c, &p.Door.Name); c.decoding {
+		p.Door = fsapi.ParseDoor(p.Door.Name)
+	}
 }
 
 // credTail codes the newer fields of a credential, which messages append after their older fields.
@@ -150,9 +152,9 @@ func op(c *Coder, p *vfs.Op) {
 	flag(c, &p.IfAbsent)
 }
 
-func dataCall(c *Coder, p *vfs.DataCall) {
+func dataCall(c *Coder, p *fsapi.DataCall) {
 	num(c, &p.Number)
 	num(c, &p.AckedBelow)
 	timestamp(c, &p.At)
-	signed(c, &p.Offset)
+	signed(c, new(int64)) // reserved
 }

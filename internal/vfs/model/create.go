@@ -72,7 +72,7 @@ func (f *FS) make(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, er
 	f.inheritMode(n, d, w.Umask)
 	d.enter(name, n)
 	f.modified(d)
-	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: w.Type, Door: c.Door})
+	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: w.Type, Door: c.Door.Name})
 	return n, nil
 }
 
@@ -205,6 +205,6 @@ func (f *FS) link(c *fsapi.Cred, n *node, dir fsapi.Ino, name string) error {
 	f.changed(n)
 	d.enter(name, n)
 	f.modified(d)
-	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: dir, Name: name, Type: n.attr.Type, Door: c.Door})
+	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: dir, Name: name, Type: n.attr.Type, Door: c.Door.Name})
 	return nil
 }

@@ -270,3 +270,8 @@ func (f *FS) Parent(_ context.Context, ino fsapi.Ino) (fsapi.Ino, string, error)
 	}
 	return dir, best, nil
 }
+
+// Replay implements vfs.FS. The model stores no requests.
+func (f *FS) Replay(context.Context, fsapi.Request) (fsapi.Attr, error) {
+	return fsapi.Attr{}, vfs.ErrNotExecuted
+}

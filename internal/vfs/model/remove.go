@@ -81,7 +81,7 @@ func (f *FS) remove(c *fsapi.Cred, d *node, name string, n *node) {
 	delete(d.entries, name)
 	f.modified(d)
 	f.unname(d, n)
-	f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: n.attr.Type, Door: c.Door})
+	f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: n.attr.Type, Door: c.Door.Name})
 }
 
 // unname is what happens to n when a name of it in d goes.
@@ -219,16 +219,16 @@ func (f *FS) move(c *fsapi.Cred, fd *node, from string, n, td *node, to string, 
 		f.changed(victim)
 	case victim != nil:
 		f.unname(td, victim)
-		f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.attr.Ino, Dir: td.attr.Ino, Name: to, Type: victim.attr.Type, Door: c.Door})
+		f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.attr.Ino, Dir: td.attr.Ino, Name: to, Type: victim.attr.Type, Door: c.Door.Name})
 	}
 	f.notify(fsapi.Change{
 		Kind: fsapi.ChangeRename, Ino: n.attr.Ino, Dir: td.attr.Ino, Name: to,
-		FromDir: fd.attr.Ino, From: from, Type: n.attr.Type, Door: c.Door,
+		FromDir: fd.attr.Ino, From: from, Type: n.attr.Type, Door: c.Door.Name,
 	})
 	if exchange {
 		f.notify(fsapi.Change{
 			Kind: fsapi.ChangeRename, Ino: victim.attr.Ino, Dir: fd.attr.Ino, Name: from,
-			FromDir: td.attr.Ino, From: to, Type: victim.attr.Type, Door: c.Door,
+			FromDir: td.attr.Ino, From: to, Type: victim.attr.Type, Door: c.Door.Name,
 		})
 	}
 }

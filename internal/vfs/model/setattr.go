@@ -52,7 +52,7 @@ func (f *FS) setattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 	f.changed(n)
 	f.utimes(n, s)
 	if s.Size == nil || s.Mode != nil || s.Uid != nil || s.Gid != nil {
-		f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door})
+		f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door.Name})
 	}
 	return nil
 }

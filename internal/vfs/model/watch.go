@@ -36,6 +36,6 @@ func (f *FS) notify(c fsapi.Change) {
 
 func (f *FS) notifyContent(c *fsapi.Cred, n *node, off, length int64) {
 	f.notify(fsapi.Change{
-		Kind: fsapi.ChangeContent, Ino: n.attr.Ino, Type: n.attr.Type, Off: off, Len: length, Door: c.Door,
+		Kind: fsapi.ChangeContent, Ino: n.attr.Ino, Type: n.attr.Type, Off: off, Len: length, Door: c.Door.Name,
 	})
 }

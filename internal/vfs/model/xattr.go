@@ -161,7 +161,7 @@ func (f *FS) Setxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 
 func (f *FS) xattrChanged(c *fsapi.Cred, n *node) {
 	f.changed(n)
-	f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door})
+	f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door.Name})
 }
 
 // setXattr stores an attribute. ACLs change the mode (acl(5)).

@@ -166,3 +166,37 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name st
 	})
 	return dir, name, err
 }
+
+// Replay implements vfs.FS.
+func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Replay(ctx, r) })
+}
+
+var _ vfs.Combiner = (*FS)(nil)
+
+// LookupXattrs implements vfs.Combiner.
+func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+	err = do(ctx, fs, func(v Volume) (err error) {
+		a, x, err = vfs.LookupXattrs(ctx, v, c, dir, name, xattrs...)
+		return err
+	})
+	return a, x, err
+}
+
+// BatchAndSync implements vfs.Combiner.
+func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (a []fsapi.Attr, synced bool, err error) {
+	err = do(ctx, fs, func(v Volume) (err error) {
+		a, synced, err = vfs.BatchAndSync(ctx, v, c, ops, dir)
+		return err
+	})
+	return a, synced, err
+}
+
+// OpenAndRead implements vfs.Combiner.
+func (fs *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f vfs.File, n int, err error) {
+	err = do(ctx, fs, func(v Volume) (err error) {
+		f, n, err = vfs.OpenAndRead(ctx, v, c, ino, p, off)
+		return err
+	})
+	return f, n, err
+}

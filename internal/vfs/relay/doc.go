@@ -8,7 +8,7 @@
 //
 //   - Reads. The leader says where the bytes are if they are on drives of nodes (message.OpLocate), and where those are that a
 //     sequential reader wants next. If they cannot be read there after all, the leader sends them. An open may bring
-//     the first read with it (vfs.FirstRead).
+//     the first read with it (vfs.OpenAndRead).
 //   - Large writes. The leader is told of them without their bytes (message.OpStageWrite), which stay in the StagingBuffer until it
 //     has them stored from there, or fetches them. The client has them as well, and sends them if the staging buffer has lost them.
 //

@@ -293,7 +293,7 @@ func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 		ch.inode.endWrite(ch.write, applied)
 		i.release()
 	case ch.Kind != message.DeferMake:
-		d.fs.cache.invalidate(ch.Ino)
+		d.fs.cache.invalidate(d.fs.ctx, ch.Ino, afterChange)
 	case ch.file != nil:
 		if ch.file.pendingCreate = nil; ch.closed && ch.Handle != 0 {
 			_ = d.fs.closeHandle(ch.Handle, false) // it fails only if it waits
@@ -331,9 +331,7 @@ func (d *dirLease) discardLocked(cause error) {
 		d.retireLocked(ch, false)
 	}
 	b.list = nil
-	unknown := fsapi.Change{Kind: fsapi.ChangeUnknown}
-	d.fs.cache.applyChange(&unknown, false)
-	d.fs.watch.Notify(unknown)
+	d.fs.cache.invalidate(d.fs.ctx, everyInode, afterMissedChanges)
 }
 
 func (d *dirLease) onSessionEnded() {

@@ -72,9 +72,10 @@ func (c *cache) init(fs *FS) { c.fs, c.nodes = fs, map[fsapi.Ino]*cacheEntry{} }
 // reset empties the cache, and sets the lease term of a new connection.
 func (c *cache) reset(term time.Duration, partial bool) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.term, c.expiry, c.partial = term, 0, partial
 	c.clearLocked()
+	c.mu.Unlock()
+	c.fs.cachedOpens.markStale(everyInode)
 }
 
 func (c *cache) clearLocked() {
@@ -180,8 +181,7 @@ func (c *cache) applyChange(m *fsapi.Change, own bool) {
 	default:
 		now := c.fs.o.Awake()
 		for _, ino := range [...]fsapi.Ino{m.Ino, m.Dir, m.FromDir} {
-			c.logInvalidationLocked(ino, now)
-			c.dropLocked(ino)
+			c.invalidateLocked(ino, now)
 		}
 	}
 }
@@ -237,19 +237,10 @@ func (c *cache) forgetNameLocked(dir fsapi.Ino, name string) {
 	k.complete = false
 }
 
-// invalidate drops an inode, and returns a mark. Call it before and after this FS changes the inode.
-func (c *cache) invalidate(ino fsapi.Ino) uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.invalidateLocked(ino)
-}
-
-func (c *cache) invalidateLocked(ino fsapi.Ino) uint64 {
-	if c.term != 0 {
-		c.logInvalidationLocked(ino, 0)
-		c.dropLocked(ino)
-	}
-	return c.seq
+// invalidateLocked drops an inode's entry, and the replies in flight for it. at is invalidation.at. REQUIRES c.mu.
+func (c *cache) invalidateLocked(ino fsapi.Ino, at time.Duration) {
+	c.logInvalidationLocked(ino, at)
+	c.dropLocked(ino)
 }
 
 // fillAfterWrite invalidates a written inode, and caches the result unless another change intervened since mark. data
@@ -257,7 +248,8 @@ func (c *cache) invalidateLocked(ino fsapi.Ino) uint64 {
 func (c *cache) fillAfterWrite(mark uint64, a *fsapi.Attr, data []byte) {
 	c.mu.Lock()
 	alone := c.term != 0 && !c.changedSinceLocked(mark, a.Ino)
-	now := c.invalidateLocked(a.Ino) // later invalidations count
+	c.invalidateLocked(a.Ino, 0)
+	now := c.seq // later invalidations count
 	c.mu.Unlock()
 	if alone {
 		c.fill(now, a.Ino, func(k *cacheEntry) { k.attr, k.attrStale, k.data, k.version = *a, false, data, a.ContentVersion() })
@@ -267,7 +259,7 @@ func (c *cache) fillAfterWrite(mark uint64, a *fsapi.Attr, data []byte) {
 // fillAfterCommit updates an inode after a commit, which may lower its Used. a is nil if unknown.
 func (c *cache) fillAfterCommit(mark uint64, ino fsapi.Ino, a *fsapi.Attr) {
 	if a == nil || a.Ino == 0 {
-		c.expireAttr(ino)
+		c.invalidate(c.fs.ctx, ino, afterCommit)
 		return
 	}
 	c.fill(mark, ino, func(k *cacheEntry) {
@@ -275,16 +267,6 @@ func (c *cache) fillAfterCommit(mark uint64, ino fsapi.Ino, a *fsapi.Attr) {
 			k.data = nil
 		}
 	})
-}
-
-// expireAttr marks an inode's attributes as stale, but keeps its data.
-func (c *cache) expireAttr(ino fsapi.Ino) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if k := c.nodes[ino]; k != nil {
-		c.logInvalidationLocked(ino, 0)
-		k.attrStale = true
-	}
 }
 
 // changedSinceLocked reports whether an inode may have changed after a mark. REQUIRES c.mu.
@@ -314,16 +296,6 @@ func (c *cache) fillDirAttrs(list []fsapi.Attr) {
 		mark := c.seq
 		c.mu.Unlock()
 		c.fill(mark, list[n].Ino, func(k *cacheEntry) { k.attr, k.attrStale = list[n], false })
-	}
-}
-
-// expireAtime marks an inode's attributes as stale if a read may have changed its atime.
-func (c *cache) expireAtime(ino fsapi.Ino) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if k := c.nodes[ino]; k != nil && k.attr.Ino != 0 && !atimeIsCurrent(&k.attr, c.fs.o.Clock.Now()) {
-		c.logInvalidationLocked(ino, 0)
-		k.attrStale = true
 	}
 }
 
@@ -413,7 +385,7 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 		}
 		ino, named := d.names[name]
 		if ino == 0 {
-			err = fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", dir, name)
+			err = errNoName(dir, name)
 			return (named || d.complete) && c.replacing.Load() == 0
 		}
 		if err = nil; c.nodes[ino] == nil {

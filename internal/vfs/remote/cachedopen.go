@@ -65,11 +65,11 @@ func (s *cachedOpens) has(ino fsapi.Ino) bool {
 	return len(s.all[ino]) > 0
 }
 
-// markStale marks the handles of an inode as stale and returns them. 0 selects all inodes.
+// markStale marks the handles of an inode, or of everyInode, as stale and returns them.
 func (s *cachedOpens) markStale(ino fsapi.Ino) (list []*cachedOpen) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if ino != 0 {
+	if ino != everyInode {
 		list = slices.Clone(s.all[ino])
 	} else {
 		for _, l := range s.all {
@@ -89,17 +89,9 @@ func promoteAll(ctx context.Context, list []*cachedOpen) {
 	}
 }
 
-// promoteByName promotes the handles of the file that is about to lose a name, or all handles if the name is not cached.
-func (fs *FS) promoteByName(ctx context.Context, dir fsapi.Ino, name string) {
-	_ = fs.lease.flushInode(ctx, dir) // after an error the change itself fails
-	if ino, known := fs.cache.peekName(dir, name); ino != 0 || !known {
-		promoteAll(ctx, fs.cachedOpens.markStale(ino))
-	}
-}
-
 // openCached opens a small file from the cache, fetching its content if needed. It returns nil, nil if the file needs
 // an ordinary open.
-func (fs *FS) openCached(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
+func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
 	if flags&^(vfs.OpenNoTime|vfs.OpenStable) != vfs.OpenRead || !skipsPermissionCheck(c) || ino >= fsapi.VirtualIno || c.Client != 0 || fs.nfsClients.excludeReaders(ino) {
 		return nil, nil //nolint:nilnil // as the comment says
 	}
@@ -172,7 +164,7 @@ func (g *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	if f, err := g.promoted(); f != nil || err != nil {
 		return f, err
 	}
-	f, err := g.fs.openAtServer(ctx, g.cred, g.openAttr.Ino, g.flags&^vfs.OpenStable, nil)
+	f, _, err := g.fs.openAtServer(ctx, g.cred, g.openAttr.Ino, g.flags&^vfs.OpenStable, firstRead{})
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch kind := fsapi.KindOf(err); {
@@ -225,7 +217,7 @@ func (g *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 	}
 	if g.flags&vfs.OpenNoTime == 0 && !atimeIsCurrent(&g.openAttr, g.fs.o.Clock.Now()) && !g.readReported.Swap(true) {
 		g.fs.notify(message.NoticeRead, &message.Node{Ino: g.openAttr.Ino})
-		g.fs.cache.expireAtime(g.openAttr.Ino)
+		g.fs.cache.invalidate(ctx, g.openAttr.Ino, afterRead)
 	}
 	return copy(p, g.data[min(off, int64(len(g.data))):]), nil
 }
@@ -245,7 +237,7 @@ func (g *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := g.fs.lease.flushInode(ctx, g.openAttr.Ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := g.fs.cache.attr(ctx, g.openAttr.Ino); ok && !g.closed.Load() && (vfs.FirstReadOf(ctx) == nil || g.isCurrent(ctx)) {
+	if a, ok := g.fs.cache.attr(ctx, g.openAttr.Ino); ok && !g.closed.Load() {
 		return a, nil
 	}
 	f, err := g.promote(ctx)

@@ -127,8 +127,7 @@ func (fs *FS) execute(ctx context.Context, o *onceCall) (resolved <-chan struct{
 	s.number++
 	*o.q.Header() = message.Head{Slot: s.id, Number: s.number}
 	o.fs, o.pid = fs, vfs.CallerOf(ctx).Pid
-	o.via, _ = ctx.Value(throughKey{}).(*file)
-	o.session = vfs.RequestOf(ctx).Session
+	o.session = vfs.SessionFence(ctx)
 	err = o.resolve(ctx)
 	if !o.unresolved {
 		fs.slots.release(s)

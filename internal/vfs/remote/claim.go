@@ -96,7 +96,7 @@ func (k *claim) replace(c vfs.Claim, reclaim bool) (common vfs.Claim, err error)
 	case common != c && !reclaim:
 		err = k.checkLocalOpens(before, c)
 	case common != c: // a reclaim succeeds despite open files, but the server must know of them
-		promoteAll(fs.ctx, fs.cachedOpens.markStale(k.ino))
+		fs.cache.invalidate(fs.ctx, k.ino, beforeChange)
 	}
 	if err == nil {
 		q := &message.Claim{Handle: k.h.number, Ino: k.ino, Claim: c, Reclaim: reclaim}

@@ -68,8 +68,8 @@ func (c delayed) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestFirstReadOvertakesNotice: a file is replaced in place, and its new bytes arrive before the notice of that. The attributes
-// after a first read are those of the new bytes: S3 takes the ETag for valid if they have not changed.
+// TestFirstReadOvertakesNotice: a file is replaced in place, and the notice of that is delayed. A read
+// returns the bytes of the opened version, whose ETag S3 has sent.
 func TestFirstReadOvertakesNotice(t *testing.T) {
 	for name, size := range map[string]int{"opened at the server": 256 << 10, "opened from the cache": 100} {
 		t.Run(name, func(t *testing.T) {
@@ -99,23 +99,20 @@ func TestFirstReadOvertakesNotice(t *testing.T) {
 				old, err := fs.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, "f")
 				r.ok(err)
 				p := make([]byte, 256<<10)
-				ctx := vfs.WithFirstRead(t.Context(), &vfs.FirstRead{P: p})
-				f, err := fs.Open(ctx, fsapi.Root, old.Ino, vfs.OpenRead)
-				r.ok(err)
-				_, err = f.Seek(t.Context(), 0, true) // from now on the server is asked for the bytes of a small file, too
+				f, _, err := fs.OpenAndRead(t.Context(), fsapi.Root, old.Ino, p, 0)
 				r.ok(err)
 
 				arrive := make(chan struct{})
 				until.Store(&arrive)
 				want := replace('b')
-				if n, err := f.ReadAt(ctx, p, 0); err != nil || n != size || p[0] != 'b' {
+				if n, err := f.ReadAt(t.Context(), p, 0); err != nil || n != size || p[0] != 'a' {
 					t.Errorf("read %d bytes of %q: %v", n, p[0], err)
 				}
 				time.AfterFunc(time.Millisecond, func() { close(arrive) })
-				got, err := f.Attr(ctx)
+				got, err := f.Attr(t.Context())
 				r.ok(err)
-				if got.ContentStamp() != want.ContentStamp() || want.ContentStamp() == old.ContentStamp() {
-					t.Errorf("new bytes with the stamp %d: it was %d, and is %d", got.ContentStamp(), old.ContentStamp(), want.ContentStamp())
+				if got.ContentStamp() != old.ContentStamp() || want.ContentStamp() == old.ContentStamp() {
+					t.Errorf("old bytes with the stamp %d: it was %d, and is %d", got.ContentStamp(), old.ContentStamp(), want.ContentStamp())
 				}
 				r.ok(f.Close())
 			})

@@ -253,7 +253,7 @@ func (d *dirLease) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, nam
 	if !ok || ino == 0 {
 		return false
 	}
-	promoteAll(ctx, d.fs.cachedOpens.markStale(ino)) // the server keeps what is open
+	d.fs.cache.invalidate(ctx, ino, beforeUnlink)
 	isDir := kind == message.DeferRmdir
 	if !d.lockForChange(ctx, c, dir, func() bool {
 		n := d.dirs[dir]

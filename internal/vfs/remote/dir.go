@@ -104,7 +104,7 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 			if wanted {
 				d.fs.cache.fillListing(mark, d.ino, a.List, a.End)
 			}
-			d.fs.cache.expireAtime(d.ino)
+			d.fs.cache.invalidate(ctx, d.ino, afterRead)
 			if cookie == 0 {
 				d.fs.lease.refreshAtime(ctx, d.ino)
 			}

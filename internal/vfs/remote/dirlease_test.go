@@ -24,7 +24,7 @@ import (
 )
 
 // mounted is who asks through a mount.
-var mounted = &fsapi.Cred{Uid: 1000, Gid: 1000, Checked: true, Door: "fuse"}
+var mounted = &fsapi.Cred{Uid: 1000, Gid: 1000, Checked: true, Door: fsapi.ParseDoor("fuse")}
 
 func leasing(o *remote.Options) { o.DirLeases, o.Selective, o.Door = true, true, "fuse" }
 

@@ -60,39 +60,53 @@ func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlag
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if err := fs.lease.flushInode(ctx, ino); err != nil {
-		return nil, err
-	}
-	if flags&vfs.OpenTrunc != 0 {
-		var f vfs.File
-		err := fs.nfsClients.retryDuringRecall(ctx, fs, c, ino, func() (err error) {
-			f, err = fs.openAtServer(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
-			return err
-		})
-		return f, err
-	}
-	g, err := fs.openCached(ctx, c, ino, flags)
-	if err != nil {
-		return nil, err
-	}
-	if g != nil {
-		return g, nil
-	}
-	return fs.openAtServer(ctx, c, ino, flags, vfs.FirstReadOf(ctx))
+	f, _, err := openFile(ctx, fs, c, ino, flags, firstRead{})
+	return f, err
 }
 
-func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first *vfs.FirstRead) (vfs.File, error) {
+// OpenAndRead implements vfs.Combiner. Only a relay adds the bytes to the reply.
+func (fs *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f vfs.File, n int, err error) {
+	return openFile(ctx, fs, c, ino, vfs.OpenRead|vfs.OpenStable, firstRead{p, off})
+}
+
+// firstRead is a read that the reply to an open may satisfy. The zero value is none.
+type firstRead struct {
+	p   []byte
+	off int64
+}
+
+// openFile opens a file from the cache or at the server. n is the number of bytes read into first.
+func openFile(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first firstRead) (f vfs.File, n int, err error) {
+	if err := fs.lease.flushInode(ctx, ino); err != nil {
+		return nil, 0, err
+	}
+	if flags&vfs.OpenTrunc != 0 {
+		err = fs.nfsClients.retryDuringRecall(ctx, fs, c, ino, func() (err error) {
+			f, n, err = fs.openAtServer(ctx, c, ino, flags, first)
+			return err
+		})
+		return f, n, err
+	}
+	g, err := openCached(ctx, fs, c, ino, flags)
+	if err != nil {
+		return nil, 0, err
+	}
+	if g != nil {
+		return g, 0, nil
+	}
+	return fs.openAtServer(ctx, c, ino, flags, first)
+}
+
+func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first firstRead) (vfs.File, int, error) {
 	if err := contextError(ctx); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	i := fs.acquireInode(ino)
 	q := &message.Open{Cred: *c, Ino: ino, Flags: flags, Handle: fs.newHandle()}
 	var a message.Opened
 	var f *file
 	o := &onceCall{op: message.OpOpen, q: q, a: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() { f = fs.addFile(i, c, q.Handle, flags, &a) }}
-	if first != nil {
-		q.ReadOff, q.ReadN, o.into = first.Off, int64(len(first.P)), first.P
-	}
+	q.ReadOff, q.ReadN, o.into = first.off, int64(len(first.p)), first.p
 	var err error
 	if flags&vfs.OpenTrunc != 0 {
 		err = i.openTruncating(ctx, o, q, &a)
@@ -101,12 +115,12 @@ func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 	}
 	if err != nil {
 		i.release()
-		return nil, err
+		return nil, 0, err
 	}
-	if first != nil && o.received > 0 {
-		first.File, first.N = f, o.received
+	if o.received > 0 {
+		fs.cache.invalidate(ctx, ino, afterRead)
 	}
-	return f, nil
+	return f, o.received, nil
 }
 
 // openTruncating runs an open with vfs.OpenTrunc as a numbered data change.
@@ -143,9 +157,6 @@ func closeIfAbandoned(fs *FS, handle uint64) func(executed bool) {
 
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return fsapi.Attr{}, nil, vfs.ErrNotExecuted
-	}
 	if a, f, ok := fs.lease.create(ctx, c, dir, name, n, flags); ok {
 		return a, f, nil
 	}
@@ -180,14 +191,6 @@ func (f *file) checkUsable() error {
 	return nil
 }
 
-type throughKey struct{}
-
-// through is a context for a change that is not to be made once the file can be used no more: its lock may be lost
-// while the change waits for the server.
-func (f *file) through(ctx context.Context) context.Context {
-	return context.WithValue(ctx, throughKey{}, f)
-}
-
 // Ino implements vfs.File.
 func (f *file) Ino() fsapi.Ino { return f.i.ino }
 
@@ -199,7 +202,7 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.checkUsable(); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if f.flags&vfs.OpenStable != 0 || firstRead(ctx, f) != nil {
+	if f.flags&vfs.OpenStable != 0 {
 		return f.openAttr, nil
 	}
 	if a, ok := f.fs.lease.attr(ctx, f.i.ino); ok {
@@ -208,8 +211,7 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	// Bytes can overtake the notice of their change, and the attributes of a first read must not be older than its bytes.
-	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok && vfs.FirstReadOf(ctx) == nil {
+	if a, ok := f.fs.cache.attr(ctx, f.i.ino); ok {
 		return a, nil
 	}
 	var a message.Attr
@@ -221,13 +223,6 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := f.fs.lease.flushInode(ctx, f.i.ino); err != nil {
 		return 0, err
-	}
-	if r := firstRead(ctx, f); r != nil {
-		if off == r.Off && len(p) == len(r.P) && f.checkUsable() == nil {
-			f.fs.cache.expireAtime(f.i.ino)
-			return copy(p, r.P[:r.N]), nil
-		}
-		r.File = nil // the attributes must be read after this read
 	}
 	done := 0
 	for {
@@ -243,7 +238,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 			return 0, *gone
 		}
 		if done += n; n < len(part) || done == len(p) {
-			f.fs.cache.expireAtime(f.i.ino)
+			f.fs.cache.invalidate(ctx, f.i.ino, afterRead)
 			if err := f.verifyStable(ctx); err != nil {
 				return 0, err
 			}
@@ -278,7 +273,6 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	if f.fs.lease.write(ctx, f, p, off) {
 		return len(p), nil
 	}
-	ctx = f.through(ctx)
 	k := &pendingWrite{off: off, end: off + int64(len(p))}
 	q := &message.Write{Handle: f.handle, Off: off, Append: f.flags&vfs.OpenAppend != 0}
 	if q.Append {
@@ -290,7 +284,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 			return 0, err
 		}
 		onReply := func() { f.i.endWrite(k, false) }
-		if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, q: q, a: &a, data: p, onReply: onReply, onLateReply: onReply}); err != nil {
+		if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, via: f, q: q, a: &a, data: p, onReply: onReply, onLateReply: onReply}); err != nil {
 			return 0, err
 		}
 		return int(a.N), nil
@@ -316,7 +310,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 		}
 		f.i.endWrite(k, true)
 	}
-	if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, q: q, a: &a, data: k.data, onReply: onReply, onLateReply: onReply}); err != nil {
+	if err := f.i.sendWrite(ctx, k, &onceCall{op: message.OpWrite, via: f, q: q, a: &a, data: k.data, onReply: onReply, onLateReply: onReply}); err != nil {
 		return 0, err
 	}
 	return int(a.N), nil
@@ -344,7 +338,7 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 		k.At = a.Mtime
 		f.i.endWrite(k, f.replayable)
 	}
-	return f.i.sendWrite(f.through(ctx), k, &onceCall{op: message.OpTruncate, q: q, a: &a, onReply: onReply, onLateReply: onReply})
+	return f.i.sendWrite(ctx, k, &onceCall{op: message.OpTruncate, via: f, q: q, a: &a, onReply: onReply, onLateReply: onReply})
 }
 
 // Flush implements vfs.File. The server has already accepted all writes, so only releasing locks needs a call. Sync
@@ -388,8 +382,8 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 	err := f.i.commitWith(func() error {
 		return f.fs.callOnce(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
 	})
-	f.fs.cache.expireAttr(f.i.ino)                // it may use less space now
-	if err == nil || errors.Is(err, fsapi.Lost) { // the session may have ended meanwhile: once is enough
+	f.fs.cache.invalidate(ctx, f.i.ino, afterCommit) // it may use less space now
+	if err == nil || errors.Is(err, fsapi.Lost) {    // the session may have ended meanwhile: once is enough
 		if lost := f.takeError(); lost != nil {
 			err = lost
 		}
@@ -399,7 +393,7 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 
 // runExclusive runs a change that the server commits at once. It blocks other writes and commits earlier ones first, so
 // that none is replayed on top of it.
-func (f *file) runExclusive(ctx context.Context, do func() error) error {
+func (f *file) runExclusive(ctx context.Context, op uint16, q request, a message.Message) error {
 	if err := f.checkUsable(); err != nil {
 		return err
 	}
@@ -413,14 +407,13 @@ func (f *file) runExclusive(ctx context.Context, do func() error) error {
 			return err
 		}
 	}
-	return do()
+	_, err := f.fs.execute(ctx, &onceCall{op: op, via: f, q: q, a: a})
+	return err
 }
 
 // Allocate implements vfs.File.
 func (f *file) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
-	return f.runExclusive(ctx, func() error {
-		return f.fs.callOnce(f.through(ctx), message.OpAllocate, &message.Allocate{Handle: f.handle, Mode: mode, Off: off, N: n}, &message.Empty{})
-	})
+	return f.runExclusive(ctx, message.OpAllocate, &message.Allocate{Handle: f.handle, Mode: mode, Off: off, N: n}, &message.Empty{})
 }
 
 // Seek implements vfs.File.
@@ -446,9 +439,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 		return 0, err
 	}
 	var a message.Number
-	err := d.runExclusive(ctx, func() error {
-		return f.fs.callOnce(d.through(ctx), message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
-	})
+	err := d.runExclusive(ctx, message.OpCopyRange, &message.CopyRange{From: f.handle, To: d.handle, Off: off, ToOff: dstOff, Nr: n}, &a)
 	if err == nil {
 		err = f.verifyStable(ctx)
 	}

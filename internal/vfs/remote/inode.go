@@ -58,7 +58,7 @@ func (i *inode) setNoXattrs(none bool) {
 
 // pendingWrite is a change of a file's data, size or times that may have to be replayed.
 type pendingWrite struct {
-	vfs.DataCall
+	fsapi.DataCall
 	off, end int64 // the range; up to math.MaxInt64 for an append, or a change of size or times
 	// At most one of data, truncateTo and set is present.
 	data       []byte
@@ -114,7 +114,8 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 	if err := i.fs.lease.flushInode(ctx, i.ino); err != nil {
 		return err
 	}
-	k.mark, k.lease = i.invalidateBeforeWrite()
+	_, k.lease = i.fs.cache.mark(i.ino)
+	k.mark = i.fs.cache.invalidate(i.fs.ctx, i.ino, beforeChange)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for slices.ContainsFunc(i.inFlight, func(o *pendingWrite) bool { return k.off < o.end && o.off < k.end }) || len(i.inFlight) > 0 && i.next-i.ackedBelowLocked() >= maxInFlight {
@@ -159,13 +160,6 @@ func (i *inode) sendWrite(ctx context.Context, k *pendingWrite, o *onceCall) err
 	return err
 }
 
-func (i *inode) invalidateBeforeWrite() (mark uint64, lease bool) {
-	_, lease = i.fs.cache.mark(i.ino)
-	mark = i.fs.cache.invalidate(i.ino)
-	promoteAll(i.fs.ctx, i.fs.cachedOpens.markStale(i.ino))
-	return mark, lease
-}
-
 // ackedBelowLocked returns the number below which no write is in flight. REQUIRES i.mu.
 func (i *inode) ackedBelowLocked() uint64 {
 	n := i.next
@@ -184,7 +178,7 @@ func (i *inode) endWrite(k *pendingWrite, keep bool) {
 		}
 		i.fs.cache.fillAfterWrite(k.mark, &k.attr, all)
 	} else {
-		i.fs.cache.invalidate(i.ino)
+		i.fs.cache.invalidate(i.fs.ctx, i.ino, afterChange)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -146,8 +146,7 @@ func (fs *FS) reconnect() *link {
 			if logged != err.Error() {
 				logged = err.Error()
 				fs.cache.reset(0, false)
-				fs.cachedOpens.markStale(0)
-				fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
+				fs.cache.invalidate(fs.ctx, everyInode, afterMissedChanges)
 				if !fs.o.ClosedWithVolume || !errors.Is(err, fsapi.NotExist) {
 					fs.o.Log.Error("the server refuses this client; retrying", "err", err)
 				}
@@ -265,7 +264,7 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 		return nil, err
 	}
 	if !first { // before any call is answered: a lock must not be granted on top of outdated caches
-		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
+		fs.cache.invalidate(fs.ctx, everyInode, afterMissedChanges)
 	}
 	fs.o.ServersChanged()
 	fs.nfsClients.publishLink(fs, l)
@@ -294,7 +293,6 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		fs.idMap.Store(&idMap{w.User, *fs.o.LocalUser})
 	}
 	fs.cache.reset(time.Duration(w.Lease)*time.Millisecond, w.Confined)
-	fs.cachedOpens.markStale(0)
 	if w.Session != hello.Session {
 		hello.AckedLoss = 0
 	}
@@ -347,78 +345,33 @@ func (fs *FS) dial(ctx context.Context, hello *message.Hello, w *message.Welcome
 	return c, nil
 }
 
-// watcherTimeout is how long an acknowledgement waits for watchers. It is short because a kernel's invalidation may
-// need a lock that one of this FS's own blocked changes holds.
-const watcherTimeout = 20 * time.Millisecond
-
-// watcherAttempts is how often that wait is repeated while no such change is in flight, and the machine is merely busy.
-const watcherAttempts = 25
-
 // onNotice handles a notice from the server. It must not wait for a call.
 func (fs *FS) onNotice(op uint16, head []byte) {
-	if op == message.NoticeServers {
+	switch op {
+	case message.NoticeServers:
 		fs.o.ServersChanged()
-		return
-	}
-	if op == message.NoticeArrived {
+	case message.NoticeArrived:
 		onArrivalNotice(fs, head)
-		return
-	}
-	if op == message.NoticeConflict || op == message.NoticeEvict {
+	case message.NoticeConflict, message.NoticeEvict:
 		fs.nfsClients.onNotice(fs, op, head)
-		return
-	}
-	if op == message.NoticeRecall {
+	case message.NoticeRecall:
 		fs.lease.release(true)
-		return
-	}
-	var w message.WriteID
-	if op == message.NoticeResend && message.Unmarshal(head, &w) == nil {
-		fs.running.Go(func() { fs.resendWrite(w) })
-		return
-	}
-	var m message.Changes
-	if op != message.NoticeChanges || fs.idMap.Load().decode(head, &m) != nil {
-		return
-	}
-	if m.Revoked != "" {
-		why := fsapi.Errorf(fsapi.Unauthorized, "%s", m.Revoked)
-		fs.revoked.Store(&why)
-		fs.lease.release(false)
-	}
-	var stale []*cachedOpen
-	if m.Forget {
-		fs.cache.applyChange(&fsapi.Change{Kind: fsapi.ChangeUnknown}, false)
-	}
-	for n := range m.List {
-		c := &m.List[n]
-		fs.cache.applyChange(c, n < len(m.Own) && m.Own[n])
-		if c.Kind != fsapi.ChangeCreate && c.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened
-			stale = append(stale, fs.cachedOpens.markStale(c.Ino)...)
+	case message.NoticeResend:
+		var w message.WriteID
+		if message.Unmarshal(head, &w) == nil {
+			fs.running.Go(func() { fs.replay.resendWrite(w) })
 		}
-	}
-	fs.cache.fillDirAttrs(m.Dirs)
-	fs.watch.Notify(m.List...)
-	switch {
-	case m.Number != 0:
-		fs.running.Go(func() { fs.acknowledge(m.Number, stale) })
-	case len(stale) > 0:
-		fs.running.Go(func() { promoteAll(fs.ctx, stale) })
-	}
-}
-
-// acknowledge confirms an invalidation, after promoting stale handles and waiting for the watchers.
-func (fs *FS) acknowledge(number uint64, stale []*cachedOpen) {
-	promoteAll(fs.ctx, stale)
-	for n := 0; fs.o.AwaitWatchers != nil && n < watcherAttempts; n++ {
-		ctx, cancel := context.WithTimeout(fs.ctx, watcherTimeout)
-		err := fs.o.AwaitWatchers(ctx) // else who watches acts on it soon
-		cancel()
-		if err == nil || fs.slots.busy() {
-			break
+	case message.NoticeChanges:
+		var m message.Changes
+		if fs.idMap.Load().decode(head, &m) != nil {
+			return
 		}
+		if m.Revoked != "" {
+			fs.revoked.Store(new(fsapi.Errorf(fsapi.Unauthorized, "%s", m.Revoked)))
+			fs.lease.release(false)
+		}
+		fs.cache.applyNotice(&m)
 	}
-	fs.notify(message.NoticeInvalidated, &message.Invalidated{Number: number}) // else the lease ends
 }
 
 // notify sends a best-effort notice. It precedes any later call on the control connection.

@@ -14,42 +14,53 @@ import (
 // Lookup implements vfs.FS. Like the other methods in this file it tries the directory lease, then the cache, and then
 // the server.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
+	a, _, err := fs.LookupXattrs(ctx, c, dir, name, nil)
+	return a, err
+}
+
+// LookupXattrs implements vfs.Combiner.
+func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
 	if ino, ok := fs.lease.lookup(ctx, dir, name); ok && skipsPermissionCheck(c) {
 		if ino == 0 {
-			return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", dir, name)
+			return a, x, errNoName(dir, name)
 		}
 		if a, err := fs.Getattr(ctx, ino); err == nil && a.Nlink > 0 {
-			return a, nil
+			return a, x, nil
 		}
 	}
 	deferred, lowest := fs.lease.pending()
 	if err := fs.lease.flushInode(ctx, dir); err != nil {
-		return fsapi.Attr{}, err
+		return a, x, err
 	}
-	a, err := lookupStored(ctx, fs, c, dir, name)
+	a, x, err = lookupStored(ctx, fs, c, dir, name, xattrs)
 	if err == nil && deferred > 0 && a.Ino >= lowest { // the inode may have changes that its directory knows nothing of
 		if now, err := fs.Getattr(ctx, a.Ino); err == nil {
 			a = now
 		}
 	}
-	return a, err
+	return a, x, err
 }
 
 // lookupStored is Lookup without regard to deferred changes.
-func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	ahead := lookaheadOf(ctx, fs)
+func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, vfs.Xattrs, error) {
+	var ahead *vfs.Lookahead
+	if !fs.o.DirLeases { // the server does not know deferred changes
+		ahead = vfs.LookaheadOf(ctx)
+	}
 	if s, ok := ahead.Take(fs, c, dir, name); ok {
-		return lookupFromStep(ctx, &s)
+		if s.Attr.Ino == 0 {
+			return fsapi.Attr{}, vfs.Xattrs{}, errNoName(dir, name)
+		}
+		return s.Attr, s.Xattrs, nil
 	}
 	if skipsPermissionCheck(c) {
 		if a, err, ok := fs.cache.lookup(ctx, dir, name); ok && vfs.Cacheable(c, name, &a, err) {
-			return a, err
+			return a, vfs.Xattrs{}, err
 		}
 	}
 	var a message.Found
 	mark, wanted := fs.cache.mark(dir)
-	x := vfs.XattrsWanted(ctx, dir, name)
-	q := &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: x.Names}
+	q := &message.Named{Cred: *c, Dir: dir, Name: name, Lease: wanted, Xattrs: xattrs}
 	below := ahead.Below(c, name)
 	if len(below.Names) > 0 {
 		q.Ahead = &message.PathAhead{Cred: *below.Cred, Names: below.Names, Xattrs: below.Xattrs}
@@ -58,11 +69,25 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 	if err == nil && q.Ahead != nil {
 		ahead.Store(prefetchedSteps(fs, &below, &a))
 	}
-	x.Ino, x.Values = a.Attr.Ino, a.Values
 	if wanted {
 		fs.cache.fillLookup(mark, dir, name, &a.Attr, err)
 	}
-	return a.Attr, err
+	return a.Attr, vfs.Xattrs{Ino: a.Attr.Ino, Names: xattrs, Values: a.Values}, err
+}
+
+// prefetchedSteps returns the further lookups of a path that a reply has resolved.
+func prefetchedSteps(fs *FS, p *vfs.PathAhead, a *message.Found) (steps []vfs.LookupStep) {
+	dir := a.Attr.Ino
+	for i := range min(len(a.Below), len(p.Names)) {
+		e := &a.Below[i]
+		x := vfs.Xattrs{Ino: e.Attr.Ino, Names: p.Xattrs, Values: e.Values}
+		steps, dir = append(steps, vfs.LookupStep{FS: fs, Cred: p.Cred, Dir: dir, Name: p.Names[i], Attr: e.Attr, Xattrs: x}), e.Attr.Ino
+	}
+	return steps
+}
+
+func errNoName(dir fsapi.Ino, name string) error {
+	return fsapi.Errorf(fsapi.NotExist, "directory %d has no %q", dir, name)
 }
 
 // Getattr implements vfs.FS.
@@ -88,9 +113,6 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 // Setattr implements vfs.FS. The server buffers a regular file's size and times, so changes of those go into the replay
 // buffer.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return replay(ctx, fs)
-	}
 	if o := fs.idMap.Load(); o != nil && (s.Uid != nil || s.Gid != nil) {
 		now, err := fs.Getattr(ctx, ino)
 		if o.mapChown(&s, &now); err != nil || s == (vfs.SetAttr{}) {
@@ -100,13 +122,12 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	if a, ok := fs.lease.setattr(ctx, c, ino, &s); ok {
 		return a, nil
 	}
-	q := &message.Setattr{Cred: *c, Ino: ino, Set: s, Request: requestOf(ctx)}
+	q := &message.Setattr{Cred: *c, Ino: ino, Set: s, Request: message.RequestOf(c.Call.Request)}
 	var a message.Attr
 	data := vfs.SetAttr{Size: s.Size, Atime: s.Atime, Mtime: s.Mtime, TouchAtime: s.TouchAtime, TouchMtime: s.TouchMtime, Ctime: s.Ctime}
 	if data == (vfs.SetAttr{}) {
-		fs.cache.invalidate(ino)
-		promoteAll(ctx, fs.cachedOpens.markStale(ino))
-		defer fs.cache.invalidate(ino)
+		fs.cache.invalidate(ctx, ino, beforeChange)
+		defer fs.cache.invalidate(ctx, ino, afterChange)
 		err := fs.callOnce(ctx, message.OpSetattr, q, &a)
 		return a.Attr, err
 	}
@@ -150,21 +171,18 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	var a message.Text
 	err := fs.call(ctx, message.OpReadlink, &message.Node{Ino: ino}, &a)
-	fs.cache.expireAtime(ino)
+	fs.cache.invalidate(ctx, ino, afterRead)
 	return a.Text, err
 }
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return replay(ctx, fs)
-	}
 	if a, _, ok := fs.lease.mknod(ctx, c, dir, name, n, 0); ok {
 		return a, nil
 	}
 	var a message.Made
 	mark, wanted := fs.cache.mark(dir)
-	request := requestOf(ctx)
+	request := message.RequestOf(c.Call.Request)
 	wanted = wanted && request == "" // a repeat may answer with an inode that has changed or gone
 	o := &onceCall{op: message.OpMknod, q: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Lease: wanted, Request: request}, a: &a}
 	o.onReply = func() {
@@ -188,49 +206,37 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return replay(ctx, fs)
-	}
 	if err := fs.lease.flushBeforeRename(ctx, func() fsapi.Ino { return ino }); err != nil {
 		return fsapi.Attr{}, err
 	}
 	var a message.Attr
-	err := fs.callOnce(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: requestOf(ctx)}, &a)
+	err := fs.callOnce(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &a)
 	return a.Attr, err
 }
 
 // Unlink implements vfs.FS.
 func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	if vfs.RequestOf(ctx).Replay {
-		return replayOnly(ctx, fs)
-	}
 	if err := fs.awaitCloses(ctx); err != nil {
 		return err
 	}
 	if fs.lease.remove(ctx, c, dir, name, message.DeferUnlink) {
 		return nil
 	}
-	fs.promoteByName(ctx, dir, name)
-	return fs.callOnce(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: requestOf(ctx)}, &message.Empty{})
+	fs.cache.invalidateName(ctx, dir, name)
+	return fs.callOnce(ctx, message.OpUnlink, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
 }
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	if vfs.RequestOf(ctx).Replay {
-		return replayOnly(ctx, fs)
-	}
 	if fs.lease.remove(ctx, c, dir, name, message.DeferRmdir) {
 		return nil
 	}
-	return fs.callOnce(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: requestOf(ctx)}, &message.Empty{})
+	return fs.callOnce(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
 }
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	if vfs.RequestOf(ctx).Replay {
-		return replayOnly(ctx, fs)
-	}
-	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: requestOf(ctx)}
+	q := &message.Rename{Cred: *c, FromDir: fromDir, From: from, ToDir: toDir, To: to, Flags: flags, Request: message.RequestOf(c.Call.Request)}
 	if fs.lease.rename(ctx, q) {
 		return nil
 	}
@@ -243,7 +249,7 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	if err := fs.awaitCloses(ctx); err != nil {
 		return err
 	}
-	fs.promoteByName(ctx, toDir, to)
+	fs.cache.invalidateName(ctx, toDir, to)
 	fs.cache.replacing.Add(1)
 	defer fs.cache.replacing.Add(-1)
 	return fs.callOnce(ctx, message.OpRename, q, &message.Empty{})
@@ -274,15 +280,12 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 
 // Setxattr implements vfs.FS.
 func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	if vfs.RequestOf(ctx).Replay {
-		return replayOnly(ctx, fs)
-	}
 	i := fs.acquireInode(ino)
 	defer i.release()
 	defer i.setNoXattrs(false)
-	fs.cache.invalidate(ino)
-	defer fs.cache.invalidate(ino)
-	return fs.callOnce(ctx, message.OpSetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Value: fs.idMap.Load().mapACL(name, value, true), Flags: flags, Request: requestOf(ctx)}, &message.Empty{})
+	fs.cache.invalidate(ctx, ino, beforeChange)
+	defer fs.cache.invalidate(ctx, ino, afterChange)
+	return fs.callOnce(ctx, message.OpSetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Value: fs.idMap.Load().mapACL(name, value, true), Flags: flags, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
 }
 
 // Listxattr implements vfs.FS.
@@ -294,12 +297,9 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 
 // Removexattr implements vfs.FS.
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	if vfs.RequestOf(ctx).Replay {
-		return replayOnly(ctx, fs)
-	}
-	fs.cache.invalidate(ino)
-	defer fs.cache.invalidate(ino)
-	return fs.callOnce(ctx, message.OpRemovexattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Request: requestOf(ctx)}, &message.Empty{})
+	fs.cache.invalidate(ctx, ino, beforeChange)
+	defer fs.cache.invalidate(ctx, ino, afterChange)
+	return fs.callOnce(ctx, message.OpRemovexattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Request: message.RequestOf(c.Call.Request)}, &message.Empty{})
 }
 
 // Statfs implements vfs.FS.
@@ -309,36 +309,35 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 	return a.StatFS, err
 }
 
-// Batch implements vfs.FS. If it may change file data, earlier writes are committed first, so that none is replayed on
-// top of it.
+// Batch implements vfs.FS.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	if vfs.RequestOf(ctx).Replay {
-		return nil, vfs.ErrNotExecuted
-	}
+	a, _, err := fs.BatchAndSync(ctx, c, ops, 0)
+	return a, err
+}
+
+// BatchAndSync implements vfs.Combiner. If the batch may change file data, earlier writes are committed first, so that
+// none is replayed on top of it.
+func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (_ []fsapi.Attr, synced bool, err error) {
 	fs.lease.release(false)
 	if err := fs.lease.flushAll(ctx); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	// Other files, which may be uploads of other clients of a door, are left alone where no data can change.
 	data := slices.ContainsFunc(ops, func(op vfs.Op) bool {
 		return op.Kind == vfs.OpPut && !op.IfAbsent || op.Kind == vfs.OpSetattr && op.Set != vfs.SetAttr{}
 	})
 	if err := fs.replay.commit(ctx, func(time.Time) bool { return data }); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	unknown := fsapi.Change{Kind: fsapi.ChangeUnknown}
-	promoteAll(ctx, fs.cachedOpens.markStale(0))
-	fs.cache.applyChange(&unknown, false)
-	defer fs.cache.applyChange(&unknown, false)
+	fs.cache.invalidate(ctx, everyInode, beforeChange)
+	defer fs.cache.invalidate(ctx, everyInode, afterChange)
 	fs.cache.replacing.Add(1)
 	defer fs.cache.replacing.Add(-1)
 	var a message.Batched
-	sync := vfs.DirSyncWanted(ctx)
-	if err := fs.callOnce(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, Sync: sync.Dir}, &a); err != nil {
-		return nil, err
+	if err := fs.callOnce(ctx, message.OpBatch, &message.Batch{Cred: *c, Ops: ops, Sync: dir}, &a); err != nil {
+		return nil, false, err
 	}
-	sync.Done = a.Synced
-	return a.List, nil
+	return a.List, a.Synced, nil
 }
 
 // Syncfs implements vfs.FS. It covers other clients' writes, too.
@@ -355,7 +354,7 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	}
 	for i, n := range below {
 		i.dropCommitted(n)
-		fs.cache.expireAttr(i.ino)
+		fs.cache.invalidate(ctx, i.ino, afterCommit)
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ type enrollee struct {
 
 func (n *gateway) enroll(id fsapi.ClientID, former ...vfs.HostID) *enrollee {
 	n.r.Helper()
-	c := &enrollee{n: n, cred: &fsapi.Cred{Door: "nfs", Client: id, NoWait: true}, wanted: make(chan fsapi.Ino, 1024), evicted: make(chan struct{})}
+	c := &enrollee{n: n, cred: &fsapi.Cred{Door: fsapi.ParseDoor("nfs"), Client: id, NoWait: true}, wanted: make(chan fsapi.Ino, 1024), evicted: make(chan struct{})}
 	c.e = vfs.Enrollment{
 		Client: id, Host: n.host, Boot: 1, Former: former, Name: "client", Grace: clientGrace,
 		OnConflict: func(ino fsapi.Ino) { c.wanted <- ino }, Evict: func() { close(c.evicted) },
@@ -154,7 +154,7 @@ func TestRecallBesideHolder(t *testing.T) {
 					r.ok(err)
 					wantErr(t, "a call that does not wait", c.do(ctx, other, &fsapi.Cred{NoWait: true}, f.Ino()), vfs.ErrRecalling)
 					done := make(chan error, 1)
-					go func() { done <- c.do(ctx, other, &fsapi.Cred{Door: "s3"}, f.Ino()) }()
+					go func() { done <- c.do(ctx, other, &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, f.Ino()) }()
 					time.Sleep(1500 * time.Millisecond)
 					r.cut()
 					time.Sleep(time.Second)
@@ -327,7 +327,7 @@ func TestLostClientIsStopped(t *testing.T) {
 		in, err := vfs.Arrive(ctx, n.FS, vfs.Arrival{Subject: "nfs client"})
 		r.ok(err)
 		wantErr(t, "the context of its calls", h.calls.Err(), context.Canceled)
-		if err := n.Unlink(vfs.WithRequest(h.calls, vfs.Request{Session: in.Session}), h.cred, fsapi.RootIno, "f"); err == nil {
+		if err := n.Unlink(context.WithValue(h.calls, vfs.SessionFenceKey{}, in.Session), h.cred, fsapi.RootIno, "f"); err == nil {
 			t.Error("it has deleted a file")
 		}
 		synctest.Wait()
@@ -415,8 +415,8 @@ func TestOnlyNodesEnroll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, ctx := newRig(t), t.Context()
 		n := r.gateway(1)
-		if ok, err := vfs.Enrolls(ctx, n.FS); !ok || err != nil || !n.Idle() {
-			t.Fatalf("a node enrolls: %v, %v", ok, err)
+		if _, err := n.Enroll(ctx, vfs.Enrollment{}); !errors.Is(err, fsapi.Invalid) || !n.Idle() {
+			t.Fatalf("a node enrolls: %v", err)
 		}
 		h := n.enroll(7)
 		f := h.create("f", vfs.Claim{Deny: vfs.OpenRead})
@@ -439,8 +439,8 @@ func TestServerWithoutHolders(t *testing.T) {
 		r.through = func(v *session.Volume) { v.FS, v.Resume = struct{ vfs.FS }{v.FS}, nil }
 		r.start()
 		<-h.evicted
-		if ok, err := vfs.Enrolls(t.Context(), n.FS); ok || err != nil {
-			t.Errorf("it enrolls: %v, %v", ok, err)
+		if _, err := n.Enroll(t.Context(), vfs.Enrollment{}); !errors.Is(err, fsapi.NotSupported) {
+			t.Errorf("it enrolls: %v", err)
 		}
 	})
 }

@@ -302,8 +302,9 @@ func (fs *FS) allInodes() []*inode {
 }
 
 // resendWrite sends the bytes of a write that a node's staging buffer has lost.
-func (fs *FS) resendWrite(m message.WriteID) {
-	data, ok := fs.replay.findWrite(m)
+func (k *replayBuffer) resendWrite(m message.WriteID) {
+	fs := k.fs
+	data, ok := k.findWrite(m)
 	head := message.Marshal(&message.Resend{WriteID: m, None: !ok})
 	for l := (*link)(nil); ; {
 		var err error

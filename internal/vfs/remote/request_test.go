@@ -1,7 +1,6 @@
 package remote_test
 
 import (
-	"context"
 	"errors"
 	"strconv"
 	"testing"
@@ -25,56 +24,58 @@ func TestRequestAtAnotherNodeAndLeader(t *testing.T) {
 			r.ok(err)
 			return fs
 		}
+		ctx := t.Context()
 		var d, f fsapi.Attr
-		changes := []func(ctx context.Context, fs vfs.FS) error{
-			func(ctx context.Context, fs vfs.FS) (err error) {
+		changes := []func(root *fsapi.Cred, fs vfs.FS) error{
+			func(root *fsapi.Cred, fs vfs.FS) (err error) {
 				d, err = fs.Mknod(ctx, root, top.Ino, "d", dir)
 				return err
 			},
-			func(ctx context.Context, fs vfs.FS) (err error) {
+			func(root *fsapi.Cred, fs vfs.FS) (err error) {
 				f, err = fs.Mknod(ctx, root, d.Ino, "f", vfs.NewNode{Type: fsapi.TypeRegular})
 				return err
 			},
-			func(ctx context.Context, fs vfs.FS) error {
+			func(root *fsapi.Cred, fs vfs.FS) error {
 				_, err := fs.Link(ctx, root, f.Ino, d.Ino, "l")
 				return err
 			},
-			func(ctx context.Context, fs vfs.FS) error {
+			func(root *fsapi.Cred, fs vfs.FS) error {
 				_, err := fs.Setattr(ctx, root, f.Ino, vfs.SetAttr{Mode: new(uint32(0o600))})
 				return err
 			},
-			func(ctx context.Context, fs vfs.FS) error {
+			func(root *fsapi.Cred, fs vfs.FS) error {
 				_, err := fs.Setattr(ctx, root, f.Ino, vfs.SetAttr{Size: new(int64(5))})
 				return err
 			},
-			func(ctx context.Context, fs vfs.FS) error {
+			func(root *fsapi.Cred, fs vfs.FS) error {
 				return fs.Setxattr(ctx, root, f.Ino, "user.a", nil, vfs.XattrCreate)
 			},
-			func(ctx context.Context, fs vfs.FS) error { return fs.Removexattr(ctx, root, f.Ino, "user.a") },
-			func(ctx context.Context, fs vfs.FS) error { return fs.Rename(ctx, root, d.Ino, "f", d.Ino, "g", 0) },
-			func(ctx context.Context, fs vfs.FS) error { return fs.Unlink(ctx, root, d.Ino, "g") },
-			func(ctx context.Context, fs vfs.FS) error { return fs.Unlink(ctx, root, d.Ino, "l") },
-			func(ctx context.Context, fs vfs.FS) error { return fs.Rmdir(ctx, root, top.Ino, "d") },
+			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Removexattr(ctx, root, f.Ino, "user.a") },
+			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Rename(ctx, root, d.Ino, "f", d.Ino, "g", 0) },
+			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Unlink(ctx, root, d.Ino, "g") },
+			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Unlink(ctx, root, d.Ino, "l") },
+			func(root *fsapi.Cred, fs vfs.FS) error { return fs.Rmdir(ctx, root, top.Ino, "d") },
 		}
-		as := func(i int, id string, replay bool) context.Context {
-			return vfs.WithRequest(t.Context(), vfs.Request{Slot: strconv.Itoa(i), ID: id, Replay: replay})
+		as := func(i int, id string) *fsapi.Cred {
+			return &fsapi.Cred{Call: fsapi.Call{Request: fsapi.Request{Slot: strconv.Itoa(i), ID: id}}}
 		}
 		first := node()
 		for i, change := range changes {
-			r.ok(change(as(i, "1", false), first))
+			r.ok(change(as(i, "1"), first))
 		}
 		made := [2]fsapi.Ino{d.Ino, f.Ino}
 		r.crash()
 		r.start()
 		second := node()
 		for i, change := range changes {
-			if err := change(as(i, "2", true), second); !errors.Is(err, vfs.ErrNotExecuted) {
+			if _, err := second.Replay(ctx, as(i, "2").Call.Request); !errors.Is(err, vfs.ErrNotExecuted) {
 				t.Errorf("change %d, the replay of another request: %v", i, err)
 			}
-			for _, replay := range []bool{true, false} {
-				if err := change(as(i, "1", replay), second); err != nil {
-					t.Errorf("change %d, replay %v: %v", i, replay, err)
-				}
+			if a, err := second.Replay(ctx, as(i, "1").Call.Request); err != nil || i < len(made) && a.Ino != made[i] {
+				t.Errorf("change %d, its replay: inode %d, %v", i, a.Ino, err)
+			}
+			if err := change(as(i, "1"), second); err != nil {
+				t.Errorf("change %d, sent again: %v", i, err)
 			}
 		}
 		if _, err := second.Lookup(t.Context(), root, top.Ino, "d"); !errors.Is(err, fsapi.NotExist) || made != [2]fsapi.Ino{d.Ino, f.Ino} {

@@ -10,6 +10,7 @@ import (
 )
 
 var (
+	_ vfs.Combiner   = (*FS)(nil)
 	_ vfs.Arriver    = (*FS)(nil)
 	_ vfs.LinkLister = (*FS)(nil)
 )
@@ -55,4 +56,17 @@ func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, err
 	var m message.HardLinks
 	err := fs.call(ctx, message.OpHardLinks, &message.Node{Ino: ino}, &m)
 	return m.List, err
+}
+
+// Replay implements vfs.FS.
+func (fs *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+	if r.ID == "" {
+		return fsapi.Attr{}, vfs.ErrNotExecuted
+	}
+	var a message.Attr
+	err := fs.call(ctx, message.OpReplay, &message.Replay{Request: message.RequestOf(r)}, &a)
+	if k := fsapi.KindOf(err); k == fsapi.Precondition || k == fsapi.NotSupported {
+		err = vfs.ErrNotExecuted
+	}
+	return a.Attr, err
 }

@@ -286,9 +286,11 @@ func (t *FS) confirmed(ctx context.Context, o op, door string, err error) error 
 }
 
 var (
-	_ vfs.FS   = (*FS)(nil)
-	_ vfs.File = (*file)(nil)
-	_ vfs.Dir  = (*dir)(nil)
+	_ vfs.FS          = (*FS)(nil)
+	_ vfs.File        = (*file)(nil)
+	_ vfs.Combiner    = (*FS)(nil)
+	_ vfs.SessionFile = (*file)(nil)
+	_ vfs.Dir         = (*dir)(nil)
 )
 
 // done counts a call that began at start, and tells those who watch. It returns the call's error.
@@ -331,7 +333,7 @@ func callerOf(c *fsapi.Cred) vfs.Caller {
 	if c == nil {
 		return vfs.Caller{}
 	}
-	return vfs.Caller{Door: c.Door, Uid: c.Uid, Known: true}
+	return vfs.Caller{Door: c.Door.Name, Uid: c.Uid, Known: true}
 }
 
 // names reports whether the detail of a call is a name in the directory it is about.
@@ -525,10 +527,16 @@ func (t *FS) Statfs(ctx context.Context, ino fsapi.Ino) (s fsapi.StatFS, err err
 	return s, err
 }
 
-// Batch is of vfs.FS.
-func (t *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) (a []fsapi.Attr, err error) {
+// Batch implements vfs.FS.
+func (t *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
+	a, _, err := t.BatchAndSync(ctx, c, ops, 0)
+	return a, err
+}
+
+// BatchAndSync implements vfs.Combiner.
+func (t *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir fsapi.Ino) (a []fsapi.Attr, synced bool, err error) {
 	start := time.Now()
-	a, err = t.FS.Batch(ctx, c, ops)
+	a, synced, err = vfs.BatchAndSync(ctx, t.FS, c, ops, dir)
 	err = t.confirmed(ctx, opBatch, callerOf(c).Door, err)
 	took := t.log.done(opBatch, start, c, 0, "", len(ops), err)
 	if t.log.hub.Wanted() && len(ops) > 0 {
@@ -536,7 +544,33 @@ func (t *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) (a []fsapi.
 		call.Caller = callerOf(c)
 		t.tell(ctx, opBatch, start, took, fsapi.RootIno, 0, err, &call)
 	}
-	return a, err
+	return a, synced, err
+}
+
+// LookupXattrs implements vfs.Combiner.
+func (t *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+	start := time.Now()
+	a, x, err = vfs.LookupXattrs(ctx, t.FS, c, dir, name, xattrs...)
+	return a, x, t.done(ctx, opLookup, start, c, dir, name, 0, err)
+}
+
+// OpenAndRead implements vfs.Combiner.
+func (t *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []byte, off int64) (f vfs.File, n int, err error) {
+	start := time.Now()
+	f, n, err = vfs.OpenAndRead(ctx, t.FS, c, ino, p, off)
+	if err = t.done(ctx, opOpen, start, c, ino, "", 0, err); err != nil {
+		return nil, 0, unopened(f, err)
+	}
+	if n > 0 {
+		t.moved(ctx, opRead, start, c, ino, off, int64(n), nil)
+	}
+	return newFile(f, t, c), n, nil
+}
+
+// Replay implements vfs.FS. It acknowledges a change, and so waits as one does.
+func (t *FS) Replay(ctx context.Context, r fsapi.Request) (fsapi.Attr, error) {
+	a, err := t.FS.Replay(ctx, r)
+	return a, t.confirmed(ctx, opMknod, "", err)
 }
 
 // batchCall names what a batch is about: what it moves into place, or else its first path.
@@ -621,6 +655,14 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	err := f.File.Truncate(ctx, size)
 	err = f.done(ctx, opTruncate, start, 0, 0, err)
 	return err
+}
+
+// Mutate implements vfs.SessionFile.
+func (f *file) Mutate(ctx context.Context, m *vfs.Mutation) (n int, off int64, err error) {
+	start := time.Now()
+	n, off, err = vfs.Mutate(ctx, f.File, m)
+	o := [...]op{vfs.MutateWrite: opWrite, vfs.MutateTruncate: opTruncate, vfs.MutateAllocate: opFallocate}[m.Kind]
+	return n, off, f.done(ctx, o, start, off, n, err)
 }
 
 func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {

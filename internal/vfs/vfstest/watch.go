@@ -118,7 +118,7 @@ func watchKinds(e *env) {
 
 func watchDoor(e *env) {
 	w := e.watch()
-	c := &fsapi.Cred{Door: "mine"}
+	c := &fsapi.Cred{Door: fsapi.ParseDoor("mine")}
 	f := e.fileOf(c, root, "f", 0o644)
 	h := e.openAs(c, f, rw)
 	e.write(h, []byte("x"), 0)
@@ -126,7 +126,7 @@ func watchDoor(e *env) {
 	w.sees(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
 	e.ok(e.fs.Unlink(e.ctx, c, root, "f"))
 	w2 := e.watch()
-	g := e.fileOf(&fsapi.Cred{Door: "mine"}, root, "g", 0o644)
+	g := e.fileOf(&fsapi.Cred{Door: fsapi.ParseDoor("mine")}, root, "g", 0o644)
 	w2.mu.Lock()
 	got := append([]fsapi.Change(nil), w2.got...)
 	w2.mu.Unlock()

@@ -115,7 +115,7 @@ func newRig(t *testing.T, most int64) *rig {
 	return r
 }
 
-var other = &fsapi.Cred{Door: "rest"}
+var other = &fsapi.Cred{Door: fsapi.ParseDoor("rest")}
 
 // write changes a file through another door.
 func (r *rig) write(name string, off int64, b []byte, flags vfs.OpenFlags) fsapi.Ino {

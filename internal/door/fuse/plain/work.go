@@ -56,7 +56,7 @@ func (c *Cache) next() *file {
 
 // open opens a file as the server, who may read all.
 func (c *Cache) open(f *file) (vfs.File, int64, error) {
-	from, err := c.o.FS.Open(c.ctx, &fsapi.Cred{Door: "plain"}, f.ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenDirect|vfs.OpenScan)
+	from, err := c.o.FS.Open(c.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("plain")}, f.ino, vfs.OpenRead|vfs.OpenNoTime|vfs.OpenDirect|vfs.OpenScan)
 	if err != nil {
 		return nil, 0, err
 	}

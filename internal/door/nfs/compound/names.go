@@ -33,10 +33,8 @@ func mknod(c *compound, name string, n vfs.NewNode, w *wish) (*fsal.Target, erro
 	if n.Umask, n.Atime, n.Mtime = w.umask, w.Atime, w.Mtime; w.Mode != nil && n.Type != fsapi.TypeSymlink {
 		n.Mode = *w.Mode
 	}
-	var a fsapi.Attr
-	err := c.once(func() (err error) {
-		a, err = dir.FS.Mknod(&c.call, dir.Who, dir.Ino, name, n)
-		return err
+	a, err := onceWithAttr(c, dir, func(dir *fsal.Target) (fsapi.Attr, error) {
+		return dir.FS.Mknod(&c.call, dir.Who, dir.Ino, name, n)
 	})
 	if err != nil {
 		return nil, err
@@ -92,7 +90,7 @@ func remove(c *compound, a *nfs4.RemoveArgs) error {
 		return err
 	}
 	dir := c.current.Target
-	err = c.once(func() error {
+	err = c.once(dir, func(dir *fsal.Target) error {
 		err := dir.FS.Unlink(&c.call, dir.Who, dir.Ino, name)
 		if errors.Is(err, fsapi.IsDir) {
 			err = dir.FS.Rmdir(&c.call, dir.Who, dir.Ino, name)
@@ -130,7 +128,7 @@ func link(c *compound, a *nfs4.LinkArgs) error {
 		return err
 	}
 	dir := c.current.Target
-	err = c.once(func() error {
+	err = c.once(dir, func(dir *fsal.Target) error {
 		_, err := dir.FS.Link(&c.call, dir.Who, file.Ino, dir.Ino, name)
 		return err
 	})
@@ -157,7 +155,9 @@ func rename(c *compound, a *nfs4.RenameArgs) error {
 		return err
 	}
 	dir := c.saved.Target
-	if err := c.once(func() error { return dir.FS.Rename(&c.call, dir.Who, dir.Ino, from, c.current.Ino, to, 0) }); err != nil {
+	if err := c.once(dir, func(dir *fsal.Target) error {
+		return dir.FS.Rename(&c.call, dir.Who, dir.Ino, from, c.current.Ino, to, 0)
+	}); err != nil {
 		return err
 	}
 	c.reply(&nfs4.RenameRes{From: c.changed(&c.saved), To: c.changed(&c.current)})

@@ -11,16 +11,27 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 )
 
-// once makes a change as a vfs.Request.
-func (c *compound) once(change func() error) error {
-	a, was := c.sequence, c.call.Request
-	c.call.Request.Slot = string(append(a.Session[:], byte(a.Slot), byte(c.requests)))
-	c.call.Request.ID = string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.sum)))
-	c.call.Request.Replay = c.unproven
+// onceWithAttr calls change with a copy of t that names the compound's next fsapi.Request. For a dead session it only
+// asks whether that was executed.
+func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (attr fsapi.Attr, err error) {
+	a := c.sequence
+	r := fsapi.Request{
+		Slot: string(append(a.Session[:], byte(a.Slot), byte(c.requests))),
+		ID:   string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.sum))),
+	}
 	c.requests++
-	err := change()
-	c.call.Request = was
+	if c.unproven {
+		attr, err = t.FS.Replay(&c.call, r)
+	} else {
+		attr, err = change(t.WithRequest(r))
+	}
 	c.unproven, c.carried = c.unproven && err != nil, c.carried || err == nil || leavesOpen(c, err)
+	return attr, err
+}
+
+// once is onceWithAttr for a change without a result.
+func (c *compound) once(t *fsal.Target, change func(t *fsal.Target) error) error {
+	_, err := onceWithAttr(c, t, func(t *fsal.Target) (fsapi.Attr, error) { return fsapi.Attr{}, change(t) })
 	return err
 }
 
@@ -45,7 +56,7 @@ func (c *compound) hangUp() bool {
 	return true
 }
 
-// happensOnce reports whether an operation begins with a vfs.Request.
+// happensOnce reports whether an operation begins with a fsapi.Request.
 func happensOnce(args nfs4.Args) bool {
 	switch a := args.(type) {
 	case *nfs4.CreateArgs, *nfs4.LinkArgs, *nfs4.RemoveArgs, *nfs4.RenameArgs, *nfs4.SetXattrArgs, *nfs4.RemoveXattrArgs:

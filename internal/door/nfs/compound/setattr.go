@@ -75,7 +75,7 @@ func setTimeOf(given bool, t nfs4.SetTime) (to *time.Time, now bool, err error) 
 	return new(time.Unix(t.Sec, int64(t.Nsec))), false, nil
 }
 
-// setsOnce reports whether a SETATTR is a vfs.Request: it may take from its user the right to repeat it.
+// setsOnce reports whether a SETATTR is a fsapi.Request: it may take from its user the right to repeat it.
 func setsOnce(m nfs4.Bitmap) bool {
 	return m.And(nfs4.BitmapOf(nfs4.AttrMode, nfs4.AttrOwner, nfs4.AttrOwnerGroup)).Any() && !m.Has(nfs4.AttrSize)
 }
@@ -118,14 +118,14 @@ func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 			return err
 		}
 	}
-	run := func() error { return c.call.Setattr(t, w.SetAttr) }
+	run := func(t *fsal.Target) error { return c.call.Setattr(t, w.SetAttr) }
 	var err error
 	switch {
 	case w.SetAttr == vfs.SetAttr{}:
 	case setsOnce(w.mask):
-		err = c.once(run)
+		err = c.once(t, run)
 	default:
-		err = run()
+		err = run(t)
 	}
 	if err != nil || w.access == nil || c.unproven {
 		return err

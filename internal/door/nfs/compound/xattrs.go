@@ -62,7 +62,7 @@ func updateXattr(c *compound, name string, change func(t *fsal.Target, name stri
 		err = cmp.Or(export.MayChangeXattr(t.Who, name), c.change(t))
 	}
 	if err == nil {
-		err = c.once(func() error { return change(t, name) })
+		err = c.once(t, func(t *fsal.Target) error { return change(t, name) })
 	}
 	if err != nil {
 		return fsal.Stale(err)

@@ -17,17 +17,16 @@ type Call struct {
 	RPC *oncrpc.Request
 	// Who is the user as the client names it, before any export has squashed it.
 	Who fsapi.Cred
-	// Request is what the next change carries out. Admit sets its Session.
-	Request vfs.Request
 
 	layer    *Layer
 	guest    *guest // nil: the call was not admitted to change anything
 	admitted fsapi.VolumeID
+	fence    fsapi.SessionID // vfs.SessionFence, from Admit until End
 }
 
 // Begin makes the Call of a request; false for credentials that are malformed, or of another flavor than AUTH_SYS and AUTH_NONE.
 func (l *Layer) Begin(ctx context.Context, r *oncrpc.Request) (Call, bool) {
-	c := Call{Context: ctx, RPC: r, layer: l, Who: fsapi.Cred{Uid: export.Nobody, Gid: export.Nobody, Door: Door, NoWait: true}}
+	c := Call{Context: ctx, RPC: r, layer: l, Who: fsapi.Cred{Uid: export.Nobody, Gid: export.Nobody, Door: fsapi.ParseDoor(Door), NoWait: true}}
 	if r.Flavor != rpcmsg.AuthSys {
 		return c, r.Flavor == rpcmsg.AuthNone
 	}
@@ -41,8 +40,8 @@ func (c *Call) Value(key any) any {
 	if key == (vfs.CallerKey{}) {
 		return vfs.Caller{Door: Door, Address: vfs.AddressOf(c.RPC.Client), Uid: c.Who.Uid, Known: true}
 	}
-	if key == (vfs.RequestKey{}) {
-		return c.Request
+	if key == (vfs.SessionFenceKey{}) {
+		return c.fence
 	}
 	return c.Context.Value(key)
 }
@@ -63,6 +62,14 @@ func (t *Target) Inode() Inode { return Inode{t.Volume, t.Ino} }
 func (t *Target) Beside(a *fsapi.Attr) *Target {
 	o := *t
 	o.Ino, o.Was = a.Ino, *a
+	return &o
+}
+
+// WithRequest returns the target for the one change that executes r: see vfs.FS.Replay.
+func (t *Target) WithRequest(r fsapi.Request) *Target {
+	o := *t
+	o.Who = new(*t.Who)
+	o.Who.Call.Request = r
 	return &o
 }
 
@@ -143,7 +150,7 @@ func (c *Call) Readable(t *Target) error {
 
 // server is the credentials for what the server does by itself on behalf of the target's client.
 func (t *Target) server() *fsapi.Cred {
-	return &fsapi.Cred{Checked: true, NoTime: true, Door: Door, Client: t.Who.Client, NoWait: true}
+	return &fsapi.Cred{Checked: true, NoTime: true, Door: fsapi.ParseDoor(Door), Client: t.Who.Client, NoWait: true}
 }
 
 // Stale is the error of a file that a handle names: if it is not there, the handle is stale.

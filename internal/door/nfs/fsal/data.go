@@ -119,15 +119,15 @@ func (c *Call) Resize(t *Target, size int64) error {
 // Setattr changes attributes, with the liberties of Open. Keep makes that durable.
 func (c *Call) Setattr(t *Target, set vfs.SetAttr) error {
 	if set.Size != nil && t.Was.Uid == t.Who.Uid && t.FS.Access(c, t.Who, t.Ino, 2) != nil {
-		if _, err := vfs.Carried(c, t.FS); err == nil || c.Request.Replay { // a handle knows nothing of requests
-			return err
+		if _, err := t.FS.Replay(c, t.Who.Call.Request); err == nil { // a handle knows nothing of requests
+			return nil
 		}
 		if err := c.Resize(t, *set.Size); err != nil {
 			return err
 		}
 		set.Size = nil
 	}
-	if set == (vfs.SetAttr{}) && !c.Request.Once() {
+	if set == (vfs.SetAttr{}) && t.Who.Call.Request.ID == "" {
 		return nil
 	}
 	_, err := t.FS.Setattr(c, t.Who, t.Ino, set)

@@ -72,7 +72,7 @@ func (c *Call) Admit(volume fsapi.VolumeID) error {
 		err = g.Begin()
 	}
 	if err == nil {
-		c.guest, c.admitted, c.Request.Session = g, volume, session
+		c.guest, c.admitted, c.fence = g, volume, session
 	}
 	return err
 }
@@ -81,7 +81,7 @@ func (c *Call) Admit(volume fsapi.VolumeID) error {
 func (c *Call) End() {
 	if c.guest != nil {
 		c.guest.End()
-		c.guest, c.Request.Session = nil, 0
+		c.guest, c.fence = nil, 0
 	}
 }
 

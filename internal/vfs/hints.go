@@ -1,0 +1,44 @@
+package vfs
+
+import "context"
+
+type shortReadsKey struct{}
+
+// WithShortReads is a hint from a caller of File.ReadAt that streams a large range: it accepts short reads at any
+// offset, and takes only 0 for the end of file. The file may then end reads at chunk boundaries to avoid copying.
+func WithShortReads(ctx context.Context) context.Context {
+	return context.WithValue(ctx, shortReadsKey{}, true)
+}
+
+// TakesShortReads reports whether ctx has the hint of WithShortReads.
+func TakesShortReads(ctx context.Context) bool { return ctx.Value(shortReadsKey{}) != nil }
+
+type namesKey struct{}
+
+// WithNamesWanted says that the function given to Dir.ReadNames will probably stop at the n-th entry, so
+// that the FS reads that many at once, and no more.
+func WithNamesWanted(ctx context.Context, n int) context.Context {
+	return context.WithValue(ctx, namesKey{}, n)
+}
+
+// NamesWanted returns the hint of WithNamesWanted, at least 1, or usual if there is none.
+func NamesWanted(ctx context.Context, usual int) int {
+	if n, ok := ctx.Value(namesKey{}).(int); ok {
+		return max(n, 1)
+	}
+	return usual
+}
+
+type readEndKey struct{}
+
+// WithReadEnd returns the context for the File.ReadAt calls of a reader that will read on up to the offset
+// end, and no further. It is a hint for read-ahead.
+func WithReadEnd(ctx context.Context, end int64) context.Context {
+	return context.WithValue(ctx, readEndKey{}, end)
+}
+
+// ReadEnd is the offset that WithReadEnd was given, if any.
+func ReadEnd(ctx context.Context) (end int64, ok bool) {
+	end, ok = ctx.Value(readEndKey{}).(int64)
+	return end, ok
+}

@@ -1,0 +1,113 @@
+package remote
+
+import (
+	"context"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/message"
+)
+
+// The FS caches an inode in up to three places: in cache, in cachedOpen handles, and in its watchers, such as a
+// kernel. This file decides what each event invalidates.
+
+// cacheEvent is a reason to invalidate, other than a notice from the server.
+type cacheEvent uint8
+
+const (
+	afterRead          cacheEvent = iota // the access time may have changed
+	afterCommit                          // the used space may have changed
+	beforeUnlink                         // the server must have the cached handles, to keep the file for them
+	beforeChange                         // this FS is about to change the content or attributes
+	afterChange                          // it has, or may have
+	afterMissedChanges                   // notices were lost, or deferred changes were undone; with everyInode
+)
+
+// everyInode extends an invalidation to all inodes.
+const everyInode fsapi.Ino = 0
+
+// invalidate drops the cached state that an event may outdate. It returns a mark for cache.fill. beforeUnlink and
+// beforeChange may call the server with ctx, so the caller must hold no lock; the other events do not block.
+func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent) (mark uint64) {
+	fs := c.fs
+	c.mu.Lock()
+	switch k := c.nodes[ino]; {
+	case c.term == 0 || event == beforeUnlink:
+	case event == afterRead || event == afterCommit: // names and data stay
+		if k != nil && (event == afterCommit || k.attr.Ino != 0 && !atimeIsCurrent(&k.attr, fs.o.Clock.Now())) {
+			c.logInvalidationLocked(ino, 0)
+			k.attrStale = true
+		}
+	case ino == everyInode:
+		c.clearLocked()
+	default:
+		c.invalidateLocked(ino, 0)
+	}
+	mark = c.seq
+	c.mu.Unlock()
+	// Handles come after entries: openCached registers its handle first, and then checks the entry.
+	if event == beforeUnlink || event == beforeChange {
+		promoteAll(ctx, fs.cachedOpens.markStale(ino))
+	}
+	if event == afterMissedChanges {
+		fs.cachedOpens.markStale(ino)
+		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown})
+	}
+	return mark
+}
+
+// invalidateName applies beforeUnlink to the file with a name, or to all files if the name is not cached.
+func (c *cache) invalidateName(ctx context.Context, dir fsapi.Ino, name string) {
+	_ = c.fs.lease.flushInode(ctx, dir) // after an error the change itself fails
+	if ino, known := c.peekName(dir, name); !known {
+		c.invalidate(ctx, everyInode, beforeUnlink)
+	} else if ino != 0 {
+		c.invalidate(ctx, ino, beforeUnlink)
+	}
+}
+
+// applyNotice applies the changes that the server reports, and acknowledges them in the background if it waits for that.
+func (c *cache) applyNotice(m *message.Changes) {
+	fs := c.fs
+	if m.Forget {
+		c.invalidate(fs.ctx, everyInode, afterChange)
+	}
+	var stale []*cachedOpen
+	for n := range m.List {
+		change := &m.List[n]
+		c.applyChange(change, n < len(m.Own) && m.Own[n])
+		if change.Kind != fsapi.ChangeCreate && change.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened
+			stale = append(stale, fs.cachedOpens.markStale(change.Ino)...)
+		}
+	}
+	c.fillDirAttrs(m.Dirs)
+	fs.watch.Notify(m.List...)
+	switch {
+	case m.Number != 0:
+		fs.running.Go(func() { c.acknowledge(m.Number, stale) })
+	case len(stale) > 0:
+		fs.running.Go(func() { promoteAll(fs.ctx, stale) })
+	}
+}
+
+// watcherTimeout is how long an acknowledgement waits for watchers. It is short because a kernel's invalidation may
+// need a lock that one of this FS's own blocked changes holds.
+const watcherTimeout = 20 * time.Millisecond
+
+// watcherAttempts is how often that wait is repeated while no such change is in flight, and the machine is merely busy.
+const watcherAttempts = 25
+
+// acknowledge confirms an invalidation, after promoting stale handles and waiting for the watchers.
+func (c *cache) acknowledge(number uint64, stale []*cachedOpen) {
+	fs := c.fs
+	promoteAll(fs.ctx, stale)
+	for n := 0; fs.o.AwaitWatchers != nil && n < watcherAttempts; n++ {
+		ctx, cancel := context.WithTimeout(fs.ctx, watcherTimeout)
+		err := fs.o.AwaitWatchers(ctx) // else who watches acts on it soon
+		cancel()
+		if err == nil || fs.slots.busy() {
+			break
+		}
+	}
+	fs.notify(message.NoticeInvalidated, &message.Invalidated{Number: number}) // else the lease ends
+}
