@@ -254,7 +254,7 @@ func TestHistoryIsReadOnly(t *testing.T) {
 			r.local.Rename(ctx, d.c, fsapi.RootIno, "box", fsapi.RootIno, ".box", 0),
 		} {
 			if err == nil || fsapi.KindOf(err) != fsapi.NotPermitted {
-				t.Errorf("%s, change %d: %v", d.c.Door, i, err)
+				t.Errorf("%s, change %d: %v", d.c.Door.Name, i, err)
 			}
 		}
 	}

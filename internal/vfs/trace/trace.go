@@ -147,7 +147,7 @@ func (l *Log) write(o op, start time.Time, took time.Duration, c *fsapi.Cred, in
 	}
 	who := "-"
 	if c != nil {
-		who = fmt.Sprintf("%s:%d:%d", c.Door, c.Uid, c.Gid)
+		who = fmt.Sprintf("%s:%d:%d", c.Door.Name, c.Uid, c.Gid)
 	}
 	line := fmt.Sprintf("%s [%s] %s(%d,%q,%d): %s <%.6f>\n", start.Format("2006-01-02T15:04:05.000000"), who, opNames[o], ino, detail, n, result, took.Seconds())
 	l.mu.Lock()
