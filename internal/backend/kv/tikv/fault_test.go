@@ -265,3 +265,39 @@ func TestAway(t *testing.T) {
 	}
 	must(t, e.Close())
 }
+
+// Layers that fill up while an older one is being committed stay visible, and are committed later.
+func TestLayersFillDuringCommit(t *testing.T) {
+	o := small(t)
+	var duringCommit func()
+	o.beforeCommit = func() error {
+		duringCommit()
+		return nil
+	}
+	e := open(t, o)
+	fillLayer := func() {
+		if _, err := e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error {
+			tx.Put([]byte("filler"), make([]byte, o.LayerBytes))
+			tx.Add([]byte("n"), 1)
+			return nil
+		}); err != nil {
+			t.Error(err)
+		}
+	}
+	duringCommit = sync.OnceFunc(func() {
+		for range 3 {
+			fillLayer()
+		}
+	})
+	fillLayer()
+	must(t, e.Sync(t.Context()))
+	if n, _ := counted(t, e); n != 4 {
+		t.Errorf("%d of 4 batches are visible", n)
+	}
+	must(t, e.Close())
+	e = open(t, o)
+	if n, _ := counted(t, e); n != 4 {
+		t.Errorf("%d of 4 batches are in TiKV", n)
+	}
+	must(t, e.Close())
+}

@@ -142,6 +142,7 @@ func (s *store) commitOldest() error {
 	s.cache.applyCommit(m, ts)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	last = len(s.layers) - 1 // Apply may have prepended layers during the commit
 	s.layers = s.layers[:last]
 	s.view.Store(&view{ts: ts, overlays: slices.Clip(s.view.Load().overlays[:last])})
 	s.pending.Add(-l.bytes)
