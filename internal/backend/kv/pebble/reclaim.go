@@ -39,7 +39,7 @@ func (s *store) runReclaim(ctx context.Context) {
 
 // lowOnSpace reports whether the free space is below or close to the disk's reserve.
 func (s *store) lowOnSpace() bool {
-	u, err := s.fs.GetDiskUsage(s.o.Dir)
+	u, err := s.baseFS.GetDiskUsage(s.o.Dir)
 	c := osfs.Capacity{Total: int64(u.TotalBytes), Avail: int64(u.AvailBytes)}
 	return err == nil && c.Total > 0 && c.Avail < c.Floor()+c.Unit()
 }

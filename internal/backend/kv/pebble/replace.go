@@ -30,7 +30,6 @@ var _ kv.Replacer = (*walStore)(nil)
 // trackDamage persists damage reports across restarts and enables the detection of unreadable sectors. Call it once,
 // before opening the database.
 func (s *walStore) trackDamage() {
-	s.baseFS = s.fs
 	marker := path.Join(s.o.Dir, damageMarker)
 	s.onDamage = func(error) {
 		// Without the marker the next read or scrub finds the damage again.

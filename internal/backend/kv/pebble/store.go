@@ -17,9 +17,10 @@ import (
 // store implements kv.Store on a Pebble directory. It holds the directory lock and the block cache for its whole
 // lifetime, while recovery may replace the database instance in cur.
 type store struct {
-	o    Options
-	fs   vfs.FS
-	tune func(*pebble.Options) // optionally adjusts Pebble's options
+	o      Options
+	baseFS vfs.FS                // as given to newStore
+	fs     vfs.FS                // for the next database: baseFS, or a generationFS over it
+	tune   func(*pebble.Options) // optionally adjusts Pebble's options
 	// committed is TablesOptions.Committed.
 	committed func(seq kv.Seq) <-chan struct{}
 	onDamage  func(err error) // see TablesOptions.Damaged
@@ -46,7 +47,7 @@ func newStore(o Options, fs vfs.FS) (*store, error) {
 	}
 	o.sizeForDisk(fs)
 	// Pebble takes what memtables occupy out of the cache.
-	s := &store{o: o, fs: fs, lock: lock, cache: pebble.NewCache(o.CacheBytes + memTables*o.MemTableBytes)}
+	s := &store{o: o, baseFS: fs, fs: fs, lock: lock, cache: pebble.NewCache(o.CacheBytes + memTables*o.MemTableBytes)}
 	s.readers.New = func() any { return &reader{} }
 	return s, nil
 }
@@ -58,7 +59,7 @@ func (s *store) open() error {
 		return err
 	}
 	s.cur.Store(d)
-	if _, local := s.fs.(fsAdapter); local && s.o.sizedForDisk {
+	if _, local := s.baseFS.(fsAdapter); local && s.o.sizedForDisk {
 		var ctx context.Context
 		ctx, s.stopReclaim = context.WithCancel(context.Background())
 		s.reclaiming.Go(func() { s.runReclaim(ctx) })

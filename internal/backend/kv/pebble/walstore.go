@@ -5,8 +5,6 @@ import (
 	"iter"
 	"path"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
@@ -14,7 +12,6 @@ import (
 // loses no committed batch.
 type walStore struct {
 	*store
-	baseFS         vfs.FS        // the file system that generation wraps
 	generation     *generationFS // used only by Install
 	renameUnsynced bool          // Install has swapped the directory, and its parent needs a sync
 }
