@@ -10,6 +10,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -121,8 +122,10 @@ func (last) Shutdown(ctx context.Context) error { return ctx.Err() }
 
 // A door that takes all the time there is leaves some to the others.
 func TestShutDoors(t *testing.T) {
-	doors := &doorSet{slots: []*doorSlot{{door: last{}}, {door: busy{}}}} // the last is shut down first
-	if err := errors.Join(doors.shut(time.Millisecond, time.Minute)...); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		doors := &doorSet{slots: []*doorSlot{{door: last{}}, {door: busy{}}}} // the last is shut down first
+		if err := errors.Join(doors.shut(time.Millisecond, time.Minute)...); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -3,6 +3,7 @@ package daemon
 import (
 	"bytes"
 	"crypto/rand"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -87,7 +88,7 @@ func TestLifecycleMovesToTier(t *testing.T) {
 // lies waits until the film lies on tiers.
 func (r *running) lies(tiers uint8) {
 	r.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	harness.Eventually(r.t, "the film has moved", func() error {
 		fs, _, err := r.store.Volumes.Volume("")
 		if err != nil {
 			r.t.Fatal(err)
@@ -97,11 +98,9 @@ func (r *running) lies(tiers uint8) {
 			r.t.Fatal(err)
 		}
 		now, err := r.store.Volumes.Tiers(r.t.Context(), "", a.Ino)
-		if now == tiers && err == nil {
-			return
+		if err == nil && now != tiers {
+			err = fmt.Errorf("it is on tiers %b, want %b", now, tiers)
 		}
-		if time.Now().After(end) {
-			r.t.Fatalf("the film lies on %b, %v; want %b", now, err, tiers)
-		}
-	}
+		return err
+	})
 }

@@ -63,13 +63,10 @@ func killed(t *testing.T) string {
 		t.Fatal(err)
 	}
 	name := filepath.Join(dir, Folder, "record")
-	for { // until much was made durable
+	harness.Until(t, "200 changes are durable", func() bool {
 		b, _ := os.ReadFile(name)
-		if strings.Count(string(b), "\ne ") > 200 {
-			break
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+		return strings.Count(string(b), "\ne ") > 200
+	})
 	if _, err := Run(t.Context(), options(dir, time.Second), nil); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("two runs in a directory: %v", err)
 	}

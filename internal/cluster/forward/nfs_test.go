@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func must(t *testing.T, err error) {
@@ -175,13 +176,14 @@ func TestNFSClientKeepsItsDoor(t *testing.T) {
 	c.reaches(second, "leader")
 
 	must(t, errors.Join(second.Close(), third.Close()))
-	for left, now := 1, time.Now(); left > 0; time.Sleep(time.Millisecond) { // until it is forgotten
+	now := time.Now()
+	harness.Until(t, "the client is forgotten", func() bool {
 		now = now.Add(time.Hour)
 		n.bindings.sweep(now)
 		n.bindings.mu.Lock()
-		left = len(n.bindings.m)
-		n.bindings.mu.Unlock()
-	}
+		defer n.bindings.mu.Unlock()
+		return len(n.bindings.m) == 0
+	})
 	c.reaches(n.dial(), "own")
 }
 

@@ -33,6 +33,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/internal/vfs/relay"
 	"github.com/strakefs/strake/internal/vfs/relay/relaytest"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // rig is a leader with one volume, and one node with an S3 door. It is that node's Proxy.
@@ -194,11 +195,7 @@ func (r *rig) serving() *Node {
 
 func (r *rig) until(what string, holds func() bool) {
 	r.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			r.Fatal("timed out until ", what)
-		}
-	}
+	harness.Until(r, what, holds)
 }
 
 // reconnect closes the node's connections to the leader, and has the next ones fail with refusal, if it is set.

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // late is a file system whose changes a mount hears of when it has asked for attributes already.
@@ -38,10 +39,11 @@ func TestOthersAppend(t *testing.T) {
 		_, err = w.WriteAt(context.Background(), []byte(text), 0)
 		must(t, err)
 		must(t, w.Close())
-		time.Sleep(10 * time.Millisecond) // until the kernel asks for the size again
-		if _, err = f.Stat(); err != nil {
-			t.Fatal(err)
-		}
+		harness.Until(t, "the kernel knows the new size", func() bool {
+			info, err := f.Stat()
+			must(t, err)
+			return info.Size() == int64(n+len(text))
+		})
 		more, err := f.Read(got[n:])
 		must(t, err)
 		n += more

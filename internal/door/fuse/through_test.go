@@ -123,11 +123,7 @@ func TestPlainCacheIsMapped(t *testing.T) {
 	must(t, f.Close())
 	harness.Until(t, "the kernel reports the close", func() bool { return !s.passes() })
 	put(t, fs, "a", "next")
-	for end := time.Now().Add(10 * time.Second); !bytes.HasPrefix(m, []byte("next")); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("mapped, it begins with %q still", m[:4])
-		}
-	}
+	harness.Until(t, "the mapping shows the new content", func() bool { return bytes.HasPrefix(m, []byte("next")) })
 }
 
 // tardy is a kernel that hears of inodes when told.

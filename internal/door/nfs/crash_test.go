@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/stack"
 )
 
@@ -239,12 +239,10 @@ func TestOneFlushForMany(t *testing.T) {
 		})
 	}
 	for i := range calls { // made, but not durable yet
-		for {
-			if _, err := st.Local.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, fmt.Sprint("f", i)); err == nil {
-				break
-			}
-			time.Sleep(time.Millisecond)
-		}
+		harness.Eventually(t, "the file exists", func() error {
+			_, err := st.Local.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, fmt.Sprint("f", i))
+			return err
+		})
 	}
 	close(release)
 	done.Wait()

@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/nfs4c"
 	"github.com/strakefs/strake/test/stack"
 )
@@ -181,11 +182,7 @@ func (s *site) stat(path string) fsapi.Attr {
 
 func (s *site) until(what string, cond func() bool) {
 	s.Helper()
-	for end := time.Now().Add(patience); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			s.Fatalf("waited in vain until %s", what)
-		}
-	}
+	harness.Until(s, what, cond)
 }
 
 // options are those of a new client.

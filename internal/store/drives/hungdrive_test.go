@@ -3,6 +3,7 @@ package drives
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // nas imitates an unresponsive mount: after hang, every call below the directory blocks.
@@ -123,27 +125,18 @@ func TestHungDriveBlocksNoCaller(t *testing.T) {
 	// It comes back.
 	m.hangs.Store(nil)
 	close(m.back)
-	for {
+	harness.Eventually(t, "the drive is online", func() error {
 		d, err := n.show(ctx, "hasty") // opens it, unless the first attempt still holds its lock
-		if err == nil && d.State == "online" {
-			break
+		if err == nil && d.State != "online" {
+			err = fmt.Errorf("it is %+v", d)
 		}
-		if ctx.Err() != nil {
-			t.Fatalf("the drive came back and is %+v, %v", d, err)
-		}
-		time.Sleep(time.Millisecond) // hung calls return in goroutines that cannot be waited for
-	}
+		return err
+	})
 	m.clock.on.Store(false)
-	for {
+	harness.Eventually(t, "the hung attempt to add a drive is over", func() error {
 		_, err := n.Add(ctx, api.DriveAdd{Name: "third", Path: filepath.Join(root, "nas", "third")})
-		if err == nil {
-			break // the attempt before is over
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("a place that came back cannot be added: %v", err)
-		}
-		time.Sleep(time.Millisecond)
-	}
+		return err
+	})
 }
 
 // A change to a path where the drive is not is refused, and the drive stays in use at its old path.

@@ -2,6 +2,7 @@ package local_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
@@ -120,30 +121,34 @@ func (r *rig) isRetained(path string) bool {
 
 // A copy that takes longer than the grace period, or was interrupted, has retained files before it has its name.
 func TestSlowRestoreGetsItsName(t *testing.T) {
-	r, c := retainingRig(t)
-	r.mkdir("/d")
-	r.put("/d/f", []byte("data"))
-	r.snapshot("s")
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
-	r.mv("/copy", "/.copy.part")
-	advanceUntil(t, c, "retention", func() bool { return r.isRetained("/.copy.part/f") })
+	synctest.Test(t, func(t *testing.T) {
+		r, c := retainingRig(t)
+		r.mkdir("/d")
+		r.put("/d/f", []byte("data"))
+		r.snapshot("s")
+		r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
+		r.mv("/copy", "/.copy.part")
+		advanceUntil(t, c, "retention", func() bool { return r.isRetained("/.copy.part/f") })
 
-	r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
-	r.holdsText("/copy/f", "data")
-	r.fails(fsapi.Immutable, r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "copy", fsapi.RootIno, "other", 0))
-	r.check()
+		r.restore(local.RestoreSnapshot{Snapshot: "s", Path: "/d", To: "/copy"})
+		r.holdsText("/copy/f", "data")
+		r.fails(fsapi.Immutable, r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "copy", fsapi.RootIno, "other", 0))
+		r.check()
+	})
 }
 
 func TestRetentionWaitsForATemporaryDirectory(t *testing.T) {
-	r, c := retainingRig(t)
-	const temp = fsapi.TempPrefix + "copy"
-	r.mkdir("/" + temp)
-	r.mkdir("/" + temp + "/d")
-	r.put("/"+temp+"/d/f", []byte("data"))
-	r.put("/later", []byte("data"))
-	r.ok(r.fs.Syncfs(r.ctx))
-	advanceUntil(t, c, "retention", func() bool { return r.isRetained("/later") })
+	synctest.Test(t, func(t *testing.T) {
+		r, c := retainingRig(t)
+		const temp = fsapi.TempPrefix + "copy"
+		r.mkdir("/" + temp)
+		r.mkdir("/" + temp + "/d")
+		r.put("/"+temp+"/d/f", []byte("data"))
+		r.put("/later", []byte("data"))
+		r.ok(r.fs.Syncfs(r.ctx))
+		advanceUntil(t, c, "retention", func() bool { return r.isRetained("/later") })
 
-	r.ok(r.fs.Rename(r.ctx, byRequest, fsapi.RootIno, temp, fsapi.RootIno, "copy", 0))
-	advanceUntil(t, c, "retention of the copy", func() bool { return r.isRetained("/copy/d/f") })
+		r.ok(r.fs.Rename(r.ctx, byRequest, fsapi.RootIno, temp, fsapi.RootIno, "copy", 0))
+		advanceUntil(t, c, "retention of the copy", func() bool { return r.isRetained("/copy/d/f") })
+	})
 }

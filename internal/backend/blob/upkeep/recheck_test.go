@@ -2,6 +2,7 @@ package upkeep_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -112,17 +113,15 @@ func (r *rig) rechecks() int {
 func (r *rig) follow() {
 	r.t.Helper()
 	defer r.run()()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	harness.Eventually(r.t, "nothing is pending", func() error {
 		r.up.Kick()
 		_, started := r.meta.Setting(r.t.Context(), "copies.rechecked")
 		b, err := r.up.BacklogNow(r.t.Context())
 		if started == nil && err == nil && b.Paths+b.Segments == 0 {
-			return
+			return nil
 		}
-		if time.Now().After(end) {
-			r.t.Fatalf("still pending: %+v, %v", b, err)
-		}
-	}
+		return errors.Join(fmt.Errorf("the backlog is %+v", b), started, err)
+	})
 }
 
 // mustHave checks that each chunk of a file lies in a segment that wants some copies, and has them.

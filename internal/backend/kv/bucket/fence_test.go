@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/object"
@@ -144,7 +144,9 @@ func TestPausedWriter(t *testing.T) {
 	const writes = 30
 	for _, late := range []bool{false, true} {
 		for at, made := 1, true; made && !t.Failed(); at += stride() {
-			t.Run(fmt.Sprintf("%d/%v", at, late), func(t *testing.T) { made = pausedWriter(t, at, late, writes) })
+			t.Run(fmt.Sprintf("%d/%v", at, late), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { made = pausedWriter(t, at, late, writes) })
+			})
 		}
 	}
 }
@@ -172,7 +174,7 @@ func pausedWriter(t *testing.T, at int, late bool, writes int) (made bool) {
 		must(t, a.e.Close())
 		return false
 	}
-	time.Sleep(5 * time.Millisecond) // what is sent beside that may arrive
+	synctest.Wait() // until all of its other requests have arrived
 	second := inherit(t, b, "b")
 	before := seen(t, second.e, "a")
 	second.thrive(t)
@@ -210,7 +212,9 @@ func TestPausedTakeover(t *testing.T) {
 	harness.Slow(t)
 	for _, late := range []bool{false, true} {
 		for at, made := 1, true; made && !t.Failed(); at++ {
-			t.Run(fmt.Sprintf("%d/%v", at, late), func(t *testing.T) { made = pausedTakeover(t, at, late) })
+			t.Run(fmt.Sprintf("%d/%v", at, late), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { made = pausedTakeover(t, at, late) })
+			})
 		}
 	}
 }

@@ -235,17 +235,11 @@ func (w *waits) After(d time.Duration) <-chan time.Time {
 // await until one waited that long.
 func (w *waits) await(t *testing.T, d time.Duration) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+	harness.Until(t, fmt.Sprint("a wait of ", d), func() bool {
 		w.mu.Lock()
-		seen := slices.Clone(w.seen)
-		w.mu.Unlock()
-		if slices.Contains(seen, d) {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("none of %d waits was one of %v", len(seen), d)
-		}
-	}
+		defer w.mu.Unlock()
+		return slices.Contains(w.seen, d)
+	})
 }
 
 // TestAttemptsBecomeRarer: a disk that takes no tables is not written to ten times

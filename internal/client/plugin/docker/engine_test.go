@@ -130,12 +130,15 @@ func TestDocker(t *testing.T) {
 		t.Fatal(out)
 	}
 	run("-d", "--name", "first", "t", "/t", "write", "/data/f", "hello")
-	for !strings.Contains(e.docker("logs", "first"), "written") {
+	harness.Until(t, "the container has written", func() bool {
+		if strings.Contains(e.docker("logs", "first"), "written") {
+			return true
+		}
 		if out := e.docker("inspect", "-f", "{{.State.Running}}", "first"); out != "true" {
 			t.Fatal(out, e.docker("logs", "first"))
 		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		return false
+	})
 	r.plugin.Kill()
 	r.plug()
 	e.docker("kill", "first")

@@ -139,15 +139,13 @@ func TestRemote(t *testing.T) {
 	}
 	c.end()
 	r.must("Unmount", object{"Name": "data", "ID": "one"})
-	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+	harness.Eventually(t, "the volume is unmounted", func() error {
 		table, err := os.ReadFile("/proc/self/mounts")
-		if err == nil && !strings.Contains(string(table), r.dir) {
-			break
+		if strings.Contains(string(table), r.dir) {
+			return fmt.Errorf("still mounted: %s", table)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("still mounted: %v, %s", err, table)
-		}
-	}
+		return err
+	})
 	r.must("Remove", object{"Name": "data"})
 }
 

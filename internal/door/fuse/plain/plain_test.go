@@ -141,14 +141,14 @@ func (r *rig) hot(ino fsapi.Ino, size int) *Use {
 	}
 	u.Asked(often * size)
 	u.Close()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	harness.Until(r, "a copy is made", func() bool {
 		if u = r.Open(ino); u.Back != 0 {
-			return u
+			return true
 		}
 		u.Close()
-	}
-	r.Fatal("no copy was made")
-	return nil
+		return false
+	})
+	return u
 }
 
 func noise(n int) []byte {
@@ -382,11 +382,7 @@ func TestFailure(t *testing.T) {
 	u := r.Open(r.write("a", 0, noise(size), 0))
 	u.Asked(often * size)
 	u.Close()
-	for end := time.Now().Add(10 * time.Second); u.f.asked.Load() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it will be tried again at once")
-		}
-	}
+	harness.Until(t, "the failure resets the count of reads", func() bool { return u.f.asked.Load() <= 0 })
 }
 
 // TestGrowingCopy: one that is being read grows with its file, and another goes for it.
