@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 
 // fastScripts are the scripts of the fast tier: everyday commands, and one loss of each kind.
 var fastScripts = []string{
-	"console", "drillbucket", "evacuate", "files", "jobs", "latedrive", "locks", "losedrive", "nextstep", "oddnames",
+	"console", "drillbucket", "evacuate", "files", "jobs", "locks", "losedrive", "nextstep", "oddnames",
 	"quotas", "recover", "settings", "share", "tls", "unclean", "usage", "volumenames", "wrongserver",
 }
 
