@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
@@ -20,7 +19,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -30,6 +28,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // revokeRig is a server with all HTTP doors, and a token of its administrator.
@@ -192,8 +191,7 @@ func (r *revokeRig) temporary(id, secret string) *s3.Client {
 	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodPost, r.s3+"/", strings.NewReader(form))
 	r.must(err)
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	sum := sha256.Sum256([]byte(form))
-	r.must(v4.NewSigner().SignHTTP(r.t.Context(), aws.Credentials{AccessKeyID: id, SecretAccessKey: secret}, req, hex.EncodeToString(sum[:]), "sts", "us-east-1", time.Now()))
+	r.must(s3sign.Signer{ID: id, Secret: secret}.STS(req, form))
 	resp, err := http.DefaultClient.Do(req)
 	r.must(err)
 	defer resp.Body.Close()

@@ -15,8 +15,8 @@ import (
 func (m *machine) moveTo(subnet string) {
 	m.t.Helper()
 	m.address = subnet + m.address[strings.LastIndex(m.address, "."):]
-	m.ip("-n", m.space, "addr", "flush", "dev", "eth0")
-	m.ip("-n", m.space, "addr", "add", m.address+"/24", "dev", "eth0")
+	m.ns.IP("addr flush dev eth0")
+	m.ns.IP("addr add " + m.address + "/24 dev eth0")
 }
 
 // TestAddressesChange: after a new router, the nodes and a mount find each other by themselves. Without multicast and

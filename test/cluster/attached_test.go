@@ -113,8 +113,8 @@ func (m *machine) followAddress(from, to *machine, disk string) {
 	t.Helper()
 	for _, node := range []*machine{from, to} {
 		a := &attached{client: m, node: node}
-		m.ip("-n", node.space, "addr", "add", virtual+"/32", "dev", "eth0")
-		m.ip("-n", m.space, "neigh", "flush", "all")
+		node.ns.IP("addr add " + virtual + "/32 dev eth0")
+		m.ns.IP("neigh flush all")
 		conn, err := m.dial(t.Context(), virtual+":10809")
 		a.ok(err)
 		t.Cleanup(func() { _ = conn.Close() })
@@ -124,7 +124,7 @@ func (m *machine) followAddress(from, to *machine, disk string) {
 		if caller := a.calledBack(virtual); caller != virtual {
 			t.Errorf("the lock manager calls a client of %s from %s", virtual, caller)
 		}
-		m.ip("-n", node.space, "addr", "del", virtual+"/32", "dev", "eth0")
+		node.ns.IP("addr del " + virtual + "/32 dev eth0")
 	}
 }
 
@@ -132,7 +132,7 @@ func (m *machine) followAddress(from, to *machine, disk string) {
 func (a *attached) calledBack(server string) string {
 	a.client.t.Helper()
 	var l *net.TCPListener
-	a.ok(a.client.inside(func() (err error) {
+	a.ok(a.client.ns.Do(func() (err error) {
 		l, err = net.ListenTCP("tcp4", &net.TCPAddr{Port: 111})
 		return err
 	}))

@@ -156,5 +156,5 @@ func TestEveryDoor(t *testing.T) {
 
 // outside is a program of the system in the machine's network.
 func (m *machine) outside(ctx context.Context, name string, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=/run/netns/" + m.space, "--", name}, args...)...)
+	return m.ns.CommandContext(ctx, name, args...)
 }

@@ -308,9 +308,9 @@ func (c *chronicle) deaf(m *machine, heard, yes bool) {
 			from, to = m, s.machine
 		}
 		if yes {
-			c.ip("-n", from.space, "neigh", "replace", to.address, "lladdr", "02:00:00:00:00:01", "dev", "eth0", "nud", "permanent")
+			from.ns.IP("neigh replace " + to.address + " lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
 		} else {
-			c.ip("-n", from.space, "neigh", "del", to.address, "dev", "eth0")
+			from.ns.IP("neigh del " + to.address + " dev eth0")
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -87,7 +86,7 @@ func TestOneAddress(t *testing.T) {
 	routes := func(verb string) {
 		for _, m := range all {
 			if m != lost {
-				n.ip("-n", lost.space, "route", verb, "blackhole", m.address)
+				lost.ns.IP("route " + verb + " blackhole " + m.address)
 			}
 		}
 	}
@@ -97,7 +96,7 @@ func TestOneAddress(t *testing.T) {
 	holder.safe()
 
 	lost = n.holder(nil, all)
-	n.ip("-n", n.name, "link", "set", lost.host, "down")
+	n.bridge.IP("link set " + lost.host + " down")
 	goOn("it was unplugged", lost)
 
 	for i := range objects.end() {
@@ -148,7 +147,7 @@ func (n *network) holder(lost *machine, all []*machine) (holder *machine) {
 	n.until("one node that serves has the shared address", func() string {
 		var have []string
 		for _, m := range all {
-			if out, _ := exec.Command("ip", "-n", m.space, "addr", "show", "dev", "eth0").Output(); bytes.Contains(out, []byte(sharedAddress)) {
+			if out, _ := m.ns.Command("ip", "addr", "show", "dev", "eth0").Output(); bytes.Contains(out, []byte(sharedAddress)) {
 				have, holder = append(have, m.host), m
 			}
 		}

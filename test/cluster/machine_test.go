@@ -23,40 +23,27 @@ import (
 
 // network joins machines. Nothing else reaches them, and they reach nothing else.
 type network struct {
-	t    *testing.T
-	bin  string
-	name string
-	last int
+	t      *testing.T
+	bin    string
+	bridge *harness.Netns // has br0, with one port for each machine
+	last   int
 }
 
 // newNetwork makes a network for machines that run the program, built with tags where there are any.
 func newNetwork(t *testing.T, tags ...string) *network {
 	t.Helper()
 	harness.Slow(t)
-	harness.Tool(t, "ip")
-	n := &network{t: t, name: "strake-" + strings.ToLower(rand.Text()[:8])}
-	if out, err := exec.Command("ip", "netns", "add", n.name).CombinedOutput(); err != nil {
-		t.Skipf("this machine does not let a test have a network of its own: %s", out)
-	}
-	t.Cleanup(func() { n.ip("netns", "delete", n.name) })
-	n.ip("-n", n.name, "link", "add", "br0", "type", "bridge")
-	n.ip("-n", n.name, "link", "set", "br0", "up")
+	n := &network{t: t, bridge: harness.NewNetns(t)}
+	n.bridge.IP("link add br0 type bridge", "link set br0 up")
 	n.bin = harness.Program(t, tags...)
 	return n
-}
-
-func (n *network) ip(args ...string) {
-	n.t.Helper()
-	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
-		n.t.Fatalf("ip %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
 }
 
 // machine is one host, with a data directory for a server.
 type machine struct {
 	*network
 	host    string // name of the node
-	space   string // of its network
+	ns      *harness.Netns
 	address string
 	data    string
 	other   string           // its own version of the program; "": that of the network
@@ -70,14 +57,9 @@ func (n *network) machine() *machine {
 	n.t.Helper()
 	n.last++
 	m := &machine{network: n, host: fmt.Sprintf("n%d", n.last), address: fmt.Sprintf("10.20.0.%d", n.last)}
-	m.space = n.name + "-" + m.host
-	n.ip("netns", "add", m.space)
-	n.t.Cleanup(func() { n.ip("netns", "delete", m.space) })
-	n.ip("-n", n.name, "link", "add", m.host, "type", "veth", "peer", "name", "eth0", "netns", m.space)
-	n.ip("-n", n.name, "link", "set", m.host, "master", "br0", "up")
-	n.ip("-n", m.space, "addr", "add", m.address+"/24", "dev", "eth0")
-	n.ip("-n", m.space, "link", "set", "eth0", "up")
-	n.ip("-n", m.space, "link", "set", "lo", "up")
+	m.ns = harness.NewNetns(n.t)
+	n.bridge.IP("link add "+m.host+" type veth peer name eth0 netns "+m.ns.Name, "link set "+m.host+" master br0 up")
+	m.ns.IP("addr add "+m.address+"/24 dev eth0", "link set eth0 up")
 	m.data = filepath.Join(n.t.TempDir(), m.host)
 	log, err := os.Create(m.data + ".log")
 	if err != nil {
@@ -117,7 +99,7 @@ func (m *machine) clock(ahead time.Duration) {
 }
 
 func (m *machine) command(ctx context.Context, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=/run/netns/" + m.space, "--", cmp.Or(m.other, m.bin)}, args...)...)
+	return m.ns.CommandContext(ctx, cmp.Or(m.other, m.bin), args...)
 }
 
 // config writes the configuration file of the machine, and returns its path.

@@ -50,7 +50,7 @@ func TestDiskIsFreed(t *testing.T) {
 		}
 		return ""
 	})
-	n.ip("-n", n.name, "link", "set", way.host, "down")
+	n.bridge.IP("link set " + way.host + " down")
 	n.until("the disk is free", func() string {
 		if out, err := use(home).CombinedOutput(); err != nil {
 			return string(out)

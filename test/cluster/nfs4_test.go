@@ -69,15 +69,17 @@ func TestNFS4Failovers(t *testing.T) {
 	door.join(other)
 	third.join(other)
 	other.safe()
-	address := func(verb string) { n.ip("-n", door.space, "addr", verb, sharedAddress+"/24", "dev", "eth0") }
+	address := func(verb string) { door.ns.IP("addr " + verb + " " + sharedAddress + "/24 dev eth0") }
 	moveAddress := func() {
 		address("del")
 		door, other = other, door
 		address("add")
 		// An ARP request from the address stands for the announcement that keepalived makes.
-		n.ip("-n", door.space, "route", "replace", kernelAddress, "dev", "eth0", "src", sharedAddress)
-		n.ip("-n", door.space, "neigh", "flush", "to", kernelAddress)
-		n.ip("netns", "exec", door.space, "bash", "-c", "echo >/dev/udp/"+kernelAddress+"/9")
+		door.ns.IP("route replace " + kernelAddress + " dev eth0 src " + sharedAddress)
+		door.ns.IP("neigh flush to " + kernelAddress)
+		if out, err := door.ns.Command("bash", "-c", "echo >/dev/udp/"+kernelAddress+"/9").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
 	}
 	address("add")
 	k := n.kernel(sharedAddress, third.address)
@@ -135,12 +137,12 @@ type kernel struct {
 func (n *network) kernel(first, second string) *kernel {
 	n.t.Helper()
 	v := vm.New(n.t)
-	for _, args := range []string{"link add cluster type veth peer name vm netns " + n.name, "link set cluster master br0 up"} {
+	for _, args := range []string{"link add cluster type veth peer name vm netns " + n.bridge.Name, "link set cluster master br0 up"} {
 		if out, err := v.Command("ip", strings.Fields(args)...).CombinedOutput(); err != nil {
 			n.t.Fatalf("ip %s: %v\n%s", args, err, out)
 		}
 	}
-	n.ip("-n", n.name, "link", "set", "vm", "master", "br0", "up")
+	n.bridge.IP("link set vm master br0 up")
 	self, err := os.Executable()
 	if err != nil {
 		n.t.Fatal(err)

@@ -36,8 +36,8 @@ func TestFollowersCutOffFromEachOther(t *testing.T) {
 		})
 	}
 	expect(true)
-	n.ip("-n", followers[0].space, "route", "add", "unreachable", followers[1].address)
+	followers[0].ns.IP("route add unreachable " + followers[1].address)
 	expect(false)
-	n.ip("-n", followers[0].space, "route", "del", "unreachable", followers[1].address)
+	followers[0].ns.IP("route del unreachable " + followers[1].address)
 	expect(true)
 }

@@ -233,7 +233,7 @@ func (s *storm) signal(m *machine, sig syscall.Signal) {
 
 func (s *storm) link(m *machine, state string) {
 	s.t.Helper()
-	s.ip("-n", s.name, "link", "set", m.host, state)
+	s.bridge.IP("link set " + m.host + " " + state)
 	m.away = state == "down"
 }
 
@@ -242,9 +242,9 @@ func (s *storm) apart(a, b *machine, yes bool) {
 	s.t.Helper()
 	for _, m := range [][2]*machine{{a, b}, {b, a}} {
 		if yes {
-			s.ip("-n", m[0].space, "neigh", "replace", m[1].address, "lladdr", "02:00:00:00:00:01", "dev", "eth0", "nud", "permanent")
+			m[0].ns.IP("neigh replace " + m[1].address + " lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
 		} else {
-			s.ip("-n", m[0].space, "neigh", "del", m[1].address, "dev", "eth0")
+			m[0].ns.IP("neigh del " + m[1].address + " dev eth0")
 		}
 	}
 }

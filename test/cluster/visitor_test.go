@@ -15,10 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-
 	"github.com/strakefs/strake/test/netfs"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // localDoors has a server open every door to programs on its machine, and REST to all.
@@ -49,7 +47,7 @@ type visitor struct {
 	number  int // after those of the seats
 	node    *machine
 	door    *protocol
-	key     aws.Credentials
+	key     s3sign.Signer
 	reached atomic.Bool  // it has connected during this step
 	steps   atomic.Int64 // that succeeded
 }
@@ -81,7 +79,7 @@ func (c *chronicle) visit() {
 	}
 	for n, m := range c.nodes {
 		for d := range protocols {
-			v := &visitor{c: c, number: 10*(n+1) + d, node: m, door: &protocols[d], key: aws.Credentials{AccessKeyID: key[1], SecretAccessKey: key[2]}}
+			v := &visitor{c: c, number: 10*(n+1) + d, node: m, door: &protocols[d], key: s3sign.Signer{ID: key[1], Secret: key[2]}}
 			c.visitors = append(c.visitors, v)
 			c.work.Go(v.work)
 		}
@@ -209,9 +207,7 @@ func (v *visitor) request(method string, s *scene, body string) ([]byte, error) 
 		return nil, err
 	}
 	if v.door.name == "s3" {
-		const unsigned = "UNSIGNED-PAYLOAD"
-		req.Header.Set("X-Amz-Content-Sha256", unsigned)
-		if err := v4.NewSigner().SignHTTP(context.Background(), v.key, req, unsigned, "s3", "us-east-1", time.Now()); err != nil {
+		if err := v.key.S3(req); err != nil {
 			return nil, err
 		}
 	} else {

@@ -138,7 +138,7 @@ func TestHomeMoves(t *testing.T) {
 		}
 	}
 	link := func(state string) func(*machine) {
-		return func(m *machine) { n.ip("-n", n.name, "link", "set", m.host, state) }
+		return func(m *machine) { n.bridge.IP("link set " + m.host + " " + state) }
 	}
 	for _, way := range []struct {
 		what       string

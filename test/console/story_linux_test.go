@@ -88,7 +88,7 @@ func newHome(t *testing.T) *home {
 			t.Fatalf("ip %v: %v: %s", args, err, out)
 		}
 	}
-	ip("link", "set", "lan1", "netns", fmt.Sprint(m.Pid))
+	ip("link", "set", "lan1", "netns", m.Name)
 	t.Cleanup(func() {
 		m.IP(fmt.Sprint("link set lan1 netns ", os.Getpid()))
 		ip("link", "set", "lan1", "up")

@@ -3,7 +3,6 @@ package devices
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -78,7 +77,7 @@ func TestLaptop(t *testing.T) {
 	harness.Tool(t, "curl")
 	strake := harness.Program(t)
 	nas, laptop := newMachine(t, strake), newMachine(t, strake)
-	nas.IP(fmt.Sprint("link add lan type veth peer name lan netns ", laptop.Pid), "addr add 10.98.0.1/24 dev lan", "link set lan up")
+	nas.IP("link add lan type veth peer name lan netns "+laptop.Netns.Name, "addr add 10.98.0.1/24 dev lan", "link set lan up")
 	laptop.IP("addr add 10.98.0.2/24 dev lan", "link set lan up")
 	server := harness.Serve(t, nas.Command(strake, "serve"))
 	nas.run("Only the server's own machine", "pair")

@@ -3,17 +3,12 @@
 package gate
 
 import (
-	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/xml"
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // s3Client takes the bucket and key of an object as its path.
@@ -24,19 +19,15 @@ const assumeRole = "Action=AssumeRole&Version=2011-06-15"
 func connectS3(r *rig, who *identity) (client, error) { return newS3Client(r, who), nil }
 
 func newS3Client(r *rig, who *identity) s3Client {
-	key := aws.Credentials{AccessKeyID: who.id, SecretAccessKey: who.secret, SessionToken: who.sessionToken}
-	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	key := s3sign.Signer{ID: who.id, Secret: who.secret, SessionToken: who.sessionToken}
 	return s3Client{httpFiles{newSession(r, s3URL, "", func(req *http.Request) {
-		if who.by != byKey {
-			return
+		switch { // after an error the controls would fail
+		case who.by != byKey:
+		case req.URL.Path == "/":
+			_ = key.STS(req, assumeRole)
+		default:
+			_ = key.S3(req)
 		}
-		service, payload := "s3", "UNSIGNED-PAYLOAD"
-		if req.URL.Path == "/" {
-			sum := sha256.Sum256([]byte(assumeRole))
-			service, payload = "sts", hex.EncodeToString(sum[:])
-		}
-		req.Header.Set("X-Amz-Content-Sha256", payload)
-		_ = signer.SignHTTP(context.Background(), key, req, payload, service, "us-east-1", time.Now()) // the controls would fail
 	})}}
 }
 

@@ -4,7 +4,6 @@ package model
 
 import (
 	"bytes"
-	"context"
 	"crypto/md5"
 	"encoding/base64"
 	"encoding/hex"
@@ -12,11 +11,10 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/minio/crc64nvme"
+
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // s3Door is the S3 door. The path of an object is its bucket and key.
@@ -36,10 +34,8 @@ func (d s3Door) do(method, target string, header http.Header, body []byte) ([]by
 		sum := md5.Sum(body)
 		req.Header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
 	}
-	const unsigned = "UNSIGNED-PAYLOAD"
-	req.Header.Set("X-Amz-Content-Sha256", unsigned)
-	key := aws.Credentials{AccessKeyID: d.w.secrets.keyID, SecretAccessKey: d.w.secrets.secretKey}
-	if err := v4.NewSigner().SignHTTP(context.Background(), key, req, unsigned, "s3", "us-east-1", time.Now()); err != nil {
+	key := s3sign.Signer{ID: d.w.secrets.keyID, Secret: d.w.secrets.secretKey}
+	if err := key.S3(req); err != nil {
 		return nil, nil, err
 	}
 	return exchange(d.w.nextNode(), req)

@@ -19,10 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-
 	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // clusterRoot is where make-cluster had the servers' files: the metadata names drives by their paths.
@@ -226,11 +224,9 @@ func (c *cluster) s3(user, method, path, body string) (*http.Response, []byte) {
 // sign signs a request to S3 with a user's access key.
 func (c *cluster) sign(q *http.Request, user string) {
 	c.Helper()
-	const unsigned = "UNSIGNED-PAYLOAD"
-	q.Header.Set("X-Amz-Content-Sha256", unsigned)
 	q.Header.Set("X-Amz-Checksum-Mode", "ENABLED")
 	id, secret, _ := strings.Cut(strings.TrimSpace(read(c.T, clusterRoot+"/"+user+".key")), ":")
-	if err := v4.NewSigner().SignHTTP(c.Context(), aws.Credentials{AccessKeyID: id, SecretAccessKey: secret}, q, unsigned, "s3", "us-east-1", time.Now().Add(c.ahead)); err != nil {
+	if err := (s3sign.Signer{ID: id, Secret: secret, Skew: c.ahead}).S3(q); err != nil {
 		c.Fatal(err)
 	}
 }

@@ -7,10 +7,8 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"testing"
-	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // Rule is a way in which a store differs from the server that stands behind it. It
@@ -74,14 +72,11 @@ type signing struct{ s *S3Server }
 func (g signing) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Del("Authorization")
-	sum := r.Header.Get("X-Amz-Content-Sha256")
-	if sum == "" {
+	if r.Header.Get("X-Amz-Content-Sha256") == "" {
 		return nil, fmt.Errorf("%s %s is not signed", r.Method, r.URL)
 	}
-	who := aws.Credentials{AccessKeyID: g.s.AccessKey, SecretAccessKey: g.s.SecretKey}
-	err := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }).
-		SignHTTP(r.Context(), who, r, sum, "s3", "us-east-1", time.Now())
-	if err != nil {
+	key := s3sign.Signer{ID: g.s.AccessKey, Secret: g.s.SecretKey}
+	if err := key.S3(r); err != nil {
 		return nil, err
 	}
 	return http.DefaultTransport.RoundTrip(r)

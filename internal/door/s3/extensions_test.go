@@ -6,14 +6,13 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/test/s3sign"
 )
 
 // signedBy makes a request that is signed for a region other than the server's.
@@ -21,11 +20,10 @@ func (r *rig) signedBy(k iam.AccessKey, method, path, body string, header ...str
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), method, r.url+path, strings.NewReader(body))
 	must(r.t, err)
-	req.Header.Set("X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD")
 	for i := 0; i < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	must(r.t, v4.NewSigner().SignHTTP(r.t.Context(), aws.Credentials{AccessKeyID: k.ID, SecretAccessKey: k.Secret}, req, "UNSIGNED-PAYLOAD", "s3", "eu-north-7", time.Now()))
+	must(r.t, s3sign.Signer{ID: k.ID, Secret: k.Secret, Region: "eu-north-7"}.S3(req))
 	return req
 }
 

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
@@ -83,27 +82,10 @@ func TestMain(m *testing.M) {
 // namespaces made here, so that nothing leaves them.
 func TestNetwork(t *testing.T) {
 	harness.Slow(t)
-	harness.Root(t)
-	harness.Tool(t, "ip")
-	a, b := fmt.Sprintf("strake-a%d", os.Getpid()), fmt.Sprintf("strake-b%d", os.Getpid())
-	for _, cmd := range []string{
-		"netns add " + a, "netns add " + b,
-		"link add eth0 netns " + a + " type veth peer name eth0 netns " + b,
-		"-n " + a + " addr add 10.77.0.1/24 dev eth0", "-n " + b + " addr add 10.77.0.2/24 dev eth0",
-		"-n " + a + " link set eth0 up", "-n " + b + " link set eth0 up", "-n " + a + " link set lo up", "-n " + b + " link set lo up",
-	} {
-		if out, err := exec.Command("ip", strings.Fields(cmd)...).CombinedOutput(); err != nil {
-			if strings.HasPrefix(cmd, "netns add") {
-				t.Skipf("no network namespaces here: %s", out)
-			}
-			t.Fatalf("ip %s: %v: %s", cmd, err, out)
-		}
-		if ns, ok := strings.CutPrefix(cmd, "netns add "); ok {
-			t.Cleanup(func() { _ = exec.Command("ip", "netns", "delete", ns).Run() })
-		}
-	}
-	side := func(ns string, env ...string) *exec.Cmd {
-		cmd := exec.Command("ip", "netns", "exec", ns, os.Args[0])
+	a, b := harness.NewNetns(t), harness.NewNetns(t)
+	a.Connect("10.77.0.1", b, "10.77.0.2")
+	side := func(ns *harness.Netns, env ...string) *exec.Cmd {
+		cmd := ns.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), env...)
 		cmd.Stderr = os.Stderr
 		return cmd
