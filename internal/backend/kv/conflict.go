@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"hash/maphash"
+	"slices"
 	"sync/atomic"
 )
 
@@ -106,13 +107,8 @@ func (r *readSet) partitionSuspects(s *versionTable, since Seq) int {
 // conflictsWith reports whether ops write to one of the first suspects keys or into a scanned range.
 func (r *readSet) conflictsWith(s *versionTable, ops []byte, suspects int) bool {
 	for it := ReadOps(ops); it.Next(); {
-		if suspects > 0 {
-			h := s.hash(it.Op.Key)
-			for _, k := range r.keys[:suspects] {
-				if k == h {
-					return true
-				}
-			}
+		if suspects > 0 && slices.Contains(r.keys[:suspects], s.hash(it.Op.Key)) {
+			return true
 		}
 		for _, kr := range r.ranges {
 			if bytes.Compare(it.Op.Key, kr.from.of(r.arena)) >= 0 && bytes.Compare(it.Op.Key, kr.to.of(r.arena)) < 0 {

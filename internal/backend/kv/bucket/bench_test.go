@@ -55,8 +55,8 @@ func BenchmarkFreshMachine(b *testing.B) {
 	}
 	must(b, w.Sync(b.Context()))
 	must(b, w.Checkpoint(b.Context()))
-	st := w.Status()
-	b.Logf("made in %v: %d tables, %d PUTs, %d MiB sent", time.Since(began), st.Tables, st.Requests.Puts, st.Requests.Sent>>20)
+	st := w.s.remote.Requests()
+	b.Logf("made in %v: %d PUTs, %d MiB sent", time.Since(began), st.Puts, st.Sent>>20)
 	fillJournal(b, w)
 	w.s.cancel() // ends as a process does
 	_ = w.Close()

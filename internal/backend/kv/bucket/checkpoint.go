@@ -73,7 +73,7 @@ func (s *store) checkpoint(ctx context.Context) error {
 	tables, files, err := s.captureTables()
 	defer func() {
 		for _, t := range tables {
-			err = errors.Join(err, t.unpin())
+			_ = t.unpin() // the next start removes a local file that is left
 		}
 	}()
 	if err != nil {

@@ -3,6 +3,7 @@ package bucket
 import (
 	"encoding/binary"
 	"math"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -175,11 +176,6 @@ func decodeManifest(hd header, plain []byte) (m manifest, err error) {
 // fileName reads a file name and rejects any that could escape its directory.
 func (d *decoder) fileName() string {
 	s := d.text()
-	for i := range len(s) {
-		if s[i] == '/' || s[i] == '\\' || s[i] == 0 {
-			d.bad = true
-		}
-	}
-	d.bad = d.bad || s == "" || s == "." || s == ".." || len(s) > 255
+	d.bad = d.bad || s == "" || s == "." || s == ".." || len(s) > 255 || strings.ContainsAny(s, "/\\\x00")
 	return s
 }

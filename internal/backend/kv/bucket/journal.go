@@ -49,10 +49,6 @@ func (j *journal) countObject(n int64, o *Options) bool {
 	defer j.count.Unlock()
 	j.count.bytes += n
 	j.count.objects++
-	return j.checkpointDue(o)
-}
-
-func (j *journal) checkpointDue(o *Options) bool {
 	return j.count.bytes >= o.CheckpointBytes || j.count.objects >= o.CheckpointObjects
 }
 

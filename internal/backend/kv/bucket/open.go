@@ -220,7 +220,7 @@ func (s *store) resolveHeadPut(ctx context.Context) (won bool, err error) {
 	s.recordOwnership()
 	s.chain.head, s.chain.version = a.head, v
 	if a.manifest != nil {
-		s.chain.setCurrent(*a.manifest)
+		s.chain.current = *a.manifest
 		s.journal.pruneFences(a.manifest.replayFrom)
 	}
 	return true, nil
@@ -248,7 +248,7 @@ func (s *store) openTables(ctx context.Context) (p kv.Position, err error) {
 			return p, err
 		}
 	}
-	s.chain.setCurrent(m)
+	s.chain.current = m
 	local := noSyncFS{s.o.FS}
 	s.cache = newPageCache(s.ctx, local, path.Join(s.o.Dir, "cache"), &s.o, s.remote)
 	s.cache.checkFence = s.checkFence

@@ -92,14 +92,14 @@ func TestOutage(t *testing.T) {
 	if err := e.Sync(ctx); fsapi.KindOf(err) != fsapi.Interrupted {
 		t.Errorf("Sync: %v", err)
 	}
-	if st := e.Status(); st.Down.IsZero() || !errors.Is(st.Err, errDown) || st.Pending < 64<<10 {
-		t.Errorf("status in an outage: %+v", st)
+	if err := e.Outage(); !errors.Is(err, errDown) || e.s.queue.waitIfFull(64<<10) == nil {
+		t.Errorf("want an outage and a full queue: %v", err)
 	}
 
 	g.set(nil)
 	must(t, e.Sync(t.Context()))
-	if st := e.Status(); !st.Down.IsZero() || st.Pending != 0 || e.DurableSeq() != e.LastSeq() {
-		t.Errorf("status after the outage: %+v", st)
+	if err := e.Outage(); err != nil || e.s.queue.waitIfFull(1) != nil || e.DurableSeq() != e.LastSeq() {
+		t.Errorf("want no outage and an empty queue: %v", err)
 	}
 	fill(t, e, 3000, 5)
 	if ok, err := get(e, far); !ok || err != nil {
@@ -126,20 +126,11 @@ func TestStatusDuringCheckpoint(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- e.Checkpoint(context.Background()) }()
 	<-tried
-	asked := make(chan Status, 1)
-	go func() { asked <- e.Status() }()
-	select {
-	case st := <-asked:
-		if st.Manifest != 0 {
-			t.Errorf("status during the checkpoint: %+v", st)
-		}
-	case <-time.After(5 * time.Second):
-		t.Error("Status waits for the checkpoint")
-	}
+	harness.Until(t, "the outage is reported", func() bool { return e.Stats().Failure == nil && e.Outage() != nil })
 	g.set(nil)
 	must(t, <-done)
-	if st := e.Status(); st.Manifest != 1 || st.Tables == 0 {
-		t.Errorf("status after it: %+v", st)
+	if e.CheckpointTables() == 0 {
+		t.Error("the checkpoint has no tables")
 	}
 }
 

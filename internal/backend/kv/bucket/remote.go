@@ -80,7 +80,7 @@ func (r *bucketClient) retry(ctx context.Context, attempt func(context.Context) 
 	for n := 0; ; n++ {
 		err := attempt(ctx)
 		if err == nil {
-			r.outage.recordSuccess(r.clock.Now())
+			r.outage.recordSuccess()
 			return nil
 		}
 		if isPermanent(err) || ctx.Err() != nil || n+1 == r.maxAttempts {
@@ -116,7 +116,7 @@ func (o *outageTracker) recordFailure(now time.Time, err error) {
 	}
 }
 
-func (o *outageTracker) recordSuccess(time.Time) {
+func (o *outageTracker) recordSuccess() {
 	o.mu.Lock()
 	since := o.since
 	o.since, o.err = time.Time{}, nil

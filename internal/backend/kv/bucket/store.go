@@ -107,12 +107,6 @@ func (q *uploadQueue) waitIfFull(limit int64) <-chan struct{} {
 	return q.drained.Next()
 }
 
-func (q *uploadQueue) size() int64 {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes
-}
-
 // failure returns the error that permanently stopped writes, or nil.
 func (s *store) failure() error {
 	if p := s.failed.Load(); p != nil {
@@ -238,20 +232,6 @@ type manifestChain struct {
 	pendingHead   *conditionalPut // a head write with unknown outcome; guarded by mu
 	orphansMarked bool            // guarded by mu
 	gcFailed      bool            // the last garbage collection failed; guarded by mu
-
-	summary atomic.Pointer[manifestSummary] // of current, readable without mu
-}
-
-// manifestSummary is the part of a manifest that Status reports.
-type manifestSummary struct {
-	number uint64
-	tables int
-}
-
-// setCurrent REQUIRES: mu held.
-func (c *manifestChain) setCurrent(m manifest) {
-	c.current = m
-	c.summary.Store(&manifestSummary{m.number, len(m.tables)})
 }
 
 // conditionalPut is a write of the head or of a journal object. It is repeated with the same bytes until its outcome is known.

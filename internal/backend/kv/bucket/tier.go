@@ -3,8 +3,10 @@ package bucket
 import (
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,7 +22,6 @@ import (
 type tieredFS struct {
 	vfs.FS // in memory, for metadata files
 	disk   vfs.FS
-	cache  *pageCache
 
 	mu     sync.Mutex
 	tables map[string]*table // by base name; guarded by mu
@@ -30,7 +31,7 @@ type tieredFS struct {
 var _ vfs.FS = (*tieredFS)(nil)
 
 func newTieredFS(small, disk vfs.FS, c *pageCache, entries []tableEntry) *tieredFS {
-	f := &tieredFS{FS: small, disk: disk, cache: c, tables: map[string]*table{}}
+	f := &tieredFS{FS: small, disk: disk, tables: map[string]*table{}}
 	for _, e := range entries {
 		f.tables[e.name] = &table{name: e.name, size: e.size, remote: c.openTable(e.ref, e.size)}
 	}
@@ -125,18 +126,10 @@ func (f *tieredFS) List(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	local := names[:0]
-	for _, name := range names {
-		if !isTable(name) {
-			local = append(local, name)
-		}
-	}
+	names = slices.DeleteFunc(names, isTable)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for name := range f.tables {
-		local = append(local, name)
-	}
-	return local, nil
+	return slices.AppendSeq(names, maps.Keys(f.tables)), nil
 }
 
 // Stat implements vfs.FS.

@@ -167,13 +167,16 @@ func (d *database) sync() error {
 }
 
 // acquire takes a reference. It returns false if the last one has been released.
-func (d *database) acquire() bool {
+func (d *database) acquire() bool { return addRef(&d.refs) }
+
+// addRef increments a reference count unless it is zero, and reports whether it did.
+func addRef(refs *atomic.Int64) bool {
 	for {
-		n := d.refs.Load()
+		n := refs.Load()
 		if n == 0 {
 			return false
 		}
-		if d.refs.CompareAndSwap(n, n+1) {
+		if refs.CompareAndSwap(n, n+1) {
 			return true
 		}
 	}

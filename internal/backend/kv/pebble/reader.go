@@ -21,17 +21,7 @@ type sharedSnapshot struct {
 }
 
 // acquire takes a reference. It returns false if the snapshot is being closed.
-func (p *sharedSnapshot) acquire() bool {
-	for {
-		n := p.refs.Load()
-		if n == 0 {
-			return false
-		}
-		if p.refs.CompareAndSwap(n, n+1) {
-			return true
-		}
-	}
-}
+func (p *sharedSnapshot) acquire() bool { return addRef(&p.refs) }
 
 func (p *sharedSnapshot) release() error {
 	if p.refs.Add(-1) > 0 {

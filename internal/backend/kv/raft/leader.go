@@ -47,35 +47,35 @@ func (l *Leader) confirm(ctx context.Context, since kv.Seq) error {
 	// there is no such batch.
 	last := l.LastSeq()
 	if last > since {
-		return l.awaitQuorum(ctx, l.t.committed.reached(last))
+		return l.t.awaitQuorum(ctx, l.t.committed.reached(last))
 	}
 	confirmed := l.n.inbox.requestReadIndex(l.t)
-	if err := l.awaitQuorum(ctx, l.t.committed.reached(last)); err != nil {
+	if err := l.t.awaitQuorum(ctx, l.t.committed.reached(last)); err != nil {
 		return err
 	}
-	return l.awaitQuorum(ctx, confirmed)
+	return l.t.awaitQuorum(ctx, confirmed)
 }
 
 // awaitQuorum blocks until c is closed. It fails if ctx or the term ends first.
-func (l *Leader) awaitQuorum(ctx context.Context, c <-chan struct{}) error {
+func (t *leaderTerm) awaitQuorum(ctx context.Context, c <-chan struct{}) error {
 	select {
 	case <-c:
 		return nil
 	case <-ctx.Done():
 		return fsapi.Errorf(fsapi.Interrupted, "kv: waiting for a majority of the nodes: %w", context.Cause(ctx))
-	case <-l.t.done:
+	case <-t.done:
 	}
 	if chans.IsClosed(c) {
 		return nil
 	}
-	return l.t.err
+	return t.err
 }
 
 // Update implements kv.Engine.
 func (l *Leader) Update(ctx context.Context, o kv.UpdateOptions, fn func(tx kv.Tx) error) (kv.Seq, error) {
 	seq, err := l.Engine.Update(ctx, kv.UpdateOptions{}, fn)
 	if err == nil && seq != 0 && o.Sync {
-		err = l.awaitQuorum(ctx, l.t.committed.reached(seq))
+		err = l.t.awaitQuorum(ctx, l.t.committed.reached(seq))
 	}
 	return seq, err
 }
@@ -86,7 +86,7 @@ func (l *Leader) Sync(ctx context.Context) error {
 	if l.closed.Load() {
 		return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 	}
-	return l.awaitQuorum(ctx, l.t.committed.reached(l.LastSeq()))
+	return l.t.awaitQuorum(ctx, l.t.committed.reached(l.LastSeq()))
 }
 
 // DurableSeq implements kv.Engine.
@@ -182,16 +182,7 @@ func (s *leaderStore) admitToTables(ctx context.Context) error {
 
 // Sync implements kv.Store. It waits until a majority has every applied batch.
 func (s *leaderStore) Sync() error {
-	committed := s.t.committed.reached(kv.Seq(s.t.applied.Load()))
-	select {
-	case <-committed:
-		return nil
-	case <-s.t.done:
-	}
-	if chans.IsClosed(committed) {
-		return nil
-	}
-	return s.t.err
+	return s.t.awaitQuorum(context.Background(), s.t.committed.reached(kv.Seq(s.t.applied.Load())))
 }
 
 // Stats implements kv.Store.

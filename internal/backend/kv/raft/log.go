@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -609,7 +610,7 @@ func limitSize(slots []entrySlot, maxSize uint64) []entrySlot {
 			break
 		}
 	}
-	return append([]entrySlot(nil), slots...)
+	return slices.Clone(slots)
 }
 
 // readEntry reads the entry from its file and verifies its checksum.

@@ -307,12 +307,7 @@ func (n *Node) closeFiles() error {
 
 // Scrub verifies this node's tables, as kv.Engine.Scrub does. Damage appears in Status.Failure and makes a leader step
 // down. It returns fsapi.Closed if a snapshot replaces the tables meanwhile.
-func (n *Node) Scrub(ctx context.Context) error {
-	n.replica.tablesMu.RLock()
-	tables := n.replica.tables
-	n.replica.tablesMu.RUnlock()
-	return tables.Scrub(ctx)
-}
+func (n *Node) Scrub(ctx context.Context) error { return n.replica.currentTables().Scrub(ctx) }
 
 // Scrub implements kv.Engine.
 func (l *Leader) Scrub(ctx context.Context) error { return l.n.Scrub(ctx) }

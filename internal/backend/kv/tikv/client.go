@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -118,10 +119,8 @@ func probePDs(ctx context.Context, pds []string) error {
 		})
 	}
 	all.Wait()
-	for _, err := range errs {
-		if err == nil {
-			return nil
-		}
+	if slices.Contains(errs, nil) {
+		return nil
 	}
 	return fsapi.Errorf(fsapi.TimedOut, "engine.url: no PD of TiKV answers: %w. Want the addresses of PD (usually port 2379), not of TiKV", errors.Join(errs...))
 }

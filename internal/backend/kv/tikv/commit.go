@@ -3,6 +3,7 @@ package tikv
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"math"
 	"time"
 
@@ -190,16 +191,13 @@ func (s *store) writeLong(t *transaction.KVTxn, key, value []byte, ref longRef) 
 
 // recordCommit updates s.long and s.committed for a committed layer. REQUIRES commitMu.
 func (s *store) recordCommit(l *layer, m *changeMap) {
-	refs := longRefs(l, m)
 	if len(s.long) > 0 {
 		_, _ = m.Scan(nil, nil, func(key []byte, _ keyChange) (bool, error) {
 			delete(s.long, string(key))
 			return true, nil
 		})
 	}
-	for key, ref := range refs {
-		s.long[key] = ref
-	}
+	maps.Copy(s.long, longRefs(l, m))
 	if c, ok := m.Get(kv.StateKey()); ok {
 		s.committed, _ = kv.DecodePosition(c.value) // the engine wrote it
 	}

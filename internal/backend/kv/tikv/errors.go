@@ -14,7 +14,11 @@ func isNotFound(err error) bool { return tikverr.IsErrNotFound(err) }
 func isConflict(err error) bool { return tikverr.IsErrWriteConflict(err) }
 
 // wrapError maps an error of the TiKV client to an fsapi.Kind, and adds the store's URL and the operation.
+// A nil error stays nil.
 func (c *Client) wrapError(err error, op string) error {
+	if err == nil {
+		return nil
+	}
 	var gcErr *tikverr.ErrGCTooEarly
 	kind := fsapi.KindOf(err)
 	switch {
@@ -33,13 +37,4 @@ func (c *Client) wrapError(err error, op string) error {
 	return fsapi.Errorf(kind, "kv: %s: %s: %w", c.url, op, err)
 }
 
-func (s *store) failedOrNil(err error, op string) error { return s.o.Client.failedOrNil(err, op) }
-
 func (s *store) wrapError(err error, op string) error { return s.o.Client.wrapError(err, op) }
-
-func (c *Client) failedOrNil(err error, op string) error {
-	if err == nil {
-		return nil
-	}
-	return c.wrapError(err, op)
-}

@@ -82,10 +82,7 @@ func (s *store) setSafePoint(ctx context.Context, ttl int64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.o.ReadTimeout)
 	defer cancel()
 	_, err := s.o.Client.kv.GetPDClient().UpdateServiceGCSafePoint(ctx, fmt.Sprintf("strake-%s-%x", s.o.Client.name, s.head.writer[:4]), ttl, s.pins.oldest(s.view.Load))
-	if err != nil {
-		return s.wrapError(err, "tell PD which data is in use")
-	}
-	return nil
+	return s.wrapError(err, "tell PD which data is in use")
 }
 
 // gcEvery is the interval between garbage collections.
@@ -104,7 +101,7 @@ func (s *store) collectGarbage(ctx context.Context) error {
 	if err == nil {
 		_, err = cluster.GC(ctx, min(safe, used))
 	}
-	return s.failedOrNil(err, "collect garbage")
+	return s.wrapError(err, "collect garbage")
 }
 
 // CheckFence returns fsapi.Fenced if another writer took over before the call. It is safe for concurrent use.
@@ -136,7 +133,7 @@ func (c *Client) Used(ctx context.Context) (bool, error) {
 	if isNotFound(err) {
 		return false, nil
 	}
-	return err == nil, c.failedOrNil(err, "look for a store")
+	return err == nil, c.wrapError(err, "look for a store")
 }
 
 // Stats implements kv.Engine. Failure also reports that an idle engine has been fenced.

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
@@ -99,7 +100,7 @@ func (o *objectProvider) runTxn(ctx context.Context, fn func(t *transaction.KVTx
 			return nil
 		}
 		if _, err = commitTxn(ctx, t); err == nil || !isConflict(err) {
-			return o.c.failedOrNil(err, "commit")
+			return o.c.wrapError(err, "commit")
 		}
 	}
 }
@@ -221,7 +222,7 @@ func (o *objectProvider) List(ctx context.Context, prefix, after, token string) 
 		it, err := t.Iter(o.key(from), o.c.space.table(tabObject+1))
 		for ; err == nil && it.Valid(); err = it.Next() {
 			name := string(it.Key()[len(o.c.space.prefix)+1:])
-			if len(name) < len(prefix) || name[:len(prefix)] != prefix {
+			if !strings.HasPrefix(name, prefix) {
 				return nil
 			}
 			x, err := decodeObject(it.Value())
@@ -230,7 +231,7 @@ func (o *objectProvider) List(ctx context.Context, prefix, after, token string) 
 			}
 			page.Objects = append(page.Objects, x.object(name))
 		}
-		return o.c.failedOrNil(err, "list")
+		return o.c.wrapError(err, "list")
 	})
 	return page, err
 }

@@ -62,7 +62,7 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	return kv.NewEngine(s, kv.Config{
-		Last: s.committed, TailBytes: s.o.TailBytes, SlowSync: true, Clock: s.o.Clock, Rand: s.o.Rand,
+		Last: s.committed, TailBytes: s.o.TailBytes, SlowSync: true, Clock: s.o.Clock,
 	})
 }
 
@@ -143,8 +143,5 @@ func (s *store) loadLongRefs() error {
 		}
 		s.long[string(bytes.TrimPrefix(it.Key(), from))] = ref
 	}
-	if err != nil {
-		return s.wrapError(err, "scan")
-	}
-	return nil
+	return s.wrapError(err, "scan")
 }

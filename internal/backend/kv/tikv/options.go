@@ -51,8 +51,6 @@ type Options struct {
 
 	// Clock stamps batches and waits; nil is clock.Real.
 	Clock clock.Clock
-	// Rand jitters retries: a number below n. Nil is the runtime's source.
-	Rand func(n int64) int64
 	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 }
