@@ -35,15 +35,11 @@ func (d *directDrive) Info() drive.Info { return d.info }
 
 // ReadAt implements drive.Drive.
 func (d *directDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	head, err := encode(&request{Drive: d.info.ID, Class: classOf(ctx), Name: name, Off: off, Size: int64(len(p))})
-	if err != nil {
-		return 0, err
-	}
 	c, err := d.node.Control(ctx)
 	if err != nil {
 		return 0, err
 	}
-	_, n, err := c.Call(ctx, opPull, head, nil, p)
+	_, n, err := roundTrip(ctx, c, opPull, &request{Drive: d.info.ID, Class: classOf(ctx), Name: name, Off: off, Size: int64(len(p))}, nil, p)
 	if err == nil && n < len(p) {
 		err = io.EOF
 	}
@@ -78,14 +74,8 @@ type pushWriter struct {
 }
 
 func (w *pushWriter) call(ctx context.Context, op uint16, data []byte) (a response, err error) {
-	head, err := encode(&w.q)
-	if err != nil {
-		return a, err
-	}
-	if head, _, err = w.client.Call(ctx, op, head, data, nil); err != nil {
-		return a, mapUnreachable(err)
-	}
-	return a, decode(head, &a)
+	a, _, err = roundTrip(ctx, w.client, op, &w.q, data, nil)
+	return a, mapUnreachable(err)
 }
 
 // Write implements io.Writer.

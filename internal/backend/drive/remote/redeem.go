@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 var _ drive.Ticketer = (*Drive)(nil)
@@ -45,18 +44,12 @@ type ticketClient struct {
 
 func (d *ticketClient) call(ctx context.Context, op uint16, q request, into []byte) (a response, n int, err error) {
 	q.Drive, q.Open = d.t.Drive, d.t.Number
-	head, err := encode(&q)
-	if err != nil {
-		return a, 0, err
-	}
 	c, err := d.node.Bulk(ctx)
 	if err != nil {
 		return a, 0, err
 	}
-	if head, n, err = c.Call(ctx, op, head, nil, into); err != nil {
-		return a, 0, mapUnreachable(err)
-	}
-	return a, n, decode(head, &a)
+	a, n, err = roundTrip(ctx, c, op, &q, nil, into)
+	return a, n, mapUnreachable(err)
 }
 
 // ReadAt implements drive.Drive.
@@ -80,8 +73,5 @@ func (d *ticketClient) Stat(ctx context.Context, name string) (drive.Blob, error
 	if err != nil {
 		return drive.Blob{}, err
 	}
-	if len(a.Blobs) != 1 {
-		return drive.Blob{}, fsapi.Errorf(fsapi.Invalid, "stat %s: the node answered with %d blobs", name, len(a.Blobs))
-	}
-	return a.Blobs[0], nil
+	return a.singleBlob(name)
 }

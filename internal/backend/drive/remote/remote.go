@@ -130,18 +130,11 @@ func parseOwner(text string) (identity.Owner, error) {
 
 // callNode makes a call that needs no handle.
 func callNode(ctx context.Context, n Node, op uint16, q *request) (a response, err error) {
-	head, err := encode(q)
-	if err != nil {
-		return a, err
-	}
 	c, err := n.Control(ctx)
 	if err != nil {
 		return a, err
 	}
-	head, _, err = c.Call(ctx, op, head, nil, nil)
-	if err == nil {
-		err = decode(head, &a)
-	}
+	a, _, err = roundTrip(ctx, c, op, q, nil, nil)
 	return a, mapUnreachable(err)
 }
 
@@ -279,10 +272,6 @@ func (d *Drive) callOnce(ctx context.Context, handle uint64, c *driveCall) (a re
 	q := c.q
 	q.Drive, q.Open, q.Class, q.Term = d.o.Info.ID, handle, classOf(ctx), d.o.Term()
 	q.Inspect = d.inspectOnly
-	head, err := encode(&q)
-	if err != nil {
-		return a, 0, err
-	}
 	connect := d.o.Node.Control
 	if c.bulk {
 		connect = d.o.Node.Bulk
@@ -291,11 +280,8 @@ func (d *Drive) callOnce(ctx context.Context, handle uint64, c *driveCall) (a re
 	if err != nil {
 		return a, 0, err
 	}
-	head, n, err = cl.Call(ctx, c.op, head, c.data, c.into)
-	if err != nil {
-		return a, 0, markServerError(ctx, err)
-	}
-	return a, n, decode(head, &a)
+	a, n, err = roundTrip(ctx, cl, c.op, &q, c.data, c.into)
+	return a, n, markServerError(ctx, err)
 }
 
 // currentHandle returns the handle, or an error if the drive is closed, fenced or taken over.
@@ -393,10 +379,10 @@ func (d *Drive) readPiece(ctx context.Context, name string, off int64, p []byte)
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	a, _, err := d.callOnBlob(ctx, driveCall{op: opStat, verb: "stat", q: request{Name: name}, idempotent: true})
-	if err != nil || len(a.Blobs) != 1 {
+	if err != nil {
 		return drive.Blob{}, err
 	}
-	return a.Blobs[0], nil
+	return a.singleBlob(name)
 }
 
 // List implements drive.Drive.

@@ -153,15 +153,8 @@ func (s *leaderConn) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.C
 }
 
 func (s *leaderConn) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	if q.Size < 0 || q.Size > rpc.MaxData {
-		return nil, nil, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
-	}
-	p := c.ReplyBuffer(int(q.Size))
-	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
-	if errors.Is(err, io.EOF) {
-		err = nil // the client infers EOF from a short reply
-	}
-	return nil, p[:n], err
+	reply, err := serveRead(ctx, d, q, c, rpc.MaxData)
+	return nil, reply.Data, err
 }
 
 func (s *leaderConn) stat(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {

@@ -2,8 +2,6 @@ package remote
 
 import (
 	"context"
-	"errors"
-	"io"
 	"maps"
 	"math/rand/v2"
 
@@ -167,7 +165,7 @@ func (r ticketConn) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	}
 	d := r.l.Ticketed(drive.Info{ID: q.Drive}, drive.Ticket{Drive: q.Drive, Number: q.Open})
 	if c.Op == opRead {
-		return readWithTicket(ctx, d, &q, c)
+		return serveRead(ctx, d, &q, c, maxTransferBytes)
 	}
 	a, err := r.statOrCreate(ctx, d, &q, c.Op)
 	if err != nil {
@@ -187,16 +185,4 @@ func (r ticketConn) statOrCreate(ctx context.Context, d drive.Drive, q *request,
 		return nil, err
 	}
 	return r.add(w)
-}
-
-func readWithTicket(ctx context.Context, d drive.Drive, q *request, c *rpc.Call) (rpc.Reply, error) {
-	if q.Size < 0 || q.Size > maxTransferBytes {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
-	}
-	p := c.ReplyBuffer(int(q.Size))
-	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
-	if errors.Is(err, io.EOF) {
-		err = nil // the client infers EOF from a short reply
-	}
-	return rpc.Reply{Data: p[:n]}, err
 }

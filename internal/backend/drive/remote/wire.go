@@ -3,10 +3,13 @@ package remote
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"io"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
 // The calls. Append only.
@@ -156,4 +159,37 @@ func decode(b []byte, v any) error {
 		return nil
 	}
 	return fsapi.Wrap(fsapi.Invalid, json.Unmarshal(b, v), "read a message about a drive")
+}
+
+// roundTrip sends q and data over c. It returns the reply's head, and how many bytes it read into into.
+func roundTrip(ctx context.Context, c *rpc.Client, op uint16, q *request, data, into []byte) (a response, n int, err error) {
+	head, err := encode(q)
+	if err != nil {
+		return a, 0, err
+	}
+	if head, n, err = c.Call(ctx, op, head, data, into); err == nil {
+		err = decode(head, &a)
+	}
+	return a, n, err
+}
+
+// singleBlob returns the result of opStat.
+func (a *response) singleBlob(name string) (drive.Blob, error) {
+	if len(a.Blobs) != 1 {
+		return drive.Blob{}, fsapi.Errorf(fsapi.Invalid, "stat %s: the node answered with %d blobs", name, len(a.Blobs))
+	}
+	return a.Blobs[0], nil
+}
+
+// serveRead handles a read of at most limit bytes. The client infers EOF from a short reply.
+func serveRead(ctx context.Context, d drive.Drive, q *request, c *rpc.Call, limit int64) (rpc.Reply, error) {
+	if q.Size < 0 || q.Size > limit {
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
+	}
+	p := c.ReplyBuffer(int(q.Size))
+	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return rpc.Reply{Data: p[:n]}, err
 }

@@ -58,14 +58,8 @@ func (d *Drive) createOnce(ctx context.Context, name string, size int64) (w *wri
 
 func (w *writer) call(ctx context.Context, op uint16, q request, data []byte) (a response, err error) {
 	q.Drive, q.Open, q.Term, q.Class, q.Name, q.Writer = w.d.o.Info.ID, w.handle, w.d.o.Term(), w.class, w.name, w.id
-	head, err := encode(&q)
-	if err != nil {
-		return a, err
-	}
-	if head, _, err = w.client.Call(ctx, op, head, data, nil); err != nil {
-		return a, markServerError(ctx, err)
-	}
-	return a, decode(head, &a)
+	a, _, err = roundTrip(ctx, w.client, op, &q, data, nil)
+	return a, markServerError(ctx, err)
 }
 
 // checkOpen returns an error if the writer or its drive can no longer be used.

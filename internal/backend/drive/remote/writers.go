@@ -2,7 +2,6 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"io"
 	"math/rand/v2"
 	"sync"
@@ -181,17 +180,9 @@ func (t directConn) put(ctx context.Context, q *request, data []byte) error {
 }
 
 func (t directConn) pull(ctx context.Context, q *request, c *rpc.Call) (rpc.Reply, error) {
-	if q.Size < 0 || q.Size > rpc.MaxData {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "read %s: %d bytes at a time", q.Name, q.Size)
-	}
 	d, err := t.l.ReadOnlyDrive(q.Drive)
 	if err != nil {
 		return rpc.Reply{}, err
 	}
-	p := c.ReplyBuffer(int(q.Size))
-	n, err := d.ReadAt(ctx, q.Name, q.Off, p)
-	if errors.Is(err, io.EOF) {
-		err = nil // the client infers EOF from a short reply
-	}
-	return rpc.Reply{Data: p[:n]}, err
+	return serveRead(ctx, d, q, c, rpc.MaxData)
 }
