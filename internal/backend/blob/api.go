@@ -33,21 +33,11 @@ type Index interface {
 	JournalFrame(ctx context.Context, vol fsapi.VolumeID, loc fsapi.Location) ([]byte, error)
 }
 
-// Cipher names an AEAD, as the keyring does.
-type Cipher = fsapi.Cipher
-
-// The ciphers.
-const (
-	CipherNone      = fsapi.CipherNone
-	CipherAES256GCM = fsapi.CipherAES256GCM
-	CipherXChaCha20 = fsapi.CipherXChaCha20
-)
-
 // Keys supplies the keys of volumes. Safe for concurrent use. Callers must not modify the slices. Methods return
 // fsapi.NotExist for an unknown volume or version.
 type Keys interface {
-	// Current returns the key version and cipher for a volume's new frames: 0 and CipherNone if the volume is not encrypted.
-	Current(vol fsapi.VolumeID) (fsapi.KeyVersion, Cipher, error)
+	// Current returns the key version and cipher for a volume's new frames: 0 and fsapi.CipherNone if the volume is not encrypted.
+	Current(vol fsapi.VolumeID) (fsapi.KeyVersion, fsapi.Cipher, error)
 	// DataKey is the 32-byte key of one version, from which each segment's
 	// own key is derived (HKDF-SHA-256, RFC 5869, with the segment id).
 	DataKey(vol fsapi.VolumeID, v fsapi.KeyVersion) ([]byte, error)

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/segment"
+	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -32,7 +33,7 @@ type Batch struct {
 	cut       *chunker.Cutter
 	comp      *frame.Compressor
 	version   fsapi.KeyVersion
-	cipher    Cipher
+	cipher    fsapi.Cipher
 	keyPinned bool // counted in Store.versions; guarded by its mu
 
 	items         []*pendingChunk
@@ -73,7 +74,7 @@ type pendingChunk struct {
 
 	body    []byte // compressed
 	codec   frame.Codec
-	scratch *slabBuf
+	scratch *slab.Buf
 }
 
 // chunkGroup is consecutive chunks that one goroutine processes. It owns the batch's output from when prevPlaced is

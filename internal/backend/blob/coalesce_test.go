@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -218,14 +219,8 @@ func TestOneBadFrameAmongMany(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var bad []fsapi.ChunkID
-			_ = sr.Verify(t.Context(), true, func(e blob.DirEntry, err error) { // fn is told the same
-				if err != nil {
-					bad = append(bad, e.Chunk)
-				}
-			})
-			if !slices.Equal(bad, []fsapi.ChunkID{lost.Chunk}) {
-				t.Errorf("%d frames are said to be bad", len(bad))
+			if err := sr.Verify(t.Context()); err == nil || !strings.Contains(err.Error(), lost.Chunk.String()) {
+				t.Errorf("the error does not name chunk %v: %v", lost.Chunk, err)
 			}
 		})
 	}

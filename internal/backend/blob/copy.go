@@ -374,7 +374,7 @@ func (s *partIO) verifySource(ctx context.Context, seg *fsapi.Segment, src segme
 		err = r.checkRecord(seg)
 	}
 	if err == nil {
-		err = r.Verify(ctx, true, nil)
+		err = r.Verify(ctx)
 	}
 	return err
 }

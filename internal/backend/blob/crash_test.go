@@ -220,5 +220,5 @@ func verifyReplica(r *rig, d drive.Drive, id fsapi.SegmentID) error {
 	if err != nil {
 		return err
 	}
-	return sr.Verify(context.Background(), true, nil)
+	return sr.Verify(context.Background())
 }

@@ -4,11 +4,8 @@ import (
 	"bytes"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
-	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-type slabBuf = slab.Buf
 
 // processGroup hashes, deduplicates and compresses a group's chunks, assigns their locations once the previous group has its own,
 // and seals them. Only the middle step is serialized, so frames are stored in the order in which they were added.

@@ -27,7 +27,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 			d.Damage(name, func(b []byte) []byte { b[bit/8] ^= 1 << (bit % 8); return b })
 			sr, err := blob.OpenSegment(t.Context(), d, seg.ID, r.keys)
 			if err == nil {
-				err = sr.Verify(t.Context(), true, nil)
+				err = sr.Verify(t.Context())
 			}
 			if !errors.Is(err, fsapi.Corrupt) || !strings.Contains(err.Error(), seg.ID.String()) || !strings.Contains(err.Error(), d.Info().ID.String()) {
 				t.Fatalf("%v: bit %d flipped: %v", cipher, bit, err)
@@ -60,7 +60,7 @@ func TestEveryCutIsFound(t *testing.T) {
 			}
 			sr, err := blob.OpenSegment(t.Context(), r.drives[0], st.Segments[0].ID, r.keys)
 			if err == nil {
-				err = sr.Verify(t.Context(), true, nil)
+				err = sr.Verify(t.Context())
 			}
 			if !errors.Is(err, fsapi.Corrupt) {
 				t.Fatalf("cut at %d of %d: %v", n, len(whole), err)

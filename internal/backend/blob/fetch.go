@@ -179,7 +179,6 @@ const maxCachedLocations = 8192
 // segmentLocation is the cached part of a segment's record. It is immutable, except for decrypts.
 type segmentLocation struct {
 	size       int64
-	want       []fsapi.CopySpec
 	copies     []fsapi.CopyPlace // hottest tier first
 	fromLeader bool              // set by Learn: the local index does not have it
 
@@ -235,7 +234,7 @@ func (p *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {
 }
 
 func locationOf(seg *fsapi.Segment) *segmentLocation {
-	at := &segmentLocation{size: seg.Size, want: seg.Want, copies: fsapi.CloneCopies(seg.Copies)}
+	at := &segmentLocation{size: seg.Size, copies: fsapi.CloneCopies(seg.Copies)}
 	slices.SortStableFunc(at.copies, func(a, b fsapi.CopyPlace) int {
 		if c := cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)); c != 0 {
 			return c

@@ -23,7 +23,7 @@ type keyName struct {
 	segment fsapi.SegmentID
 	volume  fsapi.VolumeID
 	version fsapi.KeyVersion
-	cipher  Cipher
+	cipher  fsapi.Cipher
 }
 
 func newKeyCache(keys Keys) *keyCache {
@@ -56,7 +56,7 @@ func (c *keyCache) get(n keyName) (*frame.Key, error) {
 
 func deriveKey(keys Keys, n keyName) (*frame.Key, error) {
 	var secret []byte
-	if n.cipher != CipherNone {
+	if n.cipher != fsapi.CipherNone {
 		var err error
 		if secret, err = keys.DataKey(n.volume, n.version); err != nil {
 			return nil, err
@@ -65,11 +65,11 @@ func deriveKey(keys Keys, n keyName) (*frame.Key, error) {
 	return frame.NewKey(n.cipher, secret, n.segment, frame.FrameInfo)
 }
 
-// directoryKey returns the key and cipher of a segment's directory. The cipher is CipherNone only if the store has no key.
-func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, Cipher, error) {
-	secret, c := keys.StoreKey(), CipherAES256GCM
+// directoryKey returns the key and cipher of a segment's directory. The cipher is fsapi.CipherNone only if the store has no key.
+func directoryKey(keys Keys, id fsapi.SegmentID) (*frame.Key, fsapi.Cipher, error) {
+	secret, c := keys.StoreKey(), fsapi.CipherAES256GCM
 	if secret == nil {
-		c = CipherNone
+		c = fsapi.CipherNone
 	}
 	k, err := frame.NewKey(c, secret, id, frame.DirectoryInfo)
 	return k, c, err

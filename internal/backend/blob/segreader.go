@@ -176,42 +176,31 @@ func (r *SegmentReader) Location(e DirEntry) fsapi.Location {
 // Directory returns the entries ordered by offset. The caller must not modify them.
 func (r *SegmentReader) Directory() []DirEntry { return r.dir }
 
-// Verify reads and opens every frame if deep is set, and returns the first error. If fn is not nil, it receives each
-// frame's result.
-func (r *SegmentReader) Verify(ctx context.Context, deep bool, fn func(DirEntry, error)) error {
-	if !deep {
-		return nil // opening has checked the rest
-	}
-	var first error
+// Verify reads and opens every frame, and returns the first error.
+func (r *SegmentReader) Verify(ctx context.Context) error {
 	var mem frameBuffers
-	report := func(e DirEntry, err error) {
-		if first == nil {
-			first = err
-		}
-		if fn != nil {
-			fn(e, err)
-		}
-	}
-	for _, all := range r.planRequests() {
-		rest := all
-		if len(all) > 1 && ctx.Err() == nil {
-			rest, _ = all.read(ctx, r.src, r.pool, func(f frameRange, sealed []byte) {
-				_, err := r.openFrame(r.dir[f.n], sealed, &mem)
-				report(r.dir[f.n], r.wrapFrame(r.dir[f.n], err))
+	for _, frames := range r.planRequests() {
+		if len(frames) > 1 && ctx.Err() == nil {
+			var bad error
+			frames, _ = frames.read(ctx, r.src, r.pool, func(f frameRange, sealed []byte) {
+				if _, err := r.openFrame(r.dir[f.n], sealed, &mem); bad == nil {
+					bad = r.wrapFrame(r.dir[f.n], err)
+				}
 			})
+			if bad != nil {
+				return bad
+			}
 		}
-		for _, f := range rest { // read singly, to find out which frames are unreadable
+		for _, f := range frames { // read the rest singly, to find out which frame is unreadable
 			if err := ctx.Err(); err != nil {
 				return fsapi.Wrap(fsapi.KindOf(err), err, "verify "+r.src.String())
 			}
-			if first != nil && fn == nil {
-				return first
+			if _, err := r.readFrameInto(ctx, r.dir[f.n], &mem); err != nil {
+				return err
 			}
-			_, err := r.readFrameInto(ctx, r.dir[f.n], &mem)
-			report(r.dir[f.n], err)
 		}
 	}
-	return first
+	return nil
 }
 
 // maxDiskVerifyBytes bounds a verifying request to a drive other than a bucket. Larger ones would take more memory and

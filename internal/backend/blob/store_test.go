@@ -150,7 +150,7 @@ func (r *rig) checkSegment(t testing.TB, s fsapi.Segment) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := sr.Verify(t.Context(), true, nil); err != nil {
+		if err := sr.Verify(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		rec := sr.Record()

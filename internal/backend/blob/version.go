@@ -103,7 +103,7 @@ func (s *Store) Reseal(vol fsapi.VolumeID, id fsapi.ChunkID, sealed []byte) (fre
 }
 
 // resealBody seals an opened body as the next journal frame of this process.
-func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher Cipher, body []byte) ([]byte, bool, error) {
+func (s *Store) resealBody(h frame.Header, version fsapi.KeyVersion, cipher fsapi.Cipher, body []byte) ([]byte, bool, error) {
 	n := frame.HeaderSize + len(body) + frame.Overhead(cipher)
 	loc, err := s.journal.nextLocation(n)
 	if err != nil {
