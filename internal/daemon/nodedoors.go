@@ -22,7 +22,6 @@ import (
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/ops/health"
-	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/tokens"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/stream"
@@ -34,7 +33,6 @@ type doorHost struct {
 	live     *config.Live
 	log      *slog.Logger
 	clock    clock.Clock
-	dir      datadir.Layout
 	storeKey []byte
 	volumes  doorVolumes
 	users    *iam.Table
@@ -60,7 +58,7 @@ type doorVolumes interface {
 func (s *server) host(c *config.Config) *doorHost {
 	st := s.store
 	return &doorHost{
-		cfg: c, live: s.live, log: s.log, clock: st.Clock, dir: st.Dir, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
+		cfg: c, live: s.live, log: s.log, clock: st.Clock, storeKey: st.Keys.StoreKey(), volumes: st.Volumes,
 		users: st.Users, tokens: st.Tokens, access: st.Access, audit: s.audit, ports: s.listenFor, certs: s.certs,
 	}
 }
@@ -108,7 +106,7 @@ func openNodeDoors(ctx context.Context, l *agent.Agent, n *gateway.Node) gateway
 	for _, o := range nodeOpeners() {
 		doors.add(o.section, func(ctx context.Context, c *config.Config) (door, error) {
 			d, err := o.open(ctx, &doorHost{
-				cfg: c, live: l.Settings.Live, log: l.Log, clock: l.Clock, dir: l.Dir, storeKey: n.StoreKey, volumes: n.Volumes,
+				cfg: c, live: l.Settings.Live, log: l.Log, clock: l.Clock, storeKey: n.StoreKey, volumes: n.Volumes,
 				users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n, ports: n.Listen, certs: l.Settings.Certificates,
 			})
 			if err == nil || c.Shares(o.section) && !errors.Is(err, fsapi.NotSupported) { // which is a problem, and is tried again

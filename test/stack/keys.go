@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -24,10 +25,10 @@ func (s *Stack) openKeys() (err error) {
 		return nil
 	}
 	file := path.Join(s.Dir, "keyring")
-	k, err := keyring.Open(s.FS, file, []byte(password))
+	k, err := keyring.OpenWith(context.Background(), s.FS, file, keyring.Password([]byte(password), keyring.Params{}))
 	if errors.Is(err, fsapi.NotExist) {
 		// The least that Argon2 takes: a test does not wait for a password.
-		k, err = keyring.Create(s.FS, file, []byte(password), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
+		k, err = keyring.CreateWith(context.Background(), s.FS, file, keyring.Password([]byte(password), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
 	}
 	if err != nil {
 		return err

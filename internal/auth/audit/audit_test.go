@@ -101,7 +101,7 @@ func TestHandler(t *testing.T) {
 	r := newRig(t, false)
 	var id string
 	h := r.Handler("s3", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		id = audit.RequestID(req.Context())
+		audit.Note(req.Context(), func(e *audit.Event) { id = e.Request })
 		if req.URL.Path == "/cut" {
 			panic(http.ErrAbortHandler)
 		}

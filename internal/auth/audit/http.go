@@ -40,13 +40,6 @@ func Note(ctx context.Context, fn func(*Event)) {
 	}
 }
 
-// RequestID is what the log calls a request, for doors that tell their clients; "" without
-// a Handler.
-func RequestID(ctx context.Context) (id string) {
-	Note(ctx, func(e *Event) { id = e.Request })
-	return id
-}
-
 // ClientAddress is a client's address without its port, as iam.Table.SignIn takes it.
 func ClientAddress(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)

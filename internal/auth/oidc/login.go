@@ -67,7 +67,7 @@ func (v *Verifier) probe(ctx context.Context) error {
 	if v.o.Clock.Now().Sub(v.probed) < retryAfter {
 		return v.probeErr
 	}
-	_, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.o.Client), v.o.Issuer)
+	_, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.httpClient), v.o.Issuer)
 	if v.probed, v.probeErr = v.o.Clock.Now(), nil; err != nil {
 		v.probeErr = fsapi.Errorf(fsapi.TimedOut, "%s does not answer as an OpenID Connect provider: try again later, or have an administrator check oidc.issuer (%.200s)", v.o.Issuer, err.Error())
 	}
@@ -98,7 +98,7 @@ func (v *Verifier) Finish(ctx context.Context, l Login, a Answer) (Person, error
 	if err != nil {
 		return Person{}, err
 	}
-	tokens, err := c.Exchange(oidc.ClientContext(ctx, v.o.Client), a.Code, oauth2.VerifierOption(l.derive("verifier")))
+	tokens, err := c.Exchange(oidc.ClientContext(ctx, v.httpClient), a.Code, oauth2.VerifierOption(l.derive("verifier")))
 	if err != nil {
 		return Person{}, v.explain(err, l)
 	}

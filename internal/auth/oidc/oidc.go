@@ -41,7 +41,6 @@ type Options struct {
 	// their policies: a list, or a text with commas or spaces. Dots lead into nested objects.
 	UserClaim, PolicyClaim string
 	Clock                  clock.Clock
-	Client                 *http.Client // nil: one of its own
 }
 
 // Person is whom a token is about.
@@ -52,7 +51,8 @@ type Person struct {
 
 // Verifier checks tokens. Safe for concurrent use.
 type Verifier struct {
-	o Options
+	o          Options
+	httpClient *http.Client
 
 	mu       sync.Mutex
 	provider *provider // nil: the issuer was not reached yet; guarded by mu
@@ -74,10 +74,7 @@ type provider struct {
 // New makes a verifier. The issuer is asked when the first token comes: a server starts
 // also while that is away.
 func New(o Options) *Verifier {
-	if o.Client == nil {
-		o.Client = &http.Client{Timeout: answerTime}
-	}
-	return &Verifier{o: o}
+	return &Verifier{o: o, httpClient: &http.Client{Timeout: answerTime}}
 }
 
 // issuer finds the issuer's keys, once.
@@ -89,7 +86,7 @@ func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
 		return v.provider, v.failed
 	}
 	v.tried = now
-	p, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.o.Client), v.o.Issuer)
+	p, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.httpClient), v.o.Issuer)
 	if err != nil {
 		v.failed = fsapi.Errorf(fsapi.TimedOut, "discovery of the issuer %s (oidc.issuer) failed: %w", v.o.Issuer, err)
 		return nil, v.failed

@@ -234,11 +234,9 @@ func TestPasswordFrom(t *testing.T) {
 	}{
 		{"environment before prompt", Sources{Env: "STRAKE_PASSWORD", LookupEnv: env, Prompt: answers("typed")}, "from-env", 0},
 		{"prompt where the variable is unset", Sources{Env: "OTHER", LookupEnv: env, Prompt: answers("typed")}, "typed", 0},
-		{"confirmed", Sources{Prompt: answers("a", "a"), Confirm: true}, "a", 0},
-		{"not confirmed", Sources{Prompt: answers("a", "b"), Confirm: true}, "", fsapi.Invalid},
 		{"empty", Sources{Prompt: answers("")}, "", fsapi.Invalid},
 		{"nobody to ask", Sources{Env: "OTHER", LookupEnv: env}, "", fsapi.Unauthorized},
-		{"prompt fails", Sources{Prompt: answers("a"), Confirm: true}, "", fsapi.Unauthorized},
+		{"prompt fails", Sources{Prompt: answers()}, "", fsapi.Unauthorized},
 	}
 	for _, tt := range tests {
 		got, err := PasswordFrom(tt.s)

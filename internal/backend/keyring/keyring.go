@@ -51,11 +51,6 @@ type dataKey struct {
 	key     []byte
 }
 
-// Create is CreateWith one password, which stays the caller's to wipe.
-func Create(fsys osfs.FS, path string, password []byte, p Params) (*Keyring, error) {
-	return CreateWith(context.Background(), fsys, path, Password(password, p))
-}
-
 // CreateWith makes a keyring with a fresh store key and no volumes in a new
 // file, mode 0600, durably, wrapped with each of keks. fsapi.Exist where the
 // file is there already; fsapi.Invalid where two have one name.
@@ -87,11 +82,6 @@ func CreateWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*K
 		return nil, err
 	}
 	return k, nil
-}
-
-// Open is OpenWith a password.
-func Open(fsys osfs.FS, path string, password []byte) (*Keyring, error) {
-	return OpenWith(context.Background(), fsys, path, Password(password, Params{}))
 }
 
 // OpenWith opens a keyring file with the first of keks that does; changes are

@@ -505,3 +505,13 @@ func TestAdopt(t *testing.T) {
 func OpenWithFile(fsys osfs.FS, path, file string) (*Keyring, error) {
 	return OpenWith(context.Background(), fsys, path, PasswordFile(fsys, file))
 }
+
+// Create is CreateWith one password, which stays the caller's to wipe.
+func Create(fsys osfs.FS, path string, password []byte, p Params) (*Keyring, error) {
+	return CreateWith(context.Background(), fsys, path, Password(password, p))
+}
+
+// Open is OpenWith a password.
+func Open(fsys osfs.FS, path string, password []byte) (*Keyring, error) {
+	return OpenWith(context.Background(), fsys, path, Password(password, Params{}))
+}

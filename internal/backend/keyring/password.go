@@ -29,18 +29,15 @@ type Sources struct {
 	Env  string  // name of an environment variable; passed over where it is not set
 	// Prompt asks a person; nil: nobody. See Terminal.
 	Prompt func(question string) ([]byte, error)
-	// Question is shown by Prompt, and again with "again" where Confirm asks
-	// for the password twice.
+	// Question is shown by Prompt.
 	Question string
-	Confirm  bool
 	// LookupEnv is os.LookupEnv where it is nil.
 	LookupEnv func(string) (string, bool)
 }
 
 // PasswordFrom gets a password. The caller wipes it after use. Errors:
 // fsapi.Unauthorized where no source has one, fsapi.Invalid where it is empty
-// or over 4 KiB or was not repeated alike, the file's own error where it
-// cannot be read.
+// or over 4 KiB, the file's own error where it cannot be read.
 func PasswordFrom(s Sources) ([]byte, error) {
 	switch {
 	case s.File != "":
@@ -86,24 +83,11 @@ func (s Sources) fromFile() ([]byte, error) {
 }
 
 func (s Sources) ask() ([]byte, error) {
-	first, err := s.Prompt(s.Question + ": ")
+	password, err := s.Prompt(s.Question + ": ")
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Unauthorized, err, "ask for the password")
 	}
-	if !s.Confirm {
-		return checked(first, "password")
-	}
-	second, err := s.Prompt(s.Question + " again: ")
-	if err != nil {
-		clear(first)
-		return nil, fsapi.Wrap(fsapi.Unauthorized, err, "ask for the password")
-	}
-	defer clear(second)
-	if !bytes.Equal(first, second) {
-		clear(first)
-		return nil, fsapi.Errorf(fsapi.Invalid, "the two passwords differ: nothing was changed")
-	}
-	return checked(first, "password")
+	return checked(password, "password")
 }
 
 func checked(password []byte, from string) ([]byte, error) {
@@ -150,7 +134,7 @@ func GeneratePassword() []byte {
 
 // EnsurePasswordFile is the password in a file that is made, mode 0600 and
 // durable, with a generated password where it is not there; made says so. It
-// comes before Create, so that no keyring exists whose password was lost.
+// comes before CreateWith, so that no keyring exists whose password was lost.
 func EnsurePasswordFile(fsys osfs.FS, path string) (password []byte, made bool, err error) {
 	password, err = PasswordFrom(Sources{FS: fsys, File: path})
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -119,11 +119,6 @@ func (f *osFile) Preallocate(off, n int64) error {
 	return err
 }
 
-// DropCache is posix_fadvise(2) with POSIX_FADV_DONTNEED.
-func (f *osFile) DropCache(off, n int64) error {
-	return f.control("fadvise", func(fd int) error { return dropCache(fd, off, n) })
-}
-
 // control runs call on the descriptor, again for as long as a signal
 // interrupts it.
 func (f *osFile) control(op string, call func(fd int) error) error {

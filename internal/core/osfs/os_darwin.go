@@ -40,8 +40,6 @@ func preallocate(fd int, off, n int64) error {
 	return err
 }
 
-func dropCache(int, int64, int64) error { return nil }
-
 func statFS(name string) (Capacity, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(name, &st); err != nil {

@@ -23,10 +23,6 @@ func preallocate(fd int, off, n int64) error {
 	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
 }
 
-func dropCache(fd int, off, n int64) error {
-	return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED)
-}
-
 func statFS(name string) (Capacity, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(name, &st); err != nil {

@@ -15,6 +15,4 @@ func syncRange(int, int64, int64) error { return nil }
 
 func preallocate(int, int64, int64) error { return nil }
 
-func dropCache(int, int64, int64) error { return nil }
-
 func statFS(string) (Capacity, error) { return Capacity{}, errors.ErrUnsupported }

@@ -73,9 +73,6 @@ type File interface {
 	// Preallocate reserves a range without changing the size: fallocate(2)
 	// with FALLOC_FL_KEEP_SIZE. Best effort.
 	Preallocate(off, n int64) error
-	// DropCache asks the host to forget cached pages of a range:
-	// posix_fadvise(2) POSIX_FADV_DONTNEED. Best effort.
-	DropCache(off, n int64) error
 	// Fd is the host's descriptor, or ^uintptr(0) where there is none.
 	Fd() uintptr
 }

@@ -165,17 +165,6 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// Complete reports as an error, fsapi.Invalid, the first key that is not set.
-// The policy of a volume must be complete.
-func (p Policy) Complete() error {
-	for i := range keys {
-		if keys[i].get(&p) == "" {
-			return fsapi.Errorf(fsapi.Invalid, "policy: %s is not set: want %s", keys[i].name, keys[i].allow)
-		}
-	}
-	return nil
-}
-
 // Equal reports whether p and q ask for the same.
 func (p Policy) Equal(q Policy) bool { return p.String() == q.String() }
 

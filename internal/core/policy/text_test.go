@@ -320,3 +320,14 @@ func (p Policy) Without(name string) (Policy, error) {
 	k.clear(&p)
 	return p, nil
 }
+
+// Complete reports as an error, fsapi.Invalid, the first key that is not set.
+// The policy of a volume must be complete.
+func (p Policy) Complete() error {
+	for i := range keys {
+		if keys[i].get(&p) == "" {
+			return fsapi.Errorf(fsapi.Invalid, "policy: %s is not set: want %s", keys[i].name, keys[i].allow)
+		}
+	}
+	return nil
+}

@@ -1,6 +1,7 @@
 package durability
 
 import (
+	"cmp"
 	"math"
 	"slices"
 )
@@ -61,7 +62,7 @@ func Evaluate(s System) (Result, error) {
 			r.Terms = append(r.Terms, a.siteTerms(&s, site, modes)...)
 		}
 	}
-	slices.SortStableFunc(r.Terms, func(a, b Term) int { return compare(b.Rate, a.Rate) })
+	slices.SortStableFunc(r.Terms, func(a, b Term) int { return cmp.Compare(b.Rate, a.Rate) })
 	for _, t := range r.Terms {
 		rate += t.Rate
 		r.Segments += t.Segments
@@ -70,16 +71,6 @@ func Evaluate(s System) (Result, error) {
 	r.Nines, r.Bytes = -math.Log10(r.Loss), r.Segments*float64(s.Segment)
 	r.Inputs = s.inputs()
 	return r, nil
-}
-
-func compare(a, b float64) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
 }
 
 func alone(name string, modes []Mode) CopyResult {

@@ -51,7 +51,7 @@ func (r *rig) keyed() *rig {
 	t := r.t
 	t.Helper()
 	var err error
-	r.keys, err = keyring.Create(osfstest.NewMem(osfstest.MemOptions{}), "keyring", []byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
+	r.keys, err = keyring.CreateWith(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Password([]byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -211,7 +211,9 @@ func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) 
 }
 
 // CheckOwner implements drive.OwnerChecker.
-func (d *Drive) CheckOwner(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
+func (d *Drive) CheckOwner(ctx context.Context) error {
+	return d.ours(ctx, 0, "read the drive's owner", "")
+}
 
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {

@@ -268,7 +268,7 @@ func TestTakenOver(t *testing.T) {
 		return opened(t, bucket.Options{Store: store(t, b), Owner: one, TakeOver: true, Clock: now})
 	}
 	theirs := func() { must(t, opened(t, bucket.Options{Store: store(t, b), Owner: other, TakeOver: true}).Close()) }
-	drivetest.TakenOver(t, mine, theirs, func() { now.Advance(10 * time.Minute) })
+	drivetest.TakenOver(t, fsapi.CodeTakenByStore, mine, theirs, func() { now.Advance(10 * time.Minute) })
 
 	d := mine()
 	w, err := d.Create(t.Context(), "d", 0)

@@ -44,7 +44,7 @@ func BenchmarkWrite(b *testing.B) {
 	for _, size := range []int{64 << 20, 4 << 20, 256 << 10, 16 << 10} {
 		data := drivetest.Bytes(1, size)
 		for name, o := range map[string]dir.Options{
-			"direct": {}, "buffered": {Write: dir.WriteBuffered}, "buffered-drop": {Write: dir.WriteBuffered, DropCache: true},
+			"direct": {}, "buffered": {Write: dir.WriteBuffered},
 		} {
 			b.Run(fmt.Sprintf("%dKiB/%s", size>>10, name), func(b *testing.B) {
 				o.Path = benchDir(b)

@@ -105,9 +105,6 @@ type Options struct {
 	// Buffer is bytes of each of the two buffers a writer has, rounded up to
 	// osfs.DirectAlign; zero: DefaultBuffer. Up to 8 free ones are kept.
 	Buffer int
-	// DropCache makes the host forget pages after buffered writes and after
-	// reads of 1 MiB and more.
-	DropCache bool
 	// Clock says since when what was written is at risk; nil: the machine's, as
 	// times of blobs are the file system's.
 	Clock clock.Clock
@@ -338,7 +335,9 @@ func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) 
 }
 
 // CheckOwner implements drive.OwnerChecker.
-func (d *Drive) CheckOwner(ctx context.Context) error { return d.ours(ctx, 0, "look whose it is", "") }
+func (d *Drive) CheckOwner(ctx context.Context) error {
+	return d.ours(ctx, 0, "read the drive's owner", "")
+}
 
 func (d *Drive) writable(verb, name string) error {
 	if d.opts.ReadOnly {

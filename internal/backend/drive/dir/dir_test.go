@@ -55,7 +55,7 @@ func TestConformance(t *testing.T) {
 			return dir.Options{Path: path.Join(t.TempDir(), "new", "drive"), Name: "one", Tier: "hot", Domain: "d"}
 		},
 		"OS buffered": func(t *testing.T) dir.Options {
-			return dir.Options{Path: t.TempDir(), Write: dir.WriteBuffered, DropCache: true, OpenFiles: 2}
+			return dir.Options{Path: t.TempDir(), Write: dir.WriteBuffered, OpenFiles: 2}
 		},
 		"Mem": func(t *testing.T) dir.Options {
 			return dir.Options{FS: osfstest.NewMem(osfstest.MemOptions{}), Path: "/drive", Buffer: 4096}
@@ -277,7 +277,7 @@ func TestTakenOver(t *testing.T) {
 	}
 	owned := func(text []byte) { must(t, osfs.ReplaceFile(m, "/drive/.strake/owner", text, 0o600)) }
 	theirs := func() { owned(identity.AppendOwner(nil, other)) }
-	drivetest.TakenOver(t, mine, theirs, func() { now.Advance(10 * time.Minute) })
+	drivetest.TakenOver(t, fsapi.CodeTakenByStore, mine, theirs, func() { now.Advance(10 * time.Minute) })
 
 	d := mine()
 	owned([]byte("damaged"))

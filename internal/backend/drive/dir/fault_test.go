@@ -43,7 +43,7 @@ func TestEveryCallFails(t *testing.T) {
 			data := drivetest.Bytes(1, 20_000)
 			var calls atomic.Int64
 			fsys.SetRule(func(c osfstest.Call) osfstest.Outcome {
-				if c.Op == osfstest.OpDropCache || calls.Add(1) != n {
+				if calls.Add(1) != n {
 					return osfstest.Outcome{}
 				}
 				return osfstest.Outcome{Err: cause, Short: c.Len / 2}

@@ -16,9 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// dropMin is the shortest read that Options.DropCache applies to, in bytes.
-const dropMin = 1 << 20
-
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	if err := d.enterBlob(ctx, "read", name); err != nil {
@@ -53,11 +50,7 @@ func (d *Drive) readAt(name string, off int64, p []byte) (int, error) {
 		return 0, err
 	}
 	defer h.release()
-	n, err := h.file.ReadAt(p, off)
-	if d.opts.DropCache && n >= dropMin {
-		_ = h.file.DropCache(off, int64(n)) // a hint
-	}
-	return n, err
+	return h.file.ReadAt(p, off)
 }
 
 // openBlob opens a committed blob.

@@ -266,9 +266,6 @@ func (w *writer) finish() error {
 	if err := w.file.SyncData(); err != nil {
 		return err
 	}
-	if w.d.opts.DropCache && !w.direct {
-		_ = w.file.DropCache(0, size) // a hint
-	}
 	w.closed = true
 	return w.file.Close() // which is where some file servers say that there was no room
 }

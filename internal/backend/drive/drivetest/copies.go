@@ -70,7 +70,7 @@ func Copies(t *testing.T, open OpenAs, later func()) {
 	if _, err := other.opens(false); !errors.Is(err, errCopy) {
 		t.Errorf("the copy opened it again: %v", err)
 	}
-	TakenOver(t, func() drive.Drive { return one.mustOpen(true) }, func() { must(t, other.mustOpen(true).Close()) }, later)
+	TakenOver(t, fsapi.CodeTakenByClone, func() drive.Drive { return one.mustOpen(true) }, func() { must(t, other.mustOpen(true).Close()) }, later)
 }
 
 var (

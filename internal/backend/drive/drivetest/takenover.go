@@ -11,8 +11,8 @@ import (
 // TakenOver tests a drive that another store takes over while it is open: nothing is
 // removed, replaced or added there any more (D7). mine opens it for one store, which
 // takes it over where it is another's; theirs has another store take it over, and
-// later has ten minutes go by on the drive's clock.
-func TakenOver(t *testing.T, mine func() drive.Drive, theirs, later func()) {
+// later has ten minutes go by on the drive's clock. Errors must have code.
+func TakenOver(t *testing.T, code fsapi.Code, mine func() drive.Drive, theirs, later func()) {
 	t.Helper()
 	ctx := t.Context()
 	put := func(d drive.Drive, name string) error { return Put(ctx, d, name, nil, 0, 1) }
@@ -31,10 +31,10 @@ func TakenOver(t *testing.T, mine func() drive.Drive, theirs, later func()) {
 		d := mine()
 		theirs()
 		later()
-		if err := change(d); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, fsapi.CodeTakenByStore) {
+		if err := change(d); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, code) {
 			t.Errorf("%s: %v", what, err)
 		}
-		if _, err := d.Stat(ctx, "a"); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, fsapi.CodeTakenByStore) {
+		if _, err := d.Stat(ctx, "a"); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, code) {
 			t.Errorf("stat after %s: %v", what, err)
 		}
 		must(t, d.Close())

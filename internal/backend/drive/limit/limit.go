@@ -35,7 +35,6 @@ type Options struct {
 	// has even while others wait; 0: DefaultBackgroundShare. Of calls it is
 	// one at least, and upkeep never has more.
 	BackgroundShare int
-	Clock           clock.Clock // nil: the machine's
 }
 
 // DefaultBackgroundShare is in percent.
@@ -57,10 +56,9 @@ var (
 
 // New decorates d.
 func New(d drive.Drive, o Options) *Drive {
-	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.BackgroundShare = cmp.Or(o.BackgroundShare, DefaultBackgroundShare)
 	if o.Line == nil {
-		o.Line = NewLine(o.Clock, o.BackgroundShare)
+		o.Line = NewLine(clock.Real, o.BackgroundShare)
 		o.Line.Set(units.Rates{Read: units.Rate(o.Read), Write: units.Rate(o.Write)}, units.Timetable{})
 	}
 	l := &Drive{Drive: d, line: o.Line, fewCalls: o.Calls > 0 && o.Calls < ticketCalls}

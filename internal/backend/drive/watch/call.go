@@ -50,7 +50,7 @@ func (c *driveCall) begin(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return c.contextError(err)
 	}
-	c.start = c.d.opts.Clock.Now()
+	c.start = time.Now()
 	if c.bypassBreaker || c.continuation {
 		return nil
 	}
@@ -78,7 +78,7 @@ func (c *driveCall) end(ctx context.Context, err error) {
 	if c.continuation && !isDriveError(err) {
 		return
 	}
-	now := c.d.opts.Clock.Now()
+	now := time.Now()
 	c.d.ops[c.op].add(now.Sub(c.start), err)
 	if c.d.opts.OnCall != nil {
 		c.d.opts.OnCall(ctx, Call{Op: c.op, Name: c.name, Bytes: c.bytes, Start: c.start, Took: now.Sub(c.start), Err: err})
@@ -215,7 +215,7 @@ func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Conte
 		case a := <-result:
 			c.end(ctx, a.err)
 			return a.v, false, a.err
-		case <-c.d.opts.Clock.After(c.timeout):
+		case <-time.After(c.timeout):
 			if c.rateLimitWaits() == waits {
 				err = c.timeoutError()
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 )
@@ -52,7 +53,7 @@ func (l *listing) sendBlob(b drive.Blob) error {
 func (l *listing) receive(ctx context.Context, fn func(drive.Blob) error) error {
 	defer close(l.stop)
 	for {
-		l.c.start = l.c.d.opts.Clock.Now()
+		l.c.start = time.Now()
 		if err := ctx.Err(); err != nil {
 			return l.abandon(ctx, l.c.contextError(err))
 		}
@@ -69,7 +70,7 @@ func (l *listing) receive(ctx context.Context, fn func(drive.Blob) error) error 
 		case err := <-l.result:
 			l.c.end(ctx, err)
 			return err
-		case <-l.c.d.opts.Clock.After(l.c.timeout):
+		case <-time.After(l.c.timeout):
 			return l.abandon(ctx, l.c.timeoutError())
 		case <-ctx.Done():
 			return l.abandon(ctx, l.c.contextError(ctx.Err()))

@@ -25,7 +25,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -71,7 +70,6 @@ type Options struct {
 	OnChange func(Change)
 	// OnCall, if set, is called in the caller's goroutine as each call ends.
 	OnCall func(context.Context, Call)
-	Clock  clock.Clock // nil means clock.Real
 }
 
 func (o *Options) setDefaults() {
@@ -84,7 +82,6 @@ func (o *Options) setDefaults() {
 	o.CoolDown = cmp.Or(o.CoolDown, DefaultCoolDown)
 	o.MaxCoolDown = cmp.Or(o.MaxCoolDown, DefaultMaxCoolDown)
 	o.OfflineAfter = cmp.Or(o.OfflineAfter, DefaultOfflineAfter)
-	o.Clock = cmp.Or(o.Clock, clock.Real)
 }
 
 // Drive wraps a drive with timeouts and a circuit breaker. Safe for concurrent use.
@@ -108,7 +105,7 @@ func New(d drive.Drive, o Options) *Drive {
 	o.setDefaults()
 	w := &Drive{inner: d, opts: o, abandoned: abandonedWrites{calls: map[string]int{}}}
 	w.breaker.opts = &w.opts
-	w.breaker.status.Since = o.Clock.Now()
+	w.breaker.status.Since = time.Now()
 	return w
 }
 

@@ -52,14 +52,14 @@ type Options struct {
 	CredentialsFile string
 	Profile         string // "default"
 
-	Timeout   time.Duration       // of one request; 10 seconds
 	FS        osfs.FS             // the machine's
 	Clock     clock.Clock         // clock.Real
 	LookupEnv func(string) string // os.Getenv
 }
 
+const requestTimeout = 10 * time.Second
+
 func (o *Options) defaults() {
-	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	if o.FS == nil {
 		o.FS = osfs.OS{}
 	}
@@ -114,14 +114,14 @@ func newService(o *Options) (*service, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "kms %s: address %s is not https: keys would cross the network in the clear", o.Name, o.Address)
 	}
 	o.Address = strings.TrimSuffix(o.Address, "/")
-	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSHandshakeTimeout: o.Timeout, MaxIdleConns: 2, IdleConnTimeout: time.Minute}
+	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSHandshakeTimeout: requestTimeout, MaxIdleConns: 2, IdleConnTimeout: time.Minute}
 	if o.CAFile != "" {
 		if tr.TLSClientConfig, err = trust(o.FS, o.CAFile); err != nil {
 			return nil, fsapi.Wrap(fsapi.KindOf(err), err, "kms "+o.Name)
 		}
 	}
 	refuse := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &service{o.Name, &http.Client{Transport: tr, Timeout: o.Timeout, CheckRedirect: refuse}}, nil
+	return &service{o.Name, &http.Client{Transport: tr, Timeout: requestTimeout, CheckRedirect: refuse}}, nil
 }
 
 func loopback(host string) bool {

@@ -38,7 +38,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -53,9 +52,8 @@ const (
 
 // Options say which directory, and how.
 type Options struct {
-	FS    osfs.FS     // nil: osfs.OS
-	Path  string      // absolute; made if it is not there
-	Clock clock.Clock // nil: the machine's
+	FS   osfs.FS // nil: osfs.OS
+	Path string  // absolute; made if it is not there
 
 	provider.Options
 }
@@ -66,12 +64,11 @@ func Open(o Options) (*provider.Store, error) {
 	if o.FS == nil {
 		o.FS = osfs.OS{}
 	}
-	o.Clock = cmp.Or(o.Clock, clock.Real)
 	if !path.IsAbs(o.Path) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "dir: %q is not an absolute path", o.Path)
 	}
 	o.Retry.Attempts = max(o.Retry.Attempts, 1)
-	b := &bucket{fs: o.FS, root: path.Clean(o.Path), clock: o.Clock}
+	b := &bucket{fs: o.FS, root: path.Clean(o.Path)}
 	if err := osfs.MkdirSynced(b.fs, path.Join(b.root, tempDir), 0o700); err != nil {
 		return nil, fsapi.Errorf(kindOf(err), "dir: open %s: %w", o.Path, err)
 	}
@@ -83,9 +80,8 @@ func Open(o Options) (*provider.Store, error) {
 
 // bucket is a provider.API.
 type bucket struct {
-	fs    osfs.FS
-	root  string
-	clock clock.Clock
+	fs   osfs.FS
+	root string
 
 	mu sync.Mutex // held while an object is replaced or removed
 }
@@ -114,7 +110,7 @@ func (b *bucket) clearTemps() error {
 		}
 		at := path.Join(b.root, tempDir, name)
 		info, err := b.fs.Stat(at)
-		if err == nil && b.clock.Now().Sub(info.ModTime()) > staleTemp {
+		if err == nil && time.Since(info.ModTime()) > staleTemp {
 			err = b.fs.Remove(at)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

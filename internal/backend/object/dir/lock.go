@@ -33,7 +33,7 @@ func (b *bucket) lock(ctx context.Context) (unlock func(), held bool, err error)
 			b.mu.Unlock()
 			return nil, false, kinded(err, "lock")
 		}
-		if err := clock.Sleep(ctx, b.clock, wait); err != nil {
+		if err := clock.Sleep(ctx, clock.Real, wait); err != nil {
 			b.mu.Unlock()
 			return nil, false, err
 		}

@@ -43,11 +43,11 @@ type Options struct {
 	Class string
 	// Profile of the shared configuration; empty: $AWS_PROFILE, or default.
 	Profile string
-	// AccessKey, SecretKey and SessionToken; empty: the standard chain, which
+	// AccessKey and SecretKey; empty: the standard chain, which
 	// is the environment, the shared configuration and credentials files, web
 	// identity, and the roles of containers and machines. With AccessKey, nothing is
 	// taken from any of these, not even a region or an endpoint.
-	AccessKey, SecretKey, SessionToken string
+	AccessKey, SecretKey string
 
 	provider.Options
 }
@@ -116,7 +116,7 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 	if o.AccessKey != "" { // the default configuration may name another endpoint, or ask the instance metadata service
 		return aws.Config{
 			Region:      cmp.Or(o.Region, defaultRegion),
-			Credentials: credentials.NewStaticCredentialsProvider(o.AccessKey, o.SecretKey, o.SessionToken),
+			Credentials: credentials.NewStaticCredentialsProvider(o.AccessKey, o.SecretKey, ""),
 		}, nil
 	}
 	var from []func(*config.LoadOptions) error

@@ -32,8 +32,8 @@ import (
 // Secrets are credentials that are given and not looked for where the
 // provider's own tools look. All are optional.
 type Secrets struct {
-	AccessKey, SecretKey, SessionToken string // of S3; AccessKey also names the account of Azure, unless the URL does
-	ConnectionString, AccountKey       string // of Azure
+	AccessKey, SecretKey         string // of S3; AccessKey also names the account of Azure, unless the URL does
+	ConnectionString, AccountKey string // of Azure
 }
 
 // Scheme opens the stores of one scheme.
@@ -178,7 +178,7 @@ func openS3(ctx context.Context, l Location) (object.Store, error) {
 	p := l.Parameters
 	return opened(s3.Open(ctx, s3.Options{
 		Bucket: l.Bucket, Endpoint: p["endpoint"], Region: p["region"], PathStyle: p["path-style"] == "true", SignedPayload: p["signed-payload"] == "true", Class: p["class"], Profile: p["profile"],
-		AccessKey: l.Secrets.AccessKey, SecretKey: l.Secrets.SecretKey, SessionToken: l.Secrets.SessionToken, Options: l.prefix(),
+		AccessKey: l.Secrets.AccessKey, SecretKey: l.Secrets.SecretKey, Options: l.prefix(),
 	}))
 }
 

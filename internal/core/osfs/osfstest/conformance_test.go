@@ -342,7 +342,6 @@ func testClosed(t *testing.T, fsys osfs.FS, dir string) {
 	wantIs(t, f.Sync(), fs.ErrClosed)
 	wantIs(t, f.SyncData(), fs.ErrClosed)
 	wantIs(t, f.SyncRange(0, 1), fs.ErrClosed)
-	wantIs(t, f.DropCache(0, 1), fs.ErrClosed)
 }
 
 func testStatFS(t *testing.T, fsys osfs.FS, dir string) {
@@ -364,7 +363,6 @@ func testHints(t *testing.T, fsys osfs.FS, dir string) {
 	must(t, err)
 	must(t, f.SyncRange(0, 1<<16))
 	must(t, f.SyncData())
-	must(t, f.DropCache(0, 1<<16))
 	info, err := f.Stat()
 	must(t, err)
 	if info.Size() != 1<<16 {

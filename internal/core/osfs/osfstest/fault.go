@@ -63,7 +63,6 @@ const (
 	OpSync        Op = "sync" // Sync and SyncData
 	OpSyncRange   Op = "syncrange"
 	OpPreallocate Op = "preallocate"
-	OpDropCache   Op = "dropcache"
 	OpClose       Op = "close"
 )
 
@@ -297,14 +296,6 @@ func (f *faultFile) Preallocate(off, n int64) error {
 		return err
 	}
 	return f.File.Preallocate(off, n)
-}
-
-// DropCache implements osfs.File.
-func (f *faultFile) DropCache(off, n int64) error {
-	if err := f.check(OpDropCache, off, n); err != nil {
-		return err
-	}
-	return f.File.DropCache(off, n)
 }
 
 // Stat implements osfs.File.

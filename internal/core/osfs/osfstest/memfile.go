@@ -235,9 +235,6 @@ func (f *memFile) Preallocate(off, n int64) error {
 	return nil
 }
 
-// DropCache does nothing.
-func (f *memFile) DropCache(_, _ int64) error { return f.checkOpen("fadvise") }
-
 func (f *memFile) checkOpen(op string) error {
 	if f.closed.Load() {
 		return pathError(op, f.name, fs.ErrClosed)
