@@ -12,7 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
 // Bounds of Options.
@@ -62,12 +64,12 @@ type Report struct {
 
 // run is one under way. Safe for concurrent use.
 type run struct {
-	o    Options
-	dir  string // Folder
-	seed uint64
-	rec  *record
-	pace pace
-	dead atomic.Bool // the record cannot be written
+	o       Options
+	dir     string // Folder
+	seed    uint64
+	rec     *record
+	limiter *ratelimit.Limiter
+	dead    atomic.Bool // the record cannot be written
 
 	mu     sync.Mutex
 	report Report // guarded by mu
@@ -87,7 +89,7 @@ func Run(ctx context.Context, o Options, watch func(Report)) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	r := &run{o: o, dir: filepath.Join(dir, Folder), seed: o.Seed, pace: pace{rate: o.Rate}}
+	r := &run{o: o, dir: filepath.Join(dir, Folder), seed: o.Seed, limiter: ratelimit.New(clock.Real, o.Rate)}
 	if r.seed == 0 {
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // it never fails
@@ -252,32 +254,4 @@ func (r *run) lost(err error) error {
 	}
 	r.dead.Store(true)
 	return fsapi.Errorf(fsapi.IO, "the run's record cannot be written: %s; when the mount works again, 'strake validate --resume %s' checks what was durable", cause(err), r.o.Dir)
-}
-
-// pace holds a run to its rate. Safe for concurrent use.
-type pace struct {
-	rate int64 // bytes per second; 0: any
-	mu   sync.Mutex
-	free time.Time // when the next bytes may move; guarded by mu
-}
-
-// take waits until n bytes may move, or ctx ends.
-func (p *pace) take(ctx context.Context, n int64) {
-	if p.rate == 0 {
-		return
-	}
-	p.mu.Lock()
-	now := time.Now()
-	if p.free.Before(now) {
-		p.free = now
-	}
-	wait := p.free.Sub(now)
-	p.free = p.free.Add(time.Duration(float64(n) / float64(p.rate) * float64(time.Second)))
-	p.mu.Unlock()
-	if wait > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-	}
 }

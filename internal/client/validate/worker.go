@@ -170,7 +170,7 @@ func (w *worker) steps(ctx context.Context, f *living, steps []step) (h *os.File
 func (w *worker) write(ctx context.Context, h *os.File, f *living, st step) error {
 	for off := st.off; off < st.off+st.n; {
 		p := w.buf[:min(piece, st.off+st.n-off)]
-		w.r.pace.take(ctx, int64(len(p)))
+		_ = w.r.limiter.Wait(ctx, int64(len(p))) // the end of the run only ends the waiting
 		fill(p, f.seed, f.number, st.write, off)
 		if _, err := h.WriteAt(p, off); err != nil {
 			return err
@@ -197,7 +197,7 @@ func (w *worker) check(ctx context.Context, f *living) bool {
 func (r *run) reading(ctx context.Context) func(int) {
 	return func(n int) {
 		r.count(func(p *Report) { p.Read += int64(n) })
-		r.pace.take(ctx, int64(n))
+		_ = r.limiter.Wait(ctx, int64(n)) // the end of the run only ends the waiting
 	}
 }
 

@@ -372,7 +372,7 @@ func (u *compactor) moveLiveFrames(ctx context.Context, w *rewriter, s meta.Segm
 				return err
 			}
 			r.Bytes += int64(len(data))
-			return u.limiter.wait(ctx, int64(e.Length))
+			return u.limiter.Wait(ctx, int64(e.Length))
 		})
 		if err != nil {
 			return err

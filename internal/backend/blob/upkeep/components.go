@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/core/keymutex"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
 // Upkeep is made of components. Each owns its state and points only at those declared above it
@@ -14,7 +15,7 @@ import (
 // sharedState is embedded in every component.
 type sharedState struct {
 	o       Options
-	limiter *pacer // shared by all jobs
+	limiter *ratelimit.Limiter // shared by all jobs
 	count   counters
 	skipped skippedSet // items that could not be proven dead or could not be read
 	started time.Time
@@ -77,7 +78,7 @@ type tierManager struct {
 	copies         *copyManager
 	mu             stepMutex // held by TierOnce
 	state          tierState
-	promoteLimiter *pacer
+	promoteLimiter *ratelimit.Limiter
 }
 
 // scrubber verifies stored parts and repairs the bad ones.
@@ -140,7 +141,7 @@ type scheduler struct {
 }
 
 func newComponents(o Options) *Upkeep {
-	m := &sharedState{o: o, limiter: newPacer(o.Clock, o.Rate), started: o.Clock.Now()}
+	m := &sharedState{o: o, limiter: ratelimit.New(o.Clock, o.Rate), started: o.Clock.Now()}
 	u := &Upkeep{sharedState: m}
 	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
 		minBytes: o.GatherBytes, maxDelay: o.GatherTime, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
@@ -149,7 +150,7 @@ func newComponents(o Options) *Upkeep {
 	u.compactor = &compactor{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	w := newDriveTracker()
 	u.pendingCopier = &pendingCopier{sharedState: m, copies: u.copyManager, packer: u.journalPacker, queue: newQueue(), rechecks: &recheckSignals{kick: make(chan struct{}, 1)}, drives: w}
-	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: newPacer(o.Clock, o.Tiering.PromoteRate)}
+	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: ratelimit.New(o.Clock, o.Tiering.PromoteRate)}
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}

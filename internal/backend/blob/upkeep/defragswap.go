@@ -105,7 +105,7 @@ func (p *defragPass) readClusters(ctx context.Context, vol fsapi.VolumeID, list 
 			copy(u.to, chunk[u.from:])
 		}
 		delete(uses, c.ID)
-		return p.limiter.wait(ctx, int64(c.Loc.Length))
+		return p.limiter.Wait(ctx, int64(c.Loc.Length))
 	}
 	if err := p.o.Store.ReadChunks(ctx, vol, chunks, copyOut); err != nil {
 		return nil, err

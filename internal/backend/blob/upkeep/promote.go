@@ -42,7 +42,7 @@ func (u *tierManager) PromoteUp(ctx context.Context, id fsapi.SegmentID, tier st
 	if low < w.Width() {
 		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d", id, w.Width(), w.Tier, low)
 	}
-	if err := u.promoteLimiter.wait(ctx, seg.Size); err != nil {
+	if err := u.promoteLimiter.Wait(ctx, seg.Size); err != nil {
 		return 0, err
 	}
 	if err := u.copies.fillCopy(ctx, &seg, *w, high...); err != nil {

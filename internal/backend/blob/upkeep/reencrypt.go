@@ -451,7 +451,7 @@ func (u *reencryptor) segmentKeyVersion(ctx context.Context, s fsapi.Segment) (f
 	if err != nil {
 		return 0, err
 	}
-	return r.Header().Key, u.limiter.wait(ctx, headBytes)
+	return r.Header().Key, u.limiter.Wait(ctx, headBytes)
 }
 
 // headBytes approximates the bytes read to open a segment.
@@ -492,7 +492,7 @@ func (u *reencryptor) reencryptInline(ctx context.Context, vol fsapi.VolumeID, b
 			c.Phase = PhaseWaiting
 			return nil
 		}
-		if err := u.limiter.wait(ctx, int64(inlinePage)); err != nil {
+		if err := u.limiter.Wait(ctx, int64(inlinePage)); err != nil {
 			return err
 		}
 	}

@@ -797,7 +797,7 @@ func (l *relayoutRun) moveChunk(ctx context.Context, h *rewriterSet, m chunkMove
 		err = h.rewriterFor(l.guard.Change(c.Loc, want)).add(ctx, c.ID, c.Loc, use.ino, use.off, data)
 	}
 	if err == nil {
-		err = l.migrator.limiter.wait(ctx, int64(c.Loc.Length))
+		err = l.migrator.limiter.Wait(ctx, int64(c.Loc.Length))
 	}
 	return err
 }

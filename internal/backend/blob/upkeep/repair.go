@@ -235,7 +235,7 @@ func (m *pageMover) movePage(ctx context.Context, page []meta.SegmentUse, fn fun
 		if !m.rateLimited {
 			return err
 		}
-		return errors.Join(err, m.migrator.limiter.wait(ctx, s.Size))
+		return errors.Join(err, m.migrator.limiter.Wait(ctx, s.Size))
 	})
 	if err := ctx.Err(); err != nil {
 		return 0, 0, fsapi.Wrap(fsapi.KindOf(err), err, "move segments")

@@ -241,7 +241,7 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 			} else if err != nil && ctx.Err() == nil && u.copies.stillExists(ctx, s.ID) {
 				u.repairPart(ctx, BadReplica{Segment: s.ID, Drive: id, Err: err}, r)
 			}
-			if err := u.limiter.wait(ctx, n); err != nil {
+			if err := u.limiter.Wait(ctx, n); err != nil {
 				return err
 			}
 		}

@@ -260,6 +260,6 @@ func (u *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier strin
 		u.o.Log.Warn("not evicting a copy: the copy that should replace it could not be read back", "segment", s.ID, "tier", tier, "err", err)
 	}
 	if !verified {
-		_ = u.limiter.wait(ctx, s.Size) // charge the read-back; the caller checks ctx
+		_ = u.limiter.Wait(ctx, s.Size) // charge the read-back; the caller checks ctx
 	}
 }

@@ -20,7 +20,7 @@ func (u *sharedState) extraWidth(rateLimited bool) int {
 		return 0
 	}
 	n := min(nodes*widthPerNode+len(u.o.Drives.All())*widthPerDrive, maxWidth)
-	if rate := u.limiter.get(); rateLimited && rate >= 0 {
+	if rate := u.limiter.Rate(); rateLimited && rate >= 0 {
 		return int(min(int64(n), rate/ratePerSegment))
 	}
 	return n

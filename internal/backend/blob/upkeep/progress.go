@@ -1,79 +1,10 @@
 package upkeep
 
 import (
-	"context"
-	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// pacer limits the byte rate of upkeep, to leave bandwidth to clients. Safe for concurrent use.
-type pacer struct {
-	clock   clock.Clock
-	mu      sync.Mutex
-	rate    int64         // bytes per second; negative: no limit; guarded by mu
-	next    time.Time     // when the next bytes may pass; guarded by mu
-	changed chan struct{} // closed when the rate changes; guarded by mu
-}
-
-func newPacer(c clock.Clock, rate int64) *pacer {
-	return &pacer{clock: c, rate: rate, changed: make(chan struct{})}
-}
-
-// burst is how much may be made up for after a pause.
-const burst = time.Second
-
-// set changes the rate, for those who wait too.
-func (p *pacer) set(rate int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.rate, p.next = rate, time.Time{}
-	close(p.changed)
-	p.changed = make(chan struct{})
-}
-
-func (p *pacer) get() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.rate
-}
-
-// wait is called after n bytes were read.
-func (p *pacer) wait(ctx context.Context, n int64) error {
-	if err := ctx.Err(); err != nil {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
-	}
-	d, changed := p.due(n)
-	if d <= 0 {
-		return nil
-	}
-	select {
-	case <-p.clock.After(d):
-		return nil
-	case <-changed: // what was waited for at the old rate is let pass
-		return nil
-	case <-ctx.Done():
-		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "upkeep")
-	}
-}
-
-// due is how long to wait for n bytes, unless the rate changes.
-func (p *pacer) due(n int64) (time.Duration, <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.rate < 0 {
-		return 0, p.changed
-	}
-	now := p.clock.Now()
-	if earliest := now.Add(-burst); p.next.Before(earliest) {
-		p.next = earliest
-	}
-	p.next = p.next.Add(time.Duration(float64(n) / float64(p.rate) * float64(time.Second)))
-	return p.next.Sub(now), p.changed
-}
 
 // SetRate sets the combined byte rate of all jobs until the next restart. A negative rate means no limit. It returns
 // fsapi.Invalid for 0.
@@ -81,12 +12,12 @@ func (u *sharedState) SetRate(bytesPerSecond int64) error {
 	if bytesPerSecond == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a rate of 0 would stop upkeep: pause its jobs instead")
 	}
-	u.limiter.set(bytesPerSecond)
+	u.limiter.SetRate(bytesPerSecond)
 	return nil
 }
 
 // Rate returns the current limit in bytes per second.
-func (u *sharedState) Rate() int64 { return u.limiter.get() }
+func (u *sharedState) Rate() int64 { return u.limiter.Rate() }
 
 // Progress counts the work done since New. The counters only grow.
 type Progress struct {
