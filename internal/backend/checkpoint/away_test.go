@@ -129,7 +129,7 @@ func later(d time.Duration) {
 	synctest.Wait()
 }
 
-// A drive that does not answer holds up the others once, for Patience; what
+// A drive that does not answer holds up the others once, for StragglerTimeout; what
 // comes then is on them as if it was not there, checkpoints too. When it answers
 // again it gets everything.
 func TestDriveHangs(t *testing.T) {
@@ -140,7 +140,7 @@ func TestDriveHangs(t *testing.T) {
 
 		h.leave()
 		w.commits(3)
-		later(16 * time.Second) // GroupAge and Patience
+		later(16 * time.Second) // GroupAge and StragglerTimeout
 		others(t, w, s)
 		if st := s.Status(); !st.Drives[1].Behind || st.Drives[1].Err == nil || st.Seq >= w.last() {
 			t.Errorf("status %+v", st)

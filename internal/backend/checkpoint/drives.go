@@ -282,7 +282,7 @@ func (s *Shipper) launchCatchUp(p *driveState) {
 	p.startCall(&s.jobs, func() { j.err = j.run(drive.Essential(s.ctx)) })
 }
 
-func (j *catchUpJob) run(ctx context.Context) error {
+func (j *catchUpJob) run(ctx context.Context) (err error) {
 	have := map[blobID]int64{}
 	if err := listBlobs(ctx, j.d, func(o blobID, size int64) { have[o] = size }); err != nil {
 		return err
@@ -315,7 +315,10 @@ func (j *catchUpJob) run(ctx context.Context) error {
 			return err
 		}
 	}
-	return j.copyKeyring(ctx)
+	if j.putKeyring != nil {
+		j.keyring, err = j.putKeyring(ctx, j.d, j.keyringWas)
+	}
+	return err
 }
 
 // deleteExpired applies the retention to the blobs that are not in the log. unwanted maps them to their sizes.
@@ -337,13 +340,8 @@ func (j *catchUpJob) deleteExpired(ctx context.Context, unwanted map[blobID]int6
 		}
 		history[o] = h
 	}
-	var names []string
-	for _, o := range j.keep.expiredBlobs(history) {
-		names = append(names, o.name())
-		delete(history, o)
-	}
 	j.history = history
-	return drive.DeleteMany(ctx, j.d, names)
+	return deleteBlobs(ctx, j.d, history, j.keep.expiredBlobs(history))
 }
 
 // fetchBlob copies a blob from any other drive on which it verifies. It returns errLost if no drive has it, which
@@ -410,14 +408,6 @@ func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte) e
 		return err
 	}
 	return verifyBlob(ctx, to, o, key)
-}
-
-// copyKeyring updates the drive's copy of the keyring if it is outdated.
-func (j *catchUpJob) copyKeyring(ctx context.Context) (err error) {
-	if j.putKeyring != nil {
-		j.keyring, err = j.putKeyring(ctx, j.d, j.keyringWas)
-	}
-	return err
 }
 
 // putKeyring updates a drive's copy of the keyring, and returns it. was is the copy that the Shipper last

@@ -174,6 +174,3 @@ func noCheckpointError(errs []error) error {
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "no drive is there to take the metadata checkpoint")
 }
-
-// stop aborts the unfinished uploads.
-func (f *fanoutWriter) stop() { f.cancel() }

@@ -39,16 +39,11 @@ func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error)
 
 // currentLog returns the newest checkpoint and the groups that continue it; nil if there is no checkpoint.
 func (c *catalog) currentLog() []blobID {
-	var bases []blobID
-	for o := range c.locations {
-		if o.kind == kindCheckpoint {
-			bases = append(bases, o)
-		}
-	}
+	bases := c.checkpoints()
 	if len(bases) == 0 {
 		return nil
 	}
-	base := slices.MaxFunc(bases, compareByEnd)
+	base := bases[len(bases)-1]
 	chain, _ := chainFrom(base.last, c.groupsOf(base.epoch))
 	return append([]blobID{base}, chain...)
 }

@@ -2,7 +2,6 @@ package checkpoint
 
 import (
 	"context"
-	"slices"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -25,15 +24,8 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 	if len(c.errs) > 0 {
 		return nil, c.errs[0]
 	}
-	var bases []blobID
-	for o := range c.locations {
-		if o.kind == kindCheckpoint {
-			bases = append(bases, o)
-		}
-	}
-	slices.SortFunc(bases, compareByEnd)
 	var spans []Span
-	for _, o := range bases {
+	for _, o := range c.checkpoints() {
 		b, err := openBlob(ctx, d, o, storeKey)
 		if fsapi.KindOf(err) == fsapi.Corrupt {
 			continue

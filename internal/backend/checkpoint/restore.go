@@ -61,7 +61,8 @@ func restoreTo(ctx context.Context, drives []drive.Drive, storeKey []byte, until
 	if err := r.applyCheckpoint(ctx, d, o); err != nil {
 		return r.Restored, err
 	}
-	return r.Restored, r.applyGroups(ctx)
+	err = r.applyGroups(ctx)
+	return r.Restored, err
 }
 
 // restorer is one Restore.
@@ -80,17 +81,8 @@ func (r *restorer) addProblem(format string, args ...any) {
 
 // chooseCheckpoint finds the newest checkpoint that verifies, and a drive where it does.
 func (r *restorer) chooseCheckpoint(ctx context.Context) (drive.Drive, blobID, error) {
-	var all []blobID
-	for o := range r.c.locations {
-		if o.kind == kindCheckpoint {
-			all = append(all, o)
-		}
-	}
-	slices.SortFunc(all, func(a, b blobID) int { // newest first
-		return cmp.Or(cmp.Compare(b.epoch, a.epoch), cmp.Compare(b.last, a.last))
-	})
-	tooNew := 0
-	for _, o := range all {
+	all, tooNew := r.c.checkpoints(), 0
+	for _, o := range slices.Backward(all) {
 		for _, d := range r.c.locations[o] {
 			after, err := r.isTooNew(ctx, d, o)
 			if err == nil && after {

@@ -3,6 +3,8 @@ package checkpoint
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -44,15 +46,18 @@ func (c *catalog) groupsOf(epoch uint64) []blobID {
 	return list
 }
 
-// newestCheckpoint returns nil if the epoch has no checkpoint.
-func (c *catalog) newestCheckpoint(epoch uint64) *blobID {
-	var best *blobID
-	for o := range c.locations {
-		if o.kind == kindCheckpoint && o.epoch == epoch && (best == nil || o.last > best.last) {
-			best = &o
-		}
+// checkpoints returns the checkpoints of all epochs, oldest first.
+func (c *catalog) checkpoints() []blobID {
+	all := slices.SortedFunc(maps.Keys(c.locations), compareByEnd)
+	return slices.DeleteFunc(all, func(o blobID) bool { return o.kind != kindCheckpoint })
+}
+
+// newestCheckpoint returns nil if the highest epoch has no checkpoint.
+func (c *catalog) newestCheckpoint() *blobID {
+	if all := c.checkpoints(); len(all) > 0 && all[len(all)-1].epoch == c.epoch {
+		return &all[len(all)-1]
 	}
-	return best
+	return nil
 }
 
 // NewEpoch makes the next operation start an epoch above all those on the drives. Call it after a clone of the store
@@ -90,11 +95,7 @@ func (s *Shipper) resume(ctx context.Context) error {
 		return nil
 	}
 	requested := why
-	s.refreshDrives()
-	var drives []drive.Drive
-	for _, p := range s.sortedDrives() {
-		drives = append(drives, p.d)
-	}
+	drives := s.selectedDrives()
 	if len(drives) == 0 {
 		return fsapi.Errorf(fsapi.NoSpace, "no drive is there to take the metadata")
 	}
@@ -143,7 +144,7 @@ func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (w
 		// An unlisted drive may have a later epoch.
 		return errors.Join(c.errs...).Error()
 	}
-	base := c.newestCheckpoint(c.epoch)
+	base := c.newestCheckpoint()
 	if base == nil {
 		return "the drives have none"
 	}

@@ -232,12 +232,8 @@ func (s *Shipper) finishCheckpoint(ctx context.Context, err error) {
 
 var errWake = errors.New("time to look again")
 
-type tailer interface {
-	Next(ctx context.Context) (kv.Batch, error)
-}
-
 // nextBatch waits for a batch until a time, then fails with errWake.
-func nextBatch(ctx context.Context, t tailer, wake time.Time) (kv.Batch, error) {
+func nextBatch(ctx context.Context, t kv.Tail, wake time.Time) (kv.Batch, error) {
 	if wake.IsZero() {
 		return t.Next(ctx)
 	}

@@ -450,14 +450,9 @@ func (s *Shipper) beginEpoch(ctx context.Context, above uint64, why string) erro
 
 // publishStatus updates the result of Status. REQUIRES logMu.
 func (s *Shipper) publishStatus(err error) {
-	st := Status{Epoch: s.epoch, Size: s.baseBytes, Since: s.groupBytes, Seq: s.last, Err: err}
-	if len(s.pending.data) > 0 {
-		st.Seq = s.pending.first - 1
-	}
+	st := Status{Epoch: s.epoch, Size: s.baseBytes, Since: s.groupBytes, Err: err}
 	if s.base != nil {
-		st.HasBase, st.Checkpoint = true, s.base.last
-	} else {
-		st.Seq = 0
+		st.HasBase, st.Checkpoint, st.Seq = true, s.base.last, s.lastShipped()
 	}
 	for _, p := range s.sortedDrives() {
 		in := p.d.Info()

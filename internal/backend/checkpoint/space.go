@@ -144,7 +144,7 @@ func (j *catchUpJob) dropHistory(ctx context.Context, have map[blobID]int64) err
 		}
 		switch err := verifyBlob(ctx, j.d, c, j.key); {
 		case err == nil:
-			return j.deleteBlobs(ctx, have, old)
+			return deleteBlobs(ctx, j.d, have, old)
 		case !errors.Is(err, fsapi.Corrupt):
 			return err
 		}
@@ -160,7 +160,7 @@ func (j *catchUpJob) dropOutdatedLog(ctx context.Context, have map[blobID]int64)
 	for _, o := range old {
 		c.Avail += have[o]
 	}
-	return err == nil && len(old) > 0 && c.Avail > j.size && j.deleteBlobs(ctx, have, old) == nil
+	return err == nil && len(old) > 0 && c.Avail > j.size && deleteBlobs(ctx, j.d, have, old) == nil
 }
 
 func (j *catchUpJob) blobsOutsideLog(have map[blobID]int64, match func(blobID) bool) (list []blobID) {
@@ -172,11 +172,12 @@ func (j *catchUpJob) blobsOutsideLog(have map[blobID]int64, match func(blobID) b
 	return list
 }
 
-func (j *catchUpJob) deleteBlobs(ctx context.Context, have map[blobID]int64, list []blobID) error {
+// deleteBlobs deletes blobs from a drive and from have.
+func deleteBlobs[V any](ctx context.Context, d drive.Drive, have map[blobID]V, list []blobID) error {
 	names := make([]string, len(list))
 	for i, o := range list {
 		names[i] = o.name()
 		delete(have, o)
 	}
-	return drive.DeleteMany(ctx, j.d, names)
+	return drive.DeleteMany(ctx, d, names)
 }

@@ -40,7 +40,7 @@ func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, want kv.Se
 	}
 	var blobs []blobID
 	var end kv.Seq
-	if base := c.newestCheckpoint(c.epoch); base != nil {
+	if base := c.newestCheckpoint(); base != nil {
 		blobs, end = chainFrom(base.last, c.groupsOf(c.epoch))
 		slices.Reverse(blobs) // the newest are replaced soonest
 		blobs = append(blobs, *base)

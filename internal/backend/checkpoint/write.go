@@ -31,7 +31,7 @@ func (s *Shipper) checkpointIfDue(ctx context.Context) error {
 	if err := lock(ctx, s.logMu); err != nil {
 		return err
 	}
-	due, epoch, drives := s.checkpointDue(), s.epoch, s.checkpointTargets()
+	due, epoch, drives := s.checkpointDue(), s.epoch, s.selectedDrives()
 	unlock(s.logMu)
 	if !due {
 		return nil
@@ -50,8 +50,8 @@ func (s *Shipper) checkpointIfDue(ctx context.Context) error {
 	return s.installCheckpoint(ctx, m)
 }
 
-// checkpointTargets returns all selected drives, including lagging ones, since a checkpoint is self-contained. REQUIRES logMu.
-func (s *Shipper) checkpointTargets() []drive.Drive {
+// selectedDrives returns all selected drives, including lagging ones, since a checkpoint is self-contained. REQUIRES logMu.
+func (s *Shipper) selectedDrives() []drive.Drive {
 	s.refreshDrives()
 	var list []drive.Drive
 	for _, p := range s.sortedDrives() {
@@ -93,7 +93,7 @@ func (s *Shipper) writeCheckpoint(ctx context.Context, epoch uint64, drives []dr
 		m.transient = s.o.Transient()
 	}
 	f := s.newFanoutWriter(ctx, m)
-	defer f.stop()
+	defer f.cancel()
 	h := newHeader(m.blobID, snap.Stamp())
 	if err := dumpSnapshot(snap, newSealer(s.o.Key, &h), h.stamp, s.o.IsCounter, func(b []byte) error { return f.write(ctx, b) }); err != nil {
 		if len(f.activeUploads()) == 0 {

@@ -39,10 +39,6 @@ func (u *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRepo
 		return err
 	}
 	defer unlock()
-	return u.collectLocked(ctx, o, r)
-}
-
-func (u *collector) collectLocked(ctx context.Context, o GCOptions, r *CollectReport) error {
 	if o.Now {
 		if err := u.defrag.shipRecentSwaps(ctx); err != nil {
 			return err
@@ -95,7 +91,6 @@ func (u *collector) collectSegment(ctx context.Context, s meta.SegmentUse, o GCO
 			return err
 		}
 		r.Condemned++
-		u.count.condemned.Add(1)
 		if !o.Now {
 			return nil
 		}

@@ -1,7 +1,6 @@
 package upkeep
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -181,7 +180,7 @@ func (u *compactor) findCandidates(ctx context.Context, after, until fsapi.Segme
 		return full[key]
 	}
 	err = u.o.Meta.Segments(ctx, after, func(s meta.SegmentUse) bool {
-		if bytes.Compare(s.ID[:], until[:]) > 0 {
+		if compareIDs(s.ID, until) > 0 {
 			return false
 		}
 		last = s.ID
@@ -289,7 +288,7 @@ type scratchUse struct {
 // several half-moved ones could exhaust it permanently. REQUIRES mu.
 func (u *compactor) compactIntoScratch(ctx context.Context, group []meta.SegmentUse, r *CompactReport) error {
 	// A segment that remains long after its delay was skipped by Collect: stop waiting for it.
-	if age := u.o.Clock.Now().Sub(u.scratch.at); age >= 0 && age < u.o.Delay+compactBackoff {
+	if isRecent(u.o.Clock.Now(), u.scratch.at, u.o.Delay+compactBackoff) {
 		if _, err := u.o.Meta.Segment(ctx, u.scratch.segment); !errors.Is(err, fsapi.NotExist) {
 			return err
 		}

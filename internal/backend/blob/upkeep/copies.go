@@ -146,7 +146,7 @@ func mergeParts(seg *fsapi.Segment, spec fsapi.CopySpec, added fsapi.CopyPlace) 
 			rejected.Drives[n] = d
 		}
 	}
-	c.Verified = zeroTime
+	c.Verified = time.Time{}
 	return rejected
 }
 
@@ -360,41 +360,21 @@ func (u *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank
 	if u.verifiedPinned(seg, rank) != nil {
 		return nil
 	}
+	return u.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.CopyPlace) error {
+		return u.o.Store.VerifyCopy(ctx, seg, c)
+	})
+}
+
+// verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks the first that passes. It
+// returns fsapi.Busy if there is none to try.
+func (u *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.CopyPlace) error) error {
 	var errs []error
 	for _, w := range seg.Want {
 		c := u.usablePinned(seg, w, rank)
 		if c == nil {
 			continue
 		}
-		err := u.o.Store.VerifyCopy(ctx, seg, c)
-		if err == nil {
-			return u.markVerified(ctx, seg, w, c)
-		}
-		errs = append(errs, err)
-	}
-	if len(errs) == 0 {
-		return fsapi.Errorf(fsapi.Busy, "segment %v has no complete pinned copy on a colder tier that can be read now", seg.ID)
-	}
-	return errors.Join(errs...)
-}
-
-// verifyRemaining reads back the parts of a pinned copy that will remain without the surplus, even if they were
-// verified before. It repairs bad parts from the others.
-func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
-	var errs []error
-	for _, w := range seg.Want {
-		c := u.usablePinned(seg, w, -1)
-		if c == nil {
-			continue
-		}
-		remaining := c.Clone()
-		if !c.Sharded() {
-			remaining.Drives = remaining.Drives[:w.Replicas]
-		}
-		err := u.o.Store.VerifyCopy(ctx, seg, &remaining)
-		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
-			err = u.repairCopy(ctx, seg, &remaining)
-		}
+		err := verify(w, c)
 		if err == nil {
 			return u.markVerified(ctx, seg, w, c)
 		}
@@ -404,6 +384,22 @@ func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) e
 		return fsapi.Errorf(fsapi.Busy, "segment %v has no complete pinned copy that can be read now", seg.ID)
 	}
 	return errors.Join(errs...)
+}
+
+// verifyRemaining reads back the parts of a pinned copy that will remain without the surplus, even if they were
+// verified before. It repairs bad parts from the others.
+func (u *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) error {
+	return u.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.CopyPlace) error {
+		remaining := c.Clone()
+		if !c.Sharded() {
+			remaining.Drives = remaining.Drives[:w.Replicas]
+		}
+		err := u.o.Store.VerifyCopy(ctx, seg, &remaining)
+		if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
+			err = u.repairCopy(ctx, seg, &remaining)
+		}
+		return err
+	})
 }
 
 // repairCopy repairs the bad parts of a copy and verifies it again.
@@ -563,7 +559,7 @@ func replacePart(s *fsapi.Segment, before *fsapi.CopyPlace, n int, to fsapi.Driv
 		old := singlePart(c, at)
 		c.Drives = slices.Clone(c.Drives)
 		c.Drives[at] = to
-		c.Verified = zeroTime
+		c.Verified = time.Time{}
 		return []fsapi.CopyPlace{old}, nil
 	}
 	return nil, &movedError{s.ID}

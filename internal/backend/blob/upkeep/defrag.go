@@ -108,7 +108,7 @@ func checkDefrag(args []string) ([]string, error) {
 // others, at most once per Defrag.After.
 func (u *scheduler) startDueDefrag(ctx context.Context) error {
 	d, now := u.defrag, u.o.Clock.Now()
-	if age := now.Sub(d.lastJob); u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 || age >= 0 && age < u.o.Defrag.After {
+	if u.o.Defrag.Volume == nil || u.o.Defrag.After < 0 || isRecent(now, d.lastJob, u.o.Defrag.After) {
 		return nil
 	}
 	if err := d.surveyVolumes(ctx, surveyPages, false); err != nil {

@@ -25,11 +25,9 @@ func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Reg
 		return err
 	}
 	swap := &meta.Swap{Ino: r.Ino, Copies: class.Copies, Stored: st}
-	for _, c := range list {
-		swap.Parts = append(swap.Parts, meta.SwapPart{Old: c.extents, New: extentsWithin(st.Extents, c)})
-	}
 	var sources []fsapi.SegmentID
 	for _, c := range list {
+		swap.Parts = append(swap.Parts, meta.SwapPart{Old: c.extents, New: extentsWithin(st.Extents, c)})
 		for _, k := range c.chunks {
 			if !slices.Contains(sources, k.Loc.Segment) {
 				sources = append(sources, k.Loc.Segment)

@@ -3,6 +3,7 @@ package upkeep
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -30,8 +31,7 @@ type GCReport struct {
 
 // Skipped returns the items that any step kept because they may still be needed.
 func (r *GCReport) Skipped() []SkippedItem {
-	all := append([]SkippedItem(nil), r.Compact.Skipped...)
-	return append(append(all, r.Collect.Skipped...), r.Orphans.Skipped...)
+	return slices.Concat(r.Compact.Skipped, r.Collect.Skipped, r.Orphans.Skipped)
 }
 
 // sweepStep bounds the chunk records of one call of SweepChunks.
@@ -40,10 +40,15 @@ const sweepStep = 1 << 16
 // GC frees unreferenced data. It sweeps chunk records, deletes dead segments, compacts, deletes the emptied segments
 // and sweeps orphans. Every step but compaction works on full drives.
 func (u *collector) GC(ctx context.Context, o GCOptions) (GCReport, error) {
-	return u.gc(ctx, o, true)
+	r, err := u.gcRecorded(ctx, o)
+	if err == nil {
+		r.Orphans, err = u.SweepOrphans(ctx, o)
+	}
+	return r, err
 }
 
-func (u *collector) gc(ctx context.Context, o GCOptions, orphans bool) (GCReport, error) {
+// gcRecorded is GC without the orphan sweep.
+func (u *collector) gcRecorded(ctx context.Context, o GCOptions) (GCReport, error) {
 	var r GCReport
 	var err error
 	if r.Swept, err = u.Sweep(ctx); err != nil {
@@ -74,15 +79,7 @@ func (u *collector) gc(ctx context.Context, o GCOptions, orphans bool) (GCReport
 		}
 		more = c.Waiting > 0 && r.Collect.Deleted > had // more space is free now
 	}
-	unlock, err := u.mu.lock(ctx)
-	if err != nil {
-		return r, err
-	}
-	defer unlock()
-	if orphans {
-		err = u.sweepOrphans(ctx, o, &r.Orphans)
-	}
-	return r, err
+	return r, nil
 }
 
 // compactBackoff is how long Run waits after a compaction that achieved nothing.
@@ -99,19 +96,13 @@ func (u *scheduler) periodicGC(ctx context.Context) error {
 }
 
 func (u *collector) sweepAndCollect(ctx context.Context) (needsCompaction bool, err error) {
-	unlock, err := u.mu.lock(ctx)
-	if err != nil {
+	if _, err = u.Sweep(ctx); err != nil {
 		return false, err
 	}
-	defer unlock()
-	if _, err = u.sweepLocked(ctx); err != nil {
+	if _, err = u.Collect(ctx, GCOptions{}); err != nil {
 		return false, err
 	}
-	var r CollectReport
-	if err = u.collectLocked(ctx, GCOptions{}, &r); err != nil {
-		return false, err
-	}
-	if age := u.o.Clock.Now().Sub(time.Unix(0, u.compactor.lastFutile.Load())); age >= 0 && age < compactBackoff {
+	if isRecent(u.o.Clock.Now(), time.Unix(0, u.compactor.lastFutile.Load()), compactBackoff) {
 		return false, nil
 	}
 	cands, _, err := u.compactor.findCandidates(ctx, fsapi.SegmentID{}, maxSegmentID(), 1, false, new(CompactReport))
@@ -129,7 +120,7 @@ func (u *compactor) noteOutcome(progressed bool) {
 
 // runGC implements JobGC.
 func (u *collector) runGC(ctx context.Context, t *job.Task) error {
-	r, err := u.gc(ctx, GCOptions{}, false)
+	r, err := u.gcRecorded(ctx, GCOptions{})
 	if err != nil {
 		return err
 	}
@@ -139,16 +130,12 @@ func (u *collector) runGC(ctx context.Context, t *job.Task) error {
 }
 
 // Sweep deletes the records of unreferenced chunks and returns their number.
-func (u *collector) Sweep(ctx context.Context) (int, error) {
+func (u *collector) Sweep(ctx context.Context) (swept int, err error) {
 	unlock, err := u.mu.lock(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
-	return u.sweepLocked(ctx)
-}
-
-func (u *collector) sweepLocked(ctx context.Context) (swept int, err error) {
 	for more := true; more; {
 		var n int
 		n, more, err = u.o.Meta.SweepChunks(ctx, sweepStep)

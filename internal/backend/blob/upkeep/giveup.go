@@ -2,7 +2,6 @@ package upkeep
 
 import (
 	"context"
-	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,7 +35,7 @@ func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 	}
 	for _, s := range list {
 		_, err := u.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
-			seg.Copies = withoutDrive(seg.Copies, id)
+			seg.Copies = fsapi.Left(seg.Copies, func(d fsapi.DriveID) bool { return d == id })
 			return nil
 		})
 		if err := ignoreNotExist(err); err != nil {
@@ -47,24 +46,4 @@ func (u *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 		bytes += s.Live
 	}
 	return segments, bytes, u.o.Meta.Sync(ctx)
-}
-
-// withoutDrive returns copies without the parts on one drive.
-func withoutDrive(copies []fsapi.CopyPlace, id fsapi.DriveID) (list []fsapi.CopyPlace) {
-	for i := range copies {
-		c := copies[i].Clone()
-		if c.Sharded() {
-			for n, d := range c.Drives {
-				if d == id {
-					c.Drives[n] = 0
-				}
-			}
-		} else {
-			c.Drives = slices.DeleteFunc(c.Drives, func(d fsapi.DriveID) bool { return d == id })
-		}
-		if c.Count() > 0 {
-			list = append(list, c)
-		}
-	}
-	return list
 }

@@ -128,7 +128,7 @@ func cursorSegment(cursor []byte, n int) (prefix []byte, id fsapi.SegmentID) {
 }
 
 // forEachParallel calls fn for each segment, at most width at a time, and returns the errors by index.
-func forEachParallel(segs []meta.SegmentUse, width int, fn func(s *meta.SegmentUse) error) []error {
+func forEachParallel[S any](segs []S, width int, fn func(s *S) error) []error {
 	errs := make([]error, len(segs))
 	tokens := make(chan struct{}, width)
 	var wg sync.WaitGroup

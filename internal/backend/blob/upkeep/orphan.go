@@ -7,12 +7,16 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
+
+// orphanDelay is the age from which an unrecorded blob is an orphan.
+const orphanDelay = time.Hour
 
 // OrphanReport is the result of SweepOrphans.
 type OrphanReport struct {
@@ -36,7 +40,7 @@ func (r *OrphanReport) String() string {
 }
 
 // SweepOrphans deletes unrecorded replicas and shards. They are left by a crash between writing and recording, by
-// failed deletions, and on drives that return after their data was rebuilt elsewhere. Blobs younger than OrphanDelay
+// failed deletions, and on drives that return after their data was rebuilt elsewhere. Blobs younger than orphanDelay
 // are kept; o.Now lifts that only for blobs from before this process started.
 //
 // If the segment has no record, its directory must be readable and list no chunk whose record points into it. Shards that are too
@@ -309,20 +313,18 @@ func (u *collector) sweepBlob(ctx context.Context, p *storedPart, o GCOptions, r
 func (u *collector) oldEnough(id fsapi.SegmentID, b drive.Blob, now bool) bool {
 	t := u.o.Clock.Now()
 	if made, ok := u.o.Store.IssuedAt(id); ok {
-		return t.Sub(made) >= u.o.OrphanDelay
+		return t.Sub(made) >= orphanDelay
 	}
 	at := blob.SegmentTime(id)
 	if now && at.Before(u.started) {
 		return true
 	}
-	return t.Sub(at) >= u.o.OrphanDelay && t.Sub(b.Created) >= u.o.OrphanDelay
+	return t.Sub(at) >= orphanDelay && t.Sub(b.Created) >= orphanDelay
 }
 
 func ctxErr(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "sweep orphans")
-	}
-	return nil
+	err := ctx.Err()
+	return fsapi.Wrap(fsapi.KindOf(err), err, "upkeep")
 }
 
 // deleteOrphan deletes a replica whose directory proves that nothing needs it.

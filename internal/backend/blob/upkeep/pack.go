@@ -83,7 +83,7 @@ func (u *journalPacker) packVolume(ctx context.Context, vol fsapi.VolumeID, r *P
 	blocked := map[string]error{}
 	for {
 		bad := r.Bad
-		p := packBatch{packer: u, vol: vol, class: class, r: r, ackRemote: ackRemote, blocked: blocked}
+		p := packBatch{packer: u, vol: vol, class: class, r: r, ackRemote: ackRemote, blocked: blocked, rewriters: map[string]*rewriter{}}
 		n, more, err := p.packOldest(ctx)
 		// If nothing moved, the rest is corrupt or changing, so retry later. If everything was listed, newer frames
 		// would not fill a segment, and finding them means scanning over fresh tombstones.
@@ -123,9 +123,6 @@ func (p *packBatch) rewriterFor(key string, want []fsapi.CopySpec) *rewriter {
 		class.Copies = want
 		w = p.packer.copies.newRewriter(p.vol, class)
 		w.ackRemote = p.ackRemote
-		if p.rewriters == nil {
-			p.rewriters = make(map[string]*rewriter)
-		}
 		p.rewriters[key] = w
 	}
 	return w
@@ -217,8 +214,7 @@ func (u *journalPacker) packIfLarge(ctx context.Context) error {
 
 // packWithBackoff calls Pack, at most once per postponedRetry while the journal is stalled.
 func (u *journalPacker) packWithBackoff(ctx context.Context) error {
-	now := u.o.Clock.Now()
-	if age := now.Sub(u.lastPack); u.stalled.Load() && age >= 0 && age < postponedRetry {
+	if u.stalled.Load() && isRecent(u.o.Clock.Now(), u.lastPack, postponedRetry) {
 		return nil
 	}
 	_, err := u.Pack(ctx)

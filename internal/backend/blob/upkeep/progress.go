@@ -24,11 +24,9 @@ type Progress struct {
 	FramesPacked  uint64 // journal frames moved into segments
 	Compacted     uint64 // segments whose live frames were moved
 	BytesMoved    uint64 // plaintext rewritten
-	Condemned     uint64 // segments
 	Deleted       uint64 // segments
 	BytesFreed    uint64 // of the deleted segments' replicas
 	Orphans       uint64 // blobs deleted
-	Scrubbed      uint64 // replicas checked
 	BytesScrubbed uint64
 	Bad           uint64 // replicas found missing or damaged
 	Repaired      uint64 // of these
@@ -46,10 +44,10 @@ type Progress struct {
 }
 
 type counters struct {
-	defragged, defragDead, defragExtents                                                        atomic.Uint64
-	framesPacked, compacted, bytesMoved, condemned, deleted, bytesFreed                         atomic.Uint64
-	evicted, bytesEvicted, promoted, bytesPromoted                                              atomic.Uint64
-	orphans, scrubbed, bytesScrubbed, bad, repaired, skipped, partsCopied, bytesCopied, adopted atomic.Uint64
+	defragged, defragDead, defragExtents                                              atomic.Uint64
+	framesPacked, compacted, bytesMoved, deleted, bytesFreed                          atomic.Uint64
+	evicted, bytesEvicted, promoted, bytesPromoted                                    atomic.Uint64
+	orphans, bytesScrubbed, bad, repaired, skipped, partsCopied, bytesCopied, adopted atomic.Uint64
 }
 
 // Progress reads the counters.
@@ -58,8 +56,8 @@ func (u *sharedState) Progress() Progress {
 	return Progress{
 		Defragged: c.defragged.Load(), DefragDead: c.defragDead.Load(), DefragExtents: c.defragExtents.Load(),
 		FramesPacked: c.framesPacked.Load(), Compacted: c.compacted.Load(),
-		BytesMoved: c.bytesMoved.Load(), Condemned: c.condemned.Load(), Deleted: c.deleted.Load(), BytesFreed: c.bytesFreed.Load(),
-		Orphans: c.orphans.Load(), Scrubbed: c.scrubbed.Load(), BytesScrubbed: c.bytesScrubbed.Load(),
+		BytesMoved: c.bytesMoved.Load(), Deleted: c.deleted.Load(), BytesFreed: c.bytesFreed.Load(),
+		Orphans: c.orphans.Load(), BytesScrubbed: c.bytesScrubbed.Load(),
 		Bad: c.bad.Load(), Repaired: c.repaired.Load(), Skipped: c.skipped.Load(),
 		PartsCopied: c.partsCopied.Load(), BytesCopied: c.bytesCopied.Load(), Adopted: c.adopted.Load(),
 		Evicted: c.evicted.Load(), BytesEvicted: c.bytesEvicted.Load(), Promoted: c.promoted.Load(), BytesPromoted: c.bytesPromoted.Load(),

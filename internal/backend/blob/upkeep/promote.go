@@ -21,7 +21,6 @@ func (u *tierManager) promoteCandidates(ctx context.Context, r *TierReport) erro
 			u.o.Log.Warn("a segment that is read often could not be promoted", "segment", id, "err", err)
 		case err == nil && n > 0:
 			r.Promoted++
-			r.PromotedBytes += n
 		}
 	}
 	return nil

@@ -11,9 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// zeroTime resets a copy's Verified.
-var zeroTime time.Time
-
 // The queue of pending copies is a table in the metadata, so it survives restarts. It is polled as often as that stays
 // cheap. Only the work in flight is tracked in memory.
 const (
@@ -21,6 +18,7 @@ const (
 	queueShare      = 20                     // scanning takes at most 1/queueShare of the time
 	queueBackoff    = time.Second            // after the first failure
 	queueMaxBackoff = 5 * time.Minute        // between attempts
+	maxPending      = 200_000                // segments, at which writers block
 )
 
 // Backlog summarizes the pending copies.
@@ -85,13 +83,13 @@ func (u *pendingCopier) Backlog() Backlog {
 	return u.queue.backlog
 }
 
-// Admit applies back-pressure to writers. It blocks while the backlog exceeds the limits in Options, or while the
+// Admit applies back-pressure to writers. It blocks while the backlog has maxPending segments, or while the
 // journal is far too large and cannot be packed.
 func (u *pendingCopier) Admit(ctx context.Context) error {
 	for {
 		q := u.queue
 		q.mu.Lock()
-		full := u.packer.full.Load() || q.backlog.Segments >= u.o.MaxPending || u.o.MaxPendingBytes > 0 && q.backlog.Bytes >= u.o.MaxPendingBytes
+		full := u.packer.full.Load() || q.backlog.Segments >= maxPending
 		changed := q.changed.Next()
 		q.mu.Unlock()
 		if !full {
@@ -117,13 +115,11 @@ func (u *pendingCopier) awaitPending(ctx context.Context) error {
 	for len(waiting) > 0 {
 		u.copies.spindown.openAllWindows()
 		u.Kick()
-		u.queue.mu.Lock()
 		changed := u.queue.changed.Next()
-		u.queue.mu.Unlock()
 		for id := range waiting {
 			seg, err := u.o.Meta.Segment(ctx, id)
 			switch {
-			case err != nil && ignoreNotExist(err) != nil:
+			case ignoreNotExist(err) != nil:
 				return err
 			case err != nil || len(seg.Owed()) == 0 || !seg.Condemned.IsZero():
 				delete(waiting, id)
@@ -178,7 +174,7 @@ func (u *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitG
 		if pending != nil {
 			pending[p.Segment] = true
 		}
-		if u.queue.isDue(p, now) && !u.copies.spindown.isDeferred(p.Segment) {
+		if _, deferred := u.copies.spindown.deferralOf(p.Segment); !deferred && u.queue.isDue(p, now) {
 			u.startAttempt(ctx, p, width, wg)
 		}
 		return true

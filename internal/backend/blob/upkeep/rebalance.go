@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -58,20 +59,17 @@ func (u *migrator) runRebalance(ctx context.Context, t *job.Task) error {
 		if err != nil || len(page) == 0 {
 			return m.jobError(err, "segments could not be moved")
 		}
-		var moved int64
-		var mu sync.Mutex
+		var moved atomic.Int64
 		items, _, err := m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 			n, err := balance(ctx, p, &s.Segment)
-			mu.Lock()
-			moved += n
-			mu.Unlock()
+			moved.Add(n)
 			return n > 0, err
 		})
 		if err != nil {
 			return err
 		}
 		after = page[len(page)-1].ID
-		if err := t.Step(ctx, slices.Clone(after[:]), items, moved); err != nil {
+		if err := t.Step(ctx, slices.Clone(after[:]), items, moved.Load()); err != nil {
 			return err
 		}
 	}

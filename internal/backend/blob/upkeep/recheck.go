@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -220,9 +221,7 @@ func (r *recheckPass) noteResult(rec meta.Recheck, err error) {
 
 func (r *recheckPass) keepFailure(rec meta.Recheck, f recheckFailure) {
 	r.failing[recheckID{rec.Volume, rec.Ino}] = f
-	if r.err == nil {
-		r.err = f.err
-	}
+	r.err = cmp.Or(r.err, f.err)
 }
 
 // dispatchRecord reports whether the pass should process a record itself. For a large tree it starts a job instead.
@@ -252,11 +251,8 @@ func (r *recheckPass) dispatchRecord(ctx context.Context, rec meta.Recheck) (inl
 
 // waitsForJob reports whether a job is responsible for a record, is about to start, or recently failed or was cancelled.
 func (r *recheckPass) waitsForJob(rec meta.Recheck) bool {
-	within := func(t time.Time, d time.Duration) bool {
-		age := r.o.Clock.Now().Sub(t)
-		return age >= 0 && age < d
-	}
-	if rec.Policy && within(rec.Since, policyGrace) {
+	now := r.o.Clock.Now()
+	if rec.Policy && isRecent(now, rec.Since, policyGrace) {
 		return true
 	}
 	own, root := relayoutArgs(rec.Volume, rec.Ino), relayoutArgs(rec.Volume, fsapi.RootIno)
@@ -271,9 +267,9 @@ func (r *recheckPass) waitsForJob(rec meta.Recheck) bool {
 	case j.State == job.Queued || j.State == job.Running:
 	case j.State == job.Paused:
 		r.blockedBy = fmt.Sprintf("job %d is paused: 'strake job resume %d' resumes it", j.ID, j.ID)
-	case j.State == job.Failed && !r.retryNow && within(j.Ended, postponedRetry):
+	case j.State == job.Failed && !r.retryNow && isRecent(now, j.Ended, postponedRetry):
 		r.blockedBy = fmt.Sprintf("job %d failed and is started again within %v: %s", j.ID, postponedRetry, j.Err)
-	case j.State == job.Cancelled && within(j.Ended, failedJobRetry):
+	case j.State == job.Cancelled && isRecent(now, j.Ended, failedJobRetry):
 		r.blockedBy = fmt.Sprintf("job %d was cancelled and is started again within %v", j.ID, failedJobRetry)
 	default:
 		return false

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -145,37 +144,26 @@ func (u *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
 	return nil
 }
 
-// Deadlines for unrecorded new segments, as fractions of OrphanDelay: for writing their copies, and from creation to
-// commit. After OrphanDelay the orphan sweep could delete them.
+// Deadlines for new segments, which the orphan sweep could delete if they stayed unrecorded for orphanDelay.
 const (
-	copyDeadline   = 0.5
-	recordDeadline = 0.75
+	copyDeadline   = orphanDelay / 2     // for writing their copies
+	recordDeadline = orphanDelay * 3 / 4 // from creation to commit
 )
-
-func fractionOf(d time.Duration, of float64) time.Duration { return time.Duration(float64(d) * of) }
 
 // matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers. It returns a
 // postponedError unless ctx was cancelled.
 func (u *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID][]string) error {
-	limited, cancel := context.WithTimeout(ctx, fractionOf(u.o.OrphanDelay, copyDeadline))
+	limited, cancel := context.WithTimeout(ctx, copyDeadline)
 	defer cancel()
-	errs := make([]error, len(segs))
-	workers := make(chan struct{}, u.o.Copiers)
-	var wg sync.WaitGroup
-	for i := range segs {
-		if coversTiers(&segs[i], required[segs[i].ID]) {
-			continue
+	errs := forEachParallel(segs, u.o.Copiers, func(seg *fsapi.Segment) error {
+		if coversTiers(seg, required[seg.ID]) {
+			return nil
 		}
-		workers <- struct{}{}
-		wg.Go(func() {
-			errs[i] = u.writeRequiredCopies(limited, &segs[i], required[segs[i].ID])
-			<-workers
-		})
-	}
-	wg.Wait()
+		return u.writeRequiredCopies(limited, seg, required[seg.ID])
+	})
 	for i := range segs { // too close to being deleted as an orphan?
-		if at, ok := u.o.Store.IssuedAt(segs[i].ID); ok && u.o.Clock.Now().Sub(at) >= fractionOf(u.o.OrphanDelay, recordDeadline) {
-			errs = append(errs, fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", segs[i].ID, fractionOf(u.o.OrphanDelay, recordDeadline)))
+		if at, ok := u.o.Store.IssuedAt(segs[i].ID); ok && u.o.Clock.Now().Sub(at) >= recordDeadline {
+			errs = append(errs, fsapi.Errorf(fsapi.TimedOut, "segment %v was not written within %v", segs[i].ID, recordDeadline))
 		}
 	}
 	err := errors.Join(errs...)

@@ -2,7 +2,6 @@ package upkeep
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -64,25 +63,14 @@ func cursorSetting(vol fsapi.VolumeID) string { return fmt.Sprintf("reencrypt.%d
 // Reencrypting returns a volume's progress, or the zero Cursor if it was never re-encrypted.
 func (u *reencryptor) Reencrypting(ctx context.Context, vol fsapi.VolumeID) (Cursor, error) {
 	var c Cursor
-	b, err := u.o.Meta.Setting(ctx, cursorSetting(vol))
-	if errors.Is(err, fsapi.NotExist) {
-		return c, nil
+	if _, err := u.o.Meta.SettingJSON(ctx, cursorSetting(vol), "the progress of re-encryption", &c); err != nil || c.Form != cursorFormat {
+		return Cursor{}, err
 	}
-	if err == nil {
-		err = json.Unmarshal(b, &c)
-	}
-	if err == nil && c.Form != cursorFormat {
-		return Cursor{}, nil // restart
-	}
-	return c, fsapi.Wrap(fsapi.Corrupt, err, "read the progress of re-encryption")
+	return c, nil
 }
 
 func (u *reencryptor) saveCursor(ctx context.Context, vol fsapi.VolumeID, c Cursor) error {
-	b, err := json.Marshal(c)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "save the progress of re-encryption")
-	}
-	return u.o.Meta.PutSetting(ctx, cursorSetting(vol), b)
+	return u.o.Meta.PutSettingJSON(ctx, cursorSetting(vol), c)
 }
 
 // Reencrypt synchronously re-encrypts up to budget stored bytes across the volumes with old data keys, and drops the
@@ -159,9 +147,8 @@ func (u *scheduler) reencryptSuppressed(ctx context.Context, args []string) (boo
 		if j.Kind != JobReencrypt || !slices.Equal(j.Args, args) {
 			continue
 		}
-		age := u.o.Clock.Now().Sub(j.Ended)
 		delay := map[job.State]time.Duration{job.Failed: failedJobRetry, job.Done: reencryptRetry}[j.State]
-		return j.State == job.Cancelled || age >= 0 && age < delay, nil
+		return j.State == job.Cancelled || isRecent(u.o.Clock.Now(), j.Ended, delay), nil
 	}
 	return false, nil
 }
@@ -284,7 +271,7 @@ func (u *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
 // tryPrune drops the old keys if nothing uses them. If live data still does, it resets the cursor for another pass.
 func (u *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Cursor, now bool) error {
 	at := u.o.Clock.Now()
-	if age := at.Sub(c.Looked); !now && age >= 0 && age < u.o.Delay {
+	if !now && isRecent(at, c.Looked, u.o.Delay) {
 		return nil
 	}
 	use, err := u.KeyUse(ctx, vol, now)
@@ -590,7 +577,7 @@ func (u *reencryptor) segmentUse(ctx context.Context, vol fsapi.VolumeID, v fsap
 			version, err := u.segmentKeyVersion(ctx, s.Segment)
 			switch {
 			case ctx.Err() != nil:
-				return err
+				return ctxErr(ctx)
 			case err != nil:
 				k.Unread++
 			case version >= v:

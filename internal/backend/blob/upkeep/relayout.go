@@ -369,7 +369,7 @@ func (l *relayoutRun) relayoutVolume(ctx context.Context, t *job.Task, c []byte)
 
 // setWant changes the wanted copies of a segment.
 func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi.CopySpec) error {
-	if !s.Condemned.IsZero() || sameCopies(s.Want, want) {
+	if !s.Condemned.IsZero() || slices.Equal(s.Want, want) {
 		return nil
 	}
 	unlock, err := l.migrator.copies.wantMu.lock(ctx)
@@ -378,7 +378,7 @@ func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi
 	}
 	want = l.guard.Change(fsapi.Location{Segment: s.ID}, want)
 	_, err = l.migrator.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
-		if sameCopies(seg.Want, s.Want) {
+		if slices.Equal(seg.Want, s.Want) {
 			seg.Want = slices.Clone(want)
 		} else { // changed by a concurrent relayout
 			seg.Want = fsapi.JoinCopies(want, seg.Want)
@@ -394,8 +394,6 @@ func (l *relayoutRun) setWant(ctx context.Context, s fsapi.Segment, want []fsapi
 	}
 	return ignoreNotExist(err)
 }
-
-func sameCopies(a, b []fsapi.CopySpec) bool { return slices.Equal(a, b) }
 
 func (l *relayoutRun) updateNote() {
 	text := fmt.Sprintf("%d segments changed, %d chunks moved", l.stats.changed, l.stats.moved)
@@ -507,7 +505,7 @@ func (l *relayoutRun) countFile(ctx context.Context, n *refCounter, f meta.FileW
 			}
 			t.sum.add(&c, refs)
 			t.bytes += int64(c.Loc.Length)
-			t.mixed = t.mixed || !sameCopies(t.want, p.Copies)
+			t.mixed = t.mixed || !slices.Equal(t.want, p.Copies)
 			switch {
 			case refs == c.Refs && !f.Linked:
 			case len(n.sharing) < 4*countWindow:
@@ -543,7 +541,7 @@ func (l *relayoutRun) retargetSegments(ctx context.Context, n *refCounter) error
 			}
 			return err
 		}
-		if sameCopies(s.Want, t.want) {
+		if slices.Equal(s.Want, t.want) {
 			continue
 		}
 		live, err := l.recordedRefs(ctx, s)
@@ -705,7 +703,7 @@ func (l *relayoutRun) rewriteChunk(ctx context.Context, h *rewriterSet, use chun
 	if !exclusive {
 		want = fsapi.CoverCopies(have, use.want)
 	}
-	if sameCopies(have, want) {
+	if slices.Equal(have, want) {
 		if !l.guard.Rely(c.Loc, use.want) {
 			l.recheckLater(use.ino)
 		}
@@ -746,7 +744,7 @@ func (l *relayoutRun) retargetFrame(ctx context.Context, use chunkUse, c fsapi.C
 		if !l.guard.Rely(c.Loc, use.want) {
 			l.recheckLater(use.ino)
 		}
-		if sameCopies(have, want) {
+		if slices.Equal(have, want) {
 			return have
 		}
 		return l.guard.Change(c.Loc, want)

@@ -99,7 +99,7 @@ func (l *relayoutRun) releaseSegment(ctx context.Context, h *rewriterSet, id fsa
 	slices.SortFunc(chunks, func(a, b *meta.Referrers) int { return int(a.Loc.Offset) - int(b.Loc.Offset) })
 	first, same, bytes := l.neededCopies(chunks[0], s.Want), true, int64(0)
 	for _, c := range chunks {
-		same = same && sameCopies(l.neededCopies(c, s.Want), first)
+		same = same && slices.Equal(l.neededCopies(c, s.Want), first)
 		bytes += int64(c.Loc.Length)
 	}
 	if live, err := l.recordedRefs(ctx, s); err == nil && same && live.bytes == bytes {

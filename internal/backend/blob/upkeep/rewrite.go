@@ -129,8 +129,10 @@ func (w *rewriter) requiredTiers(ctx context.Context, sources map[fsapi.SegmentI
 				}
 				known[id] = tiers
 			}
-			required[to] = union(required[to], tiers)
+			required[to] = append(required[to], tiers...)
 		}
+		slices.Sort(required[to])
+		required[to] = slices.Compact(required[to])
 	}
 	return required, nil
 }
@@ -148,16 +150,6 @@ func (w *rewriter) sourceTiers(ctx context.Context, id fsapi.SegmentID) ([]strin
 		return nil, ignoreNotExist(err)
 	}
 	return w.copies.durableTiers(&s), nil
-}
-
-// union appends the elements of more that list lacks.
-func union(list, more []string) []string {
-	for _, m := range more {
-		if !slices.Contains(list, m) {
-			list = append(list, m)
-		}
-	}
-	return list
 }
 
 // abort discards the buffered chunks.

@@ -166,11 +166,7 @@ func (u *scheduler) loadSchedule(ctx context.Context) error {
 }
 
 func (u *scheduler) saveSchedule(ctx context.Context) error {
-	b, err := json.Marshal(u.drives.stored)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "save the schedule of jobs")
-	}
-	return u.o.Meta.PutSetting(ctx, scheduleSetting, b)
+	return u.o.Meta.PutSettingJSON(ctx, scheduleSetting, u.drives.stored)
 }
 
 func (u *scheduler) scheduleOnce(ctx context.Context) error {
@@ -183,8 +179,7 @@ func (u *scheduler) startPeriodicJobs(ctx context.Context) error {
 	changed := false
 	for _, d := range u.periodicJobs() {
 		last, ok := u.drives.stored.Last[d.name]
-		age := now.Sub(time.UnixMilli(last))
-		if d.every < 0 || ok && age >= 0 && age < d.every {
+		if d.every < 0 || ok && isRecent(now, time.UnixMilli(last), d.every) {
 			continue
 		}
 		if ok {
@@ -298,7 +293,7 @@ func (u *scheduler) startDriveJobs(ctx context.Context) error {
 			age := now.Sub(time.UnixMilli(w.stored.Offline[id.String()]))
 			ready = u.o.RepairAfter >= 0 && age >= u.o.RepairAfter || u.o.Successor(id) != 0 // a replaced drive will not return
 		}
-		if last, ok := w.tried[id]; !ready || ok && now.Sub(last) >= 0 && now.Sub(last) < max(failedJobRetry, w.emptyBackoff[id]) {
+		if last, ok := w.tried[id]; !ready || ok && isRecent(now, last, max(failedJobRetry, w.emptyBackoff[id])) {
 			continue
 		}
 		w.tried[id] = now
@@ -314,7 +309,7 @@ func (u *scheduler) startDriveJobs(ctx context.Context) error {
 // retryRescue restarts the rescue job if the last one failed.
 func (u *scheduler) retryRescue(ctx context.Context, now time.Time) error {
 	const noDrive = 0
-	if last, ok := u.drives.tried[noDrive]; ok && now.Sub(last) >= 0 && now.Sub(last) < failedJobRetry {
+	if last, ok := u.drives.tried[noDrive]; ok && isRecent(now, last, failedJobRetry) {
 		return nil
 	}
 	jobs, err := u.Runner.Jobs(ctx)

@@ -220,7 +220,6 @@ func (u *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scrubSc
 				continue // unreadable drives are left to repair
 			}
 			r.Replicas++
-			u.count.scrubbed.Add(1)
 			scope := sc
 			scope.deep = sc.deep || u.o.Damage.Has(s.ID, id) // only a deep check clears known damage
 			n, err := u.copies.checkPart(ctx, &s, c, part, scope)

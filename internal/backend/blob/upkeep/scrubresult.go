@@ -2,7 +2,6 @@ package upkeep
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -45,23 +44,9 @@ func (u *scrubber) Scrubs(ctx context.Context) ([]ScrubResult, error) {
 
 // loadResult returns the zero result if the setting is missing or has an unknown format version.
 func (u *scrubber) loadResult(ctx context.Context, name string) (ScrubResult, error) {
-	b, err := u.o.Meta.Setting(ctx, name)
-	if errors.Is(err, fsapi.NotExist) {
-		return ScrubResult{}, nil
-	}
-	if err != nil {
-		return ScrubResult{}, err
-	}
-	return parseScrubResult(b)
-}
-
-func parseScrubResult(b []byte) (ScrubResult, error) {
 	var s ScrubResult
-	if err := json.Unmarshal(b, &s); err != nil {
-		return ScrubResult{}, fsapi.Wrap(fsapi.Corrupt, err, "read the result of a scrub")
-	}
-	if s.Format != scrubResultFormat {
-		return ScrubResult{}, nil
+	if _, err := u.o.Meta.SettingJSON(ctx, name, "the result of a scrub", &s); err != nil || s.Format != scrubResultFormat {
+		return ScrubResult{}, err
 	}
 	return s, nil
 }
@@ -89,11 +74,7 @@ func (u *scrubber) openScrubLog(ctx context.Context, kind string, resume bool) (
 }
 
 func (l *scrubLog) save(ctx context.Context, setting string) error {
-	b, err := json.Marshal(l.result)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "save the result of a scrub")
-	}
-	return l.scrubber.o.Meta.PutSetting(ctx, setting+l.result.Kind, b)
+	return l.scrubber.o.Meta.PutSettingJSON(ctx, setting+l.result.Kind, l.result)
 }
 
 // addFindings persists the new entries of r.Bad.

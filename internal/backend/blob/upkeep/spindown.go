@@ -67,18 +67,6 @@ func (g *spindownBatcher) markIdle(id fsapi.SegmentID) {
 	}
 }
 
-// isDeferred reports whether a segment is waiting only for a window.
-func (g *spindownBatcher) isDeferred(id fsapi.SegmentID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, t := range g.tiers {
-		if t.idle[id] && !t.open {
-			return true
-		}
-	}
-	return false
-}
-
 // markAttempted removes a segment from the batches whose window is open.
 func (g *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
 	g.mu.Lock()

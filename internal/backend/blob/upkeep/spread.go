@@ -33,10 +33,10 @@ func (u *migrator) spreadSegment(ctx context.Context, seg *fsapi.Segment) (moved
 		}
 		for n, from := range c.Drives {
 			to, err := u.findBetterDrive(ctx, seg, i, n)
-			if err != nil || to == 0 {
-				if err != nil {
-					return moved, err
-				}
+			if err != nil {
+				return moved, err
+			}
+			if to == 0 {
 				continue
 			}
 			if err := u.copies.MoveOff(ctx, seg.ID, from, to); err != nil {

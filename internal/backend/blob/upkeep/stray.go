@@ -46,7 +46,7 @@ func (u *collector) strayOldEnough(p *storedPart, now bool) bool {
 	if now && p.blob.Created.Before(u.started) {
 		return true
 	}
-	return u.o.Clock.Now().Sub(p.blob.Created) >= u.o.OrphanDelay
+	return u.o.Clock.Now().Sub(p.blob.Created) >= orphanDelay
 }
 
 // proveStray returns nil if a segment is safe without the unrecorded part p.
@@ -110,8 +110,7 @@ func (u *collector) findSlot(p *storedPart, seg *fsapi.Segment) (*fsapi.CopyPlac
 func (u *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Segment, c *fsapi.CopyPlace, spec fsapi.CopySpec, n int, r *OrphanReport) error {
 	err := u.o.Store.VerifyPart(ctx, seg, c, n)
 	if err == nil {
-		added := fsapi.CopyPlace{Tier: c.Tier, K: c.K, M: c.M, Drives: make([]fsapi.DriveID, len(c.Drives))}
-		added.Drives[n] = p.drive()
+		added := singlePart(c, n)
 		_, err = u.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
 			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.Owed(), spec.SameLayout) {
 				return fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", s.ID)

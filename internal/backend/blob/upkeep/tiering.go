@@ -59,13 +59,11 @@ const (
 
 // TierReport is the result of TierOnce.
 type TierReport struct {
-	Evicted       int   // copies
-	EvictedBytes  int64 // of segments
-	Aged          int   // of these, evicted because unread for EvictAfter
-	Promoted      int   // segments
-	PromotedBytes int64
-	Failed        int      // failed evictions and promotions
-	Full          []string // drives with too little evictable data to reach the low watermark
+	Evicted  int      // copies
+	Aged     int      // of these, evicted because unread for EvictAfter
+	Promoted int      // segments
+	Failed   int      // failed evictions and promotions
+	Full     []string // drives with too little evictable data to reach the low watermark
 }
 
 // tierState is kept between tiering passes. mu guards only needSpace; tierManager.mu guards the fields after it.
@@ -251,7 +249,6 @@ func (u *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier strin
 	switch {
 	case err == nil:
 		r.Evicted++
-		r.EvictedBytes += s.Size
 		*count++
 	case ctx.Err() != nil || errors.Is(err, fsapi.Busy) || !u.copies.stillExists(ctx, s.ID):
 		return // it has changed meanwhile

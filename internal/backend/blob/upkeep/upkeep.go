@@ -67,6 +67,8 @@ type Meta interface {
 	ReplaceInline(ctx context.Context, vol fsapi.VolumeID, list []meta.Inline) (int, error)
 	FramesKnown(ctx context.Context) error
 	Setting(ctx context.Context, name string) ([]byte, error)
+	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
+	PutSettingJSON(ctx context.Context, name string, v any) error
 	PutSetting(ctx context.Context, name string, value []byte) error
 	DeleteSetting(ctx context.Context, name string) error
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
@@ -138,20 +140,16 @@ type Options struct {
 	Successor func(id fsapi.DriveID) fsapi.DriveID
 	Forget    func(ctx context.Context, id fsapi.DriveID) error
 
-	Delay       time.Duration // between condemning a segment and deleting it; 10 minutes
-	OrphanDelay time.Duration // age from which a blob without a record is an orphan; 1 hour
-	JournalMax  int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
-	JournalAge  time.Duration // after which a smaller journal is packed too; 5 minutes
-	LiveRatio   float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
-	Copiers     int           // segments copied concurrently, more in a cluster (width.go); 4
-	MaxPending  int           // pending segments at which writers block; 200,000
+	Delay      time.Duration // between condemning a segment and deleting it; 10 minutes
+	JournalMax int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
+	JournalAge time.Duration // after which a smaller journal is packed too; 5 minutes
+	LiveRatio  float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
+	Copiers    int           // segments copied concurrently, more in a cluster (width.go); 4
 
 	// Copies to tiers whose drives all spin down are deferred until they total GatherBytes or the oldest has waited
 	// GatherTime.
 	GatherBytes int64         // 1 GiB
 	GatherTime  time.Duration // 1 hour
-
-	MaxPendingBytes int64 // pending bytes at which writers block; 0: no limit
 
 	BatchBytes int64 // plaintext buffered per rewrite, which bounds memory; 64 MiB
 
@@ -181,7 +179,6 @@ type Options struct {
 
 func (o *Options) defaults() {
 	o.Delay = cmp.Or(o.Delay, 10*time.Minute)
-	o.OrphanDelay = cmp.Or(o.OrphanDelay, time.Hour)
 	o.JournalAge = cmp.Or(o.JournalAge, 5*time.Minute)
 	o.Tick = cmp.Or(o.Tick, 2*time.Second)
 	o.GatherTime = cmp.Or(o.GatherTime, time.Hour)
@@ -196,7 +193,6 @@ func (o *Options) defaults() {
 	o.BatchBytes = cmp.Or(o.BatchBytes, 64<<20)
 	o.Rate = cmp.Or(o.Rate, 64<<20)
 	o.Copiers = cmp.Or(o.Copiers, 4)
-	o.MaxPending = cmp.Or(o.MaxPending, 200_000)
 	o.Jobs = cmp.Or(o.Jobs, 2)
 	o.Tiering.defaults()
 	o.Defrag.defaults()
@@ -317,7 +313,7 @@ func (u *Upkeep) runSteps(ctx context.Context, steps []periodicStep) {
 
 func (u *Upkeep) runIfDue(ctx context.Context, s *periodicStep) {
 	now := u.o.Clock.Now()
-	if age := now.Sub(s.last); age >= 0 && age < s.every || ctx.Err() != nil {
+	if isRecent(now, s.last, s.every) || ctx.Err() != nil {
 		return
 	}
 	s.last = now
@@ -326,6 +322,10 @@ func (u *Upkeep) runIfDue(ctx context.Context, s *periodicStep) {
 		s.lastErr = u.logIfChanged(s.lastErr, err, "an upkeep step failed; it will be retried on schedule", "step", s.name)
 	}
 }
+
+// isRecent reports whether t is less than d before now. A future t is not recent, so that setting the clock back cannot
+// suspend work.
+func isRecent(now, t time.Time, d time.Duration) bool { return !t.After(now) && now.Sub(t) < d }
 
 // logIfChanged logs an error that differs from lastErr, or the recovery from lastErr. It returns the next lastErr.
 func (u *sharedState) logIfChanged(lastErr string, err error, msg string, args ...any) string {

@@ -53,9 +53,8 @@ func (u *scheduler) retryVerifications(ctx context.Context, now time.Time) error
 		if j.Kind != JobVerify || j.State != job.Failed || slices.ContainsFunc(jobs[:i], like) {
 			continue
 		}
-		age := now.Sub(j.Ended)
 		id, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || age >= 0 && age < failedJobRetry && !u.drives.returned[id] || !u.o.Drives.State(id).Readable() {
+		if err != nil || isRecent(now, j.Ended, failedJobRetry) && !u.drives.returned[id] || !u.o.Drives.State(id).Readable() {
 			continue
 		}
 		delete(u.drives.returned, id)

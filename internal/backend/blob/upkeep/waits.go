@@ -35,7 +35,7 @@ type deferral struct {
 	until time.Time // when its window opens at the latest
 }
 
-// deferralOf returns the batch of a segment for which isDeferred is true.
+// deferralOf returns the batch of a segment that is waiting only for its window.
 func (g *spindownBatcher) deferralOf(id fsapi.SegmentID) (h deferral, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

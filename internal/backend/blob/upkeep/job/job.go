@@ -147,7 +147,7 @@ func (t *Task) AddInterim(items, bytes int64) {
 }
 
 // Step adds the work done since the last Step and sets the resume position, which it saves at most every
-// Options.SaveEvery. It returns an error if ctx has ended.
+// 5 seconds. It returns an error if ctx has ended.
 func (t *Task) Step(ctx context.Context, cursor []byte, items, bytes int64) error {
 	if t.r.recordProgress(t.e, cursor, items, bytes) {
 		if err := t.r.save(ctx, t.e); err != nil && ctx.Err() == nil {

@@ -151,10 +151,8 @@ func (r *Runner) recordProgress(e *entry, cursor []byte, items, bytes int64) boo
 	e.job.Updated = now
 	e.meter.add(now, max(bytes-e.interim.DoneBytes, 0))
 	e.interim = Progress{}
-	if age := now.Sub(e.saved); age >= 0 && age < r.o.SaveEvery {
-		return false
-	}
-	return true
+	age := now.Sub(e.saved)
+	return age < 0 || age >= saveEvery
 }
 
 // lockRecord serializes writes of a job's record. The wait is cancellable, because a write blocks while the metadata is

@@ -34,14 +34,16 @@ func recordName(id uint64) string { return fmt.Sprintf("%s%016x", Prefix, id) }
 // maxUnfinished bounds the jobs that wait.
 const maxUnfinished = 1000
 
+// saveEvery is the interval between saves of a running job's progress.
+const saveEvery = 5 * time.Second
+
 // Options configures New. Store and Kinds are required; other zero fields take the defaults shown.
 type Options struct {
 	Store Store
 	Kinds []Kind
 
-	Running   int           // concurrent jobs, not counting urgent ones; 2
-	History   int           // ended jobs that are remembered; 100
-	SaveEvery time.Duration // between saves of a running job's progress; 5 seconds
+	Running int // concurrent jobs, not counting urgent ones; 2
+	History int // ended jobs that are remembered; 100
 
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -84,7 +86,6 @@ func New(o Options) (*Runner, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "job: Store and Kinds must be given")
 	}
 	o.Running, o.History = cmp.Or(o.Running, 2), cmp.Or(o.History, 100)
-	o.SaveEvery = cmp.Or(o.SaveEvery, 5*time.Second)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	r := &Runner{o: o, kinds: make(map[string]*Kind), kick: make(chan struct{}, 1), jobs: make(map[uint64]*entry)}
@@ -263,9 +264,7 @@ func (r *Runner) Job(ctx context.Context, id uint64) (Job, error) {
 // Wait returns a job when it has ended, or the error of ctx.
 func (r *Runner) Wait(ctx context.Context, id uint64) (Job, error) {
 	for {
-		r.mu.Lock()
 		changed := r.changed.Next()
-		r.mu.Unlock()
 		j, err := r.Job(ctx, id)
 		if err != nil || j.State.Ended() {
 			return j, err
