@@ -41,6 +41,7 @@ var dependencies = []dependency{
 	{"github.com/prometheus/client_golang", "core/telemetry vfs/trace", "metrics"},
 	{"github.com/prometheus/client_model", "core/telemetry", "what a collector of client_golang says"},
 	{"github.com/rogpeppe/go-internal", "", "scripts of the command line in tests"},
+	{"github.com/vishvananda/netlink", "client/plugin/csi", "requests to the kernel's NBD client"},
 	{"github.com/zeebo/xxh3", "transport/wire/checksum", "XXH3"},
 	{"github.com/pingcap/failpoint", "", "what the client of TiKV is made to believe in tests"},
 	{"github.com/pingcap/log", "backend/kv/tikv", "where the client of TiKV writes its log"},

@@ -53,23 +53,32 @@ func dialSeveral(list, token string) *Client {
 	return &Client{http: &http.Client{CheckRedirect: stay, Transport: t}, base: s[0].base, token: cleanToken(token), where: strings.Join(names, " or "), nodes: s}
 }
 
-// dial connects to the first node that answers. All are asked at once: one that is dead must not hold up the others.
+// dial connects to the first node that answers.
 func (s several) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	return DialFirst(ctx, s, func(ctx context.Context, c *Client) (net.Conn, error) { return c.connectBase(ctx) })
+}
+
+// DialFirst dials all targets at once, so that a dead one delays no other. It returns the first connection and closes
+// the later ones. If all fail, it returns all their errors.
+func DialFirst[T any](ctx context.Context, targets []T, dial func(context.Context, T) (net.Conn, error)) (net.Conn, error) {
+	if len(targets) == 0 {
+		return nil, fsapi.Errorf(fsapi.Invalid, "no address to connect to")
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type answer struct {
 		conn net.Conn
 		err  error
 	}
-	answers := make(chan answer, len(s))
-	for _, c := range s {
+	answers := make(chan answer, len(targets))
+	for _, target := range targets {
 		go func() {
-			conn, err := c.connectBase(ctx)
+			conn, err := dial(ctx, target)
 			answers <- answer{conn, err}
 		}()
 	}
 	var errs []error
-	for left := len(s); left > 0; left-- {
+	for left := len(targets); left > 0; left-- {
 		a := <-answers
 		if a.err == nil {
 			go func() { // those that come too late

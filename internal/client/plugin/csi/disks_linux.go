@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
@@ -26,8 +27,8 @@ type disks struct {
 	locate func(ctx context.Context) (addresses []string, err error)
 	log    *slog.Logger
 
-	mu   sync.Mutex // held while the kernel is told something
-	link *netlink   // nil: not opened yet; guarded by mu
+	mu     sync.Mutex // held while the kernel is told something
+	family *family    // nil: not found yet; guarded by mu
 }
 
 // Times of an attached disk, in seconds. A request that has no answer is sent again, on a new
@@ -72,18 +73,18 @@ func device(index int) string { return "/dev/nbd" + strconv.Itoa(index) }
 func (d *disks) call(command byte, attrs []byte) (map[uint16][]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.link == nil {
-		link, err := openNetlink("nbd")
+	if d.family == nil {
+		found, err := findFamily("nbd")
 		if errors.Is(err, fsapi.NotExist) {
 			_ = exec.Command("modprobe", "nbd").Run() // a container may have none
-			link, err = openNetlink("nbd")
+			found, err = findFamily("nbd")
 		}
 		if err != nil {
 			return nil, fsapi.Errorf(fsapi.NotSupported, "the kernel of this node has no NBD client for disks: run `modprobe nbd` there at each start (/etc/modules-load.d), and install the package with all modules if there is none (%w)", err)
 		}
-		d.link = link
+		d.family = found
 	}
-	return d.link.call(command, attrs)
+	return d.family.call(command, attrs)
 }
 
 // attach attaches the disk of a volume unless it is attached, and returns its device. alone
@@ -149,7 +150,7 @@ func (s *socket) Close() error { return errors.Join(s.file.Close(), s.Conn.Close
 
 func sockets(s *socket) []byte {
 	item := attribute(nil, nbdSocketFD, word(uint32(s.file.Fd())))
-	return attribute(nil, nbdSockets|nested, attribute(nil, nbdSocket|nested, item))
+	return attribute(nil, nbdSockets|syscall.NLA_F_NESTED, attribute(nil, nbdSocket|syscall.NLA_F_NESTED, item))
 }
 
 // open connects to an export, for the kernel to use it.
@@ -189,34 +190,8 @@ func (d *disks) connect(ctx context.Context) (net.Conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
-	type answer struct {
-		conn net.Conn
-		err  error
-	}
-	answers := make(chan answer, len(addresses))
-	for _, at := range addresses {
-		go func() {
-			conn, err := greeted(ctx, at)
-			answers <- answer{conn, err}
-		}()
-	}
-	var errs []error
-	for left := len(addresses) - 1; left >= 0; left-- {
-		a := <-answers
-		if a.err != nil {
-			errs = append(errs, a.err)
-			continue
-		}
-		go func() { // those that come too late
-			for range left {
-				if late := <-answers; late.err == nil {
-					_ = late.conn.Close()
-				}
-			}
-		}()
-		return a.conn, nil
-	}
-	return nil, fsapi.Errorf(fsapi.IO, "no NBD server answers: %w", errors.Join(errs...))
+	conn, err := client.DialFirst(ctx, addresses, greeted)
+	return conn, fsapi.Wrap(fsapi.IO, err, "no NBD server answers")
 }
 
 // greeted connects to a server, and returns when it has greeted. The deadline of ctx is that of the connection.

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/vishvananda/netlink/nl"
+
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -72,32 +74,36 @@ func (d *disks) probe(ctx context.Context, index int, well chan<- int) {
 
 // listen says which disks lose their connection.
 func (d *disks) listen(ctx context.Context, dead chan<- int) {
-	var link *netlink
-	for link == nil {
+	var nbd *family
+	for nbd == nil {
 		if _, err := os.Stat("/sys/module/nbd"); err == nil { // it may be loaded later
-			link, _ = openNetlink("nbd") // it is tried again
+			nbd, _ = findFamily("nbd") // it is tried again
 		}
-		if link == nil && clock.Sleep(ctx, clock.Real, retryTime) != nil {
+		if nbd == nil && clock.Sleep(ctx, clock.Real, retryTime) != nil {
 			return
 		}
 	}
-	defer link.close()
-	const solNetlink, addMembership = 270, 1
-	if err := syscall.SetsockoptInt(link.fd, solNetlink, addMembership, int(link.groups["nbd_mc_group"])); err != nil {
+	link, err := nl.Subscribe(syscall.NETLINK_GENERIC)
+	if err == nil {
+		defer link.Close()
+		const solNetlink = 270 // Subscribe can join only the first 32 groups
+		err = syscall.SetsockoptInt(link.GetFd(), solNetlink, syscall.NETLINK_ADD_MEMBERSHIP, int(nbd.groups["nbd_mc_group"]))
+	}
+	if err != nil {
 		d.log.Error("the kernel does not report disks that lose their connection: they are not reconnected automatically", "err", err)
 		return
 	}
 	for ctx.Err() == nil {
-		messages, err := link.receive()
+		messages, _, err := link.Receive()
 		if err != nil {
 			d.log.Warn("missed some of the kernel's reports about disks", "err", err)
 			continue
 		}
 		for _, m := range messages {
-			if len(m.Data) < genericHeader || m.Header.Type != link.family || m.Data[0] != nbdLinkDead {
+			if len(m.Data) < nl.SizeofGenlmsg || m.Header.Type != nbd.id || m.Data[0] != nbdLinkDead {
 				continue
 			}
-			if a := attributes(m.Data[genericHeader:]); len(a[nbdIndex]) == 4 {
+			if a := attributes(m.Data[nl.SizeofGenlmsg:]); len(a[nbdIndex]) == 4 {
 				dead <- int(native.Uint32(a[nbdIndex]))
 			}
 		}
