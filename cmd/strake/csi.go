@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -100,9 +101,7 @@ func (c *csiCmd) mounter(g *globals, o *csi.Options) error {
 		}
 		return nil
 	}
-	if c.Mounts == "" {
-		c.Mounts = filepath.Join("/var/lib/kubelet/plugins", c.Name, "volumes")
-	}
+	c.Mounts = cmp.Or(c.Mounts, filepath.Join("/var/lib/kubelet/plugins", c.Name, "volumes"))
 	o.Server = g.client()
 	m, err := fusemount.New(fusemount.Options{Name: c.Name, Dir: c.Mounts, Outside: c.Mounts, Server: g.Server, Token: g.Token, CA: g.CA, Log: o.Log})
 	if err == nil {

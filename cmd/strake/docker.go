@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -54,12 +55,8 @@ func (c *dockerCmd) Run(g *globals) error {
 	if c.Name == "" || strings.ContainsAny(c.Name, "/\x00") || strings.HasPrefix(c.Name, ".") {
 		return fsapi.Errorf(fsapi.Invalid, "--name %q: want a name such as strake", c.Name)
 	}
-	if c.Socket == "" {
-		c.Socket = filepath.Join("/run/docker/plugins", c.Name+".sock")
-	}
-	if c.Mounts == "" {
-		c.Mounts = filepath.Join("/run/strake", c.Name)
-	}
+	c.Socket = cmp.Or(c.Socket, filepath.Join("/run/docker/plugins", c.Name+".sock"))
+	c.Mounts = cmp.Or(c.Mounts, filepath.Join("/run/strake", c.Name))
 	data := g.Data
 	for _, file := range []*string{&g.Data, &g.TokenFile, &g.CA} {
 		*file = c.ofMachine(*file)

@@ -108,8 +108,7 @@ func edits(a, b string) int {
 
 // usage says what is wrong with a command line.
 func usage(w io.Writer, err error) int {
-	var pe *kong.ParseError
-	if errors.As(err, &pe) && pe.Context != nil {
+	if pe, ok := errors.AsType[*kong.ParseError](err); ok && pe.Context != nil {
 		at, path := pe.Context.Model.Node, []string{}
 		if s := pe.Context.Selected(); s != nil {
 			at, path = s, strings.Fields(s.Path())

@@ -58,7 +58,7 @@ func offerKit(g *globals, file string) error {
 		return g.out.value(k, func(w io.Writer) { fmt.Fprint(w, k.Text) })
 	}
 	file = cmp.Or(file, filepath.Base(k.FileName))
-	if err := writeKit(file, k.Text); err != nil {
+	if err := writeNew(file, func(w io.Writer) error { _, err := io.WriteString(w, k.Text); return err }); err != nil {
 		_, undone := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/kits/revoke", api.KitID{ID: k.ID})
 		return errors.Join(fmt.Errorf("%w: name another file with --output", err), undone)
 	}
@@ -93,18 +93,6 @@ func checkKitFile(file string) error {
 		return fsapi.Errorf(fsapi.NotExist, "there is no folder %s to save the kit in", filepath.Dir(file))
 	}
 	return err
-}
-
-func writeKit(file, text string) error {
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.WriteString(f, text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(file))
-	}
-	return nil
 }
 
 // agrees asks a question on the terminal. Without one, and after an interrupt, the answer is no.

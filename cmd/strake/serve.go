@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -79,9 +80,7 @@ func (c *serveCmd) drives(cfg *config.Config) error {
 		if err != nil {
 			return err
 		}
-		if name == "" {
-			name = filepath.Base(path)
-		}
+		name = cmp.Or(name, filepath.Base(path))
 		cfg.Drives, cfg.Typed = append(cfg.Drives, config.NewDrive(name, path)), append(cfg.Typed, path)
 	}
 	return nil

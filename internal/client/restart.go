@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/clock"
 )
 
 // A server that changes its role in a cluster closes its socket for a moment, at a time that nobody chose. It says
@@ -36,10 +38,8 @@ func awaitRestart(ctx context.Context, dataDir string) {
 		if err != nil || time.Since(st.ModTime()).Abs() > restartTimeout {
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if clock.Sleep(ctx, clock.Real, restartPoll) != nil {
 			return
-		case <-time.After(restartPoll):
 		}
 	}
 }

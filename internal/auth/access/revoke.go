@@ -145,8 +145,7 @@ func (h *hold) revoke(why error) {
 
 // Revoked is why the hold of a context was revoked; nil if it was not.
 func Revoked(ctx context.Context) error {
-	var r revoked
-	if errors.As(context.Cause(ctx), &r) {
+	if r, ok := errors.AsType[revoked](context.Cause(ctx)); ok {
 		return r.error
 	}
 	return nil

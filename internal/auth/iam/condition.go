@@ -3,6 +3,7 @@ package iam
 import (
 	"encoding/base64"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -179,12 +180,7 @@ func (c *condition) holds(who *Identity, r *Request) bool {
 	case len(have) == 0: // ForAnyValue wants one, whatever else is said
 		return c.every == "all" || c.every == "" && (c.exists || c.negate)
 	case c.every == "any" || c.every == "" && !c.negate:
-		for _, h := range have {
-			if c.one(who, r, h) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(have, func(h string) bool { return c.one(who, r, h) })
 	}
 	for _, h := range have {
 		if !c.one(who, r, h) {

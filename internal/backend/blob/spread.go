@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -71,10 +72,7 @@ func diskOf(i drive.Info) string {
 
 // nodeOf returns a drive's node, rack and site.
 func nodeOf(i drive.Info) [3]string {
-	path := i.Node
-	if path == "" {
-		path = "//" // this machine, in its rack and site
-	}
+	path := cmp.Or(i.Node, "//") // this machine, in its rack and site
 	rack := path[:strings.LastIndexByte(path, '/')]
 	site := rack[:strings.LastIndexByte(rack, '/')]
 	return [3]string{path, rack, site}

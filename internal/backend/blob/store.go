@@ -193,9 +193,7 @@ func (o *Options) setDefaults() {
 	o.GatherBytes = cmp.Or(o.GatherBytes, DefaultGatherBytes)
 	o.Prefetch = cmp.Or(o.Prefetch, 32<<20)
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	if o.Rand == nil {
-		o.Rand = rand.Reader
-	}
+	o.Rand = cmp.Or(o.Rand, rand.Reader)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 }
 

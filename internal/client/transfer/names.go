@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -19,10 +20,7 @@ type Names struct {
 
 // Admit refuses a name that the system cannot store, or takes for one admitted before: fsapi.NotSupported.
 func (n *Names) Admit(name string) error {
-	goos := n.goos
-	if goos == "" {
-		goos = runtime.GOOS
-	}
+	goos := cmp.Or(n.goos, runtime.GOOS)
 	folded := strings.ToUpper(name)
 	switch goos {
 	case "windows": // it takes \ for a path, : for a stream and CON for a device, and drops a last dot or space

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -381,10 +382,7 @@ func (l *Agent) leaderLink() *member.Link {
 }
 
 func (l *Agent) sendRegistration(ctx context.Context) error {
-	at := l.Config.Cluster.Address
-	if at == "" {
-		at = ":" + l.port
-	}
+	at := cmp.Or(l.Config.Cluster.Address, ":"+l.port)
 	link := l.leaderLink()
 	defer link.Close()
 	_, err := peer.Call[struct{}](ctx, link, peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})

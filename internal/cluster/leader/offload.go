@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/vfs"
@@ -73,10 +74,8 @@ func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, t
 	go func() {
 		defer cancel()
 		for !slices.ContainsFunc(targets, func(t *Peer) bool { return t.Unreachable() != nil }) {
-			select {
-			case <-ctx.Done():
+			if clock.Sleep(ctx, clock.Real, heartbeatInterval/4) != nil {
 				return
-			case <-time.After(heartbeatInterval / 4):
 			}
 		}
 	}()

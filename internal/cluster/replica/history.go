@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,9 +63,7 @@ func (s *Origin) nextSyncPoint(ctx context.Context, r *Request, have []vfs.Snaps
 			next = sn
 		}
 	}
-	for name := range copies {
-		m.Deleted = append(m.Deleted, name)
-	}
+	m.Deleted = slices.AppendSeq(m.Deleted, maps.Keys(copies))
 	if next.ID == 0 {
 		return s.createSyncPoint(ctx, r.As)
 	}

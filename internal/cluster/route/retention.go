@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 
@@ -22,9 +23,7 @@ func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, o
 	}
 	rec := rt.Record()
 	req := api.RetentionSet{Volume: rec.There, Path: path, Mode: string(r.Mode), Until: r.Until, Hold: &r.Hold, Override: true}
-	if req.Mode == "" {
-		req.Mode = "none"
-	}
+	req.Mode = cmp.Or(req.Mode, "none")
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	_, err = client.Call[api.Retention](ctx, rt.table.group(rec.Group).api, http.MethodPost, "/v1/admin/retention", req)

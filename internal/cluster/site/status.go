@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -42,9 +43,7 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s has nothing whole yet from %s: %s", x.Volume, x.From, why).
 				WithAdvice("Strake tries again by itself. 'strake replica list' shows how far it is."))
 		case x.Lag != nil && *x.Lag > x.MaxLag:
-			if why == "" {
-				why = "much has changed, or the network is slow"
-			}
+			why = cmp.Or(why, "much has changed, or the network is slow")
 			behind := time.Duration(*x.Lag) * time.Second
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s is %v behind %s: %s", x.Volume, behind, x.From, why).
 				WithAdvice("Strake goes on by itself when it can. If the source is lost, 'strake replica promote %s' makes this one the volume.", x.Volume))

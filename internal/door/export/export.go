@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"hash/fnv"
 	"net"
@@ -62,9 +63,7 @@ func newRule(e Export) (*Rule, error) {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(x.Path))
 	x.ID = h.Sum32()
-	if x.Squash == "" {
-		x.Squash = SquashRoot
-	}
+	x.Squash = cmp.Or(x.Squash, SquashRoot)
 	if !slices.Contains([]Squash{SquashRoot, SquashNone, SquashAll}, x.Squash) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "export %s: squash=%s: give root, none or all", x.Path, x.Squash)
 	}

@@ -95,9 +95,7 @@ func (o *Options) setDefaults() error {
 	o.MaxWrite = cmp.Or(o.MaxWrite, min(1<<20, 1<<(bits.Len64(uint64(o.inflight()/64))-1)))
 	o.MaxBackground = cmp.Or(o.MaxBackground, 64)
 	o.ReadAhead = cmp.Or(o.ReadAhead, 8<<20)
-	if o.Log == nil {
-		o.Log = slog.Default()
-	}
+	o.Log = cmp.Or(o.Log, slog.Default())
 	return nil
 }
 

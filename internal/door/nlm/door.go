@@ -1,6 +1,7 @@
 package nlm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/maphash"
@@ -93,12 +94,8 @@ type Door struct {
 // New makes a door. Where hosts had locks when the server ended, it reserves them and tells the
 // hosts. Close ends it.
 func New(o Options) (*Door, error) {
-	if o.Clock == nil {
-		o.Clock = clock.Real
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
+	o.Clock = cmp.Or(o.Clock, clock.Real)
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.Locate == nil {
 		o.Locate = func(ctx context.Context, from oncrpc.Caller, network string, host netip.Addr, program, version uint32) (netip.AddrPort, error) {
 			return from.Locate(ctx, network, host, program, version)

@@ -2,7 +2,9 @@ package nlm
 
 import (
 	"context"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -73,10 +75,7 @@ func (d *Door) host(key hostKey) *host {
 func (d *Door) all() (out []*host) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, h := range d.hosts {
-		out = append(out, h)
-	}
-	return out
+	return slices.Collect(maps.Values(d.hosts))
 }
 
 // forget removes the record of a host that has no locks any more, and after a while the host.

@@ -2,6 +2,7 @@ package webdav
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,12 +58,7 @@ func matches(list []string, p *place, weakly bool) bool {
 		return false
 	}
 	tag := httpdoor.ETag(&p.attr)
-	for _, t := range list {
-		if t == "*" || t == tag || weakly && t == "W/"+tag {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(list, func(t string) bool { return t == "*" || t == tag || weakly && t == "W/"+tag })
 }
 
 // check evaluates the conditions for what is at a place now: 412 where one does not hold.

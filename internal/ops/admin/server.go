@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -29,9 +30,7 @@ func (h *serverAdmin) createShare(ctx context.Context, req api.ShareCreate) (api
 const maxAuditPage = 1000
 
 func (h *serverAdmin) listAudit(_ context.Context, req api.AuditReq) (api.AuditLog, error) {
-	if req.Limit == 0 {
-		req.Limit = 100
-	}
+	req.Limit = cmp.Or(req.Limit, 100)
 	if req.Limit < 0 || req.Limit > maxAuditPage {
 		return api.AuditLog{}, fsapi.Errorf(fsapi.Invalid, "limit=%d is not a number from 1 to %d", req.Limit, maxAuditPage)
 	}

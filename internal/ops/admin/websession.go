@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"os"
@@ -138,9 +139,7 @@ func (w *WebSignIn) create(ctx context.Context, req api.SessionCreate) (api.Sess
 	if req.Policy != "" {
 		policy = []byte(req.Policy)
 	}
-	if req.Lifetime == 0 {
-		req.Lifetime = defaultSession
-	}
+	req.Lifetime = cmp.Or(req.Lifetime, defaultSession)
 	k, name, err := w.Session(ctx, from, req.Token, policy, req.Lifetime)
 	if err != nil {
 		return api.Session{}, err

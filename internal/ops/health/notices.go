@@ -52,9 +52,7 @@ func (n *Notices) Endpoints() []rest.Endpoint {
 
 func (n *Notices) list(_ context.Context, req api.NoticesReq) (api.Notices, error) {
 	out := api.Notices{Notices: []api.Notice{}}
-	if req.Limit == 0 {
-		req.Limit = noticesPage
-	}
+	req.Limit = cmp.Or(req.Limit, noticesPage)
 	if req.Limit < 0 || req.Limit > noticesPageMax {
 		return out, fsapi.Errorf(fsapi.Invalid, "limit %d: want 1 to %d", req.Limit, noticesPageMax)
 	}

@@ -1,6 +1,7 @@
 package notice
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -70,9 +71,7 @@ const fileForm = 1
 // Open reads a book, or begins one. Nothing keeps it from that: a server must start with a
 // full disk, too. What is wrong is logged.
 func Open(o Options) *Book {
-	if o.Keep == 0 {
-		o.Keep = defaultKeep
-	}
+	o.Keep = cmp.Or(o.Keep, defaultKeep)
 	b := &Book{o: o, changed: true}
 	text, err := readFile(o.FS, o.Path)
 	var f file

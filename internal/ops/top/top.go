@@ -72,9 +72,7 @@ func New(o Options) *Monitor {
 
 func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activity, error) {
 	most := int(live.MaxWindow / time.Second)
-	if req.Seconds == 0 {
-		req.Seconds = defaultSeconds
-	}
+	req.Seconds = cmp.Or(req.Seconds, defaultSeconds)
 	if req.Seconds < 1 || req.Seconds > most {
 		return api.Activity{}, fsapi.Errorf(fsapi.Invalid, "seconds=%d: want 1 to %d", req.Seconds, most)
 	}

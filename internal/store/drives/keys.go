@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -189,12 +190,7 @@ func findTrial(ctx context.Context, store object.Store) error {
 func trialError(verb string, err error) error {
 	says := func(words ...string) bool {
 		text := strings.ToLower(err.Error())
-		for _, w := range words {
-			if strings.Contains(text, w) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(text, w) })
 	}
 	plain := func(field, text string) error {
 		return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, "%s", text))

@@ -1,6 +1,7 @@
 package drives
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -71,12 +72,8 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 		Name: req.Name, Where: req.Path, Tier: req.Tier, Domain: req.Domain, Reserve: req.Reserve,
 		State: drive.Online.String(), DriveLimits: meta.DriveLimits(req.DriveLimits),
 	}
-	if rec.Tier == "" {
-		rec.Tier = "hot"
-	}
-	if rec.Domain == "" {
-		rec.Domain = rec.Name
-	}
+	rec.Tier = cmp.Or(rec.Tier, "hot")
+	rec.Domain = cmp.Or(rec.Domain, rec.Name)
 	if err := m.check(&rec); err != nil {
 		return rec, err
 	}

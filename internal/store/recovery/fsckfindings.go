@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -63,10 +64,7 @@ func FsckProblems(ctx context.Context, m *meta.Store) []problem.Problem {
 	if found, _ := m.SettingJSON(ctx, findingsSetting, "the findings of fsck", &f); !found { // unreadable metadata is a problem of its own
 		return nil
 	}
-	first := f.Present.First
-	if first == "" {
-		first = f.Snapshots.First
-	}
+	first := cmp.Or(f.Present.First, f.Snapshots.First)
 	return []problem.Problem{problem.New("fsck_findings", problem.Warning, "", "fsck left problems in the metadata (%d): run 'strake fsck --online --repair'. The first: %s", f.Present.Count+f.Snapshots.Count, first).
 		WithAdvice("'strake fsck --online --repair' repairs what it can and names the rest. This ends with a check that finds nothing.")}
 }

@@ -287,12 +287,7 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 // refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
 // failed has the disks that could not be asked, and must not be used.
 func (k *KitRecovery) refuseRunning(ctx context.Context, n *datadir.Node, places []string) (failed map[string]error, err error) {
-	var once sync.Once
-	waiting := func() {
-		once.Do(func() {
-			k.req.Say("waiting up to 25 seconds to see whether the old server still runs")
-		})
-	}
+	waiting := sync.OnceFunc(func() { k.req.Say("waiting up to 25 seconds to see whether the old server still runs") })
 	var probes []func() error
 	for _, where := range places {
 		keys := k.keysOf(where)

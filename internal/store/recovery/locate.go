@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -86,9 +87,7 @@ func sight(ctx context.Context, store identity.StoreID, where string, keys ...*a
 	for _, k := range keys {
 		d, err := peek(ctx, store, where, k)
 		if err != nil {
-			if first == nil {
-				first = err
-			}
+			first = cmp.Or(first, err)
 			continue
 		}
 		mark, _ := rollback.ReadMark(ctx, d) // without one it counts as the oldest image

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,9 +69,7 @@ func (s *salvager) take(ctx context.Context, r *blob.SegmentReader) (first error
 		if err == nil {
 			err = s.add(ctx, e, from, data)
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return first
 }

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,9 +17,7 @@ var Admin = &fsapi.Cred{Door: fsapi.ParseDoor("admin")}
 
 // Record reads the stored record of a volume of this group. An empty name means the default volume.
 func (vs *Table) Record(ctx context.Context, name string) (meta.Volume, error) {
-	if name == "" {
-		name = vs.o.Config.Volume.Name
-	}
+	name = cmp.Or(name, vs.o.Config.Volume.Name)
 	return vs.o.Meta.VolumeByName(ctx, name)
 }
 

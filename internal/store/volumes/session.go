@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -57,9 +58,7 @@ func (k *sessionKeeper) MakeAll(ctx context.Context, call fsapi.Call, list []vfs
 
 // ForSession returns a local volume for a remote mount. An empty name means the default volume.
 func (vs *Table) ForSession(name string) (session.Volume, error) {
-	if name == "" {
-		name = vs.o.Config.Volume.Name
-	}
+	name = cmp.Or(name, vs.o.Config.Volume.Name)
 	v, err := vs.Get(name)
 	if err != nil {
 		return session.Volume{}, err

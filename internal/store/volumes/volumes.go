@@ -119,9 +119,7 @@ func (vs *Table) EndGrace() error {
 // Get returns a local volume. An empty name means the default volume. The error is fsapi.NotSupported for a
 // volume of another group, else fsapi.NotExist.
 func (vs *Table) Get(name string) (*Volume, error) {
-	if name == "" {
-		name = vs.o.Config.Volume.Name
-	}
+	name = cmp.Or(name, vs.o.Config.Volume.Name)
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
 	v, ok := vs.open[name]
@@ -244,9 +242,7 @@ func (vs *Table) Create(ctx context.Context, name, cipher, policyText string, q 
 	if name == "" || strings.ContainsAny(name, "/\x00") || len(name) > fsapi.MaxName {
 		return fsapi.Errorf(fsapi.Invalid, "volume name %q: give 1 to %d bytes without a slash", name, fsapi.MaxName)
 	}
-	if cipher == "" {
-		cipher = vs.o.Config.Volume.Cipher
-	}
+	cipher = cmp.Or(cipher, vs.o.Config.Volume.Cipher)
 	c, err := fsapi.ParseCipher(cipher)
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"runtime"
 	"slices"
@@ -140,10 +141,7 @@ func Find(ctx context.Context, wait time.Duration) ([]Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := make([]Server, 0, len(found))
-	for _, s := range found {
-		list = append(list, s)
-	}
+	list := slices.AppendSeq([]Server{}, maps.Values(found))
 	slices.SortFunc(list, func(a, b Server) int { return cmp.Compare(a.Name, b.Name) })
 	return list, nil
 }

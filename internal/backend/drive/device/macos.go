@@ -1,6 +1,7 @@
 package device
 
 import (
+	"cmp"
 	"context"
 	"os/exec"
 	"regexp"
@@ -66,9 +67,7 @@ func (d *macDisks) place(on *mount, mounts []mount) Place {
 	if i := slices.IndexFunc(mounts, func(m mount) bool { return m.at == "/" }); p.Disk == "" && i >= 0 {
 		p.Disk = d.of(&mounts[i])
 	}
-	if p.Disk == "" {
-		p.Disk = "disk0" // the internal one
-	}
+	p.Disk = cmp.Or(p.Disk, "disk0") // the internal one
 	return p
 }
 

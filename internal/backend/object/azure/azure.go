@@ -5,6 +5,7 @@
 package azure
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"os"
@@ -66,9 +67,7 @@ func Open(o Options) (*provider.Store, error) {
 
 // environment fills in what the environment says.
 func (o *Options) environment() {
-	if o.Account == "" {
-		o.Account = os.Getenv(accountEnv)
-	}
+	o.Account = cmp.Or(o.Account, os.Getenv(accountEnv))
 	if o.ConnectionString == "" && o.AccountKey == "" {
 		o.ConnectionString = os.Getenv(connectionEnv)
 		o.AccountKey = os.Getenv(keyEnv)
@@ -128,10 +127,7 @@ func (o *Options) url() (string, error) {
 	if o.Endpoint == "" && o.Account == "" {
 		return "", fsapi.Errorf(fsapi.Invalid, "azure: no account: add ?account=NAME, or set %s", accountEnv)
 	}
-	at := o.Endpoint
-	if at == "" {
-		at = "https://" + o.Account + ".blob.core.windows.net"
-	}
+	at := cmp.Or(o.Endpoint, "https://"+o.Account+".blob.core.windows.net")
 	u, err := url.Parse(at)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {
 		return "", fsapi.Errorf(fsapi.Invalid, "azure: the endpoint must be https://HOST, without name, password and parameters")

@@ -7,6 +7,7 @@
 package gcs
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -53,9 +54,7 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "gcs: %q is not the name of a bucket", o.Bucket)
 	}
 	b := &bucket{name: o.Bucket, class: o.Class, query: o.query()}
-	if o.Endpoint == "" {
-		o.Endpoint = os.Getenv(emulatorEnv)
-	}
+	o.Endpoint = cmp.Or(o.Endpoint, os.Getenv(emulatorEnv))
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.MaxIdleConnsPerHost = 32
 	b.client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}

@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -54,9 +55,6 @@ func (s *Store) pause(ctx context.Context, d time.Duration) {
 	if d == 0 {
 		return
 	}
-	c := s.opts.Retry.Clock
-	if c == nil {
-		c = clock.Real
-	}
+	c := cmp.Or(s.opts.Retry.Clock, clock.Real)
 	_ = clock.Sleep(ctx, c, d)
 }

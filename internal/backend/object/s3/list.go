@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/xml"
 	"io"
@@ -114,9 +115,7 @@ func (l *listing) page(prefix string) (provider.Page, error) {
 		if page.Next == "" && last == "" {
 			return page, fsapi.Errorf(fsapi.IO, "the listing is truncated and has no continuation marker")
 		}
-		if page.Next == "" {
-			page.Next = afterKey + last
-		}
+		page.Next = cmp.Or(page.Next, afterKey+last)
 	}
 	return page, nil
 }

@@ -70,8 +70,7 @@ func (p *place) learn(err error) bool {
 // though there is the endpoint's.
 func (p *place) nameless(err error) bool {
 	var name *net.DNSError
-	var certificate x509.HostnameError
-	if errors.As(err, &certificate) {
+	if certificate, ok := errors.AsType[x509.HostnameError](err); ok {
 		return certificate.Certificate.VerifyHostname(p.host) == nil
 	}
 	if !errors.As(err, &name) || !name.IsNotFound {

@@ -3,7 +3,6 @@ package csi
 import (
 	"maps"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"unicode"
@@ -82,7 +81,7 @@ func number(n *uint32, v string) string {
 // known are the names of all parameters.
 func known() []string {
 	names := slices.AppendSeq(policy.Keys(), maps.Keys(own))
-	sort.Strings(names)
+	slices.Sort(names)
 	return names
 }
 
@@ -133,7 +132,7 @@ func readPolicy(keys map[string]string, names []string) (string, error) {
 	if len(parts) == 0 { // as a change, this would take everything away
 		return "", nil
 	}
-	sort.Strings(parts)
+	slices.Sort(parts)
 	text := strings.Join(parts, " ")
 	_, err := policy.ParseChange(text)
 	return text, err
