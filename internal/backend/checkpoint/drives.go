@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -98,18 +99,7 @@ func (p *driveState) startCall(jobs *sync.WaitGroup, fn func()) {
 }
 
 // isIdle reports whether the drive has no call in flight. REQUIRES logMu.
-func (p *driveState) isIdle() bool {
-	if p.running == nil {
-		return true
-	}
-	select {
-	case <-p.running:
-		p.running = nil
-		return true
-	default:
-		return false
-	}
-}
+func (p *driveState) isIdle() bool { return p.running == nil || chans.IsClosed(p.running) }
 
 func (p *driveState) markFailed(err error) {
 	p.behind, p.err = true, err

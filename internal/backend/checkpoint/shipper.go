@@ -180,7 +180,7 @@ type driveState struct {
 	full     bool           // it ran out of space since its last checkpoint
 	measured drive.Capacity // by its last catchUpJob; zero: not known
 
-	running chan struct{} // closed when the call in flight returns; nil if idle
+	running chan struct{} // closed when the call in flight returns; never nil while job is set
 	job     *catchUpJob   // until its result is collected
 	history map[blobID]historyBlob
 }
