@@ -605,3 +605,24 @@ func TestReplaceIsTriedAgain(t *testing.T) {
 	}
 	r.check()
 }
+
+// The cursor of an interrupted sweep must not pass blobs that were never listed.
+func TestInterruptedOrphanSweepSkipsNothing(t *testing.T) {
+	r := newRig(t, 1)
+	j, err := r.up.Runner.Start(t.Context(), upkeep.JobOrphans, nil, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, run := range []string{"first", "resumed"} {
+		ctx, cancel := context.WithCancel(t.Context())
+		r.drives[0].Fail = func(op, prefix string) error {
+			if op != "List" || prefix != blob.SegmentPrefix {
+				t.Errorf("the %s run of job %d begins with %s %s", run, j.ID, op, prefix)
+			}
+			cancel()
+			return ctx.Err()
+		}
+		r.up.Runner.Run(ctx)
+		cancel()
+	}
+}

@@ -163,7 +163,10 @@ func (u *collector) runOrphans(ctx context.Context, t *job.Task) error {
 		}
 		for prefix < len(orphanPrefixes) {
 			last, bytes, err := u.lockAndSweepPage(ctx, d, orphanPrefixes[prefix], after, &r)
-			if ctx.Err() == nil && err != nil {
+			if ctx.Err() != nil { // the page may be incomplete, so the cursor must stay
+				return ctxErr(ctx)
+			}
+			if err != nil {
 				errs = append(errs, r.skipDrive(err))
 				break // skip the rest of this drive
 			}
