@@ -1,6 +1,9 @@
 package vfs
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Span is a locked range. End is the last byte, inclusive; math.MaxInt64 is the end of any file.
 type Span struct {
@@ -49,12 +52,7 @@ func (ss Spans) Without(r Span) (out Spans) {
 // With returns the spans after r was locked, with adjacent ones of the same type merged.
 func (ss Spans) With(r Span) Spans {
 	out := append(ss.Without(r), r)
-	slices.SortFunc(out, func(a, b Span) int {
-		if a.Start < b.Start {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(out, func(a, b Span) int { return cmp.Compare(a.Start, b.Start) })
 	joined := out[:1]
 	for _, s := range out[1:] {
 		if last := &joined[len(joined)-1]; last.End+1 == s.Start && last.Write == s.Write {

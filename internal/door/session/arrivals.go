@@ -108,9 +108,7 @@ func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(numbe
 	number, ack := s.notices.expect()
 	defer s.notices.acknowledge(message.Yielded{Number: number})
 	for notified := (*rpc.Server)(nil); ; {
-		s.mu.Lock()
-		c := s.conns[0]
-		s.mu.Unlock()
+		c := s.controlConn()
 		if c != nil && c != notified {
 			notified = c
 			_ = c.Notify(op, message.Marshal(notice(number))) // an error ends the connection
@@ -121,7 +119,7 @@ func notifyAndWait(ctx context.Context, s *session, op uint16, notice func(numbe
 		case <-s.endStored:
 			return false, nil
 		case <-s.srv.ctx.Done():
-			return false, fsapi.Errorf(fsapi.Closed, "the server is stopping")
+			return false, errStopping
 		case <-ctx.Done():
 			return false, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for "+s.rec.Host)
 		case <-s.srv.o.Clock.After(yieldPoll):

@@ -2,7 +2,9 @@ package session
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,10 +80,7 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 		return
 	}
 	r.mu.Lock()
-	pending := make([]*invalidation, 0, len(r.pending))
-	for _, c := range r.pending {
-		pending = append(pending, c)
-	}
+	pending := slices.Collect(maps.Values(r.pending))
 	r.mu.Unlock()
 	for _, c := range pending {
 		for !c.isDone() {

@@ -119,9 +119,7 @@ func (e *changeQueue) wake() { chans.Wake(e.urgent) }
 func (e *changeQueue) flush(replyFollows bool, d dirAttrs) {
 	e.sending.Lock()
 	defer e.sending.Unlock()
-	e.s.mu.Lock()
-	c := e.s.conns[0]
-	e.s.mu.Unlock()
+	c := e.s.controlConn()
 	e.mu.Lock()
 	m := message.Changes{List: e.list, Own: e.own, Forget: e.dropLeases, Revoked: e.revoked}
 	if e.invalidation != nil {

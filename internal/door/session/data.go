@@ -4,7 +4,8 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -26,7 +27,7 @@ func (s *session) alreadyApplied(ctx context.Context, ino fsapi.Ino, repeat bool
 
 func openFile(ctx context.Context, s *session, q *message.Open, _ []byte) (message.Message, error) {
 	if q.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 && s.rec.ReadOnly {
-		return nil, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
+		return nil, errReadOnlyToken
 	}
 	flags := q.Flags
 	done, err := s.alreadyApplied(ctx, q.Ino, q.Repeat, &q.Data)
@@ -62,7 +63,7 @@ func reopen(ctx context.Context, s *session, q *message.Reopen) (message.Message
 		return nil, err
 	}
 	if t.Flags&vfs.OpenWrite != 0 && s.rec.ReadOnly {
-		return nil, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
+		return nil, errReadOnlyToken
 	}
 	c := s.localCred(t.Cred, fsapi.Call{})
 	if q.ForReplay && t.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
@@ -313,18 +314,17 @@ const commitConcurrency = 16
 // commitFiles omits failed files from its reply. The client commits those singly to get the error.
 func commitFiles(ctx context.Context, s *session, q *message.Nodes) (message.Message, error) {
 	attrs := make([]fsapi.Attr, len(q.Inos))
-	var wg sync.WaitGroup
-	sem := make(chan struct{}, commitConcurrency)
+	var g errgroup.Group
+	g.SetLimit(commitConcurrency)
 	for i, ino := range q.Inos {
-		sem <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-sem }()
+		g.Go(func() error {
 			if m, err := commit(ctx, s, &message.Node{Ino: ino, Lease: true}); err == nil {
 				attrs[i] = m.(*message.Attr).Attr
 			}
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = g.Wait() // no function fails
 	return &message.Attrs{List: slices.DeleteFunc(attrs, func(a fsapi.Attr) bool { return a.Ino == 0 })}, nil
 }
 

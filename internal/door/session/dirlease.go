@@ -167,13 +167,11 @@ func (l *dirLease) runRecall() {
 		if silent := max(now.Sub(lastProgress), s.silentFor()); silent >= Lease || now.Sub(began) >= recallLimit {
 			srv.endSession(s, max(silent, 1))
 		}
-		s.mu.Lock()
-		if c := s.conns[0]; c != nil && c != notified {
+		if c := s.controlConn(); c != nil && c != notified {
 			notified = c
 			// A client that does not read holds this up until its connection ends.
 			go func() { _ = c.Notify(message.NoticeRecall, nil) }()
 		}
-		s.mu.Unlock()
 		select {
 		case <-l.released:
 			notified = nil // a grant may have crossed it

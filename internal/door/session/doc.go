@@ -3,6 +3,8 @@
 // It owns these clients' sessions, with their open files and locks, and keeps a session alive across lost connections
 // and server restarts. It must not know how a client connected, or what lies below vfs.
 //
+// docs/internals/sessions.md has the overview.
+//
 // # A session
 //
 // A session begins with a Hello and is stored in the metadata. It has a control and a bulk connection, which the client

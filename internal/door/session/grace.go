@@ -40,7 +40,7 @@ func (srv *Server) awaitGraceEnd(ctx context.Context, g *gracePeriod) error {
 	case <-g.done:
 		return nil
 	case <-srv.ctx.Done():
-		return fsapi.Errorf(fsapi.Closed, "the server is stopping")
+		return errStopping
 	case <-ctx.Done():
 		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for clients to reclaim their state")
 	}

@@ -131,7 +131,7 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 		return a, fsapi.Errorf(fsapi.NotSupported, "the server does not know call %d: it may be older than the client", c.Op)
 	}
 	if spec.mutates && s.rec.ReadOnly {
-		return a, fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
+		return a, errReadOnlyToken
 	}
 	if err := s.awaitGrace(ctx, &spec, c); err != nil {
 		return a, err
@@ -148,7 +148,7 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	s.gate.RLock()
 	defer s.gate.RUnlock()
 	if s.ctx.Err() != nil {
-		return a, s.errEnded()
+		return a, errSessionEnded
 	}
 	if spec.mutates {
 		s.changing.RLock()
@@ -156,7 +156,7 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	}
 	if !s.locks.upToDate(h.ackedLoss) || s.vol.Local.Moving() { // the call has outlived its connection
 		h.c.Close()
-		return a, s.errEnded()
+		return a, errSessionEnded
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address()})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
@@ -194,9 +194,11 @@ func (s *session) awaitGrace(ctx context.Context, spec *callSpec, c *rpc.Call) e
 	return cmp.Or(s.srv.awaitGraceEnd(ctx, restart), s.srv.awaitGraceEnd(ctx, s.srv.startMoveGrace(s.volState)))
 }
 
-func (s *session) errEnded() error {
-	return fsapi.Errorf(fsapi.Fenced, "the server has ended this client's session")
-}
+var (
+	errReadOnlyToken = fsapi.Errorf(fsapi.ReadOnly, "this client's token is read-only")
+	errSessionEnded  = fsapi.Errorf(fsapi.Fenced, "the server has ended this client's session")
+	errStopping      = fsapi.Errorf(fsapi.Closed, "the server is stopping")
+)
 
 // Notice implements rpc.Handler.
 func (h *handler) Notice(op uint16, head []byte) {

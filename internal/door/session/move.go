@@ -113,7 +113,7 @@ func (srv *Server) Export(id fsapi.VolumeID) ([]MigratingSession, error) {
 		}
 	}
 	if srv.ctx.Err() != nil {
-		return nil, fsapi.Errorf(fsapi.Closed, "the server is stopping")
+		return nil, errStopping
 	}
 	list := make([]MigratingSession, 0, len(all))
 	for session, r := range all {

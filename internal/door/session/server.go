@@ -278,19 +278,18 @@ func (srv *Server) Close() {
 
 // Info describes a session for display.
 type Info struct {
-	ID        fsapi.SessionID
-	Host      string // as the client calls itself
-	Dir       string // where it has the volume mounted
-	Address   string // empty: on this machine
-	Key       string // id of the access key that it has shown; empty: none
-	Volume    string
-	ReadOnly  bool
-	Since     time.Time
-	Silent    time.Duration // 0: it is connected
-	Files     int           // and directories that are open
-	Recovered bool          // it was restored after a restart
-	Follows   bool          // it finds its volume again in another store
-	Node      bool          // it is that of a node's doors: see NodeHost
+	ID       fsapi.SessionID
+	Host     string // as the client calls itself
+	Dir      string // where it has the volume mounted
+	Address  string // empty: on this machine
+	Key      string // id of the access key that it has shown; empty: none
+	Volume   string
+	ReadOnly bool
+	Since    time.Time
+	Silent   time.Duration // 0: it is connected
+	Files    int           // and directories that are open
+	Follows  bool          // it finds its volume again in another store
+	Node     bool          // it is that of a node's doors: see NodeHost
 }
 
 // List returns all sessions, sorted by host and directory.
@@ -343,11 +342,9 @@ func (srv *Server) Disconnect(name string) (n int) {
 // addresses while a known server still runs. It does not block.
 func (srv *Server) AnnounceServers() {
 	for _, s := range srv.allSessions() {
-		s.mu.Lock()
-		if c := s.conns[0]; c != nil {
+		if c := s.controlConn(); c != nil {
 			// A client that does not read holds this up until its connection ends, and asks anyway when it connects again.
 			go func() { _ = c.Notify(message.NoticeServers, nil) }()
 		}
-		s.mu.Unlock()
 	}
 }

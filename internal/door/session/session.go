@@ -137,6 +137,13 @@ func (s *session) attach(h *handler) bool {
 	return true
 }
 
+// controlConn returns the connection for notices, or nil while it is lost.
+func (s *session) controlConn() *rpc.Server {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conns[0]
+}
+
 func connIndex(bulk bool) int {
 	if bulk {
 		return 1
@@ -267,7 +274,7 @@ func (s *session) info() Info {
 	defer s.mu.Unlock()
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
-		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Recovered: s.restored, Follows: s.follows.Load(),
+		Since: s.rec.Since, Silent: silent, Files: len(s.files) + len(s.dirs), Follows: s.follows.Load(),
 		Node: s.rec.nodeName() != "", Key: s.rights.Load().accessKeyID(),
 	}
 }

@@ -114,9 +114,7 @@ const noticeRetryInterval = 500 * time.Millisecond
 func (b *stagedWrite) requestResend(ctx context.Context, cause error) error {
 	s := b.s
 	for {
-		s.mu.Lock()
-		c := s.conns[0]
-		s.mu.Unlock()
+		c := s.controlConn()
 		if c != nil {
 			_ = c.Notify(message.NoticeResend, message.Marshal(&b.key)) // an error ends the connection
 		}

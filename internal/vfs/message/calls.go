@@ -727,7 +727,7 @@ type Entries struct {
 func (m *Entries) Fields(c *Coder) {
 	list(c, &m.List, dirent)
 	flag(c, &m.End)
-	list(c, &m.Values, func(c *Coder, p **[]byte) { optional(c, p, octets) })
+	xattrValues(c, &m.Values)
 }
 
 // Reopen restores a handle from its token. With ForReplay the handle is for replaying earlier writes.

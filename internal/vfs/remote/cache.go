@@ -3,7 +3,6 @@ package remote
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -375,7 +374,7 @@ func skipsPermissionCheck(c *fsapi.Cred) bool { return c.Checked || c.Uid == 0 }
 
 // lookup returns the cached result of a Lookup, if ok. It checks no permissions.
 func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi.Attr, err error, ok bool) {
-	if name == "" || name == "." || name == ".." || len(name) > fsapi.MaxName || strings.ContainsAny(name, "/\x00") || dir == fsapi.RootIno && name == vfs.VirtualName {
+	if !validName(name) || dir == fsapi.RootIno && name == vfs.VirtualName {
 		return a, nil, false
 	}
 	ok = c.underLease(ctx, func() bool {

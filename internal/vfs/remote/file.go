@@ -382,8 +382,8 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 	err := f.i.commitWith(func() error {
 		return f.fs.callOnce(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
 	})
-	f.fs.cache.invalidate(ctx, f.i.ino, afterCommit) // it may use less space now
-	if err == nil || errors.Is(err, fsapi.Lost) {    // the session may have ended meanwhile: once is enough
+	f.fs.cache.invalidate(ctx, f.i.ino, afterCommit)
+	if err == nil || errors.Is(err, fsapi.Lost) { // the session may have ended meanwhile: once is enough
 		if lost := f.takeError(); lost != nil {
 			err = lost
 		}

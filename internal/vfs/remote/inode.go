@@ -33,13 +33,8 @@ type inode struct {
 // noXattrsTTL is how long the absence of extended attributes is cached: the kernel's attribute timeout.
 const noXattrsTTL = time.Second
 
-// capability is the attribute that the kernel asks for before it writes to a file.
-const capability = "security.capability"
-
 func hasNoXattrs(fs *FS, ino fsapi.Ino) bool {
-	fs.mu.Lock()
-	i := fs.inodes[ino]
-	fs.mu.Unlock()
+	i := findInode(fs, ino)
 	if i == nil {
 		return false
 	}
@@ -69,6 +64,13 @@ type pendingWrite struct {
 	mark  uint64     // of the cache, before the change
 	lease bool       // on the inode
 	attr  fsapi.Attr // after the change; Ino is 0 where it is not known
+}
+
+// findInode returns an inode's state without taking a reference, or nil if it has none.
+func findInode(fs *FS, ino fsapi.Ino) *inode {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.inodes[ino]
 }
 
 // acquireInode returns a reference to an inode's state. The caller must release it.

@@ -296,9 +296,7 @@ func (i *inode) dropPOSIXLocks(o vfs.LockOwner) bool {
 }
 
 func (fs *FS) hasPOSIXLocks(ino fsapi.Ino, o vfs.LockOwner) bool {
-	fs.mu.Lock()
-	i := fs.inodes[ino]
-	fs.mu.Unlock()
+	i := findInode(fs, ino)
 	if i == nil {
 		return false
 	}
@@ -360,9 +358,7 @@ func (i *inode) loseLocks() (held []heldLock) {
 
 // onLockLoss applies a revocation that the handshake reported, before any other call is sent.
 func (fs *FS) onLockLoss(ino fsapi.Ino) {
-	fs.mu.Lock()
-	i := fs.inodes[ino]
-	fs.mu.Unlock()
+	i := findInode(fs, ino)
 	if i == nil {
 		return
 	}

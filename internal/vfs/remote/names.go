@@ -257,10 +257,10 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 
 // Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	if name == capability && hasNoXattrs(fs, ino) {
+	if name == vfs.CapabilityXattr && hasNoXattrs(fs, ino) { // the kernel asks before each write
 		return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
 	}
-	if name == capability || name == accessACL || name == defaultACL {
+	if name == vfs.CapabilityXattr || name == accessACL || name == defaultACL {
 		if _, ok := fs.lease.attr(ctx, ino); ok { // a leased inode has no extended attributes
 			return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
 		}

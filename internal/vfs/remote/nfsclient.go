@@ -209,7 +209,7 @@ func (h *nfsClient) Reclaiming() bool {
 	return a.Reclaiming
 }
 
-// Withdraw implements vfs.NFSClient. After an error of the server, the holder stays until it is called again.
+// Withdraw implements vfs.NFSClient. After an error of the server, the client stays until it is called again.
 func (h *nfsClient) Withdraw(ctx context.Context) error {
 	if h.advanceState(clientLeaving) > clientLeaving {
 		return nil

@@ -20,18 +20,13 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 		fs.lease.onSessionEnded()
 	}
 	fs.mu.Lock()
-	files, dirs := make([]*file, 0, len(fs.files)), make([]*dir, 0, len(fs.dirs))
-	for _, f := range fs.files {
-		files = append(files, f)
-	}
-	for _, d := range fs.dirs {
-		dirs = append(dirs, d)
-	}
+	files, dirs := slices.Collect(maps.Values(fs.files)), slices.Collect(maps.Values(fs.dirs))
 	fs.mu.Unlock()
 	inodes := fs.allInodes()
 	if ended {
 		for _, i := range inodes {
-			i.onSessionEnded(files)
+			i.discardWrites(files, fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout: data written to inode %d and not synced is lost", i.ino))
+			i.loseLocks()
 		}
 	}
 	b := &reclaimer{l: l}
@@ -52,11 +47,12 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 	return b.linkError()
 }
 
-const reclaimConcurrency = 32
+// maxParallelCalls is how many files are reclaimed or committed at a time.
+const maxParallelCalls = 32
 
 func forEachParallel[T any](list []T, fn func(T)) {
 	var wg sync.WaitGroup
-	sem := make(chan struct{}, reclaimConcurrency)
+	sem := make(chan struct{}, maxParallelCalls)
 	for _, x := range list {
 		sem <- struct{}{}
 		wg.Go(func() {
@@ -67,27 +63,17 @@ func forEachParallel[T any](list []T, fn func(T)) {
 	wg.Wait()
 }
 
-// onSessionEnded drops the inode's uncommitted writes and locks.
-func (i *inode) onSessionEnded(files []*file) {
-	i.mu.Lock()
-	writes := i.uncommitted
-	i.uncommitted = nil
-	i.mu.Unlock()
-	var bytes int64
-	for _, k := range writes {
-		bytes += int64(len(k.data))
-	}
-	i.fs.replay.release(bytes)
-	if len(writes) > 0 {
-		i.reportLoss(files, fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout: data written to inode %d and not synced is lost", i.ino))
-	}
-	i.loseLocks()
-}
-
-// reportLoss makes every handle of the inode report an error once (D6).
-func (i *inode) reportLoss(files []*file, err error) {
+// discardWrites drops the uncommitted writes. If there are any, the inode's handles among files report err once (D6).
+func (i *inode) discardWrites(files []*file, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if len(i.uncommitted) == 0 {
+		return
+	}
+	for _, k := range i.uncommitted {
+		i.fs.replay.release(int64(len(k.data)))
+	}
+	i.uncommitted = nil
 	for _, f := range files {
 		if f.i == i {
 			if i.lost == nil {
@@ -182,15 +168,8 @@ func (i *inode) onReplayFailed(err error) {
 	if kind := fsapi.KindOf(err); kind != fsapi.Stale && kind != fsapi.NotExist { // else the file was deleted since
 		i.fs.o.Log.Error("written data could not be saved after a restart of the server", "inode", i.ino, "err", err)
 	}
-	i.mu.Lock()
-	writes := i.uncommitted
-	i.uncommitted = nil
-	i.mu.Unlock()
-	for _, k := range writes {
-		i.fs.replay.release(int64(len(k.data)))
-	}
 	i.fs.mu.Lock()
 	files := slices.Collect(maps.Values(i.fs.files))
 	i.fs.mu.Unlock()
-	i.reportLoss(files, fsapi.Wrap(fsapi.Lost, err, "write again after a restart of the server"))
+	i.discardWrites(files, fsapi.Wrap(fsapi.Lost, err, "write again after a restart of the server"))
 }

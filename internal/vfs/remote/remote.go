@@ -18,9 +18,6 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// DefaultKeep is the default of Options.Keep.
-const DefaultKeep = 128 << 20
-
 // Options of Open. Dial and Awake must be set.
 type Options struct {
 	// Dial opens a connection to the server, which may be a RoutedConn. After an error of kind Unauthorized, Access,
@@ -43,11 +40,9 @@ type Options struct {
 	// DirLeases lets the FS acknowledge changes in its new directories before the server has them. They are durable only after a
 	// sync, and Watch reports them late. It is for mounts: other doors promise that names are durable when they reply.
 	DirLeases bool
-	// Keep is the size of the replay buffer in bytes; 0: DefaultKeep. Writers block when it is full.
-	Keep int64
 	// Memory bounds the replay buffers of several FS together; nil: no shared limit.
 	Memory *Memory
-	// Scale applies to DefaultKeep, and to what is cached of names and small files; 0: 1.
+	// Scale applies to the replay buffer, and to what is cached of names and small files; 0: 1.
 	Scale memory.Scale
 	// Timeout is how long an unsent call waits for an unreachable server before it fails with fsapi.TimedOut; 0: no
 	// limit. A mutation that was sent waits for its outcome.
@@ -145,7 +140,6 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 		o.ServersChanged = func() {}
 	}
 	o.Scale = min(cmp.Or(o.Scale, 1), 1)
-	o.Keep = cmp.Or(o.Keep, int64(o.Scale.Buffer(DefaultKeep, 16<<20)))
 	fs := &FS{o: o, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.replay.init(fs)

@@ -18,6 +18,7 @@ import (
 // replayBuffer bounds the memory of the writes that the FS keeps for replay after a server failure. It frees them by
 // asking the server to commit them, and never before they are durable or reported as lost.
 type replayBuffer struct {
+	limit  int64 // bytes; writers block beyond it
 	fs     *FS
 	wakeup chan struct{} // capacity 1; wakes run
 
@@ -60,11 +61,9 @@ const (
 	commitPollInterval = 250 * time.Millisecond
 )
 
-// commitConcurrency is how many files are committed in parallel, so that they share log syncs.
-const commitConcurrency = 16
-
 func (k *replayBuffer) init(fs *FS) {
 	k.fs, k.wakeup = fs, make(chan struct{}, 1)
+	k.limit = int64(fs.o.Scale.Buffer(128<<20, 16<<20))
 	k.freed.L = &k.mu
 }
 
@@ -74,7 +73,7 @@ func (k *replayBuffer) reserve(ctx context.Context, n int64) error {
 	p := deadlineOf(ctx, k.fs)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.bytes > 0 && (k.bytes+n > k.fs.o.Keep || k.fs.o.Memory.full(k.bytes, n)) {
+	for k.bytes > 0 && (k.bytes+n > k.limit || k.fs.o.Memory.full(k.bytes, n)) {
 		if k.err != nil {
 			return k.err
 		}
@@ -157,7 +156,7 @@ func (k *replayBuffer) run() {
 func (k *replayBuffer) underPressure() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.bytes > k.fs.o.Keep/2 || k.fs.o.Memory.full(k.bytes, 0)
+	return k.bytes > k.limit/2 || k.fs.o.Memory.full(k.bytes, 0)
 }
 
 func (k *replayBuffer) hasUncommitted() bool {
@@ -173,24 +172,17 @@ func (k *replayBuffer) hasUncommitted() bool {
 func (k *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) error {
 	var mu sync.Mutex
 	var errs []error
-	var wg sync.WaitGroup
-	sem := make(chan struct{}, commitConcurrency)
 	list := slices.DeleteFunc(k.fs.allInodes(), func(i *inode) bool {
 		at := i.oldestUncommitted()
 		return at.IsZero() || !due(at)
 	})
-	for _, i := range k.commitInBatches(ctx, list) {
-		sem <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-sem }()
-			if err := i.commit(ctx); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				errs = append(errs, err)
-			}
-		})
-	}
-	wg.Wait()
+	forEachParallel(k.commitInBatches(ctx, list), func(i *inode) {
+		if err := i.commit(ctx); err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			errs = append(errs, err)
+		}
+	})
 	return errors.Join(errs...)
 }
 
@@ -318,9 +310,7 @@ func (k *replayBuffer) resendWrite(m message.WriteID) {
 }
 
 func (k *replayBuffer) findWrite(m message.WriteID) (data []byte, ok bool) {
-	k.fs.mu.Lock()
-	i := k.fs.inodes[m.Ino]
-	k.fs.mu.Unlock()
+	i := findInode(k.fs, m.Ino)
 	if i == nil {
 		return nil, false
 	}

@@ -1,0 +1,36 @@
+package session
+
+import (
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/message"
+)
+
+// A client names its door, but the rights of its session decide the role: S3's may rewrite a bucket's history.
+func TestRoleOfClient(t *testing.T) {
+	for _, c := range []struct {
+		door   string
+		rights rights
+		want   fsapi.Role
+	}{
+		{"s3", rights{}, fsapi.RoleVersionOwner},
+		{"webdav", rights{}, fsapi.RoleRequest},
+		{"fuse:/mnt", rights{}, fsapi.RoleMount},
+		{"", rights{}, fsapi.RoleMount},
+		{"admin", rights{}, fsapi.RoleMount},
+		{"s3", rights{limited: true}, fsapi.RoleMount},
+		{"s3", rights{confined: true}, fsapi.RoleMount},
+	} {
+		var q message.Named
+		sent := &message.Named{Cred: fsapi.Cred{Door: fsapi.Door{Name: c.door, Role: fsapi.RoleVersionOwner}}}
+		if err := message.Unmarshal(message.Marshal(sent), &q); err != nil {
+			t.Fatal(err)
+		}
+		s := &session{door: "remote:1:"}
+		s.rights.Store(&c.rights)
+		if got, want := s.localCred(q.Cred, fsapi.Call{}).Door, (fsapi.Door{Name: s.door + c.door, Role: c.want}); got != want {
+			t.Errorf("limited %v, confined %v: got %+v, want %+v", c.rights.limited, c.rights.confined, got, want)
+		}
+	}
+}
