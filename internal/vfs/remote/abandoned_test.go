@@ -5,7 +5,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -27,33 +27,37 @@ func (d mute) Write(p []byte) (int, error) {
 
 // giveUp has a program give up a change of which the server has not heard, and then make another one. Both may be sent when the server is back.
 func giveUp(t *testing.T, do func(t *testing.T, fs vfs.FS) (first, then func(context.Context) error, look func())) {
-	r := newRig(t)
-	var on atomic.Bool
-	fs := r.client(func(o *remote.Options) {
-		o.Dial = func(ctx context.Context) (net.Conn, error) {
-			c, err := r.dial(ctx)
-			return mute{c, &on}, err
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		var on atomic.Bool
+		fs := r.client(func(o *remote.Options) {
+			o.Dial = func(ctx context.Context) (net.Conn, error) {
+				c, err := r.dial(ctx)
+				return mute{c, &on}, err
+			}
+		})
+		first, then, look := do(t, fs)
+		for range 50 { // unordered calls would race after the reconnection
+			on.Store(true)
+			ctx, cancel := context.WithCancel(t.Context())
+			made := make(chan error)
+			go func() { made <- first(ctx) }()
+			synctest.Wait() // the call is sent, and lost
+			cancel()
+			if err := <-made; err == nil {
+				t.Fatal("the cancelled change succeeded")
+			}
+			go func() { made <- then(t.Context()) }()
+			synctest.Wait() // it is sent too, unless it waits for the first
+			on.Store(false)
+			r.cut()
+			r.ok(<-made)
+			synctest.Wait() // both have been resent
+			if look(); t.Failed() {
+				return
+			}
 		}
 	})
-	first, then, look := do(t, fs)
-	for range 50 {
-		on.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
-		if err := first(ctx); err == nil {
-			t.Fatal("it was made")
-		}
-		cancel()
-		made := make(chan error)
-		go func() { made <- then(t.Context()) }()
-		time.Sleep(5 * time.Millisecond) // it may be sent, too
-		on.Store(false)
-		r.cut()
-		r.ok(<-made)
-		time.Sleep(5 * time.Millisecond) // what is sent later may arrive
-		if look(); t.Failed() {
-			return
-		}
-	}
 }
 
 // TestGivenUpWrite: something else is written to the same place. That stays.
