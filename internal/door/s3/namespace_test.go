@@ -428,7 +428,7 @@ func TestNoDoorLosesAVersion(t *testing.T) {
 				all := r.history(k)
 				kept := slices.DeleteFunc(slices.Clone(all), func(v listedVersion) bool { return !slices.Contains(known[k], v) })
 				if diff := cmp.Diff(known[k], kept); len(known[k]) > 0 && diff != "" {
-					t.Fatalf("seed %d, step %d, operation %d by %s: %s (-want +got):\n%s", seed, step, op, d.c.Door, k, diff)
+					t.Fatalf("seed %d, step %d, operation %d by %s: %s (-want +got):\n%s", seed, step, op, d.c.Door.Name, k, diff)
 				}
 				if k == key && op == 0 {
 					known[k] = slices.Insert(known[k], 0, all[0])
