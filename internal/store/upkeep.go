@@ -93,7 +93,9 @@ func (n *Store) newMetaScrubber() *metascrub.Scrubber {
 // newTally returns the counter of available copies for each segment.
 func (n *Store) newTally() *redundancy.Tally {
 	o := redundancy.Options{Meta: n.Meta, Drives: n.Drives.Places, Clock: n.Clock, Log: n.Log}
-	o.BadParts = func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) { n.Upkeep.EachBad(ctx, fn) } // upkeep is created later
+	o.BadParts = func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) error {
+		return n.Upkeep.EachBad(ctx, fn) // upkeep is created later
+	}
 	if n.Follower != nil {
 		o.Newest = func() kv.Seq { return n.Engine.LastSeq() }
 	}

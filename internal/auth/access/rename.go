@@ -65,6 +65,7 @@ type move struct {
 	c              *fsapi.Cred
 	source, target string
 	attr           fsapi.Attr // zero: nothing is there, or the decision does not depend on it
+	lookupErr      error      // of reading attr
 	topLevel       bool       // the source is in the root of the default volume
 	prepared       bool       // the source is a temporary name for the target
 	replacesBucket bool       // set by decision.move
@@ -78,12 +79,25 @@ func (d *decision) moveOf(c *fsapi.Cred, source, target string, from dentry) mov
 		m.prepared = source == target
 	}
 	if from.dir != 0 && (d.Confined() || m.topLevel) {
-		m.attr, _ = d.v.fs.Lookup(d.ctx, fsapi.Root, from.dir, from.name) // the rename reports it, once that is allowed
+		m.attr, m.lookupErr = d.v.fs.Lookup(d.ctx, fsapi.Root, from.dir, from.name)
 	}
 	return m
 }
 
+// unlessMissing returns nil if a lookup's error proves that nothing has the name: the rename reports that, once it is
+// allowed. After any other error, a directory must not be checked as if it were a file.
+func unlessMissing(err error) error {
+	switch fsapi.KindOf(err) {
+	case fsapi.NotExist, fsapi.NotDir, fsapi.Stale, fsapi.Invalid, fsapi.NameTooLong:
+		return nil
+	}
+	return err
+}
+
 func (d *decision) move(m *move) error {
+	if err := unlessMissing(m.lookupErr); err != nil {
+		return err
+	}
 	dir := m.isDir()
 	if err := d.place(m.target, dir); err != nil {
 		return err
@@ -100,7 +114,11 @@ func (d *decision) move(m *move) error {
 		return nil
 	}
 	if d.User != nil && dir && !m.replacesBucket { // an empty directory that it replaces goes, and with it its quota
-		if _, there, err := d.resolve(fsapi.Root, m.target); err == nil && there.Type == fsapi.TypeDirectory {
+		_, there, err := d.resolve(fsapi.Root, m.target)
+		if unlessMissing(err) != nil {
+			return err
+		}
+		if there.Type == fsapi.TypeDirectory {
 			if err := d.remove(m.target, true); err != nil {
 				return err
 			}

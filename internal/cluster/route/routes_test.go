@@ -110,3 +110,35 @@ func TestVolumeOfGroupThatIsGone(t *testing.T) {
 		t.Errorf("there are %v", left)
 	}
 }
+
+func TestUnreadableGroupsAreNotNone(t *testing.T) {
+	for name, damage := range map[string]func(*Table) error{
+		"records": func(table *Table) error {
+			table.o.Groups = func(context.Context) ([]group.Record, error) { return nil, fsapi.IO }
+			return nil
+		},
+		"directory": func(table *Table) error {
+			dir := filepath.Dir(table.o.Dir.Group(1).Path)
+			return os.Symlink(dir, dir) // unreadable even for root
+		},
+	} {
+		ctx, table := t.Context(), newTable(t)
+		if list, err := table.Numbers(ctx); err != nil || len(list) > 0 {
+			t.Fatalf("a new store has the groups %v, %v", list, err)
+		}
+		if err := damage(table); err != nil {
+			t.Fatal(err)
+		}
+		errs := map[string]error{
+			"Create":   table.Create(ctx, 1, api.VolumeCreate{Name: "v"}),
+			"CallEach": Failures(CallEach[api.Keys](ctx, table, http.MethodGet, "/v1/admin/keys", nil)),
+		}
+		_, _, errs["Groups"] = table.Groups(ctx)
+		_, errs["Choose"] = table.Choose(ctx, nil)
+		for call, err := range errs {
+			if !errors.Is(err, fsapi.IO) {
+				t.Errorf("%s with unreadable %s: %v", call, name, err)
+			}
+		}
+	}
+}

@@ -35,7 +35,9 @@ func (h *Drives) onlyOn(ctx context.Context, id fsapi.DriveID, limit int) (api.L
 // lostFiles lists the files of the data that status counts as lost.
 func (h *Drives) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles, error) {
 	at, bad := h.drives.Places(), map[fsapi.SegmentID][]fsapi.DriveID{}
-	h.upkeep.EachBad(ctx, func(s *meta.Placed, on []fsapi.DriveID) { bad[s.ID] = on })
+	if err := h.upkeep.EachBad(ctx, func(s *meta.Placed, on []fsapi.DriveID) { bad[s.ID] = on }); err != nil {
+		return api.LostFiles{}, err
+	}
 	return h.FilesOf(ctx, req.Limit, func(fn func(meta.SegmentUse) bool) error {
 		return h.meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 			if s.Live == 0 || redundancy.MayRead(s.Copies, at, bad[s.ID]) {

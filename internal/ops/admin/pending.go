@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -128,8 +129,11 @@ func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, most int, ti
 		for _, p := range list {
 			after = p.Segment
 			seg, err := h.meta.Segment(ctx, p.Segment)
-			if err != nil { // done meanwhile
+			if errors.Is(err, fsapi.NotExist) { // deleted meanwhile
 				continue
+			}
+			if err != nil {
+				return nil, err
 			}
 			out = append(out, pendingText(h.upkeep, p, &seg))
 			for _, c := range seg.Owed() {

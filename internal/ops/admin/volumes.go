@@ -88,6 +88,8 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 		v.Normalization = string(vfs.NormalizeNone)
 		if form, err := tx.Xattr(fsapi.RootIno, vfs.NormalizationXattr); err == nil {
 			v.Normalization = string(form)
+		} else if !errors.Is(err, fsapi.NoAttr) {
+			return err
 		}
 		u, err := tx.Usage(fsapi.RootIno)
 		v.Bytes, v.Inodes = u.Bytes, u.Inodes

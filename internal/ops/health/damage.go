@@ -16,7 +16,8 @@ const repairAdvice = "Run 'strake fsck --online --repair' when all drives are th
 // others by drive.
 func (n *Maintenance) damagedCopies(ctx context.Context) (out []problem.Problem) {
 	count, first := map[string]int{}, map[string]string{} // by drive; "": found by a scrub
-	for _, s := range n.Upkeep.Damage().Segments(ctx) {
+	damaged, _ := n.Upkeep.Damage().Segments(ctx)         // unreadable metadata is a problem of its own
+	for _, s := range damaged {
 		for _, p := range s.Parts {
 			label := n.Drives.Label(p.Drive)
 			subject := label

@@ -226,7 +226,9 @@ func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 		telemetry.Counter("damaged_parts_total", found, u.Bad, "found_by", "scrub"),
 		telemetry.Counter("repaired_parts_total", mended, b.Repaired, "found_by", "read"),
 		telemetry.Counter("repaired_parts_total", mended, u.Repaired, "found_by", "scrub"),
-		telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(n.Upkeep.Damage().Segments(ctx))),
+	}
+	if damaged, err := n.Upkeep.Damage().Segments(ctx); err == nil {
+		list = append(list, telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(damaged)))
 	}
 	scrubs, _ := n.Upkeep.Scrubs(ctx)
 	for _, s := range scrubs {

@@ -111,7 +111,8 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		return out, err
 	}
 	away, given := n.missing(ctx)
-	stuck := slices.ContainsFunc(failed, upkeep.IsRebuild) || len(n.Damage.Segments(ctx)) > 0
+	damaged, unreadable := n.Damage.Segments(ctx)
+	stuck := slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {

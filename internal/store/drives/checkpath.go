@@ -57,7 +57,11 @@ func (m *Manager) checkReplacementDir(ctx context.Context, old, rec meta.DriveRe
 			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk that drive %s is on, so that no disk would be replaced: is the new one mounted? To move the drive within its disk all the same, say so with --same-disk", rec.Where, old.Name)
 		}
 	}
-	if own := mountOf(ctx, m.o.Meta, old.ID); own != "" && own != "/" && !req.SameDisk {
+	recorded, err := m.o.Meta.Setting(ctx, mountSetting+old.ID.String())
+	if err != nil && !errors.Is(err, fsapi.NotExist) && !req.SameDisk {
+		return err
+	}
+	if own := string(recorded); own != "" && own != "/" && !req.SameDisk {
 		at := device.Of(rec.Where)
 		if at.Mount == "/" {
 			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk of the system, and drive %s had one of its own at %s: mount the new disk first. To use the system's all the same, say so with --same-disk", rec.Where, old.Name, own)
@@ -216,15 +220,6 @@ func (m *Manager) mountPoints(ctx context.Context) map[string]string {
 		m.n.Log.Warn("cannot read the recorded mount points of drives", "err", err)
 	}
 	return at
-}
-
-// mountOf returns the last recorded mount point of a drive's disk; "": unknown.
-func mountOf(ctx context.Context, m *meta.Store, id fsapi.DriveID) string {
-	at, err := m.Setting(ctx, mountSetting+id.String())
-	if err != nil {
-		return ""
-	}
-	return string(at)
 }
 
 // recordMounts remembers where the disks of open drives are mounted.

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -273,8 +274,11 @@ func (fs *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry
 				continue
 			}
 			n, err := fs.names.pinNode(ctx, page[i].Ino)
-			if err != nil {
+			if errors.Is(err, fsapi.Stale) {
 				continue // purged concurrently
+			}
+			if err != nil {
+				return false, err
 			}
 			if !n.ns.TryLock() { // it is being opened or restored
 				n.unpin()

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -199,8 +200,9 @@ func (fs *FS) PurgeTrashedTree(ctx context.Context, path string) (int, error) {
 		return 0, err
 	}
 	// Purge the directory last: its descendants are found through it.
+	var unreadable error
 	n, err := fs.reclaimer.purgeTrash(ctx, func(e *TrashEntry) bool {
-		if !p.covers(e) {
+		if unreadable != nil || !p.covers(e) {
 			return false
 		}
 		below := false
@@ -208,9 +210,12 @@ func (fs *FS) PurgeTrashedTree(ctx context.Context, path string) (int, error) {
 			below, err = tx.IsAncestor(p.Top, e.Parent)
 			return err
 		})
+		if !errors.Is(err, fsapi.Stale) { // Stale: a purged directory cuts the entry off
+			unreadable = err
+		}
 		return err == nil && below
 	})
-	if err != nil {
+	if err = cmp.Or(err, unreadable); err != nil {
 		return n, err
 	}
 	m, err := fs.reclaimer.purgeTrash(ctx, isTop)

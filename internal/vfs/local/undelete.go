@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -297,7 +298,7 @@ func (u *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, 
 		return Undeleted{}, err
 	}
 	err := u.runPlan(fs, p)
-	if err != nil && (p.Dir == 0 || !fs.isTrashed(p.Top)) {
+	if untouched, _ := fs.isTrashed(p.Top); err != nil && (p.Dir == 0 || !untouched) { // if unknown, keep the plan
 		return Undeleted{}, fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s was partly restored; the rest follows when possible", p.Path))
 	}
 	return p.result(), cmp.Or(err, u.deletePlan(fs.ctx, fs, p))
@@ -313,13 +314,16 @@ func (fs *FS) dirMtime(dir fsapi.Ino) time.Time {
 	return n.attr().Mtime
 }
 
-func (fs *FS) isTrashed(ino fsapi.Ino) bool {
+func (fs *FS) isTrashed(ino fsapi.Ino) (bool, error) {
 	n, err := fs.names.pinNode(fs.ctx, ino)
+	if errors.Is(err, fsapi.Stale) {
+		return false, nil
+	}
 	if err != nil {
-		return false
+		return false, err
 	}
 	defer n.unpin()
-	return n.flags()&meta.Trashed != 0
+	return n.flags()&meta.Trashed != 0, nil
 }
 
 // findDeletionStart sets p.Since to the first removal of the deletion or, with all, to the first below p.Top.
@@ -378,7 +382,11 @@ func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 	p.Entries, p.Left = 0, 0
 	if p.Dir != 0 {
 		p.Entries++
-		if fs.isTrashed(p.Top) {
+		trashed, err := fs.isTrashed(p.Top)
+		if err != nil {
+			return err
+		}
+		if trashed {
 			top, err := fs.trashEntry(fs.ctx, p.Top)
 			if err == nil {
 				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), false)
@@ -408,8 +416,8 @@ func (u *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 // restoreInPlace gives an entry its old name in its old directory, unless that is
 // still in the trash itself or something else has the name.
 func (u *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) (bool, error) {
-	if fs.isTrashed(e.Parent) {
-		return false, nil
+	if trashed, err := fs.isTrashed(e.Parent); err != nil || trashed {
+		return false, err
 	}
 	// Restore the parent's former times too, unless it is a live directory that has changed since the removal.
 	undo := p.Dir != 0 || e.Parent != p.Top || fs.dirMtime(e.Parent).Equal(e.Deleted)

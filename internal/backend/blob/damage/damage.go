@@ -5,6 +5,7 @@
 package damage
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -176,25 +177,27 @@ func (r *Register) CountOn(ctx context.Context, on fsapi.DriveID, limit int) (n 
 }
 
 // Segments returns the damaged segments that have live data, by id. The caller must not change them. A long list may
-// be 30 s old.
-func (r *Register) Segments(ctx context.Context) (list []Segment) {
+// be 30 s old. If some records cannot be read, it returns the other segments and the first error.
+func (r *Register) Segments(ctx context.Context) (list []Segment, failed error) {
 	r.mu.RLock()
 	cached, age, long := r.cached, r.o.Clock.Now().Sub(r.cachedAt), len(r.parts) > cacheFrom
 	r.mu.RUnlock()
 	if long && len(cached) > cacheFrom && age >= 0 && age < cacheFor {
-		return cached
+		return cached, nil
 	}
 	for _, id := range r.ids() {
-		if s, err := r.resolve(ctx, id); err == nil && len(s.Parts) > 0 { // unreadable metadata is a problem of its own
+		if s, err := r.resolve(ctx, id); err != nil {
+			failed = cmp.Or(failed, err)
+		} else if len(s.Parts) > 0 {
 			list = append(list, s)
 		}
 	}
-	if ctx.Err() == nil {
+	if failed == nil {
 		r.mu.Lock()
 		r.cached, r.cachedAt = list, r.o.Clock.Now()
 		r.mu.Unlock()
 	}
-	return list
+	return list, failed
 }
 
 func (r *Register) ids() []fsapi.SegmentID {

@@ -10,7 +10,7 @@ import (
 )
 
 // BadParts lists segments with the drives on which their parts were found missing or damaged.
-type BadParts func(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID))
+type BadParts func(ctx context.Context, fn func(s *meta.Placed, on []fsapi.DriveID)) error
 
 // MayRead reports whether copies can be read, if the unverified drives have their parts. bad are
 // the drives that are known not to.
@@ -33,7 +33,7 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 		return s
 	}
 	at, delta := t.o.Drives(), newSums()
-	t.o.BadParts(ctx, func(p *meta.Placed, on []fsapi.DriveID) {
+	err := t.o.BadParts(ctx, func(p *meta.Placed, on []fsapi.DriveID) {
 		if len(on) == 0 {
 			return
 		}
@@ -42,6 +42,7 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 		delta.count(-1, p, at)
 		delta.count(1, &left, at)
 	})
+	s.Ready = err == nil // an incomplete list of damage would overstate the redundancy (D16)
 	for c, d := range delta.classes {
 		s.Classes[Class(c)] = s.Classes[Class(c)].plus(d)
 	}

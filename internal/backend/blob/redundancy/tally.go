@@ -54,7 +54,8 @@ const (
 
 // Summary is a copy of the counters.
 type Summary struct {
-	// Ready is set once the first count is complete. Until then the other fields are zero.
+	// Ready is set once the first count is complete. Until then the other fields are zero. It is also unset while
+	// the records of damaged segments cannot be read.
 	Ready bool
 	// Behind is set if a drive's status has changed and the counters predate that.
 	Behind bool
@@ -249,7 +250,7 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 // Wait blocks until the first count is complete. It returns errors of ctx and of the metadata.
 func (t *Tally) Wait(ctx context.Context) error {
 	for {
-		if s, err := t.Summary(ctx); err != nil || s.Ready {
+		if _, err := t.Summary(ctx); err != nil || t.summary(false).Ready {
 			return err
 		}
 	}

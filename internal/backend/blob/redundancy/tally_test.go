@@ -263,7 +263,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) {
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.Placed, []fsapi.DriveID)) error {
 		for _, id := range found {
 			s, _, err := r.meta.PlacedSegment(ctx, id)
 			if err != nil {
@@ -271,6 +271,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 			}
 			fn(s, s.Copies[0].Drives[:1])
 		}
+		return nil
 	}})
 	r.at[1] = redundancy.DriveStatus{Unverified: true, Domain: "one"}
 	r.set(3, false)
@@ -279,4 +280,18 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	}
 	found = []fsapi.SegmentID{missing, spared, away}
 	want(t, y, "after it", 0, 0, 0, 200, 200, 200)
+}
+
+func TestUnreadableDamageIsNotReady(t *testing.T) {
+	r := newRig(t, 1)
+	r.add(1, 1)
+	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.Placed, []fsapi.DriveID)) error {
+		return fsapi.IO
+	}})
+	if err := y.Wait(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if s, err := y.Summary(t.Context()); err != nil || s.Ready {
+		t.Errorf("Ready is %v, error %v", s.Ready, err)
+	}
 }

@@ -31,7 +31,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 		t.Run(c.how, func(t *testing.T) {
 			r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
 			r.write("a", blob.Segment, random(1, 30_000))
-			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
+			if bad, err := r.up.Damage().Segments(t.Context()); err != nil || len(bad) != 0 {
 				t.Fatalf("before anything was looked at: %v", bad)
 			}
 			name := r.drives[0].Names()[0]
@@ -42,7 +42,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 			r.mustJob(upkeep.JobScrub, "deep")
 			r.clock.Advance(26 * time.Hour)
 			r.mustJob(upkeep.JobScrub, "shallow")
-			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 1 || len(bad[0].Drives()) != 2 {
+			if bad, err := r.up.Damage().Segments(t.Context()); err != nil || len(bad) != 1 || len(bad[0].Drives()) != 2 {
 				t.Fatalf("two replicas are bad, and this is told: %v", bad)
 			}
 			c.end(r, func() {
@@ -50,7 +50,7 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 					d.Damage(name, func([]byte) []byte { return good })
 				}
 			})
-			if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
+			if bad, err := r.up.Damage().Segments(t.Context()); err != nil || len(bad) != 0 {
 				t.Errorf("it is over, and this is told: %v", bad)
 			}
 		})
@@ -70,7 +70,7 @@ func TestScrubOfADriveThatGoesAway(t *testing.T) {
 	if j := r.job(upkeep.JobVerify, two.Info().ID.String(), "2020-01-01T00:00:00Z"); j.State != job.Failed {
 		t.Errorf("nothing could be verified: %+v", j)
 	}
-	if bad := r.up.Damage().Segments(t.Context()); len(bad) != 0 {
+	if bad, err := r.up.Damage().Segments(t.Context()); err != nil || len(bad) != 0 {
 		t.Errorf("nobody has seen that a part is bad: %v", bad)
 	}
 }

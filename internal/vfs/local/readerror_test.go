@@ -1,0 +1,68 @@
+package local_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/mem"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// flakyEngine fails one View: the one that counts left down to zero.
+type flakyEngine struct {
+	kv.Engine
+	left atomic.Int64
+}
+
+func (e *flakyEngine) View(ctx context.Context, fn func(kv.Reader) error) error {
+	if e.left.Add(-1) == 0 {
+		return fsapi.Errorf(fsapi.IO, "bad sector")
+	}
+	return e.Engine.View(ctx, fn)
+}
+
+// Whichever read fails, an operation on the trash that reports success has done all its work.
+func TestTrashReportsReadErrors(t *testing.T) {
+	for name, op := range map[string]func(*rig) error{
+		"undelete": func(r *rig) error {
+			_, err := r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Path: "/d"})
+			return err
+		},
+		"purge": func(r *rig) error {
+			_, err := r.fs.PurgeTrashedTree(r.ctx, "/d")
+			return err
+		},
+	} {
+		for n, failed := int64(1), true; failed; n++ {
+			base, err := mem.Open(mem.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			e := &flakyEngine{Engine: base}
+			r := newRig(t, rigOptions{engine: e, options: idle, policy: withTrash})
+			dir := fsapi.Attr{Ino: fsapi.RootIno}
+			for range 2 {
+				dir, err = r.fs.Mknod(r.ctx, fsapi.Root, dir.Ino, "d", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
+				r.ok(err)
+			}
+			r.rmr("d")
+			r.ok(r.fs.Close(r.ctx))
+			r.open(idle) // with an empty inode cache
+			e.left.Store(n)
+			opErr := op(r)
+			failed = e.left.Swap(0) <= 0
+			r.ok(r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) error {
+				left, err := tx.Trash(nil, 10)
+				if len(left) > 0 && (opErr == nil || !failed) {
+					t.Errorf("%s with read %d failing returned %v and left %d entries", name, n, opErr, len(left))
+				}
+				return err
+			}))
+		}
+	}
+}
